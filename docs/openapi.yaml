@@ -796,6 +796,7 @@ components:
         - subscription_not_found # 404: The topic has no such subscription.
         - segment_not_found # 404: The topic has no such segment.
         - message_not_found # 404: The message does not exist, or has expired or been truncated.
+        - link_not_found # 404: The link does not exist.
         - delayed_not_found # 404: The delayed message does not exist.
         - object_not_found # 404: The object does not exist.
         - not_found # 404: It does not exist.

@@ -89,7 +89,27 @@ func (t *trace) changed(ctx context.Context, c *meta.Change) error {
 	return nil
 }
 
-func (t *trace) named(ctx context.Context) (ids []queue.TopicID, err error) {
+// named lists the topics that have names, again if one was renamed meanwhile: it may have moved to the part that was read.
+func (t *trace) named(ctx context.Context) ([]queue.TopicID, error) {
+	for t.goOn(ctx) {
+		quiet := meta.Check{Key: meta.ProgressKey(meta.Renames), If: meta.Absent(), Kind: meta.KindProgress}
+		if item, err := t.Meta.Get(ctx, quiet.Key); err == nil {
+			quiet.If = meta.At(item.Version)
+		} else if !queue.Is(err, queue.KindNotFound) {
+			return nil, err
+		}
+		ids, err := t.names(ctx)
+		if err == nil {
+			_, err = t.Meta.Transact(ctx, []meta.Op{quiet}) // a read could pass a transaction that is under way
+		}
+		if _, refused := meta.AsRefused(err); !refused {
+			return ids, err
+		}
+	}
+	return nil, outOfTime()
+}
+
+func (t *trace) names(ctx context.Context) (ids []queue.TopicID, err error) {
 	for name, err := range meta.Records[*meta.Name](ctx, t.Meta, meta.Range{PK: meta.NamespacePK}) {
 		if err != nil {
 			return nil, err

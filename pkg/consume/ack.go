@@ -174,7 +174,7 @@ func (s *Service) groups(ctx context.Context, m *topics.Map, sub *meta.Subscript
 			seg, err := m.Find(ctx, r.Segment)
 			if err == nil && seg == nil && !reloaded {
 				// Another process may have known the segment first. One look is enough for all receipts.
-				if m, err = s.Topics.Reload(ctx, m.Name); err == nil {
+				if m, err = s.Topics.Refresh(ctx, m); err == nil {
 					seg, err = m.Find(ctx, r.Segment)
 				}
 				reloaded = true

@@ -201,7 +201,7 @@ func (s *Service) look(ctx context.Context, c *call) ([]Delivery, error) {
 		c.now = s.Clock.Millis()
 		s.visit(ctx, c)
 		if c.stale && len(c.leases) == 0 { // there may be segments that it does not have
-			if m, err := s.Topics.Reload(ctx, c.m.Name); err == nil && m.ID() == c.m.ID() {
+			if m, err := s.Topics.Refresh(ctx, c.m); err == nil {
 				c.m = m
 				s.visit(ctx, c)
 			}

@@ -204,7 +204,7 @@ func (s *Service) post(ctx context.Context, from source, end meta.Op, letters []
 		cur, _ := res.Item.Record.(*meta.Cursor)
 		return cur, err
 	}
-	dead, err := s.deadTopic(ctx, from.sub.DeadLetterTopic, s.Topics.Open)
+	dead, err := deadTopic(s.Topics.DeadLetterTopic(ctx, from.sub))
 	if err != nil {
 		return nil, err
 	}
@@ -245,7 +245,7 @@ func (s *Service) post(ctx context.Context, from source, end meta.Op, letters []
 			return nil, s.moved(from, letters, refused)
 		case isRefused:
 			var failed error
-			if dead, at, failed = s.readdress(ctx, dead, refused, at); failed != nil {
+			if dead, at, failed = s.readdress(ctx, from.sub, dead, refused, at); failed != nil {
 				return nil, failed
 			}
 			err = notAppended(dead, refused)
@@ -287,20 +287,19 @@ func (s *Service) moved(from source, letters []letter, r *meta.Refused) error {
 	}
 }
 
-// deadTopic finds the dead-letter topic; Sealed if it takes no messages.
-func (s *Service) deadTopic(ctx context.Context, name string, open func(context.Context, string) (*topics.Map, error)) (*topics.Map, error) {
-	m, err := open(ctx, name)
+// deadTopic checks the dead-letter topic; Sealed if it takes no messages.
+func deadTopic(m *topics.Map, err error) (*topics.Map, error) {
 	if err != nil {
 		return nil, err
 	}
 	if m.Topic.State != meta.TopicOpen || len(m.Open) == 0 {
-		return nil, &queue.Error{Op: "move dead letter", Subject: name, Kind: queue.KindSealed, Message: "the dead-letter topic is sealed"}
+		return nil, &queue.Error{Op: "move dead letter", Subject: m.Name, Kind: queue.KindSealed, Message: "the dead-letter topic is sealed"}
 	}
 	return m, nil
 }
 
 // readdress deals with an append that was refused, and says what to try again with.
-func (s *Service) readdress(ctx context.Context, dead *topics.Map, r *meta.Refused, at queue.Millis) (*topics.Map, queue.Millis, error) {
+func (s *Service) readdress(ctx context.Context, sub *meta.Subscription, dead *topics.Map, r *meta.Refused, at queue.Millis) (*topics.Map, queue.Millis, error) {
 	switch r.Reason {
 	case meta.ReasonTailFull:
 		if head, ok := r.Current.Record.(*meta.Head); ok {
@@ -310,7 +309,10 @@ func (s *Service) readdress(ctx context.Context, dead *topics.Map, r *meta.Refus
 		}
 		return dead, at, nil
 	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonAbsent:
-		next, err := s.deadTopic(ctx, dead.Name, s.Topics.Reload)
+		next, err := deadTopic(s.Topics.Refresh(ctx, dead))
+		if queue.Is(err, queue.KindNotFound) { // another may have its name
+			next, err = deadTopic(s.Topics.DeadLetterTopic(ctx, sub))
+		}
 		return next, at, err
 	case meta.ReasonDuplicate:
 		// The cursor still had the message, so this is no repetition of our own request: it was moved under the

@@ -162,6 +162,14 @@ func (r *registry) Open(ctx context.Context, name string) (*topics.Map, error) {
 	return nil, &queue.Error{Op: "open topic", Subject: name, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound}
 }
 
+func (r *registry) Refresh(ctx context.Context, m *topics.Map) (*topics.Map, error) {
+	return r.Reload(ctx, m.Name)
+}
+
+func (r *registry) DeadLetterTopic(ctx context.Context, sub *meta.Subscription) (*topics.Map, error) {
+	return r.Open(ctx, sub.DeadLetterTopic)
+}
+
 func (r *registry) Reload(ctx context.Context, name string) (*topics.Map, error) {
 	r.mu.Lock()
 	r.reloads++

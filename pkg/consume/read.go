@@ -295,7 +295,7 @@ func (s *Service) successors(ctx context.Context, m *topics.Map, seg *meta.Segme
 	if seg.Sealed != 0 {
 		return seg.Successors, nil
 	}
-	m, err := s.Topics.Reload(ctx, m.Name)
+	m, err := s.Topics.Refresh(ctx, m)
 	if err != nil {
 		return nil, err
 	}

@@ -22,6 +22,10 @@ type Topics interface {
 	Open(ctx context.Context, name string) (*topics.Map, error)
 	// Reload reads the store.
 	Reload(ctx context.Context, name string) (*topics.Map, error)
+	// Refresh reads the topic of a map again.
+	Refresh(ctx context.Context, m *topics.Map) (*topics.Map, error)
+	// DeadLetterTopic may answer from a cache.
+	DeadLetterTopic(ctx context.Context, sub *meta.Subscription) (*topics.Map, error)
 	// Alert asks for more segments if the load allows it; pressed says that a store refuses updates.
 	Alert(ctx context.Context, m *topics.Map, pressed bool)
 	// Retained is what the topic's retention has dropped.
@@ -132,7 +136,7 @@ func (s *Service) segment(ctx context.Context, m *topics.Map, id queue.SegmentID
 	if seg := m.Segment(id); seg != nil {
 		return seg, nil
 	}
-	m, err := s.Topics.Reload(ctx, m.Name)
+	m, err := s.Topics.Refresh(ctx, m)
 	if err != nil {
 		return nil, err
 	}

@@ -260,15 +260,9 @@ func (p *promotion) refused(ctx context.Context, c *chunk, due []*waiting, r *me
 		}
 		return due, nil
 	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonAbsent:
-		m, err := p.service.Topics.Reload(ctx, p.m.Name)
+		m, err := p.service.Topics.Refresh(ctx, p.m)
 		if err != nil {
 			return nil, err
-		}
-		if m.ID() != p.m.ID() {
-			return nil, &queue.Error{
-				Op: "promote", Subject: p.m.Name, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound,
-				Message: "the topic was deleted; another has its name now",
-			}
 		}
 		p.m = m
 		return due, nil

@@ -76,7 +76,9 @@ func (a *Schedule) hear(op meta.Op) {
 	case *meta.Delayed:
 		a.note(r.Topic, r.Visible)
 	case *meta.Name:
-		a.name(r.Topic, r.Name)
+		if !r.IsLink() {
+			a.name(r.Topic, r.Name)
+		}
 	}
 }
 

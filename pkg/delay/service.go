@@ -92,6 +92,9 @@ func (s *Service) eachTopic(ctx context.Context, promote func(queue.TopicID, str
 			return promoted, errors.Join(append(errs, err)...)
 		}
 		for _, listed := range page {
+			if listed.IsLink() {
+				continue
+			}
 			n, err := promote(listed.Topic, listed.Name)
 			promoted += n
 			if err != nil {

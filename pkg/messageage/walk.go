@@ -105,7 +105,7 @@ func (r *run) goOn(ctx context.Context, looks int, now queue.Millis) {
 			return
 		}
 		for i := range listed {
-			if !r.walkTopic(ctx, listed[i].Name, &looks) {
+			if !listed[i].IsLink() && !r.walkTopic(ctx, listed[i].Name, &looks) {
 				return
 			}
 			w.after, w.sub, w.skip = listed[i].Name, "", 0

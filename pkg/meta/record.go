@@ -113,27 +113,6 @@ type Record interface {
 	Kind() Kind
 }
 
-// Name is an entry of the namespace: it points to a topic's id or links to another name.
-type Name struct {
-	Name  string        `json:"name"`
-	Topic queue.TopicID `json:"topic,omitempty"`
-	// Link is the target name of a link; empty for a topic.
-	Link    string       `json:"link,omitempty"`
-	Created queue.Millis `json:"created"`
-}
-
-// NamespacePK is the partition of all names.
-const NamespacePK = "n"
-
-// NameKey is the key of a name.
-func NameKey(name string) Key { return Key{NamespacePK, name} }
-
-// Key implements Record.
-func (n *Name) Key() Key { return NameKey(n.Name) }
-
-// Kind implements Record.
-func (n *Name) Kind() Kind { return KindName }
-
 // TopicState is the life of a topic.
 type TopicState string
 
@@ -148,6 +127,9 @@ const (
 type Topic struct {
 	ID    queue.TopicID `json:"id"`
 	State TopicState    `json:"state"`
+	// Name may be empty while the topic has the name that it was created with. Links are the links to it, in order.
+	Name  string   `json:"name,omitempty"`
+	Links []string `json:"links,omitempty"`
 	// Epoch grows with each change of the segment map.
 	Epoch    queue.Epoch  `json:"epoch"`
 	Config   TopicConfig  `json:"config"`
@@ -162,6 +144,13 @@ type Topic struct {
 	// Switched is when the config last changed which messages are delayed, by the clock of who changed it; 0 if it
 	// never did.
 	Switched queue.Millis `json:"switched,omitempty"`
+}
+
+// Changed is a copy of the record for a change at now. Modified rises with each, so that callers can compare it.
+func (t *Topic) Changed(now queue.Millis) *Topic {
+	next := *t
+	next.Modified = max(now, t.Modified+1)
+	return &next
 }
 
 // Promotes reports whether consumers must look for due messages before they claim.
@@ -325,117 +314,6 @@ func (p *Payload) Kind() Kind { return KindPayload }
 
 // ExpiresAt implements Expiring.
 func (p *Payload) ExpiresAt() queue.Millis { return PayloadExpires(p.ID) }
-
-// Subscription is a named consumer group of a topic.
-type Subscription struct {
-	Topic queue.TopicID `json:"topic"`
-	Name  string        `json:"name"`
-	// ID changes when the subscription seeks: cursors of the old id are dead, and so are their
-	// receipts.
-	ID queue.SubscriptionID `json:"id"`
-	SubscriptionConfig
-	// Start is what the subscription was created with, in a canonical text, so that the same
-	// creation again can be told from another.
-	Start string `json:"start,omitempty"`
-	// Cut is the first offset that the subscription reads, by segment. Of the segments that are not in it, those made up
-	// to the topic's epoch Behind lie before the start and are not read, and later ones are read from their first
-	// message. So the record does not grow with the topic's history.
-	Cut    map[queue.SegmentID]queue.Offset `json:"cut,omitempty"`
-	Behind queue.Epoch                      `json:"behind,omitempty"`
-	// Drained are sealed segments that the subscription has consumed to the end, so that new processes skip them. It may
-	// lack some, at two reads each. For a Keyed subscription it has a segment only after all its predecessors.
-	Drained  []queue.SegmentID `json:"drained,omitempty"`
-	Created  queue.Millis      `json:"created"`
-	Modified queue.Millis      `json:"modified"`
-}
-
-// SubscriptionConfig is what the owner of a subscription sets; pkg/topics holds it to its bounds. Its fields are stored
-// as the subscription's own.
-type SubscriptionConfig struct {
-	// Ordering cannot be changed later.
-	Ordering Ordering `json:"ordering,omitempty"`
-	// VisibilityTimeout is the default for claims.
-	VisibilityTimeout time.Duration `json:"visibility_timeout"`
-	// MaxDeliveries is how often a message is delivered before it goes to DeadLetterTopic. Both are set, or neither.
-	MaxDeliveries   int    `json:"max_deliveries,omitempty"`
-	DeadLetterTopic string `json:"dead_letter_topic,omitempty"`
-	// MaxInFlight bounds the messages in flight per segment.
-	MaxInFlight int `json:"max_in_flight"`
-	// Backoff are the delays after the first, second, … failed delivery, the last one for all further ones.
-	Backoff []time.Duration `json:"backoff,omitempty"`
-}
-
-// DeadLetters reports whether messages that were delivered too often go to another topic.
-func (c *SubscriptionConfig) DeadLetters() bool {
-	return c.MaxDeliveries > 0 && c.DeadLetterTopic != ""
-}
-
-// Spent reports whether messages delivered so often go to the dead-letter topic instead of being delivered again.
-func (c *SubscriptionConfig) Spent(attempts uint32) bool {
-	return c.DeadLetters() && int64(attempts) >= int64(c.MaxDeliveries)
-}
-
-// Wait is how long messages are hidden after their delivery of that number has failed.
-func (c *SubscriptionConfig) Wait(attempt uint32) time.Duration {
-	if len(c.Backoff) == 0 {
-		return 0
-	}
-	return c.Backoff[min(int(max(attempt, 1)), len(c.Backoff))-1]
-}
-
-// Freed is when messages may be claimed again whose claim expires, or expired, at that time. After a first delivery that is
-// at once: mostly their consumer was stopped. Messages that go on like this may be what stops it.
-func (c *SubscriptionConfig) Freed(attempt uint32, expires queue.Millis) queue.Millis {
-	if attempt <= 1 || c.Spent(attempt) {
-		return expires
-	}
-	return expires.Add(c.Wait(attempt))
-}
-
-// Passes reports whether a segment, and so all its predecessors, lie before the subscription's start.
-func (s *Subscription) Passes(seg *Segment) bool {
-	if s.Behind == 0 || seg.Epoch > s.Behind {
-		return false
-	}
-	_, read := s.Cut[seg.ID]
-	return !read
-}
-
-// From is the first offset that the subscription reads of a segment, whose head is h.
-func (s *Subscription) From(seg *Segment, h *Head) queue.Offset {
-	if s.Passes(seg) {
-		return h.Next
-	}
-	return max(s.Cut[seg.ID], h.Start)
-}
-
-// MaxDrained bounds a subscription's list of drained segments.
-const MaxDrained = 1024
-
-// Ordering says what order a subscription's messages come in. It never changes.
-type Ordering string
-
-// The orderings.
-const (
-	// OrderingNone: about in the order of commits.
-	OrderingNone Ordering = ""
-	// OrderingKey: those of one key in the order of commits, one after another.
-	OrderingKey Ordering = "key"
-)
-
-// Keyed reports whether each key's messages come in order.
-func (s *Subscription) Keyed() bool { return s.Ordering == OrderingKey }
-
-// SubscriptionKey is the key of a subscription.
-func SubscriptionKey(topic queue.TopicID, name string) Key {
-	return Key{TopicPK(topic), SubscriptionPrefix + name}
-}
-
-// Key implements Record.
-func (s *Subscription) Key() Key { return SubscriptionKey(s.Topic, s.Name) }
-
-// Kind implements Record.
-func (s *Subscription) Kind() Kind { return KindSubscription }
 
 // Attempt remembers a call that must not be carried out twice: one under an Idempotency-Key, or one
 // of an idempotent producer that writes to the delayed index.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"iter"
+	"slices"
 )
 
 // All gives the records of a range with as many queries as it takes; Limit is per query, and 0 for MaxQueryLimit. After
@@ -32,4 +33,21 @@ func All(ctx context.Context, s Store, q Range) iter.Seq2[Item, error] {
 			}
 		}
 	}
+}
+
+// GetEach is Store.GetAll for any number of things that have a key.
+func GetEach[T any](ctx context.Context, s Store, things []T, key func(T) Key) ([]Item, error) {
+	out := make([]Item, 0, len(things))
+	for some := range slices.Chunk(things, MaxGetKeys) {
+		keys := make([]Key, len(some))
+		for i, one := range some {
+			keys[i] = key(one)
+		}
+		items, err := s.GetAll(ctx, keys)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, items...)
+	}
+	return out, nil
 }

@@ -183,10 +183,7 @@ func (c *call) commit(ctx context.Context, parts []part) {
 
 // reroute reads the segment map anew.
 func (c *call) reroute(ctx context.Context) error {
-	m, err := c.Topics.Reload(ctx, c.topic.Name)
-	if err == nil && m.ID() != c.topic.ID() {
-		err = &queue.Error{Op: "produce", Subject: c.topic.Name, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound, Message: "the topic was replaced"}
-	}
+	m, err := c.Topics.Refresh(ctx, c.topic)
 	if err == nil && m.Topic.State != meta.TopicOpen {
 		err = &queue.Error{Op: "produce", Subject: c.topic.Name, Kind: queue.KindSealed, Code: queue.CodeTopicSealed}
 	}

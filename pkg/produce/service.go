@@ -17,7 +17,7 @@ type Topics interface {
 	// Open gives a cached map of the topic; no store call where the cache has it.
 	Open(ctx context.Context, name string) (*topics.Map, error)
 	// Reload reads the map anew.
-	Reload(ctx context.Context, name string) (*topics.Map, error)
+	Refresh(ctx context.Context, m *topics.Map) (*topics.Map, error)
 	// Observe looks at a head that a commit left.
 	Observe(ctx context.Context, m *topics.Map, head *meta.Head, first queue.Offset, pressed bool)
 	// ExpectDelayed makes claims look for delayed messages until a time.

@@ -128,6 +128,11 @@ const (
 	// MaxAttributes and MaxAttributesBytes bound a topic's free attributes.
 	MaxAttributes      = 64
 	MaxAttributesBytes = 16 << 10
+	// MaxLinks bounds the links to one topic: a rename changes all of them in its transaction.
+	MaxLinks = 64
+	// MaxForks bounds the forks of one topic, and MaxForkDepth a chain of forks of forks.
+	MaxForks     = 1_000
+	MaxForkDepth = 16
 	// MaxSubscriptions bounds the subscriptions of one topic.
 	MaxSubscriptions = 1_000
 	// DefaultPageSize and MaxPageSize bound the limit of a listing.

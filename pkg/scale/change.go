@@ -27,10 +27,9 @@ func (s *Service) newChange(m *topics.Map, event *meta.Event, parents []*meta.Se
 	now := s.Clock.Millis()
 	event.At, event.ID, event.Topic, event.Name = now, s.IDs.ID(), m.ID(), m.Name
 	c := &change{before: m, event: event}
-	topic := *m.Topic
+	topic := m.Topic.Changed(now)
 	topic.Epoch++
-	topic.Modified = now
-	c.put(meta.Put{Record: &topic, If: meta.At(m.Version), Version: meta.NewVersion(s.IDs)})
+	c.put(meta.Put{Record: topic, If: meta.At(m.Version), Version: meta.NewVersion(s.IDs)})
 	for _, r := range ranges {
 		child := &meta.Segment{Topic: m.ID(), ID: s.IDs.Segment(), Range: r, Epoch: topic.Epoch, Created: now}
 		for _, p := range parents {

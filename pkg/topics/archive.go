@@ -102,7 +102,7 @@ func (m *Map) view(ctx context.Context, sub *meta.Subscription, named []queue.Se
 // with adds archived segments to a map, unless it has them still.
 func (m *Map) with(more []*meta.ArchivedSegment, of archive) (*Map, error) {
 	n := &Map{
-		Name: m.Name, Topic: m.Topic, Version: m.Version, Segments: slices.Clone(m.Segments), Subscriptions: m.Subscriptions,
+		Name: m.Name, Via: m.Via, Topic: m.Topic, Version: m.Version, Segments: slices.Clone(m.Segments), Subscriptions: m.Subscriptions,
 		versions: m.versions, archive: of,
 	}
 	for _, seg := range more {

@@ -58,12 +58,16 @@ func (c *cache) get(name string) *Map {
 	return nil
 }
 
-// drop removes a name, and keeps loads in progress from being cached.
+// drop removes a name and all others of its topic, and keeps loads in progress from being cached.
 func (c *cache) drop(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.drops++
-	delete(c.entries, name)
+	own := name
+	if e, ok := c.entries[name]; ok {
+		own = e.m.Name
+	}
+	maps.DeleteFunc(c.entries, func(_ string, e cached) bool { return e.m.Name == own || e.m.Name == name })
 }
 
 func (c *cache) dropped() uint64 {
@@ -73,13 +77,13 @@ func (c *cache) dropped() uint64 {
 }
 
 // put caches a Map whose load began at the time at, when c.drops was drops.
-func (c *cache) put(m *Map, drops uint64, at time.Time) {
+func (c *cache) put(name string, m *Map, drops uint64, at time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.drops != drops {
 		return
 	}
-	delete(c.entries, m.Name)
+	delete(c.entries, name)
 	if len(c.entries) >= c.limit {
 		maps.DeleteFunc(c.entries, func(_ string, e cached) bool { return !at.Before(e.expires) })
 	}
@@ -89,7 +93,7 @@ func (c *cache) put(m *Map, drops uint64, at time.Time) {
 		}
 		delete(c.entries, name) // any one: all of them are recent
 	}
-	c.entries[m.Name] = cached{m, at.Add(c.ttl)}
+	c.entries[name] = cached{m, at.Add(c.ttl)}
 }
 
 // join loads a name; concurrent callers share the load.
@@ -134,7 +138,7 @@ func (c *cache) fill(ctx context.Context, name string, load loadFunc) (*Map, err
 		}
 		return nil, err
 	}
-	c.put(m, drops, at)
+	c.put(name, m, drops, at)
 	return m, nil
 }
 

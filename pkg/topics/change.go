@@ -51,18 +51,19 @@ func (s *Service) Update(ctx context.Context, name string, patch Patch) (Status,
 		if err != nil {
 			return nil, err
 		}
-		topic := *old
-		topic.Config, topic.Modified = config, s.clock.Millis()
+		now := s.clock.Millis()
+		topic := old.Changed(now)
+		topic.Config = config
 		if before, after := old.Config.Times(), config.Times(); before.DelaysCount() != after.DelaysCount() || (before.DefaultDelay > 0) != (after.DefaultDelay > 0) {
-			topic.Switched = topic.Modified
+			topic.Switched = now
 		}
 		if old.Config.DefaultDelay > 0 {
 			// Even if the default delay stays above 0: max_delay may become shorter now, and the default delay 0 later.
-			topic.DelayedUntil = max(old.DelayedUntil, topic.Modified.Add(old.Config.MaxDelay+delayedSlack))
+			topic.DelayedUntil = max(old.DelayedUntil, now.Add(old.Config.MaxDelay+delayedSlack))
 		}
-		return &topic, nil
+		return topic, nil
 	}, work...)
-	s.cache.drop(name)
+	s.cache.drop(m.Name)
 	if err != nil {
 		if queue.Is(err, queue.KindNotFound) {
 			return Status{}, notFound("update topic", name, err)
@@ -72,8 +73,7 @@ func (s *Service) Update(ctx context.Context, name string, patch Patch) (Status,
 	if patch.scales() {
 		s.wakeLeader()
 	}
-	st, err := s.Status(ctx, name)
-	return st, queue.Unsure(err, true)
+	return s.statusAfter(ctx, name, m.ID())
 }
 
 // permitted asks the condition of a patch, if it has one.
@@ -127,58 +127,12 @@ func (s *Service) WidenDelayed(ctx context.Context, m *Map) (more bool, err erro
 	return err == nil, err
 }
 
-// swap updates a record by compare-and-swap. change may be called several times; it must not modify the record that it is
-// given, and returns it if there is nothing to write. If the outcome of a write is unknown, the version of the
-// record tells whether it took effect. Ops beside, if any, go into the same transaction.
-func swap[T meta.Record](ctx context.Context, s *Service, key meta.Key, change func(T) (T, error), beside ...meta.Op) (T, error) {
-	var zero T
-	var mine meta.Version
-	var written T
-	unknown := false
-	for range maxTries {
-		old, version, err := meta.Fetch[T](ctx, s.meta, key)
-		if err != nil {
-			return zero, queue.Unsure(err, unknown)
-		}
-		if mine != 0 && version == mine {
-			return written, nil
-		}
-		next, err := change(old)
-		if err != nil {
-			return zero, queue.Unsure(err, unknown)
-		}
-		if meta.Record(next) == meta.Record(old) {
-			return old, nil
-		}
-		mine, written = meta.NewVersion(s.ids), next
-		put := meta.Put{Record: next, If: meta.At(version), Version: mine}
-		if len(beside) == 0 {
-			_, err = s.meta.Apply(ctx, put)
-		} else {
-			_, err = s.meta.Transact(ctx, append([]meta.Op{put}, beside...))
-		}
-		switch r, refused := meta.AsRefused(err); {
-		case err == nil:
-			return next, nil
-		case refused && r.Current != nil && r.Current.Version == mine:
-			// The store's client has retried a write that had succeeded.
-			return next, nil
-		case refused, queue.Is(err, queue.KindOutcomeUnknown):
-			// The next round reads the record again and compares versions.
-			unknown = unknown || !isTaken(err)
-		default:
-			return zero, queue.Unsure(err, unknown)
-		}
-	}
-	return zero, tooBusy("update record", key.String(), unknown)
-}
-
 // Delete removes a topic: it marks it as deleting, seals its heads, and then removes the name. If it is interrupted, the
 // next call that deletes the topic, or creates one of that name, continues, or else the compactor, which
 // learns of it by a meta.Removal. After Delete has returned nil, no commit to the topic can succeed, and the name is
 // free. The compactor removes the messages after a grace period.
 //
-// Errors: NotFound with CodeTopicNotFound; the store's.
+// Errors: NotFound with CodeTopicNotFound; Invalid for a link; the store's.
 func (s *Service) Delete(ctx context.Context, name string) error {
 	if err := queue.ValidateTopicName("topic", name); err != nil {
 		return err
@@ -190,8 +144,14 @@ func (s *Service) Delete(ctx context.Context, name string) error {
 		}
 		return err
 	}
+	if rec.IsLink() {
+		return isLink("delete topic", name, rec.Link)
+	}
 	note := &meta.Removal{Due: s.clock.Millis().Add(removalDelay), Topic: rec.Topic, Name: name}
 	_, err = swap(ctx, s, meta.TopicKey(rec.Topic), func(old *meta.Topic) (*meta.Topic, error) {
+		if old.Name != "" && old.Name != name {
+			return nil, notFound("delete topic", name, nil) // renamed since
+		}
 		if old.State == meta.TopicDeleting {
 			return old, nil // so there is a removal, too
 		}
@@ -226,6 +186,11 @@ func (s *Service) finishDelete(ctx context.Context, name *meta.Name, version met
 	}
 	defer s.cache.drop(name.Name)
 	err = s.sure(ctx, meta.Delete{Key: name.Key(), If: meta.At(version), Kind: name.Kind()})
+	if r, ok := meta.AsRefused(err); ok && r.Current != nil {
+		if now, ok := r.Current.Record.(*meta.Name); ok && now.Topic == name.Topic { // changed before the topic was marked
+			err = s.sure(ctx, meta.Delete{Key: name.Key(), If: meta.At(r.Current.Version), Kind: name.Kind()})
+		}
+	}
 	if isTaken(err) {
 		return nil // the name is gone or belongs to a new topic: another caller has finished this deletion
 	}
@@ -234,17 +199,4 @@ func (s *Service) finishDelete(ctx context.Context, name *meta.Name, version met
 
 func (s *Service) seal(ctx context.Context, seg *meta.Segment) error {
 	return s.sure(ctx, meta.Seal{Segment: seg.ID, Epoch: seg.Epoch})
-}
-
-// sure repeats an op, which must be idempotent, until its outcome is known.
-func (s *Service) sure(ctx context.Context, op meta.Op) error {
-	unknown := false
-	for range maxTries {
-		_, err := s.meta.Apply(ctx, op)
-		if !queue.Is(err, queue.KindOutcomeUnknown) {
-			return queue.Unsure(err, unknown)
-		}
-		unknown = true
-	}
-	return tooBusy("write record", op.Target().String(), true)
 }

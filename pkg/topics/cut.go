@@ -60,7 +60,7 @@ func (s Start) text() string {
 	return "earliest"
 }
 
-// errTorn means that the map was read during a split or merge, and has only a part of it.
+// errTorn means that records were read during a change, such as a split or merge, and show only a part of it.
 var errTorn = errors.New("the segment map lacks segments that the topic has")
 
 // cut resolves a start to the Cut and Behind of a subscription's record. After errTorn it has to be called with a new map.

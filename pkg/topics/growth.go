@@ -40,6 +40,9 @@ func (s *Service) Growth(ctx context.Context) (Growth, error) {
 	g, gctx := errgroup.WithContext(ctx)
 	g.SetLimit(headReaders)
 	for _, name := range names {
+		if name.IsLink() {
+			continue
+		}
 		g.Go(func() error {
 			m, err := s.Open(gctx, name.Name)
 			var st Status

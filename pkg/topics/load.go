@@ -15,21 +15,14 @@ import (
 
 // load reads a topic by name: the name, then all of the topic's partition.
 func (s *Service) load(ctx context.Context, name string) (*Map, error) {
-	rec, _, err := meta.Fetch[*meta.Name](ctx, s.meta, meta.NameKey(name))
-	if err != nil {
-		if queue.Is(err, queue.KindNotFound) {
-			return nil, notFound("open topic", name, err)
-		}
-		return nil, err
-	}
-	m, err := s.loadID(ctx, name, rec.Topic)
+	m, err := s.resolve(ctx, name)
 	if err == nil && (len(m.passed()) > s.keepSealed || slices.ContainsFunc(slices.Collect(maps.Values(m.Subscriptions)), m.lists)) {
 		s.Alert(ctx, m, false) // the leader archives some
 	}
 	return m, err
 }
 
-// OpenID reads a topic by its id, bypassing the cache. name becomes the name of the Map. Errors as Open.
+// OpenID reads a topic by its id, bypassing the cache. name is one that it had. Errors as Open.
 func (s *Service) OpenID(ctx context.Context, name string, id queue.TopicID) (*Map, error) {
 	return s.loadID(ctx, name, id)
 }
@@ -72,7 +65,7 @@ func (s *Service) readPartition(ctx context.Context, name string, id queue.Topic
 		}
 		switch r := item.Record.(type) {
 		case *meta.Topic:
-			m.Topic, m.Version = r, item.Version
+			m.Name, m.Topic, m.Version = cmp.Or(r.Name, name), r, item.Version
 		case *meta.Segment:
 			m.Segments = append(m.Segments, r)
 			m.versions[r.ID] = item.Version

@@ -13,8 +13,9 @@ import (
 // Map is an immutable snapshot of a topic with its segments and subscriptions, for routing messages. It may be a few seconds
 // old; commits to a sealed or missing segment reload it.
 type Map struct {
-	Name  string
-	Topic *meta.Topic
+	// Name is the topic's own; Via is the link that it was opened by, if any.
+	Name, Via string
+	Topic     *meta.Topic
 	// Version is the topic record's.
 	Version meta.Version
 	// Segments are all segments, open and sealed, by creation and id, without those that are archived (archive.go).
@@ -58,7 +59,7 @@ func (m *Map) SegmentVersion(id queue.SegmentID) meta.Version { return m.version
 // With applies puts of the topic and of segments, in any order.
 func (m *Map) With(puts []meta.Put) (*Map, error) {
 	n := &Map{
-		Name: m.Name, Topic: m.Topic, Version: m.Version, Subscriptions: m.Subscriptions,
+		Name: m.Name, Via: m.Via, Topic: m.Topic, Version: m.Version, Subscriptions: m.Subscriptions,
 		versions: maps.Clone(m.versions), archive: archive{store: m.store, keep: m.keep, views: new(sync.Map)},
 	}
 	changed := make(map[queue.SegmentID]*meta.Segment)

@@ -47,8 +47,8 @@ type Service struct {
 	ids   *queue.IDs
 	clock queue.Clock
 	cache *cache
-	// creations has the topics that get a subscription.
-	creations *keylock.Mutex[string]
+	// commits has the names that commit works on.
+	commits *keylock.Mutex[string]
 
 	targets    Targets
 	retention  Retention
@@ -64,7 +64,7 @@ func New(d Deps) *Service {
 	return &Service{
 		targets: cmp.Or(d.Targets, CloudTargets()), retention: d.Retention, keepSealed: cmp.Or(d.KeepSealed, defaultKeepSealed), wake: d.Wake,
 		meta: d.Meta, ids: d.IDs, clock: d.Clock,
-		creations: keylock.New[string](), owners: newOwners(),
+		commits: keylock.New[string](), owners: newOwners(),
 		cache: newCache(d.Clock, cmp.Or(d.CacheTTL, defaultCacheTTL), cmp.Or(d.CacheTopics, defaultCacheTopics)),
 	}
 }

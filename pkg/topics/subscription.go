@@ -79,17 +79,13 @@ func normalSubscription(c SubscriptionConfig) (SubscriptionConfig, error) {
 	return c, nil
 }
 
-// maxCreationTries lets some hundred processes create a subscription of one topic at once: one of them succeeds in the time
-// that it takes to read the topic and write twice. With the waits they take up to 20 s.
-const maxCreationTries = 100
-
 // CreateSubscription creates a subscription. It is idempotent: created is false if a subscription of that name with the same
 // config and start exists, whatever its current position.
 //
 // Errors: NotFound with CodeTopicNotFound; Exists with CodeSubscriptionExists if the existing one has a different
 // config or start; Invalid, also if the topic has queue.MaxSubscriptions already or the dead-letter
 // topic does not exist; Conflict if the topic is being changed by others all the time.
-func (s *Service) CreateSubscription(ctx context.Context, topic, name string, cfg SubscriptionConfig, start Start) (_ *meta.Subscription, created bool, _ error) {
+func (s *Service) CreateSubscription(ctx context.Context, topic, name string, cfg SubscriptionConfig, start Start) (sub *meta.Subscription, created bool, _ error) {
 	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
 		return nil, false, err
 	}
@@ -100,91 +96,59 @@ func (s *Service) CreateSubscription(ctx context.Context, topic, name string, cf
 	if err != nil {
 		return nil, false, err
 	}
-	// Each creation changes the topic's record. So those of one process come one after another, and a process that
-	// another one was faster than waits for a random time.
-	unlock, err := s.creations.Lock(ctx, topic)
-	if err != nil {
-		return nil, false, gone(ctx, topic)
-	}
-	defer unlock()
-	wait := queue.Backoff{First: 5 * time.Millisecond, Last: 250 * time.Millisecond}
-	for n := range maxCreationTries {
-		if n > 0 && wait.Wait(ctx, n-1, s.ids.Jitter) != nil {
-			return nil, false, gone(ctx, topic)
-		}
+	err = s.commit(ctx, "create subscription", topic, func() ([]meta.Op, error) {
 		m, err := s.Reload(ctx, topic)
 		if err != nil {
-			return nil, false, err
+			return nil, err
 		}
-		now := s.clock.Millis()
-		sub := &meta.Subscription{
+		now, have := s.clock.Millis(), m.Subscriptions[name]
+		sub = &meta.Subscription{
 			Topic: m.ID(), Name: name, ID: s.ids.Subscription(), SubscriptionConfig: cfg, Start: start.text(), Created: now, Modified: now,
 		}
-		if err := s.checkDeadLetterTopic(ctx, m, cfg.DeadLetterTopic); err != nil {
-			return nil, false, err
+		if created = have == nil; created || have.DeadLetterTopic != cfg.DeadLetterTopic {
+			if err := s.bindDeadLetterTopic(ctx, sub); err != nil {
+				return nil, err
+			}
 		}
-		if have := m.Subscriptions[name]; have != nil {
-			return settleExisting(have, sub)
+		if !created {
+			sub, err = s.settleExisting(ctx, have, sub)
+			return nil, err
 		}
 		if n := len(m.Subscriptions); n >= queue.MaxSubscriptions {
-			return nil, false, queue.Invalid("subscription", queue.MaxSubscriptions, "the topic has %d subscriptions already", n)
+			return nil, queue.Invalid("subscription", queue.MaxSubscriptions, "the topic has %d subscriptions already", n)
 		}
-		if sub.Cut, sub.Behind, err = s.cut(ctx, m, start); errors.Is(err, errTorn) {
-			continue
-		}
-		if err != nil {
-			return nil, false, err
-		}
-		again, err := s.putSubscription(ctx, m, sub)
-		if !again {
-			return sub, err == nil, err
-		}
-	}
-	return nil, false, tooBusy("create subscription", name, false)
-}
-
-// putSubscription puts a new subscription on the condition that the topic's record has not changed, and gives that a new
-// version. Without this, a delayed request could restore a subscription that has been deleted in the meantime. It also
-// makes the limit of subscriptions exact. again means that the topic has to be read again.
-func (s *Service) putSubscription(ctx context.Context, m *Map, sub *meta.Subscription) (again bool, _ error) {
-	defer s.cache.drop(m.Name)
-	err := s.putAll(ctx, []meta.Op{
-		s.putNew(sub),
-		meta.Put{Record: m.Topic, If: meta.At(m.Version), Version: meta.NewVersion(s.ids)},
+		sub.Cut, sub.Behind, err = s.cut(ctx, m, start)
+		// The topic's record gets a new version. Without this, a delayed request could restore a subscription that has been
+		// deleted in the meantime. It also makes the limit of subscriptions exact.
+		return []meta.Op{s.putNew(sub), s.putAt(m.Topic, m.Version)}, err
 	})
-	return isTaken(err), err
+	if err != nil {
+		return nil, false, err
+	}
+	return sub, created, nil
 }
 
-// settleExisting is the result of a creation if there is a subscription of that name.
-func settleExisting(have, want *meta.Subscription) (*meta.Subscription, bool, error) {
+// settleExisting is the result of a creation if there is a subscription of that name. Its dead-letter topic may go by the name that
+// it was given by, or by one that it has now.
+func (s *Service) settleExisting(ctx context.Context, stored, want *meta.Subscription) (*meta.Subscription, error) {
+	have, err := s.shown(ctx, stored)
+	if err != nil {
+		return nil, err
+	}
+	if want.DeadLetterTopic == stored.DeadLetterTopic || want.DeadLetterID != "" && want.DeadLetterID == have.DeadLetterID {
+		want.DeadLetterTopic = have.DeadLetterTopic
+	}
 	how := differences(have.SubscriptionConfig, want.SubscriptionConfig)
 	if have.Start != want.Start {
 		how = append(how, fmt.Sprintf("start: %q, not %q", have.Start, want.Start))
 	}
 	if len(how) == 0 {
-		return have, false, nil
+		return have, nil
 	}
-	return nil, false, &queue.Error{
+	return nil, &queue.Error{
 		Op: "create subscription", Subject: want.Name, Kind: queue.KindExists, Code: queue.CodeSubscriptionExists,
 		Message: "the subscription already exists with a different configuration (" + strings.Join(how, "; ") + "); use PATCH to change it, or seek to move it",
 	}
-}
-
-// checkDeadLetterTopic rejects a dead-letter topic that does not exist or is the subscription's own.
-func (s *Service) checkDeadLetterTopic(ctx context.Context, m *Map, name string) error {
-	if name == "" {
-		return nil
-	}
-	dead, err := s.Open(ctx, name)
-	switch {
-	case queue.Is(err, queue.KindNotFound):
-		return queue.Invalid("dead_letter_topic", nil, "there is no topic %q; create it first", name)
-	case err != nil:
-		return err
-	case dead.ID() == m.ID():
-		return queue.Invalid("dead_letter_topic", nil, "must not be the subscription's own topic")
-	}
-	return nil
 }
 
 func noSubscription(op, name string) error {
@@ -197,7 +161,7 @@ func noSubscription(op, name string) error {
 // UpdateSubscription changes a subscription's config, but not its position. Errors: NotFound with
 // CodeTopicNotFound or CodeSubscriptionNotFound; Invalid; Conflict if it is being changed by others all the time.
 func (s *Service) UpdateSubscription(ctx context.Context, topic, name string, patch SubscriptionPatch) (*meta.Subscription, error) {
-	return s.changeSubscription(ctx, subscriptionCall{"update subscription", topic, name}, func(m *Map, sub *meta.Subscription) error {
+	return s.changeSubscription(ctx, subscriptionCall{"update subscription", topic, name}, func(sub *meta.Subscription) error {
 		if err := permitted(patch.If, sub); err != nil {
 			return err
 		}
@@ -205,8 +169,10 @@ func (s *Service) UpdateSubscription(ctx context.Context, topic, name string, pa
 		if err != nil {
 			return err
 		}
-		sub.SubscriptionConfig = config
-		return s.checkDeadLetterTopic(ctx, m, config.DeadLetterTopic)
+		if sub.SubscriptionConfig = config; patch.DeadLetterTopic == nil {
+			return nil
+		}
+		return s.bindDeadLetterTopic(ctx, sub)
 	})
 }
 
@@ -233,7 +199,7 @@ func (s *Service) Seek(ctx context.Context, topic, name string, start Start) (*m
 			return nil, err
 		}
 		// The same transaction makes the compactor remove the cursors of the old id.
-		sub, err := s.changeSubscription(ctx, subscriptionCall{"seek subscription", topic, name}, func(_ *Map, sub *meta.Subscription) error {
+		sub, err := s.changeSubscription(ctx, subscriptionCall{"seek subscription", topic, name}, func(sub *meta.Subscription) error {
 			if sub.ID != have.ID {
 				return errMoved
 			}
@@ -260,7 +226,7 @@ func (s *Service) retire(topic queue.TopicID, id queue.SubscriptionID) meta.Op {
 type subscriptionCall struct{ op, topic, name string }
 
 // changeSubscription changes a subscription by compare-and-swap; ops beside go into the same transaction.
-func (s *Service) changeSubscription(ctx context.Context, of subscriptionCall, change func(*Map, *meta.Subscription) error, beside ...meta.Op) (*meta.Subscription, error) {
+func (s *Service) changeSubscription(ctx context.Context, of subscriptionCall, change func(*meta.Subscription) error, beside ...meta.Op) (*meta.Subscription, error) {
 	m, err := s.Reload(ctx, of.topic)
 	if err != nil {
 		return nil, err
@@ -268,11 +234,15 @@ func (s *Service) changeSubscription(ctx context.Context, of subscriptionCall, c
 	if err := queue.ValidateSubscriptionName("subscription", of.name); err != nil {
 		return nil, err
 	}
-	defer s.cache.drop(of.topic)
+	defer s.cache.drop(m.Name)
 	sub, err := swap(ctx, s, meta.SubscriptionKey(m.ID(), of.name), func(old *meta.Subscription) (*meta.Subscription, error) {
+		old, err := s.shown(ctx, old)
+		if err != nil {
+			return nil, err
+		}
 		next := *old
 		next.Modified = s.clock.Millis()
-		return &next, change(m, &next)
+		return &next, change(&next)
 	}, beside...)
 	if queue.Is(err, queue.KindNotFound) {
 		return nil, noSubscription(of.op, of.name)
@@ -290,7 +260,7 @@ func (s *Service) DeleteSubscription(ctx context.Context, topic, name string) er
 	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
 		return err
 	}
-	defer s.cache.drop(topic)
+	defer s.cache.drop(m.Name)
 	key := meta.SubscriptionKey(m.ID(), name)
 	var first *meta.Subscription // as the first attempt has read it
 	unknown := false
@@ -331,7 +301,7 @@ func (s *Service) Subscription(ctx context.Context, topic, name string) (*meta.S
 	if sub == nil {
 		return nil, noSubscription("find subscription", name)
 	}
-	return sub, nil
+	return s.shown(ctx, sub)
 }
 
 // ListSubscriptions returns a topic's subscriptions ordered by name, at most limit (1 to queue.MaxPageSize), and the cursor of the
@@ -354,8 +324,14 @@ func (s *Service) ListSubscriptions(ctx context.Context, topic, cursor string, l
 		}
 	}
 	slices.SortFunc(out, func(a, b *meta.Subscription) int { return strings.Compare(a.Name, b.Name) })
+	next := ""
 	if len(out) > limit {
-		return out[:limit], out[limit-1].Name, nil
+		out, next = out[:limit], out[limit-1].Name
 	}
-	return out, "", nil
+	for i := range out {
+		if out[i], err = s.shown(ctx, out[i]); err != nil {
+			return nil, "", err
+		}
+	}
+	return out, next, nil
 }

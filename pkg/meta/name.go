@@ -1,0 +1,39 @@
+package meta
+
+import "github.com/spillway-mq/spillway/pkg/queue"
+
+// Name is an entry of the namespace: the name of a topic, or a link to one (docs/decisions/0036). It has all that a list
+// of topics shows.
+type Name struct {
+	Name string `json:"name"`
+	// Topic is empty for a link.
+	Topic queue.TopicID `json:"topic,omitempty"`
+	// Target is the topic of a link, and Link that topic's name, which the link goes by once the topic is gone.
+	Target  queue.TopicID `json:"target,omitempty"`
+	Link    string        `json:"link,omitempty"`
+	Created queue.Millis  `json:"created"`
+	// Sealed says that the topic is.
+	Sealed bool `json:"sealed,omitempty"`
+	// First and Former are the first and the previous name of a topic that was renamed.
+	First  string `json:"first,omitempty"`
+	Former string `json:"former,omitempty"`
+}
+
+// NamespacePK is the partition of all names.
+const NamespacePK = "n"
+
+// Renames names the Progress that each rename puts. Who lists all names may miss a topic that is renamed meanwhile, unless
+// this record keeps its version.
+const Renames = "renames"
+
+// NameKey is the key of a name.
+func NameKey(name string) Key { return Key{NamespacePK, name} }
+
+// Key implements Record.
+func (n *Name) Key() Key { return NameKey(n.Name) }
+
+// Kind implements Record.
+func (n *Name) Kind() Kind { return KindName }
+
+// IsLink reports whether the name is not a topic's own.
+func (n *Name) IsLink() bool { return n.Link != "" }

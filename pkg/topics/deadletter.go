@@ -1,0 +1,108 @@
+package topics
+
+import (
+	"context"
+
+	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// DeadLetterTopic opens the dead-letter topic of a subscription: the one that it was given, whatever that is called now, or if
+// that is gone the one that has the name. It may answer from the cache. Errors as Open.
+func (s *Service) DeadLetterTopic(ctx context.Context, sub *meta.Subscription) (*Map, error) {
+	key := "dead letters of " + string(sub.ID) + string(sub.DeadLetterID) // no name has a space
+	if m := s.cache.get(key); m != nil {
+		return m, nil
+	}
+	named, missing := s.Open(ctx, sub.DeadLetterTopic)
+	if missing == nil && isGiven(named, sub) || missing != nil && !queue.Is(missing, queue.KindNotFound) {
+		return named, missing
+	}
+	return s.cache.join(ctx, key, func(ctx context.Context, _ string) (*Map, error) {
+		m, err := s.given(ctx, sub)
+		if !queue.Is(err, queue.KindNotFound) {
+			return m, err
+		}
+		if missing == nil && named.ID() == sub.Topic { // its own topic has taken the name: messages would go round
+			return nil, err
+		}
+		return named, missing
+	})
+}
+
+// isGiven reports whether a topic is known to be the one that a subscription was given for its dead letters.
+func isGiven(m *Map, sub *meta.Subscription) bool {
+	if sub.DeadLetterID != "" {
+		return m.ID() == sub.DeadLetterID
+	}
+	return m.Via == "" && m.Topic.Name == "" && m.Topic.Created <= sub.Modified
+}
+
+// given reads that topic. A subscription without its id is older than every rename, and so means the oldest topic that was
+// created under the name.
+func (s *Service) given(ctx context.Context, sub *meta.Subscription) (*Map, error) {
+	if sub.DeadLetterID != "" {
+		return s.loadID(ctx, sub.DeadLetterTopic, sub.DeadLetterID)
+	}
+	var oldest *meta.Name
+	for n, err := range meta.Records[*meta.Name](ctx, s.meta, meta.Range{PK: meta.NamespacePK}) {
+		if err != nil {
+			return nil, err
+		}
+		first := n.First == sub.DeadLetterTopic || n.First == "" && n.Name == sub.DeadLetterTopic
+		if first && !n.IsLink() && (oldest == nil || n.Created < oldest.Created) {
+			oldest = n
+		}
+	}
+	if oldest == nil {
+		return nil, notFound("open topic", sub.DeadLetterTopic, nil)
+	}
+	if oldest.First != "" {
+		// So that nobody has to search again; if it fails, the next one does.
+		_, _ = swap(ctx, s, sub.Key(), func(old *meta.Subscription) (*meta.Subscription, error) {
+			if old.DeadLetterID != "" || old.DeadLetterTopic != sub.DeadLetterTopic {
+				return old, nil
+			}
+			next := *old
+			next.DeadLetterID = oldest.Topic
+			return &next, nil
+		})
+	}
+	return s.loadID(ctx, oldest.Name, oldest.Topic)
+}
+
+// shown is a subscription with the name that its dead-letter topic has now.
+func (s *Service) shown(ctx context.Context, sub *meta.Subscription) (*meta.Subscription, error) {
+	if sub.DeadLetterTopic == "" {
+		return sub, nil
+	}
+	dead, err := s.DeadLetterTopic(ctx, sub)
+	if queue.Is(err, queue.KindNotFound) {
+		return sub, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	now := *sub
+	now.DeadLetterTopic, now.DeadLetterID = dead.Name, dead.ID()
+	return &now, nil
+}
+
+// bindDeadLetterTopic gives a subscription the id of the dead-letter topic that it names. It rejects one that does not exist or is
+// the subscription's own.
+func (s *Service) bindDeadLetterTopic(ctx context.Context, sub *meta.Subscription) error {
+	if sub.DeadLetterID = ""; sub.DeadLetterTopic == "" {
+		return nil
+	}
+	dead, err := s.Reload(ctx, sub.DeadLetterTopic)
+	switch {
+	case queue.Is(err, queue.KindNotFound):
+		return queue.Invalid("dead_letter_topic", nil, "there is no topic %q; create it first", sub.DeadLetterTopic)
+	case err != nil:
+		return err
+	case dead.ID() == sub.Topic:
+		return queue.Invalid("dead_letter_topic", nil, "must not be the subscription's own topic")
+	}
+	sub.DeadLetterID = dead.ID()
+	return nil
+}

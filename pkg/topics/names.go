@@ -1,0 +1,122 @@
+package topics
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// entry is a name with the topic whose id it holds.
+type entry struct {
+	*meta.Name
+	version meta.Version
+	// topic is nil for a link whose topic is gone.
+	topic        *meta.Topic
+	topicVersion meta.Version
+}
+
+// lookUp reads a name and its topic; nil if the name is free. It first finishes a deletion that was interrupted.
+func (s *Service) lookUp(ctx context.Context, name string) (_ *entry, err error) {
+	var e entry
+	e.Name, e.version, err = meta.Fetch[*meta.Name](ctx, s.meta, meta.NameKey(name))
+	if queue.Is(err, queue.KindNotFound) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	e.topic, e.topicVersion, err = meta.Fetch[*meta.Topic](ctx, s.meta, meta.TopicKey(cmp.Or(e.Topic, e.Target)))
+	deleted := err == nil && e.topic.State == meta.TopicDeleting
+	switch {
+	case e.IsLink() && (deleted || queue.Is(err, queue.KindNotFound)):
+		e.topic = nil
+	case err != nil:
+		return nil, fmt.Errorf("topic of name %q: %w", name, err)
+	case deleted:
+		return nil, s.finishDelete(ctx, e.Name, e.version)
+	}
+	return &e, nil
+}
+
+// resolve reads the topic that a name leads to. A link whose topic is gone leads to what has that topic's name now.
+func (s *Service) resolve(ctx context.Context, name string) (*Map, error) {
+	rec, m, err := s.follow(ctx, name)
+	if rec == nil || !rec.IsLink() {
+		return m, err
+	}
+	if queue.Is(err, queue.KindNotFound) {
+		// The link may have been pointed elsewhere before its topic was deleted.
+		if rec, m, err = s.follow(ctx, name); rec == nil || !rec.IsLink() {
+			return m, err
+		}
+	}
+	if queue.Is(err, queue.KindNotFound) {
+		_, m, err = s.follow(ctx, rec.Link)
+	}
+	if queue.Is(err, queue.KindNotFound) {
+		return nil, &queue.Error{
+			Op: "open topic", Subject: name, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound,
+			Message: fmt.Sprintf("it is a link to the topic %q, which was deleted; point the link to another topic", rec.Link),
+		}
+	}
+	if err == nil {
+		m.Via = name
+	}
+	return m, err
+}
+
+// follow reads a name, and all of the partition of the topic whose id it holds.
+func (s *Service) follow(ctx context.Context, name string) (*meta.Name, *Map, error) {
+	rec, _, err := meta.Fetch[*meta.Name](ctx, s.meta, meta.NameKey(name))
+	if queue.Is(err, queue.KindNotFound) {
+		return nil, nil, notFound("open topic", name, err)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	m, err := s.loadID(ctx, cmp.Or(rec.Link, name), cmp.Or(rec.Topic, rec.Target))
+	return rec, m, err
+}
+
+// Refresh reads the topic of a map again, whatever has become of its name. Errors as Open.
+func (s *Service) Refresh(ctx context.Context, m *Map) (*Map, error) {
+	now, err := s.Reload(ctx, cmp.Or(m.Via, m.Name))
+	if err == nil && now.ID() != m.ID() || queue.Is(err, queue.KindNotFound) {
+		return s.loadID(ctx, m.Name, m.ID())
+	}
+	return now, err
+}
+
+// own reads a topic for a change that cannot be undone. It refuses a link, which may lead elsewhere when the call is repeated.
+func (s *Service) own(ctx context.Context, op, name string) (*Map, error) {
+	m, err := s.Reload(ctx, name)
+	switch {
+	case err != nil:
+		return nil, err
+	case m.Via != "":
+		return nil, isLink(op, name, m.Name)
+	case m.Name != name:
+		return nil, notFound(op, name, nil) // renamed just now
+	}
+	return m, nil
+}
+
+func isLink(op, name, target string) error {
+	e := queue.Invalid("topic", nil, "is a link to %q; this call takes the topic's own name", target)
+	e.Op, e.Subject = op, name
+	return e
+}
+
+func nameTaken(op string, by *meta.Name) error {
+	what := "a topic"
+	if by.IsLink() {
+		what = fmt.Sprintf("a link to %q", by.Link)
+	}
+	return &queue.Error{
+		Op: op, Subject: by.Name, Kind: queue.KindExists, Code: queue.CodeTopicExists,
+		Message: fmt.Sprintf("the name %q is taken by %s", by.Name, what),
+	}
+}
