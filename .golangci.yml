@@ -251,7 +251,7 @@ linters:
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "a mechanism knows contracts, pkg/batch and the domain; no use case, no driver, no other mechanism"}]
           allow: [*queue, *blob, *meta, *batch]
 
-        # Use cases. Sideways arrows: produce and consume -> topics, delay; delay and scale -> topics;
+        # Use cases. Sideways arrows: produce and consume -> topics, delay; delay, scale and readers -> topics;
         # messageage -> topics, consume; no others.
         topics-and-compact:
           list-mode: lax
@@ -269,7 +269,7 @@ linters:
             - &keylock github.com/spillway-mq/spillway/pkg/keylock
         delay-and-scale:
           list-mode: lax
-          files: ["${config-path}/pkg/delay/**", "${config-path}/pkg/scale/**", "!$test"]
+          files: ["${config-path}/pkg/delay/**", "${config-path}/pkg/scale/**", "${config-path}/pkg/readers/**", "!$test"]
           deny: *use-case
           allow: [&topics github.com/spillway-mq/spillway/pkg/topics, *queue, *blob, *meta, *batch, *segment, *lease, *notify, *keylock]
         produce-and-consume:
@@ -292,6 +292,7 @@ linters:
             - &httpapi github.com/spillway-mq/spillway/pkg/httpapi
             - &produce github.com/spillway-mq/spillway/pkg/produce
             - &scale github.com/spillway-mq/spillway/pkg/scale
+            - &readers github.com/spillway-mq/spillway/pkg/readers
             - &compact github.com/spillway-mq/spillway/pkg/compact
             - *consume
             - *delay
@@ -311,6 +312,7 @@ linters:
           allow:
             - github.com/spillway-mq/spillway/docs
             - &messageage github.com/spillway-mq/spillway/pkg/messageage
+            - *readers
             - *httpapi
             - *produce
             - *scale

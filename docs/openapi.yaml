@@ -160,6 +160,7 @@ paths:
         - $ref: "#/components/parameters/OffsetQuery"
         - $ref: "#/components/parameters/Limit"
         - $ref: "#/components/parameters/Wait"
+        - $ref: "#/components/parameters/TopicIdQuery"
       responses:
         "200":
           description: Records in order; the list may be empty.
@@ -621,6 +622,183 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/SubscriptionStatus" }
         default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/follow:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: follow
+      tags: [read]
+      summary: Find the segments to read, without a group.
+      description: |
+        Nothing is stored. Call it with `start`, read the records of the segments, and whenever some have ended
+        call it with the last `cursor` and those as `finished`. A segment comes only after its predecessors.
+      requestBody:
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/FollowRequest" }
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/FollowAnswer" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/poll:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: pollSegments
+      tags: [read]
+      summary: Wait until one of many segments has more to read.
+      description: |
+        Returns the segments that reach beyond the given offsets or are closed; none if `wait` is over first.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/PollRequest" }
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/PollAnswer" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/readers:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    get:
+      operationId: listReaderGroups
+      tags: [read]
+      summary: List reader groups by name.
+      parameters:
+        - $ref: "#/components/parameters/Limit"
+        - $ref: "#/components/parameters/Cursor"
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/ReaderGroupList" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/readers/{group}:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/GroupPath"
+    get:
+      operationId: getReaderGroup
+      tags: [read]
+      summary: Get the members, checkpoints and lag of a reader group.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/ReaderGroup" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+    delete:
+      operationId: deleteReaderGroup
+      tags: [read]
+      summary: Delete a reader group with its checkpoints and members.
+      responses:
+        "204":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/readers/{group}/join:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/GroupPath"
+    post:
+      operationId: joinReaderGroup
+      tags: [read]
+      summary: Become a member of a reader group, which is created if it is new.
+      description: |
+        Send a heartbeat four times in each lease time from then on. Stop reading while the last call that
+        succeeded began more than three quarters of a lease time ago.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/JoinRequest" }
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Assignment" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/readers/{group}/heartbeat:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/GroupPath"
+    post:
+      operationId: heartbeat
+      tags: [read]
+      summary: Renew leases, hand segments over and take free ones.
+      description: |
+        Release a segment at its end, and any beyond `share`; repeat that while the response has its lease.
+        Positions under leases that have ended are ignored. After `fenced` or `topic_replaced`, forget all
+        offsets and join under a new name.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/HeartbeatRequest" }
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Assignment" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/readers/{group}/checkpoint:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/GroupPath"
+    post:
+      operationId: checkpoint
+      tags: [read]
+      summary: Store positions and renew leases.
+      description: |
+        If the member was removed or one of the leases has ended, the error is `fenced` and nothing is stored. A
+        checkpoint never moves back.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/CheckpointRequest" }
+      responses:
+        "204":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/readers/{group}/leave:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/GroupPath"
+    post:
+      operationId: leaveReaderGroup
+      tags: [read]
+      summary: Store last positions and free all segments of a member.
+      description: |
+        For a member that has left or was removed it does nothing.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/CheckpointRequest" }
+      responses:
+        "204":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /healthz:
     get:
       operationId: health
@@ -693,6 +871,7 @@ components:
   parameters:
     TopicPath: { name: topic, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
     SubscriptionPath: { name: subscription, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
+    GroupPath: { name: group, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
     SegmentPath: { name: segment, in: path, required: true, schema: { $ref: "#/components/schemas/Id" } }
     MessageIdPath: { name: id, in: path, required: true, schema: { $ref: "#/components/schemas/MessageId" } }
     DelayedIdPath: { name: id, in: path, required: true, schema: { $ref: "#/components/schemas/DelayedId" } }
@@ -702,6 +881,7 @@ components:
     Wait: { name: wait, in: query, description: "How long to wait for the first record, in seconds.", schema: { type: number, format: double, minimum: 0, maximum: 20, default: 0 } }
     State: { name: state, in: query, description: Only segments in this state., schema: { type: string, enum: [open, sealed] } }
     TopicQuery: { name: topic, in: query, description: Only events of this topic., schema: { $ref: "#/components/schemas/Name" } }
+    TopicIdQuery: { name: topic_id, in: query, description: "The topic that the offset belongs to; `topic_replaced` if the name means another.", schema: { $ref: "#/components/schemas/Id" } }
     SegmentQuery: { name: segment, in: query, description: Only messages of this segment., schema: { $ref: "#/components/schemas/Id" } }
     OffsetQuery: { name: offset, in: query, description: Offset to start from., schema: { $ref: "#/components/schemas/Offset" } }
     FromQuery: { name: from, in: query, description: Only messages that became visible at this time or later., schema: { $ref: "#/components/schemas/Time" } }
@@ -794,6 +974,7 @@ components:
         - route_not_found # 404: No such path in the API.
         - topic_not_found # 404: The topic does not exist.
         - subscription_not_found # 404: The topic has no such subscription.
+        - group_not_found # 404: The topic has no such reader group.
         - segment_not_found # 404: The topic has no such segment.
         - message_not_found # 404: The message does not exist, or has expired or been truncated.
         - link_not_found # 404: The link does not exist.
@@ -805,6 +986,7 @@ components:
         - subscription_exists # 409: The subscription already exists with a different configuration.
         - exists # 409: It already exists and is not replaced.
         - topic_sealed # 409: The topic accepts no more messages.
+        - topic_replaced # 409: The name means another topic than the one that the reader's offsets belong to.
         - segment_sealed # 409: The segment has been split or merged; its successors take its messages.
         - segment_bounds # 409: The topic would have fewer segments than its minimum or more than its maximum.
         - claim_lost # 409: The claim behind the receipt has ended: the message was claimed again, released or dead-lettered.
@@ -1530,6 +1712,167 @@ components:
         body_base64: { $ref: "#/components/schemas/BodyBase64" }
         headers: { $ref: "#/components/schemas/Headers" }
         delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds from the message's creation, up to the topic's max_delay." }
+    FollowRequest:
+      type: object
+      examples:
+        - {start: latest}
+      additionalProperties: false
+      properties:
+        start: { $ref: "#/components/schemas/Position" }
+        cursor: { type: [string, "null"] }
+        finished: { type: [array, "null"], items: { $ref: "#/components/schemas/Id" } }
+    SegmentGrant:
+      type: object
+      required: [segment, epoch, offset]
+      properties:
+        segment: { $ref: "#/components/schemas/Id" }
+        epoch: { type: integer, format: int64, description: "The lease's; 0 without a group." }
+        offset: { $ref: "#/components/schemas/Offset" }
+        closed: { type: boolean, description: "The segment gets no more messages; read it to its end." }
+    FollowAnswer:
+      type: object
+      examples:
+        - {topic_id: v7f3g8j0g93jjtjb, segments: [{segment: f3mnexn90qbfrxs3, epoch: 0, offset: 17}], cursor: v7f3g8j0g93jjtjb.LQEA, sealed: false}
+      required: [topic_id, segments, cursor, sealed]
+      properties:
+        topic_id: { $ref: "#/components/schemas/Id" }
+        segments: { type: array, items: { $ref: "#/components/schemas/SegmentGrant" }, description: "All that may be read now, with the offsets to begin at." }
+        cursor: { type: string }
+        sealed: { type: boolean, description: "The topic is sealed, and all of it was read." }
+    SegmentOffset:
+      type: object
+      required: [segment, offset]
+      additionalProperties: false
+      properties:
+        segment: { $ref: "#/components/schemas/Id" }
+        offset: { $ref: "#/components/schemas/Offset" }
+    PollRequest:
+      type: object
+      examples:
+        - {topic_id: v7f3g8j0g93jjtjb, segments: [{segment: f3mnexn90qbfrxs3, offset: 17}], wait: 20}
+      required: [topic_id, segments]
+      additionalProperties: false
+      properties:
+        topic_id: { $ref: "#/components/schemas/Id" }
+        segments: { type: array, minItems: 1, maxItems: 10000, items: { $ref: "#/components/schemas/SegmentOffset" } }
+        wait: { type: [number, "null"], format: double, minimum: 0, maximum: 20, description: "0 unless set." }
+    SegmentNews:
+      type: object
+      required: [segment]
+      properties:
+        segment: { $ref: "#/components/schemas/Id" }
+        end: { $ref: "#/components/schemas/Offset" }
+        closed: { type: boolean, description: "The segment gets no more messages; read it to its end." }
+    PollAnswer:
+      type: object
+      examples:
+        - {segments: [{segment: f3mnexn90qbfrxs3, end: 20}]}
+      required: [segments]
+      properties:
+        segments: { type: array, items: { $ref: "#/components/schemas/SegmentNews" } }
+    JoinRequest:
+      type: object
+      examples:
+        - {member: web1-x7k2, start: earliest}
+      required: [member]
+      additionalProperties: false
+      properties:
+        member: { type: string, description: "A name, spelled as a topic's, that no other member has or had; only a retry repeats it." }
+        lease: { type: [number, "null"], format: double, minimum: 1, maximum: 3600, description: "Seconds of silence after which the member is replaced; 10 unless set." }
+        start: { $ref: "#/components/schemas/Position" }
+    Checkpoint:
+      type: object
+      required: [segment, epoch, offset]
+      additionalProperties: false
+      properties:
+        segment: { $ref: "#/components/schemas/Id" }
+        epoch: { type: integer, format: int64, description: "The lease's." }
+        offset: { $ref: "#/components/schemas/Offset" }
+    CheckpointRequest:
+      type: object
+      examples:
+        - {topic_id: v7f3g8j0g93jjtjb, member: web1-x7k2, epoch: 1, positions: [{segment: f3mnexn90qbfrxs3, epoch: 1, offset: 20}]}
+      required: [topic_id, member, epoch]
+      additionalProperties: false
+      properties:
+        topic_id: { $ref: "#/components/schemas/Id" }
+        member: { $ref: "#/components/schemas/Name" }
+        epoch: { type: integer, format: int64, description: "The member's, from the response to join." }
+        positions: { type: [array, "null"], items: { $ref: "#/components/schemas/Checkpoint" } }
+    HeartbeatRequest:
+      type: object
+      examples:
+        - {topic_id: v7f3g8j0g93jjtjb, member: web1-x7k2, epoch: 1, release: [{segment: f3mnexn90qbfrxs3, epoch: 1, offset: 20}]}
+      required: [topic_id, member, epoch]
+      additionalProperties: false
+      properties:
+        topic_id: { $ref: "#/components/schemas/Id" }
+        member: { $ref: "#/components/schemas/Name" }
+        epoch: { type: integer, format: int64, description: "The member's, from the response to join." }
+        positions: { type: [array, "null"], items: { $ref: "#/components/schemas/Checkpoint" } }
+        release: { type: [array, "null"], items: { $ref: "#/components/schemas/Checkpoint" }, description: "Last checkpoints; their leases end." }
+        expired: { type: [object, "null"], additionalProperties: { type: string }, description: "By member, a beat that the caller has seen for that member's whole lease time, by its own monotonic clock. The member is removed if that is still its beat." }
+    GroupMember:
+      type: object
+      required: [member, beat, lease, seen_at, segments]
+      properties:
+        member: { $ref: "#/components/schemas/Name" }
+        beat: { type: string, description: "Changes with each call of the member." }
+        lease: { type: number, format: double }
+        seen_at: { $ref: "#/components/schemas/Time" }
+        segments: { type: integer, format: int64 }
+    Assignment:
+      type: object
+      examples:
+        - {topic_id: v7f3g8j0g93jjtjb, epoch: 1, segments: [{segment: f3mnexn90qbfrxs3, epoch: 1, offset: 17}], share: 1, sealed: false,
+            members: [{member: web1-x7k2, beat: 9f3c51d2a07be648, lease: 10, seen_at: '2026-12-21T12:00:00.000Z', segments: 1}]}
+      required: [topic_id, epoch, segments, share, members, sealed]
+      properties:
+        topic_id: { $ref: "#/components/schemas/Id" }
+        epoch: { type: integer, format: int64, description: "The member's." }
+        segments: { type: array, items: { $ref: "#/components/schemas/SegmentGrant" }, description: "All that the member holds, with their checkpoints." }
+        share: { type: integer, format: int64, description: "How many segments it should hold." }
+        members: { type: array, items: { $ref: "#/components/schemas/GroupMember" } }
+        sealed: { type: boolean, description: "The topic is sealed, and all of it was read." }
+    GroupSegment:
+      type: object
+      required: [segment, offset, end]
+      properties:
+        segment: { $ref: "#/components/schemas/Id" }
+        member: { $ref: "#/components/schemas/Name" }
+        offset: { $ref: "#/components/schemas/Offset" }
+        end: { $ref: "#/components/schemas/Offset" }
+        waiting: { type: boolean, description: "Older segments have to be finished first." }
+    ReaderGroup:
+      type: object
+      examples:
+        - {name: index, topic: orders, created_at: '2026-12-21T12:00:00.000Z', lag: 3, sealed: false,
+            segments: [{segment: f3mnexn90qbfrxs3, member: web1-x7k2, offset: 17, end: 20}],
+            members: [{member: web1-x7k2, beat: 9f3c51d2a07be648, lease: 10, seen_at: '2026-12-21T12:00:00.000Z', segments: 1}]}
+      required: [name, topic, created_at, members, segments, lag, sealed]
+      properties:
+        name: { $ref: "#/components/schemas/Name" }
+        topic: { $ref: "#/components/schemas/Name" }
+        created_at: { $ref: "#/components/schemas/Time" }
+        members: { type: array, items: { $ref: "#/components/schemas/GroupMember" } }
+        segments: { type: array, items: { $ref: "#/components/schemas/GroupSegment" }, description: "Those that are not finished, the oldest first." }
+        lag: { type: integer, format: int64, description: "Messages of these segments after their checkpoints." }
+        partial: { type: boolean, description: "More segments follow." }
+        sealed: { type: boolean, description: "The topic is sealed, and all of it was read." }
+    ReaderGroupEntry:
+      type: object
+      required: [name, created_at]
+      properties:
+        name: { $ref: "#/components/schemas/Name" }
+        created_at: { $ref: "#/components/schemas/Time" }
+    ReaderGroupList:
+      type: object
+      examples:
+        - {groups: [{name: index, created_at: '2026-12-21T12:00:00.000Z'}]}
+      required: [groups]
+      properties:
+        groups: { type: array, items: { $ref: "#/components/schemas/ReaderGroupEntry" } }
+        next_cursor: { type: string }
     Health:
       type: object
       examples:

@@ -19,6 +19,12 @@ func (s *Spillway) GrantConsume(grantee awsiam.IGrantable, topics ...string) {
 		"POST /subscriptions/*/claims", "POST /subscriptions/*/ack", "POST /subscriptions/*/release", "POST /subscriptions/*/extend")
 }
 
+// GrantRead lets grantee read these topics as logs, alone or in any reader group, which it may create but not delete.
+func (s *Spillway) GrantRead(grantee awsiam.IGrantable, topics ...string) {
+	s.grant(grantee, topics, "GET ", "GET /segments/*/records", "POST /follow", "POST /poll", "GET /readers/*",
+		"POST /readers/*/join", "POST /readers/*/heartbeat", "POST /readers/*/checkpoint", "POST /readers/*/leave")
+}
+
 // grant allows calls, METHOD PATH, below topics.
 func (s *Spillway) grant(grantee awsiam.IGrantable, topics []string, calls ...string) {
 	if s.props.JWT != nil {

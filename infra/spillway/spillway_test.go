@@ -337,10 +337,11 @@ func TestGrants(t *testing.T) {
 	}
 	s.GrantProduce(role("Shop"), "orders", "returns")
 	s.GrantConsume(role("Billing"), "orders")
+	s.GrantRead(role("Search"), "orders")
 	tpl := parse(t, app, "A")
 	routes := make(map[string]bool)
 	for _, r := range httpapi.Routes() {
-		path := strings.NewReplacer("{topic}", "orders", "{subscription}", "*").Replace(r.Pattern)
+		path := strings.NewReplacer("{topic}", "orders", "{subscription}", "*", "{group}", "*", "{segment}", "*").Replace(r.Pattern)
 		routes["/$default/"+r.Method+path] = true
 	}
 	const topic = "/v1/topics/orders"
@@ -349,7 +350,11 @@ func TestGrants(t *testing.T) {
 		"POST" + topic + "/subscriptions/*/extend", "POST" + topic + "/subscriptions/*/release",
 	}
 	api := tpl.one(t, "AWS::ApiGatewayV2::Api", "").ID
-	for id, want := range map[string][]string{"Shop": produce, "Billing": consume} {
+	read := []string{
+		"GET" + topic, "GET" + topic + "/readers/*", "GET" + topic + "/segments/*/records", "POST" + topic + "/follow", "POST" + topic + "/poll",
+		"POST" + topic + "/readers/*/checkpoint", "POST" + topic + "/readers/*/heartbeat", "POST" + topic + "/readers/*/join", "POST" + topic + "/readers/*/leave",
+	}
+	for id, want := range map[string][]string{"Shop": produce, "Billing": consume, "Search": read} {
 		var got []string
 		for _, st := range statements(t, tpl, tpl.one(t, "AWS::IAM::Role", id).ID) {
 			if !slices.Equal(st.actions, []string{"execute-api:Invoke"}) {

@@ -29,6 +29,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/notify"
 	"github.com/spillway-mq/spillway/pkg/produce"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/pkg/readers"
 	"github.com/spillway-mq/spillway/pkg/scale"
 	"github.com/spillway-mq/spillway/pkg/segment"
 	"github.com/spillway-mq/spillway/pkg/topics"
@@ -79,6 +80,7 @@ type System struct {
 	Delay   *delay.Service
 	Compact *compact.Service
 	Scale   *scale.Service
+	Readers *readers.Service
 	// MessageAge tells how long the oldest message waits.
 	MessageAge *messageage.Service
 	// Hub wakes the system's long polls; closing it ends them.
@@ -127,6 +129,7 @@ func New(d Deps) *System {
 		Meta: d.Meta, Presigner: d.Presigner, Log: log, Topics: s.Topics, Delay: s.Delay, Hub: s.Hub,
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered, MaxInlineBytes: d.MaxInlineBytes, MaxCursorBytes: d.MaxCursorBytes,
 	})
+	s.Readers = readers.New(readers.Deps{Meta: d.Meta, Topics: s.Topics, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock})
 	s.Compact = compact.New(compact.Deps{
 		Meta: d.Meta, Blob: d.Blob, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
 		Log:     segment.New(segment.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: compactCacheBytes}),
@@ -153,6 +156,7 @@ func (s *System) Handler(around httpapi.Deps) http.Handler {
 	around.Topics, around.Subscriptions = s.Topics, s.Topics
 	around.Produce, around.Consume = s.Produce, s.Consume
 	around.Reading, around.Delayed, around.Scale = s.Consume, s.Delay, s.Scale
+	around.Groups, around.Following = s.Readers, s.Readers
 	around.IDs, around.Clock, around.Logger, around.Spec = s.ids, s.clock, s.logger, docs.OpenAPI
 	return httpapi.New(around)
 }

@@ -251,7 +251,7 @@ func (r *removing) delayed(ctx context.Context) error {
 			}
 		}
 	}
-	for _, pk := range []string{meta.ForwardPK(r.removal.Topic), meta.LoadSamplePK(r.removal.Topic), meta.RetainedPK(r.removal.Topic)} {
+	for _, pk := range []string{meta.ForwardPK(r.removal.Topic), meta.LoadSamplePK(r.removal.Topic), meta.RetainedPK(r.removal.Topic), meta.ReadersPK(r.removal.Topic)} {
 		if err := r.partition(ctx, pk); err != nil {
 			return err
 		}

@@ -323,7 +323,7 @@ func (l *look) part(key meta.Key) {
 	case "c":
 		sub, seg, _ := strings.Cut(id, "/")
 		p.sub, p.seg = queue.SubscriptionID(sub), queue.SegmentID(seg)
-	case "t", "a", "f", "g", "r":
+	case "t", "a", "f", "g", "r", "rg":
 		p.topic = queue.TopicID(id)
 	case "d":
 		name, _, _ := strings.Cut(id, "/")

@@ -87,6 +87,8 @@ type Deps struct {
 	Reading       Reading
 	Delayed       Delayed
 	Scale         Scale
+	Groups        Groups
+	Following     Following
 	IDs           *queue.IDs
 	Clock         queue.Clock
 

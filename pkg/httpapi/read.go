@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"net/http"
 	"strconv"
 	"strings"
@@ -124,8 +125,11 @@ func (s *server) readRecords(c *call) error {
 		return err
 	}
 	req := consume.RecordsRequest{Topic: c.topic, Segment: c.segment, Offset: queue.Offset(offset), Limit: c.limit, Wait: wait}
+	if err := s.sameTopic(c); err != nil {
+		return err
+	}
 	page, err := s.Reading.Records(c.reading(), req)
-	if err != nil {
+	if err := cmp.Or(s.sameTopic(c), err); err != nil {
 		return err
 	}
 	return s.writeRecords(c, &page)

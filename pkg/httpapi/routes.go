@@ -26,6 +26,7 @@ type handlerFunc func(s *server, c *call) error
 const (
 	pathTopic        = "/v1/topics/{topic}"
 	pathSubscription = pathTopic + "/subscriptions/{subscription}"
+	pathGroup        = pathTopic + "/readers/{group}"
 	pathSegment      = pathTopic + "/segments/{segment}"
 	pathMessage      = pathTopic + "/messages/{id}"
 	pathDelayed      = pathTopic + "/delayed/{id}"
@@ -51,7 +52,7 @@ func Routes() []Route {
 		{"PATCH", pathTopic, leaderFunction, nil, body((*server).updateTopic)},
 		{"DELETE", pathTopic, leaderFunction, nil, (*server).deleteTopic},
 		{"GET", pathTopic + "/segments", leaderFunction, append(paged, "state"), (*server).listSegments},
-		{"GET", pathSegment + "/records", consumeFunction, []string{"offset", "limit", "wait"}, (*server).readRecords},
+		{"GET", pathSegment + "/records", consumeFunction, []string{"offset", "limit", "wait", "topic_id"}, (*server).readRecords},
 		{"POST", pathSegment + "/split", leaderFunction, nil, body((*server).splitSegment)},
 		{"POST", pathTopic + "/segments/merge", leaderFunction, nil, body((*server).mergeSegments)},
 		{"GET", "/v1/events", leaderFunction, append(paged, "topic"), (*server).listEvents},
@@ -78,6 +79,16 @@ func Routes() []Route {
 		{"POST", pathSubscription + "/extend", consumeFunction, nil, body((*server).extend)},
 		{"POST", pathSubscription + "/seek", consumeFunction, nil, body((*server).seek)},
 
+		{"POST", pathTopic + "/follow", consumeFunction, nil, body((*server).follow)},
+		{"POST", pathTopic + "/poll", consumeFunction, nil, body((*server).pollSegments)},
+		{"GET", pathTopic + "/readers", consumeFunction, paged, (*server).listGroups},
+		{"GET", pathGroup, consumeFunction, nil, (*server).getGroup},
+		{"DELETE", pathGroup, consumeFunction, nil, (*server).deleteGroup},
+		{"POST", pathGroup + "/join", consumeFunction, nil, body((*server).joinGroup)},
+		{"POST", pathGroup + "/heartbeat", consumeFunction, nil, body((*server).heartbeat)},
+		{"POST", pathGroup + "/checkpoint", consumeFunction, nil, body((*server).checkpoint)},
+		{"POST", pathGroup + "/leave", consumeFunction, nil, body((*server).leaveGroup)},
+
 		{"GET", pathHealth, leaderFunction, anything, (*server).health},
 		{"GET", pathReady, leaderFunction, anything, (*server).ready},
 		{"GET", "/metrics", "", anything, (*server).metrics},
@@ -92,6 +103,7 @@ type call struct {
 	w http.ResponseWriter
 
 	topic, subscription string
+	group               string
 	segment             queue.SegmentID
 	message             queue.MessageID
 	delayed             queue.DelayedID
@@ -138,6 +150,9 @@ func (c *call) parsePath() (err error) {
 	}
 	if c.subscription = c.PathValue("subscription"); c.subscription != "" {
 		return queue.ValidateSubscriptionName("subscription", c.subscription)
+	}
+	if c.group = c.PathValue("group"); c.group != "" {
+		return queue.ValidateSubscriptionName("group", c.group)
 	}
 	if c.segment = queue.SegmentID(c.PathValue("segment")); c.segment != "" && !queue.ValidID(string(c.segment)) {
 		return queue.Invalid("segment", nil, "is not a segment id")

@@ -99,6 +99,14 @@ func golden() map[string]meta.Item {
 			Topic: topID, Due: 1_785_000_900_000, Behind: 3, Marks: map[queue.SegmentID]meta.FilesMark{segID: {Next: 7, Bytes: 300}},
 			Plan: []meta.FilesRange{{Segment: segID, From: 7, To: 9}},
 		}},
+		"reader_group": {Version: 23, Record: &meta.ReaderGroup{
+			Topic: topID, Name: "index", Created: 1_785_000_000_000, Deleted: 1_785_000_900_000, Epoch: 4, After: meta.ArchiveSK(2, segID),
+			Pending: []meta.PendingSegment{{ID: segID, Epoch: 2, Range: queue.SlotRange{Lo: 7, Hi: 900}, Offset: 17}},
+		}},
+		"reader_member": {Version: 24, Record: &meta.ReaderMember{
+			Topic: topID, Group: "index", ID: "a", Epoch: 3, TTL: queue.MinReaderLease, Seen: 1_785_000_000_000,
+			Leases: []meta.SegmentLease{{Segment: segID, Epoch: 4, Offset: 19}},
+		}},
 		"cleaner": {Version: 22, Record: &meta.CleanerCheckpoint{
 			Topic: topID, Due: 1_785_000_900_000, Behind: 3, Marks: map[queue.SegmentID]meta.CleanerMark{segID: {Clean: 1, Upto: queue.MaxOffset, Settled: 1}},
 			Kept: 5, Tombstones: 2, Ended: 1_785_000_000_000, Settled: 1_784_000_000_000,

@@ -43,6 +43,8 @@ const (
 	KindCleaner          Kind = 34
 	KindArchivedSegment  Kind = 40
 	KindArchive          Kind = 41
+	KindReaderGroup      Kind = 45
+	KindReaderMember     Kind = 46
 )
 
 // kindInfo is what a kind is called in errors and metrics, and how a record of it is made.
@@ -90,6 +92,8 @@ var kinds = [...]kindInfo{
 	KindCleaner:          {"cleaner", made[CleanerCheckpoint]},
 	KindArchivedSegment:  {"archived segment", made[ArchivedSegment]},
 	KindArchive:          {"archive", made[Archive]},
+	KindReaderGroup:      {"reader group", made[ReaderGroup]},
+	KindReaderMember:     {"reader member", made[ReaderMember]},
 }
 
 func kindOf(k Kind) kindInfo {

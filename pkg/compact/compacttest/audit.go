@@ -155,6 +155,10 @@ func (a *audit) live(r meta.Record) bool {
 		return a.topics[r.Topic]
 	case *meta.CleanerCheckpoint:
 		return a.topics[r.Topic]
+	case *meta.ReaderGroup:
+		return a.topics[r.Topic]
+	case *meta.ReaderMember:
+		return a.topics[r.Topic]
 	case *meta.RetentionWork:
 		return a.topics[r.Topic]
 	case *meta.Retained:
