@@ -994,6 +994,7 @@ components:
         - sequence_out_of_order # 409: The producer's sequence number is below the last one, and no longer remembered.
         - idempotency_in_progress # 409, retryable: A call with the same Idempotency-Key has not finished yet.
         - fenced # 409: Another owner has taken over; the write had no effect.
+        - offset_mismatch # 409: A segment does not end at the expected offset, or has been split or merged; nothing was appended.
         - conflict # 409, retryable: It was changed by another call at the same time.
         - precondition_failed # 412: The configuration was changed since the version that If-Match names.
         - too_large # 413: The input exceeds a size limit; details name the field and its limit.

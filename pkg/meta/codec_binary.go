@@ -140,6 +140,7 @@ const (
 	headLoad
 	headMoved // a program that does not know it would take a producer's sequence twice, and refuses the head
 	headDropped
+	headGate
 	headKnownFlags = 1<<iota - 1
 )
 
@@ -162,6 +163,9 @@ func (h *Head) code(c *coder) {
 	}
 	if h.Dropped != 0 {
 		flags |= headDropped
+	}
+	if h.Gate != 0 {
+		flags |= headGate
 	}
 	if c.flags(&flags, headKnownFlags); c.reading {
 		h.Sealed, h.Moved = flags&headSealed != 0, flags&headMoved != 0
@@ -191,6 +195,9 @@ func (h *Head) code(c *coder) {
 	}
 	if flags&headDropped != 0 {
 		number(c, &h.Dropped)
+	}
+	if flags&headGate != 0 {
+		number(c, &h.Gate)
 	}
 	list(c, &h.Producers, 5, func(p *Producer) {
 		text(c, &p.ID)

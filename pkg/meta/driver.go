@@ -85,6 +85,10 @@ func CheckOp(op Op) error {
 		}
 	case Append:
 		err = op.validate()
+	case RaiseGate:
+		if op.Gate == 0 {
+			err = queue.Invalid("gate", nil, "is 0")
+		}
 	case Trim:
 		if op.Count < 0 || op.Count > queue.MaxTailRefs {
 			err = queue.Invalid("count", queue.MaxTailRefs, "must be 0 to %d, not %d", queue.MaxTailRefs, op.Count)

@@ -14,6 +14,8 @@ type Head struct {
 	Sealed  bool
 	Epoch   queue.Epoch
 	Range   queue.SlotRange
+	// Gate keeps out appends with a lower one (Topic.Gate). It only grows.
+	Gate uint64
 	// Start is the first readable offset; those below were truncated.
 	Start queue.Offset
 	// Next is the offset that the next message gets.
@@ -67,15 +69,19 @@ func (h *Head) Find(id RefID, first uint32) (queue.Offset, *Ref, bool) {
 }
 
 // Append commits refs to a segment's head, by one atomic conditional write without a read before it. Two appends to one head
-// never conflict. It is refused, in this order, if the head is absent, sealed or of another epoch; its LastAppend is past
-// Deadline (late); its tail no longer reaches back to SeenFrom (unseen) or already has one of Refs (duplicate); the
-// producer's sequence is not new; the head does not know the producer and has moved others (moved); it has too many retry
-// markers (markers); or the tail is full.
+// never conflict. It is refused, in this order, if the head is absent, sealed or of another epoch; its gate is above Gate; its
+// next offset is not Next; its LastAppend is past Deadline (late); its tail no longer reaches back to SeenFrom (unseen) or
+// already has one of Refs (duplicate); the producer's sequence is not new; the head does not know the producer and has moved
+// others (moved); it has too many retry markers (markers); or the tail is full.
 //
 // The result's Item is the head after the append, Offset the base offset of Refs[0].
 type Append struct {
 	Segment queue.SegmentID
 	Epoch   queue.Epoch
+	// Gate is the topic's gate that the writer may pass. It becomes the head's: no former writer appends after a new one.
+	Gate uint64
+	// Next, if set, is the offset that Refs[0] must get.
+	Next *queue.Offset
 	// Refs are up to queue.MaxAppendRefs refs, appended in order. With none the append is a fence: the head
 	// remembers the Producer's sequence for no message, and so refuses every append of it that arrives later.
 	Refs []Ref
@@ -126,6 +132,7 @@ func (a Append) Change(cur *Item) (*Item, Result, error) {
 		return nil, Result{}, refuse(a, cur, reason)
 	}
 	n := *h
+	n.Gate = a.Gate
 	base := h.Next
 	count := CountOf(a.Refs)
 	n.Next += queue.Offset(count)
@@ -173,12 +180,25 @@ func (a Append) overtaken(h *Head) bool {
 	return marked
 }
 
-func (a Append) check(h *Head) Reason {
+// admitted checks what does not depend on earlier appends of the same refs or producer.
+func (a Append) admitted(h *Head) Reason {
 	switch {
 	case h.Sealed:
 		return ReasonSealed
 	case h.Epoch != a.Epoch:
 		return ReasonEpoch
+	case h.Gate > a.Gate:
+		return ReasonGate
+	case a.Next != nil && h.Next != *a.Next:
+		return ReasonNext
+	}
+	return 0
+}
+
+func (a Append) check(h *Head) Reason {
+	switch reason := a.admitted(h); {
+	case reason != 0:
+		return reason
 	case a.Deadline != 0 && h.LastAppend > a.Deadline, a.overtaken(h):
 		return ReasonLate
 	case a.SeenFrom != nil && h.TailFirst > *a.SeenFrom:

@@ -124,7 +124,8 @@ type Page struct {
 // printable characters.
 func After(sk string) string { return sk + "\x01" }
 
-// Op is one atomic change of one record: Put, Delete, Check, Append, Touch, Trim, Truncate, Seal, ClaimUpdate or AckUpdate.
+// Op is one atomic change of one record: Put, Delete, Check, Append, Touch, Trim, Truncate, Seal, RaiseGate, CheckNext,
+// ClaimUpdate or AckUpdate.
 type Op interface {
 	// Target is the record that the op changes.
 	Target() Key
@@ -169,6 +170,7 @@ const (
 	ReasonRetry                       // a retry is gone or has changed
 	ReasonMoved                       // the head may have moved the producer: look for its record
 	ReasonLeaves                      // the cursor's leaves have changed
+	ReasonGate                        // the head's gate is above the append's
 )
 
 var reasonNames = [...]string{
@@ -176,7 +178,7 @@ var reasonNames = [...]string{
 	ReasonEpoch: "epoch", ReasonTailFull: "tail full", ReasonDuplicate: "duplicate", ReasonLate: "late",
 	ReasonSequence: "sequence", ReasonUnseen: "unseen", ReasonMarkers: "markers", ReasonTrim: "trim",
 	ReasonNext: "next", ReasonClaim: "claim", ReasonRetry: "retry", ReasonMoved: "moved",
-	ReasonLeaves: "leaves",
+	ReasonLeaves: "leaves", ReasonGate: "gate",
 }
 
 // String names the reason.
@@ -195,7 +197,7 @@ func (r Reason) kind() queue.Kind {
 		return queue.KindExists
 	case ReasonSealed:
 		return queue.KindSealed
-	case ReasonEpoch:
+	case ReasonEpoch, ReasonGate:
 		return queue.KindFenced
 	default:
 		return queue.KindConflict

@@ -139,6 +139,13 @@ type Topic struct {
 	Config   TopicConfig  `json:"config"`
 	Created  queue.Millis `json:"created"`
 	Modified queue.Millis `json:"modified"`
+	// Fence is the hash of the only token that may produce; empty if none is needed. FenceEpoch counts its changes.
+	Fence      string `json:"fence,omitempty"`
+	FenceEpoch uint64 `json:"fence_epoch,omitempty"`
+	// Pending is the next step of a seal or of a change of the fence; empty if there is none.
+	Pending Step `json:"pending,omitempty"`
+	// DeadLetterDelayed: the topic is sealed, and its delayed messages go to dead-letter topics.
+	DeadLetterDelayed bool `json:"dead_letter_delayed,omitempty"`
 	// DelayedUntil is until when entries may wait in the delayed index of a topic without default delay: those that
 	// were put under an older config, and those of messages with a delay of their own.
 	DelayedUntil queue.Millis `json:"delayed_until,omitempty"`
@@ -159,6 +166,9 @@ func (t *Topic) Changed(now queue.Millis) *Topic {
 
 // Promotes reports whether consumers must look for due messages before they claim.
 func (t *Topic) Promotes(now queue.Millis) bool {
+	if t.State == TopicSealed {
+		return t.Pending != ""
+	}
 	return t.Config.DefaultDelay > 0 || now < t.DelayedUntil
 }
 

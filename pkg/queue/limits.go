@@ -58,6 +58,10 @@ const (
 	// together: a head's record holds 400 KB.
 	MaxCommitRefs     = 32
 	MaxCommitRefBytes = 128 << 10
+	// MaxExpectedOffsets bounds the segments that a conditional produce call names: it is one transaction.
+	MaxExpectedOffsets = 32
+	// MaxFenceTokenBytes bounds the token of a topic's exclusive writer.
+	MaxFenceTokenBytes = 256
 	// MaxAppendRefs bounds the refs of one append, as those that promote delayed messages carry more than a
 	// commit: a tail that is rolled when it should be has room for them.
 	MaxAppendRefs = MaxTailRefs - RollRefs

@@ -12,6 +12,8 @@ import (
 type Commit struct {
 	Segment *meta.Segment
 	Refs    []meta.Ref
+	// Gate is as in meta.Append.
+	Gate uint64
 	// At is the commit time; Deadline is as in meta.Append.
 	At, Deadline queue.Millis
 	// Producer makes the commit idempotent; nil for none.
@@ -59,10 +61,7 @@ const maxTries = 12
 // CodeSequenceOutOfOrder that the producer's sequence is older than its last one; Throttled and Unavailable that nothing was
 // appended; OutcomeUnknown that the refs may have been appended: the same commit with Again finds out.
 func (l *Log) Append(ctx context.Context, c Commit) (Committed, error) {
-	t := &try{log: l, commit: c, op: meta.Append{
-		Segment: c.Segment.ID, Epoch: c.Segment.Epoch, Refs: c.Refs, At: c.At, Deadline: c.Deadline,
-		Producer: c.Producer, Payload: c.Payload, Buckets: c.Buckets,
-	}}
+	t := l.newTry(c)
 	if c.Again {
 		if done, found, err := t.look(ctx, nil); err != nil || found {
 			return done, err
@@ -111,6 +110,13 @@ type try struct {
 	from queue.Offset
 }
 
+func (l *Log) newTry(c Commit) *try {
+	return &try{log: l, commit: c, op: meta.Append{
+		Segment: c.Segment.ID, Epoch: c.Segment.Epoch, Gate: c.Gate, Refs: c.Refs, At: c.At, Deadline: c.Deadline,
+		Producer: c.Producer, Payload: c.Payload, Buckets: c.Buckets,
+	}}
+}
+
 func (t *try) noteThrottled(err error) {
 	if queue.Is(err, queue.KindThrottled) {
 		t.throttled++
@@ -125,13 +131,7 @@ func (t *try) pressed() bool { return t.throttled > 1 }
 func (t *try) once(ctx context.Context) (done Committed, again bool, err error) {
 	res, err := t.log.meta.Apply(ctx, t.op)
 	if err == nil {
-		head, _ := res.Item.Record.(*meta.Head)
-		t.log.cache.noteTail(head)
-		t.log.noteMoved(head)
-		if t.rollIsOurs(head, res.Item.Size) {
-			t.log.rollInBackground(ctx, head)
-		}
-		return Committed{Offset: res.Offset, Count: t.count(), At: t.op.At, Head: head}, false, nil
+		return t.appended(ctx, res), false, nil
 	}
 	if refused, ok := meta.AsRefused(err); ok {
 		return t.refused(ctx, refused)
@@ -154,6 +154,17 @@ func (t *try) once(ctx context.Context) (done Committed, again bool, err error) 
 	default:
 		return Committed{}, false, err
 	}
+}
+
+// appended takes note of a successful attempt.
+func (t *try) appended(ctx context.Context, res meta.Result) Committed {
+	head, _ := res.Item.Record.(*meta.Head)
+	t.log.cache.noteTail(head)
+	t.log.noteMoved(head)
+	if t.rollIsOurs(head, res.Item.Size) {
+		t.log.rollInBackground(ctx, head)
+	}
+	return Committed{Offset: res.Offset, Count: t.count(), At: t.op.At, Head: head}
 }
 
 // resultOf is the caller's error for err. If an earlier request may have taken effect, a later error does not mean that
@@ -255,7 +266,7 @@ func (t *try) refused(ctx context.Context, r *meta.Refused) (done Committed, aga
 		return Committed{}, true, r
 	case meta.ReasonMarkers:
 		return Committed{}, false, t.log.fail(t.commit, queue.KindThrottled, "too many commits to this segment got no answer from the store", r)
-	case meta.ReasonSealed, meta.ReasonEpoch:
+	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonGate:
 		// An earlier request of ours may have succeeded; after this error the caller appends to another segment.
 		if done, found := t.inTail(head); found {
 			return done, false, nil

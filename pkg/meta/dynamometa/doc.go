@@ -19,7 +19,7 @@
 //	Put, Delete             1 request, w; the same if refused
 //	Append                  1 request, w, and a put of the payload before it, if there is one. A second request for a
 //	                        commit from an earlier second than the head's last (lastAppendUnit)
-//	Seal, Touch             1 request, w
+//	Seal, Touch, RaiseGate  1 request, w
 //	Check                   1 read, r; in a transaction 1 item of it
 //	Trim                    1 request, w; a read before, r, unless its caller has seen the head
 //	ClaimUpdate             1 request, w, if it creates the cursor or drops only claims that were never acked in part;

@@ -19,6 +19,7 @@ import (
 const (
 	headEpoch     = "e"
 	headSealed    = "s" // present if sealed
+	headGate      = "g"
 	headLo        = "lo"
 	headHi        = "hi"
 	headStart     = "st"
@@ -70,6 +71,7 @@ func encodeHead(raw attrs, h *meta.Head) {
 	if h.Moved {
 		raw[headMoved] = number(1)
 	}
+	setCounter(raw, headGate, h.Gate)
 	setCounter(raw, headBytes, h.Bytes)
 	setCounter(raw, headDropped, h.Dropped)
 	setCounter(raw, headCommits, h.Load.Commits)
@@ -125,7 +127,7 @@ func decodeProducer(v types.AttributeValue) (p meta.ProducerState, ok bool) {
 func decodeHead(key meta.Key, f *fields) *meta.Head {
 	h := &meta.Head{
 		Segment: queue.SegmentID(strings.TrimPrefix(key.PK, meta.HeadPK(""))),
-		Epoch:   queue.Epoch(f.uint(headEpoch)), Sealed: f.m[headSealed] != nil,
+		Epoch:   queue.Epoch(f.uint(headEpoch)), Sealed: f.m[headSealed] != nil, Gate: f.optUint(headGate),
 		Range: queue.SlotRange{Lo: f.uint32(headLo), Hi: f.uint32(headHi)},
 		Start: f.offset(headStart), Next: f.offset(headNext), TailFirst: f.offset(headTailFirst),
 		Bytes: f.optUint(headBytes), Dropped: f.optUint(headDropped), LastAppend: f.millis(headLast),
@@ -184,6 +186,12 @@ func headPlan(op meta.Op, last *meta.Head) *expr {
 		e.exists()
 		e.where(e.path(headEpoch), " = ", e.val(number(op.Epoch)))
 		e.setTo(e.path(headSealed), number(1))
+	case meta.RaiseGate:
+		e.exists()
+		planGate(e, op.Gate)
+	case meta.CheckNext:
+		e.where("attribute_not_exists(", e.path(headSealed), ")")
+		e.where(e.path(headNext), " = ", e.val(number(op.Next)))
 	case meta.Trim:
 		planTrim(e, op, last)
 	case meta.Truncate:
@@ -205,10 +213,26 @@ func headPlan(op meta.Op, last *meta.Head) *expr {
 	return e
 }
 
+// planGate sets the gate of a head that has no higher one.
+func planGate(e *expr, gate uint64) {
+	path := e.path(headGate)
+	if gate == 0 {
+		e.where("attribute_not_exists(", path, ")")
+		return
+	}
+	v := e.val(number(gate))
+	e.where("(attribute_not_exists(", path, ") OR ", path, " <= ", v, ")")
+	e.set = append(e.set, path+" = "+v)
+}
+
 func planAppend(e *expr, a meta.Append, last *meta.Head) {
 	e.exists()
 	e.where("attribute_not_exists(", e.path(headSealed), ")")
 	e.where(e.path(headEpoch), " = ", e.val(number(a.Epoch)))
+	planGate(e, a.Gate)
+	if a.Next != nil {
+		e.where(e.path(headNext), " = ", e.val(number(*a.Next)))
+	}
 	if a.Deadline != 0 {
 		e.where(e.path(headLast), " <= ", e.val(number(a.Deadline)))
 	}

@@ -14,8 +14,11 @@ import (
 func state(op meta.Op, cur *stored) (*write, error) {
 	w := &write{key: op.Target(), single: meta.Once(op)}
 	switch op := op.(type) {
-	case meta.Append, meta.Seal, meta.Touch, meta.Truncate:
+	case meta.Append, meta.Seal, meta.Touch, meta.Truncate, meta.RaiseGate:
 		w.expr, w.want = headPlan(op, headIn(cur)), types.ReturnValueAllNew
+		return w, nil
+	case meta.CheckNext:
+		w.expr, w.check = headPlan(op, nil), true
 		return w, nil
 	case meta.Trim:
 		last := headIn(cur)
@@ -164,9 +167,9 @@ func payloadWrite(p *meta.Payload) (*write, error) {
 	return w, nil
 }
 
-// check carries out a Check by itself: a read.
-func (s *Store) check(ctx context.Context, op meta.Check) (meta.Result, error) {
-	cur, err := s.get(ctx, op.Name(), op.Key)
+// check carries out a Check or CheckNext by itself: a read.
+func (s *Store) check(ctx context.Context, op meta.Op) (meta.Result, error) {
+	cur, err := s.get(ctx, op.Name(), op.Target())
 	if err != nil {
 		return meta.Result{}, err
 	}

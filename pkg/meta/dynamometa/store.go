@@ -134,7 +134,7 @@ func (s *Store) Apply(ctx context.Context, op meta.Op) (_ meta.Result, err error
 		return meta.Result{}, err
 	}
 	switch op := op.(type) {
-	case meta.Check:
+	case meta.Check, meta.CheckNext:
 		return s.check(ctx, op)
 	case meta.Append:
 		if err := checkAppend(op); err != nil {

@@ -13,7 +13,7 @@ import (
 )
 
 // Transact implements meta.Store: one TransactWriteItems, at twice the write units. The records of a Trim, Touch, Truncate,
-// AckUpdate and ClaimUpdate are read just before it, unless the Trim's caller has seen the head. DynamoDB's answer holds no items, so
+// RaiseGate, AckUpdate and ClaimUpdate are read just before it, unless the Trim's caller has seen the head. DynamoDB's answer holds no items, so
 // the head of each Append and Seal is read after it, and the result's Item may include later appends. The Item of
 // the others is the record as it was read, with the op's change, and may lack concurrent changes; what the op depends on
 // cannot have changed.
@@ -118,7 +118,7 @@ func (t *transaction) once(ctx context.Context) (done bool, err error) {
 // wantsRead reports whether a transaction needs op's record before it.
 func wantsRead(op meta.Op) bool {
 	switch op := op.(type) {
-	case meta.Trim, meta.AckUpdate, meta.Touch, meta.Truncate:
+	case meta.Trim, meta.AckUpdate, meta.Touch, meta.Truncate, meta.RaiseGate:
 		return true
 	case meta.ClaimUpdate:
 		return op.Create == nil
@@ -183,7 +183,7 @@ func (t *transaction) write(i int, op meta.Op) (*write, error) {
 		return nil, err
 	}
 	switch op.(type) {
-	case meta.Trim, meta.Touch, meta.Truncate:
+	case meta.Trim, meta.Touch, meta.Truncate, meta.RaiseGate:
 		raw, err := encodeItem(next)
 		if err != nil {
 			return nil, err

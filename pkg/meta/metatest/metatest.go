@@ -47,6 +47,8 @@ func Run(t *testing.T, h Harness) {
 		{"TrimAsSeen", testTrimAsSeen},
 		{"Truncate", testTruncate},
 		{"MovedProducers", testMovedProducers},
+		{"Gate", testGate},
+		{"Next", testNext},
 		{"CheckAndTouch", testCheckAndTouch},
 		{"Fence", testFence},
 		{"TakeAndSettle", testTakeAndSettle},

@@ -1,0 +1,106 @@
+package meta
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Step is a step of a seal or of a change of the fence (docs/decisions/0038). Each may be done any number of times, by anybody.
+type Step string
+
+// The steps. A fence takes StepGate or StepBar. A seal takes StepClose, after StepBar and StepDrain if the topic ever delayed.
+const (
+	// StepGate raises the gates of all heads to the topic's.
+	StepGate Step = "gate"
+	// StepBar does so, too, and waits until no producer puts delayed entries by an older map.
+	StepBar Step = "bar"
+	// StepDrain lasts while delayed messages wait.
+	StepDrain Step = "drain"
+	// StepClose seals all heads.
+	StepClose Step = "close"
+)
+
+// Gate is the gate of the topic's heads once nothing is pending. Producers append with FenceEpoch, so only promotion passes the
+// gate of a sealed topic.
+func (t *Topic) Gate() uint64 {
+	if t.State == TopicSealed {
+		return t.FenceEpoch + 1
+	}
+	return t.FenceEpoch
+}
+
+// Fenced reports whether the topic has an exclusive writer.
+func (t *Topic) Fenced() bool { return t.Fence != "" }
+
+// Barred reports whether the topic refuses what comes without a token: that includes delayed messages and dead letters.
+func (t *Topic) Barred() bool { return t.State != TopicOpen || t.Fenced() }
+
+// Closed reports whether the topic is sealed and promotes nothing any more.
+func (t *Topic) Closed() bool {
+	return t.State == TopicSealed && (t.Pending == "" || t.Pending == StepClose)
+}
+
+// FenceOf is Fence for a token. The topic's id goes into it, so that equal tokens of two topics cannot be recognised.
+func (t *Topic) FenceOf(token string) string {
+	if token == "" {
+		return ""
+	}
+	sum := sha256.Sum256([]byte(string(t.ID) + "\x00" + token))
+	return hex.EncodeToString(sum[:])
+}
+
+// RaiseGate raises a head's gate to Gate, which is not 0. Refused if the head is absent. It does not change one whose gate is as
+// high.
+type RaiseGate struct {
+	Segment queue.SegmentID
+	Gate    uint64
+}
+
+// Target implements Op.
+func (g RaiseGate) Target() Key { return HeadKey(g.Segment) }
+
+// Name implements Op.
+func (g RaiseGate) Name() string { return "raise gate" }
+
+// Change implements Op.
+func (g RaiseGate) Change(cur *Item) (*Item, Result, error) {
+	h, err := headOf(g, cur)
+	if err != nil {
+		return nil, Result{}, err
+	}
+	if h.Gate >= g.Gate {
+		return cur, Result{Item: *cur}, nil
+	}
+	n := *h
+	n.Gate = g.Gate
+	next := &Item{Record: &n, Version: cur.Version}
+	return next, Result{Item: *next}, nil
+}
+
+// CheckNext is a condition on a head, for transactions. Refused if the head is absent or sealed, or its next offset is
+// another. Its result is empty.
+type CheckNext struct {
+	Segment queue.SegmentID
+	Next    queue.Offset
+}
+
+// Target implements Op.
+func (c CheckNext) Target() Key { return HeadKey(c.Segment) }
+
+// Name implements Op.
+func (c CheckNext) Name() string { return "check next" }
+
+// Change implements Op.
+func (c CheckNext) Change(cur *Item) (*Item, Result, error) {
+	switch h, err := headOf(c, cur); {
+	case err != nil:
+		return nil, Result{}, err
+	case h.Sealed:
+		return nil, Result{}, refuse(c, cur, ReasonSealed)
+	case h.Next != c.Next:
+		return nil, Result{}, refuse(c, cur, ReasonNext)
+	}
+	return cur, Result{}, nil
+}
