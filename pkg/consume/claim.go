@@ -119,9 +119,10 @@ func (s *Service) Claim(ctx context.Context, req ClaimRequest) (Claimed, error) 
 				continue
 			}
 		}
-		if err != nil && !isTooMany(err) || len(out) > 0 || p.over() {
+		end := err == nil && len(out) == 0 && s.atEnd(&c)
+		if err != nil && !isTooMany(err) || len(out) > 0 || end || p.over() {
 			leave()
-			return Claimed{Deliveries: out, Acked: acked}, err
+			return Claimed{Deliveries: out, Acked: acked, End: end}, err
 		}
 		asked.waited = c.sub.ID
 		woken, awake := s.watch.begin(c.sub.ID, err != nil)
@@ -446,7 +447,7 @@ func (s *Service) claimRecord(ctx context.Context, c *call, one *candidate) (*me
 func (c *call) learn(p *plan) {
 	c.wakeAt(p.next)
 	c.full = c.full || p.full
-	if h := p.view.head; h != nil && h.Sealed && p.seg.Sealed == 0 {
+	if h := p.view.head; h != nil && h.Sealed && p.seg.Sealed == 0 && !isSealed(c.m) {
 		c.stale = true
 	}
 	if drained(p.view.head, p.cur) {

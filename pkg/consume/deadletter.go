@@ -20,16 +20,16 @@ import (
 const (
 	// HeaderReason is what the consumer gave as reason when it released the message the last
 	// time, or one of the Reason constants.
-	HeaderReason = "spillway-dead-letter-reason"
+	HeaderReason = queue.HeaderDeadReason
 	// HeaderSourceTopic and HeaderSourceID are the topic that the message was in, and its id there.
-	HeaderSourceTopic = "spillway-dead-letter-source-topic"
-	HeaderSourceID    = "spillway-dead-letter-source-id"
+	HeaderSourceTopic = queue.HeaderDeadSourceTopic
+	HeaderSourceID    = queue.HeaderDeadSourceID
 	// HeaderSubscription is the subscription that failed on it, HeaderAttempts how often it was
 	// delivered there.
-	HeaderSubscription = "spillway-dead-letter-subscription"
-	HeaderAttempts     = "spillway-dead-letter-attempts"
+	HeaderSubscription = queue.HeaderDeadSubscription
+	HeaderAttempts     = queue.HeaderDeadAttempts
 	// HeaderMoved is when it was moved, in queue.TimeLayout.
-	HeaderMoved = "spillway-dead-letter-moved-at"
+	HeaderMoved = queue.HeaderDeadMoved
 )
 
 // The reasons of dead letters for which the consumer gave none.
@@ -292,8 +292,8 @@ func deadTopic(m *topics.Map, err error) (*topics.Map, error) {
 	if err != nil {
 		return nil, err
 	}
-	if m.Topic.State != meta.TopicOpen || len(m.Open) == 0 {
-		return nil, &queue.Error{Op: "move dead letter", Subject: m.Name, Kind: queue.KindSealed, Message: "the dead-letter topic is sealed"}
+	if m.Topic.Barred() || len(m.Open) == 0 {
+		return nil, &queue.Error{Op: "move dead letter", Subject: m.Name, Kind: queue.KindSealed, Message: "the dead-letter topic is sealed or fenced"}
 	}
 	return m, nil
 }
@@ -308,7 +308,7 @@ func (s *Service) readdress(ctx context.Context, sub *meta.Subscription, dead *t
 			}
 		}
 		return dead, at, nil
-	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonAbsent:
+	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonGate, meta.ReasonAbsent:
 		next, err := deadTopic(s.Topics.Refresh(ctx, dead))
 		if queue.Is(err, queue.KindNotFound) { // another may have its name
 			next, err = deadTopic(s.Topics.DeadLetterTopic(ctx, sub))
@@ -349,7 +349,7 @@ func (s *Service) address(ctx context.Context, from source, letters []letter, de
 		if !ok {
 			j = len(appends)
 			index[seg.ID] = j
-			appends = append(appends, meta.Append{Segment: seg.ID, Epoch: seg.Epoch, At: at})
+			appends = append(appends, meta.Append{Segment: seg.ID, Epoch: seg.Epoch, Gate: dead.Topic.FenceEpoch, At: at})
 		}
 		a, _ := appends[j].(meta.Append)
 		a.Refs = append(a.Refs, refs[i])

@@ -292,7 +292,7 @@ func (s *Service) readRecords(ctx context.Context, m *topics.Map, req *RecordsRe
 
 // successors are those of a sealed segment. A map that does not know of the sealing is old.
 func (s *Service) successors(ctx context.Context, m *topics.Map, seg *meta.Segment) ([]queue.SegmentID, error) {
-	if seg.Sealed != 0 {
+	if seg.Sealed != 0 || isSealed(m) {
 		return seg.Successors, nil
 	}
 	m, err := s.Topics.Refresh(ctx, m)

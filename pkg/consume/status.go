@@ -51,6 +51,7 @@ func (s *Service) Status(ctx context.Context, topic, subscription string) (Statu
 			out.OldestAge, out.HasOldest = max(out.OldestAge, now.Sub(p.oldest)), true
 		}
 	}
+	out.End = out.atEnd(m)
 	if truncated {
 		kept, err := s.Topics.Retained(ctx, m)
 		if err != nil {
@@ -78,6 +79,7 @@ func (s *Service) segmentStatus(ctx context.Context, m *topics.Map, sub *meta.Su
 		cur = newCursor(sub, seg, v.head)
 	}
 	st := SegmentStatus{Segment: seg.ID, Committed: cur.Committed, Next: cur.Next, End: v.head.Next, truncated: v.head.Start > 0}
+	st.closed = v.head.Sealed
 	st.Ready = uint64(v.ahead(max(cur.Next, v.start))) // #nosec G115 -- a count
 	st.count(sub, from(v.start, cur), now)
 	first := true

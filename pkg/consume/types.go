@@ -35,6 +35,8 @@ type Claimed struct {
 	Deliveries []Delivery
 	// Acked has an error, or nil, for each receipt of the request's Ack, as Service.Ack returns them.
 	Acked []error
+	// End: the topic is sealed and the subscription has finished all of its messages. Only a seek changes that.
+	End bool
 }
 
 // Delivery is a run of consecutive messages of one segment, under one claim, whose bytes lie in one
@@ -137,6 +139,8 @@ type Status struct {
 	// Dropped is how many messages the topic's retention dropped before the subscription had finished them.
 	Dropped  uint64
 	Segments []SegmentStatus
+	// End is as in Claimed.
+	End bool
 }
 
 // SegmentStatus is a subscription's state in one segment.
@@ -148,5 +152,6 @@ type SegmentStatus struct {
 	Ready, InFlight, Delayed uint64
 
 	truncated  bool // retention has dropped messages
+	closed     bool // the head is sealed
 	unreadable uint64
 }

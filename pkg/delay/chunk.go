@@ -43,6 +43,8 @@ type chunk struct {
 	// dropped are those that have expired instead.
 	dropped []meta.Run
 
+	// gate is what the appends pass.
+	gate    uint64
 	appends map[queue.SegmentID]*draft
 	order   []*draft
 }
@@ -62,7 +64,7 @@ type run struct {
 // plan makes a chunk of as many due entries as fit, at least a part of the first. Entries that fit no
 // chunk as a whole, because they span more segments than a transaction may touch, go in parts.
 func (p *promotion) plan(due []*waiting) *chunk {
-	c := &chunk{appends: make(map[queue.SegmentID]*draft)}
+	c := &chunk{gate: p.m.Topic.Gate(), appends: make(map[queue.SegmentID]*draft)}
 	for _, w := range due {
 		runs := runsOf(w.entry, p.m)
 		expired := []run(nil)
@@ -137,10 +139,11 @@ func (c *chunk) fitting(e *meta.Delayed, runs []run, marks int) int {
 	return len(runs)
 }
 
-func (c *chunk) add(e *meta.Delayed, r run, now queue.Millis) {
+// add appends a run, and gives its ref, which may be changed until the next one is added.
+func (c *chunk) add(e *meta.Delayed, r run, now queue.Millis) *meta.Ref {
 	d := c.appends[r.segment.ID]
 	if d == nil {
-		d = &draft{op: meta.Append{Segment: r.segment.ID, Epoch: r.segment.Epoch, At: now}}
+		d = &draft{op: meta.Append{Segment: r.segment.ID, Epoch: r.segment.Epoch, Gate: c.gate, At: now}}
 		c.appends[r.segment.ID] = d
 		c.order = append(c.order, d)
 	}
@@ -150,6 +153,7 @@ func (c *chunk) add(e *meta.Delayed, r run, now queue.Millis) {
 		d.op.Buckets[r.segment.Range.LoadBucket(slot)]++
 	}
 	c.messages += r.count
+	return &d.op.Refs[len(d.op.Refs)-1]
 }
 
 // finish takes an entry out of the index.

@@ -19,6 +19,7 @@
 //     Topic.DelayedUntil says until when entries may wait.
 //   - An edit must not delete records: on AWS the function produce makes it, which has no permission to. So an
 //     entry may be left without messages; it is skipped, and deleted when it is due.
+//   - The heads of a sealed topic stay open, for promotion alone, until nothing waits (seal.go).
 //   - A Schedule knows only of writes that go through its Observe. In a fleet that is one process's, so reviews
 //     find the others.
 //

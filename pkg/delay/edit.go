@@ -181,6 +181,7 @@ func (s *Service) Cancel(ctx context.Context, topic string, id queue.DelayedID) 
 		}
 		_, err = s.Meta.Transact(ctx, ops)
 		if err == nil {
+			_ = s.closeIfDone(ctx, m) // else the next claim or the backstop does
 			return nil
 		}
 		if !again(err) && !queue.Is(err, queue.KindOutcomeUnknown) {

@@ -27,6 +27,9 @@ func (s *Service) Promote(ctx context.Context, m *topics.Map, now queue.Millis, 
 		return 0, 0, nil
 	}
 	promoted, next, err = s.together(ctx, m, now, slice{messages: want})
+	if err == nil && next == 0 {
+		err = s.closeIfDone(ctx, m)
+	}
 	if isDue(next, now) {
 		select {
 		case s.left <- m:
@@ -62,6 +65,9 @@ var errAgain = errors.New("read the index again")
 func (p *promotion) run(ctx context.Context) error {
 	from, looks, again := "", 0, 0
 	for {
+		if p.m.Topic.Closed() { // what is still there came too late, and was not acknowledged
+			return nil
+		}
 		l, err := p.look(ctx, from, from == "" && !p.slice.full)
 		if err != nil {
 			return err
@@ -259,12 +265,14 @@ func (p *promotion) refused(ctx context.Context, c *chunk, due []*waiting, r *me
 			}
 		}
 		return due, nil
-	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonAbsent:
+	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonGate, meta.ReasonAbsent:
 		m, err := p.service.Topics.Refresh(ctx, p.m)
 		if err != nil {
 			return nil, err
 		}
-		p.m = m
+		if p.m = m; m.Topic.Closed() {
+			return nil, errAgain
+		}
 		return due, nil
 	default:
 		return nil, r

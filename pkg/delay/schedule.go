@@ -75,6 +75,10 @@ func (a *Schedule) hear(op meta.Op) {
 	switch r := put.Record.(type) {
 	case *meta.Delayed:
 		a.note(r.Topic, r.Visible)
+	case *meta.Topic:
+		if r.Pending != "" {
+			a.note(r.ID, r.Modified.Add(settleAfter))
+		}
 	case *meta.Name:
 		if !r.IsLink() {
 			a.name(r.Topic, r.Name)

@@ -65,7 +65,7 @@ func New(d Deps) *Service {
 }
 
 // PromoteAll is the backstop, for a ticker or schedule: it promotes what is due in every topic that
-// ever was delayed, and removes tombstones that nobody needs any more. It goes on after a topic that
+// ever was delayed, removes tombstones that nobody needs any more, and continues seals and fences. It goes on after a topic that
 // fails; the errors are joined. Then it goes round again if more is due. next is the visible time of the first message that still waits
 // anywhere, 0 if none does.
 func (s *Service) PromoteAll(ctx context.Context) (promoted int, next queue.Millis, err error) {
@@ -152,21 +152,25 @@ func (s *Service) finish(ctx context.Context, m *topics.Map, one slice) (promote
 	}
 }
 
-// backstop promotes one topic; one that is gone, or whose name another has now, has nothing to promote.
-func (s *Service) backstop(ctx context.Context, id queue.TopicID, name string) (int, queue.Millis, error) {
+// backstop promotes one topic, and continues its seal or fence. name is one that it had.
+func (s *Service) backstop(ctx context.Context, id queue.TopicID, name string) (n int, next queue.Millis, _ error) {
 	m, err := s.Topics.Open(ctx, name)
-	if err == nil && m.ID() != id {
-		m, err = s.Topics.Reload(ctx, name)
+	if err == nil && m.ID() != id || queue.Is(err, queue.KindNotFound) {
+		m, err = s.Topics.OpenID(ctx, name, id)
 	}
 	if queue.Is(err, queue.KindNotFound) {
 		return 0, 0, nil // deleted since it was listed
 	}
-	if err != nil || m.ID() != id || !m.Topic.EverDelayed() {
+	if err != nil {
 		return 0, 0, err
 	}
-	now := s.Clock.Millis()
-	n, next, err := s.finish(ctx, m, slice{})
-	return n, next, errors.Join(err, s.sweep(ctx, m.ID(), now))
+	if m.Topic.EverDelayed() && !m.Topic.Closed() {
+		now := s.Clock.Millis()
+		n, next, err = s.finish(ctx, m, slice{})
+		err = errors.Join(err, s.sweep(ctx, m.ID(), now))
+	}
+	again, failed := s.takeOver(ctx, m)
+	return n, earlier(next, again), errors.Join(err, failed)
 }
 
 // sweep removes tombstones whose home's visible time has passed: from then on the id itself tells that

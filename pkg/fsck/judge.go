@@ -67,7 +67,7 @@ func (l *look) judgeTopic(id queue.TopicID, t *topic) {
 	case t.name == "":
 		f.Kind, f.Text, f.Effect = Missing, "the topic's name is gone", "the topic cannot be used, and its messages will be removed"
 		f.Remedy, f.fix = "--repair names it "+lostName(id), l.rename(id)
-	case t.State == meta.TopicOpen && !tiles(t.open, queue.Ring()):
+	case !tiles(t.open, queue.Ring()):
 		f.Kind, f.Text = Inconsistent, "its open segments do not cover all slots exactly once"
 		f.Effect, f.Remedy = "messages with some keys cannot be sent, or lose their order", fault
 	case t.archive != t.archived:
@@ -125,7 +125,7 @@ func (l *look) judgeSegment(id queue.SegmentID, s *segmentFacts) {
 	switch {
 	case s.slots != s.desc.Range:
 		say(Inconsistent, "topic and segment disagree about its slots", "messages with some keys may lose their order", fault)
-	case s.sealed != (s.desc.Sealed != 0):
+	case s.sealed != (s.desc.Sealed != 0) && (!s.sealed || l.topic(s.topic).State != meta.TopicSealed):
 		say(Inconsistent, "topic and segment disagree about whether it is sealed", "messages may be refused, or lose their order", fault)
 	case s.desc.Sealed != 0 && len(s.desc.Successors) > 0 && !l.covered(s):
 		say(Inconsistent, "the segments after it do not take all of its slots", "consumers may miss messages that came later", fault)

@@ -158,8 +158,19 @@ func (c *call) shares(parts []part) []share {
 // commit appends parts to their segments, several at once. What meets a changed segment map is routed
 // anew. Failures go into the results of the messages that they concern.
 func (c *call) commit(ctx context.Context, parts []part) {
+	if c.conditional() {
+		if err := c.commitIf(ctx, parts); err != nil {
+			c.refuse(parts, err)
+		}
+		return
+	}
 	for range maxRoutes {
-		moved := c.joined(c.commitShares(ctx, c.shares(c.withoutEarlier(ctx, parts))))
+		rest := c.withoutEarlier(ctx, parts)
+		if err := c.barred(); err != nil {
+			c.refuse(rest, err)
+			return
+		}
+		moved := c.joined(c.commitShares(ctx, c.shares(rest)))
 		if len(moved) == 0 {
 			return
 		}
@@ -178,15 +189,16 @@ func (c *call) commit(ctx context.Context, parts []part) {
 		}
 		parts = moved
 	}
-	c.refuse(parts, &queue.Error{Op: "produce", Subject: c.topic.Name, Kind: queue.KindThrottled, Message: "the topic's segments change faster than the call can follow"})
+	c.refuse(parts, outpaced(c.topic.Name))
+}
+
+func outpaced(topic string) error {
+	return &queue.Error{Op: "produce", Subject: topic, Kind: queue.KindThrottled, Message: "the topic's segments change faster than the call can follow"}
 }
 
 // reroute reads the segment map anew.
 func (c *call) reroute(ctx context.Context) error {
 	m, err := c.Topics.Refresh(ctx, c.topic)
-	if err == nil && m.Topic.State != meta.TopicOpen {
-		err = &queue.Error{Op: "produce", Subject: c.topic.Name, Kind: queue.KindSealed, Code: queue.CodeTopicSealed}
-	}
 	if err != nil {
 		return err
 	}
@@ -269,10 +281,11 @@ func inOrder(shares []share) [][]share {
 	return out
 }
 
-func (c *call) commitShare(ctx context.Context, sh share) (moved []part) {
+// commitOf makes the commit of a share, and counts its messages.
+func (c *call) commitOf(sh share) (segment.Commit, int) {
 	commit := segment.Commit{
 		Segment: sh.segment, At: c.created, Deadline: c.deadline, Payload: c.payload, Again: c.again,
-		Producer: c.sequence(sh.number, c.delayed),
+		Producer: c.sequence(sh.number, c.delayed), Gate: c.topic.Topic.FenceEpoch,
 	}
 	want := 0
 	for _, p := range sh.parts {
@@ -284,6 +297,11 @@ func (c *call) commitShare(ctx context.Context, sh share) (moved []part) {
 			commit.Buckets[sh.segment.Range.LoadBucket(rec.slot)]++
 		}
 	}
+	return commit, want
+}
+
+func (c *call) commitShare(ctx context.Context, sh share) (moved []part) {
+	commit, want := c.commitOf(sh)
 	done, err := c.Log.Append(ctx, commit)
 	if done.Head != nil || done.Pressed {
 		c.Topics.Observe(ctx, c.topic, done.Head, done.Offset, done.Pressed)
@@ -314,6 +332,12 @@ func (c *call) commitShare(ctx context.Context, sh share) (moved []part) {
 		c.refuse(sh.parts, err)
 		return nil
 	}
+	c.stored(sh, done)
+	return nil
+}
+
+// stored notes where the messages of a share are.
+func (c *call) stored(sh share, done segment.Committed) {
 	off := done.Offset
 	for _, p := range sh.parts {
 		for _, rec := range p.records() {
@@ -323,7 +347,6 @@ func (c *call) commitShare(ctx context.Context, sh share) (moved []part) {
 			off++
 		}
 	}
-	return nil
 }
 
 // sequence is the producer's for the n-th share of one segment; shares have names of their own, as a

@@ -26,15 +26,25 @@ func (c *call) putDelayed(ctx context.Context, parts []part) error {
 		last = max(last, p.records()[0].visible)
 	}
 	if err := c.Topics.ExpectDelayed(ctx, c.topic, last); err != nil {
+		if !queue.Is(err, queue.KindConflict) || c.reroute(ctx) != nil || c.barred() == nil {
+			return err
+		}
+	}
+	if err := c.stillOpen(ctx); err != nil && (c.guard == nil || c.barred() == nil) {
 		return err
 	}
 	if c.guard != nil {
 		return c.guard.putEntries(ctx, c, parts)
 	}
 	for i := 0; i < len(parts); i += maxEntriesPerWrite {
+		var entries []meta.Op
 		err := c.spread(ctx, func() error {
-			return c.putEntries(ctx, c.entries(parts, i, min(i+maxEntriesPerWrite, len(parts))))
+			entries = c.entries(parts, i, min(i+maxEntriesPerWrite, len(parts)))
+			return c.putEntries(ctx, entries)
 		})
+		if err == nil {
+			err = c.confirm(ctx, entries, i == 0)
+		}
 		if err != nil {
 			return err
 		}
@@ -48,7 +58,7 @@ func (c *call) spread(ctx context.Context, put func() error) error {
 	if !queue.Is(err, queue.KindThrottled) {
 		return err
 	}
-	if more, werr := c.Topics.WidenDelayed(ctx, c.topic); werr != nil || !more || c.reroute(ctx) != nil {
+	if more, werr := c.Topics.WidenDelayed(ctx, c.topic); werr != nil || !more || c.reroute(ctx) != nil || c.barred() != nil {
 		return err
 	}
 	return put()
@@ -121,8 +131,11 @@ type progress struct {
 func (g *guarded) putEntries(ctx context.Context, c *call, parts []part) error {
 	p := progress{Of: len(parts), Digest: c.digest(parts)}
 	if note := g.attempt.Delayed; len(note) > 0 && !p.goOn(note, parts) {
-		c.refuse(parts, usedBefore(c.topic.Name))
+		c.refuse(parts, c.orBarred(usedBefore(c.topic.Name)))
 		return nil
+	}
+	if c.barred() != nil {
+		return c.recallEntries(ctx, parts, p.Put)
 	}
 	c.entries(parts, 0, p.Put) // for the ids
 	for p.Put < p.Of {
@@ -137,7 +150,14 @@ func (g *guarded) putEntries(ctx context.Context, c *call, parts []part) error {
 		if g.producer != "" {
 			next.Expires = c.created.Add(queue.ProducerWindow)
 		}
-		err = c.spread(ctx, func() error { return g.write(ctx, c, &next, c.entries(parts, from, p.Put)) })
+		var entries []meta.Op
+		err = c.spread(ctx, func() error {
+			entries = c.entries(parts, from, p.Put)
+			return g.write(ctx, c, &next, entries)
+		})
+		if err == nil {
+			err = c.confirm(ctx, entries, from == 0)
+		}
 		if r, refused := meta.AsRefused(err); refused {
 			err = underWay(c.topic.Name, r)
 		}

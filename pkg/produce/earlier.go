@@ -60,13 +60,16 @@ func (c *call) withoutEarlier(ctx context.Context, parts []part) (rest []part) {
 	}
 	for _, sh := range c.shares(parts) {
 		older, err := c.ancestors(ctx, sh.segment, horizon)
+		if err == nil && !c.appends() { // so the head will not tell
+			older = append(older, sh.segment)
+		}
 		for _, old := range older {
 			if sh.parts, err = c.lookIn(ctx, old, sh.parts); err != nil || len(sh.parts) == 0 {
 				break
 			}
 		}
 		if err != nil {
-			c.refuse(sh.parts, err)
+			c.refuse(sh.parts, c.orBarred(err))
 			continue
 		}
 		rest = append(rest, sh.parts...)

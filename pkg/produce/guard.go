@@ -210,7 +210,7 @@ func (c *call) finish(ctx context.Context, answer Answer) {
 		return
 	}
 	for _, run := range answer.Runs {
-		if queue.Retryable(run.Err) {
+		if queue.Retryable(run.Err) || queue.Is(run.Err, queue.KindFenced) {
 			c.abandon(ctx)
 			return
 		}

@@ -16,12 +16,16 @@ import (
 type Topics interface {
 	// Open gives a cached map of the topic; no store call where the cache has it.
 	Open(ctx context.Context, name string) (*topics.Map, error)
-	// Reload reads the map anew.
+	// Reload is Open without the cache.
+	Reload(ctx context.Context, name string) (*topics.Map, error)
+	// Refresh reads the topic of a map anew.
 	Refresh(ctx context.Context, m *topics.Map) (*topics.Map, error)
 	// Observe looks at a head that a commit left.
 	Observe(ctx context.Context, m *topics.Map, head *meta.Head, first queue.Offset, pressed bool)
 	// ExpectDelayed makes claims look for delayed messages until a time.
 	ExpectDelayed(ctx context.Context, m *topics.Map, until queue.Millis) error
+	// HoldDelayed makes sure that the entries of the delayed index will be promoted, unless a seal has closed the topic.
+	HoldDelayed(ctx context.Context, m *topics.Map) (held bool, err error)
 	// WidenDelayed doubles the shards of the delayed index; not more if there may be no more.
 	WidenDelayed(ctx context.Context, m *topics.Map) (more bool, err error)
 }
@@ -55,13 +59,13 @@ func (s *Service) Produce(ctx context.Context, req Request) (Answer, error) {
 	if err := checkCount("messages", len(req.Messages), queue.MaxBatchRecords); err != nil {
 		return Answer{}, err
 	}
-	return s.take(ctx, req.Topic, req.Guard, func(c *call) error { return c.planMessages(req) })
+	return s.take(ctx, order{req.Topic, req.Guard, req.Fence, req.ExpectedOffset}, func(c *call) error { return c.planMessages(req) })
 }
 
 // ProduceBatch takes one encoded batch, as it is. Positions in the answer are the batch's. Errors are
 // as for Produce; a batch that does not decode is KindInvalid with CodeInvalidArgument.
 func (s *Service) ProduceBatch(ctx context.Context, req BatchRequest) (Answer, error) {
-	return s.take(ctx, req.Topic, req.Guard, func(c *call) error { return c.planBatch(req.Data) })
+	return s.take(ctx, order{req.Topic, req.Guard, req.Fence, req.ExpectedOffset}, func(c *call) error { return c.planBatch(req.Data) })
 }
 
 // References takes uploaded objects. It checks that each is there, and its size, checksum and (for a
@@ -71,7 +75,7 @@ func (s *Service) References(ctx context.Context, req ReferencesRequest) (Answer
 	if err := checkCount("references", len(req.References), queue.MaxReferences); err != nil {
 		return Answer{}, err
 	}
-	return s.take(ctx, req.Topic, req.Guard, func(c *call) error { return c.planReferences(ctx, req) })
+	return s.take(ctx, order{req.Topic, req.Guard, req.Fence, req.ExpectedOffset}, func(c *call) error { return c.planReferences(ctx, req) })
 }
 
 func checkCount(field string, n, limit int) error {
@@ -87,6 +91,9 @@ func checkCount(field string, n, limit int) error {
 // call is one produce call under way.
 type call struct {
 	*Service
+	order
+	// named are the segments of order.expected, by id.
+	named []*meta.Segment
 	topic *topics.Map
 	guard *guarded
 	// nonce identifies the call: refs, entries and the slot of keyless messages derive from it.
@@ -112,21 +119,17 @@ type call struct {
 	results []result
 }
 
-// take carries a call out: guard, plan, store, commit, answer.
-func (s *Service) take(ctx context.Context, topic string, g Guard, plan func(*call) error) (Answer, error) {
-	m, err := s.Topics.Open(ctx, topic)
-	if err != nil {
-		return Answer{}, err
-	}
-	if m.Topic.State != meta.TopicOpen {
-		return Answer{}, &queue.Error{Op: "produce", Subject: topic, Kind: queue.KindSealed, Code: queue.CodeTopicSealed}
-	}
+// takeAt carries a call out on one topic: guard, plan, store, commit, answer.
+func (s *Service) takeAt(ctx context.Context, m *topics.Map, o order, plan func(*call) error) (Answer, error) {
 	began := s.Clock.Millis()
-	c := &call{Service: s, topic: m, nonce: s.IDs.Nonce(), created: began, times: m.Topic.Config.Times()}
-	if err := validateGuard(g); err != nil {
+	c := &call{Service: s, order: o, topic: m, nonce: s.IDs.Nonce(), created: began, times: m.Topic.Config.Times()}
+	if err := c.turnAway(ctx); err != nil {
 		return Answer{}, err
 	}
-	if answer, done, err := c.begin(ctx, g); err != nil || done {
+	if err := c.findNamed(ctx); err != nil {
+		return Answer{}, err
+	}
+	if answer, done, err := c.begin(ctx, o.Guard); err != nil || done {
 		return answer, err
 	}
 	now := s.Clock.Millis()
@@ -134,7 +137,7 @@ func (s *Service) take(ctx context.Context, topic string, g Guard, plan func(*ca
 		// The process stood still. What is committed under the time of so long ago is taken for older than its bytes, which
 		// would pass for bytes that no commit leads to, and be deleted.
 		c.abandon(ctx)
-		return Answer{}, tookTooLong(topic)
+		return Answer{}, tookTooLong(o.name)
 	}
 	c.deadline = now.Add(queue.CommitTimeout)
 	caller := ctx
@@ -168,9 +171,14 @@ func late(caller context.Context, err error) error {
 // run plans the call and carries it out; anew if it turns out that an earlier try went by other terms.
 func (c *call) run(ctx context.Context, plan func(*call) error) error {
 	for range maxPlans {
-		again, err := c.once(ctx, plan)
-		if err != nil || !again {
+		switch again, err := c.once(ctx, plan); {
+		case err != nil:
 			return err
+		case again:
+		case c.conditional():
+			return c.firstError()
+		default:
+			return c.turnedAway()
 		}
 	}
 	return underWay(c.topic.Name, nil)
@@ -182,7 +190,10 @@ const maxPlans = 5
 
 func (c *call) once(ctx context.Context, plan func(*call) error) (again bool, err error) {
 	c.units, c.object, c.payload, c.results, c.delays = nil, nil, nil, nil, false
-	if err := plan(c); err != nil {
+	if c.guard != nil && c.barred() != nil {
+		return false, c.recall(ctx, plan)
+	}
+	if err := plan(c); err != nil || c.conditional() && c.firstError() != nil {
 		return false, err
 	}
 	now, later := c.destinations()

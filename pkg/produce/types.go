@@ -42,6 +42,13 @@ type Request struct {
 	Topic    string
 	Messages []Message
 	Guard    Guard
+	// Fence is the token of the topic's exclusive writer (topics.Service.Fence); empty for a topic that has none. Any other is
+	// refused with CodeFenced. With a token, messages that would be delayed are refused.
+	Fence string
+	// ExpectedOffset makes the call conditional: it stores all messages or none, and only if each of these segments is open and
+	// has that next offset (else CodeOffsetMismatch). It names all segments that the messages go to; those without key or slot go
+	// to the first by id. None may be delayed.
+	ExpectedOffset map[queue.SegmentID]queue.Offset
 	// Errors, if not nil, has one entry per message: a message whose entry is set was found
 	// unusable by the edge already (its encoding, say) and is answered with that error.
 	Errors []error
@@ -54,6 +61,9 @@ type BatchRequest struct {
 	// Data is the batch; the service does not keep it after return.
 	Data  []byte
 	Guard Guard
+	// Fence and ExpectedOffset are as in Request.
+	Fence          string
+	ExpectedOffset map[queue.SegmentID]queue.Offset
 }
 
 // Reference submits one uploaded object.
@@ -80,6 +90,9 @@ type ReferencesRequest struct {
 	Topic      string
 	References []Reference
 	Guard      Guard
+	// Fence and ExpectedOffset are as in Request.
+	Fence          string
+	ExpectedOffset map[queue.SegmentID]queue.Offset
 	// Errors is as in Request.
 	Errors []error
 }

@@ -77,6 +77,9 @@ func (c *call) judgeTimes(delay time.Duration, hasDelay bool, ttl time.Duration)
 	case delay > c.times.MaxDelay:
 		return cl, nil, queue.Invalid("delay", c.times.MaxDelay.Seconds(), "must be at most the topic's max_delay of %s seconds", queue.Plain(c.times.MaxDelay.Seconds()))
 	}
+	if delay > 0 && (c.token != "" || c.conditional()) {
+		return cl, nil, queue.Invalid("delay", 0, "must be 0 in a call with fence or %s", fieldExpected)
+	}
 	if delay > 0 {
 		c.delays = true
 		cl.visible = c.created.Add(delay)
@@ -98,7 +101,14 @@ func (c *call) accept(pos int, cl class, warnings []Warning) {
 
 // keylessSlot is the slot of the call's messages without key: one for all, so that they cost one
 // head update; the same in each try of a guarded call.
-func (c *call) keylessSlot() queue.Slot { return queue.SlotOf(c.nonce[:]) }
+func (c *call) keylessSlot() queue.Slot {
+	slot := queue.SlotOf(c.nonce[:])
+	if len(c.named) == 0 {
+		return slot
+	}
+	r := c.named[0].Range
+	return queue.Slot(r.Lo + uint32(slot)%(r.Hi-r.Lo)) // #nosec G115 -- within the range
+}
 
 // unitID derives the ref id of the n-th unit, the same in each try of a guarded call.
 func (c *call) unitID(n int) meta.RefID {

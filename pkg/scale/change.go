@@ -40,7 +40,7 @@ func (s *Service) newChange(m *topics.Map, event *meta.Event, parents []*meta.Se
 		c.children = append(c.children, child)
 		event.Made, event.Ranges = append(event.Made, child.ID), append(event.Ranges, r)
 		c.put(meta.Put{Record: child, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
-		head := &meta.Head{Segment: child.ID, Epoch: child.Epoch, Range: r}
+		head := &meta.Head{Segment: child.ID, Epoch: child.Epoch, Range: r, Gate: topic.Gate()}
 		c.ops = append(c.ops, meta.Put{Record: head, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
 	}
 	for _, p := range parents {

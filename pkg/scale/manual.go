@@ -36,7 +36,7 @@ type SplitRequest struct {
 //
 // Errors: NotFound with CodeTopicNotFound or CodeSegmentNotFound; Invalid for into, at, and a range that
 // cannot be divided; Conflict if the segment is sealed, or would make more segments than the topic's
-// maximum, or if others changed the topic; the store's. After OutcomeUnknown the topic's segments tell.
+// maximum, or if others changed the topic; Sealed if the topic is; the store's. After OutcomeUnknown the topic's segments tell.
 func (s *Service) Split(ctx context.Context, req SplitRequest) (Planned, error) {
 	if req.Into != 0 && (req.Into < 2 || req.Into > queue.MaxSplit) {
 		return Planned{}, queue.Invalid("into", queue.Bound(req.Into, 2, queue.MaxSplit), "must be 2 to %d", queue.MaxSplit)
@@ -182,7 +182,9 @@ func openSegment(m *topics.Map, id queue.SegmentID) (*meta.Segment, error) {
 			Op: "change segments", Subject: m.Name, Kind: queue.KindNotFound, Code: queue.CodeSegmentNotFound,
 			Message: "the topic has no segment " + string(id),
 		}
-	case seg.Sealed != 0 || m.Topic.State != meta.TopicOpen:
+	case m.Topic.State != meta.TopicOpen:
+		return nil, m.Admits("change segments", "")
+	case seg.Sealed != 0:
 		return nil, conflict("change segments", m.Name, queue.CodeSegmentSealed, "segment %s is sealed", id)
 	}
 	return seg, nil

@@ -134,6 +134,9 @@ func (l *leader) look(ctx context.Context, r request) error {
 	if err := l.Topics.Archive(ctx, m); err != nil {
 		return err
 	}
+	if m.Topic.State == meta.TopicSealed {
+		return l.retire(ctx, r)
+	}
 	load, err := l.measure(ctx, m)
 	if err != nil {
 		return err
@@ -202,6 +205,18 @@ func (l *leader) carryOut(ctx context.Context, m *topics.Map, load *topicLoad, d
 		l.rep.Merges++
 	}
 	return after, nil
+}
+
+// retire deletes the samples and the request of a topic whose segments never change again.
+func (l *leader) retire(ctx context.Context, r request) error {
+	load, _, err := l.samples(ctx, r.Topic)
+	if err == nil {
+		err = l.deleteFrom(ctx, load, 0)
+	}
+	if err != nil {
+		return err
+	}
+	return l.dismiss(ctx, r)
 }
 
 // dismiss deletes a request, unless it was put again since it was read.

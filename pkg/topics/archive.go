@@ -117,6 +117,9 @@ func (m *Map) with(more []*meta.ArchivedSegment, of archive) (*Map, error) {
 // small for.
 func (m *Map) Lacks(seg *meta.Segment) bool { return m.partial && seg.Epoch > m.through+1 }
 
+// Partial reports whether this view of the map lacks segments that its subscription has yet to read.
+func (m *Map) Partial() bool { return m.partial }
+
 // Whole reports whether the topic has no archived segments.
 func (m *Map) Whole() bool { return m.archived == 0 }
 

@@ -95,6 +95,9 @@ func (s *Service) ExpectDelayed(ctx context.Context, m *Map, until queue.Millis)
 		return nil
 	}
 	_, err := swap(ctx, s, meta.TopicKey(m.ID()), func(old *meta.Topic) (*meta.Topic, error) {
+		if old.Barred() && !m.Topic.EverDelayed() { // the seal or fence may not have waited for the map's lease
+			return nil, tooBusy("delay messages", m.Name, false)
+		}
 		if known(old) {
 			return old, nil
 		}

@@ -215,7 +215,7 @@ func (s *Service) cutBy(ctx context.Context, m *Map, old map[queue.SegmentID]*me
 				return err
 			}
 			from, err := at(ctx, h)
-			begins[i] = begin{seg, from, h.Sealed && from >= h.Next, h.Sealed && seg.Sealed == 0}
+			begins[i] = begin{seg, from, h.Sealed && from >= h.Next, h.Sealed && seg.Sealed == 0 && m.Topic.State != meta.TopicSealed}
 			return err
 		})
 	}

@@ -56,7 +56,7 @@ func (s *Service) loadID(ctx context.Context, name string, id queue.TopicID) (*M
 // the subscriptions that were read are all that there are.
 func (s *Service) readPartition(ctx context.Context, name string, id queue.TopicID) (*Map, error) {
 	m := &Map{
-		Name: name, Subscriptions: make(map[string]*meta.Subscription),
+		Name: name, read: s.clock(), Subscriptions: make(map[string]*meta.Subscription),
 		versions: make(map[queue.SegmentID]meta.Version), archive: archive{store: s.meta, keep: s.keepSealed, views: new(sync.Map)},
 	}
 	for item, err := range meta.All(ctx, s.meta, meta.Range{PK: meta.TopicPK(id), Reverse: true}) {

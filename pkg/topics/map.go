@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sort"
 	"sync"
+	"time"
 
 	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -27,6 +28,8 @@ type Map struct {
 	// Rule is the topic's partition_key rule, parsed; the zero Rule if it has none.
 	Rule Rule
 
+	// read is a time before Topic was read; zero in a map that was made of another.
+	read     time.Time
 	byID     map[queue.SegmentID]*meta.Segment
 	versions map[queue.SegmentID]meta.Version
 	archive
