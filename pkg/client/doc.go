@@ -1,5 +1,5 @@
-// Package client is the Go SDK of Spillway: a Client for one server, a Producer that batches messages, and a
-// Consumer that passes them to a handler.
+// Package client is the Go SDK of Spillway: a Client for one server, a Producer that batches messages, a
+// Consumer that passes them to a handler, and a Reader that reads a topic as a log, alone or in a group.
 //
 // Vocabulary: a Message is produced, a Received is read; a lane is an ordered stream of produce calls with at
 // most one in flight; a guard (producer id and sequence, or an Idempotency-Key) makes a produce call safe to

@@ -129,6 +129,8 @@ type RecordsOptions struct {
 	Limit int
 	// Wait is how long to wait for a first record at the segment's end, 0 to queue.MaxWait.
 	Wait time.Duration
+	// TopicID, if set, is the topic that Offset belongs to: ErrTopicReplaced if the name means another.
+	TopicID queue.TopicID
 }
 
 // Records is a part of a segment, in order of offset.
@@ -136,13 +138,19 @@ type Records struct {
 	Messages []*Received
 	// NextOffset is where to read on; it moves past records that have expired, too.
 	NextOffset queue.Offset
-	// EndOfSegment: the segment is sealed and NextOffset is its end; read on in Successors.
+	// EndOfSegment: the segment is sealed and NextOffset is its end; read on in Successors. If there are none, the
+	// topic is sealed.
 	EndOfSegment bool
 	Successors   []queue.SegmentID
 }
 
-// ReadRecords reads a segment as a log. It claims no messages and does not move subscriptions.
+// ReadRecords reads a segment as a log. It claims no messages and does not move subscriptions. A Reader does
+// that for a whole topic.
 func (c *Client) ReadRecords(ctx context.Context, topic string, o RecordsOptions) (*Records, error) {
+	return c.records(ctx, topic, o, 0)
+}
+
+func (c *Client) records(ctx context.Context, topic string, o RecordsOptions, attempts int) (*Records, error) {
 	q := url.Values{"offset": {strconv.FormatUint(uint64(o.Offset), 10)}}
 	if o.Limit > 0 {
 		q.Set("limit", strconv.Itoa(o.Limit))
@@ -150,10 +158,13 @@ func (c *Client) ReadRecords(ctx context.Context, topic string, o RecordsOptions
 	if o.Wait > 0 {
 		q.Set("wait", formatSeconds(o.Wait))
 	}
+	if o.TopicID != "" {
+		q.Set("topic_id", string(o.TopicID))
+	}
 	out := new(Records)
 	err := c.onTopic(ctx, topic, &call{
 		op: "read records", method: http.MethodGet, path: topicPath(topic, "segments", string(o.Segment), "records"),
-		query: q, accept: wire.MediaTypeBatch, wait: o.Wait,
+		query: q, accept: wire.MediaTypeBatch, wait: o.Wait, attempts: attempts,
 		read: func(resp *http.Response) error { return c.readRecords(ctx, resp, out) },
 	})
 	if err != nil {
