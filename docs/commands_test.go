@@ -35,6 +35,7 @@ var (
 		"cli.md: apt-cache dumpavail",
 		"cli.md: spillway fsck",
 		"files.md: spillway topic create payments",
+		"reader-groups.md: spillway topic create visits",
 		"scaling.md: spillway topic create clicks",
 		"scaling.md: spillway topic update clicks",
 	}

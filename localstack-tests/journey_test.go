@@ -28,6 +28,7 @@ func TestDeployed(t *testing.T) {
 		"the SDK":          sdk,
 		"limits":           limits,
 		"every call":       everyCall,
+		"reader groups":    readerGroups,
 		"the API document": document,
 		"bodies":           bodies,
 	} {

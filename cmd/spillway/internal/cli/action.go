@@ -98,6 +98,8 @@ func (a *app) complete(ctx context.Context, name string, words []string, prefix 
 		found = each(s.client.ListTopics(ctx, prefix), func(t *client.TopicEntry) string { return t.Name })
 	case "SUBSCRIPTION":
 		found = each(s.client.ListSubscriptions(ctx, words[0]), func(sub *client.Subscription) string { return sub.Name })
+	case "GROUP":
+		found = each(s.client.ListReaderGroups(ctx, words[0]), func(g *client.ReaderGroupEntry) string { return g.Name })
 	case "SEGMENT":
 		found = each(s.client.OpenSegments(ctx, words[0]), func(seg *client.Segment) string {
 			return fmt.Sprintf("%s\tslots %v", seg.ID, seg.Range)

@@ -218,6 +218,8 @@ func hintOf(c queue.Code) string {
 		return "create it with: spillway topic create NAME, or see what there is: spillway topic list"
 	case queue.CodeSubscriptionNotFound:
 		return "create it with: spillway subscription create TOPIC NAME"
+	case queue.CodeGroupNotFound:
+		return "see what there is: spillway group list TOPIC"
 	case queue.CodeTopicExists:
 		return "see its config with: spillway topic show NAME, and change it with: spillway topic update NAME"
 	case queue.CodeSubscriptionExists:

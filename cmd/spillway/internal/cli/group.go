@@ -1,0 +1,68 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/pkg/client"
+)
+
+func (a *app) groupCommand() *cobra.Command {
+	c := asGroup(&cobra.Command{Use: "group", Short: "List, show and delete reader groups; read --group creates them"})
+	list := a.action("list TOPIC", "List the reader groups of a topic", func(ctx context.Context, s *connection, words []string) error {
+		return printAll(s, s.client.ListReaderGroups(ctx, words[0]), []string{"GROUP", "CREATED"}, func(g *client.ReaderGroupEntry) []any {
+			return []any{g.Name, g.CreatedAt}
+		})
+	})
+	list.Aliases = []string{"ls"}
+	show := a.action("show TOPIC GROUP", "Show members, checkpoints and lag of a reader group", func(ctx context.Context, s *connection, words []string) error {
+		g, err := s.client.GetReaderGroup(ctx, words[0], words[1])
+		if err != nil {
+			return err
+		}
+		return s.answer(s.out, g, func() string { return groupText(g) })
+	})
+	remove := a.action("delete TOPIC GROUP", "Delete a reader group with its checkpoints; its members stop", func(ctx context.Context, s *connection, words []string) error {
+		return s.client.DeleteReaderGroup(ctx, words[0], words[1])
+	})
+	c.AddCommand(list, show, remove)
+	return c
+}
+
+func groupText(g *client.ReaderGroup) string {
+	lag := countOf(g.Lag)
+	if g.Partial {
+		lag = "at least " + lag
+	}
+	if g.Sealed {
+		lag = "none: the topic is sealed, and all of it was read"
+	}
+	top := newTable()
+	top.add("group", g.Name)
+	top.add("topic", g.Topic)
+	top.add("created", g.CreatedAt)
+	top.add("members", len(g.Members))
+	top.add("lag", lag)
+	text := top.String()
+	if len(g.Members) > 0 {
+		members := newTable("MEMBER", "SEGMENTS", "LEASE", "SEEN")
+		for _, m := range g.Members {
+			members.add(m.Member, m.Segments, seconds(&m.Lease), m.SeenAt)
+		}
+		text += "\n" + members.String()
+	}
+	if len(g.Segments) > 0 {
+		segments := newTable("SEGMENT", "OFFSET", "END", "LAG", "MEMBER")
+		for _, seg := range g.Segments {
+			nobody := "(free)"
+			if seg.Waiting {
+				nobody = "(after its predecessors)"
+			}
+			segments.add(seg.Segment, seg.Offset, seg.End, seg.End-seg.Offset, cmp.Or(seg.Member, nobody))
+		}
+		text += "\n" + segments.String()
+	}
+	return text
+}

@@ -1,0 +1,191 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+type readFlags struct {
+	output, start, group, member string
+	follow, skipDamaged          bool
+	workers                      int
+	max                          uint64
+	lease                        units.Duration
+}
+
+func (a *app) readCommand() *cobra.Command {
+	f := &readFlags{start: client.Earliest, lease: units.NewDuration(queue.DefaultReaderLease)}
+	c := a.reads(f, &cobra.Command{
+		Use:   "read TOPIC",
+		Short: "Read a topic as a log, alone or as a member of a reader group",
+		Long: `Read a topic as a log, alone or as a member of a reader group.
+
+Messages with the same key come in order. Nothing is claimed, and without --group nothing is stored.
+
+With --group, all who name the group share the topic's segments and go on from its checkpoints; --start
+counts only for a new group. A member that is killed is replaced within twice its --lease, and what it
+printed after its last checkpoint is printed again.
+
+It stops when it, or the whole group, has read all there is, or after exactly --max messages. With
+--follow it waits for more, until the topic is sealed.`,
+		Example: `  spillway read orders --start 1h
+  spillway read orders --group index --follow --output json | ./index`,
+	})
+	fs := c.Flags()
+	fs.BoolVarP(&f.follow, "follow", "f", false, "wait for more messages, and for a server that is away, until interrupted")
+	fs.StringVar(&f.group, "group", "", "`name` of the reader group to join; it is created if it is new")
+	fs.StringVar(&f.member, "member", "", "how the member's `name` begins (default: host and process id)")
+	fs.Var(&f.lease, "lease", "how long the member may be silent before others take its segments")
+	onlyWith(c, "group", "member", "lease")
+	return c
+}
+
+func (a *app) tailCommand() *cobra.Command {
+	return a.reads(&readFlags{start: client.Latest, follow: true}, &cobra.Command{
+		Use:   "tail TOPIC",
+		Short: "Print new messages as they come, and leave nothing behind",
+		Long: `Print new messages as they come, and leave nothing behind.
+
+It stops when it is interrupted, after exactly --max messages, or at the end of a sealed topic.`,
+		Example: `  spillway tail orders
+  spillway tail orders --start 5m --output table`,
+	})
+}
+
+// reads gives a command what read and tail have in common.
+func (a *app) reads(f *readFlags, c *cobra.Command) *cobra.Command {
+	fs := c.Flags()
+	c.RunE = func(c *cobra.Command, words []string) error {
+		switch {
+		case f.output != outputRaw && f.output != outputJSON && f.output != outputTable:
+			return exit.Usagef("--output: %q is none of raw, json, table", f.output)
+		case fs.Changed("group") && f.group == "":
+			return exit.Usagef("--group: is empty")
+		case f.group != "" && (f.lease.D < queue.MinReaderLease || f.lease.D > queue.MaxReaderLease):
+			return exit.Usagef("--lease: must be %v to %v", queue.MinReaderLease, queue.MaxReaderLease)
+		}
+		if err := within("--workers", f.workers, 1, 1000); err != nil {
+			return err
+		}
+		return a.read(c.Context(), words[0], f)
+	}
+	fs.StringVarP(&f.output, "output", "o", outputRaw, "`format` of messages: raw, json or table")
+	fs.StringVar(&f.start, "start", f.start, "where to start: earliest, latest, a time or how long ago")
+	fs.Uint64Var(&f.max, "max", 0, "stop after exactly this many messages; 0 = no limit")
+	fs.IntVar(&f.workers, "workers", 4, "number of segments to read in parallel")
+	fs.BoolVar(&f.skipDamaged, "skip-damaged", false, "pass over messages whose stored data is missing or damaged")
+	return c
+}
+
+func (a *app) read(ctx context.Context, topic string, f *readFlags) error {
+	start, err := a.position("--start", f.start)
+	if err != nil {
+		return err
+	}
+	s, err := a.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer s.client.Close()
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // as for consume
+	ctx, end := a.whileRead(ctx)
+	defer end()
+	running, enough := context.WithCancel(ctx)
+	defer enough()
+	out := newOutlet(a.Stdout)
+	p := &logPrinter{
+		printer: &printer{out: out, w: bufio.NewWriterSize(out, 64<<10), format: f.output},
+		report:  a.reporter("message", s.endpoint), flags: f, enough: enough,
+	}
+	defer p.report.end()
+	o := client.ReaderOptions{
+		Group: f.group, Start: start, Member: cmp.Or(f.member, memberName()), Lease: f.lease.D, Parallelism: f.workers,
+		MaxMessages: int(min(f.max, queue.MaxPageSize)), // #nosec G115 -- bounded
+		SkipDamaged: f.skipDamaged, Flush: p.flush, OnError: p.trouble,
+	}
+	if !f.follow {
+		o.StopAtEnd, o.OutageTimeout = true, s.timeout
+	}
+	reader, err := client.NewReader(s.client, topic, o)
+	if err != nil {
+		return err
+	}
+	if err = reader.Run(running, p.message); errors.Is(err, client.ErrEndOfTopic) {
+		_, _ = fmt.Fprintf(a.Stderr, "spillway: topic %s is sealed, and all of it was read\n", topic)
+		return nil
+	}
+	return cmp.Or(err, context.Cause(ctx))
+}
+
+// memberName tells where a member runs.
+func memberName() string {
+	host, _ := os.Hostname()
+	if host, _, _ = strings.Cut(host, "."); queue.ValidateSubscriptionName("host", host) != nil {
+		host = "reader"
+	}
+	return host + "-" + strconv.Itoa(os.Getpid())
+}
+
+// logPrinter prints what a client.Reader reads, and calls enough after --max messages.
+type logPrinter struct {
+	*printer
+	report *reporter
+	flags  *readFlags
+	enough func()
+
+	counting sync.Mutex // guards printed
+	printed  uint64
+}
+
+func (p *logPrinter) message(ctx context.Context, m *client.Received) error {
+	p.counting.Lock()
+	defer p.counting.Unlock()
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	body, err := m.Open(ctx)
+	if err == nil {
+		err = errors.Join(p.handle(ctx, m, body), body.Close())
+	}
+	if p.flags.skipDamaged && (queue.Is(err, queue.KindCorrupt) || queue.Is(err, queue.KindNotFound)) { // a body by reference
+		p.report.failed(m.ID.String()+" skipped", err)
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("message %s: %w", m.ID, err)
+	}
+	p.report.back()
+	if p.printed++; p.printed == p.flags.max {
+		p.enough()
+	}
+	return nil
+}
+
+func (p *logPrinter) trouble(err error) {
+	switch {
+	case errors.Is(err, client.ErrTopicReplaced):
+		_, _ = fmt.Fprintln(p.report.w, "spillway: the name means another topic by now; reading that")
+	case queue.Is(err, queue.KindFenced):
+		_, _ = fmt.Fprintln(p.report.w, "spillway: this member was silent for too long, and was replaced; joining again")
+	case queue.Is(err, queue.KindCorrupt):
+		p.report.failed("skipped", err)
+	default:
+		p.report.away(err)
+	}
+}
