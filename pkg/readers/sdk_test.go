@@ -250,7 +250,7 @@ func TestRetentionPassesReader(t *testing.T) {
 			return r.note(ctx, m)
 		})
 		r.history()
-		r.compact(50)
+		r.compact(9 * 24)
 		if seg, err := r.topic().Find(r.ctx, first); seg != nil || err != nil {
 			t.Fatalf("the segment is still there: %v", err)
 		}
@@ -305,6 +305,47 @@ func TestLinkIsRepointed(t *testing.T) {
 func (r *rig) point(topic string) {
 	_, _, err := r.Topics.Link(r.ctx, "live", topic)
 	r.must(err)
+}
+
+// TestSealedTopicEnds: all readers end once all is read, also those without a segment and those that come later.
+func TestSealedTopicEnds(t *testing.T) {
+	aloneAndInGroup(t, 1, func(t *testing.T, r *rig, o client.ReaderOptions) {
+		all := []*process{r.start(orders, o, r.note)}
+		if o.Group != "" {
+			all = append(all, r.member(), r.member())
+		}
+		r.history()
+		r.split(0)
+		r.send(10)
+		pass(time.Second)
+		r.must(errOf(r.Delay.Seal(r.ctx, orders, false)))
+		for i, start := range []client.Position{{Word: client.Latest}, {Time: wire.Time(queue.MillisOf(time.Now()))}} {
+			if o.Start, o.StopAtEnd = start, true; o.Group != "" {
+				o.Group = fmt.Sprint("late", i)
+			}
+			all = append(all, r.start(orders, o, r.note))
+		}
+		for i, p := range all {
+			if err := p.wait(); !errors.Is(err, client.ErrEndOfTopic) {
+				t.Errorf("reader %d: %v", i, err)
+			}
+		}
+		if r.complete(0); o.Group != "" {
+			r.is("0:")
+		}
+	})
+}
+
+// TestSealedWithUnevenHistory: a segment of the first epoch has lasted to the end, while later ones were archived.
+func TestSealedWithUnevenHistory(t *testing.T) {
+	aloneAndInGroup(t, 2, func(t *testing.T, r *rig, o client.ReaderOptions) {
+		r.history()
+		r.must(errOf(r.Delay.Seal(r.ctx, orders, false)))
+		o.Start.Word = client.Latest
+		if err := r.start(orders, o, r.note).wait(); !errors.Is(err, client.ErrEndOfTopic) || len(r.read) > 0 {
+			t.Errorf("%v after %v", err, r.read)
+		}
+	})
 }
 
 func TestRenamedTopicKeepsGroups(t *testing.T) {

@@ -45,7 +45,7 @@ printed after its last checkpoint is printed again.
 It stops when it, or the whole group, has read all there is, or after exactly --max messages. With
 --follow it waits for more, until the topic is sealed.`,
 		Example: `  spillway read orders --start 1h
-  spillway read orders --group index --follow --output json | ./index`,
+  spillway read orders --group index --follow --output json | jq .body`,
 	})
 	fs := c.Flags()
 	fs.BoolVarP(&f.follow, "follow", "f", false, "wait for more messages, and for a server that is away, until interrupted")
