@@ -39,7 +39,7 @@ func TestScripts(t *testing.T) {
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"exits": exits, "endpoint": endpoint, "httpget": httpGet, "samechecksum": sameChecksum,
-			"trythem": tryThem, "stanzas": stanzas, "await-red": awaitRed,
+			"trythem": tryThem, "stanzas": stanzas, "await-red": awaitRed, "await": await, "stall": stall,
 		},
 	})
 }
@@ -66,6 +66,12 @@ func exits(ts *testscript.TestScript, neg bool, args []string) {
 
 // run2 runs a program in the script's folder and environment; its output is the script's.
 func run2(ts *testscript.TestScript, name string, args ...string) error {
+	cmd := scriptCommand(ts, name, args...)
+	cmd.Stdout, cmd.Stderr = ts.Stdout(), ts.Stderr()
+	return cmd.Run()
+}
+
+func scriptCommand(ts *testscript.TestScript, name string, args ...string) *exec.Cmd {
 	path := name
 	for _, dir := range filepath.SplitList(ts.Getenv("PATH")) {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
@@ -78,15 +84,12 @@ func run2(ts *testscript.TestScript, name string, args ...string) error {
 	for _, name := range []string{"PATH", "WORK", "HOME", "TMPDIR", "GORACE", "SPILLWAY_ENDPOINT", "SPILLWAY_TOKEN"} {
 		cmd.Env = append(cmd.Env, name+"="+ts.Getenv(name))
 	}
-	cmd.Stdout, cmd.Stderr = ts.Stdout(), ts.Stderr()
-	return cmd.Run()
+	return cmd
 }
-
-const startTimeout = 20 * time.Second
 
 // endpoint FILE waits for a server's address file and makes that server the one that is spoken to.
 func endpoint(ts *testscript.TestScript, _ bool, args []string) {
-	end := time.Now().Add(startTimeout)
+	end := time.Now().Add(patience)
 	for {
 		text, err := os.ReadFile(ts.MkAbs(args[0]))
 		if err == nil {
@@ -94,7 +97,7 @@ func endpoint(ts *testscript.TestScript, _ bool, args []string) {
 			return
 		}
 		if time.Now().After(end) {
-			ts.Fatalf("no server after %v: %v", startTimeout, err)
+			ts.Fatalf("no server after %v: %v", patience, err)
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
@@ -114,7 +117,7 @@ func httpGet(ts *testscript.TestScript, _ bool, args []string) {
 
 // await-red waits until the server, which still answers, is not ready.
 func awaitRed(ts *testscript.TestScript, _ bool, _ []string) {
-	for end := time.Now().Add(startTimeout); ; time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(patience); ; time.Sleep(5 * time.Millisecond) {
 		resp, err := http.Get(ts.Getenv("SPILLWAY_ENDPOINT") + "/readyz")
 		ts.Check(err)
 		_ = resp.Body.Close()
