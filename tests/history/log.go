@@ -21,6 +21,13 @@ type record struct {
 	body string
 	// mayExpire: a read may pass over it. blank: what it is was never seen.
 	mayExpire, unknown bool
+	// keptUntil, unless 0, is when retention may drop it.
+	keptUntil time.Duration
+}
+
+// mayLack reports whether a read may pass over a record.
+func (r *Read) mayLack(rec *record) bool {
+	return rec.mayExpire || rec.keptUntil != 0 && r.Return >= rec.keptUntil
 }
 
 // logState is a log: a chain of what each append put, so that histories of one beginning share it.
@@ -134,7 +141,7 @@ func (s *logState) shows(r *Read) bool {
 			switch {
 			case i >= 0 && r.Seen[i].Offset == off && !rec.unknown && r.Seen[i].Body == rec.body:
 				i--
-			case i >= 0 && r.Seen[i].Offset == off, !rec.mayExpire:
+			case i >= 0 && r.Seen[i].Offset == off, !r.mayLack(rec):
 				return false
 			}
 		}
@@ -318,6 +325,9 @@ func (s *observations) appends(p *Produce) {
 		records := make([]record, n)
 		for i, f := range placed[:n] {
 			records[i] = record{body: f.msg.Body, mayExpire: f.msg.MayExpire}
+			if f.msg.Retention > 0 {
+				records[i].keptUntil = p.Call + f.msg.Retention - s.o.Tolerance
+			}
 		}
 		s.segment(first.at.Segment, p.Topic).append(p.Span.of(first.msg.Answer), first.at.Offset, records)
 		placed = placed[n:]

@@ -39,6 +39,14 @@ func mayGo(p *Produce) *Produce {
 	return p
 }
 
+// retained lets the topic drop a call's messages from a time on.
+func retained(p *Produce, until int) *Produce {
+	for i := range p.Messages {
+		p.Messages[i].Retention = at(0, until, until).Call - p.Call
+	}
+	return p
+}
+
 func TestLog(t *testing.T) {
 	judge(t, []judged{
 		{name: "appends and reads", h: History{
@@ -64,6 +72,14 @@ func TestLog(t *testing.T) {
 		{name: "acknowledged write passed over", wrong: true, h: History{
 			Produces: []*Produce{put(at(1, 0, 10), 0, "a", "b")},
 			Reads:    []*Read{read(at(2, 20, 30), 0, true, "", "b")},
+		}},
+		{name: "write passed over by a read in which its retention ends", h: History{
+			Produces: []*Produce{retained(put(at(1, 500, 510), 0, "a"), 1000)},
+			Reads:    []*Read{read(at(2, 900, 1000), 0, true, "")},
+		}},
+		{name: "write passed over before its retention ends", wrong: true, h: History{
+			Produces: []*Produce{retained(put(at(1, 500, 510), 0, "a"), 1000)},
+			Reads:    []*Read{read(at(2, 700, 800), 0, true, "")},
 		}},
 		{name: "expired write passed over", h: History{
 			Produces: []*Produce{mayGo(put(at(1, 0, 10), 0, "a")), put(at(1, 11, 12), 1, "b")},

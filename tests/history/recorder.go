@@ -75,6 +75,8 @@ type Sent struct {
 	Body string
 	// MayExpire: it may expire or be canceled.
 	MayExpire bool
+	// Retention, unless 0, is how long after the call its topic may drop it at the earliest.
+	Retention time.Duration
 	// Answer is OK with a place, Unknown with or without, or Void. A message that waits for its visible time
 	// is Unknown.
 	Answer Answer

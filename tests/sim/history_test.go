@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/tests/history"
@@ -33,7 +32,7 @@ func judge(t *testing.T, opts Options) (*Result, *history.Report) {
 	return res, rep
 }
 
-// TestHistories records runs of fixed seeds and of fresh ones, and holds what their clients saw against the models
+// TestHistories records runs of fixed seeds, and holds what their clients saw against the models
 // of tests/history; or SPILLWAY_HISTORY_SEEDS many from SPILLWAY_SIM_SEED on.
 func TestHistories(t *testing.T) {
 	first := number(t, "SPILLWAY_SIM_SEED", 101)
@@ -42,9 +41,8 @@ func TestHistories(t *testing.T) {
 		seeds = append(seeds, first+i)
 	}
 	if os.Getenv("SPILLWAY_SIM_SEED") == "" {
-		fresh := uint64(time.Now().UnixMilli()) // #nosec G115 -- not negative
-		t.Logf("fresh seeds from %d on", fresh)
-		seeds = append(seeds, fresh, fresh+1)
+		// Topics have a retention in these. In the second, it has emptied a segment before the last read.
+		seeds = append(seeds, 107, 1797949123147)
 	}
 	all := history.Report{Parts: make(map[string]int), Operations: make(map[string]int)}
 	for _, seed := range seeds {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/consume"
@@ -44,9 +45,13 @@ func (r *recording) call(c *produceCall) {
 		return
 	}
 	op := history.Produce{Span: history.Span{Client: c.number % 16}, Topic: c.p.topic.name}
+	keeps := c.p.topic.config.Retention
 	for i := range c.outcomes {
 		uid := c.outcomes[i].uid
-		op.Messages = append(op.Messages, history.Sent{Body: uid, MayExpire: r.goes(uid)})
+		op.Messages = append(op.Messages, history.Sent{
+			// No client sees when a topic is too large: txn.truncated judges that. Consumed is less than Age.
+			Body: uid, MayExpire: r.goes(uid) || keeps.Bytes > 0, Retention: cmp.Or(keeps.Consumed, keeps.Age),
+		})
 	}
 	c.recorded = r.rec.Produce(op)
 }
@@ -123,6 +128,7 @@ func (r *recording) got(o *op, p *history.Pending[history.Claim], s *subSpec, al
 	if p == nil {
 		return
 	}
+	keeps := s.topic.config.Retention
 	p.End(func(c *history.Claim) {
 		c.Answer = history.OK
 		for i := range all {
@@ -132,7 +138,7 @@ func (r *recording) got(o *op, p *history.Pending[history.Claim], s *subSpec, al
 					ID:   queue.MessageID{Segment: d.Segment, Offset: d.Offset + queue.Offset(j)}, // #nosec G115 -- small
 					Body: body.uid, Claim: d.Claim, Attempt: d.Attempt,
 					Ends:   d.ClaimExpires.Time().Sub(r.w.began),
-					MayEnd: s.config.MaxDeliveries > 0 || r.goes(body.uid),
+					MayEnd: s.config.MaxDeliveries > 0 || r.goes(body.uid) || keeps.Age > 0 || keeps.Bytes > 0,
 				})
 			}
 		}
