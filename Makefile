@@ -13,6 +13,10 @@ OUT   := out
 
 # Extra flags for each `go test` below: make test TESTFLAGS='-run TestHead -v'
 TESTFLAGS ?=
+# The seed of the random choices in `make test` and `make race`: fixed, so that they fail for a change, not for a draw.
+SEED ?= 1
+test race: export RAPID_SEED ?= $(SEED)
+test race: export SPILLWAY_SEED ?= $(SEED)
 # Packages whose path matches run a Node.js process; they have a target of their own.
 NODE_PACKAGES ?= /infra(/|$$)
 # Packages that the race detector would only slow: one goroutine works in all but flood and soak; the flood's
@@ -185,9 +189,9 @@ kill: ## the durability loops: kill -9 the server SPILLWAY_KILLS (30) times each
 	@SPILLWAY_KILLS=$(SPILLWAY_KILLS) TESTFLAGS='$(TESTFLAGS)' tools/killloop
 
 .PHONY: sim
-sim: ## simulate SIM_SEEDS (1000) runs from SIM_FIRST (the clock's time) on; a failure prints its seed
-	@SPILLWAY_SIM_SEEDS=$(SIM_SEEDS) SPILLWAY_SIM_SEED=$(SIM_FIRST) \
-		go test -count=1 -timeout 24h $(TESTFLAGS) -run 'TestSeeds$$' ./tests/sim
+sim: ## simulate SIM_SEEDS (1000) runs from SIM_FIRST (the clock's time) on, and check as many histories; a failure prints its seed
+	@SPILLWAY_SIM_SEEDS=$(SIM_SEEDS) SPILLWAY_HISTORY_SEEDS=$(SIM_SEEDS) SPILLWAY_SIM_SEED=$(SIM_FIRST) \
+		go test -count=1 -timeout 24h $(TESTFLAGS) -run 'Test(Seeds|Histories)$$' ./tests/sim
 
 .PHONY: mutations
 mutations: ## print the table of deliberate faults, and the run and rule by which the simulator finds each

@@ -84,7 +84,7 @@ func program(t *testing.T) (spillway func(stdin []byte, args ...string) []byte, 
 // TestExportAndImport: what consume, peek and delayed list print as JSON, produce reads, and any message comes back the same.
 func TestExportAndImport(t *testing.T) {
 	spillway, url := program(t)
-	seed := uint64(time.Now().UnixNano())
+	const seed = 1
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
 	c, err := client.New(url, client.Options{})

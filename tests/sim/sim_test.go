@@ -66,17 +66,12 @@ func TestSeed(t *testing.T) {
 	}
 }
 
-// TestSeeds makes some runs of fixed seeds and some of fresh ones; or SPILLWAY_SIM_SEEDS many from
+// TestSeeds makes some runs of fixed seeds; or SPILLWAY_SIM_SEEDS many from
 // SPILLWAY_SIM_SEED on.
 func TestSeeds(t *testing.T) {
 	var seeds []uint64
-	for i := range number(t, "SPILLWAY_SIM_SEEDS", 25) {
+	for i := range number(t, "SPILLWAY_SIM_SEEDS", 30) {
 		seeds = append(seeds, number(t, "SPILLWAY_SIM_SEED", 1)+i)
-	}
-	if os.Getenv("SPILLWAY_SIM_SEED") == "" {
-		fresh := uint64(time.Now().UnixMilli()) // #nosec G115 -- not negative
-		t.Logf("fresh seeds from %d on", fresh)
-		seeds = append(seeds, fresh, fresh+1, fresh+2, fresh+3, fresh+4)
 	}
 	counts, known := make(map[string]int), make(map[string]int)
 	failed := make(map[string][]uint64)

@@ -180,7 +180,7 @@ func step(s *Store, h *history, rng *rand.Rand, mine []string, name string) []st
 // goes on and the power is cut again.
 func TestCrashUnderLoad(t *testing.T) {
 	const rounds, lives = 4, 3
-	seed := uint64(time.Now().UnixNano())
+	const seed = 1
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	for range rounds {

@@ -366,7 +366,7 @@ func TestPlanWhileSegmentsSplit(t *testing.T) {
 // before it.
 func TestExportWhileSegmentsSplit(t *testing.T) {
 	_, c := serve(t, 2000)
-	seed := rand.Uint64()
+	const seed = 1
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
 	next := 2000
