@@ -53,10 +53,11 @@ type Deps struct {
 	MaxInlineBytes int64
 	// MaxCursorBytes is as in consume.Deps.
 	MaxCursorBytes int
-	// Targets, Retention, KeepSealed and Wake are as in topics.Deps.
+	// Targets, Retention, KeepSealed, Shared and Wake are as in topics.Deps. PaidRequests implies Shared.
 	Targets    topics.Targets
 	Retention  topics.Retention
 	KeepSealed int
+	Shared     bool
 	Wake       func()
 	// Background and Producers are as in segment.Deps.
 	Background func(work func())
@@ -109,7 +110,10 @@ func New(d Deps) *System {
 		activity = d.Meta
 		d.Meta = messageage.RecordActivity(d.Meta, d.IDs, d.Clock)
 	}
-	s.Topics = topics.New(topics.Deps{Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Targets: d.Targets, Retention: d.Retention, KeepSealed: d.KeepSealed, Wake: d.Wake})
+	s.Topics = topics.New(topics.Deps{
+		Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Targets: d.Targets, Retention: d.Retention, KeepSealed: d.KeepSealed, Wake: d.Wake,
+		Shared: d.Shared || d.PaidRequests,
+	})
 	log := segment.New(segment.Deps{
 		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: d.CacheBytes, Background: d.Background,
 		Producers: d.Producers, TopicOf: s.Topics.TopicOf,

@@ -9,11 +9,13 @@ import (
 // maxRemovals bounds the records that one transaction removes; a garbage record goes with them, and a lease.
 const maxRemovals = meta.MaxTransactOps - 2
 
+// commitFunc carries out a transaction.
+type commitFunc func(ctx context.Context, ops []meta.Op) error
+
 // drops removes records, and notes what their refs owned in the same transaction: the one way in which refs are dropped.
 type drops struct {
 	*Service
-	// commit carries out a transaction.
-	commit func(ctx context.Context, ops []meta.Op) error
+	commit commitFunc
 	// found: something was removed, or could not be removed yet.
 	found bool
 	// ops and runs are the records of the next transaction, and what their refs own.

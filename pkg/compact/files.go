@@ -34,6 +34,8 @@ type filing struct {
 	segments []*meta.Segment
 	// until is when it is the turn of other work.
 	until time.Time
+	// start is the topic's.
+	start meta.Cut
 	files int
 }
 
@@ -54,6 +56,7 @@ func (s *Service) files(ctx context.Context, w *meta.Work) (r Report, done bool,
 	}
 	f := &filing{
 		Service: s, config: &topic.Config, now: s.Clock.Millis(), until: time.Now().Add(filesTime), point: point, version: found[1].Version,
+		start: topic.Start,
 	}
 	if s.Files == nil {
 		return r, false, nil // another process has to do it
@@ -88,12 +91,21 @@ func (f *filing) full(ctx context.Context, id queue.SegmentID) (bool, error) {
 	if f.config.Files == "" {
 		return false, nil
 	}
-	head, _, err := meta.Fetch[*meta.Head](ctx, f.Meta, meta.HeadKey(id))
+	head, err := f.head(ctx, id)
 	if err != nil {
 		return false, ignoreMissing(err)
 	}
 	mark, open := f.point.Marks[id]
 	return (open || head.Epoch > f.point.Behind) && head.Bytes >= mark.Bytes+uint64(f.FileBytes), nil
+}
+
+// head reads that of one of the topic's own segments, as the topic sees it.
+func (f *filing) head(ctx context.Context, id queue.SegmentID) (*meta.Head, error) {
+	head, _, err := meta.Fetch[*meta.Head](ctx, f.Meta, meta.HeadKey(id))
+	if err != nil {
+		return nil, err
+	}
+	return meta.Lineage{}.Bounded(head, f.start), nil
 }
 
 func ignoreMissing(err error) error {
@@ -219,7 +231,7 @@ func (f *filing) plan(ctx context.Context, left []*meta.Segment) ([]*meta.Segmen
 // as many as fill a file. more says that the range ended early.
 func (f *filing) next(ctx context.Context, id queue.SegmentID) (r meta.FilesRange, size int64, more bool, err error) {
 	mark := f.point.Marks[id]
-	head, _, err := meta.Fetch[*meta.Head](ctx, f.Meta, meta.HeadKey(id))
+	head, err := f.head(ctx, id)
 	if err != nil {
 		return r, 0, false, ignoreMissing(err)
 	}

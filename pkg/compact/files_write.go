@@ -82,7 +82,7 @@ type file struct {
 
 // write writes the files of a range, one for each day, but for those that exist.
 func (f *filing) write(ctx context.Context, r meta.FilesRange) error {
-	head, _, err := meta.Fetch[*meta.Head](ctx, f.Meta, meta.HeadKey(r.Segment))
+	head, err := f.head(ctx, r.Segment)
 	if err != nil {
 		return ignoreMissing(err)
 	}
@@ -260,9 +260,9 @@ func (m *some) row(rec *batch.Record, size int64) *queue.Row {
 	}
 }
 
-// drop deletes the files whose messages were all dropped by the topic's retention, and says whether it will have to look again.
+// drop deletes the files whose messages were all dropped by retention or truncation, and says whether it will have to look again.
 func (f *filing) drop(ctx context.Context) (left bool, err error) {
-	if f.config.Retention == (meta.Retention{}) {
+	if f.config.Retention == (meta.Retention{}) && f.start.IsZero() {
 		return false, nil
 	}
 	starts := make(map[queue.SegmentID]queue.Offset)
@@ -273,7 +273,7 @@ func (f *filing) drop(ctx context.Context) (left bool, err error) {
 		}
 		start, known := starts[r.Segment]
 		if !known {
-			head, _, err := meta.Fetch[*meta.Head](ctx, f.Meta, meta.HeadKey(r.Segment))
+			head, err := f.head(ctx, r.Segment)
 			switch {
 			case err == nil:
 				start = head.Start

@@ -26,10 +26,15 @@ const (
 // the removal of tombstones.
 type cleaner struct {
 	*Service
-	config  *meta.TopicConfig
-	now     queue.Millis
-	point   *meta.CleanerCheckpoint
-	version meta.Version
+	topic *meta.Topic
+	// unforked holds while the topic has no heirs but these. shared is up to where they read the segment that is being cleaned.
+	unforked meta.Op
+	heirs    heirs
+	shared   queue.Offset
+	config   *meta.TopicConfig
+	now      queue.Millis
+	point    *meta.CleanerCheckpoint
+	version  meta.Version
 	// segments are all of the topic, predecessors first.
 	segments []*meta.Segment
 	archived map[queue.SegmentID]bool
@@ -42,14 +47,15 @@ type cleaner struct {
 
 // latest compacts a topic by key, if its config says so and it is due.
 func (s *Service) latest(ctx context.Context, id queue.TopicID) (Report, error) {
-	topic, _, err := meta.Fetch[*meta.Topic](ctx, s.Meta, meta.TopicKey(id))
+	topic, version, err := meta.Fetch[*meta.Topic](ctx, s.Meta, meta.TopicKey(id))
 	switch {
 	case queue.Is(err, queue.KindNotFound), err == nil && (topic.Config.Compaction != meta.LatestPerKey || topic.State == meta.TopicDeleting):
 		return Report{}, nil
 	case err != nil:
 		return Report{}, err
 	}
-	c := &cleaner{Service: s, config: &topic.Config, now: s.Clock.Millis()}
+	c := &cleaner{Service: s, topic: topic, config: &topic.Config, now: s.Clock.Millis()}
+	c.unforked = meta.Check{Key: topic.Key(), If: meta.At(version), Kind: meta.KindTopic}
 	c.point, c.version, err = meta.Fetch[*meta.CleanerCheckpoint](ctx, s.Meta, meta.CleanerKey(id))
 	switch {
 	case queue.Is(err, queue.KindNotFound):
@@ -74,7 +80,14 @@ func (c *cleaner) load(ctx context.Context) (err error) {
 	if c.segments, c.archived, err = c.segmentsOf(ctx, c.point.Topic); err != nil {
 		return err
 	}
+	if c.heirs, err = c.heirsOf(ctx, c.topic); err != nil {
+		return err
+	}
+	if c.point.Shared && len(c.heirs) == 0 {
+		c.point = &meta.CleanerCheckpoint{Topic: c.topic.ID}
+	}
 	point := *c.point
+	point.Shared = len(c.heirs) > 0
 	point.Marks = make(map[queue.SegmentID]meta.CleanerMark)
 	for _, seg := range c.segments {
 		point.Marks[seg.ID] = c.point.Mark(seg)
@@ -171,7 +184,8 @@ func (c *cleaner) begin(ctx context.Context) (bool, error) {
 		covered[seg.ID] = mark.Upto == queue.MaxOffset
 		c.point.Marks[seg.ID] = mark
 	}
-	expire := c.point.Tombstones > 0 && !c.point.Pinned && c.now >= c.point.Settled.Add(c.config.TombstoneGrace)
+	pinned := c.point.Pinned || c.point.Shared || c.topic.Depth > 0 // what a fork inherits is not compacted
+	expire := c.point.Tombstones > 0 && !pinned && c.now >= c.point.Settled.Add(c.config.TombstoneGrace)
 	if expire {
 		fresh += c.point.Tombstones
 	}
@@ -248,6 +262,15 @@ func (c *cleaner) finished(ctx context.Context, seg *meta.Segment) (head *meta.H
 // clean drops what it can of a segment, from where the pass is. If it does not get through it says when to continue.
 func (c *cleaner) clean(ctx context.Context, seg *meta.Segment) (wait time.Duration, through bool, err error) {
 	pass, mark := c.point.Pass, c.point.Marks[seg.ID]
+	if c.shared = 0; c.heirs.have(seg.Epoch) && pass.Offset < mark.Upto {
+		head, _, err := meta.Fetch[*meta.Head](ctx, c.Meta, meta.HeadKey(seg.ID))
+		if err != nil {
+			return 0, false, err
+		}
+		for _, seen := range c.heirs.need(head) {
+			c.shared = max(c.shared, seen.Next)
+		}
+	}
 	var of holding
 	defer func() {
 		if of.Held != nil {
@@ -307,14 +330,14 @@ func (c *cleaner) hold(ctx context.Context, seg *meta.Segment) (of holding, err 
 // and a limit on its size drops nothing too early.
 func (c *cleaner) apply(ctx context.Context, of *holding, t *thinned) (done bool, err error) {
 	freed := uint64(t.freed) // #nosec G115 -- positive
-	ops := []meta.Op{meta.Truncate{Segment: of.head.Segment, Start: of.head.Start, Dropped: min(of.head.Bytes, of.head.Dropped+freed)}}
+	ops := []meta.Op{meta.Truncate{Segment: of.head.Segment, Start: of.head.Start, Dropped: min(of.head.Bytes, of.head.Dropped+freed)}, c.unforked}
 	if c.archived[of.head.Segment] {
 		sum, version, err := meta.Fetch[*meta.Archive](ctx, c.Meta, meta.ArchiveKey(c.point.Topic))
 		if err != nil {
 			return false, err
 		}
 		less := *sum
-		less.Bytes -= min(less.Bytes, freed)
+		less.Subtract(0, freed)
 		ops = append(ops, meta.Put{Record: &less, If: meta.At(version), Version: meta.NewVersion(c.IDs)})
 	}
 	counted, err := c.Meta.Transact(ctx, ops)

@@ -120,17 +120,23 @@ func (c *cleaner) messages(r *meta.Ref, entries iter.Seq2[int, batch.Entry]) []m
 	return out
 }
 
+// pagesHolding is the range of a segment's pages from the one that holds an offset on.
+func (s *Service) pagesHolding(ctx context.Context, id queue.SegmentID, from queue.Offset, limit int) (meta.Range, error) {
+	in := meta.PagesFrom(id, from, limit)
+	first, err := s.Meta.Query(ctx, meta.PageAt(id, from))
+	if len(first.Items) > 0 {
+		in.From = first.Items[0].Record.Key().SK
+	}
+	return in, err
+}
+
 // pages gives the pages of a segment that have messages of [from, to).
 func (s *Service) pages(ctx context.Context, id queue.SegmentID, from, to queue.Offset) iter.Seq2[pageItem, error] {
 	return func(yield func(pageItem, error) bool) {
-		in := meta.PagesFrom(id, from, maxPages)
-		first, err := s.Meta.Query(ctx, meta.PageAt(id, from))
+		in, err := s.pagesHolding(ctx, id, from, maxPages)
 		if err != nil {
 			yield(pageItem{}, err)
 			return
-		}
-		if len(first.Items) > 0 {
-			in.From = first.Items[0].Record.Key().SK
 		}
 		if to < queue.MaxOffset {
 			in.To = meta.PageKey(id, to).SK
@@ -278,6 +284,9 @@ func (c *cleaner) sift(ctx context.Context, t *thinned, epoch queue.Epoch, s *se
 func (c *cleaner) drops(m *message, at position, mark meta.CleanerMark) bool {
 	if m.expired || !m.keyed {
 		return m.expired
+	}
+	if at.offset < c.shared {
+		return false // a fork may lack what replaces it
 	}
 	return at.before(c.newest[m.key]) || m.empty && c.point.Pass.Expire && at.offset < mark.Settled
 }

@@ -13,6 +13,9 @@ type removing struct {
 	*drops
 	removal *meta.Removal
 	version meta.Version
+	// lineage is that of a fork; forked says that the topic has forks, which keep its segments.
+	lineage meta.Lineage
+	forked  bool
 }
 
 // remove continues a removal. Its first step ends everything that may still change the topic. Then come passes, a grace
@@ -31,15 +34,32 @@ func (s *Service) remove(ctx context.Context, removal *meta.Removal, version met
 	if r.removal.Subscription == "" && !r.removal.Dead {
 		return 0, r.end(ctx)
 	}
+	if r.removal.Held {
+		topic, _, err := meta.Fetch[*meta.Topic](ctx, r.Meta, meta.TopicKey(removal.Topic))
+		if ignoreMissing(err) != nil {
+			return 0, err
+		}
+		// Once the forks are gone, a new pass begins at the first segment.
+		return 0, r.again(ctx, err == nil && len(topic.Forks) > 0)
+	}
 	through, err := r.pass(ctx)
 	switch {
 	case err != nil:
 		return 0, err
 	case !through:
-		_, err = r.save(ctx, r.removal) // the time ran out; the next run continues from there
+		stopped := *r.removal
+		stopped.Found = stopped.Found || r.forked && stopped.Subscription == "" // the forks may be gone when it goes on
+		_, err = r.save(ctx, &stopped)                                          // the time ran out; the next run continues from there
 		return 0, err
 	case r.removal.Found || r.found:
-		return 0, r.again(ctx)
+		return 0, r.again(ctx, false)
+	case r.removal.Subscription != "":
+	case r.forked:
+		return 0, r.again(ctx, true)
+	default:
+		if done, err := r.leaveParent(ctx, r.lineage); err != nil || !done {
+			return 0, err
+		}
 	}
 	return 1, r.finish(ctx)
 }
@@ -55,15 +75,15 @@ func (r *removing) save(ctx context.Context, next *meta.Removal) (saved bool, er
 }
 
 // again postpones the removal by a grace period, for another pass.
-func (r *removing) again(ctx context.Context) error {
+func (r *removing) again(ctx context.Context, held bool, beside ...meta.Op) error {
 	next := &meta.Removal{
 		Due: r.Clock.Millis().Add(queue.GracePeriod), Topic: r.removal.Topic, Name: r.removal.Name,
-		Subscription: r.removal.Subscription, Dead: true,
+		Subscription: r.removal.Subscription, Dead: true, Held: held,
 	}
-	_, err := r.Meta.Transact(ctx, []meta.Op{
+	_, err := r.Meta.Transact(ctx, append([]meta.Op{
 		meta.Delete{Key: r.removal.Key(), If: meta.At(r.version), Kind: meta.KindRemoval},
 		meta.PutRemoval(next, r.IDs),
-	})
+	}, beside...))
 	return ignoreRefusal(err)
 }
 
@@ -95,7 +115,14 @@ func (r *removing) end(ctx context.Context) error {
 			return err
 		}
 	}
-	return r.again(ctx)
+	// Visits free what was kept for this topic, and what its own forks do not need.
+	now := r.Clock.Millis()
+	visits := r.lineage.Wake(now, r.IDs)
+	if r.forked {
+		work := &meta.RetentionWork{Due: now.Add(queue.GracePeriod), Topic: r.removal.Topic}
+		visits = append(visits, meta.Put{Record: work, Version: meta.NewVersion(r.IDs)})
+	}
+	return r.again(ctx, false, visits...)
 }
 
 func (r *removing) seal(ctx context.Context, head *meta.Head) error {
@@ -115,6 +142,10 @@ func (r *removing) topic(ctx context.Context) (segments []queue.SegmentID, subs 
 		switch rec := item.Record.(type) {
 		case *meta.Segment:
 			segments = append(segments, rec.ID)
+		case *meta.Topic:
+			r.forked = len(rec.Forks) > 0
+		case *meta.Fork:
+			r.lineage = r.lineage.With(rec)
 		case *meta.Subscription:
 			subs = append(subs, rec)
 		}
@@ -144,14 +175,18 @@ func (r *removing) pass(ctx context.Context) (through bool, err error) {
 			ids = append(ids, sub.ID)
 		}
 	}
-	for _, id := range segments {
+	all, err := r.withInherited(ctx, segments)
+	if err != nil {
+		return false, err
+	}
+	for _, id := range all {
 		if id <= r.removal.After {
 			continue
 		}
 		if !r.goOn(ctx) {
 			return false, nil
 		}
-		if whole {
+		if _, own := slices.BinarySearch(segments, id); whole && own && !r.forked {
 			if err := r.segment(ctx, id); err != nil {
 				return false, err
 			}

@@ -3,11 +3,9 @@ package compact
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/lease"
 	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -31,6 +29,8 @@ type visit struct {
 	*Service
 	topic   *meta.Topic
 	version meta.Version
+	lineage meta.Lineage
+	heirs   heirs
 	subs    []*meta.Subscription
 	subsAt  map[string]meta.Version
 	// kept is what was dropped so far, found the condition that it has not changed since it was read.
@@ -43,6 +43,8 @@ type visit struct {
 	excess uint64
 	// first is when the first of the messages that stay has to go by itself; 0 for never.
 	first queue.Millis
+	// later is when something that is dropped already can be deleted; 0 if nothing waits.
+	later queue.Millis
 	// holds: there are messages. changed: something was dropped. busy: another process compacts a segment that has something to drop.
 	holds, changed, busy bool
 	done                 Report
@@ -60,7 +62,7 @@ func (s *Service) retain(ctx context.Context, id queue.TopicID, note *meta.Reten
 		_, err := s.Meta.Apply(ctx, meta.Delete{Key: note.Key(), Kind: note.Kind()})
 		return Report{}, err
 	}
-	if v.limited() {
+	if v.limited() || v.bounded() {
 		if through, err := v.segments(ctx, segments); err != nil || !through {
 			return v.done, err // the note stays
 		}
@@ -109,6 +111,14 @@ func (v *visit) limited() bool {
 	return v.topic != nil && v.topic.State != meta.TopicDeleting && v.topic.Config.Retention != (meta.Retention{})
 }
 
+// bounded reports whether the topic's segments may have messages that it no longer reads: it was truncated, or was deleted and has forks.
+func (v *visit) bounded() bool {
+	if v.topic != nil && v.topic.State == meta.TopicDeleting {
+		return len(v.topic.Forks) > 0
+	}
+	return v.topic != nil && !v.topic.Start.IsZero()
+}
+
 // read reads the topic, its subscriptions and what was dropped of it, and lists its segments, the oldest first.
 func (v *visit) read(ctx context.Context, id queue.TopicID) (segments []*log, err error) {
 	// In reverse, so that the topic comes first: while it keeps its version these are all subscriptions.
@@ -119,6 +129,8 @@ func (v *visit) read(ctx context.Context, id queue.TopicID) (segments []*log, er
 		switch r := item.Record.(type) {
 		case *meta.Topic:
 			v.topic, v.version = r, item.Version
+		case *meta.Fork:
+			v.lineage = v.lineage.With(r)
 		case *meta.Subscription:
 			v.subs, v.subsAt[r.Name] = append(v.subs, r), item.Version
 		case *meta.Segment:
@@ -173,12 +185,30 @@ func (v *visit) putKept() meta.Op {
 
 // next is when to visit the topic again; 0 for never.
 func (v *visit) next() queue.Millis {
-	if !v.limited() {
-		return 0
-	}
 	if v.busy {
 		return v.now.Add(busyWait)
 	}
+	if v.limited() {
+		v.comeBack(v.due())
+	}
+	return v.later
+}
+
+// comeBack asks for a visit at that time, or before.
+func (v *visit) comeBack(at queue.Millis) { v.later = min(cmp.Or(v.later, at), at) }
+
+// young reports whether refs were appended too short a time ago to be dropped: their writer may still look for them. Nothing else
+// may bring a truncated topic back soon, so it is visited again.
+func (v *visit) young(appended queue.Millis) bool {
+	young := appended >= v.now.Add(-v.Age)
+	if young && v.bounded() {
+		v.comeBack(v.now.Add(v.Age + time.Second))
+	}
+	return young
+}
+
+// due is when the topic's limits have to be looked at again.
+func (v *visit) due() queue.Millis {
 	limits := v.topic.Config.Retention
 	byTime := limits.Bytes == 0 && limits.Consumed == 0 // the oldest message says when something will have to go
 	switch {
@@ -193,144 +223,4 @@ func (v *visit) next() queue.Millis {
 		return v.now.Add(max(v.kept.Wait, limits.Age))
 	}
 	return v.now.Add(v.kept.Wait)
-}
-
-// count adds dropped messages to what was dropped before.
-func (v *visit) count(dropped map[meta.DropReason]meta.Dropped, unread map[string]uint64) meta.Retained {
-	kept := v.kept
-	kept.Dropped, kept.Unread = maps.Clone(kept.Dropped), make(map[string]uint64)
-	if kept.Dropped == nil {
-		kept.Dropped = make(map[meta.DropReason]meta.Dropped)
-	}
-	for reason, n := range dropped {
-		sum := kept.Dropped[reason]
-		kept.Dropped[reason] = meta.Dropped{Messages: sum.Messages + n.Messages, Bytes: sum.Bytes + n.Bytes, Last: v.now}
-	}
-	for _, sub := range v.subs { // and not those that were deleted
-		if n := v.kept.Unread[sub.Name] + unread[sub.Name]; n > 0 {
-			kept.Unread[sub.Name] = n
-		}
-	}
-	return kept
-}
-
-// drop truncates a segment where its cut says, and then frees what lies below. Who stops in between leaves pages below the start
-// of the head, which the next visit finds.
-func (v *visit) drop(ctx context.Context, l *log) error {
-	of, err := v.lock(ctx, l.ID)
-	if queue.Is(err, queue.KindConflict) {
-		v.busy = true
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	if l.cut > l.head.Start || l.below > l.head.Dropped {
-		err = v.truncate(ctx, of, l)
-	}
-	if err == nil {
-		err = v.free(ctx, of, l.head)
-	}
-	if rerr := of.Release(ctx); err == nil && !queue.Is(rerr, queue.KindFenced) {
-		err = rerr
-	}
-	if _, refused := meta.AsRefused(err); refused || queue.Is(err, queue.KindFenced) {
-		v.busy, err = true, nil // something was changed since it was read
-	}
-	return err
-}
-
-// truncate raises the start of a segment, and counts what that drops in the same transaction.
-func (v *visit) truncate(ctx context.Context, of *lease.Held, l *log) error {
-	// Bytes that a pass of compaction by key has counted before it stopped are counted again.
-	cut := meta.Truncate{Segment: l.ID, Start: l.cut, Dropped: min(l.below+l.bytes, l.head.Bytes)}
-	if !v.limited() && l.below == 0 {
-		cut.Dropped = 0 // topics without retention store nothing that earlier versions do not know
-	}
-	head := *l.head
-	head.Start, head.Dropped = cut.Start, cut.Dropped
-	if !v.limited() {
-		err := of.Commit(ctx, of.Value(), cut)
-		l.head = &head
-		return err
-	}
-	unread, err := v.unread(ctx, l)
-	if err != nil {
-		return err
-	}
-	before := v.kept
-	v.kept = v.count(l.dropped, unread)
-	put, _ := v.putKept().(meta.Put)
-	ops := []meta.Op{cut, put}
-	if more, err := v.guards(ctx, l); err != nil {
-		return err
-	} else if err := of.Commit(ctx, of.Value(), append(ops, more...)...); err != nil {
-		v.kept = before
-		return err
-	}
-	v.found, v.changed, l.head = meta.At(put.Version), true, &head
-	if v.Dropped != nil {
-		sum := uint64(0)
-		for _, n := range unread {
-			sum += n
-		}
-		v.Dropped(l.dropped, sum)
-	}
-	return nil
-}
-
-// guards are the ops that a truncation depends on. A sealed segment's descriptor is put again, so that who archives it at the same
-// time adds up what is left. If messages are dropped because all have finished them, it must be the same subscriptions still.
-func (v *visit) guards(ctx context.Context, l *log) (ops []meta.Op, err error) {
-	switch {
-	case l.archived:
-		sum, version, err := meta.Fetch[*meta.Archive](ctx, v.Meta, meta.ArchiveKey(v.topic.ID))
-		if err != nil {
-			return nil, err
-		}
-		less := *sum
-		less.Messages -= min(less.Messages, uint64(l.cut-l.head.Start))
-		less.Bytes -= min(less.Bytes, l.bytes)
-		ops = append(ops, meta.Put{Record: &less, If: meta.At(version), Version: meta.NewVersion(v.IDs)})
-	case l.Sealed != 0:
-		ops = append(ops, meta.Put{Record: l.Segment, If: meta.At(l.version), Version: meta.NewVersion(v.IDs)})
-	}
-	if l.dropped[meta.DropConsumed].Messages > 0 {
-		ops = append(ops, meta.Check{Key: v.topic.Key(), If: meta.At(v.version), Kind: meta.KindTopic})
-		for _, sub := range v.subs {
-			ops = append(ops, meta.Check{Key: sub.Key(), If: meta.At(v.subsAt[sub.Name]), Kind: meta.KindSubscription})
-		}
-	}
-	return ops, nil
-}
-
-// free deletes the pages wholly below the start of a head, and removes such refs from its tail, with garbage records for what they
-// owned. A ref that was appended a moment ago stays: its writer may still look for it.
-func (v *visit) free(ctx context.Context, of *lease.Held, head *meta.Head) error {
-	d := &drops{Service: v.Service, commit: func(ctx context.Context, ops []meta.Op) error { return of.Commit(ctx, of.Value(), ops...) }}
-	old := v.now.Add(-v.Age)
-	for item, err := range meta.Items(ctx, v.Meta, meta.PagesFrom(head.Segment, 0, maxPages)) {
-		if err != nil {
-			return err
-		}
-		if p, ok := item.Record.(*meta.RefPage); !ok || p.Next() > head.Start || p.Rolled > old {
-			break
-		}
-		if err := d.page(ctx, item); err != nil {
-			return err
-		}
-		v.done.Pages++
-	}
-	n, next := 0, head.TailFirst
-	for n < len(head.Tail) && next+queue.Offset(head.Tail[n].Count) <= head.Start && head.Tail[n].VisibleAt() < old {
-		next += queue.Offset(head.Tail[n].Count)
-		n++
-	}
-	if n > 0 {
-		trim := meta.Trim{Segment: head.Segment, First: head.TailFirst, Count: n, Seen: head}
-		if err := d.add(ctx, trim, runsOf(head.Tail[:n])...); err != nil {
-			return err
-		}
-	}
-	return d.flush(ctx)
 }

@@ -2,6 +2,7 @@ package compact
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"math"
 	"slices"
@@ -14,9 +15,11 @@ import (
 type log struct {
 	*meta.Segment
 	version meta.Version
-	// archived segments are described in the topic's archive.
+	// archived segments are described in the topic's archive, or inherited.
 	archived bool
-	head     *meta.Head
+	// head is as the topic sees it, which differs from the stored one only if the segment is shared.
+	head, stored *meta.Head
+	shared       bool
 
 	cut queue.Offset
 	// bytes is the length of the bodies below the head's start and below cut.
@@ -42,12 +45,7 @@ type located struct {
 }
 
 // bytesFrom is about the length of the bodies from an offset in the ref on.
-func (l located) bytesFrom(off queue.Offset) uint64 {
-	if n := uint64(l.end - off); n < uint64(l.Count) {
-		return uint64(l.Bytes) * n / uint64(l.Count) // #nosec G115 -- a length
-	}
-	return uint64(l.Bytes) // #nosec G115 -- a length
-}
+func (l located) bytesFrom(off queue.Offset) uint64 { return l.BytesOfLast(l.end - off) }
 
 // after is the offset from which on the ref has about so many bytes less than from an offset on; its end if it has no more.
 func (l located) after(off queue.Offset, bytes uint64) queue.Offset {
@@ -58,10 +56,14 @@ func (l located) after(off queue.Offset, bytes uint64) queue.Offset {
 	return min(off+queue.Offset(n), l.end)
 }
 
-// segments goes through the segments of the topic. Messages go by their own limits first. If there are still too many bytes the
-// oldest of all segments go. through is false if the time ran out.
+// segments goes through the segments of the topic. through is false if the time ran out.
 func (v *visit) segments(ctx context.Context, all []*log) (through bool, err error) {
-	limit := v.topic.Config.Retention.Bytes
+	if v.heirs, err = v.heirsOf(ctx, v.topic); errors.Is(err, errForks) || len(v.lineage) != v.topic.Depth {
+		v.busy = true
+		return true, nil
+	} else if err != nil {
+		return false, err
+	}
 	old, err := v.archived(ctx, all)
 	if err != nil {
 		return false, err
@@ -74,10 +76,24 @@ func (v *visit) segments(ctx context.Context, all []*log) (through bool, err err
 			l.end()
 		}
 	}()
-	total := uint64(0)
+	if through, err = v.cut(ctx, all); err == nil {
+		err = v.raiseStart(ctx, all)
+	}
+	if err != nil || !through || v.topic.State == meta.TopicDeleting {
+		return through, err
+	}
+	return true, v.passEmpty(ctx, all)
+}
+
+// cut drops messages by their own limits first. If there are still too many bytes the oldest of all segments go.
+func (v *visit) cut(ctx context.Context, all []*log) (through bool, err error) {
+	limit, total := v.topic.Config.Retention.Bytes, uint64(0)
 	for _, l := range all {
 		if !v.goOn(ctx) {
 			return false, nil
+		}
+		if err := v.bound(ctx, l); err != nil {
+			return false, err
 		}
 		if err := v.begin(ctx, l); err != nil {
 			return false, err
@@ -89,7 +105,7 @@ func (v *visit) segments(ctx context.Context, all []*log) (through bool, err err
 		}
 	}
 	if limit == 0 {
-		return true, v.passEmpty(ctx, all)
+		return true, nil
 	}
 	if total > uint64(limit) { // #nosec G115 -- positive
 		v.excess = total - uint64(limit) // #nosec G115 -- positive
@@ -105,7 +121,7 @@ func (v *visit) segments(ctx context.Context, all []*log) (through bool, err err
 			return false, err
 		}
 	}
-	return true, v.passEmpty(ctx, all)
+	return true, nil
 }
 
 // settle drops what is to be dropped of a segment.
@@ -120,10 +136,14 @@ func (v *visit) settle(ctx context.Context, l *log) error {
 		}
 	}
 	switch {
+	case l.shared: // raiseStart sees to it
 	case l.cut > l.head.Start || l.left || l.below > l.head.Dropped: // what was counted is noted, so that no other visit has to
 		return v.drop(ctx, l)
-	case l.archived && l.empty() && !l.paged && len(l.head.Tail) == 0 && l.Sealed.Add(emptyLife) <= v.now:
+	case !l.archived || !l.empty() || l.paged || len(l.head.Tail) > 0 || v.heirs.have(l.Epoch) || v.topic.State == meta.TopicDeleting:
+	case l.Sealed.Add(emptyLife) <= v.now:
 		return v.remove(ctx, l)
+	case !v.limited():
+		v.comeBack(v.now.Add(emptyLife))
 	}
 	return nil
 }
@@ -135,7 +155,7 @@ func (l *log) end() {
 	}
 }
 
-// archived lists the archived segments.
+// archived lists the archived segments, after those that a fork inherits if its retention may drop any.
 func (v *visit) archived(ctx context.Context, all []*log) (out []*log, err error) {
 	known := make(map[queue.SegmentID]bool, len(all))
 	for _, l := range all {
@@ -145,6 +165,14 @@ func (v *visit) archived(ctx context.Context, all []*log) (out []*log, err error
 		return slices.ContainsFunc(l.Predecessors, func(id queue.SegmentID) bool { return !known[id] })
 	}) {
 		return nil, nil
+	}
+	if v.limited() {
+		for seg, err := range v.lineage.Inherited(ctx, v.Meta, "", 0) {
+			if err != nil {
+				return nil, err
+			}
+			out = append(out, &log{Segment: &seg.Segment, archived: true})
+		}
 	}
 	for item, err := range meta.Items(ctx, v.Meta, meta.Range{PK: meta.ArchivePK(v.topic.ID)}) {
 		if err != nil {
@@ -159,20 +187,15 @@ func (v *visit) archived(ctx context.Context, all []*log) (out []*log, err error
 
 // heads reads the heads of segments, and leaves out the archived ones that were removed meanwhile.
 func (v *visit) heads(ctx context.Context, all []*log) ([]*log, error) {
-	for some := range slices.Chunk(all, meta.MaxGetKeys) {
-		keys := make([]meta.Key, len(some))
-		for i, l := range some {
-			keys[i] = meta.HeadKey(l.ID)
-		}
-		found, err := v.Meta.GetAll(ctx, keys)
-		if err != nil {
-			return nil, err
-		}
-		for i, l := range some {
-			var ok bool
-			if l.head, ok = found[i].Record.(*meta.Head); !ok && !l.archived {
-				return nil, &queue.Error{Op: "read heads", Subject: keys[i].String(), Kind: queue.KindCorrupt, Message: "a segment has no head"}
-			}
+	found, err := meta.GetEach(ctx, v.Meta, all, func(l *log) meta.Key { return meta.HeadKey(l.ID) })
+	if err != nil {
+		return nil, err
+	}
+	for i, l := range all {
+		if h, ok := found[i].Record.(*meta.Head); ok {
+			l.stored, l.head = h, v.lineage.Bounded(h, v.topic.Start)
+		} else if !l.archived {
+			return nil, &queue.Error{Op: "read heads", Subject: meta.HeadKey(l.ID).String(), Kind: queue.KindCorrupt, Message: "a segment has no head"}
 		}
 	}
 	return slices.DeleteFunc(all, func(l *log) bool { return l.head == nil }), nil
@@ -181,7 +204,7 @@ func (v *visit) heads(ctx context.Context, all []*log) ([]*log, error) {
 // begin finds out what is to be dropped of a segment, whatever the others have.
 func (v *visit) begin(ctx context.Context, l *log) error {
 	l.cut, l.below, l.dropped = l.head.Start, l.head.Dropped, make(map[meta.DropReason]meta.Dropped)
-	if l.head.Next == 0 {
+	if l.head.Next == 0 || l.shared && (!v.limited() || l.head.Start == l.head.Next) {
 		return nil
 	}
 	if l.head.Start > 0 && l.below == 0 && v.limited() { // nobody has counted them
@@ -208,7 +231,7 @@ func (v *visit) refs(ctx context.Context, l *log) iter.Seq2[located, error] {
 		next := l.head.Start
 		each := func(off queue.Offset, refs []meta.Ref) bool {
 			for i := range refs {
-				if off += queue.Offset(refs[i].Count); off > next && !yield(located{&refs[i], off}, nil) {
+				if off += queue.Offset(refs[i].Count); off > next && (!yield(l.within(&refs[i], off), nil) || off >= l.head.Next) {
 					return false
 				}
 			}
@@ -216,7 +239,12 @@ func (v *visit) refs(ctx context.Context, l *log) iter.Seq2[located, error] {
 			return true
 		}
 		if l.head.TailFirst > 0 {
-			for p, err := range meta.Records[*meta.RefPage](ctx, v.Meta, meta.PagesFrom(l.ID, 0, pagesAhead)) {
+			pages, err := v.pagesOf(ctx, l)
+			if err != nil {
+				yield(located{}, err)
+				return
+			}
+			for p, err := range meta.Records[*meta.RefPage](ctx, v.Meta, pages) {
 				if err != nil {
 					yield(located{}, err)
 					return
@@ -238,6 +266,24 @@ func (v *visit) refs(ctx context.Context, l *log) iter.Seq2[located, error] {
 			each(l.head.TailFirst, l.head.Tail)
 		}
 	}
+}
+
+// pagesOf is the range of a segment's pages, without those that are kept for other topics.
+func (v *visit) pagesOf(ctx context.Context, l *log) (meta.Range, error) {
+	if !l.shared {
+		return meta.PagesFrom(l.ID, 0, pagesAhead), nil
+	}
+	return v.pagesHolding(ctx, l.ID, l.head.Start, pagesAhead)
+}
+
+// within is a ref that ends at an offset, without what lies past the end of an inherited segment.
+func (l *log) within(r *meta.Ref, end queue.Offset) located {
+	if end <= l.head.Next {
+		return located{r, end}
+	}
+	part, rest := *r, end-l.head.Next
+	part.Count, part.Bytes = r.Count-uint32(rest), r.Bytes-int64(r.BytesOfLast(rest)) // #nosec G115 -- parts of the ref's
+	return located{&part, l.head.Next}
 }
 
 // advance moves the cut of a segment over all refs that nothing keeps.

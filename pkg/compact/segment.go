@@ -30,7 +30,7 @@ func final(object string) bool  { return merged(object) && strings.HasSuffix(obj
 
 // segmentsOf lists the segments of a topic, predecessors first, and says which of them are archived.
 func (s *Service) segmentsOf(ctx context.Context, topic queue.TopicID) (all []*meta.Segment, archived map[queue.SegmentID]bool, err error) {
-	in := meta.Range{PK: meta.TopicPK(topic), From: meta.SegmentPrefix, To: meta.SegmentPrefixEnd}
+	in := meta.SegmentsOf(topic)
 	for seg, err := range meta.Records[*meta.Segment](ctx, s.Meta, in) {
 		if err != nil {
 			return nil, nil, err

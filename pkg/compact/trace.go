@@ -44,13 +44,7 @@ func (t *trace) all(ctx context.Context) error {
 				return err
 			}
 			for _, id := range ids {
-				if t.topics[id] {
-					continue
-				}
-				if !t.goOn(ctx) {
-					return outOfTime()
-				}
-				t.topics[id], again = true, true
+				again = again || !t.topics[id]
 				if err := t.topic(ctx, id); err != nil {
 					return err
 				}
@@ -133,17 +127,37 @@ func (t *trace) removed(ctx context.Context) (ids []queue.TopicID, err error) {
 	return ids, nil
 }
 
-func (t *trace) topic(ctx context.Context, id queue.TopicID) error {
-	segments := meta.Range{PK: meta.TopicPK(id), From: meta.SegmentPrefix, To: meta.SegmentPrefixEnd}
-	// Commits of writers that stalled after their put are void from here on.
+// fence makes the commits of writers void that stalled after their put. It also goes through the ancestors of a fork, which may
+// have no name.
+func (t *trace) fence(ctx context.Context, id queue.TopicID) error {
 	now := t.Clock.Millis()
-	for seg, err := range meta.Records[*meta.Segment](ctx, t.Meta, segments) {
-		if err == nil && seg.Sealed == 0 {
+	for item, err := range meta.Items(ctx, t.Meta, meta.Range{PK: meta.TopicPK(id), From: meta.ForkPrefix, To: meta.SegmentPrefixEnd}) {
+		if err != nil {
+			return err
+		}
+		if f, ok := item.Record.(*meta.Fork); ok {
+			err = t.topic(ctx, f.Parent)
+		} else if seg, ok := item.Record.(*meta.Segment); ok && seg.Sealed == 0 {
 			_, err = t.Meta.Apply(ctx, meta.Touch{Segment: seg.ID, At: now})
 		}
 		if err != nil && !meta.IsRefused(err, meta.ReasonAbsent) {
 			return err
 		}
+	}
+	return nil
+}
+
+// topic goes through a topic, unless that was done.
+func (t *trace) topic(ctx context.Context, id queue.TopicID) error {
+	if t.topics[id] {
+		return nil
+	}
+	if !t.goOn(ctx) {
+		return outOfTime()
+	}
+	t.topics[id] = true
+	if err := t.fence(ctx, id); err != nil {
+		return err
 	}
 	shards, err := meta.DelayShardsOf(ctx, t.Meta, id)
 	if err != nil {
@@ -161,7 +175,7 @@ func (t *trace) topic(ctx context.Context, id queue.TopicID) error {
 	if err := t.edited(ctx, id); err != nil {
 		return err
 	}
-	for seg, err := range meta.Records[*meta.Segment](ctx, t.Meta, segments) {
+	for seg, err := range meta.Records[*meta.Segment](ctx, t.Meta, meta.SegmentsOf(id)) {
 		if err == nil {
 			err = t.segment(ctx, seg.ID)
 		}

@@ -107,7 +107,7 @@ func (s *Service) leafWith(ctx context.Context, g *group, r meta.OffsetRange, en
 func (s *Service) keyLeafWith(ctx context.Context, g *group, off queue.Offset) (*meta.Cursor, []meta.OffsetRange, error) {
 	one := []meta.OffsetRange{{Lo: off, Hi: off + 1}}
 	var chain meta.Chain
-	k := newScan(s.view(g.m, g.seg.ID, s.Clock.Millis()), 0, limits{messages: 1})
+	k := newScan(s.view(g.m, g.seg, s.Clock.Millis()), 0, limits{messages: 1})
 	err := k.eachKey(ctx, one, func(_ queue.Offset, keys []keyHash) { chain = chainOf(keys[0], off) })
 	if err != nil || chain == "" { // truncated
 		return nil, one, err

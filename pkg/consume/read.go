@@ -34,7 +34,7 @@ func (s *Service) Peek(ctx context.Context, req PeekRequest) (Peeked, error) {
 			out.Next = queue.MessageID{Segment: seg.ID}.String()
 			return out, nil
 		}
-		k.view = s.view(m, seg.ID, k.now)
+		k.view = s.view(m, seg, k.now)
 		if err := k.view.load(ctx); err != nil {
 			return Peeked{}, err
 		}
@@ -195,7 +195,7 @@ func (s *Service) Message(ctx context.Context, topic string, id queue.MessageID)
 	if seg == nil {
 		return Delivery{}, absent
 	}
-	v := s.view(m, id.Segment, s.Clock.Millis())
+	v := s.view(m, seg, s.Clock.Millis())
 	if err := v.load(ctx); err != nil {
 		return Delivery{}, err
 	}
@@ -263,7 +263,7 @@ func (s *Service) readRecords(ctx context.Context, m *topics.Map, req *RecordsRe
 	if seg == nil {
 		return Records{}, noSegment(req.Segment)
 	}
-	v := s.view(m, seg.ID, s.Clock.Millis())
+	v := s.view(m, seg, s.Clock.Millis())
 	if err := v.load(ctx); err != nil {
 		return Records{}, err
 	}

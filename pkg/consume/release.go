@@ -135,7 +135,7 @@ func (s *Service) reject(ctx context.Context, g *group, cur *meta.Cursor, how *R
 		reason = ReasonRejected
 	}
 	reason = cmp.Or(how.Reason, reason)
-	v := s.view(g.m, g.seg.ID, s.Clock.Millis())
+	v := s.view(g.m, g.seg, s.Clock.Millis())
 	end, err := s.move(ctx, source{g.m, g.sub, g.seg, g.key(), v}, cur, func(cur *meta.Cursor, most int) (meta.Op, []letter, error) {
 		one := &selection{limit: most}
 		k := newScan(v, v.now, limits{messages: most})

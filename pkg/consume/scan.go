@@ -85,6 +85,9 @@ func (k *scan) over() bool { return k.filled || k.refs <= 0 || k.passes <= 0 }
 func (k *scan) through(ctx context.Context, s *selection, r meta.OffsetRange) (next queue.Offset, err error) {
 	for r.Lo < r.Hi && !k.over() && (k.blocked != nil || k.allowed(s) > 0) {
 		loc, ok, gone, err := k.view.locate(ctx, r.Lo)
+		if ok && k.view.bounded {
+			r.Hi = min(r.Hi, k.view.head.Next) // a fork may end within a ref
+		}
 		switch {
 		case gone:
 			r.Lo = k.drop(s, meta.OffsetRange{Lo: r.Lo, Hi: min(r.Hi, k.view.start)})

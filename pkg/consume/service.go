@@ -133,8 +133,8 @@ func noSubscription(name string) error {
 
 // segment finds a segment of a topic, in the store if the map does not have it; nil if the topic has none of that id.
 func (s *Service) segment(ctx context.Context, m *topics.Map, id queue.SegmentID) (*meta.Segment, error) {
-	if seg := m.Segment(id); seg != nil {
-		return seg, nil
+	if seg, err := m.Find(ctx, id); seg != nil || err != nil {
+		return seg, err
 	}
 	m, err := s.Topics.Refresh(ctx, m)
 	if err != nil {

@@ -67,7 +67,7 @@ func (s *Service) segmentStatus(ctx context.Context, m *topics.Map, sub *meta.Su
 	if err != nil {
 		return SegmentStatus{}, 0, err
 	}
-	v := s.view(m, seg.ID, now)
+	v := s.view(m, seg, now)
 	// The head is read after the cursor, so that it is never behind it.
 	if err := v.load(ctx); err != nil {
 		return SegmentStatus{}, 0, err
@@ -91,6 +91,8 @@ func (s *Service) segmentStatus(ctx context.Context, m *topics.Map, sub *meta.Su
 			first, st.Committed = false, leaf.Committed
 		}
 	}
+	// The cursor follows a truncation with the next claim.
+	st.Committed, st.Next = max(st.Committed, v.head.Start), max(st.Next, v.head.Start)
 	if st.Committed >= v.head.Next {
 		return st, 0, nil
 	}

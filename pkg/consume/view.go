@@ -15,20 +15,28 @@ import (
 // if only pages are needed and the head was read a moment ago. Not safe for concurrent use.
 type view struct {
 	s   *Service
+	m   *topics.Map
 	id  queue.SegmentID
 	now queue.Millis
 	// keeps is what the topic keeps: its age counts by the clock, however late the compactor is.
 	keeps meta.Retention
 
-	head *meta.Head
+	// head is as the topic sees it. bounded says that nothing can be read without it: the segment is inherited, or all of it truncated.
+	head    *meta.Head
+	bounded bool
 	// refs are those of the tail or page that was used last.
 	refs []segment.Located
 	// start is the first offset that is known to be readable.
 	start queue.Offset
 }
 
-func (s *Service) view(m *topics.Map, id queue.SegmentID, now queue.Millis) *view {
-	return &view{s: s, id: id, now: now, keeps: m.Topic.Config.Retention, start: s.known.seen(id).start}
+func (s *Service) view(m *topics.Map, seg *meta.Segment, now queue.Millis) *view {
+	v := &view{s: s, m: m, id: seg.ID, now: now, keeps: m.Topic.Config.Retention}
+	start := m.Topic.Start.At(seg.ID, seg.Epoch).Offset
+	if v.bounded = start == queue.MaxOffset || m.Inherits(seg.Epoch); !v.bounded {
+		v.start = max(start, s.known.seen(seg.ID).start)
+	}
+	return v
 }
 
 // expired reports whether no message of a ref is readable any more.
@@ -50,7 +58,7 @@ func (v *view) skipOld(ctx context.Context) error {
 			return err
 		}
 		if !v.keeps.Over(loc.Ref, v.now) {
-			v.start = max(v.start, loc.Offset)
+			v.start = max(v.start, min(loc.Offset, v.head.Next))
 			return nil
 		}
 	}
@@ -68,7 +76,8 @@ func (v *view) load(ctx context.Context) error {
 		return err
 	}
 	v.s.known.see(h, v.now)
-	v.head, v.start = h, max(v.start, h.Start)
+	v.head = v.m.Sees(h)
+	v.start = max(v.start, v.head.Start)
 	return nil
 }
 
@@ -79,13 +88,13 @@ func (v *view) reset() { v.head, v.refs = nil, nil }
 func (v *view) at(ctx context.Context, off queue.Offset) (loc segment.Located, ok bool, err error) {
 	if v.head == nil {
 		fresh := v.now.Sub(v.s.known.seen(v.id).at) < headMaxAge
-		if !fresh || off >= v.s.Log.TailFirst(v.id) {
+		if !fresh || v.bounded || off >= v.s.Log.TailFirst(v.id) {
 			if err := v.load(ctx); err != nil {
 				return segment.Located{}, false, err
 			}
 		}
 	}
-	if v.head != nil && off >= v.head.Next {
+	if v.head != nil && (off >= v.head.Next || v.bounded && off < v.start) {
 		return segment.Located{}, false, nil
 	}
 	if loc, ok = find(v.refs, off); ok {

@@ -29,10 +29,11 @@ func (l *look) judge() {
 	for id, t := range l.topics {
 		if !l.ending(id) {
 			l.judgeTopic(id, t)
+			l.judgeForks(id, t)
 		}
 	}
 	for id, s := range l.segments {
-		if s.desc != nil && !l.deleting(s.topic) {
+		if s.desc != nil && (!l.deleting(s.topic) || l.forked(s.topic)) {
 			l.judgeSegment(id, s)
 		}
 	}
@@ -51,6 +52,28 @@ func (l *look) ending(id queue.TopicID) bool { return l.removals[string(id)] }
 func (l *look) deleting(id queue.TopicID) bool {
 	t := l.topics[id]
 	return l.ending(id) || t != nil && t.State == meta.TopicDeleting
+}
+
+// forked reports whether forks read a topic's segments.
+func (l *look) forked(id queue.TopicID) bool { return len(l.topic(id).Forks) > 0 }
+
+// judgeForks checks that a topic and its forks know of each other.
+func (l *look) judgeForks(id queue.TopicID, t *topic) {
+	say := func(kind Kind, text, effect, remedy string) {
+		l.report(&Finding{Kind: kind, Topic: t.name, Key: meta.ForkKey(id, t.Depth).String(), Text: text, Effect: effect, Remedy: remedy})
+	}
+	gone := func(id queue.TopicID) bool { return l.topics[id] == nil || !l.topics[id].there }
+	switch origin := t.lineage.Origin(); {
+	case !t.there:
+	case len(t.lineage) != t.Depth:
+		say(Missing, "a record of what the fork inherits is gone", "the topic cannot be used", restore)
+	case slices.ContainsFunc(t.lineage, func(f *meta.Fork) bool { return gone(f.Parent) }):
+		say(Missing, "a topic that it was forked from is gone", "inherited messages cannot be read", restore)
+	case origin != nil && !slices.Contains(l.topics[origin.Parent].Forks, id):
+		say(Inconsistent, "its parent does not know of the fork", "inherited messages may be deleted", fault)
+	case slices.ContainsFunc(t.Forks, gone):
+		say(Missing, "one of its forks is gone", "nothing of the topic is freed", restore)
+	}
 }
 
 func (l *look) judgeTopic(id queue.TopicID, t *topic) {

@@ -46,9 +46,10 @@ type look struct {
 
 type topic struct {
 	meta.Topic
-	name  string
-	there bool
-	open  []*meta.Segment
+	name    string
+	there   bool
+	open    []*meta.Segment
+	lineage meta.Lineage
 	// archive is what the topic says of its archived segments, archived what there are.
 	archive  int
 	archived int
@@ -206,6 +207,9 @@ func (l *look) record(r *meta.Scanned) error {
 		l.descriptor(rec, false)
 	case *meta.ArchivedSegment:
 		l.descriptor(&rec.Segment, true)
+	case *meta.Fork:
+		t := l.topic(rec.Topic)
+		t.lineage = t.lineage.With(rec)
 	case *meta.Archive:
 		l.topic(rec.Topic).archive = rec.Segments
 	case *meta.Subscription:

@@ -12,8 +12,26 @@ func lostName(id queue.TopicID) string { return "lost." + string(id) }
 
 // rename gives a name to a topic that has none.
 func (l *look) rename(id queue.TopicID) func(context.Context) error {
-	name := &meta.Name{Name: lostName(id), Topic: id, Created: l.began}
-	return l.put(meta.Put{Record: name, If: meta.Absent(), Version: meta.NewVersion(l.IDs)})
+	return func(ctx context.Context) error {
+		old, version, err := meta.Fetch[*meta.Topic](ctx, l.Meta, meta.TopicKey(id))
+		if err != nil {
+			return err
+		}
+		topic, name := *old, &meta.Name{Name: lostName(id), Topic: id, Created: l.began, Sealed: old.State == meta.TopicSealed}
+		if topic.Name != "" {
+			// The looks may have missed a name that was moving.
+			if has, _, err := meta.Fetch[*meta.Name](ctx, l.Meta, meta.NameKey(topic.Name)); err == nil && has.Topic == id {
+				return nil
+			} else if err != nil && !queue.Is(err, queue.KindNotFound) {
+				return err
+			}
+		}
+		topic.Name = name.Name
+		return l.put(
+			meta.Put{Record: name, If: meta.Absent(), Version: meta.NewVersion(l.IDs)},
+			meta.Put{Record: &topic, If: meta.At(version), Version: meta.NewVersion(l.IDs)},
+		)(ctx)
+	}
 }
 
 // removing has the compactor remove a topic.
@@ -63,8 +81,8 @@ func (l *look) clear(pk string) func(context.Context) error {
 // recount sums up a topic's archived segments.
 func (l *look) recount(id queue.TopicID) func(context.Context) error {
 	return func(ctx context.Context) error {
-		sum := &meta.Archive{Topic: id}
-		for seg, err := range meta.Records[*meta.ArchivedSegment](ctx, l.Meta, meta.Range{PK: meta.ArchivePK(id)}) {
+		sum, t := &meta.Archive{Topic: id}, l.topic(id)
+		for seg, err := range t.lineage.Archived(ctx, l.Meta, meta.Range{PK: meta.ArchivePK(id)}) {
 			if err != nil {
 				return err
 			}
@@ -72,9 +90,9 @@ func (l *look) recount(id queue.TopicID) func(context.Context) error {
 			if err != nil {
 				return err
 			}
-			sum.Segments++
-			sum.Messages += uint64(head.Next - head.Start)
-			sum.Bytes += head.KeptBytes()
+			if sum.Add(t.lineage.Bounded(head, t.Start)); !t.lineage.Inherits(seg.Epoch) {
+				sum.Segments++
+			}
 		}
 		_, err := l.Meta.Apply(ctx, meta.Put{Record: sum, Version: meta.NewVersion(l.IDs)})
 		return err

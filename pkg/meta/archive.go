@@ -28,7 +28,8 @@ func (s *ArchivedSegment) Key() Key { return Key{ArchivePK(s.Topic), ArchiveSK(s
 // Kind implements Record.
 func (s *ArchivedSegment) Kind() Kind { return KindArchivedSegment }
 
-// Archive sums up a topic's archived segments. It lies behind the topic's forwards, which a compactor reads before it
+// Archive sums up a topic's archived segments, as the topic sees them; Messages and Bytes include what a fork inherits.
+// It lies behind the topic's forwards, which a compactor reads before it
 // deletes anything: one that does not know this kind fails there. It would miss the archived segments, delete their
 // objects as unused, and leave them behind when the topic is deleted.
 type Archive struct {
@@ -46,3 +47,15 @@ func (a *Archive) Key() Key { return ArchiveKey(a.Topic) }
 
 // Kind implements Record.
 func (a *Archive) Kind() Kind { return KindArchive }
+
+// Add counts the messages of a segment.
+func (a *Archive) Add(h *Head) {
+	a.Messages += uint64(h.Next - h.Start)
+	a.Bytes += h.KeptBytes()
+}
+
+// Subtract takes dropped messages off the sums.
+func (a *Archive) Subtract(messages, bytes uint64) {
+	a.Messages -= min(a.Messages, messages)
+	a.Bytes -= min(a.Bytes, bytes)
+}

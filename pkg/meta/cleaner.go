@@ -30,6 +30,8 @@ type CleanerCheckpoint struct {
 	// Pinned says that messages could not be dropped, because their batch is damaged or too large to be written again. So
 	// tombstones stay.
 	Pinned bool `json:"pinned,omitempty"`
+	// Shared says that replaced messages were kept for forks. So tombstones stay, and all is read again when the forks are gone.
+	Shared bool `json:"shared,omitempty"`
 	// Pass is the one that has not ended.
 	Pass *CleanerPass `json:"pass,omitempty"`
 }

@@ -43,6 +43,7 @@ const (
 	KindCleaner          Kind = 34
 	KindArchivedSegment  Kind = 40
 	KindArchive          Kind = 41
+	KindFork             Kind = 42
 	KindReaderGroup      Kind = 45
 	KindReaderMember     Kind = 46
 )
@@ -92,6 +93,7 @@ var kinds = [...]kindInfo{
 	KindCleaner:          {"cleaner", made[CleanerCheckpoint]},
 	KindArchivedSegment:  {"archived segment", made[ArchivedSegment]},
 	KindArchive:          {"archive", made[Archive]},
+	KindFork:             {"fork", made[Fork]},
 	KindReaderGroup:      {"reader group", made[ReaderGroup]},
 	KindReaderMember:     {"reader member", made[ReaderMember]},
 }
@@ -134,6 +136,11 @@ type Topic struct {
 	// Name may be empty while the topic has the name that it was created with. Links are the links to it, in order.
 	Name  string   `json:"name,omitempty"`
 	Links []string `json:"links,omitempty"`
+	// Start is where the topic's messages begin, unless their heads say a later offset. It only rises.
+	Start Cut `json:"start,omitzero"`
+	// Depth is the number of its Fork records. Forks are the topics that were forked from it, and are not removed yet.
+	Depth int             `json:"depth,omitempty"`
+	Forks []queue.TopicID `json:"forks,omitempty"`
 	// Epoch grows with each change of the segment map.
 	Epoch    queue.Epoch  `json:"epoch"`
 	Config   TopicConfig  `json:"config"`
@@ -283,6 +290,11 @@ const (
 	SegmentPrefixEnd     = "segment" + prefixEndAfterSlash
 	SubscriptionRangeEnd = "subscription" + prefixEndAfterSlash
 )
+
+// SegmentsOf is the range of the descriptors in a topic's partition.
+func SegmentsOf(id queue.TopicID) Range {
+	return Range{PK: TopicPK(id), From: SegmentPrefix, To: SegmentPrefixEnd}
+}
 
 // TopicKey is the key of a topic's record.
 func TopicKey(id queue.TopicID) Key { return Key{TopicPK(id), topicSK} }

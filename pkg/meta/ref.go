@@ -77,6 +77,11 @@ func (r *Ref) VisibleAt() queue.Millis {
 	return r.Created
 }
 
+// BytesOfLast is about the length of the last n bodies.
+func (r *Ref) BytesOfLast(n queue.Offset) uint64 {
+	return uint64(r.Bytes) * min(uint64(n), uint64(r.Count)) / uint64(r.Count) // #nosec G115 -- a length
+}
+
 // GoneAt is when a payload record that expires is about to, and its messages with it; 0 for bytes that stay until they are
 // deleted.
 func (r *Ref) GoneAt() queue.Millis {

@@ -14,6 +14,8 @@ type Removal struct {
 	Pending bool `json:"intent,omitempty"`
 	// Dead says that the topic takes no commits and its name is free, for a grace period at least.
 	Dead bool `json:"dead,omitempty"`
+	// Held says that only segments are left, which stay until the last fork is removed.
+	Held bool `json:"held,omitempty"`
 	// Found says that the current pass has found something; After is the last segment that it processed.
 	Found bool            `json:"found,omitempty"`
 	After queue.SegmentID `json:"after,omitempty"`

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"maps"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -76,10 +77,11 @@ type DropReason string
 
 // The reasons, the strongest first: the first that holds for a message counts.
 const (
-	DropExpired  DropReason = "ttl"
-	DropAge      DropReason = "age"
-	DropConsumed DropReason = "consumed"
-	DropBytes    DropReason = "bytes"
+	DropTruncated DropReason = "truncated"
+	DropExpired   DropReason = "ttl"
+	DropAge       DropReason = "age"
+	DropConsumed  DropReason = "consumed"
+	DropBytes     DropReason = "bytes"
 )
 
 // Retained is what the retention of a topic has dropped.
@@ -93,6 +95,15 @@ type Retained struct {
 	// had expired do not count.
 	Dropped map[DropReason]Dropped `json:"dropped,omitempty"`
 	Unread  map[string]uint64      `json:"unread,omitempty"`
+}
+
+// With is a copy that counts more dropped messages.
+func (r *Retained) With(reason DropReason, n Dropped, now queue.Millis) Retained {
+	next, sum := *r, r.Dropped[reason]
+	next.Dropped = make(map[DropReason]Dropped)
+	maps.Copy(next.Dropped, r.Dropped)
+	next.Dropped[reason] = Dropped{Messages: sum.Messages + n.Messages, Bytes: sum.Bytes + n.Bytes, Last: now}
+	return next
 }
 
 // Dropped counts dropped messages, and the bytes of their bodies. Last is when the last ones were dropped.

@@ -230,7 +230,7 @@ func (p *Pair) objects(ctx context.Context) iter.Seq2[string, error] {
 				yield("", err)
 				return
 			}
-			of := meta.Range{PK: meta.TopicPK(name.Topic), From: meta.SegmentPrefix, To: meta.SegmentPrefixEnd}
+			of := meta.SegmentsOf(name.Topic)
 			for seg, err := range meta.Records[*meta.Segment](ctx, p.Meta, of) {
 				var page meta.Page
 				if err == nil {

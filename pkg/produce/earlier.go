@@ -18,7 +18,7 @@ func (c *call) ancestors(ctx context.Context, seg *meta.Segment, horizon queue.M
 	out := []*meta.Segment{seg}
 	seen := make(map[queue.SegmentID]bool)
 	for i := 0; i < len(out); i++ {
-		if out[i].Created < horizon {
+		if out[i].Created < horizon || c.topic.Inherits(out[i].Epoch-1) { // those had the parent's producers
 			continue
 		}
 		for _, id := range out[i].Predecessors {

@@ -74,3 +74,6 @@ func (r SlotRange) LoadBucket(s Slot) int {
 	}
 	return int(uint64(uint32(s)-r.Lo) * LoadBuckets / uint64(r.Len()))
 }
+
+// Overlaps reports whether two ranges have a slot in common.
+func (r SlotRange) Overlaps(o SlotRange) bool { return r.Lo < o.Hi && o.Lo < r.Hi }

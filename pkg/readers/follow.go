@@ -168,7 +168,7 @@ func (s *Service) look(ctx context.Context, t Topic, offsets map[queue.SegmentID
 			open = append(open, m.Segment(id))
 		}
 	}
-	heads, err := s.Topics.Heads(ctx, open)
+	heads, err := s.Topics.Heads(ctx, m, open)
 	if err != nil {
 		return nil, err
 	}

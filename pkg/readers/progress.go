@@ -159,7 +159,7 @@ func (p *progress) heads(ctx context.Context, ids []queue.SegmentID) (map[queue.
 		if err != nil {
 			return nil, err
 		}
-		heads, err := p.s.Topics.Heads(ctx, segs)
+		heads, err := p.s.Topics.Heads(ctx, p.m, segs)
 		if !again && (len(segs) < len(ids) || queue.Is(err, queue.KindCorrupt)) { // made or removed since the map was read?
 			if err := p.reload(ctx); err != nil {
 				return nil, err

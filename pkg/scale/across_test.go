@@ -280,7 +280,7 @@ func TestPromoteAcrossChange(t *testing.T) {
 			t.Errorf("%d messages, want %d", total, n)
 		}
 		m2 := s.other.load("t")
-		heads, err := s.other.topics.Heads(t.Context(), m2.Segments)
+		heads, err := s.other.topics.Heads(t.Context(), m2, m2.Segments)
 		if err != nil {
 			t.Fatal(err)
 		}

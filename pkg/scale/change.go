@@ -33,7 +33,7 @@ func (s *Service) newChange(m *topics.Map, event *meta.Event, parents []*meta.Se
 	for _, r := range ranges {
 		child := &meta.Segment{Topic: m.ID(), ID: s.IDs.Segment(), Range: r, Epoch: topic.Epoch, Created: now}
 		for _, p := range parents {
-			if overlap(p.Range, r) {
+			if p.Range.Overlaps(r) {
 				child.Predecessors = append(child.Predecessors, p.ID)
 			}
 		}
@@ -47,7 +47,7 @@ func (s *Service) newChange(m *topics.Map, event *meta.Event, parents []*meta.Se
 		sealed := *p
 		sealed.Sealed = now
 		for _, child := range c.children {
-			if overlap(p.Range, child.Range) {
+			if p.Range.Overlaps(child.Range) {
 				sealed.Successors = append(sealed.Successors, child.ID)
 			}
 		}
@@ -58,8 +58,6 @@ func (s *Service) newChange(m *topics.Map, event *meta.Event, parents []*meta.Se
 	c.ops = append(c.ops, meta.Put{Record: event, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
 	return c
 }
-
-func overlap(a, b queue.SlotRange) bool { return a.Lo < b.Hi && b.Lo < a.Hi }
 
 func (c *change) put(p meta.Put) {
 	c.puts = append(c.puts, p)

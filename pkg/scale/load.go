@@ -34,7 +34,7 @@ func (s *Service) measure(ctx context.Context, m *topics.Map) (*topicLoad, error
 	if err != nil {
 		return nil, err
 	}
-	heads, err := s.Topics.Heads(ctx, m.Open)
+	heads, err := s.Topics.Heads(ctx, m, m.Open)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func (s *Service) measure(ctx context.Context, m *topics.Map) (*topicLoad, error
 // measureAgain reads the heads of stale measures a second time. A burst that has just begun hardly shows in a mean, and
 // commits that were refused make a tail seem slow: to split by such rates would take one change after another. If the
 // store refuses this read the first one has to do.
-func (s *Service) measureAgain(ctx context.Context, p topics.Policy, l *topicLoad) {
+func (s *Service) measureAgain(ctx context.Context, m *topics.Map, p topics.Policy, l *topicLoad) {
 	if len(l.stale) == 0 || (queue.Backoff{First: secondLook, Last: secondLook}).Wait(ctx, 0, nil) != nil {
 		return
 	}
@@ -61,7 +61,7 @@ func (s *Service) measureAgain(ctx context.Context, p topics.Policy, l *topicLoa
 	for i, at := range l.stale {
 		segs[i] = l.measures[at].Segment
 	}
-	heads, err := s.Topics.Heads(ctx, segs)
+	heads, err := s.Topics.Heads(ctx, m, segs)
 	if err != nil {
 		return
 	}

@@ -77,7 +77,7 @@ func (s *Service) rangesOf(ctx context.Context, m *topics.Map, seg *meta.Segment
 		}
 		return divide(seg.Range, points), nil
 	}
-	heads, err := s.Topics.Heads(ctx, []*meta.Segment{seg})
+	heads, err := s.Topics.Heads(ctx, m, []*meta.Segment{seg})
 	if err != nil {
 		return nil, err
 	}

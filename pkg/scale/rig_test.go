@@ -121,7 +121,7 @@ func (r *rig) runLeader() scale.Report {
 func (r *rig) messages(topic string) (n uint64) {
 	r.t.Helper()
 	m := r.load(topic)
-	heads, err := r.topics.Heads(r.t.Context(), m.Segments)
+	heads, err := r.topics.Heads(r.t.Context(), m, m.Segments)
 	if err != nil {
 		r.t.Fatal(err)
 	}

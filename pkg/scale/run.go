@@ -144,7 +144,7 @@ func (l *leader) look(ctx context.Context, r request) error {
 	st := State{Policy: l.Topics.Policy(m), Open: load.measures, Now: load.now}
 	if load.now.Sub(r.Pressed) < pressedFor {
 		st.Pressed = r.Pressed
-		l.measureAgain(ctx, st.Policy, load)
+		l.measureAgain(ctx, m, st.Policy, load)
 	}
 	decisions := Decide(st)
 	for i := range load.measures {

@@ -36,7 +36,7 @@ type Topics interface {
 	// Forget drops a topic from the cache.
 	Forget(name string)
 	// Heads reads heads, in the order of segs.
-	Heads(ctx context.Context, segs []*meta.Segment) ([]*meta.Head, error)
+	Heads(ctx context.Context, m *topics.Map, segs []*meta.Segment) ([]*meta.Head, error)
 	// Archive archives sealed segments if there are many.
 	Archive(ctx context.Context, m *topics.Map) error
 	// Policy is a topic's scaling policy.

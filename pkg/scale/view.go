@@ -89,7 +89,7 @@ func (s *Service) SegmentsPage(ctx context.Context, topic string, p Page) (View,
 	if shown, v.Next, err = p.of(ctx, m); err != nil {
 		return View{}, err
 	}
-	heads, err := s.Topics.Heads(ctx, shown)
+	heads, err := s.Topics.Heads(ctx, m, shown)
 	if err != nil {
 		return View{}, err
 	}

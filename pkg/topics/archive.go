@@ -3,6 +3,7 @@ package topics
 import (
 	"cmp"
 	"context"
+	"iter"
 	"math"
 	"slices"
 	"sync"
@@ -30,7 +31,7 @@ type archive struct {
 	keep int
 	// archived is the latest epoch that any of them can be of; 0 if there are none.
 	archived queue.Epoch
-	// views has the newest that For has made, by subscription id.
+	// views has the newest that For has made, by subscription id, and the segments that Find has read, by theirs.
 	views *sync.Map
 	// of is the map that this one is a view of. If it is partial, it lacks the archived segments of epochs after through.
 	of      *Map
@@ -85,8 +86,7 @@ func (m *Map) view(ctx context.Context, sub *meta.Subscription, named []queue.Se
 	more = slices.DeleteFunc(more, func(seg *meta.ArchivedSegment) bool { return seg.Epoch > sub.Behind })
 	through, partial := sub.Behind, len(more) >= viewSegments
 	if !partial {
-		q := meta.Range{PK: meta.ArchivePK(m.ID()), From: meta.ArchiveSK(sub.Behind+1, ""), Limit: viewSegments + 1}
-		for seg, err := range meta.Records[*meta.ArchivedSegment](ctx, m.store, q) {
+		for seg, err := range m.older(ctx, meta.ArchiveSK(sub.Behind+1, ""), viewSegments+1) {
 			if err != nil {
 				return nil, err
 			}
@@ -99,10 +99,16 @@ func (m *Map) view(ctx context.Context, sub *meta.Subscription, named []queue.Se
 	return m.with(more, archive{store: m.store, keep: m.keep, of: m, partial: partial, through: through})
 }
 
+// older gives the segments that are not in the topic's partition, from a Place on, limit to a query: those that a fork inherits, and
+// then the archived ones.
+func (m *Map) older(ctx context.Context, from string, limit int) iter.Seq2[*meta.ArchivedSegment, error] {
+	return m.Lineage.Archived(ctx, m.store, meta.Range{PK: meta.ArchivePK(m.ID()), From: from, Limit: limit})
+}
+
 // with adds archived segments to a map, unless it has them still.
 func (m *Map) with(more []*meta.ArchivedSegment, of archive) (*Map, error) {
 	n := &Map{
-		Name: m.Name, Via: m.Via, Topic: m.Topic, Version: m.Version, Segments: slices.Clone(m.Segments), Subscriptions: m.Subscriptions,
+		Name: m.Name, Via: m.Via, Lineage: m.Lineage, Topic: m.Topic, Version: m.Version, Segments: slices.Clone(m.Segments), Subscriptions: m.Subscriptions,
 		versions: m.versions, archive: of,
 	}
 	for _, seg := range more {
@@ -120,7 +126,7 @@ func (m *Map) Lacks(seg *meta.Segment) bool { return m.partial && seg.Epoch > m.
 // Partial reports whether this view of the map lacks segments that its subscription has yet to read.
 func (m *Map) Partial() bool { return m.partial }
 
-// Whole reports whether the topic has no archived segments.
+// Whole reports whether the topic has no archived or inherited segments.
 func (m *Map) Whole() bool { return m.archived == 0 }
 
 // IsView reports whether For made the map, and a subscription reads archived segments.
@@ -131,13 +137,12 @@ func (m *Map) Rest(ctx context.Context) (messages uint64, err error) {
 	if !m.partial {
 		return 0, nil
 	}
-	rest := meta.Range{PK: meta.ArchivePK(m.ID()), From: meta.ArchiveSK(m.through+1, "")}
-	for seg, err := range meta.Records[*meta.ArchivedSegment](ctx, m.store, rest) {
+	for seg, err := range m.older(ctx, meta.ArchiveSK(m.through+1, ""), 0) {
 		if err != nil {
 			return 0, err
 		}
 		if m.byID[seg.ID] == nil {
-			messages += uint64(seg.Next)
+			messages += uint64(seg.Next - min(seg.Next, m.Topic.Start.At(seg.ID, seg.Epoch).Offset))
 		}
 	}
 	return messages, nil
@@ -148,44 +153,46 @@ func (m *Map) Find(ctx context.Context, id queue.SegmentID) (*meta.Segment, erro
 	if seg := m.Segment(id); seg != nil || m.archived == 0 || m.store == nil || !queue.ValidID(string(id)) {
 		return seg, nil
 	}
+	known := cmp.Or(m.of, m).views
+	if found, ok := known.Load(id); ok {
+		seg, _ := found.(*meta.Segment)
+		return seg, nil
+	}
 	found, err := m.find(ctx, []queue.SegmentID{id})
 	if err != nil || len(found) == 0 {
 		return nil, err
 	}
+	known.Store(id, &found[0].Segment)
 	return &found[0].Segment, nil
 }
 
-// find reads archived segments by their ids, with two calls for each hundred. Their heads know their epochs.
-func (m *Map) find(ctx context.Context, ids []queue.SegmentID) (out []*meta.ArchivedSegment, _ error) {
-	for some := range slices.Chunk(ids, meta.MaxGetKeys) {
-		keys := make([]meta.Key, len(some))
-		for i, id := range some {
-			keys[i] = meta.HeadKey(id)
-		}
-		heads, err := m.store.GetAll(ctx, keys)
-		if err != nil {
-			return nil, err
-		}
-		keys = keys[:0]
-		for i := range heads {
-			if h, ok := heads[i].Record.(*meta.Head); ok {
-				keys = append(keys, meta.Key{PK: meta.ArchivePK(m.ID()), SK: meta.ArchiveSK(h.Epoch, h.Segment)})
-			}
-		}
-		if len(keys) == 0 {
-			continue
-		}
-		items, err := m.store.GetAll(ctx, keys)
-		if err != nil {
-			return nil, err
-		}
-		for i := range items {
-			if seg, ok := items[i].Record.(*meta.ArchivedSegment); ok {
-				out = append(out, seg)
-			}
+// find reads archived and inherited segments by their ids, with two calls or so for each hundred. Their heads know their epochs.
+func (m *Map) find(ctx context.Context, ids []queue.SegmentID) ([]*meta.ArchivedSegment, error) {
+	items, err := meta.GetEach(ctx, m.store, ids, meta.HeadKey)
+	if err != nil {
+		return nil, err
+	}
+	var own, inherited []*meta.Head
+	for i := range items {
+		if h, ok := items[i].Record.(*meta.Head); ok && m.Inherits(h.Epoch) {
+			inherited = append(inherited, h)
+		} else if ok {
+			own = append(own, h)
 		}
 	}
-	return out, nil
+	out, err := m.Lineage.Find(ctx, m.store, inherited)
+	if err != nil {
+		return nil, err
+	}
+	items, err = meta.GetEach(ctx, m.store, own, func(h *meta.Head) meta.Key {
+		return meta.Key{PK: meta.ArchivePK(m.ID()), SK: meta.ArchiveSK(h.Epoch, h.Segment)}
+	})
+	for i := range items {
+		if seg, ok := items[i].Record.(*meta.ArchivedSegment); ok {
+			out = append(out, seg)
+		}
+	}
+	return out, err
 }
 
 // Place orders segments by epoch and id, as List gives them.
@@ -201,12 +208,11 @@ func (m *Map) List(ctx context.Context, after string, limit int, sealed bool) ([
 		}
 	}
 	if m.archived > 0 && m.store != nil {
-		q := meta.Range{PK: meta.ArchivePK(m.ID()), Limit: min(limit, meta.MaxQueryLimit)}
+		from, n := "", 0
 		if after != "" {
-			q.From = meta.After(after)
+			from = meta.After(after)
 		}
-		n := 0
-		for seg, err := range meta.Records[*meta.ArchivedSegment](ctx, m.store, q) {
+		for seg, err := range m.older(ctx, from, min(limit, meta.MaxQueryLimit)) {
 			if err != nil {
 				return nil, err
 			}
@@ -352,7 +358,7 @@ func (s *Service) Archive(ctx context.Context, m *Map) error {
 		return nil
 	}
 	defer s.cache.drop(m.Name)
-	for some := range slices.Chunk(old[:len(old)-s.keepSealed/2], meta.MaxTransactOps-1) {
+	for some := range slices.Chunk(old[:len(old)-s.keepSealed/2], meta.MaxTransactOps-2) {
 		if err := s.archive(ctx, m, some); err != nil {
 			if isTaken(err) {
 				return nil
@@ -366,7 +372,7 @@ func (s *Service) Archive(ctx context.Context, m *Map) error {
 // archive puts the segments into the archive first and removes them from the topic's partition then. Who reads one after the
 // other may find a segment twice, but never misses it.
 func (s *Service) archive(ctx context.Context, m *Map, segs []*meta.Segment) error {
-	heads, err := s.Heads(ctx, segs)
+	heads, err := s.Heads(ctx, m, segs)
 	if err != nil {
 		return err
 	}
@@ -374,11 +380,11 @@ func (s *Service) archive(ctx context.Context, m *Map, segs []*meta.Segment) err
 	if err != nil {
 		return err
 	}
-	var puts, moves []meta.Op
+	var puts []meta.Op
+	moves := []meta.Op{meta.Check{Key: m.Topic.Key(), If: meta.At(m.Version), Kind: meta.KindTopic}} // the sums go by its start
 	for i, seg := range segs {
 		sum.Segments++
-		sum.Messages += uint64(heads[i].Next - heads[i].Start)
-		sum.Bytes += heads[i].KeptBytes()
+		sum.Add(heads[i])
 		puts = append(puts, meta.Put{Record: &meta.ArchivedSegment{Segment: *seg, Next: heads[i].Next}, Version: meta.NewVersion(s.ids)})
 		moves = append(moves, meta.Delete{Key: seg.Key(), If: meta.At(m.SegmentVersion(seg.ID)), Kind: meta.KindSegment})
 	}

@@ -9,7 +9,7 @@ import (
 
 // left is the number of messages of a topic that keeps the newest of each key: those that the last pass of the compactor has left, and
 // those that are new since. total counts the dropped ones, too. One read.
-func (s *Service) left(ctx context.Context, m *Map, heads []*meta.Head, total uint64) (uint64, error) {
+func (s *Service) left(ctx context.Context, m *Map, heads []*meta.Head, total, archived uint64) (uint64, error) {
 	if m.Topic.Config.Compaction != meta.LatestPerKey {
 		return total, nil
 	}
@@ -21,6 +21,9 @@ func (s *Service) left(ctx context.Context, m *Map, heads []*meta.Head, total ui
 		return 0, err
 	}
 	n := point.Kept
+	if m.Origin() != nil {
+		n += archived // no pass goes through what is inherited
+	}
 	for i, h := range heads {
 		n += uint64(h.Next - min(h.Next, max(h.Start, point.Mark(m.Segments[i]).Clean)))
 	}

@@ -168,11 +168,11 @@ type between struct {
 	step func()
 }
 
-func (b *between) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
-	if key.SK == "head" {
+func (b *between) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
+	if keys[0].SK == "head" {
 		b.once.Do(b.step)
 	}
-	return b.Store.Get(ctx, key)
+	return b.Store.GetAll(ctx, keys)
 }
 
 // TestChangeWhileASubscriptionStarts: a split after the map was read and before the heads are. What was
@@ -318,12 +318,13 @@ func TestStartOverALongHistory(t *testing.T) {
 // have what was made later of others: what it lacks is read from its first message.
 func TestNothingUnseenLiesBehind(t *testing.T) {
 	segment := func(id queue.SegmentID, made queue.Epoch) *meta.Segment { return &meta.Segment{ID: id, Epoch: made} }
-	begins := []begin{{Segment: segment("parent", 2), from: 5, passed: true, news: true}}
+	begins := []meta.Point{{Segment: segment("parent", 2), Mark: meta.Mark{Offset: 5}, Passed: true, News: true}}
 	for i := range queue.Epoch(9) {
-		begins = append(begins, begin{Segment: segment(queue.SegmentID(fmt.Sprint("other", i)), 4+i), from: 5, passed: true})
+		begins = append(begins, meta.Point{Segment: segment(queue.SegmentID(fmt.Sprint("other", i)), 4+i), Mark: meta.Mark{Offset: 5}, Passed: true})
 	}
-	sub := &meta.Subscription{}
-	if sub.Cut, sub.Behind = shortest(begins, 0); sub.Passes(segment("unseen", 3)) {
+	cut := meta.CutOf(begins, 0)
+	sub := &meta.Subscription{Cut: cut.Offsets(), Behind: cut.Behind}
+	if sub.Passes(segment("unseen", 3)) {
 		t.Errorf("a successor that the map lacks lies behind: %+v", sub)
 	}
 	for _, b := range begins {

@@ -69,6 +69,8 @@ func (s *Service) readPartition(ctx context.Context, name string, id queue.Topic
 		case *meta.Segment:
 			m.Segments = append(m.Segments, r)
 			m.versions[r.ID] = item.Version
+		case *meta.Fork:
+			m.Lineage = m.Lineage.With(r)
 		case *meta.Subscription:
 			m.Subscriptions[r.Name] = r
 		}
@@ -105,9 +107,9 @@ func (m *Map) index() (*Map, error) {
 	return m, nil
 }
 
-// Heads reads the heads of segments, up to a hundred in one store call, in the order of segs. Errors: Corrupt if one
+// Heads reads the heads of segments as a topic sees them, up to a hundred in one store call, in the order of segs. Errors: Corrupt if one
 // is missing; the store's.
-func (s *Service) Heads(ctx context.Context, segs []*meta.Segment) ([]*meta.Head, error) {
+func (s *Service) Heads(ctx context.Context, m *Map, segs []*meta.Segment) ([]*meta.Head, error) {
 	out := make([]*meta.Head, len(segs))
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(headReaders)
@@ -127,7 +129,7 @@ func (s *Service) Heads(ctx context.Context, segs []*meta.Segment) ([]*meta.Head
 				if !ok {
 					return &queue.Error{Op: "read heads", Subject: keys[i].String(), Kind: queue.KindCorrupt, Message: "a segment has no head"}
 				}
-				out[base+i] = head
+				out[base+i] = m.Sees(head)
 			}
 			return nil
 		})

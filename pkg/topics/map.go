@@ -27,6 +27,8 @@ type Map struct {
 	Subscriptions map[string]*meta.Subscription
 	// Rule is the topic's partition_key rule, parsed; the zero Rule if it has none.
 	Rule Rule
+	// Lineage says what a fork inherits. Those segments are found like archived ones.
+	meta.Lineage
 
 	// read is a time before Topic was read; zero in a map that was made of another.
 	read     time.Time
@@ -37,6 +39,9 @@ type Map struct {
 
 // ID is the topic's id.
 func (m *Map) ID() queue.TopicID { return m.Topic.ID }
+
+// Sees is a head as the topic sees it: from the topic's start on, and in a fork up to its cut. Every reader goes by that.
+func (m *Map) Sees(h *meta.Head) *meta.Head { return m.Bounded(h, m.Topic.Start) }
 
 // Route finds the open segment that owns a slot.
 func (m *Map) Route(slot queue.Slot) *meta.Segment {
@@ -62,7 +67,7 @@ func (m *Map) SegmentVersion(id queue.SegmentID) meta.Version { return m.version
 // With applies puts of the topic and of segments, in any order.
 func (m *Map) With(puts []meta.Put) (*Map, error) {
 	n := &Map{
-		Name: m.Name, Via: m.Via, Topic: m.Topic, Version: m.Version, Subscriptions: m.Subscriptions,
+		Name: m.Name, Via: m.Via, Lineage: m.Lineage, Topic: m.Topic, Version: m.Version, Subscriptions: m.Subscriptions,
 		versions: maps.Clone(m.versions), archive: archive{store: m.store, keep: m.keep, views: new(sync.Map)},
 	}
 	changed := make(map[queue.SegmentID]*meta.Segment)
@@ -95,7 +100,7 @@ func (m *Map) current() bool {
 	for _, s := range m.Segments {
 		newest = max(newest, s.Epoch)
 	}
-	return newest == m.Topic.Epoch && m.tiles()
+	return newest == m.Topic.Epoch && len(m.Lineage) == m.Topic.Depth && m.tiles()
 }
 
 // tiles reports whether the open segments cover the ring exactly (invariant 4).

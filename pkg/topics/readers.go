@@ -12,7 +12,8 @@ import (
 // the map that is returned, which is m's topic as it is now. Errors: Invalid; Conflict if its segments change all the time.
 func (s *Service) ReaderStart(ctx context.Context, m *Map, start Start) (_ *Map, cut map[queue.SegmentID]queue.Offset, behind queue.Epoch, err error) {
 	if start.Kind == StartEarliest {
-		return m, nil, 0, nil
+		cut, behind, err = m.earliest(ctx)
+		return m, cut, behind, err
 	}
 	for range maxTries {
 		if m, err = s.OpenID(ctx, m.Name, m.ID()); err != nil {

@@ -10,11 +10,17 @@ import (
 
 // Retained is what the retention of a topic has dropped, empty if that was nothing. One read.
 func (s *Service) Retained(ctx context.Context, m *Map) (*meta.Retained, error) {
-	r, _, err := meta.Fetch[*meta.Retained](ctx, s.meta, meta.RetainedKey(m.ID()))
-	if queue.Is(err, queue.KindNotFound) {
-		return &meta.Retained{Topic: m.ID()}, nil
-	}
+	r, _, err := s.retained(ctx, m)
 	return r, err
+}
+
+// retained also gives the condition that it has not changed.
+func (s *Service) retained(ctx context.Context, m *Map) (*meta.Retained, meta.Condition, error) {
+	r, version, err := meta.Fetch[*meta.Retained](ctx, s.meta, meta.RetainedKey(m.ID()))
+	if queue.Is(err, queue.KindNotFound) {
+		return &meta.Retained{Topic: m.ID()}, meta.Absent(), nil
+	}
+	return r, meta.At(version), err
 }
 
 // firstVisit is when the retention of a new topic is looked at if no message has asked for it before.
@@ -28,14 +34,14 @@ func (s *Service) retentionWork(id queue.TopicID, due queue.Millis) meta.Op {
 // overfull reports whether one segment alone holds a tenth more than its topic should.
 func overfull(m *Map, head *meta.Head) bool {
 	most := m.Topic.Config.Retention.Bytes
-	return most > 0 && head.KeptBytes() > uint64(most+most/10) // #nosec G115 -- positive
+	return most > 0 && m.Sees(head).KeptBytes() > uint64(most+most/10) // #nosec G115 -- positive
 }
 
 // refilled reports whether a commit whose first message is at first ended a time without messages in its segment. The compactor seldom
 // looks at a topic that has none.
 func refilled(m *Map, head *meta.Head, first queue.Offset) bool {
 	r := m.Topic.Config.Retention
-	return (r.Bytes > 0 || r.Consumed > 0) && head.Start == first
+	return (r.Bytes > 0 || r.Consumed > 0) && m.Sees(head).Start == first
 }
 
 // alertRetention has the compactor look at the topic in its next run. It writes at most once in a while for each topic. Errors are

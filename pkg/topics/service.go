@@ -37,6 +37,8 @@ type Deps struct {
 	// KeepSealed is how many sealed segments that all subscriptions have passed stay in a topic's map before some are
 	// archived; 0 means 100.
 	KeepSealed int
+	// Shared says that other processes serve the same topics, from caches of their own.
+	Shared bool
 	// Wake makes the leader run now; commits wait for it. Nil if the leader runs only on its schedule.
 	Wake func()
 }
@@ -53,6 +55,7 @@ type Service struct {
 	targets    Targets
 	retention  Retention
 	keepSealed int
+	shared     bool
 	wake       func()
 	alerts     alerts
 	full       alerts // of topics that hold too many bytes
@@ -63,7 +66,7 @@ type Service struct {
 func New(d Deps) *Service {
 	return &Service{
 		targets: cmp.Or(d.Targets, CloudTargets()), retention: d.Retention, keepSealed: cmp.Or(d.KeepSealed, defaultKeepSealed), wake: d.Wake,
-		meta: d.Meta, ids: d.IDs, clock: d.Clock,
+		meta: d.Meta, ids: d.IDs, clock: d.Clock, shared: d.Shared,
 		commits: keylock.New[string](), owners: newOwners(),
 		cache: newCache(d.Clock, cmp.Or(d.CacheTTL, defaultCacheTTL), cmp.Or(d.CacheTopics, defaultCacheTopics)),
 	}

@@ -26,9 +26,11 @@ type Findings struct {
 
 // audit is what is live.
 type audit struct {
-	now      queue.Millis
-	records  []meta.Item
-	topics   map[queue.TopicID]bool
+	now     queue.Millis
+	records []meta.Item
+	topics  map[queue.TopicID]bool
+	// parents are the topics that live ones were forked from, deleted or not.
+	parents  map[queue.TopicID]bool
 	segments map[queue.SegmentID]bool
 	subs     map[queue.SubscriptionID]bool
 	// bytes are objects ("b/…") and payload records ("p/…"), holds those with a hold's id.
@@ -99,12 +101,18 @@ func (a *audit) reach() {
 			a.topics[n.Topic] = true
 		}
 	}
+	a.parents = make(map[queue.TopicID]bool)
+	for _, item := range a.records {
+		if f, ok := item.Record.(*meta.Fork); ok && a.topics[f.Topic] {
+			a.parents[f.Parent] = true
+		}
+	}
 	for _, item := range a.records {
 		switch r := item.Record.(type) {
 		case *meta.Segment:
-			a.segments[r.ID] = a.topics[r.Topic]
+			a.segments[r.ID] = a.kept(r.Topic)
 		case *meta.ArchivedSegment:
-			a.segments[r.ID] = a.topics[r.Topic]
+			a.segments[r.ID] = a.kept(r.Topic)
 		case *meta.Subscription:
 			a.subs[r.ID] = a.topics[r.Topic]
 		case *meta.Delayed:
@@ -146,13 +154,15 @@ func (a *audit) live(r meta.Record) bool {
 	}
 	switch r := r.(type) {
 	case *meta.Topic:
-		return a.topics[r.ID] && r.State != meta.TopicDeleting
+		return a.topics[r.ID] && r.State != meta.TopicDeleting || a.parents[r.ID]
+	case *meta.Fork:
+		return a.kept(r.Topic)
 	case *meta.Segment:
-		return a.topics[r.Topic]
+		return a.kept(r.Topic)
 	case *meta.ArchivedSegment:
-		return a.topics[r.Topic]
+		return a.kept(r.Topic)
 	case *meta.Archive:
-		return a.topics[r.Topic]
+		return a.kept(r.Topic)
 	case *meta.CleanerCheckpoint:
 		return a.topics[r.Topic]
 	case *meta.ReaderGroup:
@@ -188,8 +198,13 @@ func (a *audit) live(r meta.Record) bool {
 		return !of || a.segments[queue.SegmentID(seg)]
 	case *meta.Work:
 		return r.Due > a.now
-	case *meta.Garbage, *meta.Removal:
+	case *meta.Removal:
+		return r.Held && a.parents[r.Topic]
+	case *meta.Garbage:
 		return false
 	}
 	return true // a name, a progress
 }
+
+// kept reports whether a topic's segments are live.
+func (a *audit) kept(id queue.TopicID) bool { return a.topics[id] || a.parents[id] }
