@@ -27,7 +27,8 @@ func (s *Service) expire(ctx context.Context, id queue.SegmentID) (Report, error
 	if err != nil {
 		return Report{}, err
 	}
-	v := &visit{Service: s, now: s.Clock.Millis(), topic: &meta.Topic{}}
+	v := s.newVisit()
+	v.topic = &meta.Topic{}
 	l := &log{Segment: &meta.Segment{ID: id}, head: head}
 	defer l.end()
 	if err := v.begin(ctx, l); err != nil {

@@ -3,7 +3,6 @@ package compact
 import (
 	"cmp"
 	"context"
-	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/meta"
@@ -39,6 +38,10 @@ type visit struct {
 	// was is when the topic's work record was due.
 	was queue.Millis
 	now queue.Millis
+	// stay are the segments whose successors cannot be removed, as readers would not find what follows. retired are the ids of
+	// subscriptions that were deleted or moved and still have cursors, once they are known.
+	stay    map[queue.SegmentID]bool
+	retired []queue.SubscriptionID
 	// excess is how many bytes are to be dropped because there are too many.
 	excess uint64
 	// first is when the first of the messages that stay has to go by itself; 0 for never.
@@ -50,10 +53,14 @@ type visit struct {
 	done                 Report
 }
 
+func (s *Service) newVisit() *visit {
+	return &visit{Service: s, now: s.Clock.Millis(), subsAt: make(map[string]meta.Version), stay: make(map[queue.SegmentID]bool)}
+}
+
 // retain visits a topic: it drops what the topic's limits no longer keep, and decides when to look again. note is the record that
 // asked for it, nil for none. Any number of processes may visit a topic at once.
 func (s *Service) retain(ctx context.Context, id queue.TopicID, note *meta.RetentionWork) (Report, error) {
-	v := &visit{Service: s, now: s.Clock.Millis(), subsAt: make(map[string]meta.Version)}
+	v := s.newVisit()
 	segments, err := v.read(ctx, id)
 	if err != nil {
 		return Report{}, err
@@ -119,7 +126,7 @@ func (v *visit) bounded() bool {
 	return v.topic != nil && !v.topic.Start.IsZero()
 }
 
-// read reads the topic, its subscriptions and what was dropped of it, and lists its segments, the oldest first.
+// read reads the topic, its subscriptions and what was dropped of it, and lists its segments.
 func (v *visit) read(ctx context.Context, id queue.TopicID) (segments []*log, err error) {
 	// In reverse, so that the topic comes first: while it keeps its version these are all subscriptions.
 	for item, err := range meta.Items(ctx, v.Meta, meta.Range{PK: meta.TopicPK(id), Reverse: true}) {
@@ -145,7 +152,6 @@ func (v *visit) read(ctx context.Context, id queue.TopicID) (segments []*log, er
 		return nil, err
 	}
 	v.was = v.kept.Due
-	slices.SortFunc(segments, func(a, b *log) int { return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.ID, b.ID)) })
 	return segments, nil
 }
 

@@ -1,6 +1,7 @@
 package compact
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -71,6 +72,7 @@ func (v *visit) segments(ctx context.Context, all []*log) (through bool, err err
 	if all, err = v.heads(ctx, append(old, all...)); err != nil {
 		return false, err
 	}
+	slices.SortFunc(all, func(a, b *log) int { return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.ID, b.ID)) })
 	defer func() {
 		for _, l := range all {
 			l.end()
@@ -135,15 +137,20 @@ func (v *visit) settle(ctx context.Context, l *log) error {
 			}
 		}
 	}
+	follows := slices.ContainsFunc(l.Predecessors, func(id queue.SegmentID) bool { return v.stay[id] })
+	v.stay[l.ID] = follows || !l.empty() || !v.lineage.Inherits(l.Epoch)
 	switch {
 	case l.shared: // raiseStart sees to it
 	case l.cut > l.head.Start || l.left || l.below > l.head.Dropped: // what was counted is noted, so that no other visit has to
+		if l.archived && l.cut == l.head.Next && v.bounded() {
+			v.comeBack(v.now.Add(mostWait))
+		}
 		return v.drop(ctx, l)
-	case !l.archived || !l.empty() || l.paged || len(l.head.Tail) > 0 || v.heirs.have(l.Epoch) || v.topic.State == meta.TopicDeleting:
+	case follows || !v.spare(l):
 	case l.Sealed.Add(emptyLife) <= v.now:
 		return v.remove(ctx, l)
 	case !v.limited():
-		v.comeBack(v.now.Add(emptyLife))
+		v.comeBack(v.now.Add(mostWait))
 	}
 	return nil
 }
@@ -155,7 +162,7 @@ func (l *log) end() {
 	}
 }
 
-// archived lists the archived segments, after those that a fork inherits if its retention may drop any.
+// archived lists the archived segments, and those that a fork inherits if anything depends on them.
 func (v *visit) archived(ctx context.Context, all []*log) (out []*log, err error) {
 	known := make(map[queue.SegmentID]bool, len(all))
 	for _, l := range all {
@@ -166,20 +173,20 @@ func (v *visit) archived(ctx context.Context, all []*log) (out []*log, err error
 	}) {
 		return nil, nil
 	}
-	if v.limited() {
-		for seg, err := range v.lineage.Inherited(ctx, v.Meta, "", 0) {
-			if err != nil {
-				return nil, err
-			}
-			out = append(out, &log{Segment: &seg.Segment, archived: true})
-		}
-	}
 	for item, err := range meta.Items(ctx, v.Meta, meta.Range{PK: meta.ArchivePK(v.topic.ID)}) {
 		if err != nil {
 			return nil, err
 		}
 		if seg, ok := item.Record.(*meta.ArchivedSegment); ok && !known[seg.ID] {
 			out = append(out, &log{Segment: &seg.Segment, version: item.Version, archived: true})
+		}
+	}
+	if v.limited() || len(out) > 0 {
+		for seg, err := range v.lineage.Inherited(ctx, v.Meta, "", 0) {
+			if err != nil {
+				return nil, err
+			}
+			out = append(out, &log{Segment: &seg.Segment, archived: true})
 		}
 	}
 	return out, nil

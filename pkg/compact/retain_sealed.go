@@ -53,6 +53,31 @@ func (v *visit) passEmpty(ctx context.Context, all []*log) error {
 	return nil
 }
 
+// spare reports whether nothing is left of an archived segment, and no fork has it.
+func (v *visit) spare(l *log) bool {
+	return l.archived && l.empty() && !l.paged && len(l.head.Tail) == 0 && !v.heirs.have(l.Epoch) && v.topic.State != meta.TopicDeleting
+}
+
+// cursorOwners are the ids of subscriptions that may have cursors. Removals find those only in segments that still exist.
+func (v *visit) cursorOwners(ctx context.Context) ([]queue.SubscriptionID, error) {
+	if v.retired == nil {
+		v.retired = []queue.SubscriptionID{}
+		for r, err := range meta.Records[*meta.Removal](ctx, v.Meta, meta.Range{PK: meta.WorkPK(0)}) {
+			if err != nil {
+				return nil, err
+			}
+			if r.Topic == v.topic.ID && r.Subscription != "" {
+				v.retired = append(v.retired, r.Subscription)
+			}
+		}
+	}
+	ids := slices.Clone(v.retired)
+	for _, sub := range v.subs {
+		ids = append(ids, sub.ID)
+	}
+	return ids, nil
+}
+
 // remove removes an archived segment of which nothing has been left for a while.
 func (v *visit) remove(ctx context.Context, l *log) error {
 	sum, version, err := meta.Fetch[*meta.Archive](ctx, v.Meta, meta.ArchiveKey(v.topic.ID))
@@ -60,8 +85,12 @@ func (v *visit) remove(ctx context.Context, l *log) error {
 		return err
 	}
 	d := &drops{Service: v.Service, commit: v.transact}
-	for _, sub := range v.subs {
-		if err := d.partition(ctx, meta.CursorPK(sub.ID, l.ID)); err != nil {
+	owners, err := v.cursorOwners(ctx)
+	if err != nil {
+		return err
+	}
+	for _, sub := range owners {
+		if err := d.partition(ctx, meta.CursorPK(sub, l.ID)); err != nil {
 			return err
 		}
 	}
@@ -76,5 +105,6 @@ func (v *visit) remove(ctx context.Context, l *log) error {
 		meta.Delete{Key: meta.LeaseKey(LeaseName(l.ID)), Kind: meta.KindLease},
 		meta.Put{Record: &less, If: meta.At(version), Version: meta.NewVersion(v.IDs)},
 	})
+	v.stay[l.ID] = err != nil
 	return ignoreRefusal(err)
 }

@@ -148,7 +148,7 @@ func (l *look) judgeSegment(id queue.SegmentID, s *segmentFacts) {
 	switch {
 	case s.slots != s.desc.Range:
 		say(Inconsistent, "topic and segment disagree about its slots", "messages with some keys may lose their order", fault)
-	case s.sealed != (s.desc.Sealed != 0) && (!s.sealed || l.topic(s.topic).State != meta.TopicSealed):
+	case s.sealed != (s.desc.Sealed != 0) && (!s.sealed || l.topic(s.topic).State == meta.TopicOpen):
 		say(Inconsistent, "topic and segment disagree about whether it is sealed", "messages may be refused, or lose their order", fault)
 	case s.desc.Sealed != 0 && len(s.desc.Successors) > 0 && !l.covered(s):
 		say(Inconsistent, "the segments after it do not take all of its slots", "consumers may miss messages that came later", fault)

@@ -269,7 +269,7 @@ func TestDamagedMessages(t *testing.T) {
 		body := make([]byte, 20<<10)
 		r.must(errOf(r.random.Read(body)))
 		r.produce(orders, client.Message{Body: body}, client.Message{})
-		heads, err := r.Topics.Heads(r.ctx, r.topic().Open)
+		heads, err := r.Topics.Heads(r.ctx, r.topic(), r.topic().Open)
 		r.must(err)
 		r.must(r.objects.Delete(r.ctx, heads[0].Tail[0].Object))
 		r.send(5)

@@ -20,7 +20,7 @@ type offsets = map[queue.SegmentID]queue.Offset
 // ends are the next offsets of the open segments.
 func (r *rig) ends() offsets {
 	out := make(offsets)
-	for _, h := range must(r.Topics.Heads(r.t.Context(), r.status("t").Open)) {
+	for _, h := range must(r.Topics.Heads(r.t.Context(), r.status("t").Map, r.status("t").Open)) {
 		out[h.Segment] = h.Next
 	}
 	return out

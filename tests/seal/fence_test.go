@@ -69,7 +69,7 @@ func (r *rig) gated(epoch int) {
 	r.t.Helper()
 	st := r.status("t")
 	r.equal("epoch and pending step", []any{st.Topic.FenceEpoch, st.Topic.Pending}, []any{epoch, ""})
-	for _, h := range must(r.Topics.Heads(r.t.Context(), st.Open)) {
+	for _, h := range must(r.Topics.Heads(r.t.Context(), st.Map, st.Open)) {
 		r.equal("gate", h.Gate, epoch)
 	}
 }

@@ -208,7 +208,7 @@ func (r *rig) ended(messages int) {
 	r.t.Helper()
 	st := r.status("t")
 	r.equal("state, pending step and messages", []any{st.Topic.State, st.Topic.Pending, st.Messages}, []any{meta.TopicSealed, "", messages})
-	for _, h := range must(r.Topics.Heads(r.t.Context(), st.Segments)) {
+	for _, h := range must(r.Topics.Heads(r.t.Context(), st.Map, st.Segments)) {
 		r.equal("head closed", h.Sealed, true)
 	}
 }
