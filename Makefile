@@ -21,7 +21,7 @@ test race: export SPILLWAY_SEED ?= $(SEED)
 NODE_PACKAGES ?= /infra(/|$$)
 # Packages that the race detector would only slow: one goroutine works in all but flood and soak; the flood's
 # simulated time counts how fast goroutines get their turn, and the soak's server is a process built without the detector.
-RACELESS ?= /tests/(compat|flood|latency|soak)$$|/internal/(cost|lineage)$$
+RACELESS ?= /tests/(compat|flood|latency|soak|streams)$$|/internal/(cost|lineage)$$
 # How long each fuzz target runs, how many kills one run of the kill loop makes, and in a soak; how long the soak's
 # load runs.
 FUZZTIME ?= 20s

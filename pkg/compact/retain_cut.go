@@ -162,7 +162,7 @@ func (l *log) end() {
 	}
 }
 
-// archived lists the archived segments, and those that a fork inherits if anything depends on them.
+// archived lists the archived segments, and those that a fork inherits.
 func (v *visit) archived(ctx context.Context, all []*log) (out []*log, err error) {
 	known := make(map[queue.SegmentID]bool, len(all))
 	for _, l := range all {
@@ -181,13 +181,11 @@ func (v *visit) archived(ctx context.Context, all []*log) (out []*log, err error
 			out = append(out, &log{Segment: &seg.Segment, version: item.Version, archived: true})
 		}
 	}
-	if v.limited() || len(out) > 0 {
-		for seg, err := range v.lineage.Inherited(ctx, v.Meta, "", 0) {
-			if err != nil {
-				return nil, err
-			}
-			out = append(out, &log{Segment: &seg.Segment, archived: true})
+	for seg, err := range v.lineage.Inherited(ctx, v.Meta, "", 0) {
+		if err != nil {
+			return nil, err
 		}
+		out = append(out, &log{Segment: &seg.Segment, archived: true})
 	}
 	return out, nil
 }

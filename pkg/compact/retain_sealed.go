@@ -22,7 +22,7 @@ func (v *visit) passEmpty(ctx context.Context, all []*log) error {
 	}
 	there := make(map[queue.SegmentID]bool)
 	for _, l := range all {
-		there[l.ID] = !l.archived
+		there[l.ID] = true
 	}
 	for i, sub := range v.subs {
 		done := make(map[queue.SegmentID]bool)
@@ -32,11 +32,12 @@ func (v *visit) passEmpty(ctx context.Context, all []*log) error {
 		next := *sub
 		for _, l := range all { // predecessors come first
 			waits := slices.ContainsFunc(l.Predecessors, func(id queue.SegmentID) bool { return there[id] && !done[id] })
-			if done[l.ID] = done[l.ID] || sub.Passes(l.Segment); l.archived || done[l.ID] || waits || !l.empty() {
+			if done[l.ID] = done[l.ID] || sub.Passes(l.Segment); done[l.ID] || waits || !l.empty() {
 				continue
 			}
-			done[l.ID] = true
-			next.Drained = append(next.Drained[:len(next.Drained):len(next.Drained)], l.ID)
+			if done[l.ID] = true; !l.archived {
+				next.Drained = append(slices.Clip(next.Drained), l.ID)
+			}
 		}
 		if len(next.Drained) == len(sub.Drained) || len(next.Drained) > meta.MaxDrained {
 			continue

@@ -54,6 +54,15 @@ func golden() map[string]meta.Item {
 				With("p0", meta.ProducerState{Sequence: 1}),
 		}},
 		"head_dropped": {Record: &meta.Head{Segment: segID, Range: queue.Ring(), Start: 7, Next: 9, TailFirst: 9, Bytes: 300, Dropped: 200}},
+		"link":         {Version: 1, Record: &meta.Name{Name: "shop.orders", Target: topID, Link: "shop.green", Created: 5}},
+		"name_renamed": {Version: 1, Record: &meta.Name{Name: "c", Topic: topID, Created: 5, Sealed: true, First: "a", Former: "b"}},
+		"topic_fork": {Version: 2, Record: &meta.Topic{
+			ID: topID, State: meta.TopicOpen, Name: "c", Links: []string{"l"}, Start: meta.Cut{Behind: 2}, Depth: 1, Forks: []queue.TopicID{topID},
+		}},
+		"fork": {Version: 3, Record: &meta.Fork{
+			Topic: topID, Parent: topID, Depth: 1, Epoch: 3, End: meta.Cut{Behind: 3, Marks: map[queue.SegmentID]meta.Mark{segID: {Offset: 7, Bytes: 70}}},
+			At: "latest", Last: []queue.SegmentID{segID}, First: []queue.SegmentID{"seg0000000000001"}, Segments: 4, Created: 5,
+		}},
 		"head_moved":   {Record: &meta.Head{Segment: segID, Range: queue.Ring(), Moved: true}},
 		"producer":     {Version: 20, Record: &meta.ProducerRecord{Segment: segID, ID: "p1/now", ProducerState: meta.ProducerState{Sequence: 9, First: 100, Count: 10, At: 1_785_000_000_000}}},
 		"head_empty":   {Record: &meta.Head{Segment: segID, Range: queue.Ring()}},
