@@ -37,6 +37,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/spillway-mq/spillway/pkg/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -111,6 +113,8 @@ type Store struct {
 	// shards remembers which folders of object files are known to exist durably.
 	shards  [256]atomic.Bool
 	handles *handles
+	// gate is what a Hold closes.
+	gate *semaphore.Weighted
 
 	mu        sync.Mutex // guards all below; never held during a file operation
 	packs     map[uint32]*pack
@@ -130,7 +134,7 @@ func Open(dir string, clock queue.Clock, opts Options) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{
-		dir: dir, disk: opts.disk, clock: clock, opts: opts,
+		dir: dir, disk: opts.disk, clock: clock, opts: opts, gate: semaphore.NewWeighted(wholeGate),
 		packs: map[uint32]*pack{}, appenders: map[string]*appender{},
 	}
 	if s.disk == nil {
@@ -278,7 +282,7 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader, terms blob.Ter
 	return s.putFile(ctx, key, r, terms)
 }
 
-// Delete implements blob.Store. OutcomeUnknown if a sync failed: any number of the keys may be gone.
+// Delete implements blob.Store. It waits for a Hold. OutcomeUnknown if a sync failed: any number of the keys may be gone.
 func (s *Store) Delete(ctx context.Context, keys ...string) error {
 	packed := map[uint32][]location{}
 	var files []string
@@ -292,6 +296,11 @@ func (s *Store) Delete(ctx context.Context, keys ...string) error {
 			files = append(files, key)
 		}
 	}
+	leave, err := s.enter(ctx, "delete objects", 1)
+	if err != nil {
+		return err
+	}
+	defer leave()
 	done, err := s.begin(ctx, "delete objects", "")
 	if err != nil {
 		return err

@@ -154,7 +154,7 @@ func (s *Store) putFile(ctx context.Context, key string, r io.Reader, terms blob
 		err = ioError("put object", key, closeErr)
 	}
 	if err == nil {
-		err = s.publish(tmp, key)
+		err = s.publish(ctx, tmp, key)
 	}
 	// If this fails, the next Open removes it.
 	_ = s.disk.Remove(tmp)
@@ -190,7 +190,14 @@ func (s *Store) fill(ctx context.Context, f file, key string, r io.Reader, terms
 	return info, blob.Canceled(ctx, "put object", key)
 }
 
-func (s *Store) publish(tmp, key string) error {
+func (s *Store) publish(ctx context.Context, tmp, key string) error {
+	if isPlain(key) {
+		leave, err := s.enter(ctx, "put object", 1)
+		if err != nil {
+			return err
+		}
+		defer leave()
+	}
 	dir, name := fileOf(key)
 	var err error
 	for range maxTries {
