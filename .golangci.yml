@@ -247,6 +247,7 @@ linters:
             - "${config-path}/pkg/tasks/**"
             - "${config-path}/pkg/parquet/**"
             - "${config-path}/pkg/pairing/**"
+            - "${config-path}/pkg/backup/**"
             - "!$test"
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "a mechanism knows contracts, pkg/batch and the domain; no use case, no driver, no other mechanism"}]
           allow: [*queue, *blob, *meta, *batch]

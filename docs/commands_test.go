@@ -33,6 +33,7 @@ var (
 		"cli.md: spillway export shop.orders",
 		"cli.md: new=http://127.0.0.1:8080 ",
 		"cli.md: apt-cache dumpavail",
+		"cli.md: spillway backup",
 		"cli.md: spillway fsck",
 		"files.md: spillway topic create payments",
 		"reader-groups.md: spillway topic create visits",

@@ -850,6 +850,18 @@ paths:
           description: Lines of JSON. The last one has a summary or an error.
           content: { application/x-ndjson: { schema: { type: string } } }
         default: { $ref: "#/components/responses/ErrorResponse" }
+  /backup:
+    post:
+      operationId: backup
+      tags: [operations]
+      summary: Stream a backup of the server's data folder, one at a time. `spillway backup` uses it. Only for local storage.
+      parameters:
+        - { name: folder, in: query, description: Only if this is the server's data folder., schema: { type: string } }
+      responses:
+        "200":
+          description: A tar archive with all messages and the key that signs URLs. After a failure the connection is broken off.
+          content: { application/x-tar: { schema: { type: string, format: binary } } }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/openapi.yaml:
     get:
       operationId: openapi

@@ -133,7 +133,7 @@ func testRoutes(t *testing.T, tpl *template) {
 	owners := make(map[string]spillway.Function)
 	for _, r := range httpapi.Routes() {
 		f := spillway.Function(r.Function)
-		if (r.Pattern == "/metrics" || r.Pattern == "/fsck") && f == "" {
+		if (r.Pattern == "/metrics" || r.Pattern == "/fsck" || r.Pattern == "/backup") && f == "" {
 			continue // the server's alone
 		}
 		if !slices.Contains(spillway.Functions(), f) {

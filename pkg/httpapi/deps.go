@@ -111,6 +111,8 @@ type Deps struct {
 	Metrics http.Handler
 	// Check serves POST /fsck; nil disables it.
 	Check http.Handler
+	// Backup serves POST /backup, or returns the error to respond with; nil disables it.
+	Backup func(http.ResponseWriter, *http.Request) error
 	// Objects serves presigned object URLs below /v1/objects/; nil disables them.
 	Objects http.Handler
 	// Spec is the text of GET /v1/openapi.yaml.

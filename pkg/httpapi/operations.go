@@ -25,6 +25,13 @@ func (s *server) metrics(c *call) error { return s.optional(c, s.Metrics) }
 
 func (s *server) check(c *call) error { return s.optional(c, s.Check) }
 
+func (s *server) backup(c *call) error {
+	if s.Backup == nil {
+		return s.optional(c, nil)
+	}
+	return s.Backup(c.w, c.Request)
+}
+
 // optional leaves a call to a handler that the server may not have.
 func (s *server) optional(c *call, h http.Handler) error {
 	if h == nil {

@@ -93,6 +93,7 @@ func Routes() []Route {
 		{"GET", pathReady, leaderFunction, anything, (*server).ready},
 		{"GET", "/metrics", "", anything, (*server).metrics},
 		{"POST", "/fsck", "", []string{"bodies", "folder", "repair"}, (*server).check},
+		{"POST", "/backup", "", []string{"folder"}, (*server).backup},
 		{"GET", "/v1/openapi.yaml", leaderFunction, anything, (*server).spec},
 	}
 }

@@ -16,6 +16,17 @@ import (
 //
 // Errors: NotFound if there is none; Unavailable if a server has it; Corrupt if a server would refuse it.
 func Check(ctx context.Context, dir string, o fsck.Options, sink fsck.Sink) (sum *fsck.Summary, err error) {
+	opened, err := openUsed(dir, !o.Repair)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, opened.close()) }()
+	system := assembly.New(assembly.Deps{Meta: opened.meta, Blob: opened.files})
+	return system.Check(ctx, opened.meta, fileIn(dir), o, sink)
+}
+
+// openUsed opens a data folder, and makes none.
+func openUsed(dir string, readOnly bool) (*stores, error) {
 	at := layoutOf(dir)
 	if err := at.checkUsed(); err != nil {
 		return nil, err
@@ -24,12 +35,10 @@ func Check(ctx context.Context, dir string, o fsck.Options, sink fsck.Sink) (sum
 		return nil, &queue.Error{Op: "open data folder", Subject: dir, Kind: queue.KindNotFound, Message: "no server has stored anything there", Err: err}
 	}
 	opened := new(stores)
-	defer func() { err = errors.Join(err, opened.close()) }()
-	if err := opened.open(dir, !o.Repair); err != nil {
-		return nil, err
+	if err := opened.open(dir, readOnly); err != nil {
+		return nil, errors.Join(err, opened.close())
 	}
-	system := assembly.New(assembly.Deps{Meta: opened.meta, Blob: opened.files})
-	return system.Check(ctx, opened.meta, fileIn(dir), o, sink)
+	return opened, nil
 }
 
 // fileIn says where in a data folder an object lies.

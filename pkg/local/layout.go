@@ -7,17 +7,29 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
+const (
+	objectsName = "objects"
+	metaName    = "meta.db"
+	keyName     = "url.key"
+	// stageName is the folder of a restore under way.
+	stageName  = "restoring"
+	unfinished = "a restore into it has not ended: wait for it or, if it was killed, empty the folder and restore again"
+)
+
 // layout is where the parts of a data folder are.
 type layout struct{ dir, objects, meta, key string }
 
 func layoutOf(dir string) layout {
-	return layout{dir, filepath.Join(dir, "objects"), filepath.Join(dir, "meta.db"), filepath.Join(dir, "url.key")}
+	return layout{dir, filepath.Join(dir, objectsName), filepath.Join(dir, metaName), filepath.Join(dir, keyName)}
 }
 
 // checkUsed refuses a folder that was used before and has lost a part since: a start would create that
 // part empty, and all acknowledged messages would be lost silently. The key is written last, when the others are
 // durable, so if it is there they must be, and the metadata file is never empty.
 func (l layout) checkUsed() error {
+	if _, err := os.Stat(filepath.Join(l.dir, stageName)); err == nil {
+		return l.lost(l.dir, unfinished)
+	}
 	if _, err := os.Stat(l.key); err != nil && !l.hasPacks() {
 		return nil
 	}

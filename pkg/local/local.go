@@ -50,11 +50,11 @@ type Options struct {
 // Server is a running server. Safe for concurrent use.
 type Server struct {
 	*server.Server
-	dir string
+	stores *stores
 }
 
 // Dir is the data folder.
-func (s *Server) Dir() string { return s.dir }
+func (s *Server) Dir() string { return s.stores.at.dir }
 
 // Start opens the data folder and serves until Close. ctx bounds the start only.
 //
@@ -81,16 +81,17 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 		Objects: func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
 		BaseURL: o.BaseURL, Ready: opened.meta.Ready, Figures: figures{opened}, CloseStores: opened.close,
 		DrainDelay: o.DrainDelay, Targets: topics.LocalTargets(), Retention: o.Retention, Logger: o.Logger, Version: o.Version,
-		Checks: &server.Checks{Records: opened.meta, Folder: absolute(o.Dir), File: fileIn(o.Dir)},
+		Checks: &server.Checks{Records: opened.meta, Folder: absolute(o.Dir), File: fileIn(o.Dir), Backup: opened.backup},
 	})
 	if err != nil {
 		return nil, errors.Join(err, opened.close())
 	}
-	return &Server{Server: running, dir: o.Dir}, nil
+	return &Server{Server: running, stores: opened}, nil
 }
 
 // stores are the parts of a data folder, open.
 type stores struct {
+	at    layout
 	files *fileblob.Store
 	meta  *boltmeta.Store
 	key   [signedurl.KeyBytes]byte
@@ -99,6 +100,7 @@ type stores struct {
 // open opens or makes them, or only reads them. After an error close closes what was opened.
 func (s *stores) open(dir string, readOnly bool) (err error) {
 	at := layoutOf(dir)
+	s.at = at
 	if err := at.checkUsed(); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"io"
 	"net/http"
 	"os"
 
@@ -11,13 +12,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Checks let a server check its own storage: nobody else can open a folder that is in use.
+// Checks let a server check and back up its own storage: nobody else can open a folder that is in use.
 type Checks struct {
 	// Records reads those of Options.Meta.
 	Records meta.Scanner
 	// Folder is the data folder, File where in it an object lies.
 	Folder string
 	File   func(key string) string
+	// Backup writes a backup of the folder.
+	Backup func(context.Context, io.Writer) error
 }
 
 // handler serves POST /fsck, until the server stops.

@@ -156,6 +156,7 @@ func (s *Server) serve(listener net.Listener) {
 	}
 	if s.o.Checks != nil {
 		around.Check = s.o.Checks.handler(base, system)
+		around.Backup = s.o.Checks.backups(base, s.o.Logger)
 	}
 	s.http = &http.Server{
 		Handler:           s.closeWhenDraining(system.Handler(around)),

@@ -148,17 +148,7 @@ func askServer(ctx context.Context, c *config, how fsck.Options, dir string, sin
 		}
 		query.Set("folder", abs)
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.endpoint+"/fsck?"+query.Encode(), http.NoBody)
-	if err != nil {
-		return nil, err
-	}
-	if c.auth == authToken {
-		req.Header.Set("Authorization", "Bearer "+c.token)
-	}
-	req.Header.Set("Accept-Encoding", "identity") // compressed, findings would come late
-	// As with the SDK: following a redirect would send the token to someone else.
-	caller := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	resp, err := caller.Do(req)
+	resp, err := c.post(ctx, "/fsck?"+query.Encode())
 	if err != nil {
 		return nil, err
 	}
@@ -171,6 +161,21 @@ func askServer(ctx context.Context, c *config, how fsck.Options, dir string, sin
 		return nil, exit.Usagef("%s has no data folder to check: for a deployment on AWS use --aws", c.endpoint)
 	}
 	return nil, answer.Error.Err("check")
+}
+
+// post makes a call that the SDK does not have, whose response is a stream.
+func (c *config) post(ctx context.Context, path string) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.endpoint+path, http.NoBody)
+	if err != nil {
+		return nil, err
+	}
+	if c.auth == authToken {
+		req.Header.Set("Authorization", "Bearer "+c.token)
+	}
+	req.Header.Set("Accept-Encoding", "identity") // compressed, findings would come late
+	// As with the SDK: following a redirect would send the token to someone else.
+	caller := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	return caller.Do(req)
 }
 
 // fsckOutput prints findings as they come, or keeps them for the JSON form.

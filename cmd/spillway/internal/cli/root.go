@@ -165,7 +165,7 @@ or how long ago: 2h. Commands print which time that is.
 			root.AddCommand(c)
 		}
 	}
-	add("run", a.serveCommand(), a.deployCommand(), a.undeployCommand(), a.demoCommand(), a.benchCommand(), a.costCommand())
+	add("run", a.serveCommand(), a.backupCommand(), a.restoreCommand(), a.deployCommand(), a.undeployCommand(), a.demoCommand(), a.benchCommand(), a.costCommand())
 	add("messages", a.produceCommand(), a.consumeCommand(), a.readCommand(), a.tailCommand(), a.peekCommand(), a.delayedCommand(), a.exportCommand(), a.importCommand())
 	add("manage", a.topicCommand(), a.subscriptionCommand(), a.groupCommand(), a.segmentsCommand(), a.eventsCommand(), a.doctorCommand(), a.fsckCommand())
 	root.AddCommand(a.versionCommand(), &cobra.Command{

@@ -1,0 +1,291 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/pkg/backup"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/local"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const backupsOnAWS = `on AWS the table and the bucket keep their own history: see "Restoring lost data" in docs/aws.md`
+
+// backupRun is one backup or restore.
+type backupRun struct {
+	config
+	progressFlags
+	file, data     string
+	dataGiven, aws bool
+	copied         atomic.Int64
+}
+
+// Write counts what was copied.
+func (r *backupRun) Write(b []byte) (int, error) {
+	r.copied.Add(int64(len(b)))
+	return len(b), nil
+}
+
+func (r *backupRun) showProgress(a *app) *progress {
+	if !r.shown(a, false) {
+		return nil
+	}
+	return startProgress(a.Stderr, -1, true, func() (int64, string) { return r.copied.Load(), "" })
+}
+
+// backupAnswer is the JSON form of both commands.
+type backupAnswer struct {
+	From string `json:"from"`
+	To   string `json:"to"`
+	*backup.Summary
+}
+
+func (r *backupRun) tell(w io.Writer, did string, b backupAnswer) error {
+	return r.answer(w, b, func() string {
+		return fmt.Sprintf("%s %s to %s: %s, %s, as of %s\n",
+			did, b.From, b.To, plural(b.Files, "file"), units.FormatBytes(float64(b.Bytes)), b.Created.Local().Format(time.RFC3339))
+	})
+}
+
+func (a *app) backupCommand() *cobra.Command {
+	return a.withBackupFlags(a.backup, &cobra.Command{
+		Use:   "backup FILE",
+		Short: "Write all data of a server to a file, while it runs",
+		Long: `Write all topics, messages and subscriptions to FILE, or to standard output if that is -. The backup has
+everything that was acknowledged before it began. Producers and consumers go on meanwhile.
+
+A data folder that a server uses is backed up by that server: --endpoint says where it is. Any other is read directly.
+
+FILE appears, or replaces an earlier backup, only when it is whole. It is a tar archive that only you may read: it
+holds all messages, and the key that signs URLs. --timeout is how long the server may send nothing.`,
+		Example: `  spillway backup spillway.tar
+  spillway backup spillway.tar --data /var/lib/spillway
+  spillway backup - | zstd >spillway.tar.zst`,
+	})
+}
+
+func (a *app) restoreCommand() *cobra.Command {
+	return a.withBackupFlags(a.restore, &cobra.Command{
+		Use:   "restore FILE",
+		Short: "Make a new data folder of a backup",
+		Long: `Make a data folder of the backup in FILE, or in standard input if that is -. The folder must be empty or not
+exist. A backup that is cut off or damaged is refused, and leaves nothing behind.
+
+Run it as the user that runs the server, then start one with "spillway serve --data FOLDER".`,
+		Example: `  spillway restore spillway.tar --data /var/lib/spillway
+  zstd -dc spillway.tar.zst | spillway restore - --data /var/lib/spillway`,
+	})
+}
+
+func (a *app) withBackupFlags(do func(context.Context, *backupRun) error, c *cobra.Command) *cobra.Command {
+	var r backupRun
+	c.Flags().StringVar(&r.data, "data", local.DefaultDir, "data `folder`")
+	c.Flags().BoolVar(&r.aws, "aws", false, "say how data on AWS is restored")
+	c.Flags().Lookup("aws").Hidden = true
+	r.register(c)
+	c.RunE = func(c *cobra.Command, words []string) (err error) {
+		switch {
+		case r.aws:
+			return exit.Usagef("%s is for data folders; %s", c.Name(), backupsOnAWS)
+		case r.data == "":
+			return exit.Usagef("--data: is empty")
+		}
+		r.file, r.dataGiven = words[0], c.Flags().Changed("data")
+		if r.config, err = configure(a.globals, a.LookupEnv); err != nil {
+			return err
+		}
+		return do(c.Context(), &r)
+	}
+	return a.takes(c)
+}
+
+func (a *app) restore(ctx context.Context, r *backupRun) error {
+	in := a.Stdin
+	if r.file != "-" {
+		f, err := os.Open(r.file)
+		if err != nil {
+			return err
+		}
+		defer f.Close() //nolint:errcheck // it was only read
+		in = f
+	}
+	if isTerminal(in) {
+		return exit.Usagef("a backup cannot be read from a terminal: name a file, or use a pipe")
+	}
+	// Through a pipe of its own, so that a signal ends it, and it cleans up, also while the input is silent.
+	piped, feed := io.Pipe()
+	defer context.AfterFunc(ctx, func() { feed.CloseWithError(context.Cause(ctx)) })()
+	go func() {
+		_, err := io.Copy(io.MultiWriter(r, feed), in)
+		feed.CloseWithError(err)
+	}()
+	bar := r.showProgress(a)
+	sum, err := local.Restore(ctx, piped, r.data)
+	bar.end()
+	if err := errors.Join(err, piped.Close()); err != nil {
+		return err
+	}
+	return r.tell(a.Stdout, "restored", backupAnswer{r.file, r.data, sum})
+}
+
+func (a *app) backup(ctx context.Context, r *backupRun) error {
+	done := backupAnswer{To: r.file}
+	write := func(w io.Writer) (err error) {
+		if isTerminal(w) {
+			return exit.Usagef("a backup cannot be written to a terminal: name a file, or use a pipe")
+		}
+		defer r.showProgress(a).end()
+		done.From, done.Summary, err = a.takeBackup(ctx, r, io.MultiWriter(r, w))
+		return err
+	}
+	if r.file != "-" && r.file != os.Stdout.Name() {
+		if err := saveBackup(r.file, write); err != nil {
+			return err
+		}
+		return r.tell(a.Stdout, "backed up", done)
+	}
+	if f, ok := a.Stdout.(*os.File); ok {
+		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
+			_ = f.Chmod(0o600) // the shell made it, perhaps as another user
+		}
+	}
+	if err := write(a.Stdout); err != nil {
+		return err
+	}
+	return r.tell(a.Stderr, "backed up", done)
+}
+
+// saveBackup gives a file its name once it is whole and durable. A device or a named pipe is written to as it is.
+func saveBackup(path string, write func(io.Writer) error) error {
+	switch info, err := os.Stat(path); {
+	case err != nil:
+	case !info.Mode().IsRegular():
+		f, err := os.OpenFile(path, os.O_WRONLY, 0)
+		if err != nil {
+			return err
+		}
+		return errors.Join(write(f), f.Close())
+	case info.Size() > 0 && !isBackup(path):
+		return &queue.Error{Op: "back up to", Subject: path, Kind: queue.KindExists, Message: "only an earlier backup is replaced: use another name"}
+	}
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		path = target
+	}
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()                                                     //nolint:errcheck // it was only synced
+	f, err := os.CreateTemp(dir.Name(), filepath.Base(path)+".*.partial") // for its owner only
+	if err != nil {
+		return err
+	}
+	if err = write(f); err == nil {
+		err = f.Sync()
+	}
+	if err = errors.Join(err, f.Close()); err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	_ = dir.Sync() // which not every system can
+	return nil
+}
+
+func isBackup(path string) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close() //nolint:errcheck // it was only read
+	start, _ := io.ReadAll(io.LimitReader(f, int64(len(backup.Magic))))
+	return string(start) == backup.Magic
+}
+
+// takeBackup has the backup made by whoever can: this process, or the server that uses the folder.
+func (a *app) takeBackup(ctx context.Context, r *backupRun, w io.Writer) (from string, sum *backup.Summary, err error) {
+	if _, err := os.Stat(r.data); !r.dataGiven && (err != nil || a.givenEndpoint()) {
+		sum, err = r.fetch(ctx, nil, w)
+		return r.endpoint, sum, err
+	}
+	sum, refused := local.Backup(ctx, r.data, w)
+	if !queue.Is(refused, queue.KindUnavailable) || r.copied.Load() > 0 {
+		return r.data, sum, refused
+	}
+	dir, err := filepath.Abs(r.data)
+	if err == nil {
+		sum, err = r.fetch(ctx, url.Values{"folder": {dir}}, w)
+	}
+	if e := new(net.OpError); errors.As(err, &e) && e.Op == "dial" {
+		err = fmt.Errorf("%w; if a server uses it, give its --endpoint: none is at %s", refused, r.endpoint)
+	}
+	return r.data, sum, err
+}
+
+// fetch copies a server's backup to w, and checks it on the way.
+func (r *backupRun) fetch(ctx context.Context, query url.Values, w io.Writer) (*backup.Summary, error) {
+	none := exit.Usagef("%s has no data folder to back up, or is too old for it; %s", r.endpoint, backupsOnAWS)
+	if r.auth == authIAM {
+		return nil, none
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	silence := time.AfterFunc(r.timeout, func() { cancel(context.DeadlineExceeded) })
+	defer silence.Stop()
+	resp, err := r.post(ctx, "/backup?"+query.Encode())
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close() //nolint:errcheck // it was only read
+	if resp.StatusCode == http.StatusOK {
+		return backup.Read(ctx, bufio.NewReaderSize(&backupStream{from: resp.Body, to: w, silence: silence, timeout: r.timeout}, 256<<10), nil)
+	}
+	var answer wire.ErrorAnswer
+	switch {
+	case resp.StatusCode == http.StatusNotFound:
+		return nil, none
+	case json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&answer) != nil || answer.Error.Code == "":
+		return nil, fmt.Errorf("back up: %s answers %s", r.endpoint, resp.Status)
+	}
+	return nil, answer.Error.Err("back up")
+}
+
+// backupStream copies what is read of a response. Only the time that it waits for the server counts as silence.
+type backupStream struct {
+	from    io.Reader
+	to      io.Writer
+	silence *time.Timer
+	timeout time.Duration
+}
+
+func (s *backupStream) Read(b []byte) (int, error) {
+	s.silence.Reset(s.timeout)
+	n, err := s.from.Read(b)
+	s.silence.Stop()
+	if _, err := s.to.Write(b[:n]); err != nil {
+		return 0, err
+	}
+	if err == nil || errors.Is(err, io.EOF) || errors.Is(err, context.DeadlineExceeded) {
+		return n, err
+	}
+	return n, &queue.Error{
+		Op: "back up", Kind: queue.KindUnavailable, Message: fmt.Sprintf("the server broke off (%v), so there is no backup: see its log", err),
+	}
+}

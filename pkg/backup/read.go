@@ -1,0 +1,116 @@
+package backup
+
+import (
+	"archive/tar"
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Refuse is the error of a file that is not a whole backup.
+func Refuse(format string, args ...any) error {
+	return &queue.Error{Op: "read backup", Kind: queue.KindCorrupt, Message: fmt.Sprintf(format, args...)}
+}
+
+// Read reads a backup to its end and hands its files to each, unless that is nil. They can be trusted only once Read has
+// returned without an error.
+//
+// Errors: Corrupt if it is cut off, damaged, of a newer version or no backup; those of from and each.
+func Read(ctx context.Context, from io.Reader, each FileFunc) (*Summary, error) {
+	in := bufio.NewReader(from)
+	if err := recognise(in); err != nil {
+		return nil, err
+	}
+	seen := newTally(ctx)
+	sum, err := read(io.TeeReader(in, seen), seen, each)
+	switch {
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+		return nil, Refuse("it is cut off after %d bytes", seen.bytes)
+	case errors.Is(err, tar.ErrHeader), errors.Is(err, tar.ErrFieldTooLong):
+		return nil, Refuse("it is damaged before byte %d", seen.bytes)
+	}
+	return sum, err
+}
+
+func recognise(in *bufio.Reader) error {
+	start, err := in.Peek(len(Magic))
+	switch {
+	case err != nil && !errors.Is(err, io.EOF):
+		return err
+	case len(start) == 0:
+		return Refuse("it is empty")
+	case bytes.HasPrefix(start, []byte("\x1f\x8b")), bytes.HasPrefix(start, []byte("\x28\xb5\x2f\xfd")):
+		return Refuse("it is compressed: pipe it through gzip -dc or zstd -dc, and give - as the file")
+	case string(start) != Magic[:len(start)]:
+		return Refuse("it was not made by spillway backup")
+	}
+	return nil
+}
+
+func read(in io.Reader, seen *tally, each FileFunc) (*Summary, error) {
+	entries := tar.NewReader(in)
+	sum, err := readLabel(entries)
+	if err != nil {
+		return nil, err
+	}
+	for ; ; sum.Files++ {
+		h, err := entries.Next()
+		if err != nil {
+			return nil, err
+		}
+		if h.Name == sealName {
+			err = readSeal(in, seen.seal())
+			sum.Bytes = seen.bytes
+			return sum, err
+		}
+		if _, err := filepath.Localize(h.Name); err != nil || h.Typeflag != tar.TypeReg {
+			return nil, Refuse("%q is not a file of a data folder", h.Name)
+		}
+		if each != nil {
+			if err := each(h.Name, h.Size, h.ModTime, entries); err != nil {
+				return nil, err
+			}
+		}
+	}
+}
+
+func readLabel(entries *tar.Reader) (*Summary, error) {
+	if _, err := entries.Next(); err != nil {
+		return nil, err
+	}
+	text, err := io.ReadAll(io.LimitReader(entries, bufferBytes))
+	var l label
+	switch {
+	case err != nil:
+		return nil, err
+	case json.Unmarshal(text, &l) != nil || l.Version < 1:
+		return nil, Refuse("it is damaged in %s", Magic)
+	case l.Version > version:
+		return nil, Refuse("it has version %d, and this program reads up to %d: use a newer spillway", l.Version, version)
+	}
+	return &Summary{Created: l.Created}, nil
+}
+
+// readSeal reads the seal's block and the two empty ones that end an archive, which archive/tar would do without.
+func readSeal(in io.Reader, seal string) error {
+	var got, want [3 * blockBytes]byte
+	copy(want[:], seal)
+	if _, err := io.ReadFull(in, got[:]); err != nil {
+		return err
+	}
+	if got != want {
+		return Refuse("it is damaged: its checksum does not match")
+	}
+	more, err := io.ReadAll(io.LimitReader(in, 1))
+	if len(more) > 0 {
+		return Refuse("something was appended to it")
+	}
+	return err
+}

@@ -1,0 +1,263 @@
+package local_test
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/assembly"
+	"github.com/spillway-mq/spillway/pkg/backup"
+	"github.com/spillway-mq/spillway/pkg/blob"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/compact"
+	"github.com/spillway-mq/spillway/pkg/fsck"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/local"
+	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/pkg/parquet"
+	"github.com/spillway-mq/spillway/pkg/produce"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/pkg/topics"
+	"github.com/spillway-mq/spillway/tests/histories"
+	"github.com/spillway-mq/spillway/tests/process"
+)
+
+func succeeds(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// past works on a server's stores by a clock that is days behind. So its compactor can be hurried, and leaves alone what the
+// server's clients do.
+type past struct {
+	blob.Store
+	t            *testing.T
+	sys          *assembly.System
+	hours, tries atomic.Int64
+}
+
+func newPast(t *testing.T, s *local.Server) *past {
+	t.Helper()
+	records, objects := s.Stores()
+	p, began := &past{Store: objects, t: t}, time.Now().Add(-100*time.Hour)
+	p.sys = assembly.New(assembly.Deps{
+		Meta: records, Blob: p, Clock: func() time.Time { return began.Add(time.Duration(p.hours.Load()) * time.Hour) },
+		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
+	})
+	return p
+}
+
+// Delete gives up if it has to wait.
+func (p *past) Delete(ctx context.Context, keys ...string) error {
+	ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+	defer cancel()
+	p.tries.Add(1)
+	return p.Store.Delete(ctx, keys...)
+}
+
+// produce stores a message in an object.
+func (p *past) produce(topic string, config topics.Config, size int) {
+	_, _, err := p.sys.Topics.Create(p.t.Context(), topic, config)
+	succeeds(p.t, err)
+	got, err := p.sys.Produce.Produce(p.t.Context(), produce.Request{Topic: topic, Messages: []produce.Message{{Body: make([]byte, size)}}})
+	succeeds(p.t, err)
+	succeeds(p.t, got.Runs[0].Err)
+}
+
+func (p *past) compactUntil(what string, done func() bool) {
+	for !done() {
+		if _, err := p.sys.Compact.Run(p.t.Context()); p.hours.Add(1) > 90 {
+			p.t.Fatalf("the compactor does not %s: %v", what, err)
+		}
+	}
+}
+
+// steps is the context and the output of a backup.
+type steps struct {
+	context.Context //nolint:containedctx // it is one
+	out             bytes.Buffer
+	// early is called whenever the backup looks at its context before it writes, writing at its first write.
+	early, writing func()
+}
+
+func (s *steps) Err() error {
+	if s.out.Len() == 0 {
+		s.early()
+	}
+	return s.Context.Err()
+}
+
+func (s *steps) Write(b []byte) (int, error) {
+	if s.out.Len() == 0 {
+		s.writing()
+	}
+	return s.out.Write(b)
+}
+
+// TestBackupUnderLoad takes a backup while the clients of the kill loop work and a compactor deletes what it has yet to copy.
+func TestBackupUnderLoad(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	s := start(t, local.Options{})
+	files := func(dir string) string { return filepath.Join(dir, "objects", "files") }
+	p := newPast(t, s)
+	p.produce("filed", topics.Config{Files: meta.FilesParquet}, 300_000)
+	p.compactUntil("write a file", func() bool { _, err := os.Stat(files(s.Dir())); return err == nil })
+	_, _, err := p.sys.Topics.Fork(ctx, "filed", "forked", topics.Start{Kind: topics.StartLatest})
+	succeeds(t, err)
+	p.produce("doomed", topics.Config{}, 20_000) // in a pack
+	p.produce("doomed", topics.Config{}, 1<<20)  // in a file
+
+	seed := uint64(process.Number(t, "SPILLWAY_SEED", 1))
+	t.Logf("SPILLWAY_SEED=%d", seed)
+	load := histories.New(histories.Options{
+		Seed: seed, Endpoint: func(int) string { return s.URL() },
+		Interval: 4 * time.Millisecond, Timeout: time.Minute, Visibility: time.Second, NameLifetime: time.Second,
+	})
+	load.SetUp(ctx, t, 3)
+	load.Start(ctx, 2)
+	work := func(calls int) {
+		for calls += len(load.Ledger().Settles); len(load.Ledger().Settles) < calls; time.Sleep(5 * time.Millisecond) {
+			succeeds(t, ctx.Err())
+		}
+	}
+	work(150)
+	before := load.Ledger()
+	taken := &steps{Context: ctx, early: func() { p.produce("busy", topics.Config{}, 20_000) }, writing: func() {
+		p.tries.Store(0)
+		succeeds(t, p.sys.Topics.Delete(ctx, "doomed"))
+		p.compactUntil("delete", func() bool { return p.tries.Load() > 0 })
+		work(20) // nobody waits for the backup
+	}}
+	succeeds(t, s.Backup(taken, taken))
+	after := load.Ledger()
+	cancel()
+	load.Stop()
+
+	ctx, cancel = context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	dir := t.TempDir()
+	_, err = local.Restore(ctx, &taken.out, dir)
+	succeeds(t, err)
+	var found findings
+	_, err = local.Check(ctx, dir, fsck.Options{Data: true}, &found)
+	succeeds(t, err)
+	if len(found) > 0 {
+		t.Fatalf("fsck has %d findings: %+v", len(found), found[0])
+	}
+	written, _ := filepath.Glob(filepath.Join(files(dir), "*", "*", "*.parquet"))
+	if len(written) != 1 {
+		t.Fatalf("Parquet files: %v", written)
+	}
+	got, _ := os.ReadFile(written[0])
+	if want, err := os.ReadFile(strings.Replace(written[0], dir, s.Dir(), 1)); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("the Parquet file has changed: %v", err)
+	}
+	restored := start(t, local.Options{Dir: dir})
+	for topic, want := range map[string]int{"forked": 1, "doomed": 2} {
+		var list wire.MessageList
+		if call(t, restored, "GET", "/v1/topics/"+topic+"/messages", nil, &list); len(list.Messages) != want {
+			t.Errorf("%s has %d messages, want %d", topic, len(list.Messages), want)
+		}
+	}
+	c, err := client.New(restored.URL(), client.Options{})
+	succeeds(t, err)
+	defer c.Close()
+	histories.JudgeCopy(ctx, t, c, before, after)
+}
+
+// TestBackupThatIsNotRead: its caller keeps neither writes from going on nor the server from stopping, nor, once it is gone,
+// deletions.
+func TestBackupThatIsNotRead(t *testing.T) {
+	s := start(t, local.Options{})
+	_, objects := s.Stores()
+	_, err := objects.Create(t.Context(), blob.PrefixBatches, make([]byte, 32<<20)) // more than a connection holds
+	succeeds(t, err)
+	begin := func(query string) *http.Response {
+		resp, err := http.Post(s.URL()+"/backup"+query, "", nil)
+		succeeds(t, err)
+		t.Cleanup(func() { _ = resp.Body.Close() })
+		return resp
+	}
+	foreign, first, second := begin("?folder=elsewhere"), begin(""), begin("")
+	if foreign.StatusCode != http.StatusConflict || first.StatusCode != http.StatusOK || second.StatusCode != http.StatusConflict {
+		t.Fatalf("of another folder: %s; the first: %s; the second: %s", foreign.Status, first.Status, second.Status)
+	}
+	newPast(t, s).produce("t", topics.Config{}, 20_000)
+	succeeds(t, first.Body.Close())
+	succeeds(t, objects.Delete(t.Context(), "batches/any"))
+	for second.StatusCode == http.StatusConflict {
+		second = begin("")
+	}
+	stop(t, s)
+	if _, err := io.Copy(io.Discard, second.Body); err == nil {
+		t.Errorf("a response (%s) that was broken off ends as a whole one", second.Status)
+	}
+	if left, err := os.ReadDir(filepath.Join(s.Dir(), "objects", "tmp")); err != nil || len(left) > 0 {
+		t.Errorf("left behind: %v, %v", left, err)
+	}
+}
+
+func TestRestoreRefusesAndLeavesNothing(t *testing.T) {
+	for names, want := range map[string]string{
+		"objects/../../../out": "not a file of a data folder",
+		"notes.txt":            "not a file of a data folder",
+		"meta.db meta.db":      "exists",
+		"objects/a":            "has no meta.db",
+		"meta.db":              "open store",
+	} {
+		var file bytes.Buffer
+		w, err := backup.NewWriter(t.Context(), &file, time.Now())
+		succeeds(t, err)
+		for name := range strings.FieldsSeq(names) {
+			succeeds(t, w.Add(name, 1, time.Now(), strings.NewReader("x")))
+		}
+		_, err = w.Close()
+		succeeds(t, err)
+		parent := t.TempDir()
+		if _, err := local.Restore(t.Context(), &file, filepath.Join(parent, "a", "b")); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", names, err, want)
+		}
+		if left, err := os.ReadDir(parent); err != nil || len(left) > 0 {
+			t.Errorf("%s leaves %v, %v", names, left, err)
+		}
+	}
+}
+
+// TestRestoreUnderWay: on a new volume, nobody takes what is there halfway for data. A stopped folder is only read.
+func TestRestoreUnderWay(t *testing.T) {
+	s := start(t, local.Options{})
+	stop(t, s)
+	was, dir := content(t, s.Dir()), t.TempDir()
+	succeeds(t, os.Mkdir(filepath.Join(dir, "lost+found"), 0o700))
+	r, w := io.Pipe()
+	ended := make(chan error, 1)
+	go func() {
+		_, err := local.Restore(t.Context(), r, dir)
+		r.CloseWithError(err)
+		ended <- err
+	}()
+	_, err := local.Backup(t.Context(), s.Dir(), w)
+	succeeds(t, err)
+	if _, err := local.Start(t.Context(), local.Options{Dir: dir, Listen: "127.0.0.1:0"}); !queue.Is(err, queue.KindCorrupt) {
+		t.Errorf("a server: %v", err)
+	}
+	if _, err := local.Restore(t.Context(), http.NoBody, dir); !queue.Is(err, queue.KindExists) {
+		t.Errorf("another restore: %v", err)
+	}
+	succeeds(t, w.Close())
+	succeeds(t, <-ended)
+	start(t, local.Options{Dir: dir})
+	if content(t, s.Dir()) != was {
+		t.Error("the backup has changed its folder")
+	}
+}

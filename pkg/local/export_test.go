@@ -1,0 +1,15 @@
+package local
+
+import (
+	"context"
+	"io"
+
+	"github.com/spillway-mq/spillway/pkg/blob"
+	"github.com/spillway-mq/spillway/pkg/meta"
+)
+
+// Stores lets a test run a compactor of its own: the server's takes hours to delete anything.
+func (s *Server) Stores() (meta.Store, blob.Store) { return s.stores.meta, s.stores.files }
+
+// Backup is POST /backup without a connection in between, so that a test can act at its steps.
+func (s *Server) Backup(ctx context.Context, w io.Writer) error { return s.stores.backup(ctx, w) }

@@ -1,0 +1,36 @@
+package server
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// TestBackupMustKeepPace: one may take hours if it is large, but not because its caller reads a little now and then.
+func TestBackupMustKeepPace(t *testing.T) {
+	for perSecond, want := range map[int]any{backupRate: nil, backupRate / 10: http.ErrAbortHandler} {
+		synctest.Test(t, func(t *testing.T) {
+			c := &Checks{Backup: func(_ context.Context, w io.Writer) (err error) {
+				part := make([]byte, perSecond)
+				for began := time.Now(); err == nil && time.Since(began) < 2*backupTime; time.Sleep(time.Second) {
+					_, err = w.Write(part)
+				}
+				return err
+			}}
+			defer func() {
+				if got := recover(); got != want {
+					t.Errorf("%d bytes a second: %v, want %v", perSecond, got, want)
+				}
+			}()
+			serve := c.backups(t.Context(), slog.New(slog.DiscardHandler))
+			if err := serve(&httptest.ResponseRecorder{}, httptest.NewRequest(http.MethodPost, "/backup", nil)); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
