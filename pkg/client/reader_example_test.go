@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log"
 
 	"github.com/spillway-mq/spillway/pkg/client"
 )
@@ -13,11 +12,11 @@ import (
 func ExampleReader() {
 	c, err := client.New("http://127.0.0.1:8080", client.Options{})
 	if err != nil {
-		log.Fatal(err)
+		panic(err)
 	}
 	reader, err := client.NewReader(c, "visits", client.ReaderOptions{Group: "index", Parallelism: 4})
 	if err != nil {
-		log.Fatal(err)
+		panic(err)
 	}
 	err = reader.Run(context.Background(), func(ctx context.Context, m *client.Received) error {
 		body, err := m.Bytes(ctx)
@@ -27,6 +26,6 @@ func ExampleReader() {
 		return err
 	})
 	if !errors.Is(err, client.ErrEndOfTopic) {
-		log.Fatal(err)
+		panic(err)
 	}
 }

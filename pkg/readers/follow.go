@@ -59,7 +59,8 @@ func (s *Service) resume(ctx context.Context, req *FollowRequest) (*progress, er
 			return nil, err
 		}
 		p := s.progress(req.Topic, m, &meta.ReaderGroup{Topic: m.ID()})
-		return p, p.begin(ctx, req.Start)
+		err = p.begin(ctx, req.Start)
+		return p, err
 	}
 	stored := parseCursor(req.Cursor)
 	if stored == nil {
@@ -70,7 +71,8 @@ func (s *Service) resume(ctx context.Context, req *FollowRequest) (*progress, er
 		return nil, err
 	}
 	p := s.progress(req.Topic, m, stored)
-	return p, p.catchUp(ctx)
+	err = p.catchUp(ctx)
+	return p, err
 }
 
 // parseCursor gives nil for what is none.

@@ -43,7 +43,8 @@ func (s *Service) load(ctx context.Context, topic string, m *topics.Map, name st
 		}
 	}
 	g.Epoch++ // as it will be put
-	return g, g.catchUp(ctx)
+	err = g.catchUp(ctx)
+	return g, err
 }
 
 func (s *Service) newGroup(topic string, m *topics.Map, name string) *group {

@@ -1,4 +1,4 @@
-package readers_test
+package groups_test
 
 import (
 	"cmp"
@@ -161,14 +161,17 @@ func TestOutage(t *testing.T) {
 	with(t, 4, func(t *testing.T, r *rig) {
 		r.member()
 		pass(time.Second)
-		r.member()
+		later := r.member()
 		pass(lease)
 		before := r.state()
 		for i := range time.Duration(8) {
 			r.down.Store(true)
 			pass((3 + i) * lease)
 			r.restart()
+			later.cutOff.Store(true)
 			r.down.Store(false)
+			pass(lease / 3)
+			later.cutOff.Store(false)
 			pass(lease + i*lease/9)
 			r.is(before)
 		}
@@ -232,6 +235,31 @@ func TestStart(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestStartBeyondWindow: what a cut skips stays skipped, though hundreds of segments with other slots come before it.
+func TestStartBeyondWindow(t *testing.T) {
+	with(t, 2, func(_ *testing.T, r *rig) {
+		r.send(10)
+		for range 150 {
+			r.split(1)
+			r.merge(1)
+			r.must(r.Topics.Archive(r.ctx, r.topic()))
+		}
+		r.history()
+		cut := r.topic().Open[0]
+		skipped := 0
+		o := client.ReaderOptions{Start: client.Position{Cut: map[queue.SegmentID]queue.Offset{cut.ID: 0}}, StopAtEnd: true}
+		r.must(r.start(orders, o, func(_ context.Context, m *client.Received) error {
+			if seg, err := r.topic().Find(r.ctx, m.ID.Segment); err != nil || seg.Sealed != 0 && seg.Range.Lo < cut.Range.Hi {
+				skipped++
+			}
+			return nil
+		}).wait())
+		if skipped > 0 {
+			r.t.Errorf("%d messages before the cut were read", skipped)
+		}
+	})
 }
 
 // TestRetentionPassesReader: it goes on at the new start, though its segment and several after it are gone.

@@ -1,4 +1,4 @@
-package readers_test
+package groups_test
 
 import (
 	"context"
