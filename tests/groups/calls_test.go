@@ -67,7 +67,7 @@ var calls = []struct {
 	prepare           func(*rig) call
 }{
 	{"first join", readMap + "get rg; " + transact, "1: a@0", func(r *rig) call { return r.joining("a") }},
-	{"first join at latest", readMap + "get rg; query t; get s; " + transact, "1: a@5", func(r *rig) call {
+	{"first join at latest", readMap + "get rg; query t; " + readHeads + transact, "1: a@5", func(r *rig) call {
 		req := joinOf("a")
 		req.Start.Kind = topics.StartLatest
 		return func(s *readers.Service) error { return errOf(s.Join(r.ctx, req)) }

@@ -330,6 +330,54 @@ func TestLinkIsRepointed(t *testing.T) {
 	})
 }
 
+// TestLinkGoesToFork: the fork has the segment that the reader is in, but ends there below its offset.
+func TestLinkGoesToFork(t *testing.T) {
+	aloneAndInGroup(t, 1, func(t *testing.T, r *rig, o client.ReaderOptions) {
+		r.history()
+		_, _, err := r.Topics.Fork(r.ctx, orders, "fork", topics.Start{Kind: topics.StartLatest})
+		r.must(err)
+		r.produce("fork", client.Message{Key: []byte("fork"), Body: []byte("0")})
+		r.produce(orders, make([]client.Message, 1000)...)
+		r.point(orders)
+		o.MaxMessages, o.StopAtEnd, o.Lease, o.CheckpointInterval = 1, true, time.Hour, time.Hour
+		p := r.start("live", o, func(ctx context.Context, m *client.Received) error {
+			if len(m.Key) == 0 {
+				time.Sleep(time.Second)
+				return nil
+			}
+			return r.note(ctx, m)
+		})
+		pass(lease)
+		r.complete(0)
+		r.mu.Lock()
+		clear(r.read)
+		r.sent["fork"] = 1
+		r.mu.Unlock()
+		r.point("fork")
+		r.must(p.wait())
+		r.complete(0)
+		if g, err := r.sdk.GetReaderGroup(r.ctx, orders, index); o.Group != "" && (err != nil || g.Lag < 900) {
+			t.Errorf("the parent's group: %+v, %v", g, err)
+		}
+	})
+}
+
+func TestTruncationPassesCheckpoint(t *testing.T) {
+	with(t, 1, func(t *testing.T, r *rig) {
+		for _, more := range []func(){func() { r.send(10) }, r.history, func() { r.send(10) }} {
+			more()
+			r.must(errOf(r.Topics.Truncate(r.ctx, orders, topics.Start{Kind: topics.StartLatest})))
+			r.read = maps.Clone(r.sent)
+			r.send(10)
+			if g, err := r.sdk.GetReaderGroup(r.ctx, orders, index); err == nil && g.Lag != 10 {
+				t.Errorf("a lag of %d", g.Lag)
+			}
+			r.must(r.start(orders, client.ReaderOptions{Group: index, StopAtEnd: true}, r.note).wait())
+			r.complete(0)
+		}
+	})
+}
+
 func (r *rig) point(topic string) {
 	_, _, err := r.Topics.Link(r.ctx, "live", topic)
 	r.must(err)

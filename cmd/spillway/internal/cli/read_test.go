@@ -1,0 +1,44 @@
+package cli
+
+import (
+	"bytes"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/assembly"
+	"github.com/spillway-mq/spillway/pkg/blob/memblob"
+	"github.com/spillway-mq/spillway/pkg/blob/signedurl"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/pkg/meta/memmeta"
+)
+
+func TestReadersSayThatTheTopicIsSealed(t *testing.T) {
+	sys := assembly.New(assembly.Deps{
+		Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
+	})
+	server := httptest.NewServer(sys.Handler(httpapi.Deps{}))
+	defer server.Close()
+	run := func(command, want string) {
+		t.Helper()
+		var out, errs bytes.Buffer
+		code := Main(Program{
+			Args:  append(strings.Fields(command), "--endpoint", server.URL),
+			Stdin: strings.NewReader("last\n"), Stdout: &out, Stderr: &errs, LookupEnv: func(string) (string, bool) { return "", false },
+		})
+		if got := out.String() + errs.String(); code != 0 || !strings.Contains(got, want) {
+			t.Fatalf("%s: exit code %d, %s", command, code, got)
+		}
+	}
+	run("topic create orders", "")
+	run("produce orders", "")
+	if _, err := sys.Delay.Seal(t.Context(), "orders", false); err != nil {
+		t.Fatal(err)
+	}
+	const sealed = "spillway: topic orders is sealed"
+	run("tail orders", sealed)
+	run("read orders", "last\n"+sealed)
+	run("read orders --group index --follow", "last\n"+sealed)
+	run("group show orders index", "the topic is sealed")
+}
