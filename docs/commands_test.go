@@ -36,7 +36,7 @@ var (
 		"cli.md: spillway backup",
 		"cli.md: spillway fsck",
 		"files.md: spillway topic create payments",
-		"reader-groups.md: spillway topic create visits",
+		"reader-groups.md: spillway topic create articles",
 		"scaling.md: spillway topic create clicks",
 		"scaling.md: spillway topic update clicks",
 	}

@@ -14,7 +14,7 @@ func ExampleReader() {
 	if err != nil {
 		panic(err)
 	}
-	reader, err := client.NewReader(c, "visits", client.ReaderOptions{Group: "index", Parallelism: 4})
+	reader, err := client.NewReader(c, "articles", client.ReaderOptions{Group: "index", Parallelism: 4})
 	if err != nil {
 		panic(err)
 	}
