@@ -119,7 +119,7 @@ func (s *Service) Claim(ctx context.Context, req ClaimRequest) (Claimed, error) 
 				continue
 			}
 		}
-		end := err == nil && len(out) == 0 && s.atEnd(&c)
+		end := err == nil && len(out) == 0 && s.atEnd(&c) && s.stillMeant(ctx, &req, &c)
 		if err != nil && !isTooMany(err) || len(out) > 0 || end || p.over() {
 			leave()
 			return Claimed{Deliveries: out, Acked: acked, End: end}, err
