@@ -12,8 +12,9 @@ type Name struct {
 	Target  queue.TopicID `json:"target,omitempty"`
 	Link    string        `json:"link,omitempty"`
 	Created queue.Millis  `json:"created"`
-	// Sealed says that the topic is.
+	// Sealed and Forked say that the topic is sealed, and a fork.
 	Sealed bool `json:"sealed,omitempty"`
+	Forked bool `json:"forked,omitempty"`
 	// First and Former are the first and the previous name of a topic that was renamed.
 	First  string `json:"first,omitempty"`
 	Former string `json:"former,omitempty"`

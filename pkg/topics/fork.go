@@ -42,7 +42,7 @@ func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status
 			return nil, s.sameFork(ctx, m, taken, at)
 		}
 		id = s.ids.Topic()
-		return s.planFork(ctx, m, &meta.Name{Name: to, Topic: id, Created: s.clock.Millis()}, at)
+		return s.planFork(ctx, m, &meta.Name{Name: to, Topic: id, Created: s.clock.Millis(), Forked: true}, at)
 	})
 	s.cache.drop(to)
 	if err != nil {
