@@ -33,6 +33,8 @@ security:
   - bearer: []
 tags:
   - name: topics
+  - name: streams
+    description: Seal, truncate, rename, fork, fence and link topics.
   - name: produce
   - name: consume
   - name: read
@@ -46,7 +48,7 @@ paths:
     get:
       operationId: listTopics
       tags: [topics]
-      summary: List topics by name.
+      summary: List topics and links by name.
       parameters:
         - $ref: "#/components/parameters/Prefix"
         - $ref: "#/components/parameters/Limit"
@@ -122,6 +124,173 @@ paths:
       operationId: deleteTopic
       tags: [topics]
       summary: Delete a topic and its messages.
+      responses:
+        "204":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/seal:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: sealTopic
+      tags: [streams]
+      summary: End a topic for good.
+      description: |
+        Idempotent. Afterwards producing is `topic_sealed`. The name of a link is refused.
+      requestBody:
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/SealRequest" }
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TopicStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/truncate:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: truncateTopic
+      tags: [streams]
+      summary: Drop the messages before a position.
+      description: |
+        The start only rises. A message id cuts its own segment and that one's predecessors only. The name of a link is
+        refused. Repeating the call with `latest`, or a time to come, also drops what was produced in between.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/TruncateRequest" }
+      responses:
+        "200":
+          description: The status with the new start.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TopicStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/rename:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: renameTopic
+      tags: [streams]
+      summary: Give a topic another name.
+      description: |
+        Idempotent until the old name is used again. A name that is taken is `topic_exists`. The name of a link is refused.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/RenameRequest" }
+      responses:
+        "200":
+          description: The status under the new name.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TopicStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/fork:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: forkTopic
+      tags: [streams]
+      summary: Make a topic that shares the messages before a position.
+      description: |
+        Nothing is copied. The fork takes the configuration, but no subscriptions and no delayed messages. A name that is
+        taken by anything but the same fork is `topic_exists`.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/ForkRequest" }
+      responses:
+        "201":
+          description: The status of the new topic.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TopicStatus" }
+        "200":
+          description: An earlier call with the same position has made it.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TopicStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/fence:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    put:
+      operationId: fenceTopic
+      tags: [streams]
+      summary: Make the holder of a token the only writer.
+      description: |
+        Idempotent. Producing with another token or with none is `fenced`, and so is this call if `if` does not hold.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/FenceRequest" }
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Fence" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/links/{link}:
+    parameters:
+      - $ref: "#/components/parameters/LinkPath"
+    put:
+      operationId: setLink
+      tags: [streams]
+      summary: Create a link, or point it to another topic.
+      description: |
+        A link as target stands for its topic. If a topic has the name, the call is `topic_exists`. Links are listed with
+        the topics.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/LinkRequest" }
+      responses:
+        "201":
+          description: The link was created.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Link" }
+        "200":
+          description: It existed, and leads to the target now.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Link" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+    get:
+      operationId: getLink
+      tags: [streams]
+      summary: Say where a link leads.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Link" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+    delete:
+      operationId: deleteLink
+      tags: [streams]
+      summary: Delete a link; its topic stays.
       responses:
         "204":
           description: Done.
@@ -255,6 +424,8 @@ paths:
         - $ref: "#/components/parameters/IdempotencyKey"
         - $ref: "#/components/parameters/ProducerId"
         - $ref: "#/components/parameters/ProducerSequence"
+        - $ref: "#/components/parameters/FenceHeader"
+        - $ref: "#/components/parameters/ExpectedOffsetQuery"
       requestBody:
         required: true
         content:
@@ -529,6 +700,7 @@ paths:
           description: Messages, each with a receipt; the list may be empty.
           headers:
             X-Request-Id: { $ref: "#/components/headers/RequestId" }
+            Spillway-End-Of-Topic: { description: end of a stream of frames., schema: { type: boolean } }
             Spillway-Acked: { description: "acked of a stream of frames: `ok` or an error code for each receipt, separated by commas.", schema: { type: string } }
           content:
             application/json:
@@ -883,6 +1055,7 @@ components:
   parameters:
     TopicPath: { name: topic, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
     SubscriptionPath: { name: subscription, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
+    LinkPath: { name: link, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
     GroupPath: { name: group, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
     SegmentPath: { name: segment, in: path, required: true, schema: { $ref: "#/components/schemas/Id" } }
     MessageIdPath: { name: id, in: path, required: true, schema: { $ref: "#/components/schemas/MessageId" } }
@@ -906,6 +1079,8 @@ components:
         Repeating a call with the same key and body within 10 minutes returns the first response again; with a
         different body it is `idempotency_mismatch`. Cannot be combined with a producer.
       schema: { type: string, minLength: 1, maxLength: 255 }
+    FenceHeader: { name: Spillway-Fence, in: header, description: "fence of a batch, percent-encoded.", schema: { type: string } }
+    ExpectedOffsetQuery: { name: expected_offset, in: query, description: "expected_offset of a batch: `<segment id>-<offset>`, separated by commas.", schema: { type: string } }
     ProducerId: { name: Spillway-Producer-Id, in: header, description: producer.id of a batch., schema: { type: string, minLength: 1, maxLength: 128 } }
     ProducerSequence: { name: Spillway-Producer-Sequence, in: header, description: producer.sequence of a batch., schema: { type: integer, format: int64, minimum: 1, maximum: 9007199254740991 } }
   responses:
@@ -968,6 +1143,13 @@ components:
         field: { type: string, description: "The invalid field, parameter or header; `request` for the request as a whole." }
         limit: { type: [number, string], description: The limit that was exceeded. }
         retry_after: { type: number, format: double, description: Seconds to wait before retrying. }
+        current: { $ref: "#/components/schemas/Current" }
+    Current:
+      type: object
+      description: What the condition of a call has met.
+      properties:
+        epoch: { type: integer, format: int64, description: "With `fenced`: the epoch of the topic's fence; absent if it never had one." }
+        offsets: { type: object, additionalProperties: { $ref: "#/components/schemas/Offset" }, description: "With `offset_mismatch`: the next offsets of the named segments, or of their successors." }
     Error:
       type: object
       required: [code, message, retryable]
@@ -1075,6 +1257,7 @@ components:
         - {default_ttl: 86400, attributes: {team: null, owner: billing}}
       additionalProperties: false
       properties:
+        if_modified_at: { type: [string, "null"], format: date-time, description: "The modified_at that was read. If the topic has another, the call is `conflict` with this field in its details; do not repeat it unchanged." }
         delays: { type: [string, "null"], enum: [ignored, allowed, null], description: "Whether a message's own delay counts while default_delay is 0; `ignored` unless set. Above 0 it always counts, and a status leaves this out unless it is `allowed`." }
         default_delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Delay of messages that set none, in seconds, up to max_delay." }
         max_delay: { type: [number, "null"], format: double, minimum: 0.001, maximum: 31622400 }
@@ -1165,12 +1348,121 @@ components:
         messages: { $ref: "#/components/schemas/MessageCounts" }
         unbounded: { type: boolean, description: "Nothing limits what the topic keeps: it has no retention that applies, and is not compacted." }
         dropped: { type: array, description: "What retention has dropped, by reason.", items: { $ref: "#/components/schemas/Dropped" } }
+        held_by: { type: array, description: What keeps old messages in storage., items: { $ref: "#/components/schemas/Hold" } }
+        start: { type: object, additionalProperties: { $ref: "#/components/schemas/Offset" }, description: "The cut at which the messages begin; absent if none were dropped." }
+        oldest_at: { type: string, format: date-time, description: When the first stored message became visible. }
+        newest_at: { type: string, format: date-time, description: When the last one did. }
+        link: { $ref: "#/components/schemas/LinkMark" }
+        links: { type: array, description: The links that were pointed to the topic., items: { $ref: "#/components/schemas/Name" } }
+        fork: { $ref: "#/components/schemas/Fork" }
+        forks: { type: array, description: The topics that were forked from it., items: { $ref: "#/components/schemas/Name" } }
+        fence: { $ref: "#/components/schemas/Fence" }
+    Hold:
+      type: object
+      required: [reason]
+      properties:
+        reason: { type: string, description: "`no_retention`; `fork`; `deleted_fork`, for some hours and while that has forks; `subscription`, if retention.consumed or latest_per_key waits for it." }
+        name: { type: string, description: Of the fork or subscription. }
+    Fork:
+      type: object
+      description: Where a fork comes from.
+      required: [parent, parent_id, cut]
+      properties:
+        parent: { type: string, description: "The parent's name, or its last one." }
+        parent_id: { $ref: "#/components/schemas/Id" }
+        parent_deleted: { type: boolean }
+        cut: { type: object, additionalProperties: { $ref: "#/components/schemas/Offset" }, description: Where the parent's messages end for the fork. }
+    Fence:
+      type: object
+      examples:
+        - {epoch: 2, active: true}
+      required: [epoch, active]
+      properties:
+        epoch: { type: integer, format: int64, description: Counts the changes of the token. }
+        active: { type: boolean, description: False after the fence was lifted. }
+    LinkMark:
+      type: object
+      description: Marks a link in a listing, and a status that was asked for through one.
+      required: [name, target]
+      properties:
+        name: { $ref: "#/components/schemas/Name" }
+        target: { $ref: "#/components/schemas/Name" }
+    Link:
+      type: object
+      examples:
+        - {name: orders, target: orders.green, topic_id: pd5p6g9fz8fmz2td, created_at: '2026-12-21T12:00:00.000Z'}
+      required: [name, target, created_at]
+      properties:
+        name: { $ref: "#/components/schemas/Name" }
+        target: { $ref: "#/components/schemas/Name" }
+        topic_id: { $ref: "#/components/schemas/Id" }
+        dangling: { type: boolean, description: "The topic was deleted, and no other has its name." }
+        created_at: { $ref: "#/components/schemas/Time" }
+    LinkRequest:
+      type: object
+      examples:
+        - {target: orders.green}
+      required: [target]
+      additionalProperties: false
+      properties:
+        target: { $ref: "#/components/schemas/Name" }
+    SealRequest:
+      type: object
+      examples:
+        - {delayed: keep}
+      additionalProperties: false
+      properties:
+        delayed: { type: [string, "null"], enum: [keep, dead_letter, null], description: "`keep`, the default, delivers delayed messages when they are due. `dead_letter` moves them to the dead-letter topic of each subscription, and is refused if one has none." }
+    TruncateRequest:
+      type: object
+      examples:
+        - {before: '2026-12-21T12:00:00.000Z'}
+      required: [before]
+      additionalProperties: false
+      properties:
+        before: { $ref: "#/components/schemas/Position" }
+    RenameRequest:
+      type: object
+      examples:
+        - {to: orders.blue, leave_link: true}
+      required: [to]
+      additionalProperties: false
+      properties:
+        to: { $ref: "#/components/schemas/Name" }
+        leave_link: { type: boolean, description: The old name becomes a link to the topic. }
+    ForkRequest:
+      type: object
+      description: "`at` is `latest` unless given."
+      examples:
+        - {to: orders.try, at: latest}
+      required: [to]
+      additionalProperties: false
+      properties:
+        to: { $ref: "#/components/schemas/Name" }
+        at: { $ref: "#/components/schemas/Position" }
+    FenceRequest:
+      type: object
+      examples:
+        - {token: writer-2, if: writer-1}
+      required: [token]
+      additionalProperties: false
+      properties:
+        token: { type: string, description: An empty one lifts the fence. }
+        if: { type: [string, "null"], description: "The token that the topic must have now; empty for none." }
+    ExpectedOffsets:
+      type: object
+      description: |
+        The next offset of each segment that the messages go to. All are stored or none: `offset_mismatch` if a segment ends
+        elsewhere, or has been split or merged. Messages without a key go to the first segment by id. None may be delayed.
+      minProperties: 1
+      maxProperties: 32
+      additionalProperties: { $ref: "#/components/schemas/Offset" }
     Dropped:
       type: object
       description: Messages that retention has dropped for one reason.
       required: [reason, messages, bytes, last_at]
       properties:
-        reason: { type: string, description: "`age`, `bytes` or `consumed` as in the topic's retention; `ttl` for messages that had expired." }
+        reason: { type: string, description: "`age`, `bytes` or `consumed` as in the topic's retention; `ttl` for messages that had expired; `truncated`." }
         messages: { type: integer, format: int64 }
         bytes: { type: integer, format: int64, description: Size of their bodies. }
         last_at: { $ref: "#/components/schemas/Time" }
@@ -1181,6 +1473,9 @@ components:
         name: { $ref: "#/components/schemas/Name" }
         id: { $ref: "#/components/schemas/Id" }
         created_at: { $ref: "#/components/schemas/Time" }
+        state: { type: string, description: "`open` or `sealed`; absent for a link, whose id is that of the topic that it was pointed to." }
+        forked: { type: boolean, description: The topic is a fork. }
+        link: { $ref: "#/components/schemas/LinkMark" }
     TopicList:
       type: object
       examples:
@@ -1324,6 +1619,8 @@ components:
           maxItems: 10000
           items: { $ref: "#/components/schemas/MessageIn" }
         producer: { $ref: "#/components/schemas/Producer" }
+        fence: { type: string, description: The token of the topic's exclusive writer. }
+        expected_offset: { $ref: "#/components/schemas/ExpectedOffsets" }
     MessageIn:
       type: object
       description: A message without body and body_base64 is empty.
@@ -1453,12 +1750,17 @@ components:
           maxItems: 100
           items: { $ref: "#/components/schemas/ReferenceIn" }
         producer: { $ref: "#/components/schemas/Producer" }
+        fence: { type: string, description: The token of the topic's exclusive writer. }
+        expected_offset: { $ref: "#/components/schemas/ExpectedOffsets" }
     Position:
-      description: "`earliest` (before the oldest message), `latest` (after the newest), a time, or an object with the start offset of each segment."
+      description: |
+        `earliest` (before the oldest message), `latest` (after the newest), a time, an object with an offset for each segment,
+        a message id (in other segments: its time), or an offset if the topic has had one segment only.
       oneOf:
         - type: string
         - type: object
           additionalProperties: { $ref: "#/components/schemas/Offset" }
+        - { $ref: "#/components/schemas/Offset" }
     SubscriptionConfig:
       type: object
       examples:
@@ -1526,6 +1828,7 @@ components:
         oldest_age: { type: number, format: double, description: "Age of the oldest unacknowledged message, in seconds." }
         dropped_unread: { type: integer, format: int64, description: "Messages that the topic's retention dropped before the subscription had finished them." }
         unreadable: { type: integer, format: int64, description: "Ready and delayed messages whose stored data was missing or damaged when they were last claimed. They are tried again." }
+        end: { type: boolean, description: "The topic is sealed, and the subscription has finished all of its messages." }
         segments:
           type: array
           items: { $ref: "#/components/schemas/SegmentCursor" }
@@ -1594,6 +1897,7 @@ components:
         messages: { type: array, items: { $ref: "#/components/schemas/ClaimedMessage" } }
         next_cursor: { type: string, description: Not used by claims. }
         acked: { type: array, items: { $ref: "#/components/schemas/ReceiptResult" }, description: "Results of `ack`, one for each receipt, in order." }
+        end: { type: boolean, description: "The topic is sealed, and the subscription has finished all of its messages. Such a claim does not wait." }
     DelayedList:
       type: object
       examples:

@@ -25,17 +25,32 @@ func (s *Spillway) GrantRead(grantee awsiam.IGrantable, topics ...string) {
 		"POST /readers/*/join", "POST /readers/*/heartbeat", "POST /readers/*/checkpoint", "POST /readers/*/leave")
 }
 
+// GrantFence lets grantee make itself the exclusive writer of these topics, and lift their fences.
+func (s *Spillway) GrantFence(grantee awsiam.IGrantable, topics ...string) {
+	s.grant(grantee, topics, "PUT /fence")
+}
+
+// GrantLink lets grantee read and delete these links, and point them to any topic. Rights go by the name in a call, so those who
+// have rights on a link have them on whatever it leads to.
+func (s *Spillway) GrantLink(grantee awsiam.IGrantable, links ...string) {
+	s.grantBelow(grantee, "/v1/links/", links, "GET ", "PUT ", "DELETE ")
+}
+
 // grant allows calls, METHOD PATH, below topics.
 func (s *Spillway) grant(grantee awsiam.IGrantable, topics []string, calls ...string) {
+	s.grantBelow(grantee, "/v1/topics/", topics, calls...)
+}
+
+func (s *Spillway) grantBelow(grantee awsiam.IGrantable, prefix string, names []string, calls ...string) {
 	if s.props.JWT != nil {
 		awscdk.Annotations_Of(s.Construct).AddError(jsii.String("no rights can be granted in IAM: callers are authorized by tokens (Props.JWT)"))
 		return
 	}
 	var routes []*string
-	for _, topic := range topics {
+	for _, name := range names {
 		for _, call := range calls {
 			method, path, _ := strings.Cut(call, " ")
-			routes = append(routes, s.API.ArnForExecuteApi(&method, jsii.String("/v1/topics/"+topic+path), s.Stage.StageName()))
+			routes = append(routes, s.API.ArnForExecuteApi(&method, jsii.String(prefix+name+path), s.Stage.StageName()))
 		}
 	}
 	awsiam.Grant_AddToPrincipal(&awsiam.GrantOnPrincipalOptions{

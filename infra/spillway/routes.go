@@ -43,10 +43,10 @@ func (s *Spillway) addAPI() {
 			},
 			AllowHeaders: jsii.Strings(
 				"authorization", "x-amz-date", "x-amz-security-token", "x-amz-content-sha256", "content-type", "accept",
-				"x-request-id", "idempotency-key", "spillway-producer-id", "spillway-producer-sequence",
+				"x-request-id", "idempotency-key", "spillway-producer-id", "spillway-producer-sequence", "spillway-fence",
 			),
 			ExposeHeaders: jsii.Strings(
-				"x-request-id", "retry-after", "spillway-next-offset", "spillway-end-of-segment", "spillway-successors",
+				"x-request-id", "retry-after", "spillway-next-offset", "spillway-end-of-segment", "spillway-successors", "spillway-end-of-topic",
 			),
 			MaxAge: awscdk.Duration_Hours(jsii.Number(1)),
 		}

@@ -338,10 +338,12 @@ func TestGrants(t *testing.T) {
 	s.GrantProduce(role("Shop"), "orders", "returns")
 	s.GrantConsume(role("Billing"), "orders")
 	s.GrantRead(role("Search"), "orders")
+	s.GrantFence(role("Writer"), "orders")
+	s.GrantLink(role("Switch"), "orders")
 	tpl := parse(t, app, "A")
 	routes := make(map[string]bool)
 	for _, r := range httpapi.Routes() {
-		path := strings.NewReplacer("{topic}", "orders", "{subscription}", "*", "{group}", "*", "{segment}", "*").Replace(r.Pattern)
+		path := strings.NewReplacer("{topic}", "orders", "{subscription}", "*", "{group}", "*", "{link}", "orders", "{segment}", "*").Replace(r.Pattern)
 		routes["/$default/"+r.Method+path] = true
 	}
 	const topic = "/v1/topics/orders"
@@ -354,7 +356,8 @@ func TestGrants(t *testing.T) {
 		"GET" + topic, "GET" + topic + "/readers/*", "GET" + topic + "/segments/*/records", "POST" + topic + "/follow", "POST" + topic + "/poll",
 		"POST" + topic + "/readers/*/checkpoint", "POST" + topic + "/readers/*/heartbeat", "POST" + topic + "/readers/*/join", "POST" + topic + "/readers/*/leave",
 	}
-	for id, want := range map[string][]string{"Shop": produce, "Billing": consume, "Search": read} {
+	link := []string{"DELETE/v1/links/orders", "GET/v1/links/orders", "PUT/v1/links/orders"}
+	for id, want := range map[string][]string{"Shop": produce, "Billing": consume, "Search": read, "Writer": {"PUT" + topic + "/fence"}, "Switch": link} {
 		var got []string
 		for _, st := range statements(t, tpl, tpl.one(t, "AWS::IAM::Role", id).ID) {
 			if !slices.Equal(st.actions, []string{"execute-api:Invoke"}) {
@@ -382,7 +385,7 @@ func TestGrants(t *testing.T) {
 func testCORSHeaders(t *testing.T, tpl *template) {
 	api := tpl.one(t, "AWS::ApiGatewayV2::Api", "")
 	for list, names := range map[string][]string{
-		"AllowHeaders":  {wire.HeaderRequestID, wire.HeaderIdempotencyKey, wire.HeaderProducerID, wire.HeaderProducerSequence},
+		"AllowHeaders":  {wire.HeaderRequestID, wire.HeaderIdempotencyKey, wire.HeaderProducerID, wire.HeaderProducerSequence, wire.HeaderFence},
 		"ExposeHeaders": {wire.HeaderRequestID, wire.HeaderNextOffset, wire.HeaderEndOfSegment, wire.HeaderSuccessors},
 	} {
 		for _, name := range names {

@@ -157,7 +157,7 @@ func (s *System) Check(ctx context.Context, records meta.Scanner, file func(key 
 // Handler is the whole HTTP API over the system. around has what the system lacks: Token, Observe,
 // Ready, Metrics, Objects and BaseURL.
 func (s *System) Handler(around httpapi.Deps) http.Handler {
-	around.Topics, around.Subscriptions = s.Topics, s.Topics
+	around.Topics, around.Streams, around.Subscriptions = s.Topics, s.Topics, s.Topics
 	around.Produce, around.Consume = s.Produce, s.Consume
 	around.Reading, around.Delayed, around.Scale = s.Consume, s.Delay, s.Scale
 	around.Groups, around.Following = s.Readers, s.Readers

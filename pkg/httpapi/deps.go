@@ -22,7 +22,19 @@ type Topics interface {
 	Update(ctx context.Context, name string, patch topics.Patch) (topics.Status, error)
 	Delete(ctx context.Context, name string) error
 	Status(ctx context.Context, name string) (topics.Status, error)
+	Details(ctx context.Context, st topics.Status) (topics.Details, error)
 	List(ctx context.Context, prefix, cursor string, limit int) (page []*meta.Name, next string, err error)
+}
+
+// Streams changes topics as logs, and manages links. *topics.Service is one.
+type Streams interface {
+	Truncate(ctx context.Context, name string, before topics.Start) (topics.Status, error)
+	Rename(ctx context.Context, name, to string, leaveLink bool) (topics.Status, error)
+	Fork(ctx context.Context, name, to string, at topics.Start) (st topics.Status, created bool, err error)
+	Fence(ctx context.Context, name, token string, ifToken *string) (epoch uint64, err error)
+	Link(ctx context.Context, name, target string) (link topics.Link, created bool, err error)
+	ReadLink(ctx context.Context, name string) (topics.Link, error)
+	Unlink(ctx context.Context, name string) error
 }
 
 // Subscriptions manages subscriptions. *topics.Service is one.
@@ -60,13 +72,14 @@ type Reading interface {
 	Status(ctx context.Context, topic, sub string) (consume.Status, error)
 }
 
-// Delayed lists and edits delayed messages. *delay.Service is one.
+// Delayed lists and edits delayed messages, and seals topics, which may move them. *delay.Service is one.
 type Delayed interface {
 	List(ctx context.Context, topic string, l delay.Listing) (page []delay.Message, next string, err error)
 	Get(ctx context.Context, topic string, id queue.DelayedID) (delay.Message, error)
 	Edit(ctx context.Context, topic string, id queue.DelayedID, edit delay.Edit) (delay.Message, error)
 	Cancel(ctx context.Context, topic string, id queue.DelayedID) error
 	Count(ctx context.Context, topic string, limit int) (n int, more bool, err error)
+	Seal(ctx context.Context, topic string, deadLetter bool) (topics.Status, error)
 }
 
 // Scale lists, splits and merges the segments of topics. *scale.Service is one.
@@ -81,6 +94,7 @@ type Scale interface {
 // Deps are the dependencies of the handler. The use cases, IDs and Clock are required.
 type Deps struct {
 	Topics        Topics
+	Streams       Streams
 	Subscriptions Subscriptions
 	Produce       Produce
 	Consume       Consume

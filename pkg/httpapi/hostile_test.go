@@ -26,6 +26,12 @@ func takesBody() map[string]string {
 		"PATCH /v1/topics/{topic}/delayed/{id}":            `{"delay":5}`,
 		"POST /v1/topics/{topic}/segments/{segment}/split": `{"into":2}`,
 		"POST /v1/topics/{topic}/segments/merge":           `{"segments":["` + string(segmentA) + `","` + string(segmentB) + `"]}`,
+		"POST /v1/topics/{topic}/seal":                     `{"delayed":"keep"}`,
+		"POST /v1/topics/{topic}/truncate":                 `{"before":"latest"}`,
+		"POST /v1/topics/{topic}/rename":                   `{"to":"other"}`,
+		"POST /v1/topics/{topic}/fork":                     `{"to":"other"}`,
+		"PUT /v1/topics/{topic}/fence":                     `{"token":"a"}`,
+		"PUT /v1/links/{link}":                             `{"target":"orders"}`,
 		"PUT " + sub:                                       `{"visibility_timeout":5}`,
 		"PATCH " + sub:                                     `{"visibility_timeout":5}`,
 		"POST " + sub + "/claims":                          `{"max_messages":5}`,
@@ -101,7 +107,7 @@ func TestHostileBodies(t *testing.T) {
 func TestHostilePaths(t *testing.T) {
 	bodies := takesBody()
 	for _, r := range httpapi.Routes() {
-		for _, place := range []string{"{topic}", "{subscription}", "{segment}", "{id}"} {
+		for _, place := range []string{"{topic}", "{link}", "{subscription}", "{segment}", "{id}"} {
 			if !strings.Contains(r.Pattern, place) {
 				continue
 			}
@@ -113,7 +119,7 @@ func TestHostilePaths(t *testing.T) {
 				a := newAPI()
 				req := httptest.NewRequest(r.Method, "http://queue.test/", strings.NewReader(bodies[r.Method+" "+r.Pattern]))
 				got := a.sendTo(t, req, fill(pattern))
-				if name == "-1" && (place == "{topic}" || place == "{subscription}") {
+				if name == "-1" && (place == "{topic}" || place == "{link}" || place == "{subscription}") {
 					continue // a fine name
 				}
 				if got.StatusCode != 400 && got.StatusCode != 404 {
@@ -236,7 +242,7 @@ func TestHostileFields(t *testing.T) {
 		{"PUT " + sub, `{"start":{"` + string(segmentA) + `":1,"` + string(segmentA) + `":2}}`, "start." + string(segmentA), nil},
 		{"PATCH " + sub, `{"start":"latest"}`, "start", nil},
 		{"POST " + sub + "/seek", `{}`, "to", nil},
-		{"POST " + sub + "/seek", `{"to":5}`, "to", nil},
+		{"POST " + sub + "/seek", `{"to":5.5}`, "to", nil},
 		{"POST " + sub + "/seek", `{"to":{"` + string(segmentA) + `":null}}`, "to", nil},
 		{"POST " + sub + "/claims", `{"max_messages":0}`, "max_messages", 1.0},
 		{"POST " + sub + "/claims", `{"max_messages":10001}`, "max_messages", float64(queue.MaxClaimMessages)},

@@ -34,11 +34,17 @@ func (s *server) produce(c *call) error {
 	if err := between("messages", len(in.Messages), queue.MaxBatchRecords); err != nil {
 		return err
 	}
-	req := produce.Request{Topic: c.topic}
+	if err := jsonConditions(c, in.ExpectedOffset); err != nil {
+		return err
+	}
+	req := produce.Request{Topic: c.topic, Fence: in.Fence, ExpectedOffset: in.ExpectedOffset}
 	if req.Guard, err = jsonGuard(c.Request, in.Producer, buf.Bytes()); err != nil {
 		return err
 	}
 	req.Messages, req.Errors = convert(in.Messages, message)
+	if err := allValid("messages", req.Errors); err != nil && in.ExpectedOffset != nil {
+		return err
+	}
 	given, err := s.Produce.Produce(c.Context(), req)
 	if err != nil {
 		return err
@@ -57,7 +63,11 @@ func (s *server) produceBatch(c *call, body *bytes.Buffer) error {
 	if err != nil {
 		return inHeaders(err)
 	}
-	given, err := s.Produce.ProduceBatch(c.Context(), produce.BatchRequest{Topic: c.topic, Data: body.Bytes(), Guard: g})
+	req := produce.BatchRequest{Topic: c.topic, Data: body.Bytes(), Guard: g}
+	if req.Fence, req.ExpectedOffset, err = batchConditions(c); err != nil {
+		return err
+	}
+	given, err := s.Produce.ProduceBatch(c.Context(), req)
 	if err != nil {
 		return inHeaders(err)
 	}
@@ -73,6 +83,10 @@ func (s *server) produceBatch(c *call, body *bytes.Buffer) error {
 
 // inHeaders replaces the names of the producer's JSON fields in an error by those of the headers of a batch call.
 func inHeaders(err error) error {
+	if err == nil {
+		return nil
+	}
+	err = renameField(err, "fence", wire.HeaderFence)
 	return renameField(renameField(err, "producer.id", wire.HeaderProducerID), "producer.sequence", wire.HeaderProducerSequence)
 }
 
@@ -406,12 +420,18 @@ func (s *server) submitReferences(c *call) error {
 	if err := between("references", len(in.References), queue.MaxReferences); err != nil {
 		return err
 	}
-	req := produce.ReferencesRequest{Topic: c.topic}
+	if err := jsonConditions(c, in.ExpectedOffset); err != nil {
+		return err
+	}
+	req := produce.ReferencesRequest{Topic: c.topic, Fence: in.Fence, ExpectedOffset: in.ExpectedOffset}
 	var err error
 	if req.Guard, err = jsonGuard(c.Request, in.Producer, buf.Bytes()); err != nil {
 		return err
 	}
 	req.References, req.Errors = convert(in.References, reference)
+	if err := allValid("references", req.Errors); err != nil && in.ExpectedOffset != nil {
+		return err
+	}
 	given, err := s.Produce.References(c.Context(), req)
 	if err != nil {
 		return err

@@ -195,7 +195,7 @@ func (s *server) writeSubscription(c *call, status int, sub *meta.Subscription) 
 	c.w.Header().Set(wire.HeaderETag, subscriptionTag(sub))
 	out := subscription(c.topic, sub)
 	out.Status = &wire.SubscriptionStatus{
-		Ready: st.Ready, InFlight: st.InFlight, Delayed: st.Delayed, DroppedUnread: st.Dropped, Unreadable: st.Unreadable,
+		Ready: st.Ready, InFlight: st.InFlight, Delayed: st.Delayed, DroppedUnread: st.Dropped, Unreadable: st.Unreadable, End: st.End,
 		Segments: make([]wire.SegmentCursor, len(st.Segments)),
 	}
 	if st.HasOldest {

@@ -30,12 +30,13 @@ const (
 	pathSegment      = pathTopic + "/segments/{segment}"
 	pathMessage      = pathTopic + "/messages/{id}"
 	pathDelayed      = pathTopic + "/delayed/{id}"
+	pathLink         = "/v1/links/{link}"
 	pathObjects      = "/v1/objects/"
 	pathHealth       = "/healthz"
 	pathReady        = "/readyz"
 
 	// The functions, as infra/spillway names them. Only produce has the right to write objects, so it handles all calls that
-	// write message bodies.
+	// write message bodies. Calls that may wait for seconds are not the leader's, of which few may run at once.
 	produceFunction = "produce"
 	consumeFunction = "consume"
 	leaderFunction  = "leader"
@@ -57,7 +58,16 @@ func Routes() []Route {
 		{"POST", pathTopic + "/segments/merge", leaderFunction, nil, body((*server).mergeSegments)},
 		{"GET", "/v1/events", leaderFunction, append(paged, "topic"), (*server).listEvents},
 
-		{"POST", pathTopic + "/messages", produceFunction, nil, (*server).produce},
+		{"POST", pathTopic + "/seal", consumeFunction, nil, body((*server).sealTopic)},
+		{"POST", pathTopic + "/truncate", consumeFunction, nil, body((*server).truncateTopic)},
+		{"PUT", pathTopic + "/fence", consumeFunction, nil, body((*server).fenceTopic)},
+		{"POST", pathTopic + "/rename", leaderFunction, nil, body((*server).renameTopic)},
+		{"POST", pathTopic + "/fork", leaderFunction, nil, body((*server).forkTopic)},
+		{"PUT", pathLink, leaderFunction, nil, body((*server).setLink)},
+		{"GET", pathLink, leaderFunction, nil, (*server).getLink},
+		{"DELETE", pathLink, leaderFunction, nil, (*server).deleteLink},
+
+		{"POST", pathTopic + "/messages", produceFunction, []string{wire.QueryExpectedOffset}, (*server).produce},
 		{"GET", pathTopic + "/messages", consumeFunction, append(paged, "segment", "offset", "from", "include_delayed"), (*server).peek},
 		{"GET", pathMessage, consumeFunction, nil, (*server).getMessage},
 		{"POST", pathTopic + "/uploads", produceFunction, nil, body((*server).createUploads)},
@@ -104,7 +114,7 @@ type call struct {
 	w http.ResponseWriter
 
 	topic, subscription string
-	group               string
+	group, link         string
 	segment             queue.SegmentID
 	message             queue.MessageID
 	delayed             queue.DelayedID
@@ -143,6 +153,9 @@ func (s *server) serve(route *Route, w http.ResponseWriter, r *http.Request) err
 }
 
 func (c *call) parsePath() (err error) {
+	if c.link = c.PathValue("link"); c.link != "" {
+		return queue.ValidateTopicName("link", c.link)
+	}
 	if c.topic = c.PathValue("topic"); c.topic == "" {
 		return nil // all other path parameters are below a topic
 	}

@@ -71,6 +71,10 @@ func startOf(p wire.Position) topics.Start {
 	switch {
 	case p.Cut != nil:
 		return topics.Start{Kind: topics.StartCut, Cut: p.Cut}
+	case p.Message.Segment != "":
+		return topics.Start{Kind: topics.StartMessage, Message: p.Message}
+	case p.Offset != nil:
+		return topics.Start{Kind: topics.StartOffset, Message: queue.MessageID{Offset: *p.Offset}}
 	case p.Time != 0:
 		return topics.Start{Kind: topics.StartTime, Time: p.Time.Millis()}
 	case p.Word == wire.Latest:
@@ -133,7 +137,8 @@ func subscription(topic string, sub *meta.Subscription) wire.Subscription {
 	}
 }
 
-// positionOf parses the stored start of a subscription. Of a cut only a hash is stored, so it is left out.
+// positionOf parses the stored start of a subscription. Of a cut only a hash is stored, so it is left out, as are
+// offsets and message ids, which older clients cannot read.
 func positionOf(text string) *wire.Position {
 	switch text {
 	case wire.Earliest, wire.Latest:

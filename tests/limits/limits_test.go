@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -85,13 +86,13 @@ func TestTable(t *testing.T) {
 			post(billing+"/claims", `{"max_messages":%d}`, queue.MaxClaimMessages))
 	}
 	before = append(before, post(messages, `{"messages":[{}]}`))
-	for _, r := range before {
+	for _, r := range append(before, relatives()...) {
 		if got := call(t, handler, r); got != nil {
 			t.Fatalf("%+v", got)
 		}
 	}
 	rows := [][]string{{"what", "limit", "error", "what to do"}}
-	for _, l := range append(ofMessages(), ofTheRest()...) {
+	for _, l := range slices.Concat(ofMessages(), ofTheRest(), ofStreams()) {
 		got := call(t, handler, l.over)
 		if got == nil {
 			t.Errorf("%s: no error", l.name)

@@ -133,6 +133,37 @@ func ofTheRest() []limit {
 	}
 }
 
+// relatives make a topic with as many links and forks as it may have, of which one begins the longest chain.
+func relatives() []request {
+	calls := []request{put(topics+"chain0", `{}`)}
+	for i := range queue.MaxLinks {
+		calls = append(calls, put(fmt.Sprint("/v1/links/link", i), `{"target":"chain0"}`))
+	}
+	for i := range queue.MaxForkDepth {
+		calls = append(calls, post(fmt.Sprintf("%schain%d/fork", topics, i), `{"to":"chain%d"}`, i+1))
+	}
+	for i := 1; i < queue.MaxForks; i++ {
+		calls = append(calls, post(topics+"chain0/fork", `{"to":"fork%d"}`, i))
+	}
+	return calls
+}
+
+func ofStreams() []limit {
+	offsets := make([]string, queue.MaxExpectedOffsets+1)
+	for i := range offsets {
+		offsets[i] = fmt.Sprintf(`"%016d":0`, i)
+	}
+	return []limit{
+		named("links to a topic", count, queue.MaxLinks).when(put("/v1/links/a", `{"target":"chain0"}`), "Delete some."),
+		named("forks of a topic", count, queue.MaxForks).when(post(topics+"chain0/fork", `{"to":"a"}`), "Delete some, and wait for some hours."),
+		named("forks of forks in a chain", count, queue.MaxForkDepth).when(
+			post(fmt.Sprintf("%schain%d/fork", topics, queue.MaxForkDepth), `{"to":"a"}`), "Export the topic and import it."),
+		named("token of a fence", size, queue.MaxFenceTokenBytes).when(put(orders+"/fence", `{"token":"%s"}`, letters(queue.MaxFenceTokenBytes+1)), shorter),
+		named("segments in `expected_offset`", count, queue.MaxExpectedOffsets).when(
+			post(messages, `{"messages":[{}],"expected_offset":{%s}}`, strings.Join(offsets, ",")), divide),
+	}
+}
+
 // ofMemory are the times after which something is forgotten, which is no error.
 func ofMemory() []limit {
 	after := func(l limit, effect, advice string) limit {

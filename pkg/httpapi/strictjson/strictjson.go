@@ -14,6 +14,7 @@ package strictjson
 
 import (
 	"bytes"
+	"encoding"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -125,8 +126,23 @@ func (s *state) value(v reflect.Value) error {
 		}
 		return nil
 	default:
+		if u, ok := v.Addr().Interface().(encoding.TextUnmarshaler); ok {
+			return s.textual(u)
+		}
 		return s.number(v)
 	}
+}
+
+// textual reads a number that is written as a string, such as a time.
+func (s *state) textual(u encoding.TextUnmarshaler) error {
+	text, err := s.text()
+	if err != nil {
+		return err
+	}
+	if err := u.UnmarshalText([]byte(text)); err != nil {
+		return s.relabel(err)
+	}
+	return nil
 }
 
 // relabel adds the path to the error of a json.Unmarshaler.

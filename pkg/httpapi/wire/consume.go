@@ -37,6 +37,8 @@ type MessageList struct {
 	Messages   []Message       `json:"messages"`
 	NextCursor string          `json:"next_cursor,omitempty"`
 	Acked      []ReceiptResult `json:"acked,omitempty"`
+	// End, of a claim: the topic is sealed, and the subscription has finished all of its messages.
+	End bool `json:"end,omitempty"`
 }
 
 // Message is a message as it is read. Either Body, BodyBase64 or Reference is set; BodyBase64 and KeyBase64 are used for bytes

@@ -42,4 +42,10 @@ const (
 	// HeaderAcked is the field acked of a claim's response if that is a stream of frames: "ok" or an error code for each
 	// receipt, comma-separated.
 	HeaderAcked = "Spillway-Acked"
+	// HeaderEndOfTopic is "true" where such a response has the field end.
+	HeaderEndOfTopic = "Spillway-End-Of-Topic"
+	// HeaderFence, percent-encoded, and the parameter QueryExpectedOffset (Offsets.String) are a batch call's "fence" and
+	// "expected_offset".
+	HeaderFence         = "Spillway-Fence"
+	QueryExpectedOffset = "expected_offset"
 )

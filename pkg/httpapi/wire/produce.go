@@ -7,6 +7,10 @@ type ProduceRequest struct {
 	// Messages are 1 to queue.MaxBatchRecords.
 	Messages []MessageIn `json:"messages"`
 	Producer *Producer   `json:"producer,omitempty"`
+	// Fence is the token of the topic's exclusive writer.
+	Fence string `json:"fence,omitempty"`
+	// ExpectedOffset stores all messages or none, and only if each of these segments is open and has that next offset.
+	ExpectedOffset Offsets `json:"expected_offset,omitzero"`
 }
 
 // Producer makes a call safe to retry: the sequence numbers of an id increase with each call.
@@ -126,6 +130,9 @@ type ReferencesRequest struct {
 	// References are 1 to queue.MaxReferences.
 	References []ReferenceIn `json:"references"`
 	Producer   *Producer     `json:"producer,omitempty"`
+	// Fence and ExpectedOffset are as in ProduceRequest.
+	Fence          string  `json:"fence,omitempty"`
+	ExpectedOffset Offsets `json:"expected_offset,omitzero"`
 }
 
 // ReferenceIn submits one uploaded object. The fields of a message belong to format "payload" only.

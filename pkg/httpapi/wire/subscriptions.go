@@ -43,12 +43,14 @@ const (
 	Latest = "latest"
 )
 
-// Position is a position in a topic: "earliest", "latest", a time, or a stream cut (an object with the
-// start offset of each segment). One of the fields is set.
+// Position is a position in a topic: "earliest", "latest", a time, a stream cut (an object with the
+// start offset of each segment), a message id, or an offset of a topic that has had one segment only. One of the fields is set.
 type Position struct {
-	Word string
-	Time Time
-	Cut  map[queue.SegmentID]queue.Offset
+	Word    string
+	Time    Time
+	Cut     map[queue.SegmentID]queue.Offset
+	Message queue.MessageID
+	Offset  *queue.Offset
 }
 
 // MarshalJSON implements json.Marshaler.
@@ -56,6 +58,10 @@ func (p Position) MarshalJSON() ([]byte, error) {
 	switch {
 	case p.Cut != nil:
 		return json.Marshal(p.Cut)
+	case p.Message.Segment != "":
+		return json.Marshal(p.Message.String())
+	case p.Offset != nil:
+		return json.Marshal(*p.Offset)
 	case p.Time != 0:
 		return json.Marshal(p.Time)
 	default:
@@ -66,7 +72,7 @@ func (p Position) MarshalJSON() ([]byte, error) {
 // UnmarshalJSON implements json.Unmarshaler. The error is of KindInvalid.
 func (p *Position) UnmarshalJSON(b []byte) error {
 	*p = Position{}
-	bad := queue.Invalid("start", nil, `must be "earliest", "latest", a time, or an object of segment ids and offsets`)
+	bad := queue.Invalid("start", nil, `must be "earliest", "latest", a time, a message id, an offset, or an object of segment ids and offsets`)
 	if bytes.HasPrefix(bytes.TrimSpace(b), []byte("{")) {
 		// A null would be taken as 0 and replay a segment. A float64 has room for each offset, and accepts 10.0.
 		var cut map[string]*float64
@@ -75,11 +81,16 @@ func (p *Position) UnmarshalJSON(b []byte) error {
 		}
 		p.Cut = make(map[queue.SegmentID]queue.Offset, len(cut))
 		for id, offset := range cut {
-			if !queue.ValidID(id) || offset == nil || *offset < 0 || *offset > float64(queue.MaxOffset) || *offset != math.Trunc(*offset) {
+			if !queue.ValidID(id) || !isOffset(offset) {
 				return bad
 			}
 			p.Cut[queue.SegmentID(id)] = queue.Offset(*offset)
 		}
+		return nil
+	}
+	var offset *float64
+	if json.Unmarshal(b, &offset) == nil && isOffset(offset) {
+		p.Offset = Of(queue.Offset(*offset))
 		return nil
 	}
 	var word string
@@ -90,12 +101,20 @@ func (p *Position) UnmarshalJSON(b []byte) error {
 		p.Word = word
 		return nil
 	}
+	if id, err := queue.ParseMessageID(word); err == nil {
+		p.Message = id
+		return nil
+	}
 	m, err := ParseTime("start", word)
 	if err != nil {
 		return bad
 	}
 	p.Time = Time(m)
 	return nil
+}
+
+func isOffset(n *float64) bool {
+	return n != nil && *n >= 0 && *n <= float64(queue.MaxOffset) && *n == math.Trunc(*n)
 }
 
 // Subscription is the status of a subscription. The counts are absent in a listing.
@@ -122,6 +141,8 @@ type SubscriptionStatus struct {
 	// Unreadable are those of the Ready and Delayed whose stored data was missing or damaged when they were last claimed.
 	Unreadable uint64          `json:"unreadable,omitempty"`
 	Segments   []SegmentCursor `json:"segments"`
+	// End: the topic is sealed, and the subscription has finished all of its messages.
+	End bool `json:"end,omitempty"`
 }
 
 // SegmentCursor is a subscription's state in one segment.

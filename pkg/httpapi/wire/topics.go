@@ -54,6 +54,9 @@ type TopicPatch struct {
 	TombstoneGrace *float64   `json:"tombstone_grace,omitempty"`
 	CompactUnread  *bool      `json:"compact_unread,omitempty"`
 	DedupWindow    *float64   `json:"dedup_window,omitempty"`
+
+	// IfModifiedAt refuses the patch with the code conflict unless it is the topic's ModifiedAt.
+	IfModifiedAt Time `json:"if_modified_at,omitzero"`
 }
 
 // The values of TopicConfig.Delays.
@@ -123,11 +126,26 @@ type Topic struct {
 	Unbounded bool `json:"unbounded"`
 	// Dropped is what its retention has dropped, by reason.
 	Dropped []Dropped `json:"dropped,omitempty"`
+	// HeldBy is what keeps old messages in storage.
+	HeldBy []Hold `json:"held_by,omitempty"`
+	// Start is the cut at which the messages begin; absent if none were dropped.
+	Start Offsets `json:"start,omitempty"`
+	// OldestAt and NewestAt are when the first and the last stored message became visible.
+	OldestAt Time `json:"oldest_at,omitzero"`
+	NewestAt Time `json:"newest_at,omitzero"`
+	// Link is the link that the call named, and Links are all that were pointed to the topic.
+	Link  *LinkMark `json:"link,omitempty"`
+	Links []string  `json:"links,omitempty"`
+	// Fork is set if the topic is one. Forks are the names of those that were made of it.
+	Fork  *Fork    `json:"fork,omitempty"`
+	Forks []string `json:"forks,omitempty"`
+	// Fence is absent if the topic never had one.
+	Fence *Fence `json:"fence,omitempty"`
 }
 
 // Dropped counts messages that a topic's retention has dropped for one reason, and the bytes of their bodies.
 type Dropped struct {
-	// Reason is "age", "bytes" or "consumed" as in Retention, or "ttl" for messages that had expired.
+	// Reason is "age", "bytes" or "consumed" as in Retention, "ttl" for messages that had expired, or "truncated".
 	Reason   string `json:"reason"`
 	Messages uint64 `json:"messages"`
 	Bytes    uint64 `json:"bytes"`
@@ -158,6 +176,10 @@ type TopicEntry struct {
 	Name      string        `json:"name"`
 	ID        queue.TopicID `json:"id"`
 	CreatedAt Time          `json:"created_at"`
+	// State and Forked are those of a topic. A link has Link instead, and the ID of the topic that it was pointed to.
+	State  string    `json:"state,omitempty"`
+	Forked bool      `json:"forked,omitempty"`
+	Link   *LinkMark `json:"link,omitempty"`
 }
 
 // TopicList is a page of topics, by name.
