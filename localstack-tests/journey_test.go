@@ -29,6 +29,7 @@ func TestDeployed(t *testing.T) {
 		"limits":           limits,
 		"every call":       everyCall,
 		"reader groups":    readerGroups,
+		"streams":          streams,
 		"the API document": document,
 		"bodies":           bodies,
 	} {

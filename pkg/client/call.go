@@ -143,6 +143,9 @@ func (c *Client) setHeaders(h http.Header, call *call) {
 	if call.guard.IdempotencyKey != "" {
 		h.Set(wire.HeaderIdempotencyKey, call.guard.IdempotencyKey)
 	}
+	if call.guard.Fence != "" && call.mediaType == wire.MediaTypeBatch {
+		h.Set(wire.HeaderFence, url.PathEscape(call.guard.Fence))
+	}
 	if call.guard.ProducerID != "" && call.mediaType == wire.MediaTypeBatch {
 		h.Set(wire.HeaderProducerID, call.guard.ProducerID)
 		h.Set(wire.HeaderProducerSequence, strconv.FormatUint(call.guard.Sequence, 10))

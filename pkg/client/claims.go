@@ -42,7 +42,8 @@ type ClaimAck struct {
 
 // Claim claims messages of a subscription and returns them; none if there are none. Messages with an Err are
 // claimed, too. If the connection breaks in the middle of the answer, it returns the messages that arrived and
-// an error; the others are delivered again after the visibility timeout.
+// an error; the others are delivered again after the visibility timeout. The error is ErrEndOfTopic if the
+// subscription has finished a sealed topic; the results of o.Ack are set then.
 func (c *Client) Claim(ctx context.Context, topic, subscription string, o ClaimOptions) ([]*Received, error) {
 	req := wire.ClaimRequest{}
 	if o.MaxMessages > 0 {
@@ -76,6 +77,9 @@ func (c *Client) Claim(ctx context.Context, topic, subscription string, o ClaimO
 		read: func(resp *http.Response) error {
 			acked = resp.Header.Get(wire.HeaderAcked)
 			cut = f.readAll(ctx, resp.Body)
+			if len(f.messages) == 0 && resp.Header.Get(wire.HeaderEndOfTopic) == "true" {
+				cut = ErrEndOfTopic
+			}
 			return nil
 		},
 	}, "claims")

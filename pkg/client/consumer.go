@@ -154,7 +154,8 @@ func NewConsumer(c *Client, topic, subscription string, o ConsumerOptions) (*Con
 // handlers up to DrainTimeout, and acknowledges what they did. It waits for a server that is unavailable, also
 // when it starts.
 //
-// The error is nil if ctx, Limit or StopWhenEmpty ended it. Otherwise claims cannot succeed
+// The error is nil if ctx, Limit or StopWhenEmpty ended it. Without StopWhenEmpty it is ErrEndOfTopic once the
+// subscription has finished a sealed topic. Otherwise claims cannot succeed
 // (ErrSubscriptionNotFound, ErrUnauthorized and similar), or BeforeAck or OutageTimeout ended it. Run may be
 // called again, also concurrently.
 func (c *Consumer) Run(ctx context.Context, handler Handler) error {

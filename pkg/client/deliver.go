@@ -179,6 +179,7 @@ func (l *lane) reference(ctx context.Context, references []Reference) ([]Result,
 // call comes with the same bytes each time. An error is of all messages.
 func (l *lane) guarded(ctx context.Context, try func(Guard) ([]Result, error)) ([]Result, error) {
 	guard := l.guard()
+	guard.Fence = l.p.options.Fence
 	var results []Result // of the last answer
 	answered := false    // by the last try
 	unsure, err := l.persist(ctx, func() error {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"time"
 
@@ -48,11 +49,18 @@ type Result struct {
 }
 
 // Guard makes a produce call safe to repeat: either a producer id with a sequence, which starts at 1 and grows
-// with each call, or an Idempotency-Key. A repeated call must have the same messages.
+// with each call, or an Idempotency-Key. A repeated call must have the same messages. It also has the call's conditions,
+// which alone do not make it safe to repeat.
 type Guard struct {
 	ProducerID     string
 	Sequence       uint64
 	IdempotencyKey string
+	// Fence is the token of the topic's exclusive writer (Client.FenceTopic).
+	Fence string
+	// ExpectedOffset stores all messages or none, and only if each of these segments is open and has that next offset; otherwise
+	// the error is ErrOffsetMismatch, with APIError.Current. It names all segments that the messages go to. Produce sends those
+	// without a key to the first by id. It is a pointer so that guards can be compared.
+	ExpectedOffset *Offsets
 }
 
 func (g Guard) set() bool { return g.ProducerID != "" || g.IdempotencyKey != "" }
@@ -68,6 +76,9 @@ func (g Guard) producer() *wire.Producer {
 // the others. The error is about the whole call. Without a guard, a call whose answer is lost is not retried,
 // and the error is of KindOutcomeUnknown. Use a Producer for a stream of messages.
 func (c *Client) Produce(ctx context.Context, topic string, messages []Message, guard Guard) ([]Result, error) {
+	if guard.ExpectedOffset != nil {
+		return c.produceIf(ctx, topic, messages, guard)
+	}
 	enc := batch.NewEncoder(batch.Options{})
 	results := make([]Result, len(messages))
 	added := make([]int, 0, len(messages))
@@ -153,6 +164,9 @@ func (c *Client) produceBatch(ctx context.Context, topic string, encoded []byte,
 	call := &call{
 		op: opProduce, method: http.MethodPost, path: topicPath(topic, "messages"), body: encoded, mediaType: wire.MediaTypeBatch,
 		out: &answer, guard: guard, repeatable: guard.set(), attempts: attempts,
+	}
+	if guard.ExpectedOffset != nil {
+		call.query = url.Values{wire.QueryExpectedOffset: {guard.ExpectedOffset.String()}}
 	}
 	if err := c.onProduce(ctx, topic, call); err != nil {
 		return nil, err

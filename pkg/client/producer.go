@@ -74,6 +74,8 @@ type ProducerOptions struct {
 	// have sent, whatever became of them.
 	ID   string
 	Sent uint64
+	// Fence is the token of the topic's exclusive writer (Client.FenceTopic). Once the topic has another, messages fail with ErrFenced.
+	Fence string
 	// MaxInFlightBytes limits the messages that are accepted and have no result yet; Send waits for room.
 	// Default: 64 MiB. A single larger message is accepted when there are no others.
 	MaxInFlightBytes int64
@@ -89,6 +91,11 @@ func (o ProducerOptions) withDefaults() (ProducerOptions, error) {
 	}
 	if o.ByReference {
 		messages, size, linger = defaultFileMessages, defaultFileBytes, defaultFileLinger
+	}
+	if o.Fence != "" {
+		if err := queue.ValidateToken("fence", o.Fence, queue.MaxFenceTokenBytes); err != nil {
+			return o, err
+		}
 	}
 	if o.ID != "" {
 		if !o.Ordered {

@@ -16,7 +16,7 @@ const (
 	ErrTopicReplaced = CodeError(queue.CodeTopicReplaced)
 )
 
-// ErrEndOfTopic is what Reader.Run returns at the end of a sealed topic.
+// ErrEndOfTopic is what Reader.Run, Consumer.Run and Client.Claim return at the end of a sealed topic.
 var ErrEndOfTopic = errors.New("the topic is sealed, and all of it was read")
 
 // ErrLeaseLost is the cause with which the context of a Reader's handler ends when another member may get its segment.

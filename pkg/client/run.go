@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"math"
 	"sync"
 	"time"
@@ -26,6 +27,7 @@ type run struct {
 	done   chan settling
 	riding riding
 	once   once
+	ended  bool // Run returns ErrEndOfTopic; set by claimAll
 	began  time.Time
 	before sync.Mutex // held during BeforeAck
 
@@ -113,6 +115,9 @@ func (r *run) run() error {
 	}
 	end()
 	background.Wait()
+	if r.failed == nil && r.ended {
+		return ErrEndOfTopic
+	}
 	return r.failed
 }
 
@@ -198,6 +203,9 @@ func (r *run) judge(p *pace, c claimed) {
 	}
 	defer func() { p.since = time.Now() }()
 	switch {
+	case errors.Is(c.err, ErrEndOfTopic):
+		r.ended, p.over = !r.options.StopWhenEmpty, true
+		return
 	case queue.CodeOf(c.err) == queue.CodeTooManyInFlight && (r.leases.any() || r.makeRoom()):
 		r.await(r.client.pause(1, c.err)) // those in flight are ours, or some of them
 		return
@@ -210,7 +218,7 @@ func (r *run) judge(p *pace, c claimed) {
 	p.away = outage{}
 	switch {
 	case c.messages > 0:
-		p.empty, p.over = 0, false
+		p.empty, p.over, r.ended = 0, false, false
 	case c.brief:
 	case r.options.StopWhenEmpty && r.idle(c.returned):
 		p.over = true

@@ -15,7 +15,7 @@ type (
 	SubscriptionConfig = wire.SubscriptionConfig
 	// Subscription is the status of a subscription.
 	Subscription = wire.Subscription
-	// Position is a place in a topic: one of the words Earliest and Latest, a time, or a cut.
+	// Position is a place in a topic: one of the words Earliest and Latest, a time, a cut, a message or an offset.
 	Position = wire.Position
 )
 

@@ -64,7 +64,8 @@ func (c *Client) CreateTopic(ctx context.Context, name string, config TopicConfi
 	})
 }
 
-// UpdateTopic changes the fields that patch sets.
+// UpdateTopic changes the fields that patch sets. With IfModifiedAt the error is ErrConflict if the topic was changed since, and
+// ErrOutcomeUnknown if that may have been an earlier try of this call.
 func (c *Client) UpdateTopic(ctx context.Context, name string, patch TopicPatch) (*Topic, error) {
 	out := new(Topic)
 	return out, c.onTopic(ctx, name, &call{
@@ -88,7 +89,7 @@ func (c *Client) DeleteTopic(ctx context.Context, name string) error {
 	})
 }
 
-// ListTopics iterates over the topics whose names start with prefix, sorted by name. An error ends the
+// ListTopics iterates over the topics and links whose names start with prefix, sorted by name. An error ends the
 // iteration.
 func (c *Client) ListTopics(ctx context.Context, prefix string) iter.Seq2[*TopicEntry, error] {
 	query := url.Values{}
@@ -108,6 +109,12 @@ func (c *Client) onTopic(ctx context.Context, topic string, call *call) error {
 	unsure, err := c.do(ctx, call)
 	if unsure && call.method == http.MethodDelete && queue.Is(err, queue.KindNotFound) {
 		return nil
+	}
+	if e, ok := errors.AsType[*APIError](err); ok && unsure && e.Code == queue.CodeConflict && e.Field == wire.FieldIfModifiedAt {
+		return &failure{&queue.Error{
+			Op: call.op, Subject: topic, Kind: queue.KindOutcomeUnknown,
+			Message: "the topic was changed, maybe by a try of this call whose answer was lost; read it again",
+		}}
 	}
 	return err
 }

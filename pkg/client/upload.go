@@ -213,15 +213,22 @@ func (c *Client) Reference(ctx context.Context, topic string, references []Refer
 
 // submit submits uploaded objects and returns the results of all messages. attempts is as in call.
 func (c *Client) submit(ctx context.Context, topic string, references []Reference, guard Guard, attempts int) ([]Result, error) {
-	req := wire.ReferencesRequest{References: make([]wire.ReferenceIn, len(references)), Producer: guard.producer()}
+	req := wire.ReferencesRequest{
+		References: make([]wire.ReferenceIn, len(references)), Producer: guard.producer(), Fence: guard.Fence, ExpectedOffset: guard.expected(),
+	}
 	for i := range references {
 		req.References[i] = referenceIn(&references[i])
 	}
-	var answer wire.ProduceAnswer
-	call := &call{
-		op: "reference", method: http.MethodPost, path: topicPath(topic, "references"), in: &req, out: &answer,
+	return c.produceJSON(ctx, topic, &call{
+		op: "reference", method: http.MethodPost, path: topicPath(topic, "references"), in: &req,
 		guard: guard, repeatable: guard.set(), attempts: attempts,
-	}
+	})
+}
+
+// produceJSON makes a call that is answered with a result for each message.
+func (c *Client) produceJSON(ctx context.Context, topic string, call *call) ([]Result, error) {
+	var answer wire.ProduceAnswer
+	call.out = &answer
 	if err := c.onProduce(ctx, topic, call); err != nil {
 		return nil, err
 	}

@@ -1,0 +1,255 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/assembly"
+	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/blob/memblob"
+	"github.com/spillway-mq/spillway/pkg/blob/signedurl"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/meta/memmeta"
+)
+
+// process is a server without a network, and its client.
+type process struct {
+	*client.Client
+	handler http.Handler
+	calls   atomic.Int64
+	// lose loses the next answer.
+	lose atomic.Bool
+}
+
+func (p *process) RoundTrip(r *http.Request) (*http.Response, error) {
+	p.calls.Add(1)
+	w := httptest.NewRecorder()
+	if p.handler.ServeHTTP(w, r.Clone(r.Context())); p.lose.Swap(false) {
+		return nil, io.ErrUnexpectedEOF
+	}
+	return w.Result(), nil
+}
+
+// twoProcesses share stores, which have the topic blue, in the time of testing/synctest.
+func twoProcesses(t *testing.T, test func(t *testing.T, a, b *process)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		d := assembly.Deps{
+			Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
+		}
+		var both [2]process
+		for i := range both {
+			p := &both[i]
+			p.handler = assembly.New(d).Handler(httpapi.Deps{})
+			p.Client = sure(client.New("http://127.0.0.1", client.Options{HTTPClient: &http.Client{Transport: p}}))(t)
+		}
+		topic(t, both[0].Client, "blue", client.TopicConfig{})
+		test(t, &both[0], &both[1])
+	})
+}
+
+func sure[T any](v T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return v
+	}
+}
+
+func (p *process) put(t *testing.T, topic string) client.Result {
+	t.Helper()
+	r := sure(p.Produce(t.Context(), topic, make([]client.Message, 1), client.Guard{}))(t)[0]
+	return sure(r, r.Err)(t)
+}
+
+// consume runs a consumer whose handler takes a second.
+func (p *process) consume(t *testing.T, topic string, o client.ConsumerOptions) (handled *atomic.Int64, ended chan error) {
+	t.Helper()
+	handled, ended = new(atomic.Int64), make(chan error, 1)
+	c := sure(client.NewConsumer(p.Client, topic, "billing", o))(t)
+	go func() {
+		ended <- c.Run(t.Context(), func(context.Context, *client.Received) error {
+			time.Sleep(time.Second)
+			handled.Add(1)
+			return nil
+		})
+	}()
+	return handled, ended
+}
+
+func TestStreamConsumerEnds(t *testing.T) {
+	for name, c := range map[string]struct {
+		o    client.ConsumerOptions
+		want error
+	}{
+		"plain":           {client.ConsumerOptions{}, client.ErrEndOfTopic},
+		"several claims":  {client.ConsumerOptions{Claims: 4, MaxMessages: 2}, client.ErrEndOfTopic},
+		"acks that ride":  {client.ConsumerOptions{Parallelism: 1, MaxMessages: 1, Prefetch: -1}, client.ErrEndOfTopic},
+		"stop when empty": {client.ConsumerOptions{StopWhenEmpty: true}, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			twoProcesses(t, func(t *testing.T, a, b *process) {
+				a.put(t, "blue")
+				a.put(t, "blue")
+				c.o.Wait, c.o.OnError = 20*time.Second, func(err error) { t.Error(err) }
+				began := time.Now()
+				handled, ended := b.consume(t, "blue", c.o)
+				synctest.Wait()
+				sure(a.SealTopic(t.Context(), "blue", client.SealOptions{}))(t)
+				if err := <-ended; !errors.Is(err, c.want) || handled.Load() != 2 || time.Since(began) > 10*time.Second {
+					t.Errorf("%v after %d messages and %v", err, handled.Load(), time.Since(began))
+				}
+			})
+		})
+	}
+}
+
+// The old topic's seal must stop neither producers nor consumers whose process has not seen the link change.
+func TestStreamBlueGreen(t *testing.T) {
+	for name, late := range map[string]time.Duration{"producer first": 0, "consumer first": 1900 * time.Millisecond} {
+		t.Run(name, func(t *testing.T) {
+			twoProcesses(t, func(t *testing.T, a, b *process) {
+				topic(t, a.Client, "green", client.TopicConfig{})
+				sure(a.SetLink(t.Context(), "live", "blue"))(t)
+				handled, ended := b.consume(t, "live", client.ConsumerOptions{})
+				synctest.Wait()
+				sure(a.SetLink(t.Context(), "live", "green"))(t)
+				sure(a.SealTopic(t.Context(), "blue", client.SealOptions{}))(t)
+				time.Sleep(late)
+				b.put(t, "live")
+				sure(a.SealTopic(t.Context(), "green", client.SealOptions{}))(t)
+				if err := <-ended; !errors.Is(err, client.ErrEndOfTopic) || handled.Load() != 1 {
+					t.Errorf("%v after %d messages", err, handled.Load())
+				}
+			})
+		})
+	}
+}
+
+func TestStreamSeekAfterTheEnd(t *testing.T) {
+	twoProcesses(t, func(t *testing.T, a, b *process) {
+		a.put(t, "blue")
+		sure(a.SealTopic(t.Context(), "blue", client.SealOptions{}))(t)
+		for round := range 2 {
+			handled, ended := b.consume(t, "blue", client.ConsumerOptions{})
+			if err := <-ended; !errors.Is(err, client.ErrEndOfTopic) || handled.Load() != 1 {
+				t.Errorf("round %d: %v after %d messages", round, err, handled.Load())
+			}
+			sure(0, a.Seek(t.Context(), "blue", "billing", client.Position{Word: client.Earliest}))(t)
+		}
+	})
+}
+
+func TestStreamLostAnswers(t *testing.T) {
+	twoProcesses(t, func(t *testing.T, a, _ *process) {
+		ctx, id := t.Context(), a.put(t, "blue").ID
+		want := func(calls int64, want error) func(any, error) {
+			return func(_ any, err error) {
+				t.Helper()
+				if made := a.calls.Swap(0); made != calls || !errors.Is(err, want) {
+					t.Errorf("%v after %d calls, want %v after %d", err, made, want, calls)
+				}
+				a.lose.Store(true)
+			}
+		}
+		patch := client.TopicPatch{DefaultTTL: client.Seconds(time.Hour), IfModifiedAt: sure(a.GetTopic(ctx, "blue"))(t).ModifiedAt}
+		a.calls.Store(0)
+		a.lose.Store(true)
+		want(2, client.ErrOutcomeUnknown)(a.UpdateTopic(ctx, "blue", patch))
+		a.lose.Store(false)
+		want(1, client.ErrConflict)(a.UpdateTopic(ctx, "blue", patch))
+		one := make([]client.Message, 1)
+		want(1, client.ErrOutcomeUnknown)(a.Produce(ctx, "blue", one, client.Guard{ExpectedOffset: &client.Offsets{id.Segment: 1}}))
+		want(2, nil)(a.Produce(ctx, "blue", one, client.Guard{IdempotencyKey: "k", ExpectedOffset: &client.Offsets{id.Segment: 2}}))
+		want(2, nil)(a.TruncateTopic(ctx, "blue", client.Position{Message: id}))
+		want(2, nil)(a.TruncateTopic(ctx, "blue", client.Position{Time: 1}))
+		want(1, client.ErrOutcomeUnknown)(a.TruncateTopic(ctx, "blue", client.Position{Word: client.Latest}))
+		want(1, client.ErrOutcomeUnknown)(a.TruncateTopic(ctx, "blue", client.Position{Time: wire.Time(time.Now().Add(time.Hour).UnixMilli())}))
+		want(2, nil)(a.FenceTopic(ctx, "blue", "one", client.FenceOptions{If: client.Of("")}))
+		want(2, nil)(a.ForkTopic(ctx, "blue", "try", client.ForkOptions{}))
+		want(2, nil)(a.SealTopic(ctx, "blue", client.SealOptions{}))
+		want(2, nil)(a.RenameTopic(ctx, "blue", "old", client.RenameOptions{}))
+		want(2, nil)(a.SetLink(ctx, "live", "old"))
+		want(2, nil)(nil, a.DeleteLink(ctx, "live"))
+	})
+}
+
+func TestStreamConditions(t *testing.T) {
+	c, ctx := start(t), t.Context()
+	topic(t, c, "log", client.TopicConfig{Scaling: &client.Scaling{MinSegments: client.Of(4)}})
+	const token = " 100%, é+ "
+	sure(c.FenceTopic(ctx, "log", token, client.FenceOptions{}))(t)
+	all := make(client.Offsets)
+	for seg, err := range c.OpenSegments(ctx, "log") {
+		id := sure(seg, err)(t).ID
+		r := sure(c.Produce(ctx, "log", make([]client.Message, 1), client.Guard{Fence: token, ExpectedOffset: &client.Offsets{id: 0}}))(t)
+		if all[id] = 1; r[0].ID.Segment != id {
+			t.Errorf("%+v is not in %s", r, id)
+		}
+	}
+	enc := batch.NewEncoder(batch.Options{})
+	sure(0, enc.Add(&batch.Record{}))(t)
+	data, guard := sure(enc.Finish(nil, [batch.NonceSize]byte{}))(t), client.Guard{Fence: token, ExpectedOffset: &all}
+	now := maps.Clone(all)
+	now[sure(c.ProduceBatch(ctx, "log", data, guard))(t)[0].ID.Segment]++
+	_, ofBatch := c.ProduceBatch(ctx, "log", data, guard)
+	_, ofReference := c.Reference(ctx, "log", []client.Reference{{Object: sure(c.UploadBytes(ctx, "log", data))(t)}}, guard)
+	for _, err := range []error{ofBatch, ofReference} {
+		if e, _ := errors.AsType[*client.APIError](err); !errors.Is(err, client.ErrOffsetMismatch) || !maps.Equal(e.Current.Offsets, now) {
+			t.Errorf("%v, want a mismatch with %v", err, now)
+		}
+	}
+	for o, want := range map[client.ProducerOptions]error{{Fence: token}: nil, {Fence: token, ByReference: true}: nil, {Fence: "old"}: client.ErrFenced} {
+		p := sure(client.NewProducer(c, "log", o))(t)
+		sure(p.Send(ctx, client.Message{}))(t)
+		if err := p.Close(ctx); !errors.Is(err, want) {
+			t.Errorf("%+v: %v", o, err)
+		}
+	}
+}
+
+func TestStreamHeldBySubscriptions(t *testing.T) {
+	held, latest := []wire.Hold{{Reason: wire.HoldSubscription, Name: "billing"}}, client.Of(client.CompactionLatestPerKey)
+	for name, c := range map[string]struct {
+		config client.TopicConfig
+		want   []wire.Hold
+	}{
+		"consumed":       {client.TopicConfig{Retention: &client.Retention{Consumed: client.Seconds(time.Hour)}}, held},
+		"latest per key": {client.TopicConfig{Compaction: latest}, held},
+		"also unread":    {client.TopicConfig{Compaction: latest, CompactUnread: client.Of(true)}, nil},
+		"age":            {client.TopicConfig{Retention: &client.Retention{Age: client.Seconds(time.Hour)}}, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			twoProcesses(t, func(t *testing.T, a, _ *process) {
+				topic(t, a.Client, "kept", c.config)
+				first, last := a.put(t, "kept"), client.Result{}
+				for range 63 { // all refs are in pages then
+					time.Sleep(time.Second)
+					last = a.put(t, "kept")
+				}
+				st := sure(a.GetTopic(t.Context(), "kept"))(t)
+				if !slices.Equal(st.HeldBy, c.want) || !st.OldestAt.Millis().Time().Equal(first.Visible) || !st.NewestAt.Millis().Time().Equal(last.Visible) {
+					t.Errorf("%+v", st)
+				}
+				_, ended := a.consume(t, "kept", client.ConsumerOptions{StopWhenEmpty: true})
+				sure(0, <-ended)(t)
+				if got := sure(a.GetTopic(t.Context(), "kept"))(t).HeldBy; got != nil {
+					t.Errorf("consumed, and held by %v", got)
+				}
+			})
+		})
+	}
+}
