@@ -96,6 +96,8 @@ func (a *app) complete(ctx context.Context, name string, words []string, prefix 
 	switch name {
 	case "TOPIC":
 		found = each(s.client.ListTopics(ctx, prefix), func(t *client.TopicEntry) string { return t.Name })
+	case "LINK":
+		found = each(links(ctx, s.client, prefix), func(l *client.Link) string { return l.Name })
 	case "SUBSCRIPTION":
 		found = each(s.client.ListSubscriptions(ctx, words[0]), func(sub *client.Subscription) string { return sub.Name })
 	case "GROUP":

@@ -52,8 +52,8 @@ func (a *app) consumeCommand() *cobra.Command {
 		Short: "Claim messages, print them or run a command for each, and acknowledge",
 		Long: `Claim messages, print them or run a command for each, and acknowledge.
 
-It stops when there are no more messages, after exactly --max messages, or never with --follow. Without
---follow each message is tried once: those that failed are left for the next run.
+It stops when there are no more messages, after exactly --max messages, or with --follow at the end of a
+sealed topic. Without --follow each message is tried once: those that failed are left for the next run.
 
 --exec runs a shell command for each message, with the body on standard input and these environment
 variables: SPILLWAY_TOPIC, _SUBSCRIPTION, _ID, _KEY, _ATTEMPT, _CREATED_AT, _SIZE, _HEADERS (JSON) and
@@ -170,6 +170,11 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 	if err = consumer.Run(ctx, t.message); err == nil && ctx.Err() == nil && !f.follow && (f.max == 0 || t.done.Load() < f.max) {
 		t.unreadable, err = a.unreadable(ctx, s, topic, subscription)
 	}
+	if errors.Is(err, client.ErrEndOfTopic) {
+		if err = nil; !f.quiet {
+			a.say("topic %s is sealed, and all of it was consumed", topic)
+		}
+	}
 	return a.consumed(ctx, t, err, f)
 }
 
@@ -177,23 +182,27 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 const unreadableHint = ", as their stored data is missing or damaged; see spillway fsck"
 
 // unreadable counts the messages that no claim returns because they cannot be read: without that, a run that ends would seem to have
-// had all there are.
+// had all there are. The error is client.ErrEndOfTopic if there will be no more.
 func (a *app) unreadable(ctx context.Context, s *connection, topic, subscription string) (n uint64, err error) {
+	ended := false
 	err = a.outlast(ctx, s, false, func() error {
 		return s.timed(ctx, func(ctx context.Context) error {
 			sub, err := s.client.GetSubscription(ctx, topic, subscription)
 			if err == nil && sub.Status != nil {
-				n = sub.Status.Unreadable
+				n, ended = sub.Status.Unreadable, sub.Status.End
 			}
 			return err
 		})
 	})
+	if ended {
+		return 0, client.ErrEndOfTopic
+	}
 	return n, err
 }
 
 // prepare creates the subscription if it is to, or sees that it is there.
 func (a *app) prepare(ctx context.Context, s *connection, topic, subscription string, f consumeFlags) error {
-	position, err := a.position("--start", f.start)
+	position, err := a.place("--start", f.start)
 	if err != nil {
 		return err
 	}

@@ -2,12 +2,15 @@ package cli
 
 import (
 	"fmt"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // position reads a flag that takes earliest, latest or a time, and shows which time that is: a number may be a Unix time, a date
@@ -27,6 +30,69 @@ func (a *app) position(flag, text string) (client.Position, error) {
 	}
 	_, _ = fmt.Fprintf(a.Stderr, "spillway: %s %s is %s, %s\n", flag, shellQuote(text), t.Format(time.RFC3339), distance(now.Sub(t)))
 	return client.Position{Time: wire.Time(at)}, nil
+}
+
+const (
+	// places are what place reads.
+	places = "earliest, latest, a time, how long ago, a message id, offset=N or SEGMENT=OFFSET,..."
+	// offsetBits is the size of queue.MaxOffset.
+	offsetBits = 53
+	// maxShownCut bounds the segments of a cut in a table.
+	maxShownCut = 8
+)
+
+// place is position for flags that take any position of a topic.
+func (a *app) place(flag, text string) (client.Position, error) {
+	if number, ok := strings.CutPrefix(text, "offset="); ok {
+		n, err := strconv.ParseUint(number, 10, offsetBits)
+		if err != nil {
+			return client.Position{}, exit.Usagef("%s: %q is not an offset", flag, number)
+		}
+		return client.Position{Offset: client.Of(queue.Offset(n))}, nil
+	}
+	if strings.Contains(text, "=") {
+		cut, err := parseCut(flag, text)
+		return client.Position{Cut: cut}, err
+	}
+	if id, err := queue.ParseMessageID(text); err == nil {
+		return client.Position{Message: id}, nil
+	}
+	return a.position(flag, text)
+}
+
+// exactPlace is place without bare numbers: an offset that is taken for seconds ago would drop nearly everything.
+func (a *app) exactPlace(flag, text string) (client.Position, error) {
+	if _, err := strconv.ParseFloat(text, 64); err == nil {
+		return client.Position{}, exit.Usagef("%s: %s may be an offset or a time; write offset=%[2]s, %[2]ss for seconds ago, or a date as 2026-01-31", flag, text)
+	}
+	return a.place(flag, text)
+}
+
+// parseCut reads SEGMENT=OFFSET,...
+func parseCut(flag, text string) (client.Offsets, error) {
+	cut := make(client.Offsets)
+	for part := range strings.SplitSeq(text, ",") {
+		id, number, _ := strings.Cut(part, "=")
+		n, err := strconv.ParseUint(number, 10, offsetBits)
+		if err != nil || !queue.ValidID(id) {
+			return nil, exit.Usagef("%s: %q is not SEGMENT=OFFSET, with an id as spillway segments prints it", flag, part)
+		}
+		if _, twice := cut[queue.SegmentID(id)]; twice {
+			return nil, exit.Usagef("%s: segment %s is given twice", flag, id)
+		}
+		cut[queue.SegmentID(id)] = queue.Offset(n)
+	}
+	return cut, nil
+}
+
+// wholeCut writes what parseCut reads.
+func wholeCut(cut client.Offsets) string { return strings.ReplaceAll(cut.String(), "-", "=") }
+
+func cutText(cut client.Offsets) string {
+	if len(cut) > maxShownCut {
+		return fmt.Sprintf("a cut of %d segments (see --output json)", len(cut))
+	}
+	return wholeCut(cut)
 }
 
 // distance says how far from now a time is.

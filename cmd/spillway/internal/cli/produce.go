@@ -35,6 +35,7 @@ const (
 
 type produceFlags struct {
 	format, encoding, key, delimiter string
+	fence, expected                  string
 	headers                          []string
 	delay, ttl                       units.Duration
 	maxRecord                        units.Size
@@ -101,6 +102,10 @@ Records that cannot be read are reported and skipped, and the exit code is 6.`,
 	fs.BoolVar(&f.checksum, "checksum", false, "print a checksum of all bodies, independent of their order")
 	fs.BoolVar(&f.failFast, "fail-fast", false, "stop at the first record or message that fails")
 	fs.BoolVar(&f.create, "create", false, "create the topic if it does not exist")
+	fs.StringVar(&f.fence, "fence", "", "`token` of the topic's exclusive writer (spillway topic fence)")
+	fs.StringVar(&f.expected, "expected-offset", "",
+		"store all of the input or nothing, and only at these next `offsets`: SEGMENT=OFFSET,... or a number if the topic has had one segment only")
+	notWith(c, "expected-offset", "batch", "lanes", "by-reference")
 	f.register(c)
 	return c
 }
@@ -109,6 +114,8 @@ Records that cannot be read are reported and skipped, and the exit code is 6.`,
 type settings struct {
 	load   load.Options
 	sender client.ProducerOptions
+	// expected is nil unless the input is one conditional call.
+	expected client.Offsets
 	// journal, if set, gives what lets another run continue this one.
 	journal func(*source, *client.Topic, beginningFunc) (*transfer.Journal, error)
 	// rows: the input is a Parquet file.
@@ -147,7 +154,13 @@ func (f *produceFlags) settings(fs *pflag.FlagSet) (settings, error) {
 		within("--lanes", cmp.Or(f.lanes, 1), 1, maxLanes)); err != nil {
 		return s, err
 	}
-	s.sender = client.ProducerOptions{MaxBatchMessages: f.batch, Lanes: f.lanes, Ordered: f.lanes <= 1, ByReference: f.byReference}
+	s.sender = client.ProducerOptions{MaxBatchMessages: f.batch, Lanes: f.lanes, Ordered: f.lanes <= 1, ByReference: f.byReference, Fence: f.fence}
+	if fs.Changed("expected-offset") {
+		s.sender.ByReference = false
+		if s.expected, err = parseExpected(f.expected); err != nil {
+			return s, err
+		}
+	}
 	s.load = load.Options{Input: in, TTL: f.ttl.D, FailFast: f.failFast, Checksum: f.checksum}
 	if f.delay.Given {
 		s.load.Delay = &f.delay.D
@@ -274,6 +287,9 @@ func (j *job) prepare() (total int64, send func(context.Context) (digest.Sum, er
 			return input.NewRows(counted{file, &j.src.read}, j.src.size, in.MaxRecordBytes)
 		}
 	}
+	if j.expected != nil {
+		return j.src.size, j.sendIf, nil
+	}
 	j.sender.DeliveryTimeout = min(j.s.timeout, maxDeliveryTimeout)
 	if j.journal != nil {
 		j.sender.ID, j.sender.Sent, j.load.Skip = j.journal.Producer, j.journal.Sent, j.journal.Read
@@ -325,7 +341,7 @@ func (j *job) sendObject(ctx context.Context) (sum digest.Sum, err error) {
 		return sum, err
 	}
 	var result client.Result
-	guard := client.Guard{IdempotencyKey: "cli-" + queue.NewIDs(nil).ID()}
+	guard := client.Guard{IdempotencyKey: "cli-" + queue.NewIDs(nil).ID(), Fence: j.sender.Fence}
 	err = j.outlast(ctx, j.s, false, func() error {
 		answer, err := j.s.client.Reference(ctx, j.topic, []client.Reference{ref}, guard)
 		if err == nil {
@@ -349,7 +365,8 @@ func (j *job) sendObject(ctx context.Context) (sum digest.Sum, err error) {
 func inputError(src *source, err error) error {
 	var e *queue.Error
 	var api *client.APIError
-	if errors.As(err, &e) || errors.As(err, &api) || errors.Is(err, exit.ErrInterrupted) || errors.Is(err, os.ErrPermission) {
+	var usage *exit.UsageError
+	if errors.As(err, &e) || errors.As(err, &usage) || errors.As(err, &api) || errors.Is(err, exit.ErrInterrupted) || errors.Is(err, os.ErrPermission) {
 		return err
 	}
 	return exit.Usagef("%s: %w", src.name, err)

@@ -94,7 +94,7 @@ func (a *app) reads(f *readFlags, c *cobra.Command) *cobra.Command {
 }
 
 func (a *app) read(ctx context.Context, topic string, f *readFlags) error {
-	start, err := a.position("--start", f.start)
+	start, err := a.place("--start", f.start)
 	if err != nil {
 		return err
 	}

@@ -63,7 +63,7 @@ func (f *subscriptionFlags) config(a *app, fs *pflag.FlagSet) (client.Subscripti
 		c.Ordering = &f.ordering
 	}
 	if f.start != "" {
-		p, err := a.position("--start", f.start)
+		p, err := a.place("--start", f.start)
 		if err != nil {
 			return c, err
 		}
@@ -154,11 +154,14 @@ func (s *connection) printSubscription(sub *client.Subscription, err error) erro
 		return fmt.Sprintf("%s ready, %s in flight, %s delayed", units.Group(ready), units.Group(inFlight), units.Group(delayed))
 	}
 	rows = append(rows, [2]any{"messages", counts(st.Ready, st.InFlight, st.Delayed)})
+	if st.End {
+		rows = append(rows, [2]any{"ended", "the topic is sealed, and all of it was consumed"})
+	}
 	if st.OldestAge != nil {
 		rows = append(rows, [2]any{"oldest", seconds(st.OldestAge)})
 	}
 	if st.DroppedUnread > 0 {
-		rows = append(rows, [2]any{"dropped unread", units.Group(st.DroppedUnread) + " by the topic's retention"})
+		rows = append(rows, [2]any{"dropped unread", units.Group(st.DroppedUnread) + " by the topic's retention or truncation"})
 	}
 	if st.Unreadable > 0 {
 		rows = append(rows, [2]any{"unreadable", units.Group(st.Unreadable) + unreadableHint})
@@ -178,7 +181,7 @@ func (s *connection) printSubscription(sub *client.Subscription, err error) erro
 
 func (a *app) subscriptionDelete() *cobra.Command {
 	return a.action("delete TOPIC SUBSCRIPTION", "Delete a subscription with its position", func(ctx context.Context, s *connection, words []string) error {
-		return s.client.DeleteSubscription(ctx, words[0], words[1])
+		return a.done(s.client.DeleteSubscription(ctx, words[0], words[1]), "deleted subscription %s of topic %s", words[1], words[0])
 	})
 }
 
@@ -188,15 +191,15 @@ func (a *app) subscriptionSeek() *cobra.Command {
 		if to == "" {
 			return exit.Usagef("--to is missing: give earliest, latest, a time or how long ago")
 		}
-		position, err := a.position("--to", to)
+		position, err := a.place("--to", to)
 		if err != nil {
 			return err
 		}
-		return s.client.Seek(ctx, words[0], words[1], position)
+		return a.done(s.client.Seek(ctx, words[0], words[1], position), "moved subscription %s of topic %s", words[1], words[0])
 	})
 	c.Example = `  spillway subscription seek orders billing --to earliest
   spillway subscription seek orders billing --to 2h
   spillway subscription seek orders billing --to 2026-01-31T12:00:00Z`
-	c.Flags().StringVar(&to, "to", "", "`position` to move to: earliest, latest, a time or how long ago")
+	c.Flags().StringVar(&to, "to", "", "`position` to move to: "+places)
 	return c
 }

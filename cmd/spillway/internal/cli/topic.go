@@ -20,8 +20,9 @@ import (
 )
 
 func (a *app) topicCommand() *cobra.Command {
-	c := asGroup(&cobra.Command{Use: "topic", Aliases: []string{"topics"}, Short: "Create, list, show, change and delete topics"})
-	c.AddCommand(a.topicCreate(), a.topicList(), a.topicShow(), a.topicUpdate(), a.topicDelete())
+	c := asGroup(&cobra.Command{Use: "topic", Aliases: []string{"topics"}, Short: "Create, list, show, change, fork, seal and delete topics"})
+	c.AddCommand(a.topicCreate(), a.topicList(), a.topicShow(), a.topicUpdate(), a.topicDelete(),
+		a.topicSeal(), a.topicTruncate(), a.topicRename(), a.topicFork(), a.topicFence())
 	return c
 }
 
@@ -168,23 +169,33 @@ func (a *app) topicCreate() *cobra.Command {
 func (a *app) topicUpdate() *cobra.Command {
 	var f topicFlags
 	var c *cobra.Command
+	var modified string
 	c = a.action("update TOPIC", "Change the config of a topic; omitted settings are left unchanged", func(ctx context.Context, s *connection, words []string) error {
 		patch, err := f.patch(c.Flags())
 		if err != nil {
 			return err
 		}
+		if c.Flags().Changed(ifModifiedAt) {
+			if err := patch.IfModifiedAt.UnmarshalText([]byte(modified)); err != nil {
+				return exit.Usagef("--%s: %q is not a time as spillway topic show prints it", ifModifiedAt, modified)
+			}
+		}
 		return s.printTopic(s.client.UpdateTopic(ctx, words[0], patch))
 	})
 	f.register(c.Flags(), false)
+	c.Flags().StringVar(&modified, ifModifiedAt, "", "only if the topic was last modified at this `time`, as topic show prints it")
 	return changes(c)
 }
+
+// ifModifiedAt is a flag that changes nothing by itself.
+const ifModifiedAt = "if-modified-at"
 
 // changes makes a command refuse to run without a flag of its own.
 func changes(c *cobra.Command) *cobra.Command {
 	c.Annotations = map[string]string{changesOnly: ""}
 	c.PreRunE = func(c *cobra.Command, _ []string) error {
 		changed := false
-		c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { changed = changed || f.Changed })
+		c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { changed = changed || f.Changed && f.Name != ifModifiedAt })
 		if !changed {
 			return exit.Usagef("nothing to change: give at least one flag")
 		}
@@ -195,9 +206,17 @@ func changes(c *cobra.Command) *cobra.Command {
 
 func (a *app) topicList() *cobra.Command {
 	var prefix string
-	c := a.action("list", "List topics", func(ctx context.Context, s *connection, _ []string) error {
-		return printAll(s, s.client.ListTopics(ctx, prefix), []string{"TOPIC", "ID", "CREATED"}, func(t *client.TopicEntry) []any {
-			return []any{t.Name, t.ID, t.CreatedAt}
+	c := a.action("list", "List topics and links", func(ctx context.Context, s *connection, _ []string) error {
+		all, err := collect(s.client.ListTopics(ctx, prefix), 0)
+		if err != nil {
+			return err
+		}
+		columns := []string{"TOPIC", "ID", "CREATED"}
+		if slices.ContainsFunc(all, func(t *client.TopicEntry) bool { return entryNote(t) != "" }) {
+			columns = append(columns, "NOTE")
+		}
+		return printList(s, all, columns, func(t *client.TopicEntry) []any {
+			return []any{t.Name, t.ID, t.CreatedAt, entryNote(t)}[:len(columns)]
 		})
 	})
 	c.Aliases = []string{"ls"}
@@ -213,7 +232,7 @@ func (a *app) topicShow() *cobra.Command {
 
 func (a *app) topicDelete() *cobra.Command {
 	return a.action("delete TOPIC", "Delete a topic with its messages and subscriptions", func(ctx context.Context, s *connection, words []string) error {
-		return s.client.DeleteTopic(ctx, words[0])
+		return a.done(s.client.DeleteTopic(ctx, words[0]), "deleted topic %s", words[0])
 	})
 }
 
@@ -258,8 +277,10 @@ func (s *connection) printTopic(t *client.Topic, err error) error {
 		{"files", filesText(t)},
 		{"compaction", compactionText(config)},
 	}
+	rows = append(rows, streamRows(t)...)
 	for _, d := range t.Dropped {
-		rows = append(rows, [2]any{"dropped by " + d.Reason, fmt.Sprintf("%s messages, %s, last %s", units.Group(d.Messages), units.FormatBytes(float64(d.Bytes)), d.LastAt)})
+		by := strings.Replace(d.Reason, "truncated", "truncation", 1)
+		rows = append(rows, [2]any{"dropped by " + by, fmt.Sprintf("%s messages, %s, last %s", units.Group(d.Messages), units.FormatBytes(float64(d.Bytes)), d.LastAt)})
 	}
 	for _, name := range slices.Sorted(maps.Keys(config.Attributes)) {
 		rows = append(rows, [2]any{"attribute " + name, config.Attributes[name]})
@@ -289,7 +310,7 @@ func retentionText(t *client.Topic) string {
 	}
 	text := cmp.Or(strings.Join(limits, ", "), amount.Forever)
 	switch {
-	case !t.Unbounded || t.Messages.Ready == 0:
+	case !t.Unbounded || t.Messages.Ready == 0 || t.State == client.TopicSealed:
 	case len(limits) > 0:
 		text += "; there is no subscription, so it grows without bound"
 	default:

@@ -191,6 +191,9 @@ func Line(err error, endpoint string) string {
 	switch hint := hintOf(e.APICode()); {
 	case api != nil && api.Advice != "":
 		line += "; " + api.Advice
+	case hint != "" && strings.Contains(e.Message, "a link to "): // no topic can be created under its name
+		line += "; see: spillway link list, and spillway link set LINK TOPIC"
+	case e.APICode() == queue.CodeTopicExists && e.Op != "create topic": // its config is not what is in the way
 	case hint != "":
 		line += "; " + hint
 	case api != nil && api.Retryable && api.Code != queue.CodeTooManyInFlight:
@@ -220,6 +223,8 @@ func hintOf(c queue.Code) string {
 		return "create it with: spillway subscription create TOPIC NAME"
 	case queue.CodeGroupNotFound:
 		return "see what there is: spillway group list TOPIC"
+	case queue.CodeLinkNotFound:
+		return "see what there is: spillway link list"
 	case queue.CodeTopicExists:
 		return "see its config with: spillway topic show NAME, and change it with: spillway topic update NAME"
 	case queue.CodeSubscriptionExists:

@@ -217,10 +217,11 @@ func (l *run) refused(line int, err error) error {
 }
 
 // gaveUp reports whether a message failed because the server did not take it for as long as the sender
-// tries. The next ones would fail so, too, each after as long.
+// tries. The next ones would fail so, too, each after as long; as they would if the topic is sealed or fenced.
 func gaveUp(err error) bool {
 	switch queue.KindOf(err) {
-	case queue.KindUnavailable, queue.KindOutcomeUnknown, queue.KindThrottled, queue.KindFull, queue.KindCanceled:
+	case queue.KindUnavailable, queue.KindOutcomeUnknown, queue.KindThrottled, queue.KindFull, queue.KindCanceled,
+		queue.KindSealed, queue.KindFenced:
 		return true
 	default:
 		return false

@@ -61,6 +61,9 @@ const maxTopics = 100
 func growthOf(ctx context.Context, c *client.Client) (fact doctor.Fact[doctor.Growth]) {
 	g, looked, largest := &fact.Value, 0, uint64(0)
 	for entry, err := range c.ListTopics(ctx, "") {
+		if err == nil && entry.Link != nil {
+			continue // counted under its own name
+		}
 		if err == nil && looked == maxTopics {
 			g.Partial = true
 			return fact

@@ -184,6 +184,9 @@ func TestGrowth(t *testing.T) {
 			}
 		}
 	}
+	if _, err := c.SetLink(t.Context(), "not.counted", "b"); err != nil {
+		t.Fatal(err)
+	}
 	o := options()
 	o.Dial = dial
 	f := survey.Survey(t.Context(), refusing(t, http.StatusForbidden, "AccessDenied", 0), place, o)

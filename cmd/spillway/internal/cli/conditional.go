@@ -1,0 +1,107 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strconv"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/digest"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/load"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const expectedFlag = "--expected-offset"
+
+// onlySegment stands for the one open segment of a topic until that is known.
+const onlySegment = queue.SegmentID("")
+
+func parseExpected(text string) (client.Offsets, error) {
+	if n, err := strconv.ParseUint(text, 10, offsetBits); err == nil {
+		return client.Offsets{onlySegment: queue.Offset(n)}, nil
+	}
+	return parseCut(expectedFlag, text)
+}
+
+// gathering is a load.Sender that keeps the messages for one call.
+type gathering struct {
+	messages []client.Message
+	bytes    int
+}
+
+// SendFunc implements load.Sender.
+func (g *gathering) SendFunc(_ context.Context, m client.Message, done func(client.Result)) error {
+	if g.bytes += len(m.Body); len(g.messages) == queue.MaxBatchRecords || g.bytes > queue.MaxRequestBytes {
+		return fmt.Errorf("with %s the input is one call, of at most %d messages and %d bytes", expectedFlag, queue.MaxBatchRecords, queue.MaxRequestBytes)
+	}
+	g.messages = append(g.messages, m)
+	done(client.Result{})
+	return nil
+}
+
+// Close implements load.Sender.
+func (*gathering) Close(context.Context) error { return nil }
+
+// sendIf stores the whole input by one conditional call, or nothing of it.
+func (j *job) sendIf(ctx context.Context) (digest.Sum, error) {
+	var all gathering
+	var read load.Counts
+	j.load.FailFast = true
+	sum, err := load.Run(ctx, j.src, &all, j.load, &read)
+	if err != nil {
+		return digest.Sum{}, fmt.Errorf("nothing was produced: %w", err)
+	}
+	if len(all.messages) == 0 {
+		return sum, fmt.Errorf("has no messages, and %s needs one", expectedFlag)
+	}
+	guard := client.Guard{IdempotencyKey: "cli-" + queue.NewIDs(nil).ID(), Fence: j.sender.Fence, ExpectedOffset: &j.expected}
+	var results []client.Result
+	err = j.outlast(ctx, j.s, false, func() error {
+		return j.s.timed(ctx, func(ctx context.Context) (err error) {
+			if err = j.nameSegment(ctx); err == nil {
+				results, err = j.s.client.Produce(ctx, j.topic, all.messages, guard)
+			}
+			return err
+		})
+	})
+	if e, ok := errors.AsType[*client.APIError](err); ok && e.Current != nil && len(e.Current.Offsets) > 0 {
+		j.say("the next offsets are %s", wholeCut(e.Current.Offsets))
+	}
+	if err != nil {
+		return digest.Sum{}, err
+	}
+	next := maps.Clone(j.expected)
+	for i := range results {
+		if results[i].Err != nil {
+			return digest.Sum{}, results[i].Err
+		}
+		next[results[i].ID.Segment]++
+		j.counts.Ignored.Add(uint64(min(len(results[i].Warnings), 1)))
+	}
+	j.say("the next offsets are %s", wholeCut(next))
+	j.counts.Read.Store(read.Read.Load())
+	j.counts.Sent.Store(read.Sent.Load())
+	j.counts.Bytes.Store(read.Bytes.Load())
+	j.counts.Keyless.Store(read.Keyless.Load())
+	return sum, nil
+}
+
+// nameSegment replaces onlySegment. Offsets begin anew in each segment, so a number means nothing once there were several.
+func (j *job) nameSegment(ctx context.Context) error {
+	offset, unnamed := j.expected[onlySegment]
+	if !unnamed {
+		return nil
+	}
+	all, err := collect(j.s.client.Segments(ctx, j.topic), 2)
+	if err != nil {
+		return err
+	}
+	if len(all) != 1 {
+		return exit.Usagef("%s: the topic has had several segments; give SEGMENT=OFFSET,... as in: spillway segments %s", expectedFlag, j.topic)
+	}
+	j.expected = client.Offsets{all[0].ID: offset}
+	return nil
+}

@@ -1,0 +1,93 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"iter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+func (a *app) linkCommand() *cobra.Command {
+	c := asGroup(&cobra.Command{Use: "link", Aliases: []string{"links"}, Short: "Give topics further names, which can be pointed to other topics"})
+	c.AddCommand(a.linkSet(), a.linkList(), a.linkShow(), a.linkDelete())
+	return c
+}
+
+func (a *app) linkSet() *cobra.Command {
+	c := a.action("set LINK TOPIC", "Create a link, or point it to another topic", func(ctx context.Context, s *connection, words []string) error {
+		l, err := s.client.SetLink(ctx, words[0], words[1])
+		if err != nil {
+			return err
+		}
+		return s.tell(l, "link %s leads to topic %s", l.Name, l.Target)
+	})
+	c.Example = "  spillway link set orders orders.green"
+	return c
+}
+
+func (a *app) linkList() *cobra.Command {
+	var prefix string
+	c := a.action("list", "List links", func(ctx context.Context, s *connection, _ []string) error {
+		return printAll(s, links(ctx, s.client, prefix), []string{"LINK", "TOPIC", "CREATED"}, func(l *client.Link) []any {
+			return []any{l.Name, targetText(l), l.CreatedAt}
+		})
+	})
+	c.Aliases = []string{"ls"}
+	c.Flags().StringVar(&prefix, "prefix", "", "only links whose name has this prefix")
+	return c
+}
+
+// links asks only for those whose topic is not in the same listing, as they may dangle.
+func links(ctx context.Context, c *client.Client, prefix string) iter.Seq2[*client.Link, error] {
+	return func(yield func(*client.Link, error) bool) {
+		all, err := collect(c.ListTopics(ctx, prefix), 0)
+		if err != nil {
+			yield(nil, err)
+			return
+		}
+		listed := make(map[queue.TopicID]bool)
+		for _, t := range all {
+			listed[t.ID] = listed[t.ID] || t.Link == nil
+		}
+		for _, t := range all {
+			if t.Link == nil {
+				continue
+			}
+			var err error
+			l := &client.Link{Name: t.Name, Target: t.Link.Target, TopicID: t.ID, CreatedAt: t.CreatedAt}
+			if !listed[t.ID] {
+				l, err = c.GetLink(ctx, t.Name)
+			}
+			if !errors.Is(err, client.ErrLinkNotFound) && !yield(l, err) {
+				return
+			}
+		}
+	}
+}
+
+func targetText(l *client.Link) string {
+	if l.Dangling {
+		return l.Target + " (deleted)"
+	}
+	return l.Target
+}
+
+func (a *app) linkShow() *cobra.Command {
+	return a.action("show LINK", "Show where a link leads", func(ctx context.Context, s *connection, words []string) error {
+		l, err := s.client.GetLink(ctx, words[0])
+		if err != nil {
+			return err
+		}
+		return s.print(l, [][2]any{{"link", l.Name}, {"topic", targetText(l)}, {"topic id", l.TopicID}, {"created", l.CreatedAt}})
+	})
+}
+
+func (a *app) linkDelete() *cobra.Command {
+	return a.action("delete LINK", "Delete a link; its topic stays", func(ctx context.Context, s *connection, words []string) error {
+		return a.done(s.client.DeleteLink(ctx, words[0]), "deleted link %s", words[0])
+	})
+}

@@ -1,0 +1,192 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+// say tells what a command has done, on standard error.
+func (a *app) say(format string, args ...any) {
+	_, _ = fmt.Fprintf(a.Stderr, "spillway: "+format+"\n", args...)
+}
+
+// done is say for a change that has no answer to print, unless it failed.
+func (a *app) done(err error, format string, args ...any) error {
+	if err == nil {
+		a.say(format, args...)
+	}
+	return err
+}
+
+// tell prints the outcome of a change: v in JSON, or a line.
+func (s *connection) tell(v any, format string, args ...any) error {
+	return s.answer(s.out, v, func() string { return fmt.Sprintf(format+"\n", args...) })
+}
+
+func (a *app) topicSeal() *cobra.Command {
+	var delayed string
+	c := a.action("seal TOPIC", "End a topic for good: it can be read, but takes no more messages", func(ctx context.Context, s *connection, words []string) error {
+		if delayed != wire.DelayedKeep && delayed != wire.DelayedDeadLetter {
+			return exit.Usagef("--delayed: %q is neither keep nor dead_letter", delayed)
+		}
+		t, err := s.client.SealTopic(ctx, words[0], client.SealOptions{DeadLetter: delayed == wire.DelayedDeadLetter})
+		if err != nil {
+			return err
+		}
+		rest := ""
+		if t.Messages.Delayed > 0 {
+			rest = "; it ends after those that are still delayed: spillway delayed list " + t.Name
+		}
+		return s.tell(t, "sealed topic %s with %s%s", t.Name, countOf(t.Messages.Ready), rest)
+	})
+	c.Flags().StringVar(&delayed, "delayed", wire.DelayedKeep,
+		"`mode` for delayed messages: keep delivers them when due, dead_letter moves them to each subscription's dead-letter topic")
+	return c
+}
+
+func (a *app) topicTruncate() *cobra.Command {
+	var before string
+	c := a.action("truncate TOPIC --before POSITION", "Drop the messages before a position, read or not", func(ctx context.Context, s *connection, words []string) error {
+		if before == "" {
+			return exit.Usagef("--before is missing: give %s", places)
+		}
+		position, err := a.exactPlace("--before", before)
+		if err != nil {
+			return err
+		}
+		t, err := s.client.TruncateTopic(ctx, words[0], position)
+		if errors.Is(err, client.ErrOutcomeUnknown) {
+			a.say("the topic may have been truncated; see its start before you try again: spillway topic show %s", words[0])
+		}
+		if err != nil {
+			return err
+		}
+		return s.tell(t, "truncated topic %s: %s left", t.Name, countOf(t.Messages.Ready))
+	})
+	c.Example = `  spillway topic truncate orders --before 30d
+  spillway topic truncate orders --before f3mnexn90qbfrxs3-1700   # in this segment and its predecessors only
+  spillway topic truncate orders --before latest                  # everything`
+	c.Flags().StringVar(&before, "before", "", "first `position` to keep: "+places)
+	return c
+}
+
+func (a *app) topicRename() *cobra.Command {
+	var o client.RenameOptions
+	c := a.action("rename TOPIC NAME", "Give a topic another name", func(ctx context.Context, s *connection, words []string) error {
+		t, err := s.client.RenameTopic(ctx, words[0], words[1], o)
+		if err != nil {
+			return err
+		}
+		rest := ""
+		if o.LeaveLink {
+			rest = "; " + words[0] + " is a link to it"
+		}
+		return s.tell(t, "renamed topic %s to %s%s", words[0], t.Name, rest)
+	})
+	c.Flags().BoolVar(&o.LeaveLink, "leave-link", false, "keep the old name as a link, so that its producers and consumers go on")
+	return c
+}
+
+func (a *app) topicFork() *cobra.Command {
+	var at string
+	c := a.action("fork TOPIC NAME", "Make a topic that shares the messages of another, without a copy (idempotent)", func(ctx context.Context, s *connection, words []string) error {
+		position, err := a.exactPlace("--at", at)
+		if err != nil {
+			return err
+		}
+		t, err := s.client.ForkTopic(ctx, words[0], words[1], client.ForkOptions{At: &position})
+		if err != nil {
+			return err
+		}
+		return s.tell(t, "topic %s is a fork of %s with %s, made %s", t.Name, words[0], countOf(t.Messages.Ready), t.CreatedAt)
+	})
+	c.Example = "  spillway topic fork orders orders.try --at 2h"
+	c.Flags().StringVar(&at, "at", client.Latest, "`position` before which it has the messages: "+places)
+	return c
+}
+
+func (a *app) topicFence() *cobra.Command {
+	var lift bool
+	var old string
+	var c *cobra.Command
+	c = a.action("fence TOPIC [TOKEN]", "Let only the holder of a token produce to a topic", func(ctx context.Context, s *connection, words []string) error {
+		token := strings.Join(words[1:], "")
+		if lift == (token != "") {
+			return exit.Usagef("give either a TOKEN or --lift")
+		}
+		f, err := s.client.FenceTopic(ctx, words[0], token, client.FenceOptions{If: given(c.Flags(), "if", &old)})
+		if err != nil {
+			return err
+		}
+		return s.tell(f, "fence of topic %s: %s", words[0], fenceText(f))
+	})
+	c.Example = `  spillway topic fence ledger writer-2 --if writer-1
+  spillway produce ledger --fence writer-2`
+	c.Flags().BoolVar(&lift, "lift", false, "remove the fence")
+	c.Flags().StringVar(&old, "if", "", "only if the topic has this `token` now; '' for none")
+	return c
+}
+
+func fenceText(f *client.Fence) string {
+	if f.Active {
+		return fmt.Sprintf("exclusive writer, epoch %d", f.Epoch)
+	}
+	return fmt.Sprintf("lifted, epoch %d", f.Epoch)
+}
+
+// streamRows are the rows of a status that only some topics have.
+func streamRows(t *client.Topic) (rows [][2]any) {
+	add := func(name, value string) {
+		if value != "" {
+			rows = append(rows, [2]any{name, value})
+		}
+	}
+	add("oldest", t.OldestAt.String())
+	add("newest", t.NewestAt.String())
+	add("start", cutText(t.Start))
+	if t.Link != nil {
+		add("through link", t.Link.Name)
+	}
+	add("links", strings.Join(t.Links, ", "))
+	if f := t.Fork; f != nil {
+		parent := f.Parent
+		if f.ParentDeleted {
+			parent += " (deleted)"
+		}
+		add("fork of", parent)
+		add("forked at", cutText(f.Cut))
+	}
+	add("forks", strings.Join(t.Forks, ", "))
+	if t.Fence != nil {
+		add("fence", fenceText(t.Fence))
+	}
+	holds := make([]string, len(t.HeldBy))
+	for i, h := range t.HeldBy {
+		holds[i] = strings.TrimSpace(strings.ReplaceAll(h.Reason, "_", " ") + " " + h.Name)
+	}
+	add("old data held by", strings.Join(holds, ", "))
+	return rows
+}
+
+// entryNote marks what is no plain open topic.
+func entryNote(t *client.TopicEntry) string {
+	if t.Link != nil {
+		return "link to " + t.Link.Target
+	}
+	var marks []string
+	if t.State == client.TopicSealed {
+		marks = append(marks, "sealed")
+	}
+	if t.Forked {
+		marks = append(marks, "fork")
+	}
+	return strings.Join(marks, " ")
+}
