@@ -39,6 +39,10 @@ var (
 		"reader-groups.md: spillway topic create articles",
 		"scaling.md: spillway topic create clicks",
 		"scaling.md: spillway topic update clicks",
+		"streams.md: spillway topic create invoices",
+		"streams.md: seq 100",
+		"streams.md: spillway topic create ledger",
+		"streams.md: read_at=",
 	}
 	elsewhere = map[string]struct{ by, why string }{
 		"README.md: go run ./cmd/spillway demo": {"./cmd/spillway", minutes},
