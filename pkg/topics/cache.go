@@ -96,14 +96,29 @@ func (c *cache) put(name string, m *Map, drops uint64, at time.Time) {
 	c.entries[name] = cached{m, at.Add(c.ttl)}
 }
 
-// join loads a name; concurrent callers share the load.
+// loaded is the result of a shared load that began at the time at, when cache.drops was drops.
+type loaded struct {
+	m     *Map
+	at    time.Time
+	drops uint64
+}
+
+// join loads a name; concurrent callers share the load. A slow one may have read before a change that was answered before this
+// call began. So it counts only if the cache would have had its result by then; otherwise the next one does.
 func (c *cache) join(ctx context.Context, name string, load loadFunc) (*Map, error) {
 	if ctx.Err() != nil {
 		return nil, gone(ctx, name)
 	}
-	return await(ctx, name, c.loads.DoChan(name, func() (any, error) {
-		return c.fill(ctx, name, load)
-	}))
+	drops, asked := c.dropped(), c.clock()
+	fill := func() (any, error) { return c.fill(ctx, name, load) }
+	got, err := await(ctx, name, c.loads.DoChan(name, fill))
+	if old := got.drops < drops || asked.Sub(got.at) >= c.ttl; old && (err == nil || queue.Is(err, queue.KindNotFound)) {
+		if ctx.Err() != nil {
+			return nil, gone(ctx, name)
+		}
+		got, err = await(ctx, name, c.loads.DoChan(name, fill))
+	}
+	return got.m, err
 }
 
 // joinFresh is join with a load that begins after the call: it waits for a load in progress, and then one load serves all
@@ -112,7 +127,7 @@ func (c *cache) joinFresh(ctx context.Context, name string, load loadFunc) (*Map
 	if ctx.Err() != nil {
 		return nil, gone(ctx, name)
 	}
-	return await(ctx, name, c.reloads.DoChan(name, func() (any, error) {
+	got, err := await(ctx, name, c.reloads.DoChan(name, func() (any, error) {
 		end, err := c.locks.Lock(context.WithoutCancel(ctx), name) // others wait for this load
 		if err != nil {
 			return nil, err
@@ -121,9 +136,10 @@ func (c *cache) joinFresh(ctx context.Context, name string, load loadFunc) (*Map
 		c.reloads.Forget(name)
 		return c.fill(ctx, name, load)
 	}))
+	return got.m, err
 }
 
-func (c *cache) fill(ctx context.Context, name string, load loadFunc) (*Map, error) {
+func (c *cache) fill(ctx context.Context, name string, load loadFunc) (loaded, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), loadTimeout)
 	defer cancel()
 	drops, at := c.dropped(), c.clock()
@@ -136,19 +152,19 @@ func (c *cache) fill(ctx context.Context, name string, load loadFunc) (*Map, err
 			// The load has timed out; the callers are still there.
 			err = &queue.Error{Op: "load topic", Subject: name, Kind: queue.KindUnavailable, Message: fmt.Sprintf("the metadata store did not respond within %v", loadTimeout), Err: err}
 		}
-		return nil, err
+		return loaded{nil, at, drops}, err
 	}
 	c.put(name, m, drops, at)
-	return m, nil
+	return loaded{m, at, drops}, nil
 }
 
-func await(ctx context.Context, name string, done <-chan singleflight.Result) (*Map, error) {
+func await(ctx context.Context, name string, done <-chan singleflight.Result) (loaded, error) {
 	select {
 	case res := <-done:
-		m, _ := res.Val.(*Map)
-		return m, res.Err
+		got, _ := res.Val.(loaded)
+		return got, res.Err
 	case <-ctx.Done():
-		return nil, gone(ctx, name)
+		return loaded{}, gone(ctx, name)
 	}
 }
 
