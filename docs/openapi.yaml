@@ -990,6 +990,7 @@ paths:
       operationId: ready
       tags: [operations]
       summary: Readiness check.
+      security: []
       responses:
         "200":
           description: Done.
@@ -1047,7 +1048,7 @@ paths:
 
 components:
   securitySchemes:
-    bearer: { type: http, scheme: bearer, description: "Required if the server has a token, except for /healthz and presigned object URLs." }
+    bearer: { type: http, scheme: bearer, description: "Required if the server has a token, except for /healthz, /readyz and presigned object URLs. A token without the right for a call or its topic gets `forbidden`." }
   headers:
     RequestId: { description: Identifies the request in the server log., schema: { type: string, minLength: 1, maxLength: 128 } }
     ConfigTag: { description: "Stands for the configuration, not for the counts beside it.", schema: { type: string } }

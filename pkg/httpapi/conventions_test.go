@@ -168,7 +168,7 @@ func TestAuth(t *testing.T) {
 		{"Bearer s3cret", true},
 		{"bearer s3cret", true},
 	} {
-		for _, target := range []string{"/v1/topics", "/readyz", "/metrics", "/v1/openapi.yaml"} {
+		for _, target := range []string{"/v1/topics", "/metrics", "/v1/openapi.yaml"} {
 			got := a.do(t, "GET", target, "", "Authorization", c.header)
 			if (got.StatusCode == 200) != c.ok || !c.ok && (got.StatusCode != 401 || got.Header.Get("WWW-Authenticate") == "") {
 				t.Errorf("%q %s: %d", c.header, target, got.StatusCode)

@@ -109,9 +109,10 @@ type Deps struct {
 	// Logger gets one line per call, at level Debug for a success, Info for an error of the caller, and Error for
 	// one of the server. Nil disables logging.
 	Logger *slog.Logger
-	// Token, if not empty, is the bearer token that every call requires except /healthz and presigned
-	// object URLs.
-	Token string
+	// Token is a bearer token that may do everything, and Tokens are others. If there is any, every call requires one, except
+	// /healthz, /readyz and presigned object URLs.
+	Token  string
+	Tokens []Token
 	// Origins are the web pages that may call, as browsers name them: "https://example.com", or "*" for all; none by default.
 	Origins []string
 	// CrossOrigin, if set, refuses calls of other web pages: without a token a browser lets every page send some, and only keeps the

@@ -3,15 +3,12 @@ package httpapi
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
-	"crypto/subtle"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
 	"runtime/debug"
-	"strings"
 	"sync"
 	"time"
 
@@ -38,6 +35,7 @@ type answer struct {
 	deadlines *deadlines
 	memory    share
 	id        string
+	token     *Token // nil if the call has none, or needs none
 	status    int
 	sent      int64
 	code      queue.Code
@@ -165,7 +163,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, original *http.Request) {
 		s.fail(a, r, &queue.Error{
 			Kind: queue.KindDenied, Code: queue.CodeForbidden, Message: "this web page may not call the API; see spillway serve --cors-origin",
 		})
-	case !s.authorized(r):
+	case !s.tokens.authenticate(a, r):
 		if known {
 			_, r.Pattern = s.mux.Handler(r)
 		}
@@ -200,16 +198,6 @@ func (s *server) requestID(r *http.Request) string {
 		}
 	}
 	return id
-}
-
-// authorized compares hashes in constant time, so that the duration reveals neither the token nor its length.
-func (s *server) authorized(r *http.Request) bool {
-	if s.Token == "" || r.URL.Path == pathHealth || strings.HasPrefix(r.URL.Path, pathObjects) {
-		return true
-	}
-	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	sum := sha256.Sum256([]byte(strings.TrimSpace(token)))
-	return subtle.ConstantTimeCompare(sum[:], s.tokenHash[:]) == 1 && strings.EqualFold(scheme, "Bearer")
 }
 
 // recovered handles a panic of a handler. The caller learns only the request id. If a part of the response has been
@@ -309,6 +297,9 @@ func (s *server) record(a *answer, r *http.Request, o Observation) {
 		slog.String("request_id", a.id), slog.String("method", o.Method), slog.String("path", where),
 		slog.String("route", o.Route), slog.Int("status", o.Status), slog.Duration("duration", o.Duration),
 		slog.Int64("received", o.Received), slog.Int64("sent", o.Sent),
+	}
+	if a.token != nil && a.token.Name != "" {
+		attrs = append(attrs, slog.String("token", a.token.Name))
 	}
 	if o.Code != "" {
 		attrs = append(attrs, slog.String("code", string(o.Code)))

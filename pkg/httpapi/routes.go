@@ -131,6 +131,9 @@ func body[T any](handle func(s *server, c *call, in *T) error) handlerFunc {
 		if err := s.readJSON(c.w, c.Request, in); err != nil {
 			return err
 		}
+		if err := c.permitBody(in); err != nil {
+			return err
+		}
 		return handle(s, c, in)
 	}
 }
@@ -148,6 +151,9 @@ func (s *server) serve(route *Route, w http.ResponseWriter, r *http.Request) err
 	}
 	if r.Method != http.MethodGet && (r.Method != http.MethodPatch || c.Pattern == pathDelayed) && len(r.Header.Values(wire.HeaderIfMatch)) > 0 {
 		return queue.Invalid(wire.HeaderIfMatch, nil, "cannot be used here: only PATCH of a topic or a subscription heeds it")
+	}
+	if err := c.permit(route); err != nil {
+		return err
 	}
 	return route.handle(s, c)
 }

@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -18,10 +17,10 @@ import (
 
 type server struct {
 	Deps
-	mux       *http.ServeMux
-	json      *strictjson.Decoder
-	tokenHash [sha256.Size]byte
-	memory    *memory
+	mux    *http.ServeMux
+	json   *strictjson.Decoder
+	tokens keyring
+	memory *memory
 	// buffers holds *bytes.Buffer of at most maxPooledBytes.
 	buffers sync.Pool
 	// zips holds *gzip.Writer.
@@ -40,7 +39,7 @@ func New(d Deps) http.Handler {
 		d.StallTimeout = DefaultStallTimeout
 	}
 	s := &server{
-		Deps: d, mux: http.NewServeMux(), tokenHash: sha256.Sum256([]byte(d.Token)),
+		Deps: d, mux: http.NewServeMux(), tokens: newKeyring(&d),
 		json:    strictjson.New(strictjson.Limits{Depth: queue.MaxJSONDepth, Items: queue.MaxBatchRecords}),
 		memory:  newMemory(d.BodyBytes, debug.FreeOSMemory),
 		buffers: sync.Pool{New: func() any { return new(bytes.Buffer) }},
