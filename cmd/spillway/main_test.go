@@ -38,7 +38,7 @@ func TestScripts(t *testing.T) {
 			return nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"exits": exits, "endpoint": endpoint, "httpget": httpGet, "samechecksum": sameChecksum,
+			"exits": exits, "certificate": certificate, "endpoint": endpoint, "httpget": httpGet, "samechecksum": sameChecksum,
 			"trythem": tryThem, "stanzas": stanzas, "await-red": awaitRed, "await": await, "stall": stall,
 		},
 	})

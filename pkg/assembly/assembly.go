@@ -10,6 +10,7 @@
 package assembly
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"log/slog"
@@ -155,12 +156,12 @@ func (s *System) Check(ctx context.Context, records meta.Scanner, file func(key 
 }
 
 // Handler is the whole HTTP API over the system. around has what the system lacks: Token, Observe,
-// Ready, Metrics, Objects and BaseURL.
+// Ready, Metrics, Objects and BaseURL. Its Logger, if any, replaces the system's.
 func (s *System) Handler(around httpapi.Deps) http.Handler {
 	around.Topics, around.Streams, around.Subscriptions = s.Topics, s.Topics, s.Topics
 	around.Produce, around.Consume = s.Produce, s.Consume
 	around.Reading, around.Delayed, around.Scale = s.Consume, s.Delay, s.Scale
 	around.Groups, around.Following = s.Readers, s.Readers
-	around.IDs, around.Clock, around.Logger, around.Spec = s.ids, s.clock, s.logger, docs.OpenAPI
+	around.IDs, around.Clock, around.Logger, around.Spec = s.ids, s.clock, cmp.Or(around.Logger, s.logger), docs.OpenAPI
 	return httpapi.New(around)
 }

@@ -12,6 +12,7 @@ package fleet
 import (
 	"context"
 	"log/slog"
+	"net/http"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/cloud"
@@ -23,7 +24,8 @@ import (
 type Options struct {
 	cloud.Config
 	server.Access
-	// DrainDelay is as in server.Options.
+	// Prepare and DrainDelay are as in server.Options.
+	Prepare    func(api http.Handler) error
 	DrainDelay time.Duration
 	// Retention is as in topics.Deps.
 	Retention topics.Retention
@@ -62,6 +64,6 @@ func Start(ctx context.Context, o Options) (*server.Server, error) {
 	}
 	return server.Start(ctx, server.Options{
 		Access: o.Access, Meta: stores.Meta, Blob: stores.Blob, Presigner: stores.Blob, Fleet: true, CacheBytes: cacheBytes,
-		DrainDelay: o.DrainDelay, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
+		Prepare: o.Prepare, DrainDelay: o.DrainDelay, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/blob"
 	"github.com/spillway-mq/spillway/pkg/blob/fileblob"
 	"github.com/spillway-mq/spillway/pkg/blob/signedurl"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/meta/boltmeta"
 	"github.com/spillway-mq/spillway/pkg/server"
 	"github.com/spillway-mq/spillway/pkg/topics"
@@ -29,8 +30,11 @@ type Options struct {
 	// Listen is host and port; port 0 takes a free one. Empty means DefaultListen. An address
 	// that is not a loopback one is refused without Token or Insecure.
 	Listen string
-	// Token, if not empty, must come as bearer token with every call but /healthz.
-	Token string
+	// Token, Tokens, TLS and Prepare are as in server.Options.
+	Token   string
+	Tokens  []httpapi.Token
+	TLS     server.TLS
+	Prepare func(api http.Handler) error
 	// Insecure confirms that access is restricted some other way, by a firewall or a proxy.
 	Insecure bool
 	// Origins are as in server.Access.
@@ -67,7 +71,7 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	if o.Listen == "" {
 		o.Listen = DefaultListen
 	}
-	access := server.Access{Listen: o.Listen, Token: o.Token, Insecure: o.Insecure, Origins: o.Origins}
+	access := server.Access{Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, TLS: o.TLS, Insecure: o.Insecure, Origins: o.Origins}
 	if err := access.Check(); err != nil {
 		return nil, err // before a folder is made
 	}
@@ -77,7 +81,7 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	}
 	signer := signedurl.NewSigner(opened.key)
 	running, err := server.Start(ctx, server.Options{
-		Access: access, Meta: opened.meta, Blob: opened.files, Presigner: signer,
+		Access: access, Prepare: o.Prepare, Meta: opened.meta, Blob: opened.files, Presigner: signer,
 		Objects: func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
 		BaseURL: o.BaseURL, Ready: opened.meta.Ready, Figures: figures{opened}, CloseStores: opened.close,
 		DrainDelay: o.DrainDelay, Targets: topics.LocalTargets(), Retention: o.Retention, Logger: o.Logger, Version: o.Version,

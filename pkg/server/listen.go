@@ -1,6 +1,7 @@
 package server
 
 import (
+	"log/slog"
 	"net"
 	"net/http"
 	"net/netip"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -18,19 +20,24 @@ const DefaultListen = "127.0.0.1:8080"
 // Access is where a server listens, and who may call it.
 type Access struct {
 	// Listen is host and port; port 0 takes a free one. An address that is not a loopback one is refused
-	// without Token or Insecure.
+	// without a token or Insecure.
 	Listen string
-	// Token, if not empty, must come as bearer token with every call but /healthz.
-	Token string
+	// Token and Tokens are as in httpapi.Deps.
+	Token  string
+	Tokens []httpapi.Token
+	TLS    TLS
 	// Insecure confirms that access is restricted some other way, by a firewall or a proxy.
 	Insecure bool
 	// Origins are the web pages that may call, such as "https://example.com", or "*" for all.
 	Origins []string
 }
 
-// Check returns an Invalid error if other machines could call the server without a token, or an origin is none. Start calls
-// it, too; callers with something to open before do so first.
+// Check returns an Invalid error if other machines could call the server without a token, an origin is none, or the
+// certificate cannot be used. Start calls it, too; callers with something to open before do so first.
 func (a Access) Check() error {
+	if _, err := a.TLS.open(slog.New(slog.DiscardHandler)); err != nil {
+		return err
+	}
 	for _, origin := range a.Origins {
 		u, err := url.Parse(origin)
 		if origin != "*" && (err != nil || u.Scheme == "" || u.Host == "" || origin != u.Scheme+"://"+u.Host) {
@@ -41,16 +48,18 @@ func (a Access) Check() error {
 	if err != nil {
 		return queue.Invalid("listen", nil, "must be host:port, as in %s", DefaultListen)
 	}
-	if isLoopback(host) || a.Token != "" || a.Insecure {
+	if isLoopback(host) || a.guarded() || a.Insecure {
 		return nil
 	}
 	return queue.Invalid("listen", nil,
 		"%s can be reached from other machines: set a bearer token (--token-file), or confirm that access is restricted some other way (--insecure)", a.Listen)
 }
 
+func (a Access) guarded() bool { return a.Token != "" || len(a.Tokens) > 0 }
+
 // crossOrigin refuses calls of web pages without leave. With a token it is not necessary, as pages do not have that.
 func (a Access) crossOrigin() *http.CrossOriginProtection {
-	if a.Token != "" || slices.Contains(a.Origins, "*") {
+	if a.guarded() || slices.Contains(a.Origins, "*") {
 		return nil
 	}
 	p := http.NewCrossOriginProtection()

@@ -52,6 +52,9 @@ type Options struct {
 	Figures prometheus.Collector
 	// Checks, if not nil, lets callers have the stores checked.
 	Checks *Checks
+	// Prepare, if not nil, may call the API, without a token, before any other call is answered and before the background work
+	// begins. If it fails, so does Start.
+	Prepare func(api http.Handler) error
 	// CloseStores is called when the last call has ended; it may be nil.
 	CloseStores func() error
 	// DrainDelay is how long a server that was told to stop goes on answering while /readyz returns 503: as long as
@@ -111,17 +114,29 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	if o.DrainDelay < 0 || o.DrainDelay > MaxDrainDelay {
 		return nil, queue.Invalid("drain_delay", MaxDrainDelay.Seconds(), "must be 0 to %s seconds", queue.Plain(MaxDrainDelay.Seconds()))
 	}
+	cert, err := o.TLS.open(o.Logger)
+	if err != nil {
+		return nil, err
+	}
 	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", o.Listen)
 	if err != nil {
 		return nil, &queue.Error{Op: "listen", Subject: o.Listen, Kind: queue.KindUnavailable, Message: "cannot listen there", Err: err}
 	}
 	s := &Server{o: o, url: "http://" + listener.Addr().String(), meter: meter.New(), done: make(chan struct{})}
-	s.serve(listener)
+	if listener = boundConnections(listener); cert != nil {
+		s.url, listener = "https://"+listener.Addr().String(), cert.secure(listener)
+	}
+	if err := s.serve(listener); err != nil {
+		s.stop()
+		_ = listener.Close()
+		_ = s.tasks.Wait(ctx)
+		return nil, err
+	}
 	return s, nil
 }
 
 // serve assembles everything above the stores and begins to answer.
-func (s *Server) serve(listener net.Listener) {
+func (s *Server) serve(listener net.Listener) error {
 	base, cancel := context.WithCancel(context.Background())
 	s.stop = cancel
 	objects, schedule, ids := s.meter.Blob(s.o.Blob), delay.NewSchedule(), queue.NewIDs(nil)
@@ -144,12 +159,17 @@ func (s *Server) serve(listener net.Listener) {
 		},
 	})
 	s.hub = system.Hub
+	if s.o.Prepare != nil {
+		if err := s.o.Prepare(system.Handler(httpapi.Deps{Logger: slog.New(slog.DiscardHandler)})); err != nil {
+			return err
+		}
+	}
 	metrics := newMetrics(s.meter, s.o.Figures, s.oldestAge(system.MessageAge), s.o.Version)
 	grown := &growth{s: s, topics: system.Topics, began: time.Now()}
 	metrics.registry.MustRegister(grown, drops.messages, drops.bytes, drops.unread)
 	s.background.Go(func() { grown.announce(base) })
 	around := httpapi.Deps{
-		BodyBytes: bodyBytes(), Token: s.o.Token, Origins: s.o.Origins, CrossOrigin: s.o.crossOrigin(), BaseURL: s.o.BaseURL, Observe: metrics.observe, Ready: s.ready, Metrics: metrics.handler(),
+		BodyBytes: bodyBytes(), Token: s.o.Token, Tokens: s.o.Tokens, Origins: s.o.Origins, CrossOrigin: s.o.crossOrigin(), BaseURL: s.o.BaseURL, Observe: metrics.observe, Ready: s.ready, Metrics: metrics.handler(),
 	}
 	if s.o.Objects != nil {
 		around.Objects = s.o.Objects(objects)
@@ -169,10 +189,11 @@ func (s *Server) serve(listener net.Listener) {
 	s.background.Go(func() { worker.Run(base) })
 	go func() {
 		defer close(s.done)
-		if err := s.http.Serve(boundConnections(listener)); !errors.Is(err, http.ErrServerClosed) {
+		if err := s.http.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 			s.serveErr = fmt.Errorf("serve %s: %w", listener.Addr(), err)
 		}
 	}()
+	return nil
 }
 
 // defaultMemory is what the process may use if GOMEMLIMIT does not say.

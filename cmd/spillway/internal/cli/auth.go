@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -67,7 +68,7 @@ func (c *config) behindGateway() bool {
 
 // clientOptions are the SDK's options for the configured server, but for retries.
 func (c *config) clientOptions(ctx context.Context, userAgent string) (client.Options, error) {
-	o := client.Options{UserAgent: userAgent, Logger: slog.New(slog.DiscardHandler)} // commands say it themselves
+	o := client.Options{UserAgent: userAgent, TLS: c.tls, Logger: slog.New(slog.DiscardHandler)} // commands say it themselves
 	if c.behindGateway() {
 		o.MaxRequestBytes = sigv4.MaxRequestBytes
 	}
@@ -77,7 +78,7 @@ func (c *config) clientOptions(ctx context.Context, userAgent string) (client.Op
 		if err != nil {
 			return o, err
 		}
-		o.TLS = tlsOf(cfg)
+		o.TLS = cmp.Or(c.tls, tlsOf(cfg))
 		// The URL's region is the API's, whatever is configured.
 		region, ok := sigv4.Region(c.endpoint)
 		if !ok {

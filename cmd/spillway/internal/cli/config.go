@@ -1,7 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -15,14 +18,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
-// The environment variables that are read, once: the first two by configure, the others, which the functions
-// have, too, by serve.
+// The variables of the global flags, and those that serve shares with the functions.
 const (
-	envEndpoint = "SPILLWAY_ENDPOINT"
-	envToken    = "SPILLWAY_TOKEN" // #nosec G101 -- the name of a variable
-	envAuth     = "SPILLWAY_AUTH"
-	envTable    = "SPILLWAY_TABLE"
-	envBucket   = "SPILLWAY_BUCKET"
+	envEndpoint  = "SPILLWAY_ENDPOINT"
+	envToken     = "SPILLWAY_TOKEN" // #nosec G101 -- the name of a variable
+	envTokenFile = envToken + "_FILE"
+	envCAFile    = "SPILLWAY_CA_FILE"
+	envAuth      = "SPILLWAY_AUTH"
+	envTable     = "SPILLWAY_TABLE"
+	envBucket    = "SPILLWAY_BUCKET"
 )
 
 const (
@@ -35,8 +39,8 @@ const (
 
 // globals are the flags that every command has.
 type globals struct {
-	endpoint, auth, tokenFile, output string
-	timeout                           units.Duration
+	endpoint, auth, tokenFile, caFile, output string
+	timeout                                   units.Duration
 }
 
 // config is what flags and environment come to, validated.
@@ -47,8 +51,10 @@ type config struct {
 	// token is there whether auth sends it or not, as a server's own; tokenFile is where it is from, if
 	// from a file.
 	token, tokenFile string
-	json             bool
-	timeout          time.Duration
+	// tls is nil unless there are further authorities to trust.
+	tls     *tls.Config
+	json    bool
+	timeout time.Duration
 }
 
 // configure validates the global flags and the environment; a flag overrides its variable.
@@ -79,12 +85,44 @@ func configure(g globals, lookup func(string) (string, bool)) (config, error) {
 	if err := c.findToken(g.tokenFile, lookup); err != nil {
 		return c, err
 	}
+	if err := c.trust(cmp.Or(g.caFile, variable(lookup, envCAFile))); err != nil {
+		return c, err
+	}
 	err = c.chooseAuth(g.auth, lookup)
 	return c, err
 }
 
+// variable is empty if it is not set.
+func variable(lookup func(string) (string, bool), name string) string {
+	value, _ := lookup(name)
+	return value
+}
+
+// trust adds the certificates of a file to the system's, which presigned URLs of S3 still need.
+func (c *config) trust(file string) error {
+	if file == "" {
+		return nil
+	}
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return fmt.Errorf("--ca-file: %w", err)
+	}
+	roots, err := x509.SystemCertPool()
+	if err != nil {
+		roots = x509.NewCertPool()
+	}
+	if !roots.AppendCertsFromPEM(text) {
+		return exit.Usagef("--ca-file: %s holds no certificate in PEM format", file)
+	}
+	c.tls = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
+	return nil
+}
+
 // findToken reads the token, if there is one.
 func (c *config) findToken(file string, lookup func(string) (string, bool)) (err error) {
+	if file == "" && variable(lookup, envToken) == "" {
+		file = variable(lookup, envTokenFile)
+	}
 	if file != "" {
 		c.token, err = readToken(file)
 		c.tokenFile = file

@@ -1,15 +1,13 @@
 package cli
 
 import (
-	"errors"
-	"fmt"
 	"regexp"
-	"strconv"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 )
 
 // onlyWith makes a command warn of flags that have no effect without another one.
@@ -42,29 +40,8 @@ func warn(c *cobra.Command, flags []string, idle func(*pflag.FlagSet) bool, when
 	}
 }
 
-// flagError rewrites the error of a flag's value: pflag's own name the Go function that failed.
 func flagError(c *cobra.Command, err error) error {
-	var invalid *pflag.InvalidValueError
-	if errors.As(err, &invalid) {
-		cause := errors.Unwrap(invalid)
-		if number := new(strconv.NumError); errors.As(cause, &number) {
-			what := "a whole number"
-			switch invalid.GetFlag().Value.Type() {
-			case "bool":
-				what = "true or false"
-			case "float64":
-				what = "a number"
-			case "uint64", "uintSlice":
-				what = "a whole number from 0 on"
-			}
-			cause = fmt.Errorf("%q is not %s", invalid.GetValue(), what)
-			if errors.Is(number, strconv.ErrRange) {
-				cause = fmt.Errorf("%q is out of range", invalid.GetValue())
-			}
-		}
-		err = fmt.Errorf("--%s: %w", invalid.GetFlag().Name, cause)
-	}
-	return &exit.UsageError{Err: err, Command: c.CommandPath()}
+	return &exit.UsageError{Err: setting.Plain(err), Command: c.CommandPath()}
 }
 
 // changesOnly marks commands that leave omitted settings unchanged.

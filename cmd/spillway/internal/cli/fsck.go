@@ -175,6 +175,7 @@ func (c *config) post(ctx context.Context, path string) (*http.Response, error) 
 	req.Header.Set("Accept-Encoding", "identity") // compressed, findings would come late
 	// As with the SDK: following a redirect would send the token to someone else.
 	caller := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	caller.Transport = &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: c.tls}
 	return caller.Do(req)
 }
 

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -116,6 +117,9 @@ func (r *reporter) outlast(ctx context.Context, timeout time.Duration, forever b
 	for pause := minPause; ; pause = min(2*pause, maxPause) {
 		err := call()
 		if err == nil || !queue.Retryable(err) || ctx.Err() != nil || !forever && time.Since(began)+pause >= timeout {
+			return err
+		}
+		if errors.As(err, new(*tls.CertificateVerificationError)) { // the server is there, and waiting does not help
 			return err
 		}
 		r.away(err)

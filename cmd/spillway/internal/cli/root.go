@@ -132,7 +132,7 @@ func (a *app) root() *cobra.Command {
 Start a server with "spillway serve", or try one with "spillway demo".
 
 Environment variables: SPILLWAY_ENDPOINT for --endpoint, SPILLWAY_TOKEN (the token itself) for --token-file,
-SPILLWAY_AUTH for --auth; with serve --aws, SPILLWAY_TABLE for --table and SPILLWAY_BUCKET for --bucket.
+SPILLWAY_AUTH for --auth; every flag of serve has one, as SPILLWAY_TABLE for --table.
 Calls to an AWS API Gateway are signed with your AWS credentials.
 Durations: 90 (seconds), 30s, 5m, 2h or 7d; a topic's retention needs the unit. Sizes: 4096 (bytes), 64KiB or 10MB.
 Times: 2026-01-31T12:00:00Z, 2026-01-31 12:00 (local), 20260131, yesterday, a Unix time of 10 or 13 digits,
@@ -146,7 +146,8 @@ or how long ago: 2h. Commands print which time that is.
 	f := root.PersistentFlags()
 	f.StringVar(&a.globals.endpoint, "endpoint", "", "the server's `URL` (default "+defaultEndpoint+")")
 	f.StringVar(&a.globals.auth, "auth", "", "authentication `method`: iam (AWS credentials), token, none or auto (default auto)")
-	f.StringVar(&a.globals.tokenFile, "token-file", "", "`file` with the bearer token")
+	f.StringVar(&a.globals.tokenFile, "token-file", "", "`file` with the bearer token (or "+envTokenFile+")")
+	f.StringVar(&a.globals.caFile, "ca-file", "", "PEM `file` with a private certificate authority to trust (or "+envCAFile+")")
 	f.StringVarP(&a.globals.output, "output", "o", outputTable, "output `format`: json or table")
 	f.Var(&a.globals.timeout, "timeout", "timeout of one call, and of waiting for a server that is away")
 	root.SetFlagErrorFunc(flagError)

@@ -1,11 +1,13 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,10 +15,14 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/meter"
+	"github.com/spillway-mq/spillway/pkg/server"
 	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
@@ -25,6 +31,10 @@ type ServerOptions struct {
 	Dir, Listen, Token string
 	AWS                *AWSOptions
 	Insecure           bool
+	// Tokens, TLS and Prepare are as in server.Options.
+	Tokens  []httpapi.Token
+	TLS     server.TLS
+	Prepare func(api http.Handler) error
 	// Origins are the web pages that may call.
 	Origins    []string
 	DrainDelay time.Duration
@@ -67,6 +77,10 @@ type serveFlags struct {
 	origins                                        []string
 	drainDelay                                     units.Duration
 	retention                                      string
+	config                                         string
+	tls                                            server.TLS
+	// sections are those of the configuration file.
+	sections map[string][]setting.Entry
 	// dataGiven and drainGiven say that the flag was.
 	dataGiven, drainGiven bool
 }
@@ -85,19 +99,48 @@ It listens on the loopback interface. An address that other machines can reach n
 (--token-file or SPILLWAY_TOKEN), or --insecure to confirm that access is restricted some other way
 (firewall, proxy).
 
+Each setting is taken from its flag, or else from its variable (SPILLWAY_LOG_LEVEL for --log-level),
+or else from the YAML file of --config. Paths in the file are relative to it. The file can also have
+tokens with fewer rights, and what is to exist when the server starts, with the flags of "topic create"
+and "subscription create". What it does not name is left as it is.
+
+  log-level: warn
+  tokens:
+    shop: {token-file: shop.token, rights: [produce, consume], prefixes: [shop.]}
+  topics:
+    shop.orders:
+      retention-age: 30d
+      subscriptions:
+        billing: {visibility-timeout: 2m}
+    shop.old: {delete: true}
+  links:
+    shop.current: {target: shop.orders}
+
 The first SIGINT or SIGTERM shuts it down gracefully: /readyz returns 503, and after --drain-delay it
 stops listening, answers long polls and waits for in-flight requests. A second signal ends it
 immediately. Acknowledged messages are safe either way.`,
 		Example: `  spillway serve
+  spillway serve --config /etc/spillway/spillway.yaml
   spillway serve --listen 127.0.0.1:0 --data /var/lib/spillway --address-file /run/spillway.url
-  spillway serve --listen 0.0.0.0:8080 --token-file token
+  spillway serve --listen 0.0.0.0:8080 --token-file token --tls-cert cert.pem --tls-key key.pem
   spillway serve --aws --table NAME --bucket NAME --listen 0.0.0.0:8080 --token-file token`,
 		RunE: func(c *cobra.Command, _ []string) error {
-			f.dataGiven, f.drainGiven = c.Flags().Changed("data"), c.Flags().Changed("drain-delay")
-			return a.serve(c.Context(), f)
+			sources := setting.Sources{}
+			if err := a.gather(c, &f, sources); err != nil {
+				return err
+			}
+			return sources.Blame(a.serve(c.Context(), f))
 		},
 	}
-	fs := c.Flags()
+	f.register(c.Flags())
+	notTaken(c, "endpoint", "--listen says where the server listens")
+	return c
+}
+
+func (f *serveFlags) register(fs *pflag.FlagSet) {
+	fs.StringVar(&f.config, "config", "", "YAML `file` with settings, tokens, topics, subscriptions and links")
+	fs.StringVar(&f.tls.Cert, "tls-cert", "", "serve HTTPS with the certificate and chain in this PEM `file`; a renewed one is used without a restart")
+	fs.StringVar(&f.tls.Key, "tls-key", "", "PEM `file` with the certificate's key")
 	fs.StringVar(&f.listen, "listen", defaultListen, "`address` to listen on; port 0 takes a free one")
 	fs.StringVar(&f.data, "data", "./spillway-data", "`folder` for the data")
 	fs.StringVar(&f.addressFile, "address-file", "", "`file` to write the server's URL to, once it listens")
@@ -111,8 +154,39 @@ immediately. Acknowledged messages are safe either way.`,
 	fs.StringSliceVar(&f.origins, "cors-origin", nil, "web pages that may call the API from a browser: an `origin` such as https://example.com, or * for all; may be repeated")
 	fs.StringVar(&f.logFormat, "log-format", "text", "log `format`, on standard error: text or json")
 	fs.StringVar(&f.logLevel, "log-level", "info", "minimum log `level`: debug, info, warn or error")
-	notTaken(c, "endpoint", "--listen says where the server listens")
-	return c
+}
+
+// gather completes the command line from the environment, and then from the configuration file.
+func (a *app) gather(c *cobra.Command, f *serveFlags, sources setting.Sources) error {
+	fs := pflag.NewFlagSet(serveName, pflag.ContinueOnError)
+	c.LocalFlags().VisitAll(func(flag *pflag.Flag) {
+		if flag.Name != "help" && flag.Name != "config" {
+			fs.AddFlag(flag)
+		}
+	})
+	if err := sources.FromEnvironment(fs, a.LookupEnv); err != nil {
+		return err
+	}
+	token := *c.Flag("token-file") // which has two variables, and configure reads them
+	token.Changed = token.Changed || variable(a.LookupEnv, envToken)+variable(a.LookupEnv, envTokenFile) != ""
+	fs.AddFlag(&token)
+	if path := cmp.Or(f.config, variable(a.LookupEnv, setting.Variable("config"))); path != "" {
+		file, err := setting.Read(path)
+		if err != nil {
+			return err
+		}
+		if f.sections, err = sources.FromFile(fs, file, "tokens", "topics", "links"); err != nil {
+			return err
+		}
+	}
+	// Variables for the other kind of storage are no mistake: they may be set for other commands.
+	for name, value := range map[string]*string{"table": &f.table, "bucket": &f.bucket, "region": &f.region} {
+		if !f.aws && sources[name] == setting.Variable(name) {
+			*value = ""
+		}
+	}
+	f.dataGiven, f.drainGiven = fs.Changed("data") && sources["data"] != setting.Variable("data"), fs.Changed("drain-delay")
+	return nil
 }
 
 func (a *app) serve(ctx context.Context, f serveFlags) error {
@@ -125,7 +199,7 @@ func (a *app) serve(ctx context.Context, f serveFlags) error {
 		return err
 	}
 	o := ServerOptions{
-		Dir: f.data, Listen: f.listen, Token: c.token, Insecure: f.insecure, Origins: f.origins, DrainDelay: f.drainDelay.D, Logger: logger, Version: a.version,
+		Dir: f.data, Listen: f.listen, Token: c.token, TLS: f.tls, Insecure: f.insecure, Origins: f.origins, DrainDelay: f.drainDelay.D, Logger: logger, Version: a.version,
 	}
 	if o.Retention, err = topics.ParseRetention(f.retention); err != nil {
 		return exit.Usagef("--default-retention: %v", err)
@@ -136,6 +210,14 @@ func (a *app) serve(ctx context.Context, f serveFlags) error {
 	if o.AWS != nil && !f.drainGiven {
 		o.DrainDelay = awsDrainDelay
 	}
+	if o.Tokens, err = a.declaredTokens(f.sections["tokens"], c.token); err != nil {
+		return err
+	}
+	declared, err := a.resources(f.sections)
+	if err != nil {
+		return err
+	}
+	o.Prepare = func(api http.Handler) error { return applyAll(ctx, api, declared, logger) }
 	started := time.Now()
 	// The server outlives the context that a signal ends: it stops by Close, in order.
 	server, err := a.Start(context.WithoutCancel(ctx), o)
@@ -219,6 +301,8 @@ func (a *app) announce(f serveFlags, o ServerOptions, s Server) error {
 	}
 	if a.globals.tokenFile != "" {
 		flags += " --token-file " + shellQuote(a.globals.tokenFile)
+	} else if o.Token == "" && len(o.Tokens) > 0 {
+		flags += " --token-file FILE"
 	}
 	_, err := fmt.Fprintf(a.Stdout, `Spillway %s listens on %s
 Data is in %s

@@ -39,6 +39,12 @@ func (f *subscriptionFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.backoff, "backoff", "", "`delays` after the first, second, … failed delivery, as in 1s,10s,5m")
 }
 
+// registerFixed adds the flags that only a new subscription takes.
+func (f *subscriptionFlags) registerFixed(fs *pflag.FlagSet) {
+	fs.StringVar(&f.start, "start", "", "where to start: earliest, latest, a time or how long ago (default earliest)")
+	fs.StringVar(&f.ordering, "ordering", "", "none, or key: in order within each key (default none)")
+}
+
 func (f *subscriptionFlags) config(a *app, fs *pflag.FlagSet) (client.SubscriptionConfig, error) {
 	c := client.SubscriptionConfig{
 		VisibilityTimeout: f.visibility.Seconds(),
@@ -76,8 +82,7 @@ func (a *app) subscriptionCreate() *cobra.Command {
 	var f subscriptionFlags
 	c := a.subscriptionChange("create TOPIC NAME", "Create a subscription (idempotent)", &f, (*client.Client).CreateSubscription)
 	c.Example = "  spillway subscription create shop.orders billing --start earliest --max-deliveries 5 --dead-letter-topic shop.failed"
-	c.Flags().StringVar(&f.start, "start", "", "where to start: earliest, latest, a time or how long ago (default earliest)")
-	c.Flags().StringVar(&f.ordering, "ordering", "", "none, or key: in order within each key (default none)")
+	f.registerFixed(c.Flags())
 	return c
 }
 

@@ -1,9 +1,12 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
+	"regexp"
 	"runtime"
 	"runtime/debug"
+	"slices"
 
 	"github.com/spf13/cobra"
 )
@@ -17,9 +20,33 @@ func buildVersion() string {
 	return info.Main.Version
 }
 
+// linkedCommit is set by the linker in `make static`: Go itself notes none in a git worktree, or in sources without their .git.
+//
+//checks:state only the linker sets it
+var linkedCommit string
+
+var pseudoVersion = regexp.MustCompile(`\d{14}-([0-9a-f]{12})`)
+
+// commitOf is the commit that a build was made of; empty if it does not say, as after `go run`.
+func commitOf(info *debug.BuildInfo) (commit string) {
+	if found := pseudoVersion.FindStringSubmatch(info.Main.Version); found != nil { // all that `go install` knows
+		commit = found[1]
+	}
+	for _, s := range info.Settings {
+		if s.Key == "vcs.revision" {
+			commit = s.Value
+		}
+	}
+	if slices.Contains(info.Settings, debug.BuildSetting{Key: "vcs.modified", Value: "true"}) {
+		commit += "-dirty"
+	}
+	return commit
+}
+
 // versionInfo is the JSON form of `spillway version`.
 type versionInfo struct {
 	Version string `json:"version"`
+	Commit  string `json:"commit,omitempty"`
 	Go      string `json:"go"`
 	OS      string `json:"os"`
 	Arch    string `json:"arch"`
@@ -35,9 +62,12 @@ func (a *app) versionCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			v := versionInfo{a.version, runtime.Version(), runtime.GOOS, runtime.GOARCH, "v1"}
+			v := versionInfo{a.version, linkedCommit, runtime.Version(), runtime.GOOS, runtime.GOARCH, "v1"}
+			if info, ok := debug.ReadBuildInfo(); ok {
+				v.Commit = cmp.Or(v.Commit, commitOf(info))
+			}
 			return c.answer(a.Stdout, v, func() string {
-				return fmt.Sprintf("spillway %s (%s, %s/%s, API %s)\n", v.Version, v.Go, v.OS, v.Arch, v.API)
+				return fmt.Sprintf("spillway %s (%s, %s/%s, API %s)\ncommit %s\n", v.Version, v.Go, v.OS, v.Arch, v.API, cmp.Or(v.Commit, "not recorded in this build"))
 			})
 		},
 	})

@@ -4,6 +4,7 @@ package exit
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -158,6 +159,8 @@ func Line(err error, endpoint string) string {
 		return line
 	case credentialsLine(err, endpoint) != "":
 		return credentialsLine(err, endpoint)
+	case errors.As(err, new(x509.UnknownAuthorityError)) && endpoint != "":
+		return oneLine(err.Error()) + "; to trust a private authority, give --ca-file FILE"
 	case unreachable(err) && strings.HasPrefix(endpoint, "https://"):
 		return fmt.Sprintf("no server at %s : see that the name is right, and the network", endpoint)
 	case unreachable(err) && endpoint != "":
@@ -189,6 +192,7 @@ func Line(err error, endpoint string) string {
 		line += " (limit " + limit + ")"
 	}
 	switch hint := hintOf(e.APICode()); {
+	case e.APICode() == queue.CodeForbidden && strings.Contains(line, `token "`): // it is known, and the line says what it lacks
 	case api != nil && api.Advice != "":
 		line += "; " + api.Advice
 	case hint != "" && strings.Contains(e.Message, "a link to "): // no topic can be created under its name

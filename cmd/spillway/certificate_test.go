@@ -1,0 +1,29 @@
+package main
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"net"
+	"os"
+	"time"
+
+	"github.com/rogpeppe/go-internal/testscript"
+)
+
+// certificate NAME writes NAME.pem and NAME.key for 127.0.0.1. The certificate is its own authority.
+func certificate(ts *testscript.TestScript, _ bool, args []string) {
+	seed := sha256.Sum256([]byte(args[0]))
+	key := ed25519.NewKeyFromSeed(seed[:])
+	c := &x509.Certificate{Subject: pkix.Name{CommonName: args[0]}, IPAddresses: []net.IP{{127, 0, 0, 1}}, NotAfter: time.Now().AddDate(1, 0, 0)}
+	public, err := x509.CreateCertificate(rand.Reader, c, c, key.Public(), key)
+	ts.Check(err)
+	private, err := x509.MarshalPKCS8PrivateKey(key)
+	ts.Check(err)
+	for ending, block := range map[string]*pem.Block{".pem": {Type: "CERTIFICATE", Bytes: public}, ".key": {Type: "PRIVATE KEY", Bytes: private}} {
+		ts.Check(os.WriteFile(ts.MkAbs(args[0]+ending), pem.EncodeToMemory(block), 0o600))
+	}
+}

@@ -1,0 +1,283 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"reflect"
+	"slices"
+
+	"github.com/spf13/pflag"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// declaration is an entry of the configuration file, with its settings as flags.
+type declaration struct {
+	setting.Entry
+	flags   *pflag.FlagSet
+	sources setting.Sources
+}
+
+func declare(e setting.Entry) declaration {
+	return declaration{e, pflag.NewFlagSet(e.Key, pflag.ContinueOnError), setting.Sources{}}
+}
+
+// blame names the line of the setting that an error is about, or else that of the entry.
+func (d declaration) blame(err error) error {
+	switch {
+	case err == nil, exit.CodeOf(err) == exit.Unavailable: // the file is not the cause
+		return err
+	case d.sources.Source(err) != "":
+		return d.sources.Blame(err)
+	}
+	return d.Errorf("%s", exit.Line(err, ""))
+}
+
+// resource is a declared topic, link or subscription.
+type resource struct {
+	declaration
+	kind, name string
+	unwanted   bool
+	// matches reports whether the server has it with the declared settings; the error is NotFound if it has none.
+	matches                func(context.Context, *client.Client) (bool, error)
+	create, update, remove func(context.Context, *client.Client) error
+}
+
+// read sets the flags that were registered.
+func (r *resource) read(validate func(field, name string) error, sections ...string) (map[string][]setting.Entry, error) {
+	r.flags.BoolVar(&r.unwanted, "delete", false, "")
+	below, err := r.sources.FromFile(r.flags, r.Entry, sections...)
+	switch {
+	case err != nil:
+		return nil, err
+	case r.unwanted && len(r.sources)+len(below) > 1: // a line that is indented too little would delete the topic above
+		return nil, r.blame(exit.Usagef("--delete: must be the only setting of the %s %s", r.kind, r.name))
+	}
+	return below, r.blame(validate(r.kind, r.Key))
+}
+
+// resources reads what the file declares, in the order in which to apply it: each after what it may name, and deletions
+// last, so that a file that is refused has deleted nothing.
+func (a *app) resources(sections map[string][]setting.Entry) ([]*resource, error) {
+	var names, subscriptions []*resource
+	for _, e := range sections["topics"] {
+		topic, below, err := declaredTopic(e)
+		if err != nil {
+			return nil, err
+		}
+		names = append(names, topic)
+		for _, e := range below {
+			sub, err := a.declaredSubscription(topic.name, e)
+			if err != nil {
+				return nil, err
+			}
+			subscriptions = append(subscriptions, sub)
+		}
+	}
+	for _, e := range sections["links"] {
+		link, err := declaredLink(e)
+		if err != nil {
+			return nil, err
+		}
+		names = append(names, link)
+	}
+	var wanted, unwanted []*resource
+	for _, r := range slices.Concat(names, subscriptions) {
+		if r.unwanted {
+			unwanted = append(unwanted, r)
+		} else {
+			wanted = append(wanted, r)
+		}
+	}
+	slices.Reverse(unwanted)
+	return append(wanted, unwanted...), nil
+}
+
+func declaredTopic(e setting.Entry) (*resource, []setting.Entry, error) {
+	r := &resource{declaration: declare(e), kind: "topic", name: e.Key}
+	var f topicFlags
+	f.register(r.flags, true)
+	below, err := r.read(queue.ValidateTopicName, "subscriptions")
+	if err != nil {
+		return nil, nil, err
+	}
+	config, _ := f.config(r.flags) // patch has its error, too
+	patch, err := f.patch(r.flags)
+	r.matches = func(ctx context.Context, c *client.Client) (bool, error) {
+		t, err := c.GetTopic(ctx, e.Key)
+		return err == nil && includes(asJSON(t.Config), asJSON(config)), err
+	}
+	r.create = func(ctx context.Context, c *client.Client) error { return errorOf(c.CreateTopic(ctx, e.Key, config)) }
+	r.update = func(ctx context.Context, c *client.Client) error { return errorOf(c.UpdateTopic(ctx, e.Key, patch)) }
+	r.remove = func(ctx context.Context, c *client.Client) error { return c.DeleteTopic(ctx, e.Key) }
+	return r, below["subscriptions"], r.blame(err)
+}
+
+func (a *app) declaredSubscription(topic string, e setting.Entry) (*resource, error) {
+	r := &resource{declaration: declare(e), kind: "subscription", name: topic + "/" + e.Key}
+	var f subscriptionFlags
+	f.register(r.flags)
+	f.registerFixed(r.flags)
+	if _, err := r.read(queue.ValidateSubscriptionName); err != nil {
+		return nil, err
+	}
+	config, err := f.config(a, r.flags)
+	patch := config
+	patch.Start = nil // it does not move a subscription that exists
+	r.matches = func(ctx context.Context, c *client.Client) (bool, error) {
+		sub, err := c.GetSubscription(ctx, topic, e.Key)
+		if err == nil && optional(sub.Config.Ordering) == f.ordering {
+			patch.Ordering = nil // another one is for the server to refuse
+		}
+		return err == nil && includes(asJSON(sub.Config), asJSON(patch)), err
+	}
+	r.create = func(ctx context.Context, c *client.Client) error {
+		return errorOf(c.CreateSubscription(ctx, topic, e.Key, config))
+	}
+	r.update = func(ctx context.Context, c *client.Client) error {
+		return errorOf(c.UpdateSubscription(ctx, topic, e.Key, patch))
+	}
+	r.remove = func(ctx context.Context, c *client.Client) error { return c.DeleteSubscription(ctx, topic, e.Key) }
+	return r, r.blame(err)
+}
+
+func declaredLink(e setting.Entry) (*resource, error) {
+	r := &resource{declaration: declare(e), kind: "link", name: e.Key}
+	target := r.flags.String("target", "", "")
+	_, err := r.read(queue.ValidateTopicName)
+	if err == nil && !r.unwanted {
+		err = r.blame(queue.ValidateTopicName("target", *target))
+	}
+	r.matches = func(ctx context.Context, c *client.Client) (bool, error) {
+		link, err := c.GetLink(ctx, e.Key)
+		return err == nil && link.Target == *target, err
+	}
+	r.create = func(ctx context.Context, c *client.Client) error { return errorOf(c.SetLink(ctx, e.Key, *target)) }
+	r.update = r.create
+	r.remove = func(ctx context.Context, c *client.Client) error { return c.DeleteLink(ctx, e.Key) }
+	return r, err
+}
+
+// apply makes the server's state what is declared, and says what that took; nothing if it was so.
+func (r *resource) apply(ctx context.Context, c *client.Client) (did string, _ error) {
+	same, err := r.matches(ctx, c)
+	absent := queue.Is(err, queue.KindNotFound)
+	switch {
+	case absent && r.unwanted:
+		return "", nil
+	case absent:
+		return "created", r.create(ctx, c)
+	case err != nil:
+		return "", err
+	case r.unwanted:
+		return "deleted", r.remove(ctx, c)
+	case !same:
+		return "changed", r.update(ctx, c)
+	}
+	return "", nil
+}
+
+// applyAll goes through the API, so that the file can do what a call can, with the same checks.
+func applyAll(ctx context.Context, api http.Handler, all []*resource, logger *slog.Logger) error {
+	c, err := client.New(defaultEndpoint, client.Options{HTTPClient: &http.Client{Transport: inProcess{api}}})
+	if err != nil {
+		return err
+	}
+	for _, r := range all {
+		did, err := r.apply(ctx, c)
+		if queue.Is(err, queue.KindExists) || queue.Is(err, queue.KindNotFound) {
+			did, err = r.apply(ctx, c) // another process of a fleet may have been faster
+		}
+		if err != nil {
+			return r.blame(err)
+		}
+		if did != "" {
+			logger.Info("configuration: "+did, r.kind, r.name)
+		}
+	}
+	return nil
+}
+
+// inProcess calls a handler without a connection.
+type inProcess struct{ http.Handler }
+
+// RoundTrip implements http.RoundTripper.
+func (p inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Body != nil {
+		defer r.Body.Close() //nolint:errcheck // it is in memory
+	}
+	w := httptest.NewRecorder()
+	p.ServeHTTP(w, r.Clone(r.Context()))
+	return w.Result(), nil
+}
+
+func errorOf[T any](_ T, err error) error { return err }
+
+// asJSON has only the settings of a config that are given.
+func asJSON(config any) (tree any) {
+	text, _ := json.Marshal(config)
+	_ = json.Unmarshal(text, &tree)
+	return tree
+}
+
+// includes reports whether have has all that want has.
+func includes(have, want any) bool {
+	wanted, isObject := want.(map[string]any)
+	if !isObject {
+		return reflect.DeepEqual(have, want)
+	}
+	had, _ := have.(map[string]any)
+	for name := range wanted {
+		if !includes(had[name], wanted[name]) {
+			return false
+		}
+	}
+	return true
+}
+
+// declaredTokens reads the tokens of the file; single is the secret that may do everything, if there is one.
+func (a *app) declaredTokens(entries []setting.Entry, single string) (tokens []httpapi.Token, _ error) {
+	owners := map[string]string{single: "--token-file or " + envToken}
+	for _, e := range entries {
+		d, t := declare(e), httpapi.Token{Name: e.Key}
+		file, variable := d.flags.String("token-file", "", "`file`"), d.flags.String("token-env", "", "")
+		rights := d.flags.StringSlice("rights", nil, "")
+		d.flags.StringSliceVar(&t.Prefixes, "prefixes", nil, "")
+		if _, err := d.sources.FromFile(d.flags, e); err != nil {
+			return nil, err
+		}
+		for _, right := range *rights {
+			t.Rights = append(t.Rights, httpapi.Right(right))
+		}
+		err := t.Check()
+		switch {
+		case err != nil:
+		case d.sources["prefixes"] != "" && len(t.Prefixes) == 0:
+			err = exit.Usagef("--prefixes: is empty; leave it out to allow all topics")
+		case (*file == "") == (*variable == ""):
+			err = exit.Usagef("needs either token-file or token-env")
+		case *file != "":
+			t.Secret, err = readToken(*file)
+		default:
+			value, _ := a.LookupEnv(*variable)
+			if t.Secret, err = checkToken(value); err != nil {
+				err = exit.Usagef("--token-env: the variable of that name: %w", err)
+			}
+		}
+		if owner, taken := owners[t.Secret]; err == nil && taken {
+			err = exit.Usagef("has the same secret as %s", owner)
+		}
+		if err != nil {
+			return nil, d.blame(err)
+		}
+		owners[t.Secret], tokens = t.Name, append(tokens, t)
+	}
+	return tokens, nil
+}
