@@ -1,0 +1,61 @@
+// Package spillwaytest starts a Spillway server inside a Go test:
+//
+//	s := spillwaytest.Start(t, "orders/billing")
+//
+// Vocabulary: that of pkg/client.
+//
+// Invariants: it is the server of `spillway serve`, on a temporary folder and a free port of the loopback interface. Servers
+// share nothing, so tests can run in parallel. Server and folder are gone when the test has ended.
+//
+// Non-goals: tokens, TLS, a simulated clock.
+package spillwaytest
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/local"
+)
+
+// Server is a running server.
+type Server struct {
+	// URL is its endpoint, such as "http://127.0.0.1:41234".
+	URL string
+	// Client is a client of it.
+	Client *client.Client
+}
+
+// closeTimeout bounds the wait for calls that a test has left under way.
+const closeTimeout = 30 * time.Second
+
+// Start starts a server, or fails the test. For each "topic" or "topic/subscription" it creates those, with the default
+// settings.
+func Start(t testing.TB, create ...string) *Server {
+	t.Helper()
+	must := func(err error) {
+		if t.Helper(); err != nil {
+			t.Fatalf("spillwaytest: %v", err)
+		}
+	}
+	running, err := local.Start(t.Context(), local.Options{Dir: t.TempDir(), Listen: "127.0.0.1:0"})
+	must(err)
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+		defer cancel()
+		must(running.Close(ctx))
+	})
+	c, err := client.New(running.URL(), client.Options{})
+	must(err)
+	t.Cleanup(c.Close)
+	for _, name := range create {
+		topic, subscription, both := strings.Cut(name, "/")
+		if _, err = c.CreateTopic(t.Context(), topic, client.TopicConfig{}); err == nil && both {
+			_, err = c.CreateSubscription(t.Context(), topic, subscription, client.SubscriptionConfig{})
+		}
+		must(err)
+	}
+	return &Server{URL: running.URL(), Client: c}
+}

@@ -1,0 +1,27 @@
+package spillwaytest_test
+
+import (
+	"net/http"
+	"testing"
+
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/spillwaytest"
+)
+
+func TestStart(t *testing.T) {
+	var s *spillwaytest.Server
+	t.Run("a test", func(t *testing.T) {
+		s = spillwaytest.Start(t, "orders/billing", "orders/audit", "other")
+		if _, err := s.Client.Produce(t.Context(), "orders", []client.Message{{Body: []byte("hello")}}, client.Guard{}); err != nil {
+			t.Fatal(err)
+		}
+		for want, s := range []*spillwaytest.Server{spillwaytest.Start(t, "orders/audit"), s} {
+			if got, err := s.Client.Claim(t.Context(), "orders", "audit", client.ClaimOptions{}); err != nil || len(got) != want {
+				t.Errorf("%d messages, want %d: %v", len(got), want, err)
+			}
+		}
+	})
+	if resp, err := http.Get(s.URL + "/v1/topics/other"); err == nil && resp.StatusCode == http.StatusOK {
+		t.Error("the server outlives its test")
+	}
+}
