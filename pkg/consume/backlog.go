@@ -3,6 +3,7 @@ package consume
 import (
 	"context"
 	"log/slog"
+	"slices"
 
 	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -52,40 +53,28 @@ func (s *Service) Backlog(ctx context.Context, m *topics.Map, sub *meta.Subscrip
 	if err != nil {
 		return Backlog{}, err
 	}
-	first := min(b.End, max(cur.Next, v.start))
-	for _, record := range []*meta.Cursor{cur, due} {
-		list, _ := dueOf(sub, record, now)
-		for i := range list {
-			first = min(first, list[i].ranges[0].Lo)
-		}
-	}
-	if first >= b.End {
-		return b, nil
-	}
-	b.Oldest, err = s.waitingSince(ctx, v, first)
+	list := []unfinished{{OffsetRange: meta.OffsetRange{Lo: cur.Next, Hi: b.End}}}
+	list = appendUnfinished(appendUnfinished(list, sub, cur, now), sub, due, now)
+	// The cursor was read after the head, and may be ahead of it.
+	b.Oldest, err = s.waitingSince(ctx, v, slices.DeleteFunc(list, func(u unfinished) bool { return u.is != claimable || u.Lo >= b.End }))
 	return b, err
 }
 
-// maxExpired bounds how many refs of expired messages are passed over to find one that waits.
-const maxExpired = 64
+// backlogReads bounds the pages and indexes of expired messages that are passed over to find one that waits.
+const backlogReads = 2
 
-// waitingSince is when the first message at or after first that has not expired became visible; 0 if all
-// have. After maxExpired refs it takes an expired one.
-func (s *Service) waitingSince(ctx context.Context, v *view, first queue.Offset) (queue.Millis, error) {
+// waitingSince is when the first message of list that has not expired became visible; 0 if all
+// have. After backlogReads it takes an expired one.
+func (s *Service) waitingSince(ctx context.Context, v *view, list []unfinished) (queue.Millis, error) {
+	c := census{view: v, reads: &allowance{most: backlogReads}, untilOldest: true}
+	if err := c.count(ctx, list); err != nil || !c.unseen {
+		return c.oldest, err
+	}
 	newest, ok, err := s.refAt(ctx, v, v.head.Next-1)
 	if err != nil || ok && v.expired(newest.Ref, v.now) && !newest.Ref.Dropped() {
-		return 0, err // messages expire in the order in which they came, or nearly so
+		return 0, err // messages mostly expire in the order in which they came
 	}
-	for n := 0; ; n++ {
-		loc, ok, err := s.refAt(ctx, v, first)
-		if err != nil || !ok {
-			return 0, err
-		}
-		if !v.expired(loc.Ref, v.now) || n == maxExpired {
-			return loc.Ref.VisibleAt(), nil
-		}
-		first = loc.End()
-	}
+	return c.oldest, nil
 }
 
 // refAt is view.at, except that a page that cannot be read counts as absent.

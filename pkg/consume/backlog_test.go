@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/consume"
+	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -73,5 +74,39 @@ func TestBacklogExpired(t *testing.T) {
 	e.add(seg, false, rec{body: "stays"})
 	if got := look(); got.Oldest != e.clock() {
 		t.Errorf("one that stays: %+v, now %d", got, e.clock())
+	}
+}
+
+// TestBacklogBeforeExpired: a newer message that has expired does not hide one that waits.
+func TestBacklogBeforeExpired(t *testing.T) {
+	e := newEnv(t, options{})
+	m, began := e.topic("a", 1, nil), e.clock()
+	e.add(m.Open[0], false, rec{body: "stays"})
+	e.add(m.Open[0], false, rec{body: "x", ttl: time.Second})
+	e.pass(time.Hour)
+	if got, err := e.svc.Backlog(t.Context(), m, m.Subscriptions["sub"], m.Open[0], 0); err != nil || got.Oldest != began {
+		t.Errorf("%+v, %v", got, err)
+	}
+}
+
+// TestStatusCost: millions of messages take a bounded number of reads, and the answer says when that was too few.
+func TestStatusCost(t *testing.T) {
+	e := newEnv(t, options{})
+	seg := e.topic("a", 1, nil).Open[0]
+	var sent uint64
+	for _, bound := range []bool{false, true} {
+		for range 8000 {
+			e.addRef(seg, meta.Ref{Kind: meta.RefBatch, ID: meta.RefID(e.ids.Nonce()), Object: "unread", Len: 9000, Prefix: 100, Count: 1000, Created: e.clock()})
+			sent += 1000
+		}
+		e.fresh()
+		spent := e.spent(func() {
+			if st, err := e.svc.Status(t.Context(), "a", "sub"); err != nil || st.Ready != sent || st.UpperBound != bound || !st.HasOldest {
+				t.Errorf("%d messages: %+v, %v", sent, st, err)
+			}
+		})
+		if calls := spent.Total().Ops; calls > 3+consume.StatusReads {
+			t.Errorf("%d messages: %d store calls", sent, calls)
+		}
 	}
 }

@@ -8,9 +8,17 @@ import (
 	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
+const (
+	// StatusReads bounds the pages and indexes that Status looks at to find messages that have expired or were dropped.
+	StatusReads = 256
+	// leavesPerRead is how many leaves of cursors a status may read for each of these. A query gives up to a thousand.
+	leavesPerRead = 100
+)
+
 // Status counts the messages of a subscription, segment by segment, in the order of the topic's map.
 // Segments are read one after another while messages move, so the sums are of about one time. The
-// cost is two reads per segment, one more where the oldest message lies in a page, and one if retention has dropped any.
+// cost is two reads per segment, one more where the oldest message lies in a page, a search where some are too old, one if
+// retention has dropped any, and what StatusReads allows.
 //
 // Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; the store's.
 func (s *Service) Status(ctx context.Context, topic, subscription string) (Status, error) {
@@ -18,10 +26,23 @@ func (s *Service) Status(ctx context.Context, topic, subscription string) (Statu
 	if err != nil {
 		return Status{}, err
 	}
-	if m, sub, err = m.For(ctx, sub); err != nil {
+	return s.StatusOf(ctx, m, sub, StatusReads)
+}
+
+// counting is one call of StatusOf.
+type counting struct {
+	sub           *meta.Subscription
+	reads, leaves allowance
+}
+
+// StatusOf is Status for a topic that has been read, with reads in place of StatusReads.
+func (s *Service) StatusOf(ctx context.Context, m *topics.Map, sub *meta.Subscription, reads int64) (Status, error) {
+	m, sub, err := m.For(ctx, sub)
+	if err != nil {
 		return Status{}, err
 	}
 	now := s.Clock.Millis()
+	c := &counting{sub: sub, reads: allowance{most: reads}, leaves: allowance{most: reads * leavesPerRead}}
 	type part struct {
 		st     SegmentStatus
 		oldest queue.Millis
@@ -29,13 +50,14 @@ func (s *Service) Status(ctx context.Context, topic, subscription string) (Statu
 	}
 	parts := make([]part, len(m.Segments))
 	each(len(parts), func(i int) {
-		parts[i].st, parts[i].oldest, parts[i].err = s.segmentStatus(ctx, m, sub, m.Segments[i], now)
+		parts[i].st, parts[i].oldest, parts[i].err = s.segmentStatus(ctx, c, m.Segments[i], s.view(m, m.Segments[i], now))
 	})
 	var out Status
 	truncated := false
 	if out.Ready, err = m.Rest(ctx); err != nil {
 		return Status{}, err
 	}
+	out.UpperBound = out.Ready > 0
 	for i := range parts {
 		p := &parts[i]
 		if p.err != nil {
@@ -46,6 +68,7 @@ func (s *Service) Status(ctx context.Context, topic, subscription string) (Statu
 		out.InFlight += p.st.InFlight
 		out.Delayed += p.st.Delayed
 		out.Unreadable += p.st.unreadable
+		out.UpperBound = out.UpperBound || p.st.unseen
 		truncated = truncated || p.st.truncated
 		if p.oldest != 0 {
 			out.OldestAge, out.HasOldest = max(out.OldestAge, now.Sub(p.oldest)), true
@@ -62,12 +85,12 @@ func (s *Service) Status(ctx context.Context, topic, subscription string) (Statu
 	return out, nil
 }
 
-func (s *Service) segmentStatus(ctx context.Context, m *topics.Map, sub *meta.Subscription, seg *meta.Segment, now queue.Millis) (SegmentStatus, queue.Millis, error) {
+func (s *Service) segmentStatus(ctx context.Context, c *counting, seg *meta.Segment, v *view) (SegmentStatus, queue.Millis, error) {
+	sub := c.sub
 	cur, err := s.cursor(ctx, meta.CursorKey(sub.ID, seg.ID))
 	if err != nil {
 		return SegmentStatus{}, 0, err
 	}
-	v := s.view(m, seg, now)
 	// The head is read after the cursor, so that it is never behind it.
 	if err := v.load(ctx); err != nil {
 		return SegmentStatus{}, 0, err
@@ -80,63 +103,40 @@ func (s *Service) segmentStatus(ctx context.Context, m *topics.Map, sub *meta.Su
 	}
 	st := SegmentStatus{Segment: seg.ID, Committed: cur.Committed, Next: cur.Next, End: v.head.Next, truncated: v.head.Start > 0}
 	st.closed = v.head.Sealed
-	st.Ready = uint64(v.ahead(max(cur.Next, v.start))) // #nosec G115 -- a count
-	st.count(sub, from(v.start, cur), now)
-	first := true
+	list := appendUnfinished([]unfinished{{OffsetRange: meta.OffsetRange{Lo: cur.Next, Hi: v.head.Next}}}, sub, cur, v.now)
 	for leaf, err := range s.leavesOf(ctx, cur) {
 		if err != nil {
 			return SegmentStatus{}, 0, err
 		}
-		if st.count(sub, from(v.start, leaf), now); first && leaf.Due(sub) != 0 {
-			first, st.Committed = false, leaf.Committed
+		if st.unseen = !c.leaves.take(); st.unseen {
+			rest := meta.OffsetRange{Lo: leaf.LeafRange().Lo, Hi: cur.Leaves.End}
+			if sub.Keyed() { // its leaves come key by key
+				rest.Lo = sub.From(seg, v.head)
+			}
+			list, st.Committed = appendRest(list, rest), min(st.Committed, rest.Lo)
+			break
+		}
+		if list = appendUnfinished(list, sub, leaf, v.now); leaf.Due(sub) != 0 {
+			st.Committed = min(st.Committed, leaf.Committed)
 		}
 	}
 	// The cursor follows a truncation with the next claim.
 	st.Committed, st.Next = max(st.Committed, v.head.Start), max(st.Next, v.head.Start)
-	if st.Committed >= v.head.Next {
-		return st, 0, nil
-	}
-	loc, ok, err := s.refAt(ctx, v, st.Committed)
-	if err != nil || !ok {
-		return st, 0, err
-	}
-	return st, loc.Ref.VisibleAt(), nil
+	n := census{view: v, reads: &c.reads}
+	err = n.count(ctx, list)
+	st.Ready, st.InFlight, st.Delayed = n.of[claimable], n.of[claimed], n.of[hidden]
+	st.unreadable, st.unseen = n.unreadable, st.unseen || n.unseen
+	return st, n.oldest, err
 }
 
-// from is a record of the cursor without the messages below start, which are gone, for counts.
-func from(start queue.Offset, cur *meta.Cursor) *meta.Cursor {
-	if cur.Committed >= start {
-		return cur
+// appendRest adds the messages of r that list says nothing of, as if all could be claimed.
+func appendRest(list []unfinished, r meta.OffsetRange) []unfinished {
+	known := make([]meta.OffsetRange, len(list))
+	for i := range list {
+		known[i] = list[i].OffsetRange
 	}
-	left, gone := *cur, meta.OffsetRange{Hi: start}
-	left.Claims, left.Retries = make(map[queue.ClaimID]meta.Claim, len(cur.Claims)), nil
-	for id, claim := range cur.Claims {
-		left.Claims[id], _ = claim.Without(gone)
+	for _, rest := range without([]meta.OffsetRange{r}, union(known)) {
+		list = append(list, unfinished{OffsetRange: rest})
 	}
-	for _, r := range cur.Retries {
-		if r.Lo = max(r.Lo, start); r.Lo < r.Hi {
-			left.Retries = append(left.Retries, r)
-		}
-	}
-	return &left
-}
-
-// count adds what a record of the cursor has.
-func (st *SegmentStatus) count(sub *meta.Subscription, cur *meta.Cursor, now queue.Millis) {
-	live, delayed := inFlight(cur, now), sum(backedOff(sub, cur, now))
-	ready := cur.InFlight() - live - delayed
-	for i := range cur.Retries {
-		r := &cur.Retries[i]
-		if r.NotBefore > now {
-			delayed += r.Len()
-		} else {
-			ready += r.Len()
-		}
-		if r.Reason == reasonUnreadable {
-			st.unreadable += uint64(r.Len()) // #nosec G115 -- a count
-		}
-	}
-	st.InFlight += uint64(live)   // #nosec G115 -- counts
-	st.Ready += uint64(ready)     // #nosec G115 -- counts
-	st.Delayed += uint64(delayed) // #nosec G115 -- counts
+	return list
 }

@@ -126,11 +126,13 @@ type Records struct {
 	Successors []queue.SegmentID
 }
 
-// Status counts a subscription's messages. Messages that have expired count until a claim finds them.
+// Status counts a subscription's messages. Those that have expired or were dropped are neither Ready nor Delayed.
 type Status struct {
 	// Ready may be claimed now, or once earlier messages of the same key are done. InFlight are claimed. Delayed have
-	// failed and are still hidden.
+	// failed and are still hidden, or go to the dead-letter topic with the next claim.
 	Ready, InFlight, Delayed uint64
+	// UpperBound says that there were too many to look at all: a consumer gets at most Ready.
+	UpperBound bool
 	// Unreadable are those of them whose payload was gone or damaged when they were last claimed, and which will be tried again.
 	Unreadable uint64
 	// OldestAge is how long the oldest message that is not done has been visible, if HasOldest.
@@ -153,5 +155,6 @@ type SegmentStatus struct {
 
 	truncated  bool // retention has dropped messages
 	closed     bool // the head is sealed
+	unseen     bool // Ready is an upper bound
 	unreadable uint64
 }

@@ -181,8 +181,9 @@ func (r *run) look(ctx context.Context, m *topics.Map, sub *meta.Subscription, s
 	}
 	r.seen[p] = true
 	if st == nil {
-		st = &state{topic: m.Name, sub: sub.Name}
+		st = &state{sub: sub.Name}
 	}
+	st.topic = m.Name // it may have been renamed
 	b, err := r.Backlogs.Backlog(ctx, m, sub, seg, st.settled)
 	switch {
 	case queue.Is(err, queue.KindNotFound):

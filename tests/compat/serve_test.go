@@ -38,7 +38,7 @@ func TestServe(t *testing.T) {
 				continue
 			}
 			found++
-			if d := diff("answer", c.Answer, normalize(n.do(t, c).Answer)); d != "" {
+			if d := diff("answer", c.Answer, normalize(n.do(t, c).Answer)); len(d) > 0 {
 				t.Errorf("%s: %s", c.Do, d)
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"hash/crc32"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -28,6 +29,7 @@ func TestStored(t *testing.T) {
 		today = filepath.Join("testdata", "stored", *store)
 	}
 	must(t, os.MkdirAll(today, 0o750))
+	corrected := strings.Split(string(read(t, "testdata/corrected.txt")), "\n")
 	for _, kind := range []string{"folder", "table"} {
 		generate(t, filepath.Join(today, kind))
 		files, err := filepath.Glob("testdata/stored/*/" + kind + ".txt")
@@ -40,8 +42,9 @@ func TestStored(t *testing.T) {
 				r := readTranscript(t, strings.TrimSuffix(file, ".txt")+".jsonl")
 				for i, got := range replay(t, read(t, file), r) {
 					want := r.Calls[i]
-					if d := diff("answer", want.Answer, got.Answer); got.Status != want.Status || d != "" {
-						t.Errorf("call %d, %s %.200s: status %d, was %d; %s", i, want.Do, want.Body, got.Status, want.Status, d)
+					d := slices.DeleteFunc(diff("answer", want.Answer, got.Answer), func(d string) bool { return slices.Contains(corrected, want.Do+": "+d) })
+					if got.Status != want.Status || len(d) > 0 {
+						t.Errorf("call %d, %s %.200s: status %d, was %d; %.1000s", i, want.Do, want.Body, got.Status, want.Status, strings.Join(d, "; "))
 					}
 				}
 			})
@@ -119,34 +122,26 @@ func normalize(answer any) any {
 	return answer
 }
 
-// diff describes the first field that is missing or has another value; additional fields are fine.
-func diff(path string, want, got any) string {
+// diff describes the fields that are missing or have another value; additional fields are fine.
+func diff(path string, want, got any) (out []string) {
 	switch want := want.(type) {
 	case map[string]any:
 		got, _ := got.(map[string]any)
 		for name, value := range want {
-			if d := diff(path+"."+name, value, got[name]); d != "" {
-				return d
-			}
+			out = append(out, diff(path+"."+name, value, got[name])...)
 		}
-		return ""
 	case []any:
 		got, _ := got.([]any)
-		for i := range want {
-			if i == len(got) {
-				break
-			}
-			if d := diff(fmt.Sprintf("%s[%d]", path, i), want[i], got[i]); d != "" {
-				return d
-			}
+		for i := range min(len(want), len(got)) {
+			out = append(out, diff(fmt.Sprintf("%s[%d]", path, i), want[i], got[i])...)
 		}
 		if len(want) != len(got) {
-			return fmt.Sprintf("%s has %d, had %d", path, len(got), len(want))
+			out = append(out, fmt.Sprintf("%s has %d, had %d", path, len(got), len(want)))
 		}
-		return ""
+	default:
+		if want != got {
+			out = append(out, fmt.Sprintf("%s is %v, was %v", path, got, want))
+		}
 	}
-	if want != got {
-		return fmt.Sprintf("%s is %v, was %v", path, got, want)
-	}
-	return ""
+	return out
 }
