@@ -346,6 +346,7 @@ linters:
             - github.com/spillway-mq/spillway/pkg/tasks
             - github.com/spillway-mq/spillway/pkg/parquet
             - *compact
+            - *consume
             - *messageage
             - *httpapi
             - *fsck

@@ -49,6 +49,9 @@ type Deps struct {
 	// DeadLettered is as in consume.Deps, Dropped as in compact.Deps.
 	DeadLettered func(messages int)
 	Dropped      func(by map[meta.DropReason]meta.Dropped, unread uint64)
+	// Produced is as in produce.Deps, Finished as in consume.Deps.
+	Produced func(topic queue.TopicID, messages int)
+	Finished func(sub *meta.Subscription, acknowledged, dead int)
 	// CacheBytes is as in segment.Deps, MaxInlineBytes as in consume.Deps.
 	CacheBytes     int64
 	MaxInlineBytes int64
@@ -128,10 +131,10 @@ func New(d Deps) *System {
 	})
 	s.Produce = produce.New(produce.Deps{
 		Meta: d.Meta, Blob: d.Blob, Presigner: d.Presigner, Log: log, Topics: s.Topics, Hub: s.Hub,
-		IDs: d.IDs, Clock: d.Clock,
+		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced,
 	})
 	s.Consume = consume.New(consume.Deps{
-		Meta: d.Meta, Presigner: d.Presigner, Log: log, Topics: s.Topics, Delay: s.Delay, Hub: s.Hub,
+		Meta: d.Meta, Presigner: d.Presigner, Log: log, Topics: s.Topics, Delay: s.Delay, Hub: s.Hub, Finished: d.Finished,
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered, MaxInlineBytes: d.MaxInlineBytes, MaxCursorBytes: d.MaxCursorBytes,
 	})
 	s.Readers = readers.New(readers.Deps{Meta: d.Meta, Topics: s.Topics, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock})

@@ -40,6 +40,9 @@ func (s *Service) ackTogether(ctx context.Context, g *group) (*meta.Cursor, erro
 		u.Done = union(u.Done)
 		before, _, err := s.apply(ctx, g.sub, u, 0)
 		s.notePressure(ctx, g.m, 0, err)
+		if before != nil {
+			s.Finished(g.sub, overlap(before.Claims[g.claim].Parts, u.Done), 0)
+		}
 		for _, one := range all {
 			one.before, one.err = before, err
 		}

@@ -90,6 +90,7 @@ func (p *plan) planAcks() {
 			claims[r.Claim] = rest
 			p.update.Done = append(p.update.Done, done)
 			p.acked = append(p.acked, &m.acks.done[i])
+			p.ackedMessages += done.Len()
 		}
 	}
 	for _, old := range p.update.Drop {

@@ -173,6 +173,7 @@ func (s *Service) move(ctx context.Context, from source, cur *meta.Cursor, next 
 		switch {
 		case err == nil:
 			cur = after
+			s.Finished(from.sub, 0, len(letters))
 			if s.DeadLettered != nil && len(letters) > 0 {
 				s.DeadLettered(len(letters))
 			}

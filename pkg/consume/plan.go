@@ -37,8 +37,9 @@ type plan struct {
 	leases []lease
 	// members are the plans that it is made of, if it is for several calls.
 	members []*plan
-	// acked are set once it is carried out: the receipts that it acknowledges.
-	acked []*bool
+	// acked are set once it is carried out: the receipts that it acknowledges, with so many messages.
+	acked         []*bool
+	ackedMessages int
 	// full says that messages were left because of MaxInFlight; tired that the scan ended early, and another one may find more.
 	full, tired bool
 	// next is when something more will be due.

@@ -57,6 +57,22 @@ func without(a, b []meta.OffsetRange) []meta.OffsetRange {
 // within is what a and b have in common. Both are ascending and disjoint.
 func within(a, b []meta.OffsetRange) []meta.OffsetRange { return without(a, without(a, b)) }
 
+// overlap counts the messages that are both in parts and in ranges. Both are ascending and disjoint.
+func overlap(parts []meta.Part, ranges []meta.OffsetRange) (n int) {
+	for len(parts) > 0 && len(ranges) > 0 {
+		p, r := parts[0], ranges[0]
+		if both := (meta.OffsetRange{Lo: max(p.Lo, r.Lo), Hi: min(p.Hi, r.Hi)}); both.Lo < both.Hi {
+			n += both.Len()
+		}
+		if p.Hi < r.Hi {
+			parts = parts[1:]
+		} else {
+			ranges = ranges[1:]
+		}
+	}
+	return n
+}
+
 // heldBy are the offsets that a claim holds in a cursor, which may be nil.
 func heldBy(cur *meta.Cursor, id queue.ClaimID) []meta.OffsetRange {
 	if cur == nil {

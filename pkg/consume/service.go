@@ -53,6 +53,8 @@ type Deps struct {
 	Logger *slog.Logger
 	// DeadLettered hears how many messages were moved to a dead-letter topic; it may be nil.
 	DeadLettered func(messages int)
+	// Finished hears how many messages a subscription has acknowledged or moved there, of each at most once; it may be nil.
+	Finished func(sub *meta.Subscription, acknowledged, dead int)
 	// MaxInlineBytes bounds the bodies of one inline answer where the way to the caller is narrow
 	// (Lambda: 6 MB); a larger body goes by reference. 0 means queue.MaxClaimBytes.
 	MaxInlineBytes int64
@@ -99,6 +101,9 @@ func New(d Deps) *Service {
 	d.MaxCursorBytes = cmp.Or(d.MaxCursorBytes, 1000)
 	if d.Logger == nil {
 		d.Logger = slog.New(slog.DiscardHandler)
+	}
+	if d.Finished == nil {
+		d.Finished = func(*meta.Subscription, int, int) {}
 	}
 	return &Service{
 		Deps: d, cursors: keylock.NewGroup[cursorID, *turn](maxTogether), acks: keylock.NewGroup[heldClaim, *acking](maxAcksTogether),

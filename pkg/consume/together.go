@@ -210,6 +210,7 @@ func (c *call) take(p *plan) {
 		*done = true
 	}
 	if len(p.acked) > 0 {
+		c.s.Finished(c.sub, p.ackedMessages, 0)
 		c.s.ended(c.m, c.sub)
 	}
 }

@@ -338,6 +338,9 @@ func (c *call) commitShare(ctx context.Context, sh share) (moved []part) {
 
 // stored notes where the messages of a share are.
 func (c *call) stored(sh share, done segment.Committed) {
+	if !done.Repeated {
+		c.report(sh.parts)
+	}
 	off := done.Offset
 	for _, p := range sh.parts {
 		for _, rec := range p.records() {

@@ -48,6 +48,7 @@ func (c *call) putDelayed(ctx context.Context, parts []part) error {
 		if err != nil {
 			return err
 		}
+		c.report(parts[i : i+len(entries)])
 	}
 	return nil
 }
@@ -171,6 +172,7 @@ func (g *guarded) putEntries(ctx context.Context, c *call, parts []part) error {
 		if err != nil {
 			return err
 		}
+		c.report(parts[from:p.Put])
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ type Topics interface {
 	WidenDelayed(ctx context.Context, m *topics.Map) (more bool, err error)
 }
 
-// Deps are what the service stands on; all are required but Presigner, without which Uploads is
+// Deps are what the service stands on; all are required but Produced and Presigner, without which Uploads is
 // refused.
 type Deps struct {
 	Meta      meta.Store
@@ -41,6 +41,8 @@ type Deps struct {
 	Hub       *notify.Hub
 	IDs       *queue.IDs
 	Clock     queue.Clock
+	// Produced hears how many messages were stored, but not of those that a retry finds there; it may be nil.
+	Produced func(topic queue.TopicID, messages int)
 }
 
 // Service takes messages in. Safe for concurrent use.
@@ -153,6 +155,18 @@ func (s *Service) takeAt(ctx context.Context, m *topics.Map, o order, plan func(
 	answer := c.answer()
 	c.finish(ctx, answer)
 	return answer, nil
+}
+
+// report tells Produced of messages that this try has stored.
+func (c *call) report(parts []part) {
+	if c.Produced == nil {
+		return
+	}
+	n := 0
+	for _, p := range parts {
+		n += p.count
+	}
+	c.Produced(c.topic.ID(), n)
 }
 
 func tookTooLong(topic string) error {

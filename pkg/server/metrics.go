@@ -4,12 +4,14 @@ import (
 	"context"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/spillway-mq/spillway/pkg/consume"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/messageage"
 	"github.com/spillway-mq/spillway/pkg/meta"
@@ -17,8 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/scale"
 )
 
-// metrics are the server's figures for Prometheus. Their labels are routes and operations, never
-// names of topics: a label per topic would grow without bound.
+// metrics are the server's figures for Prometheus. Their labels are routes and operations. Those by topic need a bound: see counts.
 type metrics struct {
 	registry *prometheus.Registry
 	calls    *prometheus.CounterVec
@@ -125,4 +126,45 @@ func (s *Server) oldestAge(age *messageage.Service) func() float64 {
 		}
 		return report.Oldest.Seconds()
 	}
+}
+
+// series writes metrics of a topic, of a subscription, or without labels.
+type series struct {
+	out    chan<- prometheus.Metric
+	descs  map[string]*prometheus.Desc
+	labels []string
+}
+
+func (w series) of(labels ...string) series { return series{w.out, w.descs, labels} }
+
+func (w series) put(name, help string, value float64) {
+	if w.descs[name] == nil {
+		w.descs[name] = prometheus.NewDesc(name, help, []string{"topic", "subscription"}[:len(w.labels)], nil)
+	}
+	kind := prometheus.GaugeValue
+	if strings.HasSuffix(name, "_total") {
+		kind = prometheus.CounterValue
+	}
+	w.out <- prometheus.MustNewConstMetric(w.descs[name], kind, value, w.labels...)
+}
+
+func (w series) topic(t *topicCounts, f flow) {
+	w.put("spillway_topic_stored_messages", "Messages that the topic keeps, consumed or not.", float64(t.stored))
+	w.put("spillway_topic_stored_bytes", "Size of the bodies that the topic keeps.", float64(t.bytes))
+	w.put("spillway_topic_delayed_messages", "Messages that are not visible yet, counted up to 10,000.", float64(t.delayed))
+	w.put("spillway_topic_produced_messages_total", "Messages that producers stored through this process.", float64(f.produced))
+}
+
+func (w series) subscription(st *consume.Status, f flow) {
+	bound := 0.0
+	if st.UpperBound {
+		bound = 1
+	}
+	w.put("spillway_subscription_ready_messages", "Messages that a consumer would get now.", float64(st.Ready))
+	w.put("spillway_subscription_ready_is_upper_bound", "1 if there were too many ready messages to check that none has expired, else 0.", bound)
+	w.put("spillway_subscription_in_flight_messages", "Messages that consumers hold.", float64(st.InFlight))
+	w.put("spillway_subscription_delayed_messages", "Messages that wait after a failed delivery.", float64(st.Delayed))
+	w.put("spillway_subscription_oldest_message_age_seconds", "Age of the oldest message that is ready, in flight or delayed; 0 if there is none.", st.OldestAge.Seconds())
+	w.put("spillway_subscription_acknowledged_messages_total", "Messages acknowledged through this process.", float64(f.acknowledged))
+	w.put("spillway_subscription_dead_lettered_messages_total", "Messages that this process moved to the dead-letter topic.", float64(f.dead))
 }

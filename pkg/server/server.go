@@ -147,8 +147,9 @@ func (s *Server) serve(listener net.Listener) error {
 	if s.o.Fleet { // and its stores are far away: on embedded ones a roll takes no longer than a commit
 		leases, later = lease.New(records, ids, time.Now), s.tasks.Go
 	}
-	drops := newRetention()
+	drops, counted := newRetention(), newCounts(&s.o, records, objects)
 	system := assembly.New(assembly.Deps{
+		Produced: counted.traffic.produced, Finished: counted.traffic.finished,
 		Dropped: drops.dropped, Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 		Meta: records, Blob: objects, Presigner: s.o.Presigner, IDs: ids, Logger: s.o.Logger, CacheBytes: s.o.CacheBytes,
 		PaidRequests: s.o.Fleet, Targets: s.o.Targets, Retention: s.o.Retention, Background: later, Wake: func() {
@@ -166,7 +167,7 @@ func (s *Server) serve(listener net.Listener) error {
 	}
 	metrics := newMetrics(s.meter, s.o.Figures, s.oldestAge(system.MessageAge), s.o.Version)
 	grown := &growth{s: s, topics: system.Topics, began: time.Now()}
-	metrics.registry.MustRegister(grown, drops.messages, drops.bytes, drops.unread)
+	metrics.registry.MustRegister(counted, grown, drops.messages, drops.bytes, drops.unread)
 	s.background.Go(func() { grown.announce(base) })
 	around := httpapi.Deps{
 		BodyBytes: bodyBytes(), Token: s.o.Token, Tokens: s.o.Tokens, Origins: s.o.Origins, CrossOrigin: s.o.crossOrigin(), BaseURL: s.o.BaseURL, Observe: metrics.observe, Ready: s.ready, Metrics: metrics.handler(),
