@@ -1324,7 +1324,8 @@ components:
       type: object
       required: [ready, delayed, bytes]
       properties:
-        ready: { type: integer, format: int64, description: "Messages in segments, whether consumed or not." }
+        stored: { type: integer, format: int64, description: "Messages in segments, whether consumed or not." }
+        ready: { type: integer, format: int64, description: "The same as `stored`. What a consumer would get is in the status of its subscription." }
         delayed: { type: integer, format: int64, description: Messages that are not visible yet. }
         delayed_more: { type: boolean, description: "There are more delayed messages than were counted." }
         bytes: { type: integer, format: int64, description: Total size of the bodies in segments. }
@@ -1335,7 +1336,7 @@ components:
           config: {delays: allowed, default_delay: 0, max_delay: 900, default_ttl: 0, max_message_bytes: 1048576, partition_key: '',
             scaling: {min_segments: 1, max_segments: 0, target_messages_per_second: 0, target_bytes_per_second: 0},
             attributes: {team: shop}}, scaling: {min_segments: 1, max_segments: 256, target_messages_per_second: 200000,
-            target_bytes_per_second: 268435456}, segments: {open: 1, sealed: 0}, messages: {ready: 1, delayed: 1, bytes: 13}}
+            target_bytes_per_second: 268435456}, segments: {open: 1, sealed: 0}, messages: {stored: 1, ready: 1, delayed: 1, bytes: 13}}
       required: [name, id, state, created_at, modified_at, config, scaling, segments, messages]
       properties:
         name: { $ref: "#/components/schemas/Name" }
@@ -1823,7 +1824,8 @@ components:
       type: object
       required: [ready, in_flight, delayed, segments]
       properties:
-        ready: { type: integer, format: int64, description: "Messages that can be claimed now, or once earlier messages with the same key are acknowledged." }
+        ready: { type: integer, format: int64, description: "Messages that can be claimed now, or once earlier messages with the same key are acknowledged. Expired and dropped ones do not count." }
+        ready_is_upper_bound: { type: boolean, description: "There were too many messages to check that none has expired or was dropped: a consumer gets at most `ready`." }
         in_flight: { type: integer, format: int64 }
         delayed: { type: integer, format: int64, description: Messages that wait after a failed delivery. }
         oldest_age: { type: number, format: double, description: "Age of the oldest unacknowledged message, in seconds." }

@@ -116,7 +116,7 @@ func (f *fakes) Update(_ context.Context, _ string, patch topics.Patch) (topics.
 func (f *fakes) Delete(context.Context, string) error { return f.err }
 func (f *fakes) Status(_ context.Context, _, _ string) (consume.Status, error) {
 	return consume.Status{
-		Ready: 3, InFlight: 2, OldestAge: 1500 * time.Millisecond, HasOldest: true, Dropped: 6,
+		Ready: 3, InFlight: 2, OldestAge: 1500 * time.Millisecond, HasOldest: true, Dropped: 6, UpperBound: true,
 		Segments: []consume.SegmentStatus{{Segment: segmentA, Committed: 1, Next: 4, End: 7, Ready: 3, InFlight: 2}},
 	}, f.err
 }

@@ -196,7 +196,7 @@ func (s *server) writeSubscription(c *call, status int, sub *meta.Subscription) 
 	out := subscription(c.topic, sub)
 	out.Status = &wire.SubscriptionStatus{
 		Ready: st.Ready, InFlight: st.InFlight, Delayed: st.Delayed, DroppedUnread: st.Dropped, Unreadable: st.Unreadable, End: st.End,
-		Segments: make([]wire.SegmentCursor, len(st.Segments)),
+		Segments: make([]wire.SegmentCursor, len(st.Segments)), ReadyIsUpperBound: st.UpperBound,
 	}
 	if st.HasOldest {
 		out.Status.OldestAge = wire.Of(st.OldestAge.Seconds())

@@ -291,7 +291,7 @@ func TestTopicShapes(t *testing.T) {
 	a.exists = true
 	got = a.do(t, "PUT", "/v1/topics/orders", "")
 	got.into(t, &st)
-	if got.StatusCode != 200 || st.Messages != (wire.MessageCounts{Ready: 7, Delayed: 4, Bytes: 99}) || st.Segments != (wire.SegmentCounts{Open: 1, Sealed: 1}) {
+	if got.StatusCode != 200 || st.Messages != (wire.MessageCounts{Stored: 7, Ready: 7, Delayed: 4, Bytes: 99}) || st.Segments != (wire.SegmentCounts{Open: 1, Sealed: 1}) {
 		t.Errorf("%d %s", got.StatusCode, got.body)
 	}
 	if st.Scaling != (wire.Policy{MinSegments: 2, MaxSegments: 256, TargetMessagesPerSecond: 100, TargetBytesPerSecond: 5 << 20}) ||
@@ -392,7 +392,7 @@ func TestSubscriptionShapes(t *testing.T) {
 	if a.sub.Ordering != meta.OrderingKey || *made.Config.Ordering != wire.OrderingKey {
 		t.Errorf("%+v, %+v", a.sub, made)
 	}
-	if out.Status.Ready != 3 || out.Status.DroppedUnread != 6 || *out.Status.OldestAge != 1.5 || out.Config.Start.Word != "latest" || (*out.Config.Backoff)[1] != 1.5 {
+	if out.Status.Ready != 3 || !out.Status.ReadyIsUpperBound || out.Status.DroppedUnread != 6 || *out.Status.OldestAge != 1.5 || out.Config.Start.Word != "latest" || (*out.Config.Backoff)[1] != 1.5 {
 		t.Errorf("%+v", out)
 	}
 	a.do(t, "PATCH", sub, `{"backoff":[]}`)

@@ -134,6 +134,8 @@ type SubscriptionStatus struct {
 	Ready    uint64 `json:"ready"`
 	InFlight uint64 `json:"in_flight"`
 	Delayed  uint64 `json:"delayed"`
+	// ReadyIsUpperBound: there were too many messages to check that none has expired or was dropped.
+	ReadyIsUpperBound bool `json:"ready_is_upper_bound,omitempty"`
 	// OldestAge is the age of the oldest unacknowledged message, in seconds; absent if there is none.
 	OldestAge *float64 `json:"oldest_age,omitempty"`
 	// DroppedUnread is how many messages the topic's retention dropped before the subscription had finished them.

@@ -161,9 +161,11 @@ type SegmentCounts struct {
 	Hot    int `json:"hot,omitempty"`
 }
 
-// MessageCounts counts a topic's messages: Ready are in segments, whether consumed or not; Delayed are not visible
+// MessageCounts counts a topic's messages: Stored are in segments, whether consumed or not; Delayed are not visible
 // yet. Bytes is the total size of the bodies in segments.
 type MessageCounts struct {
+	Stored uint64 `json:"stored"`
+	// Ready is Stored by its earlier name, the only one that older servers send.
 	Ready   uint64 `json:"ready"`
 	Delayed uint64 `json:"delayed"`
 	// DelayedMore: there are more delayed messages than were counted.

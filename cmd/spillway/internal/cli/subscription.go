@@ -158,7 +158,11 @@ func (s *connection) printSubscription(sub *client.Subscription, err error) erro
 	counts := func(ready, inFlight, delayed uint64) string {
 		return fmt.Sprintf("%s ready, %s in flight, %s delayed", units.Group(ready), units.Group(inFlight), units.Group(delayed))
 	}
-	rows = append(rows, [2]any{"messages", counts(st.Ready, st.InFlight, st.Delayed)})
+	bound := ""
+	if st.ReadyIsUpperBound {
+		bound = "at most "
+	}
+	rows = append(rows, [2]any{"messages", bound + counts(st.Ready, st.InFlight, st.Delayed)})
 	if st.End {
 		rows = append(rows, [2]any{"ended", "the topic is sealed, and all of it was consumed"})
 	}
