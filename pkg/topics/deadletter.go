@@ -88,8 +88,8 @@ func (s *Service) shown(ctx context.Context, sub *meta.Subscription) (*meta.Subs
 	return &now, nil
 }
 
-// bindDeadLetterTopic gives a subscription the id of the dead-letter topic that it names. It rejects one that does not exist or is
-// the subscription's own.
+// bindDeadLetterTopic gives a subscription the id of the dead-letter topic that it names; a link stands for its topic. It
+// rejects one that does not exist, is sealed or is the subscription's own.
 func (s *Service) bindDeadLetterTopic(ctx context.Context, sub *meta.Subscription) error {
 	if sub.DeadLetterID = ""; sub.DeadLetterTopic == "" {
 		return nil
@@ -102,7 +102,9 @@ func (s *Service) bindDeadLetterTopic(ctx context.Context, sub *meta.Subscriptio
 		return err
 	case dead.ID() == sub.Topic:
 		return queue.Invalid("dead_letter_topic", nil, "must not be the subscription's own topic")
+	case dead.Topic.State == meta.TopicSealed:
+		return queue.Invalid("dead_letter_topic", nil, "the topic %q is sealed, and takes no messages", dead.Name)
 	}
-	sub.DeadLetterID = dead.ID()
+	sub.DeadLetterTopic, sub.DeadLetterID = dead.Name, dead.ID()
 	return nil
 }

@@ -2,6 +2,7 @@ package topics
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/spillway-mq/spillway/pkg/meta"
@@ -33,8 +34,9 @@ func (s *Service) Fence(ctx context.Context, name, token string, ifToken *string
 			return nil, err
 		}
 		if ifToken != nil {
-			if err := m.Admits(op, *ifToken); err != nil {
-				return nil, err
+			if refused, ok := errors.AsType[*queue.Error](m.Admits(op, *ifToken)); ok {
+				refused.Field, refused.Message = "if", fmt.Sprintf("is not the token that the topic has now (epoch %d)", epoch)
+				return nil, refused
 			}
 		}
 		epoch++

@@ -27,6 +27,9 @@ func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status
 	if err := cmp.Or(queue.ValidateTopicName("topic", name), queue.ValidateTopicName("to", to)); err != nil {
 		return Status{}, false, err
 	}
+	if at.Kind == StartCut && len(at.Cut) == 0 {
+		return Status{}, false, queue.Invalid("at", nil, "names no segment; for a fork without messages give earliest")
+	}
 	var id queue.TopicID
 	err := s.commit(ctx, "fork topic", name, func() ([]meta.Op, error) {
 		m, err := s.Reload(ctx, name)

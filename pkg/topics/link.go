@@ -3,6 +3,7 @@ package topics
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/spillway-mq/spillway/pkg/meta"
@@ -36,6 +37,12 @@ func (s *Service) Link(ctx context.Context, name, target string) (link Link, cre
 			return nil, nameTaken("link topic", old.Name)
 		}
 		m, err := s.Reload(ctx, target)
+		if queue.Is(err, queue.KindNotFound) {
+			return nil, &queue.Error{
+				Op: "link topic", Subject: target, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound, Field: "target",
+				Message: fmt.Sprintf("there is no topic %q", target),
+			}
+		}
 		if err != nil {
 			return nil, err
 		}

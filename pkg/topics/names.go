@@ -105,7 +105,7 @@ func (s *Service) own(ctx context.Context, op, name string) (*Map, error) {
 }
 
 func isLink(op, name, target string) error {
-	e := queue.Invalid("topic", nil, "is a link to %q; this call takes the topic's own name", target)
+	e := queue.Invalid("topic", nil, "%q is a link to %q; give that name for the topic, or set or delete the link", name, target)
 	e.Op, e.Subject = op, name
 	return e
 }

@@ -76,7 +76,7 @@ func (s *Service) locate(ctx context.Context, m *Map, field string, start Start)
 		err = p.atCut(field, start.Cut)
 	case StartOffset:
 		if len(p.points) > 1 || !m.Whole() {
-			return nil, queue.Invalid(field, nil, "is an offset, and the topic has had several segments; give a message id or a cut")
+			return nil, queue.Invalid(field, nil, "is an offset, and the topic has had several segments or is a fork; give a message id or a cut")
 		}
 		err = p.atCut(field, map[queue.SegmentID]queue.Offset{p.points[0].ID: start.Message.Offset})
 	case StartMessage:

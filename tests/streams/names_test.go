@@ -123,6 +123,24 @@ func TestDeadLettersFollowARename(t *testing.T) {
 	}
 }
 
+func TestLinkAsDeadLetterTopic(t *testing.T) {
+	r, ctx := newRig(t), t.Context()
+	for _, name := range []string{"a", "first", "second"} {
+		r.create(name, topics.Config{})
+	}
+	r.ok(r.Topics.Link(ctx, "l", "first"))
+	cfg := topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "l"}
+	for range 2 {
+		r.ok(r.Topics.CreateSubscription(ctx, "a", "s", cfg, topics.Start{}))
+	}
+	r.ok(r.Topics.Link(ctx, "l", "second"))
+	if sub, err := r.Topics.Subscription(ctx, "a", "s"); err != nil || sub.DeadLetterTopic != "first" {
+		t.Errorf("%+v, %v", sub, err)
+	}
+	r.ok(r.Delay.Seal(ctx, "second", false))
+	r.refused(errOf(r.Topics.CreateSubscription(ctx, "a", "other", cfg, topics.Start{})), queue.CodeInvalidArgument, `"second" is sealed`)
+}
+
 // restless is a store in whose first lists of names a topic is missing, because it is renamed meanwhile.
 type restless struct {
 	meta.Store

@@ -72,8 +72,10 @@ func TestHelp(t *testing.T) {
 // typeExample has a shell cut a line into words, and the program take them.
 func typeExample(t *testing.T, root *cobra.Command, example string) {
 	t.Helper()
-	const script = `jq() { cat; }; spillway() { printf '%s\n' "$@" . >&3; }; exec 3>&1 >/dev/null; `
-	out, err := exec.CommandContext(t.Context(), "sh", "-c", script+strings.Replace(example, "apt-cache dumpavail", "true", 1)).Output()
+	const script = `jq() { cat; }; zstd() { :; }; spillway() { printf '%s\n' "$@" . >&3; }; exec 3>&1 >/dev/null; `
+	sh := exec.CommandContext(t.Context(), "sh", "-c", script+strings.Replace(example, "apt-cache dumpavail", "true", 1))
+	sh.Dir = t.TempDir() // examples redirect to files
+	out, err := sh.Output()
 	if err != nil {
 		t.Errorf("%s: %v", example, err)
 	}

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // say tells what a command has done, on standard error.
@@ -62,6 +64,13 @@ func (a *app) topicTruncate() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if queue.Millis(position.Time) > queue.MillisOf(time.Now().Add(time.Minute)) {
+			return exit.Usagef("--before: that time is yet to come; to drop everything, give latest")
+		}
+		was, err := s.client.GetTopic(ctx, words[0])
+		if err != nil {
+			return err
+		}
 		t, err := s.client.TruncateTopic(ctx, words[0], position)
 		if errors.Is(err, client.ErrOutcomeUnknown) {
 			a.say("the topic may have been truncated; see its start before you try again: spillway topic show %s", words[0])
@@ -69,13 +78,23 @@ func (a *app) topicTruncate() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return s.tell(t, "truncated topic %s: %s left", t.Name, countOf(t.Messages.Ready))
+		return s.tell(t, "truncated topic %s: %s dropped, %s left", t.Name, countOf(truncated(t)-min(truncated(t), truncated(was))), countOf(t.Messages.Ready))
 	})
 	c.Example = `  spillway topic truncate orders --before 30d
   spillway topic truncate orders --before f3mnexn90qbfrxs3-1700   # in this segment and its predecessors only
   spillway topic truncate orders --before latest                  # everything`
 	c.Flags().StringVar(&before, "before", "", "first `position` to keep: "+places)
 	return c
+}
+
+// truncated is how many messages truncations have dropped of a topic.
+func truncated(t *client.Topic) uint64 {
+	for _, d := range t.Dropped {
+		if d.Reason == "truncated" {
+			return d.Messages
+		}
+	}
+	return 0
 }
 
 func (a *app) topicRename() *cobra.Command {
@@ -102,9 +121,13 @@ func (a *app) topicFork() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		_, absent := s.client.GetTopic(ctx, words[1])
 		t, err := s.client.ForkTopic(ctx, words[0], words[1], client.ForkOptions{At: &position})
 		if err != nil {
 			return err
+		}
+		if absent == nil {
+			a.say("the fork exists already and stays as it is; for a newer one, delete it first")
 		}
 		return s.tell(t, "topic %s is a fork of %s with %s, made %s", t.Name, words[0], countOf(t.Messages.Ready), t.CreatedAt)
 	})
