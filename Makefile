@@ -63,6 +63,12 @@ build: ## compile everything; programs go to bin/
 	@go build ./...
 	@if [ -d cmd ]; then mkdir -p $(BIN) && go build -o $(BIN)/ ./cmd/...; fi
 
+.PHONY: static
+static: ## build bin/spillway so that it needs no other file (GOOS, GOARCH)
+	@commit=$$(git describe --always --dirty --abbrev=40 --exclude '*' 2>/dev/null || true); \
+	CGO_ENABLED=0 go build -trimpath -o $(BIN)/ \
+		-ldflags "-s -w -X $$(go list -m)/cmd/spillway/internal/cli.linkedCommit=$$commit" ./cmd/spillway
+
 .PHONY: test
 test: ## run every test that needs only Go
 	@go test $(TESTFLAGS) $$(go list ./... | grep -vE '$(NODE_PACKAGES)')
@@ -91,6 +97,11 @@ test-duckdb: need-node ## read the Parquet files of a topic with DuckDB, install
 	@tools/duckdb
 	@go test -tags clients -count=1 $(TESTFLAGS) ./tests/duckdb
 
+.PHONY: test-packaging
+test-packaging: ## run the container image, in a chroot if there is no engine, and verify the systemd unit; on Linux
+	@tools/packaging
+	@go test -tags packaging -count=1 $(TESTFLAGS) ./tests/packaging
+
 .PHONY: test-aws
 test-aws: need-node ## deploy to an emulator of AWS and test it from outside; to AWS_ENDPOINT_URL, or one started by tools/ministack
 	@echo "deploying to an emulator of AWS, and testing it there: 6 to 15 minutes"
@@ -111,6 +122,7 @@ vet: ## go vet
 	@go vet -tags localstack ./localstack-tests/...
 	@go vet -tags rie ./functions/contract
 	@go vet -tags clients ./tests/clients ./tests/duckdb
+	@go vet -tags packaging ./tests/packaging
 	@cd bench && go vet -tags peers ./...
 
 .PHONY: lint

@@ -1,0 +1,22 @@
+FROM --platform=$BUILDPLATFORM golang:1.26 AS build
+WORKDIR /src
+COPY . .
+ARG TARGETARCH
+RUN --mount=type=cache,target=/go/pkg \
+    GOCACHE=/go/pkg/cache GOARCH=$TARGETARCH make static BIN=out/image && mkdir -p out/image/empty
+
+FROM scratch
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
+COPY --from=build /usr/share/zoneinfo /usr/share/zoneinfo
+COPY --from=build /src/out/image/spillway /usr/local/bin/spillway
+COPY --from=build --chown=65532:65532 /src/out/image/empty /tmp
+COPY --from=build --chown=65532:65532 /src/out/image/empty /var/lib/spillway
+USER 65532:65532
+# The data is in spillway-data below it.
+WORKDIR /var/lib/spillway
+VOLUME /var/lib/spillway
+# On this address the server does not start without a token.
+ENV SPILLWAY_LISTEN=:8080
+EXPOSE 8080
+ENTRYPOINT ["/usr/local/bin/spillway"]
+CMD ["serve"]

@@ -1,0 +1,19 @@
+# SPILLWAY_TOKEN=... docker compose -f packaging/compose.yaml up -d
+name: spillway
+services:
+  spillway:
+    build: ..
+    restart: unless-stopped
+    # The server waits up to 25 s for calls in flight.
+    stop_grace_period: 40s
+    # For other machines remove the address, and set up TLS.
+    ports: ["127.0.0.1:8080:8080"]
+    environment:
+      SPILLWAY_CONFIG: /etc/spillway/spillway.yaml
+      SPILLWAY_TOKEN: ${SPILLWAY_TOKEN:?set it to a long random text}
+    volumes:
+      - ./spillway.yaml:/etc/spillway/spillway.yaml:ro
+      - data:/var/lib/spillway
+    cap_drop: [ALL]
+volumes:
+  data:
