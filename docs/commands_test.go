@@ -37,6 +37,11 @@ var (
 		"cli.md: spillway fsck",
 		"files.md: spillway topic create payments",
 		"reader-groups.md: spillway topic create articles",
+		"running.md: go install ./cmd/spillway    # or",
+		"running.md: umask",
+		"running.md: export SPILLWAY_TOKEN_FILE",
+		"running.md: go install ./cmd/spillway    # in",
+		"running.md: kill",
 		"scaling.md: spillway topic create clicks",
 		"scaling.md: spillway topic update clicks",
 		"streams.md: spillway topic create invoices",
@@ -62,6 +67,8 @@ var (
 		"aws.md: go get":                        {"make test-infra", "needs Node.js"},
 		"aws.md: tools/ministack serve":         {"make test-aws", "needs Node.js and Python"},
 		"releases.md: spillway deploy":          {"make test-aws", account},
+		"running.md: make static":               {"make test-packaging", "changes the machine"},
+		"running.md: SPILLWAY_TOKEN=":           {"make test-packaging", "needs a container engine"},
 		"releases.md: unzip":                    {"make test-aws", account},
 		"releases.md: aws cloudformation":       {"make test-aws", account},
 	}
@@ -161,6 +168,7 @@ func TestCommands(t *testing.T) {
 	for _, begin := range slices.Concat(typed, slices.Collect(maps.Keys(elsewhere))) {
 		unseen[begin] = true
 	}
+	running := ""
 	fence := regexp.MustCompile("\n```(\\w*)\n((?s:.*?)\n)```\n")
 	for page, text := range pages(t) {
 		for _, block := range fence.FindAllStringSubmatch(text, -1) {
@@ -181,6 +189,8 @@ func TestCommands(t *testing.T) {
 			switch {
 			case language == "" || known == "":
 				t.Errorf("%s: a block without a language, or that is neither typed nor run elsewhere:\n%s", page, code)
+			case elsewhere[known].why == "" && filepath.Base(page) == "running.md":
+				running += code
 			case elsewhere[known].why == "":
 				s.run(page, code)
 			default:
@@ -191,6 +201,7 @@ func TestCommands(t *testing.T) {
 			}
 		}
 	}
+	s.terminal(running)
 	for begin := range unseen {
 		t.Errorf("there is no block %q", begin)
 	}
@@ -271,6 +282,20 @@ func (s *session) program(code string) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			s.t.Fatal(err)
 		}
+	}
+}
+
+// terminal types a page that starts and stops servers of its own, into one shell in a folder of its own.
+func (s *session) terminal(code string) {
+	const started = ` &
+until [ -s address ]; do kill -0 $!; sleep 0.02; done; export SPILLWAY_ENDPOINT=$(cat address)
+`
+	script := strings.NewReplacer("go install ", "go install -C "+s.root+" ", " &\n", started).Replace(code)
+	cmd := exec.CommandContext(s.t.Context(), "sh", "-e", "-c", "trap 'kill $!; wait' EXIT\n"+script)
+	cmd.Dir = s.t.TempDir()
+	cmd.Env = append(cmd.Environ(), "GOBIN="+s.dir, "SPILLWAY_LISTEN=127.0.0.1:0", "SPILLWAY_ADDRESS_FILE=address")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		s.t.Errorf("%v\n%s\n%s", err, code, out)
 	}
 }
 
