@@ -100,7 +100,7 @@ test-duckdb: need-node ## read the Parquet files of a topic with DuckDB, install
 .PHONY: test-packaging
 test-packaging: ## run the container image, in a chroot if there is no engine, and verify the systemd unit; on Linux
 	@tools/packaging
-	@go test -tags packaging -count=1 $(TESTFLAGS) ./tests/packaging
+	@go test -tags packaging -count=1 -timeout 30m $(TESTFLAGS) ./tests/packaging
 
 .PHONY: test-aws
 test-aws: need-node ## deploy to an emulator of AWS and test it from outside; to AWS_ENDPOINT_URL, or one started by tools/ministack
