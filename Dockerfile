@@ -2,8 +2,9 @@ FROM --platform=$BUILDPLATFORM golang:1.26 AS build
 WORKDIR /src
 COPY . .
 ARG TARGETARCH
+ENV GOCACHE=/go/pkg/cache
 RUN --mount=type=cache,target=/go/pkg \
-    GOCACHE=/go/pkg/cache GOARCH=$TARGETARCH make static BIN=out/image && mkdir -p out/image/empty
+    GOARCH=$TARGETARCH make static BIN=out/image && mkdir -p out/image/empty
 
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt

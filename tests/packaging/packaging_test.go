@@ -181,7 +181,7 @@ func (c *chroot) follow(instruction string, words []string) {
 		check(t, json.Unmarshal([]byte(rest), &c.entrypoint))
 	case "CMD":
 		check(t, json.Unmarshal([]byte(rest), &c.cmd))
-	case "build COPY", "build ARG", "VOLUME", "EXPOSE":
+	case "build COPY", "build ARG", "build ENV", "VOLUME", "EXPOSE":
 	default:
 		t.Fatalf("Dockerfile: cannot follow %s %s", instruction, rest)
 	}
