@@ -3,6 +3,8 @@ package compact
 import (
 	"cmp"
 	"context"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/meta"
@@ -165,7 +167,7 @@ func (v *visit) finish(ctx context.Context, note *meta.RetentionWork) error {
 		old[note.Due] = true
 	}
 	var ops []meta.Op
-	for due := range old {
+	for _, due := range slices.Sorted(maps.Keys(old)) {
 		if work := (&meta.RetentionWork{Due: due, Topic: v.kept.Topic}); due != 0 && due != next {
 			ops = append(ops, meta.Delete{Key: work.Key(), Kind: work.Kind()})
 		}

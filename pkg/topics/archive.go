@@ -70,6 +70,7 @@ func (m *Map) For(ctx context.Context, sub *meta.Subscription) (*Map, *meta.Subs
 	if sub.Behind >= m.archived && len(named) == 0 {
 		return m, sub, nil
 	}
+	slices.Sort(named) // the simulator needs the same store calls in each run
 	made, err := m.view(ctx, sub, named)
 	if err == nil {
 		m.views.Store(sub.ID, view{made, sub})
