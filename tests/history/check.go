@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,7 +18,7 @@ import (
 type Options struct {
 	// Tolerance is how far two clocks of the system are apart at most.
 	Tolerance time.Duration
-	// Stale is for how long after a reset a process may still use the old state of a subscription.
+	// Stale is for how long after a reset a process may still use the old state of a subscription, or of a name.
 	Stale time.Duration
 	// Copies are dead-letter topics: they have messages that no client sent to them.
 	Copies []string
@@ -61,7 +62,7 @@ type Report struct {
 // String counts what was judged.
 func (r *Report) String() string {
 	var b strings.Builder
-	for _, m := range []string{logName, cursorName, leaseName, nameName} {
+	for _, m := range slices.Sorted(maps.Keys(r.Parts)) {
 		fmt.Fprintf(&b, "%s: %d operations in %d parts; ", m, r.Operations[m], r.Parts[m])
 	}
 	return b.String() + fmt.Sprintf("slowest part %v", r.Slowest.Round(time.Millisecond))
@@ -95,7 +96,7 @@ func Check(h *History, o Options) (*Report, error) {
 		o.Limit = defaultLimit
 	}
 	rep := &Report{Parts: make(map[string]int), Operations: make(map[string]int)}
-	for _, p := range slices.Concat(logParts(h, &o), cursorParts(h, &o), leaseParts(h), nameParts(h)) {
+	for _, p := range slices.Concat(logParts(h, &o), cursorParts(h, &o), leaseParts(h), nameParts(h), namespaceParts(h, &o), streamParts(h)) {
 		rep.Parts[p.model]++
 		rep.Operations[p.model] += len(p.steps) + p.implied
 		began := time.Now()

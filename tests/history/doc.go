@@ -7,7 +7,8 @@
 //
 // The models: log, a segment as producers and readers see it (a part is a segment); cursor, a subscription's
 // deliveries (a part is one message in one subscription); lease (a part is a lease's name); name, the name of a topic or
-// subscription (a part is a name).
+// subscription (a part is a name); namespace, all names under renames, links and forks (one part); gate, seals and fences (a
+// part is a topic); window, truncations and the cuts of forks (a part is one segment in one topic).
 //
 // To keep the search short, what is known otherwise is used first: a message of unknown outcome that was read was appended
 // there, offsets give the order of appends, and a claim cannot end before its time.

@@ -222,6 +222,9 @@ type History struct {
 	Resets   []*Reset
 	Names    []*Name
 	Leases   []*Lease
+	// Namings and Streams are not taken down by a Recorder: what a call comes to is known only after it.
+	Namings []*Naming
+	Streams []*Stream
 }
 
 // Recorder takes operations down as they begin and end. Safe for concurrent use.

@@ -1,0 +1,218 @@
+package history
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// The model of the namespace: a name is free, a topic's own, or a link. A link holds a topic whatever that is called, and once
+// it is deleted follows its last name. Each change is atomic. A call that takes any name for a topic is two operations: it
+// resolves the name, and acts on what it found.
+//
+// A Resolve is judged at its return, by where the name has led since its call. As operations that begin Options.Stale early,
+// dozens would overlap, and the search would try all their subsets.
+
+const namespaceName = "namespace"
+
+// NamingKind is what a Naming does.
+type NamingKind string
+
+// The kinds of a Naming.
+const (
+	// Make gives the free Name to a new Topic, which is a fork if Parent is set.
+	Make NamingKind = "make"
+	// Remove deletes the topic whose own name is Name.
+	Remove NamingKind = "remove"
+	// Rename gives Topic the name To in place of Name.
+	Rename NamingKind = "rename"
+	// Point makes Name a link to Topic, and Unlink removes it.
+	Point  NamingKind = "point"
+	Unlink NamingKind = "unlink"
+	// Own finds that Name is Topic's own, or nobody's if Topic is empty: the answer of a call that refuses links.
+	Own NamingKind = "own"
+	// Taken finds that Name is not free.
+	Taken NamingKind = "taken"
+	// Resolve finds that Name leads to Topic, or nowhere if that is empty. ResolveCached may be Options.Stale late.
+	Resolve       NamingKind = "resolve"
+	ResolveCached NamingKind = "resolve by the cache"
+)
+
+// Naming is what a call did to the names of topics, or learned of them. If its outcome is unknown, its Return is Open.
+type Naming struct {
+	Span
+	Kind          NamingKind
+	Name, To      string
+	Topic, Parent queue.TopicID
+	LeaveLink     bool
+}
+
+// binding is what a name stands for. topic is empty if the name is free; link then says what it was last.
+type binding struct {
+	topic queue.TopicID
+	link  bool
+	// other is the former name of a topic, the last name of a link's deleted topic, or where a free name's topic went.
+	other string
+}
+
+// route is a name and where it leads.
+type route struct {
+	name  string
+	topic queue.TopicID
+}
+
+// namespace is the state. Its maps are not changed once a step has returned them.
+type namespace struct {
+	names map[string]binding
+	// ended is when routes ceased to hold, at the latest.
+	ended map[route]time.Duration
+}
+
+func (s namespace) String() string { return fmt.Sprint(s.names) }
+
+func (s namespace) equal(o namespace) bool {
+	return maps.Equal(s.names, o.names) && maps.Equal(s.ended, o.ended)
+}
+
+func (s namespace) own(name string) queue.TopicID {
+	if b := s.names[name]; !b.link {
+		return b.topic
+	}
+	return ""
+}
+
+func (s namespace) exists(id queue.TopicID) bool {
+	for name := range s.names {
+		if s.own(name) == id {
+			return true
+		}
+	}
+	return false
+}
+
+func (s namespace) resolve(name string) queue.TopicID {
+	for range 2 {
+		b := s.names[name]
+		if !b.link || b.other == "" {
+			return b.topic
+		}
+		name = b.other
+	}
+	return ""
+}
+
+// with is the state after a change that returned at a time.
+func (s namespace) with(at time.Duration, changed map[string]binding) namespace {
+	n := namespace{maps.Clone(s.names), maps.Clone(s.ended)}
+	maps.Copy(n.names, changed)
+	for name := range n.names {
+		if was := (route{name, s.resolve(name)}); was.topic != n.resolve(name) {
+			n.ended[was] = max(n.ended[was], at)
+		}
+	}
+	return n
+}
+
+type namingStep struct {
+	Naming
+	// since is from when on a Resolve may have seen what it did.
+	since time.Duration
+}
+
+// observes implements step.
+func (t *namingStep) observes() bool {
+	return slices.Contains([]NamingKind{Own, Taken, Resolve, ResolveCached}, t.Kind)
+}
+
+// String implements step.
+func (t *namingStep) String() string {
+	text := fmt.Sprintf("%s %s: topic %q", t.Kind, t.Name, t.Topic)
+	switch {
+	case t.Kind == Rename:
+		return fmt.Sprintf("%s to %s, link %v", text, t.To, t.LeaveLink)
+	case t.Parent != "":
+		return fmt.Sprintf("%s, a fork of %s", text, t.Parent)
+	case t.Kind == Resolve, t.Kind == ResolveCached:
+		return fmt.Sprintf("%s, since %.6f", text, t.since.Seconds())
+	}
+	return text
+}
+
+func nextNamespace(s namespace, t *namingStep) (out []namespace) {
+	if changed := t.change(s); changed != nil {
+		out = append(out, s.with(t.Return, changed))
+	}
+	if t.Return == Open || t.holds(s) {
+		out = append(out, s)
+	}
+	return out
+}
+
+// change is what a step does to the names; nil if it cannot change them.
+func (t *namingStep) change(s namespace) map[string]binding {
+	switch b := s.names[t.Name]; {
+	case t.Kind == Make && b.topic == "" && (t.Parent == "" || s.exists(t.Parent)):
+		return map[string]binding{t.Name: {topic: t.Topic}}
+	case t.Kind == Point && s.own(t.Name) == "" && s.exists(t.Topic):
+		return map[string]binding{t.Name: {topic: t.Topic, link: true}}
+	case t.Kind == Unlink && b.link:
+		return map[string]binding{t.Name: {link: true}}
+	case t.Kind == Rename && s.own(t.Name) == t.Topic && s.names[t.To].topic == "":
+		left := binding{other: t.To}
+		if t.LeaveLink {
+			left = binding{topic: t.Topic, link: true}
+		}
+		return map[string]binding{t.Name: left, t.To: {topic: t.Topic, other: t.Name}}
+	case t.Kind == Remove && s.own(t.Name) != "":
+		changed := map[string]binding{t.Name: {}}
+		for name, link := range s.names {
+			if link.link && link.topic == b.topic {
+				changed[name] = binding{topic: b.topic, link: true, other: t.Name}
+			}
+		}
+		return changed
+	}
+	return nil
+}
+
+// holds reports whether a step fits a state as it is: it only looks, or repeats a change.
+func (t *namingStep) holds(s namespace) bool {
+	b, used := s.names[t.Name]
+	switch t.Kind {
+	case Own:
+		return s.own(t.Name) == t.Topic
+	case Taken:
+		return b.topic != ""
+	case Resolve, ResolveCached:
+		ended, was := s.ended[route{t.Name, t.Topic}]
+		return s.resolve(t.Name) == t.Topic || was && ended >= t.since
+	case Rename:
+		return s.names[t.To] == binding{topic: t.Topic, other: t.Name}
+	case Remove:
+		return used && b == binding{} // it finishes another one's deletion
+	case Make, Point, Unlink:
+	}
+	return false
+}
+
+func namespaceParts(h *History, o *Options) []part {
+	if len(h.Namings) == 0 {
+		return nil
+	}
+	empty := namespace{map[string]binding{}, map[route]time.Duration{}}
+	p := part{model: namespaceName, key: "all names", states: several(empty, nextNamespace, namespace.equal)}
+	for _, n := range slices.CompactFunc(slices.Clone(h.Namings), func(a, b *Naming) bool { return *a == *b }) {
+		t := &namingStep{*n, n.Call}
+		if n.Kind == ResolveCached {
+			t.since -= o.Stale + instant
+		}
+		if n.Kind == Resolve || n.Kind == ResolveCached {
+			t.Call = t.Return
+		}
+		p.steps = append(p.steps, t)
+	}
+	return []part{p}
+}
