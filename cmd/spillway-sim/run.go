@@ -49,13 +49,14 @@ func run(args []string, out, errs io.Writer, simulate runner) int {
 			if !cmd.Flags().Changed("seed") {
 				g.opts.Seed = uint64(time.Now().UnixMilli()) // #nosec G115 -- not negative
 			}
-			return g.make(out, simulate)
+			return g.make(out, func(o sim.Options) *sim.Result { return simulate(o).Judge() })
 		},
 	}
 	f := cmd.Flags()
 	f.Uint64Var(&g.opts.Seed, "seed", 0, "`seed` of the first run (default: the current time)")
 	f.Uint64Var(&g.seeds, "seeds", 1, "number of runs, with consecutive seeds")
 	f.IntVar(&g.opts.Steps, "steps", 0, "scheduler steps before all faults end and everything is drained; 0 = 3000")
+	f.BoolVar(&g.opts.Streams, "streams", false, "race renames, links, forks, seals, fences and truncations")
 	f.StringVar(&g.times, "times", bySeed, "response times of the stores: coarse, published, or seed (the seed chooses)")
 	f.StringVar(&g.mutation, "mutation", "", "inject the deliberate fault `name` into the stores; \"list\" lists them")
 	f.StringSliceVar(&g.opts.Without, "without", nil, "leave out kinds of faults or calls, as printed for a shrunk run")
@@ -96,7 +97,7 @@ func (g *given) check() error {
 	}
 	for _, m := range sim.Mutations() {
 		if m.Name == g.mutation {
-			g.opts.Mutation = &m
+			g.opts.Mutation, g.opts.Streams, g.opts.Often = &m, m.Streams, m.Often
 			return nil
 		}
 	}
@@ -147,6 +148,9 @@ func (g *given) tell(out io.Writer, opts sim.Options, res *sim.Result, simulate 
 	}
 	_, _ = fmt.Fprintf(out, "seed %d, %s times: %s\nshrunk: %s\n", opts.Seed, res.Times, res.Finding, shrunk.Finding)
 	again := fmt.Sprintf("repeat: go run ./cmd/spillway-sim --seed %d --steps %d --times %s", opts.Seed, opts.Steps, res.Times)
+	if opts.Streams {
+		again += " --streams"
+	}
 	if opts.Mutation != nil {
 		again += fmt.Sprintf(" --mutation %q", opts.Mutation.Name)
 	}

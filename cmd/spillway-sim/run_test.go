@@ -31,6 +31,7 @@ func TestRun(t *testing.T) {
 	}{
 		{"coarse", "--seed 1 --steps 200 --times coarse", 0, []string{"seed 1, coarse times: every promise held; ", "produce "}},
 		{"published", "--seed 1 --steps 200 --times published", 0, []string{"seed 1, published times: every promise held"}},
+		{"streams", "--seed 1 --steps 200 --streams", 0, []string{"every promise held", "rename against produce "}},
 		{"history", "--seed 4 --steps 50 --history", 0, []string{"seed 4, ", "\nseed 4, "}},
 		{"several", "--seed 7 --steps 50 --seeds 2", 0, []string{"seed 7, ", "seed 8, "}},
 		{"of the clock", "--steps 20", 0, []string{"every promise held"}},

@@ -13,7 +13,7 @@ import (
 // keepSealed lets segments be archived as soon as two of a topic have been passed, in every other run. Runs with a fault
 // that has nothing to do with it stay as they are.
 func (w *world) keepSealed() int {
-	if w.style.retention || w.opts.Seed%2 == 0 && (w.opts.Mutation == nil || w.opts.Mutation.Archives) {
+	if w.style.retention || w.opts.Seed%2 == 0 && (w.opts.Mutation == nil || w.opts.Streams || w.opts.Mutation.Archives) {
 		return 1
 	}
 	return 0

@@ -114,6 +114,9 @@ func (m *model) pages(log *segmentLog, from, to queue.Offset) {
 
 // audit compares everything in the stores with the model.
 func (m *model) audit() {
+	if m.w.opts.Streams {
+		return // which keeps no refs, and reads everything in the end
+	}
 	ctx := m.w.background()
 	m.w.count("audits")
 	for _, id := range m.order {

@@ -180,6 +180,10 @@ func (m *model) state(uid string, topic queue.TopicID) *state {
 
 // changed checks what one request changed.
 func (m *model) changed(all []change) {
+	if s := m.w.streams; s != nil {
+		s.changed(all)
+		return
+	}
 	t := &txn{m: m, now: m.cause.inst.now()}
 	for i := range all {
 		c := &all[i]

@@ -23,12 +23,18 @@ type Mutation struct {
 	// Records and Objects wrap the stores; nil for none. rng is the mutation's own.
 	Records func(meta.Store, *rand.Rand) meta.Store
 	Objects func(blob.Store, *rand.Rand) blob.Store
+	// Often is the Options.Often that finds it soon.
+	Often []string
+	// Streams: it is for runs with Options.Streams.
+	Streams bool
 	// Archives: segments are archived early in runs with this fault, as in those without any.
 	Archives bool
 	// ClockAhead lets every instance's clock run ahead, past what the model tolerates.
 	ClockAhead time.Duration
 	// ByCreation: payload records that expire do so too early.
 	ByCreation bool
+	// Unshared: each process takes itself for the only one.
+	Unshared bool
 }
 
 // mutant is a store that does something else than it was asked to.

@@ -247,7 +247,11 @@ func (m *metaNet) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 	r := &request{inst: m.inst, name: "query", key: q.PK + " [" + q.From + "," + q.To + ")", kinds: one(storetimes.Many)}
 	return send(ctx, m.net, r, func(bool) (meta.Page, error) {
 		page, err := m.net.world.records.Query(context.Background(), q)
-		if k := (len(page.Items) + 1) / 2; err == nil && k < len(page.Items) && m.net.world.coin(r, "short", 4) {
+		odds := uint64(4)
+		if m.net.world.opts.Streams && q.PK == meta.NamespacePK {
+			odds = 1 // so that renames come between the pages
+		}
+		if k := (len(page.Items) + 1) / 2; err == nil && k < len(page.Items) && m.net.world.coin(r, "short", odds) {
 			page.Items, page.More = page.Items[:k:k], true
 		}
 		return page, err

@@ -272,6 +272,11 @@ func (w *world) collect() {
 		}
 		_ = w.alone("delete-topic "+t.name, func(ctx context.Context, s *assembly.System) error { return s.Topics.Delete(ctx, t.name) }, nil)
 	}
+	w.reclaimAll()
+}
+
+// reclaimAll is collect after its deletions.
+func (w *world) reclaimAll() {
 	_ = w.alone("roll all", func(ctx context.Context, _ *assembly.System) error {
 		for _, id := range w.model.order {
 			rollNow(ctx, w.instances[0], id)

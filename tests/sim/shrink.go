@@ -46,5 +46,10 @@ func Kinds() []string {
 			out = append(out, a.name)
 		}
 	}
+	for _, a := range streamActions() {
+		if a.name != "produce" && !slices.Contains(out, a.name) {
+			out = append(out, a.name)
+		}
+	}
 	return out
 }

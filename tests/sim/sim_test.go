@@ -17,7 +17,7 @@ func simulate(t *testing.T, opts Options) (res *Result) {
 	// One processor numbers the goroutines of an op in the order in which they were started.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(*testing.T) { res = Run(opts) })
-	return res
+	return res.Judge()
 }
 
 func number(t *testing.T, name string, byDefault uint64) uint64 {
@@ -49,7 +49,8 @@ func report(t *testing.T, opts Options, res *Result) {
 		}
 		t.Logf("both histories are in %s", file)
 	}
-	t.Errorf("seed %d, %s times: %s\nrepeat: go run ./cmd/spillway-sim --seed %d --steps %d --times %s", opts.Seed, res.Times, res.Finding, opts.Seed, opts.Steps, res.Times)
+	t.Errorf("seed %d, %s times: %s\nrepeat: go run ./cmd/spillway-sim --seed %d --steps %d --times %s --streams=%v",
+		opts.Seed, res.Times, res.Finding, opts.Seed, opts.Steps, res.Times, opts.Streams)
 }
 
 // TestSeed makes the one run that SPILLWAY_SIM_SEED and SPILLWAY_SIM_STEPS say; with SPILLWAY_SIM_ALL set
@@ -101,8 +102,9 @@ func TestSeeds(t *testing.T) {
 // TestSameSeedSameHistory: a run is decided by its options and by nothing else.
 func TestSameSeedSameHistory(t *testing.T) {
 	n := number(t, "SPILLWAY_SIM_SEEDS", 5)
-	for seed := uint64(1); seed <= n; seed++ {
-		opts := Options{Seed: seed, KnownIssues: KnownIssues()}
+	for run := range n + (n+2)/3 {
+		seed := n - run%n // the last third again, as streams
+		opts := Options{Seed: seed, Streams: run >= n, KnownIssues: KnownIssues()}
 		a, b := simulate(t, opts), simulate(t, opts)
 		for i := range a.History {
 			if i >= len(b.History) || a.History[i] != b.History[i] {
@@ -116,26 +118,37 @@ func TestSameSeedSameHistory(t *testing.T) {
 	}
 }
 
+// seed is that of a try to find the mutation. All have the theme or style of the first: any change of the store calls gives
+// a seed another run, and the search should stay short then.
+func (m *Mutation) seed(try uint64) uint64 {
+	if m.Streams {
+		return m.From + try*uint64(len(streamThemes()))
+	}
+	return max(1, m.From) + try*styles
+}
+
 // TestMutations builds each deliberate fault into the stores and lets the simulator find it; only those whose
 // name has SPILLWAY_SIM_MUTATION in it. What a run finds without the fault, too, proves nothing.
 func TestMutations(t *testing.T) {
 	const tries = 300
 	var table strings.Builder
-	bare := make(map[uint64]*Result)
+	bare := make(map[string]*Result)
 	for _, m := range Mutations() {
 		if !strings.Contains(m.Name, os.Getenv("SPILLWAY_SIM_MUTATION")) {
 			continue
 		}
 		found := false
-		for seed := max(1, m.From); seed < max(1, m.From)+tries && !found; seed++ {
-			res := simulate(t, Options{Seed: seed, Times: TimesCoarse, KnownIssues: KnownIssues(), Mutation: &m})
+		for try := uint64(0); try < tries && !found; try++ {
+			seed := m.seed(try)
+			opts := Options{Seed: seed, Streams: m.Streams, Often: m.Often, Times: TimesCoarse, KnownIssues: KnownIssues(), Mutation: &m}
+			res, key := simulate(t, opts), fmt.Sprint(seed, m.Streams, m.Often)
 			if res.Finding == nil {
 				continue
 			}
-			if bare[seed] == nil {
-				bare[seed] = simulate(t, Options{Seed: seed, Times: TimesCoarse, KnownIssues: KnownIssues()})
+			if opts.Mutation = nil; bare[key] == nil {
+				bare[key] = simulate(t, opts)
 			}
-			if f := bare[seed].Finding; f != nil {
+			if f := bare[key].Finding; f != nil {
 				t.Errorf("%s: seed %d finds this without the fault, too: %s", m.Name, seed, f)
 			} else {
 				found = true

@@ -33,7 +33,12 @@ type style struct {
 	retention bool
 }
 
+// styles is after how many seeds those parts of a style repeat that are not drawn.
+const styles = 16
+
 func (w *world) off(name string) bool { return slices.Contains(w.opts.Without, name) }
+
+func (w *world) often(name string) bool { return slices.Contains(w.opts.Often, name) && !w.off(name) }
 
 func (w *world) drawStyle() {
 	s := style{maxOps: 2 + w.rng.IntN(10), serveChance: 60 + w.rng.IntN(38), processFaults: w.rng.IntN(60), longPauses: w.rng.IntN(8), lateRequests: 1 + w.rng.IntN(10), skew: w.rng.IntN(3) > 0}
@@ -59,7 +64,7 @@ func (w *world) drawStyle() {
 			s.cursorBytes = 10 // a fourth of what it is in force
 		}
 	}
-	if s.retention = w.opts.Seed%16 == 11; s.retention {
+	if s.retention = w.opts.Seed%styles == 11; s.retention {
 		s.veryLongPauses = !w.off("compact")
 	}
 	if s.oneSegment = w.rng.IntN(5) == 0 || s.producers > 0; s.oneSegment {
@@ -68,6 +73,14 @@ func (w *world) drawStyle() {
 				s.faults[k] = 4 + w.rng.IntN(8)
 			}
 		}
+	}
+	for k, name := range faultNames {
+		if w.often(name) {
+			s.faults[k] = 15
+		}
+	}
+	if w.often("process") {
+		s.processFaults = 400
 	}
 	w.style = s
 }

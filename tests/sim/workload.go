@@ -90,6 +90,9 @@ func newWorkload(w *world) *workload {
 		if a.rare && w.rng.IntN(2) == 0 {
 			l.weights[i] = 0
 		}
+		if w.often(a.name) {
+			l.weights[i] = l.weights[0] / 2 // of produce
+		}
 	}
 	return l
 }
@@ -176,6 +179,10 @@ func pick[T any](l *workload, list []T) T { return list[l.w.rng.IntN(len(list))]
 
 // begin starts an op by chance. The first ops make the topics and subscriptions.
 func (l *workload) begin() {
+	if s := l.w.streams; s != nil {
+		s.next()
+		return
+	}
 	if n := l.w.opCount; n < len(l.topics) {
 		l.createTopic(l.topics[len(l.topics)-1-n])
 		return
@@ -188,6 +195,11 @@ func (l *workload) begin() {
 		l.createSub(subs[n])
 		return
 	}
+	l.draw()
+}
+
+// draw begins one of the actions, by their weights.
+func (l *workload) draw() {
 	for range 10 {
 		total := 0
 		for _, n := range l.weights {

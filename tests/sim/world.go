@@ -26,10 +26,14 @@ type Options struct {
 	Seed uint64
 	// Steps is the number of decisions before everything is healed and drained; 0 means 3,000.
 	Steps int
+	// Streams chooses the workload that races renames, links, forks, seals, fences and truncations. Result.Judge completes it.
+	Streams bool
 	// Times are the stores' times.
 	Times Times
 	// Without turns whole kinds of faults and ops off, by name: a shrunk schedule.
 	Without []string
+	// Often makes kinds of faults, and ops of the workload of queues, frequent, by name.
+	Often []string
 	// Skip lists faults of requests, by their number from 1, that do not happen.
 	Skip []int
 	// Mutation, if any, is built into the stores.
@@ -67,8 +71,10 @@ type Result struct {
 	Faults int
 	// Took is how long requests without a fault took, by their kind, in a run with published times.
 	Took map[string][]time.Duration
-	// Recorded is what clients saw; nil unless Options.Record.
+	// Recorded is what clients saw; nil unless Options.Record or Options.Streams.
 	Recorded *history.History
+
+	steps int
 }
 
 // Text is the whole history.
@@ -124,6 +130,7 @@ type world struct {
 	net     *network
 	model   *model
 	load    *workload
+	streams *streams // nil unless Options.Streams
 	rec     *recording
 	timing  *timing
 
@@ -176,10 +183,16 @@ func Run(opts Options) *Result {
 	for range 1 + w.rng.IntN(3) {
 		w.instances = append(w.instances, w.newInstance())
 	}
-	w.load = newWorkload(w)
+	if opts.Streams {
+		w.instances = append(w.instances, w.newInstance())
+		w.streams = newStreams(w)
+		w.load = w.streams.workload
+	} else {
+		w.load = newWorkload(w)
+	}
 	w.run()
 	w.close()
-	w.result.History, w.result.Faults = w.history, w.faults
+	w.result.History, w.result.Faults, w.result.steps = w.history, w.faults, w.step
 	if w.rec.on() {
 		w.result.Recorded = w.rec.rec.History()
 	}
@@ -196,14 +209,14 @@ func (w *world) newInstance() *instance {
 	if w.style.skew && i.number > 0 {
 		i.skew = (time.Duration(w.rng.Int64N(int64(tolerance))) - maxSkew).Round(time.Millisecond)
 	}
-	skew := i.skew
+	skew, shared := i.skew, w.opts.Streams
 	if m := w.opts.Mutation; m != nil && i.number > 0 {
-		skew += m.ClockAhead
+		skew, shared = skew+m.ClockAhead, shared && !m.Unshared
 	}
 	i.system = assembly.New(assembly.Deps{
 		Meta: &metaNet{w.net, i}, Blob: &blobNet{w.net, i}, Presigner: &blobNet{w.net, i},
 		IDs: w.ids.ids(), Clock: w.clock(skew), Producers: w.style.producers, KeepSealed: w.keepSealed(),
-		MaxCursorBytes: w.style.cursorBytes,
+		MaxCursorBytes: w.style.cursorBytes, Shared: shared,
 	})
 	i.system.Compact = w.compactor(i, w.clock(skew))
 	return i

@@ -1,0 +1,176 @@
+package sim
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// streamMutations are at least one for each race.
+func streamMutations() []Mutation {
+	all := slices.Concat(nameMutations(), forkMutations(), gateMutations(), truncateMutations())
+	for i := range all {
+		all[i].Streams = true
+	}
+	return all
+}
+
+func nameMutations() []Mutation {
+	return []Mutation{
+		each("rename overwrites its target", func(p meta.Put, _ *rand.Rand) meta.Op {
+			if name, ok := p.Record.(*meta.Name); ok && name.Former != "" {
+				p.If = meta.Any()
+			}
+			return p
+		}),
+		{Name: "rename leaves the old name", Records: func(s meta.Store, _ *rand.Rand) meta.Store {
+			return &mutant{Store: s, ops: func(ops []meta.Op) []meta.Op {
+				if !slices.ContainsFunc(ops, notesRename) {
+					return ops
+				}
+				return slices.DeleteFunc(ops, func(op meta.Op) bool { _, ok := op.(meta.Delete); return ok })
+			}}
+		}},
+		each("rename does not tell the sweep", func(op meta.Op, _ *rand.Rand) meta.Op {
+			if notesRename(op) {
+				return nil
+			}
+			return op
+		}),
+		onPut("re-pointing keeps the old topic", func(old, name *meta.Name) {
+			if old.IsLink() && name.Target != old.Target {
+				*name = *old
+			}
+		}),
+	}
+}
+
+func notesRename(op meta.Op) bool { return op.Target() == meta.ProgressKey(meta.Renames) }
+
+func forkMutations() []Mutation {
+	return []Mutation{
+		forkDespite("fork does not notice a split", func(now, read *meta.Topic) bool { return now.Epoch > read.Epoch }),
+		forkDespite("fork does not notice a deletion", func(now, _ *meta.Topic) bool { return now.State == meta.TopicDeleting }),
+		onPut("fork leaves out segments that were split", func(_, f *meta.Fork) { f.End.Behind = 0 }),
+		onPut("delete forgets the forks", func(_, t *meta.Topic) {
+			if t.State == meta.TopicDeleting {
+				t.Forks = nil
+			}
+		}),
+		{Name: "expire below a fork", Records: func(s meta.Store, _ *rand.Rand) meta.Store { return emptyForks{s} }},
+	}
+}
+
+func gateMutations() []Mutation {
+	return []Mutation{
+		onPut("seal does not wait for delayed messages", func(_, t *meta.Topic) {
+			if t.Pending == meta.StepDrain {
+				t.Pending = meta.StepClose
+			}
+		}),
+		without[meta.RaiseGate, meta.RaiseGate]("gates are not raised"),
+		onStored("a split does not notice a fence", func(p *meta.Put, old, put *meta.Topic) {
+			if put.Epoch > old.Epoch && put.FenceEpoch < old.FenceEpoch {
+				p.If = meta.Any()
+			}
+		}),
+		each("append ignores the expected offset", func(a meta.Append, _ *rand.Rand) meta.Op {
+			a.Next = nil
+			return a
+		}),
+		without[meta.CheckNext, meta.Append]("only segments that get messages are checked"),
+	}
+}
+
+func truncateMutations() []Mutation {
+	return []Mutation{
+		{Name: "truncate does not wait for caches", Unshared: true},
+		onPut("a split forgets the truncation", func(old, t *meta.Topic) {
+			if old.ID != "" && t.Epoch > old.Epoch {
+				t.Start = meta.Cut{}
+			}
+		}),
+		{Name: "acks are lost after a truncation", Records: func(s meta.Store, _ *rand.Rand) meta.Store {
+			truncated := false
+			return &mutant{Store: s, ops: func(ops []meta.Op) []meta.Op {
+				return slices.DeleteFunc(ops, func(op meta.Op) bool {
+					if _, ack := op.(meta.AckUpdate); ack && truncated {
+						truncated = false
+						return true
+					}
+					p, ok := op.(meta.Put)
+					truncated = truncated || ok && p.Record.Kind() == meta.KindRetained
+					return false
+				})
+			}}
+		}},
+	}
+}
+
+type recordOf[T any] interface {
+	*T
+	meta.Record
+}
+
+// onPut changes the records of one type that are put. old is the zero record if there was none.
+func onPut[T any, P recordOf[T]](name string, change func(old, put P)) Mutation {
+	return onStored(name, func(p *meta.Put, old, put P) {
+		other := *put
+		change(old, &other)
+		p.Record = P(&other)
+	})
+}
+
+// onStored changes the puts of one type of record, knowing what is stored.
+func onStored[T any, P recordOf[T]](name string, change func(p *meta.Put, old, put P)) Mutation {
+	return Mutation{Name: name, Records: func(s meta.Store, _ *rand.Rand) meta.Store {
+		m := &mutant{Store: s}
+		m.ops = func(ops []meta.Op) []meta.Op {
+			for i, op := range ops {
+				p, _ := op.(meta.Put)
+				if put, ok := p.Record.(P); ok {
+					old, found := m.find(p.Target()).(P)
+					if !found {
+						old = new(T)
+					}
+					change(&p, old, put)
+					ops[i] = p
+				}
+			}
+			return ops
+		}
+		return m
+	}}
+}
+
+// forkDespite lets a fork overwrite a change of its parent that came after it was read.
+func forkDespite(name string, changed func(now, read *meta.Topic) bool) Mutation {
+	return onStored(name, func(p *meta.Put, old, put *meta.Topic) {
+		if len(put.Forks) > len(old.Forks) && changed(old, put) {
+			p.If = meta.Any()
+		}
+	})
+}
+
+// emptyForks tells the compactor that forks without a retention have nothing of a parent with one.
+type emptyForks struct{ meta.Store }
+
+// GetAll implements meta.Store.
+func (s emptyForks) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
+	items, err := s.Store.GetAll(ctx, keys)
+	for i := range items {
+		if f, ok := items[i].Record.(*meta.Fork); ok && s.ages(ctx, f.Parent) && !s.ages(ctx, f.Topic) {
+			empty := *f
+			empty.End, items[i].Record = meta.Cut{}, &empty
+		}
+	}
+	return items, err
+}
+
+func (s emptyForks) ages(ctx context.Context, id queue.TopicID) bool {
+	t, _, err := meta.Fetch[*meta.Topic](ctx, s, meta.TopicKey(id))
+	return err == nil && t.State != meta.TopicDeleting && t.Config.Retention.Age > 0
+}

@@ -1,0 +1,143 @@
+package sim
+
+import (
+	"context"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/assembly"
+	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/pkg/topics"
+	"github.com/spillway-mq/spillway/tests/history"
+)
+
+// drain follows the healing. Each topic must have all that it has not dropped: for its subscription now, and for readers after
+// others were deleted and all grace periods have passed.
+func (s *streams) drain() {
+	w := s.w
+	steps := []func(){
+		w.promoteAll, w.runLeader, func() { s.eachTopic(s.consumeAll) }, s.repeats, s.resolveAll, s.completeWrites, w.fsck,
+		s.removeSome, w.reclaimAll, func() { s.eachTopic(s.readWhole) }, s.resolveAll, w.fsck, s.complete,
+	}
+	for _, step := range steps {
+		if w.result.Finding == nil {
+			step()
+		}
+	}
+}
+
+func (s *streams) eachTopic(do func(name string, t *stream)) {
+	for _, spec := range s.topics {
+		if t := s.byID[s.topicID(spec.name)]; t.live() && s.w.result.Finding == nil {
+			do(spec.name, t)
+		}
+	}
+}
+
+// await carries on until the only op has ended, which must succeed.
+func (s *streams) await() bool {
+	o := s.w.ops[0]
+	if s.w.idle(); s.w.result.Finding == nil && o.err != nil {
+		s.w.find("drain", "nothing fails any more, and %s does: %v", o.what, o.err)
+	}
+	return s.w.result.Finding == nil && o.err == nil
+}
+
+// consumeAll claims until the subscription has had everything, and is told of the end if there is one. A claim clears only so
+// much of what was dropped, so some are empty.
+func (s *streams) consumeAll(name string, t *stream) {
+	const enough = 60
+	for empty := 0; empty < enough; {
+		got := s.claimFrom(name, 500)
+		if !s.await() {
+			return
+		}
+		if len(got.Deliveries) > 0 {
+			s.acknowledge(name, receiptsOf(got.Deliveries)...)
+			s.await()
+			continue
+		}
+		if len(s.unfinished(t)) == 0 && got.End == (t.State == meta.TopicSealed) {
+			return
+		}
+		empty++
+		time.Sleep(3 * time.Second)
+	}
+	s.w.find("drain", "the subscription of %s, which is %v with %q pending, comes to no end and lacks %v", t.ID, t.State, t.Pending, s.unfinished(t))
+}
+
+func (s *streams) unfinished(t *stream) (out []queue.MessageID) {
+	for _, v := range t.views {
+		for off := v.start; off < v.end; off++ {
+			if id := (queue.MessageID{Segment: v.ID, Offset: off}); !t.acked[id] && !s.aged(t, &v.log.msgs[off]) {
+				out = append(out, id)
+			}
+		}
+	}
+	return out
+}
+
+func (s *streams) readWhole(name string, t *stream) {
+	for _, v := range t.views {
+		for from := queue.Offset(0); max(from, v.start) < v.end; {
+			got := s.read(name, v, from, queue.MaxPageSize)
+			if !s.await() || got.Next <= from {
+				return
+			}
+			from = got.Next
+		}
+	}
+}
+
+// repeats forks and renames one topic twice. Among other calls a repetition may be refused; here it may not.
+func (s *streams) repeats() {
+	const first, second = "y", "z"
+	name, leaveLink := s.name(), s.w.rng.IntN(2) == 0
+	if t := s.leads[name]; t == nil || t.Depth == queue.MaxForkDepth {
+		return
+	}
+	s.topics = append(s.topics, &topicSpec{name: first}, &topicSpec{name: second})
+	for i := range 4 {
+		if i < 2 {
+			s.fork(name, first, topics.Start{Kind: topics.StartLatest})
+		} else {
+			s.rename(first, second, leaveLink)
+		}
+		if !s.await() {
+			return
+		}
+	}
+}
+
+// resolveAll records where each name leads, and compares the counts of its topic.
+func (s *streams) resolveAll() {
+	for _, spec := range s.topics {
+		var st topics.Status
+		s.start("status "+spec.name, func(ctx context.Context, sys *assembly.System) (err error) {
+			st, err = sys.Topics.Status(ctx, spec.name)
+			return err
+		}, func(c *streamCall, err error) {
+			if s.refusedName(c, err, history.Resolve, c.name, ""); err != nil {
+				return
+			}
+			s.named(c, history.Resolve, c.name, st.ID())
+			var have uint64
+			for _, v := range s.byID[st.ID()].views {
+				have += uint64(v.end - v.start)
+			}
+			if st.Messages != have {
+				s.w.find("counts", "%s counts %d messages, and has %d", st.ID(), st.Messages, have)
+			}
+		})
+		s.w.idle()
+	}
+}
+
+func (s *streams) removeSome() {
+	s.eachTopic(func(name string, _ *stream) {
+		if s.w.rng.IntN(3) == 0 {
+			s.remove(name)
+			s.await()
+		}
+	})
+}
