@@ -124,6 +124,8 @@ paths:
       operationId: deleteTopic
       tags: [topics]
       summary: Delete a topic and its messages.
+      parameters:
+        - $ref: "#/components/parameters/IfEmpty"
       responses:
         "204":
           description: Done.
@@ -701,6 +703,7 @@ paths:
           headers:
             X-Request-Id: { $ref: "#/components/headers/RequestId" }
             Spillway-End-Of-Topic: { description: end of a stream of frames., schema: { type: boolean } }
+            Spillway-Paused: { description: paused of a stream of frames., schema: { type: boolean } }
             Spillway-Acked: { description: "acked of a stream of frames: `ok` or an error code for each receipt, separated by commas.", schema: { type: string } }
           content:
             application/json:
@@ -793,6 +796,113 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/SubscriptionStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/pause:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: pauseTopic
+      tags: [topics]
+      summary: Stop deliveries to all subscriptions of a topic.
+      description: |
+        Idempotent. Claims wait, get nothing and have `paused`. Producing, acknowledging and reading as a log go on.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TopicStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/resume:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: resumeTopic
+      tags: [topics]
+      summary: End the pause of a topic.
+      description: |
+        Idempotent. Subscriptions that were paused themselves stay so.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TopicStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/purge:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: purgeTopic
+      tags: [topics]
+      summary: Drop all messages of a topic, stored and delayed.
+      description: |
+        Messages that are produced during the call may be dropped, too. The name of a link is refused.
+        Repeating the call also drops what was produced in between.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/PurgeAnswer" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/subscriptions/{subscription}/pause:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
+    post:
+      operationId: pauseSubscription
+      tags: [consume]
+      summary: Stop deliveries to a subscription.
+      description: |
+        Idempotent. Claims wait, get nothing and have `paused`. Producing, acknowledging and reading as a log go on.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/SubscriptionStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/subscriptions/{subscription}/resume:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
+    post:
+      operationId: resumeSubscription
+      tags: [consume]
+      summary: End the pause of a subscription.
+      description: |
+        Idempotent. A pause of the topic stays.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/SubscriptionStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/subscriptions/{subscription}/purge:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
+    post:
+      operationId: purgeSubscription
+      tags: [consume]
+      summary: Skip all messages that a subscription has not finished.
+      description: |
+        A seek to `latest`. The topic keeps its messages, and delayed ones are delivered when they are due.
+        Repeating the call also drops what was produced in between.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/PurgeAnswer" }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/follow:
     parameters:
@@ -1072,6 +1182,7 @@ components:
     OffsetQuery: { name: offset, in: query, description: Offset to start from., schema: { $ref: "#/components/schemas/Offset" } }
     FromQuery: { name: from, in: query, description: Only messages that became visible at this time or later., schema: { $ref: "#/components/schemas/Time" } }
     IncludeDelayed: { name: include_delayed, in: query, description: Include delayed messages. Cannot be combined with segment., schema: { type: boolean, default: false } }
+    IfEmpty: { name: if_empty, in: query, description: "Answer `topic_not_empty` if the topic has stored or delayed messages. Those that are produced during the call may be missed.", schema: { type: boolean, default: false } }
     IfMatch: { name: If-Match, in: header, description: "The ETag of the configuration to change. If it has been changed since, the call is `precondition_failed`.", schema: { type: string } }
     IdempotencyKey:
       name: Idempotency-Key
@@ -1182,6 +1293,7 @@ components:
         - exists # 409: It already exists and is not replaced.
         - topic_sealed # 409: The topic accepts no more messages.
         - topic_replaced # 409: The name means another topic than the one that the reader's offsets belong to.
+        - topic_not_empty # 409: The topic has stored or delayed messages, and was not deleted.
         - segment_sealed # 409: The segment has been split or merged; its successors take its messages.
         - segment_bounds # 409: The topic would have fewer segments than its minimum or more than its maximum.
         - claim_lost # 409: The claim behind the receipt has ended: the message was claimed again, released or dead-lettered.
@@ -1342,6 +1454,7 @@ components:
         name: { $ref: "#/components/schemas/Name" }
         id: { $ref: "#/components/schemas/Id" }
         state: { type: string, enum: [open, sealed, deleting] }
+        paused: { type: boolean, description: "Claims of all subscriptions get nothing." }
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
         config: { $ref: "#/components/schemas/TopicSettings" }
@@ -1809,6 +1922,7 @@ components:
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
         config: { $ref: "#/components/schemas/SubscriptionSettings" }
+        paused: { type: boolean, description: "Claims get nothing." }
     SegmentCursor:
       type: object
       required: [segment, floor, next, end, ready, in_flight, delayed]
@@ -1832,6 +1946,7 @@ components:
         dropped_unread: { type: integer, format: int64, description: "Messages that the topic's retention dropped before the subscription had finished them." }
         unreadable: { type: integer, format: int64, description: "Ready and delayed messages whose stored data was missing or damaged when they were last claimed. They are tried again." }
         end: { type: boolean, description: "The topic is sealed, and the subscription has finished all of its messages." }
+        topic_paused: { type: boolean, description: "Claims get nothing, even if the subscription itself is not paused." }
         segments:
           type: array
           items: { $ref: "#/components/schemas/SegmentCursor" }
@@ -1849,7 +1964,15 @@ components:
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
         config: { $ref: "#/components/schemas/SubscriptionSettings" }
+        paused: { type: boolean, description: "Claims get nothing." }
         status: { $ref: "#/components/schemas/SubscriptionCounts" }
+    PurgeAnswer:
+      type: object
+      examples:
+        - {purged: 12}
+      required: [purged]
+      properties:
+        purged: { type: integer, format: int64, description: "How many messages were dropped. Of a topic's delayed ones at most 10,000 are counted." }
     SubscriptionList:
       type: object
       examples:
@@ -1901,6 +2024,7 @@ components:
         next_cursor: { type: string, description: Not used by claims. }
         acked: { type: array, items: { $ref: "#/components/schemas/ReceiptResult" }, description: "Results of `ack`, one for each receipt, in order." }
         end: { type: boolean, description: "The topic is sealed, and the subscription has finished all of its messages. Such a claim does not wait." }
+        paused: { type: boolean, description: "The subscription or its topic is paused." }
     DelayedList:
       type: object
       examples:

@@ -25,6 +25,16 @@ func (s *Spillway) GrantRead(grantee awsiam.IGrantable, topics ...string) {
 		"POST /readers/*/join", "POST /readers/*/heartbeat", "POST /readers/*/checkpoint", "POST /readers/*/leave")
 }
 
+// GrantPause lets grantee pause and resume these topics and their subscriptions.
+func (s *Spillway) GrantPause(grantee awsiam.IGrantable, topics ...string) {
+	s.grant(grantee, topics, "POST /pause", "POST /resume", "POST /subscriptions/*/pause", "POST /subscriptions/*/resume")
+}
+
+// GrantPurge lets grantee purge these topics and their subscriptions.
+func (s *Spillway) GrantPurge(grantee awsiam.IGrantable, topics ...string) {
+	s.grant(grantee, topics, "POST /purge", "POST /subscriptions/*/purge")
+}
+
 // GrantFence lets grantee make itself the exclusive writer of these topics, and lift their fences.
 func (s *Spillway) GrantFence(grantee awsiam.IGrantable, topics ...string) {
 	s.grant(grantee, topics, "PUT /fence")

@@ -47,6 +47,7 @@ func (s *Spillway) addAPI() {
 			),
 			ExposeHeaders: jsii.Strings(
 				"x-request-id", "retry-after", "spillway-next-offset", "spillway-end-of-segment", "spillway-successors", "spillway-end-of-topic",
+				"spillway-paused",
 			),
 			MaxAge: awscdk.Duration_Hours(jsii.Number(1)),
 		}

@@ -339,6 +339,8 @@ func TestGrants(t *testing.T) {
 	s.GrantConsume(role("Billing"), "orders")
 	s.GrantRead(role("Search"), "orders")
 	s.GrantFence(role("Writer"), "orders")
+	s.GrantPause(role("Brake"), "orders")
+	s.GrantPurge(role("Broom"), "orders")
 	s.GrantLink(role("Switch"), "orders")
 	tpl := parse(t, app, "A")
 	routes := make(map[string]bool)
@@ -357,7 +359,11 @@ func TestGrants(t *testing.T) {
 		"POST" + topic + "/readers/*/checkpoint", "POST" + topic + "/readers/*/heartbeat", "POST" + topic + "/readers/*/join", "POST" + topic + "/readers/*/leave",
 	}
 	link := []string{"DELETE/v1/links/orders", "GET/v1/links/orders", "PUT/v1/links/orders"}
-	for id, want := range map[string][]string{"Shop": produce, "Billing": consume, "Search": read, "Writer": {"PUT" + topic + "/fence"}, "Switch": link} {
+	for id, want := range map[string][]string{
+		"Shop": produce, "Billing": consume, "Search": read, "Writer": {"PUT" + topic + "/fence"}, "Switch": link,
+		"Brake": {"POST" + topic + "/pause", "POST" + topic + "/resume", "POST" + topic + "/subscriptions/*/pause", "POST" + topic + "/subscriptions/*/resume"},
+		"Broom": {"POST" + topic + "/purge", "POST" + topic + "/subscriptions/*/purge"},
+	} {
 		var got []string
 		for _, st := range statements(t, tpl, tpl.one(t, "AWS::IAM::Role", id).ID) {
 			if !slices.Equal(st.actions, []string{"execute-api:Invoke"}) {

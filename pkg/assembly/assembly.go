@@ -116,7 +116,7 @@ func New(d Deps) *System {
 	}
 	s.Topics = topics.New(topics.Deps{
 		Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Targets: d.Targets, Retention: d.Retention, KeepSealed: d.KeepSealed, Wake: d.Wake,
-		Shared: d.Shared || d.PaidRequests,
+		Shared: d.Shared || d.PaidRequests, Signal: s.Hub.Signal,
 	})
 	log := segment.New(segment.Deps{
 		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: d.CacheBytes, Background: d.Background,
@@ -161,7 +161,7 @@ func (s *System) Check(ctx context.Context, records meta.Scanner, file func(key 
 // Handler is the whole HTTP API over the system. around has what the system lacks: Token, Observe,
 // Ready, Metrics, Objects and BaseURL. Its Logger, if any, replaces the system's.
 func (s *System) Handler(around httpapi.Deps) http.Handler {
-	around.Topics, around.Streams, around.Subscriptions = s.Topics, s.Topics, s.Topics
+	around.Topics, around.Streams, around.Queues, around.Subscriptions = s.Topics, s.Topics, s.Topics, s.Topics
 	around.Produce, around.Consume = s.Produce, s.Consume
 	around.Reading, around.Delayed, around.Scale = s.Consume, s.Delay, s.Scale
 	around.Groups, around.Following = s.Readers, s.Readers

@@ -29,6 +29,8 @@ type ClaimOptions struct {
 	ByReference bool
 	// Ack, if set, are messages to acknowledge first, by the same call.
 	Ack *ClaimAck
+	// Paused, if not nil, is set to whether the subscription or its topic is paused. That is no error.
+	Paused *bool
 }
 
 // ClaimAck are messages that a claim acknowledges.
@@ -76,6 +78,9 @@ func (c *Client) Claim(ctx context.Context, topic, subscription string, o ClaimO
 		// Not an error of the call: making it again would claim other messages.
 		read: func(resp *http.Response) error {
 			acked = resp.Header.Get(wire.HeaderAcked)
+			if o.Paused != nil {
+				*o.Paused = resp.Header.Get(wire.HeaderPaused) == "true"
+			}
 			cut = f.readAll(ctx, resp.Body)
 			if len(f.messages) == 0 && resp.Header.Get(wire.HeaderEndOfTopic) == "true" {
 				cut = ErrEndOfTopic

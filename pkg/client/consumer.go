@@ -89,6 +89,9 @@ type ConsumerOptions struct {
 	// and panics of handlers (as *MessageError), lost claims and failed acks. Calls may overlap and must not
 	// block.
 	OnError func(error)
+	// OnPause, if set, is called when Run finds the subscription or its topic paused, and when it finds that this is over. A
+	// paused subscription counts as empty for StopWhenEmpty. Calls must not block.
+	OnPause func(paused bool)
 }
 
 func (o ConsumerOptions) withDefaults() (ConsumerOptions, error) {
@@ -167,6 +170,7 @@ func (c *Consumer) Run(ctx context.Context, handler Handler) error {
 			if err != nil {
 				return err
 			}
+			r.notePause(s.Paused || s.Status != nil && s.Status.TopicPaused)
 			return r.run()
 		}
 		if ctx.Err() != nil {

@@ -28,6 +28,7 @@ type run struct {
 	riding riding
 	once   once
 	ended  bool // Run returns ErrEndOfTopic; set by claimAll
+	paused bool // what OnPause was last told; set by claimAll
 	began  time.Time
 	before sync.Mutex // held during BeforeAck
 
@@ -153,7 +154,8 @@ type claimed struct {
 	took     time.Duration
 	returned int // of leases, when it was made
 	// brief: it does not tell that there are no messages, because acks went with it, or because all that came were kept.
-	brief bool
+	brief  bool
+	paused bool
 }
 
 // pace is what past claims say about the next.
@@ -216,6 +218,7 @@ func (r *run) judge(p *pace, c claimed) {
 		return
 	}
 	p.away = outage{}
+	r.notePause(c.paused)
 	switch {
 	case c.messages > 0:
 		p.empty, p.over, r.ended = 0, false, false
@@ -229,12 +232,19 @@ func (r *run) judge(p *pace, c claimed) {
 	}
 }
 
+func (r *run) notePause(paused bool) {
+	if paused != r.paused && r.options.OnPause != nil {
+		r.paused = paused
+		r.options.OnPause(paused)
+	}
+}
+
 // claim asks for n messages and queues those that come.
 func (r *run) claim(ctx context.Context, n int) claimed {
 	began, returned := time.Now(), r.leases.returned()
 	o := ClaimOptions{
 		MaxMessages: n, MaxBytes: r.options.MaxBytes, Wait: r.options.Wait,
-		VisibilityTimeout: r.leases.visibility, ByReference: r.options.ByReference,
+		VisibilityTimeout: r.leases.visibility, ByReference: r.options.ByReference, Paused: new(bool),
 	}
 	riders := r.riders()
 	brief := len(riders) > 0 && o.Wait > 0
@@ -269,7 +279,7 @@ func (r *run) claim(ctx context.Context, n int) claimed {
 	for _, d := range deliveries {
 		r.work <- d // never blocks: no more than bound are held
 	}
-	return claimed{fresh, err, began, time.Since(began), returned, brief || fresh < len(messages)}
+	return claimed{fresh, err, began, time.Since(began), returned, brief || fresh < len(messages), *o.Paused}
 }
 
 // reserve gives how many messages to ask for; 0 if no claim is worth its call now. It is worth it when a

@@ -178,12 +178,36 @@ func TestStreamLostAnswers(t *testing.T) {
 		want(2, nil)(a.TruncateTopic(ctx, "blue", client.Position{Time: 1}))
 		want(1, client.ErrOutcomeUnknown)(a.TruncateTopic(ctx, "blue", client.Position{Word: client.Latest}))
 		want(1, client.ErrOutcomeUnknown)(a.TruncateTopic(ctx, "blue", client.Position{Time: wire.Time(time.Now().Add(time.Hour).UnixMilli())}))
+		want(2, nil)(a.CreateSubscription(ctx, "blue", "s", client.SubscriptionConfig{}))
+		want(2, nil)(a.PauseSubscription(ctx, "blue", "s"))
+		want(2, nil)(a.PauseTopic(ctx, "blue"))
+		want(1, client.ErrOutcomeUnknown)(a.PurgeSubscription(ctx, "blue", "s"))
+		want(1, client.ErrOutcomeUnknown)(a.PurgeTopic(ctx, "blue"))
 		want(2, nil)(a.FenceTopic(ctx, "blue", "one", client.FenceOptions{If: client.Of("")}))
 		want(2, nil)(a.ForkTopic(ctx, "blue", "try", client.ForkOptions{}))
 		want(2, nil)(a.SealTopic(ctx, "blue", client.SealOptions{}))
 		want(2, nil)(a.RenameTopic(ctx, "blue", "old", client.RenameOptions{}))
 		want(2, nil)(a.SetLink(ctx, "live", "old"))
 		want(2, nil)(nil, a.DeleteLink(ctx, "live"))
+	})
+}
+
+func TestConsumerHearsOfPauses(t *testing.T) {
+	twoProcesses(t, func(t *testing.T, a, b *process) {
+		heard := make(chan bool, 10)
+		sure(a.CreateSubscription(t.Context(), "blue", "billing", client.SubscriptionConfig{}))(t)
+		handled, ended := b.consume(t, "blue", client.ConsumerOptions{Limit: 1, OnPause: func(paused bool) { heard <- paused }})
+		synctest.Wait()
+		sure(a.PauseTopic(t.Context(), "blue"))(t)
+		time.Sleep(time.Minute)
+		a.put(t, "blue")
+		if time.Sleep(time.Minute); len(heard) != 1 || !<-heard || handled.Load() != 0 {
+			t.Error("the consumer has not paused, or not said so once")
+		}
+		sure(a.ResumeTopic(t.Context(), "blue"))(t)
+		if err := <-ended; err != nil || len(heard) != 1 || <-heard || handled.Load() != 1 {
+			t.Errorf("the consumer has not resumed, or not said so once: %v", err)
+		}
 	})
 }
 

@@ -119,10 +119,10 @@ func (s *Service) Claim(ctx context.Context, req ClaimRequest) (Claimed, error) 
 				continue
 			}
 		}
-		end := err == nil && len(out) == 0 && s.atEnd(&c) && s.stillMeant(ctx, &req, &c)
+		end := err == nil && len(out) == 0 && !c.paused() && s.atEnd(&c) && s.stillMeant(ctx, &req, &c)
 		if err != nil && !isTooMany(err) || len(out) > 0 || end || p.over() {
 			leave()
-			return Claimed{Deliveries: out, Acked: acked, End: end}, err
+			return Claimed{Deliveries: out, Acked: acked, End: end, Paused: len(out) == 0 && c.paused()}, err
 		}
 		asked.waited = c.sub.ID
 		woken, awake := s.watch.begin(c.sub.ID, err != nil)
@@ -240,6 +240,9 @@ func isTooMany(err error) bool { return queue.CodeOf(err) == queue.CodeTooManyIn
 
 // visit claims from the topic's segments, after promoting delayed messages.
 func (s *Service) visit(ctx context.Context, c *call) {
+	if c.paused() {
+		return
+	}
 	if c.m.Topic.Promotes(c.now) {
 		s.promote(ctx, c)
 	}

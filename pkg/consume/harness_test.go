@@ -2,6 +2,7 @@ package consume_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -511,3 +512,6 @@ func (e *env) fresh() {
 	e.deps.Log = e.freshLog()
 	e.svc = consume.New(e.deps)
 }
+
+// SkipAll needs the real topics, which tests/streams has.
+func (*registry) SkipAll(context.Context, *topics.Map, string) error { return errors.ErrUnsupported }

@@ -30,6 +30,8 @@ type Topics interface {
 	Alert(ctx context.Context, m *topics.Map, pressed bool)
 	// Retained is what the topic's retention has dropped.
 	Retained(ctx context.Context, m *topics.Map) (*meta.Retained, error)
+	// SkipAll moves a subscription to the end.
+	SkipAll(ctx context.Context, m *topics.Map, subscription string) error
 }
 
 // Promoter moves delayed messages that are due into their segments.

@@ -74,7 +74,7 @@ func (s *Service) StatusOf(ctx context.Context, m *topics.Map, sub *meta.Subscri
 			out.OldestAge, out.HasOldest = max(out.OldestAge, now.Sub(p.oldest)), true
 		}
 	}
-	out.End = out.atEnd(m)
+	out.End, out.TopicPaused = out.atEnd(m), m.Topic.Paused
 	if truncated {
 		kept, err := s.Topics.Retained(ctx, m)
 		if err != nil {

@@ -37,6 +37,8 @@ type Claimed struct {
 	Acked []error
 	// End: the topic is sealed and the subscription has finished all of its messages. Only a seek changes that.
 	End bool
+	// Paused: the subscription or its topic is.
+	Paused bool
 }
 
 // Delivery is a run of consecutive messages of one segment, under one claim, whose bytes lie in one
@@ -143,6 +145,8 @@ type Status struct {
 	Segments []SegmentStatus
 	// End is as in Claimed.
 	End bool
+	// TopicPaused: claims get nothing, even if the subscription itself is not paused.
+	TopicPaused bool
 }
 
 // SegmentStatus is a subscription's state in one segment.

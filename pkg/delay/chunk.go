@@ -68,7 +68,7 @@ func (p *promotion) plan(due []*waiting) *chunk {
 	for _, w := range due {
 		runs := runsOf(w.entry, p.m)
 		expired := []run(nil)
-		if w.entry.Ref.Expired(p.now) {
+		if w.entry.Ref.Expired(p.now) || p.m.Topic.Purged(w.entry) {
 			expired, runs = runs, nil
 		}
 		marks := 1

@@ -120,7 +120,7 @@ func (v *mover) letters(w *waiting) *chunk {
 	if c.marks = len(c.ops); len(some) == 0 {
 		return c
 	}
-	if c.ops = append(c.ops, meta.PutGarbage(v.now, s.IDs, c.dropped...)); e.Ref.Expired(v.now) {
+	if c.ops = append(c.ops, meta.PutGarbage(v.now, s.IDs, c.dropped...)); e.Ref.Expired(v.now) || v.m.Topic.Purged(e) {
 		return c
 	}
 	for _, to := range v.targets {

@@ -8,8 +8,8 @@
 // is what one transaction promotes, and a slice what one call does; the backstop is the scheduled promotion that needs no
 // consumer.
 //
-// Invariants: a message leaves the index only in the transaction that appends it, or by cancellation
-// or expiry; so it is never promoted twice, never lost and never early, whoever stops where. Whatever
+// Invariants: a message leaves the index only in the transaction that appends it, or by cancellation,
+// purge or expiry; so it is never promoted twice, never lost and never early, whoever stops where. Whatever
 // touches an entry does so by its version, so of promoter, editor and canceller one wins and the others
 // see that. A forward is only ever written in a transaction with the entry that it leads to. A topic
 // that was never delayed costs no store call here.

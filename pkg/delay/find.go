@@ -29,7 +29,7 @@ func (s *Service) find(ctx context.Context, m *topics.Map, id queue.DelayedID) (
 	case err != nil:
 		return place{}, err
 	case first == nil:
-	case first.Home != nil, int(id.Index) >= len(first.Slots):
+	case first.Home != nil, int(id.Index) >= len(first.Slots), m.Topic.Purged(first):
 		// The place of an edited message is no id, nor is one past the end.
 		return place{}, unknownID(id)
 	case !isGone(first, id.Index):
@@ -51,6 +51,9 @@ func (s *Service) find(ctx context.Context, m *topics.Map, id queue.DelayedID) (
 		moved, version, err := s.fetch(ctx, m, f.Visible, f.Entry)
 		if err != nil {
 			return place{}, err
+		}
+		if moved != nil && m.Topic.Purged(moved) {
+			return place{}, unknownID(id)
 		}
 		if moved != nil && !isGone(moved, 0) { // else it has just been moved on
 			return place{moved, version, 0}, nil

@@ -71,7 +71,7 @@ func (s *Service) List(ctx context.Context, topic string, l Listing) ([]Message,
 		}
 		for _, item := range items.Items {
 			q.From = meta.After(item.Record.Key().SK)
-			if d, ok := item.Record.(*meta.Delayed); ok && !page.add(ctx, d) {
+			if d, ok := item.Record.(*meta.Delayed); ok && !m.Topic.Purged(d) && !page.add(ctx, d) {
 				return page.out, page.last.String(), nil
 			}
 		}
@@ -167,18 +167,20 @@ func (s *Service) count(ctx context.Context, m *topics.Map, limit int) (n int, m
 		return 0, false, nil
 	}
 	q := meta.Range{To: meta.DelayedEnd, Limit: fullLook}
-	for {
+	for purged := 0; ; {
 		page, err := meta.QueryDelayed(ctx, s.Meta, m.ID(), m.Topic.DelayShards, q)
 		if err != nil {
 			return 0, false, err
 		}
 		for _, item := range page.Items {
 			q.From = meta.After(item.Record.Key().SK)
-			if d, ok := item.Record.(*meta.Delayed); ok {
+			if d, ok := item.Record.(*meta.Delayed); ok && m.Topic.Purged(d) {
+				purged++
+			} else if ok {
 				n += len(d.Slots) - len(d.Gone)
 			}
-			if n >= limit {
-				return limit, true, nil
+			if n >= limit || purged > limit {
+				return min(n, limit), true, nil
 			}
 		}
 		if !page.More {

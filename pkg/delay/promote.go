@@ -68,6 +68,10 @@ func (p *promotion) run(ctx context.Context) error {
 		if p.m.Topic.Closed() { // what is still there came too late, and was not acknowledged
 			return nil
 		}
+		if p.now < p.m.Topic.PurgingUntil {
+			p.next = p.now.Add(purgeRest)
+			return nil
+		}
 		l, err := p.look(ctx, from, from == "" && !p.slice.full)
 		if err != nil {
 			return err
@@ -135,7 +139,7 @@ func (p *promotion) look(ctx context.Context, from string, short bool) (look, er
 	}
 }
 
-// split parts what is due from what waits; items are in order of visible time.
+// split parts what is due or purged from what waits; items are in order of visible time.
 func (p *promotion) split(items []meta.Item) (due []*waiting, next queue.Millis) {
 	for _, item := range items {
 		d, ok := item.Record.(*meta.Delayed)
@@ -143,7 +147,7 @@ func (p *promotion) split(items []meta.Item) (due []*waiting, next queue.Millis)
 			p.bad = append(p.bad, corrupt(item.Record.Key(), "a record of another kind is in the index"))
 			continue
 		}
-		if d.Visible > p.now {
+		if d.Visible > p.now && !p.m.Topic.Purged(d) {
 			if len(d.Gone) >= len(d.Slots) {
 				continue // emptied: nobody waits for it
 			}

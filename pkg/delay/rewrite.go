@@ -17,7 +17,7 @@ func (s *Service) edited(ctx context.Context, m *topics.Map, id queue.DelayedID,
 	i := int(p.index)
 	next := &meta.Delayed{
 		Topic: p.entry.Topic, Visible: p.entry.Visible, ID: s.IDs.Entry(),
-		Ref: refOf(p.entry, i, 1), Slots: []queue.Slot{p.entry.Slots[i]}, Home: &id,
+		Ref: refOf(p.entry, i, 1), Slots: []queue.Slot{p.entry.Slots[i]}, Home: &id, Purges: p.entry.Purges,
 	}
 	next.Shard = meta.DelayShard(next.ID, m.Topic.DelayShards)
 	if e.Delay != nil {

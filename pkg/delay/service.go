@@ -128,7 +128,7 @@ func (s *Service) PromoteLeft(ctx context.Context) {
 			all.Go(func() {
 				defer busy.Delete(m.ID())
 				for more := true; more && ctx.Err() == nil; {
-					_, next, err := s.finish(ctx, m, slice{full: true})
+					_, next, err := s.finish(ctx, s.newer(ctx, m), slice{full: true})
 					more = err == nil && isDue(next, s.Clock.Millis())
 				}
 			})
@@ -146,10 +146,16 @@ func (s *Service) finish(ctx context.Context, m *topics.Map, one slice) (promote
 		if !isDue(next, now) || s.Clock.Millis() > now.Add(turnTime) {
 			return promoted, next, err
 		}
-		if fresh, err := s.Topics.Open(ctx, m.Name); err == nil && fresh.ID() == m.ID() {
-			m = fresh // segments may have been split
-		}
+		m = s.newer(ctx, m)
 	}
+}
+
+// newer is a topic's cached map, if there is one to be had: segments may have been split, or a purge begun.
+func (s *Service) newer(ctx context.Context, m *topics.Map) *topics.Map {
+	if fresh, err := s.Topics.Open(ctx, m.Name); err == nil && fresh.ID() == m.ID() {
+		return fresh
+	}
+	return m
 }
 
 // backstop promotes one topic, and continues its seal or fence. name is one that it had.

@@ -52,7 +52,7 @@ func (s *server) claim(c *call, in *wire.ClaimRequest) error {
 	if err := acked.enter(c.w, claimed.Acked); err != nil {
 		return err
 	}
-	if left, err = s.deliver(c, frames, acked.results, claimed.End); err != nil {
+	if left, err = s.deliver(c, frames, acked.results, &claimed); err != nil {
 		return &queue.Error{Op: "answer claim", Kind: queue.KindCanceled, Err: err}
 	}
 	delivered = true
@@ -108,7 +108,7 @@ func (s *server) giveBack(ctx context.Context, topic, sub string, receipts []que
 
 // deliver sends deliveries, as frames or as JSON, with the results of what the claim acknowledged. It returns those that
 // did not fit into the response. An error means that the caller did not receive all of it.
-func (s *server) deliver(c *call, frames []*wire.Frame, acked []wire.ReceiptResult, end bool) (left []queue.Receipt, err error) {
+func (s *server) deliver(c *call, frames []*wire.Frame, acked []wire.ReceiptResult, claimed *consume.Claimed) (left []queue.Receipt, err error) {
 	send, list := s.sendMessages, listing{field: "messages"}
 	if wantsFrames(c.Request) {
 		send = s.sendFrames
@@ -122,7 +122,11 @@ func (s *server) deliver(c *call, frames []*wire.Frame, acked []wire.ReceiptResu
 		}
 		list.more = `,"acked":` + string(more)
 	}
-	if end {
+	if claimed.Paused {
+		c.w.Header().Set(wire.HeaderPaused, "true")
+		list.more += `,"paused":true`
+	}
+	if claimed.End {
 		c.w.Header().Set(wire.HeaderEndOfTopic, "true")
 		list.more += `,"end":true`
 	}

@@ -37,6 +37,13 @@ type Streams interface {
 	Unlink(ctx context.Context, name string) error
 }
 
+// Queues pauses, resumes and deletes topics as queues. *topics.Service is one.
+type Queues interface {
+	Pause(ctx context.Context, name string, paused bool) (topics.Status, error)
+	PauseSubscription(ctx context.Context, topic, name string, paused bool) (*meta.Subscription, error)
+	DeleteEmpty(ctx context.Context, name string) error
+}
+
 // Subscriptions manages subscriptions. *topics.Service is one.
 type Subscriptions interface {
 	CreateSubscription(ctx context.Context, topic, name string, cfg topics.SubscriptionConfig, start topics.Start) (sub *meta.Subscription, created bool, err error)
@@ -62,6 +69,7 @@ type Consume interface {
 	Ack(ctx context.Context, topic, sub string, receipts []queue.Receipt) ([]error, error)
 	Release(ctx context.Context, topic, sub string, receipts []queue.Receipt, how consume.Release) ([]error, error)
 	Extend(ctx context.Context, topic, sub string, receipts []queue.Receipt, visibility time.Duration) ([]error, error)
+	Purge(ctx context.Context, topic, sub string) (uint64, error)
 }
 
 // Reading reads messages without claiming them. *consume.Service is one.
@@ -72,7 +80,7 @@ type Reading interface {
 	Status(ctx context.Context, topic, sub string) (consume.Status, error)
 }
 
-// Delayed lists and edits delayed messages, and seals topics, which may move them. *delay.Service is one.
+// Delayed lists and edits delayed messages, and seals and purges topics, which concerns them. *delay.Service is one.
 type Delayed interface {
 	List(ctx context.Context, topic string, l delay.Listing) (page []delay.Message, next string, err error)
 	Get(ctx context.Context, topic string, id queue.DelayedID) (delay.Message, error)
@@ -80,6 +88,7 @@ type Delayed interface {
 	Cancel(ctx context.Context, topic string, id queue.DelayedID) error
 	Count(ctx context.Context, topic string, limit int) (n int, more bool, err error)
 	Seal(ctx context.Context, topic string, deadLetter bool) (topics.Status, error)
+	Purge(ctx context.Context, topic string) (uint64, error)
 }
 
 // Scale lists, splits and merges the segments of topics. *scale.Service is one.
@@ -95,6 +104,7 @@ type Scale interface {
 type Deps struct {
 	Topics        Topics
 	Streams       Streams
+	Queues        Queues
 	Subscriptions Subscriptions
 	Produce       Produce
 	Consume       Consume

@@ -198,6 +198,7 @@ func (s *server) writeSubscription(c *call, status int, sub *meta.Subscription) 
 		Ready: st.Ready, InFlight: st.InFlight, Delayed: st.Delayed, DroppedUnread: st.Dropped, Unreadable: st.Unreadable, End: st.End,
 		Segments: make([]wire.SegmentCursor, len(st.Segments)), ReadyIsUpperBound: st.UpperBound,
 	}
+	out.Status.TopicPaused = st.TopicPaused
 	if st.HasOldest {
 		out.Status.OldestAge = wire.Of(st.OldestAge.Seconds())
 	}

@@ -51,7 +51,7 @@ func Routes() []Route {
 		{"PUT", pathTopic, leaderFunction, nil, body((*server).createTopic)},
 		{"GET", pathTopic, leaderFunction, nil, (*server).getTopic},
 		{"PATCH", pathTopic, leaderFunction, nil, body((*server).updateTopic)},
-		{"DELETE", pathTopic, leaderFunction, nil, (*server).deleteTopic},
+		{"DELETE", pathTopic, leaderFunction, []string{wire.QueryIfEmpty}, (*server).deleteTopic},
 		{"GET", pathTopic + "/segments", leaderFunction, append(paged, "state"), (*server).listSegments},
 		{"GET", pathSegment + "/records", consumeFunction, []string{"offset", "limit", "wait", "topic_id"}, (*server).readRecords},
 		{"POST", pathSegment + "/split", leaderFunction, nil, body((*server).splitSegment)},
@@ -88,6 +88,13 @@ func Routes() []Route {
 		{"POST", pathSubscription + "/release", consumeFunction, nil, body((*server).release)},
 		{"POST", pathSubscription + "/extend", consumeFunction, nil, body((*server).extend)},
 		{"POST", pathSubscription + "/seek", consumeFunction, nil, body((*server).seek)},
+
+		{"POST", pathTopic + "/pause", consumeFunction, nil, body(pauseTopic(true))},
+		{"POST", pathTopic + "/resume", consumeFunction, nil, body(pauseTopic(false))},
+		{"POST", pathTopic + "/purge", consumeFunction, nil, body((*server).purgeTopic)},
+		{"POST", pathSubscription + "/pause", consumeFunction, nil, body(pauseSubscription(true))},
+		{"POST", pathSubscription + "/resume", consumeFunction, nil, body(pauseSubscription(false))},
+		{"POST", pathSubscription + "/purge", consumeFunction, nil, body((*server).purgeSubscription)},
 
 		{"POST", pathTopic + "/follow", consumeFunction, nil, body((*server).follow)},
 		{"POST", pathTopic + "/poll", consumeFunction, nil, body((*server).pollSegments)},

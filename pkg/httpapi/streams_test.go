@@ -7,6 +7,7 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
@@ -36,6 +37,20 @@ func (f streamFakes) ReadLink(_ context.Context, name string) (topics.Link, erro
 }
 
 func (f streamFakes) Unlink(context.Context, string) error { return f.err }
+
+func (f streamFakes) Pause(context.Context, string, bool) (topics.Status, error) {
+	return f.status(), f.err
+}
+
+func (f streamFakes) PauseSubscription(ctx context.Context, topic, name string, _ bool) (*meta.Subscription, error) {
+	return f.Subscription(ctx, topic, name)
+}
+
+func (f streamFakes) DeleteEmpty(context.Context, string) error { return f.err }
+
+func (f *fakes) Purge(context.Context, string, string) (uint64, error) { return 1, f.err }
+
+func (d delayedFakes) Purge(context.Context, string) (uint64, error) { return 1, d.f.err }
 
 func (d delayedFakes) Seal(context.Context, string, bool) (topics.Status, error) {
 	return d.f.status(), d.f.err
@@ -115,6 +130,26 @@ func TestStreamShapes(t *testing.T) {
 		{"GET topics?prefix=a", "", 200, `"link":{"name":"a","target":"b"}`},
 		{"GET topics?prefix=b", "", 200, `"state":"sealed"}`},
 		{"GET topics?prefix=f", "", 200, `"state":"open","forked":true`},
+
+		{"PUT topics/q", "", 201, ""},
+		{"PUT topics/q/subscriptions/s", "", 201, ""},
+		{"POST topics/q/pause", "", 200, `"paused":true`},
+		{"POST topics/q/messages", `{"messages":[{},{}]}`, 200, `"id"`},
+		{"POST topics/q/subscriptions/s/pause", "{}", 200, `"topic_paused":true},"paused":true`},
+		{"POST topics/q/resume", "", 200, ""},
+		{"GET topics/q/subscriptions", "", 200, `"paused":true`},
+		{"POST topics/q/subscriptions/s/claims", "", 200, `{"messages":[],"paused":true}`},
+		{"POST topics/q/subscriptions/s/purge", "", 200, `{"purged":2}`},
+		{"POST topics/q/subscriptions/s/resume", "", 200, `"ready":0`},
+		{"POST topics/q/subscriptions/s/claims", "", 200, `{"messages":[]}`},
+		{"POST topics/q/subscriptions/x/pause", "", 404, `subscription_not_found`},
+		{"DELETE topics/q?if_empty=true", "", 409, `topic_not_empty`},
+		{"DELETE topics/q?if_empty", "", 400, `if_empty`},
+		{"POST topics/q/purge", `{"before":1}`, 400, `before`},
+		{"POST topics/l/purge", "", 400, `is a link`},
+		{"POST topics/q/purge", "", 200, `{"purged":2}`},
+		{"POST topics/q/purge", "", 200, `{"purged":0}`},
+		{"DELETE topics/q?if_empty=true", "", 204, ""},
 
 		{"DELETE topics/b", "", 204, ""},
 		{"GET topics/f", "", 200, `"parent":"b","parent_id":"TOPIC","parent_deleted":true`},

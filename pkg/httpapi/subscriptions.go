@@ -128,7 +128,7 @@ func subscription(topic string, sub *meta.Subscription) wire.Subscription {
 		ordering = wire.OrderingKey
 	}
 	return wire.Subscription{
-		Name: sub.Name, Topic: topic, CreatedAt: wire.Time(sub.Created), ModifiedAt: wire.Time(sub.Modified),
+		Name: sub.Name, Topic: topic, CreatedAt: wire.Time(sub.Created), ModifiedAt: wire.Time(sub.Modified), Paused: sub.Paused,
 		Config: wire.SubscriptionConfig{
 			Ordering: &ordering, VisibilityTimeout: wire.Of(sub.VisibilityTimeout.Seconds()),
 			MaxDeliveries: wire.Of(sub.MaxDeliveries), DeadLetterTopic: wire.Of(sub.DeadLetterTopic),

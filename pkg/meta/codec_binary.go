@@ -355,11 +355,18 @@ func (d *Delayed) code(c *coder) {
 		distance(c, g, gone)
 		gone = *g
 	})
-	var moved uint64
+	const moved, purges = 1, 2
+	var flags uint64
 	if d.Home != nil {
-		moved = 1
+		flags |= moved
 	}
-	if c.flags(&moved, 1); moved == 0 {
+	if d.Purges != 0 {
+		flags |= purges
+	}
+	if c.flags(&flags, moved|purges); flags&purges != 0 {
+		number(c, &d.Purges)
+	}
+	if flags&moved == 0 {
 		return
 	}
 	if c.reading {

@@ -85,6 +85,12 @@ func golden() map[string]meta.Item {
 		}},
 		"due":   {Version: 21, Record: &meta.LeafDue{Subscription: subID, Segment: segID, At: 1_785_000_000_000, Leaf: "00000000000003e8"}},
 		"chain": {Version: 22, Record: &meta.ChainMark{Subscription: subID, Segment: segID, Chain: meta.ChainOf(7)}},
+		"delayed_purges": {Version: 7, Record: &meta.Delayed{
+			Topic: topID, Visible: 1_785_000_900_000, ID: "ent0000000000001", Ref: fullRef(), Slots: []queue.Slot{1}, Home: &home, Purges: 2,
+		}},
+		"topic_paused": {Version: 2, Record: &meta.Topic{
+			ID: topID, State: meta.TopicOpen, Paused: true, Purges: 2, PurgingUntil: 9,
+		}},
 		"delayed": {Version: 7, Record: &meta.Delayed{
 			Topic: topID, Shard: 1, Visible: 1_785_000_900_000, ID: "ent0000000000001", Ref: fullRef(),
 			Slots: []queue.Slot{1, 1, 500, 65535}, Sizes: []uint32{10, 0, 1 << 20, 7}, Gone: []uint32{0, 2}, Home: &home,

@@ -33,6 +33,8 @@ type Delayed struct {
 	// Home is the id that the caller knows the message by, if the entry holds one message that
 	// an edit moved here; a Forward leads from it to this entry.
 	Home *queue.DelayedID `json:"home,omitempty"`
+	// Purges is the topic's, as the producer knew it.
+	Purges uint64 `json:"purges,omitempty"`
 }
 
 // DelayedPK is the partition of one shard of a topic's delayed index.

@@ -153,6 +153,11 @@ type Topic struct {
 	Pending Step `json:"pending,omitempty"`
 	// DeadLetterDelayed: the topic is sealed, and its delayed messages go to dead-letter topics.
 	DeadLetterDelayed bool `json:"dead_letter_delayed,omitempty"`
+	// Paused: claims of all subscriptions get nothing.
+	Paused bool `json:"paused,omitempty"`
+	// Purges counts the purges that met delayed messages. Before PurgingUntil one is under way, and nothing is promoted.
+	Purges       uint64       `json:"purges,omitempty"`
+	PurgingUntil queue.Millis `json:"purging_until,omitempty"`
 	// DelayedUntil is until when entries may wait in the delayed index of a topic without default delay: those that
 	// were put under an older config, and those of messages with a delay of their own.
 	DelayedUntil queue.Millis `json:"delayed_until,omitempty"`
@@ -170,6 +175,9 @@ func (t *Topic) Changed(now queue.Millis) *Topic {
 	next.Modified = max(now, t.Modified+1)
 	return &next
 }
+
+// Purged reports whether a purge has dropped the messages of an entry (docs/decisions/0040).
+func (t *Topic) Purged(d *Delayed) bool { return d.Purges < t.Purges }
 
 // Promotes reports whether consumers must look for due messages before they claim.
 func (t *Topic) Promotes(now queue.Millis) bool {

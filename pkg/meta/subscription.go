@@ -29,6 +29,8 @@ type Subscription struct {
 	Drained  []queue.SegmentID `json:"drained,omitempty"`
 	Created  queue.Millis      `json:"created"`
 	Modified queue.Millis      `json:"modified"`
+	// Paused: claims get nothing.
+	Paused bool `json:"paused,omitempty"`
 }
 
 // SubscriptionConfig is what the owner of a subscription sets; pkg/topics holds it to its bounds. Its fields are stored

@@ -72,7 +72,7 @@ func (c *call) entries(parts []part, from, to int) []meta.Op {
 		recs := parts[n].records()
 		d := &meta.Delayed{
 			Topic: c.topic.ID(), Visible: recs[0].visible, ID: c.entryID(n), Ref: parts[n].ref(),
-			Slots: make([]queue.Slot, len(recs)), Sizes: make([]uint32, len(recs)),
+			Slots: make([]queue.Slot, len(recs)), Sizes: make([]uint32, len(recs)), Purges: c.topic.Topic.Purges,
 		}
 		d.Shard = meta.DelayShard(d.ID, c.topic.Topic.DelayShards)
 		d.Ref.Visible = d.Visible

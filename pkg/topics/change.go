@@ -137,6 +137,10 @@ func (s *Service) WidenDelayed(ctx context.Context, m *Map) (more bool, err erro
 //
 // Errors: NotFound with CodeTopicNotFound; Invalid for a link; the store's.
 func (s *Service) Delete(ctx context.Context, name string) error {
+	return s.deleteIf(ctx, name, nil)
+}
+
+func (s *Service) deleteIf(ctx context.Context, name string, condition func(*meta.Topic) error) error {
 	if err := queue.ValidateTopicName("topic", name); err != nil {
 		return err
 	}
@@ -157,6 +161,9 @@ func (s *Service) Delete(ctx context.Context, name string) error {
 		}
 		if old.State == meta.TopicDeleting {
 			return old, nil // so there is a removal, too
+		}
+		if err := permitted(condition, old); err != nil {
+			return nil, err
 		}
 		topic := *old
 		topic.State, topic.Modified = meta.TopicDeleting, s.clock.Millis()

@@ -41,6 +41,8 @@ type Deps struct {
 	Shared bool
 	// Wake makes the leader run now; commits wait for it. Nil if the leader runs only on its schedule.
 	Wake func()
+	// Signal, unless nil, wakes the long polls of a topic in this process.
+	Signal func(queue.TopicID)
 }
 
 // Service manages topics and subscriptions. Safe for concurrent use. It has no state but a cache.
@@ -57,6 +59,7 @@ type Service struct {
 	keepSealed int
 	shared     bool
 	wake       func()
+	signal     func(queue.TopicID)
 	alerts     alerts
 	full       alerts // of topics that hold too many bytes
 	owners     owners
@@ -66,7 +69,7 @@ type Service struct {
 func New(d Deps) *Service {
 	return &Service{
 		targets: cmp.Or(d.Targets, CloudTargets()), retention: d.Retention, keepSealed: cmp.Or(d.KeepSealed, defaultKeepSealed), wake: d.Wake,
-		meta: d.Meta, ids: d.IDs, clock: d.Clock, shared: d.Shared,
+		meta: d.Meta, ids: d.IDs, clock: d.Clock, shared: d.Shared, signal: d.Signal,
 		commits: keylock.New[string](), owners: newOwners(),
 		cache: newCache(d.Clock, cmp.Or(d.CacheTTL, defaultCacheTTL), cmp.Or(d.CacheTopics, defaultCacheTopics)),
 	}

@@ -123,7 +123,8 @@ func (s *Service) delayedWait(ctx context.Context, t *meta.Topic) (bool, error) 
 	const page = 16 // mostly the first record tells
 	for shard := range max(t.DelayShards, 1) {
 		for d, err := range meta.Records[*meta.Delayed](ctx, s.meta, meta.Range{PK: meta.DelayedPK(t.ID, shard), To: meta.DelayedEnd, Limit: page}) {
-			if err != nil || len(d.Gone) < len(d.Slots) {
+			// A seal waits until purged entries are removed, as nothing does that afterwards.
+			if err != nil || len(d.Gone) < len(d.Slots) && (!t.Purged(d) || t.Pending == meta.StepDrain) {
 				return true, err
 			}
 		}

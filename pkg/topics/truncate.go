@@ -2,7 +2,6 @@ package topics
 
 import (
 	"context"
-	"time"
 
 	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -22,41 +21,39 @@ func (s *Service) Truncate(ctx context.Context, name string, before Start) (Stat
 		if m, err = s.own(ctx, "truncate topic", name); err != nil {
 			return nil, err
 		}
-		return s.planTruncation(ctx, m, before)
+		ops, _, err := s.planTruncation(ctx, m, before, false)
+		return ops, err
 	})
 	if err != nil {
 		return Status{}, err
 	}
-	if s.shared { // other processes go by their cached maps
-		select {
-		case <-time.After(s.cache.ttl):
-		case <-ctx.Done():
-			return Status{}, queue.Unsure(gone(ctx, name), true)
-		}
+	if err := s.publish(ctx, m); err != nil {
+		return Status{}, err
 	}
 	return s.statusAfter(ctx, name, m.ID())
 }
 
-func (s *Service) planTruncation(ctx context.Context, m *Map, before Start) ([]meta.Op, error) {
+// planTruncation also counts the stored messages that go. With delayed, so do all that wait.
+func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, delayed bool) ([]meta.Op, uint64, error) {
 	// Read before the heads, and changed only if they still are so: retention counts in the same records.
 	kept, keptAt, err := s.retained(ctx, m)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	name := m.Name
 	m, sum, sumAt, err := s.withSums(ctx, m)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	if m.Name != name {
-		return nil, errTorn
+		return nil, 0, errTorn
 	}
 	p, err := s.locate(ctx, m, "before", before)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	if err := s.markStart(ctx, m, p); err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	var dropped meta.Dropped
 	if p.before > 0 {
@@ -71,13 +68,16 @@ func (s *Service) planTruncation(ctx context.Context, m *Map, before Start) ([]m
 			sum.Subtract(messages, bytes)
 		}
 	}
-	if dropped.Messages == 0 && m.Topic.Start.Behind >= p.before {
-		return nil, nil
+	if dropped.Messages == 0 && m.Topic.Start.Behind >= p.before && !delayed {
+		return nil, 0, nil
 	}
 	now := s.clock.Millis()
 	topic := m.Topic.Changed(now)
+	if delayed {
+		topic.Purges, topic.PurgingUntil = topic.Purges+1, 0
+	}
 	if topic.Start, err = p.cut(); err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	sums := meta.Op(meta.Put{Record: &sum, If: sumAt, Version: meta.NewVersion(s.ids)})
 	if m.Whole() {
@@ -87,7 +87,7 @@ func (s *Service) planTruncation(ctx context.Context, m *Map, before Start) ([]m
 	ops := []meta.Op{
 		s.putAt(topic, m.Version), sums, meta.Put{Record: &counted, If: keptAt, Version: meta.NewVersion(s.ids)}, s.retentionWork(m.ID(), now),
 	}
-	return append(ops, m.Wake(now, s.ids)...), nil
+	return append(ops, m.Wake(now, s.ids)...), dropped.Messages, nil
 }
 
 // markStart raises a position to the topic's start, and counts the bytes before it. Heads stay guessed where nothing changes.

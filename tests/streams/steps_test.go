@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -49,7 +50,7 @@ func (r *rig) picture() string {
 		if read := len(r.read(n.Name)); uint64(read) != st.Messages {
 			r.t.Fatalf("%s has %d messages", text, read)
 		}
-		out = append(out, text+st.Topic.Config.Attributes["owner"])
+		out = append(out, text+st.Topic.Config.Attributes["owner"]+r.asQueue(st))
 	}
 	return strings.Join(out, " ")
 }
@@ -67,6 +68,9 @@ type primitive struct {
 	call        func(context.Context, act) error
 	// again is the code with which a repetition says that it is done.
 	again queue.Code
+	// setup, if set, adds to the scene; before is the picture then.
+	setup  func(*rig)
+	before string
 }
 
 func primitives() []primitive {
@@ -119,16 +123,44 @@ func primitives() []primitive {
 	}
 }
 
+func queuePrimitives() []primitive {
+	const rest, filled = "a:111[l] f:30[] l>a", " q:3[],2delayed,s:3"
+	step := func(name, after string, call func(context.Context, act) error) primitive {
+		return primitive{name: name, setup: (*rig).queue, before: rest + filled, after: rest + after, call: call}
+	}
+	return []primitive{
+		step("pause", " q:3[]paused,2delayed,s:3", func(ctx context.Context, s act) error { return errOf(s.Topics.Pause(ctx, "q", true)) }),
+		step("pause a subscription", filled+"paused", func(ctx context.Context, s act) error {
+			return errOf(s.Topics.PauseSubscription(ctx, "q", "s", true))
+		}),
+		step("purge", " q:0[],s:0", func(ctx context.Context, s act) error { return errOf(s.Delay.Purge(ctx, "q")) }),
+		step("purge a subscription", " q:3[],2delayed,s:0", func(ctx context.Context, s act) error { return errOf(s.Consume.Purge(ctx, "q", "s")) }),
+		{
+			name: "resume", before: "a:111[l]paused f:30[] l>a", after: rest,
+			setup: func(r *rig) { r.ok(r.Topics.Pause(r.t.Context(), "a", true)) },
+			call:  func(ctx context.Context, s act) error { return errOf(s.Topics.Pause(ctx, "l", false)) },
+		},
+		{
+			name: "delete if empty", before: "a:0[l] f:30[] l>a", after: "f:30[] l>a", again: queue.CodeTopicNotFound,
+			setup: func(r *rig) { r.ok(r.Delay.Purge(r.t.Context(), "a")) },
+			call:  func(ctx context.Context, s act) error { return s.Topics.DeleteEmpty(ctx, "a") },
+		},
+	}
+}
+
 // TestEveryStep: whichever store call of a primitive fails, and how, callers see all of it or nothing, a retry in another process
 // completes it, and a request that arrives after that changes nothing.
 func TestEveryStep(t *testing.T) {
-	const before = "a:111[l] f:30[] l>a"
-	for _, p := range primitives() {
+	for _, p := range append(primitives(), queuePrimitives()...) {
+		before := cmp.Or(p.before, "a:111[l] f:30[] l>a")
 		t.Run(p.name, func(t *testing.T) {
 			fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 				synctest.Test(t, func(t *testing.T) {
 					r := newRig(t)
 					s := act{System: r.process(fault.Meta(r.store, plan)), sent: r.scene(), open: r.status("f").Open[0].ID}
+					if p.setup != nil {
+						p.setup(r)
+					}
 					err := p.call(t.Context(), s)
 					got := r.picture()
 					if got != p.after && (err == nil || got != before) {

@@ -39,6 +39,8 @@ type MessageList struct {
 	Acked      []ReceiptResult `json:"acked,omitempty"`
 	// End, of a claim: the topic is sealed, and the subscription has finished all of its messages.
 	End bool `json:"end,omitempty"`
+	// Paused, of a claim: the subscription or its topic is.
+	Paused bool `json:"paused,omitempty"`
 }
 
 // Message is a message as it is read. Either Body, BodyBase64 or Reference is set; BodyBase64 and KeyBase64 are used for bytes

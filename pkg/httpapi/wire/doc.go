@@ -44,6 +44,8 @@ const (
 	HeaderAcked = "Spillway-Acked"
 	// HeaderEndOfTopic is "true" where such a response has the field end.
 	HeaderEndOfTopic = "Spillway-End-Of-Topic"
+	// HeaderPaused is "true" where such a response has the field paused.
+	HeaderPaused = "Spillway-Paused"
 	// HeaderFence, percent-encoded, and the parameter QueryExpectedOffset (Offsets.String) are a batch call's "fence" and
 	// "expected_offset".
 	HeaderFence         = "Spillway-Fence"

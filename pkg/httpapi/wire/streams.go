@@ -151,3 +151,11 @@ const (
 
 // FieldIfModifiedAt is the field of the conflict that TopicPatch.IfModifiedAt leads to. Repeating that call does not help.
 const FieldIfModifiedAt = "if_modified_at"
+
+// QueryIfEmpty is the query parameter with which only a topic without messages is deleted.
+const QueryIfEmpty = "if_empty"
+
+// PurgeAnswer says how many messages a purge has dropped.
+type PurgeAnswer struct {
+	Purged uint64 `json:"purged"`
+}

@@ -125,6 +125,8 @@ type Subscription struct {
 	ModifiedAt Time                `json:"modified_at"`
 	Config     SubscriptionConfig  `json:"config"`
 	Status     *SubscriptionStatus `json:"status,omitempty"`
+	// Paused: claims get nothing.
+	Paused bool `json:"paused,omitempty"`
 }
 
 // SubscriptionStatus counts a subscription's messages.
@@ -145,6 +147,8 @@ type SubscriptionStatus struct {
 	Segments   []SegmentCursor `json:"segments"`
 	// End: the topic is sealed, and the subscription has finished all of its messages.
 	End bool `json:"end,omitempty"`
+	// TopicPaused: claims get nothing, even if the subscription itself is not paused.
+	TopicPaused bool `json:"topic_paused,omitempty"`
 }
 
 // SegmentCursor is a subscription's state in one segment.

@@ -141,6 +141,8 @@ type Topic struct {
 	Forks []string `json:"forks,omitempty"`
 	// Fence is absent if the topic never had one.
 	Fence *Fence `json:"fence,omitempty"`
+	// Paused: claims of all subscriptions get nothing.
+	Paused bool `json:"paused,omitempty"`
 }
 
 // Dropped counts messages that a topic's retention has dropped for one reason, and the bytes of their bodies.
