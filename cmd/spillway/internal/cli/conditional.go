@@ -79,6 +79,7 @@ func (j *job) sendIf(ctx context.Context) (digest.Sum, error) {
 			return digest.Sum{}, results[i].Err
 		}
 		next[results[i].ID.Segment]++
+		j.counts.IDs.Set(uint64(i), &results[i])
 		j.counts.Ignored.Add(uint64(min(len(results[i].Warnings), 1)))
 	}
 	j.say("the next offsets are %s", wholeCut(next))

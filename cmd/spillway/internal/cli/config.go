@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/url"
 	"os"
 	"strings"
@@ -57,6 +58,18 @@ type config struct {
 	timeout time.Duration
 }
 
+// withScheme makes a URL of HOST:PORT: with https for port 443, else with http.
+func withScheme(endpoint string) string {
+	host, port, err := net.SplitHostPort(strings.TrimRight(endpoint, "/"))
+	switch {
+	case err != nil || host == "" || port == "" || strings.Trim(port, "0123456789") != "":
+		return endpoint
+	case port == "443":
+		return "https://" + endpoint
+	}
+	return "http://" + endpoint
+}
+
 // configure validates the global flags and the environment; a flag overrides its variable.
 func configure(g globals, lookup func(string) (string, bool)) (config, error) {
 	c := config{endpoint: g.endpoint, timeout: g.timeout.D}
@@ -67,6 +80,7 @@ func configure(g globals, lookup func(string) (string, bool)) (config, error) {
 			c.endpoint, source = v, envEndpoint
 		}
 	}
+	c.endpoint = withScheme(c.endpoint)
 	u, err := url.Parse(c.endpoint)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
 		return c, exit.Usagef("%s: %q is not a URL such as %s", source, c.endpoint, defaultEndpoint)

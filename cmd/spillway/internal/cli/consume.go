@@ -126,7 +126,7 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 	}
 	o := client.ConsumerOptions{
 		Parallelism: f.workers, Claims: f.workers, MaxMessages: f.batch,
-		Prefetch: min(f.workers*(f.batch-1), queue.MaxMaxInFlight),
+		Prefetch: cmp.Or(min(f.workers*(f.batch-1), queue.MaxMaxInFlight), -1), // 0 would be the default
 		Wait:     f.waitFirst.D, VisibilityTimeout: f.visibility.D, FetchBelow: queue.MaxInlineMessageBytes,
 		// A command that was begun is waited for, unless a second signal comes.
 		DrainTimeout: queue.MaxVisibilityTimeout,
@@ -162,7 +162,7 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 		p := &printer{out: out, w: bufio.NewWriterSize(out, 64<<10), format: f.output}
 		t.handle, o.BeforeAck = p.handle, p.flush
 	}
-	o.OnResult, o.OnError = t.result, t.trouble
+	o.OnResult, o.OnError, o.OnPause = t.result, t.trouble, a.onPause(topic, subscription)
 	consumer, err := client.NewConsumer(s.client, topic, subscription, o)
 	if err != nil {
 		return err
@@ -208,11 +208,15 @@ func (a *app) prepare(ctx context.Context, s *connection, topic, subscription st
 	}
 	return a.outlast(ctx, s, f.follow, func() error {
 		return s.timed(ctx, func(ctx context.Context) (err error) {
-			if f.create {
-				_, err = s.client.CreateSubscription(ctx, topic, subscription, client.SubscriptionConfig{Start: &position})
+			if _, err = s.client.GetSubscription(ctx, topic, subscription); !f.create || !errors.Is(err, client.ErrSubscriptionNotFound) {
+				return err
 			}
-			if !f.create || errors.Is(err, client.ErrSubscriptionExists) { // it stays as it is, whatever its config
-				_, err = s.client.GetSubscription(ctx, topic, subscription)
+			_, err = s.client.CreateSubscription(ctx, topic, subscription, client.SubscriptionConfig{Start: &position})
+			if errors.Is(err, client.ErrSubscriptionExists) { // it stays as it is, whatever its config
+				return nil
+			}
+			if err == nil && !f.quiet {
+				a.say("created %s", subject(topic, subscription))
 			}
 			return err
 		})

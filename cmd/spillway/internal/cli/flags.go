@@ -41,6 +41,9 @@ func warn(c *cobra.Command, flags []string, idle func(*pflag.FlagSet) bool, when
 }
 
 func flagError(c *cobra.Command, err error) error {
+	if words := c.Flags().Args(); len(words) > 0 && c.HasSubCommands() && c.Use == c.Name() { // the flag is that of a command that is not here
+		return unknownCommand(c, words[0])
+	}
 	return &exit.UsageError{Err: setting.Plain(err), Command: c.CommandPath()}
 }
 
@@ -83,7 +86,7 @@ func checkHelp(root *cobra.Command) {
 	show := help.Run
 	help.Run, help.RunE = nil, func(c *cobra.Command, words []string) error {
 		if above, rest, err := root.Find(words); err != nil || len(rest) > 0 {
-			return exit.Usagef("unknown command %q for %q", rest[0], above.CommandPath())
+			return unknownCommand(above, rest[0])
 		}
 		show(c, words)
 		return nil

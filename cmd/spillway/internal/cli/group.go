@@ -16,7 +16,6 @@ func (a *app) groupCommand() *cobra.Command {
 			return []any{g.Name, g.CreatedAt}
 		})
 	})
-	list.Aliases = []string{"ls"}
 	show := a.action("show TOPIC GROUP", "Show members, checkpoints and lag of a reader group", func(ctx context.Context, s *connection, words []string) error {
 		g, err := s.client.GetReaderGroup(ctx, words[0], words[1])
 		if err != nil {
@@ -25,7 +24,7 @@ func (a *app) groupCommand() *cobra.Command {
 		return s.answer(s.out, g, func() string { return groupText(g) })
 	})
 	remove := a.action("delete TOPIC GROUP", "Delete a reader group with its checkpoints; its members stop", func(ctx context.Context, s *connection, words []string) error {
-		return s.client.DeleteReaderGroup(ctx, words[0], words[1])
+		return a.done(s.client.DeleteReaderGroup(ctx, words[0], words[1]), "deleted reader group %s of topic %s", words[1], words[0])
 	})
 	c.AddCommand(list, show, remove)
 	return c

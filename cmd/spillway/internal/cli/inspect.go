@@ -141,7 +141,6 @@ func (a *app) delayedList() *cobra.Command {
 		ctx := c.Context() // as for peek
 		return s.printMessages(ctx, s.client.ListDelayed(ctx, words[0]), limit)
 	})
-	c.Aliases = []string{"ls"}
 	c.Flags().IntVar(&limit, "max", limit, "maximum number of messages to show")
 	return c
 }
@@ -212,7 +211,7 @@ func (a *app) delayedCancel() *cobra.Command {
 		var failed uint64
 		var first error
 		for _, id := range ids {
-			if err := s.client.CancelDelayed(ctx, words[0], id); err != nil {
+			if err := a.done(s.client.CancelDelayed(ctx, words[0], id), "cancelled delayed message %s", id); err != nil {
 				failed++
 				first = cmp.Or(first, err)
 			}

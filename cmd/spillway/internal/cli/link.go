@@ -53,7 +53,6 @@ func (a *app) linkList() *cobra.Command {
 			return []any{l.Name, targetText(l), l.CreatedAt}
 		})
 	})
-	c.Aliases = []string{"ls"}
 	c.Flags().StringVar(&prefix, "prefix", "", "only links whose name has this prefix")
 	return c
 }

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"text/tabwriter"
+
+	"github.com/spf13/pflag"
 )
 
 // Values of --output.
@@ -17,6 +19,16 @@ const (
 	outputTable = "table"
 	outputRaw   = "raw"
 )
+
+// wantsJSON reads --output by itself, as the command's own parsing stops at the first wrong flag.
+func wantsJSON(args []string) bool {
+	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
+	fs.SetOutput(io.Discard)
+	fs.ParseErrorsAllowlist.UnknownFlags = true
+	output := fs.StringP("output", "o", "", "")
+	_ = fs.Parse(args)
+	return *output == outputJSON
+}
 
 // answer prints the outcome of a command: v in JSON, or a text for people.
 func (c *config) answer(w io.Writer, v any, text func() string) error {

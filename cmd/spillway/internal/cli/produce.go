@@ -33,9 +33,13 @@ const (
 	largestRecord = 1 << 30
 )
 
+// maxIDs bounds the ids in the JSON form of the summary.
+const maxIDs = 10_000
+
 type produceFlags struct {
 	format, encoding, key, delimiter string
 	fence, expected                  string
+	body, keyValue                   string
 	headers                          []string
 	delay, ttl                       units.Duration
 	maxRecord                        units.Size
@@ -45,10 +49,12 @@ type produceFlags struct {
 	progressFlags
 	// verb is what the command does with messages, in the past.
 	verb string
+	// ids is of how many records the summary has the id.
+	ids uint64
 }
 
 func (a *app) produceCommand() *cobra.Command {
-	f := produceFlags{verb: "produced", maxRecord: units.NewSize(queue.MaxInlineMessageBytes)}
+	f := produceFlags{verb: "produced", ids: maxIDs, maxRecord: units.NewSize(queue.MaxInlineMessageBytes)}
 	c := &cobra.Command{
 		Use:   "produce TOPIC [FILE]",
 		Short: "Send messages from a file or standard input",
@@ -76,20 +82,28 @@ over the segments and keeps only the order within each key.
 
 Records that cannot be read are reported and skipped, and the exit code is 6.`,
 		Example: `  echo 'hello' | spillway produce orders
+  spillway produce orders --key-value c42 --body '{"total": 12}'
   spillway produce orders orders.jsonl --key '$.customer'
   apt-cache dumpavail | spillway produce debian --format deb822 --key 'Source|Package' --checksum
   spillway consume orders copy --create --output json | spillway produce orders2 --create --format messages`,
 		RunE: func(c *cobra.Command, words []string) error {
 			set, err := f.settings(c.Flags())
-			if err != nil {
+			if err = cmp.Or(err, f.literals(c.Flags(), words, &set)); err != nil {
 				return err
 			}
 			return a.produce(c.Context(), words, f, set)
 		},
 	}
+	f.declare(c)
+	return c
+}
+
+func (f *produceFlags) declare(c *cobra.Command) {
 	fs := c.Flags()
 	fs.StringVar(&f.format, "format", "", "`format` of the input: lines, jsonl, json, csv, deb822, raw, messages or auto (default lines)")
 	fs.StringVar(&f.key, "key", "", "source of the message key: a $.path, column or field, depending on the format")
+	fs.StringVar(&f.keyValue, "key-value", "", "the `key` of every message")
+	fs.StringVar(&f.body, "body", "", "send one message with this `text`, and read no input")
 	fs.StringVar(&f.encoding, "encoding", "", "character `encoding` of the input, such as latin1; UTF-8 and UTF-16 are recognised")
 	fs.StringVar(&f.delimiter, "delimiter", ",", "`character` that separates csv columns, \\t for a tab; without it, semicolons, tabs and | are recognised")
 	fs.StringArrayVar(&f.headers, "header", nil, "`name=value` for every message; may be repeated")
@@ -107,7 +121,6 @@ Records that cannot be read are reported and skipped, and the exit code is 6.`,
 		"store all of the input or nothing, and only at these next `offsets`: SEGMENT=OFFSET,... or a number if the topic has had one segment only")
 	notWith(c, "expected-offset", "batch", "lanes", "by-reference")
 	f.register(c)
-	return c
 }
 
 // settings are the flags of produce, validated.
@@ -122,6 +135,8 @@ type settings struct {
 	rows bool
 	// framed: an input without messages is not empty.
 	framed bool
+	// body, unless nil, is the input.
+	body *string
 }
 
 func (f *produceFlags) settings(fs *pflag.FlagSet) (settings, error) {
@@ -161,7 +176,7 @@ func (f *produceFlags) settings(fs *pflag.FlagSet) (settings, error) {
 			return s, err
 		}
 	}
-	s.load = load.Options{Input: in, TTL: f.ttl.D, FailFast: f.failFast, Checksum: f.checksum}
+	s.load = load.Options{Input: in, TTL: f.ttl.D, FailFast: f.failFast, KeepIDs: f.ids, Checksum: f.checksum}
 	if f.delay.Given {
 		s.load.Delay = &f.delay.D
 	}
@@ -169,6 +184,23 @@ func (f *produceFlags) settings(fs *pflag.FlagSet) (settings, error) {
 		return s, err
 	}
 	return s, queue.ValidateHeaders("--header", s.load.Headers)
+}
+
+// literals adds the key and the body that the command line has.
+func (f *produceFlags) literals(fs *pflag.FlagSet, words []string, s *settings) error {
+	s.body, s.load.Key = given(fs, "body", &f.body), []byte(f.keyValue)
+	switch {
+	case fs.Changed("key-value") && f.keyValue == "":
+		return exit.Usagef("--key-value is empty")
+	case f.key != "" && (f.keyValue != "" || s.body != nil):
+		return exit.Usagef("--key says where the input has its keys; give the key itself with --key-value alone")
+	case s.body == nil:
+		return nil
+	case len(words) > 1 || f.format+f.encoding != "" || fs.Changed("delimiter"):
+		return exit.Usagef("--body is sent as it is: give no FILE, --format, --encoding or --delimiter with it")
+	}
+	s.load.Input.Format = input.Raw
+	return nil
 }
 
 func parseDelimiter(s string) (rune, error) {
@@ -188,7 +220,7 @@ func (a *app) produce(ctx context.Context, words []string, f produceFlags, set s
 		return err
 	}
 	defer s.client.Close()
-	src, err := a.openInput(ctx, s, words)
+	src, err := a.openInput(ctx, s, words, set.body)
 	if err != nil {
 		return err
 	}
@@ -198,7 +230,7 @@ func (a *app) produce(ctx context.Context, words []string, f produceFlags, set s
 	}
 	var t *client.Topic
 	err = a.outlast(ctx, s, false, func() (err error) {
-		t, err = f.topicFor(ctx, s, words[0])
+		t, err = f.topicFor(ctx, a, s, words[0])
 		return err
 	})
 	if err != nil {
@@ -332,7 +364,7 @@ func (j *job) sendObject(ctx context.Context) (sum digest.Sum, err error) {
 		}
 		sum = body.Sum()
 	}
-	ref := client.Reference{Message: client.Message{Headers: j.load.Headers, Delay: j.load.Delay, TTL: j.load.TTL}}
+	ref := client.Reference{Message: client.Message{Key: j.load.Key, Headers: j.load.Headers, Delay: j.load.Delay, TTL: j.load.TTL}}
 	err = j.outlast(ctx, j.s, false, func() (err error) {
 		ref.Object, err = j.s.client.Upload(ctx, j.topic, j.src, j.src.size)
 		return err
@@ -354,7 +386,9 @@ func (j *job) sendObject(ctx context.Context) (sum digest.Sum, err error) {
 		return sum, err
 	}
 	j.counts.Read.Store(1)
-	j.counts.Keyless.Store(1)
+	if j.counts.IDs.Set(0, &result); len(j.load.Key) == 0 {
+		j.counts.Keyless.Store(1)
+	}
 	j.counts.Sent.Store(1)
 	j.counts.Bytes.Store(uint64(j.src.size)) // #nosec G115 -- not negative here
 	j.counts.Ignored.Store(uint64(min(len(result.Warnings), 1)))
@@ -374,7 +408,7 @@ func inputError(src *source, err error) error {
 
 // topicFor finds out before the input is read whether there is a topic to send it to, and, for delayed messages,
 // whether it delays them. One that it creates does, if messages may have delays.
-func (f *produceFlags) topicFor(ctx context.Context, s *connection, topic string) (*client.Topic, error) {
+func (f *produceFlags) topicFor(ctx context.Context, a *app, s *connection, topic string) (*client.Topic, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	t, err := s.client.GetTopic(ctx, topic)
@@ -384,6 +418,7 @@ func (f *produceFlags) topicFor(ctx context.Context, s *connection, topic string
 			config.Delays, config.MaxDelay = client.Of(client.DelaysAllowed), client.Of(queue.MaxMaxDelay.Seconds())
 		}
 		t, err = s.client.CreateTopic(ctx, topic, config)
+		err = a.done(err, "created topic %s", topic)
 	}
 	switch {
 	case err != nil || f.delay.D == 0:
@@ -406,6 +441,9 @@ type produced struct {
 	PerSecond     float64 `json:"messages_per_second"`
 	Checksum      string  `json:"checksum,omitempty"`
 	ChecksumCount uint64  `json:"checksum_messages,omitempty"`
+	// IDs are those of the first records; MoreIDs says that there were further ones.
+	IDs     []*string `json:"ids,omitzero"`
+	MoreIDs bool      `json:"ids_more,omitempty"`
 }
 
 func (a *app) printProduced(s *connection, c *load.Counts, sum digest.Sum, took time.Duration, f produceFlags) error {
@@ -413,6 +451,9 @@ func (a *app) printProduced(s *connection, c *load.Counts, sum digest.Sum, took 
 	out := produced{
 		Messages: sent, Bytes: c.Bytes.Load(), Failed: c.Failed.Load(), WithoutKey: c.Keyless.Load(),
 		DelayIgnored: c.Ignored.Load(), Seconds: took.Seconds(), PerSecond: float64(sent) / max(took.Seconds(), 1e-9),
+	}
+	if read := c.Read.Load(); f.ids > 0 {
+		out.IDs, out.MoreIDs = c.IDs.First(min(read, f.ids)), read > f.ids
 	}
 	if f.checksum {
 		out.Checksum, out.ChecksumCount = sum.String(), sum.Count

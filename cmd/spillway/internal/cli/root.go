@@ -81,7 +81,11 @@ func Main(p Program) int {
 		if c, err := configure(a.globals, p.LookupEnv); err == nil && !slices.Contains([]string{serveName, "deploy", "undeploy"}, cmd.Name()) {
 			endpoint = c.endpoint
 		}
-		_, _ = fmt.Fprintf(p.Stderr, "spillway: %s\n", exit.Line(err, endpoint))
+		if wantsJSON(p.Args) {
+			_ = writeLine(p.Stderr, exit.JSON(err, endpoint))
+		} else {
+			a.say("%s", exit.Line(err, endpoint))
+		}
 	}
 	return int(code)
 }
@@ -169,12 +173,26 @@ or how long ago: 2h. Commands print which time that is.
 	add("run", a.serveCommand(), a.backupCommand(), a.restoreCommand(), a.deployCommand(), a.undeployCommand(), a.demoCommand(), a.benchCommand(), a.costCommand())
 	add("messages", a.produceCommand(), a.consumeCommand(), a.readCommand(), a.tailCommand(), a.peekCommand(), a.delayedCommand(), a.exportCommand(), a.importCommand())
 	add("manage", a.topicCommand(), a.linkCommand(), a.subscriptionCommand(), a.groupCommand(), a.segmentsCommand(), a.eventsCommand(), a.doctorCommand(), a.fsckCommand())
+	add("manage", a.shortcuts()...)
 	root.AddCommand(a.versionCommand(), &cobra.Command{
 		Use: "exit-codes", Short: "The exit codes and what they mean", Long: exit.Help,
 	})
 	asGroup(root)
+	a.versionFlag(root)
+	addSynonyms(root)
 	checkHelp(root)
 	return root
+}
+
+// versionFlag makes --version do what the command version does.
+func (a *app) versionFlag(root *cobra.Command) {
+	wanted, run := root.Flags().Bool("version", false, "show the version of this program"), root.RunE
+	root.RunE = func(c *cobra.Command, words []string) error {
+		if *wanted {
+			return a.versionCommand().RunE(c, words)
+		}
+		return run(c, words)
+	}
 }
 
 // asGroup makes a command that only holds others say so in an error, not with its whole help and
@@ -190,11 +208,7 @@ func asGroup(c *cobra.Command) *cobra.Command {
 			}
 			return c.Help()
 		}
-		hint := ""
-		if near := c.SuggestionsFor(args[0]); len(near) > 0 {
-			hint = fmt.Sprintf("; did you mean %q?", near[0])
-		}
-		return exit.Usagef("unknown command %q for %q%s", args[0], c.CommandPath(), hint)
+		return unknownCommand(c, args[0])
 	}
 	c.SuggestionsMinimumDistance = 2
 	return c

@@ -60,7 +60,10 @@ func (f *fifo) Read(p []byte) (n int, err error) {
 	return f.file.Read(p)
 }
 
-func (a *app) openInput(ctx context.Context, to *connection, words []string) (*source, error) {
+func (a *app) openInput(ctx context.Context, to *connection, words []string, body *string) (*source, error) {
+	if body != nil {
+		return &source{name: "--body", r: strings.NewReader(*body), size: -1, close: func() {}}, nil
+	}
 	if len(words) < 2 || words[1] == "-" {
 		if isTerminal(a.Stdin) {
 			_, _ = fmt.Fprintln(a.Stderr, "reading from the terminal; Ctrl-D ends")

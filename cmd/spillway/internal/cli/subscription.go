@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
@@ -20,6 +21,7 @@ func (a *app) subscriptionCommand() *cobra.Command {
 	})
 	c.AddCommand(a.subscriptionCreate(), a.subscriptionList(), a.subscriptionShow(),
 		a.subscriptionUpdate(), a.subscriptionDelete(), a.subscriptionSeek())
+	c.AddCommand(a.queueCommands("TOPIC SUBSCRIPTION", "a subscription")...)
 	return c
 }
 
@@ -107,18 +109,44 @@ func (a *app) subscriptionChange(use, short string, f *subscriptionFlags, do cha
 }
 
 func (a *app) subscriptionList() *cobra.Command {
-	c := a.action("list TOPIC", "List the subscriptions of a topic", func(ctx context.Context, s *connection, words []string) error {
-		columns := []string{"SUBSCRIPTION", "VISIBILITY", "MAX DELIVERIES", "DEAD LETTER TOPIC", "ORDERING", "CREATED"}
-		return printAll(s, s.client.ListSubscriptions(ctx, words[0]), columns, func(sub *client.Subscription) []any {
+	return a.action("list TOPIC", "List the subscriptions of a topic with their counts", func(ctx context.Context, s *connection, words []string) error {
+		all, err := collect(s.client.ListSubscriptions(ctx, words[0]), 0)
+		if err != nil {
+			return err
+		}
+		a.addCounts(ctx, s, all)
+		columns := []string{"SUBSCRIPTION", "VISIBILITY", "MAX DELIVERIES", "DEAD LETTER TOPIC", "ORDERING", "CREATED", "READY", "IN FLIGHT", "OLDEST", "PAUSED"}
+		return printList(s, all, columns, func(sub *client.Subscription) []any {
 			config := &sub.Config
-			return []any{
+			row := []any{
 				sub.Name, seconds(config.VisibilityTimeout), optional(config.MaxDeliveries), optional(config.DeadLetterTopic),
 				optional(config.Ordering), sub.CreatedAt,
 			}
+			if st := sub.Status; st != nil {
+				return append(row, st.Ready, st.InFlight, seconds(st.OldestAge), pausedText(sub))
+			}
+			return append(row, "?", "?", "?", pausedText(sub))
 		})
 	})
-	c.Aliases = []string{"ls"}
-	return c
+}
+
+// addCounts asks for the status of each subscription. One that cannot be counted is listed all the same.
+func (a *app) addCounts(ctx context.Context, s *connection, all []*client.Subscription) {
+	const calls = 8
+	var g errgroup.Group
+	g.SetLimit(calls)
+	for _, sub := range all {
+		g.Go(func() error {
+			counted, err := s.client.GetSubscription(ctx, sub.Topic, sub.Name)
+			if err == nil {
+				*sub = *counted
+			}
+			return err
+		})
+	}
+	if err := g.Wait(); err != nil {
+		a.say("some counts are missing: %s", exit.Line(err, s.endpoint))
+	}
 }
 
 func (a *app) subscriptionShow() *cobra.Command {
@@ -150,6 +178,9 @@ func (s *connection) printSubscription(sub *client.Subscription, err error) erro
 			steps[i] = seconds(&(*config.Backoff)[i])
 		}
 		rows = append(rows, [2]any{"backoff", strings.Join(steps, ", ")})
+	}
+	if by := pausedText(sub); by != "" {
+		rows = append(rows, [2]any{"paused", by})
 	}
 	st := sub.Status
 	if st == nil {

@@ -23,6 +23,7 @@ func (a *app) topicCommand() *cobra.Command {
 	c := asGroup(&cobra.Command{Use: "topic", Aliases: []string{"topics"}, Short: "Create, list, show, change, fork, seal and delete topics"})
 	c.AddCommand(a.topicCreate(), a.topicList(), a.topicShow(), a.topicUpdate(), a.topicDelete(),
 		a.topicSeal(), a.topicTruncate(), a.topicRename(), a.topicFork(), a.topicFence())
+	c.AddCommand(a.queueCommands("TOPIC", "a topic")...)
 	return c
 }
 
@@ -219,7 +220,6 @@ func (a *app) topicList() *cobra.Command {
 			return []any{t.Name, t.ID, t.CreatedAt, entryNote(t)}[:len(columns)]
 		})
 	})
-	c.Aliases = []string{"ls"}
 	c.Flags().StringVar(&prefix, "prefix", "", "only topics whose name has this prefix")
 	return c
 }
@@ -227,12 +227,6 @@ func (a *app) topicList() *cobra.Command {
 func (a *app) topicShow() *cobra.Command {
 	return a.action("show TOPIC", "Show config and counts of a topic", func(ctx context.Context, s *connection, words []string) error {
 		return s.printTopic(s.client.GetTopic(ctx, words[0]))
-	})
-}
-
-func (a *app) topicDelete() *cobra.Command {
-	return a.action("delete TOPIC", "Delete a topic with its messages and subscriptions", func(ctx context.Context, s *connection, words []string) error {
-		return a.done(s.client.DeleteTopic(ctx, words[0]), "deleted topic %s", words[0])
 	})
 }
 
@@ -276,6 +270,9 @@ func (s *connection) printTopic(t *client.Topic, err error) error {
 		{"retention", retentionText(t)},
 		{"files", filesText(t)},
 		{"compaction", compactionText(config)},
+	}
+	if t.Paused {
+		rows = append(rows, [2]any{"paused", "until: spillway resume " + t.Name})
 	}
 	rows = append(rows, streamRows(t)...)
 	for _, d := range t.Dropped {

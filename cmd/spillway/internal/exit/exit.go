@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -204,6 +205,23 @@ func Line(err error, endpoint string) string {
 		line += "; try again"
 	}
 	return line
+}
+
+// JSON is err in the shape of the API's errors, with Line as its message. One that is not from the server has the name of its
+// exit code as its code.
+func JSON(err error, endpoint string) wire.ErrorAnswer {
+	code := CodeOf(err)
+	out := wire.Error{Retryable: code == Unavailable, Code: map[Code]queue.Code{
+		Failure: "failure", Usage: "usage", NotFound: "not_found", Conflict: "conflict", Unavailable: "unavailable",
+		Partial: "partial", Interrupted: "interrupted",
+	}[code]}
+	if api, ok := errors.AsType[*client.APIError](err); ok {
+		out.Code, out.Retryable, out.Details = api.Code, api.Retryable, wire.ErrorOf(err).Details
+	} else if queue.Is(err, queue.KindOutcomeUnknown) {
+		out.Code = queue.CodeOutcomeUnknown
+	}
+	out.Message = Line(err, endpoint)
+	return wire.ErrorAnswer{Error: out}
 }
 
 // answerLine is an error of the server. Its request id is told only where the server's log says more

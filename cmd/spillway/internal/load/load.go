@@ -35,7 +35,10 @@ type Options struct {
 	Open func(context.Context) (input.Reader, error)
 	// Skip is the number of records at the beginning that are left out.
 	Skip uint64
-	// Headers, Delay and TTL override those of a record.
+	// KeepIDs is of how many records at the beginning Counts.IDs gets the id.
+	KeepIDs uint64
+	// Key, Headers, Delay and TTL override those of a record.
+	Key     []byte
 	Headers map[string]string
 	Delay   *time.Duration
 	TTL     time.Duration
@@ -56,6 +59,29 @@ type Counts struct {
 	Read, Sent, Bytes, Failed atomic.Uint64
 	// Keyless counts messages without a key, Ignored those whose delay the topic does not honour.
 	Keyless, Ignored atomic.Uint64
+	IDs              IDs
+}
+
+// IDs has the ids of messages by the number of their record, from 0.
+type IDs struct{ of sync.Map }
+
+// Set notes the id, or the delayed id, of a message that was stored.
+func (ids *IDs) Set(record uint64, r *client.Result) {
+	if r.ID.Segment == "" {
+		ids.of.Store(record, new(r.Delayed.String()))
+	} else {
+		ids.of.Store(record, new(r.ID.String()))
+	}
+}
+
+// First lists those of n records; nil stands for one that failed.
+func (ids *IDs) First(n uint64) []*string {
+	out := make([]*string, n)
+	for i := range n {
+		id, _ := ids.of.Load(i)
+		out[i], _ = id.(*string)
+	}
+	return out
 }
 
 // ErrFailFast ends a run that was told to stop at the first failure, which has been reported.
@@ -140,6 +166,9 @@ func (l *run) loop(ctx context.Context, src io.Reader, s Sender) error {
 		}
 		last = rec.Line
 		l.counts.Read.Add(1)
+		if len(l.options.Key) > 0 {
+			rec.Key = l.options.Key
+		}
 		if len(rec.Key) == 0 {
 			l.counts.Keyless.Add(1)
 		}
@@ -169,7 +198,7 @@ func (l *run) send(ctx context.Context, s Sender, rec *input.Record) error {
 		m.Headers = rec.Headers
 		maps.Copy(m.Headers, l.options.Headers)
 	}
-	line := rec.Line
+	line, record := rec.Line, l.counts.Read.Load()-1
 	if l.options.NoDelays && m.Delay != nil && *m.Delay > 0 {
 		return l.refused(line, errNoDelays)
 	}
@@ -185,6 +214,9 @@ func (l *run) send(ctx context.Context, s Sender, rec *input.Record) error {
 			return
 		}
 		l.counts.Sent.Add(1)
+		if record < l.options.KeepIDs {
+			l.counts.IDs.Set(record, &result)
+		}
 		l.counts.Bytes.Add(uint64(len(m.Body)))
 		if slices.Contains(result.Warnings, "delay_ignored") {
 			l.counts.Ignored.Add(1)

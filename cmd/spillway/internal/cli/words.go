@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+)
+
+// synonyms are the names that other programs have for a command. Words that may mean something harmless are none for one that
+// destroys.
+func synonyms(name string) []string {
+	return map[string][]string{
+		"topic":        {"queue", "queues", "stream", "streams"},
+		"subscription": {"subs", "consumer", "consumers"},
+		"produce":      {"send", "publish", "pub"},
+		"consume":      {"receive", "subscribe"},
+		"status":       {"show", "describe", "info", "stats"},
+		"show":         {"status", "describe", "info", "stats", "get"},
+		"list":         {"ls"},
+		"create":       {"add", "new"},
+		"set":          {"create", "add"},
+		"update":       {"edit", "alter"},
+		"delete":       {"rm", "remove"},
+		"cancel":       {"delete", "rm", "remove"},
+		"rename":       {"mv"},
+		"resume":       {"unpause"},
+	}[name]
+}
+
+// addSynonyms gives all commands below c their synonyms.
+func addSynonyms(c *cobra.Command) {
+	for _, below := range c.Commands() {
+		below.Aliases = append(below.Aliases, slices.DeleteFunc(synonyms(below.Name()), below.HasAlias)...)
+		addSynonyms(below)
+	}
+}
+
+// byArguments is a command that runs the first of some others if it has no argument, the second if it has one, and so on.
+func byArguments(use, short string, others ...*cobra.Command) *cobra.Command {
+	return &cobra.Command{Use: use, Short: short, RunE: func(c *cobra.Command, words []string) error {
+		return others[len(words)].RunE(c, words)
+	}}
+}
+
+// shortcuts are commands of topic and subscription that also work without these words.
+func (a *app) shortcuts() []*cobra.Command {
+	return append(a.queueCommands("TOPIC [SUBSCRIPTION]", "a topic or subscription"),
+		byArguments("list [TOPIC]", "List topics, or the subscriptions of one", a.topicList(), a.subscriptionList()),
+		byArguments("status [TOPIC] [SUBSCRIPTION]", "Show config and counts of a topic or subscription", a.topicList(), a.topicShow(), a.subscriptionShow()))
+}
+
+// unknownCommand points to the commands that have the name elsewhere, or else to one with a similar name.
+func unknownCommand(c *cobra.Command, word string) error {
+	var meant []string
+	for _, group := range append([]*cobra.Command{c.Root()}, c.Root().Commands()...) {
+		for _, other := range group.Commands() {
+			if other.Name() == word || other.HasAlias(word) {
+				meant = append(meant, other.CommandPath())
+			}
+		}
+	}
+	slices.Reverse(meant) // topic and subscription first
+	if near := c.SuggestionsFor(word); len(meant) == 0 && len(near) > 0 {
+		meant = near[:1]
+	}
+	hint := ""
+	if len(meant) > 0 {
+		hint = fmt.Sprintf(`; did you mean "%s"?`, strings.Join(meant, `" or "`))
+	}
+	return exit.Usagef("unknown command %q for %q%s", word, c.CommandPath(), hint)
+}
