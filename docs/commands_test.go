@@ -30,6 +30,7 @@ var (
 		"README.md: go run ./hello",
 		"CONCEPTS.md: spillway topic create",
 		"cli.md: spillway topic create shop.orders",
+		"cli.md: spillway produce chores",
 		"cli.md: spillway export shop.orders",
 		"cli.md: new=http://127.0.0.1:8080 ",
 		"cli.md: apt-cache dumpavail",
