@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -123,7 +124,11 @@ func (a *app) subscriptionList() *cobra.Command {
 				optional(config.Ordering), sub.CreatedAt,
 			}
 			if st := sub.Status; st != nil {
-				return append(row, st.Ready, st.InFlight, seconds(st.OldestAge), pausedText(sub))
+				ready := strconv.FormatUint(st.Ready, 10)
+				if st.ReadyIsUpperBound {
+					ready = "<=" + ready
+				}
+				return append(row, ready, st.InFlight, seconds(st.OldestAge), pausedText(sub))
 			}
 			return append(row, "?", "?", "?", pausedText(sub))
 		})
