@@ -194,6 +194,8 @@ func Line(err error, endpoint string) string {
 	}
 	switch hint := hintOf(e.APICode()); {
 	case e.APICode() == queue.CodeForbidden && strings.Contains(line, `token "`): // it is known, and the line says what it lacks
+	case api != nil && api.Status == http.StatusBadRequest && api.RequestID == "" && strings.Contains(line, "HTTP status") && strings.HasPrefix(endpoint, "http://"):
+		line += "; if the server has TLS, --endpoint begins with https://"
 	case api != nil && api.Advice != "":
 		line += "; " + api.Advice
 	case hint != "" && strings.Contains(e.Message, "a link to "): // no topic can be created under its name
