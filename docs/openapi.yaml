@@ -1973,6 +1973,7 @@ components:
       required: [purged]
       properties:
         purged: { type: integer, format: int64, description: "How many messages were dropped. Of a topic's delayed ones at most 10,000 are counted." }
+        purged_more: { type: boolean, description: There were too many delayed messages to count them all. }
     SubscriptionList:
       type: object
       examples:

@@ -31,28 +31,31 @@ func (c *Client) ResumeSubscription(ctx context.Context, topic, name string) (*S
 	return out, c.onSubscription(ctx, topic, name, &call{op: "resume subscription", method: http.MethodPost, out: out}, "resume")
 }
 
+// Purge says how many messages a purge has dropped.
+type Purge = wire.PurgeAnswer
+
 // PurgeTopic drops all messages of a topic, stored and delayed, and counts them. It is not retried if its answer is lost, because
 // it would also drop what was produced since: the error is ErrOutcomeUnknown.
-func (c *Client) PurgeTopic(ctx context.Context, name string) (uint64, error) {
+func (c *Client) PurgeTopic(ctx context.Context, name string) (Purge, error) {
 	return c.purge(ctx, "purge topic", name, "purge")
 }
 
 // PurgeSubscription has a subscription skip all that it has not finished, and counts that. The topic keeps its messages, and
 // delayed ones are delivered when they are due. A lost answer is dealt with as by PurgeTopic.
-func (c *Client) PurgeSubscription(ctx context.Context, topic, name string) (uint64, error) {
+func (c *Client) PurgeSubscription(ctx context.Context, topic, name string) (Purge, error) {
 	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
-		return 0, err
+		return Purge{}, err
 	}
 	return c.purge(ctx, "purge subscription", topic, "subscriptions", name, "purge")
 }
 
-func (c *Client) purge(ctx context.Context, op, topic string, below ...string) (uint64, error) {
+func (c *Client) purge(ctx context.Context, op, topic string, below ...string) (Purge, error) {
 	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return 0, err
+		return Purge{}, err
 	}
-	var out wire.PurgeAnswer
+	var out Purge
 	_, err := c.do(ctx, &call{op: op, method: http.MethodPost, path: topicPath(topic, below...), out: &out})
-	return out.Purged, err
+	return out, err
 }
 
 // DeleteTopicIfEmpty is DeleteTopic for a topic without stored and delayed messages; otherwise the error is ErrTopicNotEmpty.

@@ -12,22 +12,22 @@ const (
 	maxPurgeCount = 10_000
 )
 
-// Purge drops all messages of a topic, stored and delayed, in one transaction, and counts them. Promotion removes the entries
-// later (docs/decisions/0040).
+// Purge drops all messages of a topic, stored and delayed, in one transaction, and counts them; more is as in Count.
+// Promotion removes the entries later (docs/decisions/0040).
 //
 // Errors: as topics.Service.Truncate.
-func (s *Service) Purge(ctx context.Context, name string) (uint64, error) {
+func (s *Service) Purge(ctx context.Context, name string) (n uint64, more bool, _ error) {
 	m, waiting, err := s.Topics.BeginPurge(ctx, name)
 	delayed := 0
 	if err == nil && waiting {
-		delayed, _, err = s.count(ctx, m, maxPurgeCount)
+		delayed, more, err = s.count(ctx, m, maxPurgeCount)
 	}
 	if err != nil {
-		return 0, err
+		return 0, false, err
 	}
 	stored, err := s.Topics.Purge(ctx, m, waiting)
 	if err != nil {
-		return 0, err
+		return 0, false, err
 	}
-	return stored + uint64(delayed), nil // #nosec G115 -- a count
+	return stored + uint64(delayed), more, nil // #nosec G115 -- a count
 }

@@ -88,7 +88,7 @@ type Delayed interface {
 	Cancel(ctx context.Context, topic string, id queue.DelayedID) error
 	Count(ctx context.Context, topic string, limit int) (n int, more bool, err error)
 	Seal(ctx context.Context, topic string, deadLetter bool) (topics.Status, error)
-	Purge(ctx context.Context, topic string) (uint64, error)
+	Purge(ctx context.Context, topic string) (n uint64, more bool, err error)
 }
 
 // Scale lists, splits and merges the segments of topics. *scale.Service is one.

@@ -30,11 +30,11 @@ func pauseSubscription(paused bool) func(*server, *call, *noFields) error {
 }
 
 func (s *server) purgeTopic(c *call, _ *noFields) error {
-	n, err := s.Delayed.Purge(c.Context(), c.topic)
+	n, more, err := s.Delayed.Purge(c.Context(), c.topic)
 	if err != nil {
 		return err
 	}
-	return s.writeJSON(c.w, http.StatusOK, wire.PurgeAnswer{Purged: n})
+	return s.writeJSON(c.w, http.StatusOK, wire.PurgeAnswer{Purged: n, More: more})
 }
 
 func (s *server) purgeSubscription(c *call, _ *noFields) error {

@@ -50,7 +50,7 @@ func (f streamFakes) DeleteEmpty(context.Context, string) error { return f.err }
 
 func (f *fakes) Purge(context.Context, string, string) (uint64, error) { return 1, f.err }
 
-func (d delayedFakes) Purge(context.Context, string) (uint64, error) { return 1, d.f.err }
+func (d delayedFakes) Purge(context.Context, string) (uint64, bool, error) { return 1, true, d.f.err }
 
 func (d delayedFakes) Seal(context.Context, string, bool) (topics.Status, error) {
 	return d.f.status(), d.f.err

@@ -128,7 +128,7 @@ func TestPurgeBesidePromotion(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		if n, err := r.Delay.Purge(ctx, "q"); n != 105 || err != nil {
+		if n, more, err := r.Delay.Purge(ctx, "q"); n != 105 || more || err != nil {
 			r.t.Error(n, err)
 		}
 		r.System = other
@@ -165,6 +165,18 @@ func TestPurgeDelayed(t *testing.T) {
 		if r.audit(); slices.ContainsFunc(r.store.All(), func(item meta.Item) bool { return item.Record.Kind() == meta.KindDelayed }) {
 			t.Error("an entry is left")
 		}
+	})
+}
+
+func TestPurgeOfMoreThanItCounts(t *testing.T) {
+	fleet(t, func(r *rig, _ *assembly.System) {
+		for range 11 {
+			r.call("q", slices.Repeat([]produce.Message{delayedBy("old", time.Minute)}, 1000)...)
+		}
+		if n, more, err := r.Delay.Purge(r.t.Context(), "q"); n != 10_003 || !more || err != nil {
+			r.t.Error(n, more, err)
+		}
+		r.ok(r.Topics.DeleteEmpty(r.t.Context(), "q"))
 	})
 }
 

@@ -158,4 +158,6 @@ const QueryIfEmpty = "if_empty"
 // PurgeAnswer says how many messages a purge has dropped.
 type PurgeAnswer struct {
 	Purged uint64 `json:"purged"`
+	// More: there were too many delayed messages to count them all.
+	More bool `json:"purged_more,omitempty"`
 }

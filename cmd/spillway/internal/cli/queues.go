@@ -10,7 +10,6 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // queueCommands are pause, resume and purge. With one argument they mean a topic, with two a subscription.
@@ -94,11 +93,11 @@ func (a *app) onPause(topic, subscription string) func(bool) {
 }
 
 func (a *app) purge(ctx context.Context, s *connection, words []string) (err error) {
-	var out wire.PurgeAnswer
+	var out client.Purge
 	if len(words) == 1 {
-		out.Purged, err = s.client.PurgeTopic(ctx, words[0])
+		out, err = s.client.PurgeTopic(ctx, words[0])
 	} else {
-		out.Purged, err = s.client.PurgeSubscription(ctx, words[0], words[1])
+		out, err = s.client.PurgeSubscription(ctx, words[0], words[1])
 	}
 	if errors.Is(err, client.ErrOutcomeUnknown) || errors.Is(err, context.DeadlineExceeded) {
 		a.say("%s may have been purged; look before you try again: spillway status %s", subject(words...), strings.Join(words, " "))
@@ -106,7 +105,11 @@ func (a *app) purge(ctx context.Context, s *connection, words []string) (err err
 	if err != nil {
 		return err
 	}
-	return s.tell(out, "purged %s from %s", countOf(out.Purged), subject(words...))
+	count := countOf(out.Purged)
+	if out.More {
+		count = "at least " + count
+	}
+	return s.tell(out, "purged %s from %s", count, subject(words...))
 }
 
 func (a *app) topicDelete() *cobra.Command {
