@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-lambda-go/events"
@@ -56,6 +57,10 @@ func TestNamesAreDecoded(t *testing.T) {
 // TestBehindAPath makes each call of the API through a custom domain that leads here from a path, and through a named stage. It
 // must end as without.
 func TestBehindAPath(t *testing.T) {
+	synctest.Test(t, behindAPath) // some calls outlast the caches of other processes
+}
+
+func behindAPath(t *testing.T) {
 	names := map[string]string{
 		"topic": "orders", "subscription": "billing", "segment": "0000000000000000", "id": "x",
 	}
