@@ -88,7 +88,7 @@ Records that cannot be read are reported and skipped, and the exit code is 6.`,
   spillway consume orders copy --create --output json | spillway produce orders2 --create --format messages`,
 		RunE: func(c *cobra.Command, words []string) error {
 			set, err := f.settings(c.Flags())
-			if err = cmp.Or(err, f.literals(c.Flags(), words, &set)); err != nil {
+			if err := cmp.Or(err, f.literals(c.Flags(), words, &set)); err != nil {
 				return err
 			}
 			return a.produce(c.Context(), words, f, set)

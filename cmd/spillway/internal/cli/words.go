@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -69,7 +68,7 @@ func unknownCommand(c *cobra.Command, word string) error {
 	}
 	hint := ""
 	if len(meant) > 0 {
-		hint = fmt.Sprintf(`; did you mean "%s"?`, strings.Join(meant, `" or "`))
+		hint = `; did you mean "` + strings.Join(meant, `" or "`) + `"?`
 	}
 	return exit.Usagef("unknown command %q for %q%s", word, c.CommandPath(), hint)
 }
