@@ -304,7 +304,7 @@ func (m *metaNet) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, e
 		key: strings.Join(keys, ", "), kinds: kinds, once: !slices.ContainsFunc(ops, func(op meta.Op) bool { return !meta.Once(op) }),
 	}
 	return send(ctx, m.net, r, func(late bool) ([]meta.Result, error) {
-		m.net.world.model.cause = cause{label: r.label, inst: m.inst, late: late}
+		m.net.world.model.cause = cause{label: r.label, inst: m.inst, late: late, revived: late && r.again && r.err != nil}
 		return m.net.world.records.Transact(context.Background(), ops)
 	})
 }

@@ -13,7 +13,7 @@ func TestStreams(t *testing.T) {
 	met := make(map[string]int)
 	runs := uint64(0)
 	for ; runs < least || fixed && runs < most && len(met) < len(races()); runs++ {
-		opts := Options{Seed: first + runs, Streams: true, Steps: int(number(t, "SPILLWAY_SIM_STEPS", 0))}
+		opts := Options{Seed: first + runs, Streams: true, Steps: int(number(t, "SPILLWAY_SIM_STEPS", 0)), KnownIssues: KnownIssues()}
 		res := simulate(t, opts)
 		if res.Finding != nil {
 			report(t, opts, res)
