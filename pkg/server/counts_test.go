@@ -170,6 +170,7 @@ func TestScrapeCost(t *testing.T) {
 				w.ok(w.topics.CreateSubscription(t.Context(), name, fmt.Sprint("s", j), topics.SubscriptionConfig{}, topics.Start{}))
 			}
 		}
+		w.ok(w.topics.Link(t.Context(), "z", "t0000"))
 		time.Sleep(growthEvery)
 		most := int64(5_500) // with the unbounded topics
 		for range 2 {
