@@ -48,7 +48,9 @@ func watch(t *testing.T, fleet bool, test func(*testing.T, *watched)) {
 			o:     Options{Meta: fault.Meta(store, plan), Blob: objects, Fleet: fleet, Logger: slog.New(slog.DiscardHandler)},
 			meter: meter.New(), done: make(chan struct{}),
 		}
-		s.serve(make(deaf))
+		if err := s.serve(make(deaf)); err != nil {
+			t.Fatal(err)
+		}
 		defer func() { _ = s.Close(context.Background()) }()
 		synctest.Wait()
 		test(t, &watched{s, t, assembly.New(assembly.Deps{Meta: store, Blob: objects}).Topics, plan})
