@@ -39,7 +39,8 @@ func (t TLS) open(logger *slog.Logger) (*certificate, error) {
 		return nil, queue.Invalid("tls-key", nil, "needs tls-cert, too")
 	}
 	c := &certificate{files: t, logger: logger}
-	return c, c.load()
+	err := c.load()
+	return c, err
 }
 
 func (c *certificate) load() error {
