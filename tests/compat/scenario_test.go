@@ -69,8 +69,10 @@ func (s *scenario) again(do, body string, headers ...string) answers {
 func (s *scenario) later(calls ...call) { s.after = append(s.after, calls...) }
 
 func (s *scenario) run() []call {
+	s.forks()
 	s.histories()
 	s.kept()
+	s.gates()
 	if s.table != nil {
 		return append(s.reads(), append(s.after, s.finish()...)...)
 	}
@@ -376,7 +378,7 @@ func (s *scenario) consumed() {
 // reads are calls that show all data and change nothing.
 func (s *scenario) reads() (calls []call) {
 	calls = append(calls, call{Do: "GET /v1/topics"}, call{Do: "GET /v1/events"})
-	for _, topic := range []string{"orders", "lost", "log", "shared", "later", "on", "off", "allowed", "kept", "brief", "table", "history"} {
+	for _, topic := range []string{"orders", "lost", "log", "shared", "later", "on", "off", "allowed", "kept", "brief", "table", "history", "branch", "twig", "fenced", "sealed"} {
 		path := "GET /v1/topics/" + topic
 		if s.node.do(s.t, call{Do: path}).Status == http.StatusNotFound {
 			continue // the scenario of a table is a shorter one
@@ -400,6 +402,7 @@ func (s *scenario) subscriptions() []string {
 		"orders/subscriptions/billing", "orders/subscriptions/audit", "orders/subscriptions/strict", "orders/subscriptions/done", "lost/subscriptions/look",
 		"log/subscriptions/read", "log/subscriptions/part", "log/subscriptions/since", "shared/subscriptions/read", "later/subscriptions/read", "on/subscriptions/read", "off/subscriptions/read",
 		"allowed/subscriptions/read", "kept/subscriptions/read", "brief/subscriptions/read", "history/subscriptions/read", "archived/subscriptions/read", "scattered/subscriptions/single", "scattered/subscriptions/keyed",
+		"twig/subscriptions/read", "fenced/subscriptions/read", "sealed/subscriptions/read",
 	}
 	return slices.DeleteFunc(all, func(path string) bool {
 		return s.node.do(s.t, call{Do: "GET /v1/topics/" + path}).Status == http.StatusNotFound
