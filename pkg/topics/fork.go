@@ -75,6 +75,11 @@ func (s *Service) sameFork(ctx context.Context, parent *Map, taken *entry, at St
 // planFork works out the transaction. It holds only while the parent's record is as it was before the heads were read. So no segment was
 // split in between, each key has a prefix in the cut, and the parent's start is still the same.
 func (s *Service) planFork(ctx context.Context, m *Map, name *meta.Name, at Start) (_ []meta.Op, err error) {
+	keeps := m.Topic.Config.Retention
+	undropped, err := s.noDrops(ctx, m)
+	if err != nil {
+		return nil, err
+	}
 	var sum meta.Archive
 	if !m.Whole() {
 		if m, sum, _, err = s.withSums(ctx, m); err != nil {
@@ -82,6 +87,8 @@ func (s *Service) planFork(ctx context.Context, m *Map, name *meta.Name, at Star
 		}
 	}
 	switch {
+	case m.Topic.Config.Retention != keeps:
+		return nil, errTorn
 	case len(m.Topic.Forks) >= queue.MaxForks:
 		return nil, queue.Invalid("topic", queue.MaxForks, "has %d forks already; a deleted one counts for some hours", queue.MaxForks)
 	case m.Topic.Depth >= queue.MaxForkDepth:
@@ -113,7 +120,17 @@ func (s *Service) planFork(ctx context.Context, m *Map, name *meta.Name, at Star
 	if len(f.First) < parent.Config.MinSegments {
 		ops = append(ops, s.putNew(s.newRequest(fork)))
 	}
-	return slices.Concat(ops, segments, s.firstWork(fork, f.Created)), nil
+	return slices.Concat(ops, undropped, segments, s.firstWork(fork, f.Created)), nil
+}
+
+// noDrops is the condition that a topic's retention drops nothing from now on. That would change only heads and not the topic's
+// record, and a fork would count the messages for ever.
+func (s *Service) noDrops(ctx context.Context, m *Map) ([]meta.Op, error) {
+	if m.Topic.Config.Retention == (Retention{}) {
+		return nil, nil
+	}
+	_, at, err := s.retained(ctx, m)
+	return []meta.Op{meta.Check{Key: meta.RetainedKey(m.ID()), If: at, Kind: meta.KindRetained}}, err
 }
 
 func idsOf(segs []*meta.Segment) []queue.SegmentID {

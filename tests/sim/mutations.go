@@ -97,7 +97,7 @@ var foundBy = map[string]uint64{ //checks:state it is never changed
 	"a split does not notice a fence":             63,
 	"append ignores the expected offset":          8,
 	"only segments that get messages are checked": 8,
-	"truncate does not wait for caches":           51,
+	"truncate does not wait for caches":           249,
 	"a split forgets the truncation":              29,
 	"acks are lost after a truncation":            7,
 }
