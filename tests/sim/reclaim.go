@@ -283,7 +283,12 @@ func (w *world) reclaimAll() {
 		}
 		return nil
 	}, nil)
-	const rounds = 12
+	rounds := 12
+	if w.streams != nil {
+		for _, t := range w.streams.all {
+			rounds = max(rounds, 12+2*t.Depth) // a chain of deleted forks goes one by one, each in two rounds
+		}
+	}
 	for round := range rounds {
 		time.Sleep(queue.GracePeriod + time.Minute)
 		for _, id := range w.model.order {
