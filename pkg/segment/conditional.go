@@ -125,7 +125,7 @@ func (c *conditional) find(ctx context.Context, r *meta.Refused) (all []Committe
 		t.unknown = c.unknown
 		switch done, found, err := t.look(ctx, head); {
 		case err != nil:
-			return nil, err
+			return nil, queue.Unsure(err, true) // the refusal may be of a second copy, which the store's client sent
 		case found:
 			all = append(all, done)
 		case i == 0:
