@@ -45,6 +45,8 @@ const (
 	// Claimed and Acked are of the topic's only subscription.
 	Claimed StreamKind = "claimed"
 	Acked   StreamKind = "acked"
+	// reaches is the second half of a Shown or Claimed: a call may get what was appended after a truncation that it began before.
+	reaches StreamKind = "reaches"
 )
 
 // Stream is what a call did to one topic, or learned of it. If its outcome is unknown, its Return is Open.
@@ -134,9 +136,11 @@ func nextWindow(s window, t streamStep) (_ window, ok bool) {
 			s.acked = append(s.acked, off)
 		}
 		slices.Sort(s.acked)
+	case reaches:
+		ok = t.Hi <= s.next
 	default:
 		acked := slices.ContainsFunc(s.acked, func(off queue.Offset) bool { return t.Lo <= off && off < t.Hi })
-		ok = s.start <= t.Lo && t.Hi <= s.next && (t.Kind == Shown || !acked)
+		ok = s.start <= t.Lo && (t.Kind == Shown || !acked)
 	}
 	return s, ok
 }
@@ -167,7 +171,7 @@ func (p *part) add(op *Stream) {
 }
 
 func streamParts(h *History) (out []part) {
-	parts := make(map[string]*part)
+	parts, ends := make(map[string]*part), make(map[string][]*Stream)
 	for _, op := range h.Streams {
 		key := fmt.Sprint(op.Topic, " ", op.Segment)
 		switch {
@@ -181,9 +185,17 @@ func streamParts(h *History) (out []part) {
 		if own.Kind == Acked || own.Kind == Truncated {
 			own.Call = own.Return // they only forbid, so the last moment excuses all that any does, and there is less to search
 		}
+		if own.Kind == Shown || own.Kind == Claimed {
+			end := own
+			end.Kind, end.Call, own.Return = reaches, own.Return, own.Call
+			ends[key] = append(ends[key], &end)
+		}
 		parts[key].add(&own)
 	}
 	for _, key := range slices.Sorted(maps.Keys(parts)) {
+		for _, end := range ends[key] {
+			parts[key].add(end)
+		}
 		out = append(out, *parts[key])
 	}
 	return out

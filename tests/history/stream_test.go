@@ -76,6 +76,7 @@ func TestGateAndWindow(t *testing.T) {
 	add("a fork has what came later", true, first, second, run(turn(1), EndsAt, 0, 4))
 	add("a reader passes the cut", true, first, run(turn(1), Shown, 0, 3))
 	add("a claim during a truncation", false, first, dropped, run(during(3, 5), Claimed, 0, 2), run(turn(6), Claimed, 1, 2))
+	add("a claim outlasts a truncation", false, first, dropped, run(turn(4), Appended, 2, 3), run(during(2, 5), Claimed, 0, 3))
 	add("a claim after a truncation", true, first, dropped, run(turn(4), Claimed, 0, 2))
 	add("a lower truncation brings messages back", true, first, dropped, run(turn(4), Truncated, 0, 0), run(turn(5), Shown, 0, 1))
 	add("a read after an ack", false, first, run(turn(1), Acked, 1, 2), run(turn(2), Shown, 0, 2))
