@@ -44,25 +44,24 @@ func (s *Service) lookUp(ctx context.Context, name string) (_ *entry, err error)
 // resolve reads the topic that a name leads to. A link whose topic is gone leads to what has that topic's name now.
 func (s *Service) resolve(ctx context.Context, name string) (*Map, error) {
 	rec, m, err := s.follow(ctx, name)
-	if rec == nil || !rec.IsLink() {
-		return m, err
-	}
-	if queue.Is(err, queue.KindNotFound) {
-		// The link may have been pointed elsewhere before its topic was deleted.
-		if rec, m, err = s.follow(ctx, name); rec == nil || !rec.IsLink() {
-			return m, err
+	for tries := 0; rec != nil && rec.IsLink() && queue.Is(err, queue.KindNotFound); tries++ {
+		if tries == maxTries {
+			return nil, tooBusy("open topic", name, false)
+		}
+		was := *rec
+		_, heir, missing := s.follow(ctx, was.Link)
+		// The link may have been pointed elsewhere before its topic was deleted, or before another took the name.
+		if rec, m, err = s.follow(ctx, name); rec == nil || *rec != was || !queue.Is(err, queue.KindNotFound) {
+			continue
+		}
+		if m, err = heir, missing; queue.Is(err, queue.KindNotFound) {
+			return nil, &queue.Error{
+				Op: "open topic", Subject: name, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound,
+				Message: fmt.Sprintf("it is a link to the topic %q, which was deleted; point the link to another topic", was.Link),
+			}
 		}
 	}
-	if queue.Is(err, queue.KindNotFound) {
-		_, m, err = s.follow(ctx, rec.Link)
-	}
-	if queue.Is(err, queue.KindNotFound) {
-		return nil, &queue.Error{
-			Op: "open topic", Subject: name, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound,
-			Message: fmt.Sprintf("it is a link to the topic %q, which was deleted; point the link to another topic", rec.Link),
-		}
-	}
-	if err == nil {
+	if err == nil && rec.IsLink() {
 		m.Via = name
 	}
 	return m, err

@@ -39,6 +39,9 @@ func TestStored(t *testing.T) {
 		}
 		for _, file := range files {
 			t.Run(filepath.Base(filepath.Dir(file))+"/"+kind, func(t *testing.T) {
+				if kind == "folder" { // a table sets variables
+					t.Parallel()
+				}
 				r := readTranscript(t, strings.TrimSuffix(file, ".txt")+".jsonl")
 				for i, got := range replay(t, read(t, file), r) {
 					want := r.Calls[i]

@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/produce"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/pkg/topics"
+	"github.com/spillway-mq/spillway/tests/fault"
 )
 
 func (r *rig) refused(err error, code queue.Code, text string) {
@@ -90,6 +91,22 @@ func TestLinkHoldsItsTopic(t *testing.T) {
 	r.holds("b", r.send("l", 1))
 }
 
+// TestDanglingLinkIsSetMeanwhile: the name of its deleted topic is taken only after it leads elsewhere.
+func TestDanglingLinkIsSetMeanwhile(t *testing.T) {
+	r, ctx := newRig(t), t.Context()
+	r.create("old", topics.Config{})
+	r.create("new", topics.Config{})
+	r.ok(r.Topics.Link(ctx, "l", "old"))
+	r.ok(r.Topics.Delete(ctx, "old"))
+	plan := fault.Script(fault.Options{Before: func(context.Context) {
+		r.ok(r.Topics.Link(ctx, "l", "new"))
+		r.create("old", topics.Config{})
+	}}, fault.Rule{Op: "get", Key: "n old", Nth: 1, Fault: fault.Delay})
+	if m, err := r.process(fault.Meta(r.store, plan)).Topics.Open(ctx, "l"); err != nil || m.Name != "new" {
+		t.Errorf("%+v, %v", m, err)
+	}
+}
+
 // TestDeadLettersFollowARename, also for a subscription that was stored with the name alone.
 func TestDeadLettersFollowARename(t *testing.T) {
 	for _, byName := range []bool{false, true} {
@@ -117,7 +134,7 @@ func TestDeadLettersFollowARename(t *testing.T) {
 		r.ok(r.Topics.Delete(ctx, "failed"))
 		r.send("a", 1)
 		r.reject("a")
-		if got := followed + ", " + r.picture(); got != "a:3[] dead:0[] failed:3[], a:6[] dead:3[]" {
+		if got := followed + ", " + r.picture(); got != "a:3[],s:0 dead:0[] failed:3[], a:6[],s:0 dead:3[]" {
 			t.Errorf("by name %t: %s", byName, got)
 		}
 	}
