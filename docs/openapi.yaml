@@ -569,7 +569,8 @@ paths:
       tags: [delayed]
       summary: Edit a delayed message.
       description: |
-        After the message has become visible this is `already_promoted`.
+        After the message has become visible this is `already_promoted`. A token without the right `consume` gets no key,
+        headers or body back.
       requestBody:
         required: true
         content:

@@ -141,3 +141,20 @@ func TestRightsToLists(t *testing.T) {
 		t.Errorf("the events of all topics: %s", got.body)
 	}
 }
+
+func TestEditIsNoWayToRead(t *testing.T) {
+	a, root := guarded(t, httpapi.RightProduce), []string{"Authorization", "Bearer root"}
+	a.ok(t, nil, "PUT", "/v1/topics/t", `{"delays":"allowed"}`, root...)
+	a.ok(t, nil, "POST", "/v1/topics/t/messages", `{"messages":[{"body":"private","key":"private","headers":{"h":"private"},"delay":600}]}`, root...)
+	for _, patch := range []string{`{"delay":700}`, `{"headers":{"h":"private"}}`, `{"body":"new"}`} {
+		for secret, reads := range map[string]bool{"root": true, "s3cret": false} {
+			var list wire.DelayedList
+			a.ok(t, &list, "GET", "/v1/topics/t/delayed", "", root...)
+			var got map[string]any
+			a.ok(t, &got, "PATCH", "/v1/topics/t/delayed/"+list.Messages[0].DelayedID, patch, "Authorization", "Bearer "+secret)
+			if strings.Contains(fmt.Sprint(got), "private") != reads {
+				t.Errorf("%s, %s: %v", secret, patch, got)
+			}
+		}
+	}
+}

@@ -56,6 +56,9 @@ func (s *server) editDelayed(c *call, in *wire.DelayedPatch) (err error) {
 	if err != nil {
 		return err
 	}
+	if t := c.token(); t != nil && t.has([]Right{RightConsume}) != nil {
+		msg.Key, msg.Headers, msg.Body = nil, nil, nil // the message may be another producer's
+	}
 	// The body is only known if the edit has set it.
 	return s.writeJSON(c.w, http.StatusOK, delayedMessage(&msg, msg.Body != nil))
 }
