@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"log/slog"
 	"net/http"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -34,6 +35,7 @@ func (s *server) purgeTopic(c *call, _ *noFields) error {
 	if err != nil {
 		return err
 	}
+	c.outcome = slog.Any("messages", n)
 	return s.writeJSON(c.w, http.StatusOK, wire.PurgeAnswer{Purged: n, More: more})
 }
 
@@ -42,5 +44,6 @@ func (s *server) purgeSubscription(c *call, _ *noFields) error {
 	if err != nil {
 		return err
 	}
+	c.outcome = slog.Any("messages", n)
 	return s.writeJSON(c.w, http.StatusOK, wire.PurgeAnswer{Purged: n})
 }

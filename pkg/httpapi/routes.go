@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"log/slog"
 	"net/http"
 	"slices"
 
@@ -129,6 +130,9 @@ type call struct {
 	query  query
 	limit  int // defaults to queue.DefaultPageSize
 	cursor string
+
+	// outcome is what the handler adds to the line of logChange.
+	outcome slog.Attr
 }
 
 // body adapts a handler that takes the JSON body of its call.
@@ -162,7 +166,11 @@ func (s *server) serve(route *Route, w http.ResponseWriter, r *http.Request) err
 	if err := c.permit(route); err != nil {
 		return err
 	}
-	return route.handle(s, c)
+	if err := route.handle(s, c); err != nil {
+		return err
+	}
+	s.logChange(route, c)
+	return nil
 }
 
 func (c *call) parsePath() (err error) {

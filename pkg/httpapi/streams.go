@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"log/slog"
 	"net/http"
 	"slices"
 
@@ -36,6 +37,7 @@ func (s *server) renameTopic(c *call, in *wire.RenameRequest) error {
 	if err := queue.ValidateTopicName("to", in.To); err != nil {
 		return err
 	}
+	c.outcome = slog.String("to", in.To)
 	st, err := s.Streams.Rename(c.Context(), c.topic, in.To, in.LeaveLink)
 	if err != nil {
 		return err

@@ -71,7 +71,8 @@ type topicCounts struct {
 
 type subscriptionCounts struct {
 	consume.Status
-	at time.Time
+	paused bool
+	at     time.Time
 }
 
 func newCounts(o *Options, records meta.Store, objects blob.Store) *counts {
@@ -184,7 +185,7 @@ func (c *counts) read(ctx context.Context, t *topicCounts, spent func() bool) (a
 			continue
 		}
 		status.Segments = nil // there may be thousands
-		if t.shown[flowOf(sub)] = (subscriptionCounts{status, t.at}); !shown {
+		if t.shown[flowOf(sub)] = (subscriptionCounts{status, sub.Paused || status.TopicPaused, t.at}); !shown {
 			c.room--
 		}
 	}
@@ -219,7 +220,7 @@ func (c *counts) Collect(out chan<- prometheus.Metric) {
 		w.of(t.name).topic(t, flows[flowID{topic: t.id}])
 		topics, subscriptions, age = topics-1, subscriptions+t.subscriptions-len(t.shown), max(age, time.Since(t.at))
 		for id, sub := range t.shown {
-			w.of(t.name, id.sub).subscription(&sub.Status, flows[id])
+			w.of(t.name, id.sub).subscription(&sub, flows[id])
 			age = max(age, time.Since(sub.at))
 		}
 	}

@@ -128,7 +128,7 @@ func TestCounts(t *testing.T) {
 				"subscription_acknowledged_messages_total"+sub+"4", "subscription_dead_lettered_messages_total"+sub+"1",
 				`topic_stored_messages{topic="dead"} 1`, "metrics_omitted_topics 0", "metrics_omitted_subscriptions 0", "metrics_age_seconds 0",
 			)
-			if n := strings.Count(text, `topic="`); n != 2*4+7 {
+			if n := strings.Count(text, `topic="`); n != 2*4+8 {
 				t.Errorf("%d series of two topics and a subscription", n)
 			}
 		}
@@ -184,7 +184,7 @@ func TestScrapeCost(t *testing.T) {
 				most = 2_500
 			}
 			text, _ := w.scrape("metrics_omitted_topics 9000", "metrics_omitted_subscriptions 100", "metrics_age_seconds 0")
-			if n := strings.Count(text, `topic="`); n != 18_000 {
+			if n := strings.Count(text, `topic="`); n != 20_000 {
 				t.Errorf("%d series", n)
 			}
 		}
@@ -228,6 +228,18 @@ func TestNamedMetricsAreServed(t *testing.T) {
 					t.Errorf("%s names %s", file, name)
 				}
 			}
+		}
+	})
+}
+
+func TestPausedGauge(t *testing.T) {
+	watch(t, false, func(_ *testing.T, w *watched) {
+		w.use()
+		for _, path := range []string{"/v1/topics/t", "/v1/topics/t/subscriptions/s"} {
+			w.do("POST", path+"/pause", `{}`)
+			w.scrape(`subscription_paused{subscription="s",topic="t"} 1`)
+			w.do("POST", path+"/resume", `{}`)
+			w.scrape(`subscription_paused{subscription="s",topic="t"} 0`)
 		}
 	})
 }

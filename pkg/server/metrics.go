@@ -11,7 +11,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/spillway-mq/spillway/pkg/consume"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/messageage"
 	"github.com/spillway-mq/spillway/pkg/meta"
@@ -155,13 +154,17 @@ func (w series) topic(t *topicCounts, f flow) {
 	w.put("spillway_topic_produced_messages_total", "Messages that producers stored through this process.", float64(f.produced))
 }
 
-func (w series) subscription(st *consume.Status, f flow) {
-	bound := 0.0
+func (w series) subscription(st *subscriptionCounts, f flow) {
+	bound, paused := 0.0, 0.0
+	if st.paused {
+		paused = 1
+	}
 	if st.UpperBound {
 		bound = 1
 	}
 	w.put("spillway_subscription_ready_messages", "Messages that a consumer would get now.", float64(st.Ready))
 	w.put("spillway_subscription_ready_is_upper_bound", "1 if there were too many ready messages to check that none has expired, else 0.", bound)
+	w.put("spillway_subscription_paused", "1 if the subscription or its topic is paused, else 0.", paused)
 	w.put("spillway_subscription_in_flight_messages", "Messages that consumers hold.", float64(st.InFlight))
 	w.put("spillway_subscription_delayed_messages", "Messages that wait after a failed delivery.", float64(st.Delayed))
 	w.put("spillway_subscription_oldest_message_age_seconds", "Age of the oldest message that is ready, in flight or delayed; 0 if there is none.", st.OldestAge.Seconds())
