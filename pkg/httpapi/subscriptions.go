@@ -25,6 +25,15 @@ func (s *server) createSubscription(c *call, in *wire.SubscriptionConfig) error 
 	return s.writeSubscription(c, statusOf(created), sub)
 }
 
+// CheckSubscription returns an Invalid error for settings that a new subscription cannot have, whichever topics there are.
+func CheckSubscription(in *wire.SubscriptionConfig) error {
+	_, err := subscriptionPatch(in).Over(topics.SubscriptionDefaults())
+	if err == nil {
+		_, err = orderingOf(in.Ordering)
+	}
+	return err
+}
+
 func (s *server) updateSubscription(c *call, in *wire.SubscriptionConfig) error {
 	switch {
 	case in.Start != nil:

@@ -111,8 +111,8 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	if err := o.Check(); err != nil {
 		return nil, err
 	}
-	if o.DrainDelay < 0 || o.DrainDelay > MaxDrainDelay {
-		return nil, queue.Invalid("drain_delay", MaxDrainDelay.Seconds(), "must be 0 to %s seconds", queue.Plain(MaxDrainDelay.Seconds()))
+	if err := CheckDrainDelay(o.DrainDelay); err != nil {
+		return nil, err
 	}
 	cert, err := o.TLS.open(o.Logger)
 	if err != nil {
@@ -133,6 +133,14 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 		return nil, err
 	}
 	return s, nil
+}
+
+// CheckDrainDelay returns an Invalid error for a delay that Start refuses.
+func CheckDrainDelay(d time.Duration) error {
+	if d < 0 || d > MaxDrainDelay {
+		return queue.Invalid("drain_delay", MaxDrainDelay.Seconds(), "must be 0 to %s seconds", queue.Plain(MaxDrainDelay.Seconds()))
+	}
+	return nil
 }
 
 // serve assembles everything above the stores and begins to answer.

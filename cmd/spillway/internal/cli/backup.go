@@ -12,6 +12,8 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -64,13 +66,14 @@ func (r *backupRun) tell(w io.Writer, did string, b backupAnswer) error {
 }
 
 func (a *app) backupCommand() *cobra.Command {
-	return a.withBackupFlags(a.backup, &cobra.Command{
+	return a.withBackupFlags(a.backup, "", &cobra.Command{
 		Use:   "backup FILE",
 		Short: "Write all data of a server to a file, while it runs",
 		Long: `Write all topics, messages and subscriptions to FILE, or to standard output if that is -. The backup has
 everything that was acknowledged before it began. Producers and consumers go on meanwhile.
 
-A data folder that a server uses is backed up by that server: --endpoint says where it is. Any other is read directly.
+The server at --endpoint makes the backup. A folder is read directly only if --data or SPILLWAY_DATA names it, and no
+server uses it.
 
 FILE appears, or replaces an earlier backup, only when it is whole. It is a tar archive that only you may read: it
 holds all messages, and the key that signs URLs. --timeout is how long the server may send nothing.`,
@@ -81,7 +84,7 @@ holds all messages, and the key that signs URLs. --timeout is how long the serve
 }
 
 func (a *app) restoreCommand() *cobra.Command {
-	return a.withBackupFlags(a.restore, &cobra.Command{
+	return a.withBackupFlags(a.restore, local.DefaultDir, &cobra.Command{
 		Use:   "restore FILE",
 		Short: "Make a new data folder of a backup",
 		Long: `Make a data folder of the backup in FILE, or in standard input if that is -. The folder must be empty or not
@@ -93,9 +96,9 @@ Run it as the user that runs the server, then start one with "spillway serve --d
 	})
 }
 
-func (a *app) withBackupFlags(do func(context.Context, *backupRun) error, c *cobra.Command) *cobra.Command {
+func (a *app) withBackupFlags(do func(context.Context, *backupRun) error, folder string, c *cobra.Command) *cobra.Command {
 	var r backupRun
-	c.Flags().StringVar(&r.data, "data", local.DefaultDir, "data `folder`")
+	c.Flags().StringVar(&r.data, "data", folder, "data `folder` (or "+envData+")")
 	c.Flags().BoolVar(&r.aws, "aws", false, "say how data on AWS is restored")
 	c.Flags().Lookup("aws").Hidden = true
 	r.register(c)
@@ -103,16 +106,30 @@ func (a *app) withBackupFlags(do func(context.Context, *backupRun) error, c *cob
 		switch {
 		case r.aws:
 			return exit.Usagef("%s is for data folders; %s", c.Name(), backupsOnAWS)
-		case r.data == "":
+		case r.data == "" && c.Flags().Changed("data"):
 			return exit.Usagef("--data: is empty")
 		}
-		r.file, r.dataGiven = words[0], c.Flags().Changed("data")
+		r.file, r.dataGiven = words[0], a.namedFolder(c, &r.data)
 		if r.config, err = configure(a.globals, a.LookupEnv); err != nil {
 			return err
 		}
 		return do(c.Context(), &r)
 	}
 	return a.takes(c)
+}
+
+// namedFolder reports whether --data or its variable names a folder, and puts the latter's into data. The flag --endpoint
+// overrides the variable, for the commands that can ask a server.
+func (a *app) namedFolder(c *cobra.Command, data *string) bool {
+	if c.Flags().Changed("data") {
+		return true
+	}
+	folder := variable(a.LookupEnv, envData)
+	if folder == "" || a.globals.endpoint != "" && c.Name() != "restore" {
+		return false
+	}
+	*data = folder
+	return true
 }
 
 func (a *app) restore(ctx context.Context, r *backupRun) error {
@@ -145,13 +162,16 @@ func (a *app) restore(ctx context.Context, r *backupRun) error {
 }
 
 func (a *app) backup(ctx context.Context, r *backupRun) error {
+	if slices.Contains([]string{".gz", ".tgz", ".zst", ".tzst", ".xz", ".txz", ".bz2", ".lz4", ".zip"}, strings.ToLower(filepath.Ext(r.file))) {
+		return exit.Usagef("%s: a backup is not compressed: name it .tar, or use a pipe, as in: spillway backup - | gzip >spillway.tar.gz", r.file)
+	}
 	done := backupAnswer{To: r.file}
 	write := func(w io.Writer) (err error) {
 		if isTerminal(w) {
 			return exit.Usagef("a backup cannot be written to a terminal: name a file, or use a pipe")
 		}
 		defer r.showProgress(a).end()
-		done.From, done.Summary, err = a.takeBackup(ctx, r, io.MultiWriter(r, w))
+		done.From, done.Summary, err = r.take(ctx, io.MultiWriter(r, w))
 		return err
 	}
 	if r.file != "-" && r.file != os.Stdout.Name() {
@@ -219,10 +239,13 @@ func isBackup(path string) bool {
 	return string(start) == backup.Magic
 }
 
-// takeBackup has the backup made by whoever can: this process, or the server that uses the folder.
-func (a *app) takeBackup(ctx context.Context, r *backupRun, w io.Writer) (from string, sum *backup.Summary, err error) {
-	if _, err := os.Stat(r.data); !r.dataGiven && (err != nil || a.givenEndpoint()) {
+// take has the backup made by whoever can: this process, or the server that uses the folder.
+func (r *backupRun) take(ctx context.Context, w io.Writer) (from string, sum *backup.Summary, err error) {
+	if !r.dataGiven { // a folder that happens to be here may be one that the server has left
 		sum, err = r.fetch(ctx, nil, w)
+		if e := new(net.OpError); errors.As(err, &e) && e.Op == "dial" {
+			err = &queue.Error{Op: "back up", Kind: queue.KindUnavailable, Message: "no server at " + r.endpoint + " : give its --endpoint, or a folder with --data"}
+		}
 		return r.endpoint, sum, err
 	}
 	sum, refused := local.Backup(ctx, r.data, w)

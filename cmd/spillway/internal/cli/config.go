@@ -14,6 +14,9 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -26,6 +29,7 @@ const (
 	envTokenFile = envToken + "_FILE"
 	envCAFile    = "SPILLWAY_CA_FILE"
 	envAuth      = "SPILLWAY_AUTH"
+	envData      = "SPILLWAY_DATA"
 	envTable     = "SPILLWAY_TABLE"
 	envBucket    = "SPILLWAY_BUCKET"
 )
@@ -157,7 +161,9 @@ func readToken(path string) (string, error) {
 		return "", fmt.Errorf("--token-file: %w", err)
 	}
 	defer f.Close() //nolint:errcheck // it was only read
-	text, err := io.ReadAll(io.LimitReader(f, maxTokenBytes+1))
+
+	// Editors and shells of Windows write a byte order mark, and some of them UTF-16.
+	text, err := io.ReadAll(io.LimitReader(transform.NewReader(f, unicode.BOMOverride(transform.Nop)), maxTokenBytes+1))
 	if err != nil {
 		return "", fmt.Errorf("--token-file: %w", err)
 	}

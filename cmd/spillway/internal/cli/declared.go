@@ -3,16 +3,20 @@ package cli
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/spf13/pflag"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -35,9 +39,9 @@ func (d declaration) blame(err error) error {
 	case err == nil, exit.CodeOf(err) == exit.Unavailable: // the file is not the cause
 		return err
 	case d.sources.Source(err) != "":
-		return d.sources.Blame(err)
+		return setting.Spell(d.flags, d.sources.Blame(err))
 	}
-	return d.Errorf("%s", exit.Line(err, ""))
+	return setting.Spell(d.flags, d.Errorf("%s", exit.Line(err, "")))
 }
 
 // resource is a declared topic, link or subscription.
@@ -45,9 +49,18 @@ type resource struct {
 	declaration
 	kind, name string
 	unwanted   bool
-	// matches reports whether the server has it with the declared settings; the error is NotFound if it has none.
-	matches                func(context.Context, *client.Client) (bool, error)
+	// invalid is why a server would refuse to create it, whatever its data.
+	invalid error
+	// look compares what the server has with the declared settings; the error is NotFound if it has none.
+	look                   func(context.Context, *client.Client) (standing, error)
 	create, update, remove func(context.Context, *client.Client) error
+}
+
+// standing is how a resource is on the server.
+type standing struct {
+	changes []string
+	// holds counts its messages, as attributes for the log.
+	holds []any
 }
 
 // read sets the flags that were registered.
@@ -110,9 +123,13 @@ func declaredTopic(e setting.Entry) (*resource, []setting.Entry, error) {
 	}
 	config, _ := f.config(r.flags) // patch has its error, too
 	patch, err := f.patch(r.flags)
-	r.matches = func(ctx context.Context, c *client.Client) (bool, error) {
+	r.invalid = httpapi.CheckTopic(&patch)
+	r.look = func(ctx context.Context, c *client.Client) (standing, error) {
 		t, err := c.GetTopic(ctx, e.Key)
-		return err == nil && includes(asJSON(t.Config), asJSON(config)), err
+		if err != nil {
+			return standing{}, err
+		}
+		return standing{r.differences("", asJSON(t.Config), asJSON(config)), []any{"messages", t.Messages.Stored, "delayed", t.Messages.Delayed}}, nil
 	}
 	r.create = func(ctx context.Context, c *client.Client) error { return errorOf(c.CreateTopic(ctx, e.Key, config)) }
 	r.update = func(ctx context.Context, c *client.Client) error { return errorOf(c.UpdateTopic(ctx, e.Key, patch)) }
@@ -129,14 +146,25 @@ func (a *app) declaredSubscription(topic string, e setting.Entry) (*resource, er
 		return nil, err
 	}
 	config, err := f.config(a, r.flags)
+	r.invalid = httpapi.CheckSubscription(&config)
 	patch := config
 	patch.Start = nil // it does not move a subscription that exists
-	r.matches = func(ctx context.Context, c *client.Client) (bool, error) {
+	r.look = func(ctx context.Context, c *client.Client) (standing, error) {
 		sub, err := c.GetSubscription(ctx, topic, e.Key)
-		if err == nil && optional(sub.Config.Ordering) == f.ordering {
+		if err != nil {
+			return standing{}, err
+		}
+		if optional(sub.Config.Ordering) == f.ordering {
 			patch.Ordering = nil // another one is for the server to refuse
 		}
-		return err == nil && includes(asJSON(sub.Config), asJSON(patch)), err
+		if standsFor(ctx, c, f.deadLetter, optional(sub.Config.DeadLetterTopic)) {
+			sub.Config.DeadLetterTopic = patch.DeadLetterTopic
+		}
+		now := standing{changes: r.differences("", asJSON(sub.Config), asJSON(patch))}
+		if st := sub.Status; st != nil {
+			now.holds = []any{"messages", st.Ready + st.InFlight + st.Delayed}
+		}
+		return now, nil
 	}
 	r.create = func(ctx context.Context, c *client.Client) error {
 		return errorOf(c.CreateSubscription(ctx, topic, e.Key, config))
@@ -155,9 +183,12 @@ func declaredLink(e setting.Entry) (*resource, error) {
 	if err == nil && !r.unwanted {
 		err = r.blame(queue.ValidateTopicName("target", *target))
 	}
-	r.matches = func(ctx context.Context, c *client.Client) (bool, error) {
+	r.look = func(ctx context.Context, c *client.Client) (standing, error) {
 		link, err := c.GetLink(ctx, e.Key)
-		return err == nil && link.Target == *target, err
+		if err != nil || standsFor(ctx, c, *target, link.Target) {
+			return standing{}, err
+		}
+		return standing{changes: r.differences("target", link.Target, *target)}, nil
 	}
 	r.create = func(ctx context.Context, c *client.Client) error { return errorOf(c.SetLink(ctx, e.Key, *target)) }
 	r.update = r.create
@@ -166,22 +197,22 @@ func declaredLink(e setting.Entry) (*resource, error) {
 }
 
 // apply makes the server's state what is declared, and says what that took; nothing if it was so.
-func (r *resource) apply(ctx context.Context, c *client.Client) (did string, _ error) {
-	same, err := r.matches(ctx, c)
+func (r *resource) apply(ctx context.Context, c *client.Client) (did string, details []any, _ error) {
+	now, err := r.look(ctx, c)
 	absent := queue.Is(err, queue.KindNotFound)
 	switch {
 	case absent && r.unwanted:
-		return "", nil
+		return "", nil, nil
 	case absent:
-		return "created", r.create(ctx, c)
+		return "created", nil, r.create(ctx, c)
 	case err != nil:
-		return "", err
+		return "", nil, err
 	case r.unwanted:
-		return "deleted", r.remove(ctx, c)
-	case !same:
-		return "changed", r.update(ctx, c)
+		return "deleted", now.holds, r.remove(ctx, c)
+	case len(now.changes) > 0:
+		return "changed", []any{"settings", strings.Join(now.changes, ", ")}, r.update(ctx, c)
 	}
-	return "", nil
+	return "", nil, nil
 }
 
 // applyAll goes through the API, so that the file can do what a call can, with the same checks.
@@ -191,15 +222,15 @@ func applyAll(ctx context.Context, api http.Handler, all []*resource, logger *sl
 		return err
 	}
 	for _, r := range all {
-		did, err := r.apply(ctx, c)
+		did, details, err := r.apply(ctx, c)
 		if queue.Is(err, queue.KindExists) || queue.Is(err, queue.KindNotFound) {
-			did, err = r.apply(ctx, c) // another process of a fleet may have been faster
+			did, details, err = r.apply(ctx, c) // another process of a fleet may have been faster
 		}
 		if err != nil {
 			return r.blame(err)
 		}
 		if did != "" {
-			logger.Info("configuration: "+did, r.kind, r.name)
+			logger.With(r.kind, r.name).Info("configuration: "+did, details...)
 		}
 	}
 	return nil
@@ -227,19 +258,48 @@ func asJSON(config any) (tree any) {
 	return tree
 }
 
-// includes reports whether have has all that want has.
-func includes(have, want any) bool {
-	wanted, isObject := want.(map[string]any)
-	if !isObject {
-		return reflect.DeepEqual(have, want)
+// differences names the settings below a field that are not as wanted, each with both values.
+func (r *resource) differences(field string, have, want any) (changes []string) {
+	if wanted, isObject := want.(map[string]any); isObject {
+		had, _ := have.(map[string]any)
+		for _, name := range slices.Sorted(maps.Keys(wanted)) {
+			changes = append(changes, r.differences(strings.TrimPrefix(field+"."+name, "."), had[name], wanted[name])...)
+		}
+		return changes
 	}
-	had, _ := have.(map[string]any)
-	for name := range wanted {
-		if !includes(had[name], wanted[name]) {
-			return false
+	if reflect.DeepEqual(have, want) {
+		return nil
+	}
+	key := setting.Key(field)
+	if name, ok := strings.CutPrefix(field, "attributes."); ok {
+		key = "attribute " + name
+	}
+	return []string{fmt.Sprintf("%s: %s -> %s", key, r.valueText(key, have), r.valueText(key, want))}
+}
+
+// valueText renders a value of the API as the file could have it.
+func (r *resource) valueText(key string, value any) string {
+	number, isNumber := value.(float64)
+	switch f := r.flags.Lookup(key); {
+	case value == nil || value == "":
+		return "none"
+	case !isNumber:
+		return fmt.Sprint(value)
+	case f != nil && number > 0:
+		if _, isDuration := f.Value.(*units.Duration); isDuration {
+			return kept(&number)
 		}
 	}
-	return true
+	return queue.Plain(number)
+}
+
+// standsFor reports whether name is that of the topic, or of a link to it: the server keeps only the topic's.
+func standsFor(ctx context.Context, c *client.Client, name, topic string) bool {
+	if name == topic || name == "" {
+		return name == topic
+	}
+	t, err := c.GetTopic(ctx, name)
+	return err == nil && t.Name == topic
 }
 
 // declaredTokens reads the tokens of the file; single is the secret that may do everything, if there is one.
@@ -266,8 +326,10 @@ func (a *app) declaredTokens(entries []setting.Entry, single string) (tokens []h
 		case *file != "":
 			t.Secret, err = readToken(*file)
 		default:
-			value, _ := a.LookupEnv(*variable)
-			if t.Secret, err = checkToken(value); err != nil {
+			// Without the name: it may be the secret itself, given in its place.
+			if value, set := a.LookupEnv(*variable); !set {
+				err = exit.Usagef("--token-env: the variable of that name is not set")
+			} else if t.Secret, err = checkToken(value); err != nil {
 				err = exit.Usagef("--token-env: the variable of that name: %w", err)
 			}
 		}

@@ -56,12 +56,12 @@ The exit code is 0 if nothing is wrong, 6 if only room is lost, and 1 if message
   spillway fsck --data /var/lib/spillway --bodies
   spillway fsck --aws --table NAME --bucket NAME --output json`,
 		RunE: func(c *cobra.Command, _ []string) error {
-			f.place.dataGiven = c.Flags().Changed("data")
+			f.place.dataGiven = c.Flags().Changed("data") || !f.place.aws && a.namedFolder(c, &f.place.data)
 			return a.fsck(c.Context(), &f)
 		},
 	}
 	fs := c.Flags()
-	fs.StringVar(&f.place.data, "data", "./spillway-data", "`folder` with the data")
+	fs.StringVar(&f.place.data, "data", "./spillway-data", "`folder` with the data (or "+envData+")")
 	fs.BoolVar(&f.how.Data, "bodies", false, "also read all message bodies and compare them with their checksums")
 	fs.BoolVar(&f.how.Repair, "repair", false, "repair what can be repaired without losing a message")
 	fs.BoolVar(&f.place.aws, "aws", false, "check a DynamoDB table and an S3 bucket instead of a folder")
@@ -75,6 +75,8 @@ The exit code is 0 if nothing is wrong, 6 if only room is lost, and 1 if message
 
 // fsckAnswer is the JSON form of `spillway fsck`.
 type fsckAnswer struct {
+	// Checked is a folder, the URL of a server, or table and bucket.
+	Checked  string          `json:"checked"`
 	Findings []*fsck.Finding `json:"findings"`
 	Summary  *fsck.Summary   `json:"summary"`
 }
@@ -101,6 +103,9 @@ func (a *app) fsck(ctx context.Context, f *fsckFlags) error {
 	if err != nil {
 		return err
 	}
+	if !c.json {
+		a.say("checked the data of %s", out.all.Checked)
+	}
 	if err := c.answer(a.Stdout, &out.all, out.end); err != nil {
 		return err
 	}
@@ -114,15 +119,17 @@ func (a *app) fsck(ctx context.Context, f *fsckFlags) error {
 }
 
 // check has the data checked by whoever can: this process, or the server that uses the folder.
-func (a *app) check(ctx context.Context, c *config, f *fsckFlags, sink fsck.Sink) (*fsck.Summary, error) {
+func (a *app) check(ctx context.Context, c *config, f *fsckFlags, sink *fsckOutput) (*fsck.Summary, error) {
 	o := ServerOptions{Dir: f.place.data}
 	var err error
 	if o.AWS, err = f.place.deployment(a.LookupEnv); err != nil {
 		return nil, err
 	}
+	sink.all.Checked = o.where()
 	if o.AWS == nil {
 		f.how.ReadUnits = 0
 		if a.givenEndpoint() && !f.place.dataGiven {
+			sink.all.Checked = c.endpoint
 			return askServer(ctx, c, f.how, "", sink)
 		}
 	}
@@ -131,6 +138,7 @@ func (a *app) check(ctx context.Context, c *config, f *fsckFlags, sink fsck.Sink
 	switch {
 	case o.AWS != nil:
 	case errors.Is(err, os.ErrNotExist) && !f.place.dataGiven:
+		sink.all.Checked = c.endpoint
 		return askServer(ctx, c, f.how, "", sink)
 	case queue.Is(err, queue.KindUnavailable) && ctx.Err() == nil:
 		return askServer(ctx, c, f.how, f.place.data, sink)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // queueCommands are pause, resume and purge. With one argument they mean a topic, with two a subscription.
@@ -119,28 +120,46 @@ func (a *app) topicDelete() *cobra.Command {
 		if ifEmpty {
 			remove = s.client.DeleteTopicIfEmpty
 		}
-		return a.done(remove(ctx, words[0]), "deleted topic %s%s", words[0], had)
+		if err := remove(ctx, words[0]); err != nil || !s.json {
+			return a.done(err, "deleted topic %s", had.text())
+		}
+		return s.print(had, nil)
 	})
 	c.Flags().BoolVar(&ifEmpty, "if-empty", false, "refuse if the topic has stored or delayed messages, also consumed ones")
 	return c
 }
 
-// contents says what a topic has, as far as that can be read: one that is damaged must still be deleted.
-func (s *connection) contents(ctx context.Context, topic string) string {
+// deletedTopic is the JSON form of `spillway topic delete`. It has only the name if the topic could not be read.
+type deletedTopic struct {
+	Name          string              `json:"name"`
+	Messages      *wire.MessageCounts `json:"messages,omitempty"`
+	Subscriptions []string            `json:"subscriptions,omitempty"`
+}
+
+// contents is what a topic has, as far as that can be read: one that is damaged must still be deleted.
+func (s *connection) contents(ctx context.Context, topic string) deletedTopic {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout/2)
 	defer cancel()
 	t, err := s.client.GetTopic(ctx, topic)
 	if err != nil {
-		return ""
+		return deletedTopic{Name: topic}
 	}
-	text := fmt.Sprintf(" with %s (%s)", countOf(t.Messages.Ready), units.FormatBytes(float64(t.Messages.Bytes)))
-	if m := t.Messages; m.DelayedMore {
+	return deletedTopic{topic, &t.Messages, each(s.client.ListSubscriptions(ctx, topic), func(sub *client.Subscription) string { return sub.Name })}
+}
+
+func (t deletedTopic) text() string {
+	m := t.Messages
+	if m == nil {
+		return t.Name
+	}
+	text := fmt.Sprintf("%s with %s (%s)", t.Name, countOf(m.Ready), units.FormatBytes(float64(m.Bytes)))
+	if m.DelayedMore {
 		text += " and at least " + units.Group(m.Delayed) + " delayed"
 	} else if m.Delayed > 0 {
 		text += " and " + units.Group(m.Delayed) + " delayed"
 	}
-	if names := each(s.client.ListSubscriptions(ctx, topic), func(sub *client.Subscription) string { return sub.Name }); len(names) > 0 {
-		text += "; subscriptions: " + strings.Join(names, ", ")
+	if len(t.Subscriptions) > 0 {
+		text += "; subscriptions: " + strings.Join(t.Subscriptions, ", ")
 	}
 	return text
 }

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -73,7 +74,7 @@ const (
 type serveFlags struct {
 	listen, data, addressFile, logFormat, logLevel string
 	table, bucket, region                          string
-	insecure, aws                                  bool
+	insecure, aws, check                           bool
 	origins                                        []string
 	drainDelay                                     units.Duration
 	retention                                      string
@@ -81,6 +82,8 @@ type serveFlags struct {
 	tls                                            server.TLS
 	// sections are those of the configuration file.
 	sections map[string][]setting.Entry
+	// overriding is the variable whose token counts instead of the file's, if there is one.
+	overriding string
 	// dataGiven and drainGiven say that the flag was.
 	dataGiven, drainGiven bool
 }
@@ -116,7 +119,7 @@ and "subscription create". What it does not name is left as it is.
   links:
     shop.current: {target: shop.orders}
 
-The first SIGINT or SIGTERM shuts it down gracefully: /readyz returns 503, and after --drain-delay it
+The first SIGINT, SIGTERM or SIGHUP shuts it down gracefully: /readyz returns 503, and after --drain-delay it
 stops listening, answers long polls and waits for in-flight requests. A second signal ends it
 immediately. Acknowledged messages are safe either way.`,
 		Example: `  spillway serve
@@ -139,6 +142,7 @@ immediately. Acknowledged messages are safe either way.`,
 
 func (f *serveFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.config, "config", "", "YAML `file` with settings, tokens, topics, subscriptions and links")
+	fs.BoolVar(&f.check, "check", false, "only check the flags and the file, each entry as if it were new; opens neither data nor port")
 	fs.StringVar(&f.tls.Cert, "tls-cert", "", "serve HTTPS with the certificate and chain in this PEM `file`; a renewed one is used without a restart")
 	fs.StringVar(&f.tls.Key, "tls-key", "", "PEM `file` with the certificate's key")
 	fs.StringVar(&f.listen, "listen", defaultListen, "`address` to listen on; port 0 takes a free one")
@@ -160,7 +164,7 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 func (a *app) gather(c *cobra.Command, f *serveFlags, sources setting.Sources) error {
 	fs := pflag.NewFlagSet(serveName, pflag.ContinueOnError)
 	c.LocalFlags().VisitAll(func(flag *pflag.Flag) {
-		if flag.Name != "help" && flag.Name != "config" {
+		if flag.Name != "help" && flag.Name != "config" && flag.Name != "check" {
 			fs.AddFlag(flag)
 		}
 	})
@@ -178,6 +182,9 @@ func (a *app) gather(c *cobra.Command, f *serveFlags, sources setting.Sources) e
 		if f.sections, err = sources.FromFile(fs, file, "tokens", "topics", "links"); err != nil {
 			return err
 		}
+		if !c.Flag("token-file").Changed {
+			f.overriding = a.overridingToken(file)
+		}
 	}
 	// Variables for the other kind of storage are no mistake: they may be set for other commands.
 	for name, value := range map[string]*string{"table": &f.table, "bucket": &f.bucket, "region": &f.region} {
@@ -187,6 +194,27 @@ func (a *app) gather(c *cobra.Command, f *serveFlags, sources setting.Sources) e
 	}
 	f.dataGiven, f.drainGiven = fs.Changed("data") && sources["data"] != setting.Variable("data"), fs.Changed("drain-delay")
 	return nil
+}
+
+// overridingToken names the variable that overrides the token-file of a file; empty if none does.
+func (a *app) overridingToken(file setting.Entry) string {
+	entries, _ := file.Entries() // which have been read before
+	for _, name := range []string{envToken, envTokenFile} {
+		if variable(a.LookupEnv, name) != "" && slices.ContainsFunc(entries, func(e setting.Entry) bool { return e.Key == "token-file" }) {
+			return name
+		}
+	}
+	return ""
+}
+
+// checkServer refuses what a start would, as far as that depends on neither data nor port.
+func checkServer(o *ServerOptions, declared []*resource) error {
+	access := server.Access{Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, TLS: o.TLS, Insecure: o.Insecure, Origins: o.Origins}
+	err := cmp.Or(access.Check(), server.CheckDrainDelay(o.DrainDelay))
+	for _, r := range declared {
+		err = cmp.Or(err, r.blame(r.invalid))
+	}
+	return err
 }
 
 func (a *app) serve(ctx context.Context, f serveFlags) error {
@@ -216,6 +244,12 @@ func (a *app) serve(ctx context.Context, f serveFlags) error {
 	declared, err := a.resources(f.sections)
 	if err != nil {
 		return err
+	}
+	if f.overriding != "" {
+		logger.Warn("a variable overrides the token-file of the configuration file", "variable", f.overriding)
+	}
+	if f.check {
+		return a.done(checkServer(&o, declared), "the configuration is valid; it was not compared with the data")
 	}
 	o.Prepare = func(api http.Handler) error { return applyAll(ctx, api, declared, logger) }
 	started := time.Now()

@@ -15,7 +15,7 @@ import (
 func TestServePrecedence(t *testing.T) {
 	dir := t.TempDir()
 	new(app).serveCommand().Flags().VisitAll(func(flag *pflag.Flag) {
-		if flag.Name == "config" {
+		if flag.Name == "config" || flag.Name == "check" { // which are no settings
 			return
 		}
 		values := map[string][]string{"bool": {"true", "false", "true"}, "duration": {"1s", "2s", "3s"}}[flag.Value.Type()]

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -87,6 +88,9 @@ func (a *app) openInput(ctx context.Context, to *connection, words []string, bod
 		return &source{name: words[1], r: &fifo{name: words[1]}, size: -1, close: func() {}}, nil
 	}
 	f, err := os.Open(words[1])
+	if errors.Is(err, os.ErrNotExist) && filepath.Ext(words[1]) == "" {
+		return nil, fmt.Errorf("%w; to send it as text: spillway produce %s --body %s", err, words[0], shellQuote(words[1]))
+	}
 	if err != nil {
 		return nil, err
 	}

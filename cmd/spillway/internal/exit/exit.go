@@ -192,7 +192,7 @@ func Line(err error, endpoint string) string {
 	if e.Limit != nil && !strings.Contains(line, limit) {
 		line += " (limit " + limit + ")"
 	}
-	switch hint := hintOf(e.APICode()); {
+	switch hint := hintFor(e); {
 	case e.APICode() == queue.CodeForbidden && strings.Contains(line, `token "`): // it is known, and the line says what it lacks
 	case api != nil && api.Status == http.StatusBadRequest && api.RequestID == "" && strings.Contains(line, "HTTP status") && strings.HasPrefix(endpoint, "http://"):
 		line += "; if the server has TLS, --endpoint begins with https://"
@@ -221,6 +221,8 @@ func JSON(err error, endpoint string) wire.ErrorAnswer {
 		out.Code, out.Retryable, out.Details = api.Code, api.Retryable, wire.ErrorOf(err).Details
 	} else if queue.Is(err, queue.KindOutcomeUnknown) {
 		out.Code = queue.CodeOutcomeUnknown
+	} else if e, ok := errors.AsType[*queue.Error](err); ok && (e.Code == queue.CodeForbidden || e.Code == queue.CodeUnauthorized) {
+		out.Code = e.Code // of a call that the SDK does not have
 	}
 	out.Message = Line(err, endpoint)
 	return wire.ErrorAnswer{Error: out}
@@ -236,6 +238,18 @@ func answerLine(e *client.APIError) string {
 		line += ", request " + e.RequestID
 	}
 	return line
+}
+
+// hintFor is hintOf, but does not advise creating what was to be purged, paused or resumed.
+func hintFor(e *queue.Error) string {
+	switch verb, _, _ := strings.Cut(e.Op, " "); {
+	case verb != "purge" && verb != "pause" && verb != "resume":
+	case e.APICode() == queue.CodeTopicNotFound:
+		return "see what there is: spillway topic list"
+	case e.APICode() == queue.CodeSubscriptionNotFound:
+		return "see what there is: spillway subscription list TOPIC"
+	}
+	return hintOf(e.APICode())
 }
 
 // hintOf says what to do about an error, where that is not plain from the error itself.

@@ -16,6 +16,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -67,10 +68,18 @@ func parse(file string, text []byte) (Entry, error) {
 	case bad.Stage == yaml.ReaderStage: // which counts no lines
 		line := 1 + bytes.Count(text[:min(bad.Mark.Index, len(text))], []byte("\n"))
 		return e, exit.Usagef("%s:%d: %s; save the file as UTF-8", file, line, bad.Message)
+	case indentedByTab(text, bad.Mark.Line):
+		return e, exit.Usagef("%s:%d: is indented with a tab; YAML takes only spaces", file, bad.Mark.Line)
 	case bad.ContextMsg != "" && bad.ContextMark.Line != bad.Mark.Line:
 		return e, exit.Usagef("%s:%d: %s, %s from line %d", file, bad.Mark.Line, bad.Message, bad.ContextMsg, bad.ContextMark.Line)
 	}
 	return e, exit.Usagef("%s:%d: %s", file, max(1, bad.Mark.Line), bad.Message)
+}
+
+// indentedByTab looks at a line, counted from 1. The zeros are those of UTF-16.
+func indentedByTab(text []byte, line int) bool {
+	lines := strings.Split(string(text), "\n")
+	return line >= 1 && line <= len(lines) && strings.HasPrefix(strings.TrimLeft(lines[line-1], " \x00"), "\t")
 }
 
 func (e Entry) where() string { return fmt.Sprintf("%s:%d", e.file, e.line) }
@@ -152,8 +161,10 @@ func (e Entry) words(f *pflag.Flag) (words []string, err error) {
 			return nil, item.Errorf("must be a value, with nothing below it")
 		case named:
 			word = item.Key + "=" + word
-		case (kind == "file" || kind == "folder") && word != "" && !filepath.IsAbs(word):
-			word = filepath.Join(filepath.Dir(e.file), word)
+		case kind == "file" || kind == "folder":
+			if word, err = item.path(); err != nil {
+				return nil, err
+			}
 		}
 		words = append(words, word)
 	}
@@ -161,6 +172,35 @@ func (e Entry) words(f *pflag.Flag) (words []string, err error) {
 		words = []string{strings.Join(words, ",")}
 	}
 	return words, nil
+}
+
+// path refuses what a shell or a template was meant to fill in: a server would start in a new folder, or without a token.
+func (e Entry) path() (string, error) {
+	switch word := e.value.Value; {
+	case word == "":
+		return "", e.Errorf("is empty; give a path, or leave it out")
+	case strings.HasPrefix(word, "~"), strings.Contains(word, "${"):
+		return "", e.Errorf("~ and ${NAME} are not expanded; give the path in full, or relative to this file")
+	case filepath.IsAbs(word):
+		return word, nil
+	default:
+		return filepath.Join(filepath.Dir(e.file), word), nil
+	}
+}
+
+// Key is how the file spells a field of the API.
+func Key(field string) string {
+	return strings.NewReplacer("scaling.", "", "_per_second", "", ".", "-", "_", "-").Replace(field)
+}
+
+// Spell makes a usage error in which the fields that are flags of fs have their keys. What is in quotes stays.
+func Spell(fs *pflag.FlagSet, err error) error {
+	return exit.Usagef("%s", regexp.MustCompile(`"[^"]*"|[\w./-]+`).ReplaceAllStringFunc(err.Error(), func(word string) string {
+		if key := Key(word); fs.Lookup(key) != nil {
+			return key
+		}
+		return word
+	}))
 }
 
 // Sources says where the values of flags were written, by the flag's name.
@@ -227,7 +267,7 @@ func (s Sources) set(fs *pflag.FlagSet, f *pflag.Flag, source string, words ...s
 func (s Sources) Source(err error) string {
 	name, _, _ := strings.Cut(err.Error(), " ")
 	if e := new(queue.Error); errors.As(err, &e) && e.Field != "" {
-		name = strings.NewReplacer("scaling.", "", ".", "-", "_", "-").Replace(e.Field)
+		name = Key(e.Field)
 	} else if !strings.HasPrefix(name, "--") {
 		return ""
 	}

@@ -1,0 +1,19 @@
+package cli
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+)
+
+// TestBackupAsksServer: a folder that is there, but was not named, may be one that the server has left.
+func TestBackupAsksServer(t *testing.T) {
+	server := httptest.NewServer(http.NotFoundHandler())
+	defer server.Close()
+	r := backupRun{config: config{endpoint: server.URL, timeout: time.Hour}, data: t.TempDir()}
+	if from, _, err := r.take(t.Context(), io.Discard); from != server.URL || err == nil {
+		t.Errorf("from %s: %v", from, err)
+	}
+}
