@@ -4,6 +4,7 @@ import inspect
 import logging
 from collections.abc import Callable
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from contextlib import ExitStack
 from dataclasses import KW_ONLY, dataclass
 from threading import Event
 
@@ -58,19 +59,15 @@ class Consumer:
             while not finished.wait(seconds):
                 task()
 
-        with ThreadPoolExecutor(2) as timers, ThreadPoolExecutor(self.concurrency) as workers:
+        with ExitStack() as stack:  # ends in reverse: handlers finish while their claims are still extended
+            stack.callback(self._ack)
+            timers = stack.enter_context(ThreadPoolExecutor(2))
+            stack.callback(finished.set)
+            workers = stack.enter_context(ThreadPoolExecutor(self.concurrency))
+            stack.callback(self.stop)
             timers.submit(every, 0.05, self._ack)
             timers.submit(every, timeout / 3, lambda: self._post("extend", [*self._held], visibility_timeout=timeout))
-            try:
-                self._claim(workers, timeout, ordered=config["ordering"] == "key")
-            finally:
-                self.stop()
-                try:
-                    workers.shutdown()
-                finally:
-                    finished.set()
-                    timers.shutdown()
-                    self._ack()
+            self._claim(workers, timeout, ordered=config["ordering"] == "key")
 
     def _claim(self, workers: ThreadPoolExecutor, timeout: float, ordered: bool) -> None:
         request = {"max_messages": self.max_messages, "wait": self.wait, "visibility_timeout": timeout}

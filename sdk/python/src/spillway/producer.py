@@ -4,8 +4,8 @@ import json
 import os
 import time
 from base64 import b64encode
-from collections import deque
 from concurrent.futures import Future
+from itertools import accumulate
 from threading import Condition, Thread
 from typing import NamedTuple, Self, TypedDict, Unpack
 from uuid import uuid4
@@ -44,7 +44,7 @@ class Producer:
         self._client, self._path, self._linger = client, route(topic), linger
         self._id, self._sequence = uuid4().hex, 0
         self._changed = Condition()  # guards what follows
-        self._queue: deque[Pending] = deque()
+        self._queue: list[Pending] = []
         self._buffered = 0  # bytes queued or under way; a thread sends while there are any
         self._failure: Exception | None = None
 
@@ -82,13 +82,10 @@ class Producer:
         time.sleep(self._linger)
         while True:
             with self._changed:
-                batch = [self._queue.popleft()]
-                size = batch[0].size
-                while self._queue and len(batch) < BATCH_MESSAGES and not batch[0].upload:
-                    if self._queue[0].upload or size + self._queue[0].size > BATCH_BYTES:
-                        break
-                    batch.append(self._queue.popleft())
-                    size += batch[-1].size
+                # An upload goes alone, so it counts as a full batch.
+                totals = accumulate(BATCH_BYTES if p.upload else p.size for p in self._queue[:BATCH_MESSAGES])
+                count = max(1, sum(total <= BATCH_BYTES for total in totals))
+                batch, self._queue = self._queue[:count], self._queue[count:]
             for pending, outcome in zip(batch, self._deliver(batch), strict=True):
                 if isinstance(outcome, Exception):
                     self._failure = self._failure or outcome
@@ -96,7 +93,7 @@ class Producer:
                 else:
                     pending.future.set_result(outcome)
             with self._changed:
-                self._buffered -= size
+                self._buffered -= sum(pending.size for pending in batch)
                 self._changed.notify_all()
                 if not self._buffered:
                     return
@@ -115,10 +112,8 @@ class Producer:
             return [error] * len(batch)
 
     def _upload(self, body: bytes) -> Json:
-        [upload] = self._client.call_once("POST", f"{self._path}/uploads", {"objects": [{"size": len(body)}]})[
-            "uploads"
-        ]
-        if "error" in upload:
+        answer = self._client.call_once("POST", f"{self._path}/uploads", {"objects": [{"size": len(body)}]})
+        if "error" in (upload := answer["uploads"][0]):
             raise SpillwayError(upload["error"])
         exchange(upload["method"], upload["url"], upload.get("headers", {}), body)
         return {"object": upload["object"], "format": "payload"}
