@@ -122,10 +122,23 @@ func (a *API) checkDeadLetterQueue(ctx context.Context, ch change, fifo bool) er
 		return invalid(attrRedrive, text, "Dead letter target does not exist")
 	case err != nil:
 		return err
-	case dead.fifo() != fifo:
+	}
+	return ch.checkTarget(dead.fifo() == fifo, dead.attribute(attrRedriveAllow))
+}
+
+// CheckDeadLetterQueue returns the *Error with which CreateQueue refuses a queue whose RedrivePolicy names a queue with the
+// attributes dead.
+func CheckDeadLetterQueue(name string, attributes, dead map[string]string) error {
+	source, err := newCreation(name, attributes, nil)
+	target, targetErr := newCreation("", dead, nil)
+	return cmp.Or(err, targetErr, source.checkTarget(source.fifo == target.fifo, target.set[attrRedriveAllow]))
+}
+
+func (ch change) checkTarget(sameType bool, allowPolicy string) error {
+	text, allow := ch.set[attrRedrive], checked[redriveAllowPolicy](allowPolicy)
+	if !sameType {
 		return invalid(attrRedrive, text, "Dead-letter queue must be same type of queue as the source.")
 	}
-	allow := checked[redriveAllowPolicy](dead.attribute(attrRedriveAllow))
 	if cmp.Or(allow.Permission, "allowAll") != "allowAll" && !slices.ContainsFunc(allow.Sources, func(arn string) bool { return nameInARN(arn) == ch.name }) {
 		p := checked[redrivePolicy](text)
 		return invalid(attrRedrive, "RedrivePolicy(maxReceiveCount="+string(p.Count)+", deadLetterTargetArn="+p.Target+")",

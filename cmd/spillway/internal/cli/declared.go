@@ -55,6 +55,8 @@ type resource struct {
 	api http.Handler
 	// invalid is why a server would refuse to create it, whatever its data.
 	invalid error
+	// doubt is why a server would refuse it, unless its data has what the file lacks.
+	doubt error
 	// look compares what the server has with the declared settings; the error is NotFound if it has none.
 	look                   func(context.Context, *client.Client) (standing, error)
 	create, update, remove func(context.Context, *client.Client) error

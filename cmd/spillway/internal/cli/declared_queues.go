@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -38,11 +39,13 @@ func declaredQueues(entries, topics []setting.Entry) (ordered []*resource, _ err
 		}
 		left[e.Key] = q
 	}
+	all := maps.Clone(left)
 	var add func(name string)
 	add = func(name string) {
 		if q := left[name]; q != nil {
 			delete(left, name)
 			add(q.deadLetter)
+			q.checkDeadLetterQueue(all[q.deadLetter], ordered)
 			ordered = append(ordered, &q.resource)
 		}
 	}
@@ -50,6 +53,22 @@ func declaredQueues(entries, topics []setting.Entry) (ordered []*resource, _ err
 		add(e.Key)
 	}
 	return ordered, nil
+}
+
+// checkDeadLetterQueue notes what the file tells of the redrive policy. dead is nil if the file does not have it, and earlier are the
+// queues that a start creates before this one.
+func (q *sqsQueue) checkDeadLetterQueue(dead *sqsQueue, earlier []*resource) {
+	switch {
+	case q.deadLetter == "":
+	case dead == nil:
+		q.doubt = q.Errorf("its dead-letter queue %s is not under queues; the server starts only if its data has that queue", q.deadLetter)
+	case dead.unwanted:
+		q.invalid = exit.Usagef("the file deletes its dead-letter queue %s", dead.name)
+	case !slices.Contains(earlier, &dead.resource):
+		q.invalid = exit.Usagef("its dead-letter queue %s cannot be created before it: the redrive policies form a cycle", dead.name)
+	default:
+		q.invalid = sqsapi.CheckDeadLetterQueue(q.name, q.attributes, dead.attributes)
+	}
 }
 
 // parse reads and checks the entry. The name of a topic need not keep to the rules of SQS.

@@ -226,12 +226,15 @@ func (a *app) overridingToken(file setting.Entry) string {
 	return ""
 }
 
-// checkServer refuses what a start would, as far as that depends on neither data nor port.
+// checkServer refuses what a start would, as far as that depends on neither data nor port, and warns of what the data must have.
 func checkServer(o *ServerOptions, declared []*resource) error {
 	access := server.Access{Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS, Insecure: o.Insecure, Origins: o.Origins}
 	err := cmp.Or(access.Check(), server.CheckDrainDelay(o.DrainDelay))
 	for _, r := range declared {
 		err = cmp.Or(err, r.blame(r.invalid))
+		if r.doubt != nil {
+			o.Logger.Warn(r.doubt.Error())
+		}
 		if r.allowed != nil {
 			err = cmp.Or(err, r.blame(r.allowed(o.Triggers)))
 		}
