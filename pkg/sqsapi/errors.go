@@ -103,7 +103,10 @@ func missing(parameter string) error {
 	return errMissing.with("The request must contain the parameter %s.", parameter)
 }
 
-const allowedCharacters = "the set of allowed characters is #x9 | #xA | #xD | [#x20-#xD7FF] | [#xE000-#xFFFD] | [#x10000-#x10FFFF]."
+const (
+	characters        = "#x9 | #xA | #xD | [#x20-#xD7FF] | [#xE000-#xFFFD] | [#x10000-#x10FFFF]."
+	allowedCharacters = "the set of allowed characters is " + characters
+)
 
 // firstForbidden is the character, or the stray byte, for which text fails sqsmsg.IsText.
 func firstForbidden(text []byte) rune {

@@ -20,6 +20,12 @@ func TestQuietTenantDoesNotWaitForANoisyOne(t *testing.T) {
 				got = append(got, r.receive(q, 10)...)
 			}
 			r.has(bodies(got), "quiet/")
+			r.split("q", "quiet")
+			r.send(q, "quiet/after the split")
+			for range 5 {
+				got = append(got, r.receive(q, 10)...)
+			}
+			r.has(bodies(got), "quiet/after the split")
 		})
 	}
 }

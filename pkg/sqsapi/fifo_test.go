@@ -9,9 +9,6 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
-
-	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/scale"
 )
 
 func TestGroupIsBlockedWhileInFlight(t *testing.T) {
@@ -43,8 +40,7 @@ func TestOrderAndDeduplicationAcrossSplitsAndRestarts(t *testing.T) {
 				pair := []string{fmt.Sprint("g/", 2*i), fmt.Sprint("g/", 2*i+1)}
 				sent = append(sent, r.send(q, pair...)...) // by a map from before the split
 				other := r.restart()
-				segment := must(other.system.Topics.Open(r.Context(), "q.fifo")).Route(queue.SlotOf([]byte("g")))
-				must(other.system.Scale.Split(r.Context(), scale.SplitRequest{Topic: "q.fifo", Segment: segment.ID}))
+				other.split("q.fifo", "g")
 				r.equal(other.send(q, pair...), sent[2*i:])
 			}
 			for i, s := range sent {

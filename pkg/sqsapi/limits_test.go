@@ -278,13 +278,17 @@ func TestLimitsInBothProtocols(t *testing.T) {
 func TestErrorTextsNameTheCause(t *testing.T) {
 	simulate(t, func(r *rig) {
 		q := r.create("q")
-		refusal := func(body, name, kind string) string {
+		answer := func(body, name, kind string) string {
 			attributes := fields{name: fields{"DataType": kind, "StringValue": "v"}}
 			return r.serve(queryRequest("SendMessage", fields{"QueueUrl": q, "MessageBody": body, "MessageAttributes": attributes})).Body.String()
 		}
-		r.has(refusal("ä\uffff", "a", "String"), "character '#xFFFF' was found in the message body")
+		r.has(answer("ä\uffff", "a", "String"), "character '#xFFFF' was found in the message body")
 		r.has(r.serve(formRequest("/", "Action=SendMessage&QueueUrl=q&MessageBody=a%E4")).Body.String(), "'#xE4'")
-		r.has(refusal("a", "a b", "String"), "non-alphanumeric character '#x20'")
-		r.has(refusal("a", "a", "Binary.png"), "'a' with type 'Binary' must use field 'Binary'.")
+		r.has(answer("a", "a b", "String"), "non-alphanumeric character '#x20'")
+		r.has(answer("a", "a", "Binary.png"), "'a' with type 'Binary' must use field 'Binary'.")
+		r.refuses("SendMessage", fields{"QueueUrl": q, "MessageBody": "a", "MessageAttributes": fields{"n": fields{"DataType": "String", "StringValue": "\x00"}}},
+			invalidParameter("Message (user) attribute 'n' value contains invalid binary character '#x0'. "+
+				"You must use only the following supported characters: #x9 | #xA | #xD | [#x20-#xD7FF] | [#xE000-#xFFFD] | [#x10000-#x10FFFF]."))
+		r.refuses("ListQueues", fields{"MaxResults": 1001}, invalidParameter("Value for parameter MaxResults is invalid. Reason: MaxResults must be an integer between 1 and 1000."))
 	})
 }

@@ -59,8 +59,8 @@ func (c *call) feeds(q sqsQueue) (bool, error) {
 
 // page gives the URLs of the next queues that match, and renders NextToken.
 func (c *call) page(prefix string, match func(sqsQueue) (bool, error)) (urls []string, _ error) {
-	if err := within("MaxResults", c.in.MaxResults, 1, maxPage, "MaxResults must be an integer between 1 and 1000"); err != nil {
-		return nil, err
+	if n := c.in.MaxResults; n != nil && (*n < 1 || *n > maxPage) {
+		return nil, errParameter.with("Value for parameter MaxResults is invalid. Reason: MaxResults must be an integer between 1 and %d.", maxPage)
 	}
 	after, err := base64.RawURLEncoding.DecodeString(c.in.NextToken)
 	if err != nil || len(after) > 0 && queue.ValidateTopicName("", string(after)) != nil {

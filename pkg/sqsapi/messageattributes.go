@@ -90,7 +90,8 @@ func (v *attributeValue) check(name string) (value []byte, err error) {
 	case len(v.Text) > 0 && len(v.Base64) > 0:
 		return nil, errParameter.with("Message (user) attribute '%s' must contain a single value.", name)
 	case !sqsmsg.IsText(v.Text):
-		return nil, errParameter.with("Invalid binary character '#x%X' was found in the message attribute '%s' value, "+allowedCharacters, firstForbidden(v.Text), name)
+		return nil, errParameter.with("Message (user) attribute '%s' value contains invalid binary character '#x%X'. "+
+			"You must use only the following supported characters: "+characters, name, firstForbidden(v.Text))
 	case base == "Number":
 		return value, checkNumber(name, string(value))
 	}

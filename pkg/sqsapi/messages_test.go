@@ -3,6 +3,7 @@ package sqsapi_test
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -33,7 +34,7 @@ func TestLifeOfAMessage(t *testing.T) {
 			MessageSystemAttributes: map[string]types.MessageSystemAttributeValue{"AWSTraceHeader": {DataType: new("String"), StringValue: new("Root=1")}},
 		}))
 		r.equal(regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`).MatchString(*sent.MessageId), true)
-		r.equal(len(*sent.MD5OfMessageSystemAttributes), 32)
+		r.equal(*sent.MD5OfMessageSystemAttributes, "d6619b3d47b81d3fc72c0db005a70eda")
 		r.equal(r.counts(q), "1 0 0")
 		time.Sleep(time.Second)
 		first, firstAt := r.receive(q, 1)[0], now()
@@ -149,6 +150,22 @@ func TestVisibility(t *testing.T) {
 		r.equal(r.counts(q), "2 1 0")
 		r.equal(r.restart().hide(q, got[2], 39_601), badParameter)
 		r.equal(r.hide(q, got[2], 39_600), "")
+	})
+}
+
+func TestCountsAndHandlesAcrossASplit(t *testing.T) {
+	simulate(t, func(r *rig) {
+		q := r.create("q")
+		r.send(q, "a", "b", "c")
+		r.try("SendMessage", fields{"QueueUrl": q, "MessageBody": "late", "DelaySeconds": 10})
+		held := r.receive(q, 2)
+		r.restart().split("q", "any")
+		r.send(q, "d", "e")
+		r.equal(r.counts(q), "3 2 1")
+		r.equal(r.delete(q, held[0])+r.hide(q, held[1], 0)+r.counts(q), "4 0 1")
+		time.Sleep(10 * time.Second)
+		r.equal(slices.Sorted(strings.FieldsSeq(bodies(r.drain(q)))), []string{"b", "c", "d", "e", "late"})
+		r.equal(r.counts(q), "0 0 0")
 	})
 }
 

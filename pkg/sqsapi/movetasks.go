@@ -30,7 +30,7 @@ func (c *call) openARN(parameter, arn string, rights ...httpapi.Right) (q sqsQue
 	case arn == "":
 		return q, missing(parameter)
 	case name == "" || printable(arn) != arn:
-		return q, invalid(parameter, arn, "It is not the ARN of a queue")
+		return q, errParameter.with("You must use this format to specify the %s: arn:<partition>:<service>:<region>:<account-id>:<resource-id>", parameter)
 	}
 	if err := c.token.May(name, rights...); err != nil {
 		return q, err
@@ -41,8 +41,16 @@ func (c *call) openARN(parameter, arn string, rights ...httpapi.Right) (q sqsQue
 	return q, err
 }
 
+// upTo is within, as SQS words it for move tasks.
+func upTo(parameter string, n *int, most int) error {
+	if n != nil && (*n < 1 || *n > most) {
+		return errParameter.with("Value for parameter %s is invalid. Reason: You must enter a number that's between 1 and %d.", parameter, most)
+	}
+	return nil
+}
+
 func (c *call) startMessageMoveTask() (err error) {
-	if err := within("MaxNumberOfMessagesPerSecond", c.in.MoveRate, 1, maxMoveRate, "Must be between 1 and 500"); err != nil {
+	if err := upTo("MaxNumberOfMessagesPerSecond", c.in.MoveRate, maxMoveRate); err != nil {
 		return err
 	}
 	if c.q, err = c.openARN("SourceArn", c.in.SourceARN); err != nil {
@@ -54,8 +62,10 @@ func (c *call) startMessageMoveTask() (err error) {
 		switch cfg.To = to.name; {
 		case err != nil:
 			return err
-		case to.fifo() != c.q.fifo(), to.m.ID() == c.q.m.ID():
-			return invalid("DestinationArn", c.in.DestinationARN, "It must be another queue of the same type as the source")
+		case to.m.ID() == c.q.m.ID():
+			return errParameter.with("Source queue arn and destination queue arn cannot be the same.")
+		case to.fifo() != c.q.fifo():
+			return errParameter.with("The source queue and destination queue must be of the same queue type.")
 		}
 	}
 	if sources, err := c.page("", c.feeds); len(sources) == 0 {
@@ -100,7 +110,7 @@ func (c *call) cancelMessageMoveTask() error {
 }
 
 func (c *call) listMessageMoveTasks() (err error) {
-	if err := within("MaxResults", c.in.MaxResults, 1, maxMoveTasks, "Must be between 1 and 10"); err != nil {
+	if err := upTo("MaxResults", c.in.MaxResults, maxMoveTasks); err != nil {
 		return err
 	}
 	if c.q, err = c.openARN("SourceArn", c.in.SourceARN, c.action.rights...); err != nil {

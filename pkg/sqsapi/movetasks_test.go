@@ -38,7 +38,7 @@ func TestMoveTasks(t *testing.T) {
 			MaxNumberOfMessagesPerSecond: new(int32(1)), ApproximateNumberOfMessagesMoved: 2, ApproximateNumberOfMessagesToMove: new(int64(4)),
 		}})
 		r.equal(must(r.CancelMessageMoveTask(ctx, cancel)).ApproximateNumberOfMessagesMoved, int64(2))
-		r.equal(codeOf(r.CancelMessageMoveTask(ctx, cancel)), "InvalidParameterValue")
+		r.refuses("CancelMessageMoveTask", fields{"TaskHandle": cancel.TaskHandle}, invalidParameter("Only active tasks can be cancelled."))
 
 		r.has(r.serve(formRequest("/", "Action=StartMessageMoveTask&SourceArn="+*in.SourceArn)).Body.String(), "<StartMessageMoveTaskResult><TaskHandle>")
 		time.Sleep(time.Minute)
@@ -67,9 +67,21 @@ func TestMoveTasks(t *testing.T) {
 	})
 }
 
+// The texts are from published answers of SQS, such as LocalStack's test_sqs_move_task.snapshot.json.
 func TestMoveTaskErrors(t *testing.T) {
 	const start, cancel, list = "StartMessageMoveTask", "CancelMessageMoveTask", "ListMessageMoveTasks"
-	const dead, invalid, absent = arns + "x-dead", "InvalidParameterValue", "ResourceNotFoundException"
+	const dead, form = arns + "x-dead", ": arn:<partition>:<service>:<region>:<account-id>:<resource-id>"
+	notFound := func(message string) refusal {
+		return refusal{404, "com.amazonaws.sqs#ResourceNotFoundException", "ResourceNotFoundException", message}
+	}
+	missing := func(name string) refusal {
+		return refusal{400, coral + "MissingRequiredParameterException", noParameter, "The request must contain the parameter " + name + "."}
+	}
+	noSource := notFound("The resource that you specified for the SourceArn parameter doesn't exist.")
+	badSource := invalidParameter("You must use this format to specify the SourceArn" + form)
+	badRate := invalidParameter("Value for parameter MaxNumberOfMessagesPerSecond is invalid. Reason: You must enter a number that's between 1 and 500.")
+	badCount := invalidParameter("Value for parameter MaxResults is invalid. Reason: You must enter a number that's between 1 and 10.")
+	to := func(arn string) fields { return fields{"SourceArn": dead, "DestinationArn": arn} }
 	handle := func(arn string) fields {
 		return fields{"TaskHandle": base64.StdEncoding.EncodeToString([]byte(`{"taskId":"0000000000000000","sourceArn":"` + arn + `"}`))}
 	}
@@ -82,35 +94,34 @@ func TestMoveTaskErrors(t *testing.T) {
 	for _, c := range []struct {
 		action string
 		in     fields
-		want   string
+		want   refusal
 	}{
-		{start, fields{}, "MissingParameter"},
-		{start, fields{"SourceArn": "x-dead"}, invalid},
-		{start, fields{"SourceArn": arns + "x"}, invalid},
-		{start, fields{"SourceArn": arns + "xx"}, absent},
-		{start, fields{"SourceArn": arns + "y"}, "AccessDenied"},
-		{start, fields{"SourceArn": dead, "DestinationArn": arns + "y"}, "AccessDenied"},
-		{start, fields{"SourceArn": dead, "DestinationArn": arns + "xx"}, absent},
-		{start, fields{"SourceArn": dead, "DestinationArn": arns + "x.fifo"}, invalid},
-		{start, fields{"SourceArn": dead, "DestinationArn": dead}, invalid},
-		{start, fields{"SourceArn": dead, "MaxNumberOfMessagesPerSecond": 0}, invalid},
-		{start, fields{"SourceArn": dead, "MaxNumberOfMessagesPerSecond": 501}, invalid},
-		{start, fields{"SourceArn": dead, "MaxNumberOfMessagesPerSecond": 500}, ""},
-		{start, fields{"SourceArn": dead}, invalid},
-		{cancel, fields{}, "MissingParameter"},
-		{cancel, fields{"TaskHandle": "none"}, invalid},
-		{cancel, handle(dead), absent},
-		{cancel, handle(arns + "xx"), absent},
-		{cancel, handle(arns + "y"), "AccessDenied"},
-		{list, fields{"SourceArn": arns + "x"}, ""},
-		{list, fields{"SourceArn": arns + "xx"}, absent},
-		{list, fields{"SourceArn": dead, "MaxResults": 0}, invalid},
-		{list, fields{"SourceArn": dead, "MaxResults": 11}, invalid},
+		{start, fields{}, missing("SourceArn")},
+		{start, fields{"SourceArn": "x-dead"}, badSource},
+		{start, fields{"SourceArn": arns + "x"}, invalidParameter("Source queue must be configured as a Dead Letter Queue.")},
+		{start, fields{"SourceArn": arns + "xx"}, noSource},
+		{start, to("x"), invalidParameter("You must use this format to specify the DestinationArn" + form)},
+		{start, to(arns + "xx"), notFound("The resource that you specified for the DestinationArn parameter doesn't exist.")},
+		{start, to(arns + "x.fifo"), invalidParameter("The source queue and destination queue must be of the same queue type.")},
+		{start, to(dead), invalidParameter("Source queue arn and destination queue arn cannot be the same.")},
+		{start, fields{"SourceArn": dead, "MaxNumberOfMessagesPerSecond": 0}, badRate},
+		{start, fields{"SourceArn": dead, "MaxNumberOfMessagesPerSecond": 501}, badRate},
+		{cancel, fields{}, missing("TaskHandle")},
+		{cancel, fields{"TaskHandle": "none"}, invalidParameter("Value for parameter TaskHandle is invalid.")},
+		{cancel, handle(dead), notFound("Task does not exist.")},
+		{cancel, handle(arns + "xx"), noSource},
+		{list, fields{"SourceArn": "x"}, badSource},
+		{list, fields{"SourceArn": arns + "xx"}, noSource},
+		{list, fields{"SourceArn": dead, "MaxResults": 0}, badCount},
+		{list, fields{"SourceArn": dead, "MaxResults": 11}, badCount},
 	} {
-		if got := r.try(c.action, c.in); got != c.want {
-			t.Errorf("%s %v: %q, want %q", c.action, c.in, got, c.want)
-		}
+		r.refuses(c.action, c.in, c.want)
 	}
+	r.equal(r.try(start, fields{"SourceArn": dead, "MaxNumberOfMessagesPerSecond": 500})+r.try(list, fields{"SourceArn": arns + "x"}), "")
+	r.refuses(start, fields{"SourceArn": dead}, invalidParameter("There is already a task running. Only one active task is allowed for a source queue arn at a given time."))
+
+	const foreign = arns + "y"
+	r.equal([]string{r.try(start, fields{"SourceArn": foreign}), r.try(start, to(foreign)), r.try(cancel, handle(foreign))}, []string{"AccessDenied", "AccessDenied", "AccessDenied"})
 	token.Rights = []httpapi.Right{httpapi.RightProduce, httpapi.RightConsume}
 	r.equal([]string{r.try(start, fields{"SourceArn": dead}), r.try(cancel, handle(dead)), r.try(list, fields{"SourceArn": dead})}, []string{"AccessDenied", "AccessDenied", ""})
 }

@@ -191,6 +191,11 @@ func TestListings(t *testing.T) {
 			r.equal(got, want)
 		}
 		r.equal(names(must(r.ListDeadLetterSourceQueues(r.Context(), &sqs.ListDeadLetterSourceQueuesInput{QueueUrl: dead})).QueueUrls), "[a1 a3]")
+		got := ""
+		for pages := sqs.NewListDeadLetterSourceQueuesPaginator(r, &sqs.ListDeadLetterSourceQueuesInput{QueueUrl: dead, MaxResults: new(int32(1))}); pages.HasMorePages(); {
+			got += names(must(pages.NextPage(r.Context())).QueueUrls)
+		}
+		r.equal(got, "[a1][a3]")
 	})
 }
 

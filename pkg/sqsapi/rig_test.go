@@ -2,6 +2,7 @@ package sqsapi_test
 
 import (
 	"encoding/json"
+	"encoding/xml"
 	"errors"
 	"fmt"
 	"net/http"
@@ -26,6 +27,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/meta/memmeta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/pkg/scale"
 	"github.com/spillway-mq/spillway/pkg/sqsapi"
 )
 
@@ -77,6 +80,12 @@ func (r *rig) process(records meta.Store, around httpapi.Deps) *rig {
 
 func (r *rig) restart() *rig { return r.process(r.records, httpapi.Deps{}) }
 
+// split splits the segment that has a group.
+func (r *rig) split(name, group string) {
+	segment := must(r.system.Topics.Reload(r.Context(), name)).Route(queue.SlotOf([]byte(group)))
+	must(r.system.Scale.Split(r.Context(), scale.SplitRequest{Topic: name, Segment: segment.ID}))
+}
+
 // Do implements sqs.HTTPClient.
 func (r *rig) Do(req *http.Request) (*http.Response, error) {
 	req.Host = req.URL.Host
@@ -115,6 +124,37 @@ func formRequest(path, form string, headers ...string) *http.Request {
 func (r *rig) try(action string, in fields) string {
 	code, _, _ := strings.Cut(r.serve(jsonRequest(action, in)).Header().Get("X-Amzn-Query-Error"), ";")
 	return code
+}
+
+// refusal is an error as both protocols have it; only JSON has typ.
+type refusal struct {
+	status             int
+	typ, code, message string
+}
+
+const coral = "com.amazon.coral.service#"
+
+func invalidParameter(message string) refusal {
+	return refusal{400, coral + "InvalidParameterValueException", badParameter, message}
+}
+
+// refuses makes a call in both protocols, and compares all parts of its error.
+func (r *rig) refuses(action string, in fields, want refusal, changes ...func(*http.Request)) {
+	r.Helper()
+	asJSON, asQuery := jsonRequest(action, in), queryRequest(action, in)
+	for _, change := range changes {
+		change(asJSON)
+		change(asQuery)
+	}
+	w, body := r.serve(asJSON), texts{}
+	r.equal(json.Unmarshal(w.Body.Bytes(), &body), nil)
+	r.equal([]any{w.Code, body["__type"], w.Header().Get("X-Amzn-Query-Error"), body["message"]}, []any{want.status, want.typ, want.code + ";Sender", want.message})
+	var got struct {
+		Error struct{ Type, Code, Message string }
+	}
+	w = r.serve(asQuery)
+	r.equal(xml.Unmarshal(w.Body.Bytes(), &got), nil)
+	r.equal([]any{w.Code, got.Error.Type, got.Error.Code, got.Error.Message}, []any{want.status, "Sender", want.code, want.message})
 }
 
 // own calls Spillway's own API.
@@ -210,6 +250,15 @@ func (r *rig) receive(q *string, most int32, options ...func(*sqs.ReceiveMessage
 		option(in)
 	}
 	return must(r.ReceiveMessage(r.Context(), in)).Messages
+}
+
+// drain receives and deletes until a long poll is empty.
+func (r *rig) drain(q *string) (all []types.Message) {
+	for batch := r.receive(q, 10, waiting); len(batch) > 0; batch = r.receive(q, 10, waiting) {
+		r.equal(len(r.deleteAll(q, batch)), 0)
+		all = append(all, batch...)
+	}
+	return all
 }
 
 func bodies(messages []types.Message) string {

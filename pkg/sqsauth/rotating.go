@@ -9,7 +9,6 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/sqsapi"
 )
 
 const (
@@ -41,7 +40,7 @@ func (k *Rotating) Authenticate(r *http.Request, body []byte) (key *httpapi.Toke
 	for _, age := range []time.Duration{keysTTL, minReload} {
 		keys, known := k.current(r.Context(), age)
 		if !known {
-			err = &sqsapi.Error{Status: http.StatusServiceUnavailable, Type: namespace + "ServiceUnavailableException", Code: "ServiceUnavailable", Message: "The keys cannot be read."}
+			err = refusal(http.StatusServiceUnavailable, "ServiceUnavailableException", "ServiceUnavailable", "The keys cannot be read.")
 		} else if key, err = keys.Verify(r, body, k.Clock()); err == nil {
 			break
 		}

@@ -14,11 +14,9 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi"
-	"github.com/spillway-mq/spillway/pkg/sqsapi"
 )
 
 const (
-	namespace  = "com.amazon.coral.service#"
 	algorithm  = "AWS4-HMAC-SHA256"
 	timeFormat = "20060102T150405Z"
 	// maxSkew and maxExpires, in seconds, are those of AWS.
@@ -46,39 +44,30 @@ func (k Keys) Verify(r *http.Request, body []byte, now time.Time) (*httpapi.Toke
 	}
 	key := k[s.id]
 	if key == nil {
-		return nil, &sqsapi.Error{
-			Status: http.StatusForbidden, Type: namespace + "UnrecognizedClientException", Code: "InvalidClientTokenId",
-			Message: "The security token included in the request is invalid.",
-		}
+		return nil, unknownKey()
 	}
 	if err := s.check(r, now.UTC()); err != nil {
 		return nil, err
 	}
 	if !hmac.Equal([]byte(s.value), s.expected(r, body, key.Secret)) {
 		return nil, mismatch("The request signature we calculated does not match the signature you provided. " +
-			"Check the secret access key, and that no proxy changes the host or the path.")
+			"Check your AWS Secret Access Key and signing method. Consult the service documentation for details.")
 	}
 	return key, nil
-}
-
-func mismatch(format string, args ...any) error {
-	return &sqsapi.Error{Status: http.StatusForbidden, Type: namespace + "InvalidSignatureException", Code: "SignatureDoesNotMatch", Message: fmt.Sprintf(format, args...)}
-}
-
-func incomplete(message string) error {
-	return &sqsapi.Error{Status: http.StatusBadRequest, Type: namespace + "IncompleteSignatureException", Code: "IncompleteSignature", Message: message}
 }
 
 func signatureOf(r *http.Request) (*signature, error) {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, incomplete("The query string is malformed.")
+		return nil, malformedQuery()
 	}
 	fields := make(map[string]string)
-	switch header := r.Header.Get("Authorization"); {
+	header := r.Header.Get("Authorization")
+	switch {
 	case header != "":
-		fields["Algorithm"], header, _ = strings.Cut(header, " ")
-		for _, field := range words(header) {
+		var rest string
+		fields["Algorithm"], rest, _ = strings.Cut(header, " ")
+		for _, field := range words(rest) {
 			name, value, _ := strings.Cut(field, "=")
 			fields[name] = value
 		}
@@ -90,10 +79,10 @@ func signatureOf(r *http.Request) (*signature, error) {
 		}
 		query.Del("X-Amz-Signature")
 	default:
-		return nil, &sqsapi.Error{
-			Status: http.StatusForbidden, Type: namespace + "MissingAuthenticationTokenException", Code: "MissingAuthenticationToken",
-			Message: "Request is missing Authentication Token",
-		}
+		return nil, unsigned()
+	}
+	if err := checkComplete(fields, header); err != nil {
+		return nil, err
 	}
 	credential := strings.Split(fields["Credential"], "/")
 	s := &signature{
@@ -105,15 +94,13 @@ func signatureOf(r *http.Request) (*signature, error) {
 	}
 	switch {
 	case fields["Algorithm"] != algorithm:
-		return nil, incomplete("The algorithm of the signature must be " + algorithm + ".")
-	case len(s.scope) != 4 || s.scope[3] != "aws4_request":
-		return nil, incomplete("Credential must have the form KEY/DAY/REGION/sqs/aws4_request.")
-	case s.value == "" || fields["SignedHeaders"] == "":
-		return nil, incomplete("Signature and SignedHeaders are required.")
+		return nil, incomplete("Unsupported AWS 'algorithm': only " + algorithm + " is supported.")
+	case len(s.scope) != 4:
+		return nil, incomplete("Credential must have exactly 5 slash-delimited elements, e.g. keyid/date/region/service/term.")
 	case len(slices.Compact(slices.Sorted(slices.Values(s.headers)))) < len(s.headers) || fields["SignedHeaders"] != strings.ToLower(fields["SignedHeaders"]):
 		return nil, incomplete("SignedHeaders must name each header once, in lower case.")
 	case err != nil:
-		return nil, incomplete("X-Amz-Date is required, in the form YYYYMMDDTHHMMSSZ.")
+		return nil, incomplete("Date must be in ISO-8601 'basic format'.")
 	case fields["Expires"] != "":
 		seconds, err := strconv.Atoi(fields["Expires"])
 		if err != nil || seconds < 1 || seconds > maxExpires {
@@ -129,11 +116,15 @@ func (s *signature) check(r *http.Request, now time.Time) error {
 	stamp := func(t time.Time) string { return t.Format(timeFormat) }
 	switch first, last := now.Add(-s.life), now.Add(maxSkew); {
 	case s.scope[2] != "sqs":
-		return mismatch("Credential should be scoped to correct service: 'sqs'.")
+		return mismatch("Credential should be scoped to correct service: 'sqs'. ")
+	case s.scope[3] != "aws4_request":
+		return mismatch("Credential should be scoped with a valid terminator: 'aws4_request'.")
 	case s.scope[0] != s.at.Format("20060102"):
-		return mismatch("The day in Credential is not that of X-Amz-Date.")
-	case !slices.Contains(s.headers, "host"), r.Header.Get("X-Amz-Target") != "" && !slices.Contains(s.headers, "x-amz-target"):
-		return mismatch("SignedHeaders must have host, and x-amz-target if it is sent.")
+		return mismatch("Date in Credential scope does not match YYYYMMDD from ISO-8601 version of date from HTTP. ")
+	case !slices.Contains(s.headers, "host"):
+		return mismatch("'Host' or ':authority' must be a 'SignedHeader' in the AWS Authorization.")
+	case r.Header.Get("X-Amz-Target") != "" && !slices.Contains(s.headers, "x-amz-target"):
+		return mismatch("'X-Amz-Target' must be a 'SignedHeader' in the AWS Authorization.")
 	case s.at.Before(first):
 		return mismatch("Signature expired: %s is now earlier than %s (%s - %.0f min.)", stamp(s.at), stamp(first), stamp(now), s.life.Minutes())
 	case s.at.After(last):
