@@ -7,6 +7,8 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -44,7 +46,7 @@ func prints(t *testing.T, pattern string, cmd *exec.Cmd) {
 // image makes the command that runs a container. All have the same volumes, and this machine's network.
 type image func(env []string, args ...string) *exec.Cmd
 
-// TestContainer runs the image with the environment and the volumes of the compose file.
+// TestContainer runs the image with the environment and the volumes of the compose file, and as the README does for SQS clients.
 func TestContainer(t *testing.T) {
 	t.Chdir("../..")
 	var compose struct {
@@ -60,6 +62,11 @@ func TestContainer(t *testing.T) {
 		env = append(env, name+"="+os.Expand(value, func(string) string { return "secret" }))
 	}
 	run := build(t, filepath.Join("packaging", service.Build), service.Volumes)
+	t.Run("compose", func(t *testing.T) { asComposed(t, run, env, service.Volumes) })
+	t.Run("sqs", func(t *testing.T) { asInTheREADME(t, run) })
+}
+
+func asComposed(t *testing.T, run image, env, volumes []string) {
 	if out, err := run(nil).CombinedOutput(); err == nil || !strings.Contains(string(out), "set a bearer token") {
 		t.Fatalf("without a token: %v\n%s", err, out)
 	}
@@ -68,23 +75,53 @@ func TestContainer(t *testing.T) {
 		{"", "produce", "t", "/etc/spillway/spillway.yaml", "--create"},
 		{`(?s)12:00:00\+09:00.*log-format`, "consume", "t", "s", "--create", "--start", "2020-01-31 12:00"},
 	} {
-		server := run(env)
-		server.Stderr = t.Output()
-		out, err := server.StdoutPipe()
-		check(t, err)
-		check(t, server.Start())
-		lines := bufio.NewReader(out)
-		first, err := lines.ReadString('\n')
-		check(t, err)
-		data, _ := lines.ReadString('\n')
-		if !slices.Contains(service.Volumes, "data:"+filepath.Dir(strings.TrimPrefix(data, "Data is in "))) {
-			t.Errorf("not in the volume: %s", data)
-		}
-		_, url, _ := strings.Cut(strings.TrimSpace(first), "listens on ")
-		prints(t, step[0], run(env, append(step[1:], "--endpoint", url)...))
+		serving(t, run(env), func(url, volume string) {
+			if !slices.Contains(volumes, "data:"+volume) {
+				t.Errorf("the data is in %s, not in a volume", volume)
+			}
+			prints(t, step[0], run(env, append(step[1:], "--endpoint", url)...))
+		})
+	}
+}
+
+// asInTheREADME gives each call a container of its own, with the arguments of the one-liner but on the loopback interface.
+func asInTheREADME(t *testing.T, run image) {
+	line := regexp.MustCompile(`docker run .* -v spillway:(\S+) "\$\(docker build -q \.\)" (serve.*)`).FindStringSubmatch(read(t, "README.md"))
+	if line == nil {
+		t.Fatal("the README has no such line")
+	}
+	for _, step := range [][2]string{
+		{"CreateQueue&QueueName=jobs", "/jobs<"}, {"SendMessage&QueueUrl=jobs&MessageBody=kept", "<MessageId>"}, {"ReceiveMessage&QueueUrl=jobs", ">kept<"},
+	} {
+		serving(t, run([]string{"SPILLWAY_LISTEN=127.0.0.1:0"}, strings.Fields(line[2])...), func(url, volume string) {
+			answer, err := http.Get(url + "/?Action=" + step[0])
+			check(t, err)
+			body, err := io.ReadAll(answer.Body)
+			check(t, err)
+			check(t, answer.Body.Close())
+			if volume != line[1] || !strings.Contains(string(body), step[1]) {
+				t.Errorf("%s, with the data in %s: %s", step[0], volume, body)
+			}
+		})
+	}
+}
+
+// serving runs a server while use is called with its URL and the folder above its data.
+func serving(t *testing.T, server *exec.Cmd, use func(url, volume string)) {
+	server.Stderr = t.Output()
+	out, err := server.StdoutPipe()
+	check(t, err)
+	check(t, server.Start())
+	defer func() {
 		check(t, server.Process.Signal(syscall.SIGTERM))
 		check(t, server.Wait())
-	}
+	}()
+	lines := bufio.NewReader(out)
+	first, err := lines.ReadString('\n')
+	check(t, err)
+	data, _ := lines.ReadString('\n')
+	_, url, _ := strings.Cut(strings.TrimSpace(first), "listens on ")
+	use(url, filepath.Dir(strings.TrimPrefix(data, "Data is in ")))
 }
 
 // build uses an engine if one answers.
