@@ -92,8 +92,8 @@ func sourceOf(ctx context.Context, module string) (string, error) {
 // DynamoDB nor S3 speaks.
 const tags = "lambda.norpc,nethttpomithttp2"
 
-// noInlining makes each archive 200 KB smaller. It holds for the AWS libraries only, whose calls wait for the network.
-const noInlining = "github.com/aws/...=-l"
+// Without inlining in these libraries, whose calls wait for the network, each archive is over 200 KB smaller.
+const smallAWS, smallHTTP = "github.com/aws/...=-l", "net/http=-l"
 
 // compile builds one function. Without VCS stamping and with trimmed paths the same source gives the
 // same bytes, so that a deployment replaces only what changed.
@@ -103,7 +103,7 @@ func compile(ctx context.Context, root, name, arch, file string) error {
 		return err
 	}
 	cmd := exec.CommandContext(ctx, "go", "build", "-buildvcs=false", "-mod=readonly", "-trimpath",
-		"-tags", tags, "-gcflags", noInlining, "-ldflags", "-s -w", "-o", abs, "./functions/"+name)
+		"-tags", tags, "-gcflags", smallAWS, "-gcflags", smallHTTP, "-ldflags", "-s -w", "-o", abs, "./functions/"+name)
 	cmd.Dir = root
 	cmd.Env = append(os.Environ(), "GOOS=linux", "GOARCH="+arch, "CGO_ENABLED=0", "GOWORK=off")
 	if output, err := cmd.CombinedOutput(); err != nil {

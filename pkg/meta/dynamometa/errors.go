@@ -29,7 +29,6 @@ type call struct {
 // watch gives the client a retryer that notes how each attempt ended: that a later attempt was refused says nothing about
 // an earlier one whose response was lost.
 func (c *call) watch(o *dynamodb.Options) {
-	o.HTTPClient = plainBodies{o.HTTPClient}
 	if o.Retryer == nil {
 		return
 	}
