@@ -27,14 +27,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// bench is the four built functions and one cloud for them.
+// bench is the built functions and one cloud for them.
 type bench struct {
 	*cloudtest.Cloud
-	code             string
-	dynamo, s3, tool string
+	code                      string
+	dynamo, s3, secrets, tool string
 }
 
-var names = []string{"produce", "consume", "leader", "compactor"}
+var names = []string{"produce", "consume", "sqs", "leader", "compactor"}
 
 func newBench(t *testing.T) *bench {
 	t.Helper()
@@ -51,8 +51,8 @@ func newBench(t *testing.T) *bench {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
-	for door, url := range map[*cloudtest.Door]*string{b.Dynamo: &b.dynamo, b.S3: &b.s3} {
-		server := httptest.NewServer(door)
+	for url, service := range map[*string]http.Handler{&b.dynamo: b.Dynamo, &b.s3: b.S3, &b.secrets: http.HandlerFunc(serveKeys)} {
+		server := httptest.NewServer(service)
 		t.Cleanup(server.Close)
 		*url = server.URL
 	}
@@ -106,6 +106,7 @@ func (b *bench) start(t *testing.T, name, seconds string) *function {
 		"PATH=" + os.Getenv("PATH"), "AWS_LAMBDA_FUNCTION_NAME=" + name, "AWS_LAMBDA_FUNCTION_TIMEOUT=" + seconds, "AWS_LAMBDA_FUNCTION_MEMORY_SIZE=512",
 		"AWS_REGION=us-east-1", "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test", "AWS_ENDPOINT_URL_DYNAMODB=" + b.dynamo, "AWS_ENDPOINT_URL_S3=" + b.s3,
 		"SPILLWAY_TABLE=" + cloudtest.Table, "SPILLWAY_BUCKET=" + cloudtest.Bucket, "SPILLWAY_LOG_LEVEL=debug",
+		"SPILLWAY_SQS_KEYS=keys", "AWS_ENDPOINT_URL_SECRETS_MANAGER=" + b.secrets,
 	}
 	// The function is the emulator's child: both end as one group.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -197,6 +198,13 @@ func (f *function) decode(t *testing.T, data []byte) answer {
 	return a
 }
 
+func must(t *testing.T, a answer, status int, part string) {
+	t.Helper()
+	if a.StatusCode != status || !strings.Contains(a.Body, part) || a.ErrorMessage != "" {
+		t.Errorf("%d %.400s %s, want %d with %q", a.StatusCode, a.Body, a.ErrorMessage, status, part)
+	}
+}
+
 const schedule = `{"source":"aws.scheduler","time":"2026-11-30T00:00:00Z"}`
 
 // TestContract is one test because its parts share the built functions.
@@ -207,12 +215,6 @@ func TestContract(t *testing.T) {
 		functions[name] = b.start(t, name, "20")
 	}
 	leader, produce, consume := functions["leader"], functions["produce"], functions["consume"]
-	must := func(t *testing.T, a answer, status int, part string) {
-		t.Helper()
-		if a.StatusCode != status || !strings.Contains(a.Body, part) || a.ErrorMessage != "" {
-			t.Errorf("%d %.400s %s, want %d with %q", a.StatusCode, a.Body, a.ErrorMessage, status, part)
-		}
-	}
 	t.Run("calls one after another", func(t *testing.T) {
 		must(t, leader.call(t, "PUT", "/v1/topics/t", []byte(`{}`), false, nil), 201, `"name":"t"`)
 		must(t, consume.call(t, "PUT", "/v1/topics/t/subscriptions/s", []byte(`{}`), false, nil), 201, `"name":"s"`)
@@ -282,7 +284,11 @@ func TestContract(t *testing.T) {
 				continue // takes any event as its schedule's
 			}
 			for _, event := range []string{"{}", `{"version":"2.0","body":"%%%","isBase64Encoded":true,"rawPath":"/v1/topics","requestContext":{"http":{"method":"GET"}}}`, `{"Records":[]}`} {
-				if a := f.decode(t, f.invoke(t, event)); a.StatusCode < 400 || a.StatusCode > 499 || !strings.Contains(a.Body, `"error"`) {
+				a := f.decode(t, f.invoke(t, event))
+				if name == "sqs" && a.StatusCode == http.StatusNotFound {
+					continue // it has neither the routes nor the errors of the own API
+				}
+				if a.StatusCode < 400 || a.StatusCode > 499 || !strings.Contains(a.Body, `"error"`) {
 					t.Errorf("%s, %s: %+v", name, event, a)
 				}
 			}
@@ -293,6 +299,7 @@ func TestContract(t *testing.T) {
 		// The next call finds the function as it was.
 		must(t, produce.call(t, "POST", "/v1/topics/t/messages", []byte(`{"messages":[{"body":"after"}]}`), false, nil), 200, `"id"`)
 	})
+	t.Run("SQS", func(t *testing.T) { sqsAPI(t, b, functions["sqs"]) })
 	t.Run("schedules", func(t *testing.T) {
 		for _, f := range []*function{leader, functions["compactor"]} {
 			for range 2 {

@@ -43,7 +43,8 @@ const (
 	// HotSegments is the number of segments whose load is nearly all on one slot, which cannot be split. The leader writes
 	// it.
 	HotSegments = "HotSegments"
-	// DeadLetters counts messages that were moved to a dead-letter topic. The consume function writes it.
+	// DeadLetters counts messages that were moved to a dead-letter topic. Its Function is consume, whichever moved
+	// them, so that one alarm sees all.
 	DeadLetters = "DeadLetters"
 	// DroppedMessages counts messages that retention dropped, DroppedUnread those of them that a subscription had not
 	// finished, once for each such subscription. The compactor writes them.

@@ -60,9 +60,6 @@ func (s *Spillway) addAlarms() {
 		},
 	}
 	for _, f := range Functions() {
-		if f == SQS {
-			continue // most deployments do not use it, and ApiErrors counts its failures
-		}
 		period := 5 * time.Minute
 		if f == Compactor {
 			// Of three runs.

@@ -218,8 +218,8 @@ func testSchedules(t *testing.T, tpl *template) {
 
 func testAlarms(t *testing.T, tpl *template) {
 	alarms := tpl.all("AWS::CloudWatch::Alarm")
-	if len(alarms) != 15 {
-		t.Errorf("%d alarms, want 15", len(alarms))
+	if len(alarms) != 17 {
+		t.Errorf("%d alarms, want 17", len(alarms))
 	}
 	table := tpl.one(t, "AWS::DynamoDB::Table", "").ID
 	own := []any{
@@ -247,9 +247,6 @@ func testAlarms(t *testing.T, tpl *template) {
 	}
 	want(t, tpl.one(t, "AWS::CloudWatch::Alarm", "ApiErrors"), map[string]any{"MetricName": "5xx"})
 	for _, f := range spillway.Functions() {
-		if f == spillway.SQS {
-			continue
-		}
 		name := string(f)
 		for suffix, metric := range map[string]string{"Errors": "Errors", "Throttled": "Throttles"} {
 			alarm := tpl.one(t, "AWS::CloudWatch::Alarm", strings.ToUpper(name[:1])+name[1:]+suffix)

@@ -17,7 +17,8 @@ func isSecret(arn string) bool {
 }
 
 // addSQS opens the routes of the SQS API. They have no authorizer, since IAM's wants signatures for execute-api and the clients sign
-// for sqs. The function is there without them, too, at no cost: a release's template cannot have a resource that depends on two settings.
+// for sqs. The function and its alarms are there without them, too: a release's template cannot have a resource that
+// depends on two settings.
 func (s *Spillway) addSQS() {
 	if s.props.SQSKeys == "" {
 		return

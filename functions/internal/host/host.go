@@ -119,7 +119,7 @@ func New(c Config, d assembly.Deps, out io.Writer) *Host {
 	h.metrics = &metrics{function: c.Function, table: c.Table, out: out, clock: time.Now}
 	d.Triggers = c.targets
 	d.Triggers.Wake, d.Triggers.Called = h.waker.wakeDispatcher, h.metrics.called
-	d.DeadLettered = func(messages int) { h.metrics.run(emf.Run{Part: true, What: emf.DeadLetters, Done: messages}) }
+	d.DeadLettered = h.metrics.deadLettered
 	d.Dropped = func(by map[meta.DropReason]meta.Dropped, unread uint64) {
 		messages := uint64(0)
 		for _, d := range by {

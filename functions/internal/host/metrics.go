@@ -31,6 +31,10 @@ func (m *metrics) run(r emf.Run) {
 	m.write(r.Line())
 }
 
+func (m *metrics) deadLettered(messages int) {
+	m.write(emf.Run{At: m.clock(), Table: m.table, Function: "consume", Part: true, What: emf.DeadLetters, Done: messages}.Line())
+}
+
 func (m *metrics) write(line []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cost"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/local"
@@ -239,7 +240,7 @@ func TestIdle(t *testing.T) {
 	}
 	want := map[string]float64{
 		"schedules": 72 * 730 * 1.00 / 1e6, "Lambda calls": 72 * 730 * 0.20 / 1e6,
-		"metrics of runs": 8 * 0.30, "alarms": 13 * 0.10, "dashboard": 3,
+		"metrics of runs": 8 * 0.30, "alarms": float64(len(doctor.Alarms())) * 0.10, "dashboard": 3,
 	}
 	sum := 0.0
 	for _, p := range idle.Parts {

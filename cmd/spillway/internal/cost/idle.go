@@ -39,7 +39,7 @@ type IdlePart struct {
 const (
 	leaderRuns    = hoursPerMonth * 60
 	compactorRuns = hoursPerMonth * 12
-	idleAlarms    = 13
+	idleAlarms    = 17
 	// idleTopics are in the deployment that is measured, each with a subscription and a trigger.
 	idleTopics = 10
 	// longPoll is queue.MaxWait; longPollLooks is how often a long poll on one segment looks in that time

@@ -97,7 +97,7 @@ func ExpectedOf(f Function) Expected {
 func Alarms() []string {
 	return []string{
 		"OldestMessageTooOld", "LeaderNotRun", "CompactorNotRun", "DeadLetters", "ApiErrors", "TableReadsThrottled", "TableWritesThrottled",
-		"ProduceErrors", "ConsumeErrors", "LeaderErrors", "CompactorErrors",
-		"ProduceThrottled", "ConsumeThrottled", "LeaderThrottled", "CompactorThrottled",
+		"ProduceErrors", "ConsumeErrors", "SqsErrors", "LeaderErrors", "CompactorErrors",
+		"ProduceThrottled", "ConsumeThrottled", "SqsThrottled", "LeaderThrottled", "CompactorThrottled",
 	}
 }
