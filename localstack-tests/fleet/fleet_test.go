@@ -95,6 +95,7 @@ func TestFleet(t *testing.T) {
 	if waited > bound {
 		t.Errorf("a message waited %v, longer than a lease of %v and the longest pause of a poll: %s", waited, visibility, which)
 	}
+	t.Run("SQS", func(t *testing.T) { sqsAPI(t, w) })
 }
 
 // longestWait is the longest time for which a message that could be delivered was not, and which. A message is taken to

@@ -56,8 +56,8 @@ func (w *works) start(t *testing.T) *process {
 	return w.startAs(t, w.environment)
 }
 
-// startAs is start with an environment of the process' own.
-func (w *works) startAs(t *testing.T, environment []string) *process {
+// startAs is start with an environment and flags of the process' own.
+func (w *works) startAs(t *testing.T, environment []string, flags ...string) *process {
 	t.Helper()
 	w.count++
 	p := &process{name: fmt.Sprintf("process %d", w.count), ended: make(chan struct{})}
@@ -70,6 +70,7 @@ func (w *works) startAs(t *testing.T, environment []string) *process {
 	defer func() { _ = log.Close() }()
 	p.cmd = exec.Command(w.binary, "serve", "--aws", "--table", w.table, "--bucket", w.bucket,
 		"--listen", "127.0.0.1:0", "--address-file", address, "--drain-delay", drainDelay.String())
+	p.cmd.Args = append(p.cmd.Args, flags...)
 	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = environment, log, log
 	if err := p.cmd.Start(); err != nil {
 		t.Fatal(err)
