@@ -39,6 +39,7 @@ require (
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.0.10
 	github.com/standard-webhooks/standard-webhooks/libraries v1.3.0
+	github.com/tidwall/btree v1.8.2
 	github.com/truora/minidyn v0.8.2
 	go.etcd.io/bbolt v1.5.0
 	golang.org/x/exp v0.0.0-20261009195045-ca0d7ba23607

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/backup"
+	"github.com/spillway-mq/spillway/pkg/meta/boltmeta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -64,6 +65,10 @@ func (s *stores) archive(ctx context.Context, w io.Writer, snapshot string, bega
 		return nil, err
 	}
 	if err := addFile(out, metaName, snapshot); err != nil {
+		return nil, err
+	}
+	// Only a server that has crashed leaves one.
+	if err := addFile(out, walName, snapshot+boltmeta.WALSuffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
 	// It may have been removed in order to get a new one.

@@ -4,12 +4,14 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/spillway-mq/spillway/pkg/meta/boltmeta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
 	objectsName = "objects"
 	metaName    = "meta.db"
+	walName     = metaName + boltmeta.WALSuffix
 	keyName     = "url.key"
 	// stageName is the folder of a restore under way.
 	stageName  = "restoring"

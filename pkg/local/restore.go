@@ -85,7 +85,7 @@ func unpack(ctx context.Context, r io.Reader, dir string) (*backup.Summary, erro
 		return nil, err
 	}
 	sum, err := backup.Read(ctx, r, func(name string, _ int64, modified time.Time, content io.Reader) error {
-		if name != metaName && name != keyName && !strings.HasPrefix(name, objectsName+"/") {
+		if name != metaName && name != walName && name != keyName && !strings.HasPrefix(name, objectsName+"/") {
 			return backup.Refuse("%q is not a file of a data folder", name)
 		}
 		return createFile(filepath.Join(dir, name), modified, content)
@@ -129,6 +129,9 @@ func moveUp(stage, dir string) error {
 		return err
 	}
 	parts := []string{objectsName, keyName, metaName}
+	if _, err := os.Stat(filepath.Join(stage, walName)); err == nil { // the disk had no room for its checkpoint
+		parts = append(parts, walName)
+	}
 	for i, name := range parts {
 		if err := os.Rename(filepath.Join(stage, name), filepath.Join(dir, name)); err != nil {
 			for _, moved := range parts[:i] {

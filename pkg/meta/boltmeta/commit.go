@@ -22,7 +22,7 @@ const (
 // batch is the work of one commit.
 type batch struct {
 	store   *Store
-	tx      *bolt.Tx
+	tx      *bolt.Tx // only read before its checkpoint, so that batches which go to the WAL share one
 	buckets buckets
 	overlay overlay
 	changes []staged // of the request being judged
@@ -30,11 +30,15 @@ type batch struct {
 	grew    bool // a request that grows was added
 }
 
-// clear makes the batch ready for its next transaction.
+func (s *Store) newBatch() *batch {
+	return &batch{store: s, overlay: overlay{slots: make(map[meta.Key]*slot)}}
+}
+
+// clear makes the batch ready for its next requests.
 func (b *batch) clear() {
 	b.store.arena.reset()
 	b.overlay.reset()
-	b.tx, b.ops, b.grew = nil, 0, false
+	b.ops, b.grew = 0, false
 }
 
 // run is the committer.
@@ -46,14 +50,20 @@ func (s *Store) run() {
 		defer t.Stop()
 		ticks = t.C
 	}
-	b := &batch{store: s, overlay: overlay{slots: make(map[meta.Key]*slot)}}
+	b := s.newBatch()
 	var requests []*request
 	for {
 		select {
 		case <-s.queue.wake:
 		case <-ticks:
-			s.sweep()
+			if s.sweep(b); s.lately < s.opts.WALAfter {
+				_ = s.endWAL(b) // or at the next tick
+			}
+			s.lately = 0
 			s.forget()
+			continue
+		case ended := <-s.endRequests:
+			ended <- s.endWAL(b)
 			continue
 		}
 		s.gather()
@@ -64,6 +74,8 @@ func (s *Store) run() {
 		}
 		clear(requests)
 		if ended {
+			s.closeWAL()
+			_, _ = s.endWAL(b), b.abandon() // or else the next start reads the WAL
 			return
 		}
 	}
@@ -90,7 +102,7 @@ func (s *Store) carryOut(b *batch, requests []*request) int {
 	case err != nil:
 		n = len(requests) // none was judged
 	case !changed:
-		err = s.abandon(b.tx)
+		err = b.abandon()
 	default:
 		grew := b.grew
 		err = s.commitBatch(b)
@@ -139,13 +151,12 @@ func (s *Store) withoutGrowth(b *batch, requests []*request, full error) error {
 		}
 	}
 	if len(b.overlay.slots) == 0 {
-		return s.abandon(b.tx)
+		return b.abandon()
 	}
 	return s.commitBatch(b)
 }
 
-// judgeAll begins a transaction and judges requests until the batch is full. After an error there is no
-// transaction, and no request was judged.
+// judgeAll begins a transaction and judges requests until the batch is full. After an error no request was judged.
 func (b *batch) judgeAll(requests []*request) (n int, changed bool, err error) {
 	refuseGrowth, err := b.begin()
 	if err != nil {
@@ -166,19 +177,19 @@ func (b *batch) judgeAll(requests []*request) (n int, changed bool, err error) {
 
 // begin begins a transaction, if commits may be tried.
 func (b *batch) begin() (refuseGrowth, err error) {
-	if refuseGrowth, err = b.store.writable(); err != nil {
-		return nil, err
+	if refuseGrowth, err = b.store.writable(); err != nil || b.tx != nil {
+		return refuseGrowth, err
 	}
 	_, err = guarded("begin commit", func() error {
 		var err error
 		if b.tx, err = b.store.db.Begin(true); err != nil {
 			return err
 		}
-		b.buckets, err = bucketsOf(b.tx)
+		b.buckets, err = bucketsOf(b.tx, b.store.durable.recent)
 		return err
 	})
 	if err != nil {
-		return nil, b.store.failed(b.tx, nil, err)
+		return nil, b.failed(err)
 	}
 	return refuseGrowth, nil
 }
@@ -287,49 +298,14 @@ func (b *batch) find(key meta.Key) (cur, base *meta.Item, err error) {
 // commitBatch writes the overlay, commits and publishes. An error means that nothing of the batch
 // happened, unless it is OutcomeUnknown.
 func (s *Store) commitBatch(b *batch) error {
-	tx, txid, began := b.tx, b.tx.ID(), time.Now()
-	var wrote int
-	panicked, err := guarded("commit", func() error {
-		for key, sl := range b.overlay.slots {
-			wrote += len(sl.frame)
-			if err := b.buckets.write(key, sl); err != nil {
-				return err
-			}
-		}
-		return s.commit(tx)
-	})
-	if err != nil {
-		s.stats.failed.Add(1)
-		return s.failed(tx, &failure{txid: txid, panicked: panicked, took: time.Since(began), grew: b.grew}, err)
+	changes := b.overlay.changes()
+	if err := s.persist(b, changes); err != nil {
+		return err
 	}
-	s.cache.publish(&b.overlay)
-	s.durable.raise(txid)
-	stats := tx.Stats()
 	s.stats.commits.Add(1)
 	s.stats.ops.Add(uint64(b.ops))
-	s.stats.fsyncs.Add(2)
-	s.stats.recordBytes.Add(uint64(wrote))
-	s.stats.pageBytes.Add(uint64(stats.GetPageAlloc()))
+	for _, c := range changes {
+		s.stats.recordBytes.Add(uint64(len(c.value)))
+	}
 	return nil
-}
-
-// write puts one record of the overlay into the transaction, and its expiry into the index.
-func (b buckets) write(key meta.Key, sl *slot) error {
-	if old, now := expiryOf(sl.base), expiryOf(sl.item); old != now {
-		if old != 0 {
-			if err := b.expiry.Delete(expiryKey(old, key)); err != nil {
-				return err
-			}
-		}
-		if now != 0 {
-			if err := b.expiry.Put(expiryKey(now, key), nil); err != nil {
-				return err
-			}
-		}
-	}
-	bucket, k := b.place(nil, key)
-	if sl.item == nil {
-		return bucket.Delete(k)
-	}
-	return bucket.Put(k, sl.frame)
 }

@@ -1,6 +1,7 @@
 package boltmeta_test
 
 import (
+	"math"
 	"path/filepath"
 	"sync/atomic"
 	"testing"
@@ -12,12 +13,16 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-func TestConformance(t *testing.T) {
+func TestConformance(t *testing.T) { conform(t, math.MaxInt) }
+
+func TestConformanceWithWAL(t *testing.T) { conform(t, 1) }
+
+func conform(t *testing.T, walAfter int) {
 	paths := make(map[meta.Store]string) // tests of the suite do not run in parallel
 	var now atomic.Int64
 	clock := func() time.Time { return time.UnixMilli(now.Load()) }
 	open := func(t *testing.T, path string) meta.Store {
-		s, err := boltmeta.Open(path, boltmeta.Options{Clock: clock, SweepEvery: 10 * time.Millisecond})
+		s, err := boltmeta.Open(path, boltmeta.Options{Clock: clock, SweepEvery: 10 * time.Millisecond, WALAfter: walAfter})
 		if err != nil {
 			t.Fatal(err)
 		}

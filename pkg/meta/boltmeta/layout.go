@@ -27,22 +27,17 @@ const (
 	edgeFill = 0.95
 )
 
-// buckets are the buckets of one transaction.
-type buckets struct {
-	records, payloads, expiry *bolt.Bucket
-}
+// The buckets by number, as the key of a change begins.
+const (
+	inRecords byte = iota
+	inPayloads
+	inExpiry
+)
 
-func bucketsOf(tx *bolt.Tx) (buckets, error) {
-	b := buckets{tx.Bucket([]byte(bucketRecords)), tx.Bucket([]byte(bucketPayloads)), tx.Bucket([]byte(bucketExpiry))}
-	if b.records == nil || b.payloads == nil || b.expiry == nil {
-		return b, &queue.Error{Op: "open buckets", Kind: queue.KindCorrupt, Message: "a bucket is missing"}
-	}
-	b.payloads.FillPercent = edgeFill
-	return b, nil
-}
+var bucketNames = [...]string{inRecords: bucketRecords, inPayloads: bucketPayloads, inExpiry: bucketExpiry}
 
 func createBuckets(tx *bolt.Tx) error {
-	for _, name := range []string{bucketRecords, bucketPayloads, bucketExpiry} {
+	for _, name := range bucketNames {
 		if _, err := tx.CreateBucketIfNotExists([]byte(name)); err != nil {
 			return err
 		}
@@ -50,30 +45,26 @@ func createBuckets(tx *bolt.Tx) error {
 	return nil
 }
 
-// place finds the bucket of a record and its key there.
-func (b buckets) place(dst []byte, key meta.Key) (*bolt.Bucket, []byte) {
+// place is the number of a record's bucket, and then its key there.
+func place(key meta.Key) string {
 	if shard, ok := strings.CutPrefix(key.PK, payloadPrefix); ok {
-		return b.payloads, appendKey(dst, key.SK, shard)
+		return string(inPayloads) + key.SK + "\x00" + shard
 	}
-	return b.records, appendKey(dst, key.PK, key.SK)
+	return string(inRecords) + key.PK + "\x00" + key.SK
 }
 
-func (b buckets) get(key meta.Key) []byte {
-	var buf [128]byte
-	bucket, k := b.place(buf[:0], key)
-	return bucket.Get(k)
+// keyAt is the key of the record that a bucket has under k; not ok if k is damaged.
+func keyAt(bucket byte, k string) (_ meta.Key, ok bool) {
+	first, second, ok := strings.Cut(k, "\x00")
+	if bucket == inPayloads {
+		return meta.Key{PK: payloadPrefix + second, SK: first}, ok
+	}
+	return meta.Key{PK: first, SK: second}, ok
 }
 
-func appendKey(dst []byte, pk, sk string) []byte {
-	dst = append(dst, pk...)
-	dst = append(dst, 0)
-	return append(dst, sk...)
-}
-
-// expiryKey is where the expiry index names the record under key.
-func expiryKey(at queue.Millis, key meta.Key) []byte {
-	dst := binary.BigEndian.AppendUint64(nil, uint64(at))
-	return appendKey(dst, key.PK, key.SK)
+// expiryPlace is where the expiry index names the record under key.
+func expiryPlace(at queue.Millis, key meta.Key) string {
+	return string(inExpiry) + string(binary.BigEndian.AppendUint64(nil, uint64(at))) + key.PK + "\x00" + key.SK
 }
 
 // expiryOf is 0 for a record that does not expire, or that is not there.

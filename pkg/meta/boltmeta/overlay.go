@@ -37,6 +37,23 @@ func (o *overlay) add(changes []staged) {
 	}
 }
 
+// changes are those of the records, and of their entries in the expiry index.
+func (o *overlay) changes() []change {
+	changes := make([]change, 0, len(o.slots))
+	for key, sl := range o.slots {
+		if old, now := expiryOf(sl.base), expiryOf(sl.item); old != now {
+			if old != 0 {
+				changes = append(changes, change{expiryPlace(old, key), nil})
+			}
+			if now != 0 {
+				changes = append(changes, change{expiryPlace(now, key), []byte{}})
+			}
+		}
+		changes = append(changes, change{place(key), sl.frame})
+	}
+	return changes
+}
+
 const (
 	chunkBytes = 1 << 20
 	// keepChunks is how many chunks the arena holds on to between batches.

@@ -1,7 +1,6 @@
 package boltmeta
 
 import (
-	"bytes"
 	"context"
 	"slices"
 	"strings"
@@ -99,49 +98,28 @@ func (s *Store) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 // query reads a range. The bucket of payloads is ordered by id alone, for fast writes: there the records of other shards
 // are skipped.
 func query(b buckets, q meta.Range) (meta.Page, error) {
-	shard, payloads := strings.CutPrefix(q.PK, payloadPrefix)
-	bucket, lo := b.records, appendKey(nil, q.PK, q.From)
-	hi := append([]byte(q.PK), 1) // above every key of the partition, in which a NUL follows
+	s := span{inRecords, q.PK + "\x00" + q.From, q.PK + "\x01", q.Reverse}
 	switch {
-	case payloads:
-		bucket, lo, hi = b.payloads, []byte(q.From), nil
-		if q.To != "" {
-			hi = []byte(q.To)
-		}
+	case strings.HasPrefix(q.PK, payloadPrefix):
+		s = span{inPayloads, q.From, q.To, q.Reverse}
 	case q.To != "":
-		hi = appendKey(nil, q.PK, q.To)
-	}
-	above := func(k []byte) bool { return hi != nil && bytes.Compare(k, hi) >= 0 }
-	c := bucket.Cursor()
-	k, v := c.Seek(lo)
-	next := c.Next
-	if q.Reverse {
-		next = c.Prev
-		if k, v = c.Seek(hi); k == nil || hi == nil {
-			k, v = c.Last()
-		}
-		for k != nil && above(k) {
-			k, v = c.Prev()
-		}
+		s.hi = q.PK + "\x00" + q.To
 	}
 	var page meta.Page
 	size := 0
-	for ; k != nil && bytes.Compare(lo, k) <= 0 && !above(k); k, v = next() {
-		pk, sk, ok := bytes.Cut(k, []byte{0})
-		if payloads {
-			pk, sk = sk, pk
-			if string(pk) != shard {
-				continue
-			}
+	for k, v := range b.walk(s) {
+		key, ok := keyAt(s.bucket, k)
+		if s.bucket == inPayloads && key.PK != q.PK {
+			continue
 		}
-		if !ok || !payloads && string(pk) != q.PK {
+		if !ok || key.PK != q.PK {
 			return meta.Page{}, &queue.Error{Op: "query records", Subject: q.PK, Kind: queue.KindCorrupt, Message: "a key is damaged"}
 		}
 		if len(page.Items) == q.Limit || size > maxPageBytes {
 			page.More = true
 			break
 		}
-		item, err := meta.Decode(meta.Key{PK: q.PK, SK: string(sk)}, v)
+		item, err := meta.Decode(key, v)
 		if err != nil {
 			return meta.Page{}, err
 		}
@@ -160,6 +138,7 @@ func (s *Store) view(ctx context.Context, op string, fn func(buckets) error) err
 		return &queue.Error{Op: op, Subject: s.path, Kind: queue.KindOf(s.down), Err: s.down}
 	}
 	_, err := guarded(op, func() error {
+		txid, changes := s.durable.now()
 		tx, err := s.db.Begin(false)
 		if err != nil {
 			return err
@@ -168,7 +147,10 @@ func (s *Store) view(ctx context.Context, op string, fn func(buckets) error) err
 		if err := s.durable.wait(ctx, op, tx.ID()); err != nil {
 			return err
 		}
-		b, err := bucketsOf(tx)
+		if tx.ID() != txid { // a checkpoint came between, and has them
+			changes = new(recent)
+		}
+		b, err := bucketsOf(tx, changes)
 		if err != nil {
 			return err
 		}

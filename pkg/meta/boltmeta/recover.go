@@ -68,13 +68,23 @@ func (s *Store) Ready() error {
 	return inPlace(s.path, s.file)
 }
 
-// abandon ends a transaction that changes nothing.
-func (s *Store) abandon(tx *bolt.Tx) error {
-	_, err := guarded("end transaction", tx.Rollback)
-	if err != nil {
-		return s.failed(nil, &failure{panicked: true}, err)
+// abandon ends the transaction of a batch that changes nothing. While the WAL is in use it is kept for the next batch.
+func (b *batch) abandon() error {
+	if b.tx == nil || b.store.wal != nil {
+		return nil
+	}
+	_, err := guarded("end transaction", b.tx.Rollback)
+	if b.tx = nil; err != nil {
+		return b.store.failed(nil, &failure{panicked: true}, err)
 	}
 	return nil
+}
+
+// failed is Store.failed for a batch that did not get as far as to commit.
+func (b *batch) failed(err error) error {
+	tx := b.tx
+	b.tx = nil
+	return b.store.failed(tx, nil, err)
 }
 
 // failed puts the store in order after a commit that failed (f nil: that did not get as far as to
@@ -95,6 +105,7 @@ func (s *Store) failed(tx *bolt.Tx, f *failure, err error) error {
 	if tx != nil && s.endTx(tx) != nil {
 		f.panicked = true
 	}
+	s.closeWAL()
 	s.cache.reset()
 	s.pause, s.paused = err, time.Now().Add(max(minPause, 4*f.took))
 	s.halfPaused = f.grew && queue.Is(err, queue.KindFull)
@@ -114,6 +125,10 @@ func (s *Store) failed(tx *bolt.Tx, f *failure, err error) error {
 			return err
 		}
 	}
+	return s.unknown(err)
+}
+
+func (s *Store) unknown(err error) error {
 	return &queue.Error{
 		Op: "commit", Subject: s.path, Kind: queue.KindOutcomeUnknown,
 		Message: "the commit may or may not have been written", Err: err,
@@ -162,10 +177,7 @@ func (s *Store) reopen(cause error) error {
 		s.down = translate("open file anew", s.path, err)
 		return s.down
 	}
-	db, err := openFile(s.path, s.opts.LockTimeout)
-	if err == nil {
-		err = s.adopt(db)
-	}
+	err := s.adopt(openFile(s.path, s.opts.LockTimeout))
 	if err != nil {
 		s.down = err
 		s.pause, s.paused, s.halfPaused = err, time.Now().Add(minPause), false
@@ -173,9 +185,11 @@ func (s *Store) reopen(cause error) error {
 	return err
 }
 
-// adopt makes an open file the store's. The caller holds dbMu or is Open.
-func (s *Store) adopt(db *bolt.DB) error {
-	s.db, s.down = db, nil
+// adopt makes a file the store's, if it could be opened. The caller holds dbMu or is Open.
+func (s *Store) adopt(db *bolt.DB, err error) error {
+	if s.db, s.down = db, err; err != nil {
+		return err
+	}
 	txid, err := s.txidInFile()
 	if err == nil {
 		s.file, err = os.Stat(s.path)
@@ -183,10 +197,10 @@ func (s *Store) adopt(db *bolt.DB) error {
 	}
 	if err != nil {
 		s.db = nil
+		_ = closeWithin(db, s.opts.LockTimeout)
 		return err
 	}
-	s.cache.reset()
-	s.durable.raise(txid)
+	s.durable.raise(txid, s.cache.reset)
 	s.forget()
 	return nil
 }
@@ -219,7 +233,7 @@ func openFile(path string, lockTimeout time.Duration) (db *bolt.DB, err error) {
 	_, err = guarded(op, func() error {
 		missing := false
 		err := db.View(func(tx *bolt.Tx) error {
-			_, err := bucketsOf(tx)
+			_, err := bucketsOf(tx, nil)
 			missing = err != nil
 			return nil
 		})
@@ -229,7 +243,7 @@ func openFile(path string, lockTimeout time.Duration) (db *bolt.DB, err error) {
 		return db.Update(createBuckets)
 	})
 	if err == nil && errors.Is(statErr, os.ErrNotExist) {
-		err = syncFolder(filepath.Dir(path))
+		err = syncPath(filepath.Dir(path))
 	}
 	if err != nil {
 		_ = closeWithin(db, lockTimeout)
@@ -291,10 +305,10 @@ func removeBegun(path string) error {
 	return os.Remove(path)
 }
 
-// syncFolder makes the entry of a new file durable: a file that a loss of power takes out of its
+// syncPath makes a file durable, or the entries of a folder: a file that a loss of power takes out of its
 // folder was not created.
-func syncFolder(dir string) error {
-	d, err := os.Open(dir)
+func syncPath(path string) error {
+	d, err := os.Open(path)
 	if err != nil {
 		return err
 	}
@@ -302,11 +316,14 @@ func syncFolder(dir string) error {
 }
 
 // closeFile closes the file after a last commit that writes the list of free pages, which saves the
-// next open the walk of the file. That commit may fail: the list can be found again.
-func closeFile(db *bolt.DB, path string) error {
+// next open the walk of the file. That commit may fail: the list can be found again. It is left out if the file has
+// a mark, which names the last commit.
+func closeFile(db *bolt.DB, path string, marked bool) error {
 	_, err := guarded("close store", func() error {
-		db.NoFreelistSync = false
-		_ = db.Update(func(*bolt.Tx) error { return nil })
+		if !marked {
+			db.NoFreelistSync = false
+			_ = db.Update(func(*bolt.Tx) error { return nil })
+		}
 		return db.Close()
 	})
 	return translate("close store", path, err)

@@ -1,7 +1,6 @@
 package boltmeta
 
 import (
-	"bytes"
 	"context"
 
 	"github.com/spillway-mq/spillway/pkg/meta"
@@ -17,37 +16,24 @@ func (s *Store) Scan(ctx context.Context, after meta.Key, limit int) (found []me
 		return nil, false, err
 	}
 	err = s.view(ctx, op, func(b buckets) error {
-		size := 0
-		bucket, last := b.place(nil, after)
-		for {
-			c := bucket.Cursor()
-			k, v := c.Seek(last)
-			if k != nil && bytes.Equal(k, last) {
-				k, v = c.Next()
-			}
-			for ; k != nil; k, v = c.Next() {
-				if len(found) == limit || size > maxPageBytes {
-					more = true
+		size, last := 0, place(after)
+		for bucket, from := last[0], last[1:]+"\x00"; bucket <= inPayloads; bucket, from = bucket+1, "" {
+			for k, v := range b.walk(span{bucket: bucket, lo: from}) {
+				if more = len(found) == limit || size > maxPageBytes; more {
 					return nil
 				}
-				found = append(found, scanned(k, v, bucket == b.payloads))
+				found = append(found, scanned(bucket, k, v))
 				size += len(v)
 			}
-			if bucket == b.payloads {
-				return nil
-			}
-			bucket, last = b.payloads, nil
 		}
+		return nil
 	})
 	return found, more, err
 }
 
-func scanned(k, v []byte, payload bool) (r meta.Scanned) {
-	first, second, ok := bytes.Cut(k, []byte{0})
-	r.Key = meta.Key{PK: string(first), SK: string(second)}
-	if payload {
-		r.Key = meta.Key{PK: payloadPrefix + string(second), SK: string(first)}
-	}
+func scanned(bucket byte, k string, v []byte) (r meta.Scanned) {
+	var ok bool
+	r.Key, ok = keyAt(bucket, k)
 	if !ok {
 		r.Err = &queue.Error{Op: "scan records", Subject: r.Key.String(), Kind: queue.KindCorrupt, Message: "a key is damaged"}
 		return r

@@ -36,7 +36,7 @@ func (s *Store) shrink(db *bolt.DB) (*bolt.DB, error) {
 		return db, nil //nolint:nilerr // the file is as good as it was
 	}
 	// Closing takes as long as the system needs to free the old file.
-	if err := errors.Join(syncFolder(filepath.Dir(s.path)), db.Close()); err != nil {
+	if err := errors.Join(syncPath(filepath.Dir(s.path)), db.Close()); err != nil {
 		return nil, translate("open store", s.path, err)
 	}
 	return openFile(s.path, s.opts.LockTimeout)

@@ -30,6 +30,8 @@ type Options struct {
 	// ShrinkAbove is the size from which on a file that is mostly free is rewritten by Open; 64 MiB by default, negative
 	// for never.
 	ShrinkAbove int64
+	// WALAfter is how many commits between two sweeps make the write-ahead log worth its file; 64 by default.
+	WALAfter int
 	// ReadOnly opens a file that exists and changes nothing in it. Every write is refused.
 	ReadOnly bool
 }
@@ -49,6 +51,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.SweepEvery == 0 {
 		o.SweepEvery = time.Minute
+	}
+	if o.WALAfter == 0 {
+		o.WALAfter = 64
 	}
 	if o.ShrinkAbove == 0 {
 		o.ShrinkAbove = 64 << 20
@@ -70,6 +75,9 @@ type Store struct {
 
 	queue   requestQueue
 	stopped chan struct{} // closed when the committer has ended
+	// endRequests ask the committer to end the WAL. It begins none while there are snapshots.
+	endRequests chan chan<- error
+	snapshots   atomic.Int32
 
 	// dbMu guards db: readers hold it shared for as long as they use db; only opening anew and
 	// Close hold it alone. Lock order: dbMu, then bbolt's own locks.
@@ -85,7 +93,11 @@ type Store struct {
 	// halfPaused says that only requests that grow are refused: the disk is full, and what gives
 	// messages out or settles them mostly gets by with the pages that the file has.
 	halfPaused bool
-	// commit is tx.Commit but in tests, which have it fail.
+	wal        *wal // nil if the next commit is a checkpoint
+	marked     bool // the file may have a mark
+	lately     int  // commits since the last sweep, or since the WAL was closed
+	// commit and append are those of tx and w but in tests, which have them fail.
+	append func(w *wal, changes []change) error
 	commit func(tx *bolt.Tx) error
 }
 
@@ -97,24 +109,15 @@ var _ meta.Store = (*Store)(nil)
 func Open(path string, opts Options) (*Store, error) {
 	s := &Store{
 		path: path, opts: opts.withDefaults(), durable: newWatermark(),
-		stopped: make(chan struct{}),
-		commit:  func(tx *bolt.Tx) error { return tx.Commit() },
+		stopped: make(chan struct{}), endRequests: make(chan chan<- error),
+		commit: (*bolt.Tx).Commit, append: (*wal).append,
 	}
 	s.cache = newCache(s.opts.CacheBytes)
 	s.queue.init(s.opts.MaxQueue)
-	open := openFile
-	if s.opts.ReadOnly {
-		open = openReadOnly
-	}
-	db, err := open(path, s.opts.LockTimeout)
-	if err == nil && !s.opts.ReadOnly {
-		db, err = s.shrink(db)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if err := s.adopt(db); err != nil {
-		_ = db.Close()
+	if err := s.open(); err != nil {
+		if s.db != nil {
+			_ = closeWithin(s.db, s.opts.LockTimeout)
+		}
 		return nil, err
 	}
 	if s.opts.ReadOnly {
@@ -124,6 +127,26 @@ func Open(path string, opts Options) (*Store, error) {
 	}
 	go s.run()
 	return s, nil
+}
+
+func (s *Store) open() error {
+	open := openFile
+	if s.opts.ReadOnly {
+		open = openReadOnly
+	}
+	if err := s.adopt(open(s.path, s.opts.LockTimeout)); err != nil {
+		return err
+	}
+	if err := s.replay(); err != nil || s.opts.ReadOnly {
+		return err
+	}
+	// On a full disk it can still be read, and each commit tries again.
+	if err := s.endWAL(s.newBatch()); queue.Is(err, queue.KindFull) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return s.adopt(s.shrink(s.db))
 }
 
 // Close carries out what is queued, refuses what comes after (KindUnavailable), and closes the file.
@@ -141,7 +164,7 @@ func (s *Store) Close() error {
 	if db == nil {
 		return nil
 	}
-	return closeFile(db, s.path)
+	return closeFile(db, s.path, s.marked)
 }
 
 func errClosed() error {
@@ -207,7 +230,7 @@ type Stats struct {
 	// Refused counts requests that were refused or failed by themselves, FailedCommits whole
 	// commits.
 	Refused, FailedCommits uint64
-	// Fsyncs of the file.
+	// Fsyncs of the file and the WAL.
 	Fsyncs uint64
 	// RecordBytes is what the records written take, PageBytes the pages written for them.
 	RecordBytes, PageBytes uint64

@@ -1,0 +1,12 @@
+//go:build !linux
+
+package boltmeta
+
+import (
+	"errors"
+	"os"
+)
+
+func dataSync(f *os.File) error { return f.Sync() }
+
+func reserve(string, int64, int64) error { return errors.ErrUnsupported }
