@@ -49,6 +49,9 @@ func (e *Encoder) Reset() {
 	e.order = e.order[:0]
 }
 
+// Grow makes room for n more records.
+func (e *Encoder) Grow(n int) { e.records = slices.Grow(e.records, n) }
+
 // Len is the number of records added.
 func (e *Encoder) Len() int { return len(e.records) }
 
@@ -138,12 +141,12 @@ func (e *Encoder) Finish(dst []byte, nonce [NonceSize]byte) ([]byte, error) {
 
 // sort fills order. The position makes the keys unique, so an unstable sort is stable.
 func (e *Encoder) sort() {
-	e.keys = e.keys[:0]
+	e.keys = slices.Grow(e.keys[:0], len(e.records))
 	for i := range e.records {
 		e.keys = append(e.keys, uint64(e.records[i].Slot)<<32|uint64(i)) // #nosec G115 -- an index
 	}
 	slices.Sort(e.keys)
-	e.order = e.order[:0]
+	e.order = slices.Grow(e.order[:0], len(e.keys))
 	for _, k := range e.keys {
 		e.order = append(e.order, int(k&(1<<32-1))) // #nosec G115 -- an index
 	}

@@ -190,11 +190,14 @@ func (s *Service) groups(ctx context.Context, m *topics.Map, sub *meta.Subscript
 				continue
 			}
 			g = &group{m: m, sub: sub, seg: seg, claim: r.Claim}
+			if n := len(receipts); i == 0 { // mostly all are of one claim
+				g.receipts, g.places = make([]queue.Receipt, 0, n), make([]int, 0, n)
+			}
 			index[key{r.Segment, r.Claim}] = g
 			groups = append(groups, g)
 		}
 		g.receipts, g.places = append(g.receipts, r), append(g.places, i)
-		g.ranges = append(g.ranges, meta.OffsetRange{Lo: r.Lo, Hi: r.Hi})
+		g.ranges = appendRange(g.ranges, meta.OffsetRange{Lo: r.Lo, Hi: r.Hi})
 	}
 	for _, g := range groups {
 		g.ranges = union(g.ranges)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -114,21 +115,25 @@ func (s *Service) fetchAll(ctx context.Context, all []*fetched, byReference bool
 	return nil
 }
 
-// each calls f for 0..n-1, several at a time.
+// each calls f for 0..n-1, several at a time. Each worker starts the next, so calls that never wait need hardly any.
 func each(n int, f func(int)) {
 	if n == 1 {
 		f(0)
 		return
 	}
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, workers)
-	for i := range n {
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
+	var taken atomic.Int64
+	var work func(others int)
+	work = func(others int) {
+		i := int(taken.Add(1)) - 1
+		if others > 0 && i+1 < n {
+			wg.Go(func() { work(others - 1) })
+		}
+		for ; i < n; i = int(taken.Add(1)) - 1 {
 			f(i)
-		})
+		}
 	}
+	work(workers - 1)
 	wg.Wait()
 }
 

@@ -36,12 +36,14 @@ const (
 // with KindTooLarge past MaxRecordBytes and with KindInvalid for a record that cannot be stored; dst
 // is then of no use beyond its old length. item.Size is not read and not set: the size is what was
 // appended.
-func Encode(dst []byte, item *Item) ([]byte, error) {
+func Encode(dst []byte, item *Item) ([]byte, error) { return encode(dst, item, nil) }
+
+func encode(dst []byte, item *Item, tails Tails) ([]byte, error) {
 	start := len(dst)
 	dst = append(dst, byte(item.Record.Kind()), codecVersion)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(item.Version))
 	dst = append(dst, 0, 0, 0, 0)
-	dst, err := encodeBody(dst, item.Record)
+	dst, err := encodeBody(dst, item.Record, tails)
 	if err != nil {
 		return dst, err
 	}
@@ -55,12 +57,12 @@ func Encode(dst []byte, item *Item) ([]byte, error) {
 	return dst, nil
 }
 
-func encodeBody(dst []byte, r Record) ([]byte, error) {
+func encodeBody(dst []byte, r Record, tails Tails) ([]byte, error) {
 	if kindOf(r.Kind()).make == nil {
 		return dst, &queue.Error{Op: "encode record", Kind: queue.KindInvalid, Message: fmt.Sprintf("%T is not a record of this store", r)}
 	}
 	if r, ok := r.(binaryRecord); ok {
-		c := coder{b: dst}
+		c := coder{b: dst, tails: tails}
 		if r.code(&c); c.err != nil {
 			return dst, c.err
 		}

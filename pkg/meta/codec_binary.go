@@ -219,7 +219,7 @@ func (h *Head) code(c *coder) {
 			c.fail(errors.New("the producers are out of order"))
 		}
 	}
-	list(c, &h.Tail, minRefBytes, c.ref)
+	c.tail(&h.Tail)
 }
 
 func (h *Head) codeAwake(c *coder) {

@@ -11,6 +11,7 @@ import (
 //
 // The first failure sticks, and whatever is read after it is zero, so that it is asked for once, at the end.
 type coder struct {
+	tails   Tails
 	b       []byte
 	reading bool
 	err     error

@@ -161,8 +161,17 @@ type Effect struct {
 
 // Carry works out op's effect on cur for a driver that runs Change itself: it changes nothing. The
 // frame is appended to buf. It fails with a *Refused or as Encode does.
-func Carry(op Op, cur *Item, buf []byte) (Effect, error) {
-	next, res, err := op.Change(cur)
+func Carry(op Op, cur *Item, buf []byte) (Effect, error) { return Tails(nil).Carry(op, cur, buf) }
+
+// Carry is the function of that name, with tails shared.
+func (t Tails) Carry(op Op, cur *Item, buf []byte) (_ Effect, err error) {
+	var next *Item
+	var res Result
+	if a, ok := op.(Append); ok {
+		next, res, err = a.change(cur, t)
+	} else {
+		next, res, err = op.Change(cur)
+	}
 	if err != nil {
 		return Effect{}, err
 	}
@@ -170,7 +179,7 @@ func Carry(op Op, cur *Item, buf []byte) (Effect, error) {
 	if next == nil || !e.Changed {
 		return e, nil
 	}
-	frame, err := Encode(buf, next)
+	frame, err := encode(buf, next, t)
 	if err != nil {
 		return Effect{}, err
 	}

@@ -125,7 +125,9 @@ func (a Append) Target() Key { return HeadKey(a.Segment) }
 func (a Append) Name() string { return "append" }
 
 // Change implements Op.
-func (a Append) Change(cur *Item) (*Item, Result, error) {
+func (a Append) Change(cur *Item) (*Item, Result, error) { return a.change(cur, nil) }
+
+func (a Append) change(cur *Item, tails Tails) (*Item, Result, error) {
 	h, err := headOf(a, cur)
 	if err != nil {
 		return nil, Result{}, err
@@ -141,7 +143,7 @@ func (a Append) Change(cur *Item) (*Item, Result, error) {
 	if a.Rolled != nil {
 		n.TailFirst = n.Next
 	} else {
-		n.Tail = slices.Concat(h.Tail, a.Refs) // of exact size: heads are copied at each append
+		n.Tail = tails.join(h.Tail, a.Refs)
 	}
 	n.LastAppend = max(h.LastAppend, a.At)
 	for i := range a.Refs {

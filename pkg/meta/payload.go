@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"encoding/hex"
 	"fmt"
 	"hash/fnv"
 	"strconv"
@@ -68,7 +69,7 @@ func PayloadTime(id string) (queue.Millis, bool) {
 }
 
 // PayloadPK is one of the partitions of payload records; shard is from 0 to PayloadShards-1.
-func PayloadPK(shard int) string { return fmt.Sprintf("%s%02x", payloadPrefix, shard) }
+func PayloadPK(shard int) string { return payloadPrefix + hex.EncodeToString([]byte{byte(shard)}) }
 
 // PayloadsOf is the range of a shard's payload records whose ids were made of [from, to), without those that expire; from 0
 // begins with the first of all.

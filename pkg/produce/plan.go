@@ -106,7 +106,8 @@ func (c *call) judge(m *Message, rec *batch.Record) (class, []Warning, error) {
 // encode adds one batch of the given messages to the call's object.
 func (c *call) encode(enc *batch.Encoder, recs []batch.Record, members []int, cl class) error {
 	enc.Reset()
-	added := members[:0:0]
+	enc.Grow(len(members))
+	added := members[:0]
 	for _, i := range members {
 		if err := enc.Add(&recs[i]); err != nil {
 			c.results[i].err = at("messages", i, err)

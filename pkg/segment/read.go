@@ -115,7 +115,7 @@ func (l *Log) PageRefs(ctx context.Context, id queue.SegmentID, offset queue.Off
 	if err != nil {
 		return nil, err
 	}
-	var out []Located
+	out := make([]Located, 0, len(page.Refs))
 	each(pageOf(page, version), page.Refs, offset, func(loc Located, _ error) bool {
 		out = append(out, loc)
 		return true

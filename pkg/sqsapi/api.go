@@ -129,8 +129,10 @@ type call struct {
 	token  *httpapi.Token
 	action *action
 	in     input
-	out    output
-	q      sqsQueue
+	// entries is the room of in.Entries.
+	entries [maxEntries]entry
+	out     output
+	q       sqsQueue
 	// account is the one that the caller named, if any.
 	account string
 	// batch says that errors of entries go into the answer; entryErr is the first that is the server's.
@@ -163,7 +165,7 @@ func (a *API) Takes(r *http.Request) bool {
 // Serve implements httpapi.SQS.
 func (a *API) Serve(x *httpapi.Exchange) httpapi.Outcome {
 	c := a.calls.Get().(*call)
-	c.API, c.x, c.ctx = a, x, x.Request.Context()
+	c.API, c.x, c.ctx, c.in.Entries = a, x, x.Request.Context(), c.entries[:0]
 	err := c.serve()
 	o := httpapi.Outcome{Route: "sqs:other", Token: c.token, Entry: c.entryErr}
 	if c.action != nil {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 )
 
 func isForm(r *http.Request) bool {
@@ -79,6 +80,26 @@ func (n *node) items() (items []*node) {
 	return items
 }
 
+// parameter is one of the names of a struct's field.
+type parameter struct {
+	name  string
+	field int
+}
+
+// parameters are read from the tags once. A name in JSON counts for lists and maps, too: the SDKs for Java send "Tags.1.Key".
+var parameters = sync.OnceValue(func() map[reflect.Type][]parameter {
+	all := make(map[reflect.Type][]parameter)
+	for _, t := range []reflect.Type{reflect.TypeFor[input](), reflect.TypeFor[entry](), reflect.TypeFor[attributeValue]()} {
+		for i := range t.NumField() {
+			tag := t.Field(i).Tag
+			for name := range strings.FieldsSeq(tag.Get("json") + " " + tag.Get("query")) {
+				all[t] = append(all[t], parameter{name, i})
+			}
+		}
+	}
+	return all
+})
+
 // fill sets v, a part of an input, to the parameter of that name.
 func (n *node) fill(name string, v reflect.Value) (err error) {
 	switch kind := v.Kind(); {
@@ -104,14 +125,9 @@ func (n *node) fill(name string, v reflect.Value) (err error) {
 	case kind == reflect.Map:
 		return n.fillMap(name, v)
 	case kind == reflect.Struct:
-		for i := range v.NumField() {
-			tag := v.Type().Field(i).Tag
-			own := tag.Get("json") // counts for lists and maps, too: the SDKs for Java send "Tags.1.Key"
-			if own != "" {
-				err = cmp.Or(err, n.below[own].fill(own, v.Field(i)))
-			}
-			for name := range strings.FieldsSeq(tag.Get("query")) {
-				err = cmp.Or(err, n.below[name].fill(name, v.Field(i)))
+		for _, p := range parameters()[v.Type()] {
+			if given := n.below[p.name]; given != nil {
+				err = cmp.Or(err, given.fill(p.name, v.Field(p.field)))
 			}
 		}
 	}

@@ -194,12 +194,16 @@ func (s *state) mapping(v reflect.Value) error {
 	})
 }
 
+// slice uses the room of an empty slice that v has already.
 func (s *state) slice(v reflect.Value) error {
-	v.Set(reflect.MakeSlice(v.Type(), 0, 0))
+	if v.IsNil() || v.Len() > 0 {
+		v.Set(reflect.MakeSlice(v.Type(), 0, 0))
+	}
 	return s.array(func() error {
 		n := v.Len()
 		v.Grow(1)
 		v.SetLen(n + 1)
+		v.Index(n).SetZero()
 		return s.entry(v.Index(n))
 	})
 }

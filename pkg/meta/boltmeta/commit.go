@@ -25,19 +25,21 @@ type batch struct {
 	tx      *bolt.Tx // only read before its checkpoint, so that batches which go to the WAL share one
 	buckets buckets
 	overlay overlay
+	tails   meta.Tails
 	changes []staged // of the request being judged
 	ops     int
 	grew    bool // a request that grows was added
 }
 
 func (s *Store) newBatch() *batch {
-	return &batch{store: s, overlay: overlay{slots: make(map[meta.Key]*slot)}}
+	return &batch{store: s, tails: make(meta.Tails), overlay: overlay{slots: make(map[meta.Key]*slot)}}
 }
 
 // clear makes the batch ready for its next requests.
 func (b *batch) clear() {
 	b.store.arena.reset()
 	b.overlay.reset()
+	clear(b.tails)
 	b.ops, b.grew = 0, false
 }
 
@@ -223,7 +225,7 @@ func (b *batch) judgeOp(op meta.Op) (meta.Result, error) {
 		return meta.Result{}, err
 	}
 	arena := &b.store.arena
-	effect, err := carry(op, cur, arena.tail())
+	effect, err := b.carry(op, cur, arena.tail())
 	if err != nil {
 		return meta.Result{}, err
 	}
@@ -240,13 +242,13 @@ func (b *batch) judgeOp(op meta.Op) (meta.Result, error) {
 }
 
 // carry is meta.Carry, but returns an error if the op panics: one caller's bug must not stop the committer.
-func carry(op meta.Op, cur *meta.Item, buf []byte) (e meta.Effect, err error) {
+func (b *batch) carry(op meta.Op, cur *meta.Item, buf []byte) (e meta.Effect, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = &queue.Error{Op: op.Name(), Kind: queue.KindInternal, Message: fmt.Sprintf("the op panicked: %v", p)}
 		}
 	}()
-	return meta.Carry(op, cur, buf)
+	return b.tails.Carry(op, cur, buf)
 }
 
 // judgePayload puts the payload if its id is new, and else keeps the one there is.

@@ -3,7 +3,6 @@ package sqs
 import (
 	"context"
 	"fmt"
-	"io"
 	"net/http"
 	"strconv"
 
@@ -20,17 +19,9 @@ func newSDK(endpoint string, client *http.Client) api {
 		return aws.Credentials{AccessKeyID: "bench", SecretAccessKey: "bench"}, nil
 	})
 	return &sdk{client: awssqs.New(awssqs.Options{
-		BaseEndpoint: aws.String(endpoint), Region: "us-east-1", Credentials: credentials, HTTPClient: plainBodies{client},
+		BaseEndpoint: aws.String(endpoint), Region: "us-east-1", Credentials: credentials, HTTPClient: client,
 		RetryMaxAttempts: 1, // a failure is to be seen
 	})}
-}
-
-// plainBodies hides the WriteTo of request bodies, with which the SDK loses answers that come very quickly (docs/sqs.md).
-type plainBodies struct{ *http.Client }
-
-func (p plainBodies) Do(r *http.Request) (*http.Response, error) {
-	r.Body = struct{ io.ReadCloser }{r.Body}
-	return p.Client.Do(r)
 }
 
 func (s *sdk) ready(ctx context.Context) error {
