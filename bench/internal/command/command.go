@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/bench/internal/peer"
 	"github.com/spillway-mq/spillway/bench/internal/rounds"
 	"github.com/spillway-mq/spillway/bench/internal/systems"
+	"github.com/spillway-mq/spillway/bench/internal/systems/sqs"
 	"github.com/spillway-mq/spillway/bench/internal/workload"
 )
 
@@ -67,6 +68,8 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		return o.run(ctx)
 	case "one":
 		return o.one(ctx)
+	case "floor":
+		return sqs.ServeFloor(ctx, o.dir)
 	case "page":
 		return o.page()
 	case "list":

@@ -17,7 +17,7 @@ import (
 
 // TestMain lets this program stand in for bench where a plan starts it again for one run.
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == "one" {
+	if len(os.Args) > 1 && (os.Args[1] == "one" || os.Args[1] == "floor") {
 		if err := Run(context.Background(), os.Args[1:], os.Stdout, os.Stderr); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)

@@ -26,11 +26,11 @@ func TestSmoke(t *testing.T) {
 	if err := Run(t.Context(), args, t.Output(), t.Output()); err != nil {
 		t.Fatal(err)
 	}
-	if err := Run(t.Context(), append(args, "--peers", "spillway-sqs,spillway-query", "--workloads", "batch"), t.Output(), t.Output()); err != nil {
+	if err := Run(t.Context(), append(args, "--peers", "spillway-sqs,spillway-query,floor", "--workloads", "batch"), t.Output(), t.Output()); err != nil {
 		t.Fatal(err)
 	}
 	runs, err := result.Load(filepath.Join(out, runsFile))
-	if err != nil || len(runs) != 3*7+2 {
+	if err != nil || len(runs) != 3*7+3 {
 		t.Fatalf("%d runs, %v", len(runs), err)
 	}
 	for i := range runs {

@@ -16,7 +16,7 @@ const (
 	elasticmqVersion = "1.7.1"
 )
 
-// Peers are goaws, ElasticMQ in memory and with its storage of messages, and Spillway in both protocols.
+// Peers are goaws, ElasticMQ in memory and with its storage of messages, Spillway in both protocols, and the floor.
 func Peers() []peer.Peer {
 	return []peer.Peer{
 		{Name: "goaws", Title: "goaws", Durability: "none: memory", Notes: notes(), Start: startGoaws},
@@ -27,6 +27,7 @@ func Peers() []peer.Peer {
 		},
 		spillway("spillway-sqs", "Spillway, SQS in JSON", newSDK),
 		spillway("spillway-query", "Spillway, SQS in Query", newQuery),
+		{Name: "floor", Title: "HTTP, MD5 and fsync alone", Durability: "none: it syncs, but never reads", Notes: notes(), Extra: true, Start: startFloor},
 	}
 }
 
