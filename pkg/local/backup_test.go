@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -173,6 +174,27 @@ func TestBackupUnderLoad(t *testing.T) {
 	succeeds(t, err)
 	defer c.Close()
 	histories.JudgeCopy(ctx, t, c, before, after)
+}
+
+// TestBackupAfterCrash: the latest messages are in the write-ahead log alone.
+func TestBackupAfterCrash(t *testing.T) {
+	s, crashed, dir := start(t, local.Options{}), t.TempDir(), t.TempDir()
+	for p, n := newPast(t, s), 0; n < 100; n++ {
+		p.produce("t", topics.Config{}, 10)
+	}
+	succeeds(t, os.CopyFS(crashed, os.DirFS(s.Dir())))
+	if _, err := os.Stat(filepath.Join(crashed, "meta.db-wal")); runtime.GOOS == "linux" {
+		succeeds(t, err)
+	}
+	var file bytes.Buffer
+	_, err := local.Backup(t.Context(), crashed, &file)
+	succeeds(t, err)
+	_, err = local.Restore(t.Context(), &file, dir)
+	succeeds(t, err)
+	var list wire.MessageList
+	if call(t, start(t, local.Options{Dir: dir}), "GET", "/v1/topics/t/messages?limit=1000", nil, &list); len(list.Messages) != 100 {
+		t.Errorf("%d messages, want 100", len(list.Messages))
+	}
 }
 
 // TestBackupThatIsNotRead: its caller keeps neither writes from going on nor the server from stopping, nor, once it is gone,
