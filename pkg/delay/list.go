@@ -152,43 +152,6 @@ func (s *Service) message(ctx context.Context, d *meta.Delayed, index uint32, id
 	return msg
 }
 
-// Count counts the messages that wait. It stops at limit (at least 1): more then says that there may
-// be further ones. A topic that was never delayed costs no store call. Errors as List.
-func (s *Service) Count(ctx context.Context, topic string, limit int) (n int, more bool, err error) {
-	m, err := s.Topics.Open(ctx, topic)
-	if err != nil {
-		return 0, false, err
-	}
-	return s.count(ctx, m, limit)
-}
-
-func (s *Service) count(ctx context.Context, m *topics.Map, limit int) (n int, more bool, err error) {
-	if !m.Topic.EverDelayed() {
-		return 0, false, nil
-	}
-	q := meta.Range{To: meta.DelayedEnd, Limit: fullLook}
-	for purged := 0; ; {
-		page, err := meta.QueryDelayed(ctx, s.Meta, m.ID(), m.Topic.DelayShards, q)
-		if err != nil {
-			return 0, false, err
-		}
-		for _, item := range page.Items {
-			q.From = meta.After(item.Record.Key().SK)
-			if d, ok := item.Record.(*meta.Delayed); ok && m.Topic.Purged(d) {
-				purged++
-			} else if ok {
-				n += len(d.Slots) - len(d.Gone)
-			}
-			if n >= limit || purged > limit {
-				return min(n, limit), true, nil
-			}
-		}
-		if !page.More {
-			return n, false, nil
-		}
-	}
-}
-
 // LastVisible is the latest time in [from, to) at which a waiting message becomes visible; 0 if there is none. It costs a query
 // for each shard of the index, and more only behind entries that were purged or emptied.
 func (s *Service) LastVisible(ctx context.Context, m *topics.Map, from, to queue.Millis) (last queue.Millis, _ error) {

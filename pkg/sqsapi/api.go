@@ -52,6 +52,7 @@ type API struct {
 	actions map[string]*action
 	// calls holds *call, for their buffers.
 	calls sync.Pool
+	rooms rooms
 }
 
 // New makes the API.

@@ -40,7 +40,7 @@ const (
 	limitPerGroup    = "perMessageGroupId"
 	defaultRetention = 4 * 24 * 60 * 60
 	maxRetention     = 14 * 24 * 60 * 60
-	// maxDelayedCount bounds ApproximateNumberOfMessagesDelayed, because each is read from the index.
+	// maxDelayedCount is up to where ApproximateNumberOfMessagesDelayed is exact: each is read from the index.
 	maxDelayedCount = 100_000
 )
 
@@ -204,7 +204,7 @@ func (a *API) count(ctx context.Context, q sqsQueue, out attributes, delayedToo 
 	if !delayedToo {
 		return nil
 	}
-	delayed, _, err := a.Delay.Count(ctx, q.name, maxDelayedCount)
+	delayed, err := a.Delay.Estimate(ctx, q.m, maxDelayedCount, a.Clock.Millis().Add(seconds(maxDelaySeconds)))
 	out[attrDelayed] = strconv.Itoa(delayed)
 	return err
 }

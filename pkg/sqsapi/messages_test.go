@@ -13,6 +13,7 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/consume"
 	"github.com/spillway-mq/spillway/pkg/produce"
+	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
@@ -219,6 +220,55 @@ func TestDeadLetters(t *testing.T) {
 			r.equal(m.MessageId, sent.MessageId)
 			r.equal(len(m.MessageAttributes), 0)
 			r.has(fmt.Sprint(m.Attributes), "DeadLetterQueueSourceArn:"+arns+"q"+suffix, "ReceiveCount:3", "SentTimestamp:"+sentAt, "GroupId:g")
+		})
+	}
+}
+
+func TestLimitInFlightIsOfAllSegments(t *testing.T) {
+	simulate(t, func(r *rig) {
+		q, messages := r.create("q"), make([]produce.Message, 10_000)
+		for round := range 13 {
+			if round == 6 {
+				r.split("q", "any")
+			}
+			must(r.system.Produce.Produce(r.Context(), produce.Request{Topic: "q", Messages: messages}))
+			if round < 12 {
+				must(r.system.Consume.Claim(r.Context(), consume.ClaimRequest{Topic: "q", Subscription: "sqs", MaxMessages: 9_990}))
+			}
+		}
+		last := r.receive(q, 10)
+		for range 11 {
+			r.equal(len(r.receive(q, 10)), 10)
+		}
+		r.equal(r.try("ReceiveMessage", fields{"QueueUrl": q}), "OverLimit")
+		r.equal(r.restart().try("ReceiveMessage", fields{"QueueUrl": q}), "OverLimit")
+		start := time.Now()
+		r.equal(r.try("ReceiveMessage", fields{"QueueUrl": q, "WaitTimeSeconds": 20})+r.counts(q), "10000 120000 0")
+		r.equal(time.Since(start), time.Second)
+		r.deleteAll(q, last)
+		r.equal(len(r.receive(q, 10)), 10)
+	})
+}
+
+// TestManyDelayedMessagesAreEstimated sends 30 times as many as are counted.
+func TestManyDelayedMessagesAreEstimated(t *testing.T) {
+	const calls, limit = 3000, 1000
+	for name, pause := range map[string]func(n int) int{
+		"steady":     func(int) int { return 100 },
+		"quickening": func(n int) int { return 1 + (calls-n)/20 },
+		"in waves":   func(n int) int { return 10 + n/10%2*80 },
+	} {
+		simulate(t, func(r *rig) {
+			q, messages := r.create("q", "DelaySeconds", "900"), make([]produce.Message, 10)
+			for n := range calls {
+				must(r.system.Produce.Produce(r.Context(), produce.Request{Topic: "q", Messages: messages}))
+				time.Sleep(time.Duration(pause(n)) * time.Millisecond)
+			}
+			r.equal(r.counts(q), "0 0 30000")
+			m, until := must(r.system.Topics.Open(r.Context(), "q")), queue.MillisOf(time.Now().Add(15*time.Minute))
+			if got := must(r.system.Delay.Estimate(r.Context(), m, limit, until)); got < 27_000 || got > 33_000 {
+				t.Errorf("%s: %d", name, got)
+			}
 		})
 	}
 }

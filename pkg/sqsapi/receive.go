@@ -60,7 +60,7 @@ func (c *call) receiveMessage() error {
 func (c *call) receive(r *reception) error {
 	wait, _ := strconv.Atoi(cmp.Or(c.q.attribute(attrWait), "0"))
 	wait = valueOr(c.in.Wait, wait)
-	claimed, err := c.Consume.Claim(c.x.Reading(), consume.ClaimRequest{
+	claimed, err := c.claim(consume.ClaimRequest{
 		Topic: c.q.name, Subscription: Subscription, MaxMessages: valueOr(c.in.MaxMessages, 1), MaxBytes: maxEntries * maxMessageBytes,
 		Wait: seconds(wait), Visibility: seconds(r.Visibility), StayVisible: r.Visibility == 0,
 	})
