@@ -1,7 +1,7 @@
 // Package local runs the whole of Spillway in one process on embedded storage: it opens a data folder and
 // has pkg/server serve it. It also checks, backs up and restores such a folder.
 //
-// Vocabulary: a data folder holds everything (objects/, meta.db, url.key).
+// Vocabulary: a data folder holds everything (objects/, meta.db with its write-ahead log, url.key).
 //
 // Invariants: one process per data folder; a folder that has lost a part is refused, not initialised again.
 //

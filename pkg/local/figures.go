@@ -30,7 +30,7 @@ func (f figures) read() []figure {
 		{"spillway_meta_commits_total", "Commits of the metadata store; operations per commit is the depth of group commit.", counter, float64(m.Commits)},
 		{"spillway_meta_operations_committed_total", "Operations that those commits carried.", counter, float64(m.Ops)},
 		{"spillway_meta_commit_failures_total", "Commits of the metadata store that failed.", counter, float64(m.FailedCommits)},
-		{"spillway_meta_fsyncs_total", "Syncs of the metadata file.", counter, float64(m.Fsyncs)},
+		{"spillway_meta_fsyncs_total", "Syncs of the metadata file and its write-ahead log.", counter, float64(m.Fsyncs)},
 		{"spillway_meta_queued", "Requests that wait for a commit now.", gauge, float64(m.Queued)},
 		{"spillway_meta_file_bytes", "Size of the metadata file.", gauge, float64(m.FileBytes)},
 		{"spillway_objects_written_bytes_total", "Bytes written to object files.", counter, float64(o.BytesWritten)},

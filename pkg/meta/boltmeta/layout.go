@@ -16,6 +16,7 @@ import (
 //	payloads  payload id, NUL, shard → frame, for payload records: ids made one after the other go
 //	          to the right edge of a tree of their own, whose pages are filled up
 //	expiry    expiry in ms (8 bytes, big-endian), then a key of records → nothing
+//	wal       the mark, while the WAL is in use (checkpoint.go)
 const (
 	bucketRecords  = "records"
 	bucketPayloads = "payloads"

@@ -4,6 +4,7 @@ package boltmeta
 
 import (
 	"bytes"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -122,6 +123,27 @@ func TestWALAfterCrash(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestStoredWAL opens what the first version with a WAL left: the mark, and then each block without its last zeros.
+func TestStoredWAL(t *testing.T) {
+	text, err := os.ReadFile("testdata/wal.hex")
+	check(t, err)
+	data, path := make([]byte, 4096+4<<20), filepath.Join(t.TempDir(), "meta.db")
+	for i, line := range bytes.Fields(text) {
+		_, err := hex.Decode(data[i*4096:], line)
+		check(t, err)
+	}
+	db, err := bolt.Open(path, 0o600, nil)
+	check(t, err)
+	check(t, errors.Join(db.Update(createBuckets), db.Update(func(tx *bolt.Tx) error {
+		bucket, _ := tx.CreateBucket([]byte("wal"))
+		return bucket.Put([]byte("mark"), data[:16])
+	}), db.Close(), os.WriteFile(path+"-wal", data[4096:], 0o600)))
+	want := map[meta.Key]meta.Version{meta.TopicKey("t"): 3, meta.PayloadKey("p"): 5, meta.AttemptKey("t", "a"): 6}
+	if got := scanAll(t, reopened(t, path, Options{}), 10); !reflect.DeepEqual(got, want) {
+		t.Errorf("has %v, want %v", got, want)
 	}
 }
 
