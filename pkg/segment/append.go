@@ -78,7 +78,7 @@ func (l *Log) Append(ctx context.Context, c Commit) (Committed, error) {
 		var again bool
 		if done, again, err = t.once(ctx); !again {
 			done.Pressed = t.pressed()
-			return done, t.resultOf(err)
+			return done, queue.Unsure(err, t.unknown)
 		}
 		t.noteThrottled(err)
 		if _, refused := meta.AsRefused(err); !refused {
@@ -165,20 +165,6 @@ func (t *try) appended(ctx context.Context, res meta.Result) Committed {
 		t.log.rollInBackground(ctx, head)
 	}
 	return Committed{Offset: res.Offset, Count: t.count(), At: t.op.At, Head: head}
-}
-
-// resultOf is the caller's error for err. If an earlier request may have taken effect, a later error does not mean that
-// nothing was appended.
-func (t *try) resultOf(err error) error {
-	if err == nil || !t.unknown {
-		return err
-	}
-	switch queue.KindOf(err) {
-	case queue.KindUnavailable, queue.KindThrottled, queue.KindCanceled, queue.KindTooLarge:
-		return t.log.fail(t.commit, queue.KindOutcomeUnknown, "the store did not say whether it appended", err)
-	default:
-		return err
-	}
 }
 
 // rollIsOurs reports whether this commit made the tail long enough to roll, so that only one writer rolls it. If that fails,

@@ -93,3 +93,26 @@ func TestPressedThoughFailed(t *testing.T) {
 		}
 	})
 }
+
+// fillingStore leaves the outcome of its first write open, and has no room for others.
+type fillingStore struct {
+	meta.Store
+	full bool
+}
+
+func (f *fillingStore) Apply(context.Context, meta.Op) (meta.Result, error) {
+	if f.full {
+		return meta.Result{}, &queue.Error{Op: "test", Kind: queue.KindFull}
+	}
+	f.full = true
+	return meta.Result{}, &queue.Error{Op: "test", Kind: queue.KindOutcomeUnknown}
+}
+
+func TestFullDiskAfterAnUnknownOutcome(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		if _, err := w.log(&fillingStore{Store: w.meta}, w.blob).Append(t.Context(), w.commit(1, 1)); queue.KindOf(err) != queue.KindOutcomeUnknown {
+			t.Errorf("ended with %v", err)
+		}
+	})
+}
