@@ -66,7 +66,7 @@ func (c *call) claim(req consume.ClaimRequest) (consume.Claimed, error) {
 	claimed, err := c.Consume.Claim(c.x.Reading(), req)
 	c.rooms.change(id, func(r *room) {
 		for i := range claimed.Deliveries {
-			r.messages -= int(claimed.Deliveries[i].Count)
+			r.messages -= claimed.Deliveries[i].Count
 		}
 	})
 	return claimed, err

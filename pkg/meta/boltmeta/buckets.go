@@ -46,6 +46,29 @@ func (b buckets) get(key meta.Key) []byte {
 	return b.file[k[0]].Get(append(buf[:0], k[1:]...))
 }
 
+// rewrittenWith is about the most that a change of a key adds to a checkpoint, apart from its value: a branch and a leaf, which
+// bbolt does not split below five values, however large they are.
+func (b buckets) rewrittenWith(key string) int {
+	const neighbours = 4
+	if _, counted := b.recent.Get(key); counted {
+		return 0
+	}
+	c, size := b.file[key[0]].Cursor(), 2*blockBytes
+	k, v := c.Seek([]byte(key[1:]))
+	after := 0
+	for ; k != nil && after < neighbours; after++ {
+		k, v = c.Next()
+	}
+	if k == nil {
+		k, v = c.Last()
+	}
+	for n := 0; k != nil && n <= after+neighbours; n++ {
+		size += len(v)
+		k, v = c.Prev()
+	}
+	return size
+}
+
 // write puts the recent changes into the transaction, and then more.
 func (b buckets) write(more []change) (err error) {
 	put := func(key string, value []byte) bool {

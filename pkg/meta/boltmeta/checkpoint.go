@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// maxRecent bounds the keys of a checkpoint, and so how long it holds up commits.
-	maxRecent = 2048
-	// reserveBytes is room in the file for a checkpoint: a page for each key, and the values in pages that are half full.
-	reserveBytes = maxRecent*blockBytes + 2*walBytes
+	// maxRewritten bounds what a checkpoint writes besides the changes, and so how long it holds up commits.
+	maxRewritten = 16 << 20
+	// reserveBytes is room in the file for a checkpoint: that, and the changes in pages that are half full.
+	reserveBytes = maxRewritten + 2*walBytes
 	// The mark says that the WAL continues the file. It is the salt, and the id of the transaction that wrote it.
 	bucketWAL, keyMark = "wal", "mark"
 )
@@ -24,10 +24,10 @@ const (
 // persist makes the changes of a batch durable and publishes them: by the WAL if that is in use and has room.
 func (s *Store) persist(b *batch, changes []change) error {
 	s.lately++
-	if s.wal != nil && inPlace(s.wal.f.Name(), s.wal.info) != nil {
+	if s.wal != nil && !s.wal.intact() {
 		s.closeWAL()
 	}
-	if s.wal == nil || !s.wal.hasRoom(changes) || s.durable.recent.Len()+len(changes) > maxRecent {
+	if s.wal == nil || !s.fits(b, changes) {
 		return s.checkpoint(b, changes, s.wal != nil || s.lately >= s.opts.WALAfter && !s.marked)
 	}
 	if s.append(s.wal, changes) == nil {
@@ -40,6 +40,20 @@ func (s *Store) persist(b *batch, changes []change) error {
 		return s.unknown(err)
 	}
 	return nil
+}
+
+// fits reports whether the WAL has room for the changes, and the file for their checkpoint.
+func (s *Store) fits(b *batch, changes []change) bool {
+	if !s.wal.hasRoom(changes) {
+		return false
+	}
+	damaged, _ := guarded("commit", func() error {
+		for _, c := range changes {
+			s.wal.rewritten += b.buckets.rewrittenWith(c.key)
+		}
+		return nil
+	})
+	return !damaged && s.wal.rewritten <= maxRewritten
 }
 
 // checkpoint commits the recent changes and those of the batch to the file. With useWAL the WAL then begins anew, if the disk
@@ -84,7 +98,7 @@ func (s *Store) mark(tx *bolt.Tx) error {
 		}
 		return tx.DeleteBucket([]byte(bucketWAL))
 	}
-	s.marked, s.wal.end = true, 0
+	s.marked, s.wal.end, s.wal.rewritten = true, 0, 0
 	_, _ = rand.Read(s.wal.salt[:]) // it never fails
 	bucket, err := tx.CreateBucketIfNotExists([]byte(bucketWAL))
 	if err != nil {

@@ -34,6 +34,8 @@ type wal struct {
 	salt salt
 	end  int
 	buf  []byte
+	// rewritten estimates what the next checkpoint writes besides the changes.
+	rewritten int
 }
 
 // createWAL fills the file with zeros, so that later syncs have neither a size nor new blocks to record.
@@ -54,6 +56,12 @@ func createWAL(path string) (*wal, error) {
 		return nil, errors.Join(err, f.Close(), os.Remove(path))
 	}
 	return w, nil
+}
+
+// intact reports whether the next start would find the file as it was made.
+func (w *wal) intact() bool {
+	at, err := os.Stat(w.f.Name())
+	return err == nil && os.SameFile(at, w.info) && at.Size() == walBytes
 }
 
 func (w *wal) hasRoom(changes []change) bool {
@@ -78,7 +86,8 @@ func (w *wal) append(changes []change) error {
 	binary.BigEndian.PutUint32(e[positionAt:], uint32(w.end))
 	binary.BigEndian.PutUint32(e[lengthAt:], uint32(len(e)-changesAt))
 	binary.BigEndian.PutUint32(e[sumAt:], entrySum(e))
-	w.buf = append(e, make([]byte, wholeBlocks(len(e))-len(e))...)
+	e = append(e, make([]byte, wholeBlocks(len(e))-len(e))...)
+	w.buf = e
 	if _, err := w.f.WriteAt(w.buf, int64(w.end)); err != nil {
 		return err
 	}

@@ -159,7 +159,7 @@ func TestWALAfterAnEarlierVersion(t *testing.T) {
 
 // TestWALBeginsAnew fills the WAL with bytes, and with keys: what it had before the checkpoint must not count again.
 func TestWALBeginsAnew(t *testing.T) {
-	for size, commits := range map[int]int{8000: 7, 1: maxRecent/90 + 2} {
+	for size, commits := range map[int]int{8000: 7, 1: maxRewritten/(2*blockBytes)/90 + 2} {
 		s := withWAL(t, 2)
 		for n := range commits {
 			ops := []meta.Op{topic(queue.Epoch(3 + n))}
@@ -234,11 +234,52 @@ func TestWALOutlastsFailedCheckpoints(t *testing.T) {
 	wantEpoch(t, reopened(t, s.path, Options{}), 3)
 }
 
+// TestEntryIsSynced uses a file that takes writes and refuses syncs: no kill would show that one is missing.
+func TestEntryIsSynced(t *testing.T) {
+	f, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
+	check(t, err)
+	w := wal{f: f, buf: make([]byte, blockBytes)}
+	if err := w.append(nil); !errors.Is(err, syscall.EINVAL) {
+		t.Errorf("ended with %v", err)
+	}
+	check(t, f.Close())
+}
+
 func TestWALIsTakenAway(t *testing.T) {
-	s := withWAL(t, 2)
-	check(t, os.Remove(s.path+WALSuffix))
-	must(t, s, topic(3))
-	wantEpoch(t, reopened(t, crashed(t, s), Options{}), 3)
+	for _, spoil := range []func(string) error{os.Remove, func(path string) error { return os.Truncate(path, 0) }} {
+		s := withWAL(t, 2)
+		check(t, spoil(s.path+WALSuffix))
+		must(t, s, topic(3))
+		wantEpoch(t, reopened(t, crashed(t, s), Options{}), 3)
+	}
+}
+
+// TestCheckpointFitsItsReserve: a deletion takes a few bytes of the WAL, but has its large neighbours written anew.
+func TestCheckpointFitsItsReserve(t *testing.T) {
+	const records = 5000
+	s := openTest(t, Options{WALAfter: 1, SweepEvery: -1})
+	every := func(step int, op func(id string) meta.Op) {
+		for n := 0; n < records; {
+			var ops []meta.Op
+			for ; len(ops) < 50; n += step {
+				ops = append(ops, op(fmt.Sprintf("%05d", n)))
+			}
+			_, err := s.Transact(t.Context(), ops)
+			check(t, err)
+		}
+		checkpointNow(t, s)
+	}
+	s.commit = func(tx *bolt.Tx) error {
+		err := tx.Commit()
+		if stats := tx.Stats(); stats.GetPageAlloc() > reserveBytes {
+			t.Errorf("a checkpoint of %d bytes", stats.GetPageAlloc())
+		}
+		return err
+	}
+	every(1, func(id string) meta.Op {
+		return meta.Put{Record: &meta.Payload{ID: id, Data: make([]byte, 8000)}, Version: 1}
+	})
+	every(4, func(id string) meta.Op { return meta.Delete{Key: meta.PayloadKey(id)} })
 }
 
 // TestFileStandsAlone: a snapshot, an idle store and a closed one need no WAL.
