@@ -388,6 +388,25 @@ func TestReadsNeverGoBack(t *testing.T) {
 	readers.Wait()
 }
 
+// TestReadDuringCheckpoint: a read that sees the new file must not lay the changes from before it on top.
+func TestReadDuringCheckpoint(t *testing.T) {
+	s, read := withWAL(t, 2), make(chan meta.Item, 1)
+	s.wal.end = walBytes
+	s.commit = func(tx *bolt.Tx) error {
+		s.commit = (*bolt.Tx).Commit
+		err := tx.Commit()
+		go func() { item, _ := s.Get(t.Context(), meta.TopicKey("t")); read <- item }()
+		for s.db.Stats().OpenTxN == 0 {
+			time.Sleep(time.Millisecond)
+		}
+		return err
+	}
+	must(t, s, topic(3))
+	if item := <-read; item.Version != topic(3).Version {
+		t.Errorf("reads %+v", item.Record)
+	}
+}
+
 func TestParseChangesOfAnyBytes(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	for range 20_000 {
