@@ -55,6 +55,9 @@ func (b buckets) rewrittenWith(key string) int {
 	}
 	c, size := b.file[key[0]].Cursor(), 2*blockBytes
 	k, v := c.Seek([]byte(key[1:]))
+	if k == nil {
+		return blockBytes / 2 // new keys at the end share their pages
+	}
 	after := 0
 	for ; k != nil && after < neighbours; after++ {
 		k, v = c.Next()

@@ -159,7 +159,7 @@ func TestWALAfterAnEarlierVersion(t *testing.T) {
 
 // TestWALBeginsAnew fills the WAL with bytes, and with keys: what it had before the checkpoint must not count again.
 func TestWALBeginsAnew(t *testing.T) {
-	for size, commits := range map[int]int{8000: 7, 1: maxRewritten/(2*blockBytes)/90 + 2} {
+	for size, commits := range map[int]int{8000: 7, 1: maxRewritten/(blockBytes/2)/90 + 2} {
 		s := withWAL(t, 2)
 		for n := range commits {
 			ops := []meta.Op{topic(queue.Epoch(3 + n))}
