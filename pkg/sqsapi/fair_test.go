@@ -2,6 +2,7 @@ package sqsapi_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
@@ -21,11 +22,17 @@ func TestQuietTenantDoesNotWaitForANoisyOne(t *testing.T) {
 			}
 			r.has(bodies(got), "quiet/")
 			r.split("q", "quiet")
-			r.send(q, "quiet/after the split")
-			for range 5 {
-				got = append(got, r.receive(q, 10)...)
+			// A receive begins at a random segment, so from here on five is the bound of the mean.
+			const quiet = 40
+			receives := 0
+			for range quiet {
+				r.send(q, "quiet/")
+				for came := false; !came; came = strings.Contains(bodies(r.receive(q, 10)), "quiet/") {
+					if receives++; receives > 5*quiet {
+						r.Fatalf("behind %d messages, %d quiet ones took over %d receives", backlog, quiet, 5*quiet)
+					}
+				}
 			}
-			r.has(bodies(got), "quiet/after the split")
 		})
 	}
 }
