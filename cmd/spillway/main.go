@@ -38,14 +38,14 @@ func check(ctx context.Context, o cli.ServerOptions, how fsck.Options, say func(
 func start(ctx context.Context, o cli.ServerOptions) (cli.Server, error) {
 	if o.AWS == nil {
 		return given(local.Start(ctx, local.Options{
-			Dir: o.Dir, Listen: o.Listen, Token: o.Token, Insecure: o.Insecure, Origins: o.Origins, DrainDelay: o.DrainDelay,
+			Dir: o.Dir, Listen: o.Listen, Token: o.Token, Insecure: o.Insecure, Origins: o.Origins, Hosts: o.Hosts, DrainDelay: o.DrainDelay,
 			SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers,
 			Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS, Prepare: o.Prepare, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
 		}))
 	}
 	return given(fleet.Start(ctx, fleet.Options{
 		Config:  cloud.Config{Table: o.AWS.Table, Bucket: o.AWS.Bucket, Region: o.AWS.Region},
-		Access:  server.Access{Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS, Insecure: o.Insecure, Origins: o.Origins},
+		Access:  server.Access{Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS, Insecure: o.Insecure, Origins: o.Origins, Hosts: o.Hosts},
 		Prepare: o.Prepare, DrainDelay: o.DrainDelay, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
 		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers,
 	}))

@@ -131,6 +131,8 @@ type Deps struct {
 	// CrossOrigin, if set, refuses calls of other web pages: without a token a browser lets every page send some, and only keeps the
 	// response from it.
 	CrossOrigin *http.CrossOriginProtection
+	// AllowHost, if set, decides by the Host header whether a request is served at all.
+	AllowHost func(hostport string) bool
 	// Observe, if not nil, is called after every call.
 	Observe func(Observation)
 	// Ready returns an error while the server is not ready; nil means that it always is.

@@ -157,6 +157,8 @@ func (s *server) ServeHTTP(w http.ResponseWriter, original *http.Request) {
 		body.linger()
 	}()
 	switch {
+	case s.AllowHost != nil && !s.AllowHost(r.Host):
+		s.refuseHost(a, r)
 	case s.crossOrigin(a.Header(), r):
 		a.WriteHeader(http.StatusNoContent)
 	case s.SQS != nil && s.SQS.Takes(r):

@@ -40,8 +40,9 @@ type Options struct {
 	Prepare func(api http.Handler) error
 	// Insecure confirms that access is restricted some other way, by a firewall or a proxy.
 	Insecure bool
-	// Origins are as in server.Access.
+	// Origins and Hosts are as in server.Access.
 	Origins []string
+	Hosts   []string
 	// BaseURL completes presigned URLs; empty means the address that each caller used.
 	BaseURL string
 	// DrainDelay is as in server.Options.
@@ -78,7 +79,7 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	if o.Listen == "" {
 		o.Listen = DefaultListen
 	}
-	access := server.Access{Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS, Insecure: o.Insecure, Origins: o.Origins}
+	access := server.Access{Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS, Insecure: o.Insecure, Origins: o.Origins, Hosts: o.Hosts}
 	if err := access.Check(); err != nil {
 		return nil, err // before a folder is made
 	}

@@ -33,9 +33,12 @@ type Access struct {
 	Insecure bool
 	// Origins are the web pages that may call, such as "https://example.com", or "*" for all.
 	Origins []string
+	// Hosts are further names that requests may have in their Host header: "queue.example.com", "*.example.com", or "*" for all.
+	// The header is checked if there are any, and on a server that has neither a token, Keys nor Insecure.
+	Hosts []string
 }
 
-// Check returns an Invalid error if other machines could call the server without a token, an origin is none, or the
+// Check returns an Invalid error if other machines could call the server without a token, an origin or host is malformed, or the
 // certificate cannot be used. Start calls it, too; callers with something to open before do so first.
 func (a Access) Check() error {
 	if _, err := a.TLS.open(slog.New(slog.DiscardHandler)); err != nil {
@@ -46,6 +49,9 @@ func (a Access) Check() error {
 		if origin != "*" && (err != nil || u.Scheme == "" || u.Host == "" || origin != u.Scheme+"://"+u.Host) {
 			return queue.Invalid("cors-origin", nil, "%q must be * or an origin, as in https://example.com, without a path", origin)
 		}
+	}
+	if err := validateHosts(a.Hosts); err != nil {
+		return err
 	}
 	host, _, err := net.SplitHostPort(a.Listen)
 	if err != nil {

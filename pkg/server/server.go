@@ -91,6 +91,7 @@ const (
 type Server struct {
 	o     Options
 	url   string
+	cert  *certificate // nil without TLS
 	http  *http.Server
 	meter *meter.Meter
 
@@ -130,7 +131,7 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	if err != nil {
 		return nil, &queue.Error{Op: "listen", Subject: o.Listen, Kind: queue.KindUnavailable, Message: "cannot listen there", Err: err}
 	}
-	s := &Server{o: o, url: "http://" + listener.Addr().String(), meter: meter.New(), done: make(chan struct{})}
+	s := &Server{o: o, url: "http://" + listener.Addr().String(), cert: cert, meter: meter.New(), done: make(chan struct{})}
 	if listener = boundConnections(listener); cert != nil {
 		s.url, listener = "https://"+listener.Addr().String(), cert.secure(listener)
 	}
@@ -190,6 +191,7 @@ func (s *Server) serve(listener net.Listener) error {
 		BodyBytes: bodyBytes(), Token: s.o.Token, Tokens: s.o.Tokens, Origins: s.o.Origins, CrossOrigin: s.o.crossOrigin(), BaseURL: s.o.BaseURL, Observe: metrics.observe, Ready: s.ready, Metrics: metrics.handler(),
 	}
 	around.SQS = sqsapi.Over(system, sqsapi.Deps{Authenticate: s.o.sqsCallers(), NoCooldown: s.o.SQSNoCooldown})
+	around.AllowHost = s.o.hostCheck(s.cert)
 	if s.o.Objects != nil {
 		around.Objects = s.o.Objects(objects)
 	}

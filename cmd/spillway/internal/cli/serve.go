@@ -41,8 +41,9 @@ type ServerOptions struct {
 	Prepare func(api http.Handler) error
 	// Triggers say what triggers may call.
 	Triggers target.Options
-	// Origins are the web pages that may call.
+	// Origins are the web pages that may call, and Hosts further names of the server.
 	Origins    []string
+	Hosts      []string
 	DrainDelay time.Duration
 	// SQSNoCooldown is as in server.Options.
 	SQSNoCooldown bool
@@ -82,7 +83,7 @@ type serveFlags struct {
 	listen, data, addressFile, logFormat, logLevel string
 	table, bucket, region                          string
 	insecure, aws, check, sqsNoCooldown            bool
-	origins                                        []string
+	origins, hosts                                 []string
 	drainDelay                                     units.Duration
 	retention                                      string
 	config, awsKeys                                string
@@ -171,6 +172,7 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.retention, "default-retention", "", "`retention` of topics that are created without one: an age, a size or more, as in 7d, 100GB or 7d,100GB,consumed=1h (default: they keep everything)")
 	fs.BoolVar(&f.insecure, "insecure", false, "listen on non-loopback addresses without a token")
 	fs.StringSliceVar(&f.origins, "cors-origin", nil, "web pages that may call the API from a browser: an `origin` such as https://example.com, or * for all; may be repeated")
+	fs.StringSliceVar(&f.hosts, "allow-host", nil, "public DNS `name` that requests may have as their Host, such as queue.example.com, *.example.com or *; a server without a token refuses other public names; may be repeated")
 	f.targets.register(fs)
 	fs.StringVar(&f.logFormat, "log-format", "text", "log `format`, on standard error: text or json")
 	fs.StringVar(&f.logLevel, "log-level", "info", "minimum log `level`: debug, info, warn or error")
@@ -228,7 +230,7 @@ func (a *app) overridingToken(file setting.Entry) string {
 
 // checkServer refuses what a start would, as far as that depends on neither data nor port, and warns of what the data must have.
 func checkServer(o *ServerOptions, declared []*resource) error {
-	access := server.Access{Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS, Insecure: o.Insecure, Origins: o.Origins}
+	access := server.Access{Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS, Insecure: o.Insecure, Origins: o.Origins, Hosts: o.Hosts}
 	err := cmp.Or(access.Check(), server.CheckDrainDelay(o.DrainDelay))
 	for _, r := range declared {
 		err = cmp.Or(err, r.blame(r.invalid))
@@ -252,7 +254,7 @@ func (a *app) serve(ctx context.Context, f serveFlags) error {
 		return err
 	}
 	o := ServerOptions{
-		Dir: f.data, Listen: f.listen, Token: c.token, TLS: f.tls, Insecure: f.insecure, Origins: f.origins, DrainDelay: f.drainDelay.D, Logger: logger, Version: a.version,
+		Dir: f.data, Listen: f.listen, Token: c.token, TLS: f.tls, Insecure: f.insecure, Origins: f.origins, Hosts: f.hosts, DrainDelay: f.drainDelay.D, Logger: logger, Version: a.version,
 		SQSNoCooldown: f.sqsNoCooldown,
 	}
 	if o.Retention, err = topics.ParseRetention(f.retention); err != nil {
