@@ -15,8 +15,9 @@ import (
 // Right permits a kind of calls.
 type Right string
 
-// The rights. RightAdmin includes the others.
+// The rights. RightAdmin includes the others. RightProduce is RightSend, and editing and canceling anyone's delayed messages.
 const (
+	RightSend    Right = "send"
 	RightProduce Right = "produce"
 	RightConsume Right = "consume"
 	RightMetrics Right = "metrics"
@@ -31,15 +32,16 @@ type Token struct {
 	// Prefixes, if there are any, limit the rights to names that begin with one of them. The name in the call counts: whoever
 	// makes a link opens its target to the tokens of the link's name.
 	Prefixes []string
+	Targets
 }
 
 // Check returns an Invalid error for rights or prefixes that cannot be meant.
 func (t *Token) Check() error {
 	unknown := func(r Right) bool {
-		return !slices.Contains([]Right{RightProduce, RightConsume, RightMetrics, RightAdmin}, r)
+		return !slices.Contains([]Right{RightSend, RightProduce, RightConsume, RightMetrics, RightAdmin}, r)
 	}
 	if len(t.Rights) == 0 || slices.ContainsFunc(t.Rights, unknown) {
-		return queue.Invalid("rights", nil, "must be one or more of produce, consume, metrics and admin")
+		return queue.Invalid("rights", nil, "must be one or more of send, produce, consume, metrics and admin")
 	}
 	for _, p := range t.Prefixes {
 		if p == "" || queue.ValidateTopicName("", p) != nil && queue.ValidateTopicName("", p+"x") != nil {
@@ -49,7 +51,7 @@ func (t *Token) Check() error {
 			return queue.Invalid("prefixes", nil, "cannot limit the right metrics, which shows all topics")
 		}
 	}
-	return nil
+	return t.validateTargets()
 }
 
 // rights lists those of which a call needs one, unless its token has RightAdmin. So a route that is not named here is for
@@ -57,9 +59,10 @@ func (t *Token) Check() error {
 func (r *Route) rights() []Right {
 	switch r.Method + " " + r.Pattern {
 	case "GET /v1/openapi.yaml", "GET /v1/topics", "GET " + pathTopic, "GET " + pathTopic + "/segments", "GET " + pathLink, "GET /v1/events":
-		return []Right{RightProduce, RightConsume}
-	case "POST " + pathTopic + "/messages", "POST " + pathTopic + "/uploads", "POST " + pathTopic + "/references",
-		"PATCH " + pathDelayed, "DELETE " + pathDelayed:
+		return []Right{RightProduce, RightSend, RightConsume}
+	case "POST " + pathTopic + "/messages", "POST " + pathTopic + "/uploads", "POST " + pathTopic + "/references":
+		return []Right{RightProduce, RightSend}
+	case "PATCH " + pathDelayed, "DELETE " + pathDelayed:
 		return []Right{RightProduce}
 	case "GET " + pathTopic + "/messages", "GET " + pathMessage, "GET " + pathSegment + "/records",
 		"GET " + pathTopic + "/delayed", "GET " + pathDelayed,
@@ -84,7 +87,7 @@ func newKeyring(d *Deps) keyring {
 		k[sha256.Sum256([]byte(d.Token))] = &Token{Rights: []Right{RightAdmin}}
 	}
 	for _, t := range d.Tokens {
-		k[sha256.Sum256([]byte(t.Secret))] = &Token{Name: t.Name, Rights: t.Rights, Prefixes: slices.Sorted(slices.Values(t.Prefixes))}
+		k[sha256.Sum256([]byte(t.Secret))] = &Token{Name: t.Name, Rights: t.Rights, Prefixes: slices.Sorted(slices.Values(t.Prefixes)), Targets: t.Targets}
 	}
 	return k
 }
@@ -119,7 +122,7 @@ func (c *call) permit(route *Route) error {
 	return t.may(name, route.rights()...)
 }
 
-// permitBody refuses a call whose body names another topic, which its token does not cover.
+// permitBody refuses a call whose body names another topic or a trigger target that its token does not cover.
 func (c *call) permitBody(in any) error {
 	t := c.token()
 	if t == nil {
@@ -128,7 +131,7 @@ func (c *call) permitBody(in any) error {
 	switch in := in.(type) {
 	case *wire.SubscriptionConfig:
 		if name := deref(in.DeadLetterTopic); name != "" {
-			return t.may(name, RightProduce)
+			return t.may(name, RightProduce, RightSend)
 		}
 	case *wire.RedriveRequest:
 		if in.To != "" {
@@ -140,6 +143,8 @@ func (c *call) permitBody(in any) error {
 		return t.may(in.To)
 	case *wire.LinkRequest:
 		return t.may(in.Target)
+	case *wire.TriggerConfig:
+		return t.mayAttach(in)
 	}
 	return nil
 }

@@ -22,6 +22,11 @@ import (
 
 // guarded is the real system with the token "root", and one that has the secret "s3cret".
 func guarded(t *testing.T, right httpapi.Right, prefixes ...string) *api {
+	return withToken(t, httpapi.Token{Rights: []httpapi.Right{right}, Prefixes: prefixes})
+}
+
+// withToken is guarded for any token, whose name and secret it sets.
+func withToken(t *testing.T, token httpapi.Token) *api {
 	var log bytes.Buffer
 	t.Cleanup(func() {
 		if text := log.String(); strings.Contains(text, "s3cret") || !strings.Contains(text, "token=app") {
@@ -32,7 +37,7 @@ func guarded(t *testing.T, right httpapi.Right, prefixes ...string) *api {
 		Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
 		IDs: queue.NewIDs(nil), Logger: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	})
-	token := httpapi.Token{Name: "app", Secret: "s3cret", Rights: []httpapi.Right{right}, Prefixes: prefixes}
+	token.Name, token.Secret = "app", "s3cret"
 	return &api{new(fakes), system.Handler(httpapi.Deps{Token: "root", Tokens: []httpapi.Token{token}})}
 }
 
@@ -54,6 +59,7 @@ func TestRights(t *testing.T) {
 	const look = "GET /v1/openapi.yaml, GET /v1/topics, GET /v1/events, GET T, GET T/segments, GET /v1/links/{link}, "
 	short := strings.NewReplacer("/v1/topics/{topic}/subscriptions/{subscription}", "S", "/v1/topics/{topic}/readers/{group}", "G", "/v1/topics/{topic}", "T")
 	for right, calls := range map[httpapi.Right]string{
+		httpapi.RightSend:    look + "POST T/messages, POST T/uploads, POST T/references",
 		httpapi.RightProduce: look + "POST T/messages, POST T/uploads, POST T/references, PATCH T/delayed/{id}, DELETE T/delayed/{id}",
 		httpapi.RightConsume: look + "GET T/messages, GET T/messages/{id}, GET T/segments/{segment}/records, GET T/delayed, GET T/delayed/{id}, " +
 			"GET T/subscriptions, GET S, PUT S, POST S/claims, POST S/ack, POST S/release, POST S/extend, " +

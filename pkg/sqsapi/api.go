@@ -91,8 +91,8 @@ const (
 )
 
 func actions() []action {
-	both := []httpapi.Right{httpapi.RightProduce, httpapi.RightConsume}
-	senders, receivers := both[:1], both[1:]
+	both := []httpapi.Right{httpapi.RightProduce, httpapi.RightSend, httpapi.RightConsume}
+	senders, receivers := both[:2], both[2:]
 	return []action{
 		{"SendMessage", senders, cached, true, (*call).sendMessage},
 		{"SendMessageBatch", senders, cached, true, (*call).sendMessageBatch},

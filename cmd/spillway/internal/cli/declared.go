@@ -340,6 +340,9 @@ func (a *app) declaredTokens(entries []setting.Entry, single string) (tokens []h
 		file, variable := d.flags.String("token-file", "", "`file`"), d.flags.String("token-env", "", "")
 		rights := d.flags.StringSlice("rights", nil, "")
 		d.flags.StringSliceVar(&t.Prefixes, "prefixes", nil, "")
+		d.flags.StringSliceVar(&t.Commands, "commands", nil, "")
+		d.flags.StringSliceVar(&t.Functions, "functions", nil, "")
+		d.flags.StringSliceVar(&t.Webhooks, "webhooks", nil, "")
 		if _, err := d.sources.FromFile(d.flags, e); err != nil {
 			return nil, err
 		}
@@ -351,6 +354,8 @@ func (a *app) declaredTokens(entries []setting.Entry, single string) (tokens []h
 		case err != nil:
 		case d.sources["prefixes"] != "" && len(t.Prefixes) == 0:
 			err = exit.Usagef("--prefixes: is empty; leave it out to allow all topics")
+		case d.sources["webhooks"] != "" && len(t.Webhooks) == 0:
+			err = exit.Usagef("--webhooks: is empty; leave it out to allow all webhooks")
 		case (*file == "") == (*variable == ""):
 			err = exit.Usagef("needs either token-file or token-env")
 		case *file != "":
