@@ -1120,6 +1120,27 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/TriggerList" }
         default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/dead-letter-sources:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    get:
+      operationId: listDeadLetterSources
+      tags: [topics]
+      summary: List the subscriptions that use a topic as their dead-letter topic.
+      description: |
+        Each request searches the next `limit` topics that the token may see, with one store request for each. A page may
+        therefore be empty although it has a `next_cursor`.
+      parameters:
+        - $ref: "#/components/parameters/Limit"
+        - $ref: "#/components/parameters/Cursor"
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/DeadLetterSourceList" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/follow:
     parameters:
       - $ref: "#/components/parameters/TopicPath"
@@ -2245,6 +2266,11 @@ components:
         dropped_unread: { type: integer, format: int64, description: "Messages that the topic's retention dropped before the subscription had finished them." }
         unreadable: { type: integer, format: int64, description: "Ready and delayed messages whose stored data was missing or damaged when they were last claimed. They are tried again." }
         end: { type: boolean, description: "The topic is sealed, and the subscription has finished all of its messages." }
+        dead_letter_blocked:
+          type: string
+          description: |
+            `sealed`, `fenced` or `deleted` while the dead-letter topic accepts no messages. Messages that have used up their
+            deliveries then stay in `delayed`, and with `ordering: key` they block their keys.
         topic_paused: { type: boolean, description: "Claims get nothing, even if the subscription itself is not paused." }
         segments:
           type: array
@@ -2349,6 +2375,22 @@ components:
       required: [triggers]
       properties:
         triggers: { type: array, items: { $ref: "#/components/schemas/Trigger" } }
+        next_cursor: { type: string }
+    DeadLetterSource:
+      type: object
+      examples:
+        - {topic: orders, subscription: billing}
+      required: [topic, subscription]
+      properties:
+        topic: { type: string }
+        subscription: { type: string }
+    DeadLetterSourceList:
+      type: object
+      examples:
+        - {sources: [{topic: orders, subscription: billing}]}
+      required: [sources]
+      properties:
+        sources: { type: array, items: { $ref: "#/components/schemas/DeadLetterSource" } }
         next_cursor: { type: string }
     SeekRequest:
       type: object

@@ -180,7 +180,7 @@ func (s *System) Check(ctx context.Context, records meta.Scanner, file func(key 
 func (s *System) Handler(around httpapi.Deps) http.Handler {
 	around.Topics, around.Streams, around.Queues, around.Subscriptions = s.Topics, s.Topics, s.Topics, s.Topics
 	around.Produce, around.Consume, around.Schedules = s.Produce, s.Consume, s.Schedules
-	around.Redrives = s.Redrive
+	around.Redrives, around.Relations = s.Redrive, s.Topics
 	around.Reading, around.Delayed, around.Scale = s.Consume, s.Delay, s.Scale
 	around.Triggers = s.Triggers
 	around.Groups, around.Following = s.Readers, s.Readers

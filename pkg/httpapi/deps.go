@@ -106,6 +106,7 @@ type Deps struct {
 	Streams       Streams
 	Queues        Queues
 	Subscriptions Subscriptions
+	Relations     Relations
 	Triggers      Triggers
 	Produce       Produce
 	Consume       Consume

@@ -72,8 +72,8 @@ func (f *fakes) deps() httpapi.Deps {
 	return httpapi.Deps{
 		Topics: topicFakes{f}, Triggers: triggerFakes{}, Subscriptions: f, Produce: f, Consume: f, Reading: f, Delayed: delayedFakes{f}, Scale: scaleFakes{f},
 		Streams: streamFakes{f}, Queues: streamFakes{f}, Groups: readerFakes{}, Following: readerFakes{}, Schedules: scheduleFakes{},
-		Redrives: redriveFakes{},
-		IDs:      queue.NewIDs(nil), Clock: now.Time,
+		Redrives: redriveFakes{}, Relations: relationFakes{},
+		IDs: queue.NewIDs(nil), Clock: now.Time,
 		Spec: []byte("openapi: 3.1.0\n"),
 		Metrics: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/plain")

@@ -206,6 +206,9 @@ func (s *server) writeSubscription(c *call, status int, sub *meta.Subscription) 
 	if out.Status.Trigger, err = s.triggerHealth(c, sub); err != nil {
 		return err
 	}
+	if out.Status.DeadLetterBlocked, err = s.deadLetterBlock(c, sub); err != nil {
+		return err
+	}
 	if st.HasOldest {
 		out.Status.OldestAge = wire.Of(st.OldestAge.Seconds())
 	}

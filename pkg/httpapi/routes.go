@@ -67,6 +67,7 @@ func topicRoutes(paged []string) []Route {
 		{"PUT", pathTopic + "/fence", consumeFunction, nil, body((*server).fenceTopic)},
 		{"POST", pathTopic + "/rename", leaderFunction, nil, body((*server).renameTopic)},
 		{"POST", pathTopic + "/fork", leaderFunction, nil, body((*server).forkTopic)},
+		{"GET", pathTopic + "/dead-letter-sources", consumeFunction, paged, (*server).listDeadLetterSources},
 		{"PUT", pathLink, leaderFunction, nil, body((*server).setLink)},
 		{"GET", pathLink, leaderFunction, nil, (*server).getLink},
 		{"DELETE", pathLink, leaderFunction, nil, (*server).deleteLink},

@@ -45,7 +45,7 @@ func newSystemOn(t *testing.T, store meta.Store, clock queue.Clock) *api {
 	in := produce.New(produce.Deps{Meta: store, Blob: objects, Presigner: signer, Log: log, Topics: top, Hub: hub, IDs: ids, Clock: clock})
 	follow := scale.New(scale.Deps{Meta: store, Topics: top, Lease: lease.New(store, ids, clock), IDs: ids, Clock: clock})
 	return &api{new(fakes), httpapi.New(httpapi.Deps{
-		Scale: follow, Topics: top, Streams: top, Queues: top, Subscriptions: top, Produce: in, Consume: out, Reading: out, Delayed: late,
+		Scale: follow, Topics: top, Streams: top, Queues: top, Subscriptions: top, Relations: top, Produce: in, Consume: out, Reading: out, Delayed: late,
 		IDs: ids, Clock: clock, Objects: signedurl.Handler(objects, signer, clock),
 	})}
 }

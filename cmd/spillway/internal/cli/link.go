@@ -25,25 +25,12 @@ func (a *app) linkSet() *cobra.Command {
 			return err
 		}
 		if absent == nil && !was.Dangling && was.TopicID != l.TopicID {
-			a.leftBehind(ctx, s.client, was.Target, l.Target)
+			a.sayAll(s.dependents(ctx, was.Target).afterSwitch(ctx, s.client, l.Target))
 		}
 		return s.tell(l, "link %s leads to topic %s", l.Name, l.Target)
 	})
 	c.Example = "  spillway link set orders orders.green"
 	return c
-}
-
-// leftBehind warns of what does not move with a link. The link is set by now, so errors only end the warnings.
-func (a *app) leftBehind(ctx context.Context, c *client.Client, from, to string) {
-	a.say("it led to %s, where subscriptions and reader groups keep what they have not finished", from)
-	for sub, err := range c.ListSubscriptions(ctx, from) {
-		if err != nil {
-			return
-		}
-		if _, err := c.GetSubscription(ctx, to, sub.Name); errors.Is(err, client.ErrSubscriptionNotFound) {
-			a.say("consumers of %s fail until you run: spillway subscription create %s %[1]s", sub.Name, to)
-		}
-	}
 }
 
 func (a *app) linkList() *cobra.Command {

@@ -120,8 +120,13 @@ func (a *app) topicDelete() *cobra.Command {
 		if ifEmpty {
 			remove = s.client.DeleteTopicIfEmpty
 		}
-		if err := remove(ctx, words[0]); err != nil || !s.json {
-			return a.done(err, "deleted topic %s", had.text())
+		dependents := s.dependents(ctx, words[0])
+		if err := remove(ctx, words[0]); err != nil {
+			return err
+		}
+		defer a.sayAll(dependents.afterDelete())
+		if !s.json {
+			return a.done(nil, "deleted topic %s", had.text())
 		}
 		return s.print(had, nil)
 	})
@@ -138,7 +143,7 @@ type deletedTopic struct {
 
 // contents is what a topic has, as far as that can be read: one that is damaged must still be deleted.
 func (s *connection) contents(ctx context.Context, topic string) deletedTopic {
-	ctx, cancel := context.WithTimeout(ctx, s.timeout/2)
+	ctx, cancel := context.WithTimeout(ctx, s.timeout/4)
 	defer cancel()
 	t, err := s.client.GetTopic(ctx, topic)
 	if err != nil {

@@ -43,6 +43,7 @@ func (a *app) topicSeal() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		a.sayAll(s.dependents(ctx, t.Name).afterSeal())
 		rest := ""
 		if t.Messages.Delayed > 0 {
 			rest = "; it ends after those that are still delayed: spillway delayed list " + t.Name
@@ -148,6 +149,9 @@ func (a *app) topicFence() *cobra.Command {
 		f, err := s.client.FenceTopic(ctx, words[0], token, client.FenceOptions{If: given(c.Flags(), "if", &old)})
 		if err != nil {
 			return err
+		}
+		if f.Active {
+			a.sayAll(s.dependents(ctx, words[0]).afterFence())
 		}
 		return s.tell(f, "fence of topic %s: %s", words[0], fenceText(f))
 	})

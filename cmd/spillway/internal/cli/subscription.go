@@ -135,7 +135,7 @@ func (a *app) subscriptionList() *cobra.Command {
 		return printList(s, all, columns, func(sub *client.Subscription) []any {
 			config := &sub.Config
 			row := []any{
-				sub.Name, seconds(config.VisibilityTimeout), optional(config.MaxDeliveries), optional(config.DeadLetterTopic),
+				sub.Name, seconds(config.VisibilityTimeout), optional(config.MaxDeliveries), deadLetterCell(sub),
 				optional(config.Ordering), sub.CreatedAt,
 			}
 			if st := sub.Status; st != nil {
@@ -215,6 +215,7 @@ func (s *connection) printSubscription(sub *client.Subscription, err error) erro
 		bound = "at most "
 	}
 	rows = append(rows, [2]any{"messages", bound + counts(st.Ready, st.InFlight, st.Delayed)})
+	rows = append(rows, deadLetterRows(sub)...)
 	if st.End {
 		rows = append(rows, [2]any{"ended", "the topic is sealed, and all of it was consumed"})
 	}
@@ -257,7 +258,11 @@ func selectionRows(c *client.SubscriptionConfig) (rows [][2]any) {
 
 func (a *app) subscriptionDelete() *cobra.Command {
 	return a.action("delete TOPIC SUBSCRIPTION", "Delete a subscription with its position", func(ctx context.Context, s *connection, words []string) error {
-		return a.done(s.client.DeleteSubscription(ctx, words[0], words[1]), "deleted subscription %s of topic %s", words[1], words[0])
+		rest := ""
+		if _, err := s.client.GetTrigger(ctx, words[0], words[1]); err == nil {
+			rest = ", and its trigger"
+		}
+		return a.done(s.client.DeleteSubscription(ctx, words[0], words[1]), "deleted subscription %s of topic %s%s", words[1], words[0], rest)
 	})
 }
 

@@ -1,0 +1,188 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// maxNamed bounds the names in one warning.
+const maxNamed = 20
+
+// dependents is what depends on a topic. It is read with the caller's token, so it has no names that the token may not see.
+type dependents struct {
+	topic string
+	// triggers are the names of the subscriptions that have one. sources are the subscriptions of other topics that use the topic
+	// for their dead letters, as TOPIC/SUBSCRIPTION.
+	schedules, subscriptions, triggers, groups, links, sources []string
+	// incomplete is the first error. It never stops a command, since even a damaged topic can be deleted.
+	incomplete error
+}
+
+// findDependents reads the dependents of a topic for at most timeout. The search of other topics is the slowest, so it comes last.
+func findDependents(ctx context.Context, c *client.Client, topic string, timeout time.Duration) *dependents {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	d := &dependents{topic: topic}
+	t, err := c.GetTopic(ctx, topic)
+	if d.note(err); err == nil {
+		d.links = t.Links
+	}
+	d.schedules = namesIn(d, c.ListSchedules(ctx, topic), func(s *client.Schedule) string { return s.Name })
+	d.subscriptions = namesIn(d, c.ListSubscriptions(ctx, topic), func(s *client.Subscription) string { return s.Name })
+	d.triggers = namesIn(d, c.ListTriggers(ctx, topic), func(t *client.Trigger) string { return t.Subscription })
+	d.groups = namesIn(d, c.ListReaderGroups(ctx, topic), func(g *client.ReaderGroupEntry) string { return g.Name })
+	d.sources = namesIn(d, c.ListDeadLetterSources(ctx, topic), func(s *client.DeadLetterSource) string { return s.Topic + "/" + s.Subscription })
+	return d
+}
+
+func (d *dependents) note(err error) {
+	if d.incomplete == nil && !errors.Is(err, client.ErrTopicNotFound) {
+		d.incomplete = err
+	}
+}
+
+// namesIn returns the names of a listing as far as it can be read, and notes its error in d.
+func namesIn[T any](d *dependents, all iter.Seq2[T, error], name func(T) string) (names []string) {
+	for entry, err := range all {
+		if d.note(err); err != nil {
+			break
+		}
+		names = append(names, name(entry))
+	}
+	return names
+}
+
+// consequence is what happens to some dependents. The text is followed by their names.
+type consequence struct {
+	names []string
+	text  string
+}
+
+// describe returns a line for each consequence that concerns any dependent.
+func (d *dependents) describe(all ...consequence) (lines []string) {
+	for _, c := range all {
+		if len(c.names) > 0 {
+			lines = append(lines, c.text+": "+abridged(c.names, maxNamed, ", "))
+		}
+	}
+	if d.incomplete != nil {
+		lines = append(lines, fmt.Sprintf("could not list everything that depends on topic %s: %s", d.topic, exit.Line(d.incomplete, "")))
+	}
+	return lines
+}
+
+// abridged joins the first entries of a list and counts the others.
+func abridged(list []string, limit int, separator string) string {
+	if len(list) <= limit {
+		return strings.Join(list, separator)
+	}
+	return fmt.Sprintf("%s%sand %d more", strings.Join(list[:limit], separator), separator, len(list)-limit)
+}
+
+const (
+	deadLettersStuck   = "these subscriptions use it as their dead-letter topic, and their failed messages are stuck until "
+	newDeadLetterTopic = "they get another one (spillway subscription update --dead-letter-topic)"
+)
+
+func (d *dependents) afterSeal() []string {
+	return d.describe(
+		consequence{d.schedules, "these schedules have ended"},
+		consequence{d.triggers, "the triggers of these subscriptions end when they have delivered the remaining messages"},
+		consequence{except(d.subscriptions, d.triggers), "these subscriptions end when their remaining messages are consumed"},
+		consequence{d.links, "these links still lead to it, so their producers are refused"},
+		consequence{d.sources, deadLettersStuck + newDeadLetterTopic},
+	)
+}
+
+func (d *dependents) afterFence() []string {
+	return d.describe(
+		consequence{d.schedules, "these schedules skip their occurrences until the fence is lifted"},
+		consequence{d.sources, deadLettersStuck + "the fence is lifted or " + newDeadLetterTopic},
+	)
+}
+
+func (d *dependents) afterDelete() []string {
+	return d.describe(
+		consequence{d.schedules, "these schedules are deleted with the topic"},
+		consequence{d.triggers, "the triggers of these subscriptions are deleted with the topic"},
+		consequence{d.groups, "these reader groups are deleted with the topic"},
+		consequence{d.links, "these links lead nowhere until they are set again"},
+		consequence{d.sources, deadLettersStuck + "it is created again or " + newDeadLetterTopic},
+	)
+}
+
+// afterSwitch describes what stays behind when a link is pointed from the topic to another one. Schedules that both topics
+// have are named too, because both produce their messages until one is removed.
+func (d *dependents) afterSwitch(ctx context.Context, c *client.Client, to string) []string {
+	schedules := namesIn(d, c.ListSchedules(ctx, to), func(s *client.Schedule) string { return s.Name })
+	subscriptions := namesIn(d, c.ListSubscriptions(ctx, to), func(s *client.Subscription) string { return s.Name })
+	triggers := namesIn(d, c.ListTriggers(ctx, to), func(t *client.Trigger) string { return t.Subscription })
+	lines := []string{fmt.Sprintf("it led to %s, where subscriptions and reader groups keep what they have not finished", d.topic)}
+	for _, name := range except(d.subscriptions, subscriptions) {
+		lines = append(lines, fmt.Sprintf("consumers of %s fail until you run: spillway subscription create %s %[1]s", name, to))
+	}
+	missing := except(d.schedules, schedules)
+	return append(lines, d.describe(
+		consequence{missing, fmt.Sprintf("these schedules stay with %s, and %s lacks them (spillway schedule add)", d.topic, to)},
+		consequence{except(d.schedules, missing), fmt.Sprintf("these schedules run on both topics until you seal %s or remove them there", d.topic)},
+		consequence{except(d.triggers, triggers), fmt.Sprintf("the triggers of these subscriptions stay with %s, and %s lacks them (spillway trigger add)", d.topic, to)},
+		consequence{d.sources, fmt.Sprintf("these subscriptions still send their dead letters to %s (spillway subscription update --dead-letter-topic)", d.topic)},
+	)...)
+}
+
+// except returns the names that are not among others.
+func except(names, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(others, name) })
+}
+
+// dependents leaves most of the command's timeout for the change itself.
+func (s *connection) dependents(ctx context.Context, topic string) *dependents {
+	return findDependents(ctx, s.client, topic, s.timeout/4)
+}
+
+func (a *app) sayAll(lines []string) {
+	for _, line := range lines {
+		a.say("%s", line)
+	}
+}
+
+// deadLetterRows explains in a subscription's status why failed messages are stuck.
+func deadLetterRows(sub *client.Subscription) [][2]any {
+	if sub.Status.DeadLetterBlocked == "" {
+		return nil
+	}
+	dead := optional(sub.Config.DeadLetterTopic)
+	remedy := fmt.Sprintf("spillway subscription update %s %s --dead-letter-topic OTHER", sub.Topic, sub.Name)
+	if queue.ValidateTopicName("", dead) == nil {
+		switch sub.Status.DeadLetterBlocked {
+		case wire.DeadLetterFenced:
+			remedy = "spillway topic fence " + dead + " --lift"
+		case wire.DeadLetterDeleted:
+			remedy = "spillway topic create " + dead
+		}
+	}
+	effect := "messages that have used up their deliveries stay delayed"
+	if optional(sub.Config.Ordering) == client.OrderingKey {
+		effect += " and block their keys"
+	}
+	return [][2]any{{"dead letters stuck", fmt.Sprintf("the dead-letter topic is %s, so %s; to fix it: %s", sub.Status.DeadLetterBlocked, effect, remedy)}}
+}
+
+// deadLetterCell is the dead-letter topic in a list of subscriptions, marked if it accepts no messages.
+func deadLetterCell(sub *client.Subscription) string {
+	name := optional(sub.Config.DeadLetterTopic)
+	if sub.Status != nil && sub.Status.DeadLetterBlocked != "" {
+		return name + " (" + sub.Status.DeadLetterBlocked + ")"
+	}
+	return name
+}
