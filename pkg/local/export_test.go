@@ -3,6 +3,7 @@ package local
 import (
 	"context"
 	"io"
+	"os"
 
 	"github.com/spillway-mq/spillway/pkg/blob"
 	"github.com/spillway-mq/spillway/pkg/meta"
@@ -13,3 +14,9 @@ func (s *Server) Stores() (meta.Store, blob.Store) { return s.stores.meta, s.sto
 
 // Backup is POST /backup without a connection in between, so that a test can act at its steps.
 func (s *Server) Backup(ctx context.Context, w io.Writer) error { return s.stores.backup(ctx, w) }
+
+// RestoreWithSync is Restore with a replacement for fsync.
+func RestoreWithSync(ctx context.Context, r io.Reader, dir string, sync func(*os.File) error) error {
+	_, err := restorer{sync: sync}.restore(ctx, r, dir)
+	return err
+}

@@ -21,7 +21,16 @@ import (
 //
 // Errors: Exists if there is something in dir; Corrupt as of backup.Read, or if a server would refuse the data; those of r
 // and of the disk.
-func Restore(ctx context.Context, r io.Reader, dir string) (sum *backup.Summary, err error) {
+func Restore(ctx context.Context, r io.Reader, dir string) (*backup.Summary, error) {
+	return restorer{sync: (*os.File).Sync}.restore(ctx, r, dir)
+}
+
+// restorer holds the one system call of a restore whose effect a test cannot see in the files.
+type restorer struct {
+	sync func(*os.File) error
+}
+
+func (rs restorer) restore(ctx context.Context, r io.Reader, dir string) (sum *backup.Summary, err error) {
 	dir = filepath.Clean(dir)
 	if err := checkEmpty(dir, ""); err != nil {
 		return nil, err
@@ -39,16 +48,29 @@ func Restore(ctx context.Context, r io.Reader, dir string) (sum *backup.Summary,
 	if err := os.Mkdir(stage, 0o700); err != nil {
 		return nil, err
 	}
-	if sum, err = unpack(ctx, r, stage); err == nil {
-		err = moveUp(stage, dir)
+	var moved []string
+	if sum, err = rs.unpack(ctx, r, stage); err == nil {
+		moved, err = rs.moveUp(stage, dir)
 	}
-	if err := errors.Join(err, os.RemoveAll(stage)); err != nil {
-		return nil, err
+	if err != nil {
+		// The stage goes last: it keeps a server from starting on a part of the data.
+		return nil, errors.Join(err, removeAll(append(moved, stage)))
 	}
+	err = os.RemoveAll(stage)
 	for _, one := range made {
-		err = errors.Join(err, syncFolder(filepath.Dir(one)))
+		err = errors.Join(err, rs.syncFolder(filepath.Dir(one)))
 	}
-	return sum, errors.Join(err, syncFolder(dir))
+	if err := errors.Join(err, rs.syncFolder(dir)); err != nil {
+		return nil, errors.Join(err, removeAll(moved))
+	}
+	return sum, nil
+}
+
+func removeAll(paths []string) (err error) {
+	for _, path := range paths {
+		err = errors.Join(err, os.RemoveAll(path))
+	}
+	return err
 }
 
 // checkEmpty refuses a folder that has more than own, and than a new volume has.
@@ -79,7 +101,7 @@ func missing(dir string) []string {
 }
 
 // unpack fills a new folder, and opens it once as a server would.
-func unpack(ctx context.Context, r io.Reader, dir string) (*backup.Summary, error) {
+func (rs restorer) unpack(ctx context.Context, r io.Reader, dir string) (*backup.Summary, error) {
 	at := layoutOf(dir)
 	if err := os.Mkdir(at.objects, 0o700); err != nil {
 		return nil, err
@@ -88,7 +110,7 @@ func unpack(ctx context.Context, r io.Reader, dir string) (*backup.Summary, erro
 		if name != metaName && name != walName && name != keyName && !strings.HasPrefix(name, objectsName+"/") {
 			return backup.Refuse("%q is not a file of a data folder", name)
 		}
-		return createFile(filepath.Join(dir, name), modified, content)
+		return rs.createFile(filepath.Join(dir, name), modified, content)
 	})
 	if err != nil {
 		return nil, err
@@ -104,11 +126,11 @@ func unpack(ctx context.Context, r io.Reader, dir string) (*backup.Summary, erro
 		if err != nil || !d.IsDir() {
 			return err
 		}
-		return syncFolder(path)
+		return rs.syncFolder(path)
 	})
 }
 
-func createFile(path string, modified time.Time, content io.Reader) error {
+func (rs restorer) createFile(path string, modified time.Time, content io.Reader) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
@@ -118,35 +140,33 @@ func createFile(path string, modified time.Time, content io.Reader) error {
 	}
 	if _, err = io.Copy(f, content); err == nil {
 		// Parquet files have no other record of their age.
-		err = errors.Join(os.Chtimes(path, modified, modified), f.Sync())
+		err = errors.Join(os.Chtimes(path, modified, modified), rs.sync(f))
 	}
 	return errors.Join(err, f.Close())
 }
 
-// moveUp moves all parts of a data folder to dir, or none.
-func moveUp(stage, dir string) error {
+// moveUp moves the parts of a data folder to dir. It returns the new paths of those that it has moved, also with an error.
+func (rs restorer) moveUp(stage, dir string) (moved []string, _ error) {
 	if err := checkEmpty(dir, stageName); err != nil { // hours may have passed
-		return err
+		return nil, err
 	}
 	parts := []string{objectsName, keyName, metaName}
 	if _, err := os.Stat(filepath.Join(stage, walName)); err == nil { // the disk had no room for its checkpoint
 		parts = append(parts, walName)
 	}
-	for i, name := range parts {
+	for _, name := range parts {
 		if err := os.Rename(filepath.Join(stage, name), filepath.Join(dir, name)); err != nil {
-			for _, moved := range parts[:i] {
-				err = errors.Join(err, os.RemoveAll(filepath.Join(dir, moved)))
-			}
-			return err
+			return moved, err
 		}
+		moved = append(moved, filepath.Join(dir, name))
 	}
-	return syncFolder(dir)
+	return moved, rs.syncFolder(dir)
 }
 
-func syncFolder(dir string) error {
+func (rs restorer) syncFolder(dir string) error {
 	f, err := os.Open(dir)
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.Sync(), f.Close())
+	return errors.Join(rs.sync(f), f.Close())
 }
