@@ -407,6 +407,7 @@ paths:
         - $ref: "#/components/parameters/Limit"
         - $ref: "#/components/parameters/Wait"
         - $ref: "#/components/parameters/TopicIdQuery"
+        - $ref: "#/components/parameters/IncludeRedriven"
       responses:
         "200":
           description: Records in order; the list may be empty.
@@ -1421,6 +1422,7 @@ components:
     OffsetQuery: { name: offset, in: query, description: Offset to start from., schema: { $ref: "#/components/schemas/Offset" } }
     FromQuery: { name: from, in: query, description: Only messages that became visible at this time or later., schema: { $ref: "#/components/schemas/Time" } }
     IncludeDelayed: { name: include_delayed, in: query, description: Include delayed messages. Cannot be combined with segment., schema: { type: boolean, default: false } }
+    IncludeRedriven: { name: include_redriven, in: query, description: Include messages that were redriven to a single subscription., schema: { type: boolean, default: false } }
     IfEmpty: { name: if_empty, in: query, description: "Answer `topic_not_empty` if the topic has stored or delayed messages. Those that are produced during the call may be missed.", schema: { type: boolean, default: false } }
     IfMatch: { name: If-Match, in: header, description: "The ETag of the configuration to change. If it has been changed since, the call is `precondition_failed`.", schema: { type: string } }
     IdempotencyKey:

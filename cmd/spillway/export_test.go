@@ -115,7 +115,7 @@ func TestExportAndImport(t *testing.T) {
 	files := t.TempDir()
 	for i, ending := range []string{"jsonl", "csv", "csv.gz", "jsonl.zst", "parquet"} {
 		file, copied := filepath.Join(files, "first."+ending), fmt.Sprintf("copy%d", i)
-		spillway(nil, "export", "first", "-o", file)
+		spillway(nil, "export", "first", "-o", file, "--skip-delayed")
 		spillway(nil, "import", copied, file, "--create")
 		want := visible
 		if ending == "parquet" {

@@ -136,6 +136,8 @@ type RecordsOptions struct {
 	Wait time.Duration
 	// TopicID, if set, is the topic that Offset belongs to: ErrTopicReplaced if the name means another.
 	TopicID queue.TopicID
+	// IncludeRedriven also returns the messages that were redriven to a single subscription, which readers of the log skip.
+	IncludeRedriven bool
 }
 
 // Records is a part of a segment, in order of offset.
@@ -165,6 +167,9 @@ func (c *Client) records(ctx context.Context, topic string, o RecordsOptions, at
 	}
 	if o.TopicID != "" {
 		q.Set("topic_id", string(o.TopicID))
+	}
+	if o.IncludeRedriven {
+		q.Set("include_redriven", "true")
 	}
 	out := new(Records)
 	err := c.onTopic(ctx, topic, &call{

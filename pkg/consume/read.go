@@ -272,7 +272,10 @@ func (s *Service) readRecords(ctx context.Context, m *topics.Map, req *RecordsRe
 	if seg == nil {
 		return Records{}, noSegment(req.Segment)
 	}
-	v := s.view(m, seg, s.Clock.Millis()).as("")
+	v := s.view(m, seg, s.Clock.Millis())
+	if !req.IncludeRedriven {
+		v.as("")
+	}
 	if err := v.load(ctx); err != nil {
 		return Records{}, err
 	}

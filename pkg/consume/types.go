@@ -128,6 +128,8 @@ type RecordsRequest struct {
 	Limit int
 	// Wait is how long to wait for a first message at the end of the log, 0 to queue.MaxWait.
 	Wait time.Duration
+	// IncludeRedriven also returns the messages that were redriven to a single subscription.
+	IncludeRedriven bool
 }
 
 // Records is a part of a segment.

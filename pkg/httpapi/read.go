@@ -129,6 +129,9 @@ func (s *server) readRecords(c *call) error {
 		return err
 	}
 	req := consume.RecordsRequest{Topic: c.topic, Segment: c.segment, Offset: queue.Offset(offset), Limit: c.limit, Wait: wait}
+	if req.IncludeRedriven, err = c.query.flag("include_redriven"); err != nil {
+		return err
+	}
 	if err := s.sameTopic(c); err != nil {
 		return err
 	}

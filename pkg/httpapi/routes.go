@@ -57,7 +57,7 @@ func topicRoutes(paged []string) []Route {
 		{"PATCH", pathTopic, leaderFunction, nil, body((*server).updateTopic)},
 		{"DELETE", pathTopic, leaderFunction, []string{wire.QueryIfEmpty}, (*server).deleteTopic},
 		{"GET", pathTopic + "/segments", leaderFunction, append(paged, "state"), (*server).listSegments},
-		{"GET", pathSegment + "/records", consumeFunction, []string{"offset", "limit", "wait", "topic_id"}, (*server).readRecords},
+		{"GET", pathSegment + "/records", consumeFunction, []string{"offset", "limit", "wait", "topic_id", "include_redriven"}, (*server).readRecords},
 		{"POST", pathSegment + "/split", leaderFunction, nil, body((*server).splitSegment)},
 		{"POST", pathTopic + "/segments/merge", leaderFunction, nil, body((*server).mergeSegments)},
 		{"GET", "/v1/events", leaderFunction, append(paged, "topic"), (*server).listEvents},

@@ -25,7 +25,7 @@ import (
 type exportFlags struct {
 	from, to, output, format string
 	overwrite, restart       bool
-	failFast                 bool
+	failFast, skipDelayed    bool
 	progressFlags
 }
 
@@ -37,7 +37,7 @@ func (a *app) exportCommand() *cobra.Command {
 		Long: `Copy the messages of a topic to a file, S3 or standard output, without claiming them.
 
 The output has each message once that was in the topic when the command started, in order within each key.
-Delayed messages are not in it until they are visible. The ending of the name says how they are written:
+That includes messages that were redriven to one subscription. The ending of the name says how they are written:
   .jsonl    one JSON object per line, as consume and peek print with --output json
   .csv      one row per message, for spreadsheets
   .parquet  one row per message, for DuckDB, Spark and others; without dedup_id
@@ -46,7 +46,8 @@ With .gz or .zst behind it, a text is compressed. spillway import reads all of t
 An export that was interrupted continues when the same command runs again. Until it is complete, a file is
 called NAME.partial, and how far it is stands in NAME.partial.json.
 
-Messages that cannot be read are reported and left out, and the exit code is 6.`,
+Messages that cannot be read, and delayed messages that are not visible yet, are reported and left out, and the
+exit code is 6. spillway delayed list --output json prints delayed messages in a form that import reads.`,
 		Example: `  spillway export orders -o orders.jsonl.zst
   spillway export orders --from yesterday --to today -o orders.csv
   spillway export orders -o s3://backups/orders.jsonl.gz
@@ -61,6 +62,7 @@ Messages that cannot be read are reported and left out, and the exit code is 6.`
 	fs.BoolVar(&f.overwrite, "overwrite", false, "replace the output if it exists")
 	fs.BoolVar(&f.restart, "restart", false, "begin anew instead of continuing an export that was interrupted")
 	fs.BoolVar(&f.failFast, "fail-fast", false, "stop at the first message that cannot be read")
+	fs.BoolVar(&f.skipDelayed, "skip-delayed", false, "exit with 0 even if delayed messages are left out")
 	f.register(c)
 	return c
 }
@@ -110,6 +112,7 @@ func (a *app) export(ctx context.Context, topic string, f exportFlags) error {
 	if err != nil {
 		return err
 	}
+	e.TopicID, e.Delayed = t.ID, t.Messages.Delayed
 	// The id tells a topic from one of the same name that was deleted.
 	e.Command = fmt.Sprintf("export %s --from %s --to %s --format %s (topic %s)", topic, shellQuote(f.from), shellQuote(f.to), e.Form, t.ID)
 	if f.restart {
@@ -123,10 +126,11 @@ func (a *app) export(ctx context.Context, topic string, f exportFlags) error {
 	if !e.Continues.IsZero() {
 		_, _ = fmt.Fprintf(a.Stderr, "spillway: continuing the export that began %s; newer messages are not in it (--restart begins anew)\n", distance(time.Since(e.Continues)))
 	}
-	if n := t.Messages.Delayed; n > 0 {
-		_, _ = fmt.Fprintf(a.Stderr, "spillway: not in the export: %s not visible yet; see spillway delayed list %s\n", countOf(n), topic)
+	c, err := a.runExport(ctx, e, f)
+	if err != nil {
+		return err
 	}
-	return a.runExport(ctx, e, f)
+	return a.reportOmitted(t, c, f)
 }
 
 // bound reads an end of a range.
@@ -190,7 +194,7 @@ func (a *app) object(ctx context.Context, url string) (transfer.Object, error) {
 }
 
 // runExport runs an export and says what has become of it.
-func (a *app) runExport(ctx context.Context, e *transfer.Export, f exportFlags) error {
+func (a *app) runExport(ctx context.Context, e *transfer.Export, f exportFlags) (transfer.Counts, error) {
 	began := time.Now()
 	var bar *progress
 	if f.shown(a, f.output == "-") {
@@ -204,13 +208,13 @@ func (a *app) runExport(ctx context.Context, e *transfer.Export, f exportFlags) 
 	bar.end()
 	gone := errors.Is(err, syscall.EPIPE) || errors.Is(context.Cause(ctx), errReaderGone)
 	if gone {
-		return errReaderGone
+		return c, errReaderGone
 	}
 	if err != nil && f.output != "-" {
 		_, _ = fmt.Fprintf(a.Stderr, "spillway: %s of %s are done; the same command continues the export\n", units.Group(c.Messages), countOf(e.Total))
 	}
 	if err != nil {
-		return err
+		return c, err
 	}
 	w := a.Stdout
 	if f.output == "-" {
@@ -218,11 +222,38 @@ func (a *app) runExport(ctx context.Context, e *transfer.Export, f exportFlags) 
 	}
 	took := time.Since(began)
 	_, err = fmt.Fprintf(w, "exported %s, %s in %s\n", countOf(c.Messages), units.FormatBytes(float64(c.Bytes)), took.Round(time.Millisecond))
-	if c.Gone > 0 {
-		_, _ = fmt.Fprintf(w, "left out %s that had expired, were removed, or were redriven to one subscription\n", countOf(c.Gone))
+	if c.Gone > c.MaybeRedriven {
+		_, _ = fmt.Fprintf(w, "left out %s that had expired or were removed\n", countOf(c.Gone-c.MaybeRedriven))
 	}
-	if c.Unreadable > 0 {
-		return &exit.PartialError{Failed: c.Unreadable, Total: e.Total, What: "exported"}
+	return c, err
+}
+
+// reportOmitted says what an import of the output will not restore. The error counts the messages that are missing although
+// they may still be consumed.
+func (a *app) reportOmitted(t *client.Topic, c transfer.Counts, f exportFlags) error {
+	if c.Redriven > 0 {
+		a.say("the export has %s redriven to one subscription; after an import, every subscription gets them", countOf(c.Redriven))
 	}
-	return err
+	if c.WithoutDedupID > 0 {
+		a.say("the dedup_id of %s is not in the export; .jsonl and .csv keep it", countOf(c.WithoutDedupID))
+	}
+	if c.MaybeRedriven > 0 {
+		a.say("not in the export: %s that had expired or were redriven; upgrade the server to export redriven messages", countOf(c.MaybeRedriven))
+	}
+	missing := c.Unreadable + c.MaybeRedriven
+	if c.Delayed > 0 {
+		count, hint := countOf(c.Delayed), ""
+		if t.Messages.DelayedMore {
+			count = "more than " + count
+		}
+		if !f.skipDelayed {
+			missing += c.Delayed
+			hint = ", and --skip-delayed accepts an export without them"
+		}
+		a.say("not in the export: %s not visible yet; spillway delayed list %s --max 1000000 --output json prints them for import%s", count, t.Name, hint)
+	}
+	if missing > 0 {
+		return &exit.PartialError{Failed: missing, Total: c.Messages + missing, What: "exported"}
+	}
+	return nil
 }

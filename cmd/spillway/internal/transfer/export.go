@@ -10,7 +10,7 @@
 //   - Under the name of the output there is nothing, or all of it.
 //   - Memory is bounded by some parts and the largest message.
 //
-// Non-goals: delayed messages, which are in no segment; subscriptions and settings of a topic.
+// Non-goals: delayed messages, which are in no segment and are only counted; subscriptions and settings of a topic.
 package transfer
 
 import (
@@ -31,6 +31,10 @@ import (
 type Export struct {
 	Client *client.Client
 	Topic  string
+	// TopicID, if set, stops the export when the name comes to mean another topic, as when a link is switched.
+	TopicID queue.TopicID
+	// Delayed is the number of delayed messages before the export is planned. A continued export keeps its first number.
+	Delayed uint64
 	// From and To limit it to a range, which To is not a part of. A message as a bound limits it to the message's segment.
 	From, To Bound
 	Form     Form
@@ -51,6 +55,8 @@ type Export struct {
 	Done atomic.Uint64
 
 	state *state
+	// oldServer: the server cannot return redriven messages.
+	oldServer atomic.Bool
 }
 
 // Counts are what has become of the messages of an export.
@@ -62,6 +68,14 @@ type Counts struct {
 	Gone uint64 `json:"gone"`
 	// Unreadable are messages that were reported.
 	Unreadable uint64 `json:"unreadable"`
+	// Delayed are messages that were not visible yet, and are left out.
+	Delayed uint64 `json:"delayed,omitempty"`
+	// Redriven are those of Messages that were redriven to a single subscription.
+	Redriven uint64 `json:"redriven,omitempty"`
+	// MaybeRedriven are those of Gone that a server of an earlier version has skipped: they may wait for a subscription.
+	MaybeRedriven uint64 `json:"maybe_redriven,omitempty"`
+	// WithoutDedupID are those of Messages whose dedup ID the format cannot hold.
+	WithoutDedupID uint64 `json:"without_dedup_id,omitempty"`
 }
 
 func (c *Counts) done() uint64 { return c.Messages + c.Gone + c.Unreadable }
@@ -143,6 +157,10 @@ func (e *Export) Run(ctx context.Context) (Counts, error) {
 
 func (e *Export) begin(ctx context.Context) error {
 	s := &state{Command: e.Command, Began: time.Now().UTC().Truncate(time.Millisecond)}
+	// A message belongs to the range in which it becomes visible, so a range that has ended lacks no delayed ones.
+	if e.From.ID.Segment == "" && e.To.ID.Segment == "" && (e.To.Time.IsZero() || e.To.Time.After(s.Began)) {
+		s.Delayed = e.Delayed
+	}
 	err := e.Persist(ctx, func() (err error) {
 		s.Spans, err = e.plan(ctx)
 		return err
@@ -185,6 +203,8 @@ type writer struct {
 	spans  []span
 	at     queue.Offset
 	part   *part
+	// withoutRedriven is that of the current page.
+	withoutRedriven bool
 }
 
 func (w *writer) page(ctx context.Context, p *page) error {
@@ -195,7 +215,7 @@ func (w *writer) page(ctx context.Context, p *page) error {
 	if len(w.spans) == 0 {
 		return errors.New("messages of a segment that was not asked for")
 	}
-	w.at = max(w.at, w.spans[0].Lo)
+	w.at, w.withoutRedriven = max(w.at, w.spans[0].Lo), p.withoutRedriven
 	for _, m := range p.messages {
 		w.pass(m.ID.Offset)
 		if err := w.message(ctx, m); err != nil {
@@ -212,6 +232,9 @@ func (w *writer) page(ctx context.Context, p *page) error {
 // pass counts the messages before an offset that are not there any more.
 func (w *writer) pass(next queue.Offset) {
 	w.counts.Gone += uint64(next - w.at)
+	if w.withoutRedriven {
+		w.counts.MaybeRedriven += uint64(next - w.at)
+	}
 	w.move(next)
 }
 
@@ -257,6 +280,12 @@ func (w *writer) message(ctx context.Context, m *client.Received) error {
 	}
 	w.counts.Messages++
 	w.counts.Bytes += uint64(len(body))
+	if redriven(m) {
+		w.counts.Redriven++
+	}
+	if m.DedupID != "" && w.export.Form.Format == Parquet {
+		w.counts.WithoutDedupID++
+	}
 	w.move(m.ID.Offset + 1)
 	// The footer is written again with each part.
 	if w.part.out.Len() >= max(w.export.Target.partBytes(w.last.Parts), 4*len(w.last.Footer)) {

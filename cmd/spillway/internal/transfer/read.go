@@ -29,6 +29,8 @@ type page struct {
 	next queue.Offset
 	// err is why the message before next cannot be read; fatal why nothing more can.
 	err, fatal error
+	// withoutRedriven: the server has left out messages that were redriven to a single subscription.
+	withoutRedriven bool
 }
 
 // read gives the messages of all spans in their order. It reads several parts of a segment side by side.
@@ -79,11 +81,7 @@ func (e *Export) readSpan(ctx context.Context, s span, out chan<- *page) {
 
 // readPage reads the first messages of a span. The server answers a call that begins with a damaged message with an error.
 func (e *Export) readPage(ctx context.Context, s span) *page {
-	var got *client.Records
-	err := e.Persist(ctx, func() (err error) {
-		got, err = e.Client.ReadRecords(ctx, e.Topic, client.RecordsOptions{Segment: s.Segment, Offset: s.Lo, Limit: int(s.Hi - s.Lo)})
-		return err
-	})
+	got, withRedriven, err := e.readRecords(ctx, s)
 	var answer *client.APIError
 	switch {
 	case errors.As(err, &answer) && queue.Is(err, queue.KindCorrupt):
@@ -93,7 +91,7 @@ func (e *Export) readPage(ctx context.Context, s span) *page {
 	case got.NextOffset <= s.Lo:
 		return &page{fatal: fmt.Errorf("the server has no messages from %s on", queue.MessageID{Segment: s.Segment, Offset: s.Lo})}
 	}
-	p := &page{segment: s.Segment, next: min(got.NextOffset, s.Hi)}
+	p := &page{segment: s.Segment, next: min(got.NextOffset, s.Hi), withoutRedriven: !withRedriven}
 	room := int64(fetchBytes)
 	for _, m := range got.Messages {
 		if m.ID.Offset >= s.Hi {
@@ -107,6 +105,33 @@ func (e *Export) readPage(ctx context.Context, s span) *page {
 		}
 	}
 	return p
+}
+
+// readRecords requests a span including its redriven messages. A server of an earlier version rejects that parameter, and is
+// then asked without it.
+func (e *Export) readRecords(ctx context.Context, s span) (got *client.Records, withRedriven bool, err error) {
+	o := client.RecordsOptions{
+		Segment: s.Segment, Offset: s.Lo, Limit: int(s.Hi - s.Lo), TopicID: e.TopicID, IncludeRedriven: !e.oldServer.Load(),
+	}
+	err = e.Persist(ctx, func() (err error) {
+		got, err = e.Client.ReadRecords(ctx, e.Topic, o)
+		return err
+	})
+	if rejected, ok := errors.AsType[*queue.Error](err); ok && o.IncludeRedriven && rejected.Field == "include_redriven" {
+		e.oldServer.Store(true)
+		return e.readRecords(ctx, s)
+	}
+	return got, o.IncludeRedriven, err
+}
+
+// redriven reports whether a message was redriven to a single subscription. The headers alone do not tell, because a consumer
+// or an import may have produced the message again with them.
+func redriven(m *client.Received) bool {
+	if _, ok := m.Header(queue.HeaderRedriveSubscription); !ok {
+		return false
+	}
+	at, _ := m.Header(queue.HeaderRedriveMoved)
+	return at == queue.MillisOf(m.Visible).String()
 }
 
 // body gives the body of a message. The URL of one by reference may have expired since it was read.

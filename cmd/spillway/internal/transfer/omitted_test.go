@@ -1,0 +1,65 @@
+package transfer
+
+import (
+	"bytes"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"testing"
+
+	"github.com/spillway-mq/spillway/pkg/client"
+)
+
+// earlierServer rejects include_redriven as servers of earlier versions do, and skips the message at offset 0 of each segment.
+type earlierServer struct{ http.RoundTripper }
+
+func (s earlierServer) RoundTrip(r *http.Request) (*http.Response, error) {
+	q := r.URL.Query()
+	if q.Has("include_redriven") {
+		w := httptest.NewRecorder()
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(http.StatusBadRequest)
+		_, _ = w.WriteString(`{"error":{"code":"invalid_argument","details":{"field":"include_redriven"},"message":"unknown query parameter","retryable":false}}`)
+		return w.Result(), nil
+	}
+	if q.Get("offset") == "0" {
+		q.Set("offset", "1")
+		r = r.Clone(r.Context())
+		r.URL.RawQuery = q.Encode()
+	}
+	return s.RoundTripper.RoundTrip(r)
+}
+
+func TestExportFromEarlierServerCountsPossibleRedrives(t *testing.T) {
+	server, _ := serve(t, 100)
+	c := connect(t, server.URL(), earlierServer{http.DefaultTransport})
+	counts, err := run(t.Context(), newExport(c, &Stream{W: new(bytes.Buffer)}, Form{Format: JSONL}))
+	if err != nil || counts.Messages != 97 || counts.MaybeRedriven != 3 {
+		t.Errorf("%+v, %v", counts, err)
+	}
+}
+
+// TestContinuedExportKeepsDelayedCount: messages that became visible during the interruption are still not in the output.
+func TestContinuedExportKeepsDelayedCount(t *testing.T) {
+	_, c := serve(t, 10)
+	path := filepath.Join(t.TempDir(), "output")
+	first := newExport(c, &File{Path: path}, Form{Format: JSONL})
+	first.Delayed = 2
+	if err := first.Open(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if counts, err := run(t.Context(), newExport(c, &File{Path: path}, Form{Format: JSONL})); err != nil || counts.Delayed != 2 {
+		t.Errorf("%+v, %v", counts, err)
+	}
+}
+
+// TestExportStopsWhenItsNameIsReused: a fork has the same segment IDs, so the export would silently continue with its messages.
+func TestExportStopsWhenItsNameIsReused(t *testing.T) {
+	_, c := serve(t, 10)
+	e := newExport(c, &Stream{W: new(bytes.Buffer)}, Form{Format: JSONL})
+	e.TopicID = "0000000000000000"
+	if _, err := run(t.Context(), e); !errors.Is(err, client.ErrTopicReplaced) {
+		t.Errorf("got %v", err)
+	}
+}
