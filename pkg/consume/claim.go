@@ -19,6 +19,7 @@ type call struct {
 	sub         *meta.Subscription
 	visibility  time.Duration // as asked for; 0 takes the subscription's
 	stayVisible bool
+	fifo        bool
 	byReference bool
 	// waited is the subscription that it has waited for messages of.
 	waited queue.SubscriptionID
@@ -50,7 +51,7 @@ type call struct {
 }
 
 func (s *Service) newCall(req *ClaimRequest) (*call, error) {
-	c := &call{s: s, visibility: req.Visibility, stayVisible: req.StayVisible, byReference: req.ByReference}
+	c := &call{s: s, visibility: req.Visibility, stayVisible: req.StayVisible, fifo: req.FIFO, byReference: req.ByReference}
 	c.messages, c.bytes = req.MaxMessages, req.MaxBytes
 	if c.messages == 0 {
 		c.messages = queue.DefaultClaimMessages
@@ -107,10 +108,14 @@ func (s *Service) Claim(ctx context.Context, req ClaimRequest) (Claimed, error) 
 	p := s.newPoll(ctx, req.Wait)
 	defer func() { s.watch.leave(asked.waited, 0) }()
 	var acked []error
+	origin := origin{began: s.Clock.Millis()}
 	for {
 		c := *asked
 		if c.m, c.sub, err = s.subscription(ctx, req.Topic, req.Subscription); err != nil {
 			return Claimed{}, err
+		}
+		if req.EndIfReplaced && origin.replacedBy(c.sub) {
+			return Claimed{Acked: acked}, nil
 		}
 		signal, leave := s.Hub.Wait(c.m.ID())
 		out, err := s.look(ctx, &c)
@@ -125,7 +130,10 @@ func (s *Service) Claim(ctx context.Context, req ClaimRequest) (Claimed, error) 
 		end := err == nil && len(out) == 0 && !c.paused() && s.atEnd(&c) && s.stillMeant(ctx, &req, &c)
 		if err != nil && !isTooMany(err) || len(out) > 0 || end || p.over() {
 			leave()
-			return Claimed{Deliveries: out, Next: c.next, Acked: acked, End: end, Paused: len(out) == 0 && c.paused(), More: len(out) == 0 && !end && c.spent()}, err
+			return Claimed{
+				Deliveries: out, Subscription: c.sub.ID, Next: c.next, Acked: acked,
+				End: end, Paused: len(out) == 0 && c.paused(), More: len(out) == 0 && !end && c.spent(),
+			}, err
 		}
 		if c.spent() {
 			leave()
@@ -144,61 +152,6 @@ func (s *Service) Claim(ctx context.Context, req ClaimRequest) (Claimed, error) 
 			return Claimed{}, canceled(ctx, "claim")
 		}
 	}
-}
-
-// poll is the wait of a long poll.
-type poll struct {
-	s   *Service
-	end time.Time
-	// rest is how long the next sleep lasts at most, because other processes signal nothing.
-	rest time.Duration
-}
-
-// newPoll makes a poll that ends after wait, or a little before the caller's own time is up, so that a call with a
-// budget is answered and not cut off.
-func (s *Service) newPoll(ctx context.Context, wait time.Duration) *poll {
-	if deadline, ok := ctx.Deadline(); ok {
-		wait = max(0, min(wait, time.Until(deadline)-answerTime))
-	}
-	return &poll{s, s.Clock().Add(wait), pollFirst}
-}
-
-// over reports whether the time is up or the server stops.
-func (p *poll) over() bool {
-	select {
-	case <-p.s.Hub.Closed():
-		return true
-	default:
-		return !p.s.Clock().Before(p.end)
-	}
-}
-
-// sleep returns when it is time to look again: at a signal, when something is due at next (0 if nothing is known of),
-// or after a rest that grows with each look, up to a share for each segment that a look reads.
-func (p *poll) sleep(ctx context.Context, signal <-chan struct{}, next queue.Millis, segments int) {
-	now := p.s.Clock()
-	rest := min(p.rest, p.end.Sub(now))
-	if until := next.Time().Sub(now); next != 0 && until > 0 { // messages that were due already wait for something else
-		rest = min(rest, until)
-	}
-	p.rest = min(2*p.rest, time.Duration(max(1, segments))*pollShare, pollMax)
-	if p.wait(ctx, signal, rest) {
-		p.rest = pollFirst
-	}
-}
-
-// wait returns at a signal, after rest, and when the server stops or ctx ends; it reports whether the signal came.
-func (p *poll) wait(ctx context.Context, signal <-chan struct{}, rest time.Duration) bool {
-	t := time.NewTimer(rest)
-	defer t.Stop()
-	select {
-	case <-signal:
-		return true
-	case <-t.C:
-	case <-p.s.Hub.Closed():
-	case <-ctx.Done():
-	}
-	return false
 }
 
 // look goes through the topic's segments, and once more if nothing that it claimed could be read.
@@ -319,6 +272,8 @@ type candidate struct {
 	ancestors ancestors
 	ahead     int
 	horizon   horizon
+	// continuation is set while a FIFO claim follows one key from its leaves into the first record.
+	continuation *continuation
 }
 
 // fresh reports whether there are messages that were never claimed.
@@ -414,11 +369,17 @@ func (s *Service) claimFrom(ctx context.Context, c *call, one *candidate) error 
 				return err
 			}
 		}
-		if more && !c.satisfied() { // nobody took what was kept for messages that were never claimed
+		if c.byGroup() && more && c.satisfied() {
+			s.known.leavesFirst.Add(cursorID{c.sub.ID, one.seg.ID}, struct{}{})
+		}
+		// Nobody took what was kept for messages that were never claimed, or a FIFO claim has just moved groups to leaves.
+		if (more || c.byGroup() && one.tired) && !c.satisfied() {
 			if _, err := s.claimLeaves(ctx, c, one, false); err != nil {
 				return err
 			}
-			return s.countLeafClaims(ctx, one)
+			if err := s.countLeafClaims(ctx, one); err != nil || !c.byGroup() {
+				return err
+			}
 		}
 		if !one.tired || c.messages < before || c.spent() {
 			return nil

@@ -73,6 +73,9 @@ func (s *Service) deliver(ctx context.Context, c *call) ([]Delivery, error) {
 	if c.sub.Keyed() {
 		sortByOffset(out)
 	}
+	if c.byGroup() {
+		out = sortByGroup(out, c.leases)
+	}
 	return out, failure
 }
 

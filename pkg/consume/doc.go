@@ -35,6 +35,9 @@
 // counts as one without a key; one that expired while it waited blocks no other; one that was released with a delay
 // blocks its key for that time.
 //
+// A FIFO claim, which the SQS API makes, takes as many messages of one key as it can, and its messages wait only for earlier ones
+// of their key (fifo.go).
+//
 // A filter makes what it does not match done (filter.go). A fair subscription passes over keys that flood (fair.go). A limit for each
 // key uses the leaves of keys, with or without order (turns.go, ancestors.go).
 //

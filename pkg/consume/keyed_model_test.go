@@ -27,6 +27,8 @@ type keyedModel struct {
 	issued    []msg
 	// sizes is how many messages each claim was of.
 	sizes map[queue.ClaimID]int
+	// fifo makes all claims FIFO claims.
+	fifo bool
 }
 
 // keyedMsg is one message.
@@ -81,7 +83,7 @@ func (x *keyedModel) claim(t *rapid.T) {
 }
 
 func (x *keyedModel) claimSome(t *rapid.T, n int, size int64) []msg {
-	got, err := x.e.svc.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: n, MaxBytes: size})
+	got, err := x.e.svc.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: n, MaxBytes: size, FIFO: x.fifo})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +102,7 @@ func (x *keyedModel) claimSome(t *rapid.T, n int, size int64) []msg {
 			}
 		}
 		for _, other := range x.keys[mm.key] {
-			if other.held && !other.acked && other.hold > now && !here[other] {
+			if other.held && !other.acked && other.hold > now && !here[other] && (!x.fifo || other.place <= mm.place) {
 				t.Fatalf("%s came while message %d of its key is in flight", g.body, other.place)
 			}
 		}
@@ -275,7 +277,12 @@ func (x *keyedModel) finish(t *rapid.T) {
 }
 
 // TestKeyedModel runs random calls of several processes against the model, while segments split and merge.
-func TestKeyedModel(t *testing.T) {
+func TestKeyedModel(t *testing.T) { checkKeyedModel(t, false) }
+
+// TestFIFOModel is TestKeyedModel with FIFO claims, in which a message does not wait for later ones of its key.
+func TestFIFOModel(t *testing.T) { checkKeyedModel(t, true) }
+
+func checkKeyedModel(t *testing.T, fifo bool) {
 	rapid.Check(t, func(rt *rapid.T) {
 		seed := [32]byte{byte(rapid.IntRange(0, 255).Draw(rt, "seed"))}
 		small := rapid.SampledFrom([]int{0, 20, 50}).Draw(rt, "bytes of a cursor")
@@ -283,8 +290,11 @@ func TestKeyedModel(t *testing.T) {
 		e.topic("dead", 1, nil)
 		m, _ := e.keyed(func(s *meta.Subscription) { s.MaxDeliveries, s.DeadLetterTopic = modelDeliveries, "dead" })
 		m.Subscriptions["sub"].Backoff = rapid.SampledFrom(modelBackoff).Draw(rt, "backoff")
+		if fifo {
+			m.Subscriptions["sub"].Fair = rapid.Bool().Draw(rt, "fair")
+		}
 		e.put(m.Subscriptions["sub"])
-		x := &keyedModel{e: e, m: m, keys: make(map[string][]*keyedMsg), byBody: make(map[string]*keyedMsg), sizes: make(map[queue.ClaimID]int)}
+		x := &keyedModel{e: e, m: m, fifo: fifo, keys: make(map[string][]*keyedMsg), byBody: make(map[string]*keyedMsg), sizes: make(map[queue.ClaimID]int)}
 		for range 3 {
 			e.fresh()
 			x.processes = append(x.processes, e.svc)

@@ -11,7 +11,8 @@ import (
 // maxWave bounds the refs whose keys are read at once.
 const maxWave = 32
 
-// blockInFlight blocks the keys of the messages in flight: all of them, as their number has a limit of its own.
+// blockInFlight blocks the keys of the messages in flight: all of them, as their number has a limit of its own. In a FIFO
+// claim they block only the messages after them.
 func (k *scan) blockInFlight(ctx context.Context, cur *meta.Cursor) error {
 	var live []meta.OffsetRange
 	for _, cl := range cur.Claims {
@@ -21,9 +22,29 @@ func (k *scan) blockInFlight(ctx context.Context, cur *meta.Cursor) error {
 			}
 		}
 	}
-	err := k.eachKey(ctx, union(live), func(_ queue.Offset, keys []keyHash) { k.block(keys) })
+	err := k.eachKey(ctx, union(live), func(first queue.Offset, keys []keyHash) {
+		if k.firstInFlight == nil {
+			k.block(keys)
+			return
+		}
+		for i, key := range keys {
+			if _, known := k.firstInFlight[key]; !known && key != noKey {
+				k.firstInFlight[key] = first + queue.Offset(i)
+			}
+		}
+	})
 	k.refs, k.wave = maxRefs, 1
 	return err
+}
+
+// blockBehindInFlight blocks the key of message i, which is at off, if an earlier message of that key is in flight.
+func (k *scan) blockBehindInFlight(keys []keyHash, i int, off queue.Offset) {
+	if len(k.firstInFlight) == 0 {
+		return
+	}
+	if first, ok := k.firstInFlight[keys[i]]; ok && first < off {
+		k.block(keys[i : i+1])
+	}
 }
 
 // blockChains blocks the key of message i if it has leaves, and looks for those of some messages after it at once.

@@ -67,6 +67,13 @@ func (s *Service) claimLeaves(ctx context.Context, c *call, one *candidate, shar
 	if !fresh && others == 0 || !share {
 		return false, s.eachDueLeaf(ctx, c, one)
 	}
+	if c.byGroup() {
+		// Half a response each would split groups. The first record comes first, unless it took all of the last response.
+		if !s.known.leavesFirst.Remove(cursorID{c.sub.ID, one.seg.ID}) {
+			return true, nil
+		}
+		return false, s.eachDueLeaf(ctx, c, one)
+	}
 	release := c.reserve(min((c.messages+s.random(2))/2, others), c.bytes/2)
 	defer release()
 	err = s.eachDueLeaf(ctx, c, one)

@@ -79,29 +79,55 @@ func (c *call) newPlan(ctx context.Context, of *candidate, cur *meta.Cursor) (*p
 	if err != nil || !fresh && len(list) == 0 {
 		return p, err
 	}
-	if fresh && c.sub.Fair {
-		if p.passed, err = p.floods(ctx, &of.horizon); err != nil {
-			return nil, err
-		}
+	if c.byGroup() {
+		return p, p.planByGroup(ctx, of, list, fresh)
 	}
-	reserve, reservedBytes := 0, int64(0)
-	if fresh {
-		reserve, reservedBytes = min((p.messages+c.s.random(2))/2, v.ahead(p.cur.Next)), p.bytes/2
+	if err := p.passFloods(ctx, of, fresh); err != nil {
+		return nil, err
 	}
-	k, err := p.scan(ctx, list, fresh, reserve, reservedBytes)
-	if err == nil && k.reserved && !k.filled { // the new messages did not take all of the reserve: redeliveries may
-		k, err = p.scan(ctx, list, fresh, reserve-k.reserve, reservedBytes-k.reservedBytes)
-	}
+	k, err := p.scanWithReserve(ctx, list, fresh)
 	if err == nil {
 		p.commit(k)
 	}
 	return p, err
 }
 
-// scan goes through all messages that are not done. Redeliveries leave a reserve to the others.
-func (p *plan) scan(ctx context.Context, list []due, fresh bool, reserve int, reservedBytes int64) (*scan, error) {
+// passFloods finds the messages that a fair subscription leaves for later.
+func (p *plan) passFloods(ctx context.Context, of *candidate, fresh bool) (err error) {
+	if fresh && p.c.sub.Fair {
+		p.passed, err = p.floods(ctx, &of.horizon)
+	}
+	return err
+}
+
+// scanWithReserve selects messages so that redeliveries leave half of the response to messages that were never claimed.
+func (p *plan) scanWithReserve(ctx context.Context, list []due, fresh bool) (*scan, error) {
+	var o scanOptions
+	if fresh {
+		o.reserve, o.reservedBytes = min((p.messages+p.c.s.random(2))/2, p.view.ahead(p.cur.Next)), p.bytes/2
+	}
+	k, err := p.scan(ctx, list, fresh, o)
+	if err == nil && k.reserved && !k.filled { // the new messages did not take all of the reserve: redeliveries may
+		return p.scan(ctx, list, fresh, scanOptions{reserve: o.reserve - k.reserve, reservedBytes: o.reservedBytes - k.reservedBytes})
+	}
+	return k, err
+}
+
+// scanOptions narrow what a plan's scan selects.
+type scanOptions struct {
+	// reserve and reservedBytes are what redeliveries leave to other messages.
+	reserve       int
+	reservedBytes int64
+	// quota, if set, has the only groups to select from.
+	quota *groupQuota
+	// skipFailing leaves out messages that were delivered failingAttempts times or more.
+	skipFailing bool
+}
+
+// scan goes through all messages that are not done.
+func (p *plan) scan(ctx context.Context, list []due, fresh bool, o scanOptions) (*scan, error) {
 	k := newScan(p.view, p.c.now, p.limits)
-	k.reserve, k.reservedBytes = reserve, reservedBytes
+	k.reserve, k.reservedBytes = o.reserve, o.reservedBytes
 	k.room = p.c.sub.MaxInFlight - taken(p.c.sub, p.cur, p.c.now) - p.elsewhere
 	k.replaceable, k.filter = k.room, p.c.sub.Filter.Headers
 	type stretch struct {
@@ -115,7 +141,7 @@ func (p *plan) scan(ctx context.Context, list []due, fresh bool, reserve int, re
 			k.replaceable += d.count
 		}
 		var s *selection
-		if !p.c.sub.Spent(d.attempts) {
+		if !p.c.sub.Spent(d.attempts) && (!o.skipFailing || d.attempts < failingAttempts) {
 			s = &selection{due: d, limit: d.piece(p.c.sub)}
 		}
 		for _, r := range d.ranges {
@@ -125,6 +151,9 @@ func (p *plan) scan(ctx context.Context, list []due, fresh bool, reserve int, re
 	if p.c.sub.Chained() {
 		if err := p.blockKeys(ctx, k); err != nil {
 			return nil, err
+		}
+		if o.quota != nil {
+			k.quota, k.passes, k.refs, k.chained = o.quota, o.quota.passes, o.quota.refs, nil
 		}
 		for _, r := range p.cur.Retries {
 			if r.NotBefore > p.c.now {
@@ -169,6 +198,9 @@ func (p *plan) blockKeys(ctx context.Context, k *scan) error {
 	if p.cur.Leaf != "" && (sub.Fair || sub.MaxInFlightPerKey > 0) {
 		k.passes = window(sub) // all of a leaf has one key
 	}
+	if p.c.byGroup() {
+		k.firstInFlight = make(map[keyHash]queue.Offset)
+	}
 	return k.blockInFlight(ctx, p.cur)
 }
 
@@ -195,7 +227,8 @@ func (p *plan) scanFresh(ctx context.Context, k *scan) error {
 		at, s.next = flood.Hi, flood.Hi
 	}
 	// The next scan begins after messages that wait for their keys, if they are many or the segment's successors wait for that.
-	if h := p.view.head; k.passes <= 0 || takesTurns(p.c.sub) && h != nil && h.Sealed {
+	// A scan with a quota has also passed messages that wait for nothing.
+	if h := p.view.head; k.quota == nil && (k.passes <= 0 || takesTurns(p.c.sub) && h != nil && h.Sealed) {
 		s.next = at
 	}
 	if s.next > p.cur.Next {

@@ -62,6 +62,9 @@ type scan struct {
 	// chained are the segments whose chains count, too; counted are the keys that were looked up there.
 	chained []queue.SegmentID
 	counted map[keyHash]bool
+	// firstInFlight has the lowest offset in flight of each key, and quota the groups to select from. Both are for FIFO claims.
+	firstInFlight map[keyHash]queue.Offset
+	quota         *groupQuota
 
 	// reserve and reservedBytes are what redeliveries leave to other messages.
 	reserve       int
@@ -162,6 +165,7 @@ func (k *scan) ref(ctx context.Context, s *selection, loc segment.Located, r met
 		} else if exact { // the index cannot be read, and neither can the messages: deliver deals with that
 			bytes, one.unfiltered = loc.Ref.Bytes/int64(loc.Ref.Count), filters
 		}
+		k.blockBehindInFlight(keys, i, off)
 		if err := k.blockChains(ctx, keys, i); err != nil {
 			return off, err
 		}
@@ -173,7 +177,7 @@ func (k *scan) ref(ctx context.Context, s *selection, loc segment.Located, r met
 			if !exact {
 				one.Hi = min(within.Hi, off+queue.Offset(fits)) // #nosec G115 -- positive
 			}
-		} else if one.keys = keys[i : i+1]; k.isBlocked(keys[i]) || k.fit(s, bytes) == 0 {
+		} else if one.keys = keys[i : i+1]; k.isBlocked(keys[i]) || !k.quota.allows(chainNumber(keys[i], off)) || k.fit(s, bytes) == 0 {
 			k.block(one.keys)
 			k.passes--
 			off++
@@ -267,6 +271,9 @@ func (k *scan) add(s *selection, r run) {
 		k.blocked[r.keys[0]]++
 	}
 	k.taken, k.filled, k.wave = true, k.messages <= 0, 1
+	if k.quota != nil && k.quota.use(chainNumber(r.keys[0], r.Lo)) {
+		k.filled = true
+	}
 	if !k.redelivers(s) {
 		k.reserve = max(0, k.reserve-n)
 		k.reservedBytes = max(0, k.reservedBytes-r.bytes)

@@ -149,7 +149,7 @@ func (s *Service) carrySplit(ctx context.Context, sub *meta.Subscription, cur *m
 	for i, leaf := range leaves {
 		ops = append(ops, meta.Put{Record: leaf, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
 		if chain := leaf.Chain(); chain == "" || i == 0 || leaves[i-1].Chain() != chain {
-			ops = append(ops, s.putDue(leaf, s.turnAt(sub, leaf.Due(sub))))
+			ops = append(ops, s.putDue(leaf, s.firstTurn(sub, leaf, leaves)))
 			if oneLine(sub) && retriesDue(sub, leaf) > leaf.Due(sub) {
 				ops = append(ops, s.putDue(leaf, retriesDue(sub, leaf)))
 			}

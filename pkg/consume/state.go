@@ -22,6 +22,8 @@ type knowledge struct {
 	leaves *lru.Cache[cursorID, queue.Offset]
 	// inLeaves are counts of messages in flight.
 	inLeaves *lru.Cache[cursorID, counted]
+	// leavesFirst are the cursors at which the next FIFO claim begins with the leaves. It is a hint for fairness, not a fact.
+	leavesFirst *lru.Cache[cursorID, struct{}]
 }
 
 // seen is what a segment's head said when it was last read, at at.
@@ -38,7 +40,8 @@ func newKnowledge() *knowledge {
 	drained, _ := lru.New[cursorID, struct{}](maxKnown)
 	leaves, _ := lru.New[cursorID, queue.Offset](maxKnown)
 	inLeaves, _ := lru.New[cursorID, counted](maxKnown)
-	return &knowledge{segments, drained, leaves, inLeaves}
+	leavesFirst, _ := lru.New[cursorID, struct{}](maxKnown)
+	return &knowledge{segments, drained, leaves, inLeaves, leavesFirst}
 }
 
 // split notes how far a cursor has moved what is not done to leaves, and gives the furthest known.

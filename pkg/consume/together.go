@@ -52,7 +52,7 @@ func (s *Service) serve(ctx context.Context, turns []*turn) {
 		defer cancel()
 		ctx = limited
 	}
-	all := &call{s: s, m: first.c.m, sub: first.c.sub}
+	all := &call{s: s, m: first.c.m, sub: first.c.sub, fifo: first.c.fifo}
 	for _, t := range turns {
 		all.now = max(all.now, t.c.now)
 		all.messages += t.c.messages

@@ -81,7 +81,7 @@ func (s *Service) claimAlong(ctx context.Context, c *call, one *candidate, leaf 
 			return 0, err
 		}
 		if ahead >= most {
-			break
+			return at, s.continueGroup(ctx, c, one, leaf)
 		}
 		if leaf, err = s.firstLeaf(ctx, next); err != nil {
 			return 0, err

@@ -24,6 +24,11 @@ type ClaimRequest struct {
 	Visibility time.Duration
 	// StayVisible is a visibility timeout of 0: the delivery counts, and its receipt holds until the message is claimed again.
 	StayVisible bool
+	// FIFO selects messages as an SQS FIFO queue does, if the subscription keeps the order of keys: as many of one key as
+	// possible, and a message waits only for earlier messages of its key. The deliveries of each key are adjacent.
+	FIFO bool
+	// EndIfReplaced ends the wait with an empty result when the names lead to a subscription that was created during the call.
+	EndIfReplaced bool
 	// ByReference asks for presigned references in place of bodies.
 	ByReference bool
 	// Ack are receipts to acknowledge first, at most queue.MaxClaimReceipts: where they are of the segment that the claim
@@ -35,6 +40,8 @@ type ClaimRequest struct {
 // or, of a subscription that keeps each key's messages in order, in the order of each segment's offsets.
 type Claimed struct {
 	Deliveries []Delivery
+	// Subscription is the ID of the subscription that the deliveries are from. A seek or a link may change it during the wait.
+	Subscription queue.SubscriptionID
 	// Acked has an error, or nil, for each receipt of the request's Ack, as Service.Ack returns them.
 	Acked []error
 	// End: the topic is sealed and the subscription has finished all of its messages. Only a seek changes that.

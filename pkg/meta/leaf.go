@@ -133,7 +133,7 @@ func CursorAt(key Key) (*Cursor, bool) {
 }
 
 // Due is when something of the cursor may be claimed again; 0 if all that was claimed is done. Of a key's leaf in order that is its first
-// message, once no other is in flight.
+// message, once no other is in flight; a FIFO queue does not wait for later messages.
 func (c *Cursor) Due(sub *Subscription) (at queue.Millis) {
 	keyed, first, inFlight := c.Chain() != "" && sub.Keyed(), queue.MaxOffset, queue.Millis(0)
 	add := func(lo queue.Offset, t queue.Millis) {
@@ -150,7 +150,7 @@ func (c *Cursor) Due(sub *Subscription) (at queue.Millis) {
 			inFlight = max(inFlight, p.Expires)
 		}
 	}
-	if keyed {
+	if keyed && !sub.IsFIFOQueue() {
 		at = max(at, inFlight)
 	}
 	return at

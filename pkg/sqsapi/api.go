@@ -19,7 +19,7 @@ import (
 )
 
 // Subscription is the name of the subscription that makes a topic a queue.
-const Subscription = "sqs"
+const Subscription = meta.SQSSubscription
 
 // Authenticator says who has sent a request, and what they may do; a nil token may do everything. It refuses with an *Error.
 type Authenticator func(r *http.Request, body []byte) (*httpapi.Token, error)

@@ -62,7 +62,7 @@ func (c *call) receive(r *reception) error {
 	wait = valueOr(c.in.Wait, wait)
 	claimed, err := c.claim(consume.ClaimRequest{
 		Topic: c.q.name, Subscription: Subscription, MaxMessages: valueOr(c.in.MaxMessages, 1), MaxBytes: maxEntries * maxMessageBytes,
-		Wait: seconds(wait), Visibility: seconds(r.Visibility), StayVisible: r.Visibility == 0,
+		Wait: seconds(wait), Visibility: seconds(r.Visibility), StayVisible: r.Visibility == 0, FIFO: c.q.fifo(), EndIfReplaced: true,
 	})
 	if err != nil && queue.CodeOf(err) == queue.CodeTooManyInFlight {
 		if wait > 0 || c.q.fifo() {
@@ -73,8 +73,20 @@ func (c *call) receive(r *reception) error {
 	if err != nil || len(claimed.Deliveries) == 0 {
 		return err
 	}
+	c.followSubscription(claimed.Subscription)
 	r.At = claimed.Deliveries[0].ClaimExpires.Add(-seconds(r.Visibility))
 	return c.answerMessages(r, claimed.Deliveries)
+}
+
+// followSubscription updates c.q if the queue was purged or its link was switched during the wait, because receipt handles name
+// the queue that their messages came from. After an error the messages are still delivered.
+func (c *call) followSubscription(id queue.SubscriptionID) {
+	if id == c.q.sub.ID {
+		return
+	}
+	if q, err := c.open(c.ctx, c.q.name, cached); err == nil && q.sub.ID == id {
+		c.q = q
+	}
 }
 
 // answerMessages renders as many messages as the answer has room for, and gives the others back.
