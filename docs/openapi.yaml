@@ -1396,7 +1396,7 @@ paths:
 
 components:
   securitySchemes:
-    bearer: { type: http, scheme: bearer, description: "Required if the server has a token, except for /healthz, /readyz and presigned object URLs. A token without the right for a call or its topic gets `forbidden`." }
+    bearer: { type: http, scheme: bearer, description: "Required if the server has a token, except for /healthz, /readyz and presigned object URLs. A token without the right for a call or its topic gets `forbidden`. To a token with prefixes, the name of a topic outside them is shown as `_hidden`." }
   headers:
     RequestId: { description: Identifies the request in the server log., schema: { type: string, minLength: 1, maxLength: 128 } }
     ConfigTag: { description: "Stands for the configuration, not for the counts beside it.", schema: { type: string } }
@@ -1756,7 +1756,7 @@ components:
         name: { $ref: "#/components/schemas/Name" }
         target: { $ref: "#/components/schemas/Name" }
         topic_id: { $ref: "#/components/schemas/Id" }
-        dangling: { type: boolean, description: "The topic was deleted, and no other has its name." }
+        dangling: { type: boolean, description: "The topic was deleted, and no other has its name; or it was renamed out of the prefixes of the token that set the link." }
         created_at: { $ref: "#/components/schemas/Time" }
     LinkRequest:
       type: object
@@ -2271,7 +2271,8 @@ components:
         dead_letter_blocked:
           type: string
           description: |
-            `sealed`, `fenced` or `deleted` while the dead-letter topic accepts no messages. Messages that have used up their
+            `sealed`, `fenced` or `deleted` while the dead-letter topic accepts no messages; `suspended` while one of the two topics
+            has a name outside the prefixes of the token that made the setting. Messages that have used up their
             deliveries then stay in `delayed`, and with `ordering: key` they block their keys.
         topic_paused: { type: boolean, description: "Claims get nothing, even if the subscription itself is not paused." }
         segments:

@@ -211,7 +211,7 @@ func (s *Service) post(ctx context.Context, from source, end meta.Op, letters []
 		cur, _ := res.Item.Record.(*meta.Cursor)
 		return cur, err
 	}
-	dead, err := deadTopic(s.Topics.DeadLetterTopic(ctx, from.sub))
+	dead, err := deadTopic(s.Topics.DeadLetterTopic(ctx, from.m, from.sub))
 	if err != nil {
 		return nil, err
 	}
@@ -252,7 +252,7 @@ func (s *Service) post(ctx context.Context, from source, end meta.Op, letters []
 			return nil, s.moved(from, letters, refused)
 		case isRefused:
 			var failed error
-			if dead, at, failed = s.readdress(ctx, from.sub, dead, refused, at); failed != nil {
+			if dead, at, failed = s.readdress(ctx, from, dead, refused, at); failed != nil {
 				return nil, failed
 			}
 			err = notAppended(dead, refused)
@@ -306,7 +306,7 @@ func deadTopic(m *topics.Map, err error) (*topics.Map, error) {
 }
 
 // readdress deals with an append that was refused, and says what to try again with.
-func (s *Service) readdress(ctx context.Context, sub *meta.Subscription, dead *topics.Map, r *meta.Refused, at queue.Millis) (*topics.Map, queue.Millis, error) {
+func (s *Service) readdress(ctx context.Context, from source, dead *topics.Map, r *meta.Refused, at queue.Millis) (*topics.Map, queue.Millis, error) {
 	switch r.Reason {
 	case meta.ReasonTailFull:
 		if head, ok := r.Current.Record.(*meta.Head); ok {
@@ -318,7 +318,7 @@ func (s *Service) readdress(ctx context.Context, sub *meta.Subscription, dead *t
 	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonGate, meta.ReasonAbsent:
 		next, err := deadTopic(s.Topics.Refresh(ctx, dead))
 		if queue.Is(err, queue.KindNotFound) { // another may have its name
-			next, err = deadTopic(s.Topics.DeadLetterTopic(ctx, sub))
+			next, err = deadTopic(s.Topics.DeadLetterTopic(ctx, from.m, from.sub))
 		}
 		return next, at, err
 	case meta.ReasonDuplicate:

@@ -171,7 +171,7 @@ func (r *registry) Refresh(ctx context.Context, m *topics.Map) (*topics.Map, err
 	return r.Reload(ctx, m.Name)
 }
 
-func (r *registry) DeadLetterTopic(ctx context.Context, sub *meta.Subscription) (*topics.Map, error) {
+func (r *registry) DeadLetterTopic(ctx context.Context, _ *topics.Map, sub *meta.Subscription) (*topics.Map, error) {
 	return r.Open(ctx, sub.DeadLetterTopic)
 }
 

@@ -25,7 +25,7 @@ type Topics interface {
 	// Refresh reads the topic of a map again.
 	Refresh(ctx context.Context, m *topics.Map) (*topics.Map, error)
 	// DeadLetterTopic may answer from a cache.
-	DeadLetterTopic(ctx context.Context, sub *meta.Subscription) (*topics.Map, error)
+	DeadLetterTopic(ctx context.Context, source *topics.Map, sub *meta.Subscription) (*topics.Map, error)
 	// Alert asks for more segments if the load allows it; pressed says that a store refuses updates.
 	Alert(ctx context.Context, m *topics.Map, pressed bool)
 	// Retained is what the topic's retention has dropped.

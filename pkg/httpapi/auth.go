@@ -29,8 +29,8 @@ type Token struct {
 	// Name stands for the token in the log and in errors.
 	Name, Secret string
 	Rights       []Right
-	// Prefixes, if there are any, limit the rights to names that begin with one of them. The name in the call counts: whoever
-	// makes a link opens its target to the tokens of the link's name.
+	// Prefixes, if there are any, limit the rights to names that begin with one of them. The name in the call counts, so a link
+	// opens its topic to the tokens of the link's name. Nothing that outlives the link can be derived from it (meta.Scope).
 	Prefixes []string
 	Targets
 }
@@ -130,10 +130,16 @@ func (c *call) permitBody(in any) error {
 	}
 	switch in := in.(type) {
 	case *wire.SubscriptionConfig:
+		if err := t.mayFilter(deref(in.Filter).Headers); err != nil {
+			return err
+		}
 		if name := deref(in.DeadLetterTopic); name != "" {
 			return t.may(name, RightProduce, RightSend)
 		}
 	case *wire.RedriveRequest:
+		if err := t.mayFilter(in.Filter.Headers); err != nil {
+			return err
+		}
 		if in.To != "" {
 			return t.may(in.To)
 		}

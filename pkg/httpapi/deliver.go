@@ -11,11 +11,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/consume"
 	"github.com/spillway-mq/spillway/pkg/consume/framing"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
 // frameOf converts a delivery to a frame, from which JSON is rendered, too.
 func (s *server) frameOf(r *http.Request, d *consume.Delivery) *wire.Frame {
 	f := framing.Of(d)
+	framing.HideSource(f, topics.ScopeOf(r.Context()))
 	if f.Reference != nil {
 		f.Reference.URL = s.absolute(r, f.Reference.URL)
 	}

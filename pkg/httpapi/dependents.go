@@ -11,7 +11,7 @@ import (
 
 // Relations follows the references between topics. *topics.Service is one.
 type Relations interface {
-	DeadLetterBlock(ctx context.Context, sub *meta.Subscription) (topics.DeadLetterBlock, error)
+	DeadLetterBlock(ctx context.Context, topic string, sub *meta.Subscription) (topics.DeadLetterBlock, error)
 	DeadLetterSources(ctx context.Context, topic string, candidates []*meta.Name) ([]topics.DeadLetterSource, error)
 	Aliases(ctx context.Context, topic string) ([]string, error)
 }
@@ -39,6 +39,6 @@ func (s *server) deadLetterBlock(c *call, sub *meta.Subscription) (string, error
 	if !sub.DeadLetters() {
 		return "", nil
 	}
-	block, err := s.Relations.DeadLetterBlock(c.Context(), sub)
+	block, err := s.Relations.DeadLetterBlock(c.Context(), c.topic, sub)
 	return string(block), afterwards(c, err)
 }

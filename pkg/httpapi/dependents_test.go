@@ -18,7 +18,7 @@ import (
 
 type relationFakes struct{}
 
-func (relationFakes) DeadLetterBlock(context.Context, *meta.Subscription) (topics.DeadLetterBlock, error) {
+func (relationFakes) DeadLetterBlock(context.Context, string, *meta.Subscription) (topics.DeadLetterBlock, error) {
 	return "", nil
 }
 

@@ -18,8 +18,9 @@ import (
 
 func topicTag(t *meta.Topic) string { return entityTag(string(t.ID), topicConfig(&t.Config)) }
 
-func subscriptionTag(sub *meta.Subscription) string {
-	return entityTag(fmt.Sprint(sub.Topic, sub.Name, sub.Created), subscription("", sub).Config)
+// subscriptionTag hashes the configuration as the caller sees it, or a hidden name could be found by trial.
+func (c *call) subscriptionTag(sub *meta.Subscription) string {
+	return entityTag(fmt.Sprint(sub.Topic, sub.Name, sub.Created), subscription(c, sub).Config)
 }
 
 func entityTag(id string, config any) string {

@@ -199,8 +199,8 @@ func (s *server) writeSubscription(c *call, status int, sub *meta.Subscription) 
 	if err := afterwards(c, err); err != nil {
 		return err
 	}
-	c.w.Header().Set(wire.HeaderETag, subscriptionTag(sub))
-	out := subscription(c.topic, sub)
+	c.w.Header().Set(wire.HeaderETag, c.subscriptionTag(sub))
+	out := subscription(c, sub)
 	out.Status = &wire.SubscriptionStatus{
 		Ready: st.Ready, InFlight: st.InFlight, Delayed: st.Delayed, DroppedUnread: st.Dropped, Unreadable: st.Unreadable, End: st.End,
 		Segments: make([]wire.SegmentCursor, len(st.Segments)), ReadyIsUpperBound: st.UpperBound,

@@ -39,7 +39,7 @@ func (s *server) startRedrive(c *call, in *wire.RedriveRequest) error {
 		return err
 	}
 	c.outcome = slog.String("id", r.ID)
-	return s.writeJSON(c.w, statusOf(created), redriveOf(r))
+	return s.writeJSON(c.w, statusOf(created), redriveOf(c, r))
 }
 
 func onRedrive(do func(Redrives, context.Context, string, string) (*meta.Redrive, error)) handlerFunc {
@@ -51,7 +51,7 @@ func onRedrive(do func(Redrives, context.Context, string, string) (*meta.Redrive
 		if err != nil {
 			return err
 		}
-		return s.writeJSON(c.w, http.StatusOK, redriveOf(r))
+		return s.writeJSON(c.w, http.StatusOK, redriveOf(c, r))
 	}
 }
 
@@ -62,12 +62,13 @@ func (s *server) listRedrives(c *call) error {
 	}
 	out := wire.RedriveList{Redrives: make([]wire.Redrive, len(page)), NextCursor: next}
 	for i, r := range page {
-		out.Redrives[i] = redriveOf(r)
+		out.Redrives[i] = redriveOf(c, r)
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
-func redriveOf(r *meta.Redrive) wire.Redrive {
+func redriveOf(c *call, r *meta.Redrive) wire.Redrive {
+	r = c.scope().ShowRedrive(r)
 	f := wire.RedriveFilter{From: wire.Time(r.Filter.From), Until: wire.Time(r.Filter.Until), Reason: r.Filter.Reason, Headers: r.Filter.Headers}
 	if key := r.Filter.Key; utf8.Valid(key) {
 		f.Key = string(key)

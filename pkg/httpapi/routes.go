@@ -180,7 +180,8 @@ func body[T any](handle func(s *server, c *call, in *T) error) handlerFunc {
 
 // serve parses a request as its route declares and handles it.
 func (s *server) serve(route *Route, w http.ResponseWriter, r *http.Request) error {
-	c := &call{Request: r, w: w}
+	c := &call{w: w}
+	c.Request = c.token().scoped(r)
 	if err := c.parsePath(); err != nil {
 		return err
 	}

@@ -37,7 +37,7 @@ func (s *server) putSchedule(c *call, in *wire.ScheduleConfig) error {
 	if err != nil {
 		return inMessage(withinEntry(err, "messages"))
 	}
-	return s.writeJSON(c.w, statusOf(created), scheduleOf(c.topic, put))
+	return s.writeJSON(c.w, statusOf(created), scheduleOf(c, put))
 }
 
 // inMessage gives the fields of a schedule's message their whole names in an error.
@@ -53,7 +53,7 @@ func (s *server) getSchedule(c *call) error {
 	if err != nil {
 		return err
 	}
-	return s.writeJSON(c.w, http.StatusOK, scheduleOf(c.topic, found))
+	return s.writeJSON(c.w, http.StatusOK, scheduleOf(c, found))
 }
 
 func (s *server) listSchedules(c *call) error {
@@ -63,7 +63,7 @@ func (s *server) listSchedules(c *call) error {
 	}
 	out := wire.ScheduleList{Schedules: make([]wire.Schedule, len(page)), NextCursor: opaque(next)}
 	for i, found := range page {
-		out.Schedules[i] = scheduleOf(c.topic, found)
+		out.Schedules[i] = scheduleOf(c, found)
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
@@ -72,9 +72,9 @@ func (s *server) deleteSchedule(c *call) error {
 	return c.noContent(s.Schedules.Delete(c.Context(), c.topic, c.PathValue("schedule")))
 }
 
-func scheduleOf(topic string, s *meta.Schedule) wire.Schedule {
+func scheduleOf(c *call, s *meta.Schedule) wire.Schedule {
 	out := wire.Schedule{
-		Name: s.Name, Topic: topic, CreatedAt: wire.Time(s.Created), NextAt: wire.Time(s.Next), LastAt: wire.Time(s.Last), LastError: s.Error,
+		Name: s.Name, Topic: c.topic, CreatedAt: wire.Time(s.Created), NextAt: wire.Time(s.Next), LastAt: wire.Time(s.Last), LastError: c.scope().ShowText(s.Error),
 	}
 	out.Cron, out.Zone, out.Message.Headers = s.Timing.Cron, s.Timing.Zone, s.Message.Headers
 	out.Message.Set(s.Message.Key, s.Message.Body)

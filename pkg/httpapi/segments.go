@@ -83,7 +83,7 @@ func (s *server) splitSegment(c *call, in *wire.SplitRequest) error {
 	if err != nil {
 		return err
 	}
-	return s.writeJSON(c.w, http.StatusOK, segmentChange(made))
+	return s.writeJSON(c.w, http.StatusOK, segmentChange(c, made))
 }
 
 func (s *server) mergeSegments(c *call, in *wire.MergeRequest) error {
@@ -99,12 +99,12 @@ func (s *server) mergeSegments(c *call, in *wire.MergeRequest) error {
 	if err != nil {
 		return err
 	}
-	return s.writeJSON(c.w, http.StatusOK, segmentChange(made))
+	return s.writeJSON(c.w, http.StatusOK, segmentChange(c, made))
 }
 
-func segmentChange(p scale.Planned) wire.SegmentChange {
+func segmentChange(c *call, p scale.Planned) wire.SegmentChange {
 	return wire.SegmentChange{
-		Topic: p.Topic, Action: string(p.Action), DryRun: p.DryRun,
+		Topic: c.topicName(p.Topic), Action: string(p.Action), DryRun: p.DryRun,
 		Segments: noNil(p.Segments), Made: noNil(p.Made), Ranges: noNil(p.Ranges),
 	}
 }

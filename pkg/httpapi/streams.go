@@ -79,7 +79,7 @@ func (s *server) setLink(c *call, in *wire.LinkRequest) error {
 	if err != nil {
 		return err
 	}
-	return s.writeJSON(c.w, statusOf(created), linkOf(link))
+	return s.writeJSON(c.w, statusOf(created), linkOf(c, link))
 }
 
 func (s *server) getLink(c *call) error {
@@ -87,15 +87,15 @@ func (s *server) getLink(c *call) error {
 	if err != nil {
 		return err
 	}
-	return s.writeJSON(c.w, http.StatusOK, linkOf(link))
+	return s.writeJSON(c.w, http.StatusOK, linkOf(c, link))
 }
 
 func (s *server) deleteLink(c *call) error {
 	return c.noContent(s.Streams.Unlink(c.Context(), c.link))
 }
 
-func linkOf(l topics.Link) wire.Link {
-	return wire.Link{Name: l.Name, Target: l.Target, TopicID: l.Topic, Dangling: l.Topic == "", CreatedAt: wire.Time(l.Created)}
+func linkOf(c *call, l topics.Link) wire.Link {
+	return wire.Link{Name: l.Name, Target: c.scope().Show(l.Target), TopicID: l.Topic, Dangling: l.Topic == "", CreatedAt: wire.Time(l.Created)}
 }
 
 // addDetails completes the status of a topic.

@@ -42,7 +42,7 @@ func (s *server) updateSubscription(c *call, in *wire.SubscriptionConfig) error 
 		return queue.Invalid("ordering", nil, "cannot be changed; create another subscription")
 	}
 	patch := subscriptionPatch(in)
-	patch.If = precondition(c, subscriptionTag)
+	patch.If = precondition(c, c.subscriptionTag)
 	sub, err := s.Subscriptions.UpdateSubscription(c.Context(), c.topic, c.subscription, patch)
 	if err != nil {
 		return err
@@ -112,7 +112,7 @@ func (s *server) listSubscriptions(c *call) error {
 	}
 	out := wire.SubscriptionList{Subscriptions: make([]wire.Subscription, len(page)), NextCursor: opaque(next)}
 	for i, sub := range page {
-		out.Subscriptions[i] = subscription(c.topic, sub)
+		out.Subscriptions[i] = subscription(c, sub)
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
@@ -128,7 +128,9 @@ func (s *server) seek(c *call, in *wire.SeekRequest) error {
 	return s.writeSubscription(c, http.StatusOK, sub)
 }
 
-func subscription(topic string, sub *meta.Subscription) wire.Subscription {
+func subscription(c *call, stored *meta.Subscription) wire.Subscription {
+	sub := *stored
+	sub.SubscriptionConfig = c.scope().ShowConfig(sub.SubscriptionConfig)
 	backoff := make([]float64, len(sub.Backoff))
 	for i, d := range sub.Backoff {
 		backoff[i] = d.Seconds()
@@ -138,7 +140,7 @@ func subscription(topic string, sub *meta.Subscription) wire.Subscription {
 		ordering = wire.OrderingKey
 	}
 	out := wire.Subscription{
-		Name: sub.Name, Topic: topic, CreatedAt: wire.Time(sub.Created), ModifiedAt: wire.Time(sub.Modified), Paused: sub.Paused,
+		Name: sub.Name, Topic: c.topic, CreatedAt: wire.Time(sub.Created), ModifiedAt: wire.Time(sub.Modified), Paused: sub.Paused,
 		Config: wire.SubscriptionConfig{
 			Ordering: &ordering, VisibilityTimeout: wire.Of(sub.VisibilityTimeout.Seconds()),
 			MaxDeliveries: wire.Of(sub.MaxDeliveries), DeadLetterTopic: wire.Of(sub.DeadLetterTopic),

@@ -37,7 +37,7 @@ func (s *server) setTrigger(c *call, in *wire.TriggerConfig) error {
 		}
 		return err
 	}
-	return s.writeJSON(c.w, statusOf(created), triggerOf(t))
+	return s.writeJSON(c.w, statusOf(created), triggerOf(c, t))
 }
 
 func (s *server) getTrigger(c *call) error {
@@ -45,7 +45,7 @@ func (s *server) getTrigger(c *call) error {
 	if err != nil {
 		return err
 	}
-	return s.writeJSON(c.w, http.StatusOK, triggerOf(t))
+	return s.writeJSON(c.w, http.StatusOK, triggerOf(c, t))
 }
 
 func (s *server) deleteTrigger(c *call) error {
@@ -63,7 +63,7 @@ func (s *server) listTriggers(c *call) error {
 	}
 	out := wire.TriggerList{Triggers: make([]wire.Trigger, len(all)), NextCursor: opaque(next)}
 	for i, t := range all {
-		out.Triggers[i] = triggerOf(t)
+		out.Triggers[i] = triggerOf(c, t)
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
@@ -77,13 +77,13 @@ func (s *server) triggerHealth(c *call, sub *meta.Subscription) (*wire.TriggerHe
 	if queue.Is(err, queue.KindNotFound) { // removed since
 		return nil, nil
 	}
-	return new(triggerOf(t).Health), afterwards(c, err)
+	return new(triggerOf(c, t).Health), afterwards(c, err)
 }
 
-func triggerOf(t trigger.Trigger) wire.Trigger {
+func triggerOf(c *call, t trigger.Trigger) wire.Trigger {
 	h := t.Health
 	out := wire.Trigger{
-		Topic: t.Topic, Subscription: t.Subscription, CreatedAt: wire.Time(t.Created), ModifiedAt: wire.Time(t.Modified), Paused: t.Paused,
+		Topic: c.topicName(t.Topic), Subscription: t.Subscription, CreatedAt: wire.Time(t.Created), ModifiedAt: wire.Time(t.Modified), Paused: t.Paused,
 		TriggerConfig: wire.TriggerConfig{
 			Lambda: t.Function, Command: t.Command, BatchSize: t.BatchSize, Window: t.BatchWindow.Seconds(),
 			Concurrency: t.Concurrency, Timeout: t.Timeout.Seconds(), MaxHops: t.MaxHops,

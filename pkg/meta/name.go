@@ -12,6 +12,8 @@ type Name struct {
 	Target  queue.TopicID `json:"target,omitempty"`
 	Link    string        `json:"link,omitempty"`
 	Created queue.Millis  `json:"created"`
+	// Scope is that of the token that set the link.
+	Scope Scope `json:"scope,omitempty"`
 	// Sealed and Forked say that the topic is sealed, and a fork.
 	Sealed bool `json:"sealed,omitempty"`
 	Forked bool `json:"forked,omitempty"`

@@ -17,6 +17,8 @@ type Redrive struct {
 	RedriveConfig
 	SubscriptionID queue.SubscriptionID `json:"subscription_id"`
 	ToID           queue.TopicID        `json:"to_id,omitempty"`
+	// Scope is that of the token that started it.
+	Scope Scope `json:"scope,omitempty"`
 
 	// Epoch and Ends are where the topic ended at the start. Ends has the segments that were open, until they are passed.
 	Epoch queue.Epoch                      `json:"epoch"`

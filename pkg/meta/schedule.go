@@ -21,6 +21,8 @@ type Schedule struct {
 	Error string `json:"error,omitempty"`
 	// TopicName is a name that the topic had: its own record has none until it is renamed.
 	TopicName string `json:"topic_name,omitempty"`
+	// Scope is that of the token that set it.
+	Scope Scope `json:"scope,omitempty"`
 }
 
 // Timing is a cron expression with its time zone, or an interval.

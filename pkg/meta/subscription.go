@@ -16,6 +16,8 @@ type Subscription struct {
 	SubscriptionConfig
 	// DeadLetterID is the topic that DeadLetterTopic named when it was set; older records have the name alone.
 	DeadLetterID queue.TopicID `json:"dead_letter_id,omitempty"`
+	// DeadLetterScope is that of the token that set DeadLetterTopic.
+	DeadLetterScope Scope `json:"dead_letter_scope,omitempty"`
 	// Start is what the subscription was created with, in a canonical text, so that the same
 	// creation again can be told from another.
 	Start string `json:"start,omitempty"`

@@ -16,6 +16,8 @@ type Trigger struct {
 	Created queue.Millis `json:"created"`
 	// Modified rises with each change.
 	Modified queue.Millis `json:"modified"`
+	// Scope is that of the token that set it.
+	Scope Scope `json:"scope,omitempty"`
 }
 
 // TriggerConfig is what the owner of a trigger sets; pkg/trigger holds it to its bounds.

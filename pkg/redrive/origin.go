@@ -121,7 +121,7 @@ func (j *job) evaluate(ctx context.Context, m *topics.Map, name meta.Name, from 
 		}
 	}
 	if sub := m.Subscriptions[from.subscription]; sub != nil && sub.DeadLetters() && m.ID() != j.request.Topic {
-		dead, err := j.Topics.DeadLetterTopic(ctx, sub)
+		dead, err := j.Topics.DeadLetterTopic(ctx, m, sub)
 		if err != nil && !queue.Is(err, queue.KindNotFound) {
 			return c, err
 		}

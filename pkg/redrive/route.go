@@ -90,6 +90,8 @@ func (j *job) open(ctx context.Context, name string, id queue.TopicID) (m *topic
 	switch {
 	case m == nil:
 		return nil, deleted(name)
+	case !j.record.Scope.Covers(m.Name):
+		return nil, outOfScope("the destination")
 	case m.Topic.Barred():
 		return nil, &obstacle{queue.CodeTopicSealed, barred(m)}
 	}

@@ -56,7 +56,7 @@ func New(d Deps) *Service { return &Service{d, make(chan struct{}, 1)} }
 
 // Start begins a redrive; Run does the work. If one with the same config is running it returns that, and created is false.
 //
-// Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; Invalid; Conflict with
+// Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; Invalid; Denied as topics.CheckScope; Conflict with
 // CodeRedriveRunning; the store's.
 func (s *Service) Start(ctx context.Context, topic string, cfg meta.RedriveConfig) (r *meta.Redrive, created bool, err error) {
 	if r, err = s.plan(ctx, topic, cfg); err != nil {
@@ -96,7 +96,7 @@ func (s *Service) same(ctx context.Context, running *meta.RedriveRequest, want *
 	}
 	a, errA := json.Marshal(have.RedriveConfig)
 	b, errB := json.Marshal(want.RedriveConfig)
-	if err := cmp.Or(errA, errB); err != nil || bytes.Equal(a, b) && have.SubscriptionID == want.SubscriptionID {
+	if err := cmp.Or(errA, errB); err != nil || bytes.Equal(a, b) && have.SubscriptionID == want.SubscriptionID && have.Scope == want.Scope {
 		return have, err
 	}
 	return nil, &queue.Error{
@@ -114,9 +114,12 @@ func (s *Service) plan(ctx context.Context, topic string, cfg meta.RedriveConfig
 	if err != nil {
 		return nil, err
 	}
+	if err := topics.CheckScope(ctx, "a redrive", m); err != nil {
+		return nil, err
+	}
 	now := s.Clock.Millis()
 	r := &meta.Redrive{
-		Topic: m.ID(), ID: fmt.Sprintf("%011x%s", int64(now), s.IDs.ID()[:5]), Name: m.Name, RedriveConfig: cfg,
+		Topic: m.ID(), ID: fmt.Sprintf("%011x%s", int64(now), s.IDs.ID()[:5]), Name: m.Name, RedriveConfig: cfg, Scope: topics.ScopeOf(ctx),
 		Epoch: m.Topic.Epoch, Ends: make(map[queue.SegmentID]queue.Offset), State: meta.RedriveRunning, Created: now, Modified: now,
 	}
 	if err := s.bindTarget(ctx, r); err != nil {
@@ -145,6 +148,9 @@ func (s *Service) bindTarget(ctx context.Context, r *meta.Redrive) error {
 		return nil
 	}
 	to, err := s.Topics.Reload(ctx, r.To)
+	if err == nil {
+		err = topics.CheckScope(ctx, "a redrive", to)
+	}
 	switch {
 	case queue.Is(err, queue.KindNotFound):
 		return queue.Invalid("to", nil, "there is no topic %q; create it first", r.To)

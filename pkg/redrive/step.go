@@ -41,6 +41,10 @@ func deleted(topic string) error {
 	return &obstacle{queue.CodeTopicNotFound, fmt.Sprintf("the topic %q was deleted", topic)}
 }
 
+func outOfScope(what string) error {
+	return &obstacle{queue.CodeForbidden, what + " is outside the prefixes of the token that started the redrive"}
+}
+
 // advance takes one step, or reads the record. It reports whether to go on.
 func (j *job) advance(ctx context.Context) (more bool, err error) {
 	if j.record == nil {
@@ -138,6 +142,9 @@ func (j *job) position(ctx context.Context, r *meta.Redrive) (req consume.Transf
 		return req, deleted(r.Name)
 	} else if err != nil {
 		return req, err
+	}
+	if !r.Scope.Covers(req.Topic.Name) {
+		return req, outOfScope("the topic's new name")
 	}
 	sub := req.Topic.Subscriptions[r.Subscription]
 	if sub == nil || sub.ID != r.SubscriptionID {

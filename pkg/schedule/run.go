@@ -161,6 +161,9 @@ func (v *visit) advance(ctx context.Context, old *meta.Schedule, version meta.Ve
 	}
 	next.Next = times.next(at)
 	op, refusal := v.Produce.Prepare(v.topic, messageOf(old, at))
+	if renamed := v.topic.Topic.Name; refusal == nil && renamed != "" && !old.Scope.Covers(renamed) {
+		refusal = errors.New(topics.Suspension("schedule"))
+	}
 	if refusal != nil {
 		if next.Error = refusal.Error(); queue.Is(refusal, queue.KindSealed) {
 			next.Next = 0 // a seal is for good

@@ -45,7 +45,7 @@ func New(d Deps) *Service { return &Service{Deps: d} }
 
 // Put creates or replaces a schedule. With the same timing it keeps its next occurrence.
 //
-// Errors: NotFound with CodeTopicNotFound; Invalid; TooLarge, Sealed or Fenced if the topic would refuse the message.
+// Errors: NotFound with CodeTopicNotFound; Invalid; Denied as topics.CheckScope; TooLarge, Sealed or Fenced if the topic would refuse the message.
 func (s *Service) Put(ctx context.Context, topic, name string, when meta.Timing, message meta.ScheduledMessage) (_ *meta.Schedule, created bool, _ error) {
 	when = normal(when)
 	times, err := parse(when)
@@ -56,8 +56,11 @@ func (s *Service) Put(ctx context.Context, topic, name string, when meta.Timing,
 	if err != nil {
 		return nil, false, err
 	}
-	now := s.Clock.Millis()
-	fresh := meta.Schedule{Topic: m.ID(), TopicName: m.Name, Name: name, Timing: when, Message: message, Created: now, Next: times.next(now)}
+	if err := topics.CheckScope(ctx, "a schedule", m); err != nil {
+		return nil, false, err
+	}
+	now, scope := s.Clock.Millis(), topics.ScopeOf(ctx)
+	fresh := meta.Schedule{Topic: m.ID(), TopicName: m.Name, Name: name, Timing: when, Message: message, Created: now, Next: times.next(now), Scope: scope}
 	if fresh.Next == 0 {
 		return nil, false, queue.Invalid("cron", nil, "never occurs in %s", when.Zone)
 	}
@@ -72,11 +75,11 @@ func (s *Service) Put(ctx context.Context, topic, name string, when meta.Timing,
 			created = true
 			return &fresh
 		}
-		if old.Timing == when && same(&old.Message, &message) {
+		if old.Timing == when && same(&old.Message, &message) && !scope.TakesOver(old.Scope, m.Name) {
 			return old
 		}
 		next := *old
-		next.Timing, next.Message, next.Error = when, message, ""
+		next.Timing, next.Message, next.Error, next.Scope = when, message, "", scope
 		if old.Timing != when {
 			next.Next = times.next(max(now, old.Last)) // another clock may be ahead
 		}

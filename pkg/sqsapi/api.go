@@ -202,6 +202,7 @@ func (c *call) serve() (err error) {
 	if c.token, err = c.Authenticate(c.x.Request, c.x.Body); err != nil {
 		return err
 	}
+	c.ctx = c.x.ActAs(c.token)
 	if c.out.xml {
 		err = c.decodeQuery()
 	} else {

@@ -155,6 +155,7 @@ func (c *call) settings(q sqsQueue) (_ attributes, err error) {
 	out[attrDelay] = strconv.Itoa(int(topic.DefaultDelay / time.Second))
 	out[attrMaxBytes], out[attrVisibility] = strconv.Itoa(q.maxBytes()), strconv.Itoa(q.visibility())
 	out[attrRetention] = strconv.Itoa(cmp.Or(int(topic.Retention.Age/time.Second), maxRetention))
+	out[attrRedriveAllow] = c.shownRedriveAllow(q)
 	out[attrRedrive], err = c.shownRedrive(q)
 	return out, err
 }

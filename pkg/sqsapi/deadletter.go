@@ -73,12 +73,12 @@ func (c *call) shownRedrive(q sqsQueue) (string, error) {
 		return "", nil
 	}
 	name := q.sub.DeadLetterTopic
-	if dead, err := c.Topics.DeadLetterTopic(c.ctx, q.sub); err == nil {
+	if dead, err := c.Topics.DeadLetterTopic(c.ctx, q.m, q.sub); err == nil {
 		name = dead.Name
 	} else if !isNoQueue(err) {
 		return "", err
 	}
-	text := jsonText(redrivePolicy{c.arn(name), json.Number(strconv.Itoa(q.sub.MaxDeliveries))})
+	text := jsonText(redrivePolicy{c.arn(c.token.Scope().Show(name)), json.Number(strconv.Itoa(q.sub.MaxDeliveries))})
 	if given := q.attribute(attrRedrive); sameRedrive(given, text) {
 		return given, nil
 	}

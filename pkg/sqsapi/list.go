@@ -53,7 +53,7 @@ func (c *call) feeds(q sqsQueue) (bool, error) {
 	if !q.sub.DeadLetters() {
 		return false, nil
 	}
-	dead, err := c.Topics.DeadLetterTopic(c.ctx, q.sub)
+	dead, err := c.Topics.DeadLetterTopic(c.ctx, q.m, q.sub)
 	return err == nil && dead.ID() == c.q.m.ID(), err
 }
 

@@ -123,7 +123,7 @@ func (c *call) listMessageMoveTasks() (err error) {
 			page, cursor, err = c.Redrive.List(c.ctx, c.q.name, cursor, maxMoveTasks)
 			for _, r := range page {
 				if r.Subscription == Subscription && wanted > 0 {
-					c.out.item("ListMessageMoveTasksResultEntry", func() { c.renderTask(r) })
+					c.out.item("ListMessageMoveTasksResultEntry", func() { c.renderTask(c.token.Scope().ShowRedrive(r)) })
 					wanted--
 				}
 			}

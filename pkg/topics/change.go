@@ -163,7 +163,7 @@ func (s *Service) deleteIf(ctx context.Context, name string, condition func(*met
 		return err
 	}
 	if rec.IsLink() {
-		return isLink("delete topic", name, rec.Link)
+		return isLink(ctx, "delete topic", name, rec.Link)
 	}
 	note := &meta.Removal{Due: s.clock.Millis().Add(removalDelay), Topic: rec.Topic, Name: name}
 	_, err = swap(ctx, s, meta.TopicKey(rec.Topic), func(old *meta.Topic) (*meta.Topic, error) {

@@ -7,9 +7,19 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// DeadLetterTopic opens the dead-letter topic of a subscription: the one that it was given, whatever that is called now, or if
-// that is gone the one that has the name. It may answer from the cache. Errors as Open.
-func (s *Service) DeadLetterTopic(ctx context.Context, sub *meta.Subscription) (*Map, error) {
+// DeadLetterTopic opens the dead-letter topic of a subscription of source: the one that it was given, whatever that is called now,
+// or if that is gone the one that has the name. It may answer from the cache.
+//
+// Errors as Open; NotFound also while the setting is suspended (IsSuspended).
+func (s *Service) DeadLetterTopic(ctx context.Context, source *Map, sub *meta.Subscription) (*Map, error) {
+	dead, err := s.openDeadLetterTopic(ctx, sub)
+	if err == nil && !sub.DeadLetterScope.Covers(source.Name, dead.Name) {
+		return nil, suspended("dead-letter setting", sub.Name)
+	}
+	return dead, hideTarget(ctx, sub.DeadLetterTopic, err)
+}
+
+func (s *Service) openDeadLetterTopic(ctx context.Context, sub *meta.Subscription) (*Map, error) {
 	key := "dead letters of " + string(sub.ID) + string(sub.DeadLetterID) // no name has a space
 	if m := s.cache.get(key); m != nil {
 		return m, nil
@@ -72,11 +82,11 @@ func (s *Service) given(ctx context.Context, sub *meta.Subscription) (*Map, erro
 }
 
 // shown is a subscription with the name that its dead-letter topic has now.
-func (s *Service) shown(ctx context.Context, sub *meta.Subscription) (*meta.Subscription, error) {
+func (s *Service) shown(ctx context.Context, m *Map, sub *meta.Subscription) (*meta.Subscription, error) {
 	if sub.DeadLetterTopic == "" {
 		return sub, nil
 	}
-	dead, err := s.DeadLetterTopic(ctx, sub)
+	dead, err := s.DeadLetterTopic(ctx, m, sub)
 	if queue.Is(err, queue.KindNotFound) {
 		return sub, nil
 	}
@@ -89,22 +99,39 @@ func (s *Service) shown(ctx context.Context, sub *meta.Subscription) (*meta.Subs
 }
 
 // bindDeadLetterTopic gives a subscription the id of the dead-letter topic that it names; a link stands for its topic. It
-// rejects one that does not exist, is sealed or is the subscription's own.
-func (s *Service) bindDeadLetterTopic(ctx context.Context, sub *meta.Subscription) error {
+// rejects one that does not exist, is sealed or is the subscription's own. The result is nil if the subscription names none.
+func (s *Service) bindDeadLetterTopic(ctx context.Context, sub *meta.Subscription) (*Map, error) {
 	if sub.DeadLetterID = ""; sub.DeadLetterTopic == "" {
-		return nil
+		return nil, nil
 	}
 	dead, err := s.Reload(ctx, sub.DeadLetterTopic)
 	switch {
 	case queue.Is(err, queue.KindNotFound):
-		return queue.Invalid("dead_letter_topic", nil, "there is no topic %q; create it first", sub.DeadLetterTopic)
+		return nil, queue.Invalid("dead_letter_topic", nil, "there is no topic %q; create it first", sub.DeadLetterTopic)
 	case err != nil:
-		return err
+		return nil, err
 	case dead.ID() == sub.Topic:
-		return queue.Invalid("dead_letter_topic", nil, "must not be the subscription's own topic")
+		return nil, queue.Invalid("dead_letter_topic", nil, "must not be the subscription's own topic")
 	case dead.Topic.State == meta.TopicSealed:
-		return queue.Invalid("dead_letter_topic", nil, "the topic %q is sealed, and takes no messages", dead.Name)
+		return nil, queue.Invalid("dead_letter_topic", nil, "the topic %q is sealed, and takes no messages", ScopeOf(ctx).Show(dead.Name))
 	}
 	sub.DeadLetterTopic, sub.DeadLetterID = dead.Name, dead.ID()
-	return nil
+	return dead, nil
+}
+
+// setDeadLetterTopic binds the dead-letter topic of a subscription of source that is about to be stored, and notes the caller's scope.
+func (s *Service) setDeadLetterTopic(ctx context.Context, source *Map, sub *meta.Subscription) error {
+	scope, before := ScopeOf(ctx), sub.DeadLetterID
+	dead, err := s.bindDeadLetterTopic(ctx, sub)
+	switch {
+	case err != nil:
+		return err
+	case dead == nil:
+		sub.DeadLetterScope = ""
+		return nil
+	case dead.ID() == before && !scope.TakesOver(sub.DeadLetterScope, source.Name, dead.Name):
+		return nil
+	}
+	sub.DeadLetterScope = scope
+	return CheckScope(ctx, "a dead-letter setting", source, dead)
 }

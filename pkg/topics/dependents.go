@@ -18,15 +18,23 @@ const (
 	DeadLetterSealed  DeadLetterBlock = "sealed"
 	DeadLetterFenced  DeadLetterBlock = "fenced"
 	DeadLetterDeleted DeadLetterBlock = "deleted"
+	// DeadLetterSuspended is as in IsSuspended.
+	DeadLetterSuspended DeadLetterBlock = "suspended"
 )
 
 // DeadLetterBlock reports why a subscription cannot move messages to its dead-letter topic. Reading or changing a subscription
-// caches that topic, so afterwards this makes no store call unless the topic was deleted. Errors: the store's.
-func (s *Service) DeadLetterBlock(ctx context.Context, sub *meta.Subscription) (DeadLetterBlock, error) {
+// caches that topic, so afterwards this makes no store call unless the topic was deleted. Errors as Open.
+func (s *Service) DeadLetterBlock(ctx context.Context, topic string, sub *meta.Subscription) (DeadLetterBlock, error) {
 	if !sub.DeadLetters() {
 		return "", nil
 	}
-	switch dead, err := s.DeadLetterTopic(ctx, sub); {
+	source, err := s.Open(ctx, topic)
+	if err != nil {
+		return "", err
+	}
+	switch dead, err := s.DeadLetterTopic(ctx, source, sub); {
+	case IsSuspended(err):
+		return DeadLetterSuspended, nil
 	case queue.Is(err, queue.KindNotFound):
 		return DeadLetterDeleted, nil
 	case err != nil:
@@ -76,11 +84,11 @@ func (s *Service) sourcesIn(ctx context.Context, topic *meta.Name, target queue.
 			continue
 		}
 		// The stored ID is not enough: a topic can inherit the role by taking the name of one that was deleted.
-		switch dead, err := s.DeadLetterTopic(ctx, sub); {
+		switch dead, err := s.openDeadLetterTopic(ctx, sub); {
 		case queue.Is(err, queue.KindNotFound):
 		case err != nil:
 			return nil, err
-		case dead.ID() == target:
+		case dead.ID() == target && sub.DeadLetterScope.Covers(topic.Name, dead.Name):
 			sources = append(sources, DeadLetterSource{topic.Name, sub.Name})
 		}
 	}

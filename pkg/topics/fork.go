@@ -22,7 +22,7 @@ const (
 // if the new name belongs to a fork of that topic for which the same position was given.
 //
 // Errors: NotFound with CodeTopicNotFound; Exists with CodeTopicExists; Invalid (field "at"), also past queue.MaxForks and
-// queue.MaxForkDepth; the store's.
+// queue.MaxForkDepth; Denied as CheckScope; the store's.
 func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status, created bool, _ error) {
 	if err := cmp.Or(queue.ValidateTopicName("topic", name), queue.ValidateTopicName("to", to)); err != nil {
 		return Status{}, false, err
@@ -34,6 +34,9 @@ func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status
 	err := s.commit(ctx, "fork topic", name, func() ([]meta.Op, error) {
 		m, err := s.Reload(ctx, name)
 		if err != nil {
+			return nil, err
+		}
+		if err := CheckScope(ctx, "a fork", m); err != nil {
 			return nil, err
 		}
 		taken, err := s.lookUp(ctx, to)
@@ -69,7 +72,7 @@ func (s *Service) sameFork(ctx context.Context, parent *Map, taken *entry, at St
 			return err
 		}
 	}
-	return nameTaken("fork topic", taken.Name)
+	return nameTaken(ctx, "fork topic", taken.Name)
 }
 
 // planFork works out the transaction. It holds only while the parent's record is as it was before the heads were read. So no segment was

@@ -23,7 +23,7 @@ type Link struct {
 // follow when their cached map expires.
 //
 // Errors: NotFound with CodeTopicNotFound for the target; Exists with CodeTopicExists if a topic has the name; Invalid, also if
-// the target has queue.MaxLinks already; the store's.
+// the target has queue.MaxLinks already; Denied as CheckScope; the store's.
 func (s *Service) Link(ctx context.Context, name, target string) (link Link, created bool, _ error) {
 	if err := cmp.Or(queue.ValidateTopicName("link", name), queue.ValidateTopicName("target", target)); err != nil {
 		return Link{}, false, err
@@ -34,7 +34,7 @@ func (s *Service) Link(ctx context.Context, name, target string) (link Link, cre
 			return nil, err
 		}
 		if old != nil && !old.IsLink() {
-			return nil, nameTaken("link topic", old.Name)
+			return nil, nameTaken(ctx, "link topic", old.Name)
 		}
 		m, err := s.Reload(ctx, target)
 		if queue.Is(err, queue.KindNotFound) {
@@ -47,21 +47,36 @@ func (s *Service) Link(ctx context.Context, name, target string) (link Link, cre
 			return nil, err
 		}
 		link, created = Link{Name: name, Target: m.Name, Topic: m.ID(), Created: s.clock.Millis()}, old == nil
-		found := meta.Absent()
 		if old != nil {
-			if link.Created, found = old.Created, meta.At(old.version); old.Target == m.ID() {
-				return nil, nil
-			}
+			link.Created = old.Created
 		}
-		topic := *m.Topic
-		if topic.Links, err = withLink(&topic, name); err != nil {
-			return nil, err
-		}
-		rec := &meta.Name{Name: name, Target: m.ID(), Link: m.Name, Created: link.Created}
-		put := meta.Put{Record: rec, If: found, Version: meta.NewVersion(s.ids)}
-		return append([]meta.Op{put, s.putAt(&topic, m.Version)}, s.detach(old)...), nil
+		return s.planLink(ctx, link, old, m)
 	})
 	return link, created, err
+}
+
+// planLink returns the transaction that points a link to m; none if the link is as the caller wants it. old may be nil.
+func (s *Service) planLink(ctx context.Context, link Link, old *entry, m *Map) (_ []meta.Op, err error) {
+	scope, sameTarget := ScopeOf(ctx), old != nil && old.Target == m.ID()
+	if sameTarget && !scope.TakesOver(old.Scope, m.Name) {
+		return nil, nil
+	}
+	if err := CheckScope(ctx, "another link", m); err != nil {
+		return nil, err
+	}
+	rec := &meta.Name{Name: link.Name, Target: m.ID(), Link: m.Name, Created: link.Created, Scope: scope}
+	put := s.putNew(rec)
+	if old != nil {
+		put = s.putAt(rec, old.version)
+	}
+	topic := *m.Topic
+	if sameTarget { // only the scope changes; the topic is put so that a concurrent rename conflicts
+		return []meta.Op{put, s.putAt(&topic, m.Version)}, nil
+	}
+	if topic.Links, err = withLink(&topic, link.Name); err != nil {
+		return nil, err
+	}
+	return append([]meta.Op{put, s.putAt(&topic, m.Version)}, s.detach(old)...), nil
 }
 
 // withLink gives the links of a topic with one more.
@@ -90,7 +105,7 @@ func (s *Service) ReadLink(ctx context.Context, name string) (Link, error) {
 		return Link{}, err
 	}
 	link := Link{Name: name, Target: e.Link, Created: e.Created}
-	if e.topic != nil {
+	if e.topic != nil && e.Scope.Covers(e.Link) {
 		link.Topic = e.Target
 		return link, nil
 	}

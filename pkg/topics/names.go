@@ -49,19 +49,22 @@ func (s *Service) resolve(ctx context.Context, name string) (*Map, error) {
 			return nil, tooBusy("open topic", name, false)
 		}
 		was := *rec
-		_, heir, missing := s.follow(ctx, was.Link)
+		heirName, heir, missing := s.follow(ctx, was.Link)
+		if missing == nil && !heirName.Scope.Covers(heir.Name) {
+			missing = suspended("link", was.Link)
+		}
 		// The link may have been pointed elsewhere before its topic was deleted, or before another took the name.
 		if rec, m, err = s.follow(ctx, name); rec == nil || *rec != was || !queue.Is(err, queue.KindNotFound) {
 			continue
 		}
 		if m, err = heir, missing; queue.Is(err, queue.KindNotFound) {
-			return nil, &queue.Error{
-				Op: "open topic", Subject: name, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound,
-				Message: fmt.Sprintf("it is a link to the topic %q, which was deleted; point the link to another topic", was.Link),
-			}
+			return nil, dangling(name, was.Link)
 		}
 	}
 	if err == nil && rec.IsLink() {
+		if !rec.Scope.Covers(m.Name) {
+			return nil, suspended("link", name)
+		}
 		m.Via = name
 	}
 	return m, err
@@ -96,23 +99,23 @@ func (s *Service) own(ctx context.Context, op, name string) (*Map, error) {
 	case err != nil:
 		return nil, err
 	case m.Via != "":
-		return nil, isLink(op, name, m.Name)
+		return nil, isLink(ctx, op, name, m.Name)
 	case m.Name != name:
 		return nil, notFound(op, name, nil) // renamed just now
 	}
 	return m, nil
 }
 
-func isLink(op, name, target string) error {
-	e := queue.Invalid("topic", nil, "%q is a link to %q; give that name for the topic, or set or delete the link", name, target)
+func isLink(ctx context.Context, op, name, target string) error {
+	e := queue.Invalid("topic", nil, "%q is a link to %q; give that name for the topic, or set or delete the link", name, ScopeOf(ctx).Show(target))
 	e.Op, e.Subject = op, name
 	return e
 }
 
-func nameTaken(op string, by *meta.Name) error {
+func nameTaken(ctx context.Context, op string, by *meta.Name) error {
 	what := "a topic"
 	if by.IsLink() {
-		what = fmt.Sprintf("a link to %q", by.Link)
+		what = fmt.Sprintf("a link to %q", ScopeOf(ctx).Show(by.Link))
 	}
 	return &queue.Error{
 		Op: op, Subject: by.Name, Kind: queue.KindExists, Code: queue.CodeTopicExists,

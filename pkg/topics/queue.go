@@ -45,7 +45,7 @@ func (s *Service) PauseSubscription(ctx context.Context, topic, name string, pau
 	}
 	sub := m.Subscriptions[name]
 	if sub != nil && sub.Paused == paused {
-		sub, err = s.shown(ctx, sub)
+		sub, err = s.shown(ctx, m, sub)
 	} else {
 		sub, err = s.changeSubscription(ctx, subscriptionCall{"pause subscription", topic, name}, func(sub *meta.Subscription) error {
 			sub.Paused = paused

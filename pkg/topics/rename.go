@@ -26,7 +26,16 @@ func (s *Service) Rename(ctx context.Context, name, to string, leaveLink bool) (
 	if err != nil {
 		return Status{}, err
 	}
-	return s.statusAfter(ctx, to, id)
+	st, err := s.statusAfter(ctx, to, id)
+	if err != nil {
+		return Status{}, err
+	}
+	for _, sub := range st.Triggered() {
+		if sub.Trigger.Scope != "" { // the new name may suspend or resume it
+			s.changed(st.Map, sub)
+		}
+	}
+	return st, nil
 }
 
 func (s *Service) planRename(ctx context.Context, name, to string, leaveLink bool) (queue.TopicID, []meta.Op, error) {
@@ -44,11 +53,11 @@ func (s *Service) planRename(ctx context.Context, name, to string, leaveLink boo
 	case old == nil:
 		return "", nil, notFound(op, name, nil)
 	case old.IsLink():
-		return "", nil, isLink(op, name, old.Link)
+		return "", nil, isLink(ctx, op, name, old.Link)
 	case next != nil && next.Topic == old.Topic && name != to:
 		return "", nil, errTorn // renamed between the two reads
 	case next != nil:
-		return "", nil, nameTaken(op, next.Name)
+		return "", nil, nameTaken(ctx, op, next.Name)
 	}
 	now := s.clock.Millis()
 	topic, moved := old.topic.Changed(now), *old.Name
@@ -59,7 +68,7 @@ func (s *Service) planRename(ctx context.Context, name, to string, leaveLink boo
 		if topic.Links, err = withLink(topic, name); err != nil {
 			return "", nil, err
 		}
-		left = s.putAt(&meta.Name{Name: name, Target: topic.ID, Link: to, Created: now}, old.version)
+		left = s.putAt(&meta.Name{Name: name, Target: topic.ID, Link: to, Created: now, Scope: ScopeOf(ctx)}, old.version)
 	}
 	links, err := s.relink(ctx, old.topic.Links, to)
 	return topic.ID, append([]meta.Op{

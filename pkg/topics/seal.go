@@ -86,7 +86,7 @@ func (s *Service) DeadLetterTargets(ctx context.Context, m *Map) (out []DeadLett
 		if !sub.DeadLetters() {
 			return nil, queue.Invalid("delayed", nil, "subscription %q has no dead-letter topic", name)
 		}
-		dead, err := s.DeadLetterTopic(ctx, sub)
+		dead, err := s.DeadLetterTopic(ctx, m, sub)
 		if queue.Is(err, queue.KindNotFound) || err == nil && dead.Topic.Barred() {
 			return nil, queue.Invalid("delayed", nil, "the dead-letter topic of subscription %q is deleted, sealed or fenced", name)
 		}

@@ -99,7 +99,8 @@ func (s *Service) Open(ctx context.Context, name string) (*Map, error) {
 	if err := queue.ValidateTopicName("topic", name); err != nil {
 		return nil, err
 	}
-	return s.cache.join(ctx, name, s.load)
+	m, err := s.cache.join(ctx, name, s.load)
+	return m, hideTarget(ctx, name, err)
 }
 
 // Reload is Open without the cache: the Map is read after the call began. Concurrent callers share a read.
@@ -107,7 +108,8 @@ func (s *Service) Reload(ctx context.Context, name string) (*Map, error) {
 	if err := queue.ValidateTopicName("topic", name); err != nil {
 		return nil, err
 	}
-	return s.cache.joinFresh(ctx, name, s.load)
+	m, err := s.cache.joinFresh(ctx, name, s.load)
+	return m, hideTarget(ctx, name, err)
 }
 
 func notFound(op, name string, cause error) error {

@@ -139,13 +139,11 @@ func (s *Service) CreateSubscriptionWith(ctx context.Context, topic string, n Ne
 		sub = &meta.Subscription{
 			Topic: m.ID(), Name: name, ID: s.ids.Subscription(), SubscriptionConfig: cfg, Start: start.text(), Created: now, Modified: now,
 		}
-		if created = have == nil; created || have.DeadLetterTopic != cfg.DeadLetterTopic {
-			if err := s.bindDeadLetterTopic(ctx, sub); err != nil {
-				return nil, err
-			}
+		if created = have == nil; !created {
+			sub, err = s.settleExisting(ctx, m, have, sub)
+			return nil, err
 		}
-		if !created {
-			sub, err = s.settleExisting(ctx, have, sub)
+		if err := s.setDeadLetterTopic(ctx, m, sub); err != nil {
 			return nil, err
 		}
 		if n := len(m.Subscriptions); n >= queue.MaxSubscriptions {
@@ -168,8 +166,13 @@ func (s *Service) CreateSubscriptionWith(ctx context.Context, topic string, n Ne
 
 // settleExisting is the result of a creation if there is a subscription of that name. Its dead-letter topic may go by the name that
 // it was given by, or by one that it has now.
-func (s *Service) settleExisting(ctx context.Context, stored, want *meta.Subscription) (*meta.Subscription, error) {
-	have, err := s.shown(ctx, stored)
+func (s *Service) settleExisting(ctx context.Context, m *Map, stored, want *meta.Subscription) (*meta.Subscription, error) {
+	if stored.DeadLetterTopic != want.DeadLetterTopic {
+		if _, err := s.bindDeadLetterTopic(ctx, want); err != nil {
+			return nil, err
+		}
+	}
+	have, err := s.shown(ctx, m, stored)
 	if err != nil {
 		return nil, err
 	}
@@ -177,7 +180,11 @@ func (s *Service) settleExisting(ctx context.Context, stored, want *meta.Subscri
 		want.DeadLetterTopic = have.DeadLetterTopic
 	}
 	want.SQS = have.SQS // the SQS API compares attributes by its own rules
-	how := differences(have.SubscriptionConfig, want.SubscriptionConfig)
+	scope := ScopeOf(ctx)
+	how := differences(scope.ShowConfig(have.SubscriptionConfig), scope.ShowConfig(want.SubscriptionConfig))
+	if have.DeadLetterTopic != want.DeadLetterTopic && scope.Show(have.DeadLetterTopic) == scope.Show(want.DeadLetterTopic) {
+		how = append(how, "dead_letter_topic: another topic") // both names are hidden
+	}
 	if have.Start != want.Start {
 		how = append(how, fmt.Sprintf("start: %q, not %q", have.Start, want.Start))
 	}
@@ -200,7 +207,11 @@ func noSubscription(op, name string) error {
 // UpdateSubscription changes a subscription's config, but not its position. Errors: NotFound with
 // CodeTopicNotFound or CodeSubscriptionNotFound; Invalid; Conflict if it is being changed by others all the time.
 func (s *Service) UpdateSubscription(ctx context.Context, topic, name string, patch SubscriptionPatch) (*meta.Subscription, error) {
-	return s.changeSubscription(ctx, subscriptionCall{"update subscription", topic, name}, func(sub *meta.Subscription) error {
+	m, err := s.Reload(ctx, topic)
+	if err != nil {
+		return nil, err
+	}
+	return s.changeSubscriptionOf(ctx, m, subscriptionCall{"update subscription", topic, name}, func(sub *meta.Subscription) error {
 		if err := permitted(patch.If, sub); err != nil {
 			return err
 		}
@@ -214,7 +225,7 @@ func (s *Service) UpdateSubscription(ctx context.Context, topic, name string, pa
 		if sub.SubscriptionConfig = config; patch.DeadLetterTopic == nil {
 			return nil
 		}
-		return s.bindDeadLetterTopic(ctx, sub)
+		return s.setDeadLetterTopic(ctx, m, sub)
 	})
 }
 
@@ -276,12 +287,17 @@ func (s *Service) changeSubscription(ctx context.Context, of subscriptionCall, c
 	if err != nil {
 		return nil, err
 	}
+	return s.changeSubscriptionOf(ctx, m, of, change, beside...)
+}
+
+// changeSubscriptionOf is changeSubscription for a topic that has just been read.
+func (s *Service) changeSubscriptionOf(ctx context.Context, m *Map, of subscriptionCall, change func(*meta.Subscription) error, beside ...meta.Op) (*meta.Subscription, error) {
 	if err := queue.ValidateSubscriptionName("subscription", of.name); err != nil {
 		return nil, err
 	}
 	defer s.cache.drop(m.Name)
 	sub, err := swap(ctx, s, meta.SubscriptionKey(m.ID(), of.name), func(old *meta.Subscription) (*meta.Subscription, error) {
-		old, err := s.shown(ctx, old)
+		old, err := s.shown(ctx, m, old)
 		if err != nil {
 			return nil, err
 		}
@@ -346,7 +362,7 @@ func (s *Service) Subscription(ctx context.Context, topic, name string) (*meta.S
 	if sub == nil {
 		return nil, noSubscription("find subscription", name)
 	}
-	return s.shown(ctx, sub)
+	return s.shown(ctx, m, sub)
 }
 
 // ListSubscriptions returns a topic's subscriptions ordered by name, at most limit (1 to queue.MaxPageSize), and the cursor of the
@@ -374,7 +390,7 @@ func (s *Service) ListSubscriptions(ctx context.Context, topic, cursor string, l
 		out, next = out[:limit], out[limit-1].Name
 	}
 	for i := range out {
-		if out[i], err = s.shown(ctx, out[i]); err != nil {
+		if out[i], err = s.shown(ctx, m, out[i]); err != nil {
 			return nil, "", err
 		}
 	}

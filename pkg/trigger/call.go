@@ -58,6 +58,7 @@ func (d *dispatcher) accept(ctx context.Context, j *job, deliveries []consume.De
 	}
 	for i := range deliveries {
 		f := framing.Of(&deliveries[i])
+		framing.HideSource(f, d.sub.Trigger.Scope)
 		framing.Each(f, func(one wire.Delivered, err error) {
 			m := Message{Delivered: one, Hops: hopsOf(&one) + 1, FirstDelivered: deliveries[i].FirstDelivered, ClaimedFrom: deliveries[i].ClaimedFrom}
 			switch {

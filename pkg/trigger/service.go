@@ -68,7 +68,7 @@ func notFound(name string, code queue.Code, message string) error {
 // Put gives a subscription a trigger, or replaces its config, which ends a rest. An empty Secret keeps the one that the same URL
 // has. The answer has no Health.
 //
-// Errors: NotFound for topic or subscription; Invalid; those of Hooks.Check; the store's.
+// Errors: NotFound for topic or subscription; Invalid; Denied as topics.CheckScope; those of Hooks.Check; the store's.
 func (s *Service) Put(ctx context.Context, topic, subscription string, c Config) (_ Trigger, created bool, _ error) {
 	c, err := Normal(c)
 	if err != nil {
@@ -82,9 +82,13 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 	if have != nil && c.Secret == "" && c.URL == have.URL {
 		c.Secret = have.Secret
 	}
-	if have != nil && have.TriggerConfig == c {
+	scope := topics.ScopeOf(ctx)
+	if have != nil && have.TriggerConfig == c && !scope.TakesOver(have.Scope, m.Name) {
 		s.Waker.Changed(m, sub) // the call that stored it may have stopped before this
 		return shown(m, sub), false, nil
+	}
+	if err := topics.CheckScope(ctx, "a trigger", m); err != nil {
+		return Trigger{}, false, err
 	}
 	if s.Check != nil {
 		if err := s.Check(ctx, c); err != nil {
@@ -94,9 +98,9 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 	sub, err = s.Topics.SetTrigger(ctx, m, subscription, func(old *meta.Trigger) *meta.Trigger {
 		now := s.Clock.Millis()
 		if old == nil {
-			return &meta.Trigger{ID: s.IDs.ID(), TriggerConfig: c, Created: now, Modified: now}
+			return &meta.Trigger{ID: s.IDs.ID(), TriggerConfig: c, Created: now, Modified: now, Scope: scope}
 		}
-		return &meta.Trigger{ID: old.ID, TriggerConfig: c, Created: old.Created, Modified: max(now, old.Modified+1)}
+		return &meta.Trigger{ID: old.ID, TriggerConfig: c, Created: old.Created, Modified: max(now, old.Modified+1), Scope: scope}
 	})
 	if err != nil {
 		return Trigger{}, false, err
@@ -104,7 +108,12 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 	return shown(m, sub), have == nil, nil
 }
 
-func paused(m *topics.Map, sub *meta.Subscription) bool { return m.Topic.Paused || sub.Paused }
+func paused(m *topics.Map, sub *meta.Subscription) bool {
+	return m.Topic.Paused || sub.Paused || suspended(m, sub)
+}
+
+// suspended reports whether the topic was renamed out of the prefixes of the token that set the trigger.
+func suspended(m *topics.Map, sub *meta.Subscription) bool { return !sub.Trigger.Scope.Covers(m.Name) }
 
 func shown(m *topics.Map, sub *meta.Subscription) Trigger {
 	t := sub.Trigger
@@ -133,6 +142,9 @@ func (s *Service) Of(ctx context.Context, m *topics.Map, sub *meta.Subscription)
 	}
 	out := shown(m, sub)
 	out.Health.TriggerHealth = st.healthOf(sub.Trigger)
+	if suspended(m, sub) {
+		out.Health.LastFailure, out.Health.LastError = m.Topic.Modified, topics.Suspension("trigger")
+	}
 	b, err := s.Consume.WholeBacklog(ctx, m, sub)
 	if b.Oldest != 0 {
 		out.Health.Lag = max(0, s.Clock.Millis().Sub(b.Oldest))

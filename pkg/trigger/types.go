@@ -17,7 +17,7 @@ type Trigger struct {
 	Topic, Subscription string
 	Config
 	HasSecret bool
-	// Paused: the subscription or its topic is.
+	// Paused: the subscription or its topic is, or the trigger is suspended (meta.Scope).
 	Paused            bool
 	Created, Modified queue.Millis
 	Health            Health

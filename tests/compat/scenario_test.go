@@ -75,6 +75,7 @@ func (s *scenario) run() []call {
 	s.redrives()
 	s.schedules()
 	s.triggers()
+	s.scoped()
 	s.gates()
 	if s.table != nil {
 		return append(s.reads(), append(s.after, s.finish()...)...)

@@ -44,6 +44,16 @@ func Of(d *consume.Delivery) *wire.Frame {
 	return f
 }
 
+// HideSource replaces the source topic in the headers of dead letters if it is outside the scope of whoever receives the frame.
+func HideSource(f *wire.Frame, scope meta.Scope) {
+	if scope == "" {
+		return
+	}
+	if source, ok := f.Headers.Get(queue.HeaderDeadSourceTopic); ok && !scope.Covers(source) {
+		f.Headers = f.Headers.Merge(map[string]string{queue.HeaderDeadSourceTopic: meta.HiddenName})
+	}
+}
+
 // Reference tells where a body is stored. A body in a compressed batch has no byte range of its own, so
 // the reference is to the whole batch.
 func Reference(f *wire.Frame, d *wire.Delivered) *wire.Reference {

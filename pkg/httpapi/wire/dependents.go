@@ -5,6 +5,8 @@ const (
 	DeadLetterSealed  = "sealed"
 	DeadLetterFenced  = "fenced"
 	DeadLetterDeleted = "deleted"
+	// DeadLetterSuspended: one of the two topics was renamed out of the prefixes of the token that made the setting.
+	DeadLetterSuspended = "suspended"
 )
 
 // DeadLetterSource is a subscription that sends its dead letters to the topic of the request.

@@ -120,7 +120,8 @@ type LinkRequest struct {
 type Link struct {
 	Name   string `json:"name"`
 	Target string `json:"target"`
-	// TopicID is absent if the link is Dangling: its topic was deleted, and no other has that name.
+	// TopicID is absent if the link is Dangling: its topic was deleted, and no other has that name; or it was
+	// renamed out of the prefixes of the token that set the link.
 	TopicID   queue.TopicID `json:"topic_id,omitempty"`
 	Dangling  bool          `json:"dangling,omitempty"`
 	CreatedAt Time          `json:"created_at"`

@@ -155,7 +155,7 @@ type SubscriptionStatus struct {
 	End bool `json:"end,omitempty"`
 	// TopicPaused: claims get nothing, even if the subscription itself is not paused.
 	TopicPaused bool `json:"topic_paused,omitempty"`
-	// DeadLetterBlocked is DeadLetterSealed, DeadLetterFenced or DeadLetterDeleted while the dead-letter topic accepts no messages.
+	// DeadLetterBlocked is one of DeadLetterSealed and the constants beside it while the dead-letter topic accepts no messages.
 	// Messages that have used up their deliveries then stay in Delayed, and with OrderingKey they block their keys.
 	DeadLetterBlocked string `json:"dead_letter_blocked,omitempty"`
 	// Trigger is the health of the subscription's trigger, if it has one.

@@ -32,7 +32,7 @@ type Trigger struct {
 	TriggerConfig
 	CreatedAt  Time `json:"created_at"`
 	ModifiedAt Time `json:"modified_at"`
-	// Paused: the subscription or its topic is.
+	// Paused: the subscription or its topic is; or the trigger is suspended, and Health.LastError says why.
 	Paused bool          `json:"paused,omitempty"`
 	Health TriggerHealth `json:"health"`
 }
