@@ -9,7 +9,9 @@
 //   - Equal rows give equal files.
 //   - Memory is bounded by a row group and one row, however long a file is.
 //
-// Non-goals: choosing files and their names; other schemas than that of a message.
+// Table reads files of any schema, for import.
+//
+// Non-goals: choosing files and their names; writing other schemas than that of a message.
 package parquet
 
 import (

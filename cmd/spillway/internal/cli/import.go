@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"os"
 	"path"
+	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -38,20 +38,23 @@ func (a *app) importCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "import TOPIC [FILE]",
 		Short: "Copy messages from an export into a topic",
-		Long: `Copy messages from an export into a topic: from a file, s3://BUCKET/KEY or standard input, compressed or not.
+		Long: `Copy messages from an export into a topic: from a file, a folder of files as Spark writes it, s3://BUCKET/KEY or
+standard input, compressed or not.
 
 Each message keeps its key, body, headers, dedup_id and remaining time to live, and its place among those with
 the same key. It gets a new ID; the time of its creation becomes the header spillway-created-at.
 
 Files of other programs need only a column or field "body". They may have key, headers (in a table a JSON object,
-or a map), created_at, ttl, delay and dedup_id besides, and binary bodies as body_base64. A Parquet file has no
-remaining time to live: its messages get all of it again.
+or a map), created_at, ttl or expires_at, delay or visible_at, and dedup_id besides, and binary bodies as
+body_base64. An exported Parquet file has no remaining time to live: its messages get all of it again.
 
 An import that was interrupted continues when the same command runs again, and stores no message twice. Until it
 is complete, how far it is stands in FILE.import-TOPIC.json, or where --state says; for an object or standard
 input in the current folder.
 
-Records that cannot be read are reported and skipped, and the exit code is 6.`,
+A file is checked before anything is sent, and refused if it has a fault as a whole, such as another encoding or a
+column that cannot be converted. Single records that cannot be read or have expired are reported and skipped, and
+the exit code is 6. It is 6, too, if the topic drops messages because it has seen their dedup_id.`,
 		Example: `  spillway import orders orders.jsonl.zst --create
   spillway import orders s3://backups/orders.jsonl.gz
   spillway export orders | spillway import orders --create --endpoint https://queue.example.com`,
@@ -72,27 +75,23 @@ Records that cannot be read are reported and skipped, and the exit code is 6.`,
 	fs.StringVar(&f.state, "state", "", "`file` that keeps how far the import is (default FILE.import-TOPIC.json)")
 	fs.BoolVar(&f.restart, "restart", false, "begin anew instead of continuing an import that was interrupted")
 	fs.BoolVar(&f.failFast, "fail-fast", false, "stop at the first record or message that fails")
+	f.declareReading(fs)
 	f.register(c)
 	return c
 }
 
 // settings are the flags, validated, for an input of that name; it is empty for standard input.
 func (f *importFlags) settings(a *app, name string) (settings, error) {
-	set := settings{sender: client.ProducerOptions{Ordered: true}}
+	set := settings{sender: client.ProducerOptions{Ordered: true}, copies: true}
 	set.load = load.Options{FailFast: f.failFast, Input: input.Options{
 		Format: input.Messages, Encoding: f.encoding, MaxRecordBytes: int(f.maxRecord.Bytes),
 	}}
 	if err := within("--max-record", f.maxRecord.Bytes, 1, largestRecord); err != nil {
 		return set, err
 	}
-	form, err := transfer.FormOf(name, f.inputFormat)
+	err := f.resolveFormat(&set, name)
 	if err != nil {
-		return set, exit.Usagef("%w", err)
-	}
-	set.rows = form.Format == transfer.Parquet
-	set.framed = set.rows || form.Pack != ""
-	if form.Format == transfer.CSV {
-		set.load.Input.Format = input.Table
+		return set, exit.Usagef("%s: %w", cmp.Or(name, "standard input"), err)
 	}
 	if f.delimiter != "" {
 		if set.load.Input.Delimiter, err = parseDelimiter(f.delimiter); err != nil {
@@ -110,10 +109,37 @@ func (f *importFlags) settings(a *app, name string) (settings, error) {
 	return set, nil
 }
 
+// resolveFormat finds the format of a file, or the files of a folder and the format that they share.
+func (f *importFlags) resolveFormat(set *settings, name string) (err error) {
+	in := &set.load.Input
+	if info, statErr := os.Stat(name); statErr != nil || !info.IsDir() {
+		in.Format, set.framed, err = input.ImportFormat(name, f.inputFormat)
+		return err
+	}
+	if set.folder, err = input.ListFolder(name); err != nil {
+		return err
+	}
+	for i, file := range set.folder {
+		format, framed, err := input.ImportFormat(file.Name, f.inputFormat)
+		switch {
+		case err != nil:
+			return fmt.Errorf("%s: %w", file.Name, err)
+		case i > 0 && format != in.Format:
+			return fmt.Errorf("%s and %s have different formats: import them one by one", set.folder[0].Name, file.Name)
+		case framed && file.Size == 0:
+			return fmt.Errorf("%s is empty: was it copied whole?", file.Name)
+		}
+		in.Format = format
+	}
+	return nil
+}
+
 // stateName is where an import is noted unless told otherwise: beside a file, and for an object in the current folder.
 func stateName(name, topic string) string {
 	if strings.HasPrefix(name, s3Scheme) {
 		name = path.Base(name)
+	} else {
+		name = filepath.Clean(name) // beside a folder, not in it
 	}
 	return name + ".import-" + topic + ".json"
 }
@@ -142,23 +168,14 @@ type beginningFunc = func(records uint64) (string, error)
 // beginning reads the input by itself, beside whatever else reads it.
 func (s *settings) beginning(ctx context.Context, src *source, topic queue.TopicID) beginningFunc {
 	return func(records uint64) (string, error) {
-		file, ok := src.r.(io.ReaderAt)
-		if !ok || src.size < 0 {
+		if src.size < 0 {
 			return "", nil
 		}
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		var r input.Reader
-		var err error
-		if s.rows {
-			r, err = input.NewRows(file, src.size, s.load.Input.MaxRecordBytes)
-		} else {
-			r, err = input.New(ctx, io.NewSectionReader(file, 0, src.size), s.load.Input)
-		}
-		if err != nil {
-			return "", err
-		}
-		sum, err := load.Beginning(r, records)
+		o := s.load.Input
+		o.Notice = nil
+		sum, err := load.Beginning(input.Concat(ctx, src.files, o), records)
 		return string(topic) + " " + sum, err
 	}
 }

@@ -48,6 +48,7 @@ type produceFlags struct {
 	byReference                      bool
 	checksum, failFast, create       bool
 	progressFlags
+	readingFlags
 	// verb is what the command does with messages, in the past.
 	verb string
 	// ids is of how many records the summary has the id.
@@ -73,7 +74,7 @@ Formats:
           what consume and peek print with --output json: a JSON object per line with key, body, headers,
           delay, ttl and dedup_id. The time of its creation becomes the header spillway-created-at
   auto    detected from the file name or the first line
-The default is lines, jsonl if --key starts with $, or csv with --delimiter.
+The default is lines, jsonl if --key starts with $, auto with another --key, or csv with --delimiter.
 
 Files compressed with gzip, zstd or bzip2 are decompressed, and UTF-16 is converted, except with raw.
 
@@ -81,7 +82,9 @@ Messages are stored in the order of the input: those without a key all in one se
 order within each key. --lanes 4 sends four batches at a time instead, which spreads messages without a key
 over the segments and keeps only the order within each key.
 
-Records that cannot be read are reported and skipped, and the exit code is 6.`,
+A file is checked before anything is sent, and refused if it has a fault as a whole, such as another encoding.
+Single records that cannot be read or have expired are reported and skipped, and the exit code is 6. It is 6, too,
+if the topic drops messages because of a dedup_id in the input.`,
 		Example: `  echo 'hello' | spillway produce orders
   spillway produce orders --key-value c42 --body '{"total": 12}'
   spillway produce orders orders.jsonl --key '$.customer'
@@ -122,6 +125,7 @@ func (f *produceFlags) declare(c *cobra.Command) {
 	fs.StringVar(&f.expected, "expected-offset", "",
 		"store all of the input or nothing, and only at these next `offsets`: SEGMENT=OFFSET,... or a number if the topic has had one segment only")
 	notWith(c, "expected-offset", "batch", "lanes", "by-reference", "dedup-id")
+	f.declareReading(fs)
 	f.register(c)
 }
 
@@ -133,8 +137,10 @@ type settings struct {
 	expected client.Offsets
 	// journal, if set, gives what lets another run continue this one.
 	journal func(*source, *client.Topic, beginningFunc) (*transfer.Journal, error)
-	// rows: the input is a Parquet file.
-	rows bool
+	// folder, unless nil, has the files of the input.
+	folder []input.File
+	// copies: the input may be an export, all of whose messages are to be stored.
+	copies bool
 	// framed: an input without messages is not empty.
 	framed bool
 	// body, unless nil, is the input.
@@ -152,6 +158,8 @@ func (f *produceFlags) settings(fs *pflag.FlagSet, hops string) (settings, error
 		}
 	case strings.HasPrefix(f.key, "$"):
 		in.Format = input.JSONL
+	case f.key != "":
+		in.Format = input.Auto
 	}
 	if fs.Changed("delimiter") {
 		if in.Delimiter, err = parseDelimiter(f.delimiter); err != nil {
@@ -230,7 +238,7 @@ func (a *app) produce(ctx context.Context, words []string, f produceFlags, set s
 		return err
 	}
 	defer s.client.Close()
-	src, err := a.openInput(ctx, s, words, set.body)
+	src, err := a.openInput(ctx, s, words, &set)
 	if err != nil {
 		return err
 	}
@@ -238,24 +246,12 @@ func (a *app) produce(ctx context.Context, words []string, f produceFlags, set s
 	if set.framed && src.size == 0 {
 		return exit.Usagef("%s is empty: was it copied whole?", src.name)
 	}
-	var t *client.Topic
-	err = a.outlast(ctx, s, false, func() (err error) {
-		t, err = f.topicFor(ctx, a, s, words[0])
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	if w := t.Config.DedupWindow; f.dedupID != "" && (w == nil || *w == 0) {
-		return exit.Usagef("--dedup-id needs a window: spillway topic update %s --dedup-window 5m", words[0])
-	}
-	set.load.NoDelays = !t.Config.DelaysCount()
 	j := &job{app: a, s: s, topic: words[0], src: src, settings: set}
-	if set.journal != nil {
-		j.beginning = set.beginning(ctx, src, t.ID)
-		if j.journal, err = set.journal(src, t, j.beginning); err != nil {
-			return err
-		}
+	if err := j.checkInput(ctx, f.readingFlags); err != nil {
+		return err
+	}
+	if err := j.openTopic(ctx, &f); err != nil {
+		return err
 	}
 	total, send, err := j.prepare()
 	if err != nil {
@@ -286,10 +282,8 @@ func (a *app) produce(ctx context.Context, words []string, f produceFlags, set s
 		return inputError(src, err)
 	case err != nil:
 		return err
-	case failed > 0:
-		return &exit.PartialError{Failed: failed, Total: read, What: f.verb}
 	}
-	return nil
+	return j.outcome(&f)
 }
 
 // job sends one input to a topic.
@@ -304,6 +298,31 @@ type job struct {
 
 	journal   *transfer.Journal // nil if the run cannot be continued
 	beginning beginningFunc
+	// before is how far earlier runs have come.
+	before load.Progress
+}
+
+// openTopic adapts the job to its topic, and opens the journal.
+func (j *job) openTopic(ctx context.Context, f *produceFlags) error {
+	var t *client.Topic
+	err := j.outlast(ctx, j.s, false, func() (err error) {
+		t, err = f.topicFor(ctx, j.app, j.s, j.topic)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	deduplicates := t.Config.DedupWindow != nil && *t.Config.DedupWindow > 0
+	if f.dedupID != "" && !deduplicates {
+		return exit.Usagef("--dedup-id needs a window: spillway topic update %s --dedup-window 5m", j.topic)
+	}
+	j.load.NoDelays, j.load.Copy = !t.Config.DelaysCount(), j.copies && deduplicates
+	if j.settings.journal == nil {
+		return nil
+	}
+	j.beginning = j.settings.beginning(ctx, j.src, t.ID)
+	j.journal, err = j.settings.journal(j.src, t, j.beginning)
+	return err
 }
 
 // prepare returns the function that sends the input, and how many bytes it will read.
@@ -316,20 +335,17 @@ func (j *job) prepare() (total int64, send func(context.Context) (digest.Sum, er
 		}
 		return total, j.sendObject, nil
 	}
-	in.Name = j.src.name
 	in.Looks = func(f input.Format) {
 		_, _ = fmt.Fprintf(j.Stderr, "spillway: %s looks like %s, but each line is sent as a message; --format auto sends whole records\n", in.Name, f)
 	}
 	j.report = j.reporter("line", j.s.endpoint)
 	j.load.Report = func(line int, err error) { j.report.failed(strconv.Itoa(line), err) }
-	if j.rows {
+	if in.Format == input.Parquet {
 		j.report.what = "row"
-		file, ok := j.src.r.(io.ReaderAt)
-		if !ok || j.src.size < 0 {
-			return 0, nil, exit.Usagef("%s: a Parquet file is not read from its beginning on: name a file", in.Name)
-		}
-		j.load.Open = func(context.Context) (input.Reader, error) {
-			return input.NewRows(counted{file, &j.src.read}, j.src.size, in.MaxRecordBytes)
+	}
+	if in.Format == input.Parquet || j.folder != nil {
+		j.load.Open = func(ctx context.Context) (input.Reader, error) {
+			return input.Concat(ctx, j.src.countedFiles(), *in), nil
 		}
 	}
 	if j.expected != nil {
@@ -338,24 +354,28 @@ func (j *job) prepare() (total int64, send func(context.Context) (digest.Sum, er
 	j.sender.DeliveryTimeout = min(j.s.timeout, maxDeliveryTimeout)
 	if j.journal != nil {
 		j.sender.ID, j.sender.Sent, j.load.Skip = j.journal.Producer, j.journal.Sent, j.journal.Read
+		j.before, j.load.Began = j.journal.Progress, j.journal.Began
+		j.counts.Resent.Store(j.journal.Continued)
 	}
 	sender, err := client.NewProducer(j.s.client, j.topic, j.sender)
 	if err != nil {
 		return 0, nil, err
 	}
-	sender.OnRetry(j.report.away)
+	sender.OnRetry(func(err error) {
+		j.counts.Resent.Store(true)
+		j.report.away(err)
+	})
 	return j.src.size, func(ctx context.Context) (digest.Sum, error) {
 		if j.journal == nil {
 			return load.Run(ctx, j.src, sender, j.load, &j.counts)
 		}
-		before := j.journal.Progress
-		steps := load.NewSteps(sender, &j.counts, before, j.journal.Save)
+		steps := load.NewSteps(sender, &j.counts, j.before, j.journal.Save)
 		sum, err := load.Run(ctx, j.src, steps, j.load, &j.counts)
 		if err = cmp.Or(err, steps.Err()); err == nil {
 			return sum, j.journal.Remove()
 		}
 		if cutOff := errors.Is(err, load.ErrCutOff); cutOff || errors.Is(err, load.ErrFailFast) {
-			return sum, cmp.Or(j.stopped(before, cutOff), err)
+			return sum, cmp.Or(j.stopped(j.before, cutOff), err)
 		}
 		if j.counts.Sent.Load() > 0 {
 			_, _ = fmt.Fprintln(j.Stderr, "spillway: the same command continues the import")
@@ -444,52 +464,4 @@ func (f *produceFlags) topicFor(ctx context.Context, a *app, s *connection, topi
 		err = exit.Usagef("--delay: topic %s allows at most %g s; to allow more: spillway topic update %s --max-delay %s", topic, *t.Config.MaxDelay, topic, &f.delay)
 	}
 	return t, err
-}
-
-// produced is the JSON form of the summary.
-type produced struct {
-	Messages      uint64  `json:"messages"`
-	Bytes         uint64  `json:"bytes"`
-	Failed        uint64  `json:"failed"`
-	WithoutKey    uint64  `json:"without_key"`
-	DelayIgnored  uint64  `json:"delay_ignored"`
-	Duplicates    uint64  `json:"duplicates,omitempty"`
-	Seconds       float64 `json:"seconds"`
-	PerSecond     float64 `json:"messages_per_second"`
-	Checksum      string  `json:"checksum,omitempty"`
-	ChecksumCount uint64  `json:"checksum_messages,omitempty"`
-	// IDs are those of the first records; MoreIDs says that there were further ones.
-	IDs     []*string `json:"ids,omitzero"`
-	MoreIDs bool      `json:"ids_more,omitempty"`
-}
-
-func (a *app) printProduced(s *connection, c *load.Counts, sum digest.Sum, took time.Duration, f produceFlags) error {
-	sent := c.Sent.Load()
-	out := produced{
-		Messages: sent, Bytes: c.Bytes.Load(), Failed: c.Failed.Load(), WithoutKey: c.Keyless.Load(), Duplicates: c.Duplicates.Load(),
-		DelayIgnored: c.Ignored.Load(), Seconds: took.Seconds(), PerSecond: float64(sent) / max(took.Seconds(), 1e-9),
-	}
-	if read := c.Read.Load(); f.ids > 0 {
-		out.IDs, out.MoreIDs = c.IDs.First(min(read, f.ids)), read > f.ids
-	}
-	if f.checksum {
-		out.Checksum, out.ChecksumCount = sum.String(), sum.Count
-	}
-	if f.key != "" && out.WithoutKey > 0 && !s.json {
-		_, _ = fmt.Fprintf(a.Stderr, "spillway: %s of %s messages have no %s\n", units.Group(out.WithoutKey), units.Group(c.Read.Load()), f.key)
-	}
-	if out.DelayIgnored > 0 && !s.json {
-		_, _ = fmt.Fprintf(a.Stderr, "spillway: the delay of %s was ignored: the topic does not allow delays\n", countOf(out.DelayIgnored))
-	}
-	return s.answer(a.Stdout, out, func() string {
-		text := fmt.Sprintf("%s %s, %s in %s\n", f.verb, messagesText(sent, out.Failed, took),
-			units.FormatBytes(float64(out.Bytes)), took.Round(time.Millisecond))
-		if out.Duplicates > 0 {
-			text += fmt.Sprintf("duplicates, not stored again: %s\n", units.Group(out.Duplicates))
-		}
-		if f.checksum {
-			text += fmt.Sprintf("checksum %s of %s\n", out.Checksum, countOf(sum.Count))
-		}
-		return text
-	})
 }

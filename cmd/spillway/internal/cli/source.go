@@ -2,16 +2,19 @@ package cli
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/input"
 )
 
 // s3Scheme begins the name of an object.
@@ -27,6 +30,49 @@ type source struct {
 	size  int64
 	read  atomic.Int64
 	close func()
+	// files has the content for reading it more than once; nil for a stream. A folder has no r.
+	files []input.File
+}
+
+// countedFiles are the files, with the bytes that are read from them counted.
+func (s *source) countedFiles() []input.File {
+	files := slices.Clone(s.files)
+	for i := range files {
+		files[i].Open = func() (io.ReaderAt, func(), error) {
+			content, release, err := s.files[i].Open()
+			return counted{content, &s.read}, release, err
+		}
+	}
+	return files
+}
+
+// redirected gives the rest of standard input if that is a regular file.
+func redirected(stdin io.Reader) []input.File {
+	f, ok := stdin.(*os.File)
+	if !ok {
+		return nil
+	}
+	info, err := f.Stat()
+	if err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	at, err := f.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return nil
+	}
+	return []input.File{input.FileOf(io.NewSectionReader(f, at, info.Size()-at), info.Size()-at)}
+}
+
+// folderSource is the dataset in a folder.
+func folderSource(name string, files []input.File) *source {
+	s := &source{name: name, files: files, close: func() {}}
+	listing := sha256.New()
+	for _, f := range files {
+		s.size += f.Size
+		_, _ = fmt.Fprintln(listing, f.Name, f.Size, f.Modified.UnixNano())
+	}
+	s.version = fmt.Sprintf("%d files of %d bytes, listing %.8x", len(files), s.size, listing.Sum(nil))
+	return s
 }
 
 // Read implements io.Reader.
@@ -61,15 +107,18 @@ func (f *fifo) Read(p []byte) (n int, err error) {
 	return f.file.Read(p)
 }
 
-func (a *app) openInput(ctx context.Context, to *connection, words []string, body *string) (*source, error) {
-	if body != nil {
-		return &source{name: "--body", r: strings.NewReader(*body), size: -1, close: func() {}}, nil
+func (a *app) openInput(ctx context.Context, to *connection, words []string, set *settings) (*source, error) {
+	if set.body != nil {
+		return &source{name: "--body", r: strings.NewReader(*set.body), size: -1, close: func() {}}, nil
+	}
+	if set.folder != nil {
+		return folderSource(words[1], set.folder), nil
 	}
 	if len(words) < 2 || words[1] == "-" {
 		if isTerminal(a.Stdin) {
 			_, _ = fmt.Fprintln(a.Stderr, "reading from the terminal; Ctrl-D ends")
 		}
-		return &source{name: "standard input", r: a.Stdin, size: -1, close: func() {}}, nil
+		return &source{name: "standard input", r: a.Stdin, size: -1, close: func() {}, files: redirected(a.Stdin)}, nil
 	}
 	if strings.HasPrefix(words[1], s3Scheme) {
 		o, err := a.object(ctx, words[1])
@@ -82,6 +131,7 @@ func (a *app) openInput(ctx context.Context, to *connection, words []string, bod
 		}
 		return &source{
 			name: words[1], r: io.NewSectionReader(r, 0, r.Size), size: r.Size, version: words[1] + " " + r.Tag, close: func() {},
+			files: []input.File{input.FileOf(r, r.Size)},
 		}, nil
 	}
 	if info, err := os.Stat(words[1]); err == nil && info.Mode()&os.ModeNamedPipe != 0 {
@@ -104,7 +154,7 @@ func (a *app) openInput(ctx context.Context, to *connection, words []string, bod
 		s.close()
 		return nil, exit.Usagef("%s is a folder", words[1])
 	case info.Mode().IsRegular():
-		s.size = info.Size()
+		s.size, s.files = info.Size(), []input.File{input.FileOf(f, info.Size())}
 		s.version = fmt.Sprintf("%d bytes of %s", s.size, info.ModTime().UTC().Format(time.RFC3339Nano))
 	}
 	return s, nil

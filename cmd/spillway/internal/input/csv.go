@@ -27,17 +27,22 @@ type csvRows struct {
 	body bytes.Buffer
 	// blank may stand between a delimiter and a quote.
 	blank string
+	// spaced: in the first row a space follows each delimiter, so that space is no part of any cell.
+	spaced bool
+	// backslashEscapes: within quotes, \" and \\ stand for a quote and a backslash.
+	backslashEscapes bool
 }
 
 var quote = []byte(`"`)
 
-func newCSV(src *lineReader, o Options) (Reader, error) {
-	c := &csvRows{src: src, key: -1}
+func newCSV(src *lineReader, o Options) (*csvRows, error) {
+	c := &csvRows{src: src, key: -1, backslashEscapes: o.backslashEscapes}
 	var err error
-	if c.delimiter, err = delimiterOf(src, o.Delimiter); err != nil {
+	if c.delimiter, err = delimiterOf(src, o); err != nil {
 		return nil, err
 	}
 	c.blank = strings.Trim(" ", string(c.delimiter))
+	c.spaced = c.blank != "" && isSpaced(outsideQuotes(firstLine(src.src.Reader)), string(c.delimiter))
 	var bad *BadRecord
 	if _, err := c.read(); errors.As(err, &bad) {
 		return nil, fmt.Errorf("the first row must name the columns: %w", err)
@@ -55,16 +60,32 @@ func newCSV(src *lineReader, o Options) (Reader, error) {
 		c.columns = c.columns[:len(c.columns)-1]
 	}
 	if o.Key != "" {
-		if c.key = slices.Index(c.columns, o.Key); c.key < 0 {
-			return nil, fmt.Errorf("--key: no column is named %q; there are %s", o.Key, strings.Join(c.columns, ", "))
+		if c.key, err = findColumn(c.columns, o.Key); err != nil {
+			return nil, err
 		}
 	}
 	return c, nil
 }
 
+// outsideQuotes reduces each quoted part of a line to one character.
+func outsideQuotes(line []byte) string {
+	parts := strings.Split(string(line), `"`)
+	for i := 1; i < len(parts); i += 2 {
+		parts[i] = "_"
+	}
+	return strings.Join(parts, "")
+}
+
+// isSpaced reports whether a space follows each delimiter of a row, except those at its end.
+func isSpaced(row, delimiter string) bool {
+	row = strings.TrimRight(row, delimiter+" \r\n")
+	n := strings.Count(row, delimiter)
+	return n > 0 && n == strings.Count(row, delimiter+" ")
+}
+
 // delimiterOf gives the delimiter of the options, or of a first line as in "sep=;", which spreadsheets understand, or else
 // the one of the first row. It skips such a line, and the "#TYPE …" that PowerShell writes.
-func delimiterOf(src *lineReader, given rune) ([]byte, error) {
+func delimiterOf(src *lineReader, o Options) ([]byte, error) {
 	line, named := bytes.TrimRight(firstLine(src.src.Reader), "\r\n"), ""
 	sep, ok := bytes.CutPrefix(bytes.Trim(line, `"`), []byte("sep="))
 	if ok = ok && len(sep) == 1; ok {
@@ -79,21 +100,16 @@ func delimiterOf(src *lineReader, given rune) ([]byte, error) {
 		}
 		line = bytes.TrimRight(firstLine(src.src.Reader), "\r\n")
 	}
-	if given != 0 {
-		named = string(given)
+	if o.Delimiter != 0 {
+		named = string(o.Delimiter)
 	}
 	if named != "" {
 		return []byte(named), nil
 	}
-	var plain strings.Builder // what is outside quotes
-	for i, part := range strings.Split(string(line), `"`) {
-		if i%2 == 0 {
-			plain.WriteString(part)
-		}
-	}
-	commas := strings.Count(plain.String(), ",")
+	plain := outsideQuotes(line)
+	commas := strings.Count(plain, ",")
 	for _, other := range []string{"\t", ";", "|"} { // a tab is never in a name
-		n := strings.Count(plain.String(), other)
+		n := strings.Count(plain, other)
 		switch {
 		case n > 0 && (commas == 0 || other == "\t"):
 			return []byte(other), nil
@@ -101,17 +117,17 @@ func delimiterOf(src *lineReader, given rune) ([]byte, error) {
 			return nil, fmt.Errorf("the first row has commas and %q: give --delimiter", other)
 		}
 	}
+	if ext, _ := extension(o.Name); commas == 0 && (ext == ".tsv" || ext == ".tab") { // with a single column
+		return []byte("\t"), nil
+	}
 	return []byte(","), nil
 }
 
 // Next implements Reader.
 func (c *csvRows) Next(rec *Record) error {
-	line, err := c.read()
+	line, err := c.readFull()
 	if err != nil {
 		return err
-	}
-	if len(c.ends) < len(c.columns) {
-		return &BadRecord{Line: line, Err: fmt.Errorf("has %d of %d columns, with %q between them", len(c.ends), len(c.columns), c.delimiter)}
 	}
 	c.body.Reset()
 	before := byte('{')
@@ -124,7 +140,7 @@ func (c *csvRows) Next(rec *Record) error {
 			continue
 		}
 		if name == "" && i != slices.Index(c.columns, "") {
-			return &BadRecord{Line: line, Err: fmt.Errorf("column %d has a value, but no name in the first row", i+1)}
+			return &BadRecord{Line: line, Err: unnamedColumn(i)}
 		}
 		c.write(before, []byte(name))
 		c.write(':', value)
@@ -139,6 +155,10 @@ func (c *csvRows) Next(rec *Record) error {
 		rec.Key = c.cell(c.key)
 	}
 	return nil
+}
+
+func unnamedColumn(i int) error {
+	return fmt.Errorf("column %d has a value, but no name in the first row", i+1)
 }
 
 // write adds a JSON string with what comes before it.
@@ -163,6 +183,14 @@ func (c *csvRows) cell(i int) []byte {
 	return c.text[c.ends[i-1]:c.ends[i]]
 }
 
+// readFull is read for a row that must have all columns.
+func (c *csvRows) readFull() (line int, err error) {
+	if line, err = c.read(); err == nil && len(c.ends) < len(c.columns) {
+		err = &BadRecord{Line: line, Err: fmt.Errorf("has %d of %d columns, with %q between them", len(c.ends), len(c.columns), c.delimiter)}
+	}
+	return line, err
+}
+
 // read reads the next row that is not blank, and gives its line.
 func (c *csvRows) read() (start int, err error) {
 	c.text, c.ends, c.bad = c.text[:0], c.ends[:0], nil
@@ -177,6 +205,9 @@ func (c *csvRows) read() (start int, err error) {
 		cell, quoted := bytes.CutPrefix(bytes.TrimLeft(line, c.blank), quote)
 		if !quoted {
 			cell, line, more = bytes.Cut(line, c.delimiter)
+			if c.spaced && len(c.ends) > 0 {
+				cell = bytes.TrimPrefix(cell, []byte(" "))
+			}
 			c.text = append(c.text, cell...)
 			c.ends = append(c.ends, len(c.text))
 			continue
@@ -204,10 +235,13 @@ func (c *csvRows) read() (start int, err error) {
 func (c *csvRows) quoted(line []byte, start int) (rest []byte, err error) {
 	opened := c.src.line
 	for {
+		if c.backslashEscapes {
+			line = c.unescape(line)
+		}
 		part, rest, closed := bytes.Cut(line, quote)
 		c.text = append(c.text, part...)
 		if closed {
-			if line, closed = bytes.CutPrefix(rest, quote); !closed {
+			if line, closed = bytes.CutPrefix(rest, quote); !closed || c.backslashEscapes {
 				c.ends = append(c.ends, len(c.text))
 				return rest, nil
 			}
@@ -226,6 +260,17 @@ func (c *csvRows) quoted(line []byte, start int) (rest []byte, err error) {
 		}
 		c.text = append(c.text, c.src.before...)
 	}
+}
+
+// unescape adds a quoted cell's text up to its closing quote or the end of the line, and gives the rest.
+func (c *csvRows) unescape(line []byte) []byte {
+	for len(line) > 0 && line[0] != '"' {
+		if line[0] == '\\' && len(line) > 1 && (line[1] == '"' || line[1] == '\\') {
+			line = line[1:]
+		}
+		c.text, line = append(c.text, line[0]), line[1:]
+	}
+	return line
 }
 
 // next reads a line and notes what is wrong with it: its quotes count all the same.

@@ -1,5 +1,5 @@
-// Package input cuts a stream into messages: lines, JSON lines, CSV rows, deb822 stanzas, or the whole
-// stream as one.
+// Package input cuts a stream into messages: lines, JSON lines, CSV or Parquet rows, deb822 stanzas, or the
+// whole stream as one.
 //
 // Vocabulary: a record is what becomes one message; a bad record is one that breaks its format or the
 // size limit.
@@ -10,6 +10,9 @@
 //
 // A text is read as it was meant, however it was saved: text.go stands in front of all formats but Raw. Of Lines the
 // bytes stay as they are, unless a byte order mark or Options.Encoding names their encoding.
+//
+// Messages in JSON, CSV and Parquet go through one decoder (decode.go), so a column means the same in each. Check finds the faults
+// of a whole file before any record is used.
 //
 // Non-goals: no guessing of what a bad record meant, or which encoding a text without a mark has.
 package input
@@ -49,6 +52,8 @@ const (
 	Messages Format = "messages"
 	// Table: the first row names the columns; a record is a row that holds a Message. It is for import only.
 	Table Format = "table"
+	// Parquet: a record is a row that holds a Message. It is for import only, and needs Concat.
+	Parquet Format = "parquet"
 )
 
 // Formats lists the names, for help and errors.
@@ -78,7 +83,21 @@ type Record struct {
 	DedupID string
 	// Line is where the record starts, from 1.
 	Line int
+
+	// The journal of an import holds a checksum of records in JSON. What follows stays out of it, so that the journals of
+	// earlier versions remain valid.
+
+	// Visible and Expires are set where the input gives a time instead of a Delay or a TTL.
+	Visible time.Time `json:"-"`
+	Expires time.Time `json:"-"`
+	// Source is the ID that the message had in the topic that it was exported from, if any.
+	Source queue.MessageID `json:"-"`
+	// File is the File.Name of the record's file.
+	File string `json:"-"`
 }
+
+// ErrCutOff is the fault of compressed input that has no end.
+var ErrCutOff = errors.New("the compressed input ends too early: was it copied whole?")
 
 // Reader reads records one after another. Next gives io.EOF at the end.
 type Reader interface {
@@ -123,25 +142,48 @@ type Options struct {
 	Delimiter rune
 	// MaxRecordBytes bounds a record; queue.MaxInlineMessageBytes unless set.
 	MaxRecordBytes int
+	// Zone is that of times that have none; UTC unless set.
+	Zone *time.Location
+	// Notice, if set, is told what the reader assumes or leaves out. It may be told the same for each file.
+	Notice func(string)
+	// Resumable: a run can be continued with the whole file, so Check accepts one that is cut off.
+	Resumable bool
+
+	// backslashEscapes is set by Check for CSV that escapes quotes with a backslash.
+	backslashEscapes bool
+	partition        []partitionValue
+}
+
+func (o Options) withDefaultLimit() Options {
+	if o.MaxRecordBytes <= 0 {
+		o.MaxRecordBytes = queue.MaxInlineMessageBytes
+	}
+	return o
 }
 
 // New makes a reader, which ends with ctx, even while it waits for r. The error is about the options, the beginning of the
 // input, or reading it; io.EOF if there is none.
 func New(ctx context.Context, r io.Reader, o Options) (Reader, error) {
-	if o.MaxRecordBytes <= 0 {
-		o.MaxRecordBytes = queue.MaxInlineMessageBytes
+	o = o.withDefaultLimit()
+	if o.Format == Raw {
+		return &raw{src: interruptible(ctx, r), limit: o.MaxRecordBytes}, nil
 	}
+	text, o, err := prepareText(ctx, r, o)
+	if err != nil {
+		return nil, err
+	}
+	return newReader(text, o)
+}
+
+// prepareText opens a text and returns the options with its format resolved.
+func prepareText(ctx context.Context, r io.Reader, o Options) (*text, Options, error) {
 	given := o.Format != ""
 	if !given {
 		o.Format = Lines
 	}
-	r = interruptible(ctx, r)
-	if o.Format == Raw {
-		return &raw{src: r, limit: o.MaxRecordBytes}, nil
-	}
-	text, err := openText(r, o)
+	text, err := openText(interruptible(ctx, r), o)
 	if err != nil {
-		return nil, err
+		return nil, o, err
 	}
 	if o.Format == Auto {
 		o.Format = detect(o.Name, text.Reader)
@@ -151,6 +193,10 @@ func New(ctx context.Context, r io.Reader, o Options) (Reader, error) {
 			o.Looks(f)
 		}
 	}
+	return text, o, nil
+}
+
+func newReader(text *text, o Options) (Reader, error) {
 	src := &lineReader{src: text, limit: o.MaxRecordBytes, bytes: o.Format == Lines && text.encoding == ""}
 	switch o.Format {
 	case Lines:
@@ -168,14 +214,18 @@ func New(ctx context.Context, r io.Reader, o Options) (Reader, error) {
 		}
 		return &lines{src: src, json: true, rule: rule}, nil
 	case CSV:
-		return newCSV(src, o)
+		rows, err := newCSV(src, o)
+		if err != nil {
+			return nil, err
+		}
+		return rows, nil
 	case Deb822:
 		return newDeb822(src, o)
 	case Messages:
 		if o.Key != "" {
 			return nil, errors.New("--key: with --format messages each message has its own")
 		}
-		return newMessages(src, o.MaxRecordBytes), nil
+		return newMessages(src, o), nil
 	case Table:
 		return newTable(src, o)
 	}

@@ -33,6 +33,14 @@ func parseJSON(text []byte) error {
 	return errors.New("is not one JSON value")
 }
 
+// trimComma removes the comma behind a line that was cut from an array. No JSON value ends with one.
+func trimComma(line []byte) []byte {
+	if rest, ok := bytes.CutSuffix(line, []byte(",")); ok && len(rest) > 0 {
+		return bytes.TrimSpace(rest)
+	}
+	return line
+}
+
 // continues reports whether a line begins a JSON value that goes on in the next one, as `jq .` prints it.
 func continues(line []byte) bool {
 	line = bytes.TrimSpace(line)
@@ -106,7 +114,7 @@ func (r *jsonValues) begin() (byte, error) {
 		switch {
 		case err != nil:
 			return 0, err
-		case c == ' ', c == '\t', c == '\r', c == '\n', c == ',' && r.array > 0:
+		case c == ' ', c == '\t', c == '\r', c == '\n', c == ',':
 		case c == '[' && r.array == 0:
 			r.array = r.line
 		case c == ']' && r.array > 0:

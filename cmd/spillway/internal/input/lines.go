@@ -112,12 +112,13 @@ func (r *lines) Next(rec *Record) error {
 				end = "\r" // an LF may follow
 			}
 			again := io.MultiReader(strings.NewReader(string(line)+end), r.src.src)
-			r.rest = &jsonValues{
-				src: &text{bufio.NewReaderSize(again, readBuffer), r.src.src.encoding}, limit: r.src.limit, rule: r.rule, line: r.src.line,
-			}
+			rest := *r.src.src
+			rest.Reader = bufio.NewReaderSize(again, readBuffer)
+			r.rest = &jsonValues{src: &rest, limit: r.src.limit, rule: r.rule, line: r.src.line}
 			break
 		}
 		if bad == nil && r.json {
+			line = trimComma(line)
 			bad = parseJSON(line)
 		}
 		if bad != nil {

@@ -2,17 +2,21 @@ package input
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/parquet"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -68,15 +72,19 @@ func MakeMessage(m *client.Received, body []byte, now time.Time) *Message {
 
 // messages reads one Message a line, or in any layout if the first is not on one line, as in an array.
 type messages struct {
-	src    *lineReader
-	limit  int // of a body
-	values *jsonValues
+	src     *lineReader
+	values  *jsonValues
+	decoder decoder
+	// columns caches the meaning of the field names that were seen, fields is reused for each line.
+	columns map[string]column
+	fields  map[string]json.RawMessage
+	parsed  int
 }
 
-// newMessages allows lines that are longer than limit: JSON takes up to six characters for a byte, and there are other fields.
-func newMessages(src *lineReader, limit int) *messages {
-	src.limit = 6 * (limit + queue.MaxHeadersBytes + queue.MaxKeyBytes + 4096)
-	m := &messages{src: src, limit: limit}
+// newMessages allows lines that are longer than a body: JSON takes up to six characters for a byte, and there are other fields.
+func newMessages(src *lineReader, o Options) *messages {
+	src.limit = 6 * (o.MaxRecordBytes + queue.MaxHeadersBytes + queue.MaxKeyBytes + 4096)
+	m := &messages{src: src, decoder: decoder{options: o}, columns: make(map[string]column)}
 	if first := bytes.TrimSpace(firstLine(src.src.Reader)); bytes.HasPrefix(first, []byte("[")) || continues(first) {
 		m.values = &jsonValues{src: src.src, limit: src.limit, line: 1}
 	}
@@ -101,106 +109,100 @@ func (r *messages) Next(rec *Record) error {
 		if err != nil {
 			return err
 		}
-		long := len(line) > r.src.limit
+		if len(line) > r.src.limit {
+			bad = tooLong(r.decoder.options.MaxRecordBytes)
+		}
 		if line = bytes.TrimSpace(line); len(line) == 0 && bad == nil {
 			continue
 		}
-		if *rec = (Record{Line: at}); bad == nil {
-			bad = rec.read(line)
-		}
-		if long || len(rec.Body) > r.limit {
-			bad = tooLong(r.limit)
+		if bad == nil {
+			bad = r.parse(trimComma(line))
 		}
 		if bad != nil {
 			return &BadRecord{Line: at, Err: bad}
 		}
+		return r.decoder.decode(rec, at)
+	}
+}
+
+// parse fills the decoder's cells with the fields of a line.
+func (r *messages) parse(line []byte) error {
+	clear(r.fields)
+	if err := json.Unmarshal(line, &r.fields); err != nil {
+		if strings.Contains(err.Error(), "after top-level value") {
+			return errors.New("has more than one JSON value")
+		}
+		return fmt.Errorf("is not a message as consume --output json prints it: %w", cmp.Or(parseJSON(line), errNoObject))
+	}
+	d := &r.decoder
+	d.reset()
+	clear(d.sources[:])
+	for _, name := range slices.Sorted(maps.Keys(r.fields)) { // sorted, so that each line reports the same fault
+		c, err := r.column(name)
+		if err != nil {
+			return err
+		}
+		if c != columnIgnored && d.sources[c].Name != "" {
+			return fmt.Errorf("the fields %q and %q mean the same", d.sources[c].Name, name)
+		}
+		d.cells[c], d.sources[c].Name = jsonCell(r.fields[name]), name
+	}
+	if d.has(columnError) {
+		var failure wire.Error
+		_ = json.Unmarshal([]byte(d.cells[columnError].Text), &failure) // the record is bad either way
+		return fmt.Errorf("is a message that could not be read when it was printed: %s", failure.Message)
+	}
+	if r.parsed++; r.parsed == 1 && isPandasColumn(d.cells[columnBody]) {
+		return errors.New(`has all bodies in one object by their row number: give pandas' to_json orient="records"`)
+	}
+	return d.adjustPandasNumbers()
+}
+
+// isPandasColumn recognizes {"0": …, "1": …}. By default pandas writes a whole data frame as one object of such columns, which would
+// pass for a single message.
+func isPandasColumn(c cell) bool {
+	var rows map[uint64]json.RawMessage
+	return c.Kind == parquet.JSON && json.Unmarshal([]byte(c.Text), &rows) == nil && len(rows) > 0
+}
+
+var errNoObject = errors.New("is not a JSON object")
+
+func (r *messages) column(name string) (column, error) {
+	c, known := r.columns[name]
+	if known {
+		return c, nil
+	}
+	if c, known = r.decoder.resolve(parquet.Column{Name: name}); !known {
+		return c, &columnFault{name: strconv.Quote(name), err: errUnknownField}
+	}
+	const maxCached = 100 // any number of spellings are known
+	if len(r.columns) < maxCached {
+		r.columns[name] = c
+	}
+	return c, nil
+}
+
+var errUnknownField = unknownColumn(" (spillway produce --format jsonl sends whole lines)")
+
+// adjustPandasNumbers deals with the numbers of pandas' to_json. That writes a column of integers with gaps as floats, so the key
+// 7.0 is 7, as it is for --key. By default it also writes times and durations as milliseconds. A time gives its unit away by its
+// size, but a duration does not.
+func (d *decoder) adjustPandasNumbers() error {
+	isNumber := func(c column) bool { return d.cells[c].Kind == parquet.Number }
+	for _, c := range []column{columnKey, columnDedupID} {
+		if isNumber(c) {
+			d.cells[c].Text = strings.TrimSuffix(d.cells[c].Text, ".0")
+		}
+	}
+	if !isNumber(columnCreatedAt) && !isNumber(columnVisibleAt) && !isNumber(columnExpiresAt) {
 		return nil
 	}
-}
-
-// read decodes a line. Unknown fields are refused, because a misspelt one would be lost.
-func (r *Record) read(line []byte) error {
-	var m Message
-	dec := json.NewDecoder(bytes.NewReader(line))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(&m); err != nil {
-		var wrong *json.UnmarshalTypeError
-		if errors.As(err, &wrong) && (wrong.Field == "body" || strings.HasSuffix(wrong.Field, ".body")) {
-			return fmt.Errorf("body must be a text in quotes, not %s; to send each line as it is: spillway produce --format jsonl", wrong.Value)
-		}
-		return fmt.Errorf("is not a message as consume --output json prints it: %w", err)
-	}
-	if dec.InputOffset() < int64(len(line)) {
-		return errors.New("has more than one JSON value")
-	}
-	return r.take(&m)
-}
-
-// take fills the record with a message.
-func (r *Record) take(m *Message) error {
-	if m.Error != nil {
-		return fmt.Errorf("is a message that could not be read when it was printed: %s", m.Error.Message)
-	}
-	if m.Body == nil && m.BodyBase64 == nil {
-		return errors.New("has neither body nor body_base64")
-	}
-	var err, keyErr error
-	r.Body, err = textOrBase64("body", m.Body, m.BodyBase64)
-	r.Key, keyErr = textOrBase64("key", some(m.Key), some(m.KeyBase64))
-	if err := errors.Join(err, keyErr); err != nil {
-		return err
-	}
-	r.DedupID, r.Headers = m.DedupID, m.Headers
-	if _, had := m.Headers[HeaderCreated]; !had && m.CreatedAt != 0 {
-		with := map[string]string{HeaderCreated: m.CreatedAt.String()}
-		maps.Copy(with, m.Headers)
-		// Left out if the message already has as many headers as it may have.
-		if queue.ValidateHeaders("headers", with) == nil {
-			r.Headers = with
+	for _, c := range []column{columnDelay, columnTTL} {
+		if seconds, _ := secondsOf(d.cells[c].Text); isNumber(c) && seconds != 0 {
+			return d.convert(c, func(value cell) error {
+				return fmt.Errorf(`%s may be seconds or milliseconds where times are numbers: add the unit, as in "60s", or give pandas date_format="iso"`, value.Text)
+			})
 		}
 	}
-	if r.Delay, err = duration("delay", m.Delay, 0, queue.MaxMaxDelay); err != nil {
-		return err
-	}
-	ttl, err := duration("ttl", m.TTL, time.Millisecond, queue.MaxTTL)
-	if ttl != nil {
-		r.TTL = *ttl
-	}
-	return err
-}
-
-// some is nil for a text that is absent.
-func some(s string) *string {
-	if s == "" {
-		return nil
-	}
-	return &s
-}
-
-func textOrBase64(field string, text, encoded *string) ([]byte, error) {
-	switch {
-	case text != nil && encoded != nil:
-		return nil, fmt.Errorf("has both %s and %s_base64", field, field)
-	case text != nil:
-		return []byte(*text), nil
-	case encoded == nil:
-		return nil, nil
-	}
-	data, err := base64.StdEncoding.DecodeString(*encoded)
-	if err != nil {
-		return nil, fmt.Errorf("%s_base64: %w", field, err)
-	}
-	return data, nil
-}
-
-// duration reads an optional number of seconds.
-func duration(field string, seconds *float64, least, most time.Duration) (*time.Duration, error) {
-	if seconds == nil {
-		return nil, nil
-	}
-	if *seconds < least.Seconds() || *seconds > most.Seconds() {
-		return nil, fmt.Errorf("%s: must be %s to %s seconds", field, queue.Plain(least.Seconds()), queue.Plain(most.Seconds()))
-	}
-	d := time.Duration(*seconds * float64(time.Second)).Round(time.Millisecond)
-	return &d, nil
+	return nil
 }

@@ -6,25 +6,16 @@ import (
 	"encoding/csv"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 	"unicode"
 	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/pkg/parquet"
 )
-
-// columns are those of a table of messages, by the names that they have in JSON. A table needs only one with the body.
-func columns() []string {
-	return []string{
-		"id", "key", "key_base64", "body", "body_base64", "headers", "created_at", "visible_at", "expires_at", "delay", "ttl", "dedup_id",
-	}
-}
 
 // TableWriter writes messages as CSV that spreadsheets open without changing a text:
 //
@@ -151,107 +142,62 @@ func truths() []string {
 
 // table reads messages from the rows of a CSV file.
 type table struct {
-	rows  *csvRows
-	limit int // of a body
-	// names has the name of each column in JSON.
-	names []string
-	// ours: the file has what TableWriter writes for texts that would not come back. spaced: a space follows each delimiter.
-	ours, spaced bool
+	rows    *csvRows
+	decoder decoder
+	columns []column
+	// ours: the file has what TableWriter writes for texts that would not come back.
+	ours bool
 }
 
 func newTable(src *lineReader, o Options) (Reader, error) {
-	limit := src.limit
-	src.limit = 2 * (limit + 1<<20) // base64 is longer, and there are other columns
-	r, err := newCSV(src, o)
+	src.limit = 2 * (o.MaxRecordBytes + 1<<20) // base64 is longer, and there are other columns
+	rows, err := newCSV(src, o)
 	if err != nil {
 		return nil, err
 	}
-	t := &table{limit: limit, rows: r.(*csvRows)} //nolint:forcetypeassert // newCSV makes no other
-	known := columns()
-	t.spaced = len(t.rows.columns) > 1
-	for i, name := range t.rows.columns {
-		t.spaced = t.spaced && (i == 0 || strings.HasPrefix(name, " "))
-		name = strings.ReplaceAll(strings.ToLower(strings.TrimSpace(name)), " ", "_")
-		if name != "" && !slices.Contains(known, name) {
-			return nil, fmt.Errorf("column %q is not known: remove or rename it; messages have %s (spillway produce --format csv sends whole rows)", name, strings.Join(known, ", "))
-		}
-		t.names = append(t.names, name)
+	t := &table{rows: rows, decoder: decoder{options: o}}
+	sources := make([]parquet.Column, len(rows.columns))
+	for i, name := range rows.columns {
+		sources[i].Name = strings.TrimSpace(name)
 	}
-	t.ours = slices.Contains(t.names, "body_base64")
-	if !t.ours && !slices.Contains(t.names, "body") {
-		return nil, errors.New("there is no column body (spillway produce --format csv sends whole rows)")
+	if t.columns, err = t.decoder.bind(sources, " (spillway produce --format csv sends whole rows)"); err != nil {
+		return nil, err
 	}
+	t.ours = slices.Contains(t.columns, columnBodyBase64)
 	return t, nil
 }
 
 // Next implements Reader.
 func (t *table) Next(rec *Record) error {
-	line, err := t.rows.read()
+	line, err := t.rows.readFull()
 	if err != nil {
 		return err
 	}
-	if len(t.rows.ends) < len(t.names) {
-		return &BadRecord{Line: line, Err: fmt.Errorf("has %d of %d columns, with %q between them", len(t.rows.ends), len(t.names), t.rows.delimiter)}
-	}
-	m := Message{}
+	t.decoder.reset()
 	for i := range t.rows.ends {
-		name := ""
-		if i < len(t.names) {
-			name = t.names[i]
-		}
 		cell := t.rows.cell(i)
-		if t.spaced && i > 0 {
-			cell = bytes.TrimPrefix(cell, []byte(" "))
+		switch {
+		case i < len(t.columns) && strings.TrimSpace(t.rows.columns[i]) != "":
+			t.decoder.cells[t.columns[i]] = t.cellOf(t.columns[i], cell)
+		case len(cell) == 0:
+		case i == 0:
+			t.decoder.notice("the first column has no name, is taken for the index of a data frame and left out")
+		default:
+			return &BadRecord{Line: line, Err: unnamedColumn(i)}
 		}
-		if name == "" && len(cell) > 0 {
-			return &BadRecord{Line: line, Err: fmt.Errorf("column %d has a value, but no name in the first row", i+1)}
-		}
-		if err := t.set(&m, name, cell); err != nil {
-			return &BadRecord{Line: line, Err: fmt.Errorf("column %s: %w", name, err)}
-		}
 	}
-	if m.BodyBase64 == nil && m.Body == nil && slices.Contains(t.names, "body") {
-		m.Body = new(string)
-	}
-	*rec = Record{Line: line}
-	if err = rec.take(&m); len(rec.Body) > t.limit {
-		err = tooLong(t.limit)
-	}
-	if err != nil {
-		return &BadRecord{Line: line, Err: err}
-	}
-	return nil
+	return t.decoder.decode(rec, line)
 }
 
-func (t *table) set(m *Message, name string, cell []byte) error {
-	if name == "expires_at" { // what is left until then is in ttl
-		return nil
+func (t *table) cellOf(c column, text []byte) cell {
+	switch {
+	case len(text) == 0 && c != columnBody:
+		return cell{}
+	case (c == columnTTL || c == columnDelay) && string(t.rows.delimiter) == ";":
+		// Spreadsheets separate columns with semicolons where the comma is the decimal separator.
+		return textCell(unguard(strings.Replace(string(text), ",", ".", 1)))
+	case t.ours: // the writer leaves no CR in a text: an editor has rewritten the line ends
+		return textCell(unguard(string(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")))))
 	}
-	text := string(cell)
-	if t.ours {
-		// The writer leaves no CR in a text: an editor has rewritten the line ends.
-		text = unguard(string(bytes.ReplaceAll(cell, []byte("\r\n"), []byte("\n"))))
-	}
-	return m.set(name, text)
-}
-
-// timeOf reads RFC 3339 and what programs make of it. A time without a zone could be any.
-func timeOf(text string) (wire.Time, error) {
-	typed := text
-	date, clock, _ := strings.Cut(strings.Replace(strings.TrimSpace(text), " ", "T", 1), "T")
-	text = strings.ReplaceAll(date, "/", "-") + "T" + strings.ReplaceAll(clock, " ", "")
-	for _, layout := range []string{time.RFC3339Nano, "2006-01-02T15:04:05.999999999Z0700", "2006-01-02T15:04:05.999999999Z07"} {
-		if at, err := time.Parse(layout, text); err == nil {
-			return wire.Time(queue.MillisOf(at)), nil
-		}
-	}
-	return 0, fmt.Errorf("%q is not a time with its zone, such as 2026-01-31T12:00:00.123Z", typed)
-}
-
-func secondsOf(text string) (*float64, error) {
-	seconds, err := strconv.ParseFloat(strings.TrimSuffix(strings.TrimSpace(text), "s"), 64)
-	if err != nil {
-		return nil, fmt.Errorf("%q is not a number of seconds such as 1.5", text)
-	}
-	return &seconds, nil
+	return textCell(string(text))
 }

@@ -47,8 +47,8 @@ func TestParquetOfOthers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, err := input.NewRows(bytes.NewReader(file), int64(len(file)), 100)
-		if got := strings.Join(all(t, r, err), "|"); !strings.HasPrefix(got, want) {
+		r := input.Concat(t.Context(), filesOf(string(file)), input.Options{Format: input.Parquet, MaxRecordBytes: 100})
+		if got := strings.Join(all(t, r, nil), "|"); !strings.HasPrefix(got, want) {
 			t.Errorf("%s: %s\nwant %s", name, got, want)
 		}
 	}
@@ -65,7 +65,7 @@ func TestTable(t *testing.T) {
 		"body,body_base64\n,/wA=\n":                      `"" "\xff\x00" map[]`,
 		"body,headers\nx,\"{\"\"a\"\":\"\"b\"\"}\"\n":    `"" "x" map[a:b]`,
 		"body,headers\nx,a=b\n":                          `line 2: column headers: `,
-		"body,created_at\nx,31.12.2026\n":                `line 2: column created_at: "31.12.2026" is not a time with its zone`,
+		"body,created_at\nx,31.12.2026\n":                `line 2: column created_at: "31.12.2026" is not a time such as`,
 		"body,created_at\nx,2026/12/31 12:00:00 +0000\n": `"" "x" map[spillway-created-at:2026-12-31T12:00:00.000Z]`,
 		"key, body, headers\nk, x, {}\n":                 `"k" "x" map[]`,
 		"key,body_base64\nk,\n":                          `line 2: has neither body nor body_base64`,
@@ -89,8 +89,8 @@ func TestRowsWithEmptyTexts(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 20 { // the columns come in any order
-		r, err := input.NewRows(bytes.NewReader(file), int64(len(file)), 100)
-		if got := strings.Join(all(t, r, err), "|"); got != `"k" "b" map[]|"\xff" "\xff\x00" map[]|"" "" map[]` {
+		r := input.Concat(t.Context(), filesOf(string(file)), input.Options{Format: input.Parquet, MaxRecordBytes: 100})
+		if got := strings.Join(all(t, r, nil), "|"); got != `"k" "b" map[]|"\xff" "\xff\x00" map[]|"" "" map[]` {
 			t.Fatal(got)
 		}
 	}

@@ -3,6 +3,7 @@ package input
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/bzip2"
 	"compress/gzip"
 	"context"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/htmlindex"
 	"golang.org/x/text/encoding/ianaindex"
 	"golang.org/x/text/encoding/unicode"
@@ -45,6 +47,30 @@ type text struct {
 	*bufio.Reader
 	// encoding is the one that a mark or an option has named; otherwise the bytes are as they came.
 	encoding string
+	// singleByte: the encoding is one such as Windows-1252, in which nearly any bytes are valid.
+	singleByte bool
+	compressed bool
+}
+
+// converted reports whether the text comes from a decoder.
+func (t *text) converted() bool { return t.encoding != "" && !strings.EqualFold(t.encoding, "utf-8") }
+
+// foreignFormat names the binary formats that users pass by mistake; nil for anything else.
+func foreignFormat(r *bufio.Reader) error {
+	const orRaw = " (spillway produce --format raw sends it as it is)"
+	switch {
+	case starts(r, "\xfd7zXZ\x00"):
+		return errors.New("is compressed with xz: decompress it first, as in xz -dc FILE | spillway produce")
+	case starts(r, "PK\x03\x04"):
+		return errors.New("is a ZIP archive or a spreadsheet: save it as CSV or unpack it" + orRaw)
+	case starts(r, "\xd0\xcf\x11\xe0"):
+		return errors.New("is an Excel workbook or another Office file: save it as CSV" + orRaw)
+	case starts(r, "PAR1\x15"):
+		return errors.New("is a Parquet file: spillway import --format parquet reads it" + orRaw)
+	case starts(r, "ARROW1\x00"), starts(r, "Obj\x01"):
+		return errors.New("is an Arrow or Avro file: write it as Parquet, CSV or JSON lines" + orRaw)
+	}
+	return nil
 }
 
 // openText waits for no more of the input than it needs, as the next byte may take hours.
@@ -60,10 +86,6 @@ func openText(src io.Reader, o Options) (*text, error) {
 		unpacked, err = zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(maxWindow))
 	case starts(r, "BZh91AY&SY"):
 		unpacked = bzip2.NewReader(r)
-	case starts(r, "\xfd7zXZ\x00"):
-		err = errors.New("is compressed with xz: decompress it first, as in xz -dc FILE | spillway produce")
-	case starts(r, "PK\x03\x04"):
-		err = errors.New("is a ZIP archive or a spreadsheet: save it as CSV or unpack it (--format raw sends it as it is)")
 	}
 	if err != nil {
 		return nil, err
@@ -71,11 +93,15 @@ func openText(src io.Reader, o Options) (*text, error) {
 	if unpacked != nil {
 		r = bufio.NewReaderSize(unpacked, readBuffer)
 	}
+	if err := foreignFormat(r); err != nil {
+		return nil, err
+	}
 	name, from, err := encodingOf(r, o)
 	if from != nil {
 		r = bufio.NewReaderSize(transform.NewReader(r, from.NewDecoder()), readBuffer)
 	}
-	return &text{r, name}, err
+	_, singleByte := from.(*charmap.Charmap)
+	return &text{Reader: r, encoding: name, singleByte: singleByte, compressed: unpacked != nil}, err
 }
 
 // members reads a gzip stream. The library's own way returns the end of a member only when the next one begins.
@@ -143,13 +169,20 @@ func encodingOf(r *bufio.Reader, o Options) (name string, from encoding.Encoding
 func (t *text) check(line []byte) error {
 	switch {
 	case !utf8.Valid(line):
-		return errors.New("is not UTF-8; if it is Latin-1 (Windows-1252), give --encoding latin1")
+		return t.encodingError()
 	case bytes.IndexByte(line, 0) >= 0:
 		return errors.New("has a NUL byte; if it is UTF-16, give --encoding utf-16le")
-	case t.encoding != "" && !strings.EqualFold(t.encoding, "utf-8") && bytes.Contains(line, []byte("\ufffd")):
-		return fmt.Errorf("has characters that are not %s", t.encoding) // for which the decoder puts this one
+	case t.converted() && bytes.Contains(line, []byte("\ufffd")): // which the decoder puts for invalid input
+		return t.encodingError()
 	}
 	return nil
+}
+
+func (t *text) encodingError() error {
+	if t.converted() {
+		return fmt.Errorf("has characters that are not %s", t.encoding)
+	}
+	return errors.New("is not UTF-8; if it is Latin-1 (Windows-1252), give --encoding latin1")
 }
 
 // starts reports whether the next bytes are those. It reads on only as long as they agree.
@@ -178,19 +211,46 @@ func firstLine(r *bufio.Reader) []byte {
 	}
 }
 
+// extension gives that of a file's name in lower case, without the one of its compression.
+func extension(name string) (ext string, compressed bool) {
+	name = strings.ToLower(strings.ReplaceAll(name, `\`, "/"))
+	if ext = path.Ext(name); ext == ".gz" || ext == ".zst" || ext == ".bz2" {
+		return path.Ext(strings.TrimSuffix(name, ext)), true
+	}
+	return ext, false
+}
+
+// ImportFormat gives the format of a file of messages by its name; format, if it is not empty, goes first. framed says that even
+// a file without messages is not empty.
+func ImportFormat(name, format string) (_ Format, framed bool, _ error) {
+	ext, compressed := extension(name)
+	switch cmp.Or(format, strings.TrimPrefix(ext, ".")) {
+	case "jsonl", "ndjson", "json", "":
+		return Messages, compressed, nil
+	case "csv", "tsv", "tab":
+		return Table, compressed, nil
+	case "parquet", "parq", "pq":
+		if compressed {
+			return "", false, errors.New("a Parquet file is compressed in itself: decompress it first")
+		}
+		return Parquet, true, nil
+	case "xlsx", "xlsm", "xls", "ods", "numbers":
+		return "", false, errors.New("a spreadsheet cannot be imported: save it as CSV (in Excel: CSV UTF-8)")
+	}
+	if format != "" {
+		return "", false, fmt.Errorf("%q is none of jsonl, parquet, csv", format)
+	}
+	return "", false, fmt.Errorf("the format cannot be told from the ending %s: give --format jsonl, parquet or csv", ext)
+}
+
 // detect finds out the format by the name of the file, or by the first line.
 func detect(name string, r *bufio.Reader) Format {
-	name = strings.ToLower(name)
-	ext := path.Ext(name)
-	if ext == ".gz" || ext == ".zst" || ext == ".bz2" {
-		ext = path.Ext(strings.TrimSuffix(name, ext))
-	}
-	switch ext {
+	switch ext, _ := extension(name); ext {
 	case ".jsonl", ".ndjson":
 		return JSONL
 	case ".json":
 		return JSON
-	case ".csv", ".tsv":
+	case ".csv", ".tsv", ".tab":
 		return CSV
 	case ".deb822":
 		return Deb822

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/digest"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/input"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -45,6 +46,10 @@ type Options struct {
 	DedupID string
 	// NoDelays: the topic ignores delays, so that a record with one is refused.
 	NoDelays bool
+	// Copy keeps apart exported messages that share a dedup ID (dedup.go). It takes memory for each ID.
+	Copy bool
+	// Began is when the first run of this input began; the start of Run unless set.
+	Began time.Time
 	// FailFast stops at the first bad record or failed message.
 	FailFast bool
 	// Checksum adds up the bodies of the messages that were sent.
@@ -62,7 +67,11 @@ type Counts struct {
 	Keyless, Ignored atomic.Uint64
 	// Duplicates counts those of Sent that the topic had already.
 	Duplicates atomic.Uint64
-	IDs        IDs
+	// Renamed counts messages that were sent with a derived dedup ID.
+	Renamed atomic.Uint64
+	// Resent is set by the caller once a request may have been sent twice, by a retry or by a run that was continued.
+	Resent atomic.Bool
+	IDs    IDs
 }
 
 // IDs has the ids of messages by the number of their record, from 0.
@@ -99,6 +108,7 @@ type run struct {
 	counts  *Counts
 	sum     digest.Shared
 	slab    []byte
+	dedup   dedupIDs // nil unless Options.Copy is set
 	// stop ends the reading, abort also what is on its way.
 	stop  context.CancelCauseFunc
 	abort context.CancelFunc
@@ -117,6 +127,12 @@ func Run(ctx context.Context, src io.Reader, s Sender, o Options, counts *Counts
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	l := &run{options: o, counts: counts, stop: stop, abort: abort}
+	if o.Began.IsZero() {
+		l.options.Began = time.Now()
+	}
+	if o.Copy {
+		l.dedup = make(dedupIDs)
+	}
 	err := l.loop(ctx, src, s)
 	_ = s.Close(sending) // lists the errors that the messages' results have told
 	if l.gone.Err != nil {
@@ -151,6 +167,10 @@ func (l *run) loop(ctx context.Context, src io.Reader, s Sender) error {
 		if errors.As(err, &bad) {
 			lost = uint64(max(bad.Lost, 1)) // #nosec G115 -- not negative
 		}
+		var use dedupUse
+		if err == nil { // also of skipped records, so that a continued run derives the same IDs
+			use = l.dedup.track(&rec)
+		}
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil
@@ -164,6 +184,8 @@ func (l *run) loop(ctx context.Context, src io.Reader, s Sender) error {
 				return ErrFailFast
 			}
 			continue
+		case err != nil && l.counts.Read.Load() == 0:
+			return whole(err)
 		case err != nil:
 			return fmt.Errorf("after line %d: %w", last, whole(err))
 		}
@@ -175,14 +197,14 @@ func (l *run) loop(ctx context.Context, src io.Reader, s Sender) error {
 		if len(rec.Key) == 0 {
 			l.counts.Keyless.Add(1)
 		}
-		if err := l.send(ctx, s, &rec); err != nil {
+		if err := l.send(ctx, s, &rec, use); err != nil {
 			return err
 		}
 	}
 }
 
 // ErrCutOff ends a run whose input has no end.
-var ErrCutOff = errors.New("the compressed input ends too early: was it copied whole?")
+var ErrCutOff = input.ErrCutOff
 
 // whole explains the error of an input that is cut off.
 func whole(err error) error {
@@ -192,7 +214,9 @@ func whole(err error) error {
 	return err
 }
 
-func (l *run) send(ctx context.Context, s Sender, rec *input.Record) error {
+// message makes the message of a record. The error says why it is not sent. That depends on Options.Began and not on the clock,
+// because a continued run must send the same messages as the one before.
+func (l *run) message(rec *input.Record) (client.Message, error) {
 	m := client.Message{
 		Key: l.keep(rec.Key), Body: l.keep(rec.Body), Headers: l.options.Headers, DedupID: cmp.Or(l.options.DedupID, rec.DedupID),
 		Delay: cmp.Or(l.options.Delay, rec.Delay), TTL: cmp.Or(l.options.TTL, rec.TTL),
@@ -201,24 +225,44 @@ func (l *run) send(ctx context.Context, s Sender, rec *input.Record) error {
 		m.Headers = rec.Headers
 		maps.Copy(m.Headers, l.options.Headers)
 	}
-	line, record := rec.Line, l.counts.Read.Load()-1
-	if l.options.NoDelays && m.Delay != nil && *m.Delay > 0 {
-		return l.refused(line, errNoDelays)
+	until := func(t time.Time) time.Duration { return max(time.Until(t).Round(time.Millisecond), time.Millisecond) }
+	if m.TTL == 0 && !rec.Expires.IsZero() {
+		if !rec.Expires.After(l.options.Began) {
+			return m, errExpired
+		}
+		m.TTL = until(rec.Expires)
 	}
-	err := s.SendFunc(ctx, m, func(result client.Result) {
+	if m.Delay == nil && rec.Visible.After(l.options.Began) {
+		m.Delay = new(until(rec.Visible))
+	}
+	if l.options.NoDelays && m.Delay != nil && *m.Delay > 0 {
+		return m, errNoDelays
+	}
+	return m, nil
+}
+
+func (l *run) send(ctx context.Context, s Sender, rec *input.Record, use dedupUse) error {
+	line, file, record := rec.Line, rec.File, l.counts.Read.Load()-1
+	m, err := l.message(rec)
+	if err != nil {
+		return l.refused(line, inFile(file, err))
+	}
+	err = s.SendFunc(ctx, m, func(result client.Result) {
 		if result.Err != nil {
 			if gaveUp(result.Err) {
 				l.lost(line, result.Err)
 				return
 			}
-			if l.failed(line, result.Err); l.options.FailFast {
+			if l.failed(line, inFile(file, result.Err)); l.options.FailFast {
 				l.stop(ErrFailFast)
 			}
 			return
 		}
 		l.counts.Sent.Add(1)
-		if result.Duplicate {
+		if result.Duplicate && !l.storedByThisInput(&result, use) {
 			l.counts.Duplicates.Add(1)
+		} else if use.renamed {
+			l.counts.Renamed.Add(1)
 		}
 		if record < l.options.KeepIDs {
 			l.counts.IDs.Set(record, &result)
@@ -238,11 +282,21 @@ func (l *run) send(ctx context.Context, s Sender, rec *input.Record) error {
 		// Not taken, and nobody's fault: it counts as not read.
 		return context.Cause(ctx)
 	case queue.Is(err, queue.KindInvalid): // of this message
-		return l.refused(line, err)
+		return l.refused(line, inFile(file, err))
 	}
 	l.failed(line, err)
 	return err
 }
+
+// inFile names the file of a record, if it is one of a folder.
+func inFile(name string, err error) error {
+	if name == "" {
+		return err
+	}
+	return fmt.Errorf("%s (in %s)", exit.Line(err, ""), name)
+}
+
+var errExpired = errors.New("has expired; to send it all the same, give it a ttl or remove expires_at")
 
 var errNoDelays = errors.New("has a delay, which the topic ignores; to allow delays: spillway topic update TOPIC --delays allowed")
 

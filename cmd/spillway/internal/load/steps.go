@@ -15,6 +15,9 @@ type Progress struct {
 	// Cut, if not 0, is the number of messages of the next step: it ended early, and must do so again, as the server knows what
 	// it has by the step.
 	Cut int `json:"cut,omitempty"`
+	// Failed and Duplicates count those of Read that were not stored, so that the run that finishes can report them.
+	Failed     uint64 `json:"failed,omitempty"`
+	Duplicates uint64 `json:"duplicates,omitempty"`
 }
 
 const (
@@ -121,10 +124,15 @@ func (s *Steps) deliver(step []stepped) error {
 	}
 	ctx := context.Background() // the producer has a timeout for the delivery
 	var lost atomic.Pointer[error]
+	var stored atomic.Uint64
+	duplicates := s.counts.Duplicates.Load()
 	for _, m := range step {
 		err := s.producer.SendFunc(ctx, m.Message, func(r client.Result) {
 			if r.Err != nil && gaveUp(r.Err) {
 				lost.Store(&r.Err)
+			}
+			if r.Err == nil {
+				stored.Add(1)
 			}
 			m.done(r)
 		})
@@ -138,6 +146,9 @@ func (s *Steps) deliver(step []stepped) error {
 	if err := lost.Load(); err != nil {
 		return *err
 	}
-	s.at.Read, s.at.Cut = step[len(step)-1].read, 0
+	read := step[len(step)-1].read
+	s.at.Failed += read - s.at.Read - stored.Load()
+	s.at.Duplicates += s.counts.Duplicates.Load() - duplicates
+	s.at.Read, s.at.Cut = read, 0
 	return s.save(s.at)
 }

@@ -19,7 +19,11 @@ type Journal struct {
 	Producer string `json:"producer"`
 	// Beginning stands for the records that are done, if the import stopped at one that may be corrected.
 	Beginning string `json:"beginning,omitempty"`
+	// Began is when the first run began; the start of this run for the journal of an earlier version.
+	Began time.Time `json:"began"`
 	load.Progress
+	// Continued: an earlier run has written the journal, and may have sent more than it says.
+	Continued bool `json:"-"`
 
 	path string
 }
@@ -29,13 +33,13 @@ type Journal struct {
 func OpenJournal(path, what string, beginning func(records uint64) (string, error)) (j *Journal, doubt bool, err error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
-		j = &Journal{Import: what, Producer: "import-" + queue.NewIDs(nil).ID(), path: path}
+		j = &Journal{Import: what, Producer: "import-" + queue.NewIDs(nil).ID(), Began: time.Now(), path: path}
 		return j, false, nil
 	}
 	if err != nil {
 		return nil, false, err
 	}
-	j = &Journal{path: path}
+	j = &Journal{Began: time.Now(), Continued: true, path: path}
 	if err := json.Unmarshal(text, j); err != nil {
 		return nil, false, fmt.Errorf("%s is damaged; --restart imports everything again: %w", path, err)
 	}

@@ -1,0 +1,69 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/input"
+)
+
+// slowCheckBytes is the size from which the check of an input takes long enough to be announced.
+const slowCheckBytes = 256 << 20
+
+// readingFlags are those that produce and import share.
+type readingFlags struct {
+	timezone                   string
+	noPrecheck, skipDuplicates bool
+}
+
+func (f *readingFlags) declareReading(fs *pflag.FlagSet) {
+	fs.StringVar(&f.timezone, "timezone", "", "`zone` of the messages' times that have none, such as Europe/Berlin or Local (default UTC)")
+	fs.BoolVar(&f.noPrecheck, "no-precheck", false, "do not check a file before sending; each record that cannot be read is skipped")
+	fs.BoolVar(&f.skipDuplicates, "skip-duplicates", false, "exit with 0 even if the topic drops messages because of their dedup_id")
+}
+
+// checkInput completes the options of reading. If the input can be read twice, it looks for faults of the input as a whole
+// before a topic is created or anything is sent.
+func (j *job) checkInput(ctx context.Context, f readingFlags) (err error) {
+	in := &j.load.Input
+	in.Name, in.Resumable = j.src.name, j.settings.journal != nil
+	if f.timezone != "" {
+		if in.Zone, err = time.LoadLocation(f.timezone); err != nil {
+			return exit.Usagef("--timezone: %q is not a zone such as Europe/Berlin, UTC or Local", f.timezone)
+		}
+	}
+	said := make(map[string]bool)
+	in.Notice = func(text string) {
+		if !said[text] {
+			said[text] = true
+			j.say("%s: %s", j.src.name, text)
+		}
+	}
+	if in.Format == input.Parquet && j.src.files == nil {
+		return exit.Usagef("%s: a Parquet file is not read from its beginning on: name a file", in.Name)
+	}
+	if len(j.folder) > 1 {
+		j.say("%s: reading %d files in the order of their names", j.src.name, len(j.folder))
+	}
+	if f.noPrecheck || j.src.files == nil || in.Format == input.Raw {
+		return nil
+	}
+	if j.src.size >= slowCheckBytes {
+		j.say("checking %s before sending; --no-precheck skips that", j.src.name)
+	}
+	*in, err = input.Check(ctx, j.src.files, *in)
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case errors.As(err, new(*input.FileFault)):
+		err = fmt.Errorf("%w; nothing was sent (--no-precheck sends the records that can be read)", err)
+	}
+	return inputError(j.src, err)
+}

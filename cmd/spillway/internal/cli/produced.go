@@ -1,0 +1,79 @@
+package cli
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/digest"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/load"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+)
+
+// produced is the JSON form of the summary.
+type produced struct {
+	Messages      uint64  `json:"messages"`
+	Bytes         uint64  `json:"bytes"`
+	Failed        uint64  `json:"failed"`
+	WithoutKey    uint64  `json:"without_key"`
+	DelayIgnored  uint64  `json:"delay_ignored"`
+	Duplicates    uint64  `json:"duplicates,omitempty"`
+	Seconds       float64 `json:"seconds"`
+	PerSecond     float64 `json:"messages_per_second"`
+	Checksum      string  `json:"checksum,omitempty"`
+	ChecksumCount uint64  `json:"checksum_messages,omitempty"`
+	// IDs are those of the first records; MoreIDs says that there were further ones.
+	IDs     []*string `json:"ids,omitzero"`
+	MoreIDs bool      `json:"ids_more,omitempty"`
+}
+
+func (a *app) printProduced(s *connection, c *load.Counts, sum digest.Sum, took time.Duration, f produceFlags) error {
+	sent := c.Sent.Load()
+	out := produced{
+		Messages: sent, Bytes: c.Bytes.Load(), Failed: c.Failed.Load(), WithoutKey: c.Keyless.Load(), Duplicates: c.Duplicates.Load(),
+		DelayIgnored: c.Ignored.Load(), Seconds: took.Seconds(), PerSecond: float64(sent) / max(took.Seconds(), 1e-9),
+	}
+	if read := c.Read.Load(); f.ids > 0 {
+		out.IDs, out.MoreIDs = c.IDs.First(min(read, f.ids)), read > f.ids
+	}
+	if f.checksum {
+		out.Checksum, out.ChecksumCount = sum.String(), sum.Count
+	}
+	if f.key != "" && out.WithoutKey > 0 && !s.json {
+		_, _ = fmt.Fprintf(a.Stderr, "spillway: %s of %s messages have no %s\n", units.Group(out.WithoutKey), units.Group(c.Read.Load()), f.key)
+	}
+	if out.DelayIgnored > 0 && !s.json {
+		_, _ = fmt.Fprintf(a.Stderr, "spillway: the delay of %s was ignored: the topic does not allow delays\n", countOf(out.DelayIgnored))
+	}
+	return s.answer(a.Stdout, out, func() string {
+		text := fmt.Sprintf("%s %s, %s in %s\n", f.verb, messagesText(sent, out.Failed, took),
+			units.FormatBytes(float64(out.Bytes)), took.Round(time.Millisecond))
+		if out.Duplicates > 0 {
+			text += fmt.Sprintf("duplicates, not stored again: %s\n", units.Group(out.Duplicates))
+		}
+		if f.checksum {
+			text += fmt.Sprintf("checksum %s of %s\n", out.Checksum, countOf(sum.Count))
+		}
+		return text
+	})
+}
+
+// outcome is the error of a run that has reached the end of its input. It counts what earlier runs have skipped, too.
+func (j *job) outcome(f *produceFlags) error {
+	if n := j.counts.Renamed.Load(); n > 0 {
+		j.say("%s had the dedup_id of an earlier message of the export; to keep both, the later one has DEDUP_ID@MESSAGE_ID", countOf(n))
+	}
+	if j.before.Failed > 0 {
+		j.say("earlier runs of this import have skipped %s", countOf(j.before.Failed))
+	}
+	missing := j.before.Failed + j.counts.Failed.Load()
+	// With --dedup-id the caller has asked for a command that is safe to repeat.
+	if n := j.before.Duplicates + j.counts.Duplicates.Load(); n > 0 && f.dedupID == "" && !f.skipDuplicates {
+		j.say("the topic dropped %s whose dedup_id it has seen within its window; --skip-duplicates accepts that", countOf(n))
+		missing += n
+	}
+	if missing > 0 {
+		return &exit.PartialError{Failed: missing, Total: j.counts.Read.Load(), What: f.verb}
+	}
+	return nil
+}

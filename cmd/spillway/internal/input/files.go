@@ -1,0 +1,167 @@
+package input
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+// File is an input that can be read more than once.
+type File struct {
+	// Name is the path within a folder, with slashes; empty for a file that was named by itself.
+	Name     string
+	Size     int64
+	Modified time.Time
+	// Open gives the content, and what releases it.
+	Open func() (content io.ReaderAt, release func(), err error)
+}
+
+// FileOf is a File whose content is open already.
+func FileOf(content io.ReaderAt, size int64) File {
+	return File{Size: size, Open: func() (io.ReaderAt, func(), error) { return content, func() {}, nil }}
+}
+
+// ListFolder lists the data files of a dataset that Spark, DuckDB, Polars or pandas has written, in the order of their names. As
+// those tools do, it leaves out names that begin with "_" or ".", such as _SUCCESS and checksums.
+func ListFolder(folder string) (files []File, err error) {
+	err = fs.WalkDir(os.DirFS(folder), ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || name == "." {
+			return err
+		}
+		switch base := entry.Name(); {
+		case base == "_temporary":
+			return fmt.Errorf("has %s: the job that writes the folder has not finished", name)
+		case base == "_delta_log", base == "_spark_metadata", base == ".hoodie":
+			return fmt.Errorf("has %s, which says which files are current: write the table to plain Parquet files first", name)
+		case (base[0] == '_' || base[0] == '.') && entry.IsDir() && !strings.Contains(base, "="):
+			return fs.SkipDir
+		case base[0] == '_' || base[0] == '.' || entry.IsDir():
+			return nil
+		}
+		path := filepath.Join(folder, filepath.FromSlash(name))
+		info, err := os.Stat(path)
+		if err != nil {
+			return err
+		}
+		if !info.Mode().IsRegular() {
+			return fmt.Errorf("has %s, which is not a regular file", name)
+		}
+		files = append(files, File{Name: name, Size: info.Size(), Modified: info.ModTime(), Open: func() (io.ReaderAt, func(), error) {
+			f, err := os.Open(path)
+			return f, func() { _ = f.Close() }, err
+		}})
+		return nil
+	})
+	if err == nil && len(files) == 0 {
+		err = errors.New("is a folder without data files")
+	}
+	return files, err
+}
+
+// partitionValue is a column that a folder's name gives to all rows below it, as in key=c42/.
+type partitionValue struct {
+	column column
+	value  string
+}
+
+// optionsFor adds what the name of a file in a folder says.
+func (f *File) optionsFor(o Options) Options {
+	if f.Name == "" {
+		return o
+	}
+	o.Name = f.Name
+	folders := strings.Split(f.Name, "/")
+	for _, folder := range folders[:len(folders)-1] {
+		name, value, isPartition := strings.Cut(folder, "=")
+		if unescaped, err := url.PathUnescape(value); err == nil {
+			value = unescaped
+		}
+		switch c, known := columnNamed(name); {
+		case !isPartition, value == "__HIVE_DEFAULT_PARTITION__": // which stands for null
+		case known && c <= columnDedupID:
+			o.partition = append(o.partition, partitionValue{c, value})
+		case o.Notice != nil:
+			o.Notice(fmt.Sprintf("the partition column %q is no field of a message and is left out", name))
+		}
+	}
+	return o
+}
+
+// locate names the file in an error, if it is one of a folder.
+func (f *File) locate(err error) error {
+	if f.Name == "" || err == nil || errors.Is(err, io.EOF) {
+		return err
+	}
+	if bad, ok := errors.AsType[*BadRecord](err); ok {
+		bad.Err = fmt.Errorf("%w (in %s)", bad.Err, f.Name)
+		return bad
+	}
+	return fmt.Errorf("%s: %w", f.Name, err)
+}
+
+// open gives the content, which is released when ctx ends.
+func (f *File) open(ctx context.Context) (*io.SectionReader, error) {
+	content, release, err := f.Open()
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, release)
+	return io.NewSectionReader(content, 0, f.Size), nil
+}
+
+// Concat reads the records of files one after another, until ctx ends. Unlike New it can read Parquet. A file is opened when its
+// turn comes, so the errors of New come from Next.
+func Concat(ctx context.Context, files []File, o Options) Reader {
+	return &concatenation{ctx: ctx, files: files, options: o.withDefaultLimit()}
+}
+
+type concatenation struct {
+	ctx     context.Context // the reader's life
+	options Options
+	// files begins with the current one, which reader reads and release closes. reader is nil until it is open.
+	files   []File
+	reader  Reader
+	release context.CancelFunc
+}
+
+// Next implements Reader.
+func (c *concatenation) Next(rec *Record) error {
+	for len(c.files) > 0 {
+		err := c.nextOfFile(rec)
+		if !errors.Is(err, io.EOF) {
+			rec.File = c.files[0].Name
+			return c.files[0].locate(err)
+		}
+		c.release()
+		c.files, c.reader = c.files[1:], nil
+	}
+	return io.EOF
+}
+
+func (c *concatenation) nextOfFile(rec *Record) error {
+	if c.reader != nil {
+		return c.reader.Next(rec)
+	}
+	var ctx context.Context
+	ctx, c.release = context.WithCancel(c.ctx)
+	content, err := c.files[0].open(ctx)
+	if err != nil {
+		return err
+	}
+	if o := c.files[0].optionsFor(c.options); o.Format == Parquet {
+		c.reader, err = newRows(content, content.Size(), o)
+	} else {
+		c.reader, err = New(ctx, content, o)
+	}
+	if err != nil {
+		return err
+	}
+	return c.reader.Next(rec)
+}

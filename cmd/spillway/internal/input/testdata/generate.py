@@ -1,0 +1,19 @@
+#!/usr/bin/env python3
+"""Writes the Parquet files of decode_test.go into the current folder. Needs: pip install pandas pyarrow duckdb"""
+import duckdb
+import pandas as pd
+
+# A filtered frame stores its index, and a column of integers with a gap becomes floats.
+pd.DataFrame(
+    {
+        "Key": [7, None],
+        "BODY": [{"total": 12}, {"total": 13}],
+        "Dedup ID": [1, 2],
+        "ttl": pd.to_timedelta([60, 1.5], unit="s"),
+        "created_at": pd.to_datetime(["2026-01-02 03:04:05", None]),
+    },
+    index=pd.Index([9, 4], name="row"),
+).to_parquet("typed.parquet", write_statistics=False)
+
+duckdb.sql("COPY (FROM (VALUES ('a', INTERVAL 1 DAY), ('b', INTERVAL 1 MONTH)) AS t(body, ttl)) TO 'months.parquet'")
+duckdb.sql("COPY (SELECT 'a' AS body, TIME '00:01:00' AS ttl) TO 'time-of-day.parquet'")
