@@ -17,6 +17,7 @@ type Message struct {
 	Slot    queue.Slot
 	Key     []byte
 	Headers map[string]string
+	DedupID string
 	// Size is the body's length in bytes.
 	Size int64
 	// Body is set if it was asked for and Size is at most queue.MaxInlineMessageBytes.
@@ -143,6 +144,7 @@ func (s *Service) message(ctx context.Context, d *meta.Delayed, index uint32, id
 	rec, err := s.record(ctx, &ref, idx, body && ref.Bytes <= queue.MaxInlineMessageBytes)
 	if rec != nil {
 		msg.Key, msg.Headers, msg.Body = rec.Key, rec.Headers.Map(), rec.Body
+		msg.DedupID = string(rec.DedupID)
 		if ref.Kind == meta.RefBatch {
 			msg.Created = ref.Created.Add(rec.CreatedDelta)
 			msg.Expires = segment.ExpiryOf(&ref, rec)

@@ -57,7 +57,7 @@ func (s *server) editDelayed(c *call, in *wire.DelayedPatch) (err error) {
 		return err
 	}
 	if t := c.token(); t != nil && t.has([]Right{RightConsume}) != nil {
-		msg.Key, msg.Headers, msg.Body = nil, nil, nil // the message may be another producer's
+		msg.Key, msg.Headers, msg.Body, msg.DedupID = nil, nil, nil, "" // the message may be another producer's
 	}
 	// The body is only known if the edit has set it.
 	return s.writeJSON(c.w, http.StatusOK, delayedMessage(&msg, msg.Body != nil))
@@ -69,7 +69,7 @@ func (s *server) cancelDelayed(c *call) error {
 
 func delayedMessage(m *delay.Message, body bool) wire.Message {
 	out := wire.Message{
-		DelayedID: m.ID.String(), Headers: m.Headers, CreatedAt: wire.Time(m.Created),
+		DelayedID: m.ID.String(), Headers: m.Headers, DedupID: m.DedupID, CreatedAt: wire.Time(m.Created),
 		VisibleAt: wire.Time(m.Visible), ExpiresAt: wire.Time(m.Expires), Size: wire.Of(m.Size),
 	}
 	out.Key, out.KeyBase64 = textOr64(m.Key)

@@ -84,11 +84,12 @@ func TestFilesOfOtherTools(t *testing.T) {
 			input.Table, "body,ttl\na,1 day 00:01:30.5\nb,00:01:00\nc,2 days\nd,P0DT0H1M0S\ne,PT1.5S\nf,INTERVAL '1 00:00:01' DAY TO SECOND\ng,5m\nh,7d\n",
 			"a ttl=24h1m30.5s|b ttl=1m0s|c ttl=48h0m0s|d ttl=1m0s|e ttl=1.5s|f ttl=24h0m1s|g ttl=5m0s|h ttl=168h0m0s",
 		},
-		"minutes or hours":   {input.Table, "body,ttl\na,1:30\n", `line 2: column ttl: "1:30" is not a number of seconds…`},
-		"NaN":                {input.Table, "body,ttl\na,NaN\n", `line 2: column ttl: "NaN" is not a number of seconds…`},
-		"decimal comma":      {input.Table, "sep=;\r\nBODY;TTL\r\n1,5;1,5\r\n", "1,5 ttl=1.5s"},
-		"day or month first": {input.Table, "body,created_at\na,01/02/2026 03:04\n", `line 2: column created_at: "01/02/2026 03:04" is not a time…`},
-		"a serial date":      {input.Table, "body,created_at\na,46024.5\n", `line 2: column created_at: "46024.5" is not a time…`},
+		"minutes or hours":      {input.Table, "body,ttl\na,1:30\n", `line 2: column ttl: "1:30" is not a number of seconds…`},
+		"NaN":                   {input.Table, "body,ttl\na,NaN\n", `line 2: column ttl: "NaN" is not a number of seconds…`},
+		"decimal comma":         {input.Table, "sep=;\r\nBODY;TTL\r\n1,5;1,5\r\n", "1,5 ttl=1.5s"},
+		"thousands or decimals": {input.Table, "body;ttl\na;3.601s\nb;3.600\n", `a ttl=3.601s|line 3: column ttl: the point in "3.600" may separate…`},
+		"day or month first":    {input.Table, "body,created_at\na,01/02/2026 03:04\n", `line 2: column created_at: "01/02/2026 03:04" is not a time…`},
+		"a serial date":         {input.Table, "body,created_at\na,46024.5\n", `line 2: column created_at: "46024.5" is not a time…`},
 		"times": {
 			input.Table, "body,expires_at\na,2026-01-02 04:04:05+01\nb,2026-01-02 03:04:05 UTC\nc,1767323045.5\nd,1767323045000000\ne,2026-01-02\n",
 			"a expires=2026-01-02 03:04:05 +0000 UTC|b expires=2026-01-02 03:04:05 +0000 UTC|c expires=2026-01-02 03:04:05.5 +0000 UTC|" +

@@ -149,6 +149,8 @@ func TestFiles(t *testing.T) {
 		"an index without a name":        {input.CSV, ",name\n0,Ann\n", []string{`2 |{"":"0","name":"Ann"}`}, ""},
 		"line ends in cells":             {input.CSV, "a,b\r\n\"1\r\n2\",\"3\n4\r5\"\r\n", []string{`2 |{"a":"1\r\n2","b":"3\n4\r5"}`}, ""},
 		"lines of JSON with commas":      {input.JSONL, "{\"a\":1},\n{\"a\":2},\n3", []string{`1 |{"a":1}`, `2 |{"a":2}`, "3 |3"}, ""},
+		"commas before brackets":         {input.JSONL, `{"a":[1, ],"b":"\",}",},` + "\n[1,,]\n", []string{`1 |{"a":[1 ],"b":"\",}"}`, "2! is not one JSON value: invalid character ',' looking for beginning of value, at byte 4"}, ""},
+		"commas in pretty JSON":          {input.JSON, "{\n\"a\": 1,\n},\n{}", []string{`1 |{"a":1}`, "4 |{}"}, ""},
 		"pretty JSON":                    {input.JSONL, "{\n  \"id\": 1,\n  \"tags\": [\n    \"red\"\n  ]\n}\n{\n  \"id\": 2\n}\n", []string{`1 |{"id":1,"tags":["red"]}`, `7 |{"id":2}`}, ""},
 		"pretty JSON after a line of it": {input.JSONL, "{}\r\n{\r\n\"a\": [\r\n\"red\"\r\n]\r\n}\r\n{\"b\":x}\r\n", []string{"1 |{}", `2 |{"a":["red"]}`, "7! is not one JSON value: invalid character 'x' looking for beginning of value, at byte 6"}, ""},
 		"JSON that is cut at a comma":    {input.JSONL, "{\"a\":1}\n{\"a\":2,\n{\"a\":3}\n[{\"a\":4,\n{\"a\":5}]\n", []string{`1 |{"a":1}`, "2! is not one JSON value: unexpected end of JSON input, at byte 8", `3 |{"a":3}`, "4! is not one JSON value: unexpected end of JSON input, at byte 8", `5 |{"a":5}`}, ""},

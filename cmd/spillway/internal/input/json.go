@@ -33,12 +33,38 @@ func parseJSON(text []byte) error {
 	return errors.New("is not one JSON value")
 }
 
-// trimComma removes the comma behind a line that was cut from an array. No JSON value ends with one.
-func trimComma(line []byte) []byte {
-	if rest, ok := bytes.CutSuffix(line, []byte(",")); ok && len(rest) > 0 {
-		return bytes.TrimSpace(rest)
+// validJSON returns a text that is one JSON value. It removes trailing commas, which have only one meaning: behind a line that was
+// cut from an array, and before a closing bracket. The error is about the text as it was.
+func validJSON(text []byte) ([]byte, error) {
+	err := parseJSON(text)
+	if err == nil {
+		return text, nil
 	}
-	return line
+	if mended := dropTrailingCommas(text); json.Valid(mended) {
+		return mended, nil
+	}
+	return nil, err
+}
+
+func dropTrailingCommas(text []byte) []byte {
+	out := make([]byte, 0, len(text))
+	quoted, escaped := false, false
+	for i, c := range text {
+		switch {
+		case escaped:
+			escaped = false
+		case quoted:
+			escaped, quoted = c == '\\', c != '"'
+		case c == '"':
+			quoted = true
+		case c == ',':
+			if next := bytes.TrimLeft(text[i+1:], " \t\r\n"); len(next) == 0 || next[0] == '}' || next[0] == ']' {
+				continue
+			}
+		}
+		out = append(out, c)
+	}
+	return bytes.TrimSpace(out)
 }
 
 // continues reports whether a line begins a JSON value that goes on in the next one, as `jq .` prints it.
@@ -92,14 +118,15 @@ func (r *jsonValues) Next(rec *Record) error {
 	case size > r.limit:
 		return &BadRecord{Line: start, Err: tooLong(r.limit)}
 	}
+	var valid []byte
 	if err = r.src.check(r.text); err == nil {
-		err = parseJSON(r.text)
+		valid, err = validJSON(r.text)
 	}
 	if err != nil {
 		return &BadRecord{Line: start, Err: err}
 	}
 	r.compact.Reset()
-	if err := json.Compact(&r.compact, r.text); err != nil {
+	if err := json.Compact(&r.compact, valid); err != nil {
 		return err
 	}
 	*rec = Record{Body: r.compact.Bytes(), Line: start}

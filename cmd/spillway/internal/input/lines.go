@@ -118,8 +118,7 @@ func (r *lines) Next(rec *Record) error {
 			break
 		}
 		if bad == nil && r.json {
-			line = trimComma(line)
-			bad = parseJSON(line)
+			line, bad = validJSON(line)
 		}
 		if bad != nil {
 			return &BadRecord{Line: r.src.line, Err: bad}

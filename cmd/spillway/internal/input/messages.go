@@ -116,7 +116,7 @@ func (r *messages) Next(rec *Record) error {
 			continue
 		}
 		if bad == nil {
-			bad = r.parse(trimComma(line))
+			bad = r.parse(line)
 		}
 		if bad != nil {
 			return &BadRecord{Line: at, Err: bad}
@@ -128,7 +128,7 @@ func (r *messages) Next(rec *Record) error {
 // parse fills the decoder's cells with the fields of a line.
 func (r *messages) parse(line []byte) error {
 	clear(r.fields)
-	if err := json.Unmarshal(line, &r.fields); err != nil {
+	if err := json.Unmarshal(line, &r.fields); err != nil && json.Unmarshal(dropTrailingCommas(line), &r.fields) != nil {
 		if strings.Contains(err.Error(), "after top-level value") {
 			return errors.New("has more than one JSON value")
 		}

@@ -6,7 +6,9 @@ import (
 	"encoding/csv"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -194,10 +196,20 @@ func (t *table) cellOf(c column, text []byte) cell {
 	case len(text) == 0 && c != columnBody:
 		return cell{}
 	case (c == columnTTL || c == columnDelay) && string(t.rows.delimiter) == ";":
-		// Spreadsheets separate columns with semicolons where the comma is the decimal separator.
-		return textCell(unguard(strings.Replace(string(text), ",", ".", 1)))
+		return decimalCommaCell(unguard(string(text)))
 	case t.ours: // the writer leaves no CR in a text: an editor has rewritten the line ends
 		return textCell(unguard(string(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")))))
 	}
 	return textCell(string(text))
+}
+
+var groupedByPoints = regexp.MustCompile(`^\s*[1-9]\d{0,2}(\.\d{3})+(,\d+)?\s*$`)
+
+// decimalCommaCell reads a number in a file with semicolons, which spreadsheets write where the decimal separator is a comma.
+func decimalCommaCell(text string) cell {
+	c := textCell(strings.Replace(text, ",", ".", 1))
+	if groupedByPoints.MatchString(text) {
+		c.Err = fmt.Errorf("the point in %q may separate thousands or decimals: remove it, or add the unit s to a fraction", text)
+	}
+	return c
 }
