@@ -87,3 +87,20 @@ func TestForkIsRemovedAfterItsParent(t *testing.T) {
 	r.refused(errOf(r.store.Get(ctx, origin)), queue.CodeOf(meta.NotFound(origin)), "")
 	r.audit()
 }
+
+// TestLongGapBetweenForkAndParent: the pages that neither reads are more than one transaction can free.
+func TestLongGapBetweenForkAndParent(t *testing.T) {
+	const page, pages = 3 * queue.RollRefs, 70
+	r, ctx := newRig(t), t.Context()
+	r.size = 30 // so that merges keep the pages apart
+	r.create("a", topics.Config{})
+	sent := r.send("a", pages*queue.RollRefs)
+	r.ok(r.Topics.Fork(ctx, "a", "f", sent[page].time()))
+	r.ok(r.Topics.Truncate(ctx, "a", sent[(pages-1)*page].time()))
+	r.hours(4)
+	r.holds("f", sent[:page])
+	if r.holds("a", sent[(pages-1)*page:]); r.stored() != 2*page {
+		t.Errorf("%d messages are stored, want %d", r.stored(), 2*page)
+	}
+	r.audit()
+}
