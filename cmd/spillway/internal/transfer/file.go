@@ -120,7 +120,10 @@ func writeState(path string, s any) error {
 }
 
 func (f *File) finish(_ context.Context, s *state) error {
-	if _, err := os.Stat(f.Path + unfinished); err == nil {
+	if partial, err := os.Stat(f.Path + unfinished); err == nil {
+		if partial.Size() != s.Size {
+			return fmt.Errorf("%s has %d bytes, not the %d that were written; --restart begins anew", f.Path+unfinished, partial.Size(), s.Size)
+		}
 		// A file that somebody else has put there since stays.
 		if _, err := os.Lstat(f.Path); err == nil && !f.Overwrite {
 			return exists(f.Path)
