@@ -362,6 +362,19 @@ linters:
             - *lease
             - *notify
             - *keylock
+        dryrun:
+          list-mode: lax
+          files: ["${config-path}/pkg/dryrun/**", "!$test"]
+          deny: [{pkg: github.com/spillway-mq/spillway, desc: a dry run is the assembly on stores in memory; it knows no driver that persists}]
+          allow:
+            - github.com/spillway-mq/spillway/pkg/assembly
+            - github.com/spillway-mq/spillway/pkg/blob/memblob
+            - github.com/spillway-mq/spillway/pkg/meta/memmeta
+            - github.com/spillway-mq/spillway/pkg/meta/overlaymeta
+            - *httpapi
+            - *sqsapi
+            - *trigger
+            - *topics
         background:
           list-mode: lax
           files: ["${config-path}/pkg/background/**", "!$test"]
@@ -397,7 +410,7 @@ linters:
           list-mode: lax
           files: ["${config-path}/pkg/fleet/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: a fleet's process is pkg/server on the stores of pkg/cloud}]
-          allow: [github.com/spillway-mq/spillway/pkg/cloud, github.com/spillway-mq/spillway/pkg/server, github.com/spillway-mq/spillway/pkg/assembly, github.com/spillway-mq/spillway/pkg/meter, *fsck, *trigger, *topics, *queue]
+          allow: [github.com/spillway-mq/spillway/pkg/cloud, github.com/spillway-mq/spillway/pkg/dryrun, github.com/spillway-mq/spillway/pkg/server, github.com/spillway-mq/spillway/pkg/assembly, github.com/spillway-mq/spillway/pkg/meter, *fsck, *trigger, *topics, *queue]
         client:
           list-mode: lax
           files: ["${config-path}/pkg/client/**", "!$test"]
