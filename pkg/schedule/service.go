@@ -65,6 +65,10 @@ func (s *Service) Put(ctx context.Context, topic, name string, when meta.Timing,
 		return nil, false, queue.Invalid("cron", nil, "never occurs in %s", when.Zone)
 	}
 	if _, err := s.Produce.Prepare(m, messageOf(&fresh, fresh.Next)); err != nil {
+		// Repeating a Put changes nothing, so a seal or fence since the first one must not fail a deploy script or a server's start.
+		if old, _, unread := meta.Fetch[*meta.Schedule](ctx, s.Meta, fresh.Key()); unread == nil && old.Timing == when && same(&old.Message, &message) {
+			return old, false, nil
+		}
 		return nil, false, err
 	}
 	if _, err := s.Meta.Apply(ctx, meta.Put{Record: new(meta.Occurrence), Version: meta.NewVersion(s.IDs)}); err != nil {
