@@ -23,6 +23,9 @@ info:
     reading the response; claimed messages that were not received are released. Every response has an
     `X-Request-Id`; a request may set its own, 1 to 128 printable ASCII characters without spaces. 429 and
     503 responses have `Retry-After`.
+
+    A successful change of a topic, link, subscription, trigger or schedule has the header `Spillway-Warning` if the server's
+    configuration file will undo it, or can no longer be applied. Show its text to the user; do not parse it.
   license:
     name: Apache-2.0
     identifier: Apache-2.0

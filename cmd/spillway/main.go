@@ -8,10 +8,10 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli"
 	"github.com/spillway-mq/spillway/pkg/cloud"
+	"github.com/spillway-mq/spillway/pkg/dryrun"
 	"github.com/spillway-mq/spillway/pkg/fleet"
 	"github.com/spillway-mq/spillway/pkg/fsck"
 	"github.com/spillway-mq/spillway/pkg/local"
-	"github.com/spillway-mq/spillway/pkg/server"
 )
 
 func main() { os.Exit(run()) }
@@ -20,9 +20,10 @@ func run() int {
 	return cli.Main(cli.Program{
 		Name: os.Args[0], Args: os.Args[1:],
 		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr,
-		LookupEnv: os.LookupEnv,
-		Start:     start,
-		Check:     check,
+		LookupEnv:   os.LookupEnv,
+		Start:       start,
+		Check:       check,
+		ReadRecords: readRecords,
 	})
 }
 
@@ -34,20 +35,28 @@ func check(ctx context.Context, o cli.ServerOptions, how fsck.Options, say func(
 	return fleet.Check(ctx, cloud.Config{Table: o.AWS.Table, Bucket: o.AWS.Bucket, Region: o.AWS.Region}, how, say, sink)
 }
 
+// readRecords reads the storage that o names.
+func readRecords(ctx context.Context, o cli.ServerOptions, read func(dryrun.Records) error) error {
+	if o.AWS == nil {
+		return local.ReadRecords(ctx, o.Dir, read)
+	}
+	return fleet.ReadRecords(ctx, cloud.Config{Table: o.AWS.Table, Bucket: o.AWS.Bucket, Region: o.AWS.Region}, read)
+}
+
 // start starts a server on the storage that o names.
 func start(ctx context.Context, o cli.ServerOptions) (cli.Server, error) {
 	if o.AWS == nil {
 		return given(local.Start(ctx, local.Options{
 			Dir: o.Dir, Listen: o.Listen, Token: o.Token, Insecure: o.Insecure, Origins: o.Origins, Hosts: o.Hosts, DrainDelay: o.DrainDelay,
-			SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers,
+			SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Review: o.Review, ShareRecords: o.ShareRecords,
 			Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS, Prepare: o.Prepare, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
 		}))
 	}
 	return given(fleet.Start(ctx, fleet.Options{
 		Config:  cloud.Config{Table: o.AWS.Table, Bucket: o.AWS.Bucket, Region: o.AWS.Region},
-		Access:  server.Access{Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS, Insecure: o.Insecure, Origins: o.Origins, Hosts: o.Hosts},
+		Access:  o.Access(),
 		Prepare: o.Prepare, DrainDelay: o.DrainDelay, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
-		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers,
+		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Review: o.Review,
 	}))
 }
 

@@ -117,6 +117,9 @@ func (c *Client) send(ctx, parent context.Context, call *call) (again bool, err 
 		e, _, ours := c.errorAnswer(call.op, resp)
 		return !ours && c.refused(resp, e), e
 	}
+	if text := resp.Header.Get(wire.HeaderWarning); text != "" {
+		c.onWarning(text)
+	}
 	switch {
 	case call.read != nil:
 		return false, call.read(resp)

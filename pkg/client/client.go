@@ -54,6 +54,9 @@ type Options struct {
 	// Logger takes a warning, once for each topic, when the topic has ignored the delay of messages. It is
 	// slog.Default() unless set; slog.New(slog.DiscardHandler) keeps silent.
 	Logger *slog.Logger
+	// OnWarning is called with the warning of a successful response, for example that the server's configuration file will undo
+	// the change. By default the warning goes to Logger.
+	OnWarning func(text string)
 	// Retry says how often and how soon failed calls are retried.
 	Retry RetryPolicy
 	// Clock returns the current time. Default: time.Now. Timers always use real time.
@@ -75,6 +78,7 @@ type Client struct {
 	ids       *queue.IDs
 	jitter    *jitter
 	logger    *slog.Logger
+	onWarning func(string)
 	ignoring  sync.Map        // names of topics that ignored delays, and of which the logger was told
 	owned     *http.Transport // the transport that New made; nil if the caller brought one
 }
@@ -111,6 +115,9 @@ func New(endpoint string, o Options) (*Client, error) {
 	}
 	if c.logger == nil {
 		c.logger = slog.Default()
+	}
+	if c.onWarning = o.OnWarning; c.onWarning == nil {
+		c.onWarning = func(text string) { c.logger.Warn("spillway: " + text) }
 	}
 	if c.userAgent == "" {
 		c.userAgent = DefaultUserAgent

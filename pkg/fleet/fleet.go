@@ -25,8 +25,9 @@ import (
 type Options struct {
 	cloud.Config
 	server.Access
-	// Prepare and DrainDelay are as in server.Options.
+	// Prepare, Review and DrainDelay are as in server.Options.
 	Prepare    func(api http.Handler) error
+	Review     server.Reviewer
 	DrainDelay time.Duration
 	// SQSNoCooldown is as in server.Options.
 	SQSNoCooldown bool
@@ -70,6 +71,6 @@ func Start(ctx context.Context, o Options) (*server.Server, error) {
 	return server.Start(ctx, server.Options{
 		Access: o.Access, Meta: stores.Meta, Blob: stores.Blob, Presigner: stores.Blob, Fleet: true, CacheBytes: cacheBytes,
 		Prepare: o.Prepare, DrainDelay: o.DrainDelay, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
-		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers,
+		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Review: o.Review,
 	})
 }

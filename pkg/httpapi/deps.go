@@ -134,6 +134,10 @@ type Deps struct {
 	CrossOrigin *http.CrossOriginProtection
 	// AllowHost, if set, decides by the Host header whether a request is served at all.
 	AllowHost func(hostport string) bool
+	// Review, if not nil, examines each successful management request. Its warning goes to the log and to wire.HeaderWarning.
+	Review Reviewer
+	// Replaces, if not nil, is a handler from New that this one takes over from. Its remaining requests count against BodyBytes.
+	Replaces http.Handler
 	// Observe, if not nil, is called after every call.
 	Observe func(Observation)
 	// Ready returns an error while the server is not ready; nil means that it always is.

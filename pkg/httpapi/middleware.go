@@ -50,6 +50,8 @@ type answer struct {
 	first int
 	// cut: only a part of the response was sent.
 	cut bool
+	// beforeSuccess, if not nil, may add headers to a response with a status of 2xx.
+	beforeSuccess func(status int)
 }
 
 // Unwrap lets http.ResponseController reach the connection.
@@ -58,6 +60,9 @@ func (a *answer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 // WriteHeader implements http.ResponseWriter.
 func (a *answer) WriteHeader(status int) {
 	if !a.started {
+		if a.beforeSuccess != nil && status < http.StatusMultipleChoices {
+			a.beforeSuccess(status)
+		}
 		a.started, a.status = true, status
 		a.compress(a.first)
 	}

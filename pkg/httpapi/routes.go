@@ -162,6 +162,8 @@ type call struct {
 
 	// outcome is what the handler adds to the line of logChange.
 	outcome slog.Attr
+	// newName is the name that a rename or fork creates.
+	newName string
 }
 
 // body adapts a handler that takes the JSON body of its call.
@@ -196,6 +198,7 @@ func (s *server) serve(route *Route, w http.ResponseWriter, r *http.Request) err
 	if err := c.permit(route); err != nil {
 		return err
 	}
+	s.reviewOnSuccess(route, c)
 	if err := route.handle(s, c); err != nil {
 		return err
 	}

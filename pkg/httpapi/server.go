@@ -45,6 +45,9 @@ func New(d Deps) http.Handler {
 		buffers: sync.Pool{New: func() any { return new(bytes.Buffer) }},
 		zips:    sync.Pool{New: newZip},
 	}
+	if previous, ok := d.Replaces.(*server); ok {
+		s.memory, s.Replaces = previous.memory, nil // or every handler would keep all earlier ones alive
+	}
 	byPath := make(map[string]map[string]*Route)
 	for _, r := range Routes() {
 		if byPath[r.Pattern] == nil {

@@ -37,7 +37,7 @@ func (s *server) renameTopic(c *call, in *wire.RenameRequest) error {
 	if err := queue.ValidateTopicName("to", in.To); err != nil {
 		return err
 	}
-	c.outcome = slog.String("to", in.To)
+	c.outcome, c.newName = slog.String("to", in.To), in.To
 	st, err := s.Streams.Rename(c.Context(), c.topic, in.To, in.LeaveLink)
 	if err != nil {
 		return err
@@ -49,6 +49,7 @@ func (s *server) forkTopic(c *call, in *wire.ForkRequest) error {
 	if err := queue.ValidateTopicName("to", in.To); err != nil {
 		return err
 	}
+	c.newName = in.To
 	at := topics.Start{Kind: topics.StartLatest}
 	if in.At != nil {
 		at = startOf(*in.At)

@@ -32,12 +32,15 @@ type Options struct {
 	// Listen is host and port; port 0 takes a free one. Empty means DefaultListen. An address
 	// that is not a loopback one is refused without Token or Insecure.
 	Listen string
-	// Token, Tokens, Keys, TLS and Prepare are as in server.Options.
+	// Token, Tokens, Keys, TLS, Prepare and Review are as in server.Options.
 	Token   string
 	Tokens  []httpapi.Token
 	Keys    sqsauth.Keys
 	TLS     server.TLS
 	Prepare func(api http.Handler) error
+	Review  server.Reviewer
+	// ShareRecords lets ReadRecords work while the server runs. For that the server keeps a file with its address in the folder.
+	ShareRecords bool
 	// Insecure confirms that access is restricted some other way, by a firewall or a proxy.
 	Insecure bool
 	// Origins and Hosts are as in server.Access.
@@ -88,16 +91,29 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 		return nil, errors.Join(err, opened.close())
 	}
 	signer := signedurl.NewSigner(opened.key)
-	running, err := server.Start(ctx, server.Options{
-		Access: access, Prepare: o.Prepare, Triggers: o.Triggers, Meta: opened.meta, Blob: opened.files, Presigner: signer,
+	options := server.Options{
+		Access: access, Review: o.Review, Prepare: o.Prepare, Triggers: o.Triggers, Meta: opened.meta, Blob: opened.files, Presigner: signer,
 		Objects: func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
 		BaseURL: o.BaseURL, Ready: opened.meta.Ready, Figures: figures{opened}, CloseStores: opened.close,
 		DrainDelay: o.DrainDelay, Targets: topics.LocalTargets(), Retention: o.Retention, Logger: o.Logger, Version: o.Version,
 		SQSNoCooldown: o.SQSNoCooldown,
 		Checks:        &server.Checks{Records: opened.meta, Folder: absolute(o.Dir), File: fileIn(o.Dir), Backup: opened.backup},
-	})
+	}
+	var sharing *recordSharing
+	if o.ShareRecords {
+		sharing = newRecordSharing(o.Dir, opened.meta)
+		options.Intercept = sharing.intercept
+		options.CloseStores = func() error { return errors.Join(sharing.withdraw(), opened.close()) }
+	}
+	running, err := server.Start(ctx, options)
 	if err != nil {
 		return nil, errors.Join(err, opened.close())
+	}
+	if sharing != nil {
+		// A full disk must not keep the server down: it is needed to free space.
+		if err := sharing.publish(running.URL()); err != nil && o.Logger != nil {
+			o.Logger.Warn("serve --check cannot compare a configuration with the data while this server runs", "error", err)
+		}
 	}
 	return &Server{Server: running, stores: opened}, nil
 }

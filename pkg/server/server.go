@@ -55,8 +55,12 @@ type Options struct {
 	// Checks, if not nil, lets callers have the stores checked.
 	Checks *Checks
 	// Prepare, if not nil, may call the API, without a token, before any other call is answered and before the background work
-	// begins. If it fails, so does Start.
+	// begins. If it fails, so does Start. The handler stays usable until Close.
 	Prepare func(api http.Handler) error
+	// Review, if not nil, is as in httpapi.Deps. It does not see the changes that are made with the handler of Prepare.
+	Review Reviewer
+	// Intercept, if not nil, wraps the API, outside its authentication.
+	Intercept func(api http.Handler) http.Handler
 	// CloseStores is called when the last call has ended; it may be nil.
 	CloseStores func() error
 	// DrainDelay is how long a server that was told to stop goes on answering while /readyz returns 503: as long as
@@ -93,6 +97,7 @@ type Server struct {
 	url   string
 	cert  *certificate // nil without TLS
 	http  *http.Server
+	api   *reloadableAPI
 	meter *meter.Meter
 
 	draining atomic.Bool
@@ -187,11 +192,7 @@ func (s *Server) serve(listener net.Listener) error {
 	grown := &growth{s: s, topics: system.Topics, began: time.Now()}
 	metrics.registry.MustRegister(counted, grown, drops.messages, drops.bytes, drops.unread, s.triggers.calls)
 	s.background.Go(func() { grown.announce(base) })
-	around := httpapi.Deps{
-		BodyBytes: bodyBytes(), Token: s.o.Token, Tokens: s.o.Tokens, Origins: s.o.Origins, CrossOrigin: s.o.crossOrigin(), BaseURL: s.o.BaseURL, Observe: metrics.observe, Ready: s.ready, Metrics: metrics.handler(),
-	}
-	around.SQS = sqsapi.Over(system, sqsapi.Deps{Authenticate: s.o.sqsCallers(), NoCooldown: s.o.SQSNoCooldown})
-	around.AllowHost = s.o.hostCheck(s.cert)
+	around := httpapi.Deps{BodyBytes: bodyBytes(), BaseURL: s.o.BaseURL, Observe: metrics.observe, Ready: s.ready, Metrics: metrics.handler()}
 	if s.o.Objects != nil {
 		around.Objects = s.o.Objects(objects)
 	}
@@ -199,8 +200,14 @@ func (s *Server) serve(listener net.Listener) error {
 		around.Check = s.o.Checks.handler(base, system)
 		around.Backup = s.o.Checks.backups(base, s.o.Logger)
 	}
+	s.api = &reloadableAPI{system: system, fixed: around, records: records, cert: s.cert}
+	s.api.install(&s.o)
+	handler := http.Handler(s.api)
+	if s.o.Intercept != nil {
+		handler = s.o.Intercept(handler)
+	}
 	s.http = &http.Server{
-		Handler:           s.closeWhenDraining(system.Handler(around)),
+		Handler:           s.closeWhenDraining(handler),
 		ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog: slog.NewLogLogger(s.o.Logger.Handler(), slog.LevelDebug),
 	}

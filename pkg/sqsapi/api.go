@@ -219,6 +219,7 @@ func (c *call) serve() (err error) {
 	if err != nil {
 		return err
 	}
+	c.reviewOnSuccess()
 	c.out.begin(c.action)
 	if err := c.action.run(c); err != nil {
 		return err

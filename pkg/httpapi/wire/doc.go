@@ -23,6 +23,9 @@ const (
 	// HeaderRequestID is in every response; a request may set its own, 1 to 128 printable ASCII
 	// characters.
 	HeaderRequestID = "X-Request-Id"
+	// HeaderWarning, in a successful response, is a text for the person who made the change: for example that the server's
+	// configuration file will undo it.
+	HeaderWarning = "Spillway-Warning"
 	// HeaderIdempotencyKey makes a produce call safe to retry within queue.IdempotencyWindow.
 	HeaderIdempotencyKey = "Idempotency-Key"
 	// HeaderReplayed is "true" in a response that an earlier call with the same Idempotency-Key has had.

@@ -60,6 +60,8 @@ type config struct {
 	tls     *tls.Config
 	json    bool
 	timeout time.Duration
+	// warnings, if not nil, is told the warnings of the server.
+	warnings interface{ warn(text string) }
 }
 
 // withScheme makes a URL of HOST:PORT: with https for port 443, else with http.
@@ -195,6 +197,9 @@ func (c *config) newClient(ctx context.Context, version string) (*client.Client,
 	o, err := c.clientOptions(ctx, "spillway-cli/"+version)
 	if err != nil {
 		return nil, err
+	}
+	if c.warnings != nil {
+		o.OnWarning = c.warnings.warn
 	}
 	// Three tries: a person waits for the answer, and "no server" should come soon.
 	o.Retry = client.RetryPolicy{Attempts: 3, AttemptTimeout: c.timeout}

@@ -5,10 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"maps"
-	"net/http"
-	"net/http/httptest"
 	"reflect"
 	"slices"
 	"strings"
@@ -46,22 +43,24 @@ func (d declaration) blame(err error) error {
 	return setting.Spell(d.flags, d.Errorf("%s", exit.Line(err, "")))
 }
 
-// resource is a declared topic, queue, link or subscription.
+// resource is a declared topic, queue, link, subscription, trigger or schedule.
 type resource struct {
 	declaration
 	kind, name string
 	unwanted   bool
-	// api is the server's, for the calls that the client does not have.
-	api http.Handler
-	// invalid is why a server would refuse to create it, whatever its data.
+	// topics are the names of topics and links that the entry refers to. subscription or schedule is set if it declares only
+	// that part of a topic.
+	topics                 []string
+	subscription, schedule string
+	// invalid is why a server would refuse to create it, whatever its data. It may still be valid as an update.
 	invalid error
 	// doubt is why a server would refuse it, unless its data has what the file lacks.
 	doubt error
 	// look compares what the server has with the declared settings; the error is NotFound if it has none.
-	look                   func(context.Context, *client.Client) (standing, error)
-	create, update, remove func(context.Context, *client.Client) error
-	// replace stands in for update where a secret keeps look from comparing.
-	replace func(context.Context, *client.Client) (changed bool, err error)
+	look                   func(context.Context, apiClient) (standing, error)
+	create, update, remove func(context.Context, apiClient) error
+	// replace stands in for update where only the server can compare, as with a secret.
+	replace func(context.Context, apiClient) (changed bool, err error)
 	// allowed, if not nil, adds to invalid what depends on the server's flags.
 	allowed func(target.Options) error
 }
@@ -71,6 +70,8 @@ type standing struct {
 	changes []string
 	// holds counts its messages, as attributes for the log.
 	holds []any
+	// affects, if not nil, describes what the pending change will end, break or leave behind.
+	affects func() []string
 }
 
 // read sets the flags that were registered.
@@ -89,23 +90,30 @@ func (r *resource) read(validate func(field, name string) error, sections ...str
 // resources reads what the file declares, in the order in which to apply it: each after what it may name, and deletions
 // last, so that a file that is refused has deleted nothing.
 func (a *app) resources(sections map[string][]setting.Entry) ([]*resource, error) {
-	var names, subscriptions []*resource
+	var names, parts []*resource
 	for _, e := range sections["topics"] {
 		topic, below, err := declaredTopic(e)
 		if err != nil {
 			return nil, err
 		}
 		names = append(names, topic)
-		for _, e := range below {
+		for _, e := range below["schedules"] {
+			schedule, err := declaredSchedule(topic.name, e)
+			if err != nil {
+				return nil, err
+			}
+			parts = append(parts, schedule)
+		}
+		for _, e := range below["subscriptions"] {
 			sub, err := a.declaredSubscription(topic.name, e)
 			if err != nil {
 				return nil, err
 			}
-			subscriptions = append(subscriptions, sub)
+			parts = append(parts, sub)
 			if trigger, err := a.declaredTrigger(topic.name, e); err != nil {
 				return nil, err
 			} else if trigger != nil {
-				subscriptions = append(subscriptions, trigger)
+				parts = append(parts, trigger)
 			}
 		}
 	}
@@ -113,16 +121,17 @@ func (a *app) resources(sections map[string][]setting.Entry) ([]*resource, error
 	if err != nil {
 		return nil, err
 	}
-	names = append(names, queues...)
+	var links []*resource
 	for _, e := range sections["links"] {
 		link, err := declaredLink(e)
 		if err != nil {
 			return nil, err
 		}
-		names = append(names, link)
+		links = append(links, link)
 	}
+	early, late := splitAtLinks(parts, links)
 	var wanted, unwanted []*resource
-	for _, r := range slices.Concat(names, subscriptions) {
+	for _, r := range slices.Concat(names, queues, early, links, late) {
 		if r.unwanted {
 			unwanted = append(unwanted, r)
 		} else {
@@ -133,32 +142,54 @@ func (a *app) resources(sections map[string][]setting.Entry) ([]*resource, error
 	return append(wanted, unwanted...), nil
 }
 
-func declaredTopic(e setting.Entry) (*resource, []setting.Entry, error) {
-	r := &resource{declaration: declare(e), kind: "topic", name: e.Key}
+// splitAtLinks separates the subscriptions, triggers and schedules that refer to a declared link from the others. The others
+// come before the links, so that a reload switches a link only when its new topic is ready for the link's consumers.
+func splitAtLinks(parts, links []*resource) (early, late []*resource) {
+	isLink, postponed := map[string]bool{}, map[string]bool{}
+	for _, link := range links {
+		isLink[link.name] = true
+	}
+	for _, r := range parts {
+		// A trigger has the name of its subscription, and must follow it.
+		if postponed[r.name] || slices.ContainsFunc(r.topics, func(name string) bool { return isLink[name] }) {
+			postponed[r.name], late = true, append(late, r)
+		} else {
+			early = append(early, r)
+		}
+	}
+	return early, late
+}
+
+func declaredTopic(e setting.Entry) (*resource, map[string][]setting.Entry, error) {
+	r := &resource{declaration: declare(e), kind: "topic", name: e.Key, topics: []string{e.Key}}
 	var f topicFlags
 	f.register(r.flags, true)
-	below, err := r.read(queue.ValidateTopicName, "subscriptions")
+	below, err := r.read(queue.ValidateTopicName, "subscriptions", "schedules")
 	if err != nil {
 		return nil, nil, err
 	}
 	config, _ := f.config(r.flags) // patch has its error, too
 	patch, err := f.patch(r.flags)
 	r.invalid = httpapi.CheckTopic(&patch)
-	r.look = func(ctx context.Context, c *client.Client) (standing, error) {
+	r.look = func(ctx context.Context, c apiClient) (standing, error) {
 		t, err := c.GetTopic(ctx, e.Key)
 		if err != nil {
 			return standing{}, err
 		}
-		return standing{r.differences("", asJSON(t.Config), asJSON(config)), []any{"messages", t.Messages.Stored, "delayed", t.Messages.Delayed}}, nil
+		now := standing{changes: r.differences("", asJSON(t.Config), asJSON(config)), holds: []any{"messages", t.Messages.Stored, "delayed", t.Messages.Delayed}}
+		if r.unwanted {
+			now.affects = func() []string { return findDependents(ctx, c.Client, e.Key, dependentsTimeout).afterDelete() }
+		}
+		return now, nil
 	}
-	r.create = func(ctx context.Context, c *client.Client) error { return errorOf(c.CreateTopic(ctx, e.Key, config)) }
-	r.update = func(ctx context.Context, c *client.Client) error { return errorOf(c.UpdateTopic(ctx, e.Key, patch)) }
-	r.remove = func(ctx context.Context, c *client.Client) error { return c.DeleteTopic(ctx, e.Key) }
-	return r, below["subscriptions"], r.blame(err)
+	r.create = func(ctx context.Context, c apiClient) error { return errorOf(c.CreateTopic(ctx, e.Key, config)) }
+	r.update = func(ctx context.Context, c apiClient) error { return errorOf(c.UpdateTopic(ctx, e.Key, patch)) }
+	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteTopic(ctx, e.Key) }
+	return r, below, r.blame(err)
 }
 
 func (a *app) declaredSubscription(topic string, e setting.Entry) (*resource, error) {
-	r := &resource{declaration: declare(e), kind: "subscription", name: topic + "/" + e.Key}
+	r := &resource{declaration: declare(e), kind: "subscription", name: topic + "/" + e.Key, subscription: e.Key}
 	var f subscriptionFlags
 	f.register(r.flags)
 	f.registerFixed(r.flags)
@@ -167,16 +198,21 @@ func (a *app) declaredSubscription(topic string, e setting.Entry) (*resource, er
 	}
 	config, err := f.config(a, r.flags)
 	r.invalid = httpapi.CheckSubscription(&config)
-	patch := config
-	patch.Start = nil // it does not move a subscription that exists
-	r.look = func(ctx context.Context, c *client.Client) (standing, error) {
+	r.topics = []string{topic, f.deadLetter}
+	// patchFor leaves out start, which does not move a subscription that exists. Another ordering is for the server to refuse.
+	patchFor := func(sub *client.Subscription) client.SubscriptionConfig {
+		patch := config
+		if patch.Start = nil; optional(sub.Config.Ordering) == f.ordering {
+			patch.Ordering = nil
+		}
+		return patch
+	}
+	r.look = func(ctx context.Context, c apiClient) (standing, error) {
 		sub, err := c.GetSubscription(ctx, topic, e.Key)
 		if err != nil {
 			return standing{}, err
 		}
-		if optional(sub.Config.Ordering) == f.ordering {
-			patch.Ordering = nil // another one is for the server to refuse
-		}
+		patch := patchFor(sub)
 		if standsFor(ctx, c, f.deadLetter, optional(sub.Config.DeadLetterTopic)) {
 			sub.Config.DeadLetterTopic = patch.DeadLetterTopic
 		}
@@ -188,13 +224,17 @@ func (a *app) declaredSubscription(topic string, e setting.Entry) (*resource, er
 		}
 		return now, nil
 	}
-	r.create = func(ctx context.Context, c *client.Client) error {
+	r.create = func(ctx context.Context, c apiClient) error {
 		return errorOf(c.CreateSubscription(ctx, topic, e.Key, config))
 	}
-	r.update = func(ctx context.Context, c *client.Client) error {
-		return errorOf(c.UpdateSubscription(ctx, topic, e.Key, patch))
+	r.update = func(ctx context.Context, c apiClient) error {
+		sub, err := c.GetSubscription(ctx, topic, e.Key)
+		if err != nil {
+			return err
+		}
+		return errorOf(c.UpdateSubscription(ctx, topic, e.Key, patchFor(sub)))
 	}
-	r.remove = func(ctx context.Context, c *client.Client) error { return c.DeleteSubscription(ctx, topic, e.Key) }
+	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteSubscription(ctx, topic, e.Key) }
 	return r, r.blame(err)
 }
 
@@ -202,78 +242,27 @@ func declaredLink(e setting.Entry) (*resource, error) {
 	r := &resource{declaration: declare(e), kind: "link", name: e.Key}
 	target := r.flags.String("target", "", "")
 	_, err := r.read(queue.ValidateTopicName)
+	r.topics = []string{e.Key, *target}
 	if err == nil && !r.unwanted {
 		err = r.blame(queue.ValidateTopicName("target", *target))
 	}
-	r.look = func(ctx context.Context, c *client.Client) (standing, error) {
+	r.look = func(ctx context.Context, c apiClient) (standing, error) {
 		link, err := c.GetLink(ctx, e.Key)
-		if err != nil || standsFor(ctx, c, *target, link.Target) {
+		if err != nil || r.unwanted || standsFor(ctx, c, *target, link.Target) {
 			return standing{}, err
 		}
-		return standing{changes: r.differences("target", link.Target, *target)}, nil
+		now := standing{changes: r.differences("target", link.Target, *target)}
+		if !link.Dangling {
+			now.affects = func() []string {
+				return findDependents(ctx, c.Client, link.Target, dependentsTimeout).afterSwitch(ctx, c.Client, *target)
+			}
+		}
+		return now, nil
 	}
-	r.create = func(ctx context.Context, c *client.Client) error { return errorOf(c.SetLink(ctx, e.Key, *target)) }
+	r.create = func(ctx context.Context, c apiClient) error { return errorOf(c.SetLink(ctx, e.Key, *target)) }
 	r.update = r.create
-	r.remove = func(ctx context.Context, c *client.Client) error { return c.DeleteLink(ctx, e.Key) }
+	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteLink(ctx, e.Key) }
 	return r, err
-}
-
-// apply makes the server's state what is declared, and says what that took; nothing if it was so.
-func (r *resource) apply(ctx context.Context, c *client.Client) (did string, details []any, _ error) {
-	now, err := r.look(ctx, c)
-	absent := queue.Is(err, queue.KindNotFound)
-	switch {
-	case absent && r.unwanted:
-		return "", nil, nil
-	case absent:
-		return "created", nil, r.create(ctx, c)
-	case err != nil:
-		return "", nil, err
-	case r.unwanted:
-		return "deleted", now.holds, r.remove(ctx, c)
-	case r.replace != nil:
-		if changed, err := r.replace(ctx, c); changed || err != nil {
-			return "changed", nil, err
-		}
-	case len(now.changes) > 0:
-		return "changed", []any{"settings", strings.Join(now.changes, ", ")}, r.update(ctx, c)
-	}
-	return "", nil, nil
-}
-
-// applyAll goes through the API, so that the file can do what a call can, with the same checks.
-func applyAll(ctx context.Context, api http.Handler, all []*resource, logger *slog.Logger) error {
-	c, err := client.New(defaultEndpoint, client.Options{HTTPClient: &http.Client{Transport: inProcess{api}}})
-	if err != nil {
-		return err
-	}
-	for _, r := range all {
-		r.api = api
-		did, details, err := r.apply(ctx, c)
-		if queue.Is(err, queue.KindExists) || queue.Is(err, queue.KindNotFound) {
-			did, details, err = r.apply(ctx, c) // another process of a fleet may have been faster
-		}
-		if err != nil {
-			return r.blame(err)
-		}
-		if did != "" {
-			logger.With(r.kind, r.name).Info("configuration: "+did, details...)
-		}
-	}
-	return nil
-}
-
-// inProcess calls a handler without a connection.
-type inProcess struct{ http.Handler }
-
-// RoundTrip implements http.RoundTripper.
-func (p inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
-	if r.Body != nil {
-		defer r.Body.Close() //nolint:errcheck // it is in memory
-	}
-	w := httptest.NewRecorder()
-	p.ServeHTTP(w, r.Clone(r.Context()))
-	return w.Result(), nil
 }
 
 func errorOf[T any](_ T, err error) error { return err }
@@ -324,7 +313,7 @@ func (r *resource) valueText(key string, value any) string {
 }
 
 // standsFor reports whether name is that of the topic, or of a link to it: the server keeps only the topic's.
-func standsFor(ctx context.Context, c *client.Client, name, topic string) bool {
+func standsFor(ctx context.Context, c apiClient, name, topic string) bool {
 	if name == topic || name == "" {
 		return name == topic
 	}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
-	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/pkg/sqsapi"
 )
@@ -33,9 +32,10 @@ func declaredQueues(entries, topics []setting.Entry) (ordered []*resource, _ err
 		if err := q.parse(slices.ContainsFunc(topics, func(t setting.Entry) bool { return t.Key == e.Key })); err != nil {
 			return nil, err
 		}
+		q.topics, q.subscription = []string{q.name, q.deadLetter}, sqsapi.Subscription
 		q.look, q.create, q.update = q.compare, q.createQueue, q.configure
-		q.remove = func(ctx context.Context, _ *client.Client) error {
-			return errorOf(q.call(ctx, "DeleteQueue", sqsFields{}))
+		q.remove = func(ctx context.Context, c apiClient) error {
+			return errorOf(q.call(ctx, c, "DeleteQueue", sqsFields{}))
 		}
 		left[e.Key] = q
 	}
@@ -138,33 +138,33 @@ func withARN(policy string) (_, target string) {
 	return string(text), target
 }
 
-func (q *sqsQueue) compare(ctx context.Context, _ *client.Client) (now standing, _ error) {
-	have, err := q.call(ctx, "GetQueueAttributes", sqsFields{"AttributeNames": []string{"All"}})
+func (q *sqsQueue) compare(ctx context.Context, c apiClient) (now standing, _ error) {
+	have, err := q.call(ctx, c, "GetQueueAttributes", sqsFields{"AttributeNames": []string{"All"}})
 	if err != nil || q.unwanted {
 		return standing{holds: []any{"messages", have.Attributes["ApproximateNumberOfMessages"]}}, err
 	}
 	// CreateQueue knows which texts mean the same.
-	if _, err := q.call(ctx, "CreateQueue", sqsFields{"QueueName": q.name, "Attributes": q.attributes}); queue.Is(err, queue.KindExists) {
+	if _, err := q.call(ctx, c, "CreateQueue", sqsFields{"QueueName": q.name, "Attributes": q.attributes}); queue.Is(err, queue.KindExists) {
 		now.changes = q.differences("", asJSON(have.Attributes), asJSON(q.attributes))
 	} else if err != nil {
 		return now, err
 	}
-	have, err = q.call(ctx, "ListQueueTags", sqsFields{})
+	have, err = q.call(ctx, c, "ListQueueTags", sqsFields{})
 	now.changes = append(now.changes, q.differences("tag", asJSON(have.Tags), asJSON(q.tags))...)
 	return now, err
 }
 
-func (q *sqsQueue) createQueue(ctx context.Context, _ *client.Client) error {
-	return errorOf(q.call(ctx, "CreateQueue", sqsFields{"QueueName": q.name, "Attributes": q.attributes, "tags": q.tags}))
+func (q *sqsQueue) createQueue(ctx context.Context, c apiClient) error {
+	return errorOf(q.call(ctx, c, "CreateQueue", sqsFields{"QueueName": q.name, "Attributes": q.attributes, "tags": q.tags}))
 }
 
-func (q *sqsQueue) configure(ctx context.Context, _ *client.Client) (err error) {
+func (q *sqsQueue) configure(ctx context.Context, c apiClient) (err error) {
 	attributes := maps.Clone(q.attributes)
 	if delete(attributes, "FifoQueue"); len(attributes) > 0 {
-		_, err = q.call(ctx, "SetQueueAttributes", sqsFields{"Attributes": attributes})
+		_, err = q.call(ctx, c, "SetQueueAttributes", sqsFields{"Attributes": attributes})
 	}
 	if err == nil && len(q.tags) > 0 {
-		_, err = q.call(ctx, "TagQueue", sqsFields{"Tags": q.tags})
+		_, err = q.call(ctx, c, "TagQueue", sqsFields{"Tags": q.tags})
 	}
 	return err
 }
@@ -178,12 +178,12 @@ type sqsAnswer struct {
 }
 
 // call makes a call of the SQS API about the queue. Errors have the kinds that resource.apply goes by.
-func (q *sqsQueue) call(ctx context.Context, action string, in sqsFields) (out sqsAnswer, _ error) {
+func (q *sqsQueue) call(ctx context.Context, c apiClient, action string, in sqsFields) (out sqsAnswer, _ error) {
 	in["QueueUrl"] = q.name
 	body, _ := json.Marshal(in) // strings always encode
 	w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodPost, "/", bytes.NewReader(body))
 	r.Header.Set("X-Amz-Target", "AmazonSQS."+action)
-	q.api.ServeHTTP(w, r)
+	c.handler.ServeHTTP(w, r)
 	if err := json.Unmarshal([]byte(cmp.Or(w.Body.String(), "{}")), &out); err != nil || w.Code == http.StatusOK {
 		return out, err
 	}

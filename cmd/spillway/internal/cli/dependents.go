@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/pkg/meta"
 )
 
 // maxNamed bounds the names in one warning.
@@ -140,6 +140,14 @@ func (d *dependents) afterSwitch(ctx context.Context, c *client.Client, to strin
 	)...)
 }
 
+// leftBehind describes what does not move with a link that was pointed from one topic to another.
+func (s *connection) leftBehind(ctx context.Context, from, to string) []string {
+	if from == meta.HiddenName {
+		return []string{"it led to a topic outside the token's prefixes, which keeps its subscriptions, triggers and schedules"}
+	}
+	return s.dependents(ctx, from).afterSwitch(ctx, s.client, to)
+}
+
 // except returns the names that are not among others.
 func except(names, others []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(others, name) })
@@ -163,7 +171,7 @@ func deadLetterRows(sub *client.Subscription) [][2]any {
 	}
 	dead := optional(sub.Config.DeadLetterTopic)
 	remedy := fmt.Sprintf("spillway subscription update %s %s --dead-letter-topic OTHER", sub.Topic, sub.Name)
-	if queue.ValidateTopicName("", dead) == nil {
+	if dead != meta.HiddenName {
 		switch sub.Status.DeadLetterBlocked {
 		case wire.DeadLetterFenced:
 			remedy = "spillway topic fence " + dead + " --lift"

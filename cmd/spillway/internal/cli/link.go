@@ -25,7 +25,7 @@ func (a *app) linkSet() *cobra.Command {
 			return err
 		}
 		if absent == nil && !was.Dangling && was.TopicID != l.TopicID {
-			a.sayAll(s.dependents(ctx, was.Target).afterSwitch(ctx, s.client, l.Target))
+			a.sayAll(s.leftBehind(ctx, was.Target, l.Target))
 		}
 		return s.tell(l, "link %s leads to topic %s", l.Name, l.Target)
 	})

@@ -41,13 +41,19 @@ type Program struct {
 	Start StartFunc
 	// Check checks storage.
 	Check CheckFunc
+	// ReadRecords reads storage for serve --check.
+	ReadRecords ReadRecordsFunc
 }
 
 // app is what the commands share.
 type app struct {
 	Program
 	globals globals
-	version string
+	// serveFlags are kept here, and not in the closure of their command, because a reload parses them again.
+	serveFlags serveFlags
+	version    string
+	// reloads is set once SIGHUP means a reload, which serve handles itself.
+	reloads atomic.Bool
 	// leaving, if set, is called before a second signal ends the process.
 	leaving atomic.Pointer[func()]
 }
@@ -106,6 +112,9 @@ func (a *app) signals() (context.Context, func()) {
 	go func() {
 		var first time.Time
 		for s := range got {
+			if s == syscall.SIGHUP && a.reloads.Load() {
+				continue
+			}
 			if first.IsZero() {
 				first = time.Now()
 				cancel(exit.ErrInterrupted)
@@ -237,11 +246,15 @@ func (s *connection) timed(ctx context.Context, call func(context.Context) error
 	return call(ctx)
 }
 
+// warn prints a warning that the server has sent with a successful response.
+func (a *app) warn(text string) { a.say("warning: %s", printable(text)) }
+
 func (a *app) connect(ctx context.Context) (*connection, error) {
 	c, err := configure(a.globals, a.LookupEnv)
 	if err != nil {
 		return nil, err
 	}
+	c.warnings = a
 	cl, err := c.newClient(ctx, a.version)
 	if err != nil {
 		return nil, err

@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
@@ -34,26 +35,51 @@ func (a *app) scheduleCommand() *cobra.Command {
 	return c
 }
 
+// scheduleFlags are the settings of a schedule besides its name and its cron expression.
+type scheduleFlags struct {
+	zone, key, body string
+	headers         []string
+	interval, ttl   units.Duration
+}
+
+func (f *scheduleFlags) register(fs *pflag.FlagSet) {
+	fs.Var(&f.interval, "interval", "time between two messages, instead of CRON")
+	fs.StringVar(&f.zone, "zone", "", "time `zone` of CRON, such as Europe/Berlin; by default UTC")
+	fs.StringVar(&f.body, "body", "", "`text` of the message")
+	fs.StringVar(&f.key, "key", "", "`key` of the message")
+	fs.StringArrayVar(&f.headers, "header", nil, "`name=value` for the message; may be repeated")
+	fs.Var(&f.ttl, "ttl", "time to live of each message")
+}
+
+// config uses the interval if cron is nil.
+func (f *scheduleFlags) config(cron *string) (c client.ScheduleConfig, err error) {
+	c.Zone, c.Message.Key, c.Message.Body = f.zone, f.key, []byte(f.body)
+	if f.ttl.D != 0 {
+		c.Message.TTL = client.Seconds(f.ttl.D)
+	}
+	if cron != nil {
+		c.Cron = *cron
+	} else {
+		c.Interval = client.Seconds(f.interval.D)
+	}
+	c.Message.Headers, err = pairs("--header", f.headers)
+	return c, err
+}
+
 func (a *app) addScheduleCommand() *cobra.Command {
-	var config client.ScheduleConfig
-	var name, body string
-	var headers []string
-	var interval, ttl units.Duration
-	c := a.action("add TOPIC [CRON]", "Add a schedule, or replace the one of that --name", func(ctx context.Context, s *connection, words []string) (err error) {
-		m := &config.Message
-		if m.Headers, err = pairs("--header", headers); err != nil {
+	var f scheduleFlags
+	var name string
+	c := a.action("add TOPIC [CRON]", "Add a schedule, or replace the one of that --name", func(ctx context.Context, s *connection, words []string) error {
+		var cron *string
+		if len(words) == 2 {
+			cron = &words[1]
+		}
+		config, err := f.config(cron)
+		if err != nil {
 			return err
 		}
-		if m.Body = []byte(body); ttl.D != 0 {
-			m.TTL = client.Seconds(ttl.D)
-		}
-		if len(words) == 2 {
-			config.Cron = words[1]
-		} else {
-			config.Interval = client.Seconds(interval.D)
-		}
 		// The same command again finds its schedule, and adds no second one.
-		sum := sha256.Sum256(fmt.Appendf(nil, "%q %d %d %q", []string{config.Cron, config.Zone, m.Key, body}, interval.D, ttl.D, m.Headers))
+		sum := sha256.Sum256(fmt.Appendf(nil, "%q %d %d %q", []string{config.Cron, f.zone, f.key, f.body}, f.interval.D, f.ttl.D, config.Message.Headers))
 		return s.printSchedule(s.client.SetSchedule(ctx, words[0], cmp.Or(name, fmt.Sprintf("schedule-%x", sum[:6])), config))
 	})
 	c.Example = `  spillway schedule add orders '0 9 * * MON-FRI' --zone Europe/Berlin --body report
@@ -70,12 +96,7 @@ func (a *app) addScheduleCommand() *cobra.Command {
 	}
 	fs := c.Flags()
 	fs.StringVar(&name, "name", "", "`name` of the schedule; by default one that follows from the other arguments")
-	fs.Var(&interval, "interval", "time between two messages, instead of CRON")
-	fs.StringVar(&config.Zone, "zone", "", "time `zone` of CRON, such as Europe/Berlin; by default UTC")
-	fs.StringVar(&body, "body", "", "`text` of the message")
-	fs.StringVar(&config.Message.Key, "key", "", "`key` of the message")
-	fs.StringArrayVar(&headers, "header", nil, "`name=value` for the message; may be repeated")
-	fs.Var(&ttl, "ttl", "time to live of each message")
+	f.register(fs)
 	return c
 }
 

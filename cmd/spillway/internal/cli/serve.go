@@ -22,6 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/meter"
 	"github.com/spillway-mq/spillway/pkg/server"
 	"github.com/spillway-mq/spillway/pkg/sqsauth"
@@ -34,11 +35,14 @@ type ServerOptions struct {
 	Dir, Listen, Token string
 	AWS                *AWSOptions
 	Insecure           bool
-	// Tokens, Keys, TLS and Prepare are as in server.Options.
+	// Tokens, Keys, TLS, Prepare and Review are as in server.Options.
 	Tokens  []httpapi.Token
 	Keys    sqsauth.Keys
 	TLS     server.TLS
 	Prepare func(api http.Handler) error
+	Review  server.Reviewer
+	// ShareRecords is as in local.Options.
+	ShareRecords bool
 	// Triggers say what triggers may call.
 	Triggers target.Options
 	// Origins are the web pages that may call, and Hosts further names of the server.
@@ -64,6 +68,9 @@ type Server interface {
 	// Done is closed when the server has ended by itself, for the reason that Err gives.
 	Done() <-chan struct{}
 	Err() error
+	// Reload and Records are as in server.Server.
+	Reload(server.Access, server.Reviewer) error
+	Records() meta.Store
 }
 
 // StartFunc starts a server.
@@ -95,14 +102,11 @@ type serveFlags struct {
 	overriding string
 	// dataGiven and drainGiven say that the flag was.
 	dataGiven, drainGiven bool
+	// storageNamed says that a flag or variable, and not only the file, names the folder or the table.
+	storageNamed bool
 }
 
-func (a *app) serveCommand() *cobra.Command {
-	var f serveFlags
-	c := &cobra.Command{
-		Use:   serveName,
-		Short: "Run a server, with local storage or on AWS",
-		Long: `Run a server that stores its data in a local folder. With --aws the data is in a DynamoDB table and an
+const serveHelp = `Run a server that stores its data in a local folder. With --aws the data is in a DynamoDB table and an
 S3 bucket: the process is stateless, and any number of them can serve the same table and bucket behind a
 load balancer that checks /readyz. Credentials and region are found as by other AWS programs
 (AWS_PROFILE, AWS_REGION, a role; AWS_ENDPOINT_URL for an emulator).
@@ -115,7 +119,7 @@ nor tokens.
 Each setting is taken from its flag, or else from its variable (SPILLWAY_LOG_LEVEL for --log-level),
 or else from the YAML file of --config. Paths in the file are relative to it. The file can also have
 tokens with fewer rights, and what is to exist when the server starts, with the flags of "topic create",
-"subscription create" and "trigger add". What it does not name is left as it is.
+"subscription create", "trigger add" and "schedule add". What it does not name is left as it is.
 
   log-level: warn
   tokens:
@@ -127,36 +131,53 @@ tokens with fewer rights, and what is to exist when the server starts, with the 
         billing: {visibility-timeout: 2m}
         mail:
           trigger: {webhook: "https://example.com/hook", secret-file: hook.secret}
+      schedules:
+        report: {cron: "0 9 * * MON-FRI", zone: Europe/Berlin, body: report}
     shop.old: {delete: true}
   links:
     shop.current: {target: shop.orders}
   queues:
     jobs: {VisibilityTimeout: 120}
 
-The first SIGINT, SIGTERM or SIGHUP shuts it down gracefully: /readyz returns 503, and after --drain-delay it
+SIGHUP reloads tokens, keys and declarations. If the new configuration has a mistake, the server logs it and
+changes nothing. --check shows what a start or reload would change, also while the server runs.
+
+The first SIGINT or SIGTERM shuts it down gracefully: /readyz returns 503, and after --drain-delay it
 stops listening, answers long polls and waits for in-flight requests. A second signal ends it
-immediately. Acknowledged messages are safe either way.`,
+immediately. Acknowledged messages are safe either way.`
+
+func (a *app) serveCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use:   serveName,
+		Short: "Run a server, with local storage or on AWS",
+		Long:  serveHelp,
 		Example: `  spillway serve
   spillway serve --config /etc/spillway/spillway.yaml
   spillway serve --listen 127.0.0.1:0 --data /var/lib/spillway --address-file /run/spillway.url
   spillway serve --listen 0.0.0.0:8080 --token-file token --tls-cert cert.pem --tls-key key.pem
   spillway serve --aws --table NAME --bucket NAME --listen 0.0.0.0:8080 --token-file token`,
 		RunE: func(c *cobra.Command, _ []string) error {
-			sources := setting.Sources{}
-			if err := a.gather(c, &f, sources); err != nil {
+			reloads, stop := a.reloadSignals()
+			defer stop()
+			cfg, err := a.loadServerConfig(c)
+			if err != nil {
 				return err
 			}
-			return sources.Blame(a.serve(c.Context(), f))
+			cfg.warnOfOverride(cfg.options.Logger)
+			if cfg.flags.check {
+				return cfg.sources.Blame(a.checkServer(c.Context(), cfg))
+			}
+			return cfg.sources.Blame(a.serve(c.Context(), cfg, reloads))
 		},
 	}
-	f.register(c.Flags())
+	a.serveFlags.register(c.Flags())
 	notTaken(c, "endpoint", "--listen says where the server listens")
 	return c
 }
 
 func (f *serveFlags) register(fs *pflag.FlagSet) {
-	fs.StringVar(&f.config, "config", "", "YAML `file` with settings, tokens, topics, subscriptions, links and SQS queues")
-	fs.BoolVar(&f.check, "check", false, "only check the flags and the file, each entry as if it were new; opens neither data nor port")
+	fs.StringVar(&f.config, "config", "", "YAML `file` with settings, tokens, topics, subscriptions, schedules, links and SQS queues")
+	fs.BoolVar(&f.check, "check", false, "only check the flags and the file against the data, and print what a start or reload would change")
 	fs.StringVar(&f.awsKeys, "aws-keys", "", "`file` with the keys of SQS clients: as ~/.aws/credentials, with a line such as \"rights = produce, consume\" in each profile")
 	fs.StringVar(&f.tls.Cert, "tls-cert", "", "serve HTTPS with the certificate and chain in this PEM `file`; a renewed one is used without a restart")
 	fs.StringVar(&f.tls.Key, "tls-key", "", "PEM `file` with the certificate's key")
@@ -189,6 +210,7 @@ func (a *app) gather(c *cobra.Command, f *serveFlags, sources setting.Sources) e
 	if err := sources.FromEnvironment(fs, a.LookupEnv); err != nil {
 		return err
 	}
+	f.storageNamed = fs.Changed("data") || fs.Changed("aws")
 	token := *c.Flag("token-file") // which has two variables, and configure reads them
 	token.Changed = token.Changed || variable(a.LookupEnv, envToken)+variable(a.LookupEnv, envTokenFile) != ""
 	fs.AddFlag(&token)
@@ -228,78 +250,30 @@ func (a *app) overridingToken(file setting.Entry) string {
 	return ""
 }
 
-// checkServer refuses what a start would, as far as that depends on neither data nor port, and warns of what the data must have.
-func checkServer(o *ServerOptions, declared []*resource) error {
-	access := server.Access{Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS, Insecure: o.Insecure, Origins: o.Origins, Hosts: o.Hosts}
-	err := cmp.Or(access.Check(), server.CheckDrainDelay(o.DrainDelay))
-	for _, r := range declared {
-		err = cmp.Or(err, r.blame(r.invalid))
-		if r.doubt != nil {
-			o.Logger.Warn(r.doubt.Error())
-		}
-		if r.allowed != nil {
-			err = cmp.Or(err, r.blame(r.allowed(o.Triggers)))
-		}
+// serve runs the server until ctx ends, and reloads its configuration at each signal of reloads.
+func (a *app) serve(ctx context.Context, cfg *serverConfig, reloads <-chan os.Signal) (err error) {
+	f, o, logger := cfg.flags, cfg.options, cfg.options.Logger
+	server := &runningServer{started: cfg}
+	o.Prepare = func(api http.Handler) error {
+		server.api = api
+		return applyAll(ctx, api, cfg.declared, logChanges(logger))
 	}
-	return err
-}
-
-func (a *app) serve(ctx context.Context, f serveFlags) error {
-	c, err := configure(a.globals, a.LookupEnv)
-	if err != nil {
-		return err
-	}
-	logger, err := newLogger(f.logFormat, f.logLevel, a)
-	if err != nil {
-		return err
-	}
-	o := ServerOptions{
-		Dir: f.data, Listen: f.listen, Token: c.token, TLS: f.tls, Insecure: f.insecure, Origins: f.origins, Hosts: f.hosts, DrainDelay: f.drainDelay.D, Logger: logger, Version: a.version,
-		SQSNoCooldown: f.sqsNoCooldown,
-	}
-	if o.Retention, err = topics.ParseRetention(f.retention); err != nil {
-		return exit.Usagef("--default-retention: %v", err)
-	}
-	if o.AWS, err = f.deployment(a.LookupEnv); err != nil {
-		return err
-	}
-	if o.AWS != nil && !f.drainGiven {
-		o.DrainDelay = awsDrainDelay
-	}
-	if o.Triggers, err = f.targets.options(ctx, a, f.region); err != nil {
-		return err
-	}
-	if o.Tokens, err = a.declaredTokens(f.sections["tokens"], c.token); err != nil {
-		return err
-	}
-	if o.Keys, err = readKeys(f.awsKeys); err != nil {
-		return err
-	}
-	declared, err := a.resources(f.sections)
-	if err != nil {
-		return err
-	}
-	if f.overriding != "" {
-		logger.Warn("a variable overrides the token-file of the configuration file", "variable", f.overriding)
-	}
-	if f.check {
-		return a.done(checkServer(&o, declared), "the configuration is valid; it was not compared with the data")
-	}
-	o.Prepare = func(api http.Handler) error { return applyAll(ctx, api, declared, logger) }
 	started := time.Now()
 	// The server outlives the context that a signal ends: it stops by Close, in order.
-	server, err := a.Start(context.WithoutCancel(ctx), o)
-	if err != nil {
+	if server.Server, err = a.Start(context.WithoutCancel(ctx), o); err != nil {
 		return err
 	}
 	logger.Debug("started", "seconds", time.Since(started).Seconds())
-	err = a.announce(f, o, server)
-	if err == nil {
+	err = a.announce(*f, o, server)
+	for running := err == nil; running; {
 		select {
+		case <-reloads:
+			a.reload(ctx, server)
 		case <-ctx.Done():
 			logger.Info("shutting down: reporting not ready, waiting for in-flight requests; a second signal exits immediately", "drain_delay", o.DrainDelay.String())
+			running = false
 		case <-server.Done():
-			err = server.Err()
+			err, running = server.Err(), false
 		}
 	}
 	err = errors.Join(err, closeServer(ctx, server, o.DrainDelay))
@@ -357,21 +331,6 @@ func closeServer(ctx context.Context, s Server, drainDelay time.Duration) error 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainDelay+drainTimeout)
 	defer cancel()
 	return s.Close(ctx)
-}
-
-func newLogger(format, level string, a *app) (*slog.Logger, error) {
-	var l slog.Level
-	if err := l.UnmarshalText([]byte(level)); err != nil {
-		return nil, exit.Usagef("--log-level: %q is none of debug, info, warn, error", level)
-	}
-	o := &slog.HandlerOptions{Level: l}
-	switch format {
-	case "json":
-		return slog.New(slog.NewJSONHandler(a.Stderr, o)), nil
-	case "text":
-		return slog.New(slog.NewTextHandler(a.Stderr, o)), nil
-	}
-	return nil, exit.Usagef("--log-format: %q is neither text nor json", format)
 }
 
 // announce says where the server is and what to do with it.

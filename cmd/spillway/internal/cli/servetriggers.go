@@ -12,7 +12,6 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/command"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
-	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/cloud"
 	"github.com/spillway-mq/spillway/pkg/cloud/invoke"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
@@ -71,15 +70,13 @@ func (a *app) declaredTrigger(topic string, sub setting.Entry) (*resource, error
 	if !ok {
 		return nil, nil
 	}
-	r := &resource{declaration: declare(e), kind: "trigger", name: topic + "/" + sub.Key}
+	r := &resource{declaration: declare(e), kind: "trigger", name: topic + "/" + sub.Key, topics: []string{topic}, subscription: sub.Key}
 	var f triggerFlags
 	f.register(r.flags)
-	var was *client.Trigger
-	r.look = func(ctx context.Context, c *client.Client) (_ standing, err error) {
-		was, err = c.GetTrigger(ctx, topic, sub.Key)
-		return standing{}, err
+	r.look = func(ctx context.Context, c apiClient) (standing, error) {
+		return standing{}, errorOf(c.GetTrigger(ctx, topic, sub.Key))
 	}
-	r.remove = func(ctx context.Context, c *client.Client) error { return c.DeleteTrigger(ctx, topic, sub.Key) }
+	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteTrigger(ctx, topic, sub.Key) }
 	if _, err := r.read(queue.ValidateSubscriptionName); err != nil || r.unwanted {
 		return r, err
 	}
@@ -87,11 +84,17 @@ func (a *app) declaredTrigger(topic string, sub setting.Entry) (*resource, error
 	if err != nil {
 		return nil, r.blame(err)
 	}
-	r.replace = func(ctx context.Context, c *client.Client) (bool, error) {
+	r.replace = func(ctx context.Context, c apiClient) (bool, error) {
+		was, err := c.GetTrigger(ctx, topic, sub.Key)
+		if err != nil {
+			return false, err
+		}
 		now, err := c.SetTrigger(ctx, topic, sub.Key, config)
 		return err == nil && now.ModifiedAt != was.ModifiedAt, f.aboutFlag(err)
 	}
-	r.create = func(ctx context.Context, c *client.Client) error { return errorOf(r.replace(ctx, c)) }
+	r.create = func(ctx context.Context, c apiClient) error {
+		return f.aboutFlag(errorOf(c.SetTrigger(ctx, topic, sub.Key, config)))
+	}
 	r.allowed = func(o target.Options) error {
 		normal, err := trigger.Normal(httpapi.TriggerConfig(&config))
 		if err == nil {

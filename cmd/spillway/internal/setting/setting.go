@@ -83,11 +83,12 @@ func indentedByTab(text []byte, line int) bool {
 	return line >= 1 && line <= len(lines) && strings.HasPrefix(strings.TrimLeft(lines[line-1], " \x00"), "\t")
 }
 
-func (e Entry) where() string { return fmt.Sprintf("%s:%d", e.file, e.line) }
+// Where is the file and line of the entry.
+func (e Entry) Where() string { return fmt.Sprintf("%s:%d", e.file, e.line) }
 
 // Errorf is a usage error that begins with file, line and key.
 func (e Entry) Errorf(format string, args ...any) error {
-	return exit.Usagef("%s: %s: %s", e.where(), e.Key, fmt.Sprintf(format, args...))
+	return exit.Usagef("%s: %s: %s", e.Where(), e.Key, fmt.Sprintf(format, args...))
 }
 
 func (e Entry) empty() bool { return e.value == nil || e.value.ShortTag() == "!!null" }
@@ -285,7 +286,7 @@ func (s Sources) FromFile(fs *pflag.FlagSet, e Entry, sections ...string) (map[s
 		default:
 			var words []string
 			if words, err = one.words(f); err == nil {
-				err = s.set(fs, f, one.where(), words...)
+				err = s.set(fs, f, one.Where(), words...)
 			}
 		}
 		if err != nil {

@@ -1,0 +1,130 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// dependentsTimeout bounds how long a start waits for the dependents of a topic that the file deletes or unlinks.
+const dependentsTimeout = 10 * time.Second
+
+// apiClient calls a server, or a dry run of one, within the process.
+type apiClient struct {
+	*client.Client
+	// handler is for the calls of SQS, which the client does not have.
+	handler http.Handler
+}
+
+// applied is a change that applying an entry has made.
+type applied struct {
+	*resource
+	standing
+	// action is created, changed or deleted; empty if the entry needed no change.
+	action string
+	// consequences say what the change has ended, broken or left behind.
+	consequences []string
+}
+
+// describe says what the entry does, as in "changes topic orders (retention-age: 60d -> 30d) at spillway.yaml:4".
+func (a applied) describe() string {
+	text := fmt.Sprintf("%ss %s %s", strings.TrimSuffix(a.action, "d"), a.kind, a.name)
+	if len(a.changes) > 0 {
+		text += " (" + strings.Join(a.changes, ", ") + ")"
+	}
+	return text + " at " + a.Where()
+}
+
+type applyOptions struct {
+	// report, if not nil, is called after each change.
+	report func(applied)
+	// consequences asks for applied.consequences, which take a search of all topics.
+	consequences bool
+}
+
+// logChanges returns the options for a start or reload.
+func logChanges(logger *slog.Logger) applyOptions {
+	return applyOptions{consequences: true, report: func(a applied) {
+		var details []any
+		switch {
+		case a.action == "deleted":
+			details = a.holds
+		case len(a.changes) > 0:
+			details = []any{"settings", strings.Join(a.changes, ", ")}
+		}
+		logger := logger.With(a.kind, a.name)
+		logger.Info("configuration: "+a.action, details...)
+		for _, line := range a.consequences {
+			logger.Warn(line)
+		}
+	}}
+}
+
+// applyAll goes through the API, so that the file can do what a call can, with the same checks. Applying an entry does not
+// modify it, so any number of calls may share the entries.
+func applyAll(ctx context.Context, api http.Handler, all []*resource, o applyOptions) error {
+	inner, err := client.New(defaultEndpoint, client.Options{HTTPClient: &http.Client{Transport: inProcess{api}}})
+	if err != nil {
+		return err
+	}
+	c := apiClient{inner, api}
+	for _, r := range all {
+		change, err := r.apply(ctx, c, o)
+		if queue.Is(err, queue.KindExists) || queue.Is(err, queue.KindNotFound) {
+			change, err = r.apply(ctx, c, o) // another process of a fleet may have been faster
+		}
+		if err != nil {
+			return r.blame(err)
+		}
+		if change.action != "" && o.report != nil {
+			o.report(change)
+		}
+	}
+	return nil
+}
+
+// apply makes the server's state what is declared.
+func (r *resource) apply(ctx context.Context, c apiClient, o applyOptions) (applied, error) {
+	now, err := r.look(ctx, c)
+	change, absent := applied{resource: r, standing: now}, queue.Is(err, queue.KindNotFound)
+	if err == nil && o.consequences && now.affects != nil {
+		change.consequences = now.affects()
+	}
+	switch {
+	case absent && r.unwanted:
+		return change, nil
+	case absent:
+		change.action, err = "created", r.create(ctx, c)
+	case err != nil:
+	case r.unwanted:
+		change.action, err = "deleted", r.remove(ctx, c)
+	case r.replace != nil:
+		var changed bool
+		if changed, err = r.replace(ctx, c); changed {
+			change.action = "changed"
+		}
+	case len(now.changes) > 0:
+		change.action, err = "changed", r.update(ctx, c)
+	}
+	return change, err
+}
+
+// inProcess calls a handler without a connection.
+type inProcess struct{ http.Handler }
+
+// RoundTrip implements http.RoundTripper.
+func (p inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Body != nil {
+		defer r.Body.Close() //nolint:errcheck // it is in memory
+	}
+	w := httptest.NewRecorder()
+	p.ServeHTTP(w, r.Clone(r.Context()))
+	return w.Result(), nil
+}

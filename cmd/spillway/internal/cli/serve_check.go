@@ -1,0 +1,124 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/pkg/dryrun"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/pkg/trigger/target"
+)
+
+// ReadRecordsFunc calls read with the records of the storage that o.Dir or o.AWS names, also while a server uses that storage.
+type ReadRecordsFunc func(ctx context.Context, o ServerOptions, read func(dryrun.Records) error) error
+
+// checkServer implements serve --check: it applies the file to a throwaway copy of the data.
+//
+// A file is often checked where its data is not, as in CI. So data that cannot be read is an error only if the command line or
+// the environment names it. Otherwise the file is checked by itself, and the output says so.
+func (a *app) checkServer(ctx context.Context, cfg *serverConfig) error {
+	o := &cfg.options
+	err := o.validate()
+	for _, r := range cfg.declared {
+		if r.allowed != nil {
+			err = cmp.Or(err, r.blame(r.allowed(o.Triggers)))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if dir := filepath.Dir(cfg.flags.addressFile); !isFolder(dir) {
+		o.Logger.Warn("the folder of address-file does not exist; the server starts only if it is created before", "folder", dir)
+	}
+	compared := false
+	compare := func(records dryrun.Records) error {
+		compared = true
+		return a.done(rehearse(ctx, records, o, cfg.declared, a.sayPlanned), "the configuration is valid for the data in %s", o.where())
+	}
+	err = a.ReadRecords(ctx, *o, compare)
+	absent := o.AWS == nil && queue.Is(err, queue.KindNotFound) && errors.Is(err, os.ErrNotExist)
+	switch {
+	case compared, queue.Is(err, queue.KindCorrupt), queue.Is(err, queue.KindConflict):
+		return err
+	case cfg.flags.storageNamed && !absent:
+		return fmt.Errorf("the configuration cannot be compared with the data: %w", err)
+	case cfg.flags.storageNamed:
+		if err := checkAsNew(cfg.declared); err != nil { // its errors are more specific
+			return err
+		}
+		a.say("there is no data in %s yet, so the server would start empty", o.where())
+		return compare(dryrun.NoRecords())
+	}
+	if err := checkWithoutData(ctx, o, cfg.declared); err != nil {
+		return err
+	}
+	a.say("the configuration is valid; it was not compared with the data: %s", exit.Line(err, ""))
+	return nil
+}
+
+func isFolder(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
+}
+
+func (a *app) sayPlanned(change applied) {
+	a.say("a start or reload %s", change.describe())
+	for _, line := range change.consequences {
+		a.say("  %s", line)
+	}
+}
+
+// rehearse applies the declarations to a throwaway copy of the records, as a server with the options o would. report may be nil.
+func rehearse(ctx context.Context, records dryrun.Records, o *ServerOptions, declared []*resource, report func(applied)) error {
+	targets := target.New(o.Triggers)
+	defer targets.Close()
+	api := dryrun.New(records, dryrun.Options{Retention: o.Retention, CheckTrigger: targets.Check})
+	changed := false
+	err := applyAll(ctx, api, declared, applyOptions{consequences: report != nil, report: func(change applied) {
+		if changed = true; report != nil {
+			report(change)
+		}
+	}})
+	if err != nil || !changed {
+		return err
+	}
+	// Deletions come last, so a file that deletes what another entry needs works once.
+	err = applyAll(ctx, api, declared, applyOptions{})
+	if exit.CodeOf(err) == exit.Usage {
+		return exit.Usagef("%v; the file can be applied once, but this would stop the start after that", err)
+	}
+	return err
+}
+
+// checkAsNew returns the first reason why an entry could not be created.
+func checkAsNew(declared []*resource) (err error) {
+	for _, r := range declared {
+		err = cmp.Or(err, r.blame(r.invalid))
+	}
+	return err
+}
+
+// checkWithoutData rejects the entries that are invalid as new ones, and warns of those that rely on something in the data.
+func checkWithoutData(ctx context.Context, o *ServerOptions, declared []*resource) error {
+	if err := checkAsNew(declared); err != nil {
+		return err
+	}
+	api := dryrun.New(dryrun.NoRecords(), dryrun.Options{Retention: o.Retention})
+	for _, r := range declared {
+		switch err := applyAll(ctx, api, []*resource{r}, applyOptions{}); {
+		case err == nil:
+		case r.schedule != "": // it needs only its topic, which the file has
+			return err
+		case r.doubt != nil:
+			o.Logger.Warn(r.doubt.Error())
+		default:
+			o.Logger.Warn("the server starts only if its data has what this entry needs: " + err.Error())
+		}
+	}
+	return nil
+}

@@ -1,0 +1,101 @@
+package cli
+
+import (
+	"context"
+	"maps"
+	"net/http"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/pkg/server"
+)
+
+// reloadable are the flags that a reload applies. It also applies token-file and all sections of the file.
+var reloadable = []string{"aws-keys", "cors-origin", "allow-host", "tls-cert", "tls-key", "log-level"}
+
+// reloadSignals makes SIGHUP a request to reload instead of a request to stop, also under nohup. Signals that arrive during the
+// start or a reload are coalesced into one more reload. Windows never delivers SIGHUP.
+func (a *app) reloadSignals() (_ <-chan os.Signal, stop func()) {
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGHUP)
+	a.reloads.Store(true)
+	return signals, func() { signal.Stop(signals) }
+}
+
+// runningServer is a server with the configuration that it was started with.
+type runningServer struct {
+	Server
+	started *serverConfig
+	// api is the server's API without authentication.
+	api http.Handler
+}
+
+// reload applies the configuration as it is now, and logs the outcome. Everything is validated before anything is changed.
+func (a *app) reload(ctx context.Context, s *runningServer) {
+	logger := s.started.options.Logger
+	next, err := a.reloadServerConfig(ctx)
+	if err == nil {
+		err = next.sources.Blame(s.replaceSettings(ctx, next))
+	}
+	if err != nil {
+		logger.Error("reload failed; nothing was changed", "error", exit.Line(err, ""))
+		return
+	}
+	s.started.level.Set(next.level.Level())
+	next.warnOfOverride(logger)
+	if err := applyAll(ctx, s.api, next.declared, logChanges(logger)); err != nil {
+		logger.Error("reload is incomplete: tokens and keys were replaced, but not all declarations were applied; reload again", "error", exit.Line(err, ""))
+		return
+	}
+	tokens := len(next.options.Tokens)
+	if next.options.Token != "" {
+		tokens++
+	}
+	logger.Info("reloaded", "tokens", tokens, "keys", len(next.options.Keys), "declarations", len(next.declared))
+}
+
+// reloadServerConfig parses the command line again, into new flags: the first ones also hold the values of the old file.
+func (a *app) reloadServerConfig(ctx context.Context) (*serverConfig, error) {
+	fresh := &app{Program: a.Program, version: a.version}
+	c, args, err := fresh.root().Find(a.Args)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.ParseFlags(args); err != nil {
+		return nil, err
+	}
+	c.SetContext(ctx)
+	return fresh.loadServerConfig(c)
+}
+
+// replaceSettings validates the next configuration against the data, and then replaces the server's tokens and keys.
+func (s *runningServer) replaceSettings(ctx context.Context, next *serverConfig) error {
+	running := &s.started.options
+	if err := next.options.validate(); err != nil {
+		return err
+	}
+	// Before the dry run, since it may explain a failure: a new trigger cannot use a trigger-command that is new as well.
+	if names := s.started.needRestart(next); len(names) > 0 {
+		running.Logger.Warn("these settings have changed, but take effect only after a restart", "settings", strings.Join(names, ", "))
+	}
+	if err := rehearse(ctx, s.Records(), running, next.declared, nil); err != nil {
+		return err
+	}
+	return s.Reload(next.options.Access(), reviewer(next.declared, running.Retention))
+}
+
+// needRestart names the changed settings that a reload does not apply. Their values may have secrets, so they are left out.
+func (cfg *serverConfig) needRestart(next *serverConfig) (names []string) {
+	switchesTLS := (cfg.options.TLS == server.TLS{}) != (next.options.TLS == server.TLS{})
+	for _, name := range slices.Sorted(maps.Keys(next.values)) {
+		applies := slices.Contains(reloadable, name) && (!switchesTLS || !strings.HasPrefix(name, "tls-"))
+		if !applies && cfg.values[name] != next.values[name] {
+			names = append(names, name)
+		}
+	}
+	return names
+}
