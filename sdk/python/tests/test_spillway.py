@@ -5,7 +5,8 @@ import json
 import os
 import time
 import unittest
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from threading import Event
 from typing import Any
@@ -66,6 +67,44 @@ class SpillwayTest(unittest.TestCase):
         self.fill(["a"])
         with self.assertRaisesRegex(SpillwayError, "max_messages"):
             self.consumed(max_messages=-1)
+
+    def test_handler_that_has_not_run_acknowledges_nothing(self) -> None:
+        class AsyncCallable:
+            async def __call__(self, _: Message) -> None:
+                pass
+
+        def generator(message: Message) -> Iterator[Message]:
+            yield message
+
+        async def async_generator(message: Message) -> AsyncIterator[Message]:
+            yield message
+
+        self.fill(["a", "b", "c"])
+        handlers: list[Callable[[Message], object]]
+        handlers = [lambda _: asyncio.sleep(0), AsyncCallable(), generator, async_generator]
+        for handler in handlers:
+            with self.assertRaisesRegex(TypeError, "instead of doing its work"):
+                self.consumer(handler, concurrency=2).run()
+        self.assertEqual(sorted(self.consumed()), [(b"a", 1), (b"b", 1), (b"c", 1)])
+
+    def test_future_decides_the_outcome(self) -> None:
+        attempts: list[int] = []
+
+        def work(message: Message) -> None:
+            attempts.append(message.attempt)
+            if message.attempt == 1:
+                raise Retry(0)
+
+        self.fill(["a"])
+        with ThreadPoolExecutor() as pool:
+            self.consumer(lambda m: pool.submit(work, m)).run()
+        self.assertEqual(attempts, [1, 2])
+
+    def test_batches_fit_into_a_lambda_event(self) -> None:
+        with Producer(self.client, self.topic, linger=0.5) as producer:
+            for _ in range(2100):
+                producer.send("", headers={"json": '"' * 1000})
+        self.assertLess(max(len(json.dumps(json.dumps(call))) for call in self.calls["messages"]), 6_000_000)
 
     def test_each_message_has_its_outcome(self) -> None:
         producer = Producer(self.client, self.topic)

@@ -19,6 +19,9 @@ export class Retry extends Error {
 /** Thrown by a handler: move the message to the dead-letter topic now. */
 export class DeadLetter extends Error {}
 
+/** A generator function returns before any of its code has run. */
+const isGenerator = (result: unknown): boolean => /Generator]$/.test(Object.prototype.toString.call(result));
+
 export interface ConsumerOptions {
   handler: (message: Message) => unknown;
   concurrency?: number;
@@ -36,6 +39,7 @@ export class Consumer {
   readonly #handled: string[] = []; // receipts to acknowledge
   readonly #busy = new Set<Promise<unknown>>();
   #stopping = false;
+  #notRun?: TypeError;
 
   constructor(readonly client: Client, topic: string, subscription: string, readonly options: ConsumerOptions) {
     this.#path = route(topic, subscription);
@@ -66,6 +70,7 @@ export class Consumer {
       finished.abort();
       await Promise.all([...timers, ack()]);
     }
+    if (this.#notRun) throw this.#notRun;
   }
 
   /** Returns groups of messages that have to be handled in order. */
@@ -100,7 +105,12 @@ export class Consumer {
     for (const [i, entry] of group.entries()) {
       if (this.#stopping || !this.#held.has(entry.receipt)) return this.#giveBack(group.slice(i));
       try {
-        await this.options.handler(await decode(this.client, entry));
+        if (isGenerator(await this.options.handler(await decode(this.client, entry)))) {
+          // Every message would fail like this, so none uses up a delivery.
+          this.#notRun = new TypeError("the handler returned a generator instead of doing its work: do not yield");
+          this.stop();
+          return this.#giveBack(group.slice(i));
+        }
         this.#handled.push(entry.receipt);
       } catch (error) {
         this.#warn(error);

@@ -30,7 +30,8 @@ export class Producer {
     const entry: Json = { ...options, headers: options.headers && { ...options.headers } };
     if (key) entry.key_base64 = Buffer.from(key).toString("base64");
     if (!upload) entry.body_base64 = bytes.toString("base64");
-    const size = upload ? BATCH_BYTES : Buffer.byteLength(JSON.stringify(entry)); // an upload is a batch by itself
+    // An upload is a batch by itself. API Gateway escapes the request again for Lambda.
+    const size = upload ? BATCH_BYTES : Buffer.byteLength(JSON.stringify(JSON.stringify(entry)));
     if (!this.#open || this.#open.entries.length === BATCH_MESSAGES || this.#open.size + size > BATCH_BYTES) {
       const entries: Json[] = [];
       const turn = Promise.all([this.#last, sleep(1000 * (this.options.linger ?? 0.005))]);

@@ -65,6 +65,25 @@ test("errors", async () => {
   await assert.rejects(consumed(-1), /max_messages/);
 });
 
+test("a handler that has not run acknowledges nothing", async () => {
+  await fill(["a", "b"]);
+  const generator = function* (m: Message) {
+    yield m;
+  };
+  const asyncGenerator = async function* (m: Message) {
+    yield m;
+  };
+  for (const handler of [generator, asyncGenerator]) await assert.rejects(consumer({ handler }).run(), /generator/);
+  assert.deepEqual((await consumed()).sort(), ["a", "b"]);
+});
+
+test("batches fit into a Lambda event", async () => {
+  const producer = new Producer(client, topic);
+  for (let i = 0; i < 2100; i++) producer.send("", { headers: { json: '"'.repeat(1000) } });
+  await producer.flush();
+  assert.ok(calls.messages.every((call) => JSON.stringify(JSON.stringify(call)).length < 6_000_000));
+});
+
 test("each message has its outcome", async () => {
   const producer = new Producer(client, topic);
   const fields = { key: Buffer.of(254), headers: { größe: "1" }, dedup_id: "d" };

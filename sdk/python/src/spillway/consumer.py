@@ -26,6 +26,23 @@ class DeadLetter(Exception):
     """Raised by a handler: move the message to the dead-letter topic now."""
 
 
+class NotRunError(TypeError):
+    """The handler returned an awaitable or a generator, so its work has not been done."""
+
+
+def finish(result: object) -> None:
+    """Waits for work that a handler left to another thread, and refuses work that nothing is going to run."""
+    while isinstance(result, Future):
+        result = result.result()
+    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise NotRunError(
+            f"the handler returned a {type(result).__name__} object instead of doing its work: "
+            "wrap async code in asyncio.run, and do not yield"
+        )
+
+
 @dataclass
 class Consumer:
     """Acknowledges a message if `handler` returns, releases it if it raises, and extends its claim meanwhile."""
@@ -45,13 +62,17 @@ class Consumer:
         self._path, self._stopping = route(self.topic, self.subscription), Event()
         self._held: set[str] = set()  # receipts to extend
         self._handled: list[str] = []  # receipts to acknowledge
+        self._not_run: NotRunError | None = None
 
     def stop(self) -> None:
         """Makes `run` finish the running handlers, give the other messages back, and return."""
         self._stopping.set()
 
     def run(self) -> None:
-        """Handles messages until `stop`, an error that is not retryable, or the end of a sealed topic."""
+        """Handles messages until `stop`, an error that is not retryable, or the end of a sealed topic.
+
+        Raises TypeError, and gives the message back, if the handler returns an awaitable or a generator.
+        """
         config = self.client.call("GET", self._path)["config"]
         timeout, finished = config["visibility_timeout"], Event()
 
@@ -68,6 +89,8 @@ class Consumer:
             timers.submit(every, 0.05, self._ack)
             timers.submit(every, timeout / 3, lambda: self._post("extend", [*self._held], visibility_timeout=timeout))
             self._claim(workers, timeout, ordered=config["ordering"] == "key")
+        if self._not_run:
+            raise self._not_run
 
     def _claim(self, workers: ThreadPoolExecutor, timeout: float, ordered: bool) -> None:
         request = {"max_messages": self.max_messages, "wait": self.wait, "visibility_timeout": timeout}
@@ -101,8 +124,12 @@ class Consumer:
         while group and group[0]["receipt"] in self._held and not self._stopping.is_set():
             entry = group.pop(0)
             try:
-                self.handler(Message(self.client, entry))
+                finish(self.handler(Message(self.client, entry)))
                 self._handled.append(entry["receipt"])
+            except NotRunError as error:  # every message would fail like this, so none uses up a delivery
+                self._not_run = error
+                self.stop()
+                group.insert(0, entry)
             except BaseException as error:
                 log.warning("message %s failed", entry["id"], exc_info=not isinstance(error, Retry | DeadLetter))
                 reason = str(error).encode(errors="replace")[:256].decode(errors="ignore")

@@ -60,7 +60,8 @@ class Producer:
         inline, upload = (body, b"") if len(body) <= INLINE_BYTES else (b"", body)
         encoded = {f"{name}_base64": b64encode(v).decode() for name, v in [("key", key), ("body", inline)] if v}
         text = json.dumps({**options, **encoded})  # a copy: the caller may change its headers
-        pending = Pending(json.loads(text), upload, len(text) + len(upload), Future())
+        escapes = text.count('"') + text.count("\\")  # API Gateway escapes the request again for Lambda
+        pending = Pending(json.loads(text), upload, len(text) + escapes + len(upload), Future())
         pending.future.set_running_or_notify_cancel()
         with self._changed:
             self._changed.wait_for(lambda: self._buffered < BUFFER_BYTES)
