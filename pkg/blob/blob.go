@@ -51,7 +51,8 @@ type Store interface {
 	Head(ctx context.Context, key string) (Info, error)
 
 	// List gives objects whose key starts with prefix and is greater than after, in key order,
-	// at most limit (1 to queue.MaxPageSize). Fewer than limit does not mean the end: More does.
+	// at most limit (1 to queue.MaxPageSize). after is "", a key, or Page.Next of the page before.
+	// Fewer than limit, or none at all, does not mean the end: More does.
 	List(ctx context.Context, prefix, after string, limit int) (Page, error)
 
 	// Delete removes objects, durably on return. A key that is not there is not an error. On
@@ -85,10 +86,23 @@ type Info struct {
 	Modified time.Time
 }
 
-// Page is one page of a listing; a further one starts after the last key if More.
+// Page is one page of a listing.
 type Page struct {
 	Objects []Info
 	More    bool
+	// Resume is set if there are More but no Objects: S3 returns such pages while it crosses delete markers.
+	Resume string
+}
+
+// Next is the value of after that lists the following page, or "" at the end. It may be stored for another process.
+func (p Page) Next() string {
+	switch {
+	case !p.More:
+		return ""
+	case len(p.Objects) == 0:
+		return p.Resume
+	}
+	return p.Objects[len(p.Objects)-1].Key
 }
 
 // Presigner makes URLs that let a client without credentials write or read one object.

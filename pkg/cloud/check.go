@@ -13,7 +13,7 @@ import (
 )
 
 // Check finds out whether table and bucket exist, can be used, and are Spillway's: that the table has the right keys, and that
-// its first topic name can be read, if there is one. It costs a query of one record and a listing of one key, and needs no
+// its first topic name can be read, if there is one. It costs a query of one record and an empty listing, and needs no
 // permission that serving does not need.
 //
 // Errors name the table or the bucket and say what to do: NotFound if it is missing; Denied without credentials, or
@@ -25,11 +25,14 @@ func (s *Stores) Check(ctx context.Context) error {
 	if _, err := s.Meta.Query(ctx, names); err != nil {
 		return explain(err, "open table", s.config.Table)
 	}
-	if _, err := s.Blob.List(ctx, blob.PrefixBatches, "", 1); err != nil {
+	if _, err := s.Blob.List(ctx, emptyPrefix, "", 1); err != nil {
 		return explain(err, "open bucket", s.config.Bucket)
 	}
 	return nil
 }
+
+// emptyPrefix has never had an object, so its listing crosses no delete markers.
+const emptyPrefix = blob.PrefixBatches + "none/"
 
 // firstName is below the name of any topic.
 const firstName = "!"

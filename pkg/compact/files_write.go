@@ -296,9 +296,9 @@ func (s *Service) deleteFiles(ctx context.Context, topic queue.TopicID, gone fun
 		if err != nil {
 			return left, err
 		}
+		after = page.Next()
 		var keys []string
 		for _, info := range page.Objects {
-			after = info.Key
 			ok, err := gone(info.Key)
 			if err != nil {
 				return left, err

@@ -22,6 +22,9 @@ const (
 	// fullEvery is how often everything is checked, and not only what is new since the last sweep: this finds what
 	// a writer put under an old time.
 	fullEvery = 7 * 24 * time.Hour
+	// maxListTime bounds the listing of one step, after which the position is saved. A listing that crosses delete markers can
+	// take hours without finding a candidate.
+	maxListTime = 30 * time.Second
 )
 
 // orphanWalk is how far the sweep for orphans is. Each payload record, object and referenced upload is checked once, when
@@ -70,16 +73,21 @@ func (s *Service) orphanStep(ctx context.Context, p *meta.Progress) (int, bool, 
 	var w orphanWalk
 	w.begin(p.After, s.Clock.Millis())
 	t := &trace{Service: s, left: make(map[object]candidate), topics: make(map[queue.TopicID]bool)}
+	listTime := maxListTime
+	if end, ok := ctx.Deadline(); ok {
+		listTime = min(listTime, (time.Until(end)-lastStep)/2) // the trace needs the other half
+	}
+	listUntil := s.Clock.Millis().Add(listTime)
 	for w.phase < phaseDone && len(t.left) < maxCandidates {
-		if !s.goOn(ctx) {
-			return 0, false, outOfTime()
-		}
 		next, err := s.candidates(ctx, &w, t)
 		if err != nil {
 			return 0, false, err
 		}
 		if w.after = next; next == "" {
 			w.phase++
+		}
+		if s.Clock.Millis() >= listUntil {
+			break
 		}
 	}
 	n := 0
@@ -131,15 +139,11 @@ func (s *Service) candidates(ctx context.Context, w *orphanWalk, t *trace) (next
 		return "", err
 	}
 	for _, info := range page.Objects {
-		next = info.Key
 		if at := queue.MillisOf(info.Modified); at.Add(wait) >= w.since && at.Add(wait) < w.until {
 			t.add(object{key: info.Key}, at)
 		}
 	}
-	if !page.More {
-		next = ""
-	}
-	return next, nil
+	return page.Next(), nil
 }
 
 // judge deletes the candidates that nobody owns. Of the others it releases the records that have no owner: a call that
@@ -160,6 +164,8 @@ func (t *trace) judge(ctx context.Context) (deleted int, err error) {
 			c.add(&r.Run)
 		}
 		switch {
+		case o.upload() && len(u.references) == 0: // the sweep for uploads checks each only once
+			orphans = append(orphans, o)
 		case o.upload():
 			old := t.Clock.Millis().Add(-orphanAge)
 			for _, id := range slices.Sorted(maps.Keys(u.references)) {

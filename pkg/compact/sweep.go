@@ -3,6 +3,8 @@ package compact
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 
 	"github.com/spillway-mq/spillway/pkg/blob"
 	"github.com/spillway-mq/spillway/pkg/meta"
@@ -60,25 +62,50 @@ func (s *Service) sweep(ctx context.Context, name string, have map[string]*meta.
 	return deleted, nil
 }
 
-// uploadStep deletes those of one page of uploads that are old and have no references.
+// uploadWalk is how far the sweep for uploads is. It checks those that were written in [since, until), so each one once: an upload
+// that has references by then is deleted when the last of them is released.
+type uploadWalk struct {
+	since, until queue.Millis
+	after        string
+}
+
+func (w uploadWalk) String() string { return fmt.Sprintf("%d/%d/%s", w.since, w.until, w.after) }
+
+// parseUploadWalk reads the result of String. Anything else, such as the key that earlier versions stored, starts from the beginning.
+func parseUploadWalk(text string) uploadWalk {
+	var w uploadWalk
+	if _, err := fmt.Sscanf(text, "%d/%d/", &w.since, &w.until); err != nil {
+		return uploadWalk{}
+	}
+	w.after = strings.SplitN(text, "/", 3)[2]
+	return w
+}
+
+// uploadStep lists one page of uploads, and deletes those that have newly passed UploadAge without a reference.
 func (s *Service) uploadStep(ctx context.Context, p *meta.Progress) (int, bool, error) {
-	page, err := s.Blob.List(ctx, blob.PrefixUploads, p.After, lookLimit)
+	w := parseUploadWalk(p.After)
+	if w.after == "" {
+		w.since, w.until = w.until, s.Clock.Millis().Add(-s.UploadAge)+1
+	}
+	page, err := s.Blob.List(ctx, blob.PrefixUploads, w.after, queue.MaxPageSize)
 	if err != nil {
 		return 0, false, err
 	}
-	now := s.Clock.Millis()
-	var old []object
+	w.after = page.Next()
+	var due []object
 	for _, info := range page.Objects {
-		p.After = info.Key
-		if queue.MillisOf(info.Modified).Add(s.UploadAge) <= now {
-			old = append(old, object{key: info.Key})
+		if at := queue.MillisOf(info.Modified); at < w.since || at >= w.until {
+			continue
+		}
+		// Each takes a query, and a step has to be short.
+		if due = append(due, object{key: info.Key}); len(due) == lookLimit {
+			w.after = info.Key
+			break
 		}
 	}
-	if !page.More {
-		p.After = ""
-	}
-	n, err := s.discard(ctx, old)
-	return n, page.More, err
+	p.After = w.String()
+	n, err := s.discard(ctx, due)
+	return n, w.after != "", err
 }
 
 // discard deletes those objects that have no references.

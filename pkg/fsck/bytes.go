@@ -195,12 +195,11 @@ func (l *look) objects() error {
 				return err
 			}
 			for i := range page.Objects {
-				after = page.Objects[i].Key
 				if err := l.object(&page.Objects[i]); err != nil {
 					return err
 				}
 			}
-			if !page.More {
+			if after = page.Next(); !page.More {
 				break
 			}
 		}

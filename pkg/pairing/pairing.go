@@ -210,11 +210,11 @@ func (p *Pair) first(ctx context.Context, prefix string, before queue.Millis) (s
 			return "", err
 		}
 		for _, o := range page.Objects {
-			if after = o.Key; after != blob.KeyMarker && queue.MillisOf(o.Modified) < before {
-				return after, nil
+			if o.Key != blob.KeyMarker && queue.MillisOf(o.Modified) < before {
+				return o.Key, nil
 			}
 		}
-		if !page.More {
+		if after = page.Next(); !page.More {
 			return "", nil
 		}
 	}

@@ -168,7 +168,7 @@ func wantGone(t testing.TB, s blob.Store, key string) {
 func listAll(t testing.TB, s blob.Store, prefix string, limit int) []blob.Info {
 	t.Helper()
 	var all []blob.Info
-	after := ""
+	after, last := "", ""
 	for {
 		page, err := s.List(context.Background(), prefix, after, limit)
 		if err != nil {
@@ -178,18 +178,19 @@ func listAll(t testing.TB, s blob.Store, prefix string, limit int) []blob.Info {
 			t.Fatalf("list %q: %d objects, more than the limit of %d", prefix, len(page.Objects), limit)
 		}
 		for _, info := range page.Objects {
-			if info.Key <= after {
-				t.Fatalf("list %q: %q comes after %q", prefix, info.Key, after)
+			if info.Key <= last {
+				t.Fatalf("list %q: %q comes after %q", prefix, info.Key, last)
 			}
-			after = info.Key
+			last = info.Key
 		}
 		all = append(all, page.Objects...)
 		if !page.More {
 			return all
 		}
-		if len(page.Objects) == 0 {
-			t.Fatalf("list %q after %q: an empty page says that there is more", prefix, after)
+		if len(page.Objects) == 0 && (page.Resume == "" || page.Resume == after) {
+			t.Fatalf("list %q after %q: an empty page says that there is more, but not where", prefix, after)
 		}
+		after = page.Next()
 	}
 }
 

@@ -146,44 +146,6 @@ func (s *Store) head(ctx context.Context, op, key string) (_ header, err error) 
 	return h, nil
 }
 
-// List implements blob.Store, but for the checksums, which S3 does not list: they are 0.
-func (s *Store) List(ctx context.Context, prefix, after string, limit int) (_ blob.Page, err error) {
-	const op = "list objects"
-	ctx, end := queue.StoreOperation(ctx, 0)
-	defer end(&err)
-	if err := blob.ValidateLimit(limit); err != nil {
-		return blob.Page{}, err
-	}
-	in := &s3.ListObjectsV2Input{
-		Bucket: s.bucket, Prefix: &prefix, MaxKeys: aws.Int32(int32(limit)),
-	}
-	if after != "" {
-		in.StartAfter = &after
-	}
-	for {
-		if err := blob.Canceled(ctx, op, prefix); err != nil {
-			return blob.Page{}, err
-		}
-		w := &watch{}
-		out, err := s.client.ListObjectsV2(ctx, in, with(w))
-		if err != nil {
-			return blob.Page{}, call{ctx, op, prefix, reading}.fail(w, err)
-		}
-		page := blob.Page{More: aws.ToBool(out.IsTruncated)}
-		for i := range out.Contents {
-			o := &out.Contents[i]
-			page.Objects = append(page.Objects, blob.Info{
-				Key: aws.ToString(o.Key), Size: aws.ToInt64(o.Size), Modified: aws.ToTime(o.LastModified).UTC(),
-			})
-		}
-		// S3 may cut a page short, but a caller of ours goes on from the last key of one.
-		if len(page.Objects) > 0 || !page.More {
-			return page, nil
-		}
-		in.StartAfter, in.ContinuationToken = nil, out.NextContinuationToken
-	}
-}
-
 // Delete implements blob.Store.
 func (s *Store) Delete(ctx context.Context, keys ...string) error {
 	const op = "delete objects"
