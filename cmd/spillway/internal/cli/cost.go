@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -30,8 +31,18 @@ It runs a part of the workload through the code that runs on AWS, with stores in
 requests, and prices them. It needs no server, no account and no network.`,
 		Example: `  spillway cost --batch 10 --size 1KB
   spillway cost --batch 100 --size 4KiB --groups 3 --rate 500 --keep 1d
+  spillway cost --batch 1 --size 10MB --recovery-days 1
+  spillway cost --batch 1 --api sqs
   spillway cost --batch 1 --size 200 --producers 32 --output json`,
-		RunE: func(c *cobra.Command, _ []string) error { return a.cost(c.Context(), &f) },
+		RunE: func(c *cobra.Command, _ []string) error {
+			if f.w.API == cost.SQS {
+				if c.Flags().Changed("keep") {
+					return exit.Usagef("--keep: not with --api sqs, since a queue keeps deleted messages for an hour")
+				}
+				f.keep.D = cost.QueueKeep
+			}
+			return a.cost(c.Context(), &f)
+		},
 	}
 	fs := c.Flags()
 	fs.Var(&f.size, "size", "size of a body")
@@ -43,7 +54,11 @@ requests, and prices them. It needs no server, no account and no network.`,
 	fs.IntVar(&f.w.Producers, "producers", 1, "number of idempotent producers; 0 = calls without a producer id")
 	fs.Float64Var(&f.w.Delayed, "delayed", 0, "`fraction` of messages that are delayed, 0 to 1")
 	fs.Float64Var(&f.w.Rate, "rate", 100, "messages per second")
-	fs.Var(&f.keep, "keep", "retention of the data")
+	fs.Var(&f.keep, "keep", "retention of the topic, by age")
+	fs.IntVar(&f.w.RecoveryDays, "recovery-days", cost.DefaultRecoveryDays, "how long the bucket keeps deleted objects, as the stack's recoveryDays; 0 = a bucket without versions")
+	fs.StringVar(&f.w.API, "api", cost.Native, "native, or sqs for SQS clients; with --keyed a FIFO queue")
+	fs.BoolVar(&f.w.ByReference, "by-reference", false, "upload each body to the bucket; always so above 1 MiB")
+	fs.BoolVar(&f.w.PiggybackAcks, "piggyback-acks", false, "send acknowledgements with the next claim, as a busy Go consumer does")
 	fs.Lookup("claim").DefValue = ""
 	return c
 }
@@ -53,8 +68,8 @@ func (a *app) cost(ctx context.Context, f *costFlags) error {
 	if err != nil {
 		return err
 	}
-	if f.size.Bytes < 1 || f.size.Bytes > queue.DefaultMaxMessageBytes {
-		return exit.Usagef("--size: must be 1 to %d bytes, not %d", queue.DefaultMaxMessageBytes, f.size.Bytes)
+	if limit := int64(min(queue.MaxUploadBytes, math.MaxInt)); f.size.Bytes < 1 || f.size.Bytes > limit {
+		return exit.Usagef("--size: must be 1 to %d bytes, not %d", limit, f.size.Bytes)
 	}
 	f.w.Size, f.w.Keep = int(f.size.Bytes), f.keep.D
 	if err := f.w.Check(); err != nil {
@@ -75,7 +90,7 @@ func billText(b *cost.Bill) string {
 	}
 	out.add("all", "", "", "", usd(b.PerMillion))
 	rivals := newTable("COMPARED WITH", "US$ PER MILLION", "US$ PER GB", "FIXED, PER MONTH")
-	rivals.add("Spillway", usd(b.PerMillion), usd(b.PerGB), fmt.Sprintf("idle %.2f, not included", b.Idle.Total))
+	rivals.add("Spillway", usd(b.PerMillion), usd(b.PerGB), fmt.Sprintf("%.2f (idle %.2f), not included", b.Idle.Total+b.InUse, b.Idle.Total))
 	rivals.add("minimum: a put and an update per call", usd(b.Floor), "", "")
 	for _, r := range b.Rivals {
 		if r.Beyond {

@@ -1,12 +1,14 @@
 package cost
 
 import (
+	"bytes"
 	"context"
 	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/functions/emf"
 	"github.com/spillway-mq/spillway/pkg/meter"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Assumptions are what the model takes for granted because a run in memory cannot tell: how long things
@@ -40,13 +42,29 @@ func Assumed() Assumptions {
 	}
 }
 
+// logPrice is that of a GB of logs which are kept for 30 days, as the stack's are.
+const logPrice = logGB + logKeptGB
+
 // callLog is what a call's lines in the logs cost: the function's, with its metrics, and API Gateway's.
 func (a Assumptions) callLog() float64 {
-	line := emf.Call{
+	return (float64(len(callLine())) + a.AccessLogBytes) / gb * logPrice
+}
+
+func callLine() []byte {
+	return emf.Call{
 		At: time.Unix(1_800_000_000, 0), Table: "Spillway-Table0000000-000000000000", Function: "produce",
 		Route: "POST /v1/topics/{topic}/messages", Status: 200, Duration: 20 * time.Millisecond, Received: 1000, Sent: 1000,
 	}.Line()
-	return (float64(len(line)) + a.AccessLogBytes) / gb * logGB
+}
+
+// inUse is what a deployment costs a month more than an idle one as soon as it serves any request: the metrics of each function
+// that does, and for the SQS API the secret with its keys.
+func inUse(w Workload) float64 {
+	metrics := float64(bytes.Count(callLine(), []byte(`"Unit"`))) * metric
+	if w.API == SQS {
+		return metrics + secretMonth
+	}
+	return metrics * float64(1+min(w.Groups, 1))
 }
 
 // seconds is how long a function runs for what it used.
@@ -88,7 +106,7 @@ type Part struct {
 type Bill struct {
 	Workload Workload `json:"workload"`
 	KeepDays float64  `json:"keep_days"`
-	// CallMessages is how many messages a call carries: fewer than a batch where that is over 3 MiB.
+	// CallMessages is how many messages a call carries: fewer than a batch where that is over the limits of a request.
 	CallMessages int    `json:"call_messages"`
 	Region       string `json:"region"`
 	PricesOf     string `json:"prices_of"`
@@ -101,6 +119,8 @@ type Bill struct {
 	// Rivals are the same load elsewhere, at the workload's rate.
 	Rivals []Rival `json:"rivals"`
 	Idle   Idle    `json:"idle"`
+	// InUse is paid each month beside Idle, at any rate above 0.
+	InUse float64 `json:"in_use_usd_per_month"`
 	// Triggered is not part of PerMillion.
 	Triggered Triggered `json:"triggered"`
 	// WriteUnitsPerCommit is of the head's update alone.
@@ -122,7 +142,7 @@ func Of(ctx context.Context, w Workload) (*Bill, error) {
 	a := Assumed()
 	b := &Bill{
 		Workload: w, KeepDays: w.Keep.Hours() / 24, CallMessages: w.call(), Region: Region, PricesOf: Date,
-		Rivals: Rivals(w), Idle: idle, Assumptions: a, Usage: u,
+		Rivals: Rivals(w), Idle: idle, InUse: inUse(w), Assumptions: a, Usage: u,
 	}
 	if b.Triggered, err = triggered(ctx, w); err != nil {
 		return nil, err
@@ -133,7 +153,7 @@ func Of(ctx context.Context, w Workload) (*Bill, error) {
 		b.PerMillion += p.Total
 	}
 	part := func(name string, of func(f *FunctionUsage, memory float64) float64) {
-		p := Part{Name: name, Produce: per(of(&u.Produce, a.APIGB)), Consume: per(of(&u.Consume, a.APIGB)), Compact: per(of(&u.Compact, a.CompactorGB))}
+		p := Part{Name: name, Produce: per(of(&u.Produce, a.APIGB)), Consume: per(of(&u.Consume, a.APIGB)), Compact: per(of(&u.Compact, a.CompactorGB) + of(&u.Retention, a.CompactorGB))}
 		p.Total = p.Produce + p.Consume + p.Compact
 		add(p)
 	}
@@ -145,8 +165,11 @@ func Of(ctx context.Context, w Workload) (*Bill, error) {
 	part("S3 puts", func(f *FunctionUsage, _ float64) float64 { return f.stores().Puts })
 	part("S3 gets", func(f *FunctionUsage, _ float64) float64 { return f.stores().Gets })
 	part("logs", func(f *FunctionUsage, _ float64) float64 { return float64(f.Calls) * a.callLog() })
-	add(Part{Name: "kept bytes", Total: per(b.KeepDays / daysPerMonth * (float64(u.ObjectBytes)*objectGB + float64(u.TableBytes)*(tableGB+backupGB)) / gb)})
-	b.PerGB = b.PerMillion / (million * float64(w.Size)) * gb
+	sweeps := per(a.sweeps(w, u))
+	add(Part{Name: "sweeps for orphans", Compact: sweeps, Total: sweeps})
+	add(Part{Name: "kept bytes", Total: per(keptBytes(w, u))})
+	add(Part{Name: "deleted versions", Total: per(stored(u.WrittenObjectBytes, time.Duration(w.RecoveryDays)*24*time.Hour, objectGB))})
+	b.PerGB = b.PerMillion / (million * float64(w.Size)) * decimalGB
 	b.Floor = (requests().Puts + requests().WriteUnits) / float64(w.call())
 	if app := u.Produce.Meter.Row("append"); app.Ops > 0 {
 		b.WriteUnitsPerCommit = float64(app.WriteUnits) / float64(app.Ops)
@@ -154,11 +177,36 @@ func Of(ctx context.Context, w Workload) (*Bill, error) {
 	return b, nil
 }
 
+// stored is what bytes cost for a time, at a price for a GB and month.
+func stored(n int64, d time.Duration, price float64) float64 {
+	return float64(n) / gb * d.Hours() / hoursPerMonth * price
+}
+
+// keptBytes is what the run's messages cost until they are deleted.
+func keptBytes(w Workload, u *Usage) float64 {
+	const untilReplaced, tablePrice = queue.CompactAge + queue.GracePeriod, tableGB + backupGB
+	age := w.Keep
+	if w.API == SQS {
+		age = queueRetention
+	}
+	return stored(u.ObjectBytes, w.Keep+queue.GracePeriod, objectGB) + stored(u.WrittenObjectBytes-u.ObjectBytes, untilReplaced, objectGB) +
+		stored(u.TableBytes, w.Keep, tablePrice) + stored(u.ExpiringBytes, age+2*queue.GracePeriod, tablePrice)
+}
+
+// sweeps is what it costs to check the run's bytes: once when they are new, and in each weekly full sweep while they are kept. Both
+// sweeps list all uploads each time.
+func (a Assumptions) sweeps(w Workload, u *Usage) float64 {
+	once := u.Sweep.stores().Total + a.seconds(&u.Sweep)*a.CompactorGB*lambdaGBs
+	lists := 2 * float64(u.Produce.ClientPuts) / queue.MaxPageSize * float64(w.Keep/sweepEvery)
+	return once*(1+float64(w.Keep)/float64(fullSweepEvery)) + lists*(requests().Puts/million+a.PutMillis/1000*a.CompactorGB*lambdaGBs)
+}
+
 // stores is what a function's requests to the stores cost.
 func (u *FunctionUsage) stores() meter.Cost {
 	t := u.Meter.Total()
 	t.ReadUnits += u.Beside.ReadUnits
 	t.WriteUnits += u.Beside.WriteUnits
-	t.Puts += u.Beside.Puts
+	t.Puts += u.Beside.Puts + u.ClientPuts
+	t.Gets += u.ClientGets
 	return t.Cost(requests())
 }

@@ -20,7 +20,7 @@ import (
 const week = 7 * 24 * time.Hour
 
 func workload(batch, size int) cost.Workload {
-	return cost.Workload{Batch: batch, Size: size, Segments: 1, Groups: 1, Rate: 100, Keep: week}
+	return cost.Workload{Batch: batch, Size: size, Segments: 1, Groups: 1, Rate: 100, Keep: week, RecoveryDays: cost.DefaultRecoveryDays}
 }
 
 func near(t *testing.T, what string, got, want float64) {
@@ -56,7 +56,9 @@ func part(t *testing.T, b *cost.Bill, name string) cost.Part {
 // TestByHand holds a bill against sums that were worked out by hand: one message of 1,000 bytes a call,
 // without a producer's id, consumed once.
 func TestByHand(t *testing.T) {
-	b := bill(t, workload(1, 1000))
+	w := workload(1, 1000)
+	w.Keep = 10 * week // too long to leave payloads to DynamoDB's TTL
+	b := bill(t, w)
 	// 1,500 refs fill a group of the compactor: 47 pages of 32.
 	const calls = 47 * 32
 	u := b.Usage
@@ -121,7 +123,7 @@ func TestBillIsTheMeters(t *testing.T) {
 	} {
 		b := bill(t, w)
 		want := 0.0
-		for _, f := range []cost.FunctionUsage{b.Usage.Produce, b.Usage.Consume, b.Usage.Compact} {
+		for _, f := range []cost.FunctionUsage{b.Usage.Produce, b.Usage.Consume, b.Usage.Compact, b.Usage.Retention} {
 			want += f.Meter.Cost(meter.USEast1()).Total
 			want += float64(f.Beside.WriteUnits)*0.625/1e6 + float64(f.Beside.ReadUnits)*0.125/1e6 + float64(f.Beside.Puts)*5/1e6
 		}
@@ -199,6 +201,8 @@ func TestRunIsTheServers(t *testing.T) {
 
 // TestRivals holds the rivals against sums by hand.
 func TestRivals(t *testing.T) {
+	const gb = 1e9 / float64(1<<30) // a million messages of 1,000 bytes, in the gigabytes of AWS
+	const sixDays = 0.10 * 6 * 24 / 730
 	perMonth := 100.0 * 730 * 3600 / 1e6 // millions of messages at 100 a second
 	for _, c := range []struct {
 		name        string
@@ -211,12 +215,13 @@ func TestRivals(t *testing.T) {
 		{"SQS standard", 10, 10_000, (2*2 + 1) * 0.40 / 10},   // 100,000 bytes are 2 chunks of 64 KB
 		{"SQS standard", 10, 100_000, (2*16 + 1) * 0.40 / 10}, // 1,000,000 are 16
 		{"SQS standard", 10, 1_000_000, (2*16 + 1) * 0.40},    // 10 would be over 1 MiB
-		{"Kinesis on demand", 1, 1000, 1.024*(0.08+0.04) + 0.04*730/perMonth},
-		{"Kinesis on demand", 10, 1000, 1.024*(0.08+0.04) + 0.04*730/perMonth}, // 10,000 bytes are 10 KB of 1,024
-		{"Kinesis provisioned", 1, 1000, 0.014 + 0.015*730/perMonth},
-		{"Kinesis provisioned", 100, 1000, 4*0.014/100 + 0.015*730/perMonth}, // 100,000 bytes are 4 units of 25 KB
-		{"Kinesis provisioned", 1, 100_000, 4*0.014 + 10*0.015*730/perMonth}, // 10 MB a second in are 10 shards
-		{"MSK serverless", 1, 1000, 0.10 + 0.05 + 0.10*168/730 + (0.75+0.0015)*730/perMonth},
+		{"SQS standard", 1, 10_000_000, 3*0.40 + 5 + 0.40},    // through S3
+		{"Kinesis on demand", 1, 1000, 1.024*gb*(0.08+0.04+sixDays) + 0.04*730/perMonth},
+		{"Kinesis on demand", 10, 1000, 1.024*gb*(0.08+0.04+sixDays) + 0.04*730/perMonth}, // 10,000 bytes are 10 KB of 1,024
+		{"Kinesis provisioned", 1, 1000, 0.014 + 0.035*730/perMonth},
+		{"Kinesis provisioned", 100, 1000, 4*0.014/100 + 0.035*730/perMonth}, // 100,000 bytes are 4 units of 25 KB
+		{"Kinesis provisioned", 1, 100_000, 4*0.014 + 10*0.035*730/perMonth}, // 10 MB a second in are 10 shards
+		{"MSK serverless", 1, 1000, gb*(0.10+0.05+0.10*168/730) + (0.75+0.0015)*730/perMonth},
 		{"MSK, 2 x kafka.t3.small", 1, 100, 2 * (0.0456*730 + 0.10*10) / perMonth}, // 6 GB in a week: the least is 10
 	} {
 		for _, r := range cost.Rivals(workload(c.batch, c.size)) {
@@ -289,7 +294,7 @@ func TestCheck(t *testing.T) {
 	for name, change := range map[string]func(*cost.Workload){
 		"--batch: must be 1 to 10000, not 0":                         func(w *cost.Workload) { w.Batch = 0 },
 		"--batch: must be 1 to 10000, not 10001":                     func(w *cost.Workload) { w.Batch = queue.MaxBatchRecords + 1 },
-		"--size: must be 1 to 1048576, not -1":                       func(w *cost.Workload) { w.Size = -1 },
+		"--size: must be 1 to 5368709120, not -1":                    func(w *cost.Workload) { w.Size = -1 },
 		"--segments: must be 1 to 64, not 65":                        func(w *cost.Workload) { w.Segments = 65 },
 		"--groups: must be 0 to 32, not 33":                          func(w *cost.Workload) { w.Groups = 33 },
 		"--claim: must be 0 to 10000, not -5":                        func(w *cost.Workload) { w.Claim = -5 },
@@ -298,6 +303,8 @@ func TestCheck(t *testing.T) {
 		"--delayed: must be 0 to 1, not 1.5":                         func(w *cost.Workload) { w.Delayed = 1.5 },
 		"--rate: must be 0.001 to 1e+07 messages a second, not +Inf": func(w *cost.Workload) { w.Rate = math.Inf(1) },
 		"--rate: must be 0.001 to 1e+07 messages a second, not 0":    func(w *cost.Workload) { w.Rate = 0 },
+		"--recovery-days: must be 0 to 35, not 36":                   func(w *cost.Workload) { w.RecoveryDays = 36 },
+		`--api: must be native or sqs, not "kafka"`:                  func(w *cost.Workload) { w.API = "kafka" },
 		"--keep: must be 0 to 10 years, not -1ns":                    func(w *cost.Workload) { w.Keep = -1 },
 		"--batch, --claim, --groups, --segments: together they are too large for a run of some seconds; make the batch smaller or the claim larger": func(w *cost.Workload) {
 			w.Batch, w.Size, w.Claim, w.Groups, w.Segments = queue.MaxBatchRecords, 1, 1, 32, 64
@@ -320,6 +327,8 @@ func TestExtremes(t *testing.T) {
 		{Batch: 1, Size: 1, Segments: 1, Rate: 0.001},
 		{Batch: 1, Size: 1 << 20, Segments: 1, Groups: 1, Rate: 1e7},
 		{Batch: 10_000, Size: 1, Segments: 4, Keyed: true, Groups: 0, Rate: 1e7},
+		{Batch: 200, Size: 5 << 30, Segments: 2, Keyed: true, Groups: 2, Delayed: 0.5, PiggybackAcks: true, Rate: 0.001, Keep: time.Minute},
+		{Batch: 1000, Size: 1, Segments: 1, Groups: 1, Delayed: 0.5, API: cost.SQS, Rate: 0.001, Keep: cost.QueueKeep},
 		{Batch: 20, Size: 9000, Segments: 1, Groups: 1, Claim: 1, Delayed: 1, Rate: 1},
 	} {
 		b := bill(t, w)

@@ -10,12 +10,13 @@
 //
 // What is counted: requests of the API in units of 512 KB, DynamoDB's units by the size of the items as the
 // table holds them (dynamometa.SizeOf) and with the requests that the driver makes besides an op's own,
-// S3's requests by class, bytes kept. What is assumed: how long each request takes, for Lambda's price,
+// S3's requests by class, bytes kept and their deleted versions. What is assumed:
+// how long each request takes, for Lambda's price,
 // and how long a line of the access log is (Assumptions). Prices are in one table, with their sources.
 //
 // Invariants: a run is decided by its workload alone, so equal workloads give equal bills; no clock, no
 // randomness, no network.
 //
 // Non-goals: free tiers and discounts by volume or commitment, transfer to other regions or the
-// Internet, calls that fail and are tried again, uploads by reference.
+// Internet, calls that fail and are tried again.
 package cost

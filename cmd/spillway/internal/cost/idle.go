@@ -77,7 +77,7 @@ func IdleOf(ctx context.Context) (Idle, error) {
 	add(fmt.Sprintf("DynamoDB reads (%d topics)", idleTopics), "units", monthly(float64(lead.ReadUnits), float64(tidy.ReadUnits)), 0, requests().ReadUnits/million)
 	add("DynamoDB writes", "units", monthly(float64(lead.WriteUnits), float64(tidy.WriteUnits)), 0, requests().WriteUnits/million)
 	add("S3 lists", "requests", monthly(float64(lead.Puts), float64(tidy.Puts)), 0, requests().Puts/million)
-	add("logs", "MB", logs/1e6, 5000, logGB/1000)
+	add("logs", "MB", logs/1e6, 5*gb/1e6, logPrice*1e6/gb)
 	add("metrics of runs", "metrics", float64(metrics), 10, metric)
 	add("alarms", "alarms", idleAlarms, 10, alarm)
 	add("dashboard", "dashboard", 1, 3, dashboard)

@@ -34,6 +34,11 @@ const (
 	tableGB       = 0.25            // DynamoDB, a month, and 0.20 of it again for point-in-time recovery
 	backupGB      = 0.20
 	objectGB      = 0.023 // S3 Standard, a month
+	logKeptGB     = 0.03  // CloudWatch Logs, a month
+	secretMonth   = 0.40  // Secrets Manager
+	kinesisWeekGB = 0.10  // on demand, a month, for what is kept from the second to the seventh day
+	shardWeekHour = 0.02  // provisioned, for a shard that keeps more than a day
+	kinesisLongGB = 0.023 // both, a month, after the seventh day
 	mskHour       = 0.75  // MSK serverless, a cluster: aws.amazon.com/msk/pricing
 	partitionHour = 0.0015
 	mskIn         = 0.10 // a GB
@@ -49,5 +54,7 @@ const (
 	million       = 1e6
 	hoursPerMonth = 730
 	daysPerMonth  = hoursPerMonth / 24.0
-	gb            = 1e9
+	// gb is the gigabyte of AWS's prices. Prices for a gigabyte of bodies are given for decimalGB.
+	gb        = 1 << 30
+	decimalGB = 1e9
 )

@@ -1,6 +1,9 @@
 package cost
 
-import "math"
+import (
+	"math"
+	"time"
+)
 
 // Rival is what the same load costs elsewhere.
 type Rival struct {
@@ -23,9 +26,11 @@ const (
 	kinesisRound     = 1 << 10
 	kinesisPutUnit   = 25 << 10
 	kinesisMaxRecord = 1 << 20
-	shardIn          = 1 << 20
-	shardOut         = 2 << 20
-	shardRecords     = 1000
+	// kinesisLimit and mskLimit are the largest messages that the services take.
+	kinesisLimit, mskLimit = 10 << 20, 8 << 20
+	shardIn                = 1 << 20
+	shardOut               = 2 << 20
+	shardRecords           = 1000
 
 	// mskBrokers is the least that a provisioned cluster has; mskSmallIn what two brokers of the smallest
 	// kind are taken to bear, in bytes a second (an assumption, no promise of AWS).
@@ -51,12 +56,12 @@ func Rivals(w Workload) []Rival {
 		{
 			Name: "MSK serverless", Monthly: hoursPerMonth * (mskHour + float64(mskPartitions*w.Segments)*partitionHour),
 			PerMillion: million * float64(w.Size) / gb * (mskIn + float64(w.Groups)*mskOut + months(w)*mskGB),
-			Beyond:     bytes > mskServerlessIn,
+			Beyond:     bytes > mskServerlessIn || w.Size > mskLimit,
 		},
 		{
 			Name:    "MSK, 2 x kafka.t3.small",
 			Monthly: mskBrokers * (hoursPerMonth*brokerHour + math.Max(mskLeastGB, bytes*w.Keep.Seconds()*mskReplicas/mskBrokers/gb)*mskGB),
-			Beyond:  bytes > mskSmallIn,
+			Beyond:  bytes > mskSmallIn || w.Size > mskLimit,
 		},
 	}
 	for i := range out {
@@ -66,17 +71,27 @@ func Rivals(w Workload) []Rival {
 			continue
 		}
 		r.PerMillion += r.Monthly / perMonth * million
-		r.PerGB = r.PerMillion / (million * float64(w.Size)) * gb
+		r.PerGB = r.PerMillion / (million * float64(w.Size)) * decimalGB
 	}
 	return out
 }
 
 func months(w Workload) float64 { return w.Keep.Hours() / hoursPerMonth }
 
+// monthsBetween is how long a message is kept between two ages in days. Kinesis includes one day in its price.
+func monthsBetween(w Workload, from, to float64) float64 {
+	return max(0, min(w.Keep.Hours()/24, to)-from) / daysPerMonth
+}
+
 func ceil(n, unit float64) float64 { return math.Ceil(n / unit) }
 
 // sqs is a queue for each group: a send, a receive and a delete for each batch, each group.
+// A larger body goes through S3, as with AWS's extended client, and is deleted when it was received.
 func sqs(w Workload, usd float64) float64 {
+	if w.Size > sqsCallBytes {
+		w.Size = presignedBytes
+		return sqs(w, usd) + requests().Puts + float64(w.Groups)*requests().Gets
+	}
 	n := min(w.Batch, sqsBatch, max(1, sqsCallBytes/w.Size))
 	chunks := math.Max(1, ceil(float64(n*w.Size), sqsChunk))
 	return float64(w.Groups) * (2*chunks + 1) / float64(n) * usd
@@ -93,7 +108,8 @@ func kinesisOnDemand(w Workload) Rival {
 	perMessage := ceil(bytes, kinesisRound) * kinesisRound / n
 	return Rival{
 		Name: "Kinesis on demand", Monthly: hoursPerMonth * streamHour,
-		PerMillion: million * perMessage / gb * (kinesisIn + float64(w.Groups)*kinesisOut),
+		PerMillion: million * perMessage / gb * (kinesisIn + float64(w.Groups)*kinesisOut + monthsBetween(w, 1, 7)*kinesisWeekGB + monthsBetween(w, 7, math.Inf(1))*kinesisLongGB),
+		Beyond:     w.Size > kinesisLimit,
 	}
 }
 
@@ -102,8 +118,12 @@ func kinesisProvisioned(w Workload) Rival {
 	n, bytes := record(w)
 	records := w.Rate / n
 	shards := math.Max(1, math.Max(ceil(records, shardRecords), math.Max(ceil(records*bytes, shardIn), ceil(float64(w.Groups)*records*bytes, shardOut))))
+	perHour := shardHour
+	if w.Keep > 24*time.Hour {
+		perHour += shardWeekHour
+	}
 	return Rival{
-		Name: "Kinesis provisioned", Monthly: hoursPerMonth * shards * shardHour,
-		PerMillion: ceil(bytes, kinesisPutUnit) / n * kinesisPut * million,
+		Name: "Kinesis provisioned", Monthly: hoursPerMonth * shards * perHour, Beyond: w.Size > kinesisLimit,
+		PerMillion: million * (ceil(bytes, kinesisPutUnit)/n*kinesisPut + float64(w.Size)/gb*monthsBetween(w, 7, math.Inf(1))*kinesisLongGB),
 	}
 }

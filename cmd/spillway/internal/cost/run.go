@@ -3,9 +3,9 @@ package cost
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"sync"
 	"time"
 
@@ -14,12 +14,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/blob"
 	"github.com/spillway-mq/spillway/pkg/blob/memblob"
 	"github.com/spillway-mq/spillway/pkg/compact"
-	"github.com/spillway-mq/spillway/pkg/consume"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/meta/memmeta"
 	"github.com/spillway-mq/spillway/pkg/meter"
 	"github.com/spillway-mq/spillway/pkg/produce"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/pkg/sqsapi"
 	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
@@ -31,10 +32,17 @@ type Usage struct {
 	Produce FunctionUsage `json:"produce"`
 	Consume FunctionUsage `json:"consume"`
 	Compact FunctionUsage `json:"compact"`
-	// ObjectBytes and TableBytes are what is kept of the messages in the end: objects, and refs in
+	// Retention and Sweep are the compactor's, too: dropping the messages when they are old, and checking their bytes for orphans.
+	Retention FunctionUsage `json:"retention"`
+	Sweep     FunctionUsage `json:"sweep"`
+	// ObjectBytes and TableBytes are what is kept of the messages after compaction: objects, and refs in
 	// heads and pages.
 	ObjectBytes int64 `json:"object_bytes"`
 	TableBytes  int64 `json:"table_bytes"`
+	// WrittenObjectBytes includes the objects that compaction replaced. Each stays as a version after its deletion.
+	WrittenObjectBytes int64 `json:"written_object_bytes"`
+	// ExpiringBytes are payload records that were merged and wait for DynamoDB's TTL.
+	ExpiringBytes int64 `json:"expiring_bytes"`
 }
 
 // FunctionUsage is one function's.
@@ -45,6 +53,9 @@ type FunctionUsage struct {
 	CallBytes int64          `json:"call_bytes"`
 	Meter     meter.Snapshot `json:"meter"`
 	Beside    Beside         `json:"beside"`
+	// ClientPuts and ClientGets are what clients ask of S3 themselves, by presigned URLs.
+	ClientPuts int64 `json:"client_puts"`
+	ClientGets int64 `json:"client_gets"`
 }
 
 const (
@@ -65,6 +76,8 @@ const (
 	callWork  = 200
 	// cacheBytes is a function's cache (functions/internal/host).
 	cacheBytes = 8 << 20
+	// maxGap bounds the simulated time between two produce calls. No cache or delay of a run lasts longer.
+	maxGap = 2 * delayTime
 	// apiUnit is what API Gateway counts as one request.
 	apiUnit = 512 << 10
 	// callHead is about what a call's headers and an answer without bodies take, perMessage what a
@@ -80,6 +93,8 @@ type function struct {
 	table  *table
 	bucket *bucket
 	usage  FunctionUsage
+	// sqs serves the SQS API, if the workload uses it.
+	sqs http.Handler
 }
 
 func (f *function) call(in, out int) {
@@ -101,7 +116,8 @@ type world struct {
 	now     time.Time
 	ids     *queue.IDs
 	records meta.Store
-	objects blob.Store
+	memory  *memmeta.Store
+	objects *objects
 	stale   *staleEntries
 
 	produce, consume, compact *function
@@ -113,6 +129,8 @@ type world struct {
 	// ready are the messages that each group has still to claim, later those that are delayed.
 	ready []int
 	later []delayed
+	// unacked are the receipts that each group's next claim carries.
+	unacked [][]queue.Receipt
 }
 
 type delayed struct {
@@ -132,26 +150,17 @@ func (s *seeded) Read(b []byte) (int, error) {
 	return s.r.Read(b)
 }
 
-// noURLs presigns nothing: no call of a run needs it.
-type noURLs struct{}
-
-var errByReference = errors.New("the run gives nothing by reference")
-
-func (noURLs) PresignPut(context.Context, string, blob.Terms, time.Time) (blob.Request, error) {
-	return blob.Request{}, errByReference
-}
-
-func (noURLs) PresignGet(context.Context, string, time.Time) (blob.Request, error) {
-	return blob.Request{}, errByReference
-}
-
 func newWorld(w Workload) *world {
 	v := &world{
 		Workload: w, now: time.Date(2026, 11, 1, 0, 0, 0, 0, time.UTC), ids: queue.NewIDs(&seeded{r: rand.NewChaCha8([32]byte{1})}),
-		records: memmeta.New(nil), stale: &staleEntries{entries: make(map[meta.Key]int)},
-		body: make([]byte, w.Size), ready: make([]int, w.Groups),
+		memory: memmeta.New(nil), stale: &staleEntries{entries: make(map[meta.Key]int)},
+		ready: make([]int, w.Groups), unacked: make([][]queue.Receipt, w.Groups),
 	}
-	v.objects = memblob.New(nil, v.clock, memblob.Options{IDs: v.ids})
+	if !w.byReference() {
+		v.body = make([]byte, w.Size)
+	}
+	v.records = v.memory
+	v.objects = &objects{Store: memblob.New(nil, v.clock, memblob.Options{IDs: v.ids}), uploadBytes: int64(w.Size)}
 	v.produce, v.consume, v.compact = v.function(), v.function(), v.function()
 	v.bare = v.system(v.records, v.objects)
 	return v
@@ -162,13 +171,16 @@ func (v *world) clock() time.Time { return v.now }
 func (v *world) function() *function {
 	f := &function{meter: meter.New(), table: &table{Store: v.records, stale: v.stale}, bucket: &bucket{Store: v.objects}}
 	f.System = v.system(f.meter.Meta(f.table), f.meter.Blob(f.bucket))
+	if v.API == SQS {
+		f.sqs = f.Handler(httpapi.Deps{SQS: sqsapi.Over(f.System, sqsapi.Deps{Authenticate: sqsapi.Anyone})})
+	}
 	return f
 }
 
 func (v *world) system(m meta.Store, b blob.Store) *assembly.System {
 	return assembly.New(assembly.Deps{
-		Meta: m, Blob: b, Presigner: noURLs{}, IDs: v.ids, Clock: v.clock, CacheBytes: cacheBytes, PaidRequests: true,
-		Compact: compact.Tuning{TargetBytes: int64(min(groupBytes, groupPages*v.page()))},
+		Meta: m, Blob: b, Presigner: v.objects, IDs: v.ids, Clock: v.clock, CacheBytes: cacheBytes, PaidRequests: true,
+		MaxInlineBytes: maxCallBytes, Compact: compact.Tuning{TargetBytes: int64(min(groupBytes, groupPages*v.page()))},
 	})
 }
 
@@ -188,11 +200,19 @@ func Run(ctx context.Context, w Workload) (*Usage, error) {
 	if err := v.drain(ctx, 1); err != nil {
 		return nil, err
 	}
+	for g := range v.unacked {
+		if err := v.ack(ctx, g); err != nil {
+			return nil, err
+		}
+	}
 	if err := v.keepOrder(ctx); err != nil {
 		return nil, fmt.Errorf("compact: %w", err)
 	}
 	u := &Usage{Messages: v.messages, Produce: v.produce.used(), Consume: v.consume.used(), Compact: v.compact.used()}
-	return u, v.weigh(ctx, u)
+	if err := v.weigh(ctx, u); err != nil {
+		return nil, err
+	}
+	return u, v.expire(ctx, u)
 }
 
 // perRoll is how many calls make each segment roll once, and commit the bodies' bytes of one ref.
@@ -225,11 +245,18 @@ func (w *Workload) page() int {
 // work is what a produce call makes the run do, with a message as one.
 func (w *Workload) work() int {
 	claims := (w.call() + w.claim() - 1) / w.claim()
-	return w.call()*(1+w.Groups) + claims*w.Groups*claimWork + callWork
+	perMessage := 1
+	if w.byReference() || w.API == SQS { // each message has store requests, or a receipt, of its own
+		perMessage = callWork
+	}
+	return w.call()*(1+w.Groups)*perMessage + claims*w.Groups*claimWork + callWork
 }
 
 func (v *world) prepare(ctx context.Context) error {
-	config := topics.Config{MinSegments: v.Segments}
+	if v.API == SQS {
+		return v.createQueue(ctx)
+	}
+	config := topics.Config{MinSegments: v.Segments, Retention: topics.Retention{Age: v.retention()}}
 	if v.Delayed > 0 {
 		config.DefaultDelay = delayTime
 	}
@@ -250,27 +277,17 @@ func groupName(g int) string { return fmt.Sprintf("group-%d", g) }
 
 // step makes one produce call, and the claims that it makes possible.
 func (v *world) step(ctx context.Context, i int) error {
-	n := v.call()
-	data, late, err := v.encode(i, n)
-	if err != nil {
-		return err
+	send := v.sendBatch
+	if v.API == SQS {
+		send = v.sendSQS
+	} else if v.byReference() {
+		send = v.sendReferences
 	}
-	req := produce.BatchRequest{Topic: topicName, Data: data}
-	if v.Producers > 0 {
-		req.Guard = produce.Guard{
-			ProducerID: fmt.Sprintf("producer-%08d", i%v.Producers), Sequence: uint64(i/v.Producers) + 1, // #nosec G115 -- not negative
-		}
-	}
-	answer, err := v.produce.Produce.ProduceBatch(ctx, req)
-	if err != nil {
+	if err := send(ctx, i); err != nil {
 		return fmt.Errorf("produce: %w", err)
 	}
-	for j := range answer.Runs {
-		if answer.Runs[j].Err != nil {
-			return fmt.Errorf("produce: %w", answer.Runs[j].Err)
-		}
-	}
-	v.produce.call(callHead+len(data), callHead)
+	n := v.call()
+	late := v.delayedAmong((i+1)*n) - v.delayedAmong(i*n)
 	v.messages += int64(n)
 	for g := range v.ready {
 		v.ready[g] += n - late
@@ -278,160 +295,72 @@ func (v *world) step(ctx context.Context, i int) error {
 	if late > 0 {
 		v.later = append(v.later, delayed{v.now.Add(delayTime), late})
 	}
-	v.now = v.now.Add(time.Duration(float64(n) / v.Rate * float64(time.Second)))
+	v.now = v.now.Add(v.gap())
 	return v.drain(ctx, v.claim())
 }
 
-// encode makes the batch of call i, and says how many of its messages are delayed. Calls without keys go
-// to the segments in turn.
-func (v *world) encode(i, n int) (data []byte, late int, err error) {
+// gap is the time between two produce calls.
+func (w *Workload) gap() time.Duration {
+	return time.Duration(min(float64(w.call())/w.Rate, maxGap.Seconds()) * float64(time.Second))
+}
+
+// delayedAmong is how many of the run's first n messages are delayed. They are spread evenly.
+func (w *Workload) delayedAmong(n int) int { return int(float64(n) * w.Delayed) }
+
+// delayOf is the delay of the run's message k.
+func (w *Workload) delayOf(k int) time.Duration {
+	if w.delayedAmong(k+1) > w.delayedAmong(k) {
+		return delayTime
+	}
+	return 0
+}
+
+// keyOf is the key of the run's message k, or nil.
+func (w *Workload) keyOf(k int) []byte {
+	if !w.Keyed {
+		return nil
+	}
+	return binary.BigEndian.AppendUint64(nil, uint64(k)) // #nosec G115 -- not negative
+}
+
+// guard identifies the producer of call i.
+func (w *Workload) guard(i int) produce.Guard {
+	if w.Producers == 0 {
+		return produce.Guard{}
+	}
+	return produce.Guard{ProducerID: fmt.Sprintf("producer-%08d", i%w.Producers), Sequence: uint64(i/w.Producers) + 1} // #nosec G115 -- not negative
+}
+
+// sendBatch makes call i with an encoded batch. Calls without keys go to the segments in turn.
+func (v *world) sendBatch(ctx context.Context, i int) error {
 	enc := batch.NewEncoder(batch.Options{})
 	seg := v.topic.Open[i%len(v.topic.Open)]
-	var key [8]byte
-	// Delayed messages are spread evenly over the run.
-	due := func(k int) int { return int(float64(k) * v.Delayed) }
-	for j := range n {
-		rec := batch.Record{Slot: queue.Slot(seg.Range.Lo), Body: v.body} // #nosec G115 -- below queue.Slots
-		k := i*n + j
+	for k := i * v.call(); k < (i+1)*v.call(); k++ {
+		rec := batch.Record{Slot: queue.Slot(seg.Range.Lo), Key: v.keyOf(k), Body: v.body, HasDelay: v.Delayed > 0, Delay: v.delayOf(k)} // #nosec G115 -- below queue.Slots
 		if v.Keyed {
-			binary.BigEndian.PutUint64(key[:], uint64(k)) // #nosec G115 -- not negative
-			rec.Key, rec.Slot = append([]byte(nil), key[:]...), queue.SlotOf(key[:])
-		}
-		if v.Delayed > 0 {
-			rec.HasDelay = true
-			if due(k+1) > due(k) {
-				rec.Delay = delayTime
-				late++
-			}
+			rec.Slot = queue.SlotOf(rec.Key)
 		}
 		if err := enc.Add(&rec); err != nil {
-			return nil, 0, err
+			return err
 		}
 	}
-	data, err = enc.Finish(nil, v.ids.Nonce())
-	return data, late, err
-}
-
-// drain lets each group claim and ack while it has at least so many messages to claim.
-func (v *world) drain(ctx context.Context, atLeast int) error {
-	for len(v.later) > 0 && !v.later[0].at.After(v.now) {
-		for g := range v.ready {
-			v.ready[g] += v.later[0].n
-		}
-		v.later = v.later[1:]
-	}
-	for g := range v.ready {
-		for v.ready[g] >= atLeast {
-			n, err := v.take(ctx, groupName(g))
-			if err != nil {
-				return err
-			}
-			if n == 0 {
-				return fmt.Errorf("claim: nothing came, with %d messages to claim", v.ready[g])
-			}
-			v.ready[g] -= n
-		}
-	}
-	return nil
-}
-
-// take claims and acks once.
-func (v *world) take(ctx context.Context, group string) (int, error) {
-	got, err := v.consume.Consume.Claim(ctx, consume.ClaimRequest{Topic: topicName, Subscription: group, MaxMessages: v.claim()})
+	data, err := enc.Finish(nil, v.ids.Nonce())
 	if err != nil {
-		return 0, fmt.Errorf("claim: %w", err)
+		return err
 	}
-	n := 0
-	var receipts []queue.Receipt
-	for i := range got.Deliveries {
-		d := &got.Deliveries[i]
-		if d.Presigned != nil {
-			return 0, errByReference
-		}
-		n += d.Count
-		receipts = append(receipts, queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + queue.Offset(d.Count)}) // #nosec G115 -- a count
+	v.produce.call(callHead+len(data), callHead)
+	result, err := v.produce.Produce.ProduceBatch(ctx, produce.BatchRequest{Topic: topicName, Data: data, Guard: v.guard(i)})
+	if err != nil {
+		return err
 	}
-	v.consume.call(callHead, callHead+n*(v.Size+perMessage))
-	if n == 0 {
-		return 0, nil
-	}
-	lost, err := v.consume.Consume.Ack(ctx, topicName, group, receipts)
-	if err = errors.Join(append(lost, err)...); err != nil {
-		return 0, fmt.Errorf("ack: %w", err)
-	}
-	v.consume.call(callHead+len(receipts)*perMessage, callHead)
-	return n, nil
+	return firstError(result.Runs)
 }
 
-// keepOrder compacts what was rolled, and deletes what that replaced. One roll in queue.WorkRolls leaves a
-// note; for what came after the last one, a note is put, so that no page is left out.
-func (v *world) keepOrder(ctx context.Context) error {
-	v.now = v.now.Add(queue.CompactAge + 2*queue.ClockSlack)
-	for _, seg := range v.topic.Segments {
-		work := &meta.Work{Due: queue.MillisOf(v.now), Segment: seg.ID}
-		if _, err := v.records.Apply(ctx, meta.Put{Record: work, Version: meta.NewVersion(v.ids)}); err != nil {
-			return err
+func firstError(runs []produce.Run) error {
+	for i := range runs {
+		if runs[i].Err != nil {
+			return runs[i].Err
 		}
-	}
-	for range 2 {
-		if _, err := v.compact.Compact.Run(ctx); err != nil {
-			return err
-		}
-		v.now = v.now.Add(queue.GracePeriod + 2*queue.ClockSlack)
-	}
-	return nil
-}
-
-// weigh adds up what is kept.
-func (v *world) weigh(ctx context.Context, u *Usage) error {
-	for _, prefix := range []string{blob.PrefixBatches, blob.PrefixSegments} {
-		for after, more := "", true; more; {
-			page, err := v.objects.List(ctx, prefix, after, 1000)
-			if err != nil {
-				return err
-			}
-			for _, o := range page.Objects {
-				u.ObjectBytes += o.Size
-				after = o.Key
-			}
-			more = page.More
-		}
-	}
-	plain := &table{Store: v.records, stale: v.stale}
-	for _, seg := range v.topic.Segments {
-		q := meta.Range{PK: meta.HeadPK(seg.ID), Limit: meta.MaxQueryLimit}
-		for more := true; more; {
-			page, err := plain.Query(ctx, q)
-			if err != nil {
-				return err
-			}
-			for i := range page.Items {
-				record := page.Items[i].Record
-				u.TableBytes += int64(page.Items[i].Size)
-				q.From = meta.After(record.Key().SK)
-				for _, ref := range refsOf(record) {
-					if !ref.Inline {
-						continue
-					}
-					payload, err := plain.Get(ctx, meta.PayloadKey(ref.Object))
-					if err != nil {
-						return err
-					}
-					u.TableBytes += int64(payload.Size)
-				}
-			}
-			more = page.More
-		}
-	}
-	return nil
-}
-
-func refsOf(r meta.Record) []meta.Ref {
-	switch r := r.(type) {
-	case *meta.Head:
-		return r.Tail
-	case *meta.RefPage:
-		return r.Refs
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ func usd(v float64) string {
 // TestTables holds the tables of docs/PERFORMANCE.md to what the model gives.
 func TestTables(t *testing.T) {
 	const page = "../../../../docs/PERFORMANCE.md"
-	w := cost.Workload{Size: 1000, Segments: 1, Groups: 1, Producers: 1, Rate: 100, Keep: week}
+	w := cost.Workload{Size: 1000, Segments: 1, Groups: 1, Producers: 1, Rate: 100, Keep: week, RecoveryDays: cost.DefaultRecoveryDays}
 	byBatch := [][]string{{"messages a call"}, {"**Spillway**"}}
 	for _, r := range cost.Rivals(workload(1, 1)) {
 		byBatch = append(byBatch, []string{r.Name})
@@ -71,13 +71,44 @@ func TestTables(t *testing.T) {
 		w.Rate = max(rate, 0.001)
 		millions := w.Rate * secondsPerMonth / 1e6
 		byRate[0] = append(byRate[0], fmt.Sprint(rate))
-		byRate[1] = append(byRate[1], usd(idle.Total+idle.Poller+hundred.PerMillion*millions))
-		byRate[2] = append(byRate[2], usd(idle.Total+idle.Waiter+hundred.PerMillion*millions))
+		fixed := idle.Total + hundred.InUse // an empty poll is a request, too
+		if rate == 0 {
+			fixed -= hundred.InUse / 2 // nobody produces
+		}
+		byRate[1] = append(byRate[1], usd(fixed+idle.Poller+hundred.PerMillion*millions))
+		byRate[2] = append(byRate[2], usd(fixed+idle.Waiter+hundred.PerMillion*millions))
 		for i, r := range cost.Rivals(w) {
 			byRate[i+3] = append(byRate[i+3], usd(r.PerMillion*millions))
 		}
 	}
 	doctable.Hold(t, page, "cost by rate", doctable.Render(byRate), *update)
+}
+
+// TestTableWorkloads holds the table of other sizes and ways to call.
+func TestTableWorkloads(t *testing.T) {
+	rows := [][]string{{"workload", "flags of `spillway cost`", "Spillway", "with `recoveryDays=1`", "SQS standard"}}
+	for _, c := range []struct {
+		name, flags string
+		batch, size int
+		change      func(*cost.Workload)
+	}{
+		{"1 KB, one a call, acks with claims", "--batch 1 --piggyback-acks", 1, 1000, func(w *cost.Workload) { w.PiggybackAcks = true }},
+		{"1 KB, one a call, SQS clients", "--batch 1 --api sqs", 1, 1000, func(w *cost.Workload) { w.API, w.Keep = cost.SQS, cost.QueueKeep }},
+		{"1 KB, 300 a call", "--batch 300", 300, 1000, nil},
+		{"1 KB, 100 a call, 4 subscriptions", "--batch 100 --groups 4", 100, 1000, func(w *cost.Workload) { w.Groups = 4 }},
+		{"2 KB, 1,000 a call", "--batch 1000 --size 2KB", 1000, 2000, nil},
+		{"100 KB, 31 a call", "--batch 31 --size 100KB", 31, 100_000, nil},
+		{"10 MB by reference", "--batch 1 --size 10MB", 1, 10_000_000, nil},
+	} {
+		w := workload(c.batch, c.size)
+		if w.Producers = 1; c.change != nil {
+			c.change(&w)
+		}
+		b := bill(t, w)
+		oneDay := b.PerMillion - part(t, b, "deleted versions").Total*(1-1.0/cost.DefaultRecoveryDays)
+		rows = append(rows, []string{c.name, "`" + c.flags + "`", usd(b.PerMillion), usd(oneDay), usd(b.Rivals[0].PerMillion)})
+	}
+	doctable.Hold(t, "../../../../docs/PERFORMANCE.md", "cost by workload", doctable.Render(rows), *update)
 }
 
 // TestTablePartitions holds the table of docs/scaling.md: how many calls reach what DynamoDB takes for one partition key.

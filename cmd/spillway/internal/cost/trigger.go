@@ -49,7 +49,8 @@ func (v *world) addTrigger(ctx context.Context, of *meta.Subscription) error {
 }
 
 func triggered(ctx context.Context, w Workload) (Triggered, error) {
-	w.Segments, w.Groups, w.Delayed = 1, 1, 0
+	w.Batch = min(w.call(), max(1, maxCallBytes/w.Size)) // what fits into one invocation
+	w.Segments, w.Groups, w.Delayed, w.API = 1, 1, 0, Native
 	v, target := newWorld(w), &handler{}
 	if err := v.prepare(ctx); err != nil {
 		return Triggered{}, err
@@ -65,7 +66,7 @@ func triggered(ctx context.Context, w Workload) (Triggered, error) {
 		if err := v.step(ctx, i); err != nil {
 			return Triggered{}, err
 		}
-		v.consume.call(callHead, w.call()*(w.Size+callHead))
+		v.consume.call(callHead, min(w.call()*(w.Size+callHead), maxCallBytes))
 		if err := v.consume.Triggers.Dispatch(ctx, trigger.Event{TopicID: v.topic.ID(), Topic: topicName, Subscription: groupName(0)}); err != nil {
 			return Triggered{}, err
 		}
