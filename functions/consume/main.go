@@ -19,7 +19,7 @@ func main() {
 	logger := config.Logger(os.Stdout)
 	after := extension.Register(config.RuntimeAPI, logger)
 	config.Background = after.Background()
-	api := host.Must(host.Open(config.WithTargets(logger), os.Stdout)).API()
+	api := host.Must(host.Open(config.WithTargets(logger).WithGrants(), os.Stdout)).API()
 	lambda.Start(after.Handler(func(ctx context.Context, e either) (any, error) {
 		if e.Trigger != nil {
 			return nil, api.Dispatch(ctx, *e.Trigger)

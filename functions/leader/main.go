@@ -18,7 +18,7 @@ import (
 
 func main() {
 	config := host.Must(host.FromEnvironment("leader", os.Getenv))
-	lambda.Start(leader{host.Must(host.Open(config, os.Stdout)).API()}.handle)
+	lambda.Start(leader{host.Must(host.Open(config.WithGrants(), os.Stdout)).API()}.handle)
 }
 
 type leader struct{ *host.API }

@@ -1,14 +1,18 @@
 package spillway
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/aws/aws-cdk-go/awscdk/v2"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awsiam"
 	"github.com/aws/jsii-runtime-go"
+
+	"github.com/spillway-mq/spillway/functions/grant"
 )
 
-// GrantProduce lets grantee produce to these topics, also by reference. A name may have wildcards of IAM: "shop.*".
+// GrantProduce lets grantee produce to these topics, also by reference. In this grant and the following ones a name
+// may have the wildcards * and ?, as in "shop.*". The functions refuse the other routes that IAM matches with them.
 func (s *Spillway) GrantProduce(grantee awsiam.IGrantable, topics ...string) {
 	s.grant(grantee, topics, "GET ", "POST /messages", "POST /uploads", "POST /references")
 }
@@ -46,24 +50,49 @@ func (s *Spillway) GrantLink(grantee awsiam.IGrantable, links ...string) {
 	s.grantBelow(grantee, "/v1/links/", links, "GET ", "PUT ", "DELETE ")
 }
 
+// GrantRoutes lets grantee call routes that no other grant covers, such as "GET /v1/topics/shop.*/triggers" or "* /v1/topics/shop.*".
+// Here a wildcard also matches slashes, as in any IAM policy.
+func (s *Spillway) GrantRoutes(grantee awsiam.IGrantable, routes ...string) {
+	for _, route := range routes {
+		if method, path, _ := strings.Cut(route, " "); method == "" || !strings.HasPrefix(path, "/") {
+			awscdk.Annotations_Of(s.Construct).AddError(jsii.Sprintf("route %q must be a method and a path, as in \"GET /v1/topics\"", route))
+			return
+		}
+	}
+	s.allowRoutes(grantee, grant.Record{Wide: routes})
+}
+
 // grant allows calls, METHOD PATH, below topics.
 func (s *Spillway) grant(grantee awsiam.IGrantable, topics []string, calls ...string) {
 	s.grantBelow(grantee, "/v1/topics/", topics, calls...)
 }
 
 func (s *Spillway) grantBelow(grantee awsiam.IGrantable, prefix string, names []string, calls ...string) {
+	var routes []string
+	for _, name := range names {
+		for _, call := range calls {
+			method, path, _ := strings.Cut(call, " ")
+			routes = append(routes, method+" "+prefix+name+path)
+		}
+	}
+	s.allowRoutes(grantee, grant.Record{Narrow: routes})
+}
+
+func (s *Spillway) allowRoutes(grantee awsiam.IGrantable, r grant.Record) {
 	if s.props.JWT != nil {
 		awscdk.Annotations_Of(s.Construct).AddError(jsii.String("no rights can be granted in IAM: callers are authorized by tokens (Props.JWT)"))
 		return
 	}
-	var routes []*string
-	for _, name := range names {
-		for _, call := range calls {
-			method, path, _ := strings.Cut(call, " ")
-			routes = append(routes, s.API.ArnForExecuteApi(&method, jsii.String(prefix+name+path), s.Stage.StageName()))
+	var arns []*string
+	for _, route := range slices.Concat(r.Narrow, r.Wide) {
+		method, path, _ := strings.Cut(route, " ")
+		if method == "*" {
+			method = "ANY" // for which the CDK writes the wildcard
 		}
+		arns = append(arns, s.API.ArnForExecuteApi(&method, &path, s.Stage.StageName()))
 	}
 	awsiam.Grant_AddToPrincipal(&awsiam.GrantOnPrincipalOptions{
-		Grantee: grantee, Actions: jsii.Strings("execute-api:Invoke"), ResourceArns: &routes,
+		Grantee: grantee, Actions: jsii.Strings("execute-api:Invoke"), ResourceArns: &arns,
 	})
+	s.recordGrant(grantee.GrantPrincipal(), r)
 }

@@ -37,10 +37,17 @@ type Spillway struct {
 
 	props *Props
 	stack awscdk.Stack
-	// tick carries the triggers to the leader; targets is the right to invoke their functions.
+	// tick carries the triggers to the leader; targets is the newest policy with the right to invoke their functions.
 	tick     awsscheduler.CfnSchedule
 	triggers []event.Trigger
-	targets  awsiam.Policy
+	targets  interface {
+		AddStatements(...awsiam.PolicyStatement)
+	}
+	targetARNs []string
+	// routes are in the order of their creation.
+	routes []awsapigatewayv2.HttpRoute
+	// grants are by the address of their principal's construct.
+	grants map[string][]*grantParameter
 }
 
 // New adds a deployment to a stack. It returns an error, and adds nothing, if the props are invalid or a function is not

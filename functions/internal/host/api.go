@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/awslabs/aws-lambda-go-api-proxy/core"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
@@ -49,6 +51,9 @@ func (h *API) HTTP(ctx context.Context, event events.APIGatewayV2HTTPRequest) (e
 		return refusal("a name in the path has a slash"), nil
 	}
 	event.RawPath = path
+	if refused := h.grants.check(ctx, &event); refused != nil {
+		return *refused, nil
+	}
 	r, err := requestOf(ctx, event)
 	if err != nil {
 		// Not an event of API Gateway: nothing of it is logged.
@@ -104,8 +109,14 @@ func requestOf(ctx context.Context, event events.APIGatewayV2HTTPRequest) (*http
 func BadEvent() events.APIGatewayV2HTTPResponse { return refusal("the event is not an HTTP call") }
 
 func refusal(message string) events.APIGatewayV2HTTPResponse {
+	return failure(http.StatusBadRequest, queue.CodeInvalidArgument, message)
+}
+
+// failure is an error response of the API. The message must need no escaping in JSON.
+func failure(status int, code queue.Code, message string) events.APIGatewayV2HTTPResponse {
+	retryable := strconv.FormatBool(status >= http.StatusInternalServerError)
 	return events.APIGatewayV2HTTPResponse{
-		StatusCode: http.StatusBadRequest, Headers: map[string]string{"Content-Type": "application/json"},
-		Body: `{"error":{"code":"invalid_argument","message":"` + message + `","retryable":false}}`,
+		StatusCode: status, Headers: map[string]string{"Content-Type": "application/json"},
+		Body: `{"error":{"code":"` + string(code) + `","message":"` + message + `","retryable":` + retryable + `}}`,
 	}
 }

@@ -19,7 +19,8 @@ import (
 
 // FromEnvironment reads SPILLWAY_TABLE, SPILLWAY_BUCKET and SPILLWAY_LOG_LEVEL (debug, info, warn or
 // error; info unless set), SPILLWAY_AGES (TOPIC/SUBSCRIPTION,…), SPILLWAY_DEFAULT_RETENTION (as topics.ParseRetention reads it),
-// SPILLWAY_LEADER, SPILLWAY_DISPATCHER, SPILLWAY_ACCOUNT, SPILLWAY_WEBHOOK_ALLOW, and of what Lambda and AWS programs know AWS_REGION, AWS_ACCESS_KEY_ID,
+// SPILLWAY_LEADER, SPILLWAY_DISPATCHER, SPILLWAY_ACCOUNT, SPILLWAY_WEBHOOK_ALLOW, SPILLWAY_GRANTS, and of what Lambda and AWS
+// programs know AWS_REGION, AWS_ACCESS_KEY_ID,
 // AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_CA_BUNDLE, AWS_ENDPOINT_URL, AWS_ENDPOINT_URL_DYNAMODB and
 // AWS_ENDPOINT_URL_S3 and AWS_LAMBDA_RUNTIME_API. Invalid, naming the variable, if one is missing or wrong.
 func FromEnvironment(function string, getenv func(string) string) (Config, error) {
@@ -43,6 +44,7 @@ func FromEnvironment(function string, getenv func(string) string) (Config, error
 	}
 	c.Leader, c.LambdaURL = getenv("SPILLWAY_LEADER"), invoke.Endpoint(getenv)
 	c.SQSKeys, c.SecretsURL = getenv("SPILLWAY_SQS_KEYS"), cmp.Or(getenv("AWS_ENDPOINT_URL_SECRETS_MANAGER"), getenv("AWS_ENDPOINT_URL"))
+	c.GrantsPath, c.ParametersURL = getenv("SPILLWAY_GRANTS"), cmp.Or(getenv("AWS_ENDPOINT_URL_SSM"), getenv("AWS_ENDPOINT_URL"))
 	if c.Dispatcher = getenv("SPILLWAY_DISPATCHER"); function == "consume" {
 		c.Dispatcher = getenv("AWS_LAMBDA_FUNCTION_NAME")
 	}

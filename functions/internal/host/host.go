@@ -4,7 +4,7 @@
 // Invariants: the environment is read only here; no payload, key or token gets into a log line or a metric's dimension, and no
 // topic's name into a dimension, but for Config.Ages; every call returns before Lambda would stop it.
 //
-// Non-goals: routing between functions (API Gateway does), rights (infra).
+// Non-goals: routing between functions (API Gateway does), granting rights (infra).
 package host
 
 import (
@@ -57,6 +57,10 @@ type Config struct {
 	Ages []string
 	// SQSKeys is the ARN of the secret with the keys of the SQS API, or empty. SecretsURL is an emulator's, or empty.
 	SQSKeys, SecretsURL string
+	// GrantsPath is where Parameter Store has the records of package grant, or empty. ParametersURL is an emulator's, or empty.
+	// They are for WithGrants, which sets readGrants.
+	GrantsPath, ParametersURL string
+	readGrants                func(context.Context) ([]string, error)
 	// RuntimeAPI is the address of Lambda's APIs; empty where there is no Lambda.
 	RuntimeAPI string
 	// Background is as in segment.Deps; it also runs the calls that wake functions.
@@ -75,6 +79,7 @@ type Host struct {
 
 	metrics  *metrics
 	waker    *waker
+	grants   *grants
 	declared atomic.Pointer[declared]
 	// scheduled: Lead has found that there may be schedules.
 	scheduled atomic.Bool
@@ -114,6 +119,7 @@ func New(c Config, d assembly.Deps, out io.Writer) *Host {
 	if d.Clock == nil {
 		d.Clock = wallClock
 	}
+	h.grants = &grants{read: c.readGrants, clock: d.Clock, logger: h.Logger}
 	h.waker = c.waker(h.Logger)
 	d.Wake, d.LeaseWait, d.Background = h.waker.wakeLeader, scale.LeaderTTL+time.Second, c.Background
 	h.metrics = &metrics{function: c.Function, table: c.Table, out: out, clock: time.Now}

@@ -1,5 +1,5 @@
-// Package secret reads a secret of AWS Secrets Manager. The one request is signed and sent here, which keeps that service's client
-// out of the functions.
+// Package secret reads a secret of AWS Secrets Manager, and parameters of Parameter Store. The requests are signed and sent here,
+// which keeps the clients of those services out of the functions.
 //
 // Vocabulary: a secret is named by its ARN, and is in the caller's region.
 //
@@ -32,58 +32,102 @@ const maxAnswerBytes = 1 << 20
 
 // Read gives the current value of a secret. endpoint is an emulator's, or empty. Errors: Denied if the secret is gone or may not be
 // read, else Unavailable.
-func Read(ctx context.Context, config aws.Config, endpoint, arn string) (value string, err error) {
-	const tries = 3 // the connection of a function that was frozen may be dead
-	for n := range tries {
-		if value, err = read(ctx, config, endpoint, arn); !queue.Retryable(err) || n == tries-1 ||
+func Read(ctx context.Context, config aws.Config, endpoint, arn string) (string, error) {
+	var out struct {
+		SecretString string
+		SecretBinary []byte
+	}
+	err := request{
+		op: "read secret", subject: arn, title: "Secrets Manager", service: "secretsmanager", target: "secretsmanager.GetSecretValue",
+		in: map[string]string{"SecretId": arn},
+	}.do(ctx, config, endpoint, &out)
+	return cmp.Or(out.SecretString, string(out.SecretBinary)), err
+}
+
+// ReadParameters gives the values of all parameters directly below a path in Parameter Store. Its errors are those of Read.
+func ReadParameters(ctx context.Context, config aws.Config, endpoint, path string) (values []string, _ error) {
+	r := request{
+		op: "read parameters", subject: path, title: "Parameter Store", service: "ssm", target: "AmazonSSM.GetParametersByPath",
+		in: map[string]string{"Path": path},
+	}
+	for {
+		var page struct {
+			Parameters []struct{ Value string }
+			NextToken  string
+		}
+		if err := r.do(ctx, config, endpoint, &page); err != nil {
+			return nil, err
+		}
+		for _, p := range page.Parameters {
+			values = append(values, p.Value)
+		}
+		if page.NextToken == "" {
+			return values, nil
+		}
+		r.in["NextToken"] = page.NextToken
+	}
+}
+
+// request is one in AWS's JSON protocol. op, subject and title are for its errors.
+type request struct {
+	op, subject, title string
+	service, target    string
+	in                 map[string]string
+}
+
+func (r request) do(ctx context.Context, config aws.Config, endpoint string, out any) (err error) {
+	const attempts = 3 // the connection of a function that was frozen may be dead
+	for n := range attempts {
+		if err = r.attempt(ctx, config, endpoint, out); !queue.Retryable(err) || n == attempts-1 ||
 			(queue.Backoff{First: 20 * time.Millisecond, Last: time.Second}).Wait(ctx, n, nil) != nil {
 			break
 		}
 	}
-	return value, err
+	return err
 }
 
-func read(ctx context.Context, config aws.Config, endpoint, arn string) (string, error) {
-	failure := &queue.Error{Op: "read secret", Subject: arn, Kind: queue.KindUnavailable}
-	resp, err := send(ctx, config, endpoint, arn)
+func (r request) attempt(ctx context.Context, config aws.Config, endpoint string, out any) error {
+	failure := &queue.Error{Op: r.op, Subject: r.subject, Kind: queue.KindUnavailable}
+	resp, err := r.send(ctx, config, endpoint)
 	if failure.Err = err; err != nil {
-		return "", failure
+		return failure
 	}
 	defer func() { _ = resp.Body.Close() }()
-	var answer struct {
-		Type                  string `json:"__type"`
-		Message, SecretString string
-		SecretBinary          []byte
+	var refusal struct {
+		Type    string `json:"__type"`
+		Message string
 	}
-	err = json.NewDecoder(io.LimitReader(resp.Body, maxAnswerBytes)).Decode(&answer)
-	if err == nil && resp.StatusCode == http.StatusOK {
-		return cmp.Or(answer.SecretString, string(answer.SecretBinary)), nil
+	body := json.NewDecoder(io.LimitReader(resp.Body, maxAnswerBytes))
+	if resp.StatusCode != http.StatusOK {
+		_ = body.Decode(&refusal) // the status alone is reported otherwise
+	} else if body.Decode(out) == nil {
+		return nil
 	}
-	if answer.Type != "" && resp.StatusCode < http.StatusTooManyRequests && !strings.Contains(answer.Type, "Throttling") {
+	if refusal.Type != "" && resp.StatusCode < http.StatusTooManyRequests && !strings.Contains(refusal.Type, "Throttling") {
 		failure.Kind = queue.KindDenied
 	}
-	failure.Message = strings.TrimSpace(fmt.Sprintf("Secrets Manager answers %d %s %s", resp.StatusCode, answer.Type, answer.Message))
-	return "", failure
+	failure.Message = strings.TrimSpace(fmt.Sprintf("%s answers %d %s %s", r.title, resp.StatusCode, refusal.Type, refusal.Message))
+	return failure
 }
 
-func send(ctx context.Context, config aws.Config, endpoint, arn string) (*http.Response, error) {
-	regional := "https://secretsmanager." + config.Region + ".amazonaws.com"
+func (r request) send(ctx context.Context, config aws.Config, endpoint string) (*http.Response, error) {
+	regional := "https://" + r.service + "." + config.Region + ".amazonaws.com"
 	if strings.HasPrefix(config.Region, "cn-") {
 		regional += ".cn"
 	}
-	body, _ := json.Marshal(map[string]string{"SecretId": arn}) // strings always encode
+	body, _ := json.Marshal(r.in) // strings always encode
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, cmp.Or(endpoint, regional), bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
 	req.Header.Set("Content-Type", "application/x-amz-json-1.1")
-	req.Header.Set("X-Amz-Target", "secretsmanager.GetSecretValue")
+	req.Header.Set("X-Amz-Target", r.target)
 	credentials, err := config.Credentials.Retrieve(ctx)
 	if err != nil {
 		return nil, err
 	}
 	sum := sha256.Sum256(body)
-	if err := v4.NewSigner().SignHTTP(ctx, credentials, req, hex.EncodeToString(sum[:]), "secretsmanager", config.Region, time.Now()); err != nil {
+	if err := v4.NewSigner().SignHTTP(ctx, credentials, req, hex.EncodeToString(sum[:]), r.service, config.Region, time.Now()); err != nil {
 		return nil, err
 	}
 	return config.HTTPClient.Do(req)

@@ -1,0 +1,79 @@
+// Package grant is the second check of the rights that infra/spillway grants. In IAM a wildcard also matches slashes, so the
+// right to GET /v1/topics/shop.* covers /v1/topics/shop.orders/messages, too. The construct therefore stores what it meant, and the
+// functions refuse what a grant covers only by accident.
+//
+// Vocabulary: a pattern is "METHOD PATH" with the wildcards * and ?.
+//
+// Invariants: the check only narrows what IAM has allowed. A request that none of its caller's patterns covers was allowed by another
+// policy, and passes.
+//
+// Non-goals: evaluating IAM policies; callers with tokens.
+package grant
+
+import (
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+)
+
+// Record lists patterns that were granted to one role or user. A principal may have several records.
+type Record struct {
+	// Principal is the ARN of the role or user.
+	Principal string `json:"principal"`
+	// Narrow are the patterns whose wildcards stand for a part of one name.
+	Narrow []string `json:"narrow,omitempty"`
+	// Wide are the patterns that are meant as IAM reads them.
+	Wide []string `json:"wide,omitempty"`
+}
+
+// NeedsCheck reports whether a narrow pattern for another route can cover this one, given as in API Gateway's route key. Sending,
+// claiming and acknowledging need no check, and so do not depend on the stored records.
+func NeedsCheck(route string) bool {
+	method, pattern, _ := strings.Cut(route, " ")
+	below, ok := strings.CutPrefix(pattern, "/v1/topics/{topic}/")
+	if !ok || method != http.MethodPost {
+		return ok
+	}
+	return slices.Contains([]string{"subscriptions/{subscription}/pause", "subscriptions/{subscription}/resume", "subscriptions/{subscription}/purge"}, below)
+}
+
+// Permits reports whether a request, "METHOD PATH", that IAM has allowed may go on. caller is the ARN that API Gateway reports.
+func Permits(records []Record, caller, request string) bool {
+	byAccident := false
+	for _, r := range records {
+		if identity(r.Principal) != identity(caller) {
+			continue
+		}
+		if slices.ContainsFunc(r.Wide, func(p string) bool { return matchWide(p, request) }) ||
+			slices.ContainsFunc(r.Narrow, func(p string) bool { return matchNarrow(p, request) }) {
+			return true
+		}
+		byAccident = byAccident || slices.ContainsFunc(r.Narrow, func(p string) bool { return matchWide(p, request) })
+	}
+	return !byAccident
+}
+
+// matchNarrow uses path.Match, whose wildcards stop at slashes. Names have none of its other special characters.
+func matchNarrow(pattern, request string) bool {
+	ok, _ := path.Match(pattern, request) // a malformed pattern matches nothing
+	return ok
+}
+
+func matchWide(pattern, request string) bool {
+	return matchNarrow(strings.ReplaceAll(pattern, "/", "\x00"), strings.ReplaceAll(request, "/", "\x00"))
+}
+
+// identity is what the ARN of a role or user has in common with that of its sessions, which lacks the path:
+// arn:aws:iam::ACCOUNT:role/PATH/NAME and arn:aws:sts::ACCOUNT:assumed-role/NAME/SESSION. IAM ignores the case of names.
+func identity(arn string) string {
+	fields := strings.SplitN(strings.ToLower(arn), ":", 6)
+	if len(fields) < 6 {
+		return arn
+	}
+	account, parts := fields[4], strings.Split(fields[5], "/")
+	if parts[0] == "assumed-role" && len(parts) > 1 {
+		return account + " role " + parts[1]
+	}
+	return account + " " + parts[0] + " " + parts[len(parts)-1]
+}

@@ -1,0 +1,107 @@
+package spillway
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/aws/aws-cdk-go/awscdk/v2"
+	"github.com/aws/aws-cdk-go/awscdk/v2/awsiam"
+	"github.com/aws/aws-cdk-go/awscdk/v2/awsssm"
+	"github.com/aws/constructs-go/constructs/v10"
+	"github.com/aws/jsii-runtime-go"
+
+	"github.com/spillway-mq/spillway/functions/grant"
+)
+
+// maxRecordBytes leaves room in a parameter's 4 KB for what tokens resolve to, such as the principal's ARN.
+const maxRecordBytes = 3000
+
+// grantParameter is a parameter in Parameter Store with a record for the functions' second check (package grant). It belongs to
+// the stack of its principal: if the functions' settings named a role of another stack, the two stacks would depend on each other.
+type grantParameter struct {
+	resource awsssm.CfnParameter
+	record   grant.Record
+}
+
+// recordGrant adds the patterns of r to the parameters of a principal.
+func (s *Spillway) recordGrant(principal awsiam.IPrincipal, r grant.Record) {
+	scope, arn := s.grantScope(principal)
+	if scope == nil {
+		if slices.ContainsFunc(r.Narrow, func(pattern string) bool { return strings.ContainsAny(pattern, "*?") }) {
+			awscdk.Annotations_Of(s.Construct).AddWarningV2(jsii.String("spillway:wideGrant"), jsii.String(
+				"a grant's wildcards also allow the routes below what they name, because the grantee is not a role or user "+
+					"of a stack in this region. Grant to the role or user itself"), nil)
+		}
+		return
+	}
+	if s.grants == nil {
+		s.grants = make(map[string][]*grantParameter)
+		s.allowReadingGrants()
+	}
+	for _, pattern := range r.Narrow {
+		p := s.parameterWithRoom(scope, arn, pattern)
+		p.record.Narrow = append(p.record.Narrow, pattern)
+	}
+	for _, pattern := range r.Wide {
+		p := s.parameterWithRoom(scope, arn, pattern)
+		p.record.Wide = append(p.record.Wide, pattern)
+	}
+	for _, p := range s.grants[*scope.Node().Addr()] {
+		p.resource.SetValue(jsii.String(p.value()))
+	}
+}
+
+// grantScope returns the construct and the ARN of a principal, or nil if the functions could not recognize it or read its parameters.
+func (s *Spillway) grantScope(principal awsiam.IPrincipal) (scope constructs.IConstruct, arn string) {
+	if _, isGroup := principal.(awsiam.IGroup); isGroup || !*constructs.Construct_IsConstruct(principal) {
+		return nil, ""
+	}
+	jsii.UnsafeCast(principal, &scope) // imported roles have no public class
+	arns := (*principal.PolicyFragment().PrincipalJson())["AWS"]
+	theirs, ours := awscdk.Stack_Of(scope).Region(), s.stack.Region()
+	otherRegion := *theirs != *ours && !*awscdk.Token_IsUnresolved(theirs) && !*awscdk.Token_IsUnresolved(ours)
+	if arns == nil || len(*arns) != 1 || strings.Contains(*(*arns)[0], ":group/") || otherRegion {
+		return nil, ""
+	}
+	return scope, *(*arns)[0]
+}
+
+// parameterWithRoom returns the principal's last parameter, or a new one if the pattern does not fit.
+func (s *Spillway) parameterWithRoom(scope constructs.IConstruct, arn, pattern string) *grantParameter {
+	addr := *scope.Node().Addr()
+	have := s.grants[addr]
+	if n := len(have); n > 0 && len(have[n-1].value())+len(pattern) < maxRecordBytes {
+		return have[n-1]
+	}
+	stack := awscdk.Stack_Of(scope)
+	id := jsii.Sprintf("SpillwayGrants%s%s%d", (*s.Construct.Node().Addr())[:10], addr[:18], len(have))
+	p := &grantParameter{record: grant.Record{Principal: arn}}
+	p.resource = awsssm.NewCfnParameter(stack, id, &awsssm.CfnParameterProps{
+		Name: jsii.String(s.grantsPath() + "/" + *id), Type: jsii.String("String"), Value: jsii.String(p.value()),
+		Description: jsii.String("Routes of Spillway that a role or user was granted"),
+	})
+	s.grants[addr] = append(have, p)
+	return p
+}
+
+func (p *grantParameter) value() string {
+	text, err := json.Marshal(p.record)
+	if err != nil {
+		panic(err) // strings always encode
+	}
+	return string(text)
+}
+
+func (s *Spillway) grantsPath() string { return "/spillway/" + *s.API.ApiId() + "/grants" }
+
+// allowReadingGrants turns the check on in the functions that need it. The CDK updates their policies before the functions.
+func (s *Spillway) allowReadingGrants() {
+	arn := s.stack.FormatArn(&awscdk.ArnComponents{
+		Service: jsii.String("ssm"), Resource: jsii.String("parameter"), ResourceName: jsii.String(s.grantsPath()[1:]),
+	})
+	for _, f := range []Function{Consume, Leader} {
+		s.Functions[f].AddEnvironment(jsii.String("SPILLWAY_GRANTS"), jsii.String(s.grantsPath()), nil)
+		s.Functions[f].AddToRolePolicy(allow([]string{"ssm:GetParametersByPath"}, arn))
+	}
+}
