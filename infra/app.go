@@ -127,7 +127,8 @@ func addStack(app awscdk.App) (awscdk.Stack, error) {
 		return nil, err
 	}
 	for i, t := range cfg.triggers {
-		s.OnMessages(t[0], t[1], awslambda.Function_FromFunctionName(stack, jsii.Sprintf("Target%d", i), &t[2]), nil)
+		fn := awslambda.Function_FromFunctionName(stack, jsii.Sprintf("Target%d", i), &t.function)
+		s.OnMessages(t.topic, t.subscription, fn, &spillway.TriggerProps{Timeout: t.timeout})
 	}
 	if cfg.props.DestroyData {
 		acceptDestroyer(app, stack)

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/aws/aws-cdk-go/awscdk/v2"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awss3"
@@ -170,6 +171,7 @@ func TestBadSettings(t *testing.T) {
 		"a duration":            {map[string]any{"oldestMessageAge": "15"}, "oldestMessageAge=15"},
 		"ages":                  {map[string]any{"subscriptionAges": "orders/billing"}, "must be TOPIC/SUBSCRIPTION=AGE"},
 		"ages of no one":        {map[string]any{"subscriptionAges": "orders=5m"}, "not orders with 5m"},
+		"a trigger's timeout":   {map[string]any{"triggers": "orders/billing=bill@soon"}, "timeout of"},
 		"a trigger of nothing":  {map[string]any{"triggers": "orders/billing"}, "TOPIC/SUBSCRIPTION=FUNCTION"},
 		"no network":            {map[string]any{"webhookAllow": "intranet"}, "WebhookAllow"},
 		"a table and no bucket": {map[string]any{"table": "t"}, "a bucket and a table"},
@@ -232,5 +234,15 @@ func TestArguments(t *testing.T) {
 				t.Errorf("error %v, want one that says %q", err, tc.want)
 			}
 		})
+	}
+}
+
+// TestTriggerTimeouts: the app does not know how long an imported function may run, so it waits as long as it can unless told.
+func TestTriggerTimeouts(t *testing.T) {
+	text := fmt.Sprint(template(t, "Spillway", map[string]any{"triggers": "orders/billing=bill:live@90s, orders/audit=audit"}))
+	for _, timeout := range []time.Duration{90 * time.Second, 14 * time.Minute} {
+		if want := fmt.Sprintf(`"timeout":%d`, timeout); strings.Count(text, want) != 1 {
+			t.Errorf("no trigger has the timeout %v", timeout)
+		}
 	}
 }

@@ -49,7 +49,7 @@ func TestReleaseIsTheConstruct(t *testing.T) {
 	parts := []map[string]any{
 		{"alarmTopic": "arn:aws:sns:us-east-1:000000000000:ops", "logLevel": "warn", "sqsKeys": "arn:aws:secretsmanager:us-east-1:000000000000:secret:keys-Ab12Cd"},
 		{"auth": "jwt", "jwtIssuer": "https://issuer.example", "jwtAudience": "a,b", "arch": "amd64"},
-		{"bucket": "old-bucket", "table": "old-table", "defaultRetention": "7d,consumed=1h", "rateLimit": "5", "burstLimit": "6", "oldestMessageAge": "60"},
+		{"bucket": "old-bucket", "table": "old-table", "defaultRetention": "7d,consumed=1h", "rateLimit": "5", "burstLimit": "6", "sqsRateLimit": "7", "sqsBurstLimit": "8", "oldestMessageAge": "60"},
 	}
 	for choice := range 1 << len(parts) {
 		settings := map[string]any{}

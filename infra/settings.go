@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -23,9 +24,14 @@ type config struct {
 	stack, version, alarmTopic string
 	props                      spillway.Props
 	// kept are the settings that the stack tells for the next deployment (package deployed).
-	kept map[string]string
-	// triggers are each a topic, a subscription and the name of a function.
-	triggers [][3]string
+	kept     map[string]string
+	triggers []declaredTrigger
+}
+
+// declaredTrigger is an item of the setting triggers. Its timeout is 0 unless given.
+type declaredTrigger struct {
+	topic, subscription, function string
+	timeout                       time.Duration
 }
 
 // setting is one key of the context. docs/aws.md lists them; a test compares.
@@ -62,6 +68,8 @@ func settings() []setting {
 		{"corsOrigins", func(c *config, v string) error { c.props.CORSOrigins = list(v); return nil }},
 		{"rateLimit", number(func(c *config) *float64 { return &c.props.RateLimit })},
 		{"burstLimit", number(func(c *config) *float64 { return &c.props.BurstLimit })},
+		{"sqsRateLimit", number(func(c *config) *float64 { return &c.props.SQSRateLimit })},
+		{"sqsBurstLimit", number(func(c *config) *float64 { return &c.props.SQSBurstLimit })},
 		{"leaderConcurrency", whole(func(c *config, n int) { c.props.Leader.Concurrency = n })},
 		{"compactorConcurrency", whole(func(c *config, n int) { c.props.Compactor.Concurrency = n })},
 		{"compact", text(func(c *config) *string { return &c.props.Compact })},
@@ -94,13 +102,17 @@ func settings() []setting {
 }
 
 func readTriggers(c *config, value string) error {
-	form := regexp.MustCompile(`^(\S+)/(\S+?)\s*=\s*([\w-]+(?::[\w$-]+)?)$`)
+	form := regexp.MustCompile(`^(\S+)/(\S+?)\s*=\s*([\w-]+(?::[\w$-]+)?)(?:@(\S+))?$`)
 	for _, item := range list(value) {
 		parts := form.FindStringSubmatch(item)
 		if parts == nil {
-			return fmt.Errorf("%q must be TOPIC/SUBSCRIPTION=FUNCTION, with the function's name", item)
+			return fmt.Errorf("%q must be TOPIC/SUBSCRIPTION=FUNCTION, with the function's name, and may end in a timeout such as @90s", item)
 		}
-		c.triggers = append(c.triggers, [3]string(parts[1:]))
+		timeout, err := time.ParseDuration(cmp.Or(parts[4], "0"))
+		if err != nil {
+			return fmt.Errorf("timeout of %q: %w", item, err)
+		}
+		c.triggers = append(c.triggers, declaredTrigger{parts[1], parts[2], parts[3], timeout})
 	}
 	return nil
 }

@@ -67,8 +67,12 @@ type Props struct {
 	SQSKeys string
 	// CORSOrigins, if any, may call the API and use presigned URLs from a browser.
 	CORSOrigins []string
-	// RateLimit (calls a second, steady) and BurstLimit bound the whole API; 2000 and 2000 if 0.
+	// RateLimit (requests a second, steady) and BurstLimit bound each route of the native API separately; 2000 and 1250 if 0.
 	RateLimit, BurstLimit float64
+	// SQSRateLimit and SQSBurstLimit bound each route of the SQS API. All actions share one route, and not all clients retry API
+	// Gateway's 429, so set them to the account's quota. If 0 they are the smallest default quota of a region, 2500 and 1250, or
+	// RateLimit and BurstLimit if those are higher.
+	SQSRateLimit, SQSBurstLimit float64
 
 	// Produce to Compactor tune one function each. The zero value takes the defaults.
 	Produce, Consume, SQS, Leader, Compactor FunctionProps
@@ -160,7 +164,9 @@ func (p *Props) complete() (*Props, error) {
 	c.LogLevel = cmp.Or(c.LogLevel, "info")
 	c.DefaultRetention = cmp.Or(c.DefaultRetention, amount.Forever)
 	c.LogRetention = cmp.Or(c.LogRetention, awslogs.RetentionDays_ONE_MONTH)
-	c.RateLimit, c.BurstLimit = cmp.Or(c.RateLimit, 2000), cmp.Or(c.BurstLimit, 2000)
+	c.RateLimit, c.BurstLimit = cmp.Or(c.RateLimit, 2000), cmp.Or(c.BurstLimit, smallestBurstQuota)
+	c.SQSRateLimit = cmp.Or(c.SQSRateLimit, max(c.RateLimit, smallestRateQuota))
+	c.SQSBurstLimit = cmp.Or(c.SQSBurstLimit, max(c.BurstLimit, smallestBurstQuota))
 	c.RecoveryDays = cmp.Or(c.RecoveryDays, maxRecoveryDays)
 	c.OldestMessageAge = cmp.Or(c.OldestMessageAge, 15*time.Minute)
 	if err := c.check(); err != nil {
@@ -175,6 +181,8 @@ const (
 	maxTimeout = 15 * time.Minute
 	// maxRecoveryDays is DynamoDB's limit.
 	maxRecoveryDays = 35
+	// API Gateway's default quotas in the regions where they are lowest. A route's limits may not exceed the account's.
+	smallestRateQuota, smallestBurstQuota = 2500, 1250
 )
 
 // check reports all errors at once.
@@ -201,6 +209,7 @@ func (p *Props) check() error {
 		want(false, "WebhookAllow: %w", err)
 	}
 	want(p.RateLimit > 0 && p.BurstLimit > 0, "RateLimit and BurstLimit must be positive")
+	want(p.SQSRateLimit > 0 && p.SQSBurstLimit > 0, "SQSRateLimit and SQSBurstLimit must be positive")
 	want(p.OldestMessageAge >= time.Minute, "OldestMessageAge must be at least a minute, not %v", p.OldestMessageAge)
 	for name, age := range p.SubscriptionAges {
 		topic, subscription, _ := strings.Cut(name, "/")

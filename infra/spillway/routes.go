@@ -3,6 +3,7 @@ package spillway
 import (
 	"encoding/json"
 	"slices"
+	"strings"
 
 	"github.com/aws/aws-cdk-go/awscdk/v2"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awsapigatewayv2"
@@ -12,6 +13,7 @@ import (
 	"github.com/aws/jsii-runtime-go"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // Routes lists the calls that f handles. There is no catch-all route: API Gateway rejects everything else without
@@ -41,15 +43,9 @@ func (s *Spillway) addAPI() {
 				awsapigatewayv2.CorsHttpMethod_GET, awsapigatewayv2.CorsHttpMethod_PUT, awsapigatewayv2.CorsHttpMethod_POST,
 				awsapigatewayv2.CorsHttpMethod_PATCH, awsapigatewayv2.CorsHttpMethod_DELETE,
 			},
-			AllowHeaders: jsii.Strings(
-				"authorization", "x-amz-date", "x-amz-security-token", "x-amz-content-sha256", "content-type", "accept",
-				"x-request-id", "idempotency-key", "spillway-producer-id", "spillway-producer-sequence", "spillway-fence",
-			),
-			ExposeHeaders: jsii.Strings(
-				"x-request-id", "retry-after", "spillway-next-offset", "spillway-end-of-segment", "spillway-successors", "spillway-end-of-topic",
-				"spillway-paused",
-			),
-			MaxAge: awscdk.Duration_Hours(jsii.Number(1)),
+			AllowHeaders:  lowerCase(append(wire.RequestHeaders(), "X-Amz-Date", "X-Amz-Security-Token", "X-Amz-Content-Sha256")),
+			ExposeHeaders: lowerCase(wire.ResponseHeaders()),
+			MaxAge:        awscdk.Duration_Hours(jsii.Number(1)),
 		}
 	}
 	s.API = awsapigatewayv2.NewHttpApi(s.Construct, jsii.String("Api"), props)
@@ -60,13 +56,36 @@ func (s *Spillway) addAPI() {
 		}
 		integration := s.integration(f)
 		for _, r := range routes {
-			s.API.AddRoutes(&awsapigatewayv2.AddRoutesOptions{
+			s.addRoutes(&awsapigatewayv2.AddRoutesOptions{
 				Path: jsii.String(r.Pattern), Methods: &[]awsapigatewayv2.HttpMethod{awsapigatewayv2.HttpMethod(r.Method)},
 				Integration: integration,
 			})
 		}
 	}
 	s.addStage()
+}
+
+// routeLanes is how many routes CloudFormation creates at once. API Gateway's control plane takes ten requests a second, and fails
+// a stack that creates all routes together.
+const routeLanes = 4
+
+// addRoutes adds routes, each of which waits for an earlier one.
+func (s *Spillway) addRoutes(options *awsapigatewayv2.AddRoutesOptions) []awsapigatewayv2.HttpRoute {
+	added := *s.API.AddRoutes(options)
+	for _, route := range added {
+		if n := len(s.routes); n >= routeLanes {
+			route.Node().DefaultChild().Node().AddDependency(s.routes[n-routeLanes].Node().DefaultChild())
+		}
+		s.routes = append(s.routes, route)
+	}
+	return added
+}
+
+func lowerCase(names []string) *[]*string {
+	for i := range names {
+		names[i] = strings.ToLower(names[i])
+	}
+	return stringsOf(names)
 }
 
 func (s *Spillway) integration(f Function) awsapigatewayv2.HttpRouteIntegration {
@@ -97,17 +116,21 @@ func (s *Spillway) addStage() {
 	})
 	// Set on the resource itself, because the construct requires an object with callbacks, and gives API Gateway an ARN that
 	// ends in :*.
-	stage, ok := s.Stage.Node().DefaultChild().(awsapigatewayv2.CfnStage)
-	if !ok {
-		panic("spillway: the stage's default child is no CfnStage")
-	}
-	stage.SetAccessLogSettings(&awsapigatewayv2.CfnStage_AccessLogSettingsProperty{
+	s.stageResource().SetAccessLogSettings(&awsapigatewayv2.CfnStage_AccessLogSettingsProperty{
 		DestinationArn: s.stack.FormatArn(&awscdk.ArnComponents{
 			Service: jsii.String("logs"), Resource: jsii.String("log-group"),
 			ArnFormat: awscdk.ArnFormat_COLON_RESOURCE_NAME, ResourceName: logs.LogGroupName(),
 		}),
 		Format: jsii.String(accessLogFormat()),
 	})
+}
+
+func (s *Spillway) stageResource() awsapigatewayv2.CfnStage {
+	stage, ok := s.Stage.Node().DefaultChild().(awsapigatewayv2.CfnStage)
+	if !ok {
+		panic("spillway: the stage's default child is no CfnStage")
+	}
+	return stage
 }
 
 // accessLogFormat is one JSON object per call, without query string and headers.

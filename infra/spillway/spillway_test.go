@@ -167,7 +167,7 @@ func testStage(t *testing.T, tpl *template) {
 	stage := tpl.one(t, "AWS::ApiGatewayV2::Stage", "")
 	want(t, stage, map[string]any{
 		"StageName": "$default", "AutoDeploy": true,
-		"DefaultRouteSettings.ThrottlingRateLimit": 2000, "DefaultRouteSettings.ThrottlingBurstLimit": 2000,
+		"DefaultRouteSettings.ThrottlingRateLimit": 2000, "DefaultRouteSettings.ThrottlingBurstLimit": 1250,
 	})
 	logs, rest := target(t, stage.at("AccessLogSettings.DestinationArn"))
 	if tpl.Resources[logs].Type != "AWS::Logs::LogGroup" || strings.HasSuffix(rest, "*") {
@@ -395,8 +395,8 @@ func TestGrants(t *testing.T) {
 func testCORSHeaders(t *testing.T, tpl *template) {
 	api := tpl.one(t, "AWS::ApiGatewayV2::Api", "")
 	for list, names := range map[string][]string{
-		"AllowHeaders":  {wire.HeaderRequestID, wire.HeaderIdempotencyKey, wire.HeaderProducerID, wire.HeaderProducerSequence, wire.HeaderFence},
-		"ExposeHeaders": {wire.HeaderRequestID, wire.HeaderNextOffset, wire.HeaderEndOfSegment, wire.HeaderSuccessors},
+		"AllowHeaders":  append(wire.RequestHeaders(), wire.HeaderIfMatch, "X-Amz-Date", "X-Amz-Security-Token"),
+		"ExposeHeaders": append(wire.ResponseHeaders(), wire.HeaderETag),
 	} {
 		for _, name := range names {
 			if got := texts(api.at("CorsConfiguration." + list)); !slices.Contains(got, strings.ToLower(name)) {

@@ -2,6 +2,7 @@ package spillway
 
 import (
 	"regexp"
+	"strings"
 
 	"github.com/aws/aws-cdk-go/awscdk/v2"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awsapigatewayv2"
@@ -28,12 +29,19 @@ func (s *Spillway) addSQS() {
 		Roles:    &[]awsiam.IRole{s.Functions[SQS].Role()},
 	})
 	integration := s.integration(SQS)
+	limits, ids := map[string]any{}, []string{}
 	for _, path := range []string{"/", "/{account}/{queue}"} {
-		for _, route := range *s.API.AddRoutes(&awsapigatewayv2.AddRoutesOptions{
-			Path: &path, Methods: &[]awsapigatewayv2.HttpMethod{awsapigatewayv2.HttpMethod_POST, awsapigatewayv2.HttpMethod_GET},
-			Integration: integration, Authorizer: awsapigatewayv2.NewHttpNoneAuthorizer(), AuthorizationScopes: &[]*string{},
-		}) {
+		for _, method := range []awsapigatewayv2.HttpMethod{awsapigatewayv2.HttpMethod_POST, awsapigatewayv2.HttpMethod_GET} {
+			route := s.addRoutes(&awsapigatewayv2.AddRoutesOptions{
+				Path: &path, Methods: &[]awsapigatewayv2.HttpMethod{method},
+				Integration: integration, Authorizer: awsapigatewayv2.NewHttpNoneAuthorizer(), AuthorizationScopes: &[]*string{},
+			})[0]
 			s.accept(route, finding{rule: "AwsSolutions-APIG4", why: "The function checks SigV4 against the keys in a secret, and serves only the SQS API."})
+			limits[string(method)+" "+path] = map[string]any{"ThrottlingRateLimit": s.props.SQSRateLimit, "ThrottlingBurstLimit": s.props.SQSBurstLimit}
+			ids = append(ids, *route.RouteId())
 		}
 	}
+	// A route must exist before its settings. A reference orders them, and unlike DependsOn it can be conditional in a release's template.
+	s.stageResource().SetDescription(jsii.String("With limits for the SQS routes " + strings.Join(ids, " ")))
+	s.stageResource().SetRouteSettings(limits)
 }

@@ -15,6 +15,7 @@ func TestSQSRoutes(t *testing.T) {
 	tpl := synth(t, spillway.Props{SQSKeys: keys, JWT: &spillway.JWT{Issuer: "https://issuer.example", Audience: []string{"a"}, Scopes: []string{"s"}}})[0]
 	sqs := function(t, tpl, spillway.SQS)
 	want(t, sqs, map[string]any{"Environment.Variables.SPILLWAY_SQS_KEYS": keys})
+	stage := tpl.one(t, "AWS::ApiGatewayV2::Stage", "")
 	var open []string
 	for _, route := range tpl.all("AWS::ApiGatewayV2::Route") {
 		integration, _ := target(t, route.at("Target"))
@@ -24,7 +25,13 @@ func TestSQSRoutes(t *testing.T) {
 		}
 		want(t, route, map[string]any{"AuthorizationType": "NONE", "AuthorizationScopes": nil})
 		open = append(open, fmt.Sprint(route.at("RouteKey")))
+		limits := fmt.Sprint("RouteSettings.", route.at("RouteKey"))
+		want(t, stage, map[string]any{limits + ".ThrottlingRateLimit": 2500, limits + ".ThrottlingBurstLimit": 1250})
+		if !strings.Contains(fmt.Sprint(stage.Properties), "Ref:"+route.ID) {
+			t.Errorf("the stage does not wait for %s", route.ID)
+		}
 	}
+	testRouteOrder(t, tpl)
 	if slices.Sort(open); strings.Join(open, ", ") != "GET /, GET /{account}/{queue}, POST /, POST /{account}/{queue}" {
 		t.Errorf("open routes: %q", open)
 	}
@@ -32,4 +39,24 @@ func TestSQSRoutes(t *testing.T) {
 	if !slices.Equal(secrets, []string{line(spillway.SQS, keys, "secretsmanager:GetSecretValue")}) {
 		t.Errorf("rights on secrets: %q", secrets)
 	}
+}
+
+// testRouteOrder: the routes form a few chains, so that CloudFormation does not create them all at once.
+func testRouteOrder(t *testing.T, tpl *template) {
+	t.Helper()
+	first, followed := 0, make(map[string]bool)
+	for _, route := range tpl.all("AWS::ApiGatewayV2::Route") {
+		switch before := texts(route.DependsOn); {
+		case len(before) == 0:
+			first++
+		case len(before) > 1 || followed[before[0]] || tpl.Resources[before[0]].Type != route.Type:
+			t.Errorf("%s waits for %v", route.ID, before)
+		default:
+			followed[before[0]] = true
+		}
+	}
+	if first > 4 {
+		t.Errorf("%d routes are created at once", first)
+	}
+	noCycle(t, tpl)
 }

@@ -25,7 +25,8 @@ type TriggerProps struct {
 	BatchWindow time.Duration
 	// Concurrency bounds the calls under way.
 	Concurrency int
-	// Timeout bounds one call, to at most 14 minutes. By default it follows the function's, if the app sets that.
+	// Timeout bounds one call, to at most 14 minutes. By default it follows the function's. Where the app does not know that,
+	// as with an imported function, it is the longest that Consume.Timeout allows.
 	Timeout time.Duration
 	// MaxHops is how many triggers in a row may handle what stems from one message.
 	MaxHops int
@@ -38,6 +39,9 @@ const (
 	coldStart = 10 * time.Second
 	// dispatcherReserve is what a dispatcher needs beside the time of a call.
 	dispatcherReserve = maxTimeout - trigger.MaxTimeout
+	// targetsPerPolicy statements of up to 240 characters fit into the 6,144 of a managed policy, and beside the role's other
+	// inline policies into 10,240.
+	targetsPerPolicy = 25
 )
 
 // OnMessages has fn invoked with the messages of a subscription, in the event that SQS sends; props may be nil. The leader's
@@ -49,22 +53,31 @@ func (s *Spillway) OnMessages(topic, subscription string, fn awslambda.IFunction
 		awscdk.Annotations_Of(s.Construct).AddError(jsii.Sprintf("trigger of %s/%s: %v", topic, subscription, err))
 		return
 	}
-	if s.targets == nil {
-		s.targets = s.laterPolicy("Targets", s.Functions[Consume].Role())
-	}
-	s.targets.AddStatements(allow([]string{"lambda:InvokeFunction"}, fn.FunctionArn()))
+	s.allowTarget(*fn.FunctionArn())
 	s.triggers = append(s.triggers, declared)
 	s.tick.AddPropertyOverride(jsii.String("Target.Input"), s.tickInput())
 }
 
+// allowTarget lets the dispatcher invoke a function. The first targets are in an inline policy, the others in managed ones.
+func (s *Spillway) allowTarget(arn string) {
+	if slices.Contains(s.targetARNs, arn) {
+		return
+	}
+	role := s.Functions[Consume].Role()
+	if n := len(s.targetARNs); n == 0 {
+		s.targets = s.laterPolicy("Targets", role)
+	} else if n%targetsPerPolicy == 0 {
+		s.targets = awsiam.NewManagedPolicy(s.Construct, jsii.Sprintf("Targets%d", n/targetsPerPolicy), &awsiam.ManagedPolicyProps{
+			Roles: &[]awsiam.IRole{role},
+		})
+	}
+	s.targets.AddStatements(allow([]string{"lambda:InvokeFunction"}, &arn))
+	s.targetARNs = append(s.targetARNs, arn)
+}
+
 func (s *Spillway) declaration(topic, subscription string, fn awslambda.IFunction, p *TriggerProps) (event.Trigger, error) {
 	t := event.Trigger{Topic: topic, Subscription: subscription, Ordered: p.Ordered}
-	timeout := p.Timeout
-	if own, ok := fn.(awslambda.Function); ok && timeout == 0 {
-		if d := own.Timeout(); d != nil && !*d.IsUnresolved() {
-			timeout = min(time.Duration(*d.ToSeconds(nil))*time.Second+coldStart, trigger.MaxTimeout)
-		}
-	}
+	timeout := cmp.Or(p.Timeout, s.defaultTimeout(fn))
 	var err error
 	t.Config, err = trigger.Normal(trigger.Config{
 		Function: *fn.FunctionArn(), BatchSize: p.BatchSize, BatchWindow: p.BatchWindow, Concurrency: p.Concurrency, Timeout: timeout, MaxHops: p.MaxHops,
@@ -77,6 +90,21 @@ func (s *Spillway) declaration(topic, subscription string, fn awslambda.IFunctio
 		err = errors.New("a subscription has at most one trigger")
 	}
 	return t, cmp.Or(queue.ValidateTopicName("topic", topic), queue.ValidateSubscriptionName("subscription", subscription), err)
+}
+
+// defaultTimeout is long enough for fn. Lambda does not stop a function whose caller has given up, so with a shorter one its
+// messages would be handled again although it succeeds. 0 stands for the default of triggers.
+func (s *Spillway) defaultTimeout(fn awslambda.IFunction) time.Duration {
+	if own, ok := fn.(awslambda.Function); ok {
+		d := own.Timeout()
+		if d == nil {
+			return 0 // Lambda's default is three seconds
+		}
+		if !*d.IsUnresolved() {
+			return min(time.Duration(*d.ToSeconds(nil))*time.Second+coldStart, trigger.MaxTimeout)
+		}
+	}
+	return max(s.props.function(Consume).Timeout-dispatcherReserve, 0)
 }
 
 // tickInput is the leader's scheduled event. Nothing depends on a schedule, so it can name any function without a cycle.

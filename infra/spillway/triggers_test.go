@@ -86,7 +86,7 @@ func TestOnMessages(t *testing.T) {
 	for _, d := range input(t, tpl.one(t, "AWS::Scheduler::Schedule", "Leader")).Triggers {
 		got = append(got, fmt.Sprintln(d.Topic, d.Subscription, d.Function, d.BatchSize, d.BatchWindow, d.Concurrency, d.Timeout, d.MaxHops, d.Ordered))
 	}
-	if !slices.Equal(got, []string{"orders billing " + handler + " 100 1s 3 2m10s 4 true\n", "orders audit " + other + " 10 0s 10 30s 16 false\n"}) {
+	if !slices.Equal(got, []string{"orders billing " + handler + " 100 1s 3 2m10s 4 true\n", "orders audit " + other + " 10 0s 10 9m0s 16 false\n"}) {
 		t.Errorf("declared: %q", got)
 	}
 
@@ -103,4 +103,40 @@ func TestOnMessages(t *testing.T) {
 			t.Errorf("%s: %v", subscription, last.Data)
 		}
 	}
+}
+
+// TestManyTargets: the rights on a hundred functions with the longest names stay within IAM's sizes.
+func TestManyTargets(t *testing.T) {
+	app, stack, s := grantApp(t)
+	const targets = 100
+	for i := range targets {
+		arn := fmt.Sprintf("arn:aws-us-gov:lambda:us-gov-west-1:123456789012:function:%064d:production", i)
+		s.OnMessages("orders", fmt.Sprint("s", i), awslambda.Function_FromFunctionArn(stack, jsii.Sprintf("F%d", i), &arn), nil)
+	}
+	tpl := parse(t, app, "A")
+	role, _ := target(t, function(t, tpl, spillway.Consume).at("Role"))
+	inline, allowed := 0, 0
+	size := func(document any) int {
+		text, err := json.Marshal(document)
+		if err != nil {
+			t.Fatal(err)
+		}
+		allowed += strings.Count(string(text), ":production")
+		return len(text)
+	}
+	inline += size(tpl.Resources[role].at("Policies"))
+	for _, p := range slices.Concat(tpl.all("AWS::IAM::Policy"), tpl.all("AWS::IAM::ManagedPolicy")) {
+		if p.at("Roles.0.Ref") != role {
+			continue
+		}
+		if n := size(p.at("PolicyDocument")); p.Type == "AWS::IAM::Policy" {
+			inline += n
+		} else if n > 6144 {
+			t.Errorf("%s has %d characters", p.ID, n)
+		}
+	}
+	if inline > 10240 || allowed != targets {
+		t.Errorf("the inline policies have %d characters, and %d of %d functions may be invoked", inline, allowed, targets)
+	}
+	noCycle(t, tpl)
 }

@@ -45,8 +45,8 @@ folder, or from the folder of this program. Its archives go to a private bucket 
 spillway-releases-ACCOUNT-REGION, which is created if necessary.
 
 Settings that are not given stay as they are; an empty value restores the default. docs/aws.md describes them:
-arch, logLevel, defaultRetention, rateLimit, burstLimit, oldestMessageAge, alarmTopic, auth, jwtIssuer, jwtAudience,
-sqsKeys, bucket, table.
+arch, logLevel, defaultRetention, rateLimit, burstLimit, sqsRateLimit, sqsBurstLimit, oldestMessageAge, alarmTopic,
+auth, jwtIssuer, jwtAudience, sqsKeys, bucket, table.
 
 The messages are safe: a change that would put another bucket or table behind the API is refused unless
 --replace-store names the table in use. To go back to an earlier release, deploy it.`,

@@ -175,6 +175,7 @@ func TestBroken(t *testing.T) {
 		"more time than callers wait": {edit(doctor.Produce, func(l *doctor.Lambda) { l.Timeout = time.Minute }), "warn function.produce", "30s"},
 		"more time for the leader":    {edit(doctor.Leader, func(l *doctor.Lambda) { l.Timeout = time.Minute }), "", ""},
 		"a new account":               {func(f *doctor.Facts) { f.Concurrency = fact(10) }, "warn functions.concurrency", "Service Quotas"},
+		"the rate of a new account":   {func(f *doctor.Facts) { f.Concurrency = fact(10) }, "warn functions.concurrency", "only 100 requests a second"},
 		"an account in secret":        {func(f *doctor.Facts) { f.Concurrency = trouble[int](doctor.Denied, "") }, "unknown functions.concurrency", "lambda:GetAccountSettings"},
 		"architectures mixed":         {edit(doctor.Leader, func(l *doctor.Lambda) { l.Arch = "x86_64" }), "warn functions.architecture", ""},
 

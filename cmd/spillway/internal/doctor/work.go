@@ -29,10 +29,15 @@ func checkFunctions(f *Facts) []Finding {
 // fewFunctions are soon taken by consumers: each that waits for messages occupies one. New accounts have 10, others 1,000.
 const fewFunctions = 100
 
+// invocationsPerSecond is how many synchronous invocations Lambda allows for each unit of the account's concurrency.
+const invocationsPerSecond = 10
+
 func checkConcurrency(f *Facts) Finding {
 	c, n := check{"functions.concurrency", ""}, f.Concurrency.Value
 	return c.of(f.Concurrency.Trouble, "lambda:GetAccountSettings", n >= fewFunctions,
-		c.bad(Warn, `raise "Concurrent executions" of AWS Lambda in Service Quotas`, "only %d functions can run at once, and each waiting consumer takes one; calls beyond that fail with 500 or 503", n),
+		c.bad(Warn, `raise "Concurrent executions" of AWS Lambda in Service Quotas`,
+			"only %d functions can run at once, and only %d requests a second are served. Each waiting consumer takes a function, and a trigger "+
+				"up to 11 by default; requests beyond that fail with 500 or 503", n, n*invocationsPerSecond),
 		fmt.Sprintf("%d functions can run at once", n))
 }
 
