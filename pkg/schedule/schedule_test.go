@@ -121,7 +121,19 @@ var hourly = meta.Timing{Cron: "@hourly"}
 func TestOccurrences(t *testing.T) {
 	for _, c := range []struct{ cron, zone, from, want string }{
 		{"\ufeff 0  9 * * mon-FRI\r\n", "Europe/Berlin", "2027-01-01 00:00", "01-01 08:00,01-04 08:00"},
-		{"30 2 * * *", "Europe/Berlin", "2027-03-27 00:00", "03-27 01:30,03-29 00:30"},
+		{"30 2 * * *", "Europe/Berlin", "2027-03-27 00:00", "03-27 01:30,03-28 01:00,03-29 00:30"},
+		{"0,30 2,3 * * *", "Europe/Berlin", "2027-03-28 00:00", "03-28 01:00,03-28 01:30,03-29 00:00"},
+		{"30 2 * 3 SUN#L", "Europe/Berlin", "2027-01-01 00:00", "2027-03-28 01:00,2028-03-26 01:00"},
+		{"15 * * * *", "Europe/Berlin", "2027-03-28 00:00", "00:15,01:15,02:15"},
+		{"@daily", "America/Havana", "2027-03-13 12:00", "03-14 05:00,03-15 04:00"},
+		{"*/60\t*/24\t* * *", "", "2027-01-01 00:00", "01-02 00:00,01-03 00:00"},
+		{"5-10/30,*/20 9 1 */12 *", "", "2027-01-01 09:30", "2027-01-01 09:40,2028-01-01 09:00,09:05,09:20"},
+		{"0 0 * Sept-OCTOBER Saturday-sun", "", "2027-01-01 00:00", "09-04 00:00,09-05 00:00,09-11 00:00"},
+		{"0 0 * * tues,Thurs", "", "2027-01-01 00:00", "01-05 00:00,01-07 00:00"},
+		{"0 0 * * 7-7/2", "", "2027-01-01 00:00", "01-03 00:00,01-10 00:00"},
+		{"59~ ~0 * * mon~mon", "", "2027-01-01 00:00", "01-04 00:59,01-11 00:59"},
+		{"@MIDNIGHT", "", "2027-01-01 00:00", "01-02 00:00"},
+		{"@annually", "", "2027-01-01 00:00", "2028-01-01 00:00"},
 		{"30 2 * * *", "Europe/Berlin", "2027-10-31 00:00", "10-31 00:30,11-01 01:30"},
 		{"30 2 * * *", "Europe/Berlin", "2027-10-31 01:10", "11-01 01:30"},
 		{"*/30 * * * *", "America/New_York", "2027-11-07 05:00", "05:30,07:00"},
@@ -158,9 +170,14 @@ func TestYear(t *testing.T) {
 		r.ok(zone, err)
 		next := r.put("s", meta.Timing{Cron: "15 0,2 * * *", Zone: name}, "").Next
 		var want, pending []string
+		began := r.now
 		for seen := map[string]bool{}; r.now.Year() == 2027; r.now = r.now.Add(15 * time.Minute) {
-			if wall := r.now.In(zone); wall.Minute() == 15 && (wall.Hour() == 0 || wall.Hour() == 2) && !seen[wall.Format(minute)] {
-				seen[wall.Format(minute)], pending = true, []string{r.now.Format(minute)}
+			for _, due := range []string{"00:15", "02:15"} { // when the clocks first show that time or a later one
+				if wall := r.now.In(zone); wall.Format("15:04") >= due && !seen[wall.Format(time.DateOnly)+due] {
+					if seen[wall.Format(time.DateOnly)+due] = true; r.now.After(began) {
+						pending = []string{r.now.Format(minute)}
+					}
+				}
 			}
 			if day := r.now.Day(); day < 10 || day > 12 {
 				if want, pending = append(want, pending...), nil; queue.MillisOf(r.now) >= next {
@@ -193,8 +210,9 @@ func TestRefusals(t *testing.T) {
 	for when, want := range map[meta.Timing]string{
 		{}: "is required", {Cron: "* * * *"}: "found 4", {Cron: "61 * * * *"}: "61", {Cron: "0 0 30 2 *"}: "never occurs",
 		{Cron: "@every 1h"}: "interval", {Cron: "TZ=UTC @daily"}: "zone", {Cron: strings.Repeat("1,", 200)}: "longer", {Cron: "@manual"}: "never",
-		{Cron: "30 2 * 3 SUN#L", Zone: "Europe/Berlin"}: "never occurs", {Cron: "@daily", Zone: "Berlin"}: "not a time zone",
+		{Cron: "*/5 2 * 3 SUN#L", Zone: "Europe/Berlin"}: "never occurs", {Cron: "@daily", Zone: "Berlin"}: "not a time zone",
 		{Cron: "@daily", Zone: "Local"}: "not a time zone", {Cron: "@daily", Interval: time.Hour}: "combined",
+		{Cron: "@reboot"}: "process", {Cron: "*/0 * * * *"}: "step", {Cron: "70-80/30 * * * *"}: "80", {Cron: "0 0 * * monkey"}: "monkey", {Cron: "9~3 * * * *"}: "9~3",
 		{Interval: time.Hour, Zone: "UTC"}: "combined", {Interval: time.Millisecond}: "interval",
 	} {
 		if _, _, err := r.Schedules.Put(t.Context(), "t", "s", when, meta.ScheduledMessage{}); !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), want) {

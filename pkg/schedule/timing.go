@@ -23,8 +23,8 @@ const (
 	maxZoneBytes = 64
 	// searchYears reaches the next fifth Monday of a February.
 	searchYears = 40
-	// dialect is crontab's, with the L, W and # of Quartz.
-	dialect = cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.DowOrDom | cron.Descriptor | cron.Extended
+	// maxGap is the change of the clocks from which on crontab does not make up for skipped times.
+	maxGap = 3 * time.Hour
 )
 
 // timing finds the occurrences of a meta.Timing.
@@ -32,6 +32,8 @@ type timing struct {
 	interval time.Duration
 	cron     cron.Schedule
 	zone     *time.Location
+	// fixedTime says that a time which the clocks skip occurs when they have moved.
+	fixedTime bool
 }
 
 // normal is the form in which a timing is stored and compared.
@@ -63,16 +65,18 @@ func parse(t meta.Timing) (timing, error) {
 		return timing{}, queue.Invalid("cron", nil, "cannot name a time zone: give that as zone")
 	case strings.HasPrefix(t.Cron, "@every"):
 		return timing{}, queue.Invalid("cron", nil, "cannot be @every: give an interval instead")
+	case t.Cron == "@reboot":
+		return timing{}, queue.Invalid("cron", nil, "cannot be @reboot: a schedule belongs to a topic, not to a process")
 	}
 	zone, err := time.LoadLocation(t.Zone)
 	if err != nil || strings.HasPrefix(strings.ToLower(t.Zone), "local") { // which differs from process to process
 		return timing{}, queue.Invalid("zone", nil, "%.*q is not a time zone such as Europe/Berlin or UTC; case matters", maxZoneBytes, t.Zone)
 	}
-	parsed, err := cron.MustNewParser(dialect).WithMaxSearchYears(searchYears).Parse("TZ=UTC " + t.Cron)
+	parsed, err := parseCron(t.Cron)
 	if err != nil {
 		return timing{}, queue.Invalid("cron", nil, "is not minute, hour, day of month, month and day of week: %v", err)
 	}
-	return timing{cron: parsed, zone: zone}, nil
+	return timing{cron: parsed, zone: zone, fixedTime: hasFixedTime(t.Cron)}, nil
 }
 
 // next is the first occurrence after a time, 0 if there is none. The library counts wall-clock times as if they were UTC: its
@@ -91,7 +95,7 @@ func (t timing) next(after queue.Millis) queue.Millis {
 	return 0
 }
 
-// first is when the zone's clocks first show a time; 0 if they skip it.
+// first is when the zone's clocks first show a time. If they skip a fixed time, it is the end of that gap; otherwise 0.
 func (t timing) first(wall time.Time) queue.Millis {
 	for _, near := range []time.Duration{-day, day} {
 		offset := t.offset(wall.Add(near))
@@ -99,7 +103,12 @@ func (t timing) first(wall time.Time) queue.Millis {
 			return queue.MillisOf(at)
 		}
 	}
-	return 0
+	before, after := t.offset(wall.Add(-day)), t.offset(wall.Add(day))
+	if !t.fixedTime || after-before >= maxGap {
+		return 0
+	}
+	changed, _ := wall.Add(-before).In(t.zone).ZoneBounds()
+	return queue.MillisOf(changed)
 }
 
 func (t timing) offset(at time.Time) time.Duration {
