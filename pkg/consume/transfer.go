@@ -42,6 +42,22 @@ type Offer struct {
 	Key        []byte
 	Headers    batch.Headers
 	Unreadable bool
+
+	transfer *Transfer
+	letter   *letter
+}
+
+// HeadersAt returns the headers that the message would have at a destination, as the filters there would see them. It reads the
+// index of the message's batch; readable is false if that is gone or damaged.
+func (o *Offer) HeadersAt(ctx context.Context, to Destination) (_ batch.Headers, readable bool, _ error) {
+	t, moved := o.transfer, *o.letter
+	recs, err := t.view.records(ctx, moved.loc, meta.OffsetRange{Lo: moved.off, Hi: moved.off + 1})
+	if recs == nil {
+		return nil, false, err
+	}
+	moved.redriven, moved.addressee = true, to.Subscription
+	labels := moved.labels(source{m: t.req.Topic, sub: t.req.Subscription, seg: t.req.Segment}, t.view.now)
+	return recs[0].headers.Merge(labels.Map()), true, nil
 }
 
 // Destination is where a message goes: a topic other than its own, and the only subscription that gets it there, or "" for all.
@@ -234,7 +250,7 @@ func (t *Transfer) add(l letter, to Destination) {
 
 func (t *Transfer) route(ctx context.Context, l *letter) (Destination, error) {
 	ref := l.loc.Ref
-	offer := &Offer{Visible: ref.VisibleAt(), Labels: ref.Headers, Key: ref.Key, Headers: ref.Headers}
+	offer := &Offer{Visible: ref.VisibleAt(), Labels: ref.Headers, Key: ref.Key, Headers: ref.Headers, transfer: t, letter: l}
 	if t.req.Indexed && ref.Kind == meta.RefBatch {
 		idx, loc, _, err := t.s.index(ctx, l.loc)
 		if err != nil {

@@ -39,8 +39,12 @@ func (j *job) route(ctx context.Context, r *meta.Redrive, o *consume.Offer) (to 
 	case r.ToID == "":
 		to, err = j.back(ctx, o)
 	default:
-		to.Topic, err = j.open(ctx, r.To, r.ToID)
-		return to, err
+		if to.Topic, err = j.open(ctx, r.To, r.ToID); err != nil {
+			return to, err // ends the redrive: no other message could go there either
+		}
+	}
+	if err == nil && to.Topic != nil {
+		err = checkRecipients(ctx, o, to)
 	}
 	if why, stays := errors.AsType[*obstacle](err); stays {
 		r.Skipped, r.Cause, r.Reason = r.Skipped+1, why.code, why.text

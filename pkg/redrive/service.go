@@ -5,7 +5,8 @@
 //
 // Invariants: a step appends its messages, ends them in their subscription and puts the redrive's record, all or nothing. So no
 // message is lost or doubled, counts are exact, and nothing moves after a cancellation, whoever stops or stalls. There is no lease:
-// of two processes that take the same step one succeeds (docs/decisions/0043).
+// of two processes that take the same step one succeeds (docs/decisions/0043). A message that the filters at its destination would
+// all exclude is not moved.
 //
 // Non-goals: changing messages; waiting for those that are in flight or delayed.
 package redrive

@@ -79,6 +79,9 @@ func (a *app) redrive(ctx context.Context, topic string, f *redriveFlags) error 
 		r, err = s.client.StartRedrive(ctx, topic, f.req)
 		return err
 	})
+	if err == nil && r.To != "" {
+		a.warnWithoutSubscriptions(ctx, s, r.To)
+	}
 	if err == nil && !f.noWait {
 		r, err = a.awaitRedrive(ctx, s, topic, r, f.shown(a, false))
 	}
@@ -89,6 +92,16 @@ func (a *app) redrive(ctx context.Context, topic string, f *redriveFlags) error 
 		return err
 	}
 	return fmt.Errorf("not all messages were moved: %s", cmp.Or(r.Reason, "the redrive was canceled"))
+}
+
+// warnWithoutSubscriptions tells that redriven messages will be stored in a topic which no consumer takes them from.
+func (a *app) warnWithoutSubscriptions(ctx context.Context, s *connection, topic string) {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	// The redrive is running, so a listing that fails must not fail the command.
+	if found, err := collect(s.client.ListSubscriptions(ctx, topic), 1); err == nil && len(found) == 0 {
+		a.say("topic %s has no subscription: the messages are stored there, but no consumer gets them until you create one that starts at earliest", topic)
+	}
 }
 
 // moment reads a flag that bounds a time. earliest as a start and latest as an end are no bounds.
