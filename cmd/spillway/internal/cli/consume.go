@@ -20,6 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/command"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/input"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -146,7 +147,7 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 	if f.exec != "" {
 		c := &command.Command{
 			Shell: shell(), Line: f.exec, Topic: topic, Subscription: subscription,
-			Environ: os.Environ(), Stdout: a.Stdout, Stderr: a.Stderr,
+			Environ: os.Environ(), Stdout: a.Stdout, Stderr: terminal.Unfiltered(a.Stderr),
 		}
 		leave := c.Terminate
 		a.leaving.Store(&leave)

@@ -11,6 +11,8 @@ import (
 	"text/tabwriter"
 
 	"github.com/spf13/pflag"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
 )
 
 // Values of --output.
@@ -33,10 +35,10 @@ func wantsJSON(args []string) bool {
 // answer prints the outcome of a command: v in JSON, or a text for people.
 func (c *config) answer(w io.Writer, v any, text func() string) error {
 	if !c.json {
-		_, err := io.WriteString(w, text())
+		_, err := io.WriteString(w, terminal.Text(text()))
 		return err
 	}
-	enc := json.NewEncoder(w)
+	enc := json.NewEncoder(terminal.JSON(w))
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", "  ")
 	return enc.Encode(v)
@@ -44,7 +46,7 @@ func (c *config) answer(w io.Writer, v any, text func() string) error {
 
 // writeLine writes v as one line of JSON.
 func writeLine(w io.Writer, v any) error {
-	enc := json.NewEncoder(w)
+	enc := json.NewEncoder(terminal.JSON(w))
 	enc.SetEscapeHTML(false)
 	return enc.Encode(v)
 }
@@ -105,14 +107,7 @@ func cell(s string) string {
 }
 
 // printable replaces control characters.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if r < ' ' || r >= 0x7f && r < 0xa0 {
-			return '·'
-		}
-		return r
-	}, s)
-}
+func printable(s string) string { return terminal.Line(s) }
 
 // shorten cuts s to at most n characters.
 func shorten(s string, n int) string {

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 )
 
@@ -18,6 +19,9 @@ const progressEvery = 150 * time.Millisecond
 
 // isTerminal reports whether v is a terminal.
 func isTerminal(v any) bool {
+	if w, ok := v.(io.Writer); ok {
+		v = terminal.Unfiltered(w)
+	}
 	f, ok := v.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd())) // #nosec G115 -- a file descriptor
 }
@@ -32,8 +36,8 @@ func (f *progressFlags) register(c *cobra.Command) {
 }
 
 // shown reports whether there is progress to show, unless what is copied is on the terminal, too.
-func (f *progressFlags) shown(a *app, terminal bool) bool {
-	return f.progress || isTerminal(a.Stderr) && !f.noProgress && !terminal
+func (f *progressFlags) shown(a *app, copiesToTerminal bool) bool {
+	return f.progress || isTerminal(a.Stderr) && !f.noProgress && !copiesToTerminal
 }
 
 // progress draws a bar on standard error until stop is called. total is the length of the input in
@@ -47,7 +51,7 @@ type progress struct {
 func startProgress(w io.Writer, total int64, bytes bool, state func() (read int64, text string)) *progress {
 	p := &progress{make(chan struct{}), make(chan struct{})}
 	bar := progressbar.NewOptions64(total,
-		progressbar.OptionSetWriter(w),
+		progressbar.OptionSetWriter(terminal.Unfiltered(w)), // a bar needs carriage returns
 		progressbar.OptionShowBytes(bytes),
 		progressbar.OptionShowTotalBytes(bytes),
 		progressbar.OptionSetWidth(20),
@@ -65,7 +69,7 @@ func startProgress(w io.Writer, total int64, bytes bool, state func() (read int6
 			// A bar that is full ends itself, and would be drawn no more.
 			read = min(read, total-1)
 		}
-		bar.Describe(text)
+		bar.Describe(terminal.Line(text))
 		// Of a bar that cannot be drawn there is nothing to say.
 		_ = bar.Set64(max(read, 0))
 	}

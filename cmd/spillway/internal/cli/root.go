@@ -3,7 +3,8 @@
 //
 // Invariants: answers go to standard output, everything else to standard error; an error is one line;
 // the environment is read here and nowhere else; a first signal shuts a command down gracefully, a
-// second one ends it.
+// second one ends it; standard error and the text of answers pass through package terminal, which
+// filters control characters.
 //
 // Non-goals: no logic of its own beyond flags and printing.
 package cli
@@ -23,6 +24,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
@@ -60,6 +62,7 @@ type app struct {
 
 // Main runs the program and gives its exit code.
 func Main(p Program) int {
+	p.Stderr = terminal.Filter(p.Stderr)
 	a := &app{Program: p, version: buildVersion()}
 	ctx, stop := a.signals()
 	defer stop()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/command"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/pkg/cloud"
 	"github.com/spillway-mq/spillway/pkg/cloud/invoke"
@@ -49,7 +50,7 @@ func (f *targetFlags) options(ctx context.Context, a *app, region string) (o tar
 		if queue.ValidateSubscriptionName("", name) != nil || strings.TrimSpace(line) == "" { // a shell would acknowledge everything
 			return o, exit.Usagef("--trigger-command: needs a name and a command, as in resize=./resize.sh")
 		}
-		c := &command.Command{Shell: shell(), Line: line, Environ: os.Environ(), Stdout: a.Stdout, Stderr: a.Stderr}
+		c := &command.Command{Shell: shell(), Line: line, Environ: os.Environ(), Stdout: a.Stdout, Stderr: terminal.Unfiltered(a.Stderr)}
 		o.Commands[name], all = c.Deliver, append(all, c)
 	}
 	a.leaving.Store(new(func() {

@@ -1,0 +1,94 @@
+// Package terminal filters control characters out of the text that the program writes for people. A message, a server's response
+// or a command's output could otherwise move the cursor, change the window title or forge a line of a log.
+//
+// Invariants: the result has no C0 or C1 control character other than line feed and tab, no character that changes the direction
+// of text, and is valid UTF-8. Filtered JSON decodes to the same value.
+//
+// Non-goals: data that scripts read (raw bodies, exports, backups), and the output streams of a user's own commands.
+package terminal
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// replacement stands for each character that is filtered.
+const replacement = '·'
+
+func isUnsafe(r rune) bool {
+	// U+2028 and U+2029 separate lines; the rest of these ranges embed, override and isolate the direction of text.
+	return unicode.IsControl(r) || r >= 0x2028 && r <= 0x202e || r >= 0x2066 && r <= 0x2069
+}
+
+func filterInLine(r rune) rune {
+	if isUnsafe(r) {
+		return replacement
+	}
+	return r
+}
+
+func filterInText(r rune) rune {
+	if r == '\n' || r == '\t' {
+		return r
+	}
+	return filterInLine(r)
+}
+
+// Line filters text that has to stay on one line, or in one cell of a table.
+func Line(s string) string { return strings.Map(filterInLine, s) }
+
+// Text filters text of several lines.
+func Text(s string) string { return strings.Map(filterInText, s) }
+
+// Filter returns a writer that passes Text to w. Each write must end with a whole character.
+func Filter(w io.Writer) io.Writer { return textWriter{w} }
+
+// Unfiltered returns the writer behind a Filter, or else w itself.
+func Unfiltered(w io.Writer) io.Writer {
+	if filtered, ok := w.(textWriter); ok {
+		return filtered.to
+	}
+	return w
+}
+
+type textWriter struct{ to io.Writer }
+
+// Write implements io.Writer.
+func (w textWriter) Write(p []byte) (int, error) {
+	if _, err := w.to.Write(bytes.Map(filterInText, p)); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+// JSON returns a writer for a JSON encoder. It escapes the unsafe characters that encoding/json leaves as they are. Each write
+// must end with a whole character.
+func JSON(w io.Writer) io.Writer { return jsonWriter{w} }
+
+type jsonWriter struct{ to io.Writer }
+
+// Write implements io.Writer.
+func (w jsonWriter) Write(p []byte) (int, error) {
+	var escaped []byte
+	copied := 0
+	for i, b := range p {
+		if b != 0x7f && b != 0xc2 && b != 0xe2 { // the first bytes of all such characters
+			continue
+		}
+		if r, size := utf8.DecodeRune(p[i:]); isUnsafe(r) {
+			escaped, copied = fmt.Appendf(append(escaped, p[copied:i]...), `\u%04x`, r), i+size
+		}
+	}
+	out := p
+	if copied > 0 {
+		out = append(escaped, p[copied:]...)
+	}
+	if _, err := w.to.Write(out); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
