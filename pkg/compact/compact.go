@@ -193,7 +193,7 @@ func (s *Service) step(ctx context.Context, item *meta.Item, p *progress) (Repor
 		}
 		// A later roll puts a work record of its own.
 		if !report.keeps && (report.expires || r.Due%fullMinute == 0) {
-			expired, err := s.expire(ctx, r.Segment)
+			expired, err := s.expire(ctx, r.Topic, r.Segment)
 			if report.add(expired); err != nil {
 				return report, err
 			}

@@ -19,7 +19,7 @@ func (s *Service) expired(r *meta.Ref) bool {
 }
 
 // expire drops the expired messages at the front of a segment, and has it looked at again when the next ones expire.
-func (s *Service) expire(ctx context.Context, id queue.SegmentID) (Report, error) {
+func (s *Service) expire(ctx context.Context, topic queue.TopicID, id queue.SegmentID) (Report, error) {
 	head, _, err := meta.Fetch[*meta.Head](ctx, s.Meta, meta.HeadKey(id))
 	if queue.Is(err, queue.KindNotFound) {
 		return Report{}, nil
@@ -29,7 +29,7 @@ func (s *Service) expire(ctx context.Context, id queue.SegmentID) (Report, error
 	}
 	v := s.newVisit()
 	v.topic = &meta.Topic{}
-	l := &log{Segment: &meta.Segment{ID: id}, head: head}
+	l := &log{Segment: &meta.Segment{Topic: topic, ID: id}, head: head}
 	defer l.end()
 	if err := v.begin(ctx, l); err != nil {
 		return Report{}, err
@@ -39,8 +39,11 @@ func (s *Service) expire(ctx context.Context, id queue.SegmentID) (Report, error
 		return v.done, err
 	}
 	wait := max(leastWait, min(next.MaxExpires.Sub(next.VisibleAt())/visitShare, mostWait)).Round(time.Minute)
+	if s.expired(next.Ref) { // it awaits the cleaner, which may take long
+		wait = mostWait
+	}
 	grid := queue.Millis(wait / time.Millisecond)
 	due := (max(next.MaxExpires.Add(queue.ClockSlack), v.now.Add(wait)) + grid - 1) / grid * grid // the same for many
-	_, err = s.Meta.Apply(ctx, meta.Put{Record: &meta.Work{Due: due, Segment: id}, Version: meta.NewVersion(s.IDs)})
+	_, err = s.Meta.Apply(ctx, meta.Put{Record: &meta.Work{Due: due, Segment: id, Topic: topic}, Version: meta.NewVersion(s.IDs)})
 	return v.done, err
 }

@@ -282,6 +282,9 @@ func (c *cleaner) sift(ctx context.Context, t *thinned, epoch queue.Epoch, s *se
 // drops reports whether a message can be dropped: it has expired, a newer one replaces it, or it is a tombstone that has been the only
 // message of its key for long enough.
 func (c *cleaner) drops(m *message, at position, mark meta.CleanerMark) bool {
+	if m.expired && m.keyed && keepsReplaced(c.point) {
+		return false // a later pass needs its key
+	}
 	if m.expired || !m.keyed {
 		return m.expired
 	}

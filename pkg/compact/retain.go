@@ -82,19 +82,19 @@ func (s *Service) retain(ctx context.Context, id queue.TopicID, note *meta.Reten
 // spanOf is how much time an object of a topic may hold messages of, 0 for any.
 func spanOf(r meta.Retention) time.Duration { return cmp.Or(r.Age, r.Consumed) / spanShare }
 
-// retentionOf is that of a topic, if a work record names it.
-func (s *Service) retentionOf(ctx context.Context, id queue.TopicID) (meta.Retention, error) {
+// configOf reads a topic's config; it is empty if the topic is gone, or id is empty.
+func (s *Service) configOf(ctx context.Context, id queue.TopicID) (meta.TopicConfig, error) {
 	if id == "" {
-		return meta.Retention{}, nil
+		return meta.TopicConfig{}, nil
 	}
 	topic, _, err := meta.Fetch[*meta.Topic](ctx, s.Meta, meta.TopicKey(id))
 	if queue.Is(err, queue.KindNotFound) {
-		return meta.Retention{}, nil
+		return meta.TopicConfig{}, nil
 	}
 	if err != nil {
-		return meta.Retention{}, err
+		return meta.TopicConfig{}, err
 	}
-	return topic.Config.Retention, nil
+	return topic.Config, nil
 }
 
 // rolled visits a topic that has grown, unless its retention only waits for messages to become old enough. It also finds a topic

@@ -30,6 +30,8 @@ type log struct {
 	lost []meta.OffsetRange
 	// consumed is the offset below which all subscriptions have finished everything, once it is known.
 	consumed *queue.Offset
+	// cleaned is the result of cleanedUpTo, once it is known.
+	cleaned *queue.Offset
 	// paged: there are pages. left: there are some below the start of the head.
 	paged, left bool
 
@@ -337,6 +339,11 @@ func (v *visit) reason(ctx context.Context, l *log) (meta.DropReason, error) {
 	ttl, until := l.ref.MaxExpires, limits.Until(l.ref.Ref)
 	switch {
 	case ttl != 0 && ttl <= now && (until == 0 || ttl <= until):
+		if until == 0 || until > now { // otherwise the messages that it replaces are too old, too
+			if waits, err := v.awaitsCleaner(ctx, l); err != nil || waits {
+				return "", err
+			}
+		}
 		return meta.DropExpired, nil
 	case until != 0 && until <= now, l.ref.Expired(now):
 		return meta.DropAge, nil

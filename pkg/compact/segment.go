@@ -97,7 +97,7 @@ func bytesOf(r *meta.Ref) int64 {
 // another process holds the lease, or the time ran out.
 func (s *Service) segment(ctx context.Context, work *meta.Work) (total Report, done bool, err error) {
 	id := work.Segment
-	limits, err := s.retentionOf(ctx, work.Topic)
+	config, err := s.configOf(ctx, work.Topic)
 	if err != nil {
 		return total, false, err
 	}
@@ -111,8 +111,8 @@ func (s *Service) segment(ctx context.Context, work *meta.Work) (total Report, d
 	if err != nil {
 		return total, false, err
 	}
-	total, done, err = s.merge(ctx, held, id, spanOf(limits))
-	total.keeps = limits != (meta.Retention{})
+	total, done, err = s.merge(ctx, held, id, &config)
+	total.keeps = config.Retention != (meta.Retention{})
 	if rerr := held.Release(ctx); err == nil && !queue.Is(rerr, queue.KindFenced) {
 		err = rerr
 	}
@@ -144,10 +144,9 @@ func (s *Service) lock(ctx context.Context, id queue.SegmentID) (*lease.Held, er
 	return held, nil
 }
 
-// merge makes large objects of small batches, and then of objects that were too small. So bytes are copied at most twice. span is
-// how much time an object may hold messages of, 0 for any.
-func (s *Service) merge(ctx context.Context, held *lease.Held, id queue.SegmentID, span time.Duration) (total Report, done bool, err error) {
-	small := false
+// merge makes large objects of small batches, and then of objects that were too small. So bytes are copied at most twice.
+func (s *Service) merge(ctx context.Context, held *lease.Held, id queue.SegmentID, config *meta.TopicConfig) (total Report, done bool, err error) {
+	small, span := false, spanOf(config.Retention)
 	for held.Valid() && s.goOn(ctx) {
 		g, full, err := s.batches(ctx, id, queue.Offset(held.Value()), span)
 		if err != nil {
@@ -157,12 +156,12 @@ func (s *Service) merge(ctx context.Context, held *lease.Held, id queue.SegmentI
 		if !full {
 			held.Leave(uint64(g.start()))
 			if small {
-				return s.objects(ctx, held, id, total)
+				return s.objects(ctx, held, id, config, total)
 			}
 			return total, true, nil
 		}
 		small = small || g.bytes < s.TargetBytes && span == 0
-		r, ok, err := s.rewrite(ctx, g, g.bytes >= s.TargetBytes, s.moves)
+		r, ok, err := s.rewrite(ctx, g, config, g.bytes >= s.TargetBytes, s.moves)
 		total.add(r)
 		if err != nil || !ok {
 			return total, false, err
@@ -234,7 +233,7 @@ func (s *Service) moves(r *meta.Ref) bool {
 }
 
 // objects merges objects that are too small, from the last one that is not up to the held offset, as far as they make full ones.
-func (s *Service) objects(ctx context.Context, held *lease.Held, id queue.SegmentID, total Report) (Report, bool, error) {
+func (s *Service) objects(ctx context.Context, held *lease.Held, id queue.SegmentID, config *meta.TopicConfig, total Report) (Report, bool, error) {
 	groups, err := s.small(ctx, id, queue.Offset(held.Value()))
 	if err != nil {
 		return total, false, err
@@ -243,7 +242,7 @@ func (s *Service) objects(ctx context.Context, held *lease.Held, id queue.Segmen
 		if !held.Valid() || !s.goOn(ctx) {
 			return total, false, nil
 		}
-		r, ok, err := s.rewrite(ctx, g, true, again)
+		r, ok, err := s.rewrite(ctx, g, config, true, again)
 		total.add(r)
 		if err != nil || !ok {
 			return total, false, err
@@ -308,13 +307,13 @@ func (s *Service) small(ctx context.Context, id queue.SegmentID, end queue.Offse
 	return groups, nil
 }
 
-// rewrite moves the bytes of a group's refs into one new object.
-func (s *Service) rewrite(ctx context.Context, g *group, forGood bool, moves func(*meta.Ref) bool) (Report, bool, error) {
+// rewrite moves the bytes of a group's refs into one new object. It drops expired refs, except where the cleaner needs their keys.
+func (s *Service) rewrite(ctx context.Context, g *group, config *meta.TopicConfig, forGood bool, moves func(*meta.Ref) bool) (Report, bool, error) {
 	c := s.newChange(g.segment, g.pages, forGood)
 	var refs []*meta.Ref
 	for _, page := range c.refs {
 		for i := range page {
-			if r := &page[i]; s.expired(r) && !r.Dropped() {
+			if r := &page[i]; s.expired(r) && !r.Dropped() && config.Compaction != meta.LatestPerKey {
 				*r = meta.DroppedRef(r.Count, r.VisibleAt()) // behind messages that have not expired
 			} else if moves(r) {
 				refs = append(refs, r)
