@@ -86,6 +86,6 @@ func alreadyPromoted(id queue.DelayedID) error {
 func unknownID(id queue.DelayedID) error {
 	return &queue.Error{
 		Op: "find delayed message", Subject: id.String(), Kind: queue.KindNotFound, Code: queue.CodeDelayedNotFound,
-		Message: "no delayed message has that id, or it was cancelled",
+		Message: "no delayed message has that id, or it was cancelled or has expired",
 	}
 }

@@ -38,6 +38,10 @@ type Listing struct {
 	Limit int
 	// Bodies asks for bodies. The page ends when they are over queue.DefaultClaimBytes together.
 	Bodies bool
+	// Unexpired leaves out the messages whose time to live is over.
+	Unexpired bool
+	// Size, if set, is what a message counts towards that bound, in place of the length of its body.
+	Size func(*Message) int64
 }
 
 // List gives the messages that wait, in order of visible time, moved ones under their home id. A
@@ -95,6 +99,10 @@ type listing struct {
 
 // add lists the messages of an entry; false if there are more than the page has room for.
 func (l *listing) add(ctx context.Context, d *meta.Delayed) bool {
+	now := l.service.Clock.Millis()
+	if l.Unexpired && d.Ref.Expired(now) {
+		return true
+	}
 	var idx *batch.Index
 	for i := range d.Slots {
 		at := queue.DelayedID{Visible: d.Visible, Entry: d.ID, Index: uint32(i)} // #nosec G115 -- bounded by MaxBatchRecords
@@ -109,9 +117,14 @@ func (l *listing) add(ctx context.Context, d *meta.Delayed) bool {
 			idx, _, _ = l.service.Log.Index(ctx, &d.Ref)
 		}
 		msg := l.service.message(ctx, d, at.Index, idx, l.Bodies)
-		l.out = append(l.out, msg)
-		l.bytes += int64(len(msg.Body))
-		l.last = at
+		if l.Unexpired && msg.expired(now) {
+			continue
+		}
+		size := int64(len(msg.Body))
+		if l.Size != nil {
+			size = l.Size(&msg)
+		}
+		l.out, l.bytes, l.last = append(l.out, msg), l.bytes+size, at
 	}
 	return true
 }
@@ -128,6 +141,9 @@ func (s *Service) Get(ctx context.Context, topic string, id queue.DelayedID) (Me
 		return Message{}, err
 	}
 	msg := s.message(ctx, p.entry, p.index, nil, true)
+	if msg.Err == nil && msg.expired(s.Clock.Millis()) {
+		return Message{}, unknownID(id)
+	}
 	return msg, msg.Err
 }
 
