@@ -84,7 +84,7 @@ func (s *Service) extendTo(ctx context.Context, topic, subscription string, rece
 			at = 0 // nothing is due earlier than it was
 		}
 		before, _, err := s.apply(ctx, g.sub, u, at)
-		return before, heldBy(before, g.claim), err
+		return before, g.notTruncated(heldBy(before, g.claim)), err // tells a consumer to drop the purged messages that it holds
 	})
 }
 

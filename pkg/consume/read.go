@@ -139,6 +139,8 @@ type got struct {
 	next queue.Offset
 	// bad are messages whose payload cannot be read.
 	bad []meta.OffsetRange
+	// gone are messages that have expired or were dropped.
+	gone []meta.OffsetRange
 }
 
 // newRead makes a scan for reading without a claim.
@@ -160,7 +162,7 @@ func (s *Service) readFrom(ctx context.Context, k *scan, from queue.Offset) (got
 	if err := s.fetchAll(ctx, all, false); err != nil {
 		return got{}, err
 	}
-	g := got{next: next}
+	g := got{next: next, gone: one.gone}
 	for _, f := range all {
 		if f.err != nil {
 			return got{}, f.err
@@ -294,6 +296,9 @@ func (s *Service) readRecords(ctx context.Context, m *topics.Map, req *RecordsRe
 		}
 	}
 	out := Records{Deliveries: g.out, Next: g.next, End: v.head.Sealed && g.next >= v.head.Next}
+	if out.Dropped, err = v.droppedUnread(ctx, req.Offset, within(g.gone, []meta.OffsetRange{{Hi: g.next}})); err != nil {
+		return Records{}, err
+	}
 	if out.End {
 		if out.Successors, err = s.successors(ctx, m, seg); err != nil {
 			return Records{}, err

@@ -144,6 +144,8 @@ type Records struct {
 	Deliveries []Delivery
 	// Next is where to read on. It moves past messages that have expired or were truncated.
 	Next queue.Offset
+	// Dropped is how many messages from the request's Offset on were dropped by truncation, a purge or retention.
+	Dropped uint64
 	// End: the segment is sealed and Next is its end; what follows is in Successors.
 	End        bool
 	Successors []queue.SegmentID

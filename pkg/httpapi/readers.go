@@ -50,7 +50,7 @@ func (s *server) heartbeat(c *call, in *wire.HeartbeatRequest) error {
 	if err != nil {
 		return err
 	}
-	if r.Release, err = checkpointsOf("release", in.Release); err != nil {
+	if r.Release, err = checkpointsOf("release", in.Release, r.DroppedBefore); err != nil {
 		return err
 	}
 	r.Expired = make(map[string]meta.Version, len(in.Expired))
@@ -88,19 +88,23 @@ func reportOf(c *call, in *wire.CheckpointRequest) (readers.Report, error) {
 	if in.Epoch == 0 {
 		return readers.Report{}, queue.Invalid("epoch", nil, "is required")
 	}
-	positions, err := checkpointsOf("positions", in.Positions)
+	droppedBefore := make(map[queue.SegmentID]queue.Offset)
+	positions, err := checkpointsOf("positions", in.Positions, droppedBefore)
 	return readers.Report{
 		Topic: readers.Topic{Name: c.topic, ID: in.TopicID}, Group: c.group, Member: in.Member, Epoch: in.Epoch, Positions: positions,
+		DroppedBefore: droppedBefore,
 	}, err
 }
 
-func checkpointsOf(field string, in []wire.Checkpoint) ([]meta.SegmentLease, error) {
+// checkpointsOf also adds to droppedBefore.
+func checkpointsOf(field string, in []wire.Checkpoint, droppedBefore map[queue.SegmentID]queue.Offset) ([]meta.SegmentLease, error) {
 	out := make([]meta.SegmentLease, len(in))
 	for i, at := range in {
 		if !queue.ValidID(string(at.Segment)) || at.Epoch == 0 || at.Offset > queue.MaxOffset {
 			return nil, queue.Invalid(field+"["+strconv.Itoa(i)+"]", nil, "must have a segment id, the epoch of its lease and an offset")
 		}
-		out[i] = meta.SegmentLease(at)
+		out[i] = meta.SegmentLease{Segment: at.Segment, Epoch: at.Epoch, Offset: at.Offset}
+		droppedBefore[at.Segment] = max(droppedBefore[at.Segment], at.DroppedBefore)
 	}
 	return out, nil
 }
@@ -137,6 +141,7 @@ func (s *server) getGroup(c *call) error {
 	out := wire.ReaderGroup{
 		Name: c.group, Topic: c.topic, CreatedAt: wire.Time(st.Created), Members: groupMembers(st.Members),
 		Segments: make([]wire.GroupSegment, len(st.Segments)), Partial: st.Partial, Sealed: len(st.Segments) == 0,
+		DroppedUnread: st.DroppedUnread, RemovedSegments: st.RemovedSegments,
 	}
 	for i, seg := range st.Segments {
 		out.Segments[i] = wire.GroupSegment(seg)

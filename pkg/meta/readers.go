@@ -21,6 +21,9 @@ type ReaderGroup struct {
 	After string
 	// Pending is ordered by ArchiveSK. It has segments beyond After only if the group's start lies within them.
 	Pending []PendingSegment
+	// DroppedUnread counts the messages that were dropped before a checkpoint passed them. RemovedSegments counts the segments that
+	// retention removed before they were finished: how many messages they had is not known.
+	DroppedUnread, RemovedSegments uint64
 }
 
 // PendingSegment is a segment that a group has not finished.
@@ -107,6 +110,14 @@ func (g *ReaderGroup) code(c *coder) {
 			c.fail(errOverflow)
 		}
 	})
+	// The counts are left out while both are 0, which is also the form of earlier versions.
+	counted := func() bool { return g.DroppedUnread != 0 || g.RemovedSegments != 0 }
+	if c.reading && len(c.b) > 0 || !c.reading && counted() {
+		number(c, &g.DroppedUnread)
+		if number(c, &g.RemovedSegments); !counted() {
+			c.fail(errOverflow)
+		}
+	}
 }
 
 // Key implements Record.

@@ -17,6 +17,8 @@ type Status struct {
 	// Segments are those that are not finished, the oldest first. If Partial, more follow.
 	Segments []SegmentStatus
 	Partial  bool
+	// DroppedUnread and RemovedSegments are as in meta.ReaderGroup, with what lies ahead of the checkpoints.
+	DroppedUnread, RemovedSegments uint64
 }
 
 // SegmentStatus is how far a group has come in a segment.
@@ -24,7 +26,7 @@ type SegmentStatus struct {
 	Segment queue.SegmentID
 	// Member has the lease; empty if nobody has.
 	Member string
-	// Offset is the checkpoint, or the segment's start if that is higher.
+	// Offset is the checkpoint, or the first readable offset if that is higher.
 	Offset, End queue.Offset
 	// Waiting says that older segments have to be finished first.
 	Waiting bool
@@ -61,10 +63,23 @@ func (s *Service) Status(ctx context.Context, topic, name string) (Status, error
 		}
 	}
 	heads, err := g.heads(ctx, ids)
-	for id, h := range heads {
-		byID[id].Offset, byID[id].End = max(byID[id].Offset, h.Start), h.Next
+	if err != nil {
+		return Status{}, err
 	}
-	return out, err
+	out.DroppedUnread, out.RemovedSegments = g.DroppedUnread, g.RemovedSegments
+	for _, id := range ids {
+		seg, h := byID[id], heads[id]
+		if h == nil {
+			out.RemovedSegments++
+			continue
+		}
+		first, dropped, err := g.droppedAhead(ctx, h, seg.Offset)
+		if err != nil {
+			return Status{}, err
+		}
+		seg.Offset, seg.End, out.DroppedUnread = first, h.Next, out.DroppedUnread+dropped
+	}
+	return out, nil
 }
 
 // List gives up to limit groups of a topic, by name, from the first after cursor; next is empty at the end. Errors: NotFound with

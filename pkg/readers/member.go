@@ -31,6 +31,8 @@ type Report struct {
 	Positions []meta.SegmentLease
 	// Release are last checkpoints: their leases end. Only for Heartbeat.
 	Release []meta.SegmentLease
+	// DroppedBefore has, by segment, the offset below which the member has found messages dropped.
+	DroppedBefore map[queue.SegmentID]queue.Offset
 	// Expired are the members of which the caller has seen that beat for their whole lease time. Only for Heartbeat.
 	Expired map[string]meta.Version
 }
@@ -142,7 +144,8 @@ func (g *group) assign(ctx context.Context, me *Member) (Assignment, error) {
 // Errors: Fenced if the caller is no member; NotFound with CodeTopicNotFound or CodeGroupNotFound; CodeTopicReplaced; Invalid.
 func (s *Service) Heartbeat(ctx context.Context, r Report) (out Assignment, _ error) {
 	err := s.asMember(ctx, &r, func(g *group, me *Member, try int) error {
-		released, err := g.note(ctx, me, r.Positions, r.Release)
+		leases := me.Leases
+		released, err := g.note(ctx, me, r.Positions, r.Release, r.DroppedBefore)
 		if err != nil {
 			return err
 		}
@@ -159,6 +162,8 @@ func (s *Service) Heartbeat(ctx context.Context, r Report) (out Assignment, _ er
 				return err
 			}
 			g.take(me)
+		} else if g.changed { // these checkpoints would have to be stored with the group's counts
+			me.Leases, g.changed = leases, false
 		}
 		out, err = g.assign(ctx, me)
 		return err
@@ -170,7 +175,7 @@ func (s *Service) Heartbeat(ctx context.Context, r Report) (out Assignment, _ er
 // Heartbeat.
 func (s *Service) Leave(ctx context.Context, r Report) error {
 	err := s.asMember(ctx, &r, func(g *group, me *Member, _ int) error {
-		finished, err := g.note(ctx, me, nil, r.Positions)
+		finished, err := g.note(ctx, me, nil, r.Positions, r.DroppedBefore)
 		if err != nil {
 			return err
 		}
@@ -213,7 +218,8 @@ func fenced(r *Report, why string) error {
 	return &queue.Error{Op: "read in group", Subject: r.Group + "/" + r.Member, Kind: queue.KindFenced, Code: queue.CodeFenced, Message: why}
 }
 
-// Checkpoint stores all of a member's positions or none, and renews its leases. It does not read the group.
+// Checkpoint stores all of a member's positions or none, and renews its leases. It reads the group only to count
+// dropped messages.
 //
 // Errors: Fenced if the caller is no member, or one of the leases has ended; NotFound with CodeTopicNotFound; CodeTopicReplaced;
 // Invalid.
@@ -234,17 +240,23 @@ func (s *Service) Checkpoint(ctx context.Context, r Report) error {
 		if err != nil {
 			return err
 		}
-		me := &Member{*stored, beat}
+		me, g := &Member{*stored, beat}, s.newGroup(r.Topic.Name, m, r.Group)
 		leases := me.edit()
 		for _, at := range r.Positions {
 			if leases[leaseID{at.Segment, at.Epoch}] == nil {
 				return fenced(&r, "the member has no such lease on segment "+string(at.Segment))
 			}
 		}
-		if _, err := s.newGroup(r.Topic.Name, m, r.Group).note(ctx, me, r.Positions, nil); err != nil {
+		if _, err := g.note(ctx, me, r.Positions, nil, r.DroppedBefore); err != nil {
 			return err
 		}
-		return s.write(ctx, s.renew(me))
+		if dropped := g.DroppedUnread; dropped > 0 {
+			if g, err = s.existing(ctx, r.Topic.Name, m, r.Group); err != nil {
+				return err
+			}
+			g.DroppedUnread, g.changed = g.DroppedUnread+dropped, true
+		}
+		return g.save(ctx, s.renew(me))
 	})
 }
 
@@ -263,8 +275,12 @@ func (m *Member) edit() map[leaseID]*meta.SegmentLease {
 	return out
 }
 
-// note moves a member's checkpoints. For each of last whose lease it has, it says whether the segment is finished.
-func (p *progress) note(ctx context.Context, me *Member, positions, last []meta.SegmentLease) (map[queue.SegmentID]bool, error) {
+// note moves a member's checkpoints, and counts the dropped messages that they pass. For each of last whose lease it has, it says
+// whether the segment is finished.
+func (p *progress) note(
+	ctx context.Context, me *Member, positions, last []meta.SegmentLease, droppedBefore map[queue.SegmentID]queue.Offset,
+) (map[queue.SegmentID]bool, error) {
+	stored := me.Leases
 	leases := me.edit()
 	finished := make(map[queue.SegmentID]bool)
 	var ids []queue.SegmentID
@@ -283,13 +299,20 @@ func (p *progress) note(ctx context.Context, me *Member, positions, last []meta.
 	if err != nil {
 		return nil, err
 	}
-	for _, l := range me.Leases {
+	for i, l := range me.Leases {
 		h := heads[l.Segment]
 		if h != nil && l.Offset > h.Next {
 			return nil, queue.Invalid("offset", uint64(h.Next), "%d is past the end of segment %s, %d", l.Offset, l.Segment, h.Next)
 		}
 		if _, ends := finished[l.Segment]; ends {
-			finished[l.Segment] = h == nil || h.Sealed && l.Offset == h.Next
+			if finished[l.Segment] = h == nil || h.Sealed && l.Offset == h.Next; h == nil {
+				p.RemovedSegments, p.changed = p.RemovedSegments+1, true
+			}
+		}
+		if h != nil {
+			if err := p.countDropped(ctx, h, meta.OffsetRange{Lo: stored[i].Offset, Hi: l.Offset}, droppedBefore[l.Segment]); err != nil {
+				return nil, err
+			}
 		}
 	}
 	return finished, nil

@@ -12,6 +12,7 @@
 //   - A member is removed when another says that it has seen the same beat for a whole lease time, and the beat is still that.
 //     This is the rule of pkg/lease, with a member as the observer: a server remembers nothing between calls.
 //   - No segment is pending only if the topic is sealed and was read to its end.
+//   - A checkpoint that passes dropped messages is stored in one transaction with their count.
 //   - Every call can be repeated.
 //
 // Traps: a name may come to mean another topic, and a fork has the segment ids of its parent. So each call with offsets says which

@@ -28,6 +28,21 @@ func (s *scenario) forks() {
 	s.do("POST"+at+"branch/readers/group/checkpoint", fmt.Sprintf(`{"topic_id":%q,"member":"m","epoch":%d,"positions":[{"segment":%q,"epoch":%d,"offset":30}]}`,
 		joined.TopicID, joined.Epoch, grant.Segment, grant.Epoch))
 	s.later(call{Do: "GET" + at + "shoot/readers/group"}, call{Do: "GET /v1/links/shoot"}, call{Do: "GET /v1/links/dangling"})
+	s.overtakenGroup()
+}
+
+// overtakenGroup has a reader group whose checkpoint has passed truncated messages, and which counts them.
+func (s *scenario) overtakenGroup() {
+	const at = " /v1/topics/overtaken"
+	s.do("PUT"+at, "")
+	s.do("POST"+at+"/messages", `{"messages":[{"body":"0"},{"body":"1"},{"body":"2"}]}`)
+	var joined wire.Assignment
+	s.ok(s.t, &joined, "POST"+at+"/readers/group/join", `{"member":"m"}`)
+	s.do("POST"+at+"/truncate", `{"before":2}`)
+	grant := joined.Segments[0]
+	s.do("POST"+at+"/readers/group/leave", fmt.Sprintf(`{"topic_id":%q,"member":"m","epoch":%d,"positions":[{"segment":%q,"epoch":%d,"offset":2}]}`,
+		joined.TopicID, joined.Epoch, grant.Segment, grant.Epoch))
+	s.later(call{Do: "GET" + at + "/readers/group"})
 }
 
 // gates has a fenced topic that is paused, and a purged and sealed one with a delayed message.

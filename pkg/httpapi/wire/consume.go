@@ -166,6 +166,8 @@ type RecordList struct {
 	// EndOfSegment: the end of a sealed segment was reached; continue with Successors.
 	EndOfSegment bool              `json:"end_of_segment"`
 	Successors   []queue.SegmentID `json:"successors"`
+	// Dropped is how many messages from the requested offset on were dropped by truncation, a purge or retention.
+	Dropped uint64 `json:"dropped,omitempty"`
 }
 
 // DelayedList is a page of delayed messages, by visible time.

@@ -42,6 +42,8 @@ const (
 	HeaderNextOffset   = "Spillway-Next-Offset"
 	HeaderEndOfSegment = "Spillway-End-Of-Segment"
 	HeaderSuccessors   = "Spillway-Successors"
+	// HeaderDropped is the field dropped of such a response. It is absent if that is 0.
+	HeaderDropped = "Spillway-Dropped"
 	// HeaderAcked is the field acked of a claim's response if that is a stream of frames: "ok" or an error code for each
 	// receipt, comma-separated.
 	HeaderAcked = "Spillway-Acked"

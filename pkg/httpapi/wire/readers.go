@@ -17,6 +17,8 @@ type Checkpoint struct {
 	Segment queue.SegmentID `json:"segment"`
 	Epoch   queue.Epoch     `json:"epoch"`
 	Offset  queue.Offset    `json:"offset"`
+	// DroppedBefore is the offset of the last read that reported dropped messages, plus their number. The group counts them.
+	DroppedBefore queue.Offset `json:"dropped_before,omitempty"`
 }
 
 // CheckpointRequest is the body of POST checkpoint and leave. TopicID and Epoch are those of the Assignment.
@@ -83,6 +85,10 @@ type ReaderGroup struct {
 	Segments []GroupSegment `json:"segments"`
 	Lag      uint64         `json:"lag"`
 	Partial  bool           `json:"partial,omitempty"`
+	// DroppedUnread is how many messages truncation, a purge or retention dropped before the group's checkpoints had passed them.
+	DroppedUnread uint64 `json:"dropped_unread,omitempty"`
+	// RemovedSegments is how many segments retention removed before the group had finished them. Their messages are not counted.
+	RemovedSegments uint64 `json:"removed_segments,omitempty"`
 	// Sealed is as in an Assignment.
 	Sealed bool `json:"sealed"`
 }
