@@ -418,6 +418,7 @@ paths:
             X-Request-Id: { $ref: "#/components/headers/RequestId" }
             Spillway-Next-Offset: { description: next_offset of a stream of frames., schema: { type: integer, format: int64 } }
             Spillway-End-Of-Segment: { description: end_of_segment of a stream of frames., schema: { type: boolean } }
+            Spillway-Dropped: { description: dropped of a stream of frames; absent if 0., schema: { type: integer, format: int64 } }
             Spillway-Successors: { description: successors of a stream of frames., schema: { type: string } }
           content:
             application/json:
@@ -2461,6 +2462,7 @@ components:
         next_offset: { $ref: "#/components/schemas/Offset" }
         end_of_segment: { type: boolean, description: "The end of a sealed segment was reached; continue with its successors." }
         successors: { type: array, items: { $ref: "#/components/schemas/Id" } }
+        dropped: { type: integer, format: int64, description: "Messages from the requested offset on that truncation, a purge or retention has dropped." }
     Message:
       type: object
       description: |
@@ -2648,6 +2650,11 @@ components:
         segment: { $ref: "#/components/schemas/Id" }
         epoch: { type: integer, format: int64, description: "The lease's." }
         offset: { $ref: "#/components/schemas/Offset" }
+        dropped_before:
+          type: [integer, "null"]
+          format: int64
+          minimum: 0
+          description: The offset of the last read that reported dropped messages, plus their number. The group counts them.
     CheckpointRequest:
       type: object
       examples:
@@ -2718,6 +2725,8 @@ components:
         segments: { type: array, items: { $ref: "#/components/schemas/GroupSegment" }, description: "Those that are not finished, the oldest first." }
         lag: { type: integer, format: int64, description: "Messages of these segments after their checkpoints." }
         partial: { type: boolean, description: "More segments follow." }
+        dropped_unread: { type: integer, format: int64, description: "Messages that truncation, a purge or retention dropped before the checkpoints had passed them." }
+        removed_segments: { type: integer, format: int64, description: "Segments that retention removed before the group had finished them. Their messages are not counted." }
         sealed: { type: boolean, description: "The topic is sealed, and all of it was read." }
     ReaderGroupEntry:
       type: object

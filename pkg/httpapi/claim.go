@@ -149,6 +149,10 @@ type listing struct {
 	field string
 	// more are further fields, as JSON, each with a comma before it.
 	more string
-	// whole: the call fails unless all messages fit.
+	// after are further entries of the list.
+	after []wire.Message
+	// whole: the call fails unless all messages fit into Deps.MaxAnswerBytes.
 	whole bool
+	// resume, if set, gives the fields that replace after and more if the messages from next on did not fit.
+	resume func(next queue.MessageID) string
 }

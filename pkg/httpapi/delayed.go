@@ -9,15 +9,15 @@ import (
 )
 
 func (s *server) listDelayed(c *call) error {
-	page, next, err := s.Delayed.List(c.Context(), c.topic, delay.Listing{Limit: c.limit, Cursor: c.cursor, Bodies: true})
+	page, next, err := s.Delayed.List(c.Context(), c.topic, s.delayedListing(c.cursor, c.limit))
 	if err != nil {
 		return err
 	}
-	out := wire.DelayedList{Messages: make([]wire.Message, len(page)), NextCursor: opaque(next)}
-	for i := range page {
-		out.Messages[i] = delayedMessage(&page[i], true)
+	messages, err := s.delayedMessages(c, page...)
+	if err != nil {
+		return err
 	}
-	return s.writeJSON(c.w, http.StatusOK, out)
+	return s.writeJSON(c.w, http.StatusOK, wire.DelayedList{Messages: messages, NextCursor: opaque(next)})
 }
 
 func (s *server) getDelayed(c *call) error {
@@ -25,7 +25,11 @@ func (s *server) getDelayed(c *call) error {
 	if err != nil {
 		return err
 	}
-	return s.writeJSON(c.w, http.StatusOK, delayedMessage(&msg, true))
+	messages, err := s.delayedMessages(c, msg)
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, messages[0])
 }
 
 func (s *server) editDelayed(c *call, in *wire.DelayedPatch) (err error) {

@@ -160,8 +160,8 @@ type Deps struct {
 	// BodyBytes bounds the bytes of all large request bodies and responses that are in memory at once. Calls wait for a few
 	// seconds for others to end, and are then refused with queue.CodeThrottled. 0 means no limit.
 	BodyBytes int64
-	// MaxAnswerBytes bounds the body of a response with messages, for platforms that have such a limit (Lambda: 6 MB); 0
-	// means no limit.
+	// MaxAnswerBytes bounds the body of a response with messages, for platforms that have such a limit (Lambda: 6 MB). With 0,
+	// JSON and XML end after queue.MaxClaimBytes of encoded messages.
 	MaxAnswerBytes int64
 	// BaseURL, such as "https://queue.example.com", completes presigned URLs that are paths; empty
 	// means the scheme and host of the request.

@@ -70,7 +70,9 @@ func (s *share) take(ctx context.Context, n int64) error {
 	if s.memory == nil || s.asked <= smallBytes {
 		return nil
 	}
-	n = min(s.asked, s.size) - s.held
+	if n = min(s.asked, s.size) - s.held; n == 0 { // the semaphore would refuse even that while others wait
+		return nil
+	}
 	if !s.free.TryAcquire(n) && (s.held > 0 || !s.wait(ctx, n)) {
 		if ctx.Err() != nil {
 			return &queue.Error{Op: "serve", Kind: queue.KindCanceled, Err: ctx.Err()}

@@ -3,11 +3,11 @@ package httpapi
 import (
 	"cmp"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spillway-mq/spillway/pkg/consume"
-	"github.com/spillway-mq/spillway/pkg/consume/framing"
 	"github.com/spillway-mq/spillway/pkg/delay"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/meta"
@@ -33,58 +33,70 @@ func (s *server) peek(c *call) error {
 	if req.Subscription = c.query.text("subscription"); withDelayed && req.Subscription != "" {
 		return queue.Invalid("include_delayed", nil, "cannot be combined with subscription: a delayed message has not reached one yet")
 	}
-	var out []wire.Message
 	cursor, inDelayed := strings.CutPrefix(req.Cursor, delayedCursor)
 	if inDelayed && !withDelayed {
 		return queue.Invalid("cursor", nil, "comes from a listing with include_delayed=true")
 	}
+	var page consume.Peeked
 	if !inDelayed {
-		page, err := s.Reading.Peek(c.reading(), req)
-		if err != nil {
+		if page, err = s.Reading.Peek(c.reading(), req); err != nil {
 			return err
-		}
-		for i := range page.Deliveries {
-			f := s.frameOf(c.Request, &page.Deliveries[i])
-			framing.Each(f, func(d wire.Delivered, err error) { out = append(out, messageOf(f, &d, err)) })
-		}
-		if page.Next != "" {
-			return s.writeJSON(c.w, http.StatusOK, wire.MessageList{Messages: noNil(out), NextCursor: opaque(page.Next)})
 		}
 		cursor = ""
 	}
-	next := ""
-	if withDelayed {
-		if out, next, err = s.peekDelayed(c, &req, cursor, out); err != nil {
+	list := listing{field: "messages", whole: true, resume: func(next queue.MessageID) string { return cursorField(next.String()) }}
+	if withDelayed && page.Next == "" {
+		if list.after, page.Next, err = s.peekDelayed(c, &req, cursor, page.Deliveries); err != nil {
 			return err
 		}
 	}
-	return s.writeJSON(c.w, http.StatusOK, wire.MessageList{Messages: noNil(out), NextCursor: opaque(next)})
+	list.more = cursorField(page.Next)
+	_, err = s.sendMessages(c.w, s.frames(c.Request, page.Deliveries), list)
+	return unlessTooLarge("answer peek", err)
 }
 
-// peekDelayed continues with the delayed messages after all visible ones.
-func (s *server) peekDelayed(c *call, req *consume.PeekRequest, cursor string, out []wire.Message) ([]wire.Message, string, error) {
-	room := c.limit - len(out)
-	if room <= 0 {
-		// Look for one message, to return a cursor only if there are any.
-		page, _, err := s.Delayed.List(c.Context(), c.topic, delay.Listing{Limit: 1})
-		if err != nil || len(page) == 0 {
-			return out, "", err
-		}
-		return out, delayedCursor, nil
+// cursorField renders the field next_cursor, with a comma before it; nothing at the end of a listing.
+func cursorField(next string) string {
+	if next == "" {
+		return ""
 	}
-	page, next, err := s.Delayed.List(c.Context(), c.topic, delay.Listing{Cursor: cursor, Limit: room, Bodies: true})
+	return string(appendText([]byte(`,"next_cursor":`), opaque(next)))
+}
+
+// unlessTooLarge converts an error of sending messages: unless they were too large, the caller has disconnected.
+func unlessTooLarge(op string, err error) error {
+	if err != nil && !queue.Is(err, queue.KindTooLarge) {
+		return &queue.Error{Op: op, Kind: queue.KindCanceled, Err: err}
+	}
+	return err
+}
+
+// mixedPageBytes bounds the bodies of visible messages that delayed ones may follow in the same page.
+const mixedPageBytes = 1 << 20
+
+// peekDelayed continues with the delayed messages after all visible ones.
+func (s *server) peekDelayed(c *call, req *consume.PeekRequest, cursor string, visible []consume.Delivery) ([]wire.Message, string, error) {
+	room, bytes := c.limit, int64(0)
+	for i := range visible {
+		room, bytes = room-visible[i].Count, bytes+visible[i].Ref.Bytes
+	}
+	if room <= 0 || bytes > mixedPageBytes {
+		// Look for one message, to return a cursor only if there are any.
+		page, _, err := s.Delayed.List(c.Context(), c.topic, delay.Listing{Limit: 1, Unexpired: true})
+		if err != nil || len(page) == 0 {
+			return nil, "", err
+		}
+		return nil, delayedCursor, nil
+	}
+	page, next, err := s.Delayed.List(c.Context(), c.topic, s.delayedListing(cursor, room))
 	if err != nil {
 		return nil, "", err
-	}
-	for i := range page {
-		if page[i].Visible >= req.From {
-			out = append(out, delayedMessage(&page[i], true))
-		}
 	}
 	if next != "" {
 		next = delayedCursor + next
 	}
-	return out, next, nil
+	out, err := s.delayedMessages(c, slices.DeleteFunc(page, func(m delay.Message) bool { return m.Visible < req.From })...)
+	return out, next, err
 }
 
 func peekRequest(c *call) (consume.PeekRequest, error) {
@@ -113,10 +125,7 @@ func (s *server) getMessage(c *call) error {
 	if err != nil {
 		return err
 	}
-	var out wire.Message
-	f := s.frameOf(c.Request, &found)
-	framing.Each(f, func(d wire.Delivered, err error) { out = messageOf(f, &d, err) })
-	return s.writeJSON(c.w, http.StatusOK, out)
+	return unlessTooLarge("answer message", s.sendMessage(c.w, s.frameOf(c.Request, &found)))
 }
 
 func (s *server) readRecords(c *call) error {
@@ -148,6 +157,7 @@ func (s *server) writeRecords(c *call, page *consume.Records) error {
 		ids[i] = string(id)
 	}
 	next := strconv.FormatUint(uint64(page.Next), 10)
+	dropped := strconv.FormatUint(page.Dropped, 10)
 	frames := s.frames(c.Request, page.Deliveries)
 	var err error
 	if wantsFrames(c.Request) {
@@ -155,22 +165,30 @@ func (s *server) writeRecords(c *call, page *consume.Records) error {
 		h.Set(wire.HeaderNextOffset, next)
 		h.Set(wire.HeaderEndOfSegment, strconv.FormatBool(page.End))
 		h.Set(wire.HeaderSuccessors, strings.Join(ids, ","))
+		if page.Dropped > 0 {
+			h.Set(wire.HeaderDropped, dropped)
+		}
 		_, err = s.sendFrames(c.w, frames, listing{whole: true})
 	} else {
 		list := "[]"
 		if len(ids) > 0 {
 			list = `["` + strings.Join(ids, `","`) + `"]` // ids need no escapes
 		}
+		fields := func(next string, end bool, successors string) string {
+			text := `,"next_offset":` + next + `,"end_of_segment":` + strconv.FormatBool(end) + `,"successors":` + successors
+			if page.Dropped > 0 {
+				text += `,"dropped":` + dropped
+			}
+			return text
+		}
 		_, err = s.sendMessages(c.w, frames, listing{
-			field: "records",
-			more:  `,"next_offset":` + next + `,"end_of_segment":` + strconv.FormatBool(page.End) + `,"successors":` + list,
-			whole: true,
+			field: "records", more: fields(next, page.End, list), whole: true,
+			resume: func(left queue.MessageID) string {
+				return fields(strconv.FormatUint(uint64(left.Offset), 10), false, "[]")
+			},
 		})
 	}
-	if err != nil && !queue.Is(err, queue.KindTooLarge) {
-		return &queue.Error{Op: "answer records", Kind: queue.KindCanceled, Err: err}
-	}
-	return err
+	return unlessTooLarge("answer records", err)
 }
 
 func (s *server) frames(r *http.Request, deliveries []consume.Delivery) []*wire.Frame {

@@ -34,12 +34,23 @@ func plainRun(run *produce.Run) bool {
 // appendMessage appends the wire.Message of a delivered message that has its body and no error. Within a large body it calls
 // flush, which sends what there is and returns an empty slice; nil has everything stay in memory.
 func appendMessage(dst []byte, claimed bool, d *wire.Delivered, flush func([]byte) []byte) []byte {
+	return appendMessageAs(dst, claimed, d, false, flush)
+}
+
+// appendMessageAs is appendMessage. With inBase64 the body is in base64 even if it is UTF-8.
+func appendMessageAs(dst []byte, claimed bool, d *wire.Delivered, inBase64 bool, flush func([]byte) []byte) []byte {
 	dst = append(dst, `{"id":"`...)
 	dst = append(d.ID.AppendTo(dst), '"')
-	if len(d.Key) > 0 {
-		dst = appendTextOr64(dst, `,"key":"`, `,"key_base64":"`, d.Key, nil)
+	if !utf8.Valid(d.Key) {
+		dst = appendValue(append(dst, `,"key_base64":"`...), d.Key, false, nil)
+	} else if len(d.Key) > 0 {
+		dst = appendValue(append(dst, `,"key":"`...), d.Key, true, nil)
 	}
-	dst = appendTextOr64(dst, `,"body":"`, `,"body_base64":"`, d.Body, flush)
+	if !inBase64 && utf8.Valid(d.Body) {
+		dst = appendValue(append(dst, `,"body":"`...), d.Body, true, flush)
+	} else {
+		dst = appendValue(append(dst, `,"body_base64":"`...), d.Body, false, flush)
+	}
 	if len(d.Headers) > 0 {
 		dst = append(dst, `,"headers":`...)
 		sep := byte('{')
@@ -75,15 +86,13 @@ func appendTime(dst []byte, field string, at queue.Millis) []byte {
 	return append(at.AppendTo(append(dst, field...)), '"')
 }
 
-// appendTextOr64 appends UTF-8 as text, and other bytes in base64 as field64.
-func appendTextOr64(dst []byte, field, field64 string, b []byte, flush func([]byte) []byte) []byte {
+// appendValue appends the rest of a JSON string that has been opened: b as text, or else in base64.
+func appendValue(dst, b []byte, text bool, flush func([]byte) []byte) []byte {
 	const part = flushBytes / 3 * 3 // base64 encodes three bytes at a time
 	add := appendEscaped[[]byte]
-	text := utf8.Valid(b)
 	if !text {
-		field, add = field64, base64.StdEncoding.AppendEncode
+		add = base64.StdEncoding.AppendEncode
 	}
-	dst = append(dst, field...)
 	for flush != nil && len(b) > part {
 		n := part
 		for text && !utf8.RuneStart(b[n]) {

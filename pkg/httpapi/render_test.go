@@ -75,6 +75,11 @@ func TestPlainMessages(t *testing.T) {
 		if got := string(appendMessage(nil, f.Claimed, &d, nil)); got != want {
 			t.Fatalf("%s\nwant %s", got, want)
 		}
+		for room, wantFits := range map[int]bool{len(want): true, len(want) - 1: false} {
+			if fits, _ := measure(f.Claimed, &d, room); fits != wantFits {
+				t.Fatalf("%s fits into %d bytes: %v", want, room, fits)
+			}
+		}
 		var buf bytes.Buffer
 		buf.WriteString("[")
 		if err := renderMessage(&page{Buffer: &buf}, f, d, nil); err != nil || buf.String() != "["+want+"\n" {

@@ -3,7 +3,6 @@ package httpapi
 import (
 	"bytes"
 	"cmp"
-	"encoding/base64"
 	"fmt"
 	"net/http"
 
@@ -12,8 +11,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// If Deps.MaxAnswerBytes is set, a claim returns the messages that fit into the response and releases the others; calls that
-// only read fail and ask for a lower limit.
+// A claim returns the messages that fit into the response and releases the others. Calls that only read end their page early or,
+// if Deps.MaxAnswerBytes is the limit, fail and ask for fewer messages.
 
 // closingBytes is reserved for what follows the messages of a list: for a claim the results of its receipts.
 const closingBytes = 16 << 10
@@ -81,13 +80,8 @@ func (s *server) sendFrames(w http.ResponseWriter, frames []*wire.Frame, l listi
 // sendMessages sends JSON, in parts, so that a large response is not in memory a second time. With MaxAnswerBytes it is
 // rendered completely first. left are the messages that did not fit.
 func (s *server) sendMessages(w http.ResponseWriter, frames []*wire.Frame, l listing) (left []queue.Receipt, err error) {
-	buf := &page{Buffer: s.buffer()}
+	buf := s.newPage(w)
 	defer s.recycle(buf.Buffer)
-	if s.MaxAnswerBytes == 0 {
-		buf.to = w
-	}
-	w.Header().Set("Content-Type", wire.MediaTypeJSON)
-	w.Header().Set("X-Content-Type-Options", "nosniff")
 	buf.WriteString(`{"` + l.field + `":[`)
 	first := true
 	for i, f := range frames {
@@ -103,14 +97,24 @@ func (s *server) sendMessages(w http.ResponseWriter, frames []*wire.Frame, l lis
 			}
 			first = false
 			if err == nil && buf.to != nil && buf.Len() >= flushBytes {
-				err = emit(w, buf.Buffer)
+				buf.flush(nil)
+				err = buf.err
 			}
 		})
+	}
+	if left != nil && l.resume != nil {
+		l.after, l.more = nil, l.resume(queue.MessageID{Segment: left[0].Segment, Offset: left[0].Lo})
+	}
+	for i := 0; i < len(l.after) && err == nil; i, first = i+1, false {
+		if !first {
+			buf.WriteByte(',')
+		}
+		err = encodeJSON(buf.Buffer, &l.after[i])
 	}
 	switch {
 	case err != nil:
 		return nil, err
-	case left != nil && l.whole:
+	case l.whole && s.MaxAnswerBytes > 0 && (left != nil || len(l.after) > 0 && s.over(buf.Len())):
 		return nil, s.tooMuch()
 	}
 	buf.WriteByte(']')
@@ -119,25 +123,33 @@ func (s *server) sendMessages(w http.ResponseWriter, frames []*wire.Frame, l lis
 	return left, emit(w, buf.Buffer)
 }
 
-// addMessage appends a message to buf if it fits into the response. The first one always does, or the subscription would
-// be stuck: if its text needs too many escapes it is sent in base64.
+// sendMessage sends the one message of a frame as JSON.
+func (s *server) sendMessage(w http.ResponseWriter, f *wire.Frame) (err error) {
+	buf := s.newPage(w)
+	defer s.recycle(buf.Buffer)
+	framing.Each(f, func(d wire.Delivered, unread error) { _, err = s.addMessage(buf, true, f, d, unread) })
+	if err != nil {
+		return err
+	}
+	return emit(w, buf.Buffer)
+}
+
+// addMessage appends a message and a line break to buf if they fit into the response. The first message always does, or the
+// subscription would be stuck: if its text needs too many escapes it is sent in base64.
 func (s *server) addMessage(buf *page, first bool, f *wire.Frame, d wire.Delivered, unread error) (fits bool, err error) {
 	start := buf.Len()
 	if !first {
 		buf.WriteByte(',')
 	}
-	err = renderMessage(buf, f, d, unread)
-	switch {
-	case err != nil, !s.over(buf.Len()), first && (unread != nil || f.Reference != nil):
+	if unread == nil && f.Reference == nil { // a body is measured first, because it is sent in parts
+		if fits, shorterInBase64 := measure(f.Claimed, &d, s.room(buf.size())); fits || first {
+			return true, renderWithBody(buf, f.Claimed, &d, shorterInBase64)
+		}
+	} else if err = renderMessage(buf, f, d, unread); err != nil || first || s.room(buf.size()) >= 0 {
 		return true, err
 	}
 	buf.Truncate(start)
-	if !first {
-		return false, nil
-	}
-	m, body := messageOf(f, &d, nil), base64.StdEncoding.EncodeToString(d.Body)
-	m.Body, m.BodyBase64 = nil, &body
-	return true, encodeJSON(buf.Buffer, m)
+	return false, nil
 }
 
 // renderMessage appends one message and a line break.
@@ -145,13 +157,17 @@ func renderMessage(buf *page, f *wire.Frame, d wire.Delivered, err error) error 
 	if err != nil || f.Reference != nil {
 		return encodeJSON(buf.Buffer, messageOf(f, &d, err))
 	}
+	return renderWithBody(buf, f.Claimed, &d, false)
+}
+
+func renderWithBody(buf *page, claimed bool, d *wire.Delivered, inBase64 bool) error {
 	body := len(d.Body)
 	var flush func([]byte) []byte
 	if buf.to != nil && body > 2*flushBytes {
 		body, flush = 2*flushBytes, buf.flush
 	}
 	buf.Grow(messageRoom + body + body/8) // few characters need escapes
-	buf.Write(append(appendMessage(buf.AvailableBuffer(), f.Claimed, &d, flush), '\n'))
+	buf.Write(append(appendMessageAs(buf.AvailableBuffer(), claimed, d, inBase64, flush), '\n'))
 	return buf.err
 }
 
@@ -159,13 +175,28 @@ func renderMessage(buf *page, f *wire.Frame, d wire.Delivered, err error) error 
 type page struct {
 	*bytes.Buffer
 	// to gets it as it grows; nil if it has to be complete first.
-	to  http.ResponseWriter
-	err error
+	to   http.ResponseWriter
+	sent int
+	err  error
 }
+
+// newPage begins a response in JSON. The caller recycles its buffer.
+func (s *server) newPage(w http.ResponseWriter) *page {
+	w.Header().Set("Content-Type", wire.MediaTypeJSON)
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	if s.MaxAnswerBytes > 0 {
+		w = nil
+	}
+	return &page{Buffer: s.buffer(), to: w}
+}
+
+// size is the length of the response so far.
+func (p *page) size() int { return p.sent + p.Len() }
 
 // flush sends what there is, and part after it.
 func (p *page) flush(part []byte) []byte {
 	p.Write(part)
+	p.sent += p.Len()
 	p.err = cmp.Or(p.err, emit(p.to, p.Buffer))
 	return p.AvailableBuffer()
 }

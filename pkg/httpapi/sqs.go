@@ -28,6 +28,8 @@ type Exchange struct {
 	Refusal error
 
 	s *server
+	// reserved is the memory that Reading has reserved for the encoded response, and that Reserve has not used yet.
+	reserved int
 }
 
 // Outcome is what log and metrics say of an Exchange.
@@ -40,9 +42,14 @@ type Outcome struct {
 	Token      *Token
 }
 
-// Reading is the context for a use case that reads bodies for the response: they count against Deps.BodyBytes.
+// Reading is the context for a use case that reads bodies for the response: they count against Deps.BodyBytes, together with
+// room for their usual encoded form. A call can wait for memory only while it holds none, so it asks for both at once.
 func (x *Exchange) Reading() context.Context {
-	return (&call{Request: x.Request, w: x.Writer}).reading()
+	return consume.WithReserve(x.Request.Context(), func(_ context.Context, bodies int64) error {
+		encoded := int(bodies + bodies/2)
+		x.reserved += encoded
+		return reserveMemory(x.Writer, x.Request, int(bodies)+encoded)
+	})
 }
 
 // Frame gives access to the messages of a delivery.
@@ -51,8 +58,15 @@ func (x *Exchange) Frame(d *consume.Delivery) *wire.Frame { return x.s.frameOf(x
 // URL completes a path with the address that the caller used.
 func (x *Exchange) URL(path string) string { return x.s.absolute(x.Request, path) }
 
-// Fits reports whether a response of that size is within Deps.MaxAnswerBytes.
-func (x *Exchange) Fits(size int) bool { return !x.s.over(size) }
+// Fits reports whether a response of that size is within the limit; see Deps.MaxAnswerBytes.
+func (x *Exchange) Fits(size int) bool { return x.s.room(size) >= 0 }
+
+// Reserve counts n more bytes of the encoded response against Deps.BodyBytes.
+func (x *Exchange) Reserve(n int) error {
+	covered := min(n, x.reserved)
+	x.reserved -= covered
+	return reserveMemory(x.Writer, x.Request, n-covered)
+}
 
 // GiveBack releases claimed messages that the caller did not get, without counting the delivery.
 func (x *Exchange) GiveBack(topic, subscription string, receipts []queue.Receipt) {

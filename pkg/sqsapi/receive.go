@@ -118,7 +118,11 @@ func (c *call) renderMessages(r *reception, deliveries []consume.Delivery) (done
 				c.renderMessage(r, frame, &m)
 				err = c.renderSystemAttributes(&m, first)
 			})
-			if err != nil || done > 0 && !c.x.Fits(2*len(c.out.buf)) { // a function's answer is escaped once more
+			noMemory := c.x.Reserve(len(c.out.buf) - before)
+			if done == 0 {
+				err = cmp.Or(err, noMemory)
+			}
+			if err != nil || done > 0 && (noMemory != nil || !c.x.Fits(2*len(c.out.buf))) { // a function's answer is escaped once more
 				c.out.buf = c.out.buf[:before]
 				return done, err
 			}
@@ -132,7 +136,7 @@ func (c *call) renderMessages(r *reception, deliveries []consume.Delivery) (done
 
 func (c *call) renderMessage(r *reception, frame *wire.Frame, m *wire.Delivered) {
 	attributes, body := sqsmsg.Decode(m.Headers, m.Body)
-	if frame.Reference != nil || !sqsmsg.IsText(body) {
+	if frame.Reference != nil || !sqsmsg.IsText(body) || c.needsBase64(body) {
 		encoding := "base64"
 		if body = base64.StdEncoding.AppendEncode(nil, body); frame.Reference != nil {
 			encoding = "reference"
