@@ -86,8 +86,8 @@ type ConsumerOptions struct {
 	// nil when it is acknowledged, otherwise the reason why not. Calls may overlap and must not block.
 	OnResult func(m *Received, err error)
 	// OnError, if set, is called with errors that Run does not return: failed claims that are retried, errors
-	// and panics of handlers (as *MessageError), lost claims and failed acks. Calls may overlap and must not
-	// block.
+	// and panics of handlers (as *MessageError), lost claims, failed acks and messages that have expired
+	// (ErrExpired). Calls may overlap and must not block.
 	OnError func(error)
 	// OnPause, if set, is called when Run finds the subscription or its topic paused, and when it finds that this is over. A
 	// paused subscription counts as empty for StopWhenEmpty. Calls must not block.

@@ -25,6 +25,9 @@ func (r *run) handleAll(d *delivery) {
 			r.leave(d, false)
 			continue
 		}
+		if r.skipExpired(d) {
+			continue
+		}
 		ctx, ours := r.leases.start(r.handlers, d)
 		if !ours {
 			r.options.OnError(&MessageError{ID: d.message.ID, Err: ErrClaimLost})

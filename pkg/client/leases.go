@@ -13,6 +13,8 @@ import (
 type delivery struct {
 	message *Received
 	bytes   int64 // of the body that came with it
+	// expires is when the message's time to live is over, by our clock; zero for never.
+	expires time.Time
 	// next is the next message of the same key in the answer, if these are handled in order.
 	next *delivery
 	// Guarded by leases.mu:
@@ -87,7 +89,7 @@ func (h *leases) returned() int {
 func (h *leases) add(messages []*Received, began time.Time) []*delivery {
 	out := make([]*delivery, len(messages))
 	for i, m := range messages {
-		out[i] = &delivery{message: m, bytes: int64(len(m.Body)), until: began.Add(h.visibility)}
+		out[i] = &delivery{message: m, bytes: int64(len(m.Body)), expires: expiryOfClaimed(m, h.visibility), until: began.Add(h.visibility)}
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

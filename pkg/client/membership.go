@@ -119,7 +119,11 @@ func (s *reading) tell(ctx context.Context, c *call) error {
 }
 
 func (t *track) checkpoint() wire.Checkpoint {
-	return wire.Checkpoint{Segment: t.id, Epoch: t.epoch, Offset: t.offset()}
+	at := wire.Checkpoint{Segment: t.id, Epoch: t.epoch, Offset: t.offset()}
+	if before := queue.Offset(t.droppedBefore.Load()); before > t.stored {
+		at.DroppedBefore = before
+	}
+	return at
 }
 
 // report has the positions that have moved.

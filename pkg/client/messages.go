@@ -149,6 +149,10 @@ type Records struct {
 	// topic is sealed.
 	EndOfSegment bool
 	Successors   []queue.SegmentID
+	// Dropped is how many messages from the requested offset on were dropped by truncation, a purge or retention.
+	Dropped uint64
+
+	clockOffset time.Duration
 }
 
 // ReadRecords reads a segment as a log. It claims no messages and does not move subscriptions. A Reader does
@@ -194,7 +198,8 @@ func (c *Client) readRecords(ctx context.Context, resp *http.Response, out *Reco
 	if err != nil || next > uint64(queue.MaxOffset)+1 {
 		return malformed("read records", errors.New("no "+wire.HeaderNextOffset+" header"))
 	}
-	out.NextOffset = queue.Offset(next)
+	out.NextOffset, out.clockOffset = queue.Offset(next), clockOffset(resp)
+	out.Dropped, _ = strconv.ParseUint(resp.Header.Get(wire.HeaderDropped), 10, 64) // absent if there are none
 	out.EndOfSegment = resp.Header.Get(wire.HeaderEndOfSegment) == "true"
 	for id := range strings.SplitSeq(resp.Header.Get(wire.HeaderSuccessors), ",") {
 		if id = strings.TrimSpace(id); id != "" {

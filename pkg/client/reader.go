@@ -54,7 +54,8 @@ type ReaderOptions struct {
 	// Flush, if set, is called after each turn, for handlers that buffer: messages count as read only once it has returned
 	// nil. An error ends Run. It is called from as many goroutines as the handler.
 	Flush func() error
-	// OnError hears of errors that Run goes on after. It must not block.
+	// OnError hears of errors that Run goes on after. It must not block. A *DroppedError says that the reader has missed
+	// messages; without OnError, that goes to the client's logger.
 	OnError func(error)
 }
 
@@ -75,7 +76,7 @@ func NewReader(c *Client, topic string, o ReaderOptions) (*Reader, error) {
 	o.Parallelism = orDefault(o.Parallelism, 1)
 	o.MaxMessages = orDefault(o.MaxMessages, queue.MaxPageSize)
 	if o.OnError == nil {
-		o.OnError = func(error) {}
+		o.OnError = logDropped(c.logger, topic)
 	}
 	err := cmp.Or(
 		queue.ValidateTopicName("topic", topic),

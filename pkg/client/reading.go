@@ -29,9 +29,11 @@ type track struct {
 	id    queue.SegmentID
 	epoch queue.Epoch
 	// next is the first offset that was not handled. ending says that the segment is finished or handed over, which is final.
-	// Only these two are shared with a turn.
-	next   atomic.Uint64
-	ending atomic.Bool
+	// droppedBefore is as in wire.Checkpoint. Only these three are shared with a turn.
+	next, droppedBefore atomic.Uint64
+	ending              atomic.Bool
+	// atOldest says that the first read is to begin with whatever is oldest.
+	atOldest bool
 	// stored is the checkpoint; end and closed are what is known of the segment.
 	stored, end queue.Offset
 	closed      bool
@@ -225,7 +227,7 @@ func (s *reading) hold(grants []wire.SegmentGrant, sealed bool) {
 	for _, g := range grants {
 		t := s.tracks[g.Segment]
 		if t == nil || t.epoch != g.Epoch {
-			t = &track{id: g.Segment, epoch: g.Epoch, end: g.Offset, closed: g.Closed}
+			t = &track{id: g.Segment, epoch: g.Epoch, end: g.Offset, closed: g.Closed, atOldest: s.startsAtOldest()}
 			t.next.Store(uint64(g.Offset))
 			if s.enqueue(t); !t.closed && s.stopPoll != nil {
 				s.stopPoll() // which lacks it
@@ -268,6 +270,8 @@ type turn struct {
 	// the next message.
 	err, failure   error
 	empty, damaged bool
+	// dropped tells of messages that the read found dropped.
+	dropped *DroppedError
 }
 
 func (s *reading) take(u *turn) {
@@ -278,9 +282,11 @@ func (s *reading) take(u *turn) {
 		return
 	}
 	u.empty = page.NextOffset <= next && !page.EndOfSegment
+	next = u.passDropped(page)
 	handled := 0
 	for _, m := range page.Messages {
-		if u.ending.Load() || !u.term.valid() {
+		// After a message has expired in the page, the next turn reads from there, and the server decides.
+		if u.ending.Load() || !u.term.valid() || handled > 0 && page.hasExpired(m) {
 			break
 		}
 		if u.err = m.Err; u.err != nil {
@@ -323,6 +329,13 @@ func (s *reading) ofMessage(u *turn) bool {
 
 func (s *reading) taken(u *turn) {
 	s.turns, u.busy = s.turns-1, false
+	if errors.Is(u.err, ErrSegmentNotFound) {
+		u.dropped = &DroppedError{Segment: u.id, Offset: u.offset()}
+	}
+	if u.dropped != nil && !u.atOldest {
+		s.o.OnError(u.dropped)
+	}
+	u.atOldest = u.atOldest && u.err != nil
 	switch {
 	case u.failure != nil:
 		s.failure = cmp.Or(s.failure, u.failure)

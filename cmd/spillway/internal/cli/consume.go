@@ -237,6 +237,9 @@ func (a *app) consumed(ctx context.Context, t *tally, err error, f consumeFlags)
 		_, _ = fmt.Fprintf(a.Stderr, "consumed %s, %s in %s\n", messagesText(done, failed, took),
 			units.FormatBytes(float64(t.bytes.Load())), took.Round(time.Millisecond))
 	}
+	if n := t.expired.Load(); n > 0 && !f.quiet {
+		a.say("skipped %s that expired while waiting for a worker", countOf(n))
+	}
 	if f.checksum {
 		_, _ = fmt.Fprintf(a.Stderr, "checksum %s of %s\n", sum.String(), countOf(sum.Count))
 	}

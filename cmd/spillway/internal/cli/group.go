@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -44,6 +45,12 @@ func groupText(g *client.ReaderGroup) string {
 	top.add("created", g.CreatedAt)
 	top.add("members", len(g.Members))
 	top.add("lag", lag)
+	if g.DroppedUnread > 0 {
+		top.add("dropped unread", countOf(g.DroppedUnread)+" by truncation, a purge or retention")
+	}
+	if g.RemovedSegments > 0 {
+		top.add("removed segments", fmt.Sprint(g.RemovedSegments, " by retention, with any messages that the group had not read"))
+	}
 	text := top.String()
 	if len(g.Members) > 0 {
 		members := newTable("MEMBER", "SEGMENTS", "LEASE", "SEEN")

@@ -43,7 +43,10 @@ counts only for a new group. A member that is killed is replaced within twice it
 printed after its last checkpoint is printed again.
 
 It stops when it, or the whole group, has read all there is, or after exactly --max messages. With
---follow it waits for more, until the topic is sealed.`,
+--follow it waits for more, until the topic is sealed.
+
+If truncation, a purge or retention has dropped messages before they were read, it says so, goes on with
+the first message that is left, and exits with 6.`,
 		Example: `  spillway read orders --start 1h
   spillway read orders --group index --follow --output json | jq .body`,
 	})
@@ -128,9 +131,20 @@ func (a *app) read(ctx context.Context, topic string, f *readFlags) error {
 	}
 	if err = reader.Run(running, p.message); errors.Is(err, client.ErrEndOfTopic) {
 		_, _ = fmt.Fprintf(a.Stderr, "spillway: topic %s is sealed, and all of it was read\n", topic)
-		return nil
+		return p.missed()
 	}
-	return cmp.Or(err, context.Cause(ctx))
+	return cmp.Or(err, p.missed(), context.Cause(ctx))
+}
+
+// missed is the outcome of a run that has found messages dropped; nil if it has not.
+func (p *logPrinter) missed() error {
+	switch {
+	case p.dropped > 0:
+		return &exit.PartialError{Failed: p.dropped, Total: p.printed + p.dropped, What: "read, because they had been dropped"}
+	case p.segmentRemoved:
+		return &exit.SilentError{Code: exit.Partial}
+	}
+	return nil
 }
 
 // memberName tells where a member runs.
@@ -151,6 +165,10 @@ type logPrinter struct {
 
 	counting sync.Mutex // guards printed
 	printed  uint64
+
+	// Only trouble sets these, and its calls do not overlap.
+	dropped        uint64
+	segmentRemoved bool
 }
 
 func (p *logPrinter) message(ctx context.Context, m *client.Received) error {
@@ -178,7 +196,10 @@ func (p *logPrinter) message(ctx context.Context, m *client.Received) error {
 }
 
 func (p *logPrinter) trouble(err error) {
-	switch {
+	switch dropped, isDropped := errors.AsType[*client.DroppedError](err); {
+	case isDropped:
+		p.dropped, p.segmentRemoved = p.dropped+dropped.Count, p.segmentRemoved || dropped.Count == 0
+		_, _ = fmt.Fprintln(p.report.w, "spillway:", dropped)
 	case errors.Is(err, client.ErrTopicReplaced):
 		_, _ = fmt.Fprintln(p.report.w, "spillway: the name means another topic by now; reading that")
 	case queue.Is(err, queue.KindFenced):

@@ -23,6 +23,7 @@ type tally struct {
 	began       time.Time
 	took        atomic.Int64 // nanoseconds to the last message that was settled, without the wait for more
 	done, bytes atomic.Uint64
+	expired     atomic.Uint64 // messages whose time to live ended while they waited
 	sum         digest.Shared // of the messages that are done
 	handled     sync.Map      // of *client.Received to digest.Sum, until they are acknowledged
 	unreadable  uint64        // messages that were left when the run ended
@@ -114,7 +115,9 @@ var errLost = errors.New("its claim ended before it was acknowledged, so it will
 // trouble tells of calls that fail and are made again.
 func (t *tally) trouble(err error) {
 	var one *client.MessageError
-	if !errors.As(err, &one) { // which result has told
+	if errors.Is(err, client.ErrExpired) {
+		t.expired.Add(1)
+	} else if !errors.As(err, &one) { // which result has told
 		t.report.away(err)
 	}
 }
