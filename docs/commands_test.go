@@ -41,6 +41,7 @@ var (
 		"reader-groups.md: spillway topic create articles",
 		"running.md: go install ./cmd/spillway    # or",
 		"running.md: umask",
+		"running.md: echo '  shop.next",
 		"running.md: export SPILLWAY_TOKEN_FILE",
 		"running.md: go install ./cmd/spillway    # in",
 		"running.md: kill",
