@@ -26,6 +26,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
+
+	"github.com/spillway-mq/spillway/pkg/cloud/partition"
 )
 
 // MaxBytes is Lambda's limit for the event of a Call, and about that for its answer.
@@ -56,12 +58,15 @@ var ErrNoCredentials = errors.New("no AWS credentials")
 
 // Refusal is an error of Lambda itself.
 type Refusal struct {
-	Status  int
+	Status int
+	// Type is the name of the error in Lambda's API, such as ResourceNotReadyException; empty if the response has none.
+	Type    string
 	Message string
 }
 
 func (e *Refusal) Error() string {
-	return strings.TrimSuffix(fmt.Sprintf("Lambda answers %d %s: %s", e.Status, http.StatusText(e.Status), e.Message), ": ")
+	name := cmp.Or(e.Type, http.StatusText(e.Status))
+	return strings.TrimSuffix(fmt.Sprintf("Lambda answers %d %.100s: %s", e.Status, name, e.Message), ": ")
 }
 
 // FunctionError says that the function ran and failed. Its message is left out, as it may quote the event.
@@ -99,11 +104,7 @@ func (c *Client) Region(function string) string {
 
 func (c *Client) request(ctx context.Context, kind, function string, event []byte) (*http.Request, error) {
 	region := c.Region(function)
-	regional := "https://lambda." + region + ".amazonaws.com"
-	if strings.HasPrefix(region, "cn-") {
-		regional += ".cn"
-	}
-	to := cmp.Or(c.endpoint, regional) + "/2015-03-31/functions/" + url.QueryEscape(function) + "/invocations"
+	to := cmp.Or(c.endpoint, partition.URL("lambda", region)) + "/2015-03-31/functions/" + url.QueryEscape(function) + "/invocations"
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to, bytes.NewReader(event))
 	if err != nil {
 		return nil, err
@@ -138,5 +139,6 @@ func (c *Client) do(ctx context.Context, kind, function string, event []byte) ([
 	if failed != "" {
 		return nil, &FunctionError{cmp.Or(said.ErrorType, failed)}
 	}
-	return nil, &Refusal{resp.StatusCode, said.Message}
+	errorType, _, _ := strings.Cut(resp.Header.Get("X-Amzn-ErrorType"), ":") // a URL may follow the name
+	return nil, &Refusal{Status: resp.StatusCode, Type: errorType, Message: said.Message}
 }

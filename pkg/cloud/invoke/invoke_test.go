@@ -29,6 +29,7 @@ func TestRequestsGoToTheRegionOfTheFunction(t *testing.T) {
 	for _, row := range []struct{ function, region, host, escaped string }{
 		{"fn:$LATEST", "eu-west-1", "lambda.eu-west-1.amazonaws.com", "fn%3A%24LATEST"},
 		{"arn:aws-cn:lambda:cn-north-1:1:function:f", "cn-north-1", "lambda.cn-north-1.amazonaws.com.cn", "arn%3Aaws-cn%3Alambda%3Acn-north-1%3A1%3Afunction%3Af"},
+		{"arn:aws-eusc:lambda:eusc-de-east-1:1:function:f", "eusc-de-east-1", "lambda.eusc-de-east-1.amazonaws.eu", "arn%3Aaws-eusc%3Alambda%3Aeusc-de-east-1%3A1%3Afunction%3Af"},
 		{"arn:aws:lambda:example.com/:", "eu-west-1", "lambda.eu-west-1.amazonaws.com", "arn%3Aaws%3Alambda%3Aexample.com%2F%3A"},
 	} {
 		req, err := New(config(), "").request(t.Context(), "Event", row.function, nil)
@@ -50,6 +51,9 @@ func TestAnswers(t *testing.T) {
 		case "raises":
 			w.Header().Set("X-Amz-Function-Error", "Unhandled")
 			_, _ = io.WriteString(w, `{"errorType":"KeyError","errorMessage":"a part of the event"}`)
+		case "idle":
+			w.Header().Set("X-Amzn-ErrorType", "ResourceNotReadyException:http://internal.example/")
+			w.WriteHeader(http.StatusBadGateway)
 		default:
 			http.Error(w, `{"message":"no `+r.Header.Get("X-Amz-Invocation-Type")+`"}`, http.StatusForbidden)
 		}
@@ -61,7 +65,9 @@ func TestAnswers(t *testing.T) {
 	}
 	_, raised := c.Call(ctx, "raises", nil)
 	_, denied := c.Call(ctx, "denied", nil)
+	_, idle := c.Call(ctx, "idle", nil)
 	for want, err := range map[string]error{
+		"Lambda answers 502 ResourceNotReadyException":     idle,
 		"the function failed: KeyError":                    raised,
 		"Lambda answers 403 Forbidden: no RequestResponse": denied,
 		"Lambda answers 403 Forbidden: no Event":           c.Send(ctx, "denied", nil),

@@ -24,6 +24,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 
+	"github.com/spillway-mq/spillway/pkg/cloud/partition"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -111,12 +112,8 @@ func (r request) attempt(ctx context.Context, config aws.Config, endpoint string
 }
 
 func (r request) send(ctx context.Context, config aws.Config, endpoint string) (*http.Response, error) {
-	regional := "https://" + r.service + "." + config.Region + ".amazonaws.com"
-	if strings.HasPrefix(config.Region, "cn-") {
-		regional += ".cn"
-	}
 	body, _ := json.Marshal(r.in) // strings always encode
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, cmp.Or(endpoint, regional), bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, cmp.Or(endpoint, partition.URL(r.service, config.Region)), bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
