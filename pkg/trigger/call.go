@@ -131,7 +131,7 @@ func (d *dispatcher) nextBatch(j *job) []Message {
 
 // call gives a job's next batch to the target.
 func (d *dispatcher) call(ctx context.Context, j *job) {
-	b := Batch{Topic: d.m.Name, Subscription: d.sub.Name, Ordered: d.sub.Keyed(), Messages: d.nextBatch(j)}
+	b := Batch{Topic: d.m.Name, TopicID: d.m.ID(), Subscription: d.sub.Name, Ordered: d.sub.Keyed(), Messages: d.nextBatch(j)}
 	for i := range b.Messages {
 		b.Hops = max(b.Hops, b.Messages[i].Hops)
 	}

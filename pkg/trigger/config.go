@@ -18,6 +18,9 @@ const (
 	maxTargetBytes = 4096
 )
 
+// MaxRetryAfter bounds Result.RetryAfter.
+const MaxRetryAfter = time.Hour
+
 // Normal fills in a config's defaults and holds it to its bounds. Errors are Invalid.
 func Normal(c Config) (Config, error) {
 	targets, size := 0, len(c.Secret)

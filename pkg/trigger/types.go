@@ -47,11 +47,16 @@ type Target interface {
 // Batch is the messages of one call of a target.
 type Batch struct {
 	Topic, Subscription string
+	// TopicID stays the same when the topic is renamed or restored.
+	TopicID queue.TopicID
 	// Ordered: the subscription keeps the messages of each key in order.
 	Ordered bool
 	// Hops is the highest of Messages.
 	Hops     int
 	Messages []Message
+	// Stale, unless nil, reports whether messages may have been purged, paused or expired since Deliver began. A target that needs
+	// several requests for the batch checks it between them.
+	Stale func() bool
 }
 
 // Message is a message of a batch.
@@ -74,8 +79,15 @@ type Result struct {
 	Failed []int
 	// Throttled, with Err, says that no handler ran: the delivery does not count towards max_deliveries.
 	Throttled bool
-	// RetryAfter, with Err, is the least time that the messages wait.
+	// Rejected, with Err, says that the target works and blames the messages, as a webhook does with status 400.
+	Rejected bool
+	// Unsent is how many messages at the end of the batch no handler has seen. They are also in Failed, unless Err is set, and
+	// their delivery does not count towards max_deliveries.
+	Unsent int
+	// RetryAfter is the least time that the failed messages wait.
 	RetryAfter time.Duration
+	// Overloaded says that RetryAfter applies to all calls of the trigger.
+	Overloaded bool
 }
 
 // Call is a finished call of a target, for metrics.

@@ -3,7 +3,6 @@ package target
 import (
 	"bytes"
 	"context"
-	"errors"
 	"io"
 
 	"github.com/spillway-mq/spillway/pkg/cloud/invoke"
@@ -33,11 +32,15 @@ func (t *Targets) command(c trigger.Config) (trigger.Target, error) {
 func (c *command) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 	if c.batches {
 		return c.o.deliver(&b, func(e event) trigger.Result {
-			var answer output
-			if err := c.run(ctx, &b, bytes.NewReader(e.json), &answer); err != nil {
+			var response output
+			err := c.run(ctx, &b, bytes.NewReader(e.json), &response)
+			switch {
+			case response.overflowed: // the command may have ignored the broken pipe, or died of it
+				return trigger.Result{Err: errResponseTooLarge}
+			case err != nil:
 				return trigger.Result{Err: plain(ctx, err)}
 			}
-			return e.judge(answer)
+			return e.judge(response.data)
 		})
 	}
 	m := &b.Messages[0]
@@ -51,14 +54,18 @@ func (c *command) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 	return trigger.Result{}
 }
 
-// output is an answer of bounded size.
-type output []byte
+// output is a response of bounded size.
+type output struct {
+	data       []byte
+	overflowed bool
+}
 
 // Write implements io.Writer.
 func (o *output) Write(p []byte) (int, error) {
-	if len(*o)+len(p) > invoke.MaxBytes {
-		return 0, errors.New("the command has printed more than 6 MiB")
+	if len(o.data)+len(p) > invoke.MaxBytes {
+		o.overflowed = true
+		return 0, errResponseTooLarge
 	}
-	*o = append(*o, p...)
+	o.data = append(o.data, p...)
 	return len(p), nil
 }

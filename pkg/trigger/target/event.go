@@ -62,8 +62,9 @@ const (
 // event is one call's part of a batch.
 type event struct {
 	json []byte
-	// ids are the messageIds of its records.
-	ids []string
+	// ids are the messageIds of its records, which were rendered from messages.
+	ids      []string
+	messages []trigger.Message
 }
 
 // event renders as many messages as fit into a call, and at least one, beginning with b.Messages[from].
@@ -90,7 +91,7 @@ func (o *Options) event(b *trigger.Batch, from int) event {
 		}
 		e.json, e.ids = append(e.json, encoded...), append(e.ids, r.MessageID)
 	}
-	e.json = append(e.json, eventEnd...)
+	e.json, e.messages = append(e.json, eventEnd...), b.Messages[from:from+len(e.ids)]
 	return e
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/cloud/invoke"
@@ -81,12 +82,18 @@ func TestBodiesSurvive(t *testing.T) {
 func TestAnswers(t *testing.T) {
 	failures := func(list string) string { return `{"batchItemFailures":` + list + `}` }
 	for want, answers := range map[string][]string{
-		"[]":    {"", "null", "{}", "ok", `"ok"`, "7", "[1]", `{"statusCode":500}`, failures("null"), failures("[]")},
+		"[]":    {"", "null", "{}", "ok", `"ok"`, "7", "[1]", `{"statusCode":500}`, failures("null"), failures("[]"), "{done}", "{}\n{}\n"},
 		"[1]":   {failures(`[{"itemIdentifier":"b"},{"itemIdentifier":"b"}]`), "\ufeff" + `{"BatchItemFailures":[{"ItemIdentifier":"b"}]}` + "\r\n"},
 		"[0 2]": {failures(`[{"itemIdentifier":"a"}]`)},
 		"all": {
 			failures(`[{"itemIdentifier":""}]`), failures(`[{"itemIdentifier":null}]`), failures(`[{"id":"a"}]`), failures(`["a"]`),
 			failures(`[{"itemIdentifier":"a"},{"itemIdentifier":"z"}]`), failures(`[{"itemIdentifier":1}]`), failures(`"a"`),
+			"handling 3\n" + failures(`[{"itemIdentifier":"b"}]`), failures(`[{"itemIdentifier":"b"}]`) + "\ndone",
+			`{"level":"info"}` + "\n" + failures(`[{"itemIdentifier":"b"}]`), failures("[]") + failures(`[{"itemIdentifier":"b"}]`),
+			`{'batchItemFailures': [{'itemIdentifier': 'b'}]}`, `{"batch_item_failures":[{"item_identifier":"b"}]}`,
+			`"{\"batchItemFailures\":[]}"`, `{"statusCode":200,"body":` + failures(`[{"itemIdentifier":"b"}]`) + `}`,
+			strings.Join(strings.Split(failures(`[{"itemIdentifier":"b"}]`), ""), "\x00"),
+			`{"batchItemFailures":[{"itemIdent`, `{"batchIt`, `{"handled":2,`,
 		},
 	} {
 		for _, answer := range answers {
@@ -130,6 +137,32 @@ func TestLargeBatchTakesSeveralCalls(t *testing.T) {
 		})
 		if outcome(got) != want {
 			t.Errorf("%s fail, want %s", outcome(got), want)
+		}
+	}
+}
+
+func TestUnsentPartOfALargeBatch(t *testing.T) {
+	down := errors.New("down")
+	overloaded := trigger.Result{Err: down, Throttled: true, Overloaded: true, RetryAfter: time.Minute}
+	for name, row := range map[string]struct {
+		results []trigger.Result
+		stale   bool
+		want    trigger.Result
+	}{
+		"first call fails":      {[]trigger.Result{{Err: down}}, false, trigger.Result{Err: down, Unsent: 2}},
+		"second call fails":     {[]trigger.Result{{}, {Err: down}}, false, trigger.Result{Failed: []int{2, 3}}},
+		"second call throttled": {[]trigger.Result{{}, overloaded}, false, trigger.Result{Failed: []int{2, 3}, Unsent: 2, Overloaded: true, RetryAfter: time.Minute}},
+		"purged meanwhile":      {[]trigger.Result{{}}, true, trigger.Result{Failed: []int{2, 3}, Unsent: 2}},
+	} {
+		b := batchOf(slices.Repeat([]string{strings.Repeat("\x01", 400<<10)}, 4)...)
+		b.Stale = func() bool { return row.stale }
+		calls := 0
+		got := new(Options).deliver(&b, func(event) trigger.Result {
+			calls++
+			return row.results[calls-1]
+		})
+		if !reflect.DeepEqual(got, row.want) {
+			t.Errorf("%s: %+v, want %+v", name, got, row.want)
 		}
 	}
 }

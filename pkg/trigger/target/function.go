@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"net"
 	"net/http"
 	"regexp"
 	"strings"
@@ -55,12 +56,20 @@ func (f *function) Deliver(ctx context.Context, b trigger.Batch) trigger.Result 
 		if err == nil {
 			return e.judge(answer)
 		}
-		switch statusOf(err) {
-		case http.StatusTooManyRequests, http.StatusForbidden, http.StatusNotFound, http.StatusConflict:
-			return trigger.Result{Err: err, Throttled: true}
-		}
-		return trigger.Result{Err: plain(ctx, err), Throttled: errors.Is(err, invoke.ErrNoCredentials)}
+		return invokeFailure(ctx, err)
 	})
+}
+
+// invokeFailure classifies an error of Invoke. The delivery counts only if the handler may have run, or if Lambda will never accept
+// this event. Lambda's other errors concern the function's state, network, keys or quotas, and come with nearly any status.
+func invokeFailure(ctx context.Context, err error) trigger.Result {
+	if refusal, ok := errors.AsType[*invoke.Refusal](err); ok {
+		badEvent := refusal.Status == http.StatusRequestEntityTooLarge || refusal.Type == "InvalidRequestContentException"
+		return trigger.Result{Err: err, Rejected: badEvent, Throttled: !badEvent}
+	}
+	network, ok := errors.AsType[*net.OpError](err)
+	notSent := ok && network.Op == "dial" || errors.Is(err, invoke.ErrNoCredentials)
+	return trigger.Result{Err: plain(ctx, err), Throttled: notSent}
 }
 
 // statusOf is 0 unless Lambda has refused a call.

@@ -4,41 +4,69 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"io"
+	"regexp"
 	"slices"
 
 	"github.com/spillway-mq/spillway/pkg/trigger"
 )
 
-// deliver sends a batch as one event, or as several if it is too large, and joins what call makes of them.
+var (
+	// mentionsFailures also matches near misses such as batch_item_failures.
+	mentionsFailures = regexp.MustCompile(`(?i)batch[_-]?item[_-]?failure`)
+
+	errResponseTooLarge = errors.New("the response is larger than 6 MiB, so it cannot be checked for batchItemFailures")
+)
+
+// deliver sends a batch as one event, or as several if it is too large, and combines the results of the calls.
 func (o *Options) deliver(b *trigger.Batch, call func(event) trigger.Result) trigger.Result {
-	var failed []int
+	var all trigger.Result
 	next := 0
-	for next < len(b.Messages) && (!b.Ordered || len(failed) == 0) {
+	for stop := false; !stop && next < len(b.Messages); {
 		e := o.event(b, next)
 		result := call(e)
-		if result.Err != nil && next == 0 {
+		switch {
+		case result.Err == nil:
+			for _, i := range result.Failed {
+				all.Failed = append(all.Failed, next+i)
+			}
+			next += len(e.ids)
+		case next == 0:
+			result.Unsent = len(b.Messages) - len(e.ids)
 			return result
+		case !result.Throttled:
+			for range e.ids {
+				all.Failed, next = append(all.Failed, next), next+1
+			}
 		}
-		if result.Err != nil {
-			break
-		}
-		for _, i := range result.Failed {
-			failed = append(failed, next+i)
-		}
-		next += len(e.ids)
+		all.RetryAfter, all.Overloaded = result.RetryAfter, result.Overloaded
+		stop = result.Err != nil || b.Ordered && len(all.Failed) > 0 || b.Stale != nil && b.Stale()
 	}
-	for ; next < len(b.Messages); next++ {
-		failed = append(failed, next)
+	for all.Unsent = len(b.Messages) - next; next < len(b.Messages); next++ {
+		all.Failed = append(all.Failed, next)
 	}
-	return trigger.Result{Failed: failed}
+	return all
 }
 
-// judge reads the answer of a handler that has not failed.
-func (e event) judge(answer []byte) trigger.Result {
+// checkUnreported validates a response in which no batchItemFailures were found. It fails if the handler seems to have meant to
+// report some, because acknowledging would lose those messages.
+func checkUnreported(response []byte) error {
+	if mentionsFailures.Match(bytes.ReplaceAll(response, []byte{0}, nil)) { // UTF-16, which PowerShell writes, has NUL bytes
+		return errors.New("the response mentions batchItemFailures, but is not one JSON object with that field; a command must log to standard error")
+	}
+	isObject := bytes.HasPrefix(bytes.TrimSpace(response), []byte("{"))
+	if isObject && errors.Is(json.NewDecoder(bytes.NewReader(response)).Decode(new(struct{})), io.ErrUnexpectedEOF) {
+		return errors.New("the response is a truncated JSON object")
+	}
+	return nil
+}
+
+// judge finds the failed messages in the response of a handler that has succeeded.
+func (e event) judge(response []byte) trigger.Result {
+	response = bytes.TrimPrefix(response, []byte("\ufeff"))
 	var report struct{ BatchItemFailures json.RawMessage }
-	_ = json.Unmarshal(bytes.TrimPrefix(answer, []byte("\ufeff")), &report) // any other answer acknowledges
-	if report.BatchItemFailures == nil {
-		return trigger.Result{}
+	if json.Unmarshal(response, &report) != nil || report.BatchItemFailures == nil {
+		return trigger.Result{Err: checkUnreported(response)}
 	}
 	var failures []struct{ ItemIdentifier string }
 	if json.Unmarshal(report.BatchItemFailures, &failures) != nil {

@@ -21,11 +21,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/trigger"
 )
 
-const (
-	// The lengths of a key in Standard Webhooks.
-	minKeyBytes, maxKeyBytes = 24, 64
-	maxRetryAfter            = time.Hour
-)
+// The lengths of a key in Standard Webhooks.
+const minKeyBytes, maxKeyBytes = 24, 64
 
 type webhook struct {
 	o *Options
@@ -65,12 +62,14 @@ func (w *webhook) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 			return trigger.Result{Err: plain(ctx, err), Throttled: errors.Is(err, errNotAllowed)}
 		}
 		defer func() { _ = resp.Body.Close() }()
-		answer, err := io.ReadAll(io.LimitReader(resp.Body, invoke.MaxBytes))
+		answer, err := io.ReadAll(io.LimitReader(resp.Body, invoke.MaxBytes+1))
 		switch {
 		case resp.StatusCode/100 != 2:
 			return refused(resp)
 		case err != nil: // the rest may have named failures
 			return trigger.Result{Err: fmt.Errorf("read the answer: %w", plain(ctx, err))}
+		case len(answer) > invoke.MaxBytes:
+			return trigger.Result{Err: errResponseTooLarge}
 		}
 		return e.judge(answer)
 	})
@@ -81,8 +80,7 @@ func (w *webhook) post(ctx context.Context, b *trigger.Batch, e event) (*http.Re
 	if err != nil {
 		return nil, err
 	}
-	// Receivers drop ids that they have seen: a retry has the same, the same message of another subscription has not.
-	id := fmt.Sprintf("msg_%.16x", sha256.Sum256(fmt.Appendln(nil, b.Topic, b.Subscription, e.ids)))
+	id := webhookID(b, e.messages)
 	now := strconv.FormatInt(time.Now().Unix(), 10)
 	mac := hmac.New(sha256.New, w.key)
 	mac.Write([]byte(id + "." + now + "."))
@@ -106,7 +104,18 @@ func refused(resp *http.Response) trigger.Result {
 	if at, err := http.ParseTime(after); err == nil {
 		wait = max(0, time.Until(at))
 	}
-	return trigger.Result{Err: err, Throttled: resp.StatusCode == http.StatusTooManyRequests, RetryAfter: min(wait, maxRetryAfter)}
+	result := trigger.Result{Err: err, RetryAfter: min(wait, trigger.MaxRetryAfter)}
+	switch resp.StatusCode {
+	case http.StatusTooManyRequests:
+		result.Throttled, result.Overloaded = true, wait > 0
+	case http.StatusServiceUnavailable:
+		result.Overloaded = wait > 0
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusRequestTimeout, http.StatusGone:
+		// These concern the endpoint, and any other message would get the same.
+	default:
+		result.Rejected = resp.StatusCode/100 == 4
+	}
+	return result
 }
 
 // plain words the error of a call for a trigger's owner, without the URL.
