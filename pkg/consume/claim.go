@@ -21,6 +21,7 @@ type call struct {
 	stayVisible bool
 	fifo        bool
 	byReference bool
+	selector    *Selector
 	// waited is the subscription that it has waited for messages of.
 	waited queue.SubscriptionID
 	// acks is what it acknowledges; nil for nothing, and from the second look on.
@@ -52,7 +53,7 @@ type call struct {
 
 func (s *Service) newCall(req *ClaimRequest) (*call, error) {
 	c := &call{s: s, visibility: req.Visibility, stayVisible: req.StayVisible, fifo: req.FIFO, byReference: req.ByReference}
-	c.messages, c.bytes = req.MaxMessages, req.MaxBytes
+	c.messages, c.bytes, c.selector = req.MaxMessages, req.MaxBytes, req.Selector
 	if c.messages == 0 {
 		c.messages = queue.DefaultClaimMessages
 	}
@@ -132,7 +133,7 @@ func (s *Service) Claim(ctx context.Context, req ClaimRequest) (Claimed, error) 
 			leave()
 			return Claimed{
 				Deliveries: out, Subscription: c.sub.ID, Next: c.next, Acked: acked,
-				End: end, Paused: len(out) == 0 && c.paused(), More: len(out) == 0 && !end && c.spent(),
+				End: end, Paused: len(out) == 0 && c.paused(), More: len(out) == 0 && !end && (c.spent() || c.selector != nil && c.moved),
 			}, err
 		}
 		if c.spent() {

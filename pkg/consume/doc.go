@@ -39,7 +39,8 @@
 // of their key (fifo.go).
 //
 // A filter makes what it does not match done (filter.go). A fair subscription passes over keys that flood (fair.go). A limit for each
-// key uses the leaves of keys, with or without order (turns.go, ancestors.go).
+// key uses the leaves of keys, with or without order (turns.go, ancestors.go). A trigger's claim can leave out
+// failed messages and some keys (selector.go).
 //
 // Sealed segments found drained are listed in the subscription's record, so that a new process does not read them.
 //

@@ -149,6 +149,9 @@ func (l *lookahead) pass(first queue.Offset, keys []keyHash, noisy map[keyHash]b
 // judge says which keys flood. Chains take turns, so there a key loses nothing by a wrong guess. Without them a mere burst must not
 // get behind another key's backlog.
 func (l *lookahead) judge(ctx context.Context, keys []keyHash) (map[keyHash]bool, error) {
+	if s := l.c.selector; s.probes() && len(s.ExceptKeys) > 0 {
+		return s.excepted(), nil
+	}
 	counts, top := tally(keys)
 	noisy := make(map[keyHash]bool)
 	for key, n := range counts {

@@ -54,6 +54,9 @@ func (s *Service) claimLeaves(ctx context.Context, c *call, one *candidate, shar
 	if err != nil {
 		return false, err
 	}
+	if share && c.selector != nil && c.selector.Untried {
+		return true, s.probeLastLeaves(ctx, c, one, fresh) // leaves have mostly retries, so the first record comes before them
+	}
 	others := 0
 	if fresh {
 		others = one.view.ahead(one.cur.Next)

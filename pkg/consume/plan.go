@@ -38,6 +38,8 @@ type plan struct {
 	ancestors ancestors
 	ahead     int
 	passed    []meta.OffsetRange
+	// from is the first offset that a probe may take.
+	from queue.Offset
 
 	update meta.ClaimUpdate
 	leases []lease
@@ -85,7 +87,7 @@ func (c *call) newPlan(ctx context.Context, of *candidate, cur *meta.Cursor) (*p
 	if err := p.passFloods(ctx, of, fresh); err != nil {
 		return nil, err
 	}
-	k, err := p.scanWithReserve(ctx, list, fresh)
+	k, err := p.scanSelected(ctx, list, fresh)
 	if err == nil {
 		p.commit(k)
 	}
@@ -130,6 +132,7 @@ func (p *plan) scan(ctx context.Context, list []due, fresh bool, o scanOptions) 
 	k.reserve, k.reservedBytes = o.reserve, o.reservedBytes
 	k.room = p.c.sub.MaxInFlight - taken(p.c.sub, p.cur, p.c.now) - p.elsewhere
 	k.replaceable, k.filter = k.room, p.c.sub.Filter.Headers
+	k.except, k.from = p.c.selector.excepted(), p.from
 	type stretch struct {
 		meta.OffsetRange
 		of *selection // nil for messages that only block their keys
@@ -141,7 +144,7 @@ func (p *plan) scan(ctx context.Context, list []due, fresh bool, o scanOptions) 
 			k.replaceable += d.count
 		}
 		var s *selection
-		if !p.c.sub.Spent(d.attempts) && (!o.skipFailing || d.attempts < failingAttempts) {
+		if !p.c.sub.Spent(d.attempts) && (!o.skipFailing || d.attempts < failingAttempts) && p.c.selector.admits(d) {
 			s = &selection{due: d, limit: d.piece(p.c.sub)}
 		}
 		for _, r := range d.ranges {
@@ -206,6 +209,9 @@ func (p *plan) blockKeys(ctx context.Context, k *scan) error {
 
 // scanFresh goes through the messages that were never claimed.
 func (p *plan) scanFresh(ctx context.Context, k *scan) error {
+	if k.except != nil && k.blocked == nil { // excepted messages that were passed over before must not hide new ones
+		k.refs, k.passes = maxRefs, maxPassed
+	}
 	s, at := &selection{limit: p.messages}, p.cur.Next
 	for i := 0; ; i++ {
 		flood := meta.OffsetRange{Lo: queue.MaxOffset}
@@ -228,7 +234,7 @@ func (p *plan) scanFresh(ctx context.Context, k *scan) error {
 	}
 	// The next scan begins after messages that wait for their keys, if they are many or the segment's successors wait for that.
 	// A scan with a quota has also passed messages that wait for nothing.
-	if h := p.view.head; k.quota == nil && (k.passes <= 0 || takesTurns(p.c.sub) && h != nil && h.Sealed) {
+	if h := p.view.head; k.quota == nil && (k.passes <= 0 && k.blocked != nil || takesTurns(p.c.sub) && h != nil && h.Sealed) {
 		s.next = at
 	}
 	if s.next > p.cur.Next {

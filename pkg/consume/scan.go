@@ -54,6 +54,9 @@ type scan struct {
 	// filter is what messages have to match; skippedIn is the last ref with one that did not.
 	filter    queue.HeaderFilter
 	skippedIn *meta.Ref
+	// except and from are for a Selector: messages with these keys, or below that offset, are passed over.
+	except map[keyHash]bool
+	from   queue.Offset
 	// sub is set if messages wait for others of their key. blocked then counts, by key, those in flight, passed over or selected: at
 	// perKey the rest waits.
 	sub     *meta.Subscription
@@ -94,6 +97,9 @@ func (k *scan) over() bool { return k.filled || k.refs <= 0 || k.passes <= 0 || 
 // through selects messages of r for s; nil selects none. Where order is kept the keys of all others in r are blocked.
 // next is where it ended: at the end of r, of the segment, or where the limits were reached.
 func (k *scan) through(ctx context.Context, s *selection, r meta.OffsetRange) (next queue.Offset, err error) {
+	if k.blocked == nil {
+		r.Lo = max(r.Lo, k.from)
+	}
 	for r.Lo < r.Hi && !k.over() && (k.blocked != nil || k.allowed(s) > 0) {
 		loc, ok, gone, err := k.view.locate(ctx, r.Lo)
 		if ok && k.view.bounded {
@@ -133,11 +139,12 @@ func (k *scan) ref(ctx context.Context, s *selection, loc segment.Located, r met
 	if filters {
 		within.Hi = min(within.Hi, within.Lo+maxMatched)
 	}
-	if k.blocked == nil && !filters {
+	if k.blocked == nil && !filters && k.except == nil {
 		k.refs--
 	} else if keys, err = k.keys(ctx, loc, within, r.Hi); err != nil {
 		return r.Lo, err
 	}
+	read := keys
 	if k.blocked == nil {
 		keys = nil // they were asked for because that reads the next indexes, several at a time
 	}
@@ -167,6 +174,10 @@ func (k *scan) ref(ctx context.Context, s *selection, loc segment.Located, r met
 			bytes, one.unfiltered = loc.Ref.Bytes/int64(loc.Ref.Count), filters
 		}
 		k.blockBehindInFlight(keys, i, off)
+		if k.passUnselected(read, i, off) {
+			off++
+			continue
+		}
 		if err := k.blockChains(ctx, keys, i); err != nil {
 			return off, err
 		}
@@ -175,7 +186,7 @@ func (k *scan) ref(ctx context.Context, s *selection, loc segment.Located, r met
 			if fits == 0 {
 				return off, nil
 			}
-			if !exact {
+			if !exact && k.except == nil {
 				one.Hi = min(within.Hi, off+queue.Offset(fits)) // #nosec G115 -- positive
 			}
 		} else if one.keys = keys[i : i+1]; k.isBlocked(keys[i]) || !k.quota.allows(chainNumber(keys[i], off)) || k.fit(s, bytes) == 0 {

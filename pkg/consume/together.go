@@ -58,6 +58,9 @@ func (s *Service) serve(ctx context.Context, turns []*turn) {
 		all.messages += t.c.messages
 		all.members = append(all.members, t.c)
 	}
+	if !slices.ContainsFunc(all.members, func(c *call) bool { return c.selector == nil || !c.selector.Untried }) {
+		all.selector = first.c.selector // for the order of the cursor's records; each member's plan has its own
+	}
 	for _, c := range all.members {
 		c.now, c.isolated, c.firsts = all.now, false, false
 	}
@@ -117,7 +120,7 @@ func (c *call) planMembers(ctx context.Context, of *candidate, cur *meta.Cursor)
 		}
 		all.full, all.tired = all.full || p.full, all.tired || p.tired
 		if !p.changes() {
-			if !m.taken {
+			if !m.taken && m.selector == nil {
 				break // there is nothing for those after it either
 			}
 			continue

@@ -31,6 +31,8 @@ type ClaimRequest struct {
 	EndIfReplaced bool
 	// ByReference asks for presigned references in place of bodies.
 	ByReference bool
+	// Selector, unless nil, restricts the claim to some messages.
+	Selector *Selector
 	// Ack are receipts to acknowledge first, at most queue.MaxClaimReceipts: where they are of the segment that the claim
 	// is from, in the same update.
 	Ack []queue.Receipt
@@ -48,7 +50,8 @@ type Claimed struct {
 	End bool
 	// Paused: the subscription or its topic is.
 	Paused bool
-	// More: the answer is empty because the call has skipped as many messages as one may. The next goes on from there.
+	// More: the answer is empty because the call has skipped, or passed over for its Selector, as many messages as one may.
+	// The next goes on from there.
 	More bool
 	// Next is when a delay, retry or claim ends, as far as the call has looked; 0 if none does.
 	Next queue.Millis

@@ -123,6 +123,12 @@ func golden() map[string]meta.Item {
 			Trigger: "a", Owner: 7, Until: 8, Modified: 1, Expires: 9,
 			TriggerHealth: meta.TriggerHealth{LastSuccess: 2, LastFailure: 3, LastError: "status 500", Failures: 5, Rest: time.Second, RetryAt: 4},
 		}},
+		"trigger_state_probing": {Version: 26, Record: &meta.TriggerState{
+			Trigger: "a", Modified: 1, Expires: 9, TriggerHealth: meta.TriggerHealth{
+				Failures: 5, Rest: 2 * time.Second, RetryAt: 4, ProbeRest: time.Second, ProbeAt: 3, Rejections: 300, DeferredUntil: 8,
+				FailedKeys: []meta.FailedKey{{Hash: 1<<63 + 1, Failures: 2, Retried: true, At: 3}, {}},
+			},
+		}},
 		"subscription_trigger": {Version: 27, Record: &meta.Subscription{Topic: topID, Name: "s", ID: subID, Trigger: &meta.Trigger{
 			ID: "a", Created: 1, Modified: 2, TriggerConfig: meta.TriggerConfig{
 				Function: "f", URL: "u", Command: "c", Secret: "s", BatchSize: 3, BatchWindow: 4, Concurrency: 5, Timeout: 6, MaxHops: 7, Declared: true,

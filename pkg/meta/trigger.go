@@ -62,6 +62,29 @@ type TriggerHealth struct {
 	// Rest is the pause between the calls of a target that keeps failing; the next one is at RetryAt.
 	Rest    time.Duration `json:"rest,omitempty"`
 	RetryAt queue.Millis  `json:"retry_at,omitempty"`
+	// ProbeRest and ProbeAt are the same for messages that have never failed. Only their failures lengthen it.
+	ProbeRest time.Duration `json:"probe_rest,omitempty"`
+	ProbeAt   queue.Millis  `json:"probe_at,omitempty"`
+	// Rejections are the calls with new messages that the target blamed on those messages, since the last success. They are not
+	// in Failures.
+	Rejections int `json:"rejections,omitempty"`
+	// DeferredUntil is the end of the target's Retry-After. No call begins before it.
+	DeferredUntil queue.Millis `json:"deferred_until,omitempty"`
+	// FailedKeys are keys whose last call has failed, the most recent last.
+	FailedKeys []FailedKey `json:"failed_keys,omitempty"`
+}
+
+// FailedKey is a message key whose last call of a trigger's target has failed.
+type FailedKey struct {
+	// Hash is the key's hash, as in the chains of a cursor; 0 stands for messages without a key.
+	Hash uint64 `json:"hash"`
+	// Failures are its failed first attempts in a row, up to a bound.
+	Failures int `json:"failures,omitempty"`
+	// Retried: a retry of one of its messages has failed as a probe.
+	Retried bool `json:"retried,omitempty"`
+	// At is when a call with only this key last failed, or the end of the rest in which it did. It is 0 if
+	// the failed calls had other keys, too.
+	At queue.Millis `json:"at,omitempty"`
 }
 
 // TriggerStateKey is the key of a trigger's state.

@@ -1,7 +1,6 @@
 package trigger
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,9 +25,16 @@ type job struct {
 	// extendAt is when its claims are to be extended; 0 while they are, and once they are lost.
 	extendAt queue.Millis
 	claiming bool
-	// began and cancel are those of its call.
-	began  queue.Millis
-	cancel context.CancelFunc
+	// subscription is the ID under which it was claimed. suspect: its next batch is expected to fail.
+	subscription queue.SubscriptionID
+	suspect      bool
+	// probe is the scope of its message, if that was claimed for a resting target. untried: the message has never failed. early:
+	// the rest was not over.
+	probe          scope
+	untried, early bool
+	// began and cancel are those of its call, and configModified identifies the config of that call.
+	began, configModified queue.Millis
+	cancel                context.CancelFunc
 }
 
 func (j *job) waits() bool { return !j.claiming && j.cancel == nil }
@@ -61,6 +67,7 @@ func (d *dispatcher) accept(ctx context.Context, j *job, deliveries []consume.De
 		framing.HideSource(f, d.sub.Trigger.Scope)
 		framing.Each(f, func(one wire.Delivered, err error) {
 			m := Message{Delivered: one, Hops: hopsOf(&one) + 1, FirstDelivered: deliveries[i].FirstDelivered, ClaimedFrom: deliveries[i].ClaimedFrom}
+			m.retainedFrom = deliveries[i].Ref.VisibleAt()
 			switch {
 			case back.behind(&m):
 			case err != nil:
@@ -79,6 +86,7 @@ func (d *dispatcher) accept(ctx context.Context, j *job, deliveries []consume.De
 		j.extendAt = j.expires.Add(-d.hold() * 2 / 3)
 	}
 	d.release(ctx, &back)
+	d.arrange(j)
 	return len(back.groups) > 0
 }
 
@@ -89,10 +97,12 @@ type outcome struct {
 	fails  []bool
 	failed int
 	reason string
+	// uncounted: the delivery does not count towards max_deliveries.
+	uncounted bool
 }
 
 func outcomeOf(r Result, messages int) *outcome {
-	o := &outcome{Result: r, fails: make([]bool, messages)}
+	o := &outcome{Result: r, fails: make([]bool, messages), uncounted: r.Throttled}
 	for _, i := range r.Failed {
 		if i < 0 || i >= messages {
 			o.Err = errors.New("the target reported a message that it was not given")
@@ -105,33 +115,16 @@ func outcomeOf(r Result, messages int) *outcome {
 		text := o.Err.Error()
 		o.fails, o.failed = slices.Repeat([]bool{true}, messages), messages
 		o.reason = strings.ToValidUTF8(text[:min(len(text), meta.MaxReasonBytes)], "")
-	} else if o.failed > 0 {
+	} else if o.failed > o.Unsent {
 		o.reason = "reported as failed"
 	}
 	return o
 }
 
-// nextBatch is the first messages of a job that go together. One bad message may fail its whole call, so those that have failed
-// come apart from new ones, in ever smaller batches, and alone for their last delivery.
-func (d *dispatcher) nextBatch(j *job) []Message {
-	if !d.sub.Keyed() && fresh(j.messages) < len(j.messages) {
-		slices.SortStableFunc(j.messages, func(a, b Message) int { return cmp.Compare(a.Attempt, b.Attempt) })
-	}
-	attempt := j.messages[0].Attempt
-	most := 1 + (d.config.BatchSize-1)>>(2*(attempt-1))
-	if attempt > 1 && d.sub.Spent(attempt) {
-		most = 1
-	}
-	n := 1
-	for n < min(most, len(j.messages)) && j.messages[n].Attempt == attempt {
-		n++
-	}
-	return j.messages[:n:n]
-}
-
 // call gives a job's next batch to the target.
 func (d *dispatcher) call(ctx context.Context, j *job) {
 	b := Batch{Topic: d.m.Name, TopicID: d.m.ID(), Subscription: d.sub.Name, Ordered: d.sub.Keyed(), Messages: d.nextBatch(j)}
+	b.Stale = d.staleCheck(b.Messages)
 	for i := range b.Messages {
 		b.Hops = max(b.Hops, b.Messages[i].Hops)
 	}
@@ -143,10 +136,13 @@ func (d *dispatcher) call(ctx context.Context, j *job) {
 	}
 	target, began := d.target, d.Clock()
 	limited, cancel := context.WithTimeout(ctx, d.config.Timeout)
-	j.began, j.cancel = queue.MillisOf(began), cancel
+	j.began, j.cancel, j.configModified = queue.MillisOf(began), cancel, d.sub.Trigger.Modified
 	d.running++
 	d.spawn(func() func() {
 		defer cancel()
+		if b.Stale() { // since the loop validated the job, which it will do again
+			return func() { d.running, j.cancel = d.running-1, nil }
+		}
 		r := Result{Err: unmade, Throttled: true}
 		if unmade == nil {
 			r = target.Deliver(limited, b)
@@ -157,14 +153,17 @@ func (d *dispatcher) call(ctx context.Context, j *job) {
 			d.Called(Call{Topic: b.Topic, Subscription: b.Subscription, Messages: len(b.Messages), Failed: o.failed, Took: took})
 		}
 		return func() {
-			d.running--
+			d.running, j.cancel = d.running-1, nil
 			if d.quick = took < quickCall; stopped {
 				d.drop(j)
 				d.settle(ctx, receiptsOf(j.messages), untouched())
 				return
 			}
-			d.judge(j, o)
-			d.conclude(ctx, j, o)
+			failedKeys := len(d.health.FailedKeys)
+			d.recordCall(j, o)
+			if d.conclude(ctx, j, o); d.sub.Fair && len(d.health.FailedKeys) < failedKeys {
+				d.rearrangeSuspects()
+			}
 		}
 	})
 }

@@ -37,12 +37,16 @@ type dispatcher struct {
 	target       Target
 	consumer     *consume.Service
 	active, gone bool
+	changesSeen  uint64
 
 	state     *state
 	leaseEnds queue.Millis
 	health    meta.TriggerHealth
 	// called: it has made a call. quick: the last was a quickCall.
 	called, quick bool
+	// suspectSucceeded: the last call with suspects did. Before suspectsYieldUntil other messages are claimed first.
+	suspectSucceeded   bool
+	suspectsYieldUntil queue.Millis
 	// foreign are the live claims of earlier dispatchers, with their sizes. No call begins before they are counted.
 	foreign map[queue.ClaimID]int
 	counted bool
@@ -52,6 +56,8 @@ type dispatcher struct {
 	supply supply
 	// due is when there is something to do without a commit; 0 for never.
 	due queue.Millis
+	// nextDelayed is when the next delayed message is due, as of the last term's end.
+	nextDelayed queue.Millis
 	// When it last read the topic, wrote the state, read the heads, doubted the supply, counted claims, and saw a commit.
 	loaded, saved, polled, looked, recounted, busy queue.Millis
 
@@ -93,6 +99,9 @@ func (s *Service) Dispatch(ctx context.Context, e Event) error {
 }
 
 func (d *dispatcher) run(ctx context.Context) error {
+	changes, stopWatching := d.Waker.changes.watch(d.topic.event.TopicID)
+	defer stopWatching()
+	d.topic.changes = changes
 	if err := d.load(ctx); err != nil || !d.active {
 		return err
 	}
@@ -136,13 +145,14 @@ func (d *dispatcher) alone(ctx context.Context) (more bool) {
 		got, err := d.consumer.ClaimIfQuiet(ctx, d.request(d.config.BatchSize), func(h *meta.Head, claims, waiting int) bool {
 			// The lease is read after the cursor: who takes it later either finds this claim, or has made it fail.
 			admitted = h.AwakeUntil[d.sub.Trigger.ID] == 0 && claims+waiting <= min(d.config.Concurrency, maxAlone) &&
-				(waiting == 0 || d.fetchState(ctx) == nil && d.state.Owner == 0 && d.health.Failures <= patience)
+				(waiting == 0 || d.fetchState(ctx) == nil && d.state.Owner == 0 && d.health.Failures <= patience &&
+					!deferred(&d.health, d.Clock.Millis()))
 			return admitted
 		})
-		j := &job{}
+		j := &job{subscription: d.sub.ID}
 		refused := d.accept(ctx, j, got.Deliveries)
 		if now := d.Clock.Millis(); len(j.messages) > 0 {
-			if d.jobs = append(d.jobs, j); j.lapsing(now) || d.late(now) || now.Sub(d.loaded) > mapLife {
+			if d.jobs = append(d.jobs, j); j.lapsing(now) || d.late(now) || now.Sub(d.loaded) > mapLife || !d.dropStale(ctx, j, now) {
 				return true
 			}
 			d.call(ctx, j)
@@ -166,8 +176,8 @@ func (d *dispatcher) term(ctx context.Context) (more bool, _ error) {
 	if err := d.fetchState(ctx); err != nil {
 		return false, err
 	}
-	if d.due = d.health.RetryAt; d.down(d.Clock.Millis()) {
-		return false, nil
+	if d.due = d.downUntil(d.Clock.Millis()); d.due != 0 {
+		return false, d.renewMarks(ctx)
 	}
 	if err := d.save(ctx, true); err != nil {
 		return false, err
@@ -180,8 +190,10 @@ func (d *dispatcher) term(ctx context.Context) (more bool, _ error) {
 	}
 	d.giveBack(ctx)
 	segments, until := slices.Sorted(maps.Keys(d.marked)), queue.Millis(0)
-	if d.active && d.down(now) {
-		segments, until, d.due = slices.Sorted(maps.Keys(d.heads)), d.health.RetryAt, d.health.RetryAt
+	if down := d.downUntil(now); d.active && down != 0 {
+		segments, until, d.due = slices.Sorted(maps.Keys(d.heads)), min(down, now.Add(longestMark)), down
+	} else if wait := d.probeWait(now); wait != 0 {
+		d.due = wait
 	}
 	if err := cmp.Or(err, d.mark(ctx, segments, until), d.save(ctx, false)); err != nil || rung(d.stop) {
 		return false, err
@@ -204,6 +216,7 @@ func (d *dispatcher) lookAgain(ctx context.Context) (more bool, _ error) {
 	}
 	// Delayed messages come first, as they move from there to the heads.
 	_, next, err := d.Consume.Delay.Promote(ctx, d.m, now, 1)
+	d.nextDelayed = next
 	_, unread := d.poll(ctx)
 	return !d.supply.dry || soon(next, now), cmp.Or(err, unread)
 }
@@ -215,6 +228,9 @@ func (d *dispatcher) finish(ctx context.Context) {
 		now := d.collect()
 		d.giveBack(ctx)
 		d.acknowledge(ctx)
+		if d.called && !d.gone && d.health.DeferredUntil > d.state.DeferredUntil {
+			_ = d.save(ctx, false) // other dispatchers should not wait for the remaining calls to learn of it; run tries again
+		}
 		if d.extend(ctx, now); d.pending == 0 {
 			return
 		}

@@ -50,7 +50,7 @@ func (d *dispatcher) lead(ctx context.Context) error {
 			return nil
 		case err != nil:
 			d.fail(err)
-		case now < d.leaseEnds && now.Sub(d.loaded) <= mapLife:
+		case now < d.leaseEnds && now.Sub(d.loaded) <= mapLife && !d.outdated():
 			d.launch(ctx, now)
 			d.claim(ctx, now)
 		}
@@ -95,7 +95,7 @@ func (d *dispatcher) upkeep(ctx context.Context) error {
 			return err
 		}
 	}
-	if rung(d.woken) || past(d.loaded, reloadEvery, now) {
+	if rung(d.woken) || d.outdated() || past(d.loaded, reloadEvery, now) {
 		if err := d.load(ctx); err != nil {
 			return err
 		}
@@ -153,12 +153,29 @@ func (d *dispatcher) room(now queue.Millis) (calls, size int) {
 // launch begins the calls that are ready.
 func (d *dispatcher) launch(ctx context.Context, now queue.Millis) {
 	calls, size := d.room(now)
-	if slices.ContainsFunc(d.jobs, func(j *job) bool { return j.waits() && (len(j.messages) > size || j.lapsing(now)) }) {
+	suspects, limit := d.runningSuspects(), d.suspectLimit(calls)
+	if d.resting() {
+		limit = calls
+	}
+	if slices.ContainsFunc(d.jobs, func(j *job) bool {
+		blocksOthers := j.suspect && suspects >= limit && d.supply.full // by using up max_in_flight
+		return j.waits() && (len(j.messages) > size || j.lapsing(now) || d.resting() && j.probe == noScope || blocksOthers)
+	}) {
 		d.giveBack(ctx)
 	}
-	for _, j := range d.jobs {
-		if d.counted && d.running < calls && j.waits() && j.closes == 0 {
-			d.call(ctx, j)
+	if calls > 0 {
+		calls += d.extraCalls(now)
+	}
+	for _, suspect := range []bool{false, true} {
+		for _, j := range slices.Clone(d.jobs) {
+			if !d.counted || d.running >= calls || suspect && suspects >= limit {
+				return
+			}
+			if j.suspect == suspect && j.waits() && j.closes == 0 && d.dropStale(ctx, j, now) {
+				if d.call(ctx, j); suspect {
+					suspects++
+				}
+			}
 		}
 	}
 }
@@ -174,13 +191,18 @@ func (d *dispatcher) lingers() queue.Millis {
 }
 
 func (d *dispatcher) done(now queue.Millis) bool {
-	drained := d.supply.dry && !d.supply.full && !holds(d.lingers(), now) && !soon(d.due, now) && len(d.foreign) == 0
+	waits := soon(d.due, now)
+	if d.supply.exhausted != noScope { // retries may be due, and wait for the rest to end
+		waits = d.probeWait(now) == 0 || holds(d.nextDelayed, now)
+	}
+	drained := d.supply.dry && !d.supply.full && !holds(d.lingers(), now) && !waits && len(d.foreign) == 0
 	return d.idle() && (drained || !d.active || d.down(now))
 }
 
 // nextStep is when the loop has something to do by the clock.
 func (d *dispatcher) nextStep(now queue.Millis) queue.Millis {
-	times := []queue.Millis{max(d.nextPoll(), now.Add(pollShare)), d.due, d.ackBy, d.lingers(), d.health.RetryAt}
+	h := &d.health
+	times := []queue.Millis{max(d.nextPoll(), now.Add(pollShare)), d.due, d.ackBy, d.lingers(), h.RetryAt, h.ProbeAt, h.DeferredUntil}
 	if !d.active || d.err != nil {
 		times[0] = 0
 	}

@@ -21,6 +21,8 @@ const (
 	pollShare = 10 * time.Millisecond
 	// markWriters bounds the marks that are written at once.
 	markWriters = 16
+	// longestMark is within the horizon, past which commits ignore a mark.
+	longestMark = time.Minute
 )
 
 // nextPoll is when the heads are to be read again.
@@ -54,12 +56,25 @@ func (d *dispatcher) poll(ctx context.Context) (unmarked []queue.SegmentID, _ er
 			}
 		case h.Next > old.Next:
 			d.supply.add(int(h.Next - old.Next))
+			d.supply.arrived()
 			if d.busy = d.polled; !holds(until, d.polled.Add(awakeFor/2)) {
 				unmarked = append(unmarked, h.Segment)
 			}
 		}
 	}
 	return unmarked, nil
+}
+
+// renewMarks keeps commits from waking dispatchers during a Retry-After, which may outlast any mark.
+func (d *dispatcher) renewMarks(ctx context.Context) error {
+	now := d.Clock.Millis()
+	if !deferred(&d.health, now) {
+		return nil
+	}
+	if _, err := d.poll(ctx); err != nil {
+		return err
+	}
+	return d.mark(ctx, slices.Sorted(maps.Keys(d.heads)), min(d.health.DeferredUntil, now.Add(longestMark)))
 }
 
 // mark writes the trigger's mark in some heads, or with 0 removes it.

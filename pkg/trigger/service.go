@@ -141,7 +141,11 @@ func (s *Service) Of(ctx context.Context, m *topics.Map, sub *meta.Subscription)
 		return Trigger{}, err
 	}
 	out := shown(m, sub)
-	out.Health.TriggerHealth = st.healthOf(sub.Trigger)
+	h := st.healthOf(sub.Trigger)
+	if h.Failures += h.Rejections; deferred(&h, s.Clock.Millis()) {
+		h.RetryAt = max(h.RetryAt, h.DeferredUntil)
+	}
+	out.Health.TriggerHealth = h
 	if suspended(m, sub) {
 		out.Health.LastFailure, out.Health.LastError = m.Topic.Modified, topics.Suspension("trigger")
 	}

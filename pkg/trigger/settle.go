@@ -87,7 +87,7 @@ func (d *dispatcher) retry(m *Message, o *outcome) consume.Release {
 		wait = min(firstRetry<<min(m.Attempt-1, 16), lastRetry)
 	}
 	return consume.Release{
-		Reason: o.reason, Uncounted: o.Throttled, HasDelay: true, Delay: min(max(wait, o.RetryAfter), queue.MaxVisibilityTimeout),
+		Reason: o.reason, Uncounted: o.uncounted, HasDelay: true, Delay: min(max(wait, o.RetryAfter), queue.MaxVisibilityTimeout),
 	}
 }
 
@@ -100,6 +100,8 @@ func (d *dispatcher) conclude(ctx context.Context, j *job, o *outcome) {
 	for i := range o.fails {
 		switch m := &j.messages[i]; {
 		case o.Err == nil && back.behind(m):
+		case o.fails[i] && i >= len(o.fails)-o.Unsent:
+			back.add(m, consume.Release{Uncounted: true, HasDelay: true, Delay: o.RetryAfter})
 		case o.fails[i]:
 			back.add(m, d.retry(m, o))
 		default:
@@ -107,18 +109,21 @@ func (d *dispatcher) conclude(ctx context.Context, j *job, o *outcome) {
 		}
 	}
 	j.messages = slices.DeleteFunc(j.messages[len(o.fails):], func(m Message) bool { return back.behind(&m) })
-	if j.cancel = nil; len(j.messages) == 0 {
+	if d.arrange(j); len(j.messages) == 0 {
 		d.drop(j)
 	}
 	d.release(ctx, &back)
-	d.unblock()
+	d.unblock(o.failed < len(o.fails))
 }
 
-// unblock notes that messages may have waited for some that are settled now.
-func (d *dispatcher) unblock() {
+// unblock notes that messages may have waited for some that are settled now. Unless those have failed, their keys may
+// go on.
+func (d *dispatcher) unblock(succeeded bool) {
 	if d.sub.Keyed() || d.sub.MaxInFlightPerKey > 0 || d.supply.full {
 		d.supply.add(1)
-		d.supply.doubt()
+		if d.supply.doubt(); succeeded {
+			d.supply.arrived()
+		}
 	}
 }
 
@@ -170,7 +175,7 @@ func (d *dispatcher) settle(ctx context.Context, receipts []queue.Receipt, how *
 			if len(receipts) > 0 && !d.gone {
 				d.Logger.Warn("messages of a trigger were not settled, and will come again", "topic", e.Topic, "subscription", e.Subscription)
 			}
-			if d.unblock(); how != nil {
+			if d.unblock(how == nil || how.Delay == 0); how != nil {
 				d.released, d.supply.dry, d.due = true, false, earlier(d.due, d.Clock.Millis().Add(how.Delay))
 			}
 		}

@@ -45,7 +45,7 @@ func (s *Service) readState(ctx context.Context, trigger string) (*state, error)
 // healthOf does not hold the failures under an earlier config against a trigger.
 func (st *state) healthOf(t *meta.Trigger) meta.TriggerHealth {
 	if st.Modified < t.Modified {
-		return recovered(st.TriggerHealth)
+		return reconfigured(st.TriggerHealth)
 	}
 	return st.TriggerHealth
 }
@@ -59,7 +59,16 @@ func (d *dispatcher) fetchState(ctx context.Context) error {
 	if d.state = st; !d.called {
 		d.health = st.healthOf(d.sub.Trigger)
 	}
+	d.adoptDeferral()
 	return nil
+}
+
+// adoptDeferral takes over a Retry-After that another dispatcher has stored.
+func (d *dispatcher) adoptDeferral() {
+	stored := d.state.healthOf(d.sub.Trigger)
+	if stored.DeferredUntil > d.health.DeferredUntil && deferred(&stored, d.Clock.Millis()) {
+		d.health.DeferredUntil = stored.DeferredUntil
+	}
 }
 
 // rival reports whether another dispatcher leads.
@@ -70,7 +79,7 @@ func (d *dispatcher) rival(now queue.Millis) bool {
 // news reports whether the health is worth a write of its own.
 func (d *dispatcher) news() bool {
 	h, stored := &d.health, &d.state.TriggerHealth
-	return h.LastFailure > stored.LastFailure || h.LastSuccess > stored.LastSuccess &&
+	return h.LastFailure > stored.LastFailure || h.DeferredUntil > stored.DeferredUntil || h.LastSuccess > stored.LastSuccess &&
 		(stored.LastFailure > stored.LastSuccess || h.LastSuccess.Sub(stored.LastSuccess) >= successEvery)
 }
 
@@ -90,8 +99,13 @@ func (d *dispatcher) save(ctx context.Context, lead bool) (err error) {
 		if next.LastSuccess = max(next.LastSuccess, d.health.LastSuccess); d.health.LastFailure > next.LastFailure {
 			next.LastFailure, next.LastError = d.health.LastFailure, d.health.LastError
 		}
+		if d.adoptDeferral(); next.Modified == d.sub.Trigger.Modified {
+			next.DeferredUntil = d.health.DeferredUntil
+		}
 		if !rival {
-			next.Failures, next.Rest, next.RetryAt = d.health.Failures, d.health.Rest, d.health.RetryAt
+			own := d.health
+			own.LastSuccess, own.LastFailure, own.LastError = next.LastSuccess, next.LastFailure, next.LastError
+			next.TriggerHealth = own
 			if next.Modified, next.Owner, next.Until = d.sub.Trigger.Modified, 0, 0; lead {
 				next.Owner, next.Until = d.id, now.Add(awakeFor)
 			}

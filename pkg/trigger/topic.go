@@ -3,6 +3,7 @@ package trigger
 import (
 	"context"
 	"reflect"
+	"sync"
 	"sync/atomic"
 
 	"github.com/spillway-mq/spillway/pkg/meta"
@@ -13,8 +14,13 @@ import (
 // pinned answers for every name with one topic, so that a dispatcher stays with it through a rename, and reads no name.
 type pinned struct {
 	*topics.Service
-	event Event
-	last  atomic.Pointer[topics.Map]
+	event   Event
+	last    atomic.Pointer[topics.Map]
+	changes *changeCounter
+
+	mu sync.Mutex // guards lastChanges and writes of last
+	// lastChanges is the count of changes from before last was read.
+	lastChanges uint64
 }
 
 // Open implements consume.Topics. The dispatcher keeps the map fresh.
@@ -27,21 +33,25 @@ func (p *pinned) Reload(ctx context.Context, _ string) (*topics.Map, error) {
 
 // Refresh implements consume.Topics.
 func (p *pinned) Refresh(ctx context.Context, _ *topics.Map) (*topics.Map, error) {
+	changes := p.changes.Load()
 	m, err := p.OpenID(ctx, p.event.Topic, p.event.TopicID)
-	if err == nil {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err == nil && changes >= p.lastChanges { // a slow read must not bring back the map from before a purge
 		p.last.Store(m)
+		p.lastChanges = changes
 	}
 	return m, err
 }
 
 // load reads the topic, and follows what has changed about the subscription and its trigger.
 func (d *dispatcher) load(ctx context.Context) error {
-	began := d.Clock.Millis()
+	began, changes := d.Clock.Millis(), d.topic.changes.Load()
 	m, err := d.topic.Refresh(ctx, nil)
 	if err != nil && !queue.Is(err, queue.KindNotFound) {
 		return err
 	}
-	d.loaded = began
+	d.loaded, d.changesSeen = began, changes
 	var sub *meta.Subscription
 	if err == nil {
 		sub = m.Subscriptions[d.topic.event.Subscription]
@@ -60,7 +70,7 @@ func (d *dispatcher) load(ctx context.Context) error {
 		d.giveBack(ctx)
 		d.config, d.target, was = sub.Trigger.TriggerConfig, nil, false
 		d.consumer = d.Consume.ForDispatcher(d.topic, d.config.BatchSize > 1)
-		d.health = recovered(d.health)
+		d.health = reconfigured(d.health)
 	}
 	if !was {
 		d.supply.doubt()

@@ -23,7 +23,8 @@ type Trigger struct {
 	Health            Health
 }
 
-// Health is how a trigger does. LastSuccess may be a minute behind, the rest a few seconds.
+// Health is how a trigger does. LastSuccess may be a minute behind, the rest a few seconds. Failures includes the
+// rejections, and RetryAt a Retry-After.
 type Health struct {
 	meta.TriggerHealth
 	// Lag is how long the oldest message that could be delivered has waited.
@@ -69,6 +70,10 @@ type Message struct {
 	// FirstDelivered and ClaimedFrom are as in a consume.Delivery.
 	FirstDelivered queue.Millis
 	ClaimedFrom    *meta.Segment
+
+	// retainedFrom is the time from which the topic's retention counts. rank orders the messages of a job, and is 0 unless suspect.
+	retainedFrom queue.Millis
+	rank         uint64
 }
 
 // Result is what became of a batch. The zero value acknowledges all of it.

@@ -23,7 +23,8 @@ type Waker struct {
 	// used is set from the first trigger on, so that commits take no lock where there are none.
 	used atomic.Bool
 	// bell tells Run of events and visits.
-	bell chan struct{}
+	bell    chan struct{}
+	changes topicChanges
 
 	mu       sync.Mutex // guards what follows, and what that points to
 	topics   map[queue.TopicID]*watched
@@ -51,6 +52,7 @@ func NewWaker(wake func(Event), clock queue.Clock) *Waker {
 		wake: wake, clock: clock, bell: make(chan struct{}, 1), topics: make(map[queue.TopicID]*watched),
 		segments: make(map[queue.SegmentID]*watched), events: make(map[Event]struct{}), visits: make(map[queue.TopicID]visit),
 	}
+	w.changes.counters = make(map[string]*changeCounter)
 	if wake == nil {
 		w.wake = w.enqueue
 	}
@@ -120,6 +122,7 @@ type observed struct {
 // Apply implements meta.Store.
 func (o *observed) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	res, err := o.Store.Apply(ctx, op)
+	o.waker.changes.note(op)
 	if o.waker.used.Load() {
 		o.waker.hear([]meta.Op{op}, []meta.Result{res}, err)
 	}
@@ -129,6 +132,9 @@ func (o *observed) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 // Transact implements meta.Store.
 func (o *observed) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
 	res, err := o.Store.Transact(ctx, ops)
+	for _, op := range ops {
+		o.waker.changes.note(op)
+	}
 	if o.waker.used.Load() {
 		o.waker.hear(ops, res, err)
 	}

@@ -1,9 +1,9 @@
 // Package target delivers the batches of triggers to Lambda functions, webhooks and commands.
 //
-// Vocabulary: an event is a batch in the JSON that SQS sends to functions; an answer is what a handler returns for it.
+// Vocabulary: an event is a batch in the JSON that SQS sends to functions; a response is what a handler returns for it.
 //
 // Invariants: whoever configures a trigger reaches only the private networks and the commands that Options name, and that is
-// checked at each delivery. Errors contain no secret, no URL and nothing of a message or an answer: they are logged and shown.
+// checked at each delivery. Errors contain no secret, no URL and nothing of a message or a response: they are logged and shown.
 //
 // Non-goals: claiming, retrying and pacing (pkg/trigger); starting processes.
 package target
