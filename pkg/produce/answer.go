@@ -18,7 +18,7 @@ func (c *call) answer() Answer {
 		run := Run{First: pos, Count: 1, Err: r.err}
 		if r.err == nil {
 			run.Created, run.Visible, run.Expires, run.Warnings = r.created, r.visible, r.expires, r.warnings
-			run.Duplicate = r.duplicate
+			run.Duplicate, run.OtherScope = r.duplicate, r.otherScope
 			if run.ID = r.id; r.delayed != nil {
 				id := *r.delayed
 				run.Delayed, run.ID = &id, queue.MessageID{}
@@ -31,7 +31,7 @@ func (c *call) answer() Answer {
 
 // follows reports whether r is the next message of run.
 func follows(run *Run, r *result) bool {
-	if run.Err != nil || r.err != nil || run.Duplicate != r.duplicate {
+	if run.Err != nil || r.err != nil || run.Duplicate != r.duplicate || run.OtherScope != r.otherScope {
 		return false
 	}
 	if run.Created != r.created || run.Visible != r.visible || run.Expires != r.expires || !slices.Equal(run.Warnings, r.warnings) {

@@ -143,12 +143,54 @@ func (d *deduplication) readIDs(ctx context.Context, round int) error {
 	taken := make(map[int]*meta.Dedup)
 	for i, item := range items {
 		if record, ok := item.Record.(*meta.Dedup); ok {
-			if d.replaces[places[i]] = item.Version; record.Commit.Until > d.created {
+			if d.replaces[places[i]] = item.Version; d.counts(record) {
 				taken[places[i]] = record
 			}
 		}
 	}
-	return d.answerFrom(ctx, taken, patience+round, true)
+	if err := d.answerFrom(ctx, taken, patience+round, true); err != nil {
+		return err
+	}
+	return d.readOtherScope(ctx, round)
+}
+
+// counts reports whether a record makes the call's message a duplicate if its commit was stored. If the clock was set back to
+// before dedupSince, new records would be ignored too, so then all count.
+func (d *deduplication) counts(record *meta.Dedup) bool {
+	return record.Commit.Until > d.created && (record.Commit.Created >= d.dedupSince || d.created < d.dedupSince)
+}
+
+// readOtherScope answers for the open messages whose ids were used in the other scope. Those records are never replaced.
+func (d *deduplication) readOtherScope(ctx context.Context, round int) error {
+	var keys []meta.Key
+	places := make(map[string][]int) // messages of several keys may have one id
+	for pos, open := range d.open {
+		if hash := d.results[pos].otherDedup; open && hash != "" {
+			if places[hash] = append(places[hash], pos); len(places[hash]) == 1 {
+				keys = append(keys, meta.DedupKey(d.topic.ID(), hash))
+			}
+		}
+	}
+	if len(keys) == 0 {
+		return nil
+	}
+	items, err := d.getAll(ctx, keys)
+	if err != nil {
+		return err
+	}
+	taken := make(map[int]*meta.Dedup)
+	for _, item := range items {
+		if record, ok := item.Record.(*meta.Dedup); ok && d.counts(record) {
+			for _, pos := range places[record.Hash] {
+				taken[pos] = record
+			}
+		}
+	}
+	err = d.answerFrom(ctx, taken, patience+round, true)
+	for pos := range taken {
+		d.results[pos].otherScope = !d.open[pos]
+	}
+	return err
 }
 
 // answerFrom gives messages the results that their records lead to. Those whose commit is void stay open.

@@ -361,3 +361,26 @@ func TestDedupLargeCalls(t *testing.T) {
 	}
 	l.check(600)
 }
+
+func TestDedupSince(t *testing.T) {
+	for name, c := range map[string]struct {
+		since time.Duration // from the first call
+		want  string
+	}{
+		"at the first call":      {0, "D"},
+		"between the calls":      {time.Millisecond, "."},
+		"the clock was set back": {time.Hour, "D"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := dedupWorld(t, window)
+			p, req := w.process(w.meta, w.blob), named("a1")
+			req.DedupSince = queue.MillisOf(w.now.Add(c.since))
+			for _, want := range []string{".", c.want, "D"} {
+				if got, err := p.Produce(t.Context(), req); err != nil || duplicates(got) != want {
+					t.Fatalf("got %q, %v; want %q", duplicates(got), err, want)
+				}
+				w.now = w.now.Add(time.Second)
+			}
+		})
+	}
+}

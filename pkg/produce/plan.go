@@ -12,7 +12,7 @@ import (
 // planMessages encodes messages: one batch for all that go to segments now, and one per visible and
 // expiry time of the delayed, all in one object.
 func (c *call) planMessages(req Request) error {
-	c.results = make([]result, len(req.Messages))
+	c.results, c.dedupSince = make([]result, len(req.Messages)), req.DedupSince
 	byClass := make(map[class][]int)
 	recs := make([]batch.Record, len(req.Messages))
 	for i := range req.Messages {
@@ -30,11 +30,14 @@ func (c *call) planMessages(req Request) error {
 			continue
 		}
 		c.accept(i, cl, warnings)
-		var scope []byte
+		scope, otherScope := []byte(nil), recs[i].Key
 		if m.DedupPerKey {
-			scope = recs[i].Key
+			scope, otherScope = otherScope, scope
 		}
 		c.identify(i, recs[i].DedupID, scope)
+		if req.DedupBothScopes && c.results[i].dedup != "" && len(recs[i].Key) > 0 {
+			c.results[i].otherDedup = dedupHash(recs[i].DedupID, otherScope)
+		}
 		if cl.visible == 0 {
 			cl.expires = 0 // a batch for segments may mix expiries
 		}

@@ -114,6 +114,8 @@ type call struct {
 	// dedups: some messages have dedup ids that count. only, unless nil, says which messages are to be stored.
 	dedups bool
 	only   []bool
+	// dedupSince is the request's DedupSince.
+	dedupSince queue.Millis
 
 	units []*unit
 	// object is the concatenated batches of the call, if it has any of its own.

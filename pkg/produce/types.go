@@ -51,6 +51,10 @@ type Request struct {
 	// has that next offset (else CodeOffsetMismatch). It names all segments that the messages go to; those without key or slot go
 	// to the first by id. None may be delayed.
 	ExpectedOffset map[queue.SegmentID]queue.Offset
+	// DedupSince, if not 0, makes the call ignore dedup ids that were used before that time.
+	DedupSince queue.Millis
+	// DedupBothScopes also finds duplicates of messages that were produced with the opposite DedupPerKey, at one more read each.
+	DedupBothScopes bool
 	// Errors, if not nil, has one entry per message: a message whose entry is set was found
 	// unusable by the edge already (its encoding, say) and is answered with that error.
 	Errors []error
@@ -138,6 +142,8 @@ type Run struct {
 	Warnings                  []Warning
 	// Duplicate: the messages were not stored, since others with their dedup ids are. Place and times are those of the others.
 	Duplicate bool
+	// OtherScope says that those others were produced with the opposite DedupPerKey.
+	OtherScope bool
 	// Err is set if the messages were refused; then only First and Count are set besides.
 	Err error
 }

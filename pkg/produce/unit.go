@@ -42,6 +42,9 @@ type result struct {
 	// dedup is the hash of the dedup id, if it counts.
 	dedup     string
 	duplicate bool
+	// otherDedup is the hash of the id in the other scope, if the call asks for both. otherScope says that it found the duplicate.
+	otherDedup string
+	otherScope bool
 }
 
 // committedAt gives a message that went to a segment the times that it has there: those of the try that

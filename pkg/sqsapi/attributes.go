@@ -152,6 +152,8 @@ func (c *call) settings(q sqsQueue) (_ attributes, err error) {
 		out[attrKMSReuse] = "300"
 	}
 	maps.Copy(out, kept(&q.sub.SubscriptionConfig).Attributes)
+	delete(out, attrDedupSince)
+	delete(out, attrScopeChanged)
 	out[attrDelay] = strconv.Itoa(int(topic.DefaultDelay / time.Second))
 	out[attrMaxBytes], out[attrVisibility] = strconv.Itoa(q.maxBytes()), strconv.Itoa(q.visibility())
 	out[attrRetention] = strconv.Itoa(cmp.Or(int(topic.Retention.Age/time.Second), maxRetention))

@@ -72,7 +72,7 @@ type change struct {
 	tags map[string]string
 }
 
-// over makes the change in a subscription's config.
+// over makes the change in a subscription's config. now is 0 for a new queue.
 func (ch change) over(c *topics.SubscriptionConfig, now queue.Millis) error {
 	if n, err := strconv.Atoi(ch.set[attrVisibility]); err == nil {
 		c.VisibilityTimeout = max(seconds(n), queue.MinVisibilityTimeout)
@@ -88,7 +88,14 @@ func (ch change) over(c *topics.SubscriptionConfig, now queue.Millis) error {
 			delete(k.Attributes, attrKMSKey)
 			delete(k.Attributes, attrKMSReuse)
 		}
+		hadKey, wasPerGroup := k.Attributes[attrKMSKey] != "", k.Attributes[attrDedupScope] == scopeGroup
 		maps.Copy(k.Attributes, ch.set)
+		if hadKey && k.Attributes[attrKMSKey] == "" {
+			delete(k.Attributes, attrKMSReuse)
+		}
+		if perGroup := k.Attributes[attrDedupScope] == scopeGroup; perGroup != wasPerGroup && now != 0 {
+			setTime(k, attrScopeChanged, now)
+		}
 		maps.DeleteFunc(k.Attributes, func(name, value string) bool { // those that other settings hold
 			return value == "" || name == attrDelay || name == attrMaxBytes || name == attrRetention || name == attrFIFO || name == attrVisibility && value != "0"
 		})

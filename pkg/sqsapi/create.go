@@ -140,6 +140,11 @@ func (a *API) create(ctx context.Context, m *topics.Map, n *creation) error {
 		}
 	} else if madeAsQueue(&m.Topic.Config) && len(m.Subscriptions) > 0 {
 		start.Kind = topics.StartLatest // its messages were those of a queue that was deleted
+		if n.fifo {
+			if err := a.forgetDedupIDs()(&n.config); err != nil {
+				return err
+			}
+		}
 	}
 	sub := topics.NewSubscription{Name: Subscription, Config: n.config, Start: start}
 	_, _, err := a.Topics.CreateSubscriptionWith(ctx, n.name, sub, func(now *topics.Map) *topics.Patch {

@@ -223,3 +223,13 @@ func TestCheckQueue(t *testing.T) {
 	r.has(fmt.Sprint(sqsapi.CheckQueue("q", set, nil)), "must end with .fifo")
 	r.has(fmt.Sprint(sqsapi.CheckQueue("q", texts{"Delay": "1"}, nil)), "Unknown Attribute Delay")
 }
+
+func TestKeyReusePeriodIsRemovedWithTheKey(t *testing.T) {
+	simulate(t, func(r *rig) {
+		const reuse = "KmsDataKeyReusePeriodSeconds"
+		q := r.create("q", "KmsMasterKeyId", "alias/k", reuse, "60")
+		r.equal(r.set(q, "KmsMasterKeyId", "alias/other")+r.attributes(q)[reuse], "60")
+		r.equal(r.set(q, "KmsMasterKeyId", "")+r.attributes(q)[reuse], "")
+		r.equal(r.set(q, "KmsMasterKeyId", "alias/k")+r.attributes(q)[reuse], "300")
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
 const (
@@ -46,11 +47,16 @@ func (c *call) checkNotJustDeleted(name string) error {
 func (c *call) purgeQueue() error {
 	err := c.checkCooldown(c.q.m.ID(), purgeToken,
 		errPurgeInProgress.with("Only one PurgeQueue operation on %s is allowed every 60 seconds.", c.q.name))
+	// The time is taken first: a message that is sent during the purge may survive it, and must then keep its ID.
+	var edit func(*topics.SubscriptionConfig) error
+	if err == nil && c.q.fifo() {
+		edit = c.forgetDedupIDs()
+	}
 	if err == nil && c.q.ownsTopic() { // delayed messages are the topic's
 		_, _, err = c.Delay.Purge(c.ctx, c.q.m.Name)
 	}
 	if err == nil {
-		err = c.Topics.SkipAll(c.ctx, c.q.m, Subscription)
+		err = c.Topics.SkipAllAndEdit(c.ctx, c.q.m, Subscription, edit)
 	}
 	if err == nil {
 		c.removed("purged", c.q.m.ID(), purgeToken)

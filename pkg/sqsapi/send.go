@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
+	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/produce"
@@ -78,7 +79,10 @@ func (c *call) send(entries []entry, results []sent) error {
 	if len(messages) == 0 {
 		return nil
 	}
-	answer, err := c.Produce.Produce(c.ctx, produce.Request{Topic: c.q.name, Messages: messages})
+	answer, err := c.Produce.Produce(c.ctx, produce.Request{
+		Topic: c.q.name, Messages: messages,
+		DedupSince: c.q.timeAttribute(attrDedupSince), DedupBothScopes: c.q.scopeJustChanged(c.Clock.Millis()),
+	})
 	for _, run := range answer.Runs {
 		for k, i := range places[run.First : run.First+run.Count] {
 			s := &results[i]
@@ -86,7 +90,9 @@ func (c *call) send(entries []entry, results []sent) error {
 			s.identity.ID.Offset += queue.Offset(k)
 			if entries[i].err = run.Err; run.Err == nil && c.q.fifo() {
 				if s.identity.Mark = ""; run.Delayed != nil { // as the first was, if it is a duplicate
-					s.identity.Mark = c.mark(i, &messages[run.First+k])
+					first := messages[run.First+k]
+					first.DedupPerKey = first.DedupPerKey != run.OtherScope
+					s.identity.Mark = c.mark(i, &first)
 				}
 				s.sequence, entries[i].err = c.sequenceNumber(s.identity)
 			}
@@ -171,11 +177,28 @@ func (c *call) message(position int, e *entry, delay time.Duration, s *sent) (m 
 	}
 	if len(system) > 0 {
 		setHeader(&m, sqsmsg.HeaderTrace, string(system[0].Value))
+	} else if trace := c.requestTrace(); trace != "" {
+		setHeader(&m, sqsmsg.HeaderTrace, trace)
 	}
 	if c.token != nil && c.token.Name != "" {
 		setHeader(&m, sqsmsg.HeaderSender, c.token.Name)
 	}
 	return m, nil
+}
+
+// requestTrace is the request's X-Ray header if its trace is sampled. API Gateway and load balancers add a header without that
+// decision to every request, and storing it would make every message larger. A header that cannot be stored is ignored.
+func (c *call) requestTrace() string {
+	trace := c.x.Request.Header.Get("X-Amzn-Trace-Id")
+	if len(trace) > sqsmsg.MaxTraceBytes {
+		return ""
+	}
+	for field := range strings.SplitSeq(trace, ";") {
+		if strings.TrimSpace(field) == "Sampled=1" && sqsmsg.IsText([]byte(trace)) {
+			return trace
+		}
+	}
+	return ""
 }
 
 func (c *call) mark(position int, m *produce.Message) string {

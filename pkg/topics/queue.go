@@ -61,7 +61,13 @@ func (s *Service) PauseSubscription(ctx context.Context, topic, name string, pau
 
 // SkipAll is Seek to the end. When it returns, no process begins to claim an earlier message.
 func (s *Service) SkipAll(ctx context.Context, m *Map, subscription string) error {
-	if _, err := s.Seek(ctx, m.Name, subscription, Start{Kind: StartLatest}); err != nil {
+	return s.SkipAllAndEdit(ctx, m, subscription, nil)
+}
+
+// SkipAllAndEdit is SkipAll with a change of the subscription's config in the same write. edit may be nil, and may be called more
+// than once. Its result is not validated, so it is for what the SQS API keeps there.
+func (s *Service) SkipAllAndEdit(ctx context.Context, m *Map, subscription string, edit func(*SubscriptionConfig) error) error {
+	if _, err := s.seek(ctx, m.Name, subscription, Start{Kind: StartLatest}, edit); err != nil {
 		return err
 	}
 	return s.publish(ctx, m)

@@ -235,6 +235,11 @@ func (s *Service) UpdateSubscription(ctx context.Context, topic, name string, pa
 // Unlike a creation it needs no condition on the topic record: segments that are created in the meantime are read from
 // their first message, and have no earlier ones; sealing a segment does not change its offsets.
 func (s *Service) Seek(ctx context.Context, topic, name string, start Start) (*meta.Subscription, error) {
+	return s.seek(ctx, topic, name, start, nil)
+}
+
+// seek is Seek with an optional change of the config.
+func (s *Service) seek(ctx context.Context, topic, name string, start Start, edit func(*SubscriptionConfig) error) (*meta.Subscription, error) {
 	for range maxTries {
 		m, err := s.Reload(ctx, topic)
 		if err != nil {
@@ -257,6 +262,9 @@ func (s *Service) Seek(ctx context.Context, topic, name string, start Start) (*m
 				return errMoved
 			}
 			sub.ID, sub.Cut, sub.Behind, sub.Drained = s.ids.Subscription(), cut, behind, nil
+			if edit != nil {
+				return edit(&sub.SubscriptionConfig)
+			}
 			return nil
 		}, s.retire(m.ID(), have.ID))
 		if err == nil {

@@ -1,5 +1,7 @@
 package compat
 
+import "time"
+
 // queues has a FIFO queue of the SQS API. The repeated receive attempt pins ids, sequence numbers, receipt handles and both ways
 // to store attributes.
 func (s *scenario) queues() {
@@ -14,4 +16,14 @@ func (s *scenario) queues() {
 	again("ReceiveMessage", `{"ReceiveRequestAttemptId":"1","MaxNumberOfMessages":10,"AttributeNames":["All"],"MessageAttributeNames":["All"]}`)
 	again("GetQueueAttributes", `{"AttributeNames":["All"]}`)
 	again("ListQueueTags", "{}")
+
+	// A purge and a change of scope leave their times among the stored attributes. The last send stays a duplicate of itself.
+	const purged, target = "POST /000000000000/purged.fifo", "X-Amz-Target"
+	const send = `{"MessageBody":"one","MessageGroupId":"g","MessageDeduplicationId":"id"}`
+	s.do(purged, `{"QueueName":"purged.fifo","Attributes":{"FifoQueue":"true"}}`, target, "AmazonSQS.CreateQueue")
+	s.do(purged, send, target, "AmazonSQS.SendMessage")
+	s.do(purged, "{}", target, "AmazonSQS.PurgeQueue")
+	s.sleep(time.Millisecond)
+	s.again(purged, send, target, "AmazonSQS.SendMessage")
+	s.do(purged, `{"Attributes":{"DeduplicationScope":"messageGroup"}}`, target, "AmazonSQS.SetQueueAttributes")
 }

@@ -1,0 +1,32 @@
+package sqsapi_test
+
+import "testing"
+
+func TestTraceHeaderOfTheRequest(t *testing.T) {
+	const root = "Root=1-5759e988-bd862e3fe1be46a994272793"
+	const sampled = root + ";Parent=53995c3f42cd8ad8;Sampled=1"
+	for name, c := range map[string]struct{ header, attribute, want string }{
+		"sampled":            {sampled, "", sampled},
+		"the attribute wins": {sampled, "Root=2", "Root=2"},
+		"added by a gateway": {root, "", ""},
+		"not sampled":        {root + ";Sampled=0", "", ""},
+		"too long":           {sampled + ";" + x(2048), "", ""},
+		"not text":           {sampled + ";\xff", "", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(r *rig) {
+				q, entry := r.create("q"), fields{"MessageBody": "a"}
+				if c.attribute != "" {
+					entry["MessageSystemAttributes"] = fields{"AWSTraceHeader": texts{"DataType": "String", "StringValue": c.attribute}}
+				}
+				in := entries(2, entry)
+				in["QueueUrl"] = q
+				req := jsonRequest("SendMessageBatch", in)
+				req.Header.Set("X-Amzn-Trace-Id", c.header)
+				r.serve(req)
+				got := r.receive(q, 10)
+				r.equal([]string{got[0].Attributes["AWSTraceHeader"], got[1].Attributes["AWSTraceHeader"]}, []string{c.want, c.want})
+			})
+		})
+	}
+}
