@@ -6,8 +6,9 @@
 // batch action, or the only one of another.
 //
 // Invariants: it keeps no state, so any process may answer any call. On a standard queue sending, receiving and deleting make the
-// store calls of producing, claiming and acknowledging, and no others. An attribute that a setting of the topic or subscription
-// can hold is stored only there. No action drops messages that another subscription needs, unless it sets the retention.
+// store calls of producing, claiming and acknowledging, and no others unless a handle is from an earlier receive. An attribute that a
+// setting of the topic or subscription can hold is stored only there. No action drops messages that another subscription needs,
+// unless it sets the retention.
 //
 // Traps:
 //   - Clients match on the texts of errors, too: their odd wording is SQS's.

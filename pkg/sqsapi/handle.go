@@ -1,24 +1,27 @@
 package sqsapi
 
 import (
+	"cmp"
 	"strconv"
 	"strings"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// handle is a receipt handle: "<receipt>.<topic id>.<received>.<visibility timeout>". The times save a read of the cursor, and
-// who forges them gains nothing that a consumer of the own API may not do. A bare receipt is a handle, too.
+// handle is a receipt handle: "<receipt>.<topic id>.<received>.<number>". The number is the visibility timeout on a FIFO queue, and
+// the message's fingerprint on a standard queue. The times save a read of the cursor, and a client that forges them gains nothing
+// that a consumer of the own API may not do. A bare receipt is a handle, too.
 type handle struct {
 	queue.Receipt
-	received   queue.Millis
-	visibility int
+	received    queue.Millis
+	visibility  int
+	fingerprint int64
 }
 
 func (h *handle) appendTo(dst []byte, topic queue.TopicID) []byte {
 	dst = append(append(h.Receipt.AppendTo(dst), '.'), topic...)
 	dst = strconv.AppendInt(append(dst, '.'), int64(h.received), 10)
-	return strconv.AppendInt(append(dst, '.'), int64(h.visibility), 10)
+	return strconv.AppendInt(append(dst, '.'), cmp.Or(h.fingerprint, int64(h.visibility)), 10)
 }
 
 func (c *call) parseHandle(text string) (h handle, err error) {
@@ -31,12 +34,16 @@ func (c *call) parseHandle(text string) (h handle, err error) {
 		return h, nil
 	}
 	topic, rest, _ := strings.Cut(rest, ".")
-	at, timeout, _ := strings.Cut(rest, ".")
+	at, last, _ := strings.Cut(rest, ".")
 	received, badTime := strconv.ParseInt(at, 10, 64)
-	visibility, badTimeout := strconv.Atoi(timeout)
-	if err != nil || badTime != nil || badTimeout != nil || topic != string(c.q.m.ID()) {
+	number, badNumber := strconv.ParseInt(last, 10, 64)
+	if err != nil || badTime != nil || badNumber != nil || topic != string(c.q.m.ID()) {
 		return h, errHandle.with(`The input receipt handle "%s" is not a valid receipt handle.`, text)
 	}
-	h.received, h.visibility = queue.Millis(received), visibility
+	if h.received = queue.Millis(received); c.q.fifo() {
+		h.visibility = int(number)
+	} else {
+		h.fingerprint = number
+	}
 	return h, nil
 }

@@ -60,7 +60,11 @@ func (c *call) claim(req consume.ClaimRequest) (consume.Claimed, error) {
 		c.rooms.change(id, func(r *room) { *r = have })
 	}
 	if have.messages <= 0 {
-		time.Sleep(min(req.Wait, fullFor)) // or long polls would spin
+		select {
+		case <-time.After(min(req.Wait, fullFor)): // or long polls would spin
+		case <-c.ctx.Done():
+			return consume.Claimed{}, c.ctx.Err()
+		}
 		return consume.Claimed{}, &queue.Error{Op: "claim", Kind: queue.KindThrottled, Code: queue.CodeTooManyInFlight}
 	}
 	claimed, err := c.Consume.Claim(c.x.Reading(), req)

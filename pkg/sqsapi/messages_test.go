@@ -49,7 +49,7 @@ func TestLifeOfAMessage(t *testing.T) {
 			"ApproximateReceiveCount": "2", "AWSTraceHeader": "Root=1", "MessageGroupId": "tenant",
 		})
 		r.equal(r.delete(r.create("other"), m), "ReceiptHandleIsInvalid")
-		r.equal(r.delete(q, first)+r.counts(q), "0 1 0")
+		r.equal(r.delete(q, first)+r.counts(q), "0 0 0")
 		r.equal(r.delete(q, m)+r.delete(q, m)+r.counts(q), "0 0 0")
 		r.equal(r.hide(q, m, 5), badParameter)
 	})

@@ -1,6 +1,7 @@
 package sqsapi_test
 
 import (
+	"context"
 	"sync"
 	"testing"
 	"time"
@@ -54,4 +55,20 @@ func TestLongPollContinuesOnTheQueueThatWasMeant(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestPollOfAFullQueueEndsWithItsRequest(t *testing.T) {
+	simulate(t, func(r *rig) {
+		q := r.create("q")
+		r.own("PATCH", "q/subscriptions/sqs", `{"max_in_flight":1}`)
+		r.send(q, "a")
+		r.receive(q, 1)
+		r.split("q", "any")
+		const patience = 100 * time.Millisecond
+		ctx, cancel := context.WithCancel(r.Context())
+		time.AfterFunc(patience, cancel)
+		began := time.Now()
+		r.restart().serve(jsonRequest("ReceiveMessage", fields{"QueueUrl": q, "WaitTimeSeconds": 20}).WithContext(ctx))
+		r.equal(time.Since(began), patience)
+	})
 }

@@ -146,7 +146,10 @@ func (c *call) renderMessage(r *reception, frame *wire.Frame, m *wire.Delivered)
 		attributes = append(attributes, sqsmsg.Attribute{Name: encodingAttribute, Type: sqsmsg.TypeString, Value: []byte(encoding)})
 		sqsmsg.Sort(attributes)
 	}
-	scratch, h := make([]byte, 0, 128), handle{m.Receipt, r.At, r.Visibility}
+	scratch, h := make([]byte, 0, 128), handle{Receipt: m.Receipt, received: r.At, visibility: r.Visibility}
+	if !c.q.fifo() {
+		h.fingerprint = fingerprint(c.q.sub.ID, m)
+	}
 	c.out.bytes("MessageId", sqsmsg.IdentityOf(m.ID, m.Created, m.Headers).AppendMessageID(scratch))
 	c.out.bytes("ReceiptHandle", h.appendTo(scratch, c.q.m.ID()))
 	c.out.bytes("MD5OfBody", sqsmsg.AppendMD5(scratch, body))

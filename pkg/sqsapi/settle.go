@@ -82,7 +82,9 @@ func (c *call) delete(entries []entry) error {
 	if err != nil || len(list) == 0 {
 		return err
 	}
-	errs, err := c.Consume.Ack(c.ctx, c.q.name, Subscription, receiptsOf(list))
+	errs, err := c.settle(list, func(receipts []queue.Receipt) ([]error, error) {
+		return c.Consume.Ack(c.ctx, c.q.name, Subscription, receipts)
+	})
 	c.settled(list, errs, "")
 	return err
 }
@@ -115,7 +117,7 @@ func (c *call) changeVisibility(entries []entry) error {
 		}
 	}
 	for _, timeout := range timeouts {
-		errs, err := c.hide(receiptsOf(byTimeout[timeout]), timeout)
+		errs, err := c.settle(byTimeout[timeout], func(receipts []queue.Receipt) ([]error, error) { return c.hide(receipts, timeout) })
 		if err != nil {
 			return err
 		}
