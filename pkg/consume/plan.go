@@ -82,7 +82,8 @@ func (c *call) newPlan(ctx context.Context, of *candidate, cur *meta.Cursor) (*p
 		return p, err
 	}
 	if c.byGroup() {
-		return p, p.planByGroup(ctx, of, list, fresh)
+		err = p.planByGroup(ctx, of, list, fresh)
+		return p, err
 	}
 	if err := p.passFloods(ctx, of, fresh); err != nil {
 		return nil, err
