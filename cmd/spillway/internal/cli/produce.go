@@ -247,6 +247,11 @@ func (a *app) produce(ctx context.Context, words []string, f produceFlags, set s
 		return exit.Usagef("%s is empty: was it copied whole?", src.name)
 	}
 	j := &job{app: a, s: s, topic: words[0], src: src, settings: set}
+	if !f.create && src.size >= slowCheckBytes { // a misspelt topic should not show only after a long check
+		if _, err := j.findTopic(ctx, &f); err != nil {
+			return err
+		}
+	}
 	if err := j.checkInput(ctx, f.readingFlags); err != nil {
 		return err
 	}
@@ -302,13 +307,18 @@ type job struct {
 	before load.Progress
 }
 
-// openTopic adapts the job to its topic, and opens the journal.
-func (j *job) openTopic(ctx context.Context, f *produceFlags) error {
-	var t *client.Topic
-	err := j.outlast(ctx, j.s, false, func() (err error) {
+// findTopic is topicFor, retried while the server is away.
+func (j *job) findTopic(ctx context.Context, f *produceFlags) (t *client.Topic, err error) {
+	err = j.outlast(ctx, j.s, false, func() (err error) {
 		t, err = f.topicFor(ctx, j.app, j.s, j.topic)
 		return err
 	})
+	return t, err
+}
+
+// openTopic adapts the job to its topic, and opens the journal.
+func (j *job) openTopic(ctx context.Context, f *produceFlags) error {
+	t, err := j.findTopic(ctx, f)
 	if err != nil {
 		return err
 	}
@@ -442,7 +452,7 @@ func inputError(src *source, err error) error {
 	return exit.Usagef("%s: %w", src.name, err)
 }
 
-// topicFor finds out before the input is read whether there is a topic to send it to, and, for delayed messages,
+// topicFor finds out before the input is sent whether there is a topic to send it to, and, for delayed messages,
 // whether it delays them. One that it creates does, if messages may have delays.
 func (f *produceFlags) topicFor(ctx context.Context, a *app, s *connection, topic string) (*client.Topic, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"unicode/utf8"
 )
 
@@ -207,7 +208,7 @@ type encodingScan struct {
 func (s *encodingScan) Write(p []byte) (int, error) {
 	rest := p
 	if len(s.partial) > 0 {
-		rest, s.partial = append(s.partial, p...), nil
+		rest, s.partial = slices.Concat(s.partial, p), nil
 	}
 	s.backslash = s.backslash || bytes.IndexByte(p, '\\') >= 0
 	for i := 0; i < len(rest); i++ {
