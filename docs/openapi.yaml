@@ -1712,6 +1712,8 @@ components:
         messages: { $ref: "#/components/schemas/MessageCounts" }
         unbounded: { type: boolean, description: "Nothing limits what the topic keeps: it has no retention that applies, and is not compacted." }
         dropped: { type: array, description: "What retention has dropped, by reason.", items: { $ref: "#/components/schemas/Dropped" } }
+        lost: { $ref: "#/components/schemas/Lost" }
+        moving_payloads: { type: boolean, description: "True after `retention.age` was raised, until the compactor has moved the small messages that would expire by the former age. Never true on the embedded store." }
         held_by: { type: array, description: What keeps old messages in storage., items: { $ref: "#/components/schemas/Hold" } }
         start: { type: object, additionalProperties: { $ref: "#/components/schemas/Offset" }, description: "The cut at which the messages begin; absent if none were dropped." }
         oldest_at: { type: string, format: date-time, description: When the first stored message became visible. }
@@ -1880,6 +1882,24 @@ components:
         messages: { type: integer, format: int64 }
         bytes: { type: integer, format: int64, description: Size of their bodies. }
         last_at: { $ref: "#/components/schemas/Time" }
+    Lost:
+      type: object
+      description: >-
+        Messages that a raised `retention.age` cannot save, because their payloads expired by the former age; absent if there are
+        none. `messages` of the topic does not count them. Once they are the oldest of their segment, `dropped` counts them under `age`.
+      required: [messages, bytes, ranges]
+      properties:
+        messages: { type: integer, format: int64 }
+        bytes: { type: integer, format: int64, description: Size of their bodies. }
+        more: { type: boolean, description: The count is not complete yet. }
+        ranges: { type: array, description: One for each segment with lost messages., items: { $ref: "#/components/schemas/LostRange" } }
+    LostRange:
+      type: object
+      required: [first, last, messages]
+      properties:
+        first: { type: string, description: ID of the first lost message of the segment. }
+        last: { type: string, description: ID of the last one. }
+        messages: { type: integer, format: int64, description: "How many are lost from `first` to `last`; the others in between can be read." }
     TopicEntry:
       type: object
       required: [name, id, created_at]

@@ -75,6 +75,11 @@ type Deps struct {
 	// (messageage.RecordActivity), and measures the age of messages by the records of all. Its compactor does not delete
 	// payload records that soon expire. All processes on the stores must have it, or none.
 	PaidRequests bool
+	// PayloadTTL says that the metadata store deletes payload records at the time in their IDs, as DynamoDB does. PaidRequests
+	// implies it. Without it, payload records stay until the compactor deletes them, and PayloadsSweptUntil is as
+	// meta.PayloadExpiry.SweptUntil.
+	PayloadTTL         bool
+	PayloadsSweptUntil queue.Millis
 	// Triggers connect triggers to the process.
 	Triggers trigger.Hooks
 	// Compact tunes the compactor; Files is as in compact.Deps.
@@ -125,9 +130,10 @@ func New(d Deps) *System {
 	}
 	waker := trigger.NewWaker(d.Triggers.Wake, d.Clock)
 	d.Meta = waker.Observe(d.Meta)
+	payloads := meta.PayloadExpiry{Disabled: !d.PayloadTTL && !d.PaidRequests, SweptUntil: d.PayloadsSweptUntil}
 	s.Topics = topics.New(topics.Deps{
 		Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Targets: d.Targets, Retention: d.Retention, KeepSealed: d.KeepSealed, Wake: d.Wake,
-		Shared: d.Shared || d.PaidRequests, Signal: s.Hub.Signal, Loaded: waker.Loaded, Changed: waker.Changed,
+		Shared: d.Shared || d.PaidRequests, Signal: s.Hub.Signal, Loaded: waker.Loaded, Changed: waker.Changed, Payloads: payloads,
 	})
 	log := segment.New(segment.Deps{
 		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: d.CacheBytes, Background: d.Background,
@@ -142,11 +148,11 @@ func New(d Deps) *System {
 	})
 	s.Produce = produce.New(produce.Deps{
 		Meta: d.Meta, Blob: d.Blob, Presigner: d.Presigner, Log: log, Topics: s.Topics, Hub: s.Hub,
-		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced,
+		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced, Payloads: payloads,
 	})
 	s.Schedules = schedule.New(schedule.Deps{Meta: d.Meta, Topics: s.Topics, Produce: s.Produce, IDs: d.IDs, Clock: d.Clock})
 	s.Consume = consume.New(consume.Deps{
-		Meta: d.Meta, Presigner: d.Presigner, Log: log, Topics: s.Topics, Delay: s.Delay, Hub: s.Hub, Finished: d.Finished,
+		Meta: d.Meta, Presigner: d.Presigner, Log: log, Topics: s.Topics, Delay: s.Delay, Hub: s.Hub, Finished: d.Finished, Payloads: payloads,
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered, MaxInlineBytes: d.MaxInlineBytes, MaxCursorBytes: d.MaxCursorBytes,
 	})
 	s.Redrive = redrive.New(redrive.Deps{Meta: d.Meta, Topics: s.Topics, Consume: s.Consume, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Wake: d.Wake})
@@ -154,9 +160,9 @@ func New(d Deps) *System {
 	s.Compact = compact.New(compact.Deps{
 		Meta: d.Meta, Blob: d.Blob, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
 		Log:     segment.New(segment.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: compactCacheBytes}),
-		Dropped: d.Dropped, Files: d.Files, Tuning: d.Compact, PaidRequests: d.PaidRequests,
+		Dropped: d.Dropped, Files: d.Files, Tuning: d.Compact, PaidRequests: d.PaidRequests, Payloads: payloads,
 	})
-	s.stores = fsck.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, Compactor: s.Compact}
+	s.stores = fsck.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, Compactor: s.Compact, Payloads: payloads}
 	s.MessageAge = messageage.New(messageage.Deps{Topics: s.Topics, Backlogs: s.Consume, Clock: d.Clock, Meta: activity})
 	s.Triggers = trigger.New(trigger.Deps{
 		Meta: d.Meta, Topics: s.Topics, Consume: s.Consume, Waker: waker, Quiet: s.MessageAge.Quiet, IDs: d.IDs, Clock: d.Clock,

@@ -28,6 +28,10 @@ type (
 	Retention = wire.Retention
 	// Dropped is what a topic's retention has dropped for one reason.
 	Dropped = wire.Dropped
+	// Lost counts the messages that a raised retention age cannot save.
+	Lost = wire.Lost
+	// LostRange names the lost messages of one segment.
+	LostRange = wire.LostRange
 	// Policy is the scaling policy in effect.
 	Policy = wire.Policy
 	// Topic is the status of a topic.

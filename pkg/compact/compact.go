@@ -15,6 +15,8 @@
 //     shared bytes is made only in a transaction that checks that an owner still exists.
 //   - Refs are dropped in two ways: by a change, or with the garbage record in the same transaction (drops). Retention raises the start of the
 //     segment before that.
+//   - A payload record that would expire before its topic's retention age is moved to an object, or its messages are counted as
+//     lost (docs/decisions/0049).
 //   - Merging moves bytes only: offsets, ids, times and headers do not change. Where compaction by key drops messages, refs without
 //     bytes keep the offsets of the others (docs/decisions/0033).
 //
@@ -77,6 +79,8 @@ type Deps struct {
 	Logger *slog.Logger
 	// PaidRequests is as in assembly.Deps.
 	PaidRequests bool
+	// Payloads says whether the store deletes payload records by itself.
+	Payloads meta.PayloadExpiry
 	// Dropped hears what the retention of a topic has dropped, by reason, and how many of the messages subscriptions had not
 	// finished, summed over them; it may be nil.
 	Dropped func(by map[meta.DropReason]meta.Dropped, unread uint64)

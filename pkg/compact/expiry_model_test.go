@@ -90,7 +90,7 @@ func newAging(t *testing.T, seed uint64) *aging {
 		lock := lease.New(a.meta, a.ids, clock)
 		log := segment.New(segment.Deps{Meta: a.meta, Blob: a.blob, IDs: a.ids, Clock: clock, CacheBytes: 1 << 20})
 		a.procs = append(a.procs, process{
-			assembly.New(assembly.Deps{Meta: a.meta, Blob: a.blob, Presigner: signer{}, IDs: a.ids, Clock: clock, Logger: logger}),
+			assembly.New(assembly.Deps{Meta: a.meta, Blob: a.blob, Presigner: signer{}, IDs: a.ids, Clock: clock, Logger: logger, PayloadTTL: true}),
 			compact.New(compact.Deps{
 				Meta: a.meta, Blob: a.blob, Lease: lock, Log: log, IDs: a.ids, Clock: clock, Logger: logger,
 				PaidRequests: i > 0, Tuning: compact.Tuning{TargetBytes: 200},
@@ -159,23 +159,30 @@ func (a *aging) step() {
 	}
 }
 
-// configure changes how long a topic keeps messages. A shorter time may hold for earlier messages, a longer one does not.
+// configure changes how long a topic keeps messages. The new time holds for all messages that are still kept, if a compactor
+// runs as often as on AWS.
 func (a *aging) configure(topic string) {
 	a.t.Helper()
 	age := []time.Duration{0, time.Minute, time.Hour, day, 5 * day, 100 * day}[a.rng.IntN(6)]
-	m, err := a.sys.Topics.Reload(a.t.Context(), topic)
-	a.must(err)
-	next := *m.Topic
-	next.Config.Retention.Age = age
-	_, err = a.meta.Apply(a.t.Context(), meta.Put{Record: &next, Version: meta.NewVersion(a.ids)})
+	_, err := a.any().Topics.Update(a.t.Context(), topic, topics.Patch{RetentionAge: &age})
 	a.must(err)
 	a.ages[topic] = age
+	now := queue.MillisOf(a.clock())
 	for _, k := range a.sent {
-		if k.topic == topic {
-			k.keep(age)
+		if k.topic != topic {
+			continue
 		}
+		if k.stays(now) {
+			k.until = 0
+		}
+		k.keep(age)
 	}
-	a.pass(10 * time.Second) // processes go by the old config for some seconds
+	for range 6 {
+		a.pass(5 * time.Minute)
+		did, err := a.any().compactor.Run(a.t.Context())
+		a.must(err)
+		a.merged += did.Refs
+	}
 }
 
 // add notes a message that is in a topic from now on.

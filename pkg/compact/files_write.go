@@ -140,7 +140,7 @@ func (f *filing) rows(ctx context.Context, head *meta.Head, r meta.FilesRange, w
 		if begin >= r.To {
 			break
 		}
-		if loc.Dropped() || loc.Expired(f.now) || f.config.Retention.Over(loc.Ref, f.now) {
+		if loc.Dropped() || f.Payloads.Unreadable(loc.Ref, f.now) || f.config.Retention.Over(loc.Ref, f.now) {
 			continue
 		}
 		first, last := max(from, begin), min(r.To, loc.end)

@@ -112,6 +112,9 @@ func outOfTime() error {
 func (s *Service) candidates(ctx context.Context, w *orphanWalk, t *trace) (next string, err error) {
 	if w.phase < phaseBatches {
 		q := meta.PayloadsOf(w.phase, w.since, w.until, meta.MaxQueryLimit)
+		if s.Payloads.Disabled && w.since == 0 {
+			q.To = "" // a full sweep includes the records that earlier versions wrote with an expiry
+		}
 		if w.after != "" {
 			q.From = meta.After(w.after)
 		}
@@ -121,8 +124,9 @@ func (s *Service) candidates(ctx context.Context, w *orphanWalk, t *trace) (next
 		}
 		for _, item := range page.Items {
 			next = item.Record.Key().SK
-			if at, ok := meta.PayloadTime(next); ok {
-				t.add(object{next, true}, at)
+			if at, ok := s.Payloads.OrphanTime(next); ok && at < w.until {
+				written, _ := meta.PayloadTime(next) // 0 if the ID has an expiry: then the trace reads all pages
+				t.add(object{next, true}, written)
 			}
 		}
 		if !page.More {

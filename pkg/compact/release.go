@@ -114,8 +114,14 @@ func (s *Service) owed(runs []meta.Run) []meta.Run {
 		from = from.Add(leaveFor)
 	}
 	return slices.DeleteFunc(slices.Clone(runs), func(r meta.Run) bool {
+		if !r.Inline || r.Reference != "" {
+			return false
+		}
+		if s.Payloads.Disabled {
+			return s.Payloads.Swept(r.Object)
+		}
 		at := meta.PayloadExpires(r.Object)
-		return r.Inline && r.Reference == "" && at != 0 && at <= from
+		return at != 0 && at <= from
 	})
 }
 

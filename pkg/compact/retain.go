@@ -115,9 +115,9 @@ func (s *Service) rolled(ctx context.Context, id queue.TopicID) (Report, error) 
 	return s.retain(ctx, id, nil)
 }
 
-// limited reports whether the topic has anything to drop ever.
+// limited reports whether the topic has anything to drop ever. After its age was removed, that may still be lost messages.
 func (v *visit) limited() bool {
-	return v.topic != nil && v.topic.State != meta.TopicDeleting && v.topic.Config.Retention != (meta.Retention{})
+	return v.topic != nil && v.topic.State != meta.TopicDeleting && (v.topic.Config.Retention != (meta.Retention{}) || v.topic.AgeRaised != 0)
 }
 
 // bounded reports whether the topic's segments may have messages that it no longer reads: it was truncated, or was deleted and has forks.

@@ -86,6 +86,9 @@ func (v *visit) segments(ctx context.Context, all []*log) (through bool, err err
 	if err != nil || !through || v.topic.State == meta.TopicDeleting {
 		return through, err
 	}
+	if through, err = v.movePayloads(ctx, all); err != nil || !through {
+		return false, err
+	}
 	return true, v.passEmpty(ctx, all)
 }
 
@@ -345,7 +348,7 @@ func (v *visit) reason(ctx context.Context, l *log) (meta.DropReason, error) {
 			}
 		}
 		return meta.DropExpired, nil
-	case until != 0 && until <= now, l.ref.Expired(now):
+	case until != 0 && until <= now, v.limited() && v.Payloads.Gone(l.ref.Ref, now): // only a topic's own visit counts the loss
 		return meta.DropAge, nil
 	case limits.Consumed > 0 && visible.Add(limits.Consumed) <= v.now:
 		if l.consumed == nil {

@@ -56,7 +56,7 @@ func (r *rig) clock() time.Time     { return time.UnixMilli(r.now.Add(1)) }
 func (r *rig) pass(d time.Duration) { r.now.Add(d.Milliseconds()) }
 
 func (r *rig) system(m meta.Store, b blob.Store, clock queue.Clock) *assembly.System {
-	return assembly.New(assembly.Deps{Meta: m, Blob: b, Presigner: signer{}, IDs: r.ids, Clock: clock})
+	return assembly.New(assembly.Deps{Meta: m, Blob: b, Presigner: signer{}, IDs: r.ids, Clock: clock, PayloadTTL: true})
 }
 
 type signer struct{}

@@ -220,7 +220,7 @@ func (s *Service) batches(ctx context.Context, id queue.SegmentID, from queue.Of
 // Total the old bytes could not be released. What readers take for expired must not come back, so it is left alone some time
 // before.
 func (s *Service) moves(r *meta.Ref) bool {
-	gone := r.GoneAt()
+	gone := s.Payloads.GoneAt(r)
 	switch {
 	case gone != 0 && gone <= s.Clock.Millis().Add(queue.GracePeriod), s.expired(r):
 		return false
@@ -419,7 +419,7 @@ func (s *Service) readOne(ctx context.Context, r *meta.Ref, last *reading) (data
 	switch queue.KindOf(err) {
 	case queue.KindNotFound, queue.KindCorrupt, queue.KindInvalid:
 		if err != nil {
-			if !r.Expired(s.Clock.Millis()) { // then it may be gone
+			if !s.Payloads.Unreadable(r, s.Clock.Millis()) { // then it may be gone
 				s.Logger.LogAttrs(ctx, slog.LevelError, "batch cannot be read and stays where it is",
 					slog.String("object", r.Object), slog.Any("error", err))
 			}

@@ -404,7 +404,7 @@ func (s *Service) share(letters []letter, refs []meta.Ref, at queue.Millis) (ref
 // read is not copied.
 func (s *Service) copyExpiring(ctx context.Context, letters []letter, refs []meta.Ref, dead *topics.Map, at queue.Millis) ([]meta.Op, error) {
 	id := meta.PayloadID(at, s.IDs.ID())
-	if age := dead.Topic.Config.Times().Age; age > 0 {
+	if age := dead.Topic.Config.Times().Age; age > 0 && !s.Payloads.Disabled {
 		id = meta.ExpiringPayloadID(at, age, s.IDs.ID())
 	}
 	payload := &meta.Payload{ID: id}

@@ -62,6 +62,8 @@ type Deps struct {
 	MaxInlineBytes int64
 	// MaxCursorBytes is about the size from which a record of a cursor is split; 0 means DynamoDB's write unit.
 	MaxCursorBytes int
+	// Payloads says whether the store deletes payload records by itself.
+	Payloads meta.PayloadExpiry
 }
 
 const (

@@ -44,7 +44,7 @@ func (s *Service) view(m *topics.Map, seg *meta.Segment, now queue.Millis) *view
 
 // expired reports whether no message of a ref is readable any more, or ever was for this reader.
 func (v *view) expired(ref *meta.Ref, now queue.Millis) bool {
-	return ref.Expired(now) || v.keeps.Over(ref, now) || v.foreign(ref)
+	return v.s.Payloads.Unreadable(ref, now) || v.keeps.Over(ref, now) || v.foreign(ref)
 }
 
 // skipOld moves start over the messages that are too old by the clock, for counts. The head has been read.

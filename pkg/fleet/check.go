@@ -29,7 +29,7 @@ func Check(ctx context.Context, c cloud.Config, how fsck.Options, say func(strin
 		return nil, err
 	}
 	say(price(ctx, stores, how))
-	return assembly.New(assembly.Deps{Meta: stores.Meta, Blob: stores.Blob}).Check(ctx, stores.Meta, nil, how, sink)
+	return assembly.New(assembly.Deps{Meta: stores.Meta, Blob: stores.Blob, PayloadTTL: true}).Check(ctx, stores.Meta, nil, how, sink)
 }
 
 // price is what a check will cost, by the table's size of the last hours.

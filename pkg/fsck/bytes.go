@@ -83,7 +83,7 @@ func (l *look) refs(seg queue.SegmentID, off queue.Offset, refs []meta.Ref) erro
 			off = end
 			continue
 		}
-		if h := l.ref(r, end > start); l.again && l.bad[h] && end > start && !r.Expired(l.began) {
+		if h := l.ref(r, end > start); l.again && l.bad[h] && end > start && !l.Payloads.Unreadable(r, l.began) {
 			if err := l.reread(seg, off, r); err != nil {
 				return err
 			}
@@ -97,7 +97,7 @@ func (l *look) refs(seg queue.SegmentID, off queue.Offset, refs []meta.Ref) erro
 func (l *look) ref(r *meta.Ref, read bool) uint64 {
 	a, h := l.account(object{key: r.Object, inline: r.Inline})
 	a.is |= known
-	if read && !r.Expired(l.began) {
+	if read && !l.Payloads.Unreadable(r, l.began) {
 		a.is |= needed
 		a.end = max(a.end, r.Pos+r.Len)
 	}
@@ -177,8 +177,7 @@ func (l *look) payload(p *meta.Payload) {
 	a, _ := l.account(object{key: p.ID, inline: true})
 	a.is |= there
 	a.size = int64(len(p.Data))
-	// Those that expire by themselves are left to that.
-	if at, ok := meta.PayloadTime(p.ID); ok && l.began.Sub(at) > old && meta.PayloadExpires(p.ID) == 0 {
+	if at, ok := l.Payloads.OrphanTime(p.ID); ok && l.began.Sub(at) > old {
 		a.is |= aged
 	}
 	if verify(p.ID, p.Data) != nil {

@@ -27,6 +27,8 @@ type Deps struct {
 	Compactor Compactor
 	// File is the file of an object in local storage.
 	File func(key string) string
+	// Payloads says whether the store deletes payload records by itself.
+	Payloads meta.PayloadExpiry
 }
 
 // Options say how to check.

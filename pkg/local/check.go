@@ -5,10 +5,12 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/spillway-mq/spillway/pkg/assembly"
 	"github.com/spillway-mq/spillway/pkg/blob/fileblob"
 	"github.com/spillway-mq/spillway/pkg/fsck"
+	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -21,7 +23,11 @@ func Check(ctx context.Context, dir string, o fsck.Options, sink fsck.Sink) (sum
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, opened.close()) }()
-	system := assembly.New(assembly.Deps{Meta: opened.meta, Blob: opened.files})
+	swept, err := meta.FindSweptUntil(ctx, opened.meta, queue.MillisOf(time.Now()))
+	if err != nil {
+		return nil, err
+	}
+	system := assembly.New(assembly.Deps{Meta: opened.meta, Blob: opened.files, PayloadsSweptUntil: swept})
 	return system.Check(ctx, opened.meta, fileIn(dir), o, sink)
 }
 

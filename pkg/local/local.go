@@ -12,7 +12,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/blob/fileblob"
 	"github.com/spillway-mq/spillway/pkg/blob/signedurl"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/meta/boltmeta"
+	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/pkg/server"
 	"github.com/spillway-mq/spillway/pkg/sqsauth"
 	"github.com/spillway-mq/spillway/pkg/topics"
@@ -90,14 +92,19 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	if err := opened.open(o.Dir, false); err != nil {
 		return nil, errors.Join(err, opened.close())
 	}
+	swept, err := meta.FindSweptUntil(ctx, opened.meta, queue.MillisOf(time.Now()))
+	if err != nil {
+		return nil, errors.Join(err, opened.close())
+	}
 	signer := signedurl.NewSigner(opened.key)
 	options := server.Options{
 		Access: access, Review: o.Review, Prepare: o.Prepare, Triggers: o.Triggers, Meta: opened.meta, Blob: opened.files, Presigner: signer,
 		Objects: func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
 		BaseURL: o.BaseURL, Ready: opened.meta.Ready, Figures: figures{opened}, CloseStores: opened.close,
 		DrainDelay: o.DrainDelay, Targets: topics.LocalTargets(), Retention: o.Retention, Logger: o.Logger, Version: o.Version,
-		SQSNoCooldown: o.SQSNoCooldown,
-		Checks:        &server.Checks{Records: opened.meta, Folder: absolute(o.Dir), File: fileIn(o.Dir), Backup: opened.backup},
+		PayloadsSweptUntil: swept,
+		SQSNoCooldown:      o.SQSNoCooldown,
+		Checks:             &server.Checks{Records: opened.meta, Folder: absolute(o.Dir), File: fileIn(o.Dir), Backup: opened.backup},
 	}
 	var sharing *recordSharing
 	if o.ShareRecords {

@@ -33,8 +33,8 @@ const (
 	payloadMargin = queue.GracePeriod
 )
 
-// ExpiringPayloadID makes the id of a payload record of messages that became visible at a time and are kept for age. The
-// store removes it by itself some time after that. The id says when, so it holds whatever becomes of the topic's config.
+// ExpiringPayloadID makes the id of a payload record of messages that became visible at a time and are kept for age. A
+// store with a TTL deletes it some time after that. If the age is raised, the compactor moves the payload before (PayloadMove).
 func ExpiringPayloadID(visible queue.Millis, age time.Duration, rest string) string {
 	return expiringMark + PayloadID(visible.Add(age+payloadSlack), rest)
 }

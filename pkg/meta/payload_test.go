@@ -21,7 +21,7 @@ func TestExpiringPayload(t *testing.T) {
 	if removed.Sub(gone) < queue.ClockSlack+queue.PageTTL {
 		t.Errorf("the record may be removed %v after its messages are gone", removed.Sub(gone))
 	}
-	if ref.Expired(gone-1) || !ref.Expired(gone) {
+	if expiry := (meta.PayloadExpiry{}); expiry.Unreadable(&ref, gone-1) || !expiry.Unreadable(&ref, gone) {
 		t.Error("the ref is not gone when it says")
 	}
 	if at, ok := meta.PayloadTime(id); ok {
@@ -35,7 +35,7 @@ func TestExpiringPayload(t *testing.T) {
 		{Inline: true, Object: id[:13]},
 		{Inline: true},
 	} {
-		if other.GoneAt() != 0 || other.Expired(1<<60) {
+		if other.GoneAt() != 0 || (meta.PayloadExpiry{}).Unreadable(&other, 1<<60) {
 			t.Errorf("%+v expires", other)
 		}
 	}

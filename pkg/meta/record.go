@@ -181,6 +181,9 @@ type Topic struct {
 	// Switched is when the config last changed which messages are delayed or deduplicated, by the clock of who changed it; 0 if it
 	// never did.
 	Switched queue.Millis `json:"switched,omitempty"`
+	// AgeRaised is the Modified of the last change that raised or removed the retention age. The compactor clears it when no
+	// payload record expires too early and no lost message is left (PayloadMove).
+	AgeRaised queue.Millis `json:"age_raised,omitempty"`
 }
 
 // Changed is a copy of the record for a change at now. Modified rises with each, so that callers can compare it.
@@ -408,7 +411,7 @@ func (a *Attempt) Kind() Kind { return KindAttempt }
 
 // Expiring is a record that the store may remove by itself any time after ExpiresAt, and until then
 // does not (DynamoDB's TTL; other drivers sweep). Reads may still return it after that time, and ops
-// still find it. 0 means that it never expires.
+// still find it. 0 means that it never expires. The embedded driver keeps payload records and their releases (PayloadExpiry).
 type Expiring interface {
 	Record
 	ExpiresAt() queue.Millis

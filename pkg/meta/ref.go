@@ -82,8 +82,8 @@ func (r *Ref) BytesOfLast(n queue.Offset) uint64 {
 	return uint64(r.Bytes) * min(uint64(n), uint64(r.Count)) / uint64(r.Count) // #nosec G115 -- a length
 }
 
-// GoneAt is when a payload record that expires is about to, and its messages with it; 0 for bytes that stay until they are
-// deleted.
+// GoneAt is when readers stop using a payload record with an expiry in its ID, some time before the store may delete it; 0 for
+// other bytes. Not every store deletes such records: readers use PayloadExpiry.
 func (r *Ref) GoneAt() queue.Millis {
 	if !r.Inline {
 		return 0
@@ -95,11 +95,8 @@ func (r *Ref) GoneAt() queue.Millis {
 	return at.Add(-payloadMargin)
 }
 
-// Expired reports whether every message of the ref has expired at now; PartlyExpired whether any has.
-func (r *Ref) Expired(now queue.Millis) bool {
-	gone := r.GoneAt()
-	return r.MaxExpires != 0 && r.MaxExpires <= now || gone != 0 && gone <= now
-}
+// Expired reports whether the time to live of every message of the ref is over at now.
+func (r *Ref) Expired(now queue.Millis) bool { return r.MaxExpires != 0 && r.MaxExpires <= now }
 
 // PartlyExpired reports whether any message of the ref has expired at now.
 func (r *Ref) PartlyExpired(now queue.Millis) bool { return r.MinExpires != 0 && r.MinExpires <= now }

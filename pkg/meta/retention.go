@@ -95,6 +95,8 @@ type Retained struct {
 	// had expired do not count.
 	Dropped map[DropReason]Dropped `json:"dropped,omitempty"`
 	Unread  map[string]uint64      `json:"unread,omitempty"`
+	// Move is set while the topic has an AgeRaised.
+	Move PayloadMove `json:"move,omitzero"`
 }
 
 // With is a copy that counts more dropped messages.

@@ -83,10 +83,10 @@ func (c *call) putObject(ctx context.Context, now, later []part, rolling bool) e
 }
 
 // payloadID names the call's payload record. Names rise with time, so that the embedded store fills its pages one after
-// another. On a topic that keeps messages for a time, the record expires by itself; not with delayed messages in it, whose
-// visible time may change.
+// another. On a topic that keeps messages for a time, the record expires by itself if the store has a TTL; not with delayed
+// messages in it, whose visible time may change.
 func (c *call) payloadID() string {
-	if age := c.times.Age; age > 0 && !c.delays {
+	if age := c.times.Age; age > 0 && !c.delays && !c.Payloads.Disabled {
 		return meta.ExpiringPayloadID(c.created, age, c.objectName())
 	}
 	return meta.PayloadID(c.created, c.objectName())

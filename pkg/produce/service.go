@@ -43,6 +43,8 @@ type Deps struct {
 	Clock     queue.Clock
 	// Produced hears how many messages were stored, but not of those that a retry finds there; it may be nil.
 	Produced func(topic queue.TopicID, messages int)
+	// Payloads says whether the store deletes payload records by itself.
+	Payloads meta.PayloadExpiry
 }
 
 // Service takes messages in. Safe for concurrent use.

@@ -82,6 +82,7 @@ func newCounts(o *Options, records meta.Store, objects blob.Store) *counts {
 	c := &counts{calls: meter.New(), traffic: newTraffic(), logger: o.Logger}
 	c.system = assembly.New(assembly.Deps{
 		Meta: c.calls.Meta(records), Blob: c.calls.Blob(objects), Logger: o.Logger, CacheBytes: countsCacheBytes, Targets: o.Targets, Shared: o.Fleet,
+		PayloadTTL: o.Fleet, PayloadsSweptUntil: o.PayloadsSweptUntil,
 	})
 	if o.Fleet {
 		c.every = paidCountsEvery

@@ -43,6 +43,8 @@ type Options struct {
 	// Fleet says that other processes use the same stores: then one of them at a time does the
 	// background work for all (pkg/background).
 	Fleet bool
+	// PayloadsSweptUntil is as in assembly.Deps; a fleet does not use it.
+	PayloadsSweptUntil queue.Millis
 	// Objects serves signed object URLs where the object store cannot, of the counted store that it is
 	// given; nil means that presigned URLs lead elsewhere.
 	Objects func(blob.Store) http.Handler
@@ -174,7 +176,8 @@ func (s *Server) serve(listener net.Listener) error {
 		Produced: counted.traffic.produced, Finished: counted.traffic.finished, Triggers: s.triggers.hooks(),
 		Dropped: drops.dropped, Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 		Meta: records, Blob: objects, Presigner: s.o.Presigner, IDs: ids, Logger: s.o.Logger, CacheBytes: s.o.CacheBytes,
-		PaidRequests: s.o.Fleet, Targets: s.o.Targets, Retention: s.o.Retention, Background: later, Wake: func() {
+		PayloadsSweptUntil: s.o.PayloadsSweptUntil,
+		PaidRequests:       s.o.Fleet, Targets: s.o.Targets, Retention: s.o.Retention, Background: later, Wake: func() {
 			select {
 			case woken <- struct{}{}:
 			default: // it will look

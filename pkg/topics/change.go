@@ -64,6 +64,9 @@ func (s *Service) patched(old *meta.Topic, patch *Patch) (*meta.Topic, error) {
 	now := s.clock.Millis()
 	topic := old.Changed(now)
 	topic.Config = config
+	if s.raisesAge(old, patch) {
+		topic.AgeRaised = topic.Modified
+	}
 	if before, after := old.Config.Times(), config.Times(); before.DelaysCount() != after.DelaysCount() || (before.DefaultDelay > 0) != (after.DefaultDelay > 0) ||
 		(before.DedupWindow > 0) != (after.DedupWindow > 0) {
 		topic.Switched = now

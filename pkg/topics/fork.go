@@ -109,7 +109,7 @@ func (s *Service) planFork(ctx context.Context, m *Map, name *meta.Name, at Star
 	parent.Name, parent.Forks = m.Name, append(slices.Clone(parent.Forks), f.Topic)
 	fork := &Map{Name: name.Name, Topic: &meta.Topic{
 		ID: f.Topic, State: meta.TopicOpen, Name: name.Name, Epoch: f.Epoch + 1, Config: parent.Config, Created: f.Created, Modified: f.Created,
-		Start: parent.Start, Depth: f.Depth,
+		Start: parent.Start, Depth: f.Depth, AgeRaised: parent.AgeRaised,
 	}}
 	segments := s.firstSegments(fork, min(parent.Config.MinSegments, maxFirstSegments), m.Open)
 	f.Last, f.First = idsOf(m.Open), idsOf(fork.Segments)
@@ -129,7 +129,7 @@ func (s *Service) planFork(ctx context.Context, m *Map, name *meta.Name, at Star
 // noDrops is the condition that a topic's retention drops nothing from now on. That would change only heads and not the topic's
 // record, and a fork would count the messages for ever.
 func (s *Service) noDrops(ctx context.Context, m *Map) ([]meta.Op, error) {
-	if m.Topic.Config.Retention == (Retention{}) {
+	if m.Topic.Config.Retention == (Retention{}) && m.Topic.AgeRaised == 0 {
 		return nil, nil
 	}
 	_, at, err := s.retained(ctx, m)

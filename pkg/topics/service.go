@@ -39,6 +39,8 @@ type Deps struct {
 	KeepSealed int
 	// Shared says that other processes serve the same topics, from caches of their own.
 	Shared bool
+	// Payloads says whether the store deletes payload records by itself.
+	Payloads meta.PayloadExpiry
 	// Wake makes the leader run now; commits wait for it. Nil if the leader runs only on its schedule.
 	Wake func()
 	// Signal, unless nil, wakes the long polls of a topic in this process.
@@ -62,6 +64,7 @@ type Service struct {
 	retention  Retention
 	keepSealed int
 	shared     bool
+	payloads   meta.PayloadExpiry
 	wake       func()
 	signal     func(queue.TopicID)
 	loaded     func(*Map, time.Time)
@@ -82,7 +85,7 @@ func New(d Deps) *Service {
 	return &Service{
 		targets: cmp.Or(d.Targets, CloudTargets()), retention: d.Retention, keepSealed: cmp.Or(d.KeepSealed, defaultKeepSealed), wake: d.Wake,
 		meta: d.Meta, ids: d.IDs, clock: d.Clock, shared: d.Shared, signal: d.Signal, loaded: d.Loaded, changed: d.Changed,
-		commits: keylock.New[string](), owners: newOwners(),
+		commits: keylock.New[string](), owners: newOwners(), payloads: d.Payloads,
 		cache: newCache(d.Clock, cmp.Or(d.CacheTTL, defaultCacheTTL), cmp.Or(d.CacheTopics, defaultCacheTopics)),
 	}
 }

@@ -275,6 +275,7 @@ func (s *scenario) kept() {
 		r := s.do("POST "+path+"/subscriptions/read/claims", `{"max_messages":1,"visibility_timeout":40000}`).Messages[0].Receipt
 		s.do("POST "+path+"/subscriptions/read/release", fmt.Sprintf(`{"receipts":[%q],"dead_letter":true}`, r))
 	}
+	s.do("PATCH /v1/topics/brief", `{"retention":{"age":200000}}`) // on a table, this starts a move of its payloads
 }
 
 // crowded has a segment with more producers than its head remembers.

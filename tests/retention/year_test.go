@@ -49,7 +49,7 @@ func newPlace(t *testing.T, kind string) *place {
 	p := &place{t: t, now: time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC), sweep: func() {}}
 	p.blob = memblob.New(t, p.clock, memblob.Options{})
 	switch kind {
-	case "memory":
+	case "memory", "memory without TTL":
 		records := memmeta.New(t)
 		p.meta, p.sweep = records, func() { records.Sweep(queue.MillisOf(p.now)) }
 	case "table":
@@ -68,7 +68,7 @@ func newPlace(t *testing.T, kind string) *place {
 		t.Cleanup(func() { _, _ = records.Close(), files.Close() })
 		p.meta, p.blob = records, files
 	}
-	p.System = assembly.New(assembly.Deps{Meta: p.meta, Blob: p.blob, Clock: p.clock, Compact: compact.Tuning{}})
+	p.System = assembly.New(assembly.Deps{Meta: p.meta, Blob: p.blob, Clock: p.clock, Compact: compact.Tuning{}, PayloadTTL: kind == "memory" || kind == "table"})
 	return p
 }
 
@@ -241,12 +241,16 @@ func (p *place) live(ctx context.Context, of life, age, span time.Duration, look
 // subscriptions do.
 func TestYear(t *testing.T) {
 	const day = 24 * time.Hour
-	places := map[string][2]time.Duration{"memory": {day, 5 * day}}
+	places := map[string][2]time.Duration{"memory": {day, 5 * day}, "memory without TTL": {day, 3 * day}}
 	if os.Getenv("SPILLWAY_YEAR") != "" {
 		places = map[string][2]time.Duration{"memory": {7 * day, 365 * day}, "folder": {7 * day, 365 * day}, "table": {day, 5 * day}}
 	}
 	for kind, times := range places {
-		for _, of := range lives() {
+		all := lives()
+		if kind == "memory without TTL" { // as the embedded store: the compactor deletes every payload record
+			all = all[:1]
+		}
+		for _, of := range all {
 			t.Run(kind+", "+of.name, func(t *testing.T) {
 				t.Parallel()
 				age, span := times[0], times[1]

@@ -10,7 +10,7 @@ func (w *world) fsck() {
 	if w.result.Finding != nil {
 		return
 	}
-	system := assembly.New(assembly.Deps{Meta: w.truth, Blob: w.bodies})
+	system := assembly.New(assembly.Deps{Meta: w.truth, Blob: w.bodies, PayloadTTL: true})
 	_, err := system.Check(w.background(), w.truth, nil, fsck.Options{Data: true}, &checked{w})
 	if err != nil {
 		w.find("fsck", "it ends with %v", err)

@@ -229,7 +229,7 @@ func (w *world) newInstance() *instance {
 	i.system = assembly.New(assembly.Deps{
 		Meta: &metaNet{w.net, i}, Blob: &blobNet{w.net, i}, Presigner: &blobNet{w.net, i},
 		IDs: w.ids.ids(), Clock: w.clock(skew), Producers: w.style.producers, KeepSealed: w.keepSealed(),
-		MaxCursorBytes: w.style.cursorBytes, Shared: shared, Triggers: w.triggerHooks(i),
+		MaxCursorBytes: w.style.cursorBytes, Shared: shared, PayloadTTL: true, Triggers: w.triggerHooks(i),
 	})
 	i.system.Compact = w.compactor(i, w.clock(skew))
 	return i

@@ -127,6 +127,11 @@ type Topic struct {
 	Unbounded bool `json:"unbounded"`
 	// Dropped is what its retention has dropped, by reason.
 	Dropped []Dropped `json:"dropped,omitempty"`
+	// Lost are messages that a raised retention age cannot save; absent if there are none. Messages does not count them.
+	Lost *Lost `json:"lost,omitempty"`
+	// MovingPayloads is true after the retention age was raised, until the compactor has moved the small messages that would
+	// expire by the former age. It is never true on the embedded store.
+	MovingPayloads bool `json:"moving_payloads,omitempty"`
 	// HeldBy is what keeps old messages in storage.
 	HeldBy []Hold `json:"held_by,omitempty"`
 	// Start is the cut at which the messages begin; absent if none were dropped.
@@ -154,6 +159,25 @@ type Dropped struct {
 	Bytes    uint64 `json:"bytes"`
 	// LastAt is when the last ones were dropped.
 	LastAt Time `json:"last_at"`
+}
+
+// Lost counts messages whose payloads expired by a former, shorter retention age. Once they are the oldest messages of their
+// segment, retention drops them and Dropped counts them under "age".
+type Lost struct {
+	Messages uint64 `json:"messages"`
+	Bytes    uint64 `json:"bytes"`
+	// More means that the count is not complete yet.
+	More bool `json:"more,omitempty"`
+	// Ranges has one range for each segment with lost messages.
+	Ranges []LostRange `json:"ranges"`
+}
+
+// LostRange names the first and the last lost message of a segment. Messages is how many are lost from First to Last; the others
+// in between can be read.
+type LostRange struct {
+	First    string `json:"first"`
+	Last     string `json:"last"`
+	Messages uint64 `json:"messages"`
 }
 
 // SegmentCounts counts a topic's segments. Hot are open ones with most of their load on a single slot, which cannot be

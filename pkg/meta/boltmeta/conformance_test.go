@@ -35,7 +35,8 @@ func conform(t *testing.T, walAfter int) {
 		return s
 	}
 	metatest.Run(t, metatest.Harness{
-		New: func(t *testing.T) meta.Store { return open(t, filepath.Join(t.TempDir(), "meta.db")) },
+		KeepsPayloads: true,
+		New:           func(t *testing.T) meta.Store { return open(t, filepath.Join(t.TempDir(), "meta.db")) },
 		Reopen: func(t *testing.T, s meta.Store) meta.Store {
 			if err := s.(*boltmeta.Store).Close(); err != nil {
 				t.Fatal(err)

@@ -68,9 +68,10 @@ func expiryPlace(at queue.Millis, key meta.Key) string {
 	return string(inExpiry) + string(binary.BigEndian.AppendUint64(nil, uint64(at))) + key.PK + "\x00" + key.SK
 }
 
-// expiryOf is 0 for a record that does not expire, or that is not there.
+// expiryOf is 0 for a record that does not expire, or that is not there. Payload records and their releases stay until the
+// compactor deletes them, whatever their IDs say: their topic's retention age may have been raised since.
 func expiryOf(item *meta.Item) queue.Millis {
-	if item == nil {
+	if item == nil || item.Record.Kind() == meta.KindPayload || item.Record.Kind() == meta.KindObjectRelease {
 		return 0
 	}
 	if e, ok := item.Record.(meta.Expiring); ok {

@@ -7,6 +7,8 @@ import (
 // overlay is what a batch has changed so far.
 type overlay struct {
 	slots map[meta.Key]*slot
+	// obsolete are entries of the expiry index that are removed without their records.
+	obsolete []string
 }
 
 // slot is a record that a batch changes.
@@ -24,7 +26,10 @@ type staged struct {
 	slot
 }
 
-func (o *overlay) reset() { clear(o.slots) }
+func (o *overlay) reset() {
+	clear(o.slots)
+	o.obsolete = nil
+}
 
 // add takes over the changes of a request that has been judged.
 func (o *overlay) add(changes []staged) {
@@ -40,6 +45,9 @@ func (o *overlay) add(changes []staged) {
 // changes are those of the records, and of their entries in the expiry index.
 func (o *overlay) changes() []change {
 	changes := make([]change, 0, len(o.slots))
+	for _, entry := range o.obsolete {
+		changes = append(changes, change{entry, nil})
+	}
 	for key, sl := range o.slots {
 		if old, now := expiryOf(sl.base), expiryOf(sl.item); old != now {
 			if old != 0 {

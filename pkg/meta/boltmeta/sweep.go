@@ -11,7 +11,6 @@ func (s *Store) sweep(b *batch) {
 	now := s.opts.Clock.Millis()
 	for {
 		n, err := s.sweepSome(b, now)
-		s.stats.swept.Add(uint64(n))
 		if err != nil || n < sweepBatch {
 			return
 		}
@@ -27,7 +26,7 @@ func (s *Store) sweepSome(b *batch, now queue.Millis) (n int, err error) {
 		return 0, err
 	}
 	_, err = guarded("sweep", func() error { return b.findExpired(now) })
-	switch n = len(b.overlay.slots); {
+	switch n = len(b.overlay.slots) + len(b.overlay.obsolete); {
 	case err != nil:
 		return 0, b.failed(err)
 	case n == 0:
@@ -36,6 +35,7 @@ func (s *Store) sweepSome(b *batch, now queue.Millis) (n int, err error) {
 	if err := s.commitBatch(b); err != nil {
 		return 0, err
 	}
+	s.stats.swept.Add(uint64(len(b.overlay.slots)))
 	return n, nil
 }
 
@@ -47,13 +47,17 @@ func (b *batch) findExpired(now queue.Millis) error {
 			return &queue.Error{Op: "sweep", Kind: queue.KindCorrupt, Message: "the expiry index is damaged"}
 		}
 		at := queue.Millis(binary.BigEndian.Uint64([]byte(k[:stamp])))
-		if at > now || len(b.overlay.slots) == sweepBatch {
+		if at > now || len(b.overlay.slots)+len(b.overlay.obsolete) == sweepBatch {
 			return nil
 		}
 		key, _ := keyAt(inRecords, k[stamp:])
 		_, base, err := b.find(key)
 		if err != nil {
 			return err
+		}
+		if base == nil { // earlier versions also put payload records and their releases into the index
+			b.overlay.obsolete = append(b.overlay.obsolete, expiryPlace(at, key))
+			continue
 		}
 		b.overlay.slots[key] = &slot{base: base}
 	}

@@ -28,6 +28,8 @@ type Harness struct {
 	Reopen func(t *testing.T, s meta.Store) meta.Store
 	// Expire makes a store remove everything that it may remove by itself at now.
 	Expire func(t *testing.T, s meta.Store, now queue.Millis)
+	// KeepsPayloads says that payload records and their releases never expire in this store (meta.PayloadExpiry).
+	KeepsPayloads bool
 }
 
 // Run runs the whole suite, each test on a store of its own.

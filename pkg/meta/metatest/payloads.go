@@ -63,7 +63,7 @@ func testPayloadLists(t *testing.T, h Harness) {
 }
 
 // testPayloadExpiry holds that a payload record goes when its id says, however it was put, and not before; and that its
-// releases go with it.
+// releases go with it. A store that keeps payloads removes neither.
 func testPayloadExpiry(t *testing.T, h Harness) {
 	s := open(t, h)
 	const visible, age = 1_000_000, 24 * time.Hour
@@ -101,7 +101,7 @@ func testPayloadExpiry(t *testing.T, h Harness) {
 	h.Expire(t, s.Store, end-1)
 	there("before its time", true, expiring)
 	h.Expire(t, s.Store, end.Add(time.Second))
-	there("after its time", false, expiring)
+	there("after its time", h.KeepsPayloads, expiring)
 	there("for ever", true, stays)
 	for shard := range meta.PayloadShards {
 		if ids := s.all(meta.PayloadsOf(shard, 0, end.Add(age), 9)); slices.ContainsFunc(ids, func(id string) bool { return meta.PayloadExpires(id) != 0 }) {

@@ -184,7 +184,11 @@ func (a *app) topicUpdate() *cobra.Command {
 				return exit.Usagef("--%s: %q is not a time as spillway topic show prints it", ifModifiedAt, modified)
 			}
 		}
-		return s.printTopic(s.client.UpdateTopic(ctx, words[0], patch))
+		t, err := s.client.UpdateTopic(ctx, words[0], patch)
+		if err := s.printTopic(t, err); err != nil || !c.Flags().Changed("retention-age") {
+			return err
+		}
+		return lostError(t)
 	})
 	f.register(c.Flags(), false)
 	c.Flags().StringVar(&modified, ifModifiedAt, "", "only if the topic was last modified at this `time`, as topic show prints it")
@@ -279,6 +283,7 @@ func (s *connection) printTopic(t *client.Topic, err error) error {
 		rows = append(rows, [2]any{"paused", "until: spillway resume " + t.Name})
 	}
 	rows = append(rows, streamRows(t)...)
+	rows = append(rows, lostRows(t)...)
 	for _, d := range t.Dropped {
 		by := strings.Replace(d.Reason, "truncated", "truncation", 1)
 		rows = append(rows, [2]any{"dropped by " + by, fmt.Sprintf("%s messages, %s, last %s", units.Group(d.Messages), units.FormatBytes(float64(d.Bytes)), d.LastAt)})
