@@ -16,11 +16,11 @@ import (
 )
 
 // sendBatch appends nine messages in one object, and returns its key and the ID of the first one.
-func (r *rig) sendBatch() (string, queue.MessageID) {
+func (r *rig) sendBatch(bodyBytes int) (string, queue.MessageID) {
 	r.t.Helper()
 	req, random := produce.Request{Topic: "orders"}, rand.NewChaCha8([32]byte{})
 	for range 9 {
-		body := make([]byte, 20_000)
+		body := make([]byte, bodyBytes)
 		_, _ = random.Read(body)
 		req.Messages = append(req.Messages, produce.Message{Key: []byte("k"), Body: body})
 	}
@@ -33,10 +33,10 @@ func (r *rig) sendBatch() (string, queue.MessageID) {
 // TestLossesNameTheirMessages: an operator decides by these IDs what to send again.
 func TestLossesNameTheirMessages(t *testing.T) {
 	r := newRig(t, "memory")
-	damaged, first := r.sendBatch()
-	gone, _ := r.sendBatch()
-	alsoGone, _ := r.sendBatch()
-	r.sendBatch()
+	damaged, first := r.sendBatch(20_000)
+	gone, _ := r.sendBatch(20_000)
+	alsoGone, _ := r.sendBatch(20_000)
+	r.sendBatch(20_000)
 	r.blob.keys[damaged] = true
 	r.must(r.blob.Delete(t.Context(), gone, alsoGone))
 	id := func(n queue.Offset) string {
@@ -64,7 +64,7 @@ func TestLossesNameTheirMessages(t *testing.T) {
 // TestOutageIsNotDamage: a request that fails must end the check. It must not be reported as a loss, nor hide one.
 func TestOutageIsNotDamage(t *testing.T) {
 	r := newRig(t, "memory")
-	damaged, _ := r.sendBatch()
+	damaged, _ := r.sendBatch(150_000) // too large to be read at once and cached
 	r.blob.keys[damaged] = true
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		var s sink

@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -80,4 +81,54 @@ func TestExportKeepsAFileThatAppearsMeanwhile(t *testing.T) {
 	if _, err := e.Run(t.Context()); !queue.Is(err, queue.KindExists) || string(read()) != "other" {
 		t.Errorf("the output is %.20q: %v", read(), err)
 	}
+}
+
+// TestOverwriteDoesNotAcceptTheOldFile: the complete partial file is deleted before it could replace the output.
+func TestOverwriteDoesNotAcceptTheOldFile(t *testing.T) {
+	_, c := serve(t, 3)
+	target := &File{Path: filepath.Join(t.TempDir(), "output"), Overwrite: true}
+	if _, err := run(t.Context(), newExport(c, &mortal{Target: target, left: 6}, Form{Format: JSONL})); !errors.Is(err, errKilled) {
+		t.Fatal(err)
+	}
+	if err := errors.Join(os.Remove(target.Path+unfinished), os.WriteFile(target.Path, []byte("old"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := run(t.Context(), newExport(c, target, Form{Format: JSONL})); err == nil || !strings.Contains(err.Error(), "has 3 bytes") {
+		t.Errorf("got %v", err)
+	}
+}
+
+// TestUploadIsGoneAtTheEnd: S3 answers NoSuchUpload both if a lifecycle rule has removed the upload, and if an earlier attempt has
+// completed it. Only the latter is a success.
+func TestUploadIsGoneAtTheEnd(t *testing.T) {
+	_, c := serve(t, 3)
+	store := bucket(t)
+	for key, completed := range map[string]bool{"aborted": false, "completed": true} {
+		t.Run(key, func(t *testing.T) {
+			target := &Object{S3: store, Bucket: "backups", Key: key}
+			e := newExport(c, &mortal{Target: target, left: 3, part: objectPart}, Form{Format: JSONL})
+			if _, err := run(t.Context(), e); !errors.Is(err, errKilled) || !e.state.Complete {
+				t.Fatalf("the export should end before its last step: %v", err)
+			}
+			end := map[bool]func(context.Context, *state) error{false: target.giveUp, true: target.finish}[completed]
+			if err := errors.Join(end(t.Context(), e.state), target.save(t.Context(), e.state)); err != nil {
+				t.Fatal(err)
+			}
+			_, err := run(t.Context(), newExport(c, target, Form{Format: JSONL}))
+			if completed && err != nil || !completed && (err == nil || !strings.Contains(err.Error(), "its parts are gone")) {
+				t.Errorf("got %v", err)
+			}
+		})
+	}
+}
+
+// TestSegmentsOfSeveralRequests: the parts of a segment are read in parallel, and must not overlap.
+func TestSegmentsOfSeveralRequests(t *testing.T) {
+	const messages = 4 * callMessages // in three segments
+	_, c := serve(t, messages)
+	var out bytes.Buffer
+	if counts, err := run(t.Context(), newExport(c, &Stream{W: &out}, Form{Format: JSONL})); err != nil || counts.Messages != messages || counts.Gone != 0 {
+		t.Fatalf("%+v, %v", counts, err)
+	}
+	check(t, out.Bytes(), messages)
 }
