@@ -153,8 +153,11 @@ func TestOnlyEarlierMessagesInFlightBlock(t *testing.T) {
 			r.sendInterleaved(q, 1, backlog)
 			first := r.receive(q, 3)
 			r.equal(r.hide(q, first[2], 600)+r.hide(q, first[1], 0)+bodies(r.receive(q, 10)), "")
+			time.Sleep(10 * time.Second)
 			r.equal(r.hide(q, first[0], 0)+bodies(r.receive(q, 10)), "g0/0 g0/1")
-			time.Sleep(30 * time.Second)
+			time.Sleep(25 * time.Second)
+			r.equal(bodies(r.receive(q, 10)), "") // removes the reminder of the first receive's timeout
+			time.Sleep(5 * time.Second)
 			again := r.receive(q, 10)
 			r.equal(bodies(again), "g0/0 g0/1")
 			r.equal(r.hide(q, again[1], 0)+r.delete(q, again[0]), "")
