@@ -21,7 +21,7 @@ test race: export SPILLWAY_SEED ?= $(SEED)
 NODE_PACKAGES ?= /infra(/|$$)
 # Packages that the race detector would only slow: one goroutine works in all but flood and soak; the flood's
 # simulated time counts how fast goroutines get their turn, and the soak and the docs run programs built without the detector.
-RACELESS ?= /tests/(compat|flood|latency|soak|streams)$$|/internal/(cost|lineage)$$|/tools/|/docs$$
+RACELESS ?= /tests/(compat|flood|latency|management|soak|streams)$$|/internal/(cost|lineage)$$|/tools/|/docs$$
 # Tests that only repeat, many times over, what their neighbours show the race detector.
 RACELESS_TESTS ?= Mutations$$|AtEachFault$$|FaultAtEveryStep$$|^Test(CrashHolds|RemovalCrashes|LatestCrash|LatestModel)$$
 # How long each fuzz target runs, how many kills one run of the kill loop makes, and in a soak; how long the soak's
@@ -33,6 +33,9 @@ SOAK_KILLS ?= 1000
 # How many runs the simulator makes, and the first one's seed.
 SIM_SEEDS ?= 1000
 SIM_FIRST ?= $(shell date +%s)000
+# How many sequences of operations `make model` runs, and its seed.
+MODEL_RUNS ?= 500
+MODEL_SEED ?= $(shell date +%s)
 # Which rows of the growth table, as a pattern: 'delayed/100000'.
 GROWTH ?=
 # Benchmarks: which, and how often each.
@@ -211,6 +214,10 @@ kill: ## the durability loops: kill -9 the server SPILLWAY_KILLS (30) times each
 sim: ## simulate SIM_SEEDS (1000) runs from SIM_FIRST (the clock's time) on, as many histories and as many of streams; a failure prints its seed
 	@SPILLWAY_SIM_SEEDS=$(SIM_SEEDS) SPILLWAY_HISTORY_SEEDS=$(SIM_SEEDS) SPILLWAY_SIM_SEED=$(SIM_FIRST) \
 		go test -count=1 -timeout 24h $(TESTFLAGS) -run 'Test(Seeds|Histories|Streams|Redrives|Floods|Triggers)$$' ./tests/sim
+
+.PHONY: model
+model: ## minutes: MODEL_RUNS (500) random sequences of management operations against a model; a failure prints its seed
+	@RAPID_CHECKS=$(MODEL_RUNS) RAPID_SEED=$(MODEL_SEED) go test -count=1 -timeout 24h $(TESTFLAGS) ./tests/management
 
 .PHONY: mutations
 mutations: ## print the table of deliberate faults, and the run and rule by which the simulator finds each

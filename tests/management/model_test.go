@@ -1,0 +1,188 @@
+package management
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// model says what every topic holds. It has no pointers between topics, so that a backup is a simple copy.
+type model struct {
+	topics map[topicID]*topic
+	links  map[string]topicID
+}
+
+// topicID identifies a topic across renames. The zero value is no topic.
+type topicID int
+
+type topic struct {
+	id   topicID
+	name string
+	// formerNames are the names that the topic had before, the first one first.
+	formerNames []string
+	// log has the messages in the order in which they were appended.
+	log []message
+	// age and consumed are the retention settings; 0 is no limit.
+	age, consumed time.Duration
+	subs          map[string]*subscription
+}
+
+type subscription struct {
+	name    string
+	ordered bool
+	// color is the only value of the header "color" that the filter matches; empty matches all.
+	color       string
+	deadLetters topicID
+	// done has the serial numbers of the messages that the subscription has finished or skipped.
+	done map[int]bool
+}
+
+// content is what stays the same when a message becomes a dead letter or is redriven.
+type content struct {
+	// number is unique to the produced message, and determines its body together with size.
+	number, size int
+	key, color   string
+}
+
+// message is one entry of a topic's log.
+type message struct {
+	content
+	serial  int
+	visible time.Time
+	// recipient is the only subscription that receives a redriven message; empty means all.
+	recipient string
+	// originTopic and originSub say where a dead letter failed, and originName what the topic was called then.
+	originTopic           topicID
+	originName, originSub string
+	// optional is set once retention was allowed to drop the message. If the retention is then raised, or a subscription goes back,
+	// delivery depends on whether the compactor came first. This is the only freedom that the model leaves.
+	optional bool
+}
+
+func (m *model) clone() *model {
+	out := &model{topics: make(map[topicID]*topic), links: maps.Clone(m.links)}
+	for id, t := range m.topics {
+		copied := *t
+		copied.log, copied.formerNames, copied.subs = slices.Clone(t.log), slices.Clone(t.formerNames), make(map[string]*subscription)
+		for name, s := range t.subs {
+			sub := *s
+			sub.done = maps.Clone(s.done)
+			copied.subs[name] = &sub
+		}
+		out.topics[id] = &copied
+	}
+	return out
+}
+
+func (m *model) sortedTopics() (out []*topic) {
+	for _, id := range slices.Sorted(maps.Keys(m.topics)) {
+		out = append(out, m.topics[id])
+	}
+	return out
+}
+
+// namesOf lists a topic's own name, and then its links.
+func (m *model) namesOf(t *topic) []string {
+	links := slices.DeleteFunc(slices.Sorted(maps.Keys(m.links)), func(name string) bool { return m.links[name] != t.id })
+	return append([]string{t.name}, links...)
+}
+
+func (m *model) isTopic(name string) bool {
+	return slices.ContainsFunc(m.sortedTopics(), func(t *topic) bool { return t.name == name })
+}
+
+func (m *model) isTaken(name string) bool { return m.isTopic(name) || m.links[name] != 0 }
+
+// isReferenced reports whether a topic receives dead letters, or is the origin of one.
+func (m *model) isReferenced(id topicID) bool {
+	for _, t := range m.topics {
+		if slices.ContainsFunc(t.log, func(msg message) bool { return msg.originTopic == id }) ||
+			slices.ContainsFunc(t.sortedSubs(), func(s *subscription) bool { return s.deadLetters == id }) {
+			return true
+		}
+	}
+	return false
+}
+
+// applyRetention marks the messages that retention may drop from now on.
+func (m *model) applyRetention(now time.Time) {
+	for _, t := range m.topics {
+		for i, msg := range t.log {
+			if t.isTooOld(msg, now) || t.consumed != 0 && now.Sub(msg.visible) > t.consumed && t.isFinished(msg) {
+				t.log[i].optional = true
+			}
+		}
+	}
+}
+
+// isAmbiguous reports whether the name in a dead letter may no longer identify its origin: another topic has had that name too, or it
+// is neither the origin's first name nor its current one. A redrive may then skip the message.
+func (m *model) isAmbiguous(msg message) bool {
+	for _, t := range m.topics {
+		names := append(slices.Clone(t.formerNames), t.name)
+		if t.id == msg.originTopic && msg.originName != names[0] && msg.originName != t.name ||
+			t.id != msg.originTopic && slices.Contains(append(names, m.namesOf(t)...), msg.originName) {
+			return true
+		}
+	}
+	return false
+}
+
+// acceptsRedrive reports whether a dead letter in the topic from can go back to the subscription in which it failed.
+func (m *model) acceptsRedrive(from *topic, msg message) bool {
+	origin := m.topics[msg.originTopic]
+	if origin == nil {
+		return false
+	}
+	sub := origin.subs[msg.originSub]
+	return sub != nil && sub.deadLetters == from.id && sub.matches(msg.content)
+}
+
+func (t *topic) sortedSubs() (out []*subscription) {
+	for _, name := range slices.Sorted(maps.Keys(t.subs)) {
+		out = append(out, t.subs[name])
+	}
+	return out
+}
+
+func (t *topic) isTooOld(msg message, now time.Time) bool {
+	return t.age != 0 && now.Sub(msg.visible) > t.age
+}
+
+// isFinished reports whether the topic has subscriptions, and none of them waits for the message.
+func (t *topic) isFinished(msg message) bool {
+	return len(t.subs) > 0 && !slices.ContainsFunc(t.sortedSubs(), func(s *subscription) bool { return s.waitsFor(msg) })
+}
+
+// wants reports whether a redrive to the topic moves a message: it does unless the filters of all subscriptions exclude it.
+func (t *topic) wants(c content) bool {
+	return len(t.subs) == 0 || slices.ContainsFunc(t.sortedSubs(), func(s *subscription) bool { return s.matches(c) })
+}
+
+// before lists the messages that became visible before a time.
+func (t *topic) before(at time.Time) []message {
+	return slices.DeleteFunc(slices.Clone(t.log), func(msg message) bool { return !msg.visible.Before(at) })
+}
+
+// pending lists what a subscription has yet to receive.
+func (t *topic) pending(s *subscription, now time.Time) []message {
+	return slices.DeleteFunc(slices.Clone(t.log), func(msg message) bool { return t.isTooOld(msg, now) || !s.waitsFor(msg) })
+}
+
+func (s *subscription) matches(c content) bool { return s.color == "" || s.color == c.color }
+
+func (s *subscription) waitsFor(msg message) bool {
+	return !s.done[msg.serial] && s.matches(msg.content) && (msg.recipient == "" || msg.recipient == s.name)
+}
+
+// moveTo makes the subscription skip these messages, and wait for all others.
+func (s *subscription) moveTo(skipped []message) {
+	s.done = make(map[int]bool)
+	for _, msg := range skipped {
+		s.done[msg.serial] = true
+	}
+}
+
+func required(msgs []message) []message {
+	return slices.DeleteFunc(slices.Clone(msgs), func(msg message) bool { return msg.optional })
+}
