@@ -33,6 +33,8 @@ type fetched struct {
 	withheld []meta.OffsetRange
 	// err says why the run could not be read this time.
 	err error
+	// inline: the run is read even if the claim is by reference.
+	inline bool
 }
 
 // deliver reads what the call has claimed. It gives back what cannot be read: the delivery counts if the payload
@@ -44,6 +46,7 @@ func (s *Service) deliver(ctx context.Context, c *call) ([]Delivery, error) {
 			all = append(all, &fetched{lease: &c.leases[i], run: &c.leases[i].runs[j]})
 		}
 	}
+	s.confine(ctx, c, all)
 	err := s.fetchAll(ctx, all, c.byReference)
 	if ctx.Err() != nil {
 		err = canceled(ctx, "claim")
@@ -112,7 +115,9 @@ func (s *Service) fetchAll(ctx context.Context, all []*fetched, byReference bool
 	each(len(batches), func(i int) {
 		defer s.awaitCache(ctx, batches[i][0].run.loc.Ref)()
 		for _, f := range batches[i] {
-			f.out, f.bad, f.err = s.fetch(ctx, f.run, byReference, signed)
+			if f.err == nil {
+				f.out, f.bad, f.err = s.fetch(ctx, f.run, byReference && !f.inline, signed)
+			}
 		}
 	})
 	return nil

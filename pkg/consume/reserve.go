@@ -1,6 +1,9 @@
 package consume
 
-import "context"
+import (
+	"context"
+	"slices"
+)
 
 type reserveKey struct{}
 
@@ -16,12 +19,12 @@ func WithReserve(ctx context.Context, reserve Reserve) context.Context {
 // reserve asks for the memory of all bodies that the answer will hold.
 func (s *Service) reserve(ctx context.Context, all []*fetched, byReference bool) error {
 	reserve, _ := ctx.Value(reserveKey{}).(Reserve)
-	if reserve == nil || byReference {
+	if reserve == nil || byReference && !slices.ContainsFunc(all, func(f *fetched) bool { return f.inline }) {
 		return nil
 	}
 	var n int64
 	for _, f := range all {
-		if f.run.bytes <= s.MaxInlineBytes {
+		if f.run.bytes <= s.MaxInlineBytes && (!byReference || f.inline) {
 			n += f.run.bytes
 		}
 	}

@@ -84,33 +84,43 @@ func bodyText(b []byte) (text, b64 *string) {
 // shrink copies the delivered records out of their batch if that saves more than half of the bytes: it costs a copy, and
 // blocks at the ends are compressed again. If it fails, the whole batch is sent. The caller recycles the
 // buffer, if there is one, after the frame has been sent.
-func (s *server) shrink(f *wire.Frame) *bytes.Buffer {
+//
+// With exact the records are always copied, and a failure is an error: the rest of the batch may be another topic's.
+func (s *server) shrink(f *wire.Frame, exact bool) (*bytes.Buffer, error) {
+	buf, err := s.slice(f, exact)
+	if !exact {
+		err = nil
+	}
+	return buf, err
+}
+
+func (s *server) slice(f *wire.Frame, always bool) (*bytes.Buffer, error) {
 	if f.Kind != wire.FrameBatch || f.Reference != nil {
-		return nil
+		return nil, nil
 	}
 	header, err := batch.ParseHeader(f.Payload)
 	if err != nil || header.Records == f.Count {
-		return nil
+		return nil, err
 	}
 	index := f.Opened
 	if index == nil {
 		if index, err = batch.OpenIndex(f.Payload); err != nil {
-			return nil
+			return nil, err
 		}
 	}
 	_, bodies := index.Span(int(f.First), f.Count)
 	entries := int64(header.PrefixLen()) * int64(f.Count) / int64(header.Records)
-	if 2*(bodies+entries) >= int64(len(f.Payload)) {
-		return nil
+	if !always && 2*(bodies+entries) >= int64(len(f.Payload)) {
+		return nil, nil
 	}
 	buf := s.buffer()
 	buf.Grow(int(bodies+entries) + batch.HeaderSize)
 	cut, err := index.Slice(buf.AvailableBuffer(), f.Payload, int(f.First), f.Count, s.IDs.Nonce())
 	if err != nil {
 		s.recycle(buf)
-		return nil
+		return nil, err
 	}
 	buf.Write(cut)
 	f.First, f.Payload, f.Opened = 0, buf.Bytes(), nil
-	return buf
+	return buf, nil
 }

@@ -48,8 +48,14 @@ func (s *server) sendFrames(w http.ResponseWriter, frames []*wire.Frame, l listi
 			s.recycle(buf)
 		}
 	}()
+	a, _ := w.(*answer)
+	exact := a != nil && a.token.Scope() != ""
 	for i, f := range frames {
-		if buf := s.shrink(f); buf != nil {
+		buf, err := s.shrink(f, exact)
+		if err != nil {
+			return nil, err
+		}
+		if buf != nil {
 			cut = append(cut, buf)
 		}
 		heads[i] = f.AppendHeader(nil)
