@@ -1762,7 +1762,8 @@ components:
         name: { $ref: "#/components/schemas/Name" }
         target: { $ref: "#/components/schemas/Name" }
         topic_id: { $ref: "#/components/schemas/Id" }
-        dangling: { type: boolean, description: "The topic was deleted, and no other has its name; or it was renamed out of the prefixes of the token that set the link." }
+        dangling: { type: boolean, description: "The topic was deleted, and no other has its name; or the link is suspended." }
+        suspended: { type: boolean, description: The topic was renamed out of the prefixes of the token that set the link. }
         created_at: { $ref: "#/components/schemas/Time" }
     LinkRequest:
       type: object
@@ -2382,7 +2383,8 @@ components:
         max_hops: { type: integer, format: int64 }
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
-        paused: { type: boolean, description: The subscription or its topic is paused. }
+        paused: { type: boolean, description: "The subscription or its topic is paused, or the trigger is suspended." }
+        suspended: { type: boolean, description: The topic was renamed out of the prefixes of the token that set the trigger. }
         health: { $ref: "#/components/schemas/TriggerHealth" }
     TriggerHealth:
       type: object
@@ -2803,6 +2805,7 @@ components:
         next_at: { $ref: "#/components/schemas/Time" }
         last_at: { $ref: "#/components/schemas/Time" }
         last_error: { type: string, description: Why the topic has refused the latest occurrence. }
+        suspended: { type: boolean, description: The topic was renamed out of the prefixes of the token that set the schedule. }
     ScheduleList:
       type: object
       examples:

@@ -83,7 +83,7 @@ func (s *server) triggerHealth(c *call, sub *meta.Subscription) (*wire.TriggerHe
 func triggerOf(c *call, t trigger.Trigger) wire.Trigger {
 	h := t.Health
 	out := wire.Trigger{
-		Topic: c.topicName(t.Topic), Subscription: t.Subscription, CreatedAt: wire.Time(t.Created), ModifiedAt: wire.Time(t.Modified), Paused: t.Paused,
+		Topic: c.topicName(t.Topic), Subscription: t.Subscription, CreatedAt: wire.Time(t.Created), ModifiedAt: wire.Time(t.Modified), Paused: t.Paused, Suspended: t.Suspended,
 		TriggerConfig: wire.TriggerConfig{
 			Lambda: t.Function, Command: t.Command, BatchSize: t.BatchSize, Window: t.BatchWindow.Seconds(),
 			Concurrency: t.Concurrency, Timeout: t.Timeout.Seconds(), MaxHops: t.MaxHops,

@@ -161,8 +161,8 @@ func (v *visit) advance(ctx context.Context, old *meta.Schedule, version meta.Ve
 	}
 	next.Next = times.next(at)
 	op, refusal := v.Produce.Prepare(v.topic, messageOf(old, at))
-	if renamed := v.topic.Topic.Name; refusal == nil && renamed != "" && !old.Scope.Covers(renamed) {
-		refusal = errors.New(topics.Suspension("schedule"))
+	if refusal == nil && outOfScope(v.topic, old) {
+		refusal = errSuspended
 	}
 	if refusal != nil {
 		if next.Error = refusal.Error(); queue.Is(refusal, queue.KindSealed) {

@@ -114,10 +114,13 @@ func (s *Service) Get(ctx context.Context, topic, name string) (*meta.Schedule, 
 		return nil, err
 	}
 	found, _, err := meta.Fetch[*meta.Schedule](ctx, s.Meta, meta.ScheduleKey(m.ID(), name))
-	if queue.Is(err, queue.KindNotFound) {
+	switch {
+	case queue.Is(err, queue.KindNotFound):
 		return nil, notFound(name)
+	case err != nil:
+		return nil, err
 	}
-	return found, err
+	return withSuspension(m, found), nil
 }
 
 // List gives a page of a topic's schedules by name, and the cursor of the next one.
@@ -142,7 +145,7 @@ func (s *Service) List(ctx context.Context, topic, cursor string, limit int) (pa
 		if len(page) == limit {
 			return page, page[limit-1].Name, nil
 		}
-		page = append(page, found)
+		page = append(page, withSuspension(m, found))
 	}
 	return page, "", nil
 }

@@ -88,7 +88,7 @@ func (s *Service) sourcesIn(ctx context.Context, topic *meta.Name, target queue.
 		case queue.Is(err, queue.KindNotFound):
 		case err != nil:
 			return nil, err
-		case dead.ID() == target && sub.DeadLetterScope.Covers(topic.Name, dead.Name):
+		case dead.ID() == target: // also if the setting is suspended
 			sources = append(sources, DeadLetterSource{topic.Name, sub.Name})
 		}
 	}

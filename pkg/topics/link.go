@@ -17,6 +17,8 @@ type Link struct {
 	Target  string
 	Topic   queue.TopicID
 	Created queue.Millis
+	// Suspended: the link leads nowhere because its topic's name is outside the link's meta.Scope.
+	Suspended bool
 }
 
 // Link makes a link, or points one to another topic, in one transaction. A link as target stands for its topic. Other processes
@@ -110,7 +112,7 @@ func (s *Service) ReadLink(ctx context.Context, name string) (Link, error) {
 		return link, nil
 	}
 	m, err := s.Reload(ctx, name)
-	if err == nil {
+	if link.Suspended = IsSuspended(err); err == nil {
 		link.Target, link.Topic = m.Name, m.ID()
 	} else if !queue.Is(err, queue.KindNotFound) {
 		return Link{}, err

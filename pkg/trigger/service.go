@@ -119,7 +119,7 @@ func shown(m *topics.Map, sub *meta.Subscription) Trigger {
 	t := sub.Trigger
 	out := Trigger{
 		Topic: m.Name, Subscription: sub.Name, Config: t.TriggerConfig, HasSecret: t.Secret != "", Paused: paused(m, sub),
-		Created: t.Created, Modified: t.Modified,
+		Suspended: suspended(m, sub), Created: t.Created, Modified: t.Modified,
 	}
 	out.Secret = ""
 	return out

@@ -17,8 +17,8 @@ type Trigger struct {
 	Topic, Subscription string
 	Config
 	HasSecret bool
-	// Paused: the subscription or its topic is, or the trigger is suspended (meta.Scope).
-	Paused            bool
+	// Paused: the subscription or its topic is, or the trigger is Suspended (meta.Scope).
+	Paused, Suspended bool
 	Created, Modified queue.Millis
 	Health            Health
 }

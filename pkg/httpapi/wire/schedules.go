@@ -36,6 +36,8 @@ type Schedule struct {
 	LastAt Time `json:"last_at,omitzero"`
 	// LastError is why the topic has refused the latest occurrence.
 	LastError string `json:"last_error,omitempty"`
+	// Suspended: the topic was renamed out of the prefixes of the token that set the schedule, so its occurrences are skipped.
+	Suspended bool `json:"suspended,omitempty"`
 }
 
 // ScheduleList is a page of schedules.

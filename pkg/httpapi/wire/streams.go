@@ -120,11 +120,12 @@ type LinkRequest struct {
 type Link struct {
 	Name   string `json:"name"`
 	Target string `json:"target"`
-	// TopicID is absent if the link is Dangling: its topic was deleted, and no other has that name; or it was
-	// renamed out of the prefixes of the token that set the link.
+	// TopicID is absent if the link is Dangling: its topic was deleted, and no other has that name; or the link is Suspended.
 	TopicID   queue.TopicID `json:"topic_id,omitempty"`
 	Dangling  bool          `json:"dangling,omitempty"`
 	CreatedAt Time          `json:"created_at"`
+	// Suspended: the topic was renamed out of the prefixes of the token that set the link.
+	Suspended bool `json:"suspended,omitempty"`
 }
 
 // LinkMark marks a link in a listing, and a status that was asked for through one.

@@ -32,9 +32,11 @@ type Trigger struct {
 	TriggerConfig
 	CreatedAt  Time `json:"created_at"`
 	ModifiedAt Time `json:"modified_at"`
-	// Paused: the subscription or its topic is; or the trigger is suspended, and Health.LastError says why.
+	// Paused: the subscription or its topic is, or the trigger is Suspended.
 	Paused bool          `json:"paused,omitempty"`
 	Health TriggerHealth `json:"health"`
+	// Suspended: the topic was renamed out of the prefixes of the token that set the trigger.
+	Suspended bool `json:"suspended,omitempty"`
 }
 
 // TriggerHealth is how the calls of a trigger's target went.

@@ -73,7 +73,10 @@ func links(ctx context.Context, c *client.Client, prefix string) iter.Seq2[*clie
 }
 
 func targetText(l *client.Link) string {
-	if l.Dangling {
+	switch {
+	case l.Suspended:
+		return l.Target + " (suspended)"
+	case l.Dangling:
 		return l.Target + " (deleted)"
 	}
 	return l.Target

@@ -109,6 +109,7 @@ func (a *app) topicRename() *cobra.Command {
 		if o.LeaveLink {
 			rest = "; " + words[0] + " is a link to it"
 		}
+		a.sayAll(s.afterRename(ctx, t))
 		return s.tell(t, "renamed topic %s to %s%s", words[0], t.Name, rest)
 	})
 	c.Flags().BoolVar(&o.LeaveLink, "leave-link", false, "keep the old name as a link, so that its producers and consumers go on")
