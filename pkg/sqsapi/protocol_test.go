@@ -131,13 +131,13 @@ func TestRights(t *testing.T) {
 			}
 		}
 		for actions, rights := range (texts{
-			"SendMessage SendMessageBatch": "produce",
+			"SendMessage SendMessageBatch": "send produce",
 			"ReceiveMessage DeleteMessage DeleteMessageBatch ChangeMessageVisibility ChangeMessageVisibilityBatch": "consume",
-			"CreateQueue GetQueueUrl GetQueueAttributes ListQueueTags ListDeadLetterSourceQueues":                  "produce consume",
+			"CreateQueue GetQueueUrl GetQueueAttributes ListQueueTags ListDeadLetterSourceQueues":                  "send produce consume",
 			"DeleteQueue PurgeQueue SetQueueAttributes TagQueue UntagQueue AddPermission RemovePermission":         "",
 		}) {
 			for action := range strings.FieldsSeq(actions) {
-				for _, right := range []httpapi.Right{"produce", "consume", "metrics"} {
+				for _, right := range []httpapi.Right{"send", "produce", "consume", "metrics"} {
 					as(right)
 					r.equal(fmt.Sprint(action, right, r.try(action, fields{"QueueUrl": mine, "QueueName": "my-q"}) != "AccessDenied"), fmt.Sprint(action, right, strings.Contains(rights, string(right))))
 				}
