@@ -72,10 +72,10 @@ func (s *scenario) run() []call {
 	s.forks()
 	s.histories()
 	s.kept()
+	s.scoped() // before redrives, which leaves one unfinished
 	s.redrives()
 	s.schedules()
 	s.triggers()
-	s.scoped()
 	s.gates()
 	if s.table != nil {
 		return append(s.reads(), append(s.after, s.finish()...)...)

@@ -22,7 +22,8 @@ func TestServe(t *testing.T) {
 	var names []string
 	for _, folder := range folders {
 		dir, _ := restore(t, read(t, folder))
-		s, err := local.Start(t.Context(), local.Options{Dir: dir, Listen: "127.0.0.1:0"})
+		// The proxy passes on the Host of httptest's requests.
+		s, err := local.Start(t.Context(), local.Options{Dir: dir, Listen: "127.0.0.1:0", Hosts: []string{"example.com"}})
 		must(t, err)
 		address, err := url.Parse(s.URL())
 		must(t, err)
