@@ -149,8 +149,7 @@ func (k *scan) ref(ctx context.Context, s *selection, loc segment.Located, r met
 		keys = nil // they were asked for because that reads the next indexes, several at a time
 	}
 	var recs []record
-	// A ref of one message can be partly expired, too: a part of a delayed entry keeps the expiries of the whole.
-	exact := filters || loc.Ref.PartlyExpired(k.now) || loc.Ref.Count > 1 && k.bounded && loc.Ref.Bytes > k.budget(s)
+	exact := filters || loc.Ref.Count > 1 && (loc.Ref.PartlyExpired(k.now) || k.bounded && loc.Ref.Bytes > k.budget(s))
 	if exact {
 		if recs, err = k.view.records(ctx, loc, within); err != nil {
 			return r.Lo, err

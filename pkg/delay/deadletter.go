@@ -2,7 +2,6 @@ package delay
 
 import (
 	"context"
-	"slices"
 
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/meta"
@@ -52,12 +51,7 @@ func (v *mover) move(ctx context.Context, w *waiting) error {
 	s := v.service
 	v.most = topics.MaxDeadLetterTargets / len(v.targets)
 	for tries := 0; w != nil; {
-		v.now = s.Clock.Millis()
-		expired, err := s.expiredIn(ctx, w.entry, v.now)
-		if err != nil {
-			return err
-		}
-		c := v.letters(w, expired)
+		c := v.letters(w)
 		results, err := s.Meta.Transact(ctx, c.ops)
 		if err == nil {
 			s.Log.Appended(ctx, results)
@@ -107,8 +101,9 @@ func (v *mover) mend(ctx context.Context, c *chunk, cause error) (err error) {
 
 // letters makes the transaction that moves the first messages of an entry; those that have expired are only removed. The entry
 // gives up its bytes, and each subscription's letters hold them by a reference (docs/decisions/0007).
-func (v *mover) letters(w *waiting, expired map[int]bool) *chunk {
+func (v *mover) letters(w *waiting) *chunk {
 	s, e := v.service, w.entry
+	v.now = s.Clock.Millis()
 	c := &chunk{appends: make(map[queue.SegmentID]*draft)}
 	var some []run
 	for i := 0; i < len(e.Slots) && len(some) < v.most; i++ {
@@ -125,8 +120,7 @@ func (v *mover) letters(w *waiting, expired map[int]bool) *chunk {
 	if c.marks = len(c.ops); len(some) == 0 {
 		return c
 	}
-	some = slices.DeleteFunc(some, func(r run) bool { return expired[r.first] })
-	if c.ops = append(c.ops, meta.PutGarbage(v.now, s.IDs, c.dropped...)); len(some) == 0 || e.Ref.Expired(v.now) || v.m.Topic.Purged(e) {
+	if c.ops = append(c.ops, meta.PutGarbage(v.now, s.IDs, c.dropped...)); e.Ref.Expired(v.now) || v.m.Topic.Purged(e) {
 		return c
 	}
 	for _, to := range v.targets {

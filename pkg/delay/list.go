@@ -99,8 +99,7 @@ type listing struct {
 
 // add lists the messages of an entry; false if there are more than the page has room for.
 func (l *listing) add(ctx context.Context, d *meta.Delayed) bool {
-	now := l.service.Clock.Millis()
-	if l.Unexpired && d.Ref.Expired(now) {
+	if l.Unexpired && d.Ref.Expired(l.service.Clock.Millis()) { // all messages of an entry expire together
 		return true
 	}
 	var idx *batch.Index
@@ -117,9 +116,6 @@ func (l *listing) add(ctx context.Context, d *meta.Delayed) bool {
 			idx, _, _ = l.service.Log.Index(ctx, &d.Ref)
 		}
 		msg := l.service.message(ctx, d, at.Index, idx, l.Bodies)
-		if l.Unexpired && msg.expired(now) {
-			continue
-		}
 		size := int64(len(msg.Body))
 		if l.Size != nil {
 			size = l.Size(&msg)
@@ -140,10 +136,10 @@ func (s *Service) Get(ctx context.Context, topic string, id queue.DelayedID) (Me
 	if err != nil {
 		return Message{}, err
 	}
-	msg := s.message(ctx, p.entry, p.index, nil, true)
-	if msg.Err == nil && msg.expired(s.Clock.Millis()) {
+	if p.entry.Ref.Expired(s.Clock.Millis()) {
 		return Message{}, unknownID(id)
 	}
+	msg := s.message(ctx, p.entry, p.index, nil, true)
 	return msg, msg.Err
 }
 

@@ -1,7 +1,6 @@
 package streams
 
 import (
-	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -26,23 +25,18 @@ func (r *rig) hasBodies(what string, got []message, want ...string) {
 	}
 }
 
-// mixedDelayed produces a delayed entry in which one message expires after a minute and one never does. Their keys belong to
-// different segments, so that each becomes a ref of its own.
+// mixedDelayed produces two delayed messages in one call, of which one expires after a minute and one never does.
 func (r *rig) mixedDelayed(wait time.Duration) (expiring queue.DelayedID) {
 	r.create("dead", topics.Config{})
-	r.create("t", topics.Config{MinSegments: 2, DefaultDelay: wait})
+	r.create("t", topics.Config{DefaultDelay: wait})
 	r.failing("t", "s")
-	m, other := r.status("t").Map, 0
-	for m.Route(queue.SlotOf(fmt.Append(nil, other))) == m.Route(queue.SlotOf([]byte("k"))) {
-		other++
-	}
-	r.call("t", produce.Message{Key: []byte("k"), Body: []byte("expired"), TTL: time.Minute}, produce.Message{Key: fmt.Append(nil, other), Body: []byte("alive")})
+	r.call("t", produce.Message{Key: []byte("k"), Body: []byte("expired"), TTL: time.Minute}, produce.Message{Key: []byte("other"), Body: []byte("alive")})
 	waiting, _, err := r.Delay.List(r.t.Context(), "t", delay.Listing{Limit: 10})
 	r.ok(err)
 	return waiting[slices.IndexFunc(waiting, func(m delay.Message) bool { return m.Expires != 0 })].ID
 }
 
-func TestExpiredPartOfADelayedEntryIsNotDelivered(t *testing.T) {
+func TestDelayedMessageThatExpiresIsNotDelivered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		r.mixedDelayed(30 * time.Second)
@@ -53,10 +47,6 @@ func TestExpiredPartOfADelayedEntryIsNotDelivered(t *testing.T) {
 		peeked, err := r.Consume.Peek(t.Context(), consume.PeekRequest{Topic: "t"})
 		if err != nil || len(peeked.Deliveries) != 1 {
 			t.Errorf("a peek has %d deliveries: %v", len(peeked.Deliveries), err)
-		}
-		id := queue.MessageID{Segment: r.status("t").Route(queue.SlotOf([]byte("k"))).ID}
-		if _, err := r.Consume.Message(t.Context(), "t", id); queue.CodeOf(err) != queue.CodeMessageNotFound {
-			t.Errorf("the message by its ID: %v", err)
 		}
 	})
 }
@@ -130,11 +120,10 @@ func TestExpiryDoesNotBringBackAReplacedValue(t *testing.T) {
 				if c.split {
 					r.reshape("t", 0)
 				}
-				r.call("t", produce.Message{Key: []byte("k"), Body: []byte("new"), TTL: time.Minute})
-				for range 33 { // enough for a roll and a merge
+				for range 32 { // a page of its own in a successor
 					r.call("t", produce.Message{Key: []byte("k"), Body: []byte("new"), TTL: time.Minute})
 				}
-				for range 33 {
+				for range 33 { // enough for a merge
 					r.call("t", produce.Message{Key: []byte("k2"), Body: make([]byte, 200), TTL: 50 * time.Hour})
 				}
 				r.hours(30)
