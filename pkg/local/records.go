@@ -172,7 +172,7 @@ func (s *recordSharing) publish(address string) error {
 	if at, err := netip.ParseAddrPort(u.Host); err == nil && at.Addr().IsUnspecified() {
 		u.Host = fmt.Sprintf("127.0.0.1:%d", at.Port())
 	}
-	text, _ := json.Marshal(contact{URL: u.String(), Secret: s.secret}) // strings always encode
+	text, _ := json.Marshal(contact{URL: u.String(), Secret: s.secret}) // #nosec G117 -- the file exists to hold the secret
 	// The file of a server that was killed may have other permissions by now, which WriteFile would keep.
 	if err := s.withdraw(); err != nil {
 		return err
