@@ -55,7 +55,7 @@ func (s *Service) claimLeaves(ctx context.Context, c *call, one *candidate, shar
 		return false, err
 	}
 	if share && c.selector != nil && c.selector.Untried {
-		return true, s.probeLastLeaves(ctx, c, one, fresh) // leaves have mostly retries, so the first record comes before them
+		return true, nil // leaves have mostly retries, so the first record comes before them
 	}
 	others := 0
 	if fresh {

@@ -76,27 +76,6 @@ func (p *plan) scanSelected(ctx context.Context, list []due, fresh bool) (_ *sca
 	return k, err
 }
 
-// probeLastLeaves lets a probe claim from the leaves with the most recent messages, unless the first record has more recent ones.
-// The leaves' LeafDue stay, and so cover the new claim.
-func (s *Service) probeLastLeaves(ctx context.Context, c *call, one *candidate, fresh bool) error {
-	admitsAny := func(cur *meta.Cursor) bool {
-		list, _ := dueOf(c.sub, cur, c.now)
-		return slices.ContainsFunc(list, func(d due) bool { return c.selector.admits(&d) })
-	}
-	if !c.selector.Probe || c.sub.Fair || c.sub.Chained() || fresh || admitsAny(one.cur) {
-		return nil
-	}
-	q := meta.AllLeaves(c.sub.ID, one.seg.ID)
-	q.Reverse, q.Limit = true, maxDueLeaves
-	page, err := s.Meta.Query(ctx, q)
-	for i := 0; err == nil && i < len(page.Items) && !c.satisfied(); i++ {
-		if leaf, ok := page.Items[i].Record.(*meta.Cursor); ok && admitsAny(leaf) {
-			_, err = s.claimIn(ctx, c, one, leaf, 0)
-		}
-	}
-	return err
-}
-
 // probeStart is the offset of the most recent message in the probe's window that the selector admits, or, where messages wait for
 // others of their key, of the first message with that message's key. It is 0 if there is none.
 func (p *plan) probeStart(ctx context.Context, list []due, fresh bool) (start queue.Offset, _ error) {

@@ -168,18 +168,31 @@ func TestProbesFindGoodMessagesBehindARunOfFailures(t *testing.T) {
 	}{
 		"no keys": {meta.OrderingNone, "", ""}, "one bad key": {meta.OrderingNone, "bad", "good"}, "ordered": {meta.OrderingKey, "bad*", "good"},
 	} {
-		for _, batch := range []int{1, 10} {
-			if batch > 1 && c.badKey != "" {
-				continue
-			}
-			s := setup{sub: topics.SubscriptionConfig{Ordering: c.ordering}, trigger: trigger.Config{BatchSize: batch}}
-			inServerAndLambda(t, fmt.Sprint(name, ", batches of ", batch), s, func(r *rig) {
-				r.answers(byBody)
-				r.sendBodies(40*batch, c.badKey, "500")
-				r.wantPrompt(100, c.goodKey, 8*sec)
-			})
-		}
+		inServerAndLambda(t, name, setup{sub: topics.SubscriptionConfig{Ordering: c.ordering}, trigger: trigger.Config{BatchSize: 1}}, func(r *rig) {
+			r.answers(byBody)
+			r.sendBodies(40, c.badKey, "500")
+			r.wantPrompt(100, c.goodKey, 8*sec)
+		})
 	}
+}
+
+// The failed messages make the cursor grow leaves. Good messages may share a batch with bad ones, so this counts first attempts.
+func TestProbesFindGoodMessagesInLeaves(t *testing.T) {
+	with(t, setup{trigger: trigger.Config{BatchSize: 10}}, func(r *rig) {
+		var attempted atomic.Int64
+		r.answers(func(b trigger.Batch) trigger.Result {
+			for _, m := range b.Messages {
+				if string(m.Body) == "good" && m.Attempt == 1 {
+					attempted.Add(1)
+				}
+			}
+			return byBody(b)
+		})
+		r.sendBodies(1500, "", "500")
+		r.sendBodies(100, "", "good")
+		r.after(25 * sec)
+		r.want("good messages attempted", attempted.Load(), 100)
+	})
 }
 
 func TestProbesTryOtherKeysFirst(t *testing.T) {
@@ -395,6 +408,24 @@ func TestRetryAfterRestsTheWholeTrigger(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The first dispatcher holds no lease and still waits for another call, and the failed message has left the cursor.
+func TestRetryAfterReachesOtherDispatchersAtOnce(t *testing.T) {
+	sub := topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}
+	with(t, setup{takes: 10 * sec, sub: sub, trigger: trigger.Config{BatchSize: 1}}, func(r *rig) {
+		r.answers(func(b trigger.Batch) trigger.Result {
+			if numberOf(b.Messages[0]) == 0 {
+				time.Sleep(100 * ms)
+				return trigger.Result{Err: errDown, Overloaded: true, RetryAfter: 5 * time.Minute}
+			}
+			return trigger.Result{}
+		})
+		r.send(2)
+		r.after(2 * sec)
+		r.send(1)
+		r.want("calls, dead letters", []int{len(r.after(time.Minute).calls), r.left("dead")}, "[2 1]")
+	})
 }
 
 func TestRetryAfterOutlivesARestartButNotAChange(t *testing.T) {

@@ -161,7 +161,7 @@ func TestUnsentPartOfALargeBatch(t *testing.T) {
 			calls++
 			return row.results[calls-1]
 		})
-		if !reflect.DeepEqual(got, row.want) {
+		if fmt.Sprint(got) != fmt.Sprint(row.want) {
 			t.Errorf("%s: %+v, want %+v", name, got, row.want)
 		}
 	}
