@@ -12,6 +12,6 @@ func RequestHeaders() []string {
 func ResponseHeaders() []string {
 	return []string{
 		"Retry-After", HeaderRequestID, HeaderReplayed, HeaderETag, HeaderNextOffset, HeaderEndOfSegment, HeaderSuccessors,
-		HeaderAcked, HeaderEndOfTopic, HeaderPaused, HeaderMore,
+		HeaderAcked, HeaderEndOfTopic, HeaderPaused, HeaderMore, HeaderDropped, HeaderWarning,
 	}
 }
