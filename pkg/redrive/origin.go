@@ -13,13 +13,12 @@ import (
 // A dead letter names its origin's topic and segment. Neither identifies the topic alone: the name may have changed or gone to another
 // topic, and forks have the segments of their parent.
 
-// evidence ranks the reasons to believe that a topic is a dead letter's origin, the weakest first.
+// evidence ranks the reasons to believe that a topic is a dead letter's origin, the weakest first; 0 is none.
 type evidence int
 
 const (
-	noEvidence evidence = iota
 	// hadName and hasName decide if the origin or its segment is gone.
-	hadName
+	hadName evidence = iota + 1
 	hasName
 	// hasSegment is for a topic that was renamed so often that not all of its names are known.
 	hasSegment
