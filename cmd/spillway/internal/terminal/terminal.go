@@ -11,6 +11,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -85,7 +86,7 @@ func (w jsonWriter) Write(p []byte) (int, error) {
 	}
 	out := p
 	if copied > 0 {
-		out = append(escaped, p[copied:]...)
+		out = slices.Concat(escaped, p[copied:])
 	}
 	if _, err := w.to.Write(out); err != nil {
 		return 0, err
