@@ -27,8 +27,9 @@ func (r *run) operations() []operation {
 		{"subscribe", 3, r.subscribe},
 		{"redrive", 3, r.redrive},
 		{"change retention", 3, r.changeRetention},
+		{"change filter", 2, r.changeFilter},
 		{"split or merge", 2, r.splitOrMerge},
-		{"fork", 2, r.fork},
+		{"fork", 3, r.fork},
 		{"truncate", 2, r.truncate},
 		{"rename", 2, r.rename},
 		{"link", 1, r.link},
@@ -134,6 +135,9 @@ func (r *run) delete() {
 }
 
 func (r *run) fork() {
+	if len(r.topics) == maxTopics {
+		r.delete()
+	}
 	name := r.pickNewName()
 	if name == "" {
 		return
@@ -143,6 +147,7 @@ func (r *run) fork() {
 	r.must(r.Topics.Fork(r.t.Context(), r.pickAlias(parent), name, at.start))
 	fork := &topic{id: topicID(r.next()), name: name, log: at.before, age: parent.age, consumed: parent.consumed, subs: make(map[string]*subscription)}
 	r.topics[fork.id] = fork
+	r.replay(fork) // before retention can hide a wrong start or end
 }
 
 func (r *run) truncate() {
@@ -228,6 +233,15 @@ func (r *run) subscribe() {
 		r.must(r.Topics.DeleteSubscription(r.t.Context(), t.name, sub.name))
 	}
 	r.addSubscription(t, sub, r.pickPosition(t))
+}
+
+// changeFilter replaces a subscription by one with another filter. An update would leave open which messages were already skipped.
+func (r *run) changeFilter() {
+	if t, sub := r.pickSubscription(); sub != nil {
+		r.must(r.Topics.DeleteSubscription(r.t.Context(), t.name, sub.name))
+		sub.color = pick(r, "filter", "red", "blue", "")
+		r.addSubscription(t, sub, r.pickPosition(t))
+	}
 }
 
 func (r *run) addSubscription(t *topic, sub *subscription, at position) {
