@@ -53,6 +53,7 @@ func TestDeployed(t *testing.T) {
 		p.run(t, 0, "", "fsck", "--aws", "--table", one.TableName, "--bucket", one.BucketName, "--bodies")
 	})
 	t.Run("the doctor", func(t *testing.T) { doctor(t, p, one) })
+	t.Run("a checked configuration", func(t *testing.T) { checkedConfiguration(t, p, one) })
 	var two *deployment
 	t.Run("side by side", func(t *testing.T) { two = sideBySide(t, w, one) })
 	t.Run("destroyed", func(t *testing.T) {

@@ -68,7 +68,8 @@ func (a *app) cost(ctx context.Context, f *costFlags) error {
 	if err != nil {
 		return err
 	}
-	if limit := int64(min(queue.MaxUploadBytes, math.MaxInt)); f.size.Bytes < 1 || f.size.Bytes > limit {
+	const limit = min(queue.MaxUploadBytes, math.MaxInt)
+	if f.size.Bytes < 1 || f.size.Bytes > limit {
 		return exit.Usagef("--size: must be 1 to %d bytes, not %d", limit, f.size.Bytes)
 	}
 	f.w.Size, f.w.Keep = int(f.size.Bytes), f.keep.D
