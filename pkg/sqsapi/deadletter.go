@@ -79,8 +79,18 @@ func (c *call) shownRedrive(q sqsQueue) (string, error) {
 		return "", err
 	}
 	text := jsonText(redrivePolicy{c.arn(c.token.Scope().Show(name)), json.Number(strconv.Itoa(q.sub.MaxDeliveries))})
-	if given := q.attribute(attrRedrive); sameRedrive(given, text) {
+	given := q.attribute(attrRedrive)
+	if sameRedrive(given, text) {
 		return given, nil
+	}
+	// The given policy may name a link to the dead-letter queue.
+	if link, count := redriveIn(given); link != "" && count == q.sub.MaxDeliveries && c.token.Scope().Show(link) == link {
+		switch linked, err := c.open(c.ctx, link, cached); {
+		case err == nil && linked.m.Name == name:
+			return given, nil
+		case err != nil && !isNoQueue(err):
+			return "", err
+		}
 	}
 	return text, nil
 }

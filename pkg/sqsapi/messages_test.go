@@ -224,6 +224,20 @@ func TestDeadLetters(t *testing.T) {
 	}
 }
 
+func TestRedrivePolicyThatNamesALink(t *testing.T) {
+	simulate(t, func(r *rig) {
+		r.create("dead")
+		r.own("POST", "dead/rename", `{"to":"failed","leave_link":true}`)
+		r.create("q", "RedrivePolicy", redriveTo("dead", 2))
+		q := r.create("q", "RedrivePolicy", redriveTo("dead", 2))
+		r.has(r.attributes(q)["RedrivePolicy"], arns+"dead")
+
+		r.create("other")
+		r.own("PATCH", "q/subscriptions/sqs", `{"dead_letter_topic":"other"}`)
+		r.has(r.attributes(q)["RedrivePolicy"], arns+"other")
+	})
+}
+
 func TestLimitInFlightIsOfAllSegments(t *testing.T) {
 	simulate(t, func(r *rig) {
 		q, messages := r.create("q"), make([]produce.Message, 10_000)
