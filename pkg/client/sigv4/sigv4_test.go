@@ -314,6 +314,8 @@ func TestRegion(t *testing.T) {
 		"https://abc123.execute-api.eu-west-1.amazonaws.com/":              "eu-west-1",
 		"https://abc123.execute-api.eu-west-1.amazonaws.com:443/x":         "eu-west-1",
 		"https://abc123.execute-api.cn-north-1.amazonaws.com.cn":           "cn-north-1",
+		"https://abc123.execute-api.eusc-de-east-1.amazonaws.eu":           "eusc-de-east-1",
+		"https://abc123.execute-api.us-iso-east-1.c2s.ic.gov":              "us-iso-east-1",
 		"https://abc123-vpce-0ab.execute-api.us-gov-west-1.amazonaws.com/": "us-gov-west-1",
 		"https://abc123.execute-api.us-east-2.api.aws":                     "us-east-2",
 		"http://abc123.execute-api.eu-west-1.amazonaws.com/":               "", // signatures over plain HTTP are asked for, not found
