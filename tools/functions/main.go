@@ -32,12 +32,12 @@ func main() {
 
 func run(ctx context.Context, args []string, w io.Writer) error {
 	o := options{
-		MaxZipBytes: 5_500_000, Names: []string{"produce", "consume", "sqs", "leader", "compactor"},
+		MaxZipBytes: 5_650_000, Names: []string{"produce", "consume", "sqs", "leader", "compactor"},
 		SlowStart: 40 * time.Millisecond, MaxOf: map[string]int64{
 			"compactor": 7_000_000, // which writes Parquet files
-			"consume":   5_650_000, // which has the dispatcher and its targets
-			"sqs":       5_750_000, // which has a second API
-			"leader":    5_750_000, // which has the time zones of schedules
+			"consume":   5_800_000, // which has the dispatcher and its targets
+			"sqs":       5_850_000, // which has a second API
+			"leader":    5_850_000, // which has the time zones of schedules
 		},
 	}
 	flags := flag.NewFlagSet("functions", flag.ContinueOnError)
