@@ -11,8 +11,8 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/command"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
 	"github.com/spillway-mq/spillway/pkg/cloud"
 	"github.com/spillway-mq/spillway/pkg/cloud/invoke"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
