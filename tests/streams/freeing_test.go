@@ -1,10 +1,12 @@
 package streams
 
 import (
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/pkg/produce"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/pkg/topics"
 	"github.com/spillway-mq/spillway/tests/fault"
@@ -103,4 +105,14 @@ func TestLongGapBetweenForkAndParent(t *testing.T) {
 		t.Errorf("%d messages are stored, want %d", r.stored(), 2*page)
 	}
 	r.audit()
+}
+
+// TestSizeLimitDropsNoMoreThanItMust: a topic with a single request is one byte over its limit.
+func TestSizeLimitDropsNoMoreThanItMust(t *testing.T) {
+	r := newRig(t)
+	r.size = 9901 // times 101 is 1,000,001
+	r.create("a", topics.Config{Retention: topics.Retention{Bytes: 1_000_000}})
+	sent := r.call("a", slices.Repeat([]produce.Message{{Key: []byte("k"), Body: make([]byte, r.size)}}, 101)...)
+	r.hours(2)
+	r.holds("a", sent[1:])
 }
