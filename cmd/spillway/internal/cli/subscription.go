@@ -223,7 +223,7 @@ func (s *connection) printSubscription(sub *client.Subscription, err error) erro
 		rows = append(rows, [2]any{"oldest", seconds(st.OldestAge)})
 	}
 	if st.DroppedUnread > 0 {
-		rows = append(rows, [2]any{"dropped unread", units.Group(st.DroppedUnread) + " by the topic's retention or truncation"})
+		rows = append(rows, [2]any{"dropped unread", units.Group(st.DroppedUnread) + " by the topic's retention"})
 	}
 	if st.Unreadable > 0 {
 		rows = append(rows, [2]any{"unreadable", units.Group(st.Unreadable) + unreadableHint})
