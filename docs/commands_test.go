@@ -65,6 +65,7 @@ var (
 		"README.md: go test ./tests/compat -r":  {"./tests/compat", "writes to the checkout"},
 		"TESTING.md: go run ./cmd/spillway-sim": {"./cmd/spillway-sim", minutes},
 		"TESTING.md: go test ./tests/sim":       {"./tests/sim", minutes},
+		"TESTING.md: make model":                {"./tests/management", minutes},
 		"aws.md: make deploy ":                  {"make test-aws", account},
 		"aws.md: export SPILLWAY_ENDPOINT":      {"make test-aws", account},
 		"aws.md: aws dynamodb create-table":     {"make test-aws", account},
