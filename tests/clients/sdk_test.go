@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/process"
 )
 
@@ -158,6 +159,11 @@ func faulty(next http.Handler) http.HandlerFunc {
 			http.Error(w, "<h1>Bad Gateway</h1>", http.StatusBadGateway)
 		case "entry":
 			_, _ = io.WriteString(w, `{"results": [{"error": {"code": "unavailable", "message": "later", "retryable": true}}]}`)
+		case "segment-removed":
+			http.Error(w, `{"error": {"code": "segment_not_found", "message": "no such segment"}}`, http.StatusNotFound)
+		case "warning":
+			w.Header().Set(wire.HeaderWarning, "100% of this will be undone")
+			next.ServeHTTP(w, r)
 		case "lose":
 			next.ServeHTTP(httptest.NewRecorder(), r)
 			panic(http.ErrAbortHandler)

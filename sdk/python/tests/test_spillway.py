@@ -10,8 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from threading import Event
 from typing import Any
+from unittest.mock import patch
 
-from spillway import Client, Consumer, DeadLetter, Message, Producer, Retry, SpillwayError, read
+from spillway import Client, Consumer, DeadLetter, DroppedError, Message, Producer, Retry, SpillwayError, read
 
 
 class SpillwayTest(unittest.TestCase):
@@ -24,7 +25,7 @@ class SpillwayTest(unittest.TestCase):
         self.client.create_topic(self.topic, delays="allowed", dedup_window=600)
 
     def observe(self, _method: str, url: str, body: bytes | None) -> dict[str, str]:
-        action = url.rpartition("/")[2]
+        action = url.partition("?")[0].rpartition("/")[2]
         self.calls.setdefault(action, []).append(json.loads(body or "{}"))
         return {"X-Fault": self.faults[action].pop(0)} if self.faults.get(action) else {}
 
@@ -183,6 +184,81 @@ class SpillwayTest(unittest.TestCase):
         self.assertEqual(self.consumed(), [(b"k2", 1), (b"k3", 1)])
         self.client.seek(self.topic, "s", "earliest")
         self.assertEqual(len(self.consumed()), 3)
+
+    def test_warning_reaches_the_user(self) -> None:
+        self.faults["s"] = ["warning", "warning"]
+        warnings: list[str] = []
+        client = replace(self.client, on_warning=warnings.append)
+        client.create_subscription(self.topic, "s")
+        with self.assertLogs("spillway") as logs:
+            self.client.create_subscription(self.topic, "s")
+        client.create_subscription(self.topic, "s")
+        self.assertEqual(warnings, ["100% of this will be undone"])
+        self.assertEqual([record.getMessage() for record in logs.records], warnings)
+
+    def test_reader_reports_dropped_messages(self) -> None:
+        producer, dropped = Producer(self.client, self.topic), list[DroppedError]()
+        segment = producer.send("a").result()["id"].partition("-")[0]
+        reporting, logging = read(self.client, self.topic, on_dropped=dropped.append), read(self.client, self.topic)
+        self.assertEqual([next(reporting).body, next(logging).body], [b"a", b"a"])
+        self.fill(["b", "c", "d"])
+        self.client.call("POST", f"{self.path}/truncate", {"before": f"{segment}-3"})
+        self.assertEqual([m.body for m in reporting], [b"d"])
+        self.assertEqual([(e.topic, e.segment, e.offset, e.count) for e in dropped], [(self.topic, segment, 1, 2)])
+        with self.assertLogs("spillway") as logs:
+            self.assertEqual([m.body for m in logging], [b"d"])
+        self.assertEqual([record.getMessage() for record in logs.records], [str(dropped[0])])
+
+    def test_reader_reports_a_removed_segment(self) -> None:
+        dropped: list[DroppedError] = []
+        Producer(self.client, self.topic).send("a").result()
+        log = read(self.client, self.topic, on_dropped=dropped.append)
+        next(log)
+        self.fill(["b"])
+        self.faults["records"] = ["segment-removed"]
+        self.assertEqual(list(log), [])
+        self.assertEqual([(e.offset, e.count) for e in dropped], [(1, None)])
+
+    def test_messages_dropped_before_the_first_read_are_not_reported(self) -> None:
+        def truncate_before_read(_method: str, url: str, _body: bytes | None) -> dict[str, str]:
+            if "/records?" in url:
+                self.client.call("POST", f"{self.path}/truncate", {"before": "latest"})
+            return {}
+
+        self.fill(["a"])
+        with self.assertNoLogs("spillway"):
+            self.assertEqual(list(read(replace(self.client, sign=truncate_before_read), self.topic)), [])
+
+    def test_message_that_expires_while_it_waits_is_not_delivered(self) -> None:
+        real_time = time.time
+        self.enterContext(patch("time.time", lambda: real_time() - 3600))  # the local clock is wrong
+        self.client.create_subscription(self.topic, "s", ordering="key", visibility_timeout=600)
+        with Producer(self.client, self.topic) as producer:
+            for body, ttl in {"first": 600, "expired": 3, "in time": 300}.items():
+                producer.send(body, key="k", ttl=ttl)
+        self.fill(["k"], ordering="key")
+        log = read(self.client, self.topic)
+        self.assertEqual(next(log).body, b"first")
+        handled = []
+
+        def handle(m: Message) -> None:
+            handled.append(m.body)
+            if m.body == b"first":
+                time.sleep(4.5)  # the time to live, and the precision of the Date header
+
+        with self.assertLogs("spillway") as logs:
+            self.consumer(handle).run()
+        self.assertEqual(handled, [b"first", b"in time", b"k"])
+        self.assertRegex(logs.output[0], "-1 expired while it waited")
+        self.assertEqual([(len(c["receipts"]), c["count_delivery"]) for c in self.calls["release"]], [(1, False)])
+        self.assertEqual([m.body for m in log], [b"in time", b"k"])
+
+    def test_reader_with_a_wrong_clock_estimate_loses_nothing(self) -> None:
+        with Producer(self.client, self.topic) as producer:
+            for body in "abc":
+                producer.send(body, ttl=600)
+        with patch.object(self.client, "server_time", lambda: time.time() + 3600):
+            self.assertEqual(self.log(), [b"a", b"b", b"c"])
 
     def test_a_log_is_followed_across_a_split(self) -> None:
         producer = Producer(self.client, self.topic)

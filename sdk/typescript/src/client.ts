@@ -30,15 +30,30 @@ export function route(topic: string, subscription?: string): string {
   return subscription === undefined ? path : `${path}/subscriptions/${encodeURIComponent(subscription)}`;
 }
 
+/** Estimates how many milliseconds the server's clock is ahead, from a Date header that has just arrived. */
+function clockOffset(date: string | null): number {
+  const ahead = Date.parse(date ?? "") - Date.now();
+  // The header has whole seconds, so the local clock counts as correct if it is within that second.
+  return Number.isNaN(ahead) ? 0 : Math.min(Math.max(0, ahead), ahead + 1000);
+}
+
+type Received = { clockOffset: number; warning: string | null; body: Buffer };
+
 /** Makes one request. It may take longer than a long poll, and the time to move `size` bytes at 100 kB/s. */
-export async function exchange(url: string, init: RequestInit, size = 0): Promise<Buffer> {
+export async function exchange(url: string, init: RequestInit, size = 0): Promise<Received> {
   const lost = (error: Error): never => {
     throw new SpillwayError({ code: "no_answer", message: String(error.cause ?? error), retryable: true });
   };
   const signal = AbortSignal.timeout(40_000 + Math.ceil(size / 100));
   const response = await fetch(url, { ...init, signal }).catch(lost);
-  if (response.ok) return Buffer.from(await response.arrayBuffer().catch(lost));
   const { status, headers } = response;
+  if (response.ok) {
+    return {
+      clockOffset: clockOffset(headers.get("Date")),
+      warning: headers.get("Spillway-Warning"),
+      body: Buffer.from(await response.arrayBuffer().catch(lost)),
+    };
+  }
   const answer = (await response.json().catch(() => null)) as { error?: Failure } | null;
   const ofGateway = { code: "http_error", message: `status ${status}`, retryable: status === 429 || status >= 500 };
   throw new SpillwayError(answer?.error?.code ? answer.error : ofGateway, Number(headers.get("Retry-After")) || 0);
@@ -49,17 +64,25 @@ export interface ClientOptions {
   /** Gives further headers for each try. */
   sign?: (method: string, url: string, body?: string) => Strings | Promise<Strings>;
   retry_for?: number;
+  /** Receives the warning of a successful response; `console.warn` by default. */
+  on_warning?: (text: string) => void;
 }
 
 /** A server's address and credentials. */
 export class Client {
   readonly #options: ClientOptions;
+  #clockOffset = 0;
 
   constructor(readonly endpoint = "http://127.0.0.1:8080", options: ClientOptions = {}) {
     if (!/^https?:\/\//i.test(endpoint)) throw new TypeError("endpoint must begin with http:// or https://");
     // Later the server would not recognise a producer's retry.
     if (!((options.retry_for ?? 0) <= 600)) throw new RangeError("retry_for must be at most 600 seconds");
     this.#options = options;
+  }
+
+  /** Estimates the server's time from its latest response, to about a second. */
+  serverTime(): Date {
+    return new Date(Date.now() + this.#clockOffset);
   }
 
   createTopic(topic: string, config: Json = {}): Promise<Json> {
@@ -93,7 +116,13 @@ export class Client {
     const body = json && JSON.stringify(json);
     const headers: Strings = { "content-type": "application/json", ...(await this.#options.sign?.(method, url, body)) };
     if (this.#options.token) headers.authorization = `Bearer ${this.#options.token.trim()}`;
-    return JSON.parse((await exchange(url, { method, headers, body }, body?.length)).toString() || "{}") as T;
+    const response = await exchange(url, { method, headers, body }, body?.length);
+    this.#clockOffset = response.clockOffset;
+    if (response.warning) {
+      if (this.#options.on_warning) this.#options.on_warning(response.warning);
+      else console.warn(`spillway: ${response.warning}`);
+    }
+    return JSON.parse(response.body.toString() || "{}") as T;
   }
 
   async retry<T>(attempt: () => Promise<T>): Promise<T> {

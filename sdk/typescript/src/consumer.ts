@@ -5,8 +5,9 @@ import { bytesOf, decode, type Entry, type Message } from "./messages.js";
 
 const MAX_RECEIPTS = 10_000;
 
-type Claimed = Entry & { receipt: string };
-type Claim = { messages: Claimed[]; end?: boolean };
+type ClaimedEntry = Entry & { receipt: string; claim_expires_at: string };
+type Claimed = ClaimedEntry & { deadline: number };
+type Claim = { messages: ClaimedEntry[]; end?: boolean };
 type Config = { ordering: string; visibility_timeout: number };
 
 /** Thrown by a handler: deliver the message again after this time instead of the subscription's backoff. */
@@ -20,7 +21,14 @@ export class Retry extends Error {
 export class DeadLetter extends Error {}
 
 /** A generator function returns before any of its code has run. */
-const isGenerator = (result: unknown): boolean => /Generator]$/.test(Object.prototype.toString.call(result));
+const isGenerator = (result: unknown): boolean => Object.prototype.toString.call(result).endsWith("Generator]");
+
+/** Returns the `performance.now()` at which a message that was just claimed expires, whatever the local clock says. */
+function deadlineOf({ expires_at, claim_expires_at }: ClaimedEntry, visibilityTimeout: number): number {
+  if (!expires_at) return Infinity;
+  const claimedAt = Date.parse(claim_expires_at) - 1000 * visibilityTimeout;
+  return performance.now() + Date.parse(expires_at) - claimedAt;
+}
 
 export interface ConsumerOptions {
   handler: (message: Message) => unknown;
@@ -37,6 +45,7 @@ export class Consumer {
   readonly #warn: (error: unknown) => void;
   readonly #held = new Set<string>(); // receipts to extend
   readonly #handled: string[] = []; // receipts to acknowledge
+  readonly #expired: Claimed[] = []; // messages to give back
   readonly #busy = new Set<Promise<unknown>>();
   #stopping = false;
   #notRun?: TypeError;
@@ -59,16 +68,18 @@ export class Consumer {
     const every = async (seconds: number, task: () => Promise<void>): Promise<void> => {
       while (await sleep(1000 * seconds, true, { signal: finished.signal }).catch(() => false)) await task();
     };
-    const ack = (): Promise<void> => this.#post("ack", this.#handled.splice(0));
+    const settle = async (): Promise<void> => {
+      await Promise.all([this.#post("ack", this.#handled.splice(0)), this.#giveBack(this.#expired.splice(0))]);
+    };
     const extend = (): Promise<void> => this.#post("extend", [...this.#held], { visibility_timeout });
-    const timers = [every(0.05, ack), every(visibility_timeout / 3, extend)];
+    const timers = [every(0.05, settle), every(visibility_timeout / 3, extend)];
     try {
       while (!this.#stopping) await this.#dispatch(await this.#claim(config));
     } finally {
       this.stop();
       await Promise.allSettled(this.#busy);
       finished.abort();
-      await Promise.all([...timers, ack()]);
+      await Promise.all([...timers, settle()]);
     }
     if (this.#notRun) throw this.#notRun;
   }
@@ -87,7 +98,7 @@ export class Consumer {
       this.#held.add(entry.receipt);
       const name = (ordering === "key" && bytesOf(entry, "key").toString("hex")) || entry.id;
       if (!groups.has(name)) groups.set(name, []);
-      groups.get(name)?.push(entry);
+      groups.get(name)?.push({ ...entry, deadline: deadlineOf(entry, visibility_timeout) });
     }
     return [...groups.values()];
   }
@@ -105,7 +116,10 @@ export class Consumer {
     for (const [i, entry] of group.entries()) {
       if (this.#stopping || !this.#held.has(entry.receipt)) return this.#giveBack(group.slice(i));
       try {
-        if (isGenerator(await this.options.handler(await decode(this.client, entry)))) {
+        if (this.#skipExpired(entry)) continue;
+        const message = await decode(this.client, entry);
+        if (this.#skipExpired(entry)) continue; // a download takes time
+        if (isGenerator(await this.options.handler(message))) {
           // Every message would fail like this, so none uses up a delivery.
           this.#notRun = new TypeError("the handler returned a generator instead of doing its work: do not yield");
           this.stop();
@@ -121,6 +135,15 @@ export class Consumer {
         return this.#giveBack(group.slice(i + 1));
       }
     }
+  }
+
+  /** An expired message is given back, not acknowledged, so nothing is lost if the server disagrees. */
+  #skipExpired(entry: Claimed): boolean {
+    if (performance.now() < entry.deadline) return false;
+    const message = `message ${entry.id} expired while it waited for a handler`;
+    this.#warn(new SpillwayError({ code: "expired", message, details: { id: entry.id } }));
+    this.#expired.push(entry);
+    return true;
   }
 
   #giveBack(entries: Claimed[]): Promise<void> {

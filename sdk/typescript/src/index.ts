@@ -1,5 +1,5 @@
 /** Client of Spillway. Durations are seconds, and fields have the names of the HTTP API. */
 export { Client, type ClientOptions, type Position, SpillwayError } from "./client.js";
 export { Consumer, type ConsumerOptions, DeadLetter, Retry } from "./consumer.js";
-export { type Message, read } from "./messages.js";
+export { DroppedError, type Message, read, type ReadOptions } from "./messages.js";
 export { Producer, type SendOptions, type Sent } from "./producer.js";

@@ -11,12 +11,34 @@ export interface Message {
   created_at: Date;
 }
 
+/** Truncation, a purge or retention dropped messages before `read` reached them. */
+export class DroppedError extends Error {
+  override readonly name = "DroppedError";
+
+  /** `segment` and `offset` are the reader's position. `count` is absent if retention has removed the whole segment. */
+  constructor(readonly topic: string, readonly segment: string, readonly offset: number, readonly count?: number) {
+    const where = `segment ${segment} of topic ${topic}`;
+    super(
+      count === undefined
+        ? `retention removed ${where}; any messages from offset ${offset} on were dropped unread`
+        : `truncation, a purge or retention dropped ${count} unread from offset ${offset} on in ${where}`,
+    );
+  }
+}
+
+export interface ReadOptions {
+  start?: Position;
+  follow?: boolean;
+  /** Is told of messages that were dropped unread; `console.warn` by default. Reading continues unless it throws. */
+  on_dropped?: (error: DroppedError) => unknown;
+}
+
 type Reference = { url: string; headers?: Strings; offset: number; length: number; format: string };
 type Texts = Partial<Record<"key" | "key_base64" | "body" | "body_base64" | "dedup_id", string>>;
 type Optional = Texts & { headers?: Strings; attempt?: number; reference?: Reference; error?: Failure };
-export type Entry = Optional & { id: string; created_at: string };
+export type Entry = Optional & { id: string; created_at: string; expires_at?: string };
 type Plan = { topic_id: string; segments: { segment: string; offset: number }[]; cursor: string; sealed: boolean };
-type Page = { records: Entry[]; next_offset: number; end_of_segment: boolean };
+type Page = { records: Entry[]; next_offset: number; end_of_segment: boolean; dropped?: number; removed?: true };
 
 export function bytesOf(entry: Entry, name: "key" | "body"): Buffer {
   const encoded = entry[`${name}_base64`];
@@ -30,22 +52,43 @@ export async function decode(client: Client, entry: Entry): Promise<Message> {
   return { id, key: bytesOf(entry, "key"), body, headers, dedup_id, attempt, created_at: new Date(entry.created_at) };
 }
 
-function download(client: Client, { url, headers, offset, length, format }: Reference): Promise<Buffer> {
+async function download(client: Client, { url, headers, offset, length, format }: Reference): Promise<Buffer> {
   if (format !== "payload") {
     throw new SpillwayError({ code: "unsupported", message: "the body is in a large compressed batch" });
   }
   const range = `bytes=${offset}-${offset + length - 1}`;
-  return client.retry(() => exchange(url, { headers: { ...headers, range } }, length));
+  return (await client.retry(() => exchange(url, { headers: { ...headers, range } }, length))).body;
+}
+
+function hasExpired(client: Client, entry?: Entry): boolean {
+  return entry?.expires_at !== undefined && new Date(entry.expires_at) <= client.serverTime();
+}
+
+/** Yields records until one has expired, and returns the offset of that one. */
+async function* untilExpired(
+  client: Client,
+  records: Entry[],
+  trustFirst: boolean,
+): AsyncGenerator<Message, number | undefined> {
+  for (const [i, entry] of records.entries()) {
+    const expired = (): boolean => !(trustFirst && i === 0) && hasExpired(client, entry);
+    const message = expired() ? undefined : await decode(client, entry);
+    if (!message || expired()) return Number(entry.id.split("-").at(-1)); // a download takes time
+    yield message;
+  }
+  return undefined;
 }
 
 /** Yields each key's messages in order, up to the newest, or with `follow` until the topic is sealed. */
 export async function* read(
   client: Client,
   topic: string,
-  { start = "earliest", follow = false }: { start?: Position; follow?: boolean } = {},
+  { start = "earliest", follow = false, on_dropped = console.warn }: ReadOptions = {},
 ): AsyncGenerator<Message, void> {
   const path = route(topic);
   const offsets = new Map<string, number>();
+  // Retention moves the oldest message all the time. What it drops before the first read is not a loss.
+  let atOldest = start instanceof Date || (typeof start === "string" && start !== "latest");
   let plan = await client.call<Plan>("POST", `${path}/follow`, { start });
   while (!plan.sealed) {
     const { topic_id, cursor } = plan;
@@ -56,15 +99,23 @@ export async function* read(
     if (news.segments.length === 0 && !follow) return;
     const finished: string[] = [];
     for (const { segment } of news.segments) {
-      const query = `offset=${offsets.get(segment)}&limit=1000&topic_id=${topic_id}`;
-      const page = await client.call<Page>("GET", `${path}/segments/${segment}/records?${query}`).catch((error) => {
+      const offset = offsets.get(segment) ?? 0;
+      const query = `offset=${offset}&limit=1000&topic_id=${topic_id}`;
+      const page = await client.call<Page>("GET", `${path}/segments/${segment}/records?${query}`).catch((error): Page => {
         if (error.code !== "segment_not_found") throw error;
-        return { records: [], next_offset: 0, end_of_segment: true }; // retention has removed it
+        return { records: [], next_offset: 0, end_of_segment: true, removed: true }; // by retention
       });
-      for (const entry of page.records) yield await decode(client, entry);
-      offsets.set(segment, page.next_offset);
-      if (page.end_of_segment) finished.push(segment);
+      // The server has just checked the first record, so its clock overrules the estimate. This ensures progress.
+      const trustFirst = hasExpired(client, page.records[0]);
+      if ((page.dropped || page.removed) && !atOldest) {
+        await on_dropped(new DroppedError(topic, segment, offset, page.dropped));
+      }
+      // The next read starts at an expired record, so that a wrong clock cannot lose a message.
+      const resumeAt = yield* untilExpired(client, page.records, trustFirst);
+      offsets.set(segment, resumeAt ?? page.next_offset);
+      if (page.end_of_segment && resumeAt === undefined) finished.push(segment);
     }
+    atOldest = false;
     if (finished.length > 0) plan = await client.call<Plan>("POST", `${path}/follow`, { cursor, finished });
   }
 }

@@ -2,7 +2,8 @@
 import assert from "node:assert/strict";
 import { beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client, Consumer, type ConsumerOptions, DeadLetter, type Message, Producer, read, Retry } from "spillway-mq";
+import { Client, Consumer, DeadLetter, Producer, read, Retry } from "spillway-mq";
+import type { ConsumerOptions, DroppedError, Message, SpillwayError } from "spillway-mq";
 
 const { SPILLWAY_ENDPOINT: endpoint, SPILLWAY_TOKEN: token } = process.env;
 const client = new Client(endpoint, { token, sign });
@@ -16,7 +17,7 @@ beforeEach(async () => {
 });
 
 function sign(_method: string, url: string, body = "{}"): Record<string, string> {
-  const action = url.slice(url.lastIndexOf("/") + 1);
+  const action = url.slice(url.lastIndexOf("/") + 1).split("?")[0];
   (calls[action] ??= []).push(JSON.parse(body));
   return { "X-Fault": faults[action]?.shift() ?? "" };
 }
@@ -65,16 +66,18 @@ test("errors", async () => {
   await assert.rejects(consumed(-1), /max_messages/);
 });
 
+function* generator(m: Message): Generator<Message> {
+  yield m;
+}
+
+async function* asyncGenerator(m: Message): AsyncGenerator<Message> {
+  yield m;
+}
+
 test("a handler that has not run acknowledges nothing", async () => {
   await fill(["a", "b"]);
-  const generator = function* (m: Message) {
-    yield m;
-  };
-  const asyncGenerator = async function* (m: Message) {
-    yield m;
-  };
   for (const handler of [generator, asyncGenerator]) await assert.rejects(consumer({ handler }).run(), /generator/);
-  assert.deepEqual((await consumed()).sort(), ["a", "b"]);
+  assert.deepEqual((await consumed()).toSorted(), ["a", "b"]);
 });
 
 test("batches fit into a Lambda event", async () => {
@@ -154,6 +157,80 @@ test("stop gives back, and seek replays", async () => {
   assert.deepEqual(await consumed(), ["k2", "k3"]);
   await client.seek(topic, "s", new Date("2020-01-01"));
   assert.equal((await consumed()).length, 3);
+});
+
+test("a warning reaches the user", async (t) => {
+  faults.s = ["warning", "warning"];
+  const logged = t.mock.method(console, "warn", () => {});
+  const warnings: string[] = [];
+  const listening = new Client(endpoint, { token, sign, on_warning: (text) => warnings.push(text) });
+  for (const caller of [listening, client, listening]) await caller.createSubscription(topic, "s");
+  assert.deepEqual(warnings, ["100% of this will be undone"]);
+  assert.deepEqual(logged.mock.calls.flatMap((call) => call.arguments), [`spillway: ${warnings[0]}`]);
+});
+
+test("a reader reports dropped messages", async (t) => {
+  const logged = t.mock.method(console, "warn", () => {});
+  const dropped: DroppedError[] = [];
+  const segment = (await new Producer(client, topic).send("a")).id?.split("-")[0];
+  const logs = [read(client, topic, { on_dropped: (error) => dropped.push(error) }), read(client, topic)];
+  for (const log of logs) await log.next();
+  await fill(["b", "c", "d"]);
+  await client.call("POST", `/v1/topics/${topic}/truncate`, { before: `${segment}-3` });
+  for (const log of logs) assert.deepEqual(texts(await all(log)), ["d"]);
+  assert.deepEqual(dropped.map((e) => [e.topic, e.segment, e.offset, e.count]), [[topic, segment, 1, 2]]);
+  assert.deepEqual(logged.mock.calls.flatMap((call) => call.arguments), dropped);
+});
+
+test("a reader reports a removed segment", async () => {
+  const dropped: DroppedError[] = [];
+  await new Producer(client, topic).send("a");
+  const log = read(client, topic, { on_dropped: (error) => dropped.push(error) });
+  await log.next();
+  await fill(["b"]);
+  faults.records = ["segment-removed"];
+  assert.deepEqual(await all(log), []);
+  assert.deepEqual(dropped.map((e) => [e.offset, e.count]), [[1, undefined]]);
+});
+
+async function truncateBeforeRead(_method: string, url: string): Promise<Record<string, string>> {
+  if (url.includes("/records?")) await client.call("POST", `/v1/topics/${topic}/truncate`, { before: "latest" });
+  return {};
+}
+
+test("messages dropped before the first read are not reported", async () => {
+  await fill(["a"]);
+  const truncating = new Client(endpoint, { token, sign: truncateBeforeRead });
+  assert.deepEqual(await all(read(truncating, topic, { on_dropped: assert.ifError })), []);
+});
+
+test("a message that expires while it waits is not delivered", async (t) => {
+  const realNow = Date.now;
+  t.mock.method(Date, "now", () => realNow() - 3_600_000); // the local clock is wrong
+  await client.createSubscription(topic, "s", { ordering: "key", visibility_timeout: 600 });
+  const producer = new Producer(client, topic);
+  const ttls = { first: 600, expired: 3, "in time": 300 };
+  for (const [body, ttl] of Object.entries(ttls)) producer.send(body, { key: "k", ttl });
+  await producer.flush();
+  await fill(["k"], { ordering: "key" });
+  const log = read(client, topic);
+  await log.next();
+  const handled: Message[] = [];
+  const codes: string[] = [];
+  // The first handler outlasts the time to live, and the precision of the Date header.
+  const handler = (m: Message): unknown => handled.push(m) === 1 && sleep(4500);
+  await consumer({ handler, warn: (error) => codes.push((error as SpillwayError).code) }).run();
+  assert.deepEqual([texts(handled), codes], [["first", "in time", "k"], ["expired"]]);
+  assert.deepEqual(calls.release.map((call) => call.count_delivery), [false]);
+  assert.deepEqual(texts(await all(log)), ["in time", "k"]);
+});
+
+test("a reader with a wrong clock estimate loses nothing", async (t) => {
+  const producer = new Producer(client, topic);
+  for (const body of "abc") producer.send(body, { ttl: 600 });
+  await producer.flush();
+  t.mock.method(client, "serverTime", () => new Date(Date.now() + 3_600_000));
+  assert.deepEqual(texts(await all()), ["a", "b", "c"]);
 });
 
 test("a log is followed across a split", async () => {

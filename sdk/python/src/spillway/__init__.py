@@ -2,7 +2,18 @@
 
 from .client import Client, SpillwayError
 from .consumer import Consumer, DeadLetter, Retry
-from .messages import Message, read
+from .messages import DroppedError, Message, read
 from .producer import Producer, Sent
 
-__all__ = ["Client", "Consumer", "DeadLetter", "Message", "Producer", "Retry", "Sent", "SpillwayError", "read"]
+__all__ = [
+    "Client",
+    "Consumer",
+    "DeadLetter",
+    "DroppedError",
+    "Message",
+    "Producer",
+    "Retry",
+    "Sent",
+    "SpillwayError",
+    "read",
+]

@@ -1,16 +1,19 @@
 """Calls of the HTTP API, and their retries."""
 
 import json
+import logging
 import random
 import time
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass, field
+from email.utils import parsedate_to_datetime
 from http.client import HTTPException
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 from urllib.error import HTTPError
 from urllib.parse import quote
 from urllib.request import Request, urlopen
 
+log = logging.getLogger("spillway")
 T = TypeVar("T")
 Json = dict[str, Any]
 Position = str | dict[str, int]
@@ -36,8 +39,28 @@ def route(topic: str, subscription: str | None = None) -> str:
     return path if subscription is None else f"{path}/subscriptions/{quote(subscription, safe='')}"
 
 
+class Response(NamedTuple):
+    clock_offset: float
+    warning: str | None
+    body: bytes
+
+
+def clock_offset(date: str) -> float:
+    """Estimates how far the server's clock is ahead of the local one, from a Date header that has just arrived."""
+    try:
+        ahead = parsedate_to_datetime(date).timestamp() - time.time()
+    except ValueError:
+        return 0
+    # The header has whole seconds, so the local clock counts as correct if it is within that second.
+    return min(max(0, ahead), ahead + 1)
+
+
 def exchange(method: str, url: str, headers: dict[str, str], body: bytes | None = None) -> bytes:
-    """Makes one request."""
+    """Makes one request and returns the body of the response."""
+    return send_request(method, url, headers, body).body
+
+
+def send_request(method: str, url: str, headers: dict[str, str], body: bytes | None) -> Response:
     request = Request(url, body, method=method)
     for name, value in headers.items():
         request.add_unredirected_header(name, value)  # a token must not follow a redirect
@@ -45,7 +68,8 @@ def exchange(method: str, url: str, headers: dict[str, str], body: bytes | None 
         try:
             # Longer than a long poll, and time to upload at 100 kB/s.
             with urlopen(request, timeout=40 + len(body or b"") / 1e5) as response:
-                return bytes(response.read())
+                offset = clock_offset(response.headers.get("Date", ""))
+                return Response(offset, response.headers.get("Spillway-Warning"), response.read())
         except HTTPError as refusal:
             status, text, after = refusal.code, refusal.read(), refusal.headers.get("Retry-After", "")
     except (OSError, HTTPException) as cause:
@@ -68,12 +92,19 @@ class Client:
     sign: Callable[[str, str, bytes | None], dict[str, str]] | None = None
     """Gives further headers for the method, URL and body of each try."""
     retry_for: float = 60
+    on_warning: Callable[[str], object] | None = None
+    """Receives the warning of a successful response. By default the warning goes to the logger `spillway`."""
 
     def __post_init__(self) -> None:
         if not self.endpoint.lower().startswith(("http://", "https://")):
             raise ValueError("endpoint must begin with http:// or https://")
         if not 0 <= self.retry_for <= 600:  # later the server would not recognise a producer's retry
             raise ValueError("retry_for must be 0 to 600 seconds")
+        self._clock_offset = 0.0
+
+    def server_time(self) -> float:
+        """Estimates the server's Unix time from its latest response, to about a second."""
+        return time.time() + self._clock_offset
 
     def create_topic(self, topic: str, **config: object) -> Json:
         return self.call("PUT", route(topic), config)
@@ -107,7 +138,11 @@ class Client:
         headers = {"Content-Type": "application/json"} | (self.sign(method, url, data) if self.sign else {})
         if self.token:
             headers["Authorization"] = f"Bearer {self.token.strip()}"
-        return dict(json.loads(exchange(method, url, headers, data) or "{}"))
+        response = send_request(method, url, headers, data)
+        self._clock_offset = response.clock_offset
+        if response.warning:
+            (self.on_warning or log.warning)(response.warning)
+        return dict(json.loads(response.body or "{}"))
 
     def retry(self, attempt: Callable[[], T]) -> T:
         deadline, backoff = time.monotonic() + self.retry_for, 0.05

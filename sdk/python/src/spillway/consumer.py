@@ -1,17 +1,17 @@
 """Handlers on a subscription."""
 
 import inspect
-import logging
+import math
+import time
 from collections.abc import Callable
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import ExitStack
 from dataclasses import KW_ONLY, dataclass
 from threading import Event
 
-from .client import Client, Json, SpillwayError, route
-from .messages import Message, bytes_of
+from .client import Client, Json, SpillwayError, log, route
+from .messages import Message, bytes_of, unix_time
 
-log = logging.getLogger("spillway")
 MAX_RECEIPTS = 10_000
 
 
@@ -43,6 +43,14 @@ def finish(result: object) -> None:
         )
 
 
+def deadline_of(entry: Json, visibility_timeout: float) -> float:
+    """Returns the monotonic time at which a message that was just claimed expires, whatever the local clock says."""
+    if "expires_at" not in entry:
+        return math.inf
+    claimed_at = unix_time(entry["claim_expires_at"]) - visibility_timeout
+    return time.monotonic() + unix_time(entry["expires_at"]) - claimed_at
+
+
 @dataclass
 class Consumer:
     """Acknowledges a message if `handler` returns, releases it if it raises, and extends its claim meanwhile."""
@@ -62,6 +70,7 @@ class Consumer:
         self._path, self._stopping = route(self.topic, self.subscription), Event()
         self._held: set[str] = set()  # receipts to extend
         self._handled: list[str] = []  # receipts to acknowledge
+        self._expired: list[Json] = []  # messages to give back
         self._not_run: NotRunError | None = None
 
     def stop(self) -> None:
@@ -81,12 +90,12 @@ class Consumer:
                 task()
 
         with ExitStack() as stack:  # ends in reverse: handlers finish while their claims are still extended
-            stack.callback(self._ack)
+            stack.callback(self._settle)
             timers = stack.enter_context(ThreadPoolExecutor(2))
             stack.callback(finished.set)
             workers = stack.enter_context(ThreadPoolExecutor(self.concurrency))
             stack.callback(self.stop)
-            timers.submit(every, 0.05, self._ack)
+            timers.submit(every, 0.05, self._settle)
             timers.submit(every, timeout / 3, lambda: self._post("extend", [*self._held], visibility_timeout=timeout))
             self._claim(workers, timeout, ordered=config["ordering"] == "key")
         if self._not_run:
@@ -109,6 +118,7 @@ class Consumer:
             groups: dict[bytes | str, list[Json]] = {}
             for entry in answer["messages"]:
                 self._held.add(entry["receipt"])
+                entry["deadline"] = deadline_of(entry, timeout)
                 groups.setdefault((ordered and bytes_of(entry, "key")) or entry["id"], []).append(entry)
             waiting = iter(groups.values())
             try:
@@ -124,7 +134,12 @@ class Consumer:
         while group and group[0]["receipt"] in self._held and not self._stopping.is_set():
             entry = group.pop(0)
             try:
-                finish(self.handler(Message(self.client, entry)))
+                if self._skip_expired(entry):
+                    continue
+                message = Message(self.client, entry)
+                if self._skip_expired(entry):  # a download takes time
+                    continue
+                finish(self.handler(message))
                 self._handled.append(entry["receipt"])
             except NotRunError as error:  # every message would fail like this, so none uses up a delivery
                 self._not_run = error
@@ -138,11 +153,20 @@ class Consumer:
                 break
         self._give_back(group)
 
+    def _skip_expired(self, entry: Json) -> bool:
+        """An expired message is given back, not acknowledged, so nothing is lost if the server disagrees."""
+        if time.monotonic() < entry["deadline"]:
+            return False
+        log.warning("message %s expired while it waited for a handler", entry["id"])
+        self._expired.append(entry)
+        return True
+
     def _give_back(self, entries: list[Json]) -> None:
         self._post("release", [entry["receipt"] for entry in entries], delay=0, count_delivery=False)
 
-    def _ack(self) -> None:
+    def _settle(self) -> None:
         self._post("ack", [self._handled.pop() for _ in range(len(self._handled))])
+        self._give_back([self._expired.pop() for _ in range(len(self._expired))])
 
     def _post(self, action: str, receipts: list[str], **fields: object) -> None:
         """A failure is only logged: the claim expires, and the message comes again."""

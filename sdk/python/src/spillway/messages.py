@@ -1,10 +1,31 @@
 """Received messages, and reading them as a log."""
 
 from base64 import b64decode
-from collections.abc import Iterator
+from collections.abc import Callable, Generator, Iterator
 from datetime import datetime
 
-from .client import Client, Json, Position, SpillwayError, exchange, route
+from .client import Client, Json, Position, SpillwayError, exchange, log, route
+
+
+class DroppedError(Exception):
+    """Truncation, a purge or retention dropped messages before `read` reached them.
+
+    `segment` and `offset` are the reader's position. `count` is None if retention has removed the whole segment.
+    """
+
+    def __init__(self, topic: str, segment: str, offset: int, count: int | None) -> None:
+        super().__init__(topic, segment, offset, count)
+        self.topic, self.segment, self.offset, self.count = topic, segment, offset, count
+
+    def __str__(self) -> str:
+        where = f"segment {self.segment} of topic {self.topic}"
+        if self.count is None:
+            return f"retention removed {where}; any messages from offset {self.offset} on were dropped unread"
+        return f"truncation, a purge or retention dropped {self.count} unread from offset {self.offset} on in {where}"
+
+
+def unix_time(text: str) -> float:
+    return datetime.fromisoformat(text).timestamp()
 
 
 def bytes_of(entry: Json, name: str) -> bytes:
@@ -32,11 +53,39 @@ def download(client: Client, reference: Json) -> bytes:
     return client.retry(lambda: exchange("GET", reference["url"], headers)) if length else b""
 
 
-def read(client: Client, topic: str, start: Position = "earliest", *, follow: bool = False) -> Iterator[Message]:
-    """Yields each key's messages in order, up to the newest, or with `follow` until the topic is sealed."""
+def has_expired(client: Client, entry: Json) -> bool:
+    return "expires_at" in entry and unix_time(entry["expires_at"]) <= client.server_time()
+
+
+def until_expired(client: Client, records: list[Json], trust_first: bool) -> Generator[Message, None, int | None]:
+    """Yields records until one has expired, and returns the offset of that one."""
+    for entry in records:
+        trusted = trust_first and entry is records[0]
+        message = Message(client, entry) if trusted or not has_expired(client, entry) else None
+        if message is None or (not trusted and has_expired(client, entry)):  # a download takes time
+            return int(entry["id"].rpartition("-")[2])
+        yield message
+    return None
+
+
+def read(
+    client: Client,
+    topic: str,
+    start: Position = "earliest",
+    *,
+    follow: bool = False,
+    on_dropped: Callable[[DroppedError], object] | None = None,
+) -> Iterator[Message]:
+    """Yields each key's messages in order, up to the newest, or with `follow` until the topic is sealed.
+
+    If messages were dropped before they were read, `on_dropped` is called and reading continues, unless it raises.
+    By default the loss goes to the logger `spillway`.
+    """
     path = route(topic)
     plan = client.call("POST", f"{path}/follow", {"start": start})
     offsets: dict[str, int] = {}
+    # Retention moves the oldest message all the time. What it drops before the first read is not a loss.
+    at_oldest = isinstance(start, str) and start != "latest"
     while not plan["sealed"]:
         offsets = {s["segment"]: offsets.get(s["segment"], s["offset"]) for s in plan["segments"]}
         poll = {"topic_id": plan["topic_id"], "segments": [{"segment": s, "offset": n} for s, n in offsets.items()]}
@@ -48,13 +97,22 @@ def read(client: Client, topic: str, start: Position = "earliest", *, follow: bo
             query = f"offset={offsets[segment]}&limit=1000&topic_id={plan['topic_id']}"
             try:
                 page = client.call("GET", f"{path}/segments/{segment}/records?{query}")
+                dropped = page.get("dropped", 0)
             except SpillwayError as error:
                 if error.code != "segment_not_found":
                     raise
                 page = {"records": [], "next_offset": 0, "end_of_segment": True}  # retention has removed it
-            yield from (Message(client, entry) for entry in page["records"])
-            offsets[segment] = page["next_offset"]
-            if page["end_of_segment"]:
+                dropped = None
+            records = page["records"]
+            # The server has just checked the first record, so its clock overrules the estimate. This ensures progress.
+            trust_first = bool(records) and has_expired(client, records[0])
+            if dropped != 0 and not at_oldest:
+                (on_dropped or log.warning)(DroppedError(topic, segment, offsets[segment], dropped))
+            # The next read starts at an expired record, so that a wrong clock cannot lose a message.
+            resume_at = yield from until_expired(client, records, trust_first)
+            offsets[segment] = page["next_offset"] if resume_at is None else resume_at
+            if page["end_of_segment"] and resume_at is None:
                 finished.append(segment)
+        at_oldest = False
         if finished:
             plan = client.call("POST", f"{path}/follow", {"cursor": plan["cursor"], "finished": finished})
