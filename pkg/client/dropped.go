@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -53,8 +54,14 @@ func (u *turn) passDropped(page *Records) queue.Offset {
 	return first
 }
 
-// startsAtOldest reports whether a reader without a group begins with whatever is oldest. Retention moves that all the time, and
-// what it drops before the first read was never the reader's to miss.
-func (s *reading) startsAtOldest() bool {
-	return s.member == nil && s.synced.IsZero() && s.from.Cut == nil && s.from.Word != Latest
+// startGrace is how long after its start a reader without a group may first read a segment and not report what was dropped. Retention
+// moves the oldest message all the time, so such a reader would otherwise report a loss at most starts.
+const startGrace = 5 * time.Second
+
+// graceEnds is the end of the startGrace for a segment that the reader has just been given; zero if it has none.
+func (s *reading) graceEnds() time.Time {
+	if s.member != nil || !s.synced.IsZero() || s.from.Cut != nil || s.from.Word == Latest {
+		return time.Time{}
+	}
+	return time.Now().Add(startGrace)
 }

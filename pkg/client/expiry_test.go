@@ -151,3 +151,31 @@ func TestReaderReportsDroppedMessages(t *testing.T) {
 		})
 	}
 }
+
+// A slow handler delays the first read of the other segment until retention has dropped its messages.
+func TestReaderReportsDropsBeforeALateFirstRead(t *testing.T) {
+	config := client.TopicConfig{Scaling: &client.Scaling{MinSegments: client.Of(2)}, Retention: &client.Retention{Age: client.Seconds(time.Minute)}}
+	simulated(t, 0, config, func(t *testing.T, c *client.Client) {
+		const sent = 20
+		for i := range sent {
+			_, err := c.Produce(t.Context(), "t", []client.Message{{Key: []byte{byte(i)}, Body: []byte("body")}}, client.Guard{})
+			succeeds(t, err)
+		}
+		var handled, dropped, reports uint64
+		reader, err := client.NewReader(c, "t", client.ReaderOptions{StopAtEnd: true, Parallelism: 1, OnError: func(err error) {
+			if e, ok := errors.AsType[*client.DroppedError](err); ok {
+				dropped, reports = dropped+e.Count, reports+1
+			}
+		}})
+		succeeds(t, err)
+		succeeds(t, reader.Run(t.Context(), func(context.Context, *client.Received) error {
+			if handled++; handled == 1 {
+				time.Sleep(2 * time.Minute)
+			}
+			return nil
+		}))
+		if reports == 0 || handled+dropped != sent {
+			t.Errorf("of %d messages, %d were handled and %d reported as dropped", sent, handled, dropped)
+		}
+	})
+}

@@ -32,8 +32,8 @@ type track struct {
 	// droppedBefore is as in wire.Checkpoint. Only these three are shared with a turn.
 	next, droppedBefore atomic.Uint64
 	ending              atomic.Bool
-	// atOldest says that the first read is to begin with whatever is oldest.
-	atOldest bool
+	// graceEnds is set until the first read of a reader that starts with the oldest messages; see startGrace.
+	graceEnds time.Time
 	// stored is the checkpoint; end and closed are what is known of the segment.
 	stored, end queue.Offset
 	closed      bool
@@ -227,7 +227,7 @@ func (s *reading) hold(grants []wire.SegmentGrant, sealed bool) {
 	for _, g := range grants {
 		t := s.tracks[g.Segment]
 		if t == nil || t.epoch != g.Epoch {
-			t = &track{id: g.Segment, epoch: g.Epoch, end: g.Offset, closed: g.Closed, atOldest: s.startsAtOldest()}
+			t = &track{id: g.Segment, epoch: g.Epoch, end: g.Offset, closed: g.Closed, graceEnds: s.graceEnds()}
 			t.next.Store(uint64(g.Offset))
 			if s.enqueue(t); !t.closed && s.stopPoll != nil {
 				s.stopPoll() // which lacks it
@@ -253,7 +253,7 @@ func (s *reading) startTurns() {
 	for len(s.line) > 0 && s.turns < s.o.Parallelism && s.term.valid() && s.due(s.reads.retry) {
 		t := s.line[0]
 		s.line, s.turns, t.queued, t.busy = s.line[1:], s.turns+1, false, true
-		u := &turn{track: t, term: s.term, topicID: s.topicID}
+		u := &turn{track: t, term: s.term, topicID: s.topicID, inGrace: time.Now().Before(t.graceEnds)}
 		go func() {
 			s.take(u)
 			s.events <- func() { s.taken(u) }
@@ -270,8 +270,9 @@ type turn struct {
 	// the next message.
 	err, failure   error
 	empty, damaged bool
-	// dropped tells of messages that the read found dropped.
+	// dropped tells of messages that the read found dropped. It is not reported if the read began inGrace.
 	dropped *DroppedError
+	inGrace bool
 }
 
 func (s *reading) take(u *turn) {
@@ -332,10 +333,12 @@ func (s *reading) taken(u *turn) {
 	if errors.Is(u.err, ErrSegmentNotFound) {
 		u.dropped = &DroppedError{Segment: u.id, Offset: u.offset()}
 	}
-	if u.dropped != nil && !u.atOldest {
+	if u.dropped != nil && !u.inGrace {
 		s.o.OnError(u.dropped)
 	}
-	u.atOldest = u.atOldest && u.err != nil
+	if u.err == nil {
+		u.graceEnds = time.Time{}
+	}
 	switch {
 	case u.failure != nil:
 		s.failure = cmp.Or(s.failure, u.failure)

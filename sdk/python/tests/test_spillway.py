@@ -225,8 +225,11 @@ class SpillwayTest(unittest.TestCase):
                 self.client.call("POST", f"{self.path}/truncate", {"before": "latest"})
             return {}
 
-        self.fill(["a"])
+        Producer(self.client, self.topic).send("a").result()
         with self.assertNoLogs("spillway"):
+            self.assertEqual(list(read(replace(self.client, sign=truncate_before_read), self.topic)), [])
+        self.fill(["b"])
+        with patch("spillway.messages.START_GRACE", 0), self.assertLogs("spillway"):  # a late first read
             self.assertEqual(list(read(replace(self.client, sign=truncate_before_read), self.topic)), [])
 
     def test_message_that_expires_while_it_waits_is_not_delivered(self) -> None:

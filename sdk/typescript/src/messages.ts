@@ -87,9 +87,10 @@ export async function* read(
 ): AsyncGenerator<Message, void> {
   const path = route(topic);
   const offsets = new Map<string, number>();
-  // Retention moves the oldest message all the time. What it drops before the first read is not a loss.
-  let atOldest = start instanceof Date || (typeof start === "string" && start !== "latest");
   let plan = await client.call<Plan>("POST", `${path}/follow`, { start });
+  // Retention moves the oldest message all the time, so a first read within 5 seconds of the start reports no loss.
+  const atOldest = start instanceof Date || (typeof start === "string" && start !== "latest");
+  let graceEnds = atOldest ? performance.now() + 5000 : 0;
   while (!plan.sealed) {
     const { topic_id, cursor } = plan;
     for (const { segment, offset } of plan.segments) offsets.set(segment, offsets.get(segment) ?? offset);
@@ -107,7 +108,7 @@ export async function* read(
       });
       // The server has just checked the first record, so its clock overrules the estimate. This ensures progress.
       const trustFirst = hasExpired(client, page.records[0]);
-      if ((page.dropped || page.removed) && !atOldest) {
+      if ((page.dropped || page.removed) && performance.now() >= graceEnds) {
         await on_dropped(new DroppedError(topic, segment, offset, page.dropped));
       }
       // The next read starts at an expired record, so that a wrong clock cannot lose a message.
@@ -115,7 +116,7 @@ export async function* read(
       offsets.set(segment, resumeAt ?? page.next_offset);
       if (page.end_of_segment && resumeAt === undefined) finished.push(segment);
     }
-    atOldest = false;
+    graceEnds = 0;
     if (finished.length > 0) plan = await client.call<Plan>("POST", `${path}/follow`, { cursor, finished });
   }
 }

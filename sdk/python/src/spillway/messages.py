@@ -1,10 +1,14 @@
 """Received messages, and reading them as a log."""
 
+import time
 from base64 import b64decode
 from collections.abc import Callable, Generator, Iterator
 from datetime import datetime
 
 from .client import Client, Json, Position, SpillwayError, exchange, log, route
+
+# Retention moves the oldest message all the time, so a first read within these seconds of the start reports no loss.
+START_GRACE = 5
 
 
 class DroppedError(Exception):
@@ -84,8 +88,7 @@ def read(
     path = route(topic)
     plan = client.call("POST", f"{path}/follow", {"start": start})
     offsets: dict[str, int] = {}
-    # Retention moves the oldest message all the time. What it drops before the first read is not a loss.
-    at_oldest = isinstance(start, str) and start != "latest"
+    grace_ends = time.monotonic() + START_GRACE if isinstance(start, str) and start != "latest" else 0
     while not plan["sealed"]:
         offsets = {s["segment"]: offsets.get(s["segment"], s["offset"]) for s in plan["segments"]}
         poll = {"topic_id": plan["topic_id"], "segments": [{"segment": s, "offset": n} for s, n in offsets.items()]}
@@ -106,13 +109,13 @@ def read(
             records = page["records"]
             # The server has just checked the first record, so its clock overrules the estimate. This ensures progress.
             trust_first = bool(records) and has_expired(client, records[0])
-            if dropped != 0 and not at_oldest:
+            if dropped != 0 and time.monotonic() >= grace_ends:
                 (on_dropped or log.warning)(DroppedError(topic, segment, offsets[segment], dropped))
             # The next read starts at an expired record, so that a wrong clock cannot lose a message.
             resume_at = yield from until_expired(client, records, trust_first)
             offsets[segment] = page["next_offset"] if resume_at is None else resume_at
             if page["end_of_segment"] and resume_at is None:
                 finished.append(segment)
-        at_oldest = False
+        grace_ends = 0
         if finished:
             plan = client.call("POST", f"{path}/follow", {"cursor": plan["cursor"], "finished": finished})
