@@ -76,6 +76,9 @@ func (a *app) cost(ctx context.Context, f *costFlags) error {
 	if err := f.w.Check(); err != nil {
 		return exit.Usagef("%w", err)
 	}
+	if f.w.Keep == 0 {
+		a.say("--keep 0 leaves out storage; for a topic that keeps messages forever, give the period to pay for, as in --keep 365d")
+	}
 	bill, err := cost.Of(ctx, f.w)
 	if err != nil {
 		return err
@@ -109,9 +112,9 @@ func billText(b *cost.Bill) string {
 	if b.CallMessages < b.Workload.Batch {
 		note = fmt.Sprintf("; at most %d messages per call", b.CallMessages)
 	}
-	return fmt.Sprintf("%s\n%s\n%s\n%s, prices of %s, without free tiers; %g messages per second%s.\n"+
+	return fmt.Sprintf("%s\n%s\n%s\n%s, prices of %s, without free tiers; %g messages per second, kept for %g hours%s.\n"+
 		"A consumer that always waits with long polls costs %.2f more per month, on SQS %.2f.\n"+
 		"A trigger waits for free; its rows are for one subscription and one segment, without delays.\n"+
 		"What is counted and assumed: docs/PERFORMANCE.md.\n",
-		out, triggered, rivals, b.Region, b.PricesOf, b.Workload.Rate, note, b.Idle.Waiter, b.Idle.SQSWaiter)
+		out, triggered, rivals, b.Region, b.PricesOf, b.Workload.Rate, b.Workload.Keep.Hours(), note, b.Idle.Waiter, b.Idle.SQSWaiter)
 }
