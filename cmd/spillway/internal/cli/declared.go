@@ -178,7 +178,13 @@ func declaredTopic(e setting.Entry) (*resource, map[string][]setting.Entry, erro
 		}
 		now := standing{changes: r.differences("", asJSON(t.Config), asJSON(config)), holds: []any{"messages", t.Messages.Stored, "delayed", t.Messages.Delayed}}
 		if r.unwanted {
-			now.affects = func() []string { return findDependents(ctx, c.Client, e.Key, dependentsTimeout).afterDelete() }
+			now.affects = func() []string {
+				lines := findDependents(ctx, c.Client, e.Key, dependentsTimeout).afterDelete()
+				if n := t.Messages.Stored + t.Messages.Delayed; n > 0 {
+					lines = append(lines, "its messages are deleted, read or not: "+units.Group(n))
+				}
+				return lines
+			}
 		}
 		return now, nil
 	}

@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/dryrun"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/pkg/trigger/target"
@@ -38,7 +40,11 @@ func (a *app) checkServer(ctx context.Context, cfg *serverConfig) error {
 	compared := false
 	compare := func(records dryrun.Records) error {
 		compared = true
-		return a.done(rehearse(ctx, records, o, cfg.declared, a.sayPlanned), "the configuration is valid for the data in %s", o.where())
+		err := rehearse(ctx, records, o, cfg.declared, a.sayPlanned)
+		if err == nil {
+			err = a.sayMissingCommands(ctx, records, o, cfg.declared)
+		}
+		return a.done(err, "the configuration is valid for the data in %s", o.where())
 	}
 	err = a.ReadRecords(ctx, *o, compare)
 	absent := o.AWS == nil && queue.Is(err, queue.KindNotFound) && errors.Is(err, os.ErrNotExist)
@@ -71,6 +77,25 @@ func (a *app) sayPlanned(change applied) {
 	for _, line := range change.consequences {
 		a.say("  %s", line)
 	}
+}
+
+// sayMissingCommands names the triggers that the file leaves in place although it lacks their commands.
+func (a *app) sayMissingCommands(ctx context.Context, records dryrun.Records, o *ServerOptions, declared []*resource) error {
+	api := dryrun.New(records, dryrun.Options{Retention: o.Retention})
+	if err := applyAll(ctx, api, declared, applyOptions{}); err != nil {
+		return err
+	}
+	c, err := client.New(defaultEndpoint, client.Options{HTTPClient: &http.Client{Transport: inProcess{api}}})
+	if err != nil {
+		return err
+	}
+	all, err := triggers(ctx, c, nil)
+	for _, t := range all {
+		if _, known := o.Triggers.Commands[t.Command]; t.Command != "" && !known {
+			a.say("after a start the trigger of %s/%s fails, because there is no trigger-command %q", t.Topic, t.Subscription, t.Command)
+		}
+	}
+	return err
 }
 
 // rehearse applies the declarations to a throwaway copy of the records, as a server with the options o would. report may be nil.
