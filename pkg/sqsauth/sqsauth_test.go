@@ -121,7 +121,7 @@ func TestVerify(t *testing.T) {
 
 func TestParse(t *testing.T) {
 	keys, err := sqsauth.Parse("f", "\ufeff# ours\r\n"+shop+"\r\n [ b ]\r\nAWS_ACCESS_KEY_ID=B\r\naws_secret_access_key=s\r\nrights=Produce, consume\r\nprefixes = a- b-")
-	if err != nil || len(keys) != 2 || fmt.Sprint(*keys["B"]) != "{b s [produce consume] [a- b-]}" {
+	if err != nil || len(keys) != 2 || fmt.Sprint(*keys["B"]) != "{b s [produce consume] [a- b-] {[] [] []}}" {
 		t.Fatalf("%v, %v", keys["B"], err)
 	}
 	for _, c := range [][2]string{
