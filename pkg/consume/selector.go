@@ -24,6 +24,9 @@ type Selector struct {
 	// Probe prefers a recent message, because messages that fail tend to be adjacent. In a fair subscription it passes over
 	// ExceptKeys instead of the keys that flood.
 	Probe bool
+	// SkippableKeys are the keys whose messages a probe of a fair subscription may skip to reach a recent message. Skipped messages
+	// wait behind the floods that were passed over before, which must not happen to a healthy key.
+	SkippableKeys []uint64
 }
 
 // KeyHash identifies a key in a Selector. It is 0 for a message without a key, and stable enough to be stored.
@@ -62,8 +65,7 @@ func (k *scan) passUnselected(keys []keyHash, i int, off queue.Offset) bool {
 
 // scanSelected is scanWithReserve, from a recent message on if the claim is a probe.
 func (p *plan) scanSelected(ctx context.Context, list []due, fresh bool) (_ *scan, err error) {
-	// In a fair subscription the quiet keys would end up behind the floods that were passed over before. A chain has only one key.
-	if sub := p.c.sub; p.c.selector.probes() && !sub.Fair && (!sub.Chained() || p.cur.Leaf == "") {
+	if p.prefersRecent() {
 		if p.from, err = p.probeStart(ctx, list, fresh); err != nil && !unreadable(err) {
 			return nil, err
 		}
@@ -74,6 +76,34 @@ func (p *plan) scanSelected(ctx context.Context, list []due, fresh bool) (_ *sca
 		return p.scanWithReserve(ctx, list, fresh)
 	}
 	return k, err
+}
+
+// prefersRecent reports whether the plan is for a probe that may skip older messages.
+func (p *plan) prefersRecent() bool {
+	switch sub, s := p.c.sub, p.c.selector; {
+	case !s.probes():
+		return false
+	case sub.Fair:
+		return !sub.Chained() && len(s.SkippableKeys) > 0
+	default:
+		return !sub.Chained() || p.cur.Leaf == "" // a chain has only one key
+	}
+}
+
+// skippableEnd is the end of the never-claimed messages that a probe of a fair subscription may choose from. They end with the first
+// message that may not be skipped.
+func (p *plan) skippableEnd(ctx context.Context) (queue.Offset, error) {
+	end := min(p.view.head.Next, p.cur.Next+probeWindowFirst)
+	window := []meta.OffsetRange{{Lo: p.cur.Next, Hi: max(p.cur.Next, end)}}
+	err := newScan(p.view, p.c.now, p.limits).eachKey(ctx, window, func(first queue.Offset, keys []keyHash) {
+		for i, key := range keys {
+			if !slices.Contains(p.c.selector.SkippableKeys, uint64(key)) {
+				end = min(end, first+queue.Offset(i)+1)
+				return
+			}
+		}
+	})
+	return end, err
 }
 
 // probeStart is the offset of the most recent message in the probe's window that the selector admits, or, where messages wait for
@@ -89,7 +119,14 @@ func (p *plan) probeStart(ctx context.Context, list []due, fresh bool) (start qu
 		if err := p.view.load(ctx); err != nil {
 			return 0, err
 		}
-		ranges = append(ranges, meta.OffsetRange{Lo: p.cur.Next, Hi: max(p.cur.Next, p.view.head.Next)})
+		end := p.view.head.Next
+		if p.c.sub.Fair {
+			var err error
+			if end, err = p.skippableEnd(ctx); err != nil {
+				return 0, err
+			}
+		}
+		ranges = append(ranges, meta.OffsetRange{Lo: p.cur.Next, Hi: max(p.cur.Next, end)})
 	}
 	chained, except, firsts := p.c.sub.Chained(), p.c.selector.excepted(), make(map[keyHash]queue.Offset)
 	err := newScan(p.view, p.c.now, p.limits).eachKey(ctx, probeWindow(union(ranges), chained), func(first queue.Offset, keys []keyHash) {

@@ -39,6 +39,9 @@ type job struct {
 
 func (j *job) waits() bool { return !j.claiming && j.cancel == nil }
 
+// representsKey reports whether the job counts as the one job of its first message's key: it is running, or need not wait as a suspect.
+func (j *job) representsKey() bool { return len(j.messages) > 0 && (!j.suspect || j.cancel != nil) }
+
 // lapsing reports whether another dispatcher may soon have its messages, as after a freeze.
 func (j *job) lapsing(now queue.Millis) bool { return j.expires.Sub(now) < minHold/4 }
 
@@ -161,8 +164,12 @@ func (d *dispatcher) call(ctx context.Context, j *job) {
 			}
 			failedKeys := len(d.health.FailedKeys)
 			d.recordCall(j, o)
-			if d.conclude(ctx, j, o); d.sub.Fair && len(d.health.FailedKeys) < failedKeys {
+			cleared := d.updateProbation(j, o, d.Clock.Millis())
+			if d.conclude(ctx, j, o); cleared || d.sub.Fair && len(d.health.FailedKeys) < failedKeys {
 				d.rearrangeSuspects()
+			}
+			if d.sub.Fair && o.Err != nil && !d.quick {
+				d.findNewSuspects()
 			}
 		}
 	})

@@ -47,6 +47,7 @@ type dispatcher struct {
 	// suspectSucceeded: the last call with suspects did. Before suspectsYieldUntil other messages are claimed first.
 	suspectSucceeded   bool
 	suspectsYieldUntil queue.Millis
+	probation          probation
 	// foreign are the live claims of earlier dispatchers, with their sizes. No call begins before they are counted.
 	foreign map[queue.ClaimID]int
 	counted bool

@@ -64,8 +64,9 @@ func (d *dispatcher) probeScope(now queue.Millis) scope {
 
 // probeSearches lists where to look for a probe within a scope, beginning with the messages that are most likely to succeed.
 func (d *dispatcher) probeSearches(widest scope) (searches []search) {
+	var skippable []uint64
 	add := func(s scope, untried bool, except ...[]uint64) {
-		selector := &consume.Selector{Untried: untried, ExceptKeys: slices.Concat(except...), Probe: true}
+		selector := &consume.Selector{Untried: untried, ExceptKeys: slices.Concat(except...), Probe: true, SkippableKeys: skippable}
 		repeats := slices.ContainsFunc(searches, func(o search) bool {
 			return o.scope == s && o.selector.Untried == untried && slices.Equal(o.selector.ExceptKeys, selector.ExceptKeys)
 		})
@@ -88,6 +89,7 @@ func (d *dispatcher) probeSearches(widest scope) (searches []search) {
 		add(otherKeys, false, d.failingKeys(), busy, d.failedKeys(func(k meta.FailedKey) bool { return k.Retried }))
 	}
 	add(untriedMessages, true, failed)
+	skippable = failed // the remaining searches choose among the messages of failed keys
 	add(untriedMessages, true, failed[max(0, len(failed)-1):])
 	add(untriedMessages, true)
 	if widest == allMessages {

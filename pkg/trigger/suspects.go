@@ -13,14 +13,15 @@ import (
 // out, so they get batches of their own and only a share of the concurrency.
 
 // suspectKeys lists the failing keys of a fair subscription. A key that has failed only once gets one job, other than except, to show
-// whether that was a single bad message.
+// whether that was a single bad message. So does a key on probation.
 func (d *dispatcher) suspectKeys(except *job) []uint64 {
-	return d.failedKeys(func(k meta.FailedKey) bool {
+	failing := d.failedKeys(func(k meta.FailedKey) bool {
 		hasKey := func(j *job) bool {
-			return j != except && len(j.messages) > 0 && consume.KeyHash(j.messages[0].Key) == k.Hash && (!j.suspect || j.cancel != nil)
+			return j != except && j.representsKey() && consume.KeyHash(j.messages[0].Key) == k.Hash
 		}
 		return d.sub.Fair && (k.Failures >= failingAfter || k.At != 0 && slices.ContainsFunc(d.jobs, hasKey))
 	})
+	return append(failing, d.keysAtProbationLimit(except)...)
 }
 
 // arrange moves the messages that are most likely to succeed to the front of a job, keeping each key's order where that is required.
@@ -69,9 +70,19 @@ func (d *dispatcher) rearrangeSuspects() {
 	d.supply.doubt()
 }
 
+// findNewSuspects follows a slow failure: jobs that were claimed ahead of it may belong to keys that are suspect now.
+func (d *dispatcher) findNewSuspects() {
+	for _, j := range slices.Backward(d.jobs) { // so that each key keeps its oldest job
+		if !j.suspect && j.waits() {
+			d.arrange(j)
+		}
+	}
+}
+
 // suspectLimit is how many of so many calls may have suspects. While suspects succeed, as after an outage, they get all but one.
+// During a probation they do not, because the success of a healthy key says nothing about the keys that hang.
 func (d *dispatcher) suspectLimit(calls int) int {
-	if d.suspectSucceeded {
+	if d.suspectSucceeded && !d.probation.active() {
 		return max(1, calls-1)
 	}
 	return max(1, calls/2)
