@@ -36,7 +36,7 @@ func applyMetadata(root *node, metadata []format.KeyValue) error {
 func applyPandasSchema(root *node, text string) error {
 	var schema struct {
 		// IndexColumns has names, and objects for ranges that are not stored.
-		IndexColumns []any `json:"index_columns"`
+		IndexColumns []json.RawMessage `json:"index_columns"`
 		Columns      []struct {
 			FieldName  any    `json:"field_name"`
 			PandasType string `json:"pandas_type"`
@@ -47,9 +47,9 @@ func applyPandasSchema(root *node, text string) error {
 	if err := json.Unmarshal([]byte(text), &schema); err != nil {
 		return err
 	}
-	for _, name := range schema.IndexColumns {
-		if n := root.child(fmt.Sprint(name)); n != nil {
-			n.index = true
+	for _, entry := range schema.IndexColumns {
+		if err := applyPandasIndex(root, entry); err != nil {
+			return err
 		}
 	}
 	for _, c := range schema.Columns {

@@ -31,6 +31,8 @@ type node struct {
 	children           []*node
 	// index: pandas has stored its index here.
 	index bool
+	// rangeIndex is set on the root if pandas has stored a named index only in its metadata.
+	rangeIndex *rangeIndex
 }
 
 // parseSchema builds the tree from its depth-first listing, whose child counts and depth the library has validated.

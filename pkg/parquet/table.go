@@ -64,6 +64,10 @@ type Table struct {
 	buffer [1]pq.Row
 	row    assembler
 	values []Value
+
+	// rangeIndex, unless nil, is the last of Columns. Its value depends on how many of all rows were read.
+	rangeIndex  *rangeIndex
+	read, total int64
 }
 
 // OpenTable opens a file of size bytes. The error is Corrupt for one that is not Parquet.
@@ -80,6 +84,9 @@ func OpenTable(r io.ReaderAt, size int64) (_ *Table, err error) {
 	t := &Table{fields: root.children, groups: f.RowGroups(), row: assembler{leaves: make([][]pq.Value, root.endLeaf)}}
 	for _, field := range t.fields {
 		t.Columns = append(t.Columns, Column{Name: field.name, Type: field.typ.name, Index: field.index})
+	}
+	if t.rangeIndex, t.total = root.rangeIndex, f.NumRows(); t.rangeIndex != nil {
+		t.Columns = append(t.Columns, t.rangeIndex.column())
 	}
 	return t, nil
 }
@@ -109,5 +116,9 @@ func (t *Table) Next() (_ []Value, err error) {
 	for _, field := range t.fields {
 		t.values = append(t.values, t.row.column(field))
 	}
+	if t.rangeIndex != nil {
+		t.values = append(t.values, t.rangeIndex.value(t.read, t.total))
+	}
+	t.read++
 	return t.values, nil
 }
