@@ -46,8 +46,9 @@ With .gz or .zst behind it, a text is compressed. spillway import reads all of t
 An export that was interrupted continues when the same command runs again. Until it is complete, a file is
 called NAME.partial, and how far it is stands in NAME.partial.json.
 
-Messages that cannot be read, and delayed messages that are not visible yet, are reported and left out, and the
-exit code is 6. spillway delayed list --output json prints delayed messages in a form that import reads.`,
+Messages that cannot be read, delayed messages that are not visible yet, and messages that a purge, a truncation or
+retention removes before they are copied are reported and left out, and the exit code is 6.
+spillway delayed list --output json prints delayed messages in a form that import reads.`,
 		Example: `  spillway export orders -o orders.jsonl.zst
   spillway export orders --from yesterday --to today -o orders.csv
   spillway export orders -o s3://backups/orders.jsonl.gz
@@ -113,6 +114,7 @@ func (a *app) export(ctx context.Context, topic string, f exportFlags) error {
 		return err
 	}
 	e.TopicID, e.Delayed = t.ID, t.Messages.Delayed
+	e.HasRetentionAge = t.Config.Retention != nil && t.Config.Retention.Age != nil && *t.Config.Retention.Age > 0
 	// The id tells a topic from one of the same name that was deleted.
 	e.Command = fmt.Sprintf("export %s --from %s --to %s --format %s (topic %s)", topic, shellQuote(f.from), shellQuote(f.to), e.Form, t.ID)
 	if f.restart {
@@ -222,14 +224,14 @@ func (a *app) runExport(ctx context.Context, e *transfer.Export, f exportFlags) 
 	}
 	took := time.Since(began)
 	_, err = fmt.Fprintf(w, "exported %s, %s in %s\n", countOf(c.Messages), units.FormatBytes(float64(c.Bytes)), took.Round(time.Millisecond))
-	if c.Gone > c.MaybeRedriven {
-		_, _ = fmt.Fprintf(w, "left out %s that had expired or were removed\n", countOf(c.Gone-c.MaybeRedriven))
+	if expired := c.Gone - c.MaybeRedriven - c.Removed; expired > 0 {
+		_, _ = fmt.Fprintf(w, "left out %s that had expired or were removed\n", countOf(expired))
 	}
 	return c, err
 }
 
 // reportOmitted says what an import of the output will not restore. The error counts the messages that are missing although
-// they may still be consumed.
+// they may still be consumed, or could be when the export began.
 func (a *app) reportOmitted(t *client.Topic, c transfer.Counts, f exportFlags) error {
 	if c.Redriven > 0 {
 		a.say("the export has %s redriven to one subscription; after an import, every subscription gets them", countOf(c.Redriven))
@@ -240,7 +242,10 @@ func (a *app) reportOmitted(t *client.Topic, c transfer.Counts, f exportFlags) e
 	if c.MaybeRedriven > 0 {
 		a.say("not in the export: %s that had expired or were redriven; upgrade the server to export redriven messages", countOf(c.MaybeRedriven))
 	}
-	missing := c.Unreadable + c.MaybeRedriven
+	if c.Removed > 0 {
+		a.say("not in the export: %s that a purge, a truncation or retention removed before the export could copy them", countOf(c.Removed))
+	}
+	missing := c.Unreadable + c.MaybeRedriven + c.Removed
 	if c.Delayed > 0 {
 		count, hint := countOf(c.Delayed), ""
 		if t.Messages.DelayedMore {

@@ -35,6 +35,8 @@ type Export struct {
 	TopicID queue.TopicID
 	// Delayed is the number of delayed messages before the export is planned. A continued export keeps its first number.
 	Delayed uint64
+	// HasRetentionAge: the segments may begin with messages that are too old to be read, but are not removed yet.
+	HasRetentionAge bool
 	// From and To limit it to a range, which To is not a part of. A message as a bound limits it to the message's segment.
 	From, To Bound
 	Form     Form
@@ -64,8 +66,10 @@ type Counts struct {
 	Messages uint64 `json:"messages"`
 	// Bytes are those of the bodies.
 	Bytes uint64 `json:"bytes"`
-	// Gone are messages that have expired, or were removed by retention.
+	// Gone are messages that have expired or were removed.
 	Gone uint64 `json:"gone"`
+	// Removed are those of Gone that a purge, a truncation or retention has removed since the export began.
+	Removed uint64 `json:"removed,omitempty"`
 	// Unreadable are messages that were reported.
 	Unreadable uint64 `json:"unreadable"`
 	// Delayed are messages that were not visible yet, and are left out.
@@ -205,6 +209,8 @@ type writer struct {
 	part   *part
 	// withoutRedriven is that of the current page.
 	withoutRedriven bool
+	// removed is what is not counted yet of the current page's removed messages.
+	removed uint64
 }
 
 func (w *writer) page(ctx context.Context, p *page) error {
@@ -215,7 +221,7 @@ func (w *writer) page(ctx context.Context, p *page) error {
 	if len(w.spans) == 0 {
 		return errors.New("messages of a segment that was not asked for")
 	}
-	w.at, w.withoutRedriven = max(w.at, w.spans[0].Lo), p.withoutRedriven
+	w.at, w.withoutRedriven, w.removed = max(w.at, w.spans[0].Lo), p.withoutRedriven, p.removed
 	for _, m := range p.messages {
 		w.pass(m.ID.Offset)
 		if err := w.message(ctx, m); err != nil {
@@ -231,9 +237,13 @@ func (w *writer) page(ctx context.Context, p *page) error {
 
 // pass counts the messages before an offset that are not there any more.
 func (w *writer) pass(next queue.Offset) {
-	w.counts.Gone += uint64(next - w.at)
+	gone := uint64(next - w.at)
+	removed := min(gone, w.removed)
+	w.removed -= removed
+	w.counts.Gone += gone
+	w.counts.Removed += removed
 	if w.withoutRedriven {
-		w.counts.MaybeRedriven += uint64(next - w.at)
+		w.counts.MaybeRedriven += gone - removed
 	}
 	w.move(next)
 }
@@ -265,6 +275,9 @@ func (w *writer) message(ctx context.Context, m *client.Received) error {
 	case m.Err == nil && queue.Retryable(err):
 		return err
 	case queue.CodeOf(err) == queue.CodeMessageNotFound:
+		if m.Expires.IsZero() || m.Expires.After(time.Now()) {
+			w.removed++
+		}
 		w.pass(m.ID.Offset + 1)
 		return nil
 	default:

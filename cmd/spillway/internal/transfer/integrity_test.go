@@ -24,7 +24,7 @@ func TestExportCountsWhatIsDroppedMeanwhile(t *testing.T) {
 		t.Fatal(err)
 	}
 	produce(t, c, 30, 60)
-	if counts, err := e.Run(t.Context()); err != nil || counts.Gone != 30 || counts.Messages != 0 || e.Total != 30 || e.Done.Load() != 30 || out.Len() > 0 {
+	if counts, err := e.Run(t.Context()); err != nil || counts.Gone != 30 || counts.Removed != 30 || counts.Messages != 0 || e.Total != 30 || e.Done.Load() != 30 || out.Len() > 0 {
 		t.Errorf("%+v, %d of %d done, %d bytes written: %v", counts, e.Done.Load(), e.Total, out.Len(), err)
 	}
 	// The segments no longer begin at offset 0.

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // earlierServer rejects include_redriven as servers of earlier versions do, and skips the message at offset 0 of each segment.
@@ -61,5 +62,32 @@ func TestExportStopsWhenItsNameIsReused(t *testing.T) {
 	e.TopicID = "0000000000000000"
 	if _, err := run(t.Context(), e); !errors.Is(err, client.ErrTopicReplaced) {
 		t.Errorf("got %v", err)
+	}
+}
+
+// tooOldFirst responds as if the retention age had passed the first message of each segment, and nothing had removed it yet.
+type tooOldFirst struct{ http.RoundTripper }
+
+func (s tooOldFirst) RoundTrip(r *http.Request) (*http.Response, error) {
+	q := r.URL.Query()
+	if q.Get("offset") != "0" {
+		return s.RoundTripper.RoundTrip(r)
+	}
+	q.Set("offset", "1")
+	r = r.Clone(r.Context())
+	r.URL.RawQuery = q.Encode()
+	resp, err := s.RoundTripper.RoundTrip(r)
+	if err == nil {
+		resp.Header.Set(wire.HeaderDropped, "1")
+	}
+	return resp, err
+}
+
+func TestExportDoesNotCountMessagesThatWereTooOldWhenItBegan(t *testing.T) {
+	server, _ := serve(t, 100)
+	e := newExport(connect(t, server.URL(), tooOldFirst{http.DefaultTransport}), &Stream{W: new(bytes.Buffer)}, Form{Format: JSONL})
+	e.HasRetentionAge = true
+	if counts, err := run(t.Context(), e); err != nil || counts.Messages != 97 || counts.Removed != 0 {
+		t.Errorf("%+v, %v", counts, err)
 	}
 }

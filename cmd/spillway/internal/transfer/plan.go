@@ -53,6 +53,9 @@ func (e *Export) plan(ctx context.Context) ([]span, error) {
 		if one.Hi, err = e.bound(ctx, s, e.To, one.Hi); err != nil {
 			return nil, err
 		}
+		if one.Lo, err = e.skipTooOld(ctx, one); err != nil {
+			return nil, err
+		}
 		if one.Lo < one.Hi {
 			spans = append(spans, one)
 		}
@@ -63,6 +66,24 @@ func (e *Export) plan(ctx context.Context) ([]span, error) {
 		}
 	}
 	return spans, nil
+}
+
+// skipTooOld returns the first offset of a span that the retention age has not passed. Older messages were gone before the export
+// began, and must not count as removed while it ran.
+func (e *Export) skipTooOld(ctx context.Context, s span) (queue.Offset, error) {
+	for e.HasRetentionAge && s.Lo < s.Hi {
+		got, err := e.Client.ReadRecords(ctx, e.Topic, client.RecordsOptions{Segment: s.Segment, Offset: s.Lo, Limit: 1, TopicID: e.TopicID})
+		switch {
+		case queue.Is(err, queue.KindCorrupt), queue.CodeOf(err) == queue.CodeSegmentNotFound: // the copy reports these
+			return s.Lo, nil
+		case err != nil:
+			return 0, err
+		case got.Dropped == 0:
+			return s.Lo, nil
+		}
+		s.Lo += queue.Offset(got.Dropped)
+	}
+	return s.Lo, nil
 }
 
 // bound is the offset in a segment at which the range begins or ends; without a bound it is none. All ranges cut a segment at

@@ -27,6 +27,9 @@ type page struct {
 	messages []*client.Received
 	// next is the offset up to which it has all that there is.
 	next queue.Offset
+	// removed is how many messages from the requested offset on were removed by a purge, a truncation or retention. It may include
+	// some from next on.
+	removed uint64
 	// err is why the message before next cannot be read; fatal why nothing more can.
 	err, fatal error
 	// withoutRedriven: the server has left out messages that were redriven to a single subscription.
@@ -86,12 +89,14 @@ func (e *Export) readPage(ctx context.Context, s span) *page {
 	switch {
 	case errors.As(err, &answer) && queue.Is(err, queue.KindCorrupt):
 		return &page{segment: s.Segment, next: s.Lo + 1, err: err}
+	case queue.CodeOf(err) == queue.CodeSegmentNotFound: // a sealed segment is removed with its last message
+		return &page{segment: s.Segment, next: s.Hi, removed: uint64(s.Hi - s.Lo)}
 	case err != nil:
 		return &page{fatal: err}
 	case got.NextOffset <= s.Lo:
 		return &page{fatal: fmt.Errorf("the server has no messages from %s on", queue.MessageID{Segment: s.Segment, Offset: s.Lo})}
 	}
-	p := &page{segment: s.Segment, next: min(got.NextOffset, s.Hi), withoutRedriven: !withRedriven}
+	p := &page{segment: s.Segment, next: min(got.NextOffset, s.Hi), removed: got.Dropped, withoutRedriven: !withRedriven}
 	room := int64(fetchBytes)
 	for _, m := range got.Messages {
 		if m.ID.Offset >= s.Hi {
