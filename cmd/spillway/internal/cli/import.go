@@ -50,7 +50,7 @@ body_base64. An exported Parquet file has no remaining time to live: its message
 
 An import that was interrupted continues when the same command runs again, and stores no message twice. Until it
 is complete, how far it is stands in FILE.import-TOPIC.json, or where --state says; for an object or standard
-input in the current folder.
+input in the current folder. It is not continued if a purge, a truncation or a restore has removed its messages.
 
 A file is checked before anything is sent, and refused if it has a fault as a whole, such as another encoding or a
 column that cannot be converted. Single records that cannot be read or have expired are reported and skipped, and
@@ -59,7 +59,7 @@ the exit code is 6. It is 6, too, if the topic drops messages because it has see
   spillway import orders s3://backups/orders.jsonl.gz
   spillway export orders | spillway import orders --create --endpoint https://queue.example.com`,
 		RunE: func(c *cobra.Command, words []string) error {
-			set, err := f.settings(a, strings.TrimPrefix(strings.Join(words[1:], ""), "-"))
+			set, err := f.settings(strings.TrimPrefix(strings.Join(words[1:], ""), "-"))
 			if err != nil {
 				return err
 			}
@@ -81,7 +81,7 @@ the exit code is 6. It is 6, too, if the topic drops messages because it has see
 }
 
 // settings are the flags, validated, for an input of that name; it is empty for standard input.
-func (f *importFlags) settings(a *app, name string) (settings, error) {
+func (f *importFlags) settings(name string) (settings, error) {
 	set := settings{sender: client.ProducerOptions{Ordered: true}, copies: true}
 	set.load = load.Options{FailFast: f.failFast, Input: input.Options{
 		Format: input.Messages, Encoding: f.encoding, MaxRecordBytes: int(f.maxRecord.Bytes),
@@ -99,11 +99,11 @@ func (f *importFlags) settings(a *app, name string) (settings, error) {
 		}
 	}
 	if name != "" || f.state != "" {
-		set.journal = func(src *source, t *client.Topic, beginning beginningFunc) (*transfer.Journal, error) {
+		set.journal = func(src *source, t *client.Topic, beginning beginningFunc) (*transfer.Journal, bool, error) {
 			if src.version == "" && f.state == "" {
-				return nil, nil //nolint:nilnil // a pipe has other content the next time
+				return nil, false, nil // a pipe has other content the next time
 			}
-			return a.journal(src, t, cmp.Or(f.state, stateName(name, t.Name)), f.restart, beginning)
+			return openJournal(src, t, cmp.Or(f.state, stateName(name, t.Name)), f.restart, beginning)
 		}
 	}
 	return set, nil
@@ -144,22 +144,27 @@ func stateName(name, topic string) string {
 	return name + ".import-" + topic + ".json"
 }
 
-// journal continues an import, or begins one.
-func (a *app) journal(src *source, t *client.Topic, file string, restart bool, beginning beginningFunc) (*transfer.Journal, error) {
+// openJournal continues an import, or begins one. doubt is that of transfer.OpenJournal.
+func openJournal(src *source, t *client.Topic, file string, restart bool, beginning beginningFunc) (_ *transfer.Journal, doubt bool, _ error) {
 	if restart {
 		if err := os.Remove(file); err != nil && !os.IsNotExist(err) {
-			return nil, err
+			return nil, false, err
 		}
 	}
-	j, doubt, err := transfer.OpenJournal(file, fmt.Sprintf("%s to topic %s (%s)", src.version, t.Name, t.ID), beginning)
-	if err != nil || j.Read+uint64(j.Cut) == 0 { // #nosec G115 -- not negative
-		return j, err
+	return transfer.OpenJournal(file, fmt.Sprintf("%s to topic %s (%s)", src.version, t.Name, t.ID), beginning)
+}
+
+// resume verifies that the topic still has what earlier runs have imported, and says where this run continues.
+func (j *job) resume(ctx context.Context, t *client.Topic, doubt bool) error {
+	err := j.outlast(ctx, j.s, false, func() error { return j.journal.Verify(ctx, j.s.client, t) })
+	if err != nil || j.journal.Read == 0 && j.journal.Cut == 0 {
+		return err
 	}
-	_, _ = fmt.Fprintf(a.Stderr, "spillway: continuing after %s that were imported before\n", countOf(j.Sent))
+	j.say("continuing after %s that were imported before", countOf(j.journal.Sent))
 	if doubt {
-		_, _ = fmt.Fprintf(a.Stderr, "spillway: that was over %v ago: if it was killed, up to 5,000 messages after these may be there twice\n", queue.ProducerWindow)
+		j.say("that was over %v ago: if it was killed, up to 5,000 messages after these may be there twice", queue.ProducerWindow)
 	}
-	return j, nil
+	return nil
 }
 
 // beginningFunc gives what stands for the first records of an input; "" if it cannot be read again.
@@ -174,7 +179,7 @@ func (s *settings) beginning(ctx context.Context, src *source, topic queue.Topic
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		o := s.load.Input
-		o.Notice = nil
+		o.Notice, o.EmptyRow = nil, nil
 		sum, err := load.Beginning(input.Concat(ctx, src.files, o), records)
 		return string(topic) + " " + sum, err
 	}

@@ -136,7 +136,7 @@ type settings struct {
 	// expected is nil unless the input is one conditional call.
 	expected client.Offsets
 	// journal, if set, gives what lets another run continue this one.
-	journal func(*source, *client.Topic, beginningFunc) (*transfer.Journal, error)
+	journal func(*source, *client.Topic, beginningFunc) (_ *transfer.Journal, doubt bool, _ error)
 	// folder, unless nil, has the files of the input.
 	folder []input.File
 	// copies: the input may be an export, all of whose messages are to be stored.
@@ -305,6 +305,9 @@ type job struct {
 	beginning beginningFunc
 	// before is how far earlier runs have come.
 	before load.Progress
+	// emptyRows counts the CSV rows without a value; firstEmptyRow says where the first one is.
+	emptyRows     uint64
+	firstEmptyRow string
 }
 
 // findTopic is topicFor, retried while the server is away.
@@ -331,8 +334,11 @@ func (j *job) openTopic(ctx context.Context, f *produceFlags) error {
 		return nil
 	}
 	j.beginning = j.settings.beginning(ctx, j.src, t.ID)
-	j.journal, err = j.settings.journal(j.src, t, j.beginning)
-	return err
+	var doubt bool
+	if j.journal, doubt, err = j.settings.journal(j.src, t, j.beginning); err != nil || j.journal == nil {
+		return err
+	}
+	return j.resume(ctx, t, doubt)
 }
 
 // prepare returns the function that sends the input, and how many bytes it will read.
@@ -348,6 +354,7 @@ func (j *job) prepare() (total int64, send func(context.Context) (digest.Sum, er
 	in.Looks = func(f input.Format) {
 		_, _ = fmt.Fprintf(j.Stderr, "spillway: %s looks like %s, but each line is sent as a message; --format auto sends whole records\n", in.Name, f)
 	}
+	in.EmptyRow = j.countEmptyRow
 	j.report = j.reporter("line", j.s.endpoint)
 	j.load.Report = func(line int, err error) { j.report.failed(strconv.Itoa(line), err) }
 	if in.Format == input.Parquet {
@@ -381,7 +388,11 @@ func (j *job) prepare() (total int64, send func(context.Context) (digest.Sum, er
 		}
 		steps := load.NewSteps(sender, &j.counts, j.before, j.journal.Save)
 		sum, err := load.Run(ctx, j.src, steps, j.load, &j.counts)
-		if err = cmp.Or(err, steps.Err()); err == nil {
+		if err = cmp.Or(err, steps.Err()); err == nil && j.counts.EndsInRecord.Load() && j.journal.Read > 0 {
+			j.say("%s ends within a record and may be cut off", j.src.name)
+			return sum, j.stopped(j.before, true)
+		}
+		if err == nil {
 			return sum, j.journal.Remove()
 		}
 		if cutOff := errors.Is(err, load.ErrCutOff); cutOff || errors.Is(err, load.ErrFailFast) {

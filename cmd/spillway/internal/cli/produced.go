@@ -58,6 +58,12 @@ func (a *app) printProduced(s *connection, c *load.Counts, sum digest.Sum, took 
 	})
 }
 
+func (j *job) countEmptyRow(file string, line int) {
+	if j.emptyRows++; j.emptyRows == 1 {
+		j.firstEmptyRow = fmt.Sprintf("line %d of %s", line, file)
+	}
+}
+
 // outcome is the error of a run that has reached the end of its input. It counts what earlier runs have skipped, too.
 func (j *job) outcome(f *produceFlags) error {
 	if n := j.counts.Renamed.Load(); n > 0 {
@@ -72,8 +78,15 @@ func (j *job) outcome(f *produceFlags) error {
 		j.say("the topic dropped %s whose dedup_id it has seen within its window; --skip-duplicates accepts that", countOf(n))
 		missing += n
 	}
+	total := j.counts.Read.Load()
+	if j.emptyRows > 0 {
+		j.say("rows that were left out because all their values are empty: %s; the first is %s", units.Group(j.emptyRows), j.firstEmptyRow)
+		if j.copies { // for import such a row may stand for a message with an empty body
+			missing, total = missing+j.emptyRows, total+j.emptyRows
+		}
+	}
 	if missing > 0 {
-		return &exit.PartialError{Failed: missing, Total: j.counts.Read.Load(), What: f.verb}
+		return &exit.PartialError{Failed: missing, Total: total, What: f.verb}
 	}
 	return nil
 }

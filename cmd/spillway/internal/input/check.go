@@ -84,7 +84,7 @@ func (f *findings) fault() error {
 
 func examine(ctx context.Context, files []File, o Options) (*findings, error) {
 	o = o.withDefaultLimit()
-	o.Notice, o.Looks = nil, nil // the reader will tell
+	o.Notice, o.Looks, o.EmptyRow = nil, nil, nil // the reader will tell
 	found := &findings{unit: "line", byColumn: make(map[string]*BadRecord)}
 	for i := range files {
 		err := found.examineFile(ctx, &files[i], files[i].optionsFor(o))

@@ -31,6 +31,8 @@ type csvRows struct {
 	spaced bool
 	// backslashEscapes: within quotes, \" and \\ stand for a quote and a backslash.
 	backslashEscapes bool
+	// emptyRow, if set, is told the line of each row that is skipped.
+	emptyRow func(line int)
 }
 
 var quote = []byte(`"`)
@@ -58,6 +60,9 @@ func newCSV(src *lineReader, o Options) (*csvRows, error) {
 	}
 	for len(c.columns) > 1 && c.columns[len(c.columns)-1] == "" {
 		c.columns = c.columns[:len(c.columns)-1]
+	}
+	if o.EmptyRow != nil {
+		c.emptyRow = func(line int) { o.EmptyRow(o.Name, line) }
 	}
 	if o.Key != "" {
 		if c.key, err = findColumn(c.columns, o.Key); err != nil {
@@ -194,11 +199,9 @@ func (c *csvRows) readFull() (line int, err error) {
 // read reads the next row that is not blank, and gives its line.
 func (c *csvRows) read() (start int, err error) {
 	c.text, c.ends, c.bad = c.text[:0], c.ends[:0], nil
-	var line []byte
-	for len(bytes.Trim(line, string(c.delimiter)+" ")) == 0 {
-		if line, err = c.next(); err != nil {
-			return 0, err
-		}
+	line, err := c.skipEmptyRows()
+	if err != nil {
+		return 0, err
 	}
 	start = c.src.line
 	for more := true; more; {
@@ -231,6 +234,29 @@ func (c *csvRows) read() (start int, err error) {
 	return start, nil
 }
 
+// skipEmptyRows returns the next line that has a value, and reports the rows before it. A blank line is a row only in a file with
+// a single column, where Polars and DuckDB write null that way, and only if something follows it.
+func (c *csvRows) skipEmptyRows() ([]byte, error) {
+	for unreported := c.src.line + 1; ; {
+		line, err := c.next()
+		if err != nil {
+			return nil, err
+		}
+		single, hasValue := len(c.columns) == 1, len(bytes.Trim(line, string(c.delimiter)+" ")) > 0
+		if c.emptyRow != nil && len(line) > 0 {
+			for ; single && unreported < c.src.line; unreported++ {
+				c.emptyRow(unreported)
+			}
+			if unreported++; !hasValue && (single || bytes.Contains(line, c.delimiter)) {
+				c.emptyRow(c.src.line)
+			}
+		}
+		if hasValue {
+			return line, nil
+		}
+	}
+}
+
 // quoted reads a cell behind its opening quote, and gives what follows the closing one.
 func (c *csvRows) quoted(line []byte, start int) (rest []byte, err error) {
 	opened := c.src.line
@@ -253,7 +279,7 @@ func (c *csvRows) quoted(line []byte, start int) (rest []byte, err error) {
 		}
 		line, err = c.next()
 		if errors.Is(err, io.EOF) {
-			return nil, unread(start, c.src.line, fmt.Sprintf("the quote that opens in line %d is never closed", opened))
+			return nil, incomplete(unread(start, c.src.line, fmt.Sprintf("the quote that opens in line %d is never closed", opened)))
 		}
 		if err != nil {
 			return nil, err

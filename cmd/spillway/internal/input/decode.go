@@ -99,6 +99,8 @@ func (d *decoder) decode(rec *Record, line int) error {
 	*rec = Record{Line: line}
 	if id, err := queue.ParseMessageID(d.cells[columnID].Text); err == nil {
 		rec.Source = id
+	} else if d.has(columnID) {
+		d.notice("the values of id are left out, since each message gets a new ID; to keep them, name the column key or dedup_id")
 	}
 	err := cmp.Or(d.validatePosition(), d.decodeBody(rec), d.decodeKey(rec),
 		d.convert(columnDedupID, func(c cell) (err error) {

@@ -104,17 +104,29 @@ func TestFilesOfOtherTools(t *testing.T) {
 			input.Messages, `{"index":0,"key":7.0,"body":"a\/b","dedup_id":12345678901234567890,"ttl":null,"created_at":1767323045123}`,
 			`a/b key=7 dedup=12345678901234567890 headers=map[created:2026-01-02T03:04:05.123Z]|notice: column "index" is taken…`,
 		},
-		"pandas' milliseconds":  {input.Messages, `{"body":"a","ttl":60000,"created_at":1767323045123}`, "line 1: column ttl: 60000 may be seconds or milliseconds…"},
-		"pandas' columns":       {input.Messages, `{"body":{"0":"a","1":"b"}}`, "line 1: has all bodies in one object by their row number…"},
-		"a rounded key":         {input.Messages, `{"body":"a","key":1.2345678901e+18}`, "line 1: column key: 1.2345678901e+18 is too large for a float…"},
-		"a struct as body":      {input.Messages, `{"Body":{"n":[1.50]},"TTL":"PT60S"},`, `{"n":[1.50]} ttl=1m0s`},
-		"a struct as key":       {input.Messages, `{"body":"a","key":{"n":1}}`, "line 1: column key: is an object or a list…"},
-		"one field twice":       {input.Messages, `{"body":"a","Body":"b"}`, `line 1: the fields "Body" and "body" mean the same`},
-		"a struct of headers":   {input.Messages, `{"body":"a","headers":{"a":null,"b":"","n":1,"t":true}}`, "a headers=map[b: n:1 t:true]"},
-		"pairs of headers":      {input.Messages, `{"body":"a","headers":[["a","1"],{"key":"b","value":"2"}]}`, "a headers=map[a:1 b:2]"},
-		"a header twice":        {input.Messages, `{"body":"a","headers":[["a","1"],["a","2"]]}`, `line 1: column headers: has the header "a" twice`},
-		"a surrogate pair":      {input.Messages, `{"body":"\ud83d\ude00\ufffd\\ud83d"}`, "😀\ufffd\\ud83d"},
-		"half a surrogate pair": {input.Messages, `{"body":"\ud83d"}`, "line 1: column body: has half of a surrogate pair…"},
+		"pandas' milliseconds":    {input.Messages, `{"body":"a","ttl":60000,"created_at":1767323045123}`, "line 1: column ttl: 60000 may be seconds or milliseconds…"},
+		"pandas' columns":         {input.Messages, `{"body":{"0":"a","1":"b"}}`, "line 1: has all bodies in one object by their row number…"},
+		"a rounded key":           {input.Messages, `{"body":"a","key":1.2345678901e+18}`, "line 1: column key: 1.2345678901e+18 is too large for a float…"},
+		"a struct as body":        {input.Messages, `{"Body":{"n":[1.50]},"TTL":"PT60S"},`, `{"n":[1.50]} ttl=1m0s`},
+		"a struct as key":         {input.Messages, `{"body":"a","key":{"n":1}}`, "line 1: column key: is an object or a list…"},
+		"one field twice":         {input.Messages, `{"body":"a","Body":"b"}`, `line 1: the fields "Body" and "body" mean the same`},
+		"a struct of headers":     {input.Messages, `{"body":"a","headers":{"a":null,"b":"","n":1,"t":true}}`, "a headers=map[b: n:1 t:true]"},
+		"pairs of headers":        {input.Messages, `{"body":"a","headers":[["a","1"],{"key":"b","value":"2"}]}`, "a headers=map[a:1 b:2]"},
+		"a header twice":          {input.Messages, `{"body":"a","headers":[["a","1"],["a","2"]]}`, `line 1: column headers: has the header "a" twice`},
+		"a header twice in JSON":  {input.Messages, `{"body":"a","headers":{"a":"1","b":":","a":"2"}}`, `line 1: column headers: has the header "a" twice`},
+		"a colon in a header":     {input.Messages, `{"body":"a","headers":{"a":"a:","b":"a"}}`, "a headers=map[a:a: b:a]"},
+		"a header twice in a map": {input.Parquet, fixture(t, "repeated-header.parquet"), `line 1: column headers of type MAP: has the header "a" twice`},
+		"a range index as key":    {input.Parquet, fixture(t, "range-index.parquet"), "a key=30|b key=20|c key=10"},
+		"a part of a range index": {input.Parquet, fixture(t, "range-index-part.parquet"), "line 1: column key of type pandas.RangeIndex: the index in the metadata does not match…"},
+		"a foreign id":            {input.Table, "id,body\n17,a\n", "a|notice: the values of id are left out…"},
+		"an exported id":          {input.Table, "id,body\n0123456789abcdef-0,a\n", "a"},
+		"a float as key in CSV":   {input.Table, "key,body\n1.0,a\n", "a key=1.0|notice: column key has values such as 7.0…"},
+		"a version as key in CSV": {input.Table, "key,body\n1.2.0,a\n", "a key=1.2.0"},
+		"an hour in milliseconds": {input.Messages, `{"body":"a","ttl":3600000}`, "a ttl=1000h0m0s|notice: ttl is read as seconds, but…"},
+		"a day in milliseconds":   {input.Messages, `{"body":"a","ttl":86400000}`, "a ttl=24000h0m0s|notice: ttl is read as seconds, but…"},
+		"a month in seconds":      {input.Messages, `{"body":"a","ttl":2592000,"delay":3000}`, "a ttl=720h0m0s delay=50m0s"},
+		"a surrogate pair":        {input.Messages, `{"body":"\ud83d\ude00\ufffd\\ud83d"}`, "😀\ufffd\\ud83d"},
+		"half a surrogate pair":   {input.Messages, `{"body":"\ud83d"}`, "line 1: column body: has half of a surrogate pair…"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got := decoded(t, filesOf(c.text), input.Options{Format: c.format})
@@ -169,4 +181,44 @@ func FuzzTable(f *testing.F) {
 			t.Fatalf("%+v", rec)
 		}
 	})
+}
+
+func TestEmptyRowsAreReported(t *testing.T) {
+	for text, want := range map[string]string{
+		"body\na\n\"\"\n\nd\n":           "[4]", // Polars writes null as a blank line
+		"body\r\n\r\n \r\n\r\na\r\n\r\n": "[2 3 4]",
+		"key,body\n1,a\n,\n\n3,c\n,\n":   "[3 6]",
+		"\nbody\n\"a\n\nb\"\nc\n\n\n":    "[]",
+	} {
+		var lines []int
+		decoded(t, filesOf(text), input.Options{Format: input.Table, EmptyRow: func(_ string, line int) { lines = append(lines, line) }})
+		if got := fmt.Sprint(lines); got != want {
+			t.Errorf("%q: lines %s, want %s", text, got, want)
+		}
+	}
+}
+
+func TestRecordsThatTheInputEndsWithinAreIncomplete(t *testing.T) {
+	for _, c := range []struct {
+		format input.Format
+		text   string
+		want   bool
+	}{
+		{input.Messages, "{\"body\":\"a\"}\n{\"bo", true},
+		{input.Messages, "{\"body\":\"a\"}\n{\"bo\n", false},
+		{input.Messages, `{"boddy":"a"}`, false},
+		{input.Messages, `[{"body":"a"},`, true},
+		{input.Messages, "{\n\"body\":", true},
+		{input.Table, "key,body\nk", true},
+		{input.Table, "key,body\nk\n", false},
+		{input.Table, "body\n\"a\n", true},
+	} {
+		var err error
+		for r := input.Concat(t.Context(), filesOf(c.text), input.Options{Format: c.format}); err == nil; {
+			err = r.Next(new(input.Record))
+		}
+		if bad, ok := errors.AsType[*input.BadRecord](err); !ok || bad.Incomplete != c.want {
+			t.Errorf("%q: %#v, want Incomplete %v", c.text, err, c.want)
+		}
+	}
 }

@@ -110,6 +110,16 @@ type BadRecord struct {
 	Err  error
 	// Lost is the number of lines that were skipped with it, each of which may have been a record; 0 for just this one.
 	Lost int
+	// Incomplete: the input ends within the record, so it may be cut off.
+	Incomplete bool
+}
+
+// incomplete marks the error of a record within which the input ends. It returns other errors unchanged.
+func incomplete(err error) error {
+	if bad, ok := errors.AsType[*BadRecord](err); ok {
+		bad.Incomplete = true
+	}
+	return err
 }
 
 // unread is the error for the lines first to last, which could not be told apart.
@@ -146,6 +156,9 @@ type Options struct {
 	Zone *time.Location
 	// Notice, if set, is told what the reader assumes or leaves out. It may be told the same for each file.
 	Notice func(string)
+	// EmptyRow, if set, is told of each CSV row that is left out because all its values are empty. Such rows are not reported as
+	// bad records, since that would shift the record numbers in the journals of earlier versions.
+	EmptyRow func(file string, line int)
 	// Resumable: a run can be continued with the whole file, so Check accepts one that is cut off.
 	Resumable bool
 

@@ -102,7 +102,7 @@ func (r *jsonValues) read() (byte, error) {
 func (r *jsonValues) Next(rec *Record) error {
 	c, err := r.begin()
 	if errors.Is(err, io.EOF) && r.array > 0 {
-		err = &BadRecord{Line: r.array, Err: errors.New("the array that begins here has no end; is the input cut off?")}
+		err = &BadRecord{Line: r.array, Err: errors.New("the array that begins here has no end; is the input cut off?"), Incomplete: true}
 		r.array = 0
 	}
 	if err != nil {
@@ -112,7 +112,7 @@ func (r *jsonValues) Next(rec *Record) error {
 	size, err := r.value(c)
 	switch {
 	case errors.Is(err, io.EOF):
-		return unread(start, r.line, "the JSON value that begins here has no end")
+		return incomplete(unread(start, r.line, "the JSON value that begins here has no end"))
 	case err != nil:
 		return err
 	case size > r.limit:

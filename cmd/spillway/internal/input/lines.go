@@ -22,6 +22,8 @@ type lineReader struct {
 	before string
 	// cr: the line read last has ended with a CR, to which an LF may belong.
 	cr bool
+	// unterminated: the line read last ends with the input, without a line end.
+	unterminated bool
 }
 
 // longLine is how far an end is looked for at once. Longer lines are copied together.
@@ -53,6 +55,7 @@ func (l *lineReader) next() (line []byte, bad, err error) {
 		}
 		if len(ended) > 0 || len(part) == 0 {
 			l.line++
+			l.unterminated = len(ended) == 0
 			return l.check(line)
 		}
 	}

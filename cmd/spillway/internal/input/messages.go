@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -119,7 +120,7 @@ func (r *messages) Next(rec *Record) error {
 			bad = r.parse(line)
 		}
 		if bad != nil {
-			return &BadRecord{Line: at, Err: bad}
+			return &BadRecord{Line: at, Err: bad, Incomplete: r.src.unterminated && !json.Valid(line)}
 		}
 		return r.decoder.decode(rec, at)
 	}
@@ -195,6 +196,8 @@ func (d *decoder) adjustPandasNumbers() error {
 		}
 	}
 	if !isNumber(columnCreatedAt) && !isNumber(columnVisibleAt) && !isNumber(columnExpiresAt) {
+		d.noticeMilliseconds(columnDelay)
+		d.noticeMilliseconds(columnTTL)
 		return nil
 	}
 	for _, c := range []column{columnDelay, columnTTL} {
@@ -205,4 +208,18 @@ func (d *decoder) adjustPandasNumbers() error {
 		}
 	}
 	return nil
+}
+
+// noticeMilliseconds points out a number of seconds that is more plausible as milliseconds: a multiple of 1000 from a minute's
+// worth on, unless it is a usual number of whole days.
+func (d *decoder) noticeMilliseconds(c column) {
+	const day, usualDays = 24 * 60 * 60, 90
+	if d.cells[c].Kind != parquet.Number {
+		return
+	}
+	n, _ := secondsOf(d.cells[c].Text)
+	if wholeDays := math.Mod(n, day) == 0 && n <= usualDays*day; n >= 60_000 && math.Mod(n, 1000) == 0 && !wholeDays {
+		d.notice(d.sources[c].Name + ` is read as seconds, but has values that look like milliseconds (3600000 is 41 days); ` +
+			`pandas' to_json writes those unless it is given date_format="iso"`)
+	}
 }

@@ -171,6 +171,14 @@ func newTable(src *lineReader, o Options) (Reader, error) {
 
 // Next implements Reader.
 func (t *table) Next(rec *Record) error {
+	err := t.next(rec)
+	if t.rows.src.unterminated {
+		return incomplete(err)
+	}
+	return err
+}
+
+func (t *table) next(rec *Record) error {
 	line, err := t.rows.readFull()
 	if err != nil {
 		return err
@@ -188,7 +196,21 @@ func (t *table) Next(rec *Record) error {
 			return &BadRecord{Line: line, Err: unnamedColumn(i)}
 		}
 	}
+	t.noticeFloats()
 	return t.decoder.decode(rec, line)
+}
+
+var wholeFloat = regexp.MustCompile(`^-?\d+\.0$`)
+
+// noticeFloats points out keys such as 7.0, which is how pandas writes integers in a column with gaps. CSV has no types, so the
+// text may be meant and stays as it is.
+func (t *table) noticeFloats() {
+	for _, c := range []column{columnKey, columnDedupID} {
+		if text := t.decoder.cells[c].Text; !t.ours && strings.HasSuffix(text, ".0") && wholeFloat.MatchString(text) {
+			t.decoder.notice("column " + t.decoder.sources[c].Name + ` has values such as 7.0, which stay as they are and differ from 7; ` +
+				`in pandas, astype("Int64") keeps integers in a column with gaps`)
+		}
+	}
 }
 
 func (t *table) cellOf(c column, text []byte) cell {

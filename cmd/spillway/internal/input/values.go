@@ -97,6 +97,10 @@ func headersOf(c cell) (map[string]string, error) {
 		if object, err = objectOfPairs(c.Text); err != nil {
 			return nil, err
 		}
+	} else if strings.Count(c.Text, ":") > len(object) { // otherwise there is one name for each entry
+		if err := validateUniqueNames(c.Text); err != nil {
+			return nil, err
+		}
 	}
 	headers := make(map[string]string, len(object))
 	for name, raw := range object {
@@ -110,6 +114,24 @@ func headersOf(c cell) (map[string]string, error) {
 		}
 	}
 	return headers, nil
+}
+
+// validateUniqueNames refuses a JSON object that repeats a name, of which encoding/json would keep the last value.
+func validateUniqueNames(object string) error {
+	d, seen := json.NewDecoder(strings.NewReader(object)), make(map[json.Token]bool)
+	_, err := d.Token() // the opening brace
+	for err == nil && d.More() {
+		var name json.Token
+		if name, err = d.Token(); err != nil {
+			return err
+		}
+		if seen[name] {
+			return fmt.Errorf("has the header %q twice", name)
+		}
+		seen[name] = true
+		err = d.Decode(new(json.RawMessage))
+	}
+	return err
 }
 
 // objectOfPairs reads [["name", "value"]] and [{"key": "name", "value": "value"}].

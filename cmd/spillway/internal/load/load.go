@@ -71,7 +71,9 @@ type Counts struct {
 	Renamed atomic.Uint64
 	// Resent is set by the caller once a request may have been sent twice, by a retry or by a run that was continued.
 	Resent atomic.Bool
-	IDs    IDs
+	// EndsInRecord: the last record that was read is incomplete, because the input ends within it.
+	EndsInRecord atomic.Bool
+	IDs          IDs
 }
 
 // IDs has the ids of messages by the number of their record, from 0.
@@ -166,6 +168,9 @@ func (l *run) loop(ctx context.Context, src io.Reader, s Sender) error {
 		bad, lost := new(input.BadRecord), uint64(1)
 		if errors.As(err, &bad) {
 			lost = uint64(max(bad.Lost, 1)) // #nosec G115 -- not negative
+		}
+		if !errors.Is(err, io.EOF) {
+			l.counts.EndsInRecord.Store(bad.Incomplete)
 		}
 		var use dedupUse
 		if err == nil { // also of skipped records, so that a continued run derives the same IDs

@@ -2,6 +2,7 @@ package load
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -18,6 +19,7 @@ type Progress struct {
 	// Failed and Duplicates count those of Read that were not stored, so that the run that finishes can report them.
 	Failed     uint64 `json:"failed,omitempty"`
 	Duplicates uint64 `json:"duplicates,omitempty"`
+	Stored     Stored `json:"stored,omitzero"`
 }
 
 const (
@@ -117,7 +119,7 @@ func (s *Steps) run() {
 }
 
 func (s *Steps) deliver(step []stepped) error {
-	if s.at == (Progress{}) { // the producer's ID must be known before anything is sent
+	if s.at.Read == 0 && s.at.Cut == 0 { // the producer's ID must be known before anything is sent
 		if err := s.save(s.at); err != nil {
 			return err
 		}
@@ -125,6 +127,8 @@ func (s *Steps) deliver(step []stepped) error {
 	ctx := context.Background() // the producer has a timeout for the delivery
 	var lost atomic.Pointer[error]
 	var stored atomic.Uint64
+	var mu sync.Mutex // guards where
+	where := s.at.Stored.clone()
 	duplicates := s.counts.Duplicates.Load()
 	for _, m := range step {
 		err := s.producer.SendFunc(ctx, m.Message, func(r client.Result) {
@@ -134,6 +138,9 @@ func (s *Steps) deliver(step []stepped) error {
 			if r.Err == nil {
 				stored.Add(1)
 			}
+			mu.Lock()
+			where.add(&r)
+			mu.Unlock()
 			m.done(r)
 		})
 		if err != nil {
@@ -149,6 +156,6 @@ func (s *Steps) deliver(step []stepped) error {
 	read := step[len(step)-1].read
 	s.at.Failed += read - s.at.Read - stored.Load()
 	s.at.Duplicates += s.counts.Duplicates.Load() - duplicates
-	s.at.Read, s.at.Cut = read, 0
+	s.at.Read, s.at.Cut, s.at.Stored = read, 0, where
 	return s.save(s.at)
 }

@@ -26,6 +26,8 @@ type Journal struct {
 	Continued bool `json:"-"`
 
 	path string
+	// saved is when an earlier run last wrote the journal.
+	saved time.Time
 }
 
 // OpenJournal continues that of the same import, if there is one. In doubt, it was interrupted so long ago that the server does
@@ -62,6 +64,7 @@ func OpenJournal(path, what string, beginning func(records uint64) (string, erro
 	if err != nil {
 		return nil, false, err
 	}
+	j.saved = info.ModTime()
 	const margin = time.Minute
 	return j, time.Since(info.ModTime()) > queue.ProducerWindow-margin, nil
 }

@@ -2,6 +2,8 @@
 """Writes the Parquet files of decode_test.go into the current folder. Needs: pip install pandas pyarrow duckdb"""
 import duckdb
 import pandas as pd
+import pyarrow as pa
+import pyarrow.parquet as pq
 
 # A filtered frame stores its index, and a column of integers with a gap becomes floats.
 pd.DataFrame(
@@ -17,3 +19,11 @@ pd.DataFrame(
 
 duckdb.sql("COPY (FROM (VALUES ('a', INTERVAL 1 DAY), ('b', INTERVAL 1 MONTH)) AS t(body, ttl)) TO 'months.parquet'")
 duckdb.sql("COPY (SELECT 'a' AS body, TIME '00:01:00' AS ttl) TO 'time-of-day.parquet'")
+
+# A RangeIndex is only in the metadata, which a part of the table keeps unchanged.
+ranged = pa.Table.from_pandas(pd.DataFrame({"body": ["a", "b", "c"]}, index=pd.RangeIndex(30, 5, -10, name="key")))
+pq.write_table(ranged, "range-index.parquet", row_group_size=2)
+pq.write_table(ranged.slice(2), "range-index-part.parquet")
+
+headers = pa.array([[("a", "1"), ("a", "2")]], pa.map_(pa.string(), pa.string()))
+pq.write_table(pa.table({"body": ["a"], "headers": headers}), "repeated-header.parquet")
