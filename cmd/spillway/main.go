@@ -48,7 +48,7 @@ func start(ctx context.Context, o cli.ServerOptions) (cli.Server, error) {
 	if o.AWS == nil {
 		return given(local.Start(ctx, local.Options{
 			Dir: o.Dir, Listen: o.Listen, Token: o.Token, Insecure: o.Insecure, Origins: o.Origins, Hosts: o.Hosts, DrainDelay: o.DrainDelay,
-			SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Review: o.Review, ShareRecords: o.ShareRecords,
+			SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Review: o.Review, Guard: o.Guard, ShareRecords: o.ShareRecords,
 			Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS, Prepare: o.Prepare, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
 		}))
 	}
@@ -56,7 +56,7 @@ func start(ctx context.Context, o cli.ServerOptions) (cli.Server, error) {
 		Config:  cloud.Config{Table: o.AWS.Table, Bucket: o.AWS.Bucket, Region: o.AWS.Region},
 		Access:  o.Access(),
 		Prepare: o.Prepare, DrainDelay: o.DrainDelay, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
-		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Review: o.Review,
+		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Review: o.Review, Guard: o.Guard,
 	}))
 }
 

@@ -25,9 +25,10 @@ import (
 type Options struct {
 	cloud.Config
 	server.Access
-	// Prepare, Review and DrainDelay are as in server.Options.
+	// Prepare, Review, Guard and DrainDelay are as in server.Options.
 	Prepare    func(api http.Handler) error
 	Review     server.Reviewer
+	Guard      server.Guard
 	DrainDelay time.Duration
 	// SQSNoCooldown is as in server.Options.
 	SQSNoCooldown bool
@@ -71,6 +72,6 @@ func Start(ctx context.Context, o Options) (*server.Server, error) {
 	return server.Start(ctx, server.Options{
 		Access: o.Access, Meta: stores.Meta, Blob: stores.Blob, Presigner: stores.Blob, Fleet: true, CacheBytes: cacheBytes,
 		Prepare: o.Prepare, DrainDelay: o.DrainDelay, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
-		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Review: o.Review,
+		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Review: o.Review, Guard: o.Guard,
 	})
 }

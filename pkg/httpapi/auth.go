@@ -30,7 +30,7 @@ type Token struct {
 	Name, Secret string
 	Rights       []Right
 	// Prefixes, if there are any, limit the rights to names that begin with one of them. The name in the call counts, so a link
-	// opens its topic to the tokens of the link's name. Nothing that outlives the link can be derived from it (meta.Scope).
+	// lets the tokens of the link's name use its topic, but not manage it or derive anything that outlives the link (meta.Scope).
 	Prefixes []string
 	Targets
 }

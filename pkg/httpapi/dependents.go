@@ -14,6 +14,7 @@ type Relations interface {
 	DeadLetterBlock(ctx context.Context, topic string, sub *meta.Subscription) (topics.DeadLetterBlock, error)
 	DeadLetterSources(ctx context.Context, topic string, candidates []*meta.Name) ([]topics.DeadLetterSource, error)
 	Aliases(ctx context.Context, topic string) ([]string, error)
+	CheckScopeOf(ctx context.Context, what, name string) error
 }
 
 // listDeadLetterSources searches one page of the topics that the caller may see, so that neither the entries nor the cursor

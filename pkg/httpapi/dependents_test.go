@@ -111,3 +111,5 @@ func TestDeadLetterSources(t *testing.T) {
 		}
 	}
 }
+
+func (relationFakes) CheckScopeOf(context.Context, string, string) error { return nil }

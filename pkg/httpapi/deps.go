@@ -136,6 +136,8 @@ type Deps struct {
 	AllowHost func(hostport string) bool
 	// Review, if not nil, examines each successful management request. Its warning goes to the log and to wire.HeaderWarning.
 	Review Reviewer
+	// Guard, if not nil, examines each management request of a token with prefixes before it is carried out.
+	Guard Guard
 	// Replaces, if not nil, is a handler from New that this one takes over from. Its remaining requests count against BodyBytes.
 	Replaces http.Handler
 	// Observe, if not nil, is called after every call.

@@ -164,12 +164,17 @@ type call struct {
 	outcome slog.Attr
 	// newName is the name that a rename or fork creates.
 	newName string
+	// guarded: the request must pass Deps.Guard.
+	guarded bool
 }
 
 // body adapts a handler that takes the JSON body of its call.
 func body[T any](handle func(s *server, c *call, in *T) error) handlerFunc {
 	return func(s *server, c *call) error {
 		in := new(T)
+		if c.guarded {
+			return s.handleGuarded(c, in, func() error { return handle(s, c, in) })
+		}
 		if err := s.readJSON(c.w, c.Request, in); err != nil {
 			return err
 		}
@@ -198,12 +203,26 @@ func (s *server) serve(route *Route, w http.ResponseWriter, r *http.Request) err
 	if err := c.permit(route); err != nil {
 		return err
 	}
+	if err := s.permitThroughLink(route, c); err != nil {
+		return err
+	}
 	s.reviewOnSuccess(route, c)
-	if err := route.handle(s, c); err != nil {
+	if err := s.handle(route, c); err != nil {
 		return err
 	}
 	s.logChange(route, c)
 	return nil
+}
+
+// handle calls the handler of a route. A guarded request that has a body is checked in body, once that is decoded.
+func (s *server) handle(route *Route, c *call) error {
+	if s.guards(c.token()) {
+		c.guarded, _ = route.needsReview()
+	}
+	if c.guarded && route.Method == http.MethodDelete {
+		return s.handleGuarded(c, nil, func() error { return route.handle(s, c) })
+	}
+	return route.handle(s, c)
 }
 
 func (c *call) parsePath() (err error) {

@@ -35,6 +35,25 @@ func (x *Exchange) ActAs(t *Token) context.Context {
 
 func (c *call) scope() meta.Scope { return topics.ScopeOf(c.Context()) }
 
+// permitThroughLink refuses a change that needs RightAdmin if the caller reaches the topic only through a link: its effect would
+// outlive the link. Subscriptions and reader groups do not record their creator, so those whose names begin with one of the
+// caller's prefixes count as its own.
+func (s *server) permitThroughLink(route *Route, c *call) error {
+	scope := c.scope()
+	createsTopic := route.Method == http.MethodPut && route.Pattern == pathTopic // it never changes an existing one
+	if scope == "" || c.topic == "" || route.Method == http.MethodGet || route.rights() != nil || createsTopic {
+		return nil
+	}
+	what := "this change"
+	if part := c.subscription + c.group; part != "" && route.Pattern != pathTrigger {
+		if scope.Covers(part) {
+			return nil
+		}
+		what = "a change to a subscription or reader group whose name does not begin with one of those prefixes"
+	}
+	return s.Relations.CheckScopeOf(c.Context(), what, c.topic)
+}
+
 // topicName is the name for the request's topic in a response: its own, or that of the link if the own name is hidden from the caller.
 func (c *call) topicName(own string) string {
 	if c.scope().Covers(own) {

@@ -25,6 +25,8 @@ type server struct {
 	buffers sync.Pool
 	// zips holds *gzip.Writer.
 	zips sync.Pool
+	// guardLocks holds a semaphore (chan struct{}) for each meta.Scope; see admit.
+	guardLocks sync.Map
 }
 
 // maxPooledBytes keeps the buffers of large calls out of the pool.

@@ -34,13 +34,14 @@ type Options struct {
 	// Listen is host and port; port 0 takes a free one. Empty means DefaultListen. An address
 	// that is not a loopback one is refused without Token or Insecure.
 	Listen string
-	// Token, Tokens, Keys, TLS, Prepare and Review are as in server.Options.
+	// Token, Tokens, Keys, TLS, Prepare, Review and Guard are as in server.Options.
 	Token   string
 	Tokens  []httpapi.Token
 	Keys    sqsauth.Keys
 	TLS     server.TLS
 	Prepare func(api http.Handler) error
 	Review  server.Reviewer
+	Guard   server.Guard
 	// ShareRecords lets ReadRecords work while the server runs. For that the server keeps a file with its address in the folder.
 	ShareRecords bool
 	// Insecure confirms that access is restricted some other way, by a firewall or a proxy.
@@ -98,7 +99,7 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	}
 	signer := signedurl.NewSigner(opened.key)
 	options := server.Options{
-		Access: access, Review: o.Review, Prepare: o.Prepare, Triggers: o.Triggers, Meta: opened.meta, Blob: opened.files, Presigner: signer,
+		Access: access, Review: o.Review, Guard: o.Guard, Prepare: o.Prepare, Triggers: o.Triggers, Meta: opened.meta, Blob: opened.files, Presigner: signer,
 		Objects: func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
 		BaseURL: o.BaseURL, Ready: opened.meta.Ready, Figures: figures{opened}, CloseStores: opened.close,
 		DrainDelay: o.DrainDelay, Targets: topics.LocalTargets(), Retention: o.Retention, Logger: o.Logger, Version: o.Version,

@@ -16,6 +16,9 @@ import (
 // Reviewer is an httpapi.Reviewer that is given the server's records to read.
 type Reviewer func(ctx context.Context, records meta.Store, change httpapi.Change) string
 
+// Guard is an httpapi.Guard that is given the server's records to read.
+type Guard func(ctx context.Context, records meta.Store, p httpapi.Proposal) (conflict string, err error)
+
 // reloadableAPI serves the API with the current access settings. A reload builds a whole new handler on the same use cases and
 // swaps it in, so that no request sees a mixture of old and new settings.
 type reloadableAPI struct {
@@ -43,6 +46,9 @@ func (api *reloadableAPI) install(o *Options) {
 	if review := o.Review; review != nil {
 		d.Review = func(ctx context.Context, change httpapi.Change) string { return review(ctx, api.records, change) }
 	}
+	if guard := o.Guard; guard != nil {
+		d.Guard = func(ctx context.Context, p httpapi.Proposal) (string, error) { return guard(ctx, api.records, p) }
+	}
 	if previous := api.handler.Load(); previous != nil {
 		d.Replaces = *previous
 	}
@@ -50,12 +56,12 @@ func (api *reloadableAPI) install(o *Options) {
 	api.handler.Store(new(api.system.Handler(d)))
 }
 
-// Reload replaces the tokens, keys, origins, hosts and certificate files, and Options.Review. Requests in progress finish with
-// the old settings. Listen, Insecure and whether the server uses TLS stay as they are.
+// Reload replaces the tokens, keys, origins, hosts and certificate files, Options.Review and Options.Guard. Requests in progress
+// finish with the old settings. Listen, Insecure and whether the server uses TLS stay as they are.
 //
 // Errors are Invalid, and then nothing has changed. That includes settings that would open an API that needs credentials now:
 // a file that was truncated by accident must not do that.
-func (s *Server) Reload(access Access, review Reviewer) error {
+func (s *Server) Reload(access Access, review Reviewer, guard Guard) error {
 	api := s.api
 	api.mu.Lock()
 	defer api.mu.Unlock()
@@ -64,7 +70,7 @@ func (s *Server) Reload(access Access, review Reviewer) error {
 	if (access.TLS == TLS{}) != (was.TLS == TLS{}) {
 		access.TLS = was.TLS
 	}
-	o.Access, o.Review = access, review
+	o.Access, o.Review, o.Guard = access, review, guard
 	if err := o.Check(); err != nil {
 		return err
 	}

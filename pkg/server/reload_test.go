@@ -54,7 +54,7 @@ func TestReloadNeverOpensTheServer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := start(t, server.Options{Access: c.from})
-			if err := s.Reload(c.to, nil); c.refused != (err != nil) || err != nil && !queue.Is(err, queue.KindInvalid) {
+			if err := s.Reload(c.to, nil, nil); c.refused != (err != nil) || err != nil && !queue.Is(err, queue.KindInvalid) {
 				t.Errorf("Reload: %v, want refused: %t", err, c.refused)
 			}
 			own, sqs := request(t, s, "GET", "/v1/topics", "").StatusCode, request(t, s, "GET", "/?Action=ListQueues", "").StatusCode

@@ -61,6 +61,8 @@ type Options struct {
 	Prepare func(api http.Handler) error
 	// Review, if not nil, is as in httpapi.Deps. It does not see the changes that are made with the handler of Prepare.
 	Review Reviewer
+	// Guard, if not nil, is as in httpapi.Deps.
+	Guard Guard
 	// Intercept, if not nil, wraps the API, outside its authentication.
 	Intercept func(api http.Handler) http.Handler
 	// CloseStores is called when the last call has ended; it may be nil.

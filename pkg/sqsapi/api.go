@@ -219,9 +219,13 @@ func (c *call) serve() (err error) {
 	if err != nil {
 		return err
 	}
-	c.reviewOnSuccess()
+	if c.action.lookup != noQueue && c.action.rights == nil { // only admins may, and not through a link out of their prefixes
+		if err := topics.CheckScope(c.ctx, "this change", c.q.m); err != nil {
+			return err
+		}
+	}
 	c.out.begin(c.action)
-	if err := c.action.run(c); err != nil {
+	if err := c.run(); err != nil {
 		return err
 	}
 	c.out.end(c.action, c.x.RequestID)

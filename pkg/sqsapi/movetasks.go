@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
 // A message move task is a redrive from the queue's subscription.
@@ -92,6 +93,9 @@ func (c *call) cancelMessageMoveTask() error {
 	}
 	q, err := c.openARN("SourceArn", h.Source)
 	if err != nil {
+		return err
+	}
+	if err := topics.CheckScope(c.ctx, "this change", q.m); err != nil {
 		return err
 	}
 	r, err := c.Redrive.Get(c.ctx, q.name, h.ID)

@@ -1,13 +1,24 @@
 package sqsapi
 
-// reviewOnSuccess has the server compare a queue with its configuration file after an action that may change the queue's settings.
-func (c *call) reviewOnSuccess() {
+// run carries out the action. If that may change a queue's settings, the server compares the queue with its configuration file.
+func (c *call) run() error {
+	name := c.changedQueue()
+	if name == "" {
+		return c.action.run(c)
+	}
+	c.x.ReviewOnSuccess(c.token, name)
+	return c.x.Guarded(c.token, name, func() error { return c.action.run(c) })
+}
+
+// changedQueue returns the name of the queue whose settings the action may change, or "".
+func (c *call) changedQueue() string {
 	switch c.action.name {
 	case "CreateQueue":
 		if c.token.May(c.in.QueueName) == nil { // other callers only look a queue up
-			c.x.ReviewOnSuccess(c.token, c.in.QueueName)
+			return c.in.QueueName
 		}
 	case "DeleteQueue", "SetQueueAttributes", "TagQueue", "UntagQueue", "AddPermission", "RemovePermission":
-		c.x.ReviewOnSuccess(c.token, c.q.name)
+		return c.q.name
 	}
+	return ""
 }

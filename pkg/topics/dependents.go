@@ -95,9 +95,9 @@ func (s *Service) sourcesIn(ctx context.Context, topic *meta.Name, target queue.
 	return sources, nil
 }
 
-// Aliases returns a topic's own name and the names of its links. It may answer from the cache. Errors as Open.
+// Aliases returns a topic's own name and the names of its links. It bypasses the cache, which may lack a new link. Errors as Open.
 func (s *Service) Aliases(ctx context.Context, topic string) ([]string, error) {
-	m, err := s.Open(ctx, topic)
+	m, err := s.Reload(ctx, topic)
 	if err != nil {
 		return nil, err
 	}

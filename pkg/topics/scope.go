@@ -39,6 +39,18 @@ func CheckScope(ctx context.Context, what string, topics ...*Map) error {
 	return nil
 }
 
+// CheckScopeOf is CheckScope for a name. A name that leads to no topic passes, so that the use case reports that in its own terms.
+func (s *Service) CheckScopeOf(ctx context.Context, what, name string) error {
+	m, err := s.Reload(ctx, name)
+	switch {
+	case queue.Is(err, queue.KindNotFound):
+		return nil
+	case err != nil:
+		return err
+	}
+	return CheckScope(ctx, what, m)
+}
+
 // Suspension explains why something that a token has set no longer works; what is its kind, as in "trigger". It names no topic.
 func Suspension(what string) string {
 	return fmt.Sprintf("the %s is suspended: it was set by a token with prefixes, and a topic now has a name outside them; set it again with a token that covers that name", what)

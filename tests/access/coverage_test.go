@@ -36,13 +36,19 @@ const shownFields = `
 const otherNames = `
 	SubscriptionEntry.name SubscriptionStatus.name ReaderGroup.name ReaderGroupEntry.name`
 
+// expandRoutes splits a list, and expands the abbreviated paths in it.
+func expandRoutes(list string) (routes []string) {
+	expand := strings.NewReplacer(":T", " "+topicPath, ":S", " "+subscriptionPath, ":G", " "+topicPath+"/readers/{group}", ":", " ")
+	for word := range strings.FieldsSeq(list) {
+		routes = append(routes, expand.Replace(word))
+	}
+	return routes
+}
+
 // TestEveryReferenceHasARow fails for a new route or field until somebody has decided whether it can lead out of a token's prefixes.
 func TestEveryReferenceHasARow(t *testing.T) {
-	expand := strings.NewReplacer(":T", " "+topicPath, ":S", " "+subscriptionPath, ":G", " "+topicPath+"/readers/{group}", ":", " ")
-	var known, found []string
-	for word := range strings.FieldsSeq(selfContainedRoutes + " " + unlimitedRoutes + shownFields + otherNames) {
-		known = append(known, expand.Replace(word))
-	}
+	known := expandRoutes(selfContainedRoutes + " " + unlimitedRoutes + shownFields + otherNames)
+	var found []string
 	for _, ref := range references() {
 		known = slices.Concat(known, ref.routes, ref.fields)
 	}

@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 func (a *app) linkCommand() *cobra.Command {
@@ -44,28 +43,18 @@ func (a *app) linkList() *cobra.Command {
 	return c
 }
 
-// links asks only for those whose topic is not in the same listing, as they may dangle.
+// links reads each link, because the list of topics does not say whether a link is dangling or suspended.
 func links(ctx context.Context, c *client.Client, prefix string) iter.Seq2[*client.Link, error] {
 	return func(yield func(*client.Link, error) bool) {
-		all, err := collect(c.ListTopics(ctx, prefix), 0)
-		if err != nil {
-			yield(nil, err)
-			return
-		}
-		listed := make(map[queue.TopicID]bool)
-		for _, t := range all {
-			listed[t.ID] = listed[t.ID] || t.Link == nil
-		}
-		for _, t := range all {
+		for t, err := range c.ListTopics(ctx, prefix) {
+			if err != nil {
+				yield(nil, err)
+				return
+			}
 			if t.Link == nil {
 				continue
 			}
-			var err error
-			l := &client.Link{Name: t.Name, Target: t.Link.Target, TopicID: t.ID, CreatedAt: t.CreatedAt}
-			if !listed[t.ID] {
-				l, err = c.GetLink(ctx, t.Name)
-			}
-			if !errors.Is(err, client.ErrLinkNotFound) && !yield(l, err) {
+			if l, err := c.GetLink(ctx, t.Name); !errors.Is(err, client.ErrLinkNotFound) && !yield(l, err) {
 				return
 			}
 		}

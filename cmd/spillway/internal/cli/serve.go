@@ -35,12 +35,13 @@ type ServerOptions struct {
 	Dir, Listen, Token string
 	AWS                *AWSOptions
 	Insecure           bool
-	// Tokens, Keys, TLS, Prepare and Review are as in server.Options.
+	// Tokens, Keys, TLS, Prepare, Review and Guard are as in server.Options.
 	Tokens  []httpapi.Token
 	Keys    sqsauth.Keys
 	TLS     server.TLS
 	Prepare func(api http.Handler) error
 	Review  server.Reviewer
+	Guard   server.Guard
 	// ShareRecords is as in local.Options.
 	ShareRecords bool
 	// Triggers say what triggers may call.
@@ -69,7 +70,7 @@ type Server interface {
 	Done() <-chan struct{}
 	Err() error
 	// Reload and Records are as in server.Server.
-	Reload(server.Access, server.Reviewer) error
+	Reload(server.Access, server.Reviewer, server.Guard) error
 	Records() meta.Store
 }
 

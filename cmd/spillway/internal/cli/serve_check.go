@@ -98,6 +98,9 @@ func (a *app) sayMissingCommands(ctx context.Context, records dryrun.Records, o 
 	return err
 }
 
+// errAppliesOnce marks a file whose entries contradict each other.
+var errAppliesOnce = errors.New("the file can be applied once, but this would stop the start after that")
+
 // rehearse applies the declarations to a throwaway copy of the records, as a server with the options o would. report may be nil.
 func rehearse(ctx context.Context, records dryrun.Records, o *ServerOptions, declared []*resource, report func(applied)) error {
 	targets := target.New(o.Triggers)
@@ -115,7 +118,7 @@ func rehearse(ctx context.Context, records dryrun.Records, o *ServerOptions, dec
 	// Deletions come last, so a file that deletes what another entry needs works once.
 	err = applyAll(ctx, api, declared, applyOptions{})
 	if exit.CodeOf(err) == exit.Usage {
-		return exit.Usagef("%v; the file can be applied once, but this would stop the start after that", err)
+		return exit.Usagef("%v; %w", err, errAppliesOnce)
 	}
 	return err
 }

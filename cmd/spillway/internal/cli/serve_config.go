@@ -70,7 +70,7 @@ func (a *app) resolve(c *cobra.Command, cfg *serverConfig) error {
 	if cfg.declared, err = a.resources(f.sections); err != nil {
 		return err
 	}
-	o.Review = reviewer(cfg.declared, o.Retention)
+	o.Review, o.Guard = reviewer(cfg.declared, o.Retention), guard(cfg.declared, o.Retention)
 	return nil
 }
 

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"net/http"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/pkg/dryrun"
 	"github.com/spillway-mq/spillway/pkg/server"
 )
 
@@ -34,12 +36,15 @@ type runningServer struct {
 	api http.Handler
 }
 
-// reload applies the configuration as it is now, and logs the outcome. Everything is validated before anything is changed.
+// reload applies the configuration as it is now, and logs the outcome. A file that is invalid in itself changes nothing. If only
+// the data prevents its declarations, the other settings are still applied: nothing in the data may block revoking a token.
 func (a *app) reload(ctx context.Context, s *runningServer) {
 	logger := s.started.options.Logger
 	next, err := a.reloadServerConfig(ctx)
+	var conflict error
 	if err == nil {
-		err = next.sources.Blame(s.replaceSettings(ctx, next))
+		conflict, err = s.replaceSettings(ctx, next)
+		err = next.sources.Blame(err)
 	}
 	if err != nil {
 		logger.Error("reload failed; nothing was changed", "error", exit.Line(err, ""))
@@ -47,6 +52,11 @@ func (a *app) reload(ctx context.Context, s *runningServer) {
 	}
 	s.started.level.Set(next.level.Level())
 	next.warnOfOverride(logger)
+	if conflict != nil {
+		logger.Error("reload is incomplete: tokens, keys and other settings were replaced, but the declarations were not applied; "+
+			"resolve this error and reload again, because it would also stop the next start", "error", exit.Line(conflict, ""))
+		return
+	}
 	if err := applyAll(ctx, s.api, next.declared, logChanges(logger)); err != nil {
 		logger.Error("reload is incomplete: tokens and keys were replaced, but not all declarations were applied; reload again", "error", exit.Line(err, ""))
 		return
@@ -73,19 +83,51 @@ func (a *app) reloadServerConfig(ctx context.Context) (*serverConfig, error) {
 }
 
 // replaceSettings validates the next configuration against the data, and then replaces the server's tokens and keys.
-func (s *runningServer) replaceSettings(ctx context.Context, next *serverConfig) error {
+// conflict is why the declarations cannot be applied to the data; after an err nothing has changed.
+func (s *runningServer) replaceSettings(ctx context.Context, next *serverConfig) (conflict, err error) {
 	running := &s.started.options
 	if err := next.options.validate(); err != nil {
-		return err
+		return nil, err
 	}
 	// Before the dry run, since it may explain a failure: a new trigger cannot use a trigger-command that is new as well.
 	if names := s.started.needRestart(next); len(names) > 0 {
 		running.Logger.Warn("these settings have changed, but take effect only after a restart", "settings", strings.Join(names, ", "))
 	}
-	if err := rehearse(ctx, s.Records(), running, next.declared, nil); err != nil {
+	conflict = rehearse(ctx, s.Records(), running, next.declared, nil)
+	if errors.Is(conflict, errAppliesOnce) {
+		return nil, conflict
+	}
+	if conflict != nil {
+		if err := s.invalidEntry(ctx, next.declared); err != nil {
+			return nil, err
+		}
+	}
+	return conflict, s.Reload(next.options.Access(), reviewer(next.declared, running.Retention), guard(next.declared, running.Retention))
+}
+
+// invalidEntry returns the error of the first entry that is invalid in itself. An entry that is valid only as an update is
+// accepted if the data has what it updates.
+func (s *runningServer) invalidEntry(ctx context.Context, declared []*resource) error {
+	running := &s.started.options
+	options := dryrun.Options{Retention: running.Retention}
+	withoutData, err := rejectedEntries(ctx, dryrun.New(dryrun.NoRecords(), options), declared)
+	if err != nil {
 		return err
 	}
-	return s.Reload(next.options.Access(), reviewer(next.declared, running.Retention))
+	// If the store fails, the entries that were not reached count as valid: none of them is applied anyway.
+	withData, _ := rejectedEntries(ctx, dryrun.New(s.Records(), options), declared)
+	for _, r := range declared {
+		if r.allowed != nil {
+			if err := r.allowed(running.Triggers); err != nil {
+				return r.blame(err)
+			}
+		}
+		// A schedule needs only its topic, which the file has.
+		if withData[r] != nil && (r.invalid != nil || r.schedule != "" && withoutData[r] != nil) {
+			return withData[r]
+		}
+	}
+	return nil
 }
 
 // needRestart names the changed settings that a reload does not apply. Their values may have secrets, so they are left out.

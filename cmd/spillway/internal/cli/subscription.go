@@ -228,7 +228,7 @@ func (s *connection) printSubscription(sub *client.Subscription, err error) erro
 	if st.Unreadable > 0 {
 		rows = append(rows, [2]any{"unreadable", units.Group(st.Unreadable) + unreadableHint})
 	}
-	rows = append(rows, healthRows(st.Trigger, pausedText(sub) != "")...)
+	rows = append(rows, healthRows(st.Trigger, pausedText(sub) != "", false)...)
 	consumed := 0
 	for _, seg := range st.Segments {
 		// Sealed segments stay for good: of a topic that has been reshaped often most are consumed.

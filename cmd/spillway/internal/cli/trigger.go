@@ -139,7 +139,7 @@ func (a *app) triggerList() *cobra.Command {
 			return err
 		}
 		return printList(s, all, []string{"TOPIC", "SUBSCRIPTION", "TARGET", "STATE", "LAG", "LAST SUCCESS"}, func(t *client.Trigger) []any {
-			return []any{t.Topic, t.Subscription, triggerTarget(t), triggerState(&t.Health, t.Paused), seconds(&t.Health.Lag), t.Health.LastSuccessAt}
+			return []any{t.Topic, t.Subscription, triggerTarget(t), triggerState(&t.Health, t.Paused, t.Suspended), seconds(&t.Health.Lag), t.Health.LastSuccessAt}
 		})
 	})
 }
@@ -173,8 +173,10 @@ func triggerTarget(t *client.Trigger) string {
 	return "command " + t.Command
 }
 
-func triggerState(h *client.TriggerHealth, paused bool) string {
+func triggerState(h *client.TriggerHealth, paused, suspended bool) string {
 	switch {
+	case suspended:
+		return "suspended"
 	case paused:
 		return "paused"
 	case h.Failures > 0:
@@ -197,14 +199,14 @@ func (s *connection) printTrigger(t *client.Trigger, err error) error {
 		{"concurrency", t.Concurrency},
 		{"call timeout", seconds(&t.Timeout)},
 		{"max hops", t.MaxHops},
-	}, healthRows(&t.Health, t.Paused)...))
+	}, healthRows(&t.Health, t.Paused, t.Suspended)...))
 }
 
-func healthRows(h *client.TriggerHealth, paused bool) [][2]any {
+func healthRows(h *client.TriggerHealth, paused, suspended bool) [][2]any {
 	if h == nil {
 		return nil
 	}
-	rows := [][2]any{{"trigger", triggerState(h, paused)}, {"lag", seconds(&h.Lag)}, {"last success", h.LastSuccessAt}}
+	rows := [][2]any{{"trigger", triggerState(h, paused, suspended)}, {"lag", seconds(&h.Lag)}, {"last success", h.LastSuccessAt}}
 	if h.LastError != "" {
 		rows = append(rows, [2]any{"last error", h.LastErrorAt.String() + " " + h.LastError}, [2]any{"failures in a row", h.Failures})
 	}

@@ -194,11 +194,12 @@ func Line(err error, endpoint string) string {
 	}
 	switch hint := hintFor(e); {
 	case e.APICode() == queue.CodeForbidden && strings.Contains(line, `token "`): // it is known, and the line says what it lacks
+	case e.APICode() == queue.CodeForbidden && api != nil && api.RequestID != "" && api.Advice == "": // the server refused, not a gateway
 	case api != nil && api.Status == http.StatusBadRequest && api.RequestID == "" && strings.Contains(line, "HTTP status") && strings.HasPrefix(endpoint, "http://"):
 		line += "; if the server has TLS, --endpoint begins with https://"
 	case api != nil && api.Advice != "":
 		line += "; " + api.Advice
-	case hint != "" && strings.Contains(e.Message, "a link to "): // no topic can be created under its name
+	case hint != "" && (strings.Contains(e.Message, "a link to ") || strings.Contains(e.Message, "the link is suspended")): // no topic can be created under its name
 		line += "; see: spillway link list, and spillway link set LINK TOPIC"
 	case e.APICode() == queue.CodeTopicExists && e.Op != "create topic": // its config is not what is in the way
 	case hint != "":

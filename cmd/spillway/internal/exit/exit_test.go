@@ -14,12 +14,24 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/client/sigv4"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
 func noCredentials(text string) error {
 	return &queue.Error{
 		Op: "show topic", Kind: queue.KindDenied, Code: queue.CodeUnauthorized, Message: "the call cannot be signed",
 		Err: &sigv4.CredentialsError{Err: errors.New(text)},
+	}
+}
+
+func TestIrrelevantHintsAreLeftOut(t *testing.T) {
+	for hint, err := range map[string]*client.APIError{
+		"--auth iam":   {Op: "fence topic", Status: 403, Code: queue.CodeForbidden, Message: "no", RequestID: "r1"},
+		"topic create": {Op: "show topic", Status: 404, Code: queue.CodeTopicNotFound, Message: topics.Suspension("link")},
+	} {
+		if line := exit.Line(err, ""); strings.Contains(line, hint) {
+			t.Errorf("the line has the hint %q: %s", hint, line)
+		}
 	}
 }
 

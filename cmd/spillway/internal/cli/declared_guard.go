@@ -1,0 +1,95 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/pkg/dryrun"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/pkg/server"
+	"github.com/spillway-mq/spillway/pkg/topics"
+)
+
+// guardTimeout bounds the dry run before a change. It includes the few seconds that a seal or a fence may wait.
+const guardTimeout = 15 * time.Second
+
+// guard returns the function that finds the requests after which the file could no longer be applied; nil if the file declares
+// nothing. It replays the request on a throwaway copy of the data, and then applies the file to that copy.
+func guard(declared []*resource, retention topics.Retention) server.Guard {
+	if len(declared) == 0 {
+		return nil
+	}
+	options := dryrun.Options{Retention: retention}
+	return func(ctx context.Context, records meta.Store, p httpapi.Proposal) (string, error) {
+		concerned := entriesAbout(declared, p.Names)
+		if len(concerned) == 0 {
+			return "", nil
+		}
+		ctx, cancel := context.WithTimeout(ctx, guardTimeout)
+		defer cancel()
+		changed, response := dryrun.New(records, options), httptest.NewRecorder()
+		changed.ServeHTTP(response, p.Request.WithContext(ctx))
+		if response.Code >= http.StatusInternalServerError {
+			return "", fmt.Errorf("the dry run of the request failed with status %d: %s", response.Code, response.Body)
+		}
+		ctx = topics.WithScope(ctx, "") // the file is applied with the operator's rights, not the caller's
+		after, err := rejectedEntries(ctx, changed, concerned)
+		if err != nil || len(after) == 0 {
+			return "", err
+		}
+		// An entry may need something that another entry would create first.
+		if after, err = rejectedEntries(ctx, changed, declared); err != nil || len(after) == 0 {
+			return "", err
+		}
+		// A conflict that exists already is no reason to refuse the caller.
+		before, err := rejectedEntries(ctx, dryrun.New(records, options), declared)
+		if err != nil {
+			return "", err
+		}
+		for _, r := range declared {
+			if after[r] != nil && before[r] == nil {
+				return after[r].Error(), nil
+			}
+		}
+		return "", nil
+	}
+}
+
+// entriesAbout returns the entries that refer to one of the names, directly or through a declared link. It includes all parts of
+// a topic, because one subscription or schedule can use up the limit that another needs.
+func entriesAbout(declared []*resource, names []string) []*resource {
+	names = slices.Clone(names)
+	refers := func(r *resource) bool { return r.concerns(httpapi.Change{Names: names}) }
+	for _, r := range declared {
+		if r.kind == "link" && refers(r) {
+			names = append(names, r.topics...)
+		}
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return name == "" })
+	return slices.DeleteFunc(slices.Clone(declared), func(r *resource) bool { return !refers(r) })
+}
+
+// rejectedEntries applies the entries to a dry run, and returns those that it rejects, with their errors. If anything changed it
+// applies them twice, as rehearse does. The error is a failure that is not caused by an entry.
+func rejectedEntries(ctx context.Context, api http.Handler, entries []*resource) (map[*resource]error, error) {
+	rejected, changed := map[*resource]error{}, false
+	options := applyOptions{report: func(applied) { changed = true }}
+	for pass := 0; pass == 0 || pass == 1 && changed; pass++ {
+		for _, r := range entries {
+			switch err := applyAll(ctx, api, []*resource{r}, options); {
+			case err == nil:
+			case ctx.Err() != nil || exit.CodeOf(err) != exit.Usage:
+				return rejected, err
+			default:
+				rejected[r] = err
+			}
+		}
+	}
+	return rejected, nil
+}
