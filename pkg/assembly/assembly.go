@@ -154,6 +154,7 @@ func New(d Deps) *System {
 	s.Consume = consume.New(consume.Deps{
 		Meta: d.Meta, Presigner: d.Presigner, Log: log, Topics: s.Topics, Delay: s.Delay, Hub: s.Hub, Finished: d.Finished, Payloads: payloads,
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered, MaxInlineBytes: d.MaxInlineBytes, MaxCursorBytes: d.MaxCursorBytes,
+		Dropped: d.Dropped,
 	})
 	s.Redrive = redrive.New(redrive.Deps{Meta: d.Meta, Topics: s.Topics, Consume: s.Consume, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Wake: d.Wake})
 	s.Readers = readers.New(readers.Deps{Meta: d.Meta, Topics: s.Topics, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock})

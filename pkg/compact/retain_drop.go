@@ -2,6 +2,8 @@ package compact
 
 import (
 	"context"
+	"maps"
+	"reflect"
 	"slices"
 
 	"github.com/spillway-mq/spillway/pkg/lease"
@@ -75,24 +77,59 @@ func (v *visit) truncate(ctx context.Context, commit commitFunc, l *log) error {
 // counted gives the transaction that drops messages of segments the ops that count them. If some are dropped because all have
 // finished them, it must be the same subscriptions still.
 func (v *visit) counted(ctx context.Context, logs []*log, commit commitFunc) error {
+	unread, err := v.unread(ctx, logs)
+	if err != nil {
+		return err
+	}
+	// Claims count the aged-out messages that they pass over in the same record. A consumer that lags by the whole retention age
+	// does so all the time, and must not keep the compactor from dropping anything.
+	for attempt := 1; ; attempt++ {
+		err = v.commitCounts(ctx, logs, unread, commit)
+		refused, ok := meta.AsRefused(err)
+		if !ok || refused.Key != v.kept.Key() || attempt == maxCountAttempts {
+			return err
+		}
+		before := v.kept.Unread
+		if !v.adoptUnread(ctx) {
+			return err
+		}
+		if slices.ContainsFunc(v.subs, func(sub *meta.Subscription) bool {
+			return unread[sub.Name] > 0 && v.kept.Unread[sub.Name] != before[sub.Name] // a claim may have counted the same messages
+		}) {
+			if unread, err = v.unread(ctx, logs); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// maxCountAttempts bounds the attempts of a drop while claims change the topic's counts.
+const maxCountAttempts = 20
+
+// adoptUnread reads the topic's counts again and takes over what claims have added. It reports false if the read failed or another
+// visit has changed the record.
+func (v *visit) adoptUnread(ctx context.Context) bool {
+	stored, version, err := meta.Fetch[*meta.Retained](ctx, v.Meta, v.kept.Key())
+	if err != nil || stored.Due != v.was || !maps.Equal(stored.Dropped, v.kept.Dropped) || !reflect.DeepEqual(stored.Move, v.kept.Move) {
+		return false
+	}
+	v.kept.Unread, v.found = stored.Unread, meta.At(version)
+	return true
+}
+
+// commitCounts makes one attempt of counted. unread is what each subscription loses.
+func (v *visit) commitCounts(ctx context.Context, logs []*log, unread map[string]uint64, commit commitFunc) error {
 	kept, added, lost := v.kept, meta.Retained{}, uint64(0)
 	kept.Unread = make(map[string]uint64)
 	for _, sub := range v.subs { // and not those that were deleted
-		if n := v.kept.Unread[sub.Name]; n > 0 {
+		if n := v.kept.Unread[sub.Name] + unread[sub.Name]; n > 0 {
 			kept.Unread[sub.Name] = n
 		}
+		lost += unread[sub.Name]
 	}
 	for _, l := range logs {
 		for reason, n := range l.dropped {
 			kept, added = kept.With(reason, n, v.now), added.With(reason, n, 0)
-		}
-		unread, err := v.unread(ctx, l)
-		if err != nil {
-			return err
-		}
-		for name, n := range unread {
-			kept.Unread[name] += n
-			lost += n
 		}
 	}
 	put := meta.Put{Record: &kept, If: v.found, Version: meta.NewVersion(v.IDs)}

@@ -77,16 +77,26 @@ func (v *visit) consumed(ctx context.Context, l *log) (queue.Offset, error) {
 }
 
 // unread counts the messages that each subscription loses, by its name.
-func (v *visit) unread(ctx context.Context, l *log) (map[string]uint64, error) {
+func (v *visit) unread(ctx context.Context, logs []*log) (map[string]uint64, error) {
 	out := make(map[string]uint64)
+	for _, l := range logs {
+		if err := v.addUnread(ctx, l, out); err != nil {
+			return nil, err
+		}
+	}
+	return out, nil
+}
+
+// addUnread adds to out what each subscription loses in one segment.
+func (v *visit) addUnread(ctx context.Context, l *log, out map[string]uint64) error {
 	lost := meta.JoinRanges(l.lost)
 	if len(lost) == 0 {
-		return out, nil
+		return nil
 	}
 	for _, sub := range v.subs {
 		ranges, err := v.undone(ctx, sub, l.Segment, l.head)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		for _, r := range meta.JoinRanges(ranges) {
 			for _, of := range lost {
@@ -96,5 +106,5 @@ func (v *visit) unread(ctx context.Context, l *log) (map[string]uint64, error) {
 			}
 		}
 	}
-	return out, nil
+	return nil
 }

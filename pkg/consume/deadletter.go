@@ -116,6 +116,13 @@ func (c *call) letters(ctx context.Context, v *view, cur *meta.Cursor, most int)
 			}
 		}
 	}
+	// Aged-out messages end in an update without letters, which counts them. The next update moves the others.
+	if slices.ContainsFunc(k.selections, func(one *selection) bool { return len(v.agedIn(one.gone)) > 0 }) {
+		k.selections = slices.DeleteFunc(k.selections, func(one *selection) bool { return len(one.gone) == 0 })
+		for _, one := range k.selections {
+			one.runs = nil
+		}
+	}
 	var letters []letter
 	for _, one := range k.selections {
 		one.apply(&u)
@@ -199,6 +206,21 @@ func (s *Service) move(ctx context.Context, from source, cur *meta.Cursor, next 
 	return cur, nil
 }
 
+// endWithoutLetters applies an op that moves no message to the dead-letter topic, and returns the cursor after it.
+func (s *Service) endWithoutLetters(ctx context.Context, from source, end meta.Op) (*meta.Cursor, error) {
+	u, ok := end.(meta.ClaimUpdate)
+	if !ok {
+		res, err := s.Meta.Apply(ctx, end)
+		cur, _ := res.Item.Record.(*meta.Cursor)
+		return cur, err
+	}
+	cur, err := s.applyUpdate(ctx, from, &u)
+	if errors.Is(err, errAgeChanged) {
+		return s.cursor(ctx, from.cursor)
+	}
+	return cur, err
+}
+
 // post appends letters to the dead-letter topic and carries out end, which ends them in their cursor, in one
 // transaction; without letters end alone. It returns the cursor after it.
 //
@@ -207,9 +229,7 @@ func (s *Service) move(ctx context.Context, from source, cur *meta.Cursor, next 
 // is carried out end's condition no longer holds.
 func (s *Service) post(ctx context.Context, from source, end meta.Op, letters []letter) (*meta.Cursor, error) {
 	if len(letters) == 0 {
-		res, err := s.Meta.Apply(ctx, end)
-		cur, _ := res.Item.Record.(*meta.Cursor)
-		return cur, err
+		return s.endWithoutLetters(ctx, from, end)
 	}
 	dead, err := deadTopic(s.Topics.DeadLetterTopic(ctx, from.m, from.sub))
 	if err != nil {

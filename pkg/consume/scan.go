@@ -112,7 +112,9 @@ func (k *scan) through(ctx context.Context, s *selection, r meta.OffsetRange) (n
 			return r.Lo, err
 		case k.view.expired(loc.Ref, k.now):
 			k.refs--
-			r.Lo = k.drop(s, meta.OffsetRange{Lo: r.Lo, Hi: min(r.Hi, loc.End())})
+			passed := meta.OffsetRange{Lo: r.Lo, Hi: min(r.Hi, loc.End())}
+			k.view.noteAged(loc.Ref, passed)
+			r.Lo = k.drop(s, passed)
 		default:
 			from := r.Lo
 			if r.Lo, err = k.ref(ctx, s, loc, r); err != nil || r.Lo == from { // too large for its share

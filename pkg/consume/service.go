@@ -55,6 +55,8 @@ type Deps struct {
 	Logger *slog.Logger
 	// DeadLettered hears how many messages were moved to a dead-letter topic; it may be nil.
 	DeadLettered func(messages int)
+	// Dropped is as in compact.Deps. It receives the number of aged-out messages that a claim has passed over; it may be nil.
+	Dropped func(by map[meta.DropReason]meta.Dropped, unread uint64)
 	// Finished hears how many messages a subscription has acknowledged or moved there, of each at most once; it may be nil.
 	Finished func(sub *meta.Subscription, acknowledged, dead int)
 	// MaxInlineBytes bounds the bodies of one inline answer where the way to the caller is narrow

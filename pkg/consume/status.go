@@ -18,7 +18,7 @@ const (
 // Status counts the messages of a subscription, segment by segment, in the order of the topic's map.
 // Segments are read one after another while messages move, so the sums are of about one time. The
 // cost is two reads per segment, one more where the oldest message lies in a page, a search where some are too old, one if
-// retention has dropped any, and what StatusReads allows.
+// retention may have dropped any, and what StatusReads allows.
 //
 // Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; the store's.
 func (s *Service) Status(ctx context.Context, topic, subscription string) (Status, error) {
@@ -75,7 +75,7 @@ func (s *Service) StatusOf(ctx context.Context, m *topics.Map, sub *meta.Subscri
 		}
 	}
 	out.End, out.TopicPaused = out.atEnd(m), m.Topic.Paused
-	if truncated {
+	if truncated || mayHaveAged(m.Topic, now) {
 		kept, err := s.Topics.Retained(ctx, m)
 		if err != nil {
 			return Status{}, err

@@ -20,6 +20,8 @@ type view struct {
 	now queue.Millis
 	// keeps is what the topic keeps: its age counts by the clock, however late the compactor is.
 	keeps meta.Retention
+	// aged are the messages that scans have passed over because of the retention age.
+	aged []meta.OffsetRange
 	// If selective, messages that were redriven for another than reader are left out.
 	reader    string
 	selective bool

@@ -2,6 +2,7 @@ package consume
 
 import (
 	"context"
+	"errors"
 
 	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -10,10 +11,12 @@ import (
 // write carries out a plan and returns the cursor after it. If made is false the update was refused, and the cursor is
 // the one to plan from again.
 func (s *Service) write(ctx context.Context, p *plan) (cur *meta.Cursor, made bool, err error) {
-	res, err := s.Meta.Apply(ctx, p.update)
-	if err == nil {
-		cur, _ = res.Item.Record.(*meta.Cursor)
+	if cur, err = s.applyUpdate(ctx, source{sub: p.c.sub, seg: p.seg, view: p.view}, &p.update); err == nil {
 		return cur, true, nil
+	}
+	if errors.Is(err, errAgeChanged) {
+		cur, err = s.cursor(ctx, p.update.Target())
+		return cur, false, err
 	}
 	if refused, ok := meta.AsRefused(err); ok {
 		// The store's client may have sent the update twice and returned the second answer.

@@ -92,7 +92,7 @@ type Retained struct {
 	Due  queue.Millis  `json:"due,omitempty"`
 	Wait time.Duration `json:"wait,omitempty"`
 	// Dropped is counted by reason. Unread is how many of the messages each subscription had not finished, by its name; those that
-	// had expired do not count.
+	// had expired do not count. A claim that passes over aged-out messages adds them before they are dropped.
 	Dropped map[DropReason]Dropped `json:"dropped,omitempty"`
 	Unread  map[string]uint64      `json:"unread,omitempty"`
 	// Move is set while the topic has an AgeRaised.

@@ -65,7 +65,7 @@ func (f *topicFlags) register(fs *pflag.FlagSet, create bool) {
 	fs.Int64Var(&f.targetMessages, "target-messages", 0, "messages per second that one segment should carry; 0 = server default")
 	fs.Var(&f.targetBytes, "target-bytes", "bytes per second that one segment should carry; 0 = server default")
 	f.keepAge.Keeps, f.keepConsumed.Keeps = true, true
-	fs.Var(&f.keepAge, "retention-age", "drop messages this long after they became visible, read or not, as in 7d; 0 or forever = no limit")
+	fs.Var(&f.keepAge, "retention-age", "drop messages this long after they became visible, read or not, as in 7d; at least 60s; 0 or forever = no limit")
 	fs.Var(&f.keepBytes, "retention-bytes", "drop the oldest messages beyond this size, read or not, as in 100GB; 0 = no limit")
 	fs.Var(&f.keepConsumed, "retention-consumed", "drop messages that every subscription has finished, this long after they became visible; 0 or forever = no limit")
 	fs.StringVar(&f.files, "files", client.FilesNone, "also write the history as files, in this `format`: parquet or none")
@@ -184,11 +184,10 @@ func (a *app) topicUpdate() *cobra.Command {
 				return exit.Usagef("--%s: %q is not a time as spillway topic show prints it", ifModifiedAt, modified)
 			}
 		}
-		t, err := s.client.UpdateTopic(ctx, words[0], patch)
-		if err := s.printTopic(t, err); err != nil || !c.Flags().Changed("retention-age") {
-			return err
+		if r := patch.Retention; r != nil && (r.Age != nil || r.Bytes != nil) {
+			return a.updateRetention(ctx, s, words[0], patch)
 		}
-		return lostError(t)
+		return s.printTopic(s.client.UpdateTopic(ctx, words[0], patch))
 	})
 	f.register(c.Flags(), false)
 	c.Flags().StringVar(&modified, ifModifiedAt, "", "only if the topic was last modified at this `time`, as topic show prints it")

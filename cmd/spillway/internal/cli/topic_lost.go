@@ -27,11 +27,8 @@ func lostRows(t *client.Topic) (rows [][2]any) {
 	return rows
 }
 
-// lostError is the result of setting a topic's retention age: partial if the new age cannot save all stored messages.
+// lostError is the result of setting a topic's retention age: partial, because the new age cannot save t.Lost.
 func lostError(t *client.Topic) error {
-	if t.Lost == nil {
-		return nil
-	}
 	return &exit.PartialError{
 		Failed: t.Lost.Messages, Total: t.Lost.Messages + t.Messages.Stored,
 		What: "saved, because they had expired by the former retention age; the new age holds for the others",

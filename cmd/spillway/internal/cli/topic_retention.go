@@ -1,0 +1,139 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+// retentionState is what a change of a topic's retention is compared by.
+type retentionState struct {
+	// age, in seconds, and bytes are the topic's limits; 0 for none.
+	age   float64
+	bytes int64
+	// subscriptions has the status of each subscription, by name.
+	subscriptions map[string]*wire.SubscriptionStatus
+}
+
+func limitsOf(t *client.Topic) (state retentionState) {
+	if r := t.Config.Retention; r != nil {
+		if r.Age != nil {
+			state.age = *r.Age
+		}
+		if r.Bytes != nil {
+			state.bytes = *r.Bytes
+		}
+	}
+	return state
+}
+
+// stricter reports whether limit a keeps less than b, where 0 is no limit.
+func stricter[T int64 | float64](a, b T) bool { return a != 0 && (b == 0 || a < b) }
+
+func unfinishedOf(st *wire.SubscriptionStatus) uint64 { return st.Ready + st.InFlight + st.Delayed }
+
+// statuses reads the status of a topic's subscriptions. After an error it returns those that it has read.
+func (s *connection) statuses(ctx context.Context, topic string) (map[string]*wire.SubscriptionStatus, error) {
+	all := make(map[string]*wire.SubscriptionStatus)
+	for entry, err := range s.client.ListSubscriptions(ctx, topic) {
+		if err != nil {
+			return all, err
+		}
+		sub, err := s.client.GetSubscription(ctx, topic, entry.Name)
+		if err != nil {
+			return all, err
+		}
+		if sub.Status != nil {
+			all[sub.Name] = sub.Status
+		}
+	}
+	return all, nil
+}
+
+// retentionBefore reads the state before a patch. It leaves most of the command's timeout for the change itself.
+func (s *connection) retentionBefore(ctx context.Context, topic string, patch *client.Retention) (retentionState, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout/4)
+	defer cancel()
+	t, err := s.client.GetTopic(ctx, topic)
+	if err != nil {
+		return retentionState{}, err
+	}
+	state := limitsOf(t)
+	if patch.Age != nil && stricter(*patch.Age, state.age) {
+		state.subscriptions, err = s.statuses(ctx, topic)
+	}
+	return state, err
+}
+
+// updateRetention applies a patch that sets the retention age or bytes, and reports which subscriptions lose or have lost messages.
+// A failure to find that out is a warning: it must not keep an operator from raising the retention.
+func (a *app) updateRetention(ctx context.Context, s *connection, topic string, patch client.TopicPatch) error {
+	before, checkErr := s.retentionBefore(ctx, topic, patch.Retention)
+	t, err := s.client.UpdateTopic(ctx, topic, patch)
+	if err := s.printTopic(t, err); err != nil {
+		return err
+	}
+	after := limitsOf(t)
+	// Messages that the former age had made unreadable, and that the compactor had not dropped yet, are readable again.
+	revived := stricter(before.age, after.age) && t.OldestAt != 0 &&
+		t.ModifiedAt.Millis().Sub(t.OldestAt.Millis()) >= time.Duration(before.age*float64(time.Second))
+	if revived || stricter(after.age, before.age) || stricter(after.bytes, before.bytes) {
+		if after.subscriptions, err = s.statuses(ctx, topic); err != nil {
+			checkErr = err
+		}
+	}
+	if checkErr != nil {
+		a.warn("could not check which subscriptions lose messages: " + exit.Line(checkErr, ""))
+	}
+	var skipped uint64
+	for _, name := range slices.Sorted(maps.Keys(after.subscriptions)) {
+		a.warnOfLowerLimits(t, name, before, after)
+		if revived {
+			skipped = max(skipped, a.warnOfSkipped(topic, t, name, after.subscriptions[name]))
+		}
+	}
+	switch {
+	case patch.Retention.Age != nil && t.Lost != nil:
+		return lostError(t)
+	case skipped > 0:
+		return &exit.PartialError{
+			Failed: skipped, Total: t.Messages.Stored, What: "restored for every subscription; the new age holds, and subscription seek delivers them",
+		}
+	}
+	return nil
+}
+
+// warnOfLowerLimits says how many unread messages a subscription loses to a lower age or size.
+func (a *app) warnOfLowerLimits(t *client.Topic, name string, before, after retentionState) {
+	was, left := before.subscriptions[name], unfinishedOf(after.subscriptions[name])
+	// The age of its oldest message tells a loss from what its consumers have finished meanwhile.
+	if was != nil && was.OldestAge != nil && *was.OldestAge >= after.age && unfinishedOf(was) > left {
+		a.warn(fmt.Sprintf("subscription %s loses %s unread messages that are older than the new retention age", name, units.Group(unfinishedOf(was)-left)))
+	}
+	if !stricter(after.bytes, before.bytes) || t.Messages.Bytes == 0 {
+		return
+	}
+	// The compactor applies the size later, so the loss is estimated from the mean size of a message.
+	if kept := uint64(float64(t.Messages.Stored) * min(1, float64(after.bytes)/float64(t.Messages.Bytes))); left > kept && kept < t.Messages.Stored {
+		a.warn(fmt.Sprintf("subscription %s will lose about %s unread messages when the compactor applies the new retention size", name, units.Group(left-kept)))
+	}
+}
+
+// warnOfSkipped names a subscription that may have skipped messages that are readable again, and returns their number. That is an upper
+// bound, because the subscription's count also has the messages that are no longer stored.
+func (a *app) warnOfSkipped(topic string, t *client.Topic, name string, st *wire.SubscriptionStatus) uint64 {
+	skipped := min(st.DroppedUnread, t.Messages.Stored-min(t.Messages.Stored, unfinishedOf(st)))
+	if skipped > 0 {
+		a.warn(fmt.Sprintf("subscription %s has passed over up to %s messages that had aged out and are still stored; "+
+			"to receive them, and again the stored messages that it has finished, run: spillway subscription seek %s %s --to earliest",
+			name, units.Group(skipped), topic, name))
+	}
+	return skipped
+}
