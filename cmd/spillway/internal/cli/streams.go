@@ -72,6 +72,7 @@ func (a *app) topicTruncate() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		warnOfUnread := a.watchUnread(ctx, s, words[0])
 		t, err := s.client.TruncateTopic(ctx, words[0], position)
 		if errors.Is(err, client.ErrOutcomeUnknown) {
 			a.say("the topic may have been truncated; see its start before you try again: spillway topic show %s", words[0])
@@ -79,7 +80,9 @@ func (a *app) topicTruncate() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return s.tell(t, "truncated topic %s: %s dropped, %s left", t.Name, countOf(truncated(t)-min(truncated(t), truncated(was))), countOf(t.Messages.Ready))
+		dropped := truncated(t) - min(truncated(t), truncated(was))
+		warnOfUnread(dropped)
+		return s.tell(t, "truncated topic %s: %s dropped, %s left", t.Name, countOf(dropped), countOf(t.Messages.Ready))
 	})
 	c.Example = `  spillway topic truncate orders --before 30d
   spillway topic truncate orders --before f3mnexn90qbfrxs3-1700   # in this segment and its predecessors only

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -55,6 +56,31 @@ func (s *connection) statuses(ctx context.Context, topic string) (map[string]*wi
 		}
 	}
 	return all, nil
+}
+
+// watchUnread is called before a truncation. The function that it returns is called after it, with the number of dropped messages,
+// and names the subscriptions that had not finished them. The counts are upper bounds, because consumers go on meanwhile.
+func (a *app) watchUnread(ctx context.Context, s *connection, topic string) func(dropped uint64) {
+	read := func() (map[string]*wire.SubscriptionStatus, error) {
+		ctx, cancel := context.WithTimeout(ctx, s.timeout/4)
+		defer cancel()
+		return s.statuses(ctx, topic)
+	}
+	before, errBefore := read()
+	return func(dropped uint64) {
+		if dropped == 0 {
+			return
+		}
+		after, err := read()
+		if err := cmp.Or(errBefore, err); err != nil {
+			a.warn("could not check which subscriptions lose messages: " + exit.Line(err, ""))
+		}
+		for _, name := range slices.Sorted(maps.Keys(after)) {
+			if was, left := before[name], unfinishedOf(after[name]); was != nil && unfinishedOf(was) > left {
+				a.warn(fmt.Sprintf("subscription %s had not finished up to %s of the dropped messages", name, units.Group(min(dropped, unfinishedOf(was)-left))))
+			}
+		}
+	}
 }
 
 // retentionBefore reads the state before a patch. It leaves most of the command's timeout for the change itself.
