@@ -23,6 +23,11 @@ type apiClient struct {
 	handler http.Handler
 }
 
+func newAPIClient(api http.Handler) (apiClient, error) {
+	c, err := client.New(defaultEndpoint, client.Options{HTTPClient: &http.Client{Transport: inProcess{api}}})
+	return apiClient{c, api}, err
+}
+
 // applied is a change that applying an entry has made.
 type applied struct {
 	*resource
@@ -70,11 +75,10 @@ func logChanges(logger *slog.Logger) applyOptions {
 // applyAll goes through the API, so that the file can do what a call can, with the same checks. Applying an entry does not
 // modify it, so any number of calls may share the entries.
 func applyAll(ctx context.Context, api http.Handler, all []*resource, o applyOptions) error {
-	inner, err := client.New(defaultEndpoint, client.Options{HTTPClient: &http.Client{Transport: inProcess{api}}})
+	c, err := newAPIClient(api)
 	if err != nil {
 		return err
 	}
-	c := apiClient{inner, api}
 	for _, r := range all {
 		change, err := r.apply(ctx, c, o)
 		if queue.Is(err, queue.KindExists) || queue.Is(err, queue.KindNotFound) {

@@ -5,12 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
-	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/dryrun"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/pkg/trigger/target"
@@ -85,11 +83,11 @@ func (a *app) sayMissingCommands(ctx context.Context, records dryrun.Records, o 
 	if err := applyAll(ctx, api, declared, applyOptions{}); err != nil {
 		return err
 	}
-	c, err := client.New(defaultEndpoint, client.Options{HTTPClient: &http.Client{Transport: inProcess{api}}})
+	c, err := newAPIClient(api)
 	if err != nil {
 		return err
 	}
-	all, err := triggers(ctx, c, nil)
+	all, err := triggers(ctx, c.Client, nil)
 	for _, t := range all {
 		if _, known := o.Triggers.Commands[t.Command]; t.Command != "" && !known {
 			a.say("after a start the trigger of %s/%s fails, because there is no trigger-command %q", t.Topic, t.Subscription, t.Command)
