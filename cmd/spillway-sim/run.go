@@ -47,7 +47,7 @@ func run(args []string, out, errs io.Writer, simulate runner) int {
 		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !cmd.Flags().Changed("seed") {
-				g.opts.Seed = uint64(time.Now().UnixMilli()) // #nosec G115 -- not negative
+				g.opts.Seed = uint64(time.Now().UnixMilli())
 			}
 			return g.make(out, func(o sim.Options) *sim.Result { return simulate(o).Judge() })
 		},

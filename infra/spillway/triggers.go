@@ -79,7 +79,7 @@ func (s *Spillway) declaration(topic, subscription string, fn awslambda.IFunctio
 	t := event.Trigger{Topic: topic, Subscription: subscription, Ordered: p.Ordered}
 	timeout := cmp.Or(p.Timeout, s.defaultTimeout(fn))
 	var err error
-	t.Config, err = trigger.Normal(trigger.Config{
+	t.Config, err = trigger.Normalize(trigger.Config{
 		Function: *fn.FunctionArn(), BatchSize: p.BatchSize, BatchWindow: p.BatchWindow, Concurrency: p.Concurrency, Timeout: timeout, MaxHops: p.MaxHops,
 	})
 	switch need := t.Timeout + dispatcherReserve; {

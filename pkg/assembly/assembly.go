@@ -133,7 +133,7 @@ func New(d Deps) *System {
 	payloads := meta.PayloadExpiry{Disabled: !d.PayloadTTL && !d.PaidRequests, SweptUntil: d.PayloadsSweptUntil}
 	s.Topics = topics.New(topics.Deps{
 		Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Targets: d.Targets, Retention: d.Retention, KeepSealed: d.KeepSealed, Wake: d.Wake,
-		Shared: d.Shared || d.PaidRequests, Signal: s.Hub.Signal, Loaded: waker.Loaded, Changed: waker.Changed, Payloads: payloads,
+		Shared: d.Shared || d.PaidRequests, Signal: s.Hub.Signal, Loaded: waker.OnLoaded, Changed: waker.OnChanged, Payloads: payloads,
 	})
 	log := segment.New(segment.Deps{
 		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: d.CacheBytes, Background: d.Background,
@@ -144,7 +144,7 @@ func New(d Deps) *System {
 		LeaseWait: d.LeaseWait,
 	})
 	s.Delay = delay.New(delay.Deps{
-		Meta: d.Meta, Blob: d.Blob, Log: log, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Hub: s.Hub, Visited: waker.Visited,
+		Meta: d.Meta, Blob: d.Blob, Log: log, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Hub: s.Hub, OnScanned: waker.OnScanned,
 	})
 	s.Produce = produce.New(produce.Deps{
 		Meta: d.Meta, Blob: d.Blob, Presigner: d.Presigner, Log: log, Topics: s.Topics, Hub: s.Hub,
@@ -160,8 +160,8 @@ func New(d Deps) *System {
 	s.Readers = readers.New(readers.Deps{Meta: d.Meta, Topics: s.Topics, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock})
 	s.Compact = compact.New(compact.Deps{
 		Meta: d.Meta, Blob: d.Blob, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
-		Log:     segment.New(segment.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: compactCacheBytes}),
-		Dropped: d.Dropped, Files: d.Files, Tuning: d.Compact, PaidRequests: d.PaidRequests, Payloads: payloads,
+		Log:    segment.New(segment.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: compactCacheBytes}),
+		OnDrop: d.Dropped, NewFileWriter: d.Files, Tuning: d.Compact, PaidRequests: d.PaidRequests, Payloads: payloads,
 	})
 	s.stores = fsck.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, Compactor: s.Compact, Payloads: payloads}
 	s.MessageAge = messageage.New(messageage.Deps{Topics: s.Topics, Backlogs: s.Consume, Clock: d.Clock, Meta: activity})

@@ -19,12 +19,12 @@ const (
 	// backstopEvery is how often the delayed messages that no claim has promoted are promoted. By
 	// the schedule that costs the stores nothing while nothing is due.
 	backstopEvery = time.Second
-	// AloneReview is how often a process that is alone looks at all topics, for what its schedule does
+	// SingleScanInterval is how often a process that is alone looks at all topics, for what its schedule does
 	// not know of, such as an entry whose write ended after its caller was told that the outcome is
 	// unknown.
-	AloneReview = 10 * time.Minute
-	// FleetReview is how often a leader does, for what others wrote, too.
-	FleetReview = time.Minute
+	SingleScanInterval = 10 * time.Minute
+	// FleetScanInterval is how often a leader does, for what others wrote, too.
+	FleetScanInterval = time.Minute
 	// compactEvery is how often the compactor looks for work; sweepEvery how often for uploads that
 	// nobody has submitted.
 	compactEvery = 2 * time.Minute
@@ -39,14 +39,14 @@ type Deps struct {
 	Scale   *scale.Service
 	// Schedules are those of topics.
 	Schedules *schedule.Service
-	// Led is told of each run of Scale; it may be nil.
-	Led func(scale.Report)
-	// Woken receives when a producer of this process has put a rebalance request.
-	Woken <-chan struct{}
-	// Schedule hears of all writes of the process (delay.Schedule.Observe).
-	Schedule *delay.Schedule
-	Leases   *lease.Keeper
-	Logger   *slog.Logger
+	// OnScale is told of each run of Scale; it may be nil.
+	OnScale func(scale.Report)
+	// ScaleRequests receives when a producer of this process has put a rebalance request.
+	ScaleRequests <-chan struct{}
+	// DelayTimer hears of all writes of the process (delay.DueTracker.Observe).
+	DelayTimer *delay.DueTracker
+	Leases     *lease.Keeper
+	Logger     *slog.Logger
 }
 
 // Worker does the background work of one process.
@@ -64,15 +64,15 @@ func New(d Deps) *Worker { return &Worker{Deps: d} }
 func (w *Worker) Run(ctx context.Context) {
 	var woken sync.WaitGroup
 	woken.Go(func() { w.whenWoken(ctx) })
-	woken.Go(func() { w.Delay.PromoteLeft(ctx) })
+	woken.Go(func() { w.Delay.PromoteRemaining(ctx) })
 	woken.Go(func() { w.Redrive.Serve(ctx) })
 	defer woken.Wait()
 	if w.Leases == nil {
-		woken.Go(func() { w.schedules(ctx, AloneReview) })
-		w.work(ctx, AloneReview)
+		woken.Go(func() { w.schedules(ctx, SingleScanInterval) })
+		w.work(ctx, SingleScanInterval)
 		return
 	}
-	woken.Go(func() { w.schedules(ctx, FleetReview) })
+	woken.Go(func() { w.schedules(ctx, FleetScanInterval) })
 	w.runInFleet(ctx)
 }
 
@@ -94,11 +94,11 @@ func (w *Worker) backstop(ctx context.Context, every time.Duration) {
 		var err error
 		if now := time.Now(); !now.Before(review) {
 			// If one fails it may not have read all topics, so the next follows at once.
-			if _, err = w.Delay.Review(ctx, w.Schedule); err == nil {
+			if _, err = w.Delay.Rescan(ctx, w.DelayTimer); err == nil {
 				review = now.Add(every)
 			}
 		} else {
-			_, err = w.Delay.PromoteDue(ctx, w.Schedule)
+			_, err = w.Delay.PromoteDue(ctx, w.DelayTimer)
 		}
 		if err != nil && ctx.Err() == nil {
 			w.Logger.Warn("promote due messages", "error", err)

@@ -103,7 +103,7 @@ func (b *lockedBuffer) count(text string) int {
 
 type presigner struct{}
 
-func (presigner) PresignPut(context.Context, string, blob.Terms, time.Time) (blob.Request, error) {
+func (presigner) PresignPut(context.Context, string, blob.Expected, time.Time) (blob.Request, error) {
 	return blob.Request{}, nil
 }
 
@@ -118,13 +118,13 @@ func newFleet(t *testing.T, n int) []*process {
 	var fleet []*process
 	for range n {
 		p := &process{meter: meter.New(), wire: &wire{Store: records}, log: new(lockedBuffer)}
-		schedule, ids := delay.NewSchedule(), queue.NewIDs(nil)
+		schedule, ids := delay.NewDueTracker(), queue.NewIDs(nil)
 		store := schedule.Observe(p.meter.Meta(p.wire))
 		logger := slog.New(slog.NewTextHandler(p.log, nil))
 		p.System = assembly.New(assembly.Deps{Meta: store, Blob: p.meter.Blob(objects), Presigner: presigner{}, IDs: ids, Logger: logger})
 		w := background.New(background.Deps{
 			Schedules: p.Schedules,
-			Delay:     p.Delay, Compact: p.Compact, Scale: p.Scale, Schedule: schedule, Leases: lease.New(store, ids, time.Now), Logger: logger,
+			Delay:     p.Delay, Compact: p.Compact, Scale: p.Scale, DelayTimer: schedule, Leases: lease.New(store, ids, time.Now), Logger: logger,
 			Redrive: p.Redrive,
 		})
 		ctx, stop := context.WithCancel(t.Context())
@@ -233,7 +233,7 @@ func TestOthersEntries(t *testing.T) {
 		fleet[2].topic(t, "much.later", topics.Config{DefaultDelay: 5 * time.Minute})
 		fleet[1].later(t, "much.later")
 		fleet[2].later(t, "later")
-		if took := fleet[2].promotedWithin(t, "later", time.Hour); took > background.FleetReview+2*time.Second {
+		if took := fleet[2].promotedWithin(t, "later", time.Hour); took > background.FleetScanInterval+2*time.Second {
 			t.Errorf("promoted after %v", took)
 		}
 		if took := fleet[1].promotedWithin(t, "much.later", time.Hour); took > 5*time.Minute+2*time.Second {

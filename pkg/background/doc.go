@@ -14,7 +14,7 @@
 //
 // In a fleet nobody sees the others' writes, so a schedule alone would miss entries. The leader reviews all
 // topics each minute instead, like the scheduled function of the deployment in AWS, and in between promotes what the
-// review found at its time: on a topic that nobody claims a message is promoted at most FleetReview
+// review found at its time: on a topic that nobody claims a message is promoted at most FleetScanInterval
 // late; after a leader was killed, at most twice LeaseTTL later than that.
 //
 // Non-goals: waiting for a lease in calls; sharing the work between the processes.

@@ -32,7 +32,7 @@ func (w *Worker) runInFleet(ctx context.Context) {
 			continue
 		}
 		// What it has seen of its own writes is of no use: a new leader begins with a review.
-		w.Schedule.Forget()
+		w.DelayTimer.Forget()
 		rest := LeaseTTL
 		var e *queue.Error
 		switch {
@@ -50,7 +50,7 @@ func (w *Worker) lead(ctx context.Context, held *lease.Held) {
 	w.Logger.Info("leading: this process does the background work of all")
 	working, stop := context.WithCancel(ctx)
 	var work sync.WaitGroup
-	work.Go(func() { w.work(working, FleetReview) })
+	work.Go(func() { w.work(working, FleetScanInterval) })
 	w.keep(ctx, held)
 	stop()
 	work.Wait()

@@ -6,20 +6,20 @@ import (
 )
 
 const (
-	// ScaleIdle is the time between two runs of Scale if no topic is watched.
-	ScaleIdle = time.Minute
-	// ScaleBusy is that time if topics are watched.
-	ScaleBusy = 10 * time.Second
+	// ScaleIdleInterval is the time between two runs of Scale if no topic is watched.
+	ScaleIdleInterval = time.Minute
+	// ScaleBusyInterval is that time if topics are watched.
+	ScaleBusyInterval = 10 * time.Second
 	// wakeRest is the least time between two runs that producers ask for.
 	wakeRest = 2 * time.Second
 )
 
 // scale splits and merges segments by their load.
 func (w *Worker) scale(ctx context.Context) {
-	rest := ScaleBusy
+	rest := ScaleBusyInterval
 	for sleep(ctx, rest) {
-		if rest = ScaleIdle; w.runScale(ctx) > 0 {
-			rest = ScaleBusy
+		if rest = ScaleIdleInterval; w.runScale(ctx) > 0 {
+			rest = ScaleBusyInterval
 		}
 	}
 }
@@ -31,7 +31,7 @@ func (w *Worker) whenWoken(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-w.Woken:
+		case <-w.ScaleRequests:
 		}
 		w.runScale(ctx)
 		if !sleep(ctx, wakeRest) {
@@ -46,8 +46,8 @@ func (w *Worker) runScale(ctx context.Context) int {
 	if rep.Redrives > 0 {
 		w.Redrive.Notify() // the process that began them may be gone
 	}
-	if w.Led != nil {
-		w.Led(rep)
+	if w.OnScale != nil {
+		w.OnScale(rep)
 	}
 	if err != nil && ctx.Err() == nil {
 		w.Logger.Warn("scale topics", "error", err)

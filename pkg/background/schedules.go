@@ -15,7 +15,7 @@ func (w *Worker) schedules(ctx context.Context, review time.Duration) {
 	var reviewed, added time.Time
 	// The clock is read each second, as it may be set, and timers stop while a machine sleeps.
 	for rest := time.Second; sleep(ctx, rest); {
-		if at := w.Schedules.Added(); at != 0 {
+		if at := w.Schedules.TakeAdded(); at != 0 {
 			next, added = schedule.Earlier(next, at), time.Now()
 		}
 		leads := w.leads.Load()

@@ -143,12 +143,12 @@ func (e *Encoder) Finish(dst []byte, nonce [NonceSize]byte) ([]byte, error) {
 func (e *Encoder) sort() {
 	e.keys = slices.Grow(e.keys[:0], len(e.records))
 	for i := range e.records {
-		e.keys = append(e.keys, uint64(e.records[i].Slot)<<32|uint64(i)) // #nosec G115 -- an index
+		e.keys = append(e.keys, uint64(e.records[i].Slot)<<32|uint64(i))
 	}
 	slices.Sort(e.keys)
 	e.order = slices.Grow(e.order[:0], len(e.keys))
 	for _, k := range e.keys {
-		e.order = append(e.order, int(k&(1<<32-1))) // #nosec G115 -- an index
+		e.order = append(e.order, int(k&(1<<32-1)))
 	}
 }
 
@@ -217,7 +217,7 @@ func (e *Encoder) gather(first, end, rawLen int) []byte {
 }
 
 func putBlockEntry(b, stored []byte, rawLen int) {
-	binary.LittleEndian.PutUint32(b, uint32(len(stored))) // #nosec G115 -- at most rawLen
-	binary.LittleEndian.PutUint32(b[4:], uint32(rawLen))  // #nosec G115 -- within MaxBodyBytes
+	binary.LittleEndian.PutUint32(b, uint32(len(stored)))
+	binary.LittleEndian.PutUint32(b[4:], uint32(rawLen))
 	binary.LittleEndian.PutUint32(b[8:], checksum(stored))
 }

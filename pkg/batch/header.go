@@ -132,7 +132,7 @@ func ParseHeader(b []byte) (Header, error) {
 		return Header{}, corrupt("bodies are over the limit of %d bytes", int64(MaxBatchBytes))
 	}
 	h.Records, h.IndexLen, h.Blocks = int(records), int(indexLen), int(blocks)
-	h.StoredBodies, h.RawBodies = int64(stored), int64(raw) // #nosec G115 -- bounded above
+	h.StoredBodies, h.RawBodies = int64(stored), int64(raw)
 	if err := h.checkCodec(); err != nil {
 		return Header{}, err
 	}
@@ -163,12 +163,12 @@ func (h *Header) put(b []byte) {
 	b[offVersion] = Version
 	b[offCodec] = byte(h.Codec)
 	le.PutUint16(b[offFlags:], 0)
-	le.PutUint32(b[offRecords:], uint32(h.Records))   // #nosec G115 -- within MaxBatchRecords
-	le.PutUint32(b[offIndexLen:], uint32(h.IndexLen)) // #nosec G115 -- within MaxBatchIndexBytes
-	le.PutUint32(b[offBlocks:], uint32(h.Blocks))     // #nosec G115 -- within MaxBatchRecords
+	le.PutUint32(b[offRecords:], uint32(h.Records))
+	le.PutUint32(b[offIndexLen:], uint32(h.IndexLen))
+	le.PutUint32(b[offBlocks:], uint32(h.Blocks))
 	le.PutUint32(b[offIndexCRC:], h.IndexCRC)
-	le.PutUint64(b[offStored:], uint64(h.StoredBodies)) // #nosec G115 -- a length
-	le.PutUint64(b[offRaw:], uint64(h.RawBodies))       // #nosec G115 -- a length
+	le.PutUint64(b[offStored:], uint64(h.StoredBodies))
+	le.PutUint64(b[offRaw:], uint64(h.RawBodies))
 	copy(b[offNonce:offNonce+NonceSize], h.Nonce[:])
 	h.CRC = checksum(b[:offHeaderCRC])
 	le.PutUint32(b[offHeaderCRC:], h.CRC)

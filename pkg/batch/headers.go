@@ -48,12 +48,12 @@ func (h Headers) next() (name, value []byte, rest Headers, ok bool) {
 	if a <= 0 || n > uint64(len(h)-a) {
 		return nil, nil, nil, false
 	}
-	name, h = h[a:a+int(n)], h[a+int(n):] // #nosec G115 -- bounded by a length
+	name, h = h[a:a+int(n)], h[a+int(n):]
 	n, a = uvarint(h)
 	if a <= 0 || n > uint64(len(h)-a) {
 		return nil, nil, nil, false
 	}
-	return name, h[a : a+int(n)], h[a+int(n):], true // #nosec G115 -- bounded by a length
+	return name, h[a : a+int(n)], h[a+int(n):], true
 }
 
 // All iterates over the pairs in order of name. Of a block that does not Validate, the pairs before

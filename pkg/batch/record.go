@@ -66,7 +66,7 @@ const minEntrySize = 10
 // millis rounds a duration up to milliseconds, the resolution of the format: rounded down, a message
 // could be visible before its delay is over, and a small ttl would turn into none.
 func millis(d time.Duration) uint64 {
-	return uint64((d + time.Millisecond - 1) / time.Millisecond) // #nosec G115 -- checked to be >= 0
+	return uint64((d + time.Millisecond - 1) / time.Millisecond)
 }
 
 // check holds a record to the limits.
@@ -159,7 +159,7 @@ func parseEntry(b []byte, e *Entry) (n int, bad string) {
 	}
 	e.Slot = queue.Slot(binary.LittleEndian.Uint16(b[1:]))
 	s := scanner{b: b, off: 3}
-	e.BodyLen = int64(s.uvarint(0, MaxBodyBytes, "body length")) // #nosec G115 -- bounded
+	e.BodyLen = int64(s.uvarint(0, MaxBodyBytes, "body length"))
 	e.BodyCRC = s.uint32()
 	e.Key = s.bytes(0, queue.MaxKeyBytes, "key length")
 	e.Headers = s.bytes(0, maxHeadersBlock, "headers length")
@@ -217,13 +217,13 @@ func (s *scanner) uint32() uint32 {
 }
 
 func (s *scanner) duration(lo uint64, hi time.Duration, what string) time.Duration {
-	v := s.uvarint(lo, uint64(hi.Milliseconds()), what) // #nosec G115 -- a constant
-	return time.Duration(v) * time.Millisecond          // #nosec G115 -- bounded
+	v := s.uvarint(lo, uint64(hi.Milliseconds()), what)
+	return time.Duration(v) * time.Millisecond
 }
 
 // bytes reads a length and that many bytes; an empty one is nil.
 func (s *scanner) bytes(lo, hi uint64, what string) []byte {
-	n := int(s.uvarint(lo, hi, what)) // #nosec G115 -- bounded by small constants
+	n := int(s.uvarint(lo, hi, what))
 	if n > len(s.b)-s.off {
 		s.fail(what + " is past the end")
 		return nil

@@ -38,7 +38,7 @@ type Store interface {
 	// then the object there is untouched. It reads at most terms.Size bytes and one more, in
 	// constant memory. A size or checksum that differs from terms is Corrupt with
 	// CodeObjectInvalid, and nothing is stored.
-	Put(ctx context.Context, key string, r io.Reader, terms Terms) (Info, error)
+	Put(ctx context.Context, key string, r io.Reader, terms Expected) (Info, error)
 
 	// Get appends the bytes of span to dst and returns the longer slice. The span must lie
 	// inside the object (KindInvalid otherwise), but Span{} means the whole object.
@@ -68,8 +68,8 @@ type Span struct {
 // Whole reports whether the span means the whole object.
 func (s Span) Whole() bool { return s == Span{} }
 
-// Terms bind an object that is put to what was announced.
-type Terms struct {
+// Expected bind an object that is put to what was announced.
+type Expected struct {
 	// Size is the exact size in bytes, 0 to queue.MaxUploadBytes.
 	Size int64
 	// CRC32C is the Castagnoli checksum of the bytes; checked if HasCRC32C.
@@ -110,7 +110,7 @@ type Presigner interface {
 	// PresignPut lets its holder put one object under key by one HTTP request until expires, or
 	// Request.Ends. Key, size and checksum (if any) are bound into the URL or its headers: a
 	// request that differs is refused with 403.
-	PresignPut(ctx context.Context, key string, terms Terms, expires time.Time) (Request, error)
+	PresignPut(ctx context.Context, key string, terms Expected, expires time.Time) (Request, error)
 	// PresignGet lets its holder read the object (ranges allowed) until expires, or Request.Ends.
 	PresignGet(ctx context.Context, key string, expires time.Time) (Request, error)
 }
@@ -123,14 +123,14 @@ type Request struct {
 	URL string
 	// Headers must be sent exactly so.
 	Headers map[string]string
-	// Ends is set if the URL ends before the time that was asked for, as the credentials that signed it do.
-	Ends time.Time
+	// CredentialsExpire is set if the URL ends before the time that was asked for, as the credentials that signed it do.
+	CredentialsExpire time.Time
 }
 
 // Expires is when the URL ends, if it was asked for until then.
 func (r *Request) Expires(asked time.Time) queue.Millis {
-	if !r.Ends.IsZero() {
-		asked = r.Ends
+	if !r.CredentialsExpire.IsZero() {
+		asked = r.CredentialsExpire
 	}
 	return queue.MillisOf(asked)
 }
@@ -145,8 +145,8 @@ const (
 	PrefixFiles = "files/"
 )
 
-// KeyMarker is the key of the object that says which metadata store the objects belong to (pkg/pairing). No ref leads to it.
-const KeyMarker = PrefixSegments + "table"
+// OwnerMarkerKey is the key of the object that says which metadata store the objects belong to (pkg/pairing). No ref leads to it.
+const OwnerMarkerKey = PrefixSegments + "table"
 
 // MaxKeyBytes bounds an object key (S3's bound is 1,024).
 const MaxKeyBytes = 256

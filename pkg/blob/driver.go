@@ -12,17 +12,17 @@ import (
 
 // What drivers share: the checks of inputs, the errors, and the reader that checks an upload against its terms.
 
-// MaxChosenBytes bounds the part of a key that Create chooses, after the prefix.
-const MaxChosenBytes = 64
+// MaxKeySuffixBytes bounds the part of a key that Create chooses, after the prefix.
+const MaxKeySuffixBytes = 64
 
 // ValidatePrefix checks the prefix of a Create: it ends in "/", is a valid key before that, and
-// leaves room for MaxChosenBytes more.
+// leaves room for MaxKeySuffixBytes more.
 func ValidatePrefix(field, prefix string) error {
 	if prefix == "" || prefix[len(prefix)-1] != '/' {
 		return queue.Invalid(field, nil, "must end in /")
 	}
-	if len(prefix) > MaxKeyBytes-MaxChosenBytes {
-		return queue.Invalid(field, MaxKeyBytes-MaxChosenBytes, "is longer than %d bytes", MaxKeyBytes-MaxChosenBytes)
+	if len(prefix) > MaxKeyBytes-MaxKeySuffixBytes {
+		return queue.Invalid(field, MaxKeyBytes-MaxKeySuffixBytes, "is longer than %d bytes", MaxKeyBytes-MaxKeySuffixBytes)
 	}
 	return ValidateKey(field, prefix[:len(prefix)-1])
 }
@@ -36,7 +36,7 @@ func ValidateLimit(limit int) error {
 }
 
 // Validate checks the size of t: 0 to queue.MaxUploadBytes.
-func (t Terms) Validate() error {
+func (t Expected) Validate() error {
 	if t.Size < 0 {
 		return queue.Invalid("size", nil, "must not be negative")
 	}
@@ -80,29 +80,29 @@ func Canceled(ctx context.Context, op, key string) error {
 	return nil
 }
 
-// Intake reads the bytes of one Put and checks them against its terms. It returns io.EOF only after exactly terms.Size bytes
+// VerifyingReader reads the bytes of one Put and checks them against its terms. It returns io.EOF only after exactly terms.Size bytes
 // with the announced checksum; before that a driver must not make the object visible. Not safe for concurrent use.
-type Intake struct {
+type VerifyingReader struct {
 	ctx   context.Context
 	key   string
 	r     io.Reader
-	terms Terms
+	terms Expected
 	read  int64
 	sum   hash.Hash32
 	err   error
 }
 
-// NewIntake wraps the reader of a Put.
-func NewIntake(ctx context.Context, key string, r io.Reader, terms Terms) *Intake {
-	return &Intake{ctx: ctx, key: key, r: r, terms: terms, sum: NewCRC32C()}
+// NewVerifyingReader wraps the reader of a Put.
+func NewVerifyingReader(ctx context.Context, key string, r io.Reader, terms Expected) *VerifyingReader {
+	return &VerifyingReader{ctx: ctx, key: key, r: r, terms: terms, sum: NewCRC32C()}
 }
 
 // Sum is the checksum of what was read so far.
-func (in *Intake) Sum() uint32 { return in.sum.Sum32() }
+func (in *VerifyingReader) Sum() uint32 { return in.sum.Sum32() }
 
 // Err is the error, never io.EOF, that ended reading; nil if there is none. It tells a failure of
 // the source apart from one of the destination after io.Copy.
-func (in *Intake) Err() error {
+func (in *VerifyingReader) Err() error {
 	if errors.Is(in.err, io.EOF) {
 		return nil
 	}
@@ -111,7 +111,7 @@ func (in *Intake) Err() error {
 
 // Read implements io.Reader. Errors other than io.EOF are *queue.Error: Corrupt with
 // CodeObjectInvalid (size or checksum), Canceled, or Unavailable (the source failed).
-func (in *Intake) Read(p []byte) (int, error) {
+func (in *VerifyingReader) Read(p []byte) (int, error) {
 	if in.err != nil {
 		return 0, in.err
 	}
@@ -140,7 +140,7 @@ func (in *Intake) Read(p []byte) (int, error) {
 	return n, in.err
 }
 
-func (in *Intake) finish() error {
+func (in *VerifyingReader) finish() error {
 	switch {
 	case in.read != in.terms.Size:
 		return in.mismatch("has %d bytes, not the %d announced", in.read, in.terms.Size)
@@ -151,14 +151,14 @@ func (in *Intake) finish() error {
 	return io.EOF
 }
 
-func (in *Intake) mismatch(format string, args ...any) error {
+func (in *VerifyingReader) mismatch(format string, args ...any) error {
 	return &queue.Error{
 		Op: "put object", Subject: in.key, Kind: queue.KindCorrupt, Code: queue.CodeObjectInvalid,
 		Message: "the object " + fmt.Sprintf(format, args...),
 	}
 }
 
-func (in *Intake) sourceError(err error) error {
+func (in *VerifyingReader) sourceError(err error) error {
 	// A body that breaks off because its caller went away ends the context as well, often a
 	// moment later than the read; the cancellation is the better answer if it is known.
 	if canceled := Canceled(in.ctx, "put object", in.key); canceled != nil {

@@ -36,7 +36,7 @@ func TestValidatePrefix(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	for _, bad := range []string{"", "/", "a", "a//", "../", "a/./", strings.Repeat("a", blob.MaxKeyBytes-blob.MaxChosenBytes) + "/"} {
+	for _, bad := range []string{"", "/", "a", "a//", "../", "a/./", strings.Repeat("a", blob.MaxKeyBytes-blob.MaxKeySuffixBytes) + "/"} {
 		if err := blob.ValidatePrefix("prefix", bad); !queue.Is(err, queue.KindInvalid) {
 			t.Errorf("%q: %v", bad, err)
 		}
@@ -58,11 +58,11 @@ func FuzzSpan(f *testing.F) {
 }
 
 func TestIntakeTellsSourceFromDestination(t *testing.T) {
-	in := blob.NewIntake(context.Background(), "uploads/a", strings.NewReader("abc"), blob.Terms{Size: 3})
+	in := blob.NewVerifyingReader(context.Background(), "uploads/a", strings.NewReader("abc"), blob.Expected{Size: 3})
 	if _, err := io.Copy(io.Discard, in); err != nil || in.Err() != nil || in.Sum() != blob.CRC32C([]byte("abc")) {
 		t.Fatal(err, in.Err())
 	}
-	in = blob.NewIntake(context.Background(), "uploads/a", bytes.NewReader([]byte("abc")), blob.Terms{Size: 2})
+	in = blob.NewVerifyingReader(context.Background(), "uploads/a", bytes.NewReader([]byte("abc")), blob.Expected{Size: 2})
 	if _, err := io.Copy(io.Discard, in); !queue.Is(err, queue.KindCorrupt) || in.Err() == nil {
 		t.Fatal(err, in.Err())
 	}

@@ -66,7 +66,7 @@ func (f *frames) add(frame *wire.Frame) {
 // same.
 func (f *frames) addUnreadable(frame *wire.Frame, err error) {
 	for i := range frame.Count {
-		offset := frame.Offset + queue.Offset(i) // #nosec G115 -- bounded by MaxBatchRecords
+		offset := frame.Offset + queue.Offset(i)
 		m := &Received{ID: MessageID{Segment: frame.Segment, Offset: offset}, Created: frame.Created.Time(), Err: err}
 		if frame.Claimed {
 			m.Attempt, m.ClaimExpires = frame.Attempt, frame.ClaimExpires.Time()

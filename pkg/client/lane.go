@@ -49,7 +49,7 @@ type lane struct {
 
 func newLane(p *Producer, slots queue.SlotRange) *lane {
 	l := &lane{
-		p: p, index: uint32(len(p.lanes)), slots: slots, slot: p.client.jitter.slot(slots), id: p.client.ids.ID(), // #nosec G115 -- at most maxLanes
+		p: p, index: uint32(len(p.lanes)), slots: slots, slot: p.client.jitter.slot(slots), id: p.client.ids.ID(),
 		encoder: batch.NewEncoder(batch.Options{Codec: p.options.Codec}), wake: make(chan struct{}, 1),
 	}
 	if p.options.ID != "" {

@@ -247,9 +247,9 @@ func expandRun(op string, r *wire.Run, out []Result) error {
 		switch {
 		case first.Err != nil:
 		case r.DelayedID != "":
-			out[i].Delayed.Index += uint32(i) // #nosec G115 -- bounded by MaxBatchRecords
+			out[i].Delayed.Index += uint32(i)
 		default:
-			out[i].ID.Offset += queue.Offset(i) // #nosec G115 -- an index
+			out[i].ID.Offset += queue.Offset(i)
 		}
 	}
 	return nil

@@ -90,7 +90,7 @@ func (j *jitter) half(d time.Duration) time.Duration {
 func (j *jitter) slot(r queue.SlotRange) queue.Slot {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return queue.Slot(r.Lo + j.rand.Uint32N(r.Len())) // #nosec G115 -- below Slots
+	return queue.Slot(r.Lo + j.rand.Uint32N(r.Len()))
 }
 
 // sleep waits; it reports false if ctx ends first, or would end before the wait is over, in which

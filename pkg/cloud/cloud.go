@@ -130,8 +130,8 @@ func New(cfg aws.Config, c Config) (*Stores, error) {
 }
 
 // Pair is for finding out whether the bucket is the table's: whoever deletes objects must have claimed it.
-func (s *Stores) Pair() *pairing.Pair {
-	return &pairing.Pair{Meta: s.Meta, Blob: s.Blob, Clock: time.Now, Table: s.config.Table, Bucket: s.config.Bucket}
+func (s *Stores) Pair() *pairing.Stores {
+	return &pairing.Stores{Meta: s.Meta, Blob: s.Blob, Clock: time.Now, Table: s.config.Table, Bucket: s.config.Bucket}
 }
 
 // retryer retries a throttled request as soon as any other. By default the SDK waits up to a second after the first and two

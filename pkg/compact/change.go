@@ -116,7 +116,7 @@ func (s *Service) commit(ctx context.Context, c *change) (r Report, done bool, e
 		return r, false, err
 	}
 	first, last := c.pages[0].page, c.pages[len(c.pages)-1].page
-	note := &meta.Change{Segment: c.segment, First: first.First, Next: last.Next(), Object: c.object, Pos: int64(len(c.data)), Len: uint32(len(list))} // #nosec G115 -- some 30 bytes a ref
+	note := &meta.PageMove{Segment: c.segment, First: first.First, Next: last.Next(), Object: c.object, Pos: int64(len(c.data)), Len: uint32(len(list))}
 	c.data = append(c.data, list...)
 	began := s.Clock.Millis()
 	due := began.Add(queue.GracePeriod - 2*s.Grace/changePart)
@@ -124,7 +124,7 @@ func (s *Service) commit(ctx context.Context, c *change) (r Report, done bool, e
 	if _, err := s.Meta.Apply(ctx, put); err != nil {
 		return r, false, fmt.Errorf("note the object to come: %w", err)
 	}
-	terms := blob.Terms{Size: int64(len(c.data)), CRC32C: blob.CRC32C(c.data), HasCRC32C: true}
+	terms := blob.Expected{Size: int64(len(c.data)), CRC32C: blob.CRC32C(c.data), HasCRC32C: true}
 	if _, err := s.Blob.Put(ctx, c.object, bytes.NewReader(c.data), terms); err != nil {
 		return r, false, fmt.Errorf("put merged object: %w", err)
 	}
@@ -193,7 +193,7 @@ func (s *Service) swap(ctx context.Context, w *swap) (ok bool, err error) {
 	if err == nil {
 		return true, nil
 	}
-	if _, refused := meta.AsRefused(err); !refused && !queue.Is(err, queue.KindOutcomeUnknown) {
+	if _, refused := meta.AsConditionFailed(err); !refused && !queue.Is(err, queue.KindOutcomeUnknown) {
 		return false, err
 	}
 	// The request may have been sent twice, and this is the answer to the second.
@@ -207,7 +207,7 @@ func (s *Service) swap(ctx context.Context, w *swap) (ok bool, err error) {
 // settle ends a change that may not be complete. It makes sure that none of its pages is still replaced later, by a writer
 // that has stalled, and has what no page refers to released a grace period from now. l is nil if it has to be read
 // from the object. It is idempotent, and may meet others that do the same; it is refused if a page changes meanwhile.
-func (s *Service) settle(ctx context.Context, c *meta.Change, l *segment.RunLists, note meta.Record) error {
+func (s *Service) settle(ctx context.Context, c *meta.PageMove, l *segment.RunLists, note meta.Record) error {
 	live := make(map[meta.Run]bool)
 	for item, err := range s.pages(ctx, c.Segment, c.First, c.Next) { // the first may have been joined to the one before
 		if err != nil {
@@ -247,7 +247,7 @@ func (s *Service) settle(ctx context.Context, c *meta.Change, l *segment.RunList
 }
 
 // changed deals with the note of a change that is due: a complete one gives the runs that it dropped.
-func (s *Service) changed(ctx context.Context, g *meta.Garbage, c *meta.Change) (runs []meta.Run, err error) {
+func (s *Service) changed(ctx context.Context, g *meta.Garbage, c *meta.PageMove) (runs []meta.Run, err error) {
 	if g.Pending {
 		return nil, s.settle(ctx, c, nil, g)
 	}

@@ -81,11 +81,11 @@ type Deps struct {
 	PaidRequests bool
 	// Payloads says whether the store deletes payload records by itself.
 	Payloads meta.PayloadExpiry
-	// Dropped hears what the retention of a topic has dropped, by reason, and how many of the messages subscriptions had not
+	// OnDrop hears what the retention of a topic has dropped, by reason, and how many of the messages subscriptions had not
 	// finished, summed over them; it may be nil.
-	Dropped func(by map[meta.DropReason]meta.Dropped, unread uint64)
-	// Files begins a file of messages, written to w. A process without it leaves the topics that ask for files to others.
-	Files func(w io.Writer) FileWriter
+	OnDrop func(by map[meta.DropReason]meta.Dropped, unread uint64)
+	// NewFileWriter begins a file of messages, written to w. A process without it leaves the topics that ask for files to others.
+	NewFileWriter func(w io.Writer) FileWriter
 	Tuning
 }
 
@@ -218,7 +218,7 @@ func (s *Service) step(ctx context.Context, item *meta.Item, p *progress) (Repor
 			return Report{}, nil
 		}
 		n, err := s.collect(ctx, r, item.Version)
-		if c := r.Change(); err != nil && c != nil {
+		if c := r.PageMove(); err != nil && c != nil {
 			if queue.Is(err, queue.KindCorrupt) {
 				p.damaged[c.Object] = true
 			} else {

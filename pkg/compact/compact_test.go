@@ -137,5 +137,5 @@ func TestCrash(t *testing.T) {
 		r.settle()
 		r.same("after others came", r.read("two"), want)
 		r.audit()
-	}, append(fault.Standard(), fault.Repeat)...)
+	}, append(fault.DefaultFaults(), fault.Repeat)...)
 }

@@ -203,7 +203,7 @@ func (a *aging) send() {
 		req.Messages = append(req.Messages, m)
 	}
 	if a.rng.IntN(2) == 0 {
-		req.Guard = produce.Guard{IdempotencyKey: fmt.Sprint(len(a.sent)), BodyHash: "h"}
+		req.Idempotency = produce.Idempotency{IdempotencyKey: fmt.Sprint(len(a.sent)), BodyHash: "h"}
 	}
 	answer, err := p.Produce.Produce(a.t.Context(), req)
 	a.must(err)
@@ -242,7 +242,7 @@ func (a *aging) consume() {
 	case 0:
 		errs, err = p.Consume.Ack(a.t.Context(), "a", "sub", receipts)
 	case 1:
-		errs, err = p.Consume.Release(a.t.Context(), "a", "sub", receipts, consume.Release{DeadLetter: true})
+		errs, err = p.Consume.Release(a.t.Context(), "a", "sub", receipts, consume.ReleaseOptions{DeadLetter: true})
 		now := queue.MillisOf(a.clock())
 		for _, m := range got {
 			from := a.sent[slices.IndexFunc(a.sent, func(k *kept) bool { return k.topic == "a" && k.body == m.body })]

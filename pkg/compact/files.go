@@ -58,7 +58,7 @@ func (s *Service) files(ctx context.Context, w *meta.Work) (r Report, done bool,
 		Service: s, config: &topic.Config, now: s.Clock.Millis(), until: time.Now().Add(filesTime), point: point, version: found[1].Version,
 		start: topic.Start,
 	}
-	if s.Files == nil {
+	if s.NewFileWriter == nil {
 		return r, false, nil // another process has to do it
 	}
 	due := f.point.Due <= s.horizon(f.now)
@@ -270,7 +270,7 @@ func (f *filing) next(ctx context.Context, id queue.SegmentID) (r meta.FilesRang
 			return r, size, true, nil
 		}
 	}
-	mark.Bytes = head.Bytes - min(head.Bytes, uint64(bytes-size)) // #nosec G115 -- size is a part of bytes
+	mark.Bytes = head.Bytes - min(head.Bytes, uint64(bytes-size))
 	f.point.Marks[id] = mark
 	return r, size, false, nil
 }
@@ -282,7 +282,7 @@ func (f *filing) cut(ctx context.Context, loc located, from queue.Offset) (queue
 		return 0, err
 	}
 	to := max(from, loc.end-queue.Offset(loc.Count))
-	left, bytes := int(loc.end-to), int64(0) // #nosec G115 -- within a batch
+	left, bytes := int(loc.end-to), int64(0)
 	for _, e := range index.EntriesOf(int(loc.First+loc.Count)-left, left) {
 		bytes += e.BodyLen
 		if to++; bytes >= f.FileBytes {

@@ -137,7 +137,7 @@ func TestFilesAfterCrashes(t *testing.T) {
 		want := r.readable("t")
 		r.settle()
 		r.same("files", r.rows(m), want)
-	}, append(fault.Standard(), fault.Repeat)...)
+	}, append(fault.DefaultFaults(), fault.Repeat)...)
 }
 
 // Whatever another compactor does between two calls of one, each message is in one file.
@@ -149,7 +149,7 @@ func TestFilesByTwoCompactors(t *testing.T) {
 		r.midnight()
 		tuning := compact.Tuning{FileBytes: 200}
 		met := false
-		plan := fault.Script(fault.Options{Before: func(context.Context) {
+		plan := fault.NewPlan(fault.Options{Before: func(context.Context) {
 			met = true
 			r.fill("t", 3, 500) // which may fall on the day before, if a clock is behind
 			if _, err := r.tuned(r.meta, r.blob, tuning).Run(t.Context()); err != nil {

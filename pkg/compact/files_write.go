@@ -95,7 +95,7 @@ func (f *filing) write(ctx context.Context, r meta.FilesRange) error {
 		at := dayOf(row.Visible)
 		if files[at] == nil {
 			files[at] = &file{}
-			files[at].FileWriter = f.Files(&files[at].parts)
+			files[at].FileWriter = f.NewFileWriter(&files[at].parts)
 		}
 		return files[at].Write(row)
 	})
@@ -115,7 +115,7 @@ func (f *filing) put(ctx context.Context, key string, out *file) error {
 	if err := out.Close(); err != nil {
 		return err
 	}
-	_, err := f.Blob.Put(ctx, key, out.parts.reader(), blob.Terms{Size: out.parts.size})
+	_, err := f.Blob.Put(ctx, key, out.parts.reader(), blob.Expected{Size: out.parts.size})
 	if queue.Is(err, queue.KindExists) {
 		return nil // by a run that crashed
 	}
@@ -140,11 +140,11 @@ func (f *filing) rows(ctx context.Context, head *meta.Head, r meta.FilesRange, w
 		if begin >= r.To {
 			break
 		}
-		if loc.Dropped() || f.Payloads.Unreadable(loc.Ref, f.now) || f.config.Retention.Over(loc.Ref, f.now) {
+		if loc.Dropped() || f.Payloads.Unreadable(loc.Ref, f.now) || f.config.Retention.Expired(loc.Ref, f.now) {
 			continue
 		}
 		first, last := max(from, begin), min(r.To, loc.end)
-		list = append(list, some{loc, uint32(first - begin), uint32(last - first)}) // #nosec G115 -- within the count of a ref
+		list = append(list, some{loc, uint32(first - begin), uint32(last - first)})
 		if bytes += bytesOf(loc.Ref); bytes >= f.TargetBytes {
 			if err := f.read(ctx, list, write); err != nil {
 				return err

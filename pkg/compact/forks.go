@@ -86,7 +86,7 @@ func (r *removing) leaveParent(ctx context.Context, lineage meta.Lineage) (done 
 			next := *parent
 			next.Forks = slices.DeleteFunc(slices.Clone(next.Forks), func(id queue.TopicID) bool { return id == f.Topic })
 			put := meta.Put{Record: &next, If: meta.At(version), Version: meta.NewVersion(r.IDs)}
-			_, err = r.Meta.Transact(ctx, append(lineage.Wake(r.Clock.Millis(), r.IDs), put))
+			_, err = r.Meta.Transact(ctx, append(lineage.WakeAncestors(r.Clock.Millis(), r.IDs), put))
 		}
 		if ignoreMissing(err) != nil {
 			return false, ignoreRefusal(err)

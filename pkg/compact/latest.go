@@ -63,7 +63,7 @@ func (s *Service) latest(ctx context.Context, id queue.TopicID) (Report, error) 
 		c.point = &meta.CleanerCheckpoint{Topic: id}
 	case err != nil:
 		return Report{}, err
-	case c.point.Due > s.horizon(c.now) && topic.Modified < c.point.Looked:
+	case c.point.Due > s.horizon(c.now) && topic.Modified < c.point.LastChecked:
 		return Report{}, nil // another record leads to it in time
 	}
 	if err := c.load(ctx); err != nil || len(c.segments) == 0 {
@@ -109,7 +109,7 @@ func (c *cleaner) save(ctx context.Context, wait time.Duration) error {
 			delete(c.point.Marks, id)
 		}
 	}
-	c.point.Looked, c.point.Due = c.now, c.horizon(c.Clock.Millis().Add(max(wait, time.Millisecond)))
+	c.point.LastChecked, c.point.Due = c.now, c.horizon(c.Clock.Millis().Add(max(wait, time.Millisecond)))
 	put := meta.Put{Record: c.point, If: meta.Absent(), Version: meta.NewVersion(c.IDs)}
 	if c.version != 0 {
 		put.If = meta.At(c.version)
@@ -330,7 +330,7 @@ func (c *cleaner) hold(ctx context.Context, seg *meta.Segment) (of holding, err 
 // apply replaces pages by thinner ones. The head counts the bytes before: if it stops in between, the topic seems smaller than it is,
 // and a limit on its size drops nothing too early.
 func (c *cleaner) apply(ctx context.Context, of *holding, t *thinned) (done bool, err error) {
-	freed := uint64(t.freed) // #nosec G115 -- positive
+	freed := uint64(t.freed)
 	ops := []meta.Op{meta.Truncate{Segment: of.head.Segment, Start: of.head.Start, Dropped: min(of.head.Bytes, of.head.Dropped+freed)}, c.unforked}
 	if c.archived[of.head.Segment] {
 		sum, version, err := meta.Fetch[*meta.Archive](ctx, c.Meta, meta.ArchiveKey(c.point.Topic))
@@ -356,7 +356,7 @@ func (c *cleaner) apply(ctx context.Context, of *holding, t *thinned) (done bool
 	if c.report.add(r); err != nil || !done {
 		return false, err
 	}
-	err = of.Keep(ctx, of.Value())
+	err = of.KeepAlive(ctx, of.Value())
 	return err == nil, ignoreFenced(err)
 }
 
@@ -405,11 +405,11 @@ func (c *cleaner) keys(ctx context.Context, seg *meta.Segment, mark meta.Cleaner
 				return 0, err
 			}
 			for _, s := range some {
-				if segment.Addressee(s.ref) != "" {
+				if segment.TargetSubscription(s.ref) != "" {
 					s.messages = nil // an old value, redriven for one subscription, must not replace the newest for all
 				}
 				for i, m := range s.messages {
-					if at := s.offset + queue.Offset(i); m.keyed && at >= mark.Clean && at < mark.Upto { // #nosec G115 -- positive
+					if at := s.offset + queue.Offset(i); m.keyed && at >= mark.Clean && at < mark.Upto {
 						c.newest[m.key] = position{seg.Epoch, at}
 					}
 				}

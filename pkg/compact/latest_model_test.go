@@ -206,8 +206,8 @@ func (m *tableModel) reshape(rng *rand.Rand) {
 func (m *tableModel) compact(rng *rand.Rand) {
 	m.t.Helper()
 	m.noteTopic(m.topic)
-	faults := append(fault.Standard(), fault.Repeat, fault.None)
-	plan := fault.Script(fault.Options{}, fault.Rule{Nth: 1 + rng.IntN(60), Fault: faults[rng.IntN(len(faults))]})
+	faults := append(fault.DefaultFaults(), fault.Repeat, fault.None)
+	plan := fault.NewPlan(fault.Options{}, fault.Rule{Nth: 1 + rng.IntN(60), Fault: faults[rng.IntN(len(faults))]})
 	_, _ = m.compactor(fault.Meta(m.meta, plan), fault.Blob(m.blob, plan)).Run(m.t.Context())
 	m.check()
 	if rng.IntN(2) == 0 {

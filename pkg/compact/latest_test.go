@@ -424,7 +424,7 @@ func TestLatestCrash(t *testing.T) {
 		r.sweep()
 		r.settle()
 		r.audit()
-	}, append(fault.Standard(), fault.Repeat)...)
+	}, append(fault.DefaultFaults(), fault.Repeat)...)
 }
 
 // TestLatestCrashWithoutBytes is TestLatestCrash where what is left stays in its own object, so that nothing refers to the new one.
@@ -446,7 +446,7 @@ func TestLatestCrashWithoutBytes(t *testing.T) {
 			t.Errorf("%d messages are left", n)
 		}
 		r.audit()
-	}, fault.Standard()...)
+	}, fault.DefaultFaults()...)
 }
 
 // TestLatestCost: a look at a table where nothing has changed reads its records and leaves a note for a day later. Other topics pay

@@ -240,7 +240,7 @@ func (c *cleaner) sift(ctx context.Context, t *thinned, epoch queue.Epoch, s *se
 	dropped, kept, tombstones := uint64(0), uint64(0), uint64(0)
 	last := t.last
 	for i := range s.messages {
-		m, at := &s.messages[i], position{epoch, s.offset + queue.Offset(i)} // #nosec G115 -- positive
+		m, at := &s.messages[i], position{epoch, s.offset + queue.Offset(i)}
 		switch {
 		case m.gone():
 		case at.offset < mark.Upto && c.drops(m, at, mark):
@@ -303,7 +303,7 @@ func (c *cleaner) cut(s *seen, keep []bool, most int) (refs []meta.Ref, data [][
 	next := 0
 	drop := func(to int) {
 		if next < to {
-			refs, data = append(refs, meta.DroppedRef(uint32(to-next), s.ref.VisibleAt())), append(data, nil) // #nosec G115 -- positive
+			refs, data = append(refs, meta.DroppedRef(uint32(to-next), s.ref.VisibleAt())), append(data, nil)
 		}
 	}
 	for _, p := range list {
@@ -349,7 +349,7 @@ func encode(s *seen, keep []bool, p piece, nonce [batch.NonceSize]byte) (r meta.
 		return r, nil, err
 	}
 	r = *s.ref
-	r.Count, r.Bytes, r.DefaultTTL, r.MinExpires, r.MaxExpires = uint32(p.to-p.from), 0, 0, 0, 0 // #nosec G115 -- positive
+	r.Count, r.Bytes, r.DefaultTTL, r.MinExpires, r.MaxExpires = uint32(p.to-p.from), 0, 0, 0, 0
 	enc := batch.NewEncoder(batch.Options{Codec: rd.Index().Header().Codec})
 	immortal := false
 	var rec batch.Record

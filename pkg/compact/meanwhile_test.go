@@ -21,7 +21,7 @@ func TestSubmittedDuringASweep(t *testing.T) {
 		r.pass(25 * time.Hour)
 		var err error
 		submit := func(context.Context) { err = r.submit("one", upload) }
-		plan := fault.Script(fault.Options{Before: submit}, fault.Rule{Nth: at, Fault: fault.Delay})
+		plan := fault.NewPlan(fault.Options{Before: submit}, fault.Rule{Nth: at, Fault: fault.Delay})
 		if _, err := r.compactor(fault.Meta(r.meta, plan), r.blob).Sweep(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -147,7 +147,7 @@ func TestCrashAgain(t *testing.T) {
 			r.same("after another came", r.read("one"), want)
 		}
 		r.audit()
-	}, append(fault.Standard(), fault.Repeat)...)
+	}, append(fault.DefaultFaults(), fault.Repeat)...)
 }
 
 // damaged are objects of which those that a compactor made are read wrongly.

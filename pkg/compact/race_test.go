@@ -137,7 +137,7 @@ func TestLateRoll(t *testing.T) {
 		t.Fatalf("the page was not replaced: %+v", got)
 	}
 	r.settle()
-	if _, err := r.meta.Transact(t.Context(), late); !meta.IsRefused(err, meta.ReasonTrim) && !meta.IsRefused(err, meta.ReasonExists) {
+	if _, err := r.meta.Transact(t.Context(), late); !meta.IsConditionFailed(err, meta.ReasonTrim) && !meta.IsConditionFailed(err, meta.ReasonExists) {
 		t.Errorf("the late roll ended with %v", err)
 	}
 	// Nor after the key of the page has been deleted.
@@ -240,7 +240,7 @@ func TestDeadLetters(t *testing.T) {
 		for _, d := range claimed.Deliveries {
 			receipts = append(receipts, queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + queue.Offset(d.Count)})
 		}
-		errs, err := sys.Consume.Release(t.Context(), topic, "sub", receipts, consume.Release{DeadLetter: true})
+		errs, err := sys.Consume.Release(t.Context(), topic, "sub", receipts, consume.ReleaseOptions{DeadLetter: true})
 		if err != nil || !slow.met {
 			t.Fatal(err, slow.met)
 		}
@@ -284,8 +284,8 @@ func TestDeadLetters(t *testing.T) {
 // upload puts an object as a client does.
 func (r *rig) upload(topic, body string) string {
 	r.t.Helper()
-	terms := blob.Terms{Size: int64(len(body))}
-	up, err := r.sys.Produce.Uploads(r.t.Context(), topic, []blob.Terms{terms})
+	terms := blob.Expected{Size: int64(len(body))}
+	up, err := r.sys.Produce.Uploads(r.t.Context(), topic, []blob.Expected{terms})
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -503,7 +503,7 @@ func (r *rig) consume(rng *rand.Rand, topic string) {
 		case 0:
 			errs, err = r.sys.Consume.Ack(r.t.Context(), topic, "sub", receipt)
 		case 1:
-			errs, err = r.sys.Consume.Release(r.t.Context(), topic, "sub", receipt, consume.Release{DeadLetter: true})
+			errs, err = r.sys.Consume.Release(r.t.Context(), topic, "sub", receipt, consume.ReleaseOptions{DeadLetter: true})
 		}
 		for _, e := range append(errs, err) {
 			if e != nil {
@@ -537,7 +537,7 @@ func (r *rig) letters(sys *assembly.System, topic string, n int) {
 	}
 	for _, d := range claimed.Deliveries {
 		receipt := []queue.Receipt{{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + queue.Offset(d.Count)}}
-		errs, err := sys.Consume.Release(r.t.Context(), topic, "sub", receipt, consume.Release{DeadLetter: true})
+		errs, err := sys.Consume.Release(r.t.Context(), topic, "sub", receipt, consume.ReleaseOptions{DeadLetter: true})
 		for _, e := range append(errs, err) {
 			if e != nil {
 				r.t.Fatal(e)

@@ -36,7 +36,7 @@ func (o object) upload() bool { return !o.inline && strings.HasPrefix(o.key, blo
 // idempotent: if a run ends half-way the record stays, and the next run processes all of it again.
 func (s *Service) collect(ctx context.Context, g *meta.Garbage, version meta.Version) (deleted int, err error) {
 	runs := g.Runs
-	switch c := g.Change(); {
+	switch c := g.PageMove(); {
 	case c != nil:
 		if runs, err = s.changed(ctx, g, c); err != nil || runs == nil {
 			return 0, err
@@ -49,7 +49,7 @@ func (s *Service) collect(ctx context.Context, g *meta.Garbage, version meta.Ver
 		if _, err := s.Meta.Apply(ctx, put); err != nil {
 			return 0, ignoreRefusal(err) // the object was used, or another compactor is at it
 		}
-	case g.Again:
+	case g.Recheck:
 		objects, _ := byObject(g.Runs)
 		if err := s.clearReleases(ctx, objects); err != nil {
 			return 0, err
@@ -127,7 +127,7 @@ func (s *Service) owed(runs []meta.Run) []meta.Run {
 
 // ignoreRefusal drops a refusal: another process is at the same work.
 func ignoreRefusal(err error) error {
-	if _, refused := meta.AsRefused(err); refused {
+	if _, refused := meta.AsConditionFailed(err); refused {
 		return nil
 	}
 	return err
@@ -295,7 +295,7 @@ func (s *Service) clearReleases(ctx context.Context, objects []object) error {
 	}
 	// Before the releases go: after a crash in between there would be nothing to check again.
 	for runs := range slices.Chunk(again, maxRuns) {
-		if _, err := s.Meta.Apply(ctx, meta.PutAgain(s.Clock.Millis(), s.IDs, runs...)); err != nil {
+		if _, err := s.Meta.Apply(ctx, meta.PutRecheck(s.Clock.Millis(), s.IDs, runs...)); err != nil {
 			return err
 		}
 	}

@@ -34,7 +34,7 @@ func (s *Service) remove(ctx context.Context, removal *meta.Removal, version met
 	if r.removal.Subscription == "" && !r.removal.Dead {
 		return 0, r.end(ctx)
 	}
-	if r.removal.Held {
+	if r.removal.HeldByForks {
 		topic, _, err := meta.Fetch[*meta.Topic](ctx, r.Meta, meta.TopicKey(removal.Topic))
 		if ignoreMissing(err) != nil {
 			return 0, err
@@ -78,7 +78,7 @@ func (r *removing) save(ctx context.Context, next *meta.Removal) (saved bool, er
 func (r *removing) again(ctx context.Context, held bool, beside ...meta.Op) error {
 	next := &meta.Removal{
 		Due: r.Clock.Millis().Add(queue.GracePeriod), Topic: r.removal.Topic, Name: r.removal.Name,
-		Subscription: r.removal.Subscription, Dead: true, Held: held,
+		Subscription: r.removal.Subscription, Dead: true, HeldByForks: held,
 	}
 	_, err := r.Meta.Transact(ctx, append([]meta.Op{
 		meta.Delete{Key: r.removal.Key(), If: meta.At(r.version), Kind: meta.KindRemoval},
@@ -117,7 +117,7 @@ func (r *removing) end(ctx context.Context) error {
 	}
 	// Visits free what was kept for this topic, and what its own forks do not need.
 	now := r.Clock.Millis()
-	visits := r.lineage.Wake(now, r.IDs)
+	visits := r.lineage.WakeAncestors(now, r.IDs)
 	if r.forked {
 		work := &meta.RetentionWork{Due: now.Add(queue.GracePeriod), Topic: r.removal.Topic}
 		visits = append(visits, meta.Put{Record: work, Version: meta.NewVersion(r.IDs)})
@@ -299,13 +299,13 @@ func (r *removing) shorten(d *meta.Delayed, version meta.Version, refs []meta.Re
 	last := refs[len(refs)-1]
 	upTo := last.First + last.Count - d.Ref.First
 	rest := *d
-	rest.Gone = make([]uint32, 0, len(d.Slots))
+	rest.Removed = make([]uint32, 0, len(d.Slots))
 	for i := range upTo {
-		rest.Gone = append(rest.Gone, i)
+		rest.Removed = append(rest.Removed, i)
 	}
-	for _, i := range d.Gone {
+	for _, i := range d.Removed {
 		if i >= upTo {
-			rest.Gone = append(rest.Gone, i)
+			rest.Removed = append(rest.Removed, i)
 		}
 	}
 	return meta.Put{Record: &rest, If: meta.At(version), Version: meta.NewVersion(r.IDs)}

@@ -57,8 +57,8 @@ func (r *rig) doomed(name, beside string) {
 	if err := r.submit(name, upload, upload); err != nil {
 		r.t.Fatal(err)
 	}
-	for i, g := range []produce.Guard{{ProducerID: "p", Sequence: 1}, {IdempotencyKey: "k"}} {
-		_, err := r.sys.Produce.Produce(r.t.Context(), produce.Request{Topic: name, Messages: sized(2, 50+i), Guard: g})
+	for i, g := range []produce.Idempotency{{ProducerID: "p", Sequence: 1}, {IdempotencyKey: "k"}} {
+		_, err := r.sys.Produce.Produce(r.t.Context(), produce.Request{Topic: name, Messages: sized(2, 50+i), Idempotency: g})
 		if err != nil {
 			r.t.Fatal(err)
 		}
@@ -70,7 +70,7 @@ func (r *rig) doomed(name, beside string) {
 	r.pass(5 * time.Second)
 	r.send(name, large(3)...)
 	r.send(name, sized(6, 50)...)
-	listed, _, err := r.sys.Delay.List(r.t.Context(), name, delay.Listing{Limit: 4})
+	listed, _, err := r.sys.Delay.List(r.t.Context(), name, delay.ListOptions{Limit: 4})
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -179,7 +179,7 @@ func TestRemovalCrashes(t *testing.T) {
 		}
 		r.same("in the end", r.read("beside"), want)
 		r.gone(m.ID())
-	}, append(fault.Standard(), fault.Repeat)...)
+	}, append(fault.DefaultFaults(), fault.Repeat)...)
 }
 
 // TestDeleterDies: a deletion that stopped after its first step is finished by the compactor, and the name
@@ -188,7 +188,7 @@ func TestDeleterDies(t *testing.T) {
 	r := newRig(t)
 	m := r.create("one", topics.Config{MinSegments: 2})
 	r.send("one", large(4)...)
-	plan := fault.Script(fault.Options{}, fault.Rule{Op: "seal", Nth: 1, Fault: fault.CrashBefore})
+	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "seal", Nth: 1, Fault: fault.CrashBefore})
 	if err := r.system(fault.Meta(r.meta, plan), r.blob, r.clock).Topics.Delete(t.Context(), "one"); err == nil {
 		t.Fatal("the deleter lives")
 	}
@@ -256,7 +256,7 @@ func TestHalfMade(t *testing.T) {
 			}
 		}
 		r.audit()
-	}, append(fault.Standard(), fault.Repeat)...)
+	}, append(fault.DefaultFaults(), fault.Repeat)...)
 }
 
 // TestMakerStalls: a maker who stalls until what it has put was taken for garbage makes no topic without

@@ -84,7 +84,7 @@ func TestAgedMessagesAreCountedOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			for at, calls := 1, 1; at <= calls; at++ {
 				r := agedOut(t)
-				plan := fault.Script(fault.Options{Before: func(context.Context) { c.meanwhile(r) }}, fault.Rule{Nth: at, Fault: c.fault})
+				plan := fault.NewPlan(fault.Options{Before: func(context.Context) { c.meanwhile(r) }}, fault.Rule{Nth: at, Fault: c.fault})
 				c.call(r, plan)
 				calls = max(calls, len(plan.Calls()))
 				take(r)

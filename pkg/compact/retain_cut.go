@@ -55,7 +55,7 @@ func (l located) after(off queue.Offset, bytes uint64) queue.Offset {
 	if bytes >= l.bytesFrom(off) {
 		return l.end
 	}
-	n := (bytes*uint64(l.Count) + uint64(l.Bytes) - 1) / uint64(l.Bytes) // #nosec G115 -- a length
+	n := (bytes*uint64(l.Count) + uint64(l.Bytes) - 1) / uint64(l.Bytes)
 	return min(off+queue.Offset(n), l.end)
 }
 
@@ -114,8 +114,8 @@ func (v *visit) cut(ctx context.Context, all []*log) (through bool, err error) {
 	if limit == 0 {
 		return true, nil
 	}
-	if total > uint64(limit) { // #nosec G115 -- positive
-		v.excess = total - uint64(limit) // #nosec G115 -- positive
+	if total > uint64(limit) {
+		v.excess = total - uint64(limit)
 		if err := v.oldestFirst(ctx, all); err != nil {
 			return false, err
 		}
@@ -136,7 +136,7 @@ func (v *visit) settle(ctx context.Context, l *log) error {
 	l.end()
 	v.holds = v.holds || l.head.Start < l.head.Next
 	if l.ref.Ref != nil {
-		for _, at := range []queue.Millis{l.ref.MaxExpires, v.topic.Config.Retention.Until(l.ref.Ref)} {
+		for _, at := range []queue.Millis{l.ref.MaxExpires, v.topic.Config.Retention.ExpiresAt(l.ref.Ref)} {
 			if at != 0 && (v.first == 0 || at < v.first) {
 				v.first = at
 			}
@@ -292,7 +292,7 @@ func (l *log) within(r *meta.Ref, end queue.Offset) located {
 		return located{r, end}
 	}
 	part, rest := *r, end-l.head.Next
-	part.Count, part.Bytes = r.Count-uint32(rest), r.Bytes-int64(r.BytesOfLast(rest)) // #nosec G115 -- parts of the ref's
+	part.Count, part.Bytes = r.Count-uint32(rest), r.Bytes-int64(r.BytesOfLast(rest))
 	return located{&part, l.head.Next}
 }
 
@@ -339,7 +339,7 @@ func (v *visit) take(l *log, reason meta.DropReason, end queue.Offset) {
 // reason is why the ref at the cut is dropped; "" if it stays.
 func (v *visit) reason(ctx context.Context, l *log) (meta.DropReason, error) {
 	limits, visible, now := v.topic.Config.Retention, l.ref.VisibleAt(), v.now.Add(-queue.ClockSlack)
-	ttl, until := l.ref.MaxExpires, limits.Until(l.ref.Ref)
+	ttl, until := l.ref.MaxExpires, limits.ExpiresAt(l.ref.Ref)
 	switch {
 	case ttl != 0 && ttl <= now && (until == 0 || ttl <= until):
 		if until == 0 || until > now { // otherwise the messages that it replaces are too old, too

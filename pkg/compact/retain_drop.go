@@ -41,7 +41,7 @@ func (v *visit) leased(ctx context.Context, id queue.SegmentID, work func(commit
 			err = ignoreFenced(rerr)
 		}
 	}
-	if _, refused := meta.AsRefused(err); refused || queue.Is(err, queue.KindFenced) || queue.Is(err, queue.KindConflict) {
+	if _, refused := meta.AsConditionFailed(err); refused || queue.Is(err, queue.KindFenced) || queue.Is(err, queue.KindConflict) {
 		v.busy, err = true, nil
 	}
 	return err
@@ -85,7 +85,7 @@ func (v *visit) counted(ctx context.Context, logs []*log, commit commitFunc) err
 	// does so all the time, and must not keep the compactor from dropping anything.
 	for attempt := 1; ; attempt++ {
 		err = v.commitCounts(ctx, logs, unread, commit)
-		refused, ok := meta.AsRefused(err)
+		refused, ok := meta.AsConditionFailed(err)
 		if !ok || refused.Key != v.kept.Key() || attempt == maxCountAttempts {
 			return err
 		}
@@ -143,8 +143,8 @@ func (v *visit) commitCounts(ctx context.Context, logs []*log, unread map[string
 		return err
 	}
 	v.kept, v.found, v.changed = kept, meta.At(put.Version), true
-	if v.Dropped != nil {
-		v.Dropped(added.Dropped, lost)
+	if v.OnDrop != nil {
+		v.OnDrop(added.Dropped, lost)
 	}
 	return nil
 }

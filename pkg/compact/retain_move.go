@@ -188,7 +188,7 @@ func (v *visit) planPage(plan *movePlan, item pageItem) {
 		if end += queue.Offset(r.Count); end <= plan.Next {
 			continue
 		}
-		fate := v.Payloads.Fate(r, v.topic.Config.Retention, now)
+		fate := v.Payloads.Status(r, v.topic.Config.Retention, now)
 		if movable := r.VisibleAt().Add(v.Age + queue.ClockSlack); fate == meta.PayloadAtRisk && now < movable {
 			plan.stopped = true
 			v.comeBack(movable)

@@ -235,7 +235,7 @@ func TestRaisedAgeOfDeadLetters(t *testing.T) {
 	for _, d := range claimed.Deliveries {
 		receipts = append(receipts, queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + queue.Offset(d.Count)})
 	}
-	if _, err := r.sys.Consume.Release(t.Context(), "one", "sub", receipts, consume.Release{DeadLetter: true}); err != nil {
+	if _, err := r.sys.Consume.Release(t.Context(), "one", "sub", receipts, consume.ReleaseOptions{DeadLetter: true}); err != nil {
 		t.Fatal(err)
 	}
 	want := r.read("dead")
@@ -392,7 +392,7 @@ func TestMoveSurvivesFaults(t *testing.T) {
 		r.settle()
 		r.wantSaved("one", want)
 		r.audit()
-	}, append(fault.Standard(), fault.Repeat)...)
+	}, append(fault.DefaultFaults(), fault.Repeat)...)
 }
 
 // TestUnraisedAgeMovesNothing: a lower age, or another limit, leaves the payloads to the store's TTL without reading them.

@@ -11,12 +11,12 @@ import (
 // end with the segment. The first record is read before the leaves: what is moved to a leaf meanwhile is found twice, and never
 // missed.
 func (s *Service) undone(ctx context.Context, sub *meta.Subscription, seg *meta.Segment, head *meta.Head) ([]meta.OffsetRange, error) {
-	if sub.Passes(seg) {
+	if sub.StartsAfter(seg) {
 		return nil, nil
 	}
 	cur, _, err := meta.Fetch[*meta.Cursor](ctx, s.Meta, meta.CursorKey(sub.ID, seg.ID))
 	if queue.Is(err, queue.KindNotFound) {
-		return []meta.OffsetRange{{Lo: sub.From(seg, head), Hi: head.Next}}, nil
+		return []meta.OffsetRange{{Lo: sub.StartOffset(seg, head), Hi: head.Next}}, nil
 	}
 	if err != nil {
 		return nil, err

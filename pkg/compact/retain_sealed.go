@@ -32,7 +32,7 @@ func (v *visit) passEmpty(ctx context.Context, all []*log) error {
 		next := *sub
 		for _, l := range all { // predecessors come first
 			waits := slices.ContainsFunc(l.Predecessors, func(id queue.SegmentID) bool { return there[id] && !done[id] })
-			if done[l.ID] = done[l.ID] || sub.Passes(l.Segment); done[l.ID] || waits || !l.empty() {
+			if done[l.ID] = done[l.ID] || sub.StartsAfter(l.Segment); done[l.ID] || waits || !l.empty() {
 				continue
 			}
 			if done[l.ID] = true; !l.archived {

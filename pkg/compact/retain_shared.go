@@ -73,7 +73,7 @@ func (v *visit) hollow(ctx context.Context, commit commitFunc, id queue.SegmentI
 		last := pages[len(pages)-1].page
 		page := &meta.RefPage{Segment: id, First: pages[0].page.First, Rolled: last.Rolled}
 		for off := page.First; off < last.Next(); off += maxHollow {
-			page.Refs = append(page.Refs, meta.DroppedRef(uint32(min(last.Next()-off, maxHollow)), page.Rolled)) // #nosec G115 -- bounded
+			page.Refs = append(page.Refs, meta.DroppedRef(uint32(min(last.Next()-off, maxHollow)), page.Rolled))
 		}
 		put := meta.Put{Record: page, If: meta.At(pages[0].version), Version: meta.NewVersion(v.IDs)}
 		d := &drops{Service: v.Service, commit: commit, ops: []meta.Op{put}, runs: runs}
@@ -131,7 +131,7 @@ func (v *visit) raiseStart(ctx context.Context, all []*log) error {
 	}
 	put := meta.Put{Record: &topic, If: meta.At(v.version), Version: meta.NewVersion(v.IDs)}
 	err = v.counted(ctx, raised, func(ctx context.Context, ops []meta.Op) error {
-		_, err := v.Meta.Transact(ctx, slices.Concat([]meta.Op{put, sums}, ops, v.lineage.Wake(v.now, v.IDs)))
+		_, err := v.Meta.Transact(ctx, slices.Concat([]meta.Op{put, sums}, ops, v.lineage.WakeAncestors(v.now, v.IDs)))
 		return err
 	})
 	if err != nil {

@@ -230,7 +230,7 @@ func TestRetainUnfinished(t *testing.T) {
 				one := []queue.Receipt{{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + 1}}
 				switch i++; {
 				case i > 50 && i%7 == 0:
-					_, err = r.sys.Consume.Release(t.Context(), "one", "sub", one, consume.Release{Delay: 5 * time.Hour, HasDelay: true})
+					_, err = r.sys.Consume.Release(t.Context(), "one", "sub", one, consume.ReleaseOptions{Delay: 5 * time.Hour, HasDelay: true})
 					first = min(first, d.Offset)
 				case i > 50 && i%11 == 0:
 					first = min(first, d.Offset) // stays in flight
@@ -298,7 +298,7 @@ func TestRetainCrash(t *testing.T) {
 			t.Errorf("%d objects and payload records are left", n)
 		}
 		r.audit()
-	}, append(fault.Standard(), fault.Repeat)...)
+	}, append(fault.DefaultFaults(), fault.Repeat)...)
 }
 
 // TestRetainCost: a run in which no topic is due is one query, however many there are, and a visit that finds nothing is a few

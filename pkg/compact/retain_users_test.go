@@ -55,7 +55,7 @@ func TestRetainSlowKey(t *testing.T) {
 		}
 	}
 	fail := func(one []queue.Receipt) error {
-		_, err := r.sys.Consume.Release(t.Context(), "one", "sub", one, consume.Release{Delay: 10 * time.Hour, HasDelay: true})
+		_, err := r.sys.Consume.Release(t.Context(), "one", "sub", one, consume.ReleaseOptions{Delay: 10 * time.Hour, HasDelay: true})
 		return err
 	}
 	const slow = (all-first-1)/every + 1

@@ -61,7 +61,7 @@ func (r *rig) system(m meta.Store, b blob.Store, clock queue.Clock) *assembly.Sy
 
 type signer struct{}
 
-func (signer) PresignPut(_ context.Context, key string, _ blob.Terms, _ time.Time) (blob.Request, error) {
+func (signer) PresignPut(_ context.Context, key string, _ blob.Expected, _ time.Time) (blob.Request, error) {
 	return blob.Request{Method: "PUT", URL: "/" + key}, nil
 }
 
@@ -81,9 +81,9 @@ func (r *rig) hasty() *compact.Service {
 func (r *rig) tuned(m meta.Store, b blob.Store, tuning compact.Tuning) *compact.Service {
 	return compact.New(compact.Deps{
 		Meta: m, Blob: b, Lease: lease.New(m, r.ids, r.clock), IDs: r.ids, Clock: r.clock, Logger: slog.New(slog.DiscardHandler),
-		Log:    segment.New(segment.Deps{Meta: m, Blob: b, IDs: r.ids, Clock: r.clock, CacheBytes: 1 << 20}),
-		Files:  func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
-		Tuning: tuning, PaidRequests: r.paid,
+		Log:           segment.New(segment.Deps{Meta: m, Blob: b, IDs: r.ids, Clock: r.clock, CacheBytes: 1 << 20}),
+		NewFileWriter: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
+		Tuning:        tuning, PaidRequests: r.paid,
 	})
 }
 

@@ -131,10 +131,10 @@ func (s *Service) lock(ctx context.Context, id queue.SegmentID) (*lease.Held, er
 		if err != nil {
 			return nil, err
 		}
-		if c := g.Change(); c != nil && g.Pending && c.Segment == id {
+		if c := g.PageMove(); c != nil && g.Pending && c.Segment == id {
 			_, err = s.changed(ctx, g, c)
 		}
-		if _, refused := meta.AsRefused(err); refused {
+		if _, refused := meta.AsConditionFailed(err); refused {
 			err = &queue.Error{Op: "lock segment", Subject: string(id), Kind: queue.KindConflict, Message: "the last holder still changes it"}
 		}
 		if err != nil {
@@ -154,7 +154,7 @@ func (s *Service) merge(ctx context.Context, held *lease.Held, id queue.SegmentI
 		}
 		total.expires = total.expires || g.expires
 		if !full {
-			held.Leave(uint64(g.start()))
+			held.SetValue(uint64(g.start()))
 			if small {
 				return s.objects(ctx, held, id, config, total)
 			}
@@ -166,7 +166,7 @@ func (s *Service) merge(ctx context.Context, held *lease.Held, id queue.SegmentI
 		if err != nil || !ok {
 			return total, false, err
 		}
-		if err := held.Keep(ctx, uint64(g.next)); err != nil {
+		if err := held.KeepAlive(ctx, uint64(g.next)); err != nil {
 			return total, false, ignoreFenced(err)
 		}
 	}
@@ -247,7 +247,7 @@ func (s *Service) objects(ctx context.Context, held *lease.Held, id queue.Segmen
 		if err != nil || !ok {
 			return total, false, err
 		}
-		if err := held.Keep(ctx, held.Value()); err != nil {
+		if err := held.KeepAlive(ctx, held.Value()); err != nil {
 			return total, false, ignoreFenced(err)
 		}
 	}

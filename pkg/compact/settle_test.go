@@ -20,7 +20,7 @@ type beforePut struct {
 	do func()
 }
 
-func (s beforePut) Put(ctx context.Context, key string, body io.Reader, terms blob.Terms) (blob.Info, error) {
+func (s beforePut) Put(ctx context.Context, key string, body io.Reader, terms blob.Expected) (blob.Info, error) {
 	s.do()
 	return s.Store.Put(ctx, key, body, terms)
 }
@@ -51,12 +51,12 @@ func TestObjectIsPutDuringSettling(t *testing.T) {
 			r.pass(queue.GracePeriod)
 			met := false
 			at.Nth, at.Fault = 1, fault.Delay
-			plan := fault.Script(fault.Options{Before: func(context.Context) {
+			plan := fault.NewPlan(fault.Options{Before: func(context.Context) {
 				close(resume)
 				met = <-done == nil
 			}}, at)
 			_, err := r.compactor(fault.Meta(r.meta, plan), r.blob).Run(t.Context())
-			if _, refused := meta.AsRefused(err); err != nil && !refused || !met {
+			if _, refused := meta.AsConditionFailed(err); err != nil && !refused || !met {
 				t.Fatalf("met: %v, %v", met, err)
 			}
 			r.settle()

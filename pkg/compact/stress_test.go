@@ -169,7 +169,7 @@ type latePut struct {
 	while func()
 }
 
-func (s *latePut) Put(ctx context.Context, key string, r io.Reader, terms blob.Terms) (blob.Info, error) {
+func (s *latePut) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
 	data, err := io.ReadAll(r)
 	if err != nil {
 		return blob.Info{}, err

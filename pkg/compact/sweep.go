@@ -127,9 +127,9 @@ func (s *Service) discard(ctx context.Context, objects []object) (int, error) {
 	return len(gone), s.delete(ctx, gone, gone)
 }
 
-// Finish does all that is due, and then looks for orphans among everything, whenever the last sweep was: pkg/fsck has it repair
+// CollectAll does all that is due, and then looks for orphans among everything, whenever the last sweep was: pkg/fsck has it repair
 // what it has found.
-func (s *Service) Finish(ctx context.Context) error {
+func (s *Service) CollectAll(ctx context.Context) error {
 	_, err := s.Run(ctx)
 	for _, name := range []string{sweepUploads, sweepOrphans} {
 		err = errors.Join(err, s.forget(ctx, &meta.Progress{Name: name}))

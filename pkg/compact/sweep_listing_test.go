@@ -42,7 +42,7 @@ func (d *deleteMarkers) List(ctx context.Context, prefix, after string, limit in
 
 func (r *rig) putObject(key string) {
 	r.t.Helper()
-	if _, err := r.blob.Put(r.t.Context(), key, strings.NewReader("body"), blob.Terms{Size: 4}); err != nil {
+	if _, err := r.blob.Put(r.t.Context(), key, strings.NewReader("body"), blob.Expected{Size: 4}); err != nil {
 		r.t.Fatal(err)
 	}
 }

@@ -52,7 +52,7 @@ func TestOrphans(t *testing.T) {
 		for _, topic := range []string{"two", "late"} { // payload records
 			_, _ = sys.Produce.Produce(t.Context(), produce.Request{Topic: topic, Messages: sized(4, 100)})
 		}
-		listed, _, err := r.sys.Delay.List(t.Context(), "late", delay.Listing{Limit: 1})
+		listed, _, err := r.sys.Delay.List(t.Context(), "late", delay.ListOptions{Limit: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -81,7 +81,7 @@ func TestHalfCall(t *testing.T) {
 			m := r.create("two", topics.Config{MinSegments: 2})
 			// Which of the two appends comes first is left to chance, and the crash may be of both.
 			for rolled := false; !rolled; {
-				plan := fault.Script(fault.Options{}, fault.Rule{Op: "append", Nth: 2, Fault: fault.CrashBefore})
+				plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Nth: 2, Fault: fault.CrashBefore})
 				sys := r.system(fault.Meta(r.meta, plan), r.blob, r.clock)
 				_, _ = sys.Produce.Produce(t.Context(), produce.Request{Topic: "two", Messages: sized(4, size)})
 				for _, seg := range m.Open {
@@ -110,10 +110,10 @@ func TestHeldUpload(t *testing.T) {
 	m := r.create("one", topics.Config{MinSegments: 2})
 	submit := func(name string, fail bool) {
 		key := "uploads/" + string(m.ID()) + "/" + name
-		if _, err := r.blob.Put(t.Context(), key, strings.NewReader("body"), blob.Terms{Size: 4}); err != nil {
+		if _, err := r.blob.Put(t.Context(), key, strings.NewReader("body"), blob.Expected{Size: 4}); err != nil {
 			t.Fatal(err)
 		}
-		plan := fault.Script(fault.Options{}, fault.Rule{Op: "append", Nth: 1, Fault: fault.CrashBefore})
+		plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Nth: 1, Fault: fault.CrashBefore})
 		if !fail {
 			plan.Heal()
 		}

@@ -59,9 +59,9 @@ func (t *trace) all(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if c := g.Change(); c != nil && open {
+		if c := g.PageMove(); c != nil && open {
 			err = t.changed(ctx, c)
-		} else if !g.Again {
+		} else if !g.Recheck {
 			t.found(g.Runs...)
 		}
 		if err != nil {
@@ -72,7 +72,7 @@ func (t *trace) all(ctx context.Context) error {
 }
 
 // changed finds what a change drops. One that is pending may lack its object: then it has dropped nothing.
-func (t *trace) changed(ctx context.Context, c *meta.Change) error {
+func (t *trace) changed(ctx context.Context, c *meta.PageMove) error {
 	l, err := t.Log.RunLists(ctx, c)
 	switch {
 	case err == nil:
@@ -96,7 +96,7 @@ func (t *trace) named(ctx context.Context) ([]queue.TopicID, error) {
 		if err == nil {
 			_, err = t.Meta.Transact(ctx, []meta.Op{quiet}) // a read could pass a transaction that is under way
 		}
-		if _, refused := meta.AsRefused(err); !refused {
+		if _, refused := meta.AsConditionFailed(err); !refused {
 			return ids, err
 		}
 	}
@@ -140,7 +140,7 @@ func (t *trace) fence(ctx context.Context, id queue.TopicID) error {
 		} else if seg, ok := item.Record.(*meta.Segment); ok && seg.Sealed == 0 {
 			_, err = t.Meta.Apply(ctx, meta.Touch{Segment: seg.ID, At: now})
 		}
-		if err != nil && !meta.IsRefused(err, meta.ReasonAbsent) {
+		if err != nil && !meta.IsConditionFailed(err, meta.ReasonAbsent) {
 			return err
 		}
 	}

@@ -61,7 +61,7 @@ func (s *Service) Ack(ctx context.Context, topic, subscription string, receipts 
 // ended wakes long polls: messages may have waited for those of their keys whose claim has ended, or for the limit of
 // messages in flight.
 func (s *Service) ended(m *topics.Map, sub *meta.Subscription) {
-	if sub.Chained() || isSealed(m) || s.watch.full(sub.ID) {
+	if sub.TracksKeys() || isSealed(m) || s.watch.full(sub.ID) {
 		s.Hub.Signal(m.ID())
 	}
 }
@@ -162,7 +162,7 @@ func (s *Service) groups(ctx context.Context, m *topics.Map, sub *meta.Subscript
 	var groups []*group
 	index := make(map[key]*group)
 	errs := make([]error, len(receipts))
-	m, _, err := m.For(ctx, sub)
+	m, _, err := m.ViewFor(ctx, sub)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -226,7 +226,7 @@ func (s *Service) apply(ctx context.Context, sub *meta.Subscription, u meta.AckU
 			s.tidy(ctx, sub, before, after)
 			return before, unknown, nil
 		}
-		if refused, ok := meta.AsRefused(err); ok {
+		if refused, ok := meta.AsConditionFailed(err); ok {
 			return cursorIn(refused), unknown, nil
 		}
 		unknown = unknown || queue.Is(err, queue.KindOutcomeUnknown)

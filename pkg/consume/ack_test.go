@@ -116,14 +116,14 @@ func TestReleaseDelays(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		change func(*meta.Topic, *meta.Subscription)
-		how    consume.Release
+		how    consume.ReleaseOptions
 		want   []time.Duration // after the first, second and third delivery
 	}{
-		{"at once", nil, consume.Release{}, []time.Duration{0, 0, 0}},
-		{"own delay", nil, consume.Release{HasDelay: true, Delay: 5 * time.Second}, []time.Duration{5 * time.Second, 5 * time.Second, 5 * time.Second}},
-		{"backoff", backoff, consume.Release{}, []time.Duration{time.Second, time.Minute, time.Minute}},
-		{"own delay over backoff", backoff, consume.Release{HasDelay: true}, []time.Duration{0, 0, 0}},
-		{"uncounted", backoff, consume.Release{Uncounted: true}, []time.Duration{time.Second, time.Second, time.Second}},
+		{"at once", nil, consume.ReleaseOptions{}, []time.Duration{0, 0, 0}},
+		{"own delay", nil, consume.ReleaseOptions{HasDelay: true, Delay: 5 * time.Second}, []time.Duration{5 * time.Second, 5 * time.Second, 5 * time.Second}},
+		{"backoff", backoff, consume.ReleaseOptions{}, []time.Duration{time.Second, time.Minute, time.Minute}},
+		{"own delay over backoff", backoff, consume.ReleaseOptions{HasDelay: true}, []time.Duration{0, 0, 0}},
+		{"uncounted", backoff, consume.ReleaseOptions{Uncounted: true}, []time.Duration{time.Second, time.Second, time.Second}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			e := newEnv(t, options{})
@@ -154,7 +154,7 @@ func TestReleaseArguments(t *testing.T) {
 	m := e.topic("a", 1, nil)
 	e.add(m.Open[0], false, numbered(1)...)
 	rs := receipts(e.claim("a", 1))
-	for name, how := range map[string]consume.Release{
+	for name, how := range map[string]consume.ReleaseOptions{
 		"delay":         {HasDelay: true, Delay: 13 * time.Hour},
 		"reason":        {Reason: strings.Repeat("x", 257)},
 		"reason's text": {Reason: "\xff"},
@@ -175,8 +175,8 @@ func TestReleaseTwice(t *testing.T) {
 	m := e.topic("a", 1, nil)
 	e.add(m.Open[0], false, numbered(2)...)
 	got := e.claim("a", 2)
-	e.release("a", got[:1], consume.Release{})
-	errs, err := e.svc.Release(t.Context(), "a", "sub", receipts(got), consume.Release{})
+	e.release("a", got[:1], consume.ReleaseOptions{})
+	errs, err := e.svc.Release(t.Context(), "a", "sub", receipts(got), consume.ReleaseOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -197,7 +197,7 @@ func TestManyReasons(t *testing.T) {
 	for i := 0; i < n; i += 2 {
 		odd = append(odd, got[i])
 	}
-	e.release("a", odd, consume.Release{Reason: strings.Repeat("x", 256)})
+	e.release("a", odd, consume.ReleaseOptions{Reason: strings.Repeat("x", 256)})
 	if st, err := e.svc.Status(t.Context(), "a", "sub"); err != nil || st.Ready != n/2 || st.InFlight != n/2 {
 		t.Errorf("the status is %+v, %v", st, err)
 	}
@@ -273,7 +273,7 @@ func TestReceiptsOfMovedSubscription(t *testing.T) {
 			case "extend":
 				errs, err = e.svc.Extend(t.Context(), "a", "sub", list, time.Hour)
 			case "release":
-				errs, err = e.svc.Release(t.Context(), "a", "sub", list, consume.Release{})
+				errs, err = e.svc.Release(t.Context(), "a", "sub", list, consume.ReleaseOptions{})
 			}
 			if err != nil || errs[0] != nil {
 				t.Fatal(err, errs)

@@ -41,7 +41,7 @@ func (s *Service) applyUpdate(ctx context.Context, from source, u *meta.ClaimUpd
 	}
 	for attempt := range maxTries {
 		cur, err := s.applyCounted(ctx, from, u, aged)
-		if refused, ok := meta.AsRefused(err); !ok || refused.Index == 0 {
+		if refused, ok := meta.AsConditionFailed(err); !ok || refused.Index == 0 {
 			return cur, err
 		}
 		if !pause(ctx, attempt) { // another claim or the compactor has changed the counts, or the topic has changed
@@ -84,7 +84,7 @@ func (s *Service) applyCounted(ctx context.Context, from source, u *meta.ClaimUp
 	if err != nil {
 		return nil, err
 	}
-	start := max(v.m.Sees(head).Start, topic.Start.At(from.seg.ID, from.seg.Epoch).Offset)
+	start := max(v.m.VisibleHead(head).Start, topic.Start.At(from.seg.ID, from.seg.Epoch).Offset)
 	var messages uint64
 	for _, r := range aged {
 		messages += uint64(max(r.Hi, start) - max(r.Lo, start))

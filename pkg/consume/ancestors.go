@@ -27,7 +27,7 @@ func (s *Service) undrainedBefore(c *call, seg *meta.Segment) (_ []*meta.Segment
 	for i := 0; i < len(all); i++ {
 		for _, id := range all[i].Predecessors {
 			switch p := c.m.Segment(id); {
-			case c.drained[id], s.known.isDrained(cursorID{c.sub.ID, id}), p != nil && c.sub.Passes(p), slices.Contains(all, p):
+			case c.drained[id], s.known.isDrained(cursorID{c.sub.ID, id}), p != nil && c.sub.StartsAfter(p), slices.Contains(all, p):
 			case p == nil, len(all) > maxAncestors:
 				return nil, false
 			default:

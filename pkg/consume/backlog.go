@@ -37,7 +37,7 @@ func (s *Service) Backlog(ctx context.Context, m *topics.Map, sub *meta.Subscrip
 		return Backlog{}, err
 	}
 	b := Backlog{End: v.head.Next, Sealed: v.head.Sealed}
-	if start := sub.From(seg, v.head); settled == b.End || start >= b.End {
+	if start := sub.StartOffset(seg, v.head); settled == b.End || start >= b.End {
 		b.Settled = true
 		return b, nil
 	}

@@ -34,7 +34,7 @@ func TestBacklog(t *testing.T) {
 	check("the first in flight", 0, consume.Backlog{Oldest: began.Add(5 * time.Second), End: 8}, "get cursor 1, get head 1")
 	second := e.claim("a", 4)
 	check("all in flight", 0, consume.Backlog{End: 8}, "get cursor 1, get head 1")
-	e.release("a", first[:1], consume.Release{Delay: 10 * time.Second, HasDelay: true})
+	e.release("a", first[:1], consume.ReleaseOptions{Delay: 10 * time.Second, HasDelay: true})
 	check("one released for later", 0, consume.Backlog{End: 8}, "get cursor 1, get head 1")
 	e.pass(10 * time.Second)
 	check("its time has come", 0, consume.Backlog{Oldest: began, End: 8}, "get cursor 1, get head 1")

@@ -32,7 +32,7 @@ type unfinished struct {
 // appendUnfinished adds the claims and retries of a record of a cursor.
 func appendUnfinished(list []unfinished, sub *meta.Subscription, cur *meta.Cursor, now queue.Millis) []unfinished {
 	failed := func(attempts uint32, until queue.Millis) standing {
-		if until > now || sub.Spent(attempts) {
+		if until > now || sub.Exhausted(attempts) {
 			return hidden
 		}
 		return claimable
@@ -41,7 +41,7 @@ func appendUnfinished(list []unfinished, sub *meta.Subscription, cur *meta.Curso
 		for _, p := range cl.Parts {
 			is := claimed
 			if p.Expires <= now {
-				is = failed(cl.Attempt, sub.Freed(cl.Attempt, p.Expires))
+				is = failed(cl.Attempt, sub.RedeliverAt(cl.Attempt, p.Expires))
 			}
 			list = append(list, unfinished{OffsetRange: p.OffsetRange, is: is})
 		}

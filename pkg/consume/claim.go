@@ -204,17 +204,17 @@ func (s *Service) visit(ctx context.Context, c *call) {
 	if c.paused() {
 		return
 	}
-	if c.m.Topic.Promotes(c.now) {
+	if c.m.Topic.NeedsPromotion(c.now) {
 		s.promote(ctx, c)
 	}
 	s.known.adopt(c.sub)
 	for more := true; more && len(c.leases) == 0 && ctx.Err() == nil; more = s.recordDrained(ctx, c) {
-		m, sub, err := c.m.For(ctx, c.sub)
+		m, sub, err := c.m.ViewFor(ctx, c.sub)
 		if err != nil {
 			c.fail(err)
 			return
 		}
-		if c.m, c.sub = m, sub; c.sub.Chained() {
+		if c.m, c.sub = m, sub; c.sub.TracksKeys() {
 			s.visitInOrder(ctx, c)
 		} else {
 			s.visitEach(ctx, c, c.m.Segments)
@@ -414,7 +414,7 @@ func (s *Service) claimRecord(ctx context.Context, c *call, one *candidate) (*me
 			c.take(p)
 			p.cur = cur
 			c.learn(p)
-			if c.sub.Chained() { // those that wait for others may have to be moved first
+			if c.sub.TracksKeys() { // those that wait for others may have to be moved first
 				one.tired = p.tired
 				return cur, nil
 			}

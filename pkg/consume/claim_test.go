@@ -49,7 +49,7 @@ func TestStoreCalls(t *testing.T) {
 	wantOps(t, "second claim", e.spent(func() { got = append(got, e.claim("a", 4)...) }), "get cursor 1, get head 1, take 1")
 	wantOps(t, "ack of all messages of one claim", e.spent(func() { e.ack("a", got[:4]) }), "settle 1")
 	wantOps(t, "ack of half a claim", e.spent(func() { e.ack("a", got[4:6]) }), "settle 1")
-	wantOps(t, "release", e.spent(func() { e.release("a", got[6:8], consume.Release{}) }), "get cursor 1, settle 1")
+	wantOps(t, "release", e.spent(func() { e.release("a", got[6:8], consume.ReleaseOptions{}) }), "get cursor 1, settle 1")
 	wantOps(t, "claim of retries and fresh ones", e.spent(func() { got = e.claim("a", 10) }), "get cursor 1, get head 1, take 1")
 	wantOffsets(t, "claim of retries and fresh ones", got, 6, 7, 8, 9)
 	wantOps(t, "empty poll", e.spent(func() { e.claim("a", 10) }), "get cursor 1, get head 1")
@@ -153,7 +153,7 @@ func TestExpiredWhileHidden(t *testing.T) {
 	m := e.topic("a", 1, nil)
 	e.add(m.Open[0], false, rec{"a", time.Minute}, rec{"b", 0}, rec{"c", 2 * time.Minute})
 	got := e.claim("a", 10)
-	e.release("a", got[2:], consume.Release{HasDelay: true, Delay: 10 * time.Minute})
+	e.release("a", got[2:], consume.ReleaseOptions{HasDelay: true, Delay: 10 * time.Minute})
 	e.pass(10 * time.Minute)
 	wantOffsets(t, "after their ttl", e.claim("a", 10), 1)
 	if cur := e.cursor(m, m.Open[0]); cur.Committed != 1 || len(cur.Retries) != 0 {
@@ -285,7 +285,7 @@ func TestLimits(t *testing.T) {
 		wantLimit(t, err, 5)
 		e.ack("a", got[:1])
 		wantOffsets(t, "claim after an ack", e.claim("a", 10), 5)
-		e.release("a", got[1:2], consume.Release{})
+		e.release("a", got[1:2], consume.ReleaseOptions{})
 		wantOffsets(t, "claim after a release", e.claim("a", 10), 1)
 		e.pass(time.Minute)
 		if got := e.claim("a", 10); len(got) == 0 {

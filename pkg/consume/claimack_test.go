@@ -87,7 +87,7 @@ func TestAckInClaimResults(t *testing.T) {
 		held = append(held, e.claim("a", 1)...)
 	}
 	e.ack("a", held[:1])
-	e.release("a", held[1:2], consume.Release{HasDelay: true, Delay: time.Hour})
+	e.release("a", held[1:2], consume.ReleaseOptions{HasDelay: true, Delay: time.Hour})
 	got, acked := e.next(held, consume.ClaimRequest{})
 	for i, err := range acked {
 		if i == 1 {

@@ -61,7 +61,7 @@ type letter struct {
 
 // record is the number of its record in its batch.
 func (l *letter) record() uint32 {
-	return l.loc.Ref.First + uint32(l.off-l.loc.Offset) // #nosec G115 -- within the ref's count
+	return l.loc.Ref.First + uint32(l.off-l.loc.Offset)
 }
 
 // letters makes a letter of each message selected.
@@ -140,7 +140,7 @@ func (c *call) letters(ctx context.Context, v *view, cur *meta.Cursor, most int)
 // spentOf lists the due entries of a cursor whose messages were delivered too often.
 func spentOf(sub *meta.Subscription, cur *meta.Cursor, now queue.Millis) []due {
 	list, _ := dueOf(sub, cur, now)
-	return slices.DeleteFunc(list, func(d due) bool { return !sub.Spent(d.attempts) })
+	return slices.DeleteFunc(list, func(d due) bool { return !sub.Exhausted(d.attempts) })
 }
 
 // postpone hides messages that cannot be moved for a while, so that not every claim tries again.
@@ -157,7 +157,7 @@ func (s *Service) postpone(ctx context.Context, c *call, cur *meta.Cursor, cause
 		messages += d.count
 	}
 	res, err := s.Meta.Apply(ctx, u)
-	if refused, ok := meta.AsRefused(err); ok {
+	if refused, ok := meta.AsConditionFailed(err); ok {
 		if now := cursorIn(refused); now != nil {
 			return now, nil
 		}
@@ -182,7 +182,7 @@ func (s *Service) move(ctx context.Context, from source, cur *meta.Cursor, next 
 			return cur, err
 		}
 		after, err := s.post(ctx, from, end, letters)
-		refused, isRefused := meta.AsRefused(err)
+		refused, isRefused := meta.AsConditionFailed(err)
 		switch {
 		case err == nil:
 			cur = after
@@ -225,7 +225,7 @@ func (s *Service) endWithoutLetters(ctx context.Context, from source, end meta.O
 // transaction; without letters end alone. It returns the cursor after it.
 //
 // end comes first: if the letters were moved already, by an earlier try whose answer was lost or by another process,
-// its refusal (*meta.Refused) is the one reported. It also makes the move happen only once: after the first try that
+// its refusal (*meta.ConditionFailed) is the one reported. It also makes the move happen only once: after the first try that
 // is carried out end's condition no longer holds.
 func (s *Service) post(ctx context.Context, from source, end meta.Op, letters []letter) (*meta.Cursor, error) {
 	if len(letters) == 0 {
@@ -246,12 +246,12 @@ func (s *Service) post(ctx context.Context, from source, end meta.Op, letters []
 		ops = append(ops, checks(letters, ops)...)
 		var results []meta.Result
 		if results, err = s.Meta.Transact(ctx, ops); err == nil {
-			s.Log.Appended(ctx, results[1:1+len(appends)])
+			s.Log.AfterAppend(ctx, results[1:1+len(appends)])
 			s.Hub.Signal(dead.ID())
 			cur, _ := results[0].Item.Record.(*meta.Cursor)
 			return cur, nil
 		}
-		refused, isRefused := meta.AsRefused(err)
+		refused, isRefused := meta.AsConditionFailed(err)
 		var cur *meta.Cursor
 		switch {
 		case isRefused && refused.Index == 0:
@@ -303,7 +303,7 @@ func checks(letters []letter, ops []meta.Op) (out []meta.Op) {
 }
 
 // moved forgets where the letters were read.
-func (s *Service) moved(from source, letters []letter, r *meta.Refused) error {
+func (s *Service) moved(from source, letters []letter, r *meta.ConditionFailed) error {
 	for i := range letters {
 		s.Log.Forget(from.seg.ID, letters[i].off)
 	}
@@ -319,14 +319,14 @@ func deadTopic(m *topics.Map, err error) (*topics.Map, error) {
 	if err != nil {
 		return nil, err
 	}
-	if m.Topic.Barred() || len(m.Open) == 0 {
+	if m.Topic.SealedOrFenced() || len(m.Open) == 0 {
 		return nil, &queue.Error{Op: "move dead letter", Subject: m.Name, Kind: queue.KindSealed, Message: "the dead-letter topic is sealed or fenced"}
 	}
 	return m, nil
 }
 
 // readdress deals with an append that was refused, and says what to try again with.
-func (s *Service) readdress(ctx context.Context, from source, dead *topics.Map, r *meta.Refused, at queue.Millis) (*topics.Map, queue.Millis, error) {
+func (s *Service) readdress(ctx context.Context, from source, dead *topics.Map, r *meta.ConditionFailed, at queue.Millis) (*topics.Map, queue.Millis, error) {
 	switch r.Reason {
 	case meta.ReasonTailFull:
 		if head, ok := r.Current.Record.(*meta.Head); ok {
@@ -335,7 +335,7 @@ func (s *Service) readdress(ctx context.Context, from source, dead *topics.Map, 
 			}
 		}
 		return dead, at, nil
-	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonGate, meta.ReasonAbsent:
+	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonFenceEpoch, meta.ReasonAbsent:
 		next, err := deadTopic(s.Topics.Refresh(ctx, dead))
 		if queue.Is(err, queue.KindNotFound) { // another may have its name
 			next, err = deadTopic(s.Topics.DeadLetterTopic(ctx, from.m, from.sub))
@@ -352,7 +352,7 @@ func (s *Service) readdress(ctx context.Context, from source, dead *topics.Map, 
 
 // notAppended is the error for letters that the dead-letter topic refuses. It hides the refusal, which callers would take
 // for one of their own op.
-func notAppended(dead *topics.Map, r *meta.Refused) error {
+func notAppended(dead *topics.Map, r *meta.ConditionFailed) error {
 	return &queue.Error{Op: "move dead letter", Subject: dead.Name, Kind: queue.KindThrottled, Message: r.Error()}
 }
 
@@ -376,7 +376,7 @@ func (s *Service) address(ctx context.Context, from source, letters []letter, de
 		if !ok {
 			j = len(appends)
 			index[seg.ID] = j
-			appends = append(appends, meta.Append{Segment: seg.ID, Epoch: seg.Epoch, Gate: dead.Topic.FenceEpoch, At: at})
+			appends = append(appends, meta.Append{Segment: seg.ID, Epoch: seg.Epoch, FenceEpoch: dead.Topic.FenceEpoch, At: at})
 		}
 		a, _ := appends[j].(meta.Append)
 		a.Refs = append(a.Refs, refs[i])
@@ -466,7 +466,7 @@ func (s *Service) letterRef(ctx context.Context, from source, l *letter, dead *t
 	r.Bytes /= int64(r.Count)
 	r.Count = 1
 	// The slot of a message whose batch is unreadable is not known, but its segment's are.
-	slot := queue.Slot(from.seg.Range.Lo) // #nosec G115 -- a segment's range is not empty
+	slot := queue.Slot(from.seg.Range.Lo)
 	if recs != nil {
 		slot, r.Bytes = recs[0].slot, recs[0].bytes
 	}

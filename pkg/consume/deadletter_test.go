@@ -70,16 +70,16 @@ func TestDeadLetterAtRelease(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		max    int
-		how    consume.Release
+		how    consume.ReleaseOptions
 		dead   bool
 		reason string
 	}{
-		{"last delivery fails", 1, consume.Release{Reason: "no such customer"}, true, "no such customer"},
-		{"last delivery fails without a reason", 1, consume.Release{}, true, consume.ReasonMaxDeliveries},
-		{"last delivery does not count", 1, consume.Release{Uncounted: true}, false, ""},
-		{"not the last", 2, consume.Release{}, false, ""},
-		{"at once", 9, consume.Release{DeadLetter: true, Reason: "malformed"}, true, "malformed"},
-		{"at once without a reason", 9, consume.Release{DeadLetter: true}, true, consume.ReasonRejected},
+		{"last delivery fails", 1, consume.ReleaseOptions{Reason: "no such customer"}, true, "no such customer"},
+		{"last delivery fails without a reason", 1, consume.ReleaseOptions{}, true, consume.ReasonMaxDeliveries},
+		{"last delivery does not count", 1, consume.ReleaseOptions{Uncounted: true}, false, ""},
+		{"not the last", 2, consume.ReleaseOptions{}, false, ""},
+		{"at once", 9, consume.ReleaseOptions{DeadLetter: true, Reason: "malformed"}, true, "malformed"},
+		{"at once without a reason", 9, consume.ReleaseOptions{DeadLetter: true}, true, consume.ReasonRejected},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			e := newEnv(t, options{})
@@ -113,7 +113,7 @@ func TestDeadLetterWithoutATopicIsInvalid(t *testing.T) {
 	e := newEnv(t, options{})
 	m := e.topic("a", 1, nil)
 	e.add(m.Open[0], false, numbered(1)...)
-	_, err := e.svc.Release(t.Context(), "a", "sub", receipts(e.claim("a", 1)), consume.Release{DeadLetter: true})
+	_, err := e.svc.Release(t.Context(), "a", "sub", receipts(e.claim("a", 1)), consume.ReleaseOptions{DeadLetter: true})
 	wantCode(t, err, queue.CodeInvalidArgument)
 }
 
@@ -123,7 +123,7 @@ func TestManyDeadLetters(t *testing.T) {
 	m, dead := e.withDead(9, 3)
 	e.add(m.Open[0], false, numbered(n)...)
 	got := e.claim("a", n)
-	e.release("a", got, consume.Release{DeadLetter: true})
+	e.release("a", got, consume.ReleaseOptions{DeadLetter: true})
 	if cur := e.cursor(m, m.Open[0]); cur.Committed != n {
 		t.Errorf("cursor is %+v", cur)
 	}
@@ -146,12 +146,12 @@ func TestDeadLetterTopicIsGone(t *testing.T) {
 	e.names.drop("dead")
 	e.add(m.Open[0], false, numbered(4)...)
 	got := e.claim("a", 2)
-	errs, err := e.svc.Release(t.Context(), "a", "sub", receipts(got[:1]), consume.Release{DeadLetter: true})
+	errs, err := e.svc.Release(t.Context(), "a", "sub", receipts(got[:1]), consume.ReleaseOptions{DeadLetter: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	wantCode(t, errs[0], queue.CodeTopicNotFound)
-	e.release("a", got[:1], consume.Release{}) // its last delivery: kept
+	e.release("a", got[:1], consume.ReleaseOptions{}) // its last delivery: kept
 	e.pass(30 * time.Second)
 	wantOffsets(t, "others", e.claim("a", 10), 2, 3)
 	wantOps(t, "poll while they are kept back", e.spent(func() { e.claim("a", 10) }), "get cursor 1, get head 1")
@@ -189,7 +189,7 @@ func TestDeadLetterFollowsASplit(t *testing.T) {
 	after.Segments, after.Open = append(slices.Clone(dead.Segments), split.Segments...), split.Open
 	e.names.onReload = func() { e.names.maps["dead"] = &after }
 	e.add(m.Open[0], false, numbered(1)...)
-	e.release("a", e.claim("a", 1), consume.Release{})
+	e.release("a", e.claim("a", 1), consume.ReleaseOptions{})
 	if got := e.claim("dead", 10); len(got) != 1 {
 		t.Errorf("dead letters: %v", got)
 	}
@@ -205,7 +205,7 @@ func TestDeadLetterTopicRefuses(t *testing.T) {
 	}
 	e.add(m.Open[0], false, numbered(1)...)
 	got := e.claim("a", 1)
-	errs, err := e.svc.Release(t.Context(), "a", "sub", receipts(got), consume.Release{DeadLetter: true})
+	errs, err := e.svc.Release(t.Context(), "a", "sub", receipts(got), consume.ReleaseOptions{DeadLetter: true})
 	if err != nil || !queue.Is(errs[0], queue.KindThrottled) {
 		t.Errorf("release: %v, %v", errs, err)
 	}
@@ -231,7 +231,7 @@ func TestDeadLetterExpiry(t *testing.T) {
 			dead.Topic.Config.DefaultTTL = tc.ttl
 			e.add(m.Open[0], false, rec{"x", time.Minute}, rec{"y", 2 * time.Minute})
 			e.pass(10 * time.Second)
-			e.release("a", e.claim("a", 2), consume.Release{})
+			e.release("a", e.claim("a", 2), consume.ReleaseOptions{})
 			e.pass(30 * time.Minute)
 			got, err := e.svc.Peek(t.Context(), consume.PeekRequest{Topic: "dead"})
 			if err != nil {
@@ -277,7 +277,7 @@ func TestDeadLetterTwice(t *testing.T) {
 	m, _ := e.withDead(1, 1)
 	e.add(m.Open[0], false, numbered(1)...)
 	for range 2 {
-		e.release("a", e.claim("a", 1), consume.Release{})
+		e.release("a", e.claim("a", 1), consume.ReleaseOptions{})
 		m.Subscriptions["sub"].ID = e.ids.Subscription()
 	}
 	if got := e.claim("dead", 10); len(got) != 2 {
@@ -292,7 +292,7 @@ func TestDeadLettersOfPayloads(t *testing.T) {
 	e.add(m.Open[0], true, bodies("x", "an object")...)
 	e.add(m.Open[0], false, bodies("inline")...)
 	got := e.claim("a", 10)
-	e.release("a", []msg{got[0], got[2], got[3]}, consume.Release{})
+	e.release("a", []msg{got[0], got[2], got[3]}, consume.ReleaseOptions{})
 	var have []string
 	for _, l := range e.claim("dead", 10) {
 		have = append(have, l.body)
@@ -326,7 +326,7 @@ func TestMoreDeadLettersThanOneClaimMoves(t *testing.T) {
 // TestDeadLettersAfterAnOutageOfRolls: a segment whose tail has become full takes dead letters again once it can be rolled, though
 // nobody else writes to it.
 func TestDeadLettersAfterAnOutageOfRolls(t *testing.T) {
-	plan := fault.Script(fault.Options{}, fault.Rule{Op: "put page", Fault: fault.FailBefore})
+	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "put page", Fault: fault.FailBefore})
 	e := newEnv(t, options{plan: plan})
 	m, _ := e.withDead(3, 1)
 	const n = 2 * queue.MaxTailRefs
@@ -335,7 +335,7 @@ func TestDeadLettersAfterAnOutageOfRolls(t *testing.T) {
 	reject := func() (failed error) {
 		for len(left) > 0 && failed == nil {
 			some := left[:min(20, len(left))]
-			errs, err := e.svc.Release(t.Context(), "a", "sub", receipts(some), consume.Release{DeadLetter: true})
+			errs, err := e.svc.Release(t.Context(), "a", "sub", receipts(some), consume.ReleaseOptions{DeadLetter: true})
 			if failed = errors.Join(append(errs, err)...); failed == nil {
 				left = left[len(some):]
 			}

@@ -55,7 +55,7 @@ func (s *Service) deliver(ctx context.Context, c *call) ([]Delivery, error) {
 		s.undo(ctx, c.leases)
 		return nil, err
 	}
-	if c.sub.Keyed() {
+	if c.sub.OrderedByKey() {
 		withhold(all)
 	}
 	var out []Delivery
@@ -73,7 +73,7 @@ func (s *Service) deliver(ctx context.Context, c *call) ([]Delivery, error) {
 	if len(out) > 0 {
 		failure = nil
 	}
-	if c.sub.Keyed() {
+	if c.sub.OrderedByKey() {
 		sortByOffset(out)
 	}
 	if c.byGroup() {
@@ -265,7 +265,7 @@ func (s *Service) readHalves(ctx context.Context, r *run) (out []Delivery, bad [
 
 // check reads all bodies of d and parts it at those that are damaged.
 func (s *Service) check(ctx context.Context, r *run, d Delivery) (out []Delivery, bad []meta.OffsetRange, err error) {
-	index, err := s.Log.Opened(d.Ref, d.Data)
+	index, err := s.Log.ParsedIndex(d.Ref, d.Data)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -289,9 +289,9 @@ func (s *Service) check(ctx context.Context, r *run, d Delivery) (out []Delivery
 			continue
 		}
 		out = d.part(out, from, i)
-		bad = appendRange(bad, meta.OffsetRange{Lo: d.Offset + queue.Offset(i), Hi: d.Offset + queue.Offset(i) + 1}) // #nosec G115 -- positive
+		bad = appendRange(bad, meta.OffsetRange{Lo: d.Offset + queue.Offset(i), Hi: d.Offset + queue.Offset(i) + 1})
 		s.Logger.LogAttrs(ctx, slog.LevelError, "message body is damaged",
-			slog.Uint64("offset", uint64(d.Offset)+uint64(i)), slog.String("object", d.Ref.Object), slog.Any("error", rd.Err())) // #nosec G115 -- positive
+			slog.Uint64("offset", uint64(d.Offset)+uint64(i)), slog.String("object", d.Ref.Object), slog.Any("error", rd.Err()))
 		from = i + 1
 	}
 	return d.part(out, from, d.Count), bad, nil
@@ -303,8 +303,8 @@ func (d *Delivery) part(out []Delivery, from, to int) []Delivery {
 		return out
 	}
 	p := *d
-	p.Offset += queue.Offset(from) // #nosec G115 -- positive
-	p.First += uint32(from)        // #nosec G115 -- positive
+	p.Offset += queue.Offset(from)
+	p.First += uint32(from)
 	p.Count = to - from
 	return append(out, p)
 }

@@ -44,7 +44,7 @@ func withhold(all []*fetched) {
 			d := &f.out[i]
 			from := 0
 			for j := range d.Count {
-				off := d.Offset + queue.Offset(j) // #nosec G115 -- not negative
+				off := d.Offset + queue.Offset(j)
 				missed, ok := first[keyIn{f.run.seg, f.run.keys[off-f.run.Lo]}]
 				if !ok || off < missed {
 					continue

@@ -114,7 +114,7 @@ func TestUnreadablePayload(t *testing.T) {
 			e.ack("a", got)
 			wantOps(t, "poll right afterwards", e.spent(func() { e.claim("a", 100) }), "get cursor 1, get head 1")
 			bad := len(tc.recs) - len(tc.want)
-			if st, err := e.svc.Status(t.Context(), "a", "sub"); err != nil || st.Unreadable != uint64(bad) || st.Delayed != uint64(bad) { // #nosec G115 -- positive
+			if st, err := e.svc.Status(t.Context(), "a", "sub"); err != nil || st.Unreadable != uint64(bad) || st.Delayed != uint64(bad) {
 				t.Errorf("status %+v, %v, want %d unreadable", st, err, bad)
 			}
 			for range 10 {
@@ -287,7 +287,7 @@ func TestOneBatchIsReadOnce(t *testing.T) {
 	e.add(m.Open[0], true, numbered(20)...)
 	got := e.claimWith(consume.ClaimRequest{Topic: "a", MaxMessages: 20, ByReference: true})
 	for i := 0; i < len(got); i += 2 {
-		e.release("a", got[i:i+1], consume.Release{})
+		e.release("a", got[i:i+1], consume.ReleaseOptions{})
 	}
 	fresh := newEnvOn(e)
 	s := e.spent(func() { wantOffsets(t, "claim", fresh.claim("a", 20), 0, 2, 4, 6, 8, 10, 12, 14, 16, 18) })

@@ -51,12 +51,12 @@ func (s *Service) ClaimIfQuiet(ctx context.Context, req ClaimRequest, admit func
 	if c.m, c.sub, err = s.subscription(ctx, req.Topic, req.Subscription); err != nil {
 		return declined, err
 	}
-	if c.m, c.sub, err = c.m.For(ctx, c.sub); err != nil {
+	if c.m, c.sub, err = c.m.ViewFor(ctx, c.sub); err != nil {
 		return declined, err
 	}
 	c.now = s.Clock.Millis()
 	segs := s.unfinishedSegments(c.m, c.sub)
-	if len(segs) != 1 || c.m.IsView() || c.paused() || c.m.Topic.Promotes(c.now) {
+	if len(segs) != 1 || c.m.IsView() || c.paused() || c.m.Topic.NeedsPromotion(c.now) {
 		return declined, nil
 	}
 	one := &candidate{seg: segs[0]}
@@ -98,9 +98,9 @@ func plain(cur *meta.Cursor, now queue.Millis) bool {
 	return cur.Leaves.End == 0 && len(cur.Retries) == 0 && inFlight(cur, now) == cur.InFlight()
 }
 
-// Claims counts the messages of each live claim of a subscription. It reads all records of its cursors.
-func (s *Service) Claims(ctx context.Context, m *topics.Map, sub *meta.Subscription) (map[queue.ClaimID]int, error) {
-	m, sub, err := m.For(ctx, sub)
+// LiveClaims counts the messages of each live claim of a subscription. It reads all records of its cursors.
+func (s *Service) LiveClaims(ctx context.Context, m *topics.Map, sub *meta.Subscription) (map[queue.ClaimID]int, error) {
+	m, sub, err := m.ViewFor(ctx, sub)
 	if err != nil {
 		return nil, err
 	}
@@ -140,9 +140,9 @@ func (s *Service) Claims(ctx context.Context, m *topics.Map, sub *meta.Subscript
 	return live, nil
 }
 
-// WholeBacklog is Backlog for all segments together; only Oldest and Settled are set.
-func (s *Service) WholeBacklog(ctx context.Context, m *topics.Map, sub *meta.Subscription) (Backlog, error) {
-	m, sub, err := m.For(ctx, sub)
+// TotalBacklog is Backlog for all segments together; only Oldest and Settled are set.
+func (s *Service) TotalBacklog(ctx context.Context, m *topics.Map, sub *meta.Subscription) (Backlog, error) {
+	m, sub, err := m.ViewFor(ctx, sub)
 	if err != nil {
 		return Backlog{}, err
 	}

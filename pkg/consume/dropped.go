@@ -40,8 +40,8 @@ func (v *view) droppedUnread(ctx context.Context, from queue.Offset, passed []me
 
 // lostByAge reports whether the retention age has ended a ref's messages while the reader could still have received them.
 func (v *view) lostByAge(ref *meta.Ref) bool {
-	expiredFirst := ref.MaxExpires != 0 && ref.MaxExpires <= v.keeps.Until(ref)
-	return v.keeps.Over(ref, v.now) && !expiredFirst && !v.foreign(ref)
+	expiredFirst := ref.MaxExpires != 0 && ref.MaxExpires <= v.keeps.ExpiresAt(ref)
+	return v.keeps.Expired(ref, v.now) && !expiredFirst && !v.foreign(ref)
 }
 
 // notTruncated returns the part of ranges, in a group's segment, that no truncation or purge of the topic has dropped.

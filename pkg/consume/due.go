@@ -38,7 +38,7 @@ func dueOf(sub *meta.Subscription, cur *meta.Cursor, now queue.Millis) (list []d
 	for _, cl := range cur.Claims {
 		d := due{claim: &cl, attempts: cl.Attempt, whole: sub.NoIsolation}
 		for _, p := range cl.Parts {
-			at := sub.Freed(cl.Attempt, p.Expires)
+			at := sub.RedeliverAt(cl.Attempt, p.Expires)
 			if at > now {
 				wake(at)
 				d.live = append(d.live, p)
@@ -80,7 +80,7 @@ func dueOf(sub *meta.Subscription, cur *meta.Cursor, now queue.Millis) (list []d
 func backedOff(sub *meta.Subscription, cur *meta.Cursor, now queue.Millis) (waiting []meta.OffsetRange) {
 	for _, cl := range cur.Claims {
 		for _, p := range cl.Parts {
-			if p.Expires <= now && sub.Freed(cl.Attempt, p.Expires) > now {
+			if p.Expires <= now && sub.RedeliverAt(cl.Attempt, p.Expires) > now {
 				waiting = append(waiting, p.OffsetRange)
 			}
 		}
@@ -104,16 +104,16 @@ func sum(ranges []meta.OffsetRange) (n int) {
 // released messages, as the consumer said that these failed, nor for a first delivery, which is a whole run.
 func (d *due) alone() bool {
 	if d.retry != nil {
-		return d.retry.Alone
+		return d.retry.Isolate
 	}
 	return d.attempts > 1 && !d.whole
 }
 
 // piece is how many of d's messages may be delivered together.
 func (d *due) piece(sub *meta.Subscription) int {
-	last := sub.Spent(d.attempts + 1)
+	last := sub.Exhausted(d.attempts + 1)
 	switch {
-	case d.count == 1, d.whole, d.retry != nil && !d.retry.Alone:
+	case d.count == 1, d.whole, d.retry != nil && !d.retry.Isolate:
 		return d.count
 	case d.attempts > 1 || last:
 		return 1
@@ -141,7 +141,7 @@ func (d *due) back() meta.Retry {
 	if d.retry != nil {
 		return *d.retry
 	}
-	return meta.Retry{Attempts: d.attempts, NotBefore: d.at, Alone: !d.whole, FirstDelivered: d.claim.FirstDelivered}
+	return meta.Retry{Attempts: d.attempts, NotBefore: d.at, Isolate: !d.whole, FirstDelivered: d.claim.FirstDelivered}
 }
 
 // rest makes retries of the messages of d that were not claimed. After a first delivery none is longer than half of that
@@ -155,7 +155,7 @@ func (d *due) rest(ranges []meta.OffsetRange) []meta.Retry {
 	for _, r := range ranges {
 		for r.Lo < r.Hi {
 			retry := d.back()
-			retry.OffsetRange = meta.OffsetRange{Lo: r.Lo, Hi: min(r.Hi, r.Lo+queue.Offset(most))} // #nosec G115 -- positive
+			retry.OffsetRange = meta.OffsetRange{Lo: r.Lo, Hi: min(r.Hi, r.Lo+queue.Offset(most))}
 			out = append(out, retry)
 			r.Lo = retry.Hi
 		}

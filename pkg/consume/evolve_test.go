@@ -158,7 +158,7 @@ func TestSuccessorOfTwoWaitsForBoth(t *testing.T) {
 	e.send(m, low+"2 "+high+"3")
 	e.ack("a", pick(got, low+"1"))
 	e.wantBodies("one predecessor is drained", "")
-	e.release("a", pick(got, high+"1"), consume.Release{})
+	e.release("a", pick(got, high+"1"), consume.ReleaseOptions{})
 	e.ack("a", pick(got, high+"2"))
 	again := e.wantBodies("a retry of the other", high+"1")
 	e.wantBodies("and while that is in flight", "")

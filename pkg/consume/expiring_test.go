@@ -27,9 +27,9 @@ func TestDeadLetterOutlivesItsSource(t *testing.T) {
 			e.add(m.Open[0], false, bodies("alone")...)
 			e.add(m.Open[0], true, bodies("an object")...)
 			got := e.claim("a", 10)
-			s := e.spent(func() { e.release("a", []msg{got[0], got[2], got[3]}, consume.Release{}) })
+			s := e.spent(func() { e.release("a", []msg{got[0], got[2], got[3]}, consume.ReleaseOptions{}) })
 			wantOps(t, "release", s, "append 1, get cursor 1, get head 1, put payload 1, settle 1, transact 1")
-			s = e.spent(func() { e.release("a", got[4:], consume.Release{}) })
+			s = e.spent(func() { e.release("a", got[4:], consume.ReleaseOptions{}) })
 			wantOps(t, "release of an object's", s, "append 1, get cursor 1, get head 1, put hold 1, settle 1, transact 1, trim 1")
 
 			want := []string{"m0", "m2", "alone", "an object"}
@@ -80,7 +80,7 @@ func TestFaultsOfCopiedDeadLetters(t *testing.T) {
 		e.second()
 		got := e.claim("a", 3)
 		e.svc = first
-		_, _ = e.svc.Release(t.Context(), "a", "sub", receipts(got[:2]), consume.Release{DeadLetter: true})
+		_, _ = e.svc.Release(t.Context(), "a", "sub", receipts(got[:2]), consume.ReleaseOptions{DeadLetter: true})
 		e.accounted(3, nil)
 		before := e.peekAll(consume.PeekRequest{Topic: "dead"})
 		e.pass(e.age + 2*queue.GracePeriod)

@@ -138,7 +138,7 @@ func (l *lookahead) pass(first queue.Offset, keys []keyHash, noisy map[keyHash]b
 			l.quiet++
 			continue
 		}
-		if i > 0 && keys[i] != keys[i-1] && (l.c.sub.Chained() || !noisy[keys[i-1]]) {
+		if i > 0 && keys[i] != keys[i-1] && (l.c.sub.TracksKeys() || !noisy[keys[i-1]]) {
 			l.ranges++
 		}
 		off := first + queue.Offset(i)
@@ -157,7 +157,7 @@ func (l *lookahead) judge(ctx context.Context, keys []keyHash) (map[keyHash]bool
 	for key, n := range counts {
 		switch {
 		case n < len(keys)/20, n < minFlood && !l.flooding[key]:
-		case l.flooding[key], n >= sureFlood, l.c.sub.Chained():
+		case l.flooding[key], n >= sureFlood, l.c.sub.TracksKeys():
 			noisy[key] = true
 		default:
 			if err := l.askWaiting(ctx); err != nil {
@@ -209,7 +209,7 @@ func (l *lookahead) askWaiting(ctx context.Context) error {
 func passedOver(r meta.Retry) bool { return r.Attempts == 0 && r.NotBefore == 0 }
 
 // oneLine reports whether a subscription passes over floods and has no chains for them. Redeliveries must not wait behind these.
-func oneLine(sub *meta.Subscription) bool { return sub.Fair && !sub.Chained() }
+func oneLine(sub *meta.Subscription) bool { return sub.Fair && !sub.TracksKeys() }
 
 // retriesDueFrom is the sort key after the LeafDue of all that was passed over.
 func retriesDueFrom() string { return (&meta.LeafDue{At: 2}).Key().SK }

@@ -80,7 +80,7 @@ func TestQuietKeyDoesNotWait(t *testing.T) {
 				e.send(m, "quiet1")
 				first, _ := e.await("quiet1", 10, 1)
 
-				e.release("a", first, consume.Release{})
+				e.release("a", first, consume.ReleaseOptions{})
 				e.await("quiet1", 10, 1)
 				e.pass(time.Minute)
 				again, _ := e.await("quiet1", 10, 1)
@@ -132,7 +132,7 @@ func TestRetriesOvertakeFloodsInLeaves(t *testing.T) {
 	if end := e.cursor(m, m.Open[0]).Leaves.End; end <= held[1].off {
 		t.Fatalf("the leaves end at %d", end)
 	}
-	e.release("a", held[:1], consume.Release{})
+	e.release("a", held[:1], consume.ReleaseOptions{})
 	got, _ := e.await("quiet10", 10, 1)
 	e.ack("a", got)
 	e.pass(time.Minute)
@@ -236,7 +236,7 @@ func TestInFlightPerKey(t *testing.T) {
 	e.fresh()
 	rest := e.wantClaim("up to the limit", 10, "a2 b1 -1 -2 -3")
 	e.wantClaim("at the limit", 10, "")
-	e.release("a", first, consume.Release{HasDelay: true, Delay: time.Second})
+	e.release("a", first, consume.ReleaseOptions{HasDelay: true, Delay: time.Second})
 	e.ack("a", rest)
 	e.ack("a", e.wantClaim("a retry keeps its place", 10, "a3"))
 	last := e.wantClaim("and holds up no other", 10, "a4")
@@ -301,7 +301,7 @@ func TestFailuresInChains(t *testing.T) {
 	e.send(m, "a1 a2")
 	e.addPayloadKeyed(m.Open[0], "a3", true)
 	e.flood(m, "a", 30)
-	e.release("a", e.wantClaim("the first", 1, "a1"), consume.Release{DeadLetter: true})
+	e.release("a", e.wantClaim("the first", 1, "a1"), consume.ReleaseOptions{DeadLetter: true})
 	e.wantClaim("up to the damaged one", 10, "a2")
 	if st := e.counts(); st.InFlight != 1 || st.Unreadable != 1 || st.Ready != 30 {
 		t.Errorf("%+v", st)

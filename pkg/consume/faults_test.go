@@ -103,7 +103,7 @@ func (e *env) accounted(n int, acked map[string]bool) {
 func eachStep(t *testing.T, scenario func(*testing.T, *fault.Plan)) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		synctest.Test(t, func(t *testing.T) { scenario(t, plan) })
-	}, append(fault.Standard(), fault.Repeat)...)
+	}, append(fault.DefaultFaults(), fault.Repeat)...)
 }
 
 func TestFaultsOfClaim(t *testing.T) {
@@ -142,7 +142,7 @@ func TestFaultsOfRedelivery(t *testing.T) {
 		first := e.svc
 		e.second()
 		got := e.claim("a", 6)
-		e.release("a", got[:2], consume.Release{})
+		e.release("a", got[:2], consume.ReleaseOptions{})
 		e.pass(time.Minute)
 		e.svc = first
 		again, err := e.svc.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub"})
@@ -202,7 +202,7 @@ func TestFaultsOfRelease(t *testing.T) {
 		e.second()
 		got := e.claim("a", 4)
 		e.svc = first
-		errs, err := e.svc.Release(t.Context(), "a", "sub", receipts(got[1:3]), consume.Release{Reason: "x"})
+		errs, err := e.svc.Release(t.Context(), "a", "sub", receipts(got[1:3]), consume.ReleaseOptions{Reason: "x"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -256,7 +256,7 @@ func TestFaultsOfDeadLetterAtRelease(t *testing.T) {
 		e.second()
 		got := e.claim("a", 5)
 		e.svc = first
-		errs, err := e.svc.Release(t.Context(), "a", "sub", receipts(got[1:4]), consume.Release{DeadLetter: true})
+		errs, err := e.svc.Release(t.Context(), "a", "sub", receipts(got[1:4]), consume.ReleaseOptions{DeadLetter: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -297,7 +297,7 @@ func TestFaultsOfDeadLetterAtClaim(t *testing.T) {
 
 // TestLateTake: the request of a take whose answer was lost arrives after the caller has gone on.
 func TestLateTake(t *testing.T) {
-	plan := fault.Script(fault.Options{}, fault.Rule{Op: "take", Nth: 1, Fault: fault.Late})
+	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "take", Nth: 1, Fault: fault.Late})
 	e := newEnv(t, options{plan: plan})
 	m := e.topic("a", 1, nil)
 	e.add(m.Open[0], false, numbered(4)...)
@@ -313,11 +313,11 @@ func TestLateTake(t *testing.T) {
 
 // TestLateDeadLetter: the same for a move.
 func TestLateDeadLetter(t *testing.T) {
-	plan := fault.Script(fault.Options{}, fault.Rule{Op: "transact", Nth: 1, Fault: fault.Late})
+	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "transact", Nth: 1, Fault: fault.Late})
 	e := newEnv(t, options{plan: plan})
 	m, dead := e.withDead(1, 1)
 	e.add(m.Open[0], false, numbered(2)...)
-	e.release("a", e.claim("a", 2), consume.Release{})
+	e.release("a", e.claim("a", 2), consume.ReleaseOptions{})
 	plan.Release()
 	h, err := e.log.Head(t.Context(), dead.Open[0].ID)
 	if err != nil {
@@ -330,7 +330,7 @@ func TestLateDeadLetter(t *testing.T) {
 
 // TestRepeatedTake: the store's client sends a take twice and sees the second answer.
 func TestRepeatedTake(t *testing.T) {
-	plan := fault.Script(fault.Options{}, fault.Rule{Op: "take", Nth: 1, Fault: fault.Repeat})
+	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "take", Nth: 1, Fault: fault.Repeat})
 	e := newEnv(t, options{plan: plan})
 	m := e.topic("a", 1, nil)
 	e.add(m.Open[0], false, numbered(4)...)

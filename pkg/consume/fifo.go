@@ -26,7 +26,7 @@ const (
 )
 
 // byGroup reports whether the call is a FIFO claim on a subscription that keeps the order of keys.
-func (c *call) byGroup() bool { return c.fifo && c.sub.Keyed() }
+func (c *call) byGroup() bool { return c.fifo && c.sub.OrderedByKey() }
 
 // groupID identifies a group within a segment; see chainNumber.
 type groupID = uint64
@@ -178,7 +178,7 @@ func (p *plan) chooseGroups(ctx context.Context, list []due, fresh bool, o scanO
 		return nil, nil
 	}
 	distance := (passes - ahead.passes) * len(groups) / (found - size)
-	if distance > sparseDistance && (p.cur.Weight() > p.c.s.MaxCursorBytes || p.cur.Leaves.End != 0) {
+	if distance > sparseDistance && (p.cur.EstimatedSize() > p.c.s.MaxCursorBytes || p.cur.Leaves.End != 0) {
 		return nil, nil
 	}
 	chosen := &groupQuota{left: make(map[groupID]int), passes: passes + found, refs: maxRefs}

@@ -59,7 +59,7 @@ func TestFilter(t *testing.T) {
 		wantOffsets(t, "peek", messages(t, seen.Deliveries), 3, 5, 6)
 		redrive, err := e.svc.PlanTransfer(t.Context(), consume.TransferRequest{
 			Topic: m, Subscription: sub, Segment: seg, Range: meta.OffsetRange{Hi: 9}, Limit: 9,
-			Route: func(context.Context, *consume.Offer) (consume.Destination, error) {
+			Route: func(context.Context, *consume.TransferCandidate) (consume.Destination, error) {
 				return consume.Destination{Topic: m}, nil
 			},
 		})
@@ -72,7 +72,7 @@ func TestFilter(t *testing.T) {
 		if at := e.cursor(m, seg).Committed; at != 3 {
 			t.Errorf("committed is %d while 3 is in flight", at)
 		}
-		e.release("a", got, consume.Release{})
+		e.release("a", got, consume.ReleaseOptions{})
 		got = e.claim("a", 10)
 		wantOffsets(t, "after a release", got, 3, 5, 6)
 		e.ack("a", got)

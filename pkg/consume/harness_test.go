@@ -128,7 +128,7 @@ func (p *promoter) Promote(_ context.Context, _ *topics.Map, now queue.Millis, _
 
 type signer struct{}
 
-func (signer) PresignPut(context.Context, string, blob.Terms, time.Time) (blob.Request, error) {
+func (signer) PresignPut(context.Context, string, blob.Expected, time.Time) (blob.Request, error) {
 	return blob.Request{}, fmt.Errorf("not asked for")
 }
 
@@ -149,7 +149,7 @@ type registry struct {
 	alerts atomic.Int64
 }
 
-func (r *registry) Alert(context.Context, *topics.Map, bool) { r.alerts.Add(1) }
+func (r *registry) RequestRebalance(context.Context, *topics.Map, bool) { r.alerts.Add(1) }
 
 func (r *registry) Retained(context.Context, *topics.Map) (*meta.Retained, error) {
 	return &meta.Retained{Unread: map[string]uint64{"sub": 3}}, nil
@@ -419,7 +419,7 @@ func (e *env) ack(topic string, ms []msg) {
 	e.noErrors("ack", errs, err)
 }
 
-func (e *env) release(topic string, ms []msg, how consume.Release) {
+func (e *env) release(topic string, ms []msg, how consume.ReleaseOptions) {
 	e.t.Helper()
 	errs, err := e.svc.Release(context.Background(), topic, "sub", receipts(ms), how)
 	e.noErrors("release", errs, err)

@@ -38,7 +38,7 @@ func (s *Service) CurrentReceipt(ctx context.Context, m *topics.Map, sub *meta.S
 		}
 		receipt.Claim = s.IDs.Claim()
 		_, err = s.Meta.Apply(ctx, claimRetry(cur, cur.Retries[i], receipt))
-		if _, conflict := meta.AsRefused(err); !conflict && !queue.Is(err, queue.KindOutcomeUnknown) {
+		if _, conflict := meta.AsConditionFailed(err); !conflict && !queue.Is(err, queue.KindOutcomeUnknown) {
 			return receipt, err == nil, err
 		}
 	}

@@ -133,7 +133,7 @@ func TestNothingDelayedCostsNothing(t *testing.T) {
 					round := func(n uint64) {
 						req := produce.Request{Topic: "a", Messages: []produce.Message{{Body: []byte("x"), Delay: tc.delay, HasDelay: true}}}
 						if producer != "" {
-							req.Guard = produce.Guard{ProducerID: producer, Sequence: n}
+							req.Idempotency = produce.Idempotency{ProducerID: producer, Sequence: n}
 						}
 						if got, err := q.produce.Produce(t.Context(), req); err != nil || got.Runs[0].Err != nil {
 							t.Fatal(got, err)
@@ -233,7 +233,7 @@ func TestWakesAcrossUseCases(t *testing.T) {
 		}
 		go func() {
 			time.Sleep(1234 * time.Millisecond)
-			errs, err := q.consume.Release(t.Context(), "a", "sub", receipts(ms), consume.Release{Reason: "why"})
+			errs, err := q.consume.Release(t.Context(), "a", "sub", receipts(ms), consume.ReleaseOptions{Reason: "why"})
 			wantNone(t, "release", errs, err)
 		}()
 		_, ms = q.claim("dead", queue.MaxWait)

@@ -170,7 +170,7 @@ func TestReleasedComeBackByThemselves(t *testing.T) {
 	m := e.topic("a", 1, nil)
 	e.add(m.Open[0], false, numbered(6)...)
 	got := e.claim("a", 6)
-	e.release("a", got[2:4], consume.Release{Reason: "bad"})
+	e.release("a", got[2:4], consume.ReleaseOptions{Reason: "bad"})
 	again := e.claim("a", 100)
 	wantOffsets(t, "released", again, 2, 3)
 	if again[0].attempt != 2 {
@@ -187,7 +187,7 @@ func TestNeitherKindStarvesTheOther(t *testing.T) {
 		e := newEnv(t, options{})
 		m := e.topic("a", 1, nil)
 		e.add(m.Open[0], false, numbered(1000)...)
-		e.release("a", e.claim("a", 400), consume.Release{})
+		e.release("a", e.claim("a", 400), consume.ReleaseOptions{})
 		due, fresh := 0, 0
 		for range 60 {
 			got := e.claim("a", n)
@@ -213,9 +213,9 @@ func TestWhatOneKindLeavesTheOtherTakes(t *testing.T) {
 	m := e.topic("a", 1, nil)
 	e.add(m.Open[0], false, numbered(20)...)
 	got := e.claim("a", 10)
-	e.release("a", got[:2], consume.Release{})
+	e.release("a", got[:2], consume.ReleaseOptions{})
 	wantOffsets(t, "few due", e.claim("a", 10), append([]queue.Offset{0, 1}, span(10, 18)...)...)
-	e.release("a", got[2:], consume.Release{})
+	e.release("a", got[2:], consume.ReleaseOptions{})
 	wantOffsets(t, "few fresh", e.claim("a", 10), append(span(2, 10), 18, 19)...)
 }
 
@@ -227,7 +227,7 @@ func TestDueComeOldestFirst(t *testing.T) {
 		e.add(m.Open[0], false, numbered(6)...)
 		got := e.claim("a", 6)
 		for _, i := range []int{4, 2, 0} {
-			e.release("a", got[i:i+1], consume.Release{})
+			e.release("a", got[i:i+1], consume.ReleaseOptions{})
 			e.pass(pause)
 		}
 		for _, want := range want {
@@ -237,11 +237,11 @@ func TestDueComeOldestFirst(t *testing.T) {
 	e := newEnv(t, options{})
 	m := e.topic("a", 1, nil)
 	e.add(m.Open[0], false, numbered(3)...)
-	e.release("a", e.claim("a", 3), consume.Release{Uncounted: true})
+	e.release("a", e.claim("a", 3), consume.ReleaseOptions{Uncounted: true})
 	for _, want := range []queue.Offset{0, 1, 2, 0} {
 		got := e.claim("a", 1)
 		wantOffsets(t, "next, while each fails", got, want)
-		e.release("a", got, consume.Release{})
+		e.release("a", got, consume.ReleaseOptions{})
 	}
 }
 

@@ -190,7 +190,7 @@ func (x *keyedModel) ack(t *rapid.T) {
 }
 
 func (x *keyedModel) release(t *rapid.T) {
-	how := consume.Release{HasDelay: true, Delay: time.Duration(rapid.IntRange(0, 20).Draw(t, "delay")) * time.Second}
+	how := consume.ReleaseOptions{HasDelay: true, Delay: time.Duration(rapid.IntRange(0, 20).Draw(t, "delay")) * time.Second}
 	x.settle(t, func(r []queue.Receipt) ([]error, error) { return x.e.svc.Release(t.Context(), "a", "sub", r, how) },
 		func(mm *keyedMsg) { mm.held = false })
 }

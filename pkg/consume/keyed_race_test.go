@@ -143,7 +143,7 @@ func TestKeyGrowsWhileItsLeavesEnd(t *testing.T) {
 			}
 			moved += max(0, leaves()-before)
 		}
-		plan := fault.Script(fault.Options{Before: meanwhile}, fault.Rule{Nth: at, Fault: fault.Delay})
+		plan := fault.NewPlan(fault.Options{Before: meanwhile}, fault.Rule{Nth: at, Fault: fault.Delay})
 		d := e.deps
 		d.Meta = fault.Meta(e.bare, plan)
 		if errs, err := consume.New(d).Ack(t.Context(), "a", "sub", receipts(last)); err != nil || errs[0] != nil {

@@ -114,7 +114,7 @@ func TestKeyedAnswerIsInOrder(t *testing.T) {
 		e.addKeys(seg, i%2 == 0, fmt.Sprintf("a%d b%d", i, i))
 	}
 	got := e.wantClaim("all", 100, "a0 b0 a1 b1 a2 b2 a3 b3 a4 b4 a5 b5")
-	e.release("a", pick(got, "a3 a1 b5"), consume.Release{})
+	e.release("a", pick(got, "a3 a1 b5"), consume.ReleaseOptions{})
 	e.ack("a", pick(got, "a0 a2 a4 a5 b0 b1 b2 b3 b4"))
 	e.wantClaim("what was released", 100, "a1 a3 b5")
 }
@@ -134,22 +134,22 @@ func TestKeyedWaits(t *testing.T) {
 			e.noErrors("extend", errs, err)
 		}, time.Minute, "a1 a2 a3"},
 		{"a release with delay", func(e *env, got []msg) {
-			e.release("a", got, consume.Release{HasDelay: true, Delay: 7 * time.Second})
+			e.release("a", got, consume.ReleaseOptions{HasDelay: true, Delay: 7 * time.Second})
 		}, 7 * time.Second, "a1 a2 a3"},
 		{"a release of the first of a run", func(e *env, got []msg) {
 			e.ack("a", got)
 			run := e.wantClaim("the run", 10, "a2 a3")
-			e.release("a", run[:1], consume.Release{HasDelay: true, Delay: 7 * time.Second})
+			e.release("a", run[:1], consume.ReleaseOptions{HasDelay: true, Delay: 7 * time.Second})
 			e.pass(10 * time.Second)
 			e.wantClaim("while its second is in flight", 10, "")
 			e.pass(-10 * time.Second)
 			e.ack("a", run[1:])
 		}, 7 * time.Second, "a2"},
 		{"deliveries used up", func(e *env, got []msg) {
-			e.release("a", got, consume.Release{HasDelay: true})
-			e.release("a", e.wantClaim("again", 1, "a1"), consume.Release{HasDelay: true, Delay: time.Hour})
+			e.release("a", got, consume.ReleaseOptions{HasDelay: true})
+			e.release("a", e.wantClaim("again", 1, "a1"), consume.ReleaseOptions{HasDelay: true, Delay: time.Hour})
 		}, 0, "a2 a3"},
-		{"a rejection", func(e *env, got []msg) { e.release("a", got, consume.Release{DeadLetter: true}) }, 0, "a2 a3"},
+		{"a rejection", func(e *env, got []msg) { e.release("a", got, consume.ReleaseOptions{DeadLetter: true}) }, 0, "a2 a3"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			e := newEnv(t, options{})
@@ -198,7 +198,7 @@ func TestKeyedWhatIsGoneHoldsNobodyUp(t *testing.T) {
 	e.addRecords(seg, false, []batch.Record{key("a1", time.Minute), key("b1", time.Minute), key("a2", 0)})
 	e.addRecords(seg, false, []batch.Record{key("b2", 0), key("c1", 0)})
 	got := e.wantClaim("two", 2, "a1 b1")
-	e.release("a", got, consume.Release{HasDelay: true, Delay: time.Hour})
+	e.release("a", got, consume.ReleaseOptions{HasDelay: true, Delay: time.Hour})
 	e.ack("a", e.wantClaim("c", 10, "c1"))
 	e.pass(time.Minute)
 	e.wantClaim("what expired while it was hidden", 10, "a2 b2")
@@ -264,7 +264,7 @@ func TestHotKey(t *testing.T) {
 	if look := e.spent(func() { e.wantClaim("nothing", 10, "") }); look.Calls() > 4 {
 		t.Errorf("a look that finds all blocked made %d calls", look.Calls())
 	}
-	if cur := e.cursor(m, seg); cur.Weight() > 4000 {
+	if cur := e.cursor(m, seg); cur.EstimatedSize() > 4000 {
 		t.Errorf("the cursor has %d entries", cur.Entries())
 	}
 	for i := 1; i < 10; i++ {
@@ -326,8 +326,8 @@ func TestHotKeyAmongOthers(t *testing.T) {
 		cold += len(got)
 		e.ack("a", got)
 	}
-	if cur := e.cursor(m, seg); cold != 3000 || cur.Weight() > 50_000 {
-		t.Errorf("%d others got past, the cursor has %d bytes", cold, cur.Weight())
+	if cur := e.cursor(m, seg); cold != 3000 || cur.EstimatedSize() > 50_000 {
+		t.Errorf("%d others got past, the cursor has %d bytes", cold, cur.EstimatedSize())
 	}
 	e.ack("a", hot)
 	total := 1 + cold

@@ -68,7 +68,7 @@ func (k *keyring) put(seg queue.SegmentID, first queue.Offset, keys []keyHash) {
 		for j := i; j < i+n; j++ {
 			s.known |= 1 << j
 		}
-		keys, first = keys[n:], first+queue.Offset(n) // #nosec G115 -- n is positive
+		keys, first = keys[n:], first+queue.Offset(n)
 	}
 }
 

@@ -85,7 +85,7 @@ func (k *scan) countChains(ctx context.Context, seg queue.SegmentID, keys []keyH
 			continue
 		}
 		n := 1
-		if !k.sub.Keyed() {
+		if !k.sub.OrderedByKey() {
 			if n, err = k.view.s.inChain(ctx, k.sub, seg, chainOf(key, 0)); err != nil {
 				return err
 			}
@@ -120,7 +120,7 @@ func (k *scan) eachKey(ctx context.Context, ranges []meta.OffsetRange, use func(
 				}
 			}
 			use(r.Lo, keys)
-			r.Lo += queue.Offset(len(keys)) // #nosec G115 -- a length
+			r.Lo += queue.Offset(len(keys))
 		}
 	}
 	return nil

@@ -54,7 +54,7 @@ func (s *Service) claimLeaves(ctx context.Context, c *call, one *candidate, shar
 	if err != nil {
 		return false, err
 	}
-	if share && c.selector != nil && c.selector.Untried {
+	if share && c.selector != nil && c.selector.ExceptFailed {
 		return true, nil // leaves have mostly retries, so the first record comes before them
 	}
 	others := 0
@@ -227,9 +227,9 @@ func (s *Service) claimIn(ctx context.Context, c *call, one *candidate, leaf *me
 		return nil, err
 	}
 	one.elsewhere += wanted - c.messages
-	one.leafClaims += uint64(wanted - c.messages) // #nosec G115 -- not negative
+	one.leafClaims += uint64(wanted - c.messages)
 	// A leaf with a flood has room for ever more claims, also after fairness was turned off.
-	if leaf != nil && !c.sub.Chained() && (c.sub.Fair || len(leaf.Claims) > maxClaims) && leaf.Weight() > 2*s.MaxCursorBytes {
+	if leaf != nil && !c.sub.TracksKeys() && (c.sub.Fair || len(leaf.Claims) > maxClaims) && leaf.EstimatedSize() > 2*s.MaxCursorBytes {
 		leaf = s.split(ctx, c.sub, leaf)
 	}
 	return leaf, nil
@@ -250,7 +250,7 @@ func (s *Service) forgetDue(ctx context.Context, records []meta.Item) error {
 	for _, item := range records {
 		// By version: it may have been put again, for what is due since the leaf was read.
 		_, err := s.Meta.Apply(ctx, meta.Delete{Key: item.Record.Key(), If: meta.At(item.Version), Kind: meta.KindLeafDue})
-		if _, refused := meta.AsRefused(err); err != nil && !refused {
+		if _, refused := meta.AsConditionFailed(err); err != nil && !refused {
 			return err
 		}
 	}
@@ -280,7 +280,7 @@ func (s *Service) endLeaf(ctx context.Context, sub queue.SubscriptionID, seg que
 		return false, err
 	}
 	_, err = s.Meta.Apply(ctx, meta.Delete{Key: meta.ChainMarkKey(sub, seg, chain), If: meta.At(version), Kind: meta.KindChainMark})
-	if _, refused := meta.AsRefused(err); refused {
+	if _, refused := meta.AsConditionFailed(err); refused {
 		return false, nil
 	}
 	return err == nil, err
@@ -327,7 +327,7 @@ type counted struct {
 func (s *Service) inLeaves(ctx context.Context, c *call, cur *meta.Cursor) (int, error) {
 	id := cursorID{cur.Subscription, cur.Segment}
 	last, _ := s.known.inLeaves.Get(id)
-	most := last.messages + int(max(cur.LeafClaims, last.claims)-last.claims) // #nosec G115 -- bounded by what was claimed
+	most := last.messages + int(max(cur.LeafClaims, last.claims)-last.claims)
 	began := s.Clock()
 	if cur.InFlight()+most+c.messages <= c.sub.MaxInFlight || began.Before(last.next) {
 		return most, nil

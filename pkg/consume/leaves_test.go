@@ -129,7 +129,7 @@ func TestFaultsOfLeaves(t *testing.T) {
 				for i, one := range slices.Backward(held) {
 					receipts := []queue.Receipt{one.receipt()}
 					if i%3 == 0 {
-						_, _ = e.svc.Release(t.Context(), "a", "sub", receipts, consume.Release{HasDelay: true, Delay: time.Duration(i) * time.Second})
+						_, _ = e.svc.Release(t.Context(), "a", "sub", receipts, consume.ReleaseOptions{HasDelay: true, Delay: time.Duration(i) * time.Second})
 						continue
 					}
 					errs, err := e.svc.Ack(t.Context(), "a", "sub", receipts)
@@ -164,7 +164,7 @@ func TestLeavesHideNothing(t *testing.T) {
 	rand.New(rand.NewPCG(1, 2)).Shuffle(len(held), func(i, j int) { held[i], held[j] = held[j], held[i] }) // #nosec G404 -- repeatable
 	for i := range 150 {
 		e.pass(time.Millisecond)
-		e.release("a", held[i:i+1], consume.Release{})
+		e.release("a", held[i:i+1], consume.ReleaseOptions{})
 	}
 	got := 0
 	for n := 7; n == 7; got += n {

@@ -16,10 +16,10 @@ func (s *Service) tidy(ctx context.Context, sub *meta.Subscription, before, afte
 		if last, err := s.endLeaf(ctx, after.Subscription, after.Segment, after.Chain(), after); err == nil && !last {
 			_, _ = s.Meta.Apply(ctx, s.putDue(after, s.turnAt(sub, 1))) // the next messages of the key may be claimed now
 		}
-	case after.Leaf != "" && sub.Chained():
+	case after.Leaf != "" && sub.TracksKeys():
 		_, _ = s.Meta.Apply(ctx, s.putDue(after, s.turnAt(sub, after.Due(sub))))
-	case sub.Chained():
-	case after.Weight()/s.MaxCursorBytes > max(1, before.Weight()/s.MaxCursorBytes): // of many who see it, one acts
+	case sub.TracksKeys():
+	case after.EstimatedSize()/s.MaxCursorBytes > max(1, before.EstimatedSize()/s.MaxCursorBytes): // of many who see it, one acts
 		s.split(ctx, sub, after)
 	}
 }
@@ -29,7 +29,7 @@ func (s *Service) tidy(ctx context.Context, sub *meta.Subscription, before, afte
 func (s *Service) actOn(ctx context.Context, g *group, act action) (before *meta.Cursor, acted []meta.OffsetRange, err error) {
 	id := cursorID{g.sub.ID, g.seg.ID}
 	end := s.known.split(id, 0)
-	first := g.ranges[len(g.ranges)-1].Hi > end || g.sub.Chained() // not all of it is known to be in leaves
+	first := g.ranges[len(g.ranges)-1].Hi > end || g.sub.TracksKeys() // not all of it is known to be in leaves
 	if first {
 		before, acted, err = act(ctx, g)
 		if err != nil || before == nil || before.Leaves.End <= g.ranges[0].Lo {
@@ -80,7 +80,7 @@ func (s *Service) actOn(ctx context.Context, g *group, act action) (before *meta
 
 // leafWith finds the leaf that has the first message of r, and the messages that it speaks for. Without a leaf these are done.
 func (s *Service) leafWith(ctx context.Context, g *group, r meta.OffsetRange, end queue.Offset) (*meta.Cursor, []meta.OffsetRange, error) {
-	if g.sub.Chained() {
+	if g.sub.TracksKeys() {
 		return s.keyLeafWith(ctx, g, r.Lo)
 	}
 	leaf, err := s.firstLeaf(ctx, meta.LeafOf(g.sub.ID, g.seg.ID, "", r.Lo))

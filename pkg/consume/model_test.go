@@ -174,7 +174,7 @@ func (x *model) release(t *rapid.T) {
 	if len(list) == 0 {
 		return
 	}
-	how := consume.Release{
+	how := consume.ReleaseOptions{
 		HasDelay: true, Delay: time.Duration(rapid.IntRange(0, 20).Draw(t, "delay")) * time.Second,
 		Uncounted: rapid.Bool().Draw(t, "uncounted"),
 	}

@@ -33,7 +33,7 @@ func (s *Service) visitInOrder(ctx context.Context, c *call) {
 
 // isDrained reports whether a segment is known to have nothing more for the subscription, for good.
 func (s *Service) isDrained(c *call, seg *meta.Segment) bool {
-	return c.sub.Passes(seg) || s.known.isDrained(cursorID{c.sub.ID, seg.ID})
+	return c.sub.StartsAfter(seg) || s.known.isDrained(cursorID{c.sub.ID, seg.ID})
 }
 
 // isOpen reports whether the subscription has drained all predecessors of a segment.
@@ -43,7 +43,7 @@ func (s *Service) isOpen(ctx context.Context, c *call, seg *meta.Segment) bool {
 			continue
 		}
 		p := c.m.Segment(id)
-		if p != nil && !c.sub.Passes(p) || p == nil && (c.m.Lacks(seg) || !s.isGone(ctx, c, id)) {
+		if p != nil && !c.sub.StartsAfter(p) || p == nil && (c.m.MayLackPredecessors(seg) || !s.isGone(ctx, c, id)) {
 			return false
 		}
 	}
@@ -79,7 +79,7 @@ func (s *Service) recordDrained(ctx context.Context, c *call) (more bool) {
 		return false
 	}
 	next, err := s.withDrained(ctx, c, found)
-	switch _, refused := meta.AsRefused(err); {
+	switch _, refused := meta.AsConditionFailed(err); {
 	case refused:
 		return archived // another process was faster
 	case err != nil && archived:
@@ -100,7 +100,7 @@ func (s *Service) withDrained(ctx context.Context, c *call, found []queue.Segmen
 	for _, id := range append(found, old.Drained...) {
 		drained[id] = true
 	}
-	next, err := c.m.Drained(ctx, old, func(id queue.SegmentID) bool { return drained[id] || s.known.isDrained(cursorID{old.ID, id}) })
+	next, err := c.m.MarkDrained(ctx, old, func(id queue.SegmentID) bool { return drained[id] || s.known.isDrained(cursorID{old.ID, id}) })
 	if err != nil || len(found) == 0 && next.Behind == old.Behind {
 		return next, err
 	}

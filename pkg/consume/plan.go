@@ -145,14 +145,14 @@ func (p *plan) scan(ctx context.Context, list []due, fresh bool, o scanOptions) 
 			k.replaceable += d.count
 		}
 		var s *selection
-		if !p.c.sub.Spent(d.attempts) && (!o.skipFailing || d.attempts < failingAttempts) && p.c.selector.admits(d) {
+		if !p.c.sub.Exhausted(d.attempts) && (!o.skipFailing || d.attempts < failingAttempts) && p.c.selector.admits(d) {
 			s = &selection{due: d, limit: d.piece(p.c.sub)}
 		}
 		for _, r := range d.ranges {
 			all = append(all, stretch{r, s})
 		}
 	}
-	if p.c.sub.Chained() {
+	if p.c.sub.TracksKeys() {
 		if err := p.blockKeys(ctx, k); err != nil {
 			return nil, err
 		}
@@ -344,7 +344,7 @@ func joinRetries(list []meta.Retry) []meta.Retry {
 	slices.SortFunc(list, func(a, b meta.Retry) int { return cmp.Compare(a.Lo, b.Lo) })
 	out := list[:0]
 	for _, r := range list {
-		if n := len(out); n > 0 && !r.Alone && out[n-1].Hi == r.Lo {
+		if n := len(out); n > 0 && !r.Isolate && out[n-1].Hi == r.Lo {
 			same := r
 			if same.OffsetRange = out[n-1].OffsetRange; same == out[n-1] {
 				out[n-1].Hi = r.Hi

@@ -15,6 +15,6 @@ const maxRefusals = 2
 // there are more cursors. Messages that wait are no pressure, however many there are.
 func (s *Service) notePressure(ctx context.Context, m *topics.Map, refused int, err error) {
 	if refused > maxRefusals || queue.CodeOf(err) == queue.CodeThrottled {
-		s.Topics.Alert(ctx, m, true)
+		s.Topics.RequestRebalance(ctx, m, true)
 	}
 }

@@ -44,9 +44,9 @@ func TestPressure(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				plan := fault.Script(fault.Options{})
+				plan := fault.NewPlan(fault.Options{})
 				if row.fault != "" {
-					plan = fault.Script(fault.Options{}, fault.Rule{Op: row.fault, Fault: fault.Throttle})
+					plan = fault.NewPlan(fault.Options{}, fault.Rule{Op: row.fault, Fault: fault.Throttle})
 				}
 				store := &busy{times: row.refused}
 				e := newEnv(t, options{plan: plan, change: func(d *consume.Deps) { store.Store, d.Meta = d.Meta, store }})

@@ -119,7 +119,7 @@ func consumeAll(t *testing.T, svc *consume.Service, h *holds, total int, rng *ra
 		n := rng.IntN(len(ms) + 1)
 		if n < len(ms) {
 			h.drop(ms[n:], false)
-			errs, err := svc.Release(t.Context(), "a", "sub", receipts(ms[n:]), consume.Release{Uncounted: rng.IntN(2) == 0})
+			errs, err := svc.Release(t.Context(), "a", "sub", receipts(ms[n:]), consume.ReleaseOptions{Uncounted: rng.IntN(2) == 0})
 			wantNone(t, "release", errs, err)
 		}
 		if n > 0 {
@@ -162,8 +162,8 @@ func TestClaimersOfOneProcessDoNotConflict(t *testing.T) {
 		}
 		wg.Wait()
 	})
-	if take := s.Row("take"); take.Ops > 40 || take.Refusals != 0 {
-		t.Errorf("%d takes, %d refused", take.Ops, take.Refusals)
+	if take := s.Row("take"); take.Ops > 40 || take.ConditionFailures != 0 {
+		t.Errorf("%d takes, %d refused", take.Ops, take.ConditionFailures)
 	}
 }
 
@@ -200,7 +200,7 @@ func TestRefusedTakeNeedsNoRead(t *testing.T) {
 			if n := s.Ops("get cursor") + s.Ops("get"); n != 1 {
 				t.Errorf("%d reads of the cursor", n)
 			}
-			if n := s.Row("take").Refusals; n != 1 {
+			if n := s.Row("take").ConditionFailures; n != 1 {
 				t.Errorf("%d refusals", n)
 			}
 		})
@@ -221,7 +221,7 @@ func TestTakeoverRaces(t *testing.T) {
 			errs, err := e.svc.Extend(context.Background(), "a", "sub", receipts(held), time.Minute)
 			e.noErrors("extend", errs, err)
 		}, nil, 0},
-		{"releases one", func(e *env, held []msg) { e.release("a", held[3:], consume.Release{}) }, []queue.Offset{0, 3}, 1},
+		{"releases one", func(e *env, held []msg) { e.release("a", held[3:], consume.ReleaseOptions{}) }, []queue.Offset{0, 3}, 1},
 		{"is taken over by another", func(e *env, _ []msg) { e.claim("a", 1) }, []queue.Offset{1, 2}, 0},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -100,12 +100,12 @@ func (s *Service) peekFrom(ctx context.Context, m *topics.Map, req *PeekRequest)
 	if req.Segment != "" {
 		return []*meta.Segment{first}, at, false, nil
 	}
-	if m.Whole() {
+	if m.HasAllSegments() {
 		return m.Segments[max(0, slices.Index(m.Segments, first)):], at, false, nil
 	}
 	after := ""
 	if first != nil {
-		after = topics.Place(first)
+		after = topics.SortKey(first)
 		segs = append(segs, first)
 	}
 	rest, err := m.List(ctx, after, peekSegments, false)

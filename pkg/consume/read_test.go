@@ -290,7 +290,7 @@ func TestStatus(t *testing.T) {
 	check("unclaimed", consume.Status{Ready: 10, OldestAge: 5 * time.Second, HasOldest: true})
 	got := e.claim("a", 6)
 	check("claimed", consume.Status{Ready: 4, InFlight: 6, OldestAge: 5 * time.Second, HasOldest: true})
-	e.release("a", got[:2], consume.Release{HasDelay: true, Delay: time.Minute})
+	e.release("a", got[:2], consume.ReleaseOptions{HasDelay: true, Delay: time.Minute})
 	e.ack("a", got[2:3])
 	check("released", consume.Status{Ready: 4, InFlight: 3, Delayed: 2, OldestAge: 5 * time.Second, HasOldest: true})
 	e.pass(30 * time.Second)

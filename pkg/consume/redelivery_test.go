@@ -37,7 +37,7 @@ func TestFirstDelivery(t *testing.T) {
 					}
 				}
 			}
-			e.release("a", messages(t, got.Deliveries)[:1], consume.Release{})
+			e.release("a", messages(t, got.Deliveries)[:1], consume.ReleaseOptions{})
 		}
 		if again < 40 || e.cursor(m, m.Open[0]).Leaves.End == 0 {
 			t.Errorf("%d redeliveries, or no leaves", again)
@@ -111,7 +111,7 @@ func TestLargeRedeliveriesLeaveRoom(t *testing.T) {
 		for range 3 {
 			e.add(m.Open[0], false, rec{body: string(make([]byte, 600))})
 		}
-		e.release("a", e.claim("a", 3), consume.Release{})
+		e.release("a", e.claim("a", 3), consume.ReleaseOptions{})
 		e.add(m.Open[0], false, numbered(2)...)
 		got := e.claimWith(consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 10, MaxBytes: 1000})
 		wantOffsets(t, fmt.Sprintf("%+v", config), got, 0, 3, 4)

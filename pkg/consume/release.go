@@ -18,7 +18,7 @@ import (
 // where the subscription has no dead-letter topic. A dead-letter topic that is gone or sealed is the
 // receipts' error under DeadLetter; messages whose deliveries are used up are then kept, as when
 // their claim expires.
-func (s *Service) Release(ctx context.Context, topic, subscription string, receipts []queue.Receipt, how Release) ([]error, error) {
+func (s *Service) Release(ctx context.Context, topic, subscription string, receipts []queue.Receipt, how ReleaseOptions) ([]error, error) {
 	_, sub, err := s.subscription(ctx, topic, subscription)
 	if err != nil {
 		return nil, err
@@ -31,7 +31,7 @@ func (s *Service) Release(ctx context.Context, topic, subscription string, recei
 		if err != nil || len(heldBy(cur, g.claim)) == 0 {
 			return cur, nil, err
 		}
-		if how.DeadLetter || !how.Uncounted && g.sub.Spent(cur.Claims[g.claim].Attempt) {
+		if how.DeadLetter || !how.Uncounted && g.sub.Exhausted(cur.Claims[g.claim].Attempt) {
 			before, moved, err := s.reject(ctx, g, cur, &how)
 			if how.DeadLetter || !queue.Is(err, queue.KindNotFound) && !queue.Is(err, queue.KindSealed) {
 				return before, moved, err
@@ -50,7 +50,7 @@ func found(cur, now *meta.Cursor) *meta.Cursor {
 }
 
 // check refuses a release that breaks a rule whatever it is of.
-func (r *Release) check(sub *meta.Subscription) error {
+func (r *ReleaseOptions) check(sub *meta.Subscription) error {
 	switch {
 	case r.HasDelay && (r.Delay < 0 || r.Delay > queue.MaxVisibilityTimeout):
 		return queue.Invalid("delay", queue.MaxVisibilityTimeout.Seconds(), "must be 0 to %s seconds", queue.Plain(queue.MaxVisibilityTimeout.Seconds()))
@@ -65,7 +65,7 @@ func (r *Release) check(sub *meta.Subscription) error {
 }
 
 // giveBack makes retries of a group's messages, and says of which; cur is the cursor as it was read.
-func (s *Service) giveBack(ctx context.Context, g *group, cur *meta.Cursor, how *Release) (*meta.Cursor, []meta.OffsetRange, error) {
+func (s *Service) giveBack(ctx context.Context, g *group, cur *meta.Cursor, how *ReleaseOptions) (*meta.Cursor, []meta.OffsetRange, error) {
 	held, attempt := heldBy(cur, g.claim), cur.Claims[g.claim].Attempt
 	wait := how.wait(g.sub, attempt)
 	back := meta.Retry{Attempts: attempt, Reason: how.Reason, NotBefore: s.Clock.Millis().Add(wait), FirstDelivered: cur.Claims[g.claim].FirstDelivered}
@@ -120,16 +120,16 @@ func backIn(cur *meta.Cursor, back *meta.Retry) []meta.OffsetRange {
 }
 
 // wait is how long released messages stay hidden.
-func (r *Release) wait(sub *meta.Subscription, attempt uint32) time.Duration {
+func (r *ReleaseOptions) wait(sub *meta.Subscription, attempt uint32) time.Duration {
 	if r.HasDelay {
 		return r.Delay
 	}
-	return sub.Wait(attempt)
+	return sub.RetryDelay(attempt)
 }
 
 // reject moves a group's messages to the dead-letter topic, some at a time, and says which are done. Those that have
 // expired are done without being moved.
-func (s *Service) reject(ctx context.Context, g *group, cur *meta.Cursor, how *Release) (*meta.Cursor, []meta.OffsetRange, error) {
+func (s *Service) reject(ctx context.Context, g *group, cur *meta.Cursor, how *ReleaseOptions) (*meta.Cursor, []meta.OffsetRange, error) {
 	reason := ReasonMaxDeliveries
 	if how.DeadLetter {
 		reason = ReasonRejected

@@ -56,7 +56,7 @@ func TestAgeByTheClock(t *testing.T) {
 	look("an hour after the first", 3, young)
 	got := e.claim("a", 100)
 	wantOffsets(t, "claimed", got, 80, 81, 82)
-	e.release("a", got, consume.Release{})
+	e.release("a", got, consume.ReleaseOptions{})
 	e.pass(time.Hour)
 	look("after all", 0, 0)
 	if got := e.claim("a", 100); len(got) != 0 {

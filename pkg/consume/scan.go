@@ -188,7 +188,7 @@ func (k *scan) ref(ctx context.Context, s *selection, loc segment.Located, r met
 				return off, nil
 			}
 			if !exact && k.except == nil {
-				one.Hi = min(within.Hi, off+queue.Offset(fits)) // #nosec G115 -- positive
+				one.Hi = min(within.Hi, off+queue.Offset(fits))
 			}
 		} else if one.keys = keys[i : i+1]; k.isBlocked(keys[i]) || !k.quota.allows(chainNumber(keys[i], off)) || k.fit(s, bytes) == 0 {
 			k.block(one.keys)
@@ -320,7 +320,7 @@ func (k *scan) block(keys []keyHash) {
 
 // count notes n unfinished messages of a key that are not for this answer. Where order is kept, one blocks it.
 func (k *scan) count(key keyHash, n int) {
-	if k.sub.Keyed() {
+	if k.sub.OrderedByKey() {
 		n = k.perKey
 	}
 	k.blocked[key] += n

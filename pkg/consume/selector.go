@@ -17,8 +17,8 @@ const probeWindowFirst, probeWindowLast = 500, 100
 // (docs/decisions/0051). The other messages stay claimable, and order by key holds. The search is bounded like that for unblocked
 // keys, so an empty response does not prove that no message matches.
 type Selector struct {
-	// Untried leaves out messages that have failed before, whether or not that delivery was counted.
-	Untried bool
+	// ExceptFailed leaves out messages that have failed before, whether or not that delivery was counted.
+	ExceptFailed bool
 	// ExceptKeys leaves out the messages whose KeyHash is listed.
 	ExceptKeys []uint64
 	// Probe prefers a recent message, because messages that fail tend to be adjacent. In a fair subscription it passes over
@@ -34,7 +34,7 @@ func KeyHash(key []byte) uint64 { return uint64(hashKey(key)) }
 
 // admits reports whether the messages of a due entry may be selected. A nil Selector admits all.
 func (s *Selector) admits(d *due) bool {
-	return s == nil || !s.Untried || d.retry != nil && d.attempts == 0 && d.retry.Reason == ""
+	return s == nil || !s.ExceptFailed || d.retry != nil && d.attempts == 0 && d.retry.Reason == ""
 }
 
 // excepted is ExceptKeys as a set; nil if there are none.
@@ -84,9 +84,9 @@ func (p *plan) prefersRecent() bool {
 	case !s.probes():
 		return false
 	case sub.Fair:
-		return !sub.Chained() && len(s.SkippableKeys) > 0
+		return !sub.TracksKeys() && len(s.SkippableKeys) > 0
 	default:
-		return !sub.Chained() || p.cur.Leaf == "" // a chain has only one key
+		return !sub.TracksKeys() || p.cur.Leaf == "" // a chain has only one key
 	}
 }
 
@@ -128,7 +128,7 @@ func (p *plan) probeStart(ctx context.Context, list []due, fresh bool) (start qu
 		}
 		ranges = append(ranges, meta.OffsetRange{Lo: p.cur.Next, Hi: max(p.cur.Next, end)})
 	}
-	chained, except, firsts := p.c.sub.Chained(), p.c.selector.excepted(), make(map[keyHash]queue.Offset)
+	chained, except, firsts := p.c.sub.TracksKeys(), p.c.selector.excepted(), make(map[keyHash]queue.Offset)
 	err := newScan(p.view, p.c.now, p.limits).eachKey(ctx, probeWindow(union(ranges), chained), func(first queue.Offset, keys []keyHash) {
 		for i, key := range keys {
 			if _, seen := firsts[key]; !seen || !chained || key == noKey {

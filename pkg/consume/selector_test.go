@@ -10,7 +10,7 @@ import (
 func TestFairProbeSkipsOnlySkippableKeys(t *testing.T) {
 	e, m := configured(t, meta.SubscriptionConfig{Fair: true})
 	probe := func() []msg {
-		selector := &consume.Selector{Untried: true, Probe: true, SkippableKeys: []uint64{consume.KeyHash([]byte("a"))}}
+		selector := &consume.Selector{ExceptFailed: true, Probe: true, SkippableKeys: []uint64{consume.KeyHash([]byte("a"))}}
 		return e.claimWith(consume.ClaimRequest{Topic: "a", MaxMessages: 1, Selector: selector})
 	}
 	e.send(m, "a1 a2 a3")

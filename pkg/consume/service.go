@@ -26,8 +26,8 @@ type Topics interface {
 	Refresh(ctx context.Context, m *topics.Map) (*topics.Map, error)
 	// DeadLetterTopic may answer from a cache.
 	DeadLetterTopic(ctx context.Context, source *topics.Map, sub *meta.Subscription) (*topics.Map, error)
-	// Alert asks for more segments if the load allows it; pressed says that a store refuses updates.
-	Alert(ctx context.Context, m *topics.Map, pressed bool)
+	// RequestRebalance asks for more segments if the load allows it; pressed says that a store refuses updates.
+	RequestRebalance(ctx context.Context, m *topics.Map, pressed bool)
 	// Retained is what the topic's retention has dropped.
 	Retained(ctx context.Context, m *topics.Map) (*meta.Retained, error)
 	// SkipAll moves a subscription to the end.
@@ -168,7 +168,7 @@ func (s *Service) cursor(ctx context.Context, key meta.Key) (*meta.Cursor, error
 
 // newCursor is the cursor of a subscription that has taken nothing from a segment yet.
 func newCursor(sub *meta.Subscription, seg *meta.Segment, head *meta.Head) *meta.Cursor {
-	from := sub.From(seg, head)
+	from := sub.StartOffset(seg, head)
 	return &meta.Cursor{Subscription: sub.ID, Segment: seg.ID, Committed: from, Next: from}
 }
 
@@ -178,7 +178,7 @@ func (s *Service) random(n int) int {
 		return 0
 	}
 	nonce := s.IDs.Nonce()
-	return int(binary.BigEndian.Uint64(nonce[:8]) % uint64(n)) // #nosec G115 -- below n
+	return int(binary.BigEndian.Uint64(nonce[:8]) % uint64(n))
 }
 
 func canceled(ctx context.Context, op string) error {
@@ -191,7 +191,7 @@ func pause(ctx context.Context, try int) bool {
 }
 
 // cursorIn is the cursor that a refused op found; nil if there was none.
-func cursorIn(r *meta.Refused) *meta.Cursor {
+func cursorIn(r *meta.ConditionFailed) *meta.Cursor {
 	if r.Current == nil {
 		return nil
 	}

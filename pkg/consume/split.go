@@ -33,7 +33,7 @@ const (
 // splitFirst moves what is not done in the first record to leaves if it has grown too large, and returns it as it is then. If
 // others change it at the same time it stays as it is, for the next call.
 func (s *Service) splitFirst(ctx context.Context, c *call, one *candidate) (*meta.Cursor, error) {
-	if !c.sub.Chained() {
+	if !c.sub.TracksKeys() {
 		return s.split(ctx, c.sub, one.cur), nil
 	}
 	for range maxTries {
@@ -46,7 +46,7 @@ func (s *Service) splitFirst(ctx context.Context, c *call, one *candidate) (*met
 		if c.sub.Fair && waiting >= minFlood {
 			keys, err = s.keysToMove(ctx, one, c.now, minFlood)
 		}
-		if err == nil && len(keys) == 0 && (one.cur.Weight() > keyedBytes*s.MaxCursorBytes || waiting > maxWaiting) {
+		if err == nil && len(keys) == 0 && (one.cur.EstimatedSize() > keyedBytes*s.MaxCursorBytes || waiting > maxWaiting) {
 			keys, err = s.keysToMove(ctx, one, c.now, 1)
 		}
 		if err != nil || len(keys) == 0 {
@@ -64,7 +64,7 @@ func (s *Service) splitFirst(ctx context.Context, c *call, one *candidate) (*met
 
 // split is splitFirst for a record of a subscription that does not keep the order of keys.
 func (s *Service) split(ctx context.Context, sub *meta.Subscription, cur *meta.Cursor) *meta.Cursor {
-	if cur.Weight() <= s.MaxCursorBytes {
+	if cur.EstimatedSize() <= s.MaxCursorBytes {
 		return cur
 	}
 	most := maxNewLeaves
@@ -85,7 +85,7 @@ func (s *Service) keysToMove(ctx context.Context, one *candidate, now queue.Mill
 	gather := func(of []meta.OffsetRange, weight int) error {
 		return k.eachKey(ctx, union(of), func(first queue.Offset, keys []keyHash) {
 			for i, key := range keys {
-				off := first + queue.Offset(i) // #nosec G115 -- positive
+				off := first + queue.Offset(i)
 				chain := chainNumber(key, off)
 				if weight > 0 {
 					entries[chain] += weight
@@ -160,7 +160,7 @@ func (s *Service) carrySplit(ctx context.Context, sub *meta.Subscription, cur *m
 		}
 	}
 	results, err := s.Meta.Transact(ctx, ops)
-	refused, isRefused := meta.AsRefused(err)
+	refused, isRefused := meta.AsConditionFailed(err)
 	switch {
 	case err == nil:
 		cur, _ = results[0].Item.Record.(*meta.Cursor)

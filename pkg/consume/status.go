@@ -37,7 +37,7 @@ type counting struct {
 
 // StatusOf is Status for a topic that has been read, with reads in place of StatusReads.
 func (s *Service) StatusOf(ctx context.Context, m *topics.Map, sub *meta.Subscription, reads int64) (Status, error) {
-	m, sub, err := m.For(ctx, sub)
+	m, sub, err := m.ViewFor(ctx, sub)
 	if err != nil {
 		return Status{}, err
 	}
@@ -54,7 +54,7 @@ func (s *Service) StatusOf(ctx context.Context, m *topics.Map, sub *meta.Subscri
 	})
 	var out Status
 	truncated := false
-	if out.Ready, err = m.Rest(ctx); err != nil {
+	if out.Ready, err = m.MessagesBeyondView(ctx); err != nil {
 		return Status{}, err
 	}
 	out.UpperBound = out.Ready > 0
@@ -110,8 +110,8 @@ func (s *Service) segmentStatus(ctx context.Context, c *counting, seg *meta.Segm
 		}
 		if st.unseen = !c.leaves.take(); st.unseen {
 			rest := meta.OffsetRange{Lo: leaf.LeafRange().Lo, Hi: cur.Leaves.End}
-			if sub.Chained() { // its leaves come key by key
-				rest.Lo = sub.From(seg, v.head)
+			if sub.TracksKeys() { // its leaves come key by key
+				rest.Lo = sub.StartOffset(seg, v.head)
 			}
 			list, st.Committed = appendRest(list, rest), min(st.Committed, rest.Lo)
 			break

@@ -58,7 +58,7 @@ func (s *Service) serve(ctx context.Context, turns []*turn) {
 		all.messages += t.c.messages
 		all.members = append(all.members, t.c)
 	}
-	if !slices.ContainsFunc(all.members, func(c *call) bool { return c.selector == nil || !c.selector.Untried }) {
+	if !slices.ContainsFunc(all.members, func(c *call) bool { return c.selector == nil || !c.selector.ExceptFailed }) {
 		all.selector = first.c.selector // for the order of the cursor's records; each member's plan has its own
 	}
 	for _, c := range all.members {

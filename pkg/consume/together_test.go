@@ -289,7 +289,7 @@ func TestAcksThatMeetCost(t *testing.T) {
 		m := e.topic("a", 1, nil)
 		e.add(m.Open[0], false, numbered(n)...)
 		held := e.claim("a", n)
-		e.release("a", held[7:8], consume.Release{HasDelay: true, Delay: time.Hour})
+		e.release("a", held[7:8], consume.ReleaseOptions{HasDelay: true, Delay: time.Hour})
 		errs := make([]error, n)
 		s := e.spent(func() {
 			var wg sync.WaitGroup

@@ -30,11 +30,11 @@ type TransferRequest struct {
 	// Indexed says that Route needs keys or the producers' headers, for which indexes are read.
 	Indexed bool
 	// Route is called in the order of offsets. A message with the zero Destination stays, and no delivery of it is counted.
-	Route func(context.Context, *Offer) (Destination, error)
+	Route func(context.Context, *TransferCandidate) (Destination, error)
 }
 
-// Offer is a message that a Transfer could move.
-type Offer struct {
+// TransferCandidate is a message that a Transfer could move.
+type TransferCandidate struct {
 	Visible queue.Millis
 	// Labels are the headers of its ref, among them those of a dead letter.
 	Labels batch.Headers
@@ -49,7 +49,7 @@ type Offer struct {
 
 // HeadersAt returns the headers that the message would have at a destination, as the filters there would see them. It reads the
 // index of the message's batch; readable is false if that is gone or damaged.
-func (o *Offer) HeadersAt(ctx context.Context, to Destination) (_ batch.Headers, readable bool, _ error) {
+func (o *TransferCandidate) HeadersAt(ctx context.Context, to Destination) (_ batch.Headers, readable bool, _ error) {
 	t, moved := o.transfer, *o.letter
 	recs, err := t.view.records(ctx, moved.loc, meta.OffsetRange{Lo: moved.off, Hi: moved.off + 1})
 	if recs == nil {
@@ -99,7 +99,7 @@ func (s *Service) PlanTransfer(ctx context.Context, req TransferRequest) (*Trans
 		return nil, err
 	}
 	end := min(req.Range.Hi, t.view.head.Next)
-	t.Next = max(req.Range.Lo, t.view.start, req.Subscription.From(req.Segment, t.view.head))
+	t.Next = max(req.Range.Lo, t.view.start, req.Subscription.StartOffset(req.Segment, t.view.head))
 	upTo, err := t.locate(ctx, end)
 	if err == nil {
 		err = t.walk(ctx, upTo)
@@ -194,7 +194,7 @@ func (t *Transfer) walk(ctx context.Context, upTo queue.Offset) error {
 		t.Next = max(from, upTo)
 	}
 	t.Busy = sum(without([]meta.OffsetRange{{Lo: from, Hi: min(t.Next, cur.Next)}}, union(idle)))
-	if t.req.Subscription.Chained() && t.offered > 0 && t.Next > cur.Next {
+	if t.req.Subscription.TracksKeys() && t.offered > 0 && t.Next > cur.Next {
 		fresh.next = t.Next // a split reads the keys of all that stayed, so they must not come all at once
 	}
 	for _, one := range selections {
@@ -250,7 +250,7 @@ func (t *Transfer) add(l letter, to Destination) {
 
 func (t *Transfer) route(ctx context.Context, l *letter) (Destination, error) {
 	ref := l.loc.Ref
-	offer := &Offer{Visible: ref.VisibleAt(), Labels: ref.Headers, Key: ref.Key, Headers: ref.Headers, transfer: t, letter: l}
+	offer := &TransferCandidate{Visible: ref.VisibleAt(), Labels: ref.Headers, Key: ref.Key, Headers: ref.Headers, transfer: t, letter: l}
 	if t.req.Indexed && ref.Kind == meta.RefBatch {
 		idx, loc, _, err := t.s.index(ctx, l.loc)
 		if err != nil {
@@ -301,10 +301,10 @@ func (t *Transfer) Commit(ctx context.Context, guard meta.Op) error {
 	const first = 2 // append
 	ops := slices.Concat([]meta.Op{guard, u}, appends, bytes)
 	results, err := s.Meta.Transact(ctx, append(ops, checks(letters, ops)...))
-	refused, isRefused := meta.AsRefused(err)
+	refused, isRefused := meta.AsConditionFailed(err)
 	switch {
 	case err == nil:
-		s.Log.Appended(ctx, results[first:first+len(appends)])
+		s.Log.AfterAppend(ctx, results[first:first+len(appends)])
 		s.Finished(from.sub, t.Moved, 0)
 		after, _ := results[1].Item.Record.(*meta.Cursor)
 		s.tidy(ctx, from.sub, t.cur, after)
@@ -332,6 +332,6 @@ func (v *view) foreign(ref *meta.Ref) bool {
 	if !v.selective || len(ref.Headers) == 0 {
 		return false
 	}
-	to := segment.Addressee(ref)
+	to := segment.TargetSubscription(ref)
 	return to != "" && to != v.reader
 }

@@ -11,12 +11,14 @@ import (
 
 // takesTurns reports whether a subscription's keys wait for nothing but their own messages: chains are served in turn, and a
 // segment opens key by key (docs/decisions/0045).
-func takesTurns(sub *meta.Subscription) bool { return sub.Chained() && (sub.Fair || !sub.Keyed()) }
+func takesTurns(sub *meta.Subscription) bool {
+	return sub.TracksKeys() && (sub.Fair || !sub.OrderedByKey())
+}
 
 // window is how many unfinished messages of its key make a later one wait. Their number only falls, so a count that is out of date
 // is safe, and processes need not agree on it.
 func window(sub *meta.Subscription) int {
-	if sub.Keyed() {
+	if sub.OrderedByKey() {
 		return 1
 	}
 	return sub.MaxInFlightPerKey
@@ -27,7 +29,7 @@ func (s *Service) turnAt(sub *meta.Subscription, at queue.Millis) queue.Millis {
 	switch {
 	case !takesTurns(sub):
 		return at
-	case sub.Keyed():
+	case sub.OrderedByKey():
 		return max(at, s.Clock.Millis())
 	}
 	return s.Clock.Millis() // another leaf of the chain may have something

@@ -89,8 +89,8 @@ type Delivery struct {
 	Index            []byte
 }
 
-// Release says how messages are given back.
-type Release struct {
+// ReleaseOptions says how messages are given back.
+type ReleaseOptions struct {
 	// Delay is how long they stay hidden; 0 to queue.MaxVisibilityTimeout. Without HasDelay the
 	// subscription's backoff decides, and without that they are claimable at once.
 	Delay    time.Duration

@@ -43,7 +43,7 @@ func TestUnsureSettles(t *testing.T) {
 	for name, settle := range map[string]func(*env, []queue.Receipt) ([]error, error){
 		"ack": func(e *env, r []queue.Receipt) ([]error, error) { return e.svc.Ack(e.t.Context(), "a", "sub", r) },
 		"release": func(e *env, r []queue.Receipt) ([]error, error) {
-			return e.svc.Release(e.t.Context(), "a", "sub", r, consume.Release{})
+			return e.svc.Release(e.t.Context(), "a", "sub", r, consume.ReleaseOptions{})
 		},
 		"extend": func(e *env, r []queue.Receipt) ([]error, error) {
 			return e.svc.Extend(e.t.Context(), "a", "sub", r, queue.MinVisibilityTimeout)

@@ -46,7 +46,7 @@ func (s *Service) view(m *topics.Map, seg *meta.Segment, now queue.Millis) *view
 
 // expired reports whether no message of a ref is readable any more, or ever was for this reader.
 func (v *view) expired(ref *meta.Ref, now queue.Millis) bool {
-	return v.s.Payloads.Unreadable(ref, now) || v.keeps.Over(ref, now) || v.foreign(ref)
+	return v.s.Payloads.Unreadable(ref, now) || v.keeps.Expired(ref, now) || v.foreign(ref)
 }
 
 // skipOld moves start over the messages that are too old by the clock, for counts. The head has been read.
@@ -55,14 +55,14 @@ func (v *view) skipOld(ctx context.Context) error {
 		return nil
 	}
 	loc, ok, err := v.s.refAt(ctx, v, v.start)
-	if err != nil || !ok || !v.keeps.Over(loc.Ref, v.now) {
+	if err != nil || !ok || !v.keeps.Expired(loc.Ref, v.now) {
 		return err
 	}
 	for loc, err := range v.s.Log.Since(ctx, v.head, v.now.Add(-v.keeps.Age)) {
 		if err != nil {
 			return err
 		}
-		if !v.keeps.Over(loc.Ref, v.now) {
+		if !v.keeps.Expired(loc.Ref, v.now) {
 			v.start = max(v.start, min(loc.Offset, v.head.Next))
 			return nil
 		}
@@ -81,7 +81,7 @@ func (v *view) load(ctx context.Context) error {
 		return err
 	}
 	v.s.known.see(h, v.now)
-	v.head = v.m.Sees(h)
+	v.head = v.m.VisibleHead(h)
 	v.start = max(v.start, v.head.Start)
 	return nil
 }
@@ -123,7 +123,7 @@ func (v *view) ahead(off queue.Offset) int {
 	case len(v.refs) > 0:
 		end = v.refs[len(v.refs)-1].End()
 	}
-	return int(max(end, off) - off) // #nosec G115 -- bounded by MaxOffset
+	return int(max(end, off) - off)
 }
 
 func find(refs []segment.Located, off queue.Offset) (segment.Located, bool) {
@@ -242,7 +242,7 @@ type run struct {
 
 // first is the batch record of the first message.
 func (r *run) first() uint32 {
-	return r.loc.Ref.First + uint32(r.Lo-r.loc.Offset) // #nosec G115 -- within the ref's count
+	return r.loc.Ref.First + uint32(r.Lo-r.loc.Offset)
 }
 
-func (r *run) count() uint32 { return uint32(r.Hi - r.Lo) } // #nosec G115 -- within the ref's count
+func (r *run) count() uint32 { return uint32(r.Hi - r.Lo) }

@@ -75,7 +75,7 @@ func TestWaitWakesAtOnce(t *testing.T) {
 		}},
 		{"a message is released", func(e *env, m *topics.Map) {
 			e.add(m.Open[0], false, numbered(1)...)
-			e.release("a", e.claim("a", 1), consume.Release{})
+			e.release("a", e.claim("a", 1), consume.ReleaseOptions{})
 		}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -104,8 +104,8 @@ func TestKeyedWaitWakes(t *testing.T) {
 		do   func(e *env, got []msg)
 	}{
 		{"by an ack", func(e *env, got []msg) { e.ack("a", got) }},
-		{"by a release", func(e *env, got []msg) { e.release("a", got, consume.Release{}) }},
-		{"by a rejection", func(e *env, got []msg) { e.release("a", got, consume.Release{DeadLetter: true}) }},
+		{"by a release", func(e *env, got []msg) { e.release("a", got, consume.ReleaseOptions{}) }},
+		{"by a rejection", func(e *env, got []msg) { e.release("a", got, consume.ReleaseOptions{DeadLetter: true}) }},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, e *env) {
@@ -146,7 +146,7 @@ func TestWaitWakesWhenSomethingFallsDue(t *testing.T) {
 	}{
 		{"a claim ends", func(*env, []msg) {}, 2 * time.Second},
 		{"a released message's delay is over", func(e *env, got []msg) {
-			e.release("a", got, consume.Release{HasDelay: true, Delay: 3300 * time.Millisecond})
+			e.release("a", got, consume.ReleaseOptions{HasDelay: true, Delay: 3300 * time.Millisecond})
 		}, 3300 * time.Millisecond},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -170,7 +170,7 @@ func TestReleaseWhileOthersWait(t *testing.T) {
 		held := e.claim("a", 1)
 		go func() {
 			time.Sleep(8100 * time.Millisecond)
-			e.release("a", held, consume.Release{HasDelay: true, Delay: 1200 * time.Millisecond})
+			e.release("a", held, consume.ReleaseOptions{HasDelay: true, Delay: 1200 * time.Millisecond})
 		}()
 		if got, took := e.waited("a"); len(got) != 1 || took != 9300*time.Millisecond {
 			t.Errorf("got %d messages after %v", len(got), took)
@@ -325,7 +325,7 @@ func TestManyEmptySegmentsAreReadTogether(t *testing.T) {
 func TestWaitAtTheLimitInFlight(t *testing.T) {
 	for name, end := range map[string]func(*env, []msg){
 		"ack":     func(e *env, ms []msg) { e.ack("a", ms) },
-		"release": func(e *env, ms []msg) { e.release("a", ms, consume.Release{Delay: time.Hour, HasDelay: true}) },
+		"release": func(e *env, ms []msg) { e.release("a", ms, consume.ReleaseOptions{Delay: time.Hour, HasDelay: true}) },
 		"nothing": nil,
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -18,7 +18,7 @@ func (s *Service) write(ctx context.Context, p *plan) (cur *meta.Cursor, made bo
 		cur, err = s.cursor(ctx, p.update.Target())
 		return cur, false, err
 	}
-	if refused, ok := meta.AsRefused(err); ok {
+	if refused, ok := meta.AsConditionFailed(err); ok {
 		// The store's client may have sent the update twice and returned the second answer.
 		cur = cursorIn(refused)
 		return cur, p.madeIn(cur), nil

@@ -64,7 +64,7 @@ type run struct {
 // plan makes a chunk of as many due entries as fit, at least a part of the first. Entries that fit no
 // chunk as a whole, because they span more segments than a transaction may touch, go in parts.
 func (p *promotion) plan(due []*waiting) *chunk {
-	c := &chunk{gate: p.m.Topic.Gate(), appends: make(map[queue.SegmentID]*draft)}
+	c := &chunk{gate: p.m.Topic.HeadFenceEpoch(), appends: make(map[queue.SegmentID]*draft)}
 	for _, w := range due {
 		runs := runsOf(w.entry, p.m)
 		expired := []run(nil)
@@ -108,7 +108,7 @@ func (p *promotion) plan(due []*waiting) *chunk {
 func (c *chunk) roll(ctx context.Context, log *segment.Log) {
 	for i := c.marks; i < c.marks+len(c.order) && len(c.ops)+segment.MaxRolled <= meta.MaxTransactOps; i++ {
 		d := c.order[i-c.marks]
-		more := log.Rolled(ctx, &d.op)
+		more := log.RollOps(ctx, &d.op)
 		c.ops[i] = d.op
 		c.ops = append(c.ops, more...)
 	}
@@ -143,7 +143,7 @@ func (c *chunk) fitting(e *meta.Delayed, runs []run, marks int) int {
 func (c *chunk) add(e *meta.Delayed, r run, now queue.Millis) *meta.Ref {
 	d := c.appends[r.segment.ID]
 	if d == nil {
-		d = &draft{op: meta.Append{Segment: r.segment.ID, Epoch: r.segment.Epoch, Gate: c.gate, At: now}}
+		d = &draft{op: meta.Append{Segment: r.segment.ID, Epoch: r.segment.Epoch, FenceEpoch: c.gate, At: now}}
 		c.appends[r.segment.ID] = d
 		c.order = append(c.order, d)
 	}
@@ -167,13 +167,13 @@ func (c *chunk) finish(w *waiting, p *promotion) {
 // leave marks the promoted part of an entry as gone.
 func (c *chunk) leave(w *waiting, runs []run, s *Service) {
 	rest := *w.entry
-	rest.Gone = slices.Clone(rest.Gone)
+	rest.Removed = slices.Clone(rest.Removed)
 	for _, r := range runs {
 		for i := range r.count {
-			rest.Gone = append(rest.Gone, uint32(r.first+i)) // #nosec G115 -- bounded by MaxBatchRecords
+			rest.Removed = append(rest.Removed, uint32(r.first+i))
 		}
 	}
-	slices.Sort(rest.Gone)
+	slices.Sort(rest.Removed)
 	version := meta.NewVersion(s.IDs)
 	c.ops = append(c.ops, meta.Put{Record: &rest, If: meta.At(w.version), Version: version})
 	c.rest = &waiting{entry: &rest, version: version}
@@ -193,7 +193,7 @@ func forwardAfter(e *meta.Delayed, now queue.Millis, s *Service) meta.Op {
 // Slots ascend, so a segment's part is in one piece but for the gaps.
 func runsOf(e *meta.Delayed, m *topics.Map) []run {
 	var out []run
-	gone := e.Gone
+	gone := e.Removed
 	for i := 0; i < len(e.Slots); {
 		if len(gone) > 0 && int(gone[0]) == i {
 			gone = gone[1:]
@@ -218,8 +218,8 @@ func runsOf(e *meta.Delayed, m *topics.Map) []run {
 // refOf is the ref of the messages [first, first+count) of an entry.
 func refOf(e *meta.Delayed, first, count int) meta.Ref {
 	r := e.Ref
-	r.First += uint32(first) // #nosec G115 -- bounded by MaxBatchRecords
-	r.Count = uint32(count)  // #nosec G115 -- bounded by MaxBatchRecords
+	r.First += uint32(first)
+	r.Count = uint32(count)
 	r.Visible = e.Visible
 	r.Bytes = bytesOf(e, first, count)
 	return r

@@ -46,7 +46,7 @@ func (s *Service) tally(ctx context.Context, m *topics.Map, q meta.Range, limit 
 			if d, ok := item.Record.(*meta.Delayed); ok && m.Topic.Purged(d) {
 				purged++
 			} else if ok {
-				t.messages += len(d.Slots) - len(d.Gone)
+				t.messages += len(d.Slots) - len(d.Removed)
 				t.first, t.last = cmp.Or(t.first, d.Visible), d.Visible
 			}
 			if t.more = t.messages >= limit || purged > limit; t.more {

@@ -54,14 +54,14 @@ func (v *mover) move(ctx context.Context, w *waiting) error {
 		c := v.letters(w)
 		results, err := s.Meta.Transact(ctx, c.ops)
 		if err == nil {
-			s.Log.Appended(ctx, results)
+			s.Log.AfterAppend(ctx, results)
 			for _, to := range v.targets {
 				s.Hub.Signal(to.Topic.ID())
 			}
 			w, tries = c.rest, 0
 			continue
 		}
-		if r, refused := meta.AsRefused(err); refused && r.Index < c.marks {
+		if r, refused := meta.AsConditionFailed(err); refused && r.Index < c.marks {
 			return nil // the next pass reads what is left
 		}
 		if tries++; tries > maxTries {
@@ -80,8 +80,8 @@ func (v *mover) move(ctx context.Context, w *waiting) error {
 // mend puts in order what kept a chunk from its dead-letter topics; an error says that another try is of no use.
 func (v *mover) mend(ctx context.Context, c *chunk, cause error) (err error) {
 	s := v.service
-	switch _, refused := meta.AsRefused(cause); {
-	case queue.Is(cause, queue.KindTooLarge), meta.IsRefused(cause, meta.ReasonTailFull):
+	switch _, refused := meta.AsConditionFailed(cause); {
+	case queue.Is(cause, queue.KindTooLarge), meta.IsConditionFailed(cause, meta.ReasonTailFull):
 		v.most = max(1, v.most/2)
 		for _, d := range c.order {
 			if head, err := s.Log.Head(ctx, d.op.Segment); err == nil {
@@ -90,7 +90,7 @@ func (v *mover) mend(ctx context.Context, c *chunk, cause error) (err error) {
 		}
 	case refused:
 		for _, to := range v.targets {
-			s.Topics.Forget(to.Topic.Name)
+			s.Topics.Invalidate(to.Topic.Name)
 		}
 		v.targets, err = s.Topics.DeadLetterTargets(ctx, v.m)
 	case !queue.Retryable(cause), queue.Is(cause, queue.KindCanceled):
@@ -107,12 +107,12 @@ func (v *mover) letters(w *waiting) *chunk {
 	c := &chunk{appends: make(map[queue.SegmentID]*draft)}
 	var some []run
 	for i := 0; i < len(e.Slots) && len(some) < v.most; i++ {
-		if !isGone(e, uint32(i)) { // #nosec G115 -- bounded by MaxBatchRecords
+		if !isGone(e, uint32(i)) {
 			ref := refOf(e, i, 1)
 			some, c.dropped = append(some, run{first: i, count: 1}), append(c.dropped, ref.Owned())
 		}
 	}
-	if len(e.Gone)+len(some) < len(e.Slots) {
+	if len(e.Removed)+len(some) < len(e.Slots) {
 		c.leave(w, some, s)
 	} else {
 		c.finish(w, &v.promotion)
@@ -124,7 +124,7 @@ func (v *mover) letters(w *waiting) *chunk {
 		return c
 	}
 	for _, to := range v.targets {
-		id, total := meta.RefID(s.IDs.Nonce()), uint32(len(some)) // #nosec G115 -- at most v.most
+		id, total := meta.RefID(s.IDs.Nonce()), uint32(len(some))
 		held := &meta.ObjectReference{Object: e.Ref.Object, Inline: e.Ref.Inline, ID: id.String(), Total: total, Created: v.now}
 		c.ops = append(c.ops, meta.Put{Record: held, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
 		c.gate = to.Topic.Topic.FenceEpoch

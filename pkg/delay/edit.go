@@ -82,7 +82,7 @@ func (e Edit) check(c meta.TopicConfig) error {
 
 // again reports whether a change that was not made may be tried anew, from a new look.
 func again(err error) bool {
-	if _, refused := meta.AsRefused(err); refused {
+	if _, refused := meta.AsConditionFailed(err); refused {
 		return true
 	}
 	switch queue.KindOf(err) {
@@ -130,7 +130,7 @@ func (s *Service) edit(ctx context.Context, m *topics.Map, id queue.DelayedID, p
 	if _, err = s.Meta.Transact(ctx, ops); err == nil {
 		return next, nil
 	}
-	if _, refused := meta.AsRefused(err); refused || queue.Is(err, queue.KindOutcomeUnknown) {
+	if _, refused := meta.AsConditionFailed(err); refused || queue.Is(err, queue.KindOutcomeUnknown) {
 		// The refusal may be of the store client's own second try: our version tells.
 		if made, have, ferr := s.fetch(ctx, m, next.Visible, next.ID); ferr == nil && made != nil && have == version {
 			return made, nil
@@ -141,7 +141,7 @@ func (s *Service) edit(ctx context.Context, m *topics.Map, id queue.DelayedID, p
 
 // takeOut removes a message from its entry, and the entry if nothing is left in it.
 func (s *Service) takeOut(p place) meta.Op {
-	if len(p.entry.Gone)+1 >= len(p.entry.Slots) {
+	if len(p.entry.Removed)+1 >= len(p.entry.Slots) {
 		return meta.Delete{Key: p.entry.Key(), If: meta.At(p.version), Kind: p.entry.Kind()}
 	}
 	return s.moveOut(p)
@@ -152,8 +152,8 @@ func (s *Service) takeOut(p place) meta.Op {
 // emptied entry is no message's second place any more, so its promotion leaves the forward alone.
 func (s *Service) moveOut(p place) meta.Op {
 	rest := *p.entry
-	rest.Gone = withGone(rest.Gone, p.index)
-	if len(rest.Gone) >= len(rest.Slots) {
+	rest.Removed = withGone(rest.Removed, p.index)
+	if len(rest.Removed) >= len(rest.Slots) {
 		rest.Home = nil
 	}
 	return meta.Put{Record: &rest, If: meta.At(p.version), Version: meta.NewVersion(s.IDs)}

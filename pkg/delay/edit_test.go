@@ -334,7 +334,7 @@ func TestListPages(t *testing.T) {
 	for _, limit := range []int{1, 2, 5, 7, 24, 25, 26} {
 		var got []string
 		for cursor := ""; ; {
-			page, next, err := r.List(t.Context(), topicName, Listing{Cursor: cursor, Limit: limit})
+			page, next, err := r.List(t.Context(), topicName, ListOptions{Cursor: cursor, Limit: limit})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -358,7 +358,7 @@ func TestListPages(t *testing.T) {
 	if n, more, err := r.Count(t.Context(), topicName, 7); n != 7 || !more || err != nil {
 		t.Errorf("Count = %d %v %v", n, more, err)
 	}
-	for _, l := range []Listing{{Limit: 0}, {Limit: queue.MaxPageSize + 1}, {Limit: 1, Cursor: "x"}} {
+	for _, l := range []ListOptions{{Limit: 0}, {Limit: queue.MaxPageSize + 1}, {Limit: 1, Cursor: "x"}} {
 		_, _, err := r.List(t.Context(), topicName, l)
 		wantCode(t, err, queue.CodeInvalidArgument)
 	}
@@ -373,7 +373,7 @@ func TestListBoundsBodies(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	page, next, err := r.List(t.Context(), topicName, Listing{Limit: 100, Bodies: true})
+	page, next, err := r.List(t.Context(), topicName, ListOptions{Limit: 100, Bodies: true})
 	if err != nil || len(page) != 2 || next == "" {
 		t.Errorf("%d messages, cursor %q: %v", len(page), next, err)
 	}
@@ -394,7 +394,7 @@ func TestListWithMissingObject(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	got, _, err := r.List(t.Context(), topicName, Listing{Limit: 10, Bodies: true})
+	got, _, err := r.List(t.Context(), topicName, ListOptions{Limit: 10, Bodies: true})
 	if err != nil || len(got) != 3 {
 		t.Fatal(got, err)
 	}

@@ -14,7 +14,7 @@ import (
 
 // everyFault are the standard faults, and requests that arrive late or twice.
 func everyFault() []fault.Fault {
-	return append(fault.Standard(), fault.Throttle, fault.Late, fault.Repeat)
+	return append(fault.DefaultFaults(), fault.Throttle, fault.Late, fault.Repeat)
 }
 
 func (r *rig) broken(plan *fault.Plan) *Service {
@@ -191,7 +191,7 @@ func TestCancelAtEachFault(t *testing.T) {
 func TestCancelOvertakenByPromotion(t *testing.T) {
 	r := newRig(t, delayedTopic(1))
 	ids := r.put(t, group{visible: r.in(1), name: "a"})
-	plan := fault.Script(fault.Options{}, fault.Rule{Op: "transact", Fault: fault.FailAfter})
+	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "transact", Fault: fault.FailAfter})
 	s := r.broken(plan)
 	if _, err := s.Topics.Open(t.Context(), topicName); err != nil {
 		t.Fatal(err)
@@ -240,7 +240,7 @@ func TestCancelOvertakenByClockAhead(t *testing.T) {
 			t.Error(n, err)
 		}
 	}
-	plan := fault.Script(fault.Options{Before: overtake}, fault.Rule{Op: "transact", Nth: 1, Fault: fault.Delay})
+	plan := fault.NewPlan(fault.Options{Before: overtake}, fault.Rule{Op: "transact", Nth: 1, Fault: fault.Delay})
 	if err := r.broken(plan).Cancel(t.Context(), topicName, ids[0]); err == nil {
 		t.Error("a message that was promoted is said to be cancelled")
 	}

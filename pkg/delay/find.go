@@ -72,7 +72,7 @@ func (s *Service) fetch(ctx context.Context, m *topics.Map, visible queue.Millis
 }
 
 func isGone(d *meta.Delayed, i uint32) bool {
-	_, found := slices.BinarySearch(d.Gone, i)
+	_, found := slices.BinarySearch(d.Removed, i)
 	return found
 }
 

@@ -30,8 +30,8 @@ type Message struct {
 	Err error
 }
 
-// Listing says what part of an index is listed.
-type Listing struct {
+// ListOptions says what part of an index is listed.
+type ListOptions struct {
 	// Cursor is what the page before answered; "" starts at the message that is visible first.
 	Cursor string
 	// Limit is how many messages to answer at most, 1 to queue.MaxPageSize.
@@ -49,7 +49,7 @@ type Listing struct {
 // due and not yet promoted are among them. A topic that was never delayed costs no store call.
 //
 // Errors: NotFound with CodeTopicNotFound; Invalid for the listing; the store's.
-func (s *Service) List(ctx context.Context, topic string, l Listing) ([]Message, string, error) {
+func (s *Service) List(ctx context.Context, topic string, l ListOptions) ([]Message, string, error) {
 	if l.Limit < 1 || l.Limit > queue.MaxPageSize {
 		return nil, "", queue.Invalid("limit", queue.MaxPageSize, "must be 1 to %d", queue.MaxPageSize)
 	}
@@ -68,7 +68,7 @@ func (s *Service) List(ctx context.Context, topic string, l Listing) ([]Message,
 	if l.Cursor != "" {
 		q.From = meta.DelayedSK(after.Visible, after.Entry)
 	}
-	page := listing{service: s, Listing: l, after: after}
+	page := listing{service: s, ListOptions: l, after: after}
 	for {
 		items, err := meta.QueryDelayed(ctx, s.Meta, m.ID(), m.Topic.DelayShards, q)
 		if err != nil {
@@ -88,7 +88,7 @@ func (s *Service) List(ctx context.Context, topic string, l Listing) ([]Message,
 
 // listing is a page in the making.
 type listing struct {
-	Listing
+	ListOptions
 	service *Service
 	// after is where the page before ended, last where this one does: places in the index, which
 	// for a moved message is not its id.
@@ -104,7 +104,7 @@ func (l *listing) add(ctx context.Context, d *meta.Delayed) bool {
 	}
 	var idx *batch.Index
 	for i := range d.Slots {
-		at := queue.DelayedID{Visible: d.Visible, Entry: d.ID, Index: uint32(i)} // #nosec G115 -- bounded by MaxBatchRecords
+		at := queue.DelayedID{Visible: d.Visible, Entry: d.ID, Index: uint32(i)}
 		if isGone(d, at.Index) || l.after.Entry == at.Entry && l.after.Visible == at.Visible && at.Index <= l.after.Index {
 			continue
 		}
@@ -179,7 +179,7 @@ func (s *Service) LastVisible(ctx context.Context, m *topics.Map, from, to queue
 			more = page.More
 			for _, item := range page.Items {
 				q.To = item.Record.Key().SK
-				if d, ok := item.Record.(*meta.Delayed); ok && !m.Topic.Purged(d) && len(d.Gone) < len(d.Slots) {
+				if d, ok := item.Record.(*meta.Delayed); ok && !m.Topic.Purged(d) && len(d.Removed) < len(d.Slots) {
 					last, more = max(last, d.Visible), false
 				}
 			}

@@ -171,7 +171,7 @@ func TestModel(t *testing.T) {
 				}
 			},
 			"widen": func(t *rapid.T) {
-				if _, err := m.Topics.WidenDelayed(t.Context(), m.open(t)); err != nil {
+				if _, err := m.Topics.AddDelayShards(t.Context(), m.open(t)); err != nil {
 					t.Error(err)
 				}
 			},

@@ -11,7 +11,7 @@ import (
 
 // Promote moves messages of a topic that are due at now into its segments, in order of visible time, and wakes those
 // who wait for messages of the topic. What has expired is removed instead. It ends when it has promoted want messages or a
-// few more, and leaves the rest to the background (PromoteLeft) or, where there is none, to later calls. next is the
+// few more, and leaves the rest to the background (PromoteRemaining) or, where there is none, to later calls. next is the
 // visible time of the first message that still waits, 0 if none does: when to promote again. It is not after now if more
 // may be due. promoted counts messages. It is exact unless answers were lost or others promote too: then it may miss some,
 // or count theirs, and calls of one process that were served together all get the count.
@@ -23,7 +23,7 @@ import (
 // next call goes on from there; NotFound that the topic was deleted; Corrupt that an entry cannot be
 // promoted, and was passed over.
 func (s *Service) Promote(ctx context.Context, m *topics.Map, now queue.Millis, want int) (promoted int, next queue.Millis, err error) {
-	if !m.Topic.Promotes(now) {
+	if !m.Topic.NeedsPromotion(now) {
 		return 0, 0, nil
 	}
 	promoted, next, err = s.together(ctx, m, now, slice{messages: want})
@@ -148,7 +148,7 @@ func (p *promotion) split(items []meta.Item) (due []*waiting, next queue.Millis)
 			continue
 		}
 		if d.Visible > p.now && !p.m.Topic.Purged(d) {
-			if len(d.Gone) >= len(d.Slots) {
+			if len(d.Removed) >= len(d.Slots) {
 				continue // emptied: nobody waits for it
 			}
 			return due, d.Visible
@@ -201,10 +201,10 @@ func (p *promotion) entries(ctx context.Context, due []*waiting) error {
 // succeeded takes note of a chunk's success and gives what is left.
 func (p *promotion) succeeded(ctx context.Context, c *chunk, results []meta.Result, due []*waiting) []*waiting {
 	p.count(c)
-	p.service.Log.Appended(ctx, results)
+	p.service.Log.AfterAppend(ctx, results)
 	for i := range results {
 		if head, ok := results[i].Item.Record.(*meta.Head); ok {
-			p.service.Topics.Observe(ctx, p.m, head, results[i].Offset, false)
+			p.service.Topics.ObserveCommit(ctx, p.m, head, results[i].Offset, false)
 		}
 	}
 	due = due[c.entries:]
@@ -224,7 +224,7 @@ func (p *promotion) count(c *chunk) {
 // failed finds out why a chunk was not promoted, and puts in order what is in the way. It gives what
 // to go on with, or an error that ends the run.
 func (p *promotion) failed(ctx context.Context, c *chunk, due []*waiting, err error) ([]*waiting, error) {
-	if r, ok := meta.AsRefused(err); ok {
+	if r, ok := meta.AsConditionFailed(err); ok {
 		return p.refused(ctx, c, due, r)
 	}
 	switch queue.KindOf(err) {
@@ -247,7 +247,7 @@ func (p *promotion) failed(ctx context.Context, c *chunk, due []*waiting, err er
 	}
 }
 
-func (p *promotion) refused(ctx context.Context, c *chunk, due []*waiting, r *meta.Refused) ([]*waiting, error) {
+func (p *promotion) refused(ctx context.Context, c *chunk, due []*waiting, r *meta.ConditionFailed) ([]*waiting, error) {
 	if r.Index < c.marks {
 		// An editor, a canceller or another promoter was faster; or the store's client repeated
 		// our own transaction. Where that was a promotion, our waiters want to know.
@@ -269,7 +269,7 @@ func (p *promotion) refused(ctx context.Context, c *chunk, due []*waiting, r *me
 			}
 		}
 		return due, nil
-	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonGate, meta.ReasonAbsent:
+	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonFenceEpoch, meta.ReasonAbsent:
 		m, err := p.service.Topics.Refresh(ctx, p.m)
 		if err != nil {
 			return nil, err

@@ -147,7 +147,7 @@ func TestPromoteInParts(t *testing.T) {
 				}
 				r.edit(t, ids[0], func(d *meta.Delayed) {
 					for i := 0; i < len(ids); i += 2 {
-						d.Gone = append(d.Gone, uint32(i))
+						d.Removed = append(d.Removed, uint32(i))
 					}
 				})
 			}
@@ -295,7 +295,7 @@ func TestCosts(t *testing.T) {
 			if _, _, err := r.Count(t.Context(), topicName, 10); err != nil {
 				t.Error(err)
 			}
-			if _, _, err := r.List(t.Context(), topicName, Listing{Limit: 10}); err != nil {
+			if _, _, err := r.List(t.Context(), topicName, ListOptions{Limit: 10}); err != nil {
 				t.Error(err)
 			}
 		})

@@ -25,9 +25,9 @@ func (s *Service) Purge(ctx context.Context, name string) (n uint64, more bool, 
 	if err != nil {
 		return 0, false, err
 	}
-	stored, err := s.Topics.Purge(ctx, m, waiting)
+	stored, err := s.Topics.CommitPurge(ctx, m, waiting)
 	if err != nil {
 		return 0, false, err
 	}
-	return stored + uint64(delayed), more, nil // #nosec G115 -- a count
+	return stored + uint64(delayed), more, nil
 }

@@ -121,8 +121,8 @@ func TestConcurrentCallersShareRuns(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if n, _ := r.promote(t); n != 0 || len(r.contents(t)) != 64 || r.turns.Held() != 0 {
-		t.Errorf("%d left, %d promoted, %d turns held", n, len(r.contents(t)), r.turns.Held())
+	if n, _ := r.promote(t); n != 0 || len(r.contents(t)) != 64 || r.turns.Len() != 0 {
+		t.Errorf("%d left, %d promoted, %d turns held", n, len(r.contents(t)), r.turns.Len())
 	}
 }
 

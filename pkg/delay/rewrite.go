@@ -38,7 +38,7 @@ func (s *Service) edited(ctx context.Context, m *topics.Map, id queue.DelayedID,
 		return nil, nil, err
 	}
 	if n := next.Ref.Bytes; n <= 1<<32-1 {
-		next.Sizes = []uint32{uint32(n)} // #nosec G115 -- bounded above
+		next.Sizes = []uint32{uint32(n)}
 	}
 	return next, payload, nil
 }
@@ -75,7 +75,7 @@ func (s *Service) rewrite(ctx context.Context, ref *meta.Ref, slot queue.Slot, e
 		return nil, err
 	}
 	*ref = meta.Ref{
-		Kind: meta.RefBatch, ID: nonce, Len: int64(len(data)), Count: 1, Total: 1, Prefix: uint32(h.PrefixLen()), // #nosec G115 -- within MaxBatchIndexBytes
+		Kind: meta.RefBatch, ID: nonce, Len: int64(len(data)), Count: 1, Total: 1, Prefix: uint32(h.PrefixLen()),
 		CRC: h.CRC, HasCRC: true, Created: ref.Created, Visible: ref.Visible, DefaultTTL: ref.DefaultTTL,
 		MinExpires: ref.MinExpires, MaxExpires: ref.MaxExpires, Bytes: int64(len(rec.Body)),
 	}

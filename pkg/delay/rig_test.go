@@ -124,7 +124,7 @@ type group struct {
 func spread(n int) []queue.Slot {
 	out := make([]queue.Slot, n)
 	for i := range out {
-		out[i] = queue.Slot(i * queue.Slots / n) // #nosec G115 -- below Slots
+		out[i] = queue.Slot(i * queue.Slots / n)
 	}
 	return out
 }
@@ -283,7 +283,7 @@ func (r *rig) waiting(t tester) []Message {
 	t.Helper()
 	var out []Message
 	for cursor := ""; ; {
-		page, next, err := r.List(background(), topicName, Listing{Cursor: cursor, Limit: 3, Bodies: true})
+		page, next, err := r.List(background(), topicName, ListOptions{Cursor: cursor, Limit: 3, Bodies: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -334,7 +334,7 @@ func (r *rig) stored(t tester) []meta.Item {
 func (r *rig) entries(t tester) (n int) {
 	t.Helper()
 	for _, item := range r.stored(t) {
-		if d, ok := item.Record.(*meta.Delayed); ok && len(d.Gone) < len(d.Slots) {
+		if d, ok := item.Record.(*meta.Delayed); ok && len(d.Removed) < len(d.Slots) {
 			n++
 		}
 	}

@@ -13,7 +13,7 @@ import (
 // retryAfter is when the backstop looks again at a topic that it could not promote.
 const retryAfter = time.Second
 
-// Schedule knows which topics have something due and when, so that the backstop asks the store nothing
+// DueTracker knows which topics have something due and when, so that the backstop asks the store nothing
 // while nothing is due, however many topics there are. It hears of entries by observing what the process
 // writes (Observe), and of those that were there before, that other processes wrote, or whose write was of
 // unknown outcome, from Service.Review.
@@ -26,7 +26,7 @@ const retryAfter = time.Second
 //
 //	writer:   entry written │           noted ─ found by the next look
 //	backstop:               │ reads it        (a look too many)
-type Schedule struct {
+type DueTracker struct {
 	mu  sync.Mutex // guards what follows
 	due map[queue.TopicID]queue.Millis
 	// names are the topics by id, seen since the last review began; before are those seen earlier,
@@ -34,17 +34,17 @@ type Schedule struct {
 	names, before map[queue.TopicID]string
 }
 
-// NewSchedule makes a schedule that knows nothing: have it reviewed first.
-func NewSchedule() *Schedule {
-	return &Schedule{due: make(map[queue.TopicID]queue.Millis), names: make(map[queue.TopicID]string)}
+// NewDueTracker makes a schedule that knows nothing: have it reviewed first.
+func NewDueTracker() *DueTracker {
+	return &DueTracker{due: make(map[queue.TopicID]queue.Millis), names: make(map[queue.TopicID]string)}
 }
 
 // Observe gives a store whose writes the schedule hears of. All writers of the process must go through it.
-func (a *Schedule) Observe(s meta.Store) meta.Store { return &observed{s, a} }
+func (a *DueTracker) Observe(s meta.Store) meta.Store { return &observed{s, a} }
 
 type observed struct {
 	meta.Store
-	schedule *Schedule
+	schedule *DueTracker
 }
 
 // Apply implements meta.Store.
@@ -67,7 +67,7 @@ func (w *observed) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, 
 	return res, err
 }
 
-func (a *Schedule) hear(op meta.Op) {
+func (a *DueTracker) hear(op meta.Op) {
 	put, ok := op.(meta.Put)
 	if !ok {
 		return
@@ -87,7 +87,7 @@ func (a *Schedule) hear(op meta.Op) {
 }
 
 // note takes a time down at which something of the topic becomes due; 0 is none.
-func (a *Schedule) note(topic queue.TopicID, at queue.Millis) {
+func (a *DueTracker) note(topic queue.TopicID, at queue.Millis) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if at = earlier(a.due[topic], at); at != 0 {
@@ -95,7 +95,7 @@ func (a *Schedule) note(topic queue.TopicID, at queue.Millis) {
 	}
 }
 
-func (a *Schedule) name(topic queue.TopicID, name string) {
+func (a *DueTracker) name(topic queue.TopicID, name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.names[topic] = name
@@ -103,7 +103,7 @@ func (a *Schedule) name(topic queue.TopicID, name string) {
 
 // Forget forgets all that was heard: a schedule that nobody goes by for now would only grow. Have it reviewed
 // before it is gone by again.
-func (a *Schedule) Forget() {
+func (a *DueTracker) Forget() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	clear(a.due)
@@ -112,7 +112,7 @@ func (a *Schedule) Forget() {
 }
 
 // begin and end enclose a review.
-func (a *Schedule) begin() {
+func (a *DueTracker) begin() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.before == nil {
@@ -120,7 +120,7 @@ func (a *Schedule) begin() {
 	}
 }
 
-func (a *Schedule) end() {
+func (a *DueTracker) end() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.before = nil
@@ -132,7 +132,7 @@ type dueTopic struct {
 }
 
 // take takes off, and gives, the topics that have something due at now.
-func (a *Schedule) take(now queue.Millis) []dueTopic {
+func (a *DueTracker) take(now queue.Millis) []dueTopic {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var out []dueTopic
@@ -152,7 +152,7 @@ func (a *Schedule) take(now queue.Millis) []dueTopic {
 
 // PromoteDue is PromoteAll for the topics that have something due by the schedule. It asks the store
 // nothing if there are none.
-func (s *Service) PromoteDue(ctx context.Context, a *Schedule) (promoted int, err error) {
+func (s *Service) PromoteDue(ctx context.Context, a *DueTracker) (promoted int, err error) {
 	var errs []error
 	now := s.Clock.Millis()
 	for _, one := range a.take(now) {
@@ -169,8 +169,8 @@ func (s *Service) PromoteDue(ctx context.Context, a *Schedule) (promoted int, er
 	return promoted, errors.Join(errs...)
 }
 
-// Review is PromoteAll, and tells the schedule of all topics and of what waits in them.
-func (s *Service) Review(ctx context.Context, a *Schedule) (promoted int, err error) {
+// Rescan is PromoteAll, and tells the schedule of all topics and of what waits in them.
+func (s *Service) Rescan(ctx context.Context, a *DueTracker) (promoted int, err error) {
 	a.begin()
 	promoted, err = s.eachTopic(ctx, func(id queue.TopicID, name string) (int, error) {
 		a.name(id, name)
@@ -187,7 +187,7 @@ func (s *Service) Review(ctx context.Context, a *Schedule) (promoted int, err er
 }
 
 // keep promotes what is due in one topic and takes down what waits.
-func (s *Service) keep(ctx context.Context, a *Schedule, id queue.TopicID, name string) (int, error) {
+func (s *Service) keep(ctx context.Context, a *DueTracker, id queue.TopicID, name string) (int, error) {
 	n, next, err := s.backstop(ctx, id, name)
 	a.note(id, next)
 	return n, err

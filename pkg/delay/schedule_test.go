@@ -12,19 +12,19 @@ import (
 )
 
 // watchedRig is a rig whose own process has a schedule that was reviewed once.
-func watchedRig(t *testing.T) (*rig, *Schedule) {
+func watchedRig(t *testing.T) (*rig, *DueTracker) {
 	t.Helper()
 	r := newRig(t, delayedTopic(1))
-	a := NewSchedule()
+	a := NewDueTracker()
 	r.writer = a.Observe(r.meter.Meta(r.store))
 	r.Service = r.on(r.writer, r.blobs)
-	if _, err := r.Review(t.Context(), a); err != nil {
+	if _, err := r.Rescan(t.Context(), a); err != nil {
 		t.Fatal(err)
 	}
 	return r, a
 }
 
-func (r *rig) due(t *testing.T, a *Schedule, want int) {
+func (r *rig) due(t *testing.T, a *DueTracker, want int) {
 	t.Helper()
 	if n, err := r.PromoteDue(t.Context(), a); n != want || err != nil {
 		t.Errorf("promoted %d, want %d: %v", n, want, err)
@@ -93,9 +93,9 @@ func TestScheduleHears(t *testing.T) {
 func TestScheduleAfterRestart(t *testing.T) {
 	r := newRig(t, delayedTopic(1))
 	r.put(t, group{visible: r.in(60), name: "a"})
-	a := NewSchedule()
+	a := NewDueTracker()
 	r.Service = r.on(a.Observe(r.store), r.blobs)
-	if _, err := r.Review(t.Context(), a); err != nil {
+	if _, err := r.Rescan(t.Context(), a); err != nil {
 		t.Fatal(err)
 	}
 	r.pass(time.Minute)
@@ -135,9 +135,9 @@ func (l *lossy) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 // TestScheduleSurvivesFailures: neither a lost answer nor a promotion that fails loses an appointment.
 func TestScheduleSurvivesFailures(t *testing.T) {
 	r := newRig(t, delayedTopic(1))
-	a, store := NewSchedule(), &lossy{Store: r.store}
+	a, store := NewDueTracker(), &lossy{Store: r.store}
 	r.Service = r.on(a.Observe(store), r.blobs)
-	if _, err := r.Review(t.Context(), a); err != nil {
+	if _, err := r.Rescan(t.Context(), a); err != nil {
 		t.Fatal(err)
 	}
 	m := r.open(t)
@@ -185,7 +185,7 @@ func TestScheduleForgetsTopics(t *testing.T) {
 	r.pass(10 * time.Second)
 	r.due(t, a, 1)
 	for range 2 {
-		if _, err := r.Review(t.Context(), a); err != nil {
+		if _, err := r.Rescan(t.Context(), a); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -203,7 +203,7 @@ func TestScheduleForget(t *testing.T) {
 	if len(a.names) != 0 || a.before != nil || len(a.due) != 0 {
 		t.Errorf("the schedule knows %v, %v, %v", a.names, a.before, a.due)
 	}
-	if _, err := r.Review(t.Context(), a); err != nil {
+	if _, err := r.Rescan(t.Context(), a); err != nil {
 		t.Fatal(err)
 	}
 	r.pass(10 * time.Second)

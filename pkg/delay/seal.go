@@ -20,7 +20,7 @@ const settleAfter = 10 * time.Second
 // Errors: as topics.Service.Seal. If a dead-letter topic becomes unusable meanwhile (Invalid), the topic is sealed all the same,
 // and its messages wait until they can be moved or are due.
 func (s *Service) Seal(ctx context.Context, name string, deadLetter bool) (topics.Status, error) {
-	st, err := s.Topics.Seal(ctx, name, deadLetter)
+	st, err := s.Topics.MarkSealed(ctx, name, deadLetter)
 	if err != nil {
 		return topics.Status{}, err
 	}
@@ -54,7 +54,7 @@ func (s *Service) moveAndSettle(ctx context.Context, m *topics.Map) (more bool, 
 
 // settle is topics.Service.Settle, and wakes those who wait if the topic has ended.
 func (s *Service) settle(ctx context.Context, m *topics.Map) (*meta.Topic, error) {
-	t, err := s.Topics.Settle(ctx, m)
+	t, err := s.Topics.RunPendingSteps(ctx, m)
 	if err == nil && t.Closed() && m.Topic.Pending != "" {
 		s.Hub.Signal(m.ID())
 	}
@@ -63,7 +63,7 @@ func (s *Service) settle(ctx context.Context, m *topics.Map) (*meta.Topic, error
 
 // closeIfDone closes the heads of a sealed topic in which nothing seems to wait any more.
 func (s *Service) closeIfDone(ctx context.Context, m *topics.Map) (err error) {
-	if t := m.Topic; t.Pending == meta.StepDrain || t.Pending == meta.StepClose && s.Clock.Millis() >= t.Modified.Add(settleAfter) {
+	if t := m.Topic; t.Pending == meta.StepDrain || t.Pending == meta.StepSealHeads && s.Clock.Millis() >= t.Modified.Add(settleAfter) {
 		_, err = s.settle(ctx, m)
 	}
 	return err

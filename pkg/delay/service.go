@@ -44,8 +44,8 @@ type Deps struct {
 	IDs    *queue.IDs
 	Clock  queue.Clock
 	Hub    *notify.Hub
-	// Visited hears of each topic that the backstop has been to, and when its next message is due; 0 if none waits.
-	Visited func(m *topics.Map, next queue.Millis)
+	// OnScanned hears of each topic that the backstop has been to, and when its next message is due; 0 if none waits.
+	OnScanned func(m *topics.Map, next queue.Millis)
 }
 
 // Service works on the delayed indexes of all topics. Safe for concurrent use; it keeps no state that
@@ -54,7 +54,7 @@ type Service struct {
 	Deps
 	flights singleflight.Group
 	turns   *keylock.Mutex[string]
-	// left has the topics of which a claim leaves something due, if PromoteLeft runs.
+	// left has the topics of which a claim leaves something due, if PromoteRemaining runs.
 	left chan *topics.Map
 
 	mu     sync.Mutex // guards wanted
@@ -113,9 +113,9 @@ func (s *Service) eachTopic(ctx context.Context, promote func(queue.TopicID, str
 	}
 }
 
-// PromoteLeft promotes what Promote leaves due in this process, until ctx ends. After a failure the rest waits for the
+// PromoteRemaining promotes what Promote leaves due in this process, until ctx ends. After a failure the rest waits for the
 // next call of Promote.
-func (s *Service) PromoteLeft(ctx context.Context) {
+func (s *Service) PromoteRemaining(ctx context.Context) {
 	var busy sync.Map // topics that are worked on
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -177,8 +177,8 @@ func (s *Service) backstop(ctx context.Context, id queue.TopicID, name string) (
 		n, next, err = s.finish(ctx, m, slice{})
 		err = errors.Join(err, s.sweep(ctx, m.ID(), now))
 	}
-	if s.Visited != nil {
-		s.Visited(m, next)
+	if s.OnScanned != nil {
+		s.OnScanned(m, next)
 	}
 	again, failed := s.takeOver(ctx, m)
 	return n, earlier(next, again), errors.Join(err, failed)
@@ -200,7 +200,7 @@ func (s *Service) sweep(ctx context.Context, topic queue.TopicID, now queue.Mill
 				continue
 			}
 			_, err := s.Meta.Apply(ctx, meta.Delete{Key: f.Key(), If: meta.At(item.Version), Kind: f.Kind()})
-			if _, refused := meta.AsRefused(err); err != nil && !refused {
+			if _, refused := meta.AsConditionFailed(err); err != nil && !refused {
 				// A lost answer too: the next sweep finds what is left.
 				return err
 			}

@@ -18,7 +18,7 @@ func (r *rig) backlog(t tester, n int) []queue.DelayedID {
 	var ids []queue.DelayedID
 	start := r.millis()
 	for i := range n {
-		slot := queue.Slot(i % 3 * queue.Slots / 3) // #nosec G115 -- below Slots
+		slot := queue.Slot(i % 3 * queue.Slots / 3)
 		ids = append(ids, r.put(t, group{visible: start.Add(time.Duration(i+1) * time.Millisecond), slots: []queue.Slot{slot}, name: fmt.Sprintf("m%04d", i)})...)
 	}
 	r.pass(time.Hour)
@@ -118,7 +118,7 @@ func TestPromoteLeft(t *testing.T) {
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
-			r.PromoteLeft(ctx)
+			r.PromoteRemaining(ctx)
 		}()
 		const n = 1000
 		r.backlog(t, n)
@@ -178,7 +178,7 @@ func TestPromoteBesideAProducer(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	plan := fault.Script(fault.Options{Before: produce}, fault.Rule{Op: "transact", Nth: 1, Fault: fault.Delay})
+	plan := fault.NewPlan(fault.Options{Before: produce}, fault.Rule{Op: "transact", Nth: 1, Fault: fault.Delay})
 	if got, next, err := r.broken(plan).Promote(t.Context(), r.open(t), r.millis(), all); got != n || next != 0 || err != nil {
 		t.Errorf("promoted %d, next %v, %v", got, next, err)
 	}

@@ -54,7 +54,7 @@ const checkTimeout = 30 * time.Second
 // Errors are *queue.Error: Invalid for options that are refused; Unavailable for an address that is taken; what
 // cloud.Stores.Check and pairing.Pair.Claim say of the stores.
 func Start(ctx context.Context, o Options) (*server.Server, error) {
-	if err := o.Check(); err != nil {
+	if err := o.Validate(); err != nil {
 		return nil, err
 	}
 	stores, err := cloud.Open(ctx, o.Config)

@@ -152,8 +152,8 @@ func (l *look) owner(rec meta.Record) error {
 }
 
 func (l *look) garbage(g *meta.Garbage) error {
-	runs, gone := g.Runs, !g.Pending && !g.Again
-	if c := g.Change(); c != nil {
+	runs, gone := g.Runs, !g.Pending && !g.Recheck
+	if c := g.PageMove(); c != nil {
 		a, _ := l.account(object{key: c.Object})
 		a.is |= known | noted
 		lists, err := l.log.RunLists(l.ctx, c)
@@ -208,8 +208,8 @@ func (l *look) objects() error {
 
 func (l *look) object(info *blob.Info) error {
 	l.sum.Objects++
-	l.sum.Bytes += uint64(max(info.Size, 0)) // #nosec G115 -- not negative
-	if info.Key == blob.KeyMarker {
+	l.sum.Bytes += uint64(max(info.Size, 0))
+	if info.Key == blob.OwnerMarkerKey {
 		return l.progress()
 	}
 	if rest, plain := strings.CutPrefix(info.Key, blob.PrefixFiles); plain {
@@ -339,7 +339,7 @@ func (l *look) judgeBytes() {
 	for h, a := range l.accounts {
 		if a.due > 0 && a.is&(known|noted) == 0 {
 			l.sum.Young++
-			l.sum.YoungBytes += uint64(max(a.size, 0)) // #nosec G115 -- not negative
+			l.sum.YoungBytes += uint64(max(a.size, 0))
 			if due := a.due.Time(); due.After(l.sum.YoungUntil) {
 				l.sum.YoungUntil = due
 			}

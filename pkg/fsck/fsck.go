@@ -12,8 +12,8 @@ import (
 
 // Compactor removes what nothing refers to. *compact.Service is one.
 type Compactor interface {
-	// Finish does what is due, and looks for leftovers among everything.
-	Finish(ctx context.Context) error
+	// CollectAll does what is due, and looks for leftovers among everything.
+	CollectAll(ctx context.Context) error
 }
 
 // Deps are what a check needs. All but Compactor and File are required.
@@ -49,11 +49,11 @@ type Summary struct {
 	Topics   uint64 `json:"topics"`
 	Segments uint64 `json:"segments"`
 	Messages uint64 `json:"messages"`
-	// Again: something looked wrong, and everything is looked at a second time.
-	Again bool `json:"again,omitempty"`
-	// Harm and Room are the findings that concern messages, and those that only cost room.
-	Harm uint64 `json:"harm"`
-	Room uint64 `json:"room"`
+	// SecondPass: something looked wrong, and everything is looked at a second time.
+	SecondPass bool `json:"again,omitempty"`
+	// Harmful and Room are the findings that concern messages, and those that only cost room.
+	Harmful  uint64 `json:"harm"`
+	Harmless uint64 `json:"room"`
 	// Young objects belong to nothing, but may be of a call that is under way: whether they are left over shows after YoungUntil.
 	Young      uint64    `json:"young,omitempty"`
 	YoungBytes uint64    `json:"young_bytes,omitempty"`
@@ -97,7 +97,7 @@ func Check(ctx context.Context, d Deps, o Options, sink Sink) (*Summary, error) 
 	if len(c.suspects)+len(c.bad) == 0 {
 		return &c.sum, nil
 	}
-	c.sum = Summary{Again: true}
+	c.sum = Summary{SecondPass: true}
 	second := newLook(c)
 	second.again = true
 	if err := second.run(ctx); err != nil {
@@ -122,7 +122,7 @@ func (c *checker) finish(ctx context.Context) error {
 		f.Repaired, compact = true, compact || f.Harmless
 	}
 	if compact {
-		if err := c.Compactor.Finish(ctx); err != nil {
+		if err := c.Compactor.CollectAll(ctx); err != nil {
 			return err
 		}
 	}
@@ -139,9 +139,9 @@ func (c *checker) finish(ctx context.Context) error {
 
 func (c *checker) count(f *Finding) {
 	if f.Harmless {
-		c.sum.Room++
+		c.sum.Harmless++
 	} else {
-		c.sum.Harm++
+		c.sum.Harmful++
 	}
 }
 

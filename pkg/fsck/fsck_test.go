@@ -189,12 +189,12 @@ func damages() []planted {
 			return 0
 		}},
 		{name: "file of nothing", kind: fsck.Unreferenced, text: "file is of a topic that is gone", harmless: true, damage: func(r *rig) uint64 {
-			_, err := r.blob.Put(r.t.Context(), blob.PrefixFiles+string(r.ids.Topic())+"/x.parquet", strings.NewReader("PAR1PAR1"), blob.Terms{Size: 8})
+			_, err := r.blob.Put(r.t.Context(), blob.PrefixFiles+string(r.ids.Topic())+"/x.parquet", strings.NewReader("PAR1PAR1"), blob.Expected{Size: 8})
 			r.must(err)
 			return 0
 		}},
 		{name: "half a file", kind: fsck.Corrupt, text: "not whole", damage: func(r *rig) uint64 {
-			_, err := r.blob.Put(r.t.Context(), blob.PrefixFiles+string(r.topic("orders").ID)+"/x.parquet", strings.NewReader("PAR1PAR"), blob.Terms{Size: 7})
+			_, err := r.blob.Put(r.t.Context(), blob.PrefixFiles+string(r.topic("orders").ID)+"/x.parquet", strings.NewReader("PAR1PAR"), blob.Expected{Size: 7})
 			r.must(err)
 			return 0
 		}},
@@ -278,11 +278,11 @@ func TestFilesOfNothing(t *testing.T) {
 	r := newRig(t, "memory")
 	folder := blob.PrefixFiles + string(r.ids.Topic()) + "/"
 	for name, text := range map[string]string{"x": "PAR1PAR1", "y": "PAR1PAR1", "z": "PAR1PAR"} {
-		_, err := r.blob.Put(t.Context(), folder+name+".parquet", strings.NewReader(text), blob.Terms{Size: int64(len(text))})
+		_, err := r.blob.Put(t.Context(), folder+name+".parquet", strings.NewReader(text), blob.Expected{Size: int64(len(text))})
 		r.must(err)
 	}
 	found, sum := r.check(fsck.Options{Data: true})
-	if len(found) != 1 || sum.Room != 1 || found[0].Kind != fsck.Unreferenced || found[0].Key != folder {
+	if len(found) != 1 || sum.Harmless != 1 || found[0].Kind != fsck.Unreferenced || found[0].Key != folder {
 		t.Errorf("%+v", sum)
 		for _, f := range found {
 			t.Errorf("%+v", f)
@@ -316,7 +316,7 @@ func (p *planted) test(t *testing.T, r *rig) {
 			t.Errorf("found besides: %+v", f)
 		}
 	}
-	if !p.harmless != (sum.Harm > 0) {
+	if !p.harmless != (sum.Harmful > 0) {
 		t.Errorf("%+v", sum)
 	}
 	if after := len(all[meta.Record](r)); after != before {
@@ -353,7 +353,7 @@ func (r *rig) repair() {
 	r.check(fsck.Options{Repair: true})
 	for range 4 {
 		r.pass(2 * time.Hour)
-		r.must(r.sys.Compact.Finish(r.t.Context()))
+		r.must(r.sys.Compact.CollectAll(r.t.Context()))
 	}
 	if found, _ := r.check(fsck.Options{Data: true}); len(found) > 0 {
 		r.t.Errorf("after the repair: %+v", found[0])
@@ -408,7 +408,7 @@ func TestHealthy(t *testing.T) {
 			for _, f := range found {
 				t.Errorf("%+v", f)
 			}
-			if sum.Topics < 3 || sum.Messages < 70 || sum.Objects < 2 || sum.Again || sum.Young > 0 {
+			if sum.Topics < 3 || sum.Messages < 70 || sum.Objects < 2 || sum.SecondPass || sum.Young > 0 {
 				t.Errorf("seen: %+v", sum)
 			}
 		})

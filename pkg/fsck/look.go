@@ -189,7 +189,7 @@ func (l *look) segment(id queue.SegmentID) *segmentFacts {
 // record takes in one record.
 func (l *look) record(r *meta.Scanned) error {
 	l.sum.Records++
-	l.sum.Bytes += uint64(max(r.Size, 0)) // #nosec G115 -- not negative
+	l.sum.Bytes += uint64(max(r.Size, 0))
 	l.part(r.Key)
 	if r.Err != nil {
 		if !queue.Is(r.Err, queue.KindCorrupt) {

@@ -56,7 +56,7 @@ func TestLossesNameTheirMessages(t *testing.T) {
 			t.Errorf("%s of %q: %+v, want %+v", f.Key, f.Topic, got, want[f.Key])
 		}
 	}
-	if len(found) != len(want) || sum.Harm != uint64(len(want)) || sum.Room != 0 {
+	if len(found) != len(want) || sum.Harmful != uint64(len(want)) || sum.Harmless != 0 {
 		t.Errorf("%d findings, want %d: %+v", len(found), len(want), sum)
 	}
 }
@@ -92,11 +92,11 @@ func TestRepairSparesWhatMayBelongToALoss(t *testing.T) {
 			t.Errorf("repaired: %+v", f)
 		}
 	}
-	if sum.Harm != 1 || sum.Room == 0 {
+	if sum.Harmful != 1 || sum.Harmless == 0 {
 		t.Errorf("%+v", sum)
 	}
 	r.put(page)
-	if _, sum := r.check(fsck.Options{Data: true}); sum.Harm != 0 {
+	if _, sum := r.check(fsck.Options{Data: true}); sum.Harmful != 0 {
 		t.Errorf("with the page restored: %+v", sum)
 	}
 }
@@ -105,11 +105,11 @@ func TestRepairSparesWhatMayBelongToALoss(t *testing.T) {
 func TestStreamThatBreaksIsNoResult(t *testing.T) {
 	var out bytes.Buffer
 	stream := &fsck.Stream{W: &out, Flush: func() error { return nil }}
-	if err := errors.Join(stream.Progress(&fsck.Summary{}), stream.Found(&fsck.Finding{Text: "lost"}), stream.End(&fsck.Summary{Harm: 1}, nil)); err != nil {
+	if err := errors.Join(stream.Progress(&fsck.Summary{}), stream.Found(&fsck.Finding{Text: "lost"}), stream.End(&fsck.Summary{Harmful: 1}, nil)); err != nil {
 		t.Fatal(err)
 	}
 	whole, s := strings.TrimSpace(out.String()), new(sink)
-	if sum, err := fsck.Receive(strings.NewReader(whole), s); err != nil || sum.Harm != 1 || len(s.found) != 1 || s.found[0].Text != "lost" {
+	if sum, err := fsck.Receive(strings.NewReader(whole), s); err != nil || sum.Harmful != 1 || len(s.found) != 1 || s.found[0].Text != "lost" {
 		t.Errorf("the whole stream: %+v, %d findings, %v", sum, len(s.found), err)
 	}
 	for n := range len(whole) {

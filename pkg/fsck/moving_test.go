@@ -64,7 +64,7 @@ func TestMoving(t *testing.T) {
 		if len(found) > 0 {
 			t.Fatalf("check %d: %+v", checks, found[0])
 		}
-		if checks++; sum.Again {
+		if checks++; sum.SecondPass {
 			again++
 		}
 	}

@@ -92,7 +92,7 @@ func TestOnlySmallBatchesAskForAMerge(t *testing.T) {
 // idleCompactor leaves the records of a repair for the test to inspect.
 type idleCompactor struct{}
 
-func (idleCompactor) Finish(context.Context) error { return nil }
+func (idleCompactor) CollectAll(context.Context) error { return nil }
 
 // TestReadUnitsLimitTheScan: the limit protects the capacity of a table that is in use.
 func TestReadUnitsLimitTheScan(t *testing.T) {

@@ -71,7 +71,7 @@ func (l *look) lose(seg queue.SegmentID, at meta.OffsetRange, f *Finding) {
 func (l *look) unreadable(r *meta.Ref) (bad []meta.OffsetRange, kind queue.Kind, err error) {
 	step := r.Count
 	if r.Bytes > chunkBytes {
-		step = max(1, uint32(int64(r.Count)*chunkBytes/r.Bytes)) // #nosec G115 -- less than Count
+		step = max(1, uint32(int64(r.Count)*chunkBytes/r.Bytes))
 	}
 	if r.Kind == meta.RefBatch {
 		if _, _, err := l.log.Index(l.ctx, r); lasting(err) {
@@ -132,7 +132,7 @@ func (l *look) try(r *meta.Ref, first, count uint32) error {
 	if err != nil || r.Kind == meta.RefPayload {
 		return err
 	}
-	index, err := l.log.Opened(r, data)
+	index, err := l.log.ParsedIndex(r, data)
 	if err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ func (l *look) adopt(id queue.SegmentID) func(context.Context) error {
 // note has the compactor look at a segment.
 func (l *look) note(id queue.SegmentID, topic queue.TopicID) func(context.Context) error {
 	work := &meta.Work{Due: l.began, Segment: id}
-	if t := l.topics[topic]; t != nil && t.Config.ForCompactor() {
+	if t := l.topics[topic]; t != nil && t.Config.AffectsCompactor() {
 		work.Topic = topic
 	}
 	return l.put(meta.Put{Record: work, Version: meta.NewVersion(l.IDs)})

@@ -149,7 +149,7 @@ func (r *rig) pass(d time.Duration) { r.now.Add(d.Milliseconds()) }
 
 type signer struct{}
 
-func (signer) PresignPut(_ context.Context, key string, _ blob.Terms, _ time.Time) (blob.Request, error) {
+func (signer) PresignPut(_ context.Context, key string, _ blob.Expected, _ time.Time) (blob.Request, error) {
 	return blob.Request{Method: "PUT", URL: "/" + key}, nil
 }
 
@@ -174,7 +174,7 @@ func (r *rig) fill() {
 		_, _, err := r.sys.Topics.Create(ctx, name, cfg)
 		r.must(err)
 	}
-	_, err := r.blob.Put(ctx, blob.KeyMarker, strings.NewReader("id table"), blob.Terms{Size: 8})
+	_, err := r.blob.Put(ctx, blob.OwnerMarkerKey, strings.NewReader("id table"), blob.Expected{Size: 8})
 	r.must(err)
 	delayed := topics.Config{}
 	delayed.DefaultDelay = time.Minute
@@ -207,7 +207,7 @@ func (r *rig) fill() {
 		r.put(&meta.Work{Due: queue.MillisOf(r.clock()), Segment: seg.ID}) // as one roll in some does
 	}
 	for range 5 {
-		r.must(r.sys.Compact.Finish(ctx))
+		r.must(r.sys.Compact.CollectAll(ctx))
 		r.pass(30 * time.Hour)
 	}
 	for range 3 {

@@ -35,8 +35,8 @@ type Token struct {
 	Targets
 }
 
-// Check returns an Invalid error for rights or prefixes that cannot be meant.
-func (t *Token) Check() error {
+// Validate returns an Invalid error for rights or prefixes that cannot be meant.
+func (t *Token) Validate() error {
 	unknown := func(r Right) bool {
 		return !slices.Contains([]Right{RightSend, RightProduce, RightConsume, RightMetrics, RightAdmin}, r)
 	}

@@ -103,7 +103,7 @@ func (s *server) giveBack(ctx context.Context, topic, sub string, receipts []que
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
 	// If this fails, the claim expires by itself.
-	_, _ = s.Consume.Release(ctx, topic, sub, receipts, consume.Release{HasDelay: true, Uncounted: true})
+	_, _ = s.Consume.Release(ctx, topic, sub, receipts, consume.ReleaseOptions{HasDelay: true, Uncounted: true})
 }
 
 // deliver sends deliveries, as frames or as JSON, with the results of what the claim acknowledged. It returns those that
@@ -151,7 +151,7 @@ type listing struct {
 	more string
 	// after are further entries of the list.
 	after []wire.Message
-	// whole: the call fails unless all messages fit into Deps.MaxAnswerBytes.
+	// whole: the call fails unless all messages fit into Deps.MaxResponseBytes.
 	whole bool
 	// resume, if set, gives the fields that replace after and more if the messages from next on did not fit.
 	resume func(next queue.MessageID) string

@@ -16,7 +16,7 @@ import (
 
 // frameOf converts a delivery to a frame, from which JSON is rendered, too.
 func (s *server) frameOf(r *http.Request, d *consume.Delivery) *wire.Frame {
-	f := framing.Of(d)
+	f := framing.FromDelivery(d)
 	framing.HideSource(f, topics.ScopeOf(r.Context()))
 	if f.Reference != nil {
 		f.Reference.URL = s.absolute(r, f.Reference.URL)

@@ -56,10 +56,10 @@ type Subscriptions interface {
 
 // Produce accepts messages. *produce.Service is one.
 type Produce interface {
-	Produce(ctx context.Context, req produce.Request) (produce.Answer, error)
-	ProduceBatch(ctx context.Context, req produce.BatchRequest) (produce.Answer, error)
-	References(ctx context.Context, req produce.ReferencesRequest) (produce.Answer, error)
-	Uploads(ctx context.Context, topic string, terms []blob.Terms) ([]produce.Upload, error)
+	Produce(ctx context.Context, req produce.Request) (produce.Result, error)
+	ProduceBatch(ctx context.Context, req produce.BatchRequest) (produce.Result, error)
+	References(ctx context.Context, req produce.ReferencesRequest) (produce.Result, error)
+	Uploads(ctx context.Context, topic string, terms []blob.Expected) ([]produce.Upload, error)
 }
 
 // Consume delivers messages and settles them. *consume.Service is one. The slices of errors have one entry per
@@ -67,7 +67,7 @@ type Produce interface {
 type Consume interface {
 	Claim(ctx context.Context, req consume.ClaimRequest) (consume.Claimed, error)
 	Ack(ctx context.Context, topic, sub string, receipts []queue.Receipt) ([]error, error)
-	Release(ctx context.Context, topic, sub string, receipts []queue.Receipt, how consume.Release) ([]error, error)
+	Release(ctx context.Context, topic, sub string, receipts []queue.Receipt, how consume.ReleaseOptions) ([]error, error)
 	Extend(ctx context.Context, topic, sub string, receipts []queue.Receipt, visibility time.Duration) ([]error, error)
 	Purge(ctx context.Context, topic, sub string) (uint64, error)
 }
@@ -82,7 +82,7 @@ type Reading interface {
 
 // Delayed lists and edits delayed messages, and seals and purges topics, which concerns them. *delay.Service is one.
 type Delayed interface {
-	List(ctx context.Context, topic string, l delay.Listing) (page []delay.Message, next string, err error)
+	List(ctx context.Context, topic string, l delay.ListOptions) (page []delay.Message, next string, err error)
 	Get(ctx context.Context, topic string, id queue.DelayedID) (delay.Message, error)
 	Edit(ctx context.Context, topic string, id queue.DelayedID, edit delay.Edit) (delay.Message, error)
 	Cancel(ctx context.Context, topic string, id queue.DelayedID) error
@@ -95,8 +95,8 @@ type Delayed interface {
 type Scale interface {
 	SegmentsPage(ctx context.Context, topic string, p scale.Page) (scale.View, error)
 	Hot(ctx context.Context, topic queue.TopicID) (int, error)
-	Split(ctx context.Context, req scale.SplitRequest) (scale.Planned, error)
-	Merge(ctx context.Context, req scale.MergeRequest) (scale.Planned, error)
+	Split(ctx context.Context, req scale.SplitRequest) (scale.Change, error)
+	Merge(ctx context.Context, req scale.MergeRequest) (scale.Change, error)
 	Events(ctx context.Context, topic, cursor string, limit int) (page []*meta.Event, next string, err error)
 }
 
@@ -162,9 +162,9 @@ type Deps struct {
 	// BodyBytes bounds the bytes of all large request bodies and responses that are in memory at once. Calls wait for a few
 	// seconds for others to end, and are then refused with queue.CodeThrottled. 0 means no limit.
 	BodyBytes int64
-	// MaxAnswerBytes bounds the body of a response with messages, for platforms that have such a limit (Lambda: 6 MB). With 0,
+	// MaxResponseBytes bounds the body of a response with messages, for platforms that have such a limit (Lambda: 6 MB). With 0,
 	// JSON and XML end after queue.MaxClaimBytes of encoded messages.
-	MaxAnswerBytes int64
+	MaxResponseBytes int64
 	// BaseURL, such as "https://queue.example.com", completes presigned URLs that are paths; empty
 	// means the scheme and host of the request.
 	BaseURL string
@@ -178,9 +178,9 @@ type Observation struct {
 	Status int
 	// Code is the error's; empty for a success.
 	Code queue.Code
-	// EntryFault: the call succeeded as a whole, but one of its entries failed with a server error.
-	EntryFault bool
-	Duration   time.Duration
+	// EntryFailed: the call succeeded as a whole, but one of its entries failed with a server error.
+	EntryFailed bool
+	Duration    time.Duration
 	// Received and Sent are the bytes of the bodies.
 	Received, Sent int64
 }

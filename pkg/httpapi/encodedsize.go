@@ -19,7 +19,7 @@ const maxEscapedBytes = len(`\u0000`)
 
 // room is how many more bytes of encoded messages fit into a response that has used so many.
 func (s *server) room(used int) int {
-	return int(cmp.Or(s.MaxAnswerBytes, queue.MaxClaimBytes)) - closingBytes - used
+	return int(cmp.Or(s.MaxResponseBytes, queue.MaxClaimBytes)) - closingBytes - used
 }
 
 // escapedLen is the length of what appendEscaped appends.
@@ -75,8 +75,8 @@ func (s *server) delayedSize(m *delay.Message) (size int, inBase64 bool) {
 }
 
 // delayedListing asks for a page of unexpired delayed messages with their bodies, bounded by its encoded size.
-func (s *server) delayedListing(cursor string, limit int) delay.Listing {
-	return delay.Listing{Cursor: cursor, Limit: limit, Bodies: true, Unexpired: true, Size: func(m *delay.Message) int64 {
+func (s *server) delayedListing(cursor string, limit int) delay.ListOptions {
+	return delay.ListOptions{Cursor: cursor, Limit: limit, Bodies: true, Unexpired: true, Size: func(m *delay.Message) int64 {
 		size, _ := s.delayedSize(m)
 		return int64(size)
 	}}

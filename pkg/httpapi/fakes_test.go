@@ -44,20 +44,20 @@ type fakes struct {
 	produced   produce.Request
 	batched    produce.BatchRequest
 	referenced produce.ReferencesRequest
-	terms      []blob.Terms
-	answer     *produce.Answer
+	terms      []blob.Expected
+	answer     *produce.Result
 
 	claimed    consume.ClaimRequest
 	deliveries []consume.Delivery
 	onClaim    func(ctx context.Context)
 	receipts   []queue.Receipt
 	results    []error
-	how        consume.Release
+	how        consume.ReleaseOptions
 	released   chan []queue.Receipt
 	peeked     consume.PeekRequest
 	next       string
 	records    consume.RecordsRequest
-	listing    delay.Listing
+	listing    delay.ListOptions
 	edit       delay.Edit
 	delayed    []delay.Message
 	exists     bool
@@ -169,11 +169,11 @@ func (f *fakes) Seek(_ context.Context, _, _ string, start topics.Start) (*meta.
 }
 
 // answerFor is one run for all messages without an error, and one for each that has one.
-func (f *fakes) answerFor(n int, errs []error) produce.Answer {
+func (f *fakes) answerFor(n int, errs []error) produce.Result {
 	if f.answer != nil {
 		return *f.answer
 	}
-	var a produce.Answer
+	var a produce.Result
 	for i := range n {
 		run := produce.Run{First: i, Count: 1, ID: queue.MessageID{Segment: segmentA, Offset: queue.Offset(17 + i)}, Created: now, Visible: now}
 		if i < len(errs) && errs[i] != nil {
@@ -184,26 +184,26 @@ func (f *fakes) answerFor(n int, errs []error) produce.Answer {
 	return a
 }
 
-func (f *fakes) Produce(_ context.Context, req produce.Request) (produce.Answer, error) {
+func (f *fakes) Produce(_ context.Context, req produce.Request) (produce.Result, error) {
 	f.produced = req
 	return f.answerFor(len(req.Messages), req.Errors), f.err
 }
 
-func (f *fakes) ProduceBatch(_ context.Context, req produce.BatchRequest) (produce.Answer, error) {
+func (f *fakes) ProduceBatch(_ context.Context, req produce.BatchRequest) (produce.Result, error) {
 	f.batched = req
 	f.batched.Data = append([]byte(nil), req.Data...)
 	if f.answer != nil {
 		return *f.answer, f.err
 	}
-	return produce.Answer{Runs: []produce.Run{{Count: 100, ID: queue.MessageID{Segment: segmentA, Offset: 17}, Created: now, Visible: now}}}, f.err
+	return produce.Result{Runs: []produce.Run{{Count: 100, ID: queue.MessageID{Segment: segmentA, Offset: 17}, Created: now, Visible: now}}}, f.err
 }
 
-func (f *fakes) References(_ context.Context, req produce.ReferencesRequest) (produce.Answer, error) {
+func (f *fakes) References(_ context.Context, req produce.ReferencesRequest) (produce.Result, error) {
 	f.referenced = req
 	return f.answerFor(len(req.References), req.Errors), f.err
 }
 
-func (f *fakes) Uploads(_ context.Context, _ string, terms []blob.Terms) ([]produce.Upload, error) {
+func (f *fakes) Uploads(_ context.Context, _ string, terms []blob.Expected) ([]produce.Upload, error) {
 	f.terms = terms
 	out := make([]produce.Upload, len(terms))
 	for i := range out {
@@ -232,7 +232,7 @@ func (f *fakes) Ack(_ context.Context, _, _ string, receipts []queue.Receipt) ([
 	return f.settled(receipts)
 }
 
-func (f *fakes) Release(ctx context.Context, _, _ string, receipts []queue.Receipt, how consume.Release) ([]error, error) {
+func (f *fakes) Release(ctx context.Context, _, _ string, receipts []queue.Receipt, how consume.ReleaseOptions) ([]error, error) {
 	if f.released != nil {
 		if ctx.Err() == nil && how.Uncounted {
 			f.released <- receipts
@@ -244,7 +244,7 @@ func (f *fakes) Release(ctx context.Context, _, _ string, receipts []queue.Recei
 }
 
 func (f *fakes) Extend(_ context.Context, _, _ string, receipts []queue.Receipt, d time.Duration) ([]error, error) {
-	f.how = consume.Release{Delay: d}
+	f.how = consume.ReleaseOptions{Delay: d}
 	return f.settled(receipts)
 }
 
@@ -275,7 +275,7 @@ func (d delayedFakes) message() delay.Message {
 	}
 }
 
-func (d delayedFakes) List(_ context.Context, _ string, l delay.Listing) ([]delay.Message, string, error) {
+func (d delayedFakes) List(_ context.Context, _ string, l delay.ListOptions) ([]delay.Message, string, error) {
 	d.f.listing = l
 	if d.f.delayed != nil {
 		return d.f.delayed, "", d.f.err
@@ -330,9 +330,9 @@ func (s scaleFakes) SegmentsPage(_ context.Context, _ string, p scale.Page) (sca
 
 func (s scaleFakes) Hot(context.Context, queue.TopicID) (int, error) { return 1, s.f.err }
 
-func (s scaleFakes) Split(_ context.Context, req scale.SplitRequest) (scale.Planned, error) {
+func (s scaleFakes) Split(_ context.Context, req scale.SplitRequest) (scale.Change, error) {
 	s.f.split = req
-	p := scale.Planned{
+	p := scale.Change{
 		Topic: req.Topic, Action: meta.ActionSplit, Segments: []queue.SegmentID{req.Segment}, DryRun: req.DryRun,
 		Ranges: []queue.SlotRange{{Hi: 32768}, {Lo: 32768, Hi: 65536}},
 	}
@@ -342,9 +342,9 @@ func (s scaleFakes) Split(_ context.Context, req scale.SplitRequest) (scale.Plan
 	return p, s.f.err
 }
 
-func (s scaleFakes) Merge(_ context.Context, req scale.MergeRequest) (scale.Planned, error) {
+func (s scaleFakes) Merge(_ context.Context, req scale.MergeRequest) (scale.Change, error) {
 	s.f.merge = req
-	return scale.Planned{
+	return scale.Change{
 		Topic: req.Topic, Action: meta.ActionMerge, Segments: req.Segments, Made: []queue.SegmentID{segmentA},
 		Ranges: []queue.SlotRange{queue.Ring()}, DryRun: req.DryRun,
 	}, s.f.err
@@ -354,8 +354,8 @@ func (s scaleFakes) Events(_ context.Context, topic, cursor string, _ int) ([]*m
 	s.f.eventsOf = [2]string{topic, cursor}
 	return []*meta.Event{
 		{
-			At: now, ID: "00000000000000ee", Topic: topicID, Name: "orders", Action: meta.ActionSplit, By: 3, Reason: "much load",
-			Segments: []queue.SegmentID{segmentB}, Made: []queue.SegmentID{segmentA}, Ranges: []queue.SlotRange{queue.Ring()},
+			At: now, ID: "00000000000000ee", Topic: topicID, Name: "orders", Action: meta.ActionSplit, LeaderEpoch: 3, Reason: "much load",
+			Segments: []queue.SegmentID{segmentB}, Successors: []queue.SegmentID{segmentA}, Ranges: []queue.SlotRange{queue.Ring()},
 		},
 		{At: now - 1, ID: "00000000000000ed", Topic: topicID, Name: "orders", Action: meta.ActionHot, Segments: []queue.SegmentID{segmentB}},
 	}, "17/x", s.f.err

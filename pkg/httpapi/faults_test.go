@@ -61,7 +61,7 @@ func TestChangesAtEachFault(t *testing.T) {
 						t.Errorf("answered %s, and this was changed: %s\nto %s", strings.TrimSpace(string(got.body)), was, is)
 					}
 				}
-			}, append(fault.Standard(), fault.Throttle, fault.Late)...)
+			}, append(fault.DefaultFaults(), fault.Throttle, fault.Late)...)
 		})
 	}
 }

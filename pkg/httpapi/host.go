@@ -13,10 +13,10 @@ func (s *server) refuseHost(a *answer, r *http.Request) {
 		Kind: queue.KindDenied, Code: queue.CodeForbidden,
 		Message: fmt.Sprintf("the host %.255q is not allowed, as a protection against DNS rebinding; if it is this server's name, add it with spillway serve --allow-host", r.Host),
 	}
-	if s.SQS == nil || !s.SQS.Takes(r) {
+	if s.SQS == nil || !s.SQS.Matches(r) {
 		s.fail(a, r, err)
 		return
 	}
-	o := s.SQS.Serve(&Exchange{Writer: a, Request: r, RequestID: a.id, Refusal: err, s: s})
+	o := s.SQS.Serve(&Exchange{Writer: a, Request: r, RequestID: a.id, Rejection: err, s: s})
 	r.Pattern, a.code, a.err = o.Route, o.Code, err
 }

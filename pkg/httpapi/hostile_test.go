@@ -330,7 +330,7 @@ func TestHostileBatchHeaders(t *testing.T) {
 func TestRefusedSequenceOfABatch(t *testing.T) {
 	old := &queue.Error{Kind: queue.KindConflict, Code: queue.CodeSequenceOutOfOrder, Field: "producer.sequence", Message: "old"}
 	a := newAPI()
-	a.answer = &produce.Answer{Runs: []produce.Run{{Count: 1, Err: old}}}
+	a.answer = &produce.Result{Runs: []produce.Run{{Count: 1, Err: old}}}
 	header := []string{"Content-Type", wire.MediaTypeBatch, "Spillway-Producer-Id", "p", "Spillway-Producer-Sequence", "1"}
 	got := a.do(t, "POST", "/v1/topics/orders/messages", "batch", header...)
 	if !strings.Contains(string(got.body), `"details":{"field":"Spillway-Producer-Sequence"}`) {

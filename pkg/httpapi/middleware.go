@@ -154,7 +154,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, original *http.Request) {
 		a.memory.release()
 		s.record(a, r, Observation{
 			Route: routeName(r.Pattern), Method: r.Method, Status: a.status, Code: a.code,
-			Duration: s.Clock().Sub(start), Received: body.n, Sent: a.sent, EntryFault: a.entry != nil,
+			Duration: s.Clock().Sub(start), Received: body.n, Sent: a.sent, EntryFailed: a.entry != nil,
 		})
 		if abort {
 			panic(http.ErrAbortHandler)
@@ -166,7 +166,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, original *http.Request) {
 		s.refuseHost(a, r)
 	case s.crossOrigin(a.Header(), r):
 		a.WriteHeader(http.StatusNoContent)
-	case s.SQS != nil && s.SQS.Takes(r):
+	case s.SQS != nil && s.SQS.Matches(r):
 		s.serveSQS(a, r)
 	case s.CrossOrigin != nil && s.CrossOrigin.Check(r) != nil:
 		s.fail(a, r, foreignPage())
@@ -285,7 +285,7 @@ func (s *server) record(a *answer, r *http.Request, o Observation) {
 	switch {
 	case o.Route == pathReady && o.Code == queue.CodeUnavailable:
 		level = slog.LevelInfo // not an error of the server
-	case o.Status >= http.StatusInternalServerError, o.EntryFault:
+	case o.Status >= http.StatusInternalServerError, o.EntryFailed:
 		level = slog.LevelError
 	case o.Status >= http.StatusBadRequest && o.Code != queue.CodeCanceled:
 		level = slog.LevelInfo
@@ -330,7 +330,7 @@ func noteEntry(w http.ResponseWriter, err error) {
 }
 
 // noteAnswer is noteEntry for the answer of a produce call, which it marks if it is that of an earlier call.
-func noteAnswer(w http.ResponseWriter, given produce.Answer) {
+func noteAnswer(w http.ResponseWriter, given produce.Result) {
 	if given.Replayed {
 		w.Header().Set(wire.HeaderReplayed, "true")
 	}

@@ -38,7 +38,7 @@ func (s *server) produce(c *call) error {
 		return err
 	}
 	req := produce.Request{Topic: c.topic, Fence: in.Fence, ExpectedOffset: in.ExpectedOffset}
-	if req.Guard, err = jsonGuard(c.Request, in.Producer, buf.Bytes()); err != nil {
+	if req.Idempotency, err = jsonGuard(c.Request, in.Producer, buf.Bytes()); err != nil {
 		return err
 	}
 	req.Messages, req.Errors = convert(in.Messages, message)
@@ -63,7 +63,7 @@ func (s *server) produceBatch(c *call, body *bytes.Buffer) error {
 	if err != nil {
 		return inHeaders(err)
 	}
-	req := produce.BatchRequest{Topic: c.topic, Data: body.Bytes(), Guard: g}
+	req := produce.BatchRequest{Topic: c.topic, Data: body.Bytes(), Idempotency: g}
 	if req.Fence, req.ExpectedOffset, err = batchConditions(c); err != nil {
 		return err
 	}
@@ -107,18 +107,18 @@ func headerProducer(r *http.Request) (*wire.Producer, error) {
 
 // jsonGuard is guard for a JSON body, which contains the producer. The headers of a batch call are rejected, because ignoring
 // them would make retries produce duplicates.
-func jsonGuard(r *http.Request, p *wire.Producer, body []byte) (produce.Guard, error) {
+func jsonGuard(r *http.Request, p *wire.Producer, body []byte) (produce.Idempotency, error) {
 	for _, name := range []string{wire.HeaderProducerID, wire.HeaderProducerSequence} {
 		if len(r.Header.Values(name)) > 0 {
-			return produce.Guard{}, queue.Invalid(name, nil, "is for encoded batches only; a JSON body has a producer object")
+			return produce.Idempotency{}, queue.Invalid(name, nil, "is for encoded batches only; a JSON body has a producer object")
 		}
 	}
 	return guard(r, p, body)
 }
 
 // guard reads the producer or Idempotency-Key that makes a call safe to retry.
-func guard(r *http.Request, p *wire.Producer, body []byte) (produce.Guard, error) {
-	var g produce.Guard
+func guard(r *http.Request, p *wire.Producer, body []byte) (produce.Idempotency, error) {
+	var g produce.Idempotency
 	keys := r.Header.Values(wire.HeaderIdempotencyKey)
 	if p != nil {
 		if err := queue.ValidateToken("producer.id", p.ID, queue.MaxProducerIDBytes); err != nil {
@@ -242,7 +242,7 @@ type place struct {
 }
 
 // placesOf finds the result of each message. want is the number of messages, or 0 if only the answer tells it.
-func placesOf(given produce.Answer, want int) ([]place, error) {
+func placesOf(given produce.Result, want int) ([]place, error) {
 	total := 0
 	for i := range given.Runs {
 		total += given.Runs[i].Count
@@ -271,7 +271,7 @@ func placesOf(given produce.Answer, want int) ([]place, error) {
 }
 
 // sendResults answers with a wire.ProduceAnswer.
-func (s *server) sendResults(w http.ResponseWriter, given produce.Answer, list string, want int) error {
+func (s *server) sendResults(w http.ResponseWriter, given produce.Result, list string, want int) error {
 	places, err := placesOf(given, want)
 	if err != nil {
 		return err
@@ -316,12 +316,12 @@ func resultOf(run *produce.Run, list string, k int) wire.ProduceResult {
 	}
 	if run.Delayed != nil {
 		id := *run.Delayed
-		id.Index += uint32(k) // #nosec G115 -- within MaxBatchRecords
+		id.Index += uint32(k)
 		out.DelayedID = id.String()
 		return out
 	}
 	id := run.ID
-	id.Offset += queue.Offset(k) // #nosec G115 -- within MaxBatchRecords
+	id.Offset += queue.Offset(k)
 	out.ID = id.String()
 	return out
 }
@@ -355,7 +355,7 @@ func (s *server) createUploads(c *call, in *wire.UploadsRequest) error {
 		return err
 	}
 	out := wire.UploadsAnswer{Uploads: make([]wire.Upload, len(in.Objects))}
-	var terms []blob.Terms
+	var terms []blob.Expected
 	var places []int // of terms, in the call
 	for i, o := range in.Objects {
 		t, err := termsOf(o.Size, o.Checksum)
@@ -388,8 +388,8 @@ func (s *server) createUploads(c *call, in *wire.UploadsRequest) error {
 }
 
 // termsOf checks an object's size, and its checksum if there is one.
-func termsOf(size *int64, checksum string) (blob.Terms, error) {
-	var t blob.Terms
+func termsOf(size *int64, checksum string) (blob.Expected, error) {
+	var t blob.Expected
 	if size != nil {
 		if *size < 0 {
 			return t, queue.Invalid("size", 0, "must not be negative")
@@ -425,7 +425,7 @@ func (s *server) submitReferences(c *call) error {
 	}
 	req := produce.ReferencesRequest{Topic: c.topic, Fence: in.Fence, ExpectedOffset: in.ExpectedOffset}
 	var err error
-	if req.Guard, err = jsonGuard(c.Request, in.Producer, buf.Bytes()); err != nil {
+	if req.Idempotency, err = jsonGuard(c.Request, in.Producer, buf.Bytes()); err != nil {
 		return err
 	}
 	req.References, req.Errors = convert(in.References, reference)
@@ -447,7 +447,7 @@ func reference(in *wire.ReferenceIn, out *produce.Reference) error {
 	}
 	out.Object = in.Object
 	var err error
-	if out.Terms, err = termsOf(in.Size, in.Checksum); err != nil {
+	if out.Expected, err = termsOf(in.Size, in.Checksum); err != nil {
 		return err
 	}
 	if in.Checksum != "" && in.Size == nil {

@@ -90,7 +90,7 @@ func (q query) time(name string) (queue.Millis, error) {
 // limit reads the maximum number of entries.
 func (q query) limit() (int, error) {
 	n, err := q.whole("limit", queue.DefaultPageSize, 1, queue.MaxPageSize)
-	return int(n), err // #nosec G115 -- bounded
+	return int(n), err
 }
 
 // seconds reads a duration; 0 if it is absent.

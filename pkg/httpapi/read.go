@@ -82,7 +82,7 @@ func (s *server) peekDelayed(c *call, req *consume.PeekRequest, cursor string, v
 	}
 	if room <= 0 || bytes > mixedPageBytes {
 		// Look for one message, to return a cursor only if there are any.
-		page, _, err := s.Delayed.List(c.Context(), c.topic, delay.Listing{Limit: 1, Unexpired: true})
+		page, _, err := s.Delayed.List(c.Context(), c.topic, delay.ListOptions{Limit: 1, Unexpired: true})
 		if err != nil || len(page) == 0 {
 			return nil, "", err
 		}

@@ -26,9 +26,9 @@ type Groups interface {
 
 // Following tells readers what there is to read. *readers.Service is one.
 type Following interface {
-	Follow(ctx context.Context, req readers.FollowRequest) (readers.Followed, error)
-	Poll(ctx context.Context, t readers.Topic, offsets map[queue.SegmentID]queue.Offset, wait time.Duration) ([]readers.News, error)
-	Same(ctx context.Context, t readers.Topic) error
+	Follow(ctx context.Context, req readers.FollowRequest) (readers.FollowResult, error)
+	Poll(ctx context.Context, t readers.Topic, offsets map[queue.SegmentID]queue.Offset, wait time.Duration) ([]readers.SegmentUpdate, error)
+	CheckTopic(ctx context.Context, t readers.Topic) error
 }
 
 func (s *server) joinGroup(c *call, in *wire.JoinRequest) error {
@@ -211,5 +211,5 @@ func (s *server) sameTopic(c *call) error {
 	if !c.query.has("topic_id") {
 		return nil
 	}
-	return s.Following.Same(c.Context(), readers.Topic{Name: c.topic, ID: queue.TopicID(c.query.text("topic_id"))})
+	return s.Following.CheckTopic(c.Context(), readers.Topic{Name: c.topic, ID: queue.TopicID(c.query.text("topic_id"))})
 }

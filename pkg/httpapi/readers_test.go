@@ -32,7 +32,7 @@ func (readerFakes) Heartbeat(context.Context, readers.Report) (readers.Assignmen
 func (readerFakes) Checkpoint(context.Context, readers.Report) error { return nil }
 func (readerFakes) Leave(context.Context, readers.Report) error      { return nil }
 func (readerFakes) Delete(context.Context, string, string) error     { return nil }
-func (readerFakes) Same(context.Context, readers.Topic) error        { return nil }
+func (readerFakes) CheckTopic(context.Context, readers.Topic) error  { return nil }
 
 func (readerFakes) Status(context.Context, string, string) (readers.Status, error) {
 	return readers.Status{
@@ -45,12 +45,12 @@ func (readerFakes) List(context.Context, string, string, int) ([]*meta.ReaderGro
 	return []*meta.ReaderGroup{{Name: "index", Created: now}}, "index", nil
 }
 
-func (readerFakes) Follow(context.Context, readers.FollowRequest) (readers.Followed, error) {
-	return readers.Followed{Topic: someAssignment().Topic, Segments: someAssignment().Segments, Cursor: "c"}, nil
+func (readerFakes) Follow(context.Context, readers.FollowRequest) (readers.FollowResult, error) {
+	return readers.FollowResult{Topic: someAssignment().Topic, Segments: someAssignment().Segments, Cursor: "c"}, nil
 }
 
-func (readerFakes) Poll(context.Context, readers.Topic, map[queue.SegmentID]queue.Offset, time.Duration) ([]readers.News, error) {
-	return []readers.News{{Segment: segmentA, End: 5}, {Segment: segmentB, Closed: true}}, nil
+func (readerFakes) Poll(context.Context, readers.Topic, map[queue.SegmentID]queue.Offset, time.Duration) ([]readers.SegmentUpdate, error) {
+	return []readers.SegmentUpdate{{Segment: segmentA, End: 5}, {Segment: segmentB, Closed: true}}, nil
 }
 
 func TestReaderRequests(t *testing.T) {

@@ -68,7 +68,7 @@ func (s *server) listRedrives(c *call) error {
 }
 
 func redriveOf(c *call, r *meta.Redrive) wire.Redrive {
-	r = c.scope().ShowRedrive(r)
+	r = c.scope().RedactRedrive(r)
 	f := wire.RedriveFilter{From: wire.Time(r.Filter.From), Until: wire.Time(r.Filter.Until), Reason: r.Filter.Reason, Headers: r.Filter.Headers}
 	if key := r.Filter.Key; utf8.Valid(key) {
 		f.Key = string(key)
@@ -77,7 +77,7 @@ func redriveOf(c *call, r *meta.Redrive) wire.Redrive {
 	}
 	return wire.Redrive{
 		ID: r.ID, State: string(r.State), RedriveRequest: wire.RedriveRequest{Subscription: r.Subscription, To: r.To, Filter: f, Rate: r.Rate},
-		Moved: r.Moved, Left: r.Left(), Unmatched: r.Unmatched, Skipped: r.Skipped, Reason: r.Reason,
+		Moved: r.Moved, Left: r.Remaining(), Unmatched: r.Unmatched, Skipped: r.Skipped, Reason: r.Reason,
 		CreatedAt: wire.Time(r.Created), ModifiedAt: wire.Time(r.Modified),
 	}
 }

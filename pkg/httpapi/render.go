@@ -17,7 +17,7 @@ import (
 // appendResult appends the wire.ProduceResult of message k of a run that is plain.
 func appendResult(dst []byte, run *produce.Run, k int) []byte {
 	id := run.ID
-	id.Offset += queue.Offset(k) // #nosec G115 -- within MaxBatchRecords
+	id.Offset += queue.Offset(k)
 	dst = append(dst, `{"id":"`...)
 	dst = append(id.AppendTo(dst), '"')
 	dst = appendTime(dst, `,"created_at":"`, run.Created)

@@ -149,7 +149,7 @@ func TestPlaces(t *testing.T) {
 		"too far":  {[]produce.Run{{First: 1, Count: 3}}, false},
 		"negative": {[]produce.Run{{First: -1, Count: 3}}, false},
 	} {
-		places, err := placesOf(produce.Answer{Runs: c.runs}, 3)
+		places, err := placesOf(produce.Result{Runs: c.runs}, 3)
 		if (err == nil) != c.ok {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -74,7 +74,7 @@ func (s *server) deleteSchedule(c *call) error {
 
 func scheduleOf(c *call, s *meta.Schedule) wire.Schedule {
 	out := wire.Schedule{
-		Name: s.Name, Topic: c.topic, CreatedAt: wire.Time(s.Created), NextAt: wire.Time(s.Next), LastAt: wire.Time(s.Last), LastError: c.scope().ShowText(s.Error),
+		Name: s.Name, Topic: c.topic, CreatedAt: wire.Time(s.Created), NextAt: wire.Time(s.Next), LastAt: wire.Time(s.Last), LastError: c.scope().RedactText(s.Error),
 	}
 	out.Suspended = schedule.IsSuspended(s)
 	out.Cron, out.Zone, out.Message.Headers = s.Timing.Cron, s.Timing.Zone, s.Message.Headers

@@ -71,14 +71,14 @@ func (c *call) hideNames(t *wire.Topic) {
 	hidden := func(name string) bool { return !scope.Covers(name) }
 	t.Name, t.Links, t.Forks = c.topicName(t.Name), slices.DeleteFunc(slices.Clone(t.Links), hidden), slices.DeleteFunc(t.Forks, hidden)
 	if t.Link != nil {
-		t.Link.Target = scope.Show(t.Link.Target)
+		t.Link.Target = scope.Redact(t.Link.Target)
 	}
 	if t.Fork != nil {
-		t.Fork.Parent = scope.Show(t.Fork.Parent)
+		t.Fork.Parent = scope.Redact(t.Fork.Parent)
 	}
 	for i, hold := range t.HeldBy {
 		if hold.Reason != wire.HoldSubscription {
-			t.HeldBy[i].Name = scope.Show(hold.Name)
+			t.HeldBy[i].Name = scope.Redact(hold.Name)
 		}
 	}
 }

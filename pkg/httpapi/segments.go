@@ -102,7 +102,7 @@ func (s *server) mergeSegments(c *call, in *wire.MergeRequest) error {
 	return s.writeJSON(c.w, http.StatusOK, segmentChange(c, made))
 }
 
-func segmentChange(c *call, p scale.Planned) wire.SegmentChange {
+func segmentChange(c *call, p scale.Change) wire.SegmentChange {
 	return wire.SegmentChange{
 		Topic: c.topicName(p.Topic), Action: string(p.Action), DryRun: p.DryRun,
 		Segments: noNil(p.Segments), Made: noNil(p.Made), Ranges: noNil(p.Ranges),
@@ -124,7 +124,7 @@ func (s *server) listEvents(c *call) error {
 	for i, e := range page {
 		out.Events[i] = wire.Event{
 			ID: e.ID, At: wire.Time(e.At), Topic: e.Name, TopicID: e.Topic, Action: string(e.Action), Reason: e.Reason,
-			LeaderEpoch: e.By, Segments: noNil(e.Segments), Made: noNil(e.Made), Ranges: noNil(e.Ranges),
+			LeaderEpoch: e.LeaderEpoch, Segments: noNil(e.Segments), Made: noNil(e.Successors), Ranges: noNil(e.Ranges),
 		}
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)

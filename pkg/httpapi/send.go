@@ -12,20 +12,20 @@ import (
 )
 
 // A claim returns the messages that fit into the response and releases the others. Calls that only read end their page early or,
-// if Deps.MaxAnswerBytes is the limit, fail and ask for fewer messages.
+// if Deps.MaxResponseBytes is the limit, fail and ask for fewer messages.
 
 // closingBytes is reserved for what follows the messages of a list: for a claim the results of its receipts.
 const closingBytes = 16 << 10
 
 // over reports whether n bytes exceed the limit of a response.
 func (s *server) over(n int) bool {
-	return s.MaxAnswerBytes > 0 && int64(n)+closingBytes > s.MaxAnswerBytes
+	return s.MaxResponseBytes > 0 && int64(n)+closingBytes > s.MaxResponseBytes
 }
 
 func (s *server) tooMuch() error {
 	return &queue.Error{
-		Op: "answer", Kind: queue.KindTooLarge, Code: queue.CodeTooLarge, Field: "limit", Limit: s.MaxAnswerBytes,
-		Message: fmt.Sprintf("limit: the response would exceed %d bytes; ask for fewer entries", s.MaxAnswerBytes),
+		Op: "answer", Kind: queue.KindTooLarge, Code: queue.CodeTooLarge, Field: "limit", Limit: s.MaxResponseBytes,
+		Message: fmt.Sprintf("limit: the response would exceed %d bytes; ask for fewer entries", s.MaxResponseBytes),
 	}
 }
 
@@ -83,7 +83,7 @@ func (s *server) sendFrames(w http.ResponseWriter, frames []*wire.Frame, l listi
 	return left, nil
 }
 
-// sendMessages sends JSON, in parts, so that a large response is not in memory a second time. With MaxAnswerBytes it is
+// sendMessages sends JSON, in parts, so that a large response is not in memory a second time. With MaxResponseBytes it is
 // rendered completely first. left are the messages that did not fit.
 func (s *server) sendMessages(w http.ResponseWriter, frames []*wire.Frame, l listing) (left []queue.Receipt, err error) {
 	buf := s.newPage(w)
@@ -91,7 +91,7 @@ func (s *server) sendMessages(w http.ResponseWriter, frames []*wire.Frame, l lis
 	buf.WriteString(`{"` + l.field + `":[`)
 	first := true
 	for i, f := range frames {
-		framing.Each(f, func(d wire.Delivered, unread error) {
+		framing.EachMessage(f, func(d wire.Delivered, unread error) {
 			if err != nil || left != nil {
 				return
 			}
@@ -120,7 +120,7 @@ func (s *server) sendMessages(w http.ResponseWriter, frames []*wire.Frame, l lis
 	switch {
 	case err != nil:
 		return nil, err
-	case l.whole && s.MaxAnswerBytes > 0 && (left != nil || len(l.after) > 0 && s.over(buf.Len())):
+	case l.whole && s.MaxResponseBytes > 0 && (left != nil || len(l.after) > 0 && s.over(buf.Len())):
 		return nil, s.tooMuch()
 	}
 	buf.WriteByte(']')
@@ -133,7 +133,7 @@ func (s *server) sendMessages(w http.ResponseWriter, frames []*wire.Frame, l lis
 func (s *server) sendMessage(w http.ResponseWriter, f *wire.Frame) (err error) {
 	buf := s.newPage(w)
 	defer s.recycle(buf.Buffer)
-	framing.Each(f, func(d wire.Delivered, unread error) { _, err = s.addMessage(buf, true, f, d, unread) })
+	framing.EachMessage(f, func(d wire.Delivered, unread error) { _, err = s.addMessage(buf, true, f, d, unread) })
 	if err != nil {
 		return err
 	}
@@ -190,7 +190,7 @@ type page struct {
 func (s *server) newPage(w http.ResponseWriter) *page {
 	w.Header().Set("Content-Type", wire.MediaTypeJSON)
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	if s.MaxAnswerBytes > 0 {
+	if s.MaxResponseBytes > 0 {
 		w = nil
 	}
 	return &page{Buffer: s.buffer(), to: w}

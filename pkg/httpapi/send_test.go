@@ -16,7 +16,7 @@ import (
 const narrow = 100_000
 
 func narrowAPI() *api {
-	a := newAPI(func(d *httpapi.Deps) { d.MaxAnswerBytes = narrow })
+	a := newAPI(func(d *httpapi.Deps) { d.MaxResponseBytes = narrow })
 	a.released = make(chan []queue.Receipt, 1)
 	return a
 }

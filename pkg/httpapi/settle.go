@@ -30,7 +30,7 @@ func (s *server) release(c *call, in *wire.ReleaseRequest) error {
 	case in.DeadLetter && in.Delay != nil:
 		return queue.Invalid("delay", nil, "cannot be combined with dead_letter")
 	}
-	how := consume.Release{
+	how := consume.ReleaseOptions{
 		Delay: deref(delay), HasDelay: delay != nil, Reason: in.Reason, DeadLetter: in.DeadLetter,
 		Uncounted: in.CountDelivery != nil && !*in.CountDelivery,
 	}

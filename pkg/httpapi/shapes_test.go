@@ -30,7 +30,7 @@ const claims = "/v1/topics/orders/subscriptions/billing/claims"
 func TestProduceShape(t *testing.T) {
 	a := newAPI()
 	delayed := delayedID()
-	a.answer = &produce.Answer{Runs: []produce.Run{
+	a.answer = &produce.Result{Runs: []produce.Run{
 		{First: 0, Count: 2, ID: queue.MessageID{Segment: segmentA, Offset: 17}, Created: now, Visible: now, Expires: now + 3_600_000, Warnings: []produce.Warning{produce.WarnDelayIgnored}},
 		{First: 2, Count: 1, Err: &queue.Error{Kind: queue.KindTooLarge, Code: queue.CodeTooLarge, Field: "messages[2].body", Limit: 1048576, Message: "body: too large"}},
 		{First: 3, Count: 2, Delayed: &delayed, Created: now, Visible: now + 30_000},
@@ -59,8 +59,8 @@ func TestProduceShape(t *testing.T) {
 	if m := a.produced.Messages; string(m[1].Body) != "\xff" || m[2].HasDelay || !m[3].HasDelay || m[3].Delay != 0 || len(m[4].Body) != 0 {
 		t.Errorf("%+v", m)
 	}
-	if a.produced.Guard != (produce.Guard{ProducerID: "p-1", Sequence: 17}) {
-		t.Errorf("%+v", a.produced.Guard)
+	if a.produced.Idempotency != (produce.Idempotency{ProducerID: "p-1", Sequence: 17}) {
+		t.Errorf("%+v", a.produced.Idempotency)
 	}
 }
 
@@ -68,12 +68,12 @@ func TestIdempotencyKey(t *testing.T) {
 	a := newAPI()
 	a.do(t, "POST", "/v1/topics/orders/messages", `{"messages":[{}]}`, "Idempotency-Key", "k1")
 	sum := sha256.Sum256([]byte(`{"messages":[{}]}`))
-	if a.produced.Guard != (produce.Guard{IdempotencyKey: "k1", BodyHash: hex.EncodeToString(sum[:])}) {
-		t.Errorf("%+v", a.produced.Guard)
+	if a.produced.Idempotency != (produce.Idempotency{IdempotencyKey: "k1", BodyHash: hex.EncodeToString(sum[:])}) {
+		t.Errorf("%+v", a.produced.Idempotency)
 	}
-	first := a.produced.Guard.BodyHash
+	first := a.produced.Idempotency.BodyHash
 	a.do(t, "POST", "/v1/topics/orders/messages", `{"messages":[{} ]}`, "Idempotency-Key", "k1")
-	if a.produced.Guard.BodyHash == first {
+	if a.produced.Idempotency.BodyHash == first {
 		t.Error("another body has the same hash")
 	}
 	for _, row := range []struct{ body, key string }{
@@ -96,7 +96,7 @@ func TestBatchProduce(t *testing.T) {
 	if len(out.Runs) != 1 || out.Runs[0].Count != 100 || out.Runs[0].Segment != segmentA || out.Runs[0].Offset != 17 {
 		t.Errorf("%s", got.body)
 	}
-	if string(a.batched.Data) != data || a.batched.Guard != (produce.Guard{ProducerID: "p-1", Sequence: 1<<53 - 1}) {
+	if string(a.batched.Data) != data || a.batched.Idempotency != (produce.Idempotency{ProducerID: "p-1", Sequence: 1<<53 - 1}) {
 		t.Errorf("%+v", a.batched)
 	}
 }
@@ -154,7 +154,7 @@ func TestSettleShapes(t *testing.T) {
 			t.Errorf("%s: %v", path, a.receipts)
 		}
 		switch {
-		case path == "release" && a.how != (consume.Release{Delay: 5 * time.Second, HasDelay: true, Uncounted: true, Reason: "busy"}),
+		case path == "release" && a.how != (consume.ReleaseOptions{Delay: 5 * time.Second, HasDelay: true, Uncounted: true, Reason: "busy"}),
 			path == "extend" && a.how.Delay != time.Minute:
 			t.Errorf("%s: %+v", path, a.how)
 		}
@@ -169,7 +169,7 @@ func TestUploadAndReferenceShapes(t *testing.T) {
 		t.Fatalf("%s", got.body)
 	}
 	a.do(t, "POST", "/v1/topics/orders/uploads", `{"objects":[{"size":5242880,"checksum":"crc32c:0000abcd"},{"size":1}]}`).into(t, &up)
-	if !reflect.DeepEqual(a.terms, []blob.Terms{{Size: 5242880, CRC32C: 0xabcd, HasCRC32C: true}, {Size: 1}}) {
+	if !reflect.DeepEqual(a.terms, []blob.Expected{{Size: 5242880, CRC32C: 0xabcd, HasCRC32C: true}, {Size: 1}}) {
 		t.Errorf("%+v", a.terms)
 	}
 	if u := up.Uploads[1]; len(up.Uploads) != 2 || u.URL != "http://queue.test/v1/objects/uploads/t/1?sig=s" || u.Method != "PUT" || u.Headers["x-a"] != "b" || u.ExpiresAt != wire.Time(now) {
@@ -184,7 +184,7 @@ func TestUploadAndReferenceShapes(t *testing.T) {
 		t.Errorf("%s", got.body)
 	}
 	want := []produce.Reference{
-		{Object: "uploads/t/1", Key: []byte("c42"), Headers: map[string]string{"a": "b"}, HasDelay: true, Checked: true, Terms: blob.Terms{Size: 7, CRC32C: 1, HasCRC32C: true}},
+		{Object: "uploads/t/1", Key: []byte("c42"), Headers: map[string]string{"a": "b"}, HasDelay: true, Checked: true, Expected: blob.Expected{Size: 7, CRC32C: 1, HasCRC32C: true}},
 		{Object: "uploads/t/2", Batch: true},
 	}
 	if !reflect.DeepEqual(a.referenced.References, want) {
@@ -198,7 +198,7 @@ func TestFieldOfAReferenceAfterABatch(t *testing.T) {
 	a := newAPI()
 	id := queue.MessageID{Segment: segmentA, Offset: 17}
 	missing := &queue.Error{Kind: queue.KindNotFound, Code: queue.CodeObjectNotFound, Field: "references[1].object", Message: "no such upload"}
-	a.answer = &produce.Answer{Runs: []produce.Run{{Count: 3, ID: id, Created: now, Visible: now}, {First: 3, Count: 1, Err: missing}}}
+	a.answer = &produce.Result{Runs: []produce.Run{{Count: 3, ID: id, Created: now, Visible: now}, {First: 3, Count: 1, Err: missing}}}
 	var out wire.ProduceAnswer
 	got := a.do(t, "POST", "/v1/topics/orders/references", `{"references":[{"object":"b","format":"batch"},{"object":"x","format":"payload"}]}`)
 	got.into(t, &out)

@@ -13,8 +13,8 @@ import (
 // SQS is the SQS API, which answers at the same address and under the same guards. *sqsapi.API is one. It authenticates its
 // callers itself.
 type SQS interface {
-	// Takes reports whether a request is one of SQS's.
-	Takes(r *http.Request) bool
+	// Matches reports whether a request is one of SQS's.
+	Matches(r *http.Request) bool
 	Serve(x *Exchange) Outcome
 }
 
@@ -24,8 +24,8 @@ type Exchange struct {
 	Request   *http.Request
 	RequestID string
 	// Body is valid until Serve returns. Refusal, if not nil, is why the call must not be carried out.
-	Body    []byte
-	Refusal error
+	Body      []byte
+	Rejection error
 
 	s *server
 	// reserved is the memory that Reading has reserved for the encoded response, and that Reserve has not used yet.
@@ -38,13 +38,13 @@ type Outcome struct {
 	Route string
 	Code  queue.Code
 	// Err is the cause of a server error, Entry that of an entry of a batch.
-	Err, Entry error
-	Token      *Token
+	Err, EntryErr error
+	Token         *Token
 }
 
-// Reading is the context for a use case that reads bodies for the response: they count against Deps.BodyBytes, together with
+// ReadContext is the context for a use case that reads bodies for the response: they count against Deps.BodyBytes, together with
 // room for their usual encoded form. A call can wait for memory only while it holds none, so it asks for both at once.
-func (x *Exchange) Reading() context.Context {
+func (x *Exchange) ReadContext() context.Context {
 	return consume.WithReserve(x.Request.Context(), func(_ context.Context, bodies int64) error {
 		encoded := int(bodies + bodies/2)
 		x.reserved += encoded
@@ -58,7 +58,7 @@ func (x *Exchange) Frame(d *consume.Delivery) *wire.Frame { return x.s.frameOf(x
 // URL completes a path with the address that the caller used.
 func (x *Exchange) URL(path string) string { return x.s.absolute(x.Request, path) }
 
-// Fits reports whether a response of that size is within the limit; see Deps.MaxAnswerBytes.
+// Fits reports whether a response of that size is within the limit; see Deps.MaxResponseBytes.
 func (x *Exchange) Fits(size int) bool { return x.s.room(size) >= 0 }
 
 // Reserve counts n more bytes of the encoded response against Deps.BodyBytes.
@@ -68,14 +68,14 @@ func (x *Exchange) Reserve(n int) error {
 	return reserveMemory(x.Writer, x.Request, n-covered)
 }
 
-// GiveBack releases claimed messages that the caller did not get, without counting the delivery.
-func (x *Exchange) GiveBack(topic, subscription string, receipts []queue.Receipt) {
+// ReleaseUndelivered releases claimed messages that the caller did not get, without counting the delivery.
+func (x *Exchange) ReleaseUndelivered(topic, subscription string, receipts []queue.Receipt) {
 	x.s.giveBack(x.Request.Context(), topic, subscription, receipts)
 }
 
-// May returns a Denied error unless the token has one of the rights, or RightAdmin, for a topic; for any topic if that is empty.
+// Authorize returns a Denied error unless the token has one of the rights, or RightAdmin, for a topic; for any topic if that is empty.
 // A nil token may do everything.
-func (t *Token) May(topic string, oneOf ...Right) error {
+func (t *Token) Authorize(topic string, oneOf ...Right) error {
 	switch {
 	case t == nil:
 		return nil
@@ -90,13 +90,13 @@ func (s *server) serveSQS(a *answer, r *http.Request) {
 	defer s.recycle(buf)
 	x := &Exchange{Writer: a, Request: r, RequestID: a.id, s: s}
 	if s.CrossOrigin != nil && s.CrossOrigin.Check(asPost(r)) != nil {
-		x.Refusal = foreignPage()
+		x.Rejection = foreignPage()
 	} else {
-		x.Refusal = readBody(a, r, buf)
+		x.Rejection = readBody(a, r, buf)
 		x.Body = buf.Bytes()
 	}
 	o := s.SQS.Serve(x)
-	r.Pattern, a.code, a.err, a.entry, a.token = o.Route, o.Code, o.Err, o.Entry, o.Token
+	r.Pattern, a.code, a.err, a.entry, a.token = o.Route, o.Code, o.Err, o.EntryErr, o.Token
 }
 
 // asPost has a GET checked like a POST, since in SQS's Query protocol it changes things, too. Where browsers do not say which

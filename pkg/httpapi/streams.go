@@ -96,7 +96,7 @@ func (s *server) deleteLink(c *call) error {
 }
 
 func linkOf(c *call, l topics.Link) wire.Link {
-	return wire.Link{Name: l.Name, Target: c.scope().Show(l.Target), TopicID: l.Topic, Dangling: l.Topic == "", Suspended: l.Suspended, CreatedAt: wire.Time(l.Created)}
+	return wire.Link{Name: l.Name, Target: c.scope().Redact(l.Target), TopicID: l.Topic, Dangling: l.Topic == "", Suspended: l.Suspended, CreatedAt: wire.Time(l.Created)}
 }
 
 // addDetails completes the status of a topic.

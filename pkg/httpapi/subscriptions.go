@@ -25,8 +25,8 @@ func (s *server) createSubscription(c *call, in *wire.SubscriptionConfig) error 
 	return s.writeSubscription(c, statusOf(created), sub)
 }
 
-// CheckSubscription returns an Invalid error for settings that a new subscription cannot have, whichever topics there are.
-func CheckSubscription(in *wire.SubscriptionConfig) error {
+// ValidateSubscription returns an Invalid error for settings that a new subscription cannot have, whichever topics there are.
+func ValidateSubscription(in *wire.SubscriptionConfig) error {
 	_, err := subscriptionPatch(in).Over(topics.SubscriptionDefaults())
 	if err == nil {
 		_, err = orderingOf(in.Ordering)
@@ -130,13 +130,13 @@ func (s *server) seek(c *call, in *wire.SeekRequest) error {
 
 func subscription(c *call, stored *meta.Subscription) wire.Subscription {
 	sub := *stored
-	sub.SubscriptionConfig = c.scope().ShowConfig(sub.SubscriptionConfig)
+	sub.SubscriptionConfig = c.scope().RedactConfig(sub.SubscriptionConfig)
 	backoff := make([]float64, len(sub.Backoff))
 	for i, d := range sub.Backoff {
 		backoff[i] = d.Seconds()
 	}
 	ordering := wire.OrderingNone
-	if sub.Keyed() {
+	if sub.OrderedByKey() {
 		ordering = wire.OrderingKey
 	}
 	out := wire.Subscription{

@@ -15,7 +15,7 @@ import (
 type triggerFakes struct{}
 
 func (triggerFakes) Put(_ context.Context, topic, sub string, config trigger.Config) (trigger.Trigger, bool, error) {
-	config, err := trigger.Normal(config)
+	config, err := trigger.Normalize(config)
 	health := meta.TriggerHealth{LastSuccess: now, LastFailure: now, LastError: "down", Failures: 6, RetryAt: now}
 	return trigger.Trigger{
 		Topic: topic, Subscription: sub, Config: config, Paused: true, Created: now, Modified: now,

@@ -45,8 +45,8 @@ func (m *Mutex[K]) Lock(ctx context.Context, key K) (unlock func(), err error) {
 	}
 }
 
-// Held is the number of keys that somebody holds or waits for.
-func (m *Mutex[K]) Held() int {
+// Len is the number of keys that somebody holds or waits for.
+func (m *Mutex[K]) Len() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return len(m.keys)

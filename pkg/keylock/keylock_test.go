@@ -55,7 +55,7 @@ func TestWaitEndsWithTheContext(t *testing.T) {
 			t.Fatal(err)
 		}
 		again()
-		if n := turns.Held(); n != 0 {
+		if n := turns.Len(); n != 0 {
 			t.Errorf("%d keys are held by nobody", n)
 		}
 	})

@@ -93,7 +93,7 @@ func (k *Keeper) Acquire(ctx context.Context, name string, ttl time.Duration, gi
 		}
 		t.tries[put.Version] = start
 		switch err = k.put(ctx, put, old == nil, given); {
-		case isRefused(err) && !meta.IsRefused(err, meta.ReasonExists) && old == nil:
+		case isRefused(err) && !meta.IsConditionFailed(err, meta.ReasonExists) && old == nil:
 			return nil, &queue.Error{Op: "acquire lease", Subject: name, Kind: queue.KindNotFound, Message: "what the lease protects is gone", Err: err}
 		case err == nil:
 			return t.held(next, put.Version, start), nil
@@ -178,7 +178,7 @@ func (k *Keeper) wait(l *meta.Lease, version meta.Version, asked time.Time) time
 }
 
 func isRefused(err error) bool {
-	_, ok := meta.AsRefused(err)
+	_, ok := meta.AsConditionFailed(err)
 	return ok
 }
 
@@ -217,16 +217,16 @@ func (h *Held) Commit(ctx context.Context, value uint64, ops ...meta.Op) error {
 	return h.commit(ctx, &next, ops)
 }
 
-// Leave has the next write of the lease leave value in it; a holder that crashes before leaves the former one.
-func (h *Held) Leave(value uint64) {
+// SetValue has the next write of the lease leave value in it; a holder that crashes before leaves the former one.
+func (h *Held) SetValue(value uint64) {
 	next := *h.lease
 	next.Value = value
 	h.lease = &next
 }
 
-// Keep is Leave, and renews the lease if half of its time is over.
-func (h *Held) Keep(ctx context.Context, value uint64) error {
-	if h.Leave(value); h.until.Sub(h.keeper.clock()) > h.lease.TTL/2-h.lease.TTL/slack {
+// KeepAlive is Leave, and renews the lease if half of its time is over.
+func (h *Held) KeepAlive(ctx context.Context, value uint64) error {
+	if h.SetValue(value); h.until.Sub(h.keeper.clock()) > h.lease.TTL/2-h.lease.TTL/slack {
 		return nil
 	}
 	return h.Commit(ctx, value)
@@ -267,7 +267,7 @@ func (h *Held) commit(ctx context.Context, next *meta.Lease, ops []meta.Op) erro
 			h.renewed(next, guard.Version, start)
 			return nil
 		}
-		refused, isRefusal := meta.AsRefused(err)
+		refused, isRefusal := meta.AsConditionFailed(err)
 		switch {
 		case !isRefusal && !queue.Is(err, queue.KindOutcomeUnknown), isRefusal && refused.Index > 0:
 			if unsure {

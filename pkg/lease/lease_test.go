@@ -126,7 +126,7 @@ func TestRefusedOp(t *testing.T) {
 		t.Fatal(err)
 	}
 	err = held.Commit(t.Context(), 0, note("b"), note("a"))
-	if r, ok := meta.AsRefused(err); !ok || r.Index != 1 || r.Reason != meta.ReasonExists {
+	if r, ok := meta.AsConditionFailed(err); !ok || r.Index != 1 || r.Reason != meta.ReasonExists {
 		t.Fatalf("%v", err)
 	}
 	if err := held.Commit(t.Context(), 0, note("b")); err != nil {
@@ -173,7 +173,7 @@ func TestFaults(t *testing.T) {
 				t.Error("two hold it")
 			}
 		}
-	}, append(fault.Standard(), fault.Repeat)...)
+	}, append(fault.DefaultFaults(), fault.Repeat)...)
 }
 
 // TestGiven: a lease is made only while what it is of is there, and taken again whatever has become of that.

@@ -89,7 +89,7 @@ func TestCheck(t *testing.T) {
 	}
 	before := content(t, dir)
 	sum, err := local.Check(t.Context(), dir, fsck.Options{Data: true}, &found)
-	if err != nil || len(found) != 1 || found[0].Kind != fsck.Corrupt || found[0].Messages != 1 || found[0].File != packs[0] || found[0].Topic != "t" || sum.Harm != 1 {
+	if err != nil || len(found) != 1 || found[0].Kind != fsck.Corrupt || found[0].Messages != 1 || found[0].File != packs[0] || found[0].Topic != "t" || sum.Harmful != 1 {
 		t.Errorf("a changed byte: %+v, %+v, %v", found, sum, err)
 	}
 	if content(t, dir) != before {

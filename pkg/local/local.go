@@ -86,7 +86,7 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 		o.Listen = DefaultListen
 	}
 	access := server.Access{Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS, Insecure: o.Insecure, Origins: o.Origins, Hosts: o.Hosts}
-	if err := access.Check(); err != nil {
+	if err := access.Validate(); err != nil {
 		return nil, err // before a folder is made
 	}
 	opened := new(stores)
@@ -101,11 +101,11 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	options := server.Options{
 		Access: access, Review: o.Review, Guard: o.Guard, Prepare: o.Prepare, Triggers: o.Triggers, Meta: opened.meta, Blob: opened.files, Presigner: signer,
 		Objects: func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
-		BaseURL: o.BaseURL, Ready: opened.meta.Ready, Figures: figures{opened}, CloseStores: opened.close,
+		BaseURL: o.BaseURL, Ready: opened.meta.Ready, StoreMetrics: figures{opened}, CloseStores: opened.close,
 		DrainDelay: o.DrainDelay, Targets: topics.LocalTargets(), Retention: o.Retention, Logger: o.Logger, Version: o.Version,
 		PayloadsSweptUntil: swept,
 		SQSNoCooldown:      o.SQSNoCooldown,
-		Checks:             &server.Checks{Records: opened.meta, Folder: absolute(o.Dir), File: fileIn(o.Dir), Backup: opened.backup},
+		Maintenance:        &server.Maintenance{Records: opened.meta, Folder: absolute(o.Dir), File: fileIn(o.Dir), Backup: opened.backup},
 	}
 	var sharing *recordSharing
 	if o.ShareRecords {

@@ -96,7 +96,7 @@ type remoteRecords struct {
 
 // GetAll implements dryrun.Records.
 func (r *remoteRecords) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
-	if err := meta.CheckKeys(keys); err != nil {
+	if err := meta.ValidateKeys(keys); err != nil {
 		return nil, err
 	}
 	page, err := r.fetch(ctx, recordsRequest{Keys: keys})
@@ -105,7 +105,7 @@ func (r *remoteRecords) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Ite
 
 // Query implements dryrun.Records.
 func (r *remoteRecords) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
-	if err := meta.CheckRange(q); err != nil {
+	if err := meta.ValidateRange(q); err != nil {
 		return meta.Page{}, err
 	}
 	return r.fetch(ctx, recordsRequest{Range: q})

@@ -69,10 +69,10 @@ type Report struct {
 	// Oldest is for how long the oldest message that may be claimed, and is not, has been visible;
 	// 0 if there is none.
 	Oldest time.Duration
-	// Of is Oldest for each subscription that has such messages, by TOPIC/SUBSCRIPTION.
-	Of map[string]time.Duration
+	// BySubscription is Oldest for each subscription that has such messages, by TOPIC/SUBSCRIPTION.
+	BySubscription map[string]time.Duration
 	// Waiting is how many places have such messages, and Looks how many the run read.
-	Waiting, Looks int
+	Waiting, Reads int
 }
 
 // Service measures. Safe for concurrent use; runs of one Service wait for each other.
@@ -127,7 +127,7 @@ func (s *Service) Measure(ctx context.Context) (Report, error) {
 	r.note(err)
 	r.again(ctx)
 	r.goOn(ctx, looks, now)
-	report := Report{Looks: len(r.seen), Of: make(map[string]time.Duration)}
+	report := Report{Reads: len(r.seen), BySubscription: make(map[string]time.Duration)}
 	now = s.Clock.Millis()
 	for p, st := range s.known {
 		if seen != nil && st.open {
@@ -136,7 +136,7 @@ func (s *Service) Measure(ctx context.Context) (Report, error) {
 		if st.oldest != 0 {
 			report.Waiting++
 			age, name := now.Sub(st.oldest), st.topic+"/"+st.sub
-			report.Oldest, report.Of[name] = max(report.Oldest, age), max(report.Of[name], age)
+			report.Oldest, report.BySubscription[name] = max(report.Oldest, age), max(report.BySubscription[name], age)
 		}
 	}
 	s.last.Store(seen)

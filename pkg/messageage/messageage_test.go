@@ -34,7 +34,7 @@ type rig struct {
 
 type noURLs struct{}
 
-func (noURLs) PresignPut(context.Context, string, blob.Terms, time.Time) (blob.Request, error) {
+func (noURLs) PresignPut(context.Context, string, blob.Expected, time.Time) (blob.Request, error) {
 	return blob.Request{}, errors.New("no URLs here")
 }
 
@@ -122,7 +122,7 @@ func TestAge(t *testing.T) {
 	r.want(time.Minute, 2)
 	r.want(2*time.Minute, 2)
 	r.claim("a", "s") // for 30 seconds
-	if got, err := r.leader.MessageAge.Measure(t.Context()); err != nil || got.Waiting != 1 || got.Oldest != 2*time.Minute || got.Of["a/slow"] != got.Oldest || len(got.Of) != 1 {
+	if got, err := r.leader.MessageAge.Measure(t.Context()); err != nil || got.Waiting != 1 || got.Oldest != 2*time.Minute || got.BySubscription["a/slow"] != got.Oldest || len(got.BySubscription) != 1 {
 		t.Errorf("in flight for one, waiting for the other: %+v, %v", got, err)
 	}
 	r.want(3*time.Minute, 2) // the claim has ended
@@ -256,8 +256,8 @@ func TestManyPlaces(t *testing.T) {
 	for n := 1; n <= 10; n++ {
 		got := r.look()
 		switch {
-		case got.Looks > 400:
-			t.Errorf("%d looks in one run", got.Looks)
+		case got.Reads > 400:
+			t.Errorf("%d looks in one run", got.Reads)
 		case got.Waiting == 1 && first == 0:
 			first = n
 		case first > 0 && (got.Waiting != 1 || got.Oldest != time.Duration(n)*time.Minute):

@@ -74,7 +74,7 @@ func (r *run) again(ctx context.Context) {
 		var seg *meta.Segment
 		if m != nil {
 			if sub = m.Subscriptions[st.sub]; sub != nil {
-				view, _, err := m.For(ctx, sub)
+				view, _, err := m.ViewFor(ctx, sub)
 				if err != nil {
 					r.note(err)
 					continue
@@ -142,7 +142,7 @@ func (r *run) walkTopic(ctx context.Context, name string, looks *int) bool {
 		if name != r.walk.sub {
 			r.walk.sub, r.walk.skip = name, 0
 		}
-		view, sub, err := m.For(ctx, m.Subscriptions[name])
+		view, sub, err := m.ViewFor(ctx, m.Subscriptions[name])
 		if err != nil {
 			r.note(err)
 			continue

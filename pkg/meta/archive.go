@@ -51,7 +51,7 @@ func (a *Archive) Kind() Kind { return KindArchive }
 // Add counts the messages of a segment.
 func (a *Archive) Add(h *Head) {
 	a.Messages += uint64(h.Next - h.Start)
-	a.Bytes += h.KeptBytes()
+	a.Bytes += h.RetainedBytes()
 }
 
 // Subtract takes dropped messages off the sums.

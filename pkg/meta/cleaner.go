@@ -15,9 +15,9 @@ func (r *Ref) Dropped() bool { return r.Object == "" }
 // epoch, and so through the messages of each key in their order.
 type CleanerCheckpoint struct {
 	Topic queue.TopicID `json:"topic"`
-	// Looked is when the topic was looked at last, Due when it is again: then there is a Work record.
-	Looked queue.Millis `json:"looked,omitempty"`
-	Due    queue.Millis `json:"due"`
+	// LastChecked is when the topic was looked at last, Due when it is again: then there is a Work record.
+	LastChecked queue.Millis `json:"looked,omitempty"`
+	Due         queue.Millis `json:"due"`
 	// Marks are those of the segments of epochs up to Behind, but for those that are compacted as a whole.
 	Behind queue.Epoch                     `json:"behind,omitempty"`
 	Marks  map[queue.SegmentID]CleanerMark `json:"marks,omitempty"`

@@ -160,20 +160,20 @@ func (h *Head) code(c *coder) {
 	if h.Load != (Load{}) {
 		flags |= headLoad
 	}
-	if h.Moved {
+	if h.ProducersEvicted {
 		flags |= headMoved
 	}
 	if h.Dropped != 0 {
 		flags |= headDropped
 	}
-	if h.Gate != 0 {
+	if h.FenceEpoch != 0 {
 		flags |= headGate
 	}
 	if len(h.AwakeUntil) > 0 {
 		flags |= headAwake
 	}
 	if c.flags(&flags, headKnownFlags); c.reading {
-		h.Sealed, h.Moved = flags&headSealed != 0, flags&headMoved != 0
+		h.Sealed, h.ProducersEvicted = flags&headSealed != 0, flags&headMoved != 0
 	}
 	number(c, &h.Epoch)
 	number(c, &h.Range.Lo)
@@ -202,7 +202,7 @@ func (h *Head) code(c *coder) {
 		number(c, &h.Dropped)
 	}
 	if flags&headGate != 0 {
-		number(c, &h.Gate)
+		number(c, &h.FenceEpoch)
 	}
 	if flags&headAwake != 0 {
 		h.codeAwake(c)
@@ -316,7 +316,7 @@ func (c *Cursor) code(w *coder) {
 	list(w, &c.Retries, 5, func(r *Retry) {
 		w.offsets(&r.OffsetRange, c.Committed)
 		attempts := uint64(r.Attempts) << 1
-		if r.Alone {
+		if r.Isolate {
 			attempts |= 1
 		}
 		number(w, &attempts)
@@ -324,7 +324,7 @@ func (c *Cursor) code(w *coder) {
 			w.fail(errOverflow)
 		}
 		if w.reading {
-			r.Attempts, r.Alone = uint32(attempts>>1), attempts&1 != 0
+			r.Attempts, r.Isolate = uint32(attempts>>1), attempts&1 != 0
 		}
 		distance(w, &r.NotBefore, last)
 		last = r.NotBefore
@@ -391,7 +391,7 @@ func (d *Delayed) code(c *coder) {
 	})
 	list(c, &d.Sizes, 1, func(n *uint32) { number(c, n) })
 	var gone uint32
-	list(c, &d.Gone, 1, func(g *uint32) {
+	list(c, &d.Removed, 1, func(g *uint32) {
 		distance(c, g, gone)
 		gone = *g
 	})

@@ -45,7 +45,7 @@ func golden() map[string]meta.Item {
 	return map[string]meta.Item{
 		"name":           {Version: 1, Record: &meta.Name{Name: "shop.orders", Topic: topID, Created: 1_785_000_000_000}},
 		"topic":          {Version: 2, Record: &meta.Topic{ID: topID, State: meta.TopicOpen, Epoch: 7, Config: meta.TopicConfig{DefaultDelay: time.Second, MaxMessageBytes: 1 << 20, MinSegments: 2, Attributes: map[string]string{"b": "<2>", "a": "1"}}, Created: 5, Modified: 6}},
-		"topic_switched": {Version: 2, Record: &meta.Topic{ID: topID, State: meta.TopicOpen, Config: meta.TopicConfig{MaxMessageBytes: 1 << 20, MinSegments: 2}, Created: 5, Modified: 6, DelayedUntil: 8, Switched: 6}},
+		"topic_switched": {Version: 2, Record: &meta.Topic{ID: topID, State: meta.TopicOpen, Config: meta.TopicConfig{MaxMessageBytes: 1 << 20, MinSegments: 2}, Created: 5, Modified: 6, DelayedUntil: 8, TimesChanged: 6}},
 		"segment":        {Version: 3, Record: &meta.Segment{Topic: topID, ID: segID, Range: queue.Ring(), Epoch: 3, Predecessors: []queue.SegmentID{"seg0000000000001"}, Created: 9}},
 		"head_load": {Version: 4, Record: &meta.Head{
 			Segment: segID, Sealed: true, Epoch: 3, Range: queue.SlotRange{Lo: 100, Hi: 65536}, Start: 2, Next: 112, Bytes: 1 << 33, TailFirst: 100,
@@ -63,7 +63,7 @@ func golden() map[string]meta.Item {
 			Topic: topID, Parent: topID, Depth: 1, Epoch: 3, End: meta.Cut{Behind: 3, Marks: map[queue.SegmentID]meta.Mark{segID: {Offset: 7, Bytes: 70}}},
 			At: "latest", Last: []queue.SegmentID{segID}, First: []queue.SegmentID{"seg0000000000001"}, Segments: 4, Created: 5,
 		}},
-		"head_moved":   {Record: &meta.Head{Segment: segID, Range: queue.Ring(), Moved: true}},
+		"head_moved":   {Record: &meta.Head{Segment: segID, Range: queue.Ring(), ProducersEvicted: true}},
 		"producer":     {Version: 20, Record: &meta.ProducerRecord{Segment: segID, ID: "p1/now", ProducerState: meta.ProducerState{Sequence: 9, First: 100, Count: 10, At: 1_785_000_000_000}}},
 		"head_empty":   {Record: &meta.Head{Segment: segID, Range: queue.Ring()}},
 		"page":         {Version: 5, Record: &meta.RefPage{Segment: segID, First: 1 << 40, Refs: []meta.Ref{fullRef(), inlineRef()}}},
@@ -76,7 +76,7 @@ func golden() map[string]meta.Item {
 				{1}: {ID: queue.ClaimID{1}, Attempt: 3, Parts: []meta.Part{{OffsetRange: meta.OffsetRange{Lo: 1030, Hi: 1050}, Expires: 1_785_000_031_000}}},
 			},
 			Done:    []meta.OffsetRange{{Lo: 1010, Hi: 1012}, {Lo: 1020, Hi: 1025}},
-			Retries: []meta.Retry{{OffsetRange: meta.OffsetRange{Lo: 1025, Hi: 1030}, Attempts: 2, NotBefore: 1_785_000_001_000, Alone: true, Reason: "timeout"}},
+			Retries: []meta.Retry{{OffsetRange: meta.OffsetRange{Lo: 1025, Hi: 1030}, Attempts: 2, NotBefore: 1_785_000_001_000, Isolate: true, Reason: "timeout"}},
 		}},
 		"cursor_leaves": {Record: &meta.Cursor{Subscription: subID, Segment: segID, Committed: 9, Next: 9, Leaves: meta.Leaves{Version: 3, End: 9}, LeafClaims: 8}},
 		"leaf": {Version: 20, Record: &meta.Cursor{
@@ -93,20 +93,20 @@ func golden() map[string]meta.Item {
 		}},
 		"delayed": {Version: 7, Record: &meta.Delayed{
 			Topic: topID, Shard: 1, Visible: 1_785_000_900_000, ID: "ent0000000000001", Ref: fullRef(),
-			Slots: []queue.Slot{1, 1, 500, 65535}, Sizes: []uint32{10, 0, 1 << 20, 7}, Gone: []uint32{0, 2}, Home: &home,
+			Slots: []queue.Slot{1, 1, 500, 65535}, Sizes: []uint32{10, 0, 1 << 20, 7}, Removed: []uint32{0, 2}, Home: &home,
 		}},
 		"forward":   {Version: 8, Record: &meta.Forward{Topic: topID, Home: home, Visible: 1_785_000_900_000, Entry: "ent0000000000001"}},
-		"attempt":   {Version: 9, Record: &meta.Attempt{Topic: topID, Token: "k-ab", Hash: "00ff", Sequence: 3, Nonce: [16]byte{1}, Created: 1, Deadline: 2, Delayed: []byte("[]"), Answer: []byte("{}"), Expires: 3}},
+		"attempt":   {Version: 9, Record: &meta.Attempt{Topic: topID, Token: "k-ab", Hash: "00ff", Sequence: 3, Nonce: [16]byte{1}, Created: 1, Deadline: 2, Delayed: []byte("[]"), Response: []byte("{}"), Expires: 3}},
 		"lease":     {Version: 10, Record: &meta.Lease{Name: "compact/" + string(segID), Owner: "o", Epoch: 4, TTL: time.Minute, Free: true, Value: 1 << 40}},
 		"work":      {Version: 11, Record: &meta.Work{Due: 1_785_000_900_000, Segment: segID}},
 		"drop":      {Version: 12, Record: &meta.Garbage{Due: 1_785_000_900_000, ID: "drop000000000000", Pending: true, Runs: []meta.Run{{Object: "batches/x", Pos: 1, First: 2, Count: 3, Total: 4}, {Object: "01j8", Inline: true, Reference: "0a", Count: 1, Total: 1}}}},
-		"again":     {Version: 12, Record: &meta.Garbage{Due: 1_785_000_900_000, ID: "drop000000000000", Again: true, Runs: []meta.Run{{Object: "01j8", Inline: true}}}},
+		"again":     {Version: 12, Record: &meta.Garbage{Due: 1_785_000_900_000, ID: "drop000000000000", Recheck: true, Runs: []meta.Run{{Object: "01j8", Inline: true}}}},
 		"hold":      {Version: 13, Record: &meta.ObjectReference{Object: "01j8", Inline: true, ID: "0a", Total: 2, Created: 1_785_000_900_000}},
 		"freed":     {Version: 14, Record: &meta.ObjectRelease{Run: meta.Run{Object: "batches/x", Pos: 1, First: 2, Count: 3, Total: 4}}},
 		"condemned": {Version: 15, Record: &meta.Tombstone{Object: "batches/x", Expires: 1_785_000_900_000}},
-		"watch":     {Version: 17, Record: &meta.RebalanceRequest{Topic: topID, Name: "shop.orders", Pressed: 1_785_000_000_000, Put: 1_785_000_000_001}},
+		"watch":     {Version: 17, Record: &meta.RebalanceRequest{Topic: topID, Name: "shop.orders", LastContention: 1_785_000_000_000, Written: 1_785_000_000_001}},
 		"gauge":     {Version: 18, Record: &meta.LoadSample{Topic: topID, Number: 3, At: 1_785_000_000_000, Segments: []meta.SegmentLoad{{ID: segID, Messages: 9, Bytes: 8, Commits: 7, Rates: [queue.RateWindowCount]meta.Rate{{Messages: 1.5, Bytes: 2e9, Commits: 0.25}}, Hot: true}}}},
-		"event":     {Version: 19, Record: &meta.Event{At: 1_785_000_000_000, ID: "ev00000000000000", Topic: topID, Name: "shop.orders", Action: meta.ActionSplit, By: 4, Segments: []queue.SegmentID{segID}, Made: []queue.SegmentID{"seg0000000000001"}, Ranges: []queue.SlotRange{queue.Ring()}, Reason: "2-minute rate"}},
+		"event":     {Version: 19, Record: &meta.Event{At: 1_785_000_000_000, ID: "ev00000000000000", Topic: topID, Name: "shop.orders", Action: meta.ActionSplit, LeaderEpoch: 4, Segments: []queue.SegmentID{segID}, Successors: []queue.SegmentID{"seg0000000000001"}, Ranges: []queue.SlotRange{queue.Ring()}, Reason: "2-minute rate"}},
 		"archived":  {Version: 20, Record: &meta.ArchivedSegment{Segment: meta.Segment{Topic: topID, ID: segID, Range: queue.Ring(), Epoch: 3, Successors: []queue.SegmentID{"seg0000000000001"}, Created: 9, Sealed: 10}, Next: 11}},
 		"archive":   {Version: 21, Record: &meta.Archive{Topic: topID, Segments: 1, Messages: 11, Bytes: 1 << 40}},
 		"progress":  {Version: 16, Record: &meta.Progress{Name: "uploads", After: "uploads/x", Again: 5}},
@@ -121,11 +121,11 @@ func golden() map[string]meta.Item {
 		"head_awake": {Version: 4, Record: &meta.Head{Segment: segID, LastAppend: 9, AwakeUntil: map[string]queue.Millis{"a": 5, "b": 10_009}}},
 		"trigger_state": {Version: 26, Record: &meta.TriggerState{
 			Trigger: "a", Owner: 7, Until: 8, Modified: 1, Expires: 9,
-			TriggerHealth: meta.TriggerHealth{LastSuccess: 2, LastFailure: 3, LastError: "status 500", Failures: 5, Rest: time.Second, RetryAt: 4},
+			TriggerHealth: meta.TriggerHealth{LastSuccess: 2, LastFailure: 3, LastError: "status 500", Failures: 5, Cooldown: time.Second, RetryAt: 4},
 		}},
 		"trigger_state_probing": {Version: 26, Record: &meta.TriggerState{
 			Trigger: "a", Modified: 1, Expires: 9, TriggerHealth: meta.TriggerHealth{
-				Failures: 5, Rest: 2 * time.Second, RetryAt: 4, ProbeRest: time.Second, ProbeAt: 3, Rejections: 300, DeferredUntil: 8,
+				Failures: 5, Cooldown: 2 * time.Second, RetryAt: 4, ProbeCooldown: time.Second, ProbeAt: 3, Rejections: 300, DeferredUntil: 8,
 				FailedKeys: []meta.FailedKey{{Hash: 1<<63 + 1, Failures: 2, Retried: true, At: 3}, {}},
 			},
 		}},
@@ -153,7 +153,7 @@ func golden() map[string]meta.Item {
 
 		"dedup": {Version: 26, Record: &meta.Dedup{
 			Topic: topID, Hash: "00ff", Index: 2, Entry: "ent0000000000001", Visible: 6, Expires: 7,
-			Commit: meta.DedupCommit{Producer: meta.Sequence{ID: "p/1", Number: 3}, Created: 4, Until: 5, Segment: segID, Epoch: 8, Gate: 9, Ref: meta.RefID{1}, First: 10},
+			Commit: meta.DedupCommit{Producer: meta.Sequence{ID: "p/1", Number: 3}, Created: 4, Until: 5, Segment: segID, Epoch: 8, FenceEpoch: 9, Ref: meta.RefID{1}, First: 10},
 		}},
 		"dedup_outcome": {Version: 27, Record: &meta.DedupOutcome{Topic: topID, Commit: "s/p/3", Stored: true, Offset: 11, Expires: 12}},
 		"redrive": {Version: 52, Record: &meta.Redrive{

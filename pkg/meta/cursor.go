@@ -64,9 +64,9 @@ type Retry struct {
 	Attempts uint32
 	// NotBefore is when they may be claimed again.
 	NotBefore queue.Millis
-	// Alone says that they are from an expired claim, so it is unknown which message failed: they are claimed apart from
+	// Isolate says that they are from an expired claim, so it is unknown which message failed: they are claimed apart from
 	// others, in ever smaller ranges.
-	Alone bool
+	Isolate bool
 	// Reason is what the consumer gave at its release; at most MaxReasonBytes.
 	Reason string
 	// FirstDelivered is as in a Claim.

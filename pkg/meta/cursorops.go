@@ -28,7 +28,7 @@ type ClaimUpdate struct {
 	// DropRetries are the retries that it replaces, as they were read.
 	DropRetries []Retry
 	// Add are new claims, AddRetries what is returned, Done what is done now. Together they cover exactly what is
-	// replaced and [From, To).
+	// replaced and [StartOffset, To).
 	Add        []Claim
 	AddRetries []Retry
 	Done       []OffsetRange

@@ -15,8 +15,8 @@ type Mark struct {
 	Bytes  uint64
 }
 
-// Past is a mark at or after the end of a sealed segment, whatever its bytes are.
-func Past(end queue.Offset) Mark { return Mark{end, math.MaxUint64} }
+// EndMark is a mark at or after the end of a sealed segment, whatever its bytes are.
+func EndMark(end queue.Offset) Mark { return Mark{end, math.MaxUint64} }
 
 // MarshalJSON writes a pair: a record has to hold the marks of 5,000 segments.
 func (m Mark) MarshalJSON() ([]byte, error) {
@@ -45,7 +45,7 @@ func (c Cut) IsZero() bool { return c.Behind == 0 && len(c.Marks) == 0 }
 func (c Cut) At(id queue.SegmentID, epoch queue.Epoch) Mark {
 	mark, marked := c.Marks[id]
 	if !marked && c.Behind != 0 && epoch <= c.Behind {
-		return Past(queue.MaxOffset)
+		return EndMark(queue.MaxOffset)
 	}
 	return mark
 }
@@ -65,8 +65,8 @@ type Point struct {
 	Mark
 	// Passed: the segment is sealed, and the cut is at its end.
 	Passed bool
-	// News: it was sealed after its descriptor was read.
-	News bool
+	// NewlySealed: it was sealed after its descriptor was read.
+	NewlySealed bool
 }
 
 // CutOf finds the Cut with the fewest marks, because a topic may have had more segments than fit into a record. Behind is at
@@ -79,7 +79,7 @@ func CutOf(points []Point, least queue.Epoch) Cut {
 	last := queue.Epoch(math.MaxUint64)
 	entries := 0
 	for _, p := range points {
-		if p.News {
+		if p.NewlySealed {
 			last = min(last, p.Epoch)
 		}
 		if p.Offset > 0 {

@@ -29,11 +29,11 @@ type DedupCommit struct {
 	Created, Until queue.Millis
 	// Segment, Epoch and Gate are those of the Append, Ref and First those of its first ref. All are zero for a transaction
 	// of delayed entries.
-	Segment queue.SegmentID
-	Epoch   queue.Epoch
-	Gate    uint64
-	Ref     RefID
-	First   uint32
+	Segment    queue.SegmentID
+	Epoch      queue.Epoch
+	FenceEpoch uint64
+	Ref        RefID
+	First      uint32
 }
 
 // expires leaves time for the retries of a guarded call, which judge the window by the time of its first try.
@@ -78,7 +78,7 @@ func (d *Dedup) code(c *coder) {
 	number(c, &d.Commit.Until)
 	text(c, &d.Commit.Segment)
 	number(c, &d.Commit.Epoch)
-	number(c, &d.Commit.Gate)
+	number(c, &d.Commit.FenceEpoch)
 	c.raw(d.Commit.Ref[:])
 	number(c, &d.Commit.First)
 	number(c, &d.Index)

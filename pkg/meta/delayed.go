@@ -26,10 +26,10 @@ type Delayed struct {
 	// Sizes has the length of each message's body in bytes, so that a run of the entry knows its
 	// own Ref.Bytes; nil where that is not known, and then a run takes its share of the whole.
 	Sizes []uint32 `json:"sizes,omitempty"`
-	// Gone lists the messages (ascending) that were cancelled, moved by an edit to an entry of
+	// Removed lists the messages (ascending) that were cancelled, moved by an edit to an entry of
 	// their own, or promoted already: an entry that spans more segments than one transaction
 	// may touch is promoted in parts. Of an entry that an edit has emptied, and that stays until it is due, all are.
-	Gone []uint32 `json:"gone,omitempty"`
+	Removed []uint32 `json:"gone,omitempty"`
 	// Home is the id that the caller knows the message by, if the entry holds one message that
 	// an edit moved here; a Forward leads from it to this entry.
 	Home *queue.DelayedID `json:"home,omitempty"`
@@ -92,7 +92,7 @@ func DelayShard(id queue.EntryID, shards int) int {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(id)) // a hash never fails
 	x := h.Sum32()
-	return int((x ^ x>>16) % uint32(max(shards, 1))) // #nosec G115 -- at most queue.DelayShards
+	return int((x ^ x>>16) % uint32(max(shards, 1)))
 }
 
 // FetchDelayed reads an entry, however many shards the index had when it was put. NotFound if there is none.

@@ -17,9 +17,9 @@ const (
 	MaxSKBytes = 1024
 )
 
-// CheckKey refuses (KindInvalid) a key with a part that is empty, too long, not UTF-8 (as DynamoDB does), or holds a
+// ValidateKey refuses (KindInvalid) a key with a part that is empty, too long, not UTF-8 (as DynamoDB does), or holds a
 // control character: NUL separates the two in the embedded store, and After relies on there being none.
-func CheckKey(k Key) error {
+func ValidateKey(k Key) error {
 	switch {
 	case k.PK == "" || k.SK == "":
 		return queue.Invalid("key", nil, "has an empty part")
@@ -37,14 +37,14 @@ func CheckKey(k Key) error {
 
 func isControl(r rune) bool { return r < ' ' }
 
-// CheckKeys refuses (KindInvalid) no keys, more than MaxGetKeys, one twice, and one that CheckKey refuses.
-func CheckKeys(keys []Key) error {
+// ValidateKeys refuses (KindInvalid) no keys, more than MaxGetKeys, one twice, and one that ValidateKey refuses.
+func ValidateKeys(keys []Key) error {
 	if n := len(keys); n == 0 || n > MaxGetKeys {
 		return queue.Invalid("keys", MaxGetKeys, "has %d, not 1 to %d", n, MaxGetKeys)
 	}
 	seen := make(map[Key]struct{}, len(keys))
 	for _, k := range keys {
-		if err := CheckKey(k); err != nil {
+		if err := ValidateKey(k); err != nil {
 			return err
 		}
 		seen[k] = struct{}{}
@@ -55,9 +55,9 @@ func CheckKeys(keys []Key) error {
 	return nil
 }
 
-// CheckRange refuses (KindInvalid) a range without a partition, with a NUL in a bound, or with a
+// ValidateRange refuses (KindInvalid) a range without a partition, with a NUL in a bound, or with a
 // limit outside 1 to MaxQueryLimit. From at or above To is an empty range, not an error.
-func CheckRange(q Range) error {
+func ValidateRange(q Range) error {
 	switch {
 	case q.PK == "" || len(q.PK) > MaxPKBytes || strings.ContainsFunc(q.PK, isControl):
 		return queue.Invalid("range", nil, "has no well-formed partition key")
@@ -71,9 +71,9 @@ func CheckRange(q Range) error {
 	return nil
 }
 
-// CheckOp refuses (KindInvalid) an op that is invalid whatever the store holds: an invalid key, a put without a version, a
+// ValidateOp refuses (KindInvalid) an op that is invalid whatever the store holds: an invalid key, a put without a version, a
 // claim that loses messages.
-func CheckOp(op Op) error {
+func ValidateOp(op Op) error {
 	var err error
 	switch op := op.(type) {
 	case Put:
@@ -85,8 +85,8 @@ func CheckOp(op Op) error {
 		}
 	case Append:
 		err = op.validate()
-	case RaiseGate:
-		if op.Gate == 0 {
+	case RaiseFenceEpoch:
+		if op.FenceEpoch == 0 {
 			err = queue.Invalid("gate", nil, "is 0")
 		}
 	case Trim:
@@ -101,12 +101,12 @@ func CheckOp(op Op) error {
 	if err != nil {
 		return err
 	}
-	return CheckKey(op.Target())
+	return ValidateKey(op.Target())
 }
 
-// CheckTransact refuses (KindInvalid) a transaction of no ops, of more than MaxTransactOps (an
-// Append's payload counts), of two on one record, or with an op that CheckOp refuses.
-func CheckTransact(ops []Op) error {
+// ValidateTransaction refuses (KindInvalid) a transaction of no ops, of more than MaxTransactOps (an
+// Append's payload counts), of two on one record, or with an op that ValidateOp refuses.
+func ValidateTransaction(ops []Op) error {
 	if len(ops) == 0 {
 		return queue.Invalid("ops", nil, "is empty")
 	}
@@ -117,7 +117,7 @@ func CheckTransact(ops []Op) error {
 		targets++
 	}
 	for _, op := range ops {
-		if err := CheckOp(op); err != nil {
+		if err := ValidateOp(op); err != nil {
 			return err
 		}
 		add(op.Target())
@@ -159,12 +159,12 @@ type Effect struct {
 	Result Result
 }
 
-// Carry works out op's effect on cur for a driver that runs Change itself: it changes nothing. The
+// Evaluate works out op's effect on cur for a driver that runs Change itself: it changes nothing. The
 // frame is appended to buf. It fails with a *Refused or as Encode does.
-func Carry(op Op, cur *Item, buf []byte) (Effect, error) { return Tails(nil).Carry(op, cur, buf) }
+func Evaluate(op Op, cur *Item, buf []byte) (Effect, error) { return Tails(nil).Evaluate(op, cur, buf) }
 
-// Carry is the function of that name, with tails shared.
-func (t Tails) Carry(op Op, cur *Item, buf []byte) (_ Effect, err error) {
+// Evaluate is the function of that name, with tails shared.
+func (t Tails) Evaluate(op Op, cur *Item, buf []byte) (_ Effect, err error) {
 	var next *Item
 	var res Result
 	if a, ok := op.(Append); ok {
@@ -189,9 +189,9 @@ func (t Tails) Carry(op Op, cur *Item, buf []byte) (_ Effect, err error) {
 	return e, nil
 }
 
-// Indexed gives a refusal its place in a transaction; other errors pass through.
-func Indexed(err error, index int) error {
-	if r, ok := AsRefused(err); ok {
+// WithIndex gives a refusal its place in a transaction; other errors pass through.
+func WithIndex(err error, index int) error {
+	if r, ok := AsConditionFailed(err); ok {
 		r.Index = index
 	}
 	return err

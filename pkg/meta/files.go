@@ -23,7 +23,7 @@ type FilesMark struct {
 	Bytes uint64 `json:"bytes,omitempty"`
 }
 
-// FilesRange is the messages [From, To) of a segment.
+// FilesRange is the messages [StartOffset, To) of a segment.
 type FilesRange struct {
 	Segment queue.SegmentID `json:"segment"`
 	From    queue.Offset    `json:"from"`

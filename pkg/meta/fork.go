@@ -77,7 +77,7 @@ func (l Lineage) owner(epoch queue.Epoch) *Fork {
 
 // end is where a segment ends for the topic at the latest.
 func (l Lineage) end(id queue.SegmentID, epoch queue.Epoch) Mark {
-	end := Past(queue.MaxOffset)
+	end := EndMark(queue.MaxOffset)
 	for _, f := range l {
 		if at := f.End.At(id, epoch); epoch <= f.Epoch && at.Offset < end.Offset {
 			end = at
@@ -110,8 +110,8 @@ func (l Lineage) Bounded(h *Head, start Cut) *Head {
 	return &n
 }
 
-// Wake has the compactor look at the ancestors: they may keep what the topic no longer needs.
-func (l Lineage) Wake(now queue.Millis, ids *queue.IDs) (ops []Op) {
+// WakeAncestors has the compactor look at the ancestors: they may keep what the topic no longer needs.
+func (l Lineage) WakeAncestors(now queue.Millis, ids *queue.IDs) (ops []Op) {
 	for _, f := range l {
 		ops = append(ops, Put{Record: &RetentionWork{Due: now, Topic: f.Parent}, Version: NewVersion(ids)})
 	}

@@ -48,7 +48,7 @@ func WorkSK(due queue.Millis, id string) string { return fmt.Sprintf("%015d/%s",
 type Work struct {
 	Due     queue.Millis    `json:"due"`
 	Segment queue.SegmentID `json:"segment"`
-	// Topic is set if its config says what is done with them (TopicConfig.ForCompactor).
+	// Topic is set if its config says what is done with them (TopicConfig.AffectsCompactor).
 	Topic queue.TopicID `json:"topic,omitempty"`
 }
 
@@ -66,10 +66,10 @@ type Garbage struct {
 	// Pending says that the runs are about to become reachable: the transaction that makes them so deletes the record. A
 	// compactor that finds it due clears Pending first, after which that transaction is refused.
 	Pending bool `json:"intent,omitempty"`
-	// Again says that the objects of Runs are deleted already, and only releases that were written since, by a late
+	// Recheck says that the objects of Runs are deleted already, and only releases that were written since, by a late
 	// request of another compactor, are to be deleted.
-	Again bool  `json:"again,omitempty"`
-	Runs  []Run `json:"runs"`
+	Recheck bool  `json:"again,omitempty"`
+	Runs    []Run `json:"runs"`
 }
 
 // PutGarbage is the op for refs that own runs and are dropped at now.
@@ -77,17 +77,17 @@ func PutGarbage(now queue.Millis, ids *queue.IDs, runs ...Run) Put {
 	return Put{Record: &Garbage{Due: now.Add(queue.GracePeriod), ID: ids.ID(), Runs: runs}, If: Absent(), Version: NewVersion(ids)}
 }
 
-// PutAgain is the op that has the records of deleted objects checked once more.
-func PutAgain(now queue.Millis, ids *queue.IDs, runs ...Run) Put {
-	return Put{Record: &Garbage{Due: now.Add(queue.GracePeriod), ID: ids.ID(), Again: true, Runs: runs}, If: Absent(), Version: NewVersion(ids)}
+// PutRecheck is the op that has the records of deleted objects checked once more.
+func PutRecheck(now queue.Millis, ids *queue.IDs, runs ...Run) Put {
+	return Put{Record: &Garbage{Due: now.Add(queue.GracePeriod), ID: ids.ID(), Recheck: true, Runs: runs}, If: Absent(), Version: NewVersion(ids)}
 }
 
-// Change is a note on pages whose refs move to a new object (docs/decisions/0031). It is pending until all of them have
+// PageMove is a note on pages whose refs move to a new object (docs/decisions/0031). It is pending until all of them have
 // moved. The object itself lists the runs that were dropped, so that the note is small.
 //
 // It is stored as Garbage that is checked Again, with one inline run: no such object exists, so a program that does not know
 // of changes finds nothing to do for it.
-type Change struct {
+type PageMove struct {
 	Segment queue.SegmentID
 	// The pages are those that begin in [First, Next).
 	First, Next queue.Offset
@@ -98,20 +98,20 @@ type Change struct {
 }
 
 // Garbage is the record that stands for the change.
-func (c *Change) Garbage(due queue.Millis, id string, pending bool) *Garbage {
+func (c *PageMove) Garbage(due queue.Millis, id string, pending bool) *Garbage {
 	where := fmt.Sprintf("%s/%d/%d", c.Segment, c.First, c.Next)
-	return &Garbage{Due: due, ID: id, Pending: pending, Again: true, Runs: []Run{
+	return &Garbage{Due: due, ID: id, Pending: pending, Recheck: true, Runs: []Run{
 		{Object: c.Object, Inline: true, Reference: where, Pos: c.Pos, Count: c.Len},
 	}}
 }
 
-// Change is what the record stands for; nil if it lists runs itself.
-func (g *Garbage) Change() *Change {
-	if !g.Again || len(g.Runs) != 1 || g.Runs[0].Count == 0 {
+// PageMove is what the record stands for; nil if it lists runs itself.
+func (g *Garbage) PageMove() *PageMove {
+	if !g.Recheck || len(g.Runs) != 1 || g.Runs[0].Count == 0 {
 		return nil
 	}
 	r := &g.Runs[0]
-	c := &Change{Object: r.Object, Pos: r.Pos, Len: r.Count}
+	c := &PageMove{Object: r.Object, Pos: r.Pos, Len: r.Count}
 	parts := strings.Split(r.Reference, "/")
 	if len(parts) != 3 {
 		return nil

@@ -8,7 +8,7 @@ import (
 
 // TestChange: the note of a change is a garbage record that older programs read, and no other such record is taken for one.
 func TestChange(t *testing.T) {
-	want := meta.Change{Segment: "0123456789abcdef", First: 7, Next: 1 << 40, Object: "segments/x-f", Pos: 1 << 33, Len: 99}
+	want := meta.PageMove{Segment: "0123456789abcdef", First: 7, Next: 1 << 40, Object: "segments/x-f", Pos: 1 << 33, Len: 99}
 	g := want.Garbage(5, "id", true)
 	data, err := meta.Encode(nil, &meta.Item{Record: g, Version: 1})
 	if err != nil {
@@ -19,14 +19,14 @@ func TestChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	read, ok := item.Record.(*meta.Garbage)
-	if !ok || !read.Again || !read.Pending || read.Change() == nil || *read.Change() != want {
+	if !ok || !read.Recheck || !read.Pending || read.PageMove() == nil || *read.PageMove() != want {
 		t.Errorf("%+v is read as %+v", want, read)
 	}
 	for _, other := range []meta.Garbage{
 		{Runs: []meta.Run{{Object: "a", Inline: true, Count: 1, Total: 1}}},
-		{Again: true, Runs: []meta.Run{{Object: "a", Inline: true}}},
+		{Recheck: true, Runs: []meta.Run{{Object: "a", Inline: true}}},
 	} {
-		if c := other.Change(); c != nil {
+		if c := other.PageMove(); c != nil {
 			t.Errorf("%+v is taken for %+v", other, c)
 		}
 	}

@@ -10,21 +10,21 @@ import (
 // Step is a step of a seal or of a change of the fence (docs/decisions/0038). Each may be done any number of times, by anybody.
 type Step string
 
-// The steps. A fence takes StepGate or StepBar. A seal takes StepClose, after StepBar and StepDrain if the topic ever delayed.
+// The steps. A fence takes StepRaiseFence or StepBlockDelayed. A seal takes StepSealHeads, after StepBlockDelayed and StepDrain if the topic ever delayed.
 const (
-	// StepGate raises the gates of all heads to the topic's.
-	StepGate Step = "gate"
-	// StepBar does so, too, and waits until no producer puts delayed entries by an older map.
-	StepBar Step = "bar"
+	// StepRaiseFence raises the gates of all heads to the topic's.
+	StepRaiseFence Step = "gate"
+	// StepBlockDelayed does so, too, and waits until no producer puts delayed entries by an older map.
+	StepBlockDelayed Step = "bar"
 	// StepDrain lasts while delayed messages wait.
 	StepDrain Step = "drain"
-	// StepClose seals all heads.
-	StepClose Step = "close"
+	// StepSealHeads seals all heads.
+	StepSealHeads Step = "close"
 )
 
-// Gate is the gate of the topic's heads once nothing is pending. Producers append with FenceEpoch, so only promotion passes the
+// HeadFenceEpoch is the gate of the topic's heads once nothing is pending. Producers append with FenceEpoch, so only promotion passes the
 // gate of a sealed topic.
-func (t *Topic) Gate() uint64 {
+func (t *Topic) HeadFenceEpoch() uint64 {
 	if t.State == TopicSealed {
 		return t.FenceEpoch + 1
 	}
@@ -32,18 +32,18 @@ func (t *Topic) Gate() uint64 {
 }
 
 // Fenced reports whether the topic has an exclusive writer.
-func (t *Topic) Fenced() bool { return t.Fence != "" }
+func (t *Topic) Fenced() bool { return t.FencingTokenHash != "" }
 
-// Barred reports whether the topic refuses what comes without a token: that includes delayed messages and dead letters.
-func (t *Topic) Barred() bool { return t.State != TopicOpen || t.Fenced() }
+// SealedOrFenced reports whether the topic refuses what comes without a token: that includes delayed messages and dead letters.
+func (t *Topic) SealedOrFenced() bool { return t.State != TopicOpen || t.Fenced() }
 
 // Closed reports whether the topic is sealed and promotes nothing any more.
 func (t *Topic) Closed() bool {
-	return t.State == TopicSealed && (t.Pending == "" || t.Pending == StepClose)
+	return t.State == TopicSealed && (t.Pending == "" || t.Pending == StepSealHeads)
 }
 
-// FenceOf is Fence for a token. The topic's id goes into it, so that equal tokens of two topics cannot be recognised.
-func (t *Topic) FenceOf(token string) string {
+// HashFencingToken is Fence for a token. The topic's id goes into it, so that equal tokens of two topics cannot be recognised.
+func (t *Topic) HashFencingToken(token string) string {
 	if token == "" {
 		return ""
 	}
@@ -51,30 +51,30 @@ func (t *Topic) FenceOf(token string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// RaiseGate raises a head's gate to Gate, which is not 0. Refused if the head is absent. It does not change one whose gate is as
+// RaiseFenceEpoch raises a head's gate to Gate, which is not 0. Refused if the head is absent. It does not change one whose gate is as
 // high.
-type RaiseGate struct {
-	Segment queue.SegmentID
-	Gate    uint64
+type RaiseFenceEpoch struct {
+	Segment    queue.SegmentID
+	FenceEpoch uint64
 }
 
 // Target implements Op.
-func (g RaiseGate) Target() Key { return HeadKey(g.Segment) }
+func (g RaiseFenceEpoch) Target() Key { return HeadKey(g.Segment) }
 
 // Name implements Op.
-func (g RaiseGate) Name() string { return "raise gate" }
+func (g RaiseFenceEpoch) Name() string { return "raise gate" }
 
 // Change implements Op.
-func (g RaiseGate) Change(cur *Item) (*Item, Result, error) {
+func (g RaiseFenceEpoch) Change(cur *Item) (*Item, Result, error) {
 	h, err := headOf(g, cur)
 	if err != nil {
 		return nil, Result{}, err
 	}
-	if h.Gate >= g.Gate {
+	if h.FenceEpoch >= g.FenceEpoch {
 		return cur, Result{Item: *cur}, nil
 	}
 	n := *h
-	n.Gate = g.Gate
+	n.FenceEpoch = g.FenceEpoch
 	next := &Item{Record: &n, Version: cur.Version}
 	return next, Result{Item: *next}, nil
 }

@@ -14,8 +14,8 @@ type Head struct {
 	Sealed  bool
 	Epoch   queue.Epoch
 	Range   queue.SlotRange
-	// Gate keeps out appends with a lower one (Topic.Gate). It only grows.
-	Gate uint64
+	// FenceEpoch keeps out appends with a lower one (Topic.Gate). It only grows.
+	FenceEpoch uint64
 	// Start is the first readable offset; those below were truncated.
 	Start queue.Offset
 	// Next is the offset that the next message gets.
@@ -32,9 +32,9 @@ type Head struct {
 	LastAppend queue.Millis
 	// Producers are the latest idempotent producers, and retry markers. If Moved, others have records of their own
 	// (ProducerRecord).
-	Producers Producers
-	Moved     bool
-	Load      Load
+	Producers        Producers
+	ProducersEvicted bool
+	Load             Load
 	// AwakeUntil has the awake marks, by trigger: before that time a commit need not wake its dispatcher.
 	AwakeUntil map[string]queue.Millis
 }
@@ -55,8 +55,8 @@ func (h *Head) Key() Key { return HeadKey(h.Segment) }
 // Kind implements Record.
 func (h *Head) Kind() Kind { return KindHead }
 
-// KeptBytes is the length of the bodies from Start on.
-func (h *Head) KeptBytes() uint64 { return h.Bytes - min(h.Dropped, h.Bytes) }
+// RetainedBytes is the length of the bodies from Start on.
+func (h *Head) RetainedBytes() uint64 { return h.Bytes - min(h.Dropped, h.Bytes) }
 
 // Find finds an append in the tail by its id and first record.
 func (h *Head) Find(id RefID, first uint32) (queue.Offset, *Ref, bool) {
@@ -80,8 +80,8 @@ func (h *Head) Find(id RefID, first uint32) (queue.Offset, *Ref, bool) {
 type Append struct {
 	Segment queue.SegmentID
 	Epoch   queue.Epoch
-	// Gate is the topic's gate that the writer may pass. It becomes the head's: no former writer appends after a new one.
-	Gate uint64
+	// FenceEpoch is the topic's gate that the writer may pass. It becomes the head's: no former writer appends after a new one.
+	FenceEpoch uint64
 	// Next, if set, is the offset that Refs[0] must get.
 	Next *queue.Offset
 	// Refs are up to queue.MaxAppendRefs refs, appended in order. With none the append is a fence: the head
@@ -136,7 +136,7 @@ func (a Append) change(cur *Item, tails Tails) (*Item, Result, error) {
 		return nil, Result{}, refuse(a, cur, reason)
 	}
 	n := *h
-	n.Gate = a.Gate
+	n.FenceEpoch = a.FenceEpoch
 	base := h.Next
 	count := CountOf(a.Refs)
 	n.Next += queue.Offset(count)
@@ -191,8 +191,8 @@ func (a Append) admitted(h *Head) Reason {
 		return ReasonSealed
 	case h.Epoch != a.Epoch:
 		return ReasonEpoch
-	case h.Gate > a.Gate:
-		return ReasonGate
+	case h.FenceEpoch > a.FenceEpoch:
+		return ReasonFenceEpoch
 	case a.Next != nil && h.Next != *a.Next:
 		return ReasonNext
 	}
@@ -225,8 +225,8 @@ func (a Append) check(h *Head) Reason {
 			if len(h.Producers) >= queue.MaxHeadProducers {
 				return ReasonMarkers
 			}
-		case h.Moved && a.SeenFrom == nil:
-			return ReasonMoved
+		case h.ProducersEvicted && a.SeenFrom == nil:
+			return ReasonProducerEvicted
 		}
 	}
 	if len(h.Tail)+len(a.Refs) > queue.MaxTailRefs {
@@ -261,7 +261,7 @@ func (a Append) validate() error {
 	case a.Payload.ID == "":
 		return queue.Invalid("payload", nil, "has no id")
 	}
-	return CheckKey(a.Payload.Key())
+	return ValidateKey(a.Payload.Key())
 }
 
 func headOf(op Op, cur *Item) (*Head, error) {
@@ -290,12 +290,12 @@ func corruptKind(op Op) error {
 // Seen is the head as the caller has read it, maybe long ago, or nil. It saves drivers a read; the conditions are checked
 // against the stored head.
 type Trim struct {
-	Segment queue.SegmentID
-	First   queue.Offset
-	Count   int
-	Leave   Producers
-	Moved   bool
-	Seen    *Head
+	Segment          queue.SegmentID
+	First            queue.Offset
+	Count            int
+	Evict            Producers
+	ProducersEvicted bool
+	Seen             *Head
 }
 
 // Target implements Op.
@@ -316,16 +316,16 @@ func (t Trim) Change(cur *Item) (*Item, Result, error) {
 	n := *h
 	n.TailFirst += queue.Offset(CountOf(h.Tail[:t.Count]))
 	n.Tail = slices.Clone(h.Tail[t.Count:])
-	if len(t.Leave) > 0 {
+	if len(t.Evict) > 0 {
 		n.Producers = h.Producers.Without(t.leaves)
 	}
-	n.Moved = h.Moved || t.Moved
+	n.ProducersEvicted = h.ProducersEvicted || t.ProducersEvicted
 	next := &Item{Record: &n, Version: cur.Version}
 	return next, Result{Item: *next}, nil
 }
 
 func (t Trim) leaves(p *Producer) bool {
-	state, leaves := t.Leave.Get(p.ID)
+	state, leaves := t.Evict.Get(p.ID)
 	return leaves && state == p.ProducerState
 }
 

@@ -135,7 +135,7 @@ func CursorAt(key Key) (*Cursor, bool) {
 // Due is when something of the cursor may be claimed again; 0 if all that was claimed is done. Of a key's leaf in order that is its first
 // message, once no other is in flight; a FIFO queue does not wait for later messages.
 func (c *Cursor) Due(sub *Subscription) (at queue.Millis) {
-	keyed, first, inFlight := c.Chain() != "" && sub.Keyed(), queue.MaxOffset, queue.Millis(0)
+	keyed, first, inFlight := c.Chain() != "" && sub.OrderedByKey(), queue.MaxOffset, queue.Millis(0)
 	add := func(lo queue.Offset, t queue.Millis) {
 		if t = max(t, 1); at == 0 || keyed && lo < first || !keyed && t < at {
 			at, first = t, lo
@@ -146,7 +146,7 @@ func (c *Cursor) Due(sub *Subscription) (at queue.Millis) {
 	}
 	for _, cl := range c.Claims {
 		for _, p := range cl.Parts {
-			add(p.Lo, sub.Freed(cl.Attempt, p.Expires))
+			add(p.Lo, sub.RedeliverAt(cl.Attempt, p.Expires))
 			inFlight = max(inFlight, p.Expires)
 		}
 	}
@@ -179,8 +179,8 @@ func (c *Cursor) places() (all []place) {
 	return all
 }
 
-// Weight is about the number of bytes that the cursor's state takes in DynamoDB, whatever the store.
-func (c *Cursor) Weight() (bytes int) {
+// EstimatedSize is about the number of bytes that the cursor's state takes in DynamoDB, whatever the store.
+func (c *Cursor) EstimatedSize() (bytes int) {
 	for _, p := range c.places() {
 		bytes += p.bytes
 	}
@@ -344,7 +344,7 @@ func (c *Cursor) moved(ranges []OffsetRange, end queue.Offset) ClaimUpdate {
 		for _, p := range cut {
 			u.Done = append(u.Done, p.OffsetRange)
 			if c.Leaf == "" {
-				u.LeafClaims += uint64(p.Len()) // #nosec G115 -- positive
+				u.LeafClaims += uint64(p.Len())
 			}
 		}
 	}

@@ -14,10 +14,10 @@ import (
 type RebalanceRequest struct {
 	Topic queue.TopicID `json:"topic"`
 	Name  string        `json:"name"`
-	// Pressed is when a producer or consumer was last throttled or met contention on a segment; 0 for never.
-	Pressed queue.Millis `json:"pressed,omitempty"`
-	// Put is when the record was put.
-	Put queue.Millis `json:"put"`
+	// LastContention is when a producer or consumer was last throttled or met contention on a segment; 0 for never.
+	LastContention queue.Millis `json:"pressed,omitempty"`
+	// Written is when the record was put.
+	Written queue.Millis `json:"put"`
 }
 
 // RebalancePK is the partition of all requests.
@@ -66,8 +66,8 @@ type Rate struct {
 	Commits  float32 `json:"c"`
 }
 
-// Pace is the rate of the tail's refs since the first one; not ok for a tail that is too short.
-func (h *Head) Pace(now queue.Millis) (pace Rate, ok bool) {
+// RecentRate is the rate of the tail's refs since the first one; not ok for a tail that is too short.
+func (h *Head) RecentRate(now queue.Millis) (pace Rate, ok bool) {
 	const (
 		least   = 8                      // refs
 		minSpan = 500 * time.Millisecond // that they are taken to have come in, at the least
@@ -118,13 +118,13 @@ type Event struct {
 	Topic  queue.TopicID `json:"topic"`
 	Name   string        `json:"name"`
 	Action Action        `json:"action"`
-	// By is the leader's lease epoch; 0 for an operator.
-	By queue.Epoch `json:"by,omitempty"`
+	// LeaderEpoch is the leader's lease epoch; 0 for an operator.
+	LeaderEpoch queue.Epoch `json:"by,omitempty"`
 	// Segments are the ones that were replaced, Made those that replace them, with their ranges.
-	Segments []queue.SegmentID `json:"segments"`
-	Made     []queue.SegmentID `json:"made,omitempty"`
-	Ranges   []queue.SlotRange `json:"ranges,omitempty"`
-	Reason   string            `json:"reason"`
+	Segments   []queue.SegmentID `json:"segments"`
+	Successors []queue.SegmentID `json:"made,omitempty"`
+	Ranges     []queue.SlotRange `json:"ranges,omitempty"`
+	Reason     string            `json:"reason"`
 }
 
 const (
@@ -132,8 +132,8 @@ const (
 	EventPK = "events"
 	// EventsKept is how many events are kept at least.
 	EventsKept = 1000
-	// EventLife is for how long an event is kept at most.
-	EventLife = 90 * 24 * time.Hour
+	// EventTTL is for how long an event is kept at most.
+	EventTTL = 90 * 24 * time.Hour
 )
 
 // EventKey is the key of an event.
@@ -146,4 +146,4 @@ func (e *Event) Key() Key { return EventKey(e.At, e.ID) }
 func (e *Event) Kind() Kind { return KindEvent }
 
 // ExpiresAt implements Expiring.
-func (e *Event) ExpiresAt() queue.Millis { return e.At.Add(EventLife) }
+func (e *Event) ExpiresAt() queue.Millis { return e.At.Add(EventTTL) }

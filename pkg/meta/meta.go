@@ -25,7 +25,7 @@
 //   - An op's Change runs on the one goroutine that writes the embedded store: a slow op holds up all others.
 //   - A new field of a record needs a new codec version, or a program that does not know it would drop it when
 //     it writes the record back.
-//   - A refusal has a kind, too. Check AsRefused before you take a conflict for a failure of the store; and look
+//   - A refusal has a kind, too. Check AsConditionFailed before you take a conflict for a failure of the store; and look
 //     at the kind before that, because an unknown outcome may have a refusal as its cause.
 //   - A record that is used up by deleting it, such as a delayed entry, is put Once: a second copy of the put
 //     would bring it back.
@@ -100,7 +100,7 @@ func NewVersion(ids *queue.IDs) Version {
 	return max(v, 1)
 }
 
-// Range is a part of one partition: sort keys in [From, To), From "" meaning the start and To ""
+// Range is a part of one partition: sort keys in [StartOffset, To), From "" meaning the start and To ""
 // the end.
 type Range struct {
 	PK       string
@@ -124,7 +124,7 @@ type Page struct {
 // printable characters.
 func After(sk string) string { return sk + "\x01" }
 
-// Op is one atomic change of one record: Put, Delete, Check, Append, Touch, Trim, Truncate, Seal, RaiseGate, CheckNext,
+// Op is one atomic change of one record: Put, Delete, Check, Append, Touch, Trim, Truncate, Seal, RaiseFenceEpoch, CheckNext,
 // MarkAwake, ClaimUpdate or AckUpdate.
 type Op interface {
 	// Target is the record that the op changes.
@@ -153,32 +153,32 @@ type Reason uint8
 
 // The reasons for a refusal.
 const (
-	ReasonAbsent    Reason = iota + 1 // there is no such record
-	ReasonExists                      // the record exists already
-	ReasonVersion                     // the record has another version
-	ReasonSealed                      // the head is sealed
-	ReasonEpoch                       // the op's epoch is not the record's
-	ReasonTailFull                    // the head's tail has no room: roll
-	ReasonDuplicate                   // the tail holds this ref already
-	ReasonLate                        // the head moved past the op's deadline
-	ReasonSequence                    // the producer's sequence is not new
-	ReasonUnseen                      // the tail no longer reaches back to SeenFrom
-	ReasonMarkers                     // the head has too many retry markers
-	ReasonTrim                        // the tail does not start where the trim says
-	ReasonNext                        // the record's next offset is another
-	ReasonClaim                       // a claim is gone or has changed
-	ReasonRetry                       // a retry is gone or has changed
-	ReasonMoved                       // the head may have moved the producer: look for its record
-	ReasonLeaves                      // the cursor's leaves have changed
-	ReasonGate                        // the head's gate is above the append's
+	ReasonAbsent          Reason = iota + 1 // there is no such record
+	ReasonExists                            // the record exists already
+	ReasonVersion                           // the record has another version
+	ReasonSealed                            // the head is sealed
+	ReasonEpoch                             // the op's epoch is not the record's
+	ReasonTailFull                          // the head's tail has no room: roll
+	ReasonDuplicate                         // the tail holds this ref already
+	ReasonLate                              // the head moved past the op's deadline
+	ReasonSequence                          // the producer's sequence is not new
+	ReasonUnseen                            // the tail no longer reaches back to SeenFrom
+	ReasonMarkers                           // the head has too many retry markers
+	ReasonTrim                              // the tail does not start where the trim says
+	ReasonNext                              // the record's next offset is another
+	ReasonClaim                             // a claim is gone or has changed
+	ReasonRetry                             // a retry is gone or has changed
+	ReasonProducerEvicted                   // the head may have moved the producer: look for its record
+	ReasonLeaves                            // the cursor's leaves have changed
+	ReasonFenceEpoch                        // the head's gate is above the append's
 )
 
 var reasonNames = [...]string{
 	ReasonAbsent: "absent", ReasonExists: "exists", ReasonVersion: "version", ReasonSealed: "sealed",
 	ReasonEpoch: "epoch", ReasonTailFull: "tail full", ReasonDuplicate: "duplicate", ReasonLate: "late",
 	ReasonSequence: "sequence", ReasonUnseen: "unseen", ReasonMarkers: "markers", ReasonTrim: "trim",
-	ReasonNext: "next", ReasonClaim: "claim", ReasonRetry: "retry", ReasonMoved: "moved",
-	ReasonLeaves: "leaves", ReasonGate: "gate",
+	ReasonNext: "next", ReasonClaim: "claim", ReasonRetry: "retry", ReasonProducerEvicted: "moved",
+	ReasonLeaves: "leaves", ReasonFenceEpoch: "gate",
 }
 
 // String names the reason.
@@ -197,15 +197,15 @@ func (r Reason) kind() queue.Kind {
 		return queue.KindExists
 	case ReasonSealed:
 		return queue.KindSealed
-	case ReasonEpoch, ReasonGate:
+	case ReasonEpoch, ReasonFenceEpoch:
 		return queue.KindFenced
 	default:
 		return queue.KindConflict
 	}
 }
 
-// Refused is the error of an op whose condition did not hold. Nothing was changed.
-type Refused struct {
+// ConditionFailed is the error of an op whose condition did not hold. Nothing was changed.
+type ConditionFailed struct {
 	// Op is the op's name and Key its target.
 	Op  string
 	Key Key
@@ -217,26 +217,28 @@ type Refused struct {
 }
 
 // Error renders op, key and reason.
-func (r *Refused) Error() string { return fmt.Sprintf("%s %q refused: %s", r.Op, r.Key, r.Reason) }
+func (r *ConditionFailed) Error() string {
+	return fmt.Sprintf("%s %q refused: %s", r.Op, r.Key, r.Reason)
+}
 
 // Unwrap gives the refusal its kind.
-func (r *Refused) Unwrap() error {
+func (r *ConditionFailed) Unwrap() error {
 	return &queue.Error{Op: r.Op, Subject: r.Key.String(), Kind: r.Reason.kind(), Message: r.Reason.String()}
 }
 
-// AsRefused finds a refusal in err's chain.
-func AsRefused(err error) (*Refused, bool) {
-	return errors.AsType[*Refused](err)
+// AsConditionFailed finds a refusal in err's chain.
+func AsConditionFailed(err error) (*ConditionFailed, bool) {
+	return errors.AsType[*ConditionFailed](err)
 }
 
-// IsRefused reports whether err is a refusal for that reason.
-func IsRefused(err error, reason Reason) bool {
-	r, ok := AsRefused(err)
+// IsConditionFailed reports whether err is a refusal for that reason.
+func IsConditionFailed(err error, reason Reason) bool {
+	r, ok := AsConditionFailed(err)
 	return ok && r.Reason == reason
 }
 
 func refuse(op Op, cur *Item, reason Reason) error {
-	return &Refused{Op: op.Name(), Key: op.Target(), Reason: reason, Current: cur}
+	return &ConditionFailed{Op: op.Name(), Key: op.Target(), Reason: reason, Current: cur}
 }
 
 // Fetch reads the record of type T under key, with its version. NotFound if there is none, Corrupt if

@@ -175,7 +175,7 @@ func TestCursorAgainstModel(t *testing.T) {
 			} else {
 				op, holds = m.settle(t, c)
 			}
-			if err := meta.CheckOp(op); err != nil {
+			if err := meta.ValidateOp(op); err != nil {
 				t.Fatal(err)
 			}
 			next, _, err := op.Change(item)

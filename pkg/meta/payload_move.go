@@ -14,28 +14,28 @@ const (
 	MoveMargin = MoveTimeout + queue.PageTTL + 2*queue.ClockSlack
 )
 
-// PayloadFate says whether the payload of a ref lasts as long as a topic keeps its messages.
-type PayloadFate int
+// PayloadStatus says whether the payload of a ref lasts as long as a topic keeps its messages.
+type PayloadStatus int
 
 // The fates of a payload.
 const (
-	// PayloadLasts: the payload outlives its messages, or the messages have already reached their age or time to live.
-	PayloadLasts PayloadFate = iota
+	// PayloadSafe: the payload outlives its messages, or the messages have already reached their age or time to live.
+	PayloadSafe PayloadStatus = iota
 	// PayloadAtRisk: the payload expires before its messages, unless the compactor moves it.
 	PayloadAtRisk
 	// PayloadLost: the payload expires before its messages, and it is too late to move it.
 	PayloadLost
 )
 
-// Fate evaluates the payload of a ref at now, for a topic with the given retention.
-func (e PayloadExpiry) Fate(r *Ref, keeps Retention, now queue.Millis) PayloadFate {
+// Status evaluates the payload of a ref at now, for a topic with the given retention.
+func (e PayloadExpiry) Status(r *Ref, keeps Retention, now queue.Millis) PayloadStatus {
 	gone := e.GoneAt(r)
 	if gone == 0 {
-		return PayloadLasts
+		return PayloadSafe
 	}
-	for _, end := range []queue.Millis{keeps.Until(r), r.MaxExpires} {
+	for _, end := range []queue.Millis{keeps.ExpiresAt(r), r.MaxExpires} {
 		if end != 0 && end <= max(gone, now) {
-			return PayloadLasts
+			return PayloadSafe
 		}
 	}
 	if gone <= now.Add(MoveMargin) {

@@ -70,11 +70,11 @@ func (p Put) Change(cur *Item) (*Item, Result, error) {
 	return next, Result{Item: *next}, nil
 }
 
-// Once reports whether a store's client must not resend op after an attempt that may have taken effect, because nothing in
+// NoResend reports whether a store's client must not resend op after an attempt that may have taken effect, because nothing in
 // the store would reveal a late copy. The refs of an append without a producer may have been rolled by then. A record that is
 // deleted by its use would come back: an entry of the delayed index, or a pending garbage or removal record. Such an op ends
 // as OutcomeUnknown, and its caller reads before it does anything else; it never repeats the same op.
-func Once(op Op) bool {
+func NoResend(op Op) bool {
 	switch op := op.(type) {
 	case Append:
 		return op.Producer == nil

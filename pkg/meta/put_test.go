@@ -21,7 +21,7 @@ func TestOnce(t *testing.T) {
 		"record that is kept":      {meta.Put{Record: &meta.Topic{}, If: meta.Absent()}, false},
 		"deletion of what is used": {meta.Delete{}, false},
 	} {
-		if got := meta.Once(tc.op); got != tc.want {
+		if got := meta.NoResend(tc.op); got != tc.want {
 			t.Errorf("%s: %v, want %v", name, got, tc.want)
 		}
 	}

@@ -160,9 +160,9 @@ type Topic struct {
 	Config   TopicConfig  `json:"config"`
 	Created  queue.Millis `json:"created"`
 	Modified queue.Millis `json:"modified"`
-	// Fence is the hash of the only token that may produce; empty if none is needed. FenceEpoch counts its changes.
-	Fence      string `json:"fence,omitempty"`
-	FenceEpoch uint64 `json:"fence_epoch,omitempty"`
+	// FencingTokenHash is the hash of the only token that may produce; empty if none is needed. FenceEpoch counts its changes.
+	FencingTokenHash string `json:"fence,omitempty"`
+	FenceEpoch       uint64 `json:"fence_epoch,omitempty"`
 	// Pending is the next step of a seal or of a change of the fence; empty if there is none.
 	Pending Step `json:"pending,omitempty"`
 	// DeadLetterDelayed: the topic is sealed, and its delayed messages go to dead-letter topics.
@@ -178,16 +178,16 @@ type Topic struct {
 	// DelayShards is the number of shards of the delayed index; 0 is 1. It only grows, twofold, when the store has refused
 	// entries for being asked too much.
 	DelayShards int `json:"delay_shards,omitempty"`
-	// Switched is when the config last changed which messages are delayed or deduplicated, by the clock of who changed it; 0 if it
+	// TimesChanged is when the config last changed which messages are delayed or deduplicated, by the clock of who changed it; 0 if it
 	// never did.
-	Switched queue.Millis `json:"switched,omitempty"`
+	TimesChanged queue.Millis `json:"switched,omitempty"`
 	// AgeRaised is the Modified of the last change that raised or removed the retention age. The compactor clears it when no
 	// payload record expires too early and no lost message is left (PayloadMove).
 	AgeRaised queue.Millis `json:"age_raised,omitempty"`
 }
 
-// Changed is a copy of the record for a change at now. Modified rises with each, so that callers can compare it.
-func (t *Topic) Changed(now queue.Millis) *Topic {
+// Revised is a copy of the record for a change at now. Modified rises with each, so that callers can compare it.
+func (t *Topic) Revised(now queue.Millis) *Topic {
 	next := *t
 	next.Modified = max(now, t.Modified+1)
 	return &next
@@ -196,8 +196,8 @@ func (t *Topic) Changed(now queue.Millis) *Topic {
 // Purged reports whether a purge has dropped the messages of an entry (docs/decisions/0040).
 func (t *Topic) Purged(d *Delayed) bool { return d.Purges < t.Purges }
 
-// Promotes reports whether consumers must look for due messages before they claim.
-func (t *Topic) Promotes(now queue.Millis) bool {
+// NeedsPromotion reports whether consumers must look for due messages before they claim.
+func (t *Topic) NeedsPromotion(now queue.Millis) bool {
 	if t.State == TopicSealed {
 		return t.Pending != ""
 	}
@@ -247,8 +247,8 @@ type TopicConfig struct {
 	CompactUnread bool `json:"compact_unread,omitempty"`
 }
 
-// ForCompactor reports whether the compactor has to know the config: then the topic's Work names the topic.
-func (c *TopicConfig) ForCompactor() bool {
+// AffectsCompactor reports whether the compactor has to know the config: then the topic's Work names the topic.
+func (c *TopicConfig) AffectsCompactor() bool {
 	return c.Retention != Retention{} || c.Files != "" || c.Compaction != ""
 }
 
@@ -298,8 +298,8 @@ func (c TopicConfig) Times() MessageTimes {
 	return t
 }
 
-// DelaysCount reports whether a message's own delay counts.
-func (t MessageTimes) DelaysCount() bool { return t.DefaultDelay > 0 || t.Delays == DelaysAllowed }
+// AllowsDelay reports whether a message's own delay counts.
+func (t MessageTimes) AllowsDelay() bool { return t.DefaultDelay > 0 || t.Delays == DelaysAllowed }
 
 // Plain are the times of a topic that neither delays nor deduplicates.
 func (t MessageTimes) Plain() MessageTimes {
@@ -392,8 +392,8 @@ type Attempt struct {
 	// Delayed is the answer for the call's delayed messages: set in the transaction that puts
 	// their entries. Of a call whose entries take several transactions it is how far they are.
 	Delayed []byte `json:"delayed,omitempty"`
-	// Answer is the call's answer once it has one.
-	Answer []byte `json:"answer,omitempty"`
+	// Response is the call's answer once it has one.
+	Response []byte `json:"answer,omitempty"`
 	// Expires is when the record may be forgotten.
 	Expires queue.Millis `json:"expires"`
 }

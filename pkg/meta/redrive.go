@@ -57,7 +57,7 @@ type RedriveConfig struct {
 
 // RedriveFilter selects the messages that meet all of its fields that are set.
 type RedriveFilter struct {
-	// [From, Until) is when they came into the topic.
+	// [StartOffset, Until) is when they came into the topic.
 	From    queue.Millis       `json:"from,omitempty"`
 	Until   queue.Millis       `json:"until,omitempty"`
 	Reason  string             `json:"reason,omitempty"`
@@ -76,8 +76,8 @@ const (
 	RedriveFailed   RedriveState = "failed"
 )
 
-// RedriveLife is for how long a redrive is kept after its end.
-const RedriveLife = 14 * 24 * time.Hour
+// RedriveTTL is for how long a redrive is kept after its end.
+const RedriveTTL = 14 * 24 * time.Hour
 
 // RedrivePK is the partition of a topic's redrives.
 func RedrivePK(topic queue.TopicID) string { return "redrive/" + string(topic) }
@@ -96,11 +96,11 @@ func (r *Redrive) ExpiresAt() queue.Millis {
 	if r.State == RedriveRunning {
 		return 0
 	}
-	return r.Modified.Add(RedriveLife)
+	return r.Modified.Add(RedriveTTL)
 }
 
-// Left is about how many messages it has not come to.
-func (r *Redrive) Left() uint64 {
+// Remaining is about how many messages it has not come to.
+func (r *Redrive) Remaining() uint64 {
 	if r.State == RedriveDone {
 		return 0
 	}

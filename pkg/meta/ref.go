@@ -79,7 +79,7 @@ func (r *Ref) VisibleAt() queue.Millis {
 
 // BytesOfLast is about the length of the last n bodies.
 func (r *Ref) BytesOfLast(n queue.Offset) uint64 {
-	return uint64(r.Bytes) * min(uint64(n), uint64(r.Count)) / uint64(r.Count) // #nosec G115 -- a length
+	return uint64(r.Bytes) * min(uint64(n), uint64(r.Count)) / uint64(r.Count)
 }
 
 // GoneAt is when readers stop using a payload record with an expiry in its ID, some time before the store may delete it; 0 for

@@ -14,8 +14,8 @@ type Removal struct {
 	Pending bool `json:"intent,omitempty"`
 	// Dead says that the topic takes no commits and its name is free, for a grace period at least.
 	Dead bool `json:"dead,omitempty"`
-	// Held says that only segments are left, which stay until the last fork is removed.
-	Held bool `json:"held,omitempty"`
+	// HeldByForks says that only segments are left, which stay until the last fork is removed.
+	HeldByForks bool `json:"held,omitempty"`
 	// Found says that the current pass has found something; After is the last segment that it processed.
 	Found bool            `json:"found,omitempty"`
 	After queue.SegmentID `json:"after,omitempty"`
@@ -43,7 +43,7 @@ const ProgressPK = "w/progress"
 // the whole entry.
 func (d *Delayed) Waiting() []Ref {
 	var out []Ref
-	gone := d.Gone
+	gone := d.Removed
 	for i := uint32(0); i < d.Ref.Count; {
 		if len(gone) > 0 && gone[0] == i {
 			gone = gone[1:]

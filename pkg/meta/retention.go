@@ -45,17 +45,17 @@ func (t Truncate) Change(cur *Item) (*Item, Result, error) {
 	return next, Result{Item: *next}, nil
 }
 
-// Until is when the messages of a ref are no longer readable because of their age; 0 for never.
-func (r Retention) Until(ref *Ref) queue.Millis {
+// ExpiresAt is when the messages of a ref are no longer readable because of their age; 0 for never.
+func (r Retention) ExpiresAt(ref *Ref) queue.Millis {
 	if r.Age == 0 {
 		return 0
 	}
 	return ref.VisibleAt().Add(r.Age)
 }
 
-// Over reports whether the messages of a ref are too old at now.
-func (r Retention) Over(ref *Ref, now queue.Millis) bool {
-	until := r.Until(ref)
+// Expired reports whether the messages of a ref are too old at now.
+func (r Retention) Expired(ref *Ref, now queue.Millis) bool {
+	until := r.ExpiresAt(ref)
 	return until != 0 && until <= now
 }
 

@@ -43,8 +43,8 @@ func (s Scope) TakesOver(stored Scope, names ...string) bool {
 	return s == "" && stored != "" || !stored.Covers(names...)
 }
 
-// Show returns the name of a topic, or HiddenName if it is outside the Scope. An empty name stays empty.
-func (s Scope) Show(name string) string {
+// Redact returns the name of a topic, or HiddenName if it is outside the Scope. An empty name stays empty.
+func (s Scope) Redact(name string) string {
 	if name == "" || s.Covers(name) {
 		return name
 	}
@@ -53,8 +53,8 @@ func (s Scope) Show(name string) string {
 
 var quotedName = regexp.MustCompile(`(subscription )?"[\w.-]+"`)
 
-// ShowText hides the names in a stored error text. Such texts quote every name; all but those of subscriptions count as topics.
-func (s Scope) ShowText(text string) string {
+// RedactText hides the names in a stored error text. Such texts quote every name; all but those of subscriptions count as topics.
+func (s Scope) RedactText(text string) string {
 	if s == "" {
 		return text
 	}
@@ -62,7 +62,7 @@ func (s Scope) ShowText(text string) string {
 		if match[0] != '"' {
 			return match
 		}
-		return strconv.Quote(s.Show(strings.Trim(match, `"`)))
+		return strconv.Quote(s.Redact(strings.Trim(match, `"`)))
 	})
 }
 
@@ -87,15 +87,15 @@ func (s Scope) showFilter(f queue.HeaderFilter) queue.HeaderFilter {
 	return f
 }
 
-// ShowConfig returns a subscription's config without the names that are outside the Scope.
-func (s Scope) ShowConfig(c SubscriptionConfig) SubscriptionConfig {
-	c.DeadLetterTopic, c.Filter.Headers = s.Show(c.DeadLetterTopic), s.showFilter(c.Filter.Headers)
+// RedactConfig returns a subscription's config without the names that are outside the Scope.
+func (s Scope) RedactConfig(c SubscriptionConfig) SubscriptionConfig {
+	c.DeadLetterTopic, c.Filter.Headers = s.Redact(c.DeadLetterTopic), s.showFilter(c.Filter.Headers)
 	return c
 }
 
-// ShowRedrive returns a copy of a redrive without the names that are outside the Scope.
-func (s Scope) ShowRedrive(r *Redrive) *Redrive {
+// RedactRedrive returns a copy of a redrive without the names that are outside the Scope.
+func (s Scope) RedactRedrive(r *Redrive) *Redrive {
 	shown := *r
-	shown.Name, shown.To, shown.Reason, shown.Filter.Headers = s.Show(r.Name), s.Show(r.To), s.ShowText(r.Reason), s.showFilter(r.Filter.Headers)
+	shown.Name, shown.To, shown.Reason, shown.Filter.Headers = s.Redact(r.Name), s.Redact(r.To), s.RedactText(r.Reason), s.showFilter(r.Filter.Headers)
 	return &shown
 }

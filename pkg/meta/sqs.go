@@ -6,7 +6,7 @@ import "github.com/spillway-mq/spillway/pkg/queue"
 const SQSSubscription = "sqs"
 
 // IsFIFOQueue reports whether the SQS API serves the subscription as a FIFO queue.
-func (s *Subscription) IsFIFOQueue() bool { return s.Name == SQSSubscription && s.Keyed() }
+func (s *Subscription) IsFIFOQueue() bool { return s.Name == SQSSubscription && s.OrderedByKey() }
 
 // SQSQueue is what SQS clients have set on a queue and no other setting of its topic or subscription holds. Cached maps share
 // it, so a change makes a copy.

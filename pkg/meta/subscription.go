@@ -70,30 +70,30 @@ func (c *SubscriptionConfig) DeadLetters() bool {
 	return c.MaxDeliveries > 0 && c.DeadLetterTopic != ""
 }
 
-// Spent reports whether messages delivered so often go to the dead-letter topic instead of being delivered again.
-func (c *SubscriptionConfig) Spent(attempts uint32) bool {
+// Exhausted reports whether messages delivered so often go to the dead-letter topic instead of being delivered again.
+func (c *SubscriptionConfig) Exhausted(attempts uint32) bool {
 	return c.DeadLetters() && int64(attempts) >= int64(c.MaxDeliveries)
 }
 
-// Wait is how long messages are hidden after their delivery of that number has failed.
-func (c *SubscriptionConfig) Wait(attempt uint32) time.Duration {
+// RetryDelay is how long messages are hidden after their delivery of that number has failed.
+func (c *SubscriptionConfig) RetryDelay(attempt uint32) time.Duration {
 	if len(c.Backoff) == 0 {
 		return 0
 	}
 	return c.Backoff[min(int(max(attempt, 1)), len(c.Backoff))-1]
 }
 
-// Freed is when messages may be claimed again whose claim expires, or expired, at that time. After a first delivery that is
+// RedeliverAt is when messages may be claimed again whose claim expires, or expired, at that time. After a first delivery that is
 // at once: mostly their consumer was stopped. Messages that go on like this may be what stops it.
-func (c *SubscriptionConfig) Freed(attempt uint32, expires queue.Millis) queue.Millis {
-	if attempt <= 1 || c.Spent(attempt) {
+func (c *SubscriptionConfig) RedeliverAt(attempt uint32, expires queue.Millis) queue.Millis {
+	if attempt <= 1 || c.Exhausted(attempt) {
 		return expires
 	}
-	return expires.Add(c.Wait(attempt))
+	return expires.Add(c.RetryDelay(attempt))
 }
 
-// Passes reports whether a segment, and so all its predecessors, lie before the subscription's start.
-func (s *Subscription) Passes(seg *Segment) bool {
+// StartsAfter reports whether a segment, and so all its predecessors, lie before the subscription's start.
+func (s *Subscription) StartsAfter(seg *Segment) bool {
 	if s.Behind == 0 || seg.Epoch > s.Behind {
 		return false
 	}
@@ -101,9 +101,9 @@ func (s *Subscription) Passes(seg *Segment) bool {
 	return !read
 }
 
-// From is the first offset that the subscription reads of a segment, whose head is h.
-func (s *Subscription) From(seg *Segment, h *Head) queue.Offset {
-	if s.Passes(seg) {
+// StartOffset is the first offset that the subscription reads of a segment, whose head is h.
+func (s *Subscription) StartOffset(seg *Segment, h *Head) queue.Offset {
+	if s.StartsAfter(seg) {
 		return h.Next
 	}
 	return max(s.Cut[seg.ID], h.Start)
@@ -123,11 +123,11 @@ const (
 	OrderingKey Ordering = "key"
 )
 
-// Keyed reports whether each key's messages come in order.
-func (s *Subscription) Keyed() bool { return s.Ordering == OrderingKey }
+// OrderedByKey reports whether each key's messages come in order.
+func (s *Subscription) OrderedByKey() bool { return s.Ordering == OrderingKey }
 
-// Chained reports whether messages wait for others of their key, so that leaves are kept in chains. It never changes.
-func (c *SubscriptionConfig) Chained() bool {
+// TracksKeys reports whether messages wait for others of their key, so that leaves are kept in chains. It never changes.
+func (c *SubscriptionConfig) TracksKeys() bool {
 	return c.Ordering == OrderingKey || c.MaxInFlightPerKey > 0
 }
 

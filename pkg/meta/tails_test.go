@@ -21,8 +21,8 @@ func TestSharedTailsChangeNothing(t *testing.T) {
 			if rng.IntN(5) == 0 {
 				op = meta.Put{Record: cur.Record, Version: 2}
 			}
-			want, _ := meta.Carry(op, cur, nil)
-			got, err := tails.Carry(op, cur, nil)
+			want, _ := meta.Evaluate(op, cur, nil)
+			got, err := tails.Evaluate(op, cur, nil)
 			if err != nil || !bytes.Equal(got.Frame, want.Frame) {
 				t.Fatalf("seed %d, step %d: another frame, or %v", seed, n, err)
 			}

@@ -59,12 +59,12 @@ type TriggerHealth struct {
 	LastError   string       `json:"last_error,omitempty"`
 	// Failures are the calls with new messages that failed since the last success.
 	Failures int `json:"failures,omitempty"`
-	// Rest is the pause between the calls of a target that keeps failing; the next one is at RetryAt.
-	Rest    time.Duration `json:"rest,omitempty"`
-	RetryAt queue.Millis  `json:"retry_at,omitempty"`
-	// ProbeRest and ProbeAt are the same for messages that have never failed. Only their failures lengthen it.
-	ProbeRest time.Duration `json:"probe_rest,omitempty"`
-	ProbeAt   queue.Millis  `json:"probe_at,omitempty"`
+	// Cooldown is the pause between the calls of a target that keeps failing; the next one is at RetryAt.
+	Cooldown time.Duration `json:"rest,omitempty"`
+	RetryAt  queue.Millis  `json:"retry_at,omitempty"`
+	// ProbeCooldown and ProbeAt are the same for messages that have never failed. Only their failures lengthen it.
+	ProbeCooldown time.Duration `json:"probe_rest,omitempty"`
+	ProbeAt       queue.Millis  `json:"probe_at,omitempty"`
 	// Rejections are the calls with new messages that the target blamed on those messages, since the last success. They are not
 	// in Failures.
 	Rejections int `json:"rejections,omitempty"`

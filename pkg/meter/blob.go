@@ -61,7 +61,7 @@ func (s *blobStore) Create(ctx context.Context, prefix string, data []byte) (str
 }
 
 // Put implements blob.Store.
-func (s *blobStore) Put(ctx context.Context, key string, r io.Reader, terms blob.Terms) (blob.Info, error) {
+func (s *blobStore) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
 	info, err := s.inner.Put(ctx, key, r, terms)
 	n := info.Size
 	if err != nil {

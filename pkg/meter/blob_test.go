@@ -25,7 +25,7 @@ func TestBlobConformance(t *testing.T) {
 func TestObjectRequests(t *testing.T) {
 	ctx := context.Background()
 	const key, data = "uploads/a", "0123456789"
-	terms := blob.Terms{Size: int64(len(data))}
+	terms := blob.Expected{Size: int64(len(data))}
 	cases := []struct {
 		name string
 		call func(s blob.Store) error
@@ -91,7 +91,7 @@ func TestObjectRequests(t *testing.T) {
 
 type presigning struct{ blob.Store }
 
-func (presigning) PresignPut(context.Context, string, blob.Terms, time.Time) (blob.Request, error) {
+func (presigning) PresignPut(context.Context, string, blob.Expected, time.Time) (blob.Request, error) {
 	return blob.Request{Method: "PUT"}, nil
 }
 

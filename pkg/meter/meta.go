@@ -151,7 +151,7 @@ type outcome struct {
 	res meta.Result
 	err error
 	// refused is set if this op is the one that was refused.
-	refused *meta.Refused
+	refused *meta.ConditionFailed
 	factor  int64
 }
 
@@ -194,11 +194,11 @@ func (s *metaStore) payload(op meta.Op, factor int64, err error) {
 	}
 }
 
-func refusal(err error) (*meta.Refused, bool) {
+func refusal(err error) (*meta.ConditionFailed, bool) {
 	if err == nil {
 		return nil, false
 	}
-	var r *meta.Refused
+	var r *meta.ConditionFailed
 	ok := errors.As(err, &r)
 	return r, ok
 }

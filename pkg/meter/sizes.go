@@ -22,7 +22,7 @@ type sizes [sizeSlots]atomic.Uint64
 
 // see notes the size of the record whose key has the hash h.
 func (s *sizes) see(h uint64, size int) {
-	s[h%sizeSlots].Store(h&^sizeMask | uint64(min(max(size, 0), sizeMask))) // #nosec G115 -- clamped
+	s[h%sizeSlots].Store(h&^sizeMask | uint64(min(max(size, 0), sizeMask)))
 }
 
 // last is the size that the record was last seen with; 0 if none is remembered.
@@ -31,7 +31,7 @@ func (s *sizes) last(h uint64) int {
 	if v&^sizeMask != h&^sizeMask {
 		return 0
 	}
-	return int(v & sizeMask) // #nosec G115 -- 24 bits
+	return int(v & sizeMask)
 }
 
 // hashKey hashes by eight bytes at a time, for speed, and without a random seed, so that equal runs

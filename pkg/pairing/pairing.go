@@ -39,8 +39,8 @@ const (
 	maxSegments = 1000
 )
 
-// Pair is a table and a bucket that are used together.
-type Pair struct {
+// Stores is a table and a bucket that are used together.
+type Stores struct {
 	Meta  meta.Store
 	Blob  blob.Store
 	Clock queue.Clock
@@ -64,7 +64,7 @@ func (s *state) paired() bool {
 // Check finds out whether the bucket is the table's, or can become it, and changes nothing. It costs two reads if they are paired.
 //
 // Errors: Conflict if the bucket is, or may be, another table's; those of the stores.
-func (p *Pair) Check(ctx context.Context) error {
+func (p *Stores) Check(ctx context.Context) error {
 	s, err := p.look(ctx)
 	if err != nil {
 		return err
@@ -73,7 +73,7 @@ func (p *Pair) Check(ctx context.Context) error {
 }
 
 // Claim is Check, and pairs the two if they are not. It must succeed before anything is deleted.
-func (p *Pair) Claim(ctx context.Context) error {
+func (p *Stores) Claim(ctx context.Context) error {
 	ids := queue.NewIDs(nil)
 	var last error
 	for range maxSteps {
@@ -90,13 +90,13 @@ func (p *Pair) Claim(ctx context.Context) error {
 
 // lost reports whether another process may have taken the same step, or this one without knowing it.
 func lost(err error) bool {
-	_, refused := meta.AsRefused(err)
+	_, refused := meta.AsConditionFailed(err)
 	return refused || queue.Is(err, queue.KindExists) || queue.Is(err, queue.KindOutcomeUnknown)
 }
 
 // step does what comes next. The record is first, with the time: what the deployment writes from then on proves nothing. And the id
 // is in the table before it is in the bucket, or a crash between the two would leave a marker that no table knows.
-func (p *Pair) step(ctx context.Context, s *state, ids *queue.IDs) error {
+func (p *Stores) step(ctx context.Context, s *state, ids *queue.IDs) error {
 	next, cond := meta.Progress{Name: recordName, After: s.marker}, meta.At(s.version)
 	if s.version == 0 {
 		next.After, next.Again, cond = ids.ID(), p.Clock.Millis(), meta.Absent()
@@ -104,7 +104,7 @@ func (p *Pair) step(ctx context.Context, s *state, ids *queue.IDs) error {
 		return err
 	} else if s.marker == "" {
 		text := s.record.After + " " + p.Table
-		_, err := p.Blob.Put(ctx, blob.KeyMarker, strings.NewReader(text), blob.Terms{Size: int64(len(text))})
+		_, err := p.Blob.Put(ctx, blob.OwnerMarkerKey, strings.NewReader(text), blob.Expected{Size: int64(len(text))})
 		return err
 	}
 	_, err := p.Meta.Apply(ctx, meta.Put{Record: &next, If: cond, Version: meta.NewVersion(ids)})
@@ -112,7 +112,7 @@ func (p *Pair) step(ctx context.Context, s *state, ids *queue.IDs) error {
 }
 
 // look reads record and marker.
-func (p *Pair) look(ctx context.Context) (*state, error) {
+func (p *Stores) look(ctx context.Context) (*state, error) {
 	s := &state{}
 	record, version, err := meta.Fetch[*meta.Progress](ctx, p.Meta, meta.ProgressKey(recordName))
 	if err == nil {
@@ -120,7 +120,7 @@ func (p *Pair) look(ctx context.Context) (*state, error) {
 	} else if !queue.Is(err, queue.KindNotFound) {
 		return nil, err
 	}
-	r, info, err := p.Blob.Open(ctx, blob.KeyMarker, blob.Span{})
+	r, info, err := p.Blob.Open(ctx, blob.OwnerMarkerKey, blob.Span{})
 	if queue.Is(err, queue.KindNotFound) {
 		return s, nil
 	} else if err != nil {
@@ -133,7 +133,7 @@ func (p *Pair) look(ctx context.Context) (*state, error) {
 }
 
 // judge says whether the two may be used together.
-func (p *Pair) judge(ctx context.Context, s *state) error {
+func (p *Stores) judge(ctx context.Context, s *state) error {
 	switch {
 	case s.marker != "" && s.marker == s.record.After:
 		return nil
@@ -154,7 +154,7 @@ func (p *Pair) judge(ctx context.Context, s *state) error {
 	return err
 }
 
-func (p *Pair) refuse(s *state, message string) error {
+func (p *Stores) refuse(s *state, message string) error {
 	if s.by != "" {
 		message += "; it was first used with table " + s.by
 	}
@@ -165,7 +165,7 @@ func (p *Pair) refuse(s *state, message string) error {
 }
 
 // known looks at the objects from before a time. It reports whether the table knows one, and whether there are none.
-func (p *Pair) known(ctx context.Context, before queue.Millis) (ours, free bool, err error) {
+func (p *Stores) known(ctx context.Context, before queue.Millis) (ours, free bool, err error) {
 	free = true
 	for _, prefix := range []string{blob.PrefixUploads, blob.PrefixFiles, blob.PrefixBatches, blob.PrefixSegments} {
 		key, err := p.first(ctx, prefix, before)
@@ -203,14 +203,14 @@ func (p *Pair) known(ctx context.Context, before queue.Millis) (ours, free bool,
 }
 
 // first is the first object with a prefix that is from before a time; empty if there is none.
-func (p *Pair) first(ctx context.Context, prefix string, before queue.Millis) (string, error) {
+func (p *Stores) first(ctx context.Context, prefix string, before queue.Millis) (string, error) {
 	for after := ""; ; {
 		page, err := p.Blob.List(ctx, prefix, after, queue.MaxPageSize)
 		if err != nil {
 			return "", err
 		}
 		for _, o := range page.Objects {
-			if o.Key != blob.KeyMarker && queue.MillisOf(o.Modified) < before {
+			if o.Key != blob.OwnerMarkerKey && queue.MillisOf(o.Modified) < before {
 				return o.Key, nil
 			}
 		}
@@ -222,7 +222,7 @@ func (p *Pair) first(ctx context.Context, prefix string, before queue.Millis) (s
 
 // objects gives keys of objects that the table refers to: the oldest one of each segment's head and first page, and those that are
 // about to be deleted.
-func (p *Pair) objects(ctx context.Context) iter.Seq2[string, error] {
+func (p *Stores) objects(ctx context.Context) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		segments := 0
 		for name, err := range meta.Records[*meta.Name](ctx, p.Meta, meta.Range{PK: meta.NamespacePK}) {

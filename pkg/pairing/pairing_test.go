@@ -43,8 +43,8 @@ func (r *rig) pass(d time.Duration) { r.now.Add(d.Milliseconds()) }
 // bucket reports nothing: that several tables put the marker is what is tested.
 func (r *rig) bucket() *memblob.Store { return memblob.New(nil, r.clock, memblob.Options{}) }
 
-func (r *rig) pair(m meta.Store, b blob.Store) *pairing.Pair {
-	return &pairing.Pair{Meta: m, Blob: b, Clock: r.clock, Table: "mine", Bucket: "shared"}
+func (r *rig) pair(m meta.Store, b blob.Store) *pairing.Stores {
+	return &pairing.Stores{Meta: m, Blob: b, Clock: r.clock, Table: "mine", Bucket: "shared"}
 }
 
 // send makes a topic with a message of a size, as a process does that claims nothing.
@@ -67,7 +67,7 @@ func (r *rig) send(m meta.Store, b blob.Store, sizes ...int) queue.TopicID {
 	return of.ID()
 }
 
-func (r *rig) claimed(p *pairing.Pair) {
+func (r *rig) claimed(p *pairing.Stores) {
 	r.t.Helper()
 	if err := p.Claim(r.t.Context()); err != nil {
 		r.t.Fatal(err)
@@ -75,7 +75,7 @@ func (r *rig) claimed(p *pairing.Pair) {
 }
 
 // refused holds that a pair is refused by name, and that the bucket is left as it is.
-func (r *rig) refused(p *pairing.Pair, why string) {
+func (r *rig) refused(p *pairing.Stores, why string) {
 	r.t.Helper()
 	before := r.marker(p.Blob)
 	for name, ask := range map[string]func(context.Context) error{"check": p.Check, "claim": p.Claim, "claim again": p.Claim} {
@@ -91,7 +91,7 @@ func (r *rig) refused(p *pairing.Pair, why string) {
 
 func (r *rig) marker(b blob.Store) string {
 	r.t.Helper()
-	text, err := b.Get(r.t.Context(), blob.KeyMarker, blob.Span{}, nil)
+	text, err := b.Get(r.t.Context(), blob.OwnerMarkerKey, blob.Span{}, nil)
 	if err != nil && !queue.Is(err, queue.KindNotFound) {
 		r.t.Fatal(err)
 	}
@@ -161,7 +161,7 @@ func TestOlder(t *testing.T) {
 // TestKnownBy has one thing each by which a table knows a bucket from before there were markers.
 func TestKnownBy(t *testing.T) {
 	put := func(r *rig, b blob.Store, key string) {
-		if _, err := b.Put(r.t.Context(), key, strings.NewReader("x"), blob.Terms{Size: 1}); err != nil {
+		if _, err := b.Put(r.t.Context(), key, strings.NewReader("x"), blob.Expected{Size: 1}); err != nil {
 			r.t.Fatal(err)
 		}
 	}
@@ -203,7 +203,7 @@ func TestFunctions(t *testing.T) {
 			first := 24 * time.Hour // however late the first look is
 			if !marked {
 				first = 5 * time.Minute
-				if err := b.Delete(t.Context(), blob.KeyMarker); err != nil {
+				if err := b.Delete(t.Context(), blob.OwnerMarkerKey); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -249,7 +249,7 @@ func TestByHand(t *testing.T) {
 	if id = strings.TrimRight(id, ")"); !found || id == "" {
 		t.Fatal(err)
 	}
-	if _, err := b.Put(t.Context(), blob.KeyMarker, strings.NewReader(id+"\n"), blob.Terms{Size: int64(len(id)) + 1}); err != nil {
+	if _, err := b.Put(t.Context(), blob.OwnerMarkerKey, strings.NewReader(id+"\n"), blob.Expected{Size: int64(len(id)) + 1}); err != nil {
 		t.Fatal(err)
 	}
 	r.claimed(r.pair(m, b))

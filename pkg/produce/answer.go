@@ -7,8 +7,8 @@ import (
 )
 
 // answer joins the results of neighbours that share place and times into runs.
-func (c *call) answer() Answer {
-	var a Answer
+func (c *call) answer() Result {
+	var a Result
 	for pos := range c.results {
 		r := &c.results[pos]
 		if n := len(a.Runs); n > 0 && follows(&a.Runs[n-1], r) {

@@ -14,12 +14,12 @@ import (
 // answers for what an earlier try has stored (docs/decisions/0038).
 
 // barred is why the call may not write, by its map; nil if it may.
-func (c *call) barred() error { return c.topic.Admits("produce", c.token) }
+func (c *call) barred() error { return c.topic.CheckWriter("produce", c.token) }
 
 // open finds the topic of a call. A cached map is no reason to refuse a token or a segment.
 func (s *Service) open(ctx context.Context, o *order) (*topics.Map, error) {
 	m, err := s.Topics.Open(ctx, o.name)
-	if err == nil && (queue.Is(m.Admits("produce", o.token), queue.KindFenced) || !allOpen(m, o.expected)) {
+	if err == nil && (queue.Is(m.CheckWriter("produce", o.token), queue.KindFenced) || !allOpen(m, o.expected)) {
 		return s.Topics.Reload(ctx, o.name)
 	}
 	return m, err
@@ -32,13 +32,13 @@ func ended(err error) bool {
 
 // take carries a call out. If its topic has ended and its link leads to another by now, it goes there; or, if a part of it was
 // stored before the end, the rest fails in a way that asks for a retry.
-func (s *Service) take(ctx context.Context, o order, plan func(*call) error) (Answer, error) {
+func (s *Service) take(ctx context.Context, o order, plan func(*call) error) (Result, error) {
 	m, err := s.open(ctx, &o)
 	if err != nil {
-		return Answer{}, err
+		return Result{}, err
 	}
-	if err := cmp.Or(validateGuard(o.Guard), o.validate()); err != nil {
-		return Answer{}, err
+	if err := cmp.Or(validateGuard(o.Idempotency), o.validate()); err != nil {
+		return Result{}, err
 	}
 	for range maxRoutes {
 		answer, err := s.takeAt(ctx, m, o, plan)
@@ -57,11 +57,11 @@ func (s *Service) take(ctx context.Context, o order, plan func(*call) error) (An
 			}
 			return answer, nil
 		case rerr != nil:
-			return Answer{}, rerr
+			return Result{}, rerr
 		}
 		m = next
 	}
-	return Answer{}, repointed(o.name)
+	return Result{}, repointed(o.name)
 }
 
 func repointed(link string) error {
@@ -125,7 +125,7 @@ func (c *call) recallEntries(ctx context.Context, parts []part, put int) error {
 		return nil
 	}
 	c.entries(parts, 0, put) // for the ids
-	if held, err := c.Topics.HoldDelayed(ctx, c.topic); held || err != nil {
+	if held, err := c.Topics.KeepDraining(ctx, c.topic); held || err != nil {
 		return err
 	}
 	for n, p := range parts[:put] {
@@ -145,7 +145,7 @@ func (c *call) stillWaits(ctx context.Context, visible queue.Millis, id queue.En
 	if queue.Is(err, queue.KindNotFound) {
 		return false, nil
 	}
-	return err == nil && len(d.Gone) < len(d.Slots), err
+	return err == nil && len(d.Removed) < len(d.Slots), err
 }
 
 // stillOpen is nil if what is in the delayed index by now has come before the end of any seal or fence. Mostly the age of the
@@ -188,7 +188,7 @@ func (c *call) withdraw(ctx context.Context, entries []meta.Op) error {
 		d, _ := put.Record.(*meta.Delayed)
 		empty := *d
 		for n := range d.Ref.Count {
-			empty.Gone = append(empty.Gone, n)
+			empty.Removed = append(empty.Removed, n)
 		}
 		ops[i] = meta.Put{Record: &empty, If: meta.At(put.Version), Version: meta.NewVersion(c.IDs)}
 	}

@@ -75,7 +75,7 @@ func (c *call) putObject(ctx context.Context, now, later []part, rolling bool) e
 		// A record under the id is ours, or a first try's with the same bytes.
 		_, err = c.Meta.Apply(ctx, put)
 	}
-	if err != nil && !meta.IsRefused(err, meta.ReasonExists) {
+	if err != nil && !meta.IsConditionFailed(err, meta.ReasonExists) {
 		return err
 	}
 	c.payload = nil
@@ -109,7 +109,7 @@ func (c *call) createObject(ctx context.Context) (string, error) {
 		return c.Blob.Create(ctx, blob.PrefixBatches, c.object)
 	}
 	key := blob.PrefixBatches + meta.PayloadID(c.created, c.objectName())
-	terms := blob.Terms{Size: int64(len(c.object)), CRC32C: blob.CRC32C(c.object), HasCRC32C: true}
+	terms := blob.Expected{Size: int64(len(c.object)), CRC32C: blob.CRC32C(c.object), HasCRC32C: true}
 	_, err := c.Blob.Put(ctx, key, bytes.NewReader(c.object), terms)
 	if queue.Is(err, queue.KindExists) {
 		err = nil // a first try put the same bytes
@@ -288,8 +288,8 @@ func inOrder(shares []share) [][]share {
 // commitOf makes the commit of a share, and counts its messages.
 func (c *call) commitOf(sh share) (segment.Commit, int) {
 	commit := segment.Commit{
-		Segment: sh.segment, At: c.created, Deadline: c.deadline, Payload: c.payload, Again: c.again,
-		Producer: c.sequence(sh.number, c.delayed), Gate: c.topic.Topic.FenceEpoch,
+		Segment: sh.segment, At: c.created, Deadline: c.deadline, Payload: c.payload, Retry: c.again,
+		Producer: c.sequence(sh.number, c.delayed), FenceEpoch: c.topic.Topic.FenceEpoch,
 	}
 	want := 0
 	for _, p := range sh.parts {
@@ -306,8 +306,8 @@ func (c *call) commitOf(sh share) (segment.Commit, int) {
 
 func (c *call) appendCommit(ctx context.Context, commit segment.Commit) (segment.Committed, error) {
 	done, err := c.Log.Append(ctx, commit)
-	if done.Head != nil || done.Pressed {
-		c.Topics.Observe(ctx, c.topic, done.Head, done.Offset, done.Pressed)
+	if done.Head != nil || done.Contended {
+		c.Topics.ObserveCommit(ctx, c.topic, done.Head, done.Offset, done.Contended)
 	}
 	return done, err
 }

@@ -22,7 +22,7 @@ const (
 // order is what all kinds of requests say beside their messages.
 type order struct {
 	name string
-	Guard
+	Idempotency
 	token    string
 	expected map[queue.SegmentID]queue.Offset
 }
@@ -50,7 +50,7 @@ func (o *order) validate() error {
 // allOpen reports whether messages are routed to each of the segments.
 func allOpen(m *topics.Map, expected map[queue.SegmentID]queue.Offset) bool {
 	for id := range expected {
-		if seg := m.Segment(id); seg == nil || m.Route(queue.Slot(seg.Range.Lo)).ID != id { // #nosec G115 -- a range is not empty
+		if seg := m.Segment(id); seg == nil || m.Route(queue.Slot(seg.Range.Lo)).ID != id {
 			return false
 		}
 	}
@@ -105,7 +105,7 @@ func (c *call) commitIf(ctx context.Context, parts []part) error {
 			return c.mismatch(ctx, nil)
 		}
 		err := c.appendIf(ctx, c.shares(parts))
-		r, refused := meta.AsRefused(err)
+		r, refused := meta.AsConditionFailed(err)
 		switch kind := queue.KindOf(err); {
 		case kind == queue.KindConflict && refused && r.Reason == meta.ReasonNext:
 			head, _ := r.Current.Record.(*meta.Head)
@@ -140,7 +140,7 @@ func (c *call) appendIf(ctx context.Context, shares []share) error {
 		if done.Count != counts[i] {
 			return usedBefore(c.topic.Name)
 		}
-		c.Topics.Observe(ctx, c.topic, done.Head, done.Offset, false)
+		c.Topics.ObserveCommit(ctx, c.topic, done.Head, done.Offset, false)
 		c.stored(shares[i], done)
 	}
 	return err

@@ -240,7 +240,7 @@ func (c *call) inTime(ctx context.Context, record *meta.Dedup) error {
 	} else if c.barred() == nil {
 		return err
 	}
-	if held, err := c.Topics.HoldDelayed(ctx, c.topic); held || err != nil {
+	if held, err := c.Topics.KeepDraining(ctx, c.topic); held || err != nil {
 		return err
 	}
 	if waits, err := c.stillWaits(ctx, record.Visible, record.Entry); waits || err != nil {

@@ -23,7 +23,7 @@ func TestOutageNeverDeniesAStoredMessage(t *testing.T) {
 					reached = false
 					synctest.Test(t, func(t *testing.T) {
 						w, req := dedupWorld(t, window), named(words)
-						plan := fault.Script(fault.Options{},
+						plan := fault.NewPlan(fault.Options{},
 							fault.Rule{Nth: step, Fault: fault.FailAfter}, fault.Rule{Nth: step + 1, Times: 1 << 20, Fault: fault.FailBefore})
 						response, err := w.another(plan).Produce(t.Context(), req)
 						reached = len(plan.Fired()) > 0

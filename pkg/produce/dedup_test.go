@@ -46,7 +46,7 @@ func named(words string) produce.Request {
 	return req
 }
 
-func duplicates(a produce.Answer) (out string) {
+func duplicates(a produce.Result) (out string) {
 	for _, r := range a.Runs {
 		out += strings.Repeat(map[bool]string{true: "D", false: "."}[r.Duplicate], r.Count)
 	}
@@ -168,7 +168,7 @@ func TestDedupScopeAndRefusals(t *testing.T) {
 	}
 	for i, words := range []string{"a4", "a4 a5"} {
 		req = named(words)
-		req.Guard = produce.Guard{ProducerID: "p", Sequence: 1}
+		req.Idempotency = produce.Idempotency{ProducerID: "p", Sequence: 1}
 		if _, err := w.Produce(t.Context(), req); queue.Is(err, queue.KindConflict) != (i == 1) {
 			t.Errorf("sequence 1 for %s: %v", words, err)
 		}
@@ -192,7 +192,7 @@ func TestDedupCost(t *testing.T) {
 	} {
 		req, before := named(c.words), c.w.meter.Snapshot()
 		if c.sequence > 0 {
-			req.Guard = produce.Guard{ProducerID: "p", Sequence: c.sequence}
+			req.Idempotency = produce.Idempotency{ProducerID: "p", Sequence: c.sequence}
 		}
 		c.w.produce(req)
 		cost := c.w.meter.Snapshot().Sub(before)
@@ -218,15 +218,15 @@ func TestDedupEachStep(t *testing.T) {
 	turn := func(to time.Duration) func(*world) {
 		return func(w *world) { w.must(w.topics.Update(w.t.Context(), "t", topics.Patch{DedupWindow: &to})) }
 	}
-	producer, key := produce.Guard{ProducerID: "p", Sequence: 1}, produce.Guard{IdempotencyKey: "k"}
+	producer, key := produce.Idempotency{ProducerID: "p", Sequence: 1}, produce.Idempotency{IdempotencyKey: "k"}
 	for name, c := range map[string]struct {
 		window        time.Duration
-		guard         produce.Guard
+		guard         produce.Idempotency
 		first, second string
 		between       func(*world)
 	}{
-		"plain":          {window, produce.Guard{}, "a1 a2 b1 c+", "a1 b1 b2 c+", nothing},
-		"split":          {window, produce.Guard{}, "a1 a2 b1 c+", "a1 b1 b2", (*world).split},
+		"plain":          {window, produce.Idempotency{}, "a1 a2 b1 c+", "a1 b1 b2 c+", nothing},
+		"split":          {window, produce.Idempotency{}, "a1 a2 b1 c+", "a1 b1 b2", (*world).split},
 		"producer":       {window, producer, "a1 a2- b1 c+-", "a1 b1 b2", (*world).split},
 		"key":            {window, key, "a1 a2- b1 c+-", "a1 b1 b2", nothing},
 		"window is over": {time.Second, producer, "a1 a2- b1 c+", "d1", nothing},
@@ -238,7 +238,7 @@ func TestDedupEachStep(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					l := &ledger{world: dedupWorld(t, c.window), of: make(map[string]string)}
 					req := named(c.first)
-					req.Guard = c.guard
+					req.Idempotency = c.guard
 					l.send(l.another(plan), req)
 					c.between(l.world)
 					l.now = l.now.Add(queue.CommitTimeout)
@@ -248,7 +248,7 @@ func TestDedupEachStep(t *testing.T) {
 					plan.Release()
 					l.check(5)
 				})
-			}, append(fault.Standard(), fault.Late, fault.Repeat, fault.Throttle)...)
+			}, append(fault.DefaultFaults(), fault.Late, fault.Repeat, fault.Throttle)...)
 		})
 	}
 }
@@ -259,7 +259,7 @@ func TestDedupOvertaken(t *testing.T) {
 		for step, reached := 1, true; reached; step++ {
 			synctest.Test(t, func(t *testing.T) {
 				l := &ledger{world: dedupWorld(t, window), of: make(map[string]string)}
-				plan := fault.Script(fault.Options{Before: func(context.Context) {
+				plan := fault.NewPlan(fault.Options{Before: func(context.Context) {
 					if split {
 						l.split()
 					}
@@ -287,7 +287,7 @@ func TestDedupRaces(t *testing.T) {
 		slow := fault.Options{Before: func(context.Context) { time.Sleep(rand.N(10 * time.Millisecond)) }}
 		var wg sync.WaitGroup
 		for size := 3; size < 11; size++ {
-			p := l.another(fault.Script(slow, fault.Rule{Op: "append", Nth: size / 2, Fault: fault.FailAfter}, fault.Rule{Fault: fault.Delay}))
+			p := l.another(fault.NewPlan(slow, fault.Rule{Op: "append", Nth: size / 2, Fault: fault.FailAfter}, fault.Rule{Fault: fault.Delay}))
 			wg.Go(func() {
 				for some := range slices.Chunk(words, size) {
 					req := named(strings.Join(some, " "))
@@ -314,7 +314,7 @@ func TestDedupWithoutOutcome(t *testing.T) {
 	for name, age := range map[string]time.Duration{"message dropped": time.Minute, "producer forgotten": time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			w := dedupWorld(t, 24*time.Hour)
-			_, _ = w.another(fault.Script(fault.Options{}, fault.Rule{Op: "append", Fault: fault.CrashAfter})).Produce(t.Context(), named("a1 a2"))
+			_, _ = w.another(fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Fault: fault.CrashAfter})).Produce(t.Context(), named("a1 a2"))
 			w.now = w.now.Add(age)
 			for range queue.RollRefs - 1 {
 				w.produce(named("b-"))
@@ -334,11 +334,11 @@ func TestDedupAfterSeal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := dedupWorld(t, window)
 		req := named("a1 b+ c-")
-		req.Guard = produce.Guard{ProducerID: "p", Sequence: 1}
-		stale := w.another(fault.Script(fault.Options{}))
+		req.Idempotency = produce.Idempotency{ProducerID: "p", Sequence: 1}
+		stale := w.another(fault.NewPlan(fault.Options{}))
 		first, err := stale.Produce(t.Context(), req)
 		w.must(nil, err)
-		w.must(w.topics.Seal(t.Context(), "t", false))
+		w.must(w.topics.MarkSealed(t.Context(), "t", false))
 		if again := w.produce(req); !slices.Equal(ids(first), ids(again)) {
 			t.Errorf("%v, then %v", ids(first), ids(again))
 		}

@@ -67,7 +67,7 @@ func (c *call) spread(ctx context.Context, put func() error) error {
 	if !queue.Is(err, queue.KindThrottled) {
 		return err
 	}
-	if more, werr := c.Topics.WidenDelayed(ctx, c.topic); werr != nil || !more || c.reroute(ctx) != nil || c.barred() != nil {
+	if more, werr := c.Topics.AddDelayShards(ctx, c.topic); werr != nil || !more || c.reroute(ctx) != nil || c.barred() != nil {
 		return err
 	}
 	return put()
@@ -86,8 +86,8 @@ func (c *call) entries(parts []part, from, to int) []meta.Op {
 		d.Ref.Visible = d.Visible
 		for i, rec := range recs {
 			d.Slots[i] = rec.slot
-			d.Sizes[i] = uint32(min(rec.size, int64(^uint32(0))))                                            // #nosec G115 -- clamped
-			c.results[rec.pos].delayed = &queue.DelayedID{Visible: d.Visible, Entry: d.ID, Index: uint32(i)} // #nosec G115 -- bounded by MaxBatchRecords
+			d.Sizes[i] = uint32(min(rec.size, int64(^uint32(0))))
+			c.results[rec.pos].delayed = &queue.DelayedID{Visible: d.Visible, Entry: d.ID, Index: uint32(i)}
 		}
 		out = append(out, meta.Put{Record: d, If: meta.Absent(), Version: meta.NewVersion(c.IDs)})
 	}
@@ -112,7 +112,7 @@ func (c *call) putEntries(ctx context.Context, entries []meta.Op) error {
 	} else {
 		_, err = c.Meta.Transact(ctx, entries)
 	}
-	if meta.IsRefused(err, meta.ReasonExists) {
+	if meta.IsConditionFailed(err, meta.ReasonExists) {
 		return nil // ids are random: the store's client sent our own put twice
 	}
 	if !queue.Is(err, queue.KindOutcomeUnknown) {
@@ -167,7 +167,7 @@ func (g *guarded) putEntries(ctx context.Context, c *call, parts []part) error {
 		if err == nil {
 			err = c.confirm(ctx, entries, from == 0)
 		}
-		if r, refused := meta.AsRefused(err); refused {
+		if r, refused := meta.AsConditionFailed(err); refused {
 			err = underWay(c.topic.Name, r)
 		}
 		if from > 0 && queue.Retryable(err) {
@@ -226,7 +226,7 @@ func (c *call) digest(parts []part) string {
 	var b []byte
 	for _, p := range parts {
 		for _, rec := range p.records() {
-			b = binary.AppendUvarint(b[:0], uint64(rec.pos)) // #nosec G115 -- an index
+			b = binary.AppendUvarint(b[:0], uint64(rec.pos))
 			b = binary.AppendUvarint(b, uint64(rec.slot))
 			b = binary.AppendVarint(b, rec.size)
 			b = binary.AppendVarint(b, int64(rec.visible-c.created))

@@ -79,7 +79,7 @@ func (c *call) withoutEarlier(ctx context.Context, parts []part) (rest []part) {
 
 // lookIn takes out of parts what stands in a sealed segment already.
 func (c *call) lookIn(ctx context.Context, old *meta.Segment, parts []part) ([]part, error) {
-	head, err := c.Log.Last(ctx, old.ID)
+	head, err := c.Log.CachedHead(ctx, old.ID)
 	if err != nil {
 		return parts, err
 	}
@@ -159,7 +159,7 @@ func (c *call) standing(id queue.SegmentID, loc segment.Located, p part) []part 
 	}
 	for i := lo; i < hi; i++ {
 		r := &c.results[p.unit.records[i].pos]
-		r.id = queue.MessageID{Segment: id, Offset: loc.Offset + queue.Offset(i-first)} // #nosec G115 -- i is within the ref
+		r.id = queue.MessageID{Segment: id, Offset: loc.Offset + queue.Offset(i-first)}
 		r.committedAt(loc.Ref.Created)
 	}
 	var rest []part

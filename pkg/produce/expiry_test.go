@@ -64,13 +64,13 @@ func TestPayloadExpires(t *testing.T) {
 		{"delays allowed, none used", delays, nil, true},
 		{"one of several is delayed", delays, []produce.Message{later}, false},
 	} {
-		for gname, guard := range map[string]produce.Guard{
+		for gname, guard := range map[string]produce.Idempotency{
 			"": {}, "producer": {ProducerID: "p", Sequence: 3}, "idempotency key": {IdempotencyKey: "k", BodyHash: "h"},
 		} {
 			t.Run(tc.name+" "+gname, func(t *testing.T) {
 				w := newWorld(t)
 				w.topic("t", tc.config)
-				w.produce(produce.Request{Topic: "t", Messages: append(messages(3, "x", 1), tc.more...), Guard: guard})
+				w.produce(produce.Request{Topic: "t", Messages: append(messages(3, "x", 1), tc.more...), Idempotency: guard})
 				ids := w.payloads()
 				if len(ids) != 1 {
 					t.Fatalf("payloads: %v", ids)
@@ -99,8 +99,8 @@ func TestAgeChangesBetweenTries(t *testing.T) {
 				t.Run(strings.Join([]string{gname, name, fname}, ", "), func(t *testing.T) {
 					w := newWorld(t)
 					w.topic("t", topics.Config{MinSegments: 2, Retention: meta.Retention{Age: ages[0]}})
-					req := produce.Request{Topic: "t", Messages: messages(6, "x", 6), Guard: guard}
-					plan := fault.Script(fault.Options{}, faults...)
+					req := produce.Request{Topic: "t", Messages: messages(6, "x", 6), Idempotency: guard}
+					plan := fault.NewPlan(fault.Options{}, faults...)
 					if a, err := w.process(fault.Meta(w.meta, plan), fault.Blob(w.blob, plan)).Produce(t.Context(), req); err == nil && !slices.ContainsFunc(a.Runs, func(r produce.Run) bool { return r.Err != nil }) {
 						t.Fatal("the first try was to fail")
 					}

@@ -31,7 +31,7 @@ type guarded struct {
 	differ bool
 }
 
-func validateGuard(g Guard) error {
+func validateGuard(g Idempotency) error {
 	if g.ProducerID != "" {
 		if err := queue.ValidateToken("producer.id", g.ProducerID, queue.MaxProducerIDBytes); err != nil {
 			return err
@@ -55,7 +55,7 @@ func token(kind, s string) string {
 }
 
 // begin sets the guard up; done means that the answer is known already.
-func (c *call) begin(ctx context.Context, g Guard) (answer Answer, done bool, err error) {
+func (c *call) begin(ctx context.Context, g Idempotency) (answer Result, done bool, err error) {
 	switch {
 	case g.ProducerID != "":
 		sum := sha256.Sum256([]byte(g.ProducerID + "\x00" + string(binarySequence(g.Sequence))))
@@ -64,7 +64,7 @@ func (c *call) begin(ctx context.Context, g Guard) (answer Answer, done bool, er
 	case g.IdempotencyKey != "":
 		return c.beginKey(ctx, g)
 	}
-	return Answer{}, false, nil
+	return Result{}, false, nil
 }
 
 func binarySequence(n uint64) []byte {
@@ -72,7 +72,7 @@ func binarySequence(n uint64) []byte {
 }
 
 // beginKey takes the record of an Idempotency-Key, or answers from it.
-func (c *call) beginKey(ctx context.Context, g Guard) (Answer, bool, error) {
+func (c *call) beginKey(ctx context.Context, g Idempotency) (Result, bool, error) {
 	fresh := &meta.Attempt{
 		Topic: c.topic.ID(), Token: token("k-", g.IdempotencyKey), Hash: g.BodyHash,
 		Nonce: c.nonce, Created: c.created, Deadline: c.created.Add(queue.CommitTimeout),
@@ -81,48 +81,48 @@ func (c *call) beginKey(ctx context.Context, g Guard) (Answer, bool, error) {
 	c.guard = &guarded{attempt: fresh}
 	put := meta.Put{Record: fresh, If: meta.Absent(), Version: meta.NewVersion(c.IDs)}
 	_, err := c.Meta.Apply(ctx, put)
-	refused, isRefused := meta.AsRefused(err)
+	refused, isRefused := meta.AsConditionFailed(err)
 	switch {
 	case err == nil:
 		c.guard.version = put.Version
-		return Answer{}, false, nil
+		return Result{}, false, nil
 	case isRefused && refused.Current != nil && refused.Current.Version == put.Version:
 		// The store's client sent our own put twice.
 		c.guard.version = put.Version
-		return Answer{}, false, nil
+		return Result{}, false, nil
 	case isRefused && refused.Current != nil:
 		return c.secondTry(ctx, refused.Current, fresh)
 	case queue.Is(err, queue.KindOutcomeUnknown):
 		item, gerr := c.Meta.Get(ctx, fresh.Key())
 		if gerr == nil && item.Version == put.Version {
 			c.guard.version = put.Version
-			return Answer{}, false, nil
+			return Result{}, false, nil
 		}
-		return Answer{}, false, err
+		return Result{}, false, err
 	}
-	return Answer{}, false, err
+	return Result{}, false, err
 }
 
 // secondTry judges a key that was used before.
-func (c *call) secondTry(ctx context.Context, item *meta.Item, fresh *meta.Attempt) (Answer, bool, error) {
+func (c *call) secondTry(ctx context.Context, item *meta.Item, fresh *meta.Attempt) (Result, bool, error) {
 	last, ok := item.Record.(*meta.Attempt)
 	if !ok {
-		return Answer{}, false, &queue.Error{Op: "produce", Subject: c.topic.Name, Kind: queue.KindCorrupt}
+		return Result{}, false, &queue.Error{Op: "produce", Subject: c.topic.Name, Kind: queue.KindCorrupt}
 	}
 	next := *fresh
 	if last.Expires > c.created {
 		switch {
 		case last.Hash != fresh.Hash:
-			return Answer{}, false, &queue.Error{
+			return Result{}, false, &queue.Error{
 				Op: "produce", Subject: c.topic.Name, Kind: queue.KindInvalid, Code: queue.CodeIdempotencyMismatch,
 				Field: "Idempotency-Key", Message: "the key was used with another body",
 			}
-		case last.Answer != nil:
-			answer, err := decodeAnswer(last.Answer)
+		case last.Response != nil:
+			answer, err := decodeAnswer(last.Response)
 			answer.Replayed = true
 			return answer, err == nil, err
 		case last.Deadline > c.created && last.Deadline.Sub(c.created) <= queue.CommitTimeout+queue.ClockSlack:
-			return Answer{}, false, inProgress(c.topic.Name, min(last.Deadline.Sub(c.created), time.Second))
+			return Result{}, false, inProgress(c.topic.Name, min(last.Deadline.Sub(c.created), time.Second))
 		}
 		// Over, or from before the clock was set back, which tells nothing of whether it is: taking over is safe in
 		// any case, and waiting would take as long as the clock was ahead.
@@ -132,19 +132,19 @@ func (c *call) secondTry(ctx context.Context, item *meta.Item, fresh *meta.Attem
 	}
 	put := meta.Put{Record: &next, If: meta.At(item.Version), Version: meta.NewVersion(c.IDs)}
 	if _, err := c.Meta.Apply(ctx, put); err != nil {
-		r, isRefused := meta.AsRefused(err)
+		r, isRefused := meta.AsConditionFailed(err)
 		switch {
 		case isRefused && r.Current != nil && r.Current.Version == put.Version:
 			// The store's client sent our own put twice.
 		case isRefused:
-			return Answer{}, false, inProgress(c.topic.Name, time.Second)
+			return Result{}, false, inProgress(c.topic.Name, time.Second)
 		default:
-			return Answer{}, false, err
+			return Result{}, false, err
 		}
 	}
 	c.guard = &guarded{attempt: &next, version: put.Version}
 	c.nonce, c.created, c.times = next.Nonce, next.Created, next.Times
-	return Answer{}, false, nil
+	return Result{}, false, nil
 }
 
 func inProgress(topic string, wait time.Duration) error {
@@ -171,7 +171,7 @@ func (g *guarded) write(ctx context.Context, c *call, next *meta.Attempt, with [
 			err = nil
 		}
 	}
-	if r, ok := meta.AsRefused(err); ok && r.Index == 0 && r.Current != nil && r.Current.Version == put.Version {
+	if r, ok := meta.AsConditionFailed(err); ok && r.Index == 0 && r.Current != nil && r.Current.Version == put.Version {
 		err = nil // the store's client sent our own twice
 	}
 	if err != nil {
@@ -204,7 +204,7 @@ func underWay(topic string, cause error) error {
 
 // finish keeps the answer of a call under an Idempotency-Key. An answer that a retry could better is
 // not kept: the record is left to the next try.
-func (c *call) finish(ctx context.Context, answer Answer) {
+func (c *call) finish(ctx context.Context, answer Result) {
 	g := c.guard
 	if g == nil || g.producer != "" {
 		return
@@ -220,7 +220,7 @@ func (c *call) finish(ctx context.Context, answer Answer) {
 		return
 	}
 	next := *g.attempt
-	next.Answer = data
+	next.Response = data
 	// If this write fails the messages are in and the caller is told so; a retry finds them by the
 	// nonce once the deadline has passed.
 	_, _ = c.Meta.Apply(ctx, meta.Put{Record: &next, If: meta.At(g.version), Version: meta.NewVersion(c.IDs)})
@@ -261,7 +261,7 @@ type storedError struct {
 	Limit   any        `json:"limit,omitempty"`
 }
 
-func encodeAnswer(a Answer) ([]byte, error) {
+func encodeAnswer(a Result) ([]byte, error) {
 	out := make([]storedRun, len(a.Runs))
 	for i, r := range a.Runs {
 		out[i] = storedRun{
@@ -276,12 +276,12 @@ func encodeAnswer(a Answer) ([]byte, error) {
 	return json.Marshal(out)
 }
 
-func decodeAnswer(data []byte) (Answer, error) {
+func decodeAnswer(data []byte) (Result, error) {
 	var in []storedRun
 	if err := json.Unmarshal(data, &in); err != nil {
-		return Answer{}, &queue.Error{Op: "decode answer", Kind: queue.KindCorrupt, Err: err}
+		return Result{}, &queue.Error{Op: "decode answer", Kind: queue.KindCorrupt, Err: err}
 	}
-	a := Answer{Runs: make([]Run, len(in))}
+	a := Result{Runs: make([]Run, len(in))}
 	for i, r := range in {
 		a.Runs[i] = Run{
 			First: r.First, Count: r.Count, ID: queue.MessageID{Segment: r.Segment, Offset: r.Offset}, Delayed: r.Delayed,

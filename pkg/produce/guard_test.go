@@ -23,7 +23,7 @@ import (
 // process makes the same call again, and once more. Each message must be there exactly once, and all
 // answers that name messages must name the same.
 func TestGuardedFaults(t *testing.T) {
-	guards := map[string]produce.Guard{
+	guards := map[string]produce.Idempotency{
 		"producer":        {ProducerID: "p", Sequence: 3},
 		"idempotency key": {IdempotencyKey: "k", BodyHash: "h"},
 	}
@@ -44,17 +44,17 @@ func TestGuardedFaults(t *testing.T) {
 	}
 }
 
-func checkGuarded(t *testing.T, plan *fault.Plan, guard produce.Guard, cfg topics.Config, body string) {
+func checkGuarded(t *testing.T, plan *fault.Plan, guard produce.Idempotency, cfg topics.Config, body string) {
 	w := newWorld(t)
 	w.topic("t", cfg)
-	req := produce.Request{Topic: "t", Messages: messages(6, body, 6), Guard: guard}
+	req := produce.Request{Topic: "t", Messages: messages(6, body, 6), Idempotency: guard}
 	for i := range 3 {
 		req.Messages[i].HasDelay = true // delay 0: these go to segments at once
 	}
 	first := w.process(fault.Meta(w.meta, plan), fault.Blob(w.blob, plan))
 	a1, err1 := first.Produce(t.Context(), req)
 	second := w.process(w.meta, w.blob)
-	again := func() (produce.Answer, error) {
+	again := func() (produce.Result, error) {
 		a, err := second.Produce(t.Context(), req)
 		if queue.CodeOf(err) == queue.CodeIdempotencyInProgress {
 			// The first process held the key when it died.
@@ -118,7 +118,7 @@ func checkOnce(t *testing.T, w *world, req produce.Request, cfg topics.Config) {
 // TestDoubledRequests: a request that the store's client sends twice, giving the second answer, fails no
 // call, guarded or not, and puts nothing there twice.
 func TestDoubledRequests(t *testing.T) {
-	for gname, guard := range map[string]produce.Guard{
+	for gname, guard := range map[string]produce.Idempotency{
 		"unguarded": {}, "producer": {ProducerID: "p", Sequence: 3}, "idempotency key": {IdempotencyKey: "k", BodyHash: "h"},
 	} {
 		for cname, cfg := range map[string]topics.Config{"normal": {MinSegments: 2}, "delayed": {MinSegments: 2, DefaultDelay: time.Minute}} {
@@ -126,7 +126,7 @@ func TestDoubledRequests(t *testing.T) {
 				fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 					w := newWorld(t)
 					w.topic("t", cfg)
-					req := produce.Request{Topic: "t", Messages: messages(6, "x", 6), Guard: guard}
+					req := produce.Request{Topic: "t", Messages: messages(6, "x", 6), Idempotency: guard}
 					for i := range 3 {
 						req.Messages[i].HasDelay = true // delay 0: these go to segments at once
 					}
@@ -149,15 +149,15 @@ func TestDoubledRequests(t *testing.T) {
 // TestFirstTryArrivesLast: the head update of a first try arrives after a second try, by another process,
 // has made its own. The head must know it, though the second try has put the bytes anew.
 func TestFirstTryArrivesLast(t *testing.T) {
-	for gname, guard := range map[string]produce.Guard{
+	for gname, guard := range map[string]produce.Idempotency{
 		"producer": {ProducerID: "p", Sequence: 3}, "idempotency key": {IdempotencyKey: "k", BodyHash: "h"},
 	} {
 		for sname, size := range map[string]string{"inline": "x", "object": strings.Repeat("x", 3000)} {
 			t.Run(gname+" "+sname, func(t *testing.T) {
 				w := newWorld(t)
 				w.topic("t", topics.Config{})
-				req := produce.Request{Topic: "t", Messages: messages(6, size, 1), Guard: guard}
-				plan := fault.Script(fault.Options{},
+				req := produce.Request{Topic: "t", Messages: messages(6, size, 1), Idempotency: guard}
+				plan := fault.NewPlan(fault.Options{},
 					fault.Rule{Op: "append", Nth: 1, Fault: fault.Late}, fault.Rule{Op: "get", Key: "s/", Nth: 1, Fault: fault.FailBefore})
 				a, err := w.process(fault.Meta(w.meta, plan), fault.Blob(w.blob, plan)).Produce(t.Context(), req)
 				if err != nil || !queue.Is(a.Runs[0].Err, queue.KindOutcomeUnknown) {
@@ -215,7 +215,7 @@ func TestIdempotencyKey(t *testing.T) {
 	w.topic("t", topics.Config{})
 	call := func(key, hash string) ([]string, error) {
 		a, err := w.Produce(t.Context(), produce.Request{
-			Topic: "t", Messages: messages(2, "x", 0), Guard: produce.Guard{IdempotencyKey: key, BodyHash: hash},
+			Topic: "t", Messages: messages(2, "x", 0), Idempotency: produce.Idempotency{IdempotencyKey: key, BodyHash: hash},
 		})
 		return ids(a), err
 	}
@@ -243,10 +243,10 @@ func TestIdempotencyKey(t *testing.T) {
 func TestKeyClockSetBack(t *testing.T) {
 	w := newWorld(t)
 	w.topic("t", topics.Config{})
-	req := produce.Request{Topic: "t", Messages: messages(2, "x", 0), Guard: produce.Guard{IdempotencyKey: "k", BodyHash: "h"}}
+	req := produce.Request{Topic: "t", Messages: messages(2, "x", 0), Idempotency: produce.Idempotency{IdempotencyKey: "k", BodyHash: "h"}}
 	right := w.now
 	w.now = right.Add(time.Hour)
-	plan := fault.Script(fault.Options{}, fault.Rule{Op: "append", Nth: 1, Fault: fault.CrashAfter})
+	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Nth: 1, Fault: fault.CrashAfter})
 	if a, err := w.process(fault.Meta(w.meta, plan), w.blob).Produce(t.Context(), req); err == nil && a.Runs[0].Err == nil {
 		t.Fatal("the call worked, though its process died")
 	}
@@ -281,7 +281,7 @@ func (f *freezing) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 func TestFrozenBeforeItsBytes(t *testing.T) {
 	w := newWorld(t)
 	w.topic("t", topics.Config{})
-	req := produce.Request{Topic: "t", Messages: messages(2, "x", 0), Guard: produce.Guard{IdempotencyKey: "k", BodyHash: "h"}}
+	req := produce.Request{Topic: "t", Messages: messages(2, "x", 0), Idempotency: produce.Idempotency{IdempotencyKey: "k", BodyHash: "h"}}
 	frozen := w.process(&freezing{Store: w.meta, w: w}, w.blob)
 	if a, err := frozen.Produce(t.Context(), req); !queue.Retryable(err) || queue.Is(err, queue.KindOutcomeUnknown) {
 		t.Fatalf("answered %v, %v", a, err)
@@ -298,7 +298,7 @@ func TestFrozenBeforeItsBytes(t *testing.T) {
 // TestRepeatedTimes: a retry is told the times that the messages have, which are the first try's; a
 // time of the retry would promise a life that ends later than the message does.
 func TestRepeatedTimes(t *testing.T) {
-	for name, guard := range map[string]produce.Guard{
+	for name, guard := range map[string]produce.Idempotency{
 		"producer": {ProducerID: "p", Sequence: 1},
 		"key":      {IdempotencyKey: "k"},
 	} {
@@ -306,7 +306,7 @@ func TestRepeatedTimes(t *testing.T) {
 			t.Run(name+" "+cname, func(t *testing.T) {
 				w := newWorld(t)
 				w.topic("t", cfg)
-				req := produce.Request{Topic: "t", Messages: messages(3, "x", 0), Guard: guard}
+				req := produce.Request{Topic: "t", Messages: messages(3, "x", 0), Idempotency: guard}
 				req.Messages[1].HasDelay = true // of 0: to the segment at once
 				first, err := w.Produce(t.Context(), req)
 				if err != nil {
@@ -323,7 +323,7 @@ func TestRepeatedTimes(t *testing.T) {
 }
 
 // times says of each run when its messages were made, become visible and end.
-func times(a produce.Answer) []string {
+func times(a produce.Result) []string {
 	out := ids(a)
 	for _, r := range a.Runs {
 		out = append(out, fmt.Sprint(r.Count, r.Created, r.Visible, r.Expires, r.Warnings))
@@ -339,7 +339,7 @@ func TestProducerSequence(t *testing.T) {
 			call := func(seq uint64, n int) []string {
 				w.now = w.now.Add(time.Millisecond)
 				a, err := w.Produce(t.Context(), produce.Request{
-					Topic: "t", Messages: messages(n, "x", 0), Guard: produce.Guard{ProducerID: "p", Sequence: seq},
+					Topic: "t", Messages: messages(n, "x", 0), Idempotency: produce.Idempotency{ProducerID: "p", Sequence: seq},
 				})
 				if err != nil {
 					return []string{"error " + string(queue.CodeOf(err))}
@@ -371,14 +371,14 @@ func TestProducerSequence(t *testing.T) {
 func TestGuardRules(t *testing.T) {
 	w := newWorld(t)
 	w.topic("t", topics.Config{})
-	for name, g := range map[string]produce.Guard{
+	for name, g := range map[string]produce.Idempotency{
 		"sequence 0":         {ProducerID: "p"},
 		"huge sequence":      {ProducerID: "p", Sequence: 1 << 63},
 		"long producer":      {ProducerID: strings.Repeat("p", 200), Sequence: 1},
 		"control characters": {IdempotencyKey: "a\nb"},
 		"both":               {ProducerID: "p", Sequence: 1, IdempotencyKey: "k"},
 	} {
-		_, err := w.Produce(t.Context(), produce.Request{Topic: "t", Messages: messages(1, "x", 0), Guard: g})
+		_, err := w.Produce(t.Context(), produce.Request{Topic: "t", Messages: messages(1, "x", 0), Idempotency: g})
 		if queue.CodeOf(err) != queue.CodeInvalidArgument {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -391,7 +391,7 @@ func TestManyRefs(t *testing.T) {
 	w := newWorld(t)
 	w.topic("t", topics.Config{DefaultDelay: time.Minute, MaxDelay: time.Hour})
 	// Alternating delays in one batch make as many runs as messages.
-	req := produce.Request{Topic: "t", Guard: produce.Guard{ProducerID: "p", Sequence: 1}}
+	req := produce.Request{Topic: "t", Idempotency: produce.Idempotency{ProducerID: "p", Sequence: 1}}
 	for i := range 90 {
 		req.Messages = append(req.Messages, produce.Message{
 			Body: []byte(fmt.Sprint(i)), HasDelay: true, Delay: time.Duration(i) * time.Second,
@@ -406,7 +406,7 @@ func TestManyRefs(t *testing.T) {
 // TestConfigChangesBetweenTries: the topic becomes a delayed one, or a normal one, between the tries of one
 // guarded call, of which the first died after it had committed. The messages must not go to both places.
 func TestConfigChangesBetweenTries(t *testing.T) {
-	guards := map[string]produce.Guard{
+	guards := map[string]produce.Idempotency{
 		"producer": {ProducerID: "p", Sequence: 3}, "idempotency key": {IdempotencyKey: "k", BodyHash: "h"},
 	}
 	for gname, guard := range guards {
@@ -415,12 +415,12 @@ func TestConfigChangesBetweenTries(t *testing.T) {
 				w := newWorld(t)
 				w.topic("t", topics.Config{MinSegments: 2, DefaultDelay: first})
 				w.now = w.now.Add(time.Second)
-				plan := fault.Script(fault.Options{}, fault.Rule{Op: "append", Nth: 2, Fault: fault.CrashAfter})
+				plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Nth: 2, Fault: fault.CrashAfter})
 				if first > 0 {
-					plan = fault.Script(fault.Options{}, fault.Rule{Op: "transact", Nth: 1, Fault: fault.CrashAfter})
+					plan = fault.NewPlan(fault.Options{}, fault.Rule{Op: "transact", Nth: 1, Fault: fault.CrashAfter})
 				}
 				dying := w.process(fault.Meta(w.meta, plan), fault.Blob(w.blob, plan))
-				req := produce.Request{Topic: "t", Messages: messages(12, "x", 12), Guard: guard}
+				req := produce.Request{Topic: "t", Messages: messages(12, "x", 12), Idempotency: guard}
 				_, _ = dying.Produce(t.Context(), req)
 				if !plan.Crashed() {
 					t.Fatal("the first try did not die")
@@ -453,7 +453,7 @@ func TestConfigChangesBetweenTries(t *testing.T) {
 func TestNoteOfFirstVersions(t *testing.T) {
 	w := newWorld(t)
 	w.topic("t", topics.Config{DefaultDelay: time.Minute})
-	req := produce.Request{Topic: "t", Messages: messages(5, "x", 5), Guard: produce.Guard{ProducerID: "p", Sequence: 1}}
+	req := produce.Request{Topic: "t", Messages: messages(5, "x", 5), Idempotency: produce.Idempotency{ProducerID: "p", Sequence: 1}}
 	req.Messages[1].HasDelay = true // of 0: to the segment at once
 	first := w.produce(req)
 	note := "["

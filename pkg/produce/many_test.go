@@ -14,8 +14,8 @@ import (
 )
 
 // manyDelays is a call with more visible times than one transaction takes entries.
-func manyDelays(guard produce.Guard) produce.Request {
-	req := produce.Request{Topic: "t", Guard: guard}
+func manyDelays(guard produce.Idempotency) produce.Request {
+	req := produce.Request{Topic: "t", Idempotency: guard}
 	for i := range 250 {
 		req.Messages = append(req.Messages, produce.Message{
 			Body: []byte(fmt.Sprint(i)), HasDelay: true, Delay: time.Duration(i+1) * time.Second,
@@ -29,7 +29,7 @@ var manyConfig = topics.Config{DefaultDelay: time.Minute, MaxDelay: time.Hour} /
 // TestManyDelaysAtEachFault breaks every store call of such a call, in every way; the next process makes
 // it again, a while later. Each message waits exactly once, under the id and the time that were told.
 func TestManyDelaysAtEachFault(t *testing.T) {
-	for name, guard := range map[string]produce.Guard{
+	for name, guard := range map[string]produce.Idempotency{
 		"producer":        {ProducerID: "p", Sequence: 3},
 		"idempotency key": {IdempotencyKey: "k", BodyHash: "h"},
 	} {
@@ -78,7 +78,7 @@ func TestManyDelaysAtEachFault(t *testing.T) {
 func TestManyDelaysOfOthers(t *testing.T) {
 	w := newWorld(t)
 	w.topic("t", manyConfig)
-	many := manyDelays(produce.Guard{ProducerID: "p", Sequence: 1})
+	many := manyDelays(produce.Idempotency{ProducerID: "p", Sequence: 1})
 	few := many
 	few.Messages = slices.Clone(many.Messages[:5])
 	others := many
@@ -91,7 +91,7 @@ func TestManyDelaysOfOthers(t *testing.T) {
 	if !refused(few) || !refused(others) || len(w.entries("t")) != 250 {
 		t.Error("other messages are taken under a sequence of many")
 	}
-	many.Guard.Sequence, few.Guard.Sequence = 2, 2
+	many.Idempotency.Sequence, few.Idempotency.Sequence = 2, 2
 	w.produce(few)
 	if !refused(many) || len(w.entries("t")) != 255 {
 		t.Error("many messages are taken under a sequence of others")

@@ -61,7 +61,7 @@ func (c *call) outcomes(ctx context.Context, commits []meta.DedupCommit, waits i
 // putOutcome gives the outcome that counts: the first that was put.
 func (c *call) putOutcome(ctx context.Context, outcome *meta.DedupOutcome) (*meta.DedupOutcome, error) {
 	_, err := c.Meta.Apply(ctx, meta.Put{Record: outcome, If: meta.Absent(), Version: meta.NewVersion(c.IDs)})
-	if r, refused := meta.AsRefused(err); refused && r.Current != nil {
+	if r, refused := meta.AsConditionFailed(err); refused && r.Current != nil {
 		if first, ok := r.Current.Record.(*meta.DedupOutcome); ok {
 			return first, nil
 		}
@@ -72,7 +72,7 @@ func (c *call) putOutcome(ctx context.Context, outcome *meta.DedupOutcome) (*met
 // fenceCommit keeps a commit out of its segment, or says where it is. It need not find one whose outcome has been put.
 func (c *call) fenceCommit(ctx context.Context, commit meta.DedupCommit) (first queue.Offset, stored bool, _ error) {
 	done, err := c.Log.Append(ctx, segment.Commit{
-		Segment: &meta.Segment{ID: commit.Segment, Epoch: commit.Epoch}, Gate: commit.Gate, Producer: &commit.Producer,
+		Segment: &meta.Segment{ID: commit.Segment, Epoch: commit.Epoch}, FenceEpoch: commit.FenceEpoch, Producer: &commit.Producer,
 		At: c.Clock.Millis(), Deadline: c.deadline,
 	})
 	switch {

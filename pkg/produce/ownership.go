@@ -18,9 +18,9 @@ func (c *call) own(now, later []part) {
 	counts := make(map[*unit]uint32)
 	var object uint32
 	for _, p := range slices.Concat(now, later) {
-		counts[p.unit] += uint32(p.count) // #nosec G115 -- bounded by MaxBatchRecords
+		counts[p.unit] += uint32(p.count)
 		if p.unit.own {
-			object += uint32(p.count) // #nosec G115 -- bounded by MaxBatchRecords
+			object += uint32(p.count)
 		}
 	}
 	if c.guard != nil && c.guard.producer == "" {
@@ -29,7 +29,7 @@ func (c *call) own(now, later []part) {
 		object = 0
 		for _, u := range c.units {
 			if u.own {
-				object += uint32(len(u.records)) // #nosec G115 -- bounded by MaxBatchRecords
+				object += uint32(len(u.records))
 			}
 		}
 	}
@@ -69,7 +69,7 @@ func (c *call) putReferences(ctx context.Context, now, later []part) error {
 		if queue.Is(err, queue.KindOutcomeUnknown) {
 			_, err = c.Meta.Transact(ctx, ops) // the same references
 		}
-		if meta.IsRefused(err, meta.ReasonExists) {
+		if meta.IsConditionFailed(err, meta.ReasonExists) {
 			return &queue.Error{
 				Op: "submit reference", Kind: queue.KindNotFound, Code: queue.CodeObjectNotFound, Field: "object", Err: err,
 				Message: "an upload was not submitted in time and has been removed: put it again",

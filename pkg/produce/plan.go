@@ -153,7 +153,7 @@ func (c *call) planBatch(data []byte) error {
 	if err != nil {
 		return queue.Invalid("body", nil, "is not a batch of docs/FORMAT.md: %v", err)
 	}
-	if c.topic.Rule.Set() && anyKeyless(idx) || slices.Contains(c.only, false) {
+	if c.topic.Rule.IsSet() && anyKeyless(idx) || slices.Contains(c.only, false) {
 		return c.planDecoded(data)
 	}
 	c.results = make([]result, idx.Count())

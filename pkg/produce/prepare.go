@@ -31,16 +31,16 @@ func (s *Service) Prepare(m *topics.Map, message Message) (meta.Append, error) {
 	c.place(payload.ID, true)
 	commit, _ := c.commitOf(c.shares(parts)[0])
 	return meta.Append{
-		Segment: commit.Segment.ID, Epoch: commit.Segment.Epoch, Gate: commit.Gate, Refs: commit.Refs, Buckets: commit.Buckets,
+		Segment: commit.Segment.ID, Epoch: commit.Segment.Epoch, FenceEpoch: commit.FenceEpoch, Refs: commit.Refs, Buckets: commit.Buckets,
 		At: c.created, Deadline: c.created.Add(queue.CommitTimeout), Payload: payload,
 	}, nil
 }
 
-// Committed does what follows a commit, given the result of a prepared append.
-func (s *Service) Committed(ctx context.Context, m *topics.Map, result meta.Result) {
+// AfterCommit does what follows a commit, given the result of a prepared append.
+func (s *Service) AfterCommit(ctx context.Context, m *topics.Map, result meta.Result) {
 	s.Hub.Signal(m.ID())
 	if s.Produced != nil {
 		s.Produced(m.ID(), 1)
 	}
-	s.Log.Appended(ctx, []meta.Result{result})
+	s.Log.AfterAppend(ctx, []meta.Result{result})
 }

@@ -63,7 +63,7 @@ func (w *world) process(m meta.Store, b blob.Store) *produce.Service {
 
 type presigner struct{}
 
-func (presigner) PresignPut(_ context.Context, key string, _ blob.Terms, _ time.Time) (blob.Request, error) {
+func (presigner) PresignPut(_ context.Context, key string, _ blob.Expected, _ time.Time) (blob.Request, error) {
 	return blob.Request{Method: "PUT", URL: "/" + key}, nil
 }
 
@@ -81,7 +81,7 @@ func (w *world) topic(name string, cfg topics.Config) {
 	}
 }
 
-func (w *world) produce(req produce.Request) produce.Answer {
+func (w *world) produce(req produce.Request) produce.Result {
 	w.t.Helper()
 	a, err := w.Produce(context.Background(), req)
 	if err != nil {
@@ -153,7 +153,7 @@ func (w *world) entries(topic string) []*meta.Delayed {
 }
 
 // ids lists what each message of a call was answered with.
-func ids(a produce.Answer) (out []string) {
+func ids(a produce.Result) (out []string) {
 	for _, r := range a.Runs {
 		for i := range r.Count {
 			switch {
@@ -289,7 +289,7 @@ func TestPerEntryErrors(t *testing.T) {
 func TestDelayOnNormalTopic(t *testing.T) {
 	w := newWorld(t)
 	w.topic("t", topics.Config{})
-	cost := func(m produce.Message) (meter.Snapshot, produce.Answer) {
+	cost := func(m produce.Message) (meter.Snapshot, produce.Result) {
 		before := w.meter.Snapshot()
 		a := w.produce(produce.Request{Topic: "t", Messages: []produce.Message{m}})
 		return w.meter.Snapshot().Sub(before), a
@@ -445,11 +445,11 @@ func TestReferences(t *testing.T) {
 	w.topic("other", topics.Config{})
 	ctx := t.Context()
 	put := func(topic string, data []byte) string {
-		up, err := w.Uploads(ctx, topic, []blob.Terms{{Size: int64(len(data))}})
+		up, err := w.Uploads(ctx, topic, []blob.Expected{{Size: int64(len(data))}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := w.blob.Put(ctx, up[0].Object, bytes.NewReader(data), blob.Terms{Size: int64(len(data))}); err != nil {
+		if _, err := w.blob.Put(ctx, up[0].Object, bytes.NewReader(data), blob.Expected{Size: int64(len(data))}); err != nil {
 			t.Fatal(err)
 		}
 		return up[0].Object
@@ -468,8 +468,8 @@ func TestReferences(t *testing.T) {
 		{Object: "uploads/absent"},
 		{Object: put("other", []byte("x"))},
 		{Object: "../../etc/passwd"},
-		{Object: payload, Checked: true, Terms: blob.Terms{Size: 3}},
-		{Object: payload, Checked: true, Terms: blob.Terms{Size: 15, CRC32C: 1, HasCRC32C: true}},
+		{Object: payload, Checked: true, Expected: blob.Expected{Size: 3}},
+		{Object: payload, Checked: true, Expected: blob.Expected{Size: 15, CRC32C: 1, HasCRC32C: true}},
 		{Object: payload, Batch: true},
 		{Object: put("t", append(slices.Clone(data), 0)), Batch: true},
 	}
@@ -528,11 +528,11 @@ func TestHeavyRefs(t *testing.T) {
 	w := newWorld(t)
 	w.topic("t", topics.Config{})
 	ctx := t.Context()
-	up, err := w.Uploads(ctx, "t", []blob.Terms{{Size: 1}})
+	up, err := w.Uploads(ctx, "t", []blob.Expected{{Size: 1}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.blob.Put(ctx, up[0].Object, strings.NewReader("x"), blob.Terms{Size: 1}); err != nil {
+	if _, err := w.blob.Put(ctx, up[0].Object, strings.NewReader("x"), blob.Expected{Size: 1}); err != nil {
 		t.Fatal(err)
 	}
 	ref := produce.Reference{

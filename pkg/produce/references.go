@@ -16,7 +16,7 @@ func uploadPrefix(topic queue.TopicID) string { return blob.PrefixUploads + stri
 
 // Uploads gives presigned places for objects of the given sizes and checksums. Nothing is stored
 // until the client puts them there.
-func (s *Service) Uploads(ctx context.Context, topic string, terms []blob.Terms) ([]Upload, error) {
+func (s *Service) Uploads(ctx context.Context, topic string, terms []blob.Expected) ([]Upload, error) {
 	m, err := s.Topics.Open(ctx, topic)
 	if err != nil {
 		return nil, err
@@ -98,9 +98,9 @@ func (c *call) checkObject(ctx context.Context, ref *Reference) (blob.Info, erro
 		return blob.Info{}, missing
 	case err != nil:
 		return blob.Info{}, err
-	case ref.Checked && info.Size != ref.Terms.Size:
+	case ref.Checked && info.Size != ref.Expected.Size:
 		return blob.Info{}, objectInvalid(ref.Object, "size", "the object has another size than said")
-	case ref.Checked && ref.Terms.HasCRC32C && info.CRC32C != ref.Terms.CRC32C:
+	case ref.Checked && ref.Expected.HasCRC32C && info.CRC32C != ref.Expected.CRC32C:
 		return blob.Info{}, objectInvalid(ref.Object, "checksum", "the object has another checksum than said")
 	}
 	return info, nil

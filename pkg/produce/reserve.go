@@ -117,7 +117,7 @@ func (r *round) store(ctx context.Context) error {
 
 // unlessOvertaken is nil for the error of a write that another round may make good.
 func unlessOvertaken(err error) error {
-	if _, refused := meta.AsRefused(err); refused || queue.Is(err, queue.KindOutcomeUnknown) {
+	if _, refused := meta.AsConditionFailed(err); refused || queue.Is(err, queue.KindOutcomeUnknown) {
 		return nil
 	}
 	return err
@@ -144,7 +144,7 @@ func (r *round) describe(shares []share, later []part) (commits []meta.DedupComm
 	}
 	for _, sh := range shares {
 		ref := sh.parts[0].ref()
-		add(sh.number, meta.DedupCommit{Segment: sh.segment.ID, Epoch: sh.segment.Epoch, Gate: r.topic.Topic.FenceEpoch, Ref: ref.ID, First: ref.First})
+		add(sh.number, meta.DedupCommit{Segment: sh.segment.ID, Epoch: sh.segment.Epoch, FenceEpoch: r.topic.Topic.FenceEpoch, Ref: ref.ID, First: ref.First})
 		note("", sh.parts...)
 	}
 	for n, p := range later {
@@ -191,7 +191,7 @@ func (r *round) write(ctx context.Context, puts []meta.Op) (err error) {
 		} else {
 			_, err = r.Meta.Transact(ctx, puts)
 		}
-		if refusal, refused := meta.AsRefused(err); refused {
+		if refusal, refused := meta.AsConditionFailed(err); refused {
 			if put, _ := puts[refusal.Index].(meta.Put); refusal.Current != nil && refusal.Current.Version == put.Version {
 				return nil // an earlier try took effect
 			}

@@ -20,14 +20,14 @@ type Topics interface {
 	Reload(ctx context.Context, name string) (*topics.Map, error)
 	// Refresh reads the topic of a map anew.
 	Refresh(ctx context.Context, m *topics.Map) (*topics.Map, error)
-	// Observe looks at a head that a commit left.
-	Observe(ctx context.Context, m *topics.Map, head *meta.Head, first queue.Offset, pressed bool)
+	// ObserveCommit looks at a head that a commit left.
+	ObserveCommit(ctx context.Context, m *topics.Map, head *meta.Head, first queue.Offset, pressed bool)
 	// ExpectDelayed makes claims look for delayed messages until a time.
 	ExpectDelayed(ctx context.Context, m *topics.Map, until queue.Millis) error
-	// HoldDelayed makes sure that the entries of the delayed index will be promoted, unless a seal has closed the topic.
-	HoldDelayed(ctx context.Context, m *topics.Map) (held bool, err error)
-	// WidenDelayed doubles the shards of the delayed index; not more if there may be no more.
-	WidenDelayed(ctx context.Context, m *topics.Map) (more bool, err error)
+	// KeepDraining makes sure that the entries of the delayed index will be promoted, unless a seal has closed the topic.
+	KeepDraining(ctx context.Context, m *topics.Map) (held bool, err error)
+	// AddDelayShards doubles the shards of the delayed index; not more if there may be no more.
+	AddDelayShards(ctx context.Context, m *topics.Map) (more bool, err error)
 }
 
 // Deps are what the service stands on; all are required but Produced and Presigner, without which Uploads is
@@ -60,27 +60,27 @@ func New(d Deps) *Service { return &Service{Deps: d} }
 // message; one that was refused does not fail the others. An error is of the call as a whole:
 // nothing was taken, unless its kind is OutcomeUnknown. A nil error with an Err in every run is
 // possible too.
-func (s *Service) Produce(ctx context.Context, req Request) (Answer, error) {
+func (s *Service) Produce(ctx context.Context, req Request) (Result, error) {
 	if err := checkCount("messages", len(req.Messages), queue.MaxBatchRecords); err != nil {
-		return Answer{}, err
+		return Result{}, err
 	}
-	return s.take(ctx, order{req.Topic, req.Guard, req.Fence, req.ExpectedOffset}, func(c *call) error { return c.planMessages(req) })
+	return s.take(ctx, order{req.Topic, req.Idempotency, req.Fence, req.ExpectedOffset}, func(c *call) error { return c.planMessages(req) })
 }
 
 // ProduceBatch takes one encoded batch, as it is. Positions in the answer are the batch's. Errors are
 // as for Produce; a batch that does not decode is KindInvalid with CodeInvalidArgument.
-func (s *Service) ProduceBatch(ctx context.Context, req BatchRequest) (Answer, error) {
-	return s.take(ctx, order{req.Topic, req.Guard, req.Fence, req.ExpectedOffset}, func(c *call) error { return c.planBatch(req.Data) })
+func (s *Service) ProduceBatch(ctx context.Context, req BatchRequest) (Result, error) {
+	return s.take(ctx, order{req.Topic, req.Idempotency, req.Fence, req.ExpectedOffset}, func(c *call) error { return c.planBatch(req.Data) })
 }
 
 // References takes uploaded objects. It checks that each is there, and its size, checksum and (for a
 // batch file) index; it reads no payload. Positions in the answer count messages: a reference to a
 // payload is one, a batch file as many as it has records, in the order of the call.
-func (s *Service) References(ctx context.Context, req ReferencesRequest) (Answer, error) {
+func (s *Service) References(ctx context.Context, req ReferencesRequest) (Result, error) {
 	if err := checkCount("references", len(req.References), queue.MaxReferences); err != nil {
-		return Answer{}, err
+		return Result{}, err
 	}
-	return s.take(ctx, order{req.Topic, req.Guard, req.Fence, req.ExpectedOffset}, func(c *call) error { return c.planReferences(ctx, req) })
+	return s.take(ctx, order{req.Topic, req.Idempotency, req.Fence, req.ExpectedOffset}, func(c *call) error { return c.planReferences(ctx, req) })
 }
 
 func checkCount(field string, n, limit int) error {
@@ -130,16 +130,16 @@ type call struct {
 }
 
 // takeAt carries a call out on one topic: guard, plan, store, commit, answer.
-func (s *Service) takeAt(ctx context.Context, m *topics.Map, o order, plan func(*call) error) (Answer, error) {
+func (s *Service) takeAt(ctx context.Context, m *topics.Map, o order, plan func(*call) error) (Result, error) {
 	began := s.Clock.Millis()
 	c := &call{Service: s, order: o, topic: m, nonce: s.IDs.Nonce(), created: began, times: m.Topic.Config.Times()}
 	if err := c.turnAway(ctx); err != nil {
-		return Answer{}, err
+		return Result{}, err
 	}
 	if err := c.findNamed(ctx); err != nil {
-		return Answer{}, err
+		return Result{}, err
 	}
-	if answer, done, err := c.begin(ctx, o.Guard); err != nil || done {
+	if answer, done, err := c.begin(ctx, o.Idempotency); err != nil || done {
 		return answer, err
 	}
 	now := s.Clock.Millis()
@@ -147,7 +147,7 @@ func (s *Service) takeAt(ctx context.Context, m *topics.Map, o order, plan func(
 		// The process stood still. What is committed under the time of so long ago is taken for older than its bytes, which
 		// would pass for bytes that no commit leads to, and be deleted.
 		c.abandon(ctx)
-		return Answer{}, tookTooLong(o.name)
+		return Result{}, tookTooLong(o.name)
 	}
 	c.deadline = now.Add(queue.CommitTimeout)
 	caller := ctx
@@ -155,7 +155,7 @@ func (s *Service) takeAt(ctx context.Context, m *topics.Map, o order, plan func(
 	defer cancel()
 	if err := c.run(ctx, plan); err != nil {
 		c.abandon(ctx)
-		return Answer{}, late(caller, err)
+		return Result{}, late(caller, err)
 	}
 	for i := range c.results {
 		c.results[i].err = late(caller, c.results[i].err)

@@ -55,7 +55,7 @@ func TestIndexSpreads(t *testing.T) {
 	for i := range 400 {
 		req := produce.Request{Topic: "t", Messages: messages(1, fmt.Sprintf("m%d-", i), 1)}
 		if i%2 == 0 {
-			req.Guard = produce.Guard{ProducerID: fmt.Sprint("p", i), Sequence: 1}
+			req.Idempotency = produce.Idempotency{ProducerID: fmt.Sprint("p", i), Sequence: 1}
 		}
 		_, err := w.Produce(t.Context(), req)
 		switch {

@@ -38,7 +38,7 @@ func (c *call) agree(ctx context.Context, plan func(*call) error) (again bool, e
 	if g == nil || g.producer == "" {
 		return false, nil
 	}
-	at := c.topic.Topic.Switched
+	at := c.topic.Topic.TimesChanged
 	differ := g.differ || at != 0 && c.Clock.Millis() < at.Add(changeWindow)
 	if !c.delayed && !c.dedups && !differ {
 		return false, nil
@@ -96,7 +96,7 @@ func (c *call) noteTerms(ctx context.Context, note []byte) (again bool, err erro
 	}
 	next.Expires = c.created.Add(queue.ProducerWindow + queue.ClockSlack)
 	err = g.write(ctx, c, &next, nil)
-	if _, refused := meta.AsRefused(err); refused {
+	if _, refused := meta.AsConditionFailed(err); refused {
 		g.attempt = nil
 		return true, nil
 	}

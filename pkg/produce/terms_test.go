@@ -31,7 +31,7 @@ func switchTopic(t *testing.T, from, to time.Duration, segments int, stale, know
 	s.topic("t", topics.Config{MinSegments: segments, DefaultDelay: from})
 	look := func(plan *fault.Plan) *produce.Service {
 		if plan == nil {
-			plan = fault.Script(fault.Options{})
+			plan = fault.NewPlan(fault.Options{})
 		}
 		p := s.process(fault.Meta(s.world.meta, plan), fault.Blob(s.blob, plan))
 		_, _ = s.topics.Open(t.Context(), "t") // one whose look fails looks again, later
@@ -83,7 +83,7 @@ func (s *switched) places(t *testing.T) (inSegments, delayed int) {
 }
 
 // late are the rules by which a try's one request of a kind is on its way when its process ends.
-func late(op string, guard produce.Guard) []fault.Rule {
+func late(op string, guard produce.Idempotency) []fault.Rule {
 	read := 2 // after the one that a producer's call begins with
 	if guard.ProducerID == "" {
 		read = 1
@@ -97,7 +97,7 @@ func late(op string, guard produce.Guard) []fault.Rule {
 
 // guardsOfSwitch are the guards of a call whose tries find a topic of two kinds. A second try under an
 // Idempotency-Key waits for the first one's deadline.
-var guardsOfSwitch = map[string]produce.Guard{ //checks:state it is never changed
+var guardsOfSwitch = map[string]produce.Idempotency{ //checks:state it is never changed
 	"producer": {ProducerID: "p", Sequence: 3}, "idempotency key": {IdempotencyKey: "k", BodyHash: "h"},
 }
 
@@ -136,7 +136,7 @@ func TestLateAcrossSwitch(t *testing.T) {
 			{"append late, the second try finds the topic still delayed", time.Minute, 0, "knowing", "append", false},
 		} {
 			t.Run(gname+": "+tc.name, func(t *testing.T) {
-				plan := fault.Script(fault.Options{}, late(tc.op, guard)...)
+				plan := fault.NewPlan(fault.Options{}, late(tc.op, guard)...)
 				var stale, knowing *fault.Plan
 				if tc.first == "stale" {
 					stale = plan
@@ -148,7 +148,7 @@ func TestLateAcrossSwitch(t *testing.T) {
 				if tc.first == "knowing" {
 					first, second = second, first
 				}
-				req := produce.Request{Topic: "t", Messages: messages(6, "x", 3), Guard: guard}
+				req := produce.Request{Topic: "t", Messages: messages(6, "x", 3), Idempotency: guard}
 				if a, err := first.Produce(t.Context(), req); err == nil && a.Runs[0].Err == nil {
 					t.Fatalf("the first try was to have no answer: %v", ids(a))
 				}
@@ -199,7 +199,7 @@ func TestFaultsAcrossSwitch(t *testing.T) {
 						if !staleFirst {
 							first, second = second, first
 						}
-						req := produce.Request{Topic: "t", Messages: messages(8, "x", 8), Guard: guard}
+						req := produce.Request{Topic: "t", Messages: messages(8, "x", 8), Idempotency: guard}
 						for i := range 3 {
 							req.Messages[i].HasDelay = true // delay 0
 						}
@@ -218,7 +218,7 @@ func TestFaultsAcrossSwitch(t *testing.T) {
 						if n, m := s.places(t); n+m != 8 {
 							t.Errorf("in the end %d messages are in segments and %d delayed", n, m)
 						}
-					}, append(fault.Standard(), fault.Late, fault.Repeat)...)
+					}, append(fault.DefaultFaults(), fault.Late, fault.Repeat)...)
 				})
 			}
 		}
@@ -229,16 +229,16 @@ func TestFaultsAcrossSwitch(t *testing.T) {
 // is fenced as a whole, and so is a call that reaches more segments than one transaction could.
 func TestSwitchFencesShares(t *testing.T) {
 	s := switchTopic(t, 0, time.Minute, 1, nil, nil)
-	guard := produce.Guard{ProducerID: "p", Sequence: 1}
-	up, err := s.knowing.Uploads(t.Context(), "t", []blob.Terms{{Size: 1}})
+	guard := produce.Idempotency{ProducerID: "p", Sequence: 1}
+	up, err := s.knowing.Uploads(t.Context(), "t", []blob.Expected{{Size: 1}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.blob.Put(t.Context(), up[0].Object, strings.NewReader("x"), blob.Terms{Size: 1}); err != nil {
+	if _, err := s.blob.Put(t.Context(), up[0].Object, strings.NewReader("x"), blob.Expected{Size: 1}); err != nil {
 		t.Fatal(err)
 	}
 	a, err := s.knowing.References(t.Context(), produce.ReferencesRequest{
-		Topic: "t", References: slices.Repeat([]produce.Reference{{Object: up[0].Object}}, queue.MaxCommitRefs+1), Guard: guard,
+		Topic: "t", References: slices.Repeat([]produce.Reference{{Object: up[0].Object}}, queue.MaxCommitRefs+1), Idempotency: guard,
 	})
 	if err != nil || a.Runs[0].Delayed == nil {
 		t.Fatal(a, err)
@@ -258,7 +258,7 @@ func TestSwitchFencesShares(t *testing.T) {
 	}
 
 	wide := switchTopic(t, 0, time.Minute, 128, nil, nil)
-	req := produce.Request{Topic: "t", Messages: messages(2000, "x", 2000), Guard: guard}
+	req := produce.Request{Topic: "t", Messages: messages(2000, "x", 2000), Idempotency: guard}
 	wide.answered(t, wide.knowing, req)
 	if n, d := wide.places(t); n != 0 || d != 2000 {
 		t.Errorf("%d in segments, %d delayed", n, d)
@@ -269,7 +269,7 @@ func TestSwitchFencesShares(t *testing.T) {
 // makes on one that never was.
 func TestSwitchCosts(t *testing.T) {
 	calls := func(from, to, later time.Duration) []string {
-		plan := fault.Script(fault.Options{})
+		plan := fault.NewPlan(fault.Options{})
 		s := switchTopic(t, from, to, 1, nil, plan)
 		s.now = s.now.Add(later)
 		p := s.process(fault.Meta(s.world.meta, plan), fault.Blob(s.blob, plan))
@@ -277,7 +277,7 @@ func TestSwitchCosts(t *testing.T) {
 			t.Fatal(err)
 		}
 		before := len(plan.Calls())
-		s.answered(t, p, produce.Request{Topic: "t", Messages: messages(4, "x", 2), Guard: produce.Guard{ProducerID: "p", Sequence: 1}})
+		s.answered(t, p, produce.Request{Topic: "t", Messages: messages(4, "x", 2), Idempotency: produce.Idempotency{ProducerID: "p", Sequence: 1}})
 		var names []string
 		for _, c := range plan.Calls()[before:] {
 			names = append(names, c.Op)

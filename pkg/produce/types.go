@@ -28,8 +28,8 @@ type Message struct {
 	hasSlot bool
 }
 
-// Guard makes a call safe to repeat. At most one of the two is set.
-type Guard struct {
+// Idempotency makes a call safe to repeat. At most one of the two is set.
+type Idempotency struct {
 	// ProducerID and Sequence are an idempotent producer's: sequences of one id grow with each
 	// call. ProducerID empty means none.
 	ProducerID string
@@ -41,9 +41,9 @@ type Guard struct {
 
 // Request is a produce call, message by message.
 type Request struct {
-	Topic    string
-	Messages []Message
-	Guard    Guard
+	Topic       string
+	Messages    []Message
+	Idempotency Idempotency
 	// Fence is the token of the topic's exclusive writer (topics.Service.Fence); empty for a topic that has none. Any other is
 	// refused with CodeFenced. With a token, messages that would be delayed are refused.
 	Fence string
@@ -65,8 +65,8 @@ type Request struct {
 type BatchRequest struct {
 	Topic string
 	// Data is the batch; the service does not keep it after return.
-	Data  []byte
-	Guard Guard
+	Data        []byte
+	Idempotency Idempotency
 	// Fence and ExpectedOffset are as in Request.
 	Fence          string
 	ExpectedOffset map[queue.SegmentID]queue.Offset
@@ -85,17 +85,17 @@ type Reference struct {
 	HasDelay bool
 	TTL      time.Duration
 	DedupID  string
-	// Terms, if Checked, are compared with the object's: size and checksum as the client knows
+	// Expected, if Checked, are compared with the object's: size and checksum as the client knows
 	// them.
-	Terms   blob.Terms
-	Checked bool
+	Expected blob.Expected
+	Checked  bool
 }
 
 // ReferencesRequest submits uploaded objects.
 type ReferencesRequest struct {
-	Topic      string
-	References []Reference
-	Guard      Guard
+	Topic       string
+	References  []Reference
+	Idempotency Idempotency
 	// Fence and ExpectedOffset are as in Request.
 	Fence          string
 	ExpectedOffset map[queue.SegmentID]queue.Offset
@@ -148,8 +148,8 @@ type Run struct {
 	Err error
 }
 
-// Answer is what a produce call gives: runs that together cover every message of the call once.
-type Answer struct {
+// Result is what a produce call gives: runs that together cover every message of the call once.
+type Result struct {
 	Runs []Run
 	// Replayed: an earlier call with the same Idempotency-Key has had this answer.
 	Replayed bool

@@ -73,7 +73,7 @@ func (c *call) judgeTimes(delay time.Duration, hasDelay bool, ttl time.Duration)
 		cl.expires = c.created.Add(ttl)
 	}
 	switch {
-	case !c.times.DelaysCount():
+	case !c.times.AllowsDelay():
 		if hasDelay && delay > 0 {
 			warnings = append(warnings, WarnDelayIgnored)
 		}
@@ -113,7 +113,7 @@ func (c *call) keylessSlot() queue.Slot {
 		return slot
 	}
 	r := c.named[0].Range
-	return queue.Slot(r.Lo + uint32(slot)%(r.Hi-r.Lo)) // #nosec G115 -- within the range
+	return queue.Slot(r.Lo + uint32(slot)%(r.Hi-r.Lo))
 }
 
 // unitID derives the ref id of the n-th unit, the same in each try of a guarded call.
@@ -128,7 +128,7 @@ func (c *call) unitID(n int) meta.RefID {
 func (c *call) batchUnit(h batch.Header, pos int64, records []record, own bool) *unit {
 	u := &unit{own: own, records: records, ref: meta.Ref{
 		Kind: meta.RefBatch, ID: c.unitID(len(c.units)), Pos: pos, Len: h.Len(),
-		Prefix: uint32(h.PrefixLen()), CRC: h.CRC, HasCRC: true, // #nosec G115 -- bounded by MaxBatchIndexBytes
+		Prefix: uint32(h.PrefixLen()), CRC: h.CRC, HasCRC: true,
 		Created: c.created, DefaultTTL: c.times.DefaultTTL.Milliseconds(),
 	}}
 	c.units = append(c.units, u)
@@ -147,9 +147,9 @@ func (p part) records() []record { return p.unit.records[p.first : p.first+p.cou
 func (p part) ref() meta.Ref {
 	r := p.unit.ref
 	if r.Kind == meta.RefBatch {
-		r.First = uint32(p.first) // #nosec G115 -- bounded by MaxBatchRecords
+		r.First = uint32(p.first)
 	}
-	r.Count = uint32(p.count) // #nosec G115 -- bounded by MaxBatchRecords
+	r.Count = uint32(p.count)
 	never := false
 	for _, rec := range p.records() {
 		r.Bytes += rec.size

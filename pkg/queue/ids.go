@@ -132,7 +132,7 @@ func (g *IDs) Nonce() (n [16]byte) {
 // Jitter is a random duration from d/2 to d (not negative).
 func (g *IDs) Jitter(d time.Duration) time.Duration {
 	n := g.Nonce()
-	return d/2 + time.Duration(binary.BigEndian.Uint64(n[:8])%uint64(d-d/2+1)) // #nosec G115 -- d is not negative, the rest below it
+	return d/2 + time.Duration(binary.BigEndian.Uint64(n[:8])%uint64(d-d/2+1))
 }
 
 // ValidID reports whether s is a well-formed id.
@@ -200,7 +200,7 @@ func ParseDelayedID(s string) (DelayedID, error) {
 	if err1 != nil || err2 != nil || ms == 0 || ms > uint64(MaxOffset) || idx >= MaxBatchRecords {
 		return DelayedID{}, bad
 	}
-	return DelayedID{Millis(ms), EntryID(parts[1]), uint32(idx)}, nil // #nosec G115 -- bounded above
+	return DelayedID{Millis(ms), EntryID(parts[1]), uint32(idx)}, nil
 }
 
 // parseCanonical reads a decimal without sign, leading zeros or spaces.

@@ -64,7 +64,7 @@ func Tile(n int) []SlotRange {
 func tileEdge(i, n int) uint32 {
 	hi, lo := bits.Mul64(uint64(i), Slots)
 	q, _ := bits.Div64(hi, lo, uint64(n))
-	return uint32(q) // #nosec G115 -- q <= Slots
+	return uint32(q)
 }
 
 // LoadBucket is the bucket of a head's slot histogram that s counts in, for a segment of range r.

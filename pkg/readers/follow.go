@@ -22,8 +22,8 @@ type FollowRequest struct {
 	Finished []queue.SegmentID
 }
 
-// Followed is what a reader without a group may read. If that is nothing, the topic is sealed.
-type Followed struct {
+// FollowResult is what a reader without a group may read. If that is nothing, the topic is sealed.
+type FollowResult struct {
 	Topic    queue.TopicID
 	Segments []Grant
 	Cursor   string
@@ -32,20 +32,20 @@ type Followed struct {
 // Follow leads a reader through a topic's segments, and writes nothing: the cursor is the record that a group would have.
 //
 // Errors: NotFound with CodeTopicNotFound; CodeTopicReplaced; Invalid.
-func (s *Service) Follow(ctx context.Context, req FollowRequest) (Followed, error) {
+func (s *Service) Follow(ctx context.Context, req FollowRequest) (FollowResult, error) {
 	p, err := s.resume(ctx, &req)
 	if err != nil {
-		return Followed{}, err
+		return FollowResult{}, err
 	}
 	finished := make(map[queue.SegmentID]bool, len(req.Finished))
 	for _, id := range req.Finished {
 		finished[id] = true
 	}
 	if err := p.advance(ctx, finished); err != nil {
-		return Followed{}, err
+		return FollowResult{}, err
 	}
 	record, err := meta.Encode(nil, &meta.Item{Record: &p.ReaderGroup})
-	out := Followed{Topic: p.Topic, Cursor: string(p.Topic) + "." + base64.RawURLEncoding.EncodeToString(record)}
+	out := FollowResult{Topic: p.Topic, Cursor: string(p.Topic) + "." + base64.RawURLEncoding.EncodeToString(record)}
 	for _, seg := range p.ready() {
 		out.Segments = append(out.Segments, Grant{meta.SegmentLease{Segment: seg.ID, Offset: seg.Offset}, closed(p.m, seg.ID)})
 	}
@@ -90,8 +90,8 @@ func parseCursor(cursor string) *meta.ReaderGroup {
 	return g
 }
 
-// News is a segment that has grown or ended.
-type News struct {
+// SegmentUpdate is a segment that has grown or ended.
+type SegmentUpdate struct {
 	Segment queue.SegmentID
 	// End is its next offset; 0 if it is Closed, and gets no more messages.
 	End    queue.Offset
@@ -114,7 +114,7 @@ const (
 // of each. A look costs a store call for each hundred. A segment that the topic does not have counts as closed.
 //
 // Errors: NotFound with CodeTopicNotFound; CodeTopicReplaced; Invalid; Canceled.
-func (s *Service) Poll(ctx context.Context, t Topic, offsets map[queue.SegmentID]queue.Offset, wait time.Duration) ([]News, error) {
+func (s *Service) Poll(ctx context.Context, t Topic, offsets map[queue.SegmentID]queue.Offset, wait time.Duration) ([]SegmentUpdate, error) {
 	if err := queue.Within("wait", wait, 0, queue.MaxWait); err != nil {
 		return nil, err
 	}
@@ -153,7 +153,7 @@ func (s *Service) rest(ctx context.Context, signal <-chan struct{}, d time.Durat
 	return true
 }
 
-func (s *Service) look(ctx context.Context, t Topic, offsets map[queue.SegmentID]queue.Offset) (news []News, _ error) {
+func (s *Service) look(ctx context.Context, t Topic, offsets map[queue.SegmentID]queue.Offset) (news []SegmentUpdate, _ error) {
 	ids := slices.Sorted(maps.Keys(offsets))
 	m, err := s.open(ctx, t)
 	if err == nil && slices.ContainsFunc(ids, func(id queue.SegmentID) bool { return m.Segment(id) == nil }) {
@@ -165,7 +165,7 @@ func (s *Service) look(ctx context.Context, t Topic, offsets map[queue.SegmentID
 	var open []*meta.Segment
 	for _, id := range ids {
 		if closed(m, id) {
-			news = append(news, News{Segment: id, Closed: true})
+			news = append(news, SegmentUpdate{Segment: id, Closed: true})
 		} else {
 			open = append(open, m.Segment(id))
 		}
@@ -176,9 +176,9 @@ func (s *Service) look(ctx context.Context, t Topic, offsets map[queue.SegmentID
 	}
 	for i, h := range heads {
 		if id := open[i].ID; h.Sealed {
-			news = append(news, News{Segment: id, Closed: true})
+			news = append(news, SegmentUpdate{Segment: id, Closed: true})
 		} else if h.Next > offsets[id] {
-			news = append(news, News{Segment: id, End: h.Next})
+			news = append(news, SegmentUpdate{Segment: id, End: h.Next})
 		}
 	}
 	return news, nil

@@ -102,7 +102,7 @@ func (p *progress) extend(ctx context.Context, size int) error {
 	// The archive may be newer than the map, and has only some segments of later epochs.
 	segs = slices.DeleteFunc(segs, func(seg *meta.Segment) bool { return seg.Epoch > p.m.Topic.Epoch })
 	if p.After = endOf(p.m.Topic.Epoch); len(segs) == room {
-		p.After = topics.Place(segs[room-1])
+		p.After = topics.SortKey(segs[room-1])
 	}
 	p.add(segs, nil)
 	return nil

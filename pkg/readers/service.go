@@ -60,8 +60,8 @@ type Topic struct {
 	ID   queue.TopicID
 }
 
-// Same fails with CodeTopicReplaced unless the name means the topic of that id. It costs nothing while the map is cached.
-func (s *Service) Same(ctx context.Context, t Topic) error {
+// CheckTopic fails with CodeTopicReplaced unless the name means the topic of that id. It costs nothing while the map is cached.
+func (s *Service) CheckTopic(ctx context.Context, t Topic) error {
 	_, err := s.open(ctx, t)
 	return err
 }
@@ -112,7 +112,7 @@ func (s *Service) persist(ctx context.Context, key meta.Key, try func(n int) err
 }
 
 func refused(err error) bool {
-	_, is := meta.AsRefused(err)
+	_, is := meta.AsConditionFailed(err)
 	return is && !queue.Is(err, queue.KindOutcomeUnknown)
 }
 

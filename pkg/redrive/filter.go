@@ -18,7 +18,7 @@ func checkFilter(f *meta.RedriveFilter) error {
 	return f.Headers.Validate("filter.headers")
 }
 
-func matches(f *meta.RedriveFilter, o *consume.Offer) bool {
+func matches(f *meta.RedriveFilter, o *consume.TransferCandidate) bool {
 	reason, _ := o.Labels.Get(queue.HeaderDeadReason)
 	return o.Visible >= f.From && (f.Until == 0 || o.Visible < f.Until) &&
 		(f.Reason == "" || f.Reason == reason) &&

@@ -12,7 +12,7 @@ import (
 
 // checkRecipients returns an obstacle if the filters of a destination's subscriptions would all skip the message: moving it would
 // end the dead letter, and nobody would receive it. A topic without subscriptions is read as a log, and takes every message.
-func checkRecipients(ctx context.Context, o *consume.Offer, to consume.Destination) error {
+func checkRecipients(ctx context.Context, o *consume.TransferCandidate, to consume.Destination) error {
 	recipients := slices.Collect(maps.Keys(to.Topic.Subscriptions))
 	if to.Subscription != "" {
 		recipients = []string{to.Subscription}

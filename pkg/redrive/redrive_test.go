@@ -71,7 +71,7 @@ func (r *rig) claim(topic, subscription string) (bodies []string, receipts []que
 	claimed, err := r.Consume.Claim(r.t.Context(), consume.ClaimRequest{Topic: topic, Subscription: subscription, MaxMessages: 1000})
 	r.ok(err)
 	for i := range claimed.Deliveries {
-		for m, err := range framing.Of(&claimed.Deliveries[i]).Messages() {
+		for m, err := range framing.FromDelivery(&claimed.Deliveries[i]).Messages() {
 			r.ok(err)
 			bodies, receipts = append(bodies, string(m.Body)), append(receipts, m.Receipt)
 		}
@@ -84,7 +84,7 @@ func (r *rig) claim(topic, subscription string) (bodies []string, receipts []que
 func (r *rig) fail(messages ...produce.Message) {
 	r.produce("orders", messages...)
 	_, receipts := r.claim("orders", "worker")
-	r.ok(r.Consume.Release(r.t.Context(), "orders", "worker", receipts, consume.Release{DeadLetter: true}))
+	r.ok(r.Consume.Release(r.t.Context(), "orders", "worker", receipts, consume.ReleaseOptions{DeadLetter: true}))
 }
 
 func (r *rig) receives(topic, subscription string, want ...string) {

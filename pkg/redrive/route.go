@@ -30,7 +30,7 @@ type routes struct {
 const mapLife = 2000
 
 // route says where a message goes, and counts it in r if it stays.
-func (j *job) route(ctx context.Context, r *meta.Redrive, o *consume.Offer) (to consume.Destination, err error) {
+func (j *job) route(ctx context.Context, r *meta.Redrive, o *consume.TransferCandidate) (to consume.Destination, err error) {
 	switch {
 	case o.Unreadable:
 		err = &obstacle{queue.CodeCorrupt, "the key and headers of the message cannot be read"}
@@ -54,7 +54,7 @@ func (j *job) route(ctx context.Context, r *meta.Redrive, o *consume.Offer) (to 
 }
 
 // back finds the subscription that gave a message up, or says why it cannot go there.
-func (j *job) back(ctx context.Context, o *consume.Offer) (to consume.Destination, err error) {
+func (j *job) back(ctx context.Context, o *consume.TransferCandidate) (to consume.Destination, err error) {
 	var from origin
 	from.topic, _ = o.Labels.Get(queue.HeaderDeadSourceTopic)
 	from.subscription, _ = o.Labels.Get(queue.HeaderDeadSubscription)
@@ -96,7 +96,7 @@ func (j *job) open(ctx context.Context, name string, id queue.TopicID) (m *topic
 		return nil, deleted(name)
 	case !j.record.Scope.Covers(m.Name):
 		return nil, outOfScope("the destination")
-	case m.Topic.Barred():
+	case m.Topic.SealedOrFenced():
 		return nil, &obstacle{queue.CodeTopicSealed, barred(m)}
 	}
 	return m, nil

@@ -70,7 +70,7 @@ func (s *Service) Start(ctx context.Context, topic string, cfg meta.RedriveConfi
 	unknown := false
 	for range maxTries {
 		_, err = s.Meta.Transact(ctx, ops)
-		switch refused, isRefused := meta.AsRefused(err); {
+		switch refused, isRefused := meta.AsConditionFailed(err); {
 		case queue.Is(err, queue.KindOutcomeUnknown):
 			unknown = true
 		case err == nil, isRefused && refused.Index == 0: // an earlier try has put it
@@ -159,7 +159,7 @@ func (s *Service) bindTarget(ctx context.Context, r *meta.Redrive) error {
 		return err
 	case to.ID() == r.Topic:
 		return queue.Invalid("to", nil, "must not be the topic that messages are taken from")
-	case to.Topic.Barred():
+	case to.Topic.SealedOrFenced():
 		return queue.Invalid("to", nil, "%s", barred(to))
 	}
 	r.ToID = to.ID()

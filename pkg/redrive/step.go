@@ -105,7 +105,7 @@ func (j *job) move(ctx context.Context) (more bool, _ error) {
 		return false, err
 	}
 	req.Indexed = len(next.Filter.Key)+len(next.Filter.Headers) > 0
-	req.Route = func(ctx context.Context, o *consume.Offer) (consume.Destination, error) {
+	req.Route = func(ctx context.Context, o *consume.TransferCandidate) (consume.Destination, error) {
 		return j.route(ctx, &next, o)
 	}
 	if req.Limit = consume.MaxTransfer; j.single {
@@ -122,7 +122,7 @@ func (j *job) move(ctx context.Context) (more bool, _ error) {
 		next.Reason = "a consumer had claimed the message, or released it with a delay"
 	}
 	if next.Segment, next.Offset, next.Modified = req.Segment.ID, t.Next, began; t.End {
-		next.After, next.Ends = topics.Place(req.Segment), maps.Clone(next.Ends)
+		next.After, next.Ends = topics.SortKey(req.Segment), maps.Clone(next.Ends)
 		delete(next.Ends, req.Segment.ID)
 	}
 	if next.Rate > 0 {
@@ -160,8 +160,8 @@ func (j *job) position(ctx context.Context, r *meta.Redrive) (req consume.Transf
 			switch {
 			case seg.Epoch > r.Epoch:
 				return req, nil
-			case sub.Passes(seg), bounded && end == 0:
-				r.After = topics.Place(seg)
+			case sub.StartsAfter(seg), bounded && end == 0:
+				r.After = topics.SortKey(seg)
 				continue
 			case !bounded:
 				end = queue.MaxOffset

@@ -185,7 +185,7 @@ func each(t *testing.T, scene func(t *testing.T, merge bool, at int, m mishap) (
 // a guarded call comes through.
 func TestProduceAcrossChange(t *testing.T) {
 	const n = 12
-	for _, guard := range []produce.Guard{
+	for _, guard := range []produce.Idempotency{
 		{}, {ProducerID: "p", Sequence: 7}, {IdempotencyKey: "k", BodyHash: "h"},
 	} {
 		t.Run(fmt.Sprintf("%+v", guard), func(t *testing.T) {
@@ -196,7 +196,7 @@ func TestProduceAcrossChange(t *testing.T) {
 				err := error(nil)
 				for try := range 4 {
 					first, err = s.trySend(t.Context(), "t", guard, keys("k", n)...)
-					if err == nil || guard == (produce.Guard{}) {
+					if err == nil || guard == (produce.Idempotency{}) {
 						break
 					}
 					if try == 3 || !queue.Retryable(err) && !queue.Is(err, queue.KindOutcomeUnknown) {
@@ -217,7 +217,7 @@ func TestProduceAcrossChange(t *testing.T) {
 				}
 				s.other.tiles("t")
 				s.owned(first, n)
-				if guard != (produce.Guard{}) {
+				if guard != (produce.Idempotency{}) {
 					s.now = s.now.Add(queue.CommitTimeout + time.Second)
 					if again := s.send("t", guard, keys("k", n)...); !slices.Equal(again, first) {
 						t.Errorf("the retry answers %v, not %v", again, first)
@@ -298,19 +298,19 @@ func TestPromoteAcrossChange(t *testing.T) {
 // answered with the first one's places at once, and appends nothing.
 func TestAgainAfterBusySplit(t *testing.T) {
 	const n, since = 12, 300 * queue.RollRefs
-	for _, guard := range []produce.Guard{{ProducerID: "p", Sequence: 7}, {IdempotencyKey: "k", BodyHash: "h"}} {
+	for _, guard := range []produce.Idempotency{{ProducerID: "p", Sequence: 7}, {IdempotencyKey: "k", BodyHash: "h"}} {
 		r := newRig(t)
 		r.create("t", topics.Config{})
 		// The answer of an Idempotency-Key's call is in its record, unless its process died before it wrote that.
-		plan := fault.Script(fault.Options{})
+		plan := fault.NewPlan(fault.Options{})
 		if guard.IdempotencyKey != "" {
-			plan = fault.Script(fault.Options{}, fault.Rule{Op: "put attempt", Nth: 2, Times: 100, Fault: fault.FailBefore})
+			plan = fault.NewPlan(fault.Options{}, fault.Rule{Op: "put attempt", Nth: 2, Times: 100, Fault: fault.FailBefore})
 		}
 		r.assemble(fault.Meta(r.bare, plan))
 		first := r.send("t", guard, keys("k", n)...)
 		r.assemble(r.bare)
 		for range since {
-			r.send("t", produce.Guard{}, "other")
+			r.send("t", produce.Idempotency{}, "other")
 		}
 		if _, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: r.load("t").Open[0].ID, Into: 4}); err != nil {
 			t.Fatal(err)
@@ -332,8 +332,8 @@ func TestManyProducersAcrossChange(t *testing.T) {
 	r, spent := newCostRig(t)
 	r.create("t", topics.Config{})
 	const producers = 100
-	guard := func(p int, sequence uint64) produce.Guard {
-		return produce.Guard{ProducerID: fmt.Sprintf("p%d", p), Sequence: sequence}
+	guard := func(p int, sequence uint64) produce.Idempotency {
+		return produce.Idempotency{ProducerID: fmt.Sprintf("p%d", p), Sequence: sequence}
 	}
 	last := make([]queue.MessageID, producers)
 	for p := range producers {

@@ -27,7 +27,7 @@ func (s *Service) newChange(m *topics.Map, event *meta.Event, parents []*meta.Se
 	now := s.Clock.Millis()
 	event.At, event.ID, event.Topic, event.Name = now, s.IDs.ID(), m.ID(), m.Name
 	c := &change{before: m, event: event}
-	topic := m.Topic.Changed(now)
+	topic := m.Topic.Revised(now)
 	topic.Epoch++
 	c.put(meta.Put{Record: topic, If: meta.At(m.Version), Version: meta.NewVersion(s.IDs)})
 	for _, r := range ranges {
@@ -38,9 +38,9 @@ func (s *Service) newChange(m *topics.Map, event *meta.Event, parents []*meta.Se
 			}
 		}
 		c.children = append(c.children, child)
-		event.Made, event.Ranges = append(event.Made, child.ID), append(event.Ranges, r)
+		event.Successors, event.Ranges = append(event.Successors, child.ID), append(event.Ranges, r)
 		c.put(meta.Put{Record: child, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
-		head := &meta.Head{Segment: child.ID, Epoch: child.Epoch, Range: r, Gate: topic.Gate()}
+		head := &meta.Head{Segment: child.ID, Epoch: child.Epoch, Range: r, FenceEpoch: topic.HeadFenceEpoch()}
 		c.ops = append(c.ops, meta.Put{Record: head, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
 	}
 	for _, p := range parents {
@@ -74,13 +74,13 @@ var errOutdated = errors.New("worked out from an old map")
 // Errors: Conflict if the topic was changed in the meantime, and nothing was done; Fenced if the lease was lost;
 // the store's.
 func (s *Service) commit(ctx context.Context, c *change, write func(context.Context, []meta.Op) error) (*topics.Map, error) {
-	defer s.Topics.Forget(c.before.Name)
+	defer s.Topics.Invalidate(c.before.Name)
 	var err error
 	unknown := false
 	for try := range commitTries {
 		err = write(ctx, c.ops)
 		unknown = unknown || queue.Is(err, queue.KindOutcomeUnknown)
-		switch _, refused := meta.AsRefused(err); {
+		switch _, refused := meta.AsConditionFailed(err); {
 		case err == nil:
 			return c.done(ctx, s)
 		case refused, queue.Is(err, queue.KindOutcomeUnknown):

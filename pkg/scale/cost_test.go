@@ -86,7 +86,7 @@ func TestCost(t *testing.T) {
 func TestLeaderCost(t *testing.T) {
 	r, spent := newCostRig(t)
 	r.create("t", topics.Config{MinSegments: 2, TargetMessages: 1000})
-	watch := func(pressed bool) { r.topics.Alert(t.Context(), r.load("t"), pressed) }
+	watch := func(pressed bool) { r.topics.RequestRebalance(t.Context(), r.load("t"), pressed) }
 	watch(false)
 	r.runLeader()
 	r.now = r.now.Add(time.Minute)
@@ -128,21 +128,21 @@ func TestLeaderCost(t *testing.T) {
 func TestProduceCostAfterChange(t *testing.T) {
 	r, spent := newCostRig(t)
 	r.create("t", topics.Config{})
-	seg := r.send("t", produce.Guard{}, "a")[0].Segment
+	seg := r.send("t", produce.Idempotency{}, "a")[0].Segment
 	if _, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 2}); err != nil {
 		t.Fatal(err)
 	}
 	r.load("t")
-	r.send("t", produce.Guard{}, "a")
+	r.send("t", produce.Idempotency{}, "a")
 	sequence := uint64(0)
 	cost := func(guarded bool) (map[string]int64, int64) {
 		if _, err := r.topics.Open(t.Context(), "t"); err != nil { // the map is in the cache
 			t.Fatal(err)
 		}
 		spent.since()
-		g := produce.Guard{}
+		g := produce.Idempotency{}
 		if sequence++; guarded {
-			g = produce.Guard{ProducerID: "p", Sequence: sequence}
+			g = produce.Idempotency{ProducerID: "p", Sequence: sequence}
 		}
 		r.send("t", g, "a")
 		calls, total, _ := spent.since()
@@ -169,7 +169,7 @@ func TestProduceCostAfterChange(t *testing.T) {
 func TestLeaderCostOfManySegments(t *testing.T) {
 	r, spent := newCostRig(t)
 	r.create("t", topics.Config{MinSegments: queue.MaxSegments})
-	r.topics.Alert(t.Context(), r.load("t"), false)
+	r.topics.RequestRebalance(t.Context(), r.load("t"), false)
 	r.runLeader()
 	r.now = r.now.Add(time.Minute)
 	spent.since()

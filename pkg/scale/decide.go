@@ -36,7 +36,7 @@ func splitRules() [queue.RateWindowCount]float64 { return [...]float64{5, 2, 1, 
 type Decision struct {
 	Action meta.Action
 	// Segments are to be replaced by segments of Ranges; Ranges is empty for a finding.
-	Segments []Measure
+	Segments []Measurement
 	Ranges   []queue.SlotRange
 	Reason   string
 }
@@ -45,7 +45,7 @@ type Decision struct {
 type State struct {
 	Policy topics.Policy
 	// Open are the open segments by slot range.
-	Open []Measure
+	Open []Measurement
 	// Pressed is when producers or consumers were last refused by the store; 0 if they were not lately.
 	Pressed queue.Millis
 	Now     queue.Millis
@@ -96,7 +96,7 @@ func (d *decider) splitLoaded() {
 		}
 		if m.Segment.Range.Len() == 1 {
 			if !m.Sample.Hot {
-				d.out = append(d.out, Decision{Action: meta.ActionHot, Segments: []Measure{*m}, Reason: reason + "; all of it is of one slot"})
+				d.out = append(d.out, Decision{Action: meta.ActionHot, Segments: []Measurement{*m}, Reason: reason + "; all of it is of one slot"})
 			}
 			continue
 		}
@@ -105,7 +105,7 @@ func (d *decider) splitLoaded() {
 }
 
 // trigger finds the rate that asks for a split, and why; "" if none does.
-func (d *decider) trigger(m *Measure) (load float64, reason string) {
+func (d *decider) trigger(m *Measurement) (load float64, reason string) {
 	last := d.Policy.Score(m.Sample.Last)
 	windows := queue.RateWindows()
 	for i, factor := range splitRules() {
@@ -130,7 +130,7 @@ func (d *decider) trigger(m *Measure) (load float64, reason string) {
 func unseen(taken float64) float64 { return 2 * taken * queue.MaxTailRefs / queue.RollRefs }
 
 // split divides segment i into up to k by the load that m says, as far as the maximum allows.
-func (d *decider) split(i int, m *Measure, k int, reason string) {
+func (d *decider) split(i int, m *Measurement, k int, reason string) {
 	k = min(max(k, 2), queue.MaxSplit, d.Policy.Max-d.count+1)
 	if k < 2 || d.changed[i] {
 		return
@@ -144,7 +144,7 @@ func (d *decider) split(i int, m *Measure, k int, reason string) {
 	}
 	d.changed[i] = true
 	d.count += len(ranges) - 1
-	d.out = append(d.out, Decision{Action: meta.ActionSplit, Segments: []Measure{d.Open[i]}, Ranges: ranges, Reason: reason})
+	d.out = append(d.out, Decision{Action: meta.ActionSplit, Segments: []Measurement{d.Open[i]}, Ranges: ranges, Reason: reason})
 }
 
 // fillMinimum splits until there are as many segments as the policy asks for.
@@ -169,7 +169,7 @@ func (d *decider) parts() []int {
 	for n := d.count; n < d.Policy.Min; n++ {
 		best := -1
 		for i := range parts {
-			room := !d.changed[i] && parts[i] < queue.MaxSplit && uint32(parts[i]) < d.Open[i].Segment.Range.Len() // #nosec G115 -- small
+			room := !d.changed[i] && parts[i] < queue.MaxSplit && uint32(parts[i]) < d.Open[i].Segment.Range.Len()
 			if room && (best < 0 || weight[i]/float64(parts[i]) > weight[best]/float64(parts[best])) {
 				best = i
 			}

@@ -63,7 +63,7 @@ func stateOf(p topics.Policy, loads ...load) scale.State {
 			l.age = time.Hour
 		}
 		id := queue.SegmentID(fmt.Sprintf("s%d", i))
-		m := scale.Measure{
+		m := scale.Measurement{
 			Segment: &meta.Segment{ID: id, Range: queue.SlotRange{Lo: lo, Hi: hi}, Created: decideNow.Add(-l.age)},
 			Sample:  meta.SegmentLoad{ID: id, Last: rateOf(l.last), Hot: l.hot},
 		}
@@ -314,11 +314,11 @@ func TestMinimumIsEven(t *testing.T) {
 				got := scale.Decide(st)
 				holds(t, name, st, got)
 				for _, d := range got {
-					i := slices.IndexFunc(st.Open, func(m scale.Measure) bool { return m.Segment == d.Segments[0].Segment })
-					var parts []scale.Measure
+					i := slices.IndexFunc(st.Open, func(m scale.Measurement) bool { return m.Segment == d.Segments[0].Segment })
+					var parts []scale.Measurement
 					for _, r := range d.Ranges {
 						id := queue.SegmentID(fmt.Sprint("s", r.Lo, "-", r.Hi))
-						parts = append(parts, scale.Measure{Segment: &meta.Segment{ID: id, Range: r, Created: decideNow}})
+						parts = append(parts, scale.Measurement{Segment: &meta.Segment{ID: id, Range: r, Created: decideNow}})
 					}
 					st.Open = slices.Replace(st.Open, i, i+1, parts...)
 				}

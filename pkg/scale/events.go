@@ -122,7 +122,7 @@ func levelOf(a meta.Action) slog.Level {
 func attrsOf(e *meta.Event) []slog.Attr {
 	return []slog.Attr{
 		slog.String("action", string(e.Action)), slog.String("topic", e.Name),
-		slog.Any("segments", e.Segments), slog.Any("made", e.Made),
-		slog.String("ranges", fmt.Sprint(e.Ranges)), slog.String("reason", e.Reason), slog.Uint64("epoch", uint64(e.By)),
+		slog.Any("segments", e.Segments), slog.Any("made", e.Successors),
+		slog.String("ranges", fmt.Sprint(e.Ranges)), slog.String("reason", e.Reason), slog.Uint64("epoch", uint64(e.LeaderEpoch)),
 	}
 }

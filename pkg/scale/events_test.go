@@ -78,10 +78,10 @@ func TestDecisionsAreLogged(t *testing.T) {
 	r.scale.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	r.runLeader()
 	events, _, err := r.scale.Events(t.Context(), "t", "", 10)
-	if err != nil || len(events) != 1 || events[0].Reason == "" || events[0].By == 0 {
+	if err != nil || len(events) != 1 || events[0].Reason == "" || events[0].LeaderEpoch == 0 {
 		t.Fatalf("%+v, %v", events, err)
 	}
-	for _, want := range []string{"action=split", "topic=t", string(events[0].Segments[0]), string(events[0].Made[0]), events[0].Reason} {
+	for _, want := range []string{"action=split", "topic=t", string(events[0].Segments[0]), string(events[0].Successors[0]), events[0].Reason} {
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("the log does not say %q: %s", want, log.String())
 		}

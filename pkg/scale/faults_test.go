@@ -15,7 +15,7 @@ import (
 
 // everyFault are the standard faults, and requests that are refused, arrive late or twice.
 func everyFault() []fault.Fault {
-	return append(fault.Standard(), fault.Throttle, fault.Late, fault.Repeat)
+	return append(fault.DefaultFaults(), fault.Throttle, fault.Late, fault.Repeat)
 }
 
 // next makes the rig another process, on the bare store.
@@ -27,7 +27,7 @@ func TestByHandAtEachFault(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		r := newRig(t)
 		r.create("t", topics.Config{})
-		r.send("t", produce.Guard{}, keys("k", 60)...)
+		r.send("t", produce.Idempotency{}, keys("k", 60)...)
 		seg := r.load("t").Open[0].ID
 		r.assemble(fault.Meta(r.bare, plan))
 		made, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 3})
@@ -43,7 +43,7 @@ func TestByHandAtEachFault(t *testing.T) {
 		case len(made.Made) > 0 && n == 1:
 			t.Error("the split is said to be made, and is not")
 		}
-		r.send("t", produce.Guard{}, keys("k", 60)...)
+		r.send("t", produce.Idempotency{}, keys("k", 60)...)
 		if _, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: r.load("t").Open[0].ID}); err != nil {
 			t.Errorf("the next split: %v", err)
 		}
@@ -59,7 +59,7 @@ func (r *rig) hot() {
 	r.t.Helper()
 	r.create("t", topics.Config{TargetMessages: 10})
 	for range 90 {
-		r.send("t", produce.Guard{}, keys("k", 200)...)
+		r.send("t", produce.Idempotency{}, keys("k", 200)...)
 		r.now = r.now.Add(time.Second)
 	}
 }
@@ -76,7 +76,7 @@ func TestLeaderAtEachFault(t *testing.T) {
 		r.next()
 		r.tiles("t")
 		for range 3 {
-			r.send("t", produce.Guard{}, keys("k", 1000)...)
+			r.send("t", produce.Idempotency{}, keys("k", 1000)...)
 			r.runLeader()
 			r.now = r.now.Add(scale.LeaderTTL + time.Second)
 		}
@@ -208,7 +208,7 @@ func TestOutOfTime(t *testing.T) {
 	r := newRig(t)
 	r.create("t", topics.Config{TargetMessages: 3, MinSegments: 4})
 	for range 90 {
-		r.send("t", produce.Guard{}, keys("k", 200)...)
+		r.send("t", produce.Idempotency{}, keys("k", 200)...)
 		r.now = r.now.Add(time.Second)
 	}
 	ctx, end := context.WithCancel(t.Context())

@@ -38,7 +38,7 @@ func TestHotSlotIsToldOnce(t *testing.T) {
 	hot, failed := 0, 0
 	for range 40 {
 		for range 100 {
-			r.send("t", produce.Guard{}, keysOf("one key", 120)...)
+			r.send("t", produce.Idempotency{}, keysOf("one key", 120)...)
 			r.now = r.now.Add(200 * time.Millisecond)
 		}
 		rep, err := r.scale.Run(t.Context())

@@ -14,7 +14,7 @@ import (
 type topicLoad struct {
 	topic    queue.TopicID
 	now      queue.Millis
-	measures []Measure
+	measures []Measurement
 	// stale are the measures whose newest rate is not that of now: it is the mean of a long time, or an estimate.
 	stale []int
 	// stored are the versions of the samples as they were read, by number.
@@ -39,7 +39,7 @@ func (s *Service) measure(ctx context.Context, m *topics.Map) (*topicLoad, error
 		return nil, err
 	}
 	l.now = s.Clock.Millis()
-	l.measures = make([]Measure, len(m.Open))
+	l.measures = make([]Measurement, len(m.Open))
 	for i, seg := range m.Open {
 		found := last[seg.ID]
 		l.measures[i] = measure(seg, heads[i], found.sample, found.at, l.now)
@@ -98,12 +98,12 @@ func (s *Service) samples(ctx context.Context, id queue.TopicID) (*topicLoad, ma
 }
 
 // replace follows a change: the children inherit their parents' load.
-func (l *topicLoad) replace(parents []Measure, children []*meta.Segment) {
-	l.measures = slices.DeleteFunc(l.measures, func(m Measure) bool {
-		return slices.ContainsFunc(parents, func(p Measure) bool { return p.Segment.ID == m.Segment.ID })
+func (l *topicLoad) replace(parents []Measurement, children []*meta.Segment) {
+	l.measures = slices.DeleteFunc(l.measures, func(m Measurement) bool {
+		return slices.ContainsFunc(parents, func(p Measurement) bool { return p.Segment.ID == m.Segment.ID })
 	})
 	for i, g := range inherited(parents, children, l.now) {
-		l.measures = append(l.measures, Measure{Segment: children[i], Sample: g})
+		l.measures = append(l.measures, Measurement{Segment: children[i], Sample: g})
 	}
 }
 
@@ -141,6 +141,6 @@ func (l *leader) deleteFrom(ctx context.Context, load *topicLoad, n int) error {
 // harmless reports whether a sample was not written, or may not have been, for a reason that does not matter: the
 // next run measures again.
 func harmless(err error) bool {
-	_, refused := meta.AsRefused(err)
+	_, refused := meta.AsConditionFailed(err)
 	return refused || queue.Is(err, queue.KindOutcomeUnknown)
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
-// Planned is a change by hand: as it was made, or, of a dry run, as it would be.
-type Planned struct {
+// Change is a change by hand: as it was made, or, of a dry run, as it would be.
+type Change struct {
 	Topic  string
 	Action meta.Action
 	// Segments are replaced by Made, which own Ranges; Made is empty after a dry run.
@@ -37,15 +37,15 @@ type SplitRequest struct {
 // Errors: NotFound with CodeTopicNotFound or CodeSegmentNotFound; Invalid for into, at, and a range that
 // cannot be divided; Conflict if the segment is sealed, or would make more segments than the topic's
 // maximum, or if others changed the topic; Sealed if the topic is; the store's. After OutcomeUnknown the topic's segments tell.
-func (s *Service) Split(ctx context.Context, req SplitRequest) (Planned, error) {
+func (s *Service) Split(ctx context.Context, req SplitRequest) (Change, error) {
 	if req.Into != 0 && (req.Into < 2 || req.Into > queue.MaxSplit) {
-		return Planned{}, queue.Invalid("into", queue.Bound(req.Into, 2, queue.MaxSplit), "must be 2 to %d", queue.MaxSplit)
+		return Change{}, queue.Invalid("into", queue.Bound(req.Into, 2, queue.MaxSplit), "must be 2 to %d", queue.MaxSplit)
 	}
 	if req.Into != 0 && len(req.At) > 0 {
-		return Planned{}, queue.Invalid("at", nil, "cannot be used together with into")
+		return Change{}, queue.Invalid("at", nil, "cannot be used together with into")
 	}
 	if n := len(req.At); n >= queue.MaxSplit {
-		return Planned{}, queue.Invalid("at", queue.MaxSplit-1, "has %d slots, more than %d", n, queue.MaxSplit-1)
+		return Change{}, queue.Invalid("at", queue.MaxSplit-1, "has %d slots, more than %d", n, queue.MaxSplit-1)
 	}
 	return s.byHand(ctx, req.Topic, req.DryRun, func(m *topics.Map) (*change, error) { return s.planSplit(ctx, m, req) })
 }
@@ -104,9 +104,9 @@ type MergeRequest struct {
 
 // Merge joins open neighbours into one segment. Errors as Split; Invalid (field "segments") if they are not
 // neighbours; Conflict if the topic would have fewer segments than its minimum.
-func (s *Service) Merge(ctx context.Context, req MergeRequest) (Planned, error) {
+func (s *Service) Merge(ctx context.Context, req MergeRequest) (Change, error) {
 	if n := len(req.Segments); n < 2 || n > queue.MaxSplit {
-		return Planned{}, queue.Invalid("segments", queue.Bound(n, 2, queue.MaxSplit), "has %d, not 2 to %d", n, queue.MaxSplit)
+		return Change{}, queue.Invalid("segments", queue.Bound(n, 2, queue.MaxSplit), "has %d, not 2 to %d", n, queue.MaxSplit)
 	}
 	return s.byHand(ctx, req.Topic, req.DryRun, func(m *topics.Map) (*change, error) { return s.planMerge(m, req) })
 }
@@ -141,22 +141,22 @@ const (
 
 // byHand makes the change that plan gives for the topic's map. If the topic was changed in the meantime, even in other
 // segments, it is planned again, as it may no longer be possible.
-func (s *Service) byHand(ctx context.Context, topic string, dry bool, plan func(*topics.Map) (*change, error)) (Planned, error) {
+func (s *Service) byHand(ctx context.Context, topic string, dry bool, plan func(*topics.Map) (*change, error)) (Change, error) {
 	for try := 0; ; try++ {
 		m, err := s.Topics.Reload(ctx, topic)
 		if err != nil {
-			return Planned{}, err
+			return Change{}, err
 		}
 		c, err := plan(m)
 		if err != nil {
-			return Planned{}, err
+			return Change{}, err
 		}
-		p := Planned{Topic: m.Name, Action: c.event.Action, Segments: c.event.Segments, Ranges: c.event.Ranges, DryRun: dry}
+		p := Change{Topic: m.Name, Action: c.event.Action, Segments: c.event.Segments, Ranges: c.event.Ranges, DryRun: dry}
 		if dry {
 			return p, nil
 		}
 		// The leader is to undo it once the load allows that.
-		request := &meta.RebalanceRequest{Topic: m.ID(), Name: m.Name, Put: c.event.At}
+		request := &meta.RebalanceRequest{Topic: m.ID(), Name: m.Name, Written: c.event.At}
 		c.ops = append(c.ops, meta.Put{Record: request, Version: meta.NewVersion(s.IDs)})
 		after, err := s.commit(ctx, c, func(ctx context.Context, ops []meta.Op) error {
 			_, err := s.Meta.Transact(ctx, ops)
@@ -164,11 +164,11 @@ func (s *Service) byHand(ctx context.Context, topic string, dry bool, plan func(
 		})
 		if err == nil {
 			s.trimByHand(ctx, after.Topic.Epoch)
-			p.Made = c.event.Made
+			p.Made = c.event.Successors
 			return p, nil
 		}
 		if !errors.Is(err, errOutdated) || try == handTries || s.pause(ctx, try) != nil {
-			return Planned{}, err
+			return Change{}, err
 		}
 	}
 }
@@ -183,7 +183,7 @@ func openSegment(m *topics.Map, id queue.SegmentID) (*meta.Segment, error) {
 			Message: "the topic has no segment " + string(id),
 		}
 	case m.Topic.State != meta.TopicOpen:
-		return nil, m.Admits("change segments", "")
+		return nil, m.CheckWriter("change segments", "")
 	case seg.Sealed != 0:
 		return nil, conflict("change segments", m.Name, queue.CodeSegmentSealed, "segment %s is sealed", id)
 	}

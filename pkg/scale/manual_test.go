@@ -17,7 +17,7 @@ import (
 func TestSplitAndMergeByHand(t *testing.T) {
 	r := newRig(t)
 	r.create("t", topics.Config{})
-	first := r.send("t", produce.Guard{}, keys("k", 100)...)
+	first := r.send("t", produce.Idempotency{}, keys("k", 100)...)
 	seg := first[0].Segment
 	dry, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 4, DryRun: true})
 	if err != nil || len(dry.Made) != 0 || len(dry.Ranges) != 4 || len(r.load("t").Open) != 1 {
@@ -29,7 +29,7 @@ func TestSplitAndMergeByHand(t *testing.T) {
 	}
 	r.tiles("t")
 	// The producer still has the old map.
-	second := r.send("t", produce.Guard{}, keys("k", 100)...)
+	second := r.send("t", produce.Idempotency{}, keys("k", 100)...)
 	seen := make(map[queue.SegmentID]bool)
 	for _, id := range second {
 		if seen[id.Segment] = true; id.Segment == seg {
@@ -48,7 +48,7 @@ func TestSplitAndMergeByHand(t *testing.T) {
 	if len(one.Predecessors) != 2 || !slices.Contains(one.Predecessors, made.Made[1]) || !slices.Contains(one.Predecessors, made.Made[2]) {
 		t.Errorf("predecessors %v", one.Predecessors)
 	}
-	r.send("t", produce.Guard{}, keys("k", 100)...)
+	r.send("t", produce.Idempotency{}, keys("k", 100)...)
 	if n := r.messages("t"); n != 300 {
 		t.Errorf("%d messages, want 300", n)
 	}
@@ -66,7 +66,7 @@ func TestSplitAndMergeByHand(t *testing.T) {
 func TestSplitOfAFewMessages(t *testing.T) {
 	r := newRig(t)
 	r.create("t", topics.Config{})
-	seg := r.send("t", produce.Guard{}, "one")[0].Segment
+	seg := r.send("t", produce.Idempotency{}, "one")[0].Segment
 	made, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 8})
 	if err != nil || len(made.Made) != 8 || made.Ranges[0].Len() != queue.Slots/8 {
 		t.Errorf("%+v, %v", made, err)
@@ -170,8 +170,8 @@ func TestByHandRefuses(t *testing.T) {
 // TestRetryAcrossChange: a guarded call that is tried again after a split or merge finds what its first try
 // committed, to the segments that are sealed now.
 func TestRetryAcrossChange(t *testing.T) {
-	for name, guard := range map[string]func(n uint64) produce.Guard{
-		"sequence": func(n uint64) produce.Guard { return produce.Guard{ProducerID: "p", Sequence: n} },
+	for name, guard := range map[string]func(n uint64) produce.Idempotency{
+		"sequence": func(n uint64) produce.Idempotency { return produce.Idempotency{ProducerID: "p", Sequence: n} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)

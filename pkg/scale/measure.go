@@ -9,8 +9,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
-// Measure is one open segment's load.
-type Measure struct {
+// Measurement is one open segment's load.
+type Measurement struct {
 	Segment *meta.Segment
 	Sample  meta.SegmentLoad
 	// Load is where in the segment's range the messages of the last minutes fell.
@@ -26,7 +26,7 @@ const baseEvery = 10 * time.Minute
 
 // measure makes a sample of a segment's load from its head and the last sample, taken at at. If last is nil the rates
 // start from 0 at the segment's creation.
-func measure(seg *meta.Segment, head *meta.Head, last *meta.SegmentLoad, at, now queue.Millis) Measure {
+func measure(seg *meta.Segment, head *meta.Head, last *meta.SegmentLoad, at, now queue.Millis) Measurement {
 	g := meta.SegmentLoad{
 		ID: seg.ID, Messages: uint64(head.Next), Bytes: head.Bytes, Commits: head.Load.Commits,
 	}
@@ -37,7 +37,7 @@ func measure(seg *meta.Segment, head *meta.Head, last *meta.SegmentLoad, at, now
 	g.Base, g.BaseAt, g.Hot = last.Base, last.BaseAt, last.Hot
 	dt := max(now.Sub(at), time.Second)
 	g.Last = since(&g, last, dt)
-	if pace, ok := head.Pace(now); ok && fresh {
+	if pace, ok := head.RecentRate(now); ok && fresh {
 		// The average since creation says nothing of an old segment that wakes up.
 		g.Last = pace
 	}
@@ -45,7 +45,7 @@ func measure(seg *meta.Segment, head *meta.Head, last *meta.SegmentLoad, at, now
 		alpha := float32(1 - math.Exp(-float64(dt)/float64(window)))
 		g.Rates[i] = combine(last.Rates[i], g.Last, func(old, now float32) float32 { return old*(1-alpha) + now*alpha })
 	}
-	m := Measure{Segment: seg, Sample: g, fresh: fresh}
+	m := Measurement{Segment: seg, Sample: g, fresh: fresh}
 	for i, n := range head.Load.Buckets {
 		m.Load[i] = n - min(n, g.Base[i])
 	}
@@ -60,7 +60,7 @@ const begun = 3
 
 // again measures the newest rate once more, from the head as it was dt after the first measure. The rates over longer
 // windows stay until the next run.
-func (m *Measure) again(p topics.Policy, head *meta.Head, dt time.Duration) {
+func (m *Measurement) again(p topics.Policy, head *meta.Head, dt time.Duration) {
 	now := meta.SegmentLoad{Messages: uint64(head.Next), Bytes: head.Bytes, Commits: head.Load.Commits}
 	m.Sample.Last = since(&now, &m.Sample, dt)
 	m.Sudden = m.fresh || p.Score(m.Sample.Last) > begun*p.Score(m.Sample.Rates[0])
@@ -81,7 +81,7 @@ func combine(a, b meta.Rate, f func(a, b float32) float32) meta.Rate {
 
 // inherited are the first samples of segments that replace parents: each gets the rates in proportion to where the
 // load fell, so that a change does not look like the end of the load.
-func inherited(parents []Measure, children []*meta.Segment, now queue.Millis) []meta.SegmentLoad {
+func inherited(parents []Measurement, children []*meta.Segment, now queue.Millis) []meta.SegmentLoad {
 	out := make([]meta.SegmentLoad, len(children))
 	for i, child := range children {
 		g := meta.SegmentLoad{ID: child.ID, BaseAt: now}
@@ -99,7 +99,7 @@ func inherited(parents []Measure, children []*meta.Segment, now queue.Millis) []
 }
 
 // share is the part of the measure's load that fell in r.
-func (m *Measure) share(r queue.SlotRange) float64 {
+func (m *Measurement) share(r queue.SlotRange) float64 {
 	lo, hi := max(r.Lo, m.Segment.Range.Lo), min(r.Hi, m.Segment.Range.Hi)
 	if lo >= hi {
 		return 0

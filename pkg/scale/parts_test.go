@@ -46,7 +46,7 @@ func (s *silent) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 // their segments merged. The retry, which sends all of it to one segment, comes through, and nothing is
 // there twice.
 func TestPartFailsAsSegmentsMerge(t *testing.T) {
-	for _, guard := range []produce.Guard{
+	for _, guard := range []produce.Idempotency{
 		{ProducerID: "p", Sequence: 7}, {IdempotencyKey: "k", BodyHash: "h"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -76,7 +76,7 @@ func TestPartFailsAsSegmentsMerge(t *testing.T) {
 // its second append. A retry knows both again, also when they have left the tails.
 func TestSplitBetweenAppendsOfACall(t *testing.T) {
 	const n = queue.MaxCommitRefs + 8
-	for _, guard := range []produce.Guard{
+	for _, guard := range []produce.Idempotency{
 		{ProducerID: "p", Sequence: 7}, {IdempotencyKey: "k", BodyHash: "h"},
 	} {
 		for at := 1; ; at++ {
@@ -90,17 +90,17 @@ func TestSplitBetweenAppendsOfACall(t *testing.T) {
 }
 
 // splitAtCall makes the call with a split at its at-th store call; true if it makes no such call.
-func splitAtCall(t *testing.T, guard produce.Guard, n, at int) bool {
+func splitAtCall(t *testing.T, guard produce.Idempotency, n, at int) bool {
 	s := newStage(t, false, topics.Config{})
 	clock := queue.Clock(func() time.Time { return s.now })
 	bodies := memblob.New(t, clock, memblob.Options{})
 	p := produce.New(produce.Deps{
 		Meta: s.store, Blob: bodies, Log: s.log, Topics: s.topics, Hub: notify.NewHub(), IDs: s.ids, Clock: clock,
 	})
-	req := produce.ReferencesRequest{Topic: "t", Guard: guard}
+	req := produce.ReferencesRequest{Topic: "t", Idempotency: guard}
 	for i := range n {
 		object := fmt.Sprintf("%s%s/%016d", blob.PrefixUploads, s.other.load("t").ID(), i)
-		if _, err := bodies.Put(t.Context(), object, bytes.NewReader([]byte("x")), blob.Terms{Size: 1}); err != nil {
+		if _, err := bodies.Put(t.Context(), object, bytes.NewReader([]byte("x")), blob.Expected{Size: 1}); err != nil {
 			t.Fatal(err)
 		}
 		req.References = append(req.References, produce.Reference{Object: object, Key: []byte("one key")})
@@ -131,7 +131,7 @@ func splitAtCall(t *testing.T, guard produce.Guard, n, at int) bool {
 	}
 	const more = 3 * queue.RollRefs
 	for range more {
-		s.send("t", produce.Guard{}, "one key")
+		s.send("t", produce.Idempotency{}, "one key")
 	}
 	s.now = s.now.Add(queue.CommitTimeout + time.Second)
 	if guard.ProducerID == "" {
@@ -162,7 +162,7 @@ func changesOnlyOnce(ids []queue.MessageID) bool {
 }
 
 // forgetAnswer takes the answer out of the record of an Idempotency-Key.
-func (s *stage) forgetAnswer(g produce.Guard) {
+func (s *stage) forgetAnswer(g produce.Idempotency) {
 	s.t.Helper()
 	sum := sha256.Sum256([]byte(g.IdempotencyKey))
 	key := meta.AttemptKey(s.other.load("t").ID(), "k-"+hex.EncodeToString(sum[:]))
@@ -171,7 +171,7 @@ func (s *stage) forgetAnswer(g produce.Guard) {
 		s.t.Fatal(err)
 	}
 	less := *a
-	less.Answer = nil
+	less.Response = nil
 	if _, err := s.other.store.Apply(s.t.Context(), meta.Put{Record: &less, Version: meta.NewVersion(s.ids)}); err != nil {
 		s.t.Fatal(err)
 	}

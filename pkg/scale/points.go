@@ -13,7 +13,7 @@ type curve struct {
 	below [queue.LoadBuckets + 1]float64
 }
 
-func (m *Measure) curve() curve {
+func (m *Measurement) curve() curve {
 	c := curve{lo: m.Segment.Range.Lo, hi: m.Segment.Range.Hi}
 	var total uint64
 	for _, n := range m.Load {
@@ -52,7 +52,7 @@ func (c *curve) slot(part float64) uint32 {
 	if d := c.below[i+1] - c.below[i]; d > 0 {
 		x += (part - c.below[i]) / d
 	}
-	return c.lo + uint32(x*float64(c.hi-c.lo)/queue.LoadBuckets+0.5) // #nosec G115 -- within the range
+	return c.lo + uint32(x*float64(c.hi-c.lo)/queue.LoadBuckets+0.5)
 }
 
 // hotShare is the part of a segment's load from which on one bucket counts as hot: equal parts would cut
@@ -61,7 +61,7 @@ const hotShare = 0.8
 
 // cut divides a segment's range into k parts of equal load, or cuts its hot bucket out. It gives fewer
 // where the range has too few slots, and the range itself if it cannot be divided.
-func (m *Measure) cut(k int) []queue.SlotRange {
+func (m *Measurement) cut(k int) []queue.SlotRange {
 	r := m.Segment.Range
 	c := m.curve()
 	var points []uint32
@@ -77,7 +77,7 @@ func (m *Measure) cut(k int) []queue.SlotRange {
 
 // outlook is the measure to use for load that is still to come: of a cold segment it has no histogram, as the slots of its
 // few messages predict nothing.
-func (m Measure) outlook(p topics.Policy) Measure {
+func (m Measurement) outlook(p topics.Policy) Measurement {
 	if most(p, &m.Sample) <= coldScore {
 		m.Load = [queue.LoadBuckets]uint64{}
 	}
@@ -87,11 +87,11 @@ func (m Measure) outlook(p topics.Policy) Measure {
 // edge is the first slot of bucket i.
 func (c *curve) edge(i int) uint32 {
 	n := uint64(c.hi - c.lo)
-	return c.lo + uint32((uint64(i)*n+queue.LoadBuckets-1)/queue.LoadBuckets) // #nosec G115 -- within the range
+	return c.lo + uint32((uint64(i)*n+queue.LoadBuckets-1)/queue.LoadBuckets)
 }
 
 // hotBucket finds a bucket that has hotShare of the load and is narrower than the range.
-func (m *Measure) hotBucket() (int, bool) {
+func (m *Measurement) hotBucket() (int, bool) {
 	if m.Segment.Range.Len() < 2 {
 		return 0, false
 	}

@@ -22,14 +22,14 @@ func requestAt(t *testing.T, at int) (calls int) {
 	t.Helper()
 	r := newRig(t)
 	r.create("t", topics.Config{})
-	r.topics.Alert(t.Context(), r.load("t"), true)
+	r.topics.RequestRebalance(t.Context(), r.load("t"), true)
 	r.runLeader()
 	r.now = r.now.Add(time.Hour)
 	store := &interrupted{Store: r.bare, at: at, mishap: justTheChange}
 	store.change = func() {
 		other := &rig{t: t, store: r.bare, now: r.now}
 		other.assemble(r.bare)
-		other.topics.Alert(t.Context(), other.load("t"), true)
+		other.topics.RequestRebalance(t.Context(), other.load("t"), true)
 	}
 	r.assemble(store)
 	r.runLeader()

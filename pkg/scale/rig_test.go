@@ -77,7 +77,7 @@ func (r *rig) load(topic string) *topics.Map {
 }
 
 // send produces messages with the given keys in one call, and gives their ids.
-func (r *rig) send(topic string, g produce.Guard, keys ...string) []queue.MessageID {
+func (r *rig) send(topic string, g produce.Idempotency, keys ...string) []queue.MessageID {
 	r.t.Helper()
 	ids, err := r.trySend(r.t.Context(), topic, g, keys...)
 	if err != nil {
@@ -86,8 +86,8 @@ func (r *rig) send(topic string, g produce.Guard, keys ...string) []queue.Messag
 	return ids
 }
 
-func (r *rig) trySend(ctx context.Context, topic string, g produce.Guard, keys ...string) ([]queue.MessageID, error) {
-	req := produce.Request{Topic: topic, Guard: g}
+func (r *rig) trySend(ctx context.Context, topic string, g produce.Idempotency, keys ...string) ([]queue.MessageID, error) {
+	req := produce.Request{Topic: topic, Idempotency: g}
 	for _, k := range keys {
 		req.Messages = append(req.Messages, produce.Message{Key: []byte(k), Body: []byte(k)})
 	}

@@ -151,8 +151,8 @@ func (l *leader) look(ctx context.Context, r request) error {
 		return err
 	}
 	st := State{Policy: l.Topics.Policy(m), Open: load.measures, Now: load.now}
-	if load.now.Sub(r.Pressed) < pressedFor {
-		st.Pressed = r.Pressed
+	if load.now.Sub(r.LastContention) < pressedFor {
+		st.Pressed = r.LastContention
 		l.measureAgain(ctx, m, st.Policy, load)
 	}
 	decisions := Decide(st)
@@ -160,7 +160,7 @@ func (l *leader) look(ctx context.Context, r request) error {
 		s := &load.measures[i].Sample
 		s.Hot = s.Hot && most(st.Policy, s) > 1
 	}
-	if len(decisions) == 0 && calm(st) && load.now.Sub(r.Put) >= watchTime {
+	if len(decisions) == 0 && calm(st) && load.now.Sub(r.Written) >= watchTime {
 		if err := l.deleteFrom(ctx, load, 0); err != nil {
 			return err
 		}
@@ -187,7 +187,7 @@ func (l *leader) look(ctx context.Context, r request) error {
 
 // carryOut makes the change that was decided on, and returns the map after it.
 func (l *leader) carryOut(ctx context.Context, m *topics.Map, load *topicLoad, d Decision) (*topics.Map, error) {
-	event := &meta.Event{Action: d.Action, By: l.held.Epoch(), Reason: d.Reason}
+	event := &meta.Event{Action: d.Action, LeaderEpoch: l.held.Epoch(), Reason: d.Reason}
 	parents := make([]*meta.Segment, len(d.Segments))
 	for i := range d.Segments {
 		parents[i] = d.Segments[i].Segment
@@ -232,7 +232,7 @@ func (l *leader) retire(ctx context.Context, r request) error {
 func (l *leader) dismiss(ctx context.Context, r request) error {
 	l.rep.Watched--
 	_, err := l.Meta.Apply(ctx, meta.Delete{Key: r.Key(), If: meta.At(r.version), Kind: meta.KindRebalanceRequest})
-	if _, refused := meta.AsRefused(err); refused {
+	if _, refused := meta.AsConditionFailed(err); refused {
 		return nil
 	}
 	return err

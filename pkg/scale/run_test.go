@@ -20,7 +20,7 @@ func TestRunFollowsLoad(t *testing.T) {
 	splits, most := 0, 0
 	for range 120 {
 		for range 10 {
-			r.send("t", produce.Guard{}, keys("k", 200)...)
+			r.send("t", produce.Idempotency{}, keys("k", 200)...)
 			r.now = r.now.Add(100 * time.Millisecond)
 		}
 		if r.woken > 0 {

@@ -33,8 +33,8 @@ type Topics interface {
 	OpenID(ctx context.Context, name string, id queue.TopicID) (*topics.Map, error)
 	// Reload reads a topic by name, past the cache.
 	Reload(ctx context.Context, name string) (*topics.Map, error)
-	// Forget drops a topic from the cache.
-	Forget(name string)
+	// Invalidate drops a topic from the cache.
+	Invalidate(name string)
 	// Heads reads heads, in the order of segs.
 	Heads(ctx context.Context, m *topics.Map, segs []*meta.Segment) ([]*meta.Head, error)
 	// Archive archives sealed segments if there are many.

@@ -37,8 +37,8 @@ func TestSecondLookRefused(t *testing.T) {
 		r := newRig(t, func(s meta.Store) meta.Store { looks.Store = s; return looks })
 		r.create("t", topics.Config{TargetMessages: 100})
 		r.now = r.now.Add(time.Minute)
-		r.send("t", produce.Guard{}, keys("k", 60*90)...)
-		r.topics.Alert(t.Context(), r.load("t"), true)
+		r.send("t", produce.Idempotency{}, keys("k", 60*90)...)
+		r.topics.RequestRebalance(t.Context(), r.load("t"), true)
 		looks.n = 2
 		r.runLeader()
 		if n := len(r.load("t").Open); looks.n > 0 || n != 2 {
@@ -54,16 +54,16 @@ func TestSteadyLoadIsNoFlood(t *testing.T) {
 		looks := &beforeHeads{}
 		r := newRig(t, func(s meta.Store) meta.Store { looks.Store = s; return looks })
 		r.create("t", topics.Config{TargetMessages: 100})
-		r.topics.Alert(t.Context(), r.load("t"), false)
+		r.topics.RequestRebalance(t.Context(), r.load("t"), false)
 		for range 10 {
-			r.send("t", produce.Guard{}, keys("k", 60*rate)...)
+			r.send("t", produce.Idempotency{}, keys("k", 60*rate)...)
 			r.now = r.now.Add(time.Minute)
 			r.runLeader()
 		}
-		r.send("t", produce.Guard{}, keys("k", 60*rate)...)
+		r.send("t", produce.Idempotency{}, keys("k", 60*rate)...)
 		r.now = r.now.Add(time.Minute)
-		r.topics.Alert(t.Context(), r.load("t"), true)
-		looks.n, looks.do = 2, func() { r.send("t", produce.Guard{}, keys("k", rate)...) }
+		r.topics.RequestRebalance(t.Context(), r.load("t"), true)
+		looks.n, looks.do = 2, func() { r.send("t", produce.Idempotency{}, keys("k", rate)...) }
 		r.runLeader()
 		if n := len(r.load("t").Open); n != 2 {
 			t.Errorf("%d segments, want 2", n)
@@ -90,14 +90,14 @@ func TestFloodShowsAtOnce(t *testing.T) {
 				r := newRig(t, func(s meta.Store) meta.Store { looks.Store = s; return looks })
 				r.create("t", topics.Config{TargetMessages: 100})
 				if tc.watched {
-					r.topics.Alert(t.Context(), r.load("t"), false)
+					r.topics.RequestRebalance(t.Context(), r.load("t"), false)
 					r.runLeader()
 				}
 				r.now = r.now.Add(time.Minute)
-				r.send("t", produce.Guard{}, keys("k", 300)...)
-				r.topics.Alert(t.Context(), r.load("t"), tc.pressed)
+				r.send("t", produce.Idempotency{}, keys("k", 300)...)
+				r.topics.RequestRebalance(t.Context(), r.load("t"), tc.pressed)
 				// The second look is a second after the first, and finds 400 messages more.
-				looks.n, looks.do = 2, func() { r.send("t", produce.Guard{}, keys("k", 400)...) }
+				looks.n, looks.do = 2, func() { r.send("t", produce.Idempotency{}, keys("k", 400)...) }
 				rep := r.runLeader()
 				if n := len(r.load("t").Open); n != tc.segments || rep.Watched != 1 {
 					t.Errorf("%d segments, want %d: %+v", n, tc.segments, rep)

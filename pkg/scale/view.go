@@ -141,8 +141,8 @@ const byEpoch = "e"
 // of finds a page's segments among all of a topic's, and the cursor of the next page.
 func (p Page) of(ctx context.Context, m *topics.Map) (shown []*meta.Segment, next string, err error) {
 	all, place := m.Segments, byCreation
-	if !m.Whole() && p.State != SegmentOpen {
-		place = func(seg *meta.Segment) string { return byEpoch + topics.Place(seg) }
+	if !m.HasAllSegments() && p.State != SegmentOpen {
+		place = func(seg *meta.Segment) string { return byEpoch + topics.SortKey(seg) }
 		after, ok := strings.CutPrefix(p.Cursor, byEpoch)
 		if !ok {
 			p.Cursor, after = "", "" // from before the first segments were archived: the listing begins again

@@ -16,7 +16,7 @@ import (
 func TestSegmentsPage(t *testing.T) {
 	r := newRig(t)
 	r.create("t", topics.Config{TargetMessages: 10})
-	r.send("t", produce.Guard{}, keys("k", 100)...)
+	r.send("t", produce.Idempotency{}, keys("k", 100)...)
 	r.now = r.now.Add(20 * time.Second)
 	for range 3 {
 		for _, seg := range r.load("t").Open {

@@ -125,7 +125,7 @@ func (v *visit) catchUp(ctx context.Context, o *meta.Occurrence) error {
 		if err == nil && v.isDue(old) {
 			old, err = v.advance(ctx, old, version)
 		}
-		switch r, refused := meta.AsRefused(err); {
+		switch r, refused := meta.AsConditionFailed(err); {
 		case err == nil && v.isDue(old):
 			tries = 0
 			continue
@@ -177,12 +177,12 @@ func (v *visit) advance(ctx context.Context, old *meta.Schedule, version meta.Ve
 		return nil, err
 	}
 	v.Appended++
-	v.Produce.Committed(ctx, v.topic, results[len(results)-1])
+	v.Produce.AfterCommit(ctx, v.topic, results[len(results)-1])
 	return &next, nil
 }
 
 // makeWay deals with the reason why a head has refused.
-func (v *visit) makeWay(ctx context.Context, r *meta.Refused) error {
+func (v *visit) makeWay(ctx context.Context, r *meta.ConditionFailed) error {
 	if r.Index == 0 { // the schedule has changed
 		return nil
 	}

@@ -291,7 +291,7 @@ func TestEachStep(t *testing.T) {
 		if r.has("t", "01:00", "02:00"); r.stored() != 0 {
 			t.Errorf("%d records are left", r.stored())
 		}
-	}, append(fault.Standard(), fault.Throttle, fault.Late, fault.Repeat)...)
+	}, append(fault.DefaultFaults(), fault.Throttle, fault.Late, fault.Repeat)...)
 }
 
 func TestOvertaken(t *testing.T) {
@@ -302,7 +302,7 @@ func TestOvertaken(t *testing.T) {
 	}{
 		"run":    {func(r *rig) { r.runAfter(0) }, []string{"01:00"}},
 		"delete": {func(r *rig) { r.ok(nil, r.Schedules.Delete(ctx, "t", "s")) }, nil},
-		"seal":   {func(r *rig) { r.ok(r.Topics.Seal(ctx, "t", false)) }, nil},
+		"seal":   {func(r *rig) { r.ok(r.Topics.MarkSealed(ctx, "t", false)) }, nil},
 		"split": {func(r *rig) {
 			m, err := r.Topics.Open(ctx, "t")
 			r.ok(m, err)
@@ -317,7 +317,7 @@ func TestOvertaken(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
 			r.now = r.put("s", hourly, "").Next.Time()
-			plan := fault.Script(fault.Options{Before: func(context.Context) { c.by(r) }}, fault.Rule{Op: "transact", Nth: 1, Fault: fault.Delay})
+			plan := fault.NewPlan(fault.Options{Before: func(context.Context) { c.by(r) }}, fault.Rule{Op: "transact", Nth: 1, Fault: fault.Delay})
 			r.ok(r.on(fault.Meta(r.records, plan)).Schedules.Run(ctx))
 			r.has("t", c.want...)
 		})

@@ -7,7 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
-var errSuspended = errors.New(topics.Suspension("schedule"))
+var errSuspended = errors.New(topics.SuspensionMessage("schedule"))
 
 // outOfScope reports whether the topic was renamed out of the prefixes of the token that set the schedule. It goes by the topic's
 // record, since a run may have opened the map without knowing a name.

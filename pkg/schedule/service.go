@@ -95,8 +95,8 @@ func (s *Service) Put(ctx context.Context, topic, name string, when meta.Timing,
 	return put, created, err
 }
 
-// Added is the first occurrence of the schedules that this process has put since the last call; 0 if there are none.
-func (s *Service) Added() (at queue.Millis) {
+// TakeAdded is the first occurrence of the schedules that this process has put since the last call; 0 if there are none.
+func (s *Service) TakeAdded() (at queue.Millis) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at, s.added = s.added, 0
@@ -193,7 +193,7 @@ func (s *Service) change(ctx context.Context, key meta.Key, to func(*meta.Schedu
 			return old, nil
 		}
 		_, err = s.Meta.Transact(ctx, s.replace(old, version, next))
-		switch _, refused := meta.AsRefused(err); {
+		switch _, refused := meta.AsConditionFailed(err); {
 		case err == nil:
 			return next, nil
 		case refused, queue.Is(err, queue.KindOutcomeUnknown):

@@ -6,9 +6,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Addressee is the only subscription that a redriven message is for; empty if the ref is for everyone. The header counts only
+// TargetSubscription is the only subscription that a redriven message is for; empty if the ref is for everyone. The header counts only
 // with the ref's own time beside it: a consumer may produce the message again with all its headers.
-func Addressee(ref *meta.Ref) string {
+func TargetSubscription(ref *meta.Ref) string {
 	headers := batch.Headers(ref.Headers)
 	name, ok := headers.Get(queue.HeaderRedriveSubscription)
 	if !ok {

@@ -13,7 +13,7 @@ func TestCopiedHeadersNameNoAddressee(t *testing.T) {
 	const moved = queue.Millis(1000)
 	headers := batch.Headers(nil).Merge(map[string]string{queue.HeaderRedriveSubscription: "s", queue.HeaderRedriveMoved: moved.String()})
 	for visible, want := range map[queue.Millis]string{moved: "s", 0: "", moved + 1: ""} {
-		if got := segment.Addressee(&meta.Ref{Created: moved, Visible: visible, Headers: headers}); got != want {
+		if got := segment.TargetSubscription(&meta.Ref{Created: moved, Visible: visible, Headers: headers}); got != want {
 			t.Errorf("visible at %d: %q, want %q", visible, got, want)
 		}
 	}

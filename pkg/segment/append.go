@@ -12,8 +12,8 @@ import (
 type Commit struct {
 	Segment *meta.Segment
 	Refs    []meta.Ref
-	// Gate is as in meta.Append.
-	Gate uint64
+	// FenceEpoch is as in meta.Append.
+	FenceEpoch uint64
 	// At is the commit time; Deadline is as in meta.Append.
 	At, Deadline queue.Millis
 	// Producer makes the commit idempotent; nil for none.
@@ -22,9 +22,9 @@ type Commit struct {
 	Payload *meta.Payload
 	// Buckets is as in meta.Append.
 	Buckets [queue.LoadBuckets]uint32
-	// Again says that an earlier call may have appended the same refs (same ID and First): the segment is searched for
+	// Retry says that an earlier call may have appended the same refs (same ID and First): the segment is searched for
 	// them before anything is written.
-	Again bool
+	Retry bool
 }
 
 // Committed is where a commit's messages are.
@@ -39,8 +39,8 @@ type Committed struct {
 	At queue.Millis
 	// Head is the head after the append; nil if Repeated or if the response was lost.
 	Head *meta.Head
-	// Pressed says that several attempts were throttled. It is also set if the commit failed.
-	Pressed bool
+	// Contended says that several attempts were throttled. It is also set if the commit failed.
+	Contended bool
 }
 
 // maxTries bounds the attempts of one commit. Each has another reason (tail full, unknown outcome, ...); if they are not
@@ -62,7 +62,7 @@ const maxTries = 12
 // appended; OutcomeUnknown that the refs may have been appended: the same commit with Again finds out.
 func (l *Log) Append(ctx context.Context, c Commit) (Committed, error) {
 	t := l.newTry(c)
-	if c.Again {
+	if c.Retry {
 		if done, found, err := t.look(ctx, nil); err != nil || found {
 			return done, err
 		}
@@ -77,22 +77,22 @@ func (l *Log) Append(ctx context.Context, c Commit) (Committed, error) {
 		var done Committed
 		var again bool
 		if done, again, err = t.once(ctx); !again {
-			done.Pressed = t.pressed()
+			done.Contended = t.pressed()
 			return done, queue.Unsure(err, t.unknown)
 		}
 		t.noteThrottled(err)
-		if _, refused := meta.AsRefused(err); !refused {
+		if _, refused := meta.AsConditionFailed(err); !refused {
 			// The store is busy or unavailable. After a refusal there is no need to wait.
 			if serr := l.pause(ctx, n); serr != nil {
 				break
 			}
 		}
 	}
-	failed := Committed{Pressed: t.pressed()}
+	failed := Committed{Contended: t.pressed()}
 	if t.unknown {
 		return failed, l.fail(c, queue.KindOutcomeUnknown, "the store did not say whether it appended", err)
 	}
-	if _, refused := meta.AsRefused(err); !refused && err != nil {
+	if _, refused := meta.AsConditionFailed(err); !refused && err != nil {
 		return failed, err
 	}
 	return failed, l.fail(c, queue.KindThrottled, "too much contention on the segment", err)
@@ -112,7 +112,7 @@ type try struct {
 
 func (l *Log) newTry(c Commit) *try {
 	return &try{log: l, commit: c, op: meta.Append{
-		Segment: c.Segment.ID, Epoch: c.Segment.Epoch, Gate: c.Gate, Refs: c.Refs, At: c.At, Deadline: c.Deadline,
+		Segment: c.Segment.ID, Epoch: c.Segment.Epoch, FenceEpoch: c.FenceEpoch, Refs: c.Refs, At: c.At, Deadline: c.Deadline,
 		Producer: c.Producer, Payload: c.Payload, Buckets: c.Buckets,
 	}}
 }
@@ -133,7 +133,7 @@ func (t *try) once(ctx context.Context) (done Committed, again bool, err error) 
 	if err == nil {
 		return t.appended(ctx, res), false, nil
 	}
-	if refused, ok := meta.AsRefused(err); ok {
+	if refused, ok := meta.AsConditionFailed(err); ok {
 		return t.refused(ctx, refused)
 	}
 	switch queue.KindOf(err) {
@@ -209,10 +209,10 @@ func (t *try) makeRoom(ctx context.Context, cause error) (Committed, bool, error
 	if err := t.log.Roll(ctx, head); err != nil && !queue.Retryable(err) {
 		return Committed{}, false, err
 	}
-	return Committed{}, true, &meta.Refused{Op: t.op.Name(), Key: t.op.Target(), Reason: meta.ReasonTailFull}
+	return Committed{}, true, &meta.ConditionFailed{Op: t.op.Name(), Key: t.op.Target(), Reason: meta.ReasonTailFull}
 }
 
-func (t *try) refused(ctx context.Context, r *meta.Refused) (done Committed, again bool, err error) {
+func (t *try) refused(ctx context.Context, r *meta.ConditionFailed) (done Committed, again bool, err error) {
 	head := headIn(r)
 	switch r.Reason {
 	case meta.ReasonTailFull:
@@ -230,7 +230,7 @@ func (t *try) refused(ctx context.Context, r *meta.Refused) (done Committed, aga
 		last, _ := head.Producers.Get(t.op.Producer.ID)
 		done, err := t.repeated(last, r)
 		return done, false, err
-	case meta.ReasonLate, meta.ReasonUnseen, meta.ReasonMoved:
+	case meta.ReasonLate, meta.ReasonUnseen, meta.ReasonProducerEvicted:
 		// Late: earlier requests of ours are either fenced or applied. Search for the refs, and set a new deadline by
 		// the head's time, because our clock may be behind.
 		done, found, err := t.look(ctx, head)
@@ -252,7 +252,7 @@ func (t *try) refused(ctx context.Context, r *meta.Refused) (done Committed, aga
 		return Committed{}, true, r
 	case meta.ReasonMarkers:
 		return Committed{}, false, t.log.fail(t.commit, queue.KindThrottled, "too many commits to this segment got no answer from the store", r)
-	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonGate:
+	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonFenceEpoch:
 		// An earlier request of ours may have succeeded; after this error the caller appends to another segment.
 		if done, found := t.inTail(head); found {
 			return done, false, nil
@@ -342,7 +342,7 @@ func (l *Log) fail(c Commit, kind queue.Kind, message string, cause error) error
 	return &queue.Error{Op: "append", Subject: string(c.Segment.ID), Kind: kind, Message: message, Err: cause}
 }
 
-func headIn(r *meta.Refused) *meta.Head {
+func headIn(r *meta.ConditionFailed) *meta.Head {
 	if r.Current == nil {
 		return &meta.Head{}
 	}

@@ -13,7 +13,7 @@ import (
 // segments, all of which are in next. The condition no longer holds once the request has taken effect, so it can be sent any
 // number of times; a refusal counts only if the commits are not found in their segments.
 //
-// Errors: as Append; a *meta.Refused with ReasonNext if a segment ends elsewhere, and nothing was appended.
+// Errors: as Append; a *meta.ConditionFailed with ReasonNext if a segment ends elsewhere, and nothing was appended.
 func (l *Log) AppendIf(ctx context.Context, commits []Commit, next map[queue.SegmentID]queue.Offset) ([]Committed, error) {
 	c := &conditional{log: l, next: next}
 	others := maps.Clone(next)
@@ -29,7 +29,7 @@ func (l *Log) AppendIf(ctx context.Context, commits []Commit, next map[queue.Seg
 	}
 	for n := 0; ; n++ {
 		done, again, err := c.once(ctx)
-		_, refused := meta.AsRefused(err)
+		_, refused := meta.AsConditionFailed(err)
 		switch {
 		case !again:
 			return done, queue.Unsure(err, c.unknown)
@@ -55,7 +55,7 @@ type conditional struct {
 // once makes one attempt. again asks for another; then err says why.
 func (c *conditional) once(ctx context.Context) (done []Committed, again bool, err error) {
 	results, err := c.send(ctx)
-	r, refused := meta.AsRefused(err)
+	r, refused := meta.AsConditionFailed(err)
 	switch {
 	case err == nil:
 		for i, t := range c.tries {
@@ -90,11 +90,11 @@ func (c *conditional) send(ctx context.Context) ([]meta.Result, error) {
 	return c.log.meta.Transact(ctx, append(ops, c.checks...))
 }
 
-func (c *conditional) refused(ctx context.Context, r *meta.Refused) (done []Committed, again bool, err error) {
+func (c *conditional) refused(ctx context.Context, r *meta.ConditionFailed) (done []Committed, again bool, err error) {
 	switch r.Reason {
 	case meta.ReasonAbsent:
 		return nil, false, r
-	case meta.ReasonTailFull, meta.ReasonLate, meta.ReasonUnseen, meta.ReasonMoved, meta.ReasonMarkers:
+	case meta.ReasonTailFull, meta.ReasonLate, meta.ReasonUnseen, meta.ReasonProducerEvicted, meta.ReasonMarkers:
 		if _, again, err := c.tries[r.Index].refused(ctx, r); again || err != nil {
 			return nil, again, err
 		}
@@ -116,7 +116,7 @@ func (c *conditional) refused(ctx context.Context, r *meta.Refused) (done []Comm
 }
 
 // find looks for the commits after a refusal; nil if the first one is not there.
-func (c *conditional) find(ctx context.Context, r *meta.Refused) (all []Committed, _ error) {
+func (c *conditional) find(ctx context.Context, r *meta.ConditionFailed) (all []Committed, _ error) {
 	for i, t := range c.tries {
 		var head *meta.Head
 		if i == r.Index {

@@ -50,7 +50,7 @@ func (l *Log) Index(ctx context.Context, ref *meta.Ref) (*batch.Index, []byte, e
 		if int64(ref.Prefix) > int64(len(data)) {
 			return nil, nil, corrupt(ref, "the prefix is longer than the batch")
 		}
-		idx, err := l.Opened(ref, data)
+		idx, err := l.ParsedIndex(ref, data)
 		return idx, data[:ref.Prefix], err
 	}
 	key := cacheKey(ref, 'i')
@@ -74,9 +74,9 @@ func (l *Log) Index(ctx context.Context, ref *meta.Ref) (*batch.Index, []byte, e
 	return idx, prefix, nil
 }
 
-// Opened gives the index of an encoded batch that Data has returned for ref. That of a cached batch is checked once,
+// ParsedIndex gives the index of an encoded batch that Data has returned for ref. That of a cached batch is checked once,
 // however often single messages of it are read.
-func (l *Log) Opened(ref *meta.Ref, data []byte) (*batch.Index, error) {
+func (l *Log) ParsedIndex(ref *meta.Ref, data []byte) (*batch.Index, error) {
 	return l.opened(cacheKey(ref, 'd'), data)
 }
 
@@ -195,7 +195,7 @@ func (l *Log) Extract(object, data []byte, base uint32, r *meta.Ref) ([]byte, er
 		return object, err
 	}
 	r.Pos, r.Len, r.First = int64(len(object)), h.Len(), 0
-	r.Prefix, r.CRC, r.HasCRC = uint32(h.PrefixLen()), h.CRC, true // #nosec G115 -- bounded by MaxBatchIndexBytes
+	r.Prefix, r.CRC, r.HasCRC = uint32(h.PrefixLen()), h.CRC, true
 	return out, nil
 }
 

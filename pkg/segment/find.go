@@ -11,8 +11,8 @@ import (
 // maxSealed bounds the sealed heads kept; losing one costs a read.
 const maxSealed = 256
 
-// Last is as Head, but a sealed head is read only once.
-func (l *Log) Last(ctx context.Context, id queue.SegmentID) (*meta.Head, error) {
+// CachedHead is as Head, but a sealed head is read only once.
+func (l *Log) CachedHead(ctx context.Context, id queue.SegmentID) (*meta.Head, error) {
 	if h, ok := l.sealed.Get(id); ok {
 		return h, nil
 	}

@@ -41,7 +41,7 @@ func TestFoundFarBack(t *testing.T) {
 		m := meter.New()
 		log := w.log(m.Meta(w.meta), w.blob)
 		again := first
-		again.Again, again.Deadline = true, queue.MillisOf(w.now).Add(queue.CommitTimeout)
+		again.Retry, again.Deadline = true, queue.MillisOf(w.now).Add(queue.CommitTimeout)
 		done, err := log.Append(t.Context(), again)
 		if err != nil {
 			t.Fatal(err)

@@ -33,16 +33,16 @@ func TestIndexIsOpenedOnce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		index, err := log.Opened(ref, got)
+		index, err := log.ParsedIndex(ref, got)
 		if err != nil || first != nil && index != first {
 			t.Errorf("%p after %p, %v", index, first, err)
 		}
 		first = index
 	}
-	if other, err := log.Opened(ref, data); err != nil || other == first {
+	if other, err := log.ParsedIndex(ref, data); err != nil || other == first {
 		t.Errorf("other bytes have the index of the cached ones, %v", err)
 	}
-	if _, err := log.Opened(ref, data[:10]); !queue.Is(err, queue.KindCorrupt) {
+	if _, err := log.ParsedIndex(ref, data[:10]); !queue.Is(err, queue.KindCorrupt) {
 		t.Errorf("damaged bytes: %v", err)
 	}
 }

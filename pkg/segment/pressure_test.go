@@ -33,7 +33,7 @@ func (b *busyStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) 
 		return meta.Result{}, throttled()
 	}
 	res, err := b.Store.Apply(ctx, op)
-	if _, ok := meta.AsRefused(err); ok {
+	if _, ok := meta.AsConditionFailed(err); ok {
 		b.refused++
 	}
 	return res, err
@@ -53,7 +53,7 @@ func TestFullTailUnderPressure(t *testing.T) {
 		}
 		busy.asked, busy.transacts = 0, 8
 		done, err := log.Append(t.Context(), w.commit(200, 1))
-		if err != nil || done.Offset != queue.MaxTailRefs || !done.Pressed {
+		if err != nil || done.Offset != queue.MaxTailRefs || !done.Contended {
 			t.Errorf("%+v, %v", done, err)
 		}
 		if busy.asked != 2 || busy.refused != 1 {
@@ -88,7 +88,7 @@ func TestPressedThoughFailed(t *testing.T) {
 		w := newWorld(t)
 		log := w.log(&busyStore{Store: w.meta, appends: 1 << 30}, w.blob)
 		done, err := log.Append(t.Context(), w.commit(1, 1))
-		if !queue.Is(err, queue.KindThrottled) || !done.Pressed {
+		if !queue.Is(err, queue.KindThrottled) || !done.Contended {
 			t.Errorf("%+v, %v", done, err)
 		}
 	})

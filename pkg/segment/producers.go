@@ -40,7 +40,7 @@ type movedOf struct {
 
 // noteMoved remembers the head for lookAhead.
 func (l *Log) noteMoved(head *meta.Head) {
-	if head.Moved {
+	if head.ProducersEvicted {
 		l.moving.Add(head.Segment, seenHead{head, l.clock.Millis()})
 	}
 }
@@ -91,7 +91,7 @@ func (t *try) lookAhead(ctx context.Context) (Committed, bool, error) {
 func (t *try) lookUp(ctx context.Context, head *meta.Head) (Committed, bool, error) {
 	t.op.SeenFrom = nil
 	last, known := head.Producers.Get(t.commit.Producer.ID)
-	if !known && head.Moved {
+	if !known && head.ProducersEvicted {
 		record, _, err := meta.Fetch[*meta.ProducerRecord](ctx, t.log.meta, meta.ProducerKey(head.Segment, t.commit.Producer.ID))
 		switch {
 		case err == nil:
@@ -115,7 +115,7 @@ func (t *try) lookUp(ctx context.Context, head *meta.Head) (Committed, bool, err
 // and in records. Of a sealed segment it is read only once.
 func (l *Log) ProducersOf(ctx context.Context, head *meta.Head, id string) (meta.Producers, error) {
 	all := head.Producers.Of(id)
-	if !head.Moved {
+	if !head.ProducersEvicted {
 		return all, nil
 	}
 	key := movedOf{head.Segment, head.TailFirst, id}

@@ -255,7 +255,7 @@ func TestSameSequenceAtOnce(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if head, err := w.clean.Head(t.Context(), segID); err != nil || head.Next != producers*sequences || !head.Moved {
+	if head, err := w.clean.Head(t.Context(), segID); err != nil || head.Next != producers*sequences || !head.ProducersEvicted {
 		t.Errorf("%d messages, want %d, %v", head.Next, producers*sequences, err)
 	}
 }

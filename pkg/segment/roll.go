@@ -27,7 +27,7 @@ func (l *Log) roll(ctx context.Context, head *meta.Head) error {
 	leave, moved := l.leaving(head, l.clock.Millis())
 	ops := append(l.newPage(head, head.Tail[:n:n], head.LastAppend), meta.Trim{
 		Segment: head.Segment, First: head.TailFirst, Count: n,
-		Leave: leave, Moved: len(moved) > 0, Seen: head,
+		Evict: leave, ProducersEvicted: len(moved) > 0, Seen: head,
 	})
 	for _, p := range moved {
 		record := &meta.ProducerRecord{Segment: head.Segment, ID: p.ID, ProducerState: p.ProducerState}
@@ -39,7 +39,7 @@ func (l *Log) roll(ctx context.Context, head *meta.Head) error {
 			l.noteMoved(trimmed)
 		}
 	}
-	if meta.IsRefused(err, meta.ReasonTrim) || meta.IsRefused(err, meta.ReasonExists) {
+	if meta.IsConditionFailed(err, meta.ReasonTrim) || meta.IsConditionFailed(err, meta.ReasonExists) {
 		return nil
 	}
 	return err
@@ -59,10 +59,10 @@ func (l *Log) newPage(head *meta.Head, refs []meta.Ref, last queue.Millis) []met
 // MaxRolled is how many ops Rolled adds.
 const MaxRolled = 2
 
-// Rolled has an append of a transaction roll its own refs, if there are enough of them for a page and the tail is empty. It
+// RollOps has an append of a transaction roll its own refs, if there are enough of them for a page and the tail is empty. It
 // gives the ops that the transaction needs besides; none if the append stays as it was. A tail that is empty is mostly one that
 // nobody else appends to; if somebody does, the transaction is refused (trim).
-func (l *Log) Rolled(ctx context.Context, a *meta.Append) []meta.Op {
+func (l *Log) RollOps(ctx context.Context, a *meta.Append) []meta.Op {
 	if len(a.Refs) < queue.RollRefs {
 		return nil
 	}
@@ -125,9 +125,9 @@ func putsWork(first queue.Offset) bool {
 	return x%queue.WorkRolls == 0
 }
 
-// Appended rolls the long or large heads among the results of a transaction, side by side, as Append does after a commit. If a
+// AfterAppend rolls the long or large heads among the results of a transaction, side by side, as Append does after a commit. If a
 // roll fails the next writer rolls.
-func (l *Log) Appended(ctx context.Context, results []meta.Result) {
+func (l *Log) AfterAppend(ctx context.Context, results []meta.Result) {
 	var rolls sync.WaitGroup
 	defer rolls.Wait()
 	for i := range results {

@@ -38,7 +38,7 @@ func (l RunLists) Encode(nonce [batch.NonceSize]byte) ([]byte, error) {
 }
 
 // RunLists reads the lists of a change. NotFound if its object does not exist.
-func (l *Log) RunLists(ctx context.Context, c *meta.Change) (*RunLists, error) {
+func (l *Log) RunLists(ctx context.Context, c *meta.PageMove) (*RunLists, error) {
 	data, err := l.blob.Get(ctx, c.Object, blob.Span{Pos: c.Pos, Len: int64(c.Len)}, nil)
 	if err != nil {
 		return nil, err

@@ -164,7 +164,7 @@ func TestAppendFaults(t *testing.T) {
 				t.Fatalf("the commit was acknowledged at %d, where there is %v", done.Offset, got)
 			}
 		}
-		c.Again = true
+		c.Retry = true
 		again, err := w.clean.Append(t.Context(), c)
 		if err != nil {
 			t.Fatal(err)
@@ -201,7 +201,7 @@ func TestLateRequest(t *testing.T) {
 
 func lateRequest(t *testing.T, between int, pause time.Duration) {
 	w := newWorld(t)
-	plan := fault.Script(fault.Options{}, fault.Rule{Op: "append", Nth: 1, Fault: fault.Late})
+	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Nth: 1, Fault: fault.Late})
 	log := w.log(fault.Meta(w.meta, plan), w.blob)
 	if _, err := log.Append(t.Context(), w.commit(200, 1)); err != nil {
 		t.Fatal(err)
@@ -382,7 +382,7 @@ func TestLateRoll(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	plan := fault.Script(fault.Options{}, fault.Rule{Op: "put page", Nth: 1, Fault: fault.Late})
+	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "put page", Nth: 1, Fault: fault.Late})
 	stalled := w.log(fault.Meta(w.meta, plan), w.blob)
 	if _, err := stalled.Append(t.Context(), w.commit(100, 1)); err != nil {
 		t.Fatal(err)
@@ -443,7 +443,7 @@ func TestInTimeForTheSeal(t *testing.T) {
 	for _, rolled := range []bool{false, true} {
 		t.Run(fmt.Sprintf("rolled %v", rolled), func(t *testing.T) {
 			w := newWorld(t)
-			plan := fault.Script(fault.Options{}, fault.Rule{Op: "append", Nth: 1, Fault: fault.Late})
+			plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Nth: 1, Fault: fault.Late})
 			seal := func(n int) {
 				if n != 2 {
 					return
@@ -469,7 +469,7 @@ func TestInTimeForTheSeal(t *testing.T) {
 // refused for that, and then the store does not let it search. That is not "nothing was appended".
 func TestUnknownStaysUnknown(t *testing.T) {
 	w := newWorld(t)
-	plan := fault.Script(fault.Options{},
+	plan := fault.NewPlan(fault.Options{},
 		fault.Rule{Op: "append", Nth: 1, Fault: fault.Late}, fault.Rule{Op: "query", Fault: fault.FailBefore})
 	roll := func(n int) {
 		if n != 2 {
@@ -489,7 +489,7 @@ func TestUnknownStaysUnknown(t *testing.T) {
 // TestLostAnswer: an append that took effect is a success, though its answer was lost.
 func TestLostAnswer(t *testing.T) {
 	w := newWorld(t)
-	plan := fault.Script(fault.Options{}, fault.Rule{Op: "append", Nth: 1, Fault: fault.FailAfter})
+	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Nth: 1, Fault: fault.FailAfter})
 	done, err := w.log(fault.Meta(w.meta, plan), w.blob).Append(t.Context(), w.commit(1, 3))
 	if err != nil || done.Offset != 0 || done.Count != 3 || len(plan.Fired()) != 1 {
 		t.Errorf("%+v, %v", done, err)

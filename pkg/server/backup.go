@@ -20,7 +20,7 @@ const (
 )
 
 // backups serves POST /backup, until the server stops.
-func (c *Checks) backups(base context.Context, log *slog.Logger) func(http.ResponseWriter, *http.Request) error {
+func (c *Maintenance) backups(base context.Context, log *slog.Logger) func(http.ResponseWriter, *http.Request) error {
 	var running sync.Mutex // held during a backup: ones that overlap could hold deletions for ever
 	return func(w http.ResponseWriter, r *http.Request) error {
 		refusal := func(kind queue.Kind, why string) error { return &queue.Error{Op: "back up", Kind: kind, Message: why} }

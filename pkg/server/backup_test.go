@@ -15,7 +15,7 @@ import (
 func TestBackupMustKeepPace(t *testing.T) {
 	for perSecond, want := range map[int]any{backupRate: nil, backupRate / 10: http.ErrAbortHandler} {
 		synctest.Test(t, func(t *testing.T) {
-			c := &Checks{Backup: func(_ context.Context, w io.Writer) (err error) {
+			c := &Maintenance{Backup: func(_ context.Context, w io.Writer) (err error) {
 				part := make([]byte, perSecond)
 				for began := time.Now(); err == nil && time.Since(began) < 2*backupTime; time.Sleep(time.Second) {
 					_, err = w.Write(part)

@@ -12,8 +12,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Checks let a server check and back up its own storage: nobody else can open a folder that is in use.
-type Checks struct {
+// Maintenance let a server check and back up its own storage: nobody else can open a folder that is in use.
+type Maintenance struct {
 	// Records reads those of Options.Meta.
 	Records meta.Scanner
 	// Folder is the data folder, File where in it an object lies.
@@ -24,7 +24,7 @@ type Checks struct {
 }
 
 // handler serves POST /fsck, until the server stops.
-func (c *Checks) handler(base context.Context, system *assembly.System) http.Handler {
+func (c *Maintenance) handler(base context.Context, system *assembly.System) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(r.Context())
 		defer cancel()

@@ -190,7 +190,7 @@ func (c *counts) read(ctx context.Context, t *topicCounts, spent func() bool) (a
 		}
 		var health *trigger.Health
 		if sub.Trigger != nil {
-			got, err := c.system.Triggers.Of(ctx, st.Map, sub)
+			got, err := c.system.Triggers.Describe(ctx, st.Map, sub)
 			if failure = cmp.Or(err, failure); err == nil {
 				health = &got.Health
 			}

@@ -43,7 +43,7 @@ func (deaf) Addr() net.Addr              { return &net.TCPAddr{} }
 
 func watch(t *testing.T, fleet bool, test func(*testing.T, *watched)) {
 	synctest.Test(t, func(t *testing.T) {
-		store, objects, plan := memmeta.New(t), memblob.New(t, time.Now, memblob.Options{}), fault.Script(fault.Options{})
+		store, objects, plan := memmeta.New(t), memblob.New(t, time.Now, memblob.Options{}), fault.NewPlan(fault.Options{})
 		s := &Server{
 			o:     Options{Meta: fault.Meta(store, plan), Blob: objects, Fleet: fleet, Logger: slog.New(slog.DiscardHandler)},
 			meter: meter.New(), done: make(chan struct{}),

@@ -13,7 +13,7 @@ func maxOpenFiles() int {
 	}
 	// The field's type differs between systems, and so does what stands for no limit.
 	if cur := uint64(limit.Cur); cur < plenty { //nolint:unconvert // signed on some systems
-		return int(cur) // #nosec G115 -- below plenty
+		return int(cur)
 	}
 	return plenty
 }

@@ -21,7 +21,7 @@ import (
 // as long as it is not known.
 func TestGrowthIsSeenSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		plan := fault.Script(fault.Options{})
+		plan := fault.NewPlan(fault.Options{})
 		system := assembly.New(assembly.Deps{Meta: fault.Meta(memmeta.New(t), plan), Blob: memblob.New(t, time.Now, memblob.Options{})})
 		g := &growth{s: &Server{o: Options{Fleet: true, Logger: slog.New(slog.DiscardHandler)}}, topics: system.Topics, began: time.Now()}
 		registry := prometheus.NewPedanticRegistry()

@@ -123,7 +123,7 @@ func TestHostOfTheCertificateIsAllowed(t *testing.T) {
 
 func TestMalformedAllowedHosts(t *testing.T) {
 	for _, host := range []string{"", "https://queue.example", "queue.example:8080", "queue.example/path", "*example.com", "a..b"} {
-		if err := (server.Access{Listen: server.DefaultListen, Hosts: []string{host}}).Check(); !queue.Is(err, queue.KindInvalid) {
+		if err := (server.Access{Listen: server.DefaultListen, Hosts: []string{host}}).Validate(); !queue.Is(err, queue.KindInvalid) {
 			t.Errorf("%q: %v", host, err)
 		}
 	}

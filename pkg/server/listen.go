@@ -38,9 +38,9 @@ type Access struct {
 	Hosts []string
 }
 
-// Check returns an Invalid error if other machines could call the server without a token, an origin or host is malformed, or the
+// Validate returns an Invalid error if other machines could call the server without a token, an origin or host is malformed, or the
 // certificate cannot be used. Start calls it, too; callers with something to open before do so first.
-func (a Access) Check() error {
+func (a Access) Validate() error {
 	if _, err := a.TLS.open(slog.New(slog.DiscardHandler)); err != nil {
 		return err
 	}

@@ -71,7 +71,7 @@ func (s *Server) Reload(access Access, review Reviewer, guard Guard) error {
 		access.TLS = was.TLS
 	}
 	o.Access, o.Review, o.Guard = access, review, guard
-	if err := o.Check(); err != nil {
+	if err := o.Validate(); err != nil {
 		return err
 	}
 	o.closeOwnAPI()

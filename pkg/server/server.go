@@ -52,10 +52,10 @@ type Options struct {
 	BaseURL string
 	// Ready reports whether the stores work, without asking them: it is called at each GET /readyz. Nil means that they do.
 	Ready func() error
-	// Figures are the stores' own metrics; they may be nil.
-	Figures prometheus.Collector
-	// Checks, if not nil, lets callers have the stores checked.
-	Checks *Checks
+	// StoreMetrics are the stores' own metrics; they may be nil.
+	StoreMetrics prometheus.Collector
+	// Maintenance, if not nil, lets callers have the stores checked.
+	Maintenance *Maintenance
 	// Prepare, if not nil, may call the API, without a token, before any other call is answered and before the background work
 	// begins. If it fails, so does Start. The handler stays usable until Close.
 	Prepare func(api http.Handler) error
@@ -125,10 +125,10 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	if err := o.Check(); err != nil {
+	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	if err := CheckDrainDelay(o.DrainDelay); err != nil {
+	if err := ValidateDrainDelay(o.DrainDelay); err != nil {
 		return nil, err
 	}
 	o.closeOwnAPI()
@@ -153,8 +153,8 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	return s, nil
 }
 
-// CheckDrainDelay returns an Invalid error for a delay that Start refuses.
-func CheckDrainDelay(d time.Duration) error {
+// ValidateDrainDelay returns an Invalid error for a delay that Start refuses.
+func ValidateDrainDelay(d time.Duration) error {
 	if d < 0 || d > MaxDrainDelay {
 		return queue.Invalid("drain_delay", MaxDrainDelay.Seconds(), "must be 0 to %s seconds", queue.Plain(MaxDrainDelay.Seconds()))
 	}
@@ -165,7 +165,7 @@ func CheckDrainDelay(d time.Duration) error {
 func (s *Server) serve(listener net.Listener) error {
 	base, cancel := context.WithCancel(context.Background())
 	s.stop, s.triggers = cancel, newDispatching(&s.o, s.url)
-	objects, schedule, ids := s.meter.Blob(s.o.Blob), delay.NewSchedule(), queue.NewIDs(nil)
+	objects, schedule, ids := s.meter.Blob(s.o.Blob), delay.NewDueTracker(), queue.NewIDs(nil)
 	records := schedule.Observe(s.meter.Meta(s.o.Meta))
 	woken := make(chan struct{}, 1)
 	var leases *lease.Keeper
@@ -193,7 +193,7 @@ func (s *Server) serve(listener net.Listener) error {
 			return err
 		}
 	}
-	metrics := newMetrics(s.meter, s.o.Figures, s.oldestAge(system.MessageAge), s.o.Version)
+	metrics := newMetrics(s.meter, s.o.StoreMetrics, s.oldestAge(system.MessageAge), s.o.Version)
 	grown := &growth{s: s, topics: system.Topics, began: time.Now()}
 	metrics.registry.MustRegister(counted, grown, drops.messages, drops.bytes, drops.unread, s.triggers.calls)
 	s.background.Go(func() { grown.announce(base) })
@@ -201,9 +201,9 @@ func (s *Server) serve(listener net.Listener) error {
 	if s.o.Objects != nil {
 		around.Objects = s.o.Objects(objects)
 	}
-	if s.o.Checks != nil {
-		around.Check = s.o.Checks.handler(base, system)
-		around.Backup = s.o.Checks.backups(base, s.o.Logger)
+	if s.o.Maintenance != nil {
+		around.Check = s.o.Maintenance.handler(base, system)
+		around.Backup = s.o.Maintenance.backups(base, s.o.Logger)
 	}
 	s.api = &reloadableAPI{system: system, fixed: around, records: records, cert: s.cert}
 	s.api.install(&s.o)
@@ -218,7 +218,7 @@ func (s *Server) serve(listener net.Listener) error {
 	}
 	worker := background.New(background.Deps{
 		Schedules: system.Schedules,
-		Delay:     system.Delay, Compact: system.Compact, Scale: system.Scale, Led: metrics.led, Woken: woken, Schedule: schedule, Leases: leases, Logger: s.o.Logger,
+		Delay:     system.Delay, Compact: system.Compact, Scale: system.Scale, OnScale: metrics.led, ScaleRequests: woken, DelayTimer: schedule, Leases: leases, Logger: s.o.Logger,
 		Redrive: system.Redrive,
 	})
 	s.background.Go(func() { worker.Run(base) })

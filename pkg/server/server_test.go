@@ -19,7 +19,7 @@ import (
 
 type presigner struct{}
 
-func (presigner) PresignPut(context.Context, string, blob.Terms, time.Time) (blob.Request, error) {
+func (presigner) PresignPut(context.Context, string, blob.Expected, time.Time) (blob.Request, error) {
 	return blob.Request{}, nil
 }
 

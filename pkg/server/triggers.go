@@ -32,7 +32,7 @@ func newDispatching(o *Options, url string) *dispatching {
 }
 
 func (d *dispatching) hooks() trigger.Hooks {
-	return trigger.Hooks{Check: d.targets.Check, Called: d.called, Target: d.targets.Target, StopGrace: d.grace}
+	return trigger.Hooks{Check: d.targets.Check, OnCall: d.called, Target: d.targets.Target, StopGrace: d.grace}
 }
 
 func (d *dispatching) called(c trigger.Call) {
@@ -43,7 +43,7 @@ func (d *dispatching) called(c trigger.Call) {
 	case c.Messages:
 		failed = "all"
 	}
-	d.calls.WithLabelValues(failed).Observe(c.Took.Seconds())
+	d.calls.WithLabelValues(failed).Observe(c.Duration.Seconds())
 }
 
 func (d *dispatching) run(ctx context.Context, triggers *trigger.Service) {

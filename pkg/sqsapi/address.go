@@ -23,7 +23,7 @@ type sqsQueue struct {
 	sub  *meta.Subscription
 }
 
-func (q sqsQueue) fifo() bool { return q.sub.Keyed() }
+func (q sqsQueue) fifo() bool { return q.sub.OrderedByKey() }
 
 // kept is empty for a subscription that the own API made.
 func kept(c *meta.SubscriptionConfig) meta.SQSQueue {
@@ -70,7 +70,7 @@ func (c *call) openAddressed() (err error) {
 		}
 		return errAddress.with("The address %s is not valid for this endpoint.", address)
 	}
-	if err := c.token.May(name, c.action.rights...); err != nil {
+	if err := c.token.Authorize(name, c.action.rights...); err != nil {
 		return err
 	}
 	c.q, err = c.open(c.ctx, name, c.action.lookup)

@@ -150,8 +150,8 @@ const (
 	maxPooledBytes = 1 << 20
 )
 
-// Takes implements httpapi.SQS.
-func (a *API) Takes(r *http.Request) bool {
+// Matches implements httpapi.SQS.
+func (a *API) Matches(r *http.Request) bool {
 	if path := r.URL.Path; path != "/" {
 		if account, _ := splitPath(path); account == "" || !strings.HasPrefix(path[1:], account) {
 			return false
@@ -168,7 +168,7 @@ func (a *API) Serve(x *httpapi.Exchange) httpapi.Outcome {
 	c := a.calls.Get().(*call)
 	c.API, c.x, c.ctx, c.in.Entries = a, x, x.Request.Context(), c.entries[:0]
 	err := c.serve()
-	o := httpapi.Outcome{Route: "sqs:other", Token: c.token, Entry: c.entryErr}
+	o := httpapi.Outcome{Route: "sqs:other", Token: c.token, EntryErr: c.entryErr}
 	if c.action != nil {
 		o.Route = "sqs:" + c.action.name
 	}
@@ -181,7 +181,7 @@ func (a *API) Serve(x *httpapi.Exchange) httpapi.Outcome {
 		c.out.failure(x, e)
 	}
 	if c.out.send(x, status, len(c.claimed) > 0) != nil || err != nil {
-		x.GiveBack(c.q.name, Subscription, c.claimed)
+		x.ReleaseUndelivered(c.q.name, Subscription, c.claimed)
 	}
 	if cap(c.out.buf) <= maxPooledBytes {
 		*c = call{out: output{buf: c.out.buf[:0]}, claimed: c.claimed[:0]}
@@ -194,8 +194,8 @@ func (c *call) serve() (err error) {
 	target := c.x.Request.Header.Get(headerTarget)
 	c.out.xml = target == ""
 	switch {
-	case c.x.Refusal != nil:
-		return c.x.Refusal
+	case c.x.Rejection != nil:
+		return c.x.Rejection
 	case c.Authenticate == nil:
 		return errAccessDenied.with("This server has no keys for SQS clients; see spillway serve --aws-keys.")
 	}
@@ -212,7 +212,7 @@ func (c *call) serve() (err error) {
 		return err
 	}
 	if c.action.lookup == noQueue {
-		err = c.token.May("", c.action.rights...)
+		err = c.token.Authorize("", c.action.rights...)
 	} else {
 		err = c.openAddressed()
 	}

@@ -17,7 +17,7 @@ const dedupWindow = 5 * time.Minute
 // remember notes a call for a while, in a record that the store removes by itself.
 func (c *call) remember(topic queue.TopicID, token string, answer []byte, window time.Duration) error {
 	now := c.Clock.Millis()
-	record := &meta.Attempt{Topic: topic, Token: token, Created: now, Answer: answer, Expires: now.Add(window)}
+	record := &meta.Attempt{Topic: topic, Token: token, Created: now, Response: answer, Expires: now.Add(window)}
 	_, err := c.Meta.Apply(c.ctx, meta.Put{Record: record, If: meta.Any(), Version: meta.NewVersion(c.IDs)})
 	return err
 }
@@ -42,7 +42,7 @@ func (c *call) receiveOnce(r *reception) error {
 		return err
 	}
 	var earlier reception
-	if record != nil && json.Unmarshal(record.Answer, &earlier) == nil {
+	if record != nil && json.Unmarshal(record.Response, &earlier) == nil {
 		deliveries, err := c.resume(&earlier, r.Visibility)
 		if err != nil {
 			return err
@@ -73,7 +73,7 @@ func (c *call) resume(earlier *reception, visibility int) (deliveries []consume.
 		return nil, err
 	}
 	for i, r := range receipts {
-		d, err := c.Consume.Message(c.x.Reading(), c.q.name, queue.MessageID{Segment: r.Segment, Offset: r.Lo})
+		d, err := c.Consume.Message(c.x.ReadContext(), c.q.name, queue.MessageID{Segment: r.Segment, Offset: r.Lo})
 		if err != nil {
 			return nil, unless(err, queue.CodeMessageNotFound)
 		}

@@ -74,12 +74,12 @@ func CheckQueue(name string, attributes, tags map[string]string) error {
 func (c *call) createQueue() error {
 	name := c.in.QueueName
 	n, err := newCreation(name, c.in.Attributes, c.in.FirstTags)
-	if err := cmp.Or(c.token.May(name, c.action.rights...), err); err != nil {
+	if err := cmp.Or(c.token.Authorize(name, c.action.rights...), err); err != nil {
 		return err
 	}
 	q, err := c.open(c.ctx, name, fresh)
 	if isNoQueue(err) {
-		if err := cmp.Or(c.token.May(name), c.mayRedrive(n.set)); err != nil {
+		if err := cmp.Or(c.token.Authorize(name), c.mayRedrive(n.set)); err != nil {
 			return err
 		}
 		if err := c.checkNotJustDeleted(name); err != nil {

@@ -78,13 +78,13 @@ func (c *call) shownRedrive(q sqsQueue) (string, error) {
 	} else if !isNoQueue(err) {
 		return "", err
 	}
-	text := jsonText(redrivePolicy{c.arn(c.token.Scope().Show(name)), json.Number(strconv.Itoa(q.sub.MaxDeliveries))})
+	text := jsonText(redrivePolicy{c.arn(c.token.Scope().Redact(name)), json.Number(strconv.Itoa(q.sub.MaxDeliveries))})
 	given := q.attribute(attrRedrive)
 	if sameRedrive(given, text) {
 		return given, nil
 	}
 	// The given policy may name a link to the dead-letter queue.
-	if link, count := redriveIn(given); link != "" && count == q.sub.MaxDeliveries && c.token.Scope().Show(link) == link {
+	if link, count := redriveIn(given); link != "" && count == q.sub.MaxDeliveries && c.token.Scope().Redact(link) == link {
 		switch linked, err := c.open(c.ctx, link, cached); {
 		case err == nil && linked.m.Name == name:
 			return given, nil
@@ -116,7 +116,7 @@ func checkRedriveAllow(text string) (string, error) {
 // mayRedrive refuses a dead-letter queue that the caller may not send to.
 func (c *call) mayRedrive(set attributes) error {
 	target, _ := redriveIn(set[attrRedrive])
-	return c.token.May(target, httpapi.RightProduce)
+	return c.token.Authorize(target, httpapi.RightProduce)
 }
 
 // checkDeadLetterQueue refuses a redrive policy whose target cannot take a queue's dead letters.

@@ -93,7 +93,7 @@ func TestDeduplicationWhenTheRetryFailsToo(t *testing.T) {
 				fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 					simulate(t, func(r *rig) {
 						q := r.create("q.fifo", "DelaySeconds", fmt.Sprint(delay))
-						first := fault.Script(fault.Options{}, fault.Rule{Op: commit, Fault: failure})
+						first := fault.NewPlan(fault.Options{}, fault.Rule{Op: commit, Fault: failure})
 						send := fields{"QueueUrl": q, "MessageBody": "1", "MessageGroupId": "g", "MessageDeduplicationId": "one"}
 						code := r.under(first).try("SendMessage", send)
 						r.equal(code == "ServiceUnavailable" || code == "RequestThrottled", true)
@@ -112,7 +112,7 @@ func TestDeduplicationWhenTheRetryFailsToo(t *testing.T) {
 						r.equal(r.try("SendMessage", send), "")
 						r.equal(strings.ReplaceAll(bodies(r.drain(q)), padding, ""), "1 2")
 					})
-				}, append(fault.Standard(), fault.Late, fault.Repeat)...)
+				}, append(fault.DefaultFaults(), fault.Late, fault.Repeat)...)
 			})
 		}
 	}

@@ -15,7 +15,7 @@ const noticeTime = 3 * time.Second
 // they would overtake those, and have lower sequence numbers.
 func (c *call) queueDelay() (time.Duration, error) {
 	topic := c.q.m.Topic
-	if !c.q.fifo() || !topic.EverDelayed() || !topic.Config.Times().DelaysCount() {
+	if !c.q.fifo() || !topic.EverDelayed() || !topic.Config.Times().AllowsDelay() {
 		return topic.Config.DefaultDelay, nil
 	}
 	now, delay := c.Clock.Millis(), max(topic.Config.DefaultDelay, time.Millisecond)
@@ -29,8 +29,8 @@ func (c *call) queueDelay() (time.Duration, error) {
 // delayBegins is when the first delay of a FIFO queue takes effect: in all processes at once, or those that have not heard of it
 // would overtake the others. 0 if there is nothing to wait for.
 func (q sqsQueue) delayBegins() queue.Millis {
-	if t := q.m.Topic; q.fifo() && t.Config.DefaultDelay > 0 && t.DelayedUntil == 0 && t.Switched != 0 {
-		return t.Switched.Add(noticeTime)
+	if t := q.m.Topic; q.fifo() && t.Config.DefaultDelay > 0 && t.DelayedUntil == 0 && t.TimesChanged != 0 {
+		return t.TimesChanged.Add(noticeTime)
 	}
 	return 0
 }

@@ -12,7 +12,7 @@ import (
 func TestTextWithTooManyEscapesComesInBase64(t *testing.T) {
 	simulate(t, func(r *rig) {
 		const limit = 100_000
-		narrow, text := r.process(r.records, httpapi.Deps{MaxAnswerBytes: limit}), strings.Repeat("&", 30_000)
+		narrow, text := r.process(r.records, httpapi.Deps{MaxResponseBytes: limit}), strings.Repeat("&", 30_000)
 		q := narrow.create("q")
 		narrow.send(q, text, text)
 		r.equal(bodies(narrow.receive(q, 1)), text)

@@ -45,7 +45,7 @@ func (r *rooms) change(id queue.SubscriptionID, do func(*room)) room {
 // claim is Consume.Claim within the limit of the whole queue.
 func (c *call) claim(req consume.ClaimRequest) (consume.Claimed, error) {
 	if c.q.fifo() || len(c.q.m.Segments) < 2 {
-		return c.Consume.Claim(c.x.Reading(), req)
+		return c.Consume.Claim(c.x.ReadContext(), req)
 	}
 	id := c.q.sub.ID
 	have := c.rooms.change(id, func(*room) {})
@@ -67,7 +67,7 @@ func (c *call) claim(req consume.ClaimRequest) (consume.Claimed, error) {
 		}
 		return consume.Claimed{}, &queue.Error{Op: "claim", Kind: queue.KindThrottled, Code: queue.CodeTooManyInFlight}
 	}
-	claimed, err := c.Consume.Claim(c.x.Reading(), req)
+	claimed, err := c.Consume.Claim(c.x.ReadContext(), req)
 	c.rooms.change(id, func(r *room) {
 		for i := range claimed.Deliveries {
 			r.messages -= claimed.Deliveries[i].Count

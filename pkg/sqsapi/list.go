@@ -21,7 +21,7 @@ func (c *call) getQueueURL() error {
 	if name == "" {
 		return missing("QueueName")
 	}
-	if err := c.token.May(name, c.action.rights...); err != nil {
+	if err := c.token.Authorize(name, c.action.rights...); err != nil {
 		return err
 	}
 	if _, err := c.open(c.ctx, name, cached); err != nil {
@@ -94,7 +94,7 @@ func (c *call) matching(topics []*meta.Name, match func(sqsQueue) (bool, error))
 	var g errgroup.Group
 	g.SetLimit(listReaders)
 	for i, t := range topics {
-		if t.IsLink() || c.token.May(t.Name, c.action.rights...) != nil {
+		if t.IsLink() || c.token.Authorize(t.Name, c.action.rights...) != nil {
 			continue
 		}
 		g.Go(func() error {

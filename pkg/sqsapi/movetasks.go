@@ -33,7 +33,7 @@ func (c *call) openARN(parameter, arn string, rights ...httpapi.Right) (q sqsQue
 	case name == "" || printable(arn) != arn:
 		return q, errParameter.with("You must use this format to specify the %s: arn:<partition>:<service>:<region>:<account-id>:<resource-id>", parameter)
 	}
-	if err := c.token.May(name, rights...); err != nil {
+	if err := c.token.Authorize(name, rights...); err != nil {
 		return q, err
 	}
 	if q, err = c.open(c.ctx, name, fresh); isNoQueue(err) {
@@ -127,7 +127,7 @@ func (c *call) listMessageMoveTasks() (err error) {
 			page, cursor, err = c.Redrive.List(c.ctx, c.q.name, cursor, maxMoveTasks)
 			for _, r := range page {
 				if r.Subscription == Subscription && wanted > 0 {
-					c.out.item("ListMessageMoveTasksResultEntry", func() { c.renderTask(c.token.Scope().ShowRedrive(r)) })
+					c.out.item("ListMessageMoveTasksResultEntry", func() { c.renderTask(c.token.Scope().RedactRedrive(r)) })
 					wanted--
 				}
 			}

@@ -82,7 +82,7 @@ func (c *call) settleOld(h handle, action settleFunc, lost error) error {
 
 // hasFingerprint reports whether the message that has this ID now is the one that a handle was issued for.
 func (c *call) hasFingerprint(q sqsQueue, id queue.MessageID, want int64) (bool, error) {
-	d, err := c.Consume.Message(c.x.Reading(), q.name, id)
+	d, err := c.Consume.Message(c.x.ReadContext(), q.name, id)
 	if queue.Is(err, queue.KindNotFound) || queue.Is(err, queue.KindCorrupt) {
 		return false, nil
 	} else if err != nil {

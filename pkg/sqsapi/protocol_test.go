@@ -74,7 +74,7 @@ func TestJSONProtocolAndAddresses(t *testing.T) {
 			r.has(r.serve(request("POST", "/000000000000/q", body, "X-Amz-Target", "AmazonSQS.SendMessage")).Body.String(), want)
 		}
 		for _, req := range []*http.Request{request("GET", "/", ""), formRequest("/123/q", "Action=ListQueues"), formRequest("/v1/topics/000000000000/purge", "")} {
-			r.equal(r.api.Takes(req), false)
+			r.equal(r.api.Matches(req), false)
 		}
 	})
 }
@@ -83,7 +83,7 @@ func TestGuardsLogAndMetrics(t *testing.T) {
 	simulate(t, func(r *rig) {
 		var log bytes.Buffer
 		r = r.process(r.records, httpapi.Deps{
-			CrossOrigin: http.NewCrossOriginProtection(), MaxAnswerBytes: 100_000, BodyBytes: 100_000, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+			CrossOrigin: http.NewCrossOriginProtection(), MaxResponseBytes: 100_000, BodyBytes: 100_000, Logger: slog.New(slog.NewTextHandler(&log, nil)),
 			Observe: func(o httpapi.Observation) { fmt.Fprintln(&log, "observed", o.Route, o.Status, o.Code) },
 		})
 		q := r.create("q")

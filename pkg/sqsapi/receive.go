@@ -100,7 +100,7 @@ func (c *call) answerMessages(r *reception, deliveries []consume.Delivery) (err 
 	var done int
 	c.out.list("Messages", func() { done, err = c.renderMessages(r, deliveries) })
 	if err == nil {
-		c.x.GiveBack(c.q.name, Subscription, c.claimed[done:])
+		c.x.ReleaseUndelivered(c.q.name, Subscription, c.claimed[done:])
 		c.claimed = c.claimed[:done]
 	}
 	return cmp.Or(err, c.ctx.Err())

@@ -14,7 +14,7 @@ func (c *call) run() error {
 func (c *call) changedQueue() string {
 	switch c.action.name {
 	case "CreateQueue":
-		if c.token.May(c.in.QueueName) == nil { // other callers only look a queue up
+		if c.token.Authorize(c.in.QueueName) == nil { // other callers only look a queue up
 			return c.in.QueueName
 		}
 	case "DeleteQueue", "SetQueueAttributes", "TagQueue", "UntagQueue", "AddPermission", "RemovePermission":

@@ -11,7 +11,7 @@ func (c *call) shownRedriveAllow(q sqsQueue) string {
 	policy := checked[redriveAllowPolicy](text)
 	for i, arn := range policy.Sources {
 		name := nameInARN(arn)
-		policy.Sources[i] = strings.TrimSuffix(arn, name) + scope.Show(name)
+		policy.Sources[i] = strings.TrimSuffix(arn, name) + scope.Redact(name)
 	}
 	return jsonText(policy)
 }

@@ -132,7 +132,7 @@ func (c *call) hide(receipts []queue.Receipt, timeout int) ([]error, error) {
 	case timeout > 0:
 		return c.Consume.Extend(c.ctx, c.q.name, Subscription, receipts, seconds(timeout))
 	case c.q.fifo():
-		return c.Consume.Release(c.ctx, c.q.name, Subscription, receipts, consume.Release{HasDelay: true})
+		return c.Consume.Release(c.ctx, c.q.name, Subscription, receipts, consume.ReleaseOptions{HasDelay: true})
 	}
 	return c.Consume.Expire(c.ctx, c.q.name, Subscription, receipts)
 }

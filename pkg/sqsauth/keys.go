@@ -98,7 +98,7 @@ func (k Keys) add(p profile) error {
 		return fmt.Errorf("has the same %s as %s", fieldID, k[id].Name)
 	}
 	k[id] = key
-	return key.Check()
+	return key.Validate()
 }
 
 func words(list string) []string {

@@ -45,10 +45,10 @@ type view struct {
 	sub *meta.Subscription
 }
 
-// For is the map as a subscription needs it: with the oldest archived segments that it has not passed. There are none for
+// ViewFor is the map as a subscription needs it: with the oldest archived segments that it has not passed. There are none for
 // most, and then it is the map itself and costs nothing. Otherwise it takes up to three reads. The subscription comes back as it
 // is known to be by now: it moves on more often than maps are read.
-func (m *Map) For(ctx context.Context, sub *meta.Subscription) (*Map, *meta.Subscription, error) {
+func (m *Map) ViewFor(ctx context.Context, sub *meta.Subscription) (*Map, *meta.Subscription, error) {
 	if m.of != nil {
 		m = m.of
 	}
@@ -120,21 +120,23 @@ func (m *Map) with(more []*meta.ArchivedSegment, of archive) (*Map, error) {
 	return n.index()
 }
 
-// Lacks reports whether a segment may have predecessors that the subscription needs, and that this view of the map is too
+// MayLackPredecessors reports whether a segment may have predecessors that the subscription needs, and that this view of the map is too
 // small for.
-func (m *Map) Lacks(seg *meta.Segment) bool { return m.partial && seg.Epoch > m.through+1 }
+func (m *Map) MayLackPredecessors(seg *meta.Segment) bool {
+	return m.partial && seg.Epoch > m.through+1
+}
 
 // Partial reports whether this view of the map lacks segments that its subscription has yet to read.
 func (m *Map) Partial() bool { return m.partial }
 
-// Whole reports whether the topic has no archived or inherited segments.
-func (m *Map) Whole() bool { return m.archived == 0 }
+// HasAllSegments reports whether the topic has no archived or inherited segments.
+func (m *Map) HasAllSegments() bool { return m.archived == 0 }
 
 // IsView reports whether For made the map, and a subscription reads archived segments.
 func (m *Map) IsView() bool { return m.of != nil }
 
-// Rest counts the messages of the archived segments that a view is too small for: a query for each thousand of them.
-func (m *Map) Rest(ctx context.Context) (messages uint64, err error) {
+// MessagesBeyondView counts the messages of the archived segments that a view is too small for: a query for each thousand of them.
+func (m *Map) MessagesBeyondView(ctx context.Context) (messages uint64, err error) {
 	if !m.partial {
 		return 0, nil
 	}
@@ -196,15 +198,15 @@ func (m *Map) find(ctx context.Context, ids []queue.SegmentID) ([]*meta.Archived
 	return out, err
 }
 
-// Place orders segments by epoch and id, as List gives them.
-func Place(seg *meta.Segment) string { return meta.ArchiveSK(seg.Epoch, seg.ID) }
+// SortKey orders segments by epoch and id, as List gives them.
+func SortKey(seg *meta.Segment) string { return meta.ArchiveSK(seg.Epoch, seg.ID) }
 
 // List gives the topic's segments, archived or not, from the first after a Place: at most limit, or all if that is 0. With
 // sealed it leaves out the open ones.
 func (m *Map) List(ctx context.Context, after string, limit int, sealed bool) ([]*meta.Segment, error) {
 	var out []*meta.Segment
 	for _, seg := range m.Segments {
-		if Place(seg) > after && (seg.Sealed != 0 || !sealed) {
+		if SortKey(seg) > after && (seg.Sealed != 0 || !sealed) {
 			out = append(out, seg)
 		}
 	}
@@ -232,10 +234,10 @@ func (m *Map) List(ctx context.Context, after string, limit int, sealed bool) ([
 	return out, nil
 }
 
-// Drained gives a subscription's record as it is when more segments are drained. They are listed; if that would be many, or
+// MarkDrained gives a subscription's record as it is when more segments are drained. They are listed; if that would be many, or
 // some are archived, its position is moved over them, and names the segments before it that are left.
-func (m *Map) Drained(ctx context.Context, sub *meta.Subscription, drained func(queue.SegmentID) bool) (*meta.Subscription, error) {
-	m, _, err := m.For(ctx, sub)
+func (m *Map) MarkDrained(ctx context.Context, sub *meta.Subscription, drained func(queue.SegmentID) bool) (*meta.Subscription, error) {
+	m, _, err := m.ViewFor(ctx, sub)
 	if err != nil {
 		return nil, err
 	}
@@ -254,7 +256,7 @@ func (m *Map) Drained(ctx context.Context, sub *meta.Subscription, drained func(
 	}
 	for _, seg := range m.Segments { // the oldest first, and none that the topic no longer has
 		from, named := sub.Cut[seg.ID]
-		passed := sub.Passes(seg)
+		passed := sub.StartsAfter(seg)
 		switch {
 		case !passed && drained(seg.ID):
 			next.Drained = append(next.Drained, seg.ID)
@@ -308,7 +310,7 @@ func (m *Map) passed() []*meta.Segment {
 			out = append(out, seg)
 		}
 	}
-	slices.SortFunc(out, func(a, b *meta.Segment) int { return cmp.Compare(Place(a), Place(b)) })
+	slices.SortFunc(out, func(a, b *meta.Segment) int { return cmp.Compare(SortKey(a), SortKey(b)) })
 	return out
 }
 
@@ -330,7 +332,7 @@ func (s *Service) moveIdle(ctx context.Context, m *Map) (*Map, error) {
 			drained[id] = true
 		}
 		_, err := swap(ctx, s, sub.Key(), func(old *meta.Subscription) (*meta.Subscription, error) {
-			next, err := m.Drained(ctx, old, func(id queue.SegmentID) bool { return drained[id] })
+			next, err := m.MarkDrained(ctx, old, func(id queue.SegmentID) bool { return drained[id] })
 			if err != nil || old.ID != sub.ID || next.Behind == old.Behind {
 				return old, err
 			}

@@ -103,11 +103,11 @@ func TestArchiveNeedsAllSubscriptions(t *testing.T) {
 		t.Fatalf("%d of %d segments are left", len(m.Segments), len(all))
 	}
 	kept := m.Segments[7].ID
-	next, err := m.Drained(t.Context(), sub, func(id queue.SegmentID) bool { return m.Segment(id).Sealed != 0 && id != kept })
+	next, err := m.MarkDrained(t.Context(), sub, func(id queue.SegmentID) bool { return m.Segment(id).Sealed != 0 && id != kept })
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, named := next.Cut[kept]; !named || next.Passes(m.Segment(kept)) || next.Passes(m.Open[0]) || len(next.Cut) != 2 {
+	if _, named := next.Cut[kept]; !named || next.StartsAfter(m.Segment(kept)) || next.StartsAfter(m.Open[0]) || len(next.Cut) != 2 {
 		t.Errorf("moved on to %+v", next)
 	}
 	if _, err := r.store.Apply(t.Context(), meta.Put{Record: next, Version: 1}); err != nil {
@@ -116,14 +116,14 @@ func TestArchiveNeedsAllSubscriptions(t *testing.T) {
 	if m = archive(); m.Segment(kept) == nil || len(m.Segments) != 2 {
 		t.Errorf("%d segments are left", len(m.Segments))
 	}
-	if view, _, err := m.For(t.Context(), m.Subscriptions["s"]); view != m || err != nil {
+	if view, _, err := m.ViewFor(t.Context(), m.Subscriptions["s"]); view != m || err != nil {
 		t.Errorf("the subscription reads archived segments: %v", err)
 	}
 	late, _, err := s.CreateSubscription(t.Context(), "t", "late", SubscriptionConfig{}, Start{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if view, _, err := m.For(t.Context(), late); err != nil || len(view.Segments) != len(all) {
+	if view, _, err := m.ViewFor(t.Context(), late); err != nil || len(view.Segments) != len(all) {
 		t.Errorf("a new subscription reads %d of %d segments, %v", len(view.Segments), len(all), err)
 	}
 }
@@ -147,10 +147,10 @@ func TestStartInTheArchive(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if m, err = s.Reload(t.Context(), "t"); err != nil || m.Whole() {
+		if m, err = s.Reload(t.Context(), "t"); err != nil || m.HasAllSegments() {
 			t.Fatal("nothing is archived", err)
 		}
-		view, sub, err := m.For(t.Context(), sub)
+		view, sub, err := m.ViewFor(t.Context(), sub)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -160,7 +160,7 @@ func TestStartInTheArchive(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			left += int(head.Next - sub.From(seg, head))
+			left += int(head.Next - sub.StartOffset(seg, head))
 		}
 		if want := 2 * (rounds + 1 - sec); left != want {
 			t.Errorf("from second %d there are %d messages, want %d", sec, left, want)
@@ -197,7 +197,7 @@ func TestArchivedSegmentsCostNothing(t *testing.T) {
 		before := r.meter.Snapshot()
 		m, err := r.Reload(t.Context(), "t")
 		if err == nil {
-			_, _, err = m.For(t.Context(), sub)
+			_, _, err = m.ViewFor(t.Context(), sub)
 		}
 		loaded := r.meter.Snapshot()
 		if err == nil {

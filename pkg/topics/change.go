@@ -62,14 +62,14 @@ func (s *Service) patched(old *meta.Topic, patch *Patch) (*meta.Topic, error) {
 		return nil, err
 	}
 	now := s.clock.Millis()
-	topic := old.Changed(now)
+	topic := old.Revised(now)
 	topic.Config = config
 	if s.raisesAge(old, patch) {
 		topic.AgeRaised = topic.Modified
 	}
-	if before, after := old.Config.Times(), config.Times(); before.DelaysCount() != after.DelaysCount() || (before.DefaultDelay > 0) != (after.DefaultDelay > 0) ||
+	if before, after := old.Config.Times(), config.Times(); before.AllowsDelay() != after.AllowsDelay() || (before.DefaultDelay > 0) != (after.DefaultDelay > 0) ||
 		(before.DedupWindow > 0) != (after.DedupWindow > 0) {
-		topic.Switched = now
+		topic.TimesChanged = now
 	}
 	if old.Config.DefaultDelay > 0 {
 		// Even if the default delay stays above 0: max_delay may become shorter now, and the default delay 0 later.
@@ -109,7 +109,7 @@ func (s *Service) ExpectDelayed(ctx context.Context, m *Map, until queue.Millis)
 		return nil
 	}
 	_, err := swap(ctx, s, meta.TopicKey(m.ID()), func(old *meta.Topic) (*meta.Topic, error) {
-		if old.Barred() && !m.Topic.EverDelayed() { // the seal or fence may not have waited for the map's lease
+		if old.SealedOrFenced() && !m.Topic.EverDelayed() { // the seal or fence may not have waited for the map's lease
 			return nil, tooBusy("delay messages", m.Name, false)
 		}
 		if known(old) {
@@ -123,9 +123,9 @@ func (s *Service) ExpectDelayed(ctx context.Context, m *Map, until queue.Millis)
 	return err
 }
 
-// WidenDelayed doubles the shards of a topic's delayed index, after the store has refused entries for being asked too
+// AddDelayShards doubles the shards of a topic's delayed index, after the store has refused entries for being asked too
 // much; not again if somebody did so since the map was read. more is false if there are as many as there may be.
-func (s *Service) WidenDelayed(ctx context.Context, m *Map) (more bool, err error) {
+func (s *Service) AddDelayShards(ctx context.Context, m *Map) (more bool, err error) {
 	shards := 2 * max(m.Topic.DelayShards, 1)
 	if shards > queue.DelayShards {
 		return false, nil
@@ -210,7 +210,7 @@ func (s *Service) finishDelete(ctx context.Context, name *meta.Name, version met
 	}
 	defer s.cache.drop(name.Name)
 	err = s.sure(ctx, meta.Delete{Key: name.Key(), If: meta.At(version), Kind: name.Kind()})
-	if r, ok := meta.AsRefused(err); ok && r.Current != nil {
+	if r, ok := meta.AsConditionFailed(err); ok && r.Current != nil {
 		if now, ok := r.Current.Record.(*meta.Name); ok && now.Topic == name.Topic { // changed before the topic was marked
 			err = s.sure(ctx, meta.Delete{Key: name.Key(), If: meta.At(r.Current.Version), Kind: name.Kind()})
 		}

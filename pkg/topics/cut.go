@@ -85,7 +85,7 @@ func (s *Service) cut(ctx context.Context, m *Map, start Start) (map[queue.Segme
 // earliest is the start of a topic that was truncated, so that a subscription need not go through an archive of empty segments.
 func (m *Map) earliest(ctx context.Context) (map[queue.SegmentID]queue.Offset, queue.Epoch, error) {
 	start := m.Topic.Start
-	if m.Whole() || start.Behind == 0 {
+	if m.HasAllSegments() || start.Behind == 0 {
 		return nil, 0, nil
 	}
 	cut := make(map[queue.SegmentID]queue.Offset)

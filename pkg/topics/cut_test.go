@@ -158,7 +158,7 @@ func (r *rig) from(t *testing.T, sub *meta.Subscription, id queue.SegmentID) (qu
 	if err != nil {
 		t.Fatal(err)
 	}
-	return sub.From(seg, head), sub.Passes(seg)
+	return sub.StartOffset(seg, head), sub.StartsAfter(seg)
 }
 
 // between runs a step once, before the first read of a head.
@@ -318,17 +318,17 @@ func TestStartOverALongHistory(t *testing.T) {
 // have what was made later of others: what it lacks is read from its first message.
 func TestNothingUnseenLiesBehind(t *testing.T) {
 	segment := func(id queue.SegmentID, made queue.Epoch) *meta.Segment { return &meta.Segment{ID: id, Epoch: made} }
-	begins := []meta.Point{{Segment: segment("parent", 2), Mark: meta.Mark{Offset: 5}, Passed: true, News: true}}
+	begins := []meta.Point{{Segment: segment("parent", 2), Mark: meta.Mark{Offset: 5}, Passed: true, NewlySealed: true}}
 	for i := range queue.Epoch(9) {
 		begins = append(begins, meta.Point{Segment: segment(queue.SegmentID(fmt.Sprint("other", i)), 4+i), Mark: meta.Mark{Offset: 5}, Passed: true})
 	}
 	cut := meta.CutOf(begins, 0)
 	sub := &meta.Subscription{Cut: cut.Offsets(), Behind: cut.Behind}
-	if sub.Passes(segment("unseen", 3)) {
+	if sub.StartsAfter(segment("unseen", 3)) {
 		t.Errorf("a successor that the map lacks lies behind: %+v", sub)
 	}
 	for _, b := range begins {
-		if from := sub.From(b.Segment, &meta.Head{Next: 5}); from != 5 {
+		if from := sub.StartOffset(b.Segment, &meta.Head{Next: 5}); from != 5 {
 			t.Errorf("%s is read from %d", b.ID, from)
 		}
 	}

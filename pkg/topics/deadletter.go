@@ -113,7 +113,7 @@ func (s *Service) bindDeadLetterTopic(ctx context.Context, sub *meta.Subscriptio
 	case dead.ID() == sub.Topic:
 		return nil, queue.Invalid("dead_letter_topic", nil, "must not be the subscription's own topic")
 	case dead.Topic.State == meta.TopicSealed:
-		return nil, queue.Invalid("dead_letter_topic", nil, "the topic %q is sealed, and takes no messages", ScopeOf(ctx).Show(dead.Name))
+		return nil, queue.Invalid("dead_letter_topic", nil, "the topic %q is sealed, and takes no messages", ScopeOf(ctx).Redact(dead.Name))
 	}
 	sub.DeadLetterTopic, sub.DeadLetterID = dead.Name, dead.ID()
 	return dead, nil

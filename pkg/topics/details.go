@@ -98,7 +98,7 @@ func (s *Service) awaited(ctx context.Context, seen *sample) ([]string, error) {
 
 // unfinished looks at the first segments that a subscription has not passed.
 func (s *Service) unfinished(ctx context.Context, sub *meta.Subscription, segs []sampled) (bool, error) {
-	segs = slices.DeleteFunc(slices.Clone(segs), func(seg sampled) bool { return sub.From(seg.Segment, seg.head) >= seg.head.Next })
+	segs = slices.DeleteFunc(slices.Clone(segs), func(seg sampled) bool { return sub.StartOffset(seg.Segment, seg.head) >= seg.head.Next })
 	items, err := meta.GetEach(ctx, s.meta, few(segs), func(seg sampled) meta.Key { return meta.CursorKey(sub.ID, seg.ID) })
 	if err != nil {
 		return false, err

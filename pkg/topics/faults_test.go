@@ -11,7 +11,7 @@ import (
 
 // everyFault are the standard faults, and requests that arrive late or twice.
 func everyFault() []fault.Fault {
-	return append(fault.Standard(), fault.Throttle, fault.Late, fault.Repeat)
+	return append(fault.DefaultFaults(), fault.Throttle, fault.Late, fault.Repeat)
 }
 
 // next is the next process, on the bare store.

@@ -30,20 +30,20 @@ func (s *Service) Fence(ctx context.Context, name, token string, ifToken *string
 			return nil, err
 		}
 		epoch = m.Topic.FenceEpoch
-		if err := m.Admits(op, token); !queue.Is(err, queue.KindFenced) {
+		if err := m.CheckWriter(op, token); !queue.Is(err, queue.KindFenced) {
 			return nil, err
 		}
 		if ifToken != nil {
-			if refused, ok := errors.AsType[*queue.Error](m.Admits(op, *ifToken)); ok {
+			if refused, ok := errors.AsType[*queue.Error](m.CheckWriter(op, *ifToken)); ok {
 				refused.Field, refused.Message = "if", fmt.Sprintf("is not the token that the topic has now (epoch %d)", epoch)
 				return nil, refused
 			}
 		}
 		epoch++
-		topic := m.Topic.Changed(s.clock.Millis())
-		topic.Fence, topic.FenceEpoch, topic.Pending = topic.FenceOf(token), epoch, meta.StepGate
-		if m.Topic.Pending == meta.StepBar || topic.EverDelayed() && !m.Topic.Fenced() {
-			topic.Pending = meta.StepBar
+		topic := m.Topic.Revised(s.clock.Millis())
+		topic.FencingTokenHash, topic.FenceEpoch, topic.Pending = topic.HashFencingToken(token), epoch, meta.StepRaiseFence
+		if m.Topic.Pending == meta.StepBlockDelayed || topic.EverDelayed() && !m.Topic.Fenced() {
+			topic.Pending = meta.StepBlockDelayed
 		}
 		return []meta.Op{s.putAt(topic, m.Version)}, nil
 	})
@@ -56,14 +56,14 @@ func (s *Service) Fence(ctx context.Context, name, token string, ifToken *string
 	return epoch, nil
 }
 
-// Admits is nil if the topic takes messages of a writer with that token, empty for none. Errors: Sealed; Fenced, with the
+// CheckWriter is nil if the topic takes messages of a writer with that token, empty for none. Errors: Sealed; Fenced, with the
 // current epoch.
-func (m *Map) Admits(op, token string) error {
+func (m *Map) CheckWriter(op, token string) error {
 	t, why := m.Topic, "the token is not that of the topic's exclusive writer"
 	switch {
 	case t.State != meta.TopicOpen:
 		return &queue.Error{Op: op, Subject: m.Name, Kind: queue.KindSealed, Code: queue.CodeTopicSealed, Message: "the topic is sealed"}
-	case t.Fence == t.FenceOf(token):
+	case t.FencingTokenHash == t.HashFencingToken(token):
 		return nil
 	case token == "":
 		why = "the topic has an exclusive writer, and the call has no token"

@@ -84,7 +84,7 @@ func (s *Service) planFork(ctx context.Context, m *Map, name *meta.Name, at Star
 		return nil, err
 	}
 	var sum meta.Archive
-	if !m.Whole() {
+	if !m.HasAllSegments() {
 		if m, sum, _, err = s.withSums(ctx, m); err != nil {
 			return nil, err
 		}
@@ -163,11 +163,11 @@ func (s *Service) forkEnd(ctx context.Context, m *Map, at Start, sum *meta.Archi
 	for _, one := range p.points {
 		h := one.head
 		if !one.archived {
-			sum.Messages, sum.Bytes = sum.Messages+uint64(h.Next-h.Start), sum.Bytes+h.KeptBytes()
+			sum.Messages, sum.Bytes = sum.Messages+uint64(h.Next-h.Start), sum.Bytes+h.RetainedBytes()
 		}
 		sum.Subtract(uint64(h.Next-max(one.Offset, h.Start)), h.Bytes-one.Bytes)
 		if one.guessed { // all of it, whatever its bytes are
-			one.Mark = meta.Past(h.Next)
+			one.Mark = meta.EndMark(h.Next)
 		}
 	}
 	return p.cut()

@@ -46,7 +46,7 @@ func normalHistory(c Config) (Config, error) {
 	var badFiles, badCompaction, badRetention error
 	c.Files, badFiles = choice("files", c.Files, meta.FilesParquet)
 	c.Compaction, badCompaction = choice("compaction", c.Compaction, meta.LatestPerKey)
-	c.Retention, badRetention = NormalRetention(c.Retention)
+	c.Retention, badRetention = NormalizeRetention(c.Retention)
 	err := cmp.Or(badFiles, badCompaction, badRetention, queue.Within("tombstone_grace", c.TombstoneGrace, 0, queue.MaxTTL))
 	switch compacted := c.Compaction == meta.LatestPerKey; {
 	case err != nil:
@@ -72,9 +72,9 @@ func choice(field, have, other string) (string, error) {
 	return have, queue.Invalid(field, nil, "must be %s or %s", none, other)
 }
 
-// NormalRetention validates a retention, with times rounded to milliseconds. Errors are Invalid and name the field as the API
+// NormalizeRetention validates a retention, with times rounded to milliseconds. Errors are Invalid and name the field as the API
 // does.
-func NormalRetention(r Retention) (Retention, error) {
+func NormalizeRetention(r Retention) (Retention, error) {
 	r.Age, r.Consumed = r.Age.Round(time.Millisecond), r.Consumed.Round(time.Millisecond)
 	for _, f := range []struct {
 		field string
@@ -132,7 +132,7 @@ func ParseRetention(text string) (r Retention, err error) {
 		}
 		given[name] = true
 	}
-	return NormalRetention(r)
+	return NormalizeRetention(r)
 }
 
 // withDefault gives a new topic the retention of the deployment unless it has its own. Topics that keep the newest message of

@@ -17,7 +17,7 @@ import (
 func (s *Service) load(ctx context.Context, name string) (*Map, error) {
 	m, err := s.resolve(ctx, name)
 	if err == nil && (len(m.passed()) > s.keepSealed || slices.ContainsFunc(slices.Collect(maps.Values(m.Subscriptions)), m.lists)) {
-		s.Alert(ctx, m, false) // the leader archives some
+		s.RequestRebalance(ctx, m, false) // the leader archives some
 	}
 	return m, err
 }
@@ -27,8 +27,8 @@ func (s *Service) OpenID(ctx context.Context, name string, id queue.TopicID) (*M
 	return s.loadID(ctx, name, id)
 }
 
-// Forget removes a topic from the cache, after its segments have changed.
-func (s *Service) Forget(name string) { s.cache.drop(name) }
+// Invalidate removes a topic from the cache, after its segments have changed.
+func (s *Service) Invalidate(name string) { s.cache.drop(name) }
 
 // loadID reads a topic's partition. Its pages are not one snapshot: if segments are changed between two of them, the ring has
 // gaps or overlaps, and is read again.
@@ -130,7 +130,7 @@ func (s *Service) Heads(ctx context.Context, m *Map, segs []*meta.Segment) ([]*m
 				if !ok {
 					return &queue.Error{Op: "read heads", Subject: keys[i].String(), Kind: queue.KindCorrupt, Message: "a segment has no head"}
 				}
-				out[base+i] = m.Sees(head)
+				out[base+i] = m.VisibleHead(head)
 			}
 			return nil
 		})

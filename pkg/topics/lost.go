@@ -88,7 +88,7 @@ func (s *Service) headsWithLoss(ctx context.Context, st *Status, move *meta.Payl
 		for id := range move.Segments {
 			unread[id] = true
 		}
-	} else if !st.Whole() {
+	} else if !st.HasAllSegments() {
 		for seg, err := range st.older(ctx, "", 0) {
 			if err != nil {
 				return nil, err
@@ -103,7 +103,7 @@ func (s *Service) headsWithLoss(ctx context.Context, st *Status, move *meta.Payl
 	items, err := meta.GetEach(ctx, s.meta, slices.Sorted(maps.Keys(unread)), meta.HeadKey)
 	for _, item := range items {
 		if head, ok := item.Record.(*meta.Head); ok {
-			heads = append(heads, st.Sees(head))
+			heads = append(heads, st.VisibleHead(head))
 		}
 	}
 	return heads, err
@@ -117,7 +117,7 @@ func (s *Service) countLost(ctx context.Context, t *meta.Topic, head *meta.Head,
 			return false
 		}
 		budget--
-		if s.payloads.Fate(ref, t.Config.Retention, now) == meta.PayloadLost {
+		if s.payloads.Status(ref, t.Config.Retention, now) == meta.PayloadLost {
 			at.Lost.Add(head, first, ref)
 		}
 		return true

@@ -40,8 +40,8 @@ type Map struct {
 // ID is the topic's id.
 func (m *Map) ID() queue.TopicID { return m.Topic.ID }
 
-// Sees is a head as the topic sees it: from the topic's start on, and in a fork up to its cut. Every reader goes by that.
-func (m *Map) Sees(h *meta.Head) *meta.Head { return m.Bounded(h, m.Topic.Start) }
+// VisibleHead is a head as the topic sees it: from the topic's start on, and in a fork up to its cut. Every reader goes by that.
+func (m *Map) VisibleHead(h *meta.Head) *meta.Head { return m.Bounded(h, m.Topic.Start) }
 
 // Route finds the open segment that owns a slot.
 func (m *Map) Route(slot queue.Slot) *meta.Segment {

@@ -107,7 +107,7 @@ func (s *Service) own(ctx context.Context, op, name string) (*Map, error) {
 }
 
 func isLink(ctx context.Context, op, name, target string) error {
-	e := queue.Invalid("topic", nil, "%q is a link to %q; give that name for the topic, or set or delete the link", name, ScopeOf(ctx).Show(target))
+	e := queue.Invalid("topic", nil, "%q is a link to %q; give that name for the topic, or set or delete the link", name, ScopeOf(ctx).Redact(target))
 	e.Op, e.Subject = op, name
 	return e
 }
@@ -115,7 +115,7 @@ func isLink(ctx context.Context, op, name, target string) error {
 func nameTaken(ctx context.Context, op string, by *meta.Name) error {
 	what := "a topic"
 	if by.IsLink() {
-		what = fmt.Sprintf("a link to %q", ScopeOf(ctx).Show(by.Link))
+		what = fmt.Sprintf("a link to %q", ScopeOf(ctx).Redact(by.Link))
 	}
 	return &queue.Error{
 		Op: op, Subject: by.Name, Kind: queue.KindExists, Code: queue.CodeTopicExists,

@@ -20,7 +20,7 @@ func newOwners() owners {
 }
 
 func (o owners) note(m *Map) {
-	named := m.Topic.Config.ForCompactor()
+	named := m.Topic.Config.AffectsCompactor()
 	if !named && o.Len() == 0 {
 		return
 	}

@@ -82,7 +82,7 @@ func parsePath(rule string) ([]step, bool) {
 			if !closed || err != nil || strconv.FormatUint(n, 10) != digits {
 				return nil, false
 			}
-			path = append(path, step{index: int(n), isIndex: true}) // #nosec G115 -- 31 bits
+			path = append(path, step{index: int(n), isIndex: true})
 			rest = after
 		default:
 			return nil, false
@@ -91,8 +91,8 @@ func parsePath(rule string) ([]step, bool) {
 	return path, true
 }
 
-// Set reports whether there is a rule.
-func (r Rule) Set() bool { return r.header != "" || len(r.path) > 0 }
+// IsSet reports whether there is a rule.
+func (r Rule) IsSet() bool { return r.header != "" || len(r.path) > 0 }
 
 // NeedsBody reports whether Key looks at a message's body.
 func (r Rule) NeedsBody() bool { return len(r.path) > 0 }

@@ -56,12 +56,12 @@ func (p Policy) Score(r meta.Rate) float64 {
 	return score
 }
 
-// Observe checks a head after a commit whose first message is at first, without a store call. It requests a rebalance of the topic
+// ObserveCommit checks a head after a commit whose first message is at first, without a store call. It requests a rebalance of the topic
 // if the load exceeds the target, and a visit of the compactor if the topic's retention has something new to look at. pressed means
 // that the store has been throttling.
-func (s *Service) Observe(ctx context.Context, m *Map, head *meta.Head, first queue.Offset, pressed bool) {
+func (s *Service) ObserveCommit(ctx context.Context, m *Map, head *meta.Head, first queue.Offset, pressed bool) {
 	if pressed || head != nil && s.Policy(m).fast(head) {
-		s.Alert(ctx, m, pressed)
+		s.RequestRebalance(ctx, m, pressed)
 	}
 	if head != nil && (overfull(m, head) || refilled(m, head, first)) {
 		s.alertRetention(ctx, m)
@@ -75,13 +75,13 @@ func (p Policy) fast(head *meta.Head) bool {
 	if n == 0 {
 		return false
 	}
-	pace, ok := head.Pace(head.Tail[n-1].VisibleAt())
+	pace, ok := head.RecentRate(head.Tail[n-1].VisibleAt())
 	return ok && p.Score(pace) > 1
 }
 
-// Alert asks the leader to rebalance a topic, and wakes it. It writes at most once in a while for each topic. Errors are
+// RequestRebalance asks the leader to rebalance a topic, and wakes it. It writes at most once in a while for each topic. Errors are
 // ignored, because the next commit under load asks again.
-func (s *Service) Alert(ctx context.Context, m *Map, pressed bool) {
+func (s *Service) RequestRebalance(ctx context.Context, m *Map, pressed bool) {
 	if !s.alerts.due(m.ID(), s.clock(), pressed) {
 		return
 	}
@@ -90,7 +90,7 @@ func (s *Service) Alert(ctx context.Context, m *Map, pressed bool) {
 	w := s.newRequest(m)
 	found := meta.Absent() // must not replace a request that has Pressed set
 	if pressed {
-		w.Pressed, found = w.Put, meta.Any()
+		w.LastContention, found = w.Written, meta.Any()
 	}
 	if s.requestRebalance(ctx, w, found) == nil {
 		s.wakeLeader()
@@ -98,13 +98,13 @@ func (s *Service) Alert(ctx context.Context, m *Map, pressed bool) {
 }
 
 func (s *Service) newRequest(m *Map) *meta.RebalanceRequest {
-	return &meta.RebalanceRequest{Topic: m.ID(), Name: m.Name, Put: s.clock.Millis()}
+	return &meta.RebalanceRequest{Topic: m.ID(), Name: m.Name, Written: s.clock.Millis()}
 }
 
 // requestRebalance puts a request, unless there is one that found does not allow to replace.
 func (s *Service) requestRebalance(ctx context.Context, w *meta.RebalanceRequest, found meta.Condition) error {
 	_, err := s.meta.Apply(ctx, meta.Put{Record: w, If: found, Version: meta.NewVersion(s.ids)})
-	if meta.IsRefused(err, meta.ReasonExists) {
+	if meta.IsConditionFailed(err, meta.ReasonExists) {
 		return nil
 	}
 	return err

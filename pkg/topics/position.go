@@ -75,7 +75,7 @@ func (s *Service) locate(ctx context.Context, m *Map, field string, start Start)
 	case StartCut:
 		err = p.atCut(field, start.Cut)
 	case StartOffset:
-		if len(p.points) > 1 || !m.Whole() {
+		if len(p.points) > 1 || !m.HasAllSegments() {
 			return nil, queue.Invalid(field, nil, "is an offset, and the topic has had several segments or is a fork; give a message id or a cut")
 		}
 		err = p.atCut(field, map[queue.SegmentID]queue.Offset{p.points[0].ID: start.Message.Offset})
@@ -96,9 +96,9 @@ func (s *Service) pointsOf(ctx context.Context, m *Map, archived bool) (*positio
 	p := &position{before: m.archived}
 	for i, seg := range m.Segments {
 		news := heads[i].Sealed && seg.Sealed == 0 && m.Topic.State == meta.TopicOpen
-		p.points = append(p.points, &point{Point: meta.Point{Segment: seg, News: news}, head: heads[i]})
+		p.points = append(p.points, &point{Point: meta.Point{Segment: seg, NewlySealed: news}, head: heads[i]})
 	}
-	if archived && !m.Whole() {
+	if archived && !m.HasAllSegments() {
 		p.before = 0
 		for seg, err := range m.older(ctx, "", 0) {
 			if err != nil {

@@ -21,7 +21,7 @@ func (s *Service) Pause(ctx context.Context, name string, paused bool) (Status, 
 		if m, err = s.Reload(ctx, name); err != nil || m.Topic.Paused == paused {
 			return nil, err
 		}
-		topic := m.Topic.Changed(s.clock.Millis())
+		topic := m.Topic.Revised(s.clock.Millis())
 		topic.Paused = paused
 		return []meta.Op{s.putAt(topic, m.Version)}, nil
 	})
@@ -94,9 +94,9 @@ func (s *Service) BeginPurge(ctx context.Context, name string) (m *Map, waiting 
 	return m, waiting, err
 }
 
-// Purge takes the results of BeginPurge. It truncates the topic at its end and drops the messages that wait, in one transaction,
+// CommitPurge takes the results of BeginPurge. It truncates the topic at its end and drops the messages that wait, in one transaction,
 // and returns how many were stored.
-func (s *Service) Purge(ctx context.Context, begun *Map, waiting bool) (stored uint64, err error) {
+func (s *Service) CommitPurge(ctx context.Context, begun *Map, waiting bool) (stored uint64, err error) {
 	const op = "purge topic"
 	err = s.commit(ctx, op, begun.Name, func() (ops []meta.Op, _ error) {
 		m, err := s.own(ctx, op, begun.Name)

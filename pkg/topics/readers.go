@@ -42,7 +42,7 @@ func (m *Map) FindEach(ctx context.Context, ids []queue.SegmentID) ([]*meta.Segm
 	for _, id := range ids {
 		if seg := m.Segment(id); seg != nil {
 			out = append(out, seg)
-		} else if !m.Whole() {
+		} else if !m.HasAllSegments() {
 			absent = append(absent, id)
 		}
 	}

@@ -48,19 +48,19 @@ func TestRebalanceRequests(t *testing.T) {
 		}
 		return w
 	}
-	a.Alert(t.Context(), m, false)
-	if w := request(); w.Pressed != 0 || woken != 1 {
+	a.RequestRebalance(t.Context(), m, false)
+	if w := request(); w.LastContention != 0 || woken != 1 {
 		t.Errorf("after an alert of load: %+v, woken %d times", w, woken)
 	}
 	now = now.Add(time.Second)
-	process().Alert(t.Context(), m, true)
+	process().RequestRebalance(t.Context(), m, true)
 	first := queue.MillisOf(now)
-	if w := request(); w.Pressed != first || woken != 2 {
+	if w := request(); w.LastContention != first || woken != 2 {
 		t.Errorf("after an alert of pressure: %+v, woken %d times", w, woken)
 	}
 	now = now.Add(time.Second)
-	process().Alert(t.Context(), m, false)
-	if w := request(); w.Pressed != first {
+	process().RequestRebalance(t.Context(), m, false)
+	if w := request(); w.LastContention != first {
 		t.Errorf("an alert of load took the pressure away: %+v", w)
 	}
 	least := 3
@@ -73,7 +73,7 @@ func TestRebalanceRequests(t *testing.T) {
 	}
 	store.fails = false
 	now = now.Add(time.Second)
-	if _, err := a.Update(t.Context(), "t", topics.Patch{MinSegments: &least}); err != nil || request().Put != queue.MillisOf(now) || request().Pressed != 0 {
+	if _, err := a.Update(t.Context(), "t", topics.Patch{MinSegments: &least}); err != nil || request().Written != queue.MillisOf(now) || request().LastContention != 0 {
 		t.Errorf("%v, %+v", err, request())
 	}
 }

@@ -85,7 +85,7 @@ func (s *Service) bytesBelow(ctx context.Context, m *Map, h *meta.Head, off queu
 		next, most = min(end, r.Hi), most-1
 		return most != 0
 	})
-	sum = min(sum+h.KeptBytes()/uint64(h.Next-h.Start)*uint64(r.Hi-next), h.KeptBytes())
+	sum = min(sum+h.RetainedBytes()/uint64(h.Next-h.Start)*uint64(r.Hi-next), h.RetainedBytes())
 	if backwards {
 		return h.Bytes - sum, err
 	}

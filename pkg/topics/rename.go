@@ -60,7 +60,7 @@ func (s *Service) planRename(ctx context.Context, name, to string, leaveLink boo
 		return "", nil, nameTaken(ctx, op, next.Name)
 	}
 	now := s.clock.Millis()
-	topic, moved := old.topic.Changed(now), *old.Name
+	topic, moved := old.topic.Revised(now), *old.Name
 	topic.Name = to
 	moved.Name, moved.First, moved.Former = to, cmp.Or(moved.First, name), name
 	left := meta.Op(meta.Delete{Key: old.Key(), If: meta.At(old.version), Kind: meta.KindName})

@@ -34,14 +34,14 @@ func (s *Service) retentionWork(id queue.TopicID, due queue.Millis) meta.Op {
 // overfull reports whether one segment alone holds a tenth more than its topic should.
 func overfull(m *Map, head *meta.Head) bool {
 	most := m.Topic.Config.Retention.Bytes
-	return most > 0 && m.Sees(head).KeptBytes() > uint64(most+most/10) // #nosec G115 -- positive
+	return most > 0 && m.VisibleHead(head).RetainedBytes() > uint64(most+most/10)
 }
 
 // refilled reports whether a commit whose first message is at first ended a time without messages in its segment. The compactor seldom
 // looks at a topic that has none.
 func refilled(m *Map, head *meta.Head, first queue.Offset) bool {
 	r := m.Topic.Config.Retention
-	return (r.Bytes > 0 || r.Consumed > 0) && m.Sees(head).Start == first
+	return (r.Bytes > 0 || r.Consumed > 0) && m.VisibleHead(head).Start == first
 }
 
 // alertRetention has the compactor look at the topic in its next run. It writes at most once in a while for each topic. Errors are

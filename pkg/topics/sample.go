@@ -43,7 +43,7 @@ func (s *Service) sampleOf(ctx context.Context, st Status) (_ *sample, err error
 	for i, head := range st.heads {
 		p.segs[head.Segment] = sampled{st.Segments[i], head}
 	}
-	if st.Whole() {
+	if st.HasAllSegments() {
 		return p, nil
 	}
 	if p.gap, err = p.addFrom(ctx, st.Topic.Start.Behind+1); err != nil {
@@ -107,7 +107,7 @@ func (p *sample) add(ctx context.Context, segs []*meta.ArchivedSegment) error {
 	items, err := meta.GetEach(ctx, p.m.store, segs, func(seg *meta.ArchivedSegment) meta.Key { return meta.HeadKey(seg.ID) })
 	for i, item := range items {
 		if head, ok := item.Record.(*meta.Head); ok { // else retention has just removed the segment
-			p.segs[head.Segment] = sampled{&segs[i].Segment, p.m.Sees(head)}
+			p.segs[head.Segment] = sampled{&segs[i].Segment, p.m.VisibleHead(head)}
 		}
 	}
 	return err

@@ -32,7 +32,7 @@ func CheckScope(ctx context.Context, what string, topics ...*Map) error {
 			return &queue.Error{
 				Op: "check scope", Subject: m.Name, Kind: queue.KindDenied, Code: queue.CodeForbidden,
 				Message: fmt.Sprintf("%q leads to a topic outside the token's prefixes, and %s would outlive that link; use a token that covers the topic's own name",
-					scope.Show(cmp.Or(m.Via, m.Name)), what),
+					scope.Redact(cmp.Or(m.Via, m.Name)), what),
 			}
 		}
 	}
@@ -51,8 +51,8 @@ func (s *Service) CheckScopeOf(ctx context.Context, what, name string) error {
 	return CheckScope(ctx, what, m)
 }
 
-// Suspension explains why something that a token has set no longer works; what is its kind, as in "trigger". It names no topic.
-func Suspension(what string) string {
+// SuspensionMessage explains why something that a token has set no longer works; what is its kind, as in "trigger". It names no topic.
+func SuspensionMessage(what string) string {
 	return fmt.Sprintf("the %s is suspended: it was set by a token with prefixes, and a topic now has a name outside them; set it again with a token that covers that name", what)
 }
 
@@ -63,7 +63,7 @@ var errSuspended = errors.New("outside the stored scope")
 func IsSuspended(err error) bool { return errors.Is(err, errSuspended) }
 
 func suspended(what, subject string) error {
-	return &queue.Error{Op: "open topic", Subject: subject, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound, Message: Suspension(what), Err: errSuspended}
+	return &queue.Error{Op: "open topic", Subject: subject, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound, Message: SuspensionMessage(what), Err: errSuspended}
 }
 
 // deletedTarget is the cause of the error of a link whose topic was deleted. It holds that topic's last name.
@@ -82,7 +82,7 @@ func dangling(link, target string) error {
 // hideTarget adapts the error of a load to the caller's scope. The load cannot do that itself, as callers share it.
 func hideTarget(ctx context.Context, link string, err error) error {
 	if target, ok := errors.AsType[deletedTarget](err); ok {
-		return dangling(link, ScopeOf(ctx).Show(string(target)))
+		return dangling(link, ScopeOf(ctx).Redact(string(target)))
 	}
 	return err
 }

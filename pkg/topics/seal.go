@@ -9,7 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Seal ends a topic: after it has returned nil, no produce call succeeds. The heads close at once, or after the last delayed
+// MarkSealed ends a topic: after it has returned nil, no produce call succeeds. The heads close at once, or after the last delayed
 // message. It is idempotent, and finishes a seal that was interrupted. On a topic that ever delayed it takes a little more than
 // MapLease.
 //
@@ -17,7 +17,7 @@ import (
 // delay.Service.Seal, which also moves them and wakes those who wait for messages.
 //
 // Errors: NotFound with CodeTopicNotFound; Invalid for a link, and as DeadLetterTargets; the store's.
-func (s *Service) Seal(ctx context.Context, name string, deadLetter bool) (Status, error) {
+func (s *Service) MarkSealed(ctx context.Context, name string, deadLetter bool) (Status, error) {
 	const op = "seal topic"
 	var m *Map
 	err := s.commit(ctx, op, name, func() (_ []meta.Op, err error) {
@@ -44,12 +44,12 @@ func (s *Service) planSeal(ctx context.Context, m *Map, deadLetter bool) ([]meta
 			return nil, err
 		}
 	}
-	topic := m.Topic.Changed(s.clock.Millis())
+	topic := m.Topic.Revised(s.clock.Millis())
 	if topic.DeadLetterDelayed = deadLetter; topic.State == meta.TopicSealed {
 		return []meta.Op{s.putAt(topic, m.Version)}, nil
 	}
-	if topic.State, topic.Pending = meta.TopicSealed, meta.StepClose; topic.EverDelayed() {
-		topic.Pending = meta.StepBar
+	if topic.State, topic.Pending = meta.TopicSealed, meta.StepSealHeads; topic.EverDelayed() {
+		topic.Pending = meta.StepBlockDelayed
 	}
 	// If the name is another topic's by now, the record of this one has changed, too.
 	old, version, err := meta.Fetch[*meta.Name](ctx, s.meta, meta.NameKey(m.Name))
@@ -87,7 +87,7 @@ func (s *Service) DeadLetterTargets(ctx context.Context, m *Map) (out []DeadLett
 			return nil, queue.Invalid("delayed", nil, "subscription %q has no dead-letter topic", name)
 		}
 		dead, err := s.DeadLetterTopic(ctx, m, sub)
-		if queue.Is(err, queue.KindNotFound) || err == nil && dead.Topic.Barred() {
+		if queue.Is(err, queue.KindNotFound) || err == nil && dead.Topic.SealedOrFenced() {
 			return nil, queue.Invalid("delayed", nil, "the dead-letter topic of subscription %q is deleted, sealed or fenced", name)
 		}
 		if err != nil {

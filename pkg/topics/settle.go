@@ -31,19 +31,19 @@ func (s *Service) settleAfter(ctx context.Context, m *Map) error {
 	s.cache.drop(m.Name)
 	m, err := s.loadID(ctx, m.Name, m.ID())
 	if err == nil {
-		_, err = s.Settle(ctx, m)
+		_, err = s.RunPendingSteps(ctx, m)
 	}
 	return queue.Unsure(err, true)
 }
 
-// Settle takes the pending steps of the seal or fence that a map knows of, until it is complete, replaced by a later one, or
+// RunPendingSteps takes the pending steps of the seal or fence that a map knows of, until it is complete, replaced by a later one, or
 // delayed messages wait. It returns the topic's record as it is then. If nothing is pending it makes no store call.
 //
 // Errors: NotFound with CodeTopicNotFound; the store's, and the next call continues.
-func (s *Service) Settle(ctx context.Context, m *Map) (*meta.Topic, error) {
+func (s *Service) RunPendingSteps(ctx context.Context, m *Map) (*meta.Topic, error) {
 	t := m.Topic
 	for range maxTries {
-		if t.Pending == "" || t.Gate() != m.Topic.Gate() {
+		if t.Pending == "" || t.HeadFenceEpoch() != m.Topic.HeadFenceEpoch() {
 			return t, nil
 		}
 		next, err := s.step(ctx, m, t)
@@ -67,21 +67,21 @@ func (s *Service) Settle(ctx context.Context, m *Map) (*meta.Topic, error) {
 // step takes the step that t has pending, and returns the one that is pending then.
 func (s *Service) step(ctx context.Context, m *Map, t *meta.Topic) (meta.Step, error) {
 	switch t.Pending {
-	case meta.StepClose:
+	case meta.StepSealHeads:
 		return "", eachOpen(ctx, m, s.seal)
 	case meta.StepDrain:
 		if waits, err := s.delayedWait(ctx, t); waits || err != nil {
 			return meta.StepDrain, err
 		}
-		return meta.StepClose, nil
-	case meta.StepGate, meta.StepBar:
+		return meta.StepSealHeads, nil
+	case meta.StepRaiseFence, meta.StepBlockDelayed:
 	}
 	leases := time.NewTimer(leaseWait)
 	defer leases.Stop()
 	err := eachOpen(ctx, m, func(ctx context.Context, seg *meta.Segment) error {
-		return s.sure(ctx, meta.RaiseGate{Segment: seg.ID, Gate: t.Gate()})
+		return s.sure(ctx, meta.RaiseFenceEpoch{Segment: seg.ID, FenceEpoch: t.HeadFenceEpoch()})
 	})
-	if err != nil || t.Pending == meta.StepGate {
+	if err != nil || t.Pending == meta.StepRaiseFence {
 		return "", err
 	}
 	select {
@@ -105,13 +105,13 @@ func eachOpen(ctx context.Context, m *Map, do func(context.Context, *meta.Segmen
 }
 
 // advance notes that the step of t is done, unless another is pending by now. That nothing waits holds only for the record as
-// it was before the index was read (HoldDelayed).
+// it was before the index was read (KeepDraining).
 func (s *Service) advance(ctx context.Context, t *meta.Topic, next meta.Step) (*meta.Topic, error) {
 	return swap(ctx, s, t.Key(), func(old *meta.Topic) (*meta.Topic, error) {
-		if old.State != t.State || old.Gate() != t.Gate() || old.Pending != t.Pending || t.Pending == meta.StepDrain && old.Modified != t.Modified {
+		if old.State != t.State || old.HeadFenceEpoch() != t.HeadFenceEpoch() || old.Pending != t.Pending || t.Pending == meta.StepDrain && old.Modified != t.Modified {
 			return old, nil
 		}
-		topic := old.Changed(s.clock.Millis())
+		topic := old.Revised(s.clock.Millis())
 		topic.Pending = next
 		return topic, nil
 	})
@@ -124,7 +124,7 @@ func (s *Service) delayedWait(ctx context.Context, t *meta.Topic) (bool, error) 
 	for shard := range max(t.DelayShards, 1) {
 		for d, err := range meta.Records[*meta.Delayed](ctx, s.meta, meta.Range{PK: meta.DelayedPK(t.ID, shard), To: meta.DelayedEnd, Limit: page}) {
 			// A seal waits until purged entries are removed, as nothing does that afterwards.
-			if err != nil || len(d.Gone) < len(d.Slots) && (!t.Purged(d) || t.Pending == meta.StepDrain) {
+			if err != nil || len(d.Removed) < len(d.Slots) && (!t.Purged(d) || t.Pending == meta.StepDrain) {
 				return true, err
 			}
 		}
@@ -137,14 +137,14 @@ func (s *Service) delayedWait(ctx context.Context, t *meta.Topic) (bool, error) 
 	return false, nil
 }
 
-// HoldDelayed makes sure that the entries in a topic's delayed index will be promoted, also those that came after its seal. held
+// KeepDraining makes sure that the entries in a topic's delayed index will be promoted, also those that came after its seal. held
 // is false if it is too late for that: what is still there stays there.
-func (s *Service) HoldDelayed(ctx context.Context, m *Map) (held bool, _ error) {
+func (s *Service) KeepDraining(ctx context.Context, m *Map) (held bool, _ error) {
 	t, err := swap(ctx, s, m.Topic.Key(), func(old *meta.Topic) (*meta.Topic, error) {
 		if old.Pending != meta.StepDrain {
 			return old, nil
 		}
-		return old.Changed(s.clock.Millis()), nil // who has read the index must read it again
+		return old.Revised(s.clock.Millis()), nil // who has read the index must read it again
 	})
 	return err == nil && !t.Closed(), err
 }

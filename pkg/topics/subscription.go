@@ -181,8 +181,8 @@ func (s *Service) settleExisting(ctx context.Context, m *Map, stored, want *meta
 	}
 	want.SQS = have.SQS // the SQS API compares attributes by its own rules
 	scope := ScopeOf(ctx)
-	how := differences(scope.ShowConfig(have.SubscriptionConfig), scope.ShowConfig(want.SubscriptionConfig))
-	if have.DeadLetterTopic != want.DeadLetterTopic && scope.Show(have.DeadLetterTopic) == scope.Show(want.DeadLetterTopic) {
+	how := differences(scope.RedactConfig(have.SubscriptionConfig), scope.RedactConfig(want.SubscriptionConfig))
+	if have.DeadLetterTopic != want.DeadLetterTopic && scope.Redact(have.DeadLetterTopic) == scope.Redact(want.DeadLetterTopic) {
 		how = append(how, "dead_letter_topic: another topic") // both names are hidden
 	}
 	if have.Start != want.Start {
@@ -219,7 +219,7 @@ func (s *Service) UpdateSubscription(ctx context.Context, topic, name string, pa
 		if err != nil {
 			return err
 		}
-		if config.Chained() != sub.Chained() {
+		if config.TracksKeys() != sub.TracksKeys() {
 			return queue.Invalid("max_in_flight_per_key", nil, "can be changed, but without ordering by key it cannot be added or removed; create another subscription")
 		}
 		if sub.SubscriptionConfig = config; patch.DeadLetterTopic == nil {
@@ -349,7 +349,7 @@ func (s *Service) DeleteSubscription(ctx context.Context, topic, name string) er
 		_, err = s.meta.Transact(ctx, []meta.Op{
 			meta.Delete{Key: key, If: meta.At(version), Kind: meta.KindSubscription}, s.retire(m.ID(), sub.ID),
 		})
-		_, refused := meta.AsRefused(err)
+		_, refused := meta.AsConditionFailed(err)
 		lost := queue.Is(err, queue.KindOutcomeUnknown)
 		if !refused && !lost {
 			return queue.Unsure(err, unknown)

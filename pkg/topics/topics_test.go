@@ -249,8 +249,8 @@ func TestConcurrentReloadsShareReads(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if n := r.meter.Snapshot().Sub(before).Calls(); n > 2*callers || r.cache.locks.Held() != 0 {
-		t.Errorf("%d calls, %d locks held", n, r.cache.locks.Held())
+	if n := r.meter.Snapshot().Sub(before).Calls(); n > 2*callers || r.cache.locks.Len() != 0 {
+		t.Errorf("%d calls, %d locks held", n, r.cache.locks.Len())
 	}
 }
 
@@ -320,11 +320,11 @@ func TestDelayedUntil(t *testing.T) {
 	}
 	// The last put under the long max_delay may have come with the first update.
 	last := start.Add(time.Minute + 100*time.Hour)
-	if !m.Topic.Promotes(last) || m.Topic.Promotes(last.Add(2*delayedSlack)) || !m.Topic.EverDelayed() {
+	if !m.Topic.NeedsPromotion(last) || m.Topic.NeedsPromotion(last.Add(2*delayedSlack)) || !m.Topic.EverDelayed() {
 		t.Errorf("delayed until %v, want a little after %v", m.Topic.DelayedUntil, last)
 	}
 	r.create(t, "normal", Config{})
-	if m, _ := r.Open(t.Context(), "normal"); m.Topic.Promotes(start) || m.Topic.EverDelayed() {
+	if m, _ := r.Open(t.Context(), "normal"); m.Topic.NeedsPromotion(start) || m.Topic.EverDelayed() {
 		t.Error("a normal topic promotes")
 	}
 }
@@ -354,7 +354,7 @@ func TestDelays(t *testing.T) {
 			t.Fatal(err)
 		}
 		st, err := r.Update(t.Context(), "a", step.patch)
-		if err != nil || st.Topic.Config.Times().DelaysCount() != step.count {
+		if err != nil || st.Topic.Config.Times().AllowsDelay() != step.count {
 			t.Errorf("step %d: %+v, %v", i, st.Topic.Config, err)
 		}
 		after, err := r.Open(t.Context(), "a")
@@ -362,9 +362,9 @@ func TestDelays(t *testing.T) {
 			t.Fatal(err)
 		}
 		was, is := before.Topic.Config.Times(), after.Topic.Config.Times()
-		same := was.DelaysCount() == is.DelaysCount() && (was.DefaultDelay > 0) == (is.DefaultDelay > 0)
-		if same != (before.Topic.Switched == after.Topic.Switched) {
-			t.Errorf("step %d: which messages are delayed changed at %v, then %v", i, before.Topic.Switched, after.Topic.Switched)
+		same := was.AllowsDelay() == is.AllowsDelay() && (was.DefaultDelay > 0) == (is.DefaultDelay > 0)
+		if same != (before.Topic.TimesChanged == after.Topic.TimesChanged) {
+			t.Errorf("step %d: which messages are delayed changed at %v, then %v", i, before.Topic.TimesChanged, after.Topic.TimesChanged)
 		}
 	}
 	for _, p := range []Patch{{Delays: ptr("")}, {Delays: ptr("yes")}, {Delays: &ignored, DefaultDelay: &second}} {
@@ -392,7 +392,7 @@ func TestExpectDelayed(t *testing.T) {
 				t.Fatal(err)
 			}
 			puts += int(r.meter.Snapshot().Sub(before).Ops("put topic"))
-			if m, err = r.Open(t.Context(), topic); err != nil || !m.Topic.Promotes(due) || !m.Topic.Promotes(due.Add(delayedSlack/2)) {
+			if m, err = r.Open(t.Context(), topic); err != nil || !m.Topic.NeedsPromotion(due) || !m.Topic.NeedsPromotion(due.Add(delayedSlack/2)) {
 				t.Fatalf("minute %d: %s is not looked at when the message is due (%v)", minute, topic, err)
 			}
 		}
@@ -455,7 +455,7 @@ func TestDeleteSealsAndFreesTheName(t *testing.T) {
 	}
 	for _, seg := range first.Segments {
 		_, err := r.store.Apply(t.Context(), meta.Append{Segment: seg.ID, Epoch: 1, Refs: []meta.Ref{{Count: 1}}})
-		if !meta.IsRefused(err, meta.ReasonSealed) {
+		if !meta.IsConditionFailed(err, meta.ReasonSealed) {
 			t.Errorf("a commit after the delete: %v", err)
 		}
 	}

@@ -72,7 +72,7 @@ func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, dela
 		return nil, 0, nil
 	}
 	now := s.clock.Millis()
-	topic := m.Topic.Changed(now)
+	topic := m.Topic.Revised(now)
 	if delayed {
 		topic.Purges, topic.PurgingUntil = topic.Purges+1, 0
 	}
@@ -80,14 +80,14 @@ func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, dela
 		return nil, 0, err
 	}
 	sums := meta.Op(meta.Put{Record: &sum, If: sumAt, Version: meta.NewVersion(s.ids)})
-	if m.Whole() {
+	if m.HasAllSegments() {
 		sums = meta.Check{Key: sum.Key(), If: sumAt, Kind: sum.Kind()}
 	}
 	counted := kept.With(meta.DropTruncated, dropped, now)
 	ops := []meta.Op{
 		s.putAt(topic, m.Version), sums, meta.Put{Record: &counted, If: keptAt, Version: meta.NewVersion(s.ids)}, s.retentionWork(m.ID(), now),
 	}
-	return append(ops, m.Wake(now, s.ids)...), dropped.Messages, nil
+	return append(ops, m.WakeAncestors(now, s.ids)...), dropped.Messages, nil
 }
 
 // markStart raises a position to the topic's start, and counts the bytes before it. Heads stay guessed where nothing changes.

@@ -171,7 +171,7 @@ type leaves struct {
 
 func (s *leaves) Transact(_ context.Context, ops []meta.Op) ([]meta.Result, error) {
 	s.left = true
-	return nil, &queue.Error{Op: "test", Kind: queue.KindOutcomeUnknown, Err: &meta.Refused{Op: ops[0].Name(), Key: ops[0].Target(), Reason: meta.ReasonExists}}
+	return nil, &queue.Error{Op: "test", Kind: queue.KindOutcomeUnknown, Err: &meta.ConditionFailed{Op: ops[0].Name(), Key: ops[0].Target(), Reason: meta.ReasonExists}}
 }
 
 func (s *leaves) Get(ctx context.Context, key meta.Key) (meta.Item, error) {

@@ -48,14 +48,14 @@ func (s *Service) putNew(r meta.Record) meta.Put {
 
 // putAll puts new records in one transaction. If the outcome is unknown, it looks for the first record: ids are random, so
 // if it exists, the transaction took effect. The puts must be conditional, or a delayed request could
-// replace a head that has messages by an empty one. Records that are put once (meta.Once) are not tried again: the first
+// replace a head that has messages by an empty one. Records that are put once (meta.NoResend) are not tried again: the first
 // request could arrive after the record of the second one was used up.
 func (s *Service) putAll(ctx context.Context, ops []meta.Op) error {
 	unknown := false
 	for range maxTries {
 		_, err := s.meta.Transact(ctx, ops)
 		if !queue.Is(err, queue.KindOutcomeUnknown) {
-			r, refused := meta.AsRefused(err)
+			r, refused := meta.AsConditionFailed(err)
 			switch {
 			case refused && isOwn(ops[r.Index], r.Current):
 				return nil
@@ -73,7 +73,7 @@ func (s *Service) putAll(ctx context.Context, ops []meta.Op) error {
 		if rerr == nil && isOwn(ops[0], &item) {
 			return nil
 		}
-		if rerr != nil && !queue.Is(rerr, queue.KindNotFound) || meta.Once(ops[0]) {
+		if rerr != nil && !queue.Is(rerr, queue.KindNotFound) || meta.NoResend(ops[0]) {
 			return err
 		}
 	}
@@ -83,7 +83,7 @@ func (s *Service) putAll(ctx context.Context, ops []meta.Op) error {
 // isTaken reports whether a write was refused because of another one, and certainly had no effect: an error of KindOutcomeUnknown
 // may have a refusal as its cause.
 func isTaken(err error) bool {
-	_, refused := meta.AsRefused(err)
+	_, refused := meta.AsConditionFailed(err)
 	return refused && !queue.Is(err, queue.KindOutcomeUnknown)
 }
 
@@ -123,7 +123,7 @@ func swap[T meta.Record](ctx context.Context, s *Service, key meta.Key, change f
 		} else {
 			_, err = s.meta.Transact(ctx, append([]meta.Op{put}, beside...))
 		}
-		switch r, refused := meta.AsRefused(err); {
+		switch r, refused := meta.AsConditionFailed(err); {
 		case err == nil:
 			return next, nil
 		case refused && r.Current != nil && r.Current.Version == mine:

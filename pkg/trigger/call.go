@@ -60,15 +60,15 @@ func hopsOf(m *wire.Delivered) int {
 
 // accept adds claimed messages to a job, and reports whether it has released some instead.
 func (d *dispatcher) accept(ctx context.Context, j *job, deliveries []consume.Delivery) (refused bool) {
-	now, back := d.Clock.Millis(), releases{ordered: d.sub.Keyed()}
-	refuse := func(m *Message, how consume.Release, why string) {
+	now, back := d.Clock.Millis(), releases{ordered: d.sub.OrderedByKey()}
+	refuse := func(m *Message, how consume.ReleaseOptions, why string) {
 		back.add(m, how)
 		d.called, d.health.LastFailure, d.health.LastError = true, now, fmt.Sprintf("message %s %s", m.ID, why)
 	}
 	for i := range deliveries {
-		f := framing.Of(&deliveries[i])
+		f := framing.FromDelivery(&deliveries[i])
 		framing.HideSource(f, d.sub.Trigger.Scope)
-		framing.Each(f, func(one wire.Delivered, err error) {
+		framing.EachMessage(f, func(one wire.Delivered, err error) {
 			m := Message{Delivered: one, Hops: hopsOf(&one) + 1, FirstDelivered: deliveries[i].FirstDelivered, ClaimedFrom: deliveries[i].ClaimedFrom}
 			m.retainedFrom = deliveries[i].Ref.VisibleAt()
 			switch {
@@ -76,7 +76,7 @@ func (d *dispatcher) accept(ctx context.Context, j *job, deliveries []consume.De
 			case err != nil:
 				refuse(&m, d.retry(&m, &outcome{reason: "payload_unreadable"}), "cannot be read")
 			case m.Hops > d.config.MaxHops:
-				how := consume.Release{Reason: queue.ReasonMaxHops, DeadLetter: d.sub.DeadLetters(), HasDelay: true, Delay: time.Hour}
+				how := consume.ReleaseOptions{Reason: queue.ReasonMaxHops, DeadLetter: d.sub.DeadLetters(), HasDelay: true, Delay: time.Hour}
 				refuse(&m, how, "has reached max_hops: does the target produce to its own topic?")
 			default:
 				if f.Reference != nil {
@@ -126,7 +126,7 @@ func outcomeOf(r Result, messages int) *outcome {
 
 // call gives a job's next batch to the target.
 func (d *dispatcher) call(ctx context.Context, j *job) {
-	b := Batch{Topic: d.m.Name, TopicID: d.m.ID(), Subscription: d.sub.Name, Ordered: d.sub.Keyed(), Messages: d.nextBatch(j)}
+	b := Batch{Topic: d.m.Name, TopicID: d.m.ID(), Subscription: d.sub.Name, Ordered: d.sub.OrderedByKey(), Messages: d.nextBatch(j)}
 	b.Stale = d.staleCheck(b.Messages)
 	for i := range b.Messages {
 		b.Hops = max(b.Hops, b.Messages[i].Hops)
@@ -152,8 +152,8 @@ func (d *dispatcher) call(ctx context.Context, j *job) {
 		}
 		o, took := outcomeOf(r, len(b.Messages)), d.Clock().Sub(began)
 		stopped := r.Err != nil && errors.Is(limited.Err(), context.Canceled)
-		if d.Called != nil && !stopped {
-			d.Called(Call{Topic: b.Topic, Subscription: b.Subscription, Messages: len(b.Messages), Failed: o.failed, Took: took})
+		if d.OnCall != nil && !stopped {
+			d.OnCall(Call{Topic: b.Topic, Subscription: b.Subscription, Messages: len(b.Messages), Failed: o.failed, Duration: took})
 		}
 		return func() {
 			d.running, j.cancel = d.running-1, nil

@@ -111,7 +111,7 @@ func (d *dispatcher) claim(ctx context.Context, now queue.Millis) {
 		return
 	}
 	// If the dispatcher dies, a claim ahead has used up a delivery, which must not be the only one.
-	if d.quick && d.health.Failures == 0 && !d.sub.Spent(1) {
+	if d.quick && d.health.Failures == 0 && !d.sub.Exhausted(1) {
 		calls *= 2
 	}
 	if suspectsBlocked { // those beyond their share leave their places to other messages
@@ -170,7 +170,7 @@ func (d *dispatcher) claimFor(ctx context.Context, j *job, size int, searches []
 				d.fail(err)
 			}
 			if j.probe != noScope {
-				j.probe, j.untried = last.scope, last.selector != nil && last.selector.Untried
+				j.probe, j.untried = last.scope, last.selector != nil && last.selector.ExceptFailed
 			}
 			if searches[0].selector != nil && (last.selector == nil || len(got.Deliveries) == 0 && !got.More) && s.arrivals == arrivals {
 				s.onlySuspects = d.Clock.Millis()

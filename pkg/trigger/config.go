@@ -21,8 +21,8 @@ const (
 // MaxRetryAfter bounds Result.RetryAfter.
 const MaxRetryAfter = time.Hour
 
-// Normal fills in a config's defaults and holds it to its bounds. Errors are Invalid.
-func Normal(c Config) (Config, error) {
+// Normalize fills in a config's defaults and holds it to its bounds. Errors are Invalid.
+func Normalize(c Config) (Config, error) {
 	targets, size := 0, len(c.Secret)
 	for _, target := range []string{c.Function, c.URL, c.Command} {
 		if size += len(target); target != "" {

@@ -170,7 +170,7 @@ func TestThrottlingUsesNoDeliveryAndAChangeEndsTheRest(t *testing.T) {
 		r.answers(func(trigger.Batch) trigger.Result { return trigger.Result{Err: errDown, Throttled: true} })
 		r.send(3)
 		time.Sleep(40 * sec)
-		r.want("rest", r.health().Rest, 30*sec)
+		r.want("rest", r.health().Cooldown, 30*sec)
 		r.answers(nil)
 		r.trigger.Function = "mended"
 		r.put("t")

@@ -27,7 +27,7 @@ const (
 
 // recovered is the health after the target has handled a call. A Retry-After still applies: the call may have begun before it.
 func recovered(h meta.TriggerHealth) meta.TriggerHealth {
-	h.Failures, h.Rejections, h.Rest, h.RetryAt, h.ProbeRest, h.ProbeAt = 0, 0, 0, 0, 0, 0
+	h.Failures, h.Rejections, h.Cooldown, h.RetryAt, h.ProbeCooldown, h.ProbeAt = 0, 0, 0, 0, 0, 0
 	return h
 }
 
@@ -43,7 +43,7 @@ func deferred(h *meta.TriggerHealth, now queue.Millis) bool {
 }
 
 // resting reports whether the target is believed to be down, and gets only probes.
-func (d *dispatcher) resting() bool { return d.health.Rest > 0 }
+func (d *dispatcher) resting() bool { return d.health.Cooldown > 0 }
 
 // allowed is how many calls may be under way, and of what size. Each failure takes one call away. A resting target is probed with
 // single messages, so that an outage uses up the deliveries of few; claimProbe decides when.
@@ -63,7 +63,7 @@ func (d *dispatcher) downUntil(now queue.Millis) queue.Millis {
 	switch h := &d.health; {
 	case deferred(h, now) && h.DeferredUntil.Sub(now) > lastRest:
 		return h.DeferredUntil
-	case h.ProbeRest == lastRest && holds(h.ProbeAt, now) && !d.fewKeysFail():
+	case h.ProbeCooldown == lastRest && holds(h.ProbeAt, now) && !d.fewKeysFail():
 		return h.ProbeAt
 	}
 	return 0
@@ -144,13 +144,13 @@ func (d *dispatcher) recordFailure(j *job, o *outcome, now queue.Millis) {
 	switch {
 	case !d.resting() && h.Failures > patience && d.running == d.runningSuspects():
 		d.Logger.Warn("a trigger's target keeps failing, and is called less", "topic", d.m.Name, "subscription", d.sub.Name)
-		h.Rest, h.RetryAt = firstRest, now.Add(firstRest)
-		h.ProbeRest, h.ProbeAt = h.Rest, h.RetryAt
+		h.Cooldown, h.RetryAt = firstRest, now.Add(firstRest)
+		h.ProbeCooldown, h.ProbeAt = h.Cooldown, h.RetryAt
 	case d.resting() && j.probe != noScope && !blamesMessages:
-		h.Rest = min(2*h.Rest, lastRest)
-		if h.RetryAt = now.Add(h.Rest); j.untried {
-			h.ProbeRest = min(max(2*h.ProbeRest, firstRest), lastRest)
-			h.ProbeAt = now.Add(h.ProbeRest)
+		h.Cooldown = min(2*h.Cooldown, lastRest)
+		if h.RetryAt = now.Add(h.Cooldown); j.untried {
+			h.ProbeCooldown = min(max(2*h.ProbeCooldown, firstRest), lastRest)
+			h.ProbeAt = now.Add(h.ProbeCooldown)
 		}
 		// Early probes are made for the sake of good messages, and must not add dead letters to an outage.
 		o.uncounted = o.uncounted || j.early && d.sub.DeadLetters()

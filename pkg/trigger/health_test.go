@@ -78,7 +78,7 @@ func TestRejectionsDoNotSlowTheTrigger(t *testing.T) {
 			r.sendBodies(bad, "worse*", "400") // the successes have reset the count
 			r.after(2 * sec)
 			h := r.health()
-			r.want("rest, shown failures", []any{h.Rest, h.Failures}, []any{0 * sec, bad})
+			r.want("rest, shown failures", []any{h.Cooldown, h.Failures}, []any{0 * sec, bad})
 			r.wantPrompt(10, "late*", 200*ms)
 		})
 	}
@@ -91,7 +91,7 @@ func TestHundredsOfRejectionsAreAnOutage(t *testing.T) {
 		r.sendBodies(2000, "", "400")
 		r.minutes(5)
 		between(r, "calls", len(r.after(0).calls), 300, 330)
-		r.want("rest, dead letters", []any{r.health().Rest, r.left("dead")}, "[30s 0]")
+		r.want("rest, dead letters", []any{r.health().Cooldown, r.left("dead")}, "[30s 0]")
 	})
 	// Each of these messages has a dispatcher of its own, so the count has to be stored.
 	with(t, setup{sub: topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}}, func(r *rig) {
@@ -123,7 +123,7 @@ func TestGoodMessagesDoNotWaitForRetries(t *testing.T) {
 				r.minutes(3)
 				r.tick()
 				r.after(3 * sec)
-				r.want("rest", r.health().Rest >= 4*sec, true)
+				r.want("rest", r.health().Cooldown >= 4*sec, true)
 				r.wantPrompt(1, c.goodKey, 1500*ms)
 				// Now the trigger runs at full speed, and all retries are due.
 				r.after(2 * sec)
@@ -213,7 +213,7 @@ func TestFairKeysDoNotWaitForAFailingKey(t *testing.T) {
 			body  string
 			batch int
 		}{{"500", 1}, {"500", 10}, {"hang", 1}} {
-			if !sub.Fair || c.batch > 1 && sub.Chained() {
+			if !sub.Fair || c.batch > 1 && sub.TracksKeys() {
 				continue
 			}
 			inServerAndLambda(t, fmt.Sprint(name, " ", c), setup{sub: sub, trigger: trigger.Config{BatchSize: c.batch}}, func(r *rig) {
@@ -238,7 +238,7 @@ func TestFairKeyBehindALargeBacklogOfRejections(t *testing.T) {
 			r.sendBodies(10_000, "bad", "400")
 		}
 		r.after(40 * sec)
-		r.want("rest", r.health().Rest, 30*sec)
+		r.want("rest", r.health().Cooldown, 30*sec)
 		r.wantPrompt(1, "good", sec)
 	})
 }

@@ -119,7 +119,7 @@ func (d *dispatcher) upkeep(ctx context.Context) error {
 // count finds the claims of dispatchers that have handed over, have died, or work alone: their calls count towards the concurrency.
 // After this one's first claim they only become fewer.
 func (d *dispatcher) count(ctx context.Context) error {
-	live, err := d.consumer.Claims(ctx, d.m, d.sub)
+	live, err := d.consumer.LiveClaims(ctx, d.m, d.sub)
 	if err != nil {
 		return err
 	}

@@ -99,7 +99,7 @@ func (d *dispatcher) mark(ctx context.Context, segments []queue.SegmentID, until
 	errs := make([]error, len(ops))
 	for i, op := range ops {
 		g.Go(func() error {
-			if _, err := d.Meta.Apply(ctx, op); !meta.IsRefused(err, meta.ReasonAbsent) {
+			if _, err := d.Meta.Apply(ctx, op); !meta.IsConditionFailed(err, meta.ReasonAbsent) {
 				errs[i] = err
 			}
 			return nil

@@ -66,9 +66,9 @@ func (d *dispatcher) probeScope(now queue.Millis) scope {
 func (d *dispatcher) probeSearches(widest scope) (searches []search) {
 	var skippable []uint64
 	add := func(s scope, untried bool, except ...[]uint64) {
-		selector := &consume.Selector{Untried: untried, ExceptKeys: slices.Concat(except...), Probe: true, SkippableKeys: skippable}
+		selector := &consume.Selector{ExceptFailed: untried, ExceptKeys: slices.Concat(except...), Probe: true, SkippableKeys: skippable}
 		repeats := slices.ContainsFunc(searches, func(o search) bool {
-			return o.scope == s && o.selector.Untried == untried && slices.Equal(o.selector.ExceptKeys, selector.ExceptKeys)
+			return o.scope == s && o.selector.ExceptFailed == untried && slices.Equal(o.selector.ExceptKeys, selector.ExceptKeys)
 		})
 		if s <= widest && !repeats {
 			searches = append(searches, search{s, selector})
@@ -115,11 +115,11 @@ func (d *dispatcher) claimProbe(ctx context.Context, now queue.Millis, calls int
 // dispatcher to stay; otherwise 0. A commit must still wake a dispatcher, so no marks are left for this wait.
 func (d *dispatcher) probeWait(now queue.Millis) queue.Millis {
 	switch h := &d.health; {
-	case d.supply.exhausted == noScope || h.Rest != lastRest:
+	case d.supply.exhausted == noScope || h.Cooldown != lastRest:
 		return 0
 	case !holds(h.ProbeAt, now):
 		return h.RetryAt
-	case h.ProbeRest == lastRest:
+	case h.ProbeCooldown == lastRest:
 		return h.ProbeAt
 	}
 	return 0

@@ -70,7 +70,7 @@ func notFound(name string, code queue.Code, message string) error {
 //
 // Errors: NotFound for topic or subscription; Invalid; Denied as topics.CheckScope; those of Hooks.Check; the store's.
 func (s *Service) Put(ctx context.Context, topic, subscription string, c Config) (_ Trigger, created bool, _ error) {
-	c, err := Normal(c)
+	c, err := Normalize(c)
 	if err != nil {
 		return Trigger{}, false, err
 	}
@@ -84,7 +84,7 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 	}
 	scope := topics.ScopeOf(ctx)
 	if have != nil && have.TriggerConfig == c && !scope.TakesOver(have.Scope, m.Name) {
-		s.Waker.Changed(m, sub) // the call that stored it may have stopped before this
+		s.Waker.OnChanged(m, sub) // the call that stored it may have stopped before this
 		return shown(m, sub), false, nil
 	}
 	if err := topics.CheckScope(ctx, "a trigger", m); err != nil {
@@ -131,11 +131,11 @@ func (s *Service) Get(ctx context.Context, topic, subscription string) (Trigger,
 	if err != nil {
 		return Trigger{}, err
 	}
-	return s.Of(ctx, m, sub)
+	return s.Describe(ctx, m, sub)
 }
 
-// Of is Get for a subscription that has been read, and has a trigger.
-func (s *Service) Of(ctx context.Context, m *topics.Map, sub *meta.Subscription) (Trigger, error) {
+// Describe is Get for a subscription that has been read, and has a trigger.
+func (s *Service) Describe(ctx context.Context, m *topics.Map, sub *meta.Subscription) (Trigger, error) {
 	st, err := s.readState(ctx, sub.Trigger.ID)
 	if err != nil {
 		return Trigger{}, err
@@ -147,9 +147,9 @@ func (s *Service) Of(ctx context.Context, m *topics.Map, sub *meta.Subscription)
 	}
 	out.Health.TriggerHealth = h
 	if suspended(m, sub) {
-		out.Health.LastFailure, out.Health.LastError = m.Topic.Modified, topics.Suspension("trigger")
+		out.Health.LastFailure, out.Health.LastError = m.Topic.Modified, topics.SuspensionMessage("trigger")
 	}
-	b, err := s.Consume.WholeBacklog(ctx, m, sub)
+	b, err := s.Consume.TotalBacklog(ctx, m, sub)
 	if b.Oldest != 0 {
 		out.Health.Lag = max(0, s.Clock.Millis().Sub(b.Oldest))
 	}
@@ -177,7 +177,7 @@ func (s *Service) List(ctx context.Context, topic string) (all []Trigger, _ erro
 	}
 	for _, m := range found {
 		for _, sub := range m.Triggered() {
-			t, err := s.Of(ctx, m, sub)
+			t, err := s.Describe(ctx, m, sub)
 			if err != nil {
 				return nil, err
 			}

@@ -22,7 +22,7 @@ func TestBounds(t *testing.T) {
 		"timeout":      {Function: "f", Timeout: time.Hour},
 		"max_hops":     {Function: "f", MaxHops: 1001},
 	} {
-		if _, err := trigger.Normal(c); !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), want) {
+		if _, err := trigger.Normalize(c); !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", want, err)
 		}
 	}

@@ -18,7 +18,9 @@ const (
 )
 
 // untouched gives messages back as if they had not been claimed.
-func untouched() *consume.Release { return &consume.Release{Uncounted: true, HasDelay: true} }
+func untouched() *consume.ReleaseOptions {
+	return &consume.ReleaseOptions{Uncounted: true, HasDelay: true}
+}
 
 // join adds a receipt to the last one if it continues that.
 func join(receipts []queue.Receipt, r queue.Receipt) []queue.Receipt {
@@ -44,11 +46,11 @@ type releases struct {
 }
 
 type releaseGroup struct {
-	how      consume.Release
+	how      consume.ReleaseOptions
 	receipts []queue.Receipt
 }
 
-func (r *releases) add(m *Message, how consume.Release) {
+func (r *releases) add(m *Message, how consume.ReleaseOptions) {
 	i := slices.IndexFunc(r.groups, func(g releaseGroup) bool { return g.how == how })
 	if i < 0 {
 		i, r.groups = len(r.groups), append(r.groups, releaseGroup{how: how})
@@ -78,15 +80,15 @@ func (d *dispatcher) release(ctx context.Context, r *releases) {
 }
 
 // retry is how a message that has failed goes back.
-func (d *dispatcher) retry(m *Message, o *outcome) consume.Release {
-	wait := d.sub.Wait(m.Attempt)
+func (d *dispatcher) retry(m *Message, o *outcome) consume.ReleaseOptions {
+	wait := d.sub.RetryDelay(m.Attempt)
 	switch {
 	case o.Throttled:
 		wait = firstRetry
 	case len(d.sub.Backoff) == 0:
 		wait = min(firstRetry<<min(m.Attempt-1, 16), lastRetry)
 	}
-	return consume.Release{
+	return consume.ReleaseOptions{
 		Reason: o.reason, Uncounted: o.uncounted, HasDelay: true, Delay: min(max(wait, o.RetryAfter), queue.MaxVisibilityTimeout),
 	}
 }
@@ -96,12 +98,12 @@ func (d *dispatcher) conclude(ctx context.Context, j *job, o *outcome) {
 	if len(d.acks) == 0 {
 		d.ackBy = min(d.Clock.Millis().Add(ackWait), d.lingers())
 	}
-	back := releases{ordered: d.sub.Keyed()}
+	back := releases{ordered: d.sub.OrderedByKey()}
 	for i := range o.fails {
 		switch m := &j.messages[i]; {
 		case o.Err == nil && back.behind(m):
 		case o.fails[i] && i >= len(o.fails)-o.Unsent:
-			back.add(m, consume.Release{Uncounted: true, HasDelay: true, Delay: o.RetryAfter})
+			back.add(m, consume.ReleaseOptions{Uncounted: true, HasDelay: true, Delay: o.RetryAfter})
 		case o.fails[i]:
 			back.add(m, d.retry(m, o))
 		default:
@@ -119,7 +121,7 @@ func (d *dispatcher) conclude(ctx context.Context, j *job, o *outcome) {
 // unblock notes that messages may have waited for some that are settled now. Unless those have failed, their keys may
 // go on.
 func (d *dispatcher) unblock(succeeded bool) {
-	if d.sub.Keyed() || d.sub.MaxInFlightPerKey > 0 || d.supply.full {
+	if d.sub.OrderedByKey() || d.sub.MaxInFlightPerKey > 0 || d.supply.full {
 		d.supply.add(1)
 		if d.supply.doubt(); succeeded {
 			d.supply.arrived()
@@ -155,7 +157,7 @@ func unsettled(receipts []queue.Receipt, errs []error) (rest []queue.Receipt) {
 }
 
 // settle releases messages, or without how acknowledges them. If that keeps failing they come again when their claims expire.
-func (d *dispatcher) settle(ctx context.Context, receipts []queue.Receipt, how *consume.Release) {
+func (d *dispatcher) settle(ctx context.Context, receipts []queue.Receipt, how *consume.ReleaseOptions) {
 	if len(receipts) == 0 {
 		return
 	}

@@ -108,7 +108,7 @@ func (d *dispatcher) dropStale(ctx context.Context, j *job, now queue.Millis) bo
 		}
 		return isGone
 	})
-	d.settle(ctx, gone, &consume.Release{Uncounted: true, HasDelay: true, Delay: lookEvery})
+	d.settle(ctx, gone, &consume.ReleaseOptions{Uncounted: true, HasDelay: true, Delay: lookEvery})
 	if len(j.messages) == 0 {
 		d.drop(j)
 	}

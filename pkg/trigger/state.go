@@ -115,7 +115,7 @@ func (d *dispatcher) save(ctx context.Context, lead bool) (err error) {
 			put.If = meta.Absent()
 		}
 		_, err = d.Meta.Apply(ctx, put)
-		switch r, refused := meta.AsRefused(err); {
+		switch r, refused := meta.AsConditionFailed(err); {
 		case err == nil:
 			if d.state, d.saved = (&state{next, put.Version}), now; !rival {
 				d.leaseEnds = next.Until

@@ -33,7 +33,7 @@ func (d *dispatcher) arrange(j *job) {
 		if m.rank = uint64(m.Attempt) - 1; len(failing) > 0 && slices.Contains(failing, consume.KeyHash(m.Key)) {
 			m.rank += 1 << 32
 		}
-		if d.sub.Keyed() && len(m.Key) > 0 && (m.rank > 0 || len(ranks) > 0) {
+		if d.sub.OrderedByKey() && len(m.Key) > 0 && (m.rank > 0 || len(ranks) > 0) {
 			m.rank = max(m.rank, ranks[string(m.Key)])
 			ranks[string(m.Key)] = m.rank
 		}
@@ -49,7 +49,7 @@ func (d *dispatcher) arrange(j *job) {
 func (d *dispatcher) nextBatch(j *job) []Message {
 	first := &j.messages[0]
 	most := 1 + (d.config.BatchSize-1)>>(2*(first.Attempt-1))
-	if first.Attempt > 1 && d.sub.Spent(first.Attempt) {
+	if first.Attempt > 1 && d.sub.Exhausted(first.Attempt) {
 		most = 1
 	}
 	n := 1
@@ -127,7 +127,7 @@ func (d *dispatcher) recordSuspect(j *job, o *outcome, now queue.Millis) {
 func (d *dispatcher) searches(now queue.Millis, suspectsBlocked bool) (searches []search) {
 	wanted := suspectsBlocked || d.health.Failures+d.health.Rejections > patience || now < d.suspectsYieldUntil
 	if wanted && past(d.supply.onlySuspects, lookEvery, now) {
-		searches = append(searches, search{otherKeys, &consume.Selector{Untried: true, ExceptKeys: d.suspectKeys(nil)}})
+		searches = append(searches, search{otherKeys, &consume.Selector{ExceptFailed: true, ExceptKeys: d.suspectKeys(nil)}})
 	}
 	if !suspectsBlocked {
 		searches = append(searches, search{scope: allMessages})

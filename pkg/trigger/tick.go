@@ -26,8 +26,8 @@ type visit struct {
 	next queue.Millis
 }
 
-// Visited is for delay.Deps.
-func (w *Waker) Visited(m *topics.Map, next queue.Millis) {
+// OnScanned is for delay.Deps.
+func (w *Waker) OnScanned(m *topics.Map, next queue.Millis) {
 	if len(m.Triggered()) == 0 {
 		return
 	}
@@ -64,15 +64,15 @@ func (s *Service) Tick(ctx context.Context) error {
 			switch since, was := known[sub.ID]; {
 			case paused(v.m, sub):
 			case soon(v.next, now):
-				w.Changed(v.m, sub)
+				w.OnChanged(v.m, sub)
 			case was && s.Quiet(sub.ID, since):
 				settled[sub.ID] = since
 			default:
-				b, err := s.Consume.WholeBacklog(ctx, v.m, sub)
+				b, err := s.Consume.TotalBacklog(ctx, v.m, sub)
 				if errs = append(errs, err); b.Settled {
 					settled[sub.ID] = now
 				} else {
-					w.Changed(v.m, sub)
+					w.OnChanged(v.m, sub)
 				}
 			}
 		}

@@ -99,7 +99,7 @@ type Result struct {
 type Call struct {
 	Topic, Subscription string
 	Messages, Failed    int
-	Took                time.Duration
+	Duration            time.Duration
 }
 
 // Hooks connect triggers to the process that they run in. Each may be left out.
@@ -112,8 +112,8 @@ type Hooks struct {
 	// Wake has some process call Dispatch. Commits call it, so it should leave the work until they have answered. Without it
 	// events go to Run.
 	Wake func(Event)
-	// Called hears of each call of a target.
-	Called func(Call)
+	// OnCall hears of each call of a target.
+	OnCall func(Call)
 	// StopGrace is how long calls may go on when Run is to end; 3 s by default. There is as long again to settle them.
 	StopGrace time.Duration
 }

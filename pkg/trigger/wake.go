@@ -63,15 +63,15 @@ func eventOf(m *topics.Map, sub *meta.Subscription) Event {
 	return Event{TopicID: m.ID(), Topic: m.Name, Subscription: sub.Name}
 }
 
-// Changed is for topics.Deps.
-func (w *Waker) Changed(m *topics.Map, sub *meta.Subscription) {
+// OnChanged is for topics.Deps.
+func (w *Waker) OnChanged(m *topics.Map, sub *meta.Subscription) {
 	if sub.Trigger != nil {
 		w.wake(eventOf(m, sub))
 	}
 }
 
-// Loaded is for topics.Deps.
-func (w *Waker) Loaded(m *topics.Map, at time.Time) {
+// OnLoaded is for topics.Deps.
+func (w *Waker) OnLoaded(m *topics.Map, at time.Time) {
 	subs := m.Triggered()
 	if len(subs) == 0 && !w.used.Load() {
 		return
@@ -144,7 +144,7 @@ func (o *observed) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, 
 // mayHaveCommitted counts the refusals that the second copy of an append gets.
 func mayHaveCommitted(err error) bool {
 	return err == nil || queue.Is(err, queue.KindOutcomeUnknown) ||
-		meta.IsRefused(err, meta.ReasonDuplicate) || meta.IsRefused(err, meta.ReasonSequence)
+		meta.IsConditionFailed(err, meta.ReasonDuplicate) || meta.IsConditionFailed(err, meta.ReasonSequence)
 }
 
 // hear sends the events that a write calls for.

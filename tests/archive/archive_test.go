@@ -265,7 +265,7 @@ func TestArchiveReadAtEachFault(t *testing.T) {
 				if len(got) != len(r.sent) {
 					t.Errorf("%d of %d messages came", len(got), len(r.sent))
 				}
-			}, fault.Standard()...)
+			}, fault.DefaultFaults()...)
 		})
 	}
 }

@@ -254,7 +254,7 @@ func (s *scenario) allowed() {
 	s.do(messages, `{"messages":[{"key":"a","body":"now"},{"key":"a","body":"first shard","delay":500}]}`)
 	topic, err := s.system.Topics.Reload(s.t.Context(), "allowed")
 	must(s.t, err)
-	_, err = s.system.Topics.WidenDelayed(s.t.Context(), topic)
+	_, err = s.system.Topics.AddDelayShards(s.t.Context(), topic)
 	must(s.t, err)
 	for i := range 4 {
 		s.again(messages, fmt.Sprintf(`{"messages":[{"key":"a","body":"now, %[1]d"},{"key":"a","body":"one of two shards, %[1]d","delay":600}],"producer":{"id":"p","sequence":%[2]d}}`, i, i+1))
@@ -312,7 +312,7 @@ func (s *scenario) archived() {
 	s.later(call{Do: "GET " + topic}, call{Do: "GET " + topic + "/segments?state=sealed&limit=20"}, call{Do: "GET " + topic + "/messages"})
 	m, err := s.system.Topics.Reload(s.t.Context(), "archived")
 	must(s.t, err)
-	if m.Whole() {
+	if m.HasAllSegments() {
 		s.t.Error("no segment is archived")
 	}
 }

@@ -43,7 +43,7 @@ func (s *blobStore) Create(ctx context.Context, prefix string, data []byte) (str
 }
 
 // Put implements blob.Store.
-func (s *blobStore) Put(ctx context.Context, key string, r io.Reader, terms blob.Terms) (blob.Info, error) {
+func (s *blobStore) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
 	source := func() io.Reader { return r }
 	return run(ctx, s.plan, &Call{Op: "put object", Key: key, Write: true}, func(ctx context.Context) (blob.Info, error) {
 		return s.inner.Put(ctx, key, source(), terms)

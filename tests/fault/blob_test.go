@@ -16,7 +16,7 @@ import (
 
 func TestBlobConformance(t *testing.T) {
 	blobtest.Run(t, blobtest.Harness{
-		New:       func(testing.TB) blob.Store { return fault.Blob(newBlob(), fault.Script(fault.Options{})) },
+		New:       func(testing.TB) blob.Store { return fault.Blob(newBlob(), fault.NewPlan(fault.Options{})) },
 		HugeBytes: -1,
 	})
 }
@@ -25,10 +25,10 @@ func TestBlobConformance(t *testing.T) {
 func withObject(t *testing.T, f fault.Fault) (bare, wrapped blob.Store) {
 	t.Helper()
 	bare = newBlob()
-	if _, err := bare.Put(t.Context(), "uploads/a", strings.NewReader("0123456789"), blob.Terms{Size: 10}); err != nil {
+	if _, err := bare.Put(t.Context(), "uploads/a", strings.NewReader("0123456789"), blob.Expected{Size: 10}); err != nil {
 		t.Fatal(err)
 	}
-	return bare, fault.Blob(bare, fault.Script(fault.Options{}, fault.Rule{Nth: 1, Fault: f}))
+	return bare, fault.Blob(bare, fault.NewPlan(fault.Options{}, fault.Rule{Nth: 1, Fault: f}))
 }
 
 func TestFailAfterLeavesTheObject(t *testing.T) {
@@ -42,7 +42,7 @@ func TestFailAfterLeavesTheObject(t *testing.T) {
 	}
 
 	bare, s = withObject(t, fault.FailAfter)
-	_, err = s.Put(ctx, "uploads/b", strings.NewReader("x"), blob.Terms{Size: 1})
+	_, err = s.Put(ctx, "uploads/b", strings.NewReader("x"), blob.Expected{Size: 1})
 	wantKind(t, err, queue.KindOutcomeUnknown)
 	if _, err := bare.Head(ctx, "uploads/b"); err != nil {
 		t.Error(err)
@@ -67,7 +67,7 @@ func TestFailedGetKeepsDst(t *testing.T) {
 func TestRepeatedPut(t *testing.T) {
 	ctx := t.Context()
 	bare, s := withObject(t, fault.Repeat)
-	_, err := s.Put(ctx, "uploads/b", strings.NewReader("xyz"), blob.Terms{Size: 3})
+	_, err := s.Put(ctx, "uploads/b", strings.NewReader("xyz"), blob.Expected{Size: 3})
 	wantKind(t, err, queue.KindExists)
 	got, err := bare.Get(ctx, "uploads/b", blob.Span{}, nil)
 	if string(got) != "xyz" || err != nil {
@@ -76,7 +76,7 @@ func TestRepeatedPut(t *testing.T) {
 	// A source that breaks off breaks off each time.
 	_, s = withObject(t, fault.Repeat)
 	broken := io.MultiReader(strings.NewReader("x"), iotestError{})
-	_, err = s.Put(ctx, "uploads/b", broken, blob.Terms{Size: 3})
+	_, err = s.Put(ctx, "uploads/b", broken, blob.Expected{Size: 3})
 	wantKind(t, err, queue.KindUnavailable)
 }
 
@@ -86,7 +86,7 @@ func (iotestError) Read([]byte) (int, error) { return 0, errors.New("the source 
 
 type presigning struct{ blob.Store }
 
-func (presigning) PresignPut(context.Context, string, blob.Terms, time.Time) (blob.Request, error) {
+func (presigning) PresignPut(context.Context, string, blob.Expected, time.Time) (blob.Request, error) {
 	return blob.Request{Method: "PUT"}, nil
 }
 
@@ -95,7 +95,7 @@ func (presigning) PresignGet(context.Context, string, time.Time) (blob.Request, 
 }
 
 func TestBlobKeepsPresigner(t *testing.T) {
-	plan := fault.Script(fault.Options{})
+	plan := fault.NewPlan(fault.Options{})
 	if _, ok := fault.Blob(newBlob(), plan).(blob.Presigner); ok {
 		t.Error("a store that does not presign seems to, once it is wrapped")
 	}

@@ -15,7 +15,7 @@ func TestMetaConformance(t *testing.T) {
 	metatest.Run(t, metatest.Harness{
 		New: func(*testing.T) meta.Store {
 			inner = memmeta.New(nil) // the suite breaks rules on purpose, so violations are not reported
-			return fault.Meta(inner, fault.Script(fault.Options{}))
+			return fault.Meta(inner, fault.NewPlan(fault.Options{}))
 		},
 		Expire: func(_ *testing.T, _ meta.Store, now queue.Millis) { inner.Sweep(now) },
 	})

@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// Standard are the faults that EachStep injects unless it is told others: each durable step fails
+// DefaultFaults are the faults that EachStep injects unless it is told others: each durable step fails
 // before and after it took effect, and the process dies before and after it.
-func Standard() []Fault { return []Fault{FailBefore, FailAfter, CrashBefore, CrashAfter} }
+func DefaultFaults() []Fault { return []Fault{FailBefore, FailAfter, CrashBefore, CrashAfter} }
 
 // EachStep runs scenario once without a fault, as subtest "clean", and counts the calls that it makes
 // through plan; then once for each call and each of faults (none given: Standard) with that one fault
@@ -27,9 +27,9 @@ func Standard() []Fault { return []Fault{FailBefore, FailAfter, CrashBefore, Cra
 func EachStep(t *testing.T, scenario func(t *testing.T, plan *Plan), faults ...Fault) {
 	t.Helper()
 	if len(faults) == 0 {
-		faults = Standard()
+		faults = DefaultFaults()
 	}
-	clean := Script(Options{})
+	clean := NewPlan(Options{})
 	if !t.Run("clean", func(t *testing.T) {
 		traceIfFailed(t, clean)
 		scenario(t, clean)
@@ -45,7 +45,7 @@ func EachStep(t *testing.T, scenario func(t *testing.T, plan *Plan), faults ...F
 			}
 			tried++
 			t.Run(fmt.Sprintf("step %d %s %s: %s", c.Step, c.Op, c.Key, f), func(t *testing.T) {
-				plan := Script(Options{}, Rule{Op: c.Op, Nth: seen[c.Op], Fault: f, exact: true})
+				plan := NewPlan(Options{}, Rule{Op: c.Op, Nth: seen[c.Op], Fault: f, exact: true})
 				traceIfFailed(t, plan)
 				scenario(t, plan)
 				if len(plan.Fired()) == 0 {

@@ -20,7 +20,7 @@ func publish(ctx context.Context, records meta.Store, objects blob.Store) error 
 		return err
 	}
 	_, err = records.Apply(ctx, meta.Put{Record: &meta.Name{Name: "a", Link: key}, If: meta.Absent(), Version: 1})
-	if meta.IsRefused(err, meta.ReasonExists) {
+	if meta.IsConditionFailed(err, meta.ReasonExists) {
 		return nil
 	}
 	return err
@@ -104,5 +104,5 @@ func TestEachStepWithLateRequests(t *testing.T) {
 		if _, v, err := meta.Fetch[*meta.Name](t.Context(), bare, meta.NameKey("a")); err != nil || v != 2 {
 			t.Errorf("version %d, error %v", v, err)
 		}
-	}, append(fault.Standard(), fault.Late)...)
+	}, append(fault.DefaultFaults(), fault.Late)...)
 }

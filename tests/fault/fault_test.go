@@ -65,7 +65,7 @@ func TestFaultsOfARecordWrite(t *testing.T) {
 		t.Run(c.fault.String(), func(t *testing.T) {
 			ctx := context.Background()
 			bare := memmeta.New(t)
-			plan := fault.Script(fault.Options{}, fault.Rule{Nth: 1, Fault: c.fault})
+			plan := fault.NewPlan(fault.Options{}, fault.Rule{Nth: 1, Fault: c.fault})
 			s := fault.Meta(bare, plan)
 			err := create(ctx, s, "a")
 			wantKind(t, err, c.kind)
@@ -86,7 +86,7 @@ func TestFaultsOfARecordWrite(t *testing.T) {
 func TestFaultsOfARead(t *testing.T) {
 	for _, f := range []fault.Fault{fault.FailBefore, fault.FailAfter, fault.Late} {
 		t.Run(f.String(), func(t *testing.T) {
-			plan := fault.Script(fault.Options{}, fault.Rule{Fault: f})
+			plan := fault.NewPlan(fault.Options{}, fault.Rule{Fault: f})
 			_, err := fault.Meta(memmeta.New(t), plan).Get(context.Background(), meta.NameKey("a"))
 			wantKind(t, err, queue.KindUnavailable)
 		})
@@ -119,7 +119,7 @@ func TestRulesFindTheirCalls(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			ctx := context.Background()
 			c.rule.Fault = fault.Throttle
-			plan := fault.Script(fault.Options{}, c.rule)
+			plan := fault.NewPlan(fault.Options{}, c.rule)
 			records, objects := fault.Meta(memmeta.New(t), plan), fault.Blob(newBlob(), plan)
 			calls := []func() error{
 				func() error { return create(ctx, records, "a") },
@@ -134,7 +134,7 @@ func TestRulesFindTheirCalls(t *testing.T) {
 				func() error { return objects.Delete(ctx, "uploads/x", "uploads/y") },
 				func() error { _, err := records.Get(ctx, meta.NameKey("a")); return err },
 				func() error {
-					_, err := objects.Put(ctx, "uploads/z", strings.NewReader(""), blob.Terms{})
+					_, err := objects.Put(ctx, "uploads/z", strings.NewReader(""), blob.Expected{})
 					return err
 				},
 			}
@@ -159,19 +159,19 @@ func TestRulesFindTheirCalls(t *testing.T) {
 func TestDelayedCallIsOvertaken(t *testing.T) {
 	bare := memmeta.New(t)
 	before := func(ctx context.Context) { wantKind(t, create(ctx, bare, "a"), noKind) }
-	plan := fault.Script(fault.Options{Before: before}, fault.Rule{Fault: fault.Delay})
+	plan := fault.NewPlan(fault.Options{Before: before}, fault.Rule{Fault: fault.Delay})
 	wantKind(t, create(t.Context(), fault.Meta(bare, plan), "a"), queue.KindExists)
 }
 
 func TestLateCallArrivesOnRelease(t *testing.T) {
 	bare, objects := memmeta.New(t), newBlob()
-	plan := fault.Script(fault.Options{}, fault.Rule{Times: 3, Nth: 1, Fault: fault.Late})
+	plan := fault.NewPlan(fault.Options{}, fault.Rule{Times: 3, Nth: 1, Fault: fault.Late})
 	ctx, cancel := context.WithCancel(t.Context())
 	wantKind(t, create(ctx, fault.Meta(bare, plan), "a"), queue.KindOutcomeUnknown)
 	data := []byte("abc")
 	_, err := fault.Blob(objects, plan).Create(ctx, blob.PrefixBatches, data)
 	wantKind(t, err, queue.KindOutcomeUnknown)
-	_, err = fault.Blob(objects, plan).Put(ctx, "uploads/a", strings.NewReader("def"), blob.Terms{Size: 3})
+	_, err = fault.Blob(objects, plan).Put(ctx, "uploads/a", strings.NewReader("def"), blob.Expected{Size: 3})
 	wantKind(t, err, queue.KindOutcomeUnknown)
 	// The caller goes on with its life.
 	copy(data, "xxx")
@@ -200,10 +200,10 @@ func TestCrashEndsTheProcess(t *testing.T) {
 	ctx := t.Context()
 	bare := memmeta.New(t)
 	objects := newBlob()
-	if _, err := objects.Put(ctx, "uploads/a", strings.NewReader("abc"), blob.Terms{Size: 3}); err != nil {
+	if _, err := objects.Put(ctx, "uploads/a", strings.NewReader("abc"), blob.Expected{Size: 3}); err != nil {
 		t.Fatal(err)
 	}
-	plan := fault.Script(fault.Options{})
+	plan := fault.NewPlan(fault.Options{})
 	records, blobs := fault.Meta(bare, plan), fault.Blob(objects, plan)
 	r, _, err := blobs.Open(ctx, "uploads/a", blob.Span{})
 	if err != nil {
@@ -232,7 +232,7 @@ func TestCrashEndsTheProcess(t *testing.T) {
 // A call that is under way when the process dies takes effect, but nobody gets its answer.
 func TestCrashDropsAnswersUnderWay(t *testing.T) {
 	bare := memmeta.New(t)
-	plan := fault.Script(fault.Options{})
+	plan := fault.NewPlan(fault.Options{})
 	s := fault.Meta(&crashing{bare, plan}, plan)
 	wantKind(t, create(t.Context(), s, "a"), queue.KindCanceled)
 	if !exists(t, bare, "a") {

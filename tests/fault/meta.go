@@ -26,7 +26,7 @@ func (s *metaStore) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 
 // GetAll implements meta.Store.
 func (s *metaStore) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
-	if meta.CheckKeys(keys) != nil {
+	if meta.ValidateKeys(keys) != nil {
 		return s.inner.GetAll(ctx, keys)
 	}
 	return run(ctx, s.plan, &Call{Op: "get all", Key: keys[0].String()}, func(ctx context.Context) ([]meta.Item, error) {
@@ -42,7 +42,7 @@ func (s *metaStore) Query(ctx context.Context, q meta.Range) (meta.Page, error) 
 
 // Apply implements meta.Store.
 func (s *metaStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	if meta.CheckOp(op) != nil {
+	if meta.ValidateOp(op) != nil {
 		return s.inner.Apply(ctx, op)
 	}
 	c := &Call{Op: op.Name(), Key: op.Target().String(), Write: true}
@@ -51,7 +51,7 @@ func (s *metaStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) 
 
 // Transact implements meta.Store.
 func (s *metaStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	if meta.CheckTransact(ops) != nil {
+	if meta.ValidateTransaction(ops) != nil {
 		return s.inner.Transact(ctx, ops)
 	}
 	c := &Call{Write: true}

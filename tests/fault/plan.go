@@ -26,9 +26,9 @@ type Plan struct {
 	late            []func()
 }
 
-// Script makes a plan of rules. Of those that match a call and are due, the first decides; all count
+// NewPlan makes a plan of rules. Of those that match a call and are due, the first decides; all count
 // it. A plan without rules injects nothing and only keeps its log.
-func Script(opts Options, rules ...Rule) *Plan { return &Plan{options: opts, rules: rules} }
+func NewPlan(opts Options, rules ...Rule) *Plan { return &Plan{options: opts, rules: rules} }
 
 // Crash ends the process: calls under way do not get their answer, and every later call fails with
 // Canceled. What is Late is still on its way.

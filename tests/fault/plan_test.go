@@ -14,7 +14,7 @@ import (
 )
 
 func TestTrace(t *testing.T) {
-	plan := fault.Script(fault.Options{}, fault.Rule{Nth: 2, Fault: fault.FailAfter})
+	plan := fault.NewPlan(fault.Options{}, fault.Rule{Nth: 2, Fault: fault.FailAfter})
 	s := fault.Meta(memmeta.New(t), plan)
 	_ = create(t.Context(), s, "a")
 	_ = create(t.Context(), s, "a")
@@ -41,7 +41,7 @@ func TestConcurrentUse(t *testing.T) {
 	for i, f := range []fault.Fault{fault.FailBefore, fault.FailAfter, fault.Late} {
 		rules = append(rules, fault.Rule{Op: "put name", Nth: 10 + 50*i, Times: 40, Fault: f})
 	}
-	plan := fault.Script(fault.Options{}, rules...)
+	plan := fault.NewPlan(fault.Options{}, rules...)
 	bare := memmeta.New(t)
 	s := fault.Meta(bare, plan)
 	const workers, each = 8, 40

@@ -26,7 +26,7 @@ func (r *run) check() (total int) {
 	for _, seg := range segs {
 		for _, ref := range r.refs(ctx, seg.ID) {
 			for _, body := range r.messages(&ref) {
-				key, n := uint32(body>>40), uint32(body>>8) // #nosec G115 -- key and number
+				key, n := uint32(body>>40), uint32(body>>8)
 				if n != last[key]+1 {
 					t.Fatalf("%s has message %d of key %d after message %d", seg.ID, n, key, last[key])
 				}

@@ -51,7 +51,7 @@ func TestThroughputIsProportional(t *testing.T) {
 		// One segment takes 100 to 200 commits in the time, as it happens: 256 of them tell what one takes to 1 or 2 %.
 		rate, runs := 0.0, max(1, 256/n)
 		for i := range runs {
-			synctest.Test(t, func(t *testing.T) { rate += commits(t, n, uint64(n+1000*i)) / float64(runs) }) // #nosec G115 -- small
+			synctest.Test(t, func(t *testing.T) { rate += commits(t, n, uint64(n+1000*i)) / float64(runs) })
 		}
 		if n == 1 {
 			one = rate
@@ -120,7 +120,7 @@ func TestLeaderOfManySegments(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		bare.Topics.Alert(t.Context(), m, false)
+		bare.Topics.RequestRebalance(t.Context(), m, false)
 		sys := over(t, store)
 		for range 3 {
 			time.Sleep(time.Minute)

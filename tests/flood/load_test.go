@@ -248,10 +248,10 @@ func (r *run) request(id int, call uint64, calm bool, next map[uint32]uint32) pr
 		n, keys = 1, 1
 	}
 	if id < guarded {
-		req.Guard = produce.Guard{ProducerID: fmt.Sprintf("p%d", id), Sequence: call}
+		req.Idempotency = produce.Idempotency{ProducerID: fmt.Sprintf("p%d", id), Sequence: call}
 	}
 	for i := range n {
-		key := uint32(4*id + i%keys) // #nosec G115 -- small
+		key := uint32(4*id + i%keys)
 		next[key]++
 		body := binary.BigEndian.AppendUint64(nil, uint64(key)<<40|uint64(next[key])<<8|uint64(mark))
 		req.Messages = append(req.Messages, produce.Message{Key: fmt.Appendf(nil, "key %d", key), Body: body})
@@ -282,7 +282,7 @@ func (r *run) send(ctx context.Context, id int, req produce.Request) {
 			r.t.Errorf("producer %d: %v", id, err)
 			return
 		}
-		if req.Messages = left; req.Guard != (produce.Guard{}) {
+		if req.Messages = left; req.Idempotency != (produce.Idempotency{}) {
 			req.Messages = all
 		}
 		r.mu.Lock()
@@ -302,6 +302,6 @@ func (r *run) took(due time.Time, req produce.Request) {
 	r.slowest = max(r.slowest, time.Since(due))
 	for i := range req.Messages {
 		body := binary.BigEndian.Uint64(req.Messages[i].Body)
-		r.acked[uint32(body>>40)] = uint32(body >> 8) // #nosec G115 -- key and number
+		r.acked[uint32(body>>40)] = uint32(body >> 8)
 	}
 }

@@ -114,7 +114,7 @@ var calls = []struct {
 	}},
 	{"join after half a delete", readMap + readGroup + transact + transact, "1: a@0", func(r *rig) call {
 		r.crowd(100)
-		plan := fault.Script(fault.Options{}, fault.Rule{Op: "transact", Nth: 2, Fault: fault.FailBefore})
+		plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "transact", Nth: 2, Fault: fault.FailBefore})
 		r.refused(r.system(fault.Meta(r.store, plan)).Readers.Delete(r.ctx, orders, index), queue.CodeOutcomeUnknown)
 		return r.joining("a")
 	}},
@@ -131,7 +131,7 @@ var calls = []struct {
 
 // cost lists the store calls of do, each with how its partition begins.
 func (r *rig) cost(do call) string {
-	plan := fault.Script(fault.Options{})
+	plan := fault.NewPlan(fault.Options{})
 	sys := r.system(fault.Meta(r.store, plan))
 	r.must(errOf(sys.Topics.Open(r.ctx, orders)))
 	before := len(plan.Calls())
@@ -180,7 +180,7 @@ func TestEachStepFails(t *testing.T) {
 						t.Errorf("after a retry: %q with %d records, want %q", got, r.groupRecords(), c.after)
 					}
 				})
-			}, append(fault.Standard(), fault.Late, fault.Repeat)...)
+			}, append(fault.DefaultFaults(), fault.Late, fault.Repeat)...)
 		})
 	}
 }

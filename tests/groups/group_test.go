@@ -52,7 +52,7 @@ func TestCheckpointsAreFenced(t *testing.T) {
 
 // overtaken is a process at which something happens before so many calls of that name.
 func (r *rig) overtaken(op string, times int, by func()) *readers.Service {
-	plan := fault.Script(fault.Options{Before: func(context.Context) { by() }}, fault.Rule{Op: op, Nth: 1, Times: times, Fault: fault.Delay})
+	plan := fault.NewPlan(fault.Options{Before: func(context.Context) { by() }}, fault.Rule{Op: op, Nth: 1, Times: times, Fault: fault.Delay})
 	return r.system(fault.Meta(r.store, plan)).Readers
 }
 

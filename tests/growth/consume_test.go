@@ -54,7 +54,7 @@ func failures(r *rig, n int) {
 					good = append(good, one)
 				}
 			}
-			err = first(r.Consume.Release(r.ctx, topic, sub, bad, consume.Release{}))
+			err = first(r.Consume.Release(r.ctx, topic, sub, bad, consume.ReleaseOptions{}))
 			if !r.want(err == nil, "with %d failed messages a release fails: %v", failed, err) || !r.want(r.ack(good...) == nil, "an ack fails") {
 				return
 			}
@@ -127,7 +127,7 @@ func oneKey(r *rig, n int) {
 		return
 	}
 	cost := r.counted(probes, func(i int) {
-		r.must(r.send(produce.Guard{}, message(i, "free")))
+		r.must(r.send(produce.Idempotency{}, message(i, "free")))
 		r.want(r.ack(r.single("another key")...) == nil, "an ack fails")
 	})
 	r.want(cost.Calls <= 12 && cost.WriteUnits <= 12, "a message of another key costs %d calls and %d write units", cost.Calls, cost.WriteUnits)
@@ -139,7 +139,7 @@ func oneKey(r *rig, n int) {
 func workers(r *rig, n int) {
 	messages := min(20_000, 2_000*n)
 	r.timed(messages, func() {
-		parallel(100, messages, func(i int) { r.must(r.send(produce.Guard{}, message(i, ""))) })
+		parallel(100, messages, func(i int) { r.must(r.send(produce.Idempotency{}, message(i, ""))) })
 	})
 	stored := r.took
 	var done atomic.Int64
@@ -198,7 +198,7 @@ func delayed(r *rig, n int) {
 	parallel(64, n, func(i int) {
 		m := message(i, "")
 		m.Delay, m.HasDelay = delay, true
-		r.must(r.send(produce.Guard{}, m))
+		r.must(r.send(produce.Idempotency{}, m))
 	})
 	stored := time.Since(start)
 	r.pass(delay)

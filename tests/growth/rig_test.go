@@ -97,7 +97,7 @@ func (r *rig) restart() {
 	})
 	ctx, cancel := context.WithCancel(r.ctx)
 	var left sync.WaitGroup
-	left.Go(func() { r.Delay.PromoteLeft(ctx) })
+	left.Go(func() { r.Delay.PromoteRemaining(ctx) })
 	r.t.Cleanup(func() {
 		cancel()
 		left.Wait()
@@ -181,8 +181,8 @@ func (r *rig) subscribe(config topics.SubscriptionConfig) {
 }
 
 // send stores messages in one call.
-func (r *rig) send(guard produce.Guard, list ...produce.Message) error {
-	answer, err := r.Produce.Produce(r.ctx, produce.Request{Topic: topic, Messages: list, Guard: guard})
+func (r *rig) send(guard produce.Idempotency, list ...produce.Message) error {
+	answer, err := r.Produce.Produce(r.ctx, produce.Request{Topic: topic, Messages: list, Idempotency: guard})
 	for _, run := range answer.Runs {
 		if err == nil {
 			err = run.Err
@@ -204,7 +204,7 @@ func (r *rig) fill(n int, key string) {
 		for i := range list {
 			list[i] = message(first+i, key)
 		}
-		r.must(r.send(produce.Guard{}, list...))
+		r.must(r.send(produce.Idempotency{}, list...))
 	}
 }
 

@@ -20,11 +20,11 @@ import (
 // producers: idempotent producers share a segment, and all of them are active.
 func producers(r *rig, n int) {
 	send := func(i int, sequence uint64) {
-		err := r.send(produce.Guard{ProducerID: fmt.Sprintf("producer-%d", i), Sequence: sequence}, message(i, ""))
+		err := r.send(produce.Idempotency{ProducerID: fmt.Sprintf("producer-%d", i), Sequence: sequence}, message(i, ""))
 		r.want(err == nil, "producer %d is refused: %v", i, err)
 	}
 	const rolls = 2 * queue.RollRefs // commits cost more the longer the last roll is ago
-	before := r.counted(rolls, func(i int) { r.must(r.send(produce.Guard{}, message(i, ""))) })
+	before := r.counted(rolls, func(i int) { r.must(r.send(produce.Idempotency{}, message(i, ""))) })
 	r.timed(2*n, func() {
 		for sequence := uint64(1); sequence < 3; sequence++ {
 			parallel(r.callers(), n, func(i int) {
@@ -35,11 +35,11 @@ func producers(r *rig, n int) {
 		}
 	})
 	// One that has been idle the longest, and still is not stored twice.
-	r.want(r.send(produce.Guard{ProducerID: "producer-0", Sequence: 2}, message(0, "")) == nil, "a retry is refused")
+	r.want(r.send(produce.Idempotency{ProducerID: "producer-0", Sequence: 2}, message(0, "")) == nil, "a retry is refused")
 	after := r.counted(rolls, func(i int) { send(i, 3) })
 	r.want(after.WriteUnits <= before.WriteUnits+4, "a commit costs %d write units; it was %d", after.WriteUnits, before.WriteUnits)
 	status, err := r.Consume.Status(r.ctx, topic, sub)
-	want := uint64(2*n + 2*rolls) // #nosec G115 -- positive
+	want := uint64(2*n + 2*rolls)
 	r.want(err == nil && status.Ready == want, "%d messages are stored, not %d, %v", status.Ready, want, err)
 }
 
@@ -64,7 +64,7 @@ func subscriptions(r *rig, n int) {
 func sealed(r *rig, n int) {
 	quiet := func() int64 { // a produce call after some seconds without any
 		r.pass(time.Minute)
-		r.timed(1, func() { r.counted(1, func(int) { r.must(r.send(produce.Guard{}, message(0, ""))) }) })
+		r.timed(1, func() { r.counted(1, func(int) { r.must(r.send(produce.Idempotency{}, message(0, ""))) }) })
 		return r.probe.ReadUnits
 	}
 	before := quiet()

@@ -160,7 +160,7 @@ func serviceAcks(tb testing.TB, r *rig) steps {
 			all := receiptOf(&r.claimed(tb).Deliveries[0])
 			for i := range receipts {
 				receipts[i] = all
-				receipts[i].Lo += queue.Offset(i) // #nosec G115 -- small
+				receipts[i].Lo += queue.Offset(i)
 				receipts[i].Hi = receipts[i].Lo + 1
 			}
 		},
@@ -175,14 +175,14 @@ func serviceProducesGuarded(tb testing.TB, r *rig) steps {
 	for i := range reqs {
 		reqs[i] = produce.Request{
 			Topic: "orders", Messages: []produce.Message{{Body: []byte(body(i))}},
-			Guard: produce.Guard{ProducerID: fmt.Sprintf("producer-%d", i)},
+			Idempotency: produce.Idempotency{ProducerID: fmt.Sprintf("producer-%d", i)},
 		}
 	}
 	n := 0
 	return steps{call: func() {
 		req := &reqs[n%len(reqs)]
 		n++
-		req.Guard.Sequence++
+		req.Idempotency.Sequence++
 		answer, err := r.system.Produce.Produce(tb.Context(), *req)
 		if err != nil || answer.Runs[0].Err != nil {
 			tb.Fatal(err, answer)

@@ -183,7 +183,7 @@ func (w *world) run() outcome {
 	}
 	arrivals := rand.New(rand.NewPCG(seed, callerArrivals)) // #nosec G404 -- repeatable
 	for i := range w.calls {
-		from := storetimes.NewSource(seed, callerCalls+uint64(i)) // #nosec G115 -- small
+		from := storetimes.NewSource(seed, callerCalls+uint64(i))
 		producer := w.producers[i%len(w.producers)]
 		if w.rate == 0 {
 			w.call(storetimes.With(ctx, from), producer)
@@ -254,10 +254,10 @@ func (w *world) consume(ctx context.Context) {
 		w.mu.Lock()
 		for i := range got.Deliveries {
 			d := &got.Deliveries[i]
-			for off := d.Offset; off < d.Offset+queue.Offset(d.Count); off += queue.Offset(w.batch) { // #nosec G115 -- small
+			for off := d.Offset; off < d.Offset+queue.Offset(d.Count); off += queue.Offset(w.batch) {
 				w.claimed[off] = now
 			}
-			receipts = append(receipts, queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + queue.Offset(d.Count)}) // #nosec G115 -- small
+			receipts = append(receipts, queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + queue.Offset(d.Count)})
 			if !d.Ref.Inline {
 				if err := w.objects.Delete(ctx, d.Ref.Object); err != nil { // room for the next
 					w.t.Error(err)

@@ -64,7 +64,7 @@ func Use(ctx context.Context, o Options) uint64 {
 			break
 		}
 		var err error
-		step.Kind, step.Value = history.Commit, o.Value+uint64(i) // #nosec G115 -- small
+		step.Kind, step.Value = history.Commit, o.Value+uint64(i)
 		o.Record(step, func(op *history.Lease) {
 			err = held.Commit(ctx, step.Value)
 			op.Answer = history.AnswerOf(err, queue.CodeFenced)

@@ -106,7 +106,7 @@ func (r *run) claim(t *topic, sub *subscription, limit int, how outcome) bool {
 		now = tick()
 		// One request for each receipt: the receipts of a request are processed in parallel, so its dead letters have no fixed order.
 		for _, receipt := range receipts {
-			results, err := r.Consume.Release(ctx, name, sub.name, []queue.Receipt{receipt}, consume.Release{DeadLetter: true})
+			results, err := r.Consume.Release(ctx, name, sub.name, []queue.Receipt{receipt}, consume.ReleaseOptions{DeadLetter: true})
 			errs = append(append(errs, results...), err)
 		}
 		for _, msg := range received {

@@ -149,7 +149,7 @@ func subscribe(p *place, name string) {
 
 // work has a subscription take all that there is, of which a part fails.
 func work(p *place, name string, failing float64) {
-	rng := rand.New(rand.NewPCG(1, uint64(p.now.Unix()))) // #nosec G115 -- after 1970
+	rng := rand.New(rand.NewPCG(1, uint64(p.now.Unix())))
 	for {
 		got, err := p.Consume.Claim(p.t.Context(), consume.ClaimRequest{Topic: topic, Subscription: name, MaxMessages: 100})
 		p.must(err)
@@ -158,7 +158,7 @@ func work(p *place, name string, failing float64) {
 		}
 		var good, bad []queue.Receipt
 		for _, d := range got.Deliveries {
-			for off := d.Offset; off < d.Offset+queue.Offset(d.Count); off++ { // #nosec G115 -- a count
+			for off := d.Offset; off < d.Offset+queue.Offset(d.Count); off++ {
 				one := queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: off, Hi: off + 1}
 				if rng.Float64() < failing {
 					bad = append(bad, one)
@@ -172,7 +172,7 @@ func work(p *place, name string, failing float64) {
 			p.must(err)
 		}
 		if len(bad) > 0 {
-			_, err = p.Consume.Release(p.t.Context(), topic, name, bad, consume.Release{Delay: 12 * time.Hour, HasDelay: true})
+			_, err = p.Consume.Release(p.t.Context(), topic, name, bad, consume.ReleaseOptions{Delay: 12 * time.Hour, HasDelay: true})
 			p.must(err)
 		}
 	}

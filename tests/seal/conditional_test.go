@@ -74,7 +74,7 @@ func TestBatchesAndReferencesTakeConditions(t *testing.T) {
 		r.code(enc.Add(&batch.Record{Body: []byte("x")}), "")
 		data := must(enc.Finish(nil, [16]byte{1}))
 		upload := blob.PrefixUploads + string(seg.Topic) + "/" + r.ids.ID()
-		must(r.objects.Put(ctx, upload, strings.NewReader("x"), blob.Terms{Size: 1}))
+		must(r.objects.Put(ctx, upload, strings.NewReader("x"), blob.Expected{Size: 1}))
 		for _, try := range []struct {
 			token string
 			want  queue.Code
@@ -96,7 +96,7 @@ func TestConditionalSurvivesEachFault(t *testing.T) {
 				eachFault(t, func(_ context.Context, r *rig, plan *fault.Plan) {
 					segs := r.create("t", segments)
 					req := expecting(8, r.ends())
-					req.Guard = guard
+					req.Idempotency = guard
 					first, err := r.send(r.process(plan), req)
 					if plan.Release(); !plan.Crashed() && !queue.Is(err, queue.KindOutcomeUnknown) {
 						r.code(err, "", queue.CodeUnavailable)
@@ -133,7 +133,7 @@ func TestOneOfTwoConditionalCallsWins(t *testing.T) {
 func TestLostRequestAheadOfTheSegment(t *testing.T) {
 	run(t, func(_ context.Context, r *rig) {
 		seg := r.create("t", 1)[0]
-		plan := fault.Script(fault.Options{}, fault.Rule{Op: "append", Nth: 1, Fault: fault.Late})
+		plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Nth: 1, Fault: fault.Late})
 		_ = r.refused(r.process(plan), expecting(1, offsets{seg.ID: 1}), queue.CodeOutcomeUnknown)
 	})
 }
@@ -145,7 +145,7 @@ func TestConditionalWithProducersThatLeftTheHead(t *testing.T) {
 		var answers [][]string
 		for i := range queue.RollRefs + 4 {
 			req := expecting(8, r.ends())
-			req.Guard = produce.Guard{ProducerID: fmt.Sprint("p", i), Sequence: 1}
+			req.Idempotency = produce.Idempotency{ProducerID: fmt.Sprint("p", i), Sequence: 1}
 			reqs, answers = append(reqs, req), append(answers, r.sent(req))
 		}
 		for i, req := range reqs {

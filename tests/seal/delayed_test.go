@@ -58,7 +58,7 @@ func TestSealOvertakesProduce(t *testing.T) {
 						r.create("t", 1)
 						r.sent(keyed(1, before))
 						req := keyed(2, wait)
-						req.Guard = guard
+						req.Idempotency = guard
 						var atSeal uint64
 						seal := sync.OnceFunc(func() { r.seal(); atSeal = r.status("t").Messages })
 						ids, err := r.send(slow(seal), req)
@@ -98,8 +98,8 @@ func TestLateEntryAgainstClosing(t *testing.T) {
 		r.create("t", 1)
 		r.sent(keyed(1, time.Second))
 		req := keyed(2, time.Minute)
-		req.Guard = guards()["producer"]
-		plan := fault.Script(fault.Options{}, fault.Rule{Op: "put delayed", Fault: fault.Late})
+		req.Idempotency = guards()["producer"]
+		plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "put delayed", Fault: fault.Late})
 		_ = r.refused(r.process(plan), req, queue.CodeOutcomeUnknown)
 		var ids []string
 		must(slow(func() {
@@ -121,7 +121,7 @@ func TestSealAgainstPromotion(t *testing.T) {
 				if first == "seal" {
 					must(slow(func() { r.backstop(0) }).Delay.Seal(ctx, "t", false))
 				} else {
-					_, _, err := slow(func() { must(r.Topics.Seal(ctx, "t", false)) }).Delay.PromoteAll(ctx)
+					_, _, err := slow(func() { must(r.Topics.MarkSealed(ctx, "t", false)) }).Delay.PromoteAll(ctx)
 					r.code(err, "")
 					r.equal("promoted", r.status("t").Messages, 8)
 					r.seal()
@@ -139,7 +139,7 @@ func TestSealAgainstEdit(t *testing.T) {
 			r.create("t", 1)
 			r.create("dead", 1)
 			r.subscribe("s", "dead")
-			must(r.Topics.WidenDelayed(ctx, r.status("t").Map))
+			must(r.Topics.AddDelayShards(ctx, r.status("t").Map))
 			id := must(queue.ParseDelayedID(r.sent(keyed(1, time.Minute))[0]))
 			moveTo := func(shard int) {
 				for wait := 2 * time.Minute; ; wait += time.Second {

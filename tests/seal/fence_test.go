@@ -70,7 +70,7 @@ func (r *rig) gated(epoch int) {
 	st := r.status("t")
 	r.equal("epoch and pending step", []any{st.Topic.FenceEpoch, st.Topic.Pending}, []any{epoch, ""})
 	for _, h := range must(r.Topics.Heads(r.t.Context(), st.Map, st.Open)) {
-		r.equal("gate", h.Gate, epoch)
+		r.equal("gate", h.FenceEpoch, epoch)
 	}
 }
 
@@ -103,7 +103,7 @@ func TestFenceAgainstSplitAndFence(t *testing.T) {
 	eachRace(t, func(ctx context.Context, r *rig, slow overtaken) {
 		r.create("t", 1)
 		other := sync.OnceFunc(func() {
-			_, _ = r.process(fault.Script(fault.Options{}, fault.Rule{Op: "raise gate", Fault: fault.CrashBefore})).Topics.Fence(ctx, "t", "b", nil)
+			_, _ = r.process(fault.NewPlan(fault.Options{}, fault.Rule{Op: "raise gate", Fault: fault.CrashBefore})).Topics.Fence(ctx, "t", "b", nil)
 		})
 		must(slow(other).Topics.Fence(ctx, "t", "a", nil))
 		other()
@@ -120,7 +120,7 @@ func TestDeadLettersWaitForAFenceToBeLifted(t *testing.T) {
 		r.sent(keyed(1, 0))
 		old := r.cached("dead")
 		must(r.Topics.Fence(ctx, "dead", "a", nil))
-		r.code(must(old.Consume.Release(ctx, "t", "s", receipts(r.claim(old, 0)), consume.Release{}))[0], "")
+		r.code(must(old.Consume.Release(ctx, "t", "s", receipts(r.claim(old, 0)), consume.ReleaseOptions{}))[0], "")
 		r.equal("dead letters", r.status("dead").Messages, 0)
 		must(r.Topics.Fence(ctx, "dead", "", nil))
 		time.Sleep(2 * time.Minute)

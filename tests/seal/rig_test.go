@@ -38,7 +38,7 @@ func run(t *testing.T, test func(ctx context.Context, r *rig)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		r := &rig{t: t, records: memmeta.New(t), objects: memblob.New(t, time.Now, memblob.Options{}), ids: queue.NewIDs(rand.NewChaCha8([32]byte{14}))}
-		r.System = r.process(fault.Script(fault.Options{}))
+		r.System = r.process(fault.NewPlan(fault.Options{}))
 		test(t.Context(), r)
 	})
 }
@@ -48,7 +48,7 @@ func eachFault(t *testing.T, test func(ctx context.Context, r *rig, plan *fault.
 	t.Helper()
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		run(t, func(ctx context.Context, r *rig) { test(ctx, r, plan) })
-	}, append(fault.Standard(), fault.Late, fault.Repeat)...)
+	}, append(fault.DefaultFaults(), fault.Late, fault.Repeat)...)
 }
 
 // overtaken makes a process that stands still before one of its store calls, while something else happens.
@@ -71,7 +71,7 @@ func eachRace(t *testing.T, test func(ctx context.Context, r *rig, slow overtake
 
 func (r *rig) stalling(at fault.Rule, meanwhile func()) *assembly.System {
 	at.Fault = fault.Delay
-	return r.process(fault.Script(fault.Options{Before: func(context.Context) { meanwhile() }}, at))
+	return r.process(fault.NewPlan(fault.Options{Before: func(context.Context) { meanwhile() }}, at))
 }
 
 func (r *rig) process(plan *fault.Plan) *assembly.System {
@@ -80,7 +80,7 @@ func (r *rig) process(plan *fault.Plan) *assembly.System {
 
 // counted is a process that has the map of a name cached, and a check of its store calls since the last one.
 func (r *rig) counted(name string) (*assembly.System, func(want string)) {
-	plan := fault.Script(fault.Options{})
+	plan := fault.NewPlan(fault.Options{})
 	p := r.process(plan)
 	must(p.Topics.Open(r.t.Context(), name))
 	seen := len(plan.Calls())
@@ -151,8 +151,8 @@ func keyed(n int, delay time.Duration) produce.Request {
 	return req
 }
 
-func guards() map[string]produce.Guard {
-	return map[string]produce.Guard{"none": {}, "producer": {ProducerID: "p", Sequence: 1}, "key": {IdempotencyKey: "k", BodyHash: "00"}}
+func guards() map[string]produce.Idempotency {
+	return map[string]produce.Idempotency{"none": {}, "producer": {ProducerID: "p", Sequence: 1}, "key": {IdempotencyKey: "k", BodyHash: "00"}}
 }
 
 // send gives the ids of the messages that were taken, and an error if any was not.

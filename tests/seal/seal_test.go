@@ -85,8 +85,8 @@ func TestSealSurvivesEachFault(t *testing.T) {
 func TestScheduleFinishesASeal(t *testing.T) {
 	run(t, func(ctx context.Context, r *rig) {
 		r.create("before", 1)
-		schedule := delay.NewSchedule()
-		plan := fault.Script(fault.Options{}, fault.Rule{Op: "seal", Nth: 1, Fault: fault.FailBefore})
+		schedule := delay.NewDueTracker()
+		plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "seal", Nth: 1, Fault: fault.FailBefore})
 		p := assembly.New(assembly.Deps{Meta: schedule.Observe(fault.Meta(r.records, plan)), Blob: r.objects, IDs: r.ids})
 		_, err := p.Delay.Seal(ctx, "before", false)
 		r.code(err, queue.CodeOutcomeUnknown)
@@ -130,7 +130,7 @@ func TestRetryGetsItsFirstAnswer(t *testing.T) {
 					run(t, func(_ context.Context, r *rig) {
 						segs := r.create("t", 2)
 						req := keyed(8, 0)
-						req.Guard, req.Messages[0].Delay = guards()[guard], wait
+						req.Idempotency, req.Messages[0].Delay = guards()[guard], wait
 						first := r.sent(req)
 						for range queue.RollRefs {
 							r.sent(keyed(8, 0))
@@ -144,8 +144,8 @@ func TestRetryGetsItsFirstAnswer(t *testing.T) {
 						}
 						r.equal("by an old map", must(r.send(old, req)), first)
 						r.equal("by a new map", r.sent(req), first)
-						req.Guard.Sequence *= 2
-						req.Guard.IdempotencyKey += req.Guard.IdempotencyKey
+						req.Idempotency.Sequence *= 2
+						req.Idempotency.IdempotencyKey += req.Idempotency.IdempotencyKey
 						_ = r.refused(old, req, code)
 					})
 				})
@@ -224,7 +224,7 @@ func TestBlueGreen(t *testing.T) {
 					_, err := r.Delay.Seal(ctx, "live", false)
 					r.code(err, queue.CodeInvalidArgument)
 					req := keyed(8, 0)
-					req.Topic, req.Guard = "live", guard
+					req.Topic, req.Idempotency = "live", guard
 					old := r.cached("live")
 					turn := sync.OnceFunc(func() {
 						synctest.Wait() // for the append to the other segment
@@ -237,7 +237,7 @@ func TestBlueGreen(t *testing.T) {
 					_, err = r.send(slow(turn), req)
 					r.code(err, "", queue.CodeUnavailable)
 					turn()
-					req.Guard = produce.Guard{}
+					req.Idempotency = produce.Idempotency{}
 					before := r.status("green").Messages
 					must(r.send(old, req))
 					r.equal("in green", r.status("green").Messages-before, 8)

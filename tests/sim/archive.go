@@ -42,7 +42,7 @@ func (t *txn) position(c *change) {
 			continue
 		}
 		end := &meta.Head{Next: queue.Offset(len(log.msgs))}
-		if after.From(seg, end) <= before.From(seg, end) && (seg.Sealed != 0 || !after.Passes(seg)) {
+		if after.StartOffset(seg, end) <= before.StartOffset(seg, end) && (seg.Sealed != 0 || !after.StartsAfter(seg)) {
 			continue
 		}
 		cur, _, err := meta.Fetch[*meta.Cursor](t.m.w.background(), t.m.w.truth, meta.CursorKey(after.ID, id))

@@ -69,7 +69,7 @@ func receiptsOf(all []consume.Delivery) (out []queue.Receipt) {
 	for i := range all {
 		d := &all[i]
 		for j := range d.Count {
-			off := d.Offset + queue.Offset(j) // #nosec G115 -- small
+			off := d.Offset + queue.Offset(j)
 			out = append(out, queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: off, Hi: off + 1})
 		}
 	}
@@ -91,7 +91,7 @@ func (l *workload) delivered(o *op, d *consume.Delivery, req *consume.ClaimReque
 	}
 	now := d.ClaimExpires.Add(-hold)
 	for i, got := range l.contents(o, d) {
-		id := queue.MessageID{Segment: d.Segment, Offset: d.Offset + queue.Offset(i)} // #nosec G115 -- small
+		id := queue.MessageID{Segment: d.Segment, Offset: d.Offset + queue.Offset(i)}
 		want := m.logs[d.Segment].msgs[id.Offset]
 		switch {
 		case got.uid != want.uid || got.edit != want.edit:
@@ -253,7 +253,7 @@ func (l *workload) current(h *claimed, r *queue.Receipt) bool {
 
 func (l *workload) release(h *claimed) {
 	rng := l.w.rng
-	how := consume.Release{Uncounted: rng.IntN(3) == 0, DeadLetter: h.sub.config.DeadLetterTopic != "" && rng.IntN(4) == 0}
+	how := consume.ReleaseOptions{Uncounted: rng.IntN(3) == 0, DeadLetter: h.sub.config.DeadLetterTopic != "" && rng.IntN(4) == 0}
 	if rng.IntN(2) == 0 {
 		how.HasDelay, how.Delay = true, time.Duration(rng.IntN(8))*time.Second
 	}

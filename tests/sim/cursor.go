@@ -161,7 +161,7 @@ func (c *cursorChange) claimedNow(off queue.Offset) bool {
 
 // inOrder holds that a message is claimed after all others of its key, or together with them, and while none is in flight.
 func (t *txn) inOrder(c *cursorChange) {
-	if sub := t.m.subs[c.sub]; sub == nil || !sub.Keyed() {
+	if sub := t.m.subs[c.sub]; sub == nil || !sub.OrderedByKey() {
 		return
 	}
 	byKey := make(map[string][]queue.Offset) // what is not done
@@ -190,7 +190,7 @@ func (m *model) freshCursor(c *meta.Cursor) *meta.Cursor {
 	from := queue.Offset(0)
 	sub, seg, log := m.subs[c.Subscription], m.segments[c.Segment], m.logs[c.Segment]
 	if sub != nil && seg != nil && log != nil {
-		from = sub.From(seg, &meta.Head{Next: queue.Offset(len(log.msgs))})
+		from = sub.StartOffset(seg, &meta.Head{Next: queue.Offset(len(log.msgs))})
 	}
 	return &meta.Cursor{Subscription: c.Subscription, Segment: c.Segment, Committed: from, Next: from}
 }
@@ -205,7 +205,7 @@ func (t *txn) claimed(c *meta.Cursor, off queue.Offset, was, is offsetState) {
 		if was.expires > t.now {
 			t.find("two claims", "%s is claimed anew %s before its claim ends", id, was.expires.Sub(t.now))
 		}
-		if sub := t.m.subs[c.Subscription]; sub != nil && sub.Freed(attempts, was.expires) > t.now {
+		if sub := t.m.subs[c.Subscription]; sub != nil && sub.RedeliverAt(attempts, was.expires) > t.now {
 			t.find("claim", "%s is claimed before the backoff ends", id)
 		}
 	case was.retry != nil:
@@ -232,7 +232,7 @@ func (t *txn) claimed(c *meta.Cursor, off queue.Offset, was, is offsetState) {
 func (t *txn) returned(c *meta.Cursor, off queue.Offset, was offsetState, is *meta.Retry) {
 	switch {
 	case was.retry != nil && was.retry.Attempts == is.Attempts:
-	case was == offsetState{} && is.Attempts == 0 && (t.m.subs[c.Subscription].Chained() || t.m.subs[c.Subscription].Fair): // passed over for its key
+	case was == offsetState{} && is.Attempts == 0 && (t.m.subs[c.Subscription].TracksKeys() || t.m.subs[c.Subscription].Fair): // passed over for its key
 	case was.claim != nil && (is.Attempts == was.claim.Attempt || is.Attempts+1 == was.claim.Attempt):
 	default:
 		t.find("claim", "%s-%d is given back as delivered %d times", c.Segment, off, is.Attempts)

@@ -178,7 +178,7 @@ func (w *world) left(topic string, sub *meta.Subscription) int {
 		}
 		next, left := w.model.undoneOf(sub, seg)
 		for i := range log.msgs {
-			off := queue.Offset(i) // #nosec G115 -- not negative
+			off := queue.Offset(i)
 			_, undone := left[off]
 			if (undone || off >= next) && !w.model.over(log, off, w.clients.now()) {
 				n++

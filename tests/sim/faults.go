@@ -47,7 +47,7 @@ func (w *world) drawFault(r *request) faultKind {
 	x := w.rng.IntN(total)
 	for k, n := range w.style.faults {
 		if x < n {
-			return faultKind(k) // #nosec G115 -- below faultKinds
+			return faultKind(k)
 		}
 		x -= n
 	}

@@ -70,7 +70,7 @@ func (t *txn) selected(c *cursorChange) {
 	}
 	var here, before map[string][]queue.Offset
 	for _, off := range sortedKeys(c.is) {
-		if c.is[off].retry != nil && c.was[off] == (offsetState{}) && !sub.Chained() {
+		if c.is[off].retry != nil && c.was[off] == (offsetState{}) && !sub.TracksKeys() {
 			t.m.w.count("messages of floods passed over")
 		}
 		if !c.claimedNow(off) {
@@ -80,7 +80,7 @@ func (t *txn) selected(c *cursorChange) {
 		if unwanted(sub, msg) && !t.m.over(t.m.logs[c.seg], off, t.now) { // a frozen process may find its bytes gone
 			t.find("filter", "%s-%d of kind %q is claimed by %s", c.seg, off, msg.kind, sub.Name)
 		}
-		if !sub.Chained() {
+		if !sub.TracksKeys() {
 			continue
 		}
 		if here == nil {
@@ -91,7 +91,7 @@ func (t *txn) selected(c *cursorChange) {
 		}
 		place, _ := slices.BinarySearch(here[msg.key], off)
 		switch earlier := len(before[msg.key]); {
-		case sub.Keyed() && earlier > 0:
+		case sub.OrderedByKey() && earlier > 0:
 			t.find("order", "%s-%d is claimed while %d of its key are not done in earlier segments", c.seg, off, earlier)
 		case sub.MaxInFlightPerKey > 0 && earlier+place >= sub.MaxInFlightPerKey:
 			t.find("per key", "%s-%d is claimed behind %d of its key; the limit is %d", c.seg, off, earlier+place, sub.MaxInFlightPerKey)

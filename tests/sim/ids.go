@@ -47,7 +47,7 @@ func (s *idSource) Read(b []byte) (int, error) {
 		s.streams[label] = stream
 	}
 	for i := range b {
-		b[i] = byte(stream.Uint32()) // #nosec G115 -- the low byte
+		b[i] = byte(stream.Uint32())
 	}
 	return len(b), nil
 }

@@ -162,7 +162,7 @@ func onHead(name string, pretend func(a *meta.Append, h *meta.Head)) Mutation {
 			}
 			made, _ := next.Record.(*meta.Head)
 			n := *made
-			n.Tail, n.Sealed, n.Moved = slices.Concat(h.Tail, a.Refs), h.Sealed, h.Moved
+			n.Tail, n.Sealed, n.ProducersEvicted = slices.Concat(h.Tail, a.Refs), h.Sealed, h.ProducersEvicted
 			item := &meta.Item{Record: &n, Version: cur.Version}
 			res.Item = *item
 			return item, res, nil
@@ -263,7 +263,7 @@ func (r *resending) Apply(ctx context.Context, op meta.Op) (meta.Result, error) 
 	if n := len(r.sent); n > 0 && r.rng.IntN(4) == 0 {
 		_, _ = r.Store.Apply(ctx, r.sent[r.rng.IntN(n)])
 	}
-	if p, ok := op.(meta.Put); ok && err == nil && meta.Once(op) {
+	if p, ok := op.(meta.Put); ok && err == nil && meta.NoResend(op) {
 		r.sent = append(r.sent, p)
 	}
 	return res, err

@@ -120,7 +120,7 @@ func logMutations() []Mutation {
 			h.Producers, h.Tail = nil, nil
 		}),
 		onHead("append ignores the seal", func(_ *meta.Append, h *meta.Head) { h.Sealed = false }),
-		onHead("append takes a moved producer for a new one", func(_ *meta.Append, h *meta.Head) { h.Moved = false }),
+		onHead("append takes a moved producer for a new one", func(_ *meta.Append, h *meta.Head) { h.ProducersEvicted = false }),
 		each("retried appends leave no marker", func(a meta.Append, _ *rand.Rand) meta.Op {
 			a.SeenFrom, a.Deadline = nil, 0
 			if a.Producer != nil && meta.IsRetryMarker(a.Producer.ID) {

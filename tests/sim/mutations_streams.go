@@ -68,10 +68,10 @@ func gateMutations() []Mutation {
 	return []Mutation{
 		onPut("seal does not wait for delayed messages", func(_, t *meta.Topic) {
 			if t.Pending == meta.StepDrain {
-				t.Pending = meta.StepClose
+				t.Pending = meta.StepSealHeads
 			}
 		}),
-		without[meta.RaiseGate, meta.RaiseGate]("gates are not raised"),
+		without[meta.RaiseFenceEpoch, meta.RaiseFenceEpoch]("gates are not raised"),
 		onStored("a split does not notice a fence", func(p *meta.Put, old, put *meta.Topic) {
 			if put.Epoch > old.Epoch && put.FenceEpoch < old.FenceEpoch {
 				p.If = meta.Any()

@@ -233,7 +233,7 @@ func (m *metaNet) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 
 // GetAll implements meta.Store.
 func (m *metaNet) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
-	if meta.CheckKeys(keys) != nil {
+	if meta.ValidateKeys(keys) != nil {
 		return m.net.world.records.GetAll(ctx, keys)
 	}
 	r := &request{inst: m.inst, name: "get all", key: keys[0].String(), kinds: one(storetimes.Many)}
@@ -260,11 +260,11 @@ func (m *metaNet) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 
 // Apply implements meta.Store.
 func (m *metaNet) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	if err := meta.CheckOp(op); err != nil {
+	if err := meta.ValidateOp(op); err != nil {
 		return meta.Result{}, err
 	}
 	r := &request{
-		inst: m.inst, name: op.Name(), key: op.Target().String(), what: tell(op), write: true, once: meta.Once(op),
+		inst: m.inst, name: op.Name(), key: op.Target().String(), what: tell(op), write: true, once: meta.NoResend(op),
 		kinds: storetimes.OfApply(op),
 	}
 	return send(ctx, m.net, r, func(late bool) (meta.Result, error) {
@@ -291,7 +291,7 @@ func tell(op meta.Op) string {
 
 // Transact implements meta.Store.
 func (m *metaNet) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	if meta.CheckTransact(ops) != nil {
+	if meta.ValidateTransaction(ops) != nil {
 		return m.net.world.records.Transact(ctx, ops)
 	}
 	names, keys := make([]string, len(ops)), make([]string, len(ops))
@@ -301,7 +301,7 @@ func (m *metaNet) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, e
 	kinds, _ := storetimes.OfTransact(ops)
 	r := &request{
 		inst: m.inst, write: true, what: tell(ops[0]), name: "transact (" + short(strings.Join(names, ", ")) + ")",
-		key: strings.Join(keys, ", "), kinds: kinds, once: !slices.ContainsFunc(ops, func(op meta.Op) bool { return !meta.Once(op) }),
+		key: strings.Join(keys, ", "), kinds: kinds, once: !slices.ContainsFunc(ops, func(op meta.Op) bool { return !meta.NoResend(op) }),
 	}
 	return send(ctx, m.net, r, func(late bool) ([]meta.Result, error) {
 		m.net.world.model.cause = cause{label: r.label, inst: m.inst, late: late, revived: late && r.again && r.err != nil}
@@ -327,7 +327,7 @@ func (b *blobNet) Create(ctx context.Context, prefix string, data []byte) (strin
 }
 
 // Put implements blob.Store.
-func (b *blobNet) Put(ctx context.Context, key string, body io.Reader, terms blob.Terms) (blob.Info, error) {
+func (b *blobNet) Put(ctx context.Context, key string, body io.Reader, terms blob.Expected) (blob.Info, error) {
 	data, err := io.ReadAll(io.LimitReader(body, terms.Size+1))
 	if err != nil {
 		return blob.Info{}, err
@@ -387,7 +387,7 @@ func (b *blobNet) Delete(ctx context.Context, keys ...string) error {
 }
 
 // PresignPut implements blob.Presigner: making a URL reaches no store.
-func (b *blobNet) PresignPut(_ context.Context, key string, _ blob.Terms, _ time.Time) (blob.Request, error) {
+func (b *blobNet) PresignPut(_ context.Context, key string, _ blob.Expected, _ time.Time) (blob.Request, error) {
 	return blob.Request{Method: "PUT", URL: key}, nil
 }
 

@@ -53,7 +53,7 @@ type produceCall struct {
 	began    time.Time
 	form     formKind
 	messages []produce.Message
-	guard    produce.Guard
+	guard    produce.Idempotency
 	data     []byte // the encoded batch
 	objects  []string
 	tries    int
@@ -121,7 +121,7 @@ func (l *workload) newCall(p *producer) *produceCall {
 		uid := fmt.Sprintf("m%d.%d", c.number, i)
 		m := produce.Message{Body: []byte(uid + "|" + strings.Repeat("x", pad+rng.IntN(20)))}
 		if rng.IntN(3) > 0 {
-			m.Key = []byte{byte('a' + rng.IntN(6))} // #nosec G115 -- small
+			m.Key = []byte{byte('a' + rng.IntN(6))}
 		}
 		if rng.IntN(4) == 0 {
 			m.HasDelay, m.Delay = true, time.Duration(rng.IntN(4)*rng.IntN(12))*time.Second
@@ -157,20 +157,20 @@ func (l *workload) guard(c *produceCall) {
 	switch p := c.p; p.guard {
 	case bySequence:
 		p.seq++
-		c.guard = produce.Guard{ProducerID: p.id, Sequence: p.seq}
+		c.guard = produce.Idempotency{ProducerID: p.id, Sequence: p.seq}
 	case byKey:
 		sum := sha256.Sum256(c.messages[0].Body)
-		c.guard = produce.Guard{IdempotencyKey: fmt.Sprintf("%s-%d", p.id, c.number), BodyHash: hex.EncodeToString(sum[:])}
+		c.guard = produce.Idempotency{IdempotencyKey: fmt.Sprintf("%s-%d", p.id, c.number), BodyHash: hex.EncodeToString(sum[:])}
 	case unguarded:
 	}
 }
 
 // encode makes the call's batch; its messages are then in the order of the batch, as answers are.
 func (l *workload) encode(c *produceCall) {
-	enc := batch.NewEncoder(batch.Options{Codec: batch.Codec(l.w.rng.IntN(2))}) // #nosec G115 -- below 2
+	enc := batch.NewEncoder(batch.Options{Codec: batch.Codec(l.w.rng.IntN(2))})
 	nonce := [16]byte{}
 	for i := range nonce {
-		nonce[i] = byte(l.w.rng.IntN(256)) // #nosec G115 -- a byte
+		nonce[i] = byte(l.w.rng.IntN(256))
 	}
 	keyless := queue.SlotOf(nonce[:])
 	for i := range c.messages {
@@ -201,15 +201,15 @@ func (l *workload) try(c *produceCall) {
 	c.tries++
 	c.open++
 	inst := l.instance()
-	var answer produce.Answer
+	var answer produce.Result
 	topic := c.p.topic.name
 	what := fmt.Sprintf("produce %s to %s: call %d, %d messages, form %d, guard %d", c.p.id, topic, c.number, len(c.messages), c.form, c.p.guard)
 	l.w.begin(inst, what, func(ctx context.Context) (err error) {
 		switch c.form {
 		case asMessages:
-			answer, err = inst.system.Produce.Produce(ctx, produce.Request{Topic: topic, Messages: c.messages, Guard: c.guard})
+			answer, err = inst.system.Produce.Produce(ctx, produce.Request{Topic: topic, Messages: c.messages, Idempotency: c.guard})
 		case asBatch:
-			answer, err = inst.system.Produce.ProduceBatch(ctx, produce.BatchRequest{Topic: topic, Data: bytes.Clone(c.data), Guard: c.guard})
+			answer, err = inst.system.Produce.ProduceBatch(ctx, produce.BatchRequest{Topic: topic, Data: bytes.Clone(c.data), Idempotency: c.guard})
 		default:
 			answer, err = l.submit(ctx, inst, c)
 		}
@@ -222,7 +222,7 @@ func (l *workload) try(c *produceCall) {
 }
 
 // submit uploads the call's objects, once, and submits references to them.
-func (l *workload) submit(ctx context.Context, inst *instance, c *produceCall) (produce.Answer, error) {
+func (l *workload) submit(ctx context.Context, inst *instance, c *produceCall) (produce.Result, error) {
 	var bodies [][]byte
 	if c.form == asBatchFile {
 		bodies = [][]byte{c.data}
@@ -232,25 +232,25 @@ func (l *workload) submit(ctx context.Context, inst *instance, c *produceCall) (
 		}
 	}
 	if c.objects == nil {
-		terms := make([]blob.Terms, len(bodies))
+		terms := make([]blob.Expected, len(bodies))
 		for i, b := range bodies {
-			terms[i] = blob.Terms{Size: int64(len(b))}
+			terms[i] = blob.Expected{Size: int64(len(b))}
 		}
 		places, err := inst.system.Produce.Uploads(ctx, c.p.topic.name, terms)
 		if err != nil {
-			return produce.Answer{}, err
+			return produce.Result{}, err
 		}
 		objects := make([]string, len(places))
 		client := &blobNet{l.w.net, l.w.clients}
 		for i := range places {
 			objects[i] = places[i].Object
 			if _, err := client.Put(ctx, objects[i], bytes.NewReader(bodies[i]), terms[i]); err != nil {
-				return produce.Answer{}, &queue.Error{Op: "upload", Kind: queue.KindUnavailable, Err: err}
+				return produce.Result{}, &queue.Error{Op: "upload", Kind: queue.KindUnavailable, Err: err}
 			}
 		}
 		c.objects = objects
 	}
-	req := produce.ReferencesRequest{Topic: c.p.topic.name, Guard: c.guard}
+	req := produce.ReferencesRequest{Topic: c.p.topic.name, Idempotency: c.guard}
 	for i, object := range c.objects {
 		ref := produce.Reference{Object: object, Batch: c.form == asBatchFile}
 		if !ref.Batch {
@@ -263,7 +263,7 @@ func (l *workload) submit(ctx context.Context, inst *instance, c *produceCall) (
 }
 
 // judge compares an answer with the stores and decides what the client does next.
-func (l *workload) judge(o *op, c *produceCall, answer produce.Answer) {
+func (l *workload) judge(o *op, c *produceCall, answer produce.Result) {
 	again, err := false, o.err
 	settle := func(pos int, err error) {
 		f := &c.outcomes[pos]
@@ -324,7 +324,7 @@ func uncertain(err error) bool {
 
 func retryable(err error) bool { return uncertain(err) || queue.Retryable(err) }
 
-func (l *workload) judgeRuns(o *op, c *produceCall, answer produce.Answer, settle func(int, error)) string {
+func (l *workload) judgeRuns(o *op, c *produceCall, answer produce.Result, settle func(int, error)) string {
 	covered := 0
 	var said []string
 	for i := range answer.Runs {
@@ -365,14 +365,14 @@ func (l *workload) acknowledged(o *op, c *produceCall, run *produce.Run, j int) 
 	uid := c.outcomes[run.First+j].uid
 	if run.Delayed != nil {
 		id := *run.Delayed
-		id.Index += uint32(j) // #nosec G115 -- small
+		id.Index += uint32(j)
 		if !l.w.model.there(uid) {
 			l.w.find("acknowledged", "%s: %s waits nowhere as %s", o.label, uid, id)
 		}
 		l.delayed = append(l.delayed, &delayedMessage{topic: c.p.topic.name, id: id, uid: uid})
 		return
 	}
-	at := queue.MessageID{Segment: run.ID.Segment, Offset: run.ID.Offset + queue.Offset(j)} // #nosec G115 -- small
+	at := queue.MessageID{Segment: run.ID.Segment, Offset: run.ID.Offset + queue.Offset(j)}
 	c.places[run.First+j] = at
 	log := l.w.model.logs[at.Segment]
 	if log == nil || int(at.Offset) >= len(log.msgs) || log.msgs[at.Offset].uid != uid {

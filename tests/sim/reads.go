@@ -95,7 +95,7 @@ func (l *workload) cancelOne() bool {
 func (l *workload) list() bool {
 	t := pick(l, l.topics)
 	return l.call("list "+t.name, func(ctx context.Context, s *assembly.System) error {
-		_, _, err := s.Delay.List(ctx, t.name, delay.Listing{Limit: 50, Bodies: true})
+		_, _, err := s.Delay.List(ctx, t.name, delay.ListOptions{Limit: 50, Bodies: true})
 		return err
 	}, nil)
 }
@@ -125,7 +125,7 @@ func (l *workload) read(o *op, all []consume.Delivery) {
 			at := int(d.Offset) + j
 			if log == nil || at >= len(log.msgs) || log.msgs[at].uid != got.uid || log.msgs[at].edit != got.edit {
 				l.w.find("read", "%s reads %q at %s-%d", o.label, got.uid, d.Segment, at)
-			} else if l.w.model.tooOld(log, queue.Offset(at), queue.MillisOf(o.began.Add(o.inst.skew))) { // #nosec G115 -- small
+			} else if l.w.model.tooOld(log, queue.Offset(at), queue.MillisOf(o.began.Add(o.inst.skew))) {
 				l.w.find("expired", "%s reads %s-%d, which is too old", o.label, d.Segment, at)
 			}
 			n++
@@ -156,7 +156,7 @@ func (l *workload) records() bool {
 	if log == nil {
 		return false
 	}
-	l.recordsFrom(t, log, queue.Offset(l.w.rng.IntN(len(log.msgs)+1)), nil) // #nosec G115 -- small
+	l.recordsFrom(t, log, queue.Offset(l.w.rng.IntN(len(log.msgs)+1)), nil)
 	return true
 }
 
@@ -178,7 +178,7 @@ func (l *workload) recordsFrom(t *topicSpec, log *segmentLog, from queue.Offset,
 		seen := make(map[queue.Offset]bool)
 		for i := range got.Deliveries {
 			for j := range got.Deliveries[i].Count {
-				seen[got.Deliveries[i].Offset+queue.Offset(j)] = true // #nosec G115 -- small
+				seen[got.Deliveries[i].Offset+queue.Offset(j)] = true
 			}
 		}
 		for off := from; off < got.Next; off++ {
@@ -211,7 +211,7 @@ func (l *workload) message() bool {
 		return false
 	}
 	name := l.topics[at].name
-	id := queue.MessageID{Segment: log.id, Offset: queue.Offset(off)} // #nosec G115 -- small
+	id := queue.MessageID{Segment: log.id, Offset: queue.Offset(off)}
 	var got consume.Delivery
 	began := l.w.rec.now()
 	return l.call(fmt.Sprintf("message %s %s", name, id), func(ctx context.Context, s *assembly.System) (err error) {

@@ -173,7 +173,7 @@ func (m *model) changing(id queue.SegmentID, object string) bool {
 		if err != nil {
 			return false
 		}
-		if c := g.Change(); c != nil && g.Pending && c.Segment == id && c.Object == object {
+		if c := g.PageMove(); c != nil && g.Pending && c.Segment == id && c.Object == object {
 			return true
 		}
 	}

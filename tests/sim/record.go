@@ -99,7 +99,7 @@ func (r *recording) show(o *op, began time.Duration, read history.Read, all []co
 		d := &all[i]
 		for j, got := range r.w.load.contents(o, d) {
 			at = append(at, d.Segment)
-			read.Seen = append(read.Seen, history.Seen{Offset: d.Offset + queue.Offset(j), Body: got.uid}) // #nosec G115 -- small
+			read.Seen = append(read.Seen, history.Seen{Offset: d.Offset + queue.Offset(j), Body: got.uid})
 		}
 	}
 	if read.Next > 0 {
@@ -135,7 +135,7 @@ func (r *recording) got(o *op, p *history.Pending[history.Claim], s *subSpec, al
 			d := &all[i]
 			for j, body := range r.w.load.contents(o, d) {
 				c.Got = append(c.Got, history.Delivery{
-					ID:   queue.MessageID{Segment: d.Segment, Offset: d.Offset + queue.Offset(j)}, // #nosec G115 -- small
+					ID:   queue.MessageID{Segment: d.Segment, Offset: d.Offset + queue.Offset(j)},
 					Body: body.uid, Claim: d.Claim, Attempt: d.Attempt,
 					Ends:   d.ClaimExpires.Time().Sub(r.w.began),
 					MayEnd: s.config.MaxDeliveries > 0 || r.goes(body.uid) || keeps.Age > 0 || keeps.Bytes > 0,

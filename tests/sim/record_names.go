@@ -15,7 +15,7 @@ func (l *workload) nameOp() bool {
 	rng := l.w.rng
 	// Names come and go, so that no history of one becomes long.
 	name := fmt.Sprintf("n%d.%d", l.w.opCount/400, rng.IntN(2))
-	call := history.Name{Span: history.Span{Client: rng.IntN(16)}, Name: name, Kind: history.NameKind(rng.IntN(4))} // #nosec G115 -- below 4
+	call := history.Name{Span: history.Span{Client: rng.IntN(16)}, Name: name, Kind: history.NameKind(rng.IntN(4))}
 	config := topics.Config{MinSegments: 1 + rng.IntN(2)}
 	call.Config = fmt.Sprint(config.MinSegments)
 	missing := []queue.Code{queue.CodeTopicExists, queue.CodeTopicNotFound}
@@ -64,7 +64,7 @@ func (l *workload) named(
 func (l *workload) subscriptionName() bool {
 	rng := l.w.rng
 	topic := fmt.Sprintf("st%d", l.w.opCount/300)
-	call := history.Name{Span: history.Span{Client: rng.IntN(16)}, Name: topic + "/s", Kind: history.NameKind(rng.IntN(4))} // #nosec G115 -- below 4
+	call := history.Name{Span: history.Span{Client: rng.IntN(16)}, Name: topic + "/s", Kind: history.NameKind(rng.IntN(4))}
 	config := topics.SubscriptionConfig{MaxInFlight: 1 + rng.IntN(2)}
 	call.Config = fmt.Sprint(config.MaxInFlight)
 	inst := l.instance()

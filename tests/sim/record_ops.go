@@ -27,7 +27,7 @@ func (l *workload) tail() bool {
 		return false
 	}
 	from := max(0, len(log.msgs)-l.w.rng.IntN(pageRecords/4))
-	l.recordsFrom(t, log, queue.Offset(from), nil) // #nosec G115 -- small
+	l.recordsFrom(t, log, queue.Offset(from), nil)
 	return true
 }
 
@@ -39,7 +39,7 @@ func (w *world) readAll() {
 		for _, s := range w.model.order {
 			log := w.model.logs[s]
 			for from := 0; log.topic == id && id != "" && from <= len(log.msgs); from += pageRecords / 4 {
-				w.load.recordsFrom(t, log, queue.Offset(from), func(err error) { // #nosec G115 -- small
+				w.load.recordsFrom(t, log, queue.Offset(from), func(err error) {
 					w.find("read", "nothing fails any more, and a read of %s from %d does: %v", log.id, from, err)
 				})
 				w.idle()
@@ -58,7 +58,7 @@ func (l *workload) hold() bool {
 	o := leases.Options{
 		Keeper: inst.keeper, Client: inst.number, Name: fmt.Sprintf("l%d", rng.IntN(2)), TTL: time.Duration(4+rng.IntN(16)) * time.Second,
 		Tries: 1 + rng.IntN(4), Commits: rng.IntN(4), Pause: time.Duration(rng.IntN(6000)) * time.Millisecond, LetExpire: rng.IntN(2) == 0,
-		Value: uint64(l.w.opCount) * 10, // #nosec G115 -- not negative
+		Value: uint64(l.w.opCount) * 10,
 		Record: func(step history.Lease, do func(*history.Lease)) {
 			// The times of what is recorded must not depend on who runs first.
 			l.w.awaitToken()

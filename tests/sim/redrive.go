@@ -135,7 +135,7 @@ func (r *redrives) handle(of scope, how int, count *int) bool {
 		case how == consumerAcks:
 			_, err = s.Consume.Ack(ctx, of.topic, of.sub, receiptsOf(got.Deliveries))
 		default:
-			_, err = s.Consume.Release(ctx, of.topic, of.sub, receiptsOf(got.Deliveries), consume.Release{DeadLetter: of.topic != deadName})
+			_, err = s.Consume.Release(ctx, of.topic, of.sub, receiptsOf(got.Deliveries), consume.ReleaseOptions{DeadLetter: of.topic != deadName})
 		}
 		return err
 	}, func(*op) {

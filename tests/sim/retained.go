@@ -123,7 +123,7 @@ func (t *txn) truncated(log *segmentLog, start queue.Offset) {
 func (m *model) emptied() {
 	for _, id := range m.order {
 		log := m.logs[id]
-		if n := len(log.msgs); !log.removed && n > 0 && int(log.start) < n && m.tooOld(log, queue.Offset(n-1), m.w.clients.now().Add(-24*time.Hour)) { // #nosec G115 -- small
+		if n := len(log.msgs); !log.removed && n > 0 && int(log.start) < n && m.tooOld(log, queue.Offset(n-1), m.w.clients.now().Add(-24*time.Hour)) {
 			m.w.find("retention", "%s keeps messages from %d on, which are too old", id, log.start)
 		}
 	}
@@ -154,7 +154,7 @@ func (m *model) moved(log *segmentLog, page *meta.RefPage) {
 	log.refs = slices.Replace(log.refs, from, to, refs...)
 }
 
-func (r placedRef) compare(off queue.Offset) int { return int(r.off) - int(off) } // #nosec G115 -- small
+func (r placedRef) compare(off queue.Offset) int { return int(r.off) - int(off) }
 
 // rewritten judges a ref in the place of was.
 func (m *model) rewritten(log *segmentLog, off queue.Offset, ref, was *meta.Ref) {
@@ -165,7 +165,7 @@ func (m *model) rewritten(log *segmentLog, off queue.Offset, ref, was *meta.Ref)
 		}
 	}
 	for k := range msgs {
-		at := off + queue.Offset(k) // #nosec G115 -- small
+		at := off + queue.Offset(k)
 		have := log.msgs[at]
 		have.deadLetter = false
 		switch {

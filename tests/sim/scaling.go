@@ -41,12 +41,12 @@ func (l *workload) split() bool {
 	req := scale.SplitRequest{Topic: t.name, Segment: seg.ID}
 	switch n := int(seg.Range.Len()); {
 	case n > 1 && rng.IntN(3) == 0:
-		req.At = []queue.Slot{queue.Slot(seg.Range.Lo + 1 + uint32(rng.IntN(n-1)))} // #nosec G115 -- within the range
+		req.At = []queue.Slot{queue.Slot(seg.Range.Lo + 1 + uint32(rng.IntN(n-1)))}
 	case rng.IntN(2) == 0:
 		req.Into = 2 + rng.IntN(3)
 	}
 	what := fmt.Sprintf("split %s %s %v into %d at %v", t.name, seg.ID, seg.Range, req.Into, req.At)
-	return l.byHand(what, func(ctx context.Context, s *scale.Service) (scale.Planned, error) { return s.Split(ctx, req) })
+	return l.byHand(what, func(ctx context.Context, s *scale.Service) (scale.Change, error) { return s.Split(ctx, req) })
 }
 
 func (l *workload) merge() bool {
@@ -63,12 +63,12 @@ func (l *workload) merge() bool {
 		req.Segments = append(req.Segments, seg.ID)
 	}
 	what := fmt.Sprintf("merge %s %v", t.name, req.Segments)
-	return l.byHand(what, func(ctx context.Context, s *scale.Service) (scale.Planned, error) { return s.Merge(ctx, req) })
+	return l.byHand(what, func(ctx context.Context, s *scale.Service) (scale.Change, error) { return s.Merge(ctx, req) })
 }
 
 // byHand makes a change as an operator does, and compares the answer with the stores.
-func (l *workload) byHand(what string, do func(context.Context, *scale.Service) (scale.Planned, error)) bool {
-	var p scale.Planned
+func (l *workload) byHand(what string, do func(context.Context, *scale.Service) (scale.Change, error)) bool {
+	var p scale.Change
 	return l.call(what, func(ctx context.Context, s *assembly.System) (err error) {
 		p, err = do(ctx, s.Scale)
 		return err

@@ -47,7 +47,7 @@ func (t *txn) shape(all []change) {
 	if len(r.made)+len(r.sealed) > 0 {
 		t.segmentsChanged(&r)
 	}
-	if r.event != nil && r.event.By != 0 {
+	if r.event != nil && r.event.LeaderEpoch != 0 {
 		t.led(&r)
 	}
 }
@@ -200,8 +200,8 @@ func (t *txn) led(r *segmentChange) {
 		before, _ = r.lease.before.(*meta.Lease)
 		after, _ = r.lease.after.(*meta.Lease)
 	}
-	if before == nil || after == nil || before.Free || before.Epoch != r.event.By || after.Epoch != r.event.By {
-		t.find("fencing", "the leader of epoch %d makes a change of %s, and the lease goes from %+v to %+v", r.event.By, r.event.Name, before, after)
+	if before == nil || after == nil || before.Free || before.Epoch != r.event.LeaderEpoch || after.Epoch != r.event.LeaderEpoch {
+		t.find("fencing", "the leader of epoch %d makes a change of %s, and the lease goes from %+v to %+v", r.event.LeaderEpoch, r.event.Name, before, after)
 	}
 }
 

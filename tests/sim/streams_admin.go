@@ -223,7 +223,7 @@ func (s *streams) token(name string) string {
 		return ""
 	}
 	hash := t.fences[max(0, len(t.fences)-1-s.w.rng.IntN(4)/3)]
-	return fenceTokens()[slices.IndexFunc(fenceTokens(), func(token string) bool { return t.FenceOf(token) == hash })]
+	return fenceTokens()[slices.IndexFunc(fenceTokens(), func(token string) bool { return t.HashFencingToken(token) == hash })]
 }
 
 func (s *streams) fence() bool {
@@ -271,7 +271,7 @@ func (s *streams) orphans() bool {
 	if s.w.result.Counts["orphans"]%16 == 1 {
 		s.leap(2*queue.GracePeriod + time.Minute)
 	}
-	return s.call("orphans", func(ctx context.Context, sys *assembly.System) error { return sys.Compact.Finish(ctx) }, nil)
+	return s.call("orphans", func(ctx context.Context, sys *assembly.System) error { return sys.Compact.CollectAll(ctx) }, nil)
 }
 
 func (s *streams) leap(d time.Duration) {

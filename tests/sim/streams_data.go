@@ -53,7 +53,7 @@ func (s *streams) newWriting() *writing {
 		refusals: make(map[string]int), places: make(map[copyOf]*history.Stream), entries: make(map[queue.EntryID]*stream),
 	}
 	if rng.IntN(3) == 0 {
-		p.req.Guard = produce.Guard{ProducerID: fmt.Sprint("p", s.calls), Sequence: 1}
+		p.req.Idempotency = produce.Idempotency{ProducerID: fmt.Sprint("p", s.calls), Sequence: 1}
 	}
 	for i := range 1 + rng.IntN(3) {
 		uid := fmt.Sprintf("m%d.%d", s.calls, i)
@@ -100,8 +100,8 @@ func (s *streams) attempt(p *writing) bool {
 		what = fmt.Sprintf("produce-if %s %v at %v", p.req.Topic, p.uids, p.req.ExpectedOffset)
 	}
 	p.tries++
-	var got produce.Answer
-	s.start(fmt.Sprintf("%s, token %q, producer %q", what, p.req.Fence, p.req.Guard.ProducerID), func(ctx context.Context, sys *assembly.System) (err error) {
+	var got produce.Result
+	s.start(fmt.Sprintf("%s, token %q, producer %q", what, p.req.Fence, p.req.Idempotency.ProducerID), func(ctx context.Context, sys *assembly.System) (err error) {
 		got, err = sys.Produce.Produce(ctx, p.req)
 		return err
 	}, func(c *streamCall, err error) {
@@ -115,7 +115,7 @@ func (s *streams) attempt(p *writing) bool {
 				s.taken(c, p, run)
 			}
 		}
-		if p.req.Guard.ProducerID != "" && slices.ContainsFunc(got.Runs, func(r produce.Run) bool { return r.Err != nil && queue.Retryable(r.Err) }) {
+		if p.req.Idempotency.ProducerID != "" && slices.ContainsFunc(got.Runs, func(r produce.Run) bool { return r.Err != nil && queue.Retryable(r.Err) }) {
 			s.unsure = append(s.unsure, p)
 		}
 	})
@@ -184,7 +184,7 @@ func (s *streams) placed(t *stream, uid string, id queue.MessageID, before *meta
 		s.meet(&streamCall{kind: "promotion", about: t})
 	case t.sealed:
 		s.w.find("seal", "%s takes %s after its seal was answered", t.ID, uid)
-	case !slices.Contains(t.fences[t.fenced:], t.FenceOf(p.req.Fence)):
+	case !slices.Contains(t.fences[t.fenced:], t.HashFencingToken(p.req.Fence)):
 		s.w.find("fence", "%s takes %s with token %q after epoch %d was answered", t.ID, uid, p.req.Fence, t.fenced)
 	case p.req.ExpectedOffset != nil && (!named || next != before.Next):
 		s.w.find("expected offset", "%s is at %s, and expected %v", uid, id, p.req.ExpectedOffset)

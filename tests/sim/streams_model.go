@@ -150,7 +150,7 @@ func (s *streams) topicChanged(c *streamCall, before, after *meta.Topic) {
 		s.w.find("topic", "%s goes back from %+v to %+v", t.ID, *before, *after)
 	}
 	if t.Topic = after; after.FenceEpoch > before.FenceEpoch {
-		t.fences = append(t.fences, after.Fence)
+		t.fences = append(t.fences, after.FencingTokenHash)
 	}
 	if after.State != before.State || after.FenceEpoch != before.FenceEpoch || c.kind == "rename" || c.kind == "truncate" {
 		s.land(c, t)

@@ -142,7 +142,7 @@ func (t *txn) entry(c *change) {
 			return out
 		}
 		for i, msg := range msgs {
-			if !slices.Contains(d.Gone, uint32(i)) { // #nosec G115 -- small
+			if !slices.Contains(d.Removed, uint32(i)) {
 				out[msg.uid] = waitingMsg{d.Topic, d, msg, d.Ref.MinExpires}
 			}
 		}

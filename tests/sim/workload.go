@@ -291,7 +291,7 @@ func (l *workload) deleteSub() bool {
 
 func (l *workload) seek() bool {
 	s := pick(l, pick(l, l.topics).subs)
-	start := topics.Start{Kind: topics.StartKind(l.w.rng.IntN(3))} // #nosec G115 -- below 3
+	start := topics.Start{Kind: topics.StartKind(l.w.rng.IntN(3))}
 	if start.Kind == topics.StartTime {
 		start.Time = l.w.clients.now().Add(-time.Duration(l.w.rng.IntN(60)) * time.Second)
 	}

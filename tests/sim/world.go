@@ -372,7 +372,7 @@ func outcome(err error) string {
 	if err == nil {
 		return "done"
 	}
-	if r, ok := meta.AsRefused(err); ok {
+	if r, ok := meta.AsConditionFailed(err); ok {
 		return "refused: " + r.Reason.String()
 	}
 	return queue.KindOf(err).String()

@@ -122,7 +122,7 @@ func (d *disk) limit(pid int, spare int64) error {
 		return nil // nobody writes
 	}
 	d.limited = pid
-	return unix.Prlimit(pid, unix.RLIMIT_FSIZE, &unix.Rlimit{Cur: uint64(spare), Max: unix.RLIM_INFINITY}, nil) // #nosec G115 -- a size
+	return unix.Prlimit(pid, unix.RLIMIT_FSIZE, &unix.Rlimit{Cur: uint64(spare), Max: unix.RLIM_INFINITY}, nil)
 }
 
 // free gives the room back.

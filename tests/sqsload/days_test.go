@@ -64,7 +64,7 @@ func (f *fleet) start() *server {
 			rules = append(rules, fault.Rule{Nth: 1 + f.rng.IntN(life), Fault: faults[f.rng.IntN(len(faults))]})
 		}
 	}
-	s := &server{plan: fault.Script(fault.Options{Before: func(context.Context) { time.Sleep(time.Second) }}, rules...)}
+	s := &server{plan: fault.NewPlan(fault.Options{Before: func(context.Context) { time.Sleep(time.Second) }}, rules...)}
 	s.System = assembly.New(assembly.Deps{Meta: fault.Meta(f.records, s.plan), Blob: fault.Blob(f.objects, s.plan), Shared: true, KeepSealed: 8})
 	s.Handler = s.System.Handler(httpapi.Deps{SQS: sqsapi.Over(s.System, sqsapi.Deps{Authenticate: sqsapi.Anyone})})
 	return s

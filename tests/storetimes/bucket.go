@@ -34,7 +34,7 @@ func (b *Bucket) Create(ctx context.Context, prefix string, data []byte) (string
 }
 
 // Put implements blob.Store.
-func (b *Bucket) Put(ctx context.Context, key string, body io.Reader, terms blob.Terms) (blob.Info, error) {
+func (b *Bucket) Put(ctx context.Context, key string, body io.Reader, terms blob.Expected) (blob.Info, error) {
 	b.wait(ctx, &b.figures.Put, &b.put, int(terms.Size))
 	return b.Store.Put(ctx, key, body, terms)
 }

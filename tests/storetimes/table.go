@@ -177,7 +177,7 @@ func (t *Table) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	case meta.Append:
 		if o.Payload != nil {
 			put := meta.Put{Record: o.Payload, If: meta.Absent(), Version: 1}
-			if _, err := t.putPayload(ctx, put, o.Payload); err != nil && !meta.IsRefused(err, meta.ReasonExists) {
+			if _, err := t.putPayload(ctx, put, o.Payload); err != nil && !meta.IsConditionFailed(err, meta.ReasonExists) {
 				return meta.Result{}, err
 			}
 			o.Payload = nil

@@ -107,7 +107,7 @@ func (c *counted) work() {
 		if n := c.rnd.IntN(4); n == 0 {
 			c.ok(c.Consume.Ack(c.t.Context(), c.topic, "s", []queue.Receipt{r}))
 		} else {
-			c.ok(c.Consume.Release(c.t.Context(), c.topic, "s", []queue.Receipt{r}, consume.Release{Delay: time.Minute, HasDelay: n == 1}))
+			c.ok(c.Consume.Release(c.t.Context(), c.topic, "s", []queue.Receipt{r}, consume.ReleaseOptions{Delay: time.Minute, HasDelay: n == 1}))
 		}
 	}
 }

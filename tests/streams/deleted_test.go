@@ -43,7 +43,7 @@ func TestDelayedMessageMeetsADeletion(t *testing.T) {
 				r.pass(4 * time.Second)
 			})
 			req := produce.Request{Topic: c.to, Messages: []produce.Message{delayedBy("x", time.Minute)}}
-			req.Guard.IdempotencyKey, req.Messages[0].DedupID = c.key, c.dedup
+			req.Idempotency.IdempotencyKey, req.Messages[0].DedupID = c.key, c.dedup
 			got, err := slow.Produce.Produce(ctx, req)
 			if err == nil {
 				err = got.Runs[0].Err

@@ -19,7 +19,7 @@ import (
 
 // overtaken is a process whose first store call of a kind comes after something else.
 func (r *rig) overtaken(op string, by func()) *assembly.System {
-	plan := fault.Script(fault.Options{Before: func(context.Context) { by() }}, fault.Rule{Op: op, Nth: 1, Fault: fault.Delay})
+	plan := fault.NewPlan(fault.Options{Before: func(context.Context) { by() }}, fault.Rule{Op: op, Nth: 1, Fault: fault.Delay})
 	return r.process(fault.Meta(r.store, plan))
 }
 
@@ -160,7 +160,7 @@ func (r *rig) reject(topic string) {
 	r.t.Helper()
 	got, err := r.Consume.Claim(r.t.Context(), consume.ClaimRequest{Topic: topic, Subscription: "s", MaxMessages: 10})
 	r.ok(err)
-	errs, err := r.Consume.Release(r.t.Context(), topic, "s", receipts(got), consume.Release{DeadLetter: true})
+	errs, err := r.Consume.Release(r.t.Context(), topic, "s", receipts(got), consume.ReleaseOptions{DeadLetter: true})
 	r.ok(err)
 	r.ok(errs[0])
 }
@@ -171,7 +171,7 @@ func TestProducersOfAForkAreItsOwn(t *testing.T) {
 	r.ok(r.Topics.Fork(t.Context(), "a", "f", latest()))
 	for _, topic := range []string{"a", "f", "f"} {
 		req := produce.Request{Topic: topic, Messages: []produce.Message{{Body: []byte(topic)}}}
-		req.Guard = produce.Guard{ProducerID: "p", Sequence: 1}
+		req.Idempotency = produce.Idempotency{ProducerID: "p", Sequence: 1}
 		r.ok(r.Produce.Produce(t.Context(), req))
 	}
 	if got := r.read("f"); len(got) != 1 || got[0].body != "f" {

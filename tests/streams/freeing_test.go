@@ -77,7 +77,7 @@ func TestForkIsRemovedAfterItsParent(t *testing.T) {
 	parent, origin := r.status("a").Topic.Key(), r.status("f").Origin().Key()
 	r.ok(r.Topics.Delete(ctx, "f"))
 	r.ok(r.Topics.Delete(ctx, "a"))
-	stalling := r.process(fault.Meta(r.store, fault.Script(fault.Options{}, fault.Rule{Op: "delete*", Key: origin.String(), Fault: fault.FailBefore})))
+	stalling := r.process(fault.Meta(r.store, fault.NewPlan(fault.Options{}, fault.Rule{Op: "delete*", Key: origin.String(), Fault: fault.FailBefore})))
 	for range 12 {
 		r.pass(2 * time.Hour)
 		_, _ = stalling.Compact.Run(ctx)

@@ -98,7 +98,7 @@ func TestDanglingLinkIsSetMeanwhile(t *testing.T) {
 	r.create("new", topics.Config{})
 	r.ok(r.Topics.Link(ctx, "l", "old"))
 	r.ok(r.Topics.Delete(ctx, "old"))
-	plan := fault.Script(fault.Options{Before: func(context.Context) {
+	plan := fault.NewPlan(fault.Options{Before: func(context.Context) {
 		r.ok(r.Topics.Link(ctx, "l", "new"))
 		r.create("old", topics.Config{})
 	}}, fault.Rule{Op: "get", Key: "n old", Nth: 1, Fault: fault.Delay})

@@ -45,7 +45,7 @@ func (r *rig) asQueue(st topics.Status) string {
 }
 
 func (r *rig) waiting(topic string) []delay.Message {
-	all, _, err := r.Delay.List(r.t.Context(), topic, delay.Listing{Limit: 100})
+	all, _, err := r.Delay.List(r.t.Context(), topic, delay.ListOptions{Limit: 100})
 	r.ok(err)
 	if n, _, err := r.Delay.Count(r.t.Context(), topic, 100); err != nil || n != len(all) {
 		r.t.Fatalf("%d are listed, and %d counted: %v", len(all), n, err)

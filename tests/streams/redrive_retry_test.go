@@ -15,7 +15,7 @@ func TestRedriveRetriesWithinOneRun(t *testing.T) {
 		sent := r.deadLetters(1)
 		id := r.startRedrive(meta.RedriveConfig{})
 		runFailing := func(times int) error {
-			plan := fault.Script(fault.Options{}, fault.Rule{Op: "transact", Nth: 1, Times: times, Fault: fault.FailBefore})
+			plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "transact", Nth: 1, Times: times, Fault: fault.FailBefore})
 			return r.process(fault.Meta(r.store, plan)).Redrive.Run(r.t.Context())
 		}
 		r.refused(runFailing(1000), queue.CodeUnavailable, id)

@@ -52,7 +52,7 @@ func (r *rig) settle(topic, sub, reason string) (out []message) {
 		if reason == "" {
 			r.ok(r.Consume.Ack(ctx, topic, sub, receipts(got)))
 		} else {
-			r.ok(r.Consume.Release(ctx, topic, sub, receipts(got), consume.Release{DeadLetter: true, Reason: reason}))
+			r.ok(r.Consume.Release(ctx, topic, sub, receipts(got), consume.ReleaseOptions{DeadLetter: true, Reason: reason}))
 		}
 	}
 }
@@ -87,7 +87,7 @@ func (r *rig) finishes(id, want string) {
 	r.ok(r.Redrive.Run(r.t.Context()))
 	end, err := r.Redrive.Get(r.t.Context(), "dead", id)
 	r.ok(err)
-	if got := fmt.Sprintf("%s %d/%d/%d/%d %s", end.State, end.Moved, end.Unmatched, end.Skipped, end.Left(), end.Reason); !strings.HasPrefix(got, want) {
+	if got := fmt.Sprintf("%s %d/%d/%d/%d %s", end.State, end.Moved, end.Unmatched, end.Skipped, end.Remaining(), end.Reason); !strings.HasPrefix(got, want) {
 		r.t.Fatalf("%q, want %q", got, want)
 	}
 }
@@ -330,7 +330,7 @@ func TestRedriveStoreCalls(t *testing.T) {
 		r.call("t", slices.Repeat([]produce.Message{{Body: []byte("x")}}, 320)...)
 		r.settle("t", "s", "bug")
 		r.startRedrive(meta.RedriveConfig{})
-		plan, calls := fault.Script(fault.Options{}), make(map[string]int)
+		plan, calls := fault.NewPlan(fault.Options{}), make(map[string]int)
 		r.ok(r.process(fault.Meta(r.store, plan)).Redrive.Run(r.t.Context()))
 		for _, c := range plan.Calls() {
 			calls[strings.Fields(c.Op)[0]]++
@@ -371,5 +371,5 @@ func TestRedriveAtEachStep(t *testing.T) {
 			r.receives("t", "s", sent)
 			r.receives("dead", "redrive", nil)
 		})
-	}, append(fault.Standard(), fault.Throttle, fault.Late, fault.Repeat)...)
+	}, append(fault.DefaultFaults(), fault.Throttle, fault.Late, fault.Repeat)...)
 }

@@ -155,7 +155,7 @@ func (r *rig) segments(topic string) (out []*meta.Segment) {
 		if r.ok(err); len(some) == 0 {
 			return out
 		}
-		out, after = append(out, some...), topics.Place(some[len(some)-1])
+		out, after = append(out, some...), topics.SortKey(some[len(some)-1])
 	}
 }
 
@@ -195,7 +195,7 @@ func (r *rig) drain(topic, sub string) (out []message) {
 			return out
 		}
 		if n%5 == 0 {
-			r.ok(r.Consume.Release(ctx, topic, sub, receipts(got), consume.Release{Uncounted: true}))
+			r.ok(r.Consume.Release(ctx, topic, sub, receipts(got), consume.ReleaseOptions{Uncounted: true}))
 			continue
 		}
 		r.ok(r.Consume.Ack(ctx, topic, sub, receipts(got)))

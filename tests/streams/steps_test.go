@@ -44,7 +44,7 @@ func (r *rig) picture() string {
 		}
 		r.ok(err)
 		text := fmt.Sprintf("%s:%d%v", n.Name, st.Messages, st.Topic.Links)
-		if st.Topic.Barred() {
+		if st.Topic.SealedOrFenced() {
 			text += map[bool]string{true: "sealed", false: "fenced"}[n.Sealed]
 		}
 		if read := len(r.read(n.Name)); uint64(read) != st.Messages {
@@ -175,7 +175,7 @@ func TestEveryStep(t *testing.T) {
 						t.Fatalf("after the retry there is %s", got)
 					}
 				})
-			}, append(fault.Standard(), fault.Late, fault.Repeat)...)
+			}, append(fault.DefaultFaults(), fault.Late, fault.Repeat)...)
 		})
 	}
 }

@@ -31,7 +31,7 @@ func (r *rig) mixedDelayed(wait time.Duration) (expiring queue.DelayedID) {
 	r.create("t", topics.Config{DefaultDelay: wait})
 	r.failing("t", "s")
 	r.call("t", produce.Message{Key: []byte("k"), Body: []byte("expired"), TTL: time.Minute}, produce.Message{Key: []byte("other"), Body: []byte("alive")})
-	waiting, _, err := r.Delay.List(r.t.Context(), "t", delay.Listing{Limit: 10})
+	waiting, _, err := r.Delay.List(r.t.Context(), "t", delay.ListOptions{Limit: 10})
 	r.ok(err)
 	return waiting[slices.IndexFunc(waiting, func(m delay.Message) bool { return m.Expires != 0 })].ID
 }
@@ -56,7 +56,7 @@ func TestExpiredDelayedMessageIsNeitherShownNorDeadLettered(t *testing.T) {
 		r := newRig(t)
 		id := r.mixedDelayed(10 * time.Minute)
 		r.pass(time.Minute)
-		waiting, _, err := r.Delay.List(t.Context(), "t", delay.Listing{Limit: 10, Bodies: true, Unexpired: true})
+		waiting, _, err := r.Delay.List(t.Context(), "t", delay.ListOptions{Limit: 10, Bodies: true, Unexpired: true})
 		if err != nil || len(waiting) != 1 || string(waiting[0].Body) != "alive" {
 			t.Errorf("the listing has %+v: %v", waiting, err)
 		}

@@ -35,7 +35,7 @@ func (h *Host) API() *API { return &API{h, h.newHandler(nil)} }
 
 func (h *Host) newHandler(sqs httpapi.SQS) http.Handler {
 	return h.System.Handler(httpapi.Deps{
-		SQS: sqs, Observe: h.metrics.observe, MaxAnswerBytes: answerBytes / 4 * 3, // as base 64 has it
+		SQS: sqs, Observe: h.metrics.observe, MaxResponseBytes: answerBytes / 4 * 3, // as base 64 has it
 	})
 }
 

@@ -124,16 +124,16 @@ func New(c Config, d assembly.Deps, out io.Writer) *Host {
 	d.Wake, d.LeaseWait, d.Background = h.waker.wakeLeader, scale.LeaderTTL+time.Second, c.Background
 	h.metrics = &metrics{function: c.Function, table: c.Table, out: out, clock: time.Now}
 	d.Triggers = c.targets
-	d.Triggers.Wake, d.Triggers.Called = h.waker.wakeDispatcher, h.metrics.called
+	d.Triggers.Wake, d.Triggers.OnCall = h.waker.wakeDispatcher, h.metrics.called
 	d.DeadLettered = h.metrics.deadLettered
 	d.Dropped = func(by map[meta.DropReason]meta.Dropped, unread uint64) {
 		messages := uint64(0)
 		for _, d := range by {
 			messages += d.Messages
 		}
-		h.metrics.run(emf.Run{Part: true, What: emf.DroppedMessages, Done: int(messages)}) // #nosec G115 -- a count
+		h.metrics.run(emf.Run{Part: true, What: emf.DroppedMessages, Done: int(messages)})
 		if unread > 0 {
-			h.metrics.run(emf.Run{Part: true, What: emf.DroppedUnread, Done: int(unread)}) // #nosec G115 -- a count
+			h.metrics.run(emf.Run{Part: true, What: emf.DroppedUnread, Done: int(unread)})
 		}
 	}
 	h.System = assembly.New(d)
@@ -171,7 +171,7 @@ func (h *Host) ages(ctx context.Context) (messageage.Report, error) {
 	defer cancel()
 	report, err := h.System.MessageAge.Measure(ctx)
 	for _, name := range h.watched {
-		h.metrics.write(emf.Age(h.metrics.clock(), h.metrics.table, name, report.Of[name]))
+		h.metrics.write(emf.Age(h.metrics.clock(), h.metrics.table, name, report.BySubscription[name]))
 	}
 	return report, err
 }

@@ -26,7 +26,7 @@ import (
 
 type presigner struct{}
 
-func (presigner) PresignPut(_ context.Context, key string, _ blob.Terms, _ time.Time) (blob.Request, error) {
+func (presigner) PresignPut(_ context.Context, key string, _ blob.Expected, _ time.Time) (blob.Request, error) {
 	return blob.Request{Method: "PUT", URL: "https://bucket.example/" + key}, nil
 }
 

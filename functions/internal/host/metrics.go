@@ -21,7 +21,7 @@ type metrics struct {
 func (m *metrics) observe(o httpapi.Observation) {
 	m.write(emf.Call{
 		At: m.clock(), Table: m.table, Function: m.function, Route: o.Method + " " + o.Route, Code: string(o.Code),
-		Status: o.Status, EntryFault: o.EntryFault, Duration: o.Duration, Received: o.Received, Sent: o.Sent,
+		Status: o.Status, EntryFault: o.EntryFailed, Duration: o.Duration, Received: o.Received, Sent: o.Sent,
 	}.Line())
 }
 

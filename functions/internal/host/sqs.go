@@ -11,7 +11,7 @@ import (
 func (h *Host) OnlySQS(sqs httpapi.SQS) *API {
 	both := h.newHandler(sqs)
 	return &API{h, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !sqs.Takes(r) {
+		if !sqs.Matches(r) {
 			http.NotFound(w, r)
 			return
 		}

@@ -87,8 +87,8 @@ func mustPut(t testing.TB, s blob.Store, key string, data []byte) blob.Info {
 	return info
 }
 
-func termsOf(data []byte) blob.Terms {
-	return blob.Terms{Size: int64(len(data)), CRC32C: blob.CRC32C(data), HasCRC32C: true}
+func termsOf(data []byte) blob.Expected {
+	return blob.Expected{Size: int64(len(data)), CRC32C: blob.CRC32C(data), HasCRC32C: true}
 }
 
 func mustGet(t testing.TB, s blob.Store, key string, span blob.Span) []byte {

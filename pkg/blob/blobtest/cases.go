@@ -50,7 +50,7 @@ func createCases() []testCase {
 					// Equal bytes must still be different objects.
 					key := mustCreate(t, s, prefix, []byte("same"))
 					rest, ok := strings.CutPrefix(key, prefix)
-					if !ok || rest == "" || len(rest) > blob.MaxChosenBytes || blob.ValidateKey("key", key) != nil {
+					if !ok || rest == "" || len(rest) > blob.MaxKeySuffixBytes || blob.ValidateKey("key", key) != nil {
 						t.Fatalf("create under %s chose the key %q", prefix, key)
 					}
 					if seen[key] {

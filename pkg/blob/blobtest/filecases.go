@@ -37,7 +37,7 @@ func fileCases() []testCase {
 				if wantFile(t, info, err, key, data); err == nil {
 					_ = r.Close()
 				}
-				_, err = s.Put(context.Background(), key, bytes.NewReader(nil), blob.Terms{})
+				_, err = s.Put(context.Background(), key, bytes.NewReader(nil), blob.Expected{})
 				wantKind(t, err, queue.KindExists)
 			}
 			slices.Sort(keys)

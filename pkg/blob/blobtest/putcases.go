@@ -38,7 +38,7 @@ func putCases() []testCase {
 		}},
 		{"put without a checksum computes it", func(t *testing.T, s blob.Store) {
 			data := pattern(1, 1000)
-			info, err := s.Put(context.Background(), "uploads/a", iotest.OneByteReader(bytes.NewReader(data)), blob.Terms{Size: 1000})
+			info, err := s.Put(context.Background(), "uploads/a", iotest.OneByteReader(bytes.NewReader(data)), blob.Expected{Size: 1000})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -58,7 +58,7 @@ func putCases() []testCase {
 				t.Fatalf("the object changed: %+v, %v", after, err)
 			}
 			key := mustCreate(t, s, blob.PrefixBatches, old)
-			if _, err = s.Put(context.Background(), key, bytes.NewReader(nil), blob.Terms{}); err == nil {
+			if _, err = s.Put(context.Background(), key, bytes.NewReader(nil), blob.Expected{}); err == nil {
 				t.Fatal("put replaced a created object")
 			}
 			wantObject(t, s, key, old)
@@ -66,7 +66,7 @@ func putCases() []testCase {
 		{"put stores nothing that differs from its terms", func(t *testing.T, s blob.Store) { mismatches(t, s) }},
 		{"put reads at most one byte too many", func(t *testing.T, s blob.Store) {
 			src := &counter{r: rand.NewChaCha8([32]byte{})}
-			_, err := s.Put(context.Background(), "uploads/endless", src, blob.Terms{Size: 100_000})
+			_, err := s.Put(context.Background(), "uploads/endless", src, blob.Expected{Size: 100_000})
 			wantKind(t, err, queue.KindCorrupt)
 			if src.n > 100_001 {
 				t.Fatalf("put read %d bytes of an endless source", src.n)
@@ -75,12 +75,12 @@ func putCases() []testCase {
 		}},
 		{"put refuses bad keys and sizes", func(t *testing.T, s blob.Store) {
 			for _, key := range badKeys() {
-				_, err := s.Put(context.Background(), key, bytes.NewReader(nil), blob.Terms{})
+				_, err := s.Put(context.Background(), key, bytes.NewReader(nil), blob.Expected{})
 				wantKind(t, err, queue.KindInvalid)
 			}
-			_, err := s.Put(context.Background(), "uploads/a", bytes.NewReader(nil), blob.Terms{Size: -1})
+			_, err := s.Put(context.Background(), "uploads/a", bytes.NewReader(nil), blob.Expected{Size: -1})
 			wantKind(t, err, queue.KindInvalid)
-			_, err = s.Put(context.Background(), "uploads/a", bytes.NewReader(nil), blob.Terms{Size: queue.MaxUploadBytes + 1})
+			_, err = s.Put(context.Background(), "uploads/a", bytes.NewReader(nil), blob.Expected{Size: queue.MaxUploadBytes + 1})
 			wantKind(t, err, queue.KindTooLarge)
 			wantGone(t, s, "uploads/a")
 		}},
@@ -90,7 +90,7 @@ func putCases() []testCase {
 
 func mismatches(t *testing.T, s blob.Store) {
 	data := pattern(1, 5000)
-	cases := map[string]blob.Terms{
+	cases := map[string]blob.Expected{
 		"short":              {Size: 5001},
 		"much too short":     {Size: 1 << 30},
 		"long":               {Size: 4999},

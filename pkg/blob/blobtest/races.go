@@ -197,7 +197,7 @@ func hugeObject(t *testing.T, s blob.Store, size int64) {
 	watch := newHeapWatch()
 	sum := blob.NewCRC32C()
 	source := io.TeeReader(io.LimitReader(rand.NewChaCha8([32]byte{1}), size), sum)
-	info, err := s.Put(context.Background(), "uploads/huge", watch.reader(source), blob.Terms{Size: size})
+	info, err := s.Put(context.Background(), "uploads/huge", watch.reader(source), blob.Expected{Size: size})
 	if err != nil {
 		t.Fatal(err)
 	}

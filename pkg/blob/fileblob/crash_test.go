@@ -162,7 +162,7 @@ func step(s *Store, h *history, rng *rand.Rand, mine []string, name string) []st
 	}
 	key, err := name, error(nil)
 	if rng.IntN(4) == 0 {
-		_, err = s.Put(ctx, name, bytes.NewReader(data), blob.Terms{Size: int64(size)})
+		_, err = s.Put(ctx, name, bytes.NewReader(data), blob.Expected{Size: int64(size)})
 	} else {
 		key, err = s.Create(ctx, blob.PrefixBatches, data)
 	}

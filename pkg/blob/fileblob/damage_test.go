@@ -172,7 +172,7 @@ func TestDamagedObjectFile(t *testing.T) {
 	for at := range 300 + len("uploads/a") + footerBytes {
 		d := newMemDisk()
 		s := openMem(t, d)
-		if _, err := s.Put(context.Background(), "uploads/a", bytes.NewReader(data), blob.Terms{Size: 300}); err != nil {
+		if _, err := s.Put(context.Background(), "uploads/a", bytes.NewReader(data), blob.Expected{Size: 300}); err != nil {
 			t.Fatal(err)
 		}
 		d.edit(t, name, func(b []byte) []byte { b[at] ^= 4; return b })
@@ -195,7 +195,7 @@ func TestDamagedObjectFile(t *testing.T) {
 		if err != nil || len(page.Objects) != 1 {
 			t.Fatalf("cut at %d: %+v, %v", at, page, err)
 		}
-		if _, err = s.Put(context.Background(), "uploads/a", bytes.NewReader(data), blob.Terms{Size: 300}); !queue.Is(err, queue.KindExists) {
+		if _, err = s.Put(context.Background(), "uploads/a", bytes.NewReader(data), blob.Expected{Size: 300}); !queue.Is(err, queue.KindExists) {
 			t.Fatalf("cut at %d: %v", at, err)
 		}
 		if err = s.Delete(context.Background(), "uploads/a"); err != nil {
@@ -281,7 +281,7 @@ func TestFullDisk(t *testing.T) {
 			if !queue.Is(err, queue.KindFull) {
 				t.Fatal(err)
 			}
-			_, err = s.Put(context.Background(), "uploads/a", strings.NewReader("x"), blob.Terms{Size: 1})
+			_, err = s.Put(context.Background(), "uploads/a", strings.NewReader("x"), blob.Expected{Size: 1})
 			if !queue.Is(err, queue.KindFull) {
 				t.Fatal(err)
 			}
@@ -382,7 +382,7 @@ func TestStaleUploadsAreRemoved(t *testing.T) {
 		}
 		return faultNone
 	})
-	if _, err := s.Put(context.Background(), "uploads/a", broken, blob.Terms{Size: 9}); err == nil {
+	if _, err := s.Put(context.Background(), "uploads/a", broken, blob.Expected{Size: 9}); err == nil {
 		t.Fatal("stored")
 	}
 	d.setFault(nil)

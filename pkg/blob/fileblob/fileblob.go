@@ -232,7 +232,7 @@ func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string,
 		return "", err
 	}
 	size := int64(len(data))
-	if err := (blob.Terms{Size: size}).Validate(); err != nil {
+	if err := (blob.Expected{Size: size}).Validate(); err != nil {
 		return "", err
 	}
 	done, err := s.begin(ctx, "create object", prefix)
@@ -246,7 +246,7 @@ func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string,
 		}
 	}
 	key := prefix + "o" + s.opts.IDs.ID()
-	terms := blob.Terms{Size: size, CRC32C: blob.CRC32C(data), HasCRC32C: true}
+	terms := blob.Expected{Size: size, CRC32C: blob.CRC32C(data), HasCRC32C: true}
 	_, err = s.putFile(ctx, key, bytes.NewReader(data), terms)
 	return key, err
 }
@@ -264,7 +264,7 @@ func (s *Store) appender(prefix string) *appender {
 }
 
 // Put implements blob.Store. A key in the form of a packed object's is Invalid.
-func (s *Store) Put(ctx context.Context, key string, r io.Reader, terms blob.Terms) (blob.Info, error) {
+func (s *Store) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
 	if err := blob.ValidateKey("key", key); err != nil {
 		return blob.Info{}, err
 	}

@@ -69,7 +69,7 @@ func decodePack(b []byte) (packInfo, bool) {
 	n := binary.LittleEndian.Uint32(b[12:])
 	p.created = queue.Millis(binary.LittleEndian.Uint64(b[16:]))
 	copy(p.salt[:], b[24:])
-	if n > blob.MaxKeyBytes-blob.MaxChosenBytes {
+	if n > blob.MaxKeyBytes-blob.MaxKeySuffixBytes {
 		return p, false
 	}
 	p.prefix = string(b[56 : 56+n])

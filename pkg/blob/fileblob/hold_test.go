@@ -12,7 +12,7 @@ func TestHoldDelaysOnlyDeletionsAndPlainFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openStore(t, t.TempDir(), Options{})
 		put := func(key string) error {
-			_, err := s.Put(t.Context(), key, strings.NewReader("x"), blob.Terms{Size: 1})
+			_, err := s.Put(t.Context(), key, strings.NewReader("x"), blob.Expected{Size: 1})
 			return err
 		}
 		release, err := s.Hold(t.Context())

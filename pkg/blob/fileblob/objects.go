@@ -138,7 +138,7 @@ func decodeFooter(tail []byte, fileSize int64) (blob.Info, bool) {
 
 // putFile stores an object in a file of its own. It is written and synced in tmp and then linked to its name, which
 // fails if the name exists: of concurrent puts exactly one succeeds, and readers never see a partial object.
-func (s *Store) putFile(ctx context.Context, key string, r io.Reader, terms blob.Terms) (blob.Info, error) {
+func (s *Store) putFile(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
 	// Checked before gigabytes are read; the link below is what decides.
 	if src, err := s.openObject("put object", key); err == nil {
 		src.release()
@@ -165,8 +165,8 @@ func (s *Store) putFile(ctx context.Context, key string, r io.Reader, terms blob
 }
 
 // fill writes and syncs the whole file. Nothing is visible yet, so no error leaves a trace.
-func (s *Store) fill(ctx context.Context, f file, key string, r io.Reader, terms blob.Terms) (blob.Info, error) {
-	intake := blob.NewIntake(ctx, key, r, terms)
+func (s *Store) fill(ctx context.Context, f file, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
+	intake := blob.NewVerifyingReader(ctx, key, r, terms)
 	// The wrapper hides WriterTo, which would bring a buffer of its own.
 	n, err := io.CopyBuffer(io.NewOffsetWriter(f, 0), struct{ io.Reader }{intake}, make([]byte, copyBytes))
 	s.written.Add(n)

@@ -75,7 +75,7 @@ func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string,
 	if err := blob.ValidatePrefix("prefix", prefix); err != nil {
 		return "", err
 	}
-	if err := (blob.Terms{Size: int64(len(data))}).Validate(); err != nil {
+	if err := (blob.Expected{Size: int64(len(data))}).Validate(); err != nil {
 		return "", err
 	}
 	key := prefix + s.ids.ID()
@@ -87,14 +87,14 @@ func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string,
 }
 
 // Put implements blob.Store.
-func (s *Store) Put(ctx context.Context, key string, r io.Reader, terms blob.Terms) (blob.Info, error) {
+func (s *Store) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
 	if err := blob.ValidateKey("key", key); err != nil {
 		return blob.Info{}, err
 	}
 	if err := terms.Validate(); err != nil {
 		return blob.Info{}, err
 	}
-	intake := blob.NewIntake(ctx, key, r, terms)
+	intake := blob.NewVerifyingReader(ctx, key, r, terms)
 	data, err := io.ReadAll(intake)
 	if err != nil {
 		return blob.Info{}, err

@@ -33,7 +33,7 @@ func (r *recorder) Errorf(format string, args ...any) {
 }
 
 func put(s blob.Store, key, data string) error {
-	_, err := s.Put(context.Background(), key, strings.NewReader(data), blob.Terms{Size: int64(len(data))})
+	_, err := s.Put(context.Background(), key, strings.NewReader(data), blob.Expected{Size: int64(len(data))})
 	return err
 }
 

@@ -92,7 +92,7 @@ func TestPutUnderFaults(t *testing.T) {
 			ctx := context.Background()
 			const key = "uploads/a"
 			if c.before {
-				if _, err := w.Put(ctx, key, strings.NewReader("another"), blob.Terms{Size: 7}); err != nil {
+				if _, err := w.Put(ctx, key, strings.NewReader("another"), blob.Expected{Size: 7}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -100,7 +100,7 @@ func TestPutUnderFaults(t *testing.T) {
 			for _, each := range c.on {
 				w.faults.on(each.op, each.n, each.do)
 			}
-			info, err := w.Put(ctx, key, bytes.NewReader(data), blob.Terms{Size: int64(len(data))})
+			info, err := w.Put(ctx, key, bytes.NewReader(data), blob.Expected{Size: int64(len(data))})
 			wantKind(t, err, c.want)
 			if got := w.faults.ops(); c.ops != "" && got != c.ops {
 				t.Errorf("requests %q, want %q", got, c.ops)
@@ -242,7 +242,7 @@ func TestPartsUnderFaults(t *testing.T) {
 			if c.source == nil {
 				c.source = bytes.NewReader(data)
 			}
-			_, err := w.Put(ctx, "uploads/a", c.source, blob.Terms{Size: size})
+			_, err := w.Put(ctx, "uploads/a", c.source, blob.Expected{Size: size})
 			wantKind(t, err, c.want)
 			if got := w.faults.ops(); c.ops != "" && got != c.ops {
 				t.Errorf("requests %q, want %q", got, c.ops)
@@ -272,7 +272,7 @@ func TestCanceledParts(t *testing.T) {
 		cancel()
 		return lost(r, send)
 	})
-	_, err := w.Put(ctx, "uploads/a", bytes.NewReader(randomBytes(s3blob.MinPartBytes+1)), blob.Terms{Size: s3blob.MinPartBytes + 1})
+	_, err := w.Put(ctx, "uploads/a", bytes.NewReader(randomBytes(s3blob.MinPartBytes+1)), blob.Expected{Size: s3blob.MinPartBytes + 1})
 	wantKind(t, err, queue.KindCanceled)
 	if got := w.faults.ops(); got != "start part abort" {
 		t.Errorf("requests %q", got)
@@ -294,11 +294,11 @@ func TestSlow(t *testing.T) {
 			return err
 		},
 		"put": func(ctx context.Context) error {
-			_, err := w.Put(ctx, "uploads/a", strings.NewReader("x"), blob.Terms{Size: 1})
+			_, err := w.Put(ctx, "uploads/a", strings.NewReader("x"), blob.Expected{Size: 1})
 			return err
 		},
 		"put parts": func(ctx context.Context) error {
-			_, err := w.Put(ctx, "uploads/a", bytes.NewReader(make([]byte, s3blob.MinPartBytes+1)), blob.Terms{Size: s3blob.MinPartBytes + 1})
+			_, err := w.Put(ctx, "uploads/a", bytes.NewReader(make([]byte, s3blob.MinPartBytes+1)), blob.Expected{Size: s3blob.MinPartBytes + 1})
 			return err
 		},
 		"get":    func(ctx context.Context) error { _, err := w.Get(ctx, key, blob.Span{}, nil); return err },
@@ -376,7 +376,7 @@ func TestRequests(t *testing.T) {
 	}{
 		{"create", func() error { _, err := w.Create(ctx, blob.PrefixBatches, data); return err }, "put"},
 		{"put", func() error {
-			_, err := w.Put(ctx, "uploads/a", bytes.NewReader(data), blob.Terms{Size: 10})
+			_, err := w.Put(ctx, "uploads/a", bytes.NewReader(data), blob.Expected{Size: 10})
 			return err
 		}, "put head"},
 		{"get", func() error { _, err := w.Get(ctx, key, blob.Span{}, nil); return err }, "get"},
@@ -389,7 +389,7 @@ func TestRequests(t *testing.T) {
 		{"delete", func() error { return w.Delete(ctx, many...) }, "delete delete delete"},
 		{"delete nothing", func() error { return w.Delete(ctx) }, ""},
 		{"presign", func() error {
-			_, err := w.PresignPut(ctx, "uploads/b", blob.Terms{Size: 1}, time.Now().Add(time.Minute))
+			_, err := w.PresignPut(ctx, "uploads/b", blob.Expected{Size: 1}, time.Now().Add(time.Minute))
 			return err
 		}, ""},
 	}

@@ -157,7 +157,7 @@ func external(t testing.TB) (endpoint, bool) {
 		e.key, e.secret = "test", "test"
 	}
 	s := newStore(t, e.client(nil), newBucket(t, e), s3blob.Options{PartBytes: s3blob.MinPartBytes})
-	_, err := s.Put(context.Background(), "uploads/probe", bytes.NewReader(randomBytes(s3blob.MinPartBytes+1)), blob.Terms{Size: s3blob.MinPartBytes + 1})
+	_, err := s.Put(context.Background(), "uploads/probe", bytes.NewReader(randomBytes(s3blob.MinPartBytes+1)), blob.Expected{Size: s3blob.MinPartBytes + 1})
 	var known smithy.APIError
 	if errors.As(err, &known) && known.ErrorCode() == "BadDigest" {
 		t.Log("this endpoint refuses the checksum of an object made of parts: such objects are left out")
@@ -195,7 +195,7 @@ func partsConform(t *testing.T, e endpoint) {
 	for _, size := range []int64{s3blob.MinPartBytes + 1, 2 * s3blob.MinPartBytes, 2*s3blob.MinPartBytes + 7} {
 		key := fmt.Sprintf("uploads/%d", size)
 		data := randomBytes(size)
-		terms := blob.Terms{Size: size, CRC32C: blob.CRC32C(data), HasCRC32C: true}
+		terms := blob.Expected{Size: size, CRC32C: blob.CRC32C(data), HasCRC32C: true}
 		info, err := s.Put(ctx, key, bytes.NewReader(data), terms)
 		if err != nil || info.Size != size || info.CRC32C != terms.CRC32C || info.Modified.IsZero() {
 			t.Fatalf("put %d: %+v, %v", size, info, err)
@@ -214,7 +214,7 @@ func partsConform(t *testing.T, e endpoint) {
 		if _, err = s.Put(ctx, key, bytes.NewReader(data), terms); !queue.Is(err, queue.KindExists) {
 			t.Fatalf("put again: %v", err)
 		}
-		for name, bad := range map[string]blob.Terms{
+		for name, bad := range map[string]blob.Expected{
 			"checksum": {Size: size, HasCRC32C: true}, "short": {Size: size + 1}, "long": {Size: size - 1},
 		} {
 			if _, err = s.Put(ctx, key+name, bytes.NewReader(data), bad); queue.CodeOf(err) != queue.CodeObjectInvalid {

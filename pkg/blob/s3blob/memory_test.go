@@ -40,7 +40,7 @@ func TestPutInConstantMemory(t *testing.T) {
 	runtime.GC()
 	var before runtime.MemStats
 	runtime.ReadMemStats(&before)
-	info, err := s.Put(context.Background(), "uploads/huge", io.LimitReader(zeros{}, size), blob.Terms{Size: size})
+	info, err := s.Put(context.Background(), "uploads/huge", io.LimitReader(zeros{}, size), blob.Expected{Size: size})
 	if err != nil || info.Size != size || info.Modified.IsZero() {
 		t.Fatalf("%+v, %v", info, err)
 	}

@@ -19,7 +19,7 @@ const maxPresign = 7 * 24 * time.Hour
 
 // PresignPut implements blob.Presigner. The length, If-None-Match and the checksum are in the
 // request's headers, and signed.
-func (s *Store) PresignPut(ctx context.Context, key string, terms blob.Terms, expires time.Time) (blob.Request, error) {
+func (s *Store) PresignPut(ctx context.Context, key string, terms blob.Expected, expires time.Time) (blob.Request, error) {
 	const op = "presign put"
 	if err := terms.Validate(); err != nil {
 		return blob.Request{}, err
@@ -90,7 +90,7 @@ func (s *Store) life(ctx context.Context, op, key string, expires time.Time) (li
 
 // request takes out of the SDK's answer what a client has to send. Host follows from the URL.
 func request(out *v4.PresignedHTTPRequest, ends time.Time) blob.Request {
-	req := blob.Request{Method: out.Method, URL: out.URL, Ends: ends}
+	req := blob.Request{Method: out.Method, URL: out.URL, CredentialsExpire: ends}
 	for name, values := range out.SignedHeader {
 		if name = http.CanonicalHeaderKey(name); name == "Host" {
 			continue

@@ -22,25 +22,25 @@ func TestPresignedForm(t *testing.T) {
 	ctx := context.Background()
 	cases := []struct {
 		name    string
-		terms   blob.Terms
+		terms   blob.Expected
 		headers map[string]string
 		signed  string
 	}{
 		{
 			"with a checksum",
-			blob.Terms{Size: 9, CRC32C: 0xe3069283, HasCRC32C: true},
+			blob.Expected{Size: 9, CRC32C: 0xe3069283, HasCRC32C: true},
 			map[string]string{"Content-Length": "9", "If-None-Match": "*", "X-Amz-Checksum-Crc32c": "4waSgw=="},
 			"X-Amz-SignedHeaders=content-length%3Bhost%3Bif-none-match%3Bx-amz-checksum-crc32c",
 		},
 		{
 			"without one",
-			blob.Terms{Size: 9},
+			blob.Expected{Size: 9},
 			map[string]string{"Content-Length": "9", "If-None-Match": "*"},
 			"X-Amz-SignedHeaders=content-length%3Bhost%3Bif-none-match&",
 		},
 		{
 			"of nothing, whose length cannot be signed",
-			blob.Terms{},
+			blob.Expected{},
 			map[string]string{"If-None-Match": "*", "X-Amz-Checksum-Crc32c": "AAAAAA=="},
 			"X-Amz-SignedHeaders=host%3Bif-none-match%3Bx-amz-checksum-crc32c",
 		},
@@ -78,10 +78,10 @@ func TestPresignedForm(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if _, err = s.PresignPut(ctx, "../a", blob.Terms{}, now.Add(time.Minute)); !queue.Is(err, queue.KindInvalid) {
+	if _, err = s.PresignPut(ctx, "../a", blob.Expected{}, now.Add(time.Minute)); !queue.Is(err, queue.KindInvalid) {
 		t.Error(err)
 	}
-	if _, err = s.PresignPut(ctx, "a", blob.Terms{Size: queue.MaxUploadBytes + 1}, now.Add(time.Minute)); !queue.Is(err, queue.KindTooLarge) {
+	if _, err = s.PresignPut(ctx, "a", blob.Expected{Size: queue.MaxUploadBytes + 1}, now.Add(time.Minute)); !queue.Is(err, queue.KindTooLarge) {
 		t.Error(err)
 	}
 }
@@ -133,7 +133,7 @@ func presigned(t *testing.T, e endpoint) {
 			if !hasSum {
 				key += "-free"
 			}
-			terms := blob.Terms{Size: int64(len(data)), CRC32C: blob.CRC32C(data), HasCRC32C: hasSum}
+			terms := blob.Expected{Size: int64(len(data)), CRC32C: blob.CRC32C(data), HasCRC32C: hasSum}
 			req, err := s.PresignPut(ctx, key, terms, expires)
 			if err != nil {
 				t.Fatal(err)
@@ -184,13 +184,13 @@ func TestTamperedURLs(t *testing.T) {
 	past := newStore(t, client, bucket, s3blob.Options{Clock: func() time.Time { return time.Now().Add(-time.Hour) }})
 	data := []byte("123456789")
 	other := []byte("987654321")
-	terms := blob.Terms{Size: 9, CRC32C: blob.CRC32C(data), HasCRC32C: true}
+	terms := blob.Expected{Size: 9, CRC32C: blob.CRC32C(data), HasCRC32C: true}
 	expires := time.Now().Add(time.Minute)
 	key, err := s.Create(ctx, blob.PrefixBatches, data)
 	if err != nil {
 		t.Fatal(err)
 	}
-	put := func(s *s3blob.Store, terms blob.Terms, expires time.Time) blob.Request {
+	put := func(s *s3blob.Store, terms blob.Expected, expires time.Time) blob.Request {
 		req, err := s.PresignPut(ctx, "uploads/a", terms, expires)
 		if err != nil {
 			t.Fatal(err)
@@ -214,7 +214,7 @@ func TestTamperedURLs(t *testing.T) {
 		return req
 	}
 	method := func(req blob.Request, method string) blob.Request { req.Method = method; return req }
-	free := blob.Terms{Size: 9}
+	free := blob.Expected{Size: 9}
 	cases := []struct {
 		name string
 		req  blob.Request
@@ -228,7 +228,7 @@ func TestTamperedURLs(t *testing.T) {
 		{"put: longer", put(s, free, expires), append([]byte("more"), data...), 403},
 		{"put: shorter", put(s, free, expires), data[:8], 403},
 		{"put: empty", put(s, free, expires), nil, 403},
-		{"put: more than nothing", put(s, blob.Terms{}, expires), data, 400},
+		{"put: more than nothing", put(s, blob.Expected{}, expires), data, 400},
 		{"put: other bytes", put(s, terms, expires), other, 400},
 		{"put: other bytes and their checksum", header(put(s, terms, expires), checksumHeader, sumOf(other)), other, 403},
 		{"put: no checksum", without(put(s, terms, expires), checksumHeader), other, 403},

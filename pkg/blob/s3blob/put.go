@@ -66,7 +66,7 @@ func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string,
 	if err := blob.ValidatePrefix("prefix", prefix); err != nil {
 		return "", err
 	}
-	if err := (blob.Terms{Size: int64(len(data))}).Validate(); err != nil {
+	if err := (blob.Expected{Size: int64(len(data))}).Validate(); err != nil {
 		return "", err
 	}
 	// The id is random from its first character on, so that keys spread over the partitions that
@@ -85,7 +85,7 @@ func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string,
 
 // Put implements blob.Store. What fits Options.PartBytes goes in one request, the rest in parts; in
 // both cases the bytes of a request are in memory, so that it can be repeated.
-func (s *Store) Put(ctx context.Context, key string, r io.Reader, terms blob.Terms) (blob.Info, error) {
+func (s *Store) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
 	const op = "put object"
 	if err := blob.ValidateKey("key", key); err != nil {
 		return blob.Info{}, err
@@ -93,7 +93,7 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader, terms blob.Ter
 	if err := terms.Validate(); err != nil {
 		return blob.Info{}, err
 	}
-	in := &source{Intake: blob.NewIntake(ctx, key, r, terms), left: terms.Size}
+	in := &source{VerifyingReader: blob.NewVerifyingReader(ctx, key, r, terms), left: terms.Size}
 	buf := make([]byte, min(terms.Size, s.partBytes))
 	// Before anything is sent, so that most errors of a source cost no request.
 	part, err := in.next(buf)
@@ -119,7 +119,7 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader, terms blob.Ter
 
 // source is an Intake that is cut into parts.
 type source struct {
-	*blob.Intake
+	*blob.VerifyingReader
 	left int64
 }
 
@@ -127,7 +127,7 @@ type source struct {
 // the source ends there and has the checksum announced.
 func (in *source) next(buf []byte) ([]byte, error) {
 	buf = buf[:min(int64(len(buf)), in.left)]
-	n, err := io.ReadFull(in.Intake, buf)
+	n, err := io.ReadFull(in.VerifyingReader, buf)
 	in.left -= int64(n)
 	if cause := in.Err(); cause != nil {
 		return nil, cause

@@ -53,7 +53,7 @@ type Terms struct {
 	Key     string
 	Expires time.Time // rounded down to seconds
 	// Put holds size and checksum of a PUT.
-	Put blob.Terms
+	Put blob.Expected
 }
 
 // Signer makes and verifies URLs; it implements blob.Presigner. Safe for concurrent use.
@@ -66,7 +66,7 @@ func NewSigner(key [KeyBytes]byte) *Signer { return &Signer{key} }
 
 // PresignPut implements blob.Presigner. The request's URL is a path with query; its headers carry
 // the checksum, if terms have one. The body's length must be sent as Content-Length.
-func (s *Signer) PresignPut(ctx context.Context, key string, terms blob.Terms, expires time.Time) (blob.Request, error) {
+func (s *Signer) PresignPut(ctx context.Context, key string, terms blob.Expected, expires time.Time) (blob.Request, error) {
 	if err := terms.Validate(); err != nil {
 		return blob.Request{}, err
 	}

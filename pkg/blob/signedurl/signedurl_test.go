@@ -98,7 +98,7 @@ func wantError(t *testing.T, resp *http.Response, body string, status int, code 
 
 func presignPut(t *testing.T, s *signedurl.Signer, checksum bool) blob.Request {
 	t.Helper()
-	terms := blob.Terms{Size: int64(len(payload)), CRC32C: blob.CRC32C([]byte(payload)), HasCRC32C: checksum}
+	terms := blob.Expected{Size: int64(len(payload)), CRC32C: blob.CRC32C([]byte(payload)), HasCRC32C: checksum}
 	req, err := s.PresignPut(context.Background(), "uploads/a-1/b.bin", terms, start().Add(time.Minute))
 	if err != nil {
 		t.Fatal(err)
@@ -324,10 +324,10 @@ func TestPresignRefusesBadInput(t *testing.T) {
 	if _, err := s.PresignGet(context.Background(), "uploads/x", time.Time{}); !queue.Is(err, queue.KindInvalid) {
 		t.Error(err)
 	}
-	if _, err := s.PresignPut(context.Background(), "uploads/x", blob.Terms{Size: -1}, later); !queue.Is(err, queue.KindInvalid) {
+	if _, err := s.PresignPut(context.Background(), "uploads/x", blob.Expected{Size: -1}, later); !queue.Is(err, queue.KindInvalid) {
 		t.Error(err)
 	}
-	if _, err := s.PresignPut(context.Background(), "uploads/x", blob.Terms{Size: queue.MaxUploadBytes + 1}, later); !queue.Is(err, queue.KindTooLarge) {
+	if _, err := s.PresignPut(context.Background(), "uploads/x", blob.Expected{Size: queue.MaxUploadBytes + 1}, later); !queue.Is(err, queue.KindTooLarge) {
 		t.Error(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -357,7 +357,7 @@ func (errReader) Read([]byte) (int, error) { return 0, &queue.Error{Kind: queue.
 
 func TestBrokenDownloadIsNotTakenForWhole(t *testing.T) {
 	store := memblob.New(t, start, memblob.Options{})
-	if _, err := store.Put(t.Context(), "uploads/a", strings.NewReader(payload), blob.Terms{Size: int64(len(payload))}); err != nil {
+	if _, err := store.Put(t.Context(), "uploads/a", strings.NewReader(payload), blob.Expected{Size: int64(len(payload))}); err != nil {
 		t.Fatal(err)
 	}
 	srv := httptest.NewServer(signedurl.Handler(brokenStore{store}, newSigner(), start))
@@ -439,7 +439,7 @@ func TestKeyFileRace(t *testing.T) {
 func FuzzVerify(f *testing.F) {
 	signer := newSigner()
 	now := start()
-	put, err := signer.PresignPut(context.Background(), "uploads/x", blob.Terms{Size: 3, CRC32C: 7, HasCRC32C: true}, now.Add(time.Hour))
+	put, err := signer.PresignPut(context.Background(), "uploads/x", blob.Expected{Size: 3, CRC32C: 7, HasCRC32C: true}, now.Add(time.Hour))
 	if err != nil {
 		f.Fatal(err)
 	}

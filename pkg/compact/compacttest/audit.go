@@ -203,7 +203,7 @@ func (a *audit) live(r meta.Record) bool {
 	case *meta.Work:
 		return r.Due > a.now
 	case *meta.Removal:
-		return r.Held && a.parents[r.Topic]
+		return r.HeldByForks && a.parents[r.Topic]
 	case *meta.Garbage:
 		return false
 	}

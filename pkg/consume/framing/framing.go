@@ -14,8 +14,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Of converts a delivery to a frame.
-func Of(d *consume.Delivery) *wire.Frame {
+// FromDelivery converts a delivery to a frame.
+func FromDelivery(d *consume.Delivery) *wire.Frame {
 	ref := d.Ref
 	f := &wire.Frame{
 		Kind: wire.FrameBatch, Segment: d.Segment, Offset: d.Offset, Count: d.Count, First: d.First,
@@ -75,9 +75,9 @@ func Reference(f *wire.Frame, d *wire.Delivered) *wire.Reference {
 	return out
 }
 
-// Each yields the messages of a delivery. If its batch cannot be opened, each message has the error, and only ids,
+// EachMessage yields the messages of a delivery. If its batch cannot be opened, each message has the error, and only ids,
 // receipts and times are known.
-func Each(f *wire.Frame, yield func(wire.Delivered, error)) {
+func EachMessage(f *wire.Frame, yield func(wire.Delivered, error)) {
 	for d, err := range f.Messages() {
 		if d.ID.Segment == "" {
 			unreadable(f, err, yield)
@@ -89,7 +89,7 @@ func Each(f *wire.Frame, yield func(wire.Delivered, error)) {
 
 func unreadable(f *wire.Frame, err error, yield func(wire.Delivered, error)) {
 	for i := range f.Count {
-		offset := f.Offset + queue.Offset(i) // #nosec G115 -- within MaxBatchRecords
+		offset := f.Offset + queue.Offset(i)
 		d := wire.Delivered{
 			ID: queue.MessageID{Segment: f.Segment, Offset: offset}, Attempt: f.Attempt, Created: f.Created,
 			Visible: max(f.Visible, f.Created), ClaimExpires: f.ClaimExpires,

@@ -358,7 +358,7 @@ func unicodeEscape(b []byte) (rune, bool) {
 		if c < '0' || digit < 0 {
 			return 0, false
 		}
-		r = r<<4 | rune(digit) // #nosec G115 -- 0 to 15
+		r = r<<4 | rune(digit)
 	}
 	return r, true
 }

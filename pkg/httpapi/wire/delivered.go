@@ -62,7 +62,7 @@ func (f *Frame) Messages() iter.Seq2[Delivered, error] {
 
 // message sets the fields of message i that do not depend on the kind of frame.
 func (f *Frame) message(i int) Delivered {
-	offset := f.Offset + queue.Offset(i) // #nosec G115 -- 0 to MaxBatchRecords
+	offset := f.Offset + queue.Offset(i)
 	d := Delivered{
 		ID: queue.MessageID{Segment: f.Segment, Offset: offset}, Slot: f.Slot, Key: f.Key, Headers: f.Headers,
 		Created: f.Created, Visible: f.Visible, Expires: f.Expires,

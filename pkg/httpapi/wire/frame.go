@@ -109,14 +109,14 @@ func (f *Frame) AppendHeader(dst []byte) []byte {
 	copy(id[:], f.Segment)
 	dst = append(dst, id[:]...)
 	dst = le.AppendUint64(dst, uint64(f.Offset))
-	dst = le.AppendUint32(dst, uint32(f.Count)) // #nosec G115 -- within MaxBatchRecords
+	dst = le.AppendUint32(dst, uint32(f.Count))
 	dst = le.AppendUint32(dst, f.First)
 	dst = append(dst, f.Claim[:]...)
 	dst = le.AppendUint32(dst, f.Attempt)
 	for _, v := range [...]int64{
 		int64(f.ClaimExpires), int64(f.Created), int64(f.Visible), int64(f.Expires), f.DefaultTTL,
 	} {
-		dst = le.AppendUint64(dst, uint64(v)) // #nosec G115 -- its bits
+		dst = le.AppendUint64(dst, uint64(v))
 	}
 	dst = le.AppendUint16(dst, uint16(f.Slot))
 	dst = le.AppendUint32(dst, f.CRC)
@@ -126,10 +126,10 @@ func (f *Frame) AppendHeader(dst []byte) []byte {
 		dst = appendBytes(dst, []byte(r.URL))
 		dst = appendBytes(dst, r.Headers)
 		for _, v := range [...]int64{int64(r.Expires), r.Pos, r.Len} {
-			dst = le.AppendUint64(dst, uint64(v)) // #nosec G115 -- its bits
+			dst = le.AppendUint64(dst, uint64(v))
 		}
 	}
-	le.PutUint32(dst[start:], uint32(len(dst)-start-4)) // #nosec G115 -- bounded by what it is made of
+	le.PutUint32(dst[start:], uint32(len(dst)-start-4))
 	return le.AppendUint64(dst, uint64(len(f.Payload)))
 }
 

@@ -61,7 +61,7 @@ func (d *FrameReader) next() (*Frame, error) {
 		return nil, corruptFrame("payload of %d bytes, more than %d", payloadLen, MaxFramePayloadBytes)
 	}
 	var err error
-	if f.Payload, err = readPayload(d.r, int(payloadLen)); err != nil { // #nosec G115 -- bounded above
+	if f.Payload, err = readPayload(d.r, int(payloadLen)); err != nil {
 		return nil, err
 	}
 	return f, nil
@@ -117,7 +117,7 @@ func (f *Frame) parseHeader(b []byte) error {
 }
 
 func (f *Frame) check() error {
-	last := uint64(f.Offset) + uint64(f.Count) // #nosec G115 -- a u32 once
+	last := uint64(f.Offset) + uint64(f.Count)
 	switch {
 	case f.Kind != FrameBatch && f.Kind != FramePayload:
 		return corruptFrame("unknown kind %d", f.Kind)
@@ -163,7 +163,7 @@ func (v *variable) bytes() []byte {
 		v.b, v.bad = nil, true
 		return nil
 	}
-	end := size + int(n) // #nosec G115 -- bounded by a length
+	end := size + int(n)
 	out := v.b[size:end:end]
 	v.b = v.b[end:]
 	if n == 0 {
@@ -177,13 +177,13 @@ func (v *variable) int64() int64 {
 		v.b, v.bad = nil, true
 		return 0
 	}
-	out := int64(binary.LittleEndian.Uint64(v.b)) // #nosec G115 -- its bits
+	out := int64(binary.LittleEndian.Uint64(v.b))
 	v.b = v.b[8:]
 	return out
 }
 
 func millisAt(b []byte) queue.Millis {
-	return queue.Millis(binary.LittleEndian.Uint64(b)) // #nosec G115 -- its bits; check bounds it
+	return queue.Millis(binary.LittleEndian.Uint64(b))
 }
 
 func corruptFrame(format string, args ...any) error {

@@ -71,13 +71,13 @@ func benchAppend(b *testing.B, payload, segments, callers int) {
 		}
 		for {
 			res, err := s.Apply(b.Context(), op)
-			full := meta.IsRefused(err, meta.ReasonTailFull)
+			full := meta.IsConditionFailed(err, meta.ReasonTailFull)
 			if err != nil && !full {
 				return err
 			}
 			var h *meta.Head
 			if full {
-				r, _ := meta.AsRefused(err)
+				r, _ := meta.AsConditionFailed(err)
 				h = r.Current.Record.(*meta.Head)
 			} else {
 				h = res.Item.Record.(*meta.Head)
@@ -88,7 +88,7 @@ func benchAppend(b *testing.B, payload, segments, callers int) {
 					meta.Put{Record: page, If: meta.Absent(), Version: 1},
 					meta.Trim{Segment: h.Segment, First: h.TailFirst, Count: 16},
 				})
-				if _, refused := meta.AsRefused(err); err != nil && !refused {
+				if _, refused := meta.AsConditionFailed(err); err != nil && !refused {
 					return err
 				}
 			}

@@ -208,7 +208,7 @@ func (b *batch) judge(r *request) {
 			return err
 		})
 		if err != nil {
-			r.results, r.err = nil, meta.Indexed(err, i)
+			r.results, r.err = nil, meta.WithIndex(err, i)
 			return
 		}
 		r.results[i] = res
@@ -241,14 +241,14 @@ func (b *batch) judgeOp(op meta.Op) (meta.Result, error) {
 	return effect.Result, nil
 }
 
-// carry is meta.Carry, but returns an error if the op panics: one caller's bug must not stop the committer.
+// carry is meta.Evaluate, but returns an error if the op panics: one caller's bug must not stop the committer.
 func (b *batch) carry(op meta.Op, cur *meta.Item, buf []byte) (e meta.Effect, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = &queue.Error{Op: op.Name(), Kind: queue.KindInternal, Message: fmt.Sprintf("the op panicked: %v", p)}
 		}
 	}()
-	return b.tails.Carry(op, cur, buf)
+	return b.tails.Evaluate(op, cur, buf)
 }
 
 // judgePayload puts the payload if its id is new, and else keeps the one there is.

@@ -71,7 +71,7 @@ func appendForEver(path string) error {
 	}
 	ctx := context.Background()
 	_, err = s.Apply(ctx, meta.Put{Record: &meta.Head{Segment: crashSegment, Range: queue.Ring()}, If: meta.Absent(), Version: 1})
-	if err != nil && !meta.IsRefused(err, meta.ReasonExists) {
+	if err != nil && !meta.IsConditionFailed(err, meta.ReasonExists) {
 		return err
 	}
 	start := uint64(time.Now().UnixNano())
@@ -85,7 +85,7 @@ func appendForEver(path string) error {
 					Segment: crashSegment, Refs: []meta.Ref{crashRef(n)}, Payload: &meta.Payload{ID: id, Data: make([]byte, 1000)},
 				})
 				switch {
-				case meta.IsRefused(err, meta.ReasonTailFull):
+				case meta.IsConditionFailed(err, meta.ReasonTailFull):
 					n -= 8
 				case err != nil:
 					failed <- err
@@ -114,7 +114,7 @@ func roll(ctx context.Context, s meta.Store) error {
 		meta.Put{Record: &meta.RefPage{Segment: crashSegment, First: h.TailFirst, Refs: h.Tail}, If: meta.Absent(), Version: 1},
 		meta.Trim{Segment: crashSegment, First: h.TailFirst, Count: len(h.Tail)},
 	})
-	if _, refused := meta.AsRefused(err); refused {
+	if _, refused := meta.AsConditionFailed(err); refused {
 		return nil
 	}
 	return err

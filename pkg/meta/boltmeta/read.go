@@ -17,7 +17,7 @@ const maxPageBytes = 4 << 20
 // Get implements meta.Store.
 func (s *Store) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 	const op = "get record"
-	if err := meta.CheckKey(key); err != nil {
+	if err := meta.ValidateKey(key); err != nil {
 		return meta.Item{}, err
 	}
 	if err := meta.Canceled(ctx, op); err != nil {
@@ -51,7 +51,7 @@ func (s *Store) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 // GetAll implements meta.Store.
 func (s *Store) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
 	const op = "get records"
-	if err := meta.CheckKeys(keys); err != nil {
+	if err := meta.ValidateKeys(keys); err != nil {
 		return nil, err
 	}
 	if err := meta.Canceled(ctx, op); err != nil {
@@ -80,7 +80,7 @@ func (s *Store) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error
 // Query implements meta.Store. A page ends early once it holds 4 MB.
 func (s *Store) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 	const op = "query records"
-	if err := meta.CheckRange(q); err != nil {
+	if err := meta.ValidateRange(q); err != nil {
 		return meta.Page{}, err
 	}
 	if err := meta.Canceled(ctx, op); err != nil {

@@ -173,7 +173,7 @@ func errClosed() error {
 
 // Apply implements meta.Store.
 func (s *Store) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	if err := meta.CheckOp(op); err != nil {
+	if err := meta.ValidateOp(op); err != nil {
 		return meta.Result{}, err
 	}
 	r := newRequest([]meta.Op{op})
@@ -185,7 +185,7 @@ func (s *Store) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 
 // Transact implements meta.Store.
 func (s *Store) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	if err := meta.CheckTransact(ops); err != nil {
+	if err := meta.ValidateTransaction(ops); err != nil {
 		return nil, err
 	}
 	r := newRequest(ops)

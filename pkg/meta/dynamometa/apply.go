@@ -93,7 +93,7 @@ func (s *Store) send(ctx context.Context, op string, w *write) (outcome, *call, 
 // unchanged reports whether op leaves its record as it is, which op.Change has accepted.
 func unchanged(op meta.Op, cur *meta.Item) bool {
 	switch op := op.(type) {
-	case meta.Touch, meta.Truncate, meta.RaiseGate:
+	case meta.Touch, meta.Truncate, meta.RaiseFenceEpoch:
 		next, _, err := op.Change(cur)
 		return err == nil && next == cur
 	case meta.AckUpdate:

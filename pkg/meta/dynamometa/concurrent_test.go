@@ -81,7 +81,7 @@ func TestAcksInEveryOrder(t *testing.T) {
 		var done [messages]bool
 		for i, r := range acks {
 			res, err := s.Apply(t.Context(), meta.AckUpdate{Subscription: sub, Segment: segID, Claim: queue.ClaimID{1}, Done: []meta.OffsetRange{r}})
-			if err != nil && !isUnknown(res, err) && !meta.IsRefused(err, meta.ReasonClaim) {
+			if err != nil && !isUnknown(res, err) && !meta.IsConditionFailed(err, meta.ReasonClaim) {
 				t.Fatal(err)
 			}
 			held := 0
@@ -141,7 +141,7 @@ func TestAckBetween(t *testing.T) {
 			} else {
 				_, err = r.store.Apply(t.Context(), tc.op)
 			}
-			if tc.refused != meta.IsRefused(err, meta.ReasonClaim) || !tc.refused && err != nil {
+			if tc.refused != meta.IsConditionFailed(err, meta.ReasonClaim) || !tc.refused && err != nil {
 				t.Errorf("%s, transact %v: ended with %v", name, transact, err)
 			}
 			cur, _, err := meta.Fetch[*meta.Cursor](t.Context(), r.calm, meta.CursorKey(subID, segID))

@@ -57,7 +57,7 @@ func TestRequests(t *testing.T) {
 		{"seal", nil, sealIt, []string{update}},
 		{"trim", single(appendOne), meta.Trim{Segment: segID, Count: 1}, []string{get, update}},
 		{"trim of a head that was seen", single(appendOne), meta.Trim{Segment: segID, Count: 1, Seen: seen}, []string{update}},
-		{"trim of a head that was seen before", single(appendSeq), meta.Trim{Segment: segID, Count: 1, Seen: idle, Leave: idle.Producers}, []string{update, update}},
+		{"trim of a head that was seen before", single(appendSeq), meta.Trim{Segment: segID, Count: 1, Seen: idle, Evict: idle.Producers}, []string{update, update}},
 		{"take", nil, takeMore, []string{update}},
 		{"take over", nil, takeOver, []string{update}},
 		{"take over what was acked in part", single(ackSome), takeRest, []string{get, update}},
@@ -73,7 +73,7 @@ func TestRequests(t *testing.T) {
 			}
 			r.wire.arm("", false)
 			_, err := r.store.Apply(t.Context(), tc.op)
-			if _, refused := meta.AsRefused(err); err != nil && !refused {
+			if _, refused := meta.AsConditionFailed(err); err != nil && !refused {
 				t.Fatal(err)
 			}
 			if !slices.Equal(r.wire.seen, tc.want) {
@@ -92,7 +92,7 @@ func TestRequests(t *testing.T) {
 			{[]meta.Op{earlier, ackSome}, []string{get, transact, get}},
 			{[]meta.Op{meta.Trim{Segment: segID, Count: 1}}, []string{get, transact}},
 			{[]meta.Op{meta.Trim{Segment: segID, First: 3, Count: 1, Seen: rest}}, []string{transact}},
-			{[]meta.Op{meta.Trim{Segment: segID, First: 4, Seen: other, Moved: true}, old}, []string{transact}},
+			{[]meta.Op{meta.Trim{Segment: segID, First: 4, Seen: other, ProducersEvicted: true}, old}, []string{transact}},
 		} {
 			r.wire.arm("", false)
 			if _, err := r.store.Transact(t.Context(), tc.ops); err != nil {

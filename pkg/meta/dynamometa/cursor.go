@@ -108,7 +108,7 @@ const retryStamped = 1 << 33
 func retryAttr(r meta.Retry) types.AttributeValue {
 	b := binary.AppendUvarint(nil, uint64(r.Hi-r.Lo))
 	attempts := uint64(r.Attempts) << 1
-	if r.Alone {
+	if r.Isolate {
 		attempts |= 1
 	}
 	if r.FirstDelivered != 0 {
@@ -271,7 +271,7 @@ func (f *fields) retries() []meta.Retry {
 		hi := lo + queue.Offset(take(&r, binary.Uvarint))
 		attempts := take(&r, binary.Uvarint)
 		rt := meta.Retry{
-			OffsetRange: span{Lo: lo, Hi: hi}, Attempts: uint32(attempts >> 1 & math.MaxUint32), Alone: attempts&1 != 0,
+			OffsetRange: span{Lo: lo, Hi: hi}, Attempts: uint32(attempts >> 1 & math.MaxUint32), Isolate: attempts&1 != 0,
 			NotBefore: queue.Millis(take(&r, binary.Varint)),
 		}
 		if attempts&retryStamped != 0 {

@@ -24,7 +24,7 @@ func (s *Store) GetAll(ctx context.Context, keys []meta.Key) (_ []meta.Item, err
 	const op = "get records"
 	ctx, end := queue.StoreOperation(ctx, 0)
 	defer end(&err)
-	if err := meta.CheckKeys(keys); err != nil {
+	if err := meta.ValidateKeys(keys); err != nil {
 		return nil, err
 	}
 	place := make(map[meta.Key]int, len(keys))

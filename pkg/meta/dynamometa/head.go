@@ -69,13 +69,13 @@ func encodeHead(raw attrs, h *meta.Head) {
 		firsts[p.ID] = number(p.First)
 	}
 	raw[headProducers], raw[headFirsts] = mapOf(producers), mapOf(firsts)
-	if h.Moved {
+	if h.ProducersEvicted {
 		raw[headMoved] = number(1)
 	}
 	for trigger, until := range h.AwakeUntil {
 		raw[headAwake+trigger] = number(until)
 	}
-	setCounter(raw, headGate, h.Gate)
+	setCounter(raw, headGate, h.FenceEpoch)
 	setCounter(raw, headBytes, h.Bytes)
 	setCounter(raw, headDropped, h.Dropped)
 	setCounter(raw, headCommits, h.Load.Commits)
@@ -131,7 +131,7 @@ func decodeProducer(v types.AttributeValue) (p meta.ProducerState, ok bool) {
 func decodeHead(key meta.Key, f *fields) *meta.Head {
 	h := &meta.Head{
 		Segment: queue.SegmentID(strings.TrimPrefix(key.PK, meta.HeadPK(""))),
-		Epoch:   queue.Epoch(f.uint(headEpoch)), Sealed: f.m[headSealed] != nil, Gate: f.optUint(headGate),
+		Epoch:   queue.Epoch(f.uint(headEpoch)), Sealed: f.m[headSealed] != nil, FenceEpoch: f.optUint(headGate),
 		Range: queue.SlotRange{Lo: f.uint32(headLo), Hi: f.uint32(headHi)},
 		Start: f.offset(headStart), Next: f.offset(headNext), TailFirst: f.offset(headTailFirst),
 		Bytes: f.optUint(headBytes), Dropped: f.optUint(headDropped), LastAppend: f.millis(headLast),
@@ -163,7 +163,7 @@ func decodeHead(key meta.Key, f *fields) *meta.Head {
 			h.Tail[i] = ref
 		}
 	}
-	h.Producers, h.Moved = f.producers(), f.m[headMoved] != nil
+	h.Producers, h.ProducersEvicted = f.producers(), f.m[headMoved] != nil
 	return h
 }
 
@@ -198,9 +198,9 @@ func headPlan(op meta.Op, last *meta.Head) *expr {
 		e.exists()
 		e.where(e.path(headEpoch), " = ", e.val(number(op.Epoch)))
 		e.setTo(e.path(headSealed), number(1))
-	case meta.RaiseGate:
+	case meta.RaiseFenceEpoch:
 		e.exists()
-		planGate(e, op.Gate)
+		planGate(e, op.FenceEpoch)
 	case meta.MarkAwake:
 		if e.exists(); op.Until == 0 {
 			e.drop(e.path(headAwake + op.Trigger))
@@ -247,7 +247,7 @@ func planAppend(e *expr, a meta.Append, last *meta.Head) {
 	e.exists()
 	e.where("attribute_not_exists(", e.path(headSealed), ")")
 	e.where(e.path(headEpoch), " = ", e.val(number(a.Epoch)))
-	planGate(e, a.Gate)
+	planGate(e, a.FenceEpoch)
 	if a.Next != nil {
 		e.where(e.path(headNext), " = ", e.val(number(*a.Next)))
 	}
@@ -326,10 +326,10 @@ func planTrim(e *expr, t meta.Trim, h *meta.Head) {
 	}
 	// The refs after First are known: what is at an offset never changes.
 	e.setTo(e.path(headTailFirst), number(t.First+queue.Offset(meta.CountOf(h.Tail[:t.Count]))))
-	if t.Moved {
+	if t.ProducersEvicted {
 		e.setTo(e.path(headMoved), number(1))
 	}
-	for _, p := range t.Leave {
+	for _, p := range t.Evict {
 		if now, known := h.Producers.Get(p.ID); !known || now != p.ProducerState {
 			continue // it has appended since
 		}

@@ -66,7 +66,7 @@ func sampleCursor() *meta.Cursor {
 			two: {ID: two, Attempt: 2, Parts: []meta.Part{part(12, 14, 901), part(14, 15, 902)}},
 		},
 		Done:    []span{{Lo: 10, Hi: 12}},
-		Retries: []meta.Retry{{OffsetRange: span{Lo: 15, Hi: 30}, Attempts: 2, NotBefore: 800, Alone: true, Reason: "why"}},
+		Retries: []meta.Retry{{OffsetRange: span{Lo: 15, Hi: 30}, Attempts: 2, NotBefore: 800, Isolate: true, Reason: "why"}},
 	}
 }
 
@@ -83,7 +83,7 @@ func TestGolden(t *testing.T) {
 			`t=[0x010001000000000000000000000000000000016f04050c07] tf=7 v=0x0000000000000102 y=77`},
 		{
 			"head with moved producers",
-			meta.Item{Record: &meta.Head{Segment: "seg", Moved: true}, Version: 1},
+			meta.Item{Record: &meta.Head{Segment: "seg", ProducersEvicted: true}, Version: 1},
 			`e=0 hi=0 k="h1" la=0 lo=0 n=0 p={} pf={} pk="s/seg" pm=1 sk="head" st=0 t=[] tf=0 v=0x0000000000000001`,
 		},
 		{"cursor", meta.Item{Record: sampleCursor(), Version: 1}, `c={010000000000000000000000={a=1 h=10 l=3 s=0 x=900} ` +
@@ -183,7 +183,7 @@ func TestLongestTrim(t *testing.T) {
 	for i := range meta.MaxTransactOps {
 		h.Producers = h.Producers.With(fmt.Sprint("producer ", i), meta.ProducerState{Sequence: 1, At: 1})
 	}
-	e := headPlan(meta.Trim{Segment: "seg", Count: len(h.Tail), Leave: h.Producers, Moved: true}, h)
+	e := headPlan(meta.Trim{Segment: "seg", Count: len(h.Tail), Evict: h.Producers, ProducersEvicted: true}, h)
 	condition, update := *e.condition(), *e.update()
 	if len(condition) > 4<<10 || len(update) > 4<<10 || strings.Count(condition, "=")+strings.Count(condition, " AND ") > 300 {
 		t.Errorf("the condition has %d bytes, the update %d", len(condition), len(update))

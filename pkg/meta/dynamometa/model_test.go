@@ -79,8 +79,8 @@ func (m *model) both(op meta.Op) {
 	if fromSeen && gotErr == nil && wantErr == nil {
 		got, unknown = want, true // the transaction's answer is made from the head as it was seen, which may be old
 	}
-	r, refused := meta.AsRefused(wantErr)
-	if q, ok := meta.AsRefused(gotErr); ok != refused || ok && q.Reason != r.Reason || (gotErr == nil) != (wantErr == nil) {
+	r, refused := meta.AsConditionFailed(wantErr)
+	if q, ok := meta.AsConditionFailed(gotErr); ok != refused || ok && q.Reason != r.Reason || (gotErr == nil) != (wantErr == nil) {
 		m.t.Fatalf("%s ended with %v, want %v; op %+v", op.Name(), gotErr, wantErr, op)
 	}
 	if wantErr == nil && (!same(m.t, got.Item.Record, want.Item.Record) || !same(m.t, got.Before, want.Before) || got.Offset != want.Offset) {
@@ -132,8 +132,8 @@ func (m *model) headOp() meta.Op {
 		}
 		trim := meta.Trim{Segment: segID, First: h.TailFirst, Count: m.rand.IntN(len(h.Tail) + 2), Seen: seen}
 		if seen != nil {
-			trim.Leave = seen.Producers.Without(func(*meta.Producer) bool { return m.rand.IntN(3) > 0 })
-			trim.Moved = m.rand.IntN(8) == 0
+			trim.Evict = seen.Producers.Without(func(*meta.Producer) bool { return m.rand.IntN(3) > 0 })
+			trim.ProducersEvicted = m.rand.IntN(8) == 0
 		}
 		return trim
 	}
@@ -214,7 +214,7 @@ func (m *model) take(c *meta.Cursor) meta.Op {
 		case 0:
 			t.Done = append(t.Done, r)
 		case 1:
-			t.AddRetries = append(t.AddRetries, meta.Retry{OffsetRange: r, Attempts: 1, NotBefore: m.millis(), Alone: true})
+			t.AddRetries = append(t.AddRetries, meta.Retry{OffsetRange: r, Attempts: 1, NotBefore: m.millis(), Isolate: true})
 		default:
 			t.Add = append(t.Add, meta.Claim{ID: m.newClaim(), Attempt: 2, Parts: []meta.Part{{OffsetRange: r, Expires: m.millis()}}})
 		}

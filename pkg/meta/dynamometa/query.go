@@ -18,7 +18,7 @@ func (s *Store) Query(ctx context.Context, q meta.Range) (_ meta.Page, err error
 	const op = "query records"
 	ctx, end := queue.StoreOperation(ctx, 0)
 	defer end(&err)
-	if err := meta.CheckRange(q); err != nil {
+	if err := meta.ValidateRange(q); err != nil {
 		return meta.Page{}, err
 	}
 	if err := meta.Canceled(ctx, op); err != nil {

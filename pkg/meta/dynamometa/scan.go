@@ -32,7 +32,7 @@ func (s *Store) Scan(ctx context.Context, after meta.Key, limit int) (found []me
 		return nil, false, &queue.Error{Op: op, Kind: queue.KindInternal, Message: "the client has no Scan"}
 	}
 	in := &dynamodb.ScanInput{
-		TableName: &s.table, ConsistentRead: aws.Bool(true), Limit: aws.Int32(int32(limit)), // #nosec G115 -- at most meta.MaxQueryLimit
+		TableName: &s.table, ConsistentRead: aws.Bool(true), Limit: aws.Int32(int32(limit)),
 		ReturnConsumedCapacity: types.ReturnConsumedCapacityTotal,
 	}
 	if after != (meta.Key{}) {

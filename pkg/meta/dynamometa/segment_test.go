@@ -114,7 +114,7 @@ func commitUntilDone(t *testing.T, log *segment.Log, desc *meta.Segment, n uint6
 			t.Errorf("commit %d: %v", n, err)
 			return
 		}
-		c.Again = true
+		c.Retry = true
 	}
 	t.Errorf("commit %d was never done", n)
 }

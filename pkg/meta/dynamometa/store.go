@@ -93,7 +93,7 @@ func (s *Store) wrote(c ...types.ConsumedCapacity) {
 func (s *Store) Get(ctx context.Context, key meta.Key) (_ meta.Item, err error) {
 	ctx, end := queue.StoreOperation(ctx, 0)
 	defer end(&err)
-	if err := meta.CheckKey(key); err != nil {
+	if err := meta.ValidateKey(key); err != nil {
 		return meta.Item{}, err
 	}
 	if err := meta.Canceled(ctx, "get record"); err != nil {
@@ -127,7 +127,7 @@ func (s *Store) get(ctx context.Context, op string, key meta.Key) (stored, error
 func (s *Store) Apply(ctx context.Context, op meta.Op) (_ meta.Result, err error) {
 	ctx, end := queue.StoreOperation(ctx, 0)
 	defer end(&err)
-	if err := meta.CheckOp(op); err != nil {
+	if err := meta.ValidateOp(op); err != nil {
 		return meta.Result{}, err
 	}
 	if err := meta.Canceled(ctx, op.Name()); err != nil {

@@ -13,14 +13,14 @@ import (
 )
 
 // Transact implements meta.Store: one TransactWriteItems, at twice the write units. The records of a Trim, Touch, Truncate,
-// RaiseGate, AckUpdate and ClaimUpdate are read just before it, unless the Trim's caller has seen the head. DynamoDB's answer holds no items, so
+// RaiseFenceEpoch, AckUpdate and ClaimUpdate are read just before it, unless the Trim's caller has seen the head. DynamoDB's answer holds no items, so
 // the head of each Append and Seal is read after it, and the result's Item may include later appends. The Item of
 // the others is the record as it was read, with the op's change, and may lack concurrent changes; what the op depends on
 // cannot have changed.
 func (s *Store) Transact(ctx context.Context, ops []meta.Op) (_ []meta.Result, err error) {
 	ctx, end := queue.StoreOperation(ctx, 0)
 	defer end(&err)
-	if err := meta.CheckTransact(ops); err != nil {
+	if err := meta.ValidateTransaction(ops); err != nil {
 		return nil, err
 	}
 	for _, op := range ops {
@@ -118,7 +118,7 @@ func (t *transaction) once(ctx context.Context) (done bool, err error) {
 // wantsRead reports whether a transaction needs op's record before it.
 func wantsRead(op meta.Op) bool {
 	switch op := op.(type) {
-	case meta.Trim, meta.AckUpdate, meta.Touch, meta.Truncate, meta.RaiseGate, meta.MarkAwake:
+	case meta.Trim, meta.AckUpdate, meta.Touch, meta.Truncate, meta.RaiseFenceEpoch, meta.MarkAwake:
 		return true
 	case meta.ClaimUpdate:
 		return op.Create == nil
@@ -138,10 +138,10 @@ func (t *transaction) firstRefusal(ctx context.Context, i int, refusal error) er
 			return err
 		}
 		if _, _, err := op.Change(cur.item); err != nil {
-			return meta.Indexed(err, j)
+			return meta.WithIndex(err, j)
 		}
 	}
-	return meta.Indexed(refusal, i)
+	return meta.WithIndex(refusal, i)
 }
 
 // state makes the items of all ops, and the results as far as they are known before.
@@ -183,7 +183,7 @@ func (t *transaction) write(i int, op meta.Op) (*write, error) {
 		return nil, err
 	}
 	switch op.(type) {
-	case meta.Trim, meta.Touch, meta.Truncate, meta.RaiseGate, meta.MarkAwake:
+	case meta.Trim, meta.Touch, meta.Truncate, meta.RaiseFenceEpoch, meta.MarkAwake:
 		raw, err := encodeItem(next)
 		if err != nil {
 			return nil, err
@@ -254,7 +254,7 @@ func (t *transaction) canceled(ctx context.Context, reasons []types.Cancellation
 				return err
 			}
 			if found[i], err = t.store.judge(ctx, op, got); err != nil {
-				return meta.Indexed(err, i)
+				return meta.WithIndex(err, i)
 			}
 			again = true
 		case "TransactionConflict":

@@ -58,7 +58,7 @@ func New(reporter Reporter) *Store {
 
 // Get implements meta.Store.
 func (s *Store) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
-	if err := first(meta.CheckKey(key), meta.Canceled(ctx, "get record")); err != nil {
+	if err := first(meta.ValidateKey(key), meta.Canceled(ctx, "get record")); err != nil {
 		return meta.Item{}, err
 	}
 	s.mu.RLock()
@@ -71,7 +71,7 @@ func (s *Store) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 
 // GetAll implements meta.Store.
 func (s *Store) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
-	if err := first(meta.CheckKeys(keys), meta.Canceled(ctx, "get records")); err != nil {
+	if err := first(meta.ValidateKeys(keys), meta.Canceled(ctx, "get records")); err != nil {
 		return nil, err
 	}
 	out := make([]meta.Item, len(keys))
@@ -87,7 +87,7 @@ func (s *Store) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error
 
 // Query implements meta.Store. A page ends early once it holds 1 MB.
 func (s *Store) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
-	if err := first(meta.CheckRange(q), meta.Canceled(ctx, "query records")); err != nil {
+	if err := first(meta.ValidateRange(q), meta.Canceled(ctx, "query records")); err != nil {
 		return meta.Page{}, err
 	}
 	s.mu.RLock()
@@ -123,7 +123,7 @@ func (s *Store) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 
 // Apply implements meta.Store.
 func (s *Store) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	if err := meta.CheckOp(op); err != nil {
+	if err := meta.ValidateOp(op); err != nil {
 		return meta.Result{}, err
 	}
 	if err := meta.Canceled(ctx, op.Name()); err != nil {
@@ -138,7 +138,7 @@ func (s *Store) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 
 // Transact implements meta.Store.
 func (s *Store) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	if err := first(meta.CheckTransact(ops), meta.Canceled(ctx, "transact")); err != nil {
+	if err := first(meta.ValidateTransaction(ops), meta.Canceled(ctx, "transact")); err != nil {
 		return nil, err
 	}
 	return s.change(ops)
@@ -158,7 +158,7 @@ func (s *Store) change(ops []meta.Op) ([]meta.Result, error) {
 	for i, op := range ops {
 		res, ws, err := s.judge(op)
 		if err != nil {
-			return nil, meta.Indexed(err, i)
+			return nil, meta.WithIndex(err, i)
 		}
 		results[i] = res
 		writes = append(writes, ws...)
@@ -196,7 +196,7 @@ func (s *Store) judge(op meta.Op) (meta.Result, []write, error) {
 			return meta.Result{}, nil, s.violation(key, "a holder of the record has changed it")
 		}
 	}
-	effect, err := meta.Carry(op, cur, nil)
+	effect, err := meta.Evaluate(op, cur, nil)
 	if err != nil {
 		return meta.Result{}, nil, err
 	}

@@ -44,9 +44,9 @@ func testFence(t *testing.T, h Harness) {
 	s.must(add(3, 5))
 
 	put := meta.Put{Record: &meta.Name{Name: "n"}, If: meta.Absent(), Version: 8}
-	if _, err := s.Transact(t.Context(), []meta.Op{put, fenceOf("p", 5)}); !meta.IsRefused(err, meta.ReasonSequence) {
+	if _, err := s.Transact(t.Context(), []meta.Op{put, fenceOf("p", 5)}); !meta.IsConditionFailed(err, meta.ReasonSequence) {
 		t.Errorf("a fence that comes too late ended with %v", err)
-	} else if r, _ := meta.AsRefused(err); r.Index != 1 {
+	} else if r, _ := meta.AsConditionFailed(err); r.Index != 1 {
 		t.Errorf("op %d is said to be refused", r.Index)
 	}
 	if s.find(put.Record.Key()) != nil {

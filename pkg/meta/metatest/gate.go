@@ -10,10 +10,10 @@ import (
 // testGate holds that a gate keeps out lower ones, and that nothing lowers it.
 func testGate(t *testing.T, h Harness) {
 	s := open(t, h)
-	raise := func(gate uint64) meta.Op { return meta.RaiseGate{Segment: segID, Gate: gate} }
+	raise := func(gate uint64) meta.Op { return meta.RaiseFenceEpoch{Segment: segID, FenceEpoch: gate} }
 	add := func(n, gate uint64) meta.Op {
 		a := appendOf(ref(n, 1))
-		a.Gate = gate
+		a.FenceEpoch = gate
 		return a
 	}
 	s.refused(raise(1), meta.ReasonAbsent)
@@ -21,28 +21,28 @@ func testGate(t *testing.T, h Harness) {
 	s.must(raise(2))
 	s.must(raise(2))
 	s.must(raise(1))
-	s.refused(add(1, 0), meta.ReasonGate)
-	s.refused(add(1, 1), meta.ReasonGate)
+	s.refused(add(1, 0), meta.ReasonFenceEpoch)
+	s.refused(add(1, 1), meta.ReasonFenceEpoch)
 	s.must(add(1, 2))
 	s.must(add(2, 3))
-	s.refused(add(3, 2), meta.ReasonGate)
+	s.refused(add(3, 2), meta.ReasonFenceEpoch)
 	for _, gate := range []uint64{5, 4} {
 		if _, err := s.Transact(t.Context(), []meta.Op{raise(gate)}); err != nil {
 			t.Errorf("raise to %d in a transaction: %v", gate, err)
 		}
 	}
-	if _, err := s.Transact(t.Context(), []meta.Op{add(3, 4)}); !meta.IsRefused(err, meta.ReasonGate) || !queue.Is(err, queue.KindFenced) {
+	if _, err := s.Transact(t.Context(), []meta.Op{add(3, 4)}); !meta.IsConditionFailed(err, meta.ReasonFenceEpoch) || !queue.Is(err, queue.KindFenced) {
 		t.Errorf("an append below the gate ended with %v", err)
 	}
-	if got := s.head(segID); got.Gate != 5 || got.Next != 2 || got.Epoch != 3 {
+	if got := s.head(segID); got.FenceEpoch != 5 || got.Next != 2 || got.Epoch != 3 {
 		t.Errorf("head is %+v", got)
 	}
 	if _, err := s.Apply(t.Context(), raise(0)); !queue.Is(err, queue.KindInvalid) {
 		t.Errorf("raise to 0 ended with %v", err)
 	}
 	child := newHead()
-	child.Segment, child.Gate = "child00000000000", 7
-	if s.must(putHead(child)); s.head(child.Segment).Gate != 7 {
+	child.Segment, child.FenceEpoch = "child00000000000", 7
+	if s.must(putHead(child)); s.head(child.Segment).FenceEpoch != 7 {
 		t.Error("a head that was put has lost its gate")
 	}
 }
@@ -63,7 +63,7 @@ func testNext(t *testing.T, h Harness) {
 		s.refused(op, reason)
 		next := s.head(segID).Next
 		_, err := s.Transact(t.Context(), []meta.Op{add(5, next), op})
-		if r, ok := meta.AsRefused(err); !ok || r.Reason != reason || r.Index != 1 || s.head(segID).Next != next {
+		if r, ok := meta.AsConditionFailed(err); !ok || r.Reason != reason || r.Index != 1 || s.head(segID).Next != next {
 			t.Errorf("a transaction with %+v ended with %v", op, err)
 		}
 	}

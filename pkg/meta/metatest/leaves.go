@@ -50,7 +50,7 @@ func testLeaves(t *testing.T, h Harness) {
 	if err := s.split(u, leaves); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.split(u, leaves); !meta.IsRefused(err, meta.ReasonLeaves) {
+	if err := s.split(u, leaves); !meta.IsConditionFailed(err, meta.ReasonLeaves) {
 		t.Errorf("the same split again ended with %v", err)
 	}
 	c := s.cursor()

@@ -109,7 +109,7 @@ func (s store) refused(op meta.Op, reason meta.Reason) {
 	s.t.Helper()
 	before := s.find(op.Target())
 	_, err := s.Apply(s.t.Context(), op)
-	r, ok := meta.AsRefused(err)
+	r, ok := meta.AsConditionFailed(err)
 	if !ok || r.Reason != reason {
 		s.t.Fatalf("%s ended with %v, want a refusal: %s", op.Name(), err, reason)
 	}

@@ -24,7 +24,7 @@ func testRefusals(t *testing.T, h Harness) {
 		crowded.Producers = crowded.Producers.With(strings.Repeat("x", i%100+1)+string(rune('a'+i/100)), meta.ProducerState{})
 	}
 	moved := newHead(refs(1, queue.MaxTailRefs)...)
-	moved.Producers, moved.Moved = known.Producers, true
+	moved.Producers, moved.ProducersEvicted = known.Producers, true
 	cursor := &meta.Cursor{
 		Subscription: subID, Segment: segID, Next: 20,
 		Claims:  map[queue.ClaimID]meta.Claim{claimID(1): claim(1, 0, 10, 9000)},
@@ -79,7 +79,7 @@ func testRefusals(t *testing.T, h Harness) {
 		{"append: sequence before tail full", known, old, meta.ReasonSequence},
 		{"append: too many markers before tail full", crowded, again, meta.ReasonMarkers},
 		{"append: any number of producers", crowded, stranger, meta.ReasonTailFull},
-		{"append: moved before tail full", moved, stranger, meta.ReasonMoved},
+		{"append: moved before tail full", moved, stranger, meta.ReasonProducerEvicted},
 		{"append: the head knows the producer, though others were moved", moved, old, meta.ReasonSequence},
 		{"append: the head has moved producers, which are not asked for", moved, appendOf(ref(999, 1)), meta.ReasonTailFull},
 		{"append: tail full", newHead(refs(1, queue.MaxTailRefs)...), appendOf(ref(999, 1)), meta.ReasonTailFull},
@@ -113,7 +113,7 @@ func testRefusals(t *testing.T, h Harness) {
 		{"fence: no head", nil, fenceOf("p", 1), meta.ReasonAbsent},
 		{"fence: sealed", sealed, fenceOf("p", 1), meta.ReasonSealed},
 		{"fence: the append is in", known, fenceOf("p", 7), meta.ReasonSequence},
-		{"fence: the producer was moved", moved, fenceOf("stranger", 7), meta.ReasonMoved},
+		{"fence: the producer was moved", moved, fenceOf("stranger", 7), meta.ReasonProducerEvicted},
 		{"touch: no head", nil, meta.Touch{Segment: segID, At: 1}, meta.ReasonAbsent},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -224,7 +224,7 @@ func testAppendRolled(t *testing.T, h Harness) {
 		return []meta.Op{meta.Put{Record: page, If: meta.Absent(), Version: 1}, a}
 	}
 	for i, first := range []queue.Offset{0, 5} {
-		n := uint64(10 * i) // #nosec G115 -- small
+		n := uint64(10 * i)
 		res, err := s.Transact(t.Context(), rolled(first, ref(n+1, 2), ref(n+2, 3)))
 		if err != nil || res[1].Offset != first {
 			t.Fatalf("append at %d: %+v, %v", first, res, err)
@@ -236,7 +236,7 @@ func testAppendRolled(t *testing.T, h Harness) {
 	}
 	refuse := func(what string, at queue.Offset) {
 		t.Helper()
-		if _, err := s.Transact(t.Context(), rolled(at, ref(30, 1))); !meta.IsRefused(err, meta.ReasonTrim) {
+		if _, err := s.Transact(t.Context(), rolled(at, ref(30, 1))); !meta.IsConditionFailed(err, meta.ReasonTrim) {
 			t.Errorf("%s: %v", what, err)
 		}
 		if s.find(meta.PageKey(segID, at)) != nil && at >= 10 {
@@ -289,9 +289,9 @@ func testTrimAndSeal(t *testing.T, h Harness) {
 	for range 2 {
 		s.must(meta.Seal{Segment: segID, Epoch: 3}) // sealing twice is no error
 	}
-	s.must(meta.Trim{Segment: segID, First: 5, Count: 1, Leave: leave})
+	s.must(meta.Trim{Segment: segID, First: 5, Count: 1, Evict: leave})
 	got = s.head(segID)
-	if _, kept := got.Producers.Get("young"); !got.Sealed || got.Moved || got.TailFirst != 9 || len(got.Tail) != 0 || len(got.Producers) != 1 || !kept {
+	if _, kept := got.Producers.Get("young"); !got.Sealed || got.ProducersEvicted || got.TailFirst != 9 || len(got.Tail) != 0 || len(got.Producers) != 1 || !kept {
 		t.Errorf("head is %+v", got)
 	}
 }
@@ -305,7 +305,7 @@ func testTrimAsSeen(t *testing.T, h Harness) {
 	more := appendOf(ref(4, 1))
 	more.At, more.Producer = 200, &meta.Sequence{ID: "back", Number: 2}
 	s.must(more) // after it was seen
-	trim := meta.Trim{Segment: segID, First: 0, Count: 2, Leave: seen.Producers, Seen: seen}
+	trim := meta.Trim{Segment: segID, First: 0, Count: 2, Evict: seen.Producers, Seen: seen}
 	s.must(trim)
 	got := s.head(segID)
 	back, kept := got.Producers.Get("back")
@@ -315,10 +315,10 @@ func testTrimAsSeen(t *testing.T, h Harness) {
 	// Again, and as one that was seen before the trim: the store says no, by itself and in a transaction.
 	topic := &meta.Topic{ID: topID}
 	for _, op := range []meta.Op{trim, meta.Trim{Segment: segID, First: 0, Count: 3, Seen: seen}} {
-		if _, err := s.Apply(t.Context(), op); !meta.IsRefused(err, meta.ReasonTrim) {
+		if _, err := s.Apply(t.Context(), op); !meta.IsConditionFailed(err, meta.ReasonTrim) {
 			t.Errorf("%+v ended with %v", op, err)
 		}
-		if _, err := s.Transact(t.Context(), []meta.Op{meta.Put{Record: topic, Version: 1}, op}); !meta.IsRefused(err, meta.ReasonTrim) {
+		if _, err := s.Transact(t.Context(), []meta.Op{meta.Put{Record: topic, Version: 1}, op}); !meta.IsConditionFailed(err, meta.ReasonTrim) {
 			t.Errorf("%+v in a transaction ended with %v", op, err)
 		}
 	}
@@ -330,7 +330,7 @@ func testTrimAsSeen(t *testing.T, h Harness) {
 	if got := s.head(segID); got.TailFirst != 10 || len(got.Tail) != 0 || got.Next != 10 {
 		t.Errorf("head is %+v", got)
 	}
-	if _, err := s.Apply(t.Context(), meta.Trim{Segment: "absent0000000000", First: 0, Count: 2, Seen: seen}); !meta.IsRefused(err, meta.ReasonAbsent) {
+	if _, err := s.Apply(t.Context(), meta.Trim{Segment: "absent0000000000", First: 0, Count: 2, Seen: seen}); !meta.IsConditionFailed(err, meta.ReasonAbsent) {
 		t.Errorf("a trim of no head ended with %v", err)
 	}
 }
@@ -347,7 +347,7 @@ func testCheckAndTouch(t *testing.T, h Harness) {
 	s.sameItem("checked", s.find(topic.Key()), before)
 	name := &meta.Name{Name: "n"}
 	put := meta.Put{Record: name, Version: 8}
-	if _, err := s.Transact(t.Context(), []meta.Op{put, meta.Check{Key: topic.Key(), If: meta.At(6)}}); !meta.IsRefused(err, meta.ReasonVersion) {
+	if _, err := s.Transact(t.Context(), []meta.Op{put, meta.Check{Key: topic.Key(), If: meta.At(6)}}); !meta.IsConditionFailed(err, meta.ReasonVersion) {
 		t.Errorf("a check that does not hold ended with %v", err)
 	}
 	if _, err := s.Get(t.Context(), name.Key()); !queue.Is(err, queue.KindNotFound) {
@@ -404,13 +404,13 @@ func testTakeAndSettle(t *testing.T, h Harness) {
 		Drop: []meta.Claim{c.Claims[claimID(1)]}, DropRetries: c.Retries,
 		Done:       []meta.OffsetRange{span(7, 9)},
 		Add:        []meta.Claim{{ID: claimID(3), Attempt: 2, Parts: []meta.Part{{OffsetRange: span(10, 13), Expires: 9999}}}},
-		AddRetries: []meta.Retry{{OffsetRange: span(13, 15), Attempts: 1, NotBefore: 1, Alone: true}},
+		AddRetries: []meta.Retry{{OffsetRange: span(13, 15), Attempts: 1, NotBefore: 1, Isolate: true}},
 	}
 	s.must(over)
 	s.refused(over, meta.ReasonClaim) // a retried take finds its claims gone
 	s.refused(settle(1), meta.ReasonClaim)
 	c = s.cursor()
-	if c.Committed != 10 || len(c.Done) != 0 || len(c.Claims) != 2 || len(c.Retries) != 1 || !c.Retries[0].Alone || c.InFlight() != 8 {
+	if c.Committed != 10 || len(c.Done) != 0 || len(c.Claims) != 2 || len(c.Retries) != 1 || !c.Retries[0].Isolate || c.InFlight() != 8 {
 		t.Errorf("cursor is %+v", c)
 	}
 	all := settle(3)

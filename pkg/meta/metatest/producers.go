@@ -20,14 +20,14 @@ func testMovedProducers(t *testing.T, h Harness) {
 		head.Producers = head.Producers.With(p.ID, p.ProducerState)
 		ops = append(ops, meta.Put{Record: &p, Version: 1})
 	}
-	trim := meta.Trim{Segment: segID, Count: 2, Leave: head.Producers, Moved: true}
+	trim := meta.Trim{Segment: segID, Count: 2, Evict: head.Producers, ProducersEvicted: true}
 	head.Producers = head.Producers.With("stays", meta.ProducerState{Sequence: 1, First: 2, Count: 1, At: 1000})
 	trim.Seen = head
 	s.must(putHead(head))
 	if _, err := s.Transact(t.Context(), append(ops, trim)); err != nil {
 		t.Fatal(err)
 	}
-	if got := s.head(segID); !got.Moved || len(got.Producers) != 1 || got.TailFirst != 3 {
+	if got := s.head(segID); !got.ProducersEvicted || len(got.Producers) != 1 || got.TailFirst != 3 {
 		t.Fatalf("head is %+v", got)
 	}
 	record, _, err := meta.Fetch[*meta.ProducerRecord](t.Context(), s.Store, meta.ProducerKey(segID, "producer ä007"))
@@ -42,13 +42,13 @@ func testMovedProducers(t *testing.T, h Harness) {
 	}
 	end := queue.Offset(3)
 	s.must(add(2, "stays", nil))
-	s.refused(add(9, "producer ä007", nil), meta.ReasonMoved)
+	s.refused(add(9, "producer ä007", nil), meta.ReasonProducerEvicted)
 	s.must(add(9, "producer ä007", &end))
 	s.refused(add(9, "producer ä007", &end), meta.ReasonDuplicate)
 	s.must(add(10, "producer ä007", nil))
 	s.must(meta.Trim{Segment: segID, First: 3, Count: 1})
 	s.refused(add(11, "new", &end), meta.ReasonUnseen)
-	if got := s.head(segID); !got.Moved || len(got.Producers) != 2 {
+	if got := s.head(segID); !got.ProducersEvicted || len(got.Producers) != 2 {
 		t.Errorf("head is %+v", got)
 	}
 }

@@ -45,7 +45,7 @@ func testRollRace(t *testing.T, h Harness) {
 				},
 				meta.Trim{Segment: segID, First: head.TailFirst, Count: len(head.Tail)},
 			})
-			if r, ok := meta.AsRefused(err); ok {
+			if r, ok := meta.AsConditionFailed(err); ok {
 				if r.Index != 0 || r.Reason != meta.ReasonExists {
 					return err
 				}
@@ -108,7 +108,7 @@ func claimAll(ctx context.Context, s meta.Store, worker int, end queue.Offset, g
 		op := take(0, c.Next, min(c.Next+3, end))
 		op.Add[0].ID = queue.ClaimID{byte(worker), n, 1}
 		_, err = s.Apply(ctx, op)
-		if meta.IsRefused(err, meta.ReasonNext) {
+		if meta.IsConditionFailed(err, meta.ReasonNext) {
 			continue
 		}
 		if err != nil {
@@ -192,7 +192,7 @@ func testCounterRace(t *testing.T, h Harness) {
 			switch {
 			case err == nil:
 				done++
-			case !meta.IsRefused(err, meta.ReasonVersion):
+			case !meta.IsConditionFailed(err, meta.ReasonVersion):
 				return err
 			}
 		}

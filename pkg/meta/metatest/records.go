@@ -36,7 +36,7 @@ func everyKind() []meta.Record {
 			Subscription: subID, Segment: segID, Committed: 3, Next: 9,
 			Claims:  map[queue.ClaimID]meta.Claim{claimID(1): claim(1, 3, 5, 9000)},
 			Done:    []meta.OffsetRange{span(5, 7)},
-			Retries: []meta.Retry{{OffsetRange: span(7, 9), Attempts: 2, NotBefore: 8000, Alone: true, Reason: "why"}},
+			Retries: []meta.Retry{{OffsetRange: span(7, 9), Attempts: 2, NotBefore: 8000, Isolate: true, Reason: "why"}},
 		},
 		&meta.Cursor{
 			Subscription: subID, Segment: segID, Leaf: "0000000000000003", Committed: 3, Next: 9,
@@ -45,15 +45,15 @@ func everyKind() []meta.Record {
 		},
 		&meta.Delayed{
 			Topic: topID, Shard: 2, Visible: 5000, ID: "ent0000000000001", Ref: full,
-			Slots: []queue.Slot{3, 3, 65535}, Gone: []uint32{1}, Home: &home,
+			Slots: []queue.Slot{3, 3, 65535}, Removed: []uint32{1}, Home: &home,
 		},
 		&meta.Forward{Topic: topID, Home: home, Visible: 5000, Entry: "ent0000000000001"},
 		&meta.Dedup{Topic: topID, Hash: "00ff", Commit: meta.DedupCommit{Segment: segID, Until: 1 << 45}, Index: 2},
 		&meta.DedupOutcome{Topic: topID, Commit: "s/p/3", Stored: true, Offset: 11, Expires: 1 << 45},
-		&meta.Attempt{Topic: topID, Token: "k-abc", Hash: "00", Nonce: [16]byte{9}, Answer: []byte("{}"), Expires: 1 << 45},
+		&meta.Attempt{Topic: topID, Token: "k-abc", Hash: "00", Nonce: [16]byte{9}, Response: []byte("{}"), Expires: 1 << 45},
 		&meta.Lease{Name: "compact/x", Owner: "o", Epoch: 3, TTL: time.Minute, Free: true, Value: 5},
 		&meta.Work{Due: 5000, Segment: segID},
-		&meta.Garbage{Due: 5002, ID: "y", Again: true, Runs: []meta.Run{{Object: "b", Inline: true}}},
+		&meta.Garbage{Due: 5002, ID: "y", Recheck: true, Runs: []meta.Run{{Object: "b", Inline: true}}},
 		&meta.Garbage{Due: 5001, ID: "x", Pending: true, Runs: []meta.Run{full.Owned(), {Object: "b", Pos: 1, First: 2, Count: 3, Total: 4}}},
 		&meta.ObjectReference{Object: "0001", Inline: true, ID: "0a", Total: 2, Created: 6},
 		&meta.ObjectRelease{Run: full.Owned()},
@@ -216,7 +216,7 @@ func testSnapshots(t *testing.T, h Harness) {
 		keep(meta.Item{Record: res.Before})
 		keep(*s.find(meta.CursorKey(subID, segID)))
 	}
-	s.must(meta.Trim{Segment: segID, Count: 5, Leave: s.head(segID).Producers})
+	s.must(meta.Trim{Segment: segID, Count: 5, Evict: s.head(segID).Producers})
 	for i := range items {
 		if !slices.Equal(frames[i], encoded(t, &items[i])) {
 			t.Errorf("snapshot %d has changed: %+v", i, items[i].Record)

@@ -46,7 +46,7 @@ func testTruncate(t *testing.T, h Harness) {
 		holds("to the end", 5, 100)
 	}
 	_, err := s.Transact(t.Context(), []meta.Op{meta.Put{Record: topic, Version: 2}, meta.Truncate{Segment: segID, Start: 6, Dropped: 100}})
-	if !meta.IsRefused(err, meta.ReasonNext) || s.find(topic.Key()).Version != 1 {
+	if !meta.IsConditionFailed(err, meta.ReasonNext) || s.find(topic.Key()).Version != 1 {
 		t.Errorf("past the end in a transaction: %v", err)
 	}
 }

@@ -70,7 +70,7 @@ func testTransactRefused(t *testing.T, h Harness) {
 			}
 			before := s.find(ops[at].Target())
 			_, err := s.Transact(t.Context(), ops)
-			r, ok := meta.AsRefused(err)
+			r, ok := meta.AsConditionFailed(err)
 			if !ok || r.Index != at || r.Reason != reasons[at] || r.Key != ops[at].Target() {
 				t.Fatalf("ended with %v (%+v)", err, r)
 			}

@@ -130,7 +130,7 @@ func (s *Store) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 
 // Transact implements meta.Store.
 func (s *Store) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	if err := meta.CheckTransact(ops); err != nil {
+	if err := meta.ValidateTransaction(ops); err != nil {
 		return nil, err
 	}
 	keys := make([]meta.Key, len(ops))
@@ -146,7 +146,7 @@ func (s *Store) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, err
 	results, frames := make([]meta.Result, len(ops)), make(map[meta.Key][]byte)
 	for i, op := range ops {
 		if results[i], err = evaluate(op, found[i], frames); err != nil {
-			return nil, meta.Indexed(err, i)
+			return nil, meta.WithIndex(err, i)
 		}
 	}
 	return results, s.commit(frames)
@@ -158,7 +158,7 @@ func evaluate(op meta.Op, found meta.Item, frames map[meta.Key][]byte) (meta.Res
 	if found.Record != nil {
 		current = &found
 	}
-	effect, err := meta.Carry(op, current, nil)
+	effect, err := meta.Evaluate(op, current, nil)
 	if err != nil {
 		return meta.Result{}, err
 	}

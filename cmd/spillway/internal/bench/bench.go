@@ -170,7 +170,7 @@ func (b *bench) consume(ctx context.Context) error {
 				return err
 			}
 			if len(body) >= stampBytes {
-				b.end.Add(now - time.Duration(binary.LittleEndian.Uint64(body))) // #nosec G115 -- our own stamp
+				b.end.Add(now - time.Duration(binary.LittleEndian.Uint64(body)))
 			}
 			receipts = append(receipts, m.Receipt)
 		}
@@ -220,7 +220,7 @@ type producer struct {
 
 func newProducer(b *bench, i int) *producer {
 	p := &producer{
-		bench: b, random: rand.New(rand.NewPCG(uint64(i), 7)), // #nosec G404 G115 -- noise
+		bench: b, random: rand.New(rand.NewPCG(uint64(i), 7)), // #nosec G404 -- noise
 		encoder: batch.NewEncoder(batch.Options{}), guard: client.Guard{ProducerID: fmt.Sprintf("bench-%d", i)},
 	}
 	for range b.options.Batch {
@@ -257,7 +257,7 @@ func (p *producer) run(ctx context.Context, over <-chan struct{}) error {
 		}
 		b.produce.Add(time.Since(started))
 		b.calls.Add(1)
-		b.produced.Add(uint64(n)) // #nosec G115 -- above 0
+		b.produced.Add(uint64(n))
 	}
 }
 
@@ -265,10 +265,10 @@ func (p *producer) run(ctx context.Context, over <-chan struct{}) error {
 // of many segments, and a random slot for each message would punish them.
 func (p *producer) encode(n int, stamp time.Duration) ([]byte, error) {
 	p.encoder.Reset()
-	slot := queue.Slot(p.random.Uint32N(queue.Slots)) // #nosec G115 -- below Slots
+	slot := queue.Slot(p.random.Uint32N(queue.Slots))
 	for _, body := range p.bodies[:n] {
 		if len(body) >= stampBytes {
-			binary.LittleEndian.PutUint64(body, uint64(stamp)) // #nosec G115 -- not negative
+			binary.LittleEndian.PutUint64(body, uint64(stamp))
 		}
 		if err := p.encoder.Add(&batch.Record{Slot: slot, Body: body}); err != nil {
 			return nil, err

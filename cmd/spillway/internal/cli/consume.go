@@ -131,7 +131,7 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 		Wait:     f.waitFirst.D, VisibilityTimeout: f.visibility.D, FetchBelow: queue.MaxInlineMessageBytes,
 		// A command that was begun is waited for, unless a second signal comes.
 		DrainTimeout: queue.MaxVisibilityTimeout,
-		Limit:        int64(min(f.max, math.MaxInt64)), // #nosec G115 -- bounded
+		Limit:        int64(min(f.max, math.MaxInt64)),
 		NoAck:        f.noAck, StopWhenEmpty: !f.follow, TryOnce: !f.follow, OutageTimeout: s.timeout,
 	}
 	switch {

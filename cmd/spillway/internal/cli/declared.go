@@ -170,7 +170,7 @@ func declaredTopic(e setting.Entry) (*resource, map[string][]setting.Entry, erro
 	}
 	config, _ := f.config(r.flags) // patch has its error, too
 	patch, err := f.patch(r.flags)
-	r.invalid = httpapi.CheckTopic(&patch)
+	r.invalid = httpapi.ValidateTopic(&patch)
 	r.look = func(ctx context.Context, c apiClient) (standing, error) {
 		t, err := c.GetTopic(ctx, e.Key)
 		if err != nil {
@@ -203,7 +203,7 @@ func (a *app) declaredSubscription(topic string, e setting.Entry) (*resource, er
 		return nil, err
 	}
 	config, err := f.config(a, r.flags)
-	r.invalid = httpapi.CheckSubscription(&config)
+	r.invalid = httpapi.ValidateSubscription(&config)
 	r.topics = []string{topic, f.deadLetter}
 	// patchFor leaves out start, which does not move a subscription that exists. Another ordering is for the server to refuse.
 	patchFor := func(sub *client.Subscription) client.SubscriptionConfig {
@@ -344,7 +344,7 @@ func (a *app) declaredTokens(entries []setting.Entry, single string) (tokens []h
 		for _, right := range *rights {
 			t.Rights = append(t.Rights, httpapi.Right(right))
 		}
-		err := t.Check()
+		err := t.Validate()
 		switch {
 		case err != nil:
 		case d.sources["prefixes"] != "" && len(t.Prefixes) == 0:

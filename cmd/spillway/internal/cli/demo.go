@@ -164,7 +164,7 @@ func (v *demoView) show(s demo.State) {
 			units.FormatCount(v.rates.consumed), units.Group(s.Lag()), units.Group(s.InFlight), units.Group(s.Delayed), units.Group(s.Retried))
 		return
 	}
-	phase, whole := "producing", uint64(max(s.Wanted, 1)) // #nosec G115 -- above 0
+	phase, whole := "producing", uint64(max(s.Wanted, 1))
 	if !s.Producing {
 		// The time may have ended the producers before the count did.
 		phase, whole = "consuming the rest", max(s.Produced, 1)

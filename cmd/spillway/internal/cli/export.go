@@ -201,9 +201,9 @@ func (a *app) runExport(ctx context.Context, e *transfer.Export, f exportFlags) 
 	var bar *progress
 	if f.shown(a, f.output == "-") {
 		before := e.Done.Load()
-		bar = startProgress(a.Stderr, int64(e.Total), false, func() (int64, string) { // #nosec G115 -- a count
+		bar = startProgress(a.Stderr, int64(e.Total), false, func() (int64, string) {
 			done := e.Done.Load()
-			return int64(done), fmt.Sprintf("%s of %s, %s/s", units.Group(done), countOf(e.Total), rate(done-before, time.Since(began))) // #nosec G115 -- a count
+			return int64(done), fmt.Sprintf("%s of %s, %s/s", units.Group(done), countOf(e.Total), rate(done-before, time.Since(began)))
 		})
 	}
 	c, err := e.Run(ctx)

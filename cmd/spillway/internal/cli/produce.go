@@ -447,7 +447,7 @@ func (j *job) sendObject(ctx context.Context) (sum digest.Sum, err error) {
 	if result.Duplicate {
 		j.counts.Duplicates.Store(1)
 	}
-	j.counts.Bytes.Store(uint64(j.src.size)) // #nosec G115 -- not negative here
+	j.counts.Bytes.Store(uint64(j.src.size))
 	j.counts.Ignored.Store(uint64(min(len(result.Warnings), 1)))
 	return sum, nil
 }

@@ -23,7 +23,7 @@ func isTerminal(v any) bool {
 		v = terminal.Unfiltered(w)
 	}
 	f, ok := v.(*os.File)
-	return ok && term.IsTerminal(int(f.Fd())) // #nosec G115 -- a file descriptor
+	return ok && term.IsTerminal(int(f.Fd()))
 }
 
 // progressFlags are those of commands that show progress.

@@ -119,7 +119,7 @@ func (a *app) read(ctx context.Context, topic string, f *readFlags) error {
 	defer p.report.end()
 	o := client.ReaderOptions{
 		Group: f.group, Start: start, Member: cmp.Or(f.member, memberName()), Lease: f.lease.D, Parallelism: f.workers,
-		MaxMessages: int(min(f.max, queue.MaxPageSize)), // #nosec G115 -- bounded
+		MaxMessages: int(min(f.max, queue.MaxPageSize)),
 		SkipDamaged: f.skipDamaged, Flush: p.flush, OnError: p.trouble,
 	}
 	if !f.follow {

@@ -15,7 +15,7 @@ func readerGone(w io.Writer) error {
 	if !ok {
 		return nil
 	}
-	out := []unix.PollFd{{Fd: int32(f.Fd())}} // #nosec G115 -- a file descriptor
+	out := []unix.PollFd{{Fd: int32(f.Fd())}}
 	if n, err := unix.Poll(out, 0); err == nil && n > 0 && out[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0 {
 		return errReaderGone
 	}

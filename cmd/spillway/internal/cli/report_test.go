@@ -102,7 +102,7 @@ func TestTallyCountsMessages(t *testing.T) {
 	var out bytes.Buffer
 	tally := &tally{report: (&app{Program: Program{Stderr: &out}}).reporter("message", "")}
 	message := func(offset int) *client.Received {
-		return &client.Received{ID: client.MessageID{Segment: "s", Offset: queue.Offset(offset)}} // #nosec G115 -- small
+		return &client.Received{ID: client.MessageID{Segment: "s", Offset: queue.Offset(offset)}}
 	}
 	for i := range 10 {
 		for range i {

@@ -104,5 +104,5 @@ func (o *ServerOptions) Access() server.Access {
 
 // validate rejects the options that a start would reject before it opens the data.
 func (o *ServerOptions) validate() error {
-	return cmp.Or(o.Access().Check(), server.CheckDrainDelay(o.DrainDelay))
+	return cmp.Or(o.Access().Validate(), server.ValidateDrainDelay(o.DrainDelay))
 }

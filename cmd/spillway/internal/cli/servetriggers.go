@@ -97,7 +97,7 @@ func (a *app) declaredTrigger(topic string, sub setting.Entry) (*resource, error
 		return f.aboutFlag(errorOf(c.SetTrigger(ctx, topic, sub.Key, config)))
 	}
 	r.allowed = func(o target.Options) error {
-		normal, err := trigger.Normal(httpapi.TriggerConfig(&config))
+		normal, err := trigger.Normalize(httpapi.TriggerConfig(&config))
 		if err == nil {
 			_, err = target.New(o).Target(normal)
 		}

@@ -81,7 +81,7 @@ func (t *tally) result(m *client.Received, err error) {
 	delete(t.open, m.ID)
 	t.mu.Unlock()
 	t.report.back()
-	t.bytes.Add(uint64(m.Size)) // #nosec G115 -- a length
+	t.bytes.Add(uint64(m.Size))
 	if summed {
 		t.sum.Merge(sum.(digest.Sum)) //nolint:forcetypeassert // the map holds nothing else
 	}

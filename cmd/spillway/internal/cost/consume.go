@@ -54,7 +54,7 @@ func (v *world) receive(ctx context.Context, g int) (int, error) {
 			v.consume.usage.ClientGets++
 		}
 		n += d.Count
-		v.unacked[g] = append(v.unacked[g], queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + queue.Offset(d.Count)}) // #nosec G115 -- a count
+		v.unacked[g] = append(v.unacked[g], queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + queue.Offset(d.Count)})
 	}
 	v.consume.call(callHead+len(req.Ack)*perMessage, callHead+n*(v.inlineBytes()+perMessage))
 	if v.PiggybackAcks && len(v.unacked[g]) <= queue.MaxClaimReceipts {

@@ -18,14 +18,14 @@ const presignedBytes = 1500
 // sendReferences makes call i by reference: it asks for URLs, uploads each body as an object and submits the objects.
 func (v *world) sendReferences(ctx context.Context, i int) error {
 	n := v.call()
-	uploads, err := v.produce.Produce.Uploads(ctx, topicName, slices.Repeat([]blob.Terms{{Size: int64(v.Size)}}, n))
+	uploads, err := v.produce.Produce.Uploads(ctx, topicName, slices.Repeat([]blob.Expected{{Size: int64(v.Size)}}, n))
 	if err != nil {
 		return err
 	}
 	v.produce.call(callHead+n*perMessage, callHead+n*presignedBytes)
-	req := produce.ReferencesRequest{Topic: topicName, Guard: v.guard(i)}
+	req := produce.ReferencesRequest{Topic: topicName, Idempotency: v.guard(i)}
 	for j, upload := range uploads {
-		if _, err := v.objects.Put(ctx, upload.Object, strings.NewReader(""), blob.Terms{}); err != nil {
+		if _, err := v.objects.Put(ctx, upload.Object, strings.NewReader(""), blob.Expected{}); err != nil {
 			return err
 		}
 		k := i*n + j
@@ -62,7 +62,7 @@ func (o *objects) Create(ctx context.Context, prefix string, data []byte) (strin
 }
 
 // Put implements blob.Store.
-func (o *objects) Put(ctx context.Context, key string, r io.Reader, terms blob.Terms) (blob.Info, error) {
+func (o *objects) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
 	o.written.Add(o.sizeOf(key, terms.Size))
 	return o.Store.Put(ctx, key, r, terms)
 }
@@ -83,7 +83,7 @@ func (o *objects) Get(ctx context.Context, key string, span blob.Span, dst []byt
 }
 
 // PresignPut implements blob.Presigner. No client of a run follows a URL.
-func (o *objects) PresignPut(context.Context, string, blob.Terms, time.Time) (blob.Request, error) {
+func (o *objects) PresignPut(context.Context, string, blob.Expected, time.Time) (blob.Request, error) {
 	return blob.Request{}, nil
 }
 

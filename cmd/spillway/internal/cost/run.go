@@ -320,15 +320,15 @@ func (w *Workload) keyOf(k int) []byte {
 	if !w.Keyed {
 		return nil
 	}
-	return binary.BigEndian.AppendUint64(nil, uint64(k)) // #nosec G115 -- not negative
+	return binary.BigEndian.AppendUint64(nil, uint64(k))
 }
 
 // guard identifies the producer of call i.
-func (w *Workload) guard(i int) produce.Guard {
+func (w *Workload) guard(i int) produce.Idempotency {
 	if w.Producers == 0 {
-		return produce.Guard{}
+		return produce.Idempotency{}
 	}
-	return produce.Guard{ProducerID: fmt.Sprintf("producer-%08d", i%w.Producers), Sequence: uint64(i/w.Producers) + 1} // #nosec G115 -- not negative
+	return produce.Idempotency{ProducerID: fmt.Sprintf("producer-%08d", i%w.Producers), Sequence: uint64(i/w.Producers) + 1}
 }
 
 // sendBatch makes call i with an encoded batch. Calls without keys go to the segments in turn.
@@ -336,7 +336,7 @@ func (v *world) sendBatch(ctx context.Context, i int) error {
 	enc := batch.NewEncoder(batch.Options{})
 	seg := v.topic.Open[i%len(v.topic.Open)]
 	for k := i * v.call(); k < (i+1)*v.call(); k++ {
-		rec := batch.Record{Slot: queue.Slot(seg.Range.Lo), Key: v.keyOf(k), Body: v.body, HasDelay: v.Delayed > 0, Delay: v.delayOf(k)} // #nosec G115 -- below queue.Slots
+		rec := batch.Record{Slot: queue.Slot(seg.Range.Lo), Key: v.keyOf(k), Body: v.body, HasDelay: v.Delayed > 0, Delay: v.delayOf(k)}
 		if v.Keyed {
 			rec.Slot = queue.SlotOf(rec.Key)
 		}
@@ -349,7 +349,7 @@ func (v *world) sendBatch(ctx context.Context, i int) error {
 		return err
 	}
 	v.produce.call(callHead+len(data), callHead)
-	result, err := v.produce.Produce.ProduceBatch(ctx, produce.BatchRequest{Topic: topicName, Data: data, Guard: v.guard(i)})
+	result, err := v.produce.Produce.ProduceBatch(ctx, produce.BatchRequest{Topic: topicName, Data: data, Idempotency: v.guard(i)})
 	if err != nil {
 		return err
 	}

@@ -219,7 +219,7 @@ type bucket struct {
 }
 
 // Put implements blob.Store.
-func (b *bucket) Put(ctx context.Context, key string, r io.Reader, terms blob.Terms) (blob.Info, error) {
+func (b *bucket) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
 	if terms.Size > s3blob.DefaultPartBytes {
 		parts := (terms.Size + s3blob.DefaultPartBytes - 1) / s3blob.DefaultPartBytes
 		b.extra.Add(parts + 1)

@@ -38,7 +38,7 @@ func (h *handler) Deliver(_ context.Context, b trigger.Batch) trigger.Result {
 
 // addTrigger gives a subscription one without pkg/trigger, which would wait for other processes by the real clock.
 func (v *world) addTrigger(ctx context.Context, of *meta.Subscription) error {
-	config, err := trigger.Normal(trigger.Config{Function: "handler", BatchSize: v.call()})
+	config, err := trigger.Normalize(trigger.Config{Function: "handler", BatchSize: v.call()})
 	if err != nil {
 		return err
 	}

@@ -47,7 +47,7 @@ type source struct {
 }
 
 func newSource(producer int) *source {
-	return &source{producer: producer, random: rand.New(rand.NewPCG(uint64(producer), 1))} // #nosec G404 G115 -- noise
+	return &source{producer: producer, random: rand.New(rand.NewPCG(uint64(producer), 1))} // #nosec G404 -- noise
 }
 
 const headForm = "%04d %010d "

@@ -140,5 +140,5 @@ func rgb(text string) color.RGBA {
 	if err != nil {
 		return color.RGBA{A: 0xff}
 	}
-	return color.RGBA{uint8(n >> 16), uint8(n >> 8), uint8(n), 0xff} // #nosec G115 -- its bytes
+	return color.RGBA{uint8(n >> 16), uint8(n >> 8), uint8(n), 0xff}
 }

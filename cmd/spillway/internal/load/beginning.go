@@ -29,7 +29,7 @@ func Beginning(r input.Reader, records uint64) (string, error) {
 		if err := out.Encode(&rec); err != nil {
 			return "", err
 		}
-		read += uint64(lost) // #nosec G115 -- not negative
+		read += uint64(lost)
 	}
 	return hex.EncodeToString(sum.Sum(nil)), nil
 }

@@ -167,7 +167,7 @@ func (l *run) loop(ctx context.Context, src io.Reader, s Sender) error {
 		}
 		bad, lost := new(input.BadRecord), uint64(1)
 		if errors.As(err, &bad) {
-			lost = uint64(max(bad.Lost, 1)) // #nosec G115 -- not negative
+			lost = uint64(max(bad.Lost, 1))
 		}
 		if !errors.Is(err, io.EOF) {
 			l.counts.EndsInRecord.Store(bad.Incomplete)

@@ -154,7 +154,7 @@ func (o *Object) add(ctx context.Context, data []byte, s *state) error {
 	}
 	sum := crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli))
 	out, err := o.S3.UploadPart(ctx, &s3.UploadPartInput{
-		Bucket: &o.Bucket, Key: &o.Key, UploadId: &s.Upload, PartNumber: aws.Int32(int32(s.Parts)), Body: bytes.NewReader(data), // #nosec G115 -- up to maxParts
+		Bucket: &o.Bucket, Key: &o.Key, UploadId: &s.Upload, PartNumber: aws.Int32(int32(s.Parts)), Body: bytes.NewReader(data),
 		ContentLength: aws.Int64(int64(len(data))), ChecksumAlgorithm: types.ChecksumAlgorithmCrc32c, ChecksumCRC32C: sumText(sum),
 	})
 	if err != nil {
@@ -185,7 +185,7 @@ func (o *Object) finish(ctx context.Context, s *state) error {
 	}
 	for i, tag := range s.Tags {
 		in.MultipartUpload.Parts = append(in.MultipartUpload.Parts, types.CompletedPart{
-			PartNumber: aws.Int32(int32(i + 1)), ETag: &tag.Tag, ChecksumCRC32C: sumText(tag.Sum), // #nosec G115 -- up to maxParts
+			PartNumber: aws.Int32(int32(i + 1)), ETag: &tag.Tag, ChecksumCRC32C: sumText(tag.Sum),
 		})
 	}
 	if _, err := o.S3.CompleteMultipartUpload(ctx, in); err != nil && (codeOf(err) != "NoSuchUpload" || !o.succeeded(ctx, s)) {
