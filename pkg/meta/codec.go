@@ -58,7 +58,7 @@ func encode(dst []byte, item *Item, tails Tails) ([]byte, error) {
 }
 
 func encodeBody(dst []byte, r Record, tails Tails) ([]byte, error) {
-	if kindOf(r.Kind()).make == nil {
+	if constructorOf(r.Kind()) == nil {
 		return dst, &queue.Error{Op: "encode record", Kind: queue.KindInvalid, Message: fmt.Sprintf("%T is not a record of this store", r)}
 	}
 	if r, ok := r.(binaryRecord); ok {
@@ -126,11 +126,11 @@ func decodeFrame(key Key, data []byte) (Record, error) {
 }
 
 func decodeBody(kind Kind, key Key, body []byte) (Record, error) {
-	of := kindOf(kind)
-	if of.make == nil {
+	construct := constructorOf(kind)
+	if construct == nil {
 		return nil, fmt.Errorf("unknown record kind %d", uint8(kind))
 	}
-	r := of.make()
+	r := construct()
 	if r, ok := r.(binaryRecord); ok {
 		if !r.setKey(key) {
 			return nil, errWrongKey

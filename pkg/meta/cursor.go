@@ -206,7 +206,7 @@ func (c *Cursor) addRetries(retries []Retry) {
 
 func cursorOf(op Op, cur *Item) (*Cursor, error) {
 	if cur == nil {
-		return nil, refuse(op, nil, ReasonAbsent)
+		return nil, FailCondition(op, nil, ReasonAbsent)
 	}
 	c, ok := cur.Record.(*Cursor)
 	if !ok {

@@ -51,26 +51,26 @@ func (u ClaimUpdate) Change(cur *Item) (*Item, Result, error) {
 		return nil, Result{}, err
 	}
 	if u.From != u.To && c.Next != u.From {
-		return nil, Result{}, refuse(u, cur, ReasonNext)
+		return nil, Result{}, FailCondition(u, cur, ReasonNext)
 	}
 	n := c.clone()
 	if u.Split != (Leaves{}) {
 		if n.Leaves.Version+1 != u.Split.Version {
-			return nil, Result{}, refuse(u, cur, ReasonLeaves)
+			return nil, Result{}, FailCondition(u, cur, ReasonLeaves)
 		}
 		n.Leaves = u.Split
 	}
 	n.LeafClaims += u.LeafClaims
 	for _, d := range u.Drop {
 		if have, ok := n.Claims[d.ID]; !ok || !have.Same(d) {
-			return nil, Result{}, refuse(u, cur, ReasonClaim)
+			return nil, Result{}, FailCondition(u, cur, ReasonClaim)
 		}
 		delete(n.Claims, d.ID)
 	}
 	for _, d := range u.DropRetries {
 		i := slices.Index(n.Retries, d)
 		if i < 0 {
-			return nil, Result{}, refuse(u, cur, ReasonRetry)
+			return nil, Result{}, FailCondition(u, cur, ReasonRetry)
 		}
 		n.Retries = slices.Delete(n.Retries, i, i+1)
 	}
@@ -149,7 +149,7 @@ func (u ClaimUpdate) start(cur *Item) (*Cursor, error) {
 		return cursorOf(u, cur)
 	}
 	if cur != nil {
-		return nil, refuse(u, cur, ReasonExists)
+		return nil, FailCondition(u, cur, ReasonExists)
 	}
 	return u.Create, nil
 }
@@ -188,7 +188,7 @@ func (s AckUpdate) Change(cur *Item) (*Item, Result, error) {
 	}
 	claim, ok := c.Claims[s.Claim]
 	if !ok || s.All && !s.holdsAll(claim) {
-		return nil, Result{}, refuse(s, cur, ReasonClaim)
+		return nil, Result{}, FailCondition(s, cur, ReasonClaim)
 	}
 	n := c.clone()
 	parts := claim.Parts

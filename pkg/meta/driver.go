@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"context"
 	"strings"
 	"unicode/utf8"
 
@@ -134,19 +133,6 @@ func ValidateTransaction(ops []Op) error {
 	return nil
 }
 
-// Canceled is the error for a ctx that has ended; nil while it has not.
-func Canceled(ctx context.Context, op string) error {
-	if err := context.Cause(ctx); err != nil {
-		return &queue.Error{Op: op, Kind: queue.KindCanceled, Err: err}
-	}
-	return nil
-}
-
-// NotFound is the error of a Get without a record.
-func NotFound(key Key) error {
-	return &queue.Error{Op: "get record", Subject: key.String(), Kind: queue.KindNotFound}
-}
-
 // Effect is what an op does to the item it found.
 type Effect struct {
 	// Item is the record after the op, nil if there is none.
@@ -195,4 +181,21 @@ func WithIndex(err error, index int) error {
 		r.Index = index
 	}
 	return err
+}
+
+// NoResend reports whether a store's client must not resend op after an attempt that may have taken effect, because nothing in
+// the store would reveal a late copy. The refs of an append without a producer may have been rolled by then. A record that is
+// deleted by its use would come back: an entry of the delayed index, or a pending garbage or removal record. Such an op ends
+// as OutcomeUnknown, and its caller reads before it does anything else; it never repeats the same op.
+func NoResend(op Op) bool {
+	switch op := op.(type) {
+	case Append:
+		return op.Producer == nil
+	case Put:
+		switch op.Record.Kind() {
+		case KindDelayed, KindGarbage, KindRemoval, KindSchedule, KindOccurrence:
+			return op.If == Absent()
+		}
+	}
+	return false
 }

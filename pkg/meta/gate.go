@@ -98,9 +98,9 @@ func (c CheckNext) Change(cur *Item) (*Item, Result, error) {
 	case err != nil:
 		return nil, Result{}, err
 	case h.Sealed:
-		return nil, Result{}, refuse(c, cur, ReasonSealed)
+		return nil, Result{}, FailCondition(c, cur, ReasonSealed)
 	case h.Next != c.Next:
-		return nil, Result{}, refuse(c, cur, ReasonNext)
+		return nil, Result{}, FailCondition(c, cur, ReasonNext)
 	}
 	return cur, Result{}, nil
 }

@@ -133,7 +133,7 @@ func (a Append) change(cur *Item, tails Tails) (*Item, Result, error) {
 		return nil, Result{}, err
 	}
 	if reason := a.check(h); reason != 0 {
-		return nil, Result{}, refuse(a, cur, reason)
+		return nil, Result{}, FailCondition(a, cur, reason)
 	}
 	n := *h
 	n.FenceEpoch = a.FenceEpoch
@@ -266,7 +266,7 @@ func (a Append) validate() error {
 
 func headOf(op Op, cur *Item) (*Head, error) {
 	if cur == nil {
-		return nil, refuse(op, nil, ReasonAbsent)
+		return nil, FailCondition(op, nil, ReasonAbsent)
 	}
 	h, ok := cur.Record.(*Head)
 	if !ok {
@@ -311,7 +311,7 @@ func (t Trim) Change(cur *Item) (*Item, Result, error) {
 		return nil, Result{}, err
 	}
 	if h.TailFirst != t.First || len(h.Tail) < t.Count {
-		return nil, Result{}, refuse(t, cur, ReasonTrim)
+		return nil, Result{}, FailCondition(t, cur, ReasonTrim)
 	}
 	n := *h
 	n.TailFirst += queue.Offset(CountOf(h.Tail[:t.Count]))
@@ -349,7 +349,7 @@ func (s Seal) Change(cur *Item) (*Item, Result, error) {
 		return nil, Result{}, err
 	}
 	if h.Epoch != s.Epoch {
-		return nil, Result{}, refuse(s, cur, ReasonEpoch)
+		return nil, Result{}, FailCondition(s, cur, ReasonEpoch)
 	}
 	n := *h
 	n.Sealed = true

@@ -237,7 +237,8 @@ func IsConditionFailed(err error, reason Reason) bool {
 	return ok && r.Reason == reason
 }
 
-func refuse(op Op, cur *Item, reason Reason) error {
+// FailCondition returns the error of an op whose condition does not hold for cur.
+func FailCondition(op Op, cur *Item, reason Reason) error {
 	return &ConditionFailed{Op: op.Name(), Key: op.Target(), Reason: reason, Current: cur}
 }
 
@@ -254,4 +255,17 @@ func Fetch[T Record](ctx context.Context, s Store, key Key) (T, Version, error) 
 		return zero, 0, &queue.Error{Op: "load record", Subject: key.String(), Kind: queue.KindCorrupt, Message: "the key holds a record of another kind"}
 	}
 	return rec, item.Version, nil
+}
+
+// Canceled is the error for a ctx that has ended; nil while it has not.
+func Canceled(ctx context.Context, op string) error {
+	if err := context.Cause(ctx); err != nil {
+		return &queue.Error{Op: op, Kind: queue.KindCanceled, Err: err}
+	}
+	return nil
+}
+
+// NotFound is the error of a Get without a record.
+func NotFound(key Key) error {
+	return &queue.Error{Op: "get record", Subject: key.String(), Kind: queue.KindNotFound}
 }

@@ -2,7 +2,6 @@ package meta
 
 import (
 	"context"
-	"iter"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -33,51 +32,5 @@ func FetchPage(ctx context.Context, s Store, segment queue.SegmentID, offset que
 	return nil, nil, &queue.Error{
 		Op: "read page", Subject: queue.MessageID{Segment: segment, Offset: offset}.String(),
 		Kind: queue.KindCorrupt, Message: "no page holds an offset that the head has rolled",
-	}
-}
-
-// Items gives the items of a range in order, page by page as they are asked for; a Limit of 0 means the largest pages. After
-// an error the iteration ends.
-func Items(ctx context.Context, s Store, q Range) iter.Seq2[*Item, error] {
-	if q.Limit == 0 {
-		q.Limit = MaxQueryLimit
-	}
-	return func(yield func(*Item, error) bool) {
-		for {
-			page, err := s.Query(ctx, q)
-			if err != nil {
-				yield(nil, err)
-				return
-			}
-			for i := range page.Items {
-				if !yield(&page.Items[i], nil) {
-					return
-				}
-			}
-			if !page.More || len(page.Items) == 0 {
-				return
-			}
-			if last := page.Items[len(page.Items)-1].Record.Key().SK; q.Reverse {
-				q.To = last
-			} else {
-				q.From = After(last)
-			}
-		}
-	}
-}
-
-// Records gives the records of type T among the Items of a range.
-func Records[T Record](ctx context.Context, s Store, q Range) iter.Seq2[T, error] {
-	return func(yield func(T, error) bool) {
-		for item, err := range Items(ctx, s, q) {
-			if err != nil {
-				var none T
-				yield(none, err)
-				return
-			}
-			if r, ok := item.Record.(T); ok && !yield(r, nil) {
-				return
-			}
-		}
 	}
 }

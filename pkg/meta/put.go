@@ -64,27 +64,10 @@ func (p Put) Name() string { return "put " + p.Record.Kind().String() }
 // Change implements Op.
 func (p Put) Change(cur *Item) (*Item, Result, error) {
 	if reason, ok := p.If.Holds(cur); !ok {
-		return nil, Result{}, refuse(p, cur, reason)
+		return nil, Result{}, FailCondition(p, cur, reason)
 	}
 	next := &Item{Record: p.Record, Version: p.Version}
 	return next, Result{Item: *next}, nil
-}
-
-// NoResend reports whether a store's client must not resend op after an attempt that may have taken effect, because nothing in
-// the store would reveal a late copy. The refs of an append without a producer may have been rolled by then. A record that is
-// deleted by its use would come back: an entry of the delayed index, or a pending garbage or removal record. Such an op ends
-// as OutcomeUnknown, and its caller reads before it does anything else; it never repeats the same op.
-func NoResend(op Op) bool {
-	switch op := op.(type) {
-	case Append:
-		return op.Producer == nil
-	case Put:
-		switch op.Record.Kind() {
-		case KindDelayed, KindGarbage, KindRemoval, KindSchedule, KindOccurrence:
-			return op.If.kind == condAbsent
-		}
-	}
-	return false
 }
 
 // Delete removes a record. With Any, a record that is not there is no error.
@@ -104,7 +87,7 @@ func (d Delete) Name() string { return "delete " + d.Kind.String() }
 // Change implements Op.
 func (d Delete) Change(cur *Item) (*Item, Result, error) {
 	if reason, ok := d.If.Holds(cur); !ok {
-		return nil, Result{}, refuse(d, cur, reason)
+		return nil, Result{}, FailCondition(d, cur, reason)
 	}
 	return nil, Result{}, nil
 }
@@ -126,7 +109,7 @@ func (c Check) Name() string { return "check " + c.Kind.String() }
 // Change implements Op.
 func (c Check) Change(cur *Item) (*Item, Result, error) {
 	if reason, ok := c.If.Holds(cur); !ok {
-		return nil, Result{}, refuse(c, cur, reason)
+		return nil, Result{}, FailCondition(c, cur, reason)
 	}
 	return cur, Result{}, nil
 }

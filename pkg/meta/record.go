@@ -1,137 +1,10 @@
 package meta
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
-
-// Kind is the type of a stored record. The numbers are stored: never reuse one.
-type Kind uint8
-
-// The kinds of records.
-const (
-	KindName             Kind = 1
-	KindTopic            Kind = 2
-	KindSegment          Kind = 3
-	KindHead             Kind = 4
-	KindPage             Kind = 5
-	KindPayload          Kind = 6
-	KindSubscription     Kind = 7
-	KindCursor           Kind = 8
-	KindDelayed          Kind = 9
-	KindForward          Kind = 10
-	KindAttempt          Kind = 11
-	KindLease            Kind = 12
-	KindWork             Kind = 13
-	KindGarbage          Kind = 14
-	KindObjectReference  Kind = 15
-	KindObjectRelease    Kind = 16
-	KindTombstone        Kind = 17
-	KindProgress         Kind = 18
-	KindRemoval          Kind = 19
-	KindRebalanceRequest Kind = 24
-	KindLoadSample       Kind = 25
-	KindEvent            Kind = 26
-	KindLeafDue          Kind = 28
-	KindChainMark        Kind = 29
-	KindProducer         Kind = 30
-	KindRetentionWork    Kind = 31
-	KindRetained         Kind = 32
-	KindFiles            Kind = 33
-	KindCleaner          Kind = 34
-	KindArchivedSegment  Kind = 40
-	KindArchive          Kind = 41
-	KindFork             Kind = 42
-	KindReaderGroup      Kind = 45
-	KindReaderMember     Kind = 46
-	KindTriggerState     Kind = 47
-	KindRedrive          Kind = 52
-	KindRedriveRequest   Kind = 53
-	KindDedup            Kind = 54
-	KindDedupOutcome     Kind = 60
-	KindSchedule         Kind = 50
-	KindOccurrence       Kind = 51
-)
-
-// kindInfo is what a kind is called in errors and metrics, and how a record of it is made.
-type kindInfo struct {
-	name string
-	make func() Record
-}
-
-func made[T any, P interface {
-	*T
-	Record
-}]() Record {
-	return P(new(T))
-}
-
-var kinds = [...]kindInfo{
-	KindName:             {"name", made[Name]},
-	KindTopic:            {"topic", made[Topic]},
-	KindSegment:          {"segment", made[Segment]},
-	KindHead:             {"head", made[Head]},
-	KindPage:             {"page", made[RefPage]},
-	KindPayload:          {"payload", made[Payload]},
-	KindSubscription:     {"subscription", made[Subscription]},
-	KindCursor:           {"cursor", made[Cursor]},
-	KindDelayed:          {"delayed", made[Delayed]},
-	KindForward:          {"forward", made[Forward]},
-	KindAttempt:          {"attempt", made[Attempt]},
-	KindLease:            {"lease", made[Lease]},
-	KindWork:             {"work", made[Work]},
-	KindGarbage:          {"drop", made[Garbage]},
-	KindObjectReference:  {"hold", made[ObjectReference]},
-	KindObjectRelease:    {"freed", made[ObjectRelease]},
-	KindTombstone:        {"condemned", made[Tombstone]},
-	KindProgress:         {"progress", made[Progress]},
-	KindRemoval:          {"removal", made[Removal]},
-	KindRebalanceRequest: {"watch", made[RebalanceRequest]},
-	KindLoadSample:       {"gauge", made[LoadSample]},
-	KindEvent:            {"event", made[Event]},
-	KindLeafDue:          {"due", made[LeafDue]},
-	KindChainMark:        {"chain", made[ChainMark]},
-	KindProducer:         {"producer", made[ProducerRecord]},
-	KindRetentionWork:    {"retention work", made[RetentionWork]},
-	KindRetained:         {"retained", made[Retained]},
-	KindFiles:            {"files", made[FilesCheckpoint]},
-	KindCleaner:          {"cleaner", made[CleanerCheckpoint]},
-	KindArchivedSegment:  {"archived segment", made[ArchivedSegment]},
-	KindArchive:          {"archive", made[Archive]},
-	KindFork:             {"fork", made[Fork]},
-	KindReaderGroup:      {"reader group", made[ReaderGroup]},
-	KindReaderMember:     {"reader member", made[ReaderMember]},
-	KindTriggerState:     {"trigger state", made[TriggerState]},
-	KindDedup:            {"dedup", made[Dedup]},
-	KindDedupOutcome:     {"dedup outcome", made[DedupOutcome]},
-	KindSchedule:         {"schedule", made[Schedule]},
-	KindOccurrence:       {"occurrence", made[Occurrence]},
-	KindRedrive:          {"redrive", made[Redrive]},
-	KindRedriveRequest:   {"redrive request", made[RedriveRequest]},
-}
-
-func kindOf(k Kind) kindInfo {
-	if int(k) < len(kinds) {
-		return kinds[k]
-	}
-	return kindInfo{}
-}
-
-// String names the kind.
-func (k Kind) String() string {
-	if name := kindOf(k).name; name != "" {
-		return name
-	}
-	return fmt.Sprintf("kind %d", uint8(k))
-}
-
-// Record is a pointer to one of the types that kinds lists.
-type Record interface {
-	Key() Key
-	Kind() Kind
-}
 
 // TopicState is the life of a topic.
 type TopicState string
@@ -408,14 +281,6 @@ func (a *Attempt) Key() Key { return AttemptKey(a.Topic, a.Token) }
 
 // Kind implements Record.
 func (a *Attempt) Kind() Kind { return KindAttempt }
-
-// Expiring is a record that the store may remove by itself any time after ExpiresAt, and until then
-// does not (DynamoDB's TTL; other drivers sweep). Reads may still return it after that time, and ops
-// still find it. 0 means that it never expires. The embedded driver keeps payload records and their releases (PayloadExpiry).
-type Expiring interface {
-	Record
-	ExpiresAt() queue.Millis
-}
 
 // ExpiresAt implements Expiring.
 func (a *Attempt) ExpiresAt() queue.Millis { return a.Expires }

@@ -33,9 +33,9 @@ func (t Truncate) Change(cur *Item) (*Item, Result, error) {
 	}
 	switch {
 	case t.Start > h.Next:
-		return nil, Result{}, refuse(t, cur, ReasonNext)
+		return nil, Result{}, FailCondition(t, cur, ReasonNext)
 	case t.Start > h.Start && t.Dropped < h.Dropped:
-		return nil, Result{}, refuse(t, cur, ReasonTrim)
+		return nil, Result{}, FailCondition(t, cur, ReasonTrim)
 	case t.Start < h.Start, t.Dropped < h.Dropped, t.Start == h.Start && t.Dropped == h.Dropped:
 		return cur, Result{Item: *cur}, nil
 	}

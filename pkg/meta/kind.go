@@ -1,0 +1,122 @@
+package meta
+
+import (
+	"fmt"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Record is a pointer to one of the types of package record.
+type Record interface {
+	Key() Key
+	Kind() Kind
+}
+
+// Expiring is a record that the store may remove by itself any time after ExpiresAt, and until then
+// does not (DynamoDB's TTL; other drivers sweep). Reads may still return it after that time, and ops
+// still find it. 0 means that it never expires. The embedded driver keeps payload records and their releases (PayloadExpiry).
+type Expiring interface {
+	Record
+	ExpiresAt() queue.Millis
+}
+
+// Kind is the type of a stored record. The numbers are stored: never reuse one.
+type Kind uint8
+
+// The kinds of records.
+const (
+	KindName             Kind = 1
+	KindTopic            Kind = 2
+	KindSegment          Kind = 3
+	KindHead             Kind = 4
+	KindPage             Kind = 5
+	KindPayload          Kind = 6
+	KindSubscription     Kind = 7
+	KindCursor           Kind = 8
+	KindDelayed          Kind = 9
+	KindForward          Kind = 10
+	KindAttempt          Kind = 11
+	KindLease            Kind = 12
+	KindWork             Kind = 13
+	KindGarbage          Kind = 14
+	KindObjectReference  Kind = 15
+	KindObjectRelease    Kind = 16
+	KindTombstone        Kind = 17
+	KindProgress         Kind = 18
+	KindRemoval          Kind = 19
+	KindRebalanceRequest Kind = 24
+	KindLoadSample       Kind = 25
+	KindEvent            Kind = 26
+	KindLeafDue          Kind = 28
+	KindChainMark        Kind = 29
+	KindProducer         Kind = 30
+	KindRetentionWork    Kind = 31
+	KindRetained         Kind = 32
+	KindFiles            Kind = 33
+	KindCleaner          Kind = 34
+	KindArchivedSegment  Kind = 40
+	KindArchive          Kind = 41
+	KindFork             Kind = 42
+	KindReaderGroup      Kind = 45
+	KindReaderMember     Kind = 46
+	KindTriggerState     Kind = 47
+	KindRedrive          Kind = 52
+	KindRedriveRequest   Kind = 53
+	KindDedup            Kind = 54
+	KindDedupOutcome     Kind = 60
+	KindSchedule         Kind = 50
+	KindOccurrence       Kind = 51
+)
+
+// kindNames appear in errors and metric labels, so they must not change.
+var kindNames = [...]string{
+	KindName:             "name",
+	KindTopic:            "topic",
+	KindSegment:          "segment",
+	KindHead:             "head",
+	KindPage:             "page",
+	KindPayload:          "payload",
+	KindSubscription:     "subscription",
+	KindCursor:           "cursor",
+	KindDelayed:          "delayed",
+	KindForward:          "forward",
+	KindAttempt:          "attempt",
+	KindLease:            "lease",
+	KindWork:             "work",
+	KindGarbage:          "drop",
+	KindObjectReference:  "hold",
+	KindObjectRelease:    "freed",
+	KindTombstone:        "condemned",
+	KindProgress:         "progress",
+	KindRemoval:          "removal",
+	KindRebalanceRequest: "watch",
+	KindLoadSample:       "gauge",
+	KindEvent:            "event",
+	KindLeafDue:          "due",
+	KindChainMark:        "chain",
+	KindProducer:         "producer",
+	KindRetentionWork:    "retention work",
+	KindRetained:         "retained",
+	KindFiles:            "files",
+	KindCleaner:          "cleaner",
+	KindArchivedSegment:  "archived segment",
+	KindArchive:          "archive",
+	KindFork:             "fork",
+	KindReaderGroup:      "reader group",
+	KindReaderMember:     "reader member",
+	KindTriggerState:     "trigger state",
+	KindDedup:            "dedup",
+	KindDedupOutcome:     "dedup outcome",
+	KindSchedule:         "schedule",
+	KindOccurrence:       "occurrence",
+	KindRedrive:          "redrive",
+	KindRedriveRequest:   "redrive request",
+}
+
+// String returns the name of the kind.
+func (k Kind) String() string {
+	if int(k) < len(kindNames) && kindNames[k] != "" {
+		return kindNames[k]
+	}
+	return fmt.Sprintf("kind %d", uint8(k))
+}
