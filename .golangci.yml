@@ -7,7 +7,7 @@ run:
   timeout: 10m
   # Two: what a small CI machine has.
   concurrency: 2
-  build-tags: [localstack, rie, peers, clients, moreclients, packaging] # else localstack-tests, functions/contract, tests/clients, tests/packaging and a test of bench would not be seen
+  build-tags: [localstack, rie, peers, clients, moreclients, packaging] # else localstack-tests, functions/contract, tests/external/clients, tests/external/packaging and a test of bench would not be seen
 
 issues:
   # Show everything at once.
@@ -149,12 +149,12 @@ linters:
           list-mode: lax
           files:
             - $all
-            - "!${config-path}/pkg/meta/dynamometa/**"
-            - "!${config-path}/pkg/blob/s3blob/**"
-            - "!${config-path}/pkg/sqsauth/*_test.go" # the SDK signs what they check
-            - "!${config-path}/pkg/sqsapi/*_test.go" # and is their client
-            - "!${config-path}/tests/clients/**"
-            - "!${config-path}/pkg/cloud/**"
+            - "!${config-path}/internal/store/meta/dynamometa/**"
+            - "!${config-path}/internal/store/blob/s3blob/**"
+            - "!${config-path}/internal/transport/sqsauth/*_test.go" # the SDK signs what they check
+            - "!${config-path}/internal/transport/sqsapi/*_test.go" # and is their client
+            - "!${config-path}/tests/external/clients/**"
+            - "!${config-path}/internal/aws/cloud/**"
             - "!${config-path}/pkg/client/sigv4/**" # a package of its own, so that pkg/client stays free of AWS
             - "!${config-path}/functions/**"
             - "!${config-path}/infra/**"
@@ -162,7 +162,7 @@ linters:
             - "!${config-path}/localstack-tests/**"
             - "!${config-path}/bench/internal/systems/sqs/**"
           deny:
-            - {pkg: github.com/aws/aws-sdk-go-v2, desc: &aws "only the AWS drivers, pkg/cloud, pkg/client/sigv4, functions, infra and cmd know AWS"}
+            - {pkg: github.com/aws/aws-sdk-go-v2, desc: &aws "only the AWS drivers, internal/aws/cloud, pkg/client/sigv4, functions, infra and cmd know AWS"}
             - {pkg: github.com/aws/smithy-go, desc: *aws}
         aws-lambda:
           list-mode: lax
@@ -177,20 +177,20 @@ linters:
             - {pkg: github.com/aws/constructs-go, desc: only infra knows the CDK}
         porcupine:
           list-mode: lax
-          files: [$all, "!${config-path}/tests/history/**"]
-          deny: [{pkg: github.com/anishathalye/porcupine, desc: only tests/history knows the checker}]
+          files: [$all, "!${config-path}/tests/support/history/**"]
+          deny: [{pkg: github.com/anishathalye/porcupine, desc: only tests/support/history knows the checker}]
         bbolt:
           list-mode: lax
           # The soak's audit and the files of earlier versions are read and written without the driver that they judge.
-          files: [$all, "!${config-path}/pkg/meta/boltmeta/**", "!${config-path}/tests/soak/audit_test.go", "!${config-path}/tests/compat/text_test.go"]
-          deny: [{pkg: go.etcd.io/bbolt, desc: only pkg/meta/boltmeta knows its database}]
+          files: [$all, "!${config-path}/internal/store/meta/boltmeta/**", "!${config-path}/tests/crash/soak/audit_test.go", "!${config-path}/tests/compat/text_test.go"]
+          deny: [{pkg: go.etcd.io/bbolt, desc: only internal/store/meta/boltmeta knows its database}]
         parquet:
           list-mode: lax
-          files: [$all, "!${config-path}/pkg/parquet/**"]
-          deny: [{pkg: github.com/parquet-go/parquet-go, desc: only pkg/parquet knows the library}]
+          files: [$all, "!${config-path}/internal/lib/parquet/**"]
+          deny: [{pkg: github.com/parquet-go/parquet-go, desc: only internal/lib/parquet knows the library}]
         system-calls:
           list-mode: lax
-          files: ["${config-path}/pkg/**", "!${config-path}/pkg/blob/fileblob/**", "!${config-path}/pkg/server/**"]
+          files: ["${config-path}/pkg/**", "!${config-path}/internal/store/blob/fileblob/**", "!${config-path}/internal/server/**"]
           deny: [{pkg: golang.org/x/sys, desc: only the file driver and the server depend on the operating system}]
 
         # Test machinery and programs are not for packages.
@@ -209,7 +209,7 @@ linters:
         # The domain, and the contracts without their drivers.
         domain:
           list-mode: strict
-          files: ["${config-path}/pkg/queue/**", "${config-path}/pkg/blob/*.go", "${config-path}/pkg/meta/*.go", "!$test"]
+          files: ["${config-path}/pkg/queue/**", "${config-path}/internal/store/blob/*.go", "${config-path}/internal/store/meta/*.go", "!$test"]
           allow: [$gostd, &queue github.com/spillway-mq/spillway/pkg/queue$]
         # The batch format and the wire types stand apart, so that the client can use them.
         batch:
@@ -224,33 +224,33 @@ linters:
         # Drivers and conformance suites.
         blob:
           list-mode: lax
-          files: ["${config-path}/pkg/blob/**", "!$test"]
+          files: ["${config-path}/internal/store/blob/**", "!$test"]
           deny: &driver
             - {pkg: github.com/spillway-mq/spillway, desc: "a driver or suite knows the domain and its contract, and no other driver"}
             - {pkg: github.com/klauspost/compress, desc: bytes are opaque to a store; compression belongs to pkg/batch}
-          allow: [*queue, &blob github.com/spillway-mq/spillway/pkg/blob$]
+          allow: [*queue, &blob github.com/spillway-mq/spillway/internal/store/blob$]
         meta:
           list-mode: lax
-          files: ["${config-path}/pkg/meta/**", "!${config-path}/pkg/meta/dynamometa/dynamotest/**", "!$test"]
+          files: ["${config-path}/internal/store/meta/**", "!${config-path}/internal/store/meta/dynamometa/dynamotest/**", "!$test"]
           deny: *driver
-          allow: [*queue, &meta github.com/spillway-mq/spillway/pkg/meta$]
+          allow: [*queue, &meta github.com/spillway-mq/spillway/internal/store/meta$]
         wrappers:
           list-mode: lax
-          files: ["${config-path}/pkg/meter/**", "${config-path}/tests/fault/**", "${config-path}/tests/storetimes/**", "!$test"]
+          files: ["${config-path}/internal/store/meter/**", "${config-path}/tests/support/fault/**", "${config-path}/tests/support/storetimes/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "a wrapper knows the contracts and the domain, and nothing else of ours"}]
           allow: [*queue, *blob, *meta]
 
         mechanisms:
           list-mode: lax
           files:
-            - "${config-path}/pkg/segment/**"
-            - "${config-path}/pkg/lease/**"
-            - "${config-path}/pkg/notify/**"
-            - "${config-path}/pkg/keylock/**"
-            - "${config-path}/pkg/tasks/**"
-            - "${config-path}/pkg/parquet/**"
-            - "${config-path}/pkg/pairing/**"
-            - "${config-path}/pkg/backup/**"
+            - "${config-path}/internal/engine/segment/**"
+            - "${config-path}/internal/store/lease/**"
+            - "${config-path}/internal/lib/notify/**"
+            - "${config-path}/internal/lib/keylock/**"
+            - "${config-path}/internal/lib/tasks/**"
+            - "${config-path}/internal/lib/parquet/**"
+            - "${config-path}/internal/store/bucketowner/**"
+            - "${config-path}/internal/lib/backup/**"
             - "!$test"
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "a mechanism knows contracts, pkg/batch and the domain; no use case, no driver, no other mechanism"}]
           allow: [*queue, *blob, *meta, *batch]
@@ -259,62 +259,62 @@ linters:
         # messageage and redrive -> topics, consume; no others.
         topics-and-compact:
           list-mode: lax
-          files: ["${config-path}/pkg/topics/**", "${config-path}/pkg/compact/**", "${config-path}/pkg/fsck/**", "!$test"]
+          files: ["${config-path}/internal/engine/topics/**", "${config-path}/internal/jobs/compact/**", "${config-path}/internal/jobs/fsck/**", "!$test"]
           deny: &use-case [{pkg: github.com/spillway-mq/spillway, desc: "a use case knows mechanisms, contracts and the domain, and only the use cases that .golangci.yml lists; no edge, no driver"}]
           allow:
-            - &amount github.com/spillway-mq/spillway/pkg/amount
+            - &amount github.com/spillway-mq/spillway/internal/lib/amount
             - *queue
             - *blob
             - *meta
             - *batch
-            - &segment github.com/spillway-mq/spillway/pkg/segment
-            - &lease github.com/spillway-mq/spillway/pkg/lease
-            - &notify github.com/spillway-mq/spillway/pkg/notify
-            - &keylock github.com/spillway-mq/spillway/pkg/keylock
+            - &segment github.com/spillway-mq/spillway/internal/engine/segment
+            - &lease github.com/spillway-mq/spillway/internal/store/lease
+            - &notify github.com/spillway-mq/spillway/internal/lib/notify
+            - &keylock github.com/spillway-mq/spillway/internal/lib/keylock
         delay-and-scale:
           list-mode: lax
-          files: ["${config-path}/pkg/delay/**", "${config-path}/pkg/scale/**", "${config-path}/pkg/readers/**", "!$test"]
+          files: ["${config-path}/internal/engine/delay/**", "${config-path}/internal/jobs/scale/**", "${config-path}/internal/engine/readers/**", "!$test"]
           deny: *use-case
-          allow: [&topics github.com/spillway-mq/spillway/pkg/topics, *queue, *blob, *meta, *batch, *segment, *lease, *notify, *keylock]
+          allow: [&topics github.com/spillway-mq/spillway/internal/engine/topics, *queue, *blob, *meta, *batch, *segment, *lease, *notify, *keylock]
         produce-and-consume:
           list-mode: lax
-          files: ["${config-path}/pkg/produce/**", "${config-path}/pkg/consume/*.go", "!$test"]
+          files: ["${config-path}/internal/engine/produce/**", "${config-path}/internal/engine/consume/*.go", "!$test"]
           deny: *use-case
-          allow: [*topics, &delay github.com/spillway-mq/spillway/pkg/delay, *queue, *blob, *meta, *batch, *segment, *lease, *notify, *keylock]
+          allow: [*topics, &delay github.com/spillway-mq/spillway/internal/engine/delay, *queue, *blob, *meta, *batch, *segment, *lease, *notify, *keylock]
         schedule:
           list-mode: lax
-          files: ["${config-path}/pkg/schedule/**", "!$test"]
+          files: ["${config-path}/internal/engine/schedule/**", "!$test"]
           deny: *use-case
-          allow: [*topics, github.com/spillway-mq/spillway/pkg/produce, *queue, *meta]
+          allow: [*topics, github.com/spillway-mq/spillway/internal/engine/produce, *queue, *meta]
         messageage:
           list-mode: lax
-          files: ["${config-path}/pkg/messageage/**", "${config-path}/pkg/redrive/**", "!$test"]
+          files: ["${config-path}/internal/jobs/messageage/**", "${config-path}/internal/engine/redrive/**", "!$test"]
           deny: *use-case
-          allow: [*topics, &consume github.com/spillway-mq/spillway/pkg/consume, *queue, *blob, *meta, *batch, *segment, *lease, *notify, *keylock]
+          allow: [*topics, &consume github.com/spillway-mq/spillway/internal/engine/consume, *queue, *blob, *meta, *batch, *segment, *lease, *notify, *keylock]
         trigger:
           list-mode: lax
-          files: ["${config-path}/pkg/trigger/*.go", "${config-path}/pkg/consume/framing/**", "!$test"]
+          files: ["${config-path}/internal/engine/trigger/*.go", "${config-path}/internal/engine/consume/framing/**", "!$test"]
           deny: *use-case
           allow: [*topics, *consume, github.com/spillway-mq/spillway/pkg/httpapi/wire, *queue, *blob, *meta, *batch]
 
         # Edges.
         target:
           list-mode: lax
-          files: ["${config-path}/pkg/trigger/target/**", "!$test"]
+          files: ["${config-path}/internal/transport/target/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: a target is given its batches; it knows no store}]
-          allow: [&trigger github.com/spillway-mq/spillway/pkg/trigger, github.com/spillway-mq/spillway/pkg/cloud/invoke, github.com/spillway-mq/spillway/pkg/sqsapi/sqsmsg, *queue]
+          allow: [&trigger github.com/spillway-mq/spillway/internal/engine/trigger, github.com/spillway-mq/spillway/internal/aws/invoke, github.com/spillway-mq/spillway/internal/transport/sqsmsg, *queue]
         httpapi:
           list-mode: lax
-          files: ["${config-path}/pkg/httpapi/**", "!$test"]
+          files: ["${config-path}/internal/transport/rest/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "the HTTP edge knows use cases and what is below them; no other edge, no driver"}]
           allow:
-            - &httpapi github.com/spillway-mq/spillway/pkg/httpapi
+            - &httpapi github.com/spillway-mq/spillway/internal/transport/rest
             - *trigger
-            - &produce github.com/spillway-mq/spillway/pkg/produce
-            - &scale github.com/spillway-mq/spillway/pkg/scale
-            - &schedule github.com/spillway-mq/spillway/pkg/schedule
-            - &readers github.com/spillway-mq/spillway/pkg/readers
-            - &compact github.com/spillway-mq/spillway/pkg/compact
+            - &produce github.com/spillway-mq/spillway/internal/engine/produce
+            - &scale github.com/spillway-mq/spillway/internal/jobs/scale
+            - &schedule github.com/spillway-mq/spillway/internal/engine/schedule
+            - &readers github.com/spillway-mq/spillway/internal/engine/readers
+            - &compact github.com/spillway-mq/spillway/internal/jobs/compact
             - *consume
             - *delay
             - *topics
@@ -328,21 +328,21 @@ linters:
             - *keylock
         sqsapi:
           list-mode: lax
-          files: ["${config-path}/pkg/sqsapi/**", "!$test"]
+          files: ["${config-path}/internal/transport/sqsapi/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "the SQS edge knows use cases, and the HTTP edge that mounts it; no driver"}]
-          allow: [&sqsapi github.com/spillway-mq/spillway/pkg/sqsapi, github.com/spillway-mq/spillway/pkg/assembly, &redrive github.com/spillway-mq/spillway/pkg/redrive, *httpapi, *produce, *consume, *delay, *topics, *queue, *meta, *batch]
+          allow: [&sqsapi github.com/spillway-mq/spillway/internal/transport/sqsapi, github.com/spillway-mq/spillway/internal/system, &redrive github.com/spillway-mq/spillway/internal/engine/redrive, *httpapi, *produce, *consume, *delay, *topics, *queue, *meta, *batch]
         sqsauth:
           list-mode: strict
-          files: ["${config-path}/pkg/sqsauth/**", "!$test"]
+          files: ["${config-path}/internal/transport/sqsauth/**", "!$test"]
           allow: [$gostd, *sqsapi, *httpapi, *queue]
         assembly:
           list-mode: lax
-          files: ["${config-path}/pkg/assembly/**", "!$test"]
+          files: ["${config-path}/internal/system/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: the assembly is given its stores; it knows no driver and no program}]
           allow:
             - github.com/spillway-mq/spillway/docs
-            - github.com/spillway-mq/spillway/pkg/trigger
-            - &messageage github.com/spillway-mq/spillway/pkg/messageage
+            - github.com/spillway-mq/spillway/internal/engine/trigger
+            - &messageage github.com/spillway-mq/spillway/internal/jobs/messageage
             - *schedule
             - *readers
             - *httpapi
@@ -350,7 +350,7 @@ linters:
             - *scale
             - *compact
             - *redrive
-            - &fsck github.com/spillway-mq/spillway/pkg/fsck
+            - &fsck github.com/spillway-mq/spillway/internal/jobs/fsck
             - *consume
             - *delay
             - *topics
@@ -364,35 +364,35 @@ linters:
             - *keylock
         dryrun:
           list-mode: lax
-          files: ["${config-path}/pkg/dryrun/**", "!$test"]
+          files: ["${config-path}/internal/server/dryrun/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: a dry run is the assembly on stores in memory; it knows no driver that persists}]
           allow:
-            - github.com/spillway-mq/spillway/pkg/assembly
-            - github.com/spillway-mq/spillway/pkg/blob/memblob
-            - github.com/spillway-mq/spillway/pkg/meta/memmeta
-            - github.com/spillway-mq/spillway/pkg/meta/overlaymeta
+            - github.com/spillway-mq/spillway/internal/system
+            - github.com/spillway-mq/spillway/internal/store/blob/memblob
+            - github.com/spillway-mq/spillway/internal/store/meta/memmeta
+            - github.com/spillway-mq/spillway/internal/store/meta/overlaymeta
             - *httpapi
             - *sqsapi
             - *trigger
             - *topics
         background:
           list-mode: lax
-          files: ["${config-path}/pkg/background/**", "!$test"]
+          files: ["${config-path}/internal/jobs/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "the background work knows the use cases that do it, and leases; no edge, no driver"}]
           allow: [*delay, *compact, *redrive, *scale, *schedule, *queue, *lease]
         server:
           list-mode: lax
-          files: ["${config-path}/pkg/server/**", "!$test"]
+          files: ["${config-path}/internal/server/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: the server is given its stores; it knows no driver and no program}]
           allow:
-            - github.com/spillway-mq/spillway/pkg/assembly
-            - github.com/spillway-mq/spillway/pkg/background
+            - github.com/spillway-mq/spillway/internal/system
+            - github.com/spillway-mq/spillway/internal/jobs
             - *sqsapi
-            - github.com/spillway-mq/spillway/pkg/sqsauth
-            - github.com/spillway-mq/spillway/pkg/meter
-            - github.com/spillway-mq/spillway/pkg/tasks
+            - github.com/spillway-mq/spillway/internal/transport/sqsauth
+            - github.com/spillway-mq/spillway/internal/store/meter
+            - github.com/spillway-mq/spillway/internal/lib/tasks
             - *trigger
-            - github.com/spillway-mq/spillway/pkg/parquet
+            - github.com/spillway-mq/spillway/internal/lib/parquet
             - *compact
             - *consume
             - *messageage
@@ -408,9 +408,9 @@ linters:
             - *notify
         fleet:
           list-mode: lax
-          files: ["${config-path}/pkg/fleet/**", "!$test"]
-          deny: [{pkg: github.com/spillway-mq/spillway, desc: a fleet's process is pkg/server on the stores of pkg/cloud}]
-          allow: [github.com/spillway-mq/spillway/pkg/cloud, github.com/spillway-mq/spillway/pkg/dryrun, github.com/spillway-mq/spillway/pkg/server, github.com/spillway-mq/spillway/pkg/assembly, github.com/spillway-mq/spillway/pkg/meter, *fsck, *trigger, *topics, *queue]
+          files: ["${config-path}/internal/server/fleet/**", "!$test"]
+          deny: [{pkg: github.com/spillway-mq/spillway, desc: a fleet's process is internal/server on the stores of internal/aws/cloud}]
+          allow: [github.com/spillway-mq/spillway/internal/aws/cloud, github.com/spillway-mq/spillway/internal/server/dryrun, github.com/spillway-mq/spillway/internal/server, github.com/spillway-mq/spillway/internal/system, github.com/spillway-mq/spillway/internal/store/meter, *fsck, *trigger, *topics, *queue]
         client:
           list-mode: lax
           files: ["${config-path}/pkg/client/**", "!$test"]
@@ -424,7 +424,7 @@ linters:
         # What tests judge by, and the simulator, which drives everything below the edges on the memory drivers.
         history:
           list-mode: lax
-          files: ["${config-path}/tests/history/**", "!$test"]
+          files: ["${config-path}/tests/support/history/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "the models say what clients may see; they know the domain's words, and nothing of how it is done"}]
           allow: [*queue]
         sim:
@@ -432,14 +432,14 @@ linters:
           files: ["${config-path}/tests/sim/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "the simulator runs the assembled use cases on the memory drivers; no edge, no other driver"}]
           allow:
-            - github.com/spillway-mq/spillway/tests/history
-            - github.com/spillway-mq/spillway/tests/leases
-            - github.com/spillway-mq/spillway/pkg/trigger
+            - github.com/spillway-mq/spillway/tests/support/history
+            - github.com/spillway-mq/spillway/tests/support/leases
+            - github.com/spillway-mq/spillway/internal/engine/trigger
             - *schedule
-            - github.com/spillway-mq/spillway/tests/storetimes
-            - github.com/spillway-mq/spillway/pkg/assembly
-            - github.com/spillway-mq/spillway/pkg/meta/memmeta
-            - github.com/spillway-mq/spillway/pkg/blob/memblob
+            - github.com/spillway-mq/spillway/tests/support/storetimes
+            - github.com/spillway-mq/spillway/internal/system
+            - github.com/spillway-mq/spillway/internal/store/meta/memmeta
+            - github.com/spillway-mq/spillway/internal/store/blob/memblob
             - *produce
             - *scale
             - *compact
@@ -462,12 +462,12 @@ linters:
           list-mode: lax
           files:
             - $test
-            - "!${config-path}/pkg/httpapi/**"
-            - "!${config-path}/pkg/sqsapi/**"
-            - "!${config-path}/pkg/sqsauth/**"
+            - "!${config-path}/internal/transport/rest/**"
+            - "!${config-path}/internal/transport/sqsapi/**"
+            - "!${config-path}/internal/transport/sqsauth/**"
             - "!${config-path}/pkg/local/**"
             - "!${config-path}/pkg/spillwaytest/**"
-            - "!${config-path}/pkg/server/**"
+            - "!${config-path}/internal/server/**"
             - "!${config-path}/pkg/client/**"
             - "!${config-path}/cmd/**"
             - "!${config-path}/functions/**"
@@ -475,7 +475,7 @@ linters:
             - "!${config-path}/tests/**"
             - "!${config-path}/localstack-tests/**"
           deny:
-            - {pkg: github.com/spillway-mq/spillway/pkg/httpapi, desc: &edge "test this package without an edge, or put the test in tests/"}
+            - {pkg: github.com/spillway-mq/spillway/internal/transport/rest, desc: &edge "test this package without an edge, or put the test in tests/"}
             - {pkg: github.com/spillway-mq/spillway/pkg/local, desc: *edge}
             - {pkg: github.com/spillway-mq/spillway/pkg/client, desc: *edge}
 

@@ -21,7 +21,7 @@ test race: export SPILLWAY_SEED ?= $(SEED)
 NODE_PACKAGES ?= /infra(/|$$)
 # Packages that the race detector would only slow: one goroutine works in all but flood and soak; the flood's
 # simulated time counts how fast goroutines get their turn, and the soak and the docs run programs built without the detector.
-RACELESS ?= /tests/(compat|flood|latency|management|soak|streams)$$|/internal/(cost|lineage)$$|/tools/|/docs$$
+RACELESS ?= /tests/(compat|perf/flood|perf/latency|system/management|crash/soak|system/streams)$$|/(cost|lineage)$$|/tools/|/docs$$
 # Tests that only repeat, many times over, what their neighbours show the race detector.
 RACELESS_TESTS ?= Mutations$$|AtEachFault$$|FaultAtEveryStep$$|^Test(CrashHolds|RemovalCrashes|LatestCrash|LatestModel)$$
 # How long each fuzz target runs, how many kills one run of the kill loop makes, and in a soak; how long the soak's
@@ -41,7 +41,7 @@ GROWTH ?=
 # Benchmarks: which, and how often each.
 BENCH ?= .
 BENCHCOUNT ?= 1
-# The benchmarks beside other systems (docs/bench/README.md): how often each runs each workload, what times and counts are
+# The benchmarks beside other systems (docs/internals/bench/README.md): how often each runs each workload, what times and counts are
 # multiplied by, and which ones, by name with commas; all unless given.
 PAIRS ?= 3
 SCALE ?= 1
@@ -50,7 +50,7 @@ WORKLOADS ?=
 BENCH_OUT ?= $(OUT)/bench
 # Arguments of the local server.
 SERVE_ARGS ?=
-# AWS (docs/aws.md): what to build the functions for (arm64 unless a stack has another), the deployment's settings
+# AWS (docs/guides/aws.md): what to build the functions for (arm64 unless a stack has another), the deployment's settings
 # (-c KEY=VALUE …), more arguments of `cdk deploy` and `cdk destroy`, and whether to run `cdk bootstrap` first.
 ARCH ?=
 CONTEXT ?=
@@ -85,7 +85,7 @@ test-infra: need-node ## run the tests of the CDK app
 .PHONY: test-s3
 test-s3: ## run the S3 driver's conformance suite against versitygw, installed by tools/versitygw
 	@tools/versitygw
-	@SPILLWAY_S3_STRICT=1 go test $(TESTFLAGS) ./pkg/blob/s3blob/...
+	@SPILLWAY_S3_STRICT=1 go test $(TESTFLAGS) ./internal/store/blob/s3blob/...
 
 .PHONY: test-rie
 test-rie: ## hold the built functions against Lambda's Runtime API, emulated by aws-lambda-rie (tools/rie installs it)
@@ -95,22 +95,22 @@ test-rie: ## hold the built functions against Lambda's Runtime API, emulated by 
 .PHONY: test-clients
 test-clients: need-node ## run the SDKs of sdk/, clients of SQS, and clients generated from docs/openapi.yaml against a server
 	@tools/clients
-	@go test -tags clients -count=1 -parallel 8 -timeout 10m $(TESTFLAGS) ./tests/clients
+	@go test -tags clients -count=1 -parallel 8 -timeout 10m $(TESTFLAGS) ./tests/external/clients
 
 .PHONY: test-sqs-more
 test-sqs-more: need-node ## run Spring Cloud AWS and kombu's own tests against a server; needs Java with Maven
 	@tools/clients more
-	@go test -tags clients,moreclients -count=1 -run TestMore $(TESTFLAGS) ./tests/clients
+	@go test -tags clients,moreclients -count=1 -run TestMore $(TESTFLAGS) ./tests/external/clients
 
 .PHONY: test-duckdb
 test-duckdb: need-node ## read the Parquet files of a topic with DuckDB, installed by tools/duckdb
 	@tools/duckdb
-	@go test -tags clients -count=1 $(TESTFLAGS) ./tests/duckdb
+	@go test -tags clients -count=1 $(TESTFLAGS) ./tests/external/duckdb
 
 .PHONY: test-packaging
 test-packaging: ## run the container image, in a chroot if there is no engine, and verify the systemd unit; on Linux
 	@tools/packaging
-	@go test -tags packaging -count=1 -timeout 30m $(TESTFLAGS) ./tests/packaging
+	@go test -tags packaging -count=1 -timeout 30m $(TESTFLAGS) ./tests/external/packaging
 
 .PHONY: test-aws
 test-aws: need-node ## deploy to an emulator of AWS and test it from outside; to AWS_ENDPOINT_URL, or one started by tools/ministack
@@ -131,8 +131,8 @@ vet: ## go vet
 	@go vet ./...
 	@go vet -tags localstack ./localstack-tests/...
 	@go vet -tags rie ./functions/contract
-	@go vet -tags clients,moreclients ./tests/clients ./tests/duckdb
-	@go vet -tags packaging ./tests/packaging
+	@go vet -tags clients,moreclients ./tests/external/clients ./tests/external/duckdb
+	@go vet -tags packaging ./tests/external/packaging
 	@cd bench && go vet -tags peers ./...
 
 .PHONY: lint
@@ -191,8 +191,8 @@ bench-peers: bench-build ## 40 to 50 minutes: Spillway beside other systems (PAI
 		--pairs $(PAIRS) --scale $(SCALE) --peers '$(PEERS)' --workloads '$(WORKLOADS)'
 
 .PHONY: bench-page
-bench-page: bench-build ## write the tables of docs/PERFORMANCE.md and docs/bench from the runs of SCALE; without runs, from the kept medians
-	@$(BIN)/bench page $(if $(wildcard $(BENCH_OUT)/runs.jsonl),,--kept) --out $(BENCH_OUT) --docs docs --scale $(SCALE)
+bench-page: bench-build ## write the tables of docs/internals/performance.md and docs/internals/bench from the runs of SCALE; without runs, from the kept medians
+	@$(BIN)/bench page $(if $(wildcard $(BENCH_OUT)/runs.jsonl),,--kept) --out $(BENCH_OUT) --docs docs/internals --scale $(SCALE)
 
 .PHONY: test-bench
 test-bench: ## the bench module's tests, with a small run of Spillway and NATS, installed by tools/peers
@@ -208,7 +208,7 @@ cover: ## coverage of all tests over all packages, as out/coverage.html
 
 .PHONY: kill
 kill: ## the durability loops: kill -9 the server SPILLWAY_KILLS (30) times each, lose nothing
-	@SPILLWAY_KILLS=$(SPILLWAY_KILLS) go test -count=1 -timeout $(or $(KILL_TIMEOUT),15m) -run '^TestKill(Loop|Mix)$$' $(TESTFLAGS) ./tests/kill
+	@SPILLWAY_KILLS=$(SPILLWAY_KILLS) go test -count=1 -timeout $(or $(KILL_TIMEOUT),15m) -run '^TestKill(Loop|Mix)$$' $(TESTFLAGS) ./tests/crash/kill
 
 .PHONY: sim
 sim: ## simulate SIM_SEEDS (1000) runs from SIM_FIRST (the clock's time) on, as many histories and as many of streams; a failure prints its seed
@@ -217,20 +217,20 @@ sim: ## simulate SIM_SEEDS (1000) runs from SIM_FIRST (the clock's time) on, as 
 
 .PHONY: model
 model: ## minutes: MODEL_RUNS (500) random sequences of management operations against a model; a failure prints its seed
-	@RAPID_CHECKS=$(MODEL_RUNS) RAPID_SEED=$(MODEL_SEED) go test -count=1 -timeout 24h $(TESTFLAGS) ./tests/management
+	@RAPID_CHECKS=$(MODEL_RUNS) RAPID_SEED=$(MODEL_SEED) go test -count=1 -timeout 24h $(TESTFLAGS) ./tests/system/management
 
 .PHONY: mutations
 mutations: ## print the table of deliberate faults, and the run and rule by which the simulator finds each
 	@go test -count=1 -v $(TESTFLAGS) -run 'TestMutations$$' ./tests/sim
 
 .PHONY: flood
-flood: ## minutes: a thousandfold load in simulated time; prints the curve and writes docs/plots/flood.svg
-	@SPILLWAY_FLOOD=full SPILLWAY_FLOOD_PLOT=$(CURDIR)/docs/plots/flood.svg \
-		go test -count=1 -timeout 30m -v $(TESTFLAGS) ./tests/flood
+flood: ## minutes: a thousandfold load in simulated time; prints the curve and writes docs/internals/plots/flood.svg
+	@SPILLWAY_FLOOD=full SPILLWAY_FLOOD_PLOT=$(CURDIR)/docs/internals/plots/flood.svg \
+		go test -count=1 -timeout 30m -v $(TESTFLAGS) ./tests/perf/flood
 
 .PHONY: growth
 growth: ## an hour: much of everything (in flight, failed, delayed, behind one key, …); prints a table of what it costs. GROWTH: which rows
-	@SPILLWAY_GROWTH=full go test -count=1 -timeout 6h -v $(TESTFLAGS) -run 'TestGrowth/$(GROWTH)' ./tests/growth
+	@SPILLWAY_GROWTH=full go test -count=1 -timeout 6h -v $(TESTFLAGS) -run 'TestGrowth/$(GROWTH)' ./tests/perf/growth
 
 .PHONY: soak
 soak: ## hours: SOAK (4h) of load under every fault, then SOAK_KILLS (1000) kills, then every fuzz target for ten minutes
@@ -240,7 +240,7 @@ soak: ## hours: SOAK (4h) of load under every fault, then SOAK_KILLS (1000) kill
 
 .PHONY: soak-faults
 soak-faults: ## SOAK (4h) of load under kills, stops, full disks and clock jumps; prints a line a minute
-	@SPILLWAY_SOAK=$(SOAK) go test -count=1 -timeout 200h -v $(TESTFLAGS) ./tests/soak
+	@SPILLWAY_SOAK=$(SOAK) go test -count=1 -timeout 200h -v $(TESTFLAGS) ./tests/crash/soak
 
 .PHONY: serve
 serve: build ## run the local server (SERVE_ARGS)

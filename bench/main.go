@@ -2,7 +2,7 @@
 // writes what it measured as a page.
 //
 //	bench run     the runs, in turn; goes on where it was cut off
-//	bench page    the tables of docs/PERFORMANCE.md and docs/bench/README.md, from the runs
+//	bench page    the tables of docs/internals/performance.md and docs/internals/bench/README.md, from the runs
 //	bench list    the peers and workloads
 //
 // It is a module of its own so that other systems' clients do not come into Spillway's.

@@ -499,7 +499,7 @@ paths:
       tags: [produce]
       summary: Produce messages.
       description: |
-        A body of type `application/vnd.spillway.batch` is one encoded batch (docs/FORMAT.md), which the
+        A body of type `application/vnd.spillway.batch` is one encoded batch (docs/internals/formats.md), which the
         server stores without decoding its messages. The producer is given by the headers
         `Spillway-Producer-Id` and `Spillway-Producer-Sequence`.
       parameters:
@@ -1470,7 +1470,7 @@ components:
     Delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds from commit to visibility, up to the topic's max_delay. Ignored, with the warning `delay_ignored`, on a topic whose default_delay is 0 unless its `delays` are `allowed`." }
     Ttl: { type: [number, "null"], format: double, minimum: 0.001, maximum: 316224000, description: "Seconds from commit to expiry; defaults to the topic's default_ttl." }
     DedupId: { type: string, maxLength: 128 }
-    Batch: { type: string, format: binary, description: An encoded batch; see docs/FORMAT.md. }
+    Batch: { type: string, format: binary, description: An encoded batch; see docs/internals/formats.md. }
     Frames:
       type: string
       format: binary
@@ -1567,7 +1567,7 @@ components:
 
     Scaling:
       type: [object, "null"]
-      description: How the number of segments follows the load; see docs/scaling.md.
+      description: How the number of segments follows the load; see docs/guides/scaling.md.
       additionalProperties: false
       properties:
         min_segments: { type: [integer, "null"], minimum: 1, maximum: 5000, description: "Minimum number of open segments, and the number that a new topic starts with." }

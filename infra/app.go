@@ -15,8 +15,8 @@ import (
 	"github.com/aws/jsii-runtime-go"
 	"github.com/cdklabs/cdk-nag-go/cdknag/v2"
 
-	"github.com/spillway-mq/spillway/infra/deployed"
 	"github.com/spillway-mq/spillway/infra/spillway"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
 // cdkJSON is the configuration of the CDK's command line. It is embedded so that its feature flags also apply when the app

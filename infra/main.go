@@ -5,7 +5,7 @@
 //
 // With -release it writes the template of a release, whose settings are parameters (release.go).
 //
-// docs/aws.md describes the settings, and what is deployed. The construct is infra/spillway.
+// docs/guides/aws.md describes the settings, and what is deployed. The construct is infra/spillway.
 package main
 
 import (
@@ -18,7 +18,7 @@ import (
 
 	"github.com/aws/jsii-runtime-go"
 
-	"github.com/spillway-mq/spillway/infra/deployed"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
 func main() {

@@ -10,14 +10,14 @@ import (
 	"testing"
 )
 
-// TestOtherModule: a module that only requires this one builds the functions, and synthesizes the stack of docs/aws.md with the
+// TestOtherModule: a module that only requires this one builds the functions, and synthesizes the stack of docs/guides/aws.md with the
 // construct in it.
 func TestOtherModule(t *testing.T) {
 	root, err := filepath.Abs("..")
 	if err != nil {
 		t.Fatal(err)
 	}
-	doc, err := os.ReadFile("../docs/aws.md")
+	doc, err := os.ReadFile("../docs/guides/aws.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/aws/aws-cdk-go/awscdk/v2"
 	"github.com/aws/jsii-runtime-go"
 
-	"github.com/spillway-mq/spillway/infra/deployed"
 	"github.com/spillway-mq/spillway/infra/spillway"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
 // A release has one template for everybody who deploys without the CDK: plain CloudFormation, with the settings as parameters

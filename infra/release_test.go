@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spillway-mq/spillway/infra/deployed"
 	"github.com/spillway-mq/spillway/infra/spillway"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
 // releaseTemplate gives the template of a release with empty archives.

@@ -34,7 +34,7 @@ type declaredTrigger struct {
 	timeout                       time.Duration
 }
 
-// setting is one key of the context. docs/aws.md lists them; a test compares.
+// setting is one key of the context. docs/guides/aws.md lists them; a test compares.
 type setting struct {
 	key string
 	set func(c *config, value string) error
@@ -128,7 +128,7 @@ func readConfig(node constructs.Node) (*config, error) {
 	ours := regexp.MustCompile(`^[a-z][A-Za-z]*$`)
 	for key := range all {
 		if ours.MatchString(key) && !slices.ContainsFunc(known, func(s setting) bool { return s.key == key }) {
-			return nil, fmt.Errorf("unknown setting %q: docs/aws.md lists them", key)
+			return nil, fmt.Errorf("unknown setting %q: docs/guides/aws.md lists them", key)
 		}
 	}
 	for _, s := range known {

@@ -193,7 +193,7 @@ func refusals(t *testing.T, p *program) {
 	}
 }
 
-// oneTopic: who has the rights that docs/aws.md lists for one topic can produce to it and consume from it, and nothing else.
+// oneTopic: who has the rights that docs/guides/aws.md lists for one topic can produce to it and consume from it, and nothing else.
 func oneTopic(d *deployment) func(*testing.T, *program) {
 	return func(t *testing.T, p *program) {
 		d.topic(t, "mine", object{}, object{})

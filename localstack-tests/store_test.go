@@ -14,7 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
-	"github.com/spillway-mq/spillway/infra/deployed"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
 // destroyed: the stack goes, bucket and table stay, and a deployment on them finds all that there was. So does the next one,
@@ -54,7 +54,7 @@ func (s *surgery) refusesHTTP(t *testing.T) {
 	}
 }
 
-// restored takes the steps of docs/aws.md, "Restoring lost data". The emulator restores a table as it is now, so the loss comes
+// restored takes the steps of docs/guides/aws.md, "Restoring lost data". The emulator restores a table as it is now, so the loss comes
 // after that.
 func restored(t *testing.T, w *workshop, d *deployment) {
 	s := operate(t, d)

@@ -7,10 +7,10 @@ import (
 	_ "time/tzdata" // for schedules, where the system has no time zones
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli"
-	"github.com/spillway-mq/spillway/pkg/cloud"
-	"github.com/spillway-mq/spillway/pkg/dryrun"
-	"github.com/spillway-mq/spillway/pkg/fleet"
-	"github.com/spillway-mq/spillway/pkg/fsck"
+	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/server/dryrun"
+	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/pkg/local"
 )
 

@@ -9,9 +9,9 @@ import (
 	"github.com/aws/aws-lambda-go/events"
 	"github.com/aws/aws-lambda-go/lambda"
 
-	"github.com/spillway-mq/spillway/functions/event"
 	"github.com/spillway-mq/spillway/functions/internal/extension"
 	"github.com/spillway-mq/spillway/functions/internal/host"
+	"github.com/spillway-mq/spillway/internal/aws/event"
 )
 
 func main() {

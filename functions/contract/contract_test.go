@@ -22,8 +22,8 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/functions/internal/cloudtest"
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/meta/dynamometa"
+	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -239,7 +239,7 @@ func TestContract(t *testing.T) {
 		}
 		table := dynamometa.New(b.Client(), cloudtest.Table, dynamometa.Options{})
 		for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-			pages, err := table.Query(t.Context(), meta.PagesFrom(id.Segment, 0, 10))
+			pages, err := table.Query(t.Context(), record.PagesFrom(id.Segment, 0, 10))
 			if err == nil && len(pages.Items) == 2 {
 				break
 			}

@@ -4,5 +4,5 @@
 // The tests are built with the tag rie alone, since they want the emulator: `make test-rie` installs it. The stores
 // are functions/internal/cloudtest's, on loopback.
 //
-// Non-goals: what the functions do with a call, which the tests of functions/internal/host and pkg/httpapi have.
+// Non-goals: what the functions do with a call, which the tests of functions/internal/host and internal/transport/rest have.
 package contract

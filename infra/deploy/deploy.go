@@ -9,7 +9,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/spillway-mq/spillway/infra/deployed"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
 // deployment is what is to be changed.

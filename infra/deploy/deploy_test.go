@@ -14,7 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
 
-	"github.com/spillway-mq/spillway/infra/deployed"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
 // world has one stack at most, with a table t and a bucket b; settings are its own.

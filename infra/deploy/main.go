@@ -1,4 +1,4 @@
-// Deploy deploys Spillway from a checkout, or removes it (docs/aws.md):
+// Deploy deploys Spillway from a checkout, or removes it (docs/guides/aws.md):
 //
 //	go run ./infra/deploy -c auth=jwt -c jwtIssuer=https://… -c jwtAudience=spillway
 //	go run ./infra/deploy destroy
@@ -20,7 +20,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/config"
 
-	"github.com/spillway-mq/spillway/infra/deployed"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
 func main() {

@@ -12,7 +12,7 @@ import (
 	"github.com/aws/aws-cdk-go/awscdk/v2/awscloudwatchactions"
 	"github.com/aws/jsii-runtime-go"
 
-	"github.com/spillway-mq/spillway/functions/emf"
+	"github.com/spillway-mq/spillway/internal/aws/emf"
 )
 
 // alarm compares a metric with a threshold in the last periods.

@@ -9,7 +9,7 @@ import (
 	"github.com/aws/aws-cdk-go/awscdk/v2/interfaces/interfacesawscloudwatch"
 	"github.com/aws/jsii-runtime-go"
 
-	"github.com/spillway-mq/spillway/functions/emf"
+	"github.com/spillway-mq/spillway/internal/aws/emf"
 )
 
 // addDashboard shows, from top to bottom, alarms, the metrics of the API, and those of functions and stores.

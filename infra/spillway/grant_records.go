@@ -11,7 +11,7 @@ import (
 	"github.com/aws/constructs-go/constructs/v10"
 	"github.com/aws/jsii-runtime-go"
 
-	"github.com/spillway-mq/spillway/functions/grant"
+	"github.com/spillway-mq/spillway/internal/aws/grant"
 )
 
 // maxRecordBytes leaves room in a parameter's 4 KB for what tokens resolve to, such as the principal's ARN.

@@ -8,7 +8,7 @@ import (
 	"github.com/aws/aws-cdk-go/awscdk/v2/awsiam"
 	"github.com/aws/jsii-runtime-go"
 
-	"github.com/spillway-mq/spillway/functions/grant"
+	"github.com/spillway-mq/spillway/internal/aws/grant"
 )
 
 // GrantProduce lets grantee produce to these topics, also by reference. In this grant and the following ones a name

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/functions/emf"
+	"github.com/spillway-mq/spillway/internal/aws/emf"
 )
 
 // series names a metric with the names of its dimensions, and the function if that is one of them.

@@ -86,10 +86,10 @@ func statements(t *testing.T, tpl *template, role string) []policyStatement {
 	return out
 }
 
-// documented reads the table of rights in docs/aws.md: | function | on | actions |.
+// documented reads the table of rights in docs/guides/aws.md: | function | on | actions |.
 func documented(t *testing.T) []string {
 	t.Helper()
-	doc, err := os.ReadFile("../../docs/aws.md")
+	doc, err := os.ReadFile("../../docs/guides/aws.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,12 +109,12 @@ func testRights(t *testing.T, tpl *template) {
 	got, doc := granted(t, tpl), documented(t)
 	for _, each := range got {
 		if !slices.Contains(doc, each) {
-			t.Errorf("the template allows %q, docs/aws.md does not", each)
+			t.Errorf("the template allows %q, docs/guides/aws.md does not", each)
 		}
 	}
 	for _, each := range doc {
 		if !slices.Contains(got, each) {
-			t.Errorf("docs/aws.md allows %q, the template does not", each)
+			t.Errorf("docs/guides/aws.md allows %q, the template does not", each)
 		}
 	}
 	// What must not come in by a change of both.

@@ -16,7 +16,7 @@ import (
 	"github.com/aws/constructs-go/constructs/v10"
 	"github.com/aws/jsii-runtime-go"
 
-	"github.com/spillway-mq/spillway/functions/event"
+	"github.com/spillway-mq/spillway/internal/aws/event"
 )
 
 // Spillway is one deployment.

@@ -13,12 +13,12 @@ import (
 	"github.com/aws/aws-cdk-go/awscdk/v2/awslambda"
 	"github.com/aws/jsii-runtime-go"
 
-	"github.com/spillway-mq/spillway/functions/event"
+	"github.com/spillway-mq/spillway/internal/aws/event"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/trigger"
 )
 
-// TriggerProps are the settings of a trigger. Zero fields take the defaults of docs/triggers.md.
+// TriggerProps are the settings of a trigger. Zero fields take the defaults of docs/guides/triggers.md.
 type TriggerProps struct {
 	// BatchSize bounds the messages of one call, and BatchWindow how long fewer wait for more.
 	BatchSize   int

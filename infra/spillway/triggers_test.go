@@ -12,8 +12,8 @@ import (
 	"github.com/aws/aws-cdk-go/awscdk/v2/awslambda"
 	"github.com/aws/jsii-runtime-go"
 
-	"github.com/spillway-mq/spillway/functions/event"
 	"github.com/spillway-mq/spillway/infra/spillway"
+	"github.com/spillway-mq/spillway/internal/aws/event"
 )
 
 // input is the event of a schedule, with the ids of resources for the references to them.

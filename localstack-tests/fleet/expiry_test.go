@@ -14,8 +14,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/meta/dynamometa"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -35,14 +36,14 @@ func TestTableExpiresPayloads(t *testing.T) {
 	}
 	store, now := dynamometa.New(client, table, dynamometa.Options{}), queue.MillisOf(time.Now())
 	put := func(id string) meta.Key {
-		p := &meta.Payload{ID: id, Data: []byte("x")}
+		p := &record.Payload{ID: id, Data: []byte("x")}
 		if _, err := store.Apply(t.Context(), meta.Put{Record: p, Version: 1}); err != nil {
 			t.Fatal(err)
 		}
 		return p.Key()
 	}
-	kept := []meta.Key{put(meta.PayloadID(now, "for-ever")), put(meta.ExpiringPayloadID(now, time.Minute, "later"))}
-	old := put(meta.ExpiringPayloadID(now.Add(-24*time.Hour), time.Hour, "old"))
+	kept := []meta.Key{put(record.PayloadID(now, "for-ever")), put(record.ExpiringPayloadID(now, time.Minute, "later"))}
+	old := put(record.ExpiringPayloadID(now.Add(-24*time.Hour), time.Hour, "old"))
 	for end := time.Now().Add(3 * time.Minute); ; time.Sleep(time.Second) {
 		if _, err := store.Get(t.Context(), old); queue.Is(err, queue.KindNotFound) {
 			break

@@ -15,13 +15,13 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/cloud"
-	"github.com/spillway-mq/spillway/pkg/compact"
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/parquet"
-	producing "github.com/spillway-mq/spillway/pkg/produce" // the package has a function of that name
-	"github.com/spillway-mq/spillway/pkg/topics"
+	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	producing "github.com/spillway-mq/spillway/internal/engine/produce" // the package has a function of that name
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/lib/parquet"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 )
 
 // TestFilesInTheBucket: a day later the compactor has written a topic's messages to the bucket, as a Parquet file that any client of S3
@@ -33,11 +33,11 @@ func TestFilesInTheBucket(t *testing.T) {
 		t.Fatal(err)
 	}
 	later := time.Duration(0)
-	s := assembly.New(assembly.Deps{
+	s := system.New(system.Deps{
 		Meta: stores.Meta, Blob: stores.Blob, Presigner: stores.Blob, PaidRequests: true, Clock: func() time.Time { return time.Now().Add(later) },
 		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 	})
-	topic, _, err := s.Topics.Create(t.Context(), "orders", topics.Config{Files: meta.FilesParquet})
+	topic, _, err := s.Topics.Create(t.Context(), "orders", topics.Config{Files: record.FilesParquet})
 	if err != nil {
 		t.Fatal(err)
 	}

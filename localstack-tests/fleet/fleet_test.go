@@ -13,14 +13,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/tests/histories"
-	"github.com/spillway-mq/spillway/tests/history"
-	"github.com/spillway-mq/spillway/tests/rest"
+	"github.com/spillway-mq/spillway/tests/crash/linearizability"
+	"github.com/spillway-mq/spillway/tests/support/history"
+	"github.com/spillway-mq/spillway/tests/support/restclient"
 )
 
 const (
 	// visibility is how long a claim of the load holds; longestPause is between two looks of a long poll
-	// (pollMax of pkg/consume); slack is for the calls in between.
+	// (pollMax of internal/engine/consume); slack is for the calls in between.
 	visibility   = 4 * time.Second
 	longestPause = 5 * time.Second
 	slack        = 6 * time.Second
@@ -51,7 +51,7 @@ func TestFleet(t *testing.T) {
 	for range 4 {
 		add()
 	}
-	c := histories.New(histories.Options{
+	c := linearizability.New(linearizability.Options{
 		Seed: seed, Endpoint: func(int) string { return b.url() }, HTTPClient: b.client,
 		Interval: pace, Timeout: patience, Visibility: visibility, NameLifetime: 4 * time.Second, MaxMessages: 200,
 	})
@@ -71,7 +71,7 @@ func TestFleet(t *testing.T) {
 		victim.kill()
 		add()
 		last := fleet[len(fleet)-1]
-		heir := &rest.Client{HTTP: b.client, URL: func() string { return last.url }} // which stays to the end
+		heir := &restclient.Client{HTTP: b.client, URL: func() string { return last.url }} // which stays to the end
 		returns.Go(func() {
 			t.Run("claims of "+victim.name+" come back", func(t *testing.T) { orphaned.comeBack(t, heir, b) })
 		})

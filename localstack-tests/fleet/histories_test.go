@@ -20,10 +20,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
-	"github.com/spillway-mq/spillway/pkg/meta/dynamometa"
-	"github.com/spillway-mq/spillway/tests/histories"
-	"github.com/spillway-mq/spillway/tests/history"
-	"github.com/spillway-mq/spillway/tests/proxy"
+	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
+	"github.com/spillway-mq/spillway/tests/crash/linearizability"
+	"github.com/spillway-mq/spillway/tests/support/history"
+	"github.com/spillway-mq/spillway/tests/support/proxy"
 )
 
 // What the environment says to a test's binary that is to be a holder: the table, the process' number and the seed.
@@ -63,7 +63,7 @@ func holdTable(table string) error {
 		return err
 	}
 	store := dynamometa.New(dynamodb.NewFromConfig(cfg), table, dynamometa.Options{})
-	return histories.Hold(ctx, store, os.Stdout, histories.LeaseUsers{Count: 2, Process: number, Seed: seed, TTL: leaseTTL})
+	return linearizability.Hold(ctx, store, os.Stdout, linearizability.LeaseUsers{Count: 2, Process: number, Seed: seed, TTL: leaseTTL})
 }
 
 // behind is a process, server or holder, with a proxy between it and its stores.
@@ -82,7 +82,7 @@ type scene struct {
 	made     int
 	// servers and holders are those that run; past are holders that ended.
 	servers, holders []*behind
-	past             []*histories.Holder
+	past             []*linearizability.Holder
 
 	mu   sync.Mutex // guards urls
 	urls []string   // of the servers
@@ -122,7 +122,7 @@ func (s *scene) holder(n int) {
 	environment = append(environment, envTable+"="+s.table, fmt.Sprintf("%s=%d", envNumber, s.made), fmt.Sprintf("%s=%d", envSeed, s.seed))
 	cmd.Env = environment
 	s.made++
-	h := histories.StartHolder(s.t, cmd)
+	h := linearizability.StartHolder(s.t, cmd)
 	s.past = append(s.past, h)
 	s.holders[n] = &behind{way: way, kill: h.Kill, stop: func(sig syscall.Signal) { s.signal(cmd, sig) }}
 }
@@ -168,7 +168,7 @@ func (s *scene) disturb(rng *rand.Rand, list []*behind, again func(n int)) {
 
 // TestHistories: three servers and two holders, each with a proxy between it and the emulator, are killed, stopped and
 // cut off for half a minute, or SPILLWAY_HISTORY_SECONDS, and what clients and holders saw is held against the
-// models of tests/history. SPILLWAY_SEED decides what is done, though not when.
+// models of tests/support/history. SPILLWAY_SEED decides what is done, though not when.
 func TestHistories(t *testing.T) {
 	seed, seconds := uint64(time.Now().UnixNano()&0xffffff), uint64(30)
 	for name, to := range map[string]*uint64{envSeed: &seed, "SPILLWAY_HISTORY_SECONDS": &seconds} {
@@ -191,7 +191,7 @@ func TestHistories(t *testing.T) {
 	for n := range s.holders {
 		s.holder(n)
 	}
-	c := histories.New(histories.Options{
+	c := linearizability.New(linearizability.Options{
 		Seed: seed, Endpoint: s.endpoint, Interval: 150 * time.Millisecond, Timeout: 5 * time.Second, Visibility: visibility, NameLifetime: 4 * time.Second,
 		HTTPClient: newClient(t), // uploads go to the emulator, by its certificate
 	})
@@ -218,5 +218,5 @@ func TestHistories(t *testing.T) {
 		Dir: filepath.Join("..", "..", "out", "histories"), Label: fmt.Sprintf("fleet-%d", seed),
 	}
 	c.Judge(ctx, t, o, fmt.Sprintf("repeat: %s=%d make test-aws TESTFLAGS='-run TestHistories'", envSeed, seed))
-	histories.JudgeLeases(t, histories.Leases(s.past...), o, 3)
+	linearizability.JudgeLeases(t, linearizability.Leases(s.past...), o, 3)
 }

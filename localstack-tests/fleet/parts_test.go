@@ -15,29 +15,29 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/tests/rest"
+	"github.com/spillway-mq/spillway/tests/support/restclient"
 )
 
 // direct is the way to one process.
-func direct(t *testing.T, p *process) *rest.Client {
+func direct(t *testing.T, p *process) *restclient.Client {
 	t.Helper()
-	return &rest.Client{HTTP: newClient(t), URL: func() string { return p.url }}
+	return &restclient.Client{HTTP: newClient(t), URL: func() string { return p.url }}
 }
 
-func call(t *testing.T, to *rest.Client, method, path string, in, out any) {
+func call(t *testing.T, to *restclient.Client, method, path string, in, out any) {
 	t.Helper()
 	if err := to.Call(t.Context(), method, path, in, out); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func topic(t *testing.T, to *rest.Client, name string) {
+func topic(t *testing.T, to *restclient.Client, name string) {
 	t.Helper()
 	call(t, to, "PUT", "/v1/topics/"+name, wire.TopicConfig{}, nil)
 	call(t, to, "PUT", "/v1/topics/"+name+"/subscriptions/s", wire.SubscriptionConfig{VisibilityTimeout: wire.Of(visibility.Seconds())}, nil)
 }
 
-func produce(t *testing.T, to *rest.Client, topic, body string) {
+func produce(t *testing.T, to *restclient.Client, topic, body string) {
 	t.Helper()
 	var out wire.ProduceAnswer
 	call(t, to, "POST", "/v1/topics/"+topic+"/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text(body)}}}, &out)
@@ -46,7 +46,7 @@ func produce(t *testing.T, to *rest.Client, topic, body string) {
 	}
 }
 
-func claim(t *testing.T, to *rest.Client, topic string, req wire.ClaimRequest) []wire.Message {
+func claim(t *testing.T, to *restclient.Client, topic string, req wire.ClaimRequest) []wire.Message {
 	t.Helper()
 	var got wire.MessageList
 	call(t, to, "POST", "/v1/topics/"+topic+"/subscriptions/s/claims", req, &got)
@@ -104,7 +104,7 @@ func refused(t *testing.T, w *works) {
 
 // presigned: a claim by reference gives a URL of the object store, of no process.
 func presigned(t *testing.T, b *balancer) {
-	to := &rest.Client{HTTP: b.client, URL: b.url}
+	to := &restclient.Client{HTTP: b.client, URL: b.url}
 	topic(t, to, "presigned")
 	body := strings.Repeat("spillway ", 5000)
 	produce(t, to, "presigned", body)
@@ -164,7 +164,7 @@ func claimAndForget(t *testing.T, victim *process) orphans {
 }
 
 // comeBack: another process hands them out when their claims have expired, not before and not much later.
-func (o orphans) comeBack(t *testing.T, from *rest.Client, b *balancer) {
+func (o orphans) comeBack(t *testing.T, from *restclient.Client, b *balancer) {
 	back := make(map[string]bool)
 	var first, last time.Duration
 	for time.Since(o.at) < visibility+longestPause+patience && len(back) < len(o.claimed) {

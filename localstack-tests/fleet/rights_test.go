@@ -21,11 +21,11 @@ import (
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 )
 
-// asDocumented makes a user with the rights that docs/aws.md lists for a process, for this table and bucket, and gives
+// asDocumented makes a user with the rights that docs/guides/aws.md lists for a process, for this table and bucket, and gives
 // the environment of a process that runs as that user.
 func asDocumented(t *testing.T, table, bucket string) []string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("..", "..", "docs", "aws.md"))
+	text, err := os.ReadFile(filepath.Join("..", "..", "docs", "guides", "aws.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +33,7 @@ func asDocumented(t *testing.T, table, bucket string) []string {
 	_, rest, _ = strings.Cut(rest, "```json\n")
 	policy, _, ok := strings.Cut(rest, "```")
 	if !ok {
-		t.Fatal("docs/aws.md has no policy under Processes")
+		t.Fatal("docs/guides/aws.md has no policy under Processes")
 	}
 	policy = strings.NewReplacer("REGION", os.Getenv("AWS_REGION"), "ACCOUNT", "000000000000", "TABLE", table, "BUCKET", bucket).Replace(policy)
 	iam(t, nil, "CreateUser", "UserName", table)

@@ -19,7 +19,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
-	"github.com/spillway-mq/spillway/pkg/meta/dynamometa"
+	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
 )
 
 // newStores makes a table and a bucket on the emulator, whose endpoint and credentials are in the environment.

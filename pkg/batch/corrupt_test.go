@@ -17,7 +17,7 @@ import (
 func crc(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
 // seal makes the checksums of block table, index and header fit, as far as the lengths in the header
-// allow, so that what is tested behind them can be reached. Offsets are those of docs/FORMAT.md, not
+// allow, so that what is tested behind them can be reached. Offsets are those of docs/internals/formats.md, not
 // the package's own.
 func seal(data []byte) []byte {
 	b := bytes.Clone(data)

@@ -1,5 +1,5 @@
 // Package batch is the byte format of a batch: the messages appended by one commit, encoded
-// together. docs/FORMAT.md is its normative description; golden files in testdata pin it.
+// together. docs/internals/formats.md is its normative description; golden files in testdata pin it.
 //
 // Vocabulary: a record is one message inside a batch; the index holds everything of every record
 // but its body; the prefix is header, index and block table, the bytes before the bodies; a block is

@@ -77,17 +77,17 @@ func TestGoldenFilesDecode(t *testing.T) {
 	}
 }
 
-// documented is the part of docs/FORMAT.md between the comments "what" and "end of what".
+// documented is the part of docs/internals/formats.md between the comments "what" and "end of what".
 func documented(t *testing.T, what string) string {
 	t.Helper()
-	doc, err := os.ReadFile(filepath.Join("..", "..", "docs", "FORMAT.md"))
+	doc, err := os.ReadFile(filepath.Join("..", "..", "docs", "internals", "formats.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, part, ok := strings.Cut(string(doc), "<!-- "+what+" -->")
 	part, _, closed := strings.Cut(part, "<!-- end of "+what+" -->")
 	if !ok || !closed {
-		t.Fatalf("docs/FORMAT.md has lost its %s", what)
+		t.Fatalf("docs/internals/formats.md has lost its %s", what)
 	}
 	return part
 }
@@ -115,7 +115,7 @@ func TestBatchVector(t *testing.T) {
 	}
 }
 
-// TestSlotVectors holds queue.SlotOf to the table of docs/FORMAT.md: other languages implement it
+// TestSlotVectors holds queue.SlotOf to the table of docs/internals/formats.md: other languages implement it
 // from there.
 func TestSlotVectors(t *testing.T) {
 	rows := 0

@@ -10,11 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/pkg/httpapi"
-	"github.com/spillway-mq/spillway/pkg/meta/memmeta"
 )
 
 // inProcess is a transport to a server without a network, whose clock may differ from the client's.
@@ -38,8 +38,8 @@ func (p inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
 func simulated(t *testing.T, skew time.Duration, config client.TopicConfig, test func(t *testing.T, c *client.Client)) {
 	synctest.Test(t, func(t *testing.T) {
 		clock := func() time.Time { return time.Now().Add(skew) }
-		system := assembly.New(assembly.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, clock, memblob.Options{}), Clock: clock})
-		c, err := client.New("http://127.0.0.1:8080", client.Options{HTTPClient: &http.Client{Transport: inProcess{system.Handler(httpapi.Deps{}), clock}}})
+		system := system.New(system.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, clock, memblob.Options{}), Clock: clock})
+		c, err := client.New("http://127.0.0.1:8080", client.Options{HTTPClient: &http.Client{Transport: inProcess{system.Handler(rest.Deps{}), clock}}})
 		succeeds(t, err)
 		defer c.Close()
 		_, err = c.CreateTopic(t.Context(), "t", config)

@@ -15,13 +15,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/blob/memblob"
-	"github.com/spillway-mq/spillway/pkg/blob/signedurl"
+	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/pkg/httpapi"
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/meta/memmeta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -76,7 +77,7 @@ type refusing struct {
 }
 
 func (s *refusing) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	if id := s.segment.Load(); id != nil && op.Target() == meta.HeadKey(*id) {
+	if id := s.segment.Load(); id != nil && op.Target() == record.HeadKey(*id) {
 		return meta.Result{}, &queue.Error{Op: "apply", Kind: queue.KindThrottled}
 	}
 	return s.Store.Apply(ctx, op)
@@ -212,11 +213,11 @@ func TestFlushWaitsForTheResend(t *testing.T) {
 
 func newDoor(t *testing.T) (*door, *refusing, *client.Client) {
 	store := &refusing{Store: memmeta.New(t)}
-	system := assembly.New(assembly.Deps{
+	system := system.New(system.Deps{
 		Meta: store, Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
 	})
 	d := &door{
-		handler: system.Handler(httpapi.Deps{}),
+		handler: system.Handler(rest.Deps{}),
 		failed:  make(chan struct{}), again: make(chan struct{}), letIn: make(chan struct{}),
 	}
 	c, err := client.New("http://queue.test", client.Options{HTTPClient: &http.Client{Transport: d}})

@@ -13,14 +13,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
+	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
+	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/batch"
-	"github.com/spillway-mq/spillway/pkg/blob/memblob"
-	"github.com/spillway-mq/spillway/pkg/blob/signedurl"
 	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/meta/memmeta"
 )
 
 // process is a server without a network, and its client.
@@ -45,13 +45,13 @@ func (p *process) RoundTrip(r *http.Request) (*http.Response, error) {
 func twoProcesses(t *testing.T, test func(t *testing.T, a, b *process)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		d := assembly.Deps{
+		d := system.Deps{
 			Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
 		}
 		var both [2]process
 		for i := range both {
 			p := &both[i]
-			p.handler = assembly.New(d).Handler(httpapi.Deps{})
+			p.handler = system.New(d).Handler(rest.Deps{})
 			p.Client = sure(client.New("http://127.0.0.1", client.Options{HTTPClient: &http.Client{Transport: p}}))(t)
 		}
 		topic(t, both[0].Client, "blue", client.TopicConfig{})

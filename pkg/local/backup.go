@@ -7,8 +7,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/backup"
-	"github.com/spillway-mq/spillway/pkg/meta/boltmeta"
+	"github.com/spillway-mq/spillway/internal/lib/backup"
+	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

@@ -13,21 +13,21 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/backup"
-	"github.com/spillway-mq/spillway/pkg/blob"
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/lib/backup"
+	"github.com/spillway-mq/spillway/internal/lib/parquet"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/pkg/compact"
-	"github.com/spillway-mq/spillway/pkg/fsck"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/parquet"
-	"github.com/spillway-mq/spillway/pkg/produce"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/topics"
-	"github.com/spillway-mq/spillway/tests/histories"
-	"github.com/spillway-mq/spillway/tests/process"
+	"github.com/spillway-mq/spillway/tests/crash/linearizability"
+	"github.com/spillway-mq/spillway/tests/support/process"
 )
 
 func succeeds(t *testing.T, err error) {
@@ -42,7 +42,7 @@ func succeeds(t *testing.T, err error) {
 type past struct {
 	blob.Store
 	t            *testing.T
-	sys          *assembly.System
+	sys          *system.System
 	hours, tries atomic.Int64
 }
 
@@ -50,7 +50,7 @@ func newPast(t *testing.T, s *local.Server) *past {
 	t.Helper()
 	records, objects := s.Stores()
 	p, began := &past{Store: objects, t: t}, time.Now().Add(-100*time.Hour)
-	p.sys = assembly.New(assembly.Deps{
+	p.sys = system.New(system.Deps{
 		Meta: records, Blob: p, Clock: func() time.Time { return began.Add(time.Duration(p.hours.Load()) * time.Hour) },
 		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 	})
@@ -111,7 +111,7 @@ func TestBackupUnderLoad(t *testing.T) {
 	s := start(t, local.Options{})
 	files := func(dir string) string { return filepath.Join(dir, "objects", "files") }
 	p := newPast(t, s)
-	p.produce("filed", topics.Config{Files: meta.FilesParquet}, 300_000)
+	p.produce("filed", topics.Config{Files: record.FilesParquet}, 300_000)
 	p.compactUntil("write a file", func() bool { _, err := os.Stat(files(s.Dir())); return err == nil })
 	_, _, err := p.sys.Topics.Fork(ctx, "filed", "forked", topics.Start{Kind: topics.StartLatest})
 	succeeds(t, err)
@@ -120,7 +120,7 @@ func TestBackupUnderLoad(t *testing.T) {
 
 	seed := uint64(process.Number(t, "SPILLWAY_SEED", 1))
 	t.Logf("SPILLWAY_SEED=%d", seed)
-	load := histories.New(histories.Options{
+	load := linearizability.New(linearizability.Options{
 		Seed: seed, Endpoint: func(int) string { return s.URL() },
 		Interval: 4 * time.Millisecond, Timeout: time.Minute, Visibility: time.Second, NameLifetime: time.Second,
 	})
@@ -173,7 +173,7 @@ func TestBackupUnderLoad(t *testing.T) {
 	c, err := client.New(restored.URL(), client.Options{})
 	succeeds(t, err)
 	defer c.Close()
-	histories.JudgeCopy(ctx, t, c, before, after)
+	linearizability.JudgeCopy(ctx, t, c, before, after)
 }
 
 // TestBackupAfterCrash: the latest messages are in the write-ahead log alone.

@@ -7,14 +7,14 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/blob/fileblob"
-	"github.com/spillway-mq/spillway/pkg/fsck"
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Check checks the data folder of a server that is not running (pkg/fsck). Without o.Repair nothing in it is changed.
+// Check checks the data folder of a server that is not running (internal/jobs/fsck). Without o.Repair nothing in it is changed.
 //
 // Errors: NotFound if there is none; Unavailable if a server has it; Corrupt if a server would refuse it.
 func Check(ctx context.Context, dir string, o fsck.Options, sink fsck.Sink) (sum *fsck.Summary, err error) {
@@ -23,11 +23,11 @@ func Check(ctx context.Context, dir string, o fsck.Options, sink fsck.Sink) (sum
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, opened.close()) }()
-	swept, err := meta.FindSweptUntil(ctx, opened.meta, queue.MillisOf(time.Now()))
+	swept, err := record.FindSweptUntil(ctx, opened.meta, queue.MillisOf(time.Now()))
 	if err != nil {
 		return nil, err
 	}
-	system := assembly.New(assembly.Deps{Meta: opened.meta, Blob: opened.files, PayloadsSweptUntil: swept})
+	system := system.New(system.Deps{Meta: opened.meta, Blob: opened.files, PayloadsSweptUntil: swept})
 	return system.Check(ctx, opened.meta, fileIn(dir), o, sink)
 }
 

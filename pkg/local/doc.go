@@ -1,5 +1,5 @@
 // Package local runs the whole of Spillway in one process on embedded storage: it opens a data folder and
-// has pkg/server serve it. It also checks, backs up and restores such a folder.
+// has internal/server serve it. It also checks, backs up and restores such a folder.
 //
 // Vocabulary: a data folder holds everything (objects/, meta.db with its write-ahead log, url.key).
 //

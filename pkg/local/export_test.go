@@ -5,8 +5,8 @@ import (
 	"io"
 	"os"
 
-	"github.com/spillway-mq/spillway/pkg/blob"
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
 // Stores lets a test run a compactor of its own: the server's takes hours to delete anything.

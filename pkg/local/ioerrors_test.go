@@ -12,8 +12,8 @@ import (
 	"testing"
 	"testing/iotest"
 
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/local"
-	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
 var errDisk = errors.New("the disk has failed")

@@ -8,17 +8,17 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/blob"
-	"github.com/spillway-mq/spillway/pkg/blob/fileblob"
-	"github.com/spillway-mq/spillway/pkg/blob/signedurl"
-	"github.com/spillway-mq/spillway/pkg/httpapi"
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/meta/boltmeta"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/server"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
+	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
+	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
+	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/server"
-	"github.com/spillway-mq/spillway/pkg/sqsauth"
-	"github.com/spillway-mq/spillway/pkg/topics"
-	"github.com/spillway-mq/spillway/pkg/trigger/target"
 )
 
 // DefaultListen is where a server listens unless told otherwise; DefaultDir where its data is.
@@ -36,7 +36,7 @@ type Options struct {
 	Listen string
 	// Token, Tokens, Keys, TLS, Prepare, Review and Guard are as in server.Options.
 	Token   string
-	Tokens  []httpapi.Token
+	Tokens  []rest.Token
 	Keys    sqsauth.Keys
 	TLS     server.TLS
 	Prepare func(api http.Handler) error
@@ -93,7 +93,7 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	if err := opened.open(o.Dir, false); err != nil {
 		return nil, errors.Join(err, opened.close())
 	}
-	swept, err := meta.FindSweptUntil(ctx, opened.meta, queue.MillisOf(time.Now()))
+	swept, err := record.FindSweptUntil(ctx, opened.meta, queue.MillisOf(time.Now()))
 	if err != nil {
 		return nil, errors.Join(err, opened.close())
 	}

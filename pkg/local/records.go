@@ -15,8 +15,9 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/spillway-mq/spillway/pkg/dryrun"
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/server/dryrun"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -82,7 +83,7 @@ func ReadRecords(ctx context.Context, dir string, read func(dryrun.Records) erro
 	// The address is this machine's own, and a certificate is for the server's public name.
 	remote.transport = &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} // #nosec G402 -- see above
 	defer remote.transport.CloseIdleConnections()
-	if _, err := remote.Query(ctx, meta.Range{PK: meta.NamespacePK, Limit: 1}); err != nil {
+	if _, err := remote.Query(ctx, meta.Range{PK: record.NamespacePK, Limit: 1}); err != nil {
 		return err
 	}
 	return read(&remote)
@@ -96,7 +97,7 @@ type remoteRecords struct {
 
 // GetAll implements dryrun.Records.
 func (r *remoteRecords) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
-	if err := meta.ValidateKeys(keys); err != nil {
+	if err := record.ValidateKeys(keys); err != nil {
 		return nil, err
 	}
 	page, err := r.fetch(ctx, recordsRequest{Keys: keys})
@@ -105,7 +106,7 @@ func (r *remoteRecords) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Ite
 
 // Query implements dryrun.Records.
 func (r *remoteRecords) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
-	if err := meta.ValidateRange(q); err != nil {
+	if err := record.ValidateRange(q); err != nil {
 		return meta.Page{}, err
 	}
 	return r.fetch(ctx, recordsRequest{Range: q})
@@ -117,11 +118,11 @@ func (r *remoteRecords) fetch(ctx context.Context, in recordsRequest) (meta.Page
 		return meta.Page{}, &queue.Error{Op: "read records", Subject: r.URL, Kind: queue.KindUnavailable, Message: err.Error()}
 	}
 	page := meta.Page{Items: make([]meta.Item, len(out.Records)), More: out.More}
-	for i, record := range out.Records {
-		if record.Frame == nil {
+	for i, rec := range out.Records {
+		if rec.Frame == nil {
 			continue
 		}
-		if page.Items[i], err = meta.Decode(record.Key, record.Frame); err != nil {
+		if page.Items[i], err = record.Decode(rec.Key, rec.Frame); err != nil {
 			return meta.Page{}, err
 		}
 	}
@@ -225,7 +226,7 @@ func (s *recordSharing) read(ctx context.Context, body *json.Decoder) (out recor
 			continue
 		}
 		out.Records[i].Key = item.Record.Key()
-		if out.Records[i].Frame, err = meta.Encode(nil, &item); err != nil {
+		if out.Records[i].Frame, err = record.Encode(nil, &item); err != nil {
 			return out, err
 		}
 	}

@@ -7,9 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spillway-mq/spillway/pkg/dryrun"
+	"github.com/spillway-mq/spillway/internal/server/dryrun"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/local"
-	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -21,7 +22,7 @@ func TestSharedRecordsNeedTheFoldersSecret(t *testing.T) {
 	}
 	var items []meta.Item
 	read := func(records dryrun.Records) (err error) {
-		items, err = records.GetAll(t.Context(), []meta.Key{meta.NameKey("absent"), meta.NameKey("orders")})
+		items, err = records.GetAll(t.Context(), []meta.Key{record.NameKey("absent"), record.NameKey("orders")})
 		return err
 	}
 	if err := local.ReadRecords(t.Context(), dir, read); err != nil || items[0].Record != nil || items[1].Record == nil || items[1].Version == 0 {

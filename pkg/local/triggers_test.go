@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
-	"github.com/spillway-mq/spillway/pkg/trigger"
-	"github.com/spillway-mq/spillway/pkg/trigger/target"
 )
 
 // triggered is a server whose subscription t/s has a trigger.

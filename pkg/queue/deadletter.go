@@ -1,6 +1,6 @@
 package queue
 
-// The headers that a dead letter carries besides its own; pkg/consume describes them.
+// The headers that a dead letter carries besides its own; internal/engine/consume describes them.
 const (
 	HeaderDeadReason       = "spillway-dead-letter-reason"
 	HeaderDeadSourceTopic  = "spillway-dead-letter-source-topic"

@@ -49,7 +49,7 @@ const (
 
 	// RollRefs is the length of a head's tail at which the writer who reached it rolls: what the
 	// tail holds is paid for with every commit. MaxTailRefs is what it may hold at most: the
-	// commits that come in while a roll is under way need room (docs/decisions/0006).
+	// commits that come in while a roll is under way need room (docs/internals/decisions/0006).
 	RollRefs    = 32
 	MaxTailRefs = 128
 	// RollBytes is the size of a head's record at which a writer rolls whatever its length.

@@ -15,7 +15,7 @@ import (
 )
 
 func TestSlotVectors(t *testing.T) {
-	// Pinned: a slot never changes. docs/FORMAT.md gives the same to writers of other clients.
+	// Pinned: a slot never changes. docs/internals/formats.md gives the same to writers of other clients.
 	for key, want := range map[string]queue.Slot{"": 61392, "a": 33442, "c42": 40308, "order-1": 18715} {
 		if got := queue.SlotOf([]byte(key)); got != want {
 			t.Errorf("slot of %q is %d, want %d", key, got, want)

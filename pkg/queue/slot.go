@@ -14,7 +14,7 @@ const Slots = 1 << 16
 
 // SlotOf hashes a partition key onto the ring: 64-bit FNV-1a (its reference constants), then the
 // 64-bit finalizer of MurmurHash3, of which the upper 16 bits are taken. FNV alone leaves the upper
-// bits of short keys badly mixed. docs/FORMAT.md pins test vectors.
+// bits of short keys badly mixed. docs/internals/formats.md pins test vectors.
 func SlotOf(key []byte) Slot {
 	h := uint64(14695981039346656037)
 	for _, c := range key {

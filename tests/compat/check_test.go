@@ -3,8 +3,8 @@ package compat
 import (
 	"testing"
 
-	"github.com/spillway-mq/spillway/pkg/fsck"
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
 // check holds that everything stored fits together, whichever version wrote it.

@@ -14,25 +14,25 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/blob/fileblob"
-	"github.com/spillway-mq/spillway/pkg/blob/signedurl"
-	"github.com/spillway-mq/spillway/pkg/cloud"
-	"github.com/spillway-mq/spillway/pkg/compact"
-	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/lib/parquet"
+	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
+	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
+	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
+	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa/dynamotest"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/meta/boltmeta"
-	"github.com/spillway-mq/spillway/pkg/meta/dynamometa"
-	"github.com/spillway-mq/spillway/pkg/meta/dynamometa/dynamotest"
-	"github.com/spillway-mq/spillway/pkg/parquet"
-	"github.com/spillway-mq/spillway/pkg/sqsapi"
 )
 
 // node is the program over a data folder, with a clock of its own. Its records are in the folder's meta.db, or in a table.
 type node struct {
 	http.Handler
-	system  *assembly.System
+	system  *system.System
 	records meta.Store
 	clock   atomic.Int64
 	dir     string
@@ -63,12 +63,12 @@ func open(t *testing.T, dir string, table *dynamotest.Server, now time.Time) *no
 	must(t, err)
 	signer := signedurl.NewSigner(key)
 	n.records = records
-	n.system = assembly.New(assembly.Deps{
+	n.system = system.New(system.Deps{
 		Meta: records, Blob: files, Presigner: signer, Clock: clock, PaidRequests: table != nil, Compact: compact.Tuning{TargetBytes: 1 << 10},
 		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 	})
 	sqs := sqsapi.Over(n.system, sqsapi.Deps{Authenticate: sqsapi.Anyone})
-	n.Handler = n.system.Handler(httpapi.Deps{SQS: sqs, Objects: signedurl.Handler(files, signer, clock)})
+	n.Handler = n.system.Handler(rest.Deps{SQS: sqs, Objects: signedurl.Handler(files, signer, clock)})
 	n.close = func() {
 		n.system.Hub.Close()
 		must(t, closeRecords())

@@ -3,15 +3,15 @@ package compat
 import (
 	"net/http"
 
-	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
 // scoped has each record that stores the prefixes of a token. Their topic is then renamed out of the prefixes, so they are suspended.
 func (s *scenario) scoped() {
 	const topic, moved = " /v1/topics/tenant.a", " /v1/topics/untenanted"
 	open := s.Handler
-	token := httpapi.Token{Name: "tenant", Secret: "tenant", Rights: []httpapi.Right{httpapi.RightAdmin}, Prefixes: []string{"guest.", "tenant."}}
-	guarded := s.system.Handler(httpapi.Deps{Tokens: []httpapi.Token{token}})
+	token := rest.Token{Name: "tenant", Secret: "tenant", Rights: []rest.Right{rest.RightAdmin}, Prefixes: []string{"guest.", "tenant."}}
+	guarded := s.system.Handler(rest.Deps{Tokens: []rest.Token{token}})
 	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.Header.Set("Authorization", "Bearer "+token.Secret)
 		guarded.ServeHTTP(w, r)

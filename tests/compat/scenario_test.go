@@ -11,10 +11,11 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
-	"github.com/spillway-mq/spillway/pkg/blob"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -346,7 +347,7 @@ func (s *scenario) scattered() {
 	must(s.t, err)
 	for name, sub := range m.Subscriptions {
 		leaves := 0
-		for _, err := range meta.Items(s.t.Context(), s.records, meta.AllLeaves(sub.ID, m.Segments[0].ID)) {
+		for _, err := range meta.Items(s.t.Context(), s.records, record.AllLeaves(sub.ID, m.Segments[0].ID)) {
 			must(s.t, err)
 			leaves++
 		}

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/meta/dynamometa/dynamotest"
+	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa/dynamotest"
 )
 
 // transcript is a list of calls with the answers that a version gave on its own data, beginning at a time.

@@ -14,7 +14,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"github.com/spillway-mq/spillway/pkg/meta/dynamometa/dynamotest"
+	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa/dynamotest"
 )
 
 // Stored data as text. A line is one of

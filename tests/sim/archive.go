@@ -6,7 +6,8 @@ import (
 	"reflect"
 	"strings"
 
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -20,16 +21,16 @@ func (w *world) keepSealed() int {
 }
 
 // archived reports whether a segment that leaves its topic's partition is in the archive as it was.
-func (m *model) archived(seg *meta.Segment) bool {
-	key := (&meta.ArchivedSegment{Segment: *seg}).Key()
-	have, _, err := meta.Fetch[*meta.ArchivedSegment](m.w.background(), m.w.truth, key)
+func (m *model) archived(seg *record.Segment) bool {
+	key := (&record.ArchivedSegment{Segment: *seg}).Key()
+	have, _, err := meta.Fetch[*record.ArchivedSegment](m.w.background(), m.w.truth, key)
 	return err == nil && reflect.DeepEqual(&have.Segment, seg) && int(have.Next) == len(m.log(seg.ID).msgs)
 }
 
 // position judges a subscription that was changed and not moved: it passes only what it has drained.
 func (t *txn) position(c *change) {
-	before, _ := c.before.(*meta.Subscription)
-	after, _ := c.after.(*meta.Subscription)
+	before, _ := c.before.(*record.Subscription)
+	after, _ := c.after.(*record.Subscription)
 	if before == nil || before.ID != after.ID {
 		return
 	}
@@ -41,11 +42,11 @@ func (t *txn) position(c *change) {
 		if seg == nil || seg.Topic != after.Topic {
 			continue
 		}
-		end := &meta.Head{Next: queue.Offset(len(log.msgs))}
+		end := &record.Head{Next: queue.Offset(len(log.msgs))}
 		if after.StartOffset(seg, end) <= before.StartOffset(seg, end) && (seg.Sealed != 0 || !after.StartsAfter(seg)) {
 			continue
 		}
-		cur, _, err := meta.Fetch[*meta.Cursor](t.m.w.background(), t.m.w.truth, meta.CursorKey(after.ID, id))
+		cur, _, err := meta.Fetch[*record.Cursor](t.m.w.background(), t.m.w.truth, record.CursorKey(after.ID, id))
 		if seg.Sealed == 0 || log.start < end.Next && (err != nil || cur.Committed < end.Next) {
 			t.find("position", "%s passes %s, which it has not drained", after.Name, id)
 		}
@@ -58,7 +59,7 @@ func archiveMutations() []Mutation {
 		losing("segments are removed and not archived", meta.KindArchivedSegment),
 		{Name: "archived segments are not found", Records: func(s meta.Store, _ *rand.Rand) meta.Store { return noArchive{s} }},
 		each("subscriptions pass a segment that they need", func(p meta.Put, _ *rand.Rand) meta.Op {
-			if sub, ok := p.Record.(*meta.Subscription); ok && sub.Behind > 0 && len(sub.Cut) > 0 {
+			if sub, ok := p.Record.(*record.Subscription); ok && sub.Behind > 0 && len(sub.Cut) > 0 {
 				less := *sub
 				less.Cut = nil
 				p.Record = &less

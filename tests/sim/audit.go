@@ -3,7 +3,8 @@ package sim
 import (
 	"context"
 
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -43,7 +44,7 @@ func (m *model) twice(uid string, s *state) string {
 	case m.w.load.switched[l.call.p.topic.name]:
 		return ruleSwitched
 	case m.cause.late && s.placed && m.inTime():
-		head, _, err := meta.Fetch[*meta.Head](m.w.background(), m.w.truth, meta.HeadKey(s.at.Segment))
+		head, _, err := meta.Fetch[*record.Head](m.w.background(), m.w.truth, record.HeadKey(s.at.Segment))
 		if err == nil && s.at.Offset < head.TailFirst {
 			return ruleRolled
 		}
@@ -53,7 +54,7 @@ func (m *model) twice(uid string, s *state) string {
 
 // inTime reports whether the append under judgement came within its deadline, and had not looked before.
 func (m *model) inTime() bool {
-	a, ok := m.cause.op.(meta.Append)
+	a, ok := m.cause.op.(record.Append)
 	return ok && a.SeenFrom == nil && m.lastAppend <= a.Deadline
 }
 
@@ -69,19 +70,19 @@ func (m *model) routed(a *appendedMsg) {
 	if a.msg.key == "" {
 		return
 	}
-	head, _, err := meta.Fetch[*meta.Head](m.w.background(), m.w.truth, meta.HeadKey(a.log.id))
+	head, _, err := meta.Fetch[*record.Head](m.w.background(), m.w.truth, record.HeadKey(a.log.id))
 	if err == nil && !head.Range.Contains(queue.SlotOf([]byte(a.msg.key))) {
 		m.w.find("routing", "%s with key %q does not belong to %s of %s", a.msg.uid, a.msg.key, a.log.id, head.Range)
 	}
 }
 
 // tail compares a head's tail with the log.
-func (m *model) tail(log *segmentLog, h *meta.Head) {
+func (m *model) tail(log *segmentLog, h *record.Head) {
 	m.same(log, h.TailFirst, h.Tail)
 }
 
 // same compares refs at an offset with the log.
-func (m *model) same(log *segmentLog, off queue.Offset, refs []meta.Ref) {
+func (m *model) same(log *segmentLog, off queue.Offset, refs []record.Ref) {
 	i := len(log.refs)
 	for i > 0 && log.refs[i-1].off >= off {
 		i--
@@ -126,7 +127,7 @@ func (m *model) audit() {
 		if log.removed {
 			continue
 		}
-		h, _, err := meta.Fetch[*meta.Head](ctx, m.w.truth, meta.HeadKey(id))
+		h, _, err := meta.Fetch[*record.Head](ctx, m.w.truth, record.HeadKey(id))
 		if err != nil {
 			if len(log.msgs) > 0 {
 				m.w.find("log", "the head of %s is gone: %v", id, err)
@@ -148,7 +149,7 @@ func (m *model) audit() {
 		}
 	}
 	for _, id := range sortedKeys(m.topics) {
-		if m.topics[id].State == meta.TopicOpen {
+		if m.topics[id].State == record.TopicOpen {
 			m.ring(id)
 		}
 	}

@@ -6,13 +6,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/batch"
-	"github.com/spillway-mq/spillway/pkg/blob"
-	"github.com/spillway-mq/spillway/pkg/consume"
-	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/tests/history"
+	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
 // claimed are the receipts that a client has from one claim call.
@@ -40,7 +41,7 @@ func (l *workload) claim() bool {
 	var got consume.Claimed
 	recorded := l.w.rec.claim(s, req.Visibility)
 	what := fmt.Sprintf("claim %s/%s: %d messages, wait %s, hold %s", s.topic.name, s.name, req.MaxMessages, req.Wait, req.Visibility)
-	return l.call(what, func(ctx context.Context, sys *assembly.System) (err error) {
+	return l.call(what, func(ctx context.Context, sys *system.System) (err error) {
 		got, err = sys.Consume.Claim(ctx, req)
 		return err
 	}, func(o *op) {
@@ -81,7 +82,7 @@ func (l *workload) delivered(o *op, d *consume.Delivery, req *consume.ClaimReque
 	m := l.w.model
 	by, ok := m.claims[d.Claim]
 	key := by.cursor
-	if !ok || key.PK != meta.CursorKey(subOf(key), d.Segment).PK {
+	if !ok || key.PK != record.CursorKey(subOf(key), d.Segment).PK {
 		l.w.find("delivery", "%s got claim %s of %s, which was never made", o.label, d.Claim, d.Segment)
 		return
 	}
@@ -121,7 +122,7 @@ func (l *workload) contents(o *op, d *consume.Delivery) []logged {
 			return nil
 		}
 	}
-	if d.Ref.Kind == meta.RefPayload {
+	if d.Ref.Kind == record.RefPayload {
 		uid, edit := uidOf(data)
 		return []logged{{uid: uid, edit: edit}}
 	}
@@ -202,7 +203,7 @@ func (l *workload) settle(
 	recorded := l.w.rec.settle(h, record)
 	verb := [...]string{"ack", "release", "extend"}[record.Kind]
 	what := fmt.Sprintf("%s %s/%s: %d of claim %s%s", verb, h.sub.topic.name, h.sub.name, len(h.receipts), h.receipts[0].Claim.String()[:6], how)
-	l.call(what, func(ctx context.Context, s *assembly.System) (err error) {
+	l.call(what, func(ctx context.Context, s *system.System) (err error) {
 		errs, err = do(ctx, s.Consume)
 		return err
 	}, func(o *op) {
@@ -233,7 +234,7 @@ func (l *workload) settle(
 // a seek is void, but what is done anyway is no error.
 func (l *workload) doneNow(h *claimed, r *queue.Receipt) bool {
 	for _, sub := range l.subs(h.sub.topic.name) {
-		next, left := l.w.model.undone(meta.CursorKey(sub.ID, r.Segment))
+		next, left := l.w.model.undone(record.CursorKey(sub.ID, r.Segment))
 		if _, undone := left[r.Lo]; sub.Name == h.sub.name && r.Lo < next && !undone {
 			return true
 		}
@@ -243,11 +244,11 @@ func (l *workload) doneNow(h *claimed, r *queue.Receipt) bool {
 
 // current reports whether a receipt's subscription is the one of that name now, so that its claim counts.
 func (l *workload) current(h *claimed, r *queue.Receipt) bool {
-	name, _, err := meta.Fetch[*meta.Name](l.w.background(), l.w.truth, meta.NameKey(h.sub.topic.name))
+	name, _, err := meta.Fetch[*record.Name](l.w.background(), l.w.truth, record.NameKey(h.sub.topic.name))
 	if err != nil {
 		return false
 	}
-	sub, _, err := meta.Fetch[*meta.Subscription](l.w.background(), l.w.truth, meta.SubscriptionKey(name.Topic, h.sub.name))
+	sub, _, err := meta.Fetch[*record.Subscription](l.w.background(), l.w.truth, record.SubscriptionKey(name.Topic, h.sub.name))
 	return err == nil && sub.ID == subOf(l.w.model.claims[r.Claim].cursor)
 }
 

@@ -5,7 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -13,12 +14,12 @@ func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps
 
 // offsetState is where an offset of a cursor is, apart from done and fresh.
 type offsetState struct {
-	claim   *meta.Claim
+	claim   *record.Claim
 	expires queue.Millis
-	retry   *meta.Retry
+	retry   *record.Retry
 }
 
-func offsetStates(c *meta.Cursor) map[queue.Offset]offsetState {
+func offsetStates(c *record.Cursor) map[queue.Offset]offsetState {
 	out := make(map[queue.Offset]offsetState)
 	for _, cl := range c.Claims {
 		for _, p := range cl.Parts {
@@ -43,20 +44,20 @@ type cursorChange struct {
 	first *change
 	// was and is are where the offsets of the changed records were and are, and record the one in which each is.
 	was, is map[queue.Offset]offsetState
-	record  map[queue.Offset]*meta.Cursor
+	record  map[queue.Offset]*record.Cursor
 }
 
 // cursors judges the changes of all cursors, each with its leaves.
 func (t *txn) judgeCursors() {
 	var all []*cursorChange
 	for _, c := range t.cursors {
-		rec, _ := present(c).(*meta.Cursor)
+		rec, _ := present(c).(*record.Cursor)
 		i := slices.IndexFunc(all, func(o *cursorChange) bool { return o.sub == rec.Subscription && o.seg == rec.Segment })
 		if i < 0 {
 			i = len(all)
 			all = append(all, &cursorChange{
 				sub: rec.Subscription, seg: rec.Segment, was: make(map[queue.Offset]offsetState), is: make(map[queue.Offset]offsetState),
-				record: make(map[queue.Offset]*meta.Cursor),
+				record: make(map[queue.Offset]*record.Cursor),
 			})
 		}
 		t.gather(all[i], c)
@@ -68,9 +69,9 @@ func (t *txn) judgeCursors() {
 
 // gather adds the change of a record to that of its cursor.
 func (t *txn) gather(all *cursorChange, c *change) {
-	before, _ := c.before.(*meta.Cursor)
-	after, _ := c.after.(*meta.Cursor)
-	if rec, _ := present(c).(*meta.Cursor); rec.Leaf == "" {
+	before, _ := c.before.(*record.Cursor)
+	after, _ := c.after.(*record.Cursor)
+	if rec, _ := present(c).(*record.Cursor); rec.Leaf == "" {
 		all.first = c
 	}
 	if after == nil && !t.m.liveSub(before) {
@@ -95,11 +96,11 @@ func (t *txn) gather(all *cursorChange, c *change) {
 
 // cursor judges a change of a cursor: what became claimed, and what became done.
 func (t *txn) cursor(c *cursorChange) {
-	fresh := &meta.Cursor{Subscription: c.sub, Segment: c.seg}
+	fresh := &record.Cursor{Subscription: c.sub, Segment: c.seg}
 	log := t.m.logs[c.seg]
 	begin, end := queue.Offset(0), queue.Offset(0) // what was claimed for the first time, or passed
 	if c.first != nil {
-		after, ok := c.first.after.(*meta.Cursor)
+		after, ok := c.first.after.(*record.Cursor)
 		if !ok {
 			if t.m.liveSub(fresh) {
 				t.find("left", "the cursor %s is gone", c.first.key)
@@ -107,7 +108,7 @@ func (t *txn) cursor(c *cursorChange) {
 			t.m.gone[c.first.key] = true
 			return
 		}
-		before, ok := c.first.before.(*meta.Cursor)
+		before, ok := c.first.before.(*record.Cursor)
 		if !ok {
 			before = t.m.freshCursor(after)
 		}
@@ -166,7 +167,7 @@ func (t *txn) inOrder(c *cursorChange) {
 	}
 	byKey := make(map[string][]queue.Offset) // what is not done
 	msgs := t.m.logs[c.seg].msgs
-	_, left := t.m.undone(meta.CursorKey(c.sub, c.seg))
+	_, left := t.m.undone(record.CursorKey(c.sub, c.seg))
 	for _, off := range sortedKeys(left) {
 		if msgs[off].key != "" && !t.m.over(t.m.logs[c.seg], off, t.now) {
 			byKey[msgs[off].key] = append(byKey[msgs[off].key], off)
@@ -186,17 +187,17 @@ func (t *txn) inOrder(c *cursorChange) {
 }
 
 // freshCursor is the cursor that a subscription starts with in a segment.
-func (m *model) freshCursor(c *meta.Cursor) *meta.Cursor {
+func (m *model) freshCursor(c *record.Cursor) *record.Cursor {
 	from := queue.Offset(0)
 	sub, seg, log := m.subs[c.Subscription], m.segments[c.Segment], m.logs[c.Segment]
 	if sub != nil && seg != nil && log != nil {
-		from = sub.StartOffset(seg, &meta.Head{Next: queue.Offset(len(log.msgs))})
+		from = sub.StartOffset(seg, &record.Head{Next: queue.Offset(len(log.msgs))})
 	}
-	return &meta.Cursor{Subscription: c.Subscription, Segment: c.Segment, Committed: from, Next: from}
+	return &record.Cursor{Subscription: c.Subscription, Segment: c.Segment, Committed: from, Next: from}
 }
 
 // claimed judges a new hold on one offset.
-func (t *txn) claimed(c *meta.Cursor, off queue.Offset, was, is offsetState) {
+func (t *txn) claimed(c *record.Cursor, off queue.Offset, was, is offsetState) {
 	id := queue.MessageID{Segment: c.Segment, Offset: off}
 	attempts := uint32(0)
 	switch {
@@ -217,10 +218,10 @@ func (t *txn) claimed(c *meta.Cursor, off queue.Offset, was, is offsetState) {
 	if is.claim.Attempt != attempts+1 {
 		t.find("claim", "%s was delivered %d times, and its claim says %d", id, attempts, is.claim.Attempt)
 	}
-	if before, known := t.m.claims[is.claim.ID]; known && before.cursor != meta.CursorKey(c.Subscription, c.Segment) {
+	if before, known := t.m.claims[is.claim.ID]; known && before.cursor != record.CursorKey(c.Subscription, c.Segment) {
 		t.find("claim", "claim %s is in two cursors", is.claim.ID)
 	}
-	t.m.claims[is.claim.ID] = made{meta.CursorKey(c.Subscription, c.Segment), t.now}
+	t.m.claims[is.claim.ID] = made{record.CursorKey(c.Subscription, c.Segment), t.now}
 	sub := t.m.subs[c.Subscription]
 	if sub != nil && sub.MaxDeliveries > 0 && int(is.claim.Attempt) > sub.MaxDeliveries {
 		t.find("claim", "%s is delivered %d times, more than %d", id, is.claim.Attempt, sub.MaxDeliveries)
@@ -229,7 +230,7 @@ func (t *txn) claimed(c *meta.Cursor, off queue.Offset, was, is offsetState) {
 
 // returned judges one offset that is a retry: it was delivered as often as it says, or once less if it
 // was given back uncounted.
-func (t *txn) returned(c *meta.Cursor, off queue.Offset, was offsetState, is *meta.Retry) {
+func (t *txn) returned(c *record.Cursor, off queue.Offset, was offsetState, is *record.Retry) {
 	switch {
 	case was.retry != nil && was.retry.Attempts == is.Attempts:
 	case was == offsetState{} && is.Attempts == 0 && (t.m.subs[c.Subscription].TracksKeys() || t.m.subs[c.Subscription].Fair): // passed over for its key
@@ -264,9 +265,9 @@ func (m *model) done(claim queue.ClaimID, off queue.Offset) (done, held bool) {
 }
 
 // undoneOf is undone for a subscription, which may not have come to the segment yet.
-func (m *model) undoneOf(sub *meta.Subscription, seg queue.SegmentID) (next queue.Offset, left map[queue.Offset]offsetState) {
-	if next, left = m.undone(meta.CursorKey(sub.ID, seg)); next == 0 {
-		next = m.freshCursor(&meta.Cursor{Subscription: sub.ID, Segment: seg}).Next
+func (m *model) undoneOf(sub *record.Subscription, seg queue.SegmentID) (next queue.Offset, left map[queue.Offset]offsetState) {
+	if next, left = m.undone(record.CursorKey(sub.ID, seg)); next == 0 {
+		next = m.freshCursor(&record.Cursor{Subscription: sub.ID, Segment: seg}).Next
 	}
 	return next, left
 }
@@ -274,7 +275,7 @@ func (m *model) undoneOf(sub *meta.Subscription, seg queue.SegmentID) (next queu
 // undone reads the messages of a cursor that are not done, below the first one that was never claimed.
 func (m *model) undone(first meta.Key) (next queue.Offset, left map[queue.Offset]offsetState) {
 	left = make(map[queue.Offset]offsetState)
-	for c, err := range meta.Records[*meta.Cursor](m.w.background(), m.w.truth, meta.Range{PK: first.PK}) {
+	for c, err := range meta.Records[*record.Cursor](m.w.background(), m.w.truth, meta.Range{PK: first.PK}) {
 		if err != nil {
 			m.w.find("store rules", "reading %s: %v", first, err)
 			break

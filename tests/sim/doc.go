@@ -10,14 +10,14 @@
 // seed to choose what happens next: a request arrives, fails, loses its answer or is delayed; an instance freezes or dies;
 // an op begins; or time passes. The scheduler carries out requests itself, one at a time, so the model sees every change.
 //
-// Invariants: the same options give the same history, byte for byte; a fault never breaks the contracts of pkg/meta and
-// pkg/blob; the model never influences the system.
+// Invariants: the same options give the same history, byte for byte; a fault never breaks the contracts of internal/store/meta and
+// internal/store/blob; the model never influences the system.
 //
 // A request whose answer was lost, whose caller gave up, or that the store's client sent twice may arrive minutes later, or
 // never. What is to be sent once (meta.Once) arrives at most once.
 //
 // In two runs of three the scheduler decides how long requests take, which makes rare orders common. In the others they
-// take the published times of DynamoDB and S3 (tests/storetimes).
+// take the published times of DynamoDB and S3 (tests/support/storetimes).
 //
 // Each workload has its model: queues (workload.go), and with Options.Streams the calls that rename, link,
 // fork, seal, fence and truncate topics (streams.go). Options.Workload names further ones (scenario.go).

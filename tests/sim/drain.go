@@ -6,15 +6,16 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/consume"
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // topicID is the topic that a name leads to in the truth; "" if there is none.
 func (l *workload) topicID(name string) queue.TopicID {
-	rec, _, err := meta.Fetch[*meta.Name](l.w.background(), l.w.truth, meta.NameKey(name))
+	rec, _, err := meta.Fetch[*record.Name](l.w.background(), l.w.truth, record.NameKey(name))
 	if err != nil {
 		return ""
 	}
@@ -85,7 +86,7 @@ func (w *world) idle() {
 func (w *world) promoteAll() {
 	for range 50 {
 		var next queue.Millis
-		err := w.alone("promote", func(ctx context.Context, s *assembly.System) (err error) {
+		err := w.alone("promote", func(ctx context.Context, s *system.System) (err error) {
 			_, next, err = s.Delay.PromoteAll(ctx)
 			return err
 		}, nil)
@@ -101,18 +102,20 @@ func (w *world) promoteAll() {
 }
 
 // subs are the subscriptions of a topic in the truth.
-func (l *workload) subs(topic string) []*meta.Subscription { return l.w.model.subsOf(l.topicID(topic)) }
+func (l *workload) subs(topic string) []*record.Subscription {
+	return l.w.model.subsOf(l.topicID(topic))
+}
 
-func (m *model) subsOf(topic queue.TopicID) []*meta.Subscription {
+func (m *model) subsOf(topic queue.TopicID) []*record.Subscription {
 	page, err := m.w.truth.Query(m.w.background(), meta.Range{
-		PK: meta.TopicPK(topic), From: meta.SubscriptionPrefix, To: meta.SubscriptionRangeEnd, Limit: meta.MaxQueryLimit,
+		PK: record.TopicPK(topic), From: record.SubscriptionPrefix, To: record.SubscriptionRangeEnd, Limit: meta.MaxQueryLimit,
 	})
 	if err != nil {
 		return nil
 	}
-	var out []*meta.Subscription
+	var out []*record.Subscription
 	for _, item := range page.Items {
-		if s, ok := item.Record.(*meta.Subscription); ok {
+		if s, ok := item.Record.(*record.Subscription); ok {
 			out = append(out, s)
 		}
 	}
@@ -132,7 +135,7 @@ func (l *workload) spec(topic, name string) *subSpec {
 }
 
 // drainSub claims and acks until a subscription has nothing left.
-func (w *world) drainSub(topic string, sub *meta.Subscription) {
+func (w *world) drainSub(topic string, sub *record.Subscription) {
 	const enough = 60
 	for best, stalled := w.left(topic, sub), 0; stalled < enough; stalled++ {
 		left := w.left(topic, sub)
@@ -146,7 +149,7 @@ func (w *world) drainSub(topic string, sub *meta.Subscription) {
 		req := consume.ClaimRequest{Topic: topic, Subscription: sub.Name, MaxMessages: 500, MaxBytes: queue.MaxClaimBytes}
 		spec := w.load.spec(topic, sub.Name)
 		recorded := w.rec.claim(spec, 0)
-		_ = w.alone(fmt.Sprintf("drain %s/%s, %d left", topic, sub.Name, left), func(ctx context.Context, s *assembly.System) (err error) {
+		_ = w.alone(fmt.Sprintf("drain %s/%s, %d left", topic, sub.Name, left), func(ctx context.Context, s *system.System) (err error) {
 			got, err = s.Consume.Claim(ctx, req)
 			return err
 		}, func(o *op) {
@@ -168,7 +171,7 @@ func (w *world) drainSub(topic string, sub *meta.Subscription) {
 }
 
 // left counts the messages of a subscription that are not done and have not expired.
-func (w *world) left(topic string, sub *meta.Subscription) int {
+func (w *world) left(topic string, sub *record.Subscription) int {
 	n := 0
 	id := w.load.topicID(topic)
 	for _, seg := range w.model.order {

@@ -88,7 +88,7 @@ func (w *world) handle(r *request) {
 		k = refused
 	}
 	if k == echoed && r.once {
-		k = none // the contract of pkg/meta
+		k = none // the contract of internal/store/meta
 	}
 	if k != none {
 		w.faults++

@@ -7,9 +7,10 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/produce"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -19,10 +20,10 @@ const Floods = "floods"
 const kindHeader, kinds = "kind", 4
 
 // selective draws a subscription's settings for a run with floods.
-func (l *workload) selective(c *meta.SubscriptionConfig) {
+func (l *workload) selective(c *record.SubscriptionConfig) {
 	rng := l.w.rng
 	c.Fair, c.KeepFirstDelivery, c.NoIsolation = rng.IntN(4) > 0, rng.IntN(2) == 0, rng.IntN(2) == 0
-	c.Ordering = pick(l, []meta.Ordering{meta.OrderingNone, meta.OrderingNone, meta.OrderingKey})
+	c.Ordering = pick(l, []record.Ordering{record.OrderingNone, record.OrderingNone, record.OrderingKey})
 	c.MaxInFlightPerKey = pick(l, []int{0, 0, 0, 3, 12})
 	if rng.IntN(2) == 0 {
 		most := float64(rng.IntN(kinds - 1))
@@ -54,7 +55,7 @@ func kindIn(all ...batch.Headers) string {
 }
 
 // unwanted reports whether a subscription's filter leaves out a message. It does without the matcher that it judges.
-func unwanted(sub *meta.Subscription, msg *logged) bool {
+func unwanted(sub *record.Subscription, msg *logged) bool {
 	if sub == nil || sub.Filter.IsZero() {
 		return false
 	}
@@ -65,7 +66,7 @@ func unwanted(sub *meta.Subscription, msg *logged) bool {
 // selected judges what became claimed by the subscription's filter, and by the earlier messages of its key in all segments.
 func (t *txn) selected(c *cursorChange) {
 	sub := t.m.subs[c.sub]
-	if sub == nil || !t.m.liveSub(&meta.Cursor{Subscription: c.sub, Segment: c.seg}) {
+	if sub == nil || !t.m.liveSub(&record.Cursor{Subscription: c.sub, Segment: c.seg}) {
 		return
 	}
 	var here, before map[string][]queue.Offset
@@ -113,7 +114,7 @@ func (m *model) ancestry(id queue.SegmentID) []queue.SegmentID {
 }
 
 // unfinished lists by key what a subscription has yet to finish in some segments.
-func (t *txn) unfinished(sub *meta.Subscription, segs ...queue.SegmentID) map[string][]queue.Offset {
+func (t *txn) unfinished(sub *record.Subscription, segs ...queue.SegmentID) map[string][]queue.Offset {
 	byKey := make(map[string][]queue.Offset)
 	for _, id := range segs {
 		log := t.m.log(id)
@@ -130,10 +131,10 @@ func (t *txn) unfinished(sub *meta.Subscription, segs ...queue.SegmentID) map[st
 
 func floodMutations() []Mutation {
 	all := []Mutation{
-		each("a filter skips the committed offset wrongly", func(u meta.ClaimUpdate, _ *rand.Rand) meta.Op {
+		each("a filter skips the committed offset wrongly", func(u record.ClaimUpdate, _ *rand.Rand) meta.Op {
 			// It commits up to the last message that it has skipped, over those between that match.
 			if u.From != u.To && len(u.Done) > 2 && len(u.Drop)+len(u.DropRetries) == 0 {
-				u.Add, u.AddRetries, u.Done = nil, nil, []meta.OffsetRange{{Lo: u.From, Hi: u.To}}
+				u.Add, u.AddRetries, u.Done = nil, nil, []record.OffsetRange{{Lo: u.From, Hi: u.To}}
 			}
 			return u
 		}),

@@ -1,8 +1,8 @@
 package sim
 
 import (
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/fsck"
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/system"
 )
 
 // fsck holds that a check finds nothing wrong but leftovers, which collect judges.
@@ -10,7 +10,7 @@ func (w *world) fsck() {
 	if w.result.Finding != nil {
 		return
 	}
-	system := assembly.New(assembly.Deps{Meta: w.truth, Blob: w.bodies, PayloadTTL: true})
+	system := system.New(system.Deps{Meta: w.truth, Blob: w.bodies, PayloadTTL: true})
 	_, err := system.Check(w.background(), w.truth, nil, fsck.Options{Data: true}, &checked{w})
 	if err != nil {
 		w.find("fsck", "it ends with %v", err)

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/tests/history"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
 // drawings is where histories that are not right are drawn.
@@ -33,7 +33,7 @@ func judge(t *testing.T, opts Options) (*Result, *history.Report) {
 }
 
 // TestHistories records runs of fixed seeds, and holds what their clients saw against the models
-// of tests/history; or SPILLWAY_HISTORY_SEEDS many from SPILLWAY_SIM_SEED on.
+// of tests/support/history; or SPILLWAY_HISTORY_SEEDS many from SPILLWAY_SIM_SEED on.
 func TestHistories(t *testing.T) {
 	first := number(t, "SPILLWAY_SIM_SEED", 101)
 	var seeds []uint64

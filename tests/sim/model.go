@@ -5,9 +5,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
-	"github.com/spillway-mq/spillway/pkg/blob"
-	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -107,7 +108,7 @@ type segmentLog struct {
 }
 
 type placedRef struct {
-	ref meta.Ref
+	ref record.Ref
 	off queue.Offset
 }
 
@@ -137,8 +138,8 @@ type model struct {
 	sent   map[string]*sentMessage
 	logs   map[queue.SegmentID]*segmentLog
 	order  []queue.SegmentID
-	topics map[queue.TopicID]*meta.Topic
-	subs   map[queue.SubscriptionID]*meta.Subscription
+	topics map[queue.TopicID]*record.Topic
+	subs   map[queue.SubscriptionID]*record.Subscription
 	// claims is which cursor a claim was made in, and when by its maker's clock.
 	claims map[queue.ClaimID]made
 	// acked is what clients asked to ack, by claim.
@@ -154,7 +155,7 @@ type model struct {
 func newModel(w *world) *model {
 	return &model{
 		w: w, sent: make(map[string]*sentMessage), logs: make(map[queue.SegmentID]*segmentLog),
-		topics: make(map[queue.TopicID]*meta.Topic), subs: make(map[queue.SubscriptionID]*meta.Subscription),
+		topics: make(map[queue.TopicID]*record.Topic), subs: make(map[queue.SubscriptionID]*record.Subscription),
 		claims: make(map[queue.ClaimID]made), acked: make(map[queue.ClaimID]map[queue.Offset]bool),
 		deadLettered: make(map[meta.Key]map[queue.Offset]bool), reclaim: newReclaim(), lineage: newLineage(),
 	}
@@ -200,26 +201,26 @@ func (m *model) judge(all []change) {
 	for i := range all {
 		c := &all[i]
 		switch rec := present(c).(type) {
-		case *meta.Head:
+		case *record.Head:
 			t.head(c)
-		case *meta.Cursor:
+		case *record.Cursor:
 			t.cursors = append(t.cursors, c)
-		case *meta.Delayed:
+		case *record.Delayed:
 			t.entry(c)
-		case *meta.RefPage:
+		case *record.RefPage:
 			t.page(c)
-		case *meta.Payload:
+		case *record.Payload:
 			if c.after == nil {
 				m.deleted(rec.ID, true)
 			}
-		case *meta.Topic:
+		case *record.Topic:
 			if c.after != nil {
 				m.topics[rec.ID] = rec
 				m.noteState(rec)
 			}
-		case *meta.Segment:
+		case *record.Segment:
 			m.log(rec.ID).topic = rec.Topic
-		case *meta.Subscription:
+		case *record.Subscription:
 			if c.after != nil {
 				t.position(c)
 				m.subs[rec.ID] = rec
@@ -251,12 +252,12 @@ func present(c *change) meta.Record {
 }
 
 // read decodes the messages of a ref from the truth.
-func (m *model) read(ref *meta.Ref) ([]logged, string) {
+func (m *model) read(ref *record.Ref) ([]logged, string) {
 	data, what := m.bytes(ref)
 	if what != "" {
 		return nil, what
 	}
-	if ref.Kind == meta.RefPayload {
+	if ref.Kind == record.RefPayload {
 		uid, edit := uidOf(data)
 		return []logged{{uid: uid, edit: edit, visible: ref.VisibleAt(), expires: ref.MinExpires, key: string(ref.Key), kind: kindIn(ref.Headers)}}, ""
 	}
@@ -279,7 +280,7 @@ func (m *model) read(ref *meta.Ref) ([]logged, string) {
 	return out, ""
 }
 
-func (m *model) bytes(ref *meta.Ref) ([]byte, string) {
+func (m *model) bytes(ref *record.Ref) ([]byte, string) {
 	ctx := context.Background()
 	if !ref.Inline {
 		data, err := m.w.bodies.Get(ctx, ref.Object, blob.Span{Pos: ref.Pos, Len: ref.Len}, nil)
@@ -288,7 +289,7 @@ func (m *model) bytes(ref *meta.Ref) ([]byte, string) {
 		}
 		return data, ""
 	}
-	p, _, err := meta.Fetch[*meta.Payload](ctx, m.w.truth, meta.PayloadKey(ref.Object))
+	p, _, err := meta.Fetch[*record.Payload](ctx, m.w.truth, record.PayloadKey(ref.Object))
 	if err != nil {
 		return nil, "its payload is not there: " + err.Error()
 	}
@@ -298,8 +299,8 @@ func (m *model) bytes(ref *meta.Ref) ([]byte, string) {
 	return slices.Clone(p.Data[ref.Pos : ref.Pos+ref.Len]), ""
 }
 
-// expiryOf is the rule of docs/FORMAT.md, said again here so that the code's own is checked by it.
-func expiryOf(ref *meta.Ref, rec *batch.Record) queue.Millis {
+// expiryOf is the rule of docs/internals/formats.md, said again here so that the code's own is checked by it.
+func expiryOf(ref *record.Ref, rec *batch.Record) queue.Millis {
 	switch {
 	case ref.MinExpires == ref.MaxExpires:
 		return ref.MinExpires

@@ -10,8 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/blob"
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -143,24 +144,24 @@ func (l alteredOp[T]) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
 }
 
 // onHead carries an append out on a head that was changed before.
-func onHead(name string, pretend func(a *meta.Append, h *meta.Head)) Mutation {
-	return each(name, func(a meta.Append, _ *rand.Rand) meta.Op {
+func onHead(name string, pretend func(a *record.Append, h *record.Head)) Mutation {
+	return each(name, func(a record.Append, _ *rand.Rand) meta.Op {
 		payload := a.Payload
 		if payload != nil {
 			return a // a wrapped op's payload would not be put
 		}
-		return alteredOp[meta.Append]{a, func(a meta.Append, cur *meta.Item) (*meta.Item, meta.Result, error) {
+		return alteredOp[record.Append]{a, func(a record.Append, cur *meta.Item) (*meta.Item, meta.Result, error) {
 			if cur == nil {
 				return a.Change(cur)
 			}
-			h, _ := cur.Record.(*meta.Head)
+			h, _ := cur.Record.(*record.Head)
 			other := *h
 			pretend(&a, &other)
 			next, res, err := a.Change(&meta.Item{Record: &other, Version: cur.Version})
 			if err != nil {
 				return nil, res, err
 			}
-			made, _ := next.Record.(*meta.Head)
+			made, _ := next.Record.(*record.Head)
 			n := *made
 			n.Tail, n.Sealed, n.ProducersEvicted = slices.Concat(h.Tail, a.Refs), h.Sealed, h.ProducersEvicted
 			item := &meta.Item{Record: &n, Version: cur.Version}
@@ -171,13 +172,13 @@ func onHead(name string, pretend func(a *meta.Append, h *meta.Head)) Mutation {
 }
 
 // onCursor carries an op out on a cursor that was changed before, as far as that makes a difference.
-func onCursor[T meta.Op](name string, pretend func(op *T, c *meta.Cursor)) Mutation {
+func onCursor[T meta.Op](name string, pretend func(op *T, c *record.Cursor)) Mutation {
 	return each(name, func(op T, _ *rand.Rand) meta.Op {
 		return alteredOp[T]{op, func(op T, cur *meta.Item) (*meta.Item, meta.Result, error) {
 			if cur == nil {
 				return op.Change(cur)
 			}
-			c, _ := cur.Record.(*meta.Cursor)
+			c, _ := cur.Record.(*record.Cursor)
 			other := *c
 			pretend(&op, &other)
 			return op.Change(&meta.Item{Record: &other, Version: cur.Version})
@@ -225,8 +226,8 @@ func (s *staleReads) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 func acksEarly(s meta.Store, rng *rand.Rand) meta.Store {
 	m := &mutant{Store: s, ops: func(ops []meta.Op) []meta.Op { return ops }}
 	m.answers = func(op meta.Op) (meta.Result, bool) {
-		a, ok := op.(meta.Append)
-		h, _ := m.find(op.Target()).(*meta.Head)
+		a, ok := op.(record.Append)
+		h, _ := m.find(op.Target()).(*record.Head)
 		if !ok || h == nil || rng.IntN(20) > 0 {
 			return meta.Result{}, false
 		}
@@ -263,12 +264,12 @@ func (r *resending) Apply(ctx context.Context, op meta.Op) (meta.Result, error) 
 	if n := len(r.sent); n > 0 && r.rng.IntN(4) == 0 {
 		_, _ = r.Store.Apply(ctx, r.sent[r.rng.IntN(n)])
 	}
-	if p, ok := op.(meta.Put); ok && err == nil && meta.NoResend(op) {
+	if p, ok := op.(meta.Put); ok && err == nil && record.NoResend(op) {
 		r.sent = append(r.sent, p)
 	}
 	return res, err
 }
 
-func claimIDs(c *meta.Cursor) iter.Seq[queue.ClaimID] { return maps.Keys(c.Claims) }
+func claimIDs(c *record.Cursor) iter.Seq[queue.ClaimID] { return maps.Keys(c.Claims) }
 
 func compareClaims(a, b queue.ClaimID) int { return bytes.Compare(a[:], b[:]) }

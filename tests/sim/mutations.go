@@ -7,8 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/blob"
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
 // Mutations are the faults that the checks must find, each within a few hundred runs.
@@ -113,44 +114,44 @@ var foundBy = map[string]uint64{ //checks:state it is never changed
 
 func logMutations() []Mutation {
 	return []Mutation{
-		onHead("append does not look for its refs in the tail", func(_ *meta.Append, h *meta.Head) {
+		onHead("append does not look for its refs in the tail", func(_ *record.Append, h *record.Head) {
 			h.Tail = nil
 		}),
-		onHead("append ignores the producer's sequence, and the tail", func(_ *meta.Append, h *meta.Head) {
+		onHead("append ignores the producer's sequence, and the tail", func(_ *record.Append, h *record.Head) {
 			h.Producers, h.Tail = nil, nil
 		}),
-		onHead("append ignores the seal", func(_ *meta.Append, h *meta.Head) { h.Sealed = false }),
-		onHead("append takes a moved producer for a new one", func(_ *meta.Append, h *meta.Head) { h.ProducersEvicted = false }),
-		each("retried appends leave no marker", func(a meta.Append, _ *rand.Rand) meta.Op {
+		onHead("append ignores the seal", func(_ *record.Append, h *record.Head) { h.Sealed = false }),
+		onHead("append takes a moved producer for a new one", func(_ *record.Append, h *record.Head) { h.ProducersEvicted = false }),
+		each("retried appends leave no marker", func(a record.Append, _ *rand.Rand) meta.Op {
 			a.SeenFrom, a.Deadline = nil, 0
-			if a.Producer != nil && meta.IsRetryMarker(a.Producer.ID) {
+			if a.Producer != nil && record.IsRetryMarker(a.Producer.ID) {
 				a.Producer = nil
 			}
 			return a
 		}),
-		each("append does not put its payload", func(a meta.Append, _ *rand.Rand) meta.Op {
+		each("append does not put its payload", func(a record.Append, _ *rand.Rand) meta.Op {
 			a.Payload = nil
 			return a
 		}),
-		each("append is doubled", func(a meta.Append, rng *rand.Rand) meta.Op {
+		each("append is doubled", func(a record.Append, rng *rand.Rand) meta.Op {
 			if rng.IntN(10) == 0 && len(a.Refs) == 1 {
 				again := a.Refs[0]
 				again.ID[0] ^= 1
-				a.Refs = []meta.Ref{a.Refs[0], again}
+				a.Refs = []record.Ref{a.Refs[0], again}
 			}
 			return a
 		}),
 		{Name: "append is acknowledged before it is durable", Records: acksEarly},
-		without[meta.Put, meta.Trim]("roll loses the page"),
+		without[meta.Put, record.Trim]("roll loses the page"),
 		each("roll trims one ref too many from the page", func(p meta.Put, _ *rand.Rand) meta.Op {
-			if page, ok := p.Record.(*meta.RefPage); ok && len(page.Refs) > 1 {
+			if page, ok := p.Record.(*record.RefPage); ok && len(page.Refs) > 1 {
 				less := *page
 				less.Refs = less.Refs[:len(less.Refs)-1]
 				p.Record = &less
 			}
 			return p
 		}),
-		without[meta.Trim, meta.Put]("roll does not trim the head"),
+		without[record.Trim, meta.Put]("roll does not trim the head"),
 		each("roll forgets the producers that it moves", func(p meta.Put, _ *rand.Rand) meta.Op {
 			if p.Record.Kind() == meta.KindProducer {
 				return nil
@@ -177,71 +178,71 @@ func claimMutations() []Mutation {
 	return []Mutation{
 		leave("nothing says when leaves are due", meta.KindLeafDue),
 		leave("nothing says which keys have leaves", meta.KindChainMark),
-		each("leaves hold what their cursor keeps", func(u meta.ClaimUpdate, _ *rand.Rand) meta.Op {
+		each("leaves hold what their cursor keeps", func(u record.ClaimUpdate, _ *rand.Rand) meta.Op {
 			if u.Split.End != 0 {
 				return nil
 			}
 			return u
 		}),
 		each("a split loses the last of its leaves", func(p meta.Put, _ *rand.Rand) meta.Op {
-			if c, ok := p.Record.(*meta.Cursor); ok && c.Leaf != "" && len(c.Claims) > 0 {
+			if c, ok := p.Record.(*record.Cursor); ok && c.Leaf != "" && len(c.Claims) > 0 {
 				return nil
 			}
 			return p
 		}),
-		onCursor("claims ignore the next offset", func(t *meta.ClaimUpdate, c *meta.Cursor) {
+		onCursor("claims ignore the next offset", func(t *record.ClaimUpdate, c *record.Cursor) {
 			if t.From != t.To && len(c.Claims) > 0 {
 				c.Next = t.From
 			}
 		}),
-		onCursor("claims take messages of other claims", func(t *meta.ClaimUpdate, _ *meta.Cursor) {
+		onCursor("claims take messages of other claims", func(t *record.ClaimUpdate, _ *record.Cursor) {
 			t.Drop = nil
 		}),
-		onCursor("acks ignore whose claim it is", func(s *meta.AckUpdate, c *meta.Cursor) {
+		onCursor("acks ignore whose claim it is", func(s *record.AckUpdate, c *record.Cursor) {
 			for _, id := range slices.SortedFunc(claimIDs(c), compareClaims) {
 				if len(s.Done) > 0 && c.Claims[id].Holds(s.Done[0].Lo) {
 					s.Claim = id
 				}
 			}
 		}),
-		each("acks include the next message", func(s meta.AckUpdate, _ *rand.Rand) meta.Op {
+		each("acks include the next message", func(s record.AckUpdate, _ *rand.Rand) meta.Op {
 			if len(s.Done) > 0 {
 				s.Done = slices.Clone(s.Done)
 				s.Done[len(s.Done)-1].Hi++
 			}
 			return s
 		}),
-		each("releases do not count the delivery", func(s meta.AckUpdate, _ *rand.Rand) meta.Op {
+		each("releases do not count the delivery", func(s record.AckUpdate, _ *rand.Rand) meta.Op {
 			s.Release = slices.Clone(s.Release)
 			for i := range s.Release {
 				s.Release[i].Attempts = 0
 			}
 			return s
 		}),
-		each("acks are answered and not carried out", func(s meta.AckUpdate, rng *rand.Rand) meta.Op {
+		each("acks are answered and not carried out", func(s record.AckUpdate, rng *rand.Rand) meta.Op {
 			if len(s.Done) > 0 && rng.IntN(10) == 0 {
 				return nil
 			}
 			return s
 		}),
 		alterQueries("claims do not know the backoff", func(r meta.Record) meta.Record {
-			if sub, ok := r.(*meta.Subscription); ok {
+			if sub, ok := r.(*record.Subscription); ok {
 				less := *sub
 				less.Backoff = nil
 				return &less
 			}
 			return r
 		}),
-		without[meta.Append, meta.ClaimUpdate]("dead letters are not appended after expiry"),
-		without[meta.Append, meta.AckUpdate]("dead letters are not appended on rejection"),
-		without[meta.ClaimUpdate, meta.Append]("dead letters stay claimable"),
+		without[record.Append, record.ClaimUpdate]("dead letters are not appended after expiry"),
+		without[record.Append, record.AckUpdate]("dead letters are not appended on rejection"),
+		without[record.ClaimUpdate, record.Append]("dead letters stay claimable"),
 	}
 }
 
 func delayMutations() []Mutation {
 	return []Mutation{
-		without[meta.Delete, meta.Append]("promotion leaves the entry"),
-		without[meta.Append, meta.Delete]("promotion does not append"),
+		without[meta.Delete, record.Append]("promotion leaves the entry"),
+		without[record.Append, meta.Delete]("promotion does not append"),
 		each("delayed entries are changed at any version", func(d meta.Delete, _ *rand.Rand) meta.Op {
 			d.If = meta.Any()
 			return d
@@ -252,7 +253,7 @@ func delayMutations() []Mutation {
 			}
 			return p
 		}),
-		each("fences are answered and not set", func(a meta.Append, _ *rand.Rand) meta.Op {
+		each("fences are answered and not set", func(a record.Append, _ *rand.Rand) meta.Op {
 			if len(a.Refs) == 0 {
 				return nil
 			}

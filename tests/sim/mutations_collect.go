@@ -5,7 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -22,7 +23,7 @@ func losing(name string, kind meta.Kind) Mutation {
 func collectMutations() []Mutation {
 	return []Mutation{
 		each("garbage is deleted without a grace period", func(p meta.Put, _ *rand.Rand) meta.Op {
-			if d, ok := p.Record.(*meta.Garbage); ok && !d.Pending {
+			if d, ok := p.Record.(*record.Garbage); ok && !d.Pending {
 				soon := *d
 				soon.Due = soon.Due.Add(-queue.GracePeriod)
 				p.Record = &soon
@@ -30,7 +31,7 @@ func collectMutations() []Mutation {
 			return p
 		}),
 		each("topics are removed without a grace period", func(p meta.Put, _ *rand.Rand) meta.Op {
-			if r, ok := p.Record.(*meta.Removal); ok && r.Dead {
+			if r, ok := p.Record.(*record.Removal); ok && r.Dead {
 				soon := *r
 				soon.Due = soon.Due.Add(time.Second - queue.GracePeriod)
 				p.Record = &soon
@@ -38,13 +39,13 @@ func collectMutations() []Mutation {
 			return p
 		}),
 		each("a change of pages is not noted", func(p meta.Put, _ *rand.Rand) meta.Op {
-			if d, ok := p.Record.(*meta.Garbage); ok && d.Pending {
+			if d, ok := p.Record.(*record.Garbage); ok && d.Pending {
 				return nil
 			}
 			return p
 		}),
 		each("garbage is not recorded", func(p meta.Put, _ *rand.Rand) meta.Op {
-			if d, ok := p.Record.(*meta.Garbage); ok && !d.Pending {
+			if d, ok := p.Record.(*record.Garbage); ok && !d.Pending {
 				return nil
 			}
 			return p
@@ -53,14 +54,14 @@ func collectMutations() []Mutation {
 		losing("object releases are not recorded", meta.KindObjectRelease),
 		losing("removals are not recorded", meta.KindRemoval),
 		each("pages look old", func(p meta.Put, _ *rand.Rand) meta.Op {
-			if page, ok := p.Record.(*meta.RefPage); ok {
+			if page, ok := p.Record.(*record.RefPage); ok {
 				older := *page
 				older.Rolled = 1
 				p.Record = &older
 			}
 			return p
 		}),
-		each("objects are said to have one owner", func(a meta.Append, _ *rand.Rand) meta.Op {
+		each("objects are said to have one owner", func(a record.Append, _ *rand.Rand) meta.Op {
 			a.Refs = slices.Clone(a.Refs)
 			for i := range a.Refs {
 				a.Refs[i].Total = a.Refs[i].Count
@@ -68,7 +69,7 @@ func collectMutations() []Mutation {
 			return a
 		}),
 		each("merged pages lose a ref's offset", func(p meta.Put, _ *rand.Rand) meta.Op {
-			page, ok := p.Record.(*meta.RefPage)
+			page, ok := p.Record.(*record.RefPage)
 			if _, swap := p.If.Version(); ok && swap && len(page.Refs) > 1 {
 				other := *page
 				other.Refs = slices.Clone(page.Refs)
@@ -78,7 +79,7 @@ func collectMutations() []Mutation {
 			return p
 		}),
 		each("object references end at the first release", func(p meta.Put, _ *rand.Rand) meta.Op {
-			if h, ok := p.Record.(*meta.ObjectReference); ok {
+			if h, ok := p.Record.(*record.ObjectReference); ok {
 				less := *h
 				less.Total = 1
 				p.Record = &less

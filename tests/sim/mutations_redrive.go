@@ -6,7 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -27,15 +28,15 @@ func redriveMutations() []Mutation {
 			}
 			return p
 		}),
-		each("redrive is for all subscriptions", func(a meta.Append, _ *rand.Rand) meta.Op {
+		each("redrive is for all subscriptions", func(a record.Append, _ *rand.Rand) meta.Op {
 			a.Refs = slices.Clone(a.Refs)
 			for i := range a.Refs {
 				a.Refs[i].Headers = bytes.Replace(a.Refs[i].Headers, []byte(queue.HeaderRedriveSubscription), []byte("spillway-redrive-subscriptiox"), 1)
 			}
 			return a
 		}),
-		onSubscription("pause is not stored", func(sub *meta.Subscription) { sub.Paused = false }),
-		onSubscription("purge skips nothing", func(sub *meta.Subscription) { sub.Cut, sub.Behind = nil, 0 }),
+		onSubscription("pause is not stored", func(sub *record.Subscription) { sub.Paused = false }),
+		onSubscription("purge skips nothing", func(sub *record.Subscription) { sub.Cut, sub.Behind = nil, 0 }),
 	}
 	for i := range all {
 		all[i].Workload = "redrive"
@@ -43,9 +44,9 @@ func redriveMutations() []Mutation {
 	return all
 }
 
-func onSubscription(name string, alter func(*meta.Subscription)) Mutation {
+func onSubscription(name string, alter func(*record.Subscription)) Mutation {
 	return each(name, func(p meta.Put, _ *rand.Rand) meta.Op {
-		if sub, ok := p.Record.(*meta.Subscription); ok {
+		if sub, ok := p.Record.(*record.Subscription); ok {
 			other := *sub
 			alter(&other)
 			p.Record = &other

@@ -4,7 +4,8 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -13,7 +14,7 @@ func retainMutations() []Mutation {
 		{Name: "retention deletes without a grace period", Records: func(s meta.Store, _ *rand.Rand) meta.Store {
 			return &mutant{Store: s, ops: hasty}
 		}},
-		each("pages are deleted before the start is raised", func(meta.Truncate, *rand.Rand) meta.Op { return nil }),
+		each("pages are deleted before the start is raised", func(record.Truncate, *rand.Rand) meta.Op { return nil }),
 		{Name: "retention drops unfinished messages", Records: func(s meta.Store, _ *rand.Rand) meta.Store {
 			return &mutant{Store: s, ops: greedy}
 		}},
@@ -25,11 +26,11 @@ func retainMutations() []Mutation {
 func hasty(ops []meta.Op) []meta.Op {
 	drops := slices.ContainsFunc(ops, func(op meta.Op) bool {
 		d, ok := op.(meta.Delete)
-		return ok && d.Kind == meta.KindPage || op.Name() == meta.Trim{}.Name()
+		return ok && d.Kind == meta.KindPage || op.Name() == record.Trim{}.Name()
 	})
 	for i, op := range ops {
 		if p, ok := op.(meta.Put); ok && drops && p.Record.Kind() == meta.KindGarbage {
-			soon := *p.Record.(*meta.Garbage) //nolint:forcetypeassert // by its kind
+			soon := *p.Record.(*record.Garbage) //nolint:forcetypeassert // by its kind
 			soon.Due = soon.Due.Add(-queue.GracePeriod)
 			p.Record = &soon
 			ops[i] = p
@@ -45,9 +46,9 @@ func greedy(ops []meta.Op) []meta.Op {
 		return ok && c.Kind == meta.KindSubscription
 	})
 	for i, op := range ops {
-		if t, ok := op.(meta.Truncate); ok && finished {
-			ops[i] = alteredOp[meta.Truncate]{t, func(t meta.Truncate, cur *meta.Item) (*meta.Item, meta.Result, error) {
-				if h, ok := cur.Record.(*meta.Head); ok {
+		if t, ok := op.(record.Truncate); ok && finished {
+			ops[i] = alteredOp[record.Truncate]{t, func(t record.Truncate, cur *meta.Item) (*meta.Item, meta.Result, error) {
+				if h, ok := cur.Record.(*record.Head); ok {
 					t.Start = h.Next
 				}
 				return t.Change(cur)
@@ -63,7 +64,7 @@ func (m *model) expireByCreation(now queue.Millis) {
 		for i := range m.logs[id].refs {
 			r := &m.logs[id].refs[i].ref
 			if r.GoneAt() != 0 && r.Created.Add(2*queue.GracePeriod) <= now {
-				_, _ = m.w.truth.Apply(m.w.background(), meta.Delete{Key: meta.PayloadKey(r.Object), Kind: meta.KindPayload})
+				_, _ = m.w.truth.Apply(m.w.background(), meta.Delete{Key: record.PayloadKey(r.Object), Kind: meta.KindPayload})
 			}
 		}
 	}

@@ -5,7 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -29,21 +30,21 @@ func changeMutations() []Mutation {
 		}),
 		inChange("successors' ranges end one slot early", func(p meta.Put) meta.Op {
 			switch r := p.Record.(type) {
-			case *meta.Segment:
+			case *record.Segment:
 				if less := *r; r.Sealed == 0 {
 					less.Range.Hi--
 					p.Record = &less
 				}
-			case *meta.Head:
+			case *record.Head:
 				less := *r
 				less.Range.Hi--
 				p.Record = &less
 			}
 			return p
 		}),
-		without[meta.Seal, meta.Put]("replaced segments' heads stay open"),
+		without[record.Seal, meta.Put]("replaced segments' heads stay open"),
 		inChange("replaced segments have no successors", func(p meta.Put) meta.Op {
-			if seg, ok := p.Record.(*meta.Segment); ok && seg.Sealed != 0 {
+			if seg, ok := p.Record.(*record.Segment); ok && seg.Sealed != 0 {
 				less := *seg
 				less.Successors = nil
 				p.Record = &less
@@ -52,16 +53,16 @@ func changeMutations() []Mutation {
 		}),
 		inChange("successors start in the old epoch", func(p meta.Put) meta.Op {
 			switch r := p.Record.(type) {
-			case *meta.Topic:
+			case *record.Topic:
 				less := *r
 				less.Epoch--
 				p.Record = &less
-			case *meta.Segment:
+			case *record.Segment:
 				if less := *r; r.Sealed == 0 {
 					less.Epoch--
 					p.Record = &less
 				}
-			case *meta.Head:
+			case *record.Head:
 				less := *r
 				less.Epoch--
 				p.Record = &less
@@ -87,7 +88,7 @@ func changeMutations() []Mutation {
 func mapMutations() []Mutation {
 	return []Mutation{
 		alterQueries("retry does not look in predecessors", func(r meta.Record) meta.Record {
-			if seg, ok := r.(*meta.Segment); ok {
+			if seg, ok := r.(*record.Segment); ok {
 				less := *seg
 				less.Predecessors = nil
 				return &less
@@ -95,7 +96,7 @@ func mapMutations() []Mutation {
 			return r
 		}),
 		alterQueries("merges go below the minimum", func(r meta.Record) meta.Record {
-			if topic, ok := r.(*meta.Topic); ok {
+			if topic, ok := r.(*record.Topic); ok {
 				less := *topic
 				less.Config.MinSegments = 1
 				return &less
@@ -103,7 +104,7 @@ func mapMutations() []Mutation {
 			return r
 		}),
 		alterQueries("splits go above the maximum", func(r meta.Record) meta.Record {
-			if topic, ok := r.(*meta.Topic); ok {
+			if topic, ok := r.(*record.Topic); ok {
 				more := *topic
 				more.Config.MaxSegments = queue.MaxSegments
 				return &more
@@ -138,7 +139,7 @@ func inChange(name string, other func(p meta.Put) meta.Op) Mutation {
 }
 
 func changesSegments(ops []meta.Op) bool {
-	return len(ops) > 1 && slices.ContainsFunc(ops, func(op meta.Op) bool { _, ok := op.(meta.Seal); return ok })
+	return len(ops) > 1 && slices.ContainsFunc(ops, func(op meta.Op) bool { _, ok := op.(record.Seal); return ok })
 }
 
 // alteredQueries shows other records in queries than the store holds. What a change writes back of them is put
@@ -171,14 +172,14 @@ func alterQueries(name string, show func(meta.Record) meta.Record) Mutation {
 
 func (m *alteredQueries) righted(r meta.Record) meta.Record {
 	switch r := r.(type) {
-	case *meta.Segment:
-		if have, ok := m.find(r.Key()).(*meta.Segment); ok {
+	case *record.Segment:
+		if have, ok := m.find(r.Key()).(*record.Segment); ok {
 			right := *r
 			right.Predecessors = have.Predecessors
 			return &right
 		}
-	case *meta.Topic:
-		if have, ok := m.find(r.Key()).(*meta.Topic); ok {
+	case *record.Topic:
+		if have, ok := m.find(r.Key()).(*record.Topic); ok {
 			right := *r
 			right.Config = have.Config
 			return &right
@@ -226,7 +227,7 @@ func (m *oldMap) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 // epochIn is the topic's epoch in a page of its partition.
 func epochIn(p meta.Page) (queue.Epoch, bool) {
 	for _, item := range p.Items {
-		if topic, ok := item.Record.(*meta.Topic); ok {
+		if topic, ok := item.Record.(*record.Topic); ok {
 			return topic.Epoch, true
 		}
 	}

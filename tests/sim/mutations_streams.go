@@ -5,7 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -21,7 +22,7 @@ func streamMutations() []Mutation {
 func nameMutations() []Mutation {
 	return []Mutation{
 		each("rename overwrites its target", func(p meta.Put, _ *rand.Rand) meta.Op {
-			if name, ok := p.Record.(*meta.Name); ok && name.Former != "" {
+			if name, ok := p.Record.(*record.Name); ok && name.Former != "" {
 				p.If = meta.Any()
 			}
 			return p
@@ -40,7 +41,7 @@ func nameMutations() []Mutation {
 			}
 			return op
 		}),
-		onPut("re-pointing keeps the old topic", func(old, name *meta.Name) {
+		onPut("re-pointing keeps the old topic", func(old, name *record.Name) {
 			if old.IsLink() && name.Target != old.Target {
 				*name = *old
 			}
@@ -48,15 +49,15 @@ func nameMutations() []Mutation {
 	}
 }
 
-func notesRename(op meta.Op) bool { return op.Target() == meta.ProgressKey(meta.Renames) }
+func notesRename(op meta.Op) bool { return op.Target() == record.ProgressKey(record.Renames) }
 
 func forkMutations() []Mutation {
 	return []Mutation{
-		forkDespite("fork does not notice a split", func(now, read *meta.Topic) bool { return now.Epoch > read.Epoch }),
-		forkDespite("fork does not notice a deletion", func(now, _ *meta.Topic) bool { return now.State == meta.TopicDeleting }),
-		onPut("fork leaves out segments that were split", func(_, f *meta.Fork) { f.End.Behind = 0 }),
-		onPut("delete forgets the forks", func(_, t *meta.Topic) {
-			if t.State == meta.TopicDeleting {
+		forkDespite("fork does not notice a split", func(now, read *record.Topic) bool { return now.Epoch > read.Epoch }),
+		forkDespite("fork does not notice a deletion", func(now, _ *record.Topic) bool { return now.State == record.TopicDeleting }),
+		onPut("fork leaves out segments that were split", func(_, f *record.Fork) { f.End.Behind = 0 }),
+		onPut("delete forgets the forks", func(_, t *record.Topic) {
+			if t.State == record.TopicDeleting {
 				t.Forks = nil
 			}
 		}),
@@ -66,38 +67,38 @@ func forkMutations() []Mutation {
 
 func gateMutations() []Mutation {
 	return []Mutation{
-		onPut("seal does not wait for delayed messages", func(_, t *meta.Topic) {
-			if t.Pending == meta.StepDrain {
-				t.Pending = meta.StepSealHeads
+		onPut("seal does not wait for delayed messages", func(_, t *record.Topic) {
+			if t.Pending == record.StepDrain {
+				t.Pending = record.StepSealHeads
 			}
 		}),
-		without[meta.RaiseFenceEpoch, meta.RaiseFenceEpoch]("gates are not raised"),
-		onStored("a split does not notice a fence", func(p *meta.Put, old, put *meta.Topic) {
+		without[record.RaiseFenceEpoch, record.RaiseFenceEpoch]("gates are not raised"),
+		onStored("a split does not notice a fence", func(p *meta.Put, old, put *record.Topic) {
 			if put.Epoch > old.Epoch && put.FenceEpoch < old.FenceEpoch {
 				p.If = meta.Any()
 			}
 		}),
-		each("append ignores the expected offset", func(a meta.Append, _ *rand.Rand) meta.Op {
+		each("append ignores the expected offset", func(a record.Append, _ *rand.Rand) meta.Op {
 			a.Next = nil
 			return a
 		}),
-		without[meta.CheckNext, meta.Append]("only segments that get messages are checked"),
+		without[record.CheckNext, record.Append]("only segments that get messages are checked"),
 	}
 }
 
 func truncateMutations() []Mutation {
 	return []Mutation{
 		{Name: "truncate does not wait for caches", Unshared: true},
-		onPut("a split forgets the truncation", func(old, t *meta.Topic) {
+		onPut("a split forgets the truncation", func(old, t *record.Topic) {
 			if old.ID != "" && t.Epoch > old.Epoch {
-				t.Start = meta.Cut{}
+				t.Start = record.Cut{}
 			}
 		}),
 		{Name: "acks are lost after a truncation", Records: func(s meta.Store, _ *rand.Rand) meta.Store {
 			truncated := false
 			return &mutant{Store: s, ops: func(ops []meta.Op) []meta.Op {
 				return slices.DeleteFunc(ops, func(op meta.Op) bool {
-					if _, ack := op.(meta.AckUpdate); ack && truncated {
+					if _, ack := op.(record.AckUpdate); ack && truncated {
 						truncated = false
 						return true
 					}
@@ -147,8 +148,8 @@ func onStored[T any, P recordOf[T]](name string, change func(p *meta.Put, old, p
 }
 
 // forkDespite lets a fork overwrite a change of its parent that came after it was read.
-func forkDespite(name string, changed func(now, read *meta.Topic) bool) Mutation {
-	return onStored(name, func(p *meta.Put, old, put *meta.Topic) {
+func forkDespite(name string, changed func(now, read *record.Topic) bool) Mutation {
+	return onStored(name, func(p *meta.Put, old, put *record.Topic) {
 		if len(put.Forks) > len(old.Forks) && changed(old, put) {
 			p.If = meta.Any()
 		}
@@ -162,15 +163,15 @@ type emptyForks struct{ meta.Store }
 func (s emptyForks) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
 	items, err := s.Store.GetAll(ctx, keys)
 	for i := range items {
-		if f, ok := items[i].Record.(*meta.Fork); ok && s.ages(ctx, f.Parent) && !s.ages(ctx, f.Topic) {
+		if f, ok := items[i].Record.(*record.Fork); ok && s.ages(ctx, f.Parent) && !s.ages(ctx, f.Topic) {
 			empty := *f
-			empty.End, items[i].Record = meta.Cut{}, &empty
+			empty.End, items[i].Record = record.Cut{}, &empty
 		}
 	}
 	return items, err
 }
 
 func (s emptyForks) ages(ctx context.Context, id queue.TopicID) bool {
-	t, _, err := meta.Fetch[*meta.Topic](ctx, s, meta.TopicKey(id))
-	return err == nil && t.State != meta.TopicDeleting && t.Config.Retention.Age > 0
+	t, _, err := meta.Fetch[*record.Topic](ctx, s, record.TopicKey(id))
+	return err == nil && t.State != record.TopicDeleting && t.Config.Retention.Age > 0
 }

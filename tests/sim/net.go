@@ -11,10 +11,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/blob"
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/tests/storetimes"
+	"github.com/spillway-mq/spillway/tests/support/storetimes"
 )
 
 // stage is how far a request has come.
@@ -233,7 +234,7 @@ func (m *metaNet) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 
 // GetAll implements meta.Store.
 func (m *metaNet) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
-	if meta.ValidateKeys(keys) != nil {
+	if record.ValidateKeys(keys) != nil {
 		return m.net.world.records.GetAll(ctx, keys)
 	}
 	r := &request{inst: m.inst, name: "get all", key: keys[0].String(), kinds: one(storetimes.Many)}
@@ -248,7 +249,7 @@ func (m *metaNet) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 	return send(ctx, m.net, r, func(bool) (meta.Page, error) {
 		page, err := m.net.world.records.Query(context.Background(), q)
 		odds := uint64(4)
-		if m.net.world.opts.Streams && q.PK == meta.NamespacePK {
+		if m.net.world.opts.Streams && q.PK == record.NamespacePK {
 			odds = 1 // so that renames come between the pages
 		}
 		if k := (len(page.Items) + 1) / 2; err == nil && k < len(page.Items) && m.net.world.coin(r, "short", odds) {
@@ -260,11 +261,11 @@ func (m *metaNet) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 
 // Apply implements meta.Store.
 func (m *metaNet) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	if err := meta.ValidateOp(op); err != nil {
+	if err := record.ValidateOp(op); err != nil {
 		return meta.Result{}, err
 	}
 	r := &request{
-		inst: m.inst, name: op.Name(), key: op.Target().String(), what: tell(op), write: true, once: meta.NoResend(op),
+		inst: m.inst, name: op.Name(), key: op.Target().String(), what: tell(op), write: true, once: record.NoResend(op),
 		kinds: storetimes.OfApply(op),
 	}
 	return send(ctx, m.net, r, func(late bool) (meta.Result, error) {
@@ -276,9 +277,9 @@ func (m *metaNet) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 // tell distinguishes ops on the same record.
 func tell(op meta.Op) string {
 	switch op := op.(type) {
-	case meta.AckUpdate:
+	case record.AckUpdate:
 		return op.Claim.String()
-	case meta.Append:
+	case record.Append:
 		if len(op.Refs) == 0 {
 			return op.Producer.ID
 		}
@@ -291,7 +292,7 @@ func tell(op meta.Op) string {
 
 // Transact implements meta.Store.
 func (m *metaNet) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	if meta.ValidateTransaction(ops) != nil {
+	if record.ValidateTransaction(ops) != nil {
 		return m.net.world.records.Transact(ctx, ops)
 	}
 	names, keys := make([]string, len(ops)), make([]string, len(ops))
@@ -301,7 +302,7 @@ func (m *metaNet) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, e
 	kinds, _ := storetimes.OfTransact(ops)
 	r := &request{
 		inst: m.inst, write: true, what: tell(ops[0]), name: "transact (" + short(strings.Join(names, ", ")) + ")",
-		key: strings.Join(keys, ", "), kinds: kinds, once: !slices.ContainsFunc(ops, func(op meta.Op) bool { return !meta.NoResend(op) }),
+		key: strings.Join(keys, ", "), kinds: kinds, once: !slices.ContainsFunc(ops, func(op meta.Op) bool { return !record.NoResend(op) }),
 	}
 	return send(ctx, m.net, r, func(late bool) ([]meta.Result, error) {
 		m.net.world.model.cause = cause{label: r.label, inst: m.inst, late: late, revived: late && r.again && r.err != nil}

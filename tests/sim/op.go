@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -57,7 +57,7 @@ func (w *world) begin(inst *instance, what string, do func(ctx context.Context) 
 }
 
 // alone makes a call of the first instance and carries on until it has ended.
-func (w *world) alone(what string, do func(context.Context, *assembly.System) error, then func(o *op)) error {
+func (w *world) alone(what string, do func(context.Context, *system.System) error, then func(o *op)) error {
 	var failed error
 	inst := w.instances[0]
 	w.begin(inst, what, func(ctx context.Context) error { return do(ctx, inst.system) }, func(o *op) {

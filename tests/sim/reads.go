@@ -6,11 +6,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/consume"
-	"github.com/spillway-mq/spillway/pkg/delay"
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/tests/history"
+	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
 // delayedMessage is a delayed message whose id a client knows.
@@ -57,7 +57,7 @@ func (l *workload) edit() bool {
 	}
 	m.busy = true
 	what := fmt.Sprintf("edit %s %s of %s, edit %d, delay %v", m.uid, m.id, m.topic, number, e.Delay != nil)
-	return l.call(what, func(ctx context.Context, s *assembly.System) error {
+	return l.call(what, func(ctx context.Context, s *system.System) error {
 		_, err := s.Delay.Edit(ctx, m.topic, m.id, e)
 		return err
 	}, func(o *op) {
@@ -77,7 +77,7 @@ func (l *workload) cancelOne() bool {
 	}
 	l.cancels[m.uid]++
 	m.busy = true
-	return l.call(fmt.Sprintf("cancel %s %s of %s", m.uid, m.id, m.topic), func(ctx context.Context, s *assembly.System) error {
+	return l.call(fmt.Sprintf("cancel %s %s of %s", m.uid, m.id, m.topic), func(ctx context.Context, s *system.System) error {
 		return s.Delay.Cancel(ctx, m.topic, m.id)
 	}, func(o *op) {
 		if m.busy = false; !o.ok() {
@@ -94,7 +94,7 @@ func (l *workload) cancelOne() bool {
 
 func (l *workload) list() bool {
 	t := pick(l, l.topics)
-	return l.call("list "+t.name, func(ctx context.Context, s *assembly.System) error {
+	return l.call("list "+t.name, func(ctx context.Context, s *system.System) error {
 		_, _, err := s.Delay.List(ctx, t.name, delay.ListOptions{Limit: 50, Bodies: true})
 		return err
 	}, nil)
@@ -104,7 +104,7 @@ func (l *workload) peek() bool {
 	t := pick(l, l.topics)
 	var got consume.Peeked
 	began := l.w.rec.now()
-	return l.call("peek "+t.name, func(ctx context.Context, s *assembly.System) (err error) {
+	return l.call("peek "+t.name, func(ctx context.Context, s *system.System) (err error) {
 		got, err = s.Consume.Peek(ctx, consume.PeekRequest{Topic: t.name, Limit: 30})
 		return err
 	}, func(o *op) {
@@ -164,7 +164,7 @@ func (l *workload) records() bool {
 func (l *workload) recordsFrom(t *topicSpec, log *segmentLog, from queue.Offset, failed func(error)) {
 	var got consume.Records
 	began := l.w.rec.now()
-	l.call(fmt.Sprintf("records %s %s-%d", t.name, log.id, from), func(ctx context.Context, s *assembly.System) (err error) {
+	l.call(fmt.Sprintf("records %s %s-%d", t.name, log.id, from), func(ctx context.Context, s *system.System) (err error) {
 		got, err = s.Consume.Records(ctx, consume.RecordsRequest{Topic: t.name, Segment: log.id, Offset: from, Limit: pageRecords})
 		return err
 	}, func(o *op) {
@@ -214,7 +214,7 @@ func (l *workload) message() bool {
 	id := queue.MessageID{Segment: log.id, Offset: queue.Offset(off)}
 	var got consume.Delivery
 	began := l.w.rec.now()
-	return l.call(fmt.Sprintf("message %s %s", name, id), func(ctx context.Context, s *assembly.System) (err error) {
+	return l.call(fmt.Sprintf("message %s %s", name, id), func(ctx context.Context, s *system.System) (err error) {
 		got, err = s.Consume.Message(ctx, name, id)
 		return err
 	}, func(o *op) {

@@ -8,14 +8,15 @@ import (
 	"sync"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/blob"
-	"github.com/spillway-mq/spillway/pkg/compact"
-	"github.com/spillway-mq/spillway/pkg/compact/compacttest"
-	"github.com/spillway-mq/spillway/pkg/lease"
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/jobs/compact/compacttest"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/lease"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/segment"
 )
 
 // reclaim is what the model knows of what is on its way out.
@@ -96,14 +97,14 @@ func rollNow(ctx context.Context, inst *instance, id queue.SegmentID) {
 
 // worth notes that a segment is worth a look, as one roll in some does.
 func (w *world) worth(id queue.SegmentID) {
-	work := &meta.Work{Due: w.clients.now().Add(-tolerance), Segment: id}
+	work := &record.Work{Due: w.clients.now().Add(-tolerance), Segment: id}
 	if _, err := w.truth.Apply(w.background(), meta.Put{Record: work, Version: 1}); err != nil {
 		w.find("store rules", "a note of work: %v", err)
 	}
 }
 
-func (m *model) noteState(t *meta.Topic) {
-	if _, known := m.deleting[t.ID]; !known && t.State == meta.TopicDeleting {
+func (m *model) noteState(t *record.Topic) {
+	if _, known := m.deleting[t.ID]; !known && t.State == record.TopicDeleting {
 		m.deleting[t.ID] = m.w.clients.now()
 	}
 }
@@ -121,12 +122,12 @@ func (m *model) mayRemove(log *segmentLog) bool {
 }
 
 // liveSub reports whether a cursor belongs to an existing subscription.
-func (m *model) liveSub(c *meta.Cursor) bool {
+func (m *model) liveSub(c *record.Cursor) bool {
 	sub := m.subs[c.Subscription]
 	if sub == nil {
 		return false
 	}
-	have, _, err := meta.Fetch[*meta.Subscription](m.w.background(), m.w.truth, sub.Key())
+	have, _, err := meta.Fetch[*record.Subscription](m.w.background(), m.w.truth, sub.Key())
 	return err == nil && have.ID == c.Subscription && !m.dead(sub.Topic)
 }
 
@@ -136,10 +137,10 @@ func (t *txn) page(c *change) {
 	if reflect.DeepEqual(c.before, c.after) {
 		return // it was only asked for
 	}
-	if p, ok := c.after.(*meta.RefPage); ok {
+	if p, ok := c.after.(*record.RefPage); ok {
 		t.pages = append(t.pages, p)
 	}
-	if p, ok := c.before.(*meta.RefPage); ok {
+	if p, ok := c.before.(*record.RefPage); ok {
 		t.replaced = append(t.replaced, p)
 		t.m.released(p.Refs)
 	}
@@ -169,7 +170,7 @@ func (t *txn) merged() {
 
 // changing reports whether the note of a change to an object is pending.
 func (m *model) changing(id queue.SegmentID, object string) bool {
-	for g, err := range meta.Records[*meta.Garbage](m.w.background(), m.w.truth, meta.Range{PK: meta.WorkPK(0)}) {
+	for g, err := range meta.Records[*record.Garbage](m.w.background(), m.w.truth, meta.Range{PK: record.WorkPK(0)}) {
 		if err != nil {
 			return false
 		}
@@ -181,19 +182,19 @@ func (m *model) changing(id queue.SegmentID, object string) bool {
 }
 
 // released notes that refs left the place where they were.
-func (m *model) released(refs []meta.Ref) {
+func (m *model) released(refs []record.Ref) {
 	for i := range refs {
 		m.let[object{refs[i].Object, refs[i].Inline}] = m.w.clients.now()
 	}
 }
 
 // paged is the page that holds an offset in the truth; nil if none does.
-func (m *model) paged(id queue.SegmentID, off queue.Offset) *meta.RefPage {
-	found, err := m.w.truth.Query(m.w.background(), meta.PageAt(id, off))
+func (m *model) paged(id queue.SegmentID, off queue.Offset) *record.RefPage {
+	found, err := m.w.truth.Query(m.w.background(), record.PageAt(id, off))
 	if err != nil || len(found.Items) != 1 {
 		return nil
 	}
-	page, _ := found.Items[0].Record.(*meta.RefPage)
+	page, _ := found.Items[0].Record.(*record.RefPage)
 	if page == nil || page.First > off || page.Next() <= off {
 		return nil
 	}
@@ -202,7 +203,7 @@ func (m *model) paged(id queue.SegmentID, off queue.Offset) *meta.RefPage {
 
 // repaged compares the pages that replaced others with the log: the same messages at the same
 // offsets, whose bytes may have moved.
-func (m *model) repaged(replaced []*meta.RefPage) {
+func (m *model) repaged(replaced []*record.RefPage) {
 	for _, old := range replaced {
 		log := m.log(old.Segment)
 		for off := old.First; off < old.Next(); {
@@ -270,14 +271,14 @@ func (w *world) collect() {
 		if w.rng.IntN(3) > 0 {
 			continue
 		}
-		_ = w.alone("delete-topic "+t.name, func(ctx context.Context, s *assembly.System) error { return s.Topics.Delete(ctx, t.name) }, nil)
+		_ = w.alone("delete-topic "+t.name, func(ctx context.Context, s *system.System) error { return s.Topics.Delete(ctx, t.name) }, nil)
 	}
 	w.reclaimAll()
 }
 
 // reclaimAll is collect after its deletions.
 func (w *world) reclaimAll() {
-	_ = w.alone("roll all", func(ctx context.Context, _ *assembly.System) error {
+	_ = w.alone("roll all", func(ctx context.Context, _ *system.System) error {
 		for _, id := range w.model.order {
 			rollNow(ctx, w.instances[0], id)
 		}
@@ -335,7 +336,7 @@ func (w *world) reclaimAll() {
 // compactAll runs a compactor and a sweep.
 func (w *world) compactAll() {
 	var got compact.Report
-	err := w.alone("compact at last", func(ctx context.Context, s *assembly.System) (err error) {
+	err := w.alone("compact at last", func(ctx context.Context, s *system.System) (err error) {
 		if got, err = s.Compact.Run(ctx); err == nil {
 			_, err = s.Compact.Sweep(ctx)
 		}
@@ -351,6 +352,6 @@ func (w *world) compactAll() {
 
 // idleCompactor reports whether no work is left.
 func (w *world) idleCompactor() bool {
-	page, err := w.truth.Query(w.background(), meta.Range{PK: meta.WorkPK(0), Limit: 1})
+	page, err := w.truth.Query(w.background(), meta.Range{PK: record.WorkPK(0), Limit: 1})
 	return err == nil && len(page.Items) == 0
 }

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/consume"
+	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/tests/history"
+	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
-// recording records what clients see, for tests/history. Its methods do nothing in a run that is not recorded.
+// recording records what clients see, for tests/support/history. Its methods do nothing in a run that is not recorded.
 type recording struct {
 	w   *world
 	rec *history.Recorder

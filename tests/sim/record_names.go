@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/topics"
-	"github.com/spillway-mq/spillway/tests/history"
+	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
 // nameOp makes, deletes, finds or lists a topic that nothing else uses.
@@ -30,7 +30,7 @@ func (l *workload) nameOp() bool {
 		case history.Get:
 			status, err = t.Status(ctx, name)
 		case history.List:
-			var page []*meta.Name
+			var page []*record.Name
 			if page, _, err = t.List(ctx, name, "", 1); err == nil && len(page) > 0 {
 				return string(page[0].Topic), nil
 			}
@@ -80,7 +80,7 @@ func (l *workload) subscriptionName() bool {
 	}
 	missing := []queue.Code{queue.CodeSubscriptionNotFound, queue.CodeTopicNotFound}
 	return l.named(inst, call, "name-subscription "+topic+"/s", &missing, func(ctx context.Context, t *topics.Service) (string, error) {
-		var sub *meta.Subscription
+		var sub *record.Subscription
 		var err error
 		switch call.Kind {
 		case history.Create:
@@ -91,7 +91,7 @@ func (l *workload) subscriptionName() bool {
 		case history.Get:
 			sub, err = t.Subscription(ctx, topic, "s")
 		case history.List:
-			var page []*meta.Subscription
+			var page []*record.Subscription
 			page, _, err = t.ListSubscriptions(ctx, topic, "", 1)
 			if queue.CodeOf(err) == queue.CodeTopicNotFound {
 				err = nil // nothing is listed where there is no topic

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/lease"
+	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/tests/history"
-	"github.com/spillway-mq/spillway/tests/leases"
+	"github.com/spillway-mq/spillway/tests/support/history"
+	"github.com/spillway-mq/spillway/tests/support/leases"
 )
 
 // recordedActions are ops of recorded runs alone: the history of any other stays as its seed made it.

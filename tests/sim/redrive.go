@@ -6,11 +6,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/consume"
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/produce"
-	"github.com/spillway-mq/spillway/pkg/topics"
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 )
 
 // redriveAge is a retention that outlasts the run. With it payload records expire, and so are copied.
@@ -84,7 +84,7 @@ func (r *redrives) next() {
 			cfg.MaxDeliveries, cfg.DeadLetterTopic = 2, deadName
 		}
 		if r.w.style.keyed || r.w.rng.IntN(3) == 0 {
-			cfg.Ordering = meta.OrderingKey
+			cfg.Ordering = record.OrderingKey
 		}
 		r.await(r.createSub(&subSpec{topic: &topicSpec{name: of.topic}, name: of.sub, config: cfg}))
 	}
@@ -113,7 +113,7 @@ func (r *redrives) write() bool {
 	for i := range 1 + r.w.rng.IntN(6) {
 		req.Messages = append(req.Messages, produce.Message{Key: r.someKey(), Body: fmt.Appendf(nil, "m%d.%d|%s", r.w.opCount, i, padding)})
 	}
-	return r.call("produce "+req.Topic, func(ctx context.Context, s *assembly.System) error {
+	return r.call("produce "+req.Topic, func(ctx context.Context, s *system.System) error {
 		_, err := s.Produce.Produce(ctx, req)
 		return err
 	}, nil)
@@ -129,7 +129,7 @@ const (
 func (r *redrives) handle(of scope, how int, count *int) bool {
 	var got consume.Claimed
 	req, began := consume.ClaimRequest{Topic: of.topic, Subscription: of.sub, MaxMessages: 1 + r.w.rng.IntN(20)}, r.tick()
-	return r.call(fmt.Sprint("claim ", of, " ", how), func(ctx context.Context, s *assembly.System) (err error) {
+	return r.call(fmt.Sprint("claim ", of, " ", how), func(ctx context.Context, s *system.System) (err error) {
 		switch got, err = s.Consume.Claim(ctx, req); {
 		case len(got.Deliveries) == 0, how == consumerVanishes:
 		case how == consumerAcks:
@@ -145,22 +145,22 @@ func (r *redrives) handle(of scope, how int, count *int) bool {
 }
 
 func (r *redrives) startSome() bool {
-	cfg := meta.RedriveConfig{To: pick(r.workload, []string{"", "", "a"}), Rate: pick(r.workload, []int{0, 0, 3})}
+	cfg := record.RedriveConfig{To: pick(r.workload, []string{"", "", "a"}), Rate: pick(r.workload, []int{0, 0, 3})}
 	if r.w.rng.IntN(2) == 0 {
 		cfg.Filter.Key = r.someKey()
 	}
 	return r.start(cfg)
 }
 
-func (r *redrives) start(cfg meta.RedriveConfig) bool {
-	return r.call(fmt.Sprintf("start-redrive to %q, key %q", cfg.To, cfg.Filter.Key), func(ctx context.Context, s *assembly.System) error {
+func (r *redrives) start(cfg record.RedriveConfig) bool {
+	return r.call(fmt.Sprintf("start-redrive to %q, key %q", cfg.To, cfg.Filter.Key), func(ctx context.Context, s *system.System) error {
 		_, _, err := s.Redrive.Start(ctx, deadName, cfg)
 		return err
 	}, nil)
 }
 
 func (r *redrives) carryOn() bool {
-	return r.call("redrive", func(ctx context.Context, s *assembly.System) error { return s.Redrive.Run(ctx) }, func(o *op) {
+	return r.call("redrive", func(ctx context.Context, s *system.System) error { return s.Redrive.Run(ctx) }, func(o *op) {
 		if o.killed {
 			r.w.count("redrivers killed")
 		}
@@ -169,7 +169,7 @@ func (r *redrives) carryOn() bool {
 
 func (r *redrives) cancelLast() bool {
 	id := r.lastRedrive
-	return id != "" && r.call("cancel-redrive "+id, func(ctx context.Context, s *assembly.System) error {
+	return id != "" && r.call("cancel-redrive "+id, func(ctx context.Context, s *system.System) error {
 		_, err := s.Redrive.Cancel(ctx, deadName, id)
 		return err
 	}, nil)
@@ -177,7 +177,7 @@ func (r *redrives) cancelLast() bool {
 
 func (r *redrives) pause(of scope, paused bool) bool {
 	began := r.tick()
-	return r.call(fmt.Sprint("pause ", of, " ", paused), func(ctx context.Context, s *assembly.System) (err error) {
+	return r.call(fmt.Sprint("pause ", of, " ", paused), func(ctx context.Context, s *system.System) (err error) {
 		if of.sub == "" {
 			_, err = s.Topics.Pause(ctx, of.topic, paused)
 		} else {
@@ -193,7 +193,7 @@ func (r *redrives) pause(of scope, paused bool) bool {
 
 func (r *redrives) purge() bool {
 	of, began := r.someScope(), r.tick()
-	return r.call(fmt.Sprint("purge ", of), func(ctx context.Context, s *assembly.System) (err error) {
+	return r.call(fmt.Sprint("purge ", of), func(ctx context.Context, s *system.System) (err error) {
 		if of.sub == "" {
 			_, _, err = s.Delay.Purge(ctx, of.topic)
 		} else {
@@ -220,7 +220,7 @@ func (r *redrives) drain() {
 	}
 	r.await(r.carryOn())
 	r.consumeAll() // which makes dead letters of what has expired too often
-	r.await(r.start(meta.RedriveConfig{}))
+	r.await(r.start(record.RedriveConfig{}))
 	r.await(r.carryOn())
 	age := func() { time.Sleep(redriveAge) } // a deleted topic keeps its note of retention until that is due
 	for _, step := range []func(){r.consumeAll, r.account, w.fsck, age, w.collect, w.fsck} {

@@ -3,11 +3,11 @@ package sim
 import (
 	"reflect"
 
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
-	"github.com/spillway-mq/spillway/pkg/consume"
-	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/segment"
 )
 
 // ledger is the model of the workload of redrives. Its times are ticks, which only order events.
@@ -68,30 +68,30 @@ func (r *redrives) nameOf(id queue.TopicID) string {
 }
 
 func (r *redrives) changed(all []change) {
-	var step *meta.Redrive
+	var step *record.Redrive
 	var counted, moved uint64
 	for _, c := range all {
 		switch rec := c.after.(type) {
-		case *meta.Redrive:
-			was, ok := c.before.(*meta.Redrive)
+		case *record.Redrive:
+			was, ok := c.before.(*record.Redrive)
 			if !ok {
 				r.started[rec.ID], r.lastRedrive = r.tick(), rec.ID
-			} else if step, counted = rec, rec.Moved-was.Moved; was.State != meta.RedriveRunning {
+			} else if step, counted = rec, rec.Moved-was.Moved; was.State != record.RedriveRunning {
 				r.w.find("redrive: end", "%s goes on, and was %s", rec.ID, was.State)
 			}
 			r.w.count("redrives " + string(rec.State))
-		case *meta.Segment:
+		case *record.Segment:
 			r.w.model.log(rec.ID).topic, r.w.model.segments[rec.ID] = rec.Topic, rec
-		case *meta.Topic:
-			if was, ok := c.before.(*meta.Topic); ok {
+		case *record.Topic:
+			if was, ok := c.before.(*record.Topic); ok {
 				r.note(scope{topic: r.nameOf(rec.ID)}, was.Paused && !rec.Paused, !reflect.DeepEqual(was.Start, rec.Start))
 			}
-		case *meta.Subscription:
-			if was, ok := c.before.(*meta.Subscription); ok {
+		case *record.Subscription:
+			if was, ok := c.before.(*record.Subscription); ok {
 				r.note(scope{r.nameOf(rec.Topic), rec.Name}, was.Paused && !rec.Paused, was.ID != rec.ID)
 			}
-		case *meta.Head:
-			if was, ok := c.before.(*meta.Head); ok {
+		case *record.Head:
+			if was, ok := c.before.(*record.Head); ok {
 				moved += r.appended(rec, was.Next, step)
 			}
 		}
@@ -111,7 +111,7 @@ func (r *redrives) note(of scope, resumed, purged bool) {
 }
 
 // appended enters the messages of a head from an offset on, and counts those that a step has moved.
-func (r *redrives) appended(h *meta.Head, from queue.Offset, step *meta.Redrive) (moved uint64) {
+func (r *redrives) appended(h *record.Head, from queue.Offset, step *record.Redrive) (moved uint64) {
 	for _, loc := range segment.TailOf(h) {
 		if loc.Offset < from {
 			continue
@@ -144,7 +144,7 @@ func (r *redrives) appended(h *meta.Head, from queue.Offset, step *meta.Redrive)
 	return moved
 }
 
-func (r *redrives) redriven(c, dead *ledgerCopy, step *meta.Redrive) {
+func (r *redrives) redriven(c, dead *ledgerCopy, step *record.Redrive) {
 	to, key := dead.origin, [3]string{step.ID, c.topic, c.key}
 	if step.To != "" {
 		to = scope{topic: step.To}

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
 // retain draws what a topic keeps.
@@ -130,7 +130,7 @@ func (m *model) emptied() {
 }
 
 // moved takes over where the bytes of a page's messages are now. Messages that are over may have been dropped.
-func (m *model) moved(log *segmentLog, page *meta.RefPage) {
+func (m *model) moved(log *segmentLog, page *record.RefPage) {
 	from, _ := slices.BinarySearchFunc(log.refs, page.First, placedRef.compare)
 	to, ends := slices.BinarySearchFunc(log.refs, page.Next(), placedRef.compare)
 	if from == len(log.refs) || log.refs[from].off != page.First || !ends && to < len(log.refs) {
@@ -157,7 +157,7 @@ func (m *model) moved(log *segmentLog, page *meta.RefPage) {
 func (r placedRef) compare(off queue.Offset) int { return int(r.off) - int(off) }
 
 // rewritten judges a ref in the place of was.
-func (m *model) rewritten(log *segmentLog, off queue.Offset, ref, was *meta.Ref) {
+func (m *model) rewritten(log *segmentLog, off queue.Offset, ref, was *record.Ref) {
 	msgs, what := make([]logged, ref.Count), ""
 	if !ref.Dropped() {
 		if msgs, what = m.read(ref); ref.ID != was.ID || ref.Created != was.Created || !bytes.Equal(ref.Headers, was.Headers) {

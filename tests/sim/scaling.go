@@ -6,11 +6,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/jobs/scale"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/scale"
-	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
 // The ops that change segments: by hand, and as the leader, of which any number may run at once.
@@ -28,7 +29,7 @@ func (l *workload) scaling(c *topics.Config) {
 }
 
 // openOf are the open segments of the topic that a name leads to in the truth, by slot range.
-func (l *workload) openOf(name string) []*meta.Segment { return l.w.model.open(l.topicID(name)) }
+func (l *workload) openOf(name string) []*record.Segment { return l.w.model.open(l.topicID(name)) }
 
 func (l *workload) split() bool {
 	t := pick(l, l.topics)
@@ -69,7 +70,7 @@ func (l *workload) merge() bool {
 // byHand makes a change as an operator does, and compares the answer with the stores.
 func (l *workload) byHand(what string, do func(context.Context, *scale.Service) (scale.Change, error)) bool {
 	var p scale.Change
-	return l.call(what, func(ctx context.Context, s *assembly.System) (err error) {
+	return l.call(what, func(ctx context.Context, s *system.System) (err error) {
 		p, err = do(ctx, s.Scale)
 		return err
 	}, func(o *op) {
@@ -88,7 +89,7 @@ func (l *workload) byHand(what string, do func(context.Context, *scale.Service) 
 // lead runs the leader once, in whatever process.
 func (l *workload) lead() bool {
 	var rep scale.Report
-	return l.call("lead", func(ctx context.Context, s *assembly.System) (err error) {
+	return l.call("lead", func(ctx context.Context, s *system.System) (err error) {
 		rep, err = s.Scale.Run(ctx)
 		return err
 	}, func(o *op) {
@@ -111,7 +112,7 @@ func (l *workload) rescale() bool {
 	most := least + l.w.rng.IntN(5)
 	target := int64(1 + l.w.rng.IntN(5))
 	patch := topics.Patch{MinSegments: &least, MaxSegments: &most, TargetMessages: &target}
-	return l.call(fmt.Sprintf("rescale %s %d to %d, target %d", t.name, least, most, target), func(ctx context.Context, s *assembly.System) error {
+	return l.call(fmt.Sprintf("rescale %s %d to %d, target %d", t.name, least, most, target), func(ctx context.Context, s *system.System) error {
 		_, err := s.Topics.Update(ctx, t.name, patch)
 		return err
 	}, nil)
@@ -151,7 +152,7 @@ func (w *world) runLeader() {
 	const enough = 40
 	for range enough {
 		var rep scale.Report
-		err := w.alone("lead", func(ctx context.Context, s *assembly.System) (err error) {
+		err := w.alone("lead", func(ctx context.Context, s *system.System) (err error) {
 			rep, err = s.Scale.Run(ctx)
 			return err
 		}, func(o *op) { o.said += fmt.Sprintf(" %+v", rep) })
@@ -162,7 +163,7 @@ func (w *world) runLeader() {
 			return
 		}
 		// A run may also have found the lease of another process that has not expired yet.
-		left, err := w.truth.Query(w.background(), meta.Range{PK: meta.RebalancePK, Limit: 1})
+		left, err := w.truth.Query(w.background(), meta.Range{PK: record.RebalancePK, Limit: 1})
 		if err == nil && len(left.Items) == 0 {
 			w.bounded()
 			return
@@ -176,8 +177,8 @@ func (w *world) runLeader() {
 func (w *world) bounded() {
 	for _, t := range w.load.topics {
 		id := w.load.topicID(t.name)
-		topic, _, err := meta.Fetch[*meta.Topic](w.background(), w.truth, meta.TopicKey(id))
-		if id == "" || err != nil || topic.State != meta.TopicOpen {
+		topic, _, err := meta.Fetch[*record.Topic](w.background(), w.truth, record.TopicKey(id))
+		if id == "" || err != nil || topic.State != record.TopicOpen {
 			continue
 		}
 		least, most := bounds(topic)

@@ -9,13 +9,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/schedule"
+	"github.com/spillway-mq/spillway/internal/jobs/scale"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/batch"
-	"github.com/spillway-mq/spillway/pkg/consume"
-	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/scale"
-	"github.com/spillway-mq/spillway/pkg/schedule"
 )
 
 // schedules is a workload in which all processes run schedules, while these are replaced and deleted, and segments split.
@@ -60,7 +61,7 @@ func runSchedules(w *world) {
 
 func (s *schedules) run(l *workload) bool {
 	run := pick(l, []func(*schedule.Service, context.Context) (schedule.Report, error){(*schedule.Service).Run, (*schedule.Service).Tick})
-	return l.call("run-schedules", func(ctx context.Context, sys *assembly.System) error {
+	return l.call("run-schedules", func(ctx context.Context, sys *system.System) error {
 		_, err := run(sys.Schedules, ctx)
 		return err
 	}, nil)
@@ -68,7 +69,7 @@ func (s *schedules) run(l *workload) bool {
 
 func (s *schedules) split(l *workload) bool {
 	topic, slot := pick(l, l.topics).name, queue.Slot(l.w.rng.Uint32())
-	return l.call("split "+topic, func(ctx context.Context, sys *assembly.System) error {
+	return l.call("split "+topic, func(ctx context.Context, sys *system.System) error {
 		m, err := sys.Topics.Reload(ctx, topic)
 		if err == nil {
 			_, err = sys.Scale.Split(ctx, scale.SplitRequest{Topic: topic, Segment: m.Route(slot).ID})
@@ -80,20 +81,20 @@ func (s *schedules) split(l *workload) bool {
 func (s *schedules) change(l *workload) bool {
 	topic, name := pick(l, l.topics).name, pick(l, []string{"x", "y"})
 	if l.w.rng.IntN(6) == 0 {
-		return l.call("delete-schedule "+topic+"/"+name, func(ctx context.Context, sys *assembly.System) error { return sys.Schedules.Delete(ctx, topic, name) }, nil)
+		return l.call("delete-schedule "+topic+"/"+name, func(ctx context.Context, sys *system.System) error { return sys.Schedules.Delete(ctx, topic, name) }, nil)
 	}
-	when := pick(l, []meta.Timing{{Interval: time.Second}, {Interval: 3 * time.Second}, {Cron: "* * * * *"}})
-	message := meta.ScheduledMessage{Key: fmt.Append(nil, l.w.opCount)}
-	return l.call("put-schedule "+topic+"/"+name, func(ctx context.Context, sys *assembly.System) error {
+	when := pick(l, []record.Timing{{Interval: time.Second}, {Interval: 3 * time.Second}, {Cron: "* * * * *"}})
+	message := record.ScheduledMessage{Key: fmt.Append(nil, l.w.opCount)}
+	return l.call("put-schedule "+topic+"/"+name, func(ctx context.Context, sys *system.System) error {
 		_, _, err := sys.Schedules.Put(ctx, topic, name, when, message)
 		return err
 	}, nil)
 }
 
 func (s *schedules) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	old, _, _ := meta.Fetch[*meta.Schedule](ctx, s.Store, ops[0].Target())
+	old, _, _ := meta.Fetch[*record.Schedule](ctx, s.Store, ops[0].Target())
 	results, err := s.Store.Transact(ctx, ops)
-	if now, _, _ := meta.Fetch[*meta.Schedule](ctx, s.Store, ops[0].Target()); old != nil && now != nil && now.Last != old.Last {
+	if now, _, _ := meta.Fetch[*record.Schedule](ctx, s.Store, ops[0].Target()); old != nil && now != nil && now.Last != old.Last {
 		if now.Last < old.Next || now.Last < old.Last || now.Last > s.w.clients.now().Add(maxSkew) {
 			s.w.find("schedules", "%s occurs at %s, and was due at %s", now.Name, now.Last, old.Next)
 		}
@@ -106,12 +107,12 @@ func (s *schedules) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result,
 func (s *schedules) account() {
 	w := s.w
 	now := w.instances[0].now()
-	err := w.alone("account", func(ctx context.Context, sys *assembly.System) error {
+	err := w.alone("account", func(ctx context.Context, sys *system.System) error {
 		_, err := sys.Schedules.Run(ctx)
 		return err
 	}, nil)
 	for _, item := range w.truth.All() {
-		if one, ok := item.Record.(*meta.Schedule); ok && one.Next <= now {
+		if one, ok := item.Record.(*record.Schedule); ok && one.Next <= now {
 			w.find("schedules", "%s stays due: %v", one.Name, err)
 		}
 	}
@@ -126,7 +127,7 @@ func (s *schedules) account() {
 }
 
 func (s *schedules) read(topic string) error {
-	sys := assembly.New(assembly.Deps{Meta: s.w.truth, Blob: s.w.bodies})
+	sys := system.New(system.Deps{Meta: s.w.truth, Blob: s.w.bodies})
 	for req := (consume.PeekRequest{Topic: topic, Limit: queue.MaxPageSize}); ; {
 		page, err := sys.Consume.Peek(s.w.background(), req)
 		for _, d := range page.Deliveries {
@@ -171,7 +172,7 @@ type twoWrites struct {
 
 func (s twoWrites) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
 	last := len(ops) - 1
-	if _, ok := ops[last].(meta.Append); !ok {
+	if _, ok := ops[last].(record.Append); !ok {
 		return s.Store.Transact(ctx, ops)
 	}
 	first, second := ops[:last], ops[last:]

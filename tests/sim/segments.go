@@ -5,23 +5,24 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // lineage is the part of the model that knows how segments came from one another.
 type lineage struct {
 	// segments are all descriptors, as the truth last held them.
-	segments map[queue.SegmentID]*meta.Segment
+	segments map[queue.SegmentID]*record.Segment
 }
 
-func newLineage() lineage { return lineage{segments: make(map[queue.SegmentID]*meta.Segment)} }
+func newLineage() lineage { return lineage{segments: make(map[queue.SegmentID]*record.Segment)} }
 
 // segmentChange is what one request did to the segments of topics, while it is judged.
 type segmentChange struct {
-	made, sealed []*meta.Segment
+	made, sealed []*record.Segment
 	topic, lease *change
-	event        *meta.Event
+	event        *record.Event
 }
 
 // shape judges a change of segments. Invariant 4 is that open segments tile the ring, and that successors
@@ -31,15 +32,15 @@ func (t *txn) shape(all []change) {
 	for i := range all {
 		c := &all[i]
 		switch rec := present(c).(type) {
-		case *meta.Segment:
+		case *record.Segment:
 			t.descriptor(&r, c)
-		case *meta.Topic:
+		case *record.Topic:
 			r.topic = c
-		case *meta.Event:
+		case *record.Event:
 			if c.before == nil {
 				r.event = rec
 			}
-		case *meta.Lease:
+		case *record.Lease:
 			r.lease = c
 		}
 	}
@@ -54,15 +55,15 @@ func (t *txn) shape(all []change) {
 
 // descriptor judges one descriptor: it is made, sealed once, and otherwise never changed but for DelayShards.
 func (t *txn) descriptor(r *segmentChange, c *change) {
-	before, _ := c.before.(*meta.Segment)
-	after, _ := c.after.(*meta.Segment)
+	before, _ := c.before.(*record.Segment)
+	after, _ := c.after.(*record.Segment)
 	switch {
 	case after == nil && t.m.archived(before):
 		t.m.w.count("archived segments")
 		return
 	case after == nil:
 		delete(t.m.segments, before.ID)
-		if topic := t.m.topics[before.Topic]; topic != nil && topic.State == meta.TopicOpen {
+		if topic := t.m.topics[before.Topic]; topic != nil && topic.State == record.TopicOpen {
 			t.find("segments", "the descriptor of %s is gone", before.ID)
 		}
 		return
@@ -90,8 +91,8 @@ func (t *txn) epoch(r *segmentChange) {
 	if r.topic == nil {
 		return
 	}
-	before, _ := r.topic.before.(*meta.Topic)
-	after, _ := r.topic.after.(*meta.Topic)
+	before, _ := r.topic.before.(*record.Topic)
+	after, _ := r.topic.after.(*record.Topic)
 	if before == nil || after == nil {
 		return
 	}
@@ -110,8 +111,8 @@ func (t *txn) epoch(r *segmentChange) {
 // segmentsChanged judges segments that were made and sealed.
 func (t *txn) segmentsChanged(r *segmentChange) {
 	id := slices.Concat(r.made, r.sealed)[0].Topic
-	topic, _, err := meta.Fetch[*meta.Topic](t.m.w.background(), t.m.w.truth, meta.TopicKey(id))
-	if err != nil || topic.State != meta.TopicOpen {
+	topic, _, err := meta.Fetch[*record.Topic](t.m.w.background(), t.m.w.truth, record.TopicKey(id))
+	if err != nil || topic.State != record.TopicOpen {
 		if len(r.sealed) > 0 {
 			t.find("segments", "%s is not open, and its segments are changed", id)
 		}
@@ -129,7 +130,7 @@ func (t *txn) segmentsChanged(r *segmentChange) {
 		t.m.w.count("changes of segments")
 	}
 	for _, seg := range slices.Concat(r.made, r.sealed) {
-		head, _, err := meta.Fetch[*meta.Head](t.m.w.background(), t.m.w.truth, meta.HeadKey(seg.ID))
+		head, _, err := meta.Fetch[*record.Head](t.m.w.background(), t.m.w.truth, record.HeadKey(seg.ID))
 		if err != nil || head.Range != seg.Range || head.Epoch != seg.Epoch || head.Sealed != (seg.Sealed != 0) {
 			t.find("segments", "%s does not agree with its head %+v, %v", seg.ID, head, err)
 		}
@@ -146,7 +147,7 @@ func (t *txn) segmentsChanged(r *segmentChange) {
 }
 
 // bounds are a topic's least and greatest number of open segments.
-func bounds(t *meta.Topic) (least, most int) {
+func bounds(t *record.Topic) (least, most int) {
 	const byDefault = 256
 	if most = t.Config.MaxSegments; most == 0 {
 		most = byDefault
@@ -161,12 +162,12 @@ func (t *txn) inPlace(r *segmentChange, epoch queue.Epoch) {
 		return
 	}
 	for _, pair := range []struct {
-		these, those []*meta.Segment
-		names        func(*meta.Segment) []queue.SegmentID
+		these, those []*record.Segment
+		names        func(*record.Segment) []queue.SegmentID
 		what         string
 	}{
-		{r.made, r.sealed, func(s *meta.Segment) []queue.SegmentID { return s.Predecessors }, "predecessors"},
-		{r.sealed, r.made, func(s *meta.Segment) []queue.SegmentID { return s.Successors }, "successors"},
+		{r.made, r.sealed, func(s *record.Segment) []queue.SegmentID { return s.Predecessors }, "predecessors"},
+		{r.sealed, r.made, func(s *record.Segment) []queue.SegmentID { return s.Successors }, "successors"},
 	} {
 		for _, one := range pair.these {
 			var want []queue.SegmentID
@@ -195,10 +196,10 @@ func (t *txn) inPlace(r *segmentChange, epoch queue.Epoch) {
 // led checks that a leader's change was made under the leader's lease (invariant 9): it renews the lease that it
 // names, whose epoch has not changed.
 func (t *txn) led(r *segmentChange) {
-	var before, after *meta.Lease
+	var before, after *record.Lease
 	if r.lease != nil {
-		before, _ = r.lease.before.(*meta.Lease)
-		after, _ = r.lease.after.(*meta.Lease)
+		before, _ = r.lease.before.(*record.Lease)
+		after, _ = r.lease.after.(*record.Lease)
 	}
 	if before == nil || after == nil || before.Free || before.Epoch != r.event.LeaderEpoch || after.Epoch != r.event.LeaderEpoch {
 		t.find("fencing", "the leader of epoch %d makes a change of %s, and the lease goes from %+v to %+v", r.event.LeaderEpoch, r.event.Name, before, after)
@@ -206,16 +207,16 @@ func (t *txn) led(r *segmentChange) {
 }
 
 // open are the open segments of a topic by slot range.
-func (m *model) open(id queue.TopicID) []*meta.Segment {
-	q := meta.Range{PK: meta.TopicPK(id), From: meta.SegmentPrefix, To: meta.SegmentPrefixEnd, Limit: meta.MaxQueryLimit}
-	var out []*meta.Segment
+func (m *model) open(id queue.TopicID) []*record.Segment {
+	q := meta.Range{PK: record.TopicPK(id), From: record.SegmentPrefix, To: record.SegmentPrefixEnd, Limit: meta.MaxQueryLimit}
+	var out []*record.Segment
 	for id != "" {
 		page, err := m.w.truth.Query(m.w.background(), q)
 		if err != nil {
 			break
 		}
 		for _, item := range page.Items {
-			if seg, ok := item.Record.(*meta.Segment); ok && seg.Sealed == 0 {
+			if seg, ok := item.Record.(*record.Segment); ok && seg.Sealed == 0 {
 				out = append(out, seg)
 			}
 			q.From = meta.After(item.Record.Key().SK)
@@ -224,12 +225,12 @@ func (m *model) open(id queue.TopicID) []*meta.Segment {
 			break
 		}
 	}
-	slices.SortFunc(out, func(a, b *meta.Segment) int { return cmp.Compare(a.Range.Lo, b.Range.Lo) })
+	slices.SortFunc(out, func(a, b *record.Segment) int { return cmp.Compare(a.Range.Lo, b.Range.Lo) })
 	return out
 }
 
 // ring gives a topic's open segments, and checks that they cover each slot exactly once.
-func (m *model) ring(id queue.TopicID) []*meta.Segment {
+func (m *model) ring(id queue.TopicID) []*record.Segment {
 	open := m.open(id)
 	edge := uint32(0)
 	for _, seg := range open {

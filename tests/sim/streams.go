@@ -6,11 +6,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/topics"
-	"github.com/spillway-mq/spillway/tests/history"
+	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
 const (
@@ -141,7 +141,7 @@ func (s *streams) theme() string {
 // next begins an op by chance, and counts the races that it enters.
 func (s *streams) next() {
 	before := s.w.opCount
-	switch open := slices.ContainsFunc(s.all, func(t *stream) bool { return t.State == meta.TopicOpen }); {
+	switch open := slices.ContainsFunc(s.all, func(t *stream) bool { return t.State == record.TopicOpen }); {
 	case len(s.all) == 0:
 		s.create(s.topics[0].name)
 	case open || s.w.rng.IntN(4) > 0:
@@ -191,7 +191,7 @@ func (s *streams) meet(c *streamCall) {
 }
 
 // start begins a call. then gets its error, unless its process was killed.
-func (s *streams) start(what string, do func(context.Context, *assembly.System) error, then func(*streamCall, error)) *streamCall {
+func (s *streams) start(what string, do func(context.Context, *system.System) error, then func(*streamCall, error)) *streamCall {
 	s.call(what, do, func(o *op) {
 		c := s.callOf(o)
 		if c.Return = s.clock.Now(); !o.killed {

@@ -7,14 +7,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/topics"
-	"github.com/spillway-mq/spillway/tests/history"
+	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
-// The calls that change topics and names, and what their answers say to the models of tests/history.
+// The calls that change topics and names, and what their answers say to the models of tests/support/history.
 
 // refusedName records what an error says of names: kind is how the call looked for name, and to is the one that it wanted.
 func (s *streams) refusedName(c *streamCall, err error, kind history.NamingKind, name, to string) {
@@ -30,10 +30,10 @@ func (s *streams) refusedName(c *streamCall, err error, kind history.NamingKind,
 }
 
 func (s *streams) create(name string) bool {
-	config := topics.Config{MinSegments: 1 + s.w.rng.IntN(2), MaxSegments: 6, Delays: meta.DelaysAllowed, MaxDelay: time.Minute}
+	config := topics.Config{MinSegments: 1 + s.w.rng.IntN(2), MaxSegments: 6, Delays: record.DelaysAllowed, MaxDelay: time.Minute}
 	var st topics.Status
 	created := false
-	c := s.start("create-topic "+name, func(ctx context.Context, sys *assembly.System) (err error) {
+	c := s.start("create-topic "+name, func(ctx context.Context, sys *system.System) (err error) {
 		st, created, err = sys.Topics.Create(ctx, name, config)
 		return err
 	}, func(c *streamCall, err error) {
@@ -52,7 +52,7 @@ func (s *streams) create(name string) bool {
 
 // drop makes a call that frees a name.
 func (s *streams) drop(what string, kind history.NamingKind, name string, do func(*topics.Service, context.Context, string) error) bool {
-	c := s.start(what+" "+name, func(ctx context.Context, sys *assembly.System) error { return do(sys.Topics, ctx, name) },
+	c := s.start(what+" "+name, func(ctx context.Context, sys *system.System) error { return do(sys.Topics, ctx, name) },
 		func(c *streamCall, err error) {
 			if s.refusedName(c, err, history.Own, name, ""); err == nil {
 				c.effect()
@@ -86,7 +86,7 @@ func (s *streams) rename(name, to string, leaveLink bool) (c *streamCall) {
 		n := s.named(c, history.Rename, name, id)
 		n.To, n.LeaveLink = to, leaveLink
 	}
-	c = s.start(fmt.Sprintf("rename %s to %s, link %v", name, to, leaveLink), func(ctx context.Context, sys *assembly.System) (err error) {
+	c = s.start(fmt.Sprintf("rename %s to %s, link %v", name, to, leaveLink), func(ctx context.Context, sys *system.System) (err error) {
 		st, err = sys.Topics.Rename(ctx, name, to, leaveLink)
 		return err
 	}, func(c *streamCall, err error) {
@@ -105,7 +105,7 @@ func (s *streams) link() bool {
 		what = "re-point"
 	}
 	var link topics.Link
-	c := s.start(fmt.Sprintf("%s %s to %s", what, name, target), func(ctx context.Context, sys *assembly.System) (err error) {
+	c := s.start(fmt.Sprintf("%s %s to %s", what, name, target), func(ctx context.Context, sys *system.System) (err error) {
 		link, _, err = sys.Topics.Link(ctx, name, target)
 		return err
 	}, func(c *streamCall, err error) {
@@ -153,7 +153,7 @@ func (s *streams) fork(name, to string, at topics.Start) (c *streamCall) {
 			}
 		}
 	}
-	c = s.start(fmt.Sprintf("fork %s to %s at %v", name, to, at.Cut), func(ctx context.Context, sys *assembly.System) (err error) {
+	c = s.start(fmt.Sprintf("fork %s to %s at %v", name, to, at.Cut), func(ctx context.Context, sys *system.System) (err error) {
 		st, created, err = sys.Topics.Fork(ctx, name, to, at)
 		return err
 	}, func(c *streamCall, err error) {
@@ -180,7 +180,7 @@ func (s *streams) truncate() bool {
 		}
 	}
 	var st topics.Status
-	s.start(fmt.Sprintf("truncate %s before %v", name, at.Cut), func(ctx context.Context, sys *assembly.System) (err error) {
+	s.start(fmt.Sprintf("truncate %s before %v", name, at.Cut), func(ctx context.Context, sys *system.System) (err error) {
 		st, err = sys.Topics.Truncate(ctx, name, at)
 		return err
 	}, func(c *streamCall, err error) {
@@ -199,7 +199,7 @@ func (s *streams) truncate() bool {
 func (s *streams) seal() bool {
 	name := s.name()
 	var st topics.Status
-	c := s.start("seal "+name, func(ctx context.Context, sys *assembly.System) (err error) {
+	c := s.start("seal "+name, func(ctx context.Context, sys *system.System) (err error) {
 		st, err = sys.Delay.Seal(ctx, name, false)
 		return err
 	}, func(c *streamCall, err error) {
@@ -231,7 +231,7 @@ func (s *streams) fence() bool {
 	if s.w.rng.IntN(2) == 0 {
 		mark.IfToken = new(s.token(name))
 	}
-	c := s.start(fmt.Sprintf("fence %s for %q", name, mark.Token), func(ctx context.Context, sys *assembly.System) (err error) {
+	c := s.start(fmt.Sprintf("fence %s for %q", name, mark.Token), func(ctx context.Context, sys *system.System) (err error) {
 		mark.Epoch, err = sys.Topics.Fence(ctx, name, mark.Token, mark.IfToken)
 		return err
 	}, func(c *streamCall, err error) {
@@ -260,7 +260,7 @@ func (s *streams) limit() bool {
 		s.leap(queue.GracePeriod)
 		return s.compact()
 	}
-	return s.call("retain "+name, func(ctx context.Context, sys *assembly.System) error {
+	return s.call("retain "+name, func(ctx context.Context, sys *system.System) error {
 		_, err := sys.Topics.Update(ctx, name, topics.Patch{RetentionAge: new(streamAge)})
 		return err
 	}, nil)
@@ -271,7 +271,7 @@ func (s *streams) orphans() bool {
 	if s.w.result.Counts["orphans"]%16 == 1 {
 		s.leap(2*queue.GracePeriod + time.Minute)
 	}
-	return s.call("orphans", func(ctx context.Context, sys *assembly.System) error { return sys.Compact.CollectAll(ctx) }, nil)
+	return s.call("orphans", func(ctx context.Context, sys *system.System) error { return sys.Compact.CollectAll(ctx) }, nil)
 }
 
 func (s *streams) leap(d time.Duration) {

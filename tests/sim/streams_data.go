@@ -8,14 +8,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/batch"
-	"github.com/spillway-mq/spillway/pkg/consume"
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/produce"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/topics"
-	"github.com/spillway-mq/spillway/tests/history"
+	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
 // writing is a produce call with all its tries.
@@ -101,7 +101,7 @@ func (s *streams) attempt(p *writing) bool {
 	}
 	p.tries++
 	var got produce.Result
-	s.start(fmt.Sprintf("%s, token %q, producer %q", what, p.req.Fence, p.req.Idempotency.ProducerID), func(ctx context.Context, sys *assembly.System) (err error) {
+	s.start(fmt.Sprintf("%s, token %q, producer %q", what, p.req.Fence, p.req.Idempotency.ProducerID), func(ctx context.Context, sys *system.System) (err error) {
 		got, err = sys.Produce.Produce(ctx, p.req)
 		return err
 	}, func(c *streamCall, err error) {
@@ -173,7 +173,7 @@ func (s *streams) turnedAway(c *streamCall, p *writing, run *produce.Run) {
 }
 
 // placed judges a message at the moment that it is appended to a head.
-func (s *streams) placed(t *stream, uid string, id queue.MessageID, before *meta.Head) {
+func (s *streams) placed(t *stream, uid string, id queue.MessageID, before *record.Head) {
 	p := s.written[uid]
 	switch next, named := p.req.ExpectedOffset[id.Segment]; {
 	case p.places[copyOf{uid, t}] != nil:
@@ -251,7 +251,7 @@ func (s *streams) readSome() bool {
 // read holds that a reader passes over nothing but what the topic has dropped.
 func (s *streams) read(name string, v *view, from queue.Offset, limit int) *consume.Records {
 	var got consume.Records
-	s.start(fmt.Sprintf("records %s %s from %d", name, v.ID, from), func(ctx context.Context, sys *assembly.System) (err error) {
+	s.start(fmt.Sprintf("records %s %s from %d", name, v.ID, from), func(ctx context.Context, sys *system.System) (err error) {
 		got, err = sys.Consume.Records(ctx, consume.RecordsRequest{Topic: name, Segment: v.ID, Offset: from, Limit: limit})
 		return err
 	}, func(c *streamCall, err error) {
@@ -285,9 +285,9 @@ func (s *streams) claimFrom(name string, most int) *consume.Claimed {
 	missing := s.leads[name] != nil && !s.leads[name].hasSub
 	config := topics.SubscriptionConfig{VisibilityTimeout: 2 * time.Second, Backoff: []time.Duration{0}}
 	if s.w.style.keyed {
-		config.Ordering = meta.OrderingKey
+		config.Ordering = record.OrderingKey
 	}
-	s.start("claim "+name, func(ctx context.Context, sys *assembly.System) (err error) {
+	s.start("claim "+name, func(ctx context.Context, sys *system.System) (err error) {
 		if missing {
 			_, _, err = sys.Topics.CreateSubscription(ctx, name, streamSub, config, topics.Start{})
 		}
@@ -296,7 +296,7 @@ func (s *streams) claimFrom(name string, most int) *consume.Claimed {
 		}
 		return err
 	}, func(c *streamCall, _ error) {
-		if t := s.certain(c); t != nil && got.End && (t.State != meta.TopicSealed || len(s.unfinished(t)) > 0) {
+		if t := s.certain(c); t != nil && got.End && (t.State != record.TopicSealed || len(s.unfinished(t)) > 0) {
 			s.w.find("seal", "%s is told that %s has ended, which is %v and has %v", c.op.label, t.ID, t.State, s.unfinished(t))
 		}
 		for i := range got.Deliveries {
@@ -326,7 +326,7 @@ func (s *streams) acknowledge(name string, receipts ...queue.Receipt) {
 		}
 	}
 	var errs []error
-	s.start(short(fmt.Sprintf("ack %s %v", name, receipts)), func(ctx context.Context, sys *assembly.System) (err error) {
+	s.start(short(fmt.Sprintf("ack %s %v", name, receipts)), func(ctx context.Context, sys *system.System) (err error) {
 		errs, err = sys.Consume.Ack(ctx, name, streamSub, receipts)
 		return err
 	}, func(c *streamCall, _ error) {

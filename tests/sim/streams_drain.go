@@ -4,11 +4,11 @@ import (
 	"context"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/topics"
-	"github.com/spillway-mq/spillway/tests/history"
+	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
 // drain follows the healing. Each topic must have all that it has not dropped: for its subscription now, and for readers after
@@ -57,7 +57,7 @@ func (s *streams) consumeAll(name string, t *stream) {
 			s.await()
 			continue
 		}
-		if len(s.unfinished(t)) == 0 && got.End == (t.State == meta.TopicSealed) {
+		if len(s.unfinished(t)) == 0 && got.End == (t.State == record.TopicSealed) {
 			return
 		}
 		empty++
@@ -113,7 +113,7 @@ func (s *streams) repeats() {
 func (s *streams) resolveAll() {
 	for _, spec := range s.topics {
 		var st topics.Status
-		s.start("status "+spec.name, func(ctx context.Context, sys *assembly.System) (err error) {
+		s.start("status "+spec.name, func(ctx context.Context, sys *system.System) (err error) {
 			st, err = sys.Topics.Status(ctx, spec.name)
 			return err
 		}, func(c *streamCall, err error) {

@@ -4,15 +4,16 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/topics"
-	"github.com/spillway-mq/spillway/tests/history"
+	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
 // stream is what the model knows of a topic.
 type stream struct {
-	*meta.Topic
+	*record.Topic
 	parent queue.TopicID
 	// views are its segments, predecessors first.
 	views []*view
@@ -28,12 +29,12 @@ type stream struct {
 
 // view is a segment as one topic has it.
 type view struct {
-	*meta.Segment
+	*record.Segment
 	log        *segmentLog
 	start, end queue.Offset
 }
 
-func (t *stream) live() bool { return t != nil && t.State != meta.TopicDeleting }
+func (t *stream) live() bool { return t != nil && t.State != record.TopicDeleting }
 
 func (t *stream) view(id queue.SegmentID) *view {
 	if i := slices.IndexFunc(t.views, func(v *view) bool { return v.ID == id }); i >= 0 {
@@ -48,11 +49,11 @@ func (s *streams) aged(t *stream, msg *logged) bool {
 }
 
 // entry is the record of a name; empty if there is none.
-func (s *streams) entry(name string) *meta.Name {
-	if rec, _, err := meta.Fetch[*meta.Name](s.w.background(), s.w.truth, meta.NameKey(name)); err == nil {
+func (s *streams) entry(name string) *record.Name {
+	if rec, _, err := meta.Fetch[*record.Name](s.w.background(), s.w.truth, record.NameKey(name)); err == nil {
 		return rec
 	}
-	return &meta.Name{}
+	return &record.Name{}
 }
 
 // records calls do for the records of one type among changes. Either of before and after may be nil.
@@ -68,13 +69,13 @@ func records[T meta.Record](all []change, do func(before, after T)) {
 // changed takes over what one request changed, and judges it.
 func (s *streams) changed(all []change) {
 	c := cmp.Or(s.byLabel[s.w.model.cause.label], &streamCall{})
-	records(all, func(before, after *meta.Topic) { s.topicChanged(c, before, after) })
-	records(all, func(before, f *meta.Fork) {
+	records(all, func(before, after *record.Topic) { s.topicChanged(c, before, after) })
+	records(all, func(before, f *record.Fork) {
 		if before == nil && f.Depth == s.byID[f.Topic].Depth {
 			s.forked(c, f)
 		}
 	})
-	records(all, func(before, seg *meta.Segment) {
+	records(all, func(before, seg *record.Segment) {
 		if before == nil {
 			t, log := s.byID[seg.Topic], s.w.model.log(seg.ID)
 			log.topic, s.w.model.segments[seg.ID] = seg.Topic, seg
@@ -82,23 +83,23 @@ func (s *streams) changed(all []change) {
 		}
 	})
 	records(all, s.headChanged)
-	records(all, func(before, after *meta.Name) {
+	records(all, func(before, after *record.Name) {
 		if link := cmp.Or(after, before); link.IsLink() && c.kind != "rename" {
 			s.land(c, s.byID[link.Target])
 		}
 	})
-	records(all, func(_, sub *meta.Subscription) {
+	records(all, func(_, sub *record.Subscription) {
 		if sub != nil {
 			s.bySub[sub.ID], s.byID[sub.Topic].hasSub = s.byID[sub.Topic], true
 		}
 	})
-	records(all, func(_, cursor *meta.Cursor) {
-		for id := range cmp.Or(cursor, &meta.Cursor{}).Claims {
+	records(all, func(_, cursor *record.Cursor) {
+		for id := range cmp.Or(cursor, &record.Cursor{}).Claims {
 			s.byClaim[id] = s.bySub[cursor.Subscription]
 		}
 	})
 	records(all, s.entryChanged)
-	if slices.ContainsFunc(all, func(c change) bool { return c.key.PK == meta.NamespacePK }) || c.kind == "delete-topic" {
+	if slices.ContainsFunc(all, func(c change) bool { return c.key.PK == record.NamespacePK }) || c.kind == "delete-topic" {
 		s.follow()
 	}
 	for _, t := range s.all {
@@ -135,7 +136,7 @@ func (s *streams) land(c *streamCall, t *stream) {
 	}
 }
 
-func (s *streams) topicChanged(c *streamCall, before, after *meta.Topic) {
+func (s *streams) topicChanged(c *streamCall, before, after *record.Topic) {
 	if after == nil {
 		return
 	}
@@ -146,7 +147,7 @@ func (s *streams) topicChanged(c *streamCall, before, after *meta.Topic) {
 		return
 	}
 	t := s.byID[after.ID]
-	if after.Epoch < before.Epoch || after.FenceEpoch < before.FenceEpoch || before.State != meta.TopicOpen && after.State != before.State && after.State != meta.TopicDeleting {
+	if after.Epoch < before.Epoch || after.FenceEpoch < before.FenceEpoch || before.State != record.TopicOpen && after.State != before.State && after.State != record.TopicDeleting {
 		s.w.find("topic", "%s goes back from %+v to %+v", t.ID, *before, *after)
 	}
 	if t.Topic = after; after.FenceEpoch > before.FenceEpoch {
@@ -158,7 +159,7 @@ func (s *streams) topicChanged(c *streamCall, before, after *meta.Topic) {
 }
 
 // forked fixes what a fork has for good: a prefix of each key, and no more or less than was asked for.
-func (s *streams) forked(c *streamCall, f *meta.Fork) {
+func (s *streams) forked(c *streamCall, f *record.Fork) {
 	t, parent := s.byID[f.Topic], s.byID[f.Parent]
 	t.parent = f.Parent
 	cutOff := make(map[string]bool)
@@ -220,7 +221,7 @@ func (s *streams) starts(c *streamCall, t *stream) {
 	}
 }
 
-func (s *streams) headChanged(before, after *meta.Head) {
+func (s *streams) headChanged(before, after *record.Head) {
 	if before == nil {
 		return
 	}
@@ -245,7 +246,7 @@ func (s *streams) headChanged(before, after *meta.Head) {
 }
 
 // refAt is the ref that was appended at an offset just now.
-func (s *streams) refAt(h *meta.Head, off queue.Offset) *meta.Ref {
+func (s *streams) refAt(h *record.Head, off queue.Offset) *record.Ref {
 	at, refs := h.TailFirst, h.Tail
 	if off < at {
 		page := s.w.model.paged(h.Segment, off)
@@ -258,7 +259,7 @@ func (s *streams) refAt(h *meta.Head, off queue.Offset) *meta.Ref {
 }
 
 // entryChanged notes in which topic delayed messages wait.
-func (s *streams) entryChanged(before, after *meta.Delayed) {
+func (s *streams) entryChanged(before, after *record.Delayed) {
 	if before != nil {
 		return
 	}

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/spillway-mq/spillway/tests/storetimes"
+	"github.com/spillway-mq/spillway/tests/support/storetimes"
 )
 
 // Times says what the stores' times follow from.
@@ -17,7 +17,7 @@ const (
 	// TimesCoarse has a request dealt with when the scheduler picks it, however long others wait. It brings about
 	// orders that are rare with the times of real stores, and so finds most faults sooner.
 	TimesCoarse Times = "coarse"
-	// TimesPublished has a request take what tests/storetimes draws for its kind, tails included.
+	// TimesPublished has a request take what tests/support/storetimes draws for its kind, tails included.
 	TimesPublished Times = "published"
 )
 

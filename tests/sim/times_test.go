@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/tests/storetimes"
+	"github.com/spillway-mq/spillway/tests/support/storetimes"
 )
 
 // TestTimesBySeed: some seeds have coarse times, some published ones, of each storage class; a run says which, and the

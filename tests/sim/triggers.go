@@ -10,11 +10,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/trigger"
-	"github.com/spillway-mq/spillway/tests/storetimes"
+	"github.com/spillway-mq/spillway/tests/support/storetimes"
 )
 
 // triggers is the workload of queues with a trigger in place of each subscription's consumers. The model of queues judges it, with
@@ -87,7 +88,7 @@ func (t *triggers) next() {
 		t.add(pick(t.workload, t.specs))
 	case n >= 98:
 		s, paused := pick(t.workload, t.specs), t.w.rng.IntN(3) == 0
-		t.call(fmt.Sprintf("pause %s/%s: %v", s.topic.name, s.name, paused), func(ctx context.Context, sys *assembly.System) error {
+		t.call(fmt.Sprintf("pause %s/%s: %v", s.topic.name, s.name, paused), func(ctx context.Context, sys *system.System) error {
 			_, err := sys.Topics.PauseSubscription(ctx, s.topic.name, s.name, paused)
 			return err
 		}, nil)
@@ -105,7 +106,7 @@ func (t *triggers) add(s *subSpec) {
 		Function: "f", BatchSize: []int{1, 5, 50}[n%3], Concurrency: []int{1, 2, 3, 8}[n/3%4], Timeout: 10 * time.Second,
 		BatchWindow: []time.Duration{0, 0, 0, time.Second}[n/12%4],
 	}
-	t.call("add-trigger "+s.topic.name+"/"+s.name, func(ctx context.Context, sys *assembly.System) error {
+	t.call("add-trigger "+s.topic.name+"/"+s.name, func(ctx context.Context, sys *system.System) error {
 		for _, topic := range []*topicSpec{t.topics[len(t.topics)-1], s.topic} {
 			if _, _, err := sys.Topics.Create(ctx, topic.name, topic.config); err != nil {
 				return err
@@ -119,7 +120,7 @@ func (t *triggers) add(s *subSpec) {
 }
 
 func (t *triggers) tick() {
-	t.call("tick", func(ctx context.Context, s *assembly.System) error {
+	t.call("tick", func(ctx context.Context, s *system.System) error {
 		_, _, err := s.Delay.PromoteAll(ctx)
 		return errors.Join(err, s.Triggers.Tick(ctx))
 	}, nil)
@@ -150,7 +151,7 @@ func (t *triggers) dispatch() bool {
 	if time.Now().Before(t.slow) {
 		budget = 21 * time.Second
 	}
-	return t.call(fmt.Sprintf("dispatch %s/%s for %s", e.Topic, e.Subscription, budget), func(ctx context.Context, s *assembly.System) error {
+	return t.call(fmt.Sprintf("dispatch %s/%s for %s", e.Topic, e.Subscription, budget), func(ctx context.Context, s *system.System) error {
 		ctx, cancel := context.WithTimeout(ctx, budget)
 		defer cancel()
 		return s.Triggers.Dispatch(&tokenContext{ctx, w}, e)
@@ -304,7 +305,7 @@ func (t *triggers) drain() {
 
 func triggerMutations() []Mutation {
 	all := []Mutation{
-		each("a dispatcher sleeps and leaves its mark", func(op meta.MarkAwake, _ *rand.Rand) meta.Op {
+		each("a dispatcher sleeps and leaves its mark", func(op record.MarkAwake, _ *rand.Rand) meta.Op {
 			if op.Until == 0 {
 				return nil
 			}
@@ -331,7 +332,7 @@ type blind struct {
 // Apply implements meta.Store.
 func (b *blind) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	put, _ := op.(meta.Put)
-	if state, ok := put.Record.(*meta.TriggerState); ok {
+	if state, ok := put.Record.(*record.TriggerState); ok {
 		b.released = state.Owner == 0
 	}
 	return b.Store.Apply(ctx, op)
@@ -340,7 +341,7 @@ func (b *blind) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 // GetAll implements meta.Store.
 func (b *blind) GetAll(ctx context.Context, keys []meta.Key) (_ []meta.Item, err error) {
 	id := fmt.Sprint(keys)
-	if !b.released || b.seen[id] == nil || keys[0].SK != meta.HeadKey("").SK {
+	if !b.released || b.seen[id] == nil || keys[0].SK != record.HeadKey("").SK {
 		b.seen[id], err = b.Store.GetAll(ctx, keys)
 	}
 	b.released = false
@@ -352,7 +353,7 @@ type noCursors struct{ meta.Store }
 
 // GetAll implements meta.Store.
 func (n noCursors) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
-	if _, ok := meta.CursorAt(keys[0]); ok {
+	if _, ok := record.CursorAt(keys[0]); ok {
 		return make([]meta.Item, len(keys)), nil
 	}
 	return n.Store.GetAll(ctx, keys)

@@ -3,9 +3,10 @@ package sim
 import (
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
-	"github.com/spillway-mq/spillway/pkg/consume"
-	"github.com/spillway-mq/spillway/pkg/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -16,9 +17,9 @@ type txn struct {
 	// appended are new messages of heads.
 	appended []appendedMsg
 	cursors  []*change
-	pages    []*meta.RefPage
+	pages    []*record.RefPage
 	// replaced are pages that were changed or removed.
-	replaced []*meta.RefPage
+	replaced []*record.RefPage
 	// left and entered are messages that left or entered entries of the delayed index.
 	left, entered []waitingMsg
 	// finished are offsets that became done.
@@ -28,19 +29,19 @@ type txn struct {
 type appendedMsg struct {
 	log *segmentLog
 	at  queue.MessageID
-	ref *meta.Ref
+	ref *record.Ref
 	msg logged
 }
 
 type waitingMsg struct {
 	topic   queue.TopicID
-	entry   *meta.Delayed
+	entry   *record.Delayed
 	msg     logged
 	expires queue.Millis
 }
 
 type finishedMsg struct {
-	cursor *meta.Cursor
+	cursor *record.Cursor
 	off    queue.Offset
 	claim  queue.ClaimID // zero if no claim held it
 	// expired: it may leave by itself.
@@ -51,9 +52,9 @@ func (t *txn) find(rule, format string, args ...any) { t.m.w.find(rule, format, 
 
 // head judges a change of a head, and takes over what was appended.
 func (t *txn) head(c *change) {
-	after, ok := c.after.(*meta.Head)
+	after, ok := c.after.(*record.Head)
 	if !ok {
-		if gone, _ := c.before.(*meta.Head); gone == nil || !t.m.mayRemove(t.m.log(gone.Segment)) {
+		if gone, _ := c.before.(*record.Head); gone == nil || !t.m.mayRemove(t.m.log(gone.Segment)) {
 			t.find("log", "the head of %s is gone", c.key)
 		}
 		return
@@ -62,7 +63,7 @@ func (t *txn) head(c *change) {
 		t.find("records", "%v", err)
 	}
 	log := t.m.log(after.Segment)
-	before, ok := c.before.(*meta.Head)
+	before, ok := c.before.(*record.Head)
 	if !ok {
 		if after.Next != 0 || len(log.msgs) > 0 {
 			t.find("log", "a new head for %s, which holds messages", after.Segment)
@@ -92,7 +93,7 @@ func (t *txn) head(c *change) {
 }
 
 // appendedTo takes over the refs that before does not have.
-func (t *txn) appendedTo(log *segmentLog, before, after *meta.Head) {
+func (t *txn) appendedTo(log *segmentLog, before, after *record.Head) {
 	n := uint64(after.Next - before.Next)
 	refs := after.Tail
 	if page := t.m.paged(log.id, before.Next); n > 0 && len(refs) == 0 && page != nil {
@@ -132,7 +133,7 @@ func (t *txn) appendedTo(log *segmentLog, before, after *meta.Head) {
 func (t *txn) entry(c *change) {
 	live := func(r meta.Record) map[string]waitingMsg {
 		out := make(map[string]waitingMsg)
-		d, ok := r.(*meta.Delayed)
+		d, ok := r.(*record.Delayed)
 		if !ok || len(d.Waiting()) == 0 {
 			return out // of an emptied entry the bytes may be gone
 		}
@@ -148,7 +149,7 @@ func (t *txn) entry(c *change) {
 		}
 		return out
 	}
-	if d, ok := c.before.(*meta.Delayed); ok {
+	if d, ok := c.before.(*record.Delayed); ok {
 		t.m.released(d.Waiting())
 	}
 	before, after := live(c.before), live(c.after)
@@ -168,7 +169,7 @@ func (t *txn) entry(c *change) {
 func (t *txn) settle() {
 	t.m.repaged(t.replaced)
 	for _, page := range t.pages {
-		head, _, err := meta.Fetch[*meta.Head](t.m.w.background(), t.m.w.truth, meta.HeadKey(page.Segment))
+		head, _, err := meta.Fetch[*record.Head](t.m.w.background(), t.m.w.truth, record.HeadKey(page.Segment))
 		if err != nil || head.TailFirst < page.Next() {
 			t.find("log", "page %s holds what its head still holds", page.Key())
 		}

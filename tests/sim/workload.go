@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
 // workload is what clients do. Only the scheduler uses it.
@@ -104,7 +104,7 @@ func (l *workload) newTopic(name string) *topicSpec {
 		t.config.DefaultDelay = time.Duration(1+rng.IntN(20)) * time.Second
 		t.config.MaxDelay = time.Minute
 		if t.config.DefaultDelay <= 6*time.Second {
-			t.config.DefaultDelay, t.config.Delays = 0, meta.DelaysAllowed
+			t.config.DefaultDelay, t.config.Delays = 0, record.DelaysAllowed
 		}
 	}
 	if rng.IntN(4) == 0 {
@@ -123,7 +123,7 @@ func (l *workload) newSub(t *topicSpec, name string) *subSpec {
 	s := &subSpec{topic: t, name: name}
 	s.config.VisibilityTimeout = time.Duration(1+rng.IntN(20)) * time.Second
 	if t.name != deadName && l.w.style.keyed {
-		s.config.Ordering = meta.OrderingKey
+		s.config.Ordering = record.OrderingKey
 	}
 	if t.name != deadName && rng.IntN(2) == 0 {
 		s.config.MaxDeliveries, s.config.DeadLetterTopic = 1+rng.IntN(4), deadName
@@ -228,31 +228,31 @@ func (l *workload) draw() {
 func (l *workload) instance() *instance { return pick(l, l.w.instances) }
 
 // call begins an op of a client at some instance.
-func (l *workload) call(what string, do func(context.Context, *assembly.System) error, then func(*op)) bool {
+func (l *workload) call(what string, do func(context.Context, *system.System) error, then func(*op)) bool {
 	inst := l.instance()
 	l.w.begin(inst, what, func(ctx context.Context) error { return do(ctx, inst.system) }, then)
 	return true
 }
 
 func (l *workload) createTopic(t *topicSpec) bool {
-	return l.call("create-topic "+t.name, func(ctx context.Context, s *assembly.System) error {
+	return l.call("create-topic "+t.name, func(ctx context.Context, s *system.System) error {
 		_, _, err := s.Topics.Create(ctx, t.name, t.config)
 		return err
 	}, nil)
 }
 
 func (l *workload) createSub(s *subSpec) bool {
-	return l.reset("create-subscription", s, func(ctx context.Context, sys *assembly.System) (bool, error) {
+	return l.reset("create-subscription", s, func(ctx context.Context, sys *system.System) (bool, error) {
 		_, created, err := sys.Topics.CreateSubscription(ctx, s.topic.name, s.name, s.config, s.start)
 		return created, err
 	})
 }
 
 // reset makes a call that resets a subscription, if it changes anything.
-func (l *workload) reset(what string, s *subSpec, do func(context.Context, *assembly.System) (changed bool, err error)) bool {
+func (l *workload) reset(what string, s *subSpec, do func(context.Context, *system.System) (changed bool, err error)) bool {
 	changed := false
 	recorded := l.w.rec.reset(s.topic.name, s.name)
-	return l.call(what+" "+s.topic.name+"/"+s.name, func(ctx context.Context, sys *assembly.System) (err error) {
+	return l.call(what+" "+s.topic.name+"/"+s.name, func(ctx context.Context, sys *system.System) (err error) {
 		changed, err = do(ctx, sys)
 		return err
 	}, func(o *op) { l.w.rec.wasReset(o, recorded, changed) })
@@ -260,7 +260,7 @@ func (l *workload) reset(what string, s *subSpec, do func(context.Context, *asse
 
 func (l *workload) deleteTopic() bool {
 	t := pick(l, l.topics)
-	return l.call("delete-topic "+t.name, func(ctx context.Context, s *assembly.System) error { return s.Topics.Delete(ctx, t.name) }, nil)
+	return l.call("delete-topic "+t.name, func(ctx context.Context, s *system.System) error { return s.Topics.Delete(ctx, t.name) }, nil)
 }
 
 func (l *workload) updateTopic() bool {
@@ -271,12 +271,12 @@ func (l *workload) updateTopic() bool {
 	above, seconds := l.w.rng.IntN(2), 1+l.w.rng.IntN(10)
 	delay := time.Duration(above*seconds) * time.Second
 	patch := topics.Patch{DefaultDelay: &delay}
-	if delays := []string{meta.DelaysAllowed, meta.DelaysIgnored}[seconds%2]; delay == 0 || delays == meta.DelaysAllowed {
+	if delays := []string{record.DelaysAllowed, record.DelaysIgnored}[seconds%2]; delay == 0 || delays == record.DelaysAllowed {
 		patch.Delays = &delays
 	}
 	l.switched[t.name] = true
-	what := fmt.Sprintf("update-topic %s delay %s, allowed %v", t.name, delay, patch.Delays != nil && *patch.Delays == meta.DelaysAllowed)
-	return l.call(what, func(ctx context.Context, s *assembly.System) error {
+	what := fmt.Sprintf("update-topic %s delay %s, allowed %v", t.name, delay, patch.Delays != nil && *patch.Delays == record.DelaysAllowed)
+	return l.call(what, func(ctx context.Context, s *system.System) error {
 		_, err := s.Topics.Update(ctx, t.name, patch)
 		return err
 	}, nil)
@@ -284,7 +284,7 @@ func (l *workload) updateTopic() bool {
 
 func (l *workload) deleteSub() bool {
 	s := pick(l, pick(l, l.topics).subs)
-	return l.reset("delete-subscription", s, func(ctx context.Context, sys *assembly.System) (bool, error) {
+	return l.reset("delete-subscription", s, func(ctx context.Context, sys *system.System) (bool, error) {
 		return true, sys.Topics.DeleteSubscription(ctx, s.topic.name, s.name)
 	})
 }
@@ -295,7 +295,7 @@ func (l *workload) seek() bool {
 	if start.Kind == topics.StartTime {
 		start.Time = l.w.clients.now().Add(-time.Duration(l.w.rng.IntN(60)) * time.Second)
 	}
-	return l.reset("seek", s, func(ctx context.Context, sys *assembly.System) (bool, error) {
+	return l.reset("seek", s, func(ctx context.Context, sys *system.System) (bool, error) {
 		_, err := sys.Topics.Seek(ctx, s.topic.name, s.name, start)
 		return true, err
 	})
@@ -303,7 +303,7 @@ func (l *workload) seek() bool {
 
 func (l *workload) status() bool {
 	s := pick(l, pick(l, l.topics).subs)
-	return l.call("status "+s.topic.name+"/"+s.name, func(ctx context.Context, sys *assembly.System) error {
+	return l.call("status "+s.topic.name+"/"+s.name, func(ctx context.Context, sys *system.System) error {
 		_, err := sys.Consume.Status(ctx, s.topic.name, s.name)
 		if err == nil {
 			_, err = sys.Topics.Status(ctx, s.topic.name)
@@ -314,7 +314,7 @@ func (l *workload) status() bool {
 
 func (l *workload) promote() bool {
 	n := 0
-	return l.call("promote", func(ctx context.Context, s *assembly.System) (err error) {
+	return l.call("promote", func(ctx context.Context, s *system.System) (err error) {
 		n, _, err = s.Delay.PromoteAll(ctx)
 		return err
 	}, func(o *op) {

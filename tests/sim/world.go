@@ -10,15 +10,15 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/blob"
-	"github.com/spillway-mq/spillway/pkg/blob/memblob"
-	"github.com/spillway-mq/spillway/pkg/lease"
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/store/lease"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/segment"
-	"github.com/spillway-mq/spillway/tests/history"
+	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
 // Options say what a run does; runs of equal options are equal.
@@ -99,7 +99,7 @@ const (
 type instance struct {
 	number int
 	skew   time.Duration
-	system *assembly.System
+	system *system.System
 	// log is for rolls that no commit asked for, keeper for leases that no use case takes.
 	log    *segment.Log
 	keeper *lease.Keeper
@@ -226,7 +226,7 @@ func (w *world) newInstance() *instance {
 	if m := w.opts.Mutation; m != nil && i.number > 0 {
 		skew, shared = skew+m.ClockAhead, shared && !m.Unshared
 	}
-	i.system = assembly.New(assembly.Deps{
+	i.system = system.New(system.Deps{
 		Meta: &metaNet{w.net, i}, Blob: &blobNet{w.net, i}, Presigner: &blobNet{w.net, i},
 		IDs: w.ids.ids(), Clock: w.clock(skew), Producers: w.style.producers, KeepSealed: w.keepSealed(),
 		MaxCursorBytes: w.style.cursorBytes, Shared: shared, PayloadTTL: true, Triggers: w.triggerHooks(i),

@@ -44,7 +44,7 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	flags.StringVar(&o.spillway, "spillway", "../bin/spillway", "the `program` under test")
 	flags.StringVar(&o.tools, "tools", "../.tools/peers", "`folder` where tools/peers has installed the peers")
 	flags.StringVar(&o.out, "out", "../out/bench", "`folder` for runs, data and logs, on the disk that is to be measured")
-	flags.StringVar(&o.docs, "docs", "../docs", "`folder` of the page")
+	flags.StringVar(&o.docs, "docs", "../docs/internals", "`folder` of the page")
 	flags.StringVar(&o.peers, "peers", "", "`names` of peers, with commas; all but the extra ones unless given")
 	flags.StringVar(&o.workloads, "workloads", "", "`names` of workloads, with commas; all but the extra ones unless given")
 	flags.StringVar(&o.commit, "commit", "unknown", "what Spillway was built from, for the page")

@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/bench/internal/machine"
 	"github.com/spillway-mq/spillway/bench/internal/result"
 	"github.com/spillway-mq/spillway/bench/internal/systems"
-	"github.com/spillway-mq/spillway/tests/doctable"
+	"github.com/spillway-mq/spillway/tests/support/doctable"
 )
 
 // TestMain lets this program stand in for bench where a plan starts it again for one run.
@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 }
 
 // docs is the project's folder of documents.
-const docs = "../../../docs"
+const docs = "../../../docs/internals"
 
 // TestPageIsCurrent holds the tables of the documents against the medians that are kept beside them.
 func TestPageIsCurrent(t *testing.T) {
@@ -67,7 +67,7 @@ func TestPageFromRuns(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(docs, "bench"), 0o750); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"PERFORMANCE.md", resultsFile} {
+	for _, name := range []string{"performance.md", resultsFile} {
 		if err := os.WriteFile(filepath.Join(docs, name), []byte(empty), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/bench/internal/result"
 	"github.com/spillway-mq/spillway/bench/internal/systems"
 	"github.com/spillway-mq/spillway/bench/internal/workload"
-	"github.com/spillway-mq/spillway/tests/doctable"
+	"github.com/spillway-mq/spillway/tests/support/doctable"
 )
 
 // look describes the machine before the first run. Runs of two commits would not be one series, so they are refused.
@@ -115,5 +115,5 @@ type section struct{ page, name, text string }
 func sections(m machine.Machine, rows []result.Row) []section {
 	peers, _ := choosePeers("") // only a name can be wrong
 	p := page.Page{Machine: m, Rows: rows, Peers: peers, Workloads: workload.All()}
-	return []section{{"PERFORMANCE.md", "other queues", p.Summary()}, {resultsFile, "results", p.Results()}}
+	return []section{{"performance.md", "other queues", p.Summary()}, {resultsFile, "results", p.Results()}}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/bench/internal/peer"
 	"github.com/spillway-mq/spillway/bench/internal/result"
 	"github.com/spillway-mq/spillway/bench/internal/workload"
-	"github.com/spillway-mq/spillway/tests/doctable"
+	"github.com/spillway-mq/spillway/tests/support/doctable"
 )
 
 // Page is what is written.

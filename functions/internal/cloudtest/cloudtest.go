@@ -22,8 +22,8 @@ import (
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
-	"github.com/spillway-mq/spillway/pkg/meta/dynamometa"
-	"github.com/spillway-mq/spillway/pkg/meta/dynamometa/dynamotest"
+	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
+	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa/dynamotest"
 )
 
 // Names of what New makes.

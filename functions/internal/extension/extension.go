@@ -27,7 +27,7 @@ import (
 	"github.com/aws/aws-lambda-go/lambda"
 	"github.com/aws/aws-lambda-go/lambdacontext"
 
-	"github.com/spillway-mq/spillway/pkg/tasks"
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 )
 
 // Extension is the process as an extension of itself. With nil, background work is done at once.

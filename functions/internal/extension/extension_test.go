@@ -18,10 +18,10 @@ import (
 
 	"github.com/spillway-mq/spillway/functions/internal/extension"
 	"github.com/spillway-mq/spillway/functions/internal/host"
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/blob/memblob"
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -97,7 +97,7 @@ func newFunction(t *testing.T, status int) *function {
 	config := host.Config{Function: "produce", LogLevel: slog.LevelDebug}
 	after := extension.Register(strings.TrimPrefix(server.URL, "http://"), config.Logger(f.out))
 	config.Background = after.Background()
-	h := host.New(config, assembly.Deps{
+	h := host.New(config, system.Deps{
 		Meta: f.store, Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: nil,
 	}, f.out).API()
 	f.handler = after.Handler(h.HTTP)

@@ -12,7 +12,7 @@ import (
 	"github.com/aws/aws-lambda-go/events"
 	"github.com/awslabs/aws-lambda-go-api-proxy/core"
 
-	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -33,8 +33,8 @@ type API struct {
 // API makes the host serve HTTP.
 func (h *Host) API() *API { return &API{h, h.newHandler(nil)} }
 
-func (h *Host) newHandler(sqs httpapi.SQS) http.Handler {
-	return h.System.Handler(httpapi.Deps{
+func (h *Host) newHandler(sqs rest.SQS) http.Handler {
+	return h.System.Handler(rest.Deps{
 		SQS: sqs, Observe: h.metrics.observe, MaxResponseBytes: answerBytes / 4 * 3, // as base 64 has it
 	})
 }

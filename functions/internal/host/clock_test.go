@@ -10,10 +10,10 @@ import (
 	"github.com/aws/aws-lambda-go/events"
 
 	"github.com/spillway-mq/spillway/functions/internal/host"
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/blob"
-	"github.com/spillway-mq/spillway/pkg/blob/memblob"
-	"github.com/spillway-mq/spillway/pkg/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/system"
 )
 
 // until keeps the end of the last URL that it was asked for.
@@ -31,7 +31,7 @@ func (u until) PresignGet(_ context.Context, key string, end time.Time) (blob.Re
 // still with the process. A function's times must not have one, or its caches would outlive what they hold by hours.
 func TestClockOfAFrozenProcess(t *testing.T) {
 	var end time.Time
-	h := host.New(host.Config{Function: "consume"}, assembly.Deps{
+	h := host.New(host.Config{Function: "consume"}, system.Deps{
 		Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: until{end: &end},
 	}, new(bytes.Buffer)).API()
 	for _, e := range []events.APIGatewayV2HTTPRequest{

@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/spillway-mq/spillway/functions/emf"
-	"github.com/spillway-mq/spillway/pkg/cloud/invoke"
-	"github.com/spillway-mq/spillway/pkg/trigger"
-	"github.com/spillway-mq/spillway/pkg/trigger/target"
+	"github.com/spillway-mq/spillway/internal/aws/emf"
+	"github.com/spillway-mq/spillway/internal/aws/invoke"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/transport/target"
 )
 
 // WithTargets is the configuration of the function that calls the targets of triggers. The others do not link them.

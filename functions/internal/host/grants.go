@@ -11,8 +11,8 @@ import (
 
 	"github.com/aws/aws-lambda-go/events"
 
-	"github.com/spillway-mq/spillway/functions/grant"
-	"github.com/spillway-mq/spillway/pkg/cloud/secret"
+	"github.com/spillway-mq/spillway/internal/aws/grant"
+	"github.com/spillway-mq/spillway/internal/aws/secret"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

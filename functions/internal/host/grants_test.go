@@ -12,11 +12,11 @@ import (
 
 	"github.com/aws/aws-lambda-go/events"
 
-	"github.com/spillway-mq/spillway/functions/grant"
 	"github.com/spillway-mq/spillway/functions/internal/host"
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/blob/memblob"
-	"github.com/spillway-mq/spillway/pkg/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/aws/grant"
+	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/system"
 )
 
 // TestGrantsAreChecked: a producer with a wildcard grant cannot read messages, also while Parameter Store is down, and can always produce.
@@ -49,7 +49,7 @@ func TestGrantsAreChecked(t *testing.T) {
 		t.Fatal(err)
 	}
 	clock := func() time.Time { return time.Now().Add(time.Duration(elapsed.Load())) }
-	h := host.New(config.WithGrants(), assembly.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, clock, memblob.Options{}), Clock: clock}, io.Discard).API()
+	h := host.New(config.WithGrants(), system.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, clock, memblob.Options{}), Clock: clock}, io.Discard).API()
 	expect := func(status int, role, method, below, body string) {
 		t.Helper()
 		e := routed(method, "/v1/topics/{topic}"+below, "/stage", map[string]string{"topic": "shop.a"}, body)

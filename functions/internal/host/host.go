@@ -19,16 +19,16 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 
-	"github.com/spillway-mq/spillway/functions/emf"
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/cloud"
-	"github.com/spillway-mq/spillway/pkg/compact"
-	"github.com/spillway-mq/spillway/pkg/messageage"
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/meter"
-	"github.com/spillway-mq/spillway/pkg/scale"
-	"github.com/spillway-mq/spillway/pkg/topics"
-	"github.com/spillway-mq/spillway/pkg/trigger"
+	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/aws/emf"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/jobs/messageage"
+	"github.com/spillway-mq/spillway/internal/jobs/scale"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/meter"
+	"github.com/spillway-mq/spillway/internal/system"
 )
 
 // Config is a function's configuration.
@@ -74,7 +74,7 @@ func (c Config) Logger(out io.Writer) *slog.Logger {
 
 // Host runs one function's calls. Safe for concurrent use, though Lambda makes one call at a time.
 type Host struct {
-	System *assembly.System
+	System *system.System
 	Logger *slog.Logger
 
 	metrics  *metrics
@@ -100,7 +100,7 @@ func Open(c Config, out io.Writer) (*Host, error) {
 		return nil, err
 	}
 	counts := meter.New()
-	h := New(c, assembly.Deps{
+	h := New(c, system.Deps{
 		Meta: counts.Meta(stores.Meta), Blob: counts.Blob(stores.Blob), Presigner: stores.Blob, CacheBytes: cacheBytes,
 	}, out)
 	h.claim = stores.Pair().Claim
@@ -108,7 +108,7 @@ func Open(c Config, out io.Writer) (*Host, error) {
 }
 
 // New makes a host on given stores; its logs and metrics go to out, in JSON lines.
-func New(c Config, d assembly.Deps, out io.Writer) *Host {
+func New(c Config, d system.Deps, out io.Writer) *Host {
 	h := &Host{Logger: c.Logger(out), watched: c.Ages}
 	d.Logger = h.Logger
 	if c.retentionErr != nil {
@@ -126,7 +126,7 @@ func New(c Config, d assembly.Deps, out io.Writer) *Host {
 	d.Triggers = c.targets
 	d.Triggers.Wake, d.Triggers.OnCall = h.waker.wakeDispatcher, h.metrics.called
 	d.DeadLettered = h.metrics.deadLettered
-	d.Dropped = func(by map[meta.DropReason]meta.Dropped, unread uint64) {
+	d.Dropped = func(by map[record.DropReason]record.Dropped, unread uint64) {
 		messages := uint64(0)
 		for _, d := range by {
 			messages += d.Messages
@@ -136,7 +136,7 @@ func New(c Config, d assembly.Deps, out io.Writer) *Host {
 			h.metrics.run(emf.Run{Part: true, What: emf.DroppedUnread, Done: int(unread)})
 		}
 	}
-	h.System = assembly.New(d)
+	h.System = system.New(d)
 	return h
 }
 

@@ -13,15 +13,15 @@ import (
 
 	"github.com/aws/aws-lambda-go/events"
 
-	"github.com/spillway-mq/spillway/functions/emf"
 	"github.com/spillway-mq/spillway/functions/internal/host"
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/blob"
-	"github.com/spillway-mq/spillway/pkg/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/aws/emf"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/meta/memmeta"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/topics"
 )
 
 type presigner struct{}
@@ -37,7 +37,7 @@ func (presigner) PresignGet(_ context.Context, key string, _ time.Time) (blob.Re
 func newHost(t *testing.T) (*host.API, *bytes.Buffer) {
 	t.Helper()
 	out := new(bytes.Buffer)
-	return host.New(host.Config{Function: "produce", Ages: []string{"t/s"}, LogLevel: slog.LevelDebug}, assembly.Deps{
+	return host.New(host.Config{Function: "produce", Ages: []string{"t/s"}, LogLevel: slog.LevelDebug}, system.Deps{
 		Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: presigner{},
 	}, out).API(), out
 }
@@ -163,7 +163,7 @@ func TestEnvironment(t *testing.T) {
 	if c, err = host.FromEnvironment("leader", func(k string) string { return full[k] }); err != nil || c.Retention != (topics.Retention{}) {
 		t.Errorf("%+v, %v", c, err)
 	}
-	if host.New(c, assembly.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{})}, &log); !strings.Contains(log.String(), "defaultRetention is wrong") {
+	if host.New(c, system.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{})}, &log); !strings.Contains(log.String(), "defaultRetention is wrong") {
 		t.Errorf("the log says %q", log.String())
 	}
 	for _, missing := range []string{"SPILLWAY_TABLE", "SPILLWAY_BUCKET", "AWS_REGION"} {

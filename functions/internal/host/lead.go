@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/spillway-mq/spillway/functions/emf"
+	"github.com/spillway-mq/spillway/internal/aws/emf"
 )
 
 // Lead makes one run of the leader, which splits and merges segments by their load. What is left when its part of the time is

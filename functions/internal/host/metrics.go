@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/spillway-mq/spillway/functions/emf"
-	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/internal/aws/emf"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
 // metrics writes the metrics of calls and runs into the log.
@@ -18,7 +18,7 @@ type metrics struct {
 	trigger         emf.Trigger
 }
 
-func (m *metrics) observe(o httpapi.Observation) {
+func (m *metrics) observe(o rest.Observation) {
 	m.write(emf.Call{
 		At: m.clock(), Table: m.table, Function: m.function, Route: o.Method + " " + o.Route, Code: string(o.Code),
 		Status: o.Status, EntryFault: o.EntryFailed, Duration: o.Duration, Received: o.Received, Sent: o.Sent,

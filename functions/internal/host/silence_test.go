@@ -10,8 +10,8 @@ import (
 
 	"github.com/spillway-mq/spillway/functions/internal/cloudtest"
 	"github.com/spillway-mq/spillway/functions/internal/host"
+	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/tasks"
 )
 
 // TestSilentStore: from some request of a call on, a store does not answer any more. Whatever the call is, and however often

@@ -7,11 +7,11 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/spillway-mq/spillway/functions/event"
-	"github.com/spillway-mq/spillway/pkg/meta"
+	"github.com/spillway-mq/spillway/internal/aws/event"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/topics"
-	"github.com/spillway-mq/spillway/pkg/trigger"
 )
 
 // Run does what an event asks of the leader. A step that fails does not keep the others from running.
@@ -69,7 +69,7 @@ func (h *Host) declare(ctx context.Context, triggers []event.Trigger) error {
 // subscribe creates a trigger's topic and subscription if they are missing.
 func (h *Host) subscribe(ctx context.Context, t event.Trigger) error {
 	sub, err := h.System.Topics.Subscription(ctx, t.Topic, t.Subscription)
-	if err == nil && t.Ordered && sub.Ordering != meta.OrderingKey {
+	if err == nil && t.Ordered && sub.Ordering != record.OrderingKey {
 		return fmt.Errorf("%s/%s is declared as ordered, and exists without ordering", t.Topic, t.Subscription)
 	}
 	if !queue.Is(err, queue.KindNotFound) {
@@ -82,7 +82,7 @@ func (h *Host) subscribe(ctx context.Context, t event.Trigger) error {
 	}
 	var config topics.SubscriptionConfig
 	if t.Ordered {
-		config.Ordering = meta.OrderingKey
+		config.Ordering = record.OrderingKey
 	}
 	_, _, err = h.System.Topics.CreateSubscription(ctx, t.Topic, t.Subscription, config, topics.Start{})
 	return err

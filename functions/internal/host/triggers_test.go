@@ -18,21 +18,21 @@ import (
 
 	"github.com/aws/aws-lambda-go/events"
 
-	stack "github.com/spillway-mq/spillway/functions/event"
 	"github.com/spillway-mq/spillway/functions/internal/host"
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/blob/memblob"
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/meta/memmeta"
-	"github.com/spillway-mq/spillway/pkg/meter"
+	stack "github.com/spillway-mq/spillway/internal/aws/event"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/store/meter"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/trigger"
 )
 
 // account is a deployment's functions with a Lambda in memory, in which every other function is a handler.
 type account struct {
 	t                        *testing.T
-	deps                     assembly.Deps
+	deps                     system.Deps
 	counts                   *meter.Meter
 	produce, consume, leader *host.API
 	running                  sync.WaitGroup
@@ -49,7 +49,7 @@ const lifetime, sending = time.Minute, 30 * time.Millisecond
 func inAccount(t *testing.T, test func(*testing.T, *account)) {
 	synctest.Test(t, func(t *testing.T) {
 		a := &account{t: t, counts: meter.New()}
-		a.deps = assembly.Deps{Meta: a.counts.Meta(memmeta.New(t)), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: presigner{}}
+		a.deps = system.Deps{Meta: a.counts.Meta(memmeta.New(t)), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: presigner{}}
 		a.produce, a.consume, a.leader = a.start("produce", io.Discard), a.start("consume", io.Discard), a.start("leader", io.Discard)
 		defer a.running.Wait()
 		test(t, a)

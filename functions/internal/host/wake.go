@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/spillway-mq/spillway/functions/event"
-	"github.com/spillway-mq/spillway/pkg/cloud/invoke"
-	"github.com/spillway-mq/spillway/pkg/trigger"
+	"github.com/spillway-mq/spillway/internal/aws/event"
+	"github.com/spillway-mq/spillway/internal/aws/invoke"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
 )
 
 // wakeTimeout bounds a call that wakes a function. Without Config.Background a commit waits for it.

@@ -9,9 +9,9 @@ import (
 	"context"
 
 	"github.com/spillway-mq/spillway/functions/internal/host"
-	"github.com/spillway-mq/spillway/pkg/cloud/secret"
-	"github.com/spillway-mq/spillway/pkg/sqsapi"
-	"github.com/spillway-mq/spillway/pkg/sqsauth"
+	"github.com/spillway-mq/spillway/internal/aws/secret"
+	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
+	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
 )
 
 // API serves the callers who have one of the keys in c.SQSKeys.

@@ -9,14 +9,14 @@
 // float64 of seconds. Pointer fields are nil if they are omitted, so that "absent" and "zero" differ. The frame decoder accepts
 // untrusted input: it returns errors, does not panic, and allocates no more memory than the input has bytes.
 //
-// Non-goals: no HTTP, no validation beyond form (pkg/httpapi checks requests), no retries.
+// Non-goals: no HTTP, no validation beyond form (internal/transport/rest checks requests), no retries.
 package wire
 
 // Media types and headers of the API.
 const (
 	// MediaTypeJSON is the default of every call.
 	MediaTypeJSON = "application/json"
-	// MediaTypeBatch, as Content-Type of a produce call, is one encoded batch (docs/FORMAT.md); as
+	// MediaTypeBatch, as Content-Type of a produce call, is one encoded batch (docs/internals/formats.md); as
 	// Accept of a claim it asks for a stream of frames.
 	MediaTypeBatch = "application/vnd.spillway.batch"
 

@@ -21,13 +21,13 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
-	"github.com/spillway-mq/spillway/pkg/backup"
+	"github.com/spillway-mq/spillway/internal/lib/backup"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const backupsOnAWS = `on AWS the table and the bucket keep their own history: see "Restoring lost data" in docs/aws.md`
+const backupsOnAWS = `on AWS the table and the bucket keep their own history: see "Restoring lost data" in docs/guides/aws.md`
 
 // backupRun is one backup or restore.
 type backupRun struct {

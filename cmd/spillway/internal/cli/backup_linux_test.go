@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/backup"
+	"github.com/spillway-mq/spillway/internal/lib/backup"
 )
 
 // redirect makes an open file refer to a device. Writes to /dev/full fail with ENOSPC, and fsync of /dev/null with EINVAL.

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/demo"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/doctor"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/show/demo"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
-	"github.com/spillway-mq/spillway/pkg/fsck"
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 )
 
 // TestShellQuote asks a shell.

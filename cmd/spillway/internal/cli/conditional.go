@@ -7,9 +7,9 @@ import (
 	"maps"
 	"strconv"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/digest"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/digest"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/load"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/load"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/cost"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/cost"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -115,6 +115,6 @@ func billText(b *cost.Bill) string {
 	return fmt.Sprintf("%s\n%s\n%s\n%s, prices of %s, without free tiers; %g messages per second, kept for %g hours%s.\n"+
 		"A consumer that always waits with long polls costs %.2f more per month, on SQS %.2f.\n"+
 		"A trigger waits for free; its rows are for one subscription and one segment, without delays.\n"+
-		"What is counted and assumed: docs/PERFORMANCE.md.\n",
+		"What is counted and assumed: docs/internals/performance.md.\n",
 		out, triggered, rivals, b.Region, b.PricesOf, b.Workload.Rate, b.Workload.Keep.Hours(), note, b.Idle.Waiter, b.Idle.SQSWaiter)
 }

@@ -15,10 +15,10 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/trigger/target"
 )
 
 // declaration is an entry of the configuration file, with its settings as flags.
@@ -170,7 +170,7 @@ func declaredTopic(e setting.Entry) (*resource, map[string][]setting.Entry, erro
 	}
 	config, _ := f.config(r.flags) // patch has its error, too
 	patch, err := f.patch(r.flags)
-	r.invalid = httpapi.ValidateTopic(&patch)
+	r.invalid = rest.ValidateTopic(&patch)
 	r.look = func(ctx context.Context, c apiClient) (standing, error) {
 		t, err := c.GetTopic(ctx, e.Key)
 		if err != nil {
@@ -203,7 +203,7 @@ func (a *app) declaredSubscription(topic string, e setting.Entry) (*resource, er
 		return nil, err
 	}
 	config, err := f.config(a, r.flags)
-	r.invalid = httpapi.ValidateSubscription(&config)
+	r.invalid = rest.ValidateSubscription(&config)
 	r.topics = []string{topic, f.deadLetter}
 	// patchFor leaves out start, which does not move a subscription that exists. Another ordering is for the server to refuse.
 	patchFor := func(sub *client.Subscription) client.SubscriptionConfig {
@@ -328,10 +328,10 @@ func standsFor(ctx context.Context, c apiClient, name, topic string) bool {
 }
 
 // declaredTokens reads the tokens of the file; single is the secret that may do everything, if there is one.
-func (a *app) declaredTokens(entries []setting.Entry, single string) (tokens []httpapi.Token, _ error) {
+func (a *app) declaredTokens(entries []setting.Entry, single string) (tokens []rest.Token, _ error) {
 	owners := map[string]string{single: "--token-file or " + envToken}
 	for _, e := range entries {
-		d, t := declare(e), httpapi.Token{Name: e.Key}
+		d, t := declare(e), rest.Token{Name: e.Key}
 		file, variable := d.flags.String("token-file", "", "`file`"), d.flags.String("token-env", "", "")
 		rights := d.flags.StringSlice("rights", nil, "")
 		d.flags.StringSliceVar(&t.Prefixes, "prefixes", nil, "")
@@ -342,7 +342,7 @@ func (a *app) declaredTokens(entries []setting.Entry, single string) (tokens []h
 			return nil, err
 		}
 		for _, right := range *rights {
-			t.Rights = append(t.Rights, httpapi.Right(right))
+			t.Rights = append(t.Rights, rest.Right(right))
 		}
 		err := t.Validate()
 		switch {

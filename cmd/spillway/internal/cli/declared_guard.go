@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
-	"github.com/spillway-mq/spillway/pkg/dryrun"
-	"github.com/spillway-mq/spillway/pkg/httpapi"
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/server"
-	"github.com/spillway-mq/spillway/pkg/topics"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/server"
+	"github.com/spillway-mq/spillway/internal/server/dryrun"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
 // guardTimeout bounds the dry run before a change. It includes the few seconds that a seal or a fence may wait.
@@ -26,7 +26,7 @@ func guard(declared []*resource, retention topics.Retention) server.Guard {
 		return nil
 	}
 	options := dryrun.Options{Retention: retention}
-	return func(ctx context.Context, records meta.Store, p httpapi.Proposal) (string, error) {
+	return func(ctx context.Context, records meta.Store, p rest.Proposal) (string, error) {
 		concerned := entriesAbout(declared, p.Names)
 		if len(concerned) == 0 {
 			return "", nil
@@ -65,7 +65,7 @@ func guard(declared []*resource, retention topics.Retention) server.Guard {
 // a topic, because one subscription or schedule can use up the limit that another needs.
 func entriesAbout(declared []*resource, names []string) []*resource {
 	names = slices.Clone(names)
-	refers := func(r *resource) bool { return r.concerns(httpapi.Change{Names: names}) }
+	refers := func(r *resource) bool { return r.concerns(rest.Change{Names: names}) }
 	for _, r := range declared {
 		if r.kind == "link" && refers(r) {
 			names = append(names, r.topics...)

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
-	"github.com/spillway-mq/spillway/pkg/dryrun"
-	"github.com/spillway-mq/spillway/pkg/httpapi"
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/server"
-	"github.com/spillway-mq/spillway/pkg/topics"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/server"
+	"github.com/spillway-mq/spillway/internal/server/dryrun"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
 const (
@@ -27,7 +27,7 @@ func reviewer(declared []*resource, retention topics.Retention) server.Reviewer 
 	if len(declared) == 0 {
 		return nil
 	}
-	return func(ctx context.Context, records meta.Store, change httpapi.Change) string {
+	return func(ctx context.Context, records meta.Store, change rest.Change) string {
 		concerned := slices.DeleteFunc(slices.Clone(declared), func(r *resource) bool { return !r.concerns(change) })
 		if len(concerned) == 0 {
 			return ""
@@ -73,7 +73,7 @@ func staleNameWarning(concerned []*resource, old string) string {
 }
 
 // concerns reports whether a change can affect what applying the entry does.
-func (r *resource) concerns(change httpapi.Change) bool {
+func (r *resource) concerns(change rest.Change) bool {
 	return slices.ContainsFunc(r.topics, func(name string) bool { return slices.Contains(change.Names, name) }) &&
 		(change.Subscription == "" || change.Subscription == r.subscription) &&
 		(change.Schedule == "" || change.Schedule == r.schedule)

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/meta"
 )
 
 // maxNamed bounds the names in one warning.
@@ -142,7 +142,7 @@ func (d *dependents) afterSwitch(ctx context.Context, c *client.Client, to strin
 
 // leftBehind describes what does not move with a link that was pointed from one topic to another.
 func (s *connection) leftBehind(ctx context.Context, from, to string) []string {
-	if from == meta.HiddenName {
+	if from == record.HiddenName {
 		return []string{"it led to a topic outside the token's prefixes, which keeps its subscriptions, triggers and schedules"}
 	}
 	return s.dependents(ctx, from).afterSwitch(ctx, s.client, to)
@@ -171,7 +171,7 @@ func deadLetterRows(sub *client.Subscription) [][2]any {
 	}
 	dead := optional(sub.Config.DeadLetterTopic)
 	remedy := fmt.Sprintf("spillway subscription update %s %s --dead-letter-topic OTHER", sub.Topic, sub.Name)
-	if dead != meta.HiddenName {
+	if dead != record.HiddenName {
 		switch sub.Status.DeadLetterBlocked {
 		case wire.DeadLetterFenced:
 			remedy = "spillway topic fence " + dead + " --lift"

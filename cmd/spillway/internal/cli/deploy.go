@@ -15,9 +15,9 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/spf13/cobra"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/deploy"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
-	"github.com/spillway-mq/spillway/infra/deployed"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
 // releaseFile is what `make release` writes, and what is deployed if nothing else is named.
@@ -44,7 +44,7 @@ RELEASE is spillway-aws.zip, or the folder that it was unpacked to. By default i
 folder, or from the folder of this program. Its archives go to a private bucket of the region,
 spillway-releases-ACCOUNT-REGION, which is created if necessary.
 
-Settings that are not given stay as they are; an empty value restores the default. docs/aws.md describes them:
+Settings that are not given stay as they are; an empty value restores the default. docs/guides/aws.md describes them:
 arch, logLevel, defaultRetention, rateLimit, burstLimit, sqsRateLimit, sqsBurstLimit, oldestMessageAge, alarmTopic,
 auth, jwtIssuer, jwtAudience, sqsKeys, bucket, table.
 

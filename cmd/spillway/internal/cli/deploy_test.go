@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/deploy"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
 )
 
 // TestDeployed: the answer ends with what to type next, and a plan is counted by type.

@@ -5,7 +5,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"github.com/spillway-mq/spillway/pkg/fsck"
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 )
 
 // TestFsckKeepsItsToken: a server that leads elsewhere does not get the token sent there, and none gets it with --auth none.

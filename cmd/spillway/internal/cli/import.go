@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/load"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/transfer"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/input"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/load"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/transfer"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"

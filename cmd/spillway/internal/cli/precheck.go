@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/input"
 )
 
 // slowCheckBytes is the size from which the check of an input takes long enough to be announced.

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/digest"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/digest"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/load"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/load"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 )
 

@@ -7,18 +7,18 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/blob/memblob"
-	"github.com/spillway-mq/spillway/pkg/blob/signedurl"
-	"github.com/spillway-mq/spillway/pkg/httpapi"
-	"github.com/spillway-mq/spillway/pkg/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
+	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
 func TestReadersSayThatTheTopicIsSealed(t *testing.T) {
-	sys := assembly.New(assembly.Deps{
+	sys := system.New(system.Deps{
 		Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
 	})
-	server := httptest.NewServer(sys.Handler(httpapi.Deps{}))
+	server := httptest.NewServer(sys.Handler(rest.Deps{}))
 	defer server.Close()
 	run := func(command, want string) {
 		t.Helper()

@@ -21,13 +21,13 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
-	"github.com/spillway-mq/spillway/pkg/httpapi"
-	"github.com/spillway-mq/spillway/pkg/meta"
-	"github.com/spillway-mq/spillway/pkg/meter"
-	"github.com/spillway-mq/spillway/pkg/server"
-	"github.com/spillway-mq/spillway/pkg/sqsauth"
-	"github.com/spillway-mq/spillway/pkg/topics"
-	"github.com/spillway-mq/spillway/pkg/trigger/target"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/server"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meter"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
+	"github.com/spillway-mq/spillway/internal/transport/target"
 )
 
 // ServerOptions are what a server is started with. Its data is in Dir, or in AWS.
@@ -36,7 +36,7 @@ type ServerOptions struct {
 	AWS                *AWSOptions
 	Insecure           bool
 	// Tokens, Keys, TLS, Prepare, Review and Guard are as in server.Options.
-	Tokens  []httpapi.Token
+	Tokens  []rest.Token
 	Keys    sqsauth.Keys
 	TLS     server.TLS
 	Prepare func(api http.Handler) error

@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
-	"github.com/spillway-mq/spillway/pkg/dryrun"
+	"github.com/spillway-mq/spillway/internal/server/dryrun"
+	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/trigger/target"
 )
 
 // ReadRecordsFunc calls read with the records of the storage that o.Dir or o.AWS names, also while a server uses that storage.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
-	"github.com/spillway-mq/spillway/pkg/server"
-	"github.com/spillway-mq/spillway/pkg/topics"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/server"
 )
 
 // serverConfig is what the flags, variables and files of serve amount to. A start, a check and a reload all read it the same way.

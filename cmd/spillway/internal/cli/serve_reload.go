@@ -12,8 +12,8 @@ import (
 	"syscall"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
-	"github.com/spillway-mq/spillway/pkg/dryrun"
-	"github.com/spillway-mq/spillway/pkg/server"
+	"github.com/spillway-mq/spillway/internal/server"
+	"github.com/spillway-mq/spillway/internal/server/dryrun"
 )
 
 // reloadable are the flags that a reload applies. It also applies token-file and all sections of the file.

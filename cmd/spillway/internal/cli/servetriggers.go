@@ -9,16 +9,16 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/command"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/command"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
-	"github.com/spillway-mq/spillway/pkg/cloud"
-	"github.com/spillway-mq/spillway/pkg/cloud/invoke"
-	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/aws/invoke"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/pkg/trigger"
-	"github.com/spillway-mq/spillway/pkg/trigger/target"
 )
 
 // targetFlags say what the triggers of a server may call.
@@ -97,7 +97,7 @@ func (a *app) declaredTrigger(topic string, sub setting.Entry) (*resource, error
 		return f.aboutFlag(errorOf(c.SetTrigger(ctx, topic, sub.Key, config)))
 	}
 	r.allowed = func(o target.Options) error {
-		normal, err := trigger.Normalize(httpapi.TriggerConfig(&config))
+		normal, err := trigger.Normalize(rest.TriggerConfig(&config))
 		if err == nil {
 			_, err = target.New(o).Target(normal)
 		}

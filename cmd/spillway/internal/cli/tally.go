@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/digest"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/digest"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/assembly"
-	"github.com/spillway-mq/spillway/pkg/blob/memblob"
-	"github.com/spillway-mq/spillway/pkg/httpapi"
-	"github.com/spillway-mq/spillway/pkg/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
 // agingServer starts a server whose clock is ahead by days. run checks a command's exit code and output, and returns the output.
@@ -19,8 +19,8 @@ func agingServer(t *testing.T, payloadTTL bool) (days *atomic.Int64, run func(co
 	t.Helper()
 	days = new(atomic.Int64)
 	clock := func() time.Time { return time.Now().AddDate(0, 0, int(days.Load())) }
-	sys := assembly.New(assembly.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, clock, memblob.Options{}), Clock: clock, PayloadTTL: payloadTTL})
-	server := httptest.NewServer(sys.Handler(httpapi.Deps{}))
+	sys := system.New(system.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, clock, memblob.Options{}), Clock: clock, PayloadTTL: payloadTTL})
+	server := httptest.NewServer(sys.Handler(rest.Deps{}))
 	t.Cleanup(server.Close)
 	return days, func(command string, wantCode int, want ...string) string {
 		t.Helper()

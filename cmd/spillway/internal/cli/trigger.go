@@ -72,7 +72,7 @@ func (f *triggerFlags) secret(a *app) (string, error) {
 	return variable(a.LookupEnv, f.secretEnv), nil
 }
 
-// aboutFlag words an error about a trigger's field, of the API or of pkg/trigger, as one about its flag.
+// aboutFlag words an error about a trigger's field, of the API or of internal/engine/trigger, as one about its flag.
 func (f *triggerFlags) aboutFlag(err error) error {
 	e, ok := errors.AsType[*queue.Error](err)
 	if !ok {

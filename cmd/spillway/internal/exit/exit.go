@@ -21,7 +21,7 @@ import (
 // Code is what the process ends with.
 type Code int
 
-// The exit codes; docs/cli.md and `spillway help exit-codes` list them.
+// The exit codes; docs/reference/cli.md and `spillway help exit-codes` list them.
 const (
 	OK          Code = 0
 	Failure     Code = 1

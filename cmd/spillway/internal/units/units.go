@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/amount"
+	"github.com/spillway-mq/spillway/internal/lib/amount"
 )
 
 // Duration is a flag of type duration; Given tells a duration of 0 from none.

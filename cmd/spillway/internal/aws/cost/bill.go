@@ -1,0 +1,212 @@
+package cost
+
+import (
+	"bytes"
+	"context"
+	"strings"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/aws/emf"
+	"github.com/spillway-mq/spillway/internal/store/meter"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Assumptions are what the model takes for granted because a run in memory cannot tell: how long things
+// take on AWS, one after another as if nothing overlapped. Milliseconds; measured medians (p50) where any
+// were to be had, of DynamoDB and S3 from Lambda in the same region.
+type Assumptions struct {
+	// CallMillis is a call's own work, MillisPerMB what each megabyte in or out adds.
+	CallMillis  float64 `json:"call_ms"`
+	MillisPerMB float64 `json:"ms_per_mb"`
+	// ReadMillis to GetMillis are one request each.
+	ReadMillis     float64 `json:"read_ms"`
+	WriteMillis    float64 `json:"write_ms"`
+	TransactMillis float64 `json:"transact_ms"`
+	PutMillis      float64 `json:"put_ms"`
+	GetMillis      float64 `json:"get_ms"`
+	// InvokeMillis is what Lambda adds to the time of a trigger's handler.
+	InvokeMillis float64 `json:"invoke_ms"`
+	// APIGB, LeaderGB and CompactorGB are the functions' memory, as deployed.
+	APIGB       float64 `json:"api_gb"`
+	LeaderGB    float64 `json:"leader_gb"`
+	CompactorGB float64 `json:"compactor_gb"`
+	// AccessLogBytes is a line of API Gateway's access log.
+	AccessLogBytes float64 `json:"access_log_bytes"`
+}
+
+// Assumed are the assumptions of every bill.
+func Assumed() Assumptions {
+	return Assumptions{
+		CallMillis: 3, MillisPerMB: 15, ReadMillis: 5, WriteMillis: 7.6, TransactMillis: 25, PutMillis: 75, GetMillis: 30, InvokeMillis: 15,
+		APIGB: 0.5, LeaderGB: 0.25, CompactorGB: 1, AccessLogBytes: 600,
+	}
+}
+
+// logPrice is that of a GB of logs which are kept for 30 days, as the stack's are.
+const logPrice = logGB + logKeptGB
+
+// callLog is what a call's lines in the logs cost: the function's, with its metrics, and API Gateway's.
+func (a Assumptions) callLog() float64 {
+	return (float64(len(callLine())) + a.AccessLogBytes) / gb * logPrice
+}
+
+func callLine() []byte {
+	return emf.Call{
+		At: time.Unix(1_800_000_000, 0), Table: "Spillway-Table0000000-000000000000", Function: "produce",
+		Route: "POST /v1/topics/{topic}/messages", Status: 200, Duration: 20 * time.Millisecond, Received: 1000, Sent: 1000,
+	}.Line()
+}
+
+// inUse is what a deployment costs a month more than an idle one as soon as it serves any request: the metrics of each function
+// that does, and for the SQS API the secret with its keys.
+func inUse(w Workload) float64 {
+	metrics := float64(bytes.Count(callLine(), []byte(`"Unit"`))) * metric
+	if w.API == SQS {
+		return metrics + secretMonth
+	}
+	return metrics * float64(1+min(w.Groups, 1))
+}
+
+// seconds is how long a function runs for what it used.
+func (a Assumptions) seconds(u *FunctionUsage) float64 {
+	ms := float64(u.Calls)*a.CallMillis + float64(u.CallBytes)/1e6*a.MillisPerMB
+	for _, r := range u.Meter.Rows {
+		n := float64(r.Calls)
+		switch {
+		case r.Op == "put payload":
+			ms += float64(r.Ops) * a.WriteMillis // a request of its own, counted in its append's call
+		case r.Op == "transact":
+			ms += n * a.TransactMillis
+		case strings.HasSuffix(r.Op, " object"), strings.HasSuffix(r.Op, " objects"):
+			if r.Gets > 0 {
+				ms += n*a.GetMillis + float64(r.Bytes)/1e6*a.MillisPerMB
+			} else {
+				ms += n*a.PutMillis + float64(r.Bytes)/1e6*a.MillisPerMB
+			}
+		case strings.HasPrefix(r.Op, "get"), strings.HasPrefix(r.Op, "query"):
+			ms += n * a.ReadMillis
+		default:
+			ms += n * a.WriteMillis
+		}
+	}
+	ms += float64(u.Beside.Reads)*a.ReadMillis + float64(u.Beside.Writes)*a.WriteMillis
+	return ms / 1000
+}
+
+// Part is what one thing costs, in US dollars for a million messages, by who uses it.
+type Part struct {
+	Name    string  `json:"name"`
+	Produce float64 `json:"produce"`
+	Consume float64 `json:"consume"`
+	Compact float64 `json:"compact"`
+	Total   float64 `json:"total"`
+}
+
+// Bill is what a workload costs.
+type Bill struct {
+	Workload Workload `json:"workload"`
+	KeepDays float64  `json:"keep_days"`
+	// CallMessages is how many messages a call carries: fewer than a batch where that is over the limits of a request.
+	CallMessages int    `json:"call_messages"`
+	Region       string `json:"region"`
+	PricesOf     string `json:"prices_of"`
+	// Parts add up to PerMillion, dollars for a million messages. PerGB is for 10^9 bytes of bodies.
+	Parts      []Part  `json:"parts"`
+	PerMillion float64 `json:"usd_per_million_messages"`
+	PerGB      float64 `json:"usd_per_gb"`
+	// Floor is one S3 put and one write unit a call.
+	Floor float64 `json:"floor_usd_per_million_messages"`
+	// Rivals are the same load elsewhere, at the workload's rate.
+	Rivals []Rival `json:"rivals"`
+	Idle   Idle    `json:"idle"`
+	// InUse is paid each month beside Idle, at any rate above 0.
+	InUse float64 `json:"in_use_usd_per_month"`
+	// Triggered is not part of PerMillion.
+	Triggered Triggered `json:"triggered"`
+	// WriteUnitsPerCommit is of the head's update alone.
+	WriteUnitsPerCommit float64     `json:"head_write_units_per_commit"`
+	Assumptions         Assumptions `json:"assumptions"`
+	Usage               *Usage      `json:"usage"`
+}
+
+// Of runs a workload and bills it.
+func Of(ctx context.Context, w Workload) (*Bill, error) {
+	u, err := Run(ctx, w)
+	if err != nil {
+		return nil, err
+	}
+	idle, err := IdleOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	a := Assumed()
+	b := &Bill{
+		Workload: w, KeepDays: w.Keep.Hours() / 24, CallMessages: w.call(), Region: Region, PricesOf: Date,
+		Rivals: Rivals(w), Idle: idle, InUse: inUse(w), Assumptions: a, Usage: u,
+	}
+	if b.Triggered, err = triggered(ctx, w); err != nil {
+		return nil, err
+	}
+	per := func(dollars float64) float64 { return dollars / float64(u.Messages) * million }
+	add := func(p Part) {
+		b.Parts = append(b.Parts, p)
+		b.PerMillion += p.Total
+	}
+	part := func(name string, of func(f *FunctionUsage, memory float64) float64) {
+		p := Part{Name: name, Produce: per(of(&u.Produce, a.APIGB)), Consume: per(of(&u.Consume, a.APIGB)), Compact: per(of(&u.Compact, a.CompactorGB) + of(&u.Retention, a.CompactorGB))}
+		p.Total = p.Produce + p.Consume + p.Compact
+		add(p)
+	}
+	part("API Gateway requests", func(f *FunctionUsage, _ float64) float64 { return float64(f.APIUnits) * apiRequest })
+	part("Lambda calls", func(f *FunctionUsage, _ float64) float64 { return float64(f.Calls) * lambdaCall })
+	part("Lambda time (assumed)", func(f *FunctionUsage, memory float64) float64 { return a.seconds(f) * memory * lambdaGBs })
+	part("DynamoDB writes", func(f *FunctionUsage, _ float64) float64 { return f.stores().WriteUnits })
+	part("DynamoDB reads", func(f *FunctionUsage, _ float64) float64 { return f.stores().ReadUnits })
+	part("S3 puts", func(f *FunctionUsage, _ float64) float64 { return f.stores().Puts })
+	part("S3 gets", func(f *FunctionUsage, _ float64) float64 { return f.stores().Gets })
+	part("logs", func(f *FunctionUsage, _ float64) float64 { return float64(f.Calls) * a.callLog() })
+	sweeps := per(a.sweeps(w, u))
+	add(Part{Name: "sweeps for orphans", Compact: sweeps, Total: sweeps})
+	add(Part{Name: "kept bytes", Total: per(keptBytes(w, u))})
+	add(Part{Name: "deleted versions", Total: per(stored(u.WrittenObjectBytes, time.Duration(w.RecoveryDays)*24*time.Hour, objectGB))})
+	b.PerGB = b.PerMillion / (million * float64(w.Size)) * decimalGB
+	b.Floor = (requests().Puts + requests().WriteUnits) / float64(w.call())
+	if app := u.Produce.Meter.Row("append"); app.Ops > 0 {
+		b.WriteUnitsPerCommit = float64(app.WriteUnits) / float64(app.Ops)
+	}
+	return b, nil
+}
+
+// stored is what bytes cost for a time, at a price for a GB and month.
+func stored(n int64, d time.Duration, price float64) float64 {
+	return float64(n) / gb * d.Hours() / hoursPerMonth * price
+}
+
+// keptBytes is what the run's messages cost until they are deleted.
+func keptBytes(w Workload, u *Usage) float64 {
+	const untilReplaced, tablePrice = queue.CompactAge + queue.GracePeriod, tableGB + backupGB
+	age := w.Keep
+	if w.API == SQS {
+		age = queueRetention
+	}
+	return stored(u.ObjectBytes, w.Keep+queue.GracePeriod, objectGB) + stored(u.WrittenObjectBytes-u.ObjectBytes, untilReplaced, objectGB) +
+		stored(u.TableBytes, w.Keep, tablePrice) + stored(u.ExpiringBytes, age+2*queue.GracePeriod, tablePrice)
+}
+
+// sweeps is what it costs to check the run's bytes: once when they are new, and in each weekly full sweep while they are kept. Both
+// sweeps list all uploads each time.
+func (a Assumptions) sweeps(w Workload, u *Usage) float64 {
+	once := u.Sweep.stores().Total + a.seconds(&u.Sweep)*a.CompactorGB*lambdaGBs
+	lists := 2 * float64(u.Produce.ClientPuts) / queue.MaxPageSize * float64(w.Keep/sweepEvery)
+	return once*(1+float64(w.Keep)/float64(fullSweepEvery)) + lists*(requests().Puts/million+a.PutMillis/1000*a.CompactorGB*lambdaGBs)
+}
+
+// stores is what a function's requests to the stores cost.
+func (u *FunctionUsage) stores() meter.Cost {
+	t := u.Meter.Total()
+	t.ReadUnits += u.Beside.ReadUnits
+	t.WriteUnits += u.Beside.WriteUnits
+	t.Puts += u.Beside.Puts + u.ClientPuts
+	t.Gets += u.ClientGets
+	return t.Cost(requests())
+}

@@ -1,0 +1,79 @@
+package cost
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// drain lets each group claim and ack while it has at least so many messages to claim.
+func (v *world) drain(ctx context.Context, atLeast int) error {
+	for len(v.later) > 0 && !v.later[0].at.After(v.now) {
+		for g := range v.ready {
+			v.ready[g] += v.later[0].n
+		}
+		v.later = v.later[1:]
+	}
+	receive := v.receive
+	if v.API == SQS {
+		receive = v.receiveSQS
+	}
+	for g := range v.ready {
+		for v.ready[g] >= atLeast {
+			n, err := receive(ctx, g)
+			if err != nil {
+				return err
+			}
+			if n == 0 {
+				return fmt.Errorf("claim: nothing came, with %d messages to claim", v.ready[g])
+			}
+			v.ready[g] -= n
+		}
+	}
+	return nil
+}
+
+// receive claims once for group g, and acknowledges the messages now or with its next claim.
+func (v *world) receive(ctx context.Context, g int) (int, error) {
+	req := consume.ClaimRequest{
+		Topic: topicName, Subscription: groupName(g), MaxMessages: v.claim(), ByReference: v.byReference(),
+		Ack: v.unacked[g], Visibility: queue.MaxVisibilityTimeout,
+	}
+	got, err := v.consume.Consume.Claim(ctx, req)
+	if err = errors.Join(append(got.Acked, err)...); err != nil {
+		return 0, fmt.Errorf("claim: %w", err)
+	}
+	n := 0
+	v.unacked[g] = nil
+	for i := range got.Deliveries {
+		d := &got.Deliveries[i]
+		if d.Presigned != nil {
+			v.consume.usage.ClientGets++
+		}
+		n += d.Count
+		v.unacked[g] = append(v.unacked[g], queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + queue.Offset(d.Count)})
+	}
+	v.consume.call(callHead+len(req.Ack)*perMessage, callHead+n*(v.inlineBytes()+perMessage))
+	if v.PiggybackAcks && len(v.unacked[g]) <= queue.MaxClaimReceipts {
+		return n, nil
+	}
+	return n, v.ack(ctx, g)
+}
+
+// ack acknowledges the receipts of group g in a request of their own.
+func (v *world) ack(ctx context.Context, g int) error {
+	receipts := v.unacked[g]
+	if len(receipts) == 0 {
+		return nil
+	}
+	v.unacked[g] = nil
+	v.consume.call(callHead+len(receipts)*perMessage, callHead)
+	lost, err := v.consume.Consume.Ack(ctx, topicName, groupName(g), receipts)
+	if err = errors.Join(append(lost, err)...); err != nil {
+		return fmt.Errorf("ack: %w", err)
+	}
+	return nil
+}

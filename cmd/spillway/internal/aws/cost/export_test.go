@@ -1,0 +1,128 @@
+package cost
+
+import (
+	"context"
+	"maps"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+)
+
+// partitions counts the write units that each partition key of a table takes.
+type partitions struct {
+	meta.Store
+	t     testing.TB
+	mu    sync.Mutex // guards units
+	units map[string]int64
+}
+
+func (p *partitions) size(ctx context.Context, key meta.Key) int {
+	item, err := p.Get(ctx, key)
+	if err != nil {
+		return 0
+	}
+	size, err := dynamometa.SizeOf(&item)
+	if err != nil {
+		p.t.Error(err)
+	}
+	return size
+}
+
+// counted makes a write of several records, each of which costs factor times the larger of its sizes before and after.
+func (p *partitions) counted(ctx context.Context, factor int64, write func(), ops ...meta.Op) {
+	var keys []meta.Key
+	for _, op := range ops {
+		keys = append(keys, op.Target())
+		if a, ok := op.(record.Append); ok && a.Payload != nil {
+			keys = append(keys, a.Payload.Key())
+		}
+	}
+	before := make([]int, len(keys))
+	for i, key := range keys {
+		before[i] = p.size(ctx, key)
+	}
+	write()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i, key := range keys {
+		p.units[key.PK] += factor * units(max(before[i], p.size(ctx, key)), writeUnit)
+	}
+}
+
+// Apply implements meta.Store.
+func (p *partitions) Apply(ctx context.Context, op meta.Op) (res meta.Result, err error) {
+	p.counted(ctx, 1, func() { res, err = p.Store.Apply(ctx, op) }, op)
+	return res, err
+}
+
+// Transact implements meta.Store.
+func (p *partitions) Transact(ctx context.Context, ops []meta.Op) (res []meta.Result, err error) {
+	p.counted(ctx, 2, func() { res, err = p.Store.Transact(ctx, ops) }, ops...)
+	return res, err
+}
+
+// UnitsByPartition runs a workload to the end of its compaction and gives, for each kind of partition key, the write units that
+// the busiest one takes for each produce call. The kind is what the key begins with: "s" for a segment's.
+func UnitsByPartition(t testing.TB, w Workload) map[string]float64 {
+	return unitsByPartition(t, w, func(v *world) (calls int, err error) {
+		for calls = range v.calls() {
+			if err := v.step(t.Context(), calls); err != nil {
+				return 0, err
+			}
+		}
+		v.now = v.now.Add(2 * delayTime)
+		return calls + 1, v.drain(t.Context(), 1)
+	})
+}
+
+// UnitsOfDelayed is as UnitsByPartition, for each edit or, with cancel, each cancellation of a delayed message.
+func UnitsOfDelayed(t testing.TB, cancel bool) map[string]float64 {
+	const calls = 100
+	return unitsByPartition(t, Workload{Batch: 1, Size: 300, Segments: 1, Delayed: 1}, func(v *world) (int, error) {
+		for range calls {
+			answer, err := v.bare.Produce.Produce(t.Context(), produce.Request{Topic: topicName, Messages: []produce.Message{{Body: v.body}}})
+			if err != nil {
+				return 0, err
+			}
+			if id := *answer.Runs[0].Delayed; cancel {
+				err = v.consume.Delay.Cancel(t.Context(), topicName, id)
+			} else {
+				_, err = v.consume.Delay.Edit(t.Context(), topicName, id, delay.Edit{Body: &v.body})
+			}
+			if err != nil {
+				return 0, err
+			}
+		}
+		return calls, nil
+	})
+}
+
+func unitsByPartition(t testing.TB, w Workload, run func(*world) (calls int, err error)) map[string]float64 {
+	t.Helper()
+	v := newWorld(w)
+	if err := v.prepare(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	p := &partitions{Store: v.records, t: t, units: make(map[string]int64)}
+	v.records = p
+	v.produce, v.consume, v.compact = v.function(), v.function(), v.function()
+	calls, err := run(v)
+	if err == nil {
+		err = v.keepOrder(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	most := map[string]float64{}
+	for pk, n := range maps.All(p.units) {
+		kind, _, _ := strings.Cut(pk, "/")
+		most[kind] = max(most[kind], float64(n)/float64(calls))
+	}
+	return most
+}

@@ -1,0 +1,93 @@
+package cost
+
+import (
+	"context"
+	"io"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+)
+
+// presignedBytes is about the length of a URL that a function presigns, with its session token.
+const presignedBytes = 1500
+
+// sendReferences makes call i by reference: it asks for URLs, uploads each body as an object and submits the objects.
+func (v *world) sendReferences(ctx context.Context, i int) error {
+	n := v.call()
+	uploads, err := v.produce.Produce.Uploads(ctx, topicName, slices.Repeat([]blob.Expected{{Size: int64(v.Size)}}, n))
+	if err != nil {
+		return err
+	}
+	v.produce.call(callHead+n*perMessage, callHead+n*presignedBytes)
+	req := produce.ReferencesRequest{Topic: topicName, Idempotency: v.guard(i)}
+	for j, upload := range uploads {
+		if _, err := v.objects.Put(ctx, upload.Object, strings.NewReader(""), blob.Expected{}); err != nil {
+			return err
+		}
+		k := i*n + j
+		req.References = append(req.References, produce.Reference{Object: upload.Object, Key: v.keyOf(k), HasDelay: v.Delayed > 0, Delay: v.delayOf(k)})
+	}
+	v.produce.usage.ClientPuts += int64(n)
+	v.produce.call(callHead+2*n*perMessage, callHead)
+	result, err := v.produce.Produce.References(ctx, req)
+	if err != nil {
+		return err
+	}
+	return firstError(result.Runs)
+}
+
+// objects is the run's bucket. Uploads are stored empty and report the workload's size, so that bodies of gigabytes take no memory.
+type objects struct {
+	blob.Store
+	uploadBytes int64
+	// written adds up the sizes of all objects that were put.
+	written atomic.Int64
+}
+
+func (o *objects) sizeOf(key string, stored int64) int64 {
+	if strings.HasPrefix(key, blob.PrefixUploads) {
+		return o.uploadBytes
+	}
+	return stored
+}
+
+// Create implements blob.Store.
+func (o *objects) Create(ctx context.Context, prefix string, data []byte) (string, error) {
+	o.written.Add(int64(len(data)))
+	return o.Store.Create(ctx, prefix, data)
+}
+
+// Put implements blob.Store.
+func (o *objects) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
+	o.written.Add(o.sizeOf(key, terms.Size))
+	return o.Store.Put(ctx, key, r, terms)
+}
+
+// Head implements blob.Store.
+func (o *objects) Head(ctx context.Context, key string) (blob.Info, error) {
+	info, err := o.Store.Head(ctx, key)
+	info.Size = o.sizeOf(key, info.Size)
+	return info, err
+}
+
+// Get implements blob.Store.
+func (o *objects) Get(ctx context.Context, key string, span blob.Span, dst []byte) ([]byte, error) {
+	if strings.HasPrefix(key, blob.PrefixUploads) {
+		return append(dst, make([]byte, o.uploadBytes)...), nil
+	}
+	return o.Store.Get(ctx, key, span, dst)
+}
+
+// PresignPut implements blob.Presigner. No client of a run follows a URL.
+func (o *objects) PresignPut(context.Context, string, blob.Expected, time.Time) (blob.Request, error) {
+	return blob.Request{}, nil
+}
+
+// PresignGet implements blob.Presigner.
+func (o *objects) PresignGet(context.Context, string, time.Time) (blob.Request, error) {
+	return blob.Request{}, nil
+}

@@ -1,0 +1,332 @@
+package deploy_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
+)
+
+// world is an account with one stack at most, and what S3, STS and CloudFormation do with it. A template stands for a deployment:
+// its table and bucket exist unless the parameters name others.
+type world struct {
+	mu      sync.Mutex
+	stack   *fakeStack
+	gone    map[string]*fakeStack // removed, by ID
+	plans   map[string]*fakePlan
+	buckets map[string]string // owners
+	objects map[string]string
+	n       int
+	calls   []string
+	// broken is the call, counted from 1, that answers an error; done says that it takes effect nevertheless.
+	broken int
+	done   bool
+	// fail is why the next operation on the stack fails, before what happens before that call; replaces says that templates
+	// replace the table, and adds that plans list a resource whose condition is false, as some emulators do.
+	fail     string
+	before   map[string]func(*world)
+	replaces bool
+	adds     bool
+}
+
+type fakeStack struct {
+	id, status, next string
+	template         string
+	parameters       map[string]string
+	outputs          map[string]string
+	events           []string
+}
+
+type fakePlan struct {
+	id, template, changes string
+	create                bool
+	parameters            map[string]string
+	stack                 *fakeStack
+	version               int
+}
+
+type refusal struct{ code, message string }
+
+func newWorld() *world {
+	return &world{gone: map[string]*fakeStack{}, plans: map[string]*fakePlan{}, buckets: map[string]string{"b": "123456789012", "c": "123456789012"}, objects: map[string]string{}, before: map[string]func(*world){}}
+}
+
+func (w *world) deployer(t *testing.T, say func(string)) *deploy.Deployer {
+	t.Helper()
+	server := httptest.NewServer(w)
+	t.Cleanup(server.Close)
+	cfg := aws.Config{
+		Region: "eu-west-1", BaseEndpoint: &server.URL, RetryMaxAttempts: 1, Credentials: credentials.NewStaticCredentialsProvider("A", "s", ""),
+	}
+	return deploy.New(cfg, true, say, time.Millisecond)
+}
+
+func (w *world) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	body, _ := io.ReadAll(r.Body)
+	form, _ := url.ParseQuery(string(body))
+	name := form.Get("Action")
+	if _, call, ok := strings.Cut(r.Header.Get("X-Amz-Target"), "."); ok { // DynamoDB, which has every table
+		w.calls = append(w.calls, call)
+		_, _ = io.WriteString(rw, "{}")
+		return
+	}
+	if name == "" {
+		name = r.Method + " bucket"
+		if r.URL.Query().Has("policy") {
+			name = r.Method + " policy"
+		} else if strings.Count(strings.Trim(r.URL.Path, "/"), "/") > 0 {
+			name = r.Method + " object"
+		}
+	}
+	w.calls = append(w.calls, name)
+	if f := w.before[name]; f != nil {
+		delete(w.before, name)
+		f(w)
+	}
+	broken := len(w.calls) == w.broken
+	if broken && !w.done {
+		answer(rw, r, name, "", &refusal{"Broken", "the wire is cut"})
+		return
+	}
+	var out string
+	var refused *refusal
+	if form.Get("Action") == "" {
+		refused = w.s3(name, r, string(body))
+	} else {
+		out, refused = w.query(name, form)
+	}
+	if w.stack != nil && w.stack.status == "DELETE_COMPLETE" {
+		w.stack = nil
+	}
+	if broken {
+		refused = &refusal{"Broken", "the wire is cut"}
+	}
+	answer(rw, r, name, out, refused)
+}
+
+func answer(rw http.ResponseWriter, r *http.Request, name, out string, refused *refusal) {
+	rw.Header().Set("Content-Type", "text/xml")
+	switch {
+	case refused != nil:
+		status := map[string]int{"NotFound": http.StatusNotFound, "Forbidden": http.StatusForbidden}[refused.code]
+		if status == 0 {
+			status = http.StatusBadRequest
+		}
+		rw.WriteHeader(status)
+		if r.Method != http.MethodHead {
+			text := fmt.Sprintf("<Error><Code>%s</Code><Message>%s</Message></Error>", refused.code, refused.message)
+			if !strings.Contains(name, " ") { // not S3
+				text = "<ErrorResponse>" + text + "</ErrorResponse>"
+			}
+			_, _ = io.WriteString(rw, text)
+		}
+	case out != "":
+		_, _ = fmt.Fprintf(rw, "<%sResponse><%sResult>%s</%sResult></%sResponse>", name, name, out, name, name)
+	}
+}
+
+func (w *world) s3(name string, r *http.Request, body string) *refusal {
+	bucket, key, _ := strings.Cut(strings.Trim(r.URL.Path, "/"), "/")
+	owner, ok := w.buckets[bucket]
+	switch {
+	case name == "PUT bucket":
+		w.buckets[bucket] = "123456789012"
+		return nil
+	case !ok:
+		return &refusal{"NotFound", ""}
+	case r.Header.Get("X-Amz-Expected-Bucket-Owner") != "" && owner != r.Header.Get("X-Amz-Expected-Bucket-Owner"):
+		return &refusal{"Forbidden", ""}
+	case name == "PUT policy":
+		w.objects["policy of "+bucket] = body
+	case name == "GET policy" && w.objects["policy of "+bucket] == "":
+		return &refusal{"NoSuchBucketPolicy", ""}
+	case name == "PUT object":
+		w.objects[bucket+"/"+key] = body
+	case name == "HEAD object" && w.objects[bucket+"/"+key] == "":
+		return &refusal{"NotFound", ""}
+	}
+	return nil
+}
+
+func (w *world) query(name string, form url.Values) (string, *refusal) {
+	switch name {
+	case "GetCallerIdentity":
+		return "<Account>123456789012</Account>", nil
+	case "CreateChangeSet":
+		return w.plan(form)
+	case "DescribeChangeSet":
+		p := w.plans[form.Get("ChangeSetName")]
+		if p == nil {
+			return "", &refusal{"ChangeSetNotFound", "no plan"}
+		}
+		if p.changes == "" {
+			return "<Status>FAILED</Status><StatusReason>The submitted information didn't contain changes.</StatusReason>", nil
+		}
+		return "<Status>CREATE_COMPLETE</Status><Changes>" + p.changes + "</Changes>", nil
+	case "DeleteChangeSet":
+		delete(w.plans, form.Get("ChangeSetName"))
+		return " ", nil
+	case "ExecuteChangeSet":
+		p := w.plans[form.Get("ChangeSetName")]
+		if p == nil || w.stack != p.stack || len(w.stack.events) != p.version {
+			return "", &refusal{"InvalidChangeSetStatus", "obsolete"}
+		}
+		w.begin(p)
+		return " ", nil
+	}
+	s := w.find(form.Get("StackName"))
+	if s == nil {
+		return "", &refusal{"ValidationError", "Stack with id " + form.Get("StackName") + " does not exist"}
+	}
+	switch name {
+	case "DescribeStacks":
+		return s.describe(), nil
+	case "DescribeStackEvents":
+		return "<StackEvents>" + strings.Join(s.events, "") + "</StackEvents>", nil
+	case "DescribeStackResources":
+		return "<StackResources></StackResources>", nil
+	case "GetTemplateSummary":
+		return "<Parameters><member><ParameterKey>later</ParameterKey><DefaultValue>1</DefaultValue></member>" +
+			"<member><ParameterKey>arch</ParameterKey><DefaultValue>arm64</DefaultValue></member></Parameters>", nil
+	case "DeleteStack":
+		s.change("DELETE", "DELETE_COMPLETE", w.failure())
+		w.gone[s.id] = s
+		return " ", nil
+	case "ContinueUpdateRollback":
+		s.change("UPDATE_ROLLBACK", "UPDATE_ROLLBACK_COMPLETE", w.failure())
+		return " ", nil
+	}
+	return "", &refusal{"Unknown", name}
+}
+
+func (w *world) failure() string {
+	defer func() { w.fail = "" }()
+	return w.fail
+}
+
+func (w *world) find(name string) *fakeStack {
+	if w.stack != nil && (name == "Spillway" || name == w.stack.id) {
+		return w.stack
+	}
+	return w.gone[name]
+}
+
+// describe tells the state, and then lets the operation end.
+func (s *fakeStack) describe() string {
+	outputs, parameters := "", ""
+	for k, v := range s.outputs {
+		outputs += "<member><OutputKey>" + k + "</OutputKey><OutputValue>" + v + "</OutputValue></member>"
+	}
+	for k, v := range s.parameters {
+		parameters += "<member><ParameterKey>" + k + "</ParameterKey><ParameterValue>" + v + "</ParameterValue></member>"
+	}
+	out := "<Stacks><member><StackName>Spillway</StackName><StackId>" + s.id + "</StackId><StackStatus>" + s.status + "</StackStatus><Outputs>" +
+		outputs + "</Outputs><Parameters>" + parameters + "</Parameters></member></Stacks>"
+	if s.next != "" {
+		s.status, s.next = s.next, ""
+	}
+	return out
+}
+
+// change begins an operation, whose events are there at once.
+func (s *fakeStack) change(what, next, failure string) {
+	s.status, s.next = what+"_IN_PROGRESS", next
+	s.event("Spillway", s.status, "")
+	if failure != "" {
+		s.next = map[string]string{"CREATE": "ROLLBACK_COMPLETE", "UPDATE": "UPDATE_ROLLBACK_COMPLETE"}[what]
+		if s.next == "" {
+			s.next = what + "_FAILED"
+		}
+		s.event("Table", what+"_FAILED", failure)
+		s.event("Api", what+"_FAILED", "Resource creation cancelled")
+	}
+}
+
+func (s *fakeStack) event(resource, status, reason string) {
+	s.events = append([]string{fmt.Sprintf("<member><EventId>%s-%d</EventId><LogicalResourceId>%s</LogicalResourceId><ResourceType>T</ResourceType>"+
+		"<ResourceStatus>%s</ResourceStatus><ResourceStatusReason>%s</ResourceStatusReason></member>", s.id, len(s.events), resource, status, reason)}, s.events...)
+}
+
+func (w *world) plan(form url.Values) (string, *refusal) {
+	if w.stack != nil && strings.HasSuffix(w.stack.status, "_IN_PROGRESS") && w.stack.status != "REVIEW_IN_PROGRESS" {
+		return "", &refusal{"ValidationError", "Stack is in " + w.stack.status + " state"}
+	}
+	_, object, _ := strings.Cut(strings.TrimPrefix(form.Get("TemplateURL"), "http://"), "/")
+	if w.objects[object] == "" {
+		return "", &refusal{"ValidationError", "no template at " + form.Get("TemplateURL")}
+	}
+	w.n++
+	p := &fakePlan{id: fmt.Sprint("plan-", w.n), template: w.objects[object], parameters: map[string]string{}, create: form.Get("ChangeSetType") == "CREATE"}
+	for i := 1; form.Has(fmt.Sprintf("Parameters.member.%d.ParameterKey", i)); i++ {
+		p.parameters[form.Get(fmt.Sprintf("Parameters.member.%d.ParameterKey", i))] = form.Get(fmt.Sprintf("Parameters.member.%d.ParameterValue", i))
+	}
+	if p.create != (w.stack == nil || w.stack.status == "REVIEW_IN_PROGRESS") {
+		return "", &refusal{"ValidationError", "wrong type of change set"}
+	}
+	if w.stack == nil {
+		w.stack = &fakeStack{id: fmt.Sprint("arn:stack-", w.n), status: "REVIEW_IN_PROGRESS"}
+	}
+	p.stack, p.version = w.stack, len(w.stack.events)
+	change := func(action, kind string) {
+		p.changes += "<member><ResourceChange><Action>" + action + "</Action><ResourceType>" + kind + "</ResourceType>" +
+			"<LogicalResourceId>X</LogicalResourceId></ResourceChange></member>"
+	}
+	if p.create || p.template != w.stack.template || !maps.Equal(p.parameters, w.stack.parameters) {
+		change("Modify", "AWS::Lambda::Function")
+	}
+	if own, owned := p.parameters["table"] == "", !p.create && w.stack.parameters["table"] == ""; own != owned {
+		change(map[bool]string{true: "Add", false: "Remove"}[own], "AWS::DynamoDB::Table")
+	}
+	if w.adds {
+		change("Add", "AWS::S3::Bucket")
+	}
+	if w.replaces {
+		change("Modify", "AWS::DynamoDB::Table")
+		p.changes = strings.ReplaceAll(p.changes, "</LogicalResourceId>", "</LogicalResourceId><Replacement>True</Replacement>")
+	}
+	w.plans[p.id] = p
+	return "<Id>" + p.id + "</Id><StackId>" + w.stack.id + "</StackId>", nil
+}
+
+func (w *world) begin(p *fakePlan) {
+	delete(w.plans, p.id)
+	s, failure := w.stack, w.failure()
+	if p.create {
+		s.change("CREATE", "CREATE_COMPLETE", failure)
+	} else {
+		s.change("UPDATE", "UPDATE_COMPLETE", failure)
+	}
+	if failure != "" {
+		return
+	}
+	w.n++
+	table := p.parameters["table"]
+	if table == "" && s.parameters != nil && s.parameters["table"] == "" {
+		table = s.outputs["TableName"]
+	} else if table == "" {
+		table = fmt.Sprint("table-", w.n)
+	}
+	told := maps.Clone(p.parameters)
+	delete(told, "codeBucket")
+	settings, _ := json.Marshal(told)
+	s.template, s.parameters = p.template, p.parameters
+	s.outputs = map[string]string{"TableName": table, "BucketName": "bucket-of-" + table, "ApiUrl": "https://api.example/", "Settings": string(settings)}
+	if p.parameters["bucket"] != "" {
+		s.outputs["BucketName"] = p.parameters["bucket"]
+	}
+	w.buckets[s.outputs["BucketName"]] = "123456789012"
+}

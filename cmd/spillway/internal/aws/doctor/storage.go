@@ -1,0 +1,173 @@
+package doctor
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// tableKeys is what internal/store/meta/dynamometa wants.
+const tableKeys = "pk:S HASH, sk:S RANGE"
+
+func checkTable(f *Facts) []Finding {
+	name := f.TableName
+	c := check{"table", name}
+	if t := f.Table.Trouble; t != nil {
+		return []Finding{c.unchecked(t, "dynamodb:DescribeTable", "check its name and region; a deleted table can be restored from its backup")}
+	}
+	t := f.Table.Value
+	update := func(option string) string {
+		return fmt.Sprintf("aws dynamodb update-table --table-name %s %s", name, option)
+	}
+	keys, billing, protection, recovery := check{"table.keys", name}, check{"table.billing", name}, check{"table.protection", name}, check{"table.recovery", name}
+	return []Finding{
+		c.of(nil, "", t.Status == "ACTIVE", c.bad(Fail, "wait until it is active; if it is archived or its KMS key is missing, see the console", "is %s", t.Status), "active"),
+		keys.of(nil, "", t.Keys == tableKeys, keys.bad(Fail, "give the name of a Spillway table", "not a Spillway table: its keys are %s, not %s", t.Keys, tableKeys), t.Keys),
+		billing.of(nil, "", t.OnDemand, billing.bad(Warn, update("--billing-mode PAY_PER_REQUEST"), "provisioned capacity throttles traffic spikes"), "on demand"),
+		protection.of(nil, "", t.DeletionProtection, protection.bad(Warn, update("--deletion-protection-enabled"), "deletion protection is off"), "deletion protection is on"),
+		checkTTL(f),
+		recovery.of(f.Backups.Trouble, "dynamodb:DescribeContinuousBackups", f.Backups.Value, recovery.bad(Warn,
+			fmt.Sprintf("aws dynamodb update-continuous-backups --table-name %s --point-in-time-recovery-specification PointInTimeRecoveryEnabled=true", name),
+			"point-in-time recovery is off: data deleted by mistake is lost"), "point-in-time recovery is on"),
+	}
+}
+
+func checkTTL(f *Facts) Finding {
+	c := check{"table.ttl", f.TableName}
+	fix := fmt.Sprintf("aws dynamodb update-time-to-live --table-name %s --time-to-live-specification Enabled=true,AttributeName=ttl", f.TableName)
+	wrong := c.bad(Fail, fix, "records do not expire: the table keeps growing")
+	if f.TTL.Value != "" {
+		wrong = c.bad(Fail, "turn it off, then run: "+fix, "records expire by the attribute %q, not by ttl", f.TTL.Value)
+	}
+	return c.of(f.TTL.Trouble, "dynamodb:DescribeTimeToLive", f.TTL.Value == "ttl", wrong, "records expire by ttl")
+}
+
+func checkBucket(f *Facts) []Finding {
+	c := check{"bucket", f.BucketName}
+	if t := f.Bucket.Trouble; t != nil {
+		return []Finding{c.unchecked(t, "s3:ListBucket", "check its name and region; the messages of a deleted bucket are lost")}
+	}
+	public, encryption, tls := check{"bucket.public", f.BucketName}, check{"bucket.encryption", f.BucketName}, check{"bucket.tls", f.BucketName}
+	open := public.bad(Fail, fmt.Sprintf("aws s3api put-public-access-block --bucket %s --public-access-block-configuration "+
+		"BlockPublicAcls=true,IgnorePublicAcls=true,BlockPublicPolicy=true,RestrictPublicBuckets=true", f.BucketName), "public access is not blocked")
+	plain, kms := encryption.bad(Warn, again, "encryption is not configured"), strings.HasPrefix(f.Encryption.Value, "aws:kms")
+	if kms {
+		plain = encryption.bad(Warn, "allow every function to use the key, or go back to SSE-S3: "+again, "encrypted with a KMS key that the functions' roles do not name")
+	}
+	versions := check{"bucket.versions", f.BucketName}
+	gone := versions.bad(Warn, fmt.Sprintf("aws s3api put-bucket-versioning --bucket %s --versioning-configuration Status=Enabled; "+
+		"and add a lifecycle rule that deletes noncurrent versions after 35 days", f.BucketName), "versioning is off: a restored table may point to deleted objects")
+	pair := check{"bucket.table", f.BucketName}
+	return []Finding{
+		c.ok("exists"),
+		pair.of(f.Pair.Trouble, "dynamodb:GetItem, dynamodb:Query and s3:GetObject", f.Pair.Value == "",
+			pair.bad(Fail, "use the table and the bucket of one deployment (docs/guides/aws.md, One bucket for each table)", "%s", f.Pair.Value), "belongs to the table"),
+		public.of(set(f.Blocked.Trouble), "s3:GetBucketPublicAccessBlock", f.Blocked.Value, open, "public access is blocked"),
+		encryption.of(set(f.Encryption.Trouble), "s3:GetEncryptionConfiguration", f.Encryption.Value != "" && !kms, plain, f.Encryption.Value),
+		tls.of(set(f.Policy.Trouble), "s3:GetBucketPolicy", refusesPlainHTTP(f.Policy.Value, f.BucketName), allowsHTTP(f, tls), "plain HTTP is denied"),
+		versions.of(f.Versions.Trouble, "s3:GetBucketVersioning", f.Versions.Value, gone, "deleted objects are kept for a while"),
+		checkLifecycle(f),
+	}
+}
+
+// allowsHTTP is the finding about a policy that lacks a statement. A policy can only be replaced as a whole, so the command is for a
+// bucket that has none.
+func allowsHTTP(f *Facts, c check) Finding {
+	partition := "aws"
+	if parts := strings.Split(f.Caller.Value.ARN, ":"); len(parts) > 1 {
+		partition = parts[1]
+	}
+	arn := "arn:" + partition + ":s3:::" + f.BucketName
+	statement := fmt.Sprintf(`{"Effect":"Deny","Principal":{"AWS":"*"},"Action":"s3:*","Resource":["%[1]s","%[1]s/*"],"Condition":{"Bool":{"aws:SecureTransport":"false"}}}`, arn)
+	if f.Policy.Value != "" {
+		return c.bad(Warn, "add this statement to the bucket's policy: "+statement, "its policy allows plain HTTP")
+	}
+	return c.bad(Warn, fmt.Sprintf(`aws s3api put-bucket-policy --bucket %s --policy '{"Version":"2012-10-17","Statement":[%s]}'`, f.BucketName, statement),
+		"it has no policy that denies plain HTTP")
+}
+
+// set drops the trouble of a setting that is absent: its value is the default.
+func set(t *Trouble) *Trouble {
+	if t != nil && t.Kind == Absent {
+		return nil
+	}
+	return t
+}
+
+// words is one string or a list of them, as policies have both.
+type words []string
+
+// UnmarshalJSON takes both forms.
+func (w *words) UnmarshalJSON(data []byte) error {
+	var one string
+	if json.Unmarshal(data, &one) == nil {
+		*w = words{one}
+		return nil
+	}
+	return json.Unmarshal(data, (*[]string)(w))
+}
+
+// refusesPlainHTTP reports whether a policy denies everyone everything that does not come over TLS.
+func refusesPlainHTTP(policy, bucket string) bool {
+	var doc struct {
+		Statement []struct {
+			Effect    string
+			Principal json.RawMessage
+			Action    words
+			Resource  words
+			Condition map[string]map[string]any
+		}
+	}
+	if json.Unmarshal([]byte(policy), &doc) != nil {
+		return false
+	}
+	for _, s := range doc.Statement {
+		if s.Effect != "Deny" || !slices.Contains(s.Action, "s3:*") && !slices.Contains(s.Action, "*") {
+			continue
+		}
+		if p := strings.ReplaceAll(string(s.Principal), " ", ""); p != `"*"` && p != `{"AWS":"*"}` && p != `{"AWS":["*"]}` {
+			continue
+		}
+		if !slices.ContainsFunc(s.Resource, func(r string) bool { return r == "*" || strings.HasSuffix(r, ":"+bucket+"/*") }) {
+			continue
+		}
+		for key, value := range s.Condition["Bool"] {
+			if len(s.Condition) == 1 && len(s.Condition["Bool"]) == 1 && strings.EqualFold(key, "aws:SecureTransport") && (fmt.Sprint(value) == "false" || fmt.Sprint(value) == "[false]") {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// checkLifecycle: a rule that deletes what messages are in loses acknowledged messages.
+func checkLifecycle(f *Facts) Finding {
+	c := check{"bucket.lifecycle", f.BucketName}
+	if t := set(f.Lifecycle.Trouble); t != nil {
+		return c.unchecked(t, "s3:GetLifecycleConfiguration", "")
+	}
+	aborts := false
+	var warning *Finding
+	for _, r := range f.Lifecycle.Value {
+		if !r.Enabled {
+			continue
+		}
+		aborts = aborts || r.AbortDays > 0 && r.Prefix == ""
+		if r.ExpireDays == 0 {
+			continue
+		}
+		if !strings.HasPrefix(r.Prefix, "uploads/") {
+			return c.bad(Fail, fmt.Sprintf("remove the rule %q from the bucket now", r.ID), "rule %q deletes messages after %d days (prefix %q)", r.ID, r.ExpireDays, r.Prefix)
+		}
+		found := c.bad(Warn, "make sure that no topic keeps messages for so long (docs/guides/aws.md, Uploads and age)", "rule %q deletes uploads after %d days, including those of messages", r.ID, r.ExpireDays)
+		warning = &found
+	}
+	switch {
+	case warning != nil:
+		return *warning
+	case !aborts:
+		return c.bad(Warn, "add a lifecycle rule to the bucket that aborts incomplete multipart uploads after a day", "incomplete multipart uploads are kept for ever and cost money")
+	}
+	return c.ok("removes incomplete uploads, keeps messages")
+}

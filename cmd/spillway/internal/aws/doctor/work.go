@@ -1,0 +1,184 @@
+package doctor
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+func checkFunctions(f *Facts) []Finding {
+	var out []Finding
+	arch, mixed := "", false
+	for _, fn := range All() {
+		out = append(out, checkFunction(f, fn))
+		if l := f.Functions[fn]; l.Trouble == nil {
+			mixed = mixed || arch != "" && arch != l.Value.Arch
+			arch = l.Value.Arch
+		}
+	}
+	c := check{"functions.architecture", ""}
+	switch {
+	case mixed:
+		out = append(out, c.bad(Warn, again, "the functions have different architectures: they were not deployed together"))
+	case arch != "":
+		out = append(out, c.ok("%s", arch))
+	}
+	return append(out, checkConcurrency(f))
+}
+
+// fewFunctions are soon taken by consumers: each that waits for messages occupies one. New accounts have 10, others 1,000.
+const fewFunctions = 100
+
+// invocationsPerSecond is how many synchronous invocations Lambda allows for each unit of the account's concurrency.
+const invocationsPerSecond = 10
+
+func checkConcurrency(f *Facts) Finding {
+	c, n := check{"functions.concurrency", ""}, f.Concurrency.Value
+	return c.of(f.Concurrency.Trouble, "lambda:GetAccountSettings", n >= fewFunctions,
+		c.bad(Warn, `raise "Concurrent executions" of AWS Lambda in Service Quotas`,
+			"only %d functions can run at once, and only %d requests a second are served. Each waiting consumer takes a function, and a trigger "+
+				"up to 11 by default; requests beyond that fail with 500 or 503", n, n*invocationsPerSecond),
+		fmt.Sprintf("%d functions can run at once", n))
+}
+
+// gatewayTimeout is how long an HTTP API waits for a function.
+const gatewayTimeout = 30 * time.Second
+
+// checkFunction gives the worst finding about a function.
+func checkFunction(f *Facts, fn Function) Finding {
+	fact := f.Functions[fn]
+	l := fact.Value
+	c := check{"function." + string(fn), l.Name}
+	if fact.Trouble != nil {
+		return c.unchecked(fact.Trouble, "lambda:GetFunctionConfiguration", again)
+	}
+	want := ExpectedOf(fn)
+	switch {
+	case l.State == "Pending" || l.LastUpdate == "InProgress":
+		return c.bad(Warn, "wait until it has finished, then run this again", "is being updated")
+	case l.State != "Active" && l.State != "":
+		return c.bad(Fail, "look it up in the console, then "+again, "is %s: %s", l.State, l.StateReason)
+	case l.LastUpdate == "Failed":
+		return c.bad(Fail, again, "its last update failed")
+	case l.Table != f.TableName && f.TableName != "":
+		return c.bad(Fail, again, "uses the table %q, not %q", l.Table, f.TableName)
+	case l.Bucket != f.BucketName && f.BucketName != "":
+		return c.bad(Fail, again, "uses the bucket %q, not %q", l.Bucket, f.BucketName)
+	case !strings.HasPrefix(l.Runtime, "provided."):
+		return c.bad(Fail, again, "its runtime is %q, not provided.al2023", l.Runtime)
+	case l.Timeout < want.Timeout:
+		return c.bad(Warn, again, "its timeout is %v, not %v", l.Timeout, want.Timeout)
+	case want.Timeout < gatewayTimeout && l.Timeout > gatewayTimeout:
+		return c.bad(Warn, again, "its timeout is %v, but the API stops waiting after %v", l.Timeout, gatewayTimeout)
+	}
+	return c.ok("active, %s, timeout %v", l.Arch, l.Timeout)
+}
+
+func checkSchedules(f *Facts) []Finding {
+	var out []Finding
+	for _, fn := range Scheduled() {
+		fact := f.Schedules[fn]
+		s := fact.Value
+		c := check{"schedule." + string(fn), s.Name}
+		function, known := f.Functions[fn], f.Functions[fn].Trouble == nil
+		want := ExpectedOf(fn).Rate
+		switch {
+		case fact.Trouble != nil:
+			out = append(out, c.unchecked(fact.Trouble, "scheduler:GetSchedule", again))
+		case s.State != "ENABLED":
+			out = append(out, c.bad(Fail, "enable it: "+again, "is %s: the %s does not run", strings.ToLower(s.State), fn))
+		case known && s.Target != function.Value.ARN:
+			out = append(out, c.bad(Fail, again, "starts %s, not the %s", s.Target, fn))
+		case fn == Leader && !strings.Contains(s.Input, `"aws.scheduler"`):
+			out = append(out, c.bad(Fail, again, "its input does not say that it comes from the scheduler"))
+		case s.Rate != want:
+			out = append(out, c.bad(Warn, again, "its rate is %s, not %s", s.Rate, want))
+		default:
+			out = append(out, c.ok("enabled, %s", s.Rate))
+		}
+	}
+	return out
+}
+
+// leaderLate is several runs of a schedule of a minute.
+const leaderLate = 5 * time.Minute
+
+func checkLeaderRan(f *Facts) []Finding {
+	c := check{"leader.ran", ""}
+	t := f.LeaderRan.Trouble
+	fresh := f.Stack.Trouble == nil && f.Now.Sub(f.Stack.Value.Changed) < leaderLate
+	fix := "see schedule.leader, function.leader and the function's log"
+	switch {
+	case t != nil && t.Kind == Absent:
+		return []Finding{c.bad(Fail, fix, "there is no log: it never ran")}
+	case t != nil:
+		return []Finding{c.unchecked(t, "logs:FilterLogEvents on the leader's log", "")}
+	case f.LeaderRan.Value.IsZero() && fresh:
+		return []Finding{c.bad(Warn, "run this again in 2 minutes", "has not run yet since the deployment")}
+	case f.LeaderRan.Value.IsZero():
+		return []Finding{c.bad(Fail, fix, "has not run for %v", LogWindow)}
+	}
+	if age := f.Now.Sub(f.LeaderRan.Value); age > leaderLate {
+		return []Finding{c.bad(Fail, fix, "last ran %v ago", age.Round(time.Second))}
+	}
+	return []Finding{c.ok("last ran at %s", f.LeaderRan.Value.UTC().Format(time.RFC3339))}
+}
+
+func checkAlarms(f *Facts) []Finding {
+	c := check{"alarms", ""}
+	if t := f.Alarms.Trouble; t != nil {
+		return []Finding{c.unchecked(t, "cloudwatch:DescribeAlarms", "")}
+	}
+	var missing, silent, on []string
+	for _, id := range Alarms() {
+		a, ok := f.Alarms.Value[id]
+		switch {
+		case !ok:
+			missing = append(missing, id)
+		case a.State == "ALARM":
+			on = append(on, id)
+		}
+		if ok && !a.ActionsOn {
+			silent = append(silent, id)
+		}
+	}
+	var out []Finding
+	if len(missing) > 0 {
+		out = append(out, c.bad(Warn, again, "missing: %s", strings.Join(missing, ", ")))
+	} else {
+		out = append(out, c.ok("all %d exist", len(Alarms())))
+	}
+	c.name = "alarms.on"
+	if len(on) > 0 {
+		out = append(out, c.bad(Warn, "see docs/guides/aws.md, Alarms, for what each means", "in alarm: %s", strings.Join(on, ", ")))
+	} else {
+		out = append(out, c.ok("none in alarm"))
+	}
+	if len(silent) > 0 {
+		c.name = "alarms.actions"
+		out = append(out, c.bad(Warn, "aws cloudwatch enable-alarm-actions --alarm-names NAME…", "actions are disabled: %s", strings.Join(silent, ", ")))
+	}
+	return out
+}
+
+func checkRights(f *Facts) []Finding {
+	var out []Finding
+	for _, fn := range All() {
+		fact := f.Refused[fn]
+		c := check{"rights." + string(fn), f.Functions[fn].Value.Role}
+		switch {
+		case fact.Trouble != nil:
+			out = append(out, c.unchecked(fact.Trouble, "iam:SimulatePrincipalPolicy", ""))
+		case len(fact.Value) > 0:
+			first := fact.Value[0]
+			more := ""
+			if n := len(fact.Value) - 1; n > 0 {
+				more = fmt.Sprintf(", and %d more", n)
+			}
+			out = append(out, c.bad(Fail, again+"; if that does not help, look for a policy that denies it, such as one of the organization", "lacks %s on %s%s", first.Action, first.Resource, more))
+		default:
+			out = append(out, c.ok("has all permissions"))
+		}
+	}
+	return out
+}

@@ -1,0 +1,136 @@
+//go:build unix
+
+package command_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/command"
+	"github.com/spillway-mq/spillway/pkg/client"
+)
+
+// output is what a command has written, by several goroutines.
+type output struct {
+	mu   sync.Mutex // guards text
+	text strings.Builder
+}
+
+func (o *output) Write(p []byte) (int, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.text.Write(p)
+}
+
+func (o *output) String() string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.text.String()
+}
+
+func newCommand(line string, out *output) *command.Command {
+	return &command.Command{Shell: []string{"sh", "-c"}, Line: line, Topic: "orders", Environ: os.Environ(), Stdout: out, Stderr: out}
+}
+
+func TestHandle(t *testing.T) {
+	t.Parallel()
+	for name, row := range map[string]struct {
+		line, out, err string
+	}{
+		"body and variables":         {line: `echo "$SPILLWAY_TOPIC $(cat)"`, out: "orders body\n"},
+		"fails with its last words":  {line: `echo first >&2; echo why >&2; exit 3`, out: "first\nwhy\n", err: "exit status 3: why"},
+		"fails without a word":       {line: `exit 3`, err: "exit status 3"},
+		"leaves a child behind":      {line: `sleep 30 & exit 0`},
+		"so does one that fails":     {line: `echo why >&2; sleep 30 & exit 3`, out: "why\n", err: "exit status 3: why"},
+		"a child that keeps all":     {line: `exec 3<&0; sleep 30 <&3 & exit 0`},
+		"reads nothing":              {line: `true`},
+		"a shell that is not there ": {line: "", err: "no such file"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var out output
+			c := newCommand(row.line, &out)
+			if row.line == "" {
+				c.Shell[0] = filepath.Join(t.TempDir(), "none")
+			}
+			began := time.Now()
+			err := c.Handle(t.Context(), &client.Received{}, strings.NewReader("body"))
+			if row.err == "" && err != nil || row.err != "" && (err == nil || !strings.Contains(err.Error(), row.err)) {
+				t.Errorf("error %v, want %q", err, row.err)
+			}
+			if out.String() != row.out || time.Since(began) > 20*time.Second {
+				t.Errorf("output %q after %v, want %q", out.String(), time.Since(began), row.out)
+			}
+		})
+	}
+}
+
+// TestNobodyReads: a command may say much though what it says goes nowhere.
+func TestNobodyReads(t *testing.T) {
+	t.Parallel()
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = r.Close()
+	defer func() { _ = w.Close() }()
+	c := newCommand("head -c 200000 /dev/zero >&2 && echo done >&2", new(output))
+	c.Stderr = w
+	if err := c.Handle(t.Context(), &client.Received{}, strings.NewReader("")); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestEnds: a command whose claim is lost, and one that is told to, end with all that they have started.
+func TestEnds(t *testing.T) {
+	t.Parallel()
+	lost := errors.New("claim lost")
+	for name, row := range map[string]struct {
+		end  func(*command.Command, context.CancelCauseFunc)
+		want error
+	}{
+		"claim lost": {func(_ *command.Command, cancel context.CancelCauseFunc) { cancel(lost) }, lost},
+		"terminated": {func(c *command.Command, _ context.CancelCauseFunc) { c.Terminate() }, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ctx, cancel := context.WithCancelCause(t.Context())
+			defer cancel(nil)
+			started := filepath.Join(t.TempDir(), "started")
+			var out output
+			c := newCommand("sleep 60 & echo $! >"+started+".tmp; mv "+started+".tmp "+started+"; wait", &out)
+			done := make(chan error, 1)
+			go func() { done <- c.Handle(ctx, &client.Received{}, strings.NewReader("")) }()
+			child := 0
+			for end := time.Now().Add(20 * time.Second); child == 0 && time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
+				text, _ := os.ReadFile(started)
+				for _, digit := range strings.TrimSpace(string(text)) {
+					child = 10*child + int(digit-'0')
+				}
+			}
+			if child == 0 {
+				t.Fatal("the command did not start")
+			}
+			row.end(c, cancel)
+			if err := <-done; err == nil || row.want != nil && !errors.Is(err, row.want) {
+				t.Errorf("error %v, want %v", err, row.want)
+			}
+			for end := time.Now().Add(20 * time.Second); syscall.Kill(child, 0) == nil; time.Sleep(5 * time.Millisecond) {
+				if state, _ := os.ReadFile("/proc/" + strconv.Itoa(child) + "/stat"); strings.Contains(string(state), ") Z ") {
+					break // ended, and nobody's to wait for
+				}
+				if time.Now().After(end) {
+					t.Fatal("what the command has started goes on")
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,136 @@
+package input
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"io"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+)
+
+// lineReader reads lines of any length and keeps at most limit bytes of each.
+type lineReader struct {
+	src   *text
+	limit int
+	// bytes: the lines may hold any, and end with an LF alone.
+	bytes bool
+	buf   []byte
+	// line is the number of the line read last, from 1, and before what ended the one before it.
+	line   int
+	before string
+	// cr: the line read last has ended with a CR, to which an LF may belong.
+	cr bool
+	// unterminated: the line read last ends with the input, without a line end.
+	unterminated bool
+}
+
+// longLine is how far an end is looked for at once. Longer lines are copied together.
+const longLine = 4 << 10
+
+// next reads a line without its end; if it is too long, a part of it. bad says why it cannot be used. The slice is valid
+// until the next call.
+func (l *lineReader) next() (line []byte, bad, err error) {
+	if l.before = "\n"; l.cr {
+		if l.before = "\r"; starts(l.src.Reader, "\n") {
+			l.before = "\r\n"
+			_, _ = l.src.Discard(1)
+		}
+	}
+	l.cr = false
+	l.buf = l.buf[:0]
+	for first := true; ; first = false {
+		if _, err := l.src.Peek(1); err != nil && (first || !errors.Is(err, io.EOF)) {
+			return nil, nil, err
+		}
+		part, _ := l.src.Peek(min(l.src.Buffered(), longLine))
+		line, ended := l.cut(part)
+		_, _ = l.src.Discard(len(line) + len(ended)) // which are there
+		if len(ended) == 0 && len(part) > 0 || !first {
+			if len(l.buf) <= l.limit {
+				l.buf = append(l.buf, line...)
+			}
+			line = l.buf
+		}
+		if len(ended) > 0 || len(part) == 0 {
+			l.line++
+			l.unterminated = len(ended) == 0
+			return l.check(line)
+		}
+	}
+}
+
+// cut gives what part holds of the line, and its end if that is there.
+func (l *lineReader) cut(part []byte) (line, end []byte) {
+	at := bytes.IndexByte(part, '\n')
+	if at < 0 {
+		at = len(part)
+	}
+	if !l.bytes {
+		if cr := bytes.IndexByte(part[:at], '\r'); cr >= 0 {
+			at, l.cr = cr, true
+		}
+	}
+	return part[:at], part[at:min(at+1, len(part))]
+}
+
+func (l *lineReader) check(line []byte) ([]byte, error, error) {
+	if l.bytes {
+		line = bytes.TrimSuffix(line, []byte("\r"))
+	}
+	switch {
+	case len(line) > l.limit:
+		return line, tooLong(l.limit), nil
+	case l.bytes:
+		return line, nil, nil
+	}
+	return line, l.src.check(line), nil
+}
+
+// lines reads one record per line, of JSON if json is set.
+type lines struct {
+	src  *lineReader
+	json bool
+	rule topics.Rule // of JSON
+	rest *jsonValues // from the first line on that begins a value, but does not end it
+}
+
+// Next implements Reader.
+func (r *lines) Next(rec *Record) error {
+	for r.rest == nil {
+		line, bad, err := r.src.next()
+		if err != nil {
+			return err
+		}
+		if r.json {
+			line = bytes.TrimSpace(line)
+		}
+		if bad == nil && len(line) == 0 {
+			continue
+		}
+		if bad == nil && r.json && continues(line) {
+			end := "\n"
+			if r.src.cr {
+				end = "\r" // an LF may follow
+			}
+			again := io.MultiReader(strings.NewReader(string(line)+end), r.src.src)
+			rest := *r.src.src
+			rest.Reader = bufio.NewReaderSize(again, readBuffer)
+			r.rest = &jsonValues{src: &rest, limit: r.src.limit, rule: r.rule, line: r.src.line}
+			break
+		}
+		if bad == nil && r.json {
+			line, bad = validJSON(line)
+		}
+		if bad != nil {
+			return &BadRecord{Line: r.src.line, Err: bad}
+		}
+		*rec = Record{Body: line, Line: r.src.line}
+		if r.json {
+			rec.Key, _ = r.rule.Key(line, nil)
+		}
+		return nil
+	}
+	return r.rest.Next(rec)
+}

@@ -1,0 +1,42 @@
+package input
+
+import (
+	"errors"
+	"io"
+
+	"github.com/spillway-mq/spillway/internal/lib/parquet"
+)
+
+// rows reads messages from a Parquet file. A record's Line is the number of its row.
+type rows struct {
+	table   *parquet.Table
+	decoder decoder
+	columns []column
+	row     int
+}
+
+func newRows(r io.ReaderAt, size int64, o Options) (Reader, error) {
+	t, err := parquet.OpenTable(r, size)
+	if err != nil { // not wrapped: io.EOF would mean that there are no rows
+		return nil, errors.New("is not a whole Parquet file; is it cut off? " + err.Error())
+	}
+	out := &rows{table: t, decoder: decoder{options: o}}
+	if out.columns, err = out.decoder.bind(t.Columns, ""); err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// Next implements Reader.
+func (r *rows) Next(rec *Record) error {
+	values, err := r.table.Next()
+	if err != nil {
+		return err
+	}
+	r.row++
+	r.decoder.reset()
+	for i, c := range r.columns {
+		r.decoder.cells[c] = values[i]
+	}
+	return r.decoder.decode(rec, r.row)
+}

@@ -1,0 +1,54 @@
+package load
+
+import (
+	"strings"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// dedupIDs maps the hash of each dedup ID of an input to the hash of the message ID that it first came with.
+//
+// A topic holds two messages with one dedup ID if they came further apart than its window, or if one is the redriven copy of the
+// other. An import sends both within the window, so the later one gets an ID derived from its dedup ID and its message ID. A
+// repeated import derives the same ID and is still deduplicated. A collision of hashes only causes a needless derived ID.
+type dedupIDs map[uint64]uint64
+
+// dedupUse is how a record's dedup ID relates to the records before it.
+type dedupUse struct {
+	// first: no earlier record is sent with this ID. renamed: the ID was derived.
+	first, renamed bool
+}
+
+// track notes the dedup ID of a record, and replaces it if another exported message has had it.
+func (ids dedupIDs) track(rec *input.Record) (use dedupUse) {
+	if ids == nil || rec.DedupID == "" {
+		return use
+	}
+	var source uint64 // 0 for a record that is not from an export
+	if rec.Source.Segment != "" {
+		source = xxhash.Sum64String(rec.Source.String())
+	}
+	hash := xxhash.Sum64String(rec.DedupID)
+	owner, seen := ids[hash]
+	if seen && source != 0 && source != owner {
+		suffix := "@" + rec.Source.String()
+		rec.DedupID = strings.ToValidUTF8(rec.DedupID[:min(len(rec.DedupID), queue.MaxDedupIDBytes-len(suffix))], "") + suffix
+		hash, use.renamed = xxhash.Sum64String(rec.DedupID), true
+		_, seen = ids[hash]
+	}
+	if use.first = !seen; use.first {
+		ids[hash] = source
+	}
+	return use
+}
+
+// storedByThisInput reports whether a duplicate is the message itself, stored by an earlier attempt at the same request. The
+// server reports those as duplicates too, although nothing was dropped.
+func (l *run) storedByThisInput(result *client.Result, use dedupUse) bool {
+	return use.first && l.counts.Resent.Load() && !result.Created.Before(l.options.Began.Truncate(time.Millisecond))
+}

@@ -1,0 +1,108 @@
+package transfer
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/load"
+	"github.com/spillway-mq/spillway/pkg/client"
+)
+
+// dying makes calls until the process ends, before or after the last one took effect.
+type dying struct {
+	http.RoundTripper
+	mu    sync.Mutex // guards left
+	left  int
+	after bool
+}
+
+func (d *dying) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method != http.MethodPost {
+		return d.RoundTripper.RoundTrip(r)
+	}
+	d.mu.Lock()
+	d.left--
+	left := d.left
+	d.mu.Unlock()
+	if left > 0 {
+		return d.RoundTripper.RoundTrip(r)
+	}
+	if left == 0 && d.after {
+		if resp, err := d.RoundTripper.RoundTrip(r); err == nil {
+			_ = resp.Body.Close()
+		}
+	}
+	return nil, errKilled
+}
+
+// TestKilledImport: wherever an import ends, the next one goes on, and each message is there once, in the order of its key;
+// also if the step under way was a short one, and if segments split meanwhile.
+func TestKilledImport(t *testing.T) {
+	server, _ := serve(t, 0)
+	const messages = 7_000 // two steps, the last of them short
+	var file bytes.Buffer
+	for i := range messages {
+		fmt.Fprintf(&file, `{"key":"k%d","body":"%d"}`+"\n", i%keys, i)
+		if i%1000 == 0 {
+			file.WriteString("damaged\n")
+		}
+	}
+	// copy runs an import until it is done or dies. Less of the input is read if it is interrupted, too.
+	copyTo := func(c *client.Client, to, journal string, read int, timeout time.Duration) error {
+		j, _, err := OpenJournal(journal, "test", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p, err := client.NewProducer(c, to, client.ProducerOptions{Ordered: true, ID: j.Producer, Sent: j.Sent, DeliveryTimeout: timeout})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var counts load.Counts
+		steps := load.NewSteps(p, &counts, j.Progress, j.Save)
+		_, err = load.Run(t.Context(), bytes.NewReader(file.Bytes()[:read]), steps, load.Options{Input: input.Options{Format: input.Messages}, Skip: j.Read}, &counts)
+		return errors.Join(err, steps.Err())
+	}
+	c := connect(t, server.URL(), nil)
+	for i := range 4 {
+		for _, read := range []int{file.Len(), file.Len()/2/100*100 + bytes.IndexByte(file.Bytes()[file.Len()/2/100*100:], '\n') + 1} {
+			name := fmt.Sprintf("killed-%d-%d", i, read)
+			if _, err := c.CreateTopic(t.Context(), name, client.TopicConfig{}); err != nil {
+				t.Fatal(err)
+			}
+			journal := filepath.Join(t.TempDir(), "journal")
+			err := copyTo(connect(t, server.URL(), &dying{RoundTripper: http.DefaultTransport, left: i/2 + 1, after: i%2 == 1}), name, journal, read, 300*time.Millisecond)
+			if dies := i/2 < 1 || read == file.Len(); dies && err == nil {
+				t.Fatalf("%s was not killed", name)
+			}
+			for s, err := range c.OpenSegments(t.Context(), name) {
+				if err == nil {
+					_, err = c.Split(t.Context(), name, s.ID, client.SplitOptions{Into: 2})
+				}
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			if err := copyTo(c, name, journal, file.Len(), time.Minute); err != nil {
+				t.Fatal(err)
+			}
+			var out bytes.Buffer
+			e := newExport(c, &Stream{W: &out}, Form{Format: JSONL})
+			e.Topic = name
+			if counts, err := run(t.Context(), e); err != nil || counts.Messages != messages {
+				t.Errorf("%s: %+v, %v", name, counts, err)
+			}
+			check(t, out.Bytes(), messages)
+			if strings.Contains(out.String(), "damaged") {
+				t.Error("a damaged line was sent")
+			}
+		}
+	}
+}

@@ -1,0 +1,64 @@
+package cloud_test
+
+import (
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/aws/cloud"
+)
+
+// TestConnectionsAreKept makes many calls at once, twice: the second time no connection is new.
+func TestConnectionsAreKept(t *testing.T) {
+	const calls = 200
+	var opened atomic.Int64
+	var here sync.WaitGroup // until all calls of a round are under way, each on its own connection
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		here.Done()
+		here.Wait()
+	}))
+	server.Config.ConnState = func(_ net.Conn, s http.ConnState) {
+		if s == http.StateNew {
+			opened.Add(1)
+		}
+	}
+	server.Start()
+	defer server.Close()
+	client := cloud.HTTPClient()
+	for round := range 2 {
+		here.Add(calls)
+		var wg sync.WaitGroup
+		for range calls {
+			wg.Go(func() {
+				r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL, http.NoBody)
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				resp, err := client.Do(r)
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				if err := resp.Body.Close(); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		if n := opened.Load(); n != calls {
+			t.Errorf("%d connections after round %d, want %d", n, round+1, calls)
+		}
+	}
+}
+
+// TestIdleConnections: none is kept for as long as DynamoDB keeps its end, a minute.
+func TestIdleConnections(t *testing.T) {
+	if d := cloud.HTTPClient().GetTransport().IdleConnTimeout; d <= 0 || d > 50*time.Second {
+		t.Errorf("an idle connection is kept for %v", d)
+	}
+}

@@ -1,0 +1,48 @@
+package cloud_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+
+	"github.com/spillway-mq/spillway/internal/aws/cloud"
+)
+
+// TestRoleIsTakenForLong: presigned URLs end with the credentials of a role that a profile names, which the SDK would take
+// for no longer than the URLs are to live.
+func TestRoleIsTakenForLong(t *testing.T) {
+	var asked atomic.Value
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.FormValue("Action") == "AssumeRole" {
+			asked.Store(r.FormValue("DurationSeconds"))
+		}
+		http.Error(w, "no", http.StatusForbidden)
+	}))
+	defer server.Close()
+	file := filepath.Join(t.TempDir(), "config")
+	const profiles = "[default]\nregion = eu-west-1\nrole_arn = arn:aws:iam::123456789012:role/spillway\nsource_profile = base\n" +
+		"[profile base]\naws_access_key_id = key\naws_secret_access_key = secret\n"
+	if err := os.WriteFile(file, []byte(profiles), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for name, value := range map[string]string{
+		"AWS_CONFIG_FILE": file, "AWS_SHARED_CREDENTIALS_FILE": file + ".none", "AWS_ENDPOINT_URL": server.URL, "AWS_ENDPOINT_URL_STS": server.URL,
+		"AWS_PROFILE": "", "AWS_ACCESS_KEY_ID": "", "AWS_SECRET_ACCESS_KEY": "", "AWS_REGION": "",
+	} {
+		t.Setenv(name, value)
+	}
+	stores, err := cloud.Open(t.Context(), cloud.Config{Table: "table", Bucket: "bucket"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	checked := stores.Check(t.Context())
+	if checked == nil {
+		t.Error("a role that was refused is good enough")
+	}
+	if got := asked.Load(); got != "3600" {
+		t.Errorf("the role was asked for %v seconds, and the check ended with %v", got, checked)
+	}
+}

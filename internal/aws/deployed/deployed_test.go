@@ -1,0 +1,233 @@
+package deployed_test
+
+import (
+	"bytes"
+	"encoding/xml"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
+)
+
+// cloud stands in for AWS: it answers by a word of the request, and notes the requests.
+type cloud struct {
+	answers map[string]string
+	asked   []string
+}
+
+func (c *cloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	body, _ := io.ReadAll(r.Body)
+	request := r.Method + " " + r.URL.String() + " " + r.Header.Get("X-Amz-Target") + " " + string(body)
+	c.asked = append(c.asked, request)
+	for word, answer := range c.answers {
+		if strings.Contains(request, word) {
+			if status, text, ok := strings.Cut(answer, "|"); ok {
+				code, _ := strconv.Atoi(status)
+				w.WriteHeader(code)
+				answer = text
+			}
+			_, _ = io.WriteString(w, answer)
+			return
+		}
+	}
+	w.WriteHeader(http.StatusInternalServerError)
+}
+
+func (c *cloud) account(t *testing.T) *deployed.Account {
+	server := httptest.NewServer(c)
+	t.Cleanup(server.Close)
+	return deployed.In(aws.Config{
+		Region: "eu-west-1", BaseEndpoint: &server.URL, Credentials: credentials.NewStaticCredentialsProvider("A", "s", ""),
+	})
+}
+
+// stack is what DescribeStacks answers.
+func stack(status string, outputs map[string]string) string {
+	var b bytes.Buffer
+	b.WriteString(`<DescribeStacksResponse><DescribeStacksResult><Stacks><member><StackName>S</StackName>` +
+		`<StackId>arn:aws-cn:cloudformation:r:1:stack/S/1</StackId><StackStatus>` + status + `</StackStatus><Outputs>`)
+	for key, value := range outputs {
+		b.WriteString("<member><OutputKey>" + key + "</OutputKey><OutputValue>")
+		_ = xml.EscapeText(&b, []byte(value))
+		b.WriteString("</OutputValue></member>")
+	}
+	b.WriteString(`</Outputs></member></Stacks></DescribeStacksResult></DescribeStacksResponse>`)
+	return b.String()
+}
+
+func names(more ...string) map[string]string {
+	out := map[string]string{"BucketName": "old-bucket", "TableName": "old-table"}
+	for i := 0; i < len(more); i += 2 {
+		out[more[i]] = more[i+1]
+	}
+	return out
+}
+
+func TestRead(t *testing.T) {
+	for name, tc := range map[string]struct {
+		answer, template string
+		want, fails      string
+		absent           bool
+	}{
+		"settings": {
+			answer: stack("UPDATE_ROLLBACK_COMPLETE", names("Settings", `{"auth":"jwt","jwtIssuer":"https://i","table":""}`)), want: "auth=jwt jwtIssuer=https://i",
+		},
+		"no stack":           {answer: `400|<ErrorResponse><Error><Code>ValidationError</Code><Message>Stack with id S does not exist</Message></Error></ErrorResponse>`, absent: true},
+		"creation failed":    {answer: stack("ROLLBACK_COMPLETE", nil), absent: true},
+		"not allowed":        {answer: `400|<ErrorResponse><Error><Code>AccessDenied</Code><Message>no</Message></Error></ErrorResponse>`, fails: "AccessDenied"},
+		"of another program": {answer: stack("CREATE_COMPLETE", map[string]string{"Url": "x"}), fails: "not a deployment of Spillway"},
+		"broken settings":    {answer: stack("CREATE_COMPLETE", names("Settings", "{")), fails: "output Settings"},
+		"earlier, defaults":  {answer: stack("CREATE_COMPLETE", names()), template: "defaults.json"},
+		"earlier, adopted":   {answer: stack("CREATE_COMPLETE", names()), template: "adopted.json", want: "bucket=old-bucket table=old-table"},
+		"earlier, all changed": {
+			answer: stack("CREATE_COMPLETE", names()), template: "changed.json",
+			want: "alarmTopic=arn:aws:sns:us-east-1:000000000000:ops arch=amd64 auth=jwt burstLimit=6 compact=age=1m compactorConcurrency=2 " +
+				"corsOrigins=https://app.example,https://b.example dashboard=false data=destroy jwtAudience=a,b jwtIssuer=https://issuer.example " +
+				"jwtScopes=queue leaderConcurrency=1 logLevel=debug logRetentionDays=0 oldestMessageAge=3600s rateLimit=5.5 tracing=true uploadExpiryDays=400",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := &cloud{answers: map[string]string{"Action=DescribeStacks": tc.answer}}
+			if tc.template != "" {
+				body, err := os.ReadFile("testdata/" + tc.template)
+				if err != nil {
+					t.Fatal(err)
+				}
+				var text bytes.Buffer
+				_ = xml.EscapeText(&text, body)
+				c.answers["Action=GetTemplate"] = "<GetTemplateResponse><GetTemplateResult><TemplateBody>" + text.String() + "</TemplateBody></GetTemplateResult></GetTemplateResponse>"
+			}
+			s, err := c.account(t).Read(t.Context(), "S")
+			if tc.fails != "" {
+				if err == nil || !strings.Contains(err.Error(), tc.fails) {
+					t.Fatalf("error %v, want one that says %q", err, tc.fails)
+				}
+				return
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := deployed.Text(s.Settings); got != tc.want || (s.Table == "") != tc.absent {
+				t.Errorf("table %q, settings\n%s, want\n%s", s.Table, got, tc.want)
+			}
+		})
+	}
+}
+
+func TestNext(t *testing.T) {
+	own := map[string]string{"auth": "jwt", "jwtIssuer": "https://i", "jwtAudience": "a", "rateLimit": "5"}
+	adopted := map[string]string{"bucket": "b", "table": "t"}
+	type given = map[string]string
+	for name, tc := range map[string]struct {
+		settings, given given
+		replace         string
+		want, fails     string
+	}{
+		"nothing given":              {settings: own, want: "auth=jwt jwtAudience=a jwtIssuer=https://i rateLimit=5"},
+		"changed, and back":          {settings: own, given: given{"logLevel": "debug", "rateLimit": ""}, want: "auth=jwt jwtAudience=a jwtIssuer=https://i logLevel=debug"},
+		"no more tokens":             {settings: own, given: given{"auth": "iam"}, want: "auth=iam rateLimit=5"},
+		"its own store by name":      {settings: given{}, given: given{"bucket": "b", "table": "t"}},
+		"another table":              {settings: given{}, given: given{"bucket": "b", "table": "u"}, fails: "-replace-store t"},
+		"another is given up":        {settings: given{}, given: given{"bucket": "b", "table": "u"}, replace: "u", fails: "-replace-store t"},
+		"this one is given up":       {settings: given{}, given: given{"bucket": "b", "table": "u"}, replace: "t", want: "bucket=b table=u"},
+		"adopted, nothing given":     {settings: adopted, want: "bucket=b table=t"},
+		"adopted, then another":      {settings: adopted, given: given{"table": "u"}, fails: "table=t and bucket=b keep them"},
+		"adopted, then an empty one": {settings: adopted, given: given{"bucket": "", "table": ""}, fails: "-replace-store t"},
+		"adopted, then given up":     {settings: adopted, given: given{"bucket": "", "table": ""}, replace: "t"},
+		"the old one would go":       {settings: given{"data": "destroy"}, given: given{"bucket": "c", "table": "u", "data": "keep"}, replace: "t", fails: "data=keep first"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			before := maps.Clone(tc.settings)
+			s := &deployed.Stack{Name: "S", Bucket: "b", Table: "t", Settings: tc.settings}
+			next, err := s.Next(tc.given, tc.replace)
+			if tc.fails != "" {
+				if err == nil || !strings.Contains(err.Error(), tc.fails) {
+					t.Errorf("settings %v, error %v, want one that says %q", next, err, tc.fails)
+				}
+				return
+			}
+			if got := deployed.Text(next); err != nil || got != tc.want {
+				t.Errorf("%s, %v, want %s", got, err, tc.want)
+			}
+			if !maps.Equal(before, tc.settings) {
+				t.Errorf("the stack's settings were changed: %v", tc.settings)
+			}
+		})
+	}
+	nothing := &deployed.Stack{Name: "S", Settings: given{}}
+	if next, err := nothing.Next(adopted, ""); err != nil || !maps.Equal(next, adopted) {
+		t.Errorf("a new stack: %v, %v", next, err)
+	}
+}
+
+func TestStore(t *testing.T) {
+	const noPolicy = `404|<Error><Code>NoSuchBucketPolicy</Code><Message>none</Message></Error>`
+	c := &cloud{answers: map[string]string{
+		"Action=DescribeStacks":  stack("CREATE_COMPLETE", names("Settings", "{}")),
+		"GET /old-bucket?policy": noPolicy, "PUT /old-bucket?policy": "", "HEAD /old-bucket": "", "HEAD /gone": "404|",
+		`{"TableName":"gone"}`:                        `400|{"__type":"ResourceNotFoundException","message":"no"}`,
+		"DescribeTable {\"TableName\":\"old-table\"}": "{}",
+	}}
+	a := c.account(t)
+	s, err := a.Read(t.Context(), "S")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := a.SecureBucket(t.Context(), s); err != nil {
+		t.Fatal(err)
+	}
+	if put := c.asked[len(c.asked)-1]; !strings.HasPrefix(put, "PUT") || !strings.Contains(put, `"arn:aws-cn:s3:::old-bucket/*"`) || !strings.Contains(put, `"aws:SecureTransport":"false"`) {
+		t.Errorf("the policy: %s", put)
+	}
+	c.answers["GET /old-bucket?policy"], c.asked = "{}", nil
+	if err := a.SecureBucket(t.Context(), s); err != nil || len(c.asked) != 1 {
+		t.Errorf("a bucket with a policy: %v, calls %v", err, c.asked)
+	}
+	if err := a.CheckStore(t.Context(), map[string]string{"bucket": "old-bucket", "table": "old-table"}); err != nil {
+		t.Error(err)
+	}
+	for _, settings := range []map[string]string{{"bucket": "gone", "table": "old-table"}, {"bucket": "old-bucket", "table": "gone"}} {
+		if err := a.CheckStore(t.Context(), settings); err == nil || !strings.Contains(err.Error(), `"gone" cannot be used`) {
+			t.Errorf("%v: %v", settings, err)
+		}
+	}
+	if err := a.CheckStore(t.Context(), map[string]string{"bucket": "old-bucket"}); err == nil || !strings.Contains(err.Error(), "give both") {
+		t.Errorf("a bucket without its table: %v", err)
+	}
+}
+
+// TestTidy: the table of a stack that was never complete goes, that of any other stays.
+func TestTidy(t *testing.T) {
+	for status, want := range map[string]string{"ROLLBACK_COMPLETE": "orphan", "UPDATE_ROLLBACK_COMPLETE": "", "CREATE_COMPLETE": ""} {
+		c := &cloud{answers: map[string]string{
+			"Action=DescribeStacks": stack(status, nil),
+			"Action=DescribeStackEvents": `<DescribeStackEventsResponse><DescribeStackEventsResult><StackEvents><member><ResourceType>AWS::S3::Bucket</ResourceType>` +
+				`<ResourceStatus>DELETE_COMPLETE</ResourceStatus><PhysicalResourceId>b</PhysicalResourceId></member><member><ResourceType>AWS::DynamoDB::Table</ResourceType><ResourceStatus>DELETE_SKIPPED</ResourceStatus><PhysicalResourceId>orphan</PhysicalResourceId>` +
+				`</member></StackEvents></DescribeStackEventsResult></DescribeStackEventsResponse>`,
+			`UpdateTable {"DeletionProtectionEnabled":false,"TableName":"orphan"}`: "{}", "DescribeTable": `{"Table":{"TableStatus":"ACTIVE"}}`, `DeleteTable {"TableName":"orphan"}`: "{}",
+		}}
+		table, err := c.account(t).Tidy(t.Context(), "S")
+		if err != nil || table != want {
+			t.Errorf("%s: deleted %q, %v, want %q", status, table, err, want)
+		}
+		if want != "" {
+			c.answers[`UpdateTable {"DeletionProtectionEnabled":false,"TableName":"orphan"}`] = `400|{"__type":"ResourceNotFoundException","message":"no"}`
+			if table, err := c.account(t).Tidy(t.Context(), "S"); err != nil || table != "" {
+				t.Errorf("again: deleted %q, %v", table, err)
+			}
+			continue
+		}
+		if last := c.asked[len(c.asked)-1]; strings.Contains(last, "DeleteTable") {
+			t.Errorf("%s: the last call was %s", status, last)
+		}
+	}
+}

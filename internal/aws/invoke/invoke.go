@@ -1,0 +1,144 @@
+// Package invoke calls Lambda functions. Lambda's own client would be a tenth of a function's program, so the one request is
+// signed and sent here.
+//
+// Vocabulary: a function is a name or an ARN, with or without a version or alias.
+//
+// Invariants: a request is sent once, and only its context bounds it. It carries no trace header, by which Lambda would count
+// and stop functions that call themselves: callers bound their own loops.
+package invoke
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
+
+	"github.com/spillway-mq/spillway/internal/aws/partition"
+)
+
+// MaxBytes is Lambda's limit for the event of a Call, and about that for its answer.
+const MaxBytes = 6 << 20
+
+// Client calls functions. Safe for concurrent use.
+type Client struct {
+	config   aws.Config
+	endpoint string
+	signer   *v4.Signer
+}
+
+// New makes a client with the credentials, region and HTTP client of config. endpoint is an emulator's, or empty.
+func New(config aws.Config, endpoint string) *Client {
+	if client, ok := config.HTTPClient.(*awshttp.BuildableClient); ok { // the stores' gives up after seconds
+		config.HTTPClient = client.WithTransportOptions(func(t *http.Transport) { t.ResponseHeaderTimeout = 0 })
+	}
+	return &Client{config: config, endpoint: strings.TrimSuffix(endpoint, "/"), signer: v4.NewSigner()}
+}
+
+// Endpoint is the emulator that the environment names; empty if it names none.
+func Endpoint(getenv func(string) string) string {
+	return cmp.Or(getenv("AWS_ENDPOINT_URL_LAMBDA"), getenv("AWS_ENDPOINT_URL"))
+}
+
+// ErrNoCredentials says that a request could not be signed.
+var ErrNoCredentials = errors.New("no AWS credentials")
+
+// Refusal is an error of Lambda itself.
+type Refusal struct {
+	Status int
+	// Type is the name of the error in Lambda's API, such as ResourceNotReadyException; empty if the response has none.
+	Type    string
+	Message string
+}
+
+func (e *Refusal) Error() string {
+	name := cmp.Or(e.Type, http.StatusText(e.Status))
+	return strings.TrimSuffix(fmt.Sprintf("Lambda answers %d %.100s: %s", e.Status, name, e.Message), ": ")
+}
+
+// FunctionError says that the function ran and failed. Its message is left out, as it may quote the event.
+type FunctionError struct{ Type string }
+
+func (e *FunctionError) Error() string { return fmt.Sprintf("the function failed: %.100s", e.Type) }
+
+// Call runs a function and returns its answer.
+func (c *Client) Call(ctx context.Context, function string, event []byte) ([]byte, error) {
+	return c.do(ctx, "RequestResponse", function, event)
+}
+
+// Send queues an event for a function, which may get it late, twice or never.
+func (c *Client) Send(ctx context.Context, function string, event []byte) error {
+	_, err := c.do(ctx, "Event", function, event)
+	return err
+}
+
+// DryRun checks that a function exists and may be called.
+func (c *Client) DryRun(ctx context.Context, function string) error {
+	_, err := c.do(ctx, "DryRun", function, []byte("{}"))
+	return err
+}
+
+// arnRegion is strict, since the region becomes part of a host name.
+var arnRegion = regexp.MustCompile(`^arn:[a-z-]+:lambda:([a-z]+(?:-[a-z]+)+-\d+):`)
+
+// Region is that of the function's ARN, or else the client's.
+func (c *Client) Region(function string) string {
+	if m := arnRegion.FindStringSubmatch(function); m != nil {
+		return m[1]
+	}
+	return c.config.Region
+}
+
+func (c *Client) request(ctx context.Context, kind, function string, event []byte) (*http.Request, error) {
+	region := c.Region(function)
+	to := cmp.Or(c.endpoint, partition.URL("lambda", region)) + "/2015-03-31/functions/" + url.QueryEscape(function) + "/invocations"
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to, bytes.NewReader(event))
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Content-Type", "application/json")
+	req.Header.Set("X-Amz-Invocation-Type", kind)
+	credentials, err := c.config.Credentials.Retrieve(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrNoCredentials, err)
+	}
+	sum := sha256.Sum256(event)
+	return req, c.signer.SignHTTP(ctx, credentials, req, hex.EncodeToString(sum[:]), "lambda", region, time.Now())
+}
+
+func (c *Client) do(ctx context.Context, kind, function string, event []byte) ([]byte, error) {
+	req, err := c.request(ctx, kind, function, event)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := c.config.HTTPClient.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = resp.Body.Close() }()
+	answer, err := io.ReadAll(io.LimitReader(resp.Body, 2*MaxBytes))
+	failed := resp.Header.Get("X-Amz-Function-Error")
+	if resp.StatusCode < http.StatusMultipleChoices && failed == "" {
+		return answer, err
+	}
+	var said struct{ Message, ErrorType string }
+	_ = json.Unmarshal(answer, &said) // status and header say enough without it
+	if failed != "" {
+		return nil, &FunctionError{cmp.Or(said.ErrorType, failed)}
+	}
+	errorType, _, _ := strings.Cut(resp.Header.Get("X-Amzn-ErrorType"), ":") // a URL may follow the name
+	return nil, &Refusal{Status: resp.StatusCode, Type: errorType, Message: said.Message}
+}

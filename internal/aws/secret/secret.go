@@ -1,0 +1,131 @@
+// Package secret reads a secret of AWS Secrets Manager, and parameters of Parameter Store. The requests are signed and sent here,
+// which keeps the clients of those services out of the functions.
+//
+// Vocabulary: a secret is named by its ARN, and is in the caller's region.
+//
+// Invariants: no error has the secret's value.
+//
+// Non-goals: caching.
+package secret
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
+
+	"github.com/spillway-mq/spillway/internal/aws/partition"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// maxAnswerBytes is ample for a secret of 64 KB in JSON.
+const maxAnswerBytes = 1 << 20
+
+// Read gives the current value of a secret. endpoint is an emulator's, or empty. Errors: Denied if the secret is gone or may not be
+// read, else Unavailable.
+func Read(ctx context.Context, config aws.Config, endpoint, arn string) (string, error) {
+	var out struct {
+		SecretString string
+		SecretBinary []byte
+	}
+	err := request{
+		op: "read secret", subject: arn, title: "Secrets Manager", service: "secretsmanager", target: "secretsmanager.GetSecretValue",
+		in: map[string]string{"SecretId": arn},
+	}.do(ctx, config, endpoint, &out)
+	return cmp.Or(out.SecretString, string(out.SecretBinary)), err
+}
+
+// ReadParameters gives the values of all parameters directly below a path in Parameter Store. Its errors are those of Read.
+func ReadParameters(ctx context.Context, config aws.Config, endpoint, path string) (values []string, _ error) {
+	r := request{
+		op: "read parameters", subject: path, title: "Parameter Store", service: "ssm", target: "AmazonSSM.GetParametersByPath",
+		in: map[string]string{"Path": path},
+	}
+	for {
+		var page struct {
+			Parameters []struct{ Value string }
+			NextToken  string
+		}
+		if err := r.do(ctx, config, endpoint, &page); err != nil {
+			return nil, err
+		}
+		for _, p := range page.Parameters {
+			values = append(values, p.Value)
+		}
+		if page.NextToken == "" {
+			return values, nil
+		}
+		r.in["NextToken"] = page.NextToken
+	}
+}
+
+// request is one in AWS's JSON protocol. op, subject and title are for its errors.
+type request struct {
+	op, subject, title string
+	service, target    string
+	in                 map[string]string
+}
+
+func (r request) do(ctx context.Context, config aws.Config, endpoint string, out any) (err error) {
+	const attempts = 3 // the connection of a function that was frozen may be dead
+	for n := range attempts {
+		if err = r.attempt(ctx, config, endpoint, out); !queue.Retryable(err) || n == attempts-1 ||
+			(queue.Backoff{First: 20 * time.Millisecond, Last: time.Second}).Wait(ctx, n, nil) != nil {
+			break
+		}
+	}
+	return err
+}
+
+func (r request) attempt(ctx context.Context, config aws.Config, endpoint string, out any) error {
+	failure := &queue.Error{Op: r.op, Subject: r.subject, Kind: queue.KindUnavailable}
+	resp, err := r.send(ctx, config, endpoint)
+	if failure.Err = err; err != nil {
+		return failure
+	}
+	defer func() { _ = resp.Body.Close() }()
+	var refusal struct {
+		Type    string `json:"__type"`
+		Message string
+	}
+	body := json.NewDecoder(io.LimitReader(resp.Body, maxAnswerBytes))
+	if resp.StatusCode != http.StatusOK {
+		_ = body.Decode(&refusal) // the status alone is reported otherwise
+	} else if body.Decode(out) == nil {
+		return nil
+	}
+	if refusal.Type != "" && resp.StatusCode < http.StatusTooManyRequests && !strings.Contains(refusal.Type, "Throttling") {
+		failure.Kind = queue.KindDenied
+	}
+	failure.Message = strings.TrimSpace(fmt.Sprintf("%s answers %d %s %s", r.title, resp.StatusCode, refusal.Type, refusal.Message))
+	return failure
+}
+
+func (r request) send(ctx context.Context, config aws.Config, endpoint string) (*http.Response, error) {
+	body, _ := json.Marshal(r.in) // strings always encode
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, cmp.Or(endpoint, partition.URL(r.service, config.Region)), bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Content-Type", "application/x-amz-json-1.1")
+	req.Header.Set("X-Amz-Target", r.target)
+	credentials, err := config.Credentials.Retrieve(ctx)
+	if err != nil {
+		return nil, err
+	}
+	sum := sha256.Sum256(body)
+	if err := v4.NewSigner().SignHTTP(ctx, credentials, req, hex.EncodeToString(sum[:]), r.service, config.Region, time.Now()); err != nil {
+		return nil, err
+	}
+	return config.HTTPClient.Do(req)
+}

@@ -1,0 +1,164 @@
+package topics
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const day = 24 * time.Hour
+
+// TestHistorySettings: what a patch makes of them, and which combinations are refused, with the field that is at fault.
+func TestHistorySettings(t *testing.T) {
+	latest := Patch{Compaction: ptr(record.LatestPerKey)}
+	for name, c := range map[string]struct {
+		have  Config
+		patch Patch
+		want  Config
+		field string
+	}{
+		"each limit by itself": {
+			have: Config{Retention: Retention{Age: 7 * day, Consumed: time.Hour}}, patch: Patch{RetentionBytes: ptr(int64(1e9))},
+			want: Config{Retention: Retention{Age: 7 * day, Bytes: 1e9, Consumed: time.Hour}},
+		},
+		"everything again": {
+			have:  Config{Retention: Retention{Age: 7 * day, Bytes: 1e9, Consumed: time.Hour}},
+			patch: Patch{RetentionAge: ptr(time.Duration(0)), RetentionBytes: ptr(int64(0)), RetentionConsumed: ptr(time.Duration(0))},
+		},
+		"days taken for seconds": {patch: Patch{RetentionAge: ptr(30 * time.Second)}, field: "retention.age"},
+		"negative age":           {patch: Patch{RetentionAge: ptr(-day)}, field: "retention.age"},
+		"age beyond all ttls":    {patch: Patch{RetentionAge: ptr(queue.MaxTTL + time.Second)}, field: "retention.age"},
+		"gigabytes for bytes":    {patch: Patch{RetentionBytes: ptr(int64(100))}, field: "retention.bytes"},
+		"too many bytes":         {patch: Patch{RetentionBytes: ptr(int64(queue.MaxRetentionBytes + 1))}, field: "retention.bytes"},
+		"consumed too short":     {patch: Patch{RetentionConsumed: ptr(time.Second)}, field: "retention.consumed"},
+		"consumed without effect": {
+			have: Config{Retention: Retention{Consumed: day}}, patch: Patch{RetentionAge: ptr(day)}, field: "retention.consumed",
+		},
+		"files":                {patch: Patch{Files: ptr("parquet")}, want: Config{Files: record.FilesParquet}},
+		"no files":             {have: Config{Files: record.FilesParquet}, patch: Patch{Files: ptr("none")}},
+		"unknown files":        {patch: Patch{Files: ptr("csv")}, field: "files"},
+		"files without a name": {patch: Patch{Files: ptr("")}, field: "files"},
+		"compaction":           {patch: latest, want: Config{Compaction: record.LatestPerKey, TombstoneGrace: queue.DefaultTombstoneGrace}},
+		"unknown compaction":   {patch: Patch{Compaction: ptr("latest")}, field: "compaction"},
+		"compaction again keeps its settings": {
+			have: Config{Compaction: record.LatestPerKey, TombstoneGrace: time.Minute, CompactUnread: true}, patch: latest,
+			want: Config{Compaction: record.LatestPerKey, TombstoneGrace: time.Minute, CompactUnread: true},
+		},
+		"no compaction takes its settings along": {
+			have: Config{Compaction: record.LatestPerKey, TombstoneGrace: time.Minute, CompactUnread: true}, patch: Patch{Compaction: ptr("none")},
+		},
+		"grace without compaction":  {patch: Patch{TombstoneGrace: ptr(time.Minute)}, field: "tombstone_grace"},
+		"unread without compaction": {patch: Patch{CompactUnread: ptr(true)}, field: "compact_unread"},
+		"negative grace":            {patch: Patch{Compaction: latest.Compaction, TombstoneGrace: ptr(-day)}, field: "tombstone_grace"},
+		"compaction of what goes when consumed": {
+			have: Config{Retention: Retention{Consumed: time.Hour}}, patch: latest, field: "retention.consumed",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			have := Defaults()
+			have.Retention, have.Files, have.Compaction, have.TombstoneGrace, have.CompactUnread = c.have.Retention, c.have.Files, c.have.Compaction, c.have.TombstoneGrace, c.have.CompactUnread
+			got, err := c.patch.Over(have)
+			if c.field != "" {
+				wantCode(t, err, queue.CodeInvalidArgument)
+				wantField(t, err, c.field)
+				return
+			}
+			got = Config{Retention: got.Retention, Files: got.Files, Compaction: got.Compaction, TombstoneGrace: got.TombstoneGrace, CompactUnread: got.CompactUnread}
+			if err != nil || !reflect.DeepEqual(got, c.want) {
+				t.Errorf("%+v, %v, want %+v", got, err, c.want)
+			}
+		})
+	}
+}
+
+// TestDefaultRetention: new topics take it unless they say otherwise, existing ones keep theirs, and to create a topic again stays
+// without effect when the default has changed.
+func TestDefaultRetention(t *testing.T) {
+	r := newRig(t)
+	week, none := Retention{Age: 7 * day}, Retention{}
+	r.create(t, "old", Config{})
+	r.retention = week
+	for name, c := range map[string]struct {
+		cfg  Config
+		want Retention
+	}{
+		"plain":   {Config{}, week},
+		"own":     {Config{Retention: Retention{Bytes: 1e9}}, Retention{Bytes: 1e9}},
+		"all":     {Config{Retention: Retention{Age: KeepAll}}, none},
+		"by key":  {Config{Compaction: record.LatestPerKey}, none},
+		"by both": {Config{Compaction: record.LatestPerKey, Retention: week}, week},
+	} {
+		if st := r.create(t, strings.ReplaceAll(name, " ", "-"), c.cfg); st.Topic.Config.Retention != c.want {
+			t.Errorf("%s: %+v", name, st.Topic.Config.Retention)
+		}
+	}
+	r.create(t, "new", Config{})
+	r.retention = Retention{Age: day}
+	for name, want := range map[string]Retention{"old": none, "new": week} {
+		st, created, err := r.Create(t.Context(), name, Config{})
+		if err != nil || created || st.Topic.Config.Retention != want {
+			t.Errorf("%s again: %+v %v", name, st.Topic, err)
+		}
+	}
+	_, _, err := r.Create(t.Context(), "new", Config{Retention: Retention{Age: KeepAll}})
+	wantCode(t, err, queue.CodeTopicExists)
+	wantText(t, err, "(retention.age: 168h0m0s, not 0s)")
+}
+
+// TestParseRetention reads what people type, right and wrong.
+func TestParseRetention(t *testing.T) {
+	for in, want := range map[string]Retention{
+		"": {}, "forever": {}, "0": {}, "7d": {Age: 7 * day}, "100GB": {Bytes: 100e9}, "10G": {Bytes: 10 << 30}, "10m": {Age: 10 * time.Minute},
+		"7d,100GB": {Age: 7 * day, Bytes: 100e9}, "100GB, 7d": {Age: 7 * day, Bytes: 100e9}, "10 GB": {Bytes: 10e9}, "consumed=1h": {Consumed: time.Hour},
+		"age=7d,bytes=100GB,consumed=1h": {Age: 7 * day, Bytes: 100e9, Consumed: time.Hour}, "age=forever,bytes=1e9": {Bytes: 1e9},
+	} {
+		if got, err := ParseRetention(in); err != nil || got != want {
+			t.Errorf("ParseRetention(%q) = %+v, %v, want %+v", in, got, err, want)
+		}
+	}
+	for in, text := range map[string]string{
+		"7": `"7" is a number without a unit`, "1e9": "without a unit", "-1": `"-1" is neither`, "7 days": `"7 days" is neither an age nor a size; write it as 7d, 100GB`, "7d,8d": "age is given twice",
+		"size=1GB": `"size" is not age, bytes or consumed`, "7d,": `write it as`, "7s": "retention.age: must be 60 to", "10B": "retention.bytes: must be 1000000 to",
+		"7d,consumed=7d": "retention.consumed: must be below retention.age",
+	} {
+		_, err := ParseRetention(in)
+		wantCode(t, err, queue.CodeInvalidArgument)
+		wantText(t, err, text)
+	}
+}
+
+// TestUnbounded: whatever bounds a topic keeps it out of the growing ones, and so does having no messages.
+func TestUnbounded(t *testing.T) {
+	r := newRig(t)
+	for name, c := range map[string]struct {
+		cfg  Config
+		subs int
+		want bool
+	}{
+		"plain":               {want: true},
+		"age":                 {cfg: Config{Retention: Retention{Age: day}}},
+		"bytes":               {cfg: Config{Retention: Retention{Bytes: 1e9}}},
+		"consumed":            {cfg: Config{Retention: Retention{Consumed: day}}, subs: 1},
+		"consumed-by-nobody":  {cfg: Config{Retention: Retention{Consumed: day}}, want: true},
+		"newest-of-each-key":  {cfg: Config{Compaction: record.LatestPerKey}},
+		"everything-expires":  {cfg: Config{DefaultTTL: day}},
+		"files-bound-nothing": {cfg: Config{Files: record.FilesParquet}, want: true},
+	} {
+		r.create(t, name, c.cfg)
+		for range c.subs {
+			if _, _, err := r.CreateSubscription(t.Context(), name, "s", SubscriptionConfig{}, Start{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if st, err := r.Status(t.Context(), name); err != nil || st.Unbounded() != c.want {
+			t.Errorf("%s: %v, %v", name, st.Unbounded(), err)
+		}
+	}
+	if g, err := r.Growth(t.Context()); err != nil || g != (Growth{}) {
+		t.Errorf("empty topics grow: %+v, %v", g, err)
+	}
+}

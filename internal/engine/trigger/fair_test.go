@@ -1,0 +1,92 @@
+package trigger_test
+
+import (
+	"fmt"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+)
+
+func fairSetup() setup {
+	return setup{sub: topics.SubscriptionConfig{Fair: true}, trigger: trigger.Config{BatchSize: 1}}
+}
+
+// sendInterleaved produces n messages with one body that cycle through the keys k0, k1 and so on.
+func (r *rig) sendInterleaved(n, keys int, body string) {
+	messages := make([]produce.Message, n)
+	for i := range messages {
+		messages[i] = produce.Message{Key: []byte("k" + strconv.Itoa(i%keys)), Body: []byte(body)}
+	}
+	r.produce(messages...)
+}
+
+// staggered is byBody with calls that do not end at the same instant, as with a real target.
+func staggered() func(trigger.Batch) trigger.Result {
+	var calls atomic.Int64
+	return func(b trigger.Batch) trigger.Result {
+		time.Sleep(time.Duration(calls.Add(1)%10) * ms)
+		return byBody(b)
+	}
+}
+
+func TestKeysThatTimeOutLeaveCallsForOtherKeys(t *testing.T) {
+	for _, keys := range []int{2, 4} {
+		inServerAndLambda(t, fmt.Sprint(keys, " keys"), fairSetup(), func(r *rig) {
+			r.answers(staggered())
+			r.sendInterleaved(100, keys, "hang")
+			for i := range 3 {
+				r.after(8 * sec)
+				r.sendBodies(1, fmt.Sprint("early", i), "good")
+			}
+			r.want("handled after the first timeout", r.after(8*sec).handled, 3)
+			for i := range 20 {
+				r.wantPrompt(1, fmt.Sprint("late", i), 2*sec)
+				r.after(6 * sec)
+			}
+		})
+	}
+}
+
+// The quick successes make the dispatcher claim ahead, before it knows that the key hangs.
+func TestJobsClaimedAheadBecomeSuspectAfterATimeout(t *testing.T) {
+	inServerAndLambda(t, "one key", fairSetup(), func(r *rig) {
+		r.answers(staggered())
+		r.sendBodies(30, "good", "good")
+		r.after(100 * ms)
+		r.sendBodies(100, "bad", "hang")
+		r.after(10 * sec)
+		r.sendBodies(1, "waiting", "good")
+		r.want("handled after the first timeout", r.after(22*sec).handled, 31)
+	})
+}
+
+func TestHealthyKeyKeepsItsConcurrencyAfterATimeout(t *testing.T) {
+	s := fairSetup()
+	s.takes, s.sub.MaxDeliveries, s.sub.DeadLetterTopic = 2*sec, 1, "dead"
+	inServerAndLambda(t, "busy key", s, func(r *rig) {
+		r.answers(byBody)
+		r.sendBodies(1, "bad", "hang")
+		r.after(29 * sec)
+		r.sendBodies(1, "other", "good") // keeps the dispatcher running beyond the timeout
+		r.after(1500 * ms)
+		r.sendBodies(100, "busy", "good")
+		r.want("handled", r.after(23*sec).handled, 101) // ten rounds of ten calls, and one more for the key's first success
+	})
+}
+
+func TestFairProbesPreferRecentMessagesOfFailingKeys(t *testing.T) {
+	for _, c := range []struct{ messages, keys int }{{20, 1}, {500, 1}, {60, 2}} {
+		inServerAndLambda(t, fmt.Sprint(c), fairSetup(), func(r *rig) {
+			r.answers(byBody)
+			r.sendInterleaved(c.messages, c.keys, "500")
+			r.after(8 * sec)
+			r.sendInterleaved(c.keys, c.keys, "good")
+			between(r, "handled by the probe at 15 s", r.after(8*sec).handled, 1, c.keys)
+		})
+	}
+}

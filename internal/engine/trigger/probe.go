@@ -1,0 +1,126 @@
+package trigger
+
+import (
+	"context"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// A resting target may be down, or may only have met bad messages. Probes find out which, and each scope of messages has its own pace,
+// so that failures in a wider scope never delay a narrower one (docs/internals/decisions/0051).
+
+// scope is the messages that a claim may take. Each scope includes those before it.
+type scope int
+
+const (
+	noScope scope = iota
+	// otherKeys are the messages of keys that are not failing. They are probed at once while fewKeysFail.
+	otherKeys
+	// untriedMessages have never failed. They are probed from the health's ProbeAt on.
+	untriedMessages
+	// allMessages are probed from the health's RetryAt on.
+	allMessages
+)
+
+// fewKeys is how many keys of a fair subscription may fail before the target is blamed instead. Each costs up to three extra probes.
+const fewKeys = 8
+
+// search is one claim of a sequence that ends at the first to find messages. A nil selector takes any message.
+type search struct {
+	scope    scope
+	selector *consume.Selector
+}
+
+// keysFailedAlone counts the keys for which a call of their own has failed since the last success.
+func (d *dispatcher) keysFailedAlone() int {
+	return len(d.failedKeys(func(k record.FailedKey) bool { return k.At != 0 && k.At >= d.health.LastSuccess }))
+}
+
+// fewKeysFail reports whether the failures of a fair subscription may be those of some of its keys.
+func (d *dispatcher) fewKeysFail() bool { return d.sub.Fair && d.keysFailedAlone() <= fewKeys }
+
+// probeScope is the widest scope that may be probed now. A probe that hangs blocks only its own scope and wider ones.
+func (d *dispatcher) probeScope(now queue.Millis) scope {
+	var probes [allMessages + 1]int
+	for _, j := range d.jobs {
+		if j.claiming {
+			return noScope
+		}
+		probes[j.probe]++
+	}
+	switch h := &d.health; {
+	case !holds(h.RetryAt, now) && len(d.jobs)+len(d.foreign) == 0:
+		return allMessages
+	case !holds(h.ProbeAt, now) && probes[otherKeys]+probes[untriedMessages] == 0:
+		return untriedMessages
+	case d.fewKeysFail() && d.keysFailedAlone()+probes[otherKeys] <= fewKeys:
+		return otherKeys
+	}
+	return noScope
+}
+
+// probeSearches lists where to look for a probe within a scope, beginning with the messages that are most likely to succeed.
+func (d *dispatcher) probeSearches(widest scope) (searches []search) {
+	var skippable []uint64
+	add := func(s scope, untried bool, except ...[]uint64) {
+		selector := &consume.Selector{ExceptFailed: untried, ExceptKeys: slices.Concat(except...), Probe: true, SkippableKeys: skippable}
+		repeats := slices.ContainsFunc(searches, func(o search) bool {
+			return o.scope == s && o.selector.ExceptFailed == untried && slices.Equal(o.selector.ExceptKeys, selector.ExceptKeys)
+		})
+		if s <= widest && !repeats {
+			searches = append(searches, search{s, selector})
+		}
+	}
+	// Messages without a key have nothing in common, except that a fair subscription treats them as one more key.
+	failed := d.failedKeys(func(k record.FailedKey) bool { return k.Hash != 0 || d.sub.Fair })
+	if d.fewKeysFail() {
+		var busy []uint64
+		for _, j := range d.jobs {
+			if j.probe == otherKeys {
+				busy = append(busy, consume.KeyHash(j.messages[0].Key))
+			}
+		}
+		add(otherKeys, true, failed, busy)
+		add(otherKeys, true, d.failingKeys(), busy)
+		// A good message may have failed only because it shared a batch with another key.
+		add(otherKeys, false, d.failingKeys(), busy, d.failedKeys(func(k record.FailedKey) bool { return k.Retried }))
+	}
+	add(untriedMessages, true, failed)
+	skippable = failed // the remaining searches choose among the messages of failed keys
+	add(untriedMessages, true, failed[max(0, len(failed)-1):])
+	add(untriedMessages, true)
+	if widest == allMessages {
+		searches = append(searches, search{scope: allMessages})
+	}
+	return searches
+}
+
+// claimProbe claims one message for a resting target, if a probe is due and fewer than calls are under way.
+func (d *dispatcher) claimProbe(ctx context.Context, now queue.Millis, calls int) {
+	widest := d.probeScope(now)
+	if widest == noScope || len(d.jobs) >= calls || !d.counted && d.supply.claimed {
+		return
+	}
+	if d.supply.widen(widest); d.supply.ready > 0 {
+		j := &job{probe: widest, early: widest != allMessages}
+		d.claimFor(ctx, j, 1, d.probeSearches(widest))
+		d.jobs = append(d.jobs, j)
+	}
+}
+
+// probeWait is when a wider scope may be probed, if the last claim found nothing in a narrower one and the wait is too long for a
+// dispatcher to stay; otherwise 0. A commit must still wake a dispatcher, so no marks are left for this wait.
+func (d *dispatcher) probeWait(now queue.Millis) queue.Millis {
+	switch h := &d.health; {
+	case d.supply.exhausted == noScope || h.Cooldown != lastRest:
+		return 0
+	case !holds(h.ProbeAt, now):
+		return h.RetryAt
+	case h.ProbeCooldown == lastRest:
+		return h.ProbeAt
+	}
+	return 0
+}

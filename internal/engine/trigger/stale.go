@@ -1,0 +1,123 @@
+package trigger
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// A dispatcher holds messages between their claim and their call: claimed ahead, in a batch window, or behind another batch. They may
+// be purged or expire meanwhile, so they are validated again when their call begins.
+
+// expiryMargin is how long before its first message expires a batch window closes.
+const expiryMargin = time.Second
+
+// topicChanges counts this process's writes to the records of topics that have a dispatcher here. A write is counted before it
+// returns, and so before the response to a purge, seek, pause or deletion. Safe for concurrent use.
+type topicChanges struct {
+	mu       sync.Mutex // guards counters and their users
+	counters map[string]*changeCounter
+}
+
+type changeCounter struct {
+	atomic.Uint64
+	users int
+}
+
+// watch counts the changes of a topic until stop is called.
+func (c *topicChanges) watch(topic queue.TopicID) (_ *changeCounter, stop func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	pk := record.TopicPK(topic)
+	counter := c.counters[pk]
+	if counter == nil {
+		counter = &changeCounter{}
+		c.counters[pk] = counter
+	}
+	counter.users++
+	return counter, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if counter.users--; counter.users == 0 {
+			delete(c.counters, pk)
+		}
+	}
+}
+
+// note counts an op if it writes a topic or a subscription. Its error is ignored, as a failed write may have taken effect.
+func (c *topicChanges) note(op meta.Op) {
+	var kind meta.Kind
+	switch op := op.(type) {
+	case meta.Put:
+		kind = op.Record.Kind()
+	case meta.Delete:
+		kind = op.Kind
+	}
+	if kind != meta.KindTopic && kind != meta.KindSubscription {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if counter := c.counters[op.Target().PK]; counter != nil {
+		counter.Add(1)
+	}
+}
+
+// outdated reports whether this process has changed the topic since the dispatcher read it.
+func (d *dispatcher) outdated() bool { return d.topic.changes.Load() != d.changesSeen }
+
+// expiry is when the first of some messages passes its time to live or the topic's retention; 0 for never.
+func (d *dispatcher) expiry(messages ...Message) (first queue.Millis) {
+	age := d.m.Topic.Config.Retention.Age
+	for i := range messages {
+		if first = earlier(first, messages[i].Expires); age > 0 {
+			first = earlier(first, messages[i].retainedFrom.Add(age))
+		}
+	}
+	return first
+}
+
+// isGone reports whether a message has expired or was truncated since it was claimed.
+func (d *dispatcher) isGone(m *Message, now queue.Millis) bool {
+	start := d.m.Topic.Start.At(m.ID.Segment, m.ClaimedFrom.Epoch).Offset
+	if head := d.heads[m.ID.Segment]; head != nil { // retention by size raises only this one
+		start = max(start, head.Start)
+	}
+	expiry := d.expiry(*m)
+	return m.ID.Offset < start || expiry != 0 && expiry <= now
+}
+
+// dropStale releases the messages of a job that must no longer be delivered, and reports whether any are left. The next claim drops
+// and counts them as it does any others. They stay hidden for a moment, in case that claim has an older head.
+func (d *dispatcher) dropStale(ctx context.Context, j *job, now queue.Millis) bool {
+	if j.subscription != d.sub.ID { // a seek or purge has given the subscription a new ID
+		d.settle(ctx, receiptsOf(j.messages), untouched())
+		j.messages = nil
+	}
+	var gone []queue.Receipt
+	j.messages = slices.DeleteFunc(j.messages, func(m Message) bool {
+		isGone := d.isGone(&m, now)
+		if isGone {
+			gone = join(gone, m.Receipt)
+		}
+		return isGone
+	})
+	d.settle(ctx, gone, &consume.ReleaseOptions{Uncounted: true, HasDelay: true, Delay: lookEvery})
+	if len(j.messages) == 0 {
+		d.drop(j)
+	}
+	return len(j.messages) > 0
+}
+
+// staleCheck makes the Batch.Stale of some messages. It is safe to call outside the dispatcher's loop.
+func (d *dispatcher) staleCheck(messages []Message) func() bool {
+	changes, seen, expiry := d.topic.changes, d.changesSeen, d.expiry(messages...)
+	return func() bool { return changes.Load() != seen || expiry != 0 && d.Clock.Millis() >= expiry }
+}

@@ -1,0 +1,34 @@
+package amount_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/lib/amount"
+)
+
+// TestKept: who means days and types a number alone must not lose data by seconds.
+func TestKept(t *testing.T) {
+	for in, want := range map[string]time.Duration{"forever": 0, "0": 0, "0s": 0, "7d": 7 * 24 * time.Hour, "90s": 90 * time.Second, "1h30m": 90 * time.Minute} {
+		if got, err := amount.Kept(in); err != nil || got != want {
+			t.Errorf("Kept(%q) = %v, %v, want %v", in, got, err, want)
+		}
+	}
+	for _, in := range []string{"", "7", "1e9", "-1", "-7d", "7 days", "7 d", "for ever", "NaN"} {
+		if got, err := amount.Kept(in); err == nil {
+			t.Errorf("Kept(%q) = %v, want an error", in, got)
+		}
+	}
+}
+
+func TestText(t *testing.T) {
+	for want, d := range map[string]time.Duration{
+		"0s": 0, "7d": 7 * 24 * time.Hour, "36h": 36 * time.Hour, "1h30m": 90 * time.Minute, "10m": 10 * time.Minute, "1h0m5s": time.Hour + 5*time.Second,
+		"90ms": 90 * time.Millisecond, "20s": 20 * time.Second, "10h": 10 * time.Hour, "1m30s": 90 * time.Second,
+	} {
+		got := amount.Text(d)
+		if back, err := amount.Duration(got); got != want || err != nil || back != d {
+			t.Errorf("Text(%v) = %q, which is read as %v (%v), want %q", d, got, back, err, want)
+		}
+	}
+}

@@ -1,0 +1,79 @@
+package keylock_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/lib/keylock"
+)
+
+// TestGroupServesTogether: the first is served at once, and those that come meanwhile after it, as many at a time as may
+// be.
+func TestGroupServesTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := keylock.NewGroup[string, int](3)
+		var served [][]int
+		serve := func(_ context.Context, items []int) {
+			served = append(served, items)
+			time.Sleep(time.Second)
+		}
+		var wg sync.WaitGroup
+		for i := range 5 {
+			wg.Go(func() {
+				if err := g.Do(t.Context(), "a", i, serve); err != nil {
+					t.Error(err)
+				}
+			})
+			time.Sleep(time.Millisecond)
+		}
+		began := time.Now()
+		if err := g.Do(t.Context(), "b", 9, func(context.Context, []int) {}); err != nil || time.Since(began) != 0 {
+			t.Errorf("another key: %v after %v", err, time.Since(began))
+		}
+		wg.Wait()
+		if !slices.EqualFunc(served, [][]int{{0}, {1, 2, 3}, {4}}, slices.Equal[[]int]) {
+			t.Errorf("served %v", served)
+		}
+	})
+}
+
+// TestGroupAndContexts: who waits may go away, and who is being served together with others neither ends that nor goes
+// before its end.
+func TestGroupAndContexts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := keylock.NewGroup[string, int](10)
+		var wg sync.WaitGroup
+		do := func(item int, limit, want time.Duration, outcome error) {
+			ctx, cancel := context.WithTimeout(t.Context(), limit)
+			wg.Go(func() {
+				defer cancel()
+				began := time.Now()
+				err := g.Do(ctx, "a", item, func(ctx context.Context, items []int) {
+					if slices.Contains(items, 2) {
+						t.Error("served one that had gone away")
+					}
+					select {
+					case <-time.After(time.Second):
+					case <-ctx.Done():
+					}
+				})
+				if took := time.Since(began).Round(100 * time.Millisecond); took != want || !errors.Is(err, outcome) {
+					t.Errorf("%d: %v after %v", item, err, took)
+				}
+			})
+			time.Sleep(time.Millisecond)
+		}
+		do(1, time.Minute, time.Second, nil)
+		do(2, 500*time.Millisecond, 500*time.Millisecond, context.DeadlineExceeded)
+		do(3, 1500*time.Millisecond, 2*time.Second, nil)
+		do(4, 1500*time.Millisecond, 2*time.Second, nil)
+		wg.Wait()
+		do(5, 300*time.Millisecond, 300*time.Millisecond, nil) // alone: serve ends with its context
+		wg.Wait()
+	})
+}

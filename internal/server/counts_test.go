@@ -1,0 +1,245 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http/httptest"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/meter"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/fault"
+)
+
+// watched is a whole server in a synctest bubble. topics are those of another process on its stores.
+type watched struct {
+	*Server
+	t      *testing.T
+	topics *topics.Service
+	plan   *fault.Plan
+}
+
+// deaf is a listener that nobody can reach.
+type deaf chan struct{}
+
+func (d deaf) Accept() (net.Conn, error) { <-d; return nil, net.ErrClosed }
+func (d deaf) Close() error              { close(d); return nil }
+func (deaf) Addr() net.Addr              { return &net.TCPAddr{} }
+
+func watch(t *testing.T, fleet bool, test func(*testing.T, *watched)) {
+	synctest.Test(t, func(t *testing.T) {
+		store, objects, plan := memmeta.New(t), memblob.New(t, time.Now, memblob.Options{}), fault.NewPlan(fault.Options{})
+		s := &Server{
+			o:     Options{Meta: fault.Meta(store, plan), Blob: objects, Fleet: fleet, Logger: slog.New(slog.DiscardHandler)},
+			meter: meter.New(), done: make(chan struct{}),
+		}
+		if err := s.serve(make(deaf)); err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = s.Close(context.Background()) }()
+		synctest.Wait()
+		test(t, &watched{s, t, system.New(system.Deps{Meta: store, Blob: objects}).Topics, plan})
+	})
+}
+
+func (w *watched) ok(results ...any) {
+	w.t.Helper()
+	if err, _ := results[len(results)-1].(error); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *watched) do(method, path, body string) string {
+	w.t.Helper()
+	req, answer := httptest.NewRequest(method, "http://127.0.0.1"+path, strings.NewReader(body)), httptest.NewRecorder()
+	req.Header.Set("Content-Type", "application/json")
+	if w.http.Handler.ServeHTTP(answer, req); answer.Code >= 300 {
+		w.t.Fatalf("%s %s: %s", method, path, answer.Body)
+	}
+	return answer.Body.String()
+}
+
+// scrape holds that the metrics have these lines, but for the prefix. It returns all, and the store calls that they took.
+func (w *watched) scrape(lines ...string) (text string, calls int64) {
+	w.t.Helper()
+	synctest.Wait()
+	before := w.Meter()
+	text = w.do("GET", "/metrics", "")
+	for _, line := range lines {
+		if name, _, _ := strings.Cut(line, " "); !strings.Contains(text, "\nspillway_"+line+"\n") {
+			w.t.Errorf("want %s, got %q", line, regexp.MustCompile("\nspillway_"+regexp.QuoteMeta(name)+" .*").FindString(text))
+		}
+	}
+	return text, w.Meter().Sub(before).Calls()
+}
+
+// use leaves messages in every state in t and its subscription s. What may be repeated is done twice.
+func (w *watched) use() {
+	const sub = "/v1/topics/t/subscriptions/s"
+	w.do("PUT", "/v1/topics/dead", `{}`)
+	w.do("PUT", "/v1/topics/t", `{"delays":"allowed"}`)
+	w.do("PUT", sub, `{"max_deliveries":3,"dead_letter_topic":"dead"}`)
+	w.ok(w.topics.Link(w.t.Context(), "link", "t"))
+	for range 2 {
+		w.do("POST", "/v1/topics/link/messages", `{"producer":{"id":"p","sequence":1},"messages":[`+strings.Repeat(`{"body":"xy"},`, 20)+`{"body":"xy","delay":600}]}`)
+	}
+	w.do("POST", "/v1/topics/t/messages", `{"messages":[{"body":"xy","ttl":1},{"body":"xy","delay":600}]}`)
+	var held []string
+	for _, found := range regexp.MustCompile(`"receipt":("[^"]*")`).FindAllStringSubmatch(w.do("POST", sub+"/claims", `{"max_messages":10}`), -1) {
+		held = append(held, found[1])
+	}
+	w.do("POST", sub+"/release", `{"dead_letter":true,"receipts":[`+held[1]+`]}`)
+	w.do("POST", sub+"/release", `{"delay":600,"receipts":[`+strings.Join(held[6:9], ",")+`]}`)
+	for range 2 {
+		w.do("POST", sub+"/ack", `{"receipts":[`+held[0]+","+held[2]+`]}`)
+		w.do("POST", sub+"/claims", `{"max_messages":2,"ack":[`+strings.Join(held[3:5], ",")+`]}`)
+	}
+	w.do("POST", sub+"/claims", `{"max_messages":1}`)
+	time.Sleep(9 * time.Second)
+}
+
+func TestCounts(t *testing.T) {
+	watch(t, false, func(t *testing.T, w *watched) {
+		w.use()
+		for _, name := range []string{"t", "renamed"} {
+			if name != "t" {
+				w.ok(w.topics.Rename(t.Context(), "t", name, true))
+			}
+			topic, sub := `{topic="`+name+`"} `, `{subscription="s",topic="`+name+`"} `
+			text, _ := w.scrape(
+				"topic_stored_messages"+topic+"21", "topic_stored_bytes"+topic+"42", "topic_delayed_messages"+topic+"2", "topic_produced_messages_total"+topic+"23",
+				"subscription_ready_messages"+sub+"5", "subscription_ready_is_upper_bound"+sub+"0", "subscription_in_flight_messages"+sub+"7",
+				"subscription_delayed_messages"+sub+"3", "subscription_oldest_message_age_seconds"+sub+"9",
+				"subscription_acknowledged_messages_total"+sub+"4", "subscription_dead_lettered_messages_total"+sub+"1",
+				`topic_stored_messages{topic="dead"} 1`, "metrics_omitted_topics 0", "metrics_omitted_subscriptions 0", "metrics_age_seconds 0",
+			)
+			if n := strings.Count(text, `topic="`); n != 2*4+8 {
+				t.Errorf("%d series of two topics and a subscription", n)
+			}
+		}
+		w.ok(w.topics.DeleteSubscription(t.Context(), "renamed", "s"))
+		if text, _ := w.scrape(); strings.Contains(text, `subscription="`) {
+			t.Error("a deleted subscription has series")
+		}
+		w.ok(w.topics.Delete(t.Context(), "renamed"))
+		if text, _ := w.scrape("metrics_omitted_topics 0"); strings.Contains(text, `"renamed"`) {
+			t.Error("a deleted topic has series")
+		}
+		w.do("PUT", "/v1/topics/renamed", `{}`)
+		w.scrape(`topic_produced_messages_total{topic="renamed"} 0`)
+	})
+}
+
+// TestCountsSayTheirAge: where reads cost money, and while the store is away, earlier counts are repeated.
+func TestCountsSayTheirAge(t *testing.T) {
+	watch(t, true, func(_ *testing.T, w *watched) {
+		const stored = `topic_stored_messages{topic="t"} `
+		w.do("PUT", "/v1/topics/t", `{}`)
+		w.scrape(stored + "0")
+		w.do("POST", "/v1/topics/t/messages", `{"messages":[{"body":"x"}]}`)
+		time.Sleep(30 * time.Second)
+		w.scrape(stored+"0", "metrics_age_seconds 30", `topic_produced_messages_total{topic="t"} 1`)
+		time.Sleep(30 * time.Second)
+		w.plan.Crash()
+		w.scrape(stored+"0", "metrics_age_seconds 60")
+		w.plan.Heal()
+		w.scrape(stored+"1", "metrics_age_seconds 0")
+	})
+}
+
+// TestScrapeCost: with 10,000 topics series and store calls are bounded, and every topic that is shown gets its turns.
+func TestScrapeCost(t *testing.T) {
+	watch(t, false, func(t *testing.T, w *watched) {
+		for i := range 10_000 {
+			name := fmt.Sprintf("t%04d", i)
+			w.ok(w.topics.Create(t.Context(), name, topics.Config{}))
+			for j := 0; i < 300 && j < 7; j++ {
+				w.ok(w.topics.CreateSubscription(t.Context(), name, fmt.Sprint("s", j), topics.SubscriptionConfig{}, topics.Start{}))
+			}
+		}
+		w.ok(w.topics.Link(t.Context(), "z", "t0000"))
+		time.Sleep(growthEvery)
+		most := int64(5_500) // with the unbounded topics
+		for range 2 {
+			time.Sleep(time.Second)
+			for range 3 {
+				if _, calls := w.scrape(); calls > most {
+					t.Errorf("%d store calls, want at most %d", calls, most)
+				}
+				most = 2_500
+			}
+			text, _ := w.scrape("metrics_omitted_topics 9000", "metrics_omitted_subscriptions 100", "metrics_age_seconds 0")
+			if n := strings.Count(text, `topic="`); n != 20_000 {
+				t.Errorf("%d series", n)
+			}
+		}
+	})
+}
+
+// TestTrafficIsBounded: topics that come and go neither fill the memory nor keep those that are shown from being counted.
+func TestTrafficIsBounded(t *testing.T) {
+	tr, sub := newTraffic(), &record.Subscription{Topic: "late", Name: "s"}
+	for i := range 2 * maxFlows {
+		tr.produced(queue.TopicID(fmt.Sprint(i)), 1)
+	}
+	if len(tr.flows) != maxFlows {
+		t.Errorf("%d counters", len(tr.flows))
+	}
+	shown := []flowID{{topic: "0"}, flowOf(sub)}
+	tr.of(shown)
+	allocs := testing.AllocsPerRun(99, func() { tr.produced("0", 1); tr.finished(sub, 1, 0) })
+	if got := tr.of(shown); got[shown[0]].produced != 101 || got[shown[1]].acknowledged != 100 || len(tr.flows) != 2 || allocs > 0 {
+		t.Errorf("%v of %d counters, %v allocations", got, len(tr.flows), allocs)
+	}
+}
+
+// TestNamedMetricsAreServed: the dashboard and the manual name no other metrics, and all follow the conventions.
+func TestNamedMetricsAreServed(t *testing.T) {
+	watch(t, false, func(t *testing.T, w *watched) {
+		w.use()
+		text, _ := w.scrape()
+		if problems, err := promlint.New(strings.NewReader(text)).Lint(); err != nil || len(problems) > 0 {
+			t.Error(problems, err)
+		}
+		for _, file := range []string{"grafana.json", "guides/monitoring.md"} {
+			data, err := os.ReadFile("../../docs/" + file)
+			w.ok(err)
+			names := regexp.MustCompile(`\b(spillway|go|process)_\w*[a-z]\b`).FindAllString(string(data), -1)
+			if len(names) == 0 || file == "grafana.json" && !json.Valid(data) {
+				t.Errorf("%s is empty or broken", file)
+			}
+			for _, name := range names {
+				if !strings.Contains(text, "\n"+name+"{") && !strings.Contains(text, "# TYPE "+name+" ") {
+					t.Errorf("%s names %s", file, name)
+				}
+			}
+		}
+	})
+}
+
+func TestPausedGauge(t *testing.T) {
+	watch(t, false, func(_ *testing.T, w *watched) {
+		w.use()
+		for _, path := range []string{"/v1/topics/t", "/v1/topics/t/subscriptions/s"} {
+			w.do("POST", path+"/pause", `{}`)
+			w.scrape(`subscription_paused{subscription="s",topic="t"} 1`)
+			w.do("POST", path+"/resume", `{}`)
+			w.scrape(`subscription_paused{subscription="s",topic="t"} 0`)
+		}
+	})
+}

@@ -1,0 +1,98 @@
+package server_test
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/spillway-mq/spillway/internal/server"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+func request(t *testing.T, s *server.Server, method, path, token string) *http.Response {
+	t.Helper()
+	req, err := http.NewRequest(method, s.URL()+path, http.NoBody)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if token != "" {
+		req.Header.Set("Authorization", "Bearer "+token)
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = resp.Body.Close()
+	return resp
+}
+
+func TestReloadNeverOpensTheServer(t *testing.T) {
+	keys := sqsauth.Keys{"ID": {Name: "app", Secret: "secret", Rights: []rest.Right{rest.RightAdmin}}}
+	for name, c := range map[string]struct {
+		from, to server.Access
+		refused  bool
+		// ownOpen and sqsOpen say which API serves a request without credentials afterwards.
+		ownOpen, sqsOpen bool
+	}{
+		"open stays open":          {ownOpen: true, sqsOpen: true},
+		"first token":              {to: server.Access{Token: "a"}},
+		"first key":                {to: server.Access{Keys: keys}},
+		"token becomes key":        {from: server.Access{Token: "a"}, to: server.Access{Keys: keys}},
+		"key becomes token":        {from: server.Access{Keys: keys}, to: server.Access{Token: "a"}},
+		"last token":               {from: server.Access{Token: "a"}, refused: true},
+		"last key":                 {from: server.Access{Keys: keys}, refused: true},
+		"insecure is not reloaded": {from: server.Access{Token: "a"}, to: server.Access{Keys: keys, Insecure: true}},
+		"insecure, last token":     {from: server.Access{Token: "a", Keys: keys, Insecure: true}, to: server.Access{Keys: keys}, refused: true},
+		"insecure, last key":       {from: server.Access{Keys: keys, Insecure: true}, refused: true, ownOpen: true},
+		"insecure, same keys":      {from: server.Access{Keys: keys, Insecure: true}, to: server.Access{Keys: keys}, ownOpen: true},
+		"malformed origin":         {to: server.Access{Token: "a", Origins: []string{"x"}}, refused: true, ownOpen: true, sqsOpen: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := start(t, server.Options{Access: c.from})
+			if err := s.Reload(c.to, nil, nil); c.refused != (err != nil) || err != nil && !queue.Is(err, queue.KindInvalid) {
+				t.Errorf("Reload: %v, want refused: %t", err, c.refused)
+			}
+			own, sqs := request(t, s, "GET", "/v1/topics", "").StatusCode, request(t, s, "GET", "/?Action=ListQueues", "").StatusCode
+			if c.ownOpen != (own == http.StatusOK) || c.sqsOpen != (sqs == http.StatusOK) {
+				t.Errorf("without credentials the own API responds with %d, SQS with %d", own, sqs)
+			}
+		})
+	}
+}
+
+func TestReviewOfChanges(t *testing.T) {
+	reviews := 0
+	review := func(_ context.Context, _ meta.Store, c rest.Change) string {
+		reviews++
+		return "about " + c.Names[0] + " and hr.pay:\r\nü" + strings.Repeat("x", 10_000)
+	}
+	s := start(t, server.Options{Review: review, Access: server.Access{Token: "root", Tokens: []rest.Token{
+		{Name: "shop", Secret: "shop", Rights: []rest.Right{rest.RightAdmin}, Prefixes: []string{"shop."}},
+		{Name: "worker", Secret: "worker", Rights: []rest.Right{rest.RightConsume}},
+	}}})
+	const topic = "/v1/topics/shop.a"
+	got := request(t, s, "PUT", topic, "root").Header.Get(wire.HeaderWarning)
+	if !strings.HasPrefix(got, `about shop.a and hr.pay:\r\n\u00fcxx`) || len(got) > 2100 {
+		t.Errorf("an admin gets %d bytes: %.60s", len(got), got)
+	}
+	for _, token := range []string{"shop", "worker"} {
+		if got := request(t, s, "PUT", topic+"/subscriptions/"+token, token).Header.Get(wire.HeaderWarning); got == "" || strings.Contains(got, "hr.pay") {
+			t.Errorf("the token %s gets %.60q", token, got)
+		}
+	}
+	before := reviews
+	request(t, s, "PUT", topic, "root")
+	request(t, s, "PUT", topic+"/subscriptions/shop", "root")
+	request(t, s, "GET", topic, "root")
+	request(t, s, "POST", topic+"/subscriptions/shop/claims", "root")
+	request(t, s, "DELETE", topic+"/subscriptions/absent", "root")
+	request(t, s, "DELETE", topic, "worker")
+	if reviews != before {
+		t.Errorf("%d requests that changed no setting were reviewed", reviews-before)
+	}
+}

@@ -1,0 +1,261 @@
+package fileblob
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// maxGroupBytes and maxGroupCreates bound one write, unless a single object is larger. Measured: groups of 1 MiB
+	// reach the disk's full speed, and 64 callers of 100 KiB each are 1.5 times as fast as with 8 MiB, because callers
+	// prepare the next group while one is synced. Each create takes two vectors.
+	maxGroupBytes   = 1 << 20
+	maxGroupCreates = 500
+)
+
+// appender writes the creates of one prefix to its open pack. Its goroutine runs only while creates are queued.
+type appender struct {
+	s      *Store
+	prefix string
+
+	mu      sync.Mutex // guards queue and running
+	queue   []*pendingCreate
+	running bool
+
+	// What follows belongs to the goroutine; running hands it from one to the next.
+	pack *pack
+	f    file // a handle of its own, which reports its own failed write-backs
+	end  int64
+	meta []byte
+	vec  [][]byte
+}
+
+// The states of a pendingCreate. It leaves createWaiting once: the goroutine takes it, or its caller cancels.
+const (
+	createWaiting int32 = iota
+	createTaken
+	createCanceled
+)
+
+type pendingCreate struct {
+	data  []byte
+	entry entry
+	state atomic.Int32
+	key   string
+	err   error
+	done  chan struct{} // closed when key and err are set
+}
+
+// create queues data and waits for its group. A context that ends before the group is written gives Canceled; once the
+// write has begun data is in use, and the result is waited for.
+func (l *appender) create(ctx context.Context, data []byte) (string, error) {
+	c := &pendingCreate{data: data, done: make(chan struct{})}
+	c.entry = entry{
+		nonce: l.s.opts.IDs.ID(), size: int64(len(data)), sum: blob.CRC32C(data), created: l.s.clock.Millis(),
+	}
+	l.mu.Lock()
+	l.queue = append(l.queue, c)
+	if !l.running {
+		l.running = true
+		l.s.writers.Add(1) // Close cannot have passed its Wait yet: the caller is counted, too
+		go l.run()
+	}
+	l.mu.Unlock()
+	select {
+	case <-c.done:
+	case <-ctx.Done():
+		if c.state.CompareAndSwap(createWaiting, createCanceled) {
+			return "", blob.Canceled(ctx, "create object", l.prefix)
+		}
+		<-c.done
+	}
+	return c.key, c.err
+}
+
+func (l *appender) run() {
+	defer l.s.writers.Done()
+	for {
+		group := l.take()
+		if group == nil {
+			return
+		}
+		err := l.write(group)
+		for _, c := range group {
+			if c.err = err; err == nil {
+				c.key = l.pack.key(&c.entry)
+			}
+			close(c.done)
+		}
+		if l.pack != nil && l.pack.syncFailed.Load() {
+			l.finishPack()
+		}
+	}
+}
+
+// take takes the next group from the queue; nil, which ends the goroutine, if it is empty.
+func (l *appender) take() []*pendingCreate {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var group []*pendingCreate
+	var size int64
+	for len(l.queue) > 0 && len(group) < maxGroupCreates {
+		c := l.queue[0]
+		if len(group) > 0 && size+stride(c.entry.size) > maxGroupBytes {
+			break
+		}
+		l.queue[0] = nil
+		l.queue = l.queue[1:]
+		if c.state.CompareAndSwap(createWaiting, createTaken) {
+			group = append(group, c)
+			size += stride(c.entry.size)
+		}
+	}
+	if group == nil {
+		l.running = false
+		l.queue = nil
+	}
+	return group
+}
+
+// write stores the group durably. Unless the process crashes, it stores all of it or nothing.
+func (l *appender) write(group []*pendingCreate) error {
+	var size int64
+	for _, c := range group {
+		size += stride(c.entry.size)
+	}
+	if l.pack != nil && (l.pack.syncFailed.Load() || l.end+size > l.s.opts.PackBytes) {
+		l.finishPack()
+	}
+	if l.pack == nil {
+		if err := l.begin(); err != nil {
+			return err
+		}
+	} else if err := l.inPlace(); err != nil {
+		return err
+	}
+	l.encode(group)
+	err := l.f.WriteVec(l.vec, l.end)
+	clear(l.vec)
+	l.s.written.Add(size)
+	if err != nil {
+		return l.undo(err)
+	}
+	if err = l.s.sync(l.f); err != nil {
+		// The kernel may have dropped the dirty pages, and the next sync would succeed without them.
+		l.pack.syncFailed.Store(true)
+		return unknownOutcome("create object", l.prefix, err)
+	}
+	l.end += size
+	l.pack.commit(l.end, int64(len(group)))
+	return nil
+}
+
+// encode prepares the vectors of the group: for each entry the padding of the one before it and its header, then its
+// data.
+func (l *appender) encode(group []*pendingCreate) {
+	const room = entryHeader + entryAlign
+	if need := len(group)*room + entryAlign; cap(l.meta) < need {
+		l.meta = make([]byte, need)
+	}
+	meta := l.meta[:0]
+	l.vec = l.vec[:0]
+	pos, pad := l.end, int64(0)
+	for _, c := range group {
+		c.entry.pos = pos
+		start := len(meta)
+		meta = meta[:start+int(pad)+entryHeader]
+		clear(meta[start : start+int(pad)])
+		c.entry.encode(meta[start+int(pad):], &l.pack.salt)
+		l.vec = append(l.vec, meta[start:])
+		if len(c.data) > 0 {
+			l.vec = append(l.vec, c.data)
+		}
+		pos += stride(c.entry.size)
+		pad = stride(c.entry.size) - entryHeader - c.entry.size
+	}
+	if pad > 0 {
+		start := len(meta)
+		meta = meta[:start+int(pad)]
+		clear(meta[start:])
+		l.vec = append(l.vec, meta[start:])
+	}
+}
+
+// undo truncates the pack to where it was before a failed write. If the disk was full the pack can still be used.
+func (l *appender) undo(cause error) error {
+	err := ioError("create object", l.prefix, cause)
+	if !queue.Is(err, queue.KindFull) {
+		l.pack.syncFailed.Store(true)
+	}
+	if truncErr := l.f.Truncate(l.end); truncErr != nil {
+		l.pack.syncFailed.Store(true)
+		return unknownOutcome("create object", l.prefix, errors.Join(cause, truncErr))
+	}
+	return err
+}
+
+// begin makes a new pack and syncs its header and name, so that a pack with entries always has a valid header.
+func (l *appender) begin() error {
+	p := l.s.newPack(l.prefix)
+	f, err := l.s.disk.Open(p.name(), true)
+	if err != nil {
+		return ioError("create pack", p.name(), err)
+	}
+	l.s.written.Add(packHeader)
+	_, err = f.WriteAt(p.packInfo.encode(), 0)
+	if err == nil {
+		err = l.s.sync(f)
+	}
+	if err == nil {
+		err = l.s.syncDir(packsDir)
+	}
+	if err != nil {
+		// A pack without entries holds nothing; what remains of it is removed by the next load.
+		return ioError("create pack", p.name(), errors.Join(err, f.Close(), l.s.disk.Remove(p.name())))
+	}
+	l.pack, l.f, l.end = p, f, packHeader
+	l.s.addPack(p)
+	return nil
+}
+
+// inPlace refuses to write to a pack that is no longer at its path, where the next start would not find it. The next
+// group then begins a new pack.
+func (l *appender) inPlace() error {
+	name := l.pack.name()
+	found, err := l.s.disk.InPlace(name, l.f)
+	if err != nil {
+		return ioError("create object", name, err)
+	}
+	if found {
+		return nil
+	}
+	l.finishPack()
+	return &queue.Error{
+		Op: "create object", Subject: name, Kind: queue.KindUnavailable,
+		Message: "the file was moved, removed or replaced while the server uses it: put it back, or restart the server",
+	}
+}
+
+// finishPack ends the open pack.
+func (l *appender) finishPack() {
+	p := l.pack
+	// Everything acknowledged is synced; a failed close does not change that.
+	_ = l.f.Close()
+	l.pack, l.f, l.end = nil, nil, 0
+	l.s.seal(p)
+}
+
+// close runs after all writers have ended.
+func (l *appender) close() error {
+	if l.f == nil {
+		return nil
+	}
+	err := l.f.Close()
+	l.f, l.pack = nil, nil
+	return err
+}

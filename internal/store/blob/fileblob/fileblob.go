@@ -1,0 +1,325 @@
+// Package fileblob keeps objects in local files, durably: the object store of the local server.
+//
+// Vocabulary: a pack is an append-only file of many small objects with one key prefix; an entry is one object in a
+// pack, a header and its bytes; an appender writes the open pack of one prefix; a group is the creates that share one
+// write and one sync; an object file holds one large or named object and ends in a footer.
+//
+// Layout of the folder (docs/internals/formats.md, "Local object files"):
+//
+//	LOCK                  locked by the process that uses the folder
+//	packs/<seq>.pack      small objects from Create
+//	objects/<hh>/<name>   large objects from Create, and all from Put
+//	files/…/<name>        objects that other programs read, plain, under their keys
+//	tmp/                  uploads under way; emptied by Open
+//
+// Invariants:
+//   - Group commit without a timer: Create returns after its bytes are synced; creates that arrive during a sync
+//     share the next one.
+//   - There is no index: the key of a packed object is its location, which the entry's header must confirm. An
+//     invented key is NotFound, whatever bytes it points at.
+//   - Entries past the last sync are not readable. After a failed sync a pack takes no more entries, and only those
+//     up to its last good sync can be read: the kernel may have dropped the dirty pages.
+//   - A pack is never appended to after a restart, so a torn write damages only its own entry.
+//   - Reads of a whole object verify its checksum. Reads of a span verify only the entry's header or the footer:
+//     spans are batches, which have their own checksums.
+//
+// Non-goals: use by two processes (the second gets an error), reuse of a deleted entry's space before its whole pack
+// is empty, encryption.
+package fileblob
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// defaultPackBytes bounds a pack; a position must fit eight hexadecimal digits.
+	defaultPackBytes = 256 << 20
+	minPackBytes     = 64 << 10
+	maxPackBytes     = 1 << 30
+	// defaultSmallBytes is the size up to which an object goes into a pack. An object file costs two syncs and four
+	// directory changes, which are negligible only for larger objects.
+	defaultSmallBytes = 1 << 20
+	maxSmallBytes     = 8 << 20
+	// maxAppenders bounds the packs open for writing. Prefixes are few; objects of further ones become object files.
+	maxAppenders = 64
+	// maxHandles bounds the packs that are kept open for reading.
+	maxHandles = 64
+)
+
+// Options are the optional arguments of Open.
+type Options struct {
+	// IDs makes nonces and salts; nil means random ones. Two stores must not be given equal ones.
+	IDs *queue.IDs
+	// PackBytes is the size at which a pack is full: 64 KiB to 1 GiB; 0 means 256 MiB.
+	PackBytes int64
+	// SmallBytes is the size up to which an object goes to a pack: 1 to 8 MiB; 0 means 1 MiB.
+	SmallBytes int64
+	// ReadOnly opens a folder that exists and changes nothing in it. Writes and deletes end with errors.
+	ReadOnly bool
+
+	// disk replaces the folder in tests.
+	disk disk
+}
+
+func (o Options) withDefaults() (Options, error) {
+	if o.IDs == nil {
+		o.IDs = queue.NewIDs(nil)
+	}
+	if o.PackBytes == 0 {
+		o.PackBytes = defaultPackBytes
+	}
+	if o.SmallBytes == 0 {
+		o.SmallBytes = min(defaultSmallBytes, o.PackBytes/2)
+	}
+	if o.PackBytes < minPackBytes || o.PackBytes > maxPackBytes {
+		return o, queue.Invalid("pack_bytes", maxPackBytes, "must be %d to %d", minPackBytes, maxPackBytes)
+	}
+	if limit := min(maxSmallBytes, o.PackBytes/2); o.SmallBytes < 1 || o.SmallBytes > limit {
+		return o, queue.Invalid("small_bytes", limit, "must be 1 to %d", limit)
+	}
+	return o, nil
+}
+
+// Stats are figures for metrics, counted since Open but for Packs.
+type Stats struct {
+	BytesWritten int64 // bytes handed to the file system, headers included
+	Fsyncs       int64 // syncs of files and folders
+	Packs        int   // packs in the folder now
+	OpenPacks    int   // packs held open for reading now
+}
+
+// Store implements blob.Store on a folder. Safe for concurrent use.
+type Store struct {
+	dir   string
+	disk  disk
+	clock queue.Clock
+	opts  Options
+	lock  *os.File
+
+	written atomic.Int64
+	fsyncs  atomic.Int64
+	// shards remembers which folders of object files are known to exist durably.
+	shards  [256]atomic.Bool
+	handles *handles
+	// gate is what a Hold closes.
+	gate *semaphore.Weighted
+
+	mu        sync.Mutex // guards all below; never held during a file operation
+	packs     map[uint32]*pack
+	appenders map[string]*appender
+	lastSeq   uint32
+	closed    bool
+	writers   sync.WaitGroup
+}
+
+var _ blob.Store = (*Store)(nil)
+
+// Open opens the folder dir, making it if it does not exist, and removes what a crash left in tmp.
+// Unavailable if another process uses the folder or it cannot be written. The caller must Close.
+func Open(dir string, clock queue.Clock, opts Options) (*Store, error) {
+	opts, err := opts.withDefaults()
+	if err != nil {
+		return nil, err
+	}
+	s := &Store{
+		dir: dir, disk: opts.disk, clock: clock, opts: opts, gate: semaphore.NewWeighted(wholeGate),
+		packs: map[uint32]*pack{}, appenders: map[string]*appender{},
+	}
+	if s.disk == nil {
+		s.disk = osDisk{dir}
+		if opts.ReadOnly {
+			s.disk = readOnlyDisk{osDisk{dir}}
+		} else if err := makeFolder(dir, syncDir); err != nil {
+			return nil, err
+		}
+		if s.lock, err = acquireLock(dir); err != nil {
+			return nil, err
+		}
+	}
+	s.handles = newHandles(s.disk, maxHandles)
+	if err = s.load(); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+// makeFolder makes dir and its missing parents, and makes their names durable by sync, each before anything is put into it. The
+// name of an empty folder may not be durable yet, whoever made it.
+func makeFolder(dir string, sync func(string) error) error {
+	parent := filepath.Dir(dir)
+	if f, err := os.Open(dir); err == nil {
+		if _, err := f.Readdirnames(1); errors.Is(err, io.EOF) {
+			_ = sync(parent) // this user may lack the right to, as of a volume's mount point
+		}
+		return f.Close()
+	}
+	if parent != dir {
+		if err := makeFolder(parent, sync); err != nil {
+			return err
+		}
+	}
+	if err := os.Mkdir(dir, dirPerm); err != nil && !errors.Is(err, os.ErrExist) {
+		return ioError("make object folder", dir, err)
+	}
+	if err := sync(parent); err != nil {
+		return ioError("make object folder", dir, err)
+	}
+	return nil
+}
+
+// Close waits for writes in progress and unlocks the folder. Later calls are Unavailable.
+func (s *Store) Close() error {
+	s.mu.Lock()
+	closed := s.closed
+	s.closed = true
+	s.mu.Unlock()
+	if closed {
+		return nil
+	}
+	s.writers.Wait()
+	var errs []error
+	for _, l := range s.appenders {
+		errs = append(errs, l.close())
+	}
+	s.handles.close()
+	if s.lock != nil {
+		errs = append(errs, s.lock.Close())
+	}
+	if err := errors.Join(errs...); err != nil {
+		return ioError("close object folder", s.dir, err)
+	}
+	return nil
+}
+
+// begin registers a call, unless the store is closed or ctx has ended; the caller must call done.
+func (s *Store) begin(ctx context.Context, op, key string) (done func(), err error) {
+	if err := blob.Canceled(ctx, op, key); err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return nil, &queue.Error{Op: op, Subject: key, Kind: queue.KindUnavailable, Message: "the store is closed"}
+	}
+	s.writers.Add(1)
+	return s.writers.Done, nil
+}
+
+// Stats gives figures for metrics.
+func (s *Store) Stats() Stats {
+	s.mu.Lock()
+	packs := len(s.packs)
+	s.mu.Unlock()
+	return Stats{s.written.Load(), s.fsyncs.Load(), packs, s.handles.count()}
+}
+
+// Create implements blob.Store. Objects of at most Options.SmallBytes share packs and syncs. Full and Unavailable mean
+// that nothing was stored. After OutcomeUnknown an object may exist under a key that was never returned; List finds it.
+func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string, error) {
+	if err := blob.ValidatePrefix("prefix", prefix); err != nil {
+		return "", err
+	}
+	size := int64(len(data))
+	if err := (blob.Expected{Size: size}).Validate(); err != nil {
+		return "", err
+	}
+	done, err := s.begin(ctx, "create object", prefix)
+	if err != nil {
+		return "", err
+	}
+	defer done()
+	if size <= s.opts.SmallBytes {
+		if l := s.appender(prefix); l != nil {
+			return l.create(ctx, data)
+		}
+	}
+	key := prefix + "o" + s.opts.IDs.ID()
+	terms := blob.Expected{Size: size, CRC32C: blob.CRC32C(data), HasCRC32C: true}
+	_, err = s.putFile(ctx, key, bytes.NewReader(data), terms)
+	return key, err
+}
+
+// appender finds or makes the one of prefix; nil if there are too many.
+func (s *Store) appender(prefix string) *appender {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l, ok := s.appenders[prefix]
+	if !ok && len(s.appenders) < maxAppenders {
+		l = &appender{s: s, prefix: prefix}
+		s.appenders[prefix] = l
+	}
+	return l
+}
+
+// Put implements blob.Store. A key in the form of a packed object's is Invalid.
+func (s *Store) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
+	if err := blob.ValidateKey("key", key); err != nil {
+		return blob.Info{}, err
+	}
+	if err := terms.Validate(); err != nil {
+		return blob.Info{}, err
+	}
+	if _, packed := parseLocation(key); packed {
+		return blob.Info{}, queue.Invalid("key", nil, "has the form reserved for keys that the store chooses")
+	}
+	done, err := s.begin(ctx, "put object", key)
+	if err != nil {
+		return blob.Info{}, err
+	}
+	defer done()
+	return s.putFile(ctx, key, r, terms)
+}
+
+// Delete implements blob.Store. It waits for a Hold. OutcomeUnknown if a sync failed: any number of the keys may be gone.
+func (s *Store) Delete(ctx context.Context, keys ...string) error {
+	packed := map[uint32][]location{}
+	var files []string
+	for _, key := range keys {
+		if err := blob.ValidateKey("key", key); err != nil {
+			return err
+		}
+		if loc, ok := parseLocation(key); ok {
+			packed[loc.seq] = append(packed[loc.seq], loc)
+		} else {
+			files = append(files, key)
+		}
+	}
+	leave, err := s.enter(ctx, "delete objects", 1)
+	if err != nil {
+		return err
+	}
+	defer leave()
+	done, err := s.begin(ctx, "delete objects", "")
+	if err != nil {
+		return err
+	}
+	defer done()
+	for seq, locs := range packed {
+		if err := s.deletePacked(seq, locs); err != nil {
+			return err
+		}
+	}
+	return s.deleteFiles(files)
+}
+
+func (s *Store) sync(f file) error {
+	s.fsyncs.Add(1)
+	return f.Sync()
+}
+
+func (s *Store) syncDir(name string) error {
+	s.fsyncs.Add(1)
+	return s.disk.SyncDir(name)
+}

@@ -1,0 +1,276 @@
+package fileblob
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	footerMagic = "SPLWOBJ1"
+	footerBytes = 48
+	copyBytes   = 128 << 10
+
+	nameSuffix = ".obj"
+	// hashedMark begins the names of keys that are too long for a file name; "k" begins others.
+	hashedMark   = "h"
+	plainMark    = "k"
+	maxNameBytes = 200
+
+	// maxTries bounds how often a folder is made again for one file.
+	maxTries = 10
+)
+
+// objectName is the file of key: a folder chosen by hash, so that folders stay small, and the key with "/" written as
+// "+" and "A" as "^a", since some file systems ignore case. A key that is too long for a file name is replaced by its
+// hash; the footer holds it in full.
+func objectName(key string) (shard byte, name string) {
+	sum := sha256.Sum256([]byte(key))
+	var b strings.Builder
+	b.WriteString(plainMark)
+	for i := range len(key) {
+		switch c := key[i]; {
+		case c == '/':
+			b.WriteByte('+')
+		case c >= 'A' && c <= 'Z':
+			b.WriteByte('^')
+			b.WriteByte(c - 'A' + 'a')
+		default:
+			b.WriteByte(c)
+		}
+	}
+	name = b.String()
+	if len(name) > maxNameBytes {
+		name = hashedMark + hex.EncodeToString(sum[:])
+	}
+	return sum[0], shardDir(sum[0]) + "/" + name + nameSuffix
+}
+
+// fileOf is the file of a key, and its folder.
+func fileOf(key string) (dir, name string) {
+	if isPlain(key) {
+		return path.Dir(key), key
+	}
+	shard, name := objectName(key)
+	return shardDir(shard), name
+}
+
+func shardDir(shard byte) string { return fmt.Sprintf("%s/%02x", objectsDir, shard) }
+
+// keyOfName is the inverse of objectName for a name without folder. It gives "" for hashed names and for files that
+// the store did not make; hashed distinguishes the two.
+func keyOfName(name string) (key string, hashed bool) {
+	body, ok := strings.CutSuffix(name, nameSuffix)
+	if !ok || body == "" {
+		return "", false
+	}
+	if strings.HasPrefix(body, hashedMark) {
+		return "", true
+	}
+	var b strings.Builder
+	for i := len(plainMark); i < len(body); i++ {
+		switch c := body[i]; {
+		case c == '+':
+			b.WriteByte('/')
+		case c == '^' && i+1 < len(body):
+			i++
+			b.WriteByte(body[i] - 'a' + 'A')
+		default:
+			b.WriteByte(c)
+		}
+	}
+	key = b.String()
+	// Ignore files that the store did not make.
+	if _, own := objectName(key); !strings.HasSuffix(own, "/"+name) || blob.ValidateKey("key", key) != nil {
+		return "", false
+	}
+	return key, false
+}
+
+// encodeFooter renders what follows the bytes of an object in its file: the key and the footer.
+func encodeFooter(info blob.Info) []byte {
+	b := make([]byte, len(info.Key)+footerBytes)
+	copy(b, info.Key)
+	f := b[len(info.Key):]
+	copy(f, footerMagic)
+	binary.LittleEndian.PutUint64(f[8:], uint64(info.Size))
+	binary.LittleEndian.PutUint32(f[16:], info.CRC32C)
+	binary.LittleEndian.PutUint32(f[20:], uint32(len(info.Key)))
+	binary.LittleEndian.PutUint64(f[24:], uint64(queue.MillisOf(info.Modified)))
+	binary.LittleEndian.PutUint32(f[footerBytes-4:], blob.CRC32C(b[:len(b)-4]))
+	return b
+}
+
+// decodeFooter reads the last bytes of a file of fileSize bytes; tail may be longer than needed.
+func decodeFooter(tail []byte, fileSize int64) (blob.Info, bool) {
+	if len(tail) < footerBytes {
+		return blob.Info{}, false
+	}
+	f := tail[len(tail)-footerBytes:]
+	keyLen := int64(binary.LittleEndian.Uint32(f[20:]))
+	if string(f[:8]) != footerMagic || keyLen > blob.MaxKeyBytes || keyLen+footerBytes > int64(len(tail)) {
+		return blob.Info{}, false
+	}
+	b := tail[int64(len(tail))-footerBytes-keyLen:]
+	if blob.CRC32C(b[:len(b)-4]) != binary.LittleEndian.Uint32(b[len(b)-4:]) {
+		return blob.Info{}, false
+	}
+	info := blob.Info{
+		Key:      string(b[:keyLen]),
+		Size:     int64(binary.LittleEndian.Uint64(f[8:])),
+		CRC32C:   binary.LittleEndian.Uint32(f[16:]),
+		Modified: queue.Millis(binary.LittleEndian.Uint64(f[24:])).Time(),
+	}
+	return info, info.Size >= 0 && info.Size == fileSize-keyLen-footerBytes
+}
+
+// putFile stores an object in a file of its own. It is written and synced in tmp and then linked to its name, which
+// fails if the name exists: of concurrent puts exactly one succeeds, and readers never see a partial object.
+func (s *Store) putFile(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
+	// Checked before gigabytes are read; the link below is what decides.
+	if src, err := s.openObject("put object", key); err == nil {
+		src.release()
+		return blob.Info{}, s.exists(key)
+	}
+	tmp := tmpDir + "/" + s.opts.IDs.ID()
+	f, err := s.disk.Open(tmp, true)
+	if err != nil {
+		return blob.Info{}, ioError("put object", key, err)
+	}
+	info, err := s.fill(ctx, f, key, r, terms)
+	if closeErr := f.Close(); err == nil && closeErr != nil {
+		err = ioError("put object", key, closeErr)
+	}
+	if err == nil {
+		err = s.publish(ctx, tmp, key)
+	}
+	// If this fails, the next Open removes it.
+	_ = s.disk.Remove(tmp)
+	if err != nil {
+		return blob.Info{}, err
+	}
+	return info, nil
+}
+
+// fill writes and syncs the whole file. Nothing is visible yet, so no error leaves a trace.
+func (s *Store) fill(ctx context.Context, f file, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
+	intake := blob.NewVerifyingReader(ctx, key, r, terms)
+	// The wrapper hides WriterTo, which would bring a buffer of its own.
+	n, err := io.CopyBuffer(io.NewOffsetWriter(f, 0), struct{ io.Reader }{intake}, make([]byte, copyBytes))
+	s.written.Add(n)
+	if intake.Err() != nil {
+		return blob.Info{}, intake.Err()
+	}
+	if err != nil {
+		return blob.Info{}, ioError("put object", key, err)
+	}
+	info := blob.Info{Key: key, Size: terms.Size, CRC32C: intake.Sum(), Modified: s.clock.Millis().Time()}
+	if !isPlain(key) {
+		footer := encodeFooter(info)
+		if _, err = f.WriteAt(footer, n); err != nil {
+			return blob.Info{}, ioError("put object", key, err)
+		}
+		s.written.Add(int64(len(footer)))
+	}
+	if err = s.sync(f); err != nil {
+		return blob.Info{}, ioError("put object", key, err)
+	}
+	return info, blob.Canceled(ctx, "put object", key)
+}
+
+func (s *Store) publish(ctx context.Context, tmp, key string) error {
+	if isPlain(key) {
+		leave, err := s.enter(ctx, "put object", 1)
+		if err != nil {
+			return err
+		}
+		defer leave()
+	}
+	dir, name := fileOf(key)
+	var err error
+	for range maxTries {
+		if err = s.ensure(dir); err == nil {
+			err = s.disk.Link(tmp, name)
+		}
+		if !isPlain(key) || !errors.Is(err, fs.ErrNotExist) {
+			break // else a delete has removed the folder, which was empty
+		}
+	}
+	if errors.Is(err, fs.ErrExist) {
+		return s.exists(key)
+	}
+	if err != nil {
+		return ioError("put object", key, err)
+	}
+	if err = s.syncDir(dir); err != nil {
+		return unknownOutcome("put object", key, err)
+	}
+	return nil
+}
+
+// exists is the result of a put to an existing key. The other put may not have synced the name yet, but callers may
+// rely on Exists to mean that the object is stored, so the name is synced here as well.
+func (s *Store) exists(key string) error {
+	dir, _ := fileOf(key)
+	err := s.ensure(dir)
+	if err == nil {
+		err = s.syncDir(dir)
+	}
+	if err != nil {
+		return ioError("put object", key, err)
+	}
+	return blob.Exists(key)
+}
+
+// ensure makes a folder of object files durably. Those of plain files are not remembered, as they come and go.
+func (s *Store) ensure(dir string) error {
+	if strings.HasPrefix(dir+"/", blob.PrefixFiles) {
+		return s.ensurePlain(dir)
+	}
+	shard, _ := parseHex(path.Base(dir))
+	if s.shards[shard].Load() {
+		return nil
+	}
+	if err := s.disk.Mkdir(dir); err != nil {
+		return err
+	}
+	if err := s.syncDir(objectsDir); err != nil {
+		return err
+	}
+	s.shards[shard].Store(true)
+	return nil
+}
+
+func (s *Store) deleteFiles(keys []string) error {
+	const op = "delete objects"
+	dirty := make(map[string]bool)
+	for _, key := range keys {
+		dir, name := fileOf(key)
+		err := s.disk.Remove(name)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return ioError(op, key, err)
+		}
+		// Also if it was gone: another delete may have removed it and not synced yet.
+		dirty[dir] = true
+	}
+	for _, dir := range slices.Sorted(maps.Keys(dirty)) {
+		err := s.syncDir(dir)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return unknownOutcome(op, "", err)
+		}
+		s.removeEmpty(dir)
+	}
+	return nil
+}

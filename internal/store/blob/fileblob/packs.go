@@ -1,0 +1,348 @@
+package fileblob
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	packsDir   = "packs"
+	objectsDir = "objects"
+	tmpDir     = "tmp"
+	packSuffix = ".pack"
+
+	// liveUnknown says that a pack of an earlier run has not been counted yet.
+	liveUnknown = -1
+)
+
+// pack is what is kept in memory of a pack file; its size does not depend on the number of entries.
+type pack struct {
+	packInfo
+	// damaged packs have no readable header: their entries are Corrupt. They are never removed.
+	damaged bool
+	// limit is the end of what can be read: the last good sync, or the size found at Open.
+	limit atomic.Int64
+	// syncFailed packs take no more entries.
+	syncFailed atomic.Bool
+
+	mu     sync.Mutex // guards what follows, and that a deleted entry is subtracted from live once
+	live   int64      // entries not deleted, or liveUnknown
+	sealed bool
+	gone   bool
+}
+
+func packName(seq uint32) string { return fmt.Sprintf("%s/%08x%s", packsDir, seq, packSuffix) }
+
+func (p *pack) name() string { return packName(p.seq) }
+
+func (p *pack) commit(end, entries int64) {
+	p.mu.Lock()
+	p.live += entries
+	p.mu.Unlock()
+	p.limit.Store(end)
+}
+
+// load reads the folder at Open.
+func (s *Store) load() error {
+	for _, dir := range []string{packsDir, objectsDir, tmpDir} {
+		if err := s.disk.Mkdir(dir); err != nil {
+			return ioError("make folder", dir, err)
+		}
+	}
+	if err := s.syncDir("."); err != nil {
+		return ioError("make folder", s.dir, err)
+	}
+	stale, err := s.disk.ReadDir(tmpDir)
+	if err != nil {
+		return ioError("read folder", tmpDir, err)
+	}
+	for _, name := range stale {
+		if err = s.disk.Remove(tmpDir + "/" + name); err != nil {
+			return ioError("remove stale upload", name, err)
+		}
+	}
+	if err := s.loadShards(); err != nil {
+		return err
+	}
+	names, err := s.disk.ReadDir(packsDir)
+	if err != nil {
+		return ioError("read folder", packsDir, err)
+	}
+	for _, name := range names {
+		digits, ok := strings.CutSuffix(name, packSuffix)
+		seq, hex := parseHex(digits)
+		if !ok || !hex || len(digits) != 8 {
+			continue
+		}
+		if err := s.loadPack(uint32(seq)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// loadShards syncs the names of object files, for the reason that loadPack gives.
+func (s *Store) loadShards() error {
+	names, err := s.disk.ReadDir(objectsDir)
+	if err != nil {
+		return ioError("read folder", objectsDir, err)
+	}
+	if err = s.syncDir(objectsDir); err != nil {
+		return ioError("sync folder", objectsDir, err)
+	}
+	for _, name := range names {
+		shard, ok := parseHex(name)
+		if !ok || len(name) != 2 {
+			continue
+		}
+		if err = s.syncDir(shardDir(byte(shard))); err != nil {
+			return ioError("sync folder", name, err)
+		}
+		s.shards[shard].Store(true)
+	}
+	return s.walkPlain(path.Clean(blob.PrefixFiles), func(dir string, _ []string) error {
+		if err := s.syncDir(dir); err != nil {
+			return ioError("sync folder", dir, err)
+		}
+		return nil
+	})
+}
+
+func (s *Store) loadPack(seq uint32) error {
+	s.lastSeq = max(s.lastSeq, seq)
+	p := &pack{packInfo: packInfo{seq: seq}, live: liveUnknown, sealed: true}
+	f, err := s.disk.Open(p.name(), false)
+	if err != nil {
+		return ioError("open pack", p.name(), err)
+	}
+	// A killed process may have left entries that are only in the page cache. What can be read from now on must
+	// survive a power failure.
+	err = s.sync(f)
+	var size int64
+	if err == nil {
+		size, _, err = f.Stat()
+	}
+	header := make([]byte, min(size, packHeader))
+	if err == nil {
+		_, err = f.ReadAt(header, 0)
+	}
+	if closeErr := f.Close(); err == nil {
+		err = closeErr
+	}
+	if err != nil && !short(err) {
+		return ioError("read pack", p.name(), err)
+	}
+	if size <= packHeader {
+		// It was made and never got an entry.
+		if err = s.disk.Remove(p.name()); err != nil {
+			return ioError("remove empty pack", p.name(), err)
+		}
+		return nil
+	}
+	info, ok := decodePack(header)
+	if ok && info.seq == seq {
+		p.packInfo = info
+	} else {
+		p.damaged = true
+	}
+	p.limit.Store(size)
+	s.packs[seq] = p
+	return nil
+}
+
+// newPack chooses the number and the salt of a new pack. A number may be used again after a restart if the highest
+// packs were removed; their keys still differ by salt and nonces.
+func (s *Store) newPack(prefix string) *pack {
+	p := &pack{}
+	p.prefix, p.created = prefix, s.clock.Millis()
+	a, b := s.opts.IDs.Nonce(), s.opts.IDs.Nonce()
+	copy(p.salt[:], a[:])
+	copy(p.salt[len(a):], b[:])
+	p.limit.Store(packHeader)
+	s.mu.Lock()
+	s.lastSeq++
+	p.seq = s.lastSeq
+	s.mu.Unlock()
+	return p
+}
+
+func (s *Store) addPack(p *pack) {
+	s.mu.Lock()
+	s.packs[p.seq] = p
+	s.mu.Unlock()
+}
+
+func (s *Store) pack(seq uint32) *pack {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.packs[seq]
+}
+
+// packsUnder gives the sound packs that may hold keys with prefix, in key order.
+func (s *Store) packsUnder(prefix string) []*pack {
+	s.mu.Lock()
+	var out []*pack
+	for _, p := range s.packs {
+		if !p.damaged && (strings.HasPrefix(p.prefix, prefix) || strings.HasPrefix(prefix, p.prefix)) {
+			out = append(out, p)
+		}
+	}
+	s.mu.Unlock()
+	slices.SortFunc(out, func(a, b *pack) int {
+		if c := strings.Compare(a.prefix, b.prefix); c != 0 {
+			return c
+		}
+		return int(int64(a.seq) - int64(b.seq))
+	})
+	return out
+}
+
+// seal marks a pack full and removes it if all its entries were deleted meanwhile.
+func (s *Store) seal(p *pack) {
+	p.mu.Lock()
+	p.sealed = true
+	p.mu.Unlock()
+	s.reclaim(p)
+}
+
+// reclaim removes a sealed pack without live entries. The removal need not be durable, since the deletions are; after
+// a failure the next deletion or listing tries again.
+func (s *Store) reclaim(p *pack) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.sealed || p.live != 0 || p.gone {
+		return
+	}
+	s.handles.forget(p.seq)
+	if err := s.disk.Remove(p.name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return
+	}
+	p.gone = true
+	s.mu.Lock()
+	delete(s.packs, p.seq)
+	s.mu.Unlock()
+}
+
+// locate finds the entry that loc means. The handle is the caller's to release, also if the entry is
+// deleted; on error there is none.
+func (s *Store) locate(op, key string, loc location) (*handle, entry, error) {
+	p := s.pack(loc.seq)
+	switch {
+	case p == nil:
+		return nil, entry{}, blob.NotFound(op, key)
+	case p.damaged:
+		return nil, entry{}, corrupt(op, key, "the header of its pack is damaged", nil)
+	case p.prefix != loc.prefix, !loc.genuine(&p.salt):
+		return nil, entry{}, blob.NotFound(op, key)
+	}
+	if loc.pos+stride(loc.size) > p.limit.Load() {
+		// The key is genuine, so the entry was acknowledged: the end of the file is lost.
+		return nil, entry{}, corrupt(op, key, "its pack is shorter than when it was written", nil)
+	}
+	h, err := s.handles.acquire(p.seq)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, entry{}, blob.NotFound(op, key) // removed since the look at the map
+	}
+	if err != nil {
+		return nil, entry{}, ioError(op, key, err)
+	}
+	var header [entryHeader]byte
+	if _, err = h.f.ReadAt(header[:], loc.pos); err != nil {
+		h.release()
+		return nil, entry{}, readError(op, key, err)
+	}
+	e, ok := decodeEntry(header[:], loc.pos, &p.salt)
+	if !ok || e.nonce != loc.nonce || e.size != loc.size {
+		h.release()
+		return nil, entry{}, corrupt(op, key, "the header of its entry is damaged", nil)
+	}
+	return h, e, nil
+}
+
+func readError(op, key string, err error) error {
+	if short(err) {
+		return corrupt(op, key, "its file is shorter than when it was written", err)
+	}
+	return ioError(op, key, err)
+}
+
+func (e *entry) info(key string) blob.Info {
+	return blob.Info{Key: key, Size: e.size, CRC32C: e.sum, Modified: e.created.Time()}
+}
+
+// deletePacked marks entries of one pack deleted, in place, and syncs once.
+func (s *Store) deletePacked(seq uint32, locs []location) error {
+	const op = "delete objects"
+	p := s.pack(seq)
+	if p == nil {
+		return nil
+	}
+	h, err := s.handles.acquire(seq)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return ioError(op, packName(seq), err)
+	}
+	defer h.release()
+	marked, err := s.mark(p, h, locs)
+	if marked {
+		if syncErr := s.sync(h.f); syncErr != nil {
+			p.syncFailed.Store(true)
+			return unknownOutcome(op, p.name(), errors.Join(err, syncErr))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	s.reclaim(p)
+	return nil
+}
+
+// mark writes the state bytes, also of entries that are deleted already: the first deletion's sync may be running or
+// may have failed, and a sync covers only what was written since.
+func (s *Store) mark(p *pack, h *handle, locs []location) (marked bool, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.live == liveUnknown && !p.damaged {
+		var live int64
+		for e, err := range p.entries(h.f, packHeader) {
+			if err != nil {
+				return false, ioError("scan pack", p.name(), err)
+			}
+			if !e.deleted {
+				live++
+			}
+		}
+		p.live = live
+	}
+	for _, loc := range locs {
+		key := loc.String()
+		eh, e, err := s.locate("delete objects", key, loc)
+		if queue.Is(err, queue.KindNotFound) || queue.Is(err, queue.KindCorrupt) {
+			continue // there is nothing to delete
+		}
+		if err != nil {
+			return marked, err
+		}
+		eh.release()
+		if _, err = h.f.WriteAt([]byte{stateDeleted}, e.pos+stateAt); err != nil {
+			return marked, ioError("delete objects", key, err)
+		}
+		marked = true
+		s.written.Add(1)
+		if !e.deleted {
+			p.live--
+		}
+	}
+	return marked, nil
+}

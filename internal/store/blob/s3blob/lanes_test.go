@@ -1,0 +1,316 @@
+package s3blob_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/aws/ratelimit"
+	"github.com/aws/aws-sdk-go-v2/aws/retry"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/aws/smithy-go"
+
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/blob/blobtest"
+	"github.com/spillway-mq/spillway/internal/store/blob/s3blob"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// attempts is how often the client of the tests sends a request at most.
+const attempts = 3
+
+// endpoint is one S3 that tests run against.
+type endpoint struct {
+	url, key, secret string
+	// huge is blobtest.Harness.HugeBytes.
+	huge int64
+	// adapt changes the client's options further; nil for nothing.
+	adapt func(o *s3.Options)
+	// noParts: it has no checksum of the whole for an object made of parts, as MiniStack 1.5.33.
+	noParts bool
+}
+
+// client makes a client whose requests go through transport; nil means straight to the endpoint.
+func (e endpoint) client(transport http.RoundTripper) *s3.Client {
+	if transport == nil {
+		transport = http.DefaultTransport
+	}
+	return s3.New(s3.Options{
+		Region: "us-east-1", BaseEndpoint: &e.url, UsePathStyle: true,
+		Credentials: credentials.NewStaticCredentialsProvider(e.key, e.secret, ""),
+		HTTPClient:  &http.Client{Transport: transport},
+		Retryer: retry.NewStandard(func(o *retry.StandardOptions) {
+			o.MaxAttempts, o.MaxBackoff, o.RateLimiter = attempts, time.Millisecond, ratelimit.None
+		}),
+	}, func(o *s3.Options) {
+		if e.adapt != nil {
+			e.adapt(o)
+		}
+	})
+}
+
+// newBucket makes an empty bucket and removes it when the test ends.
+func newBucket(t testing.TB, e endpoint) string {
+	t.Helper()
+	ctx := context.Background()
+	name := "spillway-" + queue.NewIDs(nil).ID()
+	client := e.client(nil)
+	if _, err := client.CreateBucket(ctx, &s3.CreateBucketInput{Bucket: &name}); err != nil {
+		t.Fatalf("create bucket: %v", err)
+	}
+	t.Cleanup(func() {
+		s := newStore(t, client, name, s3blob.Options{})
+		for more := true; more; {
+			page, err := s.List(ctx, "", "", queue.MaxPageSize)
+			if err != nil {
+				t.Errorf("clean up: %v", err)
+				return
+			}
+			keys := make([]string, len(page.Objects))
+			for i := range page.Objects {
+				keys[i] = page.Objects[i].Key
+			}
+			if err = s.Delete(ctx, keys...); err != nil {
+				t.Errorf("clean up: %v", err)
+				return
+			}
+			more = page.More
+		}
+		if _, err := client.DeleteBucket(ctx, &s3.DeleteBucketInput{Bucket: &name}); err != nil {
+			t.Errorf("clean up: %v", err)
+		}
+	})
+	return name
+}
+
+func newStore(t testing.TB, client *s3.Client, bucket string, opts s3blob.Options) *s3blob.Store {
+	t.Helper()
+	s, err := s3blob.New(client, bucket, opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// summedLists completes listings: S3 lists no checksums, which this driver says of itself and the
+// suite does not know.
+type summedLists struct{ *s3blob.Store }
+
+func (s summedLists) List(ctx context.Context, prefix, after string, limit int) (blob.Page, error) {
+	page, err := s.Store.List(ctx, prefix, after, limit)
+	for i := range page.Objects {
+		info, headErr := s.Head(ctx, page.Objects[i].Key)
+		if queue.Is(headErr, queue.KindNotFound) {
+			continue // deleted since
+		}
+		if headErr != nil {
+			return page, headErr
+		}
+		page.Objects[i].CRC32C = info.CRC32C
+	}
+	return page, err
+}
+
+func conform(t *testing.T, e endpoint) {
+	client := e.client(&http.Transport{MaxIdleConnsPerHost: 64})
+	blobtest.Run(t, blobtest.Harness{
+		New: func(t testing.TB) blob.Store {
+			return summedLists{newStore(t, client, newBucket(t, e), s3blob.Options{PartBytes: s3blob.MinPartBytes})}
+		},
+		HugeBytes: e.huge,
+	})
+}
+
+func TestConformance(t *testing.T) { conform(t, startFake(t)) }
+
+// TestConformanceStrict runs the suite against versitygw, if tools/versitygw has installed it.
+func TestConformanceStrict(t *testing.T) {
+	if e, ok := startStrict(t); ok {
+		conform(t, e)
+	}
+}
+
+// TestConformanceEndpoint runs the suite against the S3 at AWS_ENDPOINT_URL, if that is set.
+func TestConformanceEndpoint(t *testing.T) {
+	if e, ok := external(t); ok {
+		conform(t, e)
+	}
+}
+
+// external is the S3 at AWS_ENDPOINT_URL; the fixed credentials are those of emulators.
+func external(t testing.TB) (endpoint, bool) {
+	e := endpoint{url: os.Getenv("AWS_ENDPOINT_URL"), key: os.Getenv("AWS_ACCESS_KEY_ID"), secret: os.Getenv("AWS_SECRET_ACCESS_KEY")}
+	if e.url == "" {
+		t.Log("AWS_ENDPOINT_URL is not set: nothing to run against")
+		return e, false
+	}
+	if e.key == "" {
+		e.key, e.secret = "test", "test"
+	}
+	s := newStore(t, e.client(nil), newBucket(t, e), s3blob.Options{PartBytes: s3blob.MinPartBytes})
+	_, err := s.Put(context.Background(), "uploads/probe", bytes.NewReader(randomBytes(s3blob.MinPartBytes+1)), blob.Expected{Size: s3blob.MinPartBytes + 1})
+	var known smithy.APIError
+	if errors.As(err, &known) && known.ErrorCode() == "BadDigest" {
+		t.Log("this endpoint refuses the checksum of an object made of parts: such objects are left out")
+		e.noParts, e.huge = true, -1
+	}
+	return e, true
+}
+
+// eachLane runs test against every S3 that is there.
+func eachLane(t *testing.T, test func(t *testing.T, e endpoint)) {
+	t.Run("fake", func(t *testing.T) { test(t, startFake(t)) })
+	t.Run("strict", func(t *testing.T) {
+		if e, ok := startStrict(t); ok {
+			test(t, e)
+		}
+	})
+	t.Run("endpoint", func(t *testing.T) {
+		if e, ok := external(t); ok {
+			test(t, e)
+		}
+	})
+}
+
+// TestPartsConform covers what the suite is too small for: an object of several parts.
+func TestPartsConform(t *testing.T) { eachLane(t, partsConform) }
+
+func partsConform(t *testing.T, e endpoint) {
+	if e.noParts {
+		return
+	}
+	ctx := context.Background()
+	client := e.client(nil)
+	bucket := newBucket(t, e)
+	s := newStore(t, client, bucket, s3blob.Options{PartBytes: s3blob.MinPartBytes})
+	for _, size := range []int64{s3blob.MinPartBytes + 1, 2 * s3blob.MinPartBytes, 2*s3blob.MinPartBytes + 7} {
+		key := fmt.Sprintf("uploads/%d", size)
+		data := randomBytes(size)
+		terms := blob.Expected{Size: size, CRC32C: blob.CRC32C(data), HasCRC32C: true}
+		info, err := s.Put(ctx, key, bytes.NewReader(data), terms)
+		if err != nil || info.Size != size || info.CRC32C != terms.CRC32C || info.Modified.IsZero() {
+			t.Fatalf("put %d: %+v, %v", size, info, err)
+		}
+		if head, err := s.Head(ctx, key); err != nil || head != info {
+			t.Fatalf("head %+v, %v; want %+v", head, err, info)
+		}
+		got, err := s.Get(ctx, key, blob.Span{}, nil)
+		if err != nil || blob.CRC32C(got) != terms.CRC32C {
+			t.Fatalf("get: %d bytes, %v", len(got), err)
+		}
+		got, err = s.Get(ctx, key, blob.Span{Pos: s3blob.MinPartBytes - 5, Len: 6}, nil)
+		if err != nil || !bytes.Equal(got, data[s3blob.MinPartBytes-5:s3blob.MinPartBytes+1]) {
+			t.Fatalf("get over the border of parts: %q, %v", got, err)
+		}
+		if _, err = s.Put(ctx, key, bytes.NewReader(data), terms); !queue.Is(err, queue.KindExists) {
+			t.Fatalf("put again: %v", err)
+		}
+		for name, bad := range map[string]blob.Expected{
+			"checksum": {Size: size, HasCRC32C: true}, "short": {Size: size + 1}, "long": {Size: size - 1},
+		} {
+			if _, err = s.Put(ctx, key+name, bytes.NewReader(data), bad); queue.CodeOf(err) != queue.CodeObjectInvalid {
+				t.Fatalf("%s: %v", name, err)
+			}
+			if _, err = s.Head(ctx, key+name); !queue.Is(err, queue.KindNotFound) {
+				t.Fatalf("%s: head %v", name, err)
+			}
+		}
+	}
+	wantNoUploads(t, client, bucket)
+}
+
+// wantNoUploads checks that no parts are left behind.
+func wantNoUploads(t testing.TB, client *s3.Client, bucket string) {
+	t.Helper()
+	out, err := client.ListMultipartUploads(context.Background(), &s3.ListMultipartUploadsInput{Bucket: &bucket})
+	var known smithy.APIError
+	if errors.As(err, &known) && known.ErrorCode() == "NoSuchUpload" {
+		return // gofakes3, of a bucket that never had one
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(out.Uploads) > 0 {
+		t.Fatalf("%d uploads are left", len(out.Uploads))
+	}
+}
+
+// TestForeignChecksums reads objects that S3 has no CRC32C of, as of a URL made without one.
+func TestForeignChecksums(t *testing.T) { eachLane(t, foreignChecksums) }
+
+func foreignChecksums(t *testing.T, e endpoint) {
+	ctx := context.Background()
+	client := e.client(nil)
+	bucket := newBucket(t, e)
+	s := newStore(t, client, bucket, s3blob.Options{})
+	const text = "123456789"
+	if _, err := client.PutObject(ctx, &s3.PutObjectInput{
+		Bucket: &bucket, Key: aws.String("uploads/foreign"), Body: strings.NewReader(text), ContentLength: aws.Int64(9),
+		ContentMD5: aws.String("JfnnlDI7RTiF9RgfG2JNCw=="), // so that the SDK adds no checksum
+	}); err != nil {
+		t.Fatal(err)
+	}
+	info, err := s.Head(ctx, "uploads/foreign")
+	if err != nil || info.CRC32C != 0xe3069283 {
+		t.Fatalf("head %+v, %v", info, err)
+	}
+	r, info, err := s.Open(ctx, "uploads/foreign", blob.Span{})
+	if err != nil || info.CRC32C != 0xe3069283 {
+		t.Fatalf("open %+v, %v", info, err)
+	}
+	if err = r.Close(); err != nil {
+		t.Fatal(err)
+	}
+	// Made of parts by somebody else, with a checksum of checksums.
+	up, err := client.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
+		Bucket: &bucket, Key: aws.String("uploads/composite"), ChecksumAlgorithm: types.ChecksumAlgorithmCrc32c,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	part, err := client.UploadPart(ctx, &s3.UploadPartInput{
+		Bucket: &bucket, Key: aws.String("uploads/composite"), UploadId: up.UploadId, PartNumber: aws.Int32(1), Body: strings.NewReader(text),
+		ContentLength: aws.Int64(9), ChecksumCRC32C: aws.String("4waSgw=="),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = client.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
+		Bucket: &bucket, Key: aws.String("uploads/composite"), UploadId: up.UploadId,
+		MultipartUpload: &types.CompletedMultipartUpload{Parts: []types.CompletedPart{
+			{PartNumber: aws.Int32(1), ETag: part.ETag, ChecksumCRC32C: aws.String("4waSgw==")},
+		}},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if info, err = s.Head(ctx, "uploads/composite"); err != nil || info.CRC32C != 0xe3069283 {
+		t.Fatalf("head of a composite %+v, %v", info, err)
+	}
+	if got, err := s.Get(ctx, "uploads/composite", blob.Span{}, nil); err != nil || string(got) != text {
+		t.Fatalf("get of a composite %q, %v", got, err)
+	}
+}
+
+func TestNewRefusesBadOptions(t *testing.T) {
+	client := endpoint{url: "http://127.0.0.1:1"}.client(nil)
+	for _, bad := range []s3blob.Options{{PartBytes: s3blob.MinPartBytes - 1}, {PartBytes: s3blob.MaxPartBytes + 1}, {PartBytes: -1}} {
+		if _, err := s3blob.New(client, "b", bad); !queue.Is(err, queue.KindInvalid) {
+			t.Errorf("%+v: %v", bad, err)
+		}
+	}
+	for _, bucket := range []string{"", "orders--use1-az4--x-s3"} { // the latter is of S3 Express One Zone
+		if _, err := s3blob.New(client, bucket, s3blob.Options{}); !queue.Is(err, queue.KindInvalid) {
+			t.Errorf("%q: %v", bucket, err)
+		}
+	}
+}

@@ -1,0 +1,59 @@
+package s3blob
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/smithy-go"
+
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// tokenSeparator separates the last key from S3's continuation token in Page.Resume. Other programs may put keys with spaces
+// into the bucket, but a listing cannot have this character.
+const tokenSeparator = "\x00"
+
+// List implements blob.Store, but for the checksums, which S3 does not list: they are 0. An empty page is returned and not followed,
+// because a versioned bucket can have more delete markers in a row than any timeout allows to cross.
+func (s *Store) List(ctx context.Context, prefix, after string, limit int) (_ blob.Page, err error) {
+	const op = "list objects"
+	ctx, end := queue.StoreOperation(ctx, 0)
+	defer end(&err)
+	if err := blob.ValidateLimit(limit); err != nil {
+		return blob.Page{}, err
+	}
+	if err := blob.Canceled(ctx, op, prefix); err != nil {
+		return blob.Page{}, err
+	}
+	lastKey, token, _ := strings.Cut(after, tokenSeparator)
+	in := &s3.ListObjectsV2Input{Bucket: s.bucket, Prefix: &prefix, MaxKeys: aws.Int32(int32(limit))}
+	if token != "" {
+		in.ContinuationToken = &token
+	} else if lastKey != "" {
+		in.StartAfter = &lastKey
+	}
+	w := &watch{}
+	out, err := s.client.ListObjectsV2(ctx, in, with(w))
+	if api, ok := errors.AsType[smithy.APIError](err); ok && token != "" && api.ErrorCode() == "InvalidArgument" {
+		// A stored token may have expired, or be that of the bucket from which this one was copied.
+		return s.List(ctx, prefix, lastKey, limit)
+	}
+	if err != nil {
+		return blob.Page{}, call{ctx, op, prefix, reading}.fail(w, err)
+	}
+	page := blob.Page{More: aws.ToBool(out.IsTruncated)}
+	for i := range out.Contents {
+		o := &out.Contents[i]
+		page.Objects = append(page.Objects, blob.Info{
+			Key: aws.ToString(o.Key), Size: aws.ToInt64(o.Size), Modified: aws.ToTime(o.LastModified).UTC(),
+		})
+	}
+	if page.More && len(page.Objects) == 0 {
+		page.Resume = lastKey + tokenSeparator + aws.ToString(out.NextContinuationToken)
+	}
+	return page, nil
+}

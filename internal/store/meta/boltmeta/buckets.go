@@ -1,0 +1,152 @@
+package boltmeta
+
+import (
+	"errors"
+	"iter"
+
+	"github.com/tidwall/btree"
+	bolt "go.etcd.io/bbolt"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// change puts a value under a key, whose first byte says in which bucket; nil removes the key.
+type change struct {
+	key   string
+	value []byte
+}
+
+// recent are the changes that the WAL has and the file has not.
+type recent = btree.Map[string, []byte]
+
+// buckets are those of one transaction, as the recent changes make them.
+type buckets struct {
+	file   [len(bucketNames)]*bolt.Bucket
+	recent *recent
+}
+
+func bucketsOf(tx *bolt.Tx, r *recent) (buckets, error) {
+	b := buckets{recent: r}
+	for i, name := range bucketNames {
+		if b.file[i] = tx.Bucket([]byte(name)); b.file[i] == nil {
+			return b, &queue.Error{Op: "open buckets", Kind: queue.KindCorrupt, Message: "a bucket is missing"}
+		}
+	}
+	b.file[inPayloads].FillPercent = edgeFill
+	return b, nil
+}
+
+func (b buckets) get(key meta.Key) []byte {
+	k := place(key)
+	if value, ok := b.recent.Get(k); ok {
+		return value
+	}
+	var buf [128]byte
+	return b.file[k[0]].Get(append(buf[:0], k[1:]...))
+}
+
+// rewrittenWith is about the most that a change of a key adds to a checkpoint, apart from its value: a branch and a leaf, which
+// bbolt does not split below five values, however large they are.
+func (b buckets) rewrittenWith(key string) int {
+	const neighbours = 4
+	if _, counted := b.recent.Get(key); counted {
+		return 0
+	}
+	c, size := b.file[key[0]].Cursor(), 2*blockBytes
+	k, v := c.Seek([]byte(key[1:]))
+	if k == nil {
+		return blockBytes / 2 // new keys at the end share their pages
+	}
+	after := 0
+	for ; k != nil && after < neighbours; after++ {
+		k, v = c.Next()
+	}
+	if k == nil {
+		k, v = c.Last()
+	}
+	for n := 0; k != nil && n <= after+neighbours; n++ {
+		size += len(v)
+		k, v = c.Prev()
+	}
+	return size
+}
+
+// write puts the recent changes into the transaction, and then more.
+func (b buckets) write(more []change) (err error) {
+	put := func(key string, value []byte) bool {
+		if bucket, k := b.file[key[0]], []byte(key[1:]); value == nil {
+			err = errors.Join(err, bucket.Delete(k))
+		} else {
+			err = errors.Join(err, bucket.Put(k, value))
+		}
+		return err == nil
+	}
+	b.recent.Scan(put)
+	for i := 0; i < len(more) && err == nil; i++ {
+		put(more[i].key, more[i].value)
+	}
+	return err
+}
+
+// span is the keys of a bucket from lo to below hi; an empty hi is its end.
+type span struct {
+	bucket  byte
+	lo, hi  string
+	reverse bool
+}
+
+func (s span) has(key string) bool { return key >= s.lo && (s.hi == "" || key < s.hi) }
+
+// walk gives the keys and values of a span, in order.
+func (b buckets) walk(s span) iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		k, v, next := s.inFile(b.file[s.bucket].Cursor())
+		for key, value := range s.inRecent(b.recent) {
+			for ; k != nil && string(k) != key && (string(k) < key) != s.reverse; k, v = next() {
+				if !yield(string(k), v) {
+					return
+				}
+			}
+			if string(k) == key {
+				k, v = next()
+			}
+			if value != nil && !yield(key, value) {
+				return
+			}
+		}
+		for ; k != nil; k, v = next() {
+			if key := string(k); !s.has(key) || !yield(key, v) {
+				return
+			}
+		}
+	}
+}
+
+// inFile moves c to where the span begins; next goes on from there, also past its end.
+func (s span) inFile(c *bolt.Cursor) (k, v []byte, next func() (k, v []byte)) {
+	if !s.reverse {
+		k, v = c.Seek([]byte(s.lo))
+		return k, v, c.Next
+	}
+	if k, _ = c.Seek([]byte(s.hi)); k == nil || s.hi == "" {
+		k, v = c.Last()
+	} else {
+		k, v = c.Prev()
+	}
+	return k, v, c.Prev
+}
+
+func (s span) inRecent(r *recent) iter.Seq2[string, []byte] {
+	lo, hi := string(s.bucket)+s.lo, string(s.bucket)+s.hi
+	if s.hi == "" {
+		hi = string(s.bucket + 1)
+	}
+	return func(yield func(string, []byte) bool) {
+		if s.reverse {
+			r.Descend(hi, func(k string, v []byte) bool { return k == hi || k >= lo && yield(k[1:], v) })
+		} else {
+			r.Ascend(lo, func(k string, v []byte) bool { return k < hi && yield(k[1:], v) })
+		}
+	}
+}

@@ -1,0 +1,314 @@
+package boltmeta
+
+import (
+	"fmt"
+	"runtime"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// maxBatch and maxBatchBytes bound what one commit carries, and so how long it takes.
+	maxBatch      = 4096
+	maxBatchBytes = 16 << 20
+	// gatherRounds bounds how often the committer steps aside for callers that are about to queue.
+	gatherRounds = 16
+)
+
+// batch is the work of one commit.
+type batch struct {
+	store   *Store
+	tx      *bolt.Tx // only read before its checkpoint, so that batches which go to the WAL share one
+	buckets buckets
+	overlay overlay
+	tails   record.Tails
+	changes []staged // of the request being judged
+	ops     int
+	grew    bool // a request that grows was added
+}
+
+func (s *Store) newBatch() *batch {
+	return &batch{store: s, tails: make(record.Tails), overlay: overlay{slots: make(map[meta.Key]*slot)}}
+}
+
+// clear makes the batch ready for its next requests.
+func (b *batch) clear() {
+	b.store.arena.reset()
+	b.overlay.reset()
+	clear(b.tails)
+	b.ops, b.grew = 0, false
+}
+
+// run is the committer.
+func (s *Store) run() {
+	defer close(s.stopped)
+	var ticks <-chan time.Time
+	if s.opts.SweepEvery > 0 {
+		t := time.NewTicker(s.opts.SweepEvery)
+		defer t.Stop()
+		ticks = t.C
+	}
+	b := s.newBatch()
+	var requests []*request
+	for {
+		select {
+		case <-s.queue.wake:
+		case <-ticks:
+			if s.sweep(b); s.lately < s.opts.WALAfter {
+				_ = s.endWAL(b) // or at the next tick
+			}
+			s.lately = 0
+			s.forget()
+			continue
+		case ended := <-s.endRequests:
+			ended <- s.endWAL(b)
+			continue
+		}
+		s.gather()
+		var ended bool
+		requests, ended = s.queue.take(maxBatch, requests)
+		for rest := requests; len(rest) > 0; {
+			rest = rest[s.carryOut(b, rest):]
+		}
+		clear(requests)
+		if ended {
+			s.closeWAL()
+			_, _ = s.endWAL(b), b.abandon() // or else the next start reads the WAL
+			return
+		}
+	}
+}
+
+// gather yields to callers that the last commit has woken, as long as they queue more requests. Without it the first of them
+// would get a commit of its own, and the others would wait for the next.
+func (s *Store) gather() {
+	n := s.queue.len()
+	for range gatherRounds {
+		runtime.Gosched()
+		now := s.queue.len()
+		if now == n {
+			return
+		}
+		n = now
+	}
+}
+
+// carryOut commits as many of the requests as one batch holds, answers them and says how many.
+func (s *Store) carryOut(b *batch, requests []*request) int {
+	n, changed, err := b.judgeAll(requests)
+	switch {
+	case err != nil:
+		n = len(requests) // none was judged
+	case !changed:
+		err = b.abandon()
+	default:
+		grew := b.grew
+		err = s.commitBatch(b)
+		if grew && queue.Is(err, queue.KindFull) {
+			err = s.withoutGrowth(b, requests[:n], err)
+		}
+	}
+	for _, r := range requests[:n] {
+		if err != nil {
+			r.take()
+			r.results, r.err = nil, err
+		}
+		if r.err != nil {
+			s.stats.refused.Add(1)
+		}
+		close(r.done)
+	}
+	b.clear()
+	return n
+}
+
+// withoutGrowth retries a batch that the disk had no room for, without the requests that grow the file: messages must be
+// consumable when the disk is full. It returns the error for all requests; if that is nil, each has its own result.
+func (s *Store) withoutGrowth(b *batch, requests []*request, full error) error {
+	b.clear()
+	rest := 0
+	for _, r := range requests {
+		if !r.grows() && r.state.Load() == taken {
+			rest++
+		}
+	}
+	if rest == 0 {
+		return full
+	}
+	if _, err := b.begin(); err != nil {
+		return err
+	}
+	for _, r := range requests {
+		switch {
+		case r.state.Load() != taken:
+		case r.grows():
+			r.results, r.err = nil, full
+		default:
+			r.err = nil
+			b.judge(r)
+		}
+	}
+	if len(b.overlay.slots) == 0 {
+		return b.abandon()
+	}
+	return s.commitBatch(b)
+}
+
+// judgeAll begins a transaction and judges requests until the batch is full. After an error no request was judged.
+func (b *batch) judgeAll(requests []*request) (n int, changed bool, err error) {
+	refuseGrowth, err := b.begin()
+	if err != nil {
+		return 0, false, err
+	}
+	for n < len(requests) && b.store.arena.size() < maxBatchBytes {
+		switch r := requests[n]; {
+		case !r.take():
+		case refuseGrowth != nil && r.grows():
+			r.err = refuseGrowth
+		default:
+			b.judge(r)
+		}
+		n++
+	}
+	return n, len(b.overlay.slots) > 0, nil
+}
+
+// begin begins a transaction, if commits may be tried.
+func (b *batch) begin() (refuseGrowth, err error) {
+	if refuseGrowth, err = b.store.writable(); err != nil || b.tx != nil {
+		return refuseGrowth, err
+	}
+	_, err = guarded("begin commit", func() error {
+		var err error
+		if b.tx, err = b.store.db.Begin(true); err != nil {
+			return err
+		}
+		b.buckets, err = bucketsOf(b.tx, b.store.durable.recent)
+		return err
+	})
+	if err != nil {
+		return nil, b.failed(err)
+	}
+	return refuseGrowth, nil
+}
+
+// judge computes the effects of a request. It writes nothing; only if all ops succeed does the request enter the overlay.
+func (b *batch) judge(r *request) {
+	b.changes = b.changes[:0]
+	r.results = make([]meta.Result, len(r.ops))
+	for i, op := range r.ops {
+		var res meta.Result
+		_, err := guarded(op.Name(), func() error {
+			var err error
+			res, err = b.judgeOp(op)
+			return err
+		})
+		if err != nil {
+			r.results, r.err = nil, record.WithIndex(err, i)
+			return
+		}
+		r.results[i] = res
+	}
+	b.overlay.add(append([]staged(nil), b.changes...))
+	b.ops += len(r.ops)
+	b.grew = b.grew || r.grows()
+}
+
+func (b *batch) judgeOp(op meta.Op) (meta.Result, error) {
+	key := op.Target()
+	cur, base, err := b.find(key)
+	if err != nil {
+		return meta.Result{}, err
+	}
+	arena := &b.store.arena
+	effect, err := b.carry(op, cur, arena.tail())
+	if err != nil {
+		return meta.Result{}, err
+	}
+	arena.keep(len(effect.Frame))
+	if a, ok := op.(record.Append); ok && a.Payload != nil {
+		if err := b.judgePayload(a.Payload); err != nil {
+			return meta.Result{}, err
+		}
+	}
+	if effect.Changed {
+		b.changes = append(b.changes, staged{key, slot{item: effect.Item, frame: effect.Frame, base: base}})
+	}
+	return effect.Result, nil
+}
+
+// carry is meta.Evaluate, but returns an error if the op panics: one caller's bug must not stop the committer.
+func (b *batch) carry(op meta.Op, cur *meta.Item, buf []byte) (e record.Effect, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = &queue.Error{Op: op.Name(), Kind: queue.KindInternal, Message: fmt.Sprintf("the op panicked: %v", p)}
+		}
+	}()
+	return b.tails.Evaluate(op, cur, buf)
+}
+
+// judgePayload puts the payload if its id is new, and else keeps the one there is.
+func (b *batch) judgePayload(p *record.Payload) error {
+	key := p.Key()
+	if sl := b.overlay.slots[key]; sl != nil && sl.item != nil || sl == nil && b.buckets.get(key) != nil {
+		return nil
+	}
+	arena := &b.store.arena
+	buf := arena.tail()
+	item := &meta.Item{Record: p}
+	frame, err := record.Encode(buf, item)
+	if err != nil {
+		return err
+	}
+	n := len(frame) - len(buf)
+	arena.keep(n)
+	item.Size = n
+	b.changes = append(b.changes, staged{key, slot{item: item, frame: frame[len(buf):]}})
+	return nil
+}
+
+// find looks for a record as this batch sees it: in the overlay, the cache, the file. base is the
+// record as the file has it, if it expires.
+func (b *batch) find(key meta.Key) (cur, base *meta.Item, err error) {
+	if sl := b.overlay.slots[key]; sl != nil {
+		return sl.item, sl.base, nil
+	}
+	hot := cacheable(key)
+	if hot {
+		if item, _, ok := b.store.cache.get(key); ok {
+			return &item, nil, nil
+		}
+	}
+	data := b.buckets.get(key)
+	if data == nil {
+		return nil, nil, nil
+	}
+	item, err := record.Decode(key, data)
+	if err != nil {
+		return nil, nil, err
+	}
+	if expiryOf(&item) != 0 {
+		base = &item
+	}
+	return &item, base, nil
+}
+
+// commitBatch writes the overlay, commits and publishes. An error means that nothing of the batch
+// happened, unless it is OutcomeUnknown.
+func (s *Store) commitBatch(b *batch) error {
+	changes := b.overlay.changes()
+	if err := s.persist(b, changes); err != nil {
+		return err
+	}
+	s.stats.commits.Add(1)
+	s.stats.ops.Add(uint64(b.ops))
+	for _, c := range changes {
+		s.stats.recordBytes.Add(uint64(len(c.value)))
+	}
+	return nil
+}

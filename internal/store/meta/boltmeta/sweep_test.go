@@ -1,0 +1,73 @@
+package boltmeta
+
+import (
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// TestSweepKeepsPayloadsOfEarlierVersions: earlier versions put payload records and their releases into the expiry index. The sweep
+// removes those entries, keeps the records, and still reaches the records that expire after them.
+func TestSweepKeepsPayloadsOfEarlierVersions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		path, now := filepath.Join(t.TempDir(), "meta.db"), queue.MillisOf(time.Now())
+		id := record.ExpiringPayloadID(now, time.Hour, "rest")
+		kept := []meta.Expiring{&record.Payload{ID: id, Data: []byte{1}}, &record.ObjectRelease{Run: record.Run{Object: id, Inline: true, Count: 1, Total: 2}}}
+		attempt := &record.Attempt{Topic: "t", Token: "later", Expires: record.PayloadExpires(id) + 1}
+		serve := func(work func(*Store)) {
+			s, err := Open(path, Options{SweepEvery: time.Hour})
+			if err != nil {
+				t.Fatal(err)
+			}
+			work(s)
+			if err := s.Close(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		editIndex := func(edit func(*bolt.Bucket) error) {
+			db, err := bolt.Open(path, 0o600, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = db.Close() }()
+			if err := db.Update(func(tx *bolt.Tx) error { return edit(tx.Bucket([]byte(bucketExpiry))) }); err != nil {
+				t.Fatal(err)
+			}
+		}
+		serve(func(s *Store) {
+			for _, r := range append(kept, attempt) {
+				must(t, s, meta.Put{Record: r, Version: 1})
+			}
+		})
+		for _, r := range kept {
+			editIndex(func(index *bolt.Bucket) error {
+				return index.Put([]byte(expiryPlace(r.ExpiresAt(), r.Key())[1:]), []byte{})
+			})
+		}
+		serve(func(s *Store) {
+			time.Sleep(5 * time.Hour)
+			synctest.Wait()
+			for _, r := range kept {
+				if _, err := s.Get(t.Context(), r.Key()); err != nil {
+					t.Errorf("%s: %v", r.Key(), err)
+				}
+			}
+			if _, err := s.Get(t.Context(), attempt.Key()); !queue.Is(err, queue.KindNotFound) {
+				t.Errorf("the expired attempt: %v", err)
+			}
+		})
+		editIndex(func(index *bolt.Bucket) error {
+			if key, _ := index.Cursor().First(); key != nil {
+				t.Errorf("the index still has %q", key)
+			}
+			return nil
+		})
+	})
+}

@@ -1,0 +1,425 @@
+//go:build linux
+
+package boltmeta
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// withWAL has epoch 1 of the topic in the file, and epochs 2 to last in a block of the WAL each.
+func withWAL(t *testing.T, last queue.Epoch) *Store {
+	t.Helper()
+	s := openTest(t, Options{WALAfter: 1, SweepEvery: -1})
+	for epoch := range last {
+		must(t, s, topic(epoch+1))
+	}
+	if got := s.Stats().Fsyncs; got != uint64(last)+1 {
+		t.Fatalf("%d commits took %d syncs", last, got)
+	}
+	return s
+}
+
+// crashed copies the files of an idle store, as a crash would leave them.
+func crashed(t *testing.T, s *Store) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "meta.db")
+	check(t, s.db.View(func(tx *bolt.Tx) error { return tx.CopyFile(path, 0o600) }))
+	if data, err := os.ReadFile(s.path + WALSuffix); err == nil {
+		check(t, os.WriteFile(path+WALSuffix, data, 0o600))
+	}
+	return path
+}
+
+func reopened(t *testing.T, path string, opts Options) *Store {
+	t.Helper()
+	s, err := Open(path, opts)
+	check(t, err)
+	t.Cleanup(func() { _ = s.Close() })
+	return s
+}
+
+func wantEpoch(t *testing.T, s *Store, want queue.Epoch) {
+	t.Helper()
+	if got := epochOf(t, s); got != want {
+		t.Errorf("the topic is at %d, want %d", got, want)
+	}
+}
+
+func hasWAL(path string) bool {
+	_, err := os.Stat(path + WALSuffix)
+	return err == nil
+}
+
+func checkpointNow(t *testing.T, s *Store) {
+	t.Helper()
+	ended := make(chan error)
+	s.endRequests <- ended
+	check(t, <-ended)
+}
+
+func TestWALAfterCrash(t *testing.T) {
+	s := withWAL(t, 4)
+	flip := func(at int) func([]byte) []byte { return func(b []byte) []byte { b[at] ^= 1; return b } }
+	for name, tc := range map[string]struct {
+		spoil   func([]byte) []byte
+		epoch   queue.Epoch
+		refusal string
+	}{
+		"whole":              {bytes.Clone, 4, ""},
+		"last entry torn":    {flip(2*blockBytes + changesAt + 9), 3, ""},
+		"given up":           {func(b []byte) []byte { clear(b); return b }, 1, ""},
+		"earlier entry":      {flip(blockBytes + changesAt + 9), 0, "at byte 4096"},
+		"earlier salt":       {flip(0), 0, "at byte 0"},
+		"earlier length":     {flip(lengthAt), 0, "at byte 0"},
+		"block out of place": {func(b []byte) []byte { copy(b[3*blockBytes:], b[:blockBytes]); return b }, 0, "at byte 12288"},
+		"cut short":          {func(b []byte) []byte { return b[:blockBytes] }, 0, "has 4096 bytes"},
+		"missing":            {func([]byte) []byte { return nil }, 0, "put it back"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			path := crashed(t, s)
+			data, err := os.ReadFile(path + WALSuffix)
+			check(t, errors.Join(err, os.Remove(path+WALSuffix)))
+			if data = tc.spoil(data); data != nil {
+				check(t, os.WriteFile(path+WALSuffix, data, 0o600))
+			}
+			for _, readOnly := range []bool{true, false, false} {
+				after, err := Open(path, Options{ReadOnly: readOnly})
+				if tc.refusal != "" {
+					if text := fmt.Sprint(err); !queue.Is(err, queue.KindCorrupt) || !strings.Contains(text, tc.refusal) || !strings.Contains(text, WALSuffix) {
+						t.Fatalf("opens with %v", err)
+					}
+					continue
+				}
+				check(t, err)
+				wantEpoch(t, after, tc.epoch)
+				if check(t, after.Close()); hasWAL(path) != readOnly {
+					t.Errorf("read only: %v, but the WAL is there: %v", readOnly, !readOnly)
+				}
+			}
+		})
+	}
+}
+
+// TestStoredWAL opens what the first version with a WAL left: the mark, and then each block without its last zeros.
+func TestStoredWAL(t *testing.T) {
+	text, err := os.ReadFile("testdata/wal.hex")
+	check(t, err)
+	data, path := make([]byte, 4096+4<<20), filepath.Join(t.TempDir(), "meta.db")
+	for i, line := range bytes.Fields(text) {
+		_, err := hex.Decode(data[i*4096:], line)
+		check(t, err)
+	}
+	db, err := bolt.Open(path, 0o600, nil)
+	check(t, err)
+	check(t, errors.Join(db.Update(createBuckets), db.Update(func(tx *bolt.Tx) error {
+		bucket, _ := tx.CreateBucket([]byte("wal"))
+		return bucket.Put([]byte("mark"), data[:16])
+	}), db.Close(), os.WriteFile(path+"-wal", data[4096:], 0o600)))
+	want := map[meta.Key]meta.Version{record.TopicKey("t"): 3, record.PayloadKey("p"): 5, record.AttemptKey("t", "a"): 6}
+	if got := scanAll(t, reopened(t, path, Options{}), 10); !reflect.DeepEqual(got, want) {
+		t.Errorf("has %v, want %v", got, want)
+	}
+}
+
+func TestWALAfterAnEarlierVersion(t *testing.T) {
+	path := crashed(t, withWAL(t, 2))
+	db, err := bolt.Open(path, 0o600, nil)
+	check(t, err)
+	check(t, errors.Join(db.Update(createBuckets), db.Close()))
+	if _, err := Open(path, Options{}); !queue.Is(err, queue.KindCorrupt) || !strings.Contains(err.Error(), "earlier version") {
+		t.Errorf("opens with %v", err)
+	}
+}
+
+// TestWALBeginsAnew fills the WAL with bytes, and with keys: what it had before the checkpoint must not count again.
+func TestWALBeginsAnew(t *testing.T) {
+	for size, commits := range map[int]int{8000: 7, 1: maxRewritten/(blockBytes/2)/90 + 2} {
+		s := withWAL(t, 2)
+		for n := range commits {
+			ops := []meta.Op{topic(queue.Epoch(3 + n))}
+			for i := range 90 {
+				ops = append(ops, meta.Put{Record: &record.Payload{ID: fmt.Sprint(n, ".", i), Data: make([]byte, size)}, Version: 1})
+			}
+			_, err := s.Transact(t.Context(), ops)
+			check(t, err)
+		}
+		if st := s.Stats(); st.Fsyncs != st.Commits+2 {
+			t.Errorf("%d commits took %d syncs, want two checkpoints", st.Commits, st.Fsyncs)
+		}
+		after := reopened(t, crashed(t, s), Options{})
+		wantEpoch(t, after, queue.Epoch(2+commits))
+		if got := len(scanAll(t, after, 500)); got != 90*commits+1 {
+			t.Errorf("%d records, want %d", got, 90*commits+1)
+		}
+	}
+}
+
+// TestWALFails has an append fail before or after its write, and then the checkpoint that is to make up for it.
+func TestWALFails(t *testing.T) {
+	for name, tc := range map[string]struct {
+		commit func(*bolt.Tx) error
+		epoch  queue.Epoch
+	}{
+		"works":               {(*bolt.Tx).Commit, 3},
+		"no room":             {func(*bolt.Tx) error { return syscall.ENOSPC }, 2},
+		"panics":              {func(*bolt.Tx) error { panic("a page") }, 2},
+		"after the meta page": {func(tx *bolt.Tx) error { return errors.Join(tx.Commit(), syscall.EIO) }, 3},
+	} {
+		for _, written := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, "/", written), func(t *testing.T) {
+				t.Parallel()
+				s := withWAL(t, 2)
+				s.commit = func(tx *bolt.Tx) error { s.commit = (*bolt.Tx).Commit; return tc.commit(tx) }
+				s.append = func(w *wal, changes []change) error {
+					if s.append = (*wal).append; written {
+						_ = w.append(changes)
+					}
+					return syscall.EIO
+				}
+				if _, err := s.Apply(t.Context(), topic(3)); name == "works" {
+					check(t, err)
+				} else if !queue.Is(err, queue.KindOutcomeUnknown) {
+					t.Fatalf("ended with %v", err)
+				}
+				wantEpoch(t, s, tc.epoch)
+				if got := epochOf(t, reopened(t, crashed(t, s), Options{})); got < tc.epoch {
+					t.Errorf("a crash takes the topic back to %d", got)
+				}
+				for range 3 {
+					eventually(t, s, meta.Put{Record: &record.Name{Name: "later"}, Version: 1})
+					wantEpoch(t, reopened(t, crashed(t, s), Options{}), tc.epoch)
+				}
+			})
+		}
+	}
+}
+
+// TestWALOutlastsFailedCheckpoints: while the file takes no commit, the WAL is the only place of what was acknowledged.
+func TestWALOutlastsFailedCheckpoints(t *testing.T) {
+	s := withWAL(t, 3)
+	s.commit, s.wal.end = func(*bolt.Tx) error { return syscall.EIO }, walBytes
+	for s.Stats().FailedCommits < 2 {
+		if _, err := s.Apply(t.Context(), topic(4)); !queue.Is(err, queue.KindUnavailable) {
+			t.Fatalf("ended with %v", err)
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	check(t, s.Close())
+	wantEpoch(t, reopened(t, s.path, Options{}), 3)
+}
+
+// TestEntryIsSynced uses a file that takes writes and refuses syncs: no kill would show that one is missing.
+func TestEntryIsSynced(t *testing.T) {
+	f, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
+	check(t, err)
+	w := wal{f: f, buf: make([]byte, blockBytes)}
+	if err := w.append(nil); !errors.Is(err, syscall.EINVAL) {
+		t.Errorf("ended with %v", err)
+	}
+	check(t, f.Close())
+}
+
+func TestWALIsTakenAway(t *testing.T) {
+	for _, spoil := range []func(string) error{os.Remove, func(path string) error { return os.Truncate(path, 0) }} {
+		s := withWAL(t, 2)
+		check(t, spoil(s.path+WALSuffix))
+		must(t, s, topic(3))
+		wantEpoch(t, reopened(t, crashed(t, s), Options{}), 3)
+	}
+}
+
+// TestCheckpointFitsItsReserve: a deletion takes a few bytes of the WAL, but has its large neighbours written anew.
+func TestCheckpointFitsItsReserve(t *testing.T) {
+	const records = 5000
+	s := openTest(t, Options{WALAfter: 1, SweepEvery: -1})
+	every := func(step int, op func(id string) meta.Op) {
+		for n := 0; n < records; {
+			var ops []meta.Op
+			for ; len(ops) < 50; n += step {
+				ops = append(ops, op(fmt.Sprintf("%05d", n)))
+			}
+			_, err := s.Transact(t.Context(), ops)
+			check(t, err)
+		}
+		checkpointNow(t, s)
+	}
+	s.commit = func(tx *bolt.Tx) error {
+		err := tx.Commit()
+		if stats := tx.Stats(); stats.GetPageAlloc() > reserveBytes {
+			t.Errorf("a checkpoint of %d bytes", stats.GetPageAlloc())
+		}
+		return err
+	}
+	every(1, func(id string) meta.Op {
+		return meta.Put{Record: &record.Payload{ID: id, Data: make([]byte, 8000)}, Version: 1}
+	})
+	every(4, func(id string) meta.Op { return meta.Delete{Key: record.PayloadKey(id)} })
+}
+
+// TestFileStandsAlone: a snapshot, an idle store and a closed one need no WAL.
+func TestFileStandsAlone(t *testing.T) {
+	s, path := withWAL(t, 3), filepath.Join(t.TempDir(), "copy.db")
+	var snapshot bytes.Buffer
+	check(t, s.Snapshot(t.Context(), &snapshot))
+	check(t, os.WriteFile(path, snapshot.Bytes(), 0o600))
+	wantEpoch(t, reopened(t, path, Options{}), 3)
+
+	s = withWAL(t, 3)
+	if check(t, s.Close()); hasWAL(s.path) {
+		t.Error("the WAL stays after Close")
+	}
+	s = reopened(t, s.path, Options{WALAfter: 1, SweepEvery: 20 * time.Millisecond})
+	wantEpoch(t, s, 3)
+	for !hasWAL(s.path) {
+		must(t, s, topic(4))
+	}
+	for must(t, s, topic(5)); hasWAL(s.path); {
+		time.Sleep(time.Millisecond)
+	}
+	wantEpoch(t, reopened(t, crashed(t, s), Options{}), 5)
+}
+
+func scanAll(t *testing.T, s meta.Scanner, limit int) map[meta.Key]meta.Version {
+	t.Helper()
+	all := make(map[meta.Key]meta.Version)
+	for after, more := (meta.Key{}), true; more; {
+		var found []meta.Scanned
+		var err error
+		found, more, err = s.Scan(t.Context(), after, limit)
+		check(t, err)
+		for _, r := range found {
+			after = r.Key
+			all[after] += r.Item.Version // which shows one that comes twice
+		}
+	}
+	return all
+}
+
+// TestReadsMergeWALAndFile compares with the store in memory, while records are partly in the WAL and partly in the file.
+func TestReadsMergeWALAndFile(t *testing.T) {
+	s, model, rng := openTest(t, Options{WALAfter: 1}), memmeta.New(t), rand.New(rand.NewPCG(1, 2))
+	record := func(kind int) meta.Record {
+		id := fmt.Sprint(rng.IntN(14))
+		return []meta.Record{&record.Name{Name: id}, &record.Payload{ID: id, Data: []byte(id)}, &record.Attempt{Topic: "t", Token: id, Expires: 1 << 50}}[kind]
+	}
+	for step := range 600 {
+		r := record(rng.IntN(3))
+		op := []meta.Op{meta.Put{Record: r, Version: meta.Version(step + 1)}, meta.Delete{Key: r.Key()}}[rng.IntN(2)]
+		_, err := model.Apply(t.Context(), op)
+		check(t, err)
+		if must(t, s, op); step%50 == 20 {
+			checkpointNow(t, s)
+		}
+		for kind := range 3 {
+			bound := func() string { return []string{"", record(kind).Key().SK}[rng.IntN(2)] }
+			q := meta.Range{PK: record(kind).Key().PK, From: bound(), To: bound(), Limit: 1 + rng.IntN(9), Reverse: rng.IntN(2) == 0}
+			got, err := s.Query(t.Context(), q)
+			if want, _ := model.Query(t.Context(), q); err != nil || got.More != want.More || len(got.Items)+len(want.Items) > 0 && !reflect.DeepEqual(got.Items, want.Items) {
+				t.Fatalf("step %d: %+v gives %+v, %v, want %+v", step, q, got, err, want)
+			}
+		}
+		reader := s
+		if step%100 == 99 {
+			reader = reopened(t, crashed(t, s), Options{ReadOnly: step > 300})
+		}
+		if got, want := scanAll(t, reader, 5), scanAll(t, model, 5); !reflect.DeepEqual(got, want) {
+			t.Fatalf("step %d: has %v, want %v", step, got, want)
+		}
+	}
+}
+
+// TestReadsNeverGoBack reads two records that change together, through the cache and past it, across checkpoints.
+func TestReadsNeverGoBack(t *testing.T) {
+	s := openTest(t, Options{WALAfter: 1})
+	var least atomic.Uint64
+	var readers sync.WaitGroup
+	const last = 300
+	put := func(v meta.Version) {
+		_, err := s.Transact(t.Context(), []meta.Op{
+			meta.Put{Record: &record.Head{Segment: "s", Range: queue.Ring()}, Version: v}, meta.Put{Record: &record.Topic{ID: "t"}, Version: v},
+		})
+		check(t, err)
+		least.Store(uint64(v))
+	}
+	put(1)
+	readers.Go(func() {
+		for seen := meta.Version(0); seen < last; {
+			seen = max(seen, meta.Version(least.Load()))
+			one, _ := s.Get(t.Context(), record.HeadKey("s"))
+			both, err := s.GetAll(t.Context(), []meta.Key{record.HeadKey("s"), record.TopicKey("t")})
+			if err != nil || one.Version < seen || both[0].Version < one.Version || both[0].Version != both[1].Version {
+				t.Errorf("after %d: %d, and then %+v, %v", seen, one.Version, both, err)
+				return
+			}
+			seen = both[0].Version
+		}
+	})
+	for v := meta.Version(2); v <= last; v++ {
+		if put(v); v%3 == 0 {
+			s.wal.end = walBytes // of the committer, which has nothing to do
+		}
+	}
+	readers.Wait()
+}
+
+// TestReadDuringCheckpoint: a read that sees the new file must not lay the changes from before it on top.
+func TestReadDuringCheckpoint(t *testing.T) {
+	s, read := withWAL(t, 2), make(chan meta.Item, 1)
+	s.wal.end = walBytes
+	s.commit = func(tx *bolt.Tx) error {
+		s.commit = (*bolt.Tx).Commit
+		err := tx.Commit()
+		go func() { item, _ := s.Get(t.Context(), record.TopicKey("t")); read <- item }()
+		for s.db.Stats().OpenTxN == 0 {
+			time.Sleep(time.Millisecond)
+		}
+		return err
+	}
+	must(t, s, topic(3))
+	if item := <-read; item.Version != topic(3).Version {
+		t.Errorf("reads %+v", item.Record)
+	}
+}
+
+func TestParseChangesOfAnyBytes(t *testing.T) {
+	rng := rand.New(rand.NewPCG(3, 4))
+	for range 20_000 {
+		b := make([]byte, rng.IntN(14))
+		for i := range b {
+			b[i] = []byte{0, 1, 2, 3, 255}[rng.IntN(5)]
+		}
+		changes, _ := parseChanges(b)
+		for _, c := range changes {
+			if len(c.key) < 2 || c.key[0] > inExpiry {
+				t.Fatalf("%v gives the key %q", b, c.key)
+			}
+		}
+	}
+}

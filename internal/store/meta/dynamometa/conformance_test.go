@@ -1,0 +1,89 @@
+package dynamometa_test
+
+import (
+	"context"
+	"crypto/rand"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strconv"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
+	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa/dynamotest"
+	"github.com/spillway-mq/spillway/internal/store/meta/metatest"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// endpoint is where the tests' DynamoDB is: what AWS_ENDPOINT_URL names, or one in this process.
+func endpoint(t *testing.T) string {
+	t.Helper()
+	if url := os.Getenv("AWS_ENDPOINT_URL"); url != "" {
+		return url
+	}
+	srv := httptest.NewServer(dynamotest.New())
+	t.Cleanup(srv.Close)
+	return srv.URL
+}
+
+// client speaks to url through rt; nil stands for the usual one.
+func client(url string, rt http.RoundTripper, opts ...func(*dynamodb.Options)) *dynamodb.Client {
+	o := dynamodb.Options{
+		Region: "us-east-1", BaseEndpoint: aws.String(url), HTTPClient: &http.Client{Transport: rt},
+		Credentials: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+			return aws.Credentials{AccessKeyID: "test", SecretAccessKey: "test"}, nil
+		}),
+	}
+	return dynamodb.New(o, opts...)
+}
+
+func newTable(t *testing.T, c *dynamodb.Client) string {
+	t.Helper()
+	name := "t" + rand.Text()
+	if err := dynamometa.CreateTable(t.Context(), c, name); err != nil {
+		t.Fatal(err)
+	}
+	return name
+}
+
+func TestConformance(t *testing.T) {
+	url := endpoint(t)
+	c := client(url, nil)
+	tables := make(map[meta.Store]string)
+	metatest.Run(t, metatest.Harness{
+		New: func(t *testing.T) meta.Store {
+			table := newTable(t, c)
+			s := dynamometa.New(c, table, dynamometa.Options{})
+			tables[s] = table
+			return s
+		},
+		Expire: func(t *testing.T, s meta.Store, now queue.Millis) { expire(t, c, tables[s], now) },
+	})
+}
+
+// expire does what DynamoDB's TTL may do at now: it deletes the items whose time, in seconds, has passed.
+func expire(t *testing.T, c *dynamodb.Client, table string, now queue.Millis) {
+	t.Helper()
+	items, err := c.Scan(t.Context(), &dynamodb.ScanInput{TableName: &table})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, item := range items.Items {
+		at, ok := item[dynamometa.TTLAttribute].(*types.AttributeValueMemberN)
+		if !ok {
+			continue
+		}
+		if end, err := strconv.ParseInt(at.Value, 10, 64); err != nil || end > int64(now)/1000 {
+			continue
+		}
+		key := map[string]types.AttributeValue{"pk": item["pk"], "sk": item["sk"]}
+		if _, err := c.DeleteItem(t.Context(), &dynamodb.DeleteItemInput{TableName: &table, Key: key}); err != nil {
+			t.Fatal(err)
+		}
+	}
+}

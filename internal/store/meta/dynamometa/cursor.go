@@ -1,0 +1,293 @@
+package dynamometa
+
+import (
+	"cmp"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"math"
+	"slices"
+	"strconv"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// The attributes of a cursor, next to pk, sk, v and k.
+const (
+	curCommitted = "f"
+	curNext      = "n"
+	curClaims    = "c" // map: claim id in hexadecimal to a claim, below
+	curDone      = "d" // map: lo to hi of what is done; entries may overlap, touch, and lie below f
+	curRetries   = "r" // map: lo to a retry (retryAttr)
+
+	// Of a first record with leaves, or that had some (meta.Leaves); of a leaf that was split the first one.
+	curLeaves    = "w" // version
+	curLeafEnd   = "e"
+	curLeafClaim = "m"
+
+	// A claim is a map. One of a single part holds [l, h) until x; one that was released or extended in part lists its
+	// parts in p. Of these it holds what is not done by d and f: an ack changes nothing of the claim but s.
+	claimAttempt = "a"
+	claimLo      = "l"
+	claimHi      = "h"
+	claimExpires = "x"
+	claimParts   = "p"
+	claimFirst   = "t" // the first delivery, if it is kept
+	claimChanges = "s" // count of changes, so that a claim never looks as it did before
+)
+
+// span is a half-open range of offsets.
+type span = record.OffsetRange
+
+func encodeCursor(raw attrs, c *record.Cursor) {
+	raw[attrLayout] = text(layoutCursor)
+	if c.Leaf != "" || c.Leaves != (record.Leaves{}) {
+		raw[attrLayout] = text(layoutLeaves)
+		raw[curLeaves], raw[curLeafEnd], raw[curLeafClaim] = number(c.Leaves.Version), number(c.Leaves.End), number(c.LeafClaims)
+	}
+	raw[curCommitted], raw[curNext] = number(c.Committed), number(c.Next)
+	claims := make(attrs, len(c.Claims))
+	for id, cl := range c.Claims {
+		claims[id.String()] = claimAttr(cl, 0)
+	}
+	done := make(attrs, len(c.Done))
+	for _, r := range c.Done {
+		done[offsetKey(r.Lo)] = number(r.Hi)
+	}
+	retries := make(attrs, len(c.Retries))
+	for _, r := range c.Retries {
+		retries[offsetKey(r.Lo)] = retryAttr(r)
+	}
+	raw[curClaims], raw[curDone], raw[curRetries] = mapOf(claims), mapOf(done), mapOf(retries)
+}
+
+// cursorSize is the size of a cursor's item without stale entries: it depends on the record alone, so that a result and a
+// later read agree.
+func cursorSize(c *record.Cursor) int {
+	raw := keyAttrs(c.Key())
+	raw[attrVersion] = versionAttr(0)
+	encodeCursor(raw, c)
+	return sizeOf(raw)
+}
+
+func claimAttr(c record.Claim, changes uint64) types.AttributeValue {
+	m := attrs{claimAttempt: number(c.Attempt), claimChanges: number(changes)}
+	if c.FirstDelivered != 0 {
+		m[claimFirst] = number(c.FirstDelivered)
+	}
+	if len(c.Parts) == 1 {
+		p := c.Parts[0]
+		m[claimLo], m[claimHi], m[claimExpires] = number(p.Lo), number(p.Hi), number(p.Expires)
+		return mapOf(m)
+	}
+	var b []byte
+	for _, p := range c.Parts {
+		b = binary.AppendUvarint(b, uint64(p.Lo))
+		b = binary.AppendUvarint(b, uint64(p.Hi-p.Lo))
+		b = binary.AppendVarint(b, int64(p.Expires))
+	}
+	m[claimParts] = binaryOf(b)
+	return mapOf(m)
+}
+
+// nextChange is the count of changes for a claim that replaces was; nil is no claim.
+func nextChange(was types.AttributeValue) uint64 {
+	if was == nil {
+		return 0
+	}
+	f := fields{m: claimFields(was)}
+	return f.optUint(claimChanges) + 1
+}
+
+// retryStamped, beside the attempts of a retry, says that the time of its first delivery comes before the reason.
+const retryStamped = 1 << 33
+
+func retryAttr(r record.Retry) types.AttributeValue {
+	b := binary.AppendUvarint(nil, uint64(r.Hi-r.Lo))
+	attempts := uint64(r.Attempts) << 1
+	if r.Isolate {
+		attempts |= 1
+	}
+	if r.FirstDelivered != 0 {
+		attempts |= retryStamped
+	}
+	b = binary.AppendUvarint(b, attempts)
+	b = binary.AppendVarint(b, int64(r.NotBefore))
+	if r.FirstDelivered != 0 {
+		b = binary.AppendVarint(b, int64(r.FirstDelivered))
+	}
+	return binaryOf(append(b, r.Reason...))
+}
+
+func decodeCursor(key meta.Key, f *fields) *record.Cursor {
+	c, ok := record.CursorAt(key)
+	if !ok {
+		f.fail(attrPK)
+		return c
+	}
+	c.Committed, c.Next = f.offset(curCommitted), f.offset(curNext)
+	c.Leaves = record.Leaves{Version: f.optUint(curLeaves), End: queue.Offset(f.optUint(curLeafEnd))}
+	c.LeafClaims = f.optUint(curLeafClaim)
+	c.Committed, c.Done = joinDone(c.Committed, f.done())
+	c.Claims = f.claims(c)
+	c.Retries = f.retries()
+	return c
+}
+
+func (f *fields) done() []span {
+	m := fields{m: f.object(curDone)}
+	out := make([]span, 0, len(m.m))
+	for lo := range m.m {
+		out = append(out, span{Lo: f.offsetOf(lo), Hi: m.offset(lo)})
+	}
+	if m.err != nil {
+		f.fail(curDone)
+	}
+	return out
+}
+
+func (f *fields) offsetOf(key string) queue.Offset {
+	n, err := strconv.ParseUint(key, 10, 64)
+	if err != nil {
+		f.fail(key)
+	}
+	return queue.Offset(n)
+}
+
+// joinDone moves the committed offset over the contiguous prefix of what is done and joins the rest.
+func joinDone(committed queue.Offset, done []span) (queue.Offset, []span) {
+	done = record.JoinRanges(done)
+	for len(done) > 0 && done[0].Lo <= committed {
+		committed = max(committed, done[0].Hi)
+		done = done[1:]
+	}
+	return committed, done
+}
+
+// claims decodes what each claim still holds. A claim that holds nothing has ended.
+func (f *fields) claims(c *record.Cursor) map[queue.ClaimID]record.Claim {
+	stored := f.object(curClaims)
+	if len(stored) == 0 {
+		return nil
+	}
+	out := make(map[queue.ClaimID]record.Claim, len(stored))
+	for name, v := range stored {
+		id, err := hex.DecodeString(name)
+		m, ok := v.(*types.AttributeValueMemberM)
+		if err != nil || len(id) != len(queue.ClaimID{}) || !ok {
+			f.fail(curClaims)
+			continue
+		}
+		g := fields{m: m.Value}
+		cl := record.Claim{ID: queue.ClaimID(id), Attempt: g.uint32(claimAttempt), FirstDelivered: queue.Millis(g.optUint(claimFirst))}
+		for _, run := range g.parts() {
+			for _, r := range subtract(run.OffsetRange, c.Committed, c.Done) {
+				cl.Parts = append(cl.Parts, record.Part{OffsetRange: r, Expires: run.Expires})
+			}
+		}
+		if g.err != nil && f.err == nil {
+			f.err = g.err
+		}
+		if len(cl.Parts) > 0 {
+			out[cl.ID] = cl
+		}
+	}
+	return out
+}
+
+// subtract takes what lies below committed or in done (ascending, disjoint) out of r.
+func subtract(r span, committed queue.Offset, done []span) []span {
+	var out []span
+	r.Lo = max(r.Lo, committed)
+	for _, d := range done {
+		if d.Hi <= r.Lo {
+			continue
+		}
+		if d.Lo >= r.Hi {
+			break
+		}
+		if r.Lo < d.Lo {
+			out = append(out, span{Lo: r.Lo, Hi: d.Lo})
+		}
+		r.Lo = d.Hi
+	}
+	if r.Lo < r.Hi {
+		out = append(out, r)
+	}
+	return out
+}
+
+var errShort = errors.New("a binary attribute ends too early or too late")
+
+// numbers reads varints to the end of a binary attribute.
+type numbers struct {
+	b   []byte
+	bad bool
+}
+
+// take reads one number by binary.Uvarint or binary.Varint; 0 after a failure.
+func take[T uint64 | int64](r *numbers, read func([]byte) (T, int)) T {
+	n, size := read(r.b)
+	if size <= 0 {
+		r.b, r.bad = nil, true
+		return 0
+	}
+	r.b = r.b[size:]
+	return n
+}
+
+// parts are those of a claim as it was made, released or extended.
+func (f *fields) parts() []record.Part {
+	if f.m[claimParts] == nil {
+		run := record.Part{Expires: f.millis(claimExpires)}
+		run.Lo, run.Hi = f.offset(claimLo), f.offset(claimHi)
+		return []record.Part{run}
+	}
+	r := numbers{b: f.bytes(claimParts)}
+	var out []record.Part
+	for len(r.b) > 0 {
+		lo := queue.Offset(take(&r, binary.Uvarint))
+		hi := lo + queue.Offset(take(&r, binary.Uvarint))
+		out = append(out, record.Part{OffsetRange: span{Lo: lo, Hi: hi}, Expires: queue.Millis(take(&r, binary.Varint))})
+	}
+	if r.bad {
+		f.fail(claimParts)
+	}
+	return out
+}
+
+func (f *fields) retries() []record.Retry {
+	m := fields{m: f.object(curRetries)}
+	if len(m.m) == 0 {
+		return nil
+	}
+	out := make([]record.Retry, 0, len(m.m))
+	for name := range m.m {
+		r := numbers{b: m.bytes(name)}
+		lo := f.offsetOf(name)
+		hi := lo + queue.Offset(take(&r, binary.Uvarint))
+		attempts := take(&r, binary.Uvarint)
+		rt := record.Retry{
+			OffsetRange: span{Lo: lo, Hi: hi}, Attempts: uint32(attempts >> 1 & math.MaxUint32), Isolate: attempts&1 != 0,
+			NotBefore: queue.Millis(take(&r, binary.Varint)),
+		}
+		if attempts&retryStamped != 0 {
+			attempts &^= retryStamped
+			rt.FirstDelivered = queue.Millis(take(&r, binary.Varint))
+		}
+		rt.Reason = string(r.b)
+		if (r.bad || attempts>>1 > math.MaxUint32) && f.err == nil {
+			f.err = errShort
+		}
+		out = append(out, rt)
+	}
+	if m.err != nil {
+		f.fail(curRetries)
+	}
+	slices.SortFunc(out, func(a, b record.Retry) int { return cmp.Compare(a.Lo, b.Lo) })
+	return out
+}

@@ -1,0 +1,342 @@
+package dynamometa
+
+import (
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// The attributes of a head, next to pk, sk, v and k.
+const (
+	headEpoch     = "e"
+	headSealed    = "s" // present if sealed
+	headGate      = "g"
+	headLo        = "lo"
+	headHi        = "hi"
+	headStart     = "st"
+	headNext      = "n"
+	headBytes     = "y"
+	headDropped   = "yd"
+	headTailFirst = "tf"
+	headTail      = "t"  // list of refs, each as meta.AppendRef writes it
+	headLast      = "la" // LastAppend, rounded up to a multiple of lastAppendUnit
+	headProducers = "p"  // map: id to sequence, count and time (producerAttr)
+	headFirsts    = "pf" // map: id to the first offset of the last sequence
+	headMoved     = "pm" // present if producers were moved to records
+	headCommits   = "lc"
+	headBucket    = "b"  // b0 to b15
+	headAwake     = "w_" // and a trigger's id
+)
+
+// lastAppendUnit, in ms, is what LastAppend is rounded up to. An update cannot store the maximum of two times, so commits
+// that arrive in another order than their clocks say would conflict. Rounded, all commits of one second store the same
+// value, and only one from an earlier second than the head's leaves it unchanged (planAppend). It is rounded up because
+// LastAppend promises that nothing was appended later.
+const lastAppendUnit = 1000
+
+func roundUp(t queue.Millis) queue.Millis {
+	if t <= 0 {
+		return t // only in tests: there was no commit before 1970
+	}
+	return (t + lastAppendUnit - 1) / lastAppendUnit * lastAppendUnit
+}
+
+func encodeHead(raw attrs, h *record.Head) {
+	raw[attrLayout] = text(layoutHead)
+	raw[headEpoch] = number(h.Epoch)
+	if h.Sealed {
+		raw[headSealed] = number(1)
+	}
+	raw[headLo] = number(h.Range.Lo)
+	raw[headHi] = number(h.Range.Hi)
+	raw[headStart] = number(h.Start)
+	raw[headNext] = number(h.Next)
+	raw[headTailFirst] = number(h.TailFirst)
+	raw[headLast] = number(h.LastAppend)
+	raw[headTail] = refList(h.Tail)
+	producers, firsts := make(attrs, len(h.Producers)), make(attrs, len(h.Producers))
+	for _, p := range h.Producers {
+		producers[p.ID] = producerAttr(p.ProducerState)
+		firsts[p.ID] = number(p.First)
+	}
+	raw[headProducers], raw[headFirsts] = mapOf(producers), mapOf(firsts)
+	if h.ProducersEvicted {
+		raw[headMoved] = number(1)
+	}
+	for trigger, until := range h.AwakeUntil {
+		raw[headAwake+trigger] = number(until)
+	}
+	setCounter(raw, headGate, h.FenceEpoch)
+	setCounter(raw, headBytes, h.Bytes)
+	setCounter(raw, headDropped, h.Dropped)
+	setCounter(raw, headCommits, h.Load.Commits)
+	for i, n := range h.Load.Buckets {
+		setCounter(raw, bucketName(i), n)
+	}
+}
+
+// setCounter leaves a zero out: ADD makes the attribute.
+func setCounter(raw attrs, name string, n uint64) {
+	if n != 0 {
+		raw[name] = number(n)
+	}
+}
+
+func bucketName(i int) string { return headBucket + strconv.Itoa(i) }
+
+func refList(refs []record.Ref) types.AttributeValue {
+	list := make([]types.AttributeValue, len(refs))
+	for i := range refs {
+		list[i] = binaryOf(record.AppendRef(nil, &refs[i]))
+	}
+	return &types.AttributeValueMemberL{Value: list}
+}
+
+// producerAttr holds what is known of a producer's last sequence before the append. It begins with the sequence in
+// big-endian order, so that DynamoDB's comparison of binary values compares sequences. The first offset has an attribute
+// of its own, because the append itself copies it from the head's next offset.
+func producerAttr(p record.ProducerState) types.AttributeValue {
+	b := sequenceBytes(p.Sequence)
+	b = binary.AppendUvarint(b, uint64(p.Count))
+	return binaryOf(binary.AppendVarint(b, int64(p.At)))
+}
+
+func sequenceBytes(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
+
+func decodeProducer(v types.AttributeValue) (p record.ProducerState, ok bool) {
+	b, ok := v.(*types.AttributeValueMemberB)
+	if !ok || len(b.Value) < 8 {
+		return p, false
+	}
+	count, n := binary.Uvarint(b.Value[8:])
+	if n <= 0 {
+		return p, false
+	}
+	at, m := binary.Varint(b.Value[8+n:])
+	if m <= 0 || 8+n+m != len(b.Value) || count > math.MaxUint32 {
+		return p, false
+	}
+	return record.ProducerState{Sequence: binary.BigEndian.Uint64(b.Value), Count: uint32(count), At: queue.Millis(at)}, true
+}
+
+func decodeHead(key meta.Key, f *fields) *record.Head {
+	h := &record.Head{
+		Segment: queue.SegmentID(strings.TrimPrefix(key.PK, record.HeadPK(""))),
+		Epoch:   queue.Epoch(f.uint(headEpoch)), Sealed: f.m[headSealed] != nil, FenceEpoch: f.optUint(headGate),
+		Range: queue.SlotRange{Lo: f.uint32(headLo), Hi: f.uint32(headHi)},
+		Start: f.offset(headStart), Next: f.offset(headNext), TailFirst: f.offset(headTailFirst),
+		Bytes: f.optUint(headBytes), Dropped: f.optUint(headDropped), LastAppend: f.millis(headLast),
+	}
+	for name := range f.m {
+		if trigger, ok := strings.CutPrefix(name, headAwake); ok {
+			if h.AwakeUntil == nil {
+				h.AwakeUntil = make(map[string]queue.Millis)
+			}
+			h.AwakeUntil[trigger] = f.millis(name)
+		}
+	}
+	h.Load.Commits = f.optUint(headCommits)
+	for i := range h.Load.Buckets {
+		h.Load.Buckets[i] = f.optUint(bucketName(i))
+	}
+	if tail := f.list(headTail); len(tail) > 0 {
+		h.Tail = make([]record.Ref, len(tail))
+		for i, v := range tail {
+			b, ok := v.(*types.AttributeValueMemberB)
+			if !ok {
+				f.fail(headTail)
+				return h
+			}
+			ref, err := record.DecodeRef(b.Value)
+			if err != nil && f.err == nil {
+				f.err = fmt.Errorf("ref %d: %w", i, err)
+			}
+			h.Tail[i] = ref
+		}
+	}
+	h.Producers, h.ProducersEvicted = f.producers(), f.m[headMoved] != nil
+	return h
+}
+
+func (f *fields) producers() record.Producers {
+	states := f.object(headProducers)
+	firsts := fields{m: f.object(headFirsts)}
+	if len(states) == 0 {
+		return nil
+	}
+	out := make(record.Producers, 0, len(states))
+	for _, id := range slices.Sorted(maps.Keys(states)) {
+		p, ok := decodeProducer(states[id])
+		if !ok {
+			f.fail(headProducers)
+		}
+		p.First = firsts.offset(id)
+		out = append(out, record.Producer{ID: id, ProducerState: p})
+	}
+	if firsts.err != nil {
+		f.fail(headFirsts)
+	}
+	return out
+}
+
+// headPlan is the update that carries out op on a head. last is the head as an earlier try found it; only a Trim needs it.
+func headPlan(op meta.Op, last *record.Head) *expr {
+	e := &expr{}
+	switch op := op.(type) {
+	case record.Append:
+		planAppend(e, op, last)
+	case record.Seal:
+		e.exists()
+		e.where(e.path(headEpoch), " = ", e.val(number(op.Epoch)))
+		e.setTo(e.path(headSealed), number(1))
+	case record.RaiseFenceEpoch:
+		e.exists()
+		planGate(e, op.FenceEpoch)
+	case record.MarkAwake:
+		if e.exists(); op.Until == 0 {
+			e.drop(e.path(headAwake + op.Trigger))
+		} else {
+			e.setTo(e.path(headAwake+op.Trigger), number(op.Until))
+		}
+	case record.CheckNext:
+		e.where("attribute_not_exists(", e.path(headSealed), ")")
+		e.where(e.path(headNext), " = ", e.val(number(op.Next)))
+	case record.Trim:
+		planTrim(e, op, last)
+	case record.Truncate:
+		start, dropped := e.path(headStart), e.path(headDropped)
+		from, bytes := e.val(number(op.Start)), e.val(number(op.Dropped))
+		e.where(start, " <= ", from)
+		e.where(e.path(headNext), " >= ", from)
+		e.where("(attribute_not_exists(", dropped, ") OR ", dropped, " <= ", bytes, ")")
+		if e.set = append(e.set, start+" = "+from); op.Dropped != 0 {
+			e.set = append(e.set, dropped+" = "+bytes)
+		}
+	case record.Touch:
+		// Not rounded: it is a bound, not a commit time.
+		e.exists()
+		e.where("attribute_not_exists(", e.path(headSealed), ")")
+		e.where(e.path(headLast), " < ", e.val(number(op.At)))
+		e.setTo(e.path(headLast), number(op.At))
+	}
+	return e
+}
+
+// planGate sets the gate of a head that has no higher one.
+func planGate(e *expr, gate uint64) {
+	path := e.path(headGate)
+	if gate == 0 {
+		e.where("attribute_not_exists(", path, ")")
+		return
+	}
+	v := e.val(number(gate))
+	e.where("(attribute_not_exists(", path, ") OR ", path, " <= ", v, ")")
+	e.set = append(e.set, path+" = "+v)
+}
+
+func planAppend(e *expr, a record.Append, last *record.Head) {
+	e.exists()
+	e.where("attribute_not_exists(", e.path(headSealed), ")")
+	e.where(e.path(headEpoch), " = ", e.val(number(a.Epoch)))
+	planGate(e, a.FenceEpoch)
+	if a.Next != nil {
+		e.where(e.path(headNext), " = ", e.val(number(*a.Next)))
+	}
+	if a.Deadline != 0 {
+		e.where(e.path(headLast), " <= ", e.val(number(a.Deadline)))
+	}
+	if a.SeenFrom != nil {
+		e.where(e.path(headTailFirst), " <= ", e.val(number(*a.SeenFrom)))
+	}
+	if a.Rolled != nil {
+		next := e.val(number(*a.Rolled))
+		e.where(e.path(headTailFirst), " = ", next)
+		e.where(e.path(headNext), " = ", next)
+		e.setTo(e.path(headTailFirst), number(*a.Rolled+queue.Offset(record.CountOf(a.Refs))))
+	} else {
+		planTail(e, a)
+	}
+
+	// LastAppend only grows: if it was later, it still is.
+	if at := roundUp(a.At); last == nil || last.LastAppend <= at {
+		v := e.val(number(at))
+		e.where(e.path(headLast), " <= ", v)
+		e.set = append(e.set, e.path(headLast)+" = "+v)
+	}
+	count := record.CountOf(a.Refs)
+	if a.Producer == nil {
+		e.where("attribute_not_exists(", e.path(headProducers, record.RetryMarker(&a.Refs[0])), ")")
+	}
+	if p := a.Producer; p != nil {
+		state, seq := e.path(headProducers, p.ID), e.val(binaryOf(sequenceBytes(p.Number)))
+		unknown := "attribute_not_exists(" + state + ")"
+		switch {
+		case record.IsRetryMarker(p.ID):
+			unknown += " AND size(" + e.path(headProducers) + ") < " + e.val(number(queue.MaxHeadProducers))
+		case a.SeenFrom == nil:
+			unknown += " AND attribute_not_exists(" + e.path(headMoved) + ")"
+		}
+		e.where("(", state, " < ", seq, " OR ", unknown, ")")
+		e.setTo(state, producerAttr(record.ProducerState{Sequence: p.Number, Count: uint32(count), At: a.At}))
+		// Operands are read before anything is written: this is the next offset before the append. (The 0 is for minidyn,
+		// where the two attributes would else share one number, which the ADD then changes.)
+		e.set = append(e.set, e.path(headFirsts, p.ID)+" = "+e.path(headNext)+" + "+e.val(number(0)))
+	}
+	var bytes uint64
+	for i := range a.Refs {
+		bytes += uint64(a.Refs[i].Bytes)
+	}
+	e.addTo(headNext, count)
+	e.addTo(headBytes, bytes)
+	e.addTo(headCommits, 1)
+	for i, n := range a.Buckets {
+		e.addTo(bucketName(i), uint64(n))
+	}
+}
+
+// planTail puts the refs of an append in the tail.
+func planTail(e *expr, a record.Append) {
+	tail, refs := e.path(headTail), refList(a.Refs)
+	if len(a.Refs) > 0 { // one NOT for all: an expression holds 4 KB and 300 operators
+		var there []string
+		for _, ref := range refs.(*types.AttributeValueMemberL).Value {
+			there = append(there, "contains("+tail+", "+e.val(ref)+")")
+		}
+		e.where("NOT (", strings.Join(there, " OR "), ")")
+	}
+	e.where("size(", tail, ") <= ", e.val(number(queue.MaxTailRefs-len(a.Refs))))
+	e.set = append(e.set, tail+" = list_append("+tail+", "+e.val(refs)+")")
+}
+
+func planTrim(e *expr, t record.Trim, h *record.Head) {
+	e.where(e.path(headTailFirst), " = ", e.val(number(t.First)))
+	tail := e.path(headTail)
+	e.where("size(", tail, ") >= ", e.val(number(t.Count)))
+	for i := t.Count - 1; i >= 0; i-- { // from the end, because emulators shift the rest after each
+		e.drop(tail + "[" + strconv.Itoa(i) + "]")
+	}
+	// The refs after First are known: what is at an offset never changes.
+	e.setTo(e.path(headTailFirst), number(t.First+queue.Offset(record.CountOf(h.Tail[:t.Count]))))
+	if t.ProducersEvicted {
+		e.setTo(e.path(headMoved), number(1))
+	}
+	for _, p := range t.Evict {
+		if now, known := h.Producers.Get(p.ID); !known || now != p.ProducerState {
+			continue // it has appended since
+		}
+		state := e.path(headProducers, p.ID)
+		e.where(state, " = ", e.val(producerAttr(p.ProducerState)))
+		e.drop(state)
+		e.drop(e.path(headFirsts, p.ID))
+	}
+}

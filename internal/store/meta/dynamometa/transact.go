@@ -1,0 +1,360 @@
+package dynamometa
+
+import (
+	"context"
+	"errors"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Transact implements meta.Store: one TransactWriteItems, at twice the write units. The records of a Trim, Touch, Truncate,
+// RaiseFenceEpoch, AckUpdate and ClaimUpdate are read just before it, unless the Trim's caller has seen the head. DynamoDB's answer holds no items, so
+// the head of each Append and Seal is read after it, and the result's Item may include later appends. The Item of
+// the others is the record as it was read, with the op's change, and may lack concurrent changes; what the op depends on
+// cannot have changed.
+func (s *Store) Transact(ctx context.Context, ops []meta.Op) (_ []meta.Result, err error) {
+	ctx, end := queue.StoreOperation(ctx, 0)
+	defer end(&err)
+	if err := record.ValidateTransaction(ops); err != nil {
+		return nil, err
+	}
+	for _, op := range ops {
+		if a, ok := op.(record.Append); ok {
+			if err := checkAppend(a); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if err := meta.Canceled(ctx, "transact"); err != nil {
+		return nil, err
+	}
+	t := &transaction{store: s, ops: ops, found: make([]*stored, len(ops))}
+	for i, op := range ops {
+		if trim, ok := op.(record.Trim); ok {
+			if seen := seenBy(trim); seen != nil {
+				t.found[i] = &stored{item: &meta.Item{Record: seen}}
+			}
+		}
+	}
+	for n := range s.opts.Tries {
+		done, err := t.once(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if done {
+			return t.answer(ctx)
+		}
+		if !pause(ctx, n+firstPause*t.throttled) {
+			return nil, meta.Canceled(ctx, "transact") // nothing is on its way
+		}
+	}
+	return nil, contended("transact", ops[0].Target().String(), nil)
+}
+
+// maxThrottled is how often a throttled transaction is made again. For all other requests the client does that by itself.
+const maxThrottled = 2
+
+// transaction is a Transact under way.
+type transaction struct {
+	store *Store
+	ops   []meta.Op
+	// throttled counts the attempts that were throttled.
+	throttled int
+	// found holds the records that the ops are stated for; nil where none is needed, or it is still to be read.
+	found   []*stored
+	results []meta.Result
+	items   []types.TransactWriteItem
+	// owner is the op that each item belongs to.
+	owner []int
+}
+
+// once reads what is to be read and makes one attempt. Not done and no error asks for another.
+func (t *transaction) once(ctx context.Context) (done bool, err error) {
+	for i, op := range t.ops {
+		if t.found[i] == nil && wantsRead(op) {
+			cur, err := t.store.get(ctx, op.Name(), op.Target())
+			if err != nil {
+				return false, err
+			}
+			t.found[i] = &cur
+		}
+		if t.found[i] != nil {
+			if _, _, err := op.Change(t.found[i].item); err != nil {
+				return false, t.firstRefusal(ctx, i, err)
+			}
+		}
+	}
+	if err := t.state(); err != nil {
+		return false, err
+	}
+	c := &call{op: "transact", subject: t.ops[0].Target().String(), write: true}
+	t.store.stats.requests.Add(1)
+	out, err := t.store.api.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{
+		TransactItems: t.items, ReturnConsumedCapacity: types.ReturnConsumedCapacityTotal,
+	}, c.watch)
+	if err == nil {
+		t.store.wrote(out.ConsumedCapacity...)
+		return true, nil
+	}
+	var canceled *types.TransactionCanceledException
+	if !errors.As(err, &canceled) {
+		if conflicted(err) && !c.lost {
+			return false, nil
+		}
+		return false, c.fail(ctx, err)
+	}
+	if err = t.canceled(ctx, canceled.CancellationReasons, c.fail(ctx, err)); c.lost {
+		// The attempt whose answer was lost may have done it all.
+		return false, c.unknown(err)
+	}
+	return false, err
+}
+
+// wantsRead reports whether a transaction needs op's record before it.
+func wantsRead(op meta.Op) bool {
+	switch op := op.(type) {
+	case record.Trim, record.AckUpdate, record.Touch, record.Truncate, record.RaiseFenceEpoch, record.MarkAwake:
+		return true
+	case record.ClaimUpdate:
+		return op.Create == nil
+	}
+	return false
+}
+
+// firstRefusal is the error if op i is refused by what was read. It has to be the first refusal of the transaction, so the
+// records of the ops before it are checked, too.
+func (t *transaction) firstRefusal(ctx context.Context, i int, refusal error) error {
+	for j, op := range t.ops[:i] {
+		if wantsRead(op) {
+			continue // has been looked at
+		}
+		cur, err := t.store.get(ctx, op.Name(), op.Target())
+		if err != nil {
+			return err
+		}
+		if _, _, err := op.Change(cur.item); err != nil {
+			return record.WithIndex(err, j)
+		}
+	}
+	return record.WithIndex(refusal, i)
+}
+
+// state makes the items of all ops, and the results as far as they are known before.
+func (t *transaction) state() error {
+	t.items, t.owner = t.items[:0], t.owner[:0]
+	t.results = make([]meta.Result, len(t.ops))
+	for i, op := range t.ops {
+		if a, ok := op.(record.Append); ok && a.Payload != nil {
+			w, err := payloadWrite(a.Payload)
+			if err != nil {
+				return err
+			}
+			// An existing payload must not cancel the transaction: it is the same.
+			w.cond[0] += " OR " + w.path(attrFrame) + " = " + w.val(w.put[attrFrame])
+			t.add(i, w)
+		}
+		w, err := t.write(i, op)
+		if err != nil {
+			return err
+		}
+		t.add(i, w)
+	}
+	return nil
+}
+
+// write states op i, and works out its result where that is known before.
+func (t *transaction) write(i int, op meta.Op) (*write, error) {
+	cur := t.found[i]
+	w, err := state(op, cur)
+	if err != nil {
+		return nil, err
+	}
+	if !wantsRead(op) {
+		t.results[i] = w.res
+		return w, nil
+	}
+	next, res, err := op.Change(cur.item)
+	if err != nil {
+		return nil, err
+	}
+	switch op.(type) {
+	case record.Trim, record.Touch, record.Truncate, record.RaiseFenceEpoch, record.MarkAwake:
+		raw, err := encodeItem(next)
+		if err != nil {
+			return nil, err
+		}
+		if res.Item.Size = sizeOf(raw); next == cur.item {
+			w = &write{key: w.key, check: true, expr: &expr{}}
+			w.exists()
+		}
+	default:
+		res = sized(res, next)
+	}
+	t.results[i] = res
+	return w, nil
+}
+
+func (t *transaction) add(i int, w *write) {
+	const allOld = types.ReturnValuesOnConditionCheckFailureAllOld
+	table := aws.String(t.store.table)
+	var item types.TransactWriteItem
+	switch {
+	case w.put != nil:
+		item.Put = &types.Put{
+			TableName: table, Item: w.put, ConditionExpression: w.condition(),
+			ExpressionAttributeNames: w.names, ExpressionAttributeValues: w.vals, ReturnValuesOnConditionCheckFailure: allOld,
+		}
+	case w.check:
+		item.ConditionCheck = &types.ConditionCheck{
+			TableName: table, Key: keyAttrs(w.key), ConditionExpression: w.condition(),
+			ExpressionAttributeNames: w.names, ExpressionAttributeValues: w.vals, ReturnValuesOnConditionCheckFailure: allOld,
+		}
+	case w.del:
+		item.Delete = &types.Delete{
+			TableName: table, Key: keyAttrs(w.key), ConditionExpression: w.condition(),
+			ExpressionAttributeNames: w.names, ExpressionAttributeValues: w.vals, ReturnValuesOnConditionCheckFailure: allOld,
+		}
+	default:
+		item.Update = &types.Update{
+			TableName: table, Key: keyAttrs(w.key), ConditionExpression: w.condition(), UpdateExpression: w.update(),
+			ExpressionAttributeNames: w.names, ExpressionAttributeValues: w.vals, ReturnValuesOnConditionCheckFailure: allOld,
+		}
+	}
+	t.items, t.owner = append(t.items, item), append(t.owner, i)
+}
+
+// canceled finds out why a transaction was canceled; nil if it is to be tried again. other is the error for reasons that
+// are neither conditions nor conflicts.
+func (t *transaction) canceled(ctx context.Context, reasons []types.CancellationReason, other error) error {
+	found := make([]*stored, len(t.ops))
+	again := false
+	var throttled error
+	for j, reason := range reasons {
+		if j >= len(t.owner) {
+			break
+		}
+		i := t.owner[j]
+		op := t.ops[i]
+		switch code := aws.ToString(reason.Code); code {
+		case "", "None":
+		case "ConditionalCheckFailed":
+			if t.items[j].Put != nil && op.Target() != keyOf(t.items[j].Put.Item) {
+				return &queue.Error{
+					Op: op.Name(), Subject: op.Target().String(), Kind: queue.KindCorrupt,
+					Message: "another payload stands under the payload's id",
+				}
+			}
+			got, err := decodeItem(op.Target(), reason.Item)
+			if err != nil {
+				return err
+			}
+			if found[i], err = t.store.judge(ctx, op, got); err != nil {
+				return record.WithIndex(err, i)
+			}
+			again = true
+		case "TransactionConflict":
+			again = true
+		case "ProvisionedThroughputExceeded", "ThrottlingError":
+			throttled = t.reason(op, code, aws.ToString(reason.Message), other)
+		default:
+			return t.reason(op, code, aws.ToString(reason.Message), other)
+		}
+	}
+	if throttled != nil {
+		if t.throttled++; t.throttled > maxThrottled {
+			return throttled
+		}
+		again = true
+	}
+	if !again {
+		return other
+	}
+	t.found = found // the others are read again
+	return nil
+}
+
+func (t *transaction) reason(op meta.Op, code, message string, other error) error {
+	e := &queue.Error{Op: op.Name(), Subject: op.Target().String(), Kind: queue.KindInternal, Err: other}
+	switch code {
+	case "ProvisionedThroughputExceeded", "ThrottlingError":
+		e.Kind = queue.KindThrottled
+	case "ItemCollectionSizeLimitExceeded":
+		e.Kind = queue.KindFull
+	case "ValidationError":
+		if isTooLarge(message) {
+			e.Kind = queue.KindTooLarge
+		}
+	}
+	return e
+}
+
+// answer completes the results of a transaction that was carried out.
+func (t *transaction) answer(ctx context.Context) ([]meta.Result, error) {
+	for i, op := range t.ops {
+		a, isAppend := op.(record.Append)
+		switch op.(type) {
+		case record.Append, record.Seal:
+		default:
+			continue
+		}
+		cur, err := t.store.get(ctx, op.Name(), op.Target())
+		if err == nil && cur.item == nil {
+			err = meta.NotFound(op.Target())
+		}
+		if err == nil {
+			t.results[i].Item = *cur.item
+		}
+		if err == nil && isAppend {
+			t.results[i].Offset, err = t.store.offsetOf(ctx, a, cur)
+		}
+		if err != nil {
+			return nil, &queue.Error{
+				Op: op.Name(), Subject: op.Target().String(), Kind: queue.KindOutcomeUnknown,
+				Message: "the transaction is carried out, but its result could not be read", Err: err,
+			}
+		}
+	}
+	return t.results, nil
+}
+
+// offsetOf finds the refs of an append that was carried out: in the tail, or, if that was rolled since, in one of the
+// newest pages.
+func (s *Store) offsetOf(ctx context.Context, a record.Append, cur stored) (queue.Offset, error) {
+	head, ok := cur.item.Record.(*record.Head)
+	if !ok {
+		return 0, meta.NotFound(a.Target())
+	}
+	switch {
+	case len(a.Refs) == 0:
+		return head.Next, nil
+	case a.Rolled != nil:
+		return *a.Rolled, nil
+	}
+	if off, _, ok := head.Find(a.Refs[0].ID, a.Refs[0].First); ok {
+		return off, nil
+	}
+	const pages = 8
+	from := record.PagesFrom(a.Segment, 0, pages)
+	from.Reverse = true
+	page, err := s.Query(ctx, from)
+	if err != nil {
+		return 0, err
+	}
+	for _, item := range page.Items {
+		p, ok := item.Record.(*record.RefPage)
+		if !ok {
+			continue
+		}
+		rolled := record.Head{TailFirst: p.First, Tail: p.Refs}
+		if off, _, ok := rolled.Find(a.Refs[0].ID, a.Refs[0].First); ok {
+			return off, nil
+		}
+	}
+	return 0, meta.NotFound(a.Target())
+}

@@ -1,0 +1,419 @@
+package record
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// binaryRecord is a record with a binary body: one that is written often, or large. What its key says is not in the
+// body.
+type binaryRecord interface {
+	meta.Record
+	// setKey fills in what key says; false if it is no key of this kind.
+	setKey(key meta.Key) bool
+	code(c *coder)
+}
+
+var errWrongKey = errors.New("the key belongs to no record of this kind")
+
+// Which fields of a ref are present. The numbers are stored.
+const (
+	refInline = 1 << iota
+	refPos
+	refFirst
+	refPrefix
+	refCRC
+	refHasCRC
+	refVisible
+	refTTL
+	refMinExpires
+	refMaxExpires
+	refSlot
+	refKey
+	refHeaders
+	refTotal
+	refReference
+	refKnownFlags = 1<<iota - 1
+)
+
+func refFlags(r *Ref) (flags uint64) {
+	for i, present := range [...]bool{
+		r.Inline, r.Pos != 0, r.First != 0, r.Prefix != 0, r.CRC != 0, r.HasCRC, r.Visible != 0, r.DefaultTTL != 0, r.MinExpires != 0,
+		r.MaxExpires != 0, r.Slot != 0, r.Key != nil, r.Headers != nil, r.Total != 0, r.Reference != RefID{},
+	} {
+		if present {
+			flags |= 1 << i
+		}
+	}
+	return flags
+}
+
+// minRefBytes is the least that an encoded ref takes: kind, flags, id and five numbers.
+const minRefBytes = 1 + 1 + len(RefID{}) + 5
+
+// AppendRef appends the stored form of a ref. It does not depend on other refs, and equal refs give equal bytes, so
+// that a store can look for a ref by its bytes.
+func AppendRef(dst []byte, r *Ref) []byte {
+	c := coder{b: dst}
+	c.ref(r)
+	return c.b
+}
+
+// DecodeRef reads what AppendRef wrote, to the last byte of data. Every failure is KindCorrupt.
+func DecodeRef(data []byte) (ref Ref, err error) {
+	c := coder{b: data, reading: true}
+	c.ref(&ref)
+	if err := c.end(); err != nil {
+		return Ref{}, &queue.Error{Op: "decode ref", Kind: queue.KindCorrupt, Err: err}
+	}
+	return ref, nil
+}
+
+func (c *coder) ref(r *Ref) {
+	flags := refFlags(r)
+	number(c, &r.Kind)
+	c.flags(&flags, refKnownFlags)
+	if c.reading {
+		r.Inline, r.HasCRC = flags&refInline != 0, flags&refHasCRC != 0
+	}
+	c.raw(r.ID[:])
+	text(c, &r.Object)
+	number(c, &r.Len)
+	number(c, &r.Count)
+	distance(c, &r.Created, 0)
+	number(c, &r.Bytes)
+	if flags&refPos != 0 {
+		number(c, &r.Pos)
+	}
+	if flags&refFirst != 0 {
+		number(c, &r.First)
+	}
+	if flags&refPrefix != 0 {
+		number(c, &r.Prefix)
+	}
+	if flags&refCRC != 0 {
+		var sum [4]byte
+		binary.BigEndian.PutUint32(sum[:], r.CRC)
+		if c.raw(sum[:]); c.reading {
+			r.CRC = binary.BigEndian.Uint32(sum[:])
+		}
+	}
+	if flags&refVisible != 0 {
+		distance(c, &r.Visible, r.Created)
+	}
+	if flags&refTTL != 0 {
+		distance(c, &r.DefaultTTL, 0)
+	}
+	if flags&refMinExpires != 0 {
+		distance(c, &r.MinExpires, r.Created)
+	}
+	if flags&refMaxExpires != 0 {
+		distance(c, &r.MaxExpires, r.Created)
+	}
+	if flags&refSlot != 0 {
+		number(c, &r.Slot)
+	}
+	if flags&refKey != 0 {
+		c.data(&r.Key)
+	}
+	if flags&refHeaders != 0 {
+		c.data(&r.Headers)
+	}
+	if flags&refTotal != 0 {
+		number(c, &r.Total)
+	}
+	if flags&refReference != 0 {
+		c.raw(r.Reference[:])
+	}
+}
+
+// The flags of a head's body. The numbers are stored.
+const (
+	headSealed = 1 << iota
+	headTotals // no longer written: messages and bytes, which Next and Bytes say, and the load's buckets
+	headLoad
+	headMoved // a program that does not know it would take a producer's sequence twice, and refuses the head
+	headDropped
+	headGate
+	headAwake
+	headKnownFlags = 1<<iota - 1
+)
+
+func (h *Head) setKey(key meta.Key) (ok bool) {
+	segment, ok := strings.CutPrefix(key.PK, HeadPK(""))
+	h.Segment = queue.SegmentID(segment)
+	return ok
+}
+
+func (h *Head) code(c *coder) {
+	var flags uint64
+	if h.Sealed {
+		flags |= headSealed
+	}
+	if h.Load != (Load{}) {
+		flags |= headLoad
+	}
+	if h.ProducersEvicted {
+		flags |= headMoved
+	}
+	if h.Dropped != 0 {
+		flags |= headDropped
+	}
+	if h.FenceEpoch != 0 {
+		flags |= headGate
+	}
+	if len(h.AwakeUntil) > 0 {
+		flags |= headAwake
+	}
+	if c.flags(&flags, headKnownFlags); c.reading {
+		h.Sealed, h.ProducersEvicted = flags&headSealed != 0, flags&headMoved != 0
+	}
+	number(c, &h.Epoch)
+	number(c, &h.Range.Lo)
+	number(c, &h.Range.Hi)
+	number(c, &h.Start)
+	number(c, &h.Next)
+	number(c, &h.Bytes)
+	number(c, &h.TailFirst)
+	distance(c, &h.LastAppend, 0)
+	buckets := func() {
+		for i := range h.Load.Buckets {
+			number(c, &h.Load.Buckets[i])
+		}
+	}
+	if flags&headTotals != 0 {
+		var messages, bytes uint64
+		number(c, &messages)
+		number(c, &bytes)
+		buckets()
+	}
+	if flags&headLoad != 0 {
+		number(c, &h.Load.Commits)
+		buckets()
+	}
+	if flags&headDropped != 0 {
+		number(c, &h.Dropped)
+	}
+	if flags&headGate != 0 {
+		number(c, &h.FenceEpoch)
+	}
+	if flags&headAwake != 0 {
+		h.codeAwake(c)
+	}
+	list(c, &h.Producers, 5, func(p *Producer) {
+		text(c, &p.ID)
+		number(c, &p.Sequence)
+		number(c, &p.First)
+		number(c, &p.Count)
+		distance(c, &p.At, h.LastAppend)
+	})
+	for i := 1; c.reading && i < len(h.Producers); i++ {
+		if h.Producers[i-1].ID >= h.Producers[i].ID {
+			c.fail(errors.New("the producers are out of order"))
+		}
+	}
+	c.tail(&h.Tail)
+}
+
+func (h *Head) codeAwake(c *coder) {
+	if c.reading {
+		h.AwakeUntil = make(map[string]queue.Millis)
+	}
+	triggers := slices.Sorted(maps.Keys(h.AwakeUntil))
+	list(c, &triggers, 2, func(id *string) {
+		until := h.AwakeUntil[*id]
+		text(c, id)
+		if distance(c, &until, h.LastAppend); c.reading {
+			h.AwakeUntil[*id] = until
+		}
+	})
+	if len(triggers) == 0 {
+		c.fail(errors.New("the awake marks are missing"))
+	}
+}
+
+func (p *RefPage) setKey(key meta.Key) bool {
+	segment, ok := strings.CutPrefix(key.PK, HeadPK(""))
+	digits, isPage := strings.CutPrefix(key.SK, pagePrefix)
+	first, err := strconv.ParseUint(digits, 16, 64)
+	p.Segment, p.First = queue.SegmentID(segment), queue.Offset(first)
+	return ok && isPage && err == nil
+}
+
+func (p *RefPage) code(c *coder) {
+	distance(c, &p.Rolled, 0)
+	list(c, &p.Refs, minRefBytes, c.ref)
+}
+
+func (p *Payload) setKey(key meta.Key) bool {
+	p.ID = key.SK
+	return true // decodeFrame compares the keys
+}
+
+func (p *Payload) code(c *coder) {
+	if c.reading {
+		p.Data = make([]byte, len(c.b))
+	}
+	c.raw(p.Data)
+}
+
+func (c *Cursor) setKey(key meta.Key) bool {
+	ids, ok := strings.CutPrefix(key.PK, "c/")
+	slash := strings.LastIndexByte(ids, '/')
+	if !ok || slash < 0 {
+		return false
+	}
+	c.Subscription, c.Segment = queue.SubscriptionID(ids[:slash]), queue.SegmentID(ids[slash+1:])
+	c.Leaf, _ = strings.CutPrefix(key.SK, leafPrefix)
+	if c.Leaf == key.SK {
+		c.Leaf = ""
+	}
+	return true // decodeFrame compares the keys
+}
+
+// offsets codes a range by its distance from an offset and its length.
+func (c *coder) offsets(r *OffsetRange, from queue.Offset) {
+	lo, n := r.Lo-from, r.Hi-r.Lo
+	number(c, &lo)
+	number(c, &n)
+	if c.reading {
+		r.Lo, r.Hi = from+lo, from+lo+n
+	}
+}
+
+// code stores offsets as distances from the committed one, and times as distances from the time stored before: claims
+// made together expire together.
+func (c *Cursor) code(w *coder) {
+	if !w.reading && strings.Contains(string(c.Segment), "/") {
+		w.fail(queue.Invalid("segment", nil, "holds a slash")) // only the key says where the subscription's id ends
+		return
+	}
+	number(w, &c.Committed)
+	number(w, &c.Next)
+	var last queue.Millis
+	claims := sortedClaims(c.Claims)
+	list(w, &claims, len(queue.ClaimID{})+2, func(cl *Claim) {
+		w.raw(cl.ID[:])
+		number(w, &cl.Attempt)
+		list(w, &cl.Parts, 3, func(p *Part) {
+			w.offsets(&p.OffsetRange, c.Committed)
+			distance(w, &p.Expires, last)
+			last = p.Expires
+		})
+	})
+	from := c.Committed
+	list(w, &c.Done, 2, func(d *OffsetRange) {
+		w.offsets(d, from)
+		from = d.Hi
+	})
+	list(w, &c.Retries, 5, func(r *Retry) {
+		w.offsets(&r.OffsetRange, c.Committed)
+		attempts := uint64(r.Attempts) << 1
+		if r.Isolate {
+			attempts |= 1
+		}
+		number(w, &attempts)
+		if attempts>>33 != 0 {
+			w.fail(errOverflow)
+		}
+		if w.reading {
+			r.Attempts, r.Isolate = uint32(attempts>>1), attempts&1 != 0
+		}
+		distance(w, &r.NotBefore, last)
+		last = r.NotBefore
+		text(w, &r.Reason)
+	})
+	c.codeOptional(w, claims)
+	if w.reading && len(claims) > 0 {
+		c.Claims = make(map[queue.ClaimID]Claim, len(claims))
+		for _, cl := range claims {
+			c.Claims[cl.ID] = cl
+		}
+	}
+}
+
+// codeOptional codes the parts that a body ends before if it has no use for them.
+func (c *Cursor) codeOptional(w *coder, claims []Claim) {
+	stamped := slices.ContainsFunc(claims, func(cl Claim) bool { return cl.FirstDelivered != 0 }) ||
+		slices.ContainsFunc(c.Retries, func(r Retry) bool { return r.FirstDelivered != 0 })
+	// A program that knows of no leaves refuses a cursor that has some: it would take what they hold for done.
+	if w.reading && len(w.b) > 0 || c.Leaves != (Leaves{}) || stamped {
+		number(w, &c.Leaves.Version)
+		number(w, &c.Leaves.End)
+		number(w, &c.LeafClaims)
+	}
+	if w.reading && len(w.b) > 0 || stamped {
+		for i := range claims {
+			number(w, &claims[i].FirstDelivered)
+		}
+		for i := range c.Retries {
+			number(w, &c.Retries[i].FirstDelivered)
+		}
+	}
+}
+
+func sortedClaims(claims map[queue.ClaimID]Claim) []Claim {
+	out := make([]Claim, 0, len(claims))
+	for id, cl := range claims {
+		cl.ID = id
+		out = append(out, cl)
+	}
+	slices.SortFunc(out, func(a, b Claim) int { return bytes.Compare(a.ID[:], b.ID[:]) })
+	return out
+}
+
+func (d *Delayed) setKey(key meta.Key) bool {
+	ids, ok := strings.CutPrefix(key.PK, "d/")
+	slash := strings.LastIndexByte(ids, '/')
+	at, id, cut := strings.Cut(key.SK, "/")
+	if !ok || slash < 0 || !cut {
+		return false
+	}
+	shard, err1 := strconv.Atoi(ids[slash+1:])
+	visible, err2 := strconv.ParseInt(at, 10, 64)
+	d.Topic, d.Shard, d.Visible, d.ID = queue.TopicID(ids[:slash]), shard, queue.Millis(visible), queue.EntryID(id)
+	return err1 == nil && err2 == nil
+}
+
+func (d *Delayed) code(c *coder) {
+	c.ref(&d.Ref)
+	var slot queue.Slot
+	list(c, &d.Slots, 1, func(s *queue.Slot) {
+		distance(c, s, slot)
+		slot = *s
+	})
+	list(c, &d.Sizes, 1, func(n *uint32) { number(c, n) })
+	var gone uint32
+	list(c, &d.Removed, 1, func(g *uint32) {
+		distance(c, g, gone)
+		gone = *g
+	})
+	const moved, purges = 1, 2
+	var flags uint64
+	if d.Home != nil {
+		flags |= moved
+	}
+	if d.Purges != 0 {
+		flags |= purges
+	}
+	if c.flags(&flags, moved|purges); flags&purges != 0 {
+		number(c, &d.Purges)
+	}
+	if flags&moved == 0 {
+		return
+	}
+	if c.reading {
+		d.Home = new(queue.DelayedID)
+	}
+	distance(c, &d.Home.Visible, d.Visible)
+	text(c, &d.Home.Entry)
+	number(c, &d.Home.Index)
+}

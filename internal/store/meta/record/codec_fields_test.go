@@ -1,0 +1,119 @@
+package record_test
+
+import (
+	"math/rand/v2"
+	"reflect"
+	"strconv"
+	"testing"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// TestNoFieldIsLost fills every field of every record with values of its own and holds that they come
+// back: a field that is added to a record and not to its codec is found here.
+func TestNoFieldIsLost(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 2))
+	for _, rec := range []meta.Record{
+		new(record.Name), new(record.Topic), new(record.Segment), new(record.Head), new(record.RefPage), new(record.Payload),
+		new(record.Subscription), new(record.Cursor), new(record.Delayed), new(record.Forward), new(record.Attempt),
+		new(record.Lease), new(record.Work), new(record.Garbage), new(record.ObjectReference), new(record.ObjectRelease), new(record.Tombstone), new(record.Progress),
+		new(record.RebalanceRequest), new(record.LoadSample), new(record.Event),
+		new(record.Removal), new(record.ProducerRecord), new(record.ArchivedSegment), new(record.Archive),
+		new(record.RetentionWork), new(record.Retained), new(record.FilesCheckpoint),
+	} {
+		t.Run(rec.Kind().String(), func(t *testing.T) {
+			for range 100 {
+				v := reflect.ValueOf(rec).Elem()
+				v.SetZero()
+				fill(t, rng, v)
+				switch r := rec.(type) {
+				case *record.Cursor:
+					rekey(r)
+				case *record.Head:
+					r.Producers = inOrder(r.Producers)
+				}
+				item := meta.Item{Record: rec, Version: meta.Version(rng.Uint64())}
+				data, err := record.Encode(nil, &item)
+				if err != nil {
+					t.Fatal(err)
+				}
+				item.Size = len(data)
+				got, err := record.Decode(rec.Key(), data)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if !reflect.DeepEqual(got, item) {
+					t.Fatalf("comes back as\n%+v\nwas\n%+v", got.Record, rec)
+				}
+			}
+		})
+	}
+}
+
+// rekey files claims under their own ids, as the contract has it.
+func rekey(c *record.Cursor) {
+	claims := make(map[queue.ClaimID]record.Claim)
+	for _, cl := range c.Claims {
+		claims[cl.ID] = cl
+	}
+	c.Claims = claims
+}
+
+// inOrder gives producers the order of their ids, as the contract has it.
+func inOrder(list record.Producers) (out record.Producers) {
+	for _, p := range list {
+		out = out.With(p.ID, p.ProducerState)
+	}
+	return out
+}
+
+// fill gives every field in v, at any depth, a value that is not zero.
+func fill(t *testing.T, rng *rand.Rand, v reflect.Value) {
+	t.Helper()
+	if f, ok := v.Addr().Interface().(*queue.HeaderFilter); ok { // its conditions nest without end
+		value := strconv.Itoa(rng.Int())
+		*f = queue.HeaderFilter{"kind": {{Equals: &value}, {Not: queue.Conditions{{Prefix: &value}}}}}
+		return
+	}
+	bits := uint(v.Type().Size() * 8)
+	switch v.Kind() {
+	case reflect.Bool:
+		v.SetBool(true)
+	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
+		v.SetInt(1 + int64(rng.Uint64()>>(65-bits+uint(rng.IntN(int(bits)-8)))&(1<<48-1)))
+	case reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
+		v.SetUint(1 + rng.Uint64()>>(65-bits))
+	case reflect.Float32:
+		v.SetFloat(float64(rng.Float32() * 1e6))
+	case reflect.String:
+		v.SetString("x" + strconv.FormatUint(rng.Uint64()>>rng.IntN(64), 36))
+	case reflect.Array:
+		for i := range v.Len() {
+			fill(t, rng, v.Index(i))
+		}
+	case reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 1+rng.IntN(3), 3))
+		for i := range v.Len() {
+			fill(t, rng, v.Index(i))
+		}
+	case reflect.Map:
+		v.Set(reflect.MakeMap(v.Type()))
+		for range 1 + rng.IntN(3) {
+			key, value := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
+			fill(t, rng, key)
+			fill(t, rng, value)
+			v.SetMapIndex(key, value)
+		}
+	case reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		fill(t, rng, v.Elem())
+	case reflect.Struct:
+		for i := range v.NumField() {
+			fill(t, rng, v.Field(i))
+		}
+	default:
+		t.Fatalf("a field of kind %v: teach fill about it", v.Kind())
+	}
+}

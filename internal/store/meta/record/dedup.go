@@ -1,0 +1,127 @@
+package record
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const dedupPrefix = "dd/"
+
+// Dedup reserves a dedup id for one commit. It is put before the commit is sent (docs/internals/decisions/0046).
+type Dedup struct {
+	Topic queue.TopicID
+	// Hash stands for the id.
+	Hash   string
+	Commit DedupCommit
+	// Index is the message's place in the commit, or in its Entry if it is delayed.
+	Index uint32
+	Entry queue.EntryID
+	// Visible and Expires are the message's.
+	Visible, Expires queue.Millis
+}
+
+// DedupCommit is what it takes to find or to fence a commit of messages with dedup ids.
+type DedupCommit struct {
+	Producer Sequence
+	// Created is the commit time, Until the end of the window.
+	Created, Until queue.Millis
+	// Segment, Epoch and Gate are those of the Append, Ref and First those of its first ref. All are zero for a transaction
+	// of delayed entries.
+	Segment    queue.SegmentID
+	Epoch      queue.Epoch
+	FenceEpoch uint64
+	Ref        RefID
+	First      uint32
+}
+
+// expires leaves time for the retries of a guarded call, which judge the window by the time of its first try.
+func (c DedupCommit) expires() queue.Millis {
+	return c.Until.Add(queue.ProducerWindow + queue.ClockSlack)
+}
+
+// Outcome is the commit's outcome if it has stored nothing.
+func (c DedupCommit) Outcome(topic queue.TopicID) *DedupOutcome {
+	name := string(c.Segment) + "/" + c.Producer.ID + "/" + strconv.FormatUint(c.Producer.Number, 10)
+	return &DedupOutcome{Topic: topic, Commit: name, Expires: c.expires()}
+}
+
+// DedupKey is the key of a dedup id's record.
+func DedupKey(topic queue.TopicID, hash string) meta.Key {
+	return meta.Key{dedupPrefix + string(topic) + "/" + hash, "id"}
+}
+
+func splitDedupKey(key meta.Key) (topic queue.TopicID, name string) {
+	id, name, _ := strings.Cut(strings.TrimPrefix(key.PK, dedupPrefix), "/")
+	return queue.TopicID(id), name
+}
+
+// Key implements Record.
+func (d *Dedup) Key() meta.Key { return DedupKey(d.Topic, d.Hash) }
+
+// Kind implements Record.
+func (d *Dedup) Kind() meta.Kind { return meta.KindDedup }
+
+// ExpiresAt implements Expiring.
+func (d *Dedup) ExpiresAt() queue.Millis { return d.Commit.expires() }
+
+func (d *Dedup) setKey(key meta.Key) bool {
+	d.Topic, d.Hash = splitDedupKey(key)
+	return d.Key() == key
+}
+
+func (d *Dedup) code(c *coder) {
+	text(c, &d.Commit.Producer.ID)
+	number(c, &d.Commit.Producer.Number)
+	number(c, &d.Commit.Created)
+	number(c, &d.Commit.Until)
+	text(c, &d.Commit.Segment)
+	number(c, &d.Commit.Epoch)
+	number(c, &d.Commit.FenceEpoch)
+	c.raw(d.Commit.Ref[:])
+	number(c, &d.Commit.First)
+	number(c, &d.Index)
+	text(c, &d.Entry)
+	number(c, &d.Visible)
+	number(c, &d.Expires)
+}
+
+// DedupOutcome says what became of a DedupCommit. Immutable.
+type DedupOutcome struct {
+	Topic  queue.TopicID
+	Commit string
+	// Stored: the messages are in, in a segment from Offset on. Otherwise they never will be.
+	Stored  bool
+	Offset  queue.Offset
+	Expires queue.Millis
+}
+
+// Key implements Record.
+func (o *DedupOutcome) Key() meta.Key {
+	return meta.Key{dedupPrefix + string(o.Topic) + "/" + o.Commit, "outcome"}
+}
+
+// Kind implements Record.
+func (o *DedupOutcome) Kind() meta.Kind { return meta.KindDedupOutcome }
+
+// ExpiresAt implements Expiring.
+func (o *DedupOutcome) ExpiresAt() queue.Millis { return o.Expires }
+
+func (o *DedupOutcome) setKey(key meta.Key) bool {
+	o.Topic, o.Commit = splitDedupKey(key)
+	return o.Key() == key
+}
+
+func (o *DedupOutcome) code(c *coder) {
+	var stored uint64
+	if o.Stored {
+		stored = 1
+	}
+	if c.flags(&stored, 1); c.reading {
+		o.Stored = stored == 1
+	}
+	number(c, &o.Offset)
+	number(c, &o.Expires)
+}

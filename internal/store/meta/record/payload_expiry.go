@@ -1,0 +1,71 @@
+package record
+
+import (
+	"context"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// PayloadExpiry says whether a store deletes payload records at the time in their IDs (docs/internals/decisions/0030). The zero value
+// describes a store that does, such as DynamoDB with its TTL.
+type PayloadExpiry struct {
+	// Disabled means that payload records stay until the compactor deletes them. New records get IDs without an expiry.
+	Disabled bool
+	// SweptUntil is set with Disabled if an earlier version, which did expire payload records, has used the store. The records
+	// that expired up to this time are deleted.
+	SweptUntil queue.Millis
+}
+
+// GoneAt is Ref.GoneAt on this store: 0 if the bytes of the ref stay until the compactor deletes them.
+func (e PayloadExpiry) GoneAt(r *Ref) queue.Millis {
+	if e.Disabled && !e.Swept(r.Object) {
+		return 0
+	}
+	return r.GoneAt()
+}
+
+// Gone reports whether the payload record of a ref must not be read at now, because the store may have deleted it.
+func (e PayloadExpiry) Gone(r *Ref, now queue.Millis) bool {
+	at := e.GoneAt(r)
+	return at != 0 && at <= now
+}
+
+// Unreadable reports whether no message of a ref can be read at now: all have expired, or their payload record is gone.
+func (e PayloadExpiry) Unreadable(r *Ref, now queue.Millis) bool {
+	return r.Expired(now) || e.Gone(r, now)
+}
+
+// Swept reports whether an earlier version has deleted the payload record with this ID.
+func (e PayloadExpiry) Swept(id string) bool {
+	at := PayloadExpires(id)
+	return at != 0 && at <= e.SweptUntil
+}
+
+// OrphanTime is the time from which the age of a payload record counts in the search for orphans: when it was written, or its expiry
+// if the ID has only that. It is not ok for a record that the store deletes by itself.
+func (e PayloadExpiry) OrphanTime(id string) (_ queue.Millis, ok bool) {
+	if at := PayloadExpires(id); at != 0 {
+		return at, e.Disabled
+	}
+	return PayloadTime(id)
+}
+
+// FindSweptUntil determines PayloadExpiry.SweptUntil, with one query for each payload shard. Earlier versions deleted payload
+// records in the order of their expiry, so every record that expired before the first remaining one is deleted.
+func FindSweptUntil(ctx context.Context, s meta.Store, now queue.Millis) (queue.Millis, error) {
+	until := now
+	for shard := range PayloadShards {
+		page, err := s.Query(ctx, meta.Range{PK: PayloadPK(shard), From: expiringMark, Limit: 1})
+		if queue.Is(err, queue.KindCorrupt) {
+			return 0, nil // a damaged record must not keep the server from starting; readers report it
+		}
+		if err != nil {
+			return 0, err
+		}
+		for _, item := range page.Items {
+			until = min(until, PayloadExpires(item.Record.Key().SK)-1)
+		}
+	}
+	return max(until, 0), nil
+}

@@ -1,0 +1,89 @@
+package record
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Schedule appends a message to a topic at recurring times (docs/internals/decisions/0042).
+type Schedule struct {
+	Topic   queue.TopicID    `json:"topic"`
+	Name    string           `json:"name"`
+	Timing  Timing           `json:"timing"`
+	Message ScheduledMessage `json:"message"`
+	Created queue.Millis     `json:"created"`
+	// Next is the first occurrence that has not been dealt with, 0 if there is none. Last is the latest one that was appended.
+	Next queue.Millis `json:"next,omitempty"`
+	Last queue.Millis `json:"last,omitempty"`
+	// Error is why the topic refused the occurrence before Next; empty if it did not.
+	Error string `json:"error,omitempty"`
+	// TopicName is a name that the topic had: its own record has none until it is renamed.
+	TopicName string `json:"topic_name,omitempty"`
+	// Scope is that of the token that set it.
+	Scope Scope `json:"scope,omitempty"`
+}
+
+// Timing is a cron expression with its time zone, or an interval.
+type Timing struct {
+	Cron     string        `json:"cron,omitempty"`
+	Zone     string        `json:"zone,omitempty"`
+	Interval time.Duration `json:"interval,omitempty"`
+}
+
+// ScheduledMessage is what a schedule appends.
+type ScheduledMessage struct {
+	Key     []byte            `json:"key,omitempty"`
+	Body    []byte            `json:"body,omitempty"`
+	Headers map[string]string `json:"headers,omitempty"`
+	TTL     time.Duration     `json:"ttl,omitempty"`
+}
+
+// ScheduleKey is the key of a schedule. It shares the partition of the topic's reader groups, which is removed with the topic
+// and not read with its map.
+func ScheduleKey(topic queue.TopicID, name string) meta.Key {
+	return meta.Key{ReadersPK(topic), "schedule/" + name}
+}
+
+// SchedulesAfter are a topic's schedules with names after the given one, which may be empty.
+func SchedulesAfter(topic queue.TopicID, name string) meta.Range {
+	key := ScheduleKey(topic, name)
+	return meta.Range{PK: key.PK, From: meta.After(key.SK), To: "schedule" + prefixEndAfterSlash}
+}
+
+// Key implements Record.
+func (s *Schedule) Key() meta.Key { return ScheduleKey(s.Topic, s.Name) }
+
+// Kind implements Record.
+func (s *Schedule) Kind() meta.Kind { return meta.KindSchedule }
+
+// Due is the schedule's next occurrence.
+func (s *Schedule) Due() *Occurrence {
+	return &Occurrence{At: s.Next, Topic: s.Topic, Name: s.Name, TopicName: s.TopicName}
+}
+
+// Occurrence is a schedule's entry in the index of what is due next. It is written in one transaction with the schedule.
+//
+// The zero value is a mark among the rebalance requests, which the leader reads anyway: without it there never was a schedule.
+type Occurrence struct {
+	At        queue.Millis  `json:"at"`
+	Topic     queue.TopicID `json:"topic"`
+	Name      string        `json:"name"`
+	TopicName string        `json:"topic_name,omitempty"`
+}
+
+// OccurrencesPK is the partition of all occurrences, in order of time.
+const OccurrencesPK = "occurrences"
+
+// Key implements Record.
+func (o *Occurrence) Key() meta.Key {
+	if o.At == 0 {
+		return meta.Key{RebalancePK, "schedules"}
+	}
+	return meta.Key{OccurrencesPK, fmt.Sprintf("%015d/%s/%s", o.At, o.Topic, o.Name)}
+}
+
+// Kind implements Record.
+func (o *Occurrence) Kind() meta.Kind { return meta.KindOccurrence }

@@ -1,0 +1,51 @@
+package record
+
+import "slices"
+
+// Tails lets the appends of one group commit share the refs of a head, which each would otherwise copy and encode. Heads stay
+// immutable, as each sees only its own part of an array. The key is the array's first element. Nil shares nothing.
+type Tails map[*Ref]sharedTail
+
+type sharedTail struct {
+	refs []Ref
+	// encoded is the stored form of the first done refs.
+	encoded []byte
+	done    int
+}
+
+// join is a tail with more refs.
+func (t Tails) join(tail, more []Ref) []Ref {
+	if t == nil || len(tail) == 0 {
+		return slices.Concat(tail, more)
+	}
+	s := t[&tail[0]]
+	if len(s.refs) == len(tail) {
+		delete(t, &tail[0])
+		c := coder{b: s.encoded}
+		for ; s.done < len(tail); s.done++ {
+			c.ref(&tail[s.done])
+		}
+		s.refs, s.encoded = append(s.refs, more...), c.b
+	} else { // the first append, or one that was not committed has what follows
+		s = sharedTail{refs: slices.Concat(tail, more)}
+	}
+	t[&s.refs[0]] = s
+	return slices.Clip(s.refs)
+}
+
+// tail codes the refs of a head.
+func (c *coder) tail(refs *[]Ref) {
+	var s sharedTail
+	if len(*refs) > 0 {
+		s = c.tails[&(*refs)[0]]
+	}
+	if s.done == 0 || s.done > len(*refs) {
+		list(c, refs, minRefBytes, c.ref)
+		return
+	}
+	c.length(len(*refs), minRefBytes)
+	c.raw(s.encoded)
+	for i := s.done; i < len(*refs); i++ {
+		c.ref(&(*refs)[i])
+	}
+}

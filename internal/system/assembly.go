@@ -1,0 +1,202 @@
+// Package system puts the use cases together on the stores that it is given: the system is the same whether
+// they are embedded (pkg/local), in AWS (functions) or simulated.
+//
+// Vocabulary: a system is one process's set of use cases over one pair of stores, with one clock, one
+// source of ids, and caches of its own.
+//
+// Invariants: nothing here knows which drivers run; two systems on the same stores share nothing else.
+//
+// Non-goals: opening stores, listening, schedules, metrics registries.
+package system
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"log/slog"
+	"net/http"
+	"time"
+
+	"github.com/spillway-mq/spillway/docs"
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/readers"
+	"github.com/spillway-mq/spillway/internal/engine/redrive"
+	"github.com/spillway-mq/spillway/internal/engine/schedule"
+	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/jobs/messageage"
+	"github.com/spillway-mq/spillway/internal/jobs/scale"
+	"github.com/spillway-mq/spillway/internal/lib/notify"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/lease"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Deps are what a system stands on. Meta, Blob and Presigner are required.
+type Deps struct {
+	Meta      meta.Store
+	Blob      blob.Store
+	Presigner blob.Presigner
+	// IDs and Clock are random and time.Now unless given.
+	IDs   *queue.IDs
+	Clock queue.Clock
+	// Logger gets errors that no caller is told of; it may be nil.
+	Logger *slog.Logger
+	// DeadLettered is as in consume.Deps, Dropped as in compact.Deps.
+	DeadLettered func(messages int)
+	Dropped      func(by map[record.DropReason]record.Dropped, unread uint64)
+	// Produced is as in produce.Deps, Finished as in consume.Deps.
+	Produced func(topic queue.TopicID, messages int)
+	Finished func(sub *record.Subscription, acknowledged, dead int)
+	// CacheBytes is as in segment.Deps, MaxInlineBytes as in consume.Deps.
+	CacheBytes     int64
+	MaxInlineBytes int64
+	// MaxCursorBytes is as in consume.Deps.
+	MaxCursorBytes int
+	// Targets, Retention, KeepSealed, Shared and Wake are as in topics.Deps. PaidRequests implies Shared.
+	Targets    topics.Targets
+	Retention  topics.Retention
+	KeepSealed int
+	Shared     bool
+	Wake       func()
+	// Background and Producers are as in segment.Deps.
+	Background func(work func())
+	Producers  int
+	// LeaseWait is as in scale.Deps.
+	LeaseWait time.Duration
+	// PaidRequests is for stores where each request costs money. This process records that it appends
+	// (messageage.RecordActivity), and measures the age of messages by the records of all. Its compactor does not delete
+	// payload records that soon expire. All processes on the stores must have it, or none.
+	PaidRequests bool
+	// PayloadTTL says that the metadata store deletes payload records at the time in their IDs, as DynamoDB does. PaidRequests
+	// implies it. Without it, payload records stay until the compactor deletes them, and PayloadsSweptUntil is as
+	// meta.PayloadExpiry.SweptUntil.
+	PayloadTTL         bool
+	PayloadsSweptUntil queue.Millis
+	// Triggers connect triggers to the process.
+	Triggers trigger.Hooks
+	// Compact tunes the compactor; Files is as in compact.Deps.
+	Compact compact.Tuning
+	Files   func(io.Writer) compact.FileWriter
+}
+
+// System is the use cases of one process.
+type System struct {
+	Topics  *topics.Service
+	Produce *produce.Service
+	Consume *consume.Service
+	Delay   *delay.Service
+	Redrive *redrive.Service
+	Compact *compact.Service
+	Scale   *scale.Service
+	Readers *readers.Service
+	// MessageAge tells how long the oldest message waits.
+	MessageAge *messageage.Service
+	Schedules  *schedule.Service
+	// Triggers send messages to functions, webhooks and commands.
+	Triggers *trigger.Service
+	// Hub wakes the system's long polls; closing it ends them.
+	Hub *notify.Hub
+
+	ids    *queue.IDs
+	clock  queue.Clock
+	logger *slog.Logger
+	stores fsck.Deps
+}
+
+// New assembles a system.
+func New(d Deps) *System {
+	if d.IDs == nil {
+		d.IDs = queue.NewIDs(nil)
+	}
+	if d.Clock == nil {
+		d.Clock = time.Now
+	}
+	if d.Logger == nil {
+		d.Logger = slog.New(slog.DiscardHandler)
+	}
+	s := &System{Hub: notify.NewHub(), ids: d.IDs, clock: d.Clock, logger: d.Logger}
+	var activity meta.Store
+	if d.PaidRequests {
+		activity = d.Meta
+		d.Meta = messageage.RecordActivity(d.Meta, d.IDs, d.Clock)
+	}
+	waker := trigger.NewWaker(d.Triggers.Wake, d.Clock)
+	d.Meta = waker.Observe(d.Meta)
+	payloads := record.PayloadExpiry{Disabled: !d.PayloadTTL && !d.PaidRequests, SweptUntil: d.PayloadsSweptUntil}
+	s.Topics = topics.New(topics.Deps{
+		Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Targets: d.Targets, Retention: d.Retention, KeepSealed: d.KeepSealed, Wake: d.Wake,
+		Shared: d.Shared || d.PaidRequests, Signal: s.Hub.Signal, Loaded: waker.OnLoaded, Changed: waker.OnChanged, Payloads: payloads,
+	})
+	log := segment.New(segment.Deps{
+		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: d.CacheBytes, Background: d.Background,
+		Producers: d.Producers, TopicOf: s.Topics.TopicOf,
+	})
+	s.Scale = scale.New(scale.Deps{
+		Meta: d.Meta, Topics: s.Topics, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
+		LeaseWait: d.LeaseWait,
+	})
+	s.Delay = delay.New(delay.Deps{
+		Meta: d.Meta, Blob: d.Blob, Log: log, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Hub: s.Hub, OnScanned: waker.OnScanned,
+	})
+	s.Produce = produce.New(produce.Deps{
+		Meta: d.Meta, Blob: d.Blob, Presigner: d.Presigner, Log: log, Topics: s.Topics, Hub: s.Hub,
+		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced, Payloads: payloads,
+	})
+	s.Schedules = schedule.New(schedule.Deps{Meta: d.Meta, Topics: s.Topics, Produce: s.Produce, IDs: d.IDs, Clock: d.Clock})
+	s.Consume = consume.New(consume.Deps{
+		Meta: d.Meta, Presigner: d.Presigner, Log: log, Topics: s.Topics, Delay: s.Delay, Hub: s.Hub, Finished: d.Finished, Payloads: payloads,
+		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered, MaxInlineBytes: d.MaxInlineBytes, MaxCursorBytes: d.MaxCursorBytes,
+		Dropped: d.Dropped,
+	})
+	s.Redrive = redrive.New(redrive.Deps{Meta: d.Meta, Topics: s.Topics, Consume: s.Consume, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Wake: d.Wake})
+	s.Readers = readers.New(readers.Deps{Meta: d.Meta, Topics: s.Topics, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock})
+	s.Compact = compact.New(compact.Deps{
+		Meta: d.Meta, Blob: d.Blob, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
+		Log:    segment.New(segment.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: compactCacheBytes}),
+		OnDrop: d.Dropped, NewFileWriter: d.Files, Tuning: d.Compact, PaidRequests: d.PaidRequests, Payloads: payloads,
+	})
+	s.stores = fsck.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, Compactor: s.Compact, Payloads: payloads}
+	s.MessageAge = messageage.New(messageage.Deps{Topics: s.Topics, Backlogs: s.Consume, Clock: d.Clock, Meta: activity})
+	s.Triggers = trigger.New(trigger.Deps{
+		Meta: d.Meta, Topics: s.Topics, Consume: s.Consume, Waker: waker, Quiet: s.MessageAge.Quiet, IDs: d.IDs, Clock: d.Clock,
+		Logger: d.Logger, Hooks: d.Triggers,
+	})
+	return s
+}
+
+// compactCacheBytes leaves nothing in the cache: the compactor reads each batch once.
+const compactCacheBytes = 1
+
+// Check checks everything in the stores (internal/jobs/fsck). records reads those of Deps.Meta; file, if not nil, is where an object lies.
+func (s *System) Check(ctx context.Context, records meta.Scanner, file func(key string) string, o fsck.Options, sink fsck.Sink) (*fsck.Summary, error) {
+	d := s.stores
+	d.Scanner, d.File = records, file
+	return fsck.Check(ctx, d, o, sink)
+}
+
+// Handler is the whole HTTP API over the system. around has what the system lacks: Token, Observe,
+// Ready, Metrics, Objects and BaseURL. Its Logger, if any, replaces the system's.
+func (s *System) Handler(around rest.Deps) http.Handler {
+	around.Topics, around.Streams, around.Queues, around.Subscriptions = s.Topics, s.Topics, s.Topics, s.Topics
+	around.Produce, around.Consume, around.Schedules = s.Produce, s.Consume, s.Schedules
+	around.Redrives, around.Relations = s.Redrive, s.Topics
+	around.Reading, around.Delayed, around.Scale = s.Consume, s.Delay, s.Scale
+	around.Triggers = s.Triggers
+	around.Groups, around.Following = s.Readers, s.Readers
+	around.IDs, around.Clock, around.Logger, around.Spec = s.ids, s.clock, cmp.Or(around.Logger, s.logger), docs.OpenAPI
+	return rest.New(around)
+}
+
+// Shared is what the use cases have in common, for an edge that keeps records of its own.
+func (s *System) Shared() (meta.Store, *queue.IDs, queue.Clock, *slog.Logger) {
+	return s.stores.Meta, s.ids, s.clock, s.logger
+}

@@ -1,0 +1,87 @@
+package rest
+
+import (
+	"net/http"
+
+	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+func (s *server) listDelayed(c *call) error {
+	page, next, err := s.Delayed.List(c.Context(), c.topic, s.delayedListing(c.cursor, c.limit))
+	if err != nil {
+		return err
+	}
+	messages, err := s.delayedMessages(c, page...)
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, wire.DelayedList{Messages: messages, NextCursor: opaque(next)})
+}
+
+func (s *server) getDelayed(c *call) error {
+	msg, err := s.Delayed.Get(c.Context(), c.topic, c.delayed)
+	if err != nil {
+		return err
+	}
+	messages, err := s.delayedMessages(c, msg)
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, messages[0])
+}
+
+func (s *server) editDelayed(c *call, in *wire.DelayedPatch) (err error) {
+	var edit delay.Edit
+	if in.Body != nil || in.BodyBase64 != nil {
+		body, err := bodyOf(in.Body, in.BodyBase64)
+		if err != nil {
+			return err
+		}
+		if len(body) > queue.MaxInlineMessageBytes {
+			return queue.TooLarge("body", queue.MaxInlineMessageBytes, int64(len(body)))
+		}
+		edit.Body = &body
+	}
+	if in.Headers != nil {
+		if err := queue.ValidateHeaders("headers", in.Headers); err != nil {
+			return err
+		}
+		edit.Headers = &in.Headers
+	}
+	if edit.Delay, err = seconds("delay", in.Delay, 0, queue.MaxMaxDelay); err != nil {
+		return err
+	}
+	if edit == (delay.Edit{}) {
+		return queue.Invalid("request", nil, "nothing to change: give body, headers or delay")
+	}
+	msg, err := s.Delayed.Edit(c.Context(), c.topic, c.delayed, edit)
+	if err != nil {
+		return err
+	}
+	if t := c.token(); t != nil && t.has([]Right{RightConsume}) != nil {
+		msg.Key, msg.Headers, msg.Body, msg.DedupID = nil, nil, nil, "" // the message may be another producer's
+	}
+	// The body is only known if the edit has set it.
+	return s.writeJSON(c.w, http.StatusOK, delayedMessage(&msg, msg.Body != nil))
+}
+
+func (s *server) cancelDelayed(c *call) error {
+	return c.noContent(s.Delayed.Cancel(c.Context(), c.topic, c.delayed))
+}
+
+func delayedMessage(m *delay.Message, body bool) wire.Message {
+	out := wire.Message{
+		DelayedID: m.ID.String(), Headers: m.Headers, DedupID: m.DedupID, CreatedAt: wire.Time(m.Created),
+		VisibleAt: wire.Time(m.Visible), ExpiresAt: wire.Time(m.Expires), Size: wire.Of(m.Size),
+	}
+	out.Key, out.KeyBase64 = textOr64(m.Key)
+	switch {
+	case m.Err != nil:
+		out.Error = wire.ErrorOf(m.Err)
+	case body && m.Size <= queue.MaxInlineMessageBytes:
+		out.Body, out.BodyBase64 = bodyText(m.Body)
+	}
+	return out
+}

@@ -1,0 +1,139 @@
+package rest_test
+
+import (
+	"bytes"
+	"compress/gzip"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/spillway-mq/spillway/docs"
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+func zipped(t *testing.T, text string) string {
+	t.Helper()
+	var out strings.Builder
+	zip := gzip.NewWriter(&out)
+	if _, err := io.WriteString(zip, text); err != nil || zip.Close() != nil {
+		t.Fatal(err)
+	}
+	return out.String()
+}
+
+func TestCompressedRequest(t *testing.T) {
+	call := func(body, encoding string) (*api, reply) {
+		a := newAPI()
+		r := httptest.NewRequest("POST", "/v1/topics/orders/messages", io.MultiReader(strings.NewReader(body))) // of unknown length
+		r.Header.Set("Content-Encoding", encoding)
+		got := a.send(t, r, "")
+		return a, got
+	}
+	good := zipped(t, `{"messages":[{"body":"hello"}]}`)
+	a, got := call(good, "GZip")
+	if got.StatusCode != 200 || string(a.produced.Messages[0].Body) != "hello" {
+		t.Errorf("%d %s", got.StatusCode, got.body)
+	}
+	for name, c := range map[string]struct {
+		body, encoding string
+		code           queue.Code
+	}{
+		"not compressed":    {`{"messages":[{}]}`, "gzip", queue.CodeInvalidArgument},
+		"cut off":           {good[:len(good)-9], "gzip", queue.CodeInvalidArgument},
+		"damaged":           {good[:len(good)-6] + "xxxxxx", "gzip", queue.CodeInvalidArgument},
+		"nothing":           {"", "gzip", queue.CodeInvalidArgument},
+		"twice":             {good, "gzip, gzip", queue.CodeUnsupportedMediaType},
+		"too large inside":  {zipped(t, strings.Repeat(" ", queue.MaxRequestBytes+1)), "gzip", queue.CodeTooLarge},
+		"endless, of empty": {strings.Repeat(zipped(t, ""), queue.MaxRequestBytes/20), "gzip", queue.CodeInvalidArgument},
+	} {
+		if _, got := call(c.body, c.encoding); got.fault().Code != c.code {
+			t.Errorf("%s: %d %s", name, got.StatusCode, got.body)
+		}
+	}
+}
+
+// TestCompressedResponse: what is long is compressed for those who accept it, to the last byte, and else stays as it is.
+func TestCompressedResponse(t *testing.T) {
+	f := new(fakes)
+	large := batch.Record{Body: bytes.Repeat([]byte("abcdefgh"), 100_000)}
+	f.deliveries = []consume.Delivery{deliver(encoded(t, batch.CodecNone, large, large), 2)}
+	d := f.deps()
+	d.Spec = docs.OpenAPI
+	s := httptest.NewServer(rest.New(d))
+	defer s.Close()
+	claim := "/v1/topics/orders/subscriptions/billing/claims"
+	for _, c := range []struct {
+		method, path, accept, encoding string
+		want                           bool
+	}{
+		{"GET", "/v1/openapi.yaml", "", "gzip", true},
+		{"GET", "/v1/openapi.yaml", "", "br, *;q=0.1", true},
+		{"GET", "/v1/openapi.yaml", "", "gzip;q=0, *", false},
+		{"GET", "/v1/openapi.yaml", "", "identity", false},
+		{"HEAD", "/v1/openapi.yaml", "", "gzip", false},
+		{"GET", "/healthz", "", "gzip", false},
+		{"POST", claim, "", "gzip", true},
+		{"POST", claim, wire.MediaTypeBatch, "gzip", false},
+	} {
+		fetch := func(encoding string) (*http.Response, []byte) {
+			r, err := http.NewRequestWithContext(t.Context(), c.method, s.URL+c.path, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			r.Header.Set("Accept", c.accept)
+			r.Header.Set("Accept-Encoding", encoding)
+			resp, err := s.Client().Do(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = resp.Body.Close() }()
+			body, err := io.ReadAll(resp.Body)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return resp, body
+		}
+		_, plain := fetch("identity")
+		resp, got := fetch(c.encoding)
+		if want := c.accept == ""; want != strings.Contains(resp.Header.Get("Vary"), "Accept-Encoding") {
+			t.Errorf("%+v: a cache is told %q", c, resp.Header.Get("Vary"))
+		}
+		if is := resp.Header.Get("Content-Encoding") == "gzip"; is != c.want {
+			t.Errorf("%+v: %v", c, resp.Header)
+			continue
+		}
+		if c.want {
+			if len(got) > len(plain)/2 {
+				t.Errorf("%+v: %d bytes of %d", c, len(got), len(plain))
+			}
+			zip, err := gzip.NewReader(bytes.NewReader(got))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got, err = io.ReadAll(zip); err != nil {
+				t.Errorf("%+v: %v", c, err)
+			}
+		}
+		if !bytes.Equal(got, plain) {
+			t.Errorf("%+v: another response", c)
+		}
+	}
+}
+
+func BenchmarkCompressedResponse(b *testing.B) {
+	d := new(fakes).deps()
+	d.Spec = docs.OpenAPI
+	handler := rest.New(d)
+	r := httptest.NewRequest("GET", "/v1/openapi.yaml", nil)
+	r.Header.Set("Accept-Encoding", "gzip")
+	b.ReportAllocs()
+	for b.Loop() {
+		handler.ServeHTTP(discard{http.Header{}}, r)
+	}
+}

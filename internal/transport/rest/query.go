@@ -1,0 +1,172 @@
+package rest
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"math"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spillway-mq/spillway/internal/transport/strictjson"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// query has the query parameters of a call, each of which is known and given once.
+type query struct{ values url.Values }
+
+func parseQuery(raw string, known []string) (query, error) {
+	values, err := url.ParseQuery(raw)
+	if err != nil {
+		return query{}, queue.Invalid("query", nil, "cannot be read")
+	}
+	for name, all := range values {
+		switch {
+		case !slices.Contains(known, name):
+			return query{}, &queue.Error{
+				Kind: queue.KindInvalid, Field: shownName(name), Message: fmt.Sprintf("unknown query parameter %.128q", name),
+			}
+		case len(all) > 1:
+			return query{}, queue.Invalid(name, nil, "is given more than once")
+		case !utf8.ValidString(all[0]):
+			return query{}, queue.Invalid(name, nil, "is not valid UTF-8")
+		}
+	}
+	return query{values}, nil
+}
+
+// shownName is the field of an error about an unknown parameter: its name, unless that is long or not UTF-8.
+func shownName(name string) string {
+	const most = 128
+	if len(name) > most || !utf8.ValidString(name) {
+		return "query"
+	}
+	return name
+}
+
+func (q query) text(name string) string { return q.values.Get(name) }
+
+func (q query) has(name string) bool { return q.values.Has(name) }
+
+// whole reads an integer from lo to hi; def if it is absent.
+func (q query) whole(name string, def, lo, hi uint64) (uint64, error) {
+	if !q.has(name) {
+		return def, nil
+	}
+	return whole(name, q.text(name), lo, hi)
+}
+
+// whole reads the text of an integer from lo to hi in a parameter or a header.
+func whole(name, text string, lo, hi uint64) (uint64, error) {
+	digits, ok := strictjson.Whole(text)
+	n, err := strconv.ParseUint(digits, 10, 64)
+	if err != nil || n < lo || n > hi || !ok || !json.Valid([]byte(text)) {
+		limit := hi
+		if err == nil && n < lo {
+			limit = lo
+		}
+		return 0, queue.Invalid(name, limit, "must be an integer from %d to %d", lo, hi)
+	}
+	return n, nil
+}
+
+// time reads a time; 0 if it is absent.
+func (q query) time(name string) (queue.Millis, error) {
+	if !q.has(name) {
+		return 0, nil
+	}
+	text := q.text(name)
+	// The + of a zone that was not escaped as %2B has become a space.
+	if i := len(text) - len("+01:00"); i > 0 && text[i] == ' ' {
+		text = text[:i] + "+" + text[i+1:]
+	}
+	return wire.ParseTime(name, text)
+}
+
+// limit reads the maximum number of entries.
+func (q query) limit() (int, error) {
+	n, err := q.whole("limit", queue.DefaultPageSize, 1, queue.MaxPageSize)
+	return int(n), err
+}
+
+// seconds reads a duration; 0 if it is absent.
+func (q query) seconds(name string, hi time.Duration) (time.Duration, error) {
+	if !q.has(name) {
+		return 0, nil
+	}
+	text := q.text(name)
+	f, err := strconv.ParseFloat(text, 64)
+	if err != nil && !math.IsInf(f, 0) || !json.Valid([]byte(text)) {
+		// ParseFloat also accepts 0x1p-2, 1_0 and Inf.
+		return 0, queue.Invalid(name, hi.Seconds(), "must be a number of seconds")
+	}
+	return queue.Seconds(name, clamp(f), 0, hi)
+}
+
+// clamp makes infinities finite, so that the error names the limit.
+func clamp(f float64) float64 { return max(-math.MaxFloat64, min(f, math.MaxFloat64)) }
+
+func (q query) flag(name string) (bool, error) {
+	switch q.text(name) {
+	case "":
+		if !q.has(name) {
+			return false, nil
+		}
+	case "true":
+		return true, nil
+	case "false":
+		return false, nil
+	}
+	return false, queue.Invalid(name, nil, "must be true or false")
+}
+
+// cursorVersion lets later versions change the format.
+const cursorVersion = "1"
+
+// cursor decodes a cursor; "" if it is absent or empty, as next_cursor is at the end.
+func (q query) cursor() (string, error) {
+	if q.text("cursor") == "" {
+		return "", nil
+	}
+	b, err := base64.RawURLEncoding.Strict().DecodeString(q.text("cursor"))
+	if err != nil || len(b) < 2 || string(b[:1]) != cursorVersion || !utf8.Valid(b) {
+		return "", queue.Invalid("cursor", nil, "is not a cursor that a listing returned")
+	}
+	return string(b[1:]), nil
+}
+
+// opaque encodes a use case's cursor; "" stays "".
+func opaque(cursor string) string {
+	if cursor == "" {
+		return ""
+	}
+	return base64.RawURLEncoding.EncodeToString([]byte(cursorVersion + cursor))
+}
+
+// seconds converts an optional number of seconds; nil stays nil.
+func seconds(field string, v *float64, lo, hi time.Duration) (*time.Duration, error) {
+	if v == nil {
+		return nil, nil
+	}
+	d, err := queue.Seconds(field, *v, lo, hi)
+	if err != nil {
+		return nil, err
+	}
+	return &d, nil
+}
+
+// durationOf converts an optional number of seconds without checking bounds, which the use case does; a number that is out
+// of range becomes the nearest duration.
+func durationOf(seconds *float64) *time.Duration {
+	if seconds == nil {
+		return nil
+	}
+	const most = float64(math.MaxInt64 / time.Millisecond)
+	ms := max(-most, min(math.Round(*seconds*1000), most))
+	d := time.Duration(ms) * time.Millisecond
+	return &d
+}

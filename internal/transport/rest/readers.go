@@ -1,0 +1,216 @@
+package rest
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/readers"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Groups manages reader groups. *readers.Service is one.
+type Groups interface {
+	Join(ctx context.Context, req readers.JoinRequest) (readers.Assignment, error)
+	Heartbeat(ctx context.Context, r readers.Report) (readers.Assignment, error)
+	Checkpoint(ctx context.Context, r readers.Report) error
+	Leave(ctx context.Context, r readers.Report) error
+	Status(ctx context.Context, topic, group string) (readers.Status, error)
+	List(ctx context.Context, topic, cursor string, limit int) (page []*record.ReaderGroup, next string, err error)
+	Delete(ctx context.Context, topic, group string) error
+}
+
+// Following tells readers what there is to read. *readers.Service is one.
+type Following interface {
+	Follow(ctx context.Context, req readers.FollowRequest) (readers.FollowResult, error)
+	Poll(ctx context.Context, t readers.Topic, offsets map[queue.SegmentID]queue.Offset, wait time.Duration) ([]readers.SegmentUpdate, error)
+	CheckTopic(ctx context.Context, t readers.Topic) error
+}
+
+func (s *server) joinGroup(c *call, in *wire.JoinRequest) error {
+	if err := queue.ValidateSubscriptionName("member", in.Member); err != nil {
+		return err
+	}
+	a, err := s.Groups.Join(c.Context(), readers.JoinRequest{
+		Topic: c.topic, Group: c.group, Member: in.Member, Start: startOf(deref(in.Start)),
+		Lease: *cmp.Or(durationOf(in.Lease), new(queue.DefaultReaderLease)),
+	})
+	if err != nil {
+		return err
+	}
+	return s.writeAssignment(c, &a)
+}
+
+func (s *server) heartbeat(c *call, in *wire.HeartbeatRequest) error {
+	r, err := reportOf(c, &wire.CheckpointRequest{TopicID: in.TopicID, Member: in.Member, Epoch: in.Epoch, Positions: in.Positions})
+	if err != nil {
+		return err
+	}
+	if r.Release, err = checkpointsOf("release", in.Release, r.DroppedBefore); err != nil {
+		return err
+	}
+	r.Expired = make(map[string]meta.Version, len(in.Expired))
+	for member, text := range in.Expired {
+		beat, err := strconv.ParseUint(text, 16, 64)
+		if err != nil {
+			return queue.Invalid("expired", nil, "has a value that is not a member's beat")
+		}
+		r.Expired[member] = meta.Version(beat)
+	}
+	a, err := s.Groups.Heartbeat(c.Context(), r)
+	if err != nil {
+		return err
+	}
+	return s.writeAssignment(c, &a)
+}
+
+func (s *server) checkpoint(c *call, in *wire.CheckpointRequest) error {
+	r, err := reportOf(c, in)
+	if err != nil {
+		return err
+	}
+	return c.noContent(s.Groups.Checkpoint(c.Context(), r))
+}
+
+func (s *server) leaveGroup(c *call, in *wire.CheckpointRequest) error {
+	r, err := reportOf(c, in)
+	if err != nil {
+		return err
+	}
+	return c.noContent(s.Groups.Leave(c.Context(), r))
+}
+
+func reportOf(c *call, in *wire.CheckpointRequest) (readers.Report, error) {
+	if in.Epoch == 0 {
+		return readers.Report{}, queue.Invalid("epoch", nil, "is required")
+	}
+	droppedBefore := make(map[queue.SegmentID]queue.Offset)
+	positions, err := checkpointsOf("positions", in.Positions, droppedBefore)
+	return readers.Report{
+		Topic: readers.Topic{Name: c.topic, ID: in.TopicID}, Group: c.group, Member: in.Member, Epoch: in.Epoch, Positions: positions,
+		DroppedBefore: droppedBefore,
+	}, err
+}
+
+// checkpointsOf also adds to droppedBefore.
+func checkpointsOf(field string, in []wire.Checkpoint, droppedBefore map[queue.SegmentID]queue.Offset) ([]record.SegmentLease, error) {
+	out := make([]record.SegmentLease, len(in))
+	for i, at := range in {
+		if !queue.ValidID(string(at.Segment)) || at.Epoch == 0 || at.Offset > queue.MaxOffset {
+			return nil, queue.Invalid(field+"["+strconv.Itoa(i)+"]", nil, "must have a segment id, the epoch of its lease and an offset")
+		}
+		out[i] = record.SegmentLease{Segment: at.Segment, Epoch: at.Epoch, Offset: at.Offset}
+		droppedBefore[at.Segment] = max(droppedBefore[at.Segment], at.DroppedBefore)
+	}
+	return out, nil
+}
+
+func (s *server) writeAssignment(c *call, a *readers.Assignment) error {
+	return s.writeJSON(c.w, http.StatusOK, wire.Assignment{
+		TopicID: a.Topic, Epoch: a.Epoch, Segments: grants(a.Segments), Share: a.Share, Members: groupMembers(a.Members), Sealed: a.Sealed,
+	})
+}
+
+func grants(in []readers.Grant) []wire.SegmentGrant {
+	out := make([]wire.SegmentGrant, len(in))
+	for i, g := range in {
+		out[i] = wire.SegmentGrant{Segment: g.Segment, Epoch: g.Epoch, Offset: g.Offset, Closed: g.Closed}
+	}
+	return out
+}
+
+func groupMembers(in []*readers.Member) []wire.GroupMember {
+	out := make([]wire.GroupMember, len(in))
+	for i, m := range in {
+		out[i] = wire.GroupMember{
+			Member: m.ID, Beat: strconv.FormatUint(uint64(m.Beat), 16), Lease: m.TTL.Seconds(), SeenAt: wire.Time(m.Seen), Segments: len(m.Leases),
+		}
+	}
+	return out
+}
+
+func (s *server) getGroup(c *call) error {
+	st, err := s.Groups.Status(c.Context(), c.topic, c.group)
+	if err != nil {
+		return err
+	}
+	out := wire.ReaderGroup{
+		Name: c.group, Topic: c.topic, CreatedAt: wire.Time(st.Created), Members: groupMembers(st.Members),
+		Segments: make([]wire.GroupSegment, len(st.Segments)), Partial: st.Partial, Sealed: len(st.Segments) == 0,
+		DroppedUnread: st.DroppedUnread, RemovedSegments: st.RemovedSegments,
+	}
+	for i, seg := range st.Segments {
+		out.Segments[i] = wire.GroupSegment(seg)
+		out.Lag += uint64(seg.End - seg.Offset)
+	}
+	return s.writeJSON(c.w, http.StatusOK, out)
+}
+
+func (s *server) listGroups(c *call) error {
+	page, next, err := s.Groups.List(c.Context(), c.topic, c.cursor, c.limit)
+	if err != nil {
+		return err
+	}
+	out := wire.ReaderGroupList{Groups: make([]wire.ReaderGroupEntry, len(page)), NextCursor: opaque(next)}
+	for i, g := range page {
+		out.Groups[i] = wire.ReaderGroupEntry{Name: g.Name, CreatedAt: wire.Time(g.Created)}
+	}
+	return s.writeJSON(c.w, http.StatusOK, out)
+}
+
+func (s *server) deleteGroup(c *call) error {
+	return c.noContent(s.Groups.Delete(c.Context(), c.topic, c.group))
+}
+
+func (s *server) follow(c *call, in *wire.FollowRequest) error {
+	switch {
+	case in.Cursor != "" && in.Start != nil:
+		return queue.Invalid("start", nil, "cannot be combined with cursor")
+	case in.Cursor == "" && len(in.Finished) > 0:
+		return queue.Invalid("cursor", nil, "is required with finished")
+	}
+	f, err := s.Following.Follow(c.Context(), readers.FollowRequest{
+		Topic: c.topic, Start: startOf(deref(in.Start)), Cursor: in.Cursor, Finished: in.Finished,
+	})
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, wire.FollowAnswer{
+		TopicID: f.Topic, Segments: grants(f.Segments), Cursor: f.Cursor, Sealed: len(f.Segments) == 0,
+	})
+}
+
+func (s *server) pollSegments(c *call, in *wire.PollRequest) error {
+	if len(in.Segments) == 0 {
+		return queue.Invalid("segments", 1, "must not be empty")
+	}
+	offsets := make(map[queue.SegmentID]queue.Offset, len(in.Segments))
+	for i, at := range in.Segments {
+		if !queue.ValidID(string(at.Segment)) {
+			return queue.Invalid("segments["+strconv.Itoa(i)+"].segment", nil, "is not a segment id")
+		}
+		offsets[at.Segment] = at.Offset
+	}
+	news, err := s.Following.Poll(c.Context(), readers.Topic{Name: c.topic, ID: in.TopicID}, offsets, *durationOf(&in.Wait))
+	if err != nil {
+		return err
+	}
+	out := wire.PollAnswer{Segments: make([]wire.SegmentNews, len(news))}
+	for i, n := range news {
+		out.Segments[i] = wire.SegmentNews(n)
+	}
+	return s.writeJSON(c.w, http.StatusOK, out)
+}
+
+// sameTopic checks the query parameter topic_id, if there is one. A read finds its topic by name, so it asks before and after.
+func (s *server) sameTopic(c *call) error {
+	if !c.query.has("topic_id") {
+		return nil
+	}
+	return s.Following.CheckTopic(c.Context(), readers.Topic{Name: c.topic, ID: queue.TopicID(c.query.text("topic_id"))})
+}

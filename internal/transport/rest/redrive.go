@@ -1,0 +1,83 @@
+package rest
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"unicode/utf8"
+
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Redrives sends dead letters back; *redrive.Service is one.
+type Redrives interface {
+	Start(ctx context.Context, topic string, cfg record.RedriveConfig) (r *record.Redrive, created bool, err error)
+	Get(ctx context.Context, topic, id string) (*record.Redrive, error)
+	List(ctx context.Context, topic, cursor string, limit int) (page []*record.Redrive, next string, err error)
+	Cancel(ctx context.Context, topic, id string) (*record.Redrive, error)
+}
+
+func (s *server) startRedrive(c *call, in *wire.RedriveRequest) error {
+	if err := queue.ValidateTopicName("to", in.To); err != nil && in.To != "" {
+		return err
+	}
+	if err := queue.ValidateSubscriptionName("subscription", in.Subscription); err != nil && in.Subscription != "" {
+		return err
+	}
+	f := &in.Filter
+	key, err := keyOf(f.Key, f.KeyBase64)
+	if err != nil {
+		return err
+	}
+	r, created, err := s.Redrives.Start(c.Context(), c.topic, record.RedriveConfig{
+		Subscription: in.Subscription, To: in.To, Rate: in.Rate,
+		Filter: record.RedriveFilter{From: f.From.Millis(), Until: f.Until.Millis(), Reason: f.Reason, Key: key, Headers: f.Headers},
+	})
+	if err != nil {
+		return err
+	}
+	c.outcome = slog.String("id", r.ID)
+	return s.writeJSON(c.w, statusOf(created), redriveOf(c, r))
+}
+
+func onRedrive(do func(Redrives, context.Context, string, string) (*record.Redrive, error)) handlerFunc {
+	return func(s *server, c *call) error {
+		if !queue.ValidID(c.PathValue("id")) {
+			return queue.Invalid("id", nil, "is not the id of a redrive")
+		}
+		r, err := do(s.Redrives, c.Context(), c.topic, c.PathValue("id"))
+		if err != nil {
+			return err
+		}
+		return s.writeJSON(c.w, http.StatusOK, redriveOf(c, r))
+	}
+}
+
+func (s *server) listRedrives(c *call) error {
+	page, next, err := s.Redrives.List(c.Context(), c.topic, c.cursor, c.limit)
+	if err != nil {
+		return err
+	}
+	out := wire.RedriveList{Redrives: make([]wire.Redrive, len(page)), NextCursor: next}
+	for i, r := range page {
+		out.Redrives[i] = redriveOf(c, r)
+	}
+	return s.writeJSON(c.w, http.StatusOK, out)
+}
+
+func redriveOf(c *call, r *record.Redrive) wire.Redrive {
+	r = c.scope().RedactRedrive(r)
+	f := wire.RedriveFilter{From: wire.Time(r.Filter.From), Until: wire.Time(r.Filter.Until), Reason: r.Filter.Reason, Headers: r.Filter.Headers}
+	if key := r.Filter.Key; utf8.Valid(key) {
+		f.Key = string(key)
+	} else {
+		f.KeyBase64 = strictBase64.EncodeToString(key)
+	}
+	return wire.Redrive{
+		ID: r.ID, State: string(r.State), RedriveRequest: wire.RedriveRequest{Subscription: r.Subscription, To: r.To, Filter: f, Rate: r.Rate},
+		Moved: r.Moved, Left: r.Remaining(), Unmatched: r.Unmatched, Skipped: r.Skipped, Reason: r.Reason,
+		CreatedAt: wire.Time(r.Created), ModifiedAt: wire.Time(r.Modified),
+	}
+}

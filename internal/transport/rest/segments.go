@@ -1,0 +1,131 @@
+package rest
+
+import (
+	"math"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/jobs/scale"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+func (s *server) listSegments(c *call) error {
+	p := scale.Page{State: scale.SegmentState(c.query.text("state")), Limit: c.limit, Cursor: c.cursor}
+	if c.query.has("state") && p.State != scale.SegmentOpen && p.State != scale.SegmentSealed {
+		return queue.Invalid("state", nil, "must be open or sealed")
+	}
+	v, err := s.Scale.SegmentsPage(c.Context(), c.topic, p)
+	if err != nil {
+		return err
+	}
+	out := wire.SegmentList{Segments: make([]wire.Segment, len(v.Segments)), NextCursor: opaque(v.Next)}
+	for i := range v.Segments {
+		out.Segments[i] = segment(&v, &v.Segments[i])
+	}
+	return s.writeJSON(c.w, http.StatusOK, out)
+}
+
+func segment(v *scale.View, seg *scale.SegmentView) wire.Segment {
+	out := wire.Segment{
+		ID: seg.ID, Range: seg.Range, State: string(scale.StateOf(seg.Segment)), Epoch: seg.Epoch,
+		FirstOffset: seg.First, NextOffset: seg.Next, Bytes: seg.Bytes, Commits: seg.Commits,
+		CreatedAt: wire.Time(seg.Created), SealedAt: wire.Time(seg.Sealed),
+		Predecessors: noNil(seg.Predecessors), Successors: noNil(seg.Successors),
+		Mean: rate(v.Policy, seg.Mean, seg.Life),
+	}
+	if seg.Measured {
+		load := &wire.SegmentLoad{
+			MeasuredAt: wire.Time(v.Measured), Score: finite(seg.Score), Hot: seg.Hot, Last: rate(v.Policy, seg.Last, 0),
+		}
+		for i, window := range queue.RateWindows() {
+			load.Rates = append(load.Rates, rate(v.Policy, seg.Rates[i], window))
+		}
+		out.Load = load
+	}
+	return out
+}
+
+func rate(p topics.Policy, r record.Rate, window time.Duration) wire.Rate {
+	messages, bytes, commits := finite(float64(r.Messages)), finite(float64(r.Bytes)), finite(float64(r.Commits))
+	return wire.Rate{
+		Window: window.Seconds(), Score: finite(p.Score(r)),
+		MessagesPerSecond: messages, BytesPerSecond: bytes, CommitsPerSecond: commits,
+	}
+}
+
+// finite rounds to three decimals, and replaces what JSON cannot represent by 0.
+func finite(f float64) float64 {
+	const digits = 1000
+	if math.IsNaN(f) || math.IsInf(f, 0) {
+		return 0
+	}
+	return math.Round(f*digits) / digits
+}
+
+func (s *server) splitSegment(c *call, in *wire.SplitRequest) error {
+	if in.Into != nil { // the use case takes 0 as absent
+		if err := queue.Whole("into", *in.Into, 2, queue.MaxSplit); err != nil {
+			return err
+		}
+	}
+	req := scale.SplitRequest{Topic: c.topic, Segment: c.segment, Into: deref(in.Into), DryRun: in.DryRun}
+	for i, at := range in.At {
+		if err := queue.Whole("at["+strconv.Itoa(i)+"]", at, 0, queue.Slots-1); err != nil {
+			return err
+		}
+		req.At = append(req.At, queue.Slot(at))
+	}
+	made, err := s.Scale.Split(c.Context(), req)
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, segmentChange(c, made))
+}
+
+func (s *server) mergeSegments(c *call, in *wire.MergeRequest) error {
+	if n := len(in.Segments); n < 2 || n > queue.MaxSplit {
+		return queue.Invalid("segments", queue.Bound(n, 2, queue.MaxSplit), "must have 2 to %d entries, not %d", queue.MaxSplit, n)
+	}
+	for i, id := range in.Segments {
+		if !queue.ValidID(string(id)) {
+			return queue.Invalid("segments["+strconv.Itoa(i)+"]", nil, "is not a segment id")
+		}
+	}
+	made, err := s.Scale.Merge(c.Context(), scale.MergeRequest{Topic: c.topic, Segments: in.Segments, DryRun: in.DryRun})
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, segmentChange(c, made))
+}
+
+func segmentChange(c *call, p scale.Change) wire.SegmentChange {
+	return wire.SegmentChange{
+		Topic: c.topicName(p.Topic), Action: string(p.Action), DryRun: p.DryRun,
+		Segments: noNil(p.Segments), Made: noNil(p.Made), Ranges: noNil(p.Ranges),
+	}
+}
+
+func (s *server) listEvents(c *call) error {
+	topic := c.query.text("topic")
+	if c.query.has("topic") {
+		if err := queue.ValidateTopicName("topic", topic); err != nil {
+			return err
+		}
+	}
+	page, next, err := s.Scale.Events(c.Context(), topic, c.cursor, c.limit)
+	if err != nil {
+		return err
+	}
+	out := wire.EventList{Events: make([]wire.Event, len(page)), NextCursor: opaque(next)}
+	for i, e := range page {
+		out.Events[i] = wire.Event{
+			ID: e.ID, At: wire.Time(e.At), Topic: e.Name, TopicID: e.Topic, Action: string(e.Action), Reason: e.Reason,
+			LeaderEpoch: e.LeaderEpoch, Segments: noNil(e.Segments), Made: noNil(e.Successors), Ranges: noNil(e.Ranges),
+		}
+	}
+	return s.writeJSON(c.w, http.StatusOK, out)
+}

@@ -1,0 +1,174 @@
+package rest
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+func (s *server) createSubscription(c *call, in *wire.SubscriptionConfig) error {
+	config, err := subscriptionPatch(in).Over(topics.SubscriptionDefaults())
+	if err != nil {
+		return err
+	}
+	if config.Ordering, err = orderingOf(in.Ordering); err != nil {
+		return err
+	}
+	sub, created, err := s.Subscriptions.CreateSubscription(c.Context(), c.topic, c.subscription, config, startOf(deref(in.Start)))
+	if err != nil {
+		return err
+	}
+	return s.writeSubscription(c, statusOf(created), sub)
+}
+
+// ValidateSubscription returns an Invalid error for settings that a new subscription cannot have, whichever topics there are.
+func ValidateSubscription(in *wire.SubscriptionConfig) error {
+	_, err := subscriptionPatch(in).Over(topics.SubscriptionDefaults())
+	if err == nil {
+		_, err = orderingOf(in.Ordering)
+	}
+	return err
+}
+
+func (s *server) updateSubscription(c *call, in *wire.SubscriptionConfig) error {
+	switch {
+	case in.Start != nil:
+		return queue.Invalid("start", nil, "cannot be changed; use seek to move a subscription")
+	case in.Ordering != nil:
+		return queue.Invalid("ordering", nil, "cannot be changed; create another subscription")
+	}
+	patch := subscriptionPatch(in)
+	patch.If = precondition(c, c.subscriptionTag)
+	sub, err := s.Subscriptions.UpdateSubscription(c.Context(), c.topic, c.subscription, patch)
+	if err != nil {
+		return err
+	}
+	return s.writeSubscription(c, http.StatusOK, sub)
+}
+
+// subscriptionPatch converts the settings that can be changed. The use case checks their bounds.
+func subscriptionPatch(in *wire.SubscriptionConfig) topics.SubscriptionPatch {
+	out := topics.SubscriptionPatch{
+		VisibilityTimeout: durationOf(in.VisibilityTimeout), MaxDeliveries: in.MaxDeliveries,
+		DeadLetterTopic: in.DeadLetterTopic, MaxInFlight: in.MaxInFlight,
+		Filter: in.Filter, Fair: in.Fair, MaxInFlightPerKey: in.MaxInFlightPerKey,
+	}
+	if in.Backoff != nil {
+		steps := make([]time.Duration, len(*in.Backoff))
+		for i, seconds := range *in.Backoff {
+			steps[i] = *durationOf(&seconds)
+		}
+		out.Backoff = &steps
+	}
+	return out
+}
+
+func orderingOf(word *string) (record.Ordering, error) {
+	switch {
+	case word == nil, *word == wire.OrderingNone:
+		return record.OrderingNone, nil
+	case *word == wire.OrderingKey:
+		return record.OrderingKey, nil
+	}
+	return "", queue.Invalid("ordering", nil, "must be %s or %s", wire.OrderingNone, wire.OrderingKey)
+}
+
+func startOf(p wire.Position) topics.Start {
+	switch {
+	case p.Cut != nil:
+		return topics.Start{Kind: topics.StartCut, Cut: p.Cut}
+	case p.Message.Segment != "":
+		return topics.Start{Kind: topics.StartMessage, Message: p.Message}
+	case p.Offset != nil:
+		return topics.Start{Kind: topics.StartOffset, Message: queue.MessageID{Offset: *p.Offset}}
+	case p.Time != 0:
+		return topics.Start{Kind: topics.StartTime, Time: p.Time.Millis()}
+	case p.Word == wire.Latest:
+		return topics.Start{Kind: topics.StartLatest}
+	}
+	return topics.Start{Kind: topics.StartEarliest}
+}
+
+func (s *server) getSubscription(c *call) error {
+	sub, err := s.Subscriptions.Subscription(c.Context(), c.topic, c.subscription)
+	if err != nil {
+		return err
+	}
+	return s.writeSubscription(c, http.StatusOK, sub)
+}
+
+func (s *server) deleteSubscription(c *call) error {
+	return c.noContent(s.Subscriptions.DeleteSubscription(c.Context(), c.topic, c.subscription))
+}
+
+func (s *server) listSubscriptions(c *call) error {
+	page, next, err := s.Subscriptions.ListSubscriptions(c.Context(), c.topic, c.cursor, c.limit)
+	if err != nil {
+		return err
+	}
+	out := wire.SubscriptionList{Subscriptions: make([]wire.Subscription, len(page)), NextCursor: opaque(next)}
+	for i, sub := range page {
+		out.Subscriptions[i] = subscription(c, sub)
+	}
+	return s.writeJSON(c.w, http.StatusOK, out)
+}
+
+func (s *server) seek(c *call, in *wire.SeekRequest) error {
+	if in.To == nil {
+		return queue.Invalid("to", nil, "is required")
+	}
+	sub, err := s.Subscriptions.Seek(c.Context(), c.topic, c.subscription, startOf(*in.To))
+	if err != nil {
+		return renameField(err, "start", "to")
+	}
+	return s.writeSubscription(c, http.StatusOK, sub)
+}
+
+func subscription(c *call, stored *record.Subscription) wire.Subscription {
+	sub := *stored
+	sub.SubscriptionConfig = c.scope().RedactConfig(sub.SubscriptionConfig)
+	backoff := make([]float64, len(sub.Backoff))
+	for i, d := range sub.Backoff {
+		backoff[i] = d.Seconds()
+	}
+	ordering := wire.OrderingNone
+	if sub.OrderedByKey() {
+		ordering = wire.OrderingKey
+	}
+	out := wire.Subscription{
+		Name: sub.Name, Topic: c.topic, CreatedAt: wire.Time(sub.Created), ModifiedAt: wire.Time(sub.Modified), Paused: sub.Paused,
+		Config: wire.SubscriptionConfig{
+			Ordering: &ordering, VisibilityTimeout: wire.Of(sub.VisibilityTimeout.Seconds()),
+			MaxDeliveries: wire.Of(sub.MaxDeliveries), DeadLetterTopic: wire.Of(sub.DeadLetterTopic),
+			MaxInFlight: wire.Of(sub.MaxInFlight), Backoff: &backoff, Start: positionOf(sub.Start),
+		},
+	}
+	if !sub.Filter.IsZero() {
+		out.Config.Filter = &sub.Filter
+	}
+	if sub.Fair {
+		out.Config.Fair = &sub.Fair
+	}
+	if sub.MaxInFlightPerKey > 0 {
+		out.Config.MaxInFlightPerKey = &sub.MaxInFlightPerKey
+	}
+	return out
+}
+
+// positionOf parses the stored start of a subscription. Of a cut only a hash is stored, so it is left out, as are
+// offsets and message ids, which older clients cannot read.
+func positionOf(text string) *wire.Position {
+	switch text {
+	case wire.Earliest, wire.Latest:
+		return &wire.Position{Word: text}
+	}
+	m, err := wire.ParseTime("start", text)
+	if err != nil {
+		return nil
+	}
+	return &wire.Position{Time: wire.Time(m)}
+}

@@ -1,0 +1,100 @@
+package rest
+
+import (
+	"context"
+	"net/http"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Triggers manages triggers. *trigger.Service is one.
+type Triggers interface {
+	Put(ctx context.Context, topic, sub string, config trigger.Config) (t trigger.Trigger, created bool, err error)
+	Get(ctx context.Context, topic, sub string) (trigger.Trigger, error)
+	Delete(ctx context.Context, topic, sub string) error
+	List(ctx context.Context, topic string) ([]trigger.Trigger, error)
+}
+
+const pathTrigger = pathSubscription + "/trigger"
+
+// TriggerConfig converts the body of a call. The use case checks it.
+func TriggerConfig(in *wire.TriggerConfig) trigger.Config {
+	return trigger.Config{
+		Function: in.Lambda, URL: deref(in.Webhook).URL, Secret: deref(in.Webhook).Secret, Command: in.Command, MaxHops: in.MaxHops,
+		BatchSize: in.BatchSize, BatchWindow: *durationOf(&in.Window), Concurrency: in.Concurrency, Timeout: *durationOf(&in.Timeout),
+	}
+}
+
+func (s *server) setTrigger(c *call, in *wire.TriggerConfig) error {
+	t, created, err := s.Triggers.Put(c.Context(), c.topic, c.subscription, TriggerConfig(in))
+	if err != nil {
+		for from, to := range map[string]string{"function": "lambda", "url": "webhook.url", "secret": "webhook.secret", "batch_window": "window"} {
+			err = renameField(err, from, to)
+		}
+		return err
+	}
+	return s.writeJSON(c.w, statusOf(created), triggerOf(c, t))
+}
+
+func (s *server) getTrigger(c *call) error {
+	t, err := s.Triggers.Get(c.Context(), c.topic, c.subscription)
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, triggerOf(c, t))
+}
+
+func (s *server) deleteTrigger(c *call) error {
+	return c.noContent(s.Triggers.Delete(c.Context(), c.topic, c.subscription))
+}
+
+func (s *server) listTriggers(c *call) error {
+	all, err := s.Triggers.List(c.Context(), c.topic)
+	if err != nil {
+		return err
+	}
+	all, next := slices.DeleteFunc(all, func(t trigger.Trigger) bool { return t.Subscription <= c.cursor }), ""
+	if len(all) > c.limit {
+		all, next = all[:c.limit], all[c.limit-1].Subscription
+	}
+	out := wire.TriggerList{Triggers: make([]wire.Trigger, len(all)), NextCursor: opaque(next)}
+	for i, t := range all {
+		out.Triggers[i] = triggerOf(c, t)
+	}
+	return s.writeJSON(c.w, http.StatusOK, out)
+}
+
+// triggerHealth is nil, at no cost, for a subscription without a trigger.
+func (s *server) triggerHealth(c *call, sub *record.Subscription) (*wire.TriggerHealth, error) {
+	if sub.Trigger == nil {
+		return nil, nil
+	}
+	t, err := s.Triggers.Get(c.Context(), c.topic, sub.Name)
+	if queue.Is(err, queue.KindNotFound) { // removed since
+		return nil, nil
+	}
+	return new(triggerOf(c, t).Health), afterwards(c, err)
+}
+
+func triggerOf(c *call, t trigger.Trigger) wire.Trigger {
+	h := t.Health
+	out := wire.Trigger{
+		Topic: c.topicName(t.Topic), Subscription: t.Subscription, CreatedAt: wire.Time(t.Created), ModifiedAt: wire.Time(t.Modified), Paused: t.Paused, Suspended: t.Suspended,
+		TriggerConfig: wire.TriggerConfig{
+			Lambda: t.Function, Command: t.Command, BatchSize: t.BatchSize, Window: t.BatchWindow.Seconds(),
+			Concurrency: t.Concurrency, Timeout: t.Timeout.Seconds(), MaxHops: t.MaxHops,
+		},
+		Health: wire.TriggerHealth{
+			LastSuccessAt: wire.Time(h.LastSuccess), LastErrorAt: wire.Time(h.LastFailure), LastError: h.LastError,
+			Failures: h.Failures, RetryAt: wire.Time(h.RetryAt), Lag: h.Lag.Seconds(),
+		},
+	}
+	if t.URL != "" {
+		out.Webhook = &wire.Webhook{URL: t.URL}
+	}
+	return out
+}

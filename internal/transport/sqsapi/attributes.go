@@ -1,0 +1,213 @@
+package sqsapi
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+)
+
+// The attributes of a queue.
+const (
+	attrDelay        = "DelaySeconds"
+	attrMaxBytes     = "MaximumMessageSize"
+	attrRetention    = "MessageRetentionPeriod"
+	attrWait         = "ReceiveMessageWaitTimeSeconds"
+	attrVisibility   = "VisibilityTimeout"
+	attrPolicy       = "Policy"
+	attrRedrive      = "RedrivePolicy"
+	attrRedriveAllow = "RedriveAllowPolicy"
+	attrKMSKey       = "KmsMasterKeyId"
+	attrKMSReuse     = "KmsDataKeyReusePeriodSeconds"
+	attrManagedSSE   = "SqsManagedSseEnabled"
+	attrFIFO         = "FifoQueue"
+	attrContentDedup = "ContentBasedDeduplication"
+	attrDedupScope   = "DeduplicationScope"
+	attrThroughput   = "FifoThroughputLimit"
+
+	attrVisible  = "ApproximateNumberOfMessages"
+	attrInFlight = "ApproximateNumberOfMessagesNotVisible"
+	attrDelayed  = "ApproximateNumberOfMessagesDelayed"
+)
+
+const (
+	scopeGroup       = "messageGroup"
+	limitPerGroup    = "perMessageGroupId"
+	defaultRetention = 4 * 24 * 60 * 60
+	maxRetention     = 14 * 24 * 60 * 60
+	// maxDelayedCount is up to where ApproximateNumberOfMessagesDelayed is exact: each is read from the index.
+	maxDelayedCount = 100_000
+)
+
+// attributes are a queue's, by name. In a change, an empty value removes one.
+type attributes map[string]string
+
+// rule checks the value of an attribute, and gives it as it is shown.
+type rule func(name, value string) (string, error)
+
+// ruleOf is nil for an attribute that cannot be set on a queue of that type.
+func ruleOf(name string, fifo bool) rule {
+	boolean := oneOf("true", "false")
+	rules := map[string]rule{
+		attrDelay: number(0, maxDelaySeconds), attrMaxBytes: number(1024, maxMessageBytes), attrRetention: number(60, maxRetention),
+		attrWait: number(0, maxWaitSeconds), attrVisibility: number(0, maxVisibilitySeconds),
+		attrPolicy: optional(checkPolicy), attrRedrive: optional(checkRedrive), attrRedriveAllow: optional(checkRedriveAllow),
+		attrKMSKey: optional(nil), attrKMSReuse: number(60, 86_400), attrManagedSSE: boolean,
+	}
+	if fifo {
+		rules[attrFIFO], rules[attrContentDedup] = boolean, boolean
+		rules[attrDedupScope], rules[attrThroughput] = oneOf("queue", scopeGroup), oneOf("perQueue", limitPerGroup)
+	}
+	return rules[name]
+}
+
+func number(lo, hi int) rule {
+	return func(name, value string) (string, error) {
+		n, err := strconv.Atoi(value)
+		if err != nil || n < lo || n > hi {
+			return "", badValue(name, "")
+		}
+		return strconv.Itoa(n), nil
+	}
+}
+
+func oneOf(words ...string) rule {
+	return func(name, value string) (string, error) {
+		if i := slices.IndexFunc(words, func(w string) bool { return strings.EqualFold(w, value) }); i >= 0 {
+			return words[i], nil
+		}
+		return "", badValue(name, "")
+	}
+}
+
+// optional is the rule of a text that can be removed.
+func optional(check func(value string) (string, error)) rule {
+	return func(name, value string) (_ string, err error) {
+		if value != "" && check != nil {
+			value, err = check(value)
+		}
+		if err == nil && (len(value) > maxPolicyBytes || !sqsmsg.IsText([]byte(value))) {
+			err = badValue(name, "")
+		}
+		return value, err
+	}
+}
+
+func badValue(name, reason string) error {
+	if reason != "" {
+		name += ". Reason: " + reason
+	}
+	return errAttributeValue.with("Invalid value for the parameter %s.", name)
+}
+
+func unknownAttribute(name string) error { return errAttributeName.with("Unknown Attribute %s.", name) }
+
+// checkAttributes checks each by itself, and gives them as they are shown.
+func checkAttributes(given map[string]string, fifo bool) (_ attributes, err error) {
+	out := make(attributes, len(given))
+	for _, name := range slices.Sorted(maps.Keys(given)) {
+		check := ruleOf(name, fifo)
+		switch {
+		case check != nil:
+		case name == attrDedupScope, name == attrThroughput:
+			return nil, errAttributeName.with("You can specify the %s only when FifoQueue is set to true.", name)
+		default:
+			return nil, unknownAttribute(name)
+		}
+		if out[name], err = check(name, strings.TrimSpace(given[name])); err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case out[attrFIFO] == "false":
+		return nil, badValue(attrFIFO, "Modifying queue type is not supported")
+	case out[attrKMSKey] != "" && out[attrManagedSSE] == "true":
+		return nil, errAttributeName.with("You can use one type of server-side encryption (SSE) at one time. You can either enable KMS SSE or SQS SSE.")
+	}
+	return out, nil
+}
+
+func (q sqsQueue) maxBytes() int { return int(min(q.m.Topic.Config.MaxMessageBytes, maxMessageBytes)) }
+
+// visibility is in seconds. A subscription's is 1 at least, so a 0 is kept beside it.
+func (q sqsQueue) visibility() int {
+	if q.sub.VisibilityTimeout == time.Second && q.attribute(attrVisibility) == "0" {
+		return 0
+	}
+	return int((q.sub.VisibilityTimeout + time.Second - 1) / time.Second)
+}
+
+// settings are the attributes of a queue that can be set.
+func (c *call) settings(q sqsQueue) (_ attributes, err error) {
+	out, topic := attributes{attrWait: "0", attrManagedSSE: "false"}, &q.m.Topic.Config
+	if q.fifo() {
+		maps.Copy(out, attributes{attrFIFO: "true", attrContentDedup: "false", attrDedupScope: "queue", attrThroughput: "perQueue"})
+	}
+	if q.attribute(attrKMSKey) != "" {
+		out[attrKMSReuse] = "300"
+	}
+	maps.Copy(out, kept(&q.sub.SubscriptionConfig).Attributes)
+	delete(out, attrDedupSince)
+	delete(out, attrScopeChanged)
+	out[attrDelay] = strconv.Itoa(int(topic.DefaultDelay / time.Second))
+	out[attrMaxBytes], out[attrVisibility] = strconv.Itoa(q.maxBytes()), strconv.Itoa(q.visibility())
+	out[attrRetention] = strconv.Itoa(cmp.Or(int(topic.Retention.Age/time.Second), maxRetention))
+	out[attrRedriveAllow] = c.shownRedriveAllow(q)
+	out[attrRedrive], err = c.shownRedrive(q)
+	return out, err
+}
+
+func (c *call) getQueueAttributes() error {
+	out, err := c.settings(c.q)
+	if err != nil {
+		return err
+	}
+	modified := max(c.q.sub.Created, kept(&c.q.sub.SubscriptionConfig).Modified)
+	maps.Copy(out, attributes{
+		"QueueArn": c.arn(c.q.name), attrVisible: "", attrInFlight: "", attrDelayed: "",
+		"CreatedTimestamp":      strconv.FormatInt(c.q.sub.Created.Time().Unix(), 10),
+		"LastModifiedTimestamp": strconv.FormatInt(modified.Time().Unix(), 10),
+	})
+	names := c.in.AttributeNames
+	for _, name := range names {
+		if _, known := out[name]; !known && name != all && ruleOf(name, c.q.fifo()) == nil {
+			return unknownAttribute(name)
+		}
+	}
+	wanted := func(name string) bool { return slices.Contains(names, all) || slices.Contains(names, name) }
+	if wanted(attrVisible) || wanted(attrInFlight) || wanted(attrDelayed) {
+		if err := c.count(c.ctx, c.q, out, wanted(attrDelayed)); err != nil {
+			return err
+		}
+	}
+	maps.DeleteFunc(out, func(name, value string) bool { return value == "" || !wanted(name) })
+	c.out.pairs("Attributes", "Attribute", "Name", out)
+	return nil
+}
+
+// count enters the numbers of messages.
+func (a *API) count(ctx context.Context, q sqsQueue, out attributes, delayedToo bool) error {
+	// Messages that are due count as visible. If this fails they count as delayed, which they still are.
+	_, _, _ = a.Delay.Promote(ctx, q.m, a.Clock.Millis(), maxPage)
+	st, err := a.Consume.Status(ctx, q.name, Subscription)
+	if err != nil {
+		return err
+	}
+	if q.sub.DeadLetters() && len(q.sub.Backoff) == 0 { // they wait for the receive that moves them, and SQS shows them
+		st.Ready += st.Delayed
+	} else {
+		st.InFlight += st.Delayed
+	}
+	out[attrVisible], out[attrInFlight] = strconv.FormatUint(st.Ready, 10), strconv.FormatUint(st.InFlight, 10)
+	if !delayedToo {
+		return nil
+	}
+	delayed, err := a.Delay.Estimate(ctx, q.m, maxDelayedCount, a.Clock.Millis().Add(seconds(maxDelaySeconds)))
+	out[attrDelayed] = strconv.Itoa(delayed)
+	return err
+}

@@ -1,0 +1,146 @@
+package sqsapi
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"reflect"
+	"strconv"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// keepDeleted is for how long after they became visible deleted messages can be replayed.
+const keepDeleted = time.Hour
+
+// topicPatch is what a queue with these attributes needs of a topic that has the config now; nil if nothing.
+func (set attributes) topicPatch(now *topics.Config, fifo bool) *topics.Patch {
+	p := new(topics.Patch)
+	if !fifo || now.DefaultDelay > 0 || cmp.Or(set[attrDelay], "0") != "0" { // see queueDelay
+		p.Delays = new(record.DelaysAllowed)
+	}
+	if fifo && now.DedupWindow == 0 {
+		p.DedupWindow = new(dedupWindow)
+	}
+	p.MaxDelay = new(max(now.MaxDelay, seconds(maxDelaySeconds)))
+	if n, err := strconv.Atoi(set[attrDelay]); err == nil {
+		p.DefaultDelay = new(seconds(n))
+	}
+	if n, err := strconv.ParseInt(set[attrMaxBytes], 10, 64); err == nil {
+		p.MaxMessageBytes = &n
+	}
+	if n, err := strconv.Atoi(set[attrRetention]); err == nil {
+		consumed := now.Retention.Consumed
+		if madeAsQueue(now) && now.Retention.Age <= keepDeleted && now.Compaction == "" {
+			consumed = cmp.Or(consumed, keepDeleted)
+		}
+		if consumed >= seconds(n) {
+			consumed = 0
+		}
+		p.RetentionAge, p.RetentionConsumed = new(seconds(n)), &consumed
+	}
+	if next, err := p.Over(*now); err == nil && reflect.DeepEqual(next, *now) {
+		return nil
+	}
+	return p
+}
+
+// editKept changes a copy of what a config keeps for SQS.
+func editKept(c *topics.SubscriptionConfig, edit func(*record.SQSQueue) error) error {
+	old := kept(c)
+	c.SQS = &record.SQSQueue{Attributes: map[string]string{}, Tags: map[string]string{}, Modified: old.Modified}
+	maps.Copy(c.SQS.Attributes, old.Attributes)
+	maps.Copy(c.SQS.Tags, old.Tags)
+	return edit(c.SQS)
+}
+
+// edit is editKept in the store.
+func (c *call) edit(edit func(*record.SQSQueue) error) error {
+	_, err := c.Topics.UpdateSubscription(c.ctx, c.q.name, Subscription, topics.SubscriptionPatch{
+		Edit: func(config *topics.SubscriptionConfig) error { return editKept(config, edit) },
+	})
+	return err
+}
+
+// change is checked attributes and tags to set on a queue.
+type change struct {
+	name string
+	set  attributes
+	tags map[string]string
+}
+
+// over makes the change in a subscription's config. now is 0 for a new queue.
+func (ch change) over(c *topics.SubscriptionConfig, now queue.Millis) error {
+	if n, err := strconv.Atoi(ch.set[attrVisibility]); err == nil {
+		c.VisibilityTimeout = max(seconds(n), queue.MinVisibilityTimeout)
+	}
+	if text, ok := ch.set[attrRedrive]; ok {
+		c.DeadLetterTopic, c.MaxDeliveries = redriveIn(text)
+	}
+	return editKept(c, func(k *record.SQSQueue) error {
+		k.Modified = now
+		if ch.set[attrKMSKey] != "" {
+			delete(k.Attributes, attrManagedSSE)
+		} else if ch.set[attrManagedSSE] == "true" {
+			delete(k.Attributes, attrKMSKey)
+			delete(k.Attributes, attrKMSReuse)
+		}
+		hadKey, wasPerGroup := k.Attributes[attrKMSKey] != "", k.Attributes[attrDedupScope] == scopeGroup
+		maps.Copy(k.Attributes, ch.set)
+		if hadKey && k.Attributes[attrKMSKey] == "" {
+			delete(k.Attributes, attrKMSReuse)
+		}
+		if perGroup := k.Attributes[attrDedupScope] == scopeGroup; perGroup != wasPerGroup && now != 0 {
+			setTime(k, attrScopeChanged, now)
+		}
+		maps.DeleteFunc(k.Attributes, func(name, value string) bool { // those that other settings hold
+			return value == "" || name == attrDelay || name == attrMaxBytes || name == attrRetention || name == attrFIFO || name == attrVisibility && value != "0"
+		})
+		if k.Attributes[attrThroughput] == limitPerGroup && k.Attributes[attrDedupScope] != scopeGroup {
+			return badValue(attrThroughput, "To set FifoThroughputLimit to perMessageGroupId, the DeduplicationScope must be messageGroup")
+		}
+		return addTags(k, ch.name, ch.tags)
+	})
+}
+
+// configure changes a queue: first the subscription, which may refuse, and then the topic. If it fails in between, the same call
+// again does the rest.
+func (a *API) configure(ctx context.Context, q sqsQueue, ch change) error {
+	if err := a.checkDeadLetterQueue(ctx, ch, q.fifo()); err != nil {
+		return err
+	}
+	patch := topics.SubscriptionPatch{Edit: func(c *topics.SubscriptionConfig) error { return ch.over(c, a.Clock.Millis()) }}
+	if text, ok := ch.set[attrRedrive]; ok {
+		target, _ := redriveIn(text)
+		patch.DeadLetterTopic = &target // so that it is bound anew
+	}
+	if _, err := a.Topics.UpdateSubscription(ctx, q.name, Subscription, patch); err != nil {
+		return err
+	}
+	if p := ch.set.topicPatch(&q.m.Topic.Config, q.fifo()); p != nil {
+		_, err := a.Topics.Update(ctx, q.m.Name, *p)
+		return err
+	}
+	return nil
+}
+
+func (c *call) setQueueAttributes() error {
+	if len(c.in.Attributes) == 0 {
+		return missing("Attribute.Name")
+	}
+	set, err := checkAttributes(c.in.Attributes, c.q.fifo())
+	if err := cmp.Or(err, c.mayRedrive(set)); err != nil {
+		return err
+	}
+	if err := c.configure(c.ctx, c.q, change{name: c.q.name, set: set}); err != nil || !c.q.fifo() || set[attrDelay] == "" {
+		return err
+	}
+	q, err := c.open(c.ctx, c.q.name, cached)
+	if err != nil {
+		return err
+	}
+	return c.awaitDelay(q)
+}

@@ -1,0 +1,160 @@
+package sqsapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// originAttribute marks a topic that CreateQueue made. Only such a one goes with its queue.
+const originAttribute = "created-by"
+
+func madeAsQueue(c *topics.Config) bool { return c.Attributes[originAttribute] == Subscription }
+
+// creation is a checked request for a queue.
+type creation struct {
+	change
+	fifo   bool
+	config topics.SubscriptionConfig
+}
+
+func newCreation(name string, given, tags map[string]string) (n creation, err error) {
+	n.name, n.tags, given = name, tags, maps.Clone(given)
+	if text, ok := given[attrFIFO]; ok {
+		if text, err = ruleOf(attrFIFO, true)(attrFIFO, strings.TrimSpace(text)); err != nil {
+			return n, err
+		}
+		if n.fifo = text == "true"; !n.fifo {
+			delete(given, attrFIFO)
+		}
+	}
+	if n.set, err = checkAttributes(given, n.fifo); err != nil {
+		if e, ok := errors.AsType[*Error](err); ok && e.Code == errOverLimit.code { // not among the errors of CreateQueue
+			err = errParameter.with("%s", e.Message)
+		}
+		return n, err
+	}
+	n.config = topics.SubscriptionConfig{MaxInFlight: maxInFlight, Fair: true, KeepFirstDelivery: true, NoIsolation: true}
+	if n.fifo {
+		n.config.Ordering = record.OrderingKey
+	}
+	err = n.over(&n.config, 0)
+	return n, err
+}
+
+// maxInFlight is SQS's limit.
+const maxInFlight = 120_000
+
+// checkName holds a name to SQS's rules. That of an existing topic may have dots, and be longer.
+func (n *creation) checkName(topicExists bool) error {
+	base, suffixed := strings.CutSuffix(n.name, ".fifo")
+	switch {
+	case suffixed == n.fifo && (topicExists || isWord(base) && len(n.name) <= maxNameBytes):
+		return nil
+	case n.fifo:
+		return errParameter.with("The name of a FIFO queue can only include alphanumeric characters, hyphens, or underscores, must end with .fifo suffix and be 1 to 80 in length.")
+	}
+	return errParameter.with("Can only include alphanumeric characters, hyphens, or underscores. 1 to 80 in length")
+}
+
+// CheckQueue returns the *Error with which CreateQueue refuses a new queue whatever the stores hold.
+func CheckQueue(name string, attributes, tags map[string]string) error {
+	n, err := newCreation(name, attributes, tags)
+	return cmp.Or(err, n.checkName(false))
+}
+
+func (c *call) createQueue() error {
+	name := c.in.QueueName
+	n, err := newCreation(name, c.in.Attributes, c.in.FirstTags)
+	if err := cmp.Or(c.token.Authorize(name, c.action.rights...), err); err != nil {
+		return err
+	}
+	q, err := c.open(c.ctx, name, fresh)
+	if isNoQueue(err) {
+		if err := cmp.Or(c.token.Authorize(name), c.mayRedrive(n.set)); err != nil {
+			return err
+		}
+		if err := c.checkNotJustDeleted(name); err != nil {
+			return err
+		}
+		if err := c.create(c.ctx, q.m, &n); err != nil {
+			return err
+		}
+		q, err = c.open(c.ctx, name, fresh) // another call may have been faster
+	}
+	if err != nil {
+		return err
+	}
+	c.out.text("QueueUrl", c.url(name))
+	return cmp.Or(n.checkName(true), c.compare(q, n.set, n.tags), c.awaitDelay(q))
+}
+
+// compare refuses attributes and tags that differ from a queue's. Those that are not given do not count.
+func (c *call) compare(q sqsQueue, want attributes, tags map[string]string) error {
+	have, err := c.settings(q)
+	if err != nil {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(want)) {
+		if have[name] != want[name] && (name != attrRedrive || !sameRedrive(have[name], want[name])) {
+			return errNameExists.with("A queue already exists with the same name and a different value for attribute %s", name)
+		}
+	}
+	for key, value := range tags {
+		if stored, ok := kept(&q.sub.SubscriptionConfig).Tags[key]; !ok || stored != value {
+			return errNameExists.with("A queue already exists with the same name and a different value for tags ")
+		}
+	}
+	return nil
+}
+
+// create makes a queue of a topic, or of a new one if m is nil. The subscription and the topic's settings are one transaction, so a
+// queue is absent or wholly one caller's. It is no error if another call is faster.
+func (a *API) create(ctx context.Context, m *topics.Map, n *creation) error {
+	if err := n.checkName(m != nil); err != nil {
+		return err
+	}
+	if err := a.checkDeadLetterQueue(ctx, n.change, n.fifo); err != nil {
+		return err
+	}
+	set := attributes{attrDelay: "0", attrMaxBytes: strconv.Itoa(maxMessageBytes), attrRetention: strconv.Itoa(defaultRetention)}
+	maps.Copy(set, n.set)
+	var start topics.Start
+	if m == nil {
+		config := topics.Defaults()
+		config.Attributes = map[string]string{originAttribute: Subscription}
+		config, err := set.topicPatch(&config, n.fifo).Over(config)
+		if err == nil {
+			_, _, err = a.Topics.Create(ctx, n.name, config)
+		}
+		if err != nil && !queue.Is(err, queue.KindExists) {
+			return err
+		}
+	} else if madeAsQueue(&m.Topic.Config) && len(m.Subscriptions) > 0 {
+		start.Kind = topics.StartLatest // its messages were those of a queue that was deleted
+		if n.fifo {
+			if err := a.forgetDedupIDs()(&n.config); err != nil {
+				return err
+			}
+		}
+	}
+	sub := topics.NewSubscription{Name: Subscription, Config: n.config, Start: start}
+	_, _, err := a.Topics.CreateSubscriptionWith(ctx, n.name, sub, func(now *topics.Map) *topics.Patch {
+		if madeAsQueue(&now.Topic.Config) && len(now.Subscriptions) == 0 { // perhaps by another call
+			return set.topicPatch(&now.Topic.Config, n.fifo)
+		}
+		return n.set.topicPatch(&now.Topic.Config, n.fifo) // SQS's defaults would drop the messages of others
+	})
+	if isNoQueue(err) {
+		return errUnavailable.with("The topic %s was just deleted, or is a link that leads nowhere.", n.name)
+	}
+	return unless(err, queue.CodeSubscriptionExists)
+}

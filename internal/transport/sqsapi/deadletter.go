@@ -1,0 +1,158 @@
+package sqsapi
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+	"strconv"
+
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// redrivePolicy takes its count as a number or a string.
+type redrivePolicy struct {
+	Target string      `json:"deadLetterTargetArn"`
+	Count  json.Number `json:"maxReceiveCount"`
+}
+
+type redriveAllowPolicy struct {
+	Permission string   `json:"redrivePermission"`
+	Sources    []string `json:"sourceQueueArns,omitempty"`
+}
+
+// jsonText is for values that were read from JSON, or are strings.
+func jsonText(v any) string {
+	text, _ := json.Marshal(v)
+	return string(text)
+}
+
+// checked reads a policy that has passed its rule; the zero value for none.
+func checked[T any](text string) (policy T) {
+	_ = json.Unmarshal([]byte(text), &policy)
+	return policy
+}
+
+func checkRedrive(text string) (string, error) {
+	var p redrivePolicy
+	err := json.Unmarshal([]byte(text), &p)
+	count, _ := strconv.Atoi(string(p.Count))
+	switch {
+	case err != nil:
+		return "", invalid(attrRedrive, text, "Redrive policy is not a valid JSON map")
+	case p.Target == "":
+		return "", invalid(attrRedrive, text, "Redrive policy does not contain mandatory attribute: deadLetterTargetArn")
+	case p.Count == "":
+		return "", invalid(attrRedrive, text, "Redrive policy does not contain mandatory attribute: maxReceiveCount")
+	case nameInARN(p.Target) == "":
+		return "", invalid(attrRedrive, text, "Invalid value for deadLetterTargetArn")
+	case count < 1 || count > queue.MaxDeliveries:
+		return "", invalid(attrRedrive, text, "Invalid value for maxReceiveCount: "+string(p.Count)+", valid values are from 1 to 1000 both inclusive")
+	}
+	p.Count = json.Number(strconv.Itoa(count))
+	return jsonText(p), nil
+}
+
+func redriveIn(text string) (target string, count int) {
+	p := checked[redrivePolicy](text)
+	count, _ = strconv.Atoi(string(p.Count))
+	return nameInARN(p.Target), count
+}
+
+// sameRedrive ignores accounts and regions.
+func sameRedrive(a, b string) bool {
+	targetA, countA := redriveIn(a)
+	targetB, countB := redriveIn(b)
+	return targetA == targetB && countA == countB
+}
+
+// shownRedrive is the policy that the subscription follows. While that is the one given, so is its ARN: Terraform compares them.
+func (c *call) shownRedrive(q sqsQueue) (string, error) {
+	if !q.sub.DeadLetters() {
+		return "", nil
+	}
+	name := q.sub.DeadLetterTopic
+	if dead, err := c.Topics.DeadLetterTopic(c.ctx, q.m, q.sub); err == nil {
+		name = dead.Name
+	} else if !isNoQueue(err) {
+		return "", err
+	}
+	text := jsonText(redrivePolicy{c.arn(c.token.Scope().Redact(name)), json.Number(strconv.Itoa(q.sub.MaxDeliveries))})
+	given := q.attribute(attrRedrive)
+	if sameRedrive(given, text) {
+		return given, nil
+	}
+	// The given policy may name a link to the dead-letter queue.
+	if link, count := redriveIn(given); link != "" && count == q.sub.MaxDeliveries && c.token.Scope().Redact(link) == link {
+		switch linked, err := c.open(c.ctx, link, cached); {
+		case err == nil && linked.m.Name == name:
+			return given, nil
+		case err != nil && !isNoQueue(err):
+			return "", err
+		}
+	}
+	return text, nil
+}
+
+func checkRedriveAllow(text string) (string, error) {
+	const cannot = "Amazon SQS can't create the redrive allow policy"
+	var p redriveAllowPolicy
+	switch {
+	case json.Unmarshal([]byte(text), &p) != nil, !slices.Contains([]string{"allowAll", "denyAll", "byQueue"}, p.Permission):
+		return "", badValue(attrRedriveAllow, cannot+", as it\u2019s in an unsupported format")
+	case p.Permission == "byQueue" && len(p.Sources) == 0:
+		return "", invalid(attrRedriveAllow, text, cannot+". When you specify the byQueue permission type, you must also specify one or more sourceQueueArns values")
+	case p.Permission != "byQueue" && len(p.Sources) > 0:
+		return "", invalid(attrRedriveAllow, text, cannot+". To specify one or more source queue ARNs, you must set redrivePermission to byQueue")
+	case len(p.Sources) > 10:
+		return "", invalid(attrRedriveAllow, text, cannot+". The maximum number of source queue ARNs you can specify is 10")
+	case slices.ContainsFunc(p.Sources, func(arn string) bool { return nameInARN(arn) == "" }):
+		return "", invalid(attrRedriveAllow, text, "Invalid value for sourceQueueArns")
+	}
+	return jsonText(p), nil
+}
+
+// mayRedrive refuses a dead-letter queue that the caller may not send to.
+func (c *call) mayRedrive(set attributes) error {
+	target, _ := redriveIn(set[attrRedrive])
+	return c.token.Authorize(target, rest.RightProduce)
+}
+
+// checkDeadLetterQueue refuses a redrive policy whose target cannot take a queue's dead letters.
+func (a *API) checkDeadLetterQueue(ctx context.Context, ch change, fifo bool) error {
+	text := ch.set[attrRedrive]
+	if text == "" {
+		return nil
+	}
+	target, _ := redriveIn(text)
+	dead, err := a.open(ctx, target, fresh)
+	switch {
+	case isNoQueue(err):
+		return invalid(attrRedrive, text, "Dead letter target does not exist")
+	case err != nil:
+		return err
+	}
+	return ch.checkTarget(dead.fifo() == fifo, dead.attribute(attrRedriveAllow))
+}
+
+// CheckDeadLetterQueue returns the *Error with which CreateQueue refuses a queue whose RedrivePolicy names a queue with the
+// attributes dead.
+func CheckDeadLetterQueue(name string, attributes, dead map[string]string) error {
+	source, err := newCreation(name, attributes, nil)
+	target, targetErr := newCreation("", dead, nil)
+	return cmp.Or(err, targetErr, source.checkTarget(source.fifo == target.fifo, target.set[attrRedriveAllow]))
+}
+
+func (ch change) checkTarget(sameType bool, allowPolicy string) error {
+	text, allow := ch.set[attrRedrive], checked[redriveAllowPolicy](allowPolicy)
+	if !sameType {
+		return invalid(attrRedrive, text, "Dead-letter queue must be same type of queue as the source.")
+	}
+	if cmp.Or(allow.Permission, "allowAll") != "allowAll" && !slices.ContainsFunc(allow.Sources, func(arn string) bool { return nameInARN(arn) == ch.name }) {
+		p := checked[redrivePolicy](text)
+		return invalid(attrRedrive, "RedrivePolicy(maxReceiveCount="+string(p.Count)+", deadLetterTargetArn="+p.Target+")",
+			"The value for the dead-letter queue's RedriveAllowPolicy attribute prevents you from completing this request")
+	}
+	return nil
+}

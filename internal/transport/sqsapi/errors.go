@@ -1,0 +1,155 @@
+package sqsapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Error is an error as SQS gives it.
+type Error struct {
+	Status int
+	// Type names it in the JSON protocol, and Code in the Query protocol, in x-amzn-query-error and in entries of batches.
+	Type, Code string
+	Message    string
+}
+
+// Error implements error.
+func (e *Error) Error() string { return e.Message }
+
+func (e *Error) senderFault() bool { return e.Status < http.StatusInternalServerError }
+
+// errorKind is an Error without its message.
+type errorKind struct {
+	status    int
+	typ, code string
+}
+
+const (
+	modeled = "com.amazonaws.sqs#"
+	common  = "com.amazon.coral.service#"
+	legacy  = "AWS.SimpleQueueService."
+)
+
+// Those of SQS's model, with which a test compares them, and those common to the services of AWS.
+var (
+	errIDsNotDistinct  = errorKind{400, modeled + "BatchEntryIdsNotDistinct", legacy + "BatchEntryIdsNotDistinct"}
+	errBatchTooLong    = errorKind{400, modeled + "BatchRequestTooLong", legacy + "BatchRequestTooLong"}
+	errEmptyBatch      = errorKind{400, modeled + "EmptyBatchRequest", legacy + "EmptyBatchRequest"}
+	errAddress         = errorKind{404, modeled + "InvalidAddress", "InvalidAddress"}
+	errAttributeName   = errorKind{400, modeled + "InvalidAttributeName", "InvalidAttributeName"}
+	errAttributeValue  = errorKind{400, modeled + "InvalidAttributeValue", "InvalidAttributeValue"}
+	errEntryID         = errorKind{400, modeled + "InvalidBatchEntryId", legacy + "InvalidBatchEntryId"}
+	errContents        = errorKind{400, modeled + "InvalidMessageContents", "InvalidMessageContents"}
+	errOverLimit       = errorKind{403, modeled + "OverLimit", "OverLimit"}
+	errPurgeInProgress = errorKind{403, modeled + "PurgeQueueInProgress", legacy + "PurgeQueueInProgress"}
+	errDeletedRecently = errorKind{400, modeled + "QueueDeletedRecently", legacy + "QueueDeletedRecently"}
+	errNoQueue         = errorKind{400, modeled + "QueueDoesNotExist", legacy + "NonExistentQueue"}
+	errNameExists      = errorKind{400, modeled + "QueueNameExists", "QueueAlreadyExists"}
+	errHandle          = errorKind{404, modeled + "ReceiptHandleIsInvalid", "ReceiptHandleIsInvalid"}
+	errThrottled       = errorKind{403, modeled + "RequestThrottled", "RequestThrottled"}
+	errNoResource      = errorKind{404, modeled + "ResourceNotFoundException", "ResourceNotFoundException"}
+	errTooManyEntries  = errorKind{400, modeled + "TooManyEntriesInBatchRequest", legacy + "TooManyEntriesInBatchRequest"}
+	errUnsupported     = errorKind{400, modeled + "UnsupportedOperation", legacy + "UnsupportedOperation"}
+
+	errAccessDenied  = errorKind{403, common + "AccessDeniedException", "AccessDenied"}
+	errAction        = errorKind{400, common + "UnknownOperationException", "InvalidAction"}
+	errParameter     = errorKind{400, common + "InvalidParameterValueException", "InvalidParameterValue"}
+	errMissing       = errorKind{400, common + "MissingRequiredParameterException", "MissingParameter"}
+	errSerialization = errorKind{400, common + "SerializationException", "MalformedInput"}
+	errInternal      = errorKind{500, common + "InternalFailure", "InternalFailure"}
+	errUnavailable   = errorKind{503, common + "ServiceUnavailableException", "ServiceUnavailable"}
+
+	// These have no type, as they are never the error of a JSON call.
+	errMissingAction = errorKind{400, "", "MissingAction"}
+	errQueryString   = errorKind{404, "", "MalformedQueryString"}
+	errEmptyValue    = errorKind{400, "", "EmptyValue"}
+)
+
+// maxQuotedBytes bounds a caller's value in a message.
+const maxQuotedBytes = 1024
+
+func (k errorKind) with(format string, args ...any) *Error {
+	for i, arg := range args {
+		if s, ok := arg.(string); ok && len(s) > maxQuotedBytes {
+			args[i] = s[:maxQuotedBytes] + "..."
+		}
+	}
+	return &Error{k.status, k.typ, k.code, fmt.Sprintf(format, args...)}
+}
+
+// printable replaces the characters that XML cannot carry.
+func printable(s string) string {
+	return strings.Map(func(r rune) rune {
+		if sqsmsg.IsText([]byte(string(r))) {
+			return r
+		}
+		return '\ufffd'
+	}, s)
+}
+
+func invalid(parameter string, value any, reason string) error {
+	return errParameter.with("Value %v for parameter %s is invalid. Reason: %s.", value, parameter, reason)
+}
+
+func missing(parameter string) error {
+	return errMissing.with("The request must contain the parameter %s.", parameter)
+}
+
+const (
+	characters        = "#x9 | #xA | #xD | [#x20-#xD7FF] | [#xE000-#xFFFD] | [#x10000-#x10FFFF]."
+	allowedCharacters = "the set of allowed characters is " + characters
+)
+
+// firstForbidden is the character, or the stray byte, for which text fails sqsmsg.IsText.
+func firstForbidden(text []byte) rune {
+	for len(text) > 0 {
+		r, n := utf8.DecodeRune(text)
+		if n == 1 {
+			r = rune(text[0])
+		}
+		if !sqsmsg.IsText(text[:n]) {
+			return r
+		}
+		text = text[n:]
+	}
+	return 0
+}
+
+func noSuchQueue() *Error { return errNoQueue.with("The specified queue does not exist.") }
+
+func isNoQueue(err error) bool {
+	return err != nil && (queue.CodeOf(err) == queue.CodeTopicNotFound || queue.CodeOf(err) == queue.CodeSubscriptionNotFound)
+}
+
+// errorOf words an error as SQS would. What may be tried again gets a code that the SDKs try again.
+func (c *call) errorOf(err error) *Error {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e
+	}
+	own, kind := wire.ErrorOf(err), errInternal
+	switch k := own.Code.Kind(); {
+	case isNoQueue(err):
+		return noSuchQueue()
+	case errors.Is(c.ctx.Err(), context.Canceled): // nobody reads it, and it is no error of the server
+		kind = errorKind{queue.CodeCanceled.Status(), errUnavailable.typ, string(queue.CodeCanceled)}
+	case k == queue.KindDenied:
+		kind = errAccessDenied
+	case k == queue.KindInvalid, k == queue.KindTooLarge:
+		kind = errParameter
+	case k == queue.KindSealed, k == queue.KindFenced:
+		kind = errUnsupported
+	case k == queue.KindThrottled:
+		kind = errThrottled
+	case own.Code.Retryable(), c.ctx.Err() != nil:
+		kind = errUnavailable
+	}
+	return kind.with("%s", own.Message)
+}

@@ -1,0 +1,163 @@
+package sqsapi
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+)
+
+// SQS's limits of a policy, and of each statement.
+const (
+	maxPolicyBytes = 8192
+	maxStatements  = 20
+	maxPrincipals  = 50
+	maxActions     = 7
+	maxConditions  = 10
+)
+
+// object is a policy, or a part of one. Policies are kept and shown, and grant nothing.
+type object = map[string]any
+
+// listIn reads a member of an object that is one value, or a list of them.
+func listIn(v any, name string) []any {
+	o, _ := v.(object)
+	if list, ok := o[name].([]any); ok || o[name] == nil {
+		return list
+	}
+	return []any{o[name]}
+}
+
+func oneOrList(list []string) any {
+	if len(list) == 1 {
+		return list[0]
+	}
+	return list
+}
+
+func checkPolicy(text string) (string, error) {
+	var compact bytes.Buffer
+	policy := checked[object](text)
+	if policy == nil || json.Compact(&compact, []byte(text)) != nil {
+		return "", badValue(attrPolicy, "")
+	}
+	statements := listIn(policy, "Statement")
+	switch {
+	case compact.Len() > maxPolicyBytes:
+		return "", errOverLimit.with("Submitted policy is over max allowed size.")
+	case len(statements) > maxStatements:
+		return "", errOverLimit.with("%d statements were found in the submitted policy, max allowed is %d", len(statements), maxStatements)
+	}
+	for _, s := range statements {
+		if err := checkStatement(s); err != nil {
+			return "", err
+		}
+	}
+	return compact.String(), nil
+}
+
+// membersIn reads a member of an object that is an object itself; nil if it is something else.
+func membersIn(v any, name string) object {
+	o, _ := v.(object)
+	members, _ := o[name].(object)
+	return members
+}
+
+func checkStatement(s any) error {
+	const found = "%d %s were found in a statement from the submitted policy, max allowed is %d"
+	principals, conditions, operators := map[string]bool{}, 0, membersIn(s, "Condition")
+	for _, p := range listIn(membersIn(s, "Principal"), "AWS") {
+		principals[jsonText(p)] = true
+	}
+	for name := range operators {
+		conditions += len(membersIn(operators, name))
+	}
+	switch actions := len(listIn(s, "Action")); {
+	case actions > maxActions:
+		return errOverLimit.with(found, actions, "actions", maxActions)
+	case conditions > maxConditions:
+		return errOverLimit.with(found, conditions, "conditions", maxConditions)
+	case len(principals) > maxPrincipals:
+		return errAttributeValue.with("Invalid value for the parameter "+found+".", len(principals), "principals", maxPrincipals)
+	}
+	return nil
+}
+
+func (c *call) addPermission() error {
+	switch n := len(c.in.Actions); {
+	case n == 0:
+		return missing("Actions")
+	case len(c.in.Accounts) == 0:
+		return invalid("PrincipalId", "[]", "Unable to verify")
+	case n > maxActions:
+		return errOverLimit.with("%d Actions were found, maximum allowed is %d. ", n, maxActions)
+	}
+	var principals, actions []string
+	for _, account := range c.in.Accounts {
+		if !isAccount(account) {
+			return invalid("PrincipalId", "["+account+"]", "Unable to verify")
+		}
+		principals = append(principals, "arn:aws:iam::"+account+":root")
+	}
+	for _, name := range c.in.Actions {
+		switch name {
+		case "*", "SendMessage", "ReceiveMessage", "DeleteMessage", "ChangeMessageVisibility", "PurgeQueue",
+			"GetQueueAttributes", "GetQueueUrl", "ListDeadLetterSourceQueues", "ListQueueTags":
+		default:
+			if c.actions[name] != nil && !strings.HasSuffix(name, "Batch") {
+				return invalid("ActionName", "SQS:"+name, "Only the queue owner is allowed to invoke this action")
+			}
+			return invalid("ActionName", "SQS:"+name, "Please refer to the appropriate WSDL for a list of valid actions")
+		}
+		actions = append(actions, "SQS:"+name)
+	}
+	return c.editPolicy(func(statements []any, labeled int) ([]any, error) {
+		if labeled >= 0 {
+			return nil, invalid("Label", c.in.Label, "Already exists")
+		}
+		if len(statements) >= maxStatements {
+			return nil, errOverLimit.with("%d Statements were found, maximum allowed is %d. ", len(statements)+1, maxStatements)
+		}
+		return append(statements, object{
+			"Sid": c.in.Label, "Effect": "Allow", "Principal": object{"AWS": oneOrList(principals)},
+			"Action": oneOrList(actions), "Resource": c.arn(c.q.name),
+		}), nil
+	})
+}
+
+func (c *call) removePermission() error {
+	return c.editPolicy(func(statements []any, labeled int) ([]any, error) {
+		if labeled < 0 {
+			return nil, invalid("Label", c.in.Label, "can't find label")
+		}
+		return slices.Delete(statements, labeled, labeled+1), nil
+	})
+}
+
+// editPolicy changes the statements of the queue's policy. labeled is the place of the one with the call's label, or -1.
+func (c *call) editPolicy(edit func(statements []any, labeled int) ([]any, error)) error {
+	if c.in.Label == "" {
+		return missing("Label")
+	}
+	if !isName(c.in.Label) {
+		return invalid("Label", c.in.Label, "Can only include alphanumeric characters, hyphens, or underscores. 1 to 80 in length")
+	}
+	return c.edit(func(k *record.SQSQueue) error {
+		policy := checked[object](k.Attributes[attrPolicy])
+		if policy == nil {
+			policy = object{"Version": "2008-10-17", "Id": c.arn(c.q.name) + "/SQSDefaultPolicy"}
+		}
+		statements := listIn(policy, "Statement")
+		statements, err := edit(statements, slices.IndexFunc(statements, func(s any) bool {
+			return slices.Contains(listIn(s, "Sid"), any(c.in.Label))
+		}))
+		delete(k.Attributes, attrPolicy)
+		if k.Modified = c.Clock.Millis(); len(statements) > 0 {
+			policy["Statement"] = statements
+			k.Attributes[attrPolicy], err = checkPolicy(jsonText(policy))
+		}
+		return err
+	})
+}

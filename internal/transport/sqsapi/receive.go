@@ -1,0 +1,209 @@
+package sqsapi
+
+import (
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"slices"
+	"strconv"
+
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/consume/framing"
+	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	maxWaitSeconds = 20
+	// all asks for every attribute.
+	all = "All"
+	// encodingAttribute says what became of a body that the own API took and SQS cannot carry.
+	encodingAttribute = "spillway-body-encoding"
+)
+
+// reception is a receive as its answer shows it.
+type reception struct {
+	At         queue.Millis `json:"at"`
+	Visibility int          `json:"visibility"`
+	Messages   []received   `json:"messages"`
+}
+
+// received is what a receive knows of a message that the log does not.
+type received struct {
+	Receipt string       `json:"receipt"`
+	Attempt uint32       `json:"attempt"`
+	First   queue.Millis `json:"first"`
+}
+
+func (c *call) receiveMessage() error {
+	in := &c.in
+	err := cmp.Or(
+		within("MaxNumberOfMessages", in.MaxMessages, 1, maxEntries, "Must be between 1 and 10, if provided"),
+		within("WaitTimeSeconds", in.Wait, 0, maxWaitSeconds, "Must be >= 0 and <= 20, if provided"),
+		checkVisibility(in.Visibility),
+	)
+	if err != nil {
+		return err
+	}
+	in.SystemAttributeNames = append(in.SystemAttributeNames, in.AttributeNames...)
+	r := &reception{Visibility: valueOr(in.Visibility, c.q.visibility())}
+	if !c.q.fifo() {
+		in.AttemptID = nil
+	}
+	if in.AttemptID != nil {
+		return c.receiveOnce(r)
+	}
+	return c.receive(r)
+}
+
+func (c *call) receive(r *reception) error {
+	wait, _ := strconv.Atoi(cmp.Or(c.q.attribute(attrWait), "0"))
+	wait = valueOr(c.in.Wait, wait)
+	claimed, err := c.claim(consume.ClaimRequest{
+		Topic: c.q.name, Subscription: Subscription, MaxMessages: valueOr(c.in.MaxMessages, 1), MaxBytes: maxEntries * maxMessageBytes,
+		Wait: seconds(wait), Visibility: seconds(r.Visibility), StayVisible: r.Visibility == 0, FIFO: c.q.fifo(), EndIfReplaced: true,
+	})
+	if err != nil && queue.CodeOf(err) == queue.CodeTooManyInFlight {
+		if wait > 0 || c.q.fifo() {
+			return nil
+		}
+		return errOverLimit.with("The maximum number of in flight messages is reached: %d.", c.q.sub.MaxInFlight)
+	}
+	if err != nil || len(claimed.Deliveries) == 0 {
+		return err
+	}
+	c.followSubscription(claimed.Subscription)
+	r.At = claimed.Deliveries[0].ClaimExpires.Add(-seconds(r.Visibility))
+	return c.answerMessages(r, claimed.Deliveries)
+}
+
+// followSubscription updates c.q if the queue was purged or its link was switched during the wait, because receipt handles name
+// the queue that their messages came from. After an error the messages are still delivered.
+func (c *call) followSubscription(id queue.SubscriptionID) {
+	if id == c.q.sub.ID {
+		return
+	}
+	if q, err := c.open(c.ctx, c.q.name, cached); err == nil && q.sub.ID == id {
+		c.q = q
+	}
+}
+
+// answerMessages renders as many messages as the answer has room for, and gives the others back.
+func (c *call) answerMessages(r *reception, deliveries []consume.Delivery) (err error) {
+	for i := range deliveries {
+		d := &deliveries[i]
+		for off := d.Offset; off < d.Offset+queue.Offset(d.Count); off++ {
+			c.claimed = append(c.claimed, queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: off, Hi: off + 1})
+		}
+	}
+	var done int
+	c.out.list("Messages", func() { done, err = c.renderMessages(r, deliveries) })
+	if err == nil {
+		c.x.ReleaseUndelivered(c.q.name, Subscription, c.claimed[done:])
+		c.claimed = c.claimed[:done]
+	}
+	return cmp.Or(err, c.ctx.Err())
+}
+
+func (c *call) renderMessages(r *reception, deliveries []consume.Delivery) (done int, err error) {
+	for i := range deliveries {
+		frame, first := c.x.Frame(&deliveries[i]), cmp.Or(deliveries[i].FirstDelivered, r.At)
+		for m, damage := range frame.Messages() {
+			if damage != nil { // internal/engine/consume has checked the bytes, and keeps damaged messages back
+				return done, damage
+			}
+			before := len(c.out.buf)
+			c.out.item("Message", func() {
+				c.renderMessage(r, frame, &m)
+				err = c.renderSystemAttributes(&m, first)
+			})
+			noMemory := c.x.Reserve(len(c.out.buf) - before)
+			if done == 0 {
+				err = cmp.Or(err, noMemory)
+			}
+			if err != nil || done > 0 && (noMemory != nil || !c.x.Fits(2*len(c.out.buf))) { // a function's answer is escaped once more
+				c.out.buf = c.out.buf[:before]
+				return done, err
+			}
+			if done++; c.in.AttemptID != nil {
+				r.Messages = append(r.Messages, received{m.Receipt.String(), m.Attempt, first})
+			}
+		}
+	}
+	return done, nil
+}
+
+func (c *call) renderMessage(r *reception, frame *wire.Frame, m *wire.Delivered) {
+	attributes, body := sqsmsg.Decode(m.Headers, m.Body)
+	if frame.Reference != nil || !sqsmsg.IsText(body) || c.needsBase64(body) {
+		encoding := "base64"
+		if body = base64.StdEncoding.AppendEncode(nil, body); frame.Reference != nil {
+			encoding = "reference"
+			body, _ = json.Marshal(framing.Reference(frame, m)) // strings and numbers
+		}
+		attributes = slices.DeleteFunc(attributes, func(a sqsmsg.Attribute) bool { return a.Name == encodingAttribute })
+		attributes = append(attributes, sqsmsg.Attribute{Name: encodingAttribute, Type: sqsmsg.TypeString, Value: []byte(encoding)})
+		sqsmsg.Sort(attributes)
+	}
+	scratch, h := make([]byte, 0, 128), handle{Receipt: m.Receipt, received: r.At, visibility: r.Visibility}
+	if !c.q.fifo() {
+		h.fingerprint = fingerprint(c.q.sub.ID, m)
+	}
+	c.out.bytes("MessageId", sqsmsg.IdentityOf(m.ID, m.Created, m.Headers).AppendMessageID(scratch))
+	c.out.bytes("ReceiptHandle", h.appendTo(scratch, c.q.m.ID()))
+	c.out.bytes("MD5OfBody", sqsmsg.AppendMD5(scratch, body))
+	c.out.bytes("Body", body)
+	if attributes = asked(attributes, c.in.MessageAttributeNames); len(attributes) == 0 {
+		return
+	}
+	c.out.text("MD5OfMessageAttributes", sqsmsg.MD5(attributes))
+	c.out.mapping("MessageAttributes", func() {
+		for _, a := range attributes {
+			c.out.objectPair("MessageAttribute", a.Name, func() {
+				if c.out.text("DataType", a.Type); a.Binary() {
+					c.out.bytes("BinaryValue", base64.StdEncoding.AppendEncode(scratch, a.Value))
+				} else {
+					c.out.bytes("StringValue", a.Value)
+				}
+			})
+		}
+	})
+}
+
+func (c *call) renderSystemAttributes(m *wire.Delivered, first queue.Millis) (err error) {
+	names := c.in.SystemAttributeNames
+	if len(names) == 0 {
+		return nil
+	}
+	everything, scratch := slices.Contains(names, all), make([]byte, 0, 20)
+	put := func(name string, value []byte) {
+		if len(value) > 0 && (everything || slices.Contains(names, name)) {
+			if !sqsmsg.IsText(value) { // a key of the own API
+				value = base64.StdEncoding.AppendEncode(nil, value)
+			}
+			c.out.pair("Attribute", "Name", name, value)
+		}
+	}
+	header := func(name string) string { value, _ := m.Headers.Get(name); return value }
+	c.out.mapping("Attributes", func() {
+		count := int64(m.Attempt)
+		if source := header(queue.HeaderDeadSourceTopic); source != "" {
+			before, _ := strconv.ParseInt(header(queue.HeaderDeadAttempts), 10, 32)
+			count += before
+			put("DeadLetterQueueSourceArn", []byte(c.arn(source)))
+		}
+		put("SenderId", []byte(cmp.Or(header(sqsmsg.HeaderSender), defaultAccount)))
+		put("SentTimestamp", strconv.AppendInt(scratch, int64(m.Created), 10))
+		put("ApproximateFirstReceiveTimestamp", strconv.AppendInt(scratch, int64(first), 10))
+		put("ApproximateReceiveCount", strconv.AppendInt(scratch, count, 10))
+		put(traceAttribute, []byte(header(sqsmsg.HeaderTrace)))
+		if put("MessageGroupId", m.Key); c.q.fifo() {
+			var sequence string
+			sequence, err = c.sequenceNumber(sqsmsg.IdentityOf(m.ID, m.Created, m.Headers))
+			put("SequenceNumber", []byte(sequence))
+			put("MessageDeduplicationId", m.DedupID)
+		}
+	})
+	return err
+}

@@ -1,0 +1,239 @@
+package sqsapi
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"strings"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// maxMessageBytes bounds a message with its attributes, and all of a batch.
+	maxMessageBytes = 1 << 20
+	maxDelaySeconds = 900
+	notForThisType  = "The request include parameter that is not valid for this queue type"
+)
+
+// sent is what the answer says of a message.
+type sent struct {
+	identity                           sqsmsg.Identity
+	attributesMD5, systemMD5, sequence string
+	size                               int
+}
+
+func (c *call) sendMessage() error {
+	entries, results := c.in.entry(), make([]sent, 1)
+	if err := c.send(entries, results); err != nil || entries[0].err != nil {
+		return cmp.Or(err, entries[0].err)
+	}
+	c.answerSent(&entries[0], &results[0])
+	return nil
+}
+
+func (c *call) sendMessageBatch() error {
+	if err := c.beginBatch(); err != nil {
+		return err
+	}
+	results := make([]sent, maxEntries)
+	if err := c.send(c.in.Entries, results); err != nil {
+		return err
+	}
+	return c.answerBatch(func(i int) { c.answerSent(&c.in.Entries[i], &results[i]) })
+}
+
+func (c *call) answerSent(e *entry, s *sent) {
+	scratch := make([]byte, 0, 64)
+	c.out.bytes("MessageId", s.identity.AppendMessageID(scratch))
+	c.out.bytes("MD5OfMessageBody", sqsmsg.AppendMD5(scratch, e.Body))
+	c.out.text("MD5OfMessageAttributes", s.attributesMD5)
+	c.out.text("MD5OfMessageSystemAttributes", s.systemMD5)
+	c.out.text("SequenceNumber", s.sequence)
+}
+
+// send produces the valid entries in one call.
+func (c *call) send(entries []entry, results []sent) error {
+	delay, err := c.queueDelay()
+	if err != nil {
+		return err
+	}
+	messages, places, total := make([]produce.Message, 0, len(entries)), make([]int, 0, maxEntries), 0
+	for i := range entries {
+		e, result := &entries[i], &results[i] // #nosec G602 -- one result for each entry
+		if err := c.checkFIFO(e); err != nil {
+			return err
+		}
+		var m produce.Message
+		if m, e.err = c.message(i, e, delay, result); e.err == nil {
+			messages, places = append(messages, m), append(places, i)
+		}
+		total += result.size
+	}
+	if c.batch && total > maxMessageBytes {
+		return errBatchTooLong.with("Batch requests cannot be longer than %d bytes. You have sent %d bytes.", maxMessageBytes, total)
+	}
+	if len(messages) == 0 {
+		return nil
+	}
+	answer, err := c.Produce.Produce(c.ctx, produce.Request{
+		Topic: c.q.name, Messages: messages,
+		DedupSince: c.q.timeAttribute(attrDedupSince), DedupBothScopes: c.q.scopeJustChanged(c.Clock.Millis()),
+	})
+	for _, run := range answer.Runs {
+		for k, i := range places[run.First : run.First+run.Count] {
+			s := &results[i]
+			s.identity.ID, s.identity.Created = run.ID, run.Created
+			s.identity.ID.Offset += queue.Offset(k)
+			if entries[i].err = run.Err; run.Err == nil && c.q.fifo() {
+				if s.identity.Mark = ""; run.Delayed != nil { // as the first was, if it is a duplicate
+					first := messages[run.First+k]
+					first.DedupPerKey = first.DedupPerKey != run.OtherScope
+					s.identity.Mark = c.mark(i, &first)
+				}
+				s.sequence, entries[i].err = c.sequenceNumber(s.identity)
+			}
+		}
+	}
+	if c.q.fifo() && messages[0].Delay > 0 {
+		time.Sleep(time.Millisecond) // delayed messages are in order by their time: the caller's next must have a later one
+	}
+	return err
+}
+
+// checkFIFO finds what fails a whole batch.
+func (c *call) checkFIFO(e *entry) error {
+	switch {
+	case !c.q.fifo():
+	case e.Group == nil && c.batch:
+		return errParameter.with("%s", missing("MessageGroupId"))
+	case e.Group == nil:
+		return missing("MessageGroupId")
+	case e.DedupID == nil && c.q.attribute(attrContentDedup) != "true":
+		return errParameter.with("The queue should either have ContentBasedDeduplication enabled or MessageDeduplicationId provided explicitly")
+	case c.q.m.Topic.Config.DedupWindow == 0:
+		return errUnsupported.with("The queue's topic has no dedup_window, which a FIFO queue needs.")
+	}
+	return nil
+}
+
+func (c *call) checkEntry(position int, e *entry) error {
+	delay := valueOr(e.Delay, 0)
+	switch {
+	case len(e.Body) == 0 && c.batch:
+		return errEmptyValue.with("No Value Found for SendMessageBatchRequestEntry.%d.MessageBody.", position+1)
+	case len(e.Body) == 0:
+		return missing("MessageBody")
+	case !sqsmsg.IsText(e.Body):
+		return errContents.with("Invalid binary character '#x%X' was found in the message body, "+allowedCharacters, firstForbidden(e.Body))
+	case delay != 0 && c.q.fifo():
+		return invalid("DelaySeconds", delay, notForThisType)
+	case e.DedupID != nil && !c.q.fifo():
+		return invalid("MessageDeduplicationId", string(e.DedupID), notForThisType)
+	case delay > 0 && !c.q.m.Topic.Config.Times().AllowsDelay():
+		return errUnsupported.with("The queue's topic ignores delays; set its delays to allowed.")
+	}
+	return cmp.Or(
+		within("DelaySeconds", e.Delay, 0, maxDelaySeconds, "DelaySeconds must be >= 0 and <= 900"),
+		checkToken("MessageGroupId", e.Group), checkToken("MessageDeduplicationId", e.DedupID),
+	)
+}
+
+// message checks an entry and turns it into a message.
+func (c *call) message(position int, e *entry, delay time.Duration, s *sent) (m produce.Message, _ error) {
+	attributes, size, badAttribute := messageAttributes(e.MessageAttributes)
+	system, badSystem := systemAttributes(e.SystemAttributes)
+	s.size = size + len(e.Body)
+	if err := cmp.Or(c.checkEntry(position, e), badAttribute, badSystem); err != nil {
+		return m, err
+	}
+	if limit := c.q.maxBytes(); s.size > limit {
+		verdict := "are invalid"
+		if c.batch {
+			verdict = "cannot be validated"
+		}
+		return m, errParameter.with("One or more parameters %s. Reason: Message must be shorter than %d bytes.", verdict, limit)
+	}
+	s.attributesMD5, s.systemMD5 = sqsmsg.MD5(attributes), sqsmsg.MD5(system)
+	trimNumbers(attributes)
+	m.Headers, m.Body = sqsmsg.Encode(attributes, e.Body)
+	if m.Key = e.Group; c.q.fifo() {
+		m.DedupID, m.DedupPerKey = string(e.DedupID), c.q.attribute(attrDedupScope) == scopeGroup
+		if e.DedupID == nil {
+			sum := sha256.Sum256(e.Body)
+			m.DedupID = hex.EncodeToString(sum[:])
+		}
+	}
+	// The delay is always stated, so that no message is delayed without a mark while the queue's delay changes.
+	if m.Delay, m.HasDelay = delay, true; e.Delay != nil && !c.q.fifo() {
+		m.Delay = seconds(*e.Delay)
+	}
+	if m.Delay > 0 {
+		s.identity.Mark = c.mark(position, &m)
+		setHeader(&m, sqsmsg.HeaderDelayed, s.identity.Mark)
+	}
+	if len(system) > 0 {
+		setHeader(&m, sqsmsg.HeaderTrace, string(system[0].Value))
+	} else if trace := c.requestTrace(); trace != "" {
+		setHeader(&m, sqsmsg.HeaderTrace, trace)
+	}
+	if c.token != nil && c.token.Name != "" {
+		setHeader(&m, sqsmsg.HeaderSender, c.token.Name)
+	}
+	return m, nil
+}
+
+// requestTrace is the request's X-Ray header if its trace is sampled. API Gateway and load balancers add a header without that
+// decision to every request, and storing it would make every message larger. A header that cannot be stored is ignored.
+func (c *call) requestTrace() string {
+	trace := c.x.Request.Header.Get("X-Amzn-Trace-Id")
+	if len(trace) > sqsmsg.MaxTraceBytes {
+		return ""
+	}
+	for field := range strings.SplitSeq(trace, ";") {
+		if strings.TrimSpace(field) == "Sampled=1" && sqsmsg.IsText([]byte(trace)) {
+			return trace
+		}
+	}
+	return ""
+}
+
+func (c *call) mark(position int, m *produce.Message) string {
+	switch {
+	case m.DedupID == "":
+		return sqsmsg.DelayedMark(position, c.IDs.ID())
+	case m.DedupPerKey:
+		return sqsmsg.DelayedMark(position, string(c.q.m.ID())+m.DedupID+" "+string(m.Key))
+	}
+	return sqsmsg.DelayedMark(position, string(c.q.m.ID())+m.DedupID)
+}
+
+func setHeader(m *produce.Message, name, value string) {
+	if m.Headers == nil {
+		m.Headers = make(map[string]string)
+	}
+	m.Headers[name] = value
+}
+
+func (c *call) sequenceNumber(i sqsmsg.Identity) (string, error) {
+	if i.Mark != "" {
+		return i.SequenceNumber(nil), nil
+	}
+	seg, err := c.q.m.Find(c.ctx, i.ID.Segment)
+	if seg == nil && err == nil { // it was split during the call
+		var q sqsQueue
+		if q, err = c.open(c.ctx, c.q.name, fresh); err == nil {
+			c.q = q
+			seg, err = q.m.Find(c.ctx, i.ID.Segment)
+		}
+	}
+	if seg == nil {
+		return "", err // without an error: a duplicate of a message whose segment is gone
+	}
+	return i.SequenceNumber(seg), nil
+}
+
+func seconds(n int) time.Duration { return time.Duration(n) * time.Second }

@@ -1,0 +1,138 @@
+package sqsapi
+
+import (
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	maxVisibilitySeconds = int(queue.MaxVisibilityTimeout / time.Second)
+
+	handleExpired = "The receipt handle has expired"
+	messageGone   = "Message does not exist or is not available for visibility timeout change"
+)
+
+// held is an entry with a valid receipt handle.
+type held struct {
+	*entry
+	handle
+}
+
+func receiptsOf(list []held) []queue.Receipt {
+	receipts := make([]queue.Receipt, len(list))
+	for i := range list {
+		receipts[i] = list[i].Receipt
+	}
+	return receipts
+}
+
+// handles lists the entries that have not failed and whose handles are good. Those of a FIFO queue end with their visibility
+// timeout, which takes a read once the timeout of the receive is over.
+func (c *call) handles(entries []entry) ([]held, error) {
+	list, now, late := make([]held, 0, len(entries)), c.Clock.Millis(), false
+	for i := range entries {
+		h := held{entry: &entries[i]}
+		if h.err != nil {
+			continue
+		}
+		if h.handle, h.err = c.parseHandle(h.Handle); h.err == nil {
+			list, late = append(list, h), late || h.received.Add(seconds(h.visibility)) <= now
+		}
+	}
+	if !late || !c.q.fifo() {
+		return list, nil
+	}
+	expiries, err := c.Consume.Expiries(c.ctx, c.q.name, Subscription, receiptsOf(list))
+	for i, at := range expiries {
+		if at != 0 && at <= now {
+			list[i].err = c.staleHandle(list[i].entry, handleExpired)
+		}
+	}
+	return slices.DeleteFunc(list, func(h held) bool { return h.err != nil }), err
+}
+
+// staleHandle has another code in a batch, as SQS's has.
+func (c *call) staleHandle(e *entry, reason string) error {
+	if c.batch {
+		return errHandle.with("%s", reason)
+	}
+	return invalid("ReceiptHandle", e.Handle, reason)
+}
+
+// settled notes the outcomes in their entries. ifLost is what a standard queue says of a claim that has ended, if anything.
+func (c *call) settled(list []held, errs []error, ifLost string) {
+	for i, err := range errs {
+		switch e := list[i].entry; {
+		case err == nil:
+		case queue.CodeOf(err) != queue.CodeClaimLost:
+			e.err = err
+		case c.q.fifo():
+			e.err = c.staleHandle(e, handleExpired)
+		case ifLost != "":
+			e.err = c.staleHandle(e, ifLost)
+		}
+	}
+}
+
+func (c *call) delete(entries []entry) error {
+	list, err := c.handles(entries)
+	if err != nil || len(list) == 0 {
+		return err
+	}
+	errs, err := c.settle(list, func(receipts []queue.Receipt) ([]error, error) {
+		return c.Consume.Ack(c.ctx, c.q.name, Subscription, receipts)
+	})
+	c.settled(list, errs, "")
+	return err
+}
+
+func checkVisibility(n *int) error {
+	return within("VisibilityTimeout", n, 0, maxVisibilitySeconds, "VisibilityTimeout must be an integer between 0 and 43200")
+}
+
+func (c *call) changeVisibility(entries []entry) error {
+	for i := range entries {
+		// In a batch it is optional, and some SDKs leave out a 0.
+		if entries[i].err = checkVisibility(entries[i].Visibility); entries[i].Visibility == nil && !c.batch {
+			return missing("VisibilityTimeout")
+		}
+	}
+	list, err := c.handles(entries)
+	if err != nil {
+		return err
+	}
+	var timeouts []int // in the order of the call
+	byTimeout, now := make(map[int][]held), c.Clock.Millis()
+	for _, h := range list {
+		timeout := valueOr(h.Visibility, 0)
+		if timeout > 0 && int(now.Sub(h.received)/time.Second)+timeout > maxVisibilitySeconds {
+			h.err = invalid("VisibilityTimeout", timeout, "Total VisibilityTimeout for the message is beyond the limit [43200 seconds]")
+			continue
+		}
+		if byTimeout[timeout] = append(byTimeout[timeout], h); len(byTimeout[timeout]) == 1 {
+			timeouts = append(timeouts, timeout)
+		}
+	}
+	for _, timeout := range timeouts {
+		errs, err := c.settle(byTimeout[timeout], func(receipts []queue.Receipt) ([]error, error) { return c.hide(receipts, timeout) })
+		if err != nil {
+			return err
+		}
+		c.settled(byTimeout[timeout], errs, messageGone)
+	}
+	return nil
+}
+
+// hide sets the visibility timeout of claimed messages. After 0 only the handles of a standard queue stay good.
+func (c *call) hide(receipts []queue.Receipt, timeout int) ([]error, error) {
+	switch {
+	case timeout > 0:
+		return c.Consume.Extend(c.ctx, c.q.name, Subscription, receipts, seconds(timeout))
+	case c.q.fifo():
+		return c.Consume.Release(c.ctx, c.q.name, Subscription, receipts, consume.ReleaseOptions{HasDelay: true})
+	}
+	return c.Consume.Expire(c.ctx, c.q.name, Subscription, receipts)
+}

@@ -1,0 +1,181 @@
+package sqsauth
+
+import (
+	"cmp"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+)
+
+const (
+	algorithm  = "AWS4-HMAC-SHA256"
+	timeFormat = "20060102T150405Z"
+	// maxSkew and maxExpires, in seconds, are those of AWS.
+	maxSkew    = 15 * time.Minute
+	maxExpires = 7 * 24 * 60 * 60
+)
+
+// signature is what a request says of its signature.
+type signature struct {
+	id string
+	// scope is day, region, service and terminator.
+	scope, headers []string
+	value          string
+	at             time.Time
+	life           time.Duration
+	// query is the request's, without the signature.
+	query url.Values
+}
+
+// Verify gives the key that has signed a request, in its headers or its query, for any region. Errors are *sqsapi.Error.
+func (k Keys) Verify(r *http.Request, body []byte, now time.Time) (*rest.Token, error) {
+	s, err := signatureOf(r)
+	if err != nil {
+		return nil, err
+	}
+	key := k[s.id]
+	if key == nil {
+		return nil, unknownKey()
+	}
+	if err := s.check(r, now.UTC()); err != nil {
+		return nil, err
+	}
+	if !hmac.Equal([]byte(s.value), s.expected(r, body, key.Secret)) {
+		return nil, mismatch("The request signature we calculated does not match the signature you provided. " +
+			"Check your AWS Secret Access Key and signing method. Consult the service documentation for details.")
+	}
+	return key, nil
+}
+
+func signatureOf(r *http.Request) (*signature, error) {
+	query, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, malformedQuery()
+	}
+	fields := make(map[string]string)
+	header := r.Header.Get("Authorization")
+	switch {
+	case header != "":
+		var rest string
+		fields["Algorithm"], rest, _ = strings.Cut(header, " ")
+		for _, field := range words(rest) {
+			name, value, _ := strings.Cut(field, "=")
+			fields[name] = value
+		}
+		// An Expires here would not be signed.
+		fields["Date"], fields["Expires"] = cmp.Or(r.Header.Get("X-Amz-Date"), r.Header.Get("Date")), ""
+	case query.Has("X-Amz-Algorithm"):
+		for _, name := range []string{"Algorithm", "Credential", "SignedHeaders", "Signature", "Date", "Expires"} {
+			fields[name] = query.Get("X-Amz-" + name)
+		}
+		query.Del("X-Amz-Signature")
+	default:
+		return nil, unsigned()
+	}
+	if err := checkComplete(fields, header); err != nil {
+		return nil, err
+	}
+	credential := strings.Split(fields["Credential"], "/")
+	s := &signature{
+		id: credential[0], scope: credential[1:], headers: strings.Split(fields["SignedHeaders"], ";"), value: fields["Signature"],
+		life: maxSkew, query: query,
+	}
+	if s.at, err = time.Parse(timeFormat, fields["Date"]); err != nil {
+		s.at, err = http.ParseTime(fields["Date"])
+	}
+	switch {
+	case fields["Algorithm"] != algorithm:
+		return nil, incomplete("Unsupported AWS 'algorithm': only " + algorithm + " is supported.")
+	case len(s.scope) != 4:
+		return nil, incomplete("Credential must have exactly 5 slash-delimited elements, e.g. keyid/date/region/service/term.")
+	case len(slices.Compact(slices.Sorted(slices.Values(s.headers)))) < len(s.headers) || fields["SignedHeaders"] != strings.ToLower(fields["SignedHeaders"]):
+		return nil, incomplete("SignedHeaders must name each header once, in lower case.")
+	case err != nil:
+		return nil, incomplete("Date must be in ISO-8601 'basic format'.")
+	case fields["Expires"] != "":
+		seconds, err := strconv.Atoi(fields["Expires"])
+		if err != nil || seconds < 1 || seconds > maxExpires {
+			return nil, incomplete(fmt.Sprintf("X-Amz-Expires must be from 1 to %d seconds.", maxExpires))
+		}
+		s.life = time.Duration(seconds) * time.Second
+	}
+	return s, nil
+}
+
+// check refuses a signature that is for something else, or for another time. SDKs read the server's time out of these texts.
+func (s *signature) check(r *http.Request, now time.Time) error {
+	stamp := func(t time.Time) string { return t.Format(timeFormat) }
+	switch first, last := now.Add(-s.life), now.Add(maxSkew); {
+	case s.scope[2] != "sqs":
+		return mismatch("Credential should be scoped to correct service: 'sqs'. ")
+	case s.scope[3] != "aws4_request":
+		return mismatch("Credential should be scoped with a valid terminator: 'aws4_request'.")
+	case s.scope[0] != s.at.Format("20060102"):
+		return mismatch("Date in Credential scope does not match YYYYMMDD from ISO-8601 version of date from HTTP. ")
+	case !slices.Contains(s.headers, "host"):
+		return mismatch("'Host' or ':authority' must be a 'SignedHeader' in the AWS Authorization.")
+	case r.Header.Get("X-Amz-Target") != "" && !slices.Contains(s.headers, "x-amz-target"):
+		return mismatch("'X-Amz-Target' must be a 'SignedHeader' in the AWS Authorization.")
+	case s.at.Before(first):
+		return mismatch("Signature expired: %s is now earlier than %s (%s - %.0f min.)", stamp(s.at), stamp(first), stamp(now), s.life.Minutes())
+	case s.at.After(last):
+		return mismatch("Signature not yet current: %s is still later than %s (%s + %.0f min.)", stamp(s.at), stamp(last), stamp(now), maxSkew.Minutes())
+	}
+	return nil
+}
+
+// expected is the signature of whoever has the secret. The SDK's signer cannot be used: it chooses the headers itself.
+func (s *signature) expected(r *http.Request, body []byte, secret string) []byte {
+	lines := []string{r.Method, strings.ReplaceAll(escape(cmp.Or(r.URL.EscapedPath(), "/")), "%2F", "/"), canonicalQuery(s.query)}
+	for _, name := range s.headers {
+		lines = append(lines, name+":"+strings.Join(strings.Fields(headerOf(r, name)), " "))
+	}
+	request := strings.Join(append(lines, "", strings.Join(s.headers, ";"), hashOf(body)), "\n")
+	text := strings.Join([]string{algorithm, s.at.Format(timeFormat), strings.Join(s.scope, "/"), hashOf([]byte(request))}, "\n")
+	sum := []byte("AWS4" + secret)
+	for _, part := range append(slices.Clone(s.scope), text) {
+		mac := hmac.New(sha256.New, sum)
+		mac.Write([]byte(part))
+		sum = mac.Sum(nil)
+	}
+	return hex.AppendEncode(nil, sum)
+}
+
+func headerOf(r *http.Request, name string) string {
+	switch name {
+	case "host":
+		return r.Host
+	case "content-length":
+		return strconv.FormatInt(r.ContentLength, 10)
+	case "transfer-encoding":
+		return strings.Join(r.TransferEncoding, ",")
+	}
+	return strings.Join(r.Header.Values(name), ",")
+}
+
+func canonicalQuery(query url.Values) string {
+	var pairs []string
+	for name, values := range query {
+		for _, value := range values {
+			pairs = append(pairs, escape(name)+" "+escape(value)) // unlike "=", a blank sorts Name.1 before Name.10
+		}
+	}
+	slices.Sort(pairs)
+	return strings.ReplaceAll(strings.Join(pairs, "&"), " ", "=")
+}
+
+func escape(s string) string { return strings.ReplaceAll(url.QueryEscape(s), "+", "%20") }
+
+func hashOf(data []byte) string {
+	sum := sha256.Sum256(data)
+	return hex.EncodeToString(sum[:])
+}

@@ -1,0 +1,71 @@
+package target
+
+import (
+	"bytes"
+	"context"
+	"io"
+
+	"github.com/spillway-mq/spillway/internal/aws/invoke"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Command runs a program for a batch. If answer is nil, the batch has one message, and input is its body or its reference.
+// Otherwise input is an event.
+type Command func(ctx context.Context, b *trigger.Batch, input io.Reader, answer io.Writer) error
+
+type command struct {
+	o       *Options
+	run     Command
+	batches bool
+}
+
+func (t *Targets) command(c trigger.Config) (trigger.Target, error) {
+	run := t.o.Commands[c.Command]
+	if run == nil {
+		return nil, queue.Invalid("command", nil, "must be a name that the server was given with: spillway serve --trigger-command NAME=COMMAND")
+	}
+	return &command{&t.o, run, c.BatchSize > 1}, nil
+}
+
+// Deliver implements trigger.Target.
+func (c *command) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
+	if c.batches {
+		return c.o.deliver(&b, func(e event) trigger.Result {
+			var response output
+			err := c.run(ctx, &b, bytes.NewReader(e.json), &response)
+			switch {
+			case response.overflowed: // the command may have ignored the broken pipe, or died of it
+				return trigger.Result{Err: errResponseTooLarge}
+			case err != nil:
+				return trigger.Result{Err: plain(ctx, err)}
+			}
+			return e.judge(response.data)
+		})
+	}
+	m := &b.Messages[0]
+	input := m.Body
+	if m.Reference != nil {
+		input = c.o.reference(m)
+	}
+	if err := c.run(ctx, &b, bytes.NewReader(input), nil); err != nil {
+		return trigger.Result{Err: plain(ctx, err)}
+	}
+	return trigger.Result{}
+}
+
+// output is a response of bounded size.
+type output struct {
+	data       []byte
+	overflowed bool
+}
+
+// Write implements io.Writer.
+func (o *output) Write(p []byte) (int, error) {
+	if len(o.data)+len(p) > invoke.MaxBytes {
+		o.overflowed = true
+		return 0, errResponseTooLarge
+	}
+	o.data = append(o.data, p...)
+	return len(p), nil
+}

@@ -1,0 +1,176 @@
+package target
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/spillway-mq/spillway/internal/aws/invoke"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+type rec struct {
+	MessageID         string               `json:"messageId"`
+	ReceiptHandle     string               `json:"receiptHandle"`
+	Body              string               `json:"body"`
+	MD5OfBody         string               `json:"md5OfBody"`
+	Attributes        systemAttributes     `json:"attributes"`
+	MessageAttributes map[string]attribute `json:"messageAttributes"`
+	MD5OfAttributes   string               `json:"md5OfMessageAttributes"`
+	EventSource       string               `json:"eventSource"`
+	EventSourceARN    string               `json:"eventSourceARN"`
+	Region            string               `json:"awsRegion"`
+}
+
+// systemAttributes also say how the body is encoded: unlike a message attribute, no producer can set that.
+type systemAttributes struct {
+	Attempt      uint32 `json:"ApproximateReceiveCount,string"`
+	Sent         int64  `json:"SentTimestamp,string"`
+	Sender       string `json:"SenderId"`
+	FirstReceive int64  `json:"ApproximateFirstReceiveTimestamp,string"`
+	Key          string `json:"MessageGroupId,omitempty"`
+	DedupID      string `json:"MessageDeduplicationId,omitempty"`
+	Sequence     string `json:"SequenceNumber,omitempty"`
+	Trace        string `json:"AWSTraceHeader,omitempty"`
+	Subscription string `json:"SpillwaySubscription"`
+	KeyEncoding  string `json:"SpillwayKeyEncoding,omitempty"`
+	BodyEncoding string `json:"SpillwayBodyEncoding,omitempty"`
+}
+
+type attribute struct {
+	String     string    `json:"stringValue,omitempty"`
+	Binary     []byte    `json:"binaryValue,omitempty"`
+	StringList [0]string `json:"stringListValues"`
+	BinaryList [0]string `json:"binaryListValues"`
+	Type       string    `json:"dataType"`
+}
+
+const (
+	eventStart = `{"Records":[`
+	eventEnd   = `]}`
+	// sqsSubscription is that of a queue of the SQS API, whose senders were told other ids.
+	sqsSubscription = "sqs"
+)
+
+// event is one call's part of a batch.
+type event struct {
+	json []byte
+	// ids are the messageIds of its records, which were rendered from messages.
+	ids      []string
+	messages []trigger.Message
+}
+
+// event renders as many messages as fit into a call, and at least one, beginning with b.Messages[from].
+func (o *Options) event(b *trigger.Batch, from int) event {
+	e := event{json: []byte(eventStart)}
+	for i := from; i < len(b.Messages); i++ {
+		m := &b.Messages[i]
+		attributes, body := sqsmsg.Decode(m.Headers, m.Body)
+		r := o.record(b, m)
+		r.setAttributes(attributes, m)
+		text, encoding := asText(body)
+		if m.Reference != nil {
+			text, encoding = string(o.reference(m)), "reference"
+		}
+		encoded := r.with(text, encoding)
+		if len(eventStart)+len(encoded)+len(eventEnd) > invoke.MaxBytes { // JSON takes six bytes for a control character
+			encoded = r.with(inBase64(body))
+		}
+		if i > from {
+			if len(e.json)+1+len(encoded)+len(eventEnd) > invoke.MaxBytes {
+				break
+			}
+			e.json = append(e.json, ',')
+		}
+		e.json, e.ids = append(e.json, encoded...), append(e.ids, r.MessageID)
+	}
+	e.json, e.messages = append(e.json, eventEnd...), b.Messages[from:from+len(e.ids)]
+	return e
+}
+
+// record has all but the body and the message attributes.
+func (o *Options) record(b *trigger.Batch, m *trigger.Message) *rec {
+	region, account := cmp.Or(o.Region, "us-east-1"), cmp.Or(o.Account, "000000000000")
+	sender, _ := m.Headers.Get(sqsmsg.HeaderSender)
+	r := &rec{
+		MessageID: m.ID.String(), ReceiptHandle: m.Receipt.String(), MessageAttributes: make(map[string]attribute),
+		EventSource: "aws:sqs", EventSourceARN: "arn:aws:sqs:" + region + ":" + account + ":" + b.Topic, Region: region,
+		Attributes: systemAttributes{
+			Attempt: m.Attempt, Sent: int64(m.Created), Sender: cmp.Or(sender, account), FirstReceive: int64(cmp.Or(m.FirstDelivered, m.Visible)),
+			DedupID: string(m.DedupID), Subscription: b.Subscription,
+		},
+	}
+	r.Attributes.Key, r.Attributes.KeyEncoding = asText(m.Key)
+	r.Attributes.Trace, _ = m.Headers.Get(sqsmsg.HeaderTrace)
+	identity := sqsmsg.IdentityOf(m.ID, m.Created, m.Headers)
+	if b.Ordered {
+		r.Attributes.Sequence = identity.SequenceNumber(m.ClaimedFrom)
+	}
+	if b.Subscription == sqsSubscription {
+		r.MessageID = string(identity.AppendMessageID(nil))
+	}
+	return r
+}
+
+// setAttributes adds Spillway's headers to what SQS clients see: the handler of dead letters needs their reason.
+func (r *rec) setAttributes(all []sqsmsg.Attribute, m *trigger.Message) {
+	set := func(name, value string) {
+		all = slices.DeleteFunc(all, func(a sqsmsg.Attribute) bool { return a.Name == name })
+		all = append(all, sqsmsg.Attribute{Name: name, Type: sqsmsg.TypeString, Value: []byte(value)})
+	}
+	for name, value := range m.Headers.All() {
+		if strings.HasPrefix(name, sqsmsg.OwnPrefix) && value != "" {
+			set(name, value)
+		}
+	}
+	set(queue.HeaderHops, strconv.Itoa(m.Hops))
+	sqsmsg.Sort(all)
+	r.MD5OfAttributes = sqsmsg.MD5(all)
+	for _, a := range all {
+		if a.Binary() {
+			r.MessageAttributes[a.Name] = attribute{Binary: a.Value, Type: a.Type}
+		} else {
+			r.MessageAttributes[a.Name] = attribute{String: string(a.Value), Type: a.Type}
+		}
+	}
+}
+
+func (r *rec) with(body, encoding string) []byte {
+	r.Body, r.MD5OfBody, r.Attributes.BodyEncoding = body, string(sqsmsg.AppendMD5(nil, []byte(body))), encoding
+	return marshal(r)
+}
+
+func (o *Options) reference(m *trigger.Message) []byte {
+	r := *m.Reference
+	if strings.HasPrefix(r.URL, "/") {
+		r.URL = strings.TrimSuffix(o.BaseURL, "/") + r.URL
+	}
+	return marshal(r)
+}
+
+func asText(b []byte) (text, encoding string) {
+	if utf8.Valid(b) {
+		return string(b), ""
+	}
+	return inBase64(b)
+}
+
+func inBase64(b []byte) (text, encoding string) {
+	return base64.StdEncoding.EncodeToString(b), "base64"
+}
+
+// marshal leaves markup as it is, which json.Marshal makes several times as long.
+func marshal(v any) []byte {
+	var out bytes.Buffer
+	e := json.NewEncoder(&out)
+	e.SetEscapeHTML(false)
+	_ = e.Encode(v) // of texts and numbers
+	return bytes.TrimSpace(out.Bytes())
+}

@@ -1,0 +1,105 @@
+package target
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"net"
+	"net/http"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/aws/invoke"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const dryRunTimeout = 10 * time.Second
+
+var (
+	functionName = regexp.MustCompile(`^((arn:aws[a-z-]*:lambda:[a-z0-9-]+:)?\d{12}:function:)?[\w-]+(:[\w$.-]+)?$`)
+	// caller finds who was refused in Lambda's message, which saves a call of STS.
+	caller = regexp.MustCompile(`arn:(aws[a-z-]*):(?:sts|iam)::(\d{12}):(assumed-role/[\w+=,.@-]+|user/[\w+=,.@/-]+)`)
+)
+
+type function struct {
+	o      Options
+	lambda *invoke.Client
+	name   string
+}
+
+func (t *Targets) function(c trigger.Config) (trigger.Target, error) {
+	if !functionName.MatchString(c.Function) {
+		return nil, queue.Invalid("function", nil, "must be the name or ARN of a Lambda function, with or without a version or alias")
+	}
+	if t.o.Lambda == nil {
+		return nil, queue.Invalid("function", nil, "this server has no access to AWS")
+	}
+	lambda, err := t.o.Lambda()
+	if err != nil {
+		return nil, queue.Invalid("function", nil, "this server has no access to AWS: %v", err)
+	}
+	f := &function{t.o, lambda, c.Function}
+	if f.o.Region = cmp.Or(f.o.Region, lambda.Region(f.name)); f.o.Region == "" {
+		return nil, queue.Invalid("function", nil, "its region is not known: give its ARN, or start the server with AWS_REGION")
+	}
+	return f, nil
+}
+
+// Deliver implements trigger.Target.
+func (f *function) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
+	return f.o.deliver(&b, func(e event) trigger.Result {
+		answer, err := f.lambda.Call(ctx, f.name, e.json)
+		if err == nil {
+			return e.judge(answer)
+		}
+		return invokeFailure(ctx, err)
+	})
+}
+
+// invokeFailure classifies an error of Invoke. The delivery counts only if the handler may have run, or if Lambda will never accept
+// this event. Lambda's other errors concern the function's state, network, keys or quotas, and come with nearly any status.
+func invokeFailure(ctx context.Context, err error) trigger.Result {
+	if refusal, ok := errors.AsType[*invoke.Refusal](err); ok {
+		badEvent := refusal.Status == http.StatusRequestEntityTooLarge || refusal.Type == "InvalidRequestContentException"
+		return trigger.Result{Err: err, Rejected: badEvent, Throttled: !badEvent}
+	}
+	network, ok := errors.AsType[*net.OpError](err)
+	notSent := ok && network.Op == "dial" || errors.Is(err, invoke.ErrNoCredentials)
+	return trigger.Result{Err: plain(ctx, err), Throttled: notSent}
+}
+
+// statusOf is 0 unless Lambda has refused a call.
+func statusOf(err error) int {
+	if refusal, ok := errors.AsType[*invoke.Refusal](err); ok {
+		return refusal.Status
+	}
+	return 0
+}
+
+func (f *function) dryRun(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, dryRunTimeout)
+	defer cancel()
+	err := f.lambda.DryRun(ctx, f.name)
+	status := statusOf(err)
+	if err == nil || status == http.StatusTooManyRequests || status == http.StatusConflict { // busy, or still being created
+		return nil
+	}
+	if who := caller.FindStringSubmatch(err.Error()); who != nil && status == http.StatusForbidden {
+		principal := "arn:" + who[1] + ":iam::" + who[2] + ":" + strings.TrimPrefix(who[3], "assumed-")
+		return queue.Invalid("function", nil, "the server may not invoke it. Grant the right, and try again: %s", f.grant(principal))
+	}
+	if status/100 == 4 || errors.Is(err, invoke.ErrNoCredentials) {
+		return queue.Invalid("function", nil, "the dry run failed: %v", err)
+	}
+	return &queue.Error{Kind: queue.KindUnavailable, Message: fmt.Sprintf("the dry run of the function failed: %v", plain(ctx, err))}
+}
+
+// grant changes the function's policy and not the role, which belongs to a stack.
+func (f *function) grant(principal string) string {
+	return fmt.Sprintf("aws lambda add-permission --region %s --function-name '%s' --statement-id spillway-%08x --action lambda:InvokeFunction --principal %s",
+		f.lambda.Region(f.name), f.name, crc32.ChecksumIEEE([]byte(principal)), principal)
+}

@@ -1,0 +1,89 @@
+package target
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"regexp"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+)
+
+var (
+	// mentionsFailures also matches near misses such as batch_item_failures.
+	mentionsFailures = regexp.MustCompile(`(?i)batch[_-]?item[_-]?failure`)
+
+	errResponseTooLarge = errors.New("the response is larger than 6 MiB, so it cannot be checked for batchItemFailures")
+)
+
+// deliver sends a batch as one event, or as several if it is too large, and combines the results of the calls.
+func (o *Options) deliver(b *trigger.Batch, call func(event) trigger.Result) trigger.Result {
+	var all trigger.Result
+	next := 0
+	for stop := false; !stop && next < len(b.Messages); {
+		e := o.event(b, next)
+		result := call(e)
+		switch {
+		case result.Err == nil:
+			for _, i := range result.Failed {
+				all.Failed = append(all.Failed, next+i)
+			}
+			next += len(e.ids)
+		case next == 0:
+			result.Unsent = len(b.Messages) - len(e.ids)
+			return result
+		case !result.Throttled:
+			for range e.ids {
+				all.Failed, next = append(all.Failed, next), next+1
+			}
+		}
+		all.RetryAfter, all.Overloaded = result.RetryAfter, result.Overloaded
+		stop = result.Err != nil || b.Ordered && len(all.Failed) > 0 || b.Stale != nil && b.Stale()
+	}
+	for all.Unsent = len(b.Messages) - next; next < len(b.Messages); next++ {
+		all.Failed = append(all.Failed, next)
+	}
+	return all
+}
+
+// checkUnreported validates a response in which no batchItemFailures were found. It fails if the handler seems to have meant to
+// report some, because acknowledging would lose those messages.
+func checkUnreported(response []byte) error {
+	if mentionsFailures.Match(bytes.ReplaceAll(response, []byte{0}, nil)) { // UTF-16, which PowerShell writes, has NUL bytes
+		return errors.New("the response mentions batchItemFailures, but is not one JSON object with that field; a command must log to standard error")
+	}
+	isObject := bytes.HasPrefix(bytes.TrimSpace(response), []byte("{"))
+	if isObject && errors.Is(json.NewDecoder(bytes.NewReader(response)).Decode(new(struct{})), io.ErrUnexpectedEOF) {
+		return errors.New("the response is a truncated JSON object")
+	}
+	return nil
+}
+
+// judge finds the failed messages in the response of a handler that has succeeded.
+func (e event) judge(response []byte) trigger.Result {
+	response = bytes.TrimPrefix(response, []byte("\ufeff"))
+	var report struct{ BatchItemFailures json.RawMessage }
+	if json.Unmarshal(response, &report) != nil || report.BatchItemFailures == nil {
+		return trigger.Result{Err: checkUnreported(response)}
+	}
+	var failures []struct{ ItemIdentifier string }
+	if json.Unmarshal(report.BatchItemFailures, &failures) != nil {
+		return trigger.Result{Err: errors.New(`batchItemFailures is not a list of {"itemIdentifier": messageId}`)}
+	}
+	index := make(map[string][]int, len(e.ids)) // in SQS, dead letters of one message share its id
+	for i, id := range e.ids {
+		index[id] = append(index[id], i)
+	}
+	var failed []int
+	for _, f := range failures {
+		at, known := index[f.ItemIdentifier]
+		if !known {
+			return trigger.Result{Err: errors.New("an itemIdentifier in batchItemFailures is missing, or is no messageId of the event")}
+		}
+		failed = append(failed, at...)
+	}
+	slices.Sort(failed)
+	return trigger.Result{Failed: slices.Compact(failed)}
+}

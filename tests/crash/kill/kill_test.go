@@ -1,0 +1,62 @@
+//go:build unix
+
+package kill
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/tests/crash/linearizability"
+	"github.com/spillway-mq/spillway/tests/support/history"
+	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/sqsload"
+)
+
+// pace keeps the load to what the final check can read quickly.
+const pace = 4 * time.Millisecond
+
+// TestKillLoop ends the server SPILLWAY_KILLS times (4 unless set; CI sets 30) while the clients of tests/crash/linearizability
+// work, and then holds what they were answered against the models of tests/support/history. SQS clients (tests/support/sqsload) use a
+// standard and a FIFO queue meanwhile. The seed is printed; SPILLWAY_SEED
+// sets it (the moments of the kills remain the machine's).
+func TestKillLoop(t *testing.T) {
+	kills := process.Number(t, "SPILLWAY_KILLS", 4)
+	seed := uint64(process.Number(t, "SPILLWAY_SEED", int(time.Now().UnixNano()&0xffffff)))
+	t.Logf("%d kills, SPILLWAY_SEED=%d", kills, seed)
+	rng := rand.New(rand.NewPCG(seed, 0))
+	s := process.New(t)
+	s.Start()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute+time.Duration(kills)*20*time.Second)
+	defer cancel()
+	c := linearizability.New(linearizability.Options{
+		Seed: seed, Endpoint: func(int) string { return s.URL() },
+		Interval: pace * time.Duration(1+kills/30), Timeout: 5 * time.Second, Visibility: 2 * time.Second, NameLifetime: time.Second,
+	})
+	c.SetUp(ctx, t, 3)
+	c.Start(ctx, 4)
+	var queues []*sqsload.Load
+	for _, name := range []string{"sqs", "sqs.fifo"} {
+		queues = append(queues, sqsload.Start(ctx, t, sqsload.Options{
+			Seed: seed, Endpoint: s.URL(), Transport: s.Pool, Queue: name, Interval: 10 * pace, Retry: 5 * pace, Visibility: time.Second,
+		}))
+	}
+	for range kills {
+		time.Sleep(time.Duration(50+rng.IntN(400)) * time.Millisecond)
+		s.Kill()
+		s.Start()
+	}
+	c.Stop()
+	for _, q := range queues {
+		t.Logf("%s: %v", q.Queue, q.Finish(30*time.Second))
+	}
+	h := c.Judge(ctx, t, history.Options{
+		Tolerance: 5 * time.Millisecond, Dir: filepath.Join("..", "..", "..", "out", "histories"), Label: fmt.Sprintf("kill-%d", seed),
+	}, fmt.Sprintf("repeat: SPILLWAY_SEED=%d SPILLWAY_KILLS=%d go test ./tests/crash/kill -run TestKillLoop", seed, kills))
+	if len(h.Produces) < 20 || len(h.Settles) < 20 {
+		t.Errorf("%d produces and %d settles: the test shows nothing", len(h.Produces), len(h.Settles))
+	}
+}

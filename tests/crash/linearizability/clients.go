@@ -1,0 +1,309 @@
+package linearizability
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/history"
+	"github.com/spillway-mq/spillway/tests/support/leases"
+)
+
+// The topics that the clients use: a normal one and one with a delay.
+const (
+	Topic = "history.orders"
+	Later = "history.later"
+)
+
+// Subscriptions are the clients', by topic.
+func Subscriptions() map[string][]string {
+	return map[string][]string{Topic: {"workers", "audit"}, Later: {"workers"}}
+}
+
+// Options say how clients go about it.
+type Options struct {
+	Seed uint64
+	// Endpoint gives where the next call of a client goes, by the client's number; HTTPClient makes the calls, if set.
+	Endpoint   func(client int) string
+	HTTPClient *http.Client
+	// Interval is the pause between two calls of a client, Patience how long a call may take, Visibility how long claims hold.
+	Interval, Timeout, Visibility time.Duration
+	// MaxMessages bounds what one claim takes; 12 unless set.
+	MaxMessages int
+	// NameLifetime is for how long clients use a name, so that no history of one becomes long.
+	NameLifetime time.Duration
+}
+
+// Clients are the clients of one run.
+type Clients struct {
+	o     Options
+	rec   *history.Recorder
+	began time.Time
+	stop  chan struct{}
+	all   sync.WaitGroup
+
+	mu sync.Mutex // guards what follows
+	// faults are answers that no server may give.
+	faults []string
+	// accepted are acknowledged messages, with their topics; delivered are those that some claim handed out, after the
+	// topic and subscription.
+	accepted  map[string]string
+	delivered map[string]bool
+	counts    map[string]int
+	// refusals are the errors after which a call is taken to have had no effect, with their times.
+	refusals []string
+}
+
+// New makes clients that have not begun.
+func New(o Options) *Clients {
+	o.MaxMessages = cmp.Or(o.MaxMessages, 12)
+	began := time.Now()
+	return &Clients{
+		o: o, rec: history.New(func() time.Duration { return time.Since(began) }), began: began,
+		stop: make(chan struct{}), accepted: make(map[string]string), delivered: make(map[string]bool), counts: make(map[string]int),
+	}
+}
+
+// user is one client.
+type user struct {
+	*Clients
+	number int
+	rng    *rand.Rand
+	sdk    map[string]*client.Client
+}
+
+func (c *Clients) user(number int) *user {
+	rng := rand.New(rand.NewPCG(c.o.Seed, uint64(number))) // #nosec G404 -- must be repeatable, not secret
+	return &user{c, number, rng, make(map[string]*client.Client)}
+}
+
+// client is the SDK's client for the next call: one try, whose outcome is then recorded as it is.
+func (u *user) client() *client.Client {
+	at := u.o.Endpoint(u.number)
+	if u.sdk[at] == nil {
+		o := client.Options{HTTPClient: u.o.HTTPClient, Retry: client.RetryPolicy{Attempts: 1, AttemptTimeout: u.o.Timeout}}
+		c, err := client.New(at, o)
+		if err != nil {
+			u.fault("make a client: %v", err)
+			return nil
+		}
+		u.sdk[at] = c
+	}
+	return u.sdk[at]
+}
+
+func (u *user) close() {
+	for _, c := range u.sdk {
+		c.Close()
+	}
+}
+
+func (c *Clients) fault(format string, args ...any) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.faults = append(c.faults, fmt.Sprintf(format, args...))
+}
+
+func (c *Clients) count(what string, a history.Answer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.counts[what+" "+[...]string{"unknown", "ok", "refused", "void"}[a]]++
+}
+
+// noteError notes an answer that no fault of these tests explains, and what a refusal said.
+func (u *user) noteError(what string, err error) {
+	if err != nil && history.AnswerOf(err) == history.NoEffect && !errors.Is(err, client.ErrClaimLost) {
+		u.mu.Lock()
+		u.refusals = append(u.refusals, fmt.Sprintf("%.6f client %d: %s: %v", time.Since(u.began).Seconds(), u.number, what, err))
+		u.mu.Unlock()
+	}
+	var api *client.APIError
+	if errors.As(err, &api) && (api.Code == queue.CodeInternal || api.Code == queue.CodeCorrupt || api.Code == queue.CodeInvalidArgument) {
+		u.fault("%s: %v", what, err)
+	}
+}
+
+func configOf(segments int) client.TopicConfig {
+	return client.TopicConfig{Scaling: &client.Scaling{MinSegments: &segments}}
+}
+
+// SetUp makes the topics and subscriptions.
+func (c *Clients) SetUp(ctx context.Context, t *testing.T, segments int) {
+	t.Helper()
+	u := c.user(0)
+	defer u.close()
+	for topic, subs := range Subscriptions() {
+		config := configOf(segments)
+		if topic == Later {
+			config.DefaultDelay = client.Seconds(time.Second)
+		}
+		_, err := u.client().CreateTopic(ctx, topic, config)
+		for _, sub := range subs {
+			if err == nil {
+				_, err = u.client().CreateSubscription(ctx, topic, sub, client.SubscriptionConfig{VisibilityTimeout: client.Seconds(c.o.Visibility)})
+			}
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// Kinds is how many clients there are for each of Start's.
+const Kinds = 9
+
+// Start lets the clients begin, Kinds of them for each: producers of messages, of references and of delayed messages,
+// a consumer for each subscription, and who reads, makes and deletes topics and subscriptions.
+func (c *Clients) Start(ctx context.Context, each int) {
+	number := 1
+	run := func(do func(context.Context, *user)) {
+		u := c.user(number)
+		number++
+		c.all.Go(func() {
+			defer u.close()
+			for {
+				select {
+				case <-c.stop:
+					return
+				case <-ctx.Done():
+					return
+				case <-time.After(u.o.Interval/2 + time.Duration(u.rng.Int64N(int64(u.o.Interval)))):
+				}
+				do(ctx, u)
+			}
+		})
+	}
+	for range each {
+		for _, p := range []*producer{{topic: Topic}, {topic: Topic, upload: true}, {topic: Later}} {
+			p.id = fmt.Sprintf("p%d", number)
+			run(p.call)
+		}
+		for topic, subs := range Subscriptions() {
+			for _, sub := range subs {
+				run((&consumer{topic: topic, sub: sub}).call)
+			}
+		}
+		run((&reader{topic: Topic}).call)
+		run((*namer)(nil).call)
+		run((&subscriber{}).call)
+	}
+}
+
+// Stop waits for the clients' last calls.
+func (c *Clients) Stop() {
+	close(c.stop)
+	c.all.Wait()
+}
+
+// Split splits the topic's first open segment.
+func (c *Clients) Split(ctx context.Context, t *testing.T) {
+	t.Helper()
+	u := c.user(0)
+	defer u.close()
+	err := u.retry(ctx, func() error {
+		for seg, err := range u.client().OpenSegments(ctx, Topic) {
+			if err != nil {
+				return err
+			}
+			_, err = u.client().Split(ctx, Topic, seg.ID, client.SplitOptions{})
+			u.noteError("split", err)
+			return err
+		}
+		return errors.New("no segment is open")
+	})
+	if err != nil {
+		t.Errorf("no segment was split: %v", err)
+	}
+}
+
+// retryTimeouts is for how many Patiences something that fails is tried, where nothing is disturbed.
+const retryTimeouts = 10
+
+// retry makes a call until it does not fail; the last error if it goes on failing.
+func (c *Clients) retry(ctx context.Context, call func() error) error {
+	for end := time.Now().Add(retryTimeouts * c.o.Timeout); ; {
+		err := call()
+		if err == nil || ctx.Err() != nil || time.Now().After(end) {
+			return err
+		}
+		leases.Rest(ctx, c.o.Interval)
+	}
+}
+
+// drain claims and acks until nothing is left.
+func (u *user) drain(ctx context.Context, topic, sub string) error {
+	last := &consumer{topic: topic, sub: sub, all: true}
+	for empty := 0; empty < 3; {
+		// A claim that fails does not show that nothing is left.
+		if err := u.retry(ctx, func() error { return last.claim(ctx, u) }); err != nil {
+			return err
+		}
+		if last.got > 0 {
+			empty = 0
+			continue
+		}
+		empty++
+		if leases.Rest(ctx, u.o.Visibility); ctx.Err() != nil {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// Judge reads and consumes what is left, without faults, and checks everything by the models.
+func (c *Clients) Judge(ctx context.Context, t *testing.T, o history.Options, repeat string) *history.History {
+	t.Helper()
+	var last sync.WaitGroup
+	for topic, subs := range Subscriptions() {
+		for _, sub := range subs {
+			last.Go(func() {
+				u := c.user(0)
+				defer u.close()
+				if err := u.drain(ctx, topic, sub); err != nil {
+					t.Errorf("%s/%s is not drained: %v\n%s", topic, sub, err, repeat)
+				}
+			})
+		}
+	}
+	last.Wait()
+	u := c.user(0)
+	defer u.close()
+	for topic := range Subscriptions() {
+		if err := (&reader{topic: topic}).toEnd(ctx, u); err != nil {
+			t.Errorf("the last read of %s did not come to its end: %v\n%s", topic, err, repeat)
+		}
+	}
+	h := c.rec.History()
+	rep, err := history.Check(h, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Logf("%v; %s", c.counts, rep)
+	for _, v := range rep.Violations {
+		t.Errorf("%s%s", v, repeat)
+	}
+	for _, f := range c.faults {
+		t.Error(f)
+	}
+	if t.Failed() {
+		for _, r := range c.refusals {
+			t.Log(r)
+		}
+	}
+	for body, topic := range c.accepted {
+		for _, sub := range Subscriptions()[topic] {
+			if !c.delivered[topic+"/"+sub+" "+body] {
+				t.Errorf("%s was acknowledged and never delivered to %s/%s\n%s", body, topic, sub, repeat)
+			}
+		}
+	}
+	return h
+}

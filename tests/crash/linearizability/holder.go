@@ -1,0 +1,247 @@
+//go:build unix
+
+package linearizability
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/spillway-mq/spillway/internal/store/lease"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/history"
+	"github.com/spillway-mq/spillway/tests/support/leases"
+)
+
+// leaseName is the lease that holders take.
+const leaseName = "history"
+
+// logEntry is a line that a holder writes: an operation that began, or, under the same number, ended.
+type logEntry struct {
+	Number int
+	Ended  bool
+	// At is the time by the machine's monotonic clock, which all its processes share.
+	At time.Duration
+	Op history.Lease
+}
+
+func monotonic() time.Duration {
+	var ts unix.Timespec
+	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {
+		panic(err) // there is such a clock; a step without its time would be judged wrong
+	}
+	return time.Duration(ts.Nano())
+}
+
+// LeaseUsers say who takes leases in one process.
+type LeaseUsers struct {
+	// Count is how many there are, Process the number of their process; what they do is drawn by Seed and their numbers.
+	Count, Process int
+	Seed           uint64
+	// TTL is the lease's.
+	TTL time.Duration
+}
+
+// Hold takes leases in a store until ctx ends. It writes what it does to out, a line before and a line after each
+// step, so that a kill leaves a record of what was in progress. It stops with an error if a line cannot be written.
+func Hold(ctx context.Context, store meta.Store, out io.Writer, k LeaseUsers) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	var all sync.WaitGroup
+	h := &holder{out: out, stop: stop}
+	for i := range k.Count {
+		client := k.Process*k.Count + i
+		keeper := lease.New(store, queue.NewIDs(nil), time.Now)
+		rng := rand.New(rand.NewPCG(k.Seed, uint64(client))) // #nosec G404 -- must be repeatable, not secret
+		all.Go(func() {
+			for ctx.Err() == nil {
+				use, cancel := context.WithTimeout(ctx, 10*time.Second)
+				epoch := leases.Use(use, leases.Options{
+					Keeper: keeper, Client: client, Name: leaseName, TTL: k.TTL, Tries: 1, Commits: rng.IntN(6),
+					Pause: time.Duration(rng.Int64N(int64(k.TTL / 2))), LetExpire: rng.IntN(2) == 0, Value: rng.Uint64(), Record: h.step,
+				})
+				cancel()
+				if epoch == 0 {
+					leases.Rest(ctx, 20*time.Millisecond)
+				}
+			}
+		})
+	}
+	all.Wait()
+	return h.failed()
+}
+
+// holder writes the notes of one process.
+type holder struct {
+	stop   context.CancelFunc
+	mu     sync.Mutex // guards what follows
+	out    io.Writer
+	number int
+	broken error
+}
+
+func (h *holder) failed() error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.broken
+}
+
+// step notes that a step begins, makes it, and notes what it answered.
+func (h *holder) step(op history.Lease, do func(*history.Lease)) {
+	h.mu.Lock()
+	h.number++
+	n := logEntry{Number: h.number, At: monotonic(), Op: op}
+	h.write(n)
+	h.mu.Unlock()
+	do(&n.Op)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	n.Ended, n.At = true, monotonic()
+	h.write(n)
+}
+
+func (h *holder) write(n logEntry) {
+	line, err := json.Marshal(n)
+	if err == nil {
+		_, err = h.out.Write(append(line, '\n')) // one write: a line is whole, or its end is missing
+	}
+	if err != nil {
+		// What goes on unnoted would be judged as if it had not been.
+		h.broken = fmt.Errorf("write a note: %w", err)
+		h.stop()
+	}
+}
+
+// Holder is a process that runs Hold.
+type Holder struct {
+	t    *testing.T
+	cmd  *exec.Cmd
+	read sync.WaitGroup
+	log  []logEntry
+	// broken is the first thing in its output that is no note, and not the cut end of one.
+	broken error
+}
+
+// StartHolder starts a process that writes Hold's notes to its standard output. It ends with the test at the latest.
+func StartHolder(t *testing.T, cmd *exec.Cmd) *Holder {
+	t.Helper()
+	h := &Holder{t: t, cmd: cmd}
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd.Stderr = os.Stderr
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	h.read.Go(func() {
+		h.log, h.broken = readLog(out)
+	})
+	t.Cleanup(h.Kill)
+	return h
+}
+
+// readLog reads notes to their end. The last line of a process that was killed may be cut; anything else that is not
+// a note is an error, as notes would be missing.
+func readLog(out io.Reader) ([]logEntry, error) {
+	var notes []logEntry
+	for lines := bufio.NewReader(out); ; {
+		line, err := lines.ReadBytes('\n')
+		if errors.Is(err, io.EOF) {
+			return notes, nil
+		}
+		if err != nil {
+			return notes, fmt.Errorf("after %d notes: %w", len(notes), err)
+		}
+		var n logEntry
+		if err := json.Unmarshal(line, &n); err != nil {
+			return notes, fmt.Errorf("after %d notes: %q: %w", len(notes), line, err)
+		}
+		notes = append(notes, n)
+	}
+}
+
+// Signal sends the process a signal.
+func (h *Holder) Signal(t *testing.T, sig syscall.Signal) {
+	t.Helper()
+	if err := h.cmd.Process.Signal(sig); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Kill ends the process as a power cut would. It fails the test if the process had ended by itself, or its notes cannot be read: what
+// it did is then not all there.
+func (h *Holder) Kill() {
+	h.t.Helper()
+	if h.cmd.ProcessState != nil {
+		return
+	}
+	_ = h.cmd.Process.Kill()
+	h.read.Wait()
+	err := h.cmd.Wait()
+	if status, ok := h.cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || !status.Signaled() || status.Signal() != syscall.SIGKILL {
+		h.t.Errorf("a holder ended by itself: %s, %v", h.cmd.ProcessState, err)
+	}
+	if h.broken != nil {
+		h.t.Errorf("a holder's notes: %v", h.broken)
+	}
+}
+
+// Leases are what holders did that have ended.
+func Leases(holders ...*Holder) *history.History {
+	out := &history.History{}
+	for _, h := range holders {
+		begun := make(map[int]*history.Lease)
+		for _, n := range h.log {
+			if !n.Ended {
+				op := n.Op
+				op.Call, op.Return = n.At, history.Open
+				begun[n.Number] = &op
+				out.Leases = append(out.Leases, &op)
+				continue
+			}
+			op := begun[n.Number]
+			call := op.Call
+			*op = n.Op
+			op.Call, op.Return = call, n.At
+		}
+	}
+	return out
+}
+
+// JudgeLeases checks what holders did by the model.
+func JudgeLeases(t *testing.T, h *history.History, o history.Options, least int) {
+	t.Helper()
+	rep, err := history.Check(h, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Log(rep)
+	for _, v := range rep.Violations {
+		t.Error(v)
+	}
+	epochs, open := uint64(0), 0
+	for _, l := range h.Leases {
+		epochs = max(epochs, l.Epoch)
+		if l.Return == history.Open {
+			open++
+		}
+	}
+	t.Logf("%d epochs; %d steps were cut off", epochs, open)
+	if epochs < uint64(least) {
+		t.Errorf("%d epochs are fewer than %d", epochs, least)
+	}
+}

@@ -1,0 +1,178 @@
+//go:build clients
+
+package clients
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/process"
+)
+
+// TestPythonSDK runs the example on an installation from git, and the tests on one from a wheel.
+func TestPythonSDK(t *testing.T) {
+	t.Parallel()
+	_, python, _ := installed(t)
+	repository, dir, env := sdkRepository(t), t.TempDir(), sdkServer(t)
+	source := filepath.Join(repository, "sdk", "python")
+	run(t, source, []string{python + "/mypy", "src", "examples"})
+	run(t, dir, []string{python + "/pip", "wheel", "--no-index", "--no-build-isolation", source})
+	for target, from := range map[string]string{
+		"git": "git+file://" + repository + "#subdirectory=sdk/python", "wheel": built(t, dir, "*.whl"),
+	} {
+		run(t, dir, []string{python + "/pip", "install", "--no-index", "--no-build-isolation", "--target", target, from})
+		built(t, dir, target+"/spillway/py.typed")
+	}
+	// With -S only the standard library is there.
+	runExample(t, []string{python + "/python", "-S", source + "/examples/orders.py"}, append(env, "PYTHONPATH="+dir+"/git"))
+	run(t, source+"/tests", []string{python + "/python", "-S", "-m", "unittest", "test_spillway"}, append(env, "PYTHONPATH="+dir+"/wheel")...)
+}
+
+// TestTypeScriptSDK runs the example on an installation from git, and the tests on one from a tarball.
+func TestTypeScriptSDK(t *testing.T) {
+	t.Parallel()
+	_, _, node := installed(t)
+	repository, dir, env := sdkRepository(t), t.TempDir(), sdkServer(t)
+	source := filepath.Join(repository, "sdk", "typescript")
+	run(t, source, []string{"ln", "-s", node, "node_modules"})
+	run(t, source, []string{"npm", "pack"})
+	run(t, source, []string{"cp", "-R", "examples", "tests", dir})
+	for project, from := range map[string]string{
+		dir + "/examples": "git+file://" + repository, dir + "/tests": built(t, source, "*.tgz"),
+	} {
+		write(t, project+"/package.json", `{"type": "module"}`)
+		run(t, project, []string{"npm", "install", from}, "npm_config_prefer_offline=true", "npm_config_audit=false")
+	}
+	compile(t, dir, "examples/orders.ts", "tests/spillway.test.ts")
+	runExample(t, []string{"node", dir + "/examples/orders.js"}, env)
+	run(t, dir, []string{"node", "tests/spillway.test.js"}, env...)
+}
+
+func TestLint(t *testing.T) {
+	t.Parallel()
+	_, python, node := installed(t)
+	for _, action := range [][]string{{python + "/ruff", "check"}, {python + "/ruff", "format", "--diff"}} {
+		run(t, "../../../sdk/python", append(action, "--no-cache", "--config", "pyproject.toml", ".", absolute(t, "sqs"), absolute(t, "../../../localstack-tests/handlers")))
+	}
+	run(t, "../../..", []string{node + "/.bin/oxlint", "--deny", "correctness", "--deny", "suspicious", "sdk", "tests/external/clients/sqs"})
+}
+
+// compile checks the types of TypeScript files, and writes JavaScript beside them.
+func compile(t *testing.T, dir string, files ...string) {
+	t.Helper()
+	_, _, node := installed(t)
+	flags := strings.Fields("--strict --skipLibCheck --module nodenext --lib es2023 --types node")
+	run(t, dir, append(append([]string{node + "/.bin/tsc", "--typeRoots", node + "/@types"}, flags...), files...))
+}
+
+func write(t *testing.T, path, text string) {
+	t.Helper()
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// built is the one file that matches.
+func built(t *testing.T, dir, pattern string) string {
+	t.Helper()
+	found, err := filepath.Glob(filepath.Join(dir, pattern))
+	if err != nil || len(found) != 1 {
+		t.Fatalf("%s matches %q: %v", pattern, found, err)
+	}
+	return found[0]
+}
+
+// sdkRepository makes a git repository of sdk/ as it is now, committed or not.
+func sdkRepository(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	run(t, "../../..", []string{"cp", "-R", "sdk", "package.json", ".gitignore", dir})
+	for _, command := range []string{"init", "add .", "-c user.name=test -c user.email= commit --no-gpg-sign -m sdk", "clean -dfx"} {
+		run(t, dir, strings.Fields("git "+command))
+	}
+	return dir
+}
+
+// runExample waits for the example's output, and expects it to stop in order on SIGTERM.
+func runExample(t *testing.T, args, env []string) {
+	t.Helper()
+	const want = "log: placed paid shipped\norder-17 placed\norder-17 paid\norder-17 shipped\n"
+	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...) // #nosec G204 -- the tests' own
+	cmd.Env, cmd.Stderr = append(cmd.Environ(), env...), os.Stderr
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	got, _ := io.ReadAll(io.LimitReader(out, int64(len(want))))
+	_ = cmd.Process.Signal(syscall.SIGTERM) // Wait tells if it has ended by itself
+	if err := cmd.Wait(); err != nil || string(got) != want {
+		t.Errorf("the example ends with %v and says\n%s\nwant\n%s", err, got, want)
+	}
+}
+
+// serveWith starts a server with a flag that names a file of secrets.
+func serveWith(t *testing.T, flag, secrets string) *process.Server {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "secrets")
+	write(t, file, secrets)
+	server := process.NewWith(t, process.Options{Args: func(addr, data string) []string {
+		return []string{"serve", "--listen", addr, "--data", data, flag, file}
+	}})
+	server.Start()
+	return server
+}
+
+// sdkServer starts a server behind faulty, and gives the environment that leads to it.
+func sdkServer(t *testing.T) []string {
+	t.Helper()
+	token := strings.Repeat("t", 32)
+	server := serveWith(t, "--token-file", token)
+	proxy := httptest.NewServer(faulty(httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: server.Addr})))
+	t.Cleanup(proxy.Close)
+	return []string{"SPILLWAY_ENDPOINT=" + proxy.URL, "SPILLWAY_TOKEN=" + token}
+}
+
+// faulty treats a request as its header X-Fault asks.
+func faulty(next http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body) // the server refuses one that is cut off
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		switch r.Header.Get("X-Fault") {
+		case "throttle":
+			w.Header().Set("Retry-After", "1")
+			http.Error(w, `{"error": {"code": "throttled", "message": "wait", "retryable": true}}`, http.StatusTooManyRequests)
+		case "gateway":
+			http.Error(w, "<h1>Bad Gateway</h1>", http.StatusBadGateway)
+		case "entry":
+			_, _ = io.WriteString(w, `{"results": [{"error": {"code": "unavailable", "message": "later", "retryable": true}}]}`)
+		case "segment-removed":
+			http.Error(w, `{"error": {"code": "segment_not_found", "message": "no such segment"}}`, http.StatusNotFound)
+		case "warning":
+			w.Header().Set(wire.HeaderWarning, "100% of this will be undone")
+			next.ServeHTTP(w, r)
+		case "lose":
+			next.ServeHTTP(httptest.NewRecorder(), r)
+			panic(http.ErrAbortHandler)
+		case "by-reference": // as Lambda answers a claim of large batches
+			body = bytes.Replace(body, []byte("{"), []byte(`{"deliver": "reference",`), 1)
+			r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+			next.ServeHTTP(w, r)
+		default:
+			next.ServeHTTP(w, r)
+		}
+	}
+}

@@ -1,0 +1,263 @@
+//go:build packaging && linux
+
+package packaging
+
+import (
+	"bufio"
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"go.yaml.in/yaml/v4"
+)
+
+const tools = ".tools/packaging"
+
+func check(t *testing.T, err error) {
+	if t.Helper(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func read(t *testing.T, path string) string {
+	text, err := os.ReadFile(path)
+	check(t, err)
+	return string(text)
+}
+
+// prints wants a command to succeed, with a match in its output.
+func prints(t *testing.T, pattern string, cmd *exec.Cmd) {
+	t.Helper()
+	if out, err := cmd.CombinedOutput(); err != nil || !regexp.MustCompile(pattern).Match(out) {
+		t.Fatalf("%s: %v; want %#q in:\n%s", cmd, err, pattern, out)
+	}
+}
+
+// image makes the command that runs a container. All have the same volumes, and this machine's network.
+type image func(env []string, args ...string) *exec.Cmd
+
+// TestContainer runs the image with the environment and the volumes of the compose file, and as the README does for SQS clients.
+func TestContainer(t *testing.T) {
+	t.Chdir("../../..")
+	var compose struct {
+		Services map[string]struct {
+			Build       string
+			Environment map[string]string
+			Volumes     []string
+		}
+	}
+	check(t, yaml.Unmarshal([]byte(read(t, "packaging/compose.yaml")), &compose))
+	service, env := compose.Services["spillway"], []string{"SPILLWAY_LISTEN=127.0.0.1:0", "TZ=Asia/Tokyo"}
+	for name, value := range service.Environment {
+		env = append(env, name+"="+os.Expand(value, func(string) string { return "secret" }))
+	}
+	run := build(t, filepath.Join("packaging", service.Build), service.Volumes)
+	t.Run("compose", func(t *testing.T) { asComposed(t, run, env, service.Volumes) })
+	t.Run("sqs", func(t *testing.T) { asInTheREADME(t, run) })
+}
+
+func asComposed(t *testing.T, run image, env, volumes []string) {
+	if out, err := run(nil).CombinedOutput(); err == nil || !strings.Contains(string(out), "set a bearer token") {
+		t.Fatalf("without a token: %v\n%s", err, out)
+	}
+	// The second server has what the first one stored.
+	for _, step := range [][]string{
+		{"", "produce", "t", "/etc/spillway/spillway.yaml", "--create"},
+		{`(?s)12:00:00\+09:00.*log-format`, "consume", "t", "s", "--create", "--start", "2020-01-31 12:00"},
+	} {
+		serving(t, run(env), func(url, volume string) {
+			if !slices.Contains(volumes, "data:"+volume) {
+				t.Errorf("the data is in %s, not in a volume", volume)
+			}
+			prints(t, step[0], run(env, append(step[1:], "--endpoint", url)...))
+		})
+	}
+}
+
+// asInTheREADME gives each call a container of its own, with the arguments of the one-liner but on the loopback interface.
+func asInTheREADME(t *testing.T, run image) {
+	line := regexp.MustCompile(`docker run .* -v spillway:(\S+) "\$\(docker build -q \.\)" (serve.*)`).FindStringSubmatch(read(t, "README.md"))
+	if line == nil {
+		t.Fatal("the README has no such line")
+	}
+	for _, step := range [][2]string{
+		{"CreateQueue&QueueName=jobs", "/jobs<"}, {"SendMessage&QueueUrl=jobs&MessageBody=kept", "<MessageId>"}, {"ReceiveMessage&QueueUrl=jobs", ">kept<"},
+	} {
+		serving(t, run([]string{"SPILLWAY_LISTEN=127.0.0.1:0"}, strings.Fields(line[2])...), func(url, volume string) {
+			answer, err := http.Get(url + "/?Action=" + step[0])
+			check(t, err)
+			body, err := io.ReadAll(answer.Body)
+			check(t, err)
+			check(t, answer.Body.Close())
+			if volume != line[1] || !strings.Contains(string(body), step[1]) {
+				t.Errorf("%s, with the data in %s: %s", step[0], volume, body)
+			}
+		})
+	}
+}
+
+// serving runs a server while use is called with its URL and the folder above its data.
+func serving(t *testing.T, server *exec.Cmd, use func(url, volume string)) {
+	server.Stderr = t.Output()
+	out, err := server.StdoutPipe()
+	check(t, err)
+	check(t, server.Start())
+	defer func() {
+		check(t, server.Process.Signal(syscall.SIGTERM))
+		check(t, server.Wait())
+	}()
+	lines := bufio.NewReader(out)
+	first, err := lines.ReadString('\n')
+	check(t, err)
+	data, _ := lines.ReadString('\n')
+	_, url, _ := strings.Cut(strings.TrimSpace(first), "listens on ")
+	use(url, filepath.Dir(strings.TrimPrefix(data, "Data is in ")))
+}
+
+// build uses an engine if one answers.
+func build(t *testing.T, context string, volumes []string) image {
+	for _, engine := range []string{"docker", "podman"} {
+		if exec.Command(engine, "info").Run() != nil {
+			continue
+		}
+		name := fmt.Sprint("spillway-test-", os.Getpid())
+		prints(t, "", exec.Command(engine, "build", "--tag", name, context))
+		t.Cleanup(func() {
+			_ = exec.Command("sh", "-c", `$0 rm -f $($0 ps -aq --filter ancestor=$1); $0 volume rm $1; $0 rmi $1`, engine, name).Run()
+		})
+		here, err := filepath.Abs("packaging")
+		check(t, err)
+		return func(env []string, args ...string) *exec.Cmd {
+			flags := []string{"run", "--rm", "--network", "host", "--cap-drop", "ALL"}
+			for _, v := range volumes {
+				flags = append(flags, "--volume", strings.NewReplacer("./", here+"/", "data:", name+":").Replace(v))
+			}
+			for _, e := range env {
+				flags = append(flags, "--env", e)
+			}
+			return exec.CommandContext(t.Context(), engine, slices.Concat(flags, []string{name}, args)...)
+		}
+	}
+	t.Log("no container engine: using a chroot")
+	c := &chroot{t: t, root: t.TempDir()}
+	check(t, os.Chmod(c.root, 0o755))
+	for line := range strings.Lines(strings.ReplaceAll(read(t, filepath.Join(context, "Dockerfile")), "\\\n", "")) {
+		if words := strings.Fields(line); len(words) > 0 && words[0] != "#" {
+			c.follow(words[0], words[1:])
+		}
+	}
+	for _, v := range volumes {
+		if parts := strings.Split(v, ":"); strings.HasPrefix(v, "./") {
+			c.copy(filepath.Join("packaging", parts[0]), parts[1])
+		}
+	}
+	if c.uid == 0 || !x509.NewCertPool().AppendCertsFromPEM([]byte(read(t, c.root+"/etc/ssl/certs/ca-certificates.crt"))) {
+		t.Fatal("the image runs as root, or has no CA certificates")
+	}
+	commit, _ := exec.Command("git", "rev-parse", "HEAD").Output() // none in an archive of the sources
+	prints(t, "commit "+strings.TrimSpace(string(commit)), c.run(nil, "version"))
+	return c.run
+}
+
+// chroot is the last stage of the Dockerfile. The checkout and the files of tools/packaging stand in for the first.
+type chroot struct {
+	t                    *testing.T
+	root, dir, sources   string
+	uid, gid             int
+	env, entrypoint, cmd []string
+	scratch              bool
+}
+
+func (c *chroot) follow(instruction string, words []string) {
+	t, flags := c.t, make(map[string]string)
+	for ; strings.HasPrefix(words[0], "--"); words = words[1:] {
+		name, value, _ := strings.Cut(words[0], "=")
+		flags[name] = value
+	}
+	rest := strings.Join(words, " ")
+	if !c.scratch {
+		instruction = "build " + instruction
+	}
+	switch instruction {
+	case "build FROM":
+		c.scratch = rest == "scratch"
+		if !c.scratch && !strings.Contains(read(t, "go.mod"), "\ngo "+strings.TrimPrefix(words[0], "golang:")) {
+			t.Errorf("%s is not the Go of go.mod", words[0])
+		}
+	case "build WORKDIR":
+		c.sources = rest + "/"
+	case "build RUN":
+		prints(t, "", exec.Command("sh", "-c", rest))
+	case "COPY":
+		from, built := strings.CutPrefix(words[0], c.sources)
+		if !built {
+			from = tools + "/files" + from
+		}
+		c.copy(from, words[1])
+		if owner := flags["--chown"]; owner != "" && os.Getuid() == 0 {
+			prints(t, "", exec.Command("chown", "-R", owner, c.root+words[1]))
+		}
+	case "USER":
+		_, err := fmt.Sscanf(rest, "%d:%d", &c.uid, &c.gid)
+		check(t, err)
+	case "WORKDIR":
+		c.dir = rest
+	case "ENV":
+		c.env = append(c.env, words...)
+	case "ENTRYPOINT":
+		check(t, json.Unmarshal([]byte(rest), &c.entrypoint))
+	case "CMD":
+		check(t, json.Unmarshal([]byte(rest), &c.cmd))
+	case "build COPY", "build ARG", "build ENV", "VOLUME", "EXPOSE":
+	default:
+		t.Fatalf("Dockerfile: cannot follow %s %s", instruction, rest)
+	}
+}
+
+func (c *chroot) copy(from, to string) {
+	prints(c.t, "", exec.Command("sh", "-c", `umask 022 && mkdir -p "${1%/*}" && cp -R "$0" "$1" && chmod -R a+rX "$1"`, from, c.root+to))
+}
+
+func (c *chroot) run(env []string, args ...string) *exec.Cmd {
+	if len(args) == 0 {
+		args = c.cmd
+	}
+	cmd := exec.CommandContext(c.t.Context(), c.entrypoint[0], slices.Concat(c.entrypoint[1:], args)...)
+	cmd.Dir, cmd.Env = c.dir, slices.Concat([]string{"HOME=/"}, c.env, env)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Chroot: c.root, Credential: &syscall.Credential{Uid: uint32(c.uid), Gid: uint32(c.gid)}}
+	if os.Getuid() != 0 {
+		cmd.SysProcAttr = &syscall.SysProcAttr{
+			Chroot: c.root, Cloneflags: syscall.CLONE_NEWUSER,
+			UidMappings: []syscall.SysProcIDMap{{ContainerID: c.uid, HostID: os.Getuid(), Size: 1}},
+			GidMappings: []syscall.SysProcIDMap{{ContainerID: c.gid, HostID: os.Getgid(), Size: 1}},
+		}
+	}
+	return cmd
+}
+
+func TestUnit(t *testing.T) {
+	t.Chdir("../../..")
+	prints(t, "", exec.Command("make", "static", "BIN=out/image"))
+	bin, err := filepath.Abs("out/image/spillway")
+	check(t, err)
+	dir := t.TempDir()
+	check(t, os.Symlink(bin, dir+"/spillway"))
+	unit := strings.ReplaceAll(read(t, "packaging/spillway.service"), "/usr/local/bin", dir)
+	check(t, os.WriteFile(dir+"/spillway.service", []byte(unit), 0o644))
+	// An unknown key or a bad value is only a warning.
+	out, err := exec.Command(tools+"/systemd-analyze", "verify", dir+"/spillway.service").CombinedOutput()
+	if err != nil || strings.Contains(string(out), "spillway") {
+		t.Errorf("systemd-analyze verify: %v\n%s", err, out)
+	}
+	prints(t, "Run a server", exec.Command("sh", "-c", regexp.MustCompile(`ExecStart=(.*)`).FindStringSubmatch(unit)[1]+" --help"))
+}

@@ -1,0 +1,129 @@
+package fault
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"slices"
+	"strings"
+	"testing/iotest"
+
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// blobStore implements blob.Store.
+type blobStore struct {
+	inner blob.Store
+	plan  *Plan
+}
+
+// presigningStore is a blobStore whose inner store presigns; making a URL reaches no store and does
+// not fail here.
+type presigningStore struct {
+	*blobStore
+	blob.Presigner
+}
+
+// Blob wraps store so that plan decides over its calls. If store is a blob.Presigner, so is what Blob
+// returns. A reader that Open gave fails with Canceled once the process has died.
+func Blob(store blob.Store, plan *Plan) blob.Store {
+	s := &blobStore{store, plan}
+	if p, ok := store.(blob.Presigner); ok {
+		return &presigningStore{s, p}
+	}
+	return s
+}
+
+// Create implements blob.Store.
+func (s *blobStore) Create(ctx context.Context, prefix string, data []byte) (string, error) {
+	return run(ctx, s.plan, &Call{Op: "create object", Key: prefix, Write: true}, func(ctx context.Context) (string, error) {
+		return s.inner.Create(ctx, prefix, data)
+	}, func() { data = bytes.Clone(data) }) // the caller may use data again once the call has returned
+}
+
+// Put implements blob.Store.
+func (s *blobStore) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
+	source := func() io.Reader { return r }
+	return run(ctx, s.plan, &Call{Op: "put object", Key: key, Write: true}, func(ctx context.Context) (blob.Info, error) {
+		return s.inner.Put(ctx, key, source(), terms)
+	}, func() {
+		data, err := io.ReadAll(io.LimitReader(r, terms.Size+1))
+		source = func() io.Reader {
+			if err != nil { // a source that fails does so each time
+				return io.MultiReader(bytes.NewReader(data), iotest.ErrReader(err))
+			}
+			return bytes.NewReader(data)
+		}
+	})
+}
+
+// Get implements blob.Store.
+func (s *blobStore) Get(ctx context.Context, key string, span blob.Span, dst []byte) ([]byte, error) {
+	out, err := run(ctx, s.plan, &Call{Op: "get object", Key: key}, func(ctx context.Context) ([]byte, error) {
+		return s.inner.Get(ctx, key, span, dst)
+	}, nil)
+	if out == nil {
+		return dst, err
+	}
+	return out, err
+}
+
+// opened is what Open answers with.
+type opened struct {
+	r    io.ReadCloser
+	info blob.Info
+}
+
+// Open implements blob.Store.
+func (s *blobStore) Open(ctx context.Context, key string, span blob.Span) (io.ReadCloser, blob.Info, error) {
+	o, err := run(ctx, s.plan, &Call{Op: "open object", Key: key}, func(ctx context.Context) (opened, error) {
+		r, info, err := s.inner.Open(ctx, key, span)
+		if err != nil {
+			return opened{nil, info}, err
+		}
+		return opened{&mortalReader{r, s.plan, key}, info}, nil
+	}, nil)
+	return o.r, o.info, err
+}
+
+// mortalReader ends when its process dies.
+type mortalReader struct {
+	io.ReadCloser
+	plan *Plan
+	key  string
+}
+
+// Read implements io.Reader.
+func (r *mortalReader) Read(p []byte) (int, error) {
+	if r.plan.Crashed() {
+		return 0, (&Call{Op: "open object", Key: r.key}).fail(queue.KindCanceled)
+	}
+	return r.ReadCloser.Read(p)
+}
+
+// Head implements blob.Store.
+func (s *blobStore) Head(ctx context.Context, key string) (blob.Info, error) {
+	return run(ctx, s.plan, &Call{Op: "head object", Key: key}, func(ctx context.Context) (blob.Info, error) {
+		return s.inner.Head(ctx, key)
+	}, nil)
+}
+
+// List implements blob.Store.
+func (s *blobStore) List(ctx context.Context, prefix, after string, limit int) (blob.Page, error) {
+	return run(ctx, s.plan, &Call{Op: "list objects", Key: prefix}, func(ctx context.Context) (blob.Page, error) {
+		return s.inner.List(ctx, prefix, after, limit)
+	}, nil)
+}
+
+// Delete implements blob.Store.
+func (s *blobStore) Delete(ctx context.Context, keys ...string) error {
+	c := &Call{Op: "delete objects", Key: strings.Join(keys, ", "), Write: true}
+	for _, k := range keys {
+		c.parts = append(c.parts, part{key: k, op: c.Op})
+	}
+	_, err := run(ctx, s.plan, c, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, s.inner.Delete(ctx, keys...)
+	}, func() { keys = slices.Clone(keys) })
+	return err
+}

@@ -1,0 +1,22 @@
+package fault_test
+
+import (
+	"testing"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/store/meta/metatest"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/fault"
+)
+
+func TestMetaConformance(t *testing.T) {
+	var inner *memmeta.Store
+	metatest.Run(t, metatest.Harness{
+		New: func(*testing.T) meta.Store {
+			inner = memmeta.New(nil) // the suite breaks rules on purpose, so violations are not reported
+			return fault.Meta(inner, fault.NewPlan(fault.Options{}))
+		},
+		Expire: func(_ *testing.T, _ meta.Store, now queue.Millis) { inner.Sweep(now) },
+	})
+}

@@ -1,0 +1,63 @@
+// Package restclient calls the HTTP API in plain JSON, for tests that must see what the SDK would hide.
+package restclient
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+)
+
+// ErrDown says that a server did not answer, so that whether it did what it was asked is not known.
+var ErrDown = errors.New("no answer")
+
+// Client makes calls to the server that is at URL now.
+type Client struct {
+	HTTP *http.Client
+	URL  func() string
+}
+
+// Call makes one API call. Its error is ErrDown, or says what the server refused.
+func (c *Client) Call(ctx context.Context, method, path string, in, out any) error {
+	body, err := json.Marshal(in)
+	if err != nil {
+		return err
+	}
+	if in == nil {
+		body = nil
+	}
+	req, err := http.NewRequestWithContext(ctx, method, c.URL()+path, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	req.Header.Set("Content-Type", "application/json")
+	resp, err := c.HTTP.Do(req) // #nosec G704 -- a test's own server
+	if err != nil {
+		return ErrDown
+	}
+	defer func() { _ = resp.Body.Close() }()
+	data, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return ErrDown
+	}
+	if resp.StatusCode >= http.StatusMultipleChoices {
+		return fmt.Errorf("%s %s: %d %s", method, path, resp.StatusCode, bytes.TrimSpace(data))
+	}
+	if out == nil {
+		return nil
+	}
+	if err := json.Unmarshal(data, out); err != nil {
+		return fmt.Errorf("%s %s: %w in %s", method, path, err, data)
+	}
+	return nil
+}
+
+// Retryable reports whether a call is worth another try.
+func Retryable(err error) bool {
+	text := err.Error()
+	return errors.Is(err, ErrDown) || strings.Contains(text, `"retryable":true`) || strings.Contains(text, "503") || strings.Contains(text, "in_progress")
+}

@@ -1,0 +1,212 @@
+// Package sqsload sends, receives and deletes through the SQS API while a server is disturbed, and judges the answers. The kill loop
+// runs it against a process, and this package's test in simulated time.
+//
+// Vocabulary: a group is the messages of one sender, numbered from 0; a resend repeats a batch that was answered.
+//
+// Invariants checked: every message that was answered is received. On a FIFO queue each is stored once however often it is sent
+// within the window, an id counts as new after the window, groups come in order and one answer at a time, and nothing comes after
+// its deletion.
+//
+// Non-goals: the protocols and the other actions (internal/transport/sqsapi), speed.
+package sqsload
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+const (
+	// window is SQS's for deduplication. Sends keep a margin from its end.
+	window, margin = 5 * time.Minute, 20 * time.Second
+	// senders is also the number of groups.
+	senders, receivers = 4, 2
+)
+
+// Options describe a load.
+type Options struct {
+	Seed      uint64
+	Endpoint  string
+	Transport http.RoundTripper
+	// Queue is created; it is a FIFO queue if its name says so.
+	Queue string
+	// Interval is about the time between two batches of a sender, Retry that before a call is tried again.
+	Interval, Retry time.Duration
+	// Visibility is the queue's timeout, in whole seconds.
+	Visibility time.Duration
+}
+
+// Load is the clients of one queue.
+type Load struct {
+	Options
+	t                  testing.TB
+	fifo               bool
+	ctx                context.Context
+	cancel             context.CancelFunc
+	stop               chan struct{}
+	sending, receiving sync.WaitGroup
+
+	mu     sync.Mutex // guards what follows, and all messages
+	sent   map[string]*message
+	counts map[string]int
+}
+
+// Start creates the queue and begins to use it.
+func Start(ctx context.Context, t testing.TB, o Options) *Load {
+	l := &Load{Options: o, t: t, fifo: strings.HasSuffix(o.Queue, ".fifo"), stop: make(chan struct{}), sent: make(map[string]*message), counts: make(map[string]int)}
+	l.ctx, l.cancel = context.WithCancel(ctx)
+	t.Cleanup(l.end)
+	attributes := fields{"VisibilityTimeout": fmt.Sprint(o.Visibility.Seconds())}
+	if l.fifo {
+		attributes["FifoQueue"], attributes["ContentBasedDeduplication"] = "true", "true"
+	}
+	if _, err := l.call(ctx, "CreateQueue", fields{"QueueName": o.Queue, "Attributes": attributes}); err != nil {
+		t.Fatal(err)
+	}
+	for i := range uint64(senders + receivers) {
+		if rng := rand.New(rand.NewPCG(o.Seed, i)); i < senders { // #nosec G404 -- repeatable, not secret
+			l.sending.Go(func() { l.send(fmt.Sprint("g", i), rng) })
+		} else {
+			l.receiving.Go(func() { l.receive(rng) })
+		}
+	}
+	return l
+}
+
+func (l *Load) end() {
+	l.cancel()
+	l.sending.Wait()
+	l.receiving.Wait()
+}
+
+// Finish stops the senders, waits for all messages as long as more keep coming within patience, and counts what has happened.
+func (l *Load) Finish(patience time.Duration) map[string]int {
+	close(l.stop)
+	l.sending.Wait()
+	left := l.missing()
+	for moved := time.Now(); len(left) > 0 && time.Since(moved) < patience && l.rest(patience/500, nil); {
+		if now := l.missing(); len(now) < len(left) {
+			left, moved = now, time.Now()
+		}
+	}
+	if l.end(); len(left) > 0 && !l.t.Failed() {
+		l.fail("%d of %d messages are lost, such as %.20s", len(left), len(l.sent), left[0])
+	}
+	return l.counts
+}
+
+// rest reports whether the time has passed before the end, or before stop.
+func (l *Load) rest(d time.Duration, stop <-chan struct{}) bool {
+	select {
+	case <-time.After(d):
+		return l.ctx.Err() == nil
+	case <-l.ctx.Done():
+	case <-stop:
+	}
+	return false
+}
+
+// send sends batches of a group. Half of them are deduplicated by content, the others by ids that come again after the window.
+func (l *Load) send(group string, rng *rand.Rand) {
+	var last *message
+	var ids string // begins those of a batch that was last sent at used
+	var used time.Time
+	for n, more := 0, true; more; {
+		prefix, began := "", time.Now()
+		if l.fifo && rng.IntN(2) == 0 {
+			if prefix = fmt.Sprint(group, "-", n, "-"); ids == "" {
+				ids = prefix
+			} else if began.Sub(used) > window+margin {
+				l.note("ids used again", func() { prefix = ids })
+			}
+		}
+		entries := make([]entry, 1+rng.IntN(4))
+		for i := range entries {
+			e := entry{ID: strconv.Itoa(i), Group: group, Send: fmt.Sprint(group, "/", n)}
+			if n++; n%50 == 0 {
+				e.Send += strings.Repeat(".", 20_000)
+			}
+			if prefix != "" {
+				e.DedupID = prefix + e.ID
+			}
+			entries[i], last = e, &message{previous: last}
+			l.note("messages", func() { l.sent[e.Send] = last })
+		}
+		l.sendBatch(entries, began)
+		wait := time.Duration(rng.Int64N(int64(2 * l.Interval)))
+		if part := wait % window; l.fifo && rng.IntN(3) == 0 && time.Since(began)+part < window-margin && l.rest(part, l.stop) {
+			l.note("resends", func() { wait -= part })
+			l.trySend(entries)
+		}
+		if prefix == ids {
+			used = time.Now()
+		}
+		more = l.rest(wait, l.stop)
+	}
+}
+
+// sendBatch tries until all entries were taken.
+func (l *Load) sendBatch(entries []entry, began time.Time) {
+	for !l.trySend(entries) && l.rest(l.Retry, nil) {
+		if time.Since(began) > window-margin {
+			l.fail("%.20s could not be sent within the window", entries[0].Send)
+		}
+	}
+}
+
+func (l *Load) trySend(entries []entry) bool {
+	out, _ := l.call(l.ctx, "SendMessageBatch", fields{"Entries": entries})
+	l.note("sends", func() {
+		for _, e := range out.Successful {
+			i, _ := strconv.Atoi(e.ID)
+			l.identify(entries[i].Send, e.MessageID, e.Sequence)
+		}
+	})
+	return len(out.Successful) == len(entries)
+}
+
+// receive deletes what it gets; now and then only the first messages, or none.
+func (l *Load) receive(rng *rand.Rand) {
+	for l.ctx.Err() == nil {
+		in, began := fields{"MaxNumberOfMessages": 3 + rng.IntN(8), "MessageSystemAttributeNames": []string{"All"}}, time.Now()
+		if rng.IntN(2) == 0 {
+			in["ReceiveRequestAttemptId"] = strconv.FormatUint(rng.Uint64(), 36)
+		}
+		out, err := l.call(l.ctx, "ReceiveMessage", in)
+		for err != nil && l.rest(l.Retry, nil) {
+			out, err = l.call(l.ctx, "ReceiveMessage", in)
+		}
+		got := out.Messages
+		if len(got) == 0 {
+			l.rest(time.Duration(rng.Int64N(int64(l.Interval))), nil)
+			continue
+		}
+		l.note("receives", func() { l.received(got, began) })
+		if rng.IntN(30) == 0 {
+			l.note("left to expire", func() { got = got[:rng.IntN(len(got))] })
+		}
+		if len(got) > 0 && l.rest(time.Duration(rng.Int64N(int64(l.Retry))), nil) {
+			l.delete(got)
+		}
+	}
+}
+
+func (l *Load) delete(got []entry) {
+	entries := make([]entry, len(got))
+	l.note("deletions tried", func() {
+		for i, e := range got {
+			entries[i], l.sent[e.Body].handled = entry{ID: strconv.Itoa(i), Handle: e.Handle}, true
+		}
+	})
+	out, _ := l.call(l.ctx, "DeleteMessageBatch", fields{"Entries": entries})
+	for _, e := range out.Successful {
+		i, _ := strconv.Atoi(e.ID)
+		l.note("deleted", func() { l.sent[got[i].Body].deleted = time.Now() })
+	}
+}

@@ -1,0 +1,81 @@
+package storetimes_test
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/storetimes"
+)
+
+func within(t *testing.T, what string, got, want time.Duration, share float64) {
+	t.Helper()
+	if d := math.Abs(float64(got-want)) / float64(want); d > share {
+		t.Errorf("%s: %v, want %v", what, got, want)
+	}
+}
+
+func allFigures() []storetimes.Figure {
+	table := storetimes.DynamoDB()
+	out := []storetimes.Figure{table.Read, table.Many, table.Write, table.Transact, table.TransactMany}
+	for _, b := range []storetimes.BucketFigures{storetimes.S3Standard(), storetimes.S3StandardFast(), storetimes.S3Express()} {
+		out = append(out, b.Get, b.Put)
+	}
+	return out
+}
+
+// TestCurveMeetsItsFigure: a curve goes through what was published, and so do draws from it.
+func TestCurveMeetsItsFigure(t *testing.T) {
+	for _, f := range allFigures() {
+		c := f.Curve()
+		const draws = 200_000
+		rng := rand.New(rand.NewPCG(1, 2))
+		drawn := make([]time.Duration, draws)
+		for i := range drawn {
+			drawn[i] = c.Draw(rng)
+		}
+		slices.Sort(drawn)
+		for at, want := range map[float64]float64{0.5: f.P50, 0.9: f.P90, 0.95: f.P95, 0.99: f.P99, 0.999: f.P999} {
+			if want == 0 {
+				continue
+			}
+			name, d := f.Service, time.Duration(want*float64(time.Millisecond))
+			within(t, name, c.At(at), d, 1e-6)
+			within(t, name+", drawn", drawn[int(at*draws)], d, 0.03)
+		}
+		if least := time.Duration(f.Least * float64(time.Millisecond)); drawn[0] < least {
+			t.Errorf("%+v: %v was drawn, %v was the least", f, drawn[0], least)
+		}
+	}
+}
+
+// TestFiguresRise: a higher percentile is a longer time.
+func TestFiguresRise(t *testing.T) {
+	for _, f := range allFigures() {
+		last := f.Least
+		for _, ms := range []float64{f.P50, f.P90, f.P95, f.P99, f.P999} {
+			if ms != 0 && ms <= last {
+				t.Errorf("%+v: %v ms after %v", f, ms, last)
+			}
+			last = max(last, ms)
+		}
+	}
+}
+
+func TestCurveIsBounded(t *testing.T) {
+	c := storetimes.Through(4*time.Millisecond,
+		storetimes.Point{At: 0.5, Took: 5 * time.Millisecond}, storetimes.Point{At: 0.99, Took: 50 * time.Millisecond})
+	if got := c.At(1e-9); got != 4*time.Millisecond {
+		t.Errorf("least: %v", got)
+	}
+	if got := c.At(1 - 1e-12); got != 250*time.Millisecond {
+		t.Errorf("most: %v", got)
+	}
+	within(t, "p90, between the two", c.At(0.9), 17_800*time.Microsecond, 0.01)
+	var none storetimes.Curve
+	if got := none.At(0.99); got != 0 {
+		t.Errorf("no points: %v", got)
+	}
+}
