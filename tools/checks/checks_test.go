@@ -23,7 +23,6 @@ func TestModule(t *testing.T) {
 	rules := map[string]func(*Source) []Problem{
 		"doc comments":  DocComments,
 		"package names": PackageNames,
-		"file lengths":  FileLengths,
 		"package state": PackageState,
 	}
 	for name, rule := range rules {

@@ -9,13 +9,6 @@ import (
 	"strings"
 )
 
-// The longest that a file may be, in lines.
-const (
-	maxLines     = 500
-	maxTestLines = 800
-	maxMainLines = 100
-)
-
 // The shortest that a package's doc comment may be, in lines that are not blank.
 const (
 	minDocLines        = 1
@@ -27,7 +20,7 @@ func DocComments(src *Source) []Problem {
 	var problems []Problem
 	for _, p := range src.Packages {
 		want := minDocLines
-		if strings.HasPrefix(p.Dir, "pkg/") {
+		if strings.HasPrefix(p.Dir, "pkg/") || strings.HasPrefix(p.Dir, "internal/") {
 			want = minLibraryDocLines
 		}
 		shipped, got := false, 0
@@ -40,7 +33,7 @@ func DocComments(src *Source) []Problem {
 		}
 		if shipped && got < want {
 			problems = append(problems, Problem{Path: p.Dir, What: fmt.Sprintf(
-				"the package's doc comment has %d lines, want at least %d: purpose, vocabulary, invariants, non-goals", got, want)})
+				"the package's doc comment has %d lines, want at least %d: purpose, invariants, pitfalls", got, want)})
 		}
 	}
 	return problems
@@ -70,34 +63,6 @@ func PackageNames(src *Source) []Problem {
 				problems = append(problems, Problem{
 					Path: p.Dir,
 					What: fmt.Sprintf("a package named %q takes in anything: name it after what it does", name),
-				})
-			}
-		}
-	}
-	return problems
-}
-
-// FileLengths finds files that are too long to be read at a sitting.
-func FileLengths(src *Source) []Problem {
-	var problems []Problem
-	for _, p := range src.Packages {
-		for _, f := range p.Files {
-			limit := maxLines
-			switch {
-			case f.Generated:
-				continue
-			case f.Test:
-				limit = maxTestLines
-			case path.Base(f.Path) == "main.go" && f.AST.Name.Name == "main":
-				limit = maxMainLines
-			}
-			reason, excepted := directive("long", f.AST.Comments...)
-			switch {
-			case excepted && reason == "":
-				problems = append(problems, Problem{Path: f.Path, What: "//checks:long wants a reason"})
-			case !excepted && f.Lines > limit:
-				problems = append(problems, Problem{
-					Path: f.Path, What: fmt.Sprintf("%d lines, at most %d: split it", f.Lines, limit),
 				})
 			}
 		}

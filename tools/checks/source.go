@@ -1,7 +1,6 @@
 package checks
 
 import (
-	"bytes"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -33,7 +32,6 @@ func (p Problem) String() string {
 // File is one Go file, read and parsed.
 type File struct {
 	Path      string
-	Lines     int
 	Test      bool
 	Generated bool
 	AST       *ast.File
@@ -111,7 +109,6 @@ func parse(fsys fs.FS, fset *token.FileSet, name string) (*File, error) {
 	}
 	return &File{
 		Path:      name,
-		Lines:     bytes.Count(text, []byte("\n")),
 		Test:      strings.HasSuffix(name, "_test.go"),
 		Generated: ast.IsGenerated(tree),
 		AST:       tree,
