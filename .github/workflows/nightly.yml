@@ -1,0 +1,36 @@
+# The whole gate, and the long runs on fresh seeds. A failure prints the seed that reproduces it.
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  gate:
+    uses: ./.github/workflows/gate.yml
+
+  long:
+    name: make ${{ matrix.target }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix:
+        target:
+          - sim SIM_SEEDS=300
+          - model
+          - kill SPILLWAY_KILLS=200 KILL_TIMEOUT=2h
+          - soak-faults SOAK=1h
+          - fuzz FUZZTIME=2m
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+      - run: make ${{ matrix.target }}
