@@ -12,9 +12,9 @@ import (
 	"github.com/aws/aws-cdk-go/awscdk/v2/awsiam"
 	"github.com/aws/jsii-runtime-go"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/infra/spillway"
 	"github.com/spillway-mq/spillway/internal/aws/grant"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
 // iamMatch is IAM's way of matching a resource: * is any text and ? any character, slashes included.
@@ -91,7 +91,7 @@ func TestGrantsAgainstAllRoutes(t *testing.T) {
 		for i, pattern := range patterns {
 			role := tpl.one(t, "AWS::IAM::Role", fmt.Sprint("Role", name, i, "x")).ID
 			allows, isNamed := allowedTo(t, tpl, stored, role), iamMatch(pattern).MatchString
-			for _, r := range rest.Routes() {
+			for _, r := range httpapi.Routes() {
 				route := r.Method + " " + strings.NewReplacer("/v1/topics/{topic}", "", "/v1/links/{link}", "link").Replace(r.Pattern)
 				for _, topic := range []string{"shop.eu", "shop.us", "bank.eu", "secret"} {
 					// Other names can be chosen to look like a part of a granted path.
@@ -109,7 +109,7 @@ func TestGrantsAgainstAllRoutes(t *testing.T) {
 }
 
 // allowedTo returns what API Gateway and the functions decide about the requests of a role.
-func allowedTo(t *testing.T, tpl *template, stored []grant.Record, role string) func(r rest.Route, path string) bool {
+func allowedTo(t *testing.T, tpl *template, stored []grant.Record, role string) func(r httpapi.Route, path string) bool {
 	t.Helper()
 	var policy []*regexp.Regexp
 	for _, st := range statements(t, tpl, role) {
@@ -123,7 +123,7 @@ func allowedTo(t *testing.T, tpl *template, stored []grant.Record, role string) 
 	for _, f := range spillway.Functions() {
 		checking[string(f)] = function(t, tpl, f).at("Environment.Variables.SPILLWAY_GRANTS") != nil
 	}
-	return func(r rest.Route, path string) bool {
+	return func(r httpapi.Route, path string) bool {
 		if !slices.ContainsFunc(policy, func(p *regexp.Regexp) bool { return p.MatchString(r.Method + path) }) {
 			return false
 		}
@@ -147,7 +147,7 @@ func TestGrantsAddUp(t *testing.T) {
 		t.Errorf("%d parameters, want the patterns to need several", len(stored))
 	}
 	allows := allowedTo(t, tpl, stored, tpl.one(t, "AWS::IAM::Role", "Worker").ID)
-	read := rest.Route{Method: "GET", Pattern: "/v1/topics/{topic}/segments/{segment}/records", Function: "consume"}
+	read := httpapi.Route{Method: "GET", Pattern: "/v1/topics/{topic}/segments/{segment}/records", Function: "consume"}
 	for topic, want := range map[string]bool{"shop.orders0": true, "shop.orders19": true, "shop.own": true, "shop.returns": false} {
 		if got := allows(read, "/v1/topics/"+topic+"/segments/s/records"); got != want {
 			t.Errorf("reading %s is allowed: %t", topic, got)

@@ -12,14 +12,14 @@ import (
 	"github.com/aws/aws-cdk-go/awscdk/v2/awslogs"
 	"github.com/aws/jsii-runtime-go"
 
-	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // Routes lists the calls that f handles. There is no catch-all route: API Gateway rejects everything else without
 // calling a function.
-func Routes(f Function) []rest.Route {
-	return slices.DeleteFunc(rest.Routes(), func(r rest.Route) bool { return r.Function != string(f) })
+func Routes(f Function) []httpapi.Route {
+	return slices.DeleteFunc(httpapi.Routes(), func(r httpapi.Route) bool { return r.Function != string(f) })
 }
 
 func (s *Spillway) addAPI() {

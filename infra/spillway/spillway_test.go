@@ -13,10 +13,10 @@ import (
 	"github.com/aws/aws-cdk-go/awscdk/v2/awssns"
 	"github.com/aws/jsii-runtime-go"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/infra/spillway"
 	"github.com/spillway-mq/spillway/internal/aws/emf"
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
@@ -131,7 +131,7 @@ func testFunctions(t *testing.T, tpl *template) {
 
 func testRoutes(t *testing.T, tpl *template) {
 	owners := make(map[string]spillway.Function)
-	for _, r := range rest.Routes() {
+	for _, r := range httpapi.Routes() {
 		f := spillway.Function(r.Function)
 		if (r.Pattern == "/metrics" || r.Pattern == "/fsck" || r.Pattern == "/backup") && f == "" {
 			continue // the server's alone
@@ -348,7 +348,7 @@ func TestGrants(t *testing.T) {
 	s.GrantLink(role("Switch"), "orders")
 	tpl := parse(t, app, "A")
 	routes := make(map[string]bool)
-	for _, r := range rest.Routes() {
+	for _, r := range httpapi.Routes() {
 		path := strings.NewReplacer("{topic}", "orders", "{subscription}", "*", "{group}", "*", "{schedule}", "*", "{link}", "orders", "{segment}", "*").Replace(r.Pattern)
 		routes["/$default/"+r.Method+path] = true
 	}

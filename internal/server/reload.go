@@ -53,7 +53,7 @@ func (api *reloadableAPI) install(o *Options) {
 		d.Replaces = *previous
 	}
 	api.access = o.Access
-	api.handler.Store(new(api.system.Handler(d)))
+	api.handler.Store(new(rest.New(api.system, d)))
 }
 
 // Reload replaces the tokens, keys, origins, hosts and certificate files, Options.Review and Options.Guard. Requests in progress

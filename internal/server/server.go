@@ -189,7 +189,7 @@ func (s *Server) serve(listener net.Listener) error {
 	s.hub = system.Hub
 	if s.o.Prepare != nil {
 		sqs := sqsapi.Over(system, sqsapi.Deps{Authenticate: sqsapi.Anyone, NoCooldown: true})
-		if err := s.o.Prepare(system.Handler(rest.Deps{SQS: sqs, Logger: slog.New(slog.DiscardHandler)})); err != nil {
+		if err := s.o.Prepare(rest.New(system, rest.Deps{SQS: sqs, Logger: slog.New(slog.DiscardHandler)})); err != nil {
 			return err
 		}
 	}

@@ -10,14 +10,11 @@
 package system
 
 import (
-	"cmp"
 	"context"
 	"io"
 	"log/slog"
-	"net/http"
 	"time"
 
-	"github.com/spillway-mq/spillway/docs"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -36,7 +33,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -181,19 +177,6 @@ func (s *System) Check(ctx context.Context, records meta.Scanner, file func(key 
 	d := s.stores
 	d.Scanner, d.File = records, file
 	return fsck.Check(ctx, d, o, sink)
-}
-
-// Handler is the whole HTTP API over the system. around has what the system lacks: Token, Observe,
-// Ready, Metrics, Objects and BaseURL. Its Logger, if any, replaces the system's.
-func (s *System) Handler(around rest.Deps) http.Handler {
-	around.Topics, around.Streams, around.Queues, around.Subscriptions = s.Topics, s.Topics, s.Topics, s.Topics
-	around.Produce, around.Consume, around.Schedules = s.Produce, s.Consume, s.Schedules
-	around.Redrives, around.Relations = s.Redrive, s.Topics
-	around.Reading, around.Delayed, around.Scale = s.Consume, s.Delay, s.Scale
-	around.Triggers = s.Triggers
-	around.Groups, around.Following = s.Readers, s.Readers
-	around.IDs, around.Clock, around.Logger, around.Spec = s.ids, s.clock, cmp.Or(around.Logger, s.logger), docs.OpenAPI
-	return rest.New(around)
 }
 
 // Shared is what the use cases have in common, for an edge that keeps records of its own.

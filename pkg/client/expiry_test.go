@@ -39,7 +39,7 @@ func simulated(t *testing.T, skew time.Duration, config client.TopicConfig, test
 	synctest.Test(t, func(t *testing.T) {
 		clock := func() time.Time { return time.Now().Add(skew) }
 		system := system.New(system.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, clock, memblob.Options{}), Clock: clock})
-		c, err := client.New("http://127.0.0.1:8080", client.Options{HTTPClient: &http.Client{Transport: inProcess{system.Handler(rest.Deps{}), clock}}})
+		c, err := client.New("http://127.0.0.1:8080", client.Options{HTTPClient: &http.Client{Transport: inProcess{rest.New(system, rest.Deps{}), clock}}})
 		succeeds(t, err)
 		defer c.Close()
 		_, err = c.CreateTopic(t.Context(), "t", config)

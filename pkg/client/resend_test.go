@@ -217,7 +217,7 @@ func newDoor(t *testing.T) (*door, *refusing, *client.Client) {
 		Meta: store, Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
 	})
 	d := &door{
-		handler: system.Handler(rest.Deps{}),
+		handler: rest.New(system, rest.Deps{}),
 		failed:  make(chan struct{}), again: make(chan struct{}), letIn: make(chan struct{}),
 	}
 	c, err := client.New("http://queue.test", client.Options{HTTPClient: &http.Client{Transport: d}})

@@ -51,7 +51,7 @@ func twoProcesses(t *testing.T, test func(t *testing.T, a, b *process)) {
 		var both [2]process
 		for i := range both {
 			p := &both[i]
-			p.handler = system.New(d).Handler(rest.Deps{})
+			p.handler = rest.New(system.New(d), rest.Deps{})
 			p.Client = sure(client.New("http://127.0.0.1", client.Options{HTTPClient: &http.Client{Transport: p}}))(t)
 		}
 		topic(t, both[0].Client, "blue", client.TopicConfig{})

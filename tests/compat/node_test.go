@@ -68,7 +68,7 @@ func open(t *testing.T, dir string, table *dynamotest.Server, now time.Time) *no
 		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 	})
 	sqs := sqsapi.Over(n.system, sqsapi.Deps{Authenticate: sqsapi.Anyone})
-	n.Handler = n.system.Handler(rest.Deps{SQS: sqs, Objects: signedurl.Handler(files, signer, clock)})
+	n.Handler = rest.New(n.system, rest.Deps{SQS: sqs, Objects: signedurl.Handler(files, signer, clock)})
 	n.close = func() {
 		n.system.Hub.Close()
 		must(t, closeRecords())

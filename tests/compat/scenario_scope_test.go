@@ -11,7 +11,7 @@ func (s *scenario) scoped() {
 	const topic, moved = " /v1/topics/tenant.a", " /v1/topics/untenanted"
 	open := s.Handler
 	token := rest.Token{Name: "tenant", Secret: "tenant", Rights: []rest.Right{rest.RightAdmin}, Prefixes: []string{"guest.", "tenant."}}
-	guarded := s.system.Handler(rest.Deps{Tokens: []rest.Token{token}})
+	guarded := rest.New(s.system, rest.Deps{Tokens: []rest.Token{token}})
 	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.Header.Set("Authorization", "Bearer "+token.Secret)
 		guarded.ServeHTTP(w, r)

@@ -34,7 +34,7 @@ type API struct {
 func (h *Host) API() *API { return &API{h, h.newHandler(nil)} }
 
 func (h *Host) newHandler(sqs rest.SQS) http.Handler {
-	return h.System.Handler(rest.Deps{
+	return rest.New(h.System, rest.Deps{
 		SQS: sqs, Observe: h.metrics.observe, MaxResponseBytes: answerBytes / 4 * 3, // as base 64 has it
 	})
 }

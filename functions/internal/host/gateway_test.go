@@ -16,9 +16,9 @@ import (
 
 	"github.com/aws/aws-lambda-go/events"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/functions/internal/cloudtest"
 	"github.com/spillway-mq/spillway/functions/internal/host"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
 // routed is the event by which API Gateway sends a call to a route. What stands in front of the route is only in the raw path.
@@ -68,7 +68,7 @@ func behindAPath(t *testing.T) {
 		h, _ := newHost(t)
 		call(t, h, event("PUT", "/v1/topics/orders", `{}`, nil))
 		call(t, h, event("PUT", "/v1/topics/orders/subscriptions/billing", `{}`, nil))
-		for _, r := range rest.Routes() {
+		for _, r := range httpapi.Routes() {
 			if r.Function == "" || r.Method == "DELETE" && r.Pattern == "/v1/topics/{topic}" {
 				continue // not a function's, or the end of the others
 			}

@@ -41,5 +41,5 @@ func New(records Records, o Options) http.Handler {
 		Meta: overlaymeta.New(records), Blob: memblob.New(nil, time.Now, memblob.Options{}),
 		Retention: o.Retention, Triggers: trigger.Hooks{Check: o.CheckTrigger},
 	})
-	return system.Handler(rest.Deps{SQS: sqsapi.Over(system, sqsapi.Deps{Authenticate: sqsapi.Anyone, NoCooldown: true})})
+	return rest.New(system, rest.Deps{SQS: sqsapi.Over(system, sqsapi.Deps{Authenticate: sqsapi.Anyone, NoCooldown: true})})
 }

@@ -7,21 +7,22 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Right permits a kind of calls.
-type Right string
+// Right is a permission that a token can have.
+type Right = httpapi.Right
 
-// The rights. RightAdmin includes the others. RightProduce is RightSend, and editing and canceling anyone's delayed messages.
+// The rights, which package httpapi describes.
 const (
-	RightSend    Right = "send"
-	RightProduce Right = "produce"
-	RightConsume Right = "consume"
-	RightMetrics Right = "metrics"
-	RightAdmin   Right = "admin"
+	RightSend    = httpapi.RightSend
+	RightProduce = httpapi.RightProduce
+	RightConsume = httpapi.RightConsume
+	RightMetrics = httpapi.RightMetrics
+	RightAdmin   = httpapi.RightAdmin
 )
 
 // Token is a bearer token, and what its bearer may do.
@@ -54,30 +55,6 @@ func (t *Token) Validate() error {
 	return t.validateTargets()
 }
 
-// rights lists those of which a call needs one, unless its token has RightAdmin. So a route that is not named here is for
-// admins only.
-func (r *Route) rights() []Right {
-	switch r.Method + " " + r.Pattern {
-	case "GET /v1/openapi.yaml", "GET /v1/topics", "GET " + pathTopic, "GET " + pathTopic + "/segments", "GET " + pathLink, "GET /v1/events":
-		return []Right{RightProduce, RightSend, RightConsume}
-	case "POST " + pathTopic + "/messages", "POST " + pathTopic + "/uploads", "POST " + pathTopic + "/references":
-		return []Right{RightProduce, RightSend}
-	case "PATCH " + pathDelayed, "DELETE " + pathDelayed:
-		return []Right{RightProduce}
-	case "GET " + pathTopic + "/messages", "GET " + pathMessage, "GET " + pathSegment + "/records",
-		"GET " + pathTopic + "/delayed", "GET " + pathDelayed,
-		"GET " + pathTopic + "/subscriptions", "GET " + pathSubscription, "PUT " + pathSubscription,
-		"POST " + pathSubscription + "/claims", "POST " + pathSubscription + "/ack",
-		"POST " + pathSubscription + "/release", "POST " + pathSubscription + "/extend",
-		"POST " + pathTopic + "/follow", "POST " + pathTopic + "/poll", "GET " + pathTopic + "/readers", "GET " + pathGroup,
-		"POST " + pathGroup + "/join", "POST " + pathGroup + "/heartbeat", "POST " + pathGroup + "/checkpoint", "POST " + pathGroup + "/leave":
-		return []Right{RightConsume}
-	case "GET /metrics":
-		return []Right{RightMetrics}
-	}
-	return nil
-}
-
 // keyring finds tokens by the hash of their secret, so that the time it takes reveals neither a secret nor its length.
 type keyring map[[sha256.Size]byte]*Token
 
@@ -108,18 +85,18 @@ func (k keyring) authenticate(a *answer, r *http.Request) bool {
 func (c *call) token() *Token { return c.w.(*answer).token }
 
 // permit refuses a call that its token does not cover. One that names no topic concerns all of them.
-func (c *call) permit(route *Route) error {
+func (c *call) permit(route *route) error {
 	t, name := c.token(), c.topic+c.link
 	if t == nil {
 		return nil
 	}
-	switch route.Method + " " + route.Pattern {
-	case "GET /v1/openapi.yaml", "GET /v1/topics": // see visibleTopics
-		return t.has(route.rights())
-	case "GET /v1/events":
+	switch route.Operation {
+	case "openapi", "listTopics": // see visibleTopics
+		return t.has(route.Rights)
+	case "listEvents":
 		name = c.query.text("topic")
 	}
-	return t.may(name, route.rights()...)
+	return t.may(name, route.Rights...)
 }
 
 // permitBody refuses a call whose body names another topic or a trigger target that its token does not cover.

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
@@ -38,11 +39,11 @@ func withToken(t *testing.T, token rest.Token) *api {
 		IDs: queue.NewIDs(nil), Logger: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	})
 	token.Name, token.Secret = "app", "s3cret"
-	return &api{new(fakes), system.Handler(rest.Deps{Token: "root", Tokens: []rest.Token{token}})}
+	return &api{new(fakes), rest.New(system, rest.Deps{Token: "root", Tokens: []rest.Token{token}})}
 }
 
 // statusFor calls a route about a topic.
-func (a *api) statusFor(secret string, route rest.Route, topic, body string) int {
+func (a *api) statusFor(secret string, route httpapi.Route, topic, body string) int {
 	id := queue.NewIDs(nil).ID()
 	path := strings.NewReplacer(
 		"{topic}", topic, "{link}", topic, "messages/{id}", "messages/"+id+"-0", "delayed/{id}", "delayed/1700000000000-"+id+"-0", "/events", "/events?topic="+topic,
@@ -68,7 +69,7 @@ func TestRights(t *testing.T) {
 		rest.RightAdmin:   "",
 	} {
 		all, shop := guarded(t, right), guarded(t, right, "ads.", "shop.")
-		for _, route := range rest.Routes() {
+		for _, route := range httpapi.Routes() {
 			call := route.Method + " " + short.Replace(route.Pattern)
 			open := call == "GET /healthz" || call == "GET /readyz"
 			allowed := right == rest.RightAdmin || slices.Contains(strings.Split(calls, ", "), call)
@@ -99,7 +100,7 @@ func TestRights(t *testing.T) {
 // TestRightsToSecondNames finds the fields that name a topic in the spec, so that it has those of new routes, too.
 func TestRightsToSecondNames(t *testing.T) {
 	admin, consumer, found := guarded(t, rest.RightAdmin, "shop."), guarded(t, rest.RightConsume, "shop."), 0
-	for _, route := range rest.Routes() {
+	for _, route := range httpapi.Routes() {
 		body := spec(t).Paths.Value(route.Pattern).GetOperation(route.Method).RequestBody
 		if body == nil || body.Value.Content[wire.MediaTypeJSON] == nil {
 			continue

@@ -22,7 +22,7 @@ import (
 func TestRefusalReachesWhoSendsFirst(t *testing.T) {
 	d := new(fakes).deps()
 	d.Token = "secret"
-	s := httptest.NewServer(rest.New(d))
+	s := httptest.NewServer(rest.NewHandler(d))
 	defer s.Close()
 	for _, c := range []struct {
 		path, token string

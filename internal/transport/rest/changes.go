@@ -1,43 +1,10 @@
 package rest
 
-import (
-	"log/slog"
-	"net/http"
-)
-
-// change is the log's word for a call after which somebody may ask where messages went; empty for others.
-func (r *Route) change() string {
-	switch r.Pattern {
-	case pathTopic, pathSubscription, pathLink, pathGroup, pathSchedule:
-		if r.Method == http.MethodDelete {
-			return "deleted"
-		}
-	case pathTopic + "/purge", pathSubscription + "/purge":
-		return "purged"
-	case pathTopic + "/pause", pathSubscription + "/pause":
-		return "paused"
-	case pathTopic + "/resume", pathSubscription + "/resume":
-		return "resumed"
-	case pathTrigger:
-		return map[string]string{http.MethodPut: "trigger set", http.MethodDelete: "trigger removed"}[r.Method]
-	case pathTopic + "/redrive":
-		if r.Method == http.MethodPost {
-			return "redrive started"
-		}
-	case pathTopic + "/truncate":
-		return "truncated"
-	case pathTopic + "/seal":
-		return "sealed"
-	case pathTopic + "/rename":
-		return "renamed"
-	}
-	return ""
-}
+import "log/slog"
 
 // logChange notes who has made such a call, once it has succeeded.
-func (s *server) logChange(route *Route, c *call) {
-	did := route.change()
-	if did == "" {
+func (s *server) logChange(route *route, c *call) {
+	if route.audit == "" {
 		return
 	}
 	var attrs []slog.Attr
@@ -48,5 +15,5 @@ func (s *server) logChange(route *Route, c *call) {
 			attrs = append(attrs, slog.String(name[0], name[1]))
 		}
 	}
-	s.Logger.LogAttrs(c.Context(), slog.LevelInfo, did, append(attrs, c.outcome, slog.String("request_id", c.w.(*answer).id))...)
+	s.Logger.LogAttrs(c.Context(), slog.LevelInfo, route.audit, append(attrs, c.outcome, slog.String("request_id", c.w.(*answer).id))...)
 }

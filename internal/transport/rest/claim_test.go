@@ -224,7 +224,7 @@ func TestCallerGoneDuringLongPoll(t *testing.T) {
 		<-ctx.Done()
 	}
 	f.deliveries = []consume.Delivery{deliver(encoded(t, batch.CodecNone, batch.Record{Body: []byte("x")}), 1)}
-	s := httptest.NewServer(rest.New(f.deps()))
+	s := httptest.NewServer(rest.NewHandler(f.deps()))
 	defer s.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
@@ -268,7 +268,7 @@ func TestCallerGoneDuringAnswer(t *testing.T) {
 		f.deliveries = []consume.Delivery{deliver(encoded(t, batch.CodecNone, batch.Record{Body: noise(1 << 20)}), 1)}
 		r := httptest.NewRequest("POST", claims, nil)
 		r.Header.Set("Accept", accept)
-		rest.New(f.deps()).ServeHTTP(&brokenWriter{httptest.NewRecorder(), 100}, r)
+		rest.NewHandler(f.deps()).ServeHTTP(&brokenWriter{httptest.NewRecorder(), 100}, r)
 		select {
 		case <-f.released:
 		default:
@@ -283,7 +283,7 @@ func TestDeliveredStaysClaimed(t *testing.T) {
 	f.deliveries = []consume.Delivery{deliver(encoded(t, batch.CodecNone, batch.Record{Body: []byte("x")}), 1)}
 	ctx, cancel := context.WithCancel(t.Context())
 	w := &closingWriter{httptest.NewRecorder(), cancel}
-	rest.New(f.deps()).ServeHTTP(w, httptest.NewRequest("POST", claims, nil).WithContext(ctx))
+	rest.NewHandler(f.deps()).ServeHTTP(w, httptest.NewRequest("POST", claims, nil).WithContext(ctx))
 	select {
 	case <-f.released:
 		t.Error("given back, though it was delivered")
@@ -383,7 +383,7 @@ func BenchmarkBinaryClaim(b *testing.B) {
 		records = append(records, batch.Record{Body: noise(1000)})
 	}
 	f.deliveries = []consume.Delivery{deliver(encoded(b, batch.CodecNone, records...), 1000)}
-	h := rest.New(f.deps())
+	h := rest.NewHandler(f.deps())
 	for b.Loop() {
 		r := httptest.NewRequest("POST", claims, nil)
 		r.Header.Set("Accept", wire.MediaTypeBatch)

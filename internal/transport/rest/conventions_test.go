@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/docs"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -85,10 +86,10 @@ func TestNoRoute(t *testing.T) {
 
 func TestMethodNotAllowed(t *testing.T) {
 	allowed := map[string][]string{}
-	for _, r := range rest.Routes() {
+	for _, r := range httpapi.Routes() {
 		allowed[r.Pattern] = append(allowed[r.Pattern], r.Method)
 	}
-	for _, r := range rest.Routes() {
+	for _, r := range httpapi.Routes() {
 		target := fill(r.Pattern)
 		got := newAPI().do(t, "BREW", target, "")
 		if got.StatusCode != 405 || got.fault().Code != queue.CodeMethodNotAllowed {
@@ -112,7 +113,7 @@ func fill(pattern string) string {
 }
 
 func TestHead(t *testing.T) {
-	for _, r := range rest.Routes() {
+	for _, r := range httpapi.Routes() {
 		if r.Method != "GET" {
 			continue
 		}
@@ -234,7 +235,7 @@ func TestPanicWithHalfAnAnswer(t *testing.T) {
 		_, _ = w.Write([]byte("half"))
 		panic("late")
 	})
-	s := httptest.NewServer(rest.New(d))
+	s := httptest.NewServer(rest.NewHandler(d))
 	defer s.Close()
 	resp, err := http.Get(s.URL + "/v1/objects/a")
 	if err != nil {
@@ -251,7 +252,7 @@ func TestPanicWithHalfAnAnswer(t *testing.T) {
 func TestAnswerToABodyThatIsNotRead(t *testing.T) {
 	d := new(fakes).deps()
 	d.Objects = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) })
-	s := httptest.NewServer(rest.New(d))
+	s := httptest.NewServer(rest.NewHandler(d))
 	defer s.Close()
 	for path, want := range map[string]int{"/v1/objects/a": 403, "/v1/topics/orders/messages": 413, "/nothing": 404} {
 		t.Run(path, func(t *testing.T) { sendHalf(t, s.Listener.Addr().String(), path, want) })

@@ -23,7 +23,7 @@ func stalling(t *testing.T, f *fakes) net.Conn {
 	t.Helper()
 	d := f.deps()
 	d.StallTimeout = 200 * time.Millisecond
-	s := httptest.NewServer(rest.New(d))
+	s := httptest.NewServer(rest.NewHandler(d))
 	t.Cleanup(s.Close)
 	conn, err := net.Dial("tcp", s.Listener.Addr().String())
 	if err != nil {
@@ -120,7 +120,7 @@ func TestSlowBodyGivesWay(t *testing.T) {
 	f := new(fakes)
 	d := f.deps()
 	d.StallTimeout, d.BodyBytes = 200*time.Millisecond, 1<<20
-	s := httptest.NewServer(rest.New(d))
+	s := httptest.NewServer(rest.NewHandler(d))
 	defer s.Close()
 	conn, err := net.Dial("tcp", s.Listener.Addr().String())
 	if err != nil {

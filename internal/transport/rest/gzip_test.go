@@ -65,7 +65,7 @@ func TestCompressedResponse(t *testing.T) {
 	f.deliveries = []consume.Delivery{deliver(encoded(t, batch.CodecNone, large, large), 2)}
 	d := f.deps()
 	d.Spec = docs.OpenAPI
-	s := httptest.NewServer(rest.New(d))
+	s := httptest.NewServer(rest.NewHandler(d))
 	defer s.Close()
 	claim := "/v1/topics/orders/subscriptions/billing/claims"
 	for _, c := range []struct {
@@ -129,7 +129,7 @@ func TestCompressedResponse(t *testing.T) {
 func BenchmarkCompressedResponse(b *testing.B) {
 	d := new(fakes).deps()
 	d.Spec = docs.OpenAPI
-	handler := rest.New(d)
+	handler := rest.NewHandler(d)
 	r := httptest.NewRequest("GET", "/v1/openapi.yaml", nil)
 	r.Header.Set("Accept-Encoding", "gzip")
 	b.ReportAllocs()

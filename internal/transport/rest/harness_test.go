@@ -70,7 +70,7 @@ func newAPI(change ...func(*rest.Deps)) *api {
 	for _, c := range change {
 		c(&d)
 	}
-	return &api{f, rest.New(d)}
+	return &api{f, rest.NewHandler(d)}
 }
 
 // reply is an answer, read.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -46,7 +46,7 @@ func takesBody() map[string]string {
 // TestHostileBodies gives every route that reads a body what no client should send.
 func TestHostileBodies(t *testing.T) {
 	bodies := takesBody()
-	for _, r := range rest.Routes() {
+	for _, r := range httpapi.Routes() {
 		good, ok := bodies[r.Method+" "+r.Pattern]
 		if !ok {
 			continue
@@ -107,7 +107,7 @@ func TestHostileBodies(t *testing.T) {
 // TestHostilePaths puts names that are none into every place of every path.
 func TestHostilePaths(t *testing.T) {
 	bodies := takesBody()
-	for _, r := range rest.Routes() {
+	for _, r := range httpapi.Routes() {
 		for _, place := range []string{"{topic}", "{link}", "{subscription}", "{segment}", "{id}"} {
 			if !strings.Contains(r.Pattern, place) {
 				continue

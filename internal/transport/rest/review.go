@@ -33,27 +33,9 @@ const (
 		"the server's log has the details"
 )
 
-// needsReview reports whether a request can change something that a configuration file declares or relies on. With onlyCreated
-// it can do so only if its status is 201: consumers repeat their idempotent creations at every start.
-func (r *Route) needsReview() (review, onlyCreated bool) {
-	switch r.Pattern {
-	case pathTopic, pathSubscription:
-		return r.Method != http.MethodGet, r.Method == http.MethodPut
-	case pathLink, pathTrigger, pathSchedule:
-		return r.Method != http.MethodGet, false
-	case pathTopic + "/rename", pathTopic + "/fork", pathTopic + "/seal", pathTopic + "/fence":
-		return true, false
-	}
-	return false, false
-}
-
 // reviewOnSuccess arranges for Deps.Review to run between a change and its response.
-func (s *server) reviewOnSuccess(route *Route, c *call) {
-	if s.Review == nil {
-		return
-	}
-	review, onlyCreated := route.needsReview()
-	if !review {
+func (s *server) reviewOnSuccess(route *route, c *call) {
+	if s.Review == nil || route.review == reviewNever {
 		return
 	}
 	ctx, a := c.Context(), c.w.(*answer)
@@ -67,7 +49,7 @@ func (s *server) reviewOnSuccess(route *Route, c *call) {
 	}
 	a.beforeSuccess = func(status int) {
 		switch {
-		case onlyCreated && status != http.StatusCreated:
+		case route.review == reviewIfCreated && status != http.StatusCreated:
 			return
 		case c.newName != "" && change.Renamed:
 			change.Names = append(change.Names, s.namesOf(ctx, c.newName)...)

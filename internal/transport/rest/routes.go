@@ -5,145 +5,140 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Route declares one call of the API. Dispatch and parsing, the routes of API Gateway (infra/spillway) and the test of
-// docs/openapi.yaml use it.
-type Route struct {
-	Method, Pattern string
-	// Function is the AWS Lambda function that handles the call; empty if only a server has it.
-	Function string
-	// Query are the allowed query parameters; "*" allows and ignores any.
-	Query []string
-
-	handle handlerFunc
-}
-
-// handlerFunc sends the response of a call, or returns the error to respond with.
+// handlerFunc sends the response to a request, or returns the error to respond with.
 type handlerFunc func(s *server, c *call) error
 
-const (
-	pathTopic        = "/v1/topics/{topic}"
-	pathSubscription = pathTopic + "/subscriptions/{subscription}"
-	pathGroup        = pathTopic + "/readers/{group}"
-	pathSegment      = pathTopic + "/segments/{segment}"
-	pathMessage      = pathTopic + "/messages/{id}"
-	pathDelayed      = pathTopic + "/delayed/{id}"
-	pathLink         = "/v1/links/{link}"
-	pathObjects      = "/v1/objects/"
-	pathHealth       = "/healthz"
-	pathReady        = "/readyz"
+// endpoint is the server's side of a route.
+type endpoint struct {
+	handle handlerFunc
+	review reviewMode
+	// audit is the message that is logged after a success. It is set for changes after which somebody may ask where
+	// messages went.
+	audit string
+}
 
-	// The functions, as infra/spillway names them. Only produce has the right to write objects, so it handles all calls that
-	// write message bodies. Calls that may wait for seconds are not the leader's, of which few may run at once.
-	produceFunction = "produce"
-	consumeFunction = "consume"
-	leaderFunction  = "leader"
+// reviewMode says whether a request can change something that a configuration file declares or relies on. Such
+// requests are subject to Deps.Guard and Deps.Review.
+type reviewMode int
+
+const (
+	reviewNever reviewMode = iota
+	reviewAlways
+	// reviewIfCreated skips Deps.Review unless the status is 201, because consumers repeat their idempotent creations at
+	// every start.
+	reviewIfCreated
 )
 
-// Routes lists the calls of the API. Presigned object URLs are opaque to callers and not part of it.
-func Routes() []Route {
-	paged := []string{"limit", "cursor"}
-	return slices.Concat(topicRoutes(paged), consumerRoutes(paged), serverRoutes())
+// route is a row of httpapi.Routes with its endpoint.
+type route struct {
+	httpapi.Route
+	endpoint
 }
 
-func topicRoutes(paged []string) []Route {
-	return []Route{
-		{"GET", "/v1/topics", leaderFunction, append(paged, "prefix"), (*server).listTopics},
-		{"PUT", pathTopic, leaderFunction, nil, body((*server).createTopic)},
-		{"GET", pathTopic, leaderFunction, nil, (*server).getTopic},
-		{"PATCH", pathTopic, leaderFunction, nil, body((*server).updateTopic)},
-		{"DELETE", pathTopic, leaderFunction, []string{wire.QueryIfEmpty}, (*server).deleteTopic},
-		{"GET", pathTopic + "/segments", leaderFunction, append(paged, "state"), (*server).listSegments},
-		{"GET", pathSegment + "/records", consumeFunction, []string{"offset", "limit", "wait", "topic_id", "include_redriven"}, (*server).readRecords},
-		{"POST", pathSegment + "/split", leaderFunction, nil, body((*server).splitSegment)},
-		{"POST", pathTopic + "/segments/merge", leaderFunction, nil, body((*server).mergeSegments)},
-		{"GET", "/v1/events", leaderFunction, append(paged, "topic"), (*server).listEvents},
+// endpoints returns the endpoint for each httpapi.Route.Operation.
+func endpoints() map[string]endpoint {
+	return map[string]endpoint{
+		"listTopics":    {handle: (*server).listTopics},
+		"createTopic":   {handle: body((*server).createTopic), review: reviewIfCreated},
+		"getTopic":      {handle: (*server).getTopic},
+		"updateTopic":   {handle: body((*server).updateTopic), review: reviewAlways},
+		"deleteTopic":   {handle: (*server).deleteTopic, review: reviewAlways, audit: "deleted"},
+		"sealTopic":     {handle: body((*server).sealTopic), review: reviewAlways, audit: "sealed"},
+		"truncateTopic": {handle: body((*server).truncateTopic), audit: "truncated"},
+		"fenceTopic":    {handle: body((*server).fenceTopic), review: reviewAlways},
+		"renameTopic":   {handle: body((*server).renameTopic), review: reviewAlways, audit: "renamed"},
+		"forkTopic":     {handle: body((*server).forkTopic), review: reviewAlways},
+		"pauseTopic":    {handle: body(pauseTopic(true)), audit: "paused"},
+		"resumeTopic":   {handle: body(pauseTopic(false)), audit: "resumed"},
+		"purgeTopic":    {handle: body((*server).purgeTopic), audit: "purged"},
 
-		{"POST", pathTopic + "/seal", consumeFunction, nil, body((*server).sealTopic)},
-		{"POST", pathTopic + "/truncate", consumeFunction, nil, body((*server).truncateTopic)},
-		{"PUT", pathTopic + "/fence", consumeFunction, nil, body((*server).fenceTopic)},
-		{"POST", pathTopic + "/rename", leaderFunction, nil, body((*server).renameTopic)},
-		{"POST", pathTopic + "/fork", leaderFunction, nil, body((*server).forkTopic)},
-		{"GET", pathTopic + "/dead-letter-sources", consumeFunction, paged, (*server).listDeadLetterSources},
-		{"PUT", pathLink, leaderFunction, nil, body((*server).setLink)},
-		{"GET", pathLink, leaderFunction, nil, (*server).getLink},
-		{"DELETE", pathLink, leaderFunction, nil, (*server).deleteLink},
+		"setLink":    {handle: body((*server).setLink), review: reviewAlways},
+		"getLink":    {handle: (*server).getLink},
+		"deleteLink": {handle: (*server).deleteLink, review: reviewAlways, audit: "deleted"},
 
-		{"POST", pathTopic + "/messages", produceFunction, []string{wire.QueryExpectedOffset}, (*server).produce},
-		{"GET", pathTopic + "/messages", consumeFunction, append(paged, "segment", "offset", "from", "include_delayed", "subscription"), (*server).peek},
-		{"GET", pathMessage, consumeFunction, nil, (*server).getMessage},
-		{"POST", pathTopic + "/uploads", produceFunction, nil, body((*server).createUploads)},
-		{"POST", pathTopic + "/references", produceFunction, nil, (*server).submitReferences},
+		"listSegments":  {handle: (*server).listSegments},
+		"splitSegment":  {handle: body((*server).splitSegment)},
+		"mergeSegments": {handle: body((*server).mergeSegments)},
+		"listEvents":    {handle: (*server).listEvents},
 
-		{"GET", pathTopic + "/delayed", consumeFunction, paged, (*server).listDelayed},
-		{"GET", pathDelayed, consumeFunction, nil, (*server).getDelayed},
-		{"PATCH", pathDelayed, produceFunction, nil, body((*server).editDelayed)},
-		{"DELETE", pathDelayed, consumeFunction, nil, (*server).cancelDelayed},
+		"produce":          {handle: (*server).produce},
+		"createUploads":    {handle: body((*server).createUploads)},
+		"submitReferences": {handle: (*server).submitReferences},
 
-		// Only the leader has the data of time zones.
-		{"GET", pathTopic + "/schedules", leaderFunction, paged, (*server).listSchedules},
-		{"PUT", pathSchedule, leaderFunction, nil, body((*server).putSchedule)},
-		{"GET", pathSchedule, leaderFunction, nil, (*server).getSchedule},
-		{"DELETE", pathSchedule, leaderFunction, nil, (*server).deleteSchedule},
+		"peek":        {handle: (*server).peek},
+		"getMessage":  {handle: (*server).getMessage},
+		"readRecords": {handle: (*server).readRecords},
+
+		"listDelayed":   {handle: (*server).listDelayed},
+		"getDelayed":    {handle: (*server).getDelayed},
+		"editDelayed":   {handle: body((*server).editDelayed)},
+		"cancelDelayed": {handle: (*server).cancelDelayed},
+
+		"listSchedules":  {handle: (*server).listSchedules},
+		"setSchedule":    {handle: body((*server).putSchedule), review: reviewAlways},
+		"getSchedule":    {handle: (*server).getSchedule},
+		"deleteSchedule": {handle: (*server).deleteSchedule, review: reviewAlways, audit: "deleted"},
+
+		"listSubscriptions":  {handle: (*server).listSubscriptions},
+		"createSubscription": {handle: body((*server).createSubscription), review: reviewIfCreated},
+		"getSubscription":    {handle: (*server).getSubscription},
+		"updateSubscription": {handle: body((*server).updateSubscription), review: reviewAlways},
+		"deleteSubscription": {handle: (*server).deleteSubscription, review: reviewAlways, audit: "deleted"},
+		"seek":               {handle: body((*server).seek)},
+		"pauseSubscription":  {handle: body(pauseSubscription(true)), audit: "paused"},
+		"resumeSubscription": {handle: body(pauseSubscription(false)), audit: "resumed"},
+		"purgeSubscription":  {handle: body((*server).purgeSubscription), audit: "purged"},
+
+		"claim":   {handle: body((*server).claim)},
+		"ack":     {handle: body((*server).ack)},
+		"release": {handle: body((*server).release)},
+		"extend":  {handle: body((*server).extend)},
+
+		"setTrigger":    {handle: body((*server).setTrigger), review: reviewAlways, audit: "trigger set"},
+		"getTrigger":    {handle: (*server).getTrigger},
+		"deleteTrigger": {handle: (*server).deleteTrigger, review: reviewAlways, audit: "trigger removed"},
+		"listTriggers":  {handle: (*server).listTriggers},
+
+		"listDeadLetterSources": {handle: (*server).listDeadLetterSources},
+		"startRedrive":          {handle: body((*server).startRedrive), audit: "redrive started"},
+		"listRedrives":          {handle: (*server).listRedrives},
+		"getRedrive":            {handle: onRedrive(Redrives.Get)},
+		"cancelRedrive":         {handle: onRedrive(Redrives.Cancel)},
+
+		"follow":            {handle: body((*server).follow)},
+		"pollSegments":      {handle: body((*server).pollSegments)},
+		"listReaderGroups":  {handle: (*server).listGroups},
+		"getReaderGroup":    {handle: (*server).getGroup},
+		"deleteReaderGroup": {handle: (*server).deleteGroup, audit: "deleted"},
+		"joinReaderGroup":   {handle: body((*server).joinGroup)},
+		"heartbeat":         {handle: body((*server).heartbeat)},
+		"checkpoint":        {handle: body((*server).checkpoint)},
+		"leaveReaderGroup":  {handle: body((*server).leaveGroup)},
+
+		"health":  {handle: (*server).health},
+		"ready":   {handle: (*server).ready},
+		"metrics": {handle: (*server).metrics},
+		"fsck":    {handle: (*server).check},
+		"backup":  {handle: (*server).backup},
+		"openapi": {handle: (*server).spec},
 	}
 }
 
-func consumerRoutes(paged []string) []Route {
-	return []Route{
-		{"GET", pathTopic + "/subscriptions", consumeFunction, paged, (*server).listSubscriptions},
-		{"PUT", pathSubscription, consumeFunction, nil, body((*server).createSubscription)},
-		{"GET", pathSubscription, consumeFunction, nil, (*server).getSubscription},
-		{"PATCH", pathSubscription, consumeFunction, nil, body((*server).updateSubscription)},
-		{"DELETE", pathSubscription, consumeFunction, nil, (*server).deleteSubscription},
-		{"POST", pathSubscription + "/claims", consumeFunction, nil, body((*server).claim)},
-		{"POST", pathSubscription + "/ack", consumeFunction, nil, body((*server).ack)},
-		{"POST", pathSubscription + "/release", consumeFunction, nil, body((*server).release)},
-		{"POST", pathSubscription + "/extend", consumeFunction, nil, body((*server).extend)},
-		{"POST", pathSubscription + "/seek", consumeFunction, nil, body((*server).seek)},
-
-		{"POST", pathTopic + "/pause", consumeFunction, nil, body(pauseTopic(true))},
-		{"POST", pathTopic + "/resume", consumeFunction, nil, body(pauseTopic(false))},
-		{"POST", pathTopic + "/purge", consumeFunction, nil, body((*server).purgeTopic)},
-		{"POST", pathSubscription + "/pause", consumeFunction, nil, body(pauseSubscription(true))},
-		{"POST", pathSubscription + "/resume", consumeFunction, nil, body(pauseSubscription(false))},
-		{"POST", pathSubscription + "/purge", consumeFunction, nil, body((*server).purgeSubscription)},
-
-		{"PUT", pathTrigger, consumeFunction, nil, body((*server).setTrigger)},
-		{"GET", pathTrigger, consumeFunction, nil, (*server).getTrigger},
-		{"DELETE", pathTrigger, consumeFunction, nil, (*server).deleteTrigger},
-		{"GET", pathTopic + "/triggers", consumeFunction, paged, (*server).listTriggers},
-
-		{"POST", pathTopic + "/redrive", consumeFunction, nil, body((*server).startRedrive)},
-		{"GET", pathTopic + "/redrive", consumeFunction, paged, (*server).listRedrives},
-		{"GET", pathTopic + "/redrive/{id}", consumeFunction, nil, onRedrive(Redrives.Get)},
-		{"DELETE", pathTopic + "/redrive/{id}", consumeFunction, nil, onRedrive(Redrives.Cancel)},
-
-		{"POST", pathTopic + "/follow", consumeFunction, nil, body((*server).follow)},
-		{"POST", pathTopic + "/poll", consumeFunction, nil, body((*server).pollSegments)},
-		{"GET", pathTopic + "/readers", consumeFunction, paged, (*server).listGroups},
-		{"GET", pathGroup, consumeFunction, nil, (*server).getGroup},
-		{"DELETE", pathGroup, consumeFunction, nil, (*server).deleteGroup},
-		{"POST", pathGroup + "/join", consumeFunction, nil, body((*server).joinGroup)},
-		{"POST", pathGroup + "/heartbeat", consumeFunction, nil, body((*server).heartbeat)},
-		{"POST", pathGroup + "/checkpoint", consumeFunction, nil, body((*server).checkpoint)},
-		{"POST", pathGroup + "/leave", consumeFunction, nil, body((*server).leaveGroup)},
-	}
-}
-
-func serverRoutes() []Route {
-	anything := []string{"*"}
-	return []Route{
-		{"GET", pathHealth, leaderFunction, anything, (*server).health},
-		{"GET", pathReady, leaderFunction, anything, (*server).ready},
-		{"GET", "/metrics", "", anything, (*server).metrics},
-		{"POST", "/fsck", "", []string{"bodies", "folder", "repair"}, (*server).check},
-		{"POST", "/backup", "", []string{"folder"}, (*server).backup},
-		{"GET", "/v1/openapi.yaml", leaderFunction, anything, (*server).spec},
-	}
-}
+// The paths that get special treatment.
+const (
+	pathTopic   = "/v1/topics/{topic}"
+	pathTrigger = pathTopic + "/subscriptions/{subscription}/trigger"
+	pathMessage = pathTopic + "/messages/{id}"
+	pathDelayed = pathTopic + "/delayed/{id}"
+	pathObjects = "/v1/objects/"
+	pathHealth  = "/healthz"
+	pathReady   = "/readyz"
+)
 
 // call is a request with its parsed path and query parameters. Those that the route does not have are empty.
 type call struct {
@@ -186,7 +181,7 @@ func body[T any](handle func(s *server, c *call, in *T) error) handlerFunc {
 }
 
 // serve parses a request as its route declares and handles it.
-func (s *server) serve(route *Route, w http.ResponseWriter, r *http.Request) error {
+func (s *server) serve(route *route, w http.ResponseWriter, r *http.Request) error {
 	c := &call{w: w}
 	c.Request = c.token().scoped(r)
 	if err := c.parsePath(); err != nil {
@@ -215,9 +210,9 @@ func (s *server) serve(route *Route, w http.ResponseWriter, r *http.Request) err
 }
 
 // handle calls the handler of a route. A guarded request that has a body is checked in body, once that is decoded.
-func (s *server) handle(route *Route, c *call) error {
+func (s *server) handle(route *route, c *call) error {
 	if s.guards(c.token()) {
-		c.guarded, _ = route.needsReview()
+		c.guarded = route.review != reviewNever
 	}
 	if c.guarded && route.Method == http.MethodDelete {
 		return s.handleGuarded(c, nil, func() error { return route.handle(s, c) })

@@ -10,8 +10,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-const pathSchedule = pathTopic + "/schedules/{schedule}"
-
 // Schedules manages schedules. *schedule.Service is one.
 type Schedules interface {
 	Put(ctx context.Context, topic, name string, when record.Timing, message record.ScheduledMessage) (_ *record.Schedule, created bool, _ error)

@@ -38,10 +38,10 @@ func (c *call) scope() record.Scope { return topics.ScopeOf(c.Context()) }
 // permitThroughLink refuses a change that needs RightAdmin if the caller reaches the topic only through a link: its effect would
 // outlive the link. Subscriptions and reader groups do not record their creator, so those whose names begin with one of the
 // caller's prefixes count as its own.
-func (s *server) permitThroughLink(route *Route, c *call) error {
+func (s *server) permitThroughLink(route *route, c *call) error {
 	scope := c.scope()
 	createsTopic := route.Method == http.MethodPut && route.Pattern == pathTopic // it never changes an existing one
-	if scope == "" || c.topic == "" || route.Method == http.MethodGet || route.rights() != nil || createsTopic {
+	if scope == "" || c.topic == "" || route.Method == http.MethodGet || route.Rights != nil || createsTopic {
 		return nil
 	}
 	what := "this change"

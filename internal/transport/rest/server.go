@@ -2,6 +2,7 @@ package rest
 
 import (
 	"bytes"
+	"cmp"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -11,6 +12,9 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/docs"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/internal/transport/strictjson"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -32,8 +36,17 @@ type server struct {
 // maxPooledBytes keeps the buffers of large calls out of the pool.
 const maxPooledBytes = 1 << 20
 
-// New creates the handler of the API.
-func New(d Deps) http.Handler {
+// New returns the handler of the API for the services of sys.
+func New(sys *system.System, d Deps) http.Handler {
+	d.Topics, d.Streams, d.Queues, d.Subscriptions, d.Relations = sys.Topics, sys.Topics, sys.Topics, sys.Topics, sys.Topics
+	d.Produce, d.Consume, d.Reading, d.Schedules, d.Redrives = sys.Produce, sys.Consume, sys.Consume, sys.Schedules, sys.Redrive
+	d.Delayed, d.Scale, d.Triggers, d.Groups, d.Following = sys.Delay, sys.Scale, sys.Triggers, sys.Readers, sys.Readers
+	_, ids, clock, logger := sys.Shared()
+	d.IDs, d.Clock, d.Logger, d.Spec = ids, clock, cmp.Or(d.Logger, logger), docs.OpenAPI
+	return newHandler(d)
+}
+
+func newHandler(d Deps) http.Handler {
 	if d.Logger == nil {
 		d.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -50,12 +63,13 @@ func New(d Deps) http.Handler {
 	if previous, ok := d.Replaces.(*server); ok {
 		s.memory, s.Replaces = previous.memory, nil // or every handler would keep all earlier ones alive
 	}
-	byPath := make(map[string]map[string]*Route)
-	for _, r := range Routes() {
+	byPath := make(map[string]map[string]*route)
+	byOperation := endpoints()
+	for _, r := range httpapi.Routes() {
 		if byPath[r.Pattern] == nil {
-			byPath[r.Pattern] = make(map[string]*Route)
+			byPath[r.Pattern] = make(map[string]*route)
 		}
-		byPath[r.Pattern][r.Method] = &r
+		byPath[r.Pattern][r.Method] = &route{r, byOperation[r.Operation]}
 	}
 	for pattern, methods := range byPath {
 		s.mux.Handle(pattern, s.dispatch(methods))
@@ -67,7 +81,7 @@ func New(d Deps) http.Handler {
 }
 
 // dispatch selects the route of a path by method. The mux could, but its 405 would not have the API's error format.
-func (s *server) dispatch(methods map[string]*Route) http.Handler {
+func (s *server) dispatch(methods map[string]*route) http.Handler {
 	allowed := slices.Sorted(maps.Keys(methods))
 	if methods[http.MethodGet] != nil {
 		allowed = append(allowed, http.MethodHead)

@@ -264,7 +264,7 @@ func TestCreatedAndDeletedAtOnce(t *testing.T) {
 	d := new(fakes).deps()
 	d.Delayed = gone{d.Delayed}
 	w := httptest.NewRecorder()
-	rest.New(d).ServeHTTP(w, httptest.NewRequest("PUT", "/v1/topics/orders", nil))
+	rest.NewHandler(d).ServeHTTP(w, httptest.NewRequest("PUT", "/v1/topics/orders", nil))
 	if w.Code != 201 {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}

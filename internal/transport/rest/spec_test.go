@@ -6,15 +6,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/docs"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // TestSpecHasEveryRouteAndNoOther holds the spec's operations, with their query parameters, to the rows of the API.
 func TestSpecHasEveryRouteAndNoOther(t *testing.T) {
 	var have, want []string
-	for _, r := range rest.Routes() {
+	for _, r := range httpapi.Routes() {
 		query := slices.DeleteFunc(slices.Sorted(slices.Values(r.Query)), func(name string) bool { return name == "*" })
 		have = append(have, r.Method+" "+r.Pattern+" "+strings.Join(query, " "))
 	}

@@ -44,7 +44,7 @@ func newSystemOn(t *testing.T, store meta.Store, clock queue.Clock) *api {
 	out := consume.New(consume.Deps{Meta: store, Presigner: signer, Log: log, Topics: top, Delay: late, Hub: hub, IDs: ids, Clock: clock})
 	in := produce.New(produce.Deps{Meta: store, Blob: objects, Presigner: signer, Log: log, Topics: top, Hub: hub, IDs: ids, Clock: clock})
 	follow := scale.New(scale.Deps{Meta: store, Topics: top, Lease: lease.New(store, ids, clock), IDs: ids, Clock: clock})
-	return &api{new(fakes), rest.New(rest.Deps{
+	return &api{new(fakes), rest.NewHandler(rest.Deps{
 		Scale: follow, Topics: top, Streams: top, Queues: top, Subscriptions: top, Relations: top, Produce: in, Consume: out, Reading: out, Delayed: late,
 		IDs: ids, Clock: clock, Objects: signedurl.Handler(objects, signer, clock),
 	})}

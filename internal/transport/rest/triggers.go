@@ -19,8 +19,6 @@ type Triggers interface {
 	List(ctx context.Context, topic string) ([]trigger.Trigger, error)
 }
 
-const pathTrigger = pathSubscription + "/trigger"
-
 // TriggerConfig converts the body of a call. The use case checks it.
 func TriggerConfig(in *wire.TriggerConfig) trigger.Config {
 	return trigger.Config{

@@ -70,7 +70,7 @@ func (r *rig) process(records meta.Store, around rest.Deps) *rig {
 	p := &rig{TB: r.TB, records: r.records, objects: r.objects, system: s}
 	p.api = sqsapi.Over(s, sqsapi.Deps{Authenticate: sqsapi.Anyone})
 	around.SQS = p.api
-	p.handler = s.Handler(around)
+	p.handler = rest.New(s, around)
 	p.Client = sqs.New(sqs.Options{
 		Region: "eu-west-1", BaseEndpoint: new(endpoint), HTTPClient: p, Retryer: aws.NopRetryer{},
 		Credentials: credentials.NewStaticCredentialsProvider("key", "secret", ""),

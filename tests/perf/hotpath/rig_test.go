@@ -77,7 +77,7 @@ func newRig(tb testing.TB, store string, segments int) *rig {
 	s := system.New(system.Deps{
 		Meta: records, Blob: objects, Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
 	})
-	r := &rig{system: s, handler: s.Handler(rest.Deps{}), out: sink{header: http.Header{}}, nonces: queue.NewIDs(nil)}
+	r := &rig{system: s, handler: rest.New(s, rest.Deps{}), out: sink{header: http.Header{}}, nonces: queue.NewIDs(nil)}
 	r.must(tb, r.request(tb, "PUT", "/v1/topics/orders", fmt.Appendf(nil, `{"scaling":{"min_segments":%d}}`, segments)))
 	r.must(tb, r.request(tb, "PUT", billing, []byte(`{"start":"earliest"}`)))
 	return r

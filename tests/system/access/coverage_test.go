@@ -9,8 +9,8 @@ import (
 
 	"github.com/getkin/kin-openapi/openapi3"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/docs"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
 // selfContainedRoutes change only the topic in their path, and leave nothing that reads or writes messages later. T, S and G stand
@@ -52,7 +52,7 @@ func TestEveryReferenceHasARow(t *testing.T) {
 	for _, ref := range references() {
 		known = slices.Concat(known, ref.routes, ref.fields)
 	}
-	for _, route := range rest.Routes() {
+	for _, route := range httpapi.Routes() {
 		if route.Method != http.MethodGet {
 			found = append(found, route.Method+" "+route.Pattern)
 		}

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -18,7 +18,7 @@ import (
 var pathParameter = regexp.MustCompile(`\{\w+\}`)
 
 // request fills in a route for a topic, its subscription "sqs", and its first segment and message.
-func request(route rest.Route, topic string, segment queue.SegmentID) string {
+func request(route httpapi.Route, topic string, segment queue.SegmentID) string {
 	path := strings.NewReplacer(
 		"{topic}", topic, "{link}", topic, "{segment}", string(segment), "messages/{id}", "messages/"+string(segment)+"-0", "/events", "/events?topic="+topic,
 	).Replace(route.Pattern)
@@ -42,7 +42,7 @@ func (r *rig) inspect(topics ...string) {
 			r.tenant.do("GET /v1/links/%s", topic)
 			continue
 		}
-		for _, route := range rest.Routes() {
+		for _, route := range httpapi.Routes() {
 			if route.Method == http.MethodGet && route.Pattern != "/v1/openapi.yaml" {
 				r.tenant.do("%s", request(route, topic, segment))
 			}
@@ -90,7 +90,7 @@ func TestNoRouteShowsOtherNames(t *testing.T) {
 		`{"messages":[{"body":"x"}]}`, `{"max_deliveries":1,"dead_letter_topic":"shop-sealed"}`, `{"max_deliveries":1,"dead_letter_topic":"shop-view"}`,
 		`{"interval":60}`, `{"member":"m"}`, `{"into":2}`,
 	}
-	for _, route := range rest.Routes() {
+	for _, route := range httpapi.Routes() {
 		if route.Method == http.MethodGet {
 			continue
 		}

@@ -69,7 +69,7 @@ func newRig(t *testing.T) *rig {
 		}
 		return nil, nil
 	}})
-	r.handler = r.system.Handler(rest.Deps{Token: r.operator.secret, Tokens: []rest.Token{tenant}, SQS: sqs})
+	r.handler = rest.New(r.system, rest.Deps{Token: r.operator.secret, Tokens: []rest.Token{tenant}, SQS: sqs})
 	var triggers sync.WaitGroup
 	triggers.Go(func() { r.system.Triggers.Run(t.Context()) })
 	t.Cleanup(triggers.Wait)

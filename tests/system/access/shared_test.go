@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
@@ -27,7 +27,7 @@ func TestRoutesThroughALink(t *testing.T) {
 	run(t, "native", func(r *rig) {
 		r.link("shop-view", "payroll-a")
 		r.link("shop-alias", "shop-a")
-		for _, route := range rest.Routes() {
+		for _, route := range httpapi.Routes() {
 			name := route.Method + " " + route.Pattern
 			if route.Method == http.MethodGet || !strings.HasPrefix(route.Pattern, topicPath) {
 				continue

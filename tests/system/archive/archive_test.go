@@ -46,7 +46,7 @@ func newRig(t *testing.T) *rig {
 	r.now.Store(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).UnixNano())
 	r.objects = memblob.New(t, r.clock, memblob.Options{IDs: r.ids})
 	r.sys = r.system(r.store)
-	r.api = r.sys.Handler(rest.Deps{})
+	r.api = rest.New(r.sys, rest.Deps{})
 	r.do("PUT", orders, `{}`, nil)
 	r.do("PUT", orders+"/subscriptions/steady", `{"ordering":"key"}`, nil)
 	return r

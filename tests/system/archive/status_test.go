@@ -47,7 +47,7 @@ func TestStatusOfALongHistory(t *testing.T) {
 	for i := range 2 {
 		r.history(60)
 		store, api := &counting{Store: r.store}, r.api
-		r.api = r.system(store).Handler(rest.Deps{})
+		r.api = rest.New(r.system(store), rest.Deps{})
 		status("/fork", fmt.Sprintf(`{"to":"all%d"}`, i), 0, len(r.sent))
 		r.api, reads = api, append(reads, store.read.Load())
 	}

@@ -79,7 +79,7 @@ func with(t *testing.T, segments int, test func(*testing.T, *rig)) {
 		r.objects = memblob.New(t, time.Now, memblob.Options{IDs: r.ids})
 		r.System = r.system(r.store)
 		r.restart()
-		r.sdk = r.client(direct{r.Handler(rest.Deps{})})
+		r.sdk = r.client(direct{rest.New(r.System, rest.Deps{})})
 		_, _, err := r.Topics.Create(r.ctx, orders, topics.Config{MinSegments: segments, MaxSegments: queue.MaxSegments})
 		r.must(err)
 		test(t, r)
@@ -108,7 +108,7 @@ func (r *rig) system(records meta.Store) *system.System {
 
 func (r *rig) restart() {
 	for i := range r.servers {
-		r.servers[i].Store(new(r.system(r.store).Handler(rest.Deps{})))
+		r.servers[i].Store(new(rest.New(r.system(r.store), rest.Deps{})))
 	}
 }
 

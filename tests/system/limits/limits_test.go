@@ -75,7 +75,7 @@ func TestTable(t *testing.T) {
 	system := system.New(system.Deps{
 		Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
 	})
-	handler := system.Handler(rest.Deps{})
+	handler := rest.New(system, rest.Deps{})
 	// A topic with as many subscriptions as it may have, and a subscription with as many messages in flight.
 	before := []request{put(orders, `{"delays":"allowed"}`), put(billing, `{}`)}
 	for i := 1; i < queue.MaxSubscriptions; i++ {

@@ -36,7 +36,7 @@ func (p *place) request(method, path, body string, out any, headers ...string) {
 		req.Header.Set(pair[0], pair[1])
 	}
 	response := httptest.NewRecorder()
-	p.Handler(rest.Deps{SQS: sqsapi.Over(p.System, sqsapi.Deps{Authenticate: sqsapi.Anyone})}).ServeHTTP(response, req)
+	rest.New(p.System, rest.Deps{SQS: sqsapi.Over(p.System, sqsapi.Deps{Authenticate: sqsapi.Anyone})}).ServeHTTP(response, req)
 	if response.Code >= http.StatusMultipleChoices {
 		p.t.Fatalf("%s %s: %d %s", method, path, response.Code, response.Body)
 	}

@@ -18,7 +18,7 @@ func TestReadersSayThatTheTopicIsSealed(t *testing.T) {
 	sys := system.New(system.Deps{
 		Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
 	})
-	server := httptest.NewServer(sys.Handler(rest.Deps{}))
+	server := httptest.NewServer(rest.New(sys, rest.Deps{}))
 	defer server.Close()
 	run := func(command, want string) {
 		t.Helper()

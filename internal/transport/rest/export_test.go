@@ -1,0 +1,4 @@
+package rest
+
+// NewHandler creates a handler on the services in Deps.
+var NewHandler = newHandler

@@ -1,0 +1,152 @@
+// Package httpapi declares the routes of Spillway's HTTP API as data. The server dispatches and authorizes requests by
+// this table, infra/spillway creates the routes of API Gateway from it, and a test compares it with docs/openapi.yaml.
+// Request and response bodies are in package wire.
+package httpapi
+
+import "github.com/spillway-mq/spillway/pkg/httpapi/wire"
+
+// Right is a permission that a token can have.
+type Right string
+
+// The rights of a token.
+const (
+	// RightSend permits producing messages.
+	RightSend Right = "send"
+	// RightProduce permits what RightSend does, and editing and canceling anyone's delayed messages.
+	RightProduce Right = "produce"
+	// RightConsume permits reading and claiming messages, and creating subscriptions and reader groups.
+	RightConsume Right = "consume"
+	// RightMetrics permits GET /metrics.
+	RightMetrics Right = "metrics"
+	// RightAdmin permits everything.
+	RightAdmin Right = "admin"
+)
+
+// Route declares one operation of the API.
+type Route struct {
+	Method, Pattern string
+	// Function is the AWS Lambda function that handles the route. It is empty if only a server has the route.
+	Function string
+	// Query lists the allowed query parameters; "*" allows and ignores any.
+	Query []string
+	// Rights lists the rights that permit the request, besides RightAdmin. A token needs one of them. /healthz and
+	// /readyz need no token.
+	Rights []Right
+	// Operation is the operationId in docs/openapi.yaml.
+	Operation string
+}
+
+// Routes returns the routes of the API. Presigned object URLs are opaque to clients and not included.
+func Routes() []Route {
+	const (
+		topic        = "/v1/topics/{topic}"
+		subscription = topic + "/subscriptions/{subscription}"
+		group        = topic + "/readers/{group}"
+		segment      = topic + "/segments/{segment}"
+		delayed      = topic + "/delayed/{id}"
+		schedule     = topic + "/schedules/{schedule}"
+		link         = "/v1/links/{link}"
+
+		// The Lambda functions. Only produce may write objects, so it handles every route that stores message bodies.
+		// Few instances of leader run at once, so it handles no route that may wait for seconds.
+		produce, consume, leader, serverOnly = "produce", "consume", "leader", ""
+	)
+	var (
+		admins    []Right
+		clients   = []Right{RightProduce, RightSend, RightConsume}
+		senders   = []Right{RightProduce, RightSend}
+		producers = []Right{RightProduce}
+		consumers = []Right{RightConsume}
+
+		anyQuery     = []string{"*"}
+		peekQuery    = paged("segment", "offset", "from", "include_delayed", "subscription")
+		recordsQuery = []string{"offset", "limit", "wait", "topic_id", "include_redriven"}
+	)
+	return []Route{
+		{"GET", "/v1/topics", leader, paged("prefix"), clients, "listTopics"},
+		{"PUT", topic, leader, nil, admins, "createTopic"},
+		{"GET", topic, leader, nil, clients, "getTopic"},
+		{"PATCH", topic, leader, nil, admins, "updateTopic"},
+		{"DELETE", topic, leader, []string{wire.QueryIfEmpty}, admins, "deleteTopic"},
+		{"GET", topic + "/segments", leader, paged("state"), clients, "listSegments"},
+		{"GET", segment + "/records", consume, recordsQuery, consumers, "readRecords"},
+		{"POST", segment + "/split", leader, nil, admins, "splitSegment"},
+		{"POST", topic + "/segments/merge", leader, nil, admins, "mergeSegments"},
+		{"GET", "/v1/events", leader, paged("topic"), clients, "listEvents"},
+
+		{"POST", topic + "/seal", consume, nil, admins, "sealTopic"},
+		{"POST", topic + "/truncate", consume, nil, admins, "truncateTopic"},
+		{"PUT", topic + "/fence", consume, nil, admins, "fenceTopic"},
+		{"POST", topic + "/rename", leader, nil, admins, "renameTopic"},
+		{"POST", topic + "/fork", leader, nil, admins, "forkTopic"},
+		{"GET", topic + "/dead-letter-sources", consume, paged(), admins, "listDeadLetterSources"},
+		{"PUT", link, leader, nil, admins, "setLink"},
+		{"GET", link, leader, nil, clients, "getLink"},
+		{"DELETE", link, leader, nil, admins, "deleteLink"},
+
+		{"POST", topic + "/messages", produce, []string{wire.QueryExpectedOffset}, senders, "produce"},
+		{"GET", topic + "/messages", consume, peekQuery, consumers, "peek"},
+		{"GET", topic + "/messages/{id}", consume, nil, consumers, "getMessage"},
+		{"POST", topic + "/uploads", produce, nil, senders, "createUploads"},
+		{"POST", topic + "/references", produce, nil, senders, "submitReferences"},
+
+		{"GET", topic + "/delayed", consume, paged(), consumers, "listDelayed"},
+		{"GET", delayed, consume, nil, consumers, "getDelayed"},
+		{"PATCH", delayed, produce, nil, producers, "editDelayed"},
+		{"DELETE", delayed, consume, nil, producers, "cancelDelayed"},
+
+		// Only leader has the time zone database.
+		{"GET", topic + "/schedules", leader, paged(), admins, "listSchedules"},
+		{"PUT", schedule, leader, nil, admins, "setSchedule"},
+		{"GET", schedule, leader, nil, admins, "getSchedule"},
+		{"DELETE", schedule, leader, nil, admins, "deleteSchedule"},
+
+		{"GET", topic + "/subscriptions", consume, paged(), consumers, "listSubscriptions"},
+		{"PUT", subscription, consume, nil, consumers, "createSubscription"},
+		{"GET", subscription, consume, nil, consumers, "getSubscription"},
+		{"PATCH", subscription, consume, nil, admins, "updateSubscription"},
+		{"DELETE", subscription, consume, nil, admins, "deleteSubscription"},
+		{"POST", subscription + "/claims", consume, nil, consumers, "claim"},
+		{"POST", subscription + "/ack", consume, nil, consumers, "ack"},
+		{"POST", subscription + "/release", consume, nil, consumers, "release"},
+		{"POST", subscription + "/extend", consume, nil, consumers, "extend"},
+		{"POST", subscription + "/seek", consume, nil, admins, "seek"},
+
+		{"POST", topic + "/pause", consume, nil, admins, "pauseTopic"},
+		{"POST", topic + "/resume", consume, nil, admins, "resumeTopic"},
+		{"POST", topic + "/purge", consume, nil, admins, "purgeTopic"},
+		{"POST", subscription + "/pause", consume, nil, admins, "pauseSubscription"},
+		{"POST", subscription + "/resume", consume, nil, admins, "resumeSubscription"},
+		{"POST", subscription + "/purge", consume, nil, admins, "purgeSubscription"},
+
+		{"PUT", subscription + "/trigger", consume, nil, admins, "setTrigger"},
+		{"GET", subscription + "/trigger", consume, nil, admins, "getTrigger"},
+		{"DELETE", subscription + "/trigger", consume, nil, admins, "deleteTrigger"},
+		{"GET", topic + "/triggers", consume, paged(), admins, "listTriggers"},
+
+		{"POST", topic + "/redrive", consume, nil, admins, "startRedrive"},
+		{"GET", topic + "/redrive", consume, paged(), admins, "listRedrives"},
+		{"GET", topic + "/redrive/{id}", consume, nil, admins, "getRedrive"},
+		{"DELETE", topic + "/redrive/{id}", consume, nil, admins, "cancelRedrive"},
+
+		{"POST", topic + "/follow", consume, nil, consumers, "follow"},
+		{"POST", topic + "/poll", consume, nil, consumers, "pollSegments"},
+		{"GET", topic + "/readers", consume, paged(), consumers, "listReaderGroups"},
+		{"GET", group, consume, nil, consumers, "getReaderGroup"},
+		{"DELETE", group, consume, nil, admins, "deleteReaderGroup"},
+		{"POST", group + "/join", consume, nil, consumers, "joinReaderGroup"},
+		{"POST", group + "/heartbeat", consume, nil, consumers, "heartbeat"},
+		{"POST", group + "/checkpoint", consume, nil, consumers, "checkpoint"},
+		{"POST", group + "/leave", consume, nil, consumers, "leaveReaderGroup"},
+
+		{"GET", "/healthz", leader, anyQuery, admins, "health"},
+		{"GET", "/readyz", leader, anyQuery, admins, "ready"},
+		{"GET", "/metrics", serverOnly, anyQuery, []Right{RightMetrics}, "metrics"},
+		{"POST", "/fsck", serverOnly, []string{"bodies", "folder", "repair"}, admins, "fsck"},
+		{"POST", "/backup", serverOnly, []string{"folder"}, admins, "backup"},
+		{"GET", "/v1/openapi.yaml", leader, anyQuery, clients, "openapi"},
+	}
+}
+
+// paged returns the query parameters of a paginated listing with further parameters.
+func paged(more ...string) []string { return append([]string{"limit", "cursor"}, more...) }
