@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -62,7 +63,7 @@ func anyMessage(r *rand.Rand) client.Message {
 // program starts a server, and gives what runs a command against it and returns its output.
 func program(t *testing.T) (spillway func(stdin []byte, args ...string) []byte, url string) {
 	t.Helper()
-	server, err := start(t.Context(), cli.ServerOptions{Dir: t.TempDir(), Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)})
+	server, err := start(t.Context(), cli.ServerOptions{Options: local.Options{Dir: t.TempDir(), Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -46,18 +46,9 @@ func readRecords(ctx context.Context, o cli.ServerOptions, read func(dryrun.Reco
 // start starts a server on the storage that o names.
 func start(ctx context.Context, o cli.ServerOptions) (cli.Server, error) {
 	if o.AWS == nil {
-		return given(local.Start(ctx, local.Options{
-			Dir: o.Dir, Listen: o.Listen, Token: o.Token, Insecure: o.Insecure, Origins: o.Origins, Hosts: o.Hosts, DrainDelay: o.DrainDelay,
-			SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Review: o.Review, Guard: o.Guard, ShareRecords: o.ShareRecords,
-			Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS, Prepare: o.Prepare, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
-		}))
+		return given(local.Start(ctx, o.Options))
 	}
-	return given(fleet.Start(ctx, fleet.Options{
-		Config:  cloud.Config{Table: o.AWS.Table, Bucket: o.AWS.Bucket, Region: o.AWS.Region},
-		Access:  o.Access(),
-		Prepare: o.Prepare, DrainDelay: o.DrainDelay, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
-		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Review: o.Review, Guard: o.Guard,
-	}))
+	return given(fleet.Start(ctx, cloud.Config{Table: o.AWS.Table, Bucket: o.AWS.Bucket, Region: o.AWS.Region}, o.Config()))
 }
 
 // given makes of a server that did not start no server, which a nil pointer in an interface would be.

@@ -12,9 +12,9 @@ import (
 	"github.com/aws/aws-cdk-go/awscdk/v2/awsiam"
 	"github.com/aws/jsii-runtime-go"
 
-	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/infra/spillway"
 	"github.com/spillway-mq/spillway/internal/aws/grant"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 )
 
 // iamMatch is IAM's way of matching a resource: * is any text and ? any character, slashes included.

@@ -45,7 +45,7 @@ func watch(t *testing.T, fleet bool, test func(*testing.T, *watched)) {
 	synctest.Test(t, func(t *testing.T) {
 		store, objects, plan := memmeta.New(t), memblob.New(t, time.Now, memblob.Options{}), fault.NewPlan(fault.Options{})
 		s := &Server{
-			o:     Options{Meta: fault.Meta(store, plan), Blob: objects, Fleet: fleet, Logger: slog.New(slog.DiscardHandler)},
+			o:     Options{Meta: fault.Meta(store, plan), Blob: objects, Fleet: fleet, Config: Config{Logger: slog.New(slog.DiscardHandler)}},
 			meter: meter.New(), done: make(chan struct{}),
 		}
 		if err := s.serve(make(deaf)); err != nil {

@@ -23,7 +23,7 @@ func TestGrowthIsSeenSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		plan := fault.NewPlan(fault.Options{})
 		system := system.New(system.Deps{Meta: fault.Meta(memmeta.New(t), plan), Blob: memblob.New(t, time.Now, memblob.Options{})})
-		g := &growth{s: &Server{o: Options{Fleet: true, Logger: slog.New(slog.DiscardHandler)}}, topics: system.Topics, began: time.Now()}
+		g := &growth{s: &Server{o: Options{Fleet: true, Config: Config{Logger: slog.New(slog.DiscardHandler)}}}, topics: system.Topics, began: time.Now()}
 		registry := prometheus.NewPedanticRegistry()
 		registry.MustRegister(g)
 		scrape := func() string {

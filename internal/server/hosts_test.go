@@ -39,7 +39,7 @@ func withHost(t *testing.T, c *http.Client, method, url, host string) (status in
 
 func TestAllowedHosts(t *testing.T) {
 	for name, c := range map[string]struct {
-		options           server.Options
+		options           server.Config
 		accepted, refused string
 	}{
 		"default": {
@@ -49,26 +49,26 @@ func TestAllowedHosts(t *testing.T) {
 				"localstack.cloud notlocalhost.localstack.cloud localhost.localstack.cloud.site.example",
 		},
 		"named hosts": {
-			options:  server.Options{Access: server.Access{Hosts: []string{"Queue.Example.", "*.dev.example"}}},
+			options:  server.Config{Access: server.Access{Hosts: []string{"Queue.Example.", "*.dev.example"}}},
 			accepted: "queue.example QUEUE.example:443 a.b.dev.example localhost", refused: "a.queue.example dev.example adev.example",
 		},
-		"all hosts": {options: server.Options{Access: server.Access{Hosts: []string{"*"}}}, accepted: "site.example"},
+		"all hosts": {options: server.Config{Access: server.Access{Hosts: []string{"*"}}}, accepted: "site.example"},
 		"hosts of other settings": {
-			options: server.Options{
+			options: server.Config{
 				Access:  server.Access{Origins: []string{"https://app.example:3000", "*"}},
 				BaseURL: "https://base.example/queue", Triggers: target.Options{BaseURL: "http://reference.example:8080"},
 			},
 			accepted: "app.example base.example reference.example", refused: "site.example",
 		},
-		"token":    {options: server.Options{Access: server.Access{Token: "secret"}}, accepted: "site.example"},
-		"insecure": {options: server.Options{Access: server.Access{Insecure: true}}, accepted: "site.example"},
+		"token":    {options: server.Config{Access: server.Access{Token: "secret"}}, accepted: "site.example"},
+		"insecure": {options: server.Config{Access: server.Access{Insecure: true}}, accepted: "site.example"},
 		"insecure with named hosts": {
-			options:  server.Options{Access: server.Access{Insecure: true, Hosts: []string{"localhost"}}},
+			options:  server.Config{Access: server.Access{Insecure: true, Hosts: []string{"localhost"}}},
 			accepted: "localhost spillway", refused: "site.example",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := start(t, c.options)
+			s := startWith(t, c.options)
 			for want, hosts := range map[int]string{http.StatusOK: c.accepted, http.StatusForbidden: c.refused} {
 				for host := range strings.FieldsSeq(hosts) {
 					if status, body := withHost(t, http.DefaultClient, "GET", s.URL()+"/healthz", host); status != want {
@@ -113,7 +113,7 @@ func TestHostOfTheCertificateIsAllowed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	s := start(t, server.Options{Access: server.Access{TLS: files}})
+	s := startWith(t, server.Config{Access: server.Access{TLS: files}})
 	for host, want := range map[string]int{"example.com": http.StatusOK, "site.example": http.StatusForbidden} {
 		if status, body := withHost(t, donor.Client(), "GET", s.URL()+"/v1/topics", host); status != want {
 			t.Errorf("Host %s: %d %s", host, status, body)

@@ -53,7 +53,7 @@ func TestReloadNeverOpensTheServer(t *testing.T) {
 		"malformed origin":         {to: server.Access{Token: "a", Origins: []string{"x"}}, refused: true, ownOpen: true, sqsOpen: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := start(t, server.Options{Access: c.from})
+			s := startWith(t, server.Config{Access: c.from})
 			if err := s.Reload(c.to, nil, nil); c.refused != (err != nil) || err != nil && !queue.Is(err, queue.KindInvalid) {
 				t.Errorf("Reload: %v, want refused: %t", err, c.refused)
 			}
@@ -71,7 +71,7 @@ func TestReviewOfChanges(t *testing.T) {
 		reviews++
 		return "about " + c.Names[0] + " and hr.pay:\r\nü" + strings.Repeat("x", 10_000)
 	}
-	s := start(t, server.Options{Review: review, Access: server.Access{Token: "root", Tokens: []rest.Token{
+	s := startWith(t, server.Config{Review: review, Access: server.Access{Token: "root", Tokens: []rest.Token{
 		{Name: "shop", Secret: "shop", Rights: []rest.Right{rest.RightAdmin}, Prefixes: []string{"shop."}},
 		{Name: "worker", Secret: "worker", Rights: []rest.Right{rest.RightConsume}},
 	}}})

@@ -34,57 +34,75 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Options are what a server is made of. Access.Listen, Meta, Blob and Presigner are required.
-type Options struct {
+// Config holds the settings of a server that do not depend on its storage. The command line fills it in, and pkg/local
+// and package fleet pass it on unchanged.
+type Config struct {
 	Access
-	Meta      meta.Store
-	Blob      blob.Store
-	Presigner blob.Presigner
-	// Fleet says that other processes use the same stores: then one of them at a time does the
-	// background work for all (internal/jobs).
-	Fleet bool
-	// PayloadsSweptUntil is as in system.Deps; a fleet does not use it.
-	PayloadsSweptUntil queue.Millis
-	// Objects serves signed object URLs where the object store cannot, of the counted store that it is
-	// given; nil means that presigned URLs lead elsewhere.
-	Objects func(blob.Store) http.Handler
-	// BaseURL completes presigned URLs that are paths; empty means the address that each caller used.
+	// BaseURL completes presigned URLs that are paths. If it is empty, the address that the client used does.
 	BaseURL string
-	// Ready reports whether the stores work, without asking them: it is called at each GET /readyz. Nil means that they do.
-	Ready func() error
-	// StoreMetrics are the stores' own metrics; they may be nil.
-	StoreMetrics prometheus.Collector
-	// Maintenance, if not nil, lets callers have the stores checked.
-	Maintenance *Maintenance
-	// Prepare, if not nil, may call the API, without a token, before any other call is answered and before the background work
-	// begins. If it fails, so does Start. The handler stays usable until Close.
+	// Prepare, if not nil, may call the API without a token, before any other request is served and before background
+	// jobs start. If it fails, so does Start. The handler stays usable until Close.
 	Prepare func(api http.Handler) error
-	// Review, if not nil, is as in rest.Deps. It does not see the changes that are made with the handler of Prepare.
+	// Review, if not nil, examines each successful management request, except those made with the handler of Prepare.
 	Review Reviewer
-	// Guard, if not nil, is as in rest.Deps.
+	// Guard, if not nil, can reject a management request of a token with prefixes before it is executed.
 	Guard Guard
-	// Intercept, if not nil, wraps the API, outside its authentication.
-	Intercept func(api http.Handler) http.Handler
-	// CloseStores is called when the last call has ended; it may be nil.
-	CloseStores func() error
-	// DrainDelay is how long a server that was told to stop goes on answering while /readyz returns 503: as long as
-	// load balancers take to notice. 0 to MaxDrainDelay.
+	// DrainDelay is how long a stopping server keeps serving while /readyz returns 503, so that load balancers can
+	// notice. It is between 0 and MaxDrainDelay.
 	DrainDelay time.Duration
-	// SQSNoCooldown is sqsapi.Deps.NoCooldown.
+	// SQSNoCooldown is passed on as sqsapi.Deps.NoCooldown.
 	SQSNoCooldown bool
-	// CacheBytes, Targets and Retention are as in system.Deps.
-	CacheBytes int64
-	Targets    topics.Targets
-	Retention  topics.Retention
-	// Triggers say what triggers may call.
+	// Triggers configures the targets that triggers may call.
 	Triggers target.Options
+	// Retention applies to topics that are created without one.
+	Retention topics.Retention
 	// Logger may be nil.
 	Logger *slog.Logger
-	// Version is a label of the metrics.
+	// Version is the label of the metric spillway_build_info.
 	Version string
 }
 
-// MaxDrainDelay bounds Options.DrainDelay.
+// Validate returns an Invalid error if Start would reject the configuration.
+func (c *Config) Validate() error {
+	if err := c.Access.Validate(); err != nil {
+		return err
+	}
+	if c.DrainDelay < 0 || c.DrainDelay > MaxDrainDelay {
+		return queue.Invalid("drain_delay", MaxDrainDelay.Seconds(), "must be 0 to %s seconds", queue.Plain(MaxDrainDelay.Seconds()))
+	}
+	return nil
+}
+
+// Options are a configuration and the storage to serve. Listen, Meta, Blob and Presigner are required.
+type Options struct {
+	Config
+	Meta      meta.Store
+	Blob      blob.Store
+	Presigner blob.Presigner
+	// Fleet reports that other processes use the same stores, and that each store call costs money. One process at a
+	// time then runs the background jobs for all of them.
+	Fleet bool
+	// PayloadsSweptUntil, CacheBytes and Targets are passed on to system.Deps. A fleet ignores PayloadsSweptUntil.
+	PayloadsSweptUntil queue.Millis
+	CacheBytes         int64
+	Targets            topics.Targets
+	// Objects returns the handler for presigned URLs, for an object store that cannot serve them itself. It receives
+	// the metered store. Nil means that presigned URLs point elsewhere.
+	Objects func(blob.Store) http.Handler
+	// Ready returns an error while the stores are known not to work. It is called for every GET /readyz, so it must not
+	// make store calls. Nil means always ready.
+	Ready func() error
+	// StoreMetrics collects the stores' own metrics. It may be nil.
+	StoreMetrics prometheus.Collector
+	// Maintenance, if not nil, enables POST /fsck and POST /backup.
+	Maintenance *Maintenance
+	// Intercept, if not nil, wraps the API, outside its authentication.
+	Intercept func(api http.Handler) http.Handler
+	// CloseStores, if not nil, is called after the last request has finished.
+	CloseStores func() error
+}
+
+// MaxDrainDelay bounds Config.DrainDelay.
 const MaxDrainDelay = 10 * time.Minute
 
 const (
@@ -128,9 +146,6 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	if err := ValidateDrainDelay(o.DrainDelay); err != nil {
-		return nil, err
-	}
 	o.closeOwnAPI()
 	cert, err := o.TLS.open(o.Logger)
 	if err != nil {
@@ -151,14 +166,6 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 		return nil, err
 	}
 	return s, nil
-}
-
-// ValidateDrainDelay returns an Invalid error for a delay that Start refuses.
-func ValidateDrainDelay(d time.Duration) error {
-	if d < 0 || d > MaxDrainDelay {
-		return queue.Invalid("drain_delay", MaxDrainDelay.Seconds(), "must be 0 to %s seconds", queue.Plain(MaxDrainDelay.Seconds()))
-	}
-	return nil
 }
 
 // serve assembles everything above the stores and begins to answer.

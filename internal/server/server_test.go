@@ -43,6 +43,11 @@ func start(t *testing.T, o server.Options) *server.Server {
 	return s
 }
 
+func startWith(t *testing.T, config server.Config) *server.Server {
+	t.Helper()
+	return start(t, server.Options{Config: config})
+}
+
 type answer struct {
 	status int
 	closed bool // the server ends the connection
@@ -96,7 +101,7 @@ func TestStopInOrder(t *testing.T) {
 func stopInOrder(t *testing.T, fleet bool) {
 	const delay = 700 * time.Millisecond
 	var storesClosed atomic.Bool
-	s := start(t, server.Options{Fleet: fleet, DrainDelay: delay, CloseStores: func() error {
+	s := start(t, server.Options{Config: server.Config{DrainDelay: delay}, Fleet: fleet, CloseStores: func() error {
 		storesClosed.Store(true)
 		return errors.New("said at the end")
 	}})
@@ -152,7 +157,7 @@ func stopInOrder(t *testing.T, fleet bool) {
 
 // TestStopCutShort: the end of Close's context ends the delay and the calls that remain.
 func TestStopCutShort(t *testing.T) {
-	s := start(t, server.Options{DrainDelay: server.MaxDrainDelay})
+	s := startWith(t, server.Config{DrainDelay: server.MaxDrainDelay})
 	setUp(t, s)
 	rest, body := io.Pipe()
 	defer func() { _ = body.Close() }()
@@ -182,7 +187,7 @@ func TestForeignPages(t *testing.T) {
 		"this one may": {server.Access{Origins: []string{"https://Shop.example"}}, 200}, "all may": {server.Access{Origins: []string{"*"}}, 200},
 		"the token protects": {server.Access{Token: "x"}, 401},
 	} {
-		s := start(t, server.Options{Access: c.access})
+		s := startWith(t, server.Config{Access: c.access})
 		if c.access.Token == "" {
 			setUp(t, s) // by a caller that is no page
 		}
@@ -206,7 +211,7 @@ func TestForeignPages(t *testing.T) {
 
 func TestRefusedOptions(t *testing.T) {
 	door := server.Access{Listen: "127.0.0.1:0"}
-	for name, o := range map[string]server.Options{
+	for name, config := range map[string]server.Config{
 		"an open door":      {Access: server.Access{Listen: "0.0.0.0:0"}},
 		"no address":        {},
 		"a page, no origin": {Access: server.Access{Listen: "127.0.0.1:0", Origins: []string{"https://example.com/shop"}}},
@@ -214,6 +219,7 @@ func TestRefusedOptions(t *testing.T) {
 		"a negative delay":  {Access: door, DrainDelay: -1},
 		"a long delay":      {Access: door, DrainDelay: server.MaxDrainDelay + 1},
 	} {
+		o := server.Options{Config: config}
 		o.Meta, o.Blob, o.Presigner = memmeta.New(t), memblob.New(t, time.Now, memblob.Options{}), presigner{}
 		s, err := server.Start(t.Context(), o)
 		if err == nil {

@@ -65,6 +65,18 @@ type Options struct {
 	Version string
 }
 
+// Config returns the options that do not concern the data folder.
+func (o *Options) Config() server.Config {
+	return server.Config{
+		Access: server.Access{
+			Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS,
+			Insecure: o.Insecure, Origins: o.Origins, Hosts: o.Hosts,
+		},
+		BaseURL: o.BaseURL, Prepare: o.Prepare, Review: o.Review, Guard: o.Guard, DrainDelay: o.DrainDelay,
+		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
+	}
+}
+
 // Server is a running server. Safe for concurrent use.
 type Server struct {
 	*server.Server
@@ -85,8 +97,8 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	if o.Listen == "" {
 		o.Listen = DefaultListen
 	}
-	access := server.Access{Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS, Insecure: o.Insecure, Origins: o.Origins, Hosts: o.Hosts}
-	if err := access.Validate(); err != nil {
+	config := o.Config()
+	if err := config.Validate(); err != nil {
 		return nil, err // before a folder is made
 	}
 	opened := new(stores)
@@ -99,13 +111,10 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	}
 	signer := signedurl.NewSigner(opened.key)
 	options := server.Options{
-		Access: access, Review: o.Review, Guard: o.Guard, Prepare: o.Prepare, Triggers: o.Triggers, Meta: opened.meta, Blob: opened.files, Presigner: signer,
-		Objects: func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
-		BaseURL: o.BaseURL, Ready: opened.meta.Ready, StoreMetrics: figures{opened}, CloseStores: opened.close,
-		DrainDelay: o.DrainDelay, Targets: topics.LocalTargets(), Retention: o.Retention, Logger: o.Logger, Version: o.Version,
-		PayloadsSweptUntil: swept,
-		SQSNoCooldown:      o.SQSNoCooldown,
-		Maintenance:        &server.Maintenance{Records: opened.meta, Folder: absolute(o.Dir), File: fileIn(o.Dir), Backup: opened.backup},
+		Config: config, Meta: opened.meta, Blob: opened.files, Presigner: signer, Targets: topics.LocalTargets(), PayloadsSweptUntil: swept,
+		Ready: opened.meta.Ready, StoreMetrics: figures{opened}, CloseStores: opened.close,
+		Objects:     func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
+		Maintenance: &server.Maintenance{Records: opened.meta, Folder: absolute(o.Dir), File: fileIn(o.Dir), Backup: opened.backup},
 	}
 	var sharing *recordSharing
 	if o.ShareRecords {

@@ -116,7 +116,7 @@ func TestCheck(t *testing.T) {
 func TestWrongBucket(t *testing.T) {
 	right := aws(t)
 	start := func(c cloud.Config) error {
-		s, err := fleet.Start(t.Context(), fleet.Options{Config: c, Access: server.Access{Listen: "127.0.0.1:0"}})
+		s, err := fleet.Start(t.Context(), c, server.Config{Access: server.Access{Listen: "127.0.0.1:0"}})
 		if err == nil {
 			err = s.Close(t.Context())
 		}

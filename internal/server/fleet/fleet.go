@@ -11,34 +11,11 @@ package fleet
 
 import (
 	"context"
-	"log/slog"
-	"net/http"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/server"
-	"github.com/spillway-mq/spillway/internal/transport/target"
 )
-
-// Options configure a process. Config must name table and bucket.
-type Options struct {
-	cloud.Config
-	server.Access
-	// Prepare, Review, Guard and DrainDelay are as in server.Options.
-	Prepare    func(api http.Handler) error
-	Review     server.Reviewer
-	Guard      server.Guard
-	DrainDelay time.Duration
-	// SQSNoCooldown is as in server.Options.
-	SQSNoCooldown bool
-	// Triggers say what triggers may call.
-	Triggers target.Options
-	// Retention is as in topics.Deps.
-	Retention topics.Retention
-	Logger    *slog.Logger
-	Version   string
-}
 
 // cacheBytes is the size of the cache for pages and batches: each read that it saves costs money.
 const cacheBytes = 64 << 20
@@ -53,11 +30,11 @@ const checkTimeout = 30 * time.Second
 //
 // Errors are *queue.Error: Invalid for options that are refused; Unavailable for an address that is taken; what
 // cloud.Stores.Check and bucketowner.Pair.Claim say of the stores.
-func Start(ctx context.Context, o Options) (*server.Server, error) {
-	if err := o.Validate(); err != nil {
+func Start(ctx context.Context, storage cloud.Config, config server.Config) (*server.Server, error) {
+	if err := config.Validate(); err != nil {
 		return nil, err
 	}
-	stores, err := cloud.Open(ctx, o.Config)
+	stores, err := cloud.Open(ctx, storage)
 	if err != nil {
 		return nil, err
 	}
@@ -70,8 +47,6 @@ func Start(ctx context.Context, o Options) (*server.Server, error) {
 		return nil, err
 	}
 	return server.Start(ctx, server.Options{
-		Access: o.Access, Meta: stores.Meta, Blob: stores.Blob, Presigner: stores.Blob, Fleet: true, CacheBytes: cacheBytes,
-		Prepare: o.Prepare, DrainDelay: o.DrainDelay, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
-		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Review: o.Review, Guard: o.Guard,
+		Config: config, Meta: stores.Meta, Blob: stores.Blob, Presigner: stores.Blob, Fleet: true, CacheBytes: cacheBytes,
 	})
 }

@@ -12,10 +12,10 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/docs"
-	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/strictjson"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

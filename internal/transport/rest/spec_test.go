@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/docs"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

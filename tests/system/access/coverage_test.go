@@ -9,8 +9,8 @@ import (
 
 	"github.com/getkin/kin-openapi/openapi3"
 
-	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/docs"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 )
 
 // selfContainedRoutes change only the topic in their path, and leave nothing that reads or writes messages later. T, S and G stand

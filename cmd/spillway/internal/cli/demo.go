@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/show/demo"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/local"
 )
 
 // anyPort lets the system choose a free port on the loopback interface.
@@ -35,9 +36,9 @@ func (a *app) startOwn(ctx context.Context, base string) (*ownServer, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := a.Start(context.WithoutCancel(ctx), ServerOptions{
+	s, err := a.Start(context.WithoutCancel(ctx), ServerOptions{Options: local.Options{
 		Dir: dir, Listen: anyPort, Logger: slog.New(slog.DiscardHandler), Version: a.version,
-	})
+	}})
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}

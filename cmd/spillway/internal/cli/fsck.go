@@ -120,7 +120,8 @@ func (a *app) fsck(ctx context.Context, f *fsckFlags) error {
 
 // check has the data checked by whoever can: this process, or the server that uses the folder.
 func (a *app) check(ctx context.Context, c *config, f *fsckFlags, sink *fsckOutput) (*fsck.Summary, error) {
-	o := ServerOptions{Dir: f.place.data}
+	var o ServerOptions
+	o.Dir = f.place.data
 	var err error
 	if o.AWS, err = f.place.deployment(a.LookupEnv); err != nil {
 		return nil, err

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
 	"os"
 	"os/exec"
@@ -21,41 +20,17 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meter"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
-	"github.com/spillway-mq/spillway/internal/transport/target"
+	"github.com/spillway-mq/spillway/pkg/local"
 )
 
 // ServerOptions are what a server is started with. Its data is in Dir, or in AWS.
 type ServerOptions struct {
-	Dir, Listen, Token string
-	AWS                *AWSOptions
-	Insecure           bool
-	// Tokens, Keys, TLS, Prepare, Review and Guard are as in server.Options.
-	Tokens  []rest.Token
-	Keys    sqsauth.Keys
-	TLS     server.TLS
-	Prepare func(api http.Handler) error
-	Review  server.Reviewer
-	Guard   server.Guard
-	// ShareRecords is as in local.Options.
-	ShareRecords bool
-	// Triggers say what triggers may call.
-	Triggers target.Options
-	// Origins are the web pages that may call, and Hosts further names of the server.
-	Origins    []string
-	Hosts      []string
-	DrainDelay time.Duration
-	// SQSNoCooldown is as in server.Options.
-	SQSNoCooldown bool
-	// Retention is that of topics that are created without one.
-	Retention topics.Retention
-	Logger    *slog.Logger
-	Version   string
+	local.Options
+	AWS *AWSOptions
 }
 
 // AWSOptions name a deployment in AWS. An empty Region is the environment's.

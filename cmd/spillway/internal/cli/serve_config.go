@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"log/slog"
 
 	"github.com/spf13/cobra"
@@ -10,7 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/server"
+	"github.com/spillway-mq/spillway/pkg/local"
 )
 
 // serverConfig is what the flags, variables and files of serve amount to. A start, a check and a reload all read it the same way.
@@ -42,7 +41,7 @@ func (a *app) resolve(c *cobra.Command, cfg *serverConfig) error {
 	if err != nil {
 		return err
 	}
-	*o = ServerOptions{
+	o.Options = local.Options{
 		Dir: f.data, Listen: f.listen, Token: global.token, TLS: f.tls, Insecure: f.insecure, Origins: f.origins, Hosts: f.hosts,
 		DrainDelay: f.drainDelay.D, Version: a.version, SQSNoCooldown: f.sqsNoCooldown, ShareRecords: true,
 	}
@@ -95,14 +94,8 @@ func (cfg *serverConfig) warnOfOverride(logger *slog.Logger) {
 	}
 }
 
-// Access returns where the server listens, and who may call it.
-func (o *ServerOptions) Access() server.Access {
-	return server.Access{
-		Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS, Insecure: o.Insecure, Origins: o.Origins, Hosts: o.Hosts,
-	}
-}
-
 // validate rejects the options that a start would reject before it opens the data.
 func (o *ServerOptions) validate() error {
-	return cmp.Or(o.Access().Validate(), server.ValidateDrainDelay(o.DrainDelay))
+	config := o.Config()
+	return config.Validate()
 }

@@ -102,7 +102,7 @@ func (s *runningServer) replaceSettings(ctx context.Context, next *serverConfig)
 			return nil, err
 		}
 	}
-	return conflict, s.Reload(next.options.Access(), reviewer(next.declared, running.Retention), guard(next.declared, running.Retention))
+	return conflict, s.Reload(next.options.Config().Access, reviewer(next.declared, running.Retention), guard(next.declared, running.Retention))
 }
 
 // invalidEntry returns the error of the first entry that is invalid in itself. An entry that is valid only as an update is
