@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -111,7 +112,7 @@ func (l *workload) rescale() bool {
 	least := 1 + l.w.rng.IntN(3)
 	most := least + l.w.rng.IntN(5)
 	target := int64(1 + l.w.rng.IntN(5))
-	patch := topics.Patch{MinSegments: &least, MaxSegments: &most, TargetMessages: &target}
+	patch := wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &least, MaxSegments: &most, TargetMessagesPerSecond: &target}}
 	return l.call(fmt.Sprintf("rescale %s %d to %d, target %d", t.name, least, most, target), func(ctx context.Context, s *system.System) error {
 		_, err := s.Topics.Update(ctx, t.name, patch)
 		return err

@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/history"
 )
@@ -261,7 +262,7 @@ func (s *streams) limit() bool {
 		return s.compact()
 	}
 	return s.call("retain "+name, func(ctx context.Context, sys *system.System) error {
-		_, err := sys.Topics.Update(ctx, name, topics.Patch{RetentionAge: new(streamAge)})
+		_, err := sys.Topics.Update(ctx, name, wire.TopicPatch{Retention: &wire.Retention{Age: new(streamAge.Seconds())}})
 		return err
 	}, nil)
 }

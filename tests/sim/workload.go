@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -270,7 +271,7 @@ func (l *workload) updateTopic() bool {
 	}
 	above, seconds := l.w.rng.IntN(2), 1+l.w.rng.IntN(10)
 	delay := time.Duration(above*seconds) * time.Second
-	patch := topics.Patch{DefaultDelay: &delay}
+	patch := wire.TopicPatch{DefaultDelay: new(delay.Seconds())}
 	if delays := []string{record.DelaysAllowed, record.DelaysIgnored}[seconds%2]; delay == 0 || delays == record.DelaysAllowed {
 		patch.Delays = &delays
 	}

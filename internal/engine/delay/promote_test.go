@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -343,7 +344,7 @@ func TestFormerlyDelayedTopic(t *testing.T) {
 	r := newRig(t, delayedTopic(1))
 	r.put(t, group{visible: r.in(60), name: "a"})
 	stale := group{visible: r.in(60), name: "stale"}
-	if _, err := r.Topics.Update(t.Context(), topicName, topics.Patch{DefaultDelay: ptr(time.Duration(0))}); err != nil {
+	if _, err := r.Topics.Update(t.Context(), topicName, wire.TopicPatch{DefaultDelay: new(0.0)}); err != nil {
 		t.Fatal(err)
 	}
 	r.pass(time.Minute)

@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
@@ -216,7 +217,9 @@ func TestDedupCost(t *testing.T) {
 func TestDedupEachStep(t *testing.T) {
 	nothing := func(*world) {}
 	turn := func(to time.Duration) func(*world) {
-		return func(w *world) { w.must(w.topics.Update(w.t.Context(), "t", topics.Patch{DedupWindow: &to})) }
+		return func(w *world) {
+			w.must(w.topics.Update(w.t.Context(), "t", wire.TopicPatch{DedupWindow: new(to.Seconds())}))
+		}
 	}
 	producer, key := produce.Idempotency{ProducerID: "p", Sequence: 1}, produce.Idempotency{IdempotencyKey: "k"}
 	for name, c := range map[string]struct {

@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
@@ -428,7 +429,7 @@ func TestConfigChangesBetweenTries(t *testing.T) {
 				}
 				again := w.process(w.meta, w.blob)
 				second := time.Minute - first
-				if _, err := w.topics.Update(t.Context(), "t", topics.Patch{DefaultDelay: &second}); err != nil {
+				if _, err := w.topics.Update(t.Context(), "t", wire.TopicPatch{DefaultDelay: new(second.Seconds())}); err != nil {
 					t.Fatal(err)
 				}
 				w.now = w.now.Add(queue.CommitTimeout + time.Second)

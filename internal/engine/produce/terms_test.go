@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
@@ -41,7 +42,7 @@ func switchTopic(t *testing.T, from, to time.Duration, segments int, stale, know
 	s.stale = look(stale)
 	s.now = s.now.Add(time.Second)
 	change := topics.New(topics.Deps{Meta: s.world.meta, IDs: s.ids, Clock: s.clock})
-	if _, err := change.Update(t.Context(), "t", topics.Patch{DefaultDelay: &to}); err != nil {
+	if _, err := change.Update(t.Context(), "t", wire.TopicPatch{DefaultDelay: new(to.Seconds())}); err != nil {
 		t.Fatal(err)
 	}
 	s.knowing = look(knowing)

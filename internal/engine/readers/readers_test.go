@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -179,7 +180,7 @@ func TestNewReadersHaveMissedNothing(t *testing.T) {
 		"age by the clock": {age, func(*rig) { time.Sleep(6 * time.Hour) }},
 		"retention that was turned off": {age, func(r *rig) {
 			r.compactAfter(9 * time.Hour)
-			r.ok(r.Topics.Update(r.t.Context(), "t", topics.Patch{RetentionAge: new(time.Duration(0))}))
+			r.ok(r.Topics.Update(r.t.Context(), "t", wire.TopicPatch{Retention: &wire.Retention{Age: new(0.0)}}))
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {

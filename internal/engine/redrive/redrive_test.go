@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -54,7 +55,7 @@ func (r *rig) filter(conditions string) queue.Filter {
 }
 
 func (r *rig) setFilter(conditions string) {
-	r.ok(r.Topics.UpdateSubscription(r.t.Context(), "orders", "worker", topics.SubscriptionPatch{Filter: new(r.filter(conditions))}))
+	r.ok(r.Topics.UpdateSubscription(r.t.Context(), "orders", "worker", wire.SubscriptionConfig{Filter: new(r.filter(conditions))}))
 }
 
 // message has its kind as body and as header.

@@ -23,6 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
@@ -340,7 +341,7 @@ func TestLifeOfTheTopic(t *testing.T) {
 		t.Errorf("fenced: %+v, %v", s, err)
 	}
 	r.ok(r.Topics.Fence(ctx, "u", "", nil))
-	r.ok(r.Topics.Update(ctx, "u", topics.Patch{DefaultDelay: new(time.Minute)}))
+	r.ok(r.Topics.Update(ctx, "u", wire.TopicPatch{DefaultDelay: new(60.0)}))
 	r.runAfter(time.Hour)
 	r.has("u", "01:00", "03:00")
 	r.has("fork")

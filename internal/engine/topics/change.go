@@ -2,12 +2,14 @@ package topics
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -18,15 +20,29 @@ const delayedSlack = time.Hour
 
 // Update changes a topic's config. Errors: NotFound with CodeTopicNotFound; Invalid if the resulting config is; Conflict
 // if the topic is being changed by others all the time.
-func (s *Service) Update(ctx context.Context, name string, patch Patch) (Status, error) {
+func (s *Service) Update(ctx context.Context, name string, patch wire.TopicPatch) (Status, error) {
+	return s.UpdateIf(ctx, name, patch, nil)
+}
+
+// UpdateIf is Update with an optional precondition on the current topic record. Its error is returned unchanged.
+func (s *Service) UpdateIf(ctx context.Context, name string, patch wire.TopicPatch, precondition func(*record.Topic) error) (Status, error) {
+	check := func(t *record.Topic) error {
+		if at := patch.IfModifiedAt; at != 0 && t.Modified != at.Millis() {
+			return &queue.Error{
+				Kind: queue.KindConflict, Code: queue.CodeConflict, Field: wire.FieldIfModifiedAt,
+				Message: fmt.Sprintf("the topic was last modified at %s, not at %s; read it again", t.Modified, at),
+			}
+		}
+		return permitted(precondition, t)
+	}
 	m, err := s.Reload(ctx, name)
 	if err != nil {
 		return Status{}, err
 	}
-	if err := permitted(patch.If, m.Topic); err != nil {
+	if err := check(m.Topic); err != nil {
 		return Status{}, err
 	}
-	if patch.scales() {
+	if changesScaling(&patch) {
 		// The request to rebalance comes first, and stays for some minutes: otherwise a crash in between would leave new
 		// bounds that the leader does not act on. It replaces an existing one, which a leader that has read the old
 		// config may be about to remove.
@@ -38,6 +54,9 @@ func (s *Service) Update(ctx context.Context, name string, patch Patch) (Status,
 		if old.State == record.TopicDeleting {
 			return nil, notFound("update topic", name, nil)
 		}
+		if err := check(old); err != nil {
+			return nil, err
+		}
 		return s.patched(old, &patch)
 	}, s.workFor(m, &patch)...)
 	s.cache.drop(m.Name)
@@ -47,18 +66,15 @@ func (s *Service) Update(ctx context.Context, name string, patch Patch) (Status,
 		}
 		return Status{}, err
 	}
-	if patch.scales() {
+	if changesScaling(&patch) {
 		s.wakeLeader()
 	}
 	return s.statusAfter(ctx, name, m.ID())
 }
 
 // patched is the record of a topic after a patch.
-func (s *Service) patched(old *record.Topic, patch *Patch) (*record.Topic, error) {
-	if err := permitted(patch.If, old); err != nil {
-		return nil, err
-	}
-	config, err := patch.Over(old.Config)
+func (s *Service) patched(old *record.Topic, patch *wire.TopicPatch) (*record.Topic, error) {
+	config, err := PatchConfig(old.Config, *patch)
 	if err != nil {
 		return nil, err
 	}
@@ -80,9 +96,9 @@ func (s *Service) patched(old *record.Topic, patch *Patch) (*record.Topic, error
 }
 
 // workFor tells the compactor of a patch, if it has to know.
-func (s *Service) workFor(m *Map, patch *Patch) []meta.Op {
+func (s *Service) workFor(m *Map, patch *wire.TopicPatch) []meta.Op {
 	var work []meta.Op
-	if patch.RetentionAge != nil || patch.RetentionBytes != nil || patch.RetentionConsumed != nil {
+	if patch.Retention != nil && *patch.Retention != (wire.Retention{}) {
 		work = append(work, s.retentionWork(m.ID(), s.clock.Millis()))
 	}
 	if patch.Files != nil || patch.Compaction != nil || patch.CompactUnread != nil || patch.TombstoneGrace != nil {

@@ -9,38 +9,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Config is the configuration of a topic. Create replaces zero values by defaults.
 type Config = record.TopicConfig
-
-// Patch changes a topic's config; nil fields are left unchanged.
-type Patch struct {
-	// Delays is meta.DelaysIgnored or meta.DelaysAllowed.
-	Delays          *string
-	DefaultDelay    *time.Duration
-	MaxDelay        *time.Duration
-	DefaultTTL      *time.Duration
-	DedupWindow     *time.Duration
-	MaxMessageBytes *int64
-	PartitionKey    *string
-	// RetentionAge, RetentionBytes and RetentionConsumed bound what the topic keeps; 0 is no bound.
-	RetentionAge, RetentionConsumed *time.Duration
-	RetentionBytes                  *int64
-	// Files is none or meta.FilesParquet, Compaction none or meta.LatestPerKey.
-	Files, Compaction *string
-	TombstoneGrace    *time.Duration
-	CompactUnread     *bool
-	// MinSegments, MaxSegments, TargetMessages and TargetBytes make the leader rebalance the topic.
-	MinSegments, MaxSegments    *int
-	TargetMessages, TargetBytes *int64
-	// Attributes are merged into the existing ones; a nil value removes one.
-	Attributes map[string]*string
-	// If, unless it is nil, decides by the topic as it is whether to change it; its error is returned.
-	If func(*record.Topic) error
-}
 
 // Defaults is the default config of a topic.
 func Defaults() Config {
@@ -102,27 +78,44 @@ func normal(c Config) (Config, error) {
 	return c, nil
 }
 
-// scales reports whether the leader has to rebalance the topic.
-func (p Patch) scales() bool {
-	return p.MinSegments != nil || p.MaxSegments != nil || p.TargetMessages != nil || p.TargetBytes != nil
+// changesScaling reports whether the leader has to rebalance the topic after the patch.
+func changesScaling(p *wire.TopicPatch) bool {
+	return p.Scaling != nil && *p.Scaling != (wire.Scaling{})
 }
 
-// Over applies the patch to c. Errors are Invalid and name the field as the API does.
-func (p Patch) Over(c Config) (Config, error) {
-	set(&c.MinSegments, p.MinSegments)
-	set(&c.MaxSegments, p.MaxSegments)
-	set(&c.TargetMessages, p.TargetMessages)
-	set(&c.TargetBytes, p.TargetBytes)
-	if p.Delays != nil {
-		c.Delays = cmp.Or(*p.Delays, `""`) // a config without a value is one that was never given any
-	}
-	set(&c.DefaultDelay, p.DefaultDelay)
-	set(&c.MaxDelay, p.MaxDelay)
-	set(&c.DefaultTTL, p.DefaultTTL)
-	set(&c.DedupWindow, p.DedupWindow)
+// PatchConfig returns c with the settings of p applied, validated and normalized. Nil fields of p change nothing.
+//
+// Errors: Invalid, with the field named as in the API.
+func PatchConfig(c Config, p wire.TopicPatch) (Config, error) {
+	setWord(&c.Delays, p.Delays)
+	setSeconds(&c.DefaultDelay, p.DefaultDelay)
+	setSeconds(&c.MaxDelay, p.MaxDelay)
+	setSeconds(&c.DefaultTTL, p.DefaultTTL)
+	setSeconds(&c.DedupWindow, p.DedupWindow)
 	set(&c.MaxMessageBytes, p.MaxMessageBytes)
 	set(&c.PartitionKey, p.PartitionKey)
-	c = p.overHistory(c)
+	if s := p.Scaling; s != nil {
+		set(&c.MinSegments, s.MinSegments)
+		set(&c.MaxSegments, s.MaxSegments)
+		set(&c.TargetMessages, s.TargetMessagesPerSecond)
+		set(&c.TargetBytes, s.TargetBytesPerSecond)
+	}
+	if r := p.Retention; r != nil {
+		setSeconds(&c.Retention.Age, r.Age)
+		set(&c.Retention.Bytes, r.Bytes)
+		setSeconds(&c.Retention.Consumed, r.Consumed)
+	}
+	setWord(&c.Files, p.Files)
+	if p.Compaction != nil && *p.Compaction != c.Compaction {
+		// Turning compaction on or off resets the settings that depend on it.
+		setWord(&c.Compaction, p.Compaction)
+		c.TombstoneGrace, c.CompactUnread = 0, false
+		if c.Compaction == record.LatestPerKey {
+			c.TombstoneGrace = queue.DefaultTombstoneGrace
+		}
+	}
+	setSeconds(&c.TombstoneGrace, p.TombstoneGrace)
+	set(&c.CompactUnread, p.CompactUnread)
 	attributes := make(map[string]string, len(c.Attributes)+len(p.Attributes))
 	maps.Copy(attributes, c.Attributes)
 	for name, value := range p.Attributes {
@@ -139,6 +132,20 @@ func (p Patch) Over(c Config) (Config, error) {
 func set[T any](field *T, value *T) {
 	if value != nil {
 		*field = *value
+	}
+}
+
+func setSeconds(field *time.Duration, seconds *float64) {
+	if seconds != nil {
+		*field = amount.FromSeconds(*seconds)
+	}
+}
+
+// setWord sets an enumerated setting. In a config the empty string means "not set", so an explicit empty value is
+// replaced by one that fails validation.
+func setWord(field, word *string) {
+	if word != nil {
+		*field = cmp.Or(*word, `""`)
 	}
 }
 

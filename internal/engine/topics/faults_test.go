@@ -6,6 +6,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
@@ -105,7 +106,7 @@ func TestUpdateAtEachFault(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		r := newRig(t)
 		r.create(t, "a", Config{})
-		_, err := r.broken(plan).Update(t.Context(), "a", Patch{Attributes: map[string]*string{"x": ptr("1")}})
+		_, err := r.broken(plan).Update(t.Context(), "a", wire.TopicPatch{Attributes: map[string]*string{"x": ptr("1")}})
 		plan.Release()
 		m, rerr := r.next().Open(t.Context(), "a")
 		if rerr != nil {

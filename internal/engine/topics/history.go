@@ -17,28 +17,8 @@ type Retention = record.Retention
 // KeepAll as Retention.Age has Create keep everything although the deployment has a default retention.
 const KeepAll time.Duration = -1
 
-// none is the value that turns Patch.Files and Patch.Compaction off.
+// none is the value that turns the settings files and compaction off.
 const none = "none"
-
-// overHistory applies the settings of what is kept, and in which form.
-func (p Patch) overHistory(c Config) Config {
-	set(&c.Retention.Age, p.RetentionAge)
-	set(&c.Retention.Bytes, p.RetentionBytes)
-	set(&c.Retention.Consumed, p.RetentionConsumed)
-	if p.Files != nil {
-		c.Files = cmp.Or(*p.Files, `""`)
-	}
-	if p.Compaction != nil && *p.Compaction != c.Compaction {
-		// The settings of a compaction begin and end with it.
-		c.Compaction, c.TombstoneGrace, c.CompactUnread = cmp.Or(*p.Compaction, `""`), 0, false
-		if c.Compaction == record.LatestPerKey {
-			c.TombstoneGrace = queue.DefaultTombstoneGrace
-		}
-	}
-	set(&c.TombstoneGrace, p.TombstoneGrace)
-	set(&c.CompactUnread, p.CompactUnread)
-	return c
-}
 
 // normalHistory is the part of normal for what is kept, and in which form.
 func normalHistory(c Config) (Config, error) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -14,46 +15,46 @@ const day = 24 * time.Hour
 
 // TestHistorySettings: what a patch makes of them, and which combinations are refused, with the field that is at fault.
 func TestHistorySettings(t *testing.T) {
-	latest := Patch{Compaction: ptr(record.LatestPerKey)}
+	latest := wire.TopicPatch{Compaction: ptr(record.LatestPerKey)}
 	for name, c := range map[string]struct {
 		have  Config
-		patch Patch
+		patch wire.TopicPatch
 		want  Config
 		field string
 	}{
 		"each limit by itself": {
-			have: Config{Retention: Retention{Age: 7 * day, Consumed: time.Hour}}, patch: Patch{RetentionBytes: ptr(int64(1e9))},
+			have: Config{Retention: Retention{Age: 7 * day, Consumed: time.Hour}}, patch: wire.TopicPatch{Retention: &wire.Retention{Bytes: ptr(int64(1e9))}},
 			want: Config{Retention: Retention{Age: 7 * day, Bytes: 1e9, Consumed: time.Hour}},
 		},
 		"everything again": {
 			have:  Config{Retention: Retention{Age: 7 * day, Bytes: 1e9, Consumed: time.Hour}},
-			patch: Patch{RetentionAge: ptr(time.Duration(0)), RetentionBytes: ptr(int64(0)), RetentionConsumed: ptr(time.Duration(0))},
+			patch: wire.TopicPatch{Retention: &wire.Retention{Age: new(0.0), Bytes: ptr(int64(0)), Consumed: new(0.0)}},
 		},
-		"days taken for seconds": {patch: Patch{RetentionAge: ptr(30 * time.Second)}, field: "retention.age"},
-		"negative age":           {patch: Patch{RetentionAge: ptr(-day)}, field: "retention.age"},
-		"age beyond all ttls":    {patch: Patch{RetentionAge: ptr(queue.MaxTTL + time.Second)}, field: "retention.age"},
-		"gigabytes for bytes":    {patch: Patch{RetentionBytes: ptr(int64(100))}, field: "retention.bytes"},
-		"too many bytes":         {patch: Patch{RetentionBytes: ptr(int64(queue.MaxRetentionBytes + 1))}, field: "retention.bytes"},
-		"consumed too short":     {patch: Patch{RetentionConsumed: ptr(time.Second)}, field: "retention.consumed"},
+		"days taken for seconds": {patch: wire.TopicPatch{Retention: &wire.Retention{Age: new(30.0)}}, field: "retention.age"},
+		"negative age":           {patch: wire.TopicPatch{Retention: &wire.Retention{Age: new((-day).Seconds())}}, field: "retention.age"},
+		"age beyond all ttls":    {patch: wire.TopicPatch{Retention: &wire.Retention{Age: new((queue.MaxTTL + time.Second).Seconds())}}, field: "retention.age"},
+		"gigabytes for bytes":    {patch: wire.TopicPatch{Retention: &wire.Retention{Bytes: ptr(int64(100))}}, field: "retention.bytes"},
+		"too many bytes":         {patch: wire.TopicPatch{Retention: &wire.Retention{Bytes: ptr(int64(queue.MaxRetentionBytes + 1))}}, field: "retention.bytes"},
+		"consumed too short":     {patch: wire.TopicPatch{Retention: &wire.Retention{Consumed: new(1.0)}}, field: "retention.consumed"},
 		"consumed without effect": {
-			have: Config{Retention: Retention{Consumed: day}}, patch: Patch{RetentionAge: ptr(day)}, field: "retention.consumed",
+			have: Config{Retention: Retention{Consumed: day}}, patch: wire.TopicPatch{Retention: &wire.Retention{Age: new(day.Seconds())}}, field: "retention.consumed",
 		},
-		"files":                {patch: Patch{Files: ptr("parquet")}, want: Config{Files: record.FilesParquet}},
-		"no files":             {have: Config{Files: record.FilesParquet}, patch: Patch{Files: ptr("none")}},
-		"unknown files":        {patch: Patch{Files: ptr("csv")}, field: "files"},
-		"files without a name": {patch: Patch{Files: ptr("")}, field: "files"},
+		"files":                {patch: wire.TopicPatch{Files: ptr("parquet")}, want: Config{Files: record.FilesParquet}},
+		"no files":             {have: Config{Files: record.FilesParquet}, patch: wire.TopicPatch{Files: ptr("none")}},
+		"unknown files":        {patch: wire.TopicPatch{Files: ptr("csv")}, field: "files"},
+		"files without a name": {patch: wire.TopicPatch{Files: ptr("")}, field: "files"},
 		"compaction":           {patch: latest, want: Config{Compaction: record.LatestPerKey, TombstoneGrace: queue.DefaultTombstoneGrace}},
-		"unknown compaction":   {patch: Patch{Compaction: ptr("latest")}, field: "compaction"},
+		"unknown compaction":   {patch: wire.TopicPatch{Compaction: ptr("latest")}, field: "compaction"},
 		"compaction again keeps its settings": {
 			have: Config{Compaction: record.LatestPerKey, TombstoneGrace: time.Minute, CompactUnread: true}, patch: latest,
 			want: Config{Compaction: record.LatestPerKey, TombstoneGrace: time.Minute, CompactUnread: true},
 		},
 		"no compaction takes its settings along": {
-			have: Config{Compaction: record.LatestPerKey, TombstoneGrace: time.Minute, CompactUnread: true}, patch: Patch{Compaction: ptr("none")},
+			have: Config{Compaction: record.LatestPerKey, TombstoneGrace: time.Minute, CompactUnread: true}, patch: wire.TopicPatch{Compaction: ptr("none")},
 		},
-		"grace without compaction":  {patch: Patch{TombstoneGrace: ptr(time.Minute)}, field: "tombstone_grace"},
-		"unread without compaction": {patch: Patch{CompactUnread: ptr(true)}, field: "compact_unread"},
-		"negative grace":            {patch: Patch{Compaction: latest.Compaction, TombstoneGrace: ptr(-day)}, field: "tombstone_grace"},
+		"grace without compaction":  {patch: wire.TopicPatch{TombstoneGrace: new(60.0)}, field: "tombstone_grace"},
+		"unread without compaction": {patch: wire.TopicPatch{CompactUnread: ptr(true)}, field: "compact_unread"},
+		"negative grace":            {patch: wire.TopicPatch{Compaction: latest.Compaction, TombstoneGrace: new((-day).Seconds())}, field: "tombstone_grace"},
 		"compaction of what goes when consumed": {
 			have: Config{Retention: Retention{Consumed: time.Hour}}, patch: latest, field: "retention.consumed",
 		},
@@ -61,7 +62,7 @@ func TestHistorySettings(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			have := Defaults()
 			have.Retention, have.Files, have.Compaction, have.TombstoneGrace, have.CompactUnread = c.have.Retention, c.have.Files, c.have.Compaction, c.have.TombstoneGrace, c.have.CompactUnread
-			got, err := c.patch.Over(have)
+			got, err := PatchConfig(have, c.patch)
 			if c.field != "" {
 				wantCode(t, err, queue.CodeInvalidArgument)
 				wantField(t, err, c.field)

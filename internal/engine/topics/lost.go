@@ -8,8 +8,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -38,14 +40,14 @@ func (l Loss) Total() (messages, bytes uint64) {
 
 // raisesAge reports whether stored payload records may expire too early after a patch. Setting the same age again counts too:
 // it repairs a raise that an earlier version made without moving any payloads.
-func (s *Service) raisesAge(old *record.Topic, patch *Patch) bool {
-	if patch.RetentionAge == nil {
+func (s *Service) raisesAge(old *record.Topic, patch *wire.TopicPatch) bool {
+	if patch.Retention == nil || patch.Retention.Age == nil {
 		return false
 	}
 	if swept := s.payloads.SweptUntil; s.payloads.Disabled && (swept == 0 || old.Depth == 0 && old.Created > swept) {
 		return false // no payload of this topic has expired, and none will
 	}
-	age, was := *patch.RetentionAge, old.Config.Retention.Age
+	age, was := amount.FromSeconds(*patch.Retention.Age), old.Config.Retention.Age
 	return age == 0 || was != 0 && age >= was
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -66,7 +67,7 @@ func TestRebalanceRequests(t *testing.T) {
 	}
 	least := 3
 	store.fails = true
-	if _, err := a.Update(t.Context(), "t", topics.Patch{MinSegments: &least}); !queue.Is(err, queue.KindUnavailable) {
+	if _, err := a.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &least}}); !queue.Is(err, queue.KindUnavailable) {
 		t.Errorf("bounds without a request: %v", err)
 	}
 	if m, err = a.Reload(t.Context(), "t"); err != nil || m.Topic.Config.MinSegments != 1 {
@@ -74,7 +75,7 @@ func TestRebalanceRequests(t *testing.T) {
 	}
 	store.fails = false
 	now = now.Add(time.Second)
-	if _, err := a.Update(t.Context(), "t", topics.Patch{MinSegments: &least}); err != nil || request().Written != queue.MillisOf(now) || request().LastContention != 0 {
+	if _, err := a.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &least}}); err != nil || request().Written != queue.MillisOf(now) || request().LastContention != 0 {
 		t.Errorf("%v, %+v", err, request())
 	}
 }

@@ -10,8 +10,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -19,45 +21,34 @@ import (
 // MaxInFlight of 0 by defaults.
 type SubscriptionConfig = record.SubscriptionConfig
 
-// SubscriptionPatch changes a subscription's config; nil fields are left unchanged.
-type SubscriptionPatch struct {
-	VisibilityTimeout *time.Duration
-	MaxDeliveries     *int
-	DeadLetterTopic   *string
-	MaxInFlight       *int
-	Backoff           *[]time.Duration
-	Filter            *queue.Filter
-	Fair              *bool
-	MaxInFlightPerKey *int
-	KeepFirstDelivery *bool
-	NoIsolation       *bool
-	// If, unless it is nil, decides by the subscription as it is whether to change it; its error is returned.
-	If func(*record.Subscription) error
-	// Edit, unless it is nil, makes further changes that depend on the config as it is; its error is returned.
-	Edit func(*SubscriptionConfig) error
-}
-
 // SubscriptionDefaults is the default config of a subscription.
 func SubscriptionDefaults() SubscriptionConfig {
 	return SubscriptionConfig{VisibilityTimeout: queue.DefaultVisibilityTimeout, MaxInFlight: queue.DefaultMaxInFlight}
 }
 
-// Over applies the patch to c. Errors are Invalid and name the field as the API does.
-func (p SubscriptionPatch) Over(c SubscriptionConfig) (SubscriptionConfig, error) {
-	set(&c.VisibilityTimeout, p.VisibilityTimeout)
+// PatchSubscriptionConfig returns c with the settings of p applied, validated and normalized. Nil fields of p change
+// nothing. Ordering and Start are ignored, as they are fixed when a subscription is created.
+//
+// Errors: Invalid, with the field named as in the API.
+func PatchSubscriptionConfig(c SubscriptionConfig, p wire.SubscriptionConfig) (SubscriptionConfig, error) {
+	applySubscriptionPatch(&c, &p)
+	return normalSubscription(c)
+}
+
+func applySubscriptionPatch(c *SubscriptionConfig, p *wire.SubscriptionConfig) {
+	setSeconds(&c.VisibilityTimeout, p.VisibilityTimeout)
 	set(&c.MaxDeliveries, p.MaxDeliveries)
 	set(&c.DeadLetterTopic, p.DeadLetterTopic)
 	set(&c.MaxInFlight, p.MaxInFlight)
-	set(&c.Backoff, p.Backoff)
 	set(&c.Filter, p.Filter)
 	set(&c.Fair, p.Fair)
 	set(&c.MaxInFlightPerKey, p.MaxInFlightPerKey)
-	set(&c.KeepFirstDelivery, p.KeepFirstDelivery)
-	set(&c.NoIsolation, p.NoIsolation)
-	if err := permitted(p.Edit, &c); err != nil {
-		return c, err
+	if p.Backoff != nil {
+		c.Backoff = make([]time.Duration, len(*p.Backoff))
+		for i, seconds := range *p.Backoff {
+			c.Backoff[i] = amount.FromSeconds(seconds)
+		}
 	}
-	return normalSubscription(c)
 }
 
 // normalSubscription validates a config, except for the existence of the dead-letter topic, and normalizes it, with times
@@ -107,7 +98,7 @@ func normalSubscription(c SubscriptionConfig) (SubscriptionConfig, error) {
 // config or start; Invalid, also if the topic has queue.MaxSubscriptions already or the dead-letter
 // topic does not exist; Conflict if the topic is being changed by others all the time.
 func (s *Service) CreateSubscription(ctx context.Context, topic, name string, cfg SubscriptionConfig, start Start) (sub *record.Subscription, created bool, _ error) {
-	return s.CreateSubscriptionWith(ctx, topic, NewSubscription{name, cfg, start}, func(*Map) *Patch { return nil })
+	return s.CreateSubscriptionWith(ctx, topic, NewSubscription{name, cfg, start}, func(*Map) *wire.TopicPatch { return nil })
 }
 
 // NewSubscription is a subscription to create.
@@ -119,7 +110,7 @@ type NewSubscription struct {
 
 // CreateSubscriptionWith is CreateSubscription that changes the topic in the same transaction, and so not if the subscription exists.
 // patchOf gives the change for the topic as it is, or nil. It must not change the scaling.
-func (s *Service) CreateSubscriptionWith(ctx context.Context, topic string, n NewSubscription, patchOf func(*Map) *Patch) (sub *record.Subscription, created bool, _ error) {
+func (s *Service) CreateSubscriptionWith(ctx context.Context, topic string, n NewSubscription, patchOf func(*Map) *wire.TopicPatch) (sub *record.Subscription, created bool, _ error) {
 	name, cfg, start := n.Name, n.Config, n.Start
 	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
 		return nil, false, err
@@ -207,16 +198,37 @@ func noSubscription(op, name string) error {
 
 // UpdateSubscription changes a subscription's config, but not its position. Errors: NotFound with
 // CodeTopicNotFound or CodeSubscriptionNotFound; Invalid; Conflict if it is being changed by others all the time.
-func (s *Service) UpdateSubscription(ctx context.Context, topic, name string, patch SubscriptionPatch) (*record.Subscription, error) {
+func (s *Service) UpdateSubscription(ctx context.Context, topic, name string, patch wire.SubscriptionConfig) (*record.Subscription, error) {
+	return s.UpdateSubscriptionWith(ctx, topic, name, patch, SubscriptionHooks{})
+}
+
+// SubscriptionHooks are optional callbacks of an update. They may run more than once, and their errors are returned
+// unchanged.
+type SubscriptionHooks struct {
+	// If is a precondition on the current subscription.
+	If func(*record.Subscription) error
+	// Edit makes changes that depend on the current config. It runs after the patch and before validation.
+	Edit func(*SubscriptionConfig) error
+}
+
+// UpdateSubscriptionWith is UpdateSubscription with hooks.
+func (s *Service) UpdateSubscriptionWith(
+	ctx context.Context, topic, name string, patch wire.SubscriptionConfig, hooks SubscriptionHooks,
+) (*record.Subscription, error) {
 	m, err := s.Reload(ctx, topic)
 	if err != nil {
 		return nil, err
 	}
 	return s.changeSubscriptionOf(ctx, m, subscriptionCall{"update subscription", topic, name}, func(sub *record.Subscription) error {
-		if err := permitted(patch.If, sub); err != nil {
+		if err := permitted(hooks.If, sub); err != nil {
 			return err
 		}
-		config, err := patch.Over(sub.SubscriptionConfig)
+		config := sub.SubscriptionConfig
+		applySubscriptionPatch(&config, &patch)
+		if err := permitted(hooks.Edit, &config); err != nil {
+			return err
+		}
+		config, err := normalSubscription(config)
 		if err != nil {
 			return err
 		}

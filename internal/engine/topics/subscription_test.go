@@ -13,6 +13,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -189,15 +190,17 @@ func TestUpdateAndDeleteSubscription(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := r.UpdateSubscription(t.Context(), "a", "s", SubscriptionPatch{
-		VisibilityTimeout: ptr(time.Minute), MaxInFlight: ptr(7), Backoff: &[]time.Duration{time.Second},
+	got, err := r.UpdateSubscription(t.Context(), "a", "s", wire.SubscriptionConfig{
+		VisibilityTimeout: new(60.0),
+		MaxInFlight:       ptr(7),
+		Backoff:           &[]float64{1},
 	})
 	if err != nil || got.VisibilityTimeout != time.Minute || got.MaxInFlight != 7 || len(got.Backoff) != 1 || got.ID != first.ID {
 		t.Errorf("%+v, %v", got, err)
 	}
-	_, err = r.UpdateSubscription(t.Context(), "a", "s", SubscriptionPatch{MaxDeliveries: ptr(2)})
+	_, err = r.UpdateSubscription(t.Context(), "a", "s", wire.SubscriptionConfig{MaxDeliveries: ptr(2)})
 	wantField(t, err, "dead_letter_topic")
-	_, err = r.UpdateSubscription(t.Context(), "a", "none", SubscriptionPatch{})
+	_, err = r.UpdateSubscription(t.Context(), "a", "none", wire.SubscriptionConfig{})
 	wantCode(t, err, queue.CodeSubscriptionNotFound)
 	if err := r.DeleteSubscription(t.Context(), "a", "s"); err != nil {
 		t.Error(err)

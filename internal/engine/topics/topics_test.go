@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -184,7 +185,7 @@ func TestOwnChangesShowAtOnce(t *testing.T) {
 	if _, err := r.Open(t.Context(), "a"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := r.Update(t.Context(), "a", Patch{DefaultTTL: ptr(time.Hour)}); err != nil {
+	if _, err := r.Update(t.Context(), "a", wire.TopicPatch{DefaultTTL: new(time.Hour.Seconds())}); err != nil {
 		t.Fatal(err)
 	}
 	if m, _ := r.Open(t.Context(), "a"); m.Topic.Config.DefaultTTL != time.Hour {
@@ -209,7 +210,7 @@ func TestSlowLoadDoesNotHideAChange(t *testing.T) {
 	r.create(t, "a", Config{})
 	_, err := r.cache.fill(t.Context(), "a", func(ctx context.Context, name string) (*Map, error) {
 		m, err := r.load(ctx, name)
-		if _, err := r.Update(ctx, "a", Patch{DefaultTTL: ptr(time.Hour)}); err != nil {
+		if _, err := r.Update(ctx, "a", wire.TopicPatch{DefaultTTL: new(time.Hour.Seconds())}); err != nil {
 			t.Error(err)
 		}
 		return m, err
@@ -272,9 +273,12 @@ func TestUpdate(t *testing.T) {
 	r := newRig(t)
 	st := r.create(t, "a", Config{MinSegments: 2, Attributes: map[string]string{"x": "1", "y": "2"}})
 	r.pass(time.Second)
-	got, err := r.Update(t.Context(), "a", Patch{
-		DefaultDelay: ptr(5 * time.Second), MaxMessageBytes: ptr(int64(100)), PartitionKey: ptr("$.id"),
-		MinSegments: ptr(2), Attributes: map[string]*string{"x": nil, "z": ptr("3")},
+	got, err := r.Update(t.Context(), "a", wire.TopicPatch{
+		DefaultDelay:    new(5.0),
+		MaxMessageBytes: ptr(int64(100)),
+		PartitionKey:    ptr("$.id"),
+		Attributes:      map[string]*string{"x": nil, "z": ptr("3")},
+		Scaling:         &wire.Scaling{MinSegments: ptr(2)},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -286,20 +290,20 @@ func TestUpdate(t *testing.T) {
 	if fmt.Sprint(got.Topic.Config) != fmt.Sprint(want) || got.Topic.Modified <= st.Topic.Modified || got.Topic.Created != st.Topic.Created {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	for field, p := range map[string]Patch{
-		"scaling.min_segments":               {MinSegments: ptr(0)},
-		"scaling.max_segments":               {MaxSegments: ptr(1)},
-		"scaling.target_messages_per_second": {TargetMessages: ptr(int64(-1))},
-		"scaling.target_bytes_per_second":    {TargetBytes: ptr(int64(1) << 50)},
-		"default_delay":                      {MaxDelay: ptr(time.Second)},
-		"max_delay":                          {MaxDelay: ptr(time.Duration(0)), DefaultDelay: ptr(time.Duration(0))},
+	for field, p := range map[string]wire.TopicPatch{
+		"scaling.min_segments":               {Scaling: &wire.Scaling{MinSegments: ptr(0)}},
+		"scaling.max_segments":               {Scaling: &wire.Scaling{MaxSegments: ptr(1)}},
+		"scaling.target_messages_per_second": {Scaling: &wire.Scaling{TargetMessagesPerSecond: ptr(int64(-1))}},
+		"scaling.target_bytes_per_second":    {Scaling: &wire.Scaling{TargetBytesPerSecond: ptr(int64(1) << 50)}},
+		"default_delay":                      {MaxDelay: new(1.0)},
+		"max_delay":                          {MaxDelay: new(0.0), DefaultDelay: new(0.0)},
 		"max_message_bytes":                  {MaxMessageBytes: ptr(int64(0))},
 	} {
 		_, err := r.Update(t.Context(), "a", p)
 		wantCode(t, err, queue.CodeInvalidArgument)
 		wantField(t, err, field)
 	}
-	_, err = r.Update(t.Context(), "none", Patch{})
+	_, err = r.Update(t.Context(), "none", wire.TopicPatch{})
 	wantCode(t, err, queue.CodeTopicNotFound)
 }
 
@@ -307,7 +311,7 @@ func TestUpdate(t *testing.T) {
 func TestDelayedUntil(t *testing.T) {
 	r := newRig(t)
 	r.create(t, "a", Config{DefaultDelay: time.Second, MaxDelay: 100 * time.Hour})
-	steps := []Patch{{MaxDelay: ptr(time.Minute)}, {DefaultDelay: ptr(time.Duration(0))}, {DefaultTTL: ptr(time.Hour)}}
+	steps := []wire.TopicPatch{{MaxDelay: new(60.0)}, {DefaultDelay: new(0.0)}, {DefaultTTL: new(time.Hour.Seconds())}}
 	start := queue.MillisOf(r.clock())
 	for _, p := range steps {
 		r.pass(time.Minute)
@@ -337,17 +341,17 @@ func TestDelays(t *testing.T) {
 	allowed, ignored := record.DelaysAllowed, record.DelaysIgnored
 	r.create(t, "a", Config{})
 	for i, step := range []struct {
-		patch Patch
+		patch wire.TopicPatch
 		count bool
 	}{
-		{Patch{}, false},
-		{Patch{DefaultDelay: &second}, true},
-		{Patch{DefaultDelay: &zero}, false},
-		{Patch{Delays: &ignored}, false},
-		{Patch{DefaultDelay: &second}, true},
-		{Patch{Delays: &allowed}, true},
-		{Patch{DefaultDelay: &zero}, true},
-		{Patch{Delays: &ignored}, false},
+		{wire.TopicPatch{}, false},
+		{wire.TopicPatch{DefaultDelay: new(second.Seconds())}, true},
+		{wire.TopicPatch{DefaultDelay: new(zero.Seconds())}, false},
+		{wire.TopicPatch{Delays: &ignored}, false},
+		{wire.TopicPatch{DefaultDelay: new(second.Seconds())}, true},
+		{wire.TopicPatch{Delays: &allowed}, true},
+		{wire.TopicPatch{DefaultDelay: new(zero.Seconds())}, true},
+		{wire.TopicPatch{Delays: &ignored}, false},
 	} {
 		r.pass(time.Second)
 		before, err := r.Reload(t.Context(), "a")
@@ -368,7 +372,7 @@ func TestDelays(t *testing.T) {
 			t.Errorf("step %d: which messages are delayed changed at %v, then %v", i, before.Topic.TimesChanged, after.Topic.TimesChanged)
 		}
 	}
-	for _, p := range []Patch{{Delays: ptr("")}, {Delays: ptr("yes")}, {Delays: &ignored, DefaultDelay: &second}} {
+	for _, p := range []wire.TopicPatch{{Delays: ptr("")}, {Delays: ptr("yes")}, {Delays: &ignored, DefaultDelay: new(second.Seconds())}} {
 		_, err := r.Update(t.Context(), "a", p)
 		wantCode(t, err, queue.CodeInvalidArgument)
 		wantField(t, err, "delays")
@@ -410,7 +414,7 @@ func TestConcurrentUpdatesAllCount(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {
-			_, err := r.Update(t.Context(), "a", Patch{Attributes: map[string]*string{fmt.Sprint(i): ptr("x")}})
+			_, err := r.Update(t.Context(), "a", wire.TopicPatch{Attributes: map[string]*string{fmt.Sprint(i): ptr("x")}})
 			if err != nil {
 				t.Error(err)
 			}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -216,16 +217,16 @@ func TestUnsureCondition(t *testing.T) {
 				if !others {
 					return
 				}
-				if _, err := r.next().Update(t.Context(), "a", Patch{DefaultTTL: ptr(time.Hour)}); err != nil {
+				if _, err := r.next().Update(t.Context(), "a", wire.TopicPatch{DefaultTTL: new(time.Hour.Seconds())}); err != nil {
 					t.Error(err)
 				}
 			}}
 			s := New(Deps{Meta: store, IDs: queue.NewIDs(nil), Clock: r.clock})
-			_, err := s.Update(t.Context(), "a", Patch{DefaultTTL: ptr(time.Minute), If: fresh})
+			_, err := s.UpdateIf(t.Context(), "a", wire.TopicPatch{DefaultTTL: new(60.0)}, fresh)
 			if others != queue.Is(err, queue.KindOutcomeUnknown) || !others && err != nil {
 				t.Errorf("ended with %v", err)
 			}
-			if _, err := s.Update(t.Context(), "a", Patch{If: fresh, MinSegments: ptr(3)}); queue.CodeOf(err) != queue.CodePreconditionFailed {
+			if _, err := s.UpdateIf(t.Context(), "a", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: ptr(3)}}, fresh); queue.CodeOf(err) != queue.CodePreconditionFailed {
 				t.Errorf("a condition that does not hold: %v", err)
 			}
 		})

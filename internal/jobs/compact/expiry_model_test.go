@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -164,7 +165,7 @@ func (a *aging) step() {
 func (a *aging) configure(topic string) {
 	a.t.Helper()
 	age := []time.Duration{0, time.Minute, time.Hour, day, 5 * day, 100 * day}[a.rng.IntN(6)]
-	_, err := a.any().Topics.Update(a.t.Context(), topic, topics.Patch{RetentionAge: &age})
+	_, err := a.any().Topics.Update(a.t.Context(), topic, wire.TopicPatch{Retention: &wire.Retention{Age: new(age.Seconds())}})
 	a.must(err)
 	a.ages[topic] = age
 	now := queue.MillisOf(a.clock())

@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
@@ -294,7 +295,7 @@ func TestFilesOnAndOff(t *testing.T) {
 	m := r.create("t", topics.Config{MinSegments: 2})
 	set := func(files string) {
 		t.Helper()
-		if _, err := r.sys.Topics.Update(t.Context(), "t", topics.Patch{Files: &files}); err != nil {
+		if _, err := r.sys.Topics.Update(t.Context(), "t", wire.TopicPatch{Files: &files}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
@@ -121,7 +122,7 @@ func TestLatestIsFound(t *testing.T) {
 		t.Fatalf("%d messages of another topic are left", n)
 	}
 	latest := record.LatestPerKey
-	if _, err := r.sys.Topics.Update(t.Context(), "later", topics.Patch{Compaction: &latest}); err != nil {
+	if _, err := r.sys.Topics.Update(t.Context(), "later", wire.TopicPatch{Compaction: &latest}); err != nil {
 		t.Fatal(err)
 	}
 	r.run()
@@ -146,7 +147,7 @@ func TestLatestUnread(t *testing.T) {
 		t.Fatalf("%d messages are left", n)
 	}
 	unread := true
-	if _, err := r.sys.Topics.Update(t.Context(), "table", topics.Patch{CompactUnread: &unread}); err != nil {
+	if _, err := r.sys.Topics.Update(t.Context(), "table", wire.TopicPatch{CompactUnread: &unread}); err != nil {
 		t.Fatal(err)
 	}
 	r.run()

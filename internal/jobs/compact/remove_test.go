@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
@@ -65,7 +66,7 @@ func (r *rig) doomed(name, beside string) {
 		}
 	}
 	delayed := 50 * time.Hour
-	if _, err := r.sys.Topics.Update(r.t.Context(), name, topics.Patch{DefaultDelay: &delayed}); err != nil {
+	if _, err := r.sys.Topics.Update(r.t.Context(), name, wire.TopicPatch{DefaultDelay: new(delayed.Seconds())}); err != nil {
 		r.t.Fatal(err)
 	}
 	r.pass(5 * time.Second)

@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
@@ -104,7 +105,7 @@ func TestCachedAgeSkipsNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	age := 24 * time.Hour
-	if _, err := r.sys.Topics.Update(t.Context(), "one", topics.Patch{RetentionAge: &age}); err != nil {
+	if _, err := r.sys.Topics.Update(t.Context(), "one", wire.TopicPatch{Retention: &wire.Retention{Age: new(age.Seconds())}}); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := claimLate(t.Context(), other); err != nil || len(got.Deliveries) != 3 {

@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
@@ -32,7 +33,7 @@ func keepFor(age time.Duration) topics.Config {
 
 func (r *rig) setAge(topic string, age time.Duration) topics.Status {
 	r.t.Helper()
-	st, err := r.sys.Topics.Update(r.t.Context(), topic, topics.Patch{RetentionAge: &age})
+	st, err := r.sys.Topics.Update(r.t.Context(), topic, wire.TopicPatch{Retention: &wire.Retention{Age: new(age.Seconds())}})
 	if err != nil {
 		r.t.Fatal(err)
 	}

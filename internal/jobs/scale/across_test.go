@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
@@ -136,7 +137,7 @@ func newStage(t *testing.T, merge bool, cfg topics.Config) *stage {
 	s.store = &interrupted{Store: bare}
 	s.assemble(s.store)
 	least := 1
-	if _, err := s.other.topics.Update(t.Context(), "t", topics.Patch{MinSegments: &least}); err != nil {
+	if _, err := s.other.topics.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &least}}); err != nil {
 		t.Fatal(err)
 	}
 	s.store.change = func() {

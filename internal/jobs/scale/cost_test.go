@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meter"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -108,7 +109,7 @@ func TestLeaderCost(t *testing.T) {
 
 	// One of the two is to be split.
 	least := 3
-	if _, err := r.topics.Update(t.Context(), "t", topics.Patch{MinSegments: &least}); err != nil {
+	if _, err := r.topics.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &least}}); err != nil {
 		t.Fatal(err)
 	}
 	r.now = r.now.Add(time.Minute)

@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -56,7 +57,7 @@ func TestEventsAreKept(t *testing.T) {
 				for i := range 100 {
 					r.create(fmt.Sprintf("t%d", i), topics.Config{MinSegments: 1, TargetMessages: 1})
 					two := 2
-					if _, err := r.topics.Update(t.Context(), fmt.Sprintf("t%d", i), topics.Patch{MinSegments: &two}); err != nil {
+					if _, err := r.topics.Update(t.Context(), fmt.Sprintf("t%d", i), wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &two}}); err != nil {
 						t.Fatal(err)
 					}
 				}

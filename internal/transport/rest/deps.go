@@ -13,13 +13,14 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Topics manages topics. *topics.Service is one.
 type Topics interface {
 	Create(ctx context.Context, name string, cfg topics.Config) (st topics.Status, created bool, err error)
-	Update(ctx context.Context, name string, patch topics.Patch) (topics.Status, error)
+	UpdateIf(ctx context.Context, name string, patch wire.TopicPatch, precondition func(*record.Topic) error) (topics.Status, error)
 	Delete(ctx context.Context, name string) error
 	Status(ctx context.Context, name string) (topics.Status, error)
 	Details(ctx context.Context, st topics.Status) (topics.Details, error)
@@ -47,7 +48,7 @@ type Queues interface {
 // Subscriptions manages subscriptions. *topics.Service is one.
 type Subscriptions interface {
 	CreateSubscription(ctx context.Context, topic, name string, cfg topics.SubscriptionConfig, start topics.Start) (sub *record.Subscription, created bool, err error)
-	UpdateSubscription(ctx context.Context, topic, name string, patch topics.SubscriptionPatch) (*record.Subscription, error)
+	UpdateSubscriptionWith(ctx context.Context, topic, name string, patch wire.SubscriptionConfig, hooks topics.SubscriptionHooks) (*record.Subscription, error)
 	DeleteSubscription(ctx context.Context, topic, name string) error
 	Subscription(ctx context.Context, topic, name string) (*record.Subscription, error)
 	ListSubscriptions(ctx context.Context, topic, cursor string, limit int) (page []*record.Subscription, next string, err error)

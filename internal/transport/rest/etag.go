@@ -52,22 +52,3 @@ func precondition[T any](c *call, tag func(T) string) func(T) error {
 		}
 	}
 }
-
-// unmodified adds if_modified_at, unless that is 0, to the condition of a patch, which may be nil.
-func unmodified(at wire.Time, other func(*record.Topic) error) func(*record.Topic) error {
-	if at == 0 {
-		return other
-	}
-	return func(t *record.Topic) error {
-		switch {
-		case t.Modified != at.Millis():
-			return &queue.Error{
-				Kind: queue.KindConflict, Code: queue.CodeConflict, Field: wire.FieldIfModifiedAt,
-				Message: fmt.Sprintf("the topic was last modified at %s, not at %s; read it again", t.Modified, at),
-			}
-		case other != nil:
-			return other(t)
-		}
-		return nil
-	}
-}

@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -36,9 +37,9 @@ type fakes struct {
 	err error
 
 	created  topics.Config
-	patched  topics.Patch
+	patched  wire.TopicPatch
 	sub      topics.SubscriptionConfig
-	subPatch topics.SubscriptionPatch
+	subPatch wire.SubscriptionConfig
 	start    topics.Start
 
 	produced   produce.Request
@@ -107,9 +108,9 @@ func (f *fakes) Create(_ context.Context, _ string, cfg topics.Config) (topics.S
 	return f.status(), !f.exists, f.err
 }
 
-func (f *fakes) Update(_ context.Context, _ string, patch topics.Patch) (topics.Status, error) {
+func (f *fakes) UpdateIf(_ context.Context, _ string, patch wire.TopicPatch, _ func(*record.Topic) error) (topics.Status, error) {
 	f.patched = patch
-	if _, err := patch.Over(f.status().Topic.Config); err != nil {
+	if _, err := topics.PatchConfig(f.status().Topic.Config, patch); err != nil {
 		return topics.Status{}, err
 	}
 	return f.status(), f.err
@@ -147,9 +148,9 @@ func (f *fakes) CreateSubscription(_ context.Context, _, _ string, cfg topics.Su
 	return f.subscription(), !f.exists, f.err
 }
 
-func (f *fakes) UpdateSubscription(_ context.Context, _, _ string, patch topics.SubscriptionPatch) (*record.Subscription, error) {
+func (f *fakes) UpdateSubscriptionWith(_ context.Context, _, _ string, patch wire.SubscriptionConfig, _ topics.SubscriptionHooks) (*record.Subscription, error) {
 	f.subPatch = patch
-	if _, err := patch.Over(f.subscription().SubscriptionConfig); err != nil {
+	if _, err := topics.PatchSubscriptionConfig(f.subscription().SubscriptionConfig, patch); err != nil {
 		return nil, err
 	}
 	return f.subscription(), f.err

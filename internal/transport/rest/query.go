@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/transport/strictjson"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -165,8 +166,5 @@ func durationOf(seconds *float64) *time.Duration {
 	if seconds == nil {
 		return nil
 	}
-	const most = float64(math.MaxInt64 / time.Millisecond)
-	ms := max(-most, min(math.Round(*seconds*1000), most))
-	d := time.Duration(ms) * time.Millisecond
-	return &d
+	return new(amount.FromSeconds(*seconds))
 }

@@ -314,7 +314,7 @@ func TestTopicShapes(t *testing.T) {
 	}
 	a.do(t, "PATCH", "/v1/topics/orders", `{"attributes":{"team":null,"cost":"7"},"scaling":{"max_segments":2,"target_bytes_per_second":0}}`)
 	if p := a.patched; p.Attributes["team"] != nil || *p.Attributes["cost"] != "7" || len(p.Attributes) != 2 ||
-		p.MinSegments != nil || *p.MaxSegments != 2 || p.TargetMessages != nil || *p.TargetBytes != 0 {
+		p.Scaling.MinSegments != nil || *p.Scaling.MaxSegments != 2 || p.Scaling.TargetMessagesPerSecond != nil || *p.Scaling.TargetBytesPerSecond != 0 {
 		t.Errorf("%+v", p)
 	}
 	a.do(t, "GET", "/v1/topics?prefix=o&limit=1", "")

@@ -2,7 +2,6 @@ package rest
 
 import (
 	"net/http"
-	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -11,7 +10,7 @@ import (
 )
 
 func (s *server) createSubscription(c *call, in *wire.SubscriptionConfig) error {
-	config, err := subscriptionPatch(in).Over(topics.SubscriptionDefaults())
+	config, err := topics.PatchSubscriptionConfig(topics.SubscriptionDefaults(), *in)
 	if err != nil {
 		return err
 	}
@@ -27,7 +26,7 @@ func (s *server) createSubscription(c *call, in *wire.SubscriptionConfig) error 
 
 // ValidateSubscription returns an Invalid error for settings that a new subscription cannot have, whichever topics there are.
 func ValidateSubscription(in *wire.SubscriptionConfig) error {
-	_, err := subscriptionPatch(in).Over(topics.SubscriptionDefaults())
+	_, err := topics.PatchSubscriptionConfig(topics.SubscriptionDefaults(), *in)
 	if err == nil {
 		_, err = orderingOf(in.Ordering)
 	}
@@ -41,30 +40,12 @@ func (s *server) updateSubscription(c *call, in *wire.SubscriptionConfig) error 
 	case in.Ordering != nil:
 		return queue.Invalid("ordering", nil, "cannot be changed; create another subscription")
 	}
-	patch := subscriptionPatch(in)
-	patch.If = precondition(c, c.subscriptionTag)
-	sub, err := s.Subscriptions.UpdateSubscription(c.Context(), c.topic, c.subscription, patch)
+	hooks := topics.SubscriptionHooks{If: precondition(c, c.subscriptionTag)}
+	sub, err := s.Subscriptions.UpdateSubscriptionWith(c.Context(), c.topic, c.subscription, *in, hooks)
 	if err != nil {
 		return err
 	}
 	return s.writeSubscription(c, http.StatusOK, sub)
-}
-
-// subscriptionPatch converts the settings that can be changed. The use case checks their bounds.
-func subscriptionPatch(in *wire.SubscriptionConfig) topics.SubscriptionPatch {
-	out := topics.SubscriptionPatch{
-		VisibilityTimeout: durationOf(in.VisibilityTimeout), MaxDeliveries: in.MaxDeliveries,
-		DeadLetterTopic: in.DeadLetterTopic, MaxInFlight: in.MaxInFlight,
-		Filter: in.Filter, Fair: in.Fair, MaxInFlightPerKey: in.MaxInFlightPerKey,
-	}
-	if in.Backoff != nil {
-		steps := make([]time.Duration, len(*in.Backoff))
-		for i, seconds := range *in.Backoff {
-			steps[i] = *durationOf(&seconds)
-		}
-		out.Backoff = &steps
-	}
-	return out
 }
 
 func orderingOf(word *string) (record.Ordering, error) {

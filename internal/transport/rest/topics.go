@@ -22,7 +22,7 @@ func (s *server) createTopic(c *call, in *wire.TopicPatch) error {
 			return queue.Invalid("attributes."+name, nil, "must not be null")
 		}
 	}
-	config, err := topicPatch(in).Over(topics.Defaults())
+	config, err := topics.PatchConfig(topics.Defaults(), *in)
 	if err != nil {
 		return err
 	}
@@ -38,14 +38,12 @@ func (s *server) createTopic(c *call, in *wire.TopicPatch) error {
 
 // ValidateTopic returns an Invalid error for settings that a new topic cannot have.
 func ValidateTopic(in *wire.TopicPatch) error {
-	_, err := topicPatch(in).Over(topics.Defaults())
+	_, err := topics.PatchConfig(topics.Defaults(), *in)
 	return err
 }
 
 func (s *server) updateTopic(c *call, in *wire.TopicPatch) error {
-	patch := topicPatch(in)
-	patch.If = unmodified(in.IfModifiedAt, precondition(c, topicTag))
-	st, err := s.Topics.Update(c.Context(), c.topic, patch)
+	st, err := s.Topics.UpdateIf(c.Context(), c.topic, *in, precondition(c, topicTag))
 	if err != nil {
 		return err
 	}
@@ -185,20 +183,6 @@ func topicConfig(c *topics.Config) wire.TopicConfig {
 		},
 		Files: wire.Of(cmp.Or(c.Files, wire.FilesNone)), Compaction: wire.Of(cmp.Or(c.Compaction, wire.CompactionNone)),
 		TombstoneGrace: wire.Of(c.TombstoneGrace.Seconds()), CompactUnread: wire.Of(c.CompactUnread),
-	}
-}
-
-// topicPatch converts a request. The use case checks the bounds.
-func topicPatch(in *wire.TopicPatch) topics.Patch {
-	scaling, retention := deref(in.Scaling), deref(in.Retention)
-	return topics.Patch{
-		Delays: in.Delays, DefaultDelay: durationOf(in.DefaultDelay), MaxDelay: durationOf(in.MaxDelay), DefaultTTL: durationOf(in.DefaultTTL),
-		MaxMessageBytes: in.MaxMessageBytes, PartitionKey: in.PartitionKey, Attributes: in.Attributes,
-		MinSegments: scaling.MinSegments, MaxSegments: scaling.MaxSegments,
-		TargetMessages: scaling.TargetMessagesPerSecond, TargetBytes: scaling.TargetBytesPerSecond,
-		RetentionAge: durationOf(retention.Age), RetentionBytes: retention.Bytes, RetentionConsumed: durationOf(retention.Consumed),
-		Files: in.Files, Compaction: in.Compaction, TombstoneGrace: durationOf(in.TombstoneGrace), CompactUnread: in.CompactUnread,
-		DedupWindow: durationOf(in.DedupWindow),
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -17,17 +18,17 @@ import (
 const keepDeleted = time.Hour
 
 // topicPatch is what a queue with these attributes needs of a topic that has the config now; nil if nothing.
-func (set attributes) topicPatch(now *topics.Config, fifo bool) *topics.Patch {
-	p := new(topics.Patch)
+func (set attributes) topicPatch(now *topics.Config, fifo bool) *wire.TopicPatch {
+	p := new(wire.TopicPatch)
 	if !fifo || now.DefaultDelay > 0 || cmp.Or(set[attrDelay], "0") != "0" { // see queueDelay
 		p.Delays = new(record.DelaysAllowed)
 	}
 	if fifo && now.DedupWindow == 0 {
-		p.DedupWindow = new(dedupWindow)
+		p.DedupWindow = new(dedupWindow.Seconds())
 	}
-	p.MaxDelay = new(max(now.MaxDelay, seconds(maxDelaySeconds)))
+	p.MaxDelay = new(max(now.MaxDelay, seconds(maxDelaySeconds)).Seconds())
 	if n, err := strconv.Atoi(set[attrDelay]); err == nil {
-		p.DefaultDelay = new(seconds(n))
+		p.DefaultDelay = new(float64(n))
 	}
 	if n, err := strconv.ParseInt(set[attrMaxBytes], 10, 64); err == nil {
 		p.MaxMessageBytes = &n
@@ -40,9 +41,9 @@ func (set attributes) topicPatch(now *topics.Config, fifo bool) *topics.Patch {
 		if consumed >= seconds(n) {
 			consumed = 0
 		}
-		p.RetentionAge, p.RetentionConsumed = new(seconds(n)), &consumed
+		p.Retention = &wire.Retention{Age: new(float64(n)), Consumed: new(consumed.Seconds())}
 	}
-	if next, err := p.Over(*now); err == nil && reflect.DeepEqual(next, *now) {
+	if next, err := topics.PatchConfig(*now, *p); err == nil && reflect.DeepEqual(next, *now) {
 		return nil
 	}
 	return p
@@ -59,7 +60,7 @@ func editKept(c *topics.SubscriptionConfig, edit func(*record.SQSQueue) error) e
 
 // edit is editKept in the store.
 func (c *call) edit(edit func(*record.SQSQueue) error) error {
-	_, err := c.Topics.UpdateSubscription(c.ctx, c.q.name, Subscription, topics.SubscriptionPatch{
+	_, err := c.Topics.UpdateSubscriptionWith(c.ctx, c.q.name, Subscription, wire.SubscriptionConfig{}, topics.SubscriptionHooks{
 		Edit: func(config *topics.SubscriptionConfig) error { return editKept(config, edit) },
 	})
 	return err
@@ -112,12 +113,13 @@ func (a *API) configure(ctx context.Context, q sqsQueue, ch change) error {
 	if err := a.checkDeadLetterQueue(ctx, ch, q.fifo()); err != nil {
 		return err
 	}
-	patch := topics.SubscriptionPatch{Edit: func(c *topics.SubscriptionConfig) error { return ch.over(c, a.Clock.Millis()) }}
+	var patch wire.SubscriptionConfig
+	hooks := topics.SubscriptionHooks{Edit: func(c *topics.SubscriptionConfig) error { return ch.over(c, a.Clock.Millis()) }}
 	if text, ok := ch.set[attrRedrive]; ok {
 		target, _ := redriveIn(text)
 		patch.DeadLetterTopic = &target // so that it is bound anew
 	}
-	if _, err := a.Topics.UpdateSubscription(ctx, q.name, Subscription, patch); err != nil {
+	if _, err := a.Topics.UpdateSubscriptionWith(ctx, q.name, Subscription, patch, hooks); err != nil {
 		return err
 	}
 	if p := ch.set.topicPatch(&q.m.Topic.Config, q.fifo()); p != nil {

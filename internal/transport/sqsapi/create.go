@@ -11,6 +11,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -131,7 +132,7 @@ func (a *API) create(ctx context.Context, m *topics.Map, n *creation) error {
 	if m == nil {
 		config := topics.Defaults()
 		config.Attributes = map[string]string{originAttribute: Subscription}
-		config, err := set.topicPatch(&config, n.fifo).Over(config)
+		config, err := topics.PatchConfig(config, *set.topicPatch(&config, n.fifo))
 		if err == nil {
 			_, _, err = a.Topics.Create(ctx, n.name, config)
 		}
@@ -147,7 +148,7 @@ func (a *API) create(ctx context.Context, m *topics.Map, n *creation) error {
 		}
 	}
 	sub := topics.NewSubscription{Name: Subscription, Config: n.config, Start: start}
-	_, _, err := a.Topics.CreateSubscriptionWith(ctx, n.name, sub, func(now *topics.Map) *topics.Patch {
+	_, _, err := a.Topics.CreateSubscriptionWith(ctx, n.name, sub, func(now *topics.Map) *wire.TopicPatch {
 		if madeAsQueue(&now.Topic.Config) && len(now.Subscriptions) == 0 { // perhaps by another call
 			return set.topicPatch(&now.Topic.Config, n.fifo)
 		}

@@ -265,7 +265,7 @@ func TestStartBeyondWindow(t *testing.T) {
 // TestRetentionPassesReader: it goes on at the new start, though its segment and several after it are gone.
 func TestRetentionPassesReader(t *testing.T) {
 	aloneAndInGroup(t, 1, func(t *testing.T, r *rig, o client.ReaderOptions) {
-		r.must(errOf(r.Topics.Update(r.ctx, orders, topics.Patch{RetentionAge: new(time.Hour)})))
+		r.must(errOf(r.Topics.Update(r.ctx, orders, wire.TopicPatch{Retention: &wire.Retention{Age: new(time.Hour.Seconds())}})))
 		r.send(10)
 		o.Lease, o.CheckpointInterval = time.Hour, time.Hour
 		first := r.topic().Open[0].ID

@@ -7,6 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -218,7 +219,7 @@ func (r *run) pickAge() time.Duration { return halfHours(pick(r, "age in hours",
 func (r *run) changeRetention() {
 	t := r.pickTopic()
 	t.age, t.consumed = r.pickAge(), halfHours(pick(r, "hours after consumption", 0, 0, 0, 1))
-	r.must(r.Topics.Update(r.t.Context(), r.pickAlias(t), topics.Patch{RetentionAge: &t.age, RetentionConsumed: &t.consumed}))
+	r.must(r.Topics.Update(r.t.Context(), r.pickAlias(t), wire.TopicPatch{Retention: &wire.Retention{Age: new(t.age.Seconds()), Consumed: new(t.consumed.Seconds())}}))
 }
 
 // subscribe creates a subscription, or replaces one. Names repeat between topics, so that a redrive has to tell them apart.

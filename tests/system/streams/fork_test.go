@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
@@ -59,10 +60,10 @@ func TestTruncationFreesAndMovesSubscriptions(t *testing.T) {
 // retention. Then the fork's retention drops that part.
 func TestAMonthBesideAFork(t *testing.T) {
 	const day, size = 40, 4_000
-	for name, patch := range map[string]topics.Patch{
-		"age":      {RetentionAge: new(48 * time.Hour)},
-		"bytes":    {RetentionBytes: new(int64(queue.MinRetentionBytes))},
-		"consumed": {RetentionConsumed: new(time.Hour)},
+	for name, patch := range map[string]wire.TopicPatch{
+		"age":      {Retention: &wire.Retention{Age: new((48 * time.Hour).Seconds())}},
+		"bytes":    {Retention: &wire.Retention{Bytes: new(int64(queue.MinRetentionBytes))}},
+		"consumed": {Retention: &wire.Retention{Consumed: new(time.Hour.Seconds())}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, ctx := newRig(t), t.Context()
@@ -87,7 +88,7 @@ func TestAMonthBesideAFork(t *testing.T) {
 				t.Errorf("the parent has %d messages", len(left))
 			}
 			r.holds("f", first)
-			r.ok(r.Topics.Update(ctx, "f", topics.Patch{RetentionAge: new(time.Hour)}))
+			r.ok(r.Topics.Update(ctx, "f", wire.TopicPatch{Retention: &wire.Retention{Age: new(time.Hour.Seconds())}}))
 			before := r.stored()
 			r.hours(4)
 			if r.holds("f", nil); r.stored() > before-len(first) {

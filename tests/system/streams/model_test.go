@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -92,7 +93,7 @@ func (f *family) step(m *member) {
 	case n < 76:
 		m.drops = !m.drops
 		keep := map[bool]time.Duration{true: time.Minute}[m.drops]
-		f.ok(f.Topics.Update(ctx, m.name, topics.Patch{RetentionConsumed: &keep}))
+		f.ok(f.Topics.Update(ctx, m.name, wire.TopicPatch{Retention: &wire.Retention{Consumed: new(keep.Seconds())}}))
 	case n < 86:
 		got := f.drain(m.name, "steady")
 		f.same("steady of "+m.name, got, without(m.has, m.done))

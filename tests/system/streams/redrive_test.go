@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
@@ -245,7 +246,7 @@ func TestRedriveMeetsChanges(t *testing.T) {
 			r.failing("t", "s")
 		}},
 		"origin has no dead letters": {"", `done 0/0/3/0 the subscription "s"`, "", func(ctx context.Context, r *rig) {
-			r.ok(r.Topics.UpdateSubscription(ctx, "t", "s", topics.SubscriptionPatch{MaxDeliveries: new(0), DeadLetterTopic: new("")}))
+			r.ok(r.Topics.UpdateSubscription(ctx, "t", "s", wire.SubscriptionConfig{MaxDeliveries: new(0), DeadLetterTopic: new("")}))
 		}},
 		"claimed": {"", "done 2/0/1/0 a consumer", "", func(ctx context.Context, r *rig) {
 			r.ok(r.Consume.Claim(ctx, consume.ClaimRequest{Topic: "dead", Subscription: "redrive", MaxMessages: 1}))

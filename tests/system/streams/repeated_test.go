@@ -8,6 +8,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -142,7 +143,7 @@ func TestRedriveAfterASecondDeadLetterTopic(t *testing.T) {
 		sent := r.deadLetters(1)
 		r.create("second", topics.Config{})
 		use := func(name string) {
-			r.ok(r.Topics.UpdateSubscription(r.t.Context(), "t", "s", topics.SubscriptionPatch{DeadLetterTopic: &name}))
+			r.ok(r.Topics.UpdateSubscription(r.t.Context(), "t", "s", wire.SubscriptionConfig{DeadLetterTopic: &name}))
 			r.pass(time.Minute)
 		}
 		use("second")

@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
@@ -115,7 +116,7 @@ func primitives() []primitive {
 			return got.Runs[0].Err
 		}},
 		{name: "attributes", after: "a:111[l]shop f:30[] l>a", call: func(ctx context.Context, s act) error {
-			return errOf(s.Topics.Update(ctx, "l", topics.Patch{Attributes: map[string]*string{"owner": new("shop")}}))
+			return errOf(s.Topics.Update(ctx, "l", wire.TopicPatch{Attributes: map[string]*string{"owner": new("shop")}}))
 		}},
 		{name: "delete", after: "f:30[] l>a", again: queue.CodeTopicNotFound, call: func(ctx context.Context, s act) error {
 			return s.Topics.Delete(ctx, "a")

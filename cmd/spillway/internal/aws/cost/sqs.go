@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // A queue's default retention, and how long it keeps deleted messages (internal/transport/sqsapi).
@@ -47,7 +47,7 @@ func (v *world) createQueue(ctx context.Context) error {
 	if _, err := v.callSQS(ctx, v.function(), "CreateQueue", map[string]any{"QueueName": v.queueName(), "Attributes": attributes}); err != nil {
 		return err
 	}
-	if _, err := v.bare.Topics.Update(ctx, v.queueName(), topics.Patch{RetentionConsumed: new(v.retention())}); err != nil {
+	if _, err := v.bare.Topics.Update(ctx, v.queueName(), wire.TopicPatch{Retention: &wire.Retention{Consumed: new(v.retention().Seconds())}}); err != nil {
 		return err
 	}
 	var err error
