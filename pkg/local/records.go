@@ -17,6 +17,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -97,7 +98,7 @@ type remoteRecords struct {
 
 // GetAll implements dryrun.Records.
 func (r *remoteRecords) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
-	if err := record.ValidateKeys(keys); err != nil {
+	if err := driver.ValidateKeys(keys); err != nil {
 		return nil, err
 	}
 	page, err := r.fetch(ctx, recordsRequest{Keys: keys})
@@ -106,7 +107,7 @@ func (r *remoteRecords) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Ite
 
 // Query implements dryrun.Records.
 func (r *remoteRecords) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
-	if err := record.ValidateRange(q); err != nil {
+	if err := driver.ValidateRange(q); err != nil {
 		return meta.Page{}, err
 	}
 	return r.fetch(ctx, recordsRequest{Range: q})

@@ -264,7 +264,7 @@ func (r *resending) Apply(ctx context.Context, op meta.Op) (meta.Result, error) 
 	if n := len(r.sent); n > 0 && r.rng.IntN(4) == 0 {
 		_, _ = r.Store.Apply(ctx, r.sent[r.rng.IntN(n)])
 	}
-	if p, ok := op.(meta.Put); ok && err == nil && record.NoResend(op) {
+	if p, ok := op.(meta.Put); ok && err == nil && meta.NoResend(op) {
 		r.sent = append(r.sent, p)
 	}
 	return res, err

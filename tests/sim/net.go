@@ -13,6 +13,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
@@ -234,7 +235,7 @@ func (m *metaNet) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 
 // GetAll implements meta.Store.
 func (m *metaNet) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
-	if record.ValidateKeys(keys) != nil {
+	if driver.ValidateKeys(keys) != nil {
 		return m.net.world.records.GetAll(ctx, keys)
 	}
 	r := &request{inst: m.inst, name: "get all", key: keys[0].String(), kinds: one(storetimes.Many)}
@@ -261,11 +262,11 @@ func (m *metaNet) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 
 // Apply implements meta.Store.
 func (m *metaNet) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	if err := record.ValidateOp(op); err != nil {
+	if err := driver.ValidateOp(op); err != nil {
 		return meta.Result{}, err
 	}
 	r := &request{
-		inst: m.inst, name: op.Name(), key: op.Target().String(), what: tell(op), write: true, once: record.NoResend(op),
+		inst: m.inst, name: op.Name(), key: op.Target().String(), what: tell(op), write: true, once: meta.NoResend(op),
 		kinds: storetimes.OfApply(op),
 	}
 	return send(ctx, m.net, r, func(late bool) (meta.Result, error) {
@@ -292,7 +293,7 @@ func tell(op meta.Op) string {
 
 // Transact implements meta.Store.
 func (m *metaNet) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	if record.ValidateTransaction(ops) != nil {
+	if driver.ValidateTransaction(ops) != nil {
 		return m.net.world.records.Transact(ctx, ops)
 	}
 	names, keys := make([]string, len(ops)), make([]string, len(ops))
@@ -302,7 +303,7 @@ func (m *metaNet) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, e
 	kinds, _ := storetimes.OfTransact(ops)
 	r := &request{
 		inst: m.inst, write: true, what: tell(ops[0]), name: "transact (" + short(strings.Join(names, ", ")) + ")",
-		key: strings.Join(keys, ", "), kinds: kinds, once: !slices.ContainsFunc(ops, func(op meta.Op) bool { return !record.NoResend(op) }),
+		key: strings.Join(keys, ", "), kinds: kinds, once: !slices.ContainsFunc(ops, func(op meta.Op) bool { return !meta.NoResend(op) }),
 	}
 	return send(ctx, m.net, r, func(late bool) ([]meta.Result, error) {
 		m.net.world.model.cause = cause{label: r.label, inst: m.inst, late: late, revived: late && r.again && r.err != nil}

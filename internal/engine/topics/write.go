@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -74,7 +73,7 @@ func (s *Service) putAll(ctx context.Context, ops []meta.Op) error {
 		if rerr == nil && isOwn(ops[0], &item) {
 			return nil
 		}
-		if rerr != nil && !queue.Is(rerr, queue.KindNotFound) || record.NoResend(ops[0]) {
+		if rerr != nil && !queue.Is(rerr, queue.KindNotFound) || meta.NoResend(ops[0]) {
 			return err
 		}
 	}

@@ -24,7 +24,7 @@ func (s *Service) Events(ctx context.Context, topic, cursor string, limit int) (
 	}
 	q := meta.Range{PK: record.EventPK, Reverse: true}
 	if cursor != "" {
-		if err := queue.ValidateToken("cursor", cursor, record.MaxSKBytes); err != nil {
+		if err := queue.ValidateToken("cursor", cursor, meta.MaxSKBytes); err != nil {
 			return nil, "", queue.Invalid("cursor", nil, "is not one that a listing gave")
 		}
 		q.To = cursor

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 )
 
 // metaStore implements meta.Store.
@@ -27,7 +27,7 @@ func (s *metaStore) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 
 // GetAll implements meta.Store.
 func (s *metaStore) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
-	if record.ValidateKeys(keys) != nil {
+	if driver.ValidateKeys(keys) != nil {
 		return s.inner.GetAll(ctx, keys)
 	}
 	return run(ctx, s.plan, &Call{Op: "get all", Key: keys[0].String()}, func(ctx context.Context) ([]meta.Item, error) {
@@ -43,7 +43,7 @@ func (s *metaStore) Query(ctx context.Context, q meta.Range) (meta.Page, error) 
 
 // Apply implements meta.Store.
 func (s *metaStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	if record.ValidateOp(op) != nil {
+	if driver.ValidateOp(op) != nil {
 		return s.inner.Apply(ctx, op)
 	}
 	c := &Call{Op: op.Name(), Key: op.Target().String(), Write: true}
@@ -52,7 +52,7 @@ func (s *metaStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) 
 
 // Transact implements meta.Store.
 func (s *metaStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	if record.ValidateTransaction(ops) != nil {
+	if driver.ValidateTransaction(ops) != nil {
 		return s.inner.Transact(ctx, ops)
 	}
 	c := &Call{Write: true}

@@ -21,7 +21,7 @@ func TestTrace(t *testing.T) {
 	_, _ = s.Get(t.Context(), record.NameKey("b"))
 	want := []string{
 		`step 1 put name n a: NO FAULT: ok`,
-		`step 2 put name n a: FAIL AFTER: put name "n a": outcome unknown: injected at step 2: fail after (the store said: put name "n a" refused: exists)`,
+		`step 2 put name n a: FAIL AFTER: put name "n a": outcome unknown: injected at step 2: fail after (the store said: put name "n a": condition failed: exists)`,
 		`step 3 get n b: `,
 		`0 calls by the dead process, 0 still on their way`,
 	}

@@ -8,6 +8,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -209,7 +210,7 @@ func (b *batch) judge(r *request) {
 			return err
 		})
 		if err != nil {
-			r.results, r.err = nil, record.WithIndex(err, i)
+			r.results, r.err = nil, driver.WithIndex(err, i)
 			return
 		}
 		r.results[i] = res
@@ -243,13 +244,13 @@ func (b *batch) judgeOp(op meta.Op) (meta.Result, error) {
 }
 
 // carry is meta.Evaluate, but returns an error if the op panics: one caller's bug must not stop the committer.
-func (b *batch) carry(op meta.Op, cur *meta.Item, buf []byte) (e record.Effect, err error) {
+func (b *batch) carry(op meta.Op, cur *meta.Item, buf []byte) (e driver.Effect, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = &queue.Error{Op: op.Name(), Kind: queue.KindInternal, Message: fmt.Sprintf("the op panicked: %v", p)}
 		}
 	}()
-	return b.tails.Evaluate(op, cur, buf)
+	return driver.Evaluate(op, cur, buf, b.tails)
 }
 
 // judgePayload puts the payload if its id is new, and else keeps the one there is.

@@ -8,6 +8,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -18,7 +19,7 @@ const maxPageBytes = 4 << 20
 // Get implements meta.Store.
 func (s *Store) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 	const op = "get record"
-	if err := record.ValidateKey(key); err != nil {
+	if err := driver.ValidateKey(key); err != nil {
 		return meta.Item{}, err
 	}
 	if err := meta.Canceled(ctx, op); err != nil {
@@ -52,7 +53,7 @@ func (s *Store) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 // GetAll implements meta.Store.
 func (s *Store) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
 	const op = "get records"
-	if err := record.ValidateKeys(keys); err != nil {
+	if err := driver.ValidateKeys(keys); err != nil {
 		return nil, err
 	}
 	if err := meta.Canceled(ctx, op); err != nil {
@@ -81,7 +82,7 @@ func (s *Store) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error
 // Query implements meta.Store. A page ends early once it holds 4 MB.
 func (s *Store) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 	const op = "query records"
-	if err := record.ValidateRange(q); err != nil {
+	if err := driver.ValidateRange(q); err != nil {
 		return meta.Page{}, err
 	}
 	if err := meta.Canceled(ctx, op); err != nil {

@@ -10,7 +10,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -174,7 +174,7 @@ func errClosed() error {
 
 // Apply implements meta.Store.
 func (s *Store) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	if err := record.ValidateOp(op); err != nil {
+	if err := driver.ValidateOp(op); err != nil {
 		return meta.Result{}, err
 	}
 	r := newRequest([]meta.Op{op})
@@ -186,7 +186,7 @@ func (s *Store) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 
 // Transact implements meta.Store.
 func (s *Store) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	if err := record.ValidateTransaction(ops); err != nil {
+	if err := driver.ValidateTransaction(ops); err != nil {
 		return nil, err
 	}
 	r := newRequest(ops)

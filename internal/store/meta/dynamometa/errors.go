@@ -13,6 +13,7 @@ import (
 	"github.com/aws/smithy-go"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -82,8 +83,12 @@ func (c *call) fail(ctx context.Context, err error) error {
 	return &queue.Error{Op: c.op, Subject: c.subject, Kind: kind, Message: message, Err: err}
 }
 
-// unknown is the error for a condition that failed, perhaps because of an earlier attempt.
+// unknown returns the error for a resent request that found the record changed, perhaps by its own first copy. The
+// cause is kept as text only, so that the error does not unwrap to a *meta.ConditionFailed.
 func (c *call) unknown(err error) error {
+	if _, failed := meta.AsConditionFailed(err); failed {
+		err = errors.New(err.Error())
+	}
 	return &queue.Error{
 		Op: c.op, Subject: c.subject, Kind: queue.KindOutcomeUnknown, Err: err,
 		Message: "a retry found the record changed, perhaps by the attempt whose response was lost",

@@ -8,7 +8,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -25,7 +25,7 @@ func (s *Store) GetAll(ctx context.Context, keys []meta.Key) (_ []meta.Item, err
 	const op = "get records"
 	ctx, end := queue.StoreOperation(ctx, 0)
 	defer end(&err)
-	if err := record.ValidateKeys(keys); err != nil {
+	if err := driver.ValidateKeys(keys); err != nil {
 		return nil, err
 	}
 	place := make(map[meta.Key]int, len(keys))

@@ -13,7 +13,7 @@ import (
 // state gives op as a write. cur is its record as it was read and op.Change has accepted it. It is nil where nothing
 // was read; state then gives nil if op cannot do without.
 func state(op meta.Op, cur *stored) (*write, error) {
-	w := &write{key: op.Target(), single: record.NoResend(op)}
+	w := &write{key: op.Target(), single: meta.NoResend(op)}
 	switch op := op.(type) {
 	case record.Append, record.Seal, record.Touch, record.Truncate, record.RaiseFenceEpoch, record.MarkAwake:
 		w.expr, w.want = headPlan(op, headIn(cur)), types.ReturnValueAllNew
@@ -75,7 +75,7 @@ func seenBy(t record.Trim) *record.Head {
 
 // wholeWrite states an op that needs to know no more of its record than its condition, and what it answers with.
 func wholeWrite(op meta.Op) (*write, error) {
-	w := &write{key: op.Target(), expr: &expr{}, single: record.NoResend(op)}
+	w := &write{key: op.Target(), expr: &expr{}, single: meta.NoResend(op)}
 	var item *meta.Item
 	cond := meta.Absent()
 	switch op := op.(type) {

@@ -9,7 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -19,7 +19,7 @@ func (s *Store) Query(ctx context.Context, q meta.Range) (_ meta.Page, err error
 	const op = "query records"
 	ctx, end := queue.StoreOperation(ctx, 0)
 	defer end(&err)
-	if err := record.ValidateRange(q); err != nil {
+	if err := driver.ValidateRange(q); err != nil {
 		return meta.Page{}, err
 	}
 	if err := meta.Canceled(ctx, op); err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -94,7 +95,7 @@ func (s *Store) wrote(c ...types.ConsumedCapacity) {
 func (s *Store) Get(ctx context.Context, key meta.Key) (_ meta.Item, err error) {
 	ctx, end := queue.StoreOperation(ctx, 0)
 	defer end(&err)
-	if err := record.ValidateKey(key); err != nil {
+	if err := driver.ValidateKey(key); err != nil {
 		return meta.Item{}, err
 	}
 	if err := meta.Canceled(ctx, "get record"); err != nil {
@@ -128,7 +129,7 @@ func (s *Store) get(ctx context.Context, op string, key meta.Key) (stored, error
 func (s *Store) Apply(ctx context.Context, op meta.Op) (_ meta.Result, err error) {
 	ctx, end := queue.StoreOperation(ctx, 0)
 	defer end(&err)
-	if err := record.ValidateOp(op); err != nil {
+	if err := driver.ValidateOp(op); err != nil {
 		return meta.Result{}, err
 	}
 	if err := meta.Canceled(ctx, op.Name()); err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -21,7 +22,7 @@ import (
 func (s *Store) Transact(ctx context.Context, ops []meta.Op) (_ []meta.Result, err error) {
 	ctx, end := queue.StoreOperation(ctx, 0)
 	defer end(&err)
-	if err := record.ValidateTransaction(ops); err != nil {
+	if err := driver.ValidateTransaction(ops); err != nil {
 		return nil, err
 	}
 	for _, op := range ops {
@@ -139,10 +140,10 @@ func (t *transaction) firstRefusal(ctx context.Context, i int, refusal error) er
 			return err
 		}
 		if _, _, err := op.Change(cur.item); err != nil {
-			return record.WithIndex(err, j)
+			return driver.WithIndex(err, j)
 		}
 	}
-	return record.WithIndex(refusal, i)
+	return driver.WithIndex(refusal, i)
 }
 
 // state makes the items of all ops, and the results as far as they are known before.
@@ -255,7 +256,7 @@ func (t *transaction) canceled(ctx context.Context, reasons []types.Cancellation
 				return err
 			}
 			if found[i], err = t.store.judge(ctx, op, got); err != nil {
-				return record.WithIndex(err, i)
+				return driver.WithIndex(err, i)
 			}
 			again = true
 		case "TransactionConflict":

@@ -19,6 +19,7 @@ import (
 	"sync"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -59,7 +60,7 @@ func New(reporter Reporter) *Store {
 
 // Get implements meta.Store.
 func (s *Store) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
-	if err := first(record.ValidateKey(key), meta.Canceled(ctx, "get record")); err != nil {
+	if err := first(driver.ValidateKey(key), meta.Canceled(ctx, "get record")); err != nil {
 		return meta.Item{}, err
 	}
 	s.mu.RLock()
@@ -72,7 +73,7 @@ func (s *Store) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 
 // GetAll implements meta.Store.
 func (s *Store) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
-	if err := first(record.ValidateKeys(keys), meta.Canceled(ctx, "get records")); err != nil {
+	if err := first(driver.ValidateKeys(keys), meta.Canceled(ctx, "get records")); err != nil {
 		return nil, err
 	}
 	out := make([]meta.Item, len(keys))
@@ -88,7 +89,7 @@ func (s *Store) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error
 
 // Query implements meta.Store. A page ends early once it holds 1 MB.
 func (s *Store) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
-	if err := first(record.ValidateRange(q), meta.Canceled(ctx, "query records")); err != nil {
+	if err := first(driver.ValidateRange(q), meta.Canceled(ctx, "query records")); err != nil {
 		return meta.Page{}, err
 	}
 	s.mu.RLock()
@@ -124,7 +125,7 @@ func (s *Store) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 
 // Apply implements meta.Store.
 func (s *Store) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	if err := record.ValidateOp(op); err != nil {
+	if err := driver.ValidateOp(op); err != nil {
 		return meta.Result{}, err
 	}
 	if err := meta.Canceled(ctx, op.Name()); err != nil {
@@ -139,7 +140,7 @@ func (s *Store) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 
 // Transact implements meta.Store.
 func (s *Store) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	if err := first(record.ValidateTransaction(ops), meta.Canceled(ctx, "transact")); err != nil {
+	if err := first(driver.ValidateTransaction(ops), meta.Canceled(ctx, "transact")); err != nil {
 		return nil, err
 	}
 	return s.change(ops)
@@ -159,7 +160,7 @@ func (s *Store) change(ops []meta.Op) ([]meta.Result, error) {
 	for i, op := range ops {
 		res, ws, err := s.judge(op)
 		if err != nil {
-			return nil, record.WithIndex(err, i)
+			return nil, driver.WithIndex(err, i)
 		}
 		results[i] = res
 		writes = append(writes, ws...)
@@ -197,7 +198,7 @@ func (s *Store) judge(op meta.Op) (meta.Result, []write, error) {
 			return meta.Result{}, nil, s.violation(key, "a holder of the record has changed it")
 		}
 	}
-	effect, err := record.Evaluate(op, cur, nil)
+	effect, err := driver.Evaluate(op, cur, nil, nil)
 	if err != nil {
 		return meta.Result{}, nil, err
 	}

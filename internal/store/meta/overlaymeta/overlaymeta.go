@@ -15,6 +15,7 @@ import (
 	"sync"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
@@ -131,7 +132,7 @@ func (s *Store) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 
 // Transact implements meta.Store.
 func (s *Store) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	if err := record.ValidateTransaction(ops); err != nil {
+	if err := driver.ValidateTransaction(ops); err != nil {
 		return nil, err
 	}
 	keys := make([]meta.Key, len(ops))
@@ -147,7 +148,7 @@ func (s *Store) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, err
 	results, frames := make([]meta.Result, len(ops)), make(map[meta.Key][]byte)
 	for i, op := range ops {
 		if results[i], err = evaluate(op, found[i], frames); err != nil {
-			return nil, record.WithIndex(err, i)
+			return nil, driver.WithIndex(err, i)
 		}
 	}
 	return results, s.commit(frames)
@@ -159,7 +160,7 @@ func evaluate(op meta.Op, found meta.Item, frames map[meta.Key][]byte) (meta.Res
 	if found.Record != nil {
 		current = &found
 	}
-	effect, err := record.Evaluate(op, current, nil)
+	effect, err := driver.Evaluate(op, current, nil, nil)
 	if err != nil {
 		return meta.Result{}, err
 	}

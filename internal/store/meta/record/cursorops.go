@@ -87,9 +87,9 @@ func (u ClaimUpdate) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
 	return next, meta.Result{Item: *next, Before: c}, nil
 }
 
-// validate refuses an update that would lose a message or deliver it twice: what it replaces and what it adds must be the
+// Validate refuses an update that would lose a message or deliver it twice: what it replaces and what it adds must be the
 // same offsets.
-func (u ClaimUpdate) validate() error {
+func (u ClaimUpdate) Validate() error {
 	if u.From > u.To || u.To > queue.MaxOffset {
 		return queue.Invalid("claim", nil, "[%d,%d) is no range of offsets", u.From, u.To)
 	}
@@ -236,8 +236,8 @@ func (s AckUpdate) named() []OffsetRange {
 	return all
 }
 
-// validate refuses ranges that run backwards, and a reason that is too long to keep.
-func (s AckUpdate) validate() error {
+// Validate refuses ranges that run backwards, and a reason that is too long to keep.
+func (s AckUpdate) Validate() error {
 	if slices.ContainsFunc(s.named(), func(r OffsetRange) bool { return r.Lo > r.Hi }) {
 		return queue.Invalid("ack", nil, "has a range that runs backwards")
 	}

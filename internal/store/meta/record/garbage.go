@@ -234,20 +234,3 @@ func (t *Tombstone) Kind() meta.Kind { return meta.KindTombstone }
 
 // ExpiresAt implements Expiring.
 func (t *Tombstone) ExpiresAt() queue.Millis { return t.Expires }
-
-// Progress is how far a sweep has come that takes several runs.
-type Progress struct {
-	Name string `json:"name"`
-	// After is where to continue; Again when to start over.
-	After string       `json:"after,omitempty"`
-	Again queue.Millis `json:"again,omitempty"`
-}
-
-// ProgressKey is the key of a sweep's progress.
-func ProgressKey(name string) meta.Key { return meta.Key{ProgressPK, name} }
-
-// Key implements Record.
-func (p *Progress) Key() meta.Key { return ProgressKey(p.Name) }
-
-// Kind implements Record.
-func (p *Progress) Kind() meta.Kind { return meta.KindProgress }

@@ -65,6 +65,14 @@ func (g RaiseFenceEpoch) Target() meta.Key { return HeadKey(g.Segment) }
 // Name implements Op.
 func (g RaiseFenceEpoch) Name() string { return "raise gate" }
 
+// Validate rejects a fence epoch of 0.
+func (g RaiseFenceEpoch) Validate() error {
+	if g.FenceEpoch == 0 {
+		return queue.Invalid("fence epoch", nil, "is 0")
+	}
+	return nil
+}
+
 // Change implements Op.
 func (g RaiseFenceEpoch) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
 	h, err := headOf(g, cur)

@@ -236,8 +236,12 @@ func (a Append) check(h *Head) meta.Reason {
 	return 0
 }
 
-// validate checks what does not depend on the head.
-func (a Append) validate() error {
+// NoResend reports whether the append has no producer. The head could not recognize a late duplicate of such an append
+// once its refs have been rolled.
+func (a Append) NoResend() bool { return a.Producer == nil }
+
+// Validate checks what does not depend on the head.
+func (a Append) Validate() error {
 	if n := len(a.Refs); n == 0 && a.Producer == nil || n > queue.MaxAppendRefs {
 		return queue.Invalid("refs", queue.MaxAppendRefs, "has %d, not 1 to %d (or none, to fence a producer's sequence)", n, queue.MaxAppendRefs)
 	}
@@ -256,13 +260,10 @@ func (a Append) validate() error {
 			return err
 		}
 	}
-	switch {
-	case a.Payload == nil:
-		return nil
-	case a.Payload.ID == "":
+	if a.Payload != nil && a.Payload.ID == "" {
 		return queue.Invalid("payload", nil, "has no id")
 	}
-	return ValidateKey(a.Payload.Key())
+	return nil
 }
 
 func headOf(op meta.Op, cur *meta.Item) (*Head, error) {
@@ -304,6 +305,14 @@ func (t Trim) Target() meta.Key { return HeadKey(t.Segment) }
 
 // Name implements Op.
 func (t Trim) Name() string { return "trim" }
+
+// Validate checks the range of Count.
+func (t Trim) Validate() error {
+	if t.Count < 0 || t.Count > queue.MaxTailRefs {
+		return queue.Invalid("count", queue.MaxTailRefs, "must be 0 to %d, not %d", queue.MaxTailRefs, t.Count)
+	}
+	return nil
+}
 
 // Change implements Op.
 func (t Trim) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {

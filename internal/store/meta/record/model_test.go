@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -176,7 +177,7 @@ func TestCursorAgainstModel(t *testing.T) {
 			} else {
 				op, holds = m.settle(t, c)
 			}
-			if err := record.ValidateOp(op); err != nil {
+			if err := driver.ValidateOp(op); err != nil {
 				t.Fatal(err)
 			}
 			next, _, err := op.Change(item)

@@ -28,10 +28,6 @@ type Name struct {
 // NamespacePK is the partition of all names.
 const NamespacePK = "n"
 
-// Renames names the Progress that each rename puts. Who lists all names may miss a topic that is renamed meanwhile, unless
-// this record keeps its version.
-const Renames = "renames"
-
 // NameKey is the key of a name.
 func NameKey(name string) meta.Key { return meta.Key{NamespacePK, name} }
 

@@ -41,9 +41,6 @@ func PutRemoval(r *Removal, ids *queue.IDs) meta.Put {
 	return meta.Put{Record: r, Version: meta.NewVersion(ids)}
 }
 
-// ProgressPK is the partition of all progress.
-const ProgressPK = "w/progress"
-
 // Waiting gives a ref for each range of messages that still wait in the entry, in order. Their times and lengths are those of
 // the whole entry.
 func (d *Delayed) Waiting() []Ref {

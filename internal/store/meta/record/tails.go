@@ -1,6 +1,10 @@
 package record
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+)
 
 // Tails lets the appends of one group commit share the refs of a head, which each would otherwise copy and encode. Heads stay
 // immutable, as each sees only its own part of an array. The key is the array's first element. Nil shares nothing.
@@ -12,6 +16,17 @@ type sharedTail struct {
 	encoded []byte
 	done    int
 }
+
+// Change is op.Change, except that an Append shares its tail through t.
+func (t Tails) Change(op meta.Op, cur *meta.Item) (*meta.Item, meta.Result, error) {
+	if a, ok := op.(Append); ok {
+		return a.change(cur, t)
+	}
+	return op.Change(cur)
+}
+
+// Encode is like the function Encode, but reuses the refs that t has already encoded.
+func (t Tails) Encode(dst []byte, item *meta.Item) ([]byte, error) { return encode(dst, item, t) }
 
 // join is a tail with more refs.
 func (t Tails) join(tail, more []Ref) []Ref {

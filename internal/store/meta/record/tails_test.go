@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -15,15 +16,15 @@ import (
 func TestSharedTailsChangeNothing(t *testing.T) {
 	for seed := range uint64(50) {
 		rng, tails := rand.New(rand.NewPCG(seed, 1)), make(record.Tails)
-		made := []record.Effect{{Item: &meta.Item{Record: &record.Head{Segment: "s", Range: queue.Ring()}}}}
+		made := []driver.Effect{{Item: &meta.Item{Record: &record.Head{Segment: "s", Range: queue.Ring()}}}}
 		for n := range 40 {
 			cur := made[max(0, n-rng.IntN(6)/5*rng.IntN(5))].Item
 			var op meta.Op = record.Append{Segment: "s", Refs: []record.Ref{{Kind: record.RefBatch, ID: record.RefID{byte(n)}, Object: strconv.Itoa(n), Count: 1}}}
 			if rng.IntN(5) == 0 {
 				op = meta.Put{Record: cur.Record, Version: 2}
 			}
-			want, _ := record.Evaluate(op, cur, nil)
-			got, err := tails.Evaluate(op, cur, nil)
+			want, _ := driver.Evaluate(op, cur, nil, nil)
+			got, err := driver.Evaluate(op, cur, nil, tails)
 			if err != nil || !bytes.Equal(got.Frame, want.Frame) {
 				t.Fatalf("seed %d, step %d: another frame, or %v", seed, n, err)
 			}

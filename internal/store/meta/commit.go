@@ -1,0 +1,202 @@
+package meta
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// maxAttempts bounds the writes of one Commit or Update.
+const maxAttempts = 16
+
+// Commit writes ops atomically, and resolves an unknown outcome where it can. It makes one store call if nothing fails.
+//
+// The first op should be a Put: after an unknown outcome, Commit reads that record, and the put's version proves that
+// the write took effect. If the version is not there, Commit sends the same ops again, provided that the put's
+// condition lets only one of the copies succeed.
+//
+// Commit returns a *ConditionFailed only if no attempt took or will take effect. It returns KindOutcomeUnknown if one
+// may have, for example when another writer has replaced the record since.
+func Commit(ctx context.Context, s Store, ops ...Op) error {
+	err := send(ctx, s, ops)
+	if !queue.Is(err, queue.KindOutcomeUnknown) {
+		return err
+	}
+	put, ok := ops[0].(Put)
+	if !ok {
+		return err
+	}
+	for attempt := 1; ; attempt++ {
+		current, readErr := find(ctx, s, put.Target())
+		switch {
+		case readErr != nil:
+			return err
+		case put.wrote(current):
+			return nil
+		case attempt == maxAttempts || !put.canResend(current):
+			return err
+		}
+		resendErr := send(ctx, s, ops)
+		failed, isFailed := AsConditionFailed(resendErr)
+		switch {
+		case resendErr == nil, isFailed && failed.Index == 0 && put.wrote(failed.Current):
+			return nil
+		case !queue.Is(resendErr, queue.KindOutcomeUnknown):
+			return err // the resend changed nothing, but the first attempt may have, or may still arrive
+		}
+	}
+}
+
+// Resolve settles err, the error of a write that included put. If the outcome is unknown, Resolve reads the record and
+// returns nil if it has the put's version. In all other cases it returns err. Unlike Commit, it never writes.
+func Resolve(ctx context.Context, s Store, put Put, err error) error {
+	if !queue.Is(err, queue.KindOutcomeUnknown) {
+		return err
+	}
+	if current, readErr := find(ctx, s, put.Target()); readErr == nil && put.wrote(current) {
+		return nil
+	}
+	return err
+}
+
+// Update changes an existing record by compare-and-swap, and returns the record after the change. The ops of with go
+// into the same transaction. It returns KindNotFound if the record does not exist; see UpdateWith for the rest.
+func Update[T Record](ctx context.Context, s Store, ids *queue.IDs, key Key, change func(old T) (T, error), with ...Op) (T, error) {
+	return UpdateWith(ctx, s, ids, key, func(old T) (T, []Op, error) {
+		if isNil(old) {
+			return old, nil, NotFound(key)
+		}
+		next, err := change(old)
+		return next, with, err
+	})
+}
+
+// UpdateWith creates, changes or deletes a record by compare-and-swap, and returns the record after the change. It makes
+// one read and at most one write if nothing fails.
+//
+// change receives the stored record, or nil if there is none, and must not modify it. It returns the new record, nil to
+// delete the record, or old to write nothing. The ops that it returns go into the same transaction.
+//
+// After a failed condition or an unknown outcome, UpdateWith waits as Retry does and reads the record again. It
+// recognizes its own write by the version. If another writer has replaced that version already, change is called on a
+// record that may include its own earlier result, so change must be idempotent.
+//
+// Errors: those of change and of the store, passed through queue.Unsure if an attempt may have taken effect;
+// KindConflict or KindOutcomeUnknown when the attempts are exhausted.
+func UpdateWith[T Record](
+	ctx context.Context, s Store, ids *queue.IDs, key Key, change func(old T) (next T, with []Op, err error),
+) (T, error) {
+	var (
+		result T
+		// unconfirmed holds the records of the attempts with an unknown outcome, by version.
+		unconfirmed = map[Version]T{}
+		// unknownErr is the error of the last attempt with an unknown outcome.
+		unknownErr error
+	)
+	err := Retry(ctx, ids, key.String(), maxAttempts, func() error {
+		old, version, err := Fetch[T](ctx, s, key)
+		if err != nil && !queue.Is(err, queue.KindNotFound) {
+			return err
+		}
+		if own, ok := unconfirmed[version]; ok {
+			result = own
+			return nil
+		}
+		next, with, err := change(old)
+		if result = next; err != nil || Record(next) == Record(old) {
+			return err
+		}
+		op := replacement(ids, key, old, version, next)
+		err = send(ctx, s, append([]Op{op}, with...))
+		if !queue.Is(err, queue.KindOutcomeUnknown) {
+			return err
+		}
+		if put, ok := op.(Put); ok {
+			unconfirmed[put.Version] = next
+		}
+		unknownErr = err
+		return ErrStale
+	})
+	var none T
+	switch {
+	case err == nil:
+		return result, nil
+	case unknownErr != nil && errors.Is(err, errExhausted):
+		return none, unknownErr
+	}
+	return none, queue.Unsure(err, unknownErr != nil)
+}
+
+// replacement returns the op that replaces old, which was read at version, by next. One of the two may be nil.
+func replacement[T Record](ids *queue.IDs, key Key, old T, version Version, next T) Op {
+	switch {
+	case isNil(next):
+		return Delete{Key: key, If: At(version), Kind: old.Kind()}
+	case isNil(old):
+		return Put{Record: next, If: Absent(), Version: NewVersion(ids)}
+	}
+	return Put{Record: next, If: At(version), Version: NewVersion(ids)}
+}
+
+// ErrStale makes Retry start another attempt. An attempt returns it when what it has read is inconsistent or outdated.
+var ErrStale = errors.New("the records changed while they were read")
+
+var errExhausted = errors.New("too many attempts")
+
+// Retry calls attempt until it returns something other than a *ConditionFailed or ErrStale, at most attempts times.
+// Between attempts it waits for a random time that grows from about 5 ms to about 250 ms.
+//
+// It returns KindConflict, without a *ConditionFailed, when the attempts are exhausted, and KindCanceled if ctx ends
+// during a wait. subject names the contended record or topic in the error.
+func Retry(ctx context.Context, ids *queue.IDs, subject string, attempts int, attempt func() error) error {
+	backoff := queue.Backoff{First: 5 * time.Millisecond, Last: 250 * time.Millisecond}
+	for n := range attempts {
+		if n > 0 && backoff.Wait(ctx, n-1, ids.Jitter) != nil {
+			return Canceled(ctx, "update")
+		}
+		err := attempt()
+		if _, failed := AsConditionFailed(err); !failed && !errors.Is(err, ErrStale) {
+			return err
+		}
+	}
+	return &queue.Error{
+		Op: "update", Subject: subject, Kind: queue.KindConflict, Err: errExhausted,
+		Message: "it is being changed by other calls; try again",
+	}
+}
+
+// send writes a single op with Apply, because a transaction costs twice as much in DynamoDB.
+func send(ctx context.Context, s Store, ops []Op) (err error) {
+	if len(ops) == 1 {
+		_, err = s.Apply(ctx, ops[0])
+	} else {
+		_, err = s.Transact(ctx, ops)
+	}
+	return err
+}
+
+// find returns the item under key, or nil if there is none.
+func find(ctx context.Context, s Store, key Key) (*Item, error) {
+	item, err := s.Get(ctx, key)
+	if queue.Is(err, queue.KindNotFound) {
+		return nil, nil
+	}
+	return &item, err
+}
+
+// wrote reports whether this put wrote item, which may be nil.
+func (p Put) wrote(item *Item) bool { return item != nil && item.Version == p.Version }
+
+// canResend reports whether a second copy of the put can still succeed on current, and would then make the first one
+// fail.
+func (p Put) canResend(current *Item) bool {
+	_, holds := p.If.Holds(current)
+	return holds && (p.If.kind == condAbsent || p.If.kind == condVersion) && !NoResend(p)
+}
+
+func isNil[T Record](r T) bool {
+	var none T
+	return Record(r) == Record(none)
+}

@@ -1,0 +1,96 @@
+package meta
+
+import (
+	"context"
+	"iter"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Listener is notified of the writes to an observed store. Its functions run on the writer's goroutine, so they delay
+// the write's caller and must be safe for concurrent use. Either may be nil.
+type Listener struct {
+	// BeforeWrite is called before the write is sent to the store.
+	BeforeWrite func(ctx context.Context, w Write)
+	// AfterWrite is called when the store has returned, whatever the outcome.
+	AfterWrite func(w Write)
+}
+
+// Write describes one call of Apply or Transact to a Listener.
+type Write struct {
+	// Err is the error that the store returned. It is nil before the write.
+	Err error
+
+	// An Apply sets op and result, a Transact ops and results. A slice for the single op would escape to the heap.
+	op      Op
+	result  Result
+	ops     []Op
+	results []Result
+}
+
+// Ops iterates over the write's ops and their results. The results are zero unless the write has succeeded.
+func (w Write) Ops() iter.Seq2[Op, Result] {
+	return func(yield func(Op, Result) bool) {
+		if w.op != nil {
+			yield(w.op, w.result)
+			return
+		}
+		for i, op := range w.ops {
+			var res Result
+			if i < len(w.results) {
+				res = w.results[i]
+			}
+			if !yield(op, res) {
+				return
+			}
+		}
+	}
+}
+
+// MayHaveCommitted reports whether the write succeeded or has an unknown outcome.
+func (w Write) MayHaveCommitted() bool {
+	return w.Err == nil || queue.Is(w.Err, queue.KindOutcomeUnknown)
+}
+
+// Observe returns a store that notifies listeners, in order, of every write made through it. It allocates nothing per
+// write.
+func Observe(s Store, listeners ...Listener) Store { return &observed{s, listeners} }
+
+type observed struct {
+	Store
+	listeners []Listener
+}
+
+// Apply implements Store.
+func (o *observed) Apply(ctx context.Context, op Op) (Result, error) {
+	w := Write{op: op}
+	o.before(ctx, w)
+	w.result, w.Err = o.Store.Apply(ctx, op)
+	o.after(w)
+	return w.result, w.Err
+}
+
+// Transact implements Store.
+func (o *observed) Transact(ctx context.Context, ops []Op) ([]Result, error) {
+	w := Write{ops: ops}
+	o.before(ctx, w)
+	w.results, w.Err = o.Store.Transact(ctx, ops)
+	o.after(w)
+	return w.results, w.Err
+}
+
+func (o *observed) before(ctx context.Context, w Write) {
+	for _, l := range o.listeners {
+		if l.BeforeWrite != nil {
+			l.BeforeWrite(ctx, w)
+		}
+	}
+}
+
+func (o *observed) after(w Write) {
+	for _, l := range o.listeners {
+		if l.AfterWrite != nil {
+			l.AfterWrite(w)
+		}
+	}
+}

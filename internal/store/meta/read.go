@@ -1,0 +1,139 @@
+package meta
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"slices"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Fetch reads the record under key and returns it with its version. It returns KindNotFound if the record does not
+// exist, and KindCorrupt if its type is not T.
+func Fetch[T Record](ctx context.Context, s Store, key Key) (T, Version, error) {
+	var none T
+	item, err := s.Get(ctx, key)
+	if err != nil {
+		return none, 0, err
+	}
+	rec, ok := item.Record.(T)
+	if !ok {
+		return none, 0, &queue.Error{
+			Op: "load record", Subject: key.String(), Kind: queue.KindCorrupt, Message: "the key holds a record of another kind",
+		}
+	}
+	return rec, item.Version, nil
+}
+
+// GetEach reads one record for each element, with as many calls of Store.GetAll as it takes.
+func GetEach[T any](ctx context.Context, s Store, elements []T, key func(T) Key) ([]Item, error) {
+	out := make([]Item, 0, len(elements))
+	for chunk := range slices.Chunk(elements, MaxGetKeys) {
+		keys := make([]Key, len(chunk))
+		for i, element := range chunk {
+			keys[i] = key(element)
+		}
+		items, err := s.GetAll(ctx, keys)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, items...)
+	}
+	return out, nil
+}
+
+// Items iterates over the items of a range, and queries each page only when it is needed. q.Limit is the page size; 0
+// means MaxQueryLimit. The iteration ends after an error.
+func Items(ctx context.Context, s Store, q Range) iter.Seq2[*Item, error] {
+	q.Limit = cmp.Or(q.Limit, MaxQueryLimit)
+	return func(yield func(*Item, error) bool) {
+		for {
+			page, err := s.Query(ctx, q)
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			for i := range page.Items {
+				if !yield(&page.Items[i], nil) {
+					return
+				}
+			}
+			if !page.More || len(page.Items) == 0 {
+				return
+			}
+			if last := page.Items[len(page.Items)-1].Record.Key().SK; q.Reverse {
+				q.To = last
+			} else {
+				q.From = After(last)
+			}
+		}
+	}
+}
+
+// Records is like Items, but yields only the records of type T.
+func Records[T Record](ctx context.Context, s Store, q Range) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		for item, err := range Items(ctx, s, q) {
+			if err != nil {
+				var none T
+				yield(none, err)
+				return
+			}
+			if r, ok := item.Record.(T); ok && !yield(r, nil) {
+				return
+			}
+		}
+	}
+}
+
+// ScanAll iterates over all records of a store. The iteration ends after an error.
+func ScanAll(ctx context.Context, s Scanner) iter.Seq2[*Scanned, error] {
+	return func(yield func(*Scanned, error) bool) {
+		var after Key
+		for {
+			found, more, err := s.Scan(ctx, after, MaxQueryLimit)
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			for i := range found {
+				if !yield(&found[i], nil) {
+					return
+				}
+				after = found[i].Key
+			}
+			if !more {
+				return
+			}
+		}
+	}
+}
+
+// All gives the records of a range with as many queries as it takes; Limit is per query, and 0 for MaxQueryLimit. After
+// an error the iteration ends.
+func All(ctx context.Context, s Store, q Range) iter.Seq2[Item, error] {
+	q.Limit = cmp.Or(q.Limit, MaxQueryLimit)
+	return func(yield func(Item, error) bool) {
+		for {
+			page, err := s.Query(ctx, q)
+			if err != nil {
+				yield(Item{}, err)
+				return
+			}
+			for _, item := range page.Items {
+				if !yield(item, nil) {
+					return
+				}
+				if sk := item.Record.Key().SK; q.Reverse {
+					q.To = sk
+				} else {
+					q.From = After(sk)
+				}
+			}
+			if !page.More {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,74 @@
+package record
+
+import (
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Progress is the position of a sweep that takes several runs.
+//
+// Three unrelated singleton records are stored in the same form, under reserved names: the rename marker, the activity
+// marker and the bucket ownership. Use their accessors below instead of the fields.
+type Progress struct {
+	Name string `json:"name"`
+	// After is where the sweep continues, and Again is when it starts over.
+	After string       `json:"after,omitempty"`
+	Again queue.Millis `json:"again,omitempty"`
+}
+
+// ProgressPK is the partition of all Progress records.
+const ProgressPK = "w/progress"
+
+// The reserved names of Progress records.
+const (
+	// Renames is the name of the rename marker.
+	Renames             = "renames"
+	activityMarkerName  = "appended"
+	bucketOwnershipName = "bucket"
+)
+
+// ProgressKey returns the key of a sweep's progress.
+func ProgressKey(name string) meta.Key { return meta.Key{PK: ProgressPK, SK: name} }
+
+// Key implements meta.Record.
+func (p *Progress) Key() meta.Key { return ProgressKey(p.Name) }
+
+// Kind implements meta.Record.
+func (p *Progress) Kind() meta.Kind { return meta.KindProgress }
+
+// RenameMarker returns the record that every rename puts with a new version. A listing of all names can miss a topic
+// that is renamed meanwhile, so it is complete only if the marker's version has not changed.
+func RenameMarker() *Progress { return &Progress{Name: Renames} }
+
+// RenameMarkerKey returns the key of the rename marker.
+func RenameMarkerKey() meta.Key { return ProgressKey(Renames) }
+
+// ActivityMarker returns the record that says that messages were appended at about the given time.
+func ActivityMarker(at queue.Millis) *Progress { return &Progress{Name: activityMarkerName, Again: at} }
+
+// ActivityMarkerKey returns the key of the activity marker.
+func ActivityMarkerKey() meta.Key { return ProgressKey(activityMarkerName) }
+
+// LastActivity returns the time in an activity marker.
+func (p *Progress) LastActivity() queue.Millis { return p.Again }
+
+// BucketOwnership identifies the bucket that belongs to the table.
+type BucketOwnership struct {
+	// ID is also stored in a marker object in the bucket.
+	ID string
+	// ClaimStarted is when the table began to claim the bucket, or 0 once the claim is complete.
+	ClaimStarted queue.Millis
+}
+
+// BucketOwnershipKey returns the key of the bucket ownership record.
+func BucketOwnershipKey() meta.Key { return ProgressKey(bucketOwnershipName) }
+
+// Record returns the stored form of the ownership.
+func (o BucketOwnership) Record() *Progress {
+	return &Progress{Name: bucketOwnershipName, After: o.ID, Again: o.ClaimStarted}
+}
+
+// BucketOwnership interprets the record under BucketOwnershipKey.
+func (p *Progress) BucketOwnership() BucketOwnership {
+	return BucketOwnership{ID: p.After, ClaimStarted: p.Again}
+}

@@ -1,0 +1,152 @@
+// Package meta defines the metadata store, which holds the small records that must change atomically. Package record
+// defines the records and their ops. The drivers are memmeta, boltmeta, dynamometa and overlaymeta; package driver has
+// the code that they share, and metatest is the conformance suite that they all pass.
+//
+// A record is a typed value under a Key, and an Item is a record with its version and size. An Op is a conditional
+// change of one record: a plain struct whose effect is a pure function of the stored record. The embedded drivers run
+// that function, and the DynamoDB driver translates each op into a conditional write.
+//
+// Most callers should write through Commit or Update, which handle unknown outcomes and conflicts.
+//
+// # Guarantees
+//
+//   - Apply changes one record or nothing. An Append first stores its payload, which may remain if the append fails.
+//   - Transact changes all of its records or none. It is atomic for writers, but not isolated from readers: while it is
+//     in progress, a reader may see some of its changes and not yet the others.
+//   - When a write returns nil, it is durable, and every later read sees all of it, except a query with Range.Stale.
+//   - Returned records are immutable snapshots. Callers must not modify them.
+//   - All methods are safe for concurrent use.
+//
+// # Outcomes of a write
+//
+// A driver may send a request more than once. Apply and Transact nevertheless end in exactly one of these ways:
+//
+//   - nil: the write took effect. A duplicate request may still arrive later, unless NoResend holds for the op.
+//   - *ConditionFailed: no copy of this write took effect or ever will.
+//   - KindOutcomeUnknown: the write may have taken effect, or may do so later. The error is never a *ConditionFailed as
+//     well. A driver also reports it when a resent request fails its condition, which the first copy may have caused.
+//   - Any other kind (Invalid, TooLarge, Corrupt, Full, Throttled, Unavailable, Canceled): nothing changed.
+//
+// Errors are *queue.Error or *ConditionFailed, and queue.KindOf finds the kind of both.
+//
+// # Pitfalls
+//
+//   - A *ConditionFailed has a kind too, such as KindConflict or KindNotFound. Use AsConditionFailed to distinguish it
+//     from a failure of the store.
+//   - A *ConditionFailed says nothing about an earlier call whose outcome was unknown.
+//   - Op.Change runs on the only goroutine that writes the embedded store, so a slow op delays all others.
+//   - A new field of a record must be omitted from the stored form while it is empty. Older programs reject records
+//     with fields that they do not know, because they would drop those fields when writing the record back.
+//
+// The store has no secondary indexes, no stored procedures, and no reads across partitions except Scanner.
+package meta
+
+import (
+	"context"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Store is the metadata store.
+type Store interface {
+	// Get reads one record. It returns KindNotFound if the record does not exist.
+	Get(ctx context.Context, key Key) (Item, error)
+	// GetAll reads the records of 1 to MaxGetKeys distinct keys, each as Get does, but not as one snapshot. The items are
+	// in the order of the keys. The item of a missing record has a nil Record.
+	GetAll(ctx context.Context, keys []Key) ([]Item, error)
+	// Query reads records of one partition in the order of their sort keys.
+	Query(ctx context.Context, q Range) (Page, error)
+	// Apply executes one op. If NoResend holds for the op, it is executed at most once.
+	Apply(ctx context.Context, op Op) (Result, error)
+	// Transact executes 1 to MaxTransactOps ops on distinct records, all or none. The payload of an Append counts as one
+	// more op. A *ConditionFailed names the first op whose condition did not hold. If NoResend holds for all ops, the
+	// transaction is executed at most once.
+	Transact(ctx context.Context, ops []Op) ([]Result, error)
+}
+
+// The limits are those of DynamoDB, and every driver enforces them.
+const (
+	// MaxTransactOps is the maximum number of ops in a transaction.
+	MaxTransactOps = 100
+	// MaxGetKeys is the maximum number of keys in a GetAll.
+	MaxGetKeys = 100
+	// MaxRecordBytes is the maximum size of an encoded record.
+	MaxRecordBytes = 400 << 10
+	// MaxPKBytes is the maximum length of a partition key.
+	MaxPKBytes = 2048
+	// MaxSKBytes is the maximum length of a sort key.
+	MaxSKBytes = 1024
+)
+
+// MaxQueryLimit is the maximum number of items in a page.
+const MaxQueryLimit = 1000
+
+// Key is a record's partition key and sort key. Neither may be empty or contain a control character.
+type Key struct {
+	PK, SK string
+}
+
+// String returns "pk sk", for errors and logs.
+func (k Key) String() string { return k.PK + " " + k.SK }
+
+// Item is a stored record.
+type Item struct {
+	Record Record
+	// Version is the version of the last Put, or 0 if the record was never written by a Put.
+	Version Version
+	// Size is the encoded size in bytes, which is what the store charges for.
+	Size int
+}
+
+// Version is a random token that is new for each Put. An unchanged version means that no Put came in between, and a
+// writer whose response was lost can recognize its own write by it. Versions are not ordered.
+type Version uint64
+
+// NewVersion returns a random version, never 0.
+func NewVersion(ids *queue.IDs) Version {
+	n := ids.Nonce()
+	var v Version
+	for _, b := range n[:8] {
+		v = v<<8 | Version(b)
+	}
+	return max(v, 1)
+}
+
+// Range selects the sort keys in [From, To) of one partition. An empty From or To leaves that end open.
+type Range struct {
+	PK       string
+	From, To string
+	// Limit is the maximum number of items to return, 1 to MaxQueryLimit.
+	Limit int
+	// Reverse reads in descending order.
+	Reverse bool
+	// Stale allows an eventually consistent read, which costs half as much and may miss the writes of the last seconds.
+	Stale bool
+}
+
+// Page is one page of a query. It may have fewer items than requested although more exist: only More marks the end. The
+// next page starts after the last item's sort key, or ends before it in a reverse query.
+type Page struct {
+	Items []Item
+	More  bool
+}
+
+// After returns a bound that is greater than sk and less than every greater sort key. This works because sort keys
+// contain no control characters.
+func After(sk string) string { return sk + "\x01" }
+
+// Scanner reads all records of a store, across partitions, for consistency checks. It is separate from Store so that no
+// code that serves requests can depend on it.
+type Scanner interface {
+	// Scan returns records after the given key; the zero Key starts at the beginning. The records of a partition are
+	// adjacent and ordered by sort key, except that payload records come in any order. Records that change during the scan
+	// may be missed or returned twice. Only more marks the end, not a short result.
+	Scan(ctx context.Context, after Key, limit int) (found []Scanned, more bool, err error)
+}
+
+// Scanned is one result of a Scan: a record, or the error from decoding it.
+type Scanned struct {
+	Key Key
+	Item
+	Err error
+}
