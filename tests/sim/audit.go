@@ -29,12 +29,10 @@ const (
 	// ruleRolled: an append arrived a second time within its deadline, after the first was rolled
 	// off the tail.
 	ruleRolled = "append once: again after a roll"
-	// ruleRevived: a transaction was refused as its name was taken, and a copy of it arrived when the name was free.
-	ruleRevived = "refused: a late copy takes the name"
 )
 
 // KnownIssues are the rules of findings that are known and not fixed yet.
-func KnownIssues() []string { return []string{ruleRevived} }
+func KnownIssues() []string { return nil }
 
 // twice names the rule that a duplicate message breaks.
 func (m *model) twice(uid string, s *state) string {

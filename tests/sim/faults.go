@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -125,9 +126,16 @@ func (w *world) serve(r *request, k faultKind) {
 		w.say("%s: %s, answer lost", r, outcome(err))
 		w.net.answer(r, nil, lostAnswer(r))
 	case doubled:
-		_, first := r.do(false)
+		firstValue, first := r.do(false)
 		w.net.serve(r)
 		w.say("%s: %s, and again: %s", r, outcome(first), outcome(r.err))
+		switch firstValue.(type) {
+		case meta.Result, []meta.Result:
+			if first == nil && r.err == nil {
+				r.value = firstValue // a driver's result never shows the write's own effect as older state
+			}
+		}
+		hideFailedCondition(r)
 		w.goBack(r)
 	case slow:
 		w.net.serve(r)
@@ -140,7 +148,18 @@ func (w *world) serve(r *request, k faultKind) {
 		w.say("%s: %s", r, outcome(r.err))
 		// Not a stray before its answer: who gives it up meanwhile would take it back.
 		r.again, r.plain = k == echoed, k == none
+		if r.again {
+			hideFailedCondition(r)
+		}
 		w.goBack(r)
+	}
+}
+
+// hideFailedCondition applies the contract of package meta to a request that was sent twice: its other copy may take
+// effect, so a failed condition reaches the caller as an unknown outcome.
+func hideFailedCondition(r *request) {
+	if _, failed := meta.AsConditionFailed(r.err); failed {
+		r.value, r.err = nil, lostAnswer(r)
 	}
 }
 

@@ -64,8 +64,6 @@ type cause struct {
 	label string
 	inst  *instance
 	late  bool
-	// revived: it is the late copy of a transaction that was answered with a refusal.
-	revived bool
 	// op is what was asked for, if it was one op.
 	op meta.Op
 }

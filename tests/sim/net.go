@@ -306,7 +306,7 @@ func (m *metaNet) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, e
 		key: strings.Join(keys, ", "), kinds: kinds, once: !slices.ContainsFunc(ops, func(op meta.Op) bool { return !meta.NoResend(op) }),
 	}
 	return send(ctx, m.net, r, func(late bool) ([]meta.Result, error) {
-		m.net.world.model.cause = cause{label: r.label, inst: m.inst, late: late, revived: late && r.again && r.err != nil}
+		m.net.world.model.cause = cause{label: r.label, inst: m.inst, late: late}
 		return m.net.world.records.Transact(context.Background(), ops)
 	})
 }

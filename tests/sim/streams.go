@@ -56,8 +56,6 @@ type streamCall struct {
 	changed *stream
 	landed  time.Duration
 	epoch   uint64
-	// revived: that was by ruleRevived, so its answer does not tell of it.
-	revived bool
 	// at is the position of a truncation or fork.
 	at topics.Start
 	// effect records the change, for a call that had no answer.
@@ -248,11 +246,11 @@ func (s *streams) note(span history.Span, kind history.StreamKind, id queue.Topi
 func (s *streams) complete() {
 	for _, label := range sortedKeys(s.byLabel) {
 		c := s.byLabel[label]
-		if c.changed == nil || c.op.ok() && !c.revived {
+		if c.changed == nil || c.op.ok() {
 			continue
 		}
 		deleted := queue.CodeOf(c.op.err) == queue.CodeTopicNotFound && !c.changed.live() // before the call had ended
-		if !c.op.killed && !c.revived && !deleted && history.AnswerOf(c.op.err) != history.Unknown {
+		if !c.op.killed && !deleted && history.AnswerOf(c.op.err) != history.Unknown {
 			s.w.find("refused", "%s (%s) took effect, and was answered %v", label, c.op.what, c.op.err)
 		}
 		if c.Return = c.landed; c.effect != nil {

@@ -131,9 +131,6 @@ func (s *streams) land(c *streamCall, t *stream) {
 		s.w.find("once", "%s (%s) takes effect a second time", c.op.label, c.op.what)
 	}
 	c.changed, c.landed, c.epoch = t, s.clock.Now(), t.FenceEpoch
-	if c.revived = s.w.model.cause.revived; c.revived {
-		s.w.find(ruleRevived, "%s (%s) takes effect after all", c.op.label, c.op.what)
-	}
 }
 
 func (s *streams) topicChanged(c *streamCall, before, after *record.Topic) {

@@ -31,8 +31,9 @@ const (
 	// Plan.Release is called, whatever has become of its context; its answer is lost. To a read
 	// it is FailBefore.
 	Late
-	// Repeat: the call is carried out twice, as by a client library that tries again after a
-	// lost answer; the caller is given the second answer.
+	// Repeat executes the call twice, like a client library that retries after a lost response. The caller gets the second
+	// response, except for a write to the metadata store. That obeys the contract of package meta: it ends in success or
+	// OutcomeUnknown instead of a failed condition, and a meta.NoResend op is executed only once.
 	Repeat
 )
 

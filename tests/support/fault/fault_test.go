@@ -59,8 +59,8 @@ func TestFaultsOfARecordWrite(t *testing.T) {
 		{fault.CrashAfter, queue.KindCanceled, true, true},
 		{fault.Throttle, queue.KindThrottled, false, false},
 		{fault.Late, queue.KindOutcomeUnknown, false, false},
-		// The second try meets the first one's record.
-		{fault.Repeat, queue.KindExists, true, false},
+		// The second attempt recognizes the first one's version.
+		{fault.Repeat, noKind, true, false},
 	}
 	for _, c := range cases {
 		t.Run(c.fault.String(), func(t *testing.T) {

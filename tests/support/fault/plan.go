@@ -83,7 +83,9 @@ func run[T any](ctx context.Context, p *Plan, c *Call, do func(context.Context) 
 			return err
 		})
 	case Repeat:
-		_, _ = do(ctx) // the first answer is lost
+		if !c.repeatsItself {
+			_, _ = do(ctx) // the first response is lost
+		}
 	default:
 	}
 	v, stored := do(ctx)

@@ -22,6 +22,8 @@ type Call struct {
 
 	// parts are the ops or keys of a call that has several.
 	parts []part
+	// repeatsItself means that the store wrapper implements Repeat for this call, so run must not.
+	repeatsItself bool
 }
 
 type part struct{ op, key string }
