@@ -1,4 +1,4 @@
-"""Run by `make test-clients`, against a server behind a proxy that fails as the header X-Fault says."""
+"""Run by `make test-clients`, against a server behind a proxy that injects the fault named in the X-Fault header."""
 
 import asyncio
 import json
@@ -17,20 +17,22 @@ from spillway import Client, Consumer, DeadLetter, DroppedError, Message, Produc
 
 class SpillwayTest(unittest.TestCase):
     def setUp(self) -> None:
-        self.calls: dict[str, list[Any]] = {}  # bodies, by the last word of the path
+        self.requests: dict[str, list[Any]] = {}  # request bodies, by the last element of the path
         self.faults: dict[str, list[str]] = {}
-        self.client = Client(os.environ["SPILLWAY_ENDPOINT"], token=os.environ["SPILLWAY_TOKEN"], sign=self.observe)
+        self.client = Client(
+            os.environ["SPILLWAY_ENDPOINT"], token=os.environ["SPILLWAY_TOKEN"], sign=self.record_and_inject_fault
+        )
         self.topic = self.id()
         self.path = f"/v1/topics/{self.topic}"
         self.client.create_topic(self.topic, delays="allowed", dedup_window=600)
 
-    def observe(self, _method: str, url: str, body: bytes | None) -> dict[str, str]:
+    def record_and_inject_fault(self, _method: str, url: str, body: bytes | None) -> dict[str, str]:
         action = url.partition("?")[0].rpartition("/")[2]
-        self.calls.setdefault(action, []).append(json.loads(body or "{}"))
+        self.requests.setdefault(action, []).append(json.loads(body or "{}"))
         return {"X-Fault": self.faults[action].pop(0)} if self.faults.get(action) else {}
 
-    def fill(self, bodies: list[str], **config: object) -> None:
-        """A body's first letter is its key. The topic is sealed, so that consumers end."""
+    def produce_and_seal(self, bodies: list[str], **config: object) -> None:
+        """Produces the bodies, each keyed by its first letter, and seals the topic so that consumers finish."""
         self.client.create_subscription(self.topic, "s", **{"visibility_timeout": 600} | config)
         with Producer(self.client, self.topic) as producer:
             for body in bodies:
@@ -40,34 +42,34 @@ class SpillwayTest(unittest.TestCase):
     def consumer(self, handler: Callable[[Message], object], **options: int) -> Consumer:
         return Consumer(self.client, self.topic, "s", handler, wait=0.1, **options)
 
-    def consumed(self, **options: int) -> list[tuple[bytes, int]]:
+    def consume_all(self, **options: int) -> list[tuple[bytes, int]]:
         seen: list[tuple[bytes, int]] = []
         self.consumer(lambda m: seen.append((m.body, m.attempt)), **options).run()
         return seen
 
-    def log(self) -> list[bytes]:
+    def read_bodies(self) -> list[bytes]:
         return [m.body for m in read(self.client, self.topic)]
 
-    def test_retries_wait_and_store_once(self) -> None:
+    def test_retries_honor_retry_after_and_store_once(self) -> None:
         self.faults["messages"] = ["throttle", "lose", "gateway", "entry"]
-        began = time.monotonic()
-        self.fill(["a"])
-        self.assertGreaterEqual(time.monotonic() - began, 1)
-        self.assertEqual((len(self.calls["messages"]), self.log()), (5, [b"a"]))
+        started = time.monotonic()
+        self.produce_and_seal(["a"])
+        self.assertGreaterEqual(time.monotonic() - started, 1)
+        self.assertEqual((len(self.requests["messages"]), self.read_bodies()), (5, [b"a"]))
 
-    def test_errors(self) -> None:
+    def test_invalid_use_and_failed_requests_raise(self) -> None:
         with self.assertRaisesRegex(SpillwayError, "^unauthorized"):
-            replace(self.client, token="wrong").create_topic("refused")
-        self.assertEqual(len(self.calls["refused"]), 1)
+            replace(self.client, token="wrong").create_topic("rejected")
+        self.assertEqual(len(self.requests["rejected"]), 1)
         with self.assertRaisesRegex(ValueError, "http://"):
             Client("127.0.0.1:8080")
         self.assertRaisesRegex(TypeError, "async", self.consumer, asyncio.sleep)
         self.faults["messages"] = ["throttle"]
         with self.assertRaisesRegex(SpillwayError, "^throttled"):
             Producer(replace(self.client, retry_for=0.5), self.topic).send("a").result()
-        self.fill(["a"])
+        self.produce_and_seal(["a"])
         with self.assertRaisesRegex(SpillwayError, "max_messages"):
-            self.consumed(max_messages=-1)
+            self.consume_all(max_messages=-1)
 
     def test_handler_that_has_not_run_acknowledges_nothing(self) -> None:
         class AsyncCallable:
@@ -80,15 +82,15 @@ class SpillwayTest(unittest.TestCase):
         async def async_generator(message: Message) -> AsyncIterator[Message]:
             yield message
 
-        self.fill(["a", "b", "c"])
+        self.produce_and_seal(["a", "b", "c"])
         handlers: list[Callable[[Message], object]]
         handlers = [lambda _: asyncio.sleep(0), AsyncCallable(), generator, async_generator]
         for handler in handlers:
             with self.assertRaisesRegex(TypeError, "instead of doing its work"):
                 self.consumer(handler, concurrency=2).run()
-        self.assertEqual(sorted(self.consumed()), [(b"a", 1), (b"b", 1), (b"c", 1)])
+        self.assertEqual(sorted(self.consume_all()), [(b"a", 1), (b"b", 1), (b"c", 1)])
 
-    def test_future_decides_the_outcome(self) -> None:
+    def test_returned_future_decides_the_outcome(self) -> None:
         attempts: list[int] = []
 
         def work(message: Message) -> None:
@@ -96,7 +98,7 @@ class SpillwayTest(unittest.TestCase):
             if message.attempt == 1:
                 raise Retry(0)
 
-        self.fill(["a"])
+        self.produce_and_seal(["a"])
         with ThreadPoolExecutor() as pool:
             self.consumer(lambda m: pool.submit(work, m)).run()
         self.assertEqual(attempts, [1, 2])
@@ -105,9 +107,9 @@ class SpillwayTest(unittest.TestCase):
         with Producer(self.client, self.topic, linger=0.5) as producer:
             for _ in range(2100):
                 producer.send("", headers={"json": '"' * 1000})
-        self.assertLess(max(len(json.dumps(json.dumps(call))) for call in self.calls["messages"]), 6_000_000)
+        self.assertLess(max(len(json.dumps(json.dumps(call))) for call in self.requests["messages"]), 6_000_000)
 
-    def test_each_message_has_its_outcome(self) -> None:
+    def test_each_message_of_a_batch_has_its_own_result(self) -> None:
         producer = Producer(self.client, self.topic)
         good = producer.send(b"\xff\0", key=b"\xfe", headers={"größe": "1"}, dedup_id="d")
         bad, late = producer.send("bad", ttl=-1), producer.send("", delay=600)
@@ -126,24 +128,24 @@ class SpillwayTest(unittest.TestCase):
             os._exit(bool(producer.send("child").exception()))
         os.waitpid(child, 0)
         producer.send("parent").result()
-        self.assertEqual(self.log(), [b"child", b"parent"])
+        self.assertEqual(self.read_bodies(), [b"child", b"parent"])
 
-    def test_large_batches_and_batched_acks(self) -> None:
+    def test_messages_and_acks_are_batched(self) -> None:
         bodies = [f"k{n}" for n in range(12_000)]
         self.faults = {"messages": ["throttle"], "claims": ["gateway"], "ack": ["gateway", "lose"]}
-        self.fill(bodies, ordering="key")
-        self.assertEqual(self.consumed(max_messages=10_000), [(body.encode(), 1) for body in bodies])
-        self.assertLess(len(self.calls["messages"]) + len(self.calls["ack"]), 500)
+        self.produce_and_seal(bodies, ordering="key")
+        self.assertEqual(self.consume_all(max_messages=10_000), [(body.encode(), 1) for body in bodies])
+        self.assertLess(len(self.requests["messages"]) + len(self.requests["ack"]), 500)
 
-    def test_large_bodies_go_by_reference_in_order(self) -> None:
+    def test_large_bodies_are_sent_by_reference_in_order(self) -> None:
         bodies = ["k", "k" * (33 << 20), *(f"k{n}" * 400_000 for n in range(10))]
         self.faults = {"uploads": ["lose"], "references": ["lose"], "claims": ["by-reference"] * 20}
-        self.fill(bodies)
-        self.assertTrue(self.consumed() == [(body.encode(), 1) for body in bodies])
-        self.assertTrue(self.log() == [body.encode() for body in bodies])
+        self.produce_and_seal(bodies)
+        self.assertTrue(self.consume_all() == [(body.encode(), 1) for body in bodies])
+        self.assertTrue(self.read_bodies() == [body.encode() for body in bodies])
 
-    def test_a_slow_handler_is_extended_and_blocks_no_other_key(self) -> None:
-        self.fill(["a", "b", "c"], visibility_timeout=1, ordering="key")
+    def test_slow_handler_keeps_its_claim_and_blocks_no_other_key(self) -> None:
+        self.produce_and_seal(["a", "b", "c"], visibility_timeout=1, ordering="key")
         overtaken, outcomes = Event(), []
 
         def handle(m: Message) -> None:
@@ -151,16 +153,18 @@ class SpillwayTest(unittest.TestCase):
                 overtaken.set()
             if m.body == b"a":
                 outcomes.append(overtaken.wait(60))
-                while len(self.calls.get("extend", [])) < 4:
+                while len(self.requests.get("extend", [])) < 4:
                     time.sleep(0.01)
 
         self.consumer(handle, concurrency=3, max_messages=1).run()
         self.assertTrue(outcomes[0])
-        self.assertEqual(self.calls["extend"][0]["visibility_timeout"], 1)
+        self.assertEqual(self.requests["extend"][0]["visibility_timeout"], 1)
 
     def test_failures_keep_the_order_of_a_key(self) -> None:
         self.client.create_topic("dead")
-        self.fill(["k1", "k2", "k3"], ordering="key", max_deliveries=5, dead_letter_topic="dead", backoff=[0.1])
+        self.produce_and_seal(
+            ["k1", "k2", "k3"], ordering="key", max_deliveries=5, dead_letter_topic="dead", backoff=[0.1]
+        )
         failures = {"k1/1": ValueError("€" * 200), "k1/2": Retry(0.2), "k2/1": DeadLetter("hopeless")}
         seen = []
 
@@ -172,18 +176,18 @@ class SpillwayTest(unittest.TestCase):
         with self.assertLogs("spillway"):
             self.consumer(handle, concurrency=4).run()
         self.assertEqual(seen, ["k1/1", "k1/2", "k1/3", "k2/1", "k3/1"])
-        self.assertIn(0.2, [call["delay"] for call in self.calls["release"]])
+        self.assertIn(0.2, [call["delay"] for call in self.requests["release"]])
         [letter] = read(self.client, "dead")
         self.assertIn("hopeless", letter.headers.values())
 
-    def test_stop_gives_back_and_seek_replays(self) -> None:
-        self.fill(["k1", "k2", "k3"])
+    def test_stop_releases_unhandled_messages_and_seek_replays(self) -> None:
+        self.produce_and_seal(["k1", "k2", "k3"])
         consumer: Consumer = self.consumer(lambda _: consumer.stop())
         consumer.run()
         self.assertEqual(self.client.call("GET", f"{self.path}/subscriptions/s")["status"]["in_flight"], 0)
-        self.assertEqual(self.consumed(), [(b"k2", 1), (b"k3", 1)])
+        self.assertEqual(self.consume_all(), [(b"k2", 1), (b"k3", 1)])
         self.client.seek(self.topic, "s", "earliest")
-        self.assertEqual(len(self.consumed()), 3)
+        self.assertEqual(len(self.consume_all()), 3)
 
     def test_warning_reaches_the_user(self) -> None:
         self.faults["s"] = ["warning", "warning"]
@@ -201,7 +205,7 @@ class SpillwayTest(unittest.TestCase):
         segment = producer.send("a").result()["id"].partition("-")[0]
         reporting, logging = read(self.client, self.topic, on_dropped=dropped.append), read(self.client, self.topic)
         self.assertEqual([next(reporting).body, next(logging).body], [b"a", b"a"])
-        self.fill(["b", "c", "d"])
+        self.produce_and_seal(["b", "c", "d"])
         self.client.call("POST", f"{self.path}/truncate", {"before": f"{segment}-3"})
         self.assertEqual([m.body for m in reporting], [b"d"])
         self.assertEqual([(e.topic, e.segment, e.offset, e.count) for e in dropped], [(self.topic, segment, 1, 2)])
@@ -214,7 +218,7 @@ class SpillwayTest(unittest.TestCase):
         Producer(self.client, self.topic).send("a").result()
         log = read(self.client, self.topic, on_dropped=dropped.append)
         next(log)
-        self.fill(["b"])
+        self.produce_and_seal(["b"])
         self.faults["records"] = ["segment-removed"]
         self.assertEqual(list(log), [])
         self.assertEqual([(e.offset, e.count) for e in dropped], [(1, None)])
@@ -228,7 +232,7 @@ class SpillwayTest(unittest.TestCase):
         Producer(self.client, self.topic).send("a").result()
         with self.assertNoLogs("spillway"):
             self.assertEqual(list(read(replace(self.client, sign=truncate_before_read), self.topic)), [])
-        self.fill(["b"])
+        self.produce_and_seal(["b"])
         with patch("spillway.messages.START_GRACE", 0), self.assertLogs("spillway"):  # a late first read
             self.assertEqual(list(read(replace(self.client, sign=truncate_before_read), self.topic)), [])
 
@@ -239,7 +243,7 @@ class SpillwayTest(unittest.TestCase):
         with Producer(self.client, self.topic) as producer:
             for body, ttl in {"first": 600, "expired": 3, "in time": 300}.items():
                 producer.send(body, key="k", ttl=ttl)
-        self.fill(["k"], ordering="key")
+        self.produce_and_seal(["k"], ordering="key")
         log = read(self.client, self.topic)
         self.assertEqual(next(log).body, b"first")
         handled = []
@@ -247,13 +251,13 @@ class SpillwayTest(unittest.TestCase):
         def handle(m: Message) -> None:
             handled.append(m.body)
             if m.body == b"first":
-                time.sleep(4.5)  # the time to live, and the precision of the Date header
+                time.sleep(4.5)  # longer than the time to live plus the precision of the Date header
 
         with self.assertLogs("spillway") as logs:
             self.consumer(handle).run()
         self.assertEqual(handled, [b"first", b"in time", b"k"])
         self.assertRegex(logs.output[0], "-1 expired while it waited")
-        self.assertEqual([(len(c["receipts"]), c["count_delivery"]) for c in self.calls["release"]], [(1, False)])
+        self.assertEqual([(len(c["receipts"]), c["count_delivery"]) for c in self.requests["release"]], [(1, False)])
         self.assertEqual([m.body for m in log], [b"in time", b"k"])
 
     def test_reader_with_a_wrong_clock_estimate_loses_nothing(self) -> None:
@@ -261,7 +265,7 @@ class SpillwayTest(unittest.TestCase):
             for body in "abc":
                 producer.send(body, ttl=600)
         with patch.object(self.client, "server_time", lambda: time.time() + 3600):
-            self.assertEqual(self.log(), [b"a", b"b", b"c"])
+            self.assertEqual(self.read_bodies(), [b"a", b"b", b"c"])
 
     def test_a_log_is_followed_across_a_split(self) -> None:
         producer = Producer(self.client, self.topic)
@@ -271,5 +275,5 @@ class SpillwayTest(unittest.TestCase):
         self.assertEqual(next(log).body, b"k1")
         self.client.call("POST", f"{self.path}/segments/{start.partition('-')[0]}/split")
         bodies = [f"k{n}" for n in range(2, 1500)]
-        self.fill(bodies)
+        self.produce_and_seal(bodies)
         self.assertEqual([m.body.decode() for m in log], bodies)

@@ -1,4 +1,4 @@
-// Calls of the HTTP API, and their retries.
+// Requests to the HTTP API, with retries.
 import { setTimeout as sleep } from "node:timers/promises";
 
 export type Json = Record<string, unknown>;
@@ -8,7 +8,7 @@ export type Position = string | Date | Record<string, number>;
 export type Failure = { code: string; message: string; retryable?: boolean; details?: Json };
 export type Results<T = object> = { results: (T & { error?: Failure })[] };
 
-/** A refusal, or no answer. If it is `retryable`, the call may have taken effect. */
+/** The server rejected a request, or no response arrived. If `retryable`, the request may have taken effect. */
 export class SpillwayError extends Error {
   override readonly name = "SpillwayError";
   readonly code: string;
@@ -33,49 +33,50 @@ export function route(topic: string, subscription?: string): string {
 /** Estimates how many milliseconds the server's clock is ahead, from a Date header that has just arrived. */
 function clockOffset(date: string | null): number {
   const ahead = Date.parse(date ?? "") - Date.now();
-  // The header has whole seconds, so the local clock counts as correct if it is within that second.
+  // The header has whole seconds, so a local clock within that second counts as correct.
   return Number.isNaN(ahead) ? 0 : Math.min(Math.max(0, ahead), ahead + 1000);
 }
 
 type Received = { clockOffset: number; warning: string | null; body: Buffer };
 
-/** Makes one request. It may take longer than a long poll, and the time to move `size` bytes at 100 kB/s. */
-export async function exchange(url: string, init: RequestInit, size = 0): Promise<Received> {
-  const lost = (error: Error): never => {
+/** Sends a request once. The timeout covers the longest long poll, plus a transfer of `size` bytes at 100 kB/s. */
+export async function sendRequest(url: string, init: RequestInit, size = 0): Promise<Received> {
+  const noResponse = (error: Error): never => {
     throw new SpillwayError({ code: "no_answer", message: String(error.cause ?? error), retryable: true });
   };
   const signal = AbortSignal.timeout(40_000 + Math.ceil(size / 100));
-  const response = await fetch(url, { ...init, signal }).catch(lost);
+  const response = await fetch(url, { ...init, signal }).catch(noResponse);
   const { status, headers } = response;
   if (response.ok) {
     return {
       clockOffset: clockOffset(headers.get("Date")),
       warning: headers.get("Spillway-Warning"),
-      body: Buffer.from(await response.arrayBuffer().catch(lost)),
+      body: Buffer.from(await response.arrayBuffer().catch(noResponse)),
     };
   }
-  const answer = (await response.json().catch(() => null)) as { error?: Failure } | null;
-  const ofGateway = { code: "http_error", message: `status ${status}`, retryable: status === 429 || status >= 500 };
-  throw new SpillwayError(answer?.error?.code ? answer.error : ofGateway, Number(headers.get("Retry-After")) || 0);
+  const json = (await response.json().catch(() => null)) as { error?: Failure } | null;
+  const gatewayError = { code: "http_error", message: `status ${status}`, retryable: status === 429 || status >= 500 };
+  throw new SpillwayError(json?.error?.code ? json.error : gatewayError, Number(headers.get("Retry-After")) || 0);
 }
 
 export interface ClientOptions {
   token?: string;
-  /** Gives further headers for each try. */
+  /** Returns additional headers. It is called for each attempt. */
   sign?: (method: string, url: string, body?: string) => Strings | Promise<Strings>;
+  /** How many seconds a failed request is retried for: 60 by default, at most 600. */
   retry_for?: number;
   /** Receives the warning of a successful response; `console.warn` by default. */
   on_warning?: (text: string) => void;
 }
 
-/** A server's address and credentials. */
+/** Sends requests to a Spillway server. */
 export class Client {
   readonly #options: ClientOptions;
   #clockOffset = 0;
 
   constructor(readonly endpoint = "http://127.0.0.1:8080", options: ClientOptions = {}) {
     if (!/^https?:\/\//i.test(endpoint)) throw new TypeError("endpoint must begin with http:// or https://");
-    // Later the server would not recognise a producer's retry.
+    // After 600 seconds, the server would not recognize a producer's retry.
     if (!((options.retry_for ?? 0) <= 600)) throw new RangeError("retry_for must be at most 600 seconds");
     this.#options = options;
   }
@@ -85,38 +86,44 @@ export class Client {
     return new Date(Date.now() + this.#clockOffset);
   }
 
+  /** Creates a topic. `config` takes the settings by their names in the HTTP API. */
   createTopic(topic: string, config: Json = {}): Promise<Json> {
     return this.call("PUT", route(topic), config);
   }
 
+  /** Creates a subscription. `config` takes the settings by their names in the HTTP API. */
   createSubscription(topic: string, subscription: string, config: Json = {}): Promise<Json> {
     return this.call("PUT", route(topic, subscription), config);
   }
 
-  /** Replays or skips messages. */
+  /** Moves a subscription to a position, to replay or skip messages. */
   seek(topic: string, subscription: string, to: Position): Promise<Json> {
     return this.call("POST", `${route(topic, subscription)}/seek`, { to });
   }
 
-  /** Makes any call that is safe to repeat, until neither it nor one of its `results` has a retryable error. */
+  /**
+   * Sends a request, which must be safe to repeat, and returns the decoded response.
+   * The request is retried while it, or any entry of its `results`, fails with a retryable error.
+   */
   async call<T = Json>(method: string, path: string, body?: Json): Promise<T> {
-    let answer: Partial<Results> | undefined;
+    let response: Partial<Results> | undefined;
     await this.retry(async () => {
-      answer = await this.callOnce<Partial<Results>>(method, path, body);
-      const failure = answer.results?.find((result) => result.error?.retryable)?.error;
+      response = await this.callOnce<Partial<Results>>(method, path, body);
+      const failure = response.results?.find((result) => result.error?.retryable)?.error;
       if (failure) throw new SpillwayError(failure);
     }).catch((error: unknown) => {
-      if (!answer) throw error; // otherwise it says which entries succeeded
+      if (!response) throw error; // otherwise the caller needs the response, to see which entries succeeded
     });
-    return answer as T;
+    return response as T;
   }
 
+  /** Sends a request without retries, and returns the decoded response. */
   async callOnce<T = Json>(method: string, path: string, json?: Json): Promise<T> {
     const url = this.endpoint.replace(/\/+$/, "") + path;
     const body = json && JSON.stringify(json);
     const headers: Strings = { "content-type": "application/json", ...(await this.#options.sign?.(method, url, body)) };
     if (this.#options.token) headers.authorization = `Bearer ${this.#options.token.trim()}`;
-    const response = await exchange(url, { method, headers, body }, body?.length);
+    const response = await sendRequest(url, { method, headers, body }, body?.length);
     this.#clockOffset = response.clockOffset;
     if (response.warning) {
       if (this.#options.on_warning) this.#options.on_warning(response.warning);
@@ -125,6 +132,7 @@ export class Client {
     return JSON.parse(response.body.toString() || "{}") as T;
   }
 
+  /** Calls `attempt`, and retries its retryable errors with backoff for up to `retry_for` seconds. */
   async retry<T>(attempt: () => Promise<T>): Promise<T> {
     const deadline = performance.now() + 1000 * (this.#options.retry_for ?? 60);
     for (let backoff = 50; ; backoff = Math.min(2 * backoff, 5000)) {
@@ -132,9 +140,9 @@ export class Client {
         return await attempt();
       } catch (error) {
         if (!(error instanceof SpillwayError && error.retryable)) throw error;
-        const pause = 1000 * error.retry_after + (backoff * (1 + Math.random())) / 2;
-        if (performance.now() + pause > deadline) throw error;
-        await sleep(pause);
+        const delay = 1000 * error.retry_after + (backoff * (1 + Math.random())) / 2;
+        if (performance.now() + delay > deadline) throw error;
+        await sleep(delay);
       }
     }
   }

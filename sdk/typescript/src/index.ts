@@ -1,4 +1,4 @@
-/** Client of Spillway. Durations are seconds, and fields have the names of the HTTP API. */
+/** The TypeScript client for Spillway. Durations are in seconds, and fields are named as in the HTTP API. */
 export { Client, type ClientOptions, type Position, SpillwayError } from "./client.js";
 export { Consumer, type ConsumerOptions, DeadLetter, Retry } from "./consumer.js";
 export { DroppedError, type Message, read, type ReadOptions } from "./messages.js";

@@ -1,5 +1,5 @@
-// Received messages, and reading them as a log.
-import { type Client, exchange, type Failure, type Position, route, SpillwayError, type Strings } from "./client.js";
+// Received messages, and reading a topic as a log.
+import { type Client, type Failure, type Position, route, sendRequest, SpillwayError, type Strings } from "./client.js";
 
 export interface Message {
   id: string;
@@ -29,7 +29,7 @@ export class DroppedError extends Error {
 export interface ReadOptions {
   start?: Position;
   follow?: boolean;
-  /** Is told of messages that were dropped unread; `console.warn` by default. Reading continues unless it throws. */
+  /** Called when messages were dropped unread; `console.warn` by default. Reading continues unless it throws. */
   on_dropped?: (error: DroppedError) => unknown;
 }
 
@@ -57,14 +57,14 @@ async function download(client: Client, { url, headers, offset, length, format }
     throw new SpillwayError({ code: "unsupported", message: "the body is in a large compressed batch" });
   }
   const range = `bytes=${offset}-${offset + length - 1}`;
-  return (await client.retry(() => exchange(url, { headers: { ...headers, range } }, length))).body;
+  return (await client.retry(() => sendRequest(url, { headers: { ...headers, range } }, length))).body;
 }
 
 function hasExpired(client: Client, entry?: Entry): boolean {
   return entry?.expires_at !== undefined && new Date(entry.expires_at) <= client.serverTime();
 }
 
-/** Yields records until one has expired, and returns the offset of that one. */
+/** Yields records up to the first expired one, and returns that record's offset if there is one. */
 async function* untilExpired(
   client: Client,
   records: Entry[],
@@ -73,13 +73,16 @@ async function* untilExpired(
   for (const [i, entry] of records.entries()) {
     const expired = (): boolean => !(trustFirst && i === 0) && hasExpired(client, entry);
     const message = expired() ? undefined : await decode(client, entry);
-    if (!message || expired()) return Number(entry.id.split("-").at(-1)); // a download takes time
+    if (!message || expired()) return Number(entry.id.split("-").at(-1)); // it may expire during a download
     yield message;
   }
   return undefined;
 }
 
-/** Yields each key's messages in order, up to the newest, or with `follow` until the topic is sealed. */
+/**
+ * Yields a topic's messages, in order within each key.
+ * Reading ends at the newest message or, with `follow`, when the topic is sealed and fully read.
+ */
 export async function* read(
   client: Client,
   topic: string,
@@ -88,7 +91,8 @@ export async function* read(
   const path = route(topic);
   const offsets = new Map<string, number>();
   let plan = await client.call<Plan>("POST", `${path}/follow`, { start });
-  // Retention moves the oldest message all the time, so a first read within 5 seconds of the start reports no loss.
+  // Retention drops the oldest messages continuously, so a reader that starts there would often report a loss at once.
+  // A segment's first read therefore reports nothing if it happens within 5 seconds of the start.
   const atOldest = start instanceof Date || (typeof start === "string" && start !== "latest");
   let graceEnds = atOldest ? performance.now() + 5000 : 0;
   while (!plan.sealed) {
@@ -96,22 +100,23 @@ export async function* read(
     for (const { segment, offset } of plan.segments) offsets.set(segment, offsets.get(segment) ?? offset);
     const segments = plan.segments.map(({ segment }) => ({ segment, offset: offsets.get(segment) }));
     const poll = { topic_id, segments, wait: follow ? 20 : 0 };
-    const news = await client.call<{ segments: { segment: string }[] }>("POST", `${path}/poll`, poll);
-    if (news.segments.length === 0 && !follow) return;
+    const changed = await client.call<{ segments: { segment: string }[] }>("POST", `${path}/poll`, poll);
+    if (changed.segments.length === 0 && !follow) return;
     const finished: string[] = [];
-    for (const { segment } of news.segments) {
+    for (const { segment } of changed.segments) {
       const offset = offsets.get(segment) ?? 0;
       const query = `offset=${offset}&limit=1000&topic_id=${topic_id}`;
       const page = await client.call<Page>("GET", `${path}/segments/${segment}/records?${query}`).catch((error): Page => {
         if (error.code !== "segment_not_found") throw error;
-        return { records: [], next_offset: 0, end_of_segment: true, removed: true }; // by retention
+        return { records: [], next_offset: 0, end_of_segment: true, removed: true }; // retention removed the segment
       });
-      // The server has just checked the first record, so its clock overrules the estimate. This ensures progress.
+      // The server has just found the first record unexpired, which overrides our estimate of its clock.
+      // Delivering that record in any case guarantees progress.
       const trustFirst = hasExpired(client, page.records[0]);
       if ((page.dropped || page.removed) && performance.now() >= graceEnds) {
         await on_dropped(new DroppedError(topic, segment, offset, page.dropped));
       }
-      // The next read starts at an expired record, so that a wrong clock cannot lose a message.
+      // If a record seems expired, read again from there and let the server decide: a wrong clock loses nothing.
       const resumeAt = yield* untilExpired(client, page.records, trustFirst);
       offsets.set(segment, resumeAt ?? page.next_offset);
       if (page.end_of_segment && resumeAt === undefined) finished.push(segment);

@@ -1,45 +1,46 @@
-// Batching under a producer id.
+// An idempotent producer that batches messages.
 import { setTimeout as sleep } from "node:timers/promises";
-import { exchange, route, SpillwayError } from "./client.js";
+import { route, sendRequest, SpillwayError } from "./client.js";
 import type { Client, Failure, Json, Results, Strings } from "./client.js";
 
 const BATCH_MESSAGES = 10_000;
-const BATCH_BYTES = 4 << 20; // what a call to Lambda can carry
+const BATCH_BYTES = 4 << 20; // a batch must fit into one Lambda request
 const INLINE_BYTES = 1 << 20;
 
 type Bytes = string | Uint8Array;
 export type SendOptions = { key?: Bytes; headers?: Strings; delay?: number; ttl?: number; dedup_id?: string };
 export type Sent = { id?: string; delayed_id?: string; duplicate?: boolean; warnings?: string[] };
-type Batch = { entries: Json[]; size: number; answer: Promise<Results<Sent>> };
+type Batch = { entries: Json[]; size: number; response: Promise<Results<Sent>> };
 type Uploads = { uploads: [{ object: string; url: string; method: string; headers?: Strings; error?: Failure }] };
 
-/** Sends batches one after the other, so that keys stay in order and a retry stores nothing twice. */
+/** Sends messages in batches, one batch at a time, so that each key stays in order and retries add no duplicates. */
 export class Producer {
   readonly #id = crypto.randomUUID();
   #sequence = 0;
-  #open?: Batch; // takes messages until its turn comes
-  #last: Promise<unknown> = Promise.resolve(); // the outcome of the newest message
+  #open?: Batch; // the batch that accepts messages until it is sent
+  #last: Promise<unknown> = Promise.resolve(); // resolves when the newest message has succeeded or failed
   #failure?: unknown;
 
   constructor(readonly client: Client, readonly topic: string, readonly options: { linger?: number } = {}) {}
 
-  /** Queues a message. Awaiting it is optional: `flush` reports failures, too. */
+  /** Queues a message. Awaiting the result is optional, because `flush` also reports failures. */
   send(body: Bytes, { key, ...options }: SendOptions = {}): Promise<Sent> {
     const bytes = Buffer.from(body);
     const upload = bytes.length > INLINE_BYTES ? bytes : undefined;
     const entry: Json = { ...options, headers: options.headers && { ...options.headers } };
     if (key) entry.key_base64 = Buffer.from(key).toString("base64");
     if (!upload) entry.body_base64 = bytes.toString("base64");
-    // An upload is a batch by itself. API Gateway escapes the request again for Lambda.
+    // A message that needs an upload counts as a full batch. Others are measured as API Gateway passes them to
+    // Lambda: JSON-encoded a second time.
     const size = upload ? BATCH_BYTES : Buffer.byteLength(JSON.stringify(JSON.stringify(entry)));
     if (!this.#open || this.#open.entries.length === BATCH_MESSAGES || this.#open.size + size > BATCH_BYTES) {
       const entries: Json[] = [];
-      const turn = Promise.all([this.#last, sleep(1000 * (this.options.linger ?? 0.005))]);
-      this.#open = { entries, size: 0, answer: turn.then(() => this.#deliver(entries, upload)) };
+      const ready = Promise.all([this.#last, sleep(1000 * (this.options.linger ?? 0.005))]);
+      this.#open = { entries, size: 0, response: ready.then(() => this.#sendBatch(entries, upload)) };
     }
     this.#open.size += size;
     const index = this.#open.entries.push(entry) - 1;
-    const sent = this.#open.answer.then(({ results }) => {
+    const sent = this.#open.response.then(({ results }) => {
       const { error, ...result } = results[index]!;
       if (error) throw new SpillwayError(error);
       return result;
@@ -56,7 +57,7 @@ export class Producer {
     if (failure) throw failure;
   }
 
-  async #deliver(messages: Json[], upload?: Buffer): Promise<Results<Sent>> {
+  async #sendBatch(messages: Json[], upload?: Buffer): Promise<Results<Sent>> {
     if (this.#open?.entries === messages) this.#open = undefined;
     const producer = { id: this.#id, sequence: ++this.#sequence };
     if (!upload) return this.client.call("POST", `${route(this.topic)}/messages`, { messages, producer });
@@ -69,7 +70,7 @@ export class Producer {
     const { uploads } = await this.client.callOnce<Uploads>("POST", `${route(this.topic)}/uploads`, { objects });
     const [{ object, url, method, headers, error }] = uploads;
     if (error) throw new SpillwayError(error);
-    await exchange(url, { method, headers, body }, body.length);
+    await sendRequest(url, { method, headers, body }, body.length);
     return { object, format: "payload" };
   }
 }

@@ -1,4 +1,4 @@
-// Run by `make test-clients`, against a server behind a proxy that fails as the header X-Fault says.
+// Run by `make test-clients`, against a server behind a proxy that injects the fault named in the X-Fault header.
 import assert from "node:assert/strict";
 import { beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -7,23 +7,23 @@ import type { ConsumerOptions, DroppedError, Message, SpillwayError } from "spil
 
 const { SPILLWAY_ENDPOINT: endpoint, SPILLWAY_TOKEN: token } = process.env;
 const client = new Client(endpoint, { token, sign });
-let calls: Record<string, Record<string, unknown>[]>; // bodies, by the last word of the path
+let requests: Record<string, Record<string, unknown>[]>; // request bodies, by the last element of the path
 let faults: Record<string, string[]>;
 let topic: string;
 
 beforeEach(async () => {
-  [calls, faults, topic] = [{}, {}, crypto.randomUUID()];
+  [requests, faults, topic] = [{}, {}, crypto.randomUUID()];
   await client.createTopic(topic, { delays: "allowed", dedup_window: 600 });
 });
 
 function sign(_method: string, url: string, body = "{}"): Record<string, string> {
   const action = url.slice(url.lastIndexOf("/") + 1).split("?")[0];
-  (calls[action] ??= []).push(JSON.parse(body));
+  (requests[action] ??= []).push(JSON.parse(body));
   return { "X-Fault": faults[action]?.shift() ?? "" };
 }
 
-/** A body's first letter is its key. The topic is sealed, so that consumers end. */
-async function fill(bodies: string[], config = {}): Promise<void> {
+/** Produces the bodies, each keyed by its first letter, and seals the topic so that consumers finish. */
+async function produceAndSeal(bodies: string[], config = {}): Promise<void> {
   await client.createSubscription(topic, "s", { visibility_timeout: 600, ...config });
   const producer = new Producer(client, topic);
   for (const body of bodies) producer.send(body, { key: body[0] });
@@ -34,36 +34,37 @@ async function fill(bodies: string[], config = {}): Promise<void> {
 const consumer = (options: ConsumerOptions): Consumer => new Consumer(client, topic, "s", { wait: 0.1, ...options });
 const texts = (messages: Message[]): string[] => messages.map((m) => m.body.toString());
 
-async function consumed(max_messages?: number): Promise<string[]> {
+async function consumeAll(max_messages?: number): Promise<string[]> {
   const seen: Message[] = [];
   await consumer({ max_messages, handler: (m) => seen.push(m) }).run();
   assert.ok(seen.every((m) => m.attempt === 1));
   return texts(seen);
 }
 
-async function all(log = read(client, topic)): Promise<Message[]> {
+async function readAll(log = read(client, topic)): Promise<Message[]> {
   const messages = [];
   for await (const message of log) messages.push(message);
   return messages;
 }
 
-test("retries wait and store once", async () => {
+test("retries honor Retry-After and store once", async () => {
   faults.messages = ["throttle", "lose", "gateway", "entry"];
-  const began = performance.now();
-  await fill(["a"]);
-  assert.ok(performance.now() - began >= 1000);
-  assert.deepEqual([calls.messages.length, texts(await all())], [5, ["a"]]);
+  const started = performance.now();
+  await produceAndSeal(["a"]);
+  assert.ok(performance.now() - started >= 1000);
+  assert.deepEqual([requests.messages.length, texts(await readAll())], [5, ["a"]]);
 });
 
-test("errors", async () => {
-  await assert.rejects(new Client(endpoint, { token: "wrong", sign }).createTopic("refused"), { code: "unauthorized" });
-  assert.equal(calls.refused.length, 1);
+test("invalid use and failed requests throw", async () => {
+  const unauthorized = new Client(endpoint, { token: "wrong", sign });
+  await assert.rejects(unauthorized.createTopic("rejected"), { code: "unauthorized" });
+  assert.equal(requests.rejected.length, 1);
   assert.throws(() => new Client("127.0.0.1:8080"), /http:/);
   faults.messages = ["throttle"];
   const impatient = new Client(endpoint, { token, sign, retry_for: 0.5 });
   await assert.rejects(new Producer(impatient, topic).send("a"), { code: "throttled", retry_after: 1 });
-  await fill(["a"]);
-  await assert.rejects(consumed(-1), /max_messages/);
+  await produceAndSeal(["a"]);
+  await assert.rejects(consumeAll(-1), /max_messages/);
 });
 
 function* generator(m: Message): Generator<Message> {
@@ -75,19 +76,19 @@ async function* asyncGenerator(m: Message): AsyncGenerator<Message> {
 }
 
 test("a handler that has not run acknowledges nothing", async () => {
-  await fill(["a", "b"]);
+  await produceAndSeal(["a", "b"]);
   for (const handler of [generator, asyncGenerator]) await assert.rejects(consumer({ handler }).run(), /generator/);
-  assert.deepEqual((await consumed()).toSorted(), ["a", "b"]);
+  assert.deepEqual((await consumeAll()).toSorted(), ["a", "b"]);
 });
 
 test("batches fit into a Lambda event", async () => {
   const producer = new Producer(client, topic);
   for (let i = 0; i < 2100; i++) producer.send("", { headers: { json: '"'.repeat(1000) } });
   await producer.flush();
-  assert.ok(calls.messages.every((call) => JSON.stringify(JSON.stringify(call)).length < 6_000_000));
+  assert.ok(requests.messages.every((call) => JSON.stringify(JSON.stringify(call)).length < 6_000_000));
 });
 
-test("each message has its outcome", async () => {
+test("each message of a batch has its own result", async () => {
   const producer = new Producer(client, topic);
   const fields = { key: Buffer.of(254), headers: { größe: "1" }, dedup_id: "d" };
   const good = producer.send(Uint8Array.of(255, 0), fields);
@@ -97,42 +98,43 @@ test("each message has its outcome", async () => {
   await assert.rejects(bad, { code: "invalid_argument" });
   assert.ok((await late).delayed_id);
   assert.ok((await producer.send("again", { dedup_id: "d" })).duplicate);
-  const messages = await all();
+  const messages = await readAll();
   assert.deepEqual(messages, [{ ...messages[0], ...fields, id: (await good).id, body: Buffer.of(255, 0) }]);
 });
 
-test("large batches and batched acks", async () => {
+test("messages and acks are batched", async () => {
   const bodies = Array.from({ length: 12_000 }, (_, n) => `k${n}`);
   faults = { claims: ["gateway"], ack: ["gateway", "lose"] };
-  await fill(bodies, { ordering: "key" });
-  assert.deepEqual(await consumed(10_000), bodies);
-  assert.equal(calls.messages.length, 2);
-  assert.ok(calls.ack.length < 500);
+  await produceAndSeal(bodies, { ordering: "key" });
+  assert.deepEqual(await consumeAll(10_000), bodies);
+  assert.equal(requests.messages.length, 2);
+  assert.ok(requests.ack.length < 500);
 });
 
-test("large bodies go by reference, in order", async () => {
+test("large bodies are sent by reference, in order", async () => {
   const bodies = ["k", "k".repeat(33 << 20), ...Array.from({ length: 10 }, (_, n) => `k${n}`.repeat(400_000))];
   faults = { uploads: ["lose"], references: ["lose"], claims: Array(20).fill("by-reference") };
-  await fill(bodies);
-  assert.ok((await consumed()).join() === bodies.join());
-  assert.ok(texts(await all()).join() === bodies.join());
+  await produceAndSeal(bodies);
+  assert.ok((await consumeAll()).join() === bodies.join());
+  assert.ok(texts(await readAll()).join() === bodies.join());
 });
 
-test("a slow handler is extended, and blocks no other key", async () => {
-  await fill(["a", "b", "c"], { visibility_timeout: 1, ordering: "key" });
+test("a slow handler keeps its claim and blocks no other key", async () => {
+  await produceAndSeal(["a", "b", "c"], { visibility_timeout: 1, ordering: "key" });
   const done: string[] = [];
   const handler = async ({ body }: Message): Promise<void> => {
-    const waits = (): boolean => `${body}` === "a" && !(done.includes("c") && calls.extend?.length >= 4);
+    const waits = (): boolean => `${body}` === "a" && !(done.includes("c") && requests.extend?.length >= 4);
     while (waits()) await sleep(10);
     done.push(`${body}`);
   };
   await consumer({ handler, concurrency: 3, max_messages: 1 }).run();
-  assert.equal(calls.extend[0].visibility_timeout, 1);
+  assert.equal(requests.extend[0].visibility_timeout, 1);
 });
 
 test("failures keep the order of a key", async () => {
   await client.createTopic("dead");
-  await fill(["k1", "k2", "k3"], { ordering: "key", max_deliveries: 5, dead_letter_topic: "dead", backoff: [0.1] });
+  const config = { ordering: "key", max_deliveries: 5, dead_letter_topic: "dead", backoff: [0.1] };
+  await produceAndSeal(["k1", "k2", "k3"], config);
   const failures = [new Error("€".repeat(200)), new Retry(0.2), undefined, new DeadLetter("hopeless")];
   const seen: string[] = [];
   const warnings: unknown[] = [];
@@ -143,20 +145,20 @@ test("failures keep the order of a key", async () => {
   await consumer({ handler, concurrency: 4, warn: (error) => warnings.push(error) }).run();
   assert.deepEqual(seen, ["k1/1", "k1/2", "k1/3", "k2/1", "k3/1"]);
   assert.deepEqual(warnings, failures.filter(Boolean));
-  assert.ok(calls.release.some((call) => call.delay === 0.2));
-  const [letter] = await all(read(client, "dead"));
+  assert.ok(requests.release.some((call) => call.delay === 0.2));
+  const [letter] = await readAll(read(client, "dead"));
   assert.ok(Object.values(letter.headers).includes("hopeless"));
 });
 
-test("stop gives back, and seek replays", async () => {
-  await fill(["k1", "k2", "k3"]);
+test("stop releases unhandled messages, and seek replays", async () => {
+  await produceAndSeal(["k1", "k2", "k3"]);
   const stopping: Consumer = consumer({ handler: () => stopping.stop() });
   await stopping.run();
   const { status } = await client.call<{ status: { in_flight: number } }>("GET", `/v1/topics/${topic}/subscriptions/s`);
   assert.equal(status.in_flight, 0);
-  assert.deepEqual(await consumed(), ["k2", "k3"]);
+  assert.deepEqual(await consumeAll(), ["k2", "k3"]);
   await client.seek(topic, "s", new Date("2020-01-01"));
-  assert.equal((await consumed()).length, 3);
+  assert.equal((await consumeAll()).length, 3);
 });
 
 test("a warning reaches the user", async (t) => {
@@ -175,9 +177,9 @@ test("a reader reports dropped messages", async (t) => {
   const segment = (await new Producer(client, topic).send("a")).id?.split("-")[0];
   const logs = [read(client, topic, { on_dropped: (error) => dropped.push(error) }), read(client, topic)];
   for (const log of logs) await log.next();
-  await fill(["b", "c", "d"]);
+  await produceAndSeal(["b", "c", "d"]);
   await client.call("POST", `/v1/topics/${topic}/truncate`, { before: `${segment}-3` });
-  for (const log of logs) assert.deepEqual(texts(await all(log)), ["d"]);
+  for (const log of logs) assert.deepEqual(texts(await readAll(log)), ["d"]);
   assert.deepEqual(dropped.map((e) => [e.topic, e.segment, e.offset, e.count]), [[topic, segment, 1, 2]]);
   assert.deepEqual(logged.mock.calls.flatMap((call) => call.arguments), dropped);
 });
@@ -187,9 +189,9 @@ test("a reader reports a removed segment", async () => {
   await new Producer(client, topic).send("a");
   const log = read(client, topic, { on_dropped: (error) => dropped.push(error) });
   await log.next();
-  await fill(["b"]);
+  await produceAndSeal(["b"]);
   faults.records = ["segment-removed"];
-  assert.deepEqual(await all(log), []);
+  assert.deepEqual(await readAll(log), []);
   assert.deepEqual(dropped.map((e) => [e.offset, e.count]), [[1, undefined]]);
 });
 
@@ -199,9 +201,9 @@ async function truncateBeforeRead(_method: string, url: string): Promise<Record<
 }
 
 test("messages dropped before the first read are not reported", async () => {
-  await fill(["a"]);
+  await produceAndSeal(["a"]);
   const truncating = new Client(endpoint, { token, sign: truncateBeforeRead });
-  assert.deepEqual(await all(read(truncating, topic, { on_dropped: assert.ifError })), []);
+  assert.deepEqual(await readAll(read(truncating, topic, { on_dropped: assert.ifError })), []);
 });
 
 test("a message that expires while it waits is not delivered", async (t) => {
@@ -212,17 +214,17 @@ test("a message that expires while it waits is not delivered", async (t) => {
   const ttls = { first: 600, expired: 3, "in time": 300 };
   for (const [body, ttl] of Object.entries(ttls)) producer.send(body, { key: "k", ttl });
   await producer.flush();
-  await fill(["k"], { ordering: "key" });
+  await produceAndSeal(["k"], { ordering: "key" });
   const log = read(client, topic);
   await log.next();
   const handled: Message[] = [];
   const codes: string[] = [];
-  // The first handler outlasts the time to live, and the precision of the Date header.
+  // The first handler takes longer than the time to live plus the precision of the Date header.
   const handler = (m: Message): unknown => handled.push(m) === 1 && sleep(4500);
   await consumer({ handler, warn: (error) => codes.push((error as SpillwayError).code) }).run();
   assert.deepEqual([texts(handled), codes], [["first", "in time", "k"], ["expired"]]);
-  assert.deepEqual(calls.release.map((call) => call.count_delivery), [false]);
-  assert.deepEqual(texts(await all(log)), ["in time", "k"]);
+  assert.deepEqual(requests.release.map((call) => call.count_delivery), [false]);
+  assert.deepEqual(texts(await readAll(log)), ["in time", "k"]);
 });
 
 test("a reader with a wrong clock estimate loses nothing", async (t) => {
@@ -230,7 +232,7 @@ test("a reader with a wrong clock estimate loses nothing", async (t) => {
   for (const body of "abc") producer.send(body, { ttl: 600 });
   await producer.flush();
   t.mock.method(client, "serverTime", () => new Date(Date.now() + 3_600_000));
-  assert.deepEqual(texts(await all()), ["a", "b", "c"]);
+  assert.deepEqual(texts(await readAll()), ["a", "b", "c"]);
 });
 
 test("a log is followed across a split", async () => {
@@ -239,9 +241,9 @@ test("a log is followed across a split", async () => {
   const { id: start } = await producer.send("k1", { key: "k" });
   const log = read(client, topic, { start, follow: true });
   assert.equal((await log.next()).value?.id, start);
-  const rest = all(log);
+  const rest = readAll(log);
   await client.call("POST", `/v1/topics/${topic}/segments/${start?.split("-")[0]}/split`);
   const bodies = Array.from({ length: 1500 }, (_, n) => `k${n + 2}`);
-  await fill(bodies);
+  await produceAndSeal(bodies);
   assert.deepEqual(texts(await rest), bodies);
 });

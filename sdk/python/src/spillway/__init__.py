@@ -1,4 +1,4 @@
-"""Client of Spillway. Durations are seconds."""
+"""The Python client for Spillway. All durations are in seconds."""
 
 from .client import Client, SpillwayError
 from .consumer import Consumer, DeadLetter, Retry

@@ -1,4 +1,4 @@
-"""Calls of the HTTP API, and their retries."""
+"""Requests to the HTTP API, with retries."""
 
 import json
 import logging
@@ -21,7 +21,7 @@ Position = str | dict[str, int]
 
 
 class SpillwayError(Exception):
-    """A refusal, or no answer. If it is `retryable`, the call may have taken effect."""
+    """The server rejected a request, or no response arrived. If `retryable`, the request may have taken effect."""
 
     def __init__(self, error: Json, retry_after: float = 0) -> None:
         super().__init__(error)
@@ -51,54 +51,56 @@ def clock_offset(date: str) -> float:
         ahead = parsedate_to_datetime(date).timestamp() - time.time()
     except ValueError:
         return 0
-    # The header has whole seconds, so the local clock counts as correct if it is within that second.
+    # The header has whole seconds, so a local clock within that second counts as correct.
     return min(max(0, ahead), ahead + 1)
 
 
-def exchange(method: str, url: str, headers: dict[str, str], body: bytes | None = None) -> bytes:
-    """Makes one request and returns the body of the response."""
+def transfer(method: str, url: str, headers: dict[str, str], body: bytes | None = None) -> bytes:
+    """Uploads or downloads an object in a single attempt, and returns the body of the response."""
     return send_request(method, url, headers, body).body
 
 
 def send_request(method: str, url: str, headers: dict[str, str], body: bytes | None) -> Response:
+    """Sends a request once. Raises SpillwayError if it fails."""
     request = Request(url, body, method=method)
     for name, value in headers.items():
-        request.add_unredirected_header(name, value)  # a token must not follow a redirect
+        request.add_unredirected_header(name, value)  # a redirect must not carry the token to another host
     try:
         try:
-            # Longer than a long poll, and time to upload at 100 kB/s.
+            # The timeout covers the longest long poll, plus an upload of the body at 100 kB/s.
             with urlopen(request, timeout=40 + len(body or b"") / 1e5) as response:
                 offset = clock_offset(response.headers.get("Date", ""))
                 return Response(offset, response.headers.get("Spillway-Warning"), response.read())
-        except HTTPError as refusal:
-            status, text, after = refusal.code, refusal.read(), refusal.headers.get("Retry-After", "")
+        except HTTPError as failure:
+            status, text, retry_after = failure.code, failure.read(), failure.headers.get("Retry-After", "")
     except (OSError, HTTPException) as cause:
         raise SpillwayError({"code": "no_answer", "message": str(cause), "retryable": True}) from cause
-    seconds = int(after) if after.isdecimal() else 0
+    seconds = int(retry_after) if retry_after.isdecimal() else 0
     try:
         raise SpillwayError(json.loads(text)["error"], seconds)
-    except (ValueError, KeyError, TypeError):  # the answer of a gateway or an object store
+    except (ValueError, KeyError, TypeError):  # the response came from a gateway or an object store
         error = {"code": "http_error", "message": f"status {status}", "retryable": status == 429 or status >= 500}
         raise SpillwayError(error, seconds) from None
 
 
 @dataclass
 class Client:
-    """A server's address and credentials. Threads may share it."""
+    """Sends requests to a Spillway server. It is safe to share between threads."""
 
     endpoint: str = "http://127.0.0.1:8080"
     _: KW_ONLY
     token: str | None = field(default=None, repr=False)
     sign: Callable[[str, str, bytes | None], dict[str, str]] | None = None
-    """Gives further headers for the method, URL and body of each try."""
+    """Returns additional headers for a method, URL and body. It is called for each attempt."""
     retry_for: float = 60
+    """How many seconds a failed request is retried for, at most 600."""
     on_warning: Callable[[str], object] | None = None
     """Receives the warning of a successful response. By default the warning goes to the logger `spillway`."""
 
     def __post_init__(self) -> None:
         if not self.endpoint.lower().startswith(("http://", "https://")):
             raise ValueError("endpoint must begin with http:// or https://")
-        if not 0 <= self.retry_for <= 600:  # later the server would not recognise a producer's retry
+        if not 0 <= self.retry_for <= 600:  # after that, the server would not recognize a producer's retry
             raise ValueError("retry_for must be 0 to 600 seconds")
         self._clock_offset = 0.0
 
@@ -107,33 +109,39 @@ class Client:
         return time.time() + self._clock_offset
 
     def create_topic(self, topic: str, **config: object) -> Json:
+        """Creates a topic. `config` takes the settings by their names in the HTTP API."""
         return self.call("PUT", route(topic), config)
 
     def create_subscription(self, topic: str, subscription: str, **config: object) -> Json:
+        """Creates a subscription. `config` takes the settings by their names in the HTTP API."""
         return self.call("PUT", route(topic, subscription), config)
 
     def seek(self, topic: str, subscription: str, to: Position) -> Json:
-        """Replays or skips messages."""
+        """Moves a subscription to a position, to replay or skip messages."""
         return self.call("POST", route(topic, subscription) + "/seek", {"to": to})
 
     def call(self, method: str, path: str, body: Json | None = None) -> Json:
-        """Makes any call that is safe to repeat, until neither it nor one of its `results` has a retryable error."""
-        answer: Json = {}
+        """Sends a request, which must be safe to repeat, and returns the decoded response.
+
+        The request is retried while it, or any entry of its `results`, fails with a retryable error.
+        """
+        response: Json = {}
 
         def attempt() -> None:
-            answer.update(self.call_once(method, path, body))
-            for result in answer.get("results", []):
+            response.update(self.call_once(method, path, body))
+            for result in response.get("results", []):
                 if result.get("error", {}).get("retryable"):
                     raise SpillwayError(result["error"])
 
         try:
             self.retry(attempt)
         except SpillwayError:
-            if not answer:  # otherwise it says which entries succeeded
+            if not response:  # otherwise the caller needs the response, to see which entries succeeded
                 raise
-        return answer
+        return response
 
     def call_once(self, method: str, path: str, body: Json | None = None) -> Json:
+        """Sends a request without retries, and returns the decoded response."""
         url, data = self.endpoint.rstrip("/") + path, None if body is None else json.dumps(body).encode()
         headers = {"Content-Type": "application/json"} | (self.sign(method, url, data) if self.sign else {})
         if self.token:
@@ -145,13 +153,14 @@ class Client:
         return dict(json.loads(response.body or "{}"))
 
     def retry(self, attempt: Callable[[], T]) -> T:
+        """Calls `attempt`, and retries its retryable errors with backoff for up to `retry_for` seconds."""
         deadline, backoff = time.monotonic() + self.retry_for, 0.05
         while True:
             try:
                 return attempt()
             except SpillwayError as error:
-                pause = error.retry_after + random.uniform(backoff / 2, backoff)
-                if not error.retryable or time.monotonic() + pause > deadline:
+                delay = error.retry_after + random.uniform(backoff / 2, backoff)
+                if not error.retryable or time.monotonic() + delay > deadline:
                     raise
-            time.sleep(pause)
+            time.sleep(delay)
             backoff = min(2 * backoff, 5)

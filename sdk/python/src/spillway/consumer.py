@@ -1,4 +1,4 @@
-"""Handlers on a subscription."""
+"""Consuming a subscription with a handler."""
 
 import inspect
 import math
@@ -17,21 +17,21 @@ MAX_RECEIPTS = 10_000
 
 @dataclass
 class Retry(Exception):
-    """Raised by a handler: deliver the message again after this time instead of the subscription's backoff."""
+    """A handler raises this to have the message redelivered in `after` seconds, overriding the backoff."""
 
     after: float
 
 
 class DeadLetter(Exception):
-    """Raised by a handler: move the message to the dead-letter topic now."""
+    """A handler raises this to move the message to the dead-letter topic immediately."""
 
 
 class NotRunError(TypeError):
     """The handler returned an awaitable or a generator, so its work has not been done."""
 
 
-def finish(result: object) -> None:
-    """Waits for work that a handler left to another thread, and refuses work that nothing is going to run."""
+def wait_for_result(result: object) -> None:
+    """Waits for a Future that a handler returned. Rejects an awaitable or a generator, which nothing would run."""
     while isinstance(result, Future):
         result = result.result()
     if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
@@ -43,8 +43,8 @@ def finish(result: object) -> None:
         )
 
 
-def deadline_of(entry: Json, visibility_timeout: float) -> float:
-    """Returns the monotonic time at which a message that was just claimed expires, whatever the local clock says."""
+def expiry_deadline(entry: Json, visibility_timeout: float) -> float:
+    """Returns the monotonic time at which a just-claimed message expires. It does not depend on the local clock."""
     if "expires_at" not in entry:
         return math.inf
     claimed_at = unix_time(entry["claim_expires_at"]) - visibility_timeout
@@ -53,7 +53,10 @@ def deadline_of(entry: Json, visibility_timeout: float) -> float:
 
 @dataclass
 class Consumer:
-    """Acknowledges a message if `handler` returns, releases it if it raises, and extends its claim meanwhile."""
+    """Claims the messages of a subscription and passes each to `handler`.
+
+    A message is acknowledged if the handler returns, and released if it raises. Until then its claim is extended.
+    """
 
     client: Client
     topic: str
@@ -68,19 +71,19 @@ class Consumer:
         if inspect.iscoroutinefunction(self.handler):
             raise TypeError("the handler must not be async: wrap it in asyncio.run")
         self._path, self._stopping = route(self.topic, self.subscription), Event()
-        self._held: set[str] = set()  # receipts to extend
+        self._claimed: set[str] = set()  # receipts to extend
         self._handled: list[str] = []  # receipts to acknowledge
-        self._expired: list[Json] = []  # messages to give back
+        self._expired: list[Json] = []  # messages to release
         self._not_run: NotRunError | None = None
 
     def stop(self) -> None:
-        """Makes `run` finish the running handlers, give the other messages back, and return."""
+        """Tells `run` to wait for the running handlers, release the other claimed messages, and return."""
         self._stopping.set()
 
     def run(self) -> None:
-        """Handles messages until `stop`, an error that is not retryable, or the end of a sealed topic.
+        """Handles messages until `stop` is called, a non-retryable error occurs, or a sealed topic is drained.
 
-        Raises TypeError, and gives the message back, if the handler returns an awaitable or a generator.
+        Releases the message and raises TypeError if the handler returns an awaitable or a generator.
         """
         config = self.client.call("GET", self._path)["config"]
         timeout, finished = config["visibility_timeout"], Event()
@@ -89,59 +92,62 @@ class Consumer:
             while not finished.wait(seconds):
                 task()
 
-        with ExitStack() as stack:  # ends in reverse: handlers finish while their claims are still extended
-            stack.callback(self._settle)
+        def extend() -> None:
+            self._settle("extend", [*self._claimed], visibility_timeout=timeout)
+
+        with ExitStack() as stack:  # unwinds in reverse order, so claims are extended until the handlers finish
+            stack.callback(self._flush)
             timers = stack.enter_context(ThreadPoolExecutor(2))
             stack.callback(finished.set)
             workers = stack.enter_context(ThreadPoolExecutor(self.concurrency))
             stack.callback(self.stop)
-            timers.submit(every, 0.05, self._settle)
-            timers.submit(every, timeout / 3, lambda: self._post("extend", [*self._held], visibility_timeout=timeout))
-            self._claim(workers, timeout, ordered=config["ordering"] == "key")
+            timers.submit(every, 0.05, self._flush)
+            timers.submit(every, timeout / 3, extend)
+            self._claim_loop(workers, timeout, ordered=config["ordering"] == "key")
         if self._not_run:
             raise self._not_run
 
-    def _claim(self, workers: ThreadPoolExecutor, timeout: float, ordered: bool) -> None:
+    def _claim_loop(self, workers: ThreadPoolExecutor, timeout: float, ordered: bool) -> None:
         request = {"max_messages": self.max_messages, "wait": self.wait, "visibility_timeout": timeout}
-        busy: set[Future[None]] = set()
+        running: set[Future[None]] = set()
         while not self._stopping.is_set():
             try:
-                answer = self.client.call_once("POST", f"{self._path}/claims", request)
+                response = self.client.call_once("POST", f"{self._path}/claims", request)
             except SpillwayError as error:
                 if not error.retryable:
                     raise
                 log.warning("claim failed: %s", error)
                 self._stopping.wait(error.retry_after or 1)
                 continue
-            if answer.get("end"):
+            if response.get("end"):
                 return
             groups: dict[bytes | str, list[Json]] = {}
-            for entry in answer["messages"]:
-                self._held.add(entry["receipt"])
-                entry["deadline"] = deadline_of(entry, timeout)
+            for entry in response["messages"]:
+                self._claimed.add(entry["receipt"])
+                entry["deadline"] = expiry_deadline(entry, timeout)
                 groups.setdefault((ordered and bytes_of(entry, "key")) or entry["id"], []).append(entry)
             waiting = iter(groups.values())
             try:
                 while not self._stopping.is_set() and (group := next(waiting, None)):
-                    busy.add(workers.submit(self._work, group))
-                    if len(busy) == self.concurrency:
-                        busy = wait(busy, return_when=FIRST_COMPLETED).not_done
+                    running.add(workers.submit(self._handle_group, group))
+                    if len(running) == self.concurrency:
+                        running = wait(running, return_when=FIRST_COMPLETED).not_done
             finally:
-                self._give_back([entry for group in waiting for entry in group])
+                self._release_unhandled([entry for group in waiting for entry in group])
 
-    def _work(self, group: list[Json]) -> None:
-        """Handles messages in order. Those after a failure go back without counting as delivered."""
-        while group and group[0]["receipt"] in self._held and not self._stopping.is_set():
+    def _handle_group(self, group: list[Json]) -> None:
+        """Handles messages in order. After a failure, the remaining ones are released without counting a delivery."""
+        while group and group[0]["receipt"] in self._claimed and not self._stopping.is_set():
             entry = group.pop(0)
             try:
                 if self._skip_expired(entry):
                     continue
                 message = Message(self.client, entry)
-                if self._skip_expired(entry):  # a download takes time
+                if self._skip_expired(entry):  # it may have expired while its body was downloaded
                     continue
-                finish(self.handler(message))
+                wait_for_result(self.handler(message))
                 self._handled.append(entry["receipt"])
-            except NotRunError as error:  # every message would fail like this, so none uses up a delivery
+            except NotRunError as error:  # every message would fail the same way, so do not count a delivery
                 self._not_run = error
                 self.stop()
                 group.insert(0, entry)
@@ -149,36 +155,39 @@ class Consumer:
                 log.warning("message %s failed", entry["id"], exc_info=not isinstance(error, Retry | DeadLetter))
                 reason = str(error).encode(errors="replace")[:256].decode(errors="ignore")
                 delay, dead = error.after if isinstance(error, Retry) else None, isinstance(error, DeadLetter)
-                self._post("release", [entry["receipt"]], reason=reason, delay=delay, dead_letter=dead)
+                self._settle("release", [entry["receipt"]], reason=reason, delay=delay, dead_letter=dead)
                 break
-        self._give_back(group)
+        self._release_unhandled(group)
 
     def _skip_expired(self, entry: Json) -> bool:
-        """An expired message is given back, not acknowledged, so nothing is lost if the server disagrees."""
+        """Reports whether a message has expired, and if so queues it for release.
+
+        It is released rather than acknowledged, so that it is not lost if the server considers it still valid.
+        """
         if time.monotonic() < entry["deadline"]:
             return False
         log.warning("message %s expired while it waited for a handler", entry["id"])
         self._expired.append(entry)
         return True
 
-    def _give_back(self, entries: list[Json]) -> None:
-        self._post("release", [entry["receipt"] for entry in entries], delay=0, count_delivery=False)
+    def _release_unhandled(self, entries: list[Json]) -> None:
+        self._settle("release", [entry["receipt"] for entry in entries], delay=0, count_delivery=False)
 
-    def _settle(self) -> None:
-        self._post("ack", [self._handled.pop() for _ in range(len(self._handled))])
-        self._give_back([self._expired.pop() for _ in range(len(self._expired))])
+    def _flush(self) -> None:
+        self._settle("ack", [self._handled.pop() for _ in range(len(self._handled))])
+        self._release_unhandled([self._expired.pop() for _ in range(len(self._expired))])
 
-    def _post(self, action: str, receipts: list[str], **fields: object) -> None:
-        """A failure is only logged: the claim expires, and the message comes again."""
-        for part in (receipts[i : i + MAX_RECEIPTS] for i in range(0, len(receipts), MAX_RECEIPTS)):
+    def _settle(self, action: str, receipts: list[str], **fields: object) -> None:
+        """Acks, extends or releases claims. A failure is only logged: the claim expires and the message returns."""
+        for chunk in (receipts[i : i + MAX_RECEIPTS] for i in range(0, len(receipts), MAX_RECEIPTS)):
             try:
-                answer = self.client.call("POST", f"{self._path}/{action}", {"receipts": part} | fields)
-                for receipt, result in zip(part, answer["results"], strict=True):
+                response = self.client.call("POST", f"{self._path}/{action}", {"receipts": chunk} | fields)
+                for receipt, result in zip(chunk, response["results"], strict=True):
                     if "error" in result and action == "extend":
-                        self._held.discard(receipt)
+                        self._claimed.discard(receipt)
                     elif "error" in result:
                         log.warning("%s failed: %s", action, SpillwayError(result["error"]))
             except Exception as error:
                 log.warning("%s failed: %s", action, error)
         if action != "extend":
-            self._held.difference_update(receipts)
+            self._claimed.difference_update(receipts)

@@ -1,13 +1,14 @@
-"""Received messages, and reading them as a log."""
+"""Received messages, and reading a topic as a log."""
 
 import time
 from base64 import b64decode
 from collections.abc import Callable, Generator, Iterator
 from datetime import datetime
 
-from .client import Client, Json, Position, SpillwayError, exchange, log, route
+from .client import Client, Json, Position, SpillwayError, log, route, transfer
 
-# Retention moves the oldest message all the time, so a first read within these seconds of the start reports no loss.
+# Retention drops the oldest messages continuously, so a reader that starts there would often report a loss at once.
+# A segment's first read therefore reports nothing if it happens within this many seconds of the start.
 START_GRACE = 5
 
 
@@ -37,6 +38,8 @@ def bytes_of(entry: Json, name: str) -> bytes:
 
 
 class Message:
+    """A received message. If the body was delivered by reference, the constructor downloads it."""
+
     def __init__(self, client: Client, entry: Json) -> None:
         if "error" in entry:
             raise SpillwayError(entry["error"])
@@ -54,7 +57,7 @@ def download(client: Client, reference: Json) -> bytes:
         raise SpillwayError({"code": "unsupported", "message": "the body is in a large compressed batch"})
     first, length = reference["offset"], reference["length"]
     headers = reference.get("headers", {}) | {"Range": f"bytes={first}-{first + length - 1}"}
-    return client.retry(lambda: exchange("GET", reference["url"], headers)) if length else b""
+    return client.retry(lambda: transfer("GET", reference["url"], headers)) if length else b""
 
 
 def has_expired(client: Client, entry: Json) -> bool:
@@ -62,11 +65,11 @@ def has_expired(client: Client, entry: Json) -> bool:
 
 
 def until_expired(client: Client, records: list[Json], trust_first: bool) -> Generator[Message, None, int | None]:
-    """Yields records until one has expired, and returns the offset of that one."""
+    """Yields records up to the first expired one, and returns that record's offset, or None if none has expired."""
     for entry in records:
         trusted = trust_first and entry is records[0]
         message = Message(client, entry) if trusted or not has_expired(client, entry) else None
-        if message is None or (not trusted and has_expired(client, entry)):  # a download takes time
+        if message is None or (not trusted and has_expired(client, entry)):  # it may expire during a download
             return int(entry["id"].rpartition("-")[2])
         yield message
     return None
@@ -80,7 +83,9 @@ def read(
     follow: bool = False,
     on_dropped: Callable[[DroppedError], object] | None = None,
 ) -> Iterator[Message]:
-    """Yields each key's messages in order, up to the newest, or with `follow` until the topic is sealed.
+    """Yields a topic's messages, in order within each key.
+
+    Reading ends at the newest message or, with `follow`, when the topic is sealed and fully read.
 
     If messages were dropped before they were read, `on_dropped` is called and reading continues, unless it raises.
     By default the loss goes to the logger `spillway`.
@@ -92,11 +97,11 @@ def read(
     while not plan["sealed"]:
         offsets = {s["segment"]: offsets.get(s["segment"], s["offset"]) for s in plan["segments"]}
         poll = {"topic_id": plan["topic_id"], "segments": [{"segment": s, "offset": n} for s, n in offsets.items()]}
-        news = client.call("POST", f"{path}/poll", poll | {"wait": 20 if follow else 0})["segments"]
-        if not news and not follow:
+        changed = client.call("POST", f"{path}/poll", poll | {"wait": 20 if follow else 0})["segments"]
+        if not changed and not follow:
             return
         finished = []
-        for segment in (s["segment"] for s in news):
+        for segment in (s["segment"] for s in changed):
             query = f"offset={offsets[segment]}&limit=1000&topic_id={plan['topic_id']}"
             try:
                 page = client.call("GET", f"{path}/segments/{segment}/records?{query}")
@@ -104,14 +109,15 @@ def read(
             except SpillwayError as error:
                 if error.code != "segment_not_found":
                     raise
-                page = {"records": [], "next_offset": 0, "end_of_segment": True}  # retention has removed it
+                page = {"records": [], "next_offset": 0, "end_of_segment": True}  # retention removed the segment
                 dropped = None
             records = page["records"]
-            # The server has just checked the first record, so its clock overrules the estimate. This ensures progress.
+            # The server has just found the first record unexpired, which overrides our estimate of its clock.
+            # Delivering that record in any case guarantees progress.
             trust_first = bool(records) and has_expired(client, records[0])
             if dropped != 0 and time.monotonic() >= grace_ends:
                 (on_dropped or log.warning)(DroppedError(topic, segment, offsets[segment], dropped))
-            # The next read starts at an expired record, so that a wrong clock cannot lose a message.
+            # If a record seems expired, read again from there and let the server decide: a wrong clock loses nothing.
             resume_at = yield from until_expired(client, records, trust_first)
             offsets[segment] = page["next_offset"] if resume_at is None else resume_at
             if page["end_of_segment"] and resume_at is None:

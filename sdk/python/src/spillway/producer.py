@@ -1,4 +1,4 @@
-"""Batching under a producer id."""
+"""An idempotent producer that batches messages."""
 
 import json
 import os
@@ -10,9 +10,9 @@ from threading import Condition, Thread
 from typing import NamedTuple, Self, TypedDict, Unpack
 from uuid import uuid4
 
-from .client import Client, Json, SpillwayError, exchange, route
+from .client import Client, Json, SpillwayError, route, transfer
 
-BATCH_MESSAGES, BATCH_BYTES = 10_000, 4 << 20  # what a call to Lambda can carry
+BATCH_MESSAGES, BATCH_BYTES = 10_000, 4 << 20  # a batch must fit into one Lambda request
 INLINE_BYTES, BUFFER_BYTES = 1 << 20, 32 << 20
 
 
@@ -24,6 +24,8 @@ class Options(TypedDict, total=False):
 
 
 class Sent(TypedDict, total=False):
+    """The result of sending one message."""
+
     id: str
     delayed_id: str
     duplicate: bool
@@ -38,14 +40,14 @@ class Pending(NamedTuple):
 
 
 class Producer:
-    """Sends batches one after the other, so that keys stay in order and a retry stores nothing twice."""
+    """Sends messages in batches, one batch at a time, so that each key stays in order and retries add no duplicates."""
 
     def __init__(self, client: Client, topic: str, *, linger: float = 0.005) -> None:
         self._client, self._path, self._linger = client, route(topic), linger
         self._id, self._sequence = uuid4().hex, 0
-        self._changed = Condition()  # guards what follows
+        self._changed = Condition()  # guards the fields below
         self._queue: list[Pending] = []
-        self._buffered = 0  # bytes queued or under way; a thread sends while there are any
+        self._buffered = 0  # bytes queued or in flight; the sender thread runs while this is above 0
         self._failure: Exception | None = None
 
     def __enter__(self) -> Self:
@@ -55,11 +57,11 @@ class Producer:
         self.flush()
 
     def send(self, body: str | bytes, *, key: str | bytes = b"", **options: Unpack[Options]) -> Future[Sent]:
-        """Queues a message. Blocks while the buffer is full."""
+        """Queues a message and returns a future of its result. Blocks while the buffer is full."""
         body, key = (v.encode() if isinstance(v, str) else v for v in (body, key))
         inline, upload = (body, b"") if len(body) <= INLINE_BYTES else (b"", body)
         encoded = {f"{name}_base64": b64encode(v).decode() for name, v in [("key", key), ("body", inline)] if v}
-        text = json.dumps({**options, **encoded})  # a copy: the caller may change its headers
+        text = json.dumps({**options, **encoded})  # also copies the headers, which the caller may change later
         escapes = text.count('"') + text.count("\\")  # API Gateway escapes the request again for Lambda
         pending = Pending(json.loads(text), upload, len(text) + escapes + len(upload), Future())
         pending.future.set_running_or_notify_cancel()
@@ -83,11 +85,11 @@ class Producer:
         time.sleep(self._linger)
         while True:
             with self._changed:
-                # An upload goes alone, so it counts as a full batch.
+                # A message that needs an upload is sent on its own, so it counts as a full batch.
                 totals = accumulate(BATCH_BYTES if p.upload else p.size for p in self._queue[:BATCH_MESSAGES])
                 count = max(1, sum(total <= BATCH_BYTES for total in totals))
                 batch, self._queue = self._queue[:count], self._queue[count:]
-            for pending, outcome in zip(batch, self._deliver(batch), strict=True):
+            for pending, outcome in zip(batch, self._send_batch(batch), strict=True):
                 if isinstance(outcome, Exception):
                     self._failure = self._failure or outcome
                     pending.future.set_exception(outcome)
@@ -99,9 +101,9 @@ class Producer:
                 if not self._buffered:
                     return
 
-    def _deliver(self, batch: list[Pending]) -> list[Sent | Exception]:
+    def _send_batch(self, batch: list[Pending]) -> list[Sent | Exception]:
         self._sequence += 1
-        # Forked workers must not share an id: the server would take one's calls for retries of another's.
+        # Forked processes need separate IDs, or the server would mistake one's requests for retries of another's.
         producer = {"id": f"{self._id}-{os.getpid()}", "sequence": self._sequence}
         try:
             kind, entries = "messages", [pending.entry for pending in batch]
@@ -113,8 +115,8 @@ class Producer:
             return [error] * len(batch)
 
     def _upload(self, body: bytes) -> Json:
-        answer = self._client.call_once("POST", f"{self._path}/uploads", {"objects": [{"size": len(body)}]})
-        if "error" in (upload := answer["uploads"][0]):
+        response = self._client.call_once("POST", f"{self._path}/uploads", {"objects": [{"size": len(body)}]})
+        if "error" in (upload := response["uploads"][0]):
             raise SpillwayError(upload["error"])
-        exchange(upload["method"], upload["url"], upload.get("headers", {}), body)
+        transfer(upload["method"], upload["url"], upload.get("headers", {}), body)
         return {"object": upload["object"], "format": "payload"}
