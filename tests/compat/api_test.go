@@ -3,17 +3,10 @@ package compat
 import (
 	"bytes"
 	"fmt"
-	"go/ast"
 	"go/constant"
-	"go/importer"
-	"go/parser"
 	"go/token"
 	"go/types"
-	"io"
-	"os"
-	"os/exec"
-	"path"
-	"path/filepath"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -22,50 +15,77 @@ import (
 	"golang.org/x/exp/apidiff"
 )
 
-const module = "github.com/spillway-mq/spillway/"
-
-func apiPackages() []string {
-	return []string{module + "pkg/batch", module + "pkg/client", module + "pkg/client/sigv4", module + "pkg/httpapi/wire", module + "pkg/queue"}
+// apiPackage is a package that programs outside this module may import.
+type apiPackage struct {
+	dir string
+	// only limits the API to these names. If it is nil, every exported name is API.
+	only []string
 }
 
-// TestGoAPI compares the declarations of the API packages with those of the baseline. Both are written as
-// one package, so that a type may move to another package and leave an alias.
+func apiPackages() []apiPackage {
+	return []apiPackage{
+		{dir: "infra/spillway"},
+		{dir: "pkg/batch"},
+		{dir: "pkg/client"},
+		{dir: "pkg/client/sigv4"},
+		{dir: "pkg/httpapi", only: []string{"Route"}}, // the result of infra/spillway.Routes
+		{dir: "pkg/httpapi/wire"},
+		{dir: "pkg/local"},
+		{dir: "pkg/queue"},
+		{dir: "pkg/spillwaytest"},
+	}
+}
+
+// TestGoAPI compares the declarations of the API packages with the baseline. Both sides are flattened into a single
+// package, in which apidiff matches types by where they are used. A type may therefore move to another package, as long
+// as it keeps its shape and, if its name was API, leaves an alias behind.
 func TestGoAPI(t *testing.T) {
-	imp := exported(t)
-	now := declarations(t, imp)
+	l := newLoader(t)
+	current := flatten(t, l)
 	const file = "testdata/api.go.txt"
 	if *update {
-		write(t, file, now)
+		write(t, file, current)
 	}
-	for _, change := range broken(t, imp, read(t, file), now) {
-		t.Errorf("a program that uses the API may not compile any more: %s", change)
+	exceptions := splitLines(read(t, "testdata/api-exceptions.txt"))
+	for _, change := range breakingChanges(l, read(t, file), current) {
+		if !slices.Contains(exceptions, change) {
+			t.Errorf("incompatible change of the Go API: %s", change)
+		}
 	}
 }
 
-// TestGoAPIFinds makes changes to the API and looks what the check says.
-func TestGoAPIFinds(t *testing.T) {
-	imp := exported(t)
-	now := string(declarations(t, imp))
-	for name, c := range map[string]struct{ old, new, want string }{
-		"a function is gone":             {"func Client_NewConsumer(", "func Client_NewWorker(", "Client_NewConsumer: removed"},
-		"a field has another type":       {"Client_Options struct{", "Client_Options struct{HTTPClient int; Old", "Client_Options.HTTPClient: changed"},
-		"a code has another text":        {`"topic_not_found"`, `"no_topic"`, "Queue_CodeTopicNotFound: value changed"},
-		"a type moved and left its name": {"type Wire_Topic ", "type Wire_Topic = queue_Topic\ntype queue_Topic ", ""},
-		"a type is another now":          {"type Wire_Topic ", "type Wire_Topic = Wire_Segment\ntype queue_Topic ", "Wire_Topic"},
+// TestGoAPIDetectsBreakingChanges edits the flattened API and verifies what the comparison reports.
+func TestGoAPIDetectsBreakingChanges(t *testing.T) {
+	l := newLoader(t)
+	current := string(flatten(t, l))
+	for name, c := range map[string]struct{ pattern, replacement, want string }{
+		"function removed":               {`func Client_NewConsumer\(`, "func Client_NewWorker(", "Client_NewConsumer: removed"},
+		"field type changed":             {`Client_Options struct\{`, "Client_Options struct{HTTPClient int; Old", "Client_Options.HTTPClient: changed"},
+		"error code changed":             {`"topic_not_found"`, `"no_topic"`, "Queue_CodeTopicNotFound: value changed"},
+		"type moved behind an alias":     {`type Wire_Topic `, "type Wire_Topic = queue_Topic\ntype queue_Topic ", ""},
+		"type replaced by another":       {`type Wire_Topic `, "type Wire_Topic = Wire_Segment\ntype queue_Topic ", "Wire_Topic"},
+		"server option removed":          {`(type Local_Options struct\{.*)\bListen string`, "${1}Address string", "Local_Options.Listen: removed"},
+		"server method removed":          {`(func \(\*\w+_Server\)) Close\(`, "$1 Stop(", "Close"},
+		"internal type moved":            {`\bx\w+_TLS\b`, "xelsewhere_TLS", ""},
+		"internal type lost a field":     {`(_TLS struct\{.*)\bCert\b`, "${1}Certificate", "Cert: removed"},
+		"test helper removed":            {`func Spillwaytest_Start\(`, "func Spillwaytest_Run(", "Spillwaytest_Start: removed"},
+		"construct exposes another type": {`Bucket awss3\.IBucket`, "Bucket awss3.Bucket", "Spillway_Spillway.Bucket: changed"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			changed := strings.ReplaceAll(now, c.old, c.new)
-			got := strings.Join(broken(t, imp, []byte(now), []byte(changed)), "\n")
-			if changed == now || (c.want == "") != (got == "") || !strings.Contains(got, c.want) {
+			changed := regexp.MustCompile(c.pattern).ReplaceAllString(current, c.replacement)
+			if changed == current {
+				t.Fatalf("the API does not contain %s", c.pattern)
+			}
+			got := strings.Join(breakingChanges(l, []byte(current), []byte(changed)), "\n")
+			if (c.want == "") != (got == "") || !strings.Contains(got, c.want) {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 		})
 	}
 }
 
-func broken(t *testing.T, imp types.Importer, before, now []byte) (messages []string) {
-	t.Helper()
-	for _, c := range apidiff.Changes(check(t, imp, before), check(t, imp, now)).Changes {
+func breakingChanges(l *loader, baseline, current []byte) (messages []string) {
+	for _, c := range apidiff.Changes(l.checkSource(baseline), l.checkSource(current)).Changes {
 		if !c.Compatible {
 			messages = append(messages, c.Message)
 		}
@@ -73,136 +93,148 @@ func broken(t *testing.T, imp types.Importer, before, now []byte) (messages []st
 	return messages
 }
 
-// exported imports packages from what the compiler wrote of them.
-func exported(t *testing.T) types.Importer {
-	t.Helper()
-	list := exec.CommandContext(t.Context(), "go", append([]string{"list", "-export", "-deps", "-f", "{{.ImportPath}}={{.Export}}"}, apiPackages()...)...)
-	list.Stderr = os.Stderr
-	out, err := list.Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range apiPackages() {
-		// The go command remembers a test that passed until a file has changed that the test itself has read.
-		sources, err := filepath.Glob("../../" + strings.TrimPrefix(name, module) + "/*.go")
-		if err != nil || len(sources) == 0 {
-			t.Fatal(name, err)
-		}
-		for _, source := range sources {
-			read(t, source)
-		}
-	}
-	files := map[string]string{}
-	for line := range strings.Lines(string(out)) {
-		name, file, _ := strings.Cut(strings.TrimSpace(line), "=")
-		files[name] = file
-	}
-	return importer.ForCompiler(token.NewFileSet(), "gc", func(name string) (io.ReadCloser, error) { return os.Open(files[name]) })
+// flattener renders the API packages as the source of a single package. There client.Options is called Client_Options.
+// Types that are not API themselves, but that the API refers to, get unexported names.
+type flattener struct {
+	// api holds the objects that programs can name.
+	api map[types.Object]bool
+	// hasAPIMethods holds the types whose methods are API: those that an API package declares, aliases or embeds. Of any
+	// other type, only the underlying type is API: its exported fields, or the methods of an interface.
+	hasAPIMethods map[types.Object]bool
+	// packages holds the packages of this module by path, and imports the paths of all others.
+	packages map[string]*types.Package
+	imports  map[string]bool
 }
 
-// declarations writes what the API packages declare as the source of one package: client.Options as Client_Options,
-// and what else of this module it needs under a name that is not exported.
-func declarations(t *testing.T, imp types.Importer) []byte {
+func flatten(t *testing.T, l *loader) []byte {
 	t.Helper()
-	packages, imports := map[string]*types.Package{}, map[string]bool{}
-	qualify := func(p *types.Package) string {
-		if !strings.HasPrefix(p.Path(), module) {
-			imports[p.Path()] = true
-			return p.Name()
-		}
-		name := "x" + strings.ReplaceAll(strings.TrimPrefix(p.Path(), module), "/", "_")
-		if slices.Contains(apiPackages(), p.Path()) {
-			name = strings.ToUpper(p.Name()[:1]) + p.Name()[1:]
-		}
-		packages[name] = p
-		return name
+	f := flattener{
+		api: map[types.Object]bool{}, hasAPIMethods: map[types.Object]bool{},
+		packages: map[string]*types.Package{}, imports: map[string]bool{},
 	}
-	var todo []types.Object
-	for _, name := range apiPackages() {
-		p, err := imp.Import(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, name := range p.Scope().Names() {
-			if o := p.Scope().Lookup(name); o.Exported() {
-				todo = append(todo, o)
+	for _, p := range apiPackages() {
+		pkg, err := l.Import(module + p.dir)
+		must(t, err)
+		for _, name := range pkg.Scope().Names() {
+			if p.only == nil || slices.Contains(p.only, name) {
+				f.add(pkg.Scope().Lookup(name))
 			}
 		}
 	}
-	ours := regexp.MustCompile(`\b([A-Z]\w*|xpkg_\w+)\.(\w+)`)
-	seen, lines := map[types.Object]bool{}, []string{}
-	for len(todo) > 0 {
-		o := todo[0]
-		todo = todo[1:]
-		if seen[o] {
-			continue
-		}
-		seen[o] = true
-		lines = append(lines, ours.ReplaceAllStringFunc(declaration(o, qualify), func(name string) string {
-			pkg, name, _ := strings.Cut(name, ".")
-			todo = append(todo, packages[pkg].Scope().Lookup(name))
-			if !ast.IsExported(name) {
-				pkg = strings.ToLower(pkg)
+
+	reference := regexp.MustCompile(`«([^»]+)»\.(\w+)`)
+	pending, seen := slices.Collect(maps.Keys(f.api)), maps.Clone(f.api)
+	var declarations []string
+	for i := 0; i < len(pending); i++ {
+		declarations = append(declarations, reference.ReplaceAllStringFunc(f.declaration(pending[i]), func(text string) string {
+			match := reference.FindStringSubmatch(text)
+			o := f.packages[match[1]].Scope().Lookup(match[2])
+			if !seen[o] {
+				seen[o] = true
+				pending = append(pending, o)
 			}
-			return pkg + "_" + name
+			return f.flatName(o)
 		}))
 	}
-	slices.Sort(lines)
+	slices.Sort(declarations)
+
 	var b bytes.Buffer
 	b.WriteString("// Code generated by go test ./tests/compat -update; DO NOT EDIT.\n\npackage api\n\n")
-	for _, name := range slices.Sorted(func(yield func(string) bool) {
-		for name := range imports {
-			if !yield(name) {
-				return
-			}
-		}
-	}) {
-		fmt.Fprintf(&b, "import %q\n", name)
+	for _, path := range slices.Sorted(maps.Keys(f.imports)) {
+		fmt.Fprintf(&b, "import %q\n", path)
 	}
-	fmt.Fprintf(&b, "\n%s\n", strings.Join(lines, "\n"))
+	fmt.Fprintf(&b, "\n%s\n", strings.Join(declarations, "\n"))
 	return b.Bytes()
 }
 
-func declaration(o types.Object, q types.Qualifier) string {
-	name := q(o.Pkg()) + "." + o.Name()
+// add records a package-level object of an API package.
+func (f *flattener) add(o types.Object) {
+	if o.Exported() {
+		f.api[o] = true
+	}
+	if _, isType := o.(*types.TypeName); isType {
+		f.addMethods(o.Type())
+	}
+}
+
+// addMethods marks the methods of t as API, including those that it gets from embedded types.
+func (f *flattener) addMethods(t types.Type) {
+	if pointer, ok := types.Unalias(t).(*types.Pointer); ok {
+		t = pointer.Elem()
+	}
+	named, ok := types.Unalias(t).(*types.Named)
+	if !ok || f.hasAPIMethods[named.Obj()] {
+		return
+	}
+	f.hasAPIMethods[named.Obj()] = true
+	if s, ok := named.Underlying().(*types.Struct); ok {
+		for field := range s.Fields() {
+			if field.Embedded() {
+				f.addMethods(field.Type())
+			}
+		}
+	}
+}
+
+// qualify is a types.Qualifier. A qualifier sees only the package, whereas the flat name depends on the object. So it
+// marks the packages of this module with «», and flatten replaces the marked references.
+func (f *flattener) qualify(p *types.Package) string {
+	if !strings.HasPrefix(p.Path(), module) {
+		f.imports[p.Path()] = true
+		return p.Name()
+	}
+	f.packages[p.Path()] = p
+	return "«" + p.Path() + "»"
+}
+
+func (f *flattener) flatName(o types.Object) string {
+	if pkg := o.Pkg().Name(); f.api[o] {
+		return strings.ToUpper(pkg[:1]) + pkg[1:] + "_" + o.Name()
+	}
+	return "x" + strings.ReplaceAll(strings.TrimPrefix(o.Pkg().Path(), module), "/", "_") + "_" + o.Name()
+}
+
+func (f *flattener) declaration(o types.Object) string {
+	name := f.qualify(o.Pkg()) + "." + o.Name()
 	switch o := o.(type) {
 	case *types.Const:
 		value := o.Val().ExactString()
-		// The value of a limit may change.
+		// A plain number or a duration is a limit, and the value of a limit may change.
 		if n, ok := o.Type().(*types.Named); o.Val().Kind() != constant.String && (!ok || n.Obj().Pkg().Path() == "time") {
 			value = "0"
 		}
 		if b, ok := o.Type().(*types.Basic); ok && b.Info()&types.IsUntyped != 0 {
 			return fmt.Sprintf("const %s = %s", name, value)
 		}
-		return fmt.Sprintf("const %s %s = %s", name, types.TypeString(o.Type(), q), value)
+		return fmt.Sprintf("const %s %s = %s", name, f.typeString(o.Type()), value)
 	case *types.Var:
-		return fmt.Sprintf("var %s %s", name, types.TypeString(o.Type(), q))
+		return fmt.Sprintf("var %s %s", name, f.typeString(o.Type()))
 	case *types.Func:
-		return "func " + name + signature(o, q)
+		return "func " + name + f.signatureAndBody(o)
 	}
-	if a, ok := o.Type().(*types.Alias); ok {
-		return fmt.Sprintf("type %s = %s", name, types.TypeString(a.Rhs(), q))
+	if alias, ok := o.Type().(*types.Alias); ok {
+		return fmt.Sprintf("type %s = %s", name, f.typeString(alias.Rhs()))
 	}
-	// A type parameter's list belongs to the name.
-	n := o.Type().(*types.Named)
-	text := fmt.Sprintf("type %s %s", types.TypeString(n, q), types.TypeString(visible(n.Underlying()), q))
-	for m := range n.Methods() {
-		if m.Exported() {
-			text += fmt.Sprintf("\nfunc (%s) %s%s", types.TypeString(m.Signature().Recv().Type(), q), m.Name(), signature(m, q))
+	// Unlike name, typeString includes the type parameters.
+	named := o.Type().(*types.Named)
+	text := fmt.Sprintf("type %s %s", f.typeString(named), f.typeString(withoutPrivateFields(named.Underlying())))
+	for m := range named.Methods() {
+		if m.Exported() && f.hasAPIMethods[o] {
+			text += fmt.Sprintf("\nfunc (%s) %s%s", f.typeString(m.Signature().Recv().Type()), m.Name(), f.signatureAndBody(m))
 		}
 	}
 	return text
 }
 
-func signature(f *types.Func, q types.Qualifier) string {
-	text := strings.TrimPrefix(types.TypeString(f.Signature(), q), "func")
-	// The compiler's name for a result that has none.
-	return strings.ReplaceAll(text, "#rv", "_") + " { panic(0) }"
+func (f *flattener) typeString(t types.Type) string { return types.TypeString(t, f.qualify) }
+
+func (f *flattener) signatureAndBody(fn *types.Func) string {
+	return strings.TrimPrefix(f.typeString(fn.Signature()), "func") + " { panic(0) }"
 }
 
-// visible leaves out a struct's private fields, of which users notice only whether they can be compared.
-func visible(t types.Type) types.Type {
+// withoutPrivateFields drops the unexported fields of a struct. Programs notice them only if they make the struct
+// incomparable, and a blank field of a function type preserves that.
+func withoutPrivateFields(t types.Type) types.Type {
 	s, ok := t.(*types.Struct)
 	if !ok {
 		return t
@@ -210,27 +242,12 @@ func visible(t types.Type) types.Type {
 	var fields []*types.Var
 	var tags []string
 	for i := range s.NumFields() {
-		if f := s.Field(i); f.Exported() || f.Embedded() {
-			fields, tags = append(fields, f), append(tags, s.Tag(i))
+		if field := s.Field(i); field.Exported() || field.Embedded() {
+			fields, tags = append(fields, field), append(tags, s.Tag(i))
 		}
 	}
 	if !types.Comparable(s) {
 		fields = append(fields, types.NewField(token.NoPos, nil, "_", types.NewSignatureType(nil, nil, nil, nil, nil, false), false))
 	}
 	return types.NewStruct(fields, tags)
-}
-
-func check(t *testing.T, imp types.Importer, source []byte) *types.Package {
-	t.Helper()
-	fset := token.NewFileSet()
-	file, err := parser.ParseFile(fset, "api.go", source, parser.SkipObjectResolution)
-	if err != nil {
-		t.Fatal(err)
-	}
-	conf := types.Config{Importer: imp, IgnoreFuncBodies: true}
-	p, err := conf.Check(path.Join(module, "api"), fset, []*ast.File{file}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return p
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
 	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
@@ -29,21 +30,22 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// node is the program over a data folder, with a clock of its own. Its records are in the folder's meta.db, or in a table.
+// node is an in-process server on a data folder, with a manual clock and no background jobs. It keeps its records in
+// the folder's meta.db, or in an emulated DynamoDB table.
 type node struct {
 	http.Handler
 	system  *system.System
 	records meta.Store
 	clock   atomic.Int64
 	dir     string
-	table   *dynamotest.Server // nil if the records are in the folder
+	table   *dynamotest.Server // nil if the records are in meta.db
 	close   func()
 }
 
 const tableName = "spillway"
 
-// open starts the program on what is in dir, and in the table if there is one.
-func open(t *testing.T, dir string, table *dynamotest.Server, now time.Time) *node {
+// openNode starts a node on the data in dir, and in table unless that is nil.
+func openNode(t *testing.T, dir string, table *dynamotest.Server, now time.Time) *node {
 	t.Helper()
 	n := &node{dir: dir, table: table}
 	n.clock.Store(now.UnixNano())
@@ -95,12 +97,12 @@ func openTable(t *testing.T, table *dynamotest.Server) (meta.Store, func() error
 func newTable(t *testing.T) *dynamotest.Server {
 	t.Helper()
 	table := dynamotest.New()
-	command(t, table, "CreateTable", dynamometa.TableInput(tableName))
+	callDynamoDB(t, table, "CreateTable", dynamometa.TableInput(tableName))
 	return table
 }
 
-// command sends the table a command as DynamoDB's clients do.
-func command(t *testing.T, table *dynamotest.Server, name string, in any) []byte {
+// callDynamoDB sends a request of the DynamoDB API to the emulator, and returns the body of the response.
+func callDynamoDB(t *testing.T, table *dynamotest.Server, name string, in any) []byte {
 	t.Helper()
 	body, err := json.Marshal(in)
 	must(t, err)
@@ -109,34 +111,35 @@ func command(t *testing.T, table *dynamotest.Server, name string, in any) []byte
 	w := httptest.NewRecorder()
 	table.ServeHTTP(w, r)
 	if w.Code != http.StatusOK {
-		t.Fatalf("%s: %d %s", name, w.Code, w.Body)
+		t.Fatalf("%s: got status %d, want 200: %s", name, w.Code, w.Body)
 	}
 	return w.Body.Bytes()
 }
 
-func (n *node) sleep(d time.Duration) { n.clock.Add(int64(d)) }
+// advance moves the clock forward.
+func (n *node) advance(d time.Duration) { n.clock.Add(int64(d)) }
 
-// call is one request to the program, and what it answered.
-type call struct {
-	// After is how many seconds later than the one before it is made.
+// step is a request or a run of background jobs, together with its response. Its JSON form is a line of a transcript.
+type step struct {
+	// After is the number of seconds by which the clock advances before the step.
 	After float64 `json:"after,omitempty"`
-	// Do is method and path; or "drain" and a subscription's path, "work", or "sweep".
-	Do      string            `json:"do"`
-	Headers map[string]string `json:"headers,omitempty"`
-	Body    string            `json:"body,omitempty"`
-	Binary  []byte            `json:"binary,omitempty"` // in place of Body
-	Status  int               `json:"status,omitempty"`
-	Answer  any               `json:"answer,omitempty"`
+	// Do is an HTTP method and a path, "drain" and the path of a subscription, or the job "work", "redrive" or "sweep".
+	Do       string            `json:"do"`
+	Headers  map[string]string `json:"headers,omitempty"`
+	Body     string            `json:"body,omitempty"`
+	Binary   []byte            `json:"binary,omitempty"` // replaces Body if that is not UTF-8
+	Status   int               `json:"status,omitempty"`
+	Response any               `json:"answer,omitempty"`
 }
 
-// do makes the call and gives it with its answer.
-func (n *node) do(t *testing.T, c call) call {
+// do runs a step, and returns it with the status and response filled in.
+func (n *node) do(t *testing.T, c step) step {
 	t.Helper()
-	n.sleep(time.Duration(c.After * float64(time.Second)))
+	n.advance(time.Duration(c.After * float64(time.Second)))
 	method, path, _ := strings.Cut(c.Do, " ")
 	switch method {
 	case "work":
-		n.work(t)
+		n.runJobs(t)
 		return c
 	case "redrive":
 		must(t, n.system.Redrive.Run(t.Context()))
@@ -146,7 +149,7 @@ func (n *node) do(t *testing.T, c call) call {
 		must(t, err)
 		return c
 	case "drain":
-		c.Answer = n.drain(t, path)
+		c.Response = n.drain(t, path)
 		return c
 	}
 	r := httptest.NewRequest(method, path, strings.NewReader(c.Body+string(c.Binary)))
@@ -155,35 +158,35 @@ func (n *node) do(t *testing.T, c call) call {
 	}
 	w := httptest.NewRecorder()
 	n.ServeHTTP(w, r)
-	answer, err := io.ReadAll(w.Body)
+	body, err := io.ReadAll(w.Body)
 	must(t, err)
 	c.Status = w.Code
-	if len(answer) > 0 {
-		must(t, json.Unmarshal(answer, &c.Answer))
+	if len(body) > 0 {
+		must(t, json.Unmarshal(body, &c.Response))
 	}
 	return c
 }
 
-// ok makes a call that must succeed, and reads its answer into out.
-func (n *node) ok(t *testing.T, out any, do, body string, headers ...string) {
+// mustDo sends a request that must succeed for all its entries, and decodes the response into out unless that is nil.
+func (n *node) mustDo(t *testing.T, out any, request, body string, headers ...string) {
 	t.Helper()
-	c := call{Do: do, Body: body, Headers: map[string]string{}}
+	c := step{Do: request, Body: body, Headers: map[string]string{}}
 	for i := 0; i < len(headers); i += 2 {
 		c.Headers[headers[i]] = headers[i+1]
 	}
 	c = n.do(t, c)
-	if c.Status >= http.StatusMultipleChoices || strings.Contains(fmt.Sprint(c.Answer), "map[error:") {
-		t.Fatalf("%s %s: %d %v", do, body, c.Status, c.Answer)
+	if c.Status >= http.StatusMultipleChoices || strings.Contains(fmt.Sprint(c.Response), "map[error:") {
+		t.Fatalf("%s %s: got status %d and %v, want success", request, body, c.Status, c.Response)
 	}
 	if out != nil {
-		text, err := json.Marshal(c.Answer)
+		text, err := json.Marshal(c.Response)
 		must(t, err)
 		must(t, json.Unmarshal(text, out))
 	}
 }
 
-// work does what the program does by itself: it promotes, compacts and scales.
-func (n *node) work(t *testing.T) {
+// runJobs runs the background jobs of a server once: promotion, compaction and scaling.
+func (n *node) runJobs(t *testing.T) {
 	t.Helper()
 	ctx := t.Context()
 	_, _, err := n.system.Delay.PromoteAll(ctx)
@@ -194,40 +197,51 @@ func (n *node) work(t *testing.T) {
 	must(t, err)
 }
 
-// drain claims and acks until nothing is left, and gives the messages by key: in order if the subscription has one.
+// drain claims and acks all messages of a subscription, and returns them grouped by key. A group is in delivery order
+// if the subscription guarantees that order, and sorted otherwise.
 func (n *node) drain(t *testing.T, subscription string) any {
 	t.Helper()
 	var status struct{ Config struct{ Ordering string } }
-	n.ok(t, &status, "GET "+subscription, "")
-	all := map[string]any{}
+	n.mustDo(t, &status, "GET "+subscription, "")
+	byKey := map[string]any{}
 	for {
 		var page struct{ Messages []map[string]any }
-		n.ok(t, &page, "POST "+subscription+"/claims", `{"max_messages":100}`)
+		n.mustDo(t, &page, "POST "+subscription+"/claims", `{"max_messages":100}`)
 		if len(page.Messages) == 0 {
-			return all
+			return byKey
 		}
 		var receipts []string
 		for _, m := range page.Messages {
 			receipts = append(receipts, m["receipt"].(string))
 			for _, name := range []string{"id", "created_at", "visible_at", "expires_at", "claim_expires_at"} {
-				delete(m, name) // what is looked at by its id has them
+				delete(m, name) // the steps that read messages by ID cover these
 			}
 			key, _ := m["key"].(string)
-			same, _ := all[key].([]any)
-			all[key] = append(same, m)
+			earlier, _ := byKey[key].([]any)
+			byKey[key] = append(earlier, m)
 			if status.Config.Ordering != wire.OrderingKey {
-				slices.SortFunc(all[key].([]any), func(a, b any) int { return strings.Compare(fmt.Sprint(normalize(a)), fmt.Sprint(normalize(b))) })
+				slices.SortFunc(byKey[key].([]any), func(a, b any) int { return strings.Compare(fmt.Sprint(normalize(a)), fmt.Sprint(normalize(b))) })
 			}
 		}
 		body, err := json.Marshal(map[string]any{"receipts": receipts})
 		must(t, err)
-		n.ok(t, nil, "POST "+subscription+"/ack", string(body))
+		n.mustDo(t, nil, "POST "+subscription+"/ack", string(body))
 	}
 }
 
-func must(t *testing.T, err error) {
+// fsck verifies that the stored data is consistent, whichever version wrote it.
+func (n *node) fsck(t *testing.T) {
 	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	_, err := n.system.Check(t.Context(), n.records.(meta.Scanner), nil, fsck.Options{Data: true}, fsckReporter{t})
+	must(t, err)
 }
+
+// fsckReporter is a fsck.Sink that fails the test for each finding.
+type fsckReporter struct{ *testing.T }
+
+func (f fsckReporter) Found(finding *fsck.Finding) error {
+	f.Errorf("fsck: %+v", *finding)
+	return nil
+}
+
+func (f fsckReporter) Progress(*fsck.Summary) error { return nil }

@@ -2,9 +2,12 @@ package compat
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"hash/crc32"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,41 +16,46 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa/dynamotest"
+	"github.com/spillway-mq/spillway/pkg/local"
 )
 
-// transcript is a list of calls with the answers that a version gave on its own data, beginning at a time.
+// responsePath is the name of step.Response in transcripts, and the root of the paths in testdata/corrected.txt.
+const responsePath = "answer"
+
+// transcript is a list of steps, with the responses that one version returned on its own data. The clock starts at At.
 type transcript struct {
 	At    time.Time
-	Calls []call
+	Steps []step
 }
 
-// TestStored opens what each version has stored and repeats its transcript. It does the same with data of the current
-// code, of which the next baseline will be made.
+// TestStored restores the snapshot of each earlier version, replays its transcript, and compares the responses. It does
+// the same with data that the current code writes, which keeps the generator of the next baseline working.
 func TestStored(t *testing.T) {
-	today := filepath.Join(t.TempDir(), "today")
+	current := filepath.Join(t.TempDir(), "current")
 	if *store != "" {
-		today = filepath.Join("testdata", "stored", *store)
+		current = filepath.Join("testdata", "stored", *store)
 	}
-	must(t, os.MkdirAll(today, 0o750))
+	must(t, os.MkdirAll(current, 0o750))
 	corrected := strings.Split(string(read(t, "testdata/corrected.txt")), "\n")
 	for _, kind := range []string{"folder", "table"} {
-		generate(t, filepath.Join(today, kind))
+		generate(t, filepath.Join(current, kind))
 		files, err := filepath.Glob("testdata/stored/*/" + kind + ".txt")
 		must(t, err)
 		if *store == "" {
-			files = append(files, filepath.Join(today, kind+".txt"))
+			files = append(files, filepath.Join(current, kind+".txt"))
 		}
 		for _, file := range files {
 			t.Run(filepath.Base(filepath.Dir(file))+"/"+kind, func(t *testing.T) {
-				if kind == "folder" { // a table sets variables
+				if kind == "folder" { // openTable calls t.Setenv, which a parallel test must not
 					t.Parallel()
 				}
 				r := readTranscript(t, strings.TrimSuffix(file, ".txt")+".jsonl")
 				for i, got := range replay(t, read(t, file), r) {
-					want := r.Calls[i]
-					d := slices.DeleteFunc(diff("answer", want.Answer, got.Answer), func(d string) bool { return slices.Contains(corrected, want.Do+": "+d) })
+					want := r.Steps[i]
+					d := diff(responsePath, want.Response, got.Response)
+					d = slices.DeleteFunc(d, func(d string) bool { return slices.Contains(corrected, want.Do+": "+d) })
 					if got.Status != want.Status || len(d) > 0 {
-						t.Errorf("call %d, %s %.200s: status %d, was %d; %.1000s", i, want.Do, want.Body, got.Status, want.Status, strings.Join(d, "; "))
+						t.Errorf("step %d, %s %.200s: got status %d, want %d; %.1000s", i, want.Do, want.Body, got.Status, want.Status, strings.Join(d, "; "))
 					}
 				}
 			})
@@ -55,26 +63,25 @@ func TestStored(t *testing.T) {
 	}
 }
 
-// generate runs the scenario with the current code, and writes the stored data and the transcript. For a table it runs only what
-// the table has other attributes for: the emulator reads all items for each query.
+// generate runs the scenario on the current code, and writes the snapshot to file.txt and the transcript to file.jsonl.
 func generate(t *testing.T, file string) {
 	t.Helper()
 	var table *dynamotest.Server
 	if filepath.Base(file) == "table" {
 		table = newTable(t)
 	}
-	n := open(t, t.TempDir(), table, time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))
-	r := transcript{Calls: (&scenario{node: n, t: t}).run()}
+	n := openNode(t, t.TempDir(), table, time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))
+	r := transcript{Steps: (&scenario{node: n, t: t}).run()}
 	r.At = time.Unix(0, n.clock.Load()).UTC()
 	n.close()
-	text := n.save(t)
+	text := n.snapshot(t)
 	write(t, file+".txt", text)
-	var answers bytes.Buffer
-	must(t, json.NewEncoder(&answers).Encode(r.At))
+	var lines bytes.Buffer
+	must(t, json.NewEncoder(&lines).Encode(r.At))
 	for _, c := range replay(t, text, r) {
-		must(t, json.NewEncoder(&answers).Encode(c))
+		must(t, json.NewEncoder(&lines).Encode(c))
 	}
-	write(t, file+".jsonl", answers.Bytes())
+	write(t, file+".jsonl", lines.Bytes())
 }
 
 func readTranscript(t *testing.T, file string) (r transcript) {
@@ -82,30 +89,31 @@ func readTranscript(t *testing.T, file string) (r transcript) {
 	lines := json.NewDecoder(bytes.NewReader(read(t, file)))
 	must(t, lines.Decode(&r.At))
 	for lines.More() {
-		var c call
+		var c step
 		must(t, lines.Decode(&c))
-		r.Calls = append(r.Calls, c)
+		r.Steps = append(r.Steps, c)
 	}
 	return r
 }
 
-func replay(t *testing.T, text []byte, r transcript) (calls []call) {
+// replay runs a transcript on a snapshot, and returns the steps with their normalized responses.
+func replay(t *testing.T, text []byte, r transcript) (steps []step) {
 	t.Helper()
 	dir, table := restore(t, text)
-	n := open(t, dir, table, r.At)
+	n := openNode(t, dir, table, r.At)
 	defer n.close()
-	for _, c := range r.Calls {
+	for _, c := range r.Steps {
 		c = n.do(t, c)
-		c.Answer = normalize(c.Answer)
-		calls = append(calls, c)
+		c.Response = normalize(c.Response)
+		steps = append(steps, c)
 	}
-	n.check(t)
-	return calls
+	n.fsck(t)
+	return steps
 }
 
-// normalize removes texts for people and random values, and shortens long strings.
-func normalize(answer any) any {
-	switch v := answer.(type) {
+// normalize removes human-readable texts and random values from a response, and abbreviates long strings.
+func normalize(response any) any {
+	switch v := response.(type) {
 	case map[string]any:
 		for name, value := range v {
 			v[name] = normalize(value)
@@ -122,10 +130,11 @@ func normalize(answer any) any {
 			return fmt.Sprintf("%s… of %d bytes, CRC %08x", v[:20], len(v), crc32.ChecksumIEEE([]byte(v)))
 		}
 	}
-	return answer
+	return response
 }
 
-// diff describes the fields that are missing or have another value; additional fields are fine.
+// diff describes the fields of want that got lacks or has with another value. Additional fields are compatible.
+// testdata/corrected.txt quotes these descriptions, so their wording must not change.
 func diff(path string, want, got any) (out []string) {
 	switch want := want.(type) {
 	case map[string]any:
@@ -147,4 +156,41 @@ func diff(path string, want, got any) (out []string) {
 		}
 	}
 	return out
+}
+
+// TestServe starts a complete server, on the real clock, on the data folder of each earlier version. The server must
+// return every message that has neither a time to live nor a retention age.
+func TestServe(t *testing.T) {
+	folders, err := filepath.Glob("testdata/stored/*/folder.txt")
+	must(t, err)
+	for _, folder := range folders {
+		dir, _ := restore(t, read(t, folder))
+		// httptest.NewRequest sets the host example.com, and the proxy forwards it.
+		s, err := local.Start(t.Context(), local.Options{Dir: dir, Listen: "127.0.0.1:0", Hosts: []string{"example.com"}})
+		must(t, err)
+		address, err := url.Parse(s.URL())
+		must(t, err)
+		n := &node{Handler: httputil.NewSingleHostReverseProxy(address)}
+		compared, agedOutPrefix := 0, ""
+		for _, c := range readTranscript(t, strings.TrimSuffix(folder, ".txt")+".jsonl").Steps {
+			m, _ := c.Response.(map[string]any)
+			config, _ := m["config"].(map[string]any)
+			if retention, _ := config["retention"].(map[string]any); retention["age"] != nil && retention["age"] != 0.0 {
+				agedOutPrefix = c.Do + "/" // retention has dropped this topic's messages by now
+			}
+			agedOut := agedOutPrefix != "" && strings.HasPrefix(c.Do, agedOutPrefix)
+			if agedOut || m["id"] == nil || m["expires_at"] != nil || !strings.Contains(c.Do, "/messages/") {
+				continue
+			}
+			compared++
+			if d := diff(responsePath, c.Response, normalize(n.do(t, c).Response)); len(d) > 0 {
+				t.Errorf("%s: %s", c.Do, d)
+			}
+		}
+		if compared == 0 {
+			t.Errorf("%s: got no message to compare, want at least one that never expires", folder)
+		}
+		n.drain(t, "/v1/topics/log/subscriptions/read")
+		must(t, s.Close(context.Background()))
+	}
 }

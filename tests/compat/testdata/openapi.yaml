@@ -4,21 +4,25 @@ info:
   version: "1"
   summary: A message queue and log without brokers.
   description: |
-    Times are RFC 3339 with milliseconds, UTC; requests may use any zone. Durations are numbers of
-    seconds, fractions allowed, rounded to milliseconds. Field names are matched byte for byte;
-    a field or query parameter that is unknown or given twice, half a surrogate pair, nesting
-    deeper than 64, or anything after the JSON value is `invalid_argument`. No body is the same as
-    `{}`. A request body is at most 10485760 bytes.
+    Times are RFC 3339 with milliseconds, in UTC; requests may use any time zone. Durations are numbers of
+    seconds, fractions allowed, rounded to milliseconds. Field names are case-sensitive. Unknown or duplicate
+    fields and query parameters, unpaired surrogates, nesting deeper than 64 levels, and trailing data
+    after the JSON value are `invalid_argument`. An empty body is the same as `{}`. A request body may
+    have at most 10485760 bytes, before compression if it is sent with `Content-Encoding: gzip`. Long JSON
+    responses are compressed for callers that accept gzip.
 
-    A call that is answered per entry (messages, receipts, references, uploads) gives 200 with one
-    result for each entry, in order; an entry that is refused has an `error` there and does not fail
-    the others. What keeps a whole call from being understood (a value of another type, an unknown
-    field) fails the call.
+    Batch calls (messages, receipts, references, uploads) return 200 with one result per entry, in order;
+    a rejected entry has an `error` there and does not affect the others. A request that cannot be
+    parsed (a value of the wrong type, an unknown field) fails as a whole.
 
-    Listings take `limit` and `cursor` and answer `next_cursor` while there is more. HEAD works where
-    GET does. A caller that sends nothing of its body, or takes nothing of its answer, for 30 seconds is
-    given up; messages that it did not take are given back. Every answer carries `X-Request-Id`; a request may bring its own, 1 to 128 printable
-    ASCII characters without spaces. 429 and 503 carry `Retry-After`.
+    Objects in responses may gain fields in later versions, which a client must ignore. A call with `wait` may take that
+    long to answer, so a client needs a timeout that is some seconds longer: at least 30 seconds in all.
+
+    Listings take `limit` and `cursor`, and return `next_cursor` while there are more entries. HEAD is
+    supported wherever GET is. A connection is closed after 30 seconds without progress in sending the request body or
+    reading the response; claimed messages that were not received are released. Every response has an
+    `X-Request-Id`; a request may set its own, 1 to 128 printable ASCII characters without spaces. 429 and
+    503 responses have `Retry-After`.
   license:
     name: Apache-2.0
     identifier: Apache-2.0
@@ -29,20 +33,26 @@ security:
   - bearer: []
 tags:
   - name: topics
+  - name: streams
+    description: Seal, truncate, rename, fork, fence and link topics.
   - name: produce
   - name: consume
+  - name: triggers
+    description: Have messages delivered to a function, a webhook or a command.
   - name: read
-    description: Looking at messages without claiming them.
+    description: Read messages without claiming them.
   - name: delayed
-    description: Messages that are accepted and wait for their time.
-  - name: around
+    description: Messages that are not visible yet.
+  - name: schedules
+    description: Messages that are appended at recurring times.
+  - name: operations
 
 paths:
   /v1/topics:
     get:
       operationId: listTopics
       tags: [topics]
-      summary: List topics by name.
+      summary: List topics and links by name.
       parameters:
         - $ref: "#/components/parameters/Prefix"
         - $ref: "#/components/parameters/Limit"
@@ -54,16 +64,16 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/TopicList" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}:
     parameters:
-      - $ref: "#/components/parameters/Topic"
+      - $ref: "#/components/parameters/TopicPath"
     put:
       operationId: createTopic
       tags: [topics]
       summary: Create a topic.
       description: |
-        A topic of the same name and another config is `topic_exists`. An absent field takes its default.
+        Idempotent. A topic of that name with a different configuration is `topic_exists`. Omitted fields take their defaults.
       requestBody:
         content:
           application/json:
@@ -71,35 +81,37 @@ paths:
       responses:
         "201":
           description: The topic was created.
-          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/TopicStatus" }
         "200":
-          description: It was there already, with the same config.
-          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          description: It already exists with the same configuration.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/TopicStatus" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
     get:
       operationId: getTopic
       tags: [topics]
-      summary: Config and counts of a topic.
+      summary: Get the configuration and status of a topic.
       responses:
         "200":
           description: Done.
-          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/TopicStatus" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
     patch:
       operationId: updateTopic
       tags: [topics]
-      summary: Change config or attributes.
+      summary: Update the configuration or attributes of a topic.
       description: |
-        An absent field stays as it is.
+        Omitted fields are left unchanged.
+      parameters:
+        - $ref: "#/components/parameters/IfMatch"
       requestBody:
         content:
           application/json:
@@ -107,27 +119,267 @@ paths:
       responses:
         "200":
           description: Done.
-          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/TopicStatus" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
     delete:
       operationId: deleteTopic
       tags: [topics]
       summary: Delete a topic and its messages.
+      parameters:
+        - $ref: "#/components/parameters/IfEmpty"
       responses:
         "204":
           description: Done.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/seal:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: sealTopic
+      tags: [streams]
+      summary: End a topic for good.
+      description: |
+        Idempotent. Afterwards producing is `topic_sealed`. The name of a link is refused.
+      requestBody:
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/SealRequest" }
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TopicStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/truncate:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: truncateTopic
+      tags: [streams]
+      summary: Drop the messages before a position.
+      description: |
+        The start only rises. A message id cuts its own segment and that one's predecessors only. The name of a link is
+        refused. Repeating the call with `latest`, or a time to come, also drops what was produced in between.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/TruncateRequest" }
+      responses:
+        "200":
+          description: The status with the new start.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TopicStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/rename:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: renameTopic
+      tags: [streams]
+      summary: Give a topic another name.
+      description: |
+        Idempotent until the old name is used again. A name that is taken is `topic_exists`. The name of a link is refused.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/RenameRequest" }
+      responses:
+        "200":
+          description: The status under the new name.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TopicStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/redrive:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: startRedrive
+      tags: [consume]
+      summary: Send the messages of a dead-letter topic back, or to another topic.
+      description: |
+        The server goes once through what a subscription of this topic has not finished. It appends each message that it moves
+        and acknowledges it here in one transaction. A subscription has one redrive at a time: another is `redrive_running`.
+      requestBody:
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/RedriveRequest" }
+      responses:
+        "201":
+          description: Started.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Redrive" }
+        "200":
+          description: The same redrive is running already.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Redrive" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+    get:
+      operationId: listRedrives
+      tags: [consume]
+      summary: List redrives, the newest first. They are kept for 14 days after their end.
+      parameters:
+        - $ref: "#/components/parameters/Limit"
+        - $ref: "#/components/parameters/Cursor"
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/RedriveList" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/redrive/{id}:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/RedriveIdPath"
+    get:
+      operationId: getRedrive
+      tags: [consume]
+      summary: Get the progress of a redrive.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Redrive" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+    delete:
+      operationId: cancelRedrive
+      tags: [consume]
+      summary: Stop a redrive, unless it has ended. What it has moved stays moved.
+      responses:
+        "200":
+          description: Its final state and counts.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Redrive" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/fork:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: forkTopic
+      tags: [streams]
+      summary: Make a topic that shares the messages before a position.
+      description: |
+        Nothing is copied. The fork takes the configuration, but no subscriptions and no delayed messages. A name that is
+        taken by anything but the same fork is `topic_exists`.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/ForkRequest" }
+      responses:
+        "201":
+          description: The status of the new topic.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TopicStatus" }
+        "200":
+          description: An earlier call with the same position has made it.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TopicStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/fence:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    put:
+      operationId: fenceTopic
+      tags: [streams]
+      summary: Make the holder of a token the only writer.
+      description: |
+        Idempotent. Producing with another token or with none is `fenced`, and so is this call if `if` does not hold.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/FenceRequest" }
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Fence" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/links/{link}:
+    parameters:
+      - $ref: "#/components/parameters/LinkPath"
+    put:
+      operationId: setLink
+      tags: [streams]
+      summary: Create a link, or point it to another topic.
+      description: |
+        A link as target stands for its topic. If a topic has the name, the call is `topic_exists`. Links are listed with
+        the topics.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/LinkRequest" }
+      responses:
+        "201":
+          description: The link was created.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Link" }
+        "200":
+          description: It existed, and leads to the target now.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Link" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+    get:
+      operationId: getLink
+      tags: [streams]
+      summary: Say where a link leads.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Link" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+    delete:
+      operationId: deleteLink
+      tags: [streams]
+      summary: Delete a link; its topic stays.
+      responses:
+        "204":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/segments:
     parameters:
-      - $ref: "#/components/parameters/Topic"
+      - $ref: "#/components/parameters/TopicPath"
     get:
       operationId: listSegments
       tags: [topics]
-      summary: List segments by creation.
+      summary: List segments in order of creation.
       parameters:
         - $ref: "#/components/parameters/State"
         - $ref: "#/components/parameters/Limit"
@@ -139,27 +391,28 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/SegmentList" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/segments/{segment}/records:
     parameters:
-      - $ref: "#/components/parameters/Topic"
-      - $ref: "#/components/parameters/Segment"
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SegmentPath"
     get:
       operationId: readRecords
       tags: [read]
       summary: Read a segment as a log.
       description: |
-        With `Accept: application/vnd.spillway.batch` the answer is a stream of frames.
+        With `Accept: application/vnd.spillway.batch` the response is a stream of frames.
       parameters:
         - $ref: "#/components/parameters/OffsetQuery"
         - $ref: "#/components/parameters/Limit"
         - $ref: "#/components/parameters/Wait"
+        - $ref: "#/components/parameters/TopicIdQuery"
       responses:
         "200":
-          description: Records in order; maybe none.
+          description: Records in order; the list may be empty.
           headers:
             X-Request-Id: { $ref: "#/components/headers/RequestId" }
-            Spillway-Next-Offset: { description: next_offset of a stream of frames., schema: { type: integer } }
+            Spillway-Next-Offset: { description: next_offset of a stream of frames., schema: { type: integer, format: int64 } }
             Spillway-End-Of-Segment: { description: end_of_segment of a stream of frames., schema: { type: boolean } }
             Spillway-Successors: { description: successors of a stream of frames., schema: { type: string } }
           content:
@@ -167,59 +420,60 @@ paths:
               schema: { $ref: "#/components/schemas/RecordList" }
             application/vnd.spillway.batch:
               schema: { $ref: "#/components/schemas/Frames" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/segments/{segment}/split:
     parameters:
-      - $ref: "#/components/parameters/Topic"
-      - $ref: "#/components/parameters/Segment"
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SegmentPath"
     post:
       operationId: splitSegment
       tags: [topics]
-      summary: Split an open segment by hand.
+      summary: Split an open segment manually.
       description: |
-        Its successors own exactly its slots. A segment that is none any more is `segment_sealed`, more
-        segments than the topic's maximum are `segment_bounds`. After `outcome_unknown` the topic's
-        segments tell whether it was done; a second try does no harm.
+        The successors cover exactly the segment's slots. A segment that is already sealed is `segment_sealed`; a
+        split that would exceed the topic's maximum is `segment_bounds`. After `outcome_unknown`, list the
+        topic's segments to see whether it was done; retrying is safe.
       requestBody:
         content:
           application/json:
             schema: { $ref: "#/components/schemas/SplitRequest" }
       responses:
         "200":
-          description: Done, or, of a dry run, what would be done.
+          description: What was done, or would be done by a dry run.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/SegmentChange" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/segments/merge:
     parameters:
-      - $ref: "#/components/parameters/Topic"
+      - $ref: "#/components/parameters/TopicPath"
     post:
       operationId: mergeSegments
       tags: [topics]
-      summary: Merge open neighbours by hand.
+      summary: Merge adjacent open segments manually.
       description: |
-        Errors as of a split; fewer segments than the topic's minimum are `segment_bounds`.
+        Errors as for a split; a merge that would go below the topic's minimum is `segment_bounds`.
       requestBody:
+        required: true
         content:
           application/json:
             schema: { $ref: "#/components/schemas/MergeRequest" }
       responses:
         "200":
-          description: Done, or, of a dry run, what would be done.
+          description: What was done, or would be done by a dry run.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/SegmentChange" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/events:
     get:
       operationId: listEvents
       tags: [topics]
-      summary: List splits, merges and hot segments, the newest first.
+      summary: List splits, merges and hot segments, newest first.
       description: |
-        Of the last events at least 1000 are kept, none for longer than 90 days.
+        At least the last 1000 events are kept, for at most 90 days.
       parameters:
         - $ref: "#/components/parameters/TopicQuery"
         - $ref: "#/components/parameters/Limit"
@@ -231,22 +485,24 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/EventList" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/messages:
     parameters:
-      - $ref: "#/components/parameters/Topic"
+      - $ref: "#/components/parameters/TopicPath"
     post:
       operationId: produce
       tags: [produce]
       summary: Produce messages.
       description: |
         A body of type `application/vnd.spillway.batch` is one encoded batch (docs/FORMAT.md), which the
-        server neither parses nor copies message by message. Its producer object is in the headers
+        server stores without decoding its messages. The producer is given by the headers
         `Spillway-Producer-Id` and `Spillway-Producer-Sequence`.
       parameters:
         - $ref: "#/components/parameters/IdempotencyKey"
         - $ref: "#/components/parameters/ProducerId"
         - $ref: "#/components/parameters/ProducerSequence"
+        - $ref: "#/components/parameters/FenceHeader"
+        - $ref: "#/components/parameters/ExpectedOffsetQuery"
       requestBody:
         required: true
         content:
@@ -256,26 +512,27 @@ paths:
             schema: { $ref: "#/components/schemas/Batch" }
       responses:
         "200":
-          description: What became of each message. A batch is answered with runs.
-          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          description: The result for each message; for an encoded batch, runs of consecutive results.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, Idempotent-Replayed: { $ref: "#/components/headers/Replayed" } }
           content:
             application/json:
               schema:
                 oneOf:
                   - { $ref: "#/components/schemas/ProduceAnswer" }
                   - { $ref: "#/components/schemas/RunsAnswer" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
     get:
       operationId: peek
       tags: [read]
-      summary: Look at messages without claiming them.
+      summary: Peek at messages without claiming them.
       description: |
-        Visible messages first, then, if asked for, those that wait, which have a `delayed_id`.
+        Visible messages come first, then, with `include_delayed`, delayed ones, which have a `delayed_id`.
       parameters:
         - $ref: "#/components/parameters/SegmentQuery"
         - $ref: "#/components/parameters/OffsetQuery"
-        - $ref: "#/components/parameters/From"
+        - $ref: "#/components/parameters/FromQuery"
         - $ref: "#/components/parameters/IncludeDelayed"
+        - { name: subscription, in: query, description: "Only messages that the filter of this subscription matches, consumed or not. A page may be empty and not the last.", schema: { type: string } }
         - $ref: "#/components/parameters/Limit"
         - $ref: "#/components/parameters/Cursor"
       responses:
@@ -285,11 +542,11 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/MessageList" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/messages/{id}:
     parameters:
-      - $ref: "#/components/parameters/Topic"
-      - $ref: "#/components/parameters/MessageId"
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/MessageIdPath"
     get:
       operationId: getMessage
       tags: [read]
@@ -301,17 +558,18 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/Message" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/uploads:
     parameters:
-      - $ref: "#/components/parameters/Topic"
+      - $ref: "#/components/parameters/TopicPath"
     post:
       operationId: createUploads
       tags: [produce]
-      summary: Ask for places to put large payloads.
+      summary: Get presigned URLs for uploading large payloads.
       description: |
-        Size and checksum are bound into each URL.
+        Each URL is valid only for the stated size and checksum.
       requestBody:
+        required: true
         content:
           application/json:
             schema: { $ref: "#/components/schemas/UploadsRequest" }
@@ -322,38 +580,39 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/UploadsAnswer" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/references:
     parameters:
-      - $ref: "#/components/parameters/Topic"
+      - $ref: "#/components/parameters/TopicPath"
     post:
       operationId: submitReferences
       tags: [produce]
       summary: Submit uploaded objects.
       description: |
-        One result per message: a batch file that was accepted has as many as it has records, in order,
-        one that was refused has one.
+        Returns one result per message: an accepted batch file has one for each of its records, in order, a
+        rejected one has a single result.
       parameters:
         - $ref: "#/components/parameters/IdempotencyKey"
       requestBody:
+        required: true
         content:
           application/json:
             schema: { $ref: "#/components/schemas/ReferencesRequest" }
       responses:
         "200":
           description: Done.
-          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, Idempotent-Replayed: { $ref: "#/components/headers/Replayed" } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/ProduceAnswer" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/delayed:
     parameters:
-      - $ref: "#/components/parameters/Topic"
+      - $ref: "#/components/parameters/TopicPath"
     get:
       operationId: listDelayed
       tags: [delayed]
-      summary: List messages that wait, by visible time.
+      summary: List delayed messages by the time they become visible.
       parameters:
         - $ref: "#/components/parameters/Limit"
         - $ref: "#/components/parameters/Cursor"
@@ -364,15 +623,15 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/DelayedList" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/delayed/{id}:
     parameters:
-      - $ref: "#/components/parameters/Topic"
-      - $ref: "#/components/parameters/DelayedId"
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/DelayedIdPath"
     get:
       operationId: getDelayed
       tags: [delayed]
-      summary: Read one message that waits.
+      summary: Read one delayed message.
       responses:
         "200":
           description: Done.
@@ -380,15 +639,16 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/Message" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
     patch:
       operationId: editDelayed
       tags: [delayed]
-      summary: Change a message that waits.
+      summary: Edit a delayed message.
       description: |
-        Once it is promoted, which happens when its time has come and a consumer or the server looks,
-        this is `already_promoted`.
+        After the message has become visible this is `already_promoted`. A token without the right `consume` gets no key,
+        headers or body back.
       requestBody:
+        required: true
         content:
           application/json:
             schema: { $ref: "#/components/schemas/DelayedPatch" }
@@ -399,19 +659,88 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/Message" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
     delete:
       operationId: cancelDelayed
       tags: [delayed]
-      summary: Cancel a message that waits.
+      summary: Cancel a delayed message.
       responses:
         "204":
           description: Done.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/schedules:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    get:
+      operationId: listSchedules
+      tags: [schedules]
+      summary: List schedules by name, at most 100 a page.
+      parameters:
+        - $ref: "#/components/parameters/Limit"
+        - $ref: "#/components/parameters/Cursor"
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/ScheduleList" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/schedules/{schedule}:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SchedulePath"
+    put:
+      operationId: setSchedule
+      tags: [schedules]
+      summary: Create or replace a schedule.
+      description: |
+        A local time that does not exist is skipped, and a doubled one occurs once. After an outage only the latest missed
+        occurrence is appended. If cron, zone and interval stay the same, so does the next occurrence.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/ScheduleConfig" }
+      responses:
+        "201":
+          description: The schedule was created.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Schedule" }
+        "200":
+          description: It existed, and has this config now.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Schedule" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+    get:
+      operationId: getSchedule
+      tags: [schedules]
+      summary: Get a schedule with its last and next occurrence.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Schedule" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+    delete:
+      operationId: deleteSchedule
+      tags: [schedules]
+      summary: Delete a schedule. Its messages stay.
+      responses:
+        "204":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/subscriptions:
     parameters:
-      - $ref: "#/components/parameters/Topic"
+      - $ref: "#/components/parameters/TopicPath"
     get:
       operationId: listSubscriptions
       tags: [consume]
@@ -426,11 +755,11 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/SubscriptionList" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/subscriptions/{subscription}:
     parameters:
-      - $ref: "#/components/parameters/Topic"
-      - $ref: "#/components/parameters/Subscription"
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
     put:
       operationId: createSubscription
       tags: [consume]
@@ -442,33 +771,35 @@ paths:
       responses:
         "201":
           description: The subscription was created.
-          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/SubscriptionStatus" }
         "200":
-          description: It was there already, with the same config.
-          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          description: It already exists with the same configuration.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/SubscriptionStatus" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
     get:
       operationId: getSubscription
       tags: [consume]
-      summary: Config and counts of a subscription.
+      summary: Get the configuration and status of a subscription.
       responses:
         "200":
           description: Done.
-          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/SubscriptionStatus" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
     patch:
       operationId: updateSubscription
       tags: [consume]
-      summary: Change the config.
+      summary: Update the configuration of a subscription.
+      parameters:
+        - $ref: "#/components/parameters/IfMatch"
       requestBody:
         content:
           application/json:
@@ -476,11 +807,11 @@ paths:
       responses:
         "200":
           description: Done.
-          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/SubscriptionStatus" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
     delete:
       operationId: deleteSubscription
       tags: [consume]
@@ -489,42 +820,54 @@ paths:
         "204":
           description: Done.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/subscriptions/{subscription}/claims:
     parameters:
-      - $ref: "#/components/parameters/Topic"
-      - $ref: "#/components/parameters/Subscription"
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
     post:
       operationId: claim
       tags: [consume]
       summary: Claim messages.
       description: |
-        Waits up to `wait` for a first message. With `Accept: application/vnd.spillway.batch` the answer
-        is a stream of frames. If the caller goes away before it is answered, the messages are given
-        back and the delivery does not count.
+        Waits up to `wait` seconds for the first message. With `Accept: application/vnd.spillway.batch` the
+        response is a stream of frames. If the caller disconnects before the response, the messages are
+        released and the delivery is not counted.
+
+        With `ack` the call acknowledges messages first, as `POST .../ack` does: a worker that takes one
+        message at a time makes one call for each. The acks count at once, also if there is no message to
+        claim, and `acked` has the result for each receipt. If the call fails, or there is no response, some
+        or all of them may have been acknowledged: send the same receipts again, with the next claim or by
+        `POST .../ack`, which does no harm.
       requestBody:
         content:
           application/json:
             schema: { $ref: "#/components/schemas/ClaimRequest" }
       responses:
         "200":
-          description: Messages, each with a receipt; maybe none.
-          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          description: Messages, each with a receipt; the list may be empty.
+          headers:
+            X-Request-Id: { $ref: "#/components/headers/RequestId" }
+            Spillway-End-Of-Topic: { description: end of a stream of frames., schema: { type: boolean } }
+            Spillway-Paused: { description: paused of a stream of frames., schema: { type: boolean } }
+            Spillway-More: { description: more of a stream of frames., schema: { type: boolean } }
+            Spillway-Acked: { description: "acked of a stream of frames: `ok` or an error code for each receipt, separated by commas.", schema: { type: string } }
           content:
             application/json:
-              schema: { $ref: "#/components/schemas/MessageList" }
+              schema: { $ref: "#/components/schemas/ClaimAnswer" }
             application/vnd.spillway.batch:
               schema: { $ref: "#/components/schemas/Frames" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/subscriptions/{subscription}/ack:
     parameters:
-      - $ref: "#/components/parameters/Topic"
-      - $ref: "#/components/parameters/Subscription"
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
     post:
       operationId: ack
       tags: [consume]
-      summary: Say that messages are done.
+      summary: Acknowledge messages.
       requestBody:
+        required: true
         content:
           application/json:
             schema: { $ref: "#/components/schemas/ReceiptsRequest" }
@@ -535,16 +878,17 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/ReceiptsAnswer" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/subscriptions/{subscription}/release:
     parameters:
-      - $ref: "#/components/parameters/Topic"
-      - $ref: "#/components/parameters/Subscription"
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
     post:
       operationId: release
       tags: [consume]
-      summary: Give messages back.
+      summary: Release messages for redelivery.
       requestBody:
+        required: true
         content:
           application/json:
             schema: { $ref: "#/components/schemas/ReleaseRequest" }
@@ -555,16 +899,17 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/ReceiptsAnswer" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/subscriptions/{subscription}/extend:
     parameters:
-      - $ref: "#/components/parameters/Topic"
-      - $ref: "#/components/parameters/Subscription"
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
     post:
       operationId: extend
       tags: [consume]
-      summary: Hold messages longer.
+      summary: Extend the visibility timeout of messages.
       requestBody:
+        required: true
         content:
           application/json:
             schema: { $ref: "#/components/schemas/ExtendRequest" }
@@ -575,18 +920,19 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/ReceiptsAnswer" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/subscriptions/{subscription}/seek:
     parameters:
-      - $ref: "#/components/parameters/Topic"
-      - $ref: "#/components/parameters/Subscription"
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
     post:
       operationId: seek
       tags: [consume]
-      summary: Move a subscription, to replay or skip.
+      summary: Move a subscription to another position, to replay or skip messages.
       description: |
-        Claims that were made before are void.
+        Earlier claims become invalid.
       requestBody:
+        required: true
         content:
           application/json:
             schema: { $ref: "#/components/schemas/SeekRequest" }
@@ -597,12 +943,365 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/SubscriptionStatus" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/pause:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: pauseTopic
+      tags: [topics]
+      summary: Stop deliveries to all subscriptions of a topic.
+      description: |
+        Idempotent. Claims wait, get nothing and have `paused`. Producing, acknowledging and reading as a log go on.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TopicStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/resume:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: resumeTopic
+      tags: [topics]
+      summary: End the pause of a topic.
+      description: |
+        Idempotent. Subscriptions that were paused themselves stay so.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TopicStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/purge:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: purgeTopic
+      tags: [topics]
+      summary: Drop all messages of a topic, stored and delayed.
+      description: |
+        Messages that are produced during the call may be dropped, too. The name of a link is refused.
+        Repeating the call also drops what was produced in between.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/PurgeAnswer" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/subscriptions/{subscription}/pause:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
+    post:
+      operationId: pauseSubscription
+      tags: [consume]
+      summary: Stop deliveries to a subscription.
+      description: |
+        Idempotent. Claims wait, get nothing and have `paused`. Producing, acknowledging and reading as a log go on.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/SubscriptionStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/subscriptions/{subscription}/resume:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
+    post:
+      operationId: resumeSubscription
+      tags: [consume]
+      summary: End the pause of a subscription.
+      description: |
+        Idempotent. A pause of the topic stays.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/SubscriptionStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/subscriptions/{subscription}/purge:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
+    post:
+      operationId: purgeSubscription
+      tags: [consume]
+      summary: Skip all messages that a subscription has not finished.
+      description: |
+        A seek to `latest`. The topic keeps its messages, and delayed ones are delivered when they are due.
+        Repeating the call also drops what was produced in between.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/PurgeAnswer" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/subscriptions/{subscription}/trigger:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
+    put:
+      operationId: setTrigger
+      tags: [triggers]
+      summary: Give a subscription a trigger, or replace its trigger.
+      description: |
+        A function is checked by a dry run. If the server may not invoke it, the call is `invalid_argument`, and the message
+        has the command that grants the right.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/TriggerConfig" }
+      responses:
+        "201":
+          description: The trigger was created.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Trigger" }
+        "200":
+          description: It existed, and has this configuration now.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Trigger" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+    get:
+      operationId: getTrigger
+      tags: [triggers]
+      summary: Get the configuration and health of a trigger.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Trigger" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+    delete:
+      operationId: deleteTrigger
+      tags: [triggers]
+      summary: Remove a trigger; its subscription stays.
+      responses:
+        "204":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/triggers:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    get:
+      operationId: listTriggers
+      tags: [triggers]
+      summary: List the triggers of a topic by subscription.
+      parameters:
+        - $ref: "#/components/parameters/Limit"
+        - $ref: "#/components/parameters/Cursor"
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TriggerList" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/follow:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: follow
+      tags: [read]
+      summary: Find the segments to read, without a group.
+      description: |
+        Nothing is stored. Call it with `start`, read the records of the segments, and whenever some have ended
+        call it with the last `cursor` and those as `finished`. A segment comes only after its predecessors.
+      requestBody:
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/FollowRequest" }
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/FollowAnswer" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/poll:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: pollSegments
+      tags: [read]
+      summary: Wait until one of many segments has more to read.
+      description: |
+        Returns the segments that reach beyond the given offsets or are closed; none if `wait` is over first.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/PollRequest" }
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/PollAnswer" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/readers:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    get:
+      operationId: listReaderGroups
+      tags: [read]
+      summary: List reader groups by name.
+      parameters:
+        - $ref: "#/components/parameters/Limit"
+        - $ref: "#/components/parameters/Cursor"
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/ReaderGroupList" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/readers/{group}:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/GroupPath"
+    get:
+      operationId: getReaderGroup
+      tags: [read]
+      summary: Get the members, checkpoints and lag of a reader group.
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/ReaderGroup" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+    delete:
+      operationId: deleteReaderGroup
+      tags: [read]
+      summary: Delete a reader group with its checkpoints and members.
+      responses:
+        "204":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/readers/{group}/join:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/GroupPath"
+    post:
+      operationId: joinReaderGroup
+      tags: [read]
+      summary: Become a member of a reader group, which is created if it is new.
+      description: |
+        Send a heartbeat four times in each lease time from then on. Stop reading while the last call that
+        succeeded began more than three quarters of a lease time ago.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/JoinRequest" }
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Assignment" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/readers/{group}/heartbeat:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/GroupPath"
+    post:
+      operationId: heartbeat
+      tags: [read]
+      summary: Renew leases, hand segments over and take free ones.
+      description: |
+        Release a segment at its end, and any beyond `share`; repeat that while the response has its lease.
+        Positions under leases that have ended are ignored. After `fenced` or `topic_replaced`, forget all
+        offsets and join under a new name.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/HeartbeatRequest" }
+      responses:
+        "200":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Assignment" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/readers/{group}/checkpoint:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/GroupPath"
+    post:
+      operationId: checkpoint
+      tags: [read]
+      summary: Store positions and renew leases.
+      description: |
+        If the member was removed or one of the leases has ended, the error is `fenced` and nothing is stored. A
+        checkpoint never moves back.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/CheckpointRequest" }
+      responses:
+        "204":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/readers/{group}/leave:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/GroupPath"
+    post:
+      operationId: leaveReaderGroup
+      tags: [read]
+      summary: Store last positions and free all segments of a member.
+      description: |
+        For a member that has left or was removed it does nothing.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/CheckpointRequest" }
+      responses:
+        "204":
+          description: Done.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /healthz:
     get:
       operationId: health
-      tags: [around]
-      summary: Whether the process answers.
+      tags: [operations]
+      summary: Liveness check.
       security: []
       responses:
         "200":
@@ -611,12 +1310,13 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/Health" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /readyz:
     get:
       operationId: ready
-      tags: [around]
-      summary: Whether the server can do its work.
+      tags: [operations]
+      summary: Readiness check.
+      security: []
       responses:
         "200":
           description: Done.
@@ -624,65 +1324,102 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/Health" }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /metrics:
     get:
       operationId: metrics
-      tags: [around]
-      summary: Metrics in the Prometheus text format. The local server has them.
+      tags: [operations]
+      summary: Metrics in the Prometheus text format. Not available on AWS Lambda.
       responses:
         "200":
           description: Metrics.
           content: { text/plain: { schema: { type: string } } }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /fsck:
+    post:
+      operationId: fsck
+      tags: [operations]
+      summary: Check the server's data folder, and stream what is wrong. `spillway fsck` uses it. Only for local storage.
+      parameters:
+        - { name: bodies, in: query, description: Also read every body., schema: { type: boolean, default: false } }
+        - { name: folder, in: query, description: Only if this is the server's data folder., schema: { type: string } }
+        - { name: repair, in: query, description: Repair what can be repaired without losing a message., schema: { type: boolean, default: false } }
+      responses:
+        "200":
+          description: Lines of JSON. The last one has a summary or an error.
+          content: { application/x-ndjson: { schema: { type: string } } }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /backup:
+    post:
+      operationId: backup
+      tags: [operations]
+      summary: Stream a backup of the server's data folder, one at a time. `spillway backup` uses it. Only for local storage.
+      parameters:
+        - { name: folder, in: query, description: Only if this is the server's data folder., schema: { type: string } }
+      responses:
+        "200":
+          description: A tar archive with all messages and the key that signs URLs. After a failure the connection is broken off.
+          content: { application/x-tar: { schema: { type: string, format: binary } } }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/openapi.yaml:
     get:
       operationId: openapi
-      tags: [around]
+      tags: [operations]
       summary: This document.
       responses:
         "200":
           description: This document.
           content: { application/yaml: { schema: { type: string } } }
-        default: { $ref: "#/components/responses/Error" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
 
 components:
   securitySchemes:
-    bearer: { type: http, scheme: bearer, description: "Needed where the server has a token, but for /healthz and signed object URLs." }
+    bearer: { type: http, scheme: bearer, description: "Required if the server has a token, except for /healthz, /readyz and presigned object URLs. A token without the right for a call or its topic gets `forbidden`." }
   headers:
-    RequestId: { description: Names the call in the server's log., schema: { type: string, minLength: 1, maxLength: 128 } }
+    RequestId: { description: Identifies the request in the server log., schema: { type: string, minLength: 1, maxLength: 128 } }
+    ConfigTag: { description: "Stands for the configuration, not for the counts beside it.", schema: { type: string } }
+    Replayed: { description: "`true` if this is the response of an earlier call with the same Idempotency-Key.", schema: { type: string } }
   parameters:
-    Topic: { name: topic, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
-    Subscription: { name: subscription, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
-    Segment: { name: segment, in: path, required: true, schema: { $ref: "#/components/schemas/Id" } }
-    MessageId: { name: id, in: path, required: true, schema: { $ref: "#/components/schemas/MessageId" } }
-    DelayedId: { name: id, in: path, required: true, schema: { $ref: "#/components/schemas/DelayedId" } }
-    Prefix: { name: prefix, in: query, description: Names that start so., schema: { type: string, maxLength: 200 } }
-    Limit: { name: limit, in: query, description: The most entries to answer., schema: { type: integer, minimum: 1, maximum: 1000, default: 100 } }
-    Cursor: { name: cursor, in: query, description: The next_cursor of the page before., schema: { type: string } }
-    Wait: { name: wait, in: query, description: "How long to wait for a first record, in seconds.", schema: { type: number, minimum: 0, maximum: 20, default: 0 } }
-    State: { name: state, in: query, description: Segments of this state only., schema: { enum: [open, sealed] } }
-    TopicQuery: { name: topic, in: query, description: Of this topic only., schema: { $ref: "#/components/schemas/Name" } }
-    SegmentQuery: { name: segment, in: query, description: Messages of this segment only., schema: { $ref: "#/components/schemas/Id" } }
-    OffsetQuery: { name: offset, in: query, description: The first offset of the segment., schema: { $ref: "#/components/schemas/Offset" } }
-    From: { name: from, in: query, description: Messages that became visible at this time or later., schema: { $ref: "#/components/schemas/Time" } }
-    IncludeDelayed: { name: include_delayed, in: query, description: Not along with segment., schema: { type: boolean, default: false } }
+    TopicPath: { name: topic, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
+    SubscriptionPath: { name: subscription, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
+    LinkPath: { name: link, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
+    GroupPath: { name: group, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
+    SchedulePath: { name: schedule, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
+    SegmentPath: { name: segment, in: path, required: true, schema: { $ref: "#/components/schemas/Id" } }
+    MessageIdPath: { name: id, in: path, required: true, schema: { $ref: "#/components/schemas/MessageId" } }
+    DelayedIdPath: { name: id, in: path, required: true, schema: { $ref: "#/components/schemas/DelayedId" } }
+    RedriveIdPath: { name: id, in: path, required: true, schema: { $ref: "#/components/schemas/Id" } }
+    Prefix: { name: prefix, in: query, description: Only names with this prefix., schema: { type: string, maxLength: 200 } }
+    Limit: { name: limit, in: query, description: Maximum number of entries to return., schema: { type: integer, minimum: 1, maximum: 1000, default: 100 } }
+    Cursor: { name: cursor, in: query, description: The next_cursor of the previous page; empty for the first one., schema: { type: string } }
+    Wait: { name: wait, in: query, description: "How long to wait for the first record, in seconds.", schema: { type: number, format: double, minimum: 0, maximum: 20, default: 0 } }
+    State: { name: state, in: query, description: Only segments in this state., schema: { type: string, enum: [open, sealed] } }
+    TopicQuery: { name: topic, in: query, description: Only events of this topic., schema: { $ref: "#/components/schemas/Name" } }
+    TopicIdQuery: { name: topic_id, in: query, description: "The topic that the offset belongs to; `topic_replaced` if the name means another.", schema: { $ref: "#/components/schemas/Id" } }
+    SegmentQuery: { name: segment, in: query, description: Only messages of this segment., schema: { $ref: "#/components/schemas/Id" } }
+    OffsetQuery: { name: offset, in: query, description: Offset to start from., schema: { $ref: "#/components/schemas/Offset" } }
+    FromQuery: { name: from, in: query, description: Only messages that became visible at this time or later., schema: { $ref: "#/components/schemas/Time" } }
+    IncludeDelayed: { name: include_delayed, in: query, description: Include delayed messages. Cannot be combined with segment., schema: { type: boolean, default: false } }
+    IfEmpty: { name: if_empty, in: query, description: "Answer `topic_not_empty` if the topic has stored or delayed messages. Those that are produced during the call may be missed.", schema: { type: boolean, default: false } }
+    IfMatch: { name: If-Match, in: header, description: "The ETag of the configuration to change. If it has been changed since, the call is `precondition_failed`.", schema: { type: string } }
     IdempotencyKey:
       name: Idempotency-Key
       in: header
       description: |
-        The same key and body within 10 minutes give the first answer again; with another body
-        `idempotency_mismatch`. Not along with a producer.
+        Repeating a call with the same key and body within 10 minutes returns the first response again; with a
+        different body it is `idempotency_mismatch`. Cannot be combined with a producer.
       schema: { type: string, minLength: 1, maxLength: 255 }
+    FenceHeader: { name: Spillway-Fence, in: header, description: "fence of a batch, percent-encoded.", schema: { type: string } }
+    ExpectedOffsetQuery: { name: expected_offset, in: query, description: "expected_offset of a batch: `<segment id>-<offset>`, separated by commas.", schema: { type: string } }
     ProducerId: { name: Spillway-Producer-Id, in: header, description: producer.id of a batch., schema: { type: string, minLength: 1, maxLength: 128 } }
-    ProducerSequence: { name: Spillway-Producer-Sequence, in: header, description: producer.sequence of a batch., schema: { type: integer, minimum: 1, maximum: 9007199254740991 } }
+    ProducerSequence: { name: Spillway-Producer-Sequence, in: header, description: producer.sequence of a batch., schema: { type: integer, format: int64, minimum: 1, maximum: 9007199254740991 } }
   responses:
-    Error:
-      description: What went wrong.
+    ErrorResponse:
+      description: An error.
       headers:
         X-Request-Id: { $ref: "#/components/headers/RequestId" }
-        Retry-After: { description: "Seconds to wait; with 429 and 503.", schema: { type: integer, minimum: 1 } }
-        Allow: { description: "The methods of the path; with 405.", schema: { type: string } }
+        Retry-After: { description: "Seconds to wait before retrying; with 429 and 503.", schema: { type: integer, format: int64, minimum: 1 } }
+        Allow: { description: "The methods that the path supports; with 405.", schema: { type: string } }
       content:
         application/json:
           schema: { $ref: "#/components/schemas/ErrorAnswer" }
@@ -691,22 +1428,22 @@ components:
     Id: { type: string, pattern: "^[0-9a-hjkmnp-tv-z]{16}$" }
     MessageId: { type: string, description: "<segment id>-<offset>", pattern: "^[0-9a-hjkmnp-tv-z]{16}-[0-9]+$" }
     DelayedId: { type: string, description: "<visible ms>-<entry id>-<index>", pattern: "^[0-9]+-[0-9a-hjkmnp-tv-z]{16}-[0-9]+$" }
-    Offset: { type: integer, minimum: 0, maximum: 9007199254740991 }
+    Offset: { type: integer, format: int64, minimum: 0, maximum: 9007199254740991 }
     Time: { type: string, format: date-time }
     Checksum: { type: string, pattern: "^crc32c:[0-9a-f]{8}$" }
-    Base64: { type: string, contentEncoding: base64, description: "RFC 4648, padded." }
     Headers:
       type: object
       description: "Names of 1 to 256 bytes; names and values together at most 16384 bytes."
       maxProperties: 64
       additionalProperties: { type: string }
+    HeaderValues: { type: object, additionalProperties: { type: string }, description: Headers by name. }
     Key: { type: string, description: The partition key; at most 1024 bytes. }
-    KeyBase64: { type: string, contentEncoding: base64, description: "In place of key, where the bytes are not UTF-8." }
-    BodyBase64: { type: string, contentEncoding: base64, description: "In place of body, where the bytes are not UTF-8." }
-    Delay: { type: [number, "null"], minimum: 0, maximum: 31622400, description: "Seconds from commit to visibility, up to the topic's max_delay. Honoured on delayed topics only." }
-    Ttl: { type: [number, "null"], minimum: 0.001, maximum: 316224000, description: "Seconds from commit to expiry; the topic's default_ttl unless given." }
+    KeyBase64: { type: string, contentEncoding: base64, description: "Used instead of key if the bytes are not UTF-8." }
+    BodyBase64: { type: string, contentEncoding: base64, description: "Used instead of body if the bytes are not UTF-8." }
+    Delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds from commit to visibility, up to the topic's max_delay. Ignored, with the warning `delay_ignored`, on a topic whose default_delay is 0 unless its `delays` are `allowed`." }
+    Ttl: { type: [number, "null"], format: double, minimum: 0.001, maximum: 316224000, description: "Seconds from commit to expiry; defaults to the topic's default_ttl." }
     DedupId: { type: string, maxLength: 128 }
-    Batch: { type: string, format: binary, description: One encoded batch; docs/FORMAT.md. }
+    Batch: { type: string, format: binary, description: An encoded batch; see docs/FORMAT.md. }
     Frames:
       type: string
       format: binary
@@ -725,272 +1462,541 @@ components:
 
     ErrorAnswer:
       type: object
+      examples:
+        - {error: {code: topic_not_found, message: the topic does not exist, retryable: false}}
       required: [error]
-      additionalProperties: false
       properties:
         error: { $ref: "#/components/schemas/Error" }
+    ErrorDetails:
+      type: object
+      properties:
+        field: { type: string, description: "The invalid field, parameter or header; `request` for the request as a whole." }
+        limit: { type: [number, string], description: The limit that was exceeded. }
+        retry_after: { type: number, format: double, description: Seconds to wait before retrying. }
+        current: { $ref: "#/components/schemas/Current" }
+    Current:
+      type: object
+      description: What the condition of a call has met.
+      properties:
+        epoch: { type: integer, format: int64, description: "With `fenced`: the epoch of the topic's fence; absent if it never had one." }
+        offsets: { type: object, additionalProperties: { $ref: "#/components/schemas/Offset" }, description: "With `offset_mismatch`: the next offsets of the named segments, or of their successors." }
     Error:
       type: object
       required: [code, message, retryable]
-      additionalProperties: false
       properties:
         code: { $ref: "#/components/schemas/ErrorCode" }
-        message: { type: string, description: For people; not stable. }
-        retryable: { type: boolean, description: The same call may succeed if it is made again as it is. }
-        details:
-          type: object
-          additionalProperties: false
-          properties:
-            field: { type: string, description: "The field, parameter or header at fault; request for the whole." }
-            limit: { type: [number, string], description: The bound that it broke. }
-            retry_after: { type: number, description: Seconds to wait. }
+        message: { type: string, description: Human-readable; may change. }
+        retryable: { type: boolean, description: The same request may succeed if it is sent again. }
+        details: { $ref: "#/components/schemas/ErrorDetails" }
     ErrorCode:
       type: string
       enum:
-        - invalid_argument # 400: A field breaks a rule; details name the field and its limit.
-        - object_invalid # 400: A referenced object has another size, checksum or format than said.
-        - unauthorized # 401: No valid credentials came with the call.
-        - forbidden # 403: The signature of a presigned URL does not fit, or it has expired.
+        - invalid_argument # 400: A field is invalid; details name the field and its limit.
+        - object_invalid # 400: A referenced object does not have the stated size, checksum or format.
+        - unauthorized # 401: Valid credentials are missing.
+        - forbidden # 403: The signature of a presigned URL is wrong or has expired.
         - route_not_found # 404: No such path in the API.
-        - topic_not_found # 404: No topic has that name.
-        - subscription_not_found # 404: The topic has no subscription of that name.
+        - topic_not_found # 404: The topic does not exist.
+        - subscription_not_found # 404: The topic has no such subscription.
+        - group_not_found # 404: The topic has no such reader group.
+        - schedule_not_found # 404: The topic has no such schedule.
         - segment_not_found # 404: The topic has no such segment.
-        - message_not_found # 404: No message has that id, or it has expired or been truncated.
-        - delayed_not_found # 404: No delayed message has that id.
-        - object_not_found # 404: No object has that key.
-        - not_found # 404: The subject of the call does not exist.
-        - method_not_allowed # 405: The path exists, but not with that method.
-        - topic_exists # 409: A topic of that name exists with another config.
-        - subscription_exists # 409: A subscription of that name exists with another config.
-        - exists # 409: The subject exists already and is not replaced.
-        - topic_sealed # 409: The topic takes no more messages.
+        - message_not_found # 404: The message does not exist, or has expired or been truncated.
+        - link_not_found # 404: The link does not exist.
+        - delayed_not_found # 404: The delayed message does not exist.
+        - redrive_not_found # 404: The topic has no such redrive.
+        - object_not_found # 404: The object does not exist.
+        - not_found # 404: It does not exist.
+        - method_not_allowed # 405: The path does not support the method.
+        - topic_exists # 409: The topic already exists with a different configuration.
+        - subscription_exists # 409: The subscription already exists with a different configuration.
+        - exists # 409: It already exists and is not replaced.
+        - topic_sealed # 409: The topic accepts no more messages.
+        - topic_replaced # 409: The name means another topic than the one that the reader's offsets belong to.
+        - trigger_not_found # 404: The subscription has no trigger.
+        - topic_not_empty # 409: The topic has stored or delayed messages, and was not deleted.
+        - redrive_running # 409: A redrive with other settings is taking messages from the subscription.
         - segment_sealed # 409: The segment has been split or merged; its successors take its messages.
         - segment_bounds # 409: The topic would have fewer segments than its minimum or more than its maximum.
-        - claim_lost # 409: The receipt's claim has ended: the message was claimed anew, released or dead-lettered.
-        - already_promoted # 409: The delayed message has become visible and can no longer be changed.
-        - sequence_out_of_order # 409: The producer's sequence is older than the last one and no longer remembered.
+        - claim_lost # 409: The claim behind the receipt has ended: the message was claimed again, released or dead-lettered.
+        - already_promoted # 409: The delayed message is already visible and can no longer be changed.
+        - sequence_out_of_order # 409: The producer's sequence number is below the last one, and no longer remembered.
         - idempotency_in_progress # 409, retryable: A call with the same Idempotency-Key has not finished yet.
         - fenced # 409: Another owner has taken over; the write had no effect.
-        - conflict # 409, retryable: Someone else changed the subject at the same time.
-        - too_large # 413: The input is past a size limit; details name the field and its limit.
-        - unsupported_media_type # 415: The Content-Type is not one that the call takes.
-        - idempotency_mismatch # 422: The Idempotency-Key was used with another body.
-        - throttled # 429, retryable: Too many calls at once; wait for Retry-After.
-        - too_many_in_flight # 429, retryable: The subscription's limit of messages in flight is reached; ack or release some first.
-        - canceled # 499, retryable: The caller went away before the call had an outcome.
-        - internal # 500: A fault of the server; the log has the request id.
-        - corrupt # 500: Stored data fails its checksum.
-        - unavailable # 503, retryable: A store did not answer in time; nothing was changed.
-        - outcome_unknown # 503, retryable: A store did not say whether the write took effect; a retry under the same producer sequence or Idempotency-Key is safe.
-        - storage_full # 507, retryable: The storage has no room; nothing was changed.
+        - offset_mismatch # 409: A segment does not end at the expected offset, or has been split or merged; nothing was appended.
+        - conflict # 409, retryable: It was changed by another call at the same time.
+        - precondition_failed # 412: The configuration was changed since the version that If-Match names.
+        - too_large # 413: The input exceeds a size limit; details name the field and its limit.
+        - unsupported_media_type # 415: The call does not accept this Content-Type.
+        - idempotency_mismatch # 422: The Idempotency-Key was already used with a different body.
+        - throttled # 429, retryable: Too many concurrent calls; wait for Retry-After.
+        - too_many_in_flight # 429, retryable: The subscription's limit of in-flight messages is reached; ack or release some first.
+        - canceled # 499, retryable: The caller disconnected before the call had an outcome.
+        - internal # 500: Internal server error; the server log has the request id.
+        - corrupt # 500: Stored data is missing or damaged.
+        - unavailable # 503, retryable: A store did not respond in time; nothing was changed.
+        - outcome_unknown # 503, retryable: A store did not confirm the write, which may have taken effect; a retry with the same producer sequence or Idempotency-Key is safe.
+        - storage_full # 507, retryable: The storage is full; nothing was changed.
 
     Scaling:
       type: [object, "null"]
-      description: How the topic's segments follow its load; docs/scaling.md.
+      description: How the number of segments follows the load; see docs/scaling.md.
       additionalProperties: false
       properties:
-        min_segments: { type: [integer, "null"], minimum: 1, maximum: 5000, default: 1, description: "Of open segments; a new topic starts with as many." }
-        max_segments: { type: [integer, "null"], minimum: 0, maximum: 5000, default: 0, description: "Of open segments, at least min_segments; 0 takes the default of 256. Equal to min_segments it keeps their number." }
-        target_messages_per_second: { type: [integer, "null"], minimum: 0, maximum: 1099511627776, default: 0, description: "What one segment should carry; 0 takes the service's." }
-        target_bytes_per_second: { type: [integer, "null"], minimum: 0, maximum: 1099511627776, default: 0, description: "The same in bytes of bodies." }
+        min_segments: { type: [integer, "null"], minimum: 1, maximum: 5000, description: "Minimum number of open segments, and the number that a new topic starts with." }
+        max_segments: { type: [integer, "null"], minimum: 0, maximum: 5000, description: "Maximum number of open segments, at least min_segments; 0 means the default of 256. Set it to min_segments for a fixed number." }
+        target_messages_per_second: { type: [integer, "null"], format: int64, minimum: 0, maximum: 1099511627776, description: "Target load of one segment; 0 means the default of the deployment." }
+        target_bytes_per_second: { type: [integer, "null"], format: int64, minimum: 0, maximum: 1099511627776, description: "Target load of one segment in bytes of message bodies; 0 means the default of the deployment." }
+    Retention:
+      type: [object, "null"]
+      description: |
+        What the topic keeps. Each limit is 0 for none; a topic without any keeps everything. Messages beyond a limit are no longer
+        readable, and their storage is freed some time later. A new topic without `retention` takes the server's default, and one that
+        exists fits a PUT without `retention` whatever it has.
+      additionalProperties: false
+      properties:
+        age: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Drop messages this many seconds after they became visible, read or not; at least 60, or 0." }
+        bytes: { type: [integer, "null"], format: int64, minimum: 0, maximum: 1152921504606846976, description: "Drop the oldest messages while the bodies have more bytes than this, read or not; at least 1000000, or 0." }
+        consumed: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Drop messages that every subscription has finished, this many seconds after they became visible; at least 60 and less than age, or 0. A topic without subscriptions, or with more than 80, keeps them." }
+    RetentionSettings:
+      type: object
+      description: What the topic keeps; a limit of 0 is none.
+      required: [age, bytes, consumed]
+      properties:
+        age: { type: number, format: double }
+        bytes: { type: integer, format: int64 }
+        consumed: { type: number, format: double }
     TopicConfig:
       type: object
+      examples:
+        - {delays: allowed, scaling: {min_segments: 2}, attributes: {team: shop}}
       additionalProperties: false
       properties:
-        default_delay: { type: [number, "null"], minimum: 0, maximum: 31622400, default: 0, description: "Seconds, up to max_delay. Above 0 it makes a delayed topic." }
-        max_delay: { type: [number, "null"], minimum: 0.001, maximum: 31622400, default: 900 }
-        default_ttl: { type: [number, "null"], minimum: 0, maximum: 316224000, default: 0, description: "Seconds; 0 is none." }
-        max_message_bytes: { type: [integer, "null"], minimum: 1, maximum: 8388608, default: 1048576 }
+        delays: { type: [string, "null"], enum: [ignored, allowed, null], description: "Whether a message's own delay counts while default_delay is 0; `ignored` unless set. Above 0 it always counts, and a status leaves this out unless it is `allowed`." }
+        default_delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Delay of messages that set none, in seconds, up to max_delay; 0 unless set." }
+        max_delay: { type: [number, "null"], format: double, minimum: 0.001, maximum: 31622400, description: "900 unless set." }
+        default_ttl: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Time to live of messages that set none, in seconds; 0, the default, means no expiry." }
+        max_message_bytes: { type: [integer, "null"], format: int64, minimum: 1, maximum: 8388608, description: "1048576 unless set." }
         partition_key: { type: [string, "null"], description: "$.path into a JSON body, header:name, or empty." }
         scaling: { $ref: "#/components/schemas/Scaling" }
-        attributes: { type: [object, "null"], maxProperties: 64, additionalProperties: { type: string }, description: At most 16384 bytes together. }
-        retention: { type: "null", description: Not available in this version. }
-        dedup_window: { enum: [0, null], description: Not available in this version. }
-        compaction: { enum: [none, null], description: Not available in this version. }
+        attributes: { type: [object, "null"], maxProperties: 64, additionalProperties: { type: string }, description: Custom attributes (labels); at most 16384 bytes in total. }
+        retention: { $ref: "#/components/schemas/Retention" }
+        files: { type: [string, "null"], enum: [none, parquet, null], description: "`parquet` also writes the history as Parquet files, by day." }
+        compaction: { type: [string, "null"], enum: [none, latest_per_key, null], description: "`latest_per_key` keeps only the newest message of each key, once every subscription has finished the older ones." }
+        tombstone_grace: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "With `latest_per_key`: how long a message with a key and an empty body, which deletes the key, stays readable, in seconds; 86400 unless set." }
+        compact_unread: { type: [boolean, "null"], description: "With `latest_per_key`: also drop older messages that a subscription has not finished." }
+        dedup_window: { type: [number, "null"], minimum: 0, maximum: 604800, description: Seconds for which a message keeps out others with its dedup_id; 0 is off. }
     TopicPatch:
       type: object
+      examples:
+        - {default_ttl: 86400, attributes: {team: null, owner: billing}}
       additionalProperties: false
       properties:
-        default_delay: { type: [number, "null"], minimum: 0, maximum: 31622400, default: 0, description: "Seconds, up to max_delay. Above 0 it makes a delayed topic." }
-        max_delay: { type: [number, "null"], minimum: 0.001, maximum: 31622400, default: 900 }
-        default_ttl: { type: [number, "null"], minimum: 0, maximum: 316224000, default: 0, description: "Seconds; 0 is none." }
-        max_message_bytes: { type: [integer, "null"], minimum: 1, maximum: 8388608, default: 1048576 }
+        if_modified_at: { type: [string, "null"], format: date-time, description: "The modified_at that was read. If the topic has another, the call is `conflict` with this field in its details; do not repeat it unchanged." }
+        delays: { type: [string, "null"], enum: [ignored, allowed, null], description: "Whether a message's own delay counts while default_delay is 0; `ignored` unless set. Above 0 it always counts, and a status leaves this out unless it is `allowed`." }
+        default_delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Delay of messages that set none, in seconds, up to max_delay." }
+        max_delay: { type: [number, "null"], format: double, minimum: 0.001, maximum: 31622400 }
+        default_ttl: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Time to live of messages that set none, in seconds; 0 means no expiry." }
+        max_message_bytes: { type: [integer, "null"], format: int64, minimum: 1, maximum: 8388608 }
         partition_key: { type: [string, "null"], description: "$.path into a JSON body, header:name, or empty." }
         scaling: { $ref: "#/components/schemas/Scaling" }
-        retention: { type: "null", description: Not available in this version. }
-        dedup_window: { enum: [0, null], description: Not available in this version. }
-        compaction: { enum: [none, null], description: Not available in this version. }
-        attributes: { type: [object, "null"], maxProperties: 64, additionalProperties: { type: [string, "null"] }, description: "Set one by one; null removes one." }
+        retention: { $ref: "#/components/schemas/Retention" }
+        files: { type: [string, "null"], enum: [none, parquet, null], description: "`parquet` also writes the history as Parquet files, by day." }
+        compaction: { type: [string, "null"], enum: [none, latest_per_key, null], description: "`latest_per_key` keeps only the newest message of each key, once every subscription has finished the older ones." }
+        tombstone_grace: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "With `latest_per_key`: how long a message with a key and an empty body, which deletes the key, stays readable, in seconds; 86400 unless set." }
+        compact_unread: { type: [boolean, "null"], description: "With `latest_per_key`: also drop older messages that a subscription has not finished." }
+        dedup_window: { type: [number, "null"], minimum: 0, maximum: 604800, description: Seconds for which a message keeps out others with its dedup_id; 0 is off. }
+        attributes: { type: [object, "null"], maxProperties: 64, additionalProperties: { type: [string, "null"] }, description: "Merged into the existing attributes; null removes one." }
+    ScalingSettings:
+      type: object
+      description: As it was configured; the effective policy is beside `config`.
+      required: [min_segments, max_segments, target_messages_per_second, target_bytes_per_second]
+      properties:
+        min_segments: { type: integer, format: int64 }
+        max_segments: { type: integer, format: int64 }
+        target_messages_per_second: { type: integer, format: int64 }
+        target_bytes_per_second: { type: integer, format: int64 }
+    TopicSettings:
+      type: object
+      description: The configuration of a topic, with defaults filled in; the fields are those of TopicConfig.
+      required: [default_delay, max_delay, default_ttl, max_message_bytes, partition_key, scaling]
+      properties:
+        delays: { type: string, enum: [ignored, allowed] }
+        default_delay: { type: number, format: double }
+        max_delay: { type: number, format: double }
+        default_ttl: { type: number, format: double }
+        max_message_bytes: { type: integer, format: int64 }
+        partition_key: { type: string }
+        scaling: { $ref: "#/components/schemas/ScalingSettings" }
+        attributes: { type: object, additionalProperties: { type: string } }
+        retention: { $ref: "#/components/schemas/RetentionSettings" }
+        files: { type: string, enum: [none, parquet] }
+        compaction: { type: string, enum: [none, latest_per_key] }
+        tombstone_grace: { type: number, format: double }
+        compact_unread: { type: boolean }
+        dedup_window: { type: number }
+    ScalingPolicy:
+      type: object
+      description: "The effective scaling policy: the configured values, with defaults filled in."
+      required: [min_segments, max_segments, target_messages_per_second, target_bytes_per_second]
+      properties:
+        min_segments: { type: integer, format: int64 }
+        max_segments: { type: integer, format: int64 }
+        target_messages_per_second: { type: integer, format: int64 }
+        target_bytes_per_second: { type: integer, format: int64 }
+    SegmentCounts:
+      type: object
+      required: [open, sealed]
+      properties:
+        open: { type: integer, format: int64 }
+        sealed: { type: integer, format: int64 }
+        hot:
+          type: integer
+          format: int64
+          description: "Open segments with most of their load on a single slot, which cannot be split. Only in the response to GET, if there are any."
+    MessageCounts:
+      type: object
+      required: [ready, delayed, bytes]
+      properties:
+        stored: { type: integer, format: int64, description: "Messages in segments, whether consumed or not." }
+        ready: { type: integer, format: int64, description: "The same as `stored`. What a consumer would get is in the status of its subscription." }
+        delayed: { type: integer, format: int64, description: Messages that are not visible yet. }
+        delayed_more: { type: boolean, description: "There are more delayed messages than were counted." }
+        bytes: { type: integer, format: int64, description: Total size of the bodies in segments. }
     TopicStatus:
       type: object
+      examples:
+        - {name: orders, id: pd5p6g9fz8fmz2td, state: open, created_at: '2026-12-21T12:00:00.000Z', modified_at: '2026-12-21T12:00:00.000Z',
+          config: {delays: allowed, default_delay: 0, max_delay: 900, default_ttl: 0, max_message_bytes: 1048576, partition_key: '',
+            scaling: {min_segments: 1, max_segments: 0, target_messages_per_second: 0, target_bytes_per_second: 0},
+            attributes: {team: shop}}, scaling: {min_segments: 1, max_segments: 256, target_messages_per_second: 200000,
+            target_bytes_per_second: 268435456}, segments: {open: 1, sealed: 0}, messages: {stored: 1, ready: 1, delayed: 1, bytes: 13}}
       required: [name, id, state, created_at, modified_at, config, scaling, segments, messages]
-      additionalProperties: false
       properties:
         name: { $ref: "#/components/schemas/Name" }
         id: { $ref: "#/components/schemas/Id" }
-        state: { enum: [open, sealed, deleting] }
+        state: { type: string, enum: [open, sealed, deleting] }
+        paused: { type: boolean, description: "Claims of all subscriptions get nothing." }
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
-        config: { $ref: "#/components/schemas/TopicConfig" }
-        scaling:
-          type: object
-          description: "The policy in effect: what config sets, and the service's own where it sets none."
-          required: [min_segments, max_segments, target_messages_per_second, target_bytes_per_second]
-          additionalProperties: false
-          properties:
-            min_segments: { type: integer }
-            max_segments: { type: integer }
-            target_messages_per_second: { type: integer }
-            target_bytes_per_second: { type: integer }
-        segments:
-          type: object
-          required: [open, sealed]
-          additionalProperties: false
-          properties:
-            open: { type: integer }
-            sealed: { type: integer }
-            hot:
-              type: integer
-              description: "Open segments most of whose load is of one slot, which no split can part. In the answer to GET, if there are any."
-        messages:
-          type: object
-          required: [ready, delayed, bytes]
-          additionalProperties: false
-          properties:
-            ready: { type: integer, description: "In segments, whether consumed or not." }
-            delayed: { type: integer, description: Waiting. }
-            delayed_more: { type: boolean, description: "The count of delayed ended at a limit, and there are more." }
-            bytes: { type: integer, description: Of all bodies ever appended to segments. }
+        config: { $ref: "#/components/schemas/TopicSettings" }
+        scaling: { $ref: "#/components/schemas/ScalingPolicy" }
+        segments: { $ref: "#/components/schemas/SegmentCounts" }
+        messages: { $ref: "#/components/schemas/MessageCounts" }
+        unbounded: { type: boolean, description: "Nothing limits what the topic keeps: it has no retention that applies, and is not compacted." }
+        dropped: { type: array, description: "What retention has dropped, by reason.", items: { $ref: "#/components/schemas/Dropped" } }
+        held_by: { type: array, description: What keeps old messages in storage., items: { $ref: "#/components/schemas/Hold" } }
+        start: { type: object, additionalProperties: { $ref: "#/components/schemas/Offset" }, description: "The cut at which the messages begin; absent if none were dropped." }
+        oldest_at: { type: string, format: date-time, description: When the first stored message became visible. }
+        newest_at: { type: string, format: date-time, description: When the last one did. }
+        link: { $ref: "#/components/schemas/LinkMark" }
+        links: { type: array, description: The links that were pointed to the topic., items: { $ref: "#/components/schemas/Name" } }
+        fork: { $ref: "#/components/schemas/Fork" }
+        forks: { type: array, description: The topics that were forked from it., items: { $ref: "#/components/schemas/Name" } }
+        fence: { $ref: "#/components/schemas/Fence" }
+    Hold:
+      type: object
+      required: [reason]
+      properties:
+        reason: { type: string, description: "`no_retention`; `fork`; `deleted_fork`, for some hours and while that has forks; `subscription`, if retention.consumed or latest_per_key waits for it." }
+        name: { type: string, description: Of the fork or subscription. }
+    Fork:
+      type: object
+      description: Where a fork comes from.
+      required: [parent, parent_id, cut]
+      properties:
+        parent: { type: string, description: "The parent's name, or its last one." }
+        parent_id: { $ref: "#/components/schemas/Id" }
+        parent_deleted: { type: boolean }
+        cut: { type: object, additionalProperties: { $ref: "#/components/schemas/Offset" }, description: Where the parent's messages end for the fork. }
+    Fence:
+      type: object
+      examples:
+        - {epoch: 2, active: true}
+      required: [epoch, active]
+      properties:
+        epoch: { type: integer, format: int64, description: Counts the changes of the token. }
+        active: { type: boolean, description: False after the fence was lifted. }
+    LinkMark:
+      type: object
+      description: Marks a link in a listing, and a status that was asked for through one.
+      required: [name, target]
+      properties:
+        name: { $ref: "#/components/schemas/Name" }
+        target: { $ref: "#/components/schemas/Name" }
+    Link:
+      type: object
+      examples:
+        - {name: orders, target: orders.green, topic_id: pd5p6g9fz8fmz2td, created_at: '2026-12-21T12:00:00.000Z'}
+      required: [name, target, created_at]
+      properties:
+        name: { $ref: "#/components/schemas/Name" }
+        target: { $ref: "#/components/schemas/Name" }
+        topic_id: { $ref: "#/components/schemas/Id" }
+        dangling: { type: boolean, description: "The topic was deleted, and no other has its name." }
+        created_at: { $ref: "#/components/schemas/Time" }
+    LinkRequest:
+      type: object
+      examples:
+        - {target: orders.green}
+      required: [target]
+      additionalProperties: false
+      properties:
+        target: { $ref: "#/components/schemas/Name" }
+    SealRequest:
+      type: object
+      examples:
+        - {delayed: keep}
+      additionalProperties: false
+      properties:
+        delayed: { type: [string, "null"], enum: [keep, dead_letter, null], description: "`keep`, the default, delivers delayed messages when they are due. `dead_letter` moves them to the dead-letter topic of each subscription, and is refused if one has none." }
+    TruncateRequest:
+      type: object
+      examples:
+        - {before: '2026-12-21T12:00:00.000Z'}
+      required: [before]
+      additionalProperties: false
+      properties:
+        before: { $ref: "#/components/schemas/Position" }
+    RenameRequest:
+      type: object
+      examples:
+        - {to: orders.blue, leave_link: true}
+      required: [to]
+      additionalProperties: false
+      properties:
+        to: { $ref: "#/components/schemas/Name" }
+        leave_link: { type: boolean, description: The old name becomes a link to the topic. }
+    RedriveRequest:
+      type: object
+      examples:
+        - {filter: {reason: max_deliveries}, rate: 100}
+      additionalProperties: false
+      properties:
+        subscription: { type: string, description: "The one to take messages from; required if the topic has several. If it has none, `redrive` is created." }
+        to: { type: [string, "null"], description: "A topic, all of whose subscriptions get the messages. Without it each goes to the subscription that gave it up, and to no other." }
+        filter: { $ref: "#/components/schemas/RedriveSelection" }
+        rate: { type: integer, minimum: 0, maximum: 1000000, description: "Messages a second; 0 is no bound." }
+    RedriveSelection:
+      type: object
+      description: "A message must meet all that is given. It became a dead letter at `from` or later, and before `until`."
+      examples:
+        - {key: customer-7, from: '2026-12-21T12:00:00.000Z', headers: {kind: [refund]}}
+      additionalProperties: false
+      properties:
+        from: { $ref: "#/components/schemas/Time" }
+        until: { $ref: "#/components/schemas/Time" }
+        reason: { type: string, maxLength: 256 }
+        key: { type: string }
+        key_base64: { type: string }
+        headers: { type: object, additionalProperties: true, description: "Conditions by header, as in a subscription's filter." }
+    Redrive:
+      type: object
+      examples:
+        - {id: 1a0c41e7a00k3v9x, state: running, subscription: look, moved: 64, left: 36, unmatched: 0, skipped: 0, created_at: '2026-12-21T12:00:00.000Z', modified_at: '2026-12-21T12:00:01.000Z'}
+      required: [id, state, moved, left, unmatched, skipped, created_at, modified_at]
+      properties:
+        id: { $ref: "#/components/schemas/Id" }
+        state: { type: string, description: "`running`, or in the end `done`, `canceled` or `failed`." }
+        subscription: { $ref: "#/components/schemas/Name" }
+        to: { $ref: "#/components/schemas/Name" }
+        filter: { type: object, additionalProperties: {}, description: As in the request. }
+        rate: { type: integer, format: int64 }
+        moved: { type: integer, format: int64 }
+        left: { type: integer, format: int64, description: About how many messages it has not looked at. }
+        unmatched: { type: integer, format: int64, description: Messages that stay because of the filter. }
+        skipped: { type: integer, format: int64, description: Messages that stay because a consumer holds them or they cannot go back. }
+        reason: { type: string, description: "Why it failed, or else why the last message was skipped." }
+        created_at: { $ref: "#/components/schemas/Time" }
+        modified_at: { $ref: "#/components/schemas/Time" }
+    RedriveList:
+      type: object
+      examples:
+        - {redrives: []}
+      required: [redrives]
+      properties:
+        redrives: { type: array, items: { $ref: "#/components/schemas/Redrive" } }
+        next_cursor: { type: string }
+    ForkRequest:
+      type: object
+      description: "`at` is `latest` unless given."
+      examples:
+        - {to: orders.try, at: latest}
+      required: [to]
+      additionalProperties: false
+      properties:
+        to: { $ref: "#/components/schemas/Name" }
+        at: { $ref: "#/components/schemas/Position" }
+    FenceRequest:
+      type: object
+      examples:
+        - {token: writer-2, if: writer-1}
+      required: [token]
+      additionalProperties: false
+      properties:
+        token: { type: string, description: An empty one lifts the fence. }
+        if: { type: [string, "null"], description: "The token that the topic must have now; empty for none." }
+    ExpectedOffsets:
+      type: object
+      description: |
+        The next offset of each segment that the messages go to. All are stored or none: `offset_mismatch` if a segment ends
+        elsewhere, or has been split or merged. Messages without a key go to the first segment by id. None may be delayed.
+      minProperties: 1
+      maxProperties: 32
+      additionalProperties: { $ref: "#/components/schemas/Offset" }
+    Dropped:
+      type: object
+      description: Messages that retention has dropped for one reason.
+      required: [reason, messages, bytes, last_at]
+      properties:
+        reason: { type: string, description: "`age`, `bytes` or `consumed` as in the topic's retention; `ttl` for messages that had expired; `truncated`." }
+        messages: { type: integer, format: int64 }
+        bytes: { type: integer, format: int64, description: Size of their bodies. }
+        last_at: { $ref: "#/components/schemas/Time" }
+    TopicEntry:
+      type: object
+      required: [name, id, created_at]
+      properties:
+        name: { $ref: "#/components/schemas/Name" }
+        id: { $ref: "#/components/schemas/Id" }
+        created_at: { $ref: "#/components/schemas/Time" }
+        state: { type: string, description: "`open` or `sealed`; absent for a link, whose id is that of the topic that it was pointed to." }
+        forked: { type: boolean, description: The topic is a fork. }
+        link: { $ref: "#/components/schemas/LinkMark" }
     TopicList:
       type: object
+      examples:
+        - {topics: [{name: orders, id: pd5p6g9fz8fmz2td, created_at: '2026-12-21T12:00:00.000Z'}], next_cursor: MW9yZGVycw}
       required: [topics]
-      additionalProperties: false
       properties:
         topics:
           type: array
-          items:
-            type: object
-            required: [name, id, created_at]
-            additionalProperties: false
-            properties:
-              name: { $ref: "#/components/schemas/Name" }
-              id: { $ref: "#/components/schemas/Id" }
-              created_at: { $ref: "#/components/schemas/Time" }
+          items: { $ref: "#/components/schemas/TopicEntry" }
         next_cursor: { type: string }
     SlotRange:
       type: object
       description: "Slots [lo, hi) of 65536."
       required: [lo, hi]
-      additionalProperties: false
-      properties: { lo: { type: integer }, hi: { type: integer } }
+      properties: { lo: { type: integer, format: int64 }, hi: { type: integer, format: int64 } }
     Rate:
       type: object
       required: [score, messages_per_second, bytes_per_second, commits_per_second]
-      additionalProperties: false
       properties:
-        window: { type: number, description: "What it is taken over, in seconds." }
-        score: { type: number, description: "Relative to the topic's targets: 1 is what one segment should carry." }
-        messages_per_second: { type: number }
-        bytes_per_second: { type: number }
-        commits_per_second: { type: number }
+        window: { type: number, format: double, description: "Length of the window that the rate is averaged over, in seconds." }
+        score: { type: number, format: double, description: "Load relative to the topic's targets; 1 is the target load of one segment." }
+        messages_per_second: { type: number, format: double }
+        bytes_per_second: { type: number, format: double }
+        commits_per_second: { type: number, format: double }
     SegmentList:
       type: object
+      examples:
+        - {segments: [{id: f3mnexn90qbfrxs3, range: {lo: 0, hi: 65536}, state: open, epoch: 1, first_offset: 0, next_offset: 1,
+              bytes: 13, commits: 1, created_at: '2026-12-21T12:00:00.000Z', predecessors: [], successors: [], mean: {
+                window: 60, score: 0.004, messages_per_second: 1, bytes_per_second: 13, commits_per_second: 1}}]}
       required: [segments]
-      additionalProperties: false
       properties:
         segments: { type: array, items: { $ref: "#/components/schemas/Segment" } }
         next_cursor: { type: string }
+    SegmentLoad:
+      type: object
+      description: The last measurement of the leader; absent if it does not monitor the segment.
+      required: [measured_at, score, hot, last, rates]
+      properties:
+        measured_at: { $ref: "#/components/schemas/Time" }
+        score: { type: number, format: double, description: "The highest score of all rates." }
+        hot: { type: boolean, description: "Most of the load is on a single slot, which cannot be split." }
+        last: { $ref: "#/components/schemas/Rate" }
+        rates: { type: array, items: { $ref: "#/components/schemas/Rate" }, description: Moving averages. }
     Segment:
       type: object
       required: [id, range, state, epoch, first_offset, next_offset, bytes, commits, created_at, predecessors, successors, mean]
-      additionalProperties: false
       properties:
         id: { $ref: "#/components/schemas/Id" }
         range: { $ref: "#/components/schemas/SlotRange" }
-        state: { enum: [open, sealed] }
-        epoch: { type: integer, description: "The topic's, of the change that made the segment." }
+        state: { type: string, enum: [open, sealed] }
+        epoch: { type: integer, format: int64, description: "The epoch of the topic's segment map in which the segment was created." }
         first_offset: { $ref: "#/components/schemas/Offset" }
         next_offset: { $ref: "#/components/schemas/Offset" }
-        bytes: { type: integer, description: Of all bodies ever appended. }
-        commits: { type: integer, description: The number of appends. }
+        bytes: { type: integer, format: int64, description: Total size of all bodies ever appended. }
+        commits: { type: integer, format: int64, description: The number of appends. }
         created_at: { $ref: "#/components/schemas/Time" }
         sealed_at: { $ref: "#/components/schemas/Time" }
         predecessors: { type: array, items: { $ref: "#/components/schemas/Id" } }
         successors: { type: array, items: { $ref: "#/components/schemas/Id" } }
         mean: { $ref: "#/components/schemas/Rate" }
-        load:
-          type: object
-          description: What the leader last measured; absent where it does not watch the segment.
-          required: [measured_at, score, hot, last, rates]
-          additionalProperties: false
-          properties:
-            measured_at: { $ref: "#/components/schemas/Time" }
-            score: { type: number, description: "The greatest of the rates' scores." }
-            hot: { type: boolean, description: "Most of the load is of one slot, which no split can part." }
-            last: { $ref: "#/components/schemas/Rate" }
-            rates: { type: array, items: { $ref: "#/components/schemas/Rate" }, description: Moving averages. }
+        load: { $ref: "#/components/schemas/SegmentLoad" }
     SplitRequest:
       type: object
-      description: Without into and at it makes two parts.
+      description: Splits into two parts unless into or at is given.
+      examples:
+        - {into: 2}
       additionalProperties: false
       properties:
-        into: { type: [integer, "null"], minimum: 2, maximum: 16, description: "Parts of equal load, by the last minutes, or of as many slots where there was little. Fewer where the range has too few slots or one place has most of the load." }
-        at: { type: [array, "null"], maxItems: 15, items: { type: integer, minimum: 0, maximum: 65535 }, description: "Slots to cut at instead, ascending; each is the first of its part." }
-        dry_run: { type: boolean, default: false, description: Say what would be done. }
+        into: { type: [integer, "null"], minimum: 2, maximum: 16, description: "Number of parts of equal load in the last minutes, or of equal size if there was little load. There are fewer if the range has too few slots or one slot has most of the load." }
+        at: { type: [array, "null"], maxItems: 15, items: { type: integer, minimum: 0, maximum: 65535 }, description: "Slots to split at instead, ascending; each is the first slot of a part." }
+        dry_run: { type: boolean, description: Return what would be done without doing it. }
     MergeRequest:
       type: object
+      examples:
+        - {segments: [07dfgkyt91kjqaq7, kez9k3yr6s4022cc]}
       required: [segments]
       additionalProperties: false
       properties:
-        segments: { type: array, minItems: 2, maxItems: 16, items: { $ref: "#/components/schemas/Id" }, description: "Neighbours by range, in any order." }
-        dry_run: { type: boolean, default: false, description: Say what would be done. }
+        segments: { type: array, minItems: 2, maxItems: 16, items: { $ref: "#/components/schemas/Id" }, description: "Segments with adjacent ranges, in any order." }
+        dry_run: { type: boolean, description: Return what would be done without doing it. }
     SegmentChange:
       type: object
+      examples:
+        - {topic: orders, action: split, dry_run: false, segments: [f3mnexn90qbfrxs3], made: [07dfgkyt91kjqaq7, kez9k3yr6s4022cc],
+          ranges: [{lo: 0, hi: 32768}, {lo: 32768, hi: 65536}]}
       required: [topic, action, dry_run, segments, made, ranges]
-      additionalProperties: false
       properties:
         topic: { $ref: "#/components/schemas/Name" }
-        action: { enum: [split, merge] }
+        action: { type: string, enum: [split, merge] }
         dry_run: { type: boolean }
-        segments: { type: array, items: { $ref: "#/components/schemas/Id" }, description: What is replaced. }
-        made: { type: array, items: { $ref: "#/components/schemas/Id" }, description: "What replaces them, by range; empty after a dry run." }
+        segments: { type: array, items: { $ref: "#/components/schemas/Id" }, description: The segments that are replaced. }
+        made: { type: array, items: { $ref: "#/components/schemas/Id" }, description: "The new segments, by range; empty for a dry run." }
         ranges: { type: array, items: { $ref: "#/components/schemas/SlotRange" } }
     EventList:
       type: object
+      examples:
+        - {events: [{id: kz5v2k7th3hmstsq, at: '2026-12-21T12:00:00.000Z', topic: orders, topic_id: pd5p6g9fz8fmz2td,
+              action: split, reason: by hand, segments: [f3mnexn90qbfrxs3], made: [07dfgkyt91kjqaq7, kez9k3yr6s4022cc],
+              ranges: [{lo: 0, hi: 32768}, {lo: 32768, hi: 65536}]}]}
       required: [events]
-      additionalProperties: false
       properties:
         events: { type: array, items: { $ref: "#/components/schemas/Event" } }
         next_cursor: { type: string }
     Event:
       type: object
       required: [id, at, topic, topic_id, action, reason, segments, made, ranges]
-      additionalProperties: false
       properties:
         id: { $ref: "#/components/schemas/Id" }
         at: { $ref: "#/components/schemas/Time" }
         topic: { $ref: "#/components/schemas/Name" }
         topic_id: { $ref: "#/components/schemas/Id" }
-        action: { enum: [split, merge, hot] }
-        reason: { type: string, description: For people; not stable. }
-        leader_epoch: { type: integer, description: The lease of the leader that did it; absent for an operator. }
+        action: { type: string, enum: [split, merge, hot] }
+        reason: { type: string, description: Human-readable; may change. }
+        leader_epoch: { type: integer, format: int64, description: The lease epoch of the leader that made the change; absent for a manual change. }
         segments: { type: array, items: { $ref: "#/components/schemas/Id" } }
         made: { type: array, items: { $ref: "#/components/schemas/Id" } }
-        ranges: { type: array, items: { $ref: "#/components/schemas/SlotRange" }, description: "Of made; of a finding, those of segments." }
+        ranges: { type: array, items: { $ref: "#/components/schemas/SlotRange" }, description: "The ranges of made; for a hot segment, its own." }
 
     Producer:
       type: [object, "null"]
       description: |
-        Makes the call safe to repeat. Sequences of one id grow with each call; numbers may be left out.
-        A repetition has to have the same messages: their number is compared, their bytes are not, and
-        others under a sequence that was used are answered as the first ones were.
+        Makes the call safe to retry. The sequence number of an id must increase with each call; gaps are allowed.
+        A retry must have the same messages: only their number is compared, so different messages under a
+        used sequence number get the results of the first ones.
       required: [id, sequence]
       additionalProperties: false
       properties:
         id: { type: string, minLength: 1, maxLength: 128 }
-        sequence: { type: integer, minimum: 1, maximum: 9007199254740991 }
+        sequence: { type: integer, format: int64, minimum: 1, maximum: 9007199254740991 }
     ProduceRequest:
       type: object
+      examples:
+        - {messages: [{key: c42, body: '{"order": 17}', headers: {kind: new}}, {body: later, delay: 600}]}
       required: [messages]
       additionalProperties: false
       properties:
@@ -1000,9 +2006,11 @@ components:
           maxItems: 10000
           items: { $ref: "#/components/schemas/MessageIn" }
         producer: { $ref: "#/components/schemas/Producer" }
+        fence: { type: string, description: The token of the topic's exclusive writer. }
+        expected_offset: { $ref: "#/components/schemas/ExpectedOffsets" }
     MessageIn:
       type: object
-      description: Without body and body_base64 the message is empty.
+      description: A message without body and body_base64 is empty.
       additionalProperties: false
       properties:
         key: { $ref: "#/components/schemas/Key" }
@@ -1015,23 +2023,22 @@ components:
         dedup_id: { $ref: "#/components/schemas/DedupId" }
     Warnings:
       type: array
-      items: { enum: [delay_ignored, expires_before_visible, dedup_ignored] }
+      items: { type: string, enum: [delay_ignored, expires_before_visible, dedup_ignored] }
     ProduceAnswer:
       type: object
+      examples:
+        - {results: [{id: f3mnexn90qbfrxs3-0, created_at: '2026-12-21T12:00:00.000Z', visible_at: '2026-12-21T12:00:00.000Z'},
+            {delayed_id: 1797854400000-v7f3g8j0g93jjtjb-0, created_at: '2026-12-21T12:00:00.000Z', visible_at: '2026-12-21T12:10:00.000Z'},
+            {error: {code: invalid_argument, message: 'delay: must be at least 0 seconds, not -1', retryable: false,
+                details: {field: delay, limit: 0}}}]}
       required: [results]
-      additionalProperties: false
       properties:
         results:
           type: array
           items: { $ref: "#/components/schemas/ProduceResult" }
     ProduceResult:
       type: object
-      description: An id, a delayed_id until the message is promoted, or an error.
-      additionalProperties: false
-      oneOf:
-        - required: [id, visible_at]
-        - required: [delayed_id, visible_at]
-        - required: [error]
+      description: An id, a delayed_id if the message is delayed, or an error.
       properties:
         id: { $ref: "#/components/schemas/MessageId" }
         delayed_id: { $ref: "#/components/schemas/DelayedId" }
@@ -1039,11 +2046,11 @@ components:
         visible_at: { $ref: "#/components/schemas/Time" }
         expires_at: { $ref: "#/components/schemas/Time" }
         warnings: { $ref: "#/components/schemas/Warnings" }
+        duplicate: { type: boolean, description: A message with the same dedup_id was stored before. The id and the times are that one's. }
         error: { $ref: "#/components/schemas/Error" }
     RunsAnswer:
       type: object
       required: [runs]
-      additionalProperties: false
       properties:
         runs:
           type: array
@@ -1051,13 +2058,12 @@ components:
     Run:
       type: object
       description: |
-        Answers for `count` records of the batch from record `first` on. Record first+i is message
-        offset+i of the segment; or, delayed, has the delayed_id with its last number raised by i.
+        The result for `count` records of the batch, starting with record `first`. Record first+i is message
+        offset+i of the segment; if it is delayed, i is added to the last number of delayed_id.
       required: [first, count, offset]
-      additionalProperties: false
       properties:
-        first: { type: integer }
-        count: { type: integer }
+        first: { type: integer, format: int64 }
+        count: { type: integer, format: int64 }
         segment: { $ref: "#/components/schemas/Id" }
         offset: { $ref: "#/components/schemas/Offset" }
         delayed_id: { $ref: "#/components/schemas/DelayedId" }
@@ -1065,9 +2071,19 @@ components:
         visible_at: { $ref: "#/components/schemas/Time" }
         expires_at: { $ref: "#/components/schemas/Time" }
         warnings: { $ref: "#/components/schemas/Warnings" }
+        duplicate: { type: boolean, description: A message with the same dedup_id was stored before. The id and the times are that one's. }
         error: { $ref: "#/components/schemas/Error" }
+    ObjectIn:
+      type: object
+      required: [size]
+      additionalProperties: false
+      properties:
+        size: { type: integer, format: int64, minimum: 0, maximum: 5368709120 }
+        checksum: { $ref: "#/components/schemas/Checksum" }
     UploadsRequest:
       type: object
+      examples:
+        - {objects: [{size: 5242880, checksum: 'crc32c:0000abcd'}]}
       required: [objects]
       additionalProperties: false
       properties:
@@ -1075,35 +2091,45 @@ components:
           type: array
           minItems: 1
           maxItems: 100
-          items:
-            type: object
-            required: [size]
-            additionalProperties: false
-            properties:
-              size: { type: integer, minimum: 0, maximum: 5368709120 }
-              checksum: { $ref: "#/components/schemas/Checksum" }
+          items: { $ref: "#/components/schemas/ObjectIn" }
+    Upload:
+      type: object
+      properties:
+        object: { type: string, description: The name to submit as a reference. }
+        url: { type: string }
+        method: { type: string }
+        headers: { $ref: "#/components/schemas/HeaderValues" }
+        expires_at: { $ref: "#/components/schemas/Time" }
+        error: { $ref: "#/components/schemas/Error" }
     UploadsAnswer:
       type: object
+      examples:
+        - {uploads: [{object: uploads/pd5p6g9fz8fmz2td/agvr35brf4ms47wz, url: 'http://127.0.0.1:8080/v1/objects/uploads/pd5p6g9fz8fmz2td/agvr35brf4ms47wz?expires=…&signature=…',
+              method: PUT, headers: {x-spillway-checksum: 'crc32c:0000abcd'}, expires_at: '2026-12-21T12:10:00.000Z'}]}
       required: [uploads]
-      additionalProperties: false
       properties:
         uploads:
           type: array
-          items:
-            type: object
-            additionalProperties: false
-            oneOf:
-              - required: [object, url, method, expires_at]
-              - required: [error]
-            properties:
-              object: { type: string, description: The name to submit. }
-              url: { type: string }
-              method: { type: string }
-              headers: { type: object, additionalProperties: { type: string }, description: To be sent exactly so. }
-              expires_at: { $ref: "#/components/schemas/Time" }
-              error: { $ref: "#/components/schemas/Error" }
+          items: { $ref: "#/components/schemas/Upload" }
+    ReferenceIn:
+      type: object
+      required: [object, format]
+      additionalProperties: false
+      properties:
+        object: { type: string, minLength: 1, maxLength: 256 }
+        format: { type: string, enum: [payload, batch], description: "`payload`: the object is the body of one message, and the other fields are its own; `batch`: the object is an encoded batch." }
+        key: { $ref: "#/components/schemas/Key" }
+        key_base64: { $ref: "#/components/schemas/KeyBase64" }
+        headers: { $ref: "#/components/schemas/Headers" }
+        delay: { $ref: "#/components/schemas/Delay" }
+        ttl: { $ref: "#/components/schemas/Ttl" }
+        dedup_id: { $ref: "#/components/schemas/DedupId" }
+        size: { type: [integer, "null"], format: int64, minimum: 0, maximum: 5368709120, description: Must match the size of the object. }
+        checksum: { $ref: "#/components/schemas/Checksum" }
     ReferencesRequest:
       type: object
+      examples:
+        - {references: [{object: uploads/pd5p6g9fz8fmz2td/agvr35brf4ms47wz, format: payload, key: c42}]}
       required: [references]
       additionalProperties: false
       properties:
@@ -1111,153 +2137,290 @@ components:
           type: array
           minItems: 1
           maxItems: 100
-          items:
-            type: object
-            required: [object, format]
-            additionalProperties: false
-            properties:
-              object: { type: string, minLength: 1, maxLength: 256 }
-              format: { enum: [payload, batch], description: "The body of one message, whose other fields are here; or an encoded batch, which has all in it." }
-              key: { $ref: "#/components/schemas/Key" }
-              key_base64: { $ref: "#/components/schemas/KeyBase64" }
-              headers: { $ref: "#/components/schemas/Headers" }
-              delay: { $ref: "#/components/schemas/Delay" }
-              ttl: { $ref: "#/components/schemas/Ttl" }
-              dedup_id: { $ref: "#/components/schemas/DedupId" }
-              size: { type: [integer, "null"], minimum: 0, maximum: 5368709120, description: Compared with the object's. }
-              checksum: { $ref: "#/components/schemas/Checksum" }
+          items: { $ref: "#/components/schemas/ReferenceIn" }
         producer: { $ref: "#/components/schemas/Producer" }
-
+        fence: { type: string, description: The token of the topic's exclusive writer. }
+        expected_offset: { $ref: "#/components/schemas/ExpectedOffsets" }
     Position:
-      description: Before the oldest message, after the newest, a time, or the first offset of each segment.
-      anyOf:
-        - enum: [earliest, latest]
-        - { $ref: "#/components/schemas/Time" }
+      description: |
+        `earliest` (before the oldest message), `latest` (after the newest), a time, an object with an offset for each segment,
+        a message id (in other segments: its time), or an offset if the topic has had one segment only.
+      oneOf:
+        - type: string
         - type: object
           additionalProperties: { $ref: "#/components/schemas/Offset" }
+        - { $ref: "#/components/schemas/Offset" }
     SubscriptionConfig:
       type: object
+      examples:
+        - {visibility_timeout: 60, max_deliveries: 5, dead_letter_topic: orders.dead, backoff: [1, 10]}
       additionalProperties: false
       properties:
-        ordering:
-          enum: [none, key, null]
-          default: none
-          description: >-
-            With key, messages of one key are delivered one after another, in the order they came in, or as a run in
-            one answer; those of other keys, and those without, flow past. It cannot be changed later.
-        visibility_timeout: { type: [number, "null"], minimum: 1, maximum: 43200, default: 30 }
-        max_deliveries: { type: [integer, "null"], minimum: 0, maximum: 1000, description: "With dead_letter_topic; 0 is no limit." }
+        ordering: { type: [string, "null"], enum: [none, key, null], description: "`none` unless set. With `key`, messages with the same key are delivered in order: one at a time, or together in one response. Messages with other keys, or none, are not blocked. It cannot be changed later." }
+        visibility_timeout: { type: [number, "null"], format: double, minimum: 1, maximum: 43200, description: "30 unless set." }
+        max_deliveries: { type: [integer, "null"], minimum: 0, maximum: 1000, description: "Failed deliveries after which a message goes to dead_letter_topic, which is then required; 0 means no limit." }
         dead_letter_topic: { type: [string, "null"] }
-        max_in_flight: { type: [integer, "null"], minimum: 1, maximum: 100000, default: 20000, description: Per segment. }
-        backoff: { type: [array, "null"], maxItems: 16, items: { type: number, minimum: 0, maximum: 43200 }, description: "Delays after the first, second, … failed delivery; the last for all further ones." }
+        max_in_flight: { type: [integer, "null"], minimum: 1, maximum: 120000, description: "Maximum number of claimed messages in each segment; 20000 unless set." }
+        backoff: { type: [array, "null"], maxItems: 16, items: { type: number, format: double, minimum: 0, maximum: 43200 }, description: "Delays in seconds after the first, second, … failed delivery; the last one applies to all further ones. An expired claim counts as a failure, but after the first delivery its messages can be claimed again at once." }
+        filter: { $ref: "#/components/schemas/Filter" }
+        fair: { type: [boolean, "null"], description: "Messages of other keys overtake those of a key that floods." }
+        max_in_flight_per_key: { type: [integer, "null"], minimum: 0, maximum: 1000, description: "Maximum number of messages of one key that are claimed or wait for a retry, in all segments; 0 means no limit. With ordering `none` it can be changed later, but not added or removed." }
         start: { $ref: "#/components/schemas/Position" }
     SubscriptionPatch:
       type: object
-      description: An absent field stays as it is; ordering and start cannot be changed.
+      description: Omitted fields are left unchanged; ordering and start cannot be changed.
+      examples:
+        - {visibility_timeout: 120}
       additionalProperties: false
       properties:
-        visibility_timeout: { type: [number, "null"], minimum: 1, maximum: 43200 }
+        visibility_timeout: { type: [number, "null"], format: double, minimum: 1, maximum: 43200 }
         max_deliveries: { type: [integer, "null"], minimum: 0, maximum: 1000 }
         dead_letter_topic: { type: [string, "null"] }
-        max_in_flight: { type: [integer, "null"], minimum: 1, maximum: 100000 }
-        backoff: { type: [array, "null"], maxItems: 16, items: { type: number, minimum: 0, maximum: 43200 } }
+        max_in_flight: { type: [integer, "null"], minimum: 1, maximum: 120000 }
+        backoff: { type: [array, "null"], maxItems: 16, items: { type: number, format: double, minimum: 0, maximum: 43200 } }
+        filter: { $ref: "#/components/schemas/Filter" }
+        fair: { type: [boolean, "null"] }
+        max_in_flight_per_key: { type: [integer, "null"], minimum: 0, maximum: 1000 }
+    Filter:
+      type: [object, "null"]
+      description: Selects messages; `{}` takes all. It is replaced whole, and has at most 4 KiB.
+      examples:
+        - {headers: {kind: [new, {prefix: re}], size: [{range: [1, 5]}]}}
+      additionalProperties: false
+      properties:
+        headers: { $ref: "#/components/schemas/HeaderConditions" }
+    HeaderConditions:
+      type: object
+      description: |
+        Each header must meet one of its conditions: a string that it equals, `{"prefix":"re"}`, `{"exists":true}`,
+        `{"range":[1,5]}` (with both ends; null leaves one open), or `{"not":[…]}` with strings, prefixes and ranges.
+        A header that is absent meets only `{"exists":false}`.
+      additionalProperties: { type: array, minItems: 1, items: {} }
+    SubscriptionSettings:
+      type: object
+      description: The configuration of a subscription, with defaults filled in; the fields are those of SubscriptionConfig.
+      required: [ordering, visibility_timeout, max_deliveries, dead_letter_topic, max_in_flight, backoff]
+      properties:
+        ordering: { type: string, enum: [none, key] }
+        visibility_timeout: { type: number, format: double }
+        max_deliveries: { type: integer, format: int64 }
+        dead_letter_topic: { type: string }
+        max_in_flight: { type: integer, format: int64 }
+        backoff: { type: array, items: { type: number, format: double } }
+        filter: { type: object, additionalProperties: {}, description: "As it was given. It and the next two are absent unless set." }
+        fair: { type: boolean }
+        max_in_flight_per_key: { type: integer, format: int64 }
+        start: { type: string, description: "`earliest`, `latest` or a time; absent if the subscription started from offsets." }
     SubscriptionEntry:
       type: object
       required: [name, topic, created_at, modified_at, config]
-      additionalProperties: false
       properties:
         name: { $ref: "#/components/schemas/Name" }
         topic: { $ref: "#/components/schemas/Name" }
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
-        config: { $ref: "#/components/schemas/SubscriptionConfig" }
+        config: { $ref: "#/components/schemas/SubscriptionSettings" }
+        paused: { type: boolean, description: "Claims get nothing." }
+    SegmentCursor:
+      type: object
+      required: [segment, floor, next, end, ready, in_flight, delayed]
+      properties:
+        segment: { $ref: "#/components/schemas/Id" }
+        floor: { $ref: "#/components/schemas/Offset" }
+        next: { $ref: "#/components/schemas/Offset" }
+        end: { $ref: "#/components/schemas/Offset" }
+        ready: { type: integer, format: int64 }
+        in_flight: { type: integer, format: int64 }
+        delayed: { type: integer, format: int64 }
+    SubscriptionCounts:
+      type: object
+      required: [ready, in_flight, delayed, segments]
+      properties:
+        ready: { type: integer, format: int64, description: "Messages that can be claimed now, or once earlier messages with the same key are acknowledged. Expired and dropped ones do not count." }
+        ready_is_upper_bound: { type: boolean, description: "There were too many messages to check that none has expired, was dropped or fails the filter: a consumer gets at most `ready`." }
+        in_flight: { type: integer, format: int64 }
+        delayed: { type: integer, format: int64, description: Messages that wait after a failed delivery. }
+        trigger: { $ref: "#/components/schemas/TriggerHealth" }
+        oldest_age: { type: number, format: double, description: "Age of the oldest unacknowledged message, in seconds." }
+        dropped_unread: { type: integer, format: int64, description: "Messages that the topic's retention dropped before the subscription had finished them." }
+        unreadable: { type: integer, format: int64, description: "Ready and delayed messages whose stored data was missing or damaged when they were last claimed. They are tried again." }
+        end: { type: boolean, description: "The topic is sealed, and the subscription has finished all of its messages." }
+        topic_paused: { type: boolean, description: "Claims get nothing, even if the subscription itself is not paused." }
+        segments:
+          type: array
+          items: { $ref: "#/components/schemas/SegmentCursor" }
     SubscriptionStatus:
       type: object
+      examples:
+        - {name: billing, topic: orders, created_at: '2026-12-21T12:00:00.000Z', modified_at: '2026-12-21T12:00:00.000Z',
+          config: {ordering: none, visibility_timeout: 60, max_deliveries: 5, dead_letter_topic: orders.dead, max_in_flight: 20000,
+            backoff: [1, 10], start: earliest}, status: {ready: 1, in_flight: 0, delayed: 0, oldest_age: 1.5, segments: [
+              {segment: f3mnexn90qbfrxs3, floor: 0, next: 0, end: 1, ready: 1, in_flight: 0, delayed: 0}]}}
       required: [name, topic, created_at, modified_at, config, status]
-      additionalProperties: false
       properties:
         name: { $ref: "#/components/schemas/Name" }
         topic: { $ref: "#/components/schemas/Name" }
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
-        config: { $ref: "#/components/schemas/SubscriptionConfig" }
-        status:
-          type: object
-          required: [ready, in_flight, delayed, segments]
-          additionalProperties: false
-          properties:
-            ready: { type: integer, description: "Claimable now, or once what is before it of its key is done." }
-            in_flight: { type: integer }
-            delayed: { type: integer, description: Released with a delay that is not over. }
-            oldest_age: { type: number, description: "Of the oldest message that is not done, in seconds." }
-            segments:
-              type: array
-              items:
-                type: object
-                required: [segment, floor, next, end, ready, in_flight, delayed]
-                additionalProperties: false
-                properties:
-                  segment: { $ref: "#/components/schemas/Id" }
-                  floor: { $ref: "#/components/schemas/Offset" }
-                  next: { $ref: "#/components/schemas/Offset" }
-                  end: { $ref: "#/components/schemas/Offset" }
-                  ready: { type: integer }
-                  in_flight: { type: integer }
-                  delayed: { type: integer }
+        config: { $ref: "#/components/schemas/SubscriptionSettings" }
+        paused: { type: boolean, description: "Claims get nothing." }
+        status: { $ref: "#/components/schemas/SubscriptionCounts" }
+    PurgeAnswer:
+      type: object
+      examples:
+        - {purged: 12}
+      required: [purged]
+      properties:
+        purged: { type: integer, format: int64, description: "How many messages were dropped. Of a topic's delayed ones at most 10,000 are counted." }
+        purged_more: { type: boolean, description: There were too many delayed messages to count them all. }
     SubscriptionList:
       type: object
+      examples:
+        - {subscriptions: [{name: billing, topic: orders, created_at: '2026-12-21T12:00:00.000Z', modified_at: '2026-12-21T12:00:00.000Z',
+              config: {ordering: none, visibility_timeout: 60, max_deliveries: 5, dead_letter_topic: orders.dead, max_in_flight: 20000,
+                backoff: [1, 10], start: earliest}}]}
       required: [subscriptions]
-      additionalProperties: false
       properties:
         subscriptions: { type: array, items: { $ref: "#/components/schemas/SubscriptionEntry" } }
         next_cursor: { type: string }
+    TriggerConfig:
+      type: object
+      description: Has one of `lambda`, `webhook` and `command`. Numbers that are 0 or left out take their defaults.
+      examples:
+        - {lambda: my-fn, batch_size: 100}
+      additionalProperties: false
+      properties:
+        lambda: { type: string, description: The name or ARN of a function. }
+        webhook: { $ref: "#/components/schemas/WebhookConfig" }
+        command: { type: string, description: The name of a command that the server was started with. }
+        batch_size: { type: integer, minimum: 0, maximum: 10000, description: "Messages in one call, at most. By default 10 for a function, else 1." }
+        window: { type: number, format: double, minimum: 0, maximum: 300, description: Seconds for which a batch that is not full waits for more. }
+        concurrency: { type: integer, minimum: 0, maximum: 1000, description: "Calls at once, at most; 10 by default." }
+        timeout: { type: number, format: double, minimum: 0, maximum: 840, description: "Seconds that one call may take, at least 1; 30 by default." }
+        max_hops: { type: integer, minimum: 0, maximum: 1000, description: "Triggers in a row that may handle what stems from one message; 16 by default." }
+    WebhookConfig:
+      type: object
+      required: [url]
+      additionalProperties: false
+      properties:
+        url: { type: string }
+        secret: { type: string, description: "`whsec_` and 24 to 64 bytes in base64. It is in no answer, and may be left out while the URL stays the same." }
+    Webhook:
+      type: object
+      required: [url]
+      properties:
+        url: { type: string }
+    Trigger:
+      type: object
+      examples:
+        - {topic: orders, subscription: billing, lambda: my-fn, batch_size: 100, concurrency: 10, timeout: 30, max_hops: 16,
+          created_at: '2026-12-21T12:00:00.000Z', modified_at: '2026-12-21T12:00:00.000Z', health: {failures: 0, lag: 0}}
+      required: [topic, subscription, batch_size, concurrency, timeout, max_hops, created_at, modified_at, health]
+      properties:
+        topic: { $ref: "#/components/schemas/Name" }
+        subscription: { $ref: "#/components/schemas/Name" }
+        lambda: { type: string }
+        webhook: { $ref: "#/components/schemas/Webhook" }
+        command: { type: string }
+        batch_size: { type: integer, format: int64 }
+        window: { type: number, format: double }
+        concurrency: { type: integer, format: int64 }
+        timeout: { type: number, format: double }
+        max_hops: { type: integer, format: int64 }
+        created_at: { $ref: "#/components/schemas/Time" }
+        modified_at: { $ref: "#/components/schemas/Time" }
+        paused: { type: boolean, description: The subscription or its topic is paused. }
+        health: { $ref: "#/components/schemas/TriggerHealth" }
+    TriggerHealth:
+      type: object
+      description: "`last_success_at` may be a minute behind. `retry_at` is when a target that keeps failing is called again."
+      required: [failures, lag]
+      properties:
+        last_success_at: { $ref: "#/components/schemas/Time" }
+        last_error_at: { $ref: "#/components/schemas/Time" }
+        last_error: { type: string }
+        failures: { type: integer, format: int64, description: Calls that failed since the last success. Retries count only once the target is slowed down. }
+        retry_at: { $ref: "#/components/schemas/Time" }
+        lag: { type: number, format: double, description: Seconds for which the oldest message that could be delivered has waited. }
+    TriggerList:
+      type: object
+      examples:
+        - {triggers: []}
+      required: [triggers]
+      properties:
+        triggers: { type: array, items: { $ref: "#/components/schemas/Trigger" } }
+        next_cursor: { type: string }
     SeekRequest:
       type: object
+      examples:
+        - {to: '2026-12-21T12:00:00.000Z'}
       required: [to]
       additionalProperties: false
       properties:
         to: { $ref: "#/components/schemas/Position" }
     ClaimRequest:
       type: object
+      examples:
+        - {max_messages: 100, wait: 20}
       additionalProperties: false
       properties:
-        max_messages: { type: [integer, "null"], minimum: 1, maximum: 10000, default: 10 }
-        max_bytes: { type: [integer, "null"], minimum: 1, maximum: 33554432, default: 4194304, description: Of bodies. One message comes even if it is larger. }
-        wait: { type: [number, "null"], minimum: 0, maximum: 20, default: 0 }
-        visibility_timeout: { type: [number, "null"], minimum: 1, maximum: 43200, description: "The subscription's unless given." }
-        deliver: { enum: [inline, reference, "", null], default: inline }
+        max_messages: { type: [integer, "null"], minimum: 1, maximum: 10000, description: "10 unless set." }
+        max_bytes: { type: [integer, "null"], format: int64, minimum: 1, maximum: 33554432, description: "Maximum total size of the bodies, 4194304 unless set; a single larger message is still delivered." }
+        wait: { type: [number, "null"], format: double, minimum: 0, maximum: 20, description: "0 unless set." }
+        visibility_timeout: { type: [number, "null"], format: double, minimum: 1, maximum: 43200, description: "Defaults to the subscription's." }
+        deliver: { type: [string, "null"], enum: [inline, reference, "", null], description: "`inline` unless set; `reference` asks for presigned URLs of the bodies." }
+        ack: { type: [array, "null"], maxItems: 100, items: { type: string }, description: Receipts of messages to acknowledge. }
     MessageList:
       type: object
+      examples:
+        - {messages: [{id: f3mnexn90qbfrxs3-0, key: c42, body: '{"order": 17}', headers: {kind: new}, created_at: '2026-12-21T12:00:00.000Z',
+              visible_at: '2026-12-21T12:00:00.000Z'}, {delayed_id: 1797854400000-v7f3g8j0g93jjtjb-0, body: later, size: 5,
+              created_at: '2026-12-21T12:00:00.000Z', visible_at: '2026-12-21T12:10:00.000Z'}]}
       required: [messages]
-      additionalProperties: false
       properties:
         messages: { type: array, items: { $ref: "#/components/schemas/Message" } }
         next_cursor: { type: string }
+    ClaimAnswer:
+      type: object
+      examples:
+        - {messages: [{id: f3mnexn90qbfrxs3-0, key: c42, body: '{"order": 17}', headers: {kind: new}, created_at: '2026-12-21T12:00:00.000Z',
+              visible_at: '2026-12-21T12:00:00.000Z', attempt: 1, receipt: AXjpV3apBdb8dyPFts1SNVzfw63cnsIAAQ, claim_expires_at: '2026-12-21T12:01:00.000Z'}]}
+      required: [messages]
+      properties:
+        messages: { type: array, items: { $ref: "#/components/schemas/ClaimedMessage" } }
+        next_cursor: { type: string, description: Not used by claims. }
+        acked: { type: array, items: { $ref: "#/components/schemas/ReceiptResult" }, description: "Results of `ack`, one for each receipt, in order." }
+        end: { type: boolean, description: "The topic is sealed, and the subscription has finished all of its messages. Such a claim does not wait." }
+        paused: { type: boolean, description: "The subscription or its topic is paused." }
+        more: { type: boolean, description: "There are no messages because the filter has skipped as many as one call may: claim again at once." }
     DelayedList:
       type: object
+      examples:
+        - {messages: [{delayed_id: 1797854400000-v7f3g8j0g93jjtjb-0, body: later, size: 5, created_at: '2026-12-21T12:00:00.000Z',
+              visible_at: '2026-12-21T12:10:00.000Z'}]}
       required: [messages]
-      additionalProperties: false
       properties:
         messages: { type: array, items: { $ref: "#/components/schemas/Message" } }
         next_cursor: { type: string }
     RecordList:
       type: object
+      examples:
+        - {records: [{id: f3mnexn90qbfrxs3-0, key: c42, body: '{"order": 17}', headers: {kind: new}, created_at: '2026-12-21T12:00:00.000Z',
+              visible_at: '2026-12-21T12:00:00.000Z'}], next_offset: 1, end_of_segment: false, successors: []}
       required: [records, next_offset, end_of_segment, successors]
-      additionalProperties: false
       properties:
         records: { type: array, items: { $ref: "#/components/schemas/Message" } }
         next_offset: { $ref: "#/components/schemas/Offset" }
-        end_of_segment: { type: boolean, description: "The segment is sealed and this is its end: read on in the successors." }
+        end_of_segment: { type: boolean, description: "The end of a sealed segment was reached; continue with its successors." }
         successors: { type: array, items: { $ref: "#/components/schemas/Id" } }
     Message:
       type: object
       description: |
-        A claimed message has attempt, receipt and claim_expires_at. In place of the body there may be
-        a reference, or an error if its bytes cannot be read.
-      additionalProperties: false
-      oneOf:
-        - required: [id]
-        - required: [delayed_id]
+        A message has an id, or a delayed_id while it is delayed. Instead of a body there may be a reference, if a claim
+        asked for it, or an error if the body cannot be read.
+      examples:
+        - {id: f3mnexn90qbfrxs3-0, key: c42, body: '{"order": 17}', headers: {kind: new}, created_at: '2026-12-21T12:00:00.000Z',
+          visible_at: '2026-12-21T12:00:00.000Z'}
       properties:
         id: { $ref: "#/components/schemas/MessageId" }
         delayed_id: { $ref: "#/components/schemas/DelayedId" }
@@ -1266,11 +2429,31 @@ components:
         body: { type: string }
         body_base64: { $ref: "#/components/schemas/BodyBase64" }
         reference: { $ref: "#/components/schemas/Reference" }
-        size: { type: integer, description: "Of a delayed message's body, which is not shown above 8388608 bytes." }
-        headers: { type: object, additionalProperties: { type: string } }
+        size: { type: integer, format: int64, description: "Size of a delayed message's body, which is left out above 8388608 bytes." }
+        headers: { $ref: "#/components/schemas/HeaderValues" }
         dedup_id: { $ref: "#/components/schemas/DedupId" }
-        attempt: { type: integer, minimum: 1 }
-        receipt: { type: string }
+        attempt: { type: integer, format: int64, minimum: 1, description: Only in claims. }
+        receipt: { type: string, description: Only in claims. }
+        created_at: { $ref: "#/components/schemas/Time" }
+        visible_at: { $ref: "#/components/schemas/Time" }
+        expires_at: { $ref: "#/components/schemas/Time" }
+        claim_expires_at: { $ref: "#/components/schemas/Time" }
+        error: { $ref: "#/components/schemas/Error" }
+    ClaimedMessage:
+      type: object
+      description: A message with its receipt. Instead of a body there may be a reference, or an error if the body cannot be read.
+      required: [id, attempt, receipt, created_at, visible_at, claim_expires_at]
+      properties:
+        id: { $ref: "#/components/schemas/MessageId" }
+        key: { $ref: "#/components/schemas/Key" }
+        key_base64: { $ref: "#/components/schemas/KeyBase64" }
+        body: { type: string }
+        body_base64: { $ref: "#/components/schemas/BodyBase64" }
+        reference: { $ref: "#/components/schemas/Reference" }
+        headers: { $ref: "#/components/schemas/HeaderValues" }
+        dedup_id: { $ref: "#/components/schemas/DedupId" }
+        attempt: { type: integer, format: int64, minimum: 1, description: "Number of this delivery, from 1." }
+        receipt: { type: string, description: "Acknowledges, releases or extends the message." }
         created_at: { $ref: "#/components/schemas/Time" }
         visible_at: { $ref: "#/components/schemas/Time" }
         expires_at: { $ref: "#/components/schemas/Time" }
@@ -1279,66 +2462,289 @@ components:
     Reference:
       type: object
       required: [url, offset, length, expires_at, format]
-      additionalProperties: false
       properties:
         url: { type: string }
-        headers: { type: object, additionalProperties: { type: string }, description: To be sent exactly so. }
-        offset: { type: integer, minimum: 0 }
-        length: { type: integer, minimum: 0 }
+        headers: { $ref: "#/components/schemas/HeaderValues" }
+        offset: { type: integer, format: int64, minimum: 0 }
+        length: { type: integer, format: int64, minimum: 0 }
         checksum: { $ref: "#/components/schemas/Checksum" }
         expires_at: { $ref: "#/components/schemas/Time" }
-        format: { enum: [payload, batch], description: "The bytes are the body; or the encoded batch that holds it as record `record`." }
-        record: { type: integer, minimum: 0 }
+        format: { type: string, enum: [payload, batch], description: "`payload`: the bytes are the body; `batch`: they are an encoded batch that has it as record `record`." }
+        record: { type: integer, format: int64, minimum: 0 }
     ReceiptsRequest:
       type: object
+      examples:
+        - {receipts: [AXjpV3apBdb8dyPFts1SNVzfw63cnsIAAQ]}
       required: [receipts]
       additionalProperties: false
       properties: { receipts: { $ref: "#/components/schemas/Receipts" } }
     Receipts: { type: array, minItems: 1, maxItems: 10000, items: { type: string } }
     ReleaseRequest:
       type: object
+      examples:
+        - {receipts: [AXjpV3apBdb8dyPFts1SNVzfw63cnsIAAQ], delay: 5, reason: the mail server does not respond}
       required: [receipts]
       additionalProperties: false
       properties:
         receipts: { $ref: "#/components/schemas/Receipts" }
-        delay: { type: [number, "null"], minimum: 0, maximum: 43200, description: "The subscription's backoff unless given." }
-        count_delivery: { type: [boolean, "null"], default: true }
+        delay: { type: [number, "null"], format: double, minimum: 0, maximum: 43200, description: "Defaults to the subscription's backoff." }
+        count_delivery: { type: [boolean, "null"], description: "true unless set." }
         reason: { type: string, maxLength: 256 }
-        dead_letter: { type: boolean, default: false, description: Send the messages to the dead-letter topic now. }
+        dead_letter: { type: boolean, description: Move the messages to the dead-letter topic now. }
     ExtendRequest:
       type: object
+      examples:
+        - {receipts: [AXjpV3apBdb8dyPFts1SNVzfw63cnsIAAQ], visibility_timeout: 60}
       required: [receipts, visibility_timeout]
       additionalProperties: false
       properties:
         receipts: { $ref: "#/components/schemas/Receipts" }
-        visibility_timeout: { type: number, minimum: 1, maximum: 43200, description: "Seconds from now." }
+        visibility_timeout: { type: number, format: double, minimum: 1, maximum: 43200, description: "Seconds from now." }
     ReceiptsAnswer:
       type: object
+      examples:
+        - {results: [{ok: true}, {error: {code: claim_lost, message: 'the message was claimed again, released or dead-lettered',
+                retryable: false}}]}
       required: [results]
-      additionalProperties: false
       properties:
-        results:
-          type: array
-          items:
-            type: object
-            additionalProperties: false
-            oneOf:
-              - required: [ok]
-              - required: [error]
-            properties:
-              ok: { const: true }
-              error: { $ref: "#/components/schemas/Error" }
+        results: { type: array, items: { $ref: "#/components/schemas/ReceiptResult" } }
+    ReceiptResult:
+      type: object
+      properties:
+        ok: { type: boolean, description: "`true`, or absent if there is an error." }
+        error: { $ref: "#/components/schemas/Error" }
     DelayedPatch:
       type: object
-      description: An absent field stays as it is; at least one is needed.
+      description: Omitted fields are left unchanged; at least one is required.
+      examples:
+        - {delay: 60}
       additionalProperties: false
       properties:
         body: { type: [string, "null"] }
         body_base64: { $ref: "#/components/schemas/BodyBase64" }
         headers: { $ref: "#/components/schemas/Headers" }
-        delay: { type: [number, "null"], minimum: 0, maximum: 31622400, description: "Seconds from the message's creation, up to the topic's max_delay." }
+        delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds from the message's creation, up to the topic's max_delay." }
+    FollowRequest:
+      type: object
+      examples:
+        - {start: latest}
+      additionalProperties: false
+      properties:
+        start: { $ref: "#/components/schemas/Position" }
+        cursor: { type: [string, "null"] }
+        finished: { type: [array, "null"], items: { $ref: "#/components/schemas/Id" } }
+    SegmentGrant:
+      type: object
+      required: [segment, epoch, offset]
+      properties:
+        segment: { $ref: "#/components/schemas/Id" }
+        epoch: { type: integer, format: int64, description: "The lease's; 0 without a group." }
+        offset: { $ref: "#/components/schemas/Offset" }
+        closed: { type: boolean, description: "The segment gets no more messages; read it to its end." }
+    FollowAnswer:
+      type: object
+      examples:
+        - {topic_id: v7f3g8j0g93jjtjb, segments: [{segment: f3mnexn90qbfrxs3, epoch: 0, offset: 17}], cursor: v7f3g8j0g93jjtjb.LQEA, sealed: false}
+      required: [topic_id, segments, cursor, sealed]
+      properties:
+        topic_id: { $ref: "#/components/schemas/Id" }
+        segments: { type: array, items: { $ref: "#/components/schemas/SegmentGrant" }, description: "All that may be read now, with the offsets to begin at." }
+        cursor: { type: string }
+        sealed: { type: boolean, description: "The topic is sealed, and all of it was read." }
+    SegmentOffset:
+      type: object
+      required: [segment, offset]
+      additionalProperties: false
+      properties:
+        segment: { $ref: "#/components/schemas/Id" }
+        offset: { $ref: "#/components/schemas/Offset" }
+    PollRequest:
+      type: object
+      examples:
+        - {topic_id: v7f3g8j0g93jjtjb, segments: [{segment: f3mnexn90qbfrxs3, offset: 17}], wait: 20}
+      required: [topic_id, segments]
+      additionalProperties: false
+      properties:
+        topic_id: { $ref: "#/components/schemas/Id" }
+        segments: { type: array, minItems: 1, maxItems: 10000, items: { $ref: "#/components/schemas/SegmentOffset" } }
+        wait: { type: [number, "null"], format: double, minimum: 0, maximum: 20, description: "0 unless set." }
+    SegmentNews:
+      type: object
+      required: [segment]
+      properties:
+        segment: { $ref: "#/components/schemas/Id" }
+        end: { $ref: "#/components/schemas/Offset" }
+        closed: { type: boolean, description: "The segment gets no more messages; read it to its end." }
+    PollAnswer:
+      type: object
+      examples:
+        - {segments: [{segment: f3mnexn90qbfrxs3, end: 20}]}
+      required: [segments]
+      properties:
+        segments: { type: array, items: { $ref: "#/components/schemas/SegmentNews" } }
+    JoinRequest:
+      type: object
+      examples:
+        - {member: web1-x7k2, start: earliest}
+      required: [member]
+      additionalProperties: false
+      properties:
+        member: { type: string, description: "A name, spelled as a topic's, that no other member has or had; only a retry repeats it." }
+        lease: { type: [number, "null"], format: double, minimum: 1, maximum: 3600, description: "Seconds of silence after which the member is replaced; 10 unless set." }
+        start: { $ref: "#/components/schemas/Position" }
+    Checkpoint:
+      type: object
+      required: [segment, epoch, offset]
+      additionalProperties: false
+      properties:
+        segment: { $ref: "#/components/schemas/Id" }
+        epoch: { type: integer, format: int64, description: "The lease's." }
+        offset: { $ref: "#/components/schemas/Offset" }
+    CheckpointRequest:
+      type: object
+      examples:
+        - {topic_id: v7f3g8j0g93jjtjb, member: web1-x7k2, epoch: 1, positions: [{segment: f3mnexn90qbfrxs3, epoch: 1, offset: 20}]}
+      required: [topic_id, member, epoch]
+      additionalProperties: false
+      properties:
+        topic_id: { $ref: "#/components/schemas/Id" }
+        member: { $ref: "#/components/schemas/Name" }
+        epoch: { type: integer, format: int64, description: "The member's, from the response to join." }
+        positions: { type: [array, "null"], items: { $ref: "#/components/schemas/Checkpoint" } }
+    HeartbeatRequest:
+      type: object
+      examples:
+        - {topic_id: v7f3g8j0g93jjtjb, member: web1-x7k2, epoch: 1, release: [{segment: f3mnexn90qbfrxs3, epoch: 1, offset: 20}]}
+      required: [topic_id, member, epoch]
+      additionalProperties: false
+      properties:
+        topic_id: { $ref: "#/components/schemas/Id" }
+        member: { $ref: "#/components/schemas/Name" }
+        epoch: { type: integer, format: int64, description: "The member's, from the response to join." }
+        positions: { type: [array, "null"], items: { $ref: "#/components/schemas/Checkpoint" } }
+        release: { type: [array, "null"], items: { $ref: "#/components/schemas/Checkpoint" }, description: "Last checkpoints; their leases end." }
+        expired: { type: [object, "null"], additionalProperties: { type: string }, description: "By member, a beat that the caller has seen for that member's whole lease time, by its own monotonic clock. The member is removed if that is still its beat." }
+    GroupMember:
+      type: object
+      required: [member, beat, lease, seen_at, segments]
+      properties:
+        member: { $ref: "#/components/schemas/Name" }
+        beat: { type: string, description: "Changes with each call of the member." }
+        lease: { type: number, format: double }
+        seen_at: { $ref: "#/components/schemas/Time" }
+        segments: { type: integer, format: int64 }
+    Assignment:
+      type: object
+      examples:
+        - {topic_id: v7f3g8j0g93jjtjb, epoch: 1, segments: [{segment: f3mnexn90qbfrxs3, epoch: 1, offset: 17}], share: 1, sealed: false,
+            members: [{member: web1-x7k2, beat: 9f3c51d2a07be648, lease: 10, seen_at: '2026-12-21T12:00:00.000Z', segments: 1}]}
+      required: [topic_id, epoch, segments, share, members, sealed]
+      properties:
+        topic_id: { $ref: "#/components/schemas/Id" }
+        epoch: { type: integer, format: int64, description: "The member's." }
+        segments: { type: array, items: { $ref: "#/components/schemas/SegmentGrant" }, description: "All that the member holds, with their checkpoints." }
+        share: { type: integer, format: int64, description: "How many segments it should hold." }
+        members: { type: array, items: { $ref: "#/components/schemas/GroupMember" } }
+        sealed: { type: boolean, description: "The topic is sealed, and all of it was read." }
+    GroupSegment:
+      type: object
+      required: [segment, offset, end]
+      properties:
+        segment: { $ref: "#/components/schemas/Id" }
+        member: { $ref: "#/components/schemas/Name" }
+        offset: { $ref: "#/components/schemas/Offset" }
+        end: { $ref: "#/components/schemas/Offset" }
+        waiting: { type: boolean, description: "Older segments have to be finished first." }
+    ReaderGroup:
+      type: object
+      examples:
+        - {name: index, topic: orders, created_at: '2026-12-21T12:00:00.000Z', lag: 3, sealed: false,
+            segments: [{segment: f3mnexn90qbfrxs3, member: web1-x7k2, offset: 17, end: 20}],
+            members: [{member: web1-x7k2, beat: 9f3c51d2a07be648, lease: 10, seen_at: '2026-12-21T12:00:00.000Z', segments: 1}]}
+      required: [name, topic, created_at, members, segments, lag, sealed]
+      properties:
+        name: { $ref: "#/components/schemas/Name" }
+        topic: { $ref: "#/components/schemas/Name" }
+        created_at: { $ref: "#/components/schemas/Time" }
+        members: { type: array, items: { $ref: "#/components/schemas/GroupMember" } }
+        segments: { type: array, items: { $ref: "#/components/schemas/GroupSegment" }, description: "Those that are not finished, the oldest first." }
+        lag: { type: integer, format: int64, description: "Messages of these segments after their checkpoints." }
+        partial: { type: boolean, description: "More segments follow." }
+        sealed: { type: boolean, description: "The topic is sealed, and all of it was read." }
+    ReaderGroupEntry:
+      type: object
+      required: [name, created_at]
+      properties:
+        name: { $ref: "#/components/schemas/Name" }
+        created_at: { $ref: "#/components/schemas/Time" }
+    ScheduleConfig:
+      type: object
+      description: Has either cron or interval.
+      examples:
+        - {cron: 0 9 * * MON-FRI, zone: Europe/Berlin, message: {body: report}}
+      additionalProperties: false
+      properties:
+        cron: { type: [string, "null"], description: "Minute, hour, day of month, month and day of week." }
+        zone: { type: [string, "null"], description: The IANA time zone of cron; by default UTC. }
+        interval: { type: [number, "null"], format: double, minimum: 1, maximum: 31622400, description: "In seconds, counted from this call." }
+        message: { $ref: "#/components/schemas/ScheduledMessageIn" }
+    ScheduledMessageIn:
+      type: [object, "null"]
+      description: At most 8 KiB when encoded. It gets the headers spillway-schedule and spillway-scheduled-at.
+      additionalProperties: false
+      properties:
+        key: { $ref: "#/components/schemas/Key" }
+        key_base64: { $ref: "#/components/schemas/KeyBase64" }
+        body: { type: [string, "null"] }
+        body_base64: { $ref: "#/components/schemas/BodyBase64" }
+        headers: { $ref: "#/components/schemas/Headers" }
+        ttl: { $ref: "#/components/schemas/Ttl" }
+    ScheduledMessage:
+      type: object
+      description: Key and body are in base 64 if they are not UTF-8.
+      properties:
+        key: { type: string }
+        key_base64: { type: string }
+        body: { type: string }
+        body_base64: { type: string }
+        headers: { type: object, additionalProperties: { type: string } }
+        ttl: { type: number, format: double }
+    Schedule:
+      type: object
+      examples:
+        - {name: daily, topic: orders, cron: 0 9 * * MON-FRI, zone: Europe/Berlin, message: {body: report},
+            created_at: '2026-12-21T12:00:00.000Z', next_at: '2026-12-22T08:00:00.000Z'}
+      required: [name, topic, message, created_at]
+      properties:
+        name: { type: string }
+        topic: { type: string }
+        cron: { type: string }
+        zone: { type: string }
+        interval: { type: number, format: double }
+        message: { $ref: "#/components/schemas/ScheduledMessage" }
+        created_at: { $ref: "#/components/schemas/Time" }
+        next_at: { $ref: "#/components/schemas/Time" }
+        last_at: { $ref: "#/components/schemas/Time" }
+        last_error: { type: string, description: Why the topic has refused the latest occurrence. }
+    ScheduleList:
+      type: object
+      examples:
+        - {schedules: [{name: beat, topic: orders, interval: 900, message: {}, created_at: '2026-12-21T12:00:00.000Z'}]}
+      required: [schedules]
+      properties:
+        schedules: { type: array, items: { $ref: "#/components/schemas/Schedule" } }
+        next_cursor: { type: string }
+    ReaderGroupList:
+      type: object
+      examples:
+        - {groups: [{name: index, created_at: '2026-12-21T12:00:00.000Z'}]}
+      required: [groups]
+      properties:
+        groups: { type: array, items: { $ref: "#/components/schemas/ReaderGroupEntry" } }
+        next_cursor: { type: string }
     Health:
       type: object
+      examples:
+        - {status: ok}
       required: [status]
-      additionalProperties: false
-      properties: { status: { enum: [ok, ready] } }
+      properties: { status: { type: string, enum: [ok, ready] } }

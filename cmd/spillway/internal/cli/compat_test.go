@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"errors"
 	"flag"
 	"fmt"
@@ -17,14 +18,16 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-var update = flag.Bool("update", false, "write the list of commands and flags that must stay anew")
+var update = flag.Bool("update", false, "rewrite the baseline of commands and flags from the current code")
 
-// TestCompatible looks for every command, flag and exit code that scripts of earlier versions may use
-// (tests/compat).
+// baselines is the directory of the compatibility baselines; see tests/compat/README.md.
+const baselines = "../../../../tests/compat/testdata/"
+
+// TestCompatible verifies that every command, flag and exit code in the baseline still exists unchanged.
 func TestCompatible(t *testing.T) {
 	root := (&app{}).root()
 	root.InitDefaultCompletionCmd()
-	lines := commandLines(root)
+	lines := describeCommand(root)
 	for _, c := range queue.Codes() {
 		code := exit.CodeOf((&wire.Error{Code: c.Code}).Err("call"))
 		lines = append(lines, fmt.Sprintf("error %s: status %d, retryable %t, exit code %d", c.Code, c.Status, c.Retryable, code))
@@ -42,28 +45,45 @@ func TestCompatible(t *testing.T) {
 	} {
 		lines = append(lines, fmt.Sprintf("after %s: exit code %d", e.name, exit.CodeOf(e.err)))
 	}
-	const file = "../../../../tests/compat/testdata/cli.txt"
+	const file = baselines + "cli.txt"
 	if *update {
 		if err := os.WriteFile(file, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	before, err := os.ReadFile(file)
+	baseline, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for line := range strings.Lines(string(before)) {
+	for line := range strings.Lines(string(baseline)) {
 		if line = strings.TrimSuffix(line, "\n"); !slices.Contains(lines, line) {
-			t.Errorf("a script may rely on it, and it is gone or has changed: %s", line)
+			t.Errorf("cli.txt promises this, but it was removed or changed: %s", line)
 		}
 	}
 }
 
-// commandLines has a line for each number of arguments, each alias and each flag of a command and those below it.
-func commandLines(c *cobra.Command) (lines []string) {
+// TestCompatibleConfigFile verifies that serve still accepts a configuration file with the settings of the baseline.
+func TestCompatibleConfigFile(t *testing.T) {
+	var output bytes.Buffer
+	code := Main(Program{
+		Name: "spillway", Args: []string{"serve", "--check", "--config", baselines + "config/spillway.yaml"},
+		Stdin: strings.NewReader(""), Stdout: &output, Stderr: &output,
+		LookupEnv: func(name string) (string, bool) {
+			secret, ok := map[string]string{"SHOP_TOKEN": strings.Repeat("s", 32), "HOOK_SECRET": "whsec_" + strings.Repeat("test", 8)}[name]
+			return secret, ok
+		},
+	})
+	if code != 0 {
+		t.Errorf("got exit code %d, want 0: %s", code, &output)
+	}
+}
+
+// describeCommand returns a line for each accepted number of arguments, each alias and each flag of a command and its
+// subcommands.
+func describeCommand(c *cobra.Command) (lines []string) {
 	takes := func(n int) bool { return c.ValidateArgs(slices.Repeat([]string{"x"}, n)) == nil }
 	for n := range 4 {
-		// One that checks them only when it runs takes any number here.
+		// A command that validates its arguments only when it runs accepts any number here, so only 0 is recorded for it.
 		if takes(n) && (n == 0 || !takes(0) || !takes(3)) {
 			lines = append(lines, fmt.Sprintf("%s: takes %d arguments", c.CommandPath(), n))
 		}
@@ -72,10 +92,11 @@ func commandLines(c *cobra.Command) (lines []string) {
 		lines = append(lines, fmt.Sprintf("%s: also %s", c.CommandPath(), name))
 	}
 	c.NonInheritedFlags().VisitAll(func(f *pflag.Flag) {
-		lines = append(lines, fmt.Sprintf("%s --%s: short %q, %s, default %q, alone %q", c.CommandPath(), f.Name, f.Shorthand, f.Value.Type(), f.DefValue, f.NoOptDefVal))
+		lines = append(lines, fmt.Sprintf("%s --%s: short %q, %s, default %q, alone %q",
+			c.CommandPath(), f.Name, f.Shorthand, f.Value.Type(), f.DefValue, f.NoOptDefVal))
 	})
 	for _, sub := range c.Commands() {
-		lines = append(lines, commandLines(sub)...)
+		lines = append(lines, describeCommand(sub)...)
 	}
 	return lines
 }

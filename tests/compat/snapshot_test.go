@@ -17,16 +17,16 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa/dynamotest"
 )
 
-// Stored data as text. A line is one of
+// A snapshot is the stored data of a node as text. Each line has one of these forms:
 //
-//	file "path below the folder" "its bytes"
-//	records "key" "value"                     a pair of that bucket of meta.db; so payloads and expiry
-//	item {"pk":{"S":"..."},...}               an item of the table, as DynamoDB answers it
+//	file "path" "content"          a file in the data folder
+//	BUCKET "key" "value"           an entry of a bucket in meta.db, such as records, payloads or expiry
+//	item {"pk":{"S":"..."},...}    an item of the table, in DynamoDB's JSON
 //
-// A string is as in Go or, if that is shorter, in base64.
+// A string is a quoted Go string, or unquoted base64 if that is shorter.
 
-// save writes what a node that was closed has stored.
-func (n *node) save(t *testing.T) []byte {
+// snapshot returns the stored data of a node, which must be closed.
+func (n *node) snapshot(t *testing.T) []byte {
 	t.Helper()
 	var out bytes.Buffer
 	must(t, filepath.WalkDir(n.dir, func(path string, entry fs.DirEntry, err error) error {
@@ -40,7 +40,7 @@ func (n *node) save(t *testing.T) []byte {
 	}))
 	if n.table != nil {
 		var page struct{ Items []json.RawMessage }
-		must(t, json.Unmarshal(command(t, n.table, "Scan", map[string]any{"TableName": tableName}), &page))
+		must(t, json.Unmarshal(callDynamoDB(t, n.table, "Scan", map[string]any{"TableName": tableName}), &page))
 		for _, item := range page.Items {
 			fmt.Fprintf(&out, "item %s\n", item)
 		}
@@ -60,7 +60,7 @@ func (n *node) save(t *testing.T) []byte {
 	return out.Bytes()
 }
 
-// restore makes of the text a folder, and a table if it has one.
+// restore recreates a data folder from a snapshot, and also a table if the snapshot has items.
 func restore(t *testing.T, text []byte) (dir string, table *dynamotest.Server) {
 	t.Helper()
 	dir = t.TempDir()
@@ -73,7 +73,7 @@ func restore(t *testing.T, text []byte) (dir string, table *dynamotest.Server) {
 		for line := range strings.Lines(string(text)) {
 			kind, rest, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
 			if kind == "item" {
-				command(t, table, "PutItem", map[string]any{"TableName": tableName, "Item": json.RawMessage(rest)})
+				callDynamoDB(t, table, "PutItem", map[string]any{"TableName": tableName, "Item": json.RawMessage(rest)})
 				continue
 			}
 			key, value := unquote(t, rest)

@@ -1,0 +1,90 @@
+package compat
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/local"
+)
+
+// TestMetrics uses a server, and compares the names, types and labels of its metrics with the baseline. TestNames covers
+// the metrics that appear only after the compactor has run.
+func TestMetrics(t *testing.T) {
+	t.Parallel()
+	webhook := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	t.Cleanup(webhook.Close)
+	var options local.Options
+	options.Triggers.Allow = []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}
+	server := startServer(t, options)
+
+	topic := server.URL() + "/v1/topics/orders"
+	send(t, http.MethodPut, topic, "")
+	send(t, http.MethodPut, topic+"/subscriptions/hook", "")
+	send(t, http.MethodPut, topic+"/subscriptions/hook/trigger",
+		fmt.Sprintf(`{"webhook":{"url":%q,"secret":"whsec_testtesttesttesttesttesttesttest"}}`, webhook.URL))
+	send(t, http.MethodPost, topic+"/messages", `{"messages":[{"body":"one"}]}`)
+
+	// The trigger and the leader's jobs run in the background, so their metrics appear a little later.
+	const file = "testdata/metrics.txt"
+	var series []string
+	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
+		series = describeMetrics(send(t, http.MethodGet, server.URL()+"/metrics", ""))
+		if !*update && len(missingLines(t, file, series)) == 0 {
+			break
+		}
+	}
+	checkBaseline(t, file, series)
+}
+
+// describeMetrics lists the types of Spillway's own metrics, their series without values, and the values of the labels
+// that dashboards filter by.
+func describeMetrics(exposition []byte) (lines []string) {
+	labelValue := regexp.MustCompile(`="[^"]*"`)
+	enumeratedLabel := regexp.MustCompile(`\b(action|direction|failed|operation|route)="[^"]*"`)
+	for _, line := range splitLines(exposition) {
+		if declaration, ok := strings.CutPrefix(line, "# TYPE spillway_"); ok {
+			lines = append(lines, "spillway_"+strings.Replace(declaration, " ", " is a ", 1))
+		} else if strings.HasPrefix(line, "spillway_") {
+			name, _, _ := strings.Cut(labelValue.ReplaceAllString(line, ""), " ")
+			lines = append(append(lines, name), enumeratedLabel.FindAllString(line, -1)...)
+		}
+	}
+	return lines
+}
+
+// startServer starts a server on an empty data folder, and stops it when the test ends.
+func startServer(t *testing.T, options local.Options) *local.Server {
+	t.Helper()
+	options.Dir, options.Listen = t.TempDir(), "127.0.0.1:0"
+	server, err := local.Start(t.Context(), options)
+	must(t, err)
+	t.Cleanup(func() { must(t, server.Close(context.Background())) })
+	return server
+}
+
+// send sends a request that must succeed, and returns the body of the response. headers alternates names and values.
+func send(t *testing.T, method, url, body string, headers ...string) []byte {
+	t.Helper()
+	request, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
+	must(t, err)
+	for i := 0; i < len(headers); i += 2 {
+		request.Header.Set(headers[i], headers[i+1])
+	}
+	response, err := http.DefaultClient.Do(request)
+	must(t, err)
+	data, err := io.ReadAll(response.Body)
+	must(t, err)
+	must(t, response.Body.Close())
+	if response.StatusCode >= http.StatusMultipleChoices {
+		t.Fatalf("%s %s %q: got status %d, want 2xx: %s", method, url, headers, response.StatusCode, data)
+	}
+	return data
+}

@@ -1,0 +1,66 @@
+"""Prints the public API of the Python SDK, one fact per line, so that a compatible change only adds lines.
+
+Usage: python_api.py SOURCE_DIRECTORY
+"""
+
+import ast
+import importlib
+import inspect
+import re
+import sys
+import typing
+from collections.abc import Callable, Iterator
+from inspect import Parameter
+
+
+def type_name(annotation: object) -> str:
+    """Formats an annotation without module names, so that a class may move to another module."""
+    return re.sub(r"\b(\w+\.)+", "", inspect.formatannotation(annotation))
+
+
+def describe_function(name: str, function: Callable[..., object]) -> Iterator[str]:
+    signature = inspect.signature(function)
+    parameters = [p for p in signature.parameters.values() if p.name != "self"]
+    required = [p.name for p in parameters if p.default is p.empty and p.kind not in (p.VAR_POSITIONAL, p.VAR_KEYWORD)]
+    yield f"{name}: requires ({', '.join(required)})"
+    if signature.return_annotation not in (None, Parameter.empty):
+        yield f"{name}: returns {type_name(signature.return_annotation)}"
+    for position, p in enumerate(parameters):
+        default = "" if p.default is p.empty else f" = {p.default!r}"
+        if typing.get_origin(p.annotation) is typing.Unpack:
+            for key, annotation in typing.get_type_hints(typing.get_args(p.annotation)[0]).items():
+                yield f"{name}: takes {key}: {type_name(annotation)}"
+        elif p.kind in (p.VAR_POSITIONAL, p.VAR_KEYWORD):
+            yield f"{name}: takes {'*args' if p.kind is p.VAR_POSITIONAL else '**kwargs'}: {type_name(p.annotation)}"
+        else:
+            yield f"{name}: takes {p.name}: {type_name(p.annotation)}{default}"
+            if p.kind is not p.KEYWORD_ONLY:
+                yield f"{name}: takes {p.name} at position {position}"
+
+
+def describe_class(name: str, cls: type) -> Iterator[str]:
+    yield f"{name}: class"
+    yield from (f"{name}: subclass of {base.__name__}" for base in cls.__mro__[1:-1])
+    if typing.is_typeddict(cls):
+        yield from (f"{name}: key {key}: {type_name(value)}" for key, value in typing.get_type_hints(cls).items())
+        return
+    attributes = set(inspect.get_annotations(cls))
+    for node in ast.walk(ast.parse(inspect.getsource(cls))):
+        if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and ast.unparse(node.value) == "self":
+            attributes.add(node.attr)
+    yield from (f"{name}.{attribute}: attribute" for attribute in attributes if not attribute.startswith("_"))
+    for member, function in inspect.getmembers(cls, inspect.isfunction):
+        if not member.startswith("_") or member in ("__init__", "__enter__", "__exit__"):
+            yield from describe_function(f"{name}.{member}", function)
+
+
+def main() -> None:
+    sys.path.insert(0, sys.argv[1])
+    sdk = importlib.import_module("spillway")
+    for name in sdk.__all__:
+        value = getattr(sdk, name)
+        print(*(describe_class if inspect.isclass(value) else describe_function)(name, value), sep="\n")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,74 @@
+// Prints the public API of the TypeScript SDK, one fact per line, so that a compatible change only adds lines.
+//
+// Usage: node typescript_api.mjs SOURCE_DIRECTORY NODE_MODULES
+import { createRequire } from "node:module";
+import { resolve } from "node:path";
+
+const [source, modules] = process.argv.slice(2).map((path) => resolve(path));
+const ts = createRequire(import.meta.url)(`${modules}/typescript`);
+
+const program = ts.createProgram([`${source}/index.ts`], {
+  strict: true,
+  target: ts.ScriptTarget.ES2022,
+  module: ts.ModuleKind.NodeNext,
+  lib: ["lib.es2023.d.ts"],
+  typeRoots: [`${modules}/@types`],
+  types: ["node"],
+});
+const checker = program.getTypeChecker();
+const inSDK = (node) => node.getSourceFile().fileName.startsWith(source);
+const format = ts.TypeFormatFlags.NoTruncation | ts.TypeFormatFlags.InTypeAlias;
+const typeName = (type) => checker.typeToString(type, undefined, format);
+const lines = [];
+
+function describeFunction(name, symbol) {
+  for (const signature of checker.getTypeOfSymbol(symbol).getCallSignatures()) describeSignature(name, signature);
+}
+
+function describeSignature(name, signature) {
+  const { parameters } = signature.declaration ?? { parameters: [] };
+  lines.push(`${name}: requires ${parameters.filter((p) => !checker.isOptionalParameter(p)).length} arguments`);
+  lines.push(`${name}: returns ${typeName(signature.getReturnType())}`);
+  for (const [i, parameter] of signature.parameters.entries()) describeValue(`${name}(argument ${i})`, parameter, true);
+}
+
+/** Lists the members of the SDK's plain object types, so that such a type may gain a name or an optional member. */
+function describeValue(name, symbol, isInput) {
+  const type = checker.getNonNullableType(checker.getTypeOfSymbol(symbol));
+  const isPlainObject = !type.isClass() && type.symbol?.declarations?.some(inSDK) && type.getProperties().length > 0;
+  if (isPlainObject) describeMembers(name, type, isInput);
+  else lines.push(`${name}: ${typeName(type)}`);
+}
+
+function describeMembers(name, type, isInput) {
+  const required = [];
+  for (const member of type.getProperties().filter((m) => !m.name.startsWith("#") && m.declarations.some(inSDK))) {
+    if (member.flags & ts.SymbolFlags.Method) {
+      describeFunction(`${name}.${member.name}`, member);
+      continue;
+    }
+    const optional = member.flags & ts.SymbolFlags.Optional;
+    if (!optional) required.push(member.name);
+    describeValue(`${name}.${member.name}${optional ? "?" : ""}`, member, isInput);
+  }
+  // Callers build an input themselves, so a new required member would break them.
+  if (isInput) lines.push(`${name}: requires {${required.toSorted().join(", ")}}`);
+}
+
+const index = checker.getSymbolAtLocation(program.getSourceFile(`${source}/index.ts`));
+for (const exported of checker.getExportsOfModule(index)) {
+  const [name, symbol] = [exported.name, checker.getAliasedSymbol(exported)];
+  if (symbol.flags & ts.SymbolFlags.Function) {
+    describeFunction(name, symbol);
+    continue;
+  }
+  const type = checker.getDeclaredTypeOfSymbol(symbol);
+  if (symbol.flags & ts.SymbolFlags.Class) {
+    for (const base of checker.getBaseTypes(type)) lines.push(`${name}: extends ${typeName(base)}`);
+    const constructors = checker.getTypeOfSymbol(symbol).getConstructSignatures();
+    for (const signature of constructors) describeSignature(`new ${name}`, signature);
+  }
+  if (type.isUnion()) lines.push(...type.types.map((member) => `${name}: may be ${typeName(member)}`));
+  else describeMembers(name, type, false);
+}
+console.log(lines.join("\n"));

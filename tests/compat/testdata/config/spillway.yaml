@@ -1,0 +1,87 @@
+# The settings of the configuration file, except those that need AWS or a certificate. It is only validated, never served.
+address-file: spillway.url
+aws-keys: keys.txt
+cors-origin: [https://example.com]
+data: data
+default-retention: 7d,100GB,consumed=1h
+drain-delay: 1s
+insecure: false
+listen: 127.0.0.1:0
+log-format: json
+log-level: warn
+reference-url: http://127.0.0.1:8080
+sqs-no-cooldown: true
+token-file: admin.txt
+trigger-command: {discard: cat}
+webhook-allow: [localhost]
+
+tokens:
+  reader: {token-file: reader.txt, rights: [consume]}
+  shop: {token-env: SHOP_TOKEN, rights: [produce, consume], prefixes: [shop.]}
+
+topics:
+  shop.orders:
+    attribute: {team: a}
+    dedup-window: 10m
+    default-delay: 1s
+    default-ttl: 24h
+    delays: allowed
+    max-delay: 1h
+    max-message-bytes: 2MiB
+    max-segments: 8
+    min-segments: 2
+    partition-key: $.user
+    retention-age: 30d
+    retention-bytes: 100GB
+    retention-consumed: 1h
+    target-bytes: 1MB
+    target-messages: 500
+    subscriptions:
+      billing:
+        backoff: [1s, 10s]
+        dead-letter-topic: shop.dead
+        filter: kind=new
+        max-deliveries: 5
+        max-in-flight: 500
+        ordering: key
+        start: latest
+        visibility-timeout: 2m
+      mail:
+        fair: true
+        max-in-flight-per-key: 10
+        trigger:
+          batch: 2
+          call-timeout: 10s
+          concurrency: 3
+          max-hops: 5
+          secret-file: hook.txt
+          webhook: http://127.0.0.1:9/mail
+          window: 1s
+      audit:
+        trigger: {webhook: "http://127.0.0.1:9/audit", secret-env: HOOK_SECRET}
+      archive:
+        trigger: {command: discard}
+      manual:
+        trigger: {delete: true}
+      old: {delete: true}
+  shop.stock:
+    compact-unread: true
+    compaction: latest_per_key
+    files: parquet
+    segments: 2
+    tombstone-grace: 2h
+  shop.dead: {}
+  shop.old: {delete: true}
+
+links:
+  shop.current: {target: shop.orders}
+  shop.previous: {delete: true}
+
+queues:
+  jobs:
+    RedrivePolicy: {deadLetterTargetArn: jobs-dead, maxReceiveCount: 3}
+    VisibilityTimeout: 120
+    tags: {team: a}
+  jobs-dead: {}
+  jobs.fifo: {ContentBasedDeduplication: true}
+  jobs-old: {delete: true}
