@@ -122,8 +122,10 @@ race: ## run the tests of test-all under the race detector, except RACELESS and 
 	@GORACE=atexit_sleep_ms=10 go test -race -skip '$(RACELESS_TESTS)' $(TESTFLAGS) $$(go list ./... | grep -vE '$(NODE_PACKAGES)|$(RACELESS)')
 
 .PHONY: compat
-compat: tools-oasdiff ## check that the Go API, the HTTP API and the command line are compatible with the baseline
-	@go test -count=1 $(TESTFLAGS) -run 'GoAPI|Compatible|Exceptions' ./tests/compat ./cmd/spillway/internal/cli
+compat: tools-oasdiff need-node ## check the APIs, SDKs, command line, settings and metrics against their baselines
+	@tools/clients
+	@go test -tags clients -count=1 $(TESTFLAGS) -skip 'TestStored|TestServe' ./tests/compat
+	@go test -count=1 $(TESTFLAGS) -run TestCompatible ./cmd/spillway/internal/cli
 	@tests/compat/openapi
 
 .PHONY: vet
