@@ -48,7 +48,8 @@ func TestMetrics(t *testing.T) {
 // that dashboards filter by.
 func describeMetrics(exposition []byte) (lines []string) {
 	labelValue := regexp.MustCompile(`="[^"]*"`)
-	enumeratedLabel := regexp.MustCompile(`\b(action|direction|failed|operation|route)="[^"]*"`)
+	// Which other store operations occur depends on the timing of the background jobs.
+	enumeratedLabel := regexp.MustCompile(`\b(action|direction|failed|route)="[^"]*"|operation="(append|take|settle|transact|put [^"]+)"`)
 	for _, line := range splitLines(exposition) {
 		if declaration, ok := strings.CutPrefix(line, "# TYPE spillway_"); ok {
 			lines = append(lines, "spillway_"+strings.Replace(declaration, " ", " is a ", 1))

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -68,6 +70,7 @@ func TestCompatibleConfigFile(t *testing.T) {
 	code := Main(Program{
 		Name: "spillway", Args: []string{"serve", "--check", "--config", baselines + "config/spillway.yaml"},
 		Stdin: strings.NewReader(""), Stdout: &output, Stderr: &output,
+		ReadRecords: func(context.Context, ServerOptions, func(dryrun.Records) error) error { return errors.New("no data") },
 		LookupEnv: func(name string) (string, bool) {
 			secret, ok := map[string]string{"SHOP_TOKEN": strings.Repeat("s", 32), "HOOK_SECRET": "whsec_" + strings.Repeat("test", 8)}[name]
 			return secret, ok
