@@ -43,6 +43,8 @@ type Options struct {
 	Start time.Time
 	// Tick advances the clock by one millisecond on every reading, so that later events have later timestamps.
 	Tick bool
+	// Running makes the clock follow real time, plus whatever Advance has added. Start and Tick are ignored.
+	Running bool
 	// RealTime uses time.Now, and makes Advance sleep. It is meant for synctest bubbles. Start and Tick are ignored.
 	RealTime bool
 	// Seed, unless 0, makes ids reproducible as long as they are drawn in the same order.
@@ -62,8 +64,9 @@ type Stores struct {
 	Meter *meter.Meter
 
 	options Options
-	mu      sync.Mutex // guards now
+	mu      sync.Mutex // guards now and offset
 	now     time.Time
+	offset  time.Duration // the sum of all advances, for Options.Running
 }
 
 // New returns empty stores. They fail t if a caller violates a store contract.
@@ -92,6 +95,9 @@ func (s *Stores) Now() time.Time {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.options.Running {
+		return time.Now().Add(s.offset)
+	}
 	if s.options.Tick {
 		s.now = s.now.Add(time.Millisecond)
 	}
@@ -109,10 +115,10 @@ func (s *Stores) Advance(d time.Duration) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.now = s.now.Add(d)
+	s.now, s.offset = s.now.Add(d), s.offset+d
 }
 
-// SetTime sets the clock. It has no effect with Options.RealTime.
+// SetTime sets the clock. It has no effect with Options.Running or Options.RealTime.
 func (s *Stores) SetTime(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
