@@ -13,8 +13,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 )
 
-// selfContainedRoutes change only the topic in their path, and leave nothing that reads or writes messages later. T, S and G stand
-// for the paths of a topic, a subscription and a reader group.
+// selfContainedRoutes change only the topic in their path, and create nothing that reads or writes messages later. T, S
+// and G abbreviate the paths of a topic, a subscription and a reader group.
 const selfContainedRoutes = `
 	PUT:T PATCH:T DELETE:T POST:T/truncate PUT:T/fence POST:T/pause POST:T/resume POST:T/purge DELETE:/v1/links/{link}
 	POST:T/segments/{segment}/split POST:T/segments/merge
@@ -26,13 +26,14 @@ const selfContainedRoutes = `
 // unlimitedRoutes need a token without prefixes.
 const unlimitedRoutes = `POST:/fsck POST:/backup`
 
-// shownFields are the response fields that can hold a topic's name. rig.entangle gives each the chance to show a hidden one.
+// shownFields are the response fields that can hold a topic's name. fixture.entangle sets things up so that each could
+// reveal a hidden name.
 const shownFields = `
 	TopicStatus.name TopicStatus.links TopicStatus.forks TopicEntry.name Fork.parent LinkMark.name LinkMark.target Link.name Link.target
 	Redrive.to SegmentChange.topic Event.topic SubscriptionSettings.dead_letter_topic SubscriptionEntry.topic SubscriptionStatus.topic
 	Trigger.topic ReaderGroup.topic Schedule.topic DeadLetterSource.topic`
 
-// otherNames look like names of topics to TestEveryReferenceHasARow, but are not.
+// otherNames are fields that TestEveryReferenceHasARow would mistake for topic names.
 const otherNames = `
 	SubscriptionEntry.name SubscriptionStatus.name ReaderGroup.name ReaderGroupEntry.name`
 
@@ -45,7 +46,7 @@ func expandRoutes(list string) (routes []string) {
 	return routes
 }
 
-// TestEveryReferenceHasARow fails for a new route or field until somebody has decided whether it can lead out of a token's prefixes.
+// A new route or field fails this test until someone has decided whether it can lead outside a token's prefixes.
 func TestEveryReferenceHasARow(t *testing.T) {
 	known := expandRoutes(selfContainedRoutes + " " + unlimitedRoutes + shownFields + otherNames)
 	var found []string
@@ -64,14 +65,14 @@ func TestEveryReferenceHasARow(t *testing.T) {
 	for name, schema := range doc.Components.Schemas {
 		found = append(found, topicFields(name, schema.Value)...)
 	}
-	for _, one := range found {
-		if !slices.Contains(known, one) {
-			t.Errorf("%s is new: give it a row in references, or add it to a list in this file (a response field also to rig.entangle)", one)
+	for _, item := range found {
+		if !slices.Contains(known, item) {
+			t.Errorf("%s is new: give it a row in references, or add it to a list in this file (a response field also to fixture.entangle)", item)
 		}
 	}
-	for _, one := range known {
-		if !slices.Contains(found, one) {
-			t.Errorf("%s is listed, but the API does not have it", one)
+	for _, item := range known {
+		if !slices.Contains(found, item) {
+			t.Errorf("%s is listed, but the API does not have it", item)
 		}
 	}
 }
@@ -81,7 +82,7 @@ var (
 	otherWord = regexp.MustCompile(`^(subscription|member|schedule|group)s?$`)
 )
 
-// topicFields lists the properties of a schema that have the type Name, or are strings that are called like a topic.
+// topicFields lists the properties of a schema that have the type Name, or are strings whose name suggests a topic.
 func topicFields(path string, schema *openapi3.Schema) (fields []string) {
 	for name, property := range schema.Properties {
 		if property.Ref == "" && property.Value.Items != nil {

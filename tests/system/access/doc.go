@@ -1,11 +1,9 @@
-// Package access tests that a token with prefixes stays within them, through the native and the SQS API of a whole system on the
-// memory drivers (docs/internals/decisions/0050).
+// Package access tests that a token with prefixes cannot reach names outside them, through the native and the SQS API
+// of a whole system on memory stores (docs/internals/decisions/0050).
 //
-// Vocabulary: the operator has a token without prefixes, and the tenant an admin token for names that begin with "shop-". A reference
-// is anything that connects a topic to another topic, name or target.
+// The tests have two callers. The operator has a token without prefixes. The tenant has an admin token for names that
+// start with "shop-" or "ads-". Every other name contains "payroll", and no response to the tenant may contain that
+// word unless the request did.
 //
-// Invariants: every name outside the tenant's prefix contains "payroll", and no response to the tenant may have that word unless
-// its request had it.
-//
-// Non-goals: which right each route needs (internal/transport/rest); signatures (internal/transport/sqsauth).
+// The right that each route needs is tested in internal/transport/rest, and signatures in internal/transport/sqsauth.
 package access

@@ -14,27 +14,27 @@ type ends [2]string
 
 const from, to = 0, 1
 
-// reference is one way to connect a topic to something else.
+// reference is one way to connect a topic to another topic, a name or a trigger's target.
 type reference struct {
 	name string
-	// routes and fields are those of the native API that the row covers; see TestEveryReferenceHasARow.
+	// routes and fields are the parts of the native API that this reference covers; see TestEveryReferenceHasARow.
 	routes, fields []string
-	// topics are the ends that are existing topics.
+	// topics lists the ends that are existing topics.
 	topics []int
-	// prepare, if set, does the operator's part before set.
-	prepare func(*rig, ends)
+	// prepare, if not nil, does the operator's setup before set creates the reference.
+	prepare func(*fixture, ends)
 	set     func(caller, ends) response
-	// works reports whether messages flow through the reference. It gets the topics' own names.
-	works func(*rig, ends) bool
+	// works reports whether messages flow through the reference. It takes the topics' own names, not links.
+	works func(*fixture, ends) bool
 
-	// newName, if set, is the same request with a new name outside the prefixes.
+	// newName, if not empty, is the same request with a new name outside the prefixes.
 	newName string
-	// takeOver is how the operator adopts a suspended reference, if set does not do that.
+	// takeOver is how the operator adopts a suspended reference, if repeating set does not do that.
 	takeOver func(caller, ends) response
-	// immediate: nothing is left to do after the request. once: the reference ends by itself. unnamed: the request does not name
-	// the topic to, so it succeeds whichever that is.
+	// immediate means that the request completes the whole operation, and once that the reference ends by itself.
+	// unnamed means that the request does not name its destination, so it succeeds whichever topic that is.
 	immediate, once, unnamed bool
-	// ownNames: the request does not succeed with a link, whoever makes it.
+	// ownNames means that the request fails if it names a link, whoever makes it.
 	ownNames bool
 }
 
@@ -50,7 +50,7 @@ func references() []reference {
 
 func nameReferences() []reference {
 	setLink := func(c caller, e ends) response { return c.do(`PUT /v1/links/shop-link {"target":%q}`, e[from]) }
-	readsThroughLink := func(r *rig, e ends) bool { r.produce(e[from]); return r.tenant.sees("shop-link") }
+	readsThroughLink := func(fx *fixture, e ends) bool { fx.produce(e[from]); return fx.tenant.sees("shop-link") }
 	return []reference{{
 		name: "link", routes: []string{"PUT /v1/links/{link}"}, fields: []string{"LinkRequest.target"}, topics: []int{from},
 		set: setLink, works: readsThroughLink, newName: `PUT /v1/links/payroll-new {"target":"shop-a"}`,
@@ -65,9 +65,9 @@ func nameReferences() []reference {
 		works: readsThroughLink, takeOver: setLink, ownNames: true, newName: `POST /v1/topics/shop-a/rename {"to":"payroll-new"}`,
 	}, {
 		name: "fork", routes: []string{"POST " + topicPath + "/fork"}, fields: []string{"ForkRequest.to"}, topics: []int{from}, immediate: true,
-		prepare: func(r *rig, e ends) { r.produce(e[from]) },
+		prepare: func(fx *fixture, e ends) { fx.produce(e[from]) },
 		set:     func(c caller, e ends) response { return c.do(`POST /v1/topics/%s/fork {"to":"shop-fork"}`, e[from]) },
-		works:   func(r *rig, _ ends) bool { return r.tenant.sees("shop-fork") },
+		works:   func(fx *fixture, _ ends) bool { return fx.tenant.sees("shop-fork") },
 		newName: `POST /v1/topics/shop-a/fork {"to":"payroll-new"}`,
 	}}
 }
@@ -79,8 +79,8 @@ func setDeadLetterTopic(method, subscription string) func(caller, ends) response
 }
 
 func deadLetterReferences() []reference {
-	deadLetters := func(subscription string) func(*rig, ends) bool {
-		return func(r *rig, e ends) bool { r.deadLetter(e[from], subscription); return r.operator.sees(e[to]) }
+	deadLetters := func(subscription string) func(*fixture, ends) bool {
+		return func(fx *fixture, e ends) bool { fx.deadLetter(e[from], subscription); return fx.operator.sees(e[to]) }
 	}
 	return []reference{{
 		name: "dead-letter topic of a new subscription", topics: []int{from, to},
@@ -88,21 +88,22 @@ func deadLetterReferences() []reference {
 		set: setDeadLetterTopic("PUT", "new"), takeOver: setDeadLetterTopic("PATCH", "new"), works: deadLetters("new"),
 	}, {
 		name: "dead-letter topic of an existing subscription", topics: []int{from, to},
-		routes: []string{"PATCH " + subscriptionPath, "POST " + subscriptionPath + "/release"}, fields: []string{"SubscriptionPatch.dead_letter_topic"},
-		set: setDeadLetterTopic("PATCH", "sqs"), works: deadLetters("sqs"),
+		routes: []string{"PATCH " + subscriptionPath, "POST " + subscriptionPath + "/release"},
+		fields: []string{"SubscriptionPatch.dead_letter_topic"},
+		set:    setDeadLetterTopic("PATCH", "sqs"), works: deadLetters("sqs"),
 	}, {
 		name: "dead-letter topic of a seal", routes: []string{"POST " + topicPath + "/seal"}, topics: []int{from, to},
-		prepare: func(r *rig, e ends) {
-			r.operator.must(`POST /v1/topics/%s/messages {"messages":[{"body":%q,"delay":900}]}`, e[from], r.marker())
+		prepare: func(fx *fixture, e ends) {
+			fx.operator.must(`POST /v1/topics/%s/messages {"messages":[{"body":%q,"delay":900}]}`, e[from], fx.marker())
 		},
 		set: setDeadLetterTopic("PATCH", "sqs"),
-		works: func(r *rig, e ends) bool {
-			r.operator.do(`POST /v1/topics/%s/seal {"delayed":"dead_letter"}`, e[from])
-			return r.operator.sees(e[to])
+		works: func(fx *fixture, e ends) bool {
+			fx.operator.do(`POST /v1/topics/%s/seal {"delayed":"dead_letter"}`, e[from])
+			return fx.operator.sees(e[to])
 		},
 	}, {
 		name: "SQS CreateQueue", topics: []int{from, to}, ownNames: true,
-		prepare: func(r *rig, e ends) { r.operator.must("DELETE /v1/topics/%s/subscriptions/sqs", e[from]) },
+		prepare: func(fx *fixture, e ends) { fx.operator.must("DELETE /v1/topics/%s/subscriptions/sqs", e[from]) },
 		set: func(c caller, e ends) response {
 			return c.do(`SQS CreateQueue {"QueueName":%q,"Attributes":{"RedrivePolicy":%q}}`, e[from], redrivePolicy(e[to]))
 		},
@@ -117,19 +118,19 @@ func deadLetterReferences() []reference {
 }
 
 func redriveReferences() []reference {
-	// SQS moves messages only out of a dead-letter queue of some queue that the caller sees.
-	fill := func(r *rig, e ends) {
-		r.operator.must(`SQS CreateQueue {"QueueName":"shop-feeder","Attributes":{"RedrivePolicy":%q}}`, redrivePolicy(e[from]))
-		r.produce(e[from])
+	// SQS only moves messages out of the dead-letter queue of a queue that the caller can see.
+	fill := func(fx *fixture, e ends) {
+		fx.operator.must(`SQS CreateQueue {"QueueName":"shop-feeder","Attributes":{"RedrivePolicy":%q}}`, redrivePolicy(e[from]))
+		fx.produce(e[from])
 	}
-	fillWithDeadLetter := func(r *rig, e ends) {
-		fill(r, e)
-		setDeadLetterTopic("PATCH", "sqs")(r.operator, ends{e[to], e[from]})
-		r.deadLetter(e[to], "sqs")
+	fillWithDeadLetter := func(fx *fixture, e ends) {
+		fill(fx, e)
+		setDeadLetterTopic("PATCH", "sqs")(fx.operator, ends{e[to], e[from]})
+		fx.deadLetter(e[to], "sqs")
 	}
-	moves := func(r *rig, e ends) bool {
-		r.runRedrives()
-		return strings.Contains(r.operator.do("GET /v1/topics/%s/messages", e[to]).body, "spillway-redrive-source-id")
+	moves := func(fx *fixture, e ends) bool {
+		fx.runRedrives()
+		return strings.Contains(fx.operator.do("GET /v1/topics/%s/messages", e[to]).body, "spillway-redrive-source-id")
 	}
 	return []reference{{
 		name: "redrive to a topic", routes: []string{"POST " + topicPath + "/redrive"}, fields: []string{"RedriveRequest.to"},
@@ -155,27 +156,30 @@ func automaticReferences() []reference {
 	return []reference{{
 		name: "schedule", routes: []string{"PUT " + topicPath + "/schedules/{schedule}"}, topics: []int{to},
 		set: func(c caller, e ends) response { return c.do(`PUT /v1/topics/%s/schedules/sqs {"interval":60}`, e[to]) },
-		works: func(r *rig, e ends) bool {
-			r.runSchedules()
-			return len(decode[wire.MessageList](r.t, r.operator.must("GET /v1/topics/%s/messages", e[to])).Messages) > 0
+		works: func(fx *fixture, e ends) bool {
+			fx.runSchedules()
+			return len(decode[wire.MessageList](fx.T, fx.operator.must("GET /v1/topics/%s/messages", e[to])).Messages) > 0
 		},
 	}, {
 		name: "trigger", routes: []string{"PUT " + subscriptionPath + "/trigger"}, topics: []int{from},
 		set: func(c caller, e ends) response {
 			return c.do("PUT /v1/topics/%s/subscriptions/sqs/trigger %s", e[from], webhook)
 		},
-		works: func(r *rig, e ends) bool { r.produce(e[from]); return strings.Contains(r.deliveries(), r.marker()) },
+		works: func(fx *fixture, e ends) bool {
+			fx.produce(e[from])
+			return strings.Contains(fx.deliveries(), fx.marker())
+		},
 	}}
 }
 
-// trial is a reference on a rig, with one of its ends under test.
+// trial tests one end of a reference.
 type trial struct {
-	*rig
+	*fixture
 	reference
 	end int
 }
 
-// with returns the tenant's own queues, with another name at the end under test.
+// with returns the tenant's own queues, with name substituted at the end under test.
 func (t trial) with(name string) ends {
 	e := ends{"shop-a", "shop-b"}
 	e[t.end] = name
@@ -184,21 +188,21 @@ func (t trial) with(name string) ends {
 
 func (t trial) own() string { return ends{"shop-a", "shop-b"}[t.end] }
 
-// attempt sets the reference with the name given for the topic at the end under test.
+// attempt sets the reference, using the name given for topic at the end under test, and checks whether that is allowed.
 func (t trial) attempt(c caller, given, topic string, allowed bool) {
-	t.t.Helper()
+	t.T.Helper()
 	if t.prepare != nil {
-		t.prepare(t.rig, t.with(topic))
+		t.prepare(t.fixture, t.with(topic))
 	}
 	if got := t.set(c, t.with(given)); got.succeeded() != allowed {
-		t.t.Fatalf("setting it for %s as the %s: %v", given, c.secret, got)
+		t.T.Fatalf("setting the reference for %s as the %s: got %v, want allowed: %t", given, c.secret, got, allowed)
 	}
 }
 
 func (t trial) expect(works bool, topic string) {
-	t.t.Helper()
-	if got := t.works(t.rig, t.with(topic)); got != works {
-		t.t.Errorf("messages flow for %s: %t, want %t", topic, got, works)
+	t.T.Helper()
+	if got := t.works(t.fixture, t.with(topic)); got != works {
+		t.T.Errorf("messages flow for %s: %t, want %t", topic, got, works)
 	}
 	t.inspect(t.own())
 }
@@ -209,13 +213,13 @@ func TestReferences(t *testing.T) {
 		t.Run(ref.name, func(t *testing.T) {
 			for _, end := range ref.topics {
 				for name, situation := range situations(ref, end) {
-					run(t, [...]string{"from", "to"}[end]+"/"+name, func(r *rig) { situation(trial{r, ref, end}) })
+					run(t, [...]string{"from", "to"}[end]+"/"+name, func(fx *fixture) { situation(trial{fx, ref, end}) })
 				}
 			}
 			if ref.newName != "" {
-				run(t, "a new name outside", func(r *rig) {
-					if got := r.tenant.do("%s", ref.newName); got.status != http.StatusForbidden {
-						r.t.Errorf("%v", got)
+				run(t, "a new name outside", func(fx *fixture) {
+					if got := fx.tenant.do("%s", ref.newName); got.status != http.StatusForbidden {
+						fx.T.Errorf("got %v, want status 403", got)
 					}
 				})
 			}
@@ -268,7 +272,7 @@ func situations(ref reference, end int) map[string]func(trial) {
 			takeOver = t.takeOver
 		}
 		if got := takeOver(t.operator, t.with("payroll-moved")); !got.succeeded() {
-			t.t.Fatalf("taking it over: %v", got)
+			t.T.Fatalf("the operator could not adopt the reference: %v", got)
 		}
 		t.expect(true, "payroll-moved")
 	}
@@ -278,7 +282,7 @@ func situations(ref reference, end int) map[string]func(trial) {
 		t.link(t.own(), "payroll-a")
 		t.expect(false, "payroll-a")
 	}
-	all["renamed out, deleted and created anew"] = func(t trial) {
+	all["renamed out, deleted and recreated"] = func(t trial) {
 		t.attempt(t.tenant, t.own(), t.own(), true)
 		t.rename(t.own(), "payroll-moved")
 		t.operator.must("DELETE /v1/topics/payroll-moved")
@@ -297,32 +301,32 @@ func situations(ref reference, end int) map[string]func(trial) {
 }
 
 func TestOperatorsLinkGrantsAccessWhileItExists(t *testing.T) {
-	run(t, "produce and consume", func(r *rig) {
-		r.link("shop-view", "payroll-a")
-		r.tenant.must("PUT /v1/topics/shop-view/subscriptions/mine {}")
-		r.tenant.must(`POST /v1/topics/shop-view/messages {"messages":[{"body":"shared"}]}`)
-		if got := r.tenant.must("POST /v1/topics/shop-view/subscriptions/mine/claims {}"); !strings.Contains(got, "shared") {
-			r.t.Errorf("the claim through the link: %s", got)
+	run(t, "produce and consume", func(fx *fixture) {
+		fx.link("shop-view", "payroll-a")
+		fx.tenant.must("PUT /v1/topics/shop-view/subscriptions/mine {}")
+		fx.tenant.must(`POST /v1/topics/shop-view/messages {"messages":[{"body":"shared"}]}`)
+		if got := fx.tenant.must("POST /v1/topics/shop-view/subscriptions/mine/claims {}"); !strings.Contains(got, "shared") {
+			fx.T.Errorf("the claim through the link returned %s, want the shared message", got)
 		}
 		poll := make(chan response)
-		go func() { poll <- r.tenant.do(`POST /v1/topics/shop-view/subscriptions/mine/claims {"wait":20}`) }()
-		r.deliveries() // the poll is waiting by now
-		r.operator.must("DELETE /v1/links/shop-view")
-		r.produce("payroll-a")
+		go func() { poll <- fx.tenant.do(`POST /v1/topics/shop-view/subscriptions/mine/claims {"wait":20}`) }()
+		fx.deliveries() // the poll is waiting by now
+		fx.operator.must("DELETE /v1/links/shop-view")
+		fx.produce("payroll-a")
 		if got := <-poll; got.status != http.StatusNotFound {
-			r.t.Errorf("a long poll that began before the link was deleted: %v", got)
+			fx.T.Errorf("a long poll that began before the link was deleted returned %v, want status 404", got)
 		}
 	})
-	// The operator's link follows the name of its deleted topic, which the tenant has given to a link of its own.
-	run(t, "not through a suspended link", func(r *rig) {
-		r.link("shop-view", "shop-a")
-		r.tenant.must("DELETE /v1/topics/shop-a")
-		r.tenant.must(`PUT /v1/links/shop-a {"target":"shop-b"}`)
-		if r.produce("shop-b"); !r.tenant.sees("shop-view") {
-			r.t.Fatal("the link does not follow the name")
+	// The operator's link follows the name of its deleted topic, which the tenant has reused for a link of its own.
+	run(t, "not through a suspended link", func(fx *fixture) {
+		fx.link("shop-view", "shop-a")
+		fx.tenant.must("DELETE /v1/topics/shop-a")
+		fx.tenant.must(`PUT /v1/links/shop-a {"target":"shop-b"}`)
+		if fx.produce("shop-b"); !fx.tenant.sees("shop-view") {
+			fx.T.Fatal("the link does not follow the name")
 		}
-		if r.rename("shop-b", "payroll-moved"); r.tenant.sees("shop-view") {
-			r.t.Error("the tenant reads the renamed topic")
+		if fx.rename("shop-b", "payroll-moved"); fx.tenant.sees("shop-view") {
+			fx.T.Error("the tenant reads the renamed topic")
 		}
 	})
 }

@@ -12,8 +12,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// sharedRoutes are the routes, besides GET, that a token may call through a link to a topic outside its prefixes. ownedRoutes are
-// those that it may call there only for a subscription or reader group that has one of its prefixes. All others are forbidden.
+// sharedRoutes are the routes, besides GET, that a token may call through a link to a topic outside its prefixes. It
+// may call ownedRoutes there only for a subscription or reader group whose name has one of its prefixes. All other
+// routes are forbidden.
 const (
 	sharedRoutes = `
 		PUT:T POST:T/messages POST:T/uploads POST:T/references PATCH:T/delayed/{id} DELETE:T/delayed/{id}
@@ -24,19 +25,20 @@ const (
 
 func TestRoutesThroughALink(t *testing.T) {
 	shared, owned := expandRoutes(sharedRoutes), expandRoutes(ownedRoutes)
-	run(t, "native", func(r *rig) {
-		r.link("shop-view", "payroll-a")
-		r.link("shop-alias", "shop-a")
+	run(t, "native", func(fx *fixture) {
+		fx.link("shop-view", "payroll-a")
+		fx.link("shop-alias", "shop-a")
 		for _, route := range httpapi.Routes() {
 			name := route.Method + " " + route.Pattern
 			if route.Method == http.MethodGet || !strings.HasPrefix(route.Pattern, topicPath) {
 				continue
 			}
-			// The body is malformed and the parts do not exist, so a permitted request changes nothing.
+			// The body is malformed and the subscription or group does not exist, so a permitted request changes
+			// nothing.
 			expect := func(link, part string, permitted bool) {
-				line := strings.ReplaceAll(request(route, link, r.firstSegment(link)), "/sqs", "/"+part)
-				if got := r.tenant.do("%s {", line); (got.status != http.StatusForbidden) != permitted {
-					r.t.Errorf("%s: %v, want permitted: %t", line, got, permitted)
+				line := strings.ReplaceAll(request(route, link, fx.firstSegment(link)), "/sqs", "/"+part)
+				if got := fx.tenant.do("%s {", line); (got.status != http.StatusForbidden) != permitted {
+					fx.T.Errorf("%s: %v, want permitted: %t", line, got, permitted)
 				}
 			}
 			expect("shop-view", "theirs", slices.Contains(shared, name))
@@ -44,38 +46,38 @@ func TestRoutesThroughALink(t *testing.T) {
 			expect("shop-alias", "theirs", true)
 		}
 	})
-	run(t, "SQS", func(r *rig) {
-		r.link("shop-view", "payroll-a")
+	run(t, "SQS", func(fx *fixture) {
+		fx.link("shop-view", "payroll-a")
 		handle := base64.StdEncoding.EncodeToString(fmt.Appendf(nil, `{"taskId":"x","sourceArn":%q}`, arn("shop-view")))
 		for action, permitted := range map[string]bool{
 			"SendMessage": true, "ReceiveMessage": true, "GetQueueAttributes": true, "ListQueueTags": true,
 			"SetQueueAttributes": false, "PurgeQueue": false, "DeleteQueue": false, "TagQueue": false, "UntagQueue": false,
 			"AddPermission": false, "RemovePermission": false, "CancelMessageMoveTask": false,
 		} {
-			got := r.tenant.do(`SQS %s {"QueueUrl":"/shop-view","MessageBody":"x","TaskHandle":%q}`, action, handle)
+			got := fx.tenant.do(`SQS %s {"QueueUrl":"/shop-view","MessageBody":"x","TaskHandle":%q}`, action, handle)
 			if got.succeeded() != permitted || !permitted && got.status != http.StatusForbidden {
-				r.t.Errorf("%s: %v, want permitted: %t", action, got, permitted)
+				fx.T.Errorf("%s: %v, want permitted: %t", action, got, permitted)
 			}
 		}
 	})
 }
 
 func TestOwnerIsUnaffectedAfterALink(t *testing.T) {
-	run(t, "fence, pause and trigger", func(r *rig) {
-		r.operator.must("PUT /v1/topics/payroll-a/subscriptions/sqs/trigger %s", webhook)
-		r.link("shop-view", "payroll-a")
-		r.tenant.do(`PUT /v1/topics/shop-view/fence {"token":"mine"}`)
-		r.tenant.do("POST /v1/topics/shop-view/pause {}")
-		r.tenant.do("DELETE /v1/topics/shop-view/subscriptions/sqs/trigger")
-		r.tenant.do("DELETE /v1/topics/shop-view/subscriptions/sqs")
-		r.tenant.must("PUT /v1/topics/shop-view/subscriptions/shop-mine {}")
-		r.tenant.must("DELETE /v1/topics/shop-view/subscriptions/shop-mine")
-		r.operator.must("DELETE /v1/links/shop-view")
-		if got := decode[wire.Topic](r.t, r.operator.must("GET /v1/topics/payroll-a")); got.Fence != nil || got.Paused {
-			r.t.Errorf("%+v", got)
+	run(t, "fence, pause and trigger", func(fx *fixture) {
+		fx.operator.must("PUT /v1/topics/payroll-a/subscriptions/sqs/trigger %s", webhook)
+		fx.link("shop-view", "payroll-a")
+		fx.tenant.do(`PUT /v1/topics/shop-view/fence {"token":"mine"}`)
+		fx.tenant.do("POST /v1/topics/shop-view/pause {}")
+		fx.tenant.do("DELETE /v1/topics/shop-view/subscriptions/sqs/trigger")
+		fx.tenant.do("DELETE /v1/topics/shop-view/subscriptions/sqs")
+		fx.tenant.must("PUT /v1/topics/shop-view/subscriptions/shop-mine {}")
+		fx.tenant.must("DELETE /v1/topics/shop-view/subscriptions/shop-mine")
+		fx.operator.must("DELETE /v1/links/shop-view")
+		if got := decode[wire.Topic](fx.T, fx.operator.must("GET /v1/topics/payroll-a")); got.Fence != nil || got.Paused {
+			fx.T.Errorf("got %+v, want a topic that is neither fenced nor paused", got)
 		}
-		if r.produce("payroll-a"); !strings.Contains(r.deliveries(), r.marker()) {
-			r.t.Error("the operator's trigger no longer delivers")
+		if fx.produce("payroll-a"); !strings.Contains(fx.deliveries(), fx.marker()) {
+			fx.T.Error("the operator's trigger no longer delivers")
 		}
 	})
 }
