@@ -1,5 +1,5 @@
-// Package archive tests that everything that needs archived segments finds them: subscriptions, seeks, log reads, listings,
-// statuses and the deletion of their topic.
+// Package archive tests that archived segments are found by everything that needs them: subscriptions, seeks, log
+// reads, listings, statuses and topic deletion.
 //
-// Non-goals: how segments are archived (internal/engine/topics).
+// Archiving itself is tested in internal/engine/topics.
 package archive
