@@ -10,27 +10,29 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
-type call func(*readers.Service) error
+type operation func(*readers.Service) error
 
 func errOf[T any](_ T, err error) error { return err }
 
-func (r *rig) beating(report readers.Report) call {
-	return func(s *readers.Service) error { return errOf(s.Heartbeat(r.ctx, report)) }
+func (fx *fixture) heartbeatOp(report readers.Report) operation {
+	return func(s *readers.Service) error { return errOf(s.Heartbeat(fx.ctx, report)) }
 }
 
-func (r *rig) joining(name string) call {
-	return func(s *readers.Service) error { return errOf(s.Join(r.ctx, joinOf(name))) }
+func (fx *fixture) joinOp(name string) operation {
+	return func(s *readers.Service) error { return errOf(s.Join(fx.ctx, joinRequest(name))) }
 }
 
-// state is the group in short: its members, and the holder and checkpoint of each segment.
-func (r *rig) state() string {
-	st, err := r.Readers.Status(r.ctx, orders, index)
+// state summarizes the group: the number of members, then the owner and checkpoint of each segment.
+func (fx *fixture) state() string {
+	st, err := fx.Readers.Status(fx.ctx, orders, groupName)
 	if queue.CodeOf(err) == queue.CodeGroupNotFound {
 		return "none"
 	}
-	r.must(err)
+	fx.Must(err)
 	words := []string{fmt.Sprint(len(st.Members), ":")}
 	for _, seg := range st.Segments {
 		words = append(words, fmt.Sprint(seg.Member, "@", seg.Offset))
@@ -38,8 +40,8 @@ func (r *rig) state() string {
 	return strings.Join(words, " ")
 }
 
-func (r *rig) groupRecords() (n int) {
-	for _, item := range r.store.All() {
+func (fx *fixture) groupRecords() (n int) {
+	for _, item := range fx.Records.All() {
 		if kind := item.Record.Kind(); kind == meta.KindReaderGroup || kind == meta.KindReaderMember {
 			n++
 		}
@@ -47,9 +49,9 @@ func (r *rig) groupRecords() (n int) {
 	return n
 }
 
-func (r *rig) crowd(members int) {
+func (fx *fixture) joinMembers(members int) {
 	for i := range members {
-		r.join(fmt.Sprint("m", i))
+		fx.join(fmt.Sprint("m", i))
 	}
 }
 
@@ -61,81 +63,83 @@ const (
 	transact  = "transact rg; "
 )
 
-// calls begin with one segment of five messages. cost are the store calls of a process that has the map; after is the state.
-var calls = []struct {
+// operations each start with one segment of five messages. cost lists the store calls of a process that has the topic's
+// map cached, and after is the resulting state.
+var operations = []struct {
 	name, cost, after string
-	prepare           func(*rig) call
+	prepare           func(*fixture) operation
 }{
-	{"first join", readMap + "get rg; " + transact, "1: a@0", func(r *rig) call { return r.joining("a") }},
-	{"first join at latest", readMap + "get rg; query t; " + readHeads + transact, "1: a@5", func(r *rig) call {
-		req := joinOf("a")
+	{"first join", readMap + "get rg; " + transact, "1: a@0", func(fx *fixture) operation { return fx.joinOp("a") }},
+	{"first join at latest", readMap + "get rg; query t; " + readHeads + transact, "1: a@5", func(fx *fixture) operation {
+		req := joinRequest("a")
 		req.Start.Kind = topics.StartLatest
-		return func(s *readers.Service) error { return errOf(s.Join(r.ctx, req)) }
+		return func(s *readers.Service) error { return errOf(s.Join(fx.ctx, req)) }
 	}},
-	{"join", readMap + readGroup + transact, "2: a@0", func(r *rig) call { r.join("a"); return r.joining("b") }},
-	{"idle heartbeat", readGroup + putMember, "1: a@0", func(r *rig) call { return r.beating(r.join("a").report()) }},
-	{"heartbeat with a position", readGroup + readHeads + putMember, "1: a@3", func(r *rig) call {
-		a := r.join("a")
-		return r.beating(a.report(a.at(0, 3)))
+	{"join", readMap + readGroup + transact, "2: a@0", func(fx *fixture) operation { fx.join("a"); return fx.joinOp("b") }},
+	{"idle heartbeat", readGroup + putMember, "1: a@0", func(fx *fixture) operation { return fx.heartbeatOp(fx.join("a").report()) }},
+	{"heartbeat with a position", readGroup + readHeads + putMember, "1: a@3", func(fx *fixture) operation {
+		a := fx.join("a")
+		return fx.heartbeatOp(a.report(a.at(0, 3)))
 	}},
-	{"heartbeat that finishes", readGroup + readHeads + transact, "1: a@0 a@0", func(r *rig) call {
-		a := r.join("a")
-		r.split(0)
-		return r.beating(a.releasing(a.at(0, 5)))
+	{"heartbeat that finishes", readGroup + readHeads + transact, "1: a@0 a@0", func(fx *fixture) operation {
+		a := fx.join("a")
+		fx.split(0)
+		return fx.heartbeatOp(a.releasing(a.at(0, 5)))
 	}},
-	{"heartbeat that takes over", readGroup + transact, "1: b@3", func(r *rig) call {
-		a := r.join("a")
-		a.beat(a.report(a.at(0, 3)))
-		return r.beating(r.join("b").accusing())
+	{"heartbeat that takes over", readGroup + transact, "1: b@3", func(fx *fixture) operation {
+		a := fx.join("a")
+		a.heartbeat(a.report(a.at(0, 3)))
+		return fx.heartbeatOp(fx.join("b").accusing())
 	}},
-	{"checkpoint", "get rg; " + readHeads + putMember, "1: a@3", func(r *rig) call {
-		a := r.join("a")
-		return func(s *readers.Service) error { return s.Checkpoint(r.ctx, a.report(a.at(0, 3))) }
+	{"checkpoint", "get rg; " + readHeads + putMember, "1: a@3", func(fx *fixture) operation {
+		a := fx.join("a")
+		return func(s *readers.Service) error { return s.Checkpoint(fx.ctx, a.report(a.at(0, 3))) }
 	}},
-	{"leave", readGroup + readHeads + transact, "0: @5", func(r *rig) call {
-		a := r.join("a")
-		return func(s *readers.Service) error { return s.Leave(r.ctx, a.report(a.at(0, 5))) }
+	{"leave", readGroup + readHeads + transact, "0: @5", func(fx *fixture) operation {
+		a := fx.join("a")
+		return func(s *readers.Service) error { return s.Leave(fx.ctx, a.report(a.at(0, 5))) }
 	}},
-	{"status", readMap + readGroup + readHeads, "1: a@0", func(r *rig) call {
-		r.join("a")
-		return func(s *readers.Service) error { return errOf(s.Status(r.ctx, orders, index)) }
+	{"status", readMap + readGroup + readHeads, "1: a@0", func(fx *fixture) operation {
+		fx.join("a")
+		return func(s *readers.Service) error { return errOf(s.Status(fx.ctx, orders, groupName)) }
 	}},
-	{"list", "query rg; ", "1: a@0", func(r *rig) call {
-		r.join("a")
-		return func(s *readers.Service) error { _, _, err := s.List(r.ctx, orders, "", 10); return err }
+	{"list", "query rg; ", "1: a@0", func(fx *fixture) operation {
+		fx.join("a")
+		return func(s *readers.Service) error { _, _, err := s.List(fx.ctx, orders, "", 10); return err }
 	}},
-	{"delete", readMap + readGroup + transact, "none", func(r *rig) call {
-		r.join("a")
-		return func(s *readers.Service) error { return s.Delete(r.ctx, orders, index) }
+	{"delete", readMap + readGroup + transact, "none", func(fx *fixture) operation {
+		fx.join("a")
+		return func(s *readers.Service) error { return s.Delete(fx.ctx, orders, groupName) }
 	}},
-	{"delete of 100 members", readMap + readGroup + transact + transact, "none", func(r *rig) call {
-		r.crowd(100)
-		return func(s *readers.Service) error { return s.Delete(r.ctx, orders, index) }
+	{"delete of 100 members", readMap + readGroup + transact + transact, "none", func(fx *fixture) operation {
+		fx.joinMembers(100)
+		return func(s *readers.Service) error { return s.Delete(fx.ctx, orders, groupName) }
 	}},
-	{"join after half a delete", readMap + readGroup + transact + transact, "1: a@0", func(r *rig) call {
-		r.crowd(100)
+	{"join after half a delete", readMap + readGroup + transact + transact, "1: a@0", func(fx *fixture) operation {
+		fx.joinMembers(100)
 		plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "transact", Nth: 2, Fault: fault.FailBefore})
-		r.refused(r.system(fault.Meta(r.store, plan)).Readers.Delete(r.ctx, orders, index), queue.CodeOutcomeUnknown)
-		return r.joining("a")
+		teststore.WantCode(fx.T, fx.NewProcess(testsys.WithMeta(fault.Meta(fx.Records, plan))).Readers.Delete(fx.ctx, orders, groupName),
+			queue.CodeOutcomeUnknown)
+		return fx.joinOp("a")
 	}},
-	{"follow", readMap, "none", func(r *rig) call {
-		return func(s *readers.Service) error { return errOf(s.Follow(r.ctx, readers.FollowRequest{Topic: orders})) }
+	{"follow", readMap, "none", func(fx *fixture) operation {
+		return func(s *readers.Service) error { return errOf(s.Follow(fx.ctx, readers.FollowRequest{Topic: orders})) }
 	}},
-	{"poll", readHeads, "none", func(r *rig) call {
-		m := r.topic()
+	{"poll", readHeads, "none", func(fx *fixture) operation {
+		m := fx.Topic(orders)
 		return func(s *readers.Service) error {
-			return errOf(s.Poll(r.ctx, readers.Topic{Name: orders, ID: m.ID()}, map[queue.SegmentID]queue.Offset{m.Open[0].ID: 0}, lease))
+			return errOf(s.Poll(fx.ctx, readers.Topic{Name: orders, ID: m.ID()}, map[queue.SegmentID]queue.Offset{m.Open[0].ID: 0}, lease))
 		}
 	}},
 }
 
-// cost lists the store calls of do, each with how its partition begins.
-func (r *rig) cost(do call) string {
+// storeCalls runs do in a new process and lists its store calls, each with the prefix of its partition key.
+func (fx *fixture) storeCalls(do operation) string {
 	plan := fault.NewPlan(fault.Options{})
-	sys := r.system(fault.Meta(r.store, plan))
-	r.must(errOf(sys.Topics.Open(r.ctx, orders)))
+	sys := fx.NewProcess(testsys.WithMeta(fault.Meta(fx.Records, plan)))
+	fx.Must(sys.Topics.Open(fx.ctx, orders))
 	before := len(plan.Calls())
-	r.must(do(sys.Readers))
+	fx.Must(do(sys.Readers))
 	var out strings.Builder
 	for _, c := range plan.Calls()[before:] {
 		if strings.HasPrefix(c.Op, "transact") {
@@ -147,37 +151,37 @@ func (r *rig) cost(do call) string {
 }
 
 func TestStoreCalls(t *testing.T) {
-	for _, c := range calls {
+	for _, c := range operations {
 		t.Run(c.name, func(t *testing.T) {
-			with(t, 1, func(t *testing.T, r *rig) {
-				r.send(5)
-				if got := r.cost(c.prepare(r)); got != c.cost {
-					t.Errorf("got %q, want %q", got, c.cost)
+			withTopic(t, 1, func(t *testing.T, fx *fixture) {
+				fx.send(5)
+				if got := fx.storeCalls(c.prepare(fx)); got != c.cost {
+					t.Errorf("got store calls %q, want %q", got, c.cost)
 				}
 			})
 		})
 	}
 }
 
-// TestEachStepFails: a call does all or nothing, and a retry at another process does the rest.
-func TestEachStepFails(t *testing.T) {
-	for _, c := range calls {
+// An operation takes effect completely or not at all, and a retry in another process completes it.
+func TestOperationsSurviveEachFault(t *testing.T) {
+	for _, c := range operations {
 		t.Run(c.name, func(t *testing.T) {
 			fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-				with(t, 1, func(t *testing.T, r *rig) {
-					r.send(5)
-					do := c.prepare(r)
-					before := r.state()
-					err := do(r.system(fault.Meta(r.store, plan)).Readers)
-					if got := r.state(); got != c.after && (got != before || err == nil) || err != nil && !queue.Retryable(err) {
-						t.Fatalf("%q has become %q: %v", before, got, err)
+				withTopic(t, 1, func(t *testing.T, fx *fixture) {
+					fx.send(5)
+					do := c.prepare(fx)
+					before := fx.state()
+					err := do(fx.NewProcess(testsys.WithMeta(fault.Meta(fx.Records, plan))).Readers)
+					if got := fx.state(); got != c.after && (got != before || err == nil) || err != nil && !queue.Retryable(err) {
+						t.Fatalf("got state %q and error %v; want %q, or %q with a retryable error", got, err, c.after, before)
 					}
-					if err := do(r.Readers); c.after != "none" || queue.CodeOf(err) != queue.CodeGroupNotFound {
-						r.must(err)
+					if err := do(fx.Readers); c.after != "none" || queue.CodeOf(err) != queue.CodeGroupNotFound {
+						fx.Must(err)
 					}
 					plan.Release()
-					if got := r.state(); got != c.after || got == "none" && r.groupRecords() > 0 {
-						t.Errorf("after a retry: %q with %d records, want %q", got, r.groupRecords(), c.after)
+					if got := fx.state(); got != c.after || got == "none" && fx.groupRecords() > 0 {
+						t.Errorf("after a retry: %q with %d records, want %q", got, fx.groupRecords(), c.after)
 					}
 				})
 			}, append(fault.DefaultFaults(), fault.Late, fault.Repeat)...)

@@ -1,5 +1,6 @@
-// Package groups tests readers and reader groups: the calls of internal/engine/readers with their cost, under faults and in races, and the
-// SDK's Reader against several servers on the same stores. Time is that of testing/synctest.
+// Package groups tests readers and reader groups in simulated time: the operations of internal/engine/readers with
+// their store calls, under faults and in races, and the SDK's Reader against several servers on the same stores.
 //
-// SPILLWAY_READER_SEEDS is the number of random runs, SPILLWAY_READER_HISTORY that of archived segments to go through.
+// SPILLWAY_READER_SEEDS sets the number of random runs, and SPILLWAY_READER_HISTORY the number of archived segments
+// that a group has to read through.
 package groups

@@ -16,212 +16,215 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
-func (r *rig) is(want string) {
-	r.t.Helper()
-	if got := r.state(); got != want {
-		r.t.Fatalf("the group is %q, want %q", got, want)
+func (fx *fixture) wantState(want string) {
+	fx.T.Helper()
+	if got := fx.state(); got != want {
+		fx.T.Fatalf("the group is %q, want %q", got, want)
 	}
 }
 
 func TestCheckpointsAreFenced(t *testing.T) {
-	with(t, 1, func(_ *testing.T, r *rig) {
-		r.send(5)
-		a := r.join("a")
-		r.must(r.Readers.Checkpoint(r.ctx, a.report(a.at(0, 2))))
-		r.must(r.Readers.Checkpoint(r.ctx, a.report(a.at(0, 1))))
-		r.refused(r.Readers.Checkpoint(r.ctx, a.report(a.at(0, 6))), queue.CodeInvalidArgument)
+	withTopic(t, 1, func(_ *testing.T, fx *fixture) {
+		fx.send(5)
+		a := fx.join("a")
+		fx.Must(fx.Readers.Checkpoint(fx.ctx, a.report(a.at(0, 2))))
+		fx.Must(fx.Readers.Checkpoint(fx.ctx, a.report(a.at(0, 1))))
+		teststore.WantCode(fx.T, fx.Readers.Checkpoint(fx.ctx, a.report(a.at(0, 6))), queue.CodeInvalidArgument)
 
 		old := a.at(0, 4)
-		a.beat(a.releasing(a.at(0, 1))) // and takes it again, under a new lease
-		r.refused(r.Readers.Checkpoint(r.ctx, a.report(a.at(0, 3), old)), queue.CodeFenced)
-		a.beat(a.releasing(old))
-		r.is("1: a@2")
+		a.heartbeat(a.releasing(a.at(0, 1))) // and reacquires the segment under a new lease
+		teststore.WantCode(fx.T, fx.Readers.Checkpoint(fx.ctx, a.report(a.at(0, 3), old)), queue.CodeFenced)
+		a.heartbeat(a.releasing(old))
+		fx.wantState("1: a@2")
 
-		b := r.join("b")
-		b.beat(b.accusing())
+		b := fx.join("b")
+		b.heartbeat(b.accusing())
 		for range 2 {
-			r.refused(r.Readers.Checkpoint(r.ctx, a.report()), queue.CodeFenced)
-			r.refused(errOf(r.Readers.Heartbeat(r.ctx, a.report(a.at(0, 4)))), queue.CodeFenced)
-			r.must(r.Readers.Leave(r.ctx, a.report(a.at(0, 4))))
-			r.join("a") // another of the same name
+			teststore.WantCode(fx.T, fx.Readers.Checkpoint(fx.ctx, a.report()), queue.CodeFenced)
+			teststore.WantCode(fx.T, errOf(fx.Readers.Heartbeat(fx.ctx, a.report(a.at(0, 4)))), queue.CodeFenced)
+			fx.Must(fx.Readers.Leave(fx.ctx, a.report(a.at(0, 4))))
+			fx.join("a") // a new member with the same name
 		}
-		r.is("2: b@2")
+		fx.wantState("2: b@2")
 	})
 }
 
-// overtaken is a process at which something happens before so many calls of that name.
-func (r *rig) overtaken(op string, times int, by func()) *readers.Service {
-	plan := fault.NewPlan(fault.Options{Before: func(context.Context) { by() }}, fault.Rule{Op: op, Nth: 1, Times: times, Fault: fault.Delay})
-	return r.system(fault.Meta(r.store, plan)).Readers
+// pausedAt returns the service of a process that runs meanwhile before each of its first times store calls named op.
+func (fx *fixture) pausedAt(op string, times int, meanwhile func()) *readers.Service {
+	plan := fault.NewPlan(fault.Options{Before: func(context.Context) { meanwhile() }}, fault.Rule{Op: op, Nth: 1, Times: times, Fault: fault.Delay})
+	return fx.NewProcess(testsys.WithMeta(fault.Meta(fx.Records, plan))).Readers
 }
 
-func TestRaces(t *testing.T) {
-	for name, race := range map[string]func(r *rig, a, b *caller){
-		"a checkpoint saves its member": func(r *rig, a, b *caller) {
-			s := r.overtaken("transact", 1, func() { r.must(r.Readers.Checkpoint(r.ctx, a.report(a.at(0, 3)))) })
-			r.must(errOf(s.Heartbeat(r.ctx, b.accusing())))
-			r.is("2: a@3")
+func TestConcurrentGroupOperations(t *testing.T) {
+	for name, race := range map[string]func(fx *fixture, a, b *caller){
+		"a checkpoint saves its member": func(fx *fixture, a, b *caller) {
+			s := fx.pausedAt("transact", 1, func() { fx.Must(fx.Readers.Checkpoint(fx.ctx, a.report(a.at(0, 3)))) })
+			fx.Must(s.Heartbeat(fx.ctx, b.accusing()))
+			fx.wantState("2: a@3")
 		},
-		"a checkpoint comes too late": func(r *rig, a, b *caller) {
-			s := r.overtaken("put reader member", 1, func() { b.beat(b.accusing()) })
-			r.refused(s.Checkpoint(r.ctx, a.report(a.at(0, 3))), queue.CodeFenced)
-			r.is("1: b@0")
+		"a checkpoint comes too late": func(fx *fixture, a, b *caller) {
+			s := fx.pausedAt("put reader member", 1, func() { b.heartbeat(b.accusing()) })
+			teststore.WantCode(fx.T, s.Checkpoint(fx.ctx, a.report(a.at(0, 3))), queue.CodeFenced)
+			fx.wantState("1: b@0")
 		},
-		"two take a free segment": func(r *rig, a, b *caller) {
-			c := r.join("c")
-			r.must(r.Readers.Leave(r.ctx, a.report()))
-			r.must(errOf(r.overtaken("transact", 1, func() { c.beat(c.report()) }).Heartbeat(r.ctx, b.report())))
-			r.even(2)
+		"two take a free segment": func(fx *fixture, a, b *caller) {
+			c := fx.join("c")
+			fx.Must(fx.Readers.Leave(fx.ctx, a.report()))
+			fx.Must(fx.pausedAt("transact", 1, func() { c.heartbeat(c.report()) }).Heartbeat(fx.ctx, b.report()))
+			fx.wantBalanced(2)
 		},
-		"a join before a delete": func(r *rig, _, _ *caller) {
-			r.must(r.overtaken("transact", 1, func() { r.join("c") }).Delete(r.ctx, orders, index))
-			r.join("d")
-			r.is("1: d@0")
+		"a join before a delete": func(fx *fixture, _, _ *caller) {
+			fx.Must(fx.pausedAt("transact", 1, func() { fx.join("c") }).Delete(fx.ctx, orders, groupName))
+			fx.join("d")
+			fx.wantState("1: d@0")
 		},
-		"a member that always loses still renews": func(r *rig, a, _ *caller) {
-			s := r.overtaken("transact", 100, func() { r.must(r.Readers.Leave(r.ctx, r.join("c").report())) })
-			r.must(errOf(s.Heartbeat(r.ctx, a.releasing(a.at(0, 3)))))
-			r.is("2: a@3")
+		"a member that always loses still renews": func(fx *fixture, a, _ *caller) {
+			s := fx.pausedAt("transact", 100, func() { fx.Must(fx.Readers.Leave(fx.ctx, fx.join("c").report())) })
+			fx.Must(s.Heartbeat(fx.ctx, a.releasing(a.at(0, 3))))
+			fx.wantState("2: a@3")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			with(t, 1, func(_ *testing.T, r *rig) {
-				r.send(5)
-				race(r, r.join("a"), r.join("b"))
+			withTopic(t, 1, func(_ *testing.T, fx *fixture) {
+				fx.send(5)
+				race(fx, fx.join("a"), fx.join("b"))
 			})
 		})
 	}
 }
 
-func TestSuccessorsWait(t *testing.T) {
-	with(t, 1, func(t *testing.T, r *rig) {
-		r.send(5)
-		a := r.join("a")
-		r.split(0)
-		r.merge(0)
+func TestSuccessorsWaitForTheirPredecessors(t *testing.T) {
+	withTopic(t, 1, func(t *testing.T, fx *fixture) {
+		fx.send(5)
+		a := fx.join("a")
+		fx.split(0)
+		fx.merge(0)
 		for _, step := range []struct {
 			offset queue.Offset
 			want   string
 		}{{4, "1: a@4 @0 @0 @0"}, {5, "1: a@0 a@0 @0"}, {0, "1: a@0 @0"}, {0, "1: a@0"}, {0, "1: a@0"}} {
-			a.beat(a.releasing(a.at(0, step.offset)))
-			r.is(step.want)
+			a.heartbeat(a.releasing(a.at(0, step.offset)))
+			fx.wantState(step.want)
 		}
-		stale := r.system(r.store)
-		r.must(errOf(stale.Topics.Open(r.ctx, orders)))
-		r.split(0)
-		if got, err := stale.Readers.Heartbeat(r.ctx, a.releasing(a.at(0, 0))); err != nil || got.Sealed || len(got.Segments) != 2 {
-			t.Errorf("with an old map: %+v, %v", got, err)
+		stale := fx.NewProcess()
+		fx.Must(stale.Topics.Open(fx.ctx, orders))
+		fx.split(0)
+		if got, err := stale.Readers.Heartbeat(fx.ctx, a.releasing(a.at(0, 0))); err != nil || got.Sealed || len(got.Segments) != 2 {
+			t.Errorf("heartbeat with a stale map: got %+v, %v; want the two successors", got, err)
 		}
 	})
 }
 
-// TestArchiveIsNewerThanMap: a process finds later segments in the archive than its map has, and skips none of those between.
-func TestArchiveIsNewerThanMap(t *testing.T) {
-	with(t, 2, func(_ *testing.T, r *rig) {
+// The archive has segments that are newer than the process's cached map. The group must not skip those in between.
+func TestStaleMapSkipsNoArchivedSegments(t *testing.T) {
+	withTopic(t, 2, func(_ *testing.T, fx *fixture) {
 		churn := func(times int) {
 			for range times {
-				r.split(0)
-				r.merge(0)
-				r.must(r.Topics.Archive(r.ctx, r.topic()))
+				fx.split(0)
+				fx.merge(0)
+				fx.Must(fx.Topics.Archive(fx.ctx, fx.Topic(orders)))
 			}
 		}
-		a := r.join("a")
+		a := fx.join("a")
 		churn(3)
-		stale := r.system(r.store)
-		r.must(errOf(stale.Topics.Open(r.ctx, orders)))
-		r.split(1)
-		r.send(20)
+		stale := fx.NewProcess()
+		fx.Must(stale.Topics.Open(fx.ctx, orders))
+		fx.split(1)
+		fx.send(20)
 		churn(100)
-		r.must(stale.Readers.Leave(r.ctx, a.report()))
-		r.must(r.start(orders, client.ReaderOptions{Group: index, StopAtEnd: true}, r.note).wait())
-		r.complete(0)
+		fx.Must(stale.Readers.Leave(fx.ctx, a.report()))
+		fx.Must(fx.start(orders, client.ReaderOptions{Group: groupName, StopAtEnd: true}, fx.record).wait())
+		fx.wantAllRead(0)
 	})
 }
 
-func TestFullGroup(t *testing.T) {
-	with(t, 1, func(t *testing.T, r *rig) {
-		r.crowd(queue.MaxGroupMembers)
-		r.refused(errOf(r.Readers.Join(r.ctx, joinOf("a"))), queue.CodeInvalidArgument)
-		pass(3 * lease)
-		a := r.join("a")
+func TestFullGroupAdmitsMembersAfterOthersExpire(t *testing.T) {
+	withTopic(t, 1, func(t *testing.T, fx *fixture) {
+		fx.joinMembers(queue.MaxGroupMembers)
+		teststore.WantCode(fx.T, errOf(fx.Readers.Join(fx.ctx, joinRequest("a"))), queue.CodeInvalidArgument)
+		advance(3 * lease)
+		a := fx.join("a")
 		for range 3 {
-			a.beat(a.accusing())
+			a.heartbeat(a.accusing())
 		}
-		if r.is("1: a@0"); r.groupRecords() != 2 {
-			t.Errorf("%d records", r.groupRecords())
+		if fx.wantState("1: a@0"); fx.groupRecords() != 2 {
+			t.Errorf("got %d group and member records, want 2", fx.groupRecords())
 		}
 	})
 }
 
 func TestListAndRemoval(t *testing.T) {
-	with(t, 1, func(t *testing.T, r *rig) {
+	withTopic(t, 1, func(t *testing.T, fx *fixture) {
 		names := []string{"a", "a-b", "a.b", "a0", "b"}
 		for _, name := range names {
-			req := joinOf("m")
+			req := joinRequest("m")
 			req.Group = name
-			if a, err := r.Readers.Join(r.ctx, req); err != nil || len(a.Segments) != 1 {
-				t.Fatal(a, err)
+			if a, err := fx.Readers.Join(fx.ctx, req); err != nil || len(a.Segments) != 1 {
+				t.Fatalf("Join = %+v, %v; want one segment", a, err)
 			}
 		}
-		r.must(r.sdk.DeleteReaderGroup(r.ctx, orders, "a"))
+		fx.Must(fx.sdk.DeleteReaderGroup(fx.ctx, orders, "a"))
 		var got []string
 		for cursor, more := "", true; more; more = cursor != "" {
-			page, next, err := r.Readers.List(r.ctx, orders, cursor, 3)
-			r.must(err)
+			page, next, err := fx.Readers.List(fx.ctx, orders, cursor, 3)
+			fx.Must(err)
 			for _, g := range page {
 				got = append(got, g.Name)
 			}
 			cursor = next
 		}
-		if !slices.Equal(got, names[1:]) || r.groupRecords() != 8 {
-			t.Errorf("groups %q with %d records", got, r.groupRecords())
+		if !slices.Equal(got, names[1:]) || fx.groupRecords() != 8 {
+			t.Errorf("got groups %q with %d records, want %q with 8", got, fx.groupRecords(), names[1:])
 		}
-		r.must(r.Topics.Delete(r.ctx, orders))
-		r.compact(4)
-		if r.groupRecords() != 0 {
-			t.Errorf("%d records have outlived their topic", r.groupRecords())
+		fx.Must(fx.Topics.Delete(fx.ctx, orders))
+		fx.compactHours(4)
+		if fx.groupRecords() != 0 {
+			t.Errorf("%d records have outlived their topic", fx.groupRecords())
 		}
 	})
 }
 
-func (r *rig) compact(hours int) {
+func (fx *fixture) compactHours(hours int) {
 	for range hours {
-		pass(time.Hour)
-		r.must(errOf(r.Compact.Run(r.ctx)))
+		advance(time.Hour)
+		fx.Must(fx.Compact.Run(fx.ctx))
 	}
 }
 
-func TestInvalidCalls(t *testing.T) {
-	with(t, 1, func(_ *testing.T, r *rig) {
-		f, err := r.Readers.Follow(r.ctx, readers.FollowRequest{Topic: orders})
-		r.must(err)
+func TestInvalidRequestsAreRejected(t *testing.T) {
+	withTopic(t, 1, func(_ *testing.T, fx *fixture) {
+		f, err := fx.Readers.Follow(fx.ctx, readers.FollowRequest{Topic: orders})
+		fx.Must(err)
 		for _, cursor := range []string{"x", ".", f.Cursor[1:], f.Cursor[:len(f.Cursor)-4], f.Cursor + "!"} {
-			r.refused(errOf(r.Readers.Follow(r.ctx, readers.FollowRequest{Topic: orders, Cursor: cursor})), queue.CodeInvalidArgument)
+			teststore.WantCode(fx.T, errOf(fx.Readers.Follow(fx.ctx, readers.FollowRequest{Topic: orders, Cursor: cursor})),
+				queue.CodeInvalidArgument)
 		}
 		for _, err := range []error{
-			errOf(r.Readers.Join(r.ctx, joinOf("a/b"))),
-			errOf(r.Readers.Join(r.ctx, readers.JoinRequest{Topic: orders, Group: index, Member: "a"})),
-			errOf(r.Readers.Poll(r.ctx, readers.Topic{Name: orders}, nil, 0)),
-			errOf(r.Readers.Poll(r.ctx, readers.Topic{Name: orders, ID: f.Topic}, nil, time.Hour)),
-			errOf(client.NewReader(r.sdk, orders, client.ReaderOptions{Group: "a b"})),
-			errOf(client.NewReader(r.sdk, orders, client.ReaderOptions{Parallelism: -1})),
+			errOf(fx.Readers.Join(fx.ctx, joinRequest("a/b"))),
+			errOf(fx.Readers.Join(fx.ctx, readers.JoinRequest{Topic: orders, Group: groupName, Member: "a"})),
+			errOf(fx.Readers.Poll(fx.ctx, readers.Topic{Name: orders}, nil, 0)),
+			errOf(fx.Readers.Poll(fx.ctx, readers.Topic{Name: orders, ID: f.Topic}, nil, time.Hour)),
+			errOf(client.NewReader(fx.sdk, orders, client.ReaderOptions{Group: "a b"})),
+			errOf(client.NewReader(fx.sdk, orders, client.ReaderOptions{Parallelism: -1})),
 		} {
-			r.refused(err, queue.CodeInvalidArgument)
+			teststore.WantCode(fx.T, err, queue.CodeInvalidArgument)
 		}
 	})
 }
 
-// TestLongHistory: a group goes through archived segments in order, with a small record. SPILLWAY_READER_HISTORY is
-// their number.
-func TestLongHistory(t *testing.T) {
+// A group reads through archived segments in order, while its record stays small. SPILLWAY_READER_HISTORY sets the
+// number of segments.
+func TestGroupReadsThroughLongHistory(t *testing.T) {
 	const wide = 125
 	segments, _ := strconv.ParseUint(os.Getenv("SPILLWAY_READER_HISTORY"), 10, 32)
 	epochs := queue.Epoch(max(segments, 10_000) / wide)
-	with(t, wide, func(t *testing.T, r *rig) {
-		m := r.topic()
-		put := func(rec meta.Record) { r.must(errOf(r.store.Apply(r.ctx, meta.Put{Record: rec, Version: 1}))) }
+	withTopic(t, wide, func(t *testing.T, fx *fixture) {
+		m := fx.Topic(orders)
+		put := func(rec meta.Record) { fx.Must(fx.Records.Apply(fx.ctx, meta.Put{Record: rec, Version: 1})) }
 		id := func(epoch queue.Epoch, i int) queue.SegmentID {
 			return queue.SegmentID(fmt.Sprintf("%08d%08d", epoch, i))
 		}
@@ -238,24 +241,24 @@ func TestLongHistory(t *testing.T) {
 		topic.Epoch = epochs + 1
 		put(&topic)
 
-		a := r.join("a")
-		if !r.status().Partial {
+		a := fx.join("a")
+		if !fx.groupStatus().Partial {
 			t.Error("the status claims to have all segments")
 		}
 		for epoch := queue.Epoch(1); epoch <= epochs; epoch++ {
 			var last []record.SegmentLease
 			for i := range wide {
 				if last = append(last, a.at(i, 0)); len(a.Segments) != wide || last[i].Segment != id(epoch, i) {
-					t.Fatalf("in epoch %d: %v", epoch, a.Segments)
+					t.Fatalf("got segments %[2]v, want all of epoch %[1]d in order", epoch, a.Segments)
 				}
 			}
-			a.beat(a.releasing(last...))
-			if item, err := r.store.Get(r.ctx, record.ReaderGroupKey(m.ID(), index)); err != nil || item.Size > 10<<10 {
-				t.Fatalf("a record of %d bytes, %v", item.Size, err)
+			a.heartbeat(a.releasing(last...))
+			if item, err := fx.Records.Get(fx.ctx, record.ReaderGroupKey(m.ID(), groupName)); err != nil || item.Size > 10<<10 {
+				t.Fatalf("got a group record of %d bytes, %v; want at most 10 KiB", item.Size, err)
 			}
 		}
-		if got := r.cost(r.beating(a.report())); got != readGroup+putMember || r.state() != "1:"+strings.Repeat(" a@0", wide) {
-			t.Errorf("at the end a heartbeat costs %q, and the group is %q", got, r.state())
+		if got := fx.storeCalls(fx.heartbeatOp(a.report())); got != readGroup+putMember || fx.state() != "1:"+strings.Repeat(" a@0", wide) {
+			t.Errorf("at the end a heartbeat costs %q, and the group is %q", got, fx.state())
 		}
 	})
 }

@@ -21,125 +21,127 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
 // These tests run the SDK's Reader against the whole API.
 
-// aloneAndInGroup runs a test for both kinds of readers.
-func aloneAndInGroup(t *testing.T, segments int, test func(*testing.T, *rig, client.ReaderOptions)) {
+// aloneAndInGroup runs test twice: with a standalone reader and with a member of a group.
+func aloneAndInGroup(t *testing.T, segments int, test func(*testing.T, *fixture, client.ReaderOptions)) {
 	t.Helper()
-	for _, group := range []string{"", index} {
+	for _, group := range []string{"", groupName} {
 		t.Run(cmp.Or(group, "alone"), func(t *testing.T) {
-			with(t, segments, func(t *testing.T, r *rig) { test(t, r, client.ReaderOptions{Group: group}) })
+			withTopic(t, segments, func(t *testing.T, fx *fixture) { test(t, fx, client.ReaderOptions{Group: group}) })
 		})
 	}
 }
 
-// TestMembersShareEvenly: as they come and go, also more of them than segments, nothing is read twice.
+// Members join and leave, at times more of them than there are segments, and no message is read twice.
 func TestMembersShareEvenly(t *testing.T) {
-	with(t, 7, func(_ *testing.T, r *rig) {
-		var members []*process
+	withTopic(t, 7, func(_ *testing.T, fx *fixture) {
+		var members []*runningReader
 		for len(members) < 9 {
-			members = append(members, r.member())
-			r.send(30)
-			pass(lease)
-			r.even(len(members))
+			members = append(members, fx.member())
+			fx.send(30)
+			advance(lease)
+			fx.wantBalanced(len(members))
 		}
 		for ; len(members) > 1; members = members[1:] {
-			r.must(members[0].stop())
-			r.send(30)
-			pass(lease / 2)
-			r.even(len(members) - 1)
+			fx.Must(members[0].stop())
+			fx.send(30)
+			advance(lease / 2)
+			fx.wantBalanced(len(members) - 1)
 		}
-		r.complete(0)
+		fx.wantAllRead(0)
 	})
 }
 
 func TestDeadMembersAreReplaced(t *testing.T) {
 	for phase := range time.Duration(10) {
-		with(t, 12, func(_ *testing.T, r *rig) {
-			var members []*process
+		withTopic(t, 12, func(_ *testing.T, fx *fixture) {
+			var members []*runningReader
 			for range 4 {
-				members = append(members, r.member())
-				pass(phase * lease / 37)
+				members = append(members, fx.member())
+				advance(phase * lease / 37)
 			}
-			r.send(40)
-			pass(2*lease + phase*lease/40)
+			fx.send(40)
+			advance(2*lease + phase*lease/40)
 			members[0].kill()
 			members[2].kill()
-			r.send(40)
-			pass(lease*3/4 - time.Millisecond)
-			r.even(4)
-			pass(lease * 5 / 4)
-			r.even(2)
-			r.complete(0)
+			fx.send(40)
+			advance(lease*3/4 - time.Millisecond)
+			fx.wantBalanced(4)
+			advance(lease * 5 / 4)
+			fx.wantBalanced(2)
+			fx.wantAllRead(0)
 		})
 	}
 }
 
-// TestRestartAfterKill: one that stops at the end waits for the segments of a dead member, and repeats what came after its checkpoint.
+// A reader with StopAtEnd waits for the segments of a dead member, and rereads the messages after its last checkpoint.
 func TestRestartAfterKill(t *testing.T) {
-	with(t, 1, func(_ *testing.T, r *rig) {
-		r.send(100)
-		p := r.start(orders, client.ReaderOptions{Group: index}, func(ctx context.Context, m *client.Received) error {
+	withTopic(t, 1, func(_ *testing.T, fx *fixture) {
+		fx.send(100)
+		p := fx.start(orders, client.ReaderOptions{Group: groupName}, func(ctx context.Context, m *client.Received) error {
 			time.Sleep(99 * time.Millisecond)
-			return r.note(ctx, m)
+			return fx.record(ctx, m)
 		})
-		pass(2300 * time.Millisecond)
+		advance(2300 * time.Millisecond)
 		p.kill()
-		r.must(r.start(orders, client.ReaderOptions{Group: index, StopAtEnd: true}, r.note).wait())
-		r.complete(4)
-		r.is("0: @100")
+		fx.Must(fx.start(orders, client.ReaderOptions{Group: groupName, StopAtEnd: true}, fx.record).wait())
+		fx.wantAllRead(4)
+		fx.wantState("0: @100")
 	})
 }
 
-// TestCutOffMemberStops: it stops before another gets its segment, leaves what it had fetched, and joins again.
-func TestCutOffMemberStops(t *testing.T) {
-	with(t, 1, func(t *testing.T, r *rig) {
-		r.send(5)
+// A member that cannot reach any server stops before another one gets its segment. It discards the messages that it had
+// fetched, and later rejoins.
+func TestDisconnectedMemberStops(t *testing.T) {
+	withTopic(t, 1, func(t *testing.T, fx *fixture) {
+		fx.send(5)
 		causes := make(chan error, 5)
-		a := r.start(orders, client.ReaderOptions{Group: index}, func(ctx context.Context, _ *client.Received) error {
+		a := fx.start(orders, client.ReaderOptions{Group: groupName}, func(ctx context.Context, _ *client.Received) error {
 			<-ctx.Done()
 			causes <- context.Cause(ctx)
 			return nil
 		})
-		r.member()
+		fx.member()
 		a.cutOff.Store(true)
-		pass(lease - time.Millisecond)
+		advance(lease - time.Millisecond)
 		if len(causes) != 1 || !errors.Is(<-causes, client.ErrLeaseLost) {
-			t.Fatal("it has not stopped in time")
+			t.Fatal("the handler was not canceled with ErrLeaseLost before the lease expired")
 		}
-		pass(lease)
-		r.even(1)
+		advance(lease)
+		fx.wantBalanced(1)
 		a.cutOff.Store(false)
-		pass(lease)
-		r.even(2)
-		if r.complete(0); len(causes) != 0 {
-			t.Error("it has gone on without a lease")
+		advance(lease)
+		fx.wantBalanced(2)
+		if fx.wantAllRead(0); len(causes) != 0 {
+			t.Error("the member handled messages without a lease")
 		}
 	})
 }
 
-// TestSlowHandler: it keeps its lease, also while it hands over or stops.
-func TestSlowHandler(t *testing.T) {
-	with(t, 2, func(_ *testing.T, r *rig) {
-		r.send(20)
-		slow := r.start(orders, client.ReaderOptions{Group: index, Parallelism: 2}, func(ctx context.Context, m *client.Received) error {
+// A member keeps its lease while its handler runs, even during a handover or a stop.
+func TestSlowHandlerKeepsItsLease(t *testing.T) {
+	withTopic(t, 2, func(_ *testing.T, fx *fixture) {
+		fx.send(20)
+		slow := fx.start(orders, client.ReaderOptions{Group: groupName, Parallelism: 2}, func(ctx context.Context, m *client.Received) error {
 			time.Sleep(5 * lease)
-			return r.note(ctx, m)
+			return fx.record(ctx, m)
 		})
-		r.member()
-		pass(6 * lease)
-		r.even(2)
-		r.must(slow.stop())
-		pass(lease)
-		r.complete(0)
+		fx.member()
+		advance(6 * lease)
+		fx.wantBalanced(2)
+		fx.Must(slow.stop())
+		advance(lease)
+		fx.wantAllRead(0)
 	})
 }
 
-func TestFailingHandler(t *testing.T) {
-	with(t, 1, func(t *testing.T, r *rig) {
-		r.send(5)
+func TestFailingHandlerStopsReaderAtLastFlush(t *testing.T) {
+	withTopic(t, 1, func(t *testing.T, fx *fixture) {
+		fx.send(5)
 		broken := errors.New("broken")
 		fail := func(_ context.Context, m *client.Received) error {
 			return map[queue.Offset]error{3: broken}[m.ID.Offset]
@@ -148,396 +150,396 @@ func TestFailingHandler(t *testing.T) {
 			flush func() error
 			want  string
 		}{{func() error { return broken }, "0: @0"}, {nil, "0: @3"}, {func() error { return nil }, "0: @3"}} {
-			if err := r.start(orders, client.ReaderOptions{Group: index, Flush: c.flush}, fail).wait(); !errors.Is(err, broken) {
+			if err := fx.start(orders, client.ReaderOptions{Group: groupName, Flush: c.flush}, fail).wait(); !errors.Is(err, broken) {
 				t.Fatal(err)
 			}
-			r.is(c.want)
+			fx.wantState(c.want)
 		}
 	})
 }
 
-// TestOutage: when the servers are back, the first member that finds them does not remove the others.
-func TestOutage(t *testing.T) {
-	with(t, 4, func(t *testing.T, r *rig) {
-		r.member()
-		pass(time.Second)
-		later := r.member()
-		pass(lease)
-		before := r.state()
+// After an outage, the first member that reaches a server must not evict the others.
+func TestMembersSurviveOutage(t *testing.T) {
+	withTopic(t, 4, func(t *testing.T, fx *fixture) {
+		fx.member()
+		advance(time.Second)
+		later := fx.member()
+		advance(lease)
+		before := fx.state()
 		for i := range time.Duration(8) {
-			r.down.Store(true)
-			pass((3 + i) * lease)
-			r.restart()
+			fx.down.Store(true)
+			advance((3 + i) * lease)
+			fx.restartServers()
 			later.cutOff.Store(true)
-			r.down.Store(false)
-			pass(lease / 3)
+			fx.down.Store(false)
+			advance(lease / 3)
 			later.cutOff.Store(false)
-			pass(lease + i*lease/9)
-			r.is(before)
+			advance(lease + i*lease/9)
+			fx.wantState(before)
 		}
-		r.send(20)
-		pass(lease)
-		r.complete(0)
-		r.down.Store(true)
-		if err := r.start(orders, client.ReaderOptions{OutageTimeout: lease}, r.note).wait(); !errors.Is(err, errNetwork) {
+		fx.send(20)
+		advance(lease)
+		fx.wantAllRead(0)
+		fx.down.Store(true)
+		if err := fx.start(orders, client.ReaderOptions{OutageTimeout: lease}, fx.record).wait(); !errors.Is(err, errNetwork) {
 			t.Error(err)
 		}
 	})
 }
 
 func TestDeletedGroupStaysDeleted(t *testing.T) {
-	with(t, 1, func(_ *testing.T, r *rig) {
-		r.send(5)
-		p := r.member() // whose next call is a checkpoint
-		r.must(r.Readers.Delete(r.ctx, orders, index))
-		r.refused(p.wait(), queue.CodeGroupNotFound)
-		r.is("none")
+	withTopic(t, 1, func(_ *testing.T, fx *fixture) {
+		fx.send(5)
+		p := fx.member() // its next request is a checkpoint
+		fx.Must(fx.Readers.Delete(fx.ctx, orders, groupName))
+		teststore.WantCode(fx.T, p.wait(), queue.CodeGroupNotFound)
+		fx.wantState("none")
 	})
 }
 
-// history sends messages between splits and merges, and archives the segments.
-func (r *rig) history() {
+// addHistory sends messages between splits and merges, and archives the sealed segments.
+func (fx *fixture) addHistory() {
 	for range 3 {
-		r.split(0)
-		r.send(10)
-		r.merge(0)
-		r.send(10)
+		fx.split(0)
+		fx.send(10)
+		fx.merge(0)
+		fx.send(10)
 	}
-	r.must(r.Topics.Archive(r.ctx, r.topic()))
-	pass(time.Second)
+	fx.Must(fx.Topics.Archive(fx.ctx, fx.Topic(orders)))
+	advance(time.Second)
 }
 
-func TestStart(t *testing.T) {
+func TestStartPositions(t *testing.T) {
 	for _, kind := range []string{client.Earliest, client.Latest, "time", "cut"} {
 		t.Run(kind, func(t *testing.T) {
-			aloneAndInGroup(t, 1, func(t *testing.T, r *rig, o client.ReaderOptions) {
-				r.history()
-				r.read = maps.Clone(r.sent)
-				now, segment := queue.MillisOf(time.Now()), r.topic().Open[0].ID
-				r.send(10)
-				r.history()
+			aloneAndInGroup(t, 1, func(t *testing.T, fx *fixture, o client.ReaderOptions) {
+				fx.addHistory()
+				fx.read = maps.Clone(fx.sent)
+				now, segment := queue.MillisOf(time.Now()), fx.Topic(orders).Open[0].ID
+				fx.send(10)
+				fx.addHistory()
 				switch kind {
 				case client.Earliest:
-					clear(r.read)
+					clear(fx.read)
 				case client.Latest:
-					o.Start.Word, r.read = kind, maps.Clone(r.sent)
+					o.Start.Word, fx.read = kind, maps.Clone(fx.sent)
 				case "time":
 					o.Start.Time = wire.Time(now)
 				default:
 					o.Start.Cut = map[queue.SegmentID]queue.Offset{segment: 10}
 				}
-				r.start(orders, o, r.note)
-				r.history()
-				pass(lease)
-				if r.complete(0); o.Group == "" && r.groupRecords() > 0 {
-					t.Error("it has left something behind")
+				fx.start(orders, o, fx.record)
+				fx.addHistory()
+				advance(lease)
+				if fx.wantAllRead(0); o.Group == "" && fx.groupRecords() > 0 {
+					t.Error("a standalone reader has stored group records")
 				}
 			})
 		})
 	}
 }
 
-// TestStartBeyondWindow: what a cut skips stays skipped, though hundreds of segments with other slots come before it.
-func TestStartBeyondWindow(t *testing.T) {
-	with(t, 2, func(_ *testing.T, r *rig) {
-		r.send(10)
+// Segments before a start cut stay skipped, even if hundreds of segments of other slots are listed before them.
+func TestStartCutBeyondFirstSegmentWindow(t *testing.T) {
+	withTopic(t, 2, func(_ *testing.T, fx *fixture) {
+		fx.send(10)
 		for range 150 {
-			r.split(1)
-			r.merge(1)
-			r.must(r.Topics.Archive(r.ctx, r.topic()))
+			fx.split(1)
+			fx.merge(1)
+			fx.Must(fx.Topics.Archive(fx.ctx, fx.Topic(orders)))
 		}
-		r.history()
-		cut := r.topic().Open[0]
+		fx.addHistory()
+		cut := fx.Topic(orders).Open[0]
 		skipped := 0
 		o := client.ReaderOptions{Start: client.Position{Cut: map[queue.SegmentID]queue.Offset{cut.ID: 0}}, StopAtEnd: true}
-		r.must(r.start(orders, o, func(_ context.Context, m *client.Received) error {
-			if seg, err := r.topic().Find(r.ctx, m.ID.Segment); err != nil || seg.Sealed != 0 && seg.Range.Lo < cut.Range.Hi {
+		fx.Must(fx.start(orders, o, func(_ context.Context, m *client.Received) error {
+			if seg, err := fx.Topic(orders).Find(fx.ctx, m.ID.Segment); err != nil || seg.Sealed != 0 && seg.Range.Lo < cut.Range.Hi {
 				skipped++
 			}
 			return nil
 		}).wait())
 		if skipped > 0 {
-			r.t.Errorf("%d messages before the cut were read", skipped)
+			fx.T.Errorf("%d messages before the cut were read", skipped)
 		}
 	})
 }
 
-// TestRetentionPassesReader: it goes on at the new start, though its segment and several after it are gone.
-func TestRetentionPassesReader(t *testing.T) {
-	aloneAndInGroup(t, 1, func(t *testing.T, r *rig, o client.ReaderOptions) {
-		r.must(errOf(r.Topics.Update(r.ctx, orders, wire.TopicPatch{Retention: &wire.Retention{Age: new(time.Hour.Seconds())}})))
-		r.send(10)
+// The reader continues at the topic's new start, although its segment and several successors have been removed.
+func TestReaderContinuesAfterRetentionOvertakesIt(t *testing.T) {
+	aloneAndInGroup(t, 1, func(t *testing.T, fx *fixture, o client.ReaderOptions) {
+		fx.Must(fx.Topics.Update(fx.ctx, orders, wire.TopicPatch{Retention: &wire.Retention{Age: new(time.Hour.Seconds())}}))
+		fx.send(10)
 		o.Lease, o.CheckpointInterval = time.Hour, time.Hour
-		first := r.topic().Open[0].ID
-		held, goOn := context.WithCancel(r.ctx)
-		defer goOn()
-		r.start(orders, o, func(ctx context.Context, m *client.Received) error {
+		first := fx.Topic(orders).Open[0].ID
+		held, resume := context.WithCancel(fx.ctx)
+		defer resume()
+		fx.start(orders, o, func(ctx context.Context, m *client.Received) error {
 			if <-held.Done(); m.ID.Segment == first {
 				return nil
 			}
-			return r.note(ctx, m)
+			return fx.record(ctx, m)
 		})
-		r.history()
-		r.compact(9 * 24)
-		if seg, err := r.topic().Find(r.ctx, first); seg != nil || err != nil {
+		fx.addHistory()
+		fx.compactHours(9 * 24)
+		if seg, err := fx.Topic(orders).Find(fx.ctx, first); seg != nil || err != nil {
 			t.Fatalf("the segment is still there: %v", err)
 		}
-		r.mu.Lock()
-		r.read = maps.Clone(r.sent)
-		r.mu.Unlock()
-		r.send(10)
-		goOn()
-		pass(lease)
-		r.complete(0)
+		fx.mu.Lock()
+		fx.read = maps.Clone(fx.sent)
+		fx.mu.Unlock()
+		fx.send(10)
+		resume()
+		advance(lease)
+		fx.wantAllRead(0)
 	})
 }
 
 func TestDamagedMessages(t *testing.T) {
-	aloneAndInGroup(t, 1, func(t *testing.T, r *rig, o client.ReaderOptions) {
+	aloneAndInGroup(t, 1, func(t *testing.T, fx *fixture, o client.ReaderOptions) {
 		body := make([]byte, 20<<10)
-		r.must(errOf(r.random.Read(body)))
-		r.produce(orders, client.Message{Body: body}, client.Message{})
-		heads, err := r.Topics.Heads(r.ctx, r.topic(), r.topic().Open)
-		r.must(err)
-		r.must(r.objects.Delete(r.ctx, heads[0].Tail[0].Object))
-		r.send(5)
-		r.refused(r.start(orders, o, r.note).wait(), queue.CodeCorrupt)
+		fx.Must(fx.random.Read(body))
+		fx.produce(orders, client.Message{Body: body}, client.Message{})
+		heads, err := fx.Topics.Heads(fx.ctx, fx.Topic(orders), fx.Topic(orders).Open)
+		fx.Must(err)
+		fx.Must(fx.Objects.Delete(fx.ctx, heads[0].Tail[0].Object))
+		fx.send(5)
+		teststore.WantCode(fx.T, fx.start(orders, o, fx.record).wait(), queue.CodeCorrupt)
 		skipped := 0
 		o.SkipDamaged, o.StopAtEnd, o.OnError = true, true, func(error) { skipped++ }
-		r.must(r.start(orders, o, r.note).wait())
-		if r.complete(0); skipped != 2 {
-			t.Errorf("%d were skipped", skipped)
+		fx.Must(fx.start(orders, o, fx.record).wait())
+		if fx.wantAllRead(0); skipped != 2 {
+			t.Errorf("got %d skipped messages, want 2", skipped)
 		}
 	})
 }
 
-// TestLinkIsRepointed: a reader goes on in the other topic, and misses nothing that was sent there before it has noticed.
-func TestLinkIsRepointed(t *testing.T) {
-	aloneAndInGroup(t, 1, func(_ *testing.T, r *rig, o client.ReaderOptions) {
-		r.must(errOf(r.sdk.CreateTopic(r.ctx, "blue", client.TopicConfig{})))
-		r.point("blue")
+// The reader continues in the new topic, and misses nothing that was sent there before it noticed the change.
+func TestReaderFollowsRepointedLink(t *testing.T) {
+	aloneAndInGroup(t, 1, func(_ *testing.T, fx *fixture, o client.ReaderOptions) {
+		fx.Must(fx.sdk.CreateTopic(fx.ctx, "blue", client.TopicConfig{}))
+		fx.pointLink("blue")
 		o.Start.Word = client.Latest
-		r.start("live", o, r.note)
-		r.produce("blue", client.Message{Key: []byte("blue"), Body: []byte("0")})
-		pass(lease)
-		r.point(orders)
-		r.send(5)
-		pass(lease)
-		r.sent["blue"] = 1
-		r.complete(0)
-		at := client.RecordsOptions{Segment: r.topic().Open[0].ID, TopicID: r.ids.Topic()}
-		r.refused(errOf(r.sdk.ReadRecords(r.ctx, "live", at)), queue.CodeTopicReplaced)
+		fx.start("live", o, fx.record)
+		fx.produce("blue", client.Message{Key: []byte("blue"), Body: []byte("0")})
+		advance(lease)
+		fx.pointLink(orders)
+		fx.send(5)
+		advance(lease)
+		fx.sent["blue"] = 1
+		fx.wantAllRead(0)
+		at := client.RecordsOptions{Segment: fx.Topic(orders).Open[0].ID, TopicID: fx.IDs.Topic()}
+		teststore.WantCode(fx.T, errOf(fx.sdk.ReadRecords(fx.ctx, "live", at)), queue.CodeTopicReplaced)
 	})
 }
 
-// TestLinkGoesToFork: the fork has the segment that the reader is in, but ends there below its offset.
-func TestLinkGoesToFork(t *testing.T) {
-	aloneAndInGroup(t, 1, func(t *testing.T, r *rig, o client.ReaderOptions) {
-		r.history()
-		_, _, err := r.Topics.Fork(r.ctx, orders, "fork", topics.Start{Kind: topics.StartLatest})
-		r.must(err)
-		r.produce("fork", client.Message{Key: []byte("fork"), Body: []byte("0")})
-		r.produce(orders, make([]client.Message, 1000)...)
-		r.point(orders)
+// The fork shares the reader's current segment, but its copy ends before the reader's offset.
+func TestReaderFollowsLinkToFork(t *testing.T) {
+	aloneAndInGroup(t, 1, func(t *testing.T, fx *fixture, o client.ReaderOptions) {
+		fx.addHistory()
+		_, _, err := fx.Topics.Fork(fx.ctx, orders, "fork", topics.Start{Kind: topics.StartLatest})
+		fx.Must(err)
+		fx.produce("fork", client.Message{Key: []byte("fork"), Body: []byte("0")})
+		fx.produce(orders, make([]client.Message, 1000)...)
+		fx.pointLink(orders)
 		o.MaxMessages, o.StopAtEnd, o.Lease, o.CheckpointInterval = 1, true, time.Hour, time.Hour
-		p := r.start("live", o, func(ctx context.Context, m *client.Received) error {
+		p := fx.start("live", o, func(ctx context.Context, m *client.Received) error {
 			if len(m.Key) == 0 {
 				time.Sleep(time.Second)
 				return nil
 			}
-			return r.note(ctx, m)
+			return fx.record(ctx, m)
 		})
-		pass(lease)
-		r.complete(0)
-		r.mu.Lock()
-		clear(r.read)
-		r.sent["fork"] = 1
-		r.mu.Unlock()
-		r.point("fork")
-		r.must(p.wait())
-		r.complete(0)
-		if g, err := r.sdk.GetReaderGroup(r.ctx, orders, index); o.Group != "" && (err != nil || g.Lag < 900) {
-			t.Errorf("the parent's group: %+v, %v", g, err)
+		advance(lease)
+		fx.wantAllRead(0)
+		fx.mu.Lock()
+		clear(fx.read)
+		fx.sent["fork"] = 1
+		fx.mu.Unlock()
+		fx.pointLink("fork")
+		fx.Must(p.wait())
+		fx.wantAllRead(0)
+		if g, err := fx.sdk.GetReaderGroup(fx.ctx, orders, groupName); o.Group != "" && (err != nil || g.Lag < 900) {
+			t.Errorf("got the parent's group %+v, %v; want a lag of at least 900", g, err)
 		}
 	})
 }
 
-func TestTruncationPassesCheckpoint(t *testing.T) {
-	with(t, 1, func(t *testing.T, r *rig) {
-		for _, more := range []func(){func() { r.send(10) }, r.history, func() { r.send(10) }} {
+func TestReaderContinuesAfterTruncationPastCheckpoint(t *testing.T) {
+	withTopic(t, 1, func(t *testing.T, fx *fixture) {
+		for _, more := range []func(){func() { fx.send(10) }, fx.addHistory, func() { fx.send(10) }} {
 			more()
-			r.must(errOf(r.Topics.Truncate(r.ctx, orders, topics.Start{Kind: topics.StartLatest})))
-			r.read = maps.Clone(r.sent)
-			r.send(10)
-			if g, err := r.sdk.GetReaderGroup(r.ctx, orders, index); err == nil && g.Lag != 10 {
-				t.Errorf("a lag of %d", g.Lag)
+			fx.Must(fx.Topics.Truncate(fx.ctx, orders, topics.Start{Kind: topics.StartLatest}))
+			fx.read = maps.Clone(fx.sent)
+			fx.send(10)
+			if g, err := fx.sdk.GetReaderGroup(fx.ctx, orders, groupName); err == nil && g.Lag != 10 {
+				t.Errorf("got a lag of %d, want 10", g.Lag)
 			}
-			r.must(r.start(orders, client.ReaderOptions{Group: index, StopAtEnd: true}, r.note).wait())
-			r.complete(0)
+			fx.Must(fx.start(orders, client.ReaderOptions{Group: groupName, StopAtEnd: true}, fx.record).wait())
+			fx.wantAllRead(0)
 		}
 	})
 }
 
-func (r *rig) point(topic string) {
-	_, _, err := r.Topics.Link(r.ctx, "live", topic)
-	r.must(err)
+func (fx *fixture) pointLink(topic string) {
+	fx.Must(fx.Topics.Link(fx.ctx, "live", topic))
 }
 
-// TestSealedTopicEnds: all readers end once all is read, also those without a segment and those that come later.
+// All readers end once everything is read, including those without a segment and those that start later.
 func TestSealedTopicEnds(t *testing.T) {
-	aloneAndInGroup(t, 1, func(t *testing.T, r *rig, o client.ReaderOptions) {
-		all := []*process{r.start(orders, o, r.note)}
+	aloneAndInGroup(t, 1, func(t *testing.T, fx *fixture, o client.ReaderOptions) {
+		all := []*runningReader{fx.start(orders, o, fx.record)}
 		if o.Group != "" {
-			all = append(all, r.member(), r.member())
+			all = append(all, fx.member(), fx.member())
 		}
-		r.history()
-		r.split(0)
-		r.send(10)
-		pass(time.Second)
-		r.must(errOf(r.Delay.Seal(r.ctx, orders, false)))
+		fx.addHistory()
+		fx.split(0)
+		fx.send(10)
+		advance(time.Second)
+		fx.Must(fx.Delay.Seal(fx.ctx, orders, false))
 		for i, start := range []client.Position{{Word: client.Latest}, {Time: wire.Time(queue.MillisOf(time.Now()))}} {
 			if o.Start, o.StopAtEnd = start, true; o.Group != "" {
 				o.Group = fmt.Sprint("late", i)
 			}
-			all = append(all, r.start(orders, o, r.note))
+			all = append(all, fx.start(orders, o, fx.record))
 		}
 		for i, p := range all {
 			if err := p.wait(); !errors.Is(err, client.ErrEndOfTopic) {
-				t.Errorf("reader %d: %v", i, err)
+				t.Errorf("reader %d: got error %v, want ErrEndOfTopic", i, err)
 			}
 		}
-		if r.complete(0); o.Group != "" {
-			r.is("0:")
+		if fx.wantAllRead(0); o.Group != "" {
+			fx.wantState("0:")
 		}
 	})
 }
 
-// TestSealedWithUnevenHistory: a segment of the first epoch has lasted to the end, while later ones were archived.
+// A segment of the first epoch stays open until the seal, while later segments were archived.
 func TestSealedWithUnevenHistory(t *testing.T) {
-	aloneAndInGroup(t, 2, func(t *testing.T, r *rig, o client.ReaderOptions) {
-		r.history()
-		r.must(errOf(r.Delay.Seal(r.ctx, orders, false)))
+	aloneAndInGroup(t, 2, func(t *testing.T, fx *fixture, o client.ReaderOptions) {
+		fx.addHistory()
+		fx.Must(fx.Delay.Seal(fx.ctx, orders, false))
 		o.Start.Word = client.Latest
-		if err := r.start(orders, o, r.note).wait(); !errors.Is(err, client.ErrEndOfTopic) || len(r.read) > 0 {
-			t.Errorf("%v after %v", err, r.read)
+		if err := fx.start(orders, o, fx.record).wait(); !errors.Is(err, client.ErrEndOfTopic) || len(fx.read) > 0 {
+			t.Errorf("got error %v after reading %v, want ErrEndOfTopic and no messages", err, fx.read)
 		}
 	})
 }
 
 func TestRenamedTopicKeepsGroups(t *testing.T) {
-	with(t, 2, func(_ *testing.T, r *rig) {
-		r.send(10)
-		r.member()
-		r.must(errOf(r.Topics.Rename(r.ctx, orders, "renamed", true)))
-		r.start("renamed", client.ReaderOptions{Group: index}, r.note)
-		r.send(10)
-		pass(lease)
-		r.even(2)
-		r.complete(0)
+	withTopic(t, 2, func(_ *testing.T, fx *fixture) {
+		fx.send(10)
+		fx.member()
+		fx.Must(fx.Topics.Rename(fx.ctx, orders, "renamed", true))
+		fx.start("renamed", client.ReaderOptions{Group: groupName}, fx.record)
+		fx.send(10)
+		advance(lease)
+		fx.wantBalanced(2)
+		fx.wantAllRead(0)
 	})
 }
 
-// TestMostSegments: idle members make a few calls, not one for each segment.
-func TestMostSegments(t *testing.T) {
-	with(t, queue.MaxSegments, func(t *testing.T, r *rig) {
-		r.send(200)
+// With the maximum number of segments, idle members make a few requests, not one per segment.
+func TestIdleMembersAreCheapWithMaxSegments(t *testing.T) {
+	withTopic(t, queue.MaxSegments, func(t *testing.T, fx *fixture) {
+		fx.send(200)
 		for range 3 {
-			r.member()
+			fx.member()
 		}
-		pass(lease * 3 / 4)
-		r.even(3)
-		r.complete(0)
-		before := r.calls.Load()
-		pass(lease / 4)
-		item, err := r.store.Get(r.ctx, record.ReaderGroupKey(r.topic().ID(), index))
-		if n := r.calls.Load() - before; n > 6 || item.Size > 120<<10 || err != nil {
-			t.Errorf("%d calls, a record of %d bytes, %v", n, item.Size, err)
+		advance(lease * 3 / 4)
+		fx.wantBalanced(3)
+		fx.wantAllRead(0)
+		before := fx.calls.Load()
+		advance(lease / 4)
+		item, err := fx.Records.Get(fx.ctx, record.ReaderGroupKey(fx.Topic(orders).ID(), groupName))
+		if n := fx.calls.Load() - before; n > 6 || item.Size > 120<<10 || err != nil {
+			t.Errorf("got %d requests and a group record of %d bytes, %v; want at most 6 and 120 KiB", n, item.Size, err)
 		}
 	})
 }
 
-// TestRandom has members come and go while segments change. With odd seeds they also die, and calls fail; with even ones nothing
-// may be read twice. SPILLWAY_READER_SEEDS is the number of runs.
-func TestRandom(t *testing.T) {
+// Members join and leave while segments split and merge. With odd seeds members also die and requests fail; with even
+// seeds no message may be read twice. SPILLWAY_READER_SEEDS sets the number of runs.
+func TestRandomMembershipChanges(t *testing.T) {
 	seeds, _ := strconv.ParseUint(os.Getenv("SPILLWAY_READER_SEEDS"), 10, 32)
 	for seed := range cmp.Or(seeds, 4) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			with(t, 2, func(_ *testing.T, r *rig) {
-				w := &world{rig: r, dice: rand.New(rand.NewPCG(seed, 0)), rough: seed%2 == 1}
+			withTopic(t, 2, func(_ *testing.T, fx *fixture) {
+				w := &randomRun{fixture: fx, rng: rand.New(rand.NewPCG(seed, 0)), faulty: seed%2 == 1}
 				for range 120 {
 					w.step()
-					pass(time.Duration(w.dice.IntN(1500)) * time.Millisecond)
+					advance(time.Duration(w.rng.IntN(1500)) * time.Millisecond)
 				}
 				w.add()
 				for _, p := range w.members {
 					p.cutOff.Store(false)
 					p.lossy.Store(false)
 				}
-				pass(12 * lease)
-				r.even(len(w.members))
-				r.complete(map[bool]int{true: math.MaxInt}[w.rough])
-				if g, err := r.sdk.GetReaderGroup(r.ctx, orders, index); err != nil || g.Lag != 0 || len(g.Segments) != len(r.topic().Open) {
-					r.t.Errorf("%+v, %v", g, err)
+				advance(12 * lease)
+				fx.wantBalanced(len(w.members))
+				fx.wantAllRead(map[bool]int{true: math.MaxInt}[w.faulty])
+				if g, err := fx.sdk.GetReaderGroup(fx.ctx, orders, groupName); err != nil || g.Lag != 0 ||
+					len(g.Segments) != len(fx.Topic(orders).Open) {
+					fx.T.Errorf("got group %+v, %v; want no lag, and only the open segments", g, err)
 				}
 			})
 		})
 	}
 }
 
-type world struct {
-	*rig
-	dice    *rand.Rand
-	rough   bool
-	members []*process
-	// busy has the keys that a handler is at.
+type randomRun struct {
+	*fixture
+	rng     *rand.Rand
+	faulty  bool
+	members []*runningReader
+	// busy has the keys for which a handler is running.
 	busy sync.Map
 }
 
-func (w *world) add() {
+func (w *randomRun) add() {
 	o := client.ReaderOptions{
-		Group: index, Parallelism: 1 + w.dice.IntN(3), MaxMessages: 1 + w.dice.IntN(20), Lease: lease / time.Duration(1+w.dice.IntN(3)),
+		Group: groupName, Parallelism: 1 + w.rng.IntN(3), MaxMessages: 1 + w.rng.IntN(20), Lease: lease / time.Duration(1+w.rng.IntN(3)),
 	}
 	w.members = append(w.members, w.start(orders, o, func(ctx context.Context, m *client.Received) error {
 		if _, twice := w.busy.LoadOrStore(string(m.Key), true); twice {
-			w.t.Errorf("two handlers are at key %s", m.Key)
+			w.T.Errorf("two handlers run at once for key %s", m.Key)
 		}
 		defer w.busy.Delete(string(m.Key))
 		time.Sleep(70 * time.Millisecond)
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		return w.note(ctx, m)
+		return w.record(ctx, m)
 	}))
 }
 
-func (w *world) step() {
+func (w *randomRun) step() {
 	if len(w.members) == 0 {
 		w.add()
 	}
 	flip := func(b *atomic.Bool) { b.Store(!b.Load()) }
-	open, who := w.topic().Open, w.dice.IntN(len(w.members))
-	switch n, i, p := w.dice.IntN(16), w.dice.IntN(len(open)), w.members[who]; {
+	open, who := w.Topic(orders).Open, w.rng.IntN(len(w.members))
+	switch n, i, p := w.rng.IntN(16), w.rng.IntN(len(open)), w.members[who]; {
 	case n < 2 && open[i].Range.Len() > 1:
 		w.split(i)
 	case n < 4 && i > 0 && len(open) > 2:
 		w.merge(i - 1)
 	case n == 4:
-		w.must(w.Topics.Archive(w.ctx, w.topic()))
+		w.Must(w.Topics.Archive(w.ctx, w.Topic(orders)))
 	case n == 5:
-		w.restart()
+		w.restartServers()
 	case n == 6, n == 7:
 		w.add()
 	case n == 8:
-		if w.members = slices.Delete(w.members, who, who+1); w.rough {
+		if w.members = slices.Delete(w.members, who, who+1); w.faulty {
 			p.kill()
 		} else {
-			w.must(p.stop())
+			w.Must(p.stop())
 		}
-	case n == 9 && w.rough:
+	case n == 9 && w.faulty:
 		flip(&p.cutOff)
-	case n == 10 && w.rough:
+	case n == 10 && w.faulty:
 		flip(&p.lossy)
 	default:
-		w.send(1 + w.dice.IntN(30))
+		w.send(1 + w.rng.IntN(30))
 	}
 }
