@@ -1,10 +1,7 @@
-// Package retention lives through a long time with topics that keep little, and asks what is left in the stores.
+// Package retention simulates long periods on topics with a short retention, and checks how much stays in the stores.
+// It also tests raising the retention of a topic that has messages.
 //
-// Vocabulary: a place is a pair of stores; what it holds are the bytes of its records and objects, without records that have
-// expired, which the store removes by itself.
-//
-// SPILLWAY_YEAR=1 simulates a year with seven days' retention in each place, and prints what they held. Without it the test takes
-// the memory stores, a day and a week.
-//
-// Non-goals: how fast anything is.
+// SPILLWAY_YEAR=1 simulates a year with seven days' retention on the memory and embedded stores, and five days on the
+// DynamoDB driver, and prints the stored bytes. By default the test simulates a few days with one day's retention on
+// the memory stores.
 package retention

@@ -16,48 +16,51 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/local"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
-// TestRaiseOnFolderOfEarlierVersion starts a server on a data folder, as from an old backup, whose payload records all have an expiry
-// in the past. The earlier version has deleted the oldest two. A raise saves the other three at once and names the two.
+// The server starts on a data folder, such as an old backup, whose payload records have all expired. An earlier version
+// has deleted the oldest two. Raising the retention saves the other three at once, and reports the two as lost.
 func TestRaiseOnFolderOfEarlierVersion(t *testing.T) {
 	dir := t.TempDir()
-	p := &place{t: t, now: time.Now().Add(-10 * oneDay)}
-	files, err := fileblob.Open(filepath.Join(dir, "objects"), p.clock, fileblob.Options{})
-	p.must(err)
+	stores := teststore.New(t, teststore.Options{Start: time.Now().Add(-10 * oneDay)})
+	files, err := fileblob.Open(filepath.Join(dir, "objects"), stores.Now, fileblob.Options{})
+	stores.Must(err)
 	records, err := boltmeta.Open(filepath.Join(dir, "meta.db"), boltmeta.Options{SweepEvery: -1})
-	p.must(err)
-	p.System = system.New(system.Deps{Meta: records, Blob: files, Clock: p.clock, PayloadTTL: true})
-	p.request("PUT", eventsPath, sevenDays, nil)
-	p.send(2)
+	stores.Must(err)
+	fx := &fixture{System: testsys.New(stores, system.Deps{Meta: records, Blob: files, PayloadTTL: true})}
+	fx.request("PUT", eventsPath, sevenDays, nil)
+	fx.send(2)
 	for shard := range record.PayloadShards {
 		for payload, err := range meta.Records[*record.Payload](t.Context(), records, meta.Range{PK: record.PayloadPK(shard)}) {
-			p.must(err)
+			fx.Must(err)
 			_, err = records.Apply(t.Context(), meta.Delete{Key: payload.Key(), Kind: meta.KindPayload})
-			p.must(err)
+			fx.Must(err)
 		}
 	}
-	p.now = p.now.Add(oneDay)
-	p.send(3)
-	p.must(records.Close())
-	p.must(files.Close())
+	fx.Advance(oneDay)
+	fx.send(3)
+	fx.Must(records.Close())
+	fx.Must(files.Close())
 
 	server, err := local.Start(t.Context(), local.Options{Dir: dir, Listen: "127.0.0.1:0"})
-	p.must(err)
-	defer func() { p.must(server.Close(context.Background())) }()
+	fx.Must(err)
+	defer func() { fx.Must(server.Close(context.Background())) }()
 	c, err := client.New(server.URL(), client.Options{})
-	p.must(err)
+	fx.Must(err)
 	status, err := c.UpdateTopic(t.Context(), topic, client.TopicPatch{Retention: &client.Retention{Age: new(30 * oneDay.Seconds())}})
-	p.must(err)
+	fx.Must(err)
 	if status.Messages.Stored != 3 || status.Lost == nil || status.Lost.Messages != 2 || status.MovingPayloads {
-		t.Errorf("%d messages are stored; lost %+v, moving %t", status.Messages.Stored, status.Lost, status.MovingPayloads)
+		t.Errorf("got %d stored, lost %+v and moving %t; want 3 stored, 2 lost and not moving", status.Messages.Stored, status.Lost,
+			status.MovingPayloads)
 	}
 	response, err := http.Get(server.URL() + eventsPath + "/messages")
-	p.must(err)
+	fx.Must(err)
 	defer func() { _ = response.Body.Close() }()
 	body, err := io.ReadAll(response.Body)
-	p.must(err)
+	fx.Must(err)
 	if n := bytes.Count(body, []byte(`"message `)); n != 3 {
-		t.Errorf("%d messages can be read: %s", n, body)
+		t.Errorf("got %d readable messages, want 3: %s", n, body)
 	}
 }
