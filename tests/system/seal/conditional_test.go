@@ -17,10 +17,10 @@ import (
 
 type offsets = map[queue.SegmentID]queue.Offset
 
-// ends are the next offsets of the open segments.
-func (r *rig) ends() offsets {
+// nextOffsets returns the next offset of each open segment.
+func (fx *fixture) nextOffsets() offsets {
 	out := make(offsets)
-	for _, h := range must(r.Topics.Heads(r.t.Context(), r.status("t").Map, r.status("t").Open)) {
+	for _, h := range must(fx.Topics.Heads(fx.T.Context(), fx.Status("t").Map, fx.Status("t").Open)) {
 		out[h.Segment] = h.Next
 	}
 	return out
@@ -33,125 +33,126 @@ func expecting(n int, at offsets) produce.Request {
 }
 
 func TestConditionalAppend(t *testing.T) {
-	run(t, func(_ context.Context, r *rig) {
-		segs := r.create("t", 2)
-		p, calls := r.counted("t")
-		for i := range queue.Offset(8) { // without a key they go where they are expected
-			must(r.send(p, produce.Request{Topic: "t", Messages: make([]produce.Message, 1), ExpectedOffset: offsets{segs[1].ID: i}}))
-			calls("1 append")
+	run(t, func(_ context.Context, fx *fixture) {
+		segs := fx.create("t", 2)
+		p, wantCalls := fx.countedProcess("t")
+		for i := range queue.Offset(8) { // messages without a key go to the segment with the expected offset
+			must(fx.send(p, produce.Request{Topic: "t", Messages: make([]produce.Message, 1), ExpectedOffset: offsets{segs[1].ID: i}}))
+			wantCalls("1 append")
 		}
-		must(r.send(p, expecting(8, r.ends())))
-		calls("1 put payload, 1 transact")
+		must(fx.send(p, expecting(8, fx.nextOffsets())))
+		wantCalls("1 put payload, 1 transact")
 		for _, seg := range segs {
-			for _, n := range []int{1, 8} { // one goes to the other segment at times
-				at := r.ends()
+			for _, n := range []int{1, 8} { // a single message may be routed to the other segment
+				at := fx.nextOffsets()
 				at[seg.ID]--
-				r.equal("current", current(r.refused(p, expecting(n, at), queue.CodeOffsetMismatch)).Offsets, r.ends())
+				fx.wantEqual("current", currentState(fx.wantRejected(p, expecting(n, at), queue.CodeOffsetMismatch)).Offsets, fx.nextOffsets())
 			}
 		}
-		_ = r.refused(p, expecting(8, offsets{segs[0].ID: r.ends()[segs[0].ID]}), queue.CodeInvalidArgument)
-		_ = r.refused(p, expecting(1, offsets{r.create("other", 1)[0].ID: 0}), queue.CodeSegmentNotFound)
-		req := expecting(8, r.ends())
+		_ = fx.wantRejected(p, expecting(8, offsets{segs[0].ID: fx.nextOffsets()[segs[0].ID]}), queue.CodeInvalidArgument)
+		_ = fx.wantRejected(p, expecting(1, offsets{fx.create("other", 1)[0].ID: 0}), queue.CodeSegmentNotFound)
+		req := expecting(8, fx.nextOffsets())
 		req.Messages[7].Delay = time.Second
-		_ = r.refused(p, req, queue.CodeInvalidArgument)
+		_ = fx.wantRejected(p, req, queue.CodeInvalidArgument)
 
-		req = expecting(8, r.ends())
-		old := r.cached("t")
-		r.code(r.split(r.System, segs[0]), "")
-		r.equal("current after a split", current(r.refused(p, req, queue.CodeOffsetMismatch)).Offsets, r.ends())
-		must(r.send(old, expecting(8, r.ends())))
-		r.fence("a")
-		_ = r.refused(old, expecting(8, r.ends()), queue.CodeFenced)
-		r.equal("messages", r.status("t").Messages, 24)
+		req = expecting(8, fx.nextOffsets())
+		old := fx.cachedProcess("t")
+		fx.wantCode(fx.split(fx.Process, segs[0]), "")
+		fx.wantEqual("current after a split", currentState(fx.wantRejected(p, req, queue.CodeOffsetMismatch)).Offsets, fx.nextOffsets())
+		must(fx.send(old, expecting(8, fx.nextOffsets())))
+		fx.fence("a")
+		_ = fx.wantRejected(old, expecting(8, fx.nextOffsets()), queue.CodeFenced)
+		fx.wantEqual("messages", fx.Status("t").Messages, 24)
 	})
 }
 
-func TestBatchesAndReferencesTakeConditions(t *testing.T) {
-	run(t, func(ctx context.Context, r *rig) {
-		seg := r.create("t", 1)[0]
-		r.fence("a")
+func TestBatchesAndReferencesHonorConditions(t *testing.T) {
+	run(t, func(ctx context.Context, fx *fixture) {
+		seg := fx.create("t", 1)[0]
+		fx.fence("a")
 		enc := batch.NewEncoder(batch.Options{})
-		r.code(enc.Add(&batch.Record{Body: []byte("x")}), "")
+		fx.wantCode(enc.Add(&batch.Record{Body: []byte("x")}), "")
 		data := must(enc.Finish(nil, [16]byte{1}))
-		upload := blob.PrefixUploads + string(seg.Topic) + "/" + r.ids.ID()
-		must(r.objects.Put(ctx, upload, strings.NewReader("x"), blob.Expected{Size: 1}))
-		for _, try := range []struct {
+		upload := blob.PrefixUploads + string(seg.Topic) + "/" + fx.IDs.ID()
+		must(fx.Objects.Put(ctx, upload, strings.NewReader("x"), blob.Expected{Size: 1}))
+		for _, c := range []struct {
 			token string
 			want  queue.Code
 		}{{"b", queue.CodeFenced}, {"a", ""}, {"a", queue.CodeOffsetMismatch}} {
-			_, err := r.Produce.ProduceBatch(ctx, produce.BatchRequest{Topic: "t", Data: data, Fence: try.token, ExpectedOffset: offsets{seg.ID: 0}})
-			r.code(err, try.want)
-			_, err = r.Produce.References(ctx, produce.ReferencesRequest{
-				Topic: "t", References: []produce.Reference{{Object: upload}}, Fence: try.token, ExpectedOffset: offsets{seg.ID: 1},
+			_, err := fx.Produce.ProduceBatch(ctx, produce.BatchRequest{Topic: "t", Data: data, Fence: c.token, ExpectedOffset: offsets{seg.ID: 0}})
+			fx.wantCode(err, c.want)
+			_, err = fx.Produce.References(ctx, produce.ReferencesRequest{
+				Topic: "t", References: []produce.Reference{{Object: upload}}, Fence: c.token, ExpectedOffset: offsets{seg.ID: 1},
 			})
-			r.code(err, try.want)
+			fx.wantCode(err, c.want)
 		}
 	})
 }
 
-func TestConditionalSurvivesEachFault(t *testing.T) {
-	for name, guard := range guards() {
+func TestConditionalAppendSurvivesEachFault(t *testing.T) {
+	for name, mode := range idempotencyModes() {
 		for _, segments := range []int{1, 2} {
 			t.Run(fmt.Sprint(name, " ", segments), func(t *testing.T) {
-				eachFault(t, func(_ context.Context, r *rig, plan *fault.Plan) {
-					segs := r.create("t", segments)
-					req := expecting(8, r.ends())
-					req.Idempotency = guard
-					first, err := r.send(r.process(plan), req)
+				eachFault(t, func(_ context.Context, fx *fixture, plan *fault.Plan) {
+					segs := fx.create("t", segments)
+					req := expecting(8, fx.nextOffsets())
+					req.Idempotency = mode
+					first, err := fx.send(fx.processWith(plan), req)
 					if plan.Release(); !plan.Crashed() && !queue.Is(err, queue.KindOutcomeUnknown) {
-						r.code(err, "", queue.CodeUnavailable)
-						r.equal("stored", r.status("t").Messages, len(first))
+						fx.wantCode(err, "", queue.CodeUnavailable)
+						fx.wantEqual("stored", fx.Status("t").Messages, len(first))
 					}
 					time.Sleep(queue.CommitTimeout)
-					second, err := r.send(r.System, req)
+					second, err := fx.send(fx.Process, req)
 					if name == "none" {
-						r.code(err, "", queue.CodeOffsetMismatch)
+						fx.wantCode(err, "", queue.CodeOffsetMismatch)
 					} else {
-						r.code(err, "")
-						r.equal("the first answer again", first == nil || slices.Equal(first, second), true)
-						r.code(r.split(r.System, segs[0]), "")
-						r.equal("after a split", r.sent(req), second)
+						fx.wantCode(err, "")
+						fx.wantEqual("the retry returns the first result", first == nil || slices.Equal(first, second), true)
+						fx.wantCode(fx.split(fx.Process, segs[0]), "")
+						fx.wantEqual("after a split", fx.mustSend(req), second)
 					}
-					r.equal("messages", r.status("t").Messages, 8)
+					fx.wantEqual("messages", fx.Status("t").Messages, 8)
 				})
 			})
 		}
 	}
 }
 
-func TestOneOfTwoConditionalCallsWins(t *testing.T) {
-	eachRace(t, func(_ context.Context, r *rig, slow overtaken) {
-		r.create("t", 2)
-		at, won := r.ends(), 0
-		ids, err := r.send(slow(func() { won = len(r.sent(expecting(1, at))) }), expecting(8, at))
-		r.code(err, []queue.Code{"", queue.CodeOffsetMismatch}[won])
-		r.equal("messages", r.status("t").Messages, won+len(ids))
+func TestOneOfTwoConditionalAppendsWins(t *testing.T) {
+	eachRace(t, func(_ context.Context, fx *fixture, slow pausingProcess) {
+		fx.create("t", 2)
+		at, won := fx.nextOffsets(), 0
+		ids, err := fx.send(slow(func() { won = len(fx.mustSend(expecting(1, at))) }), expecting(8, at))
+		fx.wantCode(err, []queue.Code{"", queue.CodeOffsetMismatch}[won])
+		fx.wantEqual("messages", fx.Status("t").Messages, won+len(ids))
 	})
 }
 
-// A lost request may still meet its offset, so the caller must not be told that nothing was appended.
-func TestLostRequestAheadOfTheSegment(t *testing.T) {
-	run(t, func(_ context.Context, r *rig) {
-		seg := r.create("t", 1)[0]
+// A delayed store request may still arrive when the segment has reached the expected offset, so the caller must not be
+// told that nothing was appended.
+func TestLostAppendAtAFutureOffsetHasUnknownOutcome(t *testing.T) {
+	run(t, func(_ context.Context, fx *fixture) {
+		seg := fx.create("t", 1)[0]
 		plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Nth: 1, Fault: fault.Late})
-		_ = r.refused(r.process(plan), expecting(1, offsets{seg.ID: 1}), queue.CodeOutcomeUnknown)
+		_ = fx.wantRejected(fx.processWith(plan), expecting(1, offsets{seg.ID: 1}), queue.CodeOutcomeUnknown)
 	})
 }
 
-func TestConditionalWithProducersThatLeftTheHead(t *testing.T) {
-	run(t, func(_ context.Context, r *rig) {
-		r.create("t", 2)
+func TestConditionalRetryAfterProducerIsEvictedFromHead(t *testing.T) {
+	run(t, func(_ context.Context, fx *fixture) {
+		fx.create("t", 2)
 		var reqs []produce.Request
-		var answers [][]string
+		var results [][]string
 		for i := range queue.RollRefs + 4 {
-			req := expecting(8, r.ends())
+			req := expecting(8, fx.nextOffsets())
 			req.Idempotency = produce.Idempotency{ProducerID: fmt.Sprint("p", i), Sequence: 1}
-			reqs, answers = append(reqs, req), append(answers, r.sent(req))
+			reqs, results = append(reqs, req), append(results, fx.mustSend(req))
 		}
 		for i, req := range reqs {
-			r.equal("retry", r.sent(req), answers[i])
-			req.ExpectedOffset = r.ends()
-			r.equal("retry with new offsets", r.sent(req), answers[i])
+			fx.wantEqual("retry", fx.mustSend(req), results[i])
+			req.ExpectedOffset = fx.nextOffsets()
+			fx.wantEqual("retry with new offsets", fx.mustSend(req), results[i])
 		}
 	})
 }

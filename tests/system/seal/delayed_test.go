@@ -20,56 +20,57 @@ import (
 func TestHeadsCloseAfterTheLastDelayedMessage(t *testing.T) {
 	for how, messages := range map[string]int{"claimed": 1, "edited": 1, "cancelled": 0, "expired": 0} {
 		t.Run(how, func(t *testing.T) {
-			run(t, func(ctx context.Context, r *rig) {
-				r.create("t", 3)
-				r.subscribe("s", "")
+			run(t, func(ctx context.Context, fx *fixture) {
+				fx.create("t", 3)
+				fx.subscribe("s", "")
 				req := keyed(1, time.Minute)
 				if how == "expired" {
 					req.Messages[0].TTL = 30 * time.Second
 				}
-				id := must(queue.ParseDelayedID(r.sent(req)[0]))
-				p, calls := r.counted("t")
+				id := must(queue.ParseDelayedID(fx.mustSend(req)[0]))
+				p, wantCalls := fx.countedProcess("t")
 				must(p.Delay.Seal(ctx, "t", false))
-				calls("5 get, 2 get all, 1 put topic, 7 query, 3 raise gate, 1 transact")
-				r.equal("end while one waits", r.claim(p, 0).End || must(p.Consume.Status(ctx, "t", "s")).End, false)
+				wantCalls("5 get, 2 get all, 1 put topic, 7 query, 3 raise gate, 1 transact")
+				fx.wantEqual("end of topic while a message is delayed", fx.claim(p, 0).End || must(p.Consume.Status(ctx, "t", "s")).End, false)
 				switch how {
 				case "cancelled":
-					r.code(p.Delay.Cancel(ctx, "t", id), "")
-					r.ended(0)
+					fx.wantCode(p.Delay.Cancel(ctx, "t", id), "")
+					fx.wantSealed(0)
 				case "edited":
 					must(p.Delay.Edit(ctx, "t", id, delay.Edit{Delay: new(time.Second)}))
 				default:
 					time.Sleep(time.Minute)
 				}
-				r.equal("consumed", r.drain(p), messages)
-				r.ended(messages)
-				r.audit()
+				fx.wantEqual("consumed", fx.drain(p), messages)
+				fx.wantSealed(messages)
+				fx.audit()
 			})
 		})
 	}
 }
 
-// What is acknowledged arrives, and nothing else, wherever a seal overtakes the call.
-func TestSealOvertakesProduce(t *testing.T) {
-	for name, guard := range guards() {
-		for _, before := range []time.Duration{0, time.Second, time.Minute} { // never delayed, closes at once, drains
+// At whichever store call the seal interrupts the request, exactly the acknowledged messages arrive.
+func TestSealRacesWithProduce(t *testing.T) {
+	for name, mode := range idempotencyModes() {
+		// The earlier message is not delayed, is soon due, or keeps the sealed topic draining.
+		for _, before := range []time.Duration{0, time.Second, time.Minute} {
 			for _, wait := range []time.Duration{0, 30 * time.Second} {
 				t.Run(fmt.Sprint(name, " ", before, " ", wait), func(t *testing.T) {
-					eachRace(t, func(_ context.Context, r *rig, slow overtaken) {
-						r.create("t", 1)
-						r.sent(keyed(1, before))
+					eachRace(t, func(_ context.Context, fx *fixture, slow pausingProcess) {
+						fx.create("t", 1)
+						fx.mustSend(keyed(1, before))
 						req := keyed(2, wait)
-						req.Idempotency = guard
+						req.Idempotency = mode
 						var atSeal uint64
-						seal := sync.OnceFunc(func() { r.seal(); atSeal = r.status("t").Messages })
-						ids, err := r.send(slow(seal), req)
+						seal := sync.OnceFunc(func() { fx.seal(); atSeal = fx.Status("t").Messages })
+						ids, err := fx.send(slow(seal), req)
 						if seal(); name != "none" && queue.Is(err, queue.KindOutcomeUnknown) {
-							ids, err = r.send(r.System, req)
+							ids, err = fx.send(fx.Process, req)
 						}
-						r.code(err, "", queue.CodeTopicSealed)
-						r.equal("messages since the seal", r.status("t").Messages-atSeal, 0)
-						r.backstop(2 * time.Minute)
-						r.ended(1 + len(ids))
+						fx.wantCode(err, "", queue.CodeTopicSealed)
+						fx.wantEqual("messages since the seal", fx.Status("t").Messages-atSeal, 0)
+						fx.promoteAfter(2 * time.Minute)
+						fx.wantSealed(1 + len(ids))
 					})
 				})
 			}
@@ -77,78 +78,82 @@ func TestSealOvertakesProduce(t *testing.T) {
 	}
 }
 
-func TestCachedMapDelaysNothingAfterASealOrFence(t *testing.T) {
+func TestStaleProcessCannotAddDelayedMessagesAfterSealOrFence(t *testing.T) {
 	for _, before := range []time.Duration{0, time.Minute} {
-		for code, bar := range map[queue.Code]func(*rig){queue.CodeTopicSealed: (*rig).seal, queue.CodeFenced: func(r *rig) { r.fence("a") }} {
-			run(t, func(_ context.Context, r *rig) {
-				r.create("t", 1)
-				r.sent(keyed(1, before))
-				old := r.cached("t")
-				bar(r)
-				_ = r.refused(old, keyed(1, time.Minute), code)
-				r.backstop(2 * time.Minute)
-				r.equal("messages", r.status("t").Messages, 1)
+		for code, block := range map[queue.Code]func(*fixture){
+			queue.CodeTopicSealed: (*fixture).seal,
+			queue.CodeFenced:      func(fx *fixture) { fx.fence("a") },
+		} {
+			run(t, func(_ context.Context, fx *fixture) {
+				fx.create("t", 1)
+				fx.mustSend(keyed(1, before))
+				old := fx.cachedProcess("t")
+				block(fx)
+				_ = fx.wantRejected(old, keyed(1, time.Minute), code)
+				fx.promoteAfter(2 * time.Minute)
+				fx.wantEqual("messages", fx.Status("t").Messages, 1)
 			})
 		}
 	}
 }
 
-// An entry arrives long after its call has ended, and the retry asks for it while the topic is being closed.
-func TestLateEntryAgainstClosing(t *testing.T) {
-	eachRace(t, func(ctx context.Context, r *rig, slow overtaken) {
-		r.create("t", 1)
-		r.sent(keyed(1, time.Second))
+// The write of a delayed entry arrives long after its request has ended, and the producer retries while the topic is
+// being sealed.
+func TestSealRacesWithLateDelayedEntry(t *testing.T) {
+	eachRace(t, func(ctx context.Context, fx *fixture, slow pausingProcess) {
+		fx.create("t", 1)
+		fx.mustSend(keyed(1, time.Second))
 		req := keyed(2, time.Minute)
-		req.Idempotency = guards()["producer"]
+		req.Idempotency = idempotencyModes()["producer"]
 		plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "put delayed", Fault: fault.Late})
-		_ = r.refused(r.process(plan), req, queue.CodeOutcomeUnknown)
+		_ = fx.wantRejected(fx.processWith(plan), req, queue.CodeOutcomeUnknown)
 		var ids []string
 		must(slow(func() {
 			plan.Release()
-			ids, _ = r.send(r.cached("t"), req)
+			ids, _ = fx.send(fx.cachedProcess("t"), req)
 		}).Delay.Seal(ctx, "t", false))
-		r.backstop(2 * time.Minute)
-		r.ended(1 + len(ids))
+		fx.promoteAfter(2 * time.Minute)
+		fx.wantSealed(1 + len(ids))
 	})
 }
 
-func TestSealAgainstPromotion(t *testing.T) {
+func TestSealRacesWithPromotion(t *testing.T) {
 	for _, first := range []string{"seal", "promotion"} {
 		t.Run(first, func(t *testing.T) {
-			eachRace(t, func(ctx context.Context, r *rig, slow overtaken) {
-				r.create("t", 2)
-				r.sent(keyed(8, time.Second))
+			eachRace(t, func(ctx context.Context, fx *fixture, slow pausingProcess) {
+				fx.create("t", 2)
+				fx.mustSend(keyed(8, time.Second))
 				time.Sleep(time.Second)
 				if first == "seal" {
-					must(slow(func() { r.backstop(0) }).Delay.Seal(ctx, "t", false))
+					must(slow(func() { fx.promoteAfter(0) }).Delay.Seal(ctx, "t", false))
 				} else {
-					_, _, err := slow(func() { must(r.Topics.MarkSealed(ctx, "t", false)) }).Delay.PromoteAll(ctx)
-					r.code(err, "")
-					r.equal("promoted", r.status("t").Messages, 8)
-					r.seal()
+					_, _, err := slow(func() { must(fx.Topics.MarkSealed(ctx, "t", false)) }).Delay.PromoteAll(ctx)
+					fx.wantCode(err, "")
+					fx.wantEqual("promoted", fx.Status("t").Messages, 8)
+					fx.seal()
 				}
-				r.ended(8)
+				fx.wantSealed(8)
 			})
 		})
 	}
 }
 
-// An edit may move the last message to a shard that the seal has read already.
-func TestSealAgainstEdit(t *testing.T) {
+// An edit may move the last message to a shard that the seal has already read.
+func TestSealRacesWithEdit(t *testing.T) {
 	for _, dead := range []int{0, 1} {
-		eachRace(t, func(ctx context.Context, r *rig, slow overtaken) {
-			r.create("t", 1)
-			r.create("dead", 1)
-			r.subscribe("s", "dead")
-			must(r.Topics.AddDelayShards(ctx, r.status("t").Map))
-			id := must(queue.ParseDelayedID(r.sent(keyed(1, time.Minute))[0]))
+		eachRace(t, func(ctx context.Context, fx *fixture, slow pausingProcess) {
+			fx.create("t", 1)
+			fx.create("dead", 1)
+			fx.subscribe("s", "dead")
+			must(fx.Topics.AddDelayShards(ctx, fx.Status("t").Map))
+			id := must(queue.ParseDelayedID(fx.mustSend(keyed(1, time.Minute))[0]))
 			moveTo := func(shard int) {
 				for wait := 2 * time.Minute; ; wait += time.Second {
-					if _, err := r.Delay.Edit(ctx, "t", id, delay.Edit{Delay: &wait}); err != nil {
-						r.code(err, queue.CodeAlreadyPromoted)
+					if _, err := fx.Delay.Edit(ctx, "t", id, delay.Edit{Delay: &wait}); err != nil {
+						fx.wantCode(err, queue.CodeAlreadyPromoted)
 						return
 					}
-					f, _, err := meta.Fetch[*record.Forward](ctx, r.records, record.ForwardKey(r.status("t").ID(), id))
+					f, _, err := meta.Fetch[*record.Forward](ctx, fx.Records, record.ForwardKey(fx.Status("t").ID(), id))
 					if record.DelayShard(must(f, err).Entry, 2) == shard {
 						return
 					}
@@ -156,73 +161,73 @@ func TestSealAgainstEdit(t *testing.T) {
 			}
 			moveTo(1)
 			must(slow(func() { moveTo(0) }).Delay.Seal(ctx, "t", dead > 0))
-			r.equal("dead letters", r.status("dead").Messages, dead)
-			r.backstop(time.Hour)
-			r.ended(1 - dead)
+			fx.wantEqual("dead letters", fx.Status("dead").Messages, dead)
+			fx.promoteAfter(time.Hour)
+			fx.wantSealed(1 - dead)
 		})
 	}
 }
 
-func TestDelayedGoToEachDeadLetterTopic(t *testing.T) {
-	run(t, func(ctx context.Context, r *rig) {
-		r.create("t", 2)
-		r.create("dead", 2)
-		r.create("other", 1)
-		ids := r.sent(keyed(50, time.Minute))
-		must(r.Delay.Edit(ctx, "t", must(queue.ParseDelayedID(ids[3])), delay.Edit{Delay: new(2 * time.Minute)}))
+func TestSealMovesDelayedMessagesToEachDeadLetterTopic(t *testing.T) {
+	run(t, func(ctx context.Context, fx *fixture) {
+		fx.create("t", 2)
+		fx.create("dead", 2)
+		fx.create("other", 1)
+		ids := fx.mustSend(keyed(50, time.Minute))
+		must(fx.Delay.Edit(ctx, "t", must(queue.ParseDelayedID(ids[3])), delay.Edit{Delay: new(2 * time.Minute)}))
 		expiring := keyed(1, time.Minute)
 		expiring.Messages[0].TTL = time.Second
-		r.sent(expiring)
-		r.sent(keyed(1, time.Second)) // is due, and stays
-		refused := func() {
-			_, err := r.Delay.Seal(ctx, "t", true)
-			r.code(err, queue.CodeInvalidArgument)
-			r.equal("state", r.status("t").Topic.State, record.TopicOpen)
+		fx.mustSend(expiring)
+		fx.mustSend(keyed(1, time.Second)) // becomes due, and so stays in the topic
+		wantSealRejected := func() {
+			_, err := fx.Delay.Seal(ctx, "t", true)
+			fx.wantCode(err, queue.CodeInvalidArgument)
+			fx.wantEqual("state", fx.Status("t").Topic.State, record.TopicOpen)
 		}
-		refused()
-		r.subscribe("a", "dead")
-		r.subscribe("b", "dead")
-		r.subscribe("c", "other")
-		r.subscribe("without", "")
-		refused()
-		r.code(r.Topics.DeleteSubscription(ctx, "t", "without"), "")
-		must(r.Topics.Fence(ctx, "other", "a", nil))
-		refused()
-		must(r.Topics.Fence(ctx, "other", "", nil))
-		r.seal()
-		must(r.Delay.Seal(ctx, "t", true))
-		r.ended(1)
+		wantSealRejected()
+		fx.subscribe("a", "dead")
+		fx.subscribe("b", "dead")
+		fx.subscribe("c", "other")
+		fx.subscribe("without", "")
+		wantSealRejected()
+		fx.wantCode(fx.Topics.DeleteSubscription(ctx, "t", "without"), "")
+		must(fx.Topics.Fence(ctx, "other", "a", nil))
+		wantSealRejected()
+		must(fx.Topics.Fence(ctx, "other", "", nil))
+		fx.seal()
+		must(fx.Delay.Seal(ctx, "t", true))
+		fx.wantSealed(1)
 
-		r.code(r.Topics.Delete(ctx, "t"), "")
+		fx.wantCode(fx.Topics.Delete(ctx, "t"), "")
 		got := make(map[string][]string)
 		for _, name := range []string{"dead", "other"} {
-			r.audit()
-			for _, d := range must(r.cached(name).Consume.Peek(ctx, consume.PeekRequest{Topic: name, Limit: 1000})).Deliveries {
+			fx.audit()
+			for _, d := range must(fx.cachedProcess(name).Consume.Peek(ctx, consume.PeekRequest{Topic: name, Limit: 1000})).Deliveries {
 				h := batch.Headers(d.Ref.Headers).Map()
-				r.equal("reason and source", h[consume.HeaderReason]+" "+h[consume.HeaderSourceTopic], "topic_sealed t")
+				fx.wantEqual("reason and source", h[consume.HeaderReason]+" "+h[consume.HeaderSourceTopic], "topic_sealed t")
 				at := name + " " + h[consume.HeaderSubscription]
 				got[at] = append(got[at], h[consume.HeaderSourceID])
 				slices.Sort(got[at])
 			}
-			r.code(r.Topics.Delete(ctx, name), "")
+			fx.wantCode(fx.Topics.Delete(ctx, name), "")
 		}
 		slices.Sort(ids)
-		r.equal("letters", got, map[string][]string{"dead a": ids, "dead b": ids, "other c": ids})
-		r.audit()
+		fx.wantEqual("dead letters", got, map[string][]string{"dead a": ids, "dead b": ids, "other c": ids})
+		fx.audit()
 	})
 }
 
-func TestDelayedStayIfTheDeadLetterTopicGoes(t *testing.T) {
-	run(t, func(ctx context.Context, r *rig) {
-		r.create("t", 1)
-		r.create("dead", 1)
-		r.subscribe("s", "dead")
-		r.sent(keyed(3, time.Minute))
-		p := r.stalling(fault.Rule{Op: "append", Nth: 1}, func() { r.code(r.Topics.Delete(ctx, "dead"), "") })
+func TestDelayedMessagesStayIfDeadLetterTopicIsDeleted(t *testing.T) {
+	run(t, func(ctx context.Context, fx *fixture) {
+		fx.create("t", 1)
+		fx.create("dead", 1)
+		fx.subscribe("s", "dead")
+		fx.mustSend(keyed(3, time.Minute))
+		p := fx.processPausedAt(fault.Rule{Op: "append", Nth: 1}, func() { fx.wantCode(fx.Topics.Delete(ctx, "dead"), "") })
 		_, err := p.Delay.Seal(ctx, "t", true)
-		r.code(err, queue.CodeInvalidArgument)
-		r.backstop(time.Second)
-		r.backstop(time.Minute)
-		r.ended(3)
+		fx.wantCode(err, queue.CodeInvalidArgument)
+		fx.promoteAfter(time.Second)
+		fx.promoteAfter(time.Minute)
+		fx.wantSealed(3)
 	})
 }

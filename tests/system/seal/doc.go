@@ -1,5 +1,6 @@
-// Package seal tests seals, fences and conditional appends across the use cases: several processes, each with its own cached
-// maps, share memory stores under a simulated clock, and fail or overtake each other at every store call.
+// Package seal tests seals, fences and conditional appends across the engine. Several processes, each with its own
+// cached topic maps, share memory stores in simulated time. The tests inject a fault, or run a competing operation, at
+// every store call.
 //
-// Non-goals: the HTTP API; random schedules (tests/sim).
+// The HTTP API is not involved, and random schedules are left to tests/sim.
 package seal

@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
 func withToken(token string) produce.Request {
@@ -21,110 +22,112 @@ func withToken(token string) produce.Request {
 	return req
 }
 
-func current(err error) queue.Current {
+func currentState(err error) queue.Current {
 	if e, ok := errors.AsType[*queue.Error](err); ok && e.Current != nil && !queue.Retryable(err) {
 		return *e.Current
 	}
 	return queue.Current{}
 }
 
-func TestFence(t *testing.T) {
-	run(t, func(ctx context.Context, r *rig) {
-		r.create("t", 1)
+func TestFenceRejectsOtherTokens(t *testing.T) {
+	run(t, func(ctx context.Context, fx *fixture) {
+		fx.create("t", 1)
 		before := ""
 		for i, token := range []string{"secret-a", "secret-b", "", "secret-a"} {
-			loser := r.cached("t")
-			winner, produced := r.counted("t")
-			p, calls := r.counted("t")
-			_, err := r.Topics.Fence(ctx, "t", token, new("wrong"))
-			r.code(err, queue.CodeFenced)
-			r.equal("epoch in the refusal", current(err).Epoch, i)
-			r.equal("epoch", must(p.Topics.Fence(ctx, "t", token, &before)), i+1)
-			calls("2 get, 1 put topic, 2 query, 1 raise gate, 1 transact")
-			r.equal("epoch of a retry", must(p.Topics.Fence(ctx, "t", token, &before)), i+1)
-			r.equal("epoch for the loser", current(r.refused(loser, withToken(before), queue.CodeFenced)).Epoch, i+1)
-			must(r.send(winner, withToken(token)))
+			loser := fx.cachedProcess("t")
+			winner, produced := fx.countedProcess("t")
+			p, wantCalls := fx.countedProcess("t")
+			_, err := fx.Topics.Fence(ctx, "t", token, new("wrong"))
+			fx.wantCode(err, queue.CodeFenced)
+			fx.wantEqual("epoch in the error", currentState(err).Epoch, i)
+			fx.wantEqual("epoch", must(p.Topics.Fence(ctx, "t", token, &before)), i+1)
+			wantCalls("2 get, 1 put topic, 2 query, 1 raise gate, 1 transact")
+			fx.wantEqual("epoch of a retry", must(p.Topics.Fence(ctx, "t", token, &before)), i+1)
+			fx.wantEqual("epoch for the loser", currentState(fx.wantRejected(loser, withToken(before), queue.CodeFenced)).Epoch, i+1)
+			must(fx.send(winner, withToken(token)))
 			produced("1 append, 1 get, 1 query")
-			must(r.send(winner, withToken(token)))
+			must(fx.send(winner, withToken(token)))
 			produced("1 append")
 			before = token
 		}
-		for _, item := range r.records.All() {
-			r.equal("a token is stored", strings.Contains(string(must(record.Encode(nil, &item))), "secret"), false)
+		for _, item := range fx.Records.All() {
+			fx.wantEqual("a token is stored", strings.Contains(string(must(record.Encode(nil, &item))), "secret"), false)
 		}
 		delayed := keyed(1, time.Minute)
 		delayed.Fence = before
-		_, err := r.send(r.System, delayed)
-		r.code(err, queue.CodeInvalidArgument)
-		r.seal()
-		_ = r.refused(r.System, withToken(before), queue.CodeTopicSealed)
-		_, err = r.Topics.Fence(ctx, "t", "c", nil)
-		r.code(err, queue.CodeTopicSealed)
-		r.ended(64)
+		_, err := fx.send(fx.Process, delayed)
+		fx.wantCode(err, queue.CodeInvalidArgument)
+		fx.seal()
+		_ = fx.wantRejected(fx.Process, withToken(before), queue.CodeTopicSealed)
+		_, err = fx.Topics.Fence(ctx, "t", "c", nil)
+		fx.wantCode(err, queue.CodeTopicSealed)
+		fx.wantSealed(64)
 	})
 }
 
-// gated checks that no open head takes appends from before the topic's fence.
-func (r *rig) gated(epoch int) {
-	r.t.Helper()
-	st := r.status("t")
-	r.equal("epoch and pending step", []any{st.Topic.FenceEpoch, st.Topic.Pending}, []any{epoch, ""})
-	for _, h := range must(r.Topics.Heads(r.t.Context(), st.Map, st.Open)) {
-		r.equal("gate", h.FenceEpoch, epoch)
+// wantFenceEpoch checks that the topic and all of its open heads have the fence epoch, so that no head accepts older
+// appends.
+func (fx *fixture) wantFenceEpoch(epoch int) {
+	fx.T.Helper()
+	st := fx.Status("t")
+	fx.wantEqual("epoch and pending step", []any{st.Topic.FenceEpoch, st.Topic.Pending}, []any{epoch, ""})
+	for _, h := range must(fx.Topics.Heads(fx.T.Context(), st.Map, st.Open)) {
+		fx.wantEqual("fence epoch of a head", h.FenceEpoch, epoch)
 	}
 }
 
 func TestFenceSurvivesEachFault(t *testing.T) {
 	for _, retry := range []bool{true, false} {
-		eachFault(t, func(ctx context.Context, r *rig, plan *fault.Plan) {
-			r.create("t", 2)
-			switch _, err := r.process(plan).Topics.Fence(ctx, "t", "a", new("")); {
+		eachFault(t, func(ctx context.Context, fx *fixture, plan *fault.Plan) {
+			fx.create("t", 2)
+			switch _, err := fx.processWith(plan).Topics.Fence(ctx, "t", "a", new("")); {
 			case err == nil:
-			case retry || !r.status("t").Topic.Fenced():
-				r.equal("epoch", must(r.Topics.Fence(ctx, "t", "a", new(""))), 1)
+			case retry || !fx.Status("t").Topic.Fenced():
+				fx.wantEqual("epoch", must(fx.Topics.Fence(ctx, "t", "a", new(""))), 1)
 			default:
-				r.backstop(time.Minute)
+				fx.promoteAfter(time.Minute)
 			}
-			r.gated(1)
-			r.fence("b")
+			fx.wantFenceEpoch(1)
+			fx.fence("b")
 			plan.Release()
-			r.gated(2)
+			fx.wantFenceEpoch(2)
 		})
 	}
 }
 
-func TestFenceAgainstSplitAndFence(t *testing.T) {
-	eachRace(t, func(ctx context.Context, r *rig, slow overtaken) {
-		seg := r.create("t", 1)[0]
-		must(slow(func() { r.code(r.split(r.System, seg), "") }).Topics.Fence(ctx, "t", "a", nil))
-		r.gated(1)
+func TestFenceRacesWithSplitAndFence(t *testing.T) {
+	eachRace(t, func(ctx context.Context, fx *fixture, slow pausingProcess) {
+		seg := fx.create("t", 1)[0]
+		must(slow(func() { fx.wantCode(fx.split(fx.Process, seg), "") }).Topics.Fence(ctx, "t", "a", nil))
+		fx.wantFenceEpoch(1)
 	})
-	// The other one stops halfway, and must not be taken for complete.
-	eachRace(t, func(ctx context.Context, r *rig, slow overtaken) {
-		r.create("t", 1)
+	// The competing fence crashes halfway, and must not be mistaken for complete.
+	eachRace(t, func(ctx context.Context, fx *fixture, slow pausingProcess) {
+		fx.create("t", 1)
 		other := sync.OnceFunc(func() {
-			_, _ = r.process(fault.NewPlan(fault.Options{}, fault.Rule{Op: "raise gate", Fault: fault.CrashBefore})).Topics.Fence(ctx, "t", "b", nil)
+			plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "raise gate", Fault: fault.CrashBefore})
+			_, _ = fx.processWith(plan).Topics.Fence(ctx, "t", "b", nil)
 		})
 		must(slow(other).Topics.Fence(ctx, "t", "a", nil))
 		other()
-		r.backstop(time.Minute)
-		r.gated(2)
+		fx.promoteAfter(time.Minute)
+		fx.wantFenceEpoch(2)
 	})
 }
 
 func TestDeadLettersWaitForAFenceToBeLifted(t *testing.T) {
-	run(t, func(ctx context.Context, r *rig) {
-		r.create("t", 1)
-		r.create("dead", 1)
-		r.subscribe("s", "dead")
-		r.sent(keyed(1, 0))
-		old := r.cached("dead")
-		must(r.Topics.Fence(ctx, "dead", "a", nil))
-		r.code(must(old.Consume.Release(ctx, "t", "s", receipts(r.claim(old, 0)), consume.ReleaseOptions{}))[0], "")
-		r.equal("dead letters", r.status("dead").Messages, 0)
-		must(r.Topics.Fence(ctx, "dead", "", nil))
+	run(t, func(ctx context.Context, fx *fixture) {
+		fx.create("t", 1)
+		fx.create("dead", 1)
+		fx.subscribe("s", "dead")
+		fx.mustSend(keyed(1, 0))
+		old := fx.cachedProcess("dead")
+		must(fx.Topics.Fence(ctx, "dead", "a", nil))
+		fx.wantCode(must(old.Consume.Release(ctx, "t", "s", testsys.Receipts(fx.claim(old, 0)), consume.ReleaseOptions{}))[0], "")
+		fx.wantEqual("dead letters", fx.Status("dead").Messages, 0)
+		must(fx.Topics.Fence(ctx, "dead", "", nil))
 		time.Sleep(2 * time.Minute)
-		r.claim(old, 0)
-		r.equal("dead letters", r.status("dead").Messages, 1)
+		fx.claim(old, 0)
+		fx.wantEqual("dead letters", fx.Status("dead").Messages, 1)
 	})
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
 func TestSealStoreCalls(t *testing.T) {
@@ -23,21 +23,21 @@ func TestSealStoreCalls(t *testing.T) {
 		1:    "4 get, 1 get all, 1 put topic, 3 query, 1 seal, 1 transact",
 		5000: "4 get, 50 get all, 1 put topic, 18 query, 5000 seal, 1 transact",
 	} {
-		run(t, func(ctx context.Context, r *rig) {
-			r.create("t", segments)
-			r.subscribe("s", "")
-			r.sent(keyed(20, 0))
-			old, began := r.cached("t"), time.Now()
-			p, calls := r.counted("t")
+		run(t, func(ctx context.Context, fx *fixture) {
+			fx.create("t", segments)
+			fx.subscribe("s", "")
+			fx.mustSend(keyed(20, 0))
+			old, began := fx.cachedProcess("t"), time.Now()
+			p, wantCalls := fx.countedProcess("t")
 			must(p.Delay.Seal(ctx, "t", false))
-			calls(want)
-			r.equal("time", time.Since(began), time.Duration(0))
-			_ = r.refused(old, keyed(20, 0), queue.CodeTopicSealed)
-			r.ended(20)
-			r.equal("consumed", r.drain(p), 20)
-			calls(anyCalls)
-			r.equal("end", r.claim(p, time.Second).End, true)
-			calls("")
+			wantCalls(want)
+			fx.wantEqual("time", time.Since(began), time.Duration(0))
+			_ = fx.wantRejected(old, keyed(20, 0), queue.CodeTopicSealed)
+			fx.wantSealed(20)
+			fx.wantEqual("consumed", fx.drain(p), 20)
+			wantCalls(anyCalls)
+			fx.wantEqual("end", fx.claim(p, time.Second).End, true)
+			wantCalls("")
 		})
 	}
 }
@@ -46,107 +46,107 @@ func TestSealSurvivesEachFault(t *testing.T) {
 	for _, delayed := range []string{"none", "keep", "dead letter"} {
 		for _, retry := range []bool{true, false} {
 			t.Run(fmt.Sprint(delayed, ", retry ", retry), func(t *testing.T) {
-				eachFault(t, func(ctx context.Context, r *rig, plan *fault.Plan) {
-					r.create("t", 2)
-					r.create("dead", 1)
-					r.subscribe("s", "dead")
-					stay, dead := len(r.sent(keyed(4, 0))), 0
+				eachFault(t, func(ctx context.Context, fx *fixture, plan *fault.Plan) {
+					fx.create("t", 2)
+					fx.create("dead", 1)
+					fx.subscribe("s", "dead")
+					stay, dead := len(fx.mustSend(keyed(4, 0))), 0
 					switch delayed {
 					case "keep":
-						stay += len(r.sent(keyed(4, 5*time.Minute)))
+						stay += len(fx.mustSend(keyed(4, 5*time.Minute)))
 					case "dead letter":
-						dead = len(r.sent(keyed(33, 5*time.Minute)))
+						dead = len(fx.mustSend(keyed(33, 5*time.Minute)))
 					}
-					_, err := r.process(plan).Delay.Seal(ctx, "t", dead > 0)
-					marked := r.status("t").Topic.State == record.TopicSealed
-					names, _, _ := r.Topics.List(ctx, "t", "", 1)
-					if r.equal("listed as sealed", names[0].Sealed, marked); marked && !plan.Crashed() {
-						r.code(err, "", queue.CodeOutcomeUnknown)
+					_, err := fx.processWith(plan).Delay.Seal(ctx, "t", dead > 0)
+					marked := fx.Status("t").Topic.State == record.TopicSealed
+					names, _, _ := fx.Topics.List(ctx, "t", "", 1)
+					if fx.wantEqual("listed as sealed", names[0].Sealed, marked); marked && !plan.Crashed() {
+						fx.wantCode(err, "", queue.CodeOutcomeUnknown)
 					}
 					switch {
 					case err == nil:
 					case retry || !marked:
-						must(r.Delay.Seal(ctx, "t", dead > 0))
+						must(fx.Delay.Seal(ctx, "t", dead > 0))
 					default:
-						r.backstop(time.Minute)
+						fx.promoteAfter(time.Minute)
 					}
 					if plan.Release(); delayed == "keep" {
-						r.backstop(5 * time.Minute)
+						fx.promoteAfter(5 * time.Minute)
 					}
-					r.ended(stay)
-					r.equal("dead letters", r.status("dead").Messages, dead)
+					fx.wantSealed(stay)
+					fx.wantEqual("dead letters", fx.Status("dead").Messages, dead)
 				})
 			})
 		}
 	}
 }
 
-// A process that is alone need not wait for its next review, and finds the topic under any name.
-func TestScheduleFinishesASeal(t *testing.T) {
-	run(t, func(ctx context.Context, r *rig) {
-		r.create("before", 1)
-		schedule := delay.NewDueTracker()
+// A single process finishes a failed seal without waiting for its next rescan, even if the topic was renamed.
+func TestDueTrackerFinishesAFailedSeal(t *testing.T) {
+	run(t, func(ctx context.Context, fx *fixture) {
+		fx.create("before", 1)
+		tracker := delay.NewDueTracker()
 		plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "seal", Nth: 1, Fault: fault.FailBefore})
-		p := system.New(system.Deps{Meta: schedule.Observe(fault.Meta(r.records, plan)), Blob: r.objects, IDs: r.ids})
+		p := fx.NewProcess(testsys.WithMeta(tracker.Observe(fault.Meta(fx.Records, plan))))
 		_, err := p.Delay.Seal(ctx, "before", false)
-		r.code(err, queue.CodeOutcomeUnknown)
-		must(r.Topics.Rename(ctx, "before", "t", false))
+		fx.wantCode(err, queue.CodeOutcomeUnknown)
+		must(fx.Topics.Rename(ctx, "before", "t", false))
 		time.Sleep(11 * time.Second)
-		must(p.Delay.PromoteDue(ctx, schedule))
-		r.ended(0)
+		must(p.Delay.PromoteDue(ctx, tracker))
+		fx.wantSealed(0)
 	})
 }
 
-func TestSealAgainstOtherChanges(t *testing.T) {
-	t.Run("a split overtakes", func(t *testing.T) {
-		eachRace(t, func(ctx context.Context, r *rig, slow overtaken) {
-			seg := r.create("t", 1)[0]
-			must(slow(func() { r.code(r.split(r.System, seg), "", queue.CodeTopicSealed) }).Delay.Seal(ctx, "t", false))
-			r.ended(0)
+func TestSealRacesWithOtherChanges(t *testing.T) {
+	t.Run("split during the seal", func(t *testing.T) {
+		eachRace(t, func(ctx context.Context, fx *fixture, slow pausingProcess) {
+			seg := fx.create("t", 1)[0]
+			must(slow(func() { fx.wantCode(fx.split(fx.Process, seg), "", queue.CodeTopicSealed) }).Delay.Seal(ctx, "t", false))
+			fx.wantSealed(0)
 		})
 	})
-	t.Run("a split is overtaken", func(t *testing.T) {
-		eachRace(t, func(_ context.Context, r *rig, slow overtaken) {
-			r.code(r.split(slow(r.seal), r.create("t", 1)[0]), "", queue.CodeTopicSealed)
-			r.seal()
-			r.ended(0)
+	t.Run("seal during a split", func(t *testing.T) {
+		eachRace(t, func(_ context.Context, fx *fixture, slow pausingProcess) {
+			fx.wantCode(fx.split(slow(fx.seal), fx.create("t", 1)[0]), "", queue.CodeTopicSealed)
+			fx.seal()
+			fx.wantSealed(0)
 		})
 	})
-	t.Run("a deletion overtakes", func(t *testing.T) {
-		eachRace(t, func(ctx context.Context, r *rig, slow overtaken) {
-			r.create("t", 1)
-			_, err := slow(func() { r.code(r.Topics.Delete(ctx, "t"), "") }).Delay.Seal(ctx, "t", false)
-			r.code(err, "", queue.CodeTopicNotFound)
-			r.audit()
+	t.Run("deletion during the seal", func(t *testing.T) {
+		eachRace(t, func(ctx context.Context, fx *fixture, slow pausingProcess) {
+			fx.create("t", 1)
+			_, err := slow(func() { fx.wantCode(fx.Topics.Delete(ctx, "t"), "") }).Delay.Seal(ctx, "t", false)
+			fx.wantCode(err, "", queue.CodeTopicNotFound)
+			fx.audit()
 		})
 	})
 }
 
-func TestRetryGetsItsFirstAnswer(t *testing.T) {
-	for _, guard := range []string{"producer", "key"} {
+func TestRetryAfterSealOrFenceReturnsFirstResult(t *testing.T) {
+	for _, mode := range []string{"producer", "key"} {
 		for _, code := range []queue.Code{queue.CodeTopicSealed, queue.CodeFenced} {
 			for _, wait := range []time.Duration{0, time.Second, time.Minute} {
-				t.Run(fmt.Sprint(guard, " ", code, " ", wait), func(t *testing.T) {
-					run(t, func(_ context.Context, r *rig) {
-						segs := r.create("t", 2)
+				t.Run(fmt.Sprint(mode, " ", code, " ", wait), func(t *testing.T) {
+					run(t, func(_ context.Context, fx *fixture) {
+						segs := fx.create("t", 2)
 						req := keyed(8, 0)
-						req.Idempotency, req.Messages[0].Delay = guards()[guard], wait
-						first := r.sent(req)
+						req.Idempotency, req.Messages[0].Delay = idempotencyModes()[mode], wait
+						first := fx.mustSend(req)
 						for range queue.RollRefs {
-							r.sent(keyed(8, 0))
+							fx.mustSend(keyed(8, 0))
 						}
-						r.code(r.split(r.System, segs[0]), "")
-						old := r.cached("t")
+						fx.wantCode(fx.split(fx.Process, segs[0]), "")
+						old := fx.cachedProcess("t")
 						if code == queue.CodeFenced {
-							r.fence("a")
+							fx.fence("a")
 						} else {
-							r.seal()
+							fx.seal()
 						}
-						r.equal("by an old map", must(r.send(old, req)), first)
-						r.equal("by a new map", r.sent(req), first)
+						fx.wantEqual("retry with a stale map", must(fx.send(old, req)), first)
+						fx.wantEqual("retry with a fresh map", fx.mustSend(req), first)
 						req.Idempotency.Sequence *= 2
 						req.Idempotency.IdempotencyKey += req.Idempotency.IdempotencyKey
-						_ = r.refused(old, req, code)
+						_ = fx.wantRejected(old, req, code)
 					})
 				})
 			}
@@ -155,92 +155,93 @@ func TestRetryGetsItsFirstAnswer(t *testing.T) {
 }
 
 func TestWaitersSeeTheEndAtOnce(t *testing.T) {
-	run(t, func(ctx context.Context, r *rig) {
-		seg := r.create("t", 1)[0]
-		r.subscribe("s", "")
-		r.sent(keyed(1, 0))
-		held, began := r.claim(r.System, 0), time.Now()
+	run(t, func(ctx context.Context, fx *fixture) {
+		seg := fx.create("t", 1)[0]
+		fx.subscribe("s", "")
+		fx.mustSend(keyed(1, 0))
+		held, began := fx.claim(fx.Process, 0), time.Now()
 		var reads, polls sync.WaitGroup
 		reads.Go(func() {
-			got := must(r.Consume.Records(ctx, consume.RecordsRequest{Topic: "t", Segment: seg.ID, Offset: 1, Wait: time.Second}))
-			r.equal("read", got, consume.Records{Next: 1, End: true})
+			got := must(fx.Consume.Records(ctx, consume.RecordsRequest{Topic: "t", Segment: seg.ID, Offset: 1, Wait: time.Second}))
+			fx.wantEqual("read", got, consume.Records{Next: 1, End: true})
 		})
 		for range 5 {
-			polls.Go(func() { r.equal("end of a long poll", r.claim(r.System, time.Second).End, true) })
+			polls.Go(func() { fx.wantEqual("end of a long poll", fx.claim(fx.Process, time.Second).End, true) })
 		}
 		synctest.Wait()
-		r.seal()
+		fx.seal()
 		reads.Wait()
 		synctest.Wait()
-		p, calls := r.counted("t")
-		r.equal("end with a message in flight", r.claim(p, 0).End, false)
-		calls("2 get")
-		r.equal("in the status", must(p.Consume.Status(ctx, "t", "s")).End, false)
-		must(r.Consume.Ack(ctx, "t", "s", receipts(held)))
+		p, wantCalls := fx.countedProcess("t")
+		fx.wantEqual("end with a message in flight", fx.claim(p, 0).End, false)
+		wantCalls("2 get")
+		fx.wantEqual("in the status", must(p.Consume.Status(ctx, "t", "s")).End, false)
+		must(fx.Consume.Ack(ctx, "t", "s", testsys.Receipts(held)))
 		polls.Wait()
-		r.equal("time", time.Since(began), time.Duration(0))
-		r.equal("end in the status", must(p.Consume.Status(ctx, "t", "s")).End, true)
+		fx.wantEqual("time", time.Since(began), time.Duration(0))
+		fx.wantEqual("end in the status", must(p.Consume.Status(ctx, "t", "s")).End, true)
 	})
 }
 
-func TestLeaderOnlyArchives(t *testing.T) {
+func TestLeaderOnlyArchivesSealedTopic(t *testing.T) {
 	for _, ordering := range []record.Ordering{record.OrderingNone, record.OrderingKey} {
-		run(t, func(ctx context.Context, r *rig) {
-			r.create("t", 2)
+		run(t, func(ctx context.Context, fx *fixture) {
+			fx.create("t", 2)
 			for range 6 {
-				r.sent(keyed(8, 0))
-				r.code(r.split(r.System, r.status("t").Open[0]), "")
+				fx.mustSend(keyed(8, 0))
+				fx.wantCode(fx.split(fx.Process, fx.Status("t").Open[0]), "")
 			}
-			must(r.Scale.Run(ctx))
-			r.seal()
+			must(fx.Scale.Run(ctx))
+			fx.seal()
 			time.Sleep(time.Hour)
-			rep := must(r.Scale.Run(ctx))
-			st := r.status("t")
-			r.equal("watched, open and archived", []int{rep.Watched, len(st.Open), st.Archived}, []int{0, 8, 5})
-			r.equal("the next run leads", must(r.Scale.Run(ctx)).Led, false)
+			rep := must(fx.Scale.Run(ctx))
+			st := fx.Status("t")
+			fx.wantEqual("watched, open and archived", []int{rep.Watched, len(st.Open), st.Archived}, []int{0, 8, 5})
+			fx.wantEqual("the next run leads", must(fx.Scale.Run(ctx)).Led, false)
 
-			_, _, err := r.Topics.CreateSubscription(ctx, "t", "s", topics.SubscriptionConfig{Ordering: ordering}, topics.Start{Kind: topics.StartLatest})
-			r.code(err, "")
-			r.equal("consumed from the end", r.drain(r.System), 0)
-			must(r.Topics.Seek(ctx, "t", "s", topics.Start{}))
-			r.equal("consumed from the start", r.drain(r.System), 48)
-			r.equal("end in the status", must(r.Consume.Status(ctx, "t", "s")).End, true)
-			r.audit()
+			_, _, err := fx.Topics.CreateSubscription(ctx, "t", "s", topics.SubscriptionConfig{Ordering: ordering},
+				topics.Start{Kind: topics.StartLatest})
+			fx.wantCode(err, "")
+			fx.wantEqual("consumed from the end", fx.drain(fx.Process), 0)
+			must(fx.Topics.Seek(ctx, "t", "s", topics.Start{}))
+			fx.wantEqual("consumed from the start", fx.drain(fx.Process), 48)
+			fx.wantEqual("end in the status", must(fx.Consume.Status(ctx, "t", "s")).End, true)
+			fx.audit()
 		})
 	}
 }
 
-func TestBlueGreen(t *testing.T) {
-	for name, guard := range guards() {
+func TestBlueGreenSwitchRacesWithProduce(t *testing.T) {
+	for name, mode := range idempotencyModes() {
 		for _, end := range []string{"seal", "delete"} {
 			t.Run(name+" "+end, func(t *testing.T) {
-				eachRace(t, func(ctx context.Context, r *rig, slow overtaken) {
+				eachRace(t, func(ctx context.Context, fx *fixture, slow pausingProcess) {
 					point := func(to string) {
-						r.create(to, 2)
-						_, _, err := r.Topics.Link(ctx, "live", to)
-						r.code(err, "")
+						fx.create(to, 2)
+						_, _, err := fx.Topics.Link(ctx, "live", to)
+						fx.wantCode(err, "")
 					}
 					point("t")
-					_, err := r.Delay.Seal(ctx, "live", false)
-					r.code(err, queue.CodeInvalidArgument)
+					_, err := fx.Delay.Seal(ctx, "live", false)
+					fx.wantCode(err, queue.CodeInvalidArgument)
 					req := keyed(8, 0)
-					req.Topic, req.Idempotency = "live", guard
-					old := r.cached("live")
-					turn := sync.OnceFunc(func() {
+					req.Topic, req.Idempotency = "live", mode
+					old := fx.cachedProcess("live")
+					switchOver := sync.OnceFunc(func() {
 						synctest.Wait() // for the append to the other segment
 						if point("green"); end == "seal" {
-							r.seal()
+							fx.seal()
 						} else {
-							r.code(r.Topics.Delete(ctx, "t"), "")
+							fx.wantCode(fx.Topics.Delete(ctx, "t"), "")
 						}
 					})
-					_, err = r.send(slow(turn), req)
-					r.code(err, "", queue.CodeUnavailable)
-					turn()
+					_, err = fx.send(slow(switchOver), req)
+					fx.wantCode(err, "", queue.CodeUnavailable)
+					switchOver()
 					req.Idempotency = produce.Idempotency{}
-					before := r.status("green").Messages
-					must(r.send(old, req))
-					r.equal("in green", r.status("green").Messages-before, 8)
+					before := fx.Status("green").Messages
+					must(fx.send(old, req))
+					fx.wantEqual("in green", fx.Status("green").Messages-before, 8)
 				})
 			})
 		}
