@@ -12,8 +12,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestDelayedMessageMeetsADeletion: a call is refused, or follows its link, only if it has taken its message back.
-func TestDelayedMessageMeetsADeletion(t *testing.T) {
+// The topic is deleted while a delayed message is being stored. The request may fail with "not found", or follow the
+// link to another topic, only if it has withdrawn the message.
+func TestDelayedProduceRacesWithDeletion(t *testing.T) {
 	for _, c := range []struct {
 		to, key, dedup string
 		renamed        bool
@@ -29,38 +30,35 @@ func TestDelayedMessageMeetsADeletion(t *testing.T) {
 		{to: "old", renamed: true, inOld: 1},
 	} {
 		t.Run(fmt.Sprint(c), func(t *testing.T) {
-			r, ctx := newRig(t), t.Context()
-			r.create("old", topics.Config{Delays: record.DelaysAllowed, DedupWindow: time.Minute})
-			r.create("new", topics.Config{Delays: record.DelaysAllowed})
-			r.ok(r.Topics.Link(ctx, "link", "old"))
-			old, err := r.Topics.Open(ctx, "old")
-			r.ok(err)
-			slow := r.overtaken("put delayed", func() {
-				if r.ok(r.Topics.Link(ctx, "link", "new")); c.renamed {
-					r.ok(r.Topics.Rename(ctx, "old", "other", false))
+			fx, ctx := newFixture(t), t.Context()
+			fx.CreateTopic("old", topics.Config{Delays: record.DelaysAllowed, DedupWindow: time.Minute})
+			fx.CreateTopic("new", topics.Config{Delays: record.DelaysAllowed})
+			fx.Must(fx.Topics.Link(ctx, "link", "old"))
+			old, err := fx.Topics.Open(ctx, "old")
+			fx.Must(err)
+			slow := fx.processPausedAt("put delayed", func() {
+				if fx.Must(fx.Topics.Link(ctx, "link", "new")); c.renamed {
+					fx.Must(fx.Topics.Rename(ctx, "old", "other", false))
 				} else {
-					r.ok(r.Topics.Delete(ctx, "old"))
+					fx.Must(fx.Topics.Delete(ctx, "old"))
 				}
-				r.pass(4 * time.Second)
+				fx.Advance(4 * time.Second)
 			})
 			req := produce.Request{Topic: c.to, Messages: []produce.Message{delayedBy("x", time.Minute)}}
 			req.Idempotency.IdempotencyKey, req.Messages[0].DedupID = c.key, c.dedup
-			got, err := slow.Produce.Produce(ctx, req)
-			if err == nil {
-				err = got.Runs[0].Err
-			}
+			_, err = slow.TrySend(req)
 			if c.code == "" {
-				r.ok(err)
+				fx.Must(err)
 			} else {
-				r.refused(err, c.code, "")
+				fx.wantError(err, c.code, "")
 			}
 			inOld := 0
-			for d, err := range meta.Records[*record.Delayed](ctx, r.store, meta.Range{PK: record.DelayedPK(old.ID(), 0), To: record.DelayedEnd}) {
-				r.ok(err)
+			for d, err := range meta.Records[*record.Delayed](ctx, fx.Records, meta.Range{PK: record.DelayedPK(old.ID(), 0), To: record.DelayedEnd}) {
+				fx.Must(err)
 				inOld += len(d.Waiting())
 			}
-			if inNew := len(r.waiting("new")); inOld != c.inOld || inNew != c.inNew {
-				t.Errorf("%d wait in the old topic, %d in the new one", inOld, inNew)
+			if inNew := len(fx.listDelayed("new")); inOld != c.inOld || inNew != c.inNew {
+				t.Errorf("got %d delayed messages in the old topic and %d in the new one, want %d and %d", inOld, inNew, c.inOld, c.inNew)
 			}
 		})
 	}

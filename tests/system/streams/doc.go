@@ -1,5 +1,5 @@
-// Package streams tests the primitives of streams on whole systems: against a model of what each topic must hold, with a
-// failure at every store call, and for what they cost.
+// Package streams tests renames, links, truncations, forks, purges and redrives on whole systems: against a model of
+// each topic's contents, with a fault injected into every store call, and for their store call counts.
 //
-// Non-goals: calls at the same time, which tests/sim has.
+// Concurrent requests are covered by tests/sim.
 package streams

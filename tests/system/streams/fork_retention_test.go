@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
-// beforeCommit calls a function ahead of each transaction.
+// beforeCommit calls do before each transaction.
 type beforeCommit struct {
 	meta.Store
 	do func()
@@ -21,11 +21,11 @@ func (s beforeCommit) Transact(ctx context.Context, ops []meta.Op) ([]meta.Resul
 	return s.Store.Transact(ctx, ops)
 }
 
-func TestForkDoesNotCountWhatRetentionDropsMeanwhile(t *testing.T) {
-	r := newRig(t)
-	r.create("parent", topics.Config{Retention: topics.Retention{Age: time.Minute}})
-	r.send("parent", 2)
-	slow := r.process(beforeCommit{r.store, sync.OnceFunc(func() { r.hours(2) })})
-	r.ok(slow.Topics.Fork(t.Context(), "parent", "fork", latest()))
-	r.holds("fork", nil)
+func TestForkDoesNotCountMessagesThatRetentionDropsConcurrently(t *testing.T) {
+	fx := newFixture(t)
+	fx.CreateTopic("parent", topics.Config{Retention: topics.Retention{Age: time.Minute}})
+	fx.send("parent", 2)
+	slow := fx.processOn(beforeCommit{fx.Records, sync.OnceFunc(func() { fx.compactHours(2) })})
+	fx.Must(slow.Topics.Fork(t.Context(), "parent", "fork", latest()))
+	fx.wantContents("fork", nil)
 }

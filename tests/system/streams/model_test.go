@@ -15,26 +15,26 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// member is what one topic of a family must hold.
+// member is the model of one topic of a family.
 type member struct {
 	name string
-	// has are its messages; done those that its steady subscription has finished.
+	// has are the topic's messages; done are those that its subscription "steady" has acked.
 	has, done []message
-	// drops says that its retention drops what is consumed.
+	// drops means that retention drops consumed messages.
 	sealed, drops bool
 }
 
-// family is a topic and its forks, which change at random.
+// family applies random operations to a topic and its forks.
 type family struct {
-	*rig
+	*fixture
 	rng     *rand.Rand
 	members []*member
 	names   int
 }
 
-// TestFamilies: whatever is done to one topic of a family, over weeks, all others keep their messages; and when all are deleted
-// nothing is left. SPILLWAY_FAMILIES is the number of seeds.
-func TestFamilies(t *testing.T) {
+// Over weeks of random operations, no operation on one topic of a family may affect the messages of another, and
+// nothing may be left once all are deleted. SPILLWAY_FAMILIES sets the number of seeds.
+func TestForkFamiliesMatchModel(t *testing.T) {
 	seeds, err := strconv.ParseUint(os.Getenv("SPILLWAY_FAMILIES"), 10, 64)
 	if err != nil {
 		seeds = 6
@@ -42,17 +42,17 @@ func TestFamilies(t *testing.T) {
 	for seed := range seeds {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := &family{rig: newRig(t), rng: rand.New(rand.NewPCG(seed, 14)), members: []*member{{name: "root"}}}
-				f.create("root", topics.Config{})
+				f := &family{fixture: newFixture(t), rng: rand.New(rand.NewPCG(seed, 14)), members: []*member{{name: "root"}}}
+				f.CreateTopic("root", topics.Config{})
 				for range 120 {
 					f.step(f.members[f.rng.IntN(len(f.members))])
 				}
 				f.wait(60)
 				f.audit()
 				for _, m := range f.members {
-					f.ok(f.Topics.Delete(t.Context(), m.name))
+					f.Must(f.Topics.Delete(t.Context(), m.name))
 				}
-				f.hours(80)
+				f.compactHours(80)
 				f.audit()
 			})
 		})
@@ -60,7 +60,7 @@ func TestFamilies(t *testing.T) {
 }
 
 func (f *family) step(m *member) {
-	ctx := f.t.Context()
+	ctx := f.T.Context()
 	switch n := f.rng.IntN(100); {
 	case n < 25 && !m.sealed:
 		m.has = append(m.has, f.send(m.name, 1+f.rng.IntN(60))...)
@@ -72,37 +72,37 @@ func (f *family) step(m *member) {
 	case n < 55 && len(f.members) < 5:
 		at, before := f.position(m, true)
 		fork := &member{name: f.name(), has: before, drops: m.drops}
-		f.ok(f.Topics.Fork(ctx, m.name, fork.name, at))
+		f.Must(f.Topics.Fork(ctx, m.name, fork.name, at))
 		f.members = append(f.members, fork)
-		f.holds(fork.name, fork.has)
+		f.wantContents(fork.name, fork.has)
 	case n < 63:
 		at, before := f.position(m, false)
-		f.ok(f.Topics.Truncate(ctx, m.name, at))
+		f.Must(f.Topics.Truncate(ctx, m.name, at))
 		m.has = without(m.has, before)
-		f.holds(m.name, m.has)
+		f.wantContents(m.name, m.has)
 	case n < 68 && len(f.members) > 1:
-		f.ok(f.Topics.Delete(ctx, m.name))
+		f.Must(f.Topics.Delete(ctx, m.name))
 		f.members = slices.DeleteFunc(f.members, func(o *member) bool { return o == m })
 	case n < 71:
 		to := f.name()
-		f.ok(f.Topics.Rename(ctx, m.name, to, false))
+		f.Must(f.Topics.Rename(ctx, m.name, to, false))
 		m.name = to
 	case n < 72:
-		f.ok(f.Delay.Seal(ctx, m.name, false))
+		f.Must(f.Delay.Seal(ctx, m.name, false))
 		m.sealed = true
 	case n < 76:
 		m.drops = !m.drops
 		keep := map[bool]time.Duration{true: time.Minute}[m.drops]
-		f.ok(f.Topics.Update(ctx, m.name, wire.TopicPatch{Retention: &wire.Retention{Consumed: new(keep.Seconds())}}))
+		f.Must(f.Topics.Update(ctx, m.name, wire.TopicPatch{Retention: &wire.Retention{Consumed: new(keep.Seconds())}}))
 	case n < 86:
 		got := f.drain(m.name, "steady")
-		f.same("steady of "+m.name, got, without(m.has, m.done))
+		f.wantSame("steady of "+m.name, got, without(m.has, m.done))
 		m.done = append(m.done, got...)
 	case n < 90:
-		f.same("a new subscription of "+m.name, f.drain(m.name, "new"), m.has)
-		f.ok(f.Topics.DeleteSubscription(ctx, m.name, "new"))
+		f.wantSame("a new subscription of "+m.name, f.drain(m.name, "new"), m.has)
+		f.Must(f.Topics.DeleteSubscription(ctx, m.name, "new"))
 	default:
-		f.pass(time.Duration(f.rng.IntN(3)*f.rng.IntN(3)) * 72 * time.Hour)
+		f.Advance(time.Duration(f.rng.IntN(3)*f.rng.IntN(3)) * 72 * time.Hour)
 		f.wait(1 + f.rng.IntN(3))
 	}
 }
@@ -112,20 +112,21 @@ func (f *family) name() string {
 	return fmt.Sprint("t", f.names)
 }
 
-// wait lets the compactor work, and checks all topics.
+// wait runs the compactor for some hours, and then checks all topics.
 func (f *family) wait(hours int) {
-	f.hours(hours)
+	f.compactHours(hours)
 	for _, m := range f.members {
 		if m.drops && hours > 24 {
 			m.has = without(m.has, m.done)
-		} else if m.drops { // it may be late
+		} else if m.drops { // the compactor may not have dropped them yet
 			m.has = without(m.has, without(m.done, f.read(m.name)))
 		}
-		f.holds(m.name, m.has)
+		f.wantContents(m.name, m.has)
 	}
 }
 
-// position draws one, and gives the messages before it. For a fork, a message also stands for its time.
+// position returns a random position and the messages before it. For a fork, a position at a message also cuts
+// unrelated segments at that message's time.
 func (f *family) position(m *member, fork bool) (topics.Start, []message) {
 	if len(m.has) == 0 || f.rng.IntN(4) == 0 {
 		return latest(), slices.Clone(m.has)
@@ -140,7 +141,7 @@ func (f *family) position(m *member, fork bool) (topics.Start, []message) {
 			ancestors[id] = ancestors[id] || ancestors[seg.ID] || seg.ID == at.id.Segment
 		}
 	}
-	return at.place(), slices.DeleteFunc(slices.Clone(m.has), func(o message) bool {
+	return at.position(), slices.DeleteFunc(slices.Clone(m.has), func(o message) bool {
 		if o.id.Segment == at.id.Segment {
 			return o.id.Offset >= at.id.Offset
 		}

@@ -16,112 +16,111 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
-// queue makes the topic q with the subscription s, three messages and two delayed ones.
-func (r *rig) queue() {
-	r.create("q", topics.Config{Delays: "allowed"})
-	r.ok(r.Topics.CreateSubscription(r.t.Context(), "q", "s", topics.SubscriptionConfig{Ordering: record.OrderingKey}, topics.Start{}))
-	r.send("q", 1)
-	r.call("q", delayedBy("old", time.Minute), delayedBy("old", 2*time.Minute))
+// createQueue creates the topic "q" with the subscription "s", three ready messages and two delayed ones.
+func (fx *fixture) createQueue() {
+	fx.CreateTopic("q", topics.Config{Delays: "allowed"})
+	fx.Must(fx.Topics.CreateSubscription(fx.T.Context(), "q", "s", topics.SubscriptionConfig{Ordering: record.OrderingKey}, topics.Start{}))
+	fx.send("q", 1)
+	fx.sendBatch("q", delayedBy("old", time.Minute), delayedBy("old", 2*time.Minute))
 }
 
 func delayedBy(body string, d time.Duration) produce.Message {
 	return produce.Message{Body: []byte(body), Delay: d, HasDelay: true}
 }
 
-// asQueue is the part of a picture that pauses and purges change.
-func (r *rig) asQueue(st topics.Status) string {
+// describeQueue returns the part of describe's output that pauses and purges change.
+func (fx *fixture) describeQueue(st topics.Status) string {
 	paused := map[bool]string{true: "paused"}
 	text := paused[st.Topic.Paused]
-	if n := len(r.waiting(st.Name)); n > 0 {
+	if n := len(fx.listDelayed(st.Name)); n > 0 {
 		text += fmt.Sprintf(",%ddelayed", n)
 	}
 	if sub := st.Subscriptions["s"]; sub != nil {
-		got, err := r.Consume.Status(r.t.Context(), st.Name, "s")
-		r.ok(err)
+		got, err := fx.Consume.Status(fx.T.Context(), st.Name, "s")
+		fx.Must(err)
 		text += fmt.Sprintf(",s:%d%s", got.Ready, paused[sub.Paused])
 	}
 	return text
 }
 
-func (r *rig) waiting(topic string) []delay.Message {
-	all, _, err := r.Delay.List(r.t.Context(), topic, delay.ListOptions{Limit: 100})
-	r.ok(err)
-	if n, _, err := r.Delay.Count(r.t.Context(), topic, 100); err != nil || n != len(all) {
-		r.t.Fatalf("%d are listed, and %d counted: %v", len(all), n, err)
+func (fx *fixture) listDelayed(topic string) []delay.Message {
+	all, _, err := fx.Delay.List(fx.T.Context(), topic, delay.ListOptions{Limit: 100})
+	fx.Must(err)
+	if n, _, err := fx.Delay.Count(fx.T.Context(), topic, 100); err != nil || n != len(all) {
+		fx.T.Fatalf("List returned %d delayed messages, but Count returned %d, %v", len(all), n, err)
 	}
 	return all
 }
 
-// fleet runs a test on the queue, in the time of testing/synctest; other is a second process.
-func fleet(t *testing.T, test func(r *rig, other *system.System)) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
-		d := system.Deps{Meta: r.store, Blob: r.blob, IDs: r.ids, Shared: true}
-		r.System = system.New(d)
-		r.queue()
-		test(r, system.New(d))
+// withTwoProcesses runs test in a synctest bubble, on the topic of createQueue. other is a second process.
+func withTwoProcesses(t *testing.T, test func(fx *fixture, other *testsys.Process)) {
+	testsys.Simulate(t, system.Deps{Shared: true}, func(s *testsys.System) {
+		fx := &fixture{System: s, bodySize: defaultBodySize}
+		fx.createQueue()
+		test(fx, fx.NewProcess())
 	})
 }
 
-func (r *rig) claimOne(s *system.System, wait time.Duration, ack ...queue.Receipt) consume.Claimed {
-	got, err := s.Consume.Claim(r.t.Context(), consume.ClaimRequest{Topic: "q", Subscription: "s", MaxMessages: 1, Wait: wait, Ack: ack})
-	r.ok(err)
+func (fx *fixture) claimOne(p *testsys.Process, wait time.Duration, ack ...queue.Receipt) consume.Claimed {
+	got, err := p.Consume.Claim(fx.T.Context(), consume.ClaimRequest{Topic: "q", Subscription: "s", MaxMessages: 1, Wait: wait, Ack: ack})
+	fx.Must(err)
 	return got
 }
 
-func TestPause(t *testing.T) {
-	for name, pause := range map[string]func(*rig, bool){
-		"topic":        func(r *rig, on bool) { r.ok(r.Topics.Pause(r.t.Context(), "q", on)) },
-		"subscription": func(r *rig, on bool) { r.ok(r.Topics.PauseSubscription(r.t.Context(), "q", "s", on)) },
+func TestPauseBlocksClaimsUntilResumed(t *testing.T) {
+	for name, pause := range map[string]func(*fixture, bool){
+		"topic":        func(fx *fixture, on bool) { fx.Must(fx.Topics.Pause(fx.T.Context(), "q", on)) },
+		"subscription": func(fx *fixture, on bool) { fx.Must(fx.Topics.PauseSubscription(fx.T.Context(), "q", "s", on)) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			fleet(t, func(r *rig, other *system.System) {
-				held := r.claimOne(other, 0)
-				pause(r, true)
-				r.send("q", 1)
+			withTwoProcesses(t, func(fx *fixture, other *testsys.Process) {
+				held := fx.claimOne(other, 0)
+				pause(fx, true)
+				fx.send("q", 1)
 				began := time.Now()
-				got := r.claimOne(other, time.Second, receipts(held)...)
+				got := fx.claimOne(other, time.Second, testsys.Receipts(held)...)
 				if !got.Paused || len(got.Deliveries) > 0 || got.Acked[0] != nil || time.Since(began) != time.Second {
-					r.t.Fatalf("%+v after %v", got, time.Since(began))
+					fx.T.Fatalf("got %+v after %v, want an empty, paused claim after 1s with the ack accepted", got, time.Since(began))
 				}
 				began = time.Now()
 				for range 3 {
 					go func() {
-						if got := r.claimOne(r.System, time.Second); got.Paused || len(got.Deliveries) != 1 || time.Since(began) != 0 {
-							r.t.Errorf("%+v, %v after the pause", got, time.Since(began))
+						if got := fx.claimOne(fx.Process, time.Second); got.Paused || len(got.Deliveries) != 1 || time.Since(began) != 0 {
+							fx.T.Errorf("got %+v %v after resuming, want one message at once", got, time.Since(began))
 						}
 					}()
 				}
 				synctest.Wait()
-				pause(r, false)
+				pause(fx, false)
 			})
 		})
 	}
 }
 
-func TestPurgeSubscription(t *testing.T) {
-	fleet(t, func(r *rig, other *system.System) {
-		r.claimOne(other, 0)
-		if n, err := r.Consume.Purge(r.t.Context(), "q", "s"); n != 3 || err != nil || len(r.claimOne(other, 0).Deliveries) > 0 {
-			r.t.Fatal(n, err)
+func TestPurgeOfSubscriptionKeepsTopicAndDelayedMessages(t *testing.T) {
+	withTwoProcesses(t, func(fx *fixture, other *testsys.Process) {
+		fx.claimOne(other, 0)
+		if n, err := fx.Consume.Purge(fx.T.Context(), "q", "s"); n != 3 || err != nil || len(fx.claimOne(other, 0).Deliveries) > 0 {
+			fx.T.Fatalf("Purge = %d, %v; want 3, and nothing left to claim", n, err)
 		}
-		if time.Sleep(time.Hour); len(r.drain("q", "s")) != 2 || len(r.drain("q", "new")) != 5 {
-			r.t.Error("the delayed messages are to come, and the topic is to keep all")
+		if time.Sleep(time.Hour); len(fx.drain("q", "s")) != 2 || len(fx.drain("q", "new")) != 5 {
+			fx.T.Error("want the 2 delayed messages for the purged subscription, and all 5 for a new one")
 		}
 	})
 }
 
-// TestPurgeBesidePromotion: messages fall due all through a purge, and a process with a cached map promotes them.
-func TestPurgeBesidePromotion(t *testing.T) {
-	fleet(t, func(r *rig, other *system.System) {
+// Messages become due throughout the purge, and a process with a cached map promotes them.
+func TestPurgeRacesWithPromotion(t *testing.T) {
+	withTwoProcesses(t, func(fx *fixture, other *testsys.Process) {
 		const step = 100 * time.Millisecond
-		ctx, stop := context.WithCancel(r.t.Context())
+		ctx, stop := context.WithCancel(fx.T.Context())
 		defer time.Sleep(step)
 		defer stop()
 		for i := range time.Duration(100) {
-			r.call("q", delayedBy("old", (i+1)*step))
+			fx.sendBatch("q", delayedBy("old", (i+1)*step))
 		}
 		go func() {
 			for ; ctx.Err() == nil; time.Sleep(step) {
@@ -129,92 +128,92 @@ func TestPurgeBesidePromotion(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		if n, more, err := r.Delay.Purge(ctx, "q"); n != 105 || more || err != nil {
-			r.t.Error(n, err)
+		if n, more, err := fx.Delay.Purge(ctx, "q"); n != 105 || more || err != nil {
+			fx.T.Errorf("Purge = %d, %t, %v; want 105, false", n, more, err)
 		}
-		r.System = other
-		r.call("q", delayedBy("new", step))
+		fx.Process = other
+		fx.sendBatch("q", delayedBy("new", step))
 		time.Sleep(5 * time.Second)
-		if got := r.drain("q", "s"); len(got) != 1 || got[0].body != "new" {
-			r.t.Errorf("after the purge come %v", got)
+		if got := fx.drain("q", "s"); len(got) != 1 || got[0].body != "new" {
+			fx.T.Errorf(`got %v after the purge, want only the message "new"`, got)
 		}
 	})
 }
 
-// TestPurgeDelayed: edits and clocks change nothing about which messages a purge takes, and their storage is freed.
-func TestPurgeDelayed(t *testing.T) {
+// Neither edits nor clock changes affect which messages a purge removes, and their storage is freed.
+func TestPurgeRemovesDelayedMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, ctx, edit := newRig(t), t.Context(), delay.Edit{Delay: new(5 * time.Minute)}
-		r.queue()
-		old := r.waiting("q")
-		r.ok(r.Delay.Edit(ctx, "q", old[0].ID, edit))
-		r.pass(time.Minute)
-		r.ok(r.Delay.PromoteAll(ctx)) // removes its first entry
-		r.ok(r.Delay.Purge(ctx, "q"))
+		fx, ctx, edit := newFixture(t), t.Context(), delay.Edit{Delay: new(5 * time.Minute)}
+		fx.createQueue()
+		old := fx.listDelayed("q")
+		fx.Must(fx.Delay.Edit(ctx, "q", old[0].ID, edit))
+		fx.Advance(time.Minute)
+		fx.Must(fx.Delay.PromoteAll(ctx)) // removes the entry from before the edit
+		fx.Must(fx.Delay.Purge(ctx, "q"))
 		for _, m := range old {
-			r.refused(errOf(r.Delay.Edit(ctx, "q", m.ID, edit)), queue.CodeDelayedNotFound, "")
+			fx.wantError(errOf(fx.Delay.Edit(ctx, "q", m.ID, edit)), queue.CodeDelayedNotFound, "")
 		}
-		r.pass(-time.Minute)
-		r.call("q", delayedBy("new", time.Minute))
-		r.ok(r.Delay.Edit(ctx, "q", r.waiting("q")[0].ID, edit))
-		r.ok(r.Delay.Seal(ctx, "q", false))
-		r.pass(10 * time.Minute)
-		if got := r.drain("q", "s"); len(got) != 1 || got[0].body != "new" || !r.claimOne(r.System, 0).End {
-			t.Errorf("after the purge come %v, or no end", got)
+		fx.Advance(-time.Minute)
+		fx.sendBatch("q", delayedBy("new", time.Minute))
+		fx.Must(fx.Delay.Edit(ctx, "q", fx.listDelayed("q")[0].ID, edit))
+		fx.Must(fx.Delay.Seal(ctx, "q", false))
+		fx.Advance(10 * time.Minute)
+		if got := fx.drain("q", "s"); len(got) != 1 || got[0].body != "new" || !fx.claimOne(fx.Process, 0).End {
+			t.Errorf(`got %v after the purge, want only the message "new" and then the end of the topic`, got)
 		}
-		r.hours(4)
-		if r.audit(); slices.ContainsFunc(r.store.All(), func(item meta.Item) bool { return item.Record.Kind() == meta.KindDelayed }) {
-			t.Error("an entry is left")
+		fx.compactHours(4)
+		if fx.audit(); slices.ContainsFunc(fx.Records.All(), func(item meta.Item) bool { return item.Record.Kind() == meta.KindDelayed }) {
+			t.Error("a delayed entry is left in the store")
 		}
 	})
 }
 
-func TestPurgeOfMoreThanItCounts(t *testing.T) {
-	fleet(t, func(r *rig, _ *system.System) {
+func TestPurgeRemovesMoreMessagesThanItCounts(t *testing.T) {
+	withTwoProcesses(t, func(fx *fixture, _ *testsys.Process) {
 		for range 11 {
-			r.call("q", slices.Repeat([]produce.Message{delayedBy("old", time.Minute)}, 1000)...)
+			fx.sendBatch("q", slices.Repeat([]produce.Message{delayedBy("old", time.Minute)}, 1000)...)
 		}
-		if n, more, err := r.Delay.Purge(r.t.Context(), "q"); n != 10_003 || !more || err != nil {
-			r.t.Error(n, more, err)
+		if n, more, err := fx.Delay.Purge(fx.T.Context(), "q"); n != 10_003 || !more || err != nil {
+			fx.T.Errorf("Purge = %d, %t, %v; want 10003, true", n, more, err)
 		}
-		r.ok(r.Topics.DeleteEmpty(r.t.Context(), "q"))
+		fx.Must(fx.Topics.DeleteEmpty(fx.T.Context(), "q"))
 	})
 }
 
-func TestAbandonedPurge(t *testing.T) {
-	fleet(t, func(r *rig, _ *system.System) {
-		r.ok(r.Topics.BeginPurge(r.t.Context(), "q"))
-		if time.Sleep(2 * time.Minute); len(r.drain("q", "s")) != 5 {
-			r.t.Error("messages are missing")
+func TestAbandonedPurgeKeepsMessages(t *testing.T) {
+	withTwoProcesses(t, func(fx *fixture, _ *testsys.Process) {
+		fx.Must(fx.Topics.BeginPurge(fx.T.Context(), "q"))
+		if time.Sleep(2 * time.Minute); len(fx.drain("q", "s")) != 5 {
+			fx.T.Error("the abandoned purge has lost messages")
 		}
 	})
 }
 
-// meddled lets something happen before the delayed index is read.
-type meddled struct {
+// beforeIndexRead calls do before each query of the delayed index.
+type beforeIndexRead struct {
 	meta.Store
 	index string
 	do    func()
 }
 
-func (s meddled) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
+func (s beforeIndexRead) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 	if q.PK == s.index {
 		s.do()
 	}
 	return s.Store.Query(ctx, q)
 }
 
-func TestDeleteEmptyRefuses(t *testing.T) {
-	r, ctx := newRig(t), t.Context()
-	r.scene()
-	r.refused(r.Topics.DeleteEmpty(ctx, "f"), queue.CodeTopicNotEmpty, "stored") // which only inherits
-	r.queue()
-	r.ok(r.Topics.Truncate(ctx, "q", latest()))
-	r.refused(r.Topics.DeleteEmpty(ctx, "q"), queue.CodeTopicNotEmpty, "delayed")
-	late := r.process(meddled{r.store, record.DelayedPK(r.status("q").ID(), 0), func() {
-		r.reshape("q", 0)
-		r.pass(time.Hour)
-		r.ok(r.Delay.PromoteAll(ctx))
+func TestDeleteEmptyRejectsNonEmptyTopics(t *testing.T) {
+	fx, ctx := newFixture(t), t.Context()
+	fx.populate()
+	fx.wantError(fx.Topics.DeleteEmpty(ctx, "f"), queue.CodeTopicNotEmpty, "stored") // has only inherited messages
+	fx.createQueue()
+	fx.Must(fx.Topics.Truncate(ctx, "q", latest()))
+	fx.wantError(fx.Topics.DeleteEmpty(ctx, "q"), queue.CodeTopicNotEmpty, "delayed")
+	late := fx.processOn(beforeIndexRead{fx.Records, record.DelayedPK(fx.Status("q").ID(), 0), func() {
+		fx.reshape("q", 0)
+		fx.Advance(time.Hour)
+		fx.Must(fx.Delay.PromoteAll(ctx))
 	}})
-	r.refused(late.Topics.DeleteEmpty(ctx, "q"), queue.CodeTopicNotEmpty, "stored")
+	fx.wantError(late.Topics.DeleteEmpty(ctx, "q"), queue.CodeTopicNotEmpty, "stored")
 }

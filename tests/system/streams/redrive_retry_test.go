@@ -9,32 +9,32 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
-// TestRedriveRetriesWithinOneRun: a few failures do not make it wait for the leader's next run, and an outage does not end it.
+// A few failures do not make a redrive wait for the leader's next run, and an outage does not end it.
 func TestRedriveRetriesWithinOneRun(t *testing.T) {
-	redriving(t, topics.Config{}, func(r *rig) {
-		sent := r.deadLetters(1)
-		id := r.startRedrive(record.RedriveConfig{})
+	withDeadLetterTopic(t, topics.Config{}, func(fx *fixture) {
+		sent := fx.deadLetters(1)
+		id := fx.startRedrive(record.RedriveConfig{})
 		runFailing := func(times int) error {
 			plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "transact", Nth: 1, Times: times, Fault: fault.FailBefore})
-			return r.process(fault.Meta(r.store, plan)).Redrive.Run(r.t.Context())
+			return fx.processOn(fault.Meta(fx.Records, plan)).Redrive.Run(fx.T.Context())
 		}
-		r.refused(runFailing(1000), queue.CodeUnavailable, id)
-		r.ok(runFailing(3))
-		r.receives("t", "s", sent)
-		r.finishes(id, "done 3/0/0/0")
+		fx.wantError(runFailing(1000), queue.CodeUnavailable, id)
+		fx.Must(runFailing(3))
+		fx.wantDelivered("t", "s", sent)
+		fx.finishRedrive(id, "done 3/0/0/0")
 	})
 }
 
-// TestRedriveLeavesWhatItsSubscriptionSkipped: the subscription begins after segments that have dead letters.
+// The subscription starts after segments that contain dead letters.
 func TestRedriveLeavesWhatItsSubscriptionSkipped(t *testing.T) {
-	redriving(t, topics.Config{}, func(r *rig) {
+	withDeadLetterTopic(t, topics.Config{}, func(fx *fixture) {
 		for i := range 12 { // so that some of them are archived
-			r.deadLetters(2)
-			r.reshape("dead", i)
+			fx.deadLetters(2)
+			fx.reshape("dead", i)
 		}
-		r.ok(r.Topics.CreateSubscription(r.t.Context(), "dead", "late", topics.SubscriptionConfig{}, latest()))
-		later := r.deadLetters(2)
-		r.redrive(record.RedriveConfig{}, "done 6/0/0/0")
-		r.receives("t", "s", later)
+		fx.Must(fx.Topics.CreateSubscription(fx.T.Context(), "dead", "late", topics.SubscriptionConfig{}, latest()))
+		later := fx.deadLetters(2)
+		fx.redrive(record.RedriveConfig{}, "done 6/0/0/0")
+		fx.wantDelivered("t", "s", later)
 	})
 }

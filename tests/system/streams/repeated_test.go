@@ -12,10 +12,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The tests of this file do an operation a second time, or have two of something where other tests have one.
+// The tests in this file repeat an operation, or use two of something where other tests use one.
 
-// TestSeveralForksKeepTheirOwnRanges truncates a parent and its forks so that each reads another range of one segment. The compactor
-// must free the pages between the ranges, and no others.
+// A parent and its forks are truncated so that each reads a different range of one segment. The compactor must free the
+// pages between the ranges, and no others.
 func TestSeveralForksKeepTheirOwnRanges(t *testing.T) {
 	const page = 3 * queue.RollRefs // messages
 	type pages struct{ from, to int }
@@ -30,127 +30,129 @@ func TestSeveralForksKeepTheirOwnRanges(t *testing.T) {
 		"apart":            {[]pages{{5, 6}, {0, 1}, {2, 3}}, 4},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r, ctx := newRig(t), t.Context()
-			r.size = 300 // so that merges keep the pages apart
-			r.create("parent", topics.Config{})
-			sent := r.send("parent", 9*queue.RollRefs)
+			fx, ctx := newFixture(t), t.Context()
+			fx.bodySize = 300 // large enough that the compactor does not merge pages
+			fx.CreateTopic("parent", topics.Config{})
+			sent := fx.send("parent", 9*queue.RollRefs)
 			for i, f := range c.forks {
-				r.ok(r.Topics.Fork(ctx, "parent", fmt.Sprint("f", i), sent[f.to*page].time()))
-				r.ok(r.Topics.Truncate(ctx, fmt.Sprint("f", i), sent[f.from*page].time()))
+				fx.Must(fx.Topics.Fork(ctx, "parent", fmt.Sprint("f", i), sent[f.to*page].time()))
+				fx.Must(fx.Topics.Truncate(ctx, fmt.Sprint("f", i), sent[f.from*page].time()))
 			}
-			r.ok(r.Topics.Truncate(ctx, "parent", sent[8*page].time()))
-			r.hours(4)
-			r.holds("parent", sent[8*page:])
+			fx.Must(fx.Topics.Truncate(ctx, "parent", sent[8*page].time()))
+			fx.compactHours(4)
+			fx.wantContents("parent", sent[8*page:])
 			for i, f := range c.forks {
-				r.holds(fmt.Sprint("f", i), sent[f.from*page:f.to*page])
+				fx.wantContents(fmt.Sprint("f", i), sent[f.from*page:f.to*page])
 			}
-			if got := r.stored(); got != c.stored*page {
+			if got := fx.stored(); got != c.stored*page {
 				t.Errorf("%d messages are stored, want %d", got, c.stored*page)
 			}
-			r.ok(r.Topics.Delete(ctx, "f0"))
-			r.hours(8)
-			r.holds("f1", sent[c.forks[1].from*page:c.forks[1].to*page])
-			r.audit()
+			fx.Must(fx.Topics.Delete(ctx, "f0"))
+			fx.compactHours(8)
+			fx.wantContents("f1", sent[c.forks[1].from*page:c.forks[1].to*page])
+			fx.audit()
 		})
 	}
 }
 
-// TestSecondRename: a repeated rename succeeds only while it is the same request about the same topic.
-func TestSecondRename(t *testing.T) {
-	nothing := func(*rig) {}
+// A repeated rename succeeds only if it is the same request and the name still refers to the same topic.
+func TestRepeatedRename(t *testing.T) {
+	nothing := func(*fixture) {}
 	for name, c := range map[string]struct {
 		firstLeavesLink, secondLeavesLink bool
-		between                           func(*rig)
+		between                           func(*fixture)
 		want                              queue.Code
 	}{
-		"repeated":                       {false, false, nothing, ""},
-		"repeated with a link":           {true, true, nothing, ""},
-		"a link only the second time":    {false, true, nothing, queue.CodeTopicNotFound},
-		"a link only the first time":     {true, false, nothing, queue.CodeInvalidArgument},
-		"a new topic has the name":       {false, false, func(r *rig) { r.create("a", topics.Config{}) }, queue.CodeTopicExists},
-		"a new topic, and with a link":   {false, true, func(r *rig) { r.create("a", topics.Config{}) }, queue.CodeTopicExists},
-		"the link leads elsewhere since": {true, true, func(r *rig) { r.ok(r.Topics.Link(r.t.Context(), "a", "other")) }, queue.CodeInvalidArgument},
-		"the link was deleted":           {true, true, func(r *rig) { r.ok(r.Topics.Unlink(r.t.Context(), "a")) }, queue.CodeTopicNotFound},
+		"repeated":                     {false, false, nothing, ""},
+		"repeated with a link":         {true, true, nothing, ""},
+		"a link only the second time":  {false, true, nothing, queue.CodeTopicNotFound},
+		"a link only the first time":   {true, false, nothing, queue.CodeInvalidArgument},
+		"a new topic has the name":     {false, false, func(fx *fixture) { fx.CreateTopic("a", topics.Config{}) }, queue.CodeTopicExists},
+		"a new topic, and with a link": {false, true, func(fx *fixture) { fx.CreateTopic("a", topics.Config{}) }, queue.CodeTopicExists},
+		"the link was repointed": {true, true, func(fx *fixture) {
+			fx.Must(fx.Topics.Link(fx.T.Context(), "a", "other"))
+		}, queue.CodeInvalidArgument},
+		"the link was deleted": {true, true, func(fx *fixture) { fx.Must(fx.Topics.Unlink(fx.T.Context(), "a")) }, queue.CodeTopicNotFound},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t)
-			r.create("a", topics.Config{})
-			r.create("other", topics.Config{})
-			sent := r.send("a", 1)
-			r.ok(r.Topics.Rename(t.Context(), "a", "b", c.firstLeavesLink))
-			c.between(r)
-			if err := errOf(r.Topics.Rename(t.Context(), "a", "b", c.secondLeavesLink)); c.want == "" {
-				r.ok(err)
+			fx := newFixture(t)
+			fx.CreateTopic("a", topics.Config{})
+			fx.CreateTopic("other", topics.Config{})
+			sent := fx.send("a", 1)
+			fx.Must(fx.Topics.Rename(t.Context(), "a", "b", c.firstLeavesLink))
+			c.between(fx)
+			if err := errOf(fx.Topics.Rename(t.Context(), "a", "b", c.secondLeavesLink)); c.want == "" {
+				fx.Must(err)
 			} else {
-				r.refused(err, c.want, "")
+				fx.wantError(err, c.want, "")
 			}
-			r.holds("b", sent)
+			fx.wantContents("b", sent)
 		})
 	}
 }
 
-// TestSecondFork: a fork's name is refused to another parent, and to another position.
-func TestSecondFork(t *testing.T) {
-	r, ctx := newRig(t), t.Context()
-	r.create("a", topics.Config{})
-	r.create("b", topics.Config{})
-	sent := r.send("a", 3)
+// Repeating a fork succeeds only with the same parent and the same position.
+func TestRepeatedFork(t *testing.T) {
+	fx, ctx := newFixture(t), t.Context()
+	fx.CreateTopic("a", topics.Config{})
+	fx.CreateTopic("b", topics.Config{})
+	sent := fx.send("a", 3)
 	cut := func(offset queue.Offset) topics.Start {
 		return topics.Start{Kind: topics.StartCut, Cut: map[queue.SegmentID]queue.Offset{sent[0].id.Segment: offset}}
 	}
-	positions := []topics.Start{{}, latest(), sent[3].time(), sent[6].time(), sent[4].place(), sent[5].place(), cut(1), cut(2)}
+	positions := []topics.Start{{}, latest(), sent[3].time(), sent[6].time(), sent[4].position(), sent[5].position(), cut(1), cut(2)}
 	for i, first := range positions {
 		name := fmt.Sprint("f", i)
-		r.ok(r.Topics.Fork(ctx, "a", name, first))
-		r.refused(errOf(r.Topics.Fork(ctx, "b", name, first)), queue.CodeTopicExists, "")
+		fx.Must(fx.Topics.Fork(ctx, "a", name, first))
+		fx.wantError(errOf(fx.Topics.Fork(ctx, "b", name, first)), queue.CodeTopicExists, "")
 		for j, second := range positions {
-			if _, created, err := r.Topics.Fork(ctx, "a", name, second); i != j {
-				r.refused(err, queue.CodeTopicExists, "")
+			if _, created, err := fx.Topics.Fork(ctx, "a", name, second); i != j {
+				fx.wantError(err, queue.CodeTopicExists, "")
 			} else if err != nil || created {
-				t.Errorf("position %d again: created is %t, %v", i, created, err)
+				t.Errorf("repeating position %d: got created %t, %v; want the existing fork", i, created, err)
 			}
 		}
 	}
 }
 
-// TestTwoLinksFollowTwoRenames also points one of the links elsewhere, which must not affect the other.
+// One of the links is also repointed, which must not affect the other.
 func TestTwoLinksFollowTwoRenames(t *testing.T) {
-	r, ctx := newRig(t), t.Context()
-	r.create("a", topics.Config{})
-	r.create("other", topics.Config{})
-	sent := r.send("a", 1)
-	r.ok(r.Topics.Rename(ctx, "a", "b", true))
-	r.ok(r.Topics.Rename(ctx, "b", "c", true))
-	r.ok(r.Topics.Link(ctx, "l", "a"))
-	r.ok(r.Topics.Link(ctx, "b", "other"))
-	r.ok(r.Topics.Rename(ctx, "c", "d", false))
-	r.pass(time.Minute)
+	fx, ctx := newFixture(t), t.Context()
+	fx.CreateTopic("a", topics.Config{})
+	fx.CreateTopic("other", topics.Config{})
+	sent := fx.send("a", 1)
+	fx.Must(fx.Topics.Rename(ctx, "a", "b", true))
+	fx.Must(fx.Topics.Rename(ctx, "b", "c", true))
+	fx.Must(fx.Topics.Link(ctx, "l", "a"))
+	fx.Must(fx.Topics.Link(ctx, "b", "other"))
+	fx.Must(fx.Topics.Rename(ctx, "c", "d", false))
+	fx.Advance(time.Minute)
 	for link, want := range map[string]string{"a": "d", "l": "d", "b": "other"} {
-		if got, err := r.Topics.ReadLink(ctx, link); err != nil || got.Target != want {
+		if got, err := fx.Topics.ReadLink(ctx, link); err != nil || got.Target != want {
 			t.Errorf("%s leads to %q, want %q: %v", link, got.Target, want, err)
 		}
 	}
-	r.holds("a", sent)
-	r.holds("b", nil)
-	if links := r.status("d").Topic.Links; !slices.Equal(links, []string{"a", "l"}) {
-		t.Errorf("the topic's links are %v", links)
+	fx.wantContents("a", sent)
+	fx.wantContents("b", nil)
+	if links := fx.Status("d").Topic.Links; !slices.Equal(links, []string{"a", "l"}) {
+		t.Errorf("got links %v, want [a l]", links)
 	}
 }
 
-// TestRedriveAfterASecondDeadLetterTopic: dead letters go back only to a subscription that still has this dead-letter topic.
+// Dead letters return only to a subscription that still uses this dead-letter topic.
 func TestRedriveAfterASecondDeadLetterTopic(t *testing.T) {
-	redriving(t, topics.Config{}, func(r *rig) {
-		sent := r.deadLetters(1)
-		r.create("second", topics.Config{})
+	withDeadLetterTopic(t, topics.Config{}, func(fx *fixture) {
+		sent := fx.deadLetters(1)
+		fx.CreateTopic("second", topics.Config{})
 		use := func(name string) {
-			r.ok(r.Topics.UpdateSubscription(r.t.Context(), "t", "s", wire.SubscriptionConfig{DeadLetterTopic: &name}))
-			r.pass(time.Minute)
+			fx.Must(fx.Topics.UpdateSubscription(fx.T.Context(), "t", "s", wire.SubscriptionConfig{DeadLetterTopic: &name}))
+			fx.Advance(time.Minute)
 		}
 		use("second")
-		r.redrive(record.RedriveConfig{}, "done 0/0/3/0")
-		r.receives("t", "s", nil)
+		fx.redrive(record.RedriveConfig{}, "done 0/0/3/0")
+		fx.wantDelivered("t", "s", nil)
 		use("dead")
-		r.redrive(record.RedriveConfig{}, "done 3/0/0/0")
-		r.receives("t", "s", sent)
+		fx.redrive(record.RedriveConfig{}, "done 3/0/0/0")
+		fx.wantDelivered("t", "s", sent)
 	})
 }
