@@ -1,5 +1,5 @@
-// Package limits exceeds every limit that a caller can meet, and keeps the table of them in docs/reference/limits.md: its numbers are
-// those of the code, and its errors those that the server gives.
+// Package limits exceeds every limit that a client can hit, and generates the table in docs/reference/limits.md from
+// the constants in the code and the errors that the server returns.
 package limits
 
 //go:generate go test -count=1 -run ^TestTable$ . -update
