@@ -32,21 +32,20 @@ func encoded(t *testing.T, codec batch.Codec, bodies ...[]byte) []byte {
 	return out
 }
 
-// TestFlippedBits: a batch with any bit wrong, cut or extended is refused, by call and by reference,
-// and hurts nothing that comes after it.
-func TestFlippedBits(t *testing.T) {
+// Batches with a flipped bit, and truncated or extended ones, cause no server error and do not affect later requests.
+func TestDamagedBatchesDoNoHarm(t *testing.T) {
 	s := start(t)
 	s.must("PUT", "/v1/topics/bits", nil, nil)
 	s.must("PUT", "/v1/topics/bits/subscriptions/all", nil, nil)
 	for _, codec := range []batch.Codec{batch.CodecNone, batch.CodecZstd} {
-		whole := encoded(t, codec, []byte(secret), bytes.Repeat([]byte(secret), 20), nil)
+		intact := encoded(t, codec, []byte(secret), bytes.Repeat([]byte(secret), 20), nil)
 		var bad [][]byte
-		for i := range whole {
-			flipped := bytes.Clone(whole)
+		for i := range intact {
+			flipped := bytes.Clone(intact)
 			flipped[i] ^= 1 << (i % 8)
-			bad = append(bad, flipped, whole[:i])
+			bad = append(bad, flipped, intact[:i])
 		}
-		bad = append(bad, append(bytes.Clone(whole), 0), append(bytes.Clone(whole), whole...))
+		bad = append(bad, append(bytes.Clone(intact), 0), append(bytes.Clone(intact), intact...))
 		accepted := 0
 		for i, b := range bad {
 			status, data := s.send("POST", "/v1/topics/bits/messages", wire.MediaTypeBatch, b)
@@ -55,10 +54,10 @@ func TestFlippedBits(t *testing.T) {
 				t.Logf("%v: %d accepted: %s", codec, i, data)
 			}
 		}
-		// The nonce names the batch and means nothing else.
+		// A flip in the nonce may be accepted, because the nonce only identifies the batch.
 		t.Logf("%v: %d of %d accepted", codec, accepted, len(bad))
-		if status, data := s.send("POST", "/v1/topics/bits/messages", wire.MediaTypeBatch, whole); status != http.StatusOK {
-			t.Fatalf("the whole batch: %d %s", status, data)
+		if status, data := s.send("POST", "/v1/topics/bits/messages", wire.MediaTypeBatch, intact); status != http.StatusOK {
+			t.Fatalf("the intact batch was rejected: %d %s", status, data)
 		}
 	}
 	var got wire.MessageList
@@ -70,49 +69,48 @@ func TestFlippedBits(t *testing.T) {
 	}
 }
 
-// upload puts an object and gives its name.
-func (s *target) upload(topic string, data []byte) string {
+// upload stores an object through a presigned URL and returns its key.
+func (s *testServer) upload(topic string, data []byte) string {
 	s.t.Helper()
 	var out wire.UploadsAnswer
 	s.must("POST", "/v1/topics/"+topic+"/uploads", map[string]any{"objects": []any{map[string]any{"size": len(data)}}}, &out)
-	if status, answer := s.send(out.Uploads[0].Method, out.Uploads[0].URL, "", data); status != http.StatusCreated {
-		s.t.Fatalf("upload: %d %s", status, answer)
+	if status, response := s.send(out.Uploads[0].Method, out.Uploads[0].URL, "", data); status != http.StatusCreated {
+		s.t.Fatalf("upload: %d %s", status, response)
 	}
 	return out.Uploads[0].Object
 }
 
-// TestFlippedBitsByReference: of an uploaded batch the server reads the index only, so a wrong bit
-// there is refused; one in a body keeps back
-// the messages whose bodies it spoils, and no others.
-func TestFlippedBitsByReference(t *testing.T) {
+// The server reads only the index of an uploaded batch, so it rejects a flipped bit there. A flipped bit in a body
+// withholds the damaged messages from consumers, and no others.
+func TestDamagedUploadsAreRejectedOrWithheld(t *testing.T) {
 	s := start(t)
 	for _, codec := range []batch.Codec{batch.CodecNone, batch.CodecZstd} {
 		topic := "flipped-" + codec.String()
 		s.must("PUT", "/v1/topics/"+topic, nil, nil)
 		s.must("PUT", "/v1/topics/"+topic+"/subscriptions/all", nil, nil)
-		whole := encoded(t, codec, []byte(secret), bytes.Repeat([]byte(secret), 20), nil)
-		header, err := batch.ParseHeader(whole)
+		intact := encoded(t, codec, []byte(secret), bytes.Repeat([]byte(secret), 20), nil)
+		header, err := batch.ParseHeader(intact)
 		if err != nil {
 			t.Fatal(err)
 		}
 		var bad [][]byte
-		for i := range whole {
-			flipped := bytes.Clone(whole)
+		for i := range intact {
+			flipped := bytes.Clone(intact)
 			flipped[i] ^= 1 << (i % 8)
 			bad = append(bad, flipped)
 		}
-		bad = append(bad, whole[:len(whole)-1], append(bytes.Clone(whole), 0), whole[:header.PrefixLen()], whole[:1], nil)
+		bad = append(bad, intact[:len(intact)-1], append(bytes.Clone(intact), 0), intact[:header.PrefixLen()], intact[:1], nil)
 		accepted := 0
 		for i, b := range bad {
 			reference := map[string]any{"object": s.upload(topic, b), "format": "batch"}
 			var out wire.ProduceAnswer
 			s.must("POST", "/v1/topics/"+topic+"/references", map[string]any{"references": []any{reference}}, &out)
-			inBodies := i >= header.PrefixLen() && i < len(whole)
+			inBodies := i >= header.PrefixLen() && i < len(intact)
 			switch r := out.Results[0]; {
 			case r.Error == nil && !inBodies:
-				t.Errorf("%s: %d is accepted", codec, i)
+				t.Errorf("%s: damaged batch %d was accepted", codec, i)
 			case r.Error != nil && r.Error.Code != queue.CodeObjectInvalid:
-				t.Errorf("%s: %d: %v", codec, i, r.Error)
+				t.Errorf("%s: damaged batch %d: got error %v, want an invalid object", codec, i, r.Error)
 			case r.Error == nil:
 				accepted += len(out.Results)
 			}
@@ -129,7 +127,8 @@ func TestFlippedBitsByReference(t *testing.T) {
 		var st wire.Subscription
 		s.must("GET", "/v1/topics/"+topic+"/subscriptions/all", nil, &st)
 		if got == 0 || st.Status.Delayed == 0 || got+int(st.Status.Delayed) != accepted {
-			t.Errorf("%s: of %d messages %d came and %d are kept back", codec, accepted, got, st.Status.Delayed)
+			t.Errorf("%s: of %d messages, %d were delivered and %d withheld; want some of each, and all accounted for", codec, accepted, got,
+				st.Status.Delayed)
 		}
 	}
 }

@@ -1,5 +1,4 @@
-// Package badinput drives a whole server over HTTP with what a careless newcomer or an attacker would
-// send: requests that lie, that stall, that race. A test here holds three things of whatever it
-// sends: the answer is never a fault of the server, a refusal is in the API's error form, and
-// afterwards the server still does its work. What belongs to one package alone is tested beside it.
+// Package badinput sends malformed, abandoned and racing requests over HTTP to a server that the test starts. Whatever
+// a test sends, it checks three things: the response is never a server error, every rejection has the API's error
+// format, and the server keeps working. Input that concerns only one package is tested in that package.
 package badinput

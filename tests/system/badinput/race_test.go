@@ -17,11 +17,11 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// during runs each of works again and again for as long as the attack lasts.
-func during(lasts time.Duration, works ...func()) {
-	end := time.Now().Add(lasts)
+// repeatFor runs each function in a loop, all concurrently, for the given duration.
+func repeatFor(d time.Duration, funcs ...func()) {
+	end := time.Now().Add(d)
 	var wg sync.WaitGroup
-	for _, work := range works {
+	for _, work := range funcs {
 		wg.Go(func() {
 			for time.Now().Before(end) {
 				work()
@@ -31,8 +31,8 @@ func during(lasts time.Duration, works ...func()) {
 	wg.Wait()
 }
 
-// TestTopicChurn: one name is created and deleted while others produce to it, claim from it and look
-// at it. Whoever creates is never told that there is no such topic; the others are told nothing worse.
+// A topic is repeatedly created and deleted while other clients produce to it, claim from it and read it. Creating it
+// always succeeds, and no request gets a server error.
 func TestTopicChurn(t *testing.T) {
 	s := start(t)
 	const topic = "/v1/topics/churn"
@@ -63,27 +63,27 @@ func TestTopicChurn(t *testing.T) {
 		}
 		s.json("POST", topic+"/subscriptions/all/ack", map[string]any{"receipts": receipts})
 	}
-	look := func() {
+	read := func() {
 		for _, path := range []string{"", "/messages", "/segments", "/delayed", "/subscriptions", "/subscriptions/all"} {
 			s.json("GET", topic+path, nil)
 		}
 	}
-	during(3*time.Second, churn, churn, produce, consume, consume, look)
+	repeatFor(3*time.Second, churn, churn, produce, consume, consume, read)
 }
 
-// TestEditsRacePromotion: editors change, move and cancel delayed messages while they become visible.
-// What was not cancelled is delivered once, with a body that was acknowledged; what was cancelled is not.
+// Delayed messages are edited, rescheduled and cancelled while they become due. Each message that was not cancelled is
+// delivered once, with one of the bodies that it was given. No cancelled message is delivered.
 func TestEditsRacePromotion(t *testing.T) {
 	s := start(t)
 	const topic, messages = "/v1/topics/race", 100
 	s.must("PUT", topic, map[string]any{"default_delay": 0.2, "max_delay": 60}, nil)
 	s.must("PUT", topic+"/subscriptions/all", nil, nil)
-	var mu sync.Mutex // guards the rest
+	var mu sync.Mutex // guards the variables below
 	ids := make([]string, messages)
-	bodies := make([][]string, messages) // those that the message may have
+	bodies := make([][]string, messages) // every body that a message may have
 	cancelled := make([]bool, messages)
 	delivered := make([][]string, messages)
-	left := func() int {
+	remaining := func() int {
 		mu.Lock()
 		defer mu.Unlock()
 		n := 0
@@ -115,7 +115,7 @@ func TestEditsRacePromotion(t *testing.T) {
 		default:
 			body := fmt.Sprint(i, " ", rand.Int(), secret)
 			mu.Lock()
-			bodies[i] = append(bodies[i], body) // before the call: it may be delivered before the answer
+			bodies[i] = append(bodies[i], body) // before the request: the message may be delivered before the response arrives
 			mu.Unlock()
 			s.json("PATCH", path, map[string]any{"body": body})
 		}
@@ -125,7 +125,7 @@ func TestEditsRacePromotion(t *testing.T) {
 		s.must("POST", topic+"/subscriptions/all/claims", map[string]any{"wait": 0.1, "max_messages": 20}, &got)
 		for _, m := range got.Messages {
 			if now := queue.MillisOf(time.Now()); queue.Millis(m.VisibleAt) > now {
-				t.Errorf("%s came before it was visible", m.ID)
+				t.Errorf("%s was delivered before it was visible", m.ID)
 			}
 			number, _, _ := strings.Cut(*m.Body, " ")
 			i, err := strconv.Atoi(number)
@@ -138,54 +138,54 @@ func TestEditsRacePromotion(t *testing.T) {
 			mu.Unlock()
 		}
 	}
-	during(3*time.Second, edit, edit, consume, consume)
-	for deadline := time.Now().Add(10 * time.Second); left() > 0 && time.Now().Before(deadline); {
+	repeatFor(3*time.Second, edit, edit, consume, consume)
+	for deadline := time.Now().Add(10 * time.Second); remaining() > 0 && time.Now().Before(deadline); {
 		consume()
 	}
 	for i := range messages {
 		switch n := len(delivered[i]); {
 		case cancelled[i] && n > 0:
-			t.Errorf("%d was cancelled and delivered", i)
+			t.Errorf("message %d was cancelled but delivered", i)
 		case !cancelled[i] && n != 1:
-			t.Errorf("%d was delivered %d times", i, n)
+			t.Errorf("message %d was delivered %d times, want once", i, n)
 		case n == 1 && !slices.Contains(bodies[i], delivered[i][0]):
-			t.Errorf("%d came with %q", i, delivered[i][0])
+			t.Errorf("message %d was delivered with the unknown body %q", i, delivered[i][0])
 		}
 	}
 }
 
-// TestCrowdThatLeaves: several hundred long polls go away at once. They claim nothing, and leave
-// nothing behind.
-func TestCrowdThatLeaves(t *testing.T) {
+// Several hundred clients abandon their long polls at once. The polls claim nothing and leak no goroutines.
+func TestAbandonedLongPollsLeaveNothingBehind(t *testing.T) {
 	s := start(t)
 	s.must("PUT", "/v1/topics/crowd", nil, nil)
 	s.must("PUT", "/v1/topics/crowd/subscriptions/all", nil, nil)
 	before := s.goroutines()
-	const crowd, body = 300, `{"wait":20}`
-	conns := make([]net.Conn, crowd)
+	const polls, body = 300, `{"wait":20}`
+	conns := make([]net.Conn, polls)
 	for i := range conns {
 		conn, err := net.Dial("tcp", strings.TrimPrefix(s.url, "http://"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		conns[i] = conn
-		_, _ = fmt.Fprintf(conn, "POST /v1/topics/crowd/subscriptions/all/claims HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
+		_, _ = fmt.Fprintf(conn, "POST /v1/topics/crowd/subscriptions/all/claims HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s",
+			len(body), body)
 	}
-	s.eventually("all wait", func() bool { return s.goroutines() >= before+crowd })
+	s.eventually("all long polls are waiting", func() bool { return s.goroutines() >= before+polls })
 	for _, conn := range conns {
 		_ = conn.Close()
 	}
-	s.eventually("all have gone", func() bool { return s.goroutines() < before+crowd/10 })
+	s.eventually("all long polls have ended", func() bool { return s.goroutines() < before+polls/10 })
 	s.must("POST", "/v1/topics/crowd/messages", map[string]any{"messages": []any{map[string]any{"body": secret}}}, nil)
 	var got wire.MessageList
 	s.must("POST", "/v1/topics/crowd/subscriptions/all/claims", map[string]any{"wait": 5}, &got)
 	if len(got.Messages) != 1 || got.Messages[0].Attempt != 1 {
-		t.Errorf("%+v", got.Messages)
+		t.Errorf("got %+v, want one message on its first attempt", got.Messages)
 	}
 }
 
-// goroutines is how many the server has, as its metrics say.
-func (s *target) goroutines() int {
+// goroutines returns the number of goroutines according to the server's metrics.
+func (s *testServer) goroutines() int {
 	s.t.Helper()
 	_, data := s.send("GET", "/metrics", "", nil)
 	for line := range strings.Lines(string(data)) {
@@ -201,12 +201,12 @@ func (s *target) goroutines() int {
 	return 0
 }
 
-// eventually waits until something is so.
-func (s *target) eventually(what string, is func() bool) {
+// eventually waits until cond is true.
+func (s *testServer) eventually(what string, cond func() bool) {
 	s.t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !is(); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(20 * time.Second); !cond(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			s.t.Fatalf("it does not come about that %s", what)
+			s.t.Fatalf("timed out waiting until %s", what)
 		}
 	}
 }

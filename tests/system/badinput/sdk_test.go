@@ -9,9 +9,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// TestDelaysOfTheirOwn: messages of one batch may each have a delay of their own, also in a batch of the
-// SDK, whose calls are guarded.
-func TestDelaysOfTheirOwn(t *testing.T) {
+// Each message of a batch may have a different delay, even in the idempotent requests of the SDK's Producer.
+func TestProducerBatchWithDifferentDelays(t *testing.T) {
 	s := start(t)
 	s.must("PUT", "/v1/topics/later", map[string]any{"default_delay": 1, "max_delay": 1000}, nil)
 	c, err := client.New(s.url, client.Options{})
@@ -37,6 +36,6 @@ func TestDelaysOfTheirOwn(t *testing.T) {
 	var st wire.Topic
 	s.must("GET", "/v1/topics/later", nil, &st)
 	if st.Messages.Delayed != messages {
-		t.Errorf("%d messages wait", st.Messages.Delayed)
+		t.Errorf("got %d delayed messages, want %d", st.Messages.Delayed, messages)
 	}
 }

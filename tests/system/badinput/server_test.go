@@ -16,41 +16,41 @@ import (
 	"github.com/spillway-mq/spillway/pkg/local"
 )
 
-// target is a server under attack, and what it logs.
-type target struct {
+// testServer is a running server and its log.
+type testServer struct {
 	t   *testing.T
 	url string
-	log *logged
+	log *logBuffer
 }
 
-// logged collects a log that many write to.
-type logged struct {
+// logBuffer collects a log from concurrent writers.
+type logBuffer struct {
 	mu  sync.Mutex // guards buf
 	buf bytes.Buffer
 }
 
 // Write implements io.Writer.
-func (l *logged) Write(p []byte) (int, error) {
+func (l *logBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.buf.Write(p)
 }
 
-// String is what was logged so far.
-func (l *logged) String() string {
+// String returns the log so far.
+func (l *logBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.buf.String()
 }
 
-// secret is in every payload that the tests send; it may not be in the log.
+// secret is part of every payload that the tests send. It must not appear in the log.
 const secret = "s3cr3t-p4yl0ad"
 
-// start runs a server on a folder of its own. When the test is over its log may hold no fault and no
+// start runs a server on a temporary directory. When the test ends, its log must contain no failed request, panic or
 // secret.
-func start(t *testing.T) *target {
+func start(t *testing.T) *testServer {
 	t.Helper()
-	s := &target{t: t, log: new(logged)}
+	s := &testServer{t: t, log: new(logBuffer)}
 	server, err := local.Start(t.Context(), local.Options{
 		Dir: t.TempDir(), Listen: "127.0.0.1:0",
 		Logger: slog.New(slog.NewTextHandler(s.log, &slog.HandlerOptions{Level: slog.LevelDebug})),
@@ -76,8 +76,9 @@ func start(t *testing.T) *target {
 	return s
 }
 
-// send makes a call, to a path of the server or a whole URL, and checks what every answer has to be.
-func (s *target) send(method, path, mediaType string, body []byte) (int, []byte) {
+// send makes a request to a path of the server or to a full URL. It checks that the response is no server error, and
+// that a rejection has the API's error format.
+func (s *testServer) send(method, path, mediaType string, body []byte) (int, []byte) {
 	s.t.Helper()
 	url := path
 	if strings.HasPrefix(path, "/") {
@@ -105,16 +106,16 @@ func (s *target) send(method, path, mediaType string, body []byte) (int, []byte)
 		s.t.Errorf("%s %s: %d %s", method, path, resp.StatusCode, data)
 	}
 	if resp.StatusCode >= http.StatusBadRequest {
-		var refused wire.ErrorAnswer
-		if err := json.Unmarshal(data, &refused); err != nil || refused.Error.Code == "" || refused.Error.Message == "" {
-			s.t.Errorf("%s %s: %d without an error form: %s", method, path, resp.StatusCode, data)
+		var rejection wire.ErrorAnswer
+		if err := json.Unmarshal(data, &rejection); err != nil || rejection.Error.Code == "" || rejection.Error.Message == "" {
+			s.t.Errorf("%s %s: %d without a well-formed error: %s", method, path, resp.StatusCode, data)
 		}
 	}
 	return resp.StatusCode, data
 }
 
-// json makes a call with a JSON body, given as value or as text.
-func (s *target) json(method, path string, in any) (int, []byte) {
+// json makes a request with a JSON body, given as a value or as text.
+func (s *testServer) json(method, path string, in any) (int, []byte) {
 	s.t.Helper()
 	body, isText := in.(string)
 	if !isText && in != nil {
@@ -127,8 +128,8 @@ func (s *target) json(method, path string, in any) (int, []byte) {
 	return s.send(method, path, "", []byte(body))
 }
 
-// must makes a JSON call that has to succeed, and decodes the answer into out unless that is nil.
-func (s *target) must(method, path string, in, out any) {
+// must makes a JSON request that has to succeed, and decodes the response into out unless that is nil.
+func (s *testServer) must(method, path string, in, out any) {
 	s.t.Helper()
 	status, data := s.json(method, path, in)
 	if status >= http.StatusMultipleChoices {
