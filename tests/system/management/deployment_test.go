@@ -19,10 +19,11 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
-// deployment is the system under test. An embedded one has the real stores in a data folder. The other kind has stores in memory
-// and the settings of AWS, and removes records as soon as DynamoDB's time to live may.
+// deployment is the system under test. An embedded one has the real stores in a data folder. The other kind has memory
+// stores and the settings used on AWS, and removes records as early as DynamoDB's TTL could.
 type deployment struct {
 	*system.System
 	t       *rapid.T
@@ -34,9 +35,9 @@ type deployment struct {
 	table       *memmeta.Store
 }
 
-// newDeployment is embedded if dir is not empty.
+// newDeployment returns an embedded deployment in dir, or one on memory stores if dir is empty.
 func newDeployment(t *rapid.T, dir string) *deployment {
-	// Small objects and few sealed segments make short histories reach merges and the archive.
+	// With small objects and few sealed segments, even short histories cause merges and archiving.
 	d := &deployment{t: t, dir: dir, deps: system.Deps{
 		IDs: queue.NewIDs(rand.NewChaCha8([32]byte{1})), KeepSealed: 2, Compact: compact.Tuning{TargetBytes: 20_000},
 	}}
@@ -52,12 +53,12 @@ func newDeployment(t *rapid.T, dir string) *deployment {
 // must fails the test if the last result of a call is an error.
 func (d *deployment) must(results ...any) {
 	d.t.Helper()
-	if err, _ := results[len(results)-1].(error); err != nil {
+	if err := teststore.LastError(results...); err != nil {
 		d.t.Fatalf("unexpected error: %v", err)
 	}
 }
 
-// start begins a new process, without caches.
+// start starts a new process, with empty caches.
 func (d *deployment) start() {
 	if d.dir != "" {
 		objects, err := fileblob.Open(filepath.Join(d.dir, "objects"), time.Now, fileblob.Options{})
@@ -77,7 +78,7 @@ func (d *deployment) stop() {
 	}
 }
 
-// backup writes a file beside the data folder, and replaces the previous one.
+// backup writes a backup file next to the data folder, replacing the previous one.
 func (d *deployment) backup() {
 	d.stop()
 	file, err := os.Create(d.dir + ".tar")

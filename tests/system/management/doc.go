@@ -1,8 +1,7 @@
-// Package management tests random sequences of management operations (fork, truncate, rename, link, retention changes, redrive,
-// purge, backup and restore) over several topics, against a model of what every subscription must receive.
+// Package management tests random sequences of management operations (fork, truncate, rename, link, retention changes,
+// redrive, purge, backup and restore) over several topics, against a model of what every subscription must receive.
+// Each operation changes both the model and a deployment, which is the real code on embedded or memory stores in
+// simulated time.
 //
-// Vocabulary: the model is plain data that says what topics hold; a deployment is the real code on real or in-memory stores, in
-// simulated time; an operation changes both.
-//
-// Non-goals: concurrent requests and store faults, which tests/sim and tests/system/streams cover.
+// Concurrent requests and store faults are covered by tests/sim and tests/system/streams.
 package management

@@ -38,14 +38,14 @@ func TestOperationsOnEmbeddedStores(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer checks.Set(strconv.Itoa(all)) //nolint:errcheck // it is a number
+	defer checks.Set(strconv.Itoa(all)) //nolint:errcheck // the value is a valid number
 	parent := t.TempDir()
 	rapid.Check(t, func(t *rapid.T) {
 		dir, err := os.MkdirTemp(parent, "")
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer os.RemoveAll(dir) //nolint:errcheck // it only saves space in a long run
+		defer os.RemoveAll(dir) //nolint:errcheck // removal only saves space in a long run
 		rapid.SyncTest(t, func(t *rapid.T) { runSequence(t, filepath.Join(dir, "data")) })
 	})
 }
@@ -60,7 +60,7 @@ func TestOperationsOnStoresWithTimeToLive(t *testing.T) {
 type run struct {
 	*deployment
 	*model
-	// serial is the last number that was given to a topic or message. A restore does not set it back.
+	// serial is the last number assigned to a topic or message. A restore does not reset it.
 	serial int
 	// backupModel is the model at the time of the latest backup.
 	backupModel *model
@@ -106,7 +106,8 @@ func (r *run) setUp() {
 
 // step runs an operation, and waits until cached topics have expired.
 //
-// Operations happen in the first 20 minutes of an hour, and retention limits end on a half hour, so no message is ever at a limit.
+// Operations happen in the first 20 minutes of an hour, and retention limits end on a half hour, so no message is ever
+// exactly at a limit.
 func (r *run) step(operation func()) {
 	if time.Now().Minute() >= 15 {
 		r.passHours(1)
@@ -122,7 +123,7 @@ func (r *run) next() int {
 	return r.serial
 }
 
-// tick advances the clock to the next tenth of a second, which is then the visible time of what is appended.
+// tick advances the clock to the next tenth of a second and returns it. Messages appended next get that visible time.
 func tick() time.Time {
 	time.Sleep(time.Until(time.Now().Truncate(tickLength).Add(tickLength)))
 	return time.Now()
@@ -134,7 +135,7 @@ func pick[T any](r *run, label string, from ...T) T {
 	return rapid.SampledFrom(from).Draw(r.t, label)
 }
 
-// pickIndex keeps large values out of rapid's log.
+// pickIndex is like pick, but draws an index, which keeps large values out of rapid's log.
 func pickIndex[T any](r *run, label string, from []T) T {
 	return from[rapid.IntRange(0, len(from)-1).Draw(r.t, label)]
 }

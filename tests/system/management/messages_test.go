@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
 // visibilityTimeout is shorter than the pause between two operations.
@@ -20,7 +21,7 @@ type outcome string
 
 const (
 	acknowledge outcome = "acknowledge"
-	// reject makes dead letters, and acknowledges if the subscription has no dead-letter topic.
+	// reject dead-letters the messages, or acks them if the subscription has no dead-letter topic.
 	reject outcome = "reject"
 	// abandon lets the claim expire.
 	abandon outcome = "abandon"
@@ -32,7 +33,8 @@ func (m message) String() string {
 	return fmt.Sprintf("#%d (key %s, visible %s)", m.number, m.key, m.visible.UTC().Format("Jan 2 15:04:05.0"))
 }
 
-// produceTo sends requests of two messages. 35 requests fill a page, and two large messages are stored as an object, not as a record.
+// produceTo sends requests of two messages. 35 requests fill a page, and two large messages are stored as an object
+// rather than a record.
 func (r *run) produceTo(t *topic) {
 	name, size := r.pickAlias(t), pick(r, "size", 10, 10, 4200)
 	for range pick(r, "requests", 3, 35, 1, 70) {
@@ -71,7 +73,7 @@ func (r *run) drain(t *topic, sub *subscription, how outcome) {
 	}
 }
 
-// replay checks everything that a topic holds, with a temporary subscription.
+// replay checks all messages of a topic through a temporary subscription.
 func (r *run) replay(t *topic) {
 	sub := &subscription{name: "replay", ordered: true}
 	r.addSubscription(t, sub, earliest())
@@ -90,9 +92,8 @@ func (r *run) claim(t *topic, sub *subscription, limit int, how outcome) bool {
 		r.t.Fatalf("%s/%s is empty, but %d messages are missing, first %v", t.name, sub.name, len(missing), missing[0])
 	}
 	var received []message
-	var receipts []queue.Receipt
+	receipts := testsys.Receipts(got)
 	for _, d := range got.Deliveries {
-		receipts = append(receipts, queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + queue.Offset(d.Count)})
 		for _, msg := range r.decode(d) {
 			i := r.match(t, sub, pending, msg)
 			received, pending = append(received, pending[i]), slices.Delete(pending, i, i+1)
@@ -104,7 +105,8 @@ func (r *run) claim(t *topic, sub *subscription, limit int, how outcome) bool {
 	var errs []error
 	if dead := r.topics[sub.deadLetters]; dead != nil && how == reject {
 		now = tick()
-		// One request for each receipt: the receipts of a request are processed in parallel, so its dead letters have no fixed order.
+		// Send one request per receipt. The receipts of a request are processed in parallel, so its dead letters would
+		// have no fixed order.
 		for _, receipt := range receipts {
 			results, err := r.Consume.Release(ctx, name, sub.name, []queue.Receipt{receipt}, consume.ReleaseOptions{DeadLetter: true})
 			errs = append(append(errs, results...), err)
@@ -126,7 +128,7 @@ func (r *run) claim(t *topic, sub *subscription, limit int, how outcome) bool {
 	return true
 }
 
-// match finds a delivered message among those that are pending, and checks the order of its key.
+// match returns the index of a delivered message among the pending ones, and checks the order within its key.
 func (r *run) match(t *topic, sub *subscription, pending []message, got message) int {
 	same := func(msg message) bool { return msg.content == got.content && msg.visible.Equal(got.visible) }
 	// A redrive can append two copies of a message at once. If one is optional, it may be the one that is gone.
@@ -135,7 +137,7 @@ func (r *run) match(t *topic, sub *subscription, pending []message, got message)
 		i = first
 	}
 	if i < 0 {
-		r.t.Fatalf("%s/%s received %v, which it must not", t.name, sub.name, got)
+		r.t.Fatalf("%s/%s received %v, which is not pending", t.name, sub.name, got)
 	}
 	if earlier := overtaken(pending, i); sub.ordered && earlier >= 0 {
 		r.t.Fatalf("%s/%s received %v before %v", t.name, sub.name, got, pending[earlier])
@@ -143,7 +145,7 @@ func (r *run) match(t *topic, sub *subscription, pending []message, got message)
 	return i
 }
 
-// overtaken is the index of a required message that has the key of pending[i] and comes before it, or -1.
+// overtaken returns the index of an earlier required message with the same key as pending[i], or -1.
 func overtaken(pending []message, i int) int {
 	return slices.IndexFunc(pending[:i], func(msg message) bool { return msg.key == pending[i].key && !msg.optional })
 }

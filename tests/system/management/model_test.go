@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// model says what every topic holds. It has no pointers between topics, so that a backup is a simple copy.
+// model is the expected content of every topic. It has no pointers between topics, so that a backup is a simple copy.
 type model struct {
 	topics map[topicID]*topic
 	links  map[string]topicID
@@ -18,7 +18,7 @@ type topicID int
 type topic struct {
 	id   topicID
 	name string
-	// formerNames are the names that the topic had before, the first one first.
+	// formerNames are the topic's earlier names, oldest first.
 	formerNames []string
 	// log has the messages in the order in which they were appended.
 	log []message
@@ -51,11 +51,12 @@ type message struct {
 	visible time.Time
 	// recipient is the only subscription that receives a redriven message; empty means all.
 	recipient string
-	// originTopic and originSub say where a dead letter failed, and originName what the topic was called then.
+	// originTopic and originSub identify where a dead letter failed. originName is the topic's name at that time.
 	originTopic           topicID
 	originName, originSub string
-	// optional is set once retention was allowed to drop the message. If the retention is then raised, or a subscription goes back,
-	// delivery depends on whether the compactor came first. This is the only freedom that the model leaves.
+	// optional is set once retention may have dropped the message. If the retention is then raised, or a subscription
+	// seeks back, delivery depends on whether the compactor ran first. This is the only nondeterminism that the model
+	// allows.
 	optional bool
 }
 
@@ -115,8 +116,8 @@ func (m *model) applyRetention(now time.Time) {
 	}
 }
 
-// isAmbiguous reports whether the name in a dead letter may no longer identify its origin: another topic has had that name too, or it
-// is neither the origin's first name nor its current one. A redrive may then skip the message.
+// isAmbiguous reports whether the name in a dead letter may no longer identify its origin: another topic has had that
+// name too, or it is neither the origin's first name nor its current one. A redrive may then skip the message.
 func (m *model) isAmbiguous(msg message) bool {
 	for _, t := range m.topics {
 		names := append(slices.Clone(t.formerNames), t.name)
@@ -154,17 +155,17 @@ func (t *topic) isFinished(msg message) bool {
 	return len(t.subs) > 0 && !slices.ContainsFunc(t.sortedSubs(), func(s *subscription) bool { return s.waitsFor(msg) })
 }
 
-// wants reports whether a redrive to the topic moves a message: it does unless the filters of all subscriptions exclude it.
+// wants reports whether a redrive to the topic moves a message. It does unless every subscription filters it out.
 func (t *topic) wants(c content) bool {
 	return len(t.subs) == 0 || slices.ContainsFunc(t.sortedSubs(), func(s *subscription) bool { return s.matches(c) })
 }
 
-// before lists the messages that became visible before a time.
+// before returns the messages that became visible before at.
 func (t *topic) before(at time.Time) []message {
 	return slices.DeleteFunc(slices.Clone(t.log), func(msg message) bool { return !msg.visible.Before(at) })
 }
 
-// pending lists what a subscription has yet to receive.
+// pending returns the messages that a subscription has yet to receive.
 func (t *topic) pending(s *subscription, now time.Time) []message {
 	return slices.DeleteFunc(slices.Clone(t.log), func(msg message) bool { return t.isTooOld(msg, now) || !s.waitsFor(msg) })
 }

@@ -19,7 +19,8 @@ type operation struct {
 	do     func()
 }
 
-// operations lists what a sequence is drawn from. An operation that is not possible in the current state does nothing.
+// operations lists the operations that a sequence is drawn from. One that is impossible in the current state does
+// nothing.
 func (r *run) operations() []operation {
 	ops := []operation{
 		{"produce", 5, func() { r.produceTo(r.pickTopic()) }},
@@ -71,10 +72,10 @@ func (r *run) pickOther(t *topic) *topic {
 	return pickIndex(r, "other topic", append(slices.DeleteFunc(r.sortedTopics(), func(o *topic) bool { return o == t }), nil))
 }
 
-// allNames is short, so that names are used again.
+// allNames is a short list, so that names are reused.
 func allNames() []string { return []string{"a", "b", "c", "d", "e", "f", "g"} }
 
-// pickNewName returns a name for a further topic, or "" if there is no room for one.
+// pickNewName returns a free name for another topic, or "" if no more topics may be created.
 func (r *run) pickNewName() string {
 	free := slices.DeleteFunc(allNames(), r.isTaken)
 	if len(free) == 0 || len(r.topics) == maxTopics {
@@ -86,7 +87,7 @@ func (r *run) pickNewName() string {
 // pickAlias returns the topic's name or one of its links.
 func (r *run) pickAlias(t *topic) string { return pick(r, "by name", r.namesOf(t)...) }
 
-// position is a place in a topic, and the messages before it.
+// position is a position in a topic, with the messages before it.
 type position struct {
 	start  topics.Start
 	before []message
@@ -121,7 +122,8 @@ func (r *run) createTopic(name string) *topic {
 	return t
 }
 
-// delete spares topics that dead letters refer to: those would follow the topic's name, which tests/system/streams covers.
+// delete skips topics that dead letters refer to. Those would follow the topic's name, which tests/system/streams
+// covers.
 func (r *run) delete() {
 	t := r.pickTopic()
 	if len(r.topics) == 1 || r.isReferenced(t.id) {
@@ -206,7 +208,7 @@ func (r *run) unlink() {
 	}
 }
 
-// halfHours is a retention limit of so many hours and a half (see run.step), or none for 0.
+// halfHours returns a retention limit of n and a half hours (see run.step), or no limit for 0.
 func halfHours(n int) time.Duration {
 	if n == 0 {
 		return 0
@@ -219,13 +221,16 @@ func (r *run) pickAge() time.Duration { return halfHours(pick(r, "age in hours",
 func (r *run) changeRetention() {
 	t := r.pickTopic()
 	t.age, t.consumed = r.pickAge(), halfHours(pick(r, "hours after consumption", 0, 0, 0, 1))
-	r.must(r.Topics.Update(r.t.Context(), r.pickAlias(t), wire.TopicPatch{Retention: &wire.Retention{Age: new(t.age.Seconds()), Consumed: new(t.consumed.Seconds())}}))
+	retention := &wire.Retention{Age: new(t.age.Seconds()), Consumed: new(t.consumed.Seconds())}
+	r.must(r.Topics.Update(r.t.Context(), r.pickAlias(t), wire.TopicPatch{Retention: retention}))
 }
 
-// subscribe creates a subscription, or replaces one. Names repeat between topics, so that a redrive has to tell them apart.
+// subscribe creates or replaces a subscription. Names repeat across topics, so that a redrive has to distinguish them.
 func (r *run) subscribe() {
 	t := r.pickTopic()
-	sub := &subscription{name: pick(r, "name", "s1", "s2"), ordered: pick(r, "ordered", true, true, false), color: pick(r, "filter", "", "", "red", "blue")}
+	sub := &subscription{
+		name: pick(r, "name", "s1", "s2"), ordered: pick(r, "ordered", true, true, false), color: pick(r, "filter", "", "", "red", "blue"),
+	}
 	// Without order by key, the model cannot know in which order dead letters are appended.
 	if dead := r.pickOther(t); dead != nil && sub.ordered {
 		sub.deadLetters = dead.id
@@ -236,7 +241,8 @@ func (r *run) subscribe() {
 	r.addSubscription(t, sub, r.pickPosition(t))
 }
 
-// changeFilter replaces a subscription by one with another filter. An update would leave open which messages were already skipped.
+// changeFilter replaces a subscription by one with another filter. After an update, the model could not know which
+// messages were already skipped.
 func (r *run) changeFilter() {
 	if t, sub := r.pickSubscription(); sub != nil {
 		r.must(r.Topics.DeleteSubscription(r.t.Context(), t.name, sub.name))
@@ -271,7 +277,7 @@ func (r *run) seek() {
 	}
 }
 
-// redrive sends what a subscription has not finished back to where it failed, or to another topic.
+// redrive moves a subscription's unfinished messages back to where they failed, or to another topic.
 func (r *run) redrive() {
 	from, sub := r.pickSubscription()
 	if sub == nil {
@@ -338,7 +344,7 @@ func (r *run) takeBackup() {
 	r.backupModel = r.clone()
 }
 
-// restoreBackup goes back to the latest backup, or to one made now. The clock does not go back.
+// restoreBackup restores the latest backup, taking one first if there is none. The clock does not go back.
 func (r *run) restoreBackup() {
 	if r.backupModel == nil {
 		r.takeBackup()
