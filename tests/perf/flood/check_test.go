@@ -12,15 +12,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// check reads the log through all segments, each after those that it succeeds, and holds that it has every
-// message that was acknowledged, once and in the order of its key. It gives the number of messages.
-func (r *run) check() (total int) {
+// checkLog reads all segments, each after its predecessors, and checks that every acknowledged message is there exactly
+// once and in the order of its key. It returns the number of messages.
+func (r *run) checkLog() (total int) {
 	t, ctx := r.t, context.Background()
 	m, err := topics.New(topics.Deps{Meta: r.store.Store, IDs: queue.NewIDs(nil), Clock: time.Now}).Reload(ctx, topic)
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Of segments that own one slot the later has the greater epoch.
+	// Of two segments that own the same slot, the later one has the greater epoch.
 	segs := slices.Clone(m.Segments)
 	slices.SortStableFunc(segs, func(a, b *record.Segment) int { return cmp.Compare(a.Epoch, b.Epoch) })
 	last := make(map[uint32]uint32)
@@ -44,7 +44,7 @@ func (r *run) check() (total int) {
 	return total
 }
 
-// refs are all refs of a segment in order.
+// refs returns all refs of a segment, in order.
 func (r *run) refs(ctx context.Context, id queue.SegmentID) (out []record.Ref) {
 	head, _, err := meta.Fetch[*record.Head](ctx, r.store.Store, record.HeadKey(id))
 	if err != nil {
@@ -57,22 +57,22 @@ func (r *run) refs(ctx context.Context, id queue.SegmentID) (out []record.Ref) {
 		}
 		page, ok := found.Items[0].Record.(*record.RefPage)
 		if !ok || page.First != off {
-			r.t.Fatalf("%s has at %d the page %+v", id, off, page)
+			r.t.Fatalf("segment %s: got page %+v, want one that starts at %d", id, page, off)
 		}
 		out, off = append(out, page.Refs...), page.Next()
 	}
 	return append(out, head.Tail...)
 }
 
-// messages are the bodies that a ref stands for.
+// messages returns the bodies of a ref's messages.
 func (r *run) messages(ref *record.Ref) []uint64 {
-	held := r.store.notes.held[ref.Object]
-	if len(held) == 1 && held[0]&alike == alike {
-		first := held[0]
-		held = nil
+	bodies := r.store.payloads.bodies[ref.Object]
+	if len(bodies) == 1 && bodies[0]&sequential == sequential {
+		first := bodies[0]
+		bodies = nil
 		for i := range uint64(ref.First + ref.Count) {
-			held = append(held, first+i<<8)
+			bodies = append(bodies, first+i<<8)
 		}
 	}
-	return held[ref.First : ref.First+ref.Count]
+	return bodies[ref.First : ref.First+ref.Count]
 }

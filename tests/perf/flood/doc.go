@@ -1,16 +1,14 @@
-// Package flood shows in simulated time that segments follow a load, and what that costs: the real use
-// cases run in a bubble of testing/synctest over a store in memory that has DynamoDB's limits and latencies.
+// Package flood shows that the number of segments follows the load, and what that costs. The real engine runs in
+// simulated time on a memory store with DynamoDB's limits and latencies.
 //
-// Vocabulary: the strict store is that store; a plan says what load is offered and what the store allows; a
-// process is one set of use cases with caches of its own; a window is some seconds of the curve.
+// Every store call takes a time drawn from a distribution, and then takes effect at one instant. Each partition key has
+// a token bucket of write units and one of read units, which hold at most one second's worth. A call that finds its
+// bucket empty is throttled. The store records which messages a payload holds and then discards it, because a full
+// flood would not fit in memory.
 //
-// How: every store call takes a time drawn from a distribution and then happens at an instant. A partition
-// key has a bucket of write units and one of read units, filled each second and never more than one second's
-// worth; a call that finds it empty is answered Throttled. Payloads are dropped once it is noted what
-// messages they hold: an hour's flood would not fit in memory.
-//
-// Run: go test ./tests/perf/flood for the short form, make flood for the whole one, which also writes
+// `go test ./tests/perf/flood` runs a short flood. `make flood` runs the full one, and writes
 // docs/internals/plots/flood.svg.
 //
-// Non-goals: what the machine can do (spillway bench), failures (tests/sim), limits of a whole table.
+// The model does not cover the machine's speed (see `spillway bench`), failures (tests/sim) or the limits of a whole
+// table.
 package flood

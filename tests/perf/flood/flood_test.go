@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// short is the flood at a tenth, over a store of a tenth, for a few minutes.
+// short is a flood of a few minutes, with a tenth of the load and of the store's limits.
 func short() plan {
 	return plan{
 		limit: 100, target: 500, calm: time.Minute, flood: 3 * time.Minute,
-		single: 10, small: 20, bigs: 98, big: 100, window: 10 * time.Second,
+		smallProducers: 10, smallBatch: 20, bigProducers: 98, bigBatch: 100, window: 10 * time.Second,
 	}
 }
 
@@ -20,13 +20,13 @@ func short() plan {
 func full() plan {
 	return plan{
 		limit: 1000, target: 5000, calm: 10 * time.Minute, flood: 10 * time.Minute,
-		single: 100, small: 20, bigs: 980, big: 100, window: 10 * time.Second,
+		smallProducers: 100, smallBatch: 20, bigProducers: 980, bigBatch: 100, window: 10 * time.Second,
 	}
 }
 
-// TestFlood offers little load, then a thousand times as much, then none. Nothing that was acknowledged is
-// lost or out of order, latency is back to normal soon, and the segments go up with the load and back.
-// SPILLWAY_FLOOD=full makes the whole flood, SPILLWAY_FLOOD_PLOT is a file for its plot.
+// TestFlood offers a small load, then a thousand times as much, then none. No acknowledged message is lost or
+// reordered, latency soon returns to normal, and the number of segments rises and falls with the load.
+// SPILLWAY_FLOOD=full runs the full flood, and SPILLWAY_FLOOD_PLOT names a file for its plot.
 func TestFlood(t *testing.T) {
 	p := short()
 	if os.Getenv("SPILLWAY_FLOOD") == "full" {
@@ -35,44 +35,45 @@ func TestFlood(t *testing.T) {
 	var r *run
 	synctest.Test(t, func(t *testing.T) {
 		r = newRun(t, p)
-		r.make()
+		r.execute()
 	})
 	r.t = t
-	total := r.check()
+	total := r.checkLog()
 	counts := r.store.Counts()
-	t.Logf("%d messages, in order by key; %d calls of the store, %.0f write units, %d throttled; %d calls not offered for want of room\n%s",
+	t.Logf("%d messages, in order by key; %d store calls, %.0f write units, %d throttled; %d requests skipped by blocked producers\n%s",
 		total, counts.Requests, counts.Units, counts.Throttles, r.missed, r.table())
 	if file := os.Getenv("SPILLWAY_FLOOD_PLOT"); file != "" {
 		if err := os.WriteFile(file, []byte(r.plot()), 0o600); err != nil {
 			t.Error(err)
 		}
 	}
-	r.judge()
+	r.checkCurve()
 }
 
-// patience is how long a call may take in all, tries included: one that a change of segments keeps from ever coming
-// through would hardly show in the percentiles.
-const patience = time.Minute
+// maxLatency bounds a request including its retries. A request that segment changes starve forever would hardly show in
+// the percentiles.
+const maxLatency = time.Minute
 
-// longestMerge is how long after a flood the segments may take to be one again. They are merged by their mean of 20 minutes, which
-// has to fall from above the target to half of it for all of them together, in steps of ten minutes.
+// longestMerge bounds the time from the end of the flood until one segment is left. Merges go by a 20-minute mean of
+// the load, which has to fall from above the target to half of it for all segments together, in steps of ten minutes.
 const longestMerge = 80 * time.Minute
 
-// judge holds the curve to what was promised.
-func (r *run) judge() {
+// checkCurve checks the latency, and how fast the number of segments follows the load.
+func (r *run) checkCurve() {
 	t := r.t
-	if r.slowest > patience {
-		t.Errorf("a call took %v", r.slowest)
+	if r.slowest > maxLatency {
+		t.Errorf("a request took %v, want at most %v", r.slowest, maxLatency)
 	}
-	normal, most := time.Duration(0), 0
+	normal, peak := time.Duration(0), 0
 	calm, flood := int(r.plan.calm/r.plan.window), int((r.plan.calm+r.plan.flood)/r.plan.window)
 	for i, w := range r.curve {
 		if i < calm && i > 0 {
 			normal = max(normal, w.p99)
 		}
-		most = max(most, w.segments)
+		peak = max(peak, w.segments)
 	}
-	// Normal again: from when on no window of the flood is much slower than the slowest one before it.
+	// Latency is back to normal from the window on after which no p99 is more than 1.5 times the worst one before the
+	// flood.
 	back := flood
 	for back > calm && r.curve[back-1].p99 <= normal*3/2 {
 		back--
@@ -81,33 +82,34 @@ func (r *run) judge() {
 		t.Errorf("latency does not get back to normal (%v): p99 is %v in the end", normal, r.curve[flood-1].p99)
 		return
 	}
-	doublings := int(math.Ceil(math.Log2(float64(most))))
+	doublings := int(math.Ceil(math.Log2(float64(peak))))
 	since, until, runs := r.plan.calm, r.curve[back].at, 0
-	for _, one := range r.rounds {
-		if one.rep.Led && one.at > since && one.at <= until {
+	for _, round := range r.rounds {
+		if round.rep.Led && round.at > since && round.at <= until {
 			runs++
 		}
 	}
-	t.Logf("p99 %v before the flood, back within half more of it %v after its begin, after %d runs of the leader for %d doublings (%d segments); the slowest call took %v", normal, until-since, runs, doublings, most, r.slowest)
+	t.Logf("p99 %v before the flood, within 1.5 times of that after %v and %d leader runs for %d doublings (%d segments); slowest request %v",
+		normal, until-since, runs, doublings, peak, r.slowest)
 	if runs > 2*doublings {
-		t.Errorf("%d runs of the leader for %d doublings", runs, doublings)
+		t.Errorf("the leader needed %d runs for %d doublings, want at most two for each", runs, doublings)
 	}
 	_, offered := r.plan.offered()
-	if least := offered / int(r.plan.target) / 2; most < least || most > 6*least {
-		t.Errorf("%d segments for %d messages a second at %d each", most, offered, r.plan.target)
+	if least := offered / int(r.plan.target) / 2; peak < least || peak > 6*least {
+		t.Errorf("got %d segments for %d messages/s at %d each, want %d to %d", peak, offered, r.plan.target, least, 6*least)
 	}
 	last := r.curve[len(r.curve)-1]
 	if last.segments != 1 {
-		t.Errorf("%d segments are left after %v", last.segments, last.at)
+		t.Errorf("got %d segments after %v, want 1", last.segments, last.at)
 	}
 	merged := r.mergedAt() - r.plan.calm - r.plan.flood
 	t.Logf("one segment again %v after the flood", merged)
 	if merged > longestMerge {
-		t.Errorf("%v is too long", merged)
+		t.Errorf("merging took %v, want at most %v", merged, longestMerge)
 	}
 }
 
-// mergedAt is when the segments were first down to the minimum for good.
+// mergedAt returns the time from which the topic had only one segment.
 func (r *run) mergedAt() time.Duration {
 	i := len(r.curve)
 	for i > 0 && r.curve[i-1].segments == 1 {

@@ -20,60 +20,64 @@ import (
 
 const topic = "orders"
 
-// alike is the last byte of a body that all messages of its batch follow by number: big batches are of one
-// key and numbered without gaps, so the first message tells of all.
-const alike = 0xff
+// sequential, as the last byte of a body, marks a batch whose messages have one key and consecutive numbers, so that
+// the first body determines all others.
+const sequential = 0xff
 
-// plan is what load is offered, and what the store allows.
+// plan describes the offered load and the store's limits. A run has three phases: calm, flood and idle.
 type plan struct {
-	// limit is the write units of a partition key, policy what one segment should carry.
+	// limit is the write units per second of a partition key. target is the topic's TargetMessages.
 	limit  float64
 	target int64
-	// calm and flood are how long the first two phases take; the third ends when the leader has nothing to
-	// watch any more.
+	// calm and flood are the lengths of the first two phases. The third ends when the leader no longer watches the
+	// topic.
 	calm, flood time.Duration
-	// single producers send a message a second in the first phase, and in the second a call a second of small
-	// messages of four keys. In the second phase big producers send a batch of big messages of one key each.
-	single, small, bigs, big int
-	window                   time.Duration
+	// Each small producer sends one message a second while it is calm, and a batch of smallBatch messages with four
+	// keys during the flood. Big producers run only during the flood, and send a batch of bigBatch messages with one
+	// key every second.
+	smallProducers, smallBatch, bigProducers, bigBatch int
+	// window is the length of one point of the curve.
+	window time.Duration
 }
 
-// offered is the messages a second of the first and of the second phase.
-func (p *plan) offered() (calm, flood int) { return p.single, p.single*p.small + p.bigs*p.big }
+// offered returns the messages per second of the first two phases.
+func (p *plan) offered() (calm, flood int) {
+	return p.smallProducers, p.smallProducers*p.smallBatch + p.bigProducers*p.bigBatch
+}
 
 const (
 	processes = 16
-	// guarded is how many of the single producers send under a sequence.
-	guarded = 8
-	// leaderEvery is the leader's schedule, reaction how long one that is woken takes to begin, and leaderRest
-	// how long after a run it is not woken.
+	// idempotentProducers is the number of small producers that use a producer ID and sequence.
+	idempotentProducers = 8
+	// leaderEvery is the leader's schedule. A wake-up starts it after wakeLatency, but no sooner than leaderRest after
+	// the start of its last run.
 	leaderEvery = time.Minute
-	reaction    = 3 * time.Second
+	wakeLatency = 3 * time.Second
 	leaderRest  = 10 * time.Second
-	// blocked is how far behind a producer is when its application has to wait: what it then does not send
-	// is not offered.
-	blocked = 5 * time.Second
+	// maxLag is how far a producer may fall behind before its application blocks. The requests that it then skips do
+	// not count as offered.
+	maxLag = 5 * time.Second
 )
 
 // run is one flood.
 type run struct {
-	t     *testing.T
-	plan  plan
-	store *strict
-	procs []*system.System
-	lead  *system.System
-	wake  chan struct{}
-	began time.Time
+	t          *testing.T
+	plan       plan
+	store      *limitedStore
+	procs      []*system.System
+	leaderProc *system.System
+	wake       chan struct{}
+	began      time.Time
 
-	mu sync.Mutex // guards what follows
-	// rng is for the producers' pauses.
+	mu sync.Mutex // guards the fields below
+	// rng draws the producers' backoff.
 	rng *rand.Rand
-	// acked is the number of messages of each key that were acknowledged.
+	// acked is the number of acknowledged messages of each key.
 	acked  map[uint32]uint32
 	curve  []*window
 	rounds []round
 	missed int
-	// slowest is how long the call took that took longest.
+	// slowest is the longest latency of a request.
 	slowest time.Duration
 }
 
@@ -81,7 +85,7 @@ type run struct {
 type window struct {
 	at             time.Duration
 	offered, acked int
-	took           []time.Duration
+	latencies      []time.Duration
 	p50, p99       time.Duration
 	segments       int
 	throttles      int
@@ -95,13 +99,13 @@ type round struct {
 
 func newRun(t *testing.T, p plan) *run {
 	r := &run{
-		t: t, plan: p, store: newStrict(t, p.limit, 1), wake: make(chan struct{}, 1), began: time.Now(),
+		t: t, plan: p, store: newLimitedStore(t, p.limit, 1), wake: make(chan struct{}, 1), began: time.Now(),
 		rng: rand.New(rand.NewPCG(2, 2)), acked: make(map[uint32]uint32), // #nosec G404 -- repeatable
 	}
 	bodies := memblob.New(t, time.Now, memblob.Options{})
 	for i := range processes + 1 {
 		r.procs = append(r.procs, system.New(system.Deps{
-			Meta: r.store, Blob: bodies, IDs: newIDs(byte(i)), Background: afterwards(t),
+			Meta: r.store, Blob: bodies, IDs: newIDs(byte(i)), Background: backgroundRunner(t),
 			Wake: func() {
 				select {
 				case r.wake <- struct{}{}:
@@ -110,48 +114,48 @@ func newRun(t *testing.T, p plan) *run {
 			},
 		}))
 	}
-	r.lead, r.procs = r.procs[processes], r.procs[:processes]
+	r.leaderProc, r.procs = r.procs[processes], r.procs[:processes]
 	defer func() { r.began = time.Now() }()
-	if _, _, err := r.lead.Topics.Create(t.Context(), topic, topics.Config{TargetMessages: p.target}); err != nil {
+	if _, _, err := r.leaderProc.Topics.Create(t.Context(), topic, topics.Config{TargetMessages: p.target}); err != nil {
 		t.Fatal(err)
 	}
 	return r
 }
 
-// make runs all phases.
-func (r *run) make() {
+// execute runs all three phases.
+func (r *run) execute() {
 	ctx, stop := context.WithCancel(context.Background())
-	var work, watch sync.WaitGroup
+	var producers, background sync.WaitGroup
 	done := make(chan struct{})
 	calmEnd := r.began.Add(r.plan.calm)
 	floodEnd := calmEnd.Add(r.plan.flood)
-	for i := range r.plan.single {
-		work.Go(func() { r.produce(ctx, i, calmEnd, floodEnd) })
+	for i := range r.plan.smallProducers {
+		producers.Go(func() { r.produce(ctx, i, calmEnd, floodEnd) })
 	}
-	for i := range r.plan.bigs {
-		work.Go(func() { r.produce(ctx, r.plan.single+i, calmEnd, floodEnd) })
+	for i := range r.plan.bigProducers {
+		producers.Go(func() { r.produce(ctx, r.plan.smallProducers+i, calmEnd, floodEnd) })
 	}
-	watch.Go(func() { r.leader(ctx, done) })
-	watch.Go(func() { r.watch(done) })
-	work.Wait()
+	background.Go(func() { r.leader(ctx, done) })
+	background.Go(func() { r.sample(done) })
+	producers.Wait()
 	const longest = 4 * time.Hour
-	for end := time.Now().Add(longest); !r.calm() && time.Now().Before(end); {
+	for end := time.Now().Add(longest); !r.isIdle() && time.Now().Before(end); {
 		time.Sleep(r.plan.window)
 	}
 	close(done)
-	watch.Wait()
+	background.Wait()
 	stop()
 }
 
-// calm says that the leader found nothing to watch when it last ran, after the flood.
-func (r *run) calm() bool {
+// isIdle reports whether the leader's latest run was recent and found nothing to watch.
+func (r *run) isIdle() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	last := r.rounds[len(r.rounds)-1]
 	return last.rep.Watched == 0 && time.Since(r.began)-last.at < 2*leaderEvery
 }
 
-// leader runs each minute, and soon after it was woken.
+// leader runs the scaler every minute, and soon after each wake-up.
 func (r *run) leader(ctx context.Context, done chan struct{}) {
 	tick := time.NewTicker(leaderEvery)
 	defer tick.Stop()
@@ -162,10 +166,10 @@ func (r *run) leader(ctx context.Context, done chan struct{}) {
 			return
 		case <-tick.C:
 		case <-r.wake:
-			time.Sleep(max(reaction, time.Until(last.Add(leaderRest))))
+			time.Sleep(max(wakeLatency, time.Until(last.Add(leaderRest))))
 		}
 		last = time.Now()
-		rep, err := r.lead.Scale.Run(ctx)
+		rep, err := r.leaderProc.Scale.Run(ctx)
 		if err != nil && !queue.Retryable(err) {
 			r.t.Errorf("the leader: %v", err)
 		}
@@ -175,8 +179,8 @@ func (r *run) leader(ctx context.Context, done chan struct{}) {
 	}
 }
 
-// watch draws the curve.
-func (r *run) watch(done chan struct{}) {
+// sample completes one window of the curve at a time, until done is closed.
+func (r *run) sample(done chan struct{}) {
 	throttles := 0
 	for {
 		select {
@@ -193,17 +197,17 @@ func (r *run) watch(done chan struct{}) {
 		r.mu.Lock()
 		w := r.windowAt(time.Since(r.began) - time.Nanosecond)
 		w.segments, w.throttles = len(m.Open), now-throttles
-		slices.Sort(w.took)
-		if n := len(w.took); n > 0 {
-			w.p50, w.p99 = w.took[n/2], w.took[n*99/100]
+		slices.Sort(w.latencies)
+		if n := len(w.latencies); n > 0 {
+			w.p50, w.p99 = w.latencies[n/2], w.latencies[n*99/100]
 		}
-		w.took = nil
+		w.latencies = nil
 		r.mu.Unlock()
 		throttles = now
 	}
 }
 
-// windowAt finds the window of a time; r.mu is held.
+// windowAt returns the window that contains a time. The caller must hold r.mu.
 func (r *run) windowAt(at time.Duration) *window {
 	i := int(at / r.plan.window)
 	for len(r.curve) <= i {
@@ -212,24 +216,24 @@ func (r *run) windowAt(at time.Duration) *window {
 	return r.curve[i]
 }
 
-// produce is one producer: it makes one call after the other, and counts from when each was due.
+// produce runs one producer. It sends one request at a time, and measures latency from when each was due.
 func (r *run) produce(ctx context.Context, id int, calmEnd, floodEnd time.Time) {
 	const every = time.Second
 	next := make(map[uint32]uint32)
-	// The producers of each phase are spread over the second.
-	due := r.began.Add(time.Duration(id) * every / time.Duration(r.plan.single))
-	if big := id - r.plan.single; big >= 0 {
-		due = r.began.Add(r.plan.calm + time.Duration(big)*every/time.Duration(r.plan.bigs))
+	// Spread the producers of each kind evenly over the second.
+	due := r.began.Add(time.Duration(id) * every / time.Duration(r.plan.smallProducers))
+	if i := id - r.plan.smallProducers; i >= 0 {
+		due = r.began.Add(r.plan.calm + time.Duration(i)*every/time.Duration(r.plan.bigProducers))
 	}
-	for call := uint64(1); due.Before(floodEnd); call++ {
+	for sequence := uint64(1); due.Before(floodEnd); sequence++ {
 		time.Sleep(time.Until(due))
-		req := r.request(id, call, due.Before(calmEnd), next)
+		req := r.request(id, sequence, due.Before(calmEnd), next)
 		r.mu.Lock()
 		r.windowAt(due.Sub(r.began)).offered += len(req.Messages)
 		r.mu.Unlock()
 		r.send(ctx, id, req)
-		r.took(due, req)
-		for due = due.Add(every); time.Since(due) > blocked; due = due.Add(every) {
+		r.recordAck(due, req)
+		for due = due.Add(every); time.Since(due) > maxLag; due = due.Add(every) {
 			r.mu.Lock()
 			r.missed++
 			r.mu.Unlock()
@@ -237,18 +241,18 @@ func (r *run) produce(ctx context.Context, id int, calmEnd, floodEnd time.Time) 
 	}
 }
 
-// request makes a producer's next call.
-func (r *run) request(id int, call uint64, calm bool, next map[uint32]uint32) produce.Request {
+// request builds a producer's next request.
+func (r *run) request(id int, sequence uint64, calm bool, next map[uint32]uint32) produce.Request {
 	req := produce.Request{Topic: topic}
-	n, keys, mark := r.plan.small, 4, byte(0)
+	n, keys, mark := r.plan.smallBatch, 4, byte(0)
 	switch {
-	case id >= r.plan.single:
-		n, keys, mark = r.plan.big, 1, alike
+	case id >= r.plan.smallProducers:
+		n, keys, mark = r.plan.bigBatch, 1, sequential
 	case calm:
 		n, keys = 1, 1
 	}
-	if id < guarded {
-		req.Idempotency = produce.Idempotency{ProducerID: fmt.Sprintf("p%d", id), Sequence: call}
+	if id < idempotentProducers {
+		req.Idempotency = produce.Idempotency{ProducerID: fmt.Sprintf("p%d", id), Sequence: sequence}
 	}
 	for i := range n {
 		key := uint32(4*id + i%keys)
@@ -259,19 +263,19 @@ func (r *run) request(id int, call uint64, calm bool, next map[uint32]uint32) pr
 	return req
 }
 
-// send makes a call until it succeeds, as a client does.
+// send retries a request until it succeeds, as a client does.
 func (r *run) send(ctx context.Context, id int, req produce.Request) {
 	all := req.Messages
-	for try := 0; ; try++ {
-		proc := r.procs[(id+try)%processes]
-		answer, err := proc.Produce.Produce(ctx, req)
-		left := req.Messages
+	for attempt := 0; ; attempt++ {
+		proc := r.procs[(id+attempt)%processes]
+		result, err := proc.Produce.Produce(ctx, req)
+		failed := req.Messages
 		if err == nil {
-			left = nil
-			for _, run := range answer.Runs {
+			failed = nil
+			for _, run := range result.Runs {
 				if run.Err != nil {
 					err = run.Err
-					left = append(left, req.Messages[run.First:run.First+run.Count]...)
+					failed = append(failed, req.Messages[run.First:run.First+run.Count]...)
 				}
 			}
 		}
@@ -282,23 +286,23 @@ func (r *run) send(ctx context.Context, id int, req produce.Request) {
 			r.t.Errorf("producer %d: %v", id, err)
 			return
 		}
-		if req.Messages = left; req.Idempotency != (produce.Idempotency{}) {
+		if req.Messages = failed; req.Idempotency != (produce.Idempotency{}) {
 			req.Messages = all
 		}
 		r.mu.Lock()
-		pause := min(50*time.Millisecond<<min(try, 6), time.Second)/2 + time.Duration(r.rng.Int64N(int64(500*time.Millisecond)))
+		pause := min(50*time.Millisecond<<min(attempt, 6), time.Second)/2 + time.Duration(r.rng.Int64N(int64(500*time.Millisecond)))
 		r.mu.Unlock()
 		time.Sleep(pause)
 	}
 }
 
-// took notes an acknowledged call.
-func (r *run) took(due time.Time, req produce.Request) {
+// recordAck records the latency and the messages of an acknowledged request.
+func (r *run) recordAck(due time.Time, req produce.Request) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	w := r.windowAt(time.Since(r.began))
 	w.acked += len(req.Messages)
-	w.took = append(w.took, time.Since(due))
+	w.latencies = append(w.latencies, time.Since(due))
 	r.slowest = max(r.slowest, time.Since(due))
 	for i := range req.Messages {
 		body := binary.BigEndian.Uint64(req.Messages[i].Body)

@@ -7,18 +7,18 @@ import (
 	"time"
 )
 
-// table renders the curve: every window while something changes, else one in five minutes.
+// table renders the curve as text: every window in which something changes, and otherwise one every five minutes.
 func (r *run) table() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%8s %9s %9s %9s %9s %9s %9s\n", "time", "offered/s", "acked/s", "p50 ms", "p99 ms", "segments", "throttled")
-	per := r.plan.window.Seconds()
-	each := max(1, int(5*time.Minute/r.plan.window))
+	seconds := r.plan.window.Seconds()
+	stride := max(1, int(5*time.Minute/r.plan.window))
 	for i, w := range r.curve {
-		still := i > 0 && w.segments == r.curve[i-1].segments && w.throttles == 0 && r.curve[i-1].throttles == 0
-		if still && (i+1)%each != 0 {
+		unchanged := i > 0 && w.segments == r.curve[i-1].segments && w.throttles == 0 && r.curve[i-1].throttles == 0
+		if unchanged && (i+1)%stride != 0 {
 			continue
 		}
-		fmt.Fprintf(&b, "%8s %9.0f %9.0f %9.1f %9.1f %9d %9d\n", w.at, float64(w.offered)/per, float64(w.acked)/per,
+		fmt.Fprintf(&b, "%8s %9.0f %9.0f %9.1f %9.1f %9d %9d\n", w.at, float64(w.offered)/seconds, float64(w.acked)/seconds,
 			ms(w.p50), ms(w.p99), w.segments, w.throttles)
 	}
 	return b.String()
@@ -26,7 +26,7 @@ func (r *run) table() string {
 
 func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-// panel is one diagram of the plot: lines over the same time.
+// panel is one chart of the plot. All panels share the time axis.
 type panel struct {
 	title string
 	// low and high bound the values; the scale is logarithmic.
@@ -37,7 +37,7 @@ type panel struct {
 
 type line struct {
 	name, color string
-	of          func(*window) float64
+	value       func(*window) float64
 }
 
 const (
@@ -46,20 +46,20 @@ const (
 	plotTop, plotGap       = 46, 44
 )
 
-// plot draws the curve as SVG: three diagrams, one above the other.
+// plot draws the curve as SVG, in three stacked panels.
 func (r *run) plot() string {
-	per := r.plan.window.Seconds()
+	seconds := r.plan.window.Seconds()
 	panels := []panel{
 		{"messages a second", 10, 1e6, []float64{10, 1e2, 1e3, 1e4, 1e5, 1e6}, []line{
-			{"offered", "#999999", func(w *window) float64 { return float64(w.offered) / per }},
-			{"acknowledged", "#0066cc", func(w *window) float64 { return float64(w.acked) / per }},
+			{"offered", "#999999", func(w *window) float64 { return float64(w.offered) / seconds }},
+			{"acknowledged", "#0066cc", func(w *window) float64 { return float64(w.acked) / seconds }},
 		}},
 		{"latency, ms", 1, 1e5, []float64{1, 10, 1e2, 1e3, 1e4, 1e5}, []line{
 			{"p50", "#2e8b57", func(w *window) float64 { return ms(w.p50) }},
 			{"p99", "#cc3311", func(w *window) float64 { return ms(w.p99) }},
 		}},
 		{"segments; calls throttled a second", 1, 1e4, []float64{1, 10, 1e2, 1e3, 1e4}, []line{
-			{"throttled", "#ddaa33", func(w *window) float64 { return float64(w.throttles) / per }},
+			{"throttled", "#ddaa33", func(w *window) float64 { return float64(w.throttles) / seconds }},
 			{"segments", "#222222", func(w *window) float64 { return float64(w.segments) }},
 		}},
 	}
@@ -101,7 +101,7 @@ func (r *run) draw(b *strings.Builder, p *panel, top int) {
 		fmt.Fprintf(b, `<path fill="none" stroke="%s" stroke-width="1.5" d="`, l.color)
 		pen := "M"
 		for _, w := range r.curve {
-			v := l.of(w)
+			v := l.value(w)
 			if v <= 0 {
 				pen = "M"
 				continue

@@ -4,38 +4,39 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
 )
 
-// strict is a store with DynamoDB's limits for one partition key, and its latencies, over one that keeps no
-// payloads.
-type strict struct {
-	*storetimes.Table // its Store is the one below, without limits and latencies
-	notes             *notes
+// limitedStore has DynamoDB's latencies and its limits per partition key. It keeps no payloads.
+type limitedStore struct {
+	*storetimes.Table // its Store field is the underlying store, without limits or latencies
+	payloads          *payloadRecorder
 }
 
-// notes notes what messages a payload holds, instead of keeping it.
-type notes struct {
+// payloadRecorder records which messages each payload holds, instead of storing it.
+type payloadRecorder struct {
 	*memmeta.Store
 
-	mu   sync.Mutex // guards held
-	held map[string][]uint64
+	mu     sync.Mutex // guards bodies
+	bodies map[string][]uint64
 }
 
-// newStrict makes the store. limit is the write units that a partition key has each second.
-func newStrict(r memmeta.Reporter, limit float64, seed uint64) *strict {
-	n := &notes{Store: memmeta.New(r), held: make(map[string][]uint64)}
-	return &strict{Table: storetimes.NewTable(n, storetimes.DynamoDB(), limit, storetimes.NewSource(seed, 1)), notes: n}
+// newLimitedStore returns a store that allows each partition key limit write units per second.
+func newLimitedStore(r memmeta.Reporter, limit float64, seed uint64) *limitedStore {
+	n := &payloadRecorder{Store: memmeta.New(r), bodies: make(map[string][]uint64)}
+	return &limitedStore{Table: storetimes.NewTable(n, storetimes.DynamoDB(), limit, storetimes.NewSource(seed, 1)), payloads: n}
 }
 
 // Apply implements meta.Store.
-func (n *notes) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+func (n *payloadRecorder) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	if p, ok := op.(meta.Put); ok {
 		if payload, ok := p.Record.(*record.Payload); ok {
 			n.note(payload)
@@ -45,21 +46,24 @@ func (n *notes) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	return n.Store.Apply(ctx, op)
 }
 
-// note notes what messages a payload holds.
-func (n *notes) note(p *record.Payload) {
-	var held []uint64
+// note records the message bodies of a payload.
+func (n *payloadRecorder) note(p *record.Payload) {
+	var bodies []uint64
 	r, err := batch.Open(p.Data)
 	if err != nil {
-		panic(fmt.Sprintf("a batch of our own: %v", err))
+		panic(fmt.Sprintf("open a payload's batch: %v", err))
 	}
 	var rec batch.Record
 	for r.Next(&rec) {
-		held = append(held, binary.BigEndian.Uint64(rec.Body))
-		if rec.Body[len(rec.Body)-1] == alike {
-			break // the others follow
+		bodies = append(bodies, binary.BigEndian.Uint64(rec.Body))
+		if rec.Body[len(rec.Body)-1] == sequential {
+			break // the other bodies follow from this one
 		}
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.held[p.ID] = held
+	n.bodies[p.ID] = bodies
 }
+
+// newIDs returns a reproducible source of IDs for one process.
+func newIDs(seed byte) *queue.IDs { return queue.NewIDs(rand.NewChaCha8([32]byte{seed})) }
