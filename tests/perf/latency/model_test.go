@@ -23,88 +23,90 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
-// consumer is who waits for the messages of a scenario.
+// consumer is where the consumer of a scenario runs.
 type consumer int
 
 const (
-	// nobody: only the acknowledgement is timed.
-	nobody consumer = iota
-	// within: a long poll in the process that produces, which signals it.
-	within
-	// apart: a long poll in another process, which finds messages by looking.
-	apart
+	// noConsumer means that only the acknowledgement is timed.
+	noConsumer consumer = iota
+	// sameProcess is a long poll in the producing process, which wakes it.
+	sameProcess
+	// otherProcess is a long poll in another process, which has to poll the store.
+	otherProcess
 )
 
 // scenario is one load on one set of stores.
 type scenario struct {
-	// batch is messages of a call, of messageBytes each.
+	// batch is the number of messages per request, of messageBytes each.
 	batch  int
 	bodies storetimes.BucketFigures
-	// rate is calls a second, at random instants, each made when it is due; 0 is one call after the other.
+	// rate is the requests per second, at random instants and regardless of earlier responses. 0 sends them
+	// sequentially.
 	rate float64
-	// processes is how many take the calls; 0 is 1.
-	processes int
-	calls     int
-	who       consumer
-	// refused: calls may be, for a load that is too much.
-	refused bool
+	// processes is the number of processes that serve the requests; 0 means 1.
+	processes  int
+	calls      int
+	consumerAt consumer
+	// overload allows requests to be rejected.
+	overload bool
 }
 
 const (
-	messageBytes = 1000
-	topicName    = "orders"
-	groupName    = "billing"
-	// seed is what all draws follow from.
+	messageBytes     = 1000
+	topicName        = "orders"
+	subscriptionName = "billing"
+	// seed determines all random draws.
 	seed = 1
 )
 
-// spread is what came of a scenario: durations in order of size.
-type spread []time.Duration
+// distribution is a sorted list of durations.
+type distribution []time.Duration
 
-func (s spread) at(p float64) time.Duration {
+func (s distribution) at(p float64) time.Duration {
 	return s[min(len(s)-1, int(p*float64(len(s))))]
 }
 
-// outcome is what a scenario gave.
+// outcome is the result of a scenario.
 type outcome struct {
-	acknowledged, received spread
+	acknowledged, received distribution
 	throttles              int
-	// unrolled are the acknowledgements of calls that met no roll; only of calls one after the other.
-	unrolled spread
+	// unrolled are the latencies of the requests that overlapped with no roll. It is set only for sequential requests.
+	unrolled distribution
 }
 
-// world is the deployment of a scenario.
-type world struct {
+// deployment is the stores and processes of one scenario.
+type deployment struct {
 	t *testing.T
 	scenario
 	table   *storetimes.Table
 	objects *memblob.Store
-	// producers take the calls in turn.
+	// producers serve the requests round-robin.
 	producers []*system.System
 	consumer  *system.System
 	tasks     tasks.Group
-	// data is the batch that every call sends.
+	// data is the batch that every request sends.
 	data []byte
 
-	mu sync.Mutex // guards what follows
-	// began and claimed are instants by offset of a call's first message.
+	mu sync.Mutex // guards the fields below
+	// began and claimed are times, keyed by the offset of a request's first message.
 	began, claimed map[queue.Offset]time.Time
-	took, unrolled spread
+	took, unrolled distribution
 }
 
-// void keeps no bodies: where nobody reads them they would only fill the memory.
-type void struct{ blob.Store }
+// discardObjects stores no objects. Without a consumer they would only fill the memory.
+type discardObjects struct{ blob.Store }
 
-func (void) Create(_ context.Context, prefix string, _ []byte) (string, error) {
+func (discardObjects) Create(_ context.Context, prefix string, _ []byte) (string, error) {
 	return prefix + "void", nil
 }
 
-// thin keeps no payloads.
-type thin struct{ meta.Store }
+// discardPayloads stores no payload records.
+type discardPayloads struct{ meta.Store }
 
-func (s thin) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+func (s discardPayloads) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	if p, ok := op.(meta.Put); ok {
 		if _, ok := p.Record.(*record.Payload); ok {
 			return meta.Result{}, nil
@@ -116,10 +118,10 @@ func (s thin) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 // simulate runs a scenario in simulated time.
 func simulate(t *testing.T, s scenario) (out outcome) {
 	t.Helper()
-	// Calls that waited for one read of the topic's map go on at one instant. On one processor they do so in
-	// the order in which they came.
+	// Requests that waited for the same read of the topic's map all resume at one instant. On a single processor they
+	// do so in their order of arrival.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	synctest.Test(t, func(t *testing.T) { out = newWorld(t, s).run() })
+	synctest.Test(t, func(t *testing.T) { out = newDeployment(t, s).run() })
 	return out
 }
 
@@ -137,150 +139,150 @@ func encode(t *testing.T, n int) []byte {
 	return data
 }
 
-func newWorld(t *testing.T, s scenario) *world {
-	w := &world{
+func newDeployment(t *testing.T, s scenario) *deployment {
+	d := &deployment{
 		t: t, scenario: s, data: encode(t, s.batch),
 		began: make(map[queue.Offset]time.Time), claimed: make(map[queue.Offset]time.Time),
 	}
-	w.objects = memblob.New(t, time.Now, memblob.Options{IDs: newIDs(1)})
+	d.objects = memblob.New(t, time.Now, memblob.Options{IDs: newIDs(1)})
 	var records meta.Store = memmeta.New(t)
-	var objects blob.Store = w.objects
+	var objects blob.Store = d.objects
 	bare := system.New(system.Deps{Meta: records, Blob: objects, IDs: newIDs(2)})
 	if _, _, err := bare.Topics.Create(t.Context(), topicName, topics.Config{}); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := bare.Topics.CreateSubscription(t.Context(), topicName, groupName, topics.SubscriptionConfig{}, topics.Start{}); err != nil {
+	if _, _, err := bare.Topics.CreateSubscription(t.Context(), topicName, subscriptionName, topics.SubscriptionConfig{},
+		topics.Start{}); err != nil {
 		t.Fatal(err)
 	}
-	if s.who == nobody {
-		records, objects = thin{records}, void{objects}
+	if s.consumerAt == noConsumer {
+		records, objects = discardPayloads{records}, discardObjects{objects}
 	}
-	w.table = storetimes.NewTable(records, storetimes.DynamoDB(), storetimes.PartitionUnits, storetimes.NewSource(seed, 1))
+	d.table = storetimes.NewTable(records, storetimes.DynamoDB(), storetimes.PartitionUnits, storetimes.NewSource(seed, 1))
 	bucket := storetimes.NewBucket(objects, s.bodies, storetimes.NewSource(seed, 2))
-	system := func(n byte) *system.System {
-		return system.New(system.Deps{Meta: w.table, Blob: bucket, IDs: newIDs(n), PaidRequests: true, Background: w.tasks.Go})
+	newProcess := func(n byte) *system.System {
+		return system.New(system.Deps{Meta: d.table, Blob: bucket, IDs: newIDs(n), PaidRequests: true, Background: d.tasks.Go})
 	}
 	for i := range max(1, s.processes) {
-		w.producers = append(w.producers, system(byte(4+i)))
+		d.producers = append(d.producers, newProcess(byte(4+i)))
 	}
-	if w.consumer = w.producers[0]; s.who == apart {
-		w.consumer = system(3)
+	if d.consumer = d.producers[0]; s.consumerAt == otherProcess {
+		d.consumer = newProcess(3)
 	}
-	return w
+	return d
 }
 
-// Callers' numbers: what each draws from.
+// Each caller has its own random stream, identified by these numbers.
 const (
 	callerArrivals = 10
 	callerConsumer = 11
 	callerCalls    = 100
 )
 
-func (w *world) run() outcome {
+func (d *deployment) run() outcome {
 	var calls, waiting sync.WaitGroup
-	ctx, stop := context.WithCancel(w.t.Context())
-	if w.who != nobody {
-		waiting.Go(func() { w.consume(storetimes.With(ctx, storetimes.NewSource(seed, callerConsumer))) })
+	ctx, stop := context.WithCancel(d.t.Context())
+	if d.consumerAt != noConsumer {
+		waiting.Go(func() { d.consume(storetimes.With(ctx, storetimes.NewSource(seed, callerConsumer))) })
 	}
 	arrivals := rand.New(rand.NewPCG(seed, callerArrivals)) // #nosec G404 -- repeatable
-	for i := range w.calls {
-		from := storetimes.NewSource(seed, callerCalls+uint64(i))
-		producer := w.producers[i%len(w.producers)]
-		if w.rate == 0 {
-			w.call(storetimes.With(ctx, from), producer)
+	for i := range d.calls {
+		source := storetimes.NewSource(seed, callerCalls+uint64(i))
+		producer := d.producers[i%len(d.producers)]
+		if d.rate == 0 {
+			d.call(storetimes.With(ctx, source), producer)
 			continue
 		}
-		time.Sleep(time.Duration(arrivals.ExpFloat64() / w.rate * float64(time.Second)))
-		calls.Go(func() { w.call(storetimes.With(ctx, from), producer) })
+		time.Sleep(time.Duration(arrivals.ExpFloat64() / d.rate * float64(time.Second)))
+		calls.Go(func() { d.call(storetimes.With(ctx, source), producer) })
 	}
 	calls.Wait()
-	for w.who != nobody && !w.received() {
+	for d.consumerAt != noConsumer && !d.received() {
 		time.Sleep(time.Second)
 	}
 	stop()
 	waiting.Wait()
-	if err := w.tasks.Wait(w.t.Context()); err != nil {
-		w.t.Error(err)
+	if err := d.tasks.Wait(d.t.Context()); err != nil {
+		d.t.Error(err)
 	}
-	return w.outcome()
+	return d.outcome()
 }
 
-// call makes one produce call, and times it.
-func (w *world) call(ctx context.Context, producer *system.System) {
-	// The roll that the call before has left begins as soon as this one waits for a store.
-	before := w.table.Counts().Transactions
+// call makes one produce request and times it.
+func (d *deployment) call(ctx context.Context, producer *system.System) {
+	// A roll that the previous request has scheduled starts as soon as this one waits for a store.
+	before := d.table.Counts().Transactions
 	began := time.Now()
-	answer, err := producer.Produce.ProduceBatch(ctx, produce.BatchRequest{Topic: topicName, Data: w.data})
+	result, err := producer.Produce.ProduceBatch(ctx, produce.BatchRequest{Topic: topicName, Data: d.data})
 	took := time.Since(began)
 	if err == nil {
-		err = answer.Runs[0].Err
+		err = result.Runs[0].Err
 	}
 	if err != nil {
-		if !w.refused || !queue.Retryable(err) {
-			w.t.Errorf("produce: %v", err)
+		if !d.overload || !queue.Retryable(err) {
+			d.t.Errorf("produce: %v", err)
 		}
 		return
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.took = append(w.took, took)
-	if w.rate == 0 && w.table.Counts().Transactions == before {
-		w.unrolled = append(w.unrolled, took)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.took = append(d.took, took)
+	if d.rate == 0 && d.table.Counts().Transactions == before {
+		d.unrolled = append(d.unrolled, took)
 	}
-	w.began[answer.Runs[0].ID.Offset] = began
+	d.began[result.Runs[0].ID.Offset] = began
 }
 
-// received says that the consumer has had the messages of all calls.
-func (w *world) received() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return len(w.claimed) >= len(w.began)
+// received reports whether the consumer has received the messages of all requests.
+func (d *deployment) received() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.claimed) >= len(d.began)
 }
 
-// consume waits by long polls, and acknowledges what it gets, one after the other.
-func (w *world) consume(ctx context.Context) {
+// consume alternates between a long poll and the ack of what it received.
+func (d *deployment) consume(ctx context.Context) {
 	for ctx.Err() == nil {
-		got, err := w.consumer.Consume.Claim(ctx, consume.ClaimRequest{
-			Topic: topicName, Subscription: groupName, MaxMessages: queue.MaxClaimMessages, Wait: queue.MaxWait,
+		got, err := d.consumer.Consume.Claim(ctx, consume.ClaimRequest{
+			Topic: topicName, Subscription: subscriptionName, MaxMessages: queue.MaxClaimMessages, Wait: queue.MaxWait,
 		})
 		if ctx.Err() != nil {
 			return
 		}
 		if err != nil {
-			w.t.Errorf("claim: %v", err)
+			d.t.Errorf("claim: %v", err)
 			return
 		}
 		now := time.Now()
-		var receipts []queue.Receipt
-		w.mu.Lock()
+		receipts := testsys.Receipts(got)
+		d.mu.Lock()
 		for i := range got.Deliveries {
-			d := &got.Deliveries[i]
-			for off := d.Offset; off < d.Offset+queue.Offset(d.Count); off += queue.Offset(w.batch) {
-				w.claimed[off] = now
+			delivery := &got.Deliveries[i]
+			for off := delivery.Offset; off < delivery.Offset+queue.Offset(delivery.Count); off += queue.Offset(d.batch) {
+				d.claimed[off] = now
 			}
-			receipts = append(receipts, queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + queue.Offset(d.Count)})
-			if !d.Ref.Inline {
-				if err := w.objects.Delete(ctx, d.Ref.Object); err != nil { // room for the next
-					w.t.Error(err)
+			if !delivery.Ref.Inline {
+				if err := d.objects.Delete(ctx, delivery.Ref.Object); err != nil { // free the memory
+					d.t.Error(err)
 				}
 			}
 		}
-		w.mu.Unlock()
+		d.mu.Unlock()
 		if len(receipts) == 0 {
 			continue
 		}
-		if _, err := w.consumer.Consume.Ack(ctx, topicName, groupName, receipts); err != nil && ctx.Err() == nil {
-			w.t.Errorf("ack: %v", err)
+		if _, err := d.consumer.Consume.Ack(ctx, topicName, subscriptionName, receipts); err != nil && ctx.Err() == nil {
+			d.t.Errorf("ack: %v", err)
 			return
 		}
 	}
 }
 
-func (w *world) outcome() outcome {
-	counts := w.table.Counts()
-	out := outcome{acknowledged: w.took, unrolled: w.unrolled, throttles: counts.Throttles}
-	for off, began := range w.began {
-		if claimed, ok := w.claimed[off]; ok {
+func (d *deployment) outcome() outcome {
+	counts := d.table.Counts()
+	out := outcome{acknowledged: d.took, unrolled: d.unrolled, throttles: counts.Throttles}
+	for off, began := range d.began {
+		if claimed, ok := d.claimed[off]; ok {
 			out.received = append(out.received, claimed.Sub(began))
 		}
 	}
@@ -288,4 +290,11 @@ func (w *world) outcome() outcome {
 	slices.Sort(out.received)
 	slices.Sort(out.unrolled)
 	return out
+}
+
+func newIDs(n byte) *queue.IDs { return queue.NewIDs(rand.NewChaCha8([32]byte{n})) }
+
+// rng returns a random source for expectations that a test computes outside the model.
+func rng() *rand.Rand {
+	return rand.New(rand.NewPCG(seed, 9)) // #nosec G404 -- repeatable
 }

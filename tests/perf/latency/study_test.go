@@ -9,17 +9,17 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
 )
 
-// calls of each load: enough for a p99.
+// calls is the number of requests of each load, enough for a p99.
 const calls = 10_000
 
-// load is a scenario with its line in the table.
+// load is a scenario with its result and its row in the table.
 type load struct {
 	name string
 	scenario
 	outcome
 }
 
-// The loads that tests ask about, by their place in the study.
+// These are the indexes of the loads that tests refer to.
 const (
 	small = iota
 	slowS3
@@ -27,7 +27,7 @@ const (
 	express
 )
 
-// newStudy runs all loads.
+// newStudy simulates all loads of the table.
 func newStudy(t *testing.T) []load {
 	study := []load{
 		small:   {name: "produce 1 message: DynamoDB", scenario: scenario{batch: 1}},
@@ -36,9 +36,9 @@ func newStudy(t *testing.T) []load {
 		express: {name: "produce 10 messages: S3 Express One Zone", scenario: scenario{batch: 10, bodies: storetimes.S3Express()}},
 		{name: "produce 1 message, 200 calls/s to 20 processes", scenario: scenario{batch: 1, rate: 200, processes: 20}},
 		{name: "produce 1 message, one call in 10 s", scenario: scenario{batch: 1, rate: 0.1}},
-		{name: "produce to receive, consumer in the same process, 10 calls/s", scenario: scenario{batch: 1, rate: 10, who: within}},
-		{name: "produce to receive, consumer in another process, 10 calls/s", scenario: scenario{batch: 1, rate: 10, who: apart}},
-		{name: "produce to receive, consumer in another process, one call in 10 s", scenario: scenario{batch: 1, rate: 0.1, who: apart}},
+		{name: "produce to receive, consumer in the same process, 10 calls/s", scenario: scenario{batch: 1, rate: 10, consumerAt: sameProcess}},
+		{name: "produce to receive, consumer in another process, 10 calls/s", scenario: scenario{batch: 1, rate: 10, consumerAt: otherProcess}},
+		{name: "produce to receive, consumer in another process, one call in 10 s", scenario: scenario{batch: 1, rate: 0.1, consumerAt: otherProcess}},
 	}
 	for i := range study {
 		study[i].calls = calls
@@ -47,12 +47,12 @@ func newStudy(t *testing.T) []load {
 	return study
 }
 
-// TestTable holds the table of docs/internals/performance.md to what the model gives.
+// TestTable compares the table in docs/internals/performance.md with the model's results.
 func TestTable(t *testing.T) {
 	rows := [][]string{{"milliseconds", "p50", "p90", "p99"}}
 	for _, l := range theStudy(t) {
 		times := l.acknowledged
-		if l.who != nobody {
+		if l.consumerAt != noConsumer {
 			times = l.received
 		}
 		row := []string{l.name}
@@ -64,7 +64,7 @@ func TestTable(t *testing.T) {
 	doctable.Hold(t, "../../../docs/internals/performance.md", "latency", doctable.Render(rows), *update)
 }
 
-// TestGoals holds each goal to be met, or to be missed for the reason that stands beside it.
+// TestGoals checks for each latency goal whether it is met, so that neither a gain nor a loss goes unnoticed.
 func TestGoals(t *testing.T) {
 	study := theStudy(t)
 	for _, g := range []struct {
@@ -73,16 +73,16 @@ func TestGoals(t *testing.T) {
 		bound time.Duration
 		met   bool
 	}{
-		// Two writes must follow each other, as a ref may not be committed before its bytes are durable, and each is
-		// published as 7.55 ms.
+		// The two writes must be sequential, because a ref may not be committed before its bytes are durable. The
+		// published latency of each is 7.55 ms.
 		{small, 0.5, 15 * time.Millisecond, false},
 		{small, 0.99, 40 * time.Millisecond, true},
-		// The put alone is published as 100 ms.
+		// The published latency of the put alone is 100 ms.
 		{slowS3, 0.5, 60 * time.Millisecond, false},
 		{fastS3, 0.5, 60 * time.Millisecond, true},
 	} {
 		if got := study[g.load].acknowledged.at(g.at); (got < g.bound) != g.met {
-			t.Errorf("%s, p%g: %v of %v, want it met: %v", study[g.load].name, 100*g.at, got, g.bound, g.met)
+			t.Errorf("%s, p%g: got %v for a goal of %v, want met: %v", study[g.load].name, 100*g.at, got, g.bound, g.met)
 		}
 	}
 }
