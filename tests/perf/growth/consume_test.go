@@ -15,161 +15,166 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// probes are the calls that a cost is the mean of.
+// probes is the number of requests over which a cost is averaged.
 const probes = 8
 
-// single claims one message, which there has to be.
-func (r *rig) single(what string) []queue.Receipt {
-	got, err := r.claim(1, 0)
-	r.want(err == nil && len(got) == 1, "%s: a claim gets %d messages, %v", what, len(got), err)
+// claimOne claims one message, which must be available.
+func (fx *fixture) claimOne(what string) []queue.Receipt {
+	got, err := fx.claim(1, 0)
+	fx.want(err == nil && len(got) == 1, "%s: a claim returned %d messages, %v", what, len(got), err)
 	return got
 }
 
-// same holds the cost of a call to what it was before the growth. A read or a record more is allowed, since what no longer fits
-// into one record has to be somewhere.
-func (r *rig) same(what string, before, after meter.Row) {
-	r.want(after.Calls <= before.Calls+2 && after.WriteUnits <= before.WriteUnits+2 && after.ReadUnits <= before.ReadUnits+8,
+// wantSameCost checks that a request costs about as much as before the growth. It allows a few more reads and writes,
+// because state that outgrows one record has to be stored in others.
+func (fx *fixture) wantSameCost(what string, before, after meter.Row) {
+	fx.want(after.Calls <= before.Calls+2 && after.WriteUnits <= before.WriteUnits+2 && after.ReadUnits <= before.ReadUnits+8,
 		"%s costs %d calls, %d write and %d read units; it was %d, %d and %d", what,
 		after.Calls, after.WriteUnits, after.ReadUnits, before.Calls, before.WriteUnits, before.ReadUnits)
 }
 
-// failures: every other message fails and waits for its retry. The others are delivered all the same.
-func failures(r *rig, n int) {
+// failures makes every other message fail and wait for its retry. The remaining messages must still be delivered.
+func failures(fx *fixture, n int) {
 	config := topics.SubscriptionDefaults()
 	config.Backoff = []time.Duration{5 * time.Hour}
-	r.subscribe(config)
-	r.fill(2*n+2*probes, "")
-	before := r.counted(probes, func(int) { r.want(r.ack(r.single("at first")...) == nil, "an ack fails") })
-	r.timed(n, func() {
+	fx.subscribe(config)
+	fx.fill(2*n+2*probes, "")
+	before := fx.counted(probes, func(int) { fx.want(fx.ack(fx.claimOne("at first")...) == nil, "an ack failed") })
+	fx.timed(n, func() {
 		for failed := 0; failed < n; {
-			got, err := r.claim(min(1000, 2*(n-failed)), 0)
-			if !r.want(err == nil && len(got) > 0, "with %d failed messages a claim gets %d, %v", failed, len(got), err) {
+			got, err := fx.claim(min(1000, 2*(n-failed)), 0)
+			if !fx.want(err == nil && len(got) > 0, "with %d failed messages a claim returned %d, %v", failed, len(got), err) {
 				return
 			}
 			var bad, good []queue.Receipt
-			for i, one := range got {
+			for i, receipt := range got {
 				if i%2 == 0 {
-					bad = append(bad, one)
+					bad = append(bad, receipt)
 				} else {
-					good = append(good, one)
+					good = append(good, receipt)
 				}
 			}
-			err = first(r.Consume.Release(r.ctx, topic, sub, bad, consume.ReleaseOptions{}))
-			if !r.want(err == nil, "with %d failed messages a release fails: %v", failed, err) || !r.want(r.ack(good...) == nil, "an ack fails") {
+			err = firstError(fx.Consume.Release(fx.ctx, topic, sub, bad, consume.ReleaseOptions{}))
+			if !fx.want(err == nil, "with %d failed messages a release failed: %v", failed, err) ||
+				!fx.want(fx.ack(good...) == nil, "an ack failed") {
 				return
 			}
 			failed += len(bad)
 		}
 	})
-	if r.holds() {
-		r.same("a claim and its ack", before, r.counted(probes, func(int) { r.want(r.ack(r.single("in the end")...) == nil, "an ack fails") }))
+	if fx.passing() {
+		fx.wantSameCost("a claim and its ack", before, fx.counted(probes, func(int) {
+			fx.want(fx.ack(fx.claimOne("in the end")...) == nil, "an ack failed")
+		}))
 	}
 }
 
-// inFlight: messages are claimed so many at a time, and settled one by one in random order.
-func inFlight(each int) func(r *rig, n int) {
-	return func(r *rig, n int) {
-		r.fill(n, "")
+// inFlight claims messages in batches of each, and acks them one by one in random order.
+func inFlight(each int) func(fx *fixture, n int) {
+	return func(fx *fixture, n int) {
+		fx.fill(n, "")
 		var mu sync.Mutex // guards held
 		var held []queue.Receipt
 		claim := func(int) {
-			got, err := r.claim(each, 0)
-			r.want(err == nil && len(got) > 0, "a claim gets %d messages, %v", len(got), err)
+			got, err := fx.claim(each, 0)
+			fx.want(err == nil && len(got) > 0, "a claim returned %d messages, %v", len(got), err)
 			mu.Lock()
 			defer mu.Unlock()
 			held = append(held, got...)
 		}
-		before := r.counted(probes, claim)
-		r.timed(n, func() {
-			for len(held) < n-probes*each && r.holds() {
-				parallel(r.callers(), min(256, (n-len(held)-1)/each-probes+1), claim)
+		before := fx.counted(probes, claim)
+		fx.timed(n, func() {
+			for len(held) < n-probes*each && fx.passing() {
+				parallel(fx.callers(), min(256, (n-len(held)-1)/each-probes+1), claim)
 			}
-			if !r.holds() {
-				r.broken += fmt.Sprintf(" with %d in flight", len(held))
+			if !fx.passing() {
+				fx.failure += fmt.Sprintf(" with %d in flight", len(held))
 				return
 			}
-			r.same("a claim", before, r.counted(probes, claim))
+			fx.wantSameCost("a claim", before, fx.counted(probes, claim))
 			order := rand.New(rand.NewPCG(1, uint64(n))) // #nosec G404 -- repeatable
 			order.Shuffle(len(held), func(i, j int) { held[i], held[j] = held[j], held[i] })
-			parallel(r.callers(), len(held)-probes, func(i int) {
-				if r.holds() {
-					err := r.ack(held[i])
-					r.want(err == nil, "ack %d fails: %v", i, err)
+			parallel(fx.callers(), len(held)-probes, func(i int) {
+				if fx.passing() {
+					err := fx.ack(held[i])
+					fx.want(err == nil, "ack %d failed: %v", i, err)
 				}
 			})
 		})
 		left := held[len(held)-probes:]
-		cost := r.counted(probes, func(i int) { r.want(r.ack(left[i]) == nil, "an ack fails") })
-		r.want(cost.WriteUnits <= 4, "an ack costs %d write units", cost.WriteUnits)
+		cost := fx.counted(probes, func(i int) { fx.want(fx.ack(left[i]) == nil, "an ack failed") })
+		fx.want(cost.WriteUnits <= 4, "an ack costs %d write units, want at most 4", cost.WriteUnits)
 	}
 }
 
-// oneKey: a message is in flight, with others of its key behind it. Those of other keys are delivered.
-func oneKey(r *rig, n int) {
+// oneKey keeps a message in flight, with n more of its key behind it. Messages of other keys must still be delivered.
+func oneKey(fx *fixture, n int) {
 	config := topics.SubscriptionDefaults()
 	config.Ordering = record.OrderingKey
-	r.subscribe(config)
-	r.fill(1, "stuck")
-	stuck := r.single("the first")
-	r.fill(n, "stuck")
-	r.timed(1, func() {
-		r.fill(1, "free")
-		for tries := 0; r.holds(); tries++ {
-			got, err := r.claim(10, 0)
-			if r.want(err == nil && tries < 1000, "after %d claims nothing of another key, %v", tries, err) && len(got) > 0 {
-				r.want(r.ack(got...) == nil, "an ack fails")
+	fx.subscribe(config)
+	fx.fill(1, "stuck")
+	stuck := fx.claimOne("the first")
+	fx.fill(n, "stuck")
+	fx.timed(1, func() {
+		fx.fill(1, "free")
+		for attempts := 0; fx.passing(); attempts++ {
+			got, err := fx.claim(10, 0)
+			if fx.want(err == nil && attempts < 1000, "no message of another key after %d claims: %v", attempts, err) && len(got) > 0 {
+				fx.want(fx.ack(got...) == nil, "an ack failed")
 				break
 			}
 		}
 	})
-	r.within(5*time.Second, "a message of another key")
-	if !r.holds() {
+	fx.within(5*time.Second, "a message of another key")
+	if !fx.passing() {
 		return
 	}
-	cost := r.counted(probes, func(i int) {
-		r.must(r.send(produce.Idempotency{}, message(i, "free")))
-		r.want(r.ack(r.single("another key")...) == nil, "an ack fails")
+	cost := fx.counted(probes, func(i int) {
+		fx.Must(fx.send(produce.Idempotency{}, message(i, "free")))
+		fx.want(fx.ack(fx.claimOne("another key")...) == nil, "an ack failed")
 	})
-	r.want(cost.Calls <= 12 && cost.WriteUnits <= 12, "a message of another key costs %d calls and %d write units", cost.Calls, cost.WriteUnits)
-	r.want(r.ack(stuck...) == nil, "the stuck message cannot be acknowledged")
-	r.single("the next of the stuck key")
+	fx.want(cost.Calls <= 12 && cost.WriteUnits <= 12, "a message of another key costs %d calls and %d write units, want at most 12 each",
+		cost.Calls, cost.WriteUnits)
+	fx.want(fx.ack(stuck...) == nil, "the stuck message cannot be acknowledged")
+	fx.claimOne("the next of the stuck key")
 }
 
-// workers take one message at a time, and acknowledge it with the next claim. A hundred of them finish as many as a hundred producers store.
-func workers(r *rig, n int) {
+// workers runs n workers that claim one message at a time and ack it with the next claim. A hundred workers must keep
+// up with a hundred producers.
+func workers(fx *fixture, n int) {
 	messages := min(20_000, 2_000*n)
-	r.timed(messages, func() {
-		parallel(100, messages, func(i int) { r.must(r.send(produce.Idempotency{}, message(i, ""))) })
+	fx.timed(messages, func() {
+		parallel(100, messages, func(i int) { fx.Must(fx.send(produce.Idempotency{}, message(i, ""))) })
 	})
-	stored := r.took
+	stored := fx.took
 	var done atomic.Int64
-	r.timed(messages, func() {
+	fx.timed(messages, func() {
 		parallel(n, n, func(int) {
 			var got []queue.Receipt
-			for r.holds() && done.Load() < int64(messages) {
-				next, err := r.claim(1, 100*time.Millisecond, got...)
-				r.want(err == nil, "a worker is refused: %v", err)
+			for fx.passing() && done.Load() < int64(messages) {
+				next, err := fx.claim(1, 100*time.Millisecond, got...)
+				fx.want(err == nil, "a worker's claim failed: %v", err)
 				done.Add(int64(len(got)))
 				got = next
 			}
-			r.want(len(got) == 0, "a message came twice")
+			fx.want(len(got) == 0, "a message was delivered twice")
 		})
 	})
 	if n >= 100 {
-		r.within(stored, "what 100 producers stored in "+stored.Round(time.Millisecond).String())
+		fx.within(stored, "consuming what 100 producers stored in "+stored.Round(time.Millisecond).String())
 	}
 }
 
-// waiting: consumers wait, and a message for each arrives.
-func waiting(r *rig, n int) {
-	var served, refused atomic.Int64
+// waiting starts n long polls, and then produces a message for each.
+func waiting(fx *fixture, n int) {
+	var served, rejected atomic.Int64
 	var all sync.WaitGroup
 	for range n {
 		all.Go(func() {
 			for {
-				got, err := r.claim(1, queue.MaxWait)
+				got, err := fx.claim(1, queue.MaxWait)
 				if err != nil {
-					refused.Add(1)
+					rejected.Add(1)
 				}
 				served.Add(int64(len(got)))
 				if len(got) > 0 || err != nil {
@@ -178,55 +183,56 @@ func waiting(r *rig, n int) {
 			}
 		})
 	}
-	time.Sleep(time.Second) // until they wait
-	before := r.meter.Snapshot()
-	r.timed(n, func() {
-		r.fill(n, "")
+	time.Sleep(time.Second) // until all long polls are waiting
+	before := fx.Meter.Snapshot()
+	fx.timed(n, func() {
+		fx.fill(n, "")
 		all.Wait()
 	})
-	r.probe = r.meter.Snapshot().Sub(before).Total()
-	r.want(served.Load() == int64(n) && refused.Load() == 0, "%d of %d consumers served, %d refused", served.Load(), n, refused.Load())
-	// Those that meet share calls, and how many do is chance; but none costs more than a claim that has the topic to itself.
-	r.want(r.probe.Calls <= 4*int64(n), "%d calls of the stores for %d consumers", r.probe.Calls, n)
-	r.within(2*time.Second, "a message for each")
+	fx.probe = fx.Meter.Snapshot().Sub(before).Total()
+	fx.want(served.Load() == int64(n) && rejected.Load() == 0, "%d of %d consumers were served, and %d rejected", served.Load(), n, rejected.Load())
+	// How many claims are coalesced varies, but none may cost more than an uncontended claim.
+	fx.want(fx.probe.Calls <= 4*int64(n), "got %d store calls for %d consumers, want at most 4 each", fx.probe.Calls, n)
+	fx.within(2*time.Second, "a message for each")
 }
 
-// delayed: messages that were sent one by one are due at once. The first ones come at once, and none is lost.
-func delayed(r *rig, n int) {
+// delayed produces n messages one by one that all become due at once. The first ones must arrive at once, and none may
+// be lost.
+func delayed(fx *fixture, n int) {
 	const delay = time.Hour
 	start := time.Now()
 	parallel(64, n, func(i int) {
 		m := message(i, "")
 		m.Delay, m.HasDelay = delay, true
-		r.must(r.send(produce.Idempotency{}, m))
+		fx.Must(fx.send(produce.Idempotency{}, m))
 	})
 	stored := time.Since(start)
-	r.pass(delay)
-	r.restart()
+	fx.Advance(delay)
+	fx.restart()
 	var got []queue.Receipt
-	r.timed(1, func() {
-		r.counted(1, func(int) {
+	fx.timed(1, func() {
+		fx.counted(1, func(int) {
 			var err error
-			got, err = r.claim(10, 5*time.Second)
-			r.want(err == nil && len(got) > 0, "the first claim gets %d messages, %v", len(got), err)
+			got, err = fx.claim(10, 5*time.Second)
+			fx.want(err == nil && len(got) > 0, "the first claim returned %d messages, %v", len(got), err)
 		})
 	})
-	r.within(time.Second, "the first claim")
+	fx.within(time.Second, "the first claim")
 	seen := len(got)
-	r.timed(n, func() {
-		for seen < n && r.holds() {
-			got, err := r.claim(1000, 5*time.Second)
-			r.want(err == nil && len(got) > 0, "after %d messages a claim gets %d, %v", seen, len(got), err)
-			r.want(r.ack(got...) == nil, "an ack fails")
+	fx.timed(n, func() {
+		for seen < n && fx.passing() {
+			got, err := fx.claim(1000, 5*time.Second)
+			fx.want(err == nil && len(got) > 0, "after %d messages a claim returned %d, %v", seen, len(got), err)
+			fx.want(fx.ack(got...) == nil, "an ack failed")
 			seen += len(got)
 		}
 	})
-	r.want(seen <= n, "%d messages of %d", seen, n)
-	r.within(stored, "what was stored in "+stored.Round(time.Millisecond).String())
+	fx.want(seen <= n, "got %d messages, want %d", seen, n)
+	fx.within(stored, "consuming what was stored in "+stored.Round(time.Millisecond).String())
 }
 
-func (r *rig) callers() int {
-	if r.full {
+func (fx *fixture) callers() int {
+	if fx.full {
 		return 16
 	}
 	return 1

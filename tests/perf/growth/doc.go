@@ -1,12 +1,8 @@
-// Package growth asks whether anything gets slow, expensive or refused when there is much of it: messages in flight,
-// failed, delayed or behind one key, producers, consumers, subscriptions, segments and large calls.
+// Package growth tests that nothing becomes slow, expensive or rejected at scale: with many messages in flight, failed,
+// delayed or queued behind one key, and with many producers, consumers, subscriptions, segments or large requests.
 //
-// Vocabulary: a situation is one kind of growth, with its promise as a check; a size is how much of it there is; a probe is a
-// call whose store requests and write units are counted at that size.
+// `make growth` runs every scenario at several sizes, up to the documented limit, on the embedded stores, and prints a
+// table. Without SPILLWAY_GROWTH=full the test runs small sizes on the memory stores, and checks counts but no times.
 //
-// `make growth` runs every situation at the sizes that once were too much, at ten times as much, and at the size that is
-// promised, on the embedded stores, and prints a table. Without SPILLWAY_GROWTH=full the test runs small sizes on the
-// memory stores and judges by counts only.
-//
-// Non-goals: the client and the network; comparing rates between machines.
+// The client and the network are not included, and rates are not comparable between machines.
 package growth

@@ -17,102 +17,97 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// producers: idempotent producers share a segment, and all of them are active.
-func producers(r *rig, n int) {
+// producers runs n idempotent producers on one segment, all of them active.
+func producers(fx *fixture, n int) {
 	send := func(i int, sequence uint64) {
-		err := r.send(produce.Idempotency{ProducerID: fmt.Sprintf("producer-%d", i), Sequence: sequence}, message(i, ""))
-		r.want(err == nil, "producer %d is refused: %v", i, err)
+		err := fx.send(produce.Idempotency{ProducerID: fmt.Sprintf("producer-%d", i), Sequence: sequence}, message(i, ""))
+		fx.want(err == nil, "producer %d was rejected: %v", i, err)
 	}
-	const rolls = 2 * queue.RollRefs // commits cost more the longer the last roll is ago
-	before := r.counted(rolls, func(i int) { r.must(r.send(produce.Idempotency{}, message(i, ""))) })
-	r.timed(2*n, func() {
+	const rolls = 2 * queue.RollRefs // the cost of a commit grows with the time since the last roll
+	before := fx.counted(rolls, func(i int) { fx.Must(fx.send(produce.Idempotency{}, message(i, ""))) })
+	fx.timed(2*n, func() {
 		for sequence := uint64(1); sequence < 3; sequence++ {
-			parallel(r.callers(), n, func(i int) {
-				if r.holds() {
+			parallel(fx.callers(), n, func(i int) {
+				if fx.passing() {
 					send(i, sequence)
 				}
 			})
 		}
 	})
-	// One that has been idle the longest, and still is not stored twice.
-	r.want(r.send(produce.Idempotency{ProducerID: "producer-0", Sequence: 2}, message(0, "")) == nil, "a retry is refused")
-	after := r.counted(rolls, func(i int) { send(i, 3) })
-	r.want(after.WriteUnits <= before.WriteUnits+4, "a commit costs %d write units; it was %d", after.WriteUnits, before.WriteUnits)
-	status, err := r.Consume.Status(r.ctx, topic, sub)
+	// A retry of the producer that has been idle the longest must still be deduplicated.
+	fx.want(fx.send(produce.Idempotency{ProducerID: "producer-0", Sequence: 2}, message(0, "")) == nil, "a retry was rejected")
+	after := fx.counted(rolls, func(i int) { send(i, 3) })
+	fx.want(after.WriteUnits <= before.WriteUnits+4, "a commit costs %d write units; it was %d", after.WriteUnits, before.WriteUnits)
+	status, err := fx.Consume.Status(fx.ctx, topic, sub)
 	want := uint64(2*n + 2*rolls)
-	r.want(err == nil && status.Ready == want, "%d messages are stored, not %d, %v", status.Ready, want, err)
+	fx.want(err == nil && status.Ready == want, "got %d stored messages, want %d: %v", status.Ready, want, err)
 }
 
-// subscriptions are created at once.
-func subscriptions(r *rig, n int) {
+// subscriptions creates n subscriptions concurrently.
+func subscriptions(fx *fixture, n int) {
 	var failed atomic.Int64
-	before := r.meter.Snapshot()
-	r.timed(n, func() {
+	before := fx.Meter.Snapshot()
+	fx.timed(n, func() {
 		parallel(n, n, func(i int) {
-			_, _, err := r.Topics.CreateSubscription(r.ctx, topic, fmt.Sprintf("s%d", i), topics.SubscriptionDefaults(), topics.Start{})
+			_, _, err := fx.Topics.CreateSubscription(fx.ctx, topic, fmt.Sprintf("s%d", i), topics.SubscriptionDefaults(), topics.Start{})
 			if err != nil {
 				failed.Add(1)
-				r.want(false, "%v", err)
+				fx.want(false, "%v", err)
 			}
 		})
 	})
-	r.probe = r.meter.Snapshot().Sub(before).Total()
-	r.want(failed.Load() == 0, "%d of %d refused", failed.Load(), n)
+	fx.probe = fx.Meter.Snapshot().Sub(before).Total()
+	fx.want(failed.Load() == 0, "%d of %d subscriptions were rejected", failed.Load(), n)
 }
 
-// sealed: a topic has sealed segments that nobody needs any more. Producers do not notice.
-func sealed(r *rig, n int) {
-	quiet := func() int64 { // a produce call after some seconds without any
-		r.pass(time.Minute)
-		r.timed(1, func() { r.counted(1, func(int) { r.must(r.send(produce.Idempotency{}, message(0, ""))) }) })
-		return r.probe.ReadUnits
+// sealed creates n sealed segments that no subscription needs any more. They must not affect producers.
+func sealed(fx *fixture, n int) {
+	coldProduce := func() int64 { // a produce request after the caches have expired
+		fx.Advance(time.Minute)
+		fx.timed(1, func() { fx.counted(1, func(int) { fx.Must(fx.send(produce.Idempotency{}, message(0, ""))) }) })
+		return fx.probe.ReadUnits
 	}
-	before := quiet()
-	tend := func() { // what consumers and the leader do all the time
+	before := coldProduce()
+	background := func() { // what consumers and the leader do continuously
 		for range 3 {
-			got, err := r.claim(10, 0)
-			r.want(err == nil, "a claim fails: %v", err)
-			r.want(len(got) == 0 || r.ack(got...) == nil, "an ack fails")
-			r.pass(time.Minute)
-			_, err = r.Scale.Run(r.ctx)
-			r.must(err)
+			got, err := fx.claim(10, 0)
+			fx.want(err == nil, "a claim failed: %v", err)
+			fx.want(len(got) == 0 || fx.ack(got...) == nil, "an ack failed")
+			fx.Advance(time.Minute)
+			fx.Must(fx.Scale.Run(fx.ctx))
 		}
 	}
-	for made := 0; made < n; made += queue.MaxSplit + 1 {
-		if made%1000 <= queue.MaxSplit {
-			tend()
+	for created := 0; created < n; created += queue.MaxSplit + 1 {
+		if created%1000 <= queue.MaxSplit {
+			background()
 		}
-		m, err := r.Topics.Reload(r.ctx, topic)
-		r.must(err)
-		_, err = r.Scale.Split(r.ctx, scale.SplitRequest{Topic: topic, Segment: m.Open[0].ID, Into: queue.MaxSplit})
-		r.must(err)
-		m, err = r.Topics.Reload(r.ctx, topic)
-		r.must(err)
+		fx.Must(fx.Scale.Split(fx.ctx, scale.SplitRequest{Topic: topic, Segment: fx.Topic(topic).Open[0].ID, Into: queue.MaxSplit}))
+		m := fx.Topic(topic)
 		var parts []queue.SegmentID
 		for _, seg := range m.Open {
 			parts = append(parts, seg.ID)
 		}
-		_, err = r.Scale.Merge(r.ctx, scale.MergeRequest{Topic: topic, Segments: parts})
-		r.must(err)
+		fx.Must(fx.Scale.Merge(fx.ctx, scale.MergeRequest{Topic: topic, Segments: parts}))
 	}
-	tend()
-	after := quiet()
-	r.want(after <= before+16, "a produce call after a pause reads %d units; it was %d", after, before)
-	r.within(20*time.Millisecond, "a produce call after a pause")
+	background()
+	after := coldProduce()
+	fx.want(after <= before+16, "a produce request after a pause reads %d units; it was %d", after, before)
+	fx.within(20*time.Millisecond, "a produce request after a pause")
 }
 
-// largeCalls: produce calls of 8 MB at once share a bounded amount of memory, and it is given back.
-func largeCalls(r *rig, n int) {
-	const body, most = 8 << 20, 700 << 20
-	s, err := local.Start(r.ctx, local.Options{Dir: r.t.TempDir(), Listen: "127.0.0.1:0"})
-	r.must(err)
-	defer func() { r.must(s.Close(r.ctx)) }()
+// largeRequests sends n concurrent produce requests of 8 MB. They must share a bounded amount of memory, and release
+// it.
+func largeRequests(fx *fixture, n int) {
+	const body, maxMemory = 8 << 20, 700 << 20
+	s, err := local.Start(fx.ctx, local.Options{Dir: fx.tempDir(), Listen: "127.0.0.1:0"})
+	fx.Must(err)
+	defer func() { fx.Must(s.Close(fx.ctx)) }()
 	url := s.URL() + "/v1/topics/" + topic
-	put, err := http.NewRequestWithContext(r.ctx, http.MethodPut, url, strings.NewReader(fmt.Sprintf(`{"max_message_bytes":%d}`, body)))
-	r.must(err)
+	put, err := http.NewRequestWithContext(fx.ctx, http.MethodPut, url, strings.NewReader(fmt.Sprintf(`{"max_message_bytes":%d}`, body)))
+	fx.Must(err)
 	resp, err := http.DefaultClient.Do(put)
-	r.must(err)
-	r.must(resp.Body.Close())
+	fx.Must(err)
+	fx.Must(resp.Body.Close())
 	text := `{"messages":[{"body":"` + strings.Repeat("x", body-1000) + `"}]}`
 	var peak atomic.Uint64
 	stop := make(chan struct{})
@@ -127,31 +122,31 @@ func largeCalls(r *rig, n int) {
 			}
 		}
 	})
-	r.timed(n, func() {
+	fx.timed(n, func() {
 		parallel(n, n, func(int) {
 			for status := http.StatusTooManyRequests; status == http.StatusTooManyRequests; {
 				resp, err := http.Post(url+"/messages", "application/json", strings.NewReader(text))
-				if !r.want(err == nil, "a call fails: %v", err) {
+				if !fx.want(err == nil, "a request failed: %v", err) {
 					return
 				}
-				answer, _ := io.ReadAll(resp.Body)
+				response, _ := io.ReadAll(resp.Body)
 				_ = resp.Body.Close()
 				if status = resp.StatusCode; status == http.StatusTooManyRequests {
 					time.Sleep(time.Second)
 					continue
 				}
-				r.want(status == http.StatusOK, "a call gets %d: %s", status, answer)
+				fx.want(status == http.StatusOK, "a request got status %d: %s", status, response)
 			}
 		})
 	})
 	close(stop)
 	watch.Wait()
-	r.want(peak.Load() <= most, "%d MB of memory", peak.Load()>>20)
+	fx.want(peak.Load() <= maxMemory, "peak memory is %d MB, want at most %d", peak.Load()>>20, maxMemory>>20)
 	time.Sleep(3 * time.Second)
-	r.want(resident() <= 100<<20, "%d MB are kept after the burst", resident()>>20)
+	fx.want(resident() <= 100<<20, "%d MB are kept after the burst, want at most 100", resident()>>20)
 }
 
-// resident is the memory that the runtime has from the system.
+// resident returns the memory that the runtime holds from the operating system.
 func resident() uint64 {
 	s := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
 	metrics.Read(s)
