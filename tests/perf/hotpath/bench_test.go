@@ -6,26 +6,26 @@ import (
 	"time"
 )
 
-// BenchmarkPath tells what one call of each path costs on each pair of stores: allocations, bytes, and the
-// processor time of the whole process, committer and collector included.
+// BenchmarkPath reports the cost of one request of each path on each kind of stores: allocations, bytes, and the CPU
+// time of the whole process, including the committer and the garbage collector.
 func BenchmarkPath(b *testing.B) {
 	for _, store := range []string{"memory", "embedded"} {
 		for _, p := range paths() {
 			b.Run(store+"/"+p.name, func(b *testing.B) {
-				r := newRig(b, store, p.segments)
-				s := p.make(b, r)
-				round(s, 64, func() {}, func() {}) // caches, pools and pages come to their size
+				fx := newFixture(b, store, p.segments)
+				s := p.prepare(b, fx)
+				repeat(s, 64, func() {}, func() {}) // warm up caches, pools and pages
 				runtime.GC()
 				var used, began time.Duration
 				b.ReportAllocs()
 				b.ResetTimer()
 				b.StopTimer()
-				round(s, b.N, func() {
-					began = processorTime()
+				repeat(s, b.N, func() {
+					began = cpuTime()
 					b.StartTimer()
 				}, func() {
 					b.StopTimer()
-					used += processorTime() - began
+					used += cpuTime() - began
 				})
 				b.ReportMetric(float64(used.Nanoseconds())/float64(b.N), "cpu-ns/op")
 			})
@@ -33,8 +33,8 @@ func BenchmarkPath(b *testing.B) {
 	}
 }
 
-// round makes n calls, each between start and stop.
-func round(s steps, n int, start, stop func()) {
+// repeat runs the steps n times, and calls start and stop around each measured call.
+func repeat(s steps, n int, start, stop func()) {
 	for range n {
 		if s.before != nil {
 			s.before()

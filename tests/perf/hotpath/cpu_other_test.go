@@ -4,5 +4,5 @@ package hotpath
 
 import "time"
 
-// processorTime is not measured here.
-func processorTime() time.Duration { return 0 }
+// cpuTime is not available on this platform.
+func cpuTime() time.Duration { return 0 }
