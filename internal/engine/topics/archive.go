@@ -13,47 +13,51 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Sealed segments that all subscriptions have passed are archived: the leader moves their descriptors to a partition of
-// their own, so that a map costs the same however long the topic's history is (docs/internals/decisions/0021). Nothing rests on the
-// subscriptions having passed them. One that is new or was moved back finds what it needs there, by its position.
+// The leader archives sealed segments that all subscriptions have passed: it moves their descriptors to a separate
+// partition, so that loading a Map costs the same however long the topic's history is (docs/internals/decisions/0021).
+// Correctness does not depend on the subscriptions having passed them. A subscription that is new or has been moved
+// back reads the archived segments that its position requires.
 
 const (
 	// defaultKeepSealed is the default of Deps.KeepSealed.
 	defaultKeepSealed = 100
-	// viewSegments is how many archived segments a subscription reads at a time.
+	// viewSegments is how many archived segments a view holds at a time.
 	viewSegments = 256
 )
 
-// archive is what a Map knows of the archived segments.
-type archive struct {
-	// store has them; nil in a map that was not read from one.
+// archiveState is what a Map knows about the archived segments.
+type archiveState struct {
+	// store holds the archive. It is nil in a Map that was not read from a store.
 	store meta.Store
-	// keep is Deps.KeepSealed: a subscription that lists more drained segments is moved over them.
-	keep int
-	// archived is the latest epoch that any of them can be of; 0 if there are none.
-	archived queue.Epoch
-	// views has the newest that For has made, by subscription id, and the segments that Find has read, by theirs.
+	// keepSealed is Deps.KeepSealed. A subscription that lists more drained segments has its position advanced past
+	// them.
+	keepSealed int
+	// archivedEpoch is an upper bound of the archived segments' epochs; 0 if there are none.
+	archivedEpoch queue.Epoch
+	// views caches the latest result of ViewFor by subscription ID, and the results of Find by segment ID.
 	views *sync.Map
-	// of is the map that this one is a view of. If it is partial, it lacks the archived segments of epochs after through.
-	of      *Map
+	// base is the Map that this one is a view of. A partial view lacks the archived segments with epochs after through.
+	base    *Map
 	partial bool
 	through queue.Epoch
 }
 
-// view is a map made for a subscription, as that was then.
+// view is a Map extended for a subscription, with the state of the subscription at that time.
 type view struct {
 	*Map
 	sub *record.Subscription
 }
 
-// ViewFor is the map as a subscription needs it: with the oldest archived segments that it has not passed. There are none for
-// most, and then it is the map itself and costs nothing. Otherwise it takes up to three reads. The subscription comes back as it
-// is known to be by now: it moves on more often than maps are read.
+// ViewFor returns the Map extended by the oldest archived segments that the subscription has not passed. Usually there
+// are none, and it returns the Map itself without a store call. Otherwise it takes up to three reads.
+//
+// It also returns the newest known state of the subscription, whose position advances more often than Maps are
+// reloaded.
 func (m *Map) ViewFor(ctx context.Context, sub *record.Subscription) (*Map, *record.Subscription, error) {
-	if m.of != nil {
-		m = m.of
+	if m.base != nil {
+		m = m.base
 	}
-	if m.archived == 0 || m.store == nil {
+	if m.archivedEpoch == 0 || m.store == nil {
 		return m, sub, nil
 	}
 	if found, ok := m.views.Load(sub.ID); ok {
@@ -62,33 +66,33 @@ func (m *Map) ViewFor(ctx context.Context, sub *record.Subscription) (*Map, *rec
 			return v.Map, v.sub, nil
 		}
 	}
-	var named []queue.SegmentID // in the subscription's cut, and not in the map
+	var named []queue.SegmentID // in the subscription's cut, but not in the Map
 	for id := range sub.Cut {
 		if m.byID[id] == nil {
 			named = append(named, id)
 		}
 	}
-	if sub.Behind >= m.archived && len(named) == 0 {
+	if sub.Behind >= m.archivedEpoch && len(named) == 0 {
 		return m, sub, nil
 	}
 	slices.Sort(named) // the simulator needs the same store calls in each run
-	made, err := m.view(ctx, sub, named)
+	made, err := m.buildView(ctx, sub, named)
 	if err == nil {
 		m.views.Store(sub.ID, view{made, sub})
 	}
 	return made, sub, err
 }
 
-func (m *Map) view(ctx context.Context, sub *record.Subscription, named []queue.SegmentID) (*Map, error) {
-	more, err := m.find(ctx, named)
+func (m *Map) buildView(ctx context.Context, sub *record.Subscription, named []queue.SegmentID) (*Map, error) {
+	more, err := m.readArchived(ctx, named)
 	if err != nil {
 		return nil, err
 	}
-	// Those after the position come below, in their order.
+	// Segments after the position are added below, in order.
 	more = slices.DeleteFunc(more, func(seg *record.ArchivedSegment) bool { return seg.Epoch > sub.Behind })
 	through, partial := sub.Behind, len(more) >= viewSegments
 	if !partial {
-		for seg, err := range m.older(ctx, record.ArchiveSK(sub.Behind+1, ""), viewSegments+1) {
+		for seg, err := range m.archivedSegments(ctx, record.ArchiveSK(sub.Behind+1, ""), viewSegments+1) {
 			if err != nil {
 				return nil, err
 			}
@@ -98,20 +102,20 @@ func (m *Map) view(ctx context.Context, sub *record.Subscription, named []queue.
 			more, through = append(more, seg), seg.Epoch
 		}
 	}
-	return m.with(more, archive{store: m.store, keep: m.keep, of: m, partial: partial, through: through})
+	return m.withArchived(more, archiveState{store: m.store, keepSealed: m.keepSealed, base: m, partial: partial, through: through})
 }
 
-// older gives the segments that are not in the topic's partition, from a Place on, limit to a query: those that a fork inherits, and
-// then the archived ones.
-func (m *Map) older(ctx context.Context, from string, limit int) iter.Seq2[*record.ArchivedSegment, error] {
+// archivedSegments iterates over the segments outside the topic's partition, starting at a SortKey: first those that a
+// fork inherits, then the archived ones. limit is the page size of its queries.
+func (m *Map) archivedSegments(ctx context.Context, from string, limit int) iter.Seq2[*record.ArchivedSegment, error] {
 	return m.Lineage.Archived(ctx, m.store, meta.Range{PK: record.ArchivePK(m.ID()), From: from, Limit: limit})
 }
 
-// with adds archived segments to a map, unless it has them still.
-func (m *Map) with(more []*record.ArchivedSegment, of archive) (*Map, error) {
+// withArchived returns a copy of the Map with the given archived segments added, except those that it still contains.
+func (m *Map) withArchived(more []*record.ArchivedSegment, of archiveState) (*Map, error) {
 	n := &Map{
 		Name: m.Name, Via: m.Via, Lineage: m.Lineage, Topic: m.Topic, Version: m.Version, Segments: slices.Clone(m.Segments), Subscriptions: m.Subscriptions,
-		versions: m.versions, archive: of,
+		versions: m.versions, archiveState: of,
 	}
 	for _, seg := range more {
 		if m.byID[seg.ID] == nil {
@@ -121,27 +125,28 @@ func (m *Map) with(more []*record.ArchivedSegment, of archive) (*Map, error) {
 	return n.index()
 }
 
-// MayLackPredecessors reports whether a segment may have predecessors that the subscription needs, and that this view of the map is too
-// small for.
+// MayLackPredecessors reports whether a segment may have predecessors that the subscription needs but that do not fit
+// into this view.
 func (m *Map) MayLackPredecessors(seg *record.Segment) bool {
 	return m.partial && seg.Epoch > m.through+1
 }
 
-// Partial reports whether this view of the map lacks segments that its subscription has yet to read.
+// Partial reports whether this view lacks segments that its subscription has yet to read.
 func (m *Map) Partial() bool { return m.partial }
 
 // HasAllSegments reports whether the topic has no archived or inherited segments.
-func (m *Map) HasAllSegments() bool { return m.archived == 0 }
+func (m *Map) HasAllSegments() bool { return m.archivedEpoch == 0 }
 
-// IsView reports whether For made the map, and a subscription reads archived segments.
-func (m *Map) IsView() bool { return m.of != nil }
+// IsView reports whether ViewFor built this Map for a subscription that reads archived segments.
+func (m *Map) IsView() bool { return m.base != nil }
 
-// MessagesBeyondView counts the messages of the archived segments that a view is too small for: a query for each thousand of them.
+// MessagesBeyondView counts the messages in the archived segments that do not fit into this view. It costs one query
+// per thousand segments.
 func (m *Map) MessagesBeyondView(ctx context.Context) (messages uint64, err error) {
 	if !m.partial {
 		return 0, nil
 	}
-	for seg, err := range m.older(ctx, record.ArchiveSK(m.through+1, ""), 0) {
+	for seg, err := range m.archivedSegments(ctx, record.ArchiveSK(m.through+1, ""), 0) {
 		if err != nil {
 			return 0, err
 		}
@@ -152,17 +157,17 @@ func (m *Map) MessagesBeyondView(ctx context.Context) (messages uint64, err erro
 	return messages, nil
 }
 
-// Find finds a segment by id, archived or not; nil if the topic has none of that id.
+// Find returns the segment with the given ID, archived or not, or nil if the topic has none.
 func (m *Map) Find(ctx context.Context, id queue.SegmentID) (*record.Segment, error) {
-	if seg := m.Segment(id); seg != nil || m.archived == 0 || m.store == nil || !queue.ValidID(string(id)) {
+	if seg := m.Segment(id); seg != nil || m.archivedEpoch == 0 || m.store == nil || !queue.ValidID(string(id)) {
 		return seg, nil
 	}
-	known := cmp.Or(m.of, m).views
+	known := cmp.Or(m.base, m).views
 	if found, ok := known.Load(id); ok {
 		seg, _ := found.(*record.Segment)
 		return seg, nil
 	}
-	found, err := m.find(ctx, []queue.SegmentID{id})
+	found, err := m.readArchived(ctx, []queue.SegmentID{id})
 	if err != nil || len(found) == 0 {
 		return nil, err
 	}
@@ -170,8 +175,9 @@ func (m *Map) Find(ctx context.Context, id queue.SegmentID) (*record.Segment, er
 	return &found[0].Segment, nil
 }
 
-// find reads archived and inherited segments by their ids, with two calls or so for each hundred. Their heads know their epochs.
-func (m *Map) find(ctx context.Context, ids []queue.SegmentID) ([]*record.ArchivedSegment, error) {
+// readArchived reads archived and inherited segments by ID, with about two store calls per hundred. It reads their
+// heads first, because the archive's keys contain the epoch.
+func (m *Map) readArchived(ctx context.Context, ids []queue.SegmentID) ([]*record.ArchivedSegment, error) {
 	items, err := meta.GetEach(ctx, m.store, ids, record.HeadKey)
 	if err != nil {
 		return nil, err
@@ -199,11 +205,11 @@ func (m *Map) find(ctx context.Context, ids []queue.SegmentID) ([]*record.Archiv
 	return out, err
 }
 
-// SortKey orders segments by epoch and id, as List gives them.
+// SortKey returns a key that orders segments by epoch and ID, which is the order of List.
 func SortKey(seg *record.Segment) string { return record.ArchiveSK(seg.Epoch, seg.ID) }
 
-// List gives the topic's segments, archived or not, from the first after a Place: at most limit, or all if that is 0. With
-// sealed it leaves out the open ones.
+// List returns up to limit segments (0 means all), archived or not, whose SortKey is greater than after. If sealed is
+// true, it omits the open ones.
 func (m *Map) List(ctx context.Context, after string, limit int, sealed bool) ([]*record.Segment, error) {
 	var out []*record.Segment
 	for _, seg := range m.Segments {
@@ -211,12 +217,12 @@ func (m *Map) List(ctx context.Context, after string, limit int, sealed bool) ([
 			out = append(out, seg)
 		}
 	}
-	if m.archived > 0 && m.store != nil {
+	if m.archivedEpoch > 0 && m.store != nil {
 		from, n := "", 0
 		if after != "" {
 			from = meta.After(after)
 		}
-		for seg, err := range m.older(ctx, from, min(limit, meta.MaxQueryLimit)) {
+		for seg, err := range m.archivedSegments(ctx, from, min(limit, meta.MaxQueryLimit)) {
 			if err != nil {
 				return nil, err
 			}
@@ -235,8 +241,9 @@ func (m *Map) List(ctx context.Context, after string, limit int, sealed bool) ([
 	return out, nil
 }
 
-// MarkDrained gives a subscription's record as it is when more segments are drained. They are listed; if that would be many, or
-// some are archived, its position is moved over them, and names the segments before it that are left.
+// MarkDrained returns a copy of the subscription that records additional segments as drained. Normally they are listed
+// in Drained. If that list would be long, or the subscription reads archived segments, the position (Behind) advances
+// past them instead, and Cut names the earlier segments that are not finished yet.
 func (m *Map) MarkDrained(ctx context.Context, sub *record.Subscription, drained func(queue.SegmentID) bool) (*record.Subscription, error) {
 	m, _, err := m.ViewFor(ctx, sub)
 	if err != nil {
@@ -248,14 +255,14 @@ func (m *Map) MarkDrained(ctx context.Context, sub *record.Subscription, drained
 	}
 	next := *sub
 	next.Drained = nil
-	var after []queue.SegmentID // of Drained, those that the position would not be moved over
+	var after []queue.SegmentID // drained segments that lie after the new position
 	cut := make(map[queue.SegmentID]queue.Offset)
 	for id, from := range sub.Cut {
 		if m.Segment(id) == nil {
 			cut[id] = from
 		}
 	}
-	for _, seg := range m.Segments { // the oldest first, and none that the topic no longer has
+	for _, seg := range m.Segments { // oldest first; segments that the topic no longer has are left out
 		from, named := sub.Cut[seg.ID]
 		passed := sub.StartsAfter(seg)
 		switch {
@@ -272,7 +279,7 @@ func (m *Map) MarkDrained(ctx context.Context, sub *record.Subscription, drained
 			cut[seg.ID] = from
 		}
 	}
-	if behind >= sub.Behind && (m.of != nil || m.keep > 0 && len(next.Drained) > max(m.keep, len(cut))) {
+	if behind >= sub.Behind && (m.base != nil || m.keepSealed > 0 && len(next.Drained) > max(m.keepSealed, len(cut))) {
 		next.Behind, next.Cut, next.Drained = behind, cut, after
 	}
 	if n := len(next.Drained); n > record.MaxDrained {
@@ -281,9 +288,10 @@ func (m *Map) MarkDrained(ctx context.Context, sub *record.Subscription, drained
 	return &next, nil
 }
 
-// passed are the sealed segments that all subscriptions have passed, by epoch. The positions must reach to the epochs of
-// their successors, so that For sees from the map alone that a subscription needs nothing archived.
-func (m *Map) passed() []*record.Segment {
+// passedSegments returns the sealed segments that all subscriptions have passed, ordered by epoch. The positions must
+// also reach up to the epochs of their successors, so that ViewFor can tell from the Map alone that a subscription
+// needs no archived segment.
+func (m *Map) passedSegments() []*record.Segment {
 	if len(m.Segments) == len(m.Open) {
 		return nil
 	}
@@ -315,17 +323,18 @@ func (m *Map) passed() []*record.Segment {
 	return out
 }
 
-// lists reports whether a subscription lists so many drained segments that its position should move over them. Consumers see to
-// that; where there are none, retention has emptied the segments.
-func (m *Map) lists(sub *record.Subscription) bool {
-	return len(sub.Drained) > max(m.keep, len(m.Segments)-len(sub.Drained))
+// hasManyDrained reports whether a subscription lists so many drained segments that its position should advance past
+// them. Consumers normally do that. Without consumers, the list grows as retention empties segments.
+func (m *Map) hasManyDrained(sub *record.Subscription) bool {
+	return len(sub.Drained) > max(m.keepSealed, len(m.Segments)-len(sub.Drained))
 }
 
-// moveIdle moves the positions of such subscriptions.
-func (s *Service) moveIdle(ctx context.Context, m *Map) (*Map, error) {
+// advanceIdleSubscriptions advances the positions of the subscriptions for which hasManyDrained is true. It returns a
+// reloaded Map if it changed any.
+func (s *Service) advanceIdleSubscriptions(ctx context.Context, m *Map) (*Map, error) {
 	moved := false
 	for _, sub := range m.Subscriptions {
-		if !m.lists(sub) {
+		if !m.hasManyDrained(sub) {
 			continue
 		}
 		drained := make(map[queue.SegmentID]bool)
@@ -350,20 +359,20 @@ func (s *Service) moveIdle(ctx context.Context, m *Map) (*Map, error) {
 	return s.loadID(ctx, m.Name, m.ID())
 }
 
-// Archive archives segments if there are more than Deps.KeepSealed that all subscriptions have passed; the newest stay. A
-// process that finds them archived already stops. Errors: the store's; the next call continues.
+// Archive archives the oldest segments if more than Deps.KeepSealed have been passed by all subscriptions. It stops
+// without an error if another process got there first. After a store error, the next call continues.
 func (s *Service) Archive(ctx context.Context, m *Map) error {
-	m, err := s.moveIdle(ctx, m)
+	m, err := s.advanceIdleSubscriptions(ctx, m)
 	if err != nil {
 		return err
 	}
-	old := m.passed()
+	old := m.passedSegments()
 	if len(old) <= s.keepSealed {
 		return nil
 	}
-	defer s.cache.drop(m.Name)
-	for some := range slices.Chunk(old[:len(old)-s.keepSealed/2], meta.MaxTransactOps-2) {
-		if err := s.archive(ctx, m, some); err != nil {
+	defer s.cache.invalidate(m.Name)
+	for chunk := range slices.Chunk(old[:len(old)-s.keepSealed/2], meta.MaxTransactOps-2) {
+		if err := s.archiveBatch(ctx, m, chunk); err != nil {
 			if isTaken(err) {
 				return nil
 			}
@@ -373,19 +382,19 @@ func (s *Service) Archive(ctx context.Context, m *Map) error {
 	return nil
 }
 
-// archive puts the segments into the archive first and removes them from the topic's partition then. Who reads one after the
-// other may find a segment twice, but never misses it.
-func (s *Service) archive(ctx context.Context, m *Map, segs []*record.Segment) error {
+// archiveBatch writes the segments to the archive first, and only then deletes them from the topic's partition. A
+// reader of the partition and then the archive may see a segment twice, but never misses one.
+func (s *Service) archiveBatch(ctx context.Context, m *Map, segs []*record.Segment) error {
 	heads, err := s.Heads(ctx, m, segs)
 	if err != nil {
 		return err
 	}
-	sum, found, err := s.archiveOf(ctx, m)
+	sum, found, err := s.readArchiveTotals(ctx, m)
 	if err != nil {
 		return err
 	}
 	var puts []meta.Op
-	moves := []meta.Op{meta.Check{Key: m.Topic.Key(), If: meta.At(m.Version), Kind: meta.KindTopic}} // the sums go by its start
+	moves := []meta.Op{meta.Check{Key: m.Topic.Key(), If: meta.At(m.Version), Kind: meta.KindTopic}} // the totals depend on the topic's start
 	for i, seg := range segs {
 		sum.Segments++
 		sum.Add(heads[i])
@@ -399,8 +408,8 @@ func (s *Service) archive(ctx context.Context, m *Map, segs []*record.Segment) e
 	return err
 }
 
-// archiveOf reads the sums of a topic's archive, and gives the condition that they have not changed.
-func (s *Service) archiveOf(ctx context.Context, m *Map) (record.Archive, meta.Condition, error) {
+// readArchiveTotals reads the totals of a topic's archive, and returns the condition that they are unchanged.
+func (s *Service) readArchiveTotals(ctx context.Context, m *Map) (record.Archive, meta.Condition, error) {
 	sum, version, err := meta.Fetch[*record.Archive](ctx, s.meta, record.ArchiveKey(m.ID()))
 	if queue.Is(err, queue.KindNotFound) {
 		return record.Archive{Topic: m.ID()}, meta.Absent(), nil
@@ -409,4 +418,31 @@ func (s *Service) archiveOf(ctx context.Context, m *Map) (record.Archive, meta.C
 		return record.Archive{}, meta.Condition{}, err
 	}
 	return *sum, meta.At(version), nil
+}
+
+// inheritedSegments returns the number of segments that a fork inherits from its ancestors.
+func (m *Map) inheritedSegments() int {
+	if f := m.Origin(); f != nil {
+		return f.Segments
+	}
+	return 0
+}
+
+// FindEach is like Find for several distinct IDs. The result is unordered and omits the IDs that the topic does not
+// have.
+func (m *Map) FindEach(ctx context.Context, ids []queue.SegmentID) ([]*record.Segment, error) {
+	var out []*record.Segment
+	var absent []queue.SegmentID
+	for _, id := range ids {
+		if seg := m.Segment(id); seg != nil {
+			out = append(out, seg)
+		} else if !m.HasAllSegments() {
+			absent = append(absent, id)
+		}
+	}
+	found, err := m.readArchived(ctx, absent)
+	for _, seg := range found {
+		out = append(out, &seg.Segment)
+	}
+	return out, err
 }

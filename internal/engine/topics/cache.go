@@ -13,16 +13,16 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// cache holds Maps for a short time. A Map is not stored if anything was dropped since its load began: a slow load could
-// otherwise hide a change until the entry expires.
+// cache holds Maps for a short time. A Map is not stored if any entry was invalidated since its load began. Otherwise a
+// slow load could hide a change until the entry expires.
 type cache struct {
 	clock queue.Clock
 	ttl   time.Duration
 	limit int
 
-	mu      sync.Mutex // guards what follows
-	entries map[string]cached
-	drops   uint64 // how often anything was dropped
+	mu         sync.Mutex // guards entries and generation
+	entries    map[string]cacheEntry
+	generation uint64 // incremented by each invalidation
 
 	loads singleflight.Group
 	// reloads are separate from loads, so that a reload never shares a read that began before it.
@@ -30,12 +30,12 @@ type cache struct {
 	locks   *keylock.Mutex[string]
 }
 
-type cached struct {
+type cacheEntry struct {
 	m       *Map
 	expires time.Time
 }
 
-// loadTimeout bounds a load: callers share it, so it does not end with the context of any of them.
+// loadTimeout bounds a load. Callers share a load, so it does not end with the context of any one of them.
 const loadTimeout = queue.CommitTimeout
 
 type loadFunc func(ctx context.Context, name string) (*Map, error)
@@ -43,7 +43,7 @@ type loadFunc func(ctx context.Context, name string) (*Map, error)
 func newCache(clock queue.Clock, ttl time.Duration, limit int) *cache {
 	return &cache{
 		clock: clock, ttl: ttl, limit: limit,
-		entries: make(map[string]cached), locks: keylock.New[string](),
+		entries: make(map[string]cacheEntry), locks: keylock.New[string](),
 	}
 }
 
@@ -58,77 +58,78 @@ func (c *cache) get(name string) *Map {
 	return nil
 }
 
-// drop removes a name and all others of its topic, and keeps loads in progress from being cached.
-func (c *cache) drop(name string) {
+// invalidate removes a name and all other names of its topic, and prevents loads in progress from being cached.
+func (c *cache) invalidate(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.drops++
+	c.generation++
 	own := name
 	if e, ok := c.entries[name]; ok {
 		own = e.m.Name
 	}
-	maps.DeleteFunc(c.entries, func(_ string, e cached) bool { return e.m.Name == own || e.m.Name == name })
+	maps.DeleteFunc(c.entries, func(_ string, e cacheEntry) bool { return e.m.Name == own || e.m.Name == name })
 }
 
-func (c *cache) dropped() uint64 {
+func (c *cache) currentGeneration() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.drops
+	return c.generation
 }
 
-// put caches a Map whose load began at the time at, when c.drops was drops.
-func (c *cache) put(name string, m *Map, drops uint64, at time.Time) {
+// put caches a Map whose load began at the given generation and time.
+func (c *cache) put(name string, m *Map, generation uint64, at time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.drops != drops {
+	if c.generation != generation {
 		return
 	}
 	delete(c.entries, name)
 	if len(c.entries) >= c.limit {
-		maps.DeleteFunc(c.entries, func(_ string, e cached) bool { return !at.Before(e.expires) })
+		maps.DeleteFunc(c.entries, func(_ string, e cacheEntry) bool { return !at.Before(e.expires) })
 	}
 	for name := range c.entries {
 		if len(c.entries) < c.limit {
 			break
 		}
-		delete(c.entries, name) // any one: all of them are recent
+		delete(c.entries, name) // evict an arbitrary entry: all are recent
 	}
-	c.entries[name] = cached{m, at.Add(c.ttl)}
+	c.entries[name] = cacheEntry{m, at.Add(c.ttl)}
 }
 
-// loaded is the result of a shared load that began at the time at, when cache.drops was drops.
-type loaded struct {
-	m     *Map
-	at    time.Time
-	drops uint64
+// loadResult is the result of a shared load, with the time and the cache generation at which the load began.
+type loadResult struct {
+	m          *Map
+	at         time.Time
+	generation uint64
 }
 
-// join loads a name; concurrent callers share the load. A slow one may have read before a change that was answered before this
-// call began. So it counts only if the cache would have had its result by then; otherwise the next one does.
-func (c *cache) join(ctx context.Context, name string, load loadFunc) (*Map, error) {
+// loadShared loads a name, sharing the load with concurrent callers. A slow load may have read the topic before a
+// change that completed before this call began. Its result is therefore used only if it would still have been valid in
+// the cache when this call began. Otherwise the call waits for the next load.
+func (c *cache) loadShared(ctx context.Context, name string, load loadFunc) (*Map, error) {
 	if ctx.Err() != nil {
-		return nil, gone(ctx, name)
+		return nil, canceledError(ctx, name)
 	}
-	drops, asked := c.dropped(), c.clock()
+	generation, calledAt := c.currentGeneration(), c.clock()
 	fill := func() (any, error) { return c.fill(ctx, name, load) }
 	got, err := await(ctx, name, c.loads.DoChan(name, fill))
-	if old := got.drops < drops || asked.Sub(got.at) >= c.ttl; old && (err == nil || queue.Is(err, queue.KindNotFound)) {
+	if old := got.generation < generation || calledAt.Sub(got.at) >= c.ttl; old && (err == nil || queue.Is(err, queue.KindNotFound)) {
 		if ctx.Err() != nil {
-			return nil, gone(ctx, name)
+			return nil, canceledError(ctx, name)
 		}
 		got, err = await(ctx, name, c.loads.DoChan(name, fill))
 	}
 	return got.m, err
 }
 
-// joinFresh is join with a load that begins after the call: it waits for a load in progress, and then one load serves all
-// callers that have come in the meantime.
-func (c *cache) joinFresh(ctx context.Context, name string, load loadFunc) (*Map, error) {
+// reloadShared is like loadShared, but the load begins after the call. It waits for any reload in progress; then one
+// load serves all callers that arrived in the meantime.
+func (c *cache) reloadShared(ctx context.Context, name string, load loadFunc) (*Map, error) {
 	if ctx.Err() != nil {
-		return nil, gone(ctx, name)
+		return nil, canceledError(ctx, name)
 	}
 	got, err := await(ctx, name, c.reloads.DoChan(name, func() (any, error) {
-		end, err := c.locks.Lock(context.WithoutCancel(ctx), name) // others wait for this load
+		end, err := c.locks.Lock(context.WithoutCancel(ctx), name) // not canceled with ctx: other callers share this load
 		if err != nil {
 			return nil, err
 		}
@@ -139,35 +140,31 @@ func (c *cache) joinFresh(ctx context.Context, name string, load loadFunc) (*Map
 	return got.m, err
 }
 
-func (c *cache) fill(ctx context.Context, name string, load loadFunc) (loaded, error) {
+func (c *cache) fill(ctx context.Context, name string, load loadFunc) (loadResult, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), loadTimeout)
 	defer cancel()
-	drops, at := c.dropped(), c.clock()
+	generation, at := c.currentGeneration(), c.clock()
 	m, err := load(ctx, name)
 	if err != nil {
 		if queue.Is(err, queue.KindNotFound) {
-			c.drop(name)
+			c.invalidate(name)
 		}
 		if queue.Is(err, queue.KindCanceled) && ctx.Err() != nil {
-			// The load has timed out; the callers are still there.
+			// The load timed out, but its callers have not canceled.
 			err = &queue.Error{Op: "load topic", Subject: name, Kind: queue.KindUnavailable, Message: fmt.Sprintf("the metadata store did not respond within %v", loadTimeout), Err: err}
 		}
-		return loaded{nil, at, drops}, err
+		return loadResult{nil, at, generation}, err
 	}
-	c.put(name, m, drops, at)
-	return loaded{m, at, drops}, nil
+	c.put(name, m, generation, at)
+	return loadResult{m, at, generation}, nil
 }
 
-func await(ctx context.Context, name string, done <-chan singleflight.Result) (loaded, error) {
+func await(ctx context.Context, name string, done <-chan singleflight.Result) (loadResult, error) {
 	select {
 	case res := <-done:
-		got, _ := res.Val.(loaded)
+		got, _ := res.Val.(loadResult)
 		return got, res.Err
 	case <-ctx.Done():
-		return loaded{}, gone(ctx, name)
+		return loadResult{}, canceledError(ctx, name)
 	}
-}
-
-func gone(ctx context.Context, name string) error {
-	return &queue.Error{Op: "load topic", Subject: name, Kind: queue.KindCanceled, Err: context.Cause(ctx)}
 }

@@ -16,21 +16,21 @@ func TestLateCallerDoesNotShareAnOldLoad(t *testing.T) {
 	}{
 		"recent":            {func(*cache) { time.Sleep(defaultCacheTTL - 1) }, nil, "old"},
 		"expired":           {func(*cache) { time.Sleep(defaultCacheTTL) }, nil, "new"},
-		"changed":           {func(c *cache) { c.drop("a") }, nil, "new"},
-		"created meanwhile": {func(c *cache) { c.drop("a") }, notFound("open topic", "a", nil), "new"},
+		"changed":           {func(c *cache) { c.invalidate("a") }, nil, "new"},
+		"created meanwhile": {func(c *cache) { c.invalidate("a") }, notFound("open topic", "a", nil), "new"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCache(time.Now, defaultCacheTTL, 1)
 				go func() {
-					_, _ = c.join(t.Context(), "a", func(context.Context, string) (*Map, error) {
+					_, _ = c.loadShared(t.Context(), "a", func(context.Context, string) (*Map, error) {
 						time.Sleep(2 * defaultCacheTTL)
 						return &Map{Name: "old"}, tt.first
 					})
 				}()
 				synctest.Wait()
 				tt.meanwhile(c)
-				m, err := c.join(t.Context(), "a", func(context.Context, string) (*Map, error) { return &Map{Name: "new"}, nil })
+				m, err := c.loadShared(t.Context(), "a", func(context.Context, string) (*Map, error) { return &Map{Name: "new"}, nil })
 				if err != nil || m.Name != tt.want {
 					t.Errorf("got %+v, %v; want the %s map", m, err, tt.want)
 				}

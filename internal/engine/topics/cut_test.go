@@ -179,8 +179,8 @@ func (b *between) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, err
 // TestChangeWhileASubscriptionStarts: a split after the map was read and before the heads are. What was
 // there before the call is not read, what comes after it is.
 func TestChangeWhileASubscriptionStarts(t *testing.T) {
-	for _, how := range []string{"create", "seek"} {
-		t.Run(how, func(t *testing.T) {
+	for _, diffs := range []string{"create", "seek"} {
+		t.Run(diffs, func(t *testing.T) {
 			r := newRig(t)
 			r.create(t, "t", Config{})
 			m, err := r.Reload(t.Context(), "t")
@@ -196,7 +196,7 @@ func TestChangeWhileASubscriptionStarts(t *testing.T) {
 				r.write(t, high, 3, 1)
 			}}})
 			var sub *record.Subscription
-			if how == "create" {
+			if diffs == "create" {
 				sub, _, err = s.CreateSubscription(t.Context(), "t", "s", SubscriptionConfig{}, Start{Kind: StartLatest})
 			} else {
 				if _, _, err := s.CreateSubscription(t.Context(), "t", "s", SubscriptionConfig{}, Start{}); err != nil {
@@ -217,7 +217,7 @@ func TestChangeWhileASubscriptionStarts(t *testing.T) {
 			if inLow > 0 || inHigh > 1 {
 				t.Errorf("what comes after the call is passed over: %+v", sub)
 			}
-			if how == "create" && inHigh != 1 {
+			if diffs == "create" && inHigh != 1 {
 				t.Error("the creation did not look again")
 			}
 		})
@@ -253,12 +253,12 @@ func TestStartByAMapReadInHalves(t *testing.T) {
 	a, b := r.split(t, m.Open[0])
 	r.write(t, a, 1, 3)
 	r.merge(t, a, b)
-	for _, how := range []string{"create", "seek"} {
+	for _, diffs := range []string{"create", "seek"} {
 		q := &torn{Store: r.store}
 		s := New(Deps{Meta: q, IDs: r.ids, Clock: r.clock})
 		q.hide = []queue.SegmentID{a.ID, b.ID}
 		var sub *record.Subscription
-		if how == "create" {
+		if diffs == "create" {
 			sub, _, err = s.CreateSubscription(t.Context(), "t", "s", SubscriptionConfig{}, Start{Kind: StartLatest})
 		} else {
 			sub, err = s.Seek(t.Context(), "t", "s", Start{Kind: StartLatest})
@@ -267,7 +267,7 @@ func TestStartByAMapReadInHalves(t *testing.T) {
 			t.Fatal(err)
 		}
 		if off, _ := r.from(t, sub, a.ID); off != 3 {
-			t.Errorf("%s: %+v", how, sub)
+			t.Errorf("%s: %+v", diffs, sub)
 		}
 	}
 	// What was removed is no reason to look again.

@@ -2,16 +2,20 @@ package topics
 
 import (
 	"context"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// DeadLetterTopic opens the dead-letter topic of a subscription of source: the one that it was given, whatever that is called now,
-// or if that is gone the one that has the name. It may answer from the cache.
+// DeadLetterTopic opens the dead-letter topic of a subscription of source. That is the topic to which the subscription
+// was bound, even if it has been renamed. If that topic is gone, it is the one that now has the stored name. The result
+// may come from the cache.
 //
-// Errors as Open; NotFound also while the setting is suspended (IsSuspended).
+// Errors are as for Open. It also returns NotFound while the setting is suspended (see IsSuspended).
 func (s *Service) DeadLetterTopic(ctx context.Context, source *Map, sub *record.Subscription) (*Map, error) {
 	dead, err := s.openDeadLetterTopic(ctx, sub)
 	if err == nil && !sub.DeadLetterScope.Covers(source.Name, dead.Name) {
@@ -21,37 +25,37 @@ func (s *Service) DeadLetterTopic(ctx context.Context, source *Map, sub *record.
 }
 
 func (s *Service) openDeadLetterTopic(ctx context.Context, sub *record.Subscription) (*Map, error) {
-	key := "dead letters of " + string(sub.ID) + string(sub.DeadLetterID) // no name has a space
+	key := "dead letters of " + string(sub.ID) + string(sub.DeadLetterID) // cannot collide: names contain no spaces
 	if m := s.cache.get(key); m != nil {
 		return m, nil
 	}
 	named, missing := s.Open(ctx, sub.DeadLetterTopic)
-	if missing == nil && isGiven(named, sub) || missing != nil && !queue.Is(missing, queue.KindNotFound) {
+	if missing == nil && isBoundTopic(named, sub) || missing != nil && !queue.Is(missing, queue.KindNotFound) {
 		return named, missing
 	}
-	return s.cache.join(ctx, key, func(ctx context.Context, _ string) (*Map, error) {
-		m, err := s.given(ctx, sub)
+	return s.cache.loadShared(ctx, key, func(ctx context.Context, _ string) (*Map, error) {
+		m, err := s.loadBoundTopic(ctx, sub)
 		if !queue.Is(err, queue.KindNotFound) {
 			return m, err
 		}
-		if missing == nil && named.ID() == sub.Topic { // its own topic has taken the name: messages would go round
+		if missing == nil && named.ID() == sub.Topic { // the source topic has taken the name: messages would loop
 			return nil, err
 		}
 		return named, missing
 	})
 }
 
-// isGiven reports whether a topic is known to be the one that a subscription was given for its dead letters.
-func isGiven(m *Map, sub *record.Subscription) bool {
+// isBoundTopic reports whether m is certainly the dead-letter topic to which the subscription was bound.
+func isBoundTopic(m *Map, sub *record.Subscription) bool {
 	if sub.DeadLetterID != "" {
 		return m.ID() == sub.DeadLetterID
 	}
 	return m.Via == "" && m.Topic.Name == "" && m.Topic.Created <= sub.Modified
 }
 
-// given reads that topic. A subscription without its id is older than every rename, and so means the oldest topic that was
-// created under the name.
-func (s *Service) given(ctx context.Context, sub *record.Subscription) (*Map, error) {
+// loadBoundTopic reads the dead-letter topic to which a subscription was bound. A subscription that lacks the topic's
+// ID predates all renames, so it refers to the oldest topic that was created under the stored name.
+func (s *Service) loadBoundTopic(ctx context.Context, sub *record.Subscription) (*Map, error) {
 	if sub.DeadLetterID != "" {
 		return s.loadID(ctx, sub.DeadLetterTopic, sub.DeadLetterID)
 	}
@@ -69,7 +73,7 @@ func (s *Service) given(ctx context.Context, sub *record.Subscription) (*Map, er
 		return nil, notFound("open topic", sub.DeadLetterTopic, nil)
 	}
 	if oldest.First != "" {
-		// So that nobody has to search again; if it fails, the next one does.
+		// Store the ID to avoid this scan in the future. If the write fails, the next caller scans again.
 		_, _ = swap(ctx, s, sub.Key(), func(old *record.Subscription) (*record.Subscription, error) {
 			if old.DeadLetterID != "" || old.DeadLetterTopic != sub.DeadLetterTopic {
 				return old, nil
@@ -82,8 +86,8 @@ func (s *Service) given(ctx context.Context, sub *record.Subscription) (*Map, er
 	return s.loadID(ctx, oldest.Name, oldest.Topic)
 }
 
-// shown is a subscription with the name that its dead-letter topic has now.
-func (s *Service) shown(ctx context.Context, m *Map, sub *record.Subscription) (*record.Subscription, error) {
+// withDeadLetterName returns the subscription with the current name and ID of its dead-letter topic.
+func (s *Service) withDeadLetterName(ctx context.Context, m *Map, sub *record.Subscription) (*record.Subscription, error) {
 	if sub.DeadLetterTopic == "" {
 		return sub, nil
 	}
@@ -99,8 +103,9 @@ func (s *Service) shown(ctx context.Context, m *Map, sub *record.Subscription) (
 	return &now, nil
 }
 
-// bindDeadLetterTopic gives a subscription the id of the dead-letter topic that it names; a link stands for its topic. It
-// rejects one that does not exist, is sealed or is the subscription's own. The result is nil if the subscription names none.
+// bindDeadLetterTopic resolves the subscription's dead-letter topic, following a link, and stores its name and ID in
+// sub. It rejects a topic that does not exist, is sealed or is the subscription's own. It returns nil if the
+// subscription names no topic.
 func (s *Service) bindDeadLetterTopic(ctx context.Context, sub *record.Subscription) (*Map, error) {
 	if sub.DeadLetterID = ""; sub.DeadLetterTopic == "" {
 		return nil, nil
@@ -114,13 +119,14 @@ func (s *Service) bindDeadLetterTopic(ctx context.Context, sub *record.Subscript
 	case dead.ID() == sub.Topic:
 		return nil, queue.Invalid("dead_letter_topic", nil, "must not be the subscription's own topic")
 	case dead.Topic.State == record.TopicSealed:
-		return nil, queue.Invalid("dead_letter_topic", nil, "the topic %q is sealed, and takes no messages", ScopeOf(ctx).Redact(dead.Name))
+		return nil, queue.Invalid("dead_letter_topic", nil, "the topic %q is sealed, and accepts no messages", ScopeOf(ctx).Redact(dead.Name))
 	}
 	sub.DeadLetterTopic, sub.DeadLetterID = dead.Name, dead.ID()
 	return dead, nil
 }
 
-// setDeadLetterTopic binds the dead-letter topic of a subscription of source that is about to be stored, and notes the caller's scope.
+// setDeadLetterTopic binds the dead-letter topic of a subscription of source that is about to be stored, and records
+// the caller's scope.
 func (s *Service) setDeadLetterTopic(ctx context.Context, source *Map, sub *record.Subscription) error {
 	scope, before := ScopeOf(ctx), sub.DeadLetterID
 	dead, err := s.bindDeadLetterTopic(ctx, sub)
@@ -135,4 +141,100 @@ func (s *Service) setDeadLetterTopic(ctx context.Context, source *Map, sub *reco
 	}
 	sub.DeadLetterScope = scope
 	return CheckScope(ctx, "a dead-letter setting", source, dead)
+}
+
+// DeadLetterBlock is the reason why a dead-letter topic accepts no messages. It is empty if the topic accepts them.
+type DeadLetterBlock string
+
+// The reasons why a dead-letter topic accepts no messages.
+const (
+	DeadLetterSealed  DeadLetterBlock = "sealed"
+	DeadLetterFenced  DeadLetterBlock = "fenced"
+	DeadLetterDeleted DeadLetterBlock = "deleted"
+	// DeadLetterSuspended means that the setting is suspended (see IsSuspended).
+	DeadLetterSuspended DeadLetterBlock = "suspended"
+)
+
+// DeadLetterBlock returns why a subscription cannot move messages to its dead-letter topic. Reading or changing a
+// subscription caches that topic, so afterwards this makes no store call unless the topic was deleted. Errors are as
+// for Open.
+func (s *Service) DeadLetterBlock(ctx context.Context, topic string, sub *record.Subscription) (DeadLetterBlock, error) {
+	if !sub.DeadLetters() {
+		return "", nil
+	}
+	source, err := s.Open(ctx, topic)
+	if err != nil {
+		return "", err
+	}
+	switch dead, err := s.DeadLetterTopic(ctx, source, sub); {
+	case IsSuspended(err):
+		return DeadLetterSuspended, nil
+	case queue.Is(err, queue.KindNotFound):
+		return DeadLetterDeleted, nil
+	case err != nil:
+		return "", err
+	case dead.Topic.State == record.TopicSealed:
+		return DeadLetterSealed, nil
+	case dead.Topic.Fenced():
+		return DeadLetterFenced, nil
+	}
+	return "", nil
+}
+
+// DeadLetterSource is a subscription that sends its dead letters to a given topic.
+type DeadLetterSource struct{ Topic, Subscription string }
+
+// DeadLetterSources returns the subscriptions of the candidate topics that use a topic as their dead-letter topic.
+// There is no index from a topic to its sources, so this costs one query per candidate. Errors are as for Open.
+func (s *Service) DeadLetterSources(ctx context.Context, topic string, candidates []*record.Name) ([]DeadLetterSource, error) {
+	target, err := s.Reload(ctx, topic)
+	if err != nil {
+		return nil, err
+	}
+	found := make([][]DeadLetterSource, len(candidates))
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(maxConcurrency)
+	for i, candidate := range candidates {
+		if !candidate.IsLink() && candidate.Topic != target.ID() {
+			g.Go(func() (err error) {
+				found[i], err = s.sourcesIn(ctx, candidate, target.ID())
+				return err
+			})
+		}
+	}
+	if err := g.Wait(); err != nil {
+		return nil, err
+	}
+	return slices.Concat(found...), nil
+}
+
+func (s *Service) sourcesIn(ctx context.Context, topic *record.Name, target queue.TopicID) (sources []DeadLetterSource, _ error) {
+	subscriptions := meta.Range{PK: record.TopicPK(topic.Topic), From: record.SubscriptionPrefix, To: record.SubscriptionRangeEnd}
+	for sub, err := range meta.Records[*record.Subscription](ctx, s.meta, subscriptions) {
+		if err != nil {
+			return nil, err
+		}
+		if !sub.DeadLetters() {
+			continue
+		}
+		// The stored ID is not enough: a topic can inherit the role by taking the name of one that was deleted.
+		switch dead, err := s.openDeadLetterTopic(ctx, sub); {
+		case queue.Is(err, queue.KindNotFound):
+		case err != nil:
+			return nil, err
+		case dead.ID() == target: // also if the setting is suspended
+			sources = append(sources, DeadLetterSource{topic.Name, sub.Name})
+		}
+	}
+	return sources, nil
+}
+
+// Aliases returns a topic's own name and the names of its links. It bypasses the cache, which may lack a new link.
+// Errors are as for Open.
+func (s *Service) Aliases(ctx context.Context, topic string) ([]string, error) {
+	m, err := s.Reload(ctx, topic)
+	if err != nil {
+		return nil, err
+	}
+	return append([]string{m.Name}, m.Topic.Links...), nil
 }

@@ -1,20 +1,19 @@
-// Package topics is the control plane's use case: topics, their segments and their subscriptions
-// are made, changed, listed and deleted here, and here the other use cases find them by name.
+// Package topics is the control plane. It creates, changes, lists and deletes topics and subscriptions, and resolves
+// topic names for the other engine packages. It never reads or writes messages.
 //
-// Vocabulary: a name points to a topic's immutable id; the segment map says which open segment owns
-// which slots; a Map is a cached snapshot of a topic with its segments and subscriptions.
+// A name points to a topic's immutable ID. The other packages work with a Map, a cached snapshot of a topic with its
+// segments and subscriptions.
 //
-// Invariants: the open segments of a topic tile the ring exactly; a topic and its first segments
-// appear in one transaction; a deleted topic's heads are sealed, so no commit is acknowledged into
-// it.
+// Invariants:
+//   - The slot ranges of a topic's open segments tile the ring exactly.
+//   - A topic and its first segments become visible in one transaction.
+//   - The heads of a deleted topic are sealed, so no commit to it is acknowledged.
 //
-// Traps:
-//   - All segments that a change makes have the topic's next epoch. A map whose newest segment is of another
-//     epoch than the topic record was read during a change, and is read again. Tests that make segments by hand
-//     must keep to that.
-//   - A map may lack segments that the store has, also between others, because its records are not read at one
-//     instant. A predecessor that is missing there is gone only if the store does not have it either.
-//   - Seeking gives a subscription a new id. Cursors and receipts of the old one have no effect.
-//
-// Non-goals: messages. Nothing here reads or writes one.
+// Pitfalls:
+//   - All segments that a split or merge creates have the topic's next epoch. If the newest segment of a Map has a
+//     different epoch than the topic record, the Map was read during a change and is read again. Tests that create
+//     segments by hand must follow this rule.
+//   - The records of a Map are not read as a snapshot, so it may lack segments that the store has, even between two
+//     that it contains. A predecessor that the Map lacks is gone only if the store lacks it too.
+//   - Seeking gives a subscription a new ID. Cursors and receipts of the old ID have no effect.
 package topics

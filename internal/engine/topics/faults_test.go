@@ -32,7 +32,7 @@ func segments(t *testing.T, store *memmeta.Store, s *Service, name string) int {
 	if err != nil {
 		t.Fatalf("open: %v", err)
 	}
-	if !m.tiles() {
+	if !m.tilesRing() {
 		t.Error("the segments do not tile the ring")
 	}
 	for _, seg := range m.Segments {

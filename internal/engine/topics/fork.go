@@ -11,25 +11,26 @@ import (
 )
 
 const (
-	// maxFirstSegments bounds the segments that a fork begins with, so that it takes one transaction. The leader splits them up
-	// to the topic's minimum.
-	maxFirstSegments = 32
-	// maxCounted bounds the refs of a segment that a fork reads to count its bytes.
-	maxCounted = 2_000
+	// maxForkSegments bounds the initial segments of a fork, so that they fit into one transaction. The leader then
+	// splits them up to the topic's minimum.
+	maxForkSegments = 32
+	// maxCountedRefs bounds the refs per segment that a fork reads to count its bytes.
+	maxCountedRefs = 2_000
 )
 
-// Fork makes a topic that has the messages of another before a position, without copying any, in one transaction
-// (docs/internals/decisions/0037). It takes the config, but no subscriptions and no delayed messages. It is idempotent: created is false
-// if the new name belongs to a fork of that topic for which the same position was given.
+// Fork creates a topic that shares another topic's messages before a position. It copies no messages and takes one
+// transaction (docs/internals/decisions/0037). The fork inherits the config, but no subscriptions and no delayed
+// messages. It is idempotent: created is false if the new name belongs to a fork of the same topic at the same
+// requested position.
 //
-// Errors: NotFound with CodeTopicNotFound; Exists with CodeTopicExists; Invalid (field "at"), also past queue.MaxForks and
-// queue.MaxForkDepth; Denied as CheckScope; the store's.
+// Errors: NotFound with CodeTopicNotFound; Exists with CodeTopicExists; Invalid (field "at"), also beyond
+// queue.MaxForks or queue.MaxForkDepth; Denied as for CheckScope; store errors.
 func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status, created bool, _ error) {
 	if err := cmp.Or(queue.ValidateTopicName("topic", name), queue.ValidateTopicName("to", to)); err != nil {
 		return Status{}, false, err
 	}
 	if at.Kind == StartCut && len(at.Cut) == 0 {
-		return Status{}, false, queue.Invalid("at", nil, "names no segment; for a fork without messages give earliest")
+		return Status{}, false, queue.Invalid("at", nil, "names no segment; use earliest for a fork without messages")
 	}
 	var id queue.TopicID
 	err := s.commit(ctx, "fork topic", name, func() ([]meta.Op, error) {
@@ -40,18 +41,18 @@ func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status
 		if err := CheckScope(ctx, "a fork", m); err != nil {
 			return nil, err
 		}
-		taken, err := s.lookUp(ctx, to)
+		taken, err := s.lookupName(ctx, to)
 		if err != nil {
 			return nil, err
 		}
 		if created = taken == nil; !created {
 			id = taken.Topic
-			return nil, s.sameFork(ctx, m, taken, at)
+			return nil, s.matchExistingFork(ctx, m, taken, at)
 		}
 		id = s.ids.Topic()
 		return s.planFork(ctx, m, &record.Name{Name: to, Topic: id, Created: s.clock.Millis(), Forked: true}, at)
 	})
-	s.cache.drop(to)
+	s.cache.invalidate(to)
 	if err != nil {
 		return Status{}, false, err
 	}
@@ -62,12 +63,12 @@ func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status
 	return st, created, err
 }
 
-// sameFork refuses a name unless an earlier try of the call has taken it.
-func (s *Service) sameFork(ctx context.Context, parent *Map, taken *entry, at Start) error {
+// matchExistingFork returns nil if the taken name belongs to the requested fork, which an earlier request has created.
+func (s *Service) matchExistingFork(ctx context.Context, parent *Map, taken *nameEntry, at Start) error {
 	if !taken.IsLink() && taken.topic.Depth > 0 {
 		f, _, err := meta.Fetch[*record.Fork](ctx, s.meta, record.ForkKey(taken.Topic, taken.topic.Depth))
 		if queue.Is(err, queue.KindNotFound) {
-			return errTorn
+			return errTornRead
 		}
 		if err != nil || f.Parent == parent.ID() && f.At == at.text() {
 			return err
@@ -76,31 +77,32 @@ func (s *Service) sameFork(ctx context.Context, parent *Map, taken *entry, at St
 	return nameTaken(ctx, "fork topic", taken.Name)
 }
 
-// planFork works out the transaction. It holds only while the parent's record is as it was before the heads were read. So no segment was
-// split in between, each key has a prefix in the cut, and the parent's start is still the same.
+// planFork returns the transaction that creates a fork. It is conditional on the parent's record as it was before the
+// heads were read. This guarantees that no segment was split in between, that the cut holds a prefix of each key's
+// messages, and that the parent's start is unchanged.
 func (s *Service) planFork(ctx context.Context, m *Map, name *record.Name, at Start) (_ []meta.Op, err error) {
-	keeps := m.Topic.Config.Retention
-	undropped, err := s.noDrops(ctx, m)
+	retention := m.Topic.Config.Retention
+	retentionCheck, err := s.retentionUnchanged(ctx, m)
 	if err != nil {
 		return nil, err
 	}
 	var sum record.Archive
 	if !m.HasAllSegments() {
-		if m, sum, _, err = s.withSums(ctx, m); err != nil {
+		if m, sum, _, err = s.reloadWithTotals(ctx, m); err != nil {
 			return nil, err
 		}
 	}
 	switch {
-	case m.Topic.Config.Retention != keeps:
-		return nil, errTorn
+	case m.Topic.Config.Retention != retention:
+		return nil, errTornRead
 	case len(m.Topic.Forks) >= queue.MaxForks:
-		return nil, queue.Invalid("topic", queue.MaxForks, "has %d forks already; a deleted one counts for some hours", queue.MaxForks)
+		return nil, queue.Invalid("topic", queue.MaxForks, "has %d forks already; a deleted fork still counts for a few hours", queue.MaxForks)
 	case m.Topic.Depth >= queue.MaxForkDepth:
-		return nil, queue.Invalid("topic", queue.MaxForkDepth, "is the last of a chain of %d forks, which cannot be longer", queue.MaxForkDepth)
+		return nil, queue.Invalid("topic", queue.MaxForkDepth, "is the last of a chain of %d forks, which is the maximum", queue.MaxForkDepth)
 	}
 	f := &record.Fork{
 		Topic: name.Topic, Parent: m.ID(), Depth: m.Topic.Depth + 1, Epoch: m.Topic.Epoch, At: at.text(),
-		Segments: len(m.Segments) + sum.Segments + m.inherited(), Created: name.Created,
+		Segments: len(m.Segments) + sum.Segments + m.inheritedSegments(), Created: name.Created,
 	}
 	inherited := &record.Archive{Topic: f.Topic, Messages: sum.Messages, Bytes: sum.Bytes}
 	if f.End, err = s.forkEnd(ctx, m, at, inherited); err != nil {
@@ -112,7 +114,7 @@ func (s *Service) planFork(ctx context.Context, m *Map, name *record.Name, at St
 		ID: f.Topic, State: record.TopicOpen, Name: name.Name, Epoch: f.Epoch + 1, Config: parent.Config, Created: f.Created, Modified: f.Created,
 		Start: parent.Start, Depth: f.Depth, AgeRaised: parent.AgeRaised,
 	}}
-	segments := s.firstSegments(fork, min(parent.Config.MinSegments, maxFirstSegments), m.Open)
+	segments := s.initialSegments(fork, min(parent.Config.MinSegments, maxForkSegments), m.Open)
 	f.Last, f.First = idsOf(m.Open), idsOf(fork.Segments)
 	slices.Sort(f.Last)
 	ops := []meta.Op{s.putNew(f), s.putNew(name), s.putNew(fork.Topic), s.putNew(inherited), s.putAt(&parent, m.Version)}
@@ -122,18 +124,18 @@ func (s *Service) planFork(ctx context.Context, m *Map, name *record.Name, at St
 		ops = append(ops, s.putNew(&copied))
 	}
 	if len(f.First) < parent.Config.MinSegments {
-		ops = append(ops, s.putNew(s.newRequest(fork)))
+		ops = append(ops, s.putNew(s.newRebalanceRequest(fork)))
 	}
-	return slices.Concat(ops, undropped, segments, s.firstWork(fork, f.Created)), nil
+	return slices.Concat(ops, retentionCheck, segments, s.initialWork(fork, f.Created)), nil
 }
 
-// noDrops is the condition that a topic's retention drops nothing from now on. That would change only heads and not the topic's
-// record, and a fork would count the messages for ever.
-func (s *Service) noDrops(ctx context.Context, m *Map) ([]meta.Op, error) {
+// retentionUnchanged returns a check that the topic's retention drops nothing between now and the transaction. A drop
+// changes only heads, not the topic record, and the fork would count the dropped messages forever.
+func (s *Service) retentionUnchanged(ctx context.Context, m *Map) ([]meta.Op, error) {
 	if m.Topic.Config.Retention == (Retention{}) && m.Topic.AgeRaised == 0 {
 		return nil, nil
 	}
-	_, at, err := s.retained(ctx, m)
+	_, at, err := s.readRetained(ctx, m)
 	return []meta.Op{meta.Check{Key: record.RetainedKey(m.ID()), If: at, Kind: meta.KindRetained}}, err
 }
 
@@ -145,7 +147,8 @@ func idsOf(segs []*record.Segment) []queue.SegmentID {
 	return ids
 }
 
-// forkEnd finds the cut of a fork. sum has all that is archived in the parent, and afterwards what lies before the cut.
+// forkEnd returns the cut of a fork. On entry, sum holds the totals of the parent's archive. On return, it holds the
+// totals of everything before the cut.
 func (s *Service) forkEnd(ctx context.Context, m *Map, at Start, sum *record.Archive) (record.Cut, error) {
 	p, err := s.locate(ctx, m, "at", at)
 	if err != nil {
@@ -154,54 +157,47 @@ func (s *Service) forkEnd(ctx context.Context, m *Map, at Start, sum *record.Arc
 	if err := s.keepPrefixes(ctx, m, p, at.Kind == StartCut); err != nil {
 		return record.Cut{}, err
 	}
-	err = p.each(ctx, func(ctx context.Context, one *point) (err error) {
-		one.Bytes, err = s.bytesBelow(ctx, m, one.head, one.Offset, maxCounted)
+	err = p.each(ctx, func(ctx context.Context, pt *point) (err error) {
+		pt.Bytes, err = s.bytesBelow(ctx, m, pt.head, pt.Offset, maxCountedRefs)
 		return err
 	})
 	if err != nil {
 		return record.Cut{}, err
 	}
-	for _, one := range p.points {
-		h := one.head
-		if !one.archived {
+	for _, pt := range p.points {
+		h := pt.head
+		if !pt.archived {
 			sum.Messages, sum.Bytes = sum.Messages+uint64(h.Next-h.Start), sum.Bytes+h.RetainedBytes()
 		}
-		sum.Subtract(uint64(h.Next-max(one.Offset, h.Start)), h.Bytes-one.Bytes)
-		if one.guessed { // all of it, whatever its bytes are
-			one.Mark = record.EndMark(h.Next)
+		sum.Subtract(uint64(h.Next-max(pt.Offset, h.Start)), h.Bytes-pt.Bytes)
+		if pt.placeholder { // the whole segment, whatever its byte count
+			pt.Mark = record.EndMark(h.Next)
 		}
 	}
 	return p.cut()
 }
 
-// keepPrefixes leaves out the segments after one that the position does not have to its end, as a key would have a gap. Times may
-// ask for that, by clocks that differ or late promotions. With strict it is an error. Heads stay guessed only where all of a segment is kept.
+// keepPrefixes excludes the descendants of any segment that the position does not include completely, because a key's
+// messages would have a gap. A time can resolve to such a position through clock skew or late promotion. If strict is
+// true, a gap is an error instead. Placeholder heads remain only for segments that are included completely.
 func (s *Service) keepPrefixes(ctx context.Context, m *Map, p *position, strict bool) error {
-	partial := func(one *point) bool { return one.Offset < one.head.Next }
+	partial := func(pt *point) bool { return pt.Offset < pt.head.Next }
 	if err := s.readHeads(ctx, m, p, partial); err != nil {
 		return err
 	}
-	unfinished := make(map[queue.SegmentID]queue.SegmentID) // by segment: itself or an ancestor
-	for _, one := range p.points {
-		for _, id := range one.Predecessors {
-			unfinished[one.ID] = cmp.Or(unfinished[one.ID], unfinished[id])
+	unfinished := make(map[queue.SegmentID]queue.SegmentID) // for each segment: itself or an ancestor that is incomplete
+	for _, pt := range p.points {
+		for _, id := range pt.Predecessors {
+			unfinished[pt.ID] = cmp.Or(unfinished[pt.ID], unfinished[id])
 		}
-		switch gap := unfinished[one.ID]; {
-		case gap != "" && strict && one.Offset > one.head.Start:
-			return queue.Invalid("at", nil, "has messages of segment %s, but not all of segment %s, which comes before it", one.ID, gap)
+		switch gap := unfinished[pt.ID]; {
+		case gap != "" && strict && pt.Offset > pt.head.Start:
+			return queue.Invalid("at", nil, "has messages of segment %s, but not all of segment %s, which comes before it", pt.ID, gap)
 		case gap != "":
-			one.Offset = 0
-		case max(one.Offset, one.head.Start) < one.head.Next:
-			unfinished[one.ID] = one.ID
+			pt.Offset = 0
+		case max(pt.Offset, pt.head.Start) < pt.head.Next:
+			unfinished[pt.ID] = pt.ID
 		}
 	}
 	return s.readHeads(ctx, m, p, partial)
-}
-
-// inherited is the number of segments that a fork has of its ancestors.
-func (m *Map) inherited() int {
-	if f := m.Origin(); f != nil {
-		return f.Segments
-	}
-	return 0
 }

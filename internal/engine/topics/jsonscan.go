@@ -10,8 +10,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// jsonScanner finds one value in JSON text without decoding the rest, and reads no further than that value. It validates the
-// text only as far as necessary: a partition key needs no more than the same result for the same bytes.
+// jsonScanner finds one value in JSON text without decoding the rest, and stops reading after that value. It validates
+// only as much as it must: a partition key only has to be the same for the same bytes.
+//
+// Its result determines a key's slot, so its behavior is part of the stored format and must not change.
 type jsonScanner struct {
 	b   []byte
 	off int
@@ -19,8 +21,8 @@ type jsonScanner struct {
 	depth int
 }
 
-// find returns the canonical bytes of the scalar at path; nil if there is none.
-func (s *jsonScanner) find(path []step) []byte {
+// find returns the canonical bytes of the scalar at path, or nil if there is none.
+func (s *jsonScanner) find(path []pathStep) []byte {
 	for _, st := range path {
 		if !s.enter(st) {
 			return nil
@@ -29,7 +31,7 @@ func (s *jsonScanner) find(path []step) []byte {
 	return s.scalar()
 }
 
-// peek is the next byte that is not white space; 0 at the end.
+// peek skips white space and returns the next byte, or 0 at the end.
 func (s *jsonScanner) peek() byte {
 	for ; s.off < len(s.b); s.off++ {
 		switch c := s.b[s.off]; c {
@@ -41,8 +43,8 @@ func (s *jsonScanner) peek() byte {
 	return 0
 }
 
-// take skips c; false if the next byte is another one.
-func (s *jsonScanner) take(c byte) bool {
+// accept consumes the next byte if it is c, and reports whether it was.
+func (s *jsonScanner) accept(c byte) bool {
 	if s.peek() != c {
 		return false
 	}
@@ -51,7 +53,7 @@ func (s *jsonScanner) take(c byte) bool {
 }
 
 // enter moves to the element st of the next value.
-func (s *jsonScanner) enter(st step) bool {
+func (s *jsonScanner) enter(st pathStep) bool {
 	if s.depth++; s.depth > queue.MaxJSONDepth {
 		return false
 	}
@@ -62,11 +64,11 @@ func (s *jsonScanner) enter(st step) bool {
 }
 
 func (s *jsonScanner) enterArray(index int) bool {
-	if !s.take('[') || s.peek() == ']' {
+	if !s.accept('[') || s.peek() == ']' {
 		return false
 	}
 	for range index {
-		if !s.skip() || !s.take(',') {
+		if !s.skip() || !s.accept(',') {
 			return false
 		}
 	}
@@ -74,18 +76,18 @@ func (s *jsonScanner) enterArray(index int) bool {
 }
 
 func (s *jsonScanner) enterObject(name string) bool {
-	if !s.take('{') {
+	if !s.accept('{') {
 		return false
 	}
 	for {
 		key, ok := s.quoted()
-		if !ok || !s.take(':') {
+		if !ok || !s.accept(':') {
 			return false
 		}
 		if text, ok := unquote(key); ok && string(text) == name {
 			return true
 		}
-		if !s.skip() || !s.take(',') {
+		if !s.skip() || !s.accept(',') {
 			return false
 		}
 	}
@@ -152,7 +154,7 @@ func (s *jsonScanner) skip() bool {
 			s.off++
 			continue
 		default:
-			s.word()
+			s.literal()
 		}
 		if open == 0 {
 			return true
@@ -160,8 +162,8 @@ func (s *jsonScanner) skip() bool {
 	}
 }
 
-// word skips a number, true, false or null, and returns its text.
-func (s *jsonScanner) word() []byte {
+// literal consumes a number, true, false or null, and returns its text.
+func (s *jsonScanner) literal() []byte {
 	start := s.off
 	for ; s.off < len(s.b); s.off++ {
 		if strings.IndexByte(" \t\r\n,:]}[{\"", s.b[s.off]) >= 0 {
@@ -185,17 +187,17 @@ func (s *jsonScanner) scalar() []byte {
 		}
 		return bytes.Clone(text)
 	case c == 't', c == 'f':
-		if w := s.word(); string(w) == "true" || string(w) == "false" {
+		if w := s.literal(); string(w) == "true" || string(w) == "false" {
 			return bytes.Clone(w)
 		}
 	case c == '-', c >= '0' && c <= '9':
-		return number(s.word())
+		return number(s.literal())
 	}
 	return nil
 }
 
-// number returns the shortest decimal form of a number. Integers keep their text, so that large ids that a 64-bit float cannot
-// represent stay distinct.
+// number returns the shortest decimal form of a number. Integers keep their text, so that large ids that a 64-bit float
+// cannot represent stay distinct.
 func number(text []byte) []byte {
 	if !json.Valid(text) {
 		return nil

@@ -18,21 +18,21 @@ type Link struct {
 	Target  string
 	Topic   queue.TopicID
 	Created queue.Millis
-	// Suspended: the link leads nowhere because its topic's name is outside the link's meta.Scope.
+	// Suspended is true if the link leads nowhere because its topic's name is outside the link's record.Scope.
 	Suspended bool
 }
 
-// Link makes a link, or points one to another topic, in one transaction. A link as target stands for its topic. Other processes
-// follow when their cached map expires.
+// Link creates a link, or points an existing one to another topic, in one transaction. If target is itself a link, its
+// topic is used. Other processes see the change when their cached Map expires.
 //
-// Errors: NotFound with CodeTopicNotFound for the target; Exists with CodeTopicExists if a topic has the name; Invalid, also if
-// the target has queue.MaxLinks already; Denied as CheckScope; the store's.
+// Errors: NotFound with CodeTopicNotFound for the target; Exists with CodeTopicExists if a topic has the name; Invalid,
+// also if the target already has queue.MaxLinks; Denied as for CheckScope; store errors.
 func (s *Service) Link(ctx context.Context, name, target string) (link Link, created bool, _ error) {
 	if err := cmp.Or(queue.ValidateTopicName("link", name), queue.ValidateTopicName("target", target)); err != nil {
 		return Link{}, false, err
 	}
 	err := s.commit(ctx, "link topic", name, func() ([]meta.Op, error) {
-		old, err := s.lookUp(ctx, name)
+		old, err := s.lookupName(ctx, name)
 		if err != nil {
 			return nil, err
 		}
@@ -58,8 +58,9 @@ func (s *Service) Link(ctx context.Context, name, target string) (link Link, cre
 	return link, created, err
 }
 
-// planLink returns the transaction that points a link to m; none if the link is as the caller wants it. old may be nil.
-func (s *Service) planLink(ctx context.Context, link Link, old *entry, m *Map) (_ []meta.Op, err error) {
+// planLink returns the transaction that points a link to m, or no ops if nothing needs to change. old is nil for a new
+// link.
+func (s *Service) planLink(ctx context.Context, link Link, old *nameEntry, m *Map) (_ []meta.Op, err error) {
 	scope, sameTarget := ScopeOf(ctx), old != nil && old.Target == m.ID()
 	if sameTarget && !scope.TakesOver(old.Scope, m.Name) {
 		return nil, nil
@@ -82,7 +83,7 @@ func (s *Service) planLink(ctx context.Context, link Link, old *entry, m *Map) (
 	return append([]meta.Op{put, s.putAt(&topic, m.Version)}, s.detach(old)...), nil
 }
 
-// withLink gives the links of a topic with one more.
+// withLink returns a topic's sorted links with name added.
 func withLink(t *record.Topic, name string) ([]string, error) {
 	if len(t.Links) >= queue.MaxLinks {
 		return nil, queue.Invalid("link", queue.MaxLinks, "the topic has %d links already", len(t.Links))
@@ -91,8 +92,8 @@ func withLink(t *record.Topic, name string) ([]string, error) {
 	return slices.Insert(slices.Clone(t.Links), i, name), nil
 }
 
-// detach removes a link, if there is one, from the record of its topic.
-func (s *Service) detach(link *entry) []meta.Op {
+// detach returns the op that removes a link from its topic's record, or none if there is no such link or topic.
+func (s *Service) detach(link *nameEntry) []meta.Op {
 	if link == nil || link.topic == nil {
 		return nil
 	}
@@ -101,7 +102,9 @@ func (s *Service) detach(link *entry) []meta.Op {
 	return []meta.Op{s.putAt(&topic, link.topicVersion)}
 }
 
-// ReadLink says where a link leads. Errors: NotFound with CodeLinkNotFound; Invalid; the store's.
+// ReadLink returns where a link leads.
+//
+// Errors: NotFound with CodeLinkNotFound; Invalid; store errors.
 func (s *Service) ReadLink(ctx context.Context, name string) (Link, error) {
 	e, err := s.linkNamed(ctx, "read link", name)
 	if err != nil {
@@ -121,26 +124,26 @@ func (s *Service) ReadLink(ctx context.Context, name string) (Link, error) {
 	return link, nil
 }
 
-// Unlink removes a link; its topic stays. Errors as ReadLink.
+// Unlink deletes a link, but not its topic. Errors are as for ReadLink.
 func (s *Service) Unlink(ctx context.Context, name string) error {
-	tried := false
+	retrying := false
 	return s.commit(ctx, "delete link", name, func() ([]meta.Op, error) {
 		e, err := s.linkNamed(ctx, "delete link", name)
-		if tried && queue.CodeOf(err) == queue.CodeLinkNotFound {
-			return nil, nil // the store's client may have sent the request twice
+		if retrying && queue.CodeOf(err) == queue.CodeLinkNotFound {
+			return nil, nil // a concurrent call has deleted it
 		}
-		if tried = true; err != nil {
+		if retrying = true; err != nil {
 			return nil, err
 		}
 		return append(s.detach(e), meta.Delete{Key: e.Key(), If: meta.At(e.version), Kind: meta.KindName}), nil
 	})
 }
 
-func (s *Service) linkNamed(ctx context.Context, op, name string) (*entry, error) {
+func (s *Service) linkNamed(ctx context.Context, op, name string) (*nameEntry, error) {
 	if err := queue.ValidateTopicName("link", name); err != nil {
 		return nil, err
 	}
-	e, err := s.lookUp(ctx, name)
+	e, err := s.lookupName(ctx, name)
 	if err != nil || e != nil && e.IsLink() {
 		return e, err
 	}
@@ -149,4 +152,86 @@ func (s *Service) linkNamed(ctx context.Context, op, name string) (*entry, error
 		missing.Message = "it is a topic, not a link"
 	}
 	return nil, missing
+}
+
+// Rename renames a topic in one transaction. If leaveLink is true, the old name becomes a link to it. Other processes
+// keep accepting the old name until their cached Map expires. It is idempotent until the old name is reused.
+//
+// Errors: NotFound with CodeTopicNotFound; Exists with CodeTopicExists if a topic or link has the new name; Invalid,
+// also for a link; store errors.
+func (s *Service) Rename(ctx context.Context, name, to string, leaveLink bool) (Status, error) {
+	if err := cmp.Or(queue.ValidateTopicName("topic", name), queue.ValidateTopicName("to", to)); err != nil {
+		return Status{}, err
+	}
+	var id queue.TopicID
+	err := s.commit(ctx, "rename topic", name, func() (ops []meta.Op, err error) {
+		id, ops, err = s.planRename(ctx, name, to, leaveLink)
+		return ops, err
+	})
+	s.cache.invalidate(to)
+	if err != nil {
+		return Status{}, err
+	}
+	st, err := s.statusAfter(ctx, to, id)
+	if err != nil {
+		return Status{}, err
+	}
+	for _, sub := range st.Triggered() {
+		if sub.Trigger.Scope != "" { // the new name may suspend or resume it
+			s.changed(st.Map, sub)
+		}
+	}
+	return st, nil
+}
+
+func (s *Service) planRename(ctx context.Context, name, to string, leaveLink bool) (queue.TopicID, []meta.Op, error) {
+	const op = "rename topic"
+	old, err := s.lookupName(ctx, name)
+	if err != nil {
+		return "", nil, err
+	}
+	next, err := s.lookupName(ctx, to)
+	switch {
+	case err != nil:
+		return "", nil, err
+	case next != nil && next.Former == name && (old == nil && !leaveLink || old != nil && leaveLink && old.Target == next.Topic):
+		return next.Topic, nil, nil
+	case old == nil:
+		return "", nil, notFound(op, name, nil)
+	case old.IsLink():
+		return "", nil, linkError(ctx, op, name, old.Link)
+	case next != nil && next.Topic == old.Topic && name != to:
+		return "", nil, errTornRead // renamed between the two reads
+	case next != nil:
+		return "", nil, nameTaken(ctx, op, next.Name)
+	}
+	now := s.clock.Millis()
+	topic, moved := old.topic.Revised(now), *old.Name
+	topic.Name = to
+	moved.Name, moved.First, moved.Former = to, cmp.Or(moved.First, name), name
+	left := meta.Op(meta.Delete{Key: old.Key(), If: meta.At(old.version), Kind: meta.KindName})
+	if leaveLink {
+		if topic.Links, err = withLink(topic, name); err != nil {
+			return "", nil, err
+		}
+		left = s.putAt(&record.Name{Name: name, Target: topic.ID, Link: to, Created: now, Scope: ScopeOf(ctx)}, old.version)
+	}
+	links, err := s.relink(ctx, old.topic.Links, to)
+	return topic.ID, append([]meta.Op{
+		s.putAt(topic, old.topicVersion), s.putNew(&moved), left,
+		meta.Put{Record: &record.Progress{Name: record.Renames}, Version: meta.NewVersion(s.ids)},
+	}, links...), err
+}
+
+// relink returns the ops that store a topic's new name in its links.
+func (s *Service) relink(ctx context.Context, links []string, to string) (ops []meta.Op, _ error) {
+	items, err := meta.GetEach(ctx, s.meta, links, record.NameKey)
+	for _, item := range items {
+		if old, ok := item.Record.(*record.Name); ok {
+			link := *old
+			link.Link = to
+			ops = append(ops, s.putAt(&link, item.Version))
+		}
+	}
+	return ops, err
 }

@@ -3,6 +3,7 @@ package topics
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -14,27 +15,27 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// load reads a topic by name: the name, then all of the topic's partition.
+// load reads a topic by name: first the name record, then the topic's whole partition.
 func (s *Service) load(ctx context.Context, name string) (*Map, error) {
 	m, err := s.resolve(ctx, name)
-	if err == nil && (len(m.passed()) > s.keepSealed || slices.ContainsFunc(slices.Collect(maps.Values(m.Subscriptions)), m.lists)) {
-		s.RequestRebalance(ctx, m, false) // the leader archives some
+	if err == nil && (len(m.passedSegments()) > s.keepSealed || slices.ContainsFunc(slices.Collect(maps.Values(m.Subscriptions)), m.hasManyDrained)) {
+		s.RequestRebalance(ctx, m, false) // the leader also archives segments
 	}
 	return m, err
 }
 
-// OpenID reads a topic by its id, bypassing the cache. name is one that it had. Errors as Open.
+// OpenID reads a topic by ID, bypassing the cache. name is any name that the topic has had. Errors are as for Open.
 func (s *Service) OpenID(ctx context.Context, name string, id queue.TopicID) (*Map, error) {
 	return s.loadID(ctx, name, id)
 }
 
-// Invalidate removes a topic from the cache, after its segments have changed.
-func (s *Service) Invalidate(name string) { s.cache.drop(name) }
+// Invalidate removes a topic from the cache. Call it after changing the topic's segments.
+func (s *Service) Invalidate(name string) { s.cache.invalidate(name) }
 
-// loadID reads a topic's partition. Its pages are not one snapshot: if segments are changed between two of them, the ring has
-// gaps or overlaps, and is read again.
+// loadID reads a topic's partition until the result is consistent. The pages of the query are not a snapshot: a split
+// or merge between two of them leaves gaps or overlaps in the ring.
 func (s *Service) loadID(ctx context.Context, name string, id queue.TopicID) (*Map, error) {
-	for range maxTries {
+	for range maxAttempts {
 		m, err := s.readPartition(ctx, name, id)
 		if err != nil {
 			return nil, err
@@ -42,9 +43,9 @@ func (s *Service) loadID(ctx context.Context, name string, id queue.TopicID) (*M
 		if m.Topic == nil || m.Topic.State == record.TopicDeleting {
 			return nil, notFound("open topic", name, nil)
 		}
-		if m.current() || m.Topic.State == record.TopicSealed {
-			s.owners.note(m)
-			s.loaded(m, m.read)
+		if m.consistent() || m.Topic.State == record.TopicSealed {
+			s.owners.update(m)
+			s.loaded(m, m.readAt)
 			return m, nil
 		}
 	}
@@ -54,12 +55,12 @@ func (s *Service) loadID(ctx context.Context, name string, id queue.TopicID) (*M
 	}
 }
 
-// readPartition reads in reverse, so that the topic's record, with the greatest key, is read first: while it keeps its version,
-// the subscriptions that were read are all that there are.
+// readPartition reads a topic's partition in reverse order, so that the topic record, which has the greatest key, comes
+// first. As long as that record keeps its version, no subscription is missing from the result.
 func (s *Service) readPartition(ctx context.Context, name string, id queue.TopicID) (*Map, error) {
 	m := &Map{
-		Name: name, read: s.clock(), Subscriptions: make(map[string]*record.Subscription),
-		versions: make(map[queue.SegmentID]meta.Version), archive: archive{store: s.meta, keep: s.keepSealed, views: new(sync.Map)},
+		Name: name, readAt: s.clock(), Subscriptions: make(map[string]*record.Subscription),
+		versions: make(map[queue.SegmentID]meta.Version), archiveState: archiveState{store: s.meta, keepSealed: s.keepSealed, views: new(sync.Map)},
 	}
 	for item, err := range meta.All(ctx, s.meta, meta.Range{PK: record.TopicPK(id), Reverse: true}) {
 		if err != nil {
@@ -94,7 +95,7 @@ func (m *Map) index() (*Map, error) {
 	}
 	for _, seg := range m.Segments {
 		if slices.ContainsFunc(seg.Predecessors, func(id queue.SegmentID) bool { return m.byID[id] == nil }) {
-			m.archived = max(m.archived, seg.Epoch-1)
+			m.archivedEpoch = max(m.archivedEpoch, seg.Epoch-1)
 		}
 	}
 	slices.SortFunc(m.Open, func(a, b *record.Segment) int { return cmp.Compare(a.Range.Lo, b.Range.Lo) })
@@ -109,17 +110,19 @@ func (m *Map) index() (*Map, error) {
 	return m, nil
 }
 
-// Heads reads the heads of segments as a topic sees them, up to a hundred in one store call, in the order of segs. Errors: Corrupt if one
-// is missing; the store's.
+// Heads returns the visible heads (see Map.VisibleHead) of segs, in the same order. It reads up to a hundred per store
+// call.
+//
+// Errors: Corrupt if a head is missing; store errors.
 func (s *Service) Heads(ctx context.Context, m *Map, segs []*record.Segment) ([]*record.Head, error) {
 	out := make([]*record.Head, len(segs))
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(headReaders)
+	g.SetLimit(maxConcurrency)
 	for base := 0; base < len(segs); base += meta.MaxGetKeys {
-		some := segs[base:min(len(segs), base+meta.MaxGetKeys)]
+		chunk := segs[base:min(len(segs), base+meta.MaxGetKeys)]
 		g.Go(func() error {
-			keys := make([]meta.Key, len(some))
-			for i, seg := range some {
+			keys := make([]meta.Key, len(chunk))
+			for i, seg := range chunk {
 				keys[i] = record.HeadKey(seg.ID)
 			}
 			items, err := s.meta.GetAll(ctx, keys)
@@ -137,4 +140,122 @@ func (s *Service) Heads(ctx context.Context, m *Map, segs []*record.Segment) ([]
 		})
 	}
 	return out, g.Wait()
+}
+
+// nameEntry is a name record together with the record of the topic that it points to.
+type nameEntry struct {
+	*record.Name
+	version meta.Version
+	// topic is nil for a link whose topic is gone.
+	topic        *record.Topic
+	topicVersion meta.Version
+}
+
+// lookupName reads a name and its topic record. It returns nil if the name is free. If the topic's deletion was
+// interrupted, it finishes that first.
+func (s *Service) lookupName(ctx context.Context, name string) (_ *nameEntry, err error) {
+	var e nameEntry
+	e.Name, e.version, err = meta.Fetch[*record.Name](ctx, s.meta, record.NameKey(name))
+	if queue.Is(err, queue.KindNotFound) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	e.topic, e.topicVersion, err = meta.Fetch[*record.Topic](ctx, s.meta, record.TopicKey(cmp.Or(e.Topic, e.Target)))
+	deleted := err == nil && e.topic.State == record.TopicDeleting
+	switch {
+	case e.IsLink() && (deleted || queue.Is(err, queue.KindNotFound)):
+		e.topic = nil
+	case err != nil:
+		return nil, fmt.Errorf("topic of name %q: %w", name, err)
+	case deleted:
+		return nil, s.finishDelete(ctx, e.Name, e.version)
+	}
+	return &e, nil
+}
+
+// resolve loads the topic that a name leads to. A link whose topic is gone leads to whichever topic now has that
+// topic's last name.
+func (s *Service) resolve(ctx context.Context, name string) (*Map, error) {
+	rec, m, err := s.readName(ctx, name)
+	for attempt := 0; rec != nil && rec.IsLink() && queue.Is(err, queue.KindNotFound); attempt++ {
+		if attempt == maxAttempts {
+			return nil, contentionError("open topic", name, false)
+		}
+		was := *rec
+		successorName, successor, missing := s.readName(ctx, was.Link)
+		if missing == nil && !successorName.Scope.Covers(successor.Name) {
+			missing = suspended("link", was.Link)
+		}
+		// Read the link again: it may have been repointed before its topic was deleted, or before another topic took
+		// the name.
+		if rec, m, err = s.readName(ctx, name); rec == nil || *rec != was || !queue.Is(err, queue.KindNotFound) {
+			continue
+		}
+		if m, err = successor, missing; queue.Is(err, queue.KindNotFound) {
+			return nil, dangling(name, was.Link)
+		}
+	}
+	if err == nil && rec.IsLink() {
+		if !rec.Scope.Covers(m.Name) {
+			return nil, suspended("link", name)
+		}
+		m.Via = name
+	}
+	return m, err
+}
+
+// readName reads a name record and the whole partition of the topic that it points to.
+func (s *Service) readName(ctx context.Context, name string) (*record.Name, *Map, error) {
+	rec, _, err := meta.Fetch[*record.Name](ctx, s.meta, record.NameKey(name))
+	if queue.Is(err, queue.KindNotFound) {
+		return nil, nil, notFound("open topic", name, err)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	m, err := s.loadID(ctx, cmp.Or(rec.Link, name), cmp.Or(rec.Topic, rec.Target))
+	return rec, m, err
+}
+
+// Refresh reloads a Map's topic, even if it has been renamed or its name leads elsewhere. Errors are as for Open.
+func (s *Service) Refresh(ctx context.Context, m *Map) (*Map, error) {
+	now, err := s.Reload(ctx, cmp.Or(m.Via, m.Name))
+	if err == nil && now.ID() != m.ID() || queue.Is(err, queue.KindNotFound) {
+		return s.loadID(ctx, m.Name, m.ID())
+	}
+	return now, err
+}
+
+// reloadDirect reloads a topic for an irreversible change. It rejects a link, which might lead to a different topic
+// when the request is retried.
+func (s *Service) reloadDirect(ctx context.Context, op, name string) (*Map, error) {
+	m, err := s.Reload(ctx, name)
+	switch {
+	case err != nil:
+		return nil, err
+	case m.Via != "":
+		return nil, linkError(ctx, op, name, m.Name)
+	case m.Name != name:
+		return nil, notFound(op, name, nil) // renamed just now
+	}
+	return m, nil
+}
+
+func linkError(ctx context.Context, op, name, target string) error {
+	e := queue.Invalid("topic", nil, "%q is a link to %q; use the topic's own name, or repoint or delete the link", name, ScopeOf(ctx).Redact(target))
+	e.Op, e.Subject = op, name
+	return e
+}
+
+func nameTaken(ctx context.Context, op string, by *record.Name) error {
+	what := "a topic"
+	if by.IsLink() {
+		what = fmt.Sprintf("a link to %q", ScopeOf(ctx).Redact(by.Link))
+	}
+	return &queue.Error{
+		Op: op, Subject: by.Name, Kind: queue.KindExists, Code: queue.CodeTopicExists,
+		Message: fmt.Sprintf("the name %q is taken by %s", by.Name, what),
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"sort"
+	"strings"
 	"sync"
 	"time"
 
@@ -12,45 +13,47 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Map is an immutable snapshot of a topic with its segments and subscriptions, for routing messages. It may be a few seconds
-// old; commits to a sealed or missing segment reload it.
+// Map is an immutable snapshot of a topic with its segments and subscriptions, used to route messages. It may be a few
+// seconds old; a commit that finds its segment sealed or missing reloads it.
 type Map struct {
-	// Name is the topic's own; Via is the link that it was opened by, if any.
+	// Name is the topic's own name. Via is the link through which it was opened, if any.
 	Name, Via string
 	Topic     *record.Topic
-	// Version is the topic record's.
+	// Version is the version of the topic record.
 	Version meta.Version
-	// Segments are all segments, open and sealed, by creation and id, without those that are archived (archive.go).
+	// Segments are the open and sealed segments, ordered by creation time and ID. Archived ones are not included (see
+	// archive.go).
 	Segments []*record.Segment
-	// Open are the open segments by slot range; they tile the ring.
+	// Open are the open segments, ordered by slot range. They tile the ring.
 	Open []*record.Segment
-	// Subscriptions by name.
+	// Subscriptions are the topic's subscriptions by name.
 	Subscriptions map[string]*record.Subscription
 	// Rule is the topic's partition_key rule, parsed; the zero Rule if it has none.
 	Rule Rule
-	// Lineage says what a fork inherits. Those segments are found like archived ones.
+	// Lineage describes what a fork inherits. Inherited segments are looked up like archived ones.
 	record.Lineage
 
-	// read is a time before Topic was read; zero in a map that was made of another.
-	read     time.Time
+	// readAt is a time just before Topic was read. It is zero in a Map that was derived from another.
+	readAt   time.Time
 	byID     map[queue.SegmentID]*record.Segment
 	versions map[queue.SegmentID]meta.Version
-	archive
+	archiveState
 }
 
-// ID is the topic's id.
+// ID returns the topic's ID.
 func (m *Map) ID() queue.TopicID { return m.Topic.ID }
 
-// VisibleHead is a head as the topic sees it: from the topic's start on, and in a fork up to its cut. Every reader goes by that.
+// VisibleHead returns the part of a head that the topic exposes: from the topic's start on and, in a fork, up to the
+// fork's cut. Every reader must use it.
 func (m *Map) VisibleHead(h *record.Head) *record.Head { return m.Bounded(h, m.Topic.Start) }
 
-// Route finds the open segment that owns a slot.
+// Route returns the open segment that owns a slot.
 func (m *Map) Route(slot queue.Slot) *record.Segment {
 	i := sort.Search(len(m.Open), func(i int) bool { return m.Open[i].Range.Hi > uint32(slot) })
 	return m.Open[i]
 }
 
-// Segment finds a segment by id; nil if the map has none of that id. Find looks among the archived ones, too.
+// Segment returns the segment with the given ID, or nil if the Map has none. Find also searches the archive.
 func (m *Map) Segment(id queue.SegmentID) *record.Segment {
 	if m.byID != nil {
 		return m.byID[id]
@@ -62,14 +65,14 @@ func (m *Map) Segment(id queue.SegmentID) *record.Segment {
 	return m.Segments[i]
 }
 
-// SegmentVersion is the version of a segment's descriptor.
+// SegmentVersion returns the version of a segment's descriptor.
 func (m *Map) SegmentVersion(id queue.SegmentID) meta.Version { return m.versions[id] }
 
-// With applies puts of the topic and of segments, in any order.
+// With returns a copy of the Map with puts of the topic and of its segments applied. Their order does not matter.
 func (m *Map) With(puts []meta.Put) (*Map, error) {
 	n := &Map{
 		Name: m.Name, Via: m.Via, Lineage: m.Lineage, Topic: m.Topic, Version: m.Version, Subscriptions: m.Subscriptions,
-		versions: maps.Clone(m.versions), archive: archive{store: m.store, keep: m.keep, views: new(sync.Map)},
+		versions: maps.Clone(m.versions), archiveState: archiveState{store: m.store, keepSealed: m.keepSealed, views: new(sync.Map)},
 	}
 	changed := make(map[queue.SegmentID]*record.Segment)
 	for _, put := range puts {
@@ -94,18 +97,18 @@ func (m *Map) With(puts []meta.Put) (*Map, error) {
 	return n.index()
 }
 
-// current reports whether segments and topic record belong together: each split or merge creates segments of the
-// topic's next epoch, and the records are not read in one snapshot.
-func (m *Map) current() bool {
+// consistent reports whether the segments and the topic record belong to the same state of the topic. The records are
+// not read as a snapshot, but each split or merge creates segments with the topic's next epoch.
+func (m *Map) consistent() bool {
 	newest := queue.Epoch(0)
 	for _, s := range m.Segments {
 		newest = max(newest, s.Epoch)
 	}
-	return newest == m.Topic.Epoch && len(m.Lineage) == m.Topic.Depth && m.tiles()
+	return newest == m.Topic.Epoch && len(m.Lineage) == m.Topic.Depth && m.tilesRing()
 }
 
-// tiles reports whether the open segments cover the ring exactly (invariant 4).
-func (m *Map) tiles() bool {
+// tilesRing reports whether the open segments cover the ring without gaps or overlaps.
+func (m *Map) tilesRing() bool {
 	edge := uint32(0)
 	for _, s := range m.Open {
 		if s.Range.Lo != edge || !s.Range.Valid() {
@@ -114,4 +117,15 @@ func (m *Map) tiles() bool {
 		edge = s.Range.Hi
 	}
 	return edge == queue.Slots
+}
+
+// Triggered returns the subscriptions that have a trigger, ordered by name.
+func (m *Map) Triggered() (subs []*record.Subscription) {
+	for _, sub := range m.Subscriptions {
+		if sub.Trigger != nil {
+			subs = append(subs, sub)
+		}
+	}
+	slices.SortFunc(subs, func(a, b *record.Subscription) int { return strings.Compare(a.Name, b.Name) })
+	return subs
 }

@@ -14,24 +14,24 @@ const (
 	headerRule   = "header:"
 )
 
-// Rule is a topic's partition_key rule, by which messages without a key get one. The zero Rule gives none.
-// Immutable.
+// Rule is a topic's partition_key rule, which derives a key for messages that have none. The zero Rule derives no key.
+// A Rule is immutable.
 type Rule struct {
 	header string
-	path   []step
+	path   []pathStep
 }
 
-// step selects an element of a JSON value: a field of an object by name, or an entry of an array by index.
-type step struct {
+// pathStep selects an element of a JSON value: an object's field by name, or an array's element by index.
+type pathStep struct {
 	name    string
 	index   int
 	isIndex bool
 }
 
-// ParseRule reads a rule: "header:" and a header's name, or a path into a JSON body, as in
-// $.customer.ids[0].value: names of letters, digits, _ and -, each behind a dot, and indexes from 0
-// in brackets; at most 512 bytes and queue.MaxJSONDepth steps. "" is the zero Rule. The error is
-// Invalid and names field.
+// ParseRule parses a rule: either "header:" followed by a header name, or a path into a JSON body such as
+// $.customer.ids[0].value. A path consists of names (letters, digits, _ and -) after dots and of zero-based indexes in
+// brackets. A rule has at most 512 bytes and queue.MaxJSONDepth steps. "" is the zero Rule. The error is Invalid and
+// names field.
 func ParseRule(field, rule string) (Rule, error) {
 	switch {
 	case rule == "":
@@ -55,12 +55,12 @@ func ParseRule(field, rule string) (Rule, error) {
 	return Rule{path: path}, nil
 }
 
-func parsePath(rule string) ([]step, bool) {
+func parsePath(rule string) ([]pathStep, bool) {
 	rest, ok := strings.CutPrefix(rule, "$")
 	if !ok || rest == "" || !utf8.ValidString(rule) {
 		return nil, false
 	}
-	var path []step
+	var path []pathStep
 	for rest != "" {
 		switch rest[0] {
 		case '.':
@@ -74,7 +74,7 @@ func parsePath(rule string) ([]step, bool) {
 			if n == 0 {
 				return nil, false
 			}
-			path = append(path, step{name: rest[:n]})
+			path = append(path, pathStep{name: rest[:n]})
 			rest = rest[n:]
 		case '[':
 			digits, after, closed := strings.Cut(rest[1:], "]")
@@ -82,7 +82,7 @@ func parsePath(rule string) ([]step, bool) {
 			if !closed || err != nil || strconv.FormatUint(n, 10) != digits {
 				return nil, false
 			}
-			path = append(path, step{index: int(n), isIndex: true})
+			path = append(path, pathStep{index: int(n), isIndex: true})
 			rest = after
 		default:
 			return nil, false
@@ -91,18 +91,19 @@ func parsePath(rule string) ([]step, bool) {
 	return path, true
 }
 
-// IsSet reports whether there is a rule.
+// IsSet reports whether r is not the zero Rule.
 func (r Rule) IsSet() bool { return r.header != "" || len(r.path) > 0 }
 
-// NeedsBody reports whether Key looks at a message's body.
+// NeedsBody reports whether Key reads the message's body.
 func (r Rule) NeedsBody() bool { return len(r.path) > 0 }
 
-// Key extracts the partition key of a message. It returns false if there is none: the header or path does not exist, the
-// value is null, an object, an array, empty or longer than queue.MaxKeyBytes, or the body up to there is not JSON, or is
-// nested deeper than queue.MaxJSONDepth.
+// Key extracts the partition key of a message. It returns false if there is none: the header or path does not exist,
+// the value is null, an object, an array, empty or longer than queue.MaxKeyBytes, or the body up to there is not JSON,
+// or is nested deeper than queue.MaxJSONDepth.
 //
-// Equal values give equal keys, however they are written: strings are their text, true and false their names, and numbers
-// their shortest decimal form, so that 1, 1.0 and 1e0 are the same key. Of duplicate names in an object the first counts.
+// Equal values give equal keys, however they are written: strings are their text, true and false their names, and
+// numbers their shortest decimal form, so that 1, 1.0 and 1e0 are the same key. Of duplicate names in an object the
+// first counts.
 func (r Rule) Key(body []byte, headers map[string]string) ([]byte, bool) {
 	var key []byte
 	switch {

@@ -127,9 +127,9 @@ func FuzzPartitionKey(f *testing.F) {
 	f.Add("$.a", []byte("{\"\\u0061\":\"\\ud800\"}"))
 	f.Fuzz(func(t *testing.T, rule string, body []byte) {
 		key, ok := keyBy(rule, body, nil)
-		again, _ := keyBy(rule, body, nil)
-		if !bytes.Equal(key, again) || ok != (len(key) > 0) || len(key) > queue.MaxKeyBytes {
-			t.Errorf("key %q, then %q, ok %v", key, again, ok)
+		retry, _ := keyBy(rule, body, nil)
+		if !bytes.Equal(key, retry) || ok != (len(key) > 0) || len(key) > queue.MaxKeyBytes {
+			t.Errorf("key %q, then %q, ok %v", key, retry, ok)
 		}
 	})
 }

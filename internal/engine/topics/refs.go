@@ -8,12 +8,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// pagesAtOnce is how many pages one query of walk reads.
-const pagesAtOnce = 200
+// pagesPerQuery is how many pages one query of walkRefs reads.
+const pagesPerQuery = 200
 
-// walk gives the refs that have messages of r, each with its first offset, until visit returns false. It returns errTorn if the messages were
-// dropped since the head was read.
-func (s *Service) walk(ctx context.Context, h *record.Head, r record.OffsetRange, visit func(queue.Offset, *record.Ref) bool) error {
+// walkRefs calls visit with each ref that has messages in r, and with the ref's first offset, until visit returns
+// false. It returns errTornRead if the messages were dropped after the head was read.
+func (s *Service) walkRefs(ctx context.Context, h *record.Head, r record.OffsetRange, visit func(queue.Offset, *record.Ref) bool) error {
 	each := func(off queue.Offset, refs []record.Ref) {
 		for i := 0; i < len(refs) && r.Lo < r.Hi; i++ {
 			end := off + queue.Offset(refs[i].Count)
@@ -26,21 +26,21 @@ func (s *Service) walk(ctx context.Context, h *record.Head, r record.OffsetRange
 		}
 	}
 	for paged := min(r.Hi, h.TailFirst); r.Lo < paged; {
-		page, err := s.page(ctx, h, r.Lo)
+		page, err := s.readPage(ctx, h, r.Lo)
 		if err != nil {
 			return err
 		}
 		if each(page.First, page.Refs); r.Lo >= paged {
 			break
 		}
-		rest := record.PagesFrom(h.Segment, r.Lo, pagesAtOnce)
+		rest := record.PagesFrom(h.Segment, r.Lo, pagesPerQuery)
 		rest.To = record.PageKey(h.Segment, paged).SK
 		for page, err := range meta.Records[*record.RefPage](ctx, s.meta, rest) {
 			if err != nil {
 				return err
 			}
 			if page.First > r.Lo {
-				break // a compactor has joined pages meanwhile
+				break // the compactor has merged pages concurrently
 			}
 			if each(page.First, page.Refs); r.Lo >= paged {
 				break
@@ -51,40 +51,42 @@ func (s *Service) walk(ctx context.Context, h *record.Head, r record.OffsetRange
 	return nil
 }
 
-// page reads the page that holds an offset; errTorn if that was dropped since the head was read.
-func (s *Service) page(ctx context.Context, h *record.Head, off queue.Offset) (*record.RefPage, error) {
+// readPage reads the page that holds an offset. It returns errTornRead if the page was dropped after the head was read.
+func (s *Service) readPage(ctx context.Context, h *record.Head, off queue.Offset) (*record.RefPage, error) {
 	page, _, err := record.FetchPage(ctx, s.meta, h.Segment, off)
 	if queue.Is(err, queue.KindCorrupt) {
 		if now, _, rerr := meta.Fetch[*record.Head](ctx, s.meta, record.HeadKey(h.Segment)); rerr != nil {
 			return nil, rerr
 		} else if now.Start > off {
-			return nil, errTorn
+			return nil, errTornRead
 		}
 	}
 	return page, err
 }
 
-// bytesBelow is the length of the bodies below an offset; messages of one ref count alike. It reads the refs between the offset and the
-// nearer end of the segment. After most of them, unless that is 0, it takes the rest for messages of the average size.
-func (s *Service) bytesBelow(ctx context.Context, m *Map, h *record.Head, off queue.Offset, most int) (uint64, error) {
+// bytesBelow returns the total size of the bodies below an offset, assuming that the messages of a ref have equal
+// sizes. It reads the refs between the offset and the nearer end of the segment. After maxRefs refs (0 means no limit),
+// it estimates the rest from the average message size.
+func (s *Service) bytesBelow(ctx context.Context, m *Map, h *record.Head, off queue.Offset, limit int) (uint64, error) {
 	if off >= h.Next {
 		return h.Bytes, nil
 	}
 	if off <= h.Start {
 		return h.Dropped, nil
 	}
-	// The bytes at the end of an inherited segment may be such an estimate, and those at the start of any may not be counted.
+	// The byte count at the end of an inherited segment may itself be such an estimate, and the count at the start of
+	// any segment may be missing.
 	r := record.OffsetRange{Lo: h.Start, Hi: off}
 	backwards := h.Start > 0 && h.Dropped == 0 || !m.Inherits(h.Epoch) && h.Next-off < off-h.Start
 	if backwards {
 		r = record.OffsetRange{Lo: off, Hi: h.Next}
 	}
 	sum, next := uint64(0), r.Lo
-	err := s.walk(ctx, h, r, func(first queue.Offset, ref *record.Ref) bool {
+	err := s.walkRefs(ctx, h, r, func(first queue.Offset, ref *record.Ref) bool {
 		end := first + queue.Offset(ref.Count)
 		sum += ref.BytesOfLast(end-next) - ref.BytesOfLast(end-min(end, r.Hi))
-		next, most = min(end, r.Hi), most-1
-		return most != 0
+		next, limit = min(end, r.Hi), limit-1
+		return limit != 0
 	})
 	sum = min(sum+h.RetainedBytes()/uint64(h.Next-h.Start)*uint64(r.Hi-next), h.RetainedBytes())
 	if backwards {
@@ -93,16 +95,15 @@ func (s *Service) bytesBelow(ctx context.Context, m *Map, h *record.Head, off qu
 	return h.Dropped + sum, err
 }
 
-// firstVisible finds the offset of the first message that became visible at t or later; the next
-// offset if there is none.
+// firstVisible returns the offset of the first message that became visible at or after t, or h.Next if there is none.
 //
-// Visible times do not always increase with offsets, because messages may be promoted late. But a page's Rolled, the time
-// of the last append before its roll, increases from page to page, and no message of a page became visible after it. So
-// the page is found by binary search, and all refs from there on are checked.
+// Visible times do not always increase with offsets, because messages may be promoted late. But a page's Rolled, the
+// time of the last append before its roll, increases from page to page, and no message of a page became visible after
+// it. So a binary search finds the first candidate page, and all refs from there on are scanned.
 func (s *Service) firstVisible(ctx context.Context, h *record.Head, t queue.Millis) (queue.Offset, error) {
 	lo, hi := h.Start, h.TailFirst
 	for lo < hi {
-		page, err := s.page(ctx, h, lo+(hi-lo)/2)
+		page, err := s.readPage(ctx, h, lo+(hi-lo)/2)
 		if err != nil {
 			return 0, err
 		}
@@ -113,7 +114,7 @@ func (s *Service) firstVisible(ctx context.Context, h *record.Head, t queue.Mill
 		}
 	}
 	for from := hi; from < h.TailFirst; {
-		page, err := s.page(ctx, h, from)
+		page, err := s.readPage(ctx, h, from)
 		if err != nil {
 			return 0, err
 		}

@@ -12,8 +12,9 @@ import (
 
 type scopeKey struct{}
 
-// WithScope returns the context for a request of a token with prefixes. The edge has checked the names in the request. The use
-// cases check the topics that those names lead to, and store the scope with whatever stays in effect after the request.
+// WithScope returns the context for a request whose token is limited to name prefixes. The transport has already
+// checked the names in the request. The engine checks the topics that those names lead to, and stores the scope with
+// anything that stays in effect after the request.
 func WithScope(ctx context.Context, scope record.Scope) context.Context {
 	return context.WithValue(ctx, scopeKey{}, scope)
 }
@@ -24,8 +25,8 @@ func ScopeOf(ctx context.Context) record.Scope {
 	return scope
 }
 
-// CheckScope returns a Denied error if the caller reaches one of the topics only through a link. A caller must pass it before it
-// creates anything that would keep working after the link is deleted; what names that thing, as in "a fork".
+// CheckScope returns a Denied error if the caller reaches one of the topics only through a link. A caller must pass it
+// before it creates anything that would keep working after the link is deleted; what names that thing, as in "a fork".
 func CheckScope(ctx context.Context, what string, topics ...*Map) error {
 	for _, m := range topics {
 		if scope := ScopeOf(ctx); !scope.Covers(m.Name) {
@@ -39,7 +40,8 @@ func CheckScope(ctx context.Context, what string, topics ...*Map) error {
 	return nil
 }
 
-// CheckScopeOf is CheckScope for a name. A name that leads to no topic passes, so that the use case reports that in its own terms.
+// CheckScopeOf is CheckScope for a name. A name that leads to no topic passes, so that the operation itself can report
+// that.
 func (s *Service) CheckScopeOf(ctx context.Context, what, name string) error {
 	m, err := s.Reload(ctx, name)
 	switch {
@@ -51,7 +53,8 @@ func (s *Service) CheckScopeOf(ctx context.Context, what, name string) error {
 	return CheckScope(ctx, what, m)
 }
 
-// SuspensionMessage explains why something that a token has set no longer works; what is its kind, as in "trigger". It names no topic.
+// SuspensionMessage explains why something that a scoped token has set no longer works. what is its kind, such as
+// "trigger". The message names no topic.
 func SuspensionMessage(what string) string {
 	return fmt.Sprintf("the %s is suspended: it was set by a token with prefixes, and a topic now has a name outside them; set it again with a token that covers that name", what)
 }
@@ -59,7 +62,8 @@ func SuspensionMessage(what string) string {
 // errSuspended is the cause of the NotFound errors of suspended links and dead-letter settings.
 var errSuspended = errors.New("outside the stored scope")
 
-// IsSuspended reports whether a link or dead-letter setting leads nowhere because it is suspended, and not because its topic was deleted.
+// IsSuspended reports whether a link or dead-letter setting leads nowhere because it is suspended, and not because its
+// topic was deleted.
 func IsSuspended(err error) bool { return errors.Is(err, errSuspended) }
 
 func suspended(what, subject string) error {
@@ -79,7 +83,8 @@ func dangling(link, target string) error {
 	}
 }
 
-// hideTarget adapts the error of a load to the caller's scope. The load cannot do that itself, as callers share it.
+// hideTarget hides a link's target in a load error if it is outside the caller's scope. The load cannot do that itself,
+// because callers with different scopes share it.
 func hideTarget(ctx context.Context, link string, err error) error {
 	if target, ok := errors.AsType[deletedTarget](err); ok {
 		return dangling(link, ScopeOf(ctx).Redact(string(target)))

@@ -2,27 +2,35 @@ package topics
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"maps"
 	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// MarkSealed ends a topic: after it has returned nil, no produce call succeeds. The heads close at once, or after the last delayed
-// message. It is idempotent, and finishes a seal that was interrupted. On a topic that ever delayed it takes a little more than
-// MapLease.
+// MarkSealed is the first part of sealing a topic. Use delay.Service.Seal, which also dead-letters delayed messages and
+// wakes waiting consumers.
 //
-// deadLetter notes that the delayed messages go to dead-letter topics; while some wait, the latest call decides. Callers use
-// delay.Service.Seal, which also moves them and wakes those who wait for messages.
+// Once it has returned nil, no produce request succeeds. The heads are sealed at once, or after the last delayed
+// message. It is idempotent and resumes an interrupted seal. On a topic that has ever delayed, it takes slightly longer
+// than MapLease.
 //
-// Errors: NotFound with CodeTopicNotFound; Invalid for a link, and as DeadLetterTargets; the store's.
+// deadLetter records that the delayed messages are to go to dead-letter topics. While any remain, the latest call
+// decides.
+//
+// Errors: NotFound with CodeTopicNotFound; Invalid for a link, and as for DeadLetterTargets; store errors.
 func (s *Service) MarkSealed(ctx context.Context, name string, deadLetter bool) (Status, error) {
 	const op = "seal topic"
 	var m *Map
 	err := s.commit(ctx, op, name, func() (_ []meta.Op, err error) {
-		if m, err = s.own(ctx, op, name); err != nil {
+		if m, err = s.reloadDirect(ctx, op, name); err != nil {
 			return nil, err
 		}
 		return s.planSeal(ctx, m, deadLetter)
@@ -30,7 +38,7 @@ func (s *Service) MarkSealed(ctx context.Context, name string, deadLetter bool) 
 	if err != nil {
 		return Status{}, err
 	}
-	if err := s.settleAfter(ctx, m); err != nil {
+	if err := s.finishSteps(ctx, m); err != nil {
 		return Status{}, err
 	}
 	return s.statusAfter(ctx, name, m.ID())
@@ -52,10 +60,10 @@ func (s *Service) planSeal(ctx context.Context, m *Map, deadLetter bool) ([]meta
 	if topic.State, topic.Pending = record.TopicSealed, record.StepSealHeads; topic.EverDelayed() {
 		topic.Pending = record.StepBlockDelayed
 	}
-	// If the name is another topic's by now, the record of this one has changed, too.
+	// If the name now belongs to another topic, this topic's record has changed too, so the transaction fails.
 	old, version, err := meta.Fetch[*record.Name](ctx, s.meta, record.NameKey(m.Name))
 	if queue.Is(err, queue.KindNotFound) {
-		return nil, errTorn
+		return nil, errTornRead
 	}
 	if err != nil {
 		return nil, err
@@ -71,13 +79,14 @@ type DeadLetterTarget struct {
 	Topic        *Map
 }
 
-// MaxDeadLetterTargets bounds the subscriptions that delayed messages are dead-lettered for: one transaction moves a message
-// for all of them.
+// MaxDeadLetterTargets bounds the subscriptions for which a seal can dead-letter delayed messages, because one
+// transaction moves a message for all of them.
 const MaxDeadLetterTargets = queue.MaxCommitRefs
 
-// DeadLetterTargets opens the dead-letter topics of all subscriptions, in the order of these.
+// DeadLetterTargets opens the dead-letter topics of all subscriptions, ordered by subscription name.
 //
-// Errors: Invalid (field "delayed") if one has none that takes messages, or there are no or too many subscriptions; the store's.
+// Errors: Invalid (field "delayed") if a subscription has no dead-letter topic that accepts messages, or if there are
+// no or too many subscriptions; store errors.
 func (s *Service) DeadLetterTargets(ctx context.Context, m *Map) (out []DeadLetterTarget, _ error) {
 	if n := len(m.Subscriptions); m.Topic.EverDelayed() && (n == 0 || n > MaxDeadLetterTargets) {
 		return nil, queue.Invalid("delayed", MaxDeadLetterTargets, "dead_letter needs 1 to %d subscriptions, and the topic has %d", MaxDeadLetterTargets, n)
@@ -97,4 +106,188 @@ func (s *Service) DeadLetterTargets(ctx context.Context, m *Map) (out []DeadLett
 		out = append(out, DeadLetterTarget{name, dead})
 	}
 	return out, nil
+}
+
+// Fence sets the topic's fencing token, which makes its holder the only writer. Once it has returned nil, no produce
+// request with another token or without one succeeds. An empty token lifts the fence. ifToken, if not nil, is the token
+// that the topic must currently have ("" for none). If the topic already has token, the call only finishes the steps
+// that an earlier call left pending. epoch counts the changes of the token.
+//
+// Existing delayed messages are still promoted. Fencing an unfenced topic that has ever delayed takes slightly longer
+// than MapLease.
+//
+// Errors: Fenced if ifToken does not match; Sealed; NotFound with CodeTopicNotFound; Invalid (field "token"); store
+// errors.
+func (s *Service) Fence(ctx context.Context, name, token string, ifToken *string) (epoch uint64, err error) {
+	const op = "fence topic"
+	if token != "" {
+		if err := queue.ValidateToken("token", token, queue.MaxFenceTokenBytes); err != nil {
+			return 0, err
+		}
+	}
+	var m *Map
+	err = s.commit(ctx, op, name, func() (_ []meta.Op, err error) {
+		if m, err = s.Reload(ctx, name); err != nil {
+			return nil, err
+		}
+		epoch = m.Topic.FenceEpoch
+		if err := m.CheckWriter(op, token); !queue.Is(err, queue.KindFenced) {
+			return nil, err
+		}
+		if ifToken != nil {
+			if mismatch, ok := errors.AsType[*queue.Error](m.CheckWriter(op, *ifToken)); ok {
+				mismatch.Field, mismatch.Message = "if", fmt.Sprintf("is not the topic's current token (epoch %d)", epoch)
+				return nil, mismatch
+			}
+		}
+		epoch++
+		topic := m.Topic.Revised(s.clock.Millis())
+		topic.FencingTokenHash, topic.FenceEpoch, topic.Pending = topic.HashFencingToken(token), epoch, record.StepRaiseFence
+		if m.Topic.Pending == record.StepBlockDelayed || topic.EverDelayed() && !m.Topic.Fenced() {
+			topic.Pending = record.StepBlockDelayed
+		}
+		return []meta.Op{s.putAt(topic, m.Version)}, nil
+	})
+	if err == nil {
+		err = s.finishSteps(ctx, m)
+	}
+	if err != nil {
+		return 0, err
+	}
+	return epoch, nil
+}
+
+// CheckWriter returns nil if the topic accepts messages from a writer with the given fencing token ("" for none).
+//
+// Errors: Sealed; Fenced, with the current fence epoch.
+func (m *Map) CheckWriter(op, token string) error {
+	t, reason := m.Topic, "the token is not that of the topic's exclusive writer"
+	switch {
+	case t.State != record.TopicOpen:
+		return &queue.Error{Op: op, Subject: m.Name, Kind: queue.KindSealed, Code: queue.CodeTopicSealed, Message: "the topic is sealed"}
+	case t.FencingTokenHash == t.HashFencingToken(token):
+		return nil
+	case token == "":
+		reason = "the topic has an exclusive writer, but the request has no token"
+	case !t.Fenced():
+		reason = "the request has a token, but the topic has no fence"
+	}
+	return &queue.Error{
+		Op: op, Subject: m.Name, Kind: queue.KindFenced, Code: queue.CodeFenced, Current: &queue.Current{Epoch: t.FenceEpoch},
+		Message: fmt.Sprintf("%s (epoch %d)", reason, t.FenceEpoch),
+	}
+}
+
+// A seal or a fence is first recorded in the topic record, with a pending step. The steps then bring the heads and the
+// delayed index in line with it. Any process can resume them.
+
+const (
+	// MapLease is how long after a Map was read a producer may trust it to write delayed entries. On a topic that has
+	// ever delayed, a seal or fence waits that long before it completes. This is needed because no head can reject an
+	// entry of the delayed index. A producer that has written one using an older Map reads the topic again. MapLease
+	// exceeds the cache TTL, so that this is rare.
+	MapLease = defaultCacheTTL + time.Second
+	// leaseWait adds a margin to MapLease for clocks that run slower.
+	leaseWait = MapLease + MapLease/10
+)
+
+// Leased reports whether the Map is younger than MapLease by both the wall clock and the monotonic clock. The wall
+// clock may be set, and the monotonic clock may stop while a machine is suspended.
+func (m *Map) Leased(now time.Time) bool {
+	age, wall := now.Sub(m.readAt), now.Round(0).Sub(m.readAt)
+	return min(age, wall) >= 0 && max(age, wall) < MapLease
+}
+
+// finishSteps runs the pending steps after the caller has recorded a seal or fence on m's topic. Segments created after
+// that write have the new fence epoch from the start.
+func (s *Service) finishSteps(ctx context.Context, m *Map) error {
+	s.cache.invalidate(m.Name)
+	m, err := s.loadID(ctx, m.Name, m.ID())
+	if err == nil {
+		_, err = s.RunPendingSteps(ctx, m)
+	}
+	return queue.Unsure(err, true)
+}
+
+// RunPendingSteps runs the pending steps of the seal or fence that m knows of. It stops when they are complete, when a
+// later seal or fence has superseded them, or when delayed messages remain. It returns the topic record at that point.
+// If nothing is pending, it makes no store call.
+//
+// Errors: NotFound with CodeTopicNotFound; store errors, after which the next call continues.
+func (s *Service) RunPendingSteps(ctx context.Context, m *Map) (*record.Topic, error) {
+	t := m.Topic
+	for range maxAttempts {
+		if t.Pending == "" || t.HeadFenceEpoch() != m.Topic.HeadFenceEpoch() {
+			return t, nil
+		}
+		next, err := s.runStep(ctx, m, t)
+		if err == nil && next == t.Pending {
+			return t, nil
+		}
+		if err == nil {
+			t, err = s.recordStepDone(ctx, t, next)
+			s.cache.invalidate(m.Name)
+		}
+		if queue.Is(err, queue.KindNotFound) || err == nil && t.State == record.TopicDeleting {
+			return nil, notFound("settle topic", m.Name, err)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return nil, contentionError("settle topic", m.Name, true)
+}
+
+// runStep runs t's pending step, and returns the step that is pending afterwards.
+func (s *Service) runStep(ctx context.Context, m *Map, t *record.Topic) (record.Step, error) {
+	switch t.Pending {
+	case record.StepSealHeads:
+		return "", eachOpen(ctx, m, s.sealHead)
+	case record.StepDrain:
+		if remaining, err := s.hasDelayed(ctx, t); remaining || err != nil {
+			return record.StepDrain, err
+		}
+		return record.StepSealHeads, nil
+	case record.StepRaiseFence, record.StepBlockDelayed:
+	}
+	leaseTimer := time.NewTimer(leaseWait)
+	defer leaseTimer.Stop()
+	err := eachOpen(ctx, m, func(ctx context.Context, seg *record.Segment) error {
+		return s.sure(ctx, record.RaiseFenceEpoch{Segment: seg.ID, FenceEpoch: t.HeadFenceEpoch()})
+	})
+	if err != nil || t.Pending == record.StepRaiseFence {
+		return "", err
+	}
+	select {
+	case <-leaseTimer.C:
+	case <-ctx.Done():
+		return "", canceledError(ctx, m.Name)
+	}
+	if t.State == record.TopicSealed {
+		return record.StepDrain, nil
+	}
+	return "", nil
+}
+
+func eachOpen(ctx context.Context, m *Map, do func(context.Context, *record.Segment) error) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(maxConcurrency)
+	for _, seg := range m.Open {
+		g.Go(func() error { return do(ctx, seg) })
+	}
+	return g.Wait()
+}
+
+// recordStepDone replaces t's pending step by next, unless the topic has moved on. The drain step also requires an
+// unmodified record: the finding that no delayed message remains is valid only for the record as it was before the
+// index was read (see KeepDraining).
+func (s *Service) recordStepDone(ctx context.Context, t *record.Topic, next record.Step) (*record.Topic, error) {
+	return swap(ctx, s, t.Key(), func(old *record.Topic) (*record.Topic, error) {
+		if old.State != t.State || old.HeadFenceEpoch() != t.HeadFenceEpoch() || old.Pending != t.Pending || t.Pending == record.StepDrain && old.Modified != t.Modified {
+			return old, nil
+		}
+		topic := old.Revised(s.clock.Millis())
+		topic.Pending = next
+		return topic, nil
+	})
 }

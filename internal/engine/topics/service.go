@@ -16,10 +16,11 @@ const (
 	defaultCacheTTL = 2 * time.Second
 	// defaultCacheTopics bounds the topics in the cache.
 	defaultCacheTopics = 1024
-	// maxTries bounds the attempts of a compare-and-swap. Each failed one means that another writer made progress.
-	maxTries = 16
-	// headReaders bounds the concurrent reads of one call.
-	headReaders = 16
+	// maxAttempts bounds the loops that start over after a concurrent change. Each failed attempt means that another
+	// writer made progress.
+	maxAttempts = 16
+	// maxConcurrency bounds the concurrent store calls of one operation.
+	maxConcurrency = 16
 )
 
 // Deps are the dependencies of a Service. Meta, IDs and Clock are required.
@@ -31,48 +32,50 @@ type Deps struct {
 	CacheTTL time.Duration
 	// CacheTopics is the capacity of the cache; 0 means 1,024.
 	CacheTopics int
-	// Targets are the defaults of topics that set none; the zero value means CloudTargets.
+	// Targets are the scaling targets of topics that set none; the zero value means CloudTargets.
 	Targets Targets
-	// Retention is that of new topics that have none of their own; the zero value keeps everything.
+	// Retention is the default for new topics; the zero value keeps everything.
 	Retention Retention
-	// KeepSealed is how many sealed segments that all subscriptions have passed stay in a topic's map before some are
-	// archived; 0 means 100.
+	// KeepSealed is how many sealed segments that all subscriptions have passed may stay in a topic's Map before
+	// archiving starts; 0 means 100.
 	KeepSealed int
-	// Shared says that other processes serve the same topics, from caches of their own.
+	// Shared is true if other processes serve the same topics, each with its own cache.
 	Shared bool
-	// Payloads says whether the store deletes payload records by itself.
+	// Payloads describes whether the store expires payload records by itself.
 	Payloads record.PayloadExpiry
-	// Wake makes the leader run now; commits wait for it. Nil if the leader runs only on its schedule.
+	// Wake triggers a run of the scaling leader. It must be quick, as commits wait for it. It is nil if the leader runs
+	// only on its schedule.
 	Wake func()
-	// Signal, unless nil, wakes the long polls of a topic in this process.
+	// Signal, if set, wakes this process's long polls on a topic.
 	Signal func(queue.TopicID)
-	// Loaded, unless nil, hears of each map that is read, and of when that began.
+	// Loaded, if set, is called with each Map that is read and the time at which the read began.
 	Loaded func(m *Map, at time.Time)
-	// Changed, unless nil, hears that a subscription may have messages though none was committed, as after a resume or a seek.
+	// Changed, if set, is called when a subscription may have messages to deliver without a new commit, for example
+	// after a resume or a seek.
 	Changed func(m *Map, sub *record.Subscription)
 }
 
-// Service manages topics and subscriptions. Safe for concurrent use. It has no state but a cache.
+// Service manages topics and subscriptions. It is safe for concurrent use, and its only state is caches.
 type Service struct {
 	meta  meta.Store
 	ids   *queue.IDs
 	clock queue.Clock
 	cache *cache
-	// commits has the names that commit works on.
+	// commits serializes this process's calls of commit by topic name.
 	commits *keylock.Mutex[string]
 
-	targets    Targets
-	retention  Retention
-	keepSealed int
-	shared     bool
-	payloads   record.PayloadExpiry
-	wake       func()
-	signal     func(queue.TopicID)
-	loaded     func(*Map, time.Time)
-	changed    func(*Map, *record.Subscription)
-	alerts     alerts
-	full       alerts // of topics that hold too many bytes
-	owners     owners
+	targets          Targets
+	retention        Retention
+	keepSealed       int
+	shared           bool
+	payloads         record.PayloadExpiry
+	wake             func()
+	signal           func(queue.TopicID)
+	loaded           func(*Map, time.Time)
+	changed          func(*Map, *record.Subscription)
+	rebalanceLimiter requestLimiter
+	retentionLimiter requestLimiter
+	owners           segmentOwners
 }
 
 // New creates a Service.
@@ -86,16 +89,16 @@ func New(d Deps) *Service {
 	return &Service{
 		targets: cmp.Or(d.Targets, CloudTargets()), retention: d.Retention, keepSealed: cmp.Or(d.KeepSealed, defaultKeepSealed), wake: d.Wake,
 		meta: d.Meta, ids: d.IDs, clock: d.Clock, shared: d.Shared, signal: d.Signal, loaded: d.Loaded, changed: d.Changed,
-		commits: keylock.New[string](), owners: newOwners(), payloads: d.Payloads,
+		commits: keylock.New[string](), owners: newSegmentOwners(), payloads: d.Payloads,
 		cache: newCache(d.Clock, cmp.Or(d.CacheTTL, defaultCacheTTL), cmp.Or(d.CacheTopics, defaultCacheTopics)),
 	}
 }
 
-// Open finds a topic by name. A cached Map costs no store call; a miss costs two reads, which concurrent callers share.
-// Missing topics are not cached.
+// Open returns the Map of the topic that a name leads to. A cached Map costs no store call; a miss costs two reads,
+// which concurrent callers share. Missing topics are not cached.
 //
-// Errors: NotFound with CodeTopicNotFound, also while the topic is being deleted; Invalid (field
-// "topic") for what cannot be a name; the store's.
+// Errors: NotFound with CodeTopicNotFound, also while the topic is being deleted; Invalid (field "topic") for an
+// invalid name; store errors.
 func (s *Service) Open(ctx context.Context, name string) (*Map, error) {
 	if m := s.cache.get(name); m != nil {
 		return m, nil
@@ -103,16 +106,16 @@ func (s *Service) Open(ctx context.Context, name string) (*Map, error) {
 	if err := queue.ValidateTopicName("topic", name); err != nil {
 		return nil, err
 	}
-	m, err := s.cache.join(ctx, name, s.load)
+	m, err := s.cache.loadShared(ctx, name, s.load)
 	return m, hideTarget(ctx, name, err)
 }
 
-// Reload is Open without the cache: the Map is read after the call began. Concurrent callers share a read.
+// Reload is like Open, but bypasses the cache: the Map is read after the call began. Concurrent callers share a read.
 func (s *Service) Reload(ctx context.Context, name string) (*Map, error) {
 	if err := queue.ValidateTopicName("topic", name); err != nil {
 		return nil, err
 	}
-	m, err := s.cache.joinFresh(ctx, name, s.load)
+	m, err := s.cache.reloadShared(ctx, name, s.load)
 	return m, hideTarget(ctx, name, err)
 }
 
@@ -123,8 +126,8 @@ func notFound(op, name string, cause error) error {
 	}
 }
 
-// tooBusy is the error after maxTries; unknown means that one of them may have taken effect.
-func tooBusy(op, subject string, unknown bool) error {
+// contentionError is the error after maxAttempts; unknown means that one of them may have taken effect.
+func contentionError(op, subject string, unknown bool) error {
 	if unknown {
 		return &queue.Error{Op: op, Subject: subject, Kind: queue.KindOutcomeUnknown, Message: "the store did not confirm the write, which may have taken effect"}
 	}
@@ -132,4 +135,8 @@ func tooBusy(op, subject string, unknown bool) error {
 		Op: op, Subject: subject, Kind: queue.KindConflict,
 		Message: "it is being changed by other calls; try again",
 	}
+}
+
+func canceledError(ctx context.Context, name string) error {
+	return &queue.Error{Op: "load topic", Subject: name, Kind: queue.KindCanceled, Err: context.Cause(ctx)}
 }

@@ -2,10 +2,18 @@ package topics
 
 import (
 	"context"
+	"errors"
+	"maps"
+	"slices"
 	"strings"
+	"sync"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -21,17 +29,18 @@ type Status struct {
 	Messages uint64
 	// Bytes is the total size of their bodies.
 	Bytes uint64
-	// Retained is what the topic's retention has dropped; nil if that is nothing.
+	// Retained counts what the topic's retention has dropped. It is nil if nothing can have been dropped.
 	Retained *record.Retained
 	// Lost are the messages that a raised retention age cannot save, until retention has dropped them.
 	Lost Loss
-	// MovingPayloads means that the compactor has not yet moved all payloads that would expire by a former, shorter age.
+	// MovingPayloads means that the compactor has not yet moved all payloads that would expire by a former, shorter
+	// age.
 	MovingPayloads bool
 
-	heads []*record.Head // of Segments
+	heads []*record.Head // the visible heads of Segments
 }
 
-// Status reads a topic and the heads of the segments in its map, bypassing the cache. Errors as Open.
+// Status reads a topic and the heads of the segments in its Map, bypassing the cache. Errors are as for Open.
 func (s *Service) Status(ctx context.Context, name string) (Status, error) {
 	m, err := s.Reload(ctx, name)
 	if err != nil {
@@ -40,7 +49,8 @@ func (s *Service) Status(ctx context.Context, name string) (Status, error) {
 	return s.status(ctx, m)
 }
 
-// statusAfter is the status of a topic that the call has changed.
+// statusAfter returns the status of a topic that the caller has just changed. Its errors are marked as outcome unknown,
+// so that they do not suggest that nothing was changed.
 func (s *Service) statusAfter(ctx context.Context, name string, id queue.TopicID) (st Status, _ error) {
 	m, err := s.Refresh(ctx, &Map{Name: name, Topic: &record.Topic{ID: id}})
 	if err == nil {
@@ -51,8 +61,8 @@ func (s *Service) statusAfter(ctx context.Context, name string, id queue.TopicID
 
 func (s *Service) status(ctx context.Context, m *Map) (_ Status, err error) {
 	var sum record.Archive
-	if m.archived > 0 {
-		if m, sum, _, err = s.withSums(ctx, m); err != nil {
+	if m.archivedEpoch > 0 {
+		if m, sum, _, err = s.reloadWithTotals(ctx, m); err != nil {
 			return Status{}, err
 		}
 	}
@@ -60,15 +70,15 @@ func (s *Service) status(ctx context.Context, m *Map) (_ Status, err error) {
 	if err != nil {
 		return Status{}, err
 	}
-	st := Status{Map: m, Policy: s.Policy(m), Archived: sum.Segments + m.inherited(), Messages: sum.Messages, Bytes: sum.Bytes, heads: heads}
-	drops := m.Topic.Config.Retention != (Retention{}) || !m.Topic.Start.IsZero() // a topic without costs no read for it
+	st := Status{Map: m, Policy: s.Policy(m), Archived: sum.Segments + m.inheritedSegments(), Messages: sum.Messages, Bytes: sum.Bytes, heads: heads}
+	mayHaveDropped := m.Topic.Config.Retention != (Retention{}) || !m.Topic.Start.IsZero() // otherwise the read of Retained is skipped
 	raised := m.Topic.AgeRaised != 0
 	for _, h := range heads {
 		st.Messages += uint64(h.Next - h.Start)
 		st.Bytes += h.RetainedBytes()
-		drops = drops || h.Start > 0
+		mayHaveDropped = mayHaveDropped || h.Start > 0
 	}
-	if st.Messages, err = s.left(ctx, m, heads, st.Messages, sum.Messages); err == nil && (drops || raised) {
+	if st.Messages, err = s.countAfterCompaction(ctx, m, heads, st.Messages, sum.Messages); err == nil && (mayHaveDropped || raised) {
 		st.Retained, err = s.Retained(ctx, m)
 	}
 	if err == nil && raised {
@@ -77,14 +87,14 @@ func (s *Service) status(ctx context.Context, m *Map) (_ Status, err error) {
 	return st, err
 }
 
-// withSums reads a topic again together with the sums of its archive, so that no segment is in both or in neither.
-// The condition holds while they stay so.
-func (s *Service) withSums(ctx context.Context, m *Map) (*Map, record.Archive, meta.Condition, error) {
-	sum, found, err := s.archiveOf(ctx, m)
+// reloadWithTotals returns the Map together with the totals of its archive, such that each segment is in exactly one of
+// the two. It reloads the Map if there is an archive. The returned condition holds while the totals are unchanged.
+func (s *Service) reloadWithTotals(ctx context.Context, m *Map) (*Map, record.Archive, meta.Condition, error) {
+	sum, found, err := s.readArchiveTotals(ctx, m)
 	if err == nil && found == meta.Absent() {
 		return m, sum, found, nil
 	}
-	for range maxTries {
+	for range maxAttempts {
 		if err != nil {
 			return nil, sum, found, err
 		}
@@ -92,15 +102,16 @@ func (s *Service) withSums(ctx context.Context, m *Map) (*Map, record.Archive, m
 		if m, err = s.Refresh(ctx, m); err != nil {
 			return nil, sum, found, err
 		}
-		if sum, found, err = s.archiveOf(ctx, m); err == nil && sum == before {
+		if sum, found, err = s.readArchiveTotals(ctx, m); err == nil && sum == before {
 			return m, sum, found, nil
 		}
 	}
-	return nil, sum, found, tooBusy("read topic", m.Name, false)
+	return nil, sum, found, contentionError("read topic", m.Name, false)
 }
 
-// List returns topics and links whose name starts with prefix, ordered by name, at most limit (1 to queue.MaxPageSize), and the cursor of
-// the next page; "" means that there is none. A topic that is being deleted is listed until its name is free.
+// List returns up to limit (1 to queue.MaxPageSize) topics and links whose names start with prefix, ordered by name. It
+// also returns the cursor of the next page, or "" after the last page. A topic that is being deleted is listed until
+// its name is free.
 func (s *Service) List(ctx context.Context, prefix, cursor string, limit int) ([]*record.Name, string, error) {
 	if len(prefix) > queue.MaxNameBytes {
 		return nil, "", queue.Invalid("prefix", queue.MaxNameBytes, "is longer than %d bytes", queue.MaxNameBytes)
@@ -119,7 +130,7 @@ func (s *Service) List(ctx context.Context, prefix, cursor string, limit int) ([
 		q.From = max(q.From, meta.After(cursor))
 	}
 	if prefix != "" {
-		q.To = prefix + "~" // above every character of a name
+		q.To = prefix + "~" // sorts after every character of a name
 	}
 	var out []*record.Name
 	for {
@@ -142,4 +153,205 @@ func (s *Service) List(ctx context.Context, prefix, cursor string, limit int) ([
 		}
 		q.Limit = limit - len(out)
 	}
+}
+
+// countAfterCompaction returns the number of messages of a topic with key compaction: those that the compactor's last
+// pass kept, plus those appended since. total includes the messages that compaction has dropped. It costs one read.
+func (s *Service) countAfterCompaction(ctx context.Context, m *Map, heads []*record.Head, total, archived uint64) (uint64, error) {
+	if m.Topic.Config.Compaction != record.LatestPerKey {
+		return total, nil
+	}
+	point, _, err := meta.Fetch[*record.CleanerCheckpoint](ctx, s.meta, record.CleanerKey(m.ID()))
+	if queue.Is(err, queue.KindNotFound) {
+		return total, nil
+	}
+	if err != nil {
+		return 0, err
+	}
+	n := point.Kept
+	if m.Origin() != nil {
+		n += archived // inherited segments are never compacted
+	}
+	for i, h := range heads {
+		n += uint64(h.Next - min(h.Next, max(h.Start, point.Mark(m.Segments[i]).Clean)))
+	}
+	return min(n, total), nil
+}
+
+// Unbounded reports whether nothing limits how much the topic keeps. Retention of consumed messages is no limit while
+// the topic has no or too many subscriptions. A default TTL counts as a limit.
+func (m *Map) Unbounded() bool {
+	c, n := m.Topic.Config, len(m.Subscriptions)
+	dropsConsumed := c.Retention.Consumed > 0 && n > 0 && n <= queue.MaxRetentionSubscriptions
+	return c.Compaction == "" && c.DefaultTTL == 0 && c.Retention.Age == 0 && c.Retention.Bytes == 0 && !dropsConsumed
+}
+
+// Growth summarizes how much data the unbounded topics hold.
+type Growth struct {
+	Topics int
+	Bytes  uint64
+	// Largest is the name of the topic with the most bytes.
+	Largest string
+	largest uint64
+}
+
+// maxGrowthTopics bounds the topics that Growth examines.
+const maxGrowthTopics = 1_000
+
+// Growth sums up the non-empty unbounded topics among the first thousand. Each costs about three reads.
+func (s *Service) Growth(ctx context.Context) (Growth, error) {
+	names, _, err := s.List(ctx, "", "", maxGrowthTopics)
+	if err != nil {
+		return Growth{}, err
+	}
+	var mu sync.Mutex // guards sum
+	var sum Growth
+	g, gctx := errgroup.WithContext(ctx)
+	g.SetLimit(maxConcurrency)
+	for _, name := range names {
+		if name.IsLink() {
+			continue
+		}
+		g.Go(func() error {
+			m, err := s.Open(gctx, name.Name)
+			var st Status
+			if err == nil && m.Unbounded() {
+				st, err = s.status(gctx, m)
+			}
+			if queue.Is(err, queue.KindNotFound) {
+				return nil // deleted since it was listed
+			}
+			if err != nil || st.Bytes == 0 {
+				return err
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			sum.Topics++
+			sum.Bytes += st.Bytes
+			if st.Bytes > sum.largest || st.Bytes == sum.largest && name.Name < sum.Largest {
+				sum.Largest, sum.largest = name.Name, st.Bytes
+			}
+			return nil
+		})
+	}
+	err = g.Wait()
+	return sum, err
+}
+
+// A status examines about maxLostRefs of the refs that the compactor has not reached yet, and at least minLostRefs per
+// segment. It begins with the oldest, whose payloads expire first.
+const (
+	maxLostRefs = 100_000
+	minLostRefs = 2_000
+)
+
+// Loss describes the messages that a raised retention age cannot save, because their payload records expire by the
+// former age.
+type Loss struct {
+	// Segments has the segments with lost messages. It is empty if nothing is lost.
+	Segments map[queue.SegmentID]record.LostMessages
+	// More means that some refs were not examined; the compactor completes the count.
+	More bool
+}
+
+// Total returns the number of lost messages and the size of their bodies.
+func (l Loss) Total() (messages, bytes uint64) {
+	for _, lost := range l.Segments {
+		messages, bytes = messages+lost.Messages, bytes+lost.Bytes
+	}
+	return messages, bytes
+}
+
+// raisesAge reports whether stored payload records may expire too early after a patch. Setting the same age again also
+// counts: it repairs topics whose age an earlier release raised without moving any payloads.
+func (s *Service) raisesAge(old *record.Topic, patch *wire.TopicPatch) bool {
+	if patch.Retention == nil || patch.Retention.Age == nil {
+		return false
+	}
+	if swept := s.payloads.SweptUntil; s.payloads.Disabled && (swept == 0 || old.Depth == 0 && old.Created > swept) {
+		return false // no payload of this topic has expired, and none will
+	}
+	age, was := amount.FromSeconds(*patch.Retention.Age), old.Config.Retention.Age
+	return age == 0 || was != 0 && age >= was
+}
+
+// subtractLost completes the status of a topic whose retention age was raised. It adds the losses that the compactor
+// has not recorded yet to the recorded ones, so that the counts are right even while no compactor runs.
+func (s *Service) subtractLost(ctx context.Context, st *Status) error {
+	move := &st.Retained.Move
+	st.MovingPayloads = !s.payloads.Disabled && !move.Finished(st.Topic)
+	heads, err := s.headsWithLoss(ctx, st, move)
+	if err != nil {
+		return err
+	}
+	lost, more := make([]record.LostMessages, len(heads)), make([]bool, len(heads))
+	budget := max(maxLostRefs/max(len(heads), 1), minLostRefs)
+	g, gctx := errgroup.WithContext(ctx)
+	g.SetLimit(maxConcurrency)
+	for i, head := range heads {
+		g.Go(func() (err error) {
+			lost[i], more[i], err = s.countLost(gctx, st.Topic, head, move.Resume(st.Topic, head), budget)
+			return err
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	st.Lost = Loss{Segments: make(map[queue.SegmentID]record.LostMessages), More: slices.Contains(more, true)}
+	for i, head := range heads {
+		if lost[i].Messages > 0 {
+			st.Lost.Segments[head.Segment] = lost[i]
+		}
+	}
+	messages, bytes := st.Lost.Total()
+	st.Messages, st.Bytes = st.Messages-min(st.Messages, messages), st.Bytes-min(st.Bytes, bytes)
+	return nil
+}
+
+// headsWithLoss returns the visible heads of the segments that may have lost messages.
+func (s *Service) headsWithLoss(ctx context.Context, st *Status, move *record.PayloadMove) ([]*record.Head, error) {
+	unread := make(map[queue.SegmentID]bool)
+	if move.Finished(st.Topic) {
+		for id := range move.Segments {
+			unread[id] = true
+		}
+	} else if !st.HasAllSegments() {
+		for seg, err := range st.archivedSegments(ctx, "", 0) {
+			if err != nil {
+				return nil, err
+			}
+			unread[seg.ID] = true
+		}
+	}
+	heads := slices.Clone(st.heads)
+	for _, head := range heads {
+		delete(unread, head.Segment)
+	}
+	items, err := meta.GetEach(ctx, s.meta, slices.Sorted(maps.Keys(unread)), record.HeadKey)
+	for _, item := range items {
+		if head, ok := item.Record.(*record.Head); ok {
+			heads = append(heads, st.VisibleHead(head))
+		}
+	}
+	return heads, err
+}
+
+// countLost counts the lost messages from at.Next on, and adds them to at.Lost. more is true if it stopped before the
+// end of the segment.
+func (s *Service) countLost(ctx context.Context, t *record.Topic, head *record.Head, at record.SegmentMove, budget int) (_ record.LostMessages, more bool, _ error) {
+	now := s.clock.Millis()
+	err := s.walkRefs(ctx, head, record.OffsetRange{Lo: at.Next, Hi: head.Next}, func(first queue.Offset, ref *record.Ref) bool {
+		if more = budget == 0; more {
+			return false
+		}
+		budget--
+		if s.payloads.Status(ref, t.Config.Retention, now) == record.PayloadLost {
+			at.Lost.Add(head, first, ref)
+		}
+		return true
+	})
+	if errors.Is(err, errTornRead) || queue.Is(err, queue.KindNotFound) {
+		return at.Lost, true, nil // retention has dropped the pages since the head was read
+	}
+	return at.Lost, more, err
 }

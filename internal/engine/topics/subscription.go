@@ -21,7 +21,7 @@ import (
 // MaxInFlight of 0 by defaults.
 type SubscriptionConfig = record.SubscriptionConfig
 
-// SubscriptionDefaults is the default config of a subscription.
+// SubscriptionDefaults returns the default config of a subscription.
 func SubscriptionDefaults() SubscriptionConfig {
 	return SubscriptionConfig{VisibilityTimeout: queue.DefaultVisibilityTimeout, MaxInFlight: queue.DefaultMaxInFlight}
 }
@@ -32,7 +32,7 @@ func SubscriptionDefaults() SubscriptionConfig {
 // Errors: Invalid, with the field named as in the API.
 func PatchSubscriptionConfig(c SubscriptionConfig, p wire.SubscriptionConfig) (SubscriptionConfig, error) {
 	applySubscriptionPatch(&c, &p)
-	return normalSubscription(c)
+	return normalizeSubscription(c)
 }
 
 func applySubscriptionPatch(c *SubscriptionConfig, p *wire.SubscriptionConfig) {
@@ -51,9 +51,9 @@ func applySubscriptionPatch(c *SubscriptionConfig, p *wire.SubscriptionConfig) {
 	}
 }
 
-// normalSubscription validates a config, except for the existence of the dead-letter topic, and normalizes it, with times
-// rounded to milliseconds. Errors are Invalid and name the field as the API does.
-func normalSubscription(c SubscriptionConfig) (SubscriptionConfig, error) {
+// normalizeSubscription validates a config and returns its canonical form, with durations rounded to milliseconds. It
+// does not check that the dead-letter topic exists. Errors are Invalid and name the field as the API does.
+func normalizeSubscription(c SubscriptionConfig) (SubscriptionConfig, error) {
 	if len(c.Backoff) > queue.MaxBackoffSteps {
 		return c, queue.Invalid("backoff", queue.MaxBackoffSteps, "has more than %d steps", queue.MaxBackoffSteps)
 	}
@@ -91,25 +91,26 @@ func normalSubscription(c SubscriptionConfig) (SubscriptionConfig, error) {
 	return c, nil
 }
 
-// CreateSubscription creates a subscription. It is idempotent: created is false if a subscription of that name with the same
+// CreateSubscription creates a subscription. It is idempotent: created is false if a subscription with the same name,
 // config and start exists, whatever its current position.
 //
 // Errors: NotFound with CodeTopicNotFound; Exists with CodeSubscriptionExists if the existing one has a different
-// config or start; Invalid, also if the topic has queue.MaxSubscriptions already or the dead-letter
-// topic does not exist; Conflict if the topic is being changed by others all the time.
+// config or start; Invalid, also if the topic already has queue.MaxSubscriptions or the dead-letter topic does not
+// exist; Conflict under persistent contention.
 func (s *Service) CreateSubscription(ctx context.Context, topic, name string, cfg SubscriptionConfig, start Start) (sub *record.Subscription, created bool, _ error) {
 	return s.CreateSubscriptionWith(ctx, topic, NewSubscription{name, cfg, start}, func(*Map) *wire.TopicPatch { return nil })
 }
 
-// NewSubscription is a subscription to create.
+// NewSubscription describes a subscription to create.
 type NewSubscription struct {
 	Name   string
 	Config SubscriptionConfig
 	Start  Start
 }
 
-// CreateSubscriptionWith is CreateSubscription that changes the topic in the same transaction, and so not if the subscription exists.
-// patchOf gives the change for the topic as it is, or nil. It must not change the scaling.
+// CreateSubscriptionWith is like CreateSubscription, and patches the topic in the same transaction. If the subscription
+// exists, the topic is not patched. patchOf returns the patch for the current topic, or nil. It must not change the
+// scaling settings.
 func (s *Service) CreateSubscriptionWith(ctx context.Context, topic string, n NewSubscription, patchOf func(*Map) *wire.TopicPatch) (sub *record.Subscription, created bool, _ error) {
 	name, cfg, start := n.Name, n.Config, n.Start
 	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
@@ -118,7 +119,7 @@ func (s *Service) CreateSubscriptionWith(ctx context.Context, topic string, n Ne
 	defaults := SubscriptionDefaults()
 	cfg.VisibilityTimeout = cmp.Or(cfg.VisibilityTimeout, defaults.VisibilityTimeout)
 	cfg.MaxInFlight = cmp.Or(cfg.MaxInFlight, defaults.MaxInFlight)
-	cfg, err := normalSubscription(cfg)
+	cfg, err := normalizeSubscription(cfg)
 	if err != nil {
 		return nil, false, err
 	}
@@ -132,7 +133,7 @@ func (s *Service) CreateSubscriptionWith(ctx context.Context, topic string, n Ne
 			Topic: m.ID(), Name: name, ID: s.ids.Subscription(), SubscriptionConfig: cfg, Start: start.text(), Created: now, Modified: now,
 		}
 		if created = have == nil; !created {
-			sub, err = s.settleExisting(ctx, m, have, sub)
+			sub, err = s.matchExisting(ctx, m, have, sub)
 			return nil, err
 		}
 		if err := s.setDeadLetterTopic(ctx, m, sub); err != nil {
@@ -141,13 +142,13 @@ func (s *Service) CreateSubscriptionWith(ctx context.Context, topic string, n Ne
 		if n := len(m.Subscriptions); n >= queue.MaxSubscriptions {
 			return nil, queue.Invalid("subscription", queue.MaxSubscriptions, "the topic has %d subscriptions already", n)
 		}
-		sub.Cut, sub.Behind, err = s.cut(ctx, m, start)
+		sub.Cut, sub.Behind, err = s.resolveStart(ctx, m, start)
 		if patch := patchOf(m); patch != nil && err == nil {
 			next, err := s.patched(m.Topic, patch)
-			return append([]meta.Op{s.putNew(sub), s.putAt(next, m.Version)}, s.workFor(m, patch)...), err
+			return append([]meta.Op{s.putNew(sub), s.putAt(next, m.Version)}, s.compactorWork(m, patch)...), err
 		}
-		// The topic's record gets a new version. Without this, a delayed request could restore a subscription that has been
-		// deleted in the meantime. It also makes the limit of subscriptions exact.
+		// Give the topic record a new version. Otherwise a delayed store call could restore a subscription that has
+		// been deleted in the meantime. This also makes the limit on subscriptions exact.
 		return []meta.Op{s.putNew(sub), s.putAt(m.Topic, m.Version)}, err
 	})
 	if err != nil {
@@ -156,15 +157,15 @@ func (s *Service) CreateSubscriptionWith(ctx context.Context, topic string, n Ne
 	return sub, created, nil
 }
 
-// settleExisting is the result of a creation if there is a subscription of that name. Its dead-letter topic may go by the name that
-// it was given by, or by one that it has now.
-func (s *Service) settleExisting(ctx context.Context, m *Map, stored, want *record.Subscription) (*record.Subscription, error) {
+// matchExisting returns the stored subscription if it matches the requested one, and an Exists error otherwise. The
+// request may name the dead-letter topic by its original name or by a current one.
+func (s *Service) matchExisting(ctx context.Context, m *Map, stored, want *record.Subscription) (*record.Subscription, error) {
 	if stored.DeadLetterTopic != want.DeadLetterTopic {
 		if _, err := s.bindDeadLetterTopic(ctx, want); err != nil {
 			return nil, err
 		}
 	}
-	have, err := s.shown(ctx, m, stored)
+	have, err := s.withDeadLetterName(ctx, m, stored)
 	if err != nil {
 		return nil, err
 	}
@@ -173,19 +174,19 @@ func (s *Service) settleExisting(ctx context.Context, m *Map, stored, want *reco
 	}
 	want.SQS = have.SQS // the SQS API compares attributes by its own rules
 	scope := ScopeOf(ctx)
-	how := differences(scope.RedactConfig(have.SubscriptionConfig), scope.RedactConfig(want.SubscriptionConfig))
+	diffs := differences(scope.RedactConfig(have.SubscriptionConfig), scope.RedactConfig(want.SubscriptionConfig))
 	if have.DeadLetterTopic != want.DeadLetterTopic && scope.Redact(have.DeadLetterTopic) == scope.Redact(want.DeadLetterTopic) {
-		how = append(how, "dead_letter_topic: another topic") // both names are hidden
+		diffs = append(diffs, "dead_letter_topic: another topic") // both names are hidden
 	}
 	if have.Start != want.Start {
-		how = append(how, fmt.Sprintf("start: %q, not %q", have.Start, want.Start))
+		diffs = append(diffs, fmt.Sprintf("start: %q, not %q", have.Start, want.Start))
 	}
-	if len(how) == 0 {
+	if len(diffs) == 0 {
 		return have, nil
 	}
 	return nil, &queue.Error{
 		Op: "create subscription", Subject: want.Name, Kind: queue.KindExists, Code: queue.CodeSubscriptionExists,
-		Message: "the subscription already exists with a different configuration (" + strings.Join(how, "; ") + "); use PATCH to change it, or seek to move it",
+		Message: "the subscription already exists with a different configuration (" + strings.Join(diffs, "; ") + "); use PATCH to change it, or seek to move it",
 	}
 }
 
@@ -196,8 +197,10 @@ func noSubscription(op, name string) error {
 	}
 }
 
-// UpdateSubscription changes a subscription's config, but not its position. Errors: NotFound with
-// CodeTopicNotFound or CodeSubscriptionNotFound; Invalid; Conflict if it is being changed by others all the time.
+// UpdateSubscription applies a patch to a subscription's config (see PatchSubscriptionConfig). Its position does not
+// change.
+//
+// Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; Invalid; Conflict under persistent contention.
 func (s *Service) UpdateSubscription(ctx context.Context, topic, name string, patch wire.SubscriptionConfig) (*record.Subscription, error) {
 	return s.UpdateSubscriptionWith(ctx, topic, name, patch, SubscriptionHooks{})
 }
@@ -220,15 +223,15 @@ func (s *Service) UpdateSubscriptionWith(
 		return nil, err
 	}
 	return s.changeSubscriptionOf(ctx, m, subscriptionCall{"update subscription", topic, name}, func(sub *record.Subscription) error {
-		if err := permitted(hooks.If, sub); err != nil {
+		if err := runHook(hooks.If, sub); err != nil {
 			return err
 		}
 		config := sub.SubscriptionConfig
 		applySubscriptionPatch(&config, &patch)
-		if err := permitted(hooks.Edit, &config); err != nil {
+		if err := runHook(hooks.Edit, &config); err != nil {
 			return err
 		}
-		config, err := normalSubscription(config)
+		config, err := normalizeSubscription(config)
 		if err != nil {
 			return err
 		}
@@ -242,18 +245,18 @@ func (s *Service) UpdateSubscriptionWith(
 	})
 }
 
-// Seek moves a subscription to start. It gets a new id, so that claimed messages can be claimed again, and old receipts become
-// invalid. Errors as UpdateSubscription.
+// Seek moves a subscription to start. The subscription gets a new ID, so claimed messages can be claimed again and old
+// receipts become invalid. Errors are as for UpdateSubscription.
 //
-// Unlike a creation it needs no condition on the topic record: segments that are created in the meantime are read from
-// their first message, and have no earlier ones; sealing a segment does not change its offsets.
+// Unlike a creation, it needs no condition on the topic record. Segments created concurrently are read from their first
+// message and hold no earlier ones, and sealing a segment does not change its offsets.
 func (s *Service) Seek(ctx context.Context, topic, name string, start Start) (*record.Subscription, error) {
 	return s.seek(ctx, topic, name, start, nil)
 }
 
-// seek is Seek with an optional change of the config.
+// seek implements Seek, with an optional edit of the config.
 func (s *Service) seek(ctx context.Context, topic, name string, start Start, edit func(*SubscriptionConfig) error) (*record.Subscription, error) {
-	for range maxTries {
+	for range maxAttempts {
 		m, err := s.Reload(ctx, topic)
 		if err != nil {
 			return nil, err
@@ -262,8 +265,8 @@ func (s *Service) seek(ctx context.Context, topic, name string, start Start, edi
 		if have == nil {
 			return nil, noSubscription("seek subscription", name)
 		}
-		cut, behind, err := s.cut(ctx, m, start)
-		if errors.Is(err, errTorn) {
+		cut, behind, err := s.resolveStart(ctx, m, start)
+		if errors.Is(err, errTornRead) {
 			continue
 		}
 		if err != nil {
@@ -272,68 +275,70 @@ func (s *Service) seek(ctx context.Context, topic, name string, start Start, edi
 		// The same transaction makes the compactor remove the cursors of the old id.
 		sub, err := s.changeSubscription(ctx, subscriptionCall{"seek subscription", topic, name}, func(sub *record.Subscription) error {
 			if sub.ID != have.ID {
-				return errMoved
+				return errConcurrentSeek
 			}
 			sub.ID, sub.Cut, sub.Behind, sub.Drained = s.ids.Subscription(), cut, behind, nil
 			if edit != nil {
 				return edit(&sub.SubscriptionConfig)
 			}
 			return nil
-		}, s.retire(m.ID(), have.ID))
+		}, s.removeCursorsOp(m.ID(), have.ID))
 		if err == nil {
 			s.changed(m, sub)
 		}
-		if !errors.Is(err, errMoved) {
+		if !errors.Is(err, errConcurrentSeek) {
 			return sub, err
 		}
 	}
-	return nil, tooBusy("seek subscription", name, false)
+	return nil, contentionError("seek subscription", name, false)
 }
 
-// errMoved means that the subscription was moved by another call since it was read.
-var errMoved = errors.New("the subscription was moved by another call")
+// errConcurrentSeek means that another call has moved the subscription since it was read.
+var errConcurrentSeek = errors.New("the subscription was moved by another call")
 
-// retire makes the compactor remove the cursors of a subscription id.
-func (s *Service) retire(topic queue.TopicID, id queue.SubscriptionID) meta.Op {
+// removeCursorsOp returns an op that has the compactor remove the cursors of a subscription ID.
+func (s *Service) removeCursorsOp(topic queue.TopicID, id queue.SubscriptionID) meta.Op {
 	due := s.clock.Millis().Add(queue.GracePeriod)
 	return record.PutRemoval(&record.Removal{Due: due, Topic: topic, Subscription: id}, s.ids)
 }
 
-// subscriptionCall is an operation on a subscription.
+// subscriptionCall identifies an operation on a subscription.
 type subscriptionCall struct{ op, topic, name string }
 
-// changeSubscription changes a subscription by compare-and-swap; ops beside go into the same transaction.
-func (s *Service) changeSubscription(ctx context.Context, of subscriptionCall, change func(*record.Subscription) error, beside ...meta.Op) (*record.Subscription, error) {
+// changeSubscription reloads the topic and updates the subscription by compare-and-swap. The extra ops join the same
+// transaction.
+func (s *Service) changeSubscription(ctx context.Context, of subscriptionCall, change func(*record.Subscription) error, extra ...meta.Op) (*record.Subscription, error) {
 	m, err := s.Reload(ctx, of.topic)
 	if err != nil {
 		return nil, err
 	}
-	return s.changeSubscriptionOf(ctx, m, of, change, beside...)
+	return s.changeSubscriptionOf(ctx, m, of, change, extra...)
 }
 
 // changeSubscriptionOf is changeSubscription for a topic that has just been read.
-func (s *Service) changeSubscriptionOf(ctx context.Context, m *Map, of subscriptionCall, change func(*record.Subscription) error, beside ...meta.Op) (*record.Subscription, error) {
+func (s *Service) changeSubscriptionOf(ctx context.Context, m *Map, of subscriptionCall, change func(*record.Subscription) error, extra ...meta.Op) (*record.Subscription, error) {
 	if err := queue.ValidateSubscriptionName("subscription", of.name); err != nil {
 		return nil, err
 	}
-	defer s.cache.drop(m.Name)
+	defer s.cache.invalidate(m.Name)
 	sub, err := swap(ctx, s, record.SubscriptionKey(m.ID(), of.name), func(old *record.Subscription) (*record.Subscription, error) {
-		old, err := s.shown(ctx, m, old)
+		old, err := s.withDeadLetterName(ctx, m, old)
 		if err != nil {
 			return nil, err
 		}
 		next := *old
 		next.Modified = s.clock.Millis()
 		return &next, change(&next)
-	}, beside...)
+	}, extra...)
 	if queue.Is(err, queue.KindNotFound) {
 		return nil, noSubscription(of.op, of.name)
 	}
 	return sub, err
 }
 
-// DeleteSubscription removes a subscription; the compactor removes its cursors. Errors:
-// NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; the store's.
+// DeleteSubscription deletes a subscription; the compactor removes its cursors later.
+//
+// Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; store errors.
 func (s *Service) DeleteSubscription(ctx context.Context, topic, name string) error {
 	m, err := s.Reload(ctx, topic)
 	if err != nil {
@@ -342,12 +347,12 @@ func (s *Service) DeleteSubscription(ctx context.Context, topic, name string) er
 	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
 		return err
 	}
-	defer s.cache.drop(m.Name)
+	defer s.cache.invalidate(m.Name)
 	key := record.SubscriptionKey(m.ID(), name)
-	var first *record.Subscription // as the first attempt has read it
+	var first *record.Subscription // as the previous attempt read it
 	unknown := false
-	for range maxTries {
-		// By version, so that a delayed request cannot delete a new subscription of the same name.
+	for range maxAttempts {
+		// Delete by version, so that a delayed store call cannot delete a new subscription with the same name.
 		sub, version, err := meta.Fetch[*record.Subscription](ctx, s.meta, key)
 		switch {
 		case queue.Is(err, queue.KindNotFound) && first != nil:
@@ -360,7 +365,7 @@ func (s *Service) DeleteSubscription(ctx context.Context, topic, name string) er
 			return nil // deleted, and created again since
 		}
 		_, err = s.meta.Transact(ctx, []meta.Op{
-			meta.Delete{Key: key, If: meta.At(version), Kind: meta.KindSubscription}, s.retire(m.ID(), sub.ID),
+			meta.Delete{Key: key, If: meta.At(version), Kind: meta.KindSubscription}, s.removeCursorsOp(m.ID(), sub.ID),
 		})
 		_, refused := meta.AsConditionFailed(err)
 		lost := queue.Is(err, queue.KindOutcomeUnknown)
@@ -369,11 +374,12 @@ func (s *Service) DeleteSubscription(ctx context.Context, topic, name string) er
 		}
 		first, unknown = sub, unknown || lost
 	}
-	return tooBusy("delete subscription", name, unknown)
+	return contentionError("delete subscription", name, unknown)
 }
 
-// Subscription reads a subscription, bypassing the cache. Errors: NotFound with CodeTopicNotFound or
-// CodeSubscriptionNotFound; the store's.
+// Subscription reads a subscription, bypassing the cache.
+//
+// Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; store errors.
 func (s *Service) Subscription(ctx context.Context, topic, name string) (*record.Subscription, error) {
 	m, err := s.Reload(ctx, topic)
 	if err != nil {
@@ -383,11 +389,11 @@ func (s *Service) Subscription(ctx context.Context, topic, name string) (*record
 	if sub == nil {
 		return nil, noSubscription("find subscription", name)
 	}
-	return s.shown(ctx, m, sub)
+	return s.withDeadLetterName(ctx, m, sub)
 }
 
-// ListSubscriptions returns a topic's subscriptions ordered by name, at most limit (1 to queue.MaxPageSize), and the cursor of the
-// next page; "" means that there is none.
+// ListSubscriptions returns up to limit (1 to queue.MaxPageSize) subscriptions of a topic, ordered by name, and the
+// cursor of the next page, or "" after the last page.
 func (s *Service) ListSubscriptions(ctx context.Context, topic, cursor string, limit int) ([]*record.Subscription, string, error) {
 	if err := queue.Whole("limit", limit, 1, queue.MaxPageSize); err != nil {
 		return nil, "", err
@@ -411,9 +417,23 @@ func (s *Service) ListSubscriptions(ctx context.Context, topic, cursor string, l
 		out, next = out[:limit], out[limit-1].Name
 	}
 	for i := range out {
-		if out[i], err = s.shown(ctx, m, out[i]); err != nil {
+		if out[i], err = s.withDeadLetterName(ctx, m, out[i]); err != nil {
 			return nil, "", err
 		}
 	}
 	return out, next, nil
+}
+
+// SetTrigger replaces a subscription's trigger by the result of change; nil means no trigger. It is meant for package
+// trigger, which validates the settings. Errors are as for UpdateSubscription.
+func (s *Service) SetTrigger(ctx context.Context, m *Map, name string, change func(*record.Trigger) *record.Trigger) (*record.Subscription, error) {
+	sub, err := s.changeSubscription(ctx, subscriptionCall{"set trigger", m.Name, name}, func(sub *record.Subscription) error {
+		sub.Trigger = change(sub.Trigger)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer s.changed(m, sub) // runs last, because commits through stale Maps wake no trigger
+	return sub, s.propagate(ctx, m)
 }

@@ -45,8 +45,8 @@ func TestCreateSubscription(t *testing.T) {
 	if sub.VisibilityTimeout != queue.DefaultVisibilityTimeout || sub.MaxInFlight != queue.DefaultMaxInFlight {
 		t.Errorf("defaults: %+v", sub)
 	}
-	again, created, err := r.CreateSubscription(t.Context(), "a", "s", cfg, latest)
-	if err != nil || created || again.ID != sub.ID {
+	retry, created, err := r.CreateSubscription(t.Context(), "a", "s", cfg, latest)
+	if err != nil || created || retry.ID != sub.ID {
 		t.Errorf("same config: %v %v", created, err)
 	}
 	cfg.Ordering = record.OrderingKey
@@ -290,11 +290,11 @@ func TestSeek(t *testing.T) {
 }
 
 func TestStartTexts(t *testing.T) {
-	one := Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{"a": 1, "b": 2}}
+	pt := Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{"a": 1, "b": 2}}
 	two := Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{"b": 2, "a": 1}}
 	three := Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{"a": 1, "b": 3}}
-	if one.text() != two.text() || one.text() == three.text() {
-		t.Error(one.text(), two.text(), three.text())
+	if pt.text() != two.text() || pt.text() == three.text() {
+		t.Error(pt.text(), two.text(), three.text())
 	}
 	if (Start{}).text() != "earliest" || (Start{Kind: StartLatest}).text() != "latest" {
 		t.Error("texts of fixed starts")

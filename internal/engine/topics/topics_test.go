@@ -78,9 +78,9 @@ func TestCreate(t *testing.T) {
 	if err != nil || fmt.Sprint(read.Topic.Config) != fmt.Sprint(st.Topic.Config) || len(read.Segments) != 3 || read.ID() != st.ID() {
 		t.Errorf("Status = %+v, %v", read, err)
 	}
-	again, created, err := r.Create(t.Context(), "shop.orders", cfg)
-	if err != nil || created || again.ID() != st.ID() {
-		t.Errorf("same config: %v %v %v", again.ID(), created, err)
+	retry, created, err := r.Create(t.Context(), "shop.orders", cfg)
+	if err != nil || created || retry.ID() != st.ID() {
+		t.Errorf("same config: %v %v %v", retry.ID(), created, err)
 	}
 	_, _, err = r.Create(t.Context(), "shop.orders", Config{DefaultDelay: time.Minute})
 	wantCode(t, err, queue.CodeTopicExists)
@@ -121,7 +121,7 @@ func TestCreateOfManySegments(t *testing.T) {
 		name := fmt.Sprintf("t%d", n)
 		r.create(t, name, Config{MinSegments: n})
 		m, err := r.Open(t.Context(), name)
-		if err != nil || len(m.Open) != n || !m.tiles() {
+		if err != nil || len(m.Open) != n || !m.tilesRing() {
 			t.Fatalf("%d segments: %v", n, err)
 		}
 		last := m.Open[n-1]

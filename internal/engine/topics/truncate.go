@@ -2,24 +2,26 @@ package topics
 
 import (
 	"context"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Truncate drops the messages before a position, in one transaction: it raises the topic's start, and the compactor frees what no
-// fork needs (docs/internals/decisions/0037). Where the position is below the start, that stays. A message stands for the cut of its segment
-// alone. When it returns, no process begins to read a dropped message.
+// Truncate drops the messages before a position in one transaction. It raises the topic's start, and the compactor
+// later frees what no fork needs (docs/internals/decisions/0037). The start never moves back. A StartMessage position
+// is treated as a cut of that message's segment alone. Once Truncate has returned, no process starts to read a dropped
+// message.
 //
-// Errors: NotFound with CodeTopicNotFound; Invalid (field "before"), also for a link; the store's.
+// Errors: NotFound with CodeTopicNotFound; Invalid (field "before"), also for a link; store errors.
 func (s *Service) Truncate(ctx context.Context, name string, before Start) (Status, error) {
 	if id := before.Message; before.Kind == StartMessage {
 		before = Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{id.Segment: id.Offset}}
 	}
 	var m *Map
 	err := s.commit(ctx, "truncate topic", name, func() (_ []meta.Op, err error) {
-		if m, err = s.own(ctx, "truncate topic", name); err != nil {
+		if m, err = s.reloadDirect(ctx, "truncate topic", name); err != nil {
 			return nil, err
 		}
 		ops, _, err := s.planTruncation(ctx, m, before, false)
@@ -28,26 +30,27 @@ func (s *Service) Truncate(ctx context.Context, name string, before Start) (Stat
 	if err != nil {
 		return Status{}, err
 	}
-	if err := s.publish(ctx, m); err != nil {
+	if err := s.propagate(ctx, m); err != nil {
 		return Status{}, err
 	}
 	return s.statusAfter(ctx, name, m.ID())
 }
 
-// planTruncation also counts the stored messages that go. With delayed, so do all that wait.
+// planTruncation returns the transaction of a truncation and the number of stored messages that it drops. If delayed is
+// true, it also drops all delayed messages.
 func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, delayed bool) ([]meta.Op, uint64, error) {
-	// Read before the heads, and changed only if they still are so: retention counts in the same records.
-	kept, keptAt, err := s.retained(ctx, m)
+	// Retention updates the same counters. So read them before the heads, and write them only if they are unchanged.
+	kept, keptAt, err := s.readRetained(ctx, m)
 	if err != nil {
 		return nil, 0, err
 	}
 	name := m.Name
-	m, sum, sumAt, err := s.withSums(ctx, m)
+	m, sum, sumAt, err := s.reloadWithTotals(ctx, m)
 	if err != nil {
 		return nil, 0, err
 	}
 	if m.Name != name {
-		return nil, 0, errTorn
+		return nil, 0, errTornRead
 	}
 	p, err := s.locate(ctx, m, "before", before)
 	if err != nil {
@@ -60,12 +63,12 @@ func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, dela
 	if p.before > 0 {
 		dropped.Messages, dropped.Bytes, sum.Messages, sum.Bytes = sum.Messages, sum.Bytes, 0, 0
 	}
-	for _, one := range p.points {
-		if one.guessed {
+	for _, pt := range p.points {
+		if pt.placeholder {
 			continue
 		}
-		messages, bytes := uint64(one.Offset-one.head.Start), one.Bytes-one.head.Dropped
-		if dropped.Messages, dropped.Bytes = dropped.Messages+messages, dropped.Bytes+bytes; one.archived {
+		messages, bytes := uint64(pt.Offset-pt.head.Start), pt.Bytes-pt.head.Dropped
+		if dropped.Messages, dropped.Bytes = dropped.Messages+messages, dropped.Bytes+bytes; pt.archived {
 			sum.Subtract(messages, bytes)
 		}
 	}
@@ -91,20 +94,67 @@ func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, dela
 	return append(ops, m.WakeAncestors(now, s.ids)...), dropped.Messages, nil
 }
 
-// markStart raises a position to the topic's start, and counts the bytes before it. Heads stay guessed where nothing changes.
+// markStart raises a position to at least the topic's start, and counts the bytes before it. It does not read the heads
+// of archived segments in which nothing changes.
 func (s *Service) markStart(ctx context.Context, m *Map, p *position) error {
-	start := func(one *point) record.Mark { return m.Topic.Start.At(one.ID, one.Epoch) }
-	if err := s.readHeads(ctx, m, p, func(one *point) bool { return one.Offset > start(one).Offset }); err != nil {
+	start := func(pt *point) record.Mark { return m.Topic.Start.At(pt.ID, pt.Epoch) }
+	if err := s.readHeads(ctx, m, p, func(pt *point) bool { return pt.Offset > start(pt).Offset }); err != nil {
 		return err
 	}
-	return p.each(ctx, func(ctx context.Context, one *point) (err error) {
-		if one.guessed {
-			one.Mark = start(one)
-			one.Offset = min(one.Offset, one.head.Next)
+	return p.each(ctx, func(ctx context.Context, pt *point) (err error) {
+		if pt.placeholder {
+			pt.Mark = start(pt)
+			pt.Offset = min(pt.Offset, pt.head.Next)
 			return nil
 		}
-		one.Offset = max(one.Offset, one.head.Start)
-		one.Bytes, err = s.bytesBelow(ctx, m, one.head, one.Offset, 0)
+		pt.Offset = max(pt.Offset, pt.head.Start)
+		pt.Bytes, err = s.bytesBelow(ctx, m, pt.head, pt.Offset, 0)
 		return err
 	})
+}
+
+// purgeHold is how long promotion stays suspended if a purge is interrupted before its transaction.
+const purgeHold = 30 * time.Second
+
+// BeginPurge is the first half of a purge; use delay.Service.Purge for the whole. It reports whether the topic has
+// delayed messages. If so, it suspends their promotion and waits out MapLease, because a process with an older Map
+// would otherwise append them after the purge.
+func (s *Service) BeginPurge(ctx context.Context, name string) (m *Map, waiting bool, err error) {
+	const op = "purge topic"
+	err = s.commit(ctx, op, name, func() (_ []meta.Op, err error) {
+		if m, err = s.reloadDirect(ctx, op, name); err != nil || !m.Topic.EverDelayed() {
+			return nil, err
+		}
+		if waiting, err = s.hasDelayed(ctx, m.Topic); err != nil || !waiting {
+			return nil, err
+		}
+		topic := *m.Topic
+		topic.PurgingUntil = s.clock.Millis().Add(purgeHold)
+		return []meta.Op{s.putAt(&topic, m.Version)}, nil
+	})
+	if err == nil && waiting {
+		err = sleep(ctx, name, leaseWait)
+	}
+	return m, waiting, err
+}
+
+// CommitPurge is the second half of a purge, and takes the results of BeginPurge. In one transaction it truncates the
+// topic at its end and drops the delayed messages. It returns the number of stored messages that were dropped.
+func (s *Service) CommitPurge(ctx context.Context, begun *Map, waiting bool) (stored uint64, err error) {
+	const op = "purge topic"
+	err = s.commit(ctx, op, begun.Name, func() (ops []meta.Op, _ error) {
+		m, err := s.reloadDirect(ctx, op, begun.Name)
+		if err != nil {
+			return nil, err
+		}
+		if m.ID() != begun.ID() {
+			return nil, notFound(op, begun.Name, nil)
+		}
+		ops, stored, err = s.planTruncation(ctx, m, Start{Kind: StartLatest}, waiting)
+		return ops, err
+	})
+	if err != nil {
+		return 0, err
+	}
+	return stored, s.propagate(ctx, begun)
 }

@@ -14,28 +14,28 @@ import (
 const maxCommitTries = 100
 
 // commit carries out the transaction that plan works out, if there is anything to do. It plans again, after a random wait, if
-// another process was faster or plan returns errTorn. The first op should be a put, by which putAll recognises the outcome.
+// another process was faster or plan returns errTornRead. The first op should be a put, by which putAll recognises the outcome.
 // Calls of one process for one name come one after another.
 func (s *Service) commit(ctx context.Context, op, name string, plan func() ([]meta.Op, error)) error {
 	unlock, err := s.commits.Lock(ctx, name)
 	if err != nil {
-		return gone(ctx, name)
+		return canceledError(ctx, name)
 	}
 	defer unlock()
 	wait := queue.Backoff{First: 5 * time.Millisecond, Last: 250 * time.Millisecond}
 	for n := range maxCommitTries {
 		if n > 0 && wait.Wait(ctx, n-1, s.ids.Jitter) != nil {
-			return gone(ctx, name)
+			return canceledError(ctx, name)
 		}
 		ops, err := plan()
 		if err == nil && len(ops) > 0 {
 			err = s.putAll(ctx, ops)
 		}
-		if s.cache.drop(name); !isTaken(err) && !errors.Is(err, errTorn) {
+		if s.cache.invalidate(name); !isTaken(err) && !errors.Is(err, errTornRead) {
 			return err
 		}
 	}
-	return tooBusy(op, name, false)
+	return contentionError(op, name, false)
 }
 
 func (s *Service) putAt(r meta.Record, version meta.Version) meta.Put {
@@ -52,7 +52,7 @@ func (s *Service) putNew(r meta.Record) meta.Put {
 // request could arrive after the record of the second one was used up.
 func (s *Service) putAll(ctx context.Context, ops []meta.Op) error {
 	unknown := false
-	for range maxTries {
+	for range maxAttempts {
 		_, err := s.meta.Transact(ctx, ops)
 		if !queue.Is(err, queue.KindOutcomeUnknown) {
 			r, refused := meta.AsConditionFailed(err)
@@ -77,7 +77,7 @@ func (s *Service) putAll(ctx context.Context, ops []meta.Op) error {
 			return err
 		}
 	}
-	return tooBusy("put records", ops[0].Target().String(), unknown)
+	return contentionError("put records", ops[0].Target().String(), unknown)
 }
 
 // isTaken reports whether a write was refused because of another one, and certainly had no effect: an error of KindOutcomeUnknown
@@ -96,12 +96,12 @@ func isOwn(op meta.Op, found *meta.Item) bool {
 // swap updates a record by compare-and-swap. change may be called several times; it must not modify the record that it is
 // given, and returns it if there is nothing to write. If the outcome of a write is unknown, the version of the
 // record tells whether it took effect. Ops beside, if any, go into the same transaction.
-func swap[T meta.Record](ctx context.Context, s *Service, key meta.Key, change func(T) (T, error), beside ...meta.Op) (T, error) {
+func swap[T meta.Record](ctx context.Context, s *Service, key meta.Key, change func(T) (T, error), extra ...meta.Op) (T, error) {
 	var zero T
 	var mine meta.Version
 	var written T
 	unknown := false
-	for range maxTries {
+	for range maxAttempts {
 		old, version, err := meta.Fetch[T](ctx, s.meta, key)
 		if err != nil {
 			return zero, queue.Unsure(err, unknown)
@@ -118,10 +118,10 @@ func swap[T meta.Record](ctx context.Context, s *Service, key meta.Key, change f
 		}
 		mine, written = meta.NewVersion(s.ids), next
 		put := meta.Put{Record: next, If: meta.At(version), Version: mine}
-		if len(beside) == 0 {
+		if len(extra) == 0 {
 			_, err = s.meta.Apply(ctx, put)
 		} else {
-			_, err = s.meta.Transact(ctx, append([]meta.Op{put}, beside...))
+			_, err = s.meta.Transact(ctx, append([]meta.Op{put}, extra...))
 		}
 		switch r, refused := meta.AsConditionFailed(err); {
 		case err == nil:
@@ -136,18 +136,47 @@ func swap[T meta.Record](ctx context.Context, s *Service, key meta.Key, change f
 			return zero, queue.Unsure(err, unknown)
 		}
 	}
-	return zero, tooBusy("update record", key.String(), unknown)
+	return zero, contentionError("update record", key.String(), unknown)
 }
 
 // sure repeats an op, which must be idempotent, until its outcome is known.
 func (s *Service) sure(ctx context.Context, op meta.Op) error {
 	unknown := false
-	for range maxTries {
+	for range maxAttempts {
 		_, err := s.meta.Apply(ctx, op)
 		if !queue.Is(err, queue.KindOutcomeUnknown) {
 			return queue.Unsure(err, unknown)
 		}
 		unknown = true
 	}
-	return tooBusy("write record", op.Target().String(), true)
+	return contentionError("write record", op.Target().String(), true)
+}
+
+// propagate makes a change of a topic visible. It invalidates the local cache and wakes long polls. With several
+// processes it then sleeps for one cache TTL, so that all their cached Maps have expired.
+func (s *Service) propagate(ctx context.Context, m *Map) error {
+	if s.cache.invalidate(m.Name); s.signal != nil {
+		s.signal(m.ID())
+	}
+	if !s.shared {
+		return nil
+	}
+	return queue.Unsure(sleep(ctx, m.Name, s.cache.ttl), true)
+}
+
+func sleep(ctx context.Context, name string, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return canceledError(ctx, name)
+	}
+}
+
+// runHook calls an optional callback.
+func runHook[T any](condition func(T) error, record T) error {
+	if condition == nil {
+		return nil
+	}
+	return condition(record)
 }

@@ -1,0 +1,94 @@
+package topics
+
+import (
+	"context"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// delayedSlack is how long beyond the longest delay consumers keep checking for delayed messages after a topic has
+// stopped delaying. Producers may still have the old config cached, and promotion may be late. After that, the periodic
+// promotion finds any that remain.
+const delayedSlack = time.Hour
+
+// ExpectDelayed makes claims check for delayed messages until the given time and somewhat beyond. A topic without a
+// default delay needs this, since its claims skip that check while nothing is delayed. It must succeed before a delayed
+// entry is written. With similar delays, it writes the topic record at most once an hour.
+func (s *Service) ExpectDelayed(ctx context.Context, m *Map, until queue.Millis) error {
+	known := func(t *record.Topic) bool {
+		return t.Config.DefaultDelay > 0 || t.DelayedUntil >= until.Add(delayedSlack)
+	}
+	if known(m.Topic) {
+		return nil
+	}
+	_, err := swap(ctx, s, record.TopicKey(m.ID()), func(old *record.Topic) (*record.Topic, error) {
+		if old.SealedOrFenced() && !m.Topic.EverDelayed() { // the seal or fence may not have waited for MapLease
+			return nil, contentionError("delay messages", m.Name, false)
+		}
+		if known(old) {
+			return old, nil
+		}
+		topic := *old
+		topic.DelayedUntil = until.Add(2 * delayedSlack)
+		return &topic, nil
+	})
+	s.cache.invalidate(m.Name)
+	return err
+}
+
+// AddDelayShards doubles the number of shards of a topic's delayed index. Producers call it when the store throttles
+// their entries. It does nothing if another caller has doubled them since m was read. more is false if the maximum was
+// reached already.
+func (s *Service) AddDelayShards(ctx context.Context, m *Map) (more bool, err error) {
+	shards := 2 * max(m.Topic.DelayShards, 1)
+	if shards > queue.DelayShards {
+		return false, nil
+	}
+	seg := *m.Open[0]
+	seg.DelayShards = shards
+	_, err = swap(ctx, s, record.TopicKey(m.ID()), func(old *record.Topic) (*record.Topic, error) {
+		if old.DelayShards >= shards {
+			return old, nil
+		}
+		topic := *old
+		topic.DelayShards = shards
+		return &topic, nil
+	}, meta.Put{Record: &seg, If: meta.At(m.SegmentVersion(seg.ID)), Version: meta.NewVersion(s.ids)})
+	s.cache.invalidate(m.Name)
+	return err == nil, err
+}
+
+// hasDelayed reports whether the topic has any delayed message. An edit may move a message to a part of the index that
+// was already scanned. Its Forward record never moves, so those are scanned afterwards.
+func (s *Service) hasDelayed(ctx context.Context, t *record.Topic) (bool, error) {
+	const page = 16 // the first record usually decides
+	for shard := range max(t.DelayShards, 1) {
+		for d, err := range meta.Records[*record.Delayed](ctx, s.meta, meta.Range{PK: record.DelayedPK(t.ID, shard), To: record.DelayedEnd, Limit: page}) {
+			// A seal also waits for purged entries to be removed, because nothing would remove them afterwards.
+			if err != nil || len(d.Removed) < len(d.Slots) && (!t.Purged(d) || t.Pending == record.StepDrain) {
+				return true, err
+			}
+		}
+	}
+	for f, err := range meta.Records[*record.Forward](ctx, s.meta, meta.Range{PK: record.ForwardPK(t.ID)}) {
+		if err != nil || f.Entry != "" {
+			return true, err
+		}
+	}
+	return false, nil
+}
+
+// KeepDraining ensures that the entries in a topic's delayed index will be promoted, including those written after the
+// seal began. held is false if the seal has gone too far for that; the remaining entries are then never promoted.
+func (s *Service) KeepDraining(ctx context.Context, m *Map) (held bool, _ error) {
+	t, err := swap(ctx, s, m.Topic.Key(), func(old *record.Topic) (*record.Topic, error) {
+		if old.Pending != record.StepDrain {
+			return old, nil
+		}
+		return old.Revised(s.clock.Millis()), nil // forces a concurrent drain step to scan the index again
+	})
+	return err == nil && !t.Closed(), err
+}
