@@ -14,8 +14,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// FollowRequest asks what a reader without a group may read: first with Start, then with the last Cursor and the segments that it
-// has read to their ends since.
+// FollowRequest asks which segments a reader without a group may read. The first request sets Start. Later ones set
+// Cursor from the previous result, and list the segments that the reader has finished since.
 type FollowRequest struct {
 	Topic    string
 	Start    topics.Start
@@ -23,14 +23,16 @@ type FollowRequest struct {
 	Finished []queue.SegmentID
 }
 
-// FollowResult is what a reader without a group may read. If that is nothing, the topic is sealed.
+// FollowResult lists the segments that a reader without a group may read. It is empty once a sealed topic has been read
+// to its end.
 type FollowResult struct {
 	Topic    queue.TopicID
 	Segments []Grant
 	Cursor   string
 }
 
-// Follow leads a reader through a topic's segments, and writes nothing: the cursor is the record that a group would have.
+// Follow guides a reader through a topic's segments. It writes nothing: the cursor encodes the record that a group
+// would store.
 //
 // Errors: NotFound with CodeTopicNotFound; CodeTopicReplaced; Invalid.
 func (s *Service) Follow(ctx context.Context, req FollowRequest) (FollowResult, error) {
@@ -55,28 +57,28 @@ func (s *Service) Follow(ctx context.Context, req FollowRequest) (FollowResult, 
 
 func (s *Service) resume(ctx context.Context, req *FollowRequest) (*progress, error) {
 	if req.Cursor == "" {
-		m, err := s.Topics.Reload(ctx, req.Topic) // as in Join
+		m, err := s.Topics.Reload(ctx, req.Topic) // not cached, for the same reason as in Join
 		if err != nil {
 			return nil, err
 		}
-		p := s.progress(req.Topic, m, &record.ReaderGroup{Topic: m.ID()})
+		p := s.newProgress(req.Topic, m, &record.ReaderGroup{Topic: m.ID()})
 		err = p.begin(ctx, req.Start)
 		return p, err
 	}
 	stored := parseCursor(req.Cursor)
 	if stored == nil {
-		return nil, queue.Invalid("cursor", nil, "is not one that this call has given")
+		return nil, queue.Invalid("cursor", nil, "is not a cursor that this request returned")
 	}
 	m, err := s.open(ctx, Topic{req.Topic, stored.Topic})
 	if err != nil {
 		return nil, err
 	}
-	p := s.progress(req.Topic, m, stored)
+	p := s.newProgress(req.Topic, m, stored)
 	err = p.catchUp(ctx)
 	return p, err
 }
 
-// parseCursor gives nil for what is none.
+// parseCursor decodes a cursor. It returns nil if the cursor is invalid.
 func parseCursor(cursor string) *record.ReaderGroup {
 	topic, text, _ := strings.Cut(cursor, ".")
 	rec, err := base64.RawURLEncoding.DecodeString(text)
@@ -91,28 +93,30 @@ func parseCursor(cursor string) *record.ReaderGroup {
 	return g
 }
 
-// SegmentUpdate is a segment that has grown or ended.
+// SegmentUpdate reports that a segment has grown or has been closed.
 type SegmentUpdate struct {
 	Segment queue.SegmentID
-	// End is its next offset; 0 if it is Closed, and gets no more messages.
+	// End is the segment's next offset. It is 0 if the segment is Closed, which means that it gets no more messages.
 	End    queue.Offset
 	Closed bool
 }
 
 const (
-	// Other processes signal nothing, so a poll looks again after a rest that grows from restFirst to restShare for each
-	// segment, or restMax.
-	restFirst = 100 * time.Millisecond
-	restShare = 500 * time.Millisecond
-	restMax   = 5 * time.Second
-	// restLeast for each segment passes between two looks even if there are signals: they may all be for other readers.
-	restLeast = 200 * time.Microsecond
-	// answerTime is left to a call with a deadline.
-	answerTime = 500 * time.Millisecond
+	// Commits in other processes send no signal, so a poll rereads the heads periodically. The interval grows from
+	// firstPollInterval to pollIntervalPerSegment times the number of segments, up to maxPollInterval.
+	firstPollInterval      = 100 * time.Millisecond
+	pollIntervalPerSegment = 500 * time.Millisecond
+	maxPollInterval        = 5 * time.Second
+	// minPollGapPerSegment, times the number of segments, is the minimum time between two reads even if signals arrive,
+	// since they may all concern other readers.
+	minPollGapPerSegment = 200 * time.Microsecond
+	// responseMargin is the time before a request's deadline that is reserved for responding.
+	responseMargin = 500 * time.Millisecond
 )
 
-// Poll waits until some segments reach beyond their offsets or are closed, and tells of those. One call stands for a long poll
-// of each. A look costs a store call for each hundred. A segment that the topic does not have counts as closed.
+// Poll waits until some of the segments have grown beyond the given offsets or are closed, and returns those. It
+// replaces one long poll per segment. Each check costs one store call per hundred segments. A segment that the topic
+// does not have counts as closed.
 //
 // Errors: NotFound with CodeTopicNotFound; CodeTopicReplaced; Invalid; Canceled.
 func (s *Service) Poll(ctx context.Context, t Topic, offsets map[queue.SegmentID]queue.Offset, wait time.Duration) ([]SegmentUpdate, error) {
@@ -120,27 +124,27 @@ func (s *Service) Poll(ctx context.Context, t Topic, offsets map[queue.SegmentID
 		return nil, err
 	}
 	if deadline, ok := ctx.Deadline(); ok {
-		wait = min(wait, time.Until(deadline)-answerTime)
+		wait = min(wait, time.Until(deadline)-responseMargin)
 	}
 	end, n := s.Clock().Add(wait), time.Duration(max(1, len(offsets)))
-	for rest := restFirst; ; rest = min(2*rest, n*restShare, restMax) {
+	for rest := firstPollInterval; ; rest = min(2*rest, n*pollIntervalPerSegment, maxPollInterval) {
 		signal, leave := s.Hub.Wait(t.ID)
-		news, err := s.look(ctx, t, offsets)
+		updates, err := s.checkSegments(ctx, t, offsets)
 		left := end.Sub(s.Clock())
-		least := min(n*restLeast, left)
-		again := err == nil && len(news) == 0 && left > 0 && s.rest(ctx, nil, least) && s.rest(ctx, signal, min(rest, left-least))
+		minGap := min(n*minPollGapPerSegment, left)
+		again := err == nil && len(updates) == 0 && left > 0 && s.sleep(ctx, nil, minGap) && s.sleep(ctx, signal, min(rest, left-minGap))
 		leave()
 		if ctx.Err() != nil && err == nil {
 			return nil, canceled(ctx)
 		}
 		if !again {
-			return news, err
+			return updates, err
 		}
 	}
 }
 
-// rest waits for d or a signal; false if the call or the server ends first.
-func (s *Service) rest(ctx context.Context, signal <-chan struct{}, d time.Duration) bool {
+// sleep waits for d or a signal. It returns false if ctx ends or the server shuts down first.
+func (s *Service) sleep(ctx context.Context, signal <-chan struct{}, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -154,7 +158,7 @@ func (s *Service) rest(ctx context.Context, signal <-chan struct{}, d time.Durat
 	return true
 }
 
-func (s *Service) look(ctx context.Context, t Topic, offsets map[queue.SegmentID]queue.Offset) (news []SegmentUpdate, _ error) {
+func (s *Service) checkSegments(ctx context.Context, t Topic, offsets map[queue.SegmentID]queue.Offset) (updates []SegmentUpdate, _ error) {
 	ids := slices.Sorted(maps.Keys(offsets))
 	m, err := s.open(ctx, t)
 	if err == nil && slices.ContainsFunc(ids, func(id queue.SegmentID) bool { return m.Segment(id) == nil }) {
@@ -166,7 +170,7 @@ func (s *Service) look(ctx context.Context, t Topic, offsets map[queue.SegmentID
 	var open []*record.Segment
 	for _, id := range ids {
 		if closed(m, id) {
-			news = append(news, SegmentUpdate{Segment: id, Closed: true})
+			updates = append(updates, SegmentUpdate{Segment: id, Closed: true})
 		} else {
 			open = append(open, m.Segment(id))
 		}
@@ -177,10 +181,10 @@ func (s *Service) look(ctx context.Context, t Topic, offsets map[queue.SegmentID
 	}
 	for i, h := range heads {
 		if id := open[i].ID; h.Sealed {
-			news = append(news, SegmentUpdate{Segment: id, Closed: true})
+			updates = append(updates, SegmentUpdate{Segment: id, Closed: true})
 		} else if h.Next > offsets[id] {
-			news = append(news, SegmentUpdate{Segment: id, End: h.Next})
+			updates = append(updates, SegmentUpdate{Segment: id, End: h.Next})
 		}
 	}
-	return news, nil
+	return updates, nil
 }

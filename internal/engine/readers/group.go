@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// group is one call's own copy of a group with its members.
+// group is a request's private copy of a reader group and its members.
 type group struct {
 	*progress
 	version meta.Version // 0 if the group is not stored
@@ -19,13 +19,14 @@ type group struct {
 	removals []meta.Op
 }
 
-// Member is a member's record with its version.
+// Member is a member's record. Beat is the record's version, which changes with each heartbeat and checkpoint.
 type Member struct {
 	record.ReaderMember
 	Beat meta.Version
 }
 
-// load reads a group, and then its members. So if a later put finds the group unchanged, these were all members and leases.
+// load reads a group first and its members second. If a later put finds the group's record unchanged, the members and
+// leases that were read were therefore complete.
 func (s *Service) load(ctx context.Context, topic string, m *topics.Map, name string) (*group, error) {
 	stored, version, err := meta.Fetch[*record.ReaderGroup](ctx, s.Meta, record.ReaderGroupKey(m.ID(), name))
 	if queue.Is(err, queue.KindNotFound) {
@@ -34,7 +35,7 @@ func (s *Service) load(ctx context.Context, topic string, m *topics.Map, name st
 	if err != nil {
 		return nil, err
 	}
-	g := &group{progress: s.progress(topic, m, stored), version: version}
+	g := &group{progress: s.newProgress(topic, m, stored), version: version}
 	for item, err := range meta.Items(ctx, s.Meta, record.ReaderMembers(m.ID(), name)) {
 		if err != nil {
 			return nil, err
@@ -43,17 +44,17 @@ func (s *Service) load(ctx context.Context, topic string, m *topics.Map, name st
 			g.members = append(g.members, &Member{*rec, item.Version})
 		}
 	}
-	g.Epoch++ // as it will be put
+	g.Epoch++ // the epoch that save will store
 	err = g.catchUp(ctx)
 	return g, err
 }
 
 func (s *Service) newGroup(topic string, m *topics.Map, name string) *group {
-	return &group{progress: s.progress(topic, m, &record.ReaderGroup{Topic: m.ID(), Name: name, Created: s.Clock.Millis(), Epoch: 1})}
+	return &group{progress: s.newProgress(topic, m, &record.ReaderGroup{Topic: m.ID(), Name: name, Created: s.Clock.Millis(), Epoch: 1})}
 }
 
-// existing is load for a group that must be there.
-func (s *Service) existing(ctx context.Context, topic string, m *topics.Map, name string) (*group, error) {
+// loadExisting is like load, but fails with CodeGroupNotFound if the group does not exist.
+func (s *Service) loadExisting(ctx context.Context, topic string, m *topics.Map, name string) (*group, error) {
 	g, err := s.load(ctx, topic, m, name)
 	if err == nil && (g.version == 0 || g.Deleted != 0) {
 		return nil, noGroup(name)
@@ -75,7 +76,7 @@ func (g *group) member(id string) *Member {
 	return nil
 }
 
-// release ends some leases of a member; the group keeps their checkpoints.
+// release ends the member's leases that ends selects, and keeps their checkpoints in the group's record.
 func (g *group) release(m *Member, ends func(queue.SegmentID) bool) {
 	offsets := make(map[queue.SegmentID]queue.Offset)
 	m.Leases = slices.DeleteFunc(slices.Clone(m.Leases), func(l record.SegmentLease) bool {
@@ -92,7 +93,7 @@ func (g *group) release(m *Member, ends func(queue.SegmentID) bool) {
 	}
 }
 
-// remove takes a member out, on the condition that it has given no sign of life since it was read.
+// remove removes a member, on the condition that its record has not changed since it was read.
 func (g *group) remove(m *Member) {
 	g.release(m, func(queue.SegmentID) bool { return true })
 	g.members = slices.DeleteFunc(g.members, func(other *Member) bool { return other == m })
@@ -100,23 +101,24 @@ func (g *group) remove(m *Member) {
 	g.changed = true
 }
 
-// share is how many of so many segments a member should hold. Those that do not divide evenly stay with the oldest members that
-// have one more already, and else go to who asks first: no segment moves or waits without need.
-func (g *group) share(me *Member, segments int) int {
-	even, spare := segments/len(g.members), segments%len(g.members)
+// share returns how many of the given number of segments a member should hold. The remainder of the division stays with
+// the oldest members that already hold an extra segment, and otherwise goes to the first member that asks. This way no
+// segment moves or waits unnecessarily.
+func (g *group) share(self *Member, segments int) int {
+	even, remainder := segments/len(g.members), segments%len(g.members)
 	for _, m := range g.members {
-		if len(m.Leases) > even && (len(me.Leases) <= even || m.Epoch < me.Epoch) {
-			spare--
+		if len(m.Leases) > even && (len(self.Leases) <= even || m.Epoch < self.Epoch) {
+			remainder--
 		}
 	}
-	if spare > 0 {
+	if remainder > 0 {
 		return even + 1
 	}
 	return even
 }
 
-// take gives a member free segments, the oldest first, up to its share.
-func (g *group) take(me *Member) {
+// acquire leases free segments to a member, oldest first, up to its share.
+func (g *group) acquire(self *Member) {
 	held := make(map[queue.SegmentID]bool)
 	for _, m := range g.members {
 		for _, l := range m.Leases {
@@ -124,17 +126,17 @@ func (g *group) take(me *Member) {
 		}
 	}
 	ready := g.ready()
-	share := g.share(me, len(ready))
-	me.Leases = slices.Clip(me.Leases) // the store's own
+	share := g.share(self, len(ready))
+	self.Leases = slices.Clip(self.Leases) // the backing array belongs to the store's record
 	for _, seg := range ready {
-		if len(me.Leases) < share && !held[seg.ID] {
-			me.Leases = append(me.Leases, record.SegmentLease{Segment: seg.ID, Epoch: g.Epoch, Offset: seg.Offset})
+		if len(self.Leases) < share && !held[seg.ID] {
+			self.Leases = append(self.Leases, record.SegmentLease{Segment: seg.ID, Epoch: g.Epoch, Offset: seg.Offset})
 			g.changed = true
 		}
 	}
 }
 
-// put replaces the record of that version, or none if it is 0, and sets the new version.
+// put returns a put that is conditional on *version (0 means absent), and sets *version to the new version.
 func (s *Service) put(record meta.Record, version *meta.Version) meta.Put {
 	put := meta.Put{Record: record, If: meta.At(*version), Version: meta.NewVersion(s.IDs)}
 	if *version == 0 {
@@ -144,13 +146,13 @@ func (s *Service) put(record meta.Record, version *meta.Version) meta.Put {
 	return put
 }
 
-// renew puts a member's record.
+// renew returns the put of a member's record, which renews its leases.
 func (s *Service) renew(m *Member) meta.Put {
 	m.Seen = s.Clock.Millis()
 	return s.put(new(m.ReaderMember), &m.Beat)
 }
 
-// save stores what has changed, all or nothing, with ops.
+// save atomically writes ops, and the group's record and removals if the group has changed.
 func (g *group) save(ctx context.Context, ops ...meta.Op) error {
 	if g.changed {
 		ops = slices.Concat([]meta.Op{g.s.put(new(g.ReaderGroup), &g.version)}, ops, g.removals)
@@ -167,21 +169,21 @@ func (s *Service) write(ctx context.Context, ops ...meta.Op) (err error) {
 	return err
 }
 
-// erase deletes the group's records. If that takes several transactions, the first marks the group as deleted, and the next call
-// that deletes or joins it does what is left.
+// erase deletes the group's records. If that takes several transactions, the first one marks the group as deleted, so
+// that the next Delete or Join can finish an interrupted deletion.
 func (g *group) erase(ctx context.Context) error {
 	var ops []meta.Op
 	for _, m := range g.members {
 		ops = append(ops, meta.Delete{Key: m.Key(), Kind: meta.KindReaderMember})
 	}
 	g.Deleted, g.Pending, g.changed = g.s.Clock.Millis(), nil, true
-	const most = meta.MaxTransactOps - 1
+	const batchSize = meta.MaxTransactOps - 1
 	begun := false
-	for ; len(ops) > most; ops, begun = ops[most:], true {
-		if err := g.save(ctx, ops[:most]...); err != nil {
+	for ; len(ops) > batchSize; ops, begun = ops[batchSize:], true {
+		if err := g.save(ctx, ops[:batchSize]...); err != nil {
 			return queue.Unsure(err, begun)
 		}
 	}
-	last := meta.Delete{Key: g.Key(), If: meta.At(g.version), Kind: meta.KindReaderGroup}
-	return queue.Unsure(g.s.write(ctx, append(ops, last)...), begun)
+	final := meta.Delete{Key: g.Key(), If: meta.At(g.version), Kind: meta.KindReaderGroup}
+	return queue.Unsure(g.s.write(ctx, append(ops, final)...), begun)
 }

@@ -12,91 +12,93 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// JoinRequest asks for a place in a group.
+// JoinRequest asks to add a member to a group.
 type JoinRequest struct {
 	Topic, Group string
-	// Member is a name that no other member has or had.
+	// Member is a name that no other member has or has had.
 	Member string
 	// Lease is queue.MinReaderLease to queue.MaxReaderLease.
 	Lease time.Duration
-	// Start counts only if the group is new.
+	// Start applies only if the group is new.
 	Start topics.Start
 }
 
-// Report is what a member says in each call after Join.
+// Report is what a member sends with each request after Join.
 type Report struct {
 	Topic         Topic
 	Group, Member string
 	Epoch         queue.Epoch
-	// Positions are checkpoints; one that is lower than the stored one changes nothing.
+	// Positions are checkpoints. One that is lower than the stored checkpoint is ignored.
 	Positions []record.SegmentLease
-	// Release are last checkpoints: their leases end. Only for Heartbeat.
+	// Release holds the final checkpoints of leases that the member gives up. Only Heartbeat uses it.
 	Release []record.SegmentLease
-	// DroppedBefore has, by segment, the offset below which the member has found messages dropped.
+	// DroppedBefore holds, for each segment, the offset below which the member has found messages dropped.
 	DroppedBefore map[queue.SegmentID]queue.Offset
-	// Expired are the members of which the caller has seen that beat for their whole lease time. Only for Heartbeat.
+	// Expired names the members whose Beat the caller has seen unchanged for their whole lease duration. Only Heartbeat
+	// uses it.
 	Expired map[string]meta.Version
 }
 
-// Grant is a segment to read.
+// Grant is a segment that a reader may read.
 type Grant struct {
 	record.SegmentLease
-	// Closed says that it is known to get no more messages.
+	// Closed is true if the segment is known to get no more messages.
 	Closed bool
 }
 
-// Assignment is what a member has to do.
+// Assignment tells a member which segments to read.
 type Assignment struct {
 	Topic queue.TopicID
 	Epoch queue.Epoch
-	// Segments are all its leases. It should release those beyond Share.
+	// Segments are all of the member's leases. It should release those in excess of Share, its fair share of the ready
+	// segments.
 	Segments []Grant
 	Share    int
 	Members  []*Member
-	// Sealed says that the topic is, and that the group has read all of it.
+	// Sealed is true if the topic is sealed and the group has read all of it.
 	Sealed bool
 }
 
-// Join adds a member to a group, which it creates if need be, and gives it free segments.
+// Join adds a member to a group and leases free segments to it. It creates the group if necessary.
 //
 // Errors: NotFound with CodeTopicNotFound; Invalid, also if the group is full; Conflict.
 func (s *Service) Join(ctx context.Context, req JoinRequest) (out Assignment, _ error) {
-	if err := cmp.Or(validNames(req.Group, req.Member), queue.Within("lease", req.Lease, queue.MinReaderLease, queue.MaxReaderLease)); err != nil {
+	if err := cmp.Or(validateNames(req.Group, req.Member), queue.Within("lease", req.Lease, queue.MinReaderLease, queue.MaxReaderLease)); err != nil {
 		return out, err
 	}
-	m, err := s.Topics.Reload(ctx, req.Topic) // the caller may have heard from another process that the topic was replaced
+	m, err := s.Topics.Reload(ctx, req.Topic) // another process may have told the caller that the topic was replaced
 	if err != nil {
 		return out, err
 	}
 	err = s.persist(ctx, record.ReaderGroupKey(m.ID(), req.Group), func(int) error {
-		g, err := s.loadOrBegin(ctx, m, &req)
+		g, err := s.loadOrCreate(ctx, m, &req)
 		if err != nil {
 			return err
 		}
-		me := g.member(req.Member)
-		if me == nil {
-			if err := g.makeRoom(); err != nil {
+		self := g.member(req.Member)
+		if self == nil {
+			if err := g.evictIfFull(); err != nil {
 				return err
 			}
-			me = &Member{ReaderMember: record.ReaderMember{Topic: g.Topic, Group: g.Name, ID: req.Member, Epoch: g.Epoch}}
-			g.members, g.changed = append(g.members, me), true
+			self = &Member{ReaderMember: record.ReaderMember{Topic: g.Topic, Group: g.Name, ID: req.Member, Epoch: g.Epoch}}
+			g.members, g.changed = append(g.members, self), true
 		}
-		me.TTL = req.Lease
+		self.TTL = req.Lease
 		if err := g.advance(ctx, nil); err != nil {
 			return err
 		}
-		g.take(me)
-		out, err = g.assign(ctx, me)
+		g.acquire(self)
+		out, err = g.assign(ctx, self)
 		return err
 	})
 	return out, err
 }
 
-func validNames(group, member string) error {
+func validateNames(group, member string) error {
 	return cmp.Or(queue.ValidateSubscriptionName("group", group), queue.ValidateSubscriptionName("member", member))
 }
 
-func (s *Service) loadOrBegin(ctx context.Context, m *topics.Map, req *JoinRequest) (*group, error) {
+func (s *Service) loadOrCreate(ctx context.Context, m *topics.Map, req *JoinRequest) (*group, error) {
 	g, err := s.load(ctx, req.Topic, m, req.Group)
 	if err == nil && g.Deleted != 0 {
 		err = g.erase(ctx)
@@ -108,9 +110,10 @@ func (s *Service) loadOrBegin(ctx context.Context, m *topics.Map, req *JoinReque
 	return g, err
 }
 
-// makeRoom removes a silent member from a full group. Only here the clocks of servers are compared: a group that is full of dead
-// members has nobody to observe them. If the clocks are wrong, that member is fenced as any other.
-func (g *group) makeRoom() error {
+// evictIfFull removes an unresponsive member from a full group. This is the only place that compares the clocks of
+// servers: a group that is full of dead members has no live member to observe them. If the clocks are wrong, the
+// evicted member is fenced like any other removed member.
+func (g *group) evictIfFull() error {
 	if len(g.members) < queue.MaxGroupMembers {
 		return nil
 	}
@@ -123,64 +126,65 @@ func (g *group) makeRoom() error {
 	return nil
 }
 
-// assign stores the group with a sign of life of the member.
-func (g *group) assign(ctx context.Context, me *Member) (Assignment, error) {
-	if err := g.save(ctx, g.s.renew(me)); err != nil {
+// assign saves the group, renews the member's leases and returns its assignment.
+func (g *group) assign(ctx context.Context, self *Member) (Assignment, error) {
+	if err := g.save(ctx, g.s.renew(self)); err != nil {
 		return Assignment{}, err
 	}
-	out := Assignment{Topic: g.Topic, Epoch: me.Epoch, Share: g.share(me, len(g.ready())), Members: g.members, Sealed: len(g.Pending) == 0}
+	out := Assignment{Topic: g.Topic, Epoch: self.Epoch, Share: g.share(self, len(g.ready())), Members: g.members, Sealed: len(g.Pending) == 0}
 	pending := make(map[queue.SegmentID]bool, len(g.Pending))
 	for _, seg := range g.Pending {
 		pending[seg.ID] = true
 	}
-	for _, l := range me.Leases { // which may be newer than the group's record and the map, if an earlier call came late
+	for _, l := range self.Leases { // may be newer than the group's record and the Map, if an earlier request arrived late
 		out.Segments = append(out.Segments, Grant{l, pending[l.Segment] && closed(g.m, l.Segment)})
 	}
 	return out, nil
 }
 
-// Heartbeat renews a member's leases, stores its checkpoints, removes expired members and gives it free segments. A segment that is
-// released at its end is finished. Positions under leases that have ended are ignored.
+// Heartbeat renews a member's leases, stores its checkpoints, removes expired members and leases free segments to it. A
+// closed segment that is released at its end is finished. Positions for leases that have ended are ignored.
 //
-// Errors: Fenced if the caller is no member; NotFound with CodeTopicNotFound or CodeGroupNotFound; CodeTopicReplaced; Invalid.
+// Errors: Fenced if the caller is not a member; NotFound with CodeTopicNotFound or CodeGroupNotFound;
+// CodeTopicReplaced; Invalid.
 func (s *Service) Heartbeat(ctx context.Context, r Report) (out Assignment, _ error) {
-	err := s.asMember(ctx, &r, func(g *group, me *Member, try int) error {
-		leases := me.Leases
-		released, err := g.note(ctx, me, r.Positions, r.Release, r.DroppedBefore)
+	err := s.asMember(ctx, &r, func(g *group, self *Member, attempt int) error {
+		leases := self.Leases
+		released, err := g.applyCheckpoints(ctx, self, r.Positions, r.Release, r.DroppedBefore)
 		if err != nil {
 			return err
 		}
-		// A member that keeps losing the race for the group's record must not lose its leases by that. It only renews them,
-		// and sees in the answer what it has to ask for again.
-		if try < maxTries/2 {
-			g.release(me, func(id queue.SegmentID) bool { _, is := released[id]; return is })
+		// A member that keeps losing the race for the group's record must not lose its leases as a result. So later
+		// attempts only renew them. The response shows the member what it has to request again.
+		if attempt < maxAttempts/2 {
+			g.release(self, func(id queue.SegmentID) bool { _, is := released[id]; return is })
 			for _, m := range slices.Clone(g.members) {
-				if m != me && r.Expired[m.ID] == m.Beat && len(g.removals) < meta.MaxTransactOps-2 {
+				if m != self && r.Expired[m.ID] == m.Beat && len(g.removals) < meta.MaxTransactOps-2 {
 					g.remove(m)
 				}
 			}
 			if err := g.advance(ctx, released); err != nil {
 				return err
 			}
-			g.take(me)
+			g.acquire(self)
 		} else if g.changed { // these checkpoints would have to be stored with the group's counts
-			me.Leases, g.changed = leases, false
+			self.Leases, g.changed = leases, false
 		}
-		out, err = g.assign(ctx, me)
+		out, err = g.assign(ctx, self)
 		return err
 	})
 	return out, err
 }
 
-// Leave stores a member's last checkpoints and frees its segments. For one who is no member it does nothing. Other errors as
-// Heartbeat.
+// Leave stores a member's final checkpoints and frees its segments. It does nothing if the caller is not a member.
+// Other errors are as for Heartbeat.
 func (s *Service) Leave(ctx context.Context, r Report) error {
-	err := s.asMember(ctx, &r, func(g *group, me *Member, _ int) error {
-		finished, err := g.note(ctx, me, nil, r.Positions, r.DroppedBefore)
+	err := s.asMember(ctx, &r, func(g *group, self *Member, _ int) error {
+		finished, err := g.applyCheckpoints(ctx, self, nil, r.Positions, r.DroppedBefore)
 		if err != nil {
 			return err
 		}
-		g.remove(me)
+		g.remove(self)
 		if err := g.advance(ctx, finished); err != nil {
 			return err
 		}
@@ -192,40 +196,41 @@ func (s *Service) Leave(ctx context.Context, r Report) error {
 	return err
 }
 
-func (s *Service) asMember(ctx context.Context, r *Report, change func(g *group, me *Member, try int) error) error {
-	if err := validNames(r.Group, r.Member); err != nil {
+// asMember loads the group, checks that the caller is a member, and calls change. It starts over after a conflict.
+func (s *Service) asMember(ctx context.Context, r *Report, change func(g *group, self *Member, attempt int) error) error {
+	if err := validateNames(r.Group, r.Member); err != nil {
 		return err
 	}
 	m, err := s.open(ctx, r.Topic)
 	if err != nil {
 		return err
 	}
-	return s.persist(ctx, record.ReaderGroupKey(m.ID(), r.Group), func(try int) error {
-		g, err := s.existing(ctx, r.Topic.Name, m, r.Group)
+	return s.persist(ctx, record.ReaderGroupKey(m.ID(), r.Group), func(attempt int) error {
+		g, err := s.loadExisting(ctx, r.Topic.Name, m, r.Group)
 		if err != nil {
 			return err
 		}
-		me := g.member(r.Member)
-		if me == nil || me.Epoch != r.Epoch {
+		self := g.member(r.Member)
+		if self == nil || self.Epoch != r.Epoch {
 			return fenced(r, noMember)
 		}
-		return change(g, me, try)
+		return change(g, self, attempt)
 	})
 }
 
 const noMember = "the group has no such member; join again"
 
-func fenced(r *Report, why string) error {
-	return &queue.Error{Op: "read in group", Subject: r.Group + "/" + r.Member, Kind: queue.KindFenced, Code: queue.CodeFenced, Message: why}
+func fenced(r *Report, reason string) error {
+	return &queue.Error{Op: "read in group", Subject: r.Group + "/" + r.Member, Kind: queue.KindFenced, Code: queue.CodeFenced, Message: reason}
 }
 
-// Checkpoint stores all of a member's positions or none, and renews its leases. It reads the group only to count
-// dropped messages.
+// Checkpoint atomically stores a member's positions and renews its leases. It reads the group's record only if it has
+// dropped messages to count.
 //
-// Errors: Fenced if the caller is no member, or one of the leases has ended; NotFound with CodeTopicNotFound; CodeTopicReplaced;
-// Invalid.
+// Errors: Fenced if the caller is not a member or one of the leases has ended; NotFound with CodeTopicNotFound;
+// CodeTopicReplaced; Invalid.
 func (s *Service) Checkpoint(ctx context.Context, r Report) error {
-	if err := validNames(r.Group, r.Member); err != nil {
+	if err := validateNames(r.Group, r.Member); err != nil {
 		return err
 	}
 	m, err := s.open(ctx, r.Topic)
@@ -241,23 +246,23 @@ func (s *Service) Checkpoint(ctx context.Context, r Report) error {
 		if err != nil {
 			return err
 		}
-		me, g := &Member{*stored, beat}, s.newGroup(r.Topic.Name, m, r.Group)
-		leases := me.edit()
+		self, g := &Member{*stored, beat}, s.newGroup(r.Topic.Name, m, r.Group)
+		leases := self.editableLeases()
 		for _, at := range r.Positions {
 			if leases[leaseID{at.Segment, at.Epoch}] == nil {
 				return fenced(&r, "the member has no such lease on segment "+string(at.Segment))
 			}
 		}
-		if _, err := g.note(ctx, me, r.Positions, nil, r.DroppedBefore); err != nil {
+		if _, err := g.applyCheckpoints(ctx, self, r.Positions, nil, r.DroppedBefore); err != nil {
 			return err
 		}
 		if dropped := g.DroppedUnread; dropped > 0 {
-			if g, err = s.existing(ctx, r.Topic.Name, m, r.Group); err != nil {
+			if g, err = s.loadExisting(ctx, r.Topic.Name, m, r.Group); err != nil {
 				return err
 			}
 			g.DroppedUnread, g.changed = g.DroppedUnread+dropped, true
 		}
-		return g.save(ctx, s.renew(me))
+		return g.save(ctx, s.renew(self))
 	})
 }
 
@@ -266,8 +271,8 @@ type leaseID struct {
 	epoch   queue.Epoch
 }
 
-// edit gives the member's leases so that they may be changed.
-func (m *Member) edit() map[leaseID]*record.SegmentLease {
+// editableLeases replaces the member's leases by a copy, and returns pointers into it.
+func (m *Member) editableLeases() map[leaseID]*record.SegmentLease {
 	m.Leases = slices.Clone(m.Leases)
 	out := make(map[leaseID]*record.SegmentLease, len(m.Leases))
 	for i, l := range m.Leases {
@@ -276,22 +281,23 @@ func (m *Member) edit() map[leaseID]*record.SegmentLease {
 	return out
 }
 
-// note moves a member's checkpoints, and counts the dropped messages that they pass. For each of last whose lease it has, it says
-// whether the segment is finished.
-func (p *progress) note(
-	ctx context.Context, me *Member, positions, last []record.SegmentLease, droppedBefore map[queue.SegmentID]queue.Offset,
+// applyCheckpoints advances a member's checkpoints and counts the dropped messages that they pass. final holds the
+// checkpoints of leases that are being released. For each of those that the member holds, the result reports whether
+// the segment is finished.
+func (p *progress) applyCheckpoints(
+	ctx context.Context, self *Member, positions, final []record.SegmentLease, droppedBefore map[queue.SegmentID]queue.Offset,
 ) (map[queue.SegmentID]bool, error) {
-	stored := me.Leases
-	leases := me.edit()
+	stored := self.Leases
+	leases := self.editableLeases()
 	finished := make(map[queue.SegmentID]bool)
 	var ids []queue.SegmentID
-	for i, at := range slices.Concat(last, positions) {
+	for i, at := range slices.Concat(final, positions) {
 		l := leases[leaseID{at.Segment, at.Epoch}]
-		if l == nil || i >= len(last) && at.Offset <= l.Offset {
+		if l == nil || i >= len(final) && at.Offset <= l.Offset {
 			continue
 		}
 		l.Offset, ids = max(l.Offset, at.Offset), append(ids, l.Segment)
-		if i < len(last) {
+		if i < len(final) {
 			finished[l.Segment] = false
 		}
 	}
@@ -300,7 +306,7 @@ func (p *progress) note(
 	if err != nil {
 		return nil, err
 	}
-	for i, l := range me.Leases {
+	for i, l := range self.Leases {
 		h := heads[l.Segment]
 		if h != nil && l.Offset > h.Next {
 			return nil, queue.Invalid("offset", uint64(h.Next), "%d is past the end of segment %s, %d", l.Offset, l.Segment, h.Next)

@@ -13,27 +13,29 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// window is how many more segments may be pending than the topic has open, so that a record does not grow with the topic's history.
-const window = 256
+// pendingWindow is how many segments may be pending beyond the number of open ones. It keeps the group's record from
+// growing with the topic's history.
+const pendingWindow = 256
 
-// progress is one call's own copy of how far readers have come, with a map that knows all pending segments.
+// progress is a request's private copy of the readers' position, with a Map that is recent enough for all pending
+// segments.
 type progress struct {
 	record.ReaderGroup
 	s *Service
-	// name is what the caller calls the topic.
+	// name is the name by which the caller refers to the topic.
 	name string
 	m    *topics.Map
-	// changed says that the record has to be put.
+	// changed is true if the group's record has to be written.
 	changed bool
 }
 
-func (s *Service) progress(name string, m *topics.Map, stored *record.ReaderGroup) *progress {
+func (s *Service) newProgress(name string, m *topics.Map, stored *record.ReaderGroup) *progress {
 	p := &progress{ReaderGroup: *stored, s: s, name: name, m: m}
 	p.Pending = slices.Clone(p.Pending)
 	return p
 }
 
-// begin sets the position of new readers.
+// begin sets the initial position of new readers.
 func (p *progress) begin(ctx context.Context, start topics.Start) error {
 	m, cut, behind, err := p.s.Topics.ReaderStart(ctx, p.m, start)
 	if err != nil {
@@ -48,7 +50,7 @@ func (p *progress) begin(ctx context.Context, start topics.Start) error {
 	return nil
 }
 
-// endOf is a place after all segments of an epoch, and before all later ones.
+// endOf returns a sort key after all segments of an epoch and before all later ones.
 func endOf(epoch queue.Epoch) string { return record.ArchiveSK(epoch+1, "") }
 
 func (p *progress) reload(ctx context.Context) error {
@@ -59,7 +61,7 @@ func (p *progress) reload(ctx context.Context) error {
 	return err
 }
 
-// catchUp reads the map again if another process has added pending segments that it is too old for.
+// catchUp reloads the Map if another process has added pending segments that are newer than it.
 func (p *progress) catchUp(ctx context.Context) error {
 	if n := len(p.Pending); n > 0 && p.Pending[n-1].Epoch > p.m.Topic.Epoch {
 		return p.reload(ctx)
@@ -67,7 +69,7 @@ func (p *progress) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// add makes segments pending; those that are keep their offsets.
+// add marks segments as pending. Segments that are already pending keep their offsets.
 func (p *progress) add(segs []*record.Segment, from map[queue.SegmentID]queue.Offset) {
 	for _, seg := range segs {
 		p.Pending = append(p.Pending, record.PendingSegment{ID: seg.ID, Epoch: seg.Epoch, Range: seg.Range, Offset: from[seg.ID]})
@@ -79,36 +81,36 @@ func (p *progress) add(segs []*record.Segment, from map[queue.SegmentID]queue.Of
 	p.changed = true
 }
 
-// reached are the pending segments of which all older ones are pending or finished.
+// reached returns the pending segments for which all older segments are pending or finished.
 func (p *progress) reached() []record.PendingSegment {
 	return p.Pending[:sort.Search(len(p.Pending), func(i int) bool {
 		return record.ArchiveSK(p.Pending[i].Epoch, p.Pending[i].ID) > p.After
 	})]
 }
 
-// whole reports whether every segment of the map is pending or finished.
-func (p *progress) whole() bool { return p.After >= endOf(p.m.Topic.Epoch) }
+// coversMap reports whether every segment of the Map is pending or finished.
+func (p *progress) coversMap() bool { return p.After >= endOf(p.m.Topic.Epoch) }
 
-// extend makes the next segments pending, if half of a window of that size is free.
+// extend marks the next segments as pending, provided that at least half of a window of the given size is free.
 func (p *progress) extend(ctx context.Context, size int) error {
-	room := len(p.m.Open) + size - len(p.reached())
-	if p.whole() || room < size/2 {
+	capacity := len(p.m.Open) + size - len(p.reached())
+	if p.coversMap() || capacity < size/2 {
 		return nil
 	}
-	segs, err := p.m.List(ctx, p.After, room, false)
+	segs, err := p.m.List(ctx, p.After, capacity, false)
 	if err != nil {
 		return err
 	}
-	// The archive may be newer than the map, and has only some segments of later epochs.
+	// The archive may be newer than the Map, and then holds only some of the segments of later epochs.
 	segs = slices.DeleteFunc(segs, func(seg *record.Segment) bool { return seg.Epoch > p.m.Topic.Epoch })
-	if p.After = endOf(p.m.Topic.Epoch); len(segs) == room {
-		p.After = topics.SortKey(segs[room-1])
+	if p.After = endOf(p.m.Topic.Epoch); len(segs) == capacity {
+		p.After = topics.SortKey(segs[capacity-1])
 	}
 	p.add(segs, nil)
 	return nil
 }
 
-// advance drops finished segments, and adds those that come next.
+// advance removes the finished segments from the pending ones, and adds those that come next.
 func (p *progress) advance(ctx context.Context, finished map[queue.SegmentID]bool) error {
 	stale := false
 	p.Pending = slices.DeleteFunc(p.Pending, func(seg record.PendingSegment) bool {
@@ -117,23 +119,23 @@ func (p *progress) advance(ctx context.Context, finished map[queue.SegmentID]boo
 		}
 		return finished[seg.ID]
 	})
-	// Only a map that was read after a segment had ended can tell that nothing succeeds it.
-	if stale || p.changed && len(p.Pending) == 0 && p.whole() {
+	// Only a Map that was read after a segment was closed can show that the segment has no successors.
+	if stale || p.changed && len(p.Pending) == 0 && p.coversMap() {
 		if err := p.reload(ctx); err != nil {
 			return err
 		}
 	}
-	return p.extend(ctx, window)
+	return p.extend(ctx, pendingWindow)
 }
 
-// closed reports whether a segment that m is not too old for was split or merged.
+// closed reports whether a segment has been split or merged. m must not be older than the segment.
 func closed(m *topics.Map, id queue.SegmentID) bool {
 	seg := m.Segment(id)
 	return seg == nil || seg.Sealed != 0
 }
 
-// ready are the segments that may be read. It goes by slots, not by predecessors: retention may have removed an empty segment
-// between two that have messages.
+// ready returns the segments that may be read now. It compares slots instead of following predecessors, because
+// retention may have removed an empty segment between two that have messages.
 func (p *progress) ready() (out []record.PendingSegment) {
 	var taken [queue.Slots / 64]uint64
 	for _, seg := range p.reached() {
@@ -152,7 +154,7 @@ func (p *progress) ready() (out []record.PendingSegment) {
 	return out
 }
 
-// heads reads those of different segments. One that retention has removed has none.
+// heads reads the heads of distinct segments. Segments that retention has removed are missing from the result.
 func (p *progress) heads(ctx context.Context, ids []queue.SegmentID) (map[queue.SegmentID]*record.Head, error) {
 	for again := false; ; again = true {
 		segs, err := p.m.FindEach(ctx, ids)
@@ -160,7 +162,7 @@ func (p *progress) heads(ctx context.Context, ids []queue.SegmentID) (map[queue.
 			return nil, err
 		}
 		heads, err := p.s.Topics.Heads(ctx, p.m, segs)
-		if !again && (len(segs) < len(ids) || queue.Is(err, queue.KindCorrupt)) { // made or removed since the map was read?
+		if !again && (len(segs) < len(ids) || queue.Is(err, queue.KindCorrupt)) { // perhaps created or removed since the Map was read
 			if err := p.reload(ctx); err != nil {
 				return nil, err
 			}
@@ -175,4 +177,35 @@ func (p *progress) heads(ctx context.Context, ids []queue.SegmentID) (map[queue.
 		}
 		return out, nil
 	}
+}
+
+// A group does not hold back deletion, so truncation, a purge or retention can overtake its checkpoint. The messages
+// that it has missed are counted in the transaction that moves the checkpoint past them, so a retried request does not
+// count them twice.
+
+// countDropped counts the dropped messages in moved, the range that a checkpoint advances over. reported is the offset
+// below which the member found messages dropped. It is needed because a read also omits messages older than the
+// retention age, which the head does not show yet.
+func (p *progress) countDropped(ctx context.Context, h *record.Head, moved record.OffsetRange, reported queue.Offset) error {
+	if moved.Lo == moved.Hi {
+		return nil
+	}
+	below, err := p.m.DroppedBelow(ctx, h, moved.Lo, p.s.Topics.Retained)
+	if end := min(max(below, reported), moved.Hi); err == nil && end > moved.Lo {
+		p.DroppedUnread, p.changed = p.DroppedUnread+uint64(end-moved.Lo), true
+	}
+	return err
+}
+
+// droppedAhead returns the first readable offset after a checkpoint, and how many dropped messages lie before it.
+func (p *progress) droppedAhead(ctx context.Context, h *record.Head, checkpoint queue.Offset) (first queue.Offset, dropped uint64, _ error) {
+	below, err := p.m.DroppedBelow(ctx, h, checkpoint, p.s.Topics.Retained)
+	if err != nil {
+		return 0, 0, err
+	}
+	if first, err = p.s.Topics.FirstReadable(ctx, p.m, h, checkpoint); err != nil {
+		return 0, 0, err
+	}
+	tooOld := first - min(first, max(h.Start, checkpoint))
+	return first, uint64(max(below, checkpoint) - checkpoint + tooOld), nil
 }

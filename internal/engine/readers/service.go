@@ -1,24 +1,26 @@
-// Package readers tells those who read a topic as a log which segments to read: alone, with nothing stored, or as the members of a
-// group, which share the segments and keep checkpoints. The messages themselves come from internal/engine/consume.
+// Package readers assigns segments to clients that read a topic as a log. A client either reads alone, with no stored
+// state (Follow), or as a member of a reader group, whose members share the segments and store checkpoints. The
+// messages themselves are read through package consume.
 //
-// Vocabulary: a segment is pending until it was read to its end, and ready once no older pending segment has any of its slots; a
-// lease is a member's right to a ready segment; a share is how many leases a member should have; a beat is the version of a
-// member's record.
+// A segment is pending until the readers have read it to its end. It is ready to be read once no older pending segment
+// has any of its slots. A member reads the ready segments on which it holds a lease.
 //
 // Invariants:
-//   - A segment has at most one lease. Leases and members come and go only in a transaction with the group's record.
-//   - A checkpoint is a conditional put of the record that has the lease, so none is stored after the lease has ended.
-//     Checkpoints only grow, and stay within their segment.
-//   - A member is removed when another says that it has seen the same beat for a whole lease time, and the beat is still that.
-//     This is the rule of internal/store/lease, with a member as the observer: a server remembers nothing between calls.
-//   - No segment is pending only if the topic is sealed and was read to its end.
+//   - A segment has at most one lease. Leases and members are added and removed only in a transaction with the group's
+//     record.
+//   - A checkpoint is a conditional put of the member record that holds the lease, so none is stored after the lease
+//     has ended. Checkpoints only increase, and stay within their segment.
+//   - A member is removed when another member reports that it has seen the same version of that member's record for a
+//     whole lease duration, and the version is still the same. This is the rule of package lease with a member as the
+//     observer, so servers keep no state between requests.
+//   - The set of pending segments is empty only if the topic is sealed and has been read to its end.
 //   - A checkpoint that passes dropped messages is stored in one transaction with their count.
-//   - Every call can be repeated.
+//   - Every request is idempotent.
 //
-// Traps: a name may come to mean another topic, and a fork has the segment ids of its parent. So each call with offsets says which
-// topic they belong to.
+// Pitfall: a name can come to refer to another topic, and a fork has the segment IDs of its parent. So each request
+// with offsets also carries the topic's ID.
 //
-// Non-goals: retries or dead letters of single messages; holding back retention; balancing by load.
+// The package does not retry or dead-letter single messages, hold back retention, or balance by load.
 package readers
 
 import (
@@ -32,10 +34,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// maxTries bounds how often a call begins again because a record has changed.
-const maxTries = 8
+// maxAttempts bounds how often a request starts over because a record was changed concurrently.
+const maxAttempts = 8
 
-// Deps are what a Service stands on. All are required.
+// Deps are the dependencies of a Service. All are required.
 type Deps struct {
 	Meta   meta.Store
 	Topics *topics.Service
@@ -44,23 +46,24 @@ type Deps struct {
 	Clock  queue.Clock
 }
 
-// Service serves readers and their groups. Safe for concurrent use.
+// Service serves readers and reader groups. It is safe for concurrent use.
 type Service struct {
 	Deps
-	// turns has the calls of this process that have collided at a record go on one after another.
-	turns *keylock.Mutex[meta.Key]
+	// retryLocks serializes the retries of this process's requests that have conflicted on a record.
+	retryLocks *keylock.Mutex[meta.Key]
 }
 
-// New makes a Service.
-func New(d Deps) *Service { return &Service{Deps: d, turns: keylock.New[meta.Key]()} }
+// New creates a Service.
+func New(d Deps) *Service { return &Service{Deps: d, retryLocks: keylock.New[meta.Key]()} }
 
-// Topic is a name, and the id of the topic that the caller knows by it.
+// Topic is a topic name together with the ID that the caller expects it to refer to.
 type Topic struct {
 	Name string
 	ID   queue.TopicID
 }
 
-// CheckTopic fails with CodeTopicReplaced unless the name means the topic of that id. It costs nothing while the map is cached.
+// CheckTopic fails with CodeTopicReplaced unless the name refers to the topic with that ID. It makes no store call
+// while the Map is cached.
 func (s *Service) CheckTopic(ctx context.Context, t Topic) error {
 	_, err := s.open(ctx, t)
 	return err
@@ -74,7 +77,7 @@ func (s *Service) open(ctx context.Context, t Topic) (*topics.Map, error) {
 	if err != nil || m.ID() == t.ID {
 		return m, err
 	}
-	return s.reload(ctx, t) // the caller may know better
+	return s.reload(ctx, t) // the caller's ID may be newer than the cached Map
 }
 
 func (s *Service) reload(ctx context.Context, t Topic) (*topics.Map, error) {
@@ -82,26 +85,27 @@ func (s *Service) reload(ctx context.Context, t Topic) (*topics.Map, error) {
 	if err == nil && m.ID() != t.ID {
 		return nil, &queue.Error{
 			Op: "read topic", Subject: t.Name, Kind: queue.KindConflict, Code: queue.CodeTopicReplaced,
-			Message: "the name means another topic by now",
+			Message: "the name now refers to another topic",
 		}
 	}
 	return m, err
 }
 
 // persist calls try, with n from 0, until the store does not refuse it.
-func (s *Service) persist(ctx context.Context, key meta.Key, try func(n int) error) error {
-	if err := try(0); !refused(err) {
+func (s *Service) persist(ctx context.Context, key meta.Key, attempt func(n int) error) error {
+	if err := attempt(0); !refused(err) {
 		return err
 	}
-	// From here on an error cannot say that nothing was changed: the store's client may have resent a write, which refused itself.
-	unlock, err := s.turns.Lock(ctx, key)
+	// From here on an error cannot say that nothing was changed: the store's client may have resent a write, which
+	// refused itself.
+	unlock, err := s.retryLocks.Lock(ctx, key)
 	if err != nil {
 		return queue.Unsure(canceled(ctx), true)
 	}
 	defer unlock()
 	wait := queue.Backoff{First: 5 * time.Millisecond, Last: 100 * time.Millisecond}
-	for n := 1; n < maxTries; n++ {
-		if err := try(n); !refused(err) {
+	for n := 1; n < maxAttempts; n++ {
+		if err := attempt(n); !refused(err) {
 			return queue.Unsure(err, true)
 		}
 		if wait.Wait(ctx, n-1, s.IDs.Jitter) != nil {

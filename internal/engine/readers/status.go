@@ -8,45 +8,48 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// statusWindow is window for a status, which is not stored.
+// statusWindow replaces pendingWindow for a status. It can be larger because a status is not stored.
 const statusWindow = 2_000
 
-// Status is how far a group has come.
+// Status describes the progress of a group.
 type Status struct {
 	Created queue.Millis
 	Members []*Member
-	// Segments are those that are not finished, the oldest first. If Partial, more follow.
+	// Segments are the unfinished segments, oldest first. Partial is true if there are more.
 	Segments []SegmentStatus
 	Partial  bool
-	// DroppedUnread and RemovedSegments are as in meta.ReaderGroup, with what lies ahead of the checkpoints.
+	// DroppedUnread and RemovedSegments are as in record.ReaderGroup, but include the losses that the checkpoints have
+	// not passed yet.
 	DroppedUnread, RemovedSegments uint64
 }
 
-// SegmentStatus is how far a group has come in a segment.
+// SegmentStatus describes the progress of a group in one segment.
 type SegmentStatus struct {
 	Segment queue.SegmentID
-	// Member has the lease; empty if nobody has.
+	// Member holds the lease. It is empty if the segment is not leased.
 	Member string
 	// Offset is the checkpoint, or the first readable offset if that is higher.
 	Offset, End queue.Offset
-	// Waiting says that older segments have to be finished first.
+	// Waiting is true if older segments have to be finished first.
 	Waiting bool
 }
 
-// Status shows a group, and writes nothing. Errors: NotFound with CodeTopicNotFound or CodeGroupNotFound.
+// Status returns the progress of a group. It writes nothing.
+//
+// Errors: NotFound with CodeTopicNotFound or CodeGroupNotFound.
 func (s *Service) Status(ctx context.Context, topic, name string) (Status, error) {
 	m, err := s.Topics.Reload(ctx, topic)
 	if err != nil {
 		return Status{}, err
 	}
-	g, err := s.existing(ctx, topic, m, name)
+	g, err := s.loadExisting(ctx, topic, m, name)
 	if err != nil {
 		return Status{}, err
 	}
 	if err := g.extend(ctx, statusWindow); err != nil {
 		return Status{}, err
 	}
-	out := Status{Created: g.Created, Members: g.members, Segments: make([]SegmentStatus, len(g.Pending)), Partial: !g.whole()}
+	out := Status{Created: g.Created, Members: g.members, Segments: make([]SegmentStatus, len(g.Pending)), Partial: !g.coversMap()}
 	ids := make([]queue.SegmentID, len(g.Pending))
 	byID := make(map[queue.SegmentID]*SegmentStatus, len(ids))
 	for i, seg := range g.Pending {
@@ -83,14 +86,16 @@ func (s *Service) Status(ctx context.Context, topic, name string) (Status, error
 	return out, nil
 }
 
-// List gives up to limit groups of a topic, by name, from the first after cursor; next is empty at the end. Errors: NotFound with
-// CodeTopicNotFound; Invalid.
+// List returns up to limit groups of a topic whose names sort after cursor, ordered by name. next is empty after the
+// last page.
+//
+// Errors: NotFound with CodeTopicNotFound; Invalid.
 func (s *Service) List(ctx context.Context, topic, cursor string, limit int) (page []*record.ReaderGroup, next string, _ error) {
 	if err := queue.Whole("limit", limit, 1, queue.MaxPageSize); err != nil {
 		return nil, "", err
 	}
 	if cursor != "" && queue.ValidateSubscriptionName("cursor", cursor) != nil {
-		return nil, "", queue.Invalid("cursor", nil, "is not one that this call has given")
+		return nil, "", queue.Invalid("cursor", nil, "is not a cursor that a listing returned")
 	}
 	m, err := s.Topics.Open(ctx, topic)
 	if err != nil {
@@ -111,20 +116,20 @@ func (s *Service) List(ctx context.Context, topic, cursor string, limit int) (pa
 	return page, "", nil
 }
 
-// Delete removes a group with its checkpoints and members. Errors as Status.
+// Delete deletes a group with its checkpoints and members. Errors are as for Status.
 func (s *Service) Delete(ctx context.Context, topic, name string) error {
 	m, err := s.Topics.Reload(ctx, topic)
 	if err != nil {
 		return err
 	}
-	return s.persist(ctx, record.ReaderGroupKey(m.ID(), name), func(try int) error {
+	return s.persist(ctx, record.ReaderGroupKey(m.ID(), name), func(attempt int) error {
 		g, err := s.load(ctx, topic, m, name)
 		switch {
 		case err != nil:
 			return err
 		case g.version != 0:
 			return g.erase(ctx)
-		case try == 0:
+		case attempt == 0:
 			return noGroup(name)
 		}
 		return nil
