@@ -11,10 +11,11 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// A dead letter names its origin's topic and segment. Neither identifies the topic alone: the name may have changed or gone to another
-// topic, and forks have the segments of their parent.
+// A dead letter's headers name the topic and the segment in which it failed. Neither identifies the topic by itself:
+// the topic may have been renamed, its name may have passed to another topic, and forks have the segments of their
+// parent.
 
-// evidence ranks the reasons to believe that a topic is a dead letter's origin, the weakest first; 0 is none.
+// evidence ranks the reasons to believe that a topic is a dead letter's origin, weakest first. 0 means no evidence.
 type evidence int
 
 const (
@@ -30,14 +31,16 @@ const (
 type candidate struct {
 	record.Name
 	evidence evidence
-	// feeds says that the topic has the origin's subscription, with this dead-letter topic. Nothing goes to a topic without it,
-	// because producers can write a dead letter's headers, too.
+	// feeds is true if the topic has the origin's subscription, and that subscription dead-letters to the redrive's
+	// topic. No message is moved to a topic without this, because producers can forge a dead letter's headers.
 	feeds bool
-	// namedSince is a time from which on the topic has certainly had the name in the dead letter; 0 if it has another name now.
+	// namedSince is a time since which the topic has certainly had the name in the dead letter. It is 0 if the topic
+	// has another name now.
 	namedSince queue.Millis
 }
 
-// originTopic returns the name and ID of the topic in which a message failed at a time, or the zero Name if it cannot go back.
+// originTopic returns the name and ID of the topic in which a message failed at the given time, or the zero Name if the
+// message cannot go back.
 func (j *job) originTopic(ctx context.Context, from origin, failed queue.Millis) (_ record.Name, err error) {
 	found, known := j.routes.origins[from]
 	if !known {
@@ -54,7 +57,7 @@ func (j *job) originTopic(ctx context.Context, from origin, failed queue.Millis)
 			return found[i].Name, nil
 		}
 		if found = slices.DeleteFunc(slices.Clone(found), func(c candidate) bool { return c.Created > failed }); len(found) != 1 {
-			return record.Name{}, &obstacle{queue.CodeConflict, fmt.Sprintf(
+			return record.Name{}, &permanentError{queue.CodeConflict, fmt.Sprintf(
 				"several topics may have been called %q when the message failed; name a topic to move the message to", from.topic)}
 		}
 	}
@@ -64,7 +67,8 @@ func (j *job) originTopic(ctx context.Context, from origin, failed queue.Millis)
 	return found[0].Name, nil
 }
 
-// candidates lists the topics with the strongest evidence, as far as they take the origin's dead letters back.
+// candidates returns the topics with the strongest evidence of being the origin, provided that they feed the redrive's
+// topic.
 func (j *job) candidates(ctx context.Context, from origin) (all []candidate, _ error) {
 	named, err := j.Topics.Reload(ctx, from.topic)
 	if err == nil {
@@ -112,7 +116,7 @@ func strongest(all []candidate) []candidate {
 	return slices.DeleteFunc(all, func(c candidate) bool { return c.evidence < best || !c.feeds })
 }
 
-// evaluate compares a topic with an origin.
+// evaluate collects the evidence that a topic is the origin.
 func (j *job) evaluate(ctx context.Context, m *topics.Map, name record.Name, from origin) (candidate, error) {
 	c := candidate{Name: name}
 	if name.Name == from.topic {

@@ -141,7 +141,7 @@ func TestTargetTopicNeedsOneRecipient(t *testing.T) {
 		filters []string
 		want    string
 		stored  []string
-		stays   []string
+		skipped []string
 	}{
 		"no subscription":    {nil, "done, moved 2, skipped 0", []string{"order", "refund"}, nil},
 		"one without filter": {[]string{"kind=none", ""}, "done, moved 2, skipped 0", []string{"order", "refund"}, nil},
@@ -158,7 +158,7 @@ func TestTargetTopicNeedsOneRecipient(t *testing.T) {
 				r.redrive(record.RedriveConfig{To: "target"}, c.want)
 				r.ok(r.Topics.CreateSubscription(r.t.Context(), "target", "later", topics.SubscriptionConfig{}, topics.Start{}))
 				r.receives("target", "later", c.stored...)
-				r.receives("dead", "redrive", c.stays...)
+				r.receives("dead", "redrive", c.skipped...)
 			})
 		})
 	}

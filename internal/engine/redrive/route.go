@@ -1,9 +1,12 @@
 package redrive
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -11,78 +14,81 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// origin is what a dead letter's headers say of where it failed.
+// origin identifies where a dead letter failed, according to its headers.
 type origin struct {
 	topic, subscription string
 	segment             queue.SegmentID
 }
 
-// routes is what a job has found out about destinations.
-type routes struct {
-	// origins are the topics that dead letters may have come from.
+// routeCache holds what a job has learned about destinations.
+type routeCache struct {
+	// origins holds the topics that the dead letters of each origin may have come from.
 	origins map[origin][]candidate
-	// topics were read at about read; nil for one that is gone. An append that goes by an old map is refused.
+	// topics holds the Maps that were read since readAt, with nil for a deleted topic. An append based on a stale Map
+	// fails its condition.
 	topics map[queue.TopicID]*topics.Map
-	read   queue.Millis
+	readAt queue.Millis
 }
 
-// mapLife is for how long the deletion of a subscription may go unseen, in ms: as long as for producers.
-const mapLife = 2000
+// mapTTLMillis is how long the deletion of a subscription may go unnoticed. It is the same as for producers.
+const mapTTLMillis = 2000
 
-// route says where a message goes, and counts it in r if it stays.
+// route returns the destination of a message. If the message is not to be moved, it returns the zero Destination and
+// counts the message in r.
 func (j *job) route(ctx context.Context, r *record.Redrive, o *consume.TransferCandidate) (to consume.Destination, err error) {
 	switch {
 	case o.Unreadable:
-		err = &obstacle{queue.CodeCorrupt, "the key and headers of the message cannot be read"}
+		err = &permanentError{queue.CodeCorrupt, "the key and headers of the message cannot be read"}
 	case !matches(&r.Filter, o):
 		r.Unmatched++
 	case r.ToID == "":
-		to, err = j.back(ctx, o)
+		to, err = j.routeToOrigin(ctx, o)
 	default:
-		if to.Topic, err = j.open(ctx, r.To, r.ToID); err != nil {
+		if to.Topic, err = j.openDestination(ctx, r.To, r.ToID); err != nil {
 			return to, err // ends the redrive: no other message could go there either
 		}
 	}
 	if err == nil && to.Topic != nil {
 		err = checkRecipients(ctx, o, to)
 	}
-	if why, stays := errors.AsType[*obstacle](err); stays {
-		r.Skipped, r.Cause, r.Reason = r.Skipped+1, why.code, why.text
+	if cause, skipped := errors.AsType[*permanentError](err); skipped {
+		r.Skipped, r.Cause, r.Reason = r.Skipped+1, cause.code, cause.text
 		return consume.Destination{}, nil
 	}
 	return to, err
 }
 
-// back finds the subscription that gave a message up, or says why it cannot go there.
-func (j *job) back(ctx context.Context, o *consume.TransferCandidate) (to consume.Destination, err error) {
+// routeToOrigin returns the subscription in which a message failed, or an error that explains why the message cannot go
+// back there.
+func (j *job) routeToOrigin(ctx context.Context, o *consume.TransferCandidate) (to consume.Destination, err error) {
 	var from origin
 	from.topic, _ = o.Labels.Get(queue.HeaderDeadSourceTopic)
 	from.subscription, _ = o.Labels.Get(queue.HeaderDeadSubscription)
 	text, _ := o.Labels.Get(queue.HeaderDeadSourceID)
-	if id, err := queue.ParseMessageID(text); err == nil { // that of a delayed message names no segment
+	if id, err := queue.ParseMessageID(text); err == nil { // the ID of a delayed message names no segment
 		from.segment = id.Segment
 	}
 	if named := queue.ValidateTopicName("", from.topic) == nil && queue.ValidateSubscriptionName("", from.subscription) == nil; !named {
-		return to, &obstacle{queue.CodeInvalidArgument, "the message is not a dead letter; name a topic to move it to"}
+		return to, &permanentError{queue.CodeInvalidArgument, "the message is not a dead letter; name a topic to move it to"}
 	}
 	found, err := j.originTopic(ctx, from, o.Visible)
 	if err != nil {
 		return to, err
 	}
 	if to.Subscription = from.subscription; found.Topic != "" {
-		if to.Topic, err = j.open(ctx, found.Name, found.Topic); to.Topic == nil || to.Topic.Subscriptions[to.Subscription] != nil {
+		if to.Topic, err = j.openDestination(ctx, found.Name, found.Topic); to.Topic == nil || to.Topic.Subscriptions[to.Subscription] != nil {
 			return to, err
 		}
 	}
-	return to, &obstacle{queue.CodeSubscriptionNotFound, fmt.Sprintf(
+	return to, &permanentError{queue.CodeSubscriptionNotFound, fmt.Sprintf(
 		"the subscription %q of the topic %q is gone, or has another dead-letter topic now; name a topic to move the message to",
 		from.subscription, from.topic)}
 }
 
-// open reads a topic to append to, or says why it takes no messages.
-func (j *job) open(ctx context.Context, name string, id queue.TopicID) (m *topics.Map, err error) {
-	if now := j.Clock.Millis(); j.routes.topics == nil || now > j.routes.read+mapLife {
-		j.routes.topics, j.routes.read = make(map[queue.TopicID]*topics.Map), now
+// openDestination returns a topic to append to, or an error that explains why it accepts no messages.
+func (j *job) openDestination(ctx context.Context, name string, id queue.TopicID) (m *topics.Map, err error) {
+	if now := j.Clock.Millis(); j.routes.topics == nil || now > j.routes.readAt+mapTTLMillis {
+		j.routes.topics, j.routes.readAt = make(map[queue.TopicID]*topics.Map), now
 	}
 	m, known := j.routes.topics[id]
 	if !known {
@@ -93,15 +99,62 @@ func (j *job) open(ctx context.Context, name string, id queue.TopicID) (m *topic
 	}
 	switch {
 	case m == nil:
-		return nil, deleted(name)
+		return nil, topicDeleted(name)
 	case !j.record.Scope.Covers(m.Name):
 		return nil, outOfScope("the destination")
 	case m.Topic.SealedOrFenced():
-		return nil, &obstacle{queue.CodeTopicSealed, barred(m)}
+		return nil, &permanentError{queue.CodeTopicSealed, sealedMessage(m)}
 	}
 	return m, nil
 }
 
-func barred(m *topics.Map) string {
-	return fmt.Sprintf("the topic %q is sealed or fenced, and takes no messages", m.Name)
+func sealedMessage(m *topics.Map) string {
+	return fmt.Sprintf("the topic %q is sealed or fenced, and accepts no messages", m.Name)
+}
+
+func validateFilter(f *record.RedriveFilter) error {
+	switch {
+	case f.Until != 0 && f.Until <= f.From:
+		return queue.Invalid("filter.until", nil, "must be later than filter.from")
+	case len(f.Reason) > record.MaxReasonBytes:
+		return queue.Invalid("filter.reason", record.MaxReasonBytes, "is longer than %d bytes", record.MaxReasonBytes)
+	}
+	return f.Headers.Validate("filter.headers")
+}
+
+func matches(f *record.RedriveFilter, o *consume.TransferCandidate) bool {
+	reason, _ := o.Labels.Get(queue.HeaderDeadReason)
+	return o.Visible >= f.From && (f.Until == 0 || o.Visible < f.Until) &&
+		(f.Reason == "" || f.Reason == reason) &&
+		(len(f.Key) == 0 || bytes.Equal(f.Key, o.Key)) &&
+		f.Headers.Match(o.Headers.Get)
+}
+
+// checkRecipients returns a permanentError if the filters of all subscriptions at the destination would skip the
+// message. Moving it would remove the dead letter although nobody would receive it. A topic without subscriptions is
+// read as a log, so it accepts every message.
+func checkRecipients(ctx context.Context, o *consume.TransferCandidate, to consume.Destination) error {
+	recipients := slices.Collect(maps.Keys(to.Topic.Subscriptions))
+	if to.Subscription != "" {
+		recipients = []string{to.Subscription}
+	}
+	filterOf := func(name string) queue.HeaderFilter { return to.Topic.Subscriptions[name].Filter.Headers }
+	if len(recipients) == 0 || slices.ContainsFunc(recipients, func(name string) bool { return len(filterOf(name)) == 0 }) {
+		return nil
+	}
+	headers, readable, err := o.HeadersAt(ctx, to)
+	switch {
+	case err != nil:
+		return err
+	case !readable:
+		return &permanentError{queue.CodeCorrupt, "the key and headers of the message cannot be read"}
+	case slices.ContainsFunc(recipients, func(name string) bool { return filterOf(name).Match(headers.Get) }):
+		return nil
+	case len(recipients) == 1:
+		return &permanentError{queue.CodeConflict, fmt.Sprintf(
+			"the filter of the subscription %q of the topic %q excludes the message; change the filter, or name another topic to move it to",
+			recipients[0], to.Topic.Name)}
+	}
+	return &permanentError{queue.CodeConflict, fmt.Sprintf(
+		"the filters of all subscriptions of the topic %q exclude the message; change a filter, or name another topic to move it to", to.Topic.Name)}
 }

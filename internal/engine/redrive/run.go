@@ -4,14 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Notify tells Serve and Run that there may be a redrive which they do not know of.
+// Notify signals Serve and Run that there may be a new redrive.
 func (s *Service) Notify() {
 	select {
 	case s.notified <- struct{}{}:
@@ -33,13 +37,14 @@ func (s *Service) Serve(ctx context.Context) {
 	}
 }
 
-// Run carries on all redrives, a step of each in turn, until they or ctx have ended. It leaves one to another process that is
-// seen to work on it, and to the next run if its steps keep failing; those errors are joined.
+// Run executes all running redrives, alternating between their steps, until they are finished or ctx ends. It abandons
+// a redrive if it sees that another process is working on it. If a redrive's steps keep failing, it leaves that redrive
+// to the next run, and returns the joined errors.
 func (s *Service) Run(ctx context.Context) error {
 	jobs, errs := s.adopt(ctx, nil)
 	for len(jobs) > 0 && ctx.Err() == nil {
 		j := slices.MinFunc(jobs, func(a, b *job) int { return a.due.Compare(b.due) })
-		if !s.await(ctx, j.due) {
+		if !s.waitUntil(ctx, j.due) {
 			var err error
 			jobs, err = s.adopt(ctx, jobs)
 			errs = errors.Join(errs, err)
@@ -56,8 +61,9 @@ func (s *Service) Run(ctx context.Context) error {
 	return errs
 }
 
-// await waits until a time, but no longer than a rate can ask for: clocks jump. It reports false if Notify came first.
-func (s *Service) await(ctx context.Context, due time.Time) bool {
+// waitUntil sleeps until due, but at most for a second. That is the longest pause that a rate limit needs, and it
+// guards against clock jumps. It returns false, without sleeping, if a Notify is pending.
+func (s *Service) waitUntil(ctx context.Context, due time.Time) bool {
 	select {
 	case <-s.notified:
 		return false
@@ -83,4 +89,167 @@ func (s *Service) adopt(ctx context.Context, jobs []*job) ([]*job, error) {
 		}
 	}
 	return jobs, nil
+}
+
+// job is one process's state for executing a redrive.
+type job struct {
+	*Service
+	request *record.RedriveRequest
+	// record is the redrive as stored at version, or nil if it has to be read. Every attempt of the next step writes
+	// nextVersion, so that the job recognizes its own write after a lost response.
+	record               *record.Redrive
+	version, nextVersion meta.Version
+	due                  time.Time
+	failures             int
+	// single limits the next step to one message, because several were too large for a head.
+	single bool
+	routes routeCache
+}
+
+// permanentError is a reason why a message cannot be moved that retrying would not fix. If a step returns one, the
+// redrive fails.
+type permanentError struct {
+	code queue.Code
+	text string
+}
+
+// Error implements error.
+func (o *permanentError) Error() string { return o.text }
+
+func topicDeleted(topic string) error {
+	return &permanentError{queue.CodeTopicNotFound, fmt.Sprintf("the topic %q was deleted", topic)}
+}
+
+func outOfScope(what string) error {
+	return &permanentError{queue.CodeForbidden, what + " is outside the prefixes of the token that started the redrive"}
+}
+
+// advance runs one step, or reads the record if necessary. It reports whether the job should continue.
+func (j *job) advance(ctx context.Context) (more bool, err error) {
+	if j.record == nil {
+		more, err = j.read(ctx)
+	} else if more, err = j.step(ctx); err == nil {
+		j.failures = 0
+	}
+	if err == nil {
+		return more, nil
+	}
+	j.record, j.routes.topics = nil, nil
+	j.failures++
+	j.due = j.Clock().Add(j.IDs.Jitter(2 * time.Millisecond << j.failures))
+	return j.failures < maxAttempts, err
+}
+
+// read loads the redrive's record. It reports whether the redrive is still running and no other process has run a step
+// since this job's last one.
+func (j *job) read(ctx context.Context) (bool, error) {
+	r, version, err := j.fetch(ctx, j.request.Topic, j.request.ID)
+	if err != nil || r.State != record.RedriveRunning || j.version != 0 && version != j.version && version != j.nextVersion {
+		return false, err
+	}
+	j.setRecord(r, version)
+	return true, nil
+}
+
+func (j *job) setRecord(r *record.Redrive, version meta.Version) {
+	if version != j.version {
+		j.nextVersion = meta.NewVersion(j.IDs)
+	}
+	j.record, j.version, j.due = r, version, max(r.Due, j.Clock.Millis()).Time()
+}
+
+// step moves one batch of messages, or ends the redrive.
+func (j *job) step(ctx context.Context) (more bool, err error) {
+	ended := *j.record
+	more, err = j.move(ctx)
+	cause, failed := errors.AsType[*permanentError](err)
+	switch tooLarge := queue.Is(err, queue.KindTooLarge); {
+	case failed:
+		ended.State, ended.Cause, ended.Reason = record.RedriveFailed, cause.code, cause.text
+	case queue.Is(err, queue.KindCorrupt), tooLarge && j.single:
+		ended.State, ended.Cause, ended.Reason = record.RedriveFailed, queue.CodeOf(err), err.Error()
+	case err != nil || more:
+		j.single = tooLarge
+		return true, err
+	default:
+		ended.State = record.RedriveDone
+	}
+	return false, j.end(ctx, &ended, j.version)
+}
+
+// move plans and commits the next transfer. more is false if nothing is left to move.
+func (j *job) move(ctx context.Context) (more bool, _ error) {
+	next, began := *j.record, j.Clock.Millis()
+	req, err := j.position(ctx, &next)
+	if err != nil || req.Segment == nil {
+		return false, err
+	}
+	req.Indexed = len(next.Filter.Key)+len(next.Filter.Headers) > 0
+	req.Route = func(ctx context.Context, o *consume.TransferCandidate) (consume.Destination, error) {
+		return j.route(ctx, &next, o)
+	}
+	if req.Limit = consume.MaxTransfer; j.single {
+		req.Limit = 1
+	} else if next.Rate > 0 {
+		req.Limit = min(req.Limit, next.Rate)
+	}
+	t, err := j.Consume.PlanTransfer(ctx, req)
+	if err != nil {
+		return false, err
+	}
+	next.Moved += uint64(t.Moved)
+	if next.Skipped += uint64(t.Busy); t.Busy > 0 {
+		next.Reason = "a consumer had claimed the message, or released it with a delay"
+	}
+	if next.Segment, next.Offset, next.Modified = req.Segment.ID, t.Next, began; t.End {
+		next.After, next.Ends = topics.SortKey(req.Segment), maps.Clone(next.Ends)
+		delete(next.Ends, req.Segment.ID)
+	}
+	if next.Rate > 0 {
+		next.Due = began + queue.Millis((t.Moved*1000+next.Rate-1)/next.Rate)
+	}
+	if err := t.Commit(ctx, meta.Put{Record: &next, If: meta.At(j.version), Version: j.nextVersion}); err != nil {
+		return false, err
+	}
+	j.setRecord(&next, j.nextVersion)
+	return true, nil
+}
+
+// position returns the request for the next transfer; its Segment is nil if the redrive is complete. The topic is
+// reloaded for each step, so that no step begins after a purge.
+func (j *job) position(ctx context.Context, r *record.Redrive) (req consume.TransferRequest, err error) {
+	if req.Topic, err = j.Topics.OpenID(ctx, r.Name, r.Topic); queue.Is(err, queue.KindNotFound) {
+		return req, topicDeleted(r.Name)
+	} else if err != nil {
+		return req, err
+	}
+	if !r.Scope.Covers(req.Topic.Name) {
+		return req, outOfScope("the topic's new name")
+	}
+	sub := req.Topic.Subscriptions[r.Subscription]
+	if sub == nil || sub.ID != r.SubscriptionID {
+		return req, &permanentError{queue.CodeConflict, fmt.Sprintf("the subscription %q was purged, moved or deleted", r.Subscription)}
+	}
+	for limit := 1; ; limit = meta.MaxQueryLimit {
+		segs, err := req.Topic.List(ctx, r.After, limit, false)
+		if err != nil || len(segs) == 0 {
+			return req, err
+		}
+		for _, seg := range segs {
+			end, bounded := r.Ends[seg.ID]
+			switch {
+			case seg.Epoch > r.Epoch:
+				return req, nil
+			case sub.StartsAfter(seg), bounded && end == 0:
+				r.After = topics.SortKey(seg)
+				continue
+			case !bounded:
+				end = queue.MaxOffset
+			}
+			if req.Subscription, req.Segment, req.Range.Hi = sub, seg, end; seg.ID == r.Segment {
+				req.Range.Lo = r.Offset
+			}
+			return req, nil
+		}
+	}
 }

@@ -1,14 +1,16 @@
-// Package redrive is the use case of sending dead letters back: to the subscription that gave them up, or to a topic of choice.
+// Package redrive moves dead letters back to the subscription in which they failed, or to a chosen topic.
 //
-// Vocabulary: a redrive goes once through what a subscription had not finished at its start, segment by segment, predecessors first;
-// a step is one transaction of it; the origin of a dead letter is the topic and subscription that gave it up.
+// A redrive makes one pass over the messages that a subscription of the dead-letter topic had not finished when the
+// redrive started. It works segment by segment, predecessors first, in steps of one transaction each.
 //
-// Invariants: a step appends its messages, ends them in their subscription and puts the redrive's record, all or nothing. So no
-// message is lost or doubled, counts are exact, and nothing moves after a cancellation, whoever stops or stalls. There is no lease:
-// of two processes that take the same step one succeeds (docs/internals/decisions/0043). A message that the filters at its destination would
-// all exclude is not moved.
+// Invariants:
+//   - A step atomically appends its messages to their destination, acknowledges them in the source subscription and
+//     updates the redrive's record. So no message is lost or duplicated, the counts are exact, and nothing moves after
+//     a cancellation, even if a process stops or stalls.
+//   - There is no lease. If two processes run the same step, one of them succeeds (docs/internals/decisions/0043).
+//   - A message that all filters at its destination would exclude is not moved.
 //
-// Non-goals: changing messages; waiting for those that are in flight or delayed.
+// A redrive does not modify messages, and does not wait for messages that are in flight or delayed.
 package redrive
 
 import (
@@ -29,13 +31,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// DefaultSubscription is created for a redrive of a topic without subscriptions, to remember what was moved.
+// DefaultSubscription is the subscription that a redrive creates on a topic that has none, to track which messages were
+// moved.
 const DefaultSubscription = "redrive"
 
-// maxTries bounds how often in a row one change is tried.
-const maxTries = 10
+// maxAttempts bounds the consecutive attempts of one change.
+const maxAttempts = 10
 
-// Deps are what a Service stands on. All are required, except Wake.
+// Deps are the dependencies of a Service. All except Wake are required.
 type Deps struct {
 	Meta    meta.Store
 	Topics  *topics.Service
@@ -43,23 +46,24 @@ type Deps struct {
 	IDs     *queue.IDs
 	Clock   queue.Clock
 	Logger  *slog.Logger
-	// Wake wakes the leader after a start.
+	// Wake wakes the leader after a redrive has been started.
 	Wake func()
 }
 
-// Service starts redrives and carries them on. Safe for concurrent use.
+// Service starts and runs redrives. It is safe for concurrent use.
 type Service struct {
 	Deps
 	notified chan struct{}
 }
 
-// New makes a Service.
+// New creates a Service.
 func New(d Deps) *Service { return &Service{d, make(chan struct{}, 1)} }
 
-// Start begins a redrive; Run does the work. If one with the same config is running it returns that, and created is false.
+// Start creates a redrive, which Run then executes. If a redrive with the same config is running, it returns that one,
+// and created is false.
 //
-// Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; Invalid; Denied as topics.CheckScope; Conflict with
-// CodeRedriveRunning; the store's.
+// Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; Invalid; Denied as for topics.CheckScope;
+// Conflict with CodeRedriveRunning; store errors.
 func (s *Service) Start(ctx context.Context, topic string, cfg record.RedriveConfig) (r *record.Redrive, created bool, err error) {
 	if r, err = s.plan(ctx, topic, cfg); err != nil {
 		return nil, false, err
@@ -69,7 +73,7 @@ func (s *Service) Start(ctx context.Context, topic string, cfg record.RedriveCon
 		meta.Put{Record: r.Request(), If: meta.Absent(), Version: meta.NewVersion(s.IDs)},
 	}
 	unknown := false
-	for range maxTries {
+	for range maxAttempts {
 		_, err = s.Meta.Transact(ctx, ops)
 		switch refused, isRefused := meta.AsConditionFailed(err); {
 		case queue.Is(err, queue.KindOutcomeUnknown):
@@ -81,7 +85,7 @@ func (s *Service) Start(ctx context.Context, topic string, cfg record.RedriveCon
 			return r, true, nil
 		case isRefused:
 			other, _ := refused.Current.Record.(*record.RedriveRequest)
-			r, err = s.same(ctx, other, r)
+			r, err = s.matchRunning(ctx, other, r)
 			return r, false, err
 		default:
 			return nil, false, queue.Unsure(err, unknown)
@@ -90,8 +94,8 @@ func (s *Service) Start(ctx context.Context, topic string, cfg record.RedriveCon
 	return nil, false, err
 }
 
-// same is the running redrive, if that does what is wanted.
-func (s *Service) same(ctx context.Context, running *record.RedriveRequest, want *record.Redrive) (*record.Redrive, error) {
+// matchRunning returns the running redrive if it has the requested settings, and a Conflict error otherwise.
+func (s *Service) matchRunning(ctx context.Context, running *record.RedriveRequest, want *record.Redrive) (*record.Redrive, error) {
 	have, _, err := s.fetch(ctx, running.Topic, running.ID)
 	if err != nil {
 		return nil, err
@@ -107,9 +111,9 @@ func (s *Service) same(ctx context.Context, running *record.RedriveRequest, want
 	}
 }
 
-// plan makes the record of a new redrive.
+// plan validates the config and returns the record of a new redrive.
 func (s *Service) plan(ctx context.Context, topic string, cfg record.RedriveConfig) (*record.Redrive, error) {
-	if err := cmp.Or(queue.Whole("rate", cfg.Rate, 0, queue.MaxRedriveRate), checkFilter(&cfg.Filter)); err != nil {
+	if err := cmp.Or(queue.Whole("rate", cfg.Rate, 0, queue.MaxRedriveRate), validateFilter(&cfg.Filter)); err != nil {
 		return nil, err
 	}
 	m, err := s.Topics.Reload(ctx, topic)
@@ -136,15 +140,15 @@ func (s *Service) plan(ctx context.Context, topic string, cfg record.RedriveConf
 		return nil, err
 	}
 	r.Subscription, r.SubscriptionID, r.Total = sub.Name, sub.ID, st.Ready+st.InFlight+st.Delayed
-	for _, one := range st.Segments {
-		if seg := m.Segment(one.Segment); seg != nil && seg.Sealed == 0 {
-			r.Ends[seg.ID] = one.End
+	for _, status := range st.Segments {
+		if seg := m.Segment(status.Segment); seg != nil && seg.Sealed == 0 {
+			r.Ends[seg.ID] = status.End
 		}
 	}
 	return r, nil
 }
 
-// bindTarget gives a redrive the id of the topic that To names, so that it follows a rename.
+// bindTarget stores the ID of the topic that To names, so that the redrive follows a rename.
 func (s *Service) bindTarget(ctx context.Context, r *record.Redrive) error {
 	if r.To == "" {
 		return nil
@@ -161,13 +165,13 @@ func (s *Service) bindTarget(ctx context.Context, r *record.Redrive) error {
 	case to.ID() == r.Topic:
 		return queue.Invalid("to", nil, "must not be the topic that messages are taken from")
 	case to.Topic.SealedOrFenced():
-		return queue.Invalid("to", nil, "%s", barred(to))
+		return queue.Invalid("to", nil, "%s", sealedMessage(to))
 	}
 	r.ToID = to.ID()
 	return nil
 }
 
-// source is the subscription to take messages from.
+// source returns the subscription to take messages from, and creates DefaultSubscription if the topic has none.
 func (s *Service) source(ctx context.Context, m *topics.Map, name string) (*record.Subscription, error) {
 	names := slices.Sorted(maps.Keys(m.Subscriptions))
 	switch {
@@ -187,7 +191,9 @@ func (s *Service) source(ctx context.Context, m *topics.Map, name string) (*reco
 	return sub, err
 }
 
-// Get reads a redrive. Errors: NotFound with CodeTopicNotFound or CodeRedriveNotFound; the store's.
+// Get returns a redrive.
+//
+// Errors: NotFound with CodeTopicNotFound or CodeRedriveNotFound; store errors.
 func (s *Service) Get(ctx context.Context, topic, id string) (*record.Redrive, error) {
 	m, err := s.Topics.Open(ctx, topic)
 	if err != nil {
@@ -206,7 +212,8 @@ func (s *Service) fetch(ctx context.Context, topic queue.TopicID, id string) (*r
 	return nil, 0, &queue.Error{Op: "find redrive", Kind: queue.KindNotFound, Code: queue.CodeRedriveNotFound, Message: "the topic has no such redrive"}
 }
 
-// List gives up to limit redrives of a topic, the newest first, and the cursor of the next page or "".
+// List returns up to limit redrives of a topic, newest first, and the cursor of the next page, or "" after the last
+// page.
 func (s *Service) List(ctx context.Context, topic, cursor string, limit int) (page []*record.Redrive, next string, _ error) {
 	if cursor != "" && !queue.ValidID(cursor) {
 		return nil, "", queue.Invalid("cursor", nil, "is not a cursor that a listing returned")
@@ -230,14 +237,15 @@ func (s *Service) List(ctx context.Context, topic, cursor string, limit int) (pa
 	return page, "", nil
 }
 
-// Cancel ends a redrive; what it has moved stays moved. One that has ended is returned as it is. Errors as Get.
+// Cancel stops a redrive; messages that it has moved stay moved. A redrive that has already ended is returned
+// unchanged. Errors are as for Get.
 func (s *Service) Cancel(ctx context.Context, topic, id string) (*record.Redrive, error) {
 	m, err := s.Topics.Open(ctx, topic)
 	if err != nil {
 		return nil, err
 	}
 	unknown := false
-	for try := 0; ; try++ {
+	for attempt := 0; ; attempt++ {
 		r, version, err := s.fetch(ctx, m.ID(), id)
 		if err != nil || r.State != record.RedriveRunning {
 			return r, queue.Unsure(err, unknown)
@@ -247,14 +255,14 @@ func (s *Service) Cancel(ctx context.Context, topic, id string) (*record.Redrive
 		if err = s.end(ctx, &ended, version); err == nil {
 			return &ended, nil
 		}
-		// It races with the steps, which follow each other closely.
-		if unknown = unknown || queue.Is(err, queue.KindOutcomeUnknown); !queue.Retryable(err) || try == maxTries*maxTries {
+		// The cancellation races with the redrive's steps, which follow each other closely.
+		if unknown = unknown || queue.Is(err, queue.KindOutcomeUnknown); !queue.Retryable(err) || attempt == maxAttempts*maxAttempts {
 			return nil, queue.Unsure(err, unknown)
 		}
 	}
 }
 
-// end puts a redrive in its final state.
+// end stores a redrive's final state and deletes its request.
 func (s *Service) end(ctx context.Context, r *record.Redrive, version meta.Version) error {
 	r.Modified, r.Ends = s.Clock.Millis(), nil
 	_, err := s.Meta.Transact(ctx, []meta.Op{
