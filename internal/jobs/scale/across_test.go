@@ -195,13 +195,13 @@ func TestProduceAcrossChange(t *testing.T) {
 				s.store.at, s.store.mishap = at, m
 				var first []queue.MessageID
 				err := error(nil)
-				for try := range 4 {
+				for attempt := range 4 {
 					first, err = s.trySend(t.Context(), "t", guard, keys("k", n)...)
 					if err == nil || guard == (produce.Idempotency{}) {
 						break
 					}
-					if try == 3 || !queue.Retryable(err) && !queue.Is(err, queue.KindOutcomeUnknown) {
-						t.Fatalf("try %d: %v", try, err)
+					if attempt == 3 || !queue.Retryable(err) && !queue.Is(err, queue.KindOutcomeUnknown) {
+						t.Fatalf("try %d: %v", attempt, err)
 					}
 					s.now = s.now.Add(queue.CommitTimeout + time.Second)
 				}
@@ -264,12 +264,12 @@ func TestPromoteAcrossChange(t *testing.T) {
 			Meta: s.store, Blob: memblob.New(t, clock, memblob.Options{}), Log: s.log, Topics: s.topics, IDs: s.ids, Clock: clock, Hub: notify.NewHub(),
 		})
 		s.store.calls, s.store.at, s.store.mishap = 0, at, m
-		for try := range 4 {
+		for attempt := range 4 {
 			_, next, err := promoter.PromoteAll(t.Context())
 			if err == nil && next == 0 {
 				break
 			}
-			if try == 3 {
+			if attempt == 3 {
 				t.Fatalf("next %v, %v", next, err)
 			}
 		}

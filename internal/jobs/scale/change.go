@@ -11,19 +11,19 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// change replaces parents by children that own the same slots. It is worked out from a map, and holds only
-// for that.
+// change is a split or merge: it replaces parents by children that own the same slots. It is planned from a Map and is
+// valid only while the topic still matches that Map.
 type change struct {
 	before   *topics.Map
 	event    *record.Event
 	children []*record.Segment
-	// puts are the topic and the descriptors, as they are put; ops the whole transaction: 3 ops, 2 for each
-	// parent and 2 for each child.
+	// puts writes the topic record and the segment descriptors. ops is the whole transaction, including puts: one op
+	// each for the topic and the event, and two for each parent and each child.
 	puts []meta.Put
 	ops  []meta.Op
 }
 
-// newChange works a change out. ranges tile the parents' slots; parents are neighbours by range.
+// newChange plans a change. parents must be adjacent and ordered by range, and ranges must tile their slots.
 func (s *Service) newChange(m *topics.Map, event *record.Event, parents []*record.Segment, ranges []queue.SlotRange) *change {
 	now := s.Clock.Millis()
 	event.At, event.ID, event.Topic, event.Name = now, s.IDs.ID(), m.ID(), m.Name
@@ -65,33 +65,32 @@ func (c *change) put(p meta.Put) {
 	c.ops = append(c.ops, p)
 }
 
-// errOutdated says that a change was not made because the topic has changed since its map was read.
+// errOutdated means that a change was not made because the topic has changed since its Map was read.
 var errOutdated = errors.New("worked out from an old map")
 
-// commit carries a change out by means of write: its transaction alone, or one under the leader's lease. It
-// gives the map after it. A store that will not is asked again for a while: a parent under load is a record
-// that many write.
+// commit executes a change and returns the resulting Map. write runs the transaction, either by itself or under the
+// leader's lease. Transient failures are retried for a while, because the head of a loaded parent is heavily contended.
 //
-// Errors: Conflict if the topic was changed in the meantime, and nothing was done; Fenced if the lease was lost;
-// the store's.
+// Errors: Conflict if the topic was changed concurrently, in which case nothing was written; Fenced if the lease was
+// lost; store errors.
 func (s *Service) commit(ctx context.Context, c *change, write func(context.Context, []meta.Op) error) (*topics.Map, error) {
 	defer s.Topics.Invalidate(c.before.Name)
 	var err error
 	unknown := false
-	for try := range commitTries {
+	for attempt := range maxCommitAttempts {
 		err = write(ctx, c.ops)
 		unknown = unknown || queue.Is(err, queue.KindOutcomeUnknown)
 		switch _, refused := meta.AsConditionFailed(err); {
 		case err == nil:
-			return c.done(ctx, s)
+			return c.finish(ctx, s)
 		case refused, queue.Is(err, queue.KindOutcomeUnknown):
-			// The topic's record tells whether this very transaction was carried out.
-			made, rerr := s.made(ctx, c)
+			// Check whether this transaction, or an earlier attempt of it, took effect.
+			made, rerr := s.tookEffect(ctx, c)
 			switch {
 			case rerr != nil:
 				return nil, err
 			case made:
-				return c.done(ctx, s)
+				return c.finish(ctx, s)
 			case refused:
 				return nil, &queue.Error{
 					Op: "change segments", Subject: c.before.Name, Kind: queue.KindConflict, Err: errors.Join(errOutdated, err),
@@ -102,22 +101,22 @@ func (s *Service) commit(ctx context.Context, c *change, write func(context.Cont
 		default:
 			return nil, queue.Unsure(err, unknown)
 		}
-		if serr := s.pause(ctx, try); serr != nil {
+		if serr := s.backOff(ctx, attempt); serr != nil {
 			return nil, queue.Unsure(err, unknown)
 		}
 	}
 	return nil, queue.Unsure(err, unknown)
 }
 
-// done logs a change and works the map after it out.
-func (c *change) done(ctx context.Context, s *Service) (*topics.Map, error) {
+// finish logs a committed change and returns the resulting Map.
+func (c *change) finish(ctx context.Context, s *Service) (*topics.Map, error) {
 	e := c.event
 	s.Logger.LogAttrs(ctx, levelOf(e.Action), "segments changed", attrsOf(e)...)
 	return c.before.With(c.puts)
 }
 
-// made reports whether the change's own transaction put the topic's record as it is now.
-func (s *Service) made(ctx context.Context, c *change) (bool, error) {
+// tookEffect reports whether the change's transaction has been committed.
+func (s *Service) tookEffect(ctx context.Context, c *change) (bool, error) {
 	_, version, err := meta.Fetch[*record.Topic](ctx, s.Meta, record.TopicKey(c.before.ID()))
 	if queue.Is(err, queue.KindNotFound) {
 		return false, nil
@@ -125,8 +124,8 @@ func (s *Service) made(ctx context.Context, c *change) (bool, error) {
 	if err != nil || version == c.puts[0].Version {
 		return err == nil, err
 	}
-	// Another change may stand on this one already, and may have sealed what this one made: no other makes
-	// segments of these ids.
+	// A later change may have overwritten the topic record, and may even have sealed the children. But only this change
+	// creates segments with their IDs.
 	_, _, err = meta.Fetch[*record.Segment](ctx, s.Meta, c.children[0].Key())
 	if queue.Is(err, queue.KindNotFound) {
 		return false, nil
@@ -134,7 +133,7 @@ func (s *Service) made(ctx context.Context, c *change) (bool, error) {
 	return err == nil, err
 }
 
-// pause waits before try n+1 of a change that the store would not make.
-func (s *Service) pause(ctx context.Context, n int) error {
+// backOff waits before attempt n+1 of a change.
+func (s *Service) backOff(ctx context.Context, n int) error {
 	return queue.Backoff{First: 20 * time.Millisecond, Last: 100 * time.Millisecond}.Wait(ctx, n, s.IDs.Jitter)
 }

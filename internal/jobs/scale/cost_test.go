@@ -141,11 +141,11 @@ func TestProduceCostAfterChange(t *testing.T) {
 			t.Fatal(err)
 		}
 		spent.since()
-		g := produce.Idempotency{}
+		sample := produce.Idempotency{}
 		if sequence++; guarded {
-			g = produce.Idempotency{ProducerID: "p", Sequence: sequence}
+			sample = produce.Idempotency{ProducerID: "p", Sequence: sequence}
 		}
-		r.send("t", g, "a")
+		r.send("t", sample, "a")
 		calls, total, _ := spent.since()
 		return calls, total
 	}

@@ -102,11 +102,11 @@ func TestDecide(t *testing.T) {
 		return l
 	}
 	cold, warm := steady(0.1), steady(0.9)
-	one := load{last: 20, rates: [4]float64{20, 20, 20, 20}, slots: 1}
-	oneHot := one
+	view := load{last: 20, rates: [4]float64{20, 20, 20, 20}, slots: 1}
+	oneHot := view
 	oneHot.hot = true
-	rest := steady(0.9)
-	rest.slots = queue.Slots - 1
+	wait := steady(0.9)
+	wait.slots = queue.Slots - 1
 	for name, tc := range map[string]struct {
 		state scale.State
 		want  string
@@ -168,8 +168,8 @@ func TestDecide(t *testing.T) {
 			stateOf(topics.Policy{Max: 3}, steady(9), cold, cold, cold), "merge s1 s2 s3",
 		},
 
-		"one hot slot":        {stateOf(topics.Policy{}, one, rest), "hot s0"},
-		"one hot slot, again": {stateOf(topics.Policy{}, oneHot, rest), ""},
+		"one hot slot":        {stateOf(topics.Policy{}, view, wait), "hot s0"},
+		"one hot slot, again": {stateOf(topics.Policy{}, oneHot, wait), ""},
 	} {
 		got := scale.Decide(tc.state)
 		if told(got) != tc.want {
@@ -180,7 +180,7 @@ func TestDecide(t *testing.T) {
 }
 
 func pressedAgo(d time.Duration, s scale.State) scale.State {
-	s.Pressed = decideNow.Add(-d)
+	s.ThrottledAt = decideNow.Add(-d)
 	return s
 }
 
@@ -192,7 +192,7 @@ func sudden(s scale.State) scale.State {
 }
 
 func pressed(s scale.State) scale.State {
-	s.Pressed = decideNow
+	s.ThrottledAt = decideNow
 	return s
 }
 

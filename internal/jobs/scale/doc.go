@@ -1,18 +1,19 @@
-// Package scale is the leader: it splits and merges a topic's segments so that they follow its load.
+// Package scale splits and merges a topic's segments so that their number follows its load. Run does this automatically
+// under the leader lease. Split and Merge do it on request.
 //
-// Vocabulary: a topic is watched while it has a rebalance request, which producers under load put; a sample is the
-// stored load of one open segment, a measure a sample brought up to date; a score is load relative to what one segment
-// should carry (topics.Policy); a change replaces segments with others that own the same slots: a split one with
-// several, a merge several neighbours with one.
+// The leader watches a topic while the topic has a rebalance request, which producers write under load. Each run
+// measures the open segments, scores their load against the target of topics.Policy, decides on changes, and stores the
+// measurements as samples for the next run.
 //
 // Invariants:
-//   - A change is one transaction: new heads and descriptors, parents sealed, topic epoch + 1, and the event
-//     that describes it. It is conditional on the topic's version and on each parent's, so of two changes of the
-//     same segments only one is made, whoever makes them. The leader's changes also depend on its lease.
-//   - Open segments tile the ring before and after each change; children own exactly their parents' slots.
-//   - The leader keeps no state in memory: loads are in samples, findings in events, and which topics to look at in
+//   - A change is one transaction. It creates the children's heads and descriptors, seals the parents, increments the
+//     topic's epoch and records an event. It is conditional on the versions of the topic and of each parent, so only
+//     one of two competing changes succeeds. The leader's changes are also conditional on its lease.
+//   - The open segments tile the ring before and after each change, and children own exactly their parents' slots.
+//   - The leader keeps no state in memory: loads are stored in samples, hot slots in events, and the watched topics in
 //     rebalance requests.
-//   - Decisions are a pure function of policy, measures and time.
+//   - Decisions are a pure function of the policy, the measurements and the time.
 //
-// Non-goals: routing (produce, delay), opening successors to consumers (consume).
+// Routing messages to the new segments is up to packages produce and delay. Package consume decides when consumers may
+// move on to them.
 package scale

@@ -11,13 +11,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// trimEvery is after how many new events the oldest are removed.
+// trimEvery is the number of new events after which the leader deletes the oldest ones.
 const trimEvery = 90
 
-// Events gives the newest events first, limit (1 to meta.EventsKept) at most, of one topic if topic is not
-// empty. A further page starts with the cursor that it answers; "" means that there is none.
+// Events returns up to limit (1 to record.EventsKept) events, newest first. If topic is not empty, it returns only that
+// topic's events. It also returns the cursor of the next page, or "" after the last page.
 //
-// Errors: Invalid for limit and cursor; the store's.
+// Errors: Invalid for limit and cursor; store errors.
 func (s *Service) Events(ctx context.Context, topic, cursor string, limit int) ([]*record.Event, string, error) {
 	if limit < 1 || limit > record.EventsKept {
 		return nil, "", queue.Invalid("limit", record.EventsKept, "must be 1 to %d", record.EventsKept)
@@ -25,7 +25,7 @@ func (s *Service) Events(ctx context.Context, topic, cursor string, limit int) (
 	q := meta.Range{PK: record.EventPK, Reverse: true}
 	if cursor != "" {
 		if err := queue.ValidateToken("cursor", cursor, meta.MaxSKBytes); err != nil {
-			return nil, "", queue.Invalid("cursor", nil, "is not one that a listing gave")
+			return nil, "", queue.Invalid("cursor", nil, "is not a cursor that a listing returned")
 		}
 		q.To = cursor
 	}
@@ -49,51 +49,51 @@ func (s *Service) Events(ctx context.Context, topic, cursor string, limit int) (
 	return out, "", nil
 }
 
-// note puts an event that comes with no change.
-func (l *leader) note(ctx context.Context, m *topics.Map, e *record.Event, about []*record.Segment) error {
+// recordHot writes the event that reports a hot slot.
+func (l *leader) recordHot(ctx context.Context, m *topics.Map, e *record.Event, segments []*record.Segment) error {
 	e.At, e.ID, e.Topic, e.Name = l.Clock.Millis(), l.IDs.ID(), m.ID(), m.Name
-	for _, seg := range about {
+	for _, seg := range segments {
 		e.Segments, e.Ranges = append(e.Segments, seg.ID), append(e.Ranges, seg.Range)
 	}
 	l.Logger.LogAttrs(ctx, levelOf(e.Action), "segment is hot", attrsOf(e)...)
 	return l.write(ctx, []meta.Op{meta.Put{Record: e, If: meta.Absent(), Version: meta.NewVersion(l.IDs)}})
 }
 
-// trim removes the oldest events once the leader has put many new ones.
+// trim deletes the oldest events once the leader has written trimEvery new ones.
 func (l *leader) trim(ctx context.Context) error {
 	if l.events < trimEvery || !l.stillLeads(ctx) {
 		return nil
 	}
-	ops, more, err := l.dropOld(ctx)
+	ops, more, err := l.oldEventDeletes(ctx)
 	if err != nil {
 		return err
 	}
 	left := uint64(0)
 	if more {
-		left = l.events // the next run goes on
+		left = l.events // keep the count, so that the next run continues
 	}
 	return l.held.Commit(ctx, left, ops...)
 }
 
-// trimByHand does the same after changes by hand: after every handEvery-th change of a topic. If it fails the next one
-// does it.
-func (s *Service) trimByHand(ctx context.Context, epoch queue.Epoch) {
-	const handEvery = 32
-	if epoch%handEvery != 0 {
+// trimAfterManual deletes the oldest events after a manual change, at every manualTrimEvery-th epoch of a topic. A
+// failure is left to the next time.
+func (s *Service) trimAfterManual(ctx context.Context, epoch queue.Epoch) {
+	const manualTrimEvery = 32
+	if epoch%manualTrimEvery != 0 {
 		return
 	}
-	ops, _, err := s.dropOld(ctx)
+	ops, _, err := s.oldEventDeletes(ctx)
 	if err == nil && len(ops) > 0 {
 		_, err = s.Meta.Transact(ctx, ops)
 	}
 	if err != nil {
-		s.Logger.LogAttrs(ctx, slog.LevelInfo, "old events are left to the next change", slog.String("error", err.Error()))
+		s.Logger.LogAttrs(ctx, slog.LevelInfo, "could not delete old events; a later change will retry", slog.String("error", err.Error()))
 	}
 }
 
-// dropOld gives ops that delete the oldest of the events that need not be kept, as many as one transaction
-// takes beside a lease; more says that there are others.
-func (s *Service) dropOld(ctx context.Context) (ops []meta.Op, more bool, err error) {
+// oldEventDeletes returns ops that delete the oldest events beyond record.EventsKept, as many as fit into one
+// transaction with the lease. more is true if others remain.
+func (s *Service) oldEventDeletes(ctx context.Context) (ops []meta.Op, more bool, err error) {
 	kept := meta.Range{PK: record.EventPK, Limit: record.EventsKept, Reverse: true}
 	for kept.Limit > 0 { // a page may hold fewer than asked for
 		page, err := s.Meta.Query(ctx, kept)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -12,32 +13,32 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Change is a change by hand: as it was made, or, of a dry run, as it would be.
+// Change describes a manual split or merge that was made or, for a dry run, that would be made.
 type Change struct {
 	Topic  string
 	Action record.Action
-	// Segments are replaced by Made, which own Ranges; Made is empty after a dry run.
+	// Segments are replaced by the new segments in Made, which own Ranges. Made is empty after a dry run.
 	Segments, Made []queue.SegmentID
 	Ranges         []queue.SlotRange
 	DryRun         bool
 }
 
-// SplitRequest asks for a split by hand.
+// SplitRequest asks for a manual split.
 type SplitRequest struct {
 	Topic   string
 	Segment queue.SegmentID
-	// Into is the number of parts, 2 to queue.MaxSplit: of equal load by the last minutes, or of as many slots where
-	// there was little. At are the slots to cut at, ascending, instead. 0 and nil mean two parts.
+	// Into is the number of parts, 2 to queue.MaxSplit. They get equal shares of the recent load, or of the slots if
+	// there was little load. Alternatively, At lists the slots to cut at, in ascending order. The default is two parts.
 	Into   int
 	At     []queue.Slot
 	DryRun bool
 }
 
-// Split divides an open segment, whatever its load. The leader may merge the parts later if they are cold.
+// Split splits an open segment regardless of its load. The leader may merge the parts later if they are cold.
 //
-// Errors: NotFound with CodeTopicNotFound or CodeSegmentNotFound; Invalid for into, at, and a range that
-// cannot be divided; Conflict if the segment is sealed, or would make more segments than the topic's
-// maximum, or if others changed the topic; Sealed if the topic is; the store's. After OutcomeUnknown the topic's segments tell.
+// Errors: NotFound with CodeTopicNotFound or CodeSegmentNotFound; Invalid for into, at, or a range that cannot be
+// divided; Conflict if the segment is sealed, the topic would exceed its maximum, or the topic keeps changing; Sealed
+// if the topic is sealed; store errors. After OutcomeUnknown, list the segments to learn the outcome.
 func (s *Service) Split(ctx context.Context, req SplitRequest) (Change, error) {
 	if req.Into != 0 && (req.Into < 2 || req.Into > queue.MaxSplit) {
 		return Change{}, queue.Invalid("into", queue.Bound(req.Into, 2, queue.MaxSplit), "must be 2 to %d", queue.MaxSplit)
@@ -48,7 +49,7 @@ func (s *Service) Split(ctx context.Context, req SplitRequest) (Change, error) {
 	if n := len(req.At); n >= queue.MaxSplit {
 		return Change{}, queue.Invalid("at", queue.MaxSplit-1, "has %d slots, more than %d", n, queue.MaxSplit-1)
 	}
-	return s.byHand(ctx, req.Topic, req.DryRun, func(m *topics.Map) (*change, error) { return s.planSplit(ctx, m, req) })
+	return s.applyManual(ctx, req.Topic, req.DryRun, func(m *topics.Map) (*change, error) { return s.planSplit(ctx, m, req) })
 }
 
 func (s *Service) planSplit(ctx context.Context, m *topics.Map, req SplitRequest) (*change, error) {
@@ -63,7 +64,7 @@ func (s *Service) planSplit(ctx context.Context, m *topics.Map, req SplitRequest
 	if n, most := len(m.Open)+len(ranges)-1, s.Topics.Policy(m).Max; n > most {
 		return nil, conflict("split segment", req.Topic, queue.CodeSegmentBounds, "the topic would have %d segments, more than its maximum of %d", n, most)
 	}
-	return s.newChange(m, &record.Event{Action: record.ActionSplit, Reason: byHand}, []*record.Segment{seg}, ranges), nil
+	return s.newChange(m, &record.Event{Action: record.ActionSplit, Reason: manualReason}, []*record.Segment{seg}, ranges), nil
 }
 
 func (s *Service) rangesOf(ctx context.Context, m *topics.Map, seg *record.Segment, req SplitRequest) ([]queue.SlotRange, error) {
@@ -72,7 +73,7 @@ func (s *Service) rangesOf(ctx context.Context, m *topics.Map, seg *record.Segme
 		last := seg.Range.Lo
 		for i, p := range req.At {
 			if points[i] = uint32(p); points[i] <= last || points[i] >= seg.Range.Hi {
-				return nil, queue.Invalid("at", nil, "must ascend within the segment's range %v, its first slot not among them", seg.Range)
+				return nil, queue.Invalid("at", nil, "must be ascending slots within the segment's range %v, excluding its first slot", seg.Range)
 			}
 			last = points[i]
 		}
@@ -87,7 +88,7 @@ func (s *Service) rangesOf(ctx context.Context, m *topics.Map, seg *record.Segme
 		return nil, err
 	}
 	known := last[seg.ID]
-	measured := measure(seg, heads[0], known.sample, known.at, s.Clock.Millis()).outlook(s.Topics.Policy(m))
+	measured := measure(seg, heads[0], known.sample, known.at, s.Clock.Millis()).forecast(s.Topics.Policy(m))
 	ranges := measured.cut(max(req.Into, 2))
 	if len(ranges) < 2 {
 		return nil, queue.Invalid("segment", nil, "has the range %v, which cannot be divided", seg.Range)
@@ -95,21 +96,23 @@ func (s *Service) rangesOf(ctx context.Context, m *topics.Map, seg *record.Segme
 	return ranges, nil
 }
 
-// MergeRequest asks for a merge by hand.
+// MergeRequest asks for a manual merge.
 type MergeRequest struct {
 	Topic string
-	// Segments are 2 to queue.MaxSplit open neighbours, in any order.
+	// Segments are 2 to queue.MaxSplit adjacent open segments, in any order.
 	Segments []queue.SegmentID
 	DryRun   bool
 }
 
-// Merge joins open neighbours into one segment. Errors as Split; Invalid (field "segments") if they are not
-// neighbours; Conflict if the topic would have fewer segments than its minimum.
+// Merge merges adjacent open segments into one.
+//
+// Errors: as for Split; Invalid (field "segments") if they are not adjacent; Conflict if the topic would fall below its
+// minimum.
 func (s *Service) Merge(ctx context.Context, req MergeRequest) (Change, error) {
 	if n := len(req.Segments); n < 2 || n > queue.MaxSplit {
 		return Change{}, queue.Invalid("segments", queue.Bound(n, 2, queue.MaxSplit), "has %d, not 2 to %d", n, queue.MaxSplit)
 	}
-	return s.byHand(ctx, req.Topic, req.DryRun, func(m *topics.Map) (*change, error) { return s.planMerge(m, req) })
+	return s.applyManual(ctx, req.Topic, req.DryRun, func(m *topics.Map) (*change, error) { return s.planMerge(m, req) })
 }
 
 func (s *Service) planMerge(m *topics.Map, req MergeRequest) (*change, error) {
@@ -123,27 +126,27 @@ func (s *Service) planMerge(m *topics.Map, req MergeRequest) (*change, error) {
 	slices.SortFunc(parents, func(a, b *record.Segment) int { return cmp.Compare(a.Range.Lo, b.Range.Lo) })
 	for i, p := range parents[1:] {
 		if p.Range.Lo != parents[i].Range.Hi {
-			return nil, queue.Invalid("segments", nil, "%s and %s are not neighbours", parents[i].ID, p.ID)
+			return nil, queue.Invalid("segments", nil, "%s and %s are not adjacent", parents[i].ID, p.ID)
 		}
 	}
 	if n, least := len(m.Open)-len(parents)+1, s.Topics.Policy(m).Min; n < least {
 		return nil, conflict("merge segments", req.Topic, queue.CodeSegmentBounds, "the topic would have %d segments, fewer than its minimum of %d", n, least)
 	}
 	whole := queue.SlotRange{Lo: parents[0].Range.Lo, Hi: parents[len(parents)-1].Range.Hi}
-	return s.newChange(m, &record.Event{Action: record.ActionMerge, Reason: byHand}, parents, []queue.SlotRange{whole}), nil
+	return s.newChange(m, &record.Event{Action: record.ActionMerge, Reason: manualReason}, parents, []queue.SlotRange{whole}), nil
 }
 
 const (
-	// byHand is the reason of a change that the leader did not decide on.
-	byHand = "by hand"
-	// handTries bounds how often a change by hand is planned again.
-	handTries = 10
+	// manualReason is the reason in the event of a manual change.
+	manualReason = "by hand"
+	// maxReplans bounds how often a manual change is planned again.
+	maxReplans = 10
 )
 
-// byHand makes the change that plan gives for the topic's map. If the topic was changed in the meantime, even in other
-// segments, it is planned again, as it may no longer be possible.
-func (s *Service) byHand(ctx context.Context, topic string, dry bool, plan func(*topics.Map) (*change, error)) (Change, error) {
-	for try := 0; ; try++ {
+// applyManual commits the change that plan returns for the topic's Map. If the topic was changed concurrently, even in
+// other segments, it plans again, because the change may no longer be possible.
+func (s *Service) applyManual(ctx context.Context, topic string, dryRun bool, plan func(*topics.Map) (*change, error)) (Change, error) {
+	for attempt := 0; ; attempt++ {
 		m, err := s.Topics.Reload(ctx, topic)
 		if err != nil {
 			return Change{}, err
@@ -152,11 +155,11 @@ func (s *Service) byHand(ctx context.Context, topic string, dry bool, plan func(
 		if err != nil {
 			return Change{}, err
 		}
-		p := Change{Topic: m.Name, Action: c.event.Action, Segments: c.event.Segments, Ranges: c.event.Ranges, DryRun: dry}
-		if dry {
+		p := Change{Topic: m.Name, Action: c.event.Action, Segments: c.event.Segments, Ranges: c.event.Ranges, DryRun: dryRun}
+		if dryRun {
 			return p, nil
 		}
-		// The leader is to undo it once the load allows that.
+		// Have the leader watch the topic, so that it undoes the change once the load allows.
 		request := &record.RebalanceRequest{Topic: m.ID(), Name: m.Name, Written: c.event.At}
 		c.ops = append(c.ops, meta.Put{Record: request, Version: meta.NewVersion(s.IDs)})
 		after, err := s.commit(ctx, c, func(ctx context.Context, ops []meta.Op) error {
@@ -164,17 +167,17 @@ func (s *Service) byHand(ctx context.Context, topic string, dry bool, plan func(
 			return err
 		})
 		if err == nil {
-			s.trimByHand(ctx, after.Topic.Epoch)
+			s.trimAfterManual(ctx, after.Topic.Epoch)
 			p.Made = c.event.Successors
 			return p, nil
 		}
-		if !errors.Is(err, errOutdated) || try == handTries || s.pause(ctx, try) != nil {
+		if !errors.Is(err, errOutdated) || attempt == maxReplans || s.backOff(ctx, attempt) != nil {
 			return Change{}, err
 		}
 	}
 }
 
-// openSegment finds a segment that a change may replace.
+// openSegment returns the segment with the given ID, or an error if it cannot be split or merged.
 func openSegment(m *topics.Map, id queue.SegmentID) (*record.Segment, error) {
 	seg := m.Segment(id)
 	switch {
@@ -189,4 +192,9 @@ func openSegment(m *topics.Map, id queue.SegmentID) (*record.Segment, error) {
 		return nil, conflict("change segments", m.Name, queue.CodeSegmentSealed, "segment %s is sealed", id)
 	}
 	return seg, nil
+}
+
+// conflict returns the error for a change that the topic's state does not allow. Retrying it unchanged does not help.
+func conflict(op, subject string, code queue.Code, format string, args ...any) error {
+	return &queue.Error{Op: op, Subject: subject, Kind: queue.KindConflict, Code: code, Message: fmt.Sprintf(format, args...)}
 }

@@ -20,12 +20,12 @@ func TestSplitAndMergeByHand(t *testing.T) {
 	r.create("t", topics.Config{})
 	first := r.send("t", produce.Idempotency{}, keys("k", 100)...)
 	seg := first[0].Segment
-	dry, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 4, DryRun: true})
-	if err != nil || len(dry.Made) != 0 || len(dry.Ranges) != 4 || len(r.load("t").Open) != 1 {
-		t.Fatalf("%+v, %v", dry, err)
+	dryRun, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 4, DryRun: true})
+	if err != nil || len(dryRun.Made) != 0 || len(dryRun.Ranges) != 4 || len(r.load("t").Open) != 1 {
+		t.Fatalf("%+v, %v", dryRun, err)
 	}
 	made, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 4})
-	if err != nil || !slices.Equal(made.Ranges, dry.Ranges) || len(made.Made) != 4 {
+	if err != nil || !slices.Equal(made.Ranges, dryRun.Ranges) || len(made.Made) != 4 {
 		t.Fatalf("%+v, %v", made, err)
 	}
 	r.tiles("t")
@@ -45,9 +45,9 @@ func TestSplitAndMergeByHand(t *testing.T) {
 		t.Fatalf("%+v, %v", merged, err)
 	}
 	r.tiles("t")
-	one := r.load("t").Segment(merged.Made[0])
-	if len(one.Predecessors) != 2 || !slices.Contains(one.Predecessors, made.Made[1]) || !slices.Contains(one.Predecessors, made.Made[2]) {
-		t.Errorf("predecessors %v", one.Predecessors)
+	view := r.load("t").Segment(merged.Made[0])
+	if len(view.Predecessors) != 2 || !slices.Contains(view.Predecessors, made.Made[1]) || !slices.Contains(view.Predecessors, made.Made[2]) {
+		t.Errorf("predecessors %v", view.Predecessors)
 	}
 	r.send("t", produce.Idempotency{}, keys("k", 100)...)
 	if n := r.messages("t"); n != 300 {

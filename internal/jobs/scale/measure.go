@@ -9,69 +9,69 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Measurement is one open segment's load.
+// Measurement is the current load of an open segment.
 type Measurement struct {
 	Segment *record.Segment
 	Sample  record.SegmentLoad
-	// Load is where in the segment's range the messages of the last minutes fell.
+	// Load is a histogram of the recent messages over the segment's slot range.
 	Load [queue.LoadBuckets]uint64
-	// Sudden: the load has just begun. Only a second read of the head tells.
+	// Sudden is true if the load has only just begun. It takes a second read of the head to detect that.
 	Sudden bool
-	// fresh: there was no earlier sample.
+	// fresh is true if there was no earlier sample.
 	fresh bool
 }
 
-// baseEvery is how often the histogram starts again, so that splits are based on the load of the last minutes.
-const baseEvery = 10 * time.Minute
+// histogramResetInterval is how often the histogram restarts, so that splits are based on recent load.
+const histogramResetInterval = 10 * time.Minute
 
-// measure makes a sample of a segment's load from its head and the last sample, taken at at. If last is nil the rates
-// start from 0 at the segment's creation.
+// measure computes a segment's load from its head and from its previous sample, which was taken at time at. If last is
+// nil, the rates start from 0 at the segment's creation.
 func measure(seg *record.Segment, head *record.Head, last *record.SegmentLoad, at, now queue.Millis) Measurement {
-	g := record.SegmentLoad{
+	sample := record.SegmentLoad{
 		ID: seg.ID, Messages: uint64(head.Next), Bytes: head.Bytes, Commits: head.Load.Commits,
 	}
 	fresh := last == nil
 	if fresh {
 		last, at = &record.SegmentLoad{BaseAt: seg.Created}, seg.Created
 	}
-	g.Base, g.BaseAt, g.Hot = last.Base, last.BaseAt, last.Hot
+	sample.Base, sample.BaseAt, sample.Hot = last.Base, last.BaseAt, last.Hot
 	dt := max(now.Sub(at), time.Second)
-	g.Last = since(&g, last, dt)
+	sample.Last = rateSince(&sample, last, dt)
 	if pace, ok := head.RecentRate(now); ok && fresh {
-		// The average since creation says nothing of an old segment that wakes up.
-		g.Last = pace
+		// The average since creation is meaningless for an old segment that has just become busy.
+		sample.Last = pace
 	}
 	for i, window := range queue.RateWindows() {
 		alpha := float32(1 - math.Exp(-float64(dt)/float64(window)))
-		g.Rates[i] = combine(last.Rates[i], g.Last, func(old, now float32) float32 { return old*(1-alpha) + now*alpha })
+		sample.Rates[i] = combine(last.Rates[i], sample.Last, func(old, now float32) float32 { return old*(1-alpha) + now*alpha })
 	}
-	m := Measurement{Segment: seg, Sample: g, fresh: fresh}
+	m := Measurement{Segment: seg, Sample: sample, fresh: fresh}
 	for i, n := range head.Load.Buckets {
-		m.Load[i] = n - min(n, g.Base[i])
+		m.Load[i] = n - min(n, sample.Base[i])
 	}
-	if now.Sub(g.BaseAt) >= baseEvery {
+	if now.Sub(sample.BaseAt) >= histogramResetInterval {
 		m.Sample.Base, m.Sample.BaseAt = head.Load.Buckets, now
 	}
 	return m
 }
 
-// begun is the ratio of the newest rate to the mean of the shortest window from which on a load counts as just begun.
-const begun = 3
+// suddenRatio is the ratio of the latest rate to the shortest window's average above which a load counts as sudden.
+const suddenRatio = 3
 
-// again measures the newest rate once more, from the head as it was dt after the first measure. The rates over longer
-// windows stay until the next run.
-func (m *Measurement) again(p topics.Policy, head *record.Head, dt time.Duration) {
+// updateLastRate recomputes the latest rate from a head that was read dt after the first measurement. The windowed
+// rates stay unchanged until the next run.
+func (m *Measurement) updateLastRate(p topics.Policy, head *record.Head, dt time.Duration) {
 	now := record.SegmentLoad{Messages: uint64(head.Next), Bytes: head.Bytes, Commits: head.Load.Commits}
-	m.Sample.Last = since(&now, &m.Sample, dt)
-	m.Sudden = m.fresh || p.Score(m.Sample.Last) > begun*p.Score(m.Sample.Rates[0])
+	m.Sample.Last = rateSince(&now, &m.Sample, dt)
+	m.Sudden = m.fresh || p.Score(m.Sample.Last) > suddenRatio*p.Score(m.Sample.Rates[0])
 }
 
-func since(g, last *record.SegmentLoad, dt time.Duration) record.Rate {
+func rateSince(sample, last *record.SegmentLoad, dt time.Duration) record.Rate {
 	per := func(now, before uint64) float32 {
 		return float32(float64(now-min(now, before)) / dt.Seconds())
 	}
 	return record.Rate{
-		Messages: per(g.Messages, last.Messages), Bytes: per(g.Bytes, last.Bytes), Commits: per(g.Commits, last.Commits),
+		Messages: per(sample.Messages, last.Messages), Bytes: per(sample.Bytes, last.Bytes), Commits: per(sample.Commits, last.Commits),
 	}
 }
 
@@ -79,26 +79,26 @@ func combine(a, b record.Rate, f func(a, b float32) float32) record.Rate {
 	return record.Rate{Messages: f(a.Messages, b.Messages), Bytes: f(a.Bytes, b.Bytes), Commits: f(a.Commits, b.Commits)}
 }
 
-// inherited are the first samples of segments that replace parents: each gets the rates in proportion to where the
-// load fell, so that a change does not look like the end of the load.
+// inherited returns the initial samples of the children of a change. Each gets the share of its parents' rates that
+// fell in its range, so that a change does not look like a drop in load.
 func inherited(parents []Measurement, children []*record.Segment, now queue.Millis) []record.SegmentLoad {
 	out := make([]record.SegmentLoad, len(children))
 	for i, child := range children {
-		g := record.SegmentLoad{ID: child.ID, BaseAt: now}
+		sample := record.SegmentLoad{ID: child.ID, BaseAt: now}
 		for _, p := range parents {
 			share := float32(p.share(child.Range))
 			add := func(sum, rate float32) float32 { return sum + rate*share }
-			g.Last = combine(g.Last, p.Sample.Last, add)
-			for w := range g.Rates {
-				g.Rates[w] = combine(g.Rates[w], p.Sample.Rates[w], add)
+			sample.Last = combine(sample.Last, p.Sample.Last, add)
+			for w := range sample.Rates {
+				sample.Rates[w] = combine(sample.Rates[w], p.Sample.Rates[w], add)
 			}
 		}
-		out[i] = g
+		out[i] = sample
 	}
 	return out
 }
 
-// share is the part of the measure's load that fell in r.
+// share returns the fraction of the measured load that fell in r.
 func (m *Measurement) share(r queue.SlotRange) float64 {
 	lo, hi := max(r.Lo, m.Segment.Range.Lo), min(r.Hi, m.Segment.Range.Hi)
 	if lo >= hi {
@@ -108,11 +108,126 @@ func (m *Measurement) share(r queue.SlotRange) float64 {
 	return c.at(hi) - c.at(lo)
 }
 
-// most is the greatest score of a segment by any of its rates.
-func most(p topics.Policy, g *record.SegmentLoad) float64 {
-	s := p.Score(g.Last)
-	for _, r := range g.Rates {
+// peakScore returns the highest score among a sample's rates.
+func peakScore(p topics.Policy, sample *record.SegmentLoad) float64 {
+	s := p.Score(sample.Last)
+	for _, r := range sample.Rates {
 		s = max(s, p.Score(r))
 	}
 	return s
+}
+
+// curve is the cumulative distribution of a segment's load over its slots. It is linear within each bucket of the
+// histogram, and over the whole range if the histogram is empty.
+type curve struct {
+	lo, hi uint32
+	// below holds the fraction of the load before each bucket edge, from 0 to 1.
+	below [queue.LoadBuckets + 1]float64
+}
+
+func (m *Measurement) curve() curve {
+	c := curve{lo: m.Segment.Range.Lo, hi: m.Segment.Range.Hi}
+	var total uint64
+	for _, n := range m.Load {
+		total += n
+	}
+	sum := uint64(0)
+	for i, n := range m.Load {
+		sum += n
+		c.below[i+1] = float64(i+1) / queue.LoadBuckets
+		if total > 0 {
+			c.below[i+1] = float64(sum) / float64(total)
+		}
+	}
+	return c
+}
+
+// bucketPosition returns the position of a slot in units of buckets.
+func (c *curve) bucketPosition(slot uint32) float64 {
+	return float64(slot-c.lo) * queue.LoadBuckets / float64(c.hi-c.lo)
+}
+
+// at returns the fraction of the load below a slot.
+func (c *curve) at(slot uint32) float64 {
+	x := c.bucketPosition(slot)
+	i := min(int(x), queue.LoadBuckets-1)
+	return c.below[i] + (x-float64(i))*(c.below[i+1]-c.below[i])
+}
+
+// slot returns the first slot that has the given fraction of the load below it.
+func (c *curve) slot(fraction float64) uint32 {
+	i := 0
+	for i < queue.LoadBuckets-1 && c.below[i+1] < fraction {
+		i++
+	}
+	x := float64(i)
+	if d := c.below[i+1] - c.below[i]; d > 0 {
+		x += (fraction - c.below[i]) / d
+	}
+	return c.lo + uint32(x*float64(c.hi-c.lo)/queue.LoadBuckets+0.5)
+}
+
+// hotShare is the fraction of a segment's load from which a bucket counts as hot. A split into equal parts would cut
+// through such a bucket, and could leave most of the load on one side.
+const hotShare = 0.8
+
+// cut divides a segment's range into k parts of equal load, or isolates its hot bucket. It returns fewer parts if the
+// range has too few slots, and the range itself if it cannot be divided.
+func (m *Measurement) cut(k int) []queue.SlotRange {
+	r := m.Segment.Range
+	c := m.curve()
+	var points []uint32
+	if i, ok := m.hotBucket(); ok {
+		points = []uint32{c.edge(i), c.edge(i + 1)}
+	} else {
+		for j := 1; j < k; j++ {
+			points = append(points, c.slot(float64(j)/float64(k)))
+		}
+	}
+	return divide(r, points)
+}
+
+// forecast returns the measurement to use for future load. It clears the histogram of a cold segment, because the slots
+// of a few messages predict nothing.
+func (m Measurement) forecast(p topics.Policy) Measurement {
+	if peakScore(p, &m.Sample) <= coldScore {
+		m.Load = [queue.LoadBuckets]uint64{}
+	}
+	return m
+}
+
+// edge returns the first slot of bucket i.
+func (c *curve) edge(i int) uint32 {
+	n := uint64(c.hi - c.lo)
+	return c.lo + uint32((uint64(i)*n+queue.LoadBuckets-1)/queue.LoadBuckets)
+}
+
+// hotBucket returns the bucket with at least hotShare of the load, unless the range is a single slot.
+func (m *Measurement) hotBucket() (int, bool) {
+	if m.Segment.Range.Len() < 2 {
+		return 0, false
+	}
+	var total uint64
+	for _, n := range m.Load {
+		total += n
+	}
+	for i, n := range m.Load {
+		if total > 0 && float64(n) >= hotShare*float64(total) {
+			return i, true
+		}
+	}
+	return 0, false
+}
+
+// divide cuts r at the ascending points. Duplicates and points at the ends of r are ignored.
+func divide(r queue.SlotRange, points []uint32) []queue.SlotRange {
+	var out []queue.SlotRange
+	lo := r.Lo
+	for _, p := range points {
+		if p > lo && p < r.Hi {
+			out = append(out, queue.SlotRange{Lo: lo, Hi: p})
+			lo = p
+		}
+	}
+	return append(out, queue.SlotRange{Lo: lo, Hi: r.Hi})
 }

@@ -163,9 +163,9 @@ func changesOnlyOnce(ids []queue.MessageID) bool {
 }
 
 // forgetAnswer takes the answer out of the record of an Idempotency-Key.
-func (s *stage) forgetAnswer(g produce.Idempotency) {
+func (s *stage) forgetAnswer(sample produce.Idempotency) {
 	s.t.Helper()
-	sum := sha256.Sum256([]byte(g.IdempotencyKey))
+	sum := sha256.Sum256([]byte(sample.IdempotencyKey))
 	key := record.AttemptKey(s.other.load("t").ID(), "k-"+hex.EncodeToString(sum[:]))
 	a, _, err := meta.Fetch[*record.Attempt](s.t.Context(), s.other.store, key)
 	if err != nil {

@@ -77,17 +77,17 @@ func (r *rig) load(topic string) *topics.Map {
 }
 
 // send produces messages with the given keys in one call, and gives their ids.
-func (r *rig) send(topic string, g produce.Idempotency, keys ...string) []queue.MessageID {
+func (r *rig) send(topic string, sample produce.Idempotency, keys ...string) []queue.MessageID {
 	r.t.Helper()
-	ids, err := r.trySend(r.t.Context(), topic, g, keys...)
+	ids, err := r.trySend(r.t.Context(), topic, sample, keys...)
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	return ids
 }
 
-func (r *rig) trySend(ctx context.Context, topic string, g produce.Idempotency, keys ...string) ([]queue.MessageID, error) {
-	req := produce.Request{Topic: topic, Idempotency: g}
+func (r *rig) trySend(ctx context.Context, topic string, sample produce.Idempotency, keys ...string) ([]queue.MessageID, error) {
+	req := produce.Request{Topic: topic, Idempotency: sample}
 	for _, k := range keys {
 		req.Messages = append(req.Messages, produce.Message{Key: []byte(k), Body: []byte(k)})
 	}

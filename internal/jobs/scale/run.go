@@ -12,32 +12,34 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Report is what a run has done.
+// Report summarizes a run.
 type Report struct {
-	// Led: there was something to look at, and this process was the leader.
+	// Led is true if there were topics to rebalance and this process held the leader lease.
 	Led bool
-	// Scheduled: some topic has, or had, a schedule. The same query tells; the caller sees to them.
+	// Scheduled is true if some topic has, or had, a schedule. Run learns this from its query for rebalance requests;
+	// running the schedules is up to the caller.
 	Scheduled bool
-	// Topics is how many topics were looked at, Splits and Merges the changes made, Hot the findings.
+	// Topics counts the topics examined, Splits and Merges the changes made, and Hot the hot slots reported.
 	Topics, Splits, Merges, Hot int
-	// Watched is how many topics are still watched, HotSegments how many of their segments are hot now.
+	// Watched counts the topics that are still watched, and HotSegments their segments that are currently hot.
 	Watched, HotSegments int
-	// Redrives is how many redrives are running. Their requests come with the same query; the caller sees to them.
+	// Redrives counts the running redrives. Run learns this from the same query; running them is up to the caller.
 	Redrives int
 }
 
-// Run measures every watched topic once and makes the changes that its load asks for. If none is watched
-// it costs one query. Any number of processes may call it at the same time: one leads, the others report Led false. When
-// ctx ends it stops between two changes and saves its samples; the next run continues.
+// Run measures every watched topic once and makes the changes that its load calls for. If no topic is watched, it costs
+// one query. Any number of processes may call it concurrently: one leads, and the others report Led as false. When ctx
+// ends, it stops between two changes and saves its samples; the next run continues.
 //
-// Errors are joined: a topic that fails does not affect others. Fenced if another process took the lease.
+// A failure in one topic does not affect the others, and the errors are joined. The error is Fenced if another process
+// took the lease.
 func (s *Service) Run(ctx context.Context) (Report, error) {
 	var rep Report
 	requests, err := s.requests(ctx, &rep)
 	if err != nil || len(requests) == 0 {
 		return rep, err
 	}
-	held, err := s.lead(ctx)
+	held, err := s.acquireLease(ctx)
 	if err != nil {
 		if queue.Is(err, queue.KindConflict) {
 			return rep, nil
@@ -51,13 +53,13 @@ func (s *Service) Run(ctx context.Context) (Report, error) {
 			break
 		}
 		rep.Topics++
-		rep.Watched++ // until it is dismissed
-		err = errors.Join(err, l.look(ctx, r))
+		rep.Watched++ // decremented again by unwatch
+		err = errors.Join(err, l.rebalance(ctx, r))
 	}
-	if ctx.Err() == nil { // else the next run does it
+	if ctx.Err() == nil { // otherwise left to the next run
 		err = errors.Join(err, l.trim(ctx))
 	}
-	ctx, cancel := closing(ctx)
+	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	if released := held.Release(ctx); !queue.Is(released, queue.KindFenced) {
 		err = errors.Join(err, released)
@@ -65,9 +67,9 @@ func (s *Service) Run(ctx context.Context) (Report, error) {
 	return rep, err
 }
 
-// closing gives a run that is out of time some more to finish: without their samples the segments that it made would
-// look idle, and if it kept its lease the next run would have to wait.
-func closing(ctx context.Context) (context.Context, context.CancelFunc) {
+// cleanupContext grants a run whose context has ended some extra time. Without their samples the new segments would
+// look idle, and without a release of the lease the next run would have to wait.
+func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 }
 
@@ -93,8 +95,9 @@ func (s *Service) requests(ctx context.Context, rep *Report) (out []request, err
 	return out, nil
 }
 
-// lead takes the leader's lease. If another process has it, lead waits to see whether that one still renews it.
-func (s *Service) lead(ctx context.Context) (*lease.Held, error) {
+// acquireLease acquires the leader lease. If another process holds it, it waits up to LeaseWait for that process to
+// stop renewing it.
+func (s *Service) acquireLease(ctx context.Context) (*lease.Held, error) {
 	end := s.Clock().Add(s.LeaseWait)
 	for {
 		held, err := s.Lease.Acquire(ctx, leaderLease, LeaderTTL)
@@ -102,19 +105,19 @@ func (s *Service) lead(ctx context.Context) (*lease.Held, error) {
 		if err == nil || !queue.Is(err, queue.KindConflict) || !errors.As(err, &e) || !s.Clock().Before(end) {
 			return held, err
 		}
-		rest := min(max(e.RetryAfter, 10*time.Millisecond), 500*time.Millisecond)
-		if (queue.Backoff{First: rest, Last: rest}).Wait(ctx, 0, nil) != nil {
+		wait := min(max(e.RetryAfter, 10*time.Millisecond), 500*time.Millisecond)
+		if (queue.Backoff{First: wait, Last: wait}).Wait(ctx, 0, nil) != nil {
 			return nil, err
 		}
 	}
 }
 
-// leader is one run under the lease.
+// leader is the state of one run under the lease.
 type leader struct {
 	*Service
 	held *lease.Held
 	rep  *Report
-	// events counts the events put since the oldest were last removed.
+	// events counts the events written since the oldest were last deleted.
 	events uint64
 }
 
@@ -123,7 +126,7 @@ func (l *leader) stillLeads(ctx context.Context) bool {
 	return l.held.Valid() || l.held.Commit(ctx, l.events) == nil
 }
 
-// write makes a transaction under the lease.
+// write commits a transaction that contains one event, conditional on the lease.
 func (l *leader) write(ctx context.Context, ops []meta.Op) error {
 	err := l.held.Commit(ctx, l.events+1, ops...)
 	if err == nil {
@@ -132,11 +135,11 @@ func (l *leader) write(ctx context.Context, ops []meta.Op) error {
 	return err
 }
 
-// look measures a topic's load, makes the changes that it asks for, and saves the samples.
-func (l *leader) look(ctx context.Context, r request) error {
+// rebalance measures a topic's load, makes the changes that it calls for, and saves the samples.
+func (l *leader) rebalance(ctx context.Context, r request) error {
 	m, err := l.Topics.OpenID(ctx, r.Name, r.Topic)
 	if queue.Is(err, queue.KindNotFound) {
-		return l.dismiss(ctx, r)
+		return l.unwatch(ctx, r)
 	}
 	if err != nil {
 		return err
@@ -151,43 +154,43 @@ func (l *leader) look(ctx context.Context, r request) error {
 	if err != nil {
 		return err
 	}
-	st := State{Policy: l.Topics.Policy(m), Open: load.measures, Now: load.now}
-	if load.now.Sub(r.LastContention) < pressedFor {
-		st.Pressed = r.LastContention
-		l.measureAgain(ctx, m, st.Policy, load)
+	st := State{Policy: l.Topics.Policy(m), Open: load.measurements, Now: load.now}
+	if load.now.Sub(r.LastContention) < throttleWindow {
+		st.ThrottledAt = r.LastContention
+		l.remeasure(ctx, m, st.Policy, load)
 	}
 	decisions := Decide(st)
-	for i := range load.measures {
-		s := &load.measures[i].Sample
-		s.Hot = s.Hot && most(st.Policy, s) > 1
+	for i := range load.measurements {
+		s := &load.measurements[i].Sample
+		s.Hot = s.Hot && peakScore(st.Policy, s) > 1
 	}
-	if len(decisions) == 0 && calm(st) && load.now.Sub(r.Written) >= watchTime {
+	if len(decisions) == 0 && calm(st) && load.now.Sub(r.Written) >= minWatchTime {
 		if err := l.deleteFrom(ctx, load, 0); err != nil {
 			return err
 		}
-		return l.dismiss(ctx, r)
+		return l.unwatch(ctx, r)
 	}
 	var failed error
 	for _, d := range decisions {
 		if ctx.Err() != nil || !l.stillLeads(ctx) {
 			break
 		}
-		if m, failed = l.carryOut(ctx, m, load, d); failed != nil {
-			break // the other decisions are from a map that may be old; the next run decides again
+		if m, failed = l.apply(ctx, m, load, d); failed != nil {
+			break // the remaining decisions may be based on a stale Map; the next run decides again
 		}
 	}
-	for i := range load.measures {
-		if load.measures[i].Sample.Hot {
+	for i := range load.measurements {
+		if load.measurements[i].Sample.Hot {
 			l.rep.HotSegments++
 		}
 	}
-	ctx, cancel := closing(ctx)
+	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	return errors.Join(failed, l.save(ctx, load))
 }
 
-// carryOut makes the change that was decided on, and returns the map after it.
-func (l *leader) carryOut(ctx context.Context, m *topics.Map, load *topicLoad, d Decision) (*topics.Map, error) {
+// apply executes a decision and returns the resulting Map.
+func (l *leader) apply(ctx context.Context, m *topics.Map, load *topicLoad, d Decision) (*topics.Map, error) {
 	event := &record.Event{Action: d.Action, LeaderEpoch: l.held.Epoch(), Reason: d.Reason}
 	parents := make([]*record.Segment, len(d.Segments))
 	for i := range d.Segments {
@@ -195,10 +198,10 @@ func (l *leader) carryOut(ctx context.Context, m *topics.Map, load *topicLoad, d
 	}
 	if d.Action == record.ActionHot {
 		l.rep.Hot++
-		err := l.note(ctx, m, event, parents)
-		for i := range load.measures {
-			if s := &load.measures[i].Sample; err == nil && s.ID == parents[0].ID {
-				s.Hot = true // so that there is one event for it
+		err := l.recordHot(ctx, m, event, parents)
+		for i := range load.measurements {
+			if s := &load.measurements[i].Sample; err == nil && s.ID == parents[0].ID {
+				s.Hot = true // prevents a second event
 			}
 		}
 		return m, err
@@ -217,7 +220,7 @@ func (l *leader) carryOut(ctx context.Context, m *topics.Map, load *topicLoad, d
 	return after, nil
 }
 
-// retire deletes the samples and the request of a topic whose segments never change again.
+// retire deletes the samples and the rebalance request of a sealed topic, whose segments never change again.
 func (l *leader) retire(ctx context.Context, r request) error {
 	load, _, err := l.samples(ctx, r.Topic)
 	if err == nil {
@@ -226,11 +229,11 @@ func (l *leader) retire(ctx context.Context, r request) error {
 	if err != nil {
 		return err
 	}
-	return l.dismiss(ctx, r)
+	return l.unwatch(ctx, r)
 }
 
-// dismiss deletes a request, unless it was put again since it was read.
-func (l *leader) dismiss(ctx context.Context, r request) error {
+// unwatch deletes a rebalance request, unless it was rewritten since it was read.
+func (l *leader) unwatch(ctx context.Context, r request) error {
 	l.rep.Watched--
 	_, err := l.Meta.Apply(ctx, meta.Delete{Key: r.Key(), If: meta.At(r.version), Kind: meta.KindRebalanceRequest})
 	if _, refused := meta.AsConditionFailed(err); refused {
