@@ -76,36 +76,37 @@ var errOutdated = errors.New("worked out from an old map")
 func (s *Service) commit(ctx context.Context, c *change, write func(context.Context, []meta.Op) error) (*topics.Map, error) {
 	defer s.Topics.Invalidate(c.before.Name)
 	var err error
-	unknown := false
+	var unknownErr error // of the last attempt with an unknown outcome
 	for attempt := range maxCommitAttempts {
-		err = write(ctx, c.ops)
-		unknown = unknown || queue.Is(err, queue.KindOutcomeUnknown)
-		switch _, refused := meta.AsConditionFailed(err); {
-		case err == nil:
+		if err = write(ctx, c.ops); err == nil {
 			return c.finish(ctx, s)
-		case refused, queue.Is(err, queue.KindOutcomeUnknown):
-			// Check whether this transaction, or an earlier attempt of it, took effect.
-			made, rerr := s.tookEffect(ctx, c)
-			switch {
-			case rerr != nil:
-				return nil, err
-			case made:
-				return c.finish(ctx, s)
-			case refused:
-				return nil, &queue.Error{
-					Op: "change segments", Subject: c.before.Name, Kind: queue.KindConflict, Err: errors.Join(errOutdated, err),
-					Message: "the topic was changed in the meantime; try again",
-				}
-			}
-		case queue.Is(err, queue.KindThrottled), queue.Is(err, queue.KindUnavailable), queue.Is(err, queue.KindConflict):
-		default:
-			return nil, queue.Unsure(err, unknown)
 		}
-		if serr := s.backOff(ctx, attempt); serr != nil {
-			return nil, queue.Unsure(err, unknown)
+		_, failed := meta.AsConditionFailed(err)
+		unknown := queue.Is(err, queue.KindOutcomeUnknown)
+		if unknown {
+			unknownErr = err
+		}
+		// A late copy of an earlier attempt can be what made the condition fail.
+		if unknown || failed && unknownErr != nil {
+			switch committed, readErr := s.tookEffect(ctx, c); {
+			case readErr != nil:
+				return nil, unknownErr
+			case committed:
+				return c.finish(ctx, s)
+			}
+		}
+		if failed {
+			return nil, &queue.Error{
+				Op: "change segments", Subject: c.before.Name, Kind: queue.KindConflict, Err: errors.Join(errOutdated, err),
+				Message: "the topic was changed in the meantime; try again",
+			}
+		}
+		transient := queue.Is(err, queue.KindThrottled) || queue.Is(err, queue.KindUnavailable) || queue.Is(err, queue.KindConflict)
+		if !unknown && !transient || s.backOff(ctx, attempt) != nil {
+			break
 		}
 	}
-	return nil, queue.Unsure(err, unknown)
+	return nil, queue.Unsure(err, unknownErr != nil)
 }
 
 // finish logs a committed change and returns the resulting Map.

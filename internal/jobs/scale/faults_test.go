@@ -232,3 +232,42 @@ func TestOutOfTime(t *testing.T) {
 		t.Errorf("the next leader: %+v", rep)
 	}
 }
+
+// lateFirstWrite loses the response to the first transaction, and applies it just before the second one. After that,
+// its reads fail.
+type lateFirstWrite struct {
+	meta.Store
+	writes int
+}
+
+func (s *lateFirstWrite) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+	if s.writes++; s.writes == 1 {
+		return nil, &queue.Error{Op: "transact", Kind: queue.KindOutcomeUnknown}
+	}
+	if _, err := s.Store.Transact(ctx, ops); err != nil {
+		return nil, err
+	}
+	return s.Store.Transact(ctx, ops)
+}
+
+func (s *lateFirstWrite) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
+	if s.writes > 1 {
+		return meta.Item{}, &queue.Error{Op: "get", Kind: queue.KindUnavailable}
+	}
+	return s.Store.Get(ctx, key)
+}
+
+// A conflict would tell the caller that nothing was changed.
+func TestSplitThatCannotBeConfirmedHasUnknownOutcome(t *testing.T) {
+	r := newRig(t)
+	r.create("t", topics.Config{})
+	seg := r.load("t").Open[0].ID
+	r.assemble(&lateFirstWrite{Store: r.bare})
+	if _, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg}); !queue.Is(err, queue.KindOutcomeUnknown) {
+		t.Errorf("got error %v, want an unknown outcome", err)
+	}
+	r.next()
+	if n := len(r.load("t").Open); n != 2 {
+		t.Errorf("got %d open segments, want 2", n)
+	}
+}
