@@ -157,16 +157,7 @@ func (g *group) save(ctx context.Context, ops ...meta.Op) error {
 	if g.changed {
 		ops = slices.Concat([]meta.Op{g.s.put(new(g.ReaderGroup), &g.version)}, ops, g.removals)
 	}
-	return g.s.write(ctx, ops...)
-}
-
-func (s *Service) write(ctx context.Context, ops ...meta.Op) (err error) {
-	if len(ops) == 1 {
-		_, err = s.Meta.Apply(ctx, ops[0])
-	} else {
-		_, err = s.Meta.Transact(ctx, ops)
-	}
-	return err
+	return meta.Commit(ctx, g.s.Meta, ops...)
 }
 
 // erase deletes the group's records. If that takes several transactions, the first one marks the group as deleted, so
@@ -185,5 +176,5 @@ func (g *group) erase(ctx context.Context) error {
 		}
 	}
 	final := meta.Delete{Key: g.Key(), If: meta.At(g.version), Kind: meta.KindReaderGroup}
-	return queue.Unsure(g.s.write(ctx, append(ops, final)...), begun)
+	return queue.Unsure(meta.Commit(ctx, g.s.Meta, append(ops, final)...), begun)
 }

@@ -70,7 +70,7 @@ func (s *Service) Join(ctx context.Context, req JoinRequest) (out Assignment, _ 
 	if err != nil {
 		return out, err
 	}
-	err = s.persist(ctx, record.ReaderGroupKey(m.ID(), req.Group), func(int) error {
+	err = s.retry(ctx, record.ReaderGroupKey(m.ID(), req.Group), func(int) error {
 		g, err := s.loadOrCreate(ctx, m, &req)
 		if err != nil {
 			return err
@@ -205,7 +205,7 @@ func (s *Service) asMember(ctx context.Context, r *Report, change func(g *group,
 	if err != nil {
 		return err
 	}
-	return s.persist(ctx, record.ReaderGroupKey(m.ID(), r.Group), func(attempt int) error {
+	return s.retry(ctx, record.ReaderGroupKey(m.ID(), r.Group), func(attempt int) error {
 		g, err := s.loadExisting(ctx, r.Topic.Name, m, r.Group)
 		if err != nil {
 			return err
@@ -238,7 +238,7 @@ func (s *Service) Checkpoint(ctx context.Context, r Report) error {
 		return err
 	}
 	key := record.ReaderMemberKey(m.ID(), r.Group, r.Member)
-	return s.persist(ctx, key, func(int) error {
+	return s.retry(ctx, key, func(int) error {
 		stored, beat, err := meta.Fetch[*record.ReaderMember](ctx, s.Meta, key)
 		if queue.Is(err, queue.KindNotFound) || err == nil && stored.Epoch != r.Epoch {
 			return fenced(&r, noMember)

@@ -25,7 +25,6 @@ package readers
 
 import (
 	"context"
-	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
@@ -91,33 +90,23 @@ func (s *Service) reload(ctx context.Context, t Topic) (*topics.Map, error) {
 	return m, err
 }
 
-// persist calls try, with n from 0, until the store does not refuse it.
-func (s *Service) persist(ctx context.Context, key meta.Key, attempt func(n int) error) error {
-	if err := attempt(0); !refused(err) {
+// retry calls attempt, with n counting from 0, until it ends without a failed condition. The first attempt runs at
+// once. Requests that then have to retry on the same key take turns, so that they do not keep conflicting.
+func (s *Service) retry(ctx context.Context, key meta.Key, attempt func(n int) error) error {
+	err := attempt(0)
+	if _, failed := meta.AsConditionFailed(err); !failed {
 		return err
 	}
-	// From here on an error cannot say that nothing was changed: the store's client may have resent a write, which
-	// refused itself.
 	unlock, err := s.retryLocks.Lock(ctx, key)
 	if err != nil {
-		return queue.Unsure(canceled(ctx), true)
+		return canceled(ctx)
 	}
 	defer unlock()
-	wait := queue.Backoff{First: 5 * time.Millisecond, Last: 100 * time.Millisecond}
-	for n := 1; n < maxAttempts; n++ {
-		if err := attempt(n); !refused(err) {
-			return queue.Unsure(err, true)
-		}
-		if wait.Wait(ctx, n-1, s.IDs.Jitter) != nil {
-			return queue.Unsure(canceled(ctx), true)
-		}
-	}
-	return &queue.Error{Op: "change reader group", Subject: key.String(), Kind: queue.KindConflict, Message: "others keep changing it"}
-}
-
-func refused(err error) bool {
-	_, is := meta.AsConditionFailed(err)
-	return is && !queue.Is(err, queue.KindOutcomeUnknown)
+	n := 0
+	return meta.Retry(ctx, s.IDs, key.String(), maxAttempts-1, func() error {
+		n++
+		return attempt(n)
+	})
 }
 
 func canceled(ctx context.Context) error {

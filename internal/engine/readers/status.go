@@ -122,7 +122,7 @@ func (s *Service) Delete(ctx context.Context, topic, name string) error {
 	if err != nil {
 		return err
 	}
-	return s.persist(ctx, record.ReaderGroupKey(m.ID(), name), func(attempt int) error {
+	return s.retry(ctx, record.ReaderGroupKey(m.ID(), name), func(attempt int) error {
 		g, err := s.load(ctx, topic, m, name)
 		switch {
 		case err != nil:

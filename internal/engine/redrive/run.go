@@ -15,6 +15,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
+// maxFailures is the number of consecutive failures after which a job leaves its redrive to the next run.
+const maxFailures = 10
+
 // Notify signals Serve and Run that there may be a new redrive.
 func (s *Service) Notify() {
 	select {
@@ -137,7 +140,7 @@ func (j *job) advance(ctx context.Context) (more bool, err error) {
 	j.record, j.routes.topics = nil, nil
 	j.failures++
 	j.due = j.Clock().Add(j.IDs.Jitter(2 * time.Millisecond << j.failures))
-	return j.failures < maxAttempts, err
+	return j.failures < maxFailures, err
 }
 
 // read loads the redrive's record. It reports whether the redrive is still running and no other process has run a step
@@ -174,7 +177,13 @@ func (j *job) step(ctx context.Context) (more bool, err error) {
 	default:
 		ended.State = record.RedriveDone
 	}
-	return false, j.end(ctx, &ended, j.version)
+	deleteRequest := j.markEnded(&ended)
+	put := meta.Put{Record: &ended, If: meta.At(j.version), Version: meta.NewVersion(j.IDs)}
+	if err := meta.Commit(ctx, j.Meta, put, deleteRequest); err != nil {
+		return false, err
+	}
+	j.logEnd(ctx, &ended)
+	return false, nil
 }
 
 // move plans and commits the next transfer. more is false if nothing is left to move.

@@ -35,9 +35,6 @@ import (
 // moved.
 const DefaultSubscription = "redrive"
 
-// maxAttempts bounds the consecutive attempts of one change.
-const maxAttempts = 10
-
 // Deps are the dependencies of a Service. All except Wake are required.
 type Deps struct {
 	Meta    meta.Store
@@ -68,30 +65,23 @@ func (s *Service) Start(ctx context.Context, topic string, cfg record.RedriveCon
 	if r, err = s.plan(ctx, topic, cfg); err != nil {
 		return nil, false, err
 	}
-	ops := []meta.Op{
+	err = meta.Commit(ctx, s.Meta,
 		meta.Put{Record: r, If: meta.Absent(), Version: meta.NewVersion(s.IDs)},
 		meta.Put{Record: r.Request(), If: meta.Absent(), Version: meta.NewVersion(s.IDs)},
-	}
-	unknown := false
-	for range maxAttempts {
-		_, err = s.Meta.Transact(ctx, ops)
-		switch refused, isRefused := meta.AsConditionFailed(err); {
-		case queue.Is(err, queue.KindOutcomeUnknown):
-			unknown = true
-		case err == nil, isRefused && refused.Index == 0: // an earlier try has put it
-			if s.Notify(); s.Wake != nil {
-				s.Wake()
-			}
-			return r, true, nil
-		case isRefused:
-			other, _ := refused.Current.Record.(*record.RedriveRequest)
-			r, err = s.matchRunning(ctx, other, r)
+	)
+	if failed, ok := meta.AsConditionFailed(err); ok && failed.Current != nil {
+		if running, ok := failed.Current.Record.(*record.RedriveRequest); ok {
+			r, err = s.matchRunning(ctx, running, r)
 			return r, false, err
-		default:
-			return nil, false, queue.Unsure(err, unknown)
 		}
 	}
-	return nil, false, err
+	if err != nil {
+		return nil, false, err
+	}
+	if s.Notify(); s.Wake != nil {
+		s.Wake()
+	}
+	return r, true, nil
 }
 
 // matchRunning returns the running redrive if it has the requested settings, and a Conflict error otherwise.
@@ -209,7 +199,11 @@ func (s *Service) fetch(ctx context.Context, topic queue.TopicID, id string) (*r
 			return r, version, err
 		}
 	}
-	return nil, 0, &queue.Error{Op: "find redrive", Kind: queue.KindNotFound, Code: queue.CodeRedriveNotFound, Message: "the topic has no such redrive"}
+	return nil, 0, noRedrive()
+}
+
+func noRedrive() error {
+	return &queue.Error{Op: "find redrive", Kind: queue.KindNotFound, Code: queue.CodeRedriveNotFound, Message: "the topic has no such redrive"}
 }
 
 // List returns up to limit redrives of a topic, newest first, and the cursor of the next page, or "" after the last
@@ -223,7 +217,7 @@ func (s *Service) List(ctx context.Context, topic, cursor string, limit int) (pa
 		return nil, "", err
 	}
 	q := meta.Range{PK: record.RedrivePK(m.ID()), To: cursor, Reverse: true, Limit: min(limit+1, meta.MaxQueryLimit)}
-	for item, err := range meta.All(ctx, s.Meta, q) {
+	for item, err := range meta.Items(ctx, s.Meta, q) {
 		if err != nil {
 			return nil, "", err
 		}
@@ -244,33 +238,34 @@ func (s *Service) Cancel(ctx context.Context, topic, id string) (*record.Redrive
 	if err != nil {
 		return nil, err
 	}
-	unknown := false
-	for attempt := 0; ; attempt++ {
-		r, version, err := s.fetch(ctx, m.ID(), id)
-		if err != nil || r.State != record.RedriveRunning {
-			return r, queue.Unsure(err, unknown)
-		}
-		ended := *r
-		ended.State = record.RedriveCanceled
-		if err = s.end(ctx, &ended, version); err == nil {
-			return &ended, nil
-		}
-		// The cancellation races with the redrive's steps, which follow each other closely.
-		if unknown = unknown || queue.Is(err, queue.KindOutcomeUnknown); !queue.Retryable(err) || attempt == maxAttempts*maxAttempts {
-			return nil, queue.Unsure(err, unknown)
-		}
+	if !queue.ValidID(id) {
+		return nil, noRedrive()
 	}
+	canceled := false
+	r, err := meta.UpdateWith(ctx, s.Meta, s.IDs, record.RedriveKey(m.ID(), id), func(old *record.Redrive) (*record.Redrive, []meta.Op, error) {
+		if old == nil {
+			return nil, nil, noRedrive()
+		}
+		if canceled = old.State == record.RedriveRunning; !canceled {
+			return old, nil, nil
+		}
+		ended := *old
+		ended.State = record.RedriveCanceled
+		return &ended, []meta.Op{s.markEnded(&ended)}, nil
+	})
+	if err == nil && canceled {
+		s.logEnd(ctx, r)
+	}
+	return r, err
 }
 
-// end stores a redrive's final state and deletes its request.
-func (s *Service) end(ctx context.Context, r *record.Redrive, version meta.Version) error {
+// markEnded prepares the record of a redrive that has reached a final state. It returns the op that deletes the
+// redrive's request, which belongs in the same transaction.
+func (s *Service) markEnded(r *record.Redrive) meta.Op {
 	r.Modified, r.Ends = s.Clock.Millis(), nil
-	_, err := s.Meta.Transact(ctx, []meta.Op{
-		meta.Put{Record: r, If: meta.At(version), Version: meta.NewVersion(s.IDs)},
-		meta.Delete{Key: r.Request().Key(), Kind: meta.KindRedriveRequest},
-	})
-	if err == nil {
-		s.Logger.InfoContext(ctx, "redrive ended", "topic", r.Name, "id", r.ID, "state", r.State, "moved", r.Moved, "skipped", r.Skipped)
-	}
-	return err
+	return meta.Delete{Key: r.Request().Key(), Kind: meta.KindRedriveRequest}
+}
+
+func (s *Service) logEnd(ctx context.Context, r *record.Redrive) {
+	s.Logger.InfoContext(ctx, "redrive ended", "topic", r.Name, "id", r.ID, "state", r.State, "moved", r.Moved, "skipped", r.Skipped)
 }

@@ -341,7 +341,7 @@ func (s *Service) advanceIdleSubscriptions(ctx context.Context, m *Map) (*Map, e
 		for _, id := range sub.Drained {
 			drained[id] = true
 		}
-		_, err := swap(ctx, s, sub.Key(), func(old *record.Subscription) (*record.Subscription, error) {
+		_, err := meta.Update(ctx, s.meta, s.ids, sub.Key(), func(old *record.Subscription) (*record.Subscription, error) {
 			next, err := m.MarkDrained(ctx, old, func(id queue.SegmentID) bool { return drained[id] })
 			if err != nil || old.ID != sub.ID || next.Behind == old.Behind {
 				return old, err
@@ -373,7 +373,7 @@ func (s *Service) Archive(ctx context.Context, m *Map) error {
 	defer s.cache.invalidate(m.Name)
 	for chunk := range slices.Chunk(old[:len(old)-s.keepSealed/2], meta.MaxTransactOps-2) {
 		if err := s.archiveBatch(ctx, m, chunk); err != nil {
-			if isTaken(err) {
+			if _, failed := meta.AsConditionFailed(err); failed {
 				return nil
 			}
 			return err

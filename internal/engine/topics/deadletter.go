@@ -74,7 +74,7 @@ func (s *Service) loadBoundTopic(ctx context.Context, sub *record.Subscription) 
 	}
 	if oldest.First != "" {
 		// Store the ID to avoid this scan in the future. If the write fails, the next caller scans again.
-		_, _ = swap(ctx, s, sub.Key(), func(old *record.Subscription) (*record.Subscription, error) {
+		_, _ = meta.Update(ctx, s.meta, s.ids, sub.Key(), func(old *record.Subscription) (*record.Subscription, error) {
 			if old.DeadLetterID != "" || old.DeadLetterTopic != sub.DeadLetterTopic {
 				return old, nil
 			}

@@ -24,9 +24,9 @@ func (s *Service) ExpectDelayed(ctx context.Context, m *Map, until queue.Millis)
 	if known(m.Topic) {
 		return nil
 	}
-	_, err := swap(ctx, s, record.TopicKey(m.ID()), func(old *record.Topic) (*record.Topic, error) {
+	_, err := meta.Update(ctx, s.meta, s.ids, record.TopicKey(m.ID()), func(old *record.Topic) (*record.Topic, error) {
 		if old.SealedOrFenced() && !m.Topic.EverDelayed() { // the seal or fence may not have waited for MapLease
-			return nil, contentionError("delay messages", m.Name, false)
+			return nil, contentionError("delay messages", m.Name)
 		}
 		if known(old) {
 			return old, nil
@@ -49,7 +49,7 @@ func (s *Service) AddDelayShards(ctx context.Context, m *Map) (more bool, err er
 	}
 	seg := *m.Open[0]
 	seg.DelayShards = shards
-	_, err = swap(ctx, s, record.TopicKey(m.ID()), func(old *record.Topic) (*record.Topic, error) {
+	_, err = meta.Update(ctx, s.meta, s.ids, record.TopicKey(m.ID()), func(old *record.Topic) (*record.Topic, error) {
 		if old.DelayShards >= shards {
 			return old, nil
 		}
@@ -84,7 +84,7 @@ func (s *Service) hasDelayed(ctx context.Context, t *record.Topic) (bool, error)
 // KeepDraining ensures that the entries in a topic's delayed index will be promoted, including those written after the
 // seal began. held is false if the seal has gone too far for that; the remaining entries are then never promoted.
 func (s *Service) KeepDraining(ctx context.Context, m *Map) (held bool, _ error) {
-	t, err := swap(ctx, s, m.Topic.Key(), func(old *record.Topic) (*record.Topic, error) {
+	t, err := meta.Update(ctx, s.meta, s.ids, m.Topic.Key(), func(old *record.Topic) (*record.Topic, error) {
 		if old.Pending != record.StepDrain {
 			return old, nil
 		}

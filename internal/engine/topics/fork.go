@@ -33,7 +33,7 @@ func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status
 		return Status{}, false, queue.Invalid("at", nil, "names no segment; use earliest for a fork without messages")
 	}
 	var id queue.TopicID
-	err := s.commit(ctx, "fork topic", name, func() ([]meta.Op, error) {
+	err := s.commit(ctx, name, func() ([]meta.Op, error) {
 		m, err := s.Reload(ctx, name)
 		if err != nil {
 			return nil, err

@@ -31,7 +31,7 @@ func (s *Service) Link(ctx context.Context, name, target string) (link Link, cre
 	if err := cmp.Or(queue.ValidateTopicName("link", name), queue.ValidateTopicName("target", target)); err != nil {
 		return Link{}, false, err
 	}
-	err := s.commit(ctx, "link topic", name, func() ([]meta.Op, error) {
+	err := s.commit(ctx, name, func() ([]meta.Op, error) {
 		old, err := s.lookupName(ctx, name)
 		if err != nil {
 			return nil, err
@@ -127,7 +127,7 @@ func (s *Service) ReadLink(ctx context.Context, name string) (Link, error) {
 // Unlink deletes a link, but not its topic. Errors are as for ReadLink.
 func (s *Service) Unlink(ctx context.Context, name string) error {
 	retrying := false
-	return s.commit(ctx, "delete link", name, func() ([]meta.Op, error) {
+	return s.commit(ctx, name, func() ([]meta.Op, error) {
 		e, err := s.linkNamed(ctx, "delete link", name)
 		if retrying && queue.CodeOf(err) == queue.CodeLinkNotFound {
 			return nil, nil // a concurrent call has deleted it
@@ -164,7 +164,7 @@ func (s *Service) Rename(ctx context.Context, name, to string, leaveLink bool) (
 		return Status{}, err
 	}
 	var id queue.TopicID
-	err := s.commit(ctx, "rename topic", name, func() (ops []meta.Op, err error) {
+	err := s.commit(ctx, name, func() (ops []meta.Op, err error) {
 		id, ops, err = s.planRename(ctx, name, to, leaveLink)
 		return ops, err
 	})
@@ -219,7 +219,7 @@ func (s *Service) planRename(ctx context.Context, name, to string, leaveLink boo
 	links, err := s.relink(ctx, old.topic.Links, to)
 	return topic.ID, append([]meta.Op{
 		s.putAt(topic, old.topicVersion), s.putNew(&moved), left,
-		meta.Put{Record: &record.Progress{Name: record.Renames}, Version: meta.NewVersion(s.ids)},
+		meta.Put{Record: record.RenameMarker(), Version: meta.NewVersion(s.ids)},
 	}, links...), err
 }
 

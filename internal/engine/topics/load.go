@@ -62,7 +62,7 @@ func (s *Service) readPartition(ctx context.Context, name string, id queue.Topic
 		Name: name, readAt: s.clock(), Subscriptions: make(map[string]*record.Subscription),
 		versions: make(map[queue.SegmentID]meta.Version), archiveState: archiveState{store: s.meta, keepSealed: s.keepSealed, views: new(sync.Map)},
 	}
-	for item, err := range meta.All(ctx, s.meta, meta.Range{PK: record.TopicPK(id), Reverse: true}) {
+	for item, err := range meta.Items(ctx, s.meta, meta.Range{PK: record.TopicPK(id), Reverse: true}) {
 		if err != nil {
 			return nil, err
 		}
@@ -181,7 +181,7 @@ func (s *Service) resolve(ctx context.Context, name string) (*Map, error) {
 	rec, m, err := s.readName(ctx, name)
 	for attempt := 0; rec != nil && rec.IsLink() && queue.Is(err, queue.KindNotFound); attempt++ {
 		if attempt == maxAttempts {
-			return nil, contentionError("open topic", name, false)
+			return nil, contentionError("open topic", name)
 		}
 		was := *rec
 		successorName, successor, missing := s.readName(ctx, was.Link)

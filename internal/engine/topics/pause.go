@@ -13,7 +13,7 @@ import (
 // Errors: NotFound with CodeTopicNotFound; store errors.
 func (s *Service) Pause(ctx context.Context, name string, paused bool) (Status, error) {
 	var m *Map
-	err := s.commit(ctx, "pause topic", name, func() (_ []meta.Op, err error) {
+	err := s.commit(ctx, name, func() (_ []meta.Op, err error) {
 		if m, err = s.Reload(ctx, name); err != nil || m.Topic.Paused == paused {
 			return nil, err
 		}

@@ -29,7 +29,7 @@ import (
 func (s *Service) MarkSealed(ctx context.Context, name string, deadLetter bool) (Status, error) {
 	const op = "seal topic"
 	var m *Map
-	err := s.commit(ctx, op, name, func() (_ []meta.Op, err error) {
+	err := s.commit(ctx, name, func() (_ []meta.Op, err error) {
 		if m, err = s.reloadDirect(ctx, op, name); err != nil {
 			return nil, err
 		}
@@ -126,7 +126,7 @@ func (s *Service) Fence(ctx context.Context, name, token string, ifToken *string
 		}
 	}
 	var m *Map
-	err = s.commit(ctx, op, name, func() (_ []meta.Op, err error) {
+	err = s.commit(ctx, name, func() (_ []meta.Op, err error) {
 		if m, err = s.Reload(ctx, name); err != nil {
 			return nil, err
 		}
@@ -235,7 +235,10 @@ func (s *Service) RunPendingSteps(ctx context.Context, m *Map) (*record.Topic, e
 			return nil, err
 		}
 	}
-	return nil, contentionError("settle topic", m.Name, true)
+	return nil, &queue.Error{
+		Op: "settle topic", Subject: m.Name, Kind: queue.KindOutcomeUnknown,
+		Message: "the store did not confirm the write, which may have taken effect",
+	}
 }
 
 // runStep runs t's pending step, and returns the step that is pending afterwards.
@@ -253,7 +256,7 @@ func (s *Service) runStep(ctx context.Context, m *Map, t *record.Topic) (record.
 	leaseTimer := time.NewTimer(leaseWait)
 	defer leaseTimer.Stop()
 	err := eachOpen(ctx, m, func(ctx context.Context, seg *record.Segment) error {
-		return s.sure(ctx, record.RaiseFenceEpoch{Segment: seg.ID, FenceEpoch: t.HeadFenceEpoch()})
+		return s.applyIdempotent(ctx, record.RaiseFenceEpoch{Segment: seg.ID, FenceEpoch: t.HeadFenceEpoch()})
 	})
 	if err != nil || t.Pending == record.StepRaiseFence {
 		return "", err
@@ -282,7 +285,7 @@ func eachOpen(ctx context.Context, m *Map, do func(context.Context, *record.Segm
 // unmodified record: the finding that no delayed message remains is valid only for the record as it was before the
 // index was read (see KeepDraining).
 func (s *Service) recordStepDone(ctx context.Context, t *record.Topic, next record.Step) (*record.Topic, error) {
-	return swap(ctx, s, t.Key(), func(old *record.Topic) (*record.Topic, error) {
+	return meta.Update(ctx, s.meta, s.ids, t.Key(), func(old *record.Topic) (*record.Topic, error) {
 		if old.State != t.State || old.HeadFenceEpoch() != t.HeadFenceEpoch() || old.Pending != t.Pending || t.Pending == record.StepDrain && old.Modified != t.Modified {
 			return old, nil
 		}

@@ -126,15 +126,9 @@ func notFound(op, name string, cause error) error {
 	}
 }
 
-// contentionError is the error after maxAttempts; unknown means that one of them may have taken effect.
-func contentionError(op, subject string, unknown bool) error {
-	if unknown {
-		return &queue.Error{Op: op, Subject: subject, Kind: queue.KindOutcomeUnknown, Message: "the store did not confirm the write, which may have taken effect"}
-	}
-	return &queue.Error{
-		Op: op, Subject: subject, Kind: queue.KindConflict,
-		Message: "it is being changed by other calls; try again",
-	}
+// contentionError is the error of a loop that has used up its maxAttempts.
+func contentionError(op, subject string) error {
+	return &queue.Error{Op: op, Subject: subject, Kind: queue.KindConflict, Message: "it is being changed by other calls; try again"}
 }
 
 func canceledError(ctx context.Context, name string) error {

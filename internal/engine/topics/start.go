@@ -72,7 +72,7 @@ func (s Start) text() string {
 
 // errTornRead means that records were read during a change, such as a split or merge, and reflect only part of it. The
 // caller must reload the Map and start over.
-var errTornRead = errors.New("the segment map lacks segments that the topic has")
+var errTornRead = fmt.Errorf("the segment map lacks segments that the topic has: %w", meta.ErrStale)
 
 // resolveStart resolves a start to the Cut and Behind fields of a subscription. It may return errTornRead.
 func (s *Service) resolveStart(ctx context.Context, m *Map, start Start) (map[queue.SegmentID]queue.Offset, queue.Epoch, error) {
@@ -164,7 +164,7 @@ func (s *Service) ReaderStart(ctx context.Context, m *Map, start Start) (_ *Map,
 			return m, cut, behind, err
 		}
 	}
-	return nil, nil, 0, contentionError("resolve start", m.Name, false)
+	return nil, nil, 0, contentionError("resolve start", m.Name)
 }
 
 // position is a Start that has been resolved to an offset in each segment of a topic.

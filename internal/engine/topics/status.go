@@ -106,7 +106,7 @@ func (s *Service) reloadWithTotals(ctx context.Context, m *Map) (*Map, record.Ar
 			return m, sum, found, nil
 		}
 	}
-	return nil, sum, found, contentionError("read topic", m.Name, false)
+	return nil, sum, found, contentionError("read topic", m.Name)
 }
 
 // List returns up to limit (1 to queue.MaxPageSize) topics and links whose names start with prefix, ordered by name. It

@@ -123,7 +123,7 @@ func (s *Service) CreateSubscriptionWith(ctx context.Context, topic string, n Ne
 	if err != nil {
 		return nil, false, err
 	}
-	err = s.commit(ctx, "create subscription", topic, func() ([]meta.Op, error) {
+	err = s.commit(ctx, topic, func() ([]meta.Op, error) {
 		m, err := s.Reload(ctx, topic)
 		if err != nil {
 			return nil, err
@@ -290,7 +290,7 @@ func (s *Service) seek(ctx context.Context, topic, name string, start Start, edi
 			return sub, err
 		}
 	}
-	return nil, contentionError("seek subscription", name, false)
+	return nil, contentionError("seek subscription", name)
 }
 
 // errConcurrentSeek means that another call has moved the subscription since it was read.
@@ -321,7 +321,7 @@ func (s *Service) changeSubscriptionOf(ctx context.Context, m *Map, of subscript
 		return nil, err
 	}
 	defer s.cache.invalidate(m.Name)
-	sub, err := swap(ctx, s, record.SubscriptionKey(m.ID(), of.name), func(old *record.Subscription) (*record.Subscription, error) {
+	sub, err := meta.Update(ctx, s.meta, s.ids, record.SubscriptionKey(m.ID(), of.name), func(old *record.Subscription) (*record.Subscription, error) {
 		old, err := s.withDeadLetterName(ctx, m, old)
 		if err != nil {
 			return nil, err
@@ -348,33 +348,20 @@ func (s *Service) DeleteSubscription(ctx context.Context, topic, name string) er
 		return err
 	}
 	defer s.cache.invalidate(m.Name)
-	key := record.SubscriptionKey(m.ID(), name)
-	var first *record.Subscription // as the previous attempt read it
-	unknown := false
-	for range maxAttempts {
-		// Delete by version, so that a delayed store call cannot delete a new subscription with the same name.
-		sub, version, err := meta.Fetch[*record.Subscription](ctx, s.meta, key)
-		switch {
-		case queue.Is(err, queue.KindNotFound) && first != nil:
-			return nil
-		case queue.Is(err, queue.KindNotFound):
-			return noSubscription("delete subscription", name)
-		case err != nil:
-			return queue.Unsure(err, unknown)
-		case first != nil && sub.Created != first.Created:
-			return nil // deleted, and created again since
-		}
-		_, err = s.meta.Transact(ctx, []meta.Op{
-			meta.Delete{Key: key, If: meta.At(version), Kind: meta.KindSubscription}, s.removeCursorsOp(m.ID(), sub.ID),
+	// The delete is conditional on the version, so a delayed copy cannot delete a new subscription with the same name.
+	var target *record.Subscription // as the previous attempt read it
+	_, err = meta.UpdateWith(ctx, s.meta, s.ids, record.SubscriptionKey(m.ID(), name),
+		func(old *record.Subscription) (*record.Subscription, []meta.Op, error) {
+			switch {
+			case old == nil && target == nil:
+				return nil, nil, noSubscription("delete subscription", name)
+			case old == nil, target != nil && old.Created != target.Created:
+				return old, nil, nil // already deleted, and perhaps created again
+			}
+			target = old
+			return nil, []meta.Op{s.removeCursorsOp(m.ID(), old.ID)}, nil
 		})
-		_, refused := meta.AsConditionFailed(err)
-		lost := queue.Is(err, queue.KindOutcomeUnknown)
-		if !refused && !lost {
-			return queue.Unsure(err, unknown)
-		}
-		first, unknown = sub, unknown || lost
-	}
-	return contentionError("delete subscription", name, unknown)
+	return err
 }
 
 // Subscription reads a subscription, bypassing the cache.

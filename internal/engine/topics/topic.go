@@ -67,7 +67,7 @@ func (s *Service) Create(ctx context.Context, name string, cfg Config) (Status, 
 			return status, err == nil, err
 		}
 	}
-	return Status{}, false, contentionError("create topic", name, false)
+	return Status{}, false, contentionError("create topic", name)
 }
 
 // findExisting returns the topic that a name leads to, or nil if the name is free.
@@ -104,21 +104,21 @@ func (s *Service) createOnce(ctx context.Context, name string, config record.Top
 	if len(ops)+len(last) > meta.MaxTransactOps {
 		removal := record.PutRemoval(&record.Removal{Due: now.Add(queue.GracePeriod), Topic: m.Topic.ID, Pending: true}, s.ids)
 		removal.If = meta.Absent()
-		if err := s.putAll(ctx, []meta.Op{removal}); err != nil {
+		if err := s.transact(ctx, removal); err != nil {
 			return Status{}, false, err
 		}
 		last = append(last, meta.Delete{Key: removal.Target(), If: meta.At(removal.Version), Kind: meta.KindRemoval})
 	}
 	for len(ops)+len(last) > meta.MaxTransactOps {
 		n := min(len(ops), meta.MaxTransactOps)
-		if err := s.putAll(ctx, ops[:n]); err != nil {
+		if err := s.transact(ctx, ops[:n]...); err != nil {
 			return Status{}, false, err
 		}
 		ops = ops[n:]
 	}
-	err := s.putAll(ctx, append(last, ops...))
+	err := s.transact(ctx, append(last, ops...)...)
 	s.cache.invalidate(name)
-	if isTaken(err) && meta.IsConditionFailed(err, meta.ReasonExists) {
+	if meta.IsConditionFailed(err, meta.ReasonExists) {
 		return Status{}, true, nil
 	}
 	if err != nil {
@@ -191,7 +191,7 @@ func (s *Service) UpdateIf(ctx context.Context, name string, patch wire.TopicPat
 			return Status{}, err
 		}
 	}
-	_, err = swap(ctx, s, record.TopicKey(m.ID()), func(old *record.Topic) (*record.Topic, error) {
+	_, err = meta.Update(ctx, s.meta, s.ids, record.TopicKey(m.ID()), func(old *record.Topic) (*record.Topic, error) {
 		if old.State == record.TopicDeleting {
 			return nil, notFound("update topic", name, nil)
 		}
@@ -276,7 +276,7 @@ func (s *Service) deleteIf(ctx context.Context, name string, condition func(*rec
 		return linkError(ctx, "delete topic", name, rec.Link)
 	}
 	removal := &record.Removal{Due: s.clock.Millis().Add(removalDelay), Topic: rec.Topic, Name: name}
-	_, err = swap(ctx, s, record.TopicKey(rec.Topic), func(old *record.Topic) (*record.Topic, error) {
+	_, err = meta.Update(ctx, s.meta, s.ids, record.TopicKey(rec.Topic), func(old *record.Topic) (*record.Topic, error) {
 		if old.Name != "" && old.Name != name {
 			return nil, notFound("delete topic", name, nil) // renamed since the name was read
 		}
@@ -316,20 +316,20 @@ func (s *Service) finishDelete(ctx context.Context, name *record.Name, version m
 		return err
 	}
 	defer s.cache.invalidate(name.Name)
-	err = s.sure(ctx, meta.Delete{Key: name.Key(), If: meta.At(version), Kind: name.Kind()})
+	err = s.applyIdempotent(ctx, meta.Delete{Key: name.Key(), If: meta.At(version), Kind: name.Kind()})
 	if r, ok := meta.AsConditionFailed(err); ok && r.Current != nil {
 		if now, ok := r.Current.Record.(*record.Name); ok && now.Topic == name.Topic { // the name record changed before the topic was marked
-			err = s.sure(ctx, meta.Delete{Key: name.Key(), If: meta.At(r.Current.Version), Kind: name.Kind()})
+			err = s.applyIdempotent(ctx, meta.Delete{Key: name.Key(), If: meta.At(r.Current.Version), Kind: name.Kind()})
 		}
 	}
-	if isTaken(err) {
+	if _, failed := meta.AsConditionFailed(err); failed {
 		return nil // the name is gone or belongs to a new topic: another caller has finished this deletion
 	}
 	return err
 }
 
 func (s *Service) sealHead(ctx context.Context, seg *record.Segment) error {
-	return s.sure(ctx, record.Seal{Segment: seg.ID, Epoch: seg.Epoch})
+	return s.applyIdempotent(ctx, record.Seal{Segment: seg.ID, Epoch: seg.Epoch})
 }
 
 // DeleteEmpty is like Delete, but fails with Conflict and CodeTopicNotEmpty if the topic has stored or delayed

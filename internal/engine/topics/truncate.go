@@ -20,7 +20,7 @@ func (s *Service) Truncate(ctx context.Context, name string, before Start) (Stat
 		before = Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{id.Segment: id.Offset}}
 	}
 	var m *Map
-	err := s.commit(ctx, "truncate topic", name, func() (_ []meta.Op, err error) {
+	err := s.commit(ctx, name, func() (_ []meta.Op, err error) {
 		if m, err = s.reloadDirect(ctx, "truncate topic", name); err != nil {
 			return nil, err
 		}
@@ -121,7 +121,7 @@ const purgeHold = 30 * time.Second
 // would otherwise append them after the purge.
 func (s *Service) BeginPurge(ctx context.Context, name string) (m *Map, waiting bool, err error) {
 	const op = "purge topic"
-	err = s.commit(ctx, op, name, func() (_ []meta.Op, err error) {
+	err = s.commit(ctx, name, func() (_ []meta.Op, err error) {
 		if m, err = s.reloadDirect(ctx, op, name); err != nil || !m.Topic.EverDelayed() {
 			return nil, err
 		}
@@ -142,7 +142,7 @@ func (s *Service) BeginPurge(ctx context.Context, name string) (m *Map, waiting 
 // topic at its end and drops the delayed messages. It returns the number of stored messages that were dropped.
 func (s *Service) CommitPurge(ctx context.Context, begun *Map, waiting bool) (stored uint64, err error) {
 	const op = "purge topic"
-	err = s.commit(ctx, op, begun.Name, func() (ops []meta.Op, _ error) {
+	err = s.commit(ctx, begun.Name, func() (ops []meta.Op, _ error) {
 		m, err := s.reloadDirect(ctx, op, begun.Name)
 		if err != nil {
 			return nil, err

@@ -2,7 +2,6 @@ package scale
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -65,16 +64,17 @@ func (c *change) put(p meta.Put) {
 	c.ops = append(c.ops, p)
 }
 
-// errOutdated means that a change was not made because the topic has changed since its Map was read.
-var errOutdated = errors.New("worked out from an old map")
-
 // commit executes a change and returns the resulting Map. write runs the transaction, either by itself or under the
 // leader's lease. Transient failures are retried for a while, because the head of a loaded parent is heavily contended.
 //
-// Errors: Conflict if the topic was changed concurrently, in which case nothing was written; Fenced if the lease was
-// lost; store errors.
+// It cannot use meta.Commit, which recognizes a write by its version: the next change may already have replaced both
+// the topic record and the children's descriptors (see tookEffect).
+//
+// Errors: Conflict, wrapping the *meta.ConditionFailed, if the topic was changed concurrently and nothing was written;
+// Fenced if the lease was lost; store errors.
 func (s *Service) commit(ctx context.Context, c *change, write func(context.Context, []meta.Op) error) (*topics.Map, error) {
 	defer s.Topics.Invalidate(c.before.Name)
+	backoff := queue.Backoff{First: 20 * time.Millisecond, Last: 100 * time.Millisecond}
 	var err error
 	var unknownErr error // of the last attempt with an unknown outcome
 	for attempt := range maxCommitAttempts {
@@ -97,12 +97,12 @@ func (s *Service) commit(ctx context.Context, c *change, write func(context.Cont
 		}
 		if failed {
 			return nil, &queue.Error{
-				Op: "change segments", Subject: c.before.Name, Kind: queue.KindConflict, Err: errors.Join(errOutdated, err),
+				Op: "change segments", Subject: c.before.Name, Kind: queue.KindConflict, Err: err,
 				Message: "the topic was changed in the meantime; try again",
 			}
 		}
 		transient := queue.Is(err, queue.KindThrottled) || queue.Is(err, queue.KindUnavailable) || queue.Is(err, queue.KindConflict)
-		if !unknown && !transient || s.backOff(ctx, attempt) != nil {
+		if !unknown && !transient || backoff.Wait(ctx, attempt, s.IDs.Jitter) != nil {
 			break
 		}
 	}
@@ -132,9 +132,4 @@ func (s *Service) tookEffect(ctx context.Context, c *change) (bool, error) {
 		return false, nil
 	}
 	return err == nil, err
-}
-
-// backOff waits before attempt n+1 of a change.
-func (s *Service) backOff(ctx context.Context, n int) error {
-	return queue.Backoff{First: 20 * time.Millisecond, Last: 100 * time.Millisecond}.Wait(ctx, n, s.IDs.Jitter)
 }

@@ -33,7 +33,7 @@ func (s *Service) Events(ctx context.Context, topic, cursor string, limit int) (
 		q.Limit = min(limit+1, meta.MaxQueryLimit)
 	}
 	var out []*record.Event
-	for item, err := range meta.All(ctx, s.Meta, q) {
+	for item, err := range meta.Items(ctx, s.Meta, q) {
 		if err != nil {
 			return nil, "", err
 		}

@@ -3,7 +3,6 @@ package scale
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -146,18 +145,19 @@ const (
 // applyManual commits the change that plan returns for the topic's Map. If the topic was changed concurrently, even in
 // other segments, it plans again, because the change may no longer be possible.
 func (s *Service) applyManual(ctx context.Context, topic string, dryRun bool, plan func(*topics.Map) (*change, error)) (Change, error) {
-	for attempt := 0; ; attempt++ {
+	var result Change
+	err := meta.Retry(ctx, s.IDs, topic, 1+maxReplans, func() error {
 		m, err := s.Topics.Reload(ctx, topic)
 		if err != nil {
-			return Change{}, err
+			return err
 		}
 		c, err := plan(m)
 		if err != nil {
-			return Change{}, err
+			return err
 		}
-		p := Change{Topic: m.Name, Action: c.event.Action, Segments: c.event.Segments, Ranges: c.event.Ranges, DryRun: dryRun}
+		result = Change{Topic: m.Name, Action: c.event.Action, Segments: c.event.Segments, Ranges: c.event.Ranges, DryRun: dryRun}
 		if dryRun {
-			return p, nil
+			return nil
 		}
 		// Have the leader watch the topic, so that it undoes the change once the load allows.
 		request := &record.RebalanceRequest{Topic: m.ID(), Name: m.Name, Written: c.event.At}
@@ -166,15 +166,17 @@ func (s *Service) applyManual(ctx context.Context, topic string, dryRun bool, pl
 			_, err := s.Meta.Transact(ctx, ops)
 			return err
 		})
-		if err == nil {
-			s.trimAfterManual(ctx, after.Topic.Epoch)
-			p.Made = c.event.Successors
-			return p, nil
+		if err != nil {
+			return err
 		}
-		if !errors.Is(err, errOutdated) || attempt == maxReplans || s.backOff(ctx, attempt) != nil {
-			return Change{}, err
-		}
+		s.trimAfterManual(ctx, after.Topic.Epoch)
+		result.Made = c.event.Successors
+		return nil
+	})
+	if err != nil {
+		return Change{}, err
 	}
+	return result, nil
 }
 
 // openSegment returns the segment with the given ID, or an error if it cannot be split or merged.

@@ -79,7 +79,7 @@ type request struct {
 }
 
 func (s *Service) requests(ctx context.Context, rep *Report) (out []request, err error) {
-	for item, err := range meta.All(ctx, s.Meta, meta.Range{PK: record.RebalancePK}) {
+	for item, err := range meta.Items(ctx, s.Meta, meta.Range{PK: record.RebalancePK}) {
 		if err != nil {
 			return nil, err
 		}
@@ -236,7 +236,7 @@ func (l *leader) retire(ctx context.Context, r request) error {
 func (l *leader) unwatch(ctx context.Context, r request) error {
 	l.rep.Watched--
 	_, err := l.Meta.Apply(ctx, meta.Delete{Key: r.Key(), If: meta.At(r.version), Kind: meta.KindRebalanceRequest})
-	if _, refused := meta.AsConditionFailed(err); refused {
+	if _, failed := meta.AsConditionFailed(err); failed {
 		return nil
 	}
 	return err

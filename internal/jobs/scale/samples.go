@@ -83,7 +83,7 @@ type lastSample struct {
 func (s *Service) samples(ctx context.Context, id queue.TopicID) (*topicLoad, map[queue.SegmentID]lastSample, error) {
 	l := &topicLoad{topic: id}
 	last := make(map[queue.SegmentID]lastSample)
-	for item, err := range meta.All(ctx, s.Meta, meta.Range{PK: record.LoadSamplePK(id)}) {
+	for item, err := range meta.Items(ctx, s.Meta, meta.Range{PK: record.LoadSamplePK(id)}) {
 		if err != nil {
 			return nil, nil, err
 		}
@@ -144,6 +144,6 @@ func (l *leader) deleteFrom(ctx context.Context, load *topicLoad, n int) error {
 
 // harmless reports whether the failed write of a sample can be ignored, because the next run measures again.
 func harmless(err error) bool {
-	_, refused := meta.AsConditionFailed(err)
-	return refused || queue.Is(err, queue.KindOutcomeUnknown)
+	_, failed := meta.AsConditionFailed(err)
+	return failed || queue.Is(err, queue.KindOutcomeUnknown)
 }
