@@ -126,13 +126,9 @@ func (s *Service) ReadLink(ctx context.Context, name string) (Link, error) {
 
 // Unlink deletes a link, but not its topic. Errors are as for ReadLink.
 func (s *Service) Unlink(ctx context.Context, name string) error {
-	retrying := false
 	return s.commit(ctx, name, func() ([]meta.Op, error) {
 		e, err := s.linkNamed(ctx, "delete link", name)
-		if retrying && queue.CodeOf(err) == queue.CodeLinkNotFound {
-			return nil, nil // a concurrent call has deleted it
-		}
-		if retrying = true; err != nil {
+		if err != nil {
 			return nil, err
 		}
 		return append(s.detach(e), meta.Delete{Key: e.Key(), If: meta.At(e.version), Kind: meta.KindName}), nil
