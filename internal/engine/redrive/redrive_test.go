@@ -2,78 +2,56 @@ package redrive_test
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/consume/framing"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
-	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
-// rig is a system with the topics "orders" and "dead". The subscription "worker" of "orders" sends its failures to "dead".
-type rig struct {
-	*system.System
-	t *testing.T
-}
+// fixture is a system with the topics "orders" and "dead". The subscription "worker" of "orders" sends its dead letters
+// to "dead".
+type fixture struct{ *testsys.System }
 
-func withRig(t *testing.T, test func(r *rig)) {
-	synctest.Test(t, func(t *testing.T) {
-		ids := queue.NewIDs(rand.NewChaCha8([32]byte{1}))
-		r := &rig{system.New(system.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{IDs: ids}), IDs: ids}), t}
-		r.createTopic("dead")
-		r.createTopic("orders")
-		r.ok(r.Topics.CreateSubscription(t.Context(), "orders", "worker", topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}, topics.Start{}))
-		test(r)
+func withDeadLetterTopic(t *testing.T, test func(f *fixture)) {
+	testsys.Simulate(t, system.Deps{}, func(s *testsys.System) {
+		s.CreateTopic("dead", topics.Config{})
+		s.CreateTopic("orders", topics.Config{})
+		s.Subscribe("orders", "worker", topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"})
+		test(&fixture{s})
 	})
 }
 
-// ok takes the results of a call, of which the last is its error.
-func (r *rig) ok(results ...any) {
-	r.t.Helper()
-	if err, _ := results[len(results)-1].(error); err != nil {
-		r.t.Fatal(err)
-	}
+func (f *fixture) filter(conditions string) queue.Filter {
+	filter, err := queue.ParseFilter(strings.Fields(conditions))
+	f.Must(err)
+	return filter
 }
 
-func (r *rig) createTopic(name string) { r.ok(r.Topics.Create(r.t.Context(), name, topics.Config{})) }
-
-func (r *rig) filter(conditions string) queue.Filter {
-	f, err := queue.ParseFilter(strings.Fields(conditions))
-	r.ok(err)
-	return f
+func (f *fixture) setFilter(conditions string) {
+	f.Must(f.Topics.UpdateSubscription(f.T.Context(), "orders", "worker", wire.SubscriptionConfig{Filter: new(f.filter(conditions))}))
 }
 
-func (r *rig) setFilter(conditions string) {
-	r.ok(r.Topics.UpdateSubscription(r.t.Context(), "orders", "worker", wire.SubscriptionConfig{Filter: new(r.filter(conditions))}))
-}
-
-// message has its kind as body and as header.
+// message returns a message with kind as its body and as its "kind" header.
 func message(kind string) produce.Message {
 	return produce.Message{Body: []byte(kind), Headers: map[string]string{"kind": kind}}
 }
 
-func (r *rig) produce(topic string, messages ...produce.Message) {
-	r.ok(r.Produce.Produce(r.t.Context(), produce.Request{Topic: topic, Messages: messages}))
-}
-
-// claim returns the sorted bodies and the receipts of all messages that a subscription has.
-func (r *rig) claim(topic, subscription string) (bodies []string, receipts []queue.Receipt) {
-	claimed, err := r.Consume.Claim(r.t.Context(), consume.ClaimRequest{Topic: topic, Subscription: subscription, MaxMessages: 1000})
-	r.ok(err)
+// claim claims all messages of a subscription, and returns their sorted bodies and their receipts.
+func (f *fixture) claim(topic, subscription string) (bodies []string, receipts []queue.Receipt) {
+	claimed := f.Claim(topic, subscription, 1000)
 	for i := range claimed.Deliveries {
 		for m, err := range framing.FromDelivery(&claimed.Deliveries[i]).Messages() {
-			r.ok(err)
+			f.Must(err)
 			bodies, receipts = append(bodies, string(m.Body)), append(receipts, m.Receipt)
 		}
 	}
@@ -81,58 +59,58 @@ func (r *rig) claim(topic, subscription string) (bodies []string, receipts []que
 	return bodies, receipts
 }
 
-// fail makes dead letters of messages.
-func (r *rig) fail(messages ...produce.Message) {
-	r.produce("orders", messages...)
-	_, receipts := r.claim("orders", "worker")
-	r.ok(r.Consume.Release(r.t.Context(), "orders", "worker", receipts, consume.ReleaseOptions{DeadLetter: true}))
+// deadLetter produces messages to "orders" and moves them to "dead".
+func (f *fixture) deadLetter(messages ...produce.Message) {
+	f.Send("orders", messages...)
+	_, receipts := f.claim("orders", "worker")
+	f.Must(f.Consume.Release(f.T.Context(), "orders", "worker", receipts, consume.ReleaseOptions{DeadLetter: true}))
 }
 
-func (r *rig) receives(topic, subscription string, want ...string) {
-	r.t.Helper()
-	if got, _ := r.claim(topic, subscription); !slices.Equal(got, want) {
-		r.t.Errorf("%s/%s receives %q, want %q", topic, subscription, got, want)
+func (f *fixture) wantMessages(topic, subscription string, want ...string) {
+	f.T.Helper()
+	if got, _ := f.claim(topic, subscription); !slices.Equal(got, want) {
+		f.T.Errorf("%s/%s receives %q, want %q", topic, subscription, got, want)
 	}
 }
 
-// redrive runs a redrive to its end, and compares the beginning of its summary.
-func (r *rig) redrive(cfg record.RedriveConfig, want string) {
-	r.t.Helper()
-	started, _, err := r.Redrive.Start(r.t.Context(), "dead", cfg)
-	r.ok(err)
-	r.ok(r.Redrive.Run(r.t.Context()))
-	end, err := r.Redrive.Get(r.t.Context(), "dead", started.ID)
-	r.ok(err)
+// redrive runs a redrive to completion, and checks that its summary starts with want.
+func (f *fixture) redrive(cfg record.RedriveConfig, want string) {
+	f.T.Helper()
+	started, _, err := f.Redrive.Start(f.T.Context(), "dead", cfg)
+	f.Must(err)
+	f.Must(f.Redrive.Run(f.T.Context()))
+	end, err := f.Redrive.Get(f.T.Context(), "dead", started.ID)
+	f.Must(err)
 	if got := fmt.Sprintf("%s, moved %d, skipped %d: %s", end.State, end.Moved, end.Skipped, end.Reason); !strings.HasPrefix(got, want) {
-		r.t.Errorf("got %q, want %q", got, want)
+		f.T.Errorf("got %q, want %q", got, want)
 	}
 	if (end.Cause != "") != (end.Skipped > 0) { // the SQS API reports a task as failed by its cause
-		r.t.Errorf("%d skipped, with the cause %q", end.Skipped, end.Cause)
+		f.T.Errorf("got %d skipped and the cause %q, want a cause exactly if messages were skipped", end.Skipped, end.Cause)
 	}
 }
 
 func TestMessageThatItsSubscriptionExcludesStays(t *testing.T) {
-	withRig(t, func(r *rig) {
-		r.fail(message("order"), message("refund"))
-		r.ok(r.Topics.CreateSubscription(r.t.Context(), "orders", "other", topics.SubscriptionConfig{}, topics.Start{}))
-		r.setFilter("kind!=refund")
-		r.redrive(record.RedriveConfig{}, `done, moved 1, skipped 1: the filter of the subscription "worker"`)
-		r.receives("orders", "worker", "order")
-		r.setFilter("")
-		r.redrive(record.RedriveConfig{}, "done, moved 1, skipped 0")
-		r.receives("orders", "worker", "refund")
+	withDeadLetterTopic(t, func(f *fixture) {
+		f.deadLetter(message("order"), message("refund"))
+		f.Subscribe("orders", "other", topics.SubscriptionConfig{})
+		f.setFilter("kind!=refund")
+		f.redrive(record.RedriveConfig{}, `done, moved 1, skipped 1: the filter of the subscription "worker"`)
+		f.wantMessages("orders", "worker", "order")
+		f.setFilter("")
+		f.redrive(record.RedriveConfig{}, "done, moved 1, skipped 0")
+		f.wantMessages("orders", "worker", "refund")
 	})
 }
 
 // A redrive replaces the headers of a dead letter, and the filter sees the new ones.
 func TestFilterSeesTheHeadersAfterTheMove(t *testing.T) {
-	withRig(t, func(r *rig) {
-		r.fail(message("order"))
-		r.setFilter(queue.HeaderDeadSubscription + "=worker")
-		r.redrive(record.RedriveConfig{}, "done, moved 0, skipped 1")
-		r.setFilter(queue.HeaderRedriveSubscription + "=worker")
-		r.redrive(record.RedriveConfig{}, "done, moved 1, skipped 0")
-		r.receives("orders", "worker", "order")
+	withDeadLetterTopic(t, func(f *fixture) {
+		f.deadLetter(message("order"))
+		f.setFilter(queue.HeaderDeadSubscription + "=worker")
+		f.redrive(record.RedriveConfig{}, "done, moved 0, skipped 1")
+		f.setFilter(queue.HeaderRedriveSubscription + "=worker")
+		f.redrive(record.RedriveConfig{}, "done, moved 1, skipped 0")
+		f.wantMessages("orders", "worker", "order")
 	})
 }
 
@@ -149,48 +127,48 @@ func TestTargetTopicNeedsOneRecipient(t *testing.T) {
 		"all exclude one":    {[]string{"kind=none", "kind=order"}, "done, moved 1, skipped 1: the filters of all", []string{"order"}, []string{"refund"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withRig(t, func(r *rig) {
-				r.fail(message("order"), message("refund"))
-				r.createTopic("target")
-				for i, f := range c.filters {
-					r.ok(r.Topics.CreateSubscription(r.t.Context(), "target", fmt.Sprint("s", i), topics.SubscriptionConfig{Filter: r.filter(f)}, topics.Start{}))
+			withDeadLetterTopic(t, func(f *fixture) {
+				f.deadLetter(message("order"), message("refund"))
+				f.CreateTopic("target", topics.Config{})
+				for i, conditions := range c.filters {
+					f.Subscribe("target", fmt.Sprint("s", i), topics.SubscriptionConfig{Filter: f.filter(conditions)})
 				}
-				r.redrive(record.RedriveConfig{To: "target"}, c.want)
-				r.ok(r.Topics.CreateSubscription(r.t.Context(), "target", "later", topics.SubscriptionConfig{}, topics.Start{}))
-				r.receives("target", "later", c.stored...)
-				r.receives("dead", "redrive", c.skipped...)
+				f.redrive(record.RedriveConfig{To: "target"}, c.want)
+				f.Subscribe("target", "later", topics.SubscriptionConfig{})
+				f.wantMessages("target", "later", c.stored...)
+				f.wantMessages("dead", "redrive", c.skipped...)
 			})
 		})
 	}
 }
 
 func TestMessageOfADeletedSubscriptionStays(t *testing.T) {
-	withRig(t, func(r *rig) {
-		r.fail(message("order"))
-		r.ok(r.Topics.DeleteSubscription(r.t.Context(), "orders", "worker"))
-		r.redrive(record.RedriveConfig{}, `done, moved 0, skipped 1: the subscription "worker"`)
-		r.receives("dead", "redrive", "order")
+	withDeadLetterTopic(t, func(f *fixture) {
+		f.deadLetter(message("order"))
+		f.Must(f.Topics.DeleteSubscription(f.T.Context(), "orders", "worker"))
+		f.redrive(record.RedriveConfig{}, `done, moved 0, skipped 1: the subscription "worker"`)
+		f.wantMessages("dead", "redrive", "order")
 	})
 }
 
 func TestExpiredMessageIsNotMoved(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withDeadLetterTopic(t, func(f *fixture) {
 		brief := message("expired")
 		brief.TTL = time.Minute
-		r.produce("dead", brief, message("alive"))
+		f.Send("dead", brief, message("alive"))
 		time.Sleep(time.Minute)
-		r.redrive(record.RedriveConfig{To: "orders"}, "done, moved 1, skipped 0")
-		r.receives("orders", "worker", "alive")
+		f.redrive(record.RedriveConfig{To: "orders"}, "done, moved 1, skipped 0")
+		f.wantMessages("orders", "worker", "alive")
 	})
 }
 
 func TestMovedMessageOutlivesItsFirstTimeToLive(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withDeadLetterTopic(t, func(f *fixture) {
 		brief := message("brief")
 		brief.TTL = time.Minute
-		r.fail(brief, message("lasting"))
+		f.deadLetter(brief, message("lasting"))
 		time.Sleep(time.Hour)
-		r.redrive(record.RedriveConfig{}, "done, moved 2, skipped 0")
-		r.receives("orders", "worker", "brief", "lasting")
+		f.redrive(record.RedriveConfig{}, "done, moved 2, skipped 0")
+		f.wantMessages("orders", "worker", "brief", "lasting")
 	})
 }

@@ -97,7 +97,8 @@ func (s *Service) matchRunning(ctx context.Context, running *record.RedriveReque
 	}
 	return nil, &queue.Error{
 		Op: "start redrive", Subject: want.Name, Kind: queue.KindConflict, Code: queue.CodeRedriveRunning,
-		Message: fmt.Sprintf("redrive %s is running from the subscription %q with other settings; wait for it, or cancel it", have.ID, have.Subscription),
+		Message: fmt.Sprintf("redrive %s is running from the subscription %q with other settings; wait for it, or cancel it",
+			have.ID, have.Subscription),
 	}
 }
 
@@ -175,7 +176,8 @@ func (s *Service) source(ctx context.Context, m *topics.Map, name string) (*reco
 	case len(names) == 1:
 		return m.Subscriptions[names[0]], nil
 	case len(names) > 1:
-		return nil, queue.Invalid("subscription", nil, "is required, as the topic has %d to take messages from: %s", len(names), strings.Join(names[:min(len(names), 10)], ", "))
+		return nil, queue.Invalid("subscription", nil,
+			"is required, as the topic has %d to take messages from: %s", len(names), strings.Join(names[:min(len(names), 10)], ", "))
 	}
 	sub, _, err := s.Topics.CreateSubscription(ctx, m.Name, DefaultSubscription, topics.SubscriptionDefaults(), topics.Start{Kind: topics.StartEarliest})
 	return sub, err

@@ -114,8 +114,8 @@ func (m *Map) archivedSegments(ctx context.Context, from string, limit int) iter
 // withArchived returns a copy of the Map with the given archived segments added, except those that it still contains.
 func (m *Map) withArchived(more []*record.ArchivedSegment, of archiveState) (*Map, error) {
 	n := &Map{
-		Name: m.Name, Via: m.Via, Lineage: m.Lineage, Topic: m.Topic, Version: m.Version, Segments: slices.Clone(m.Segments), Subscriptions: m.Subscriptions,
-		versions: m.versions, archiveState: of,
+		Name: m.Name, Via: m.Via, Lineage: m.Lineage, Topic: m.Topic, Version: m.Version,
+		Segments: slices.Clone(m.Segments), Subscriptions: m.Subscriptions, versions: m.versions, archiveState: of,
 	}
 	for _, seg := range more {
 		if m.byID[seg.ID] == nil {

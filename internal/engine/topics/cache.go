@@ -151,7 +151,10 @@ func (c *cache) fill(ctx context.Context, name string, load loadFunc) (loadResul
 		}
 		if queue.Is(err, queue.KindCanceled) && ctx.Err() != nil {
 			// The load timed out, but its callers have not canceled.
-			err = &queue.Error{Op: "load topic", Subject: name, Kind: queue.KindUnavailable, Message: fmt.Sprintf("the metadata store did not respond within %v", loadTimeout), Err: err}
+			err = &queue.Error{
+				Op: "load topic", Subject: name, Kind: queue.KindUnavailable,
+				Message: fmt.Sprintf("the metadata store did not respond within %v", loadTimeout), Err: err,
+			}
 		}
 		return loadResult{nil, at, generation}, err
 	}

@@ -2,12 +2,17 @@ package topics
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
-// A load in progress may have read long ago. It serves a later caller only if the cache would have.
+// A load in progress may have read the topic long ago. A later caller may use its result only if the cache would have.
 func TestLateCallerDoesNotShareAnOldLoad(t *testing.T) {
 	for name, tt := range map[string]struct {
 		meanwhile func(*cache)
@@ -36,5 +41,131 @@ func TestLateCallerDoesNotShareAnOldLoad(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestOpenIsCached(t *testing.T) {
+	f := newFixture(t)
+	f.create(t, "a", Config{})
+	open := func() *Map {
+		t.Helper()
+		m, err := f.Open(t.Context(), "a")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return m
+	}
+	first := open()
+	before := f.Meter.Snapshot()
+	f.Advance(defaultCacheTTL - time.Millisecond)
+	if open() != first {
+		t.Error("Open returned a new Map, want the cached one")
+	}
+	if n := f.Meter.Snapshot().Sub(before).Calls(); n != 0 {
+		t.Errorf("a cached Open makes %d store calls, want 0", n)
+	}
+	f.Advance(time.Millisecond)
+	if open() == first {
+		t.Error("the Map lived longer than the TTL")
+	}
+	if n := f.Meter.Snapshot().Sub(before).Calls(); n != 2 {
+		t.Errorf("a miss makes %d store calls, want 2", n)
+	}
+	if m, err := f.Reload(t.Context(), "a"); err != nil || m == first {
+		t.Errorf("Reload returned the cached Map or the error %v, want a new Map", err)
+	}
+}
+
+func TestOpenDoesNotCacheMissingTopics(t *testing.T) {
+	f := newFixture(t)
+	_, err := f.Open(t.Context(), "a")
+	teststore.WantCode(t, err, queue.CodeTopicNotFound)
+	// Another process creates it.
+	other := f.newProcess()
+	f.Must(other.Create(t.Context(), "a", Config{}))
+	if _, err := f.Open(t.Context(), "a"); err != nil {
+		t.Error(err)
+	}
+	_, err = f.Open(t.Context(), "not a name")
+	teststore.WantCode(t, err, queue.CodeInvalidArgument)
+}
+
+func TestLocalChangesInvalidateTheCache(t *testing.T) {
+	f := newFixture(t)
+	f.create(t, "a", Config{})
+	f.Must(f.Open(t.Context(), "a"))
+	f.Must(f.Update(t.Context(), "a", wire.TopicPatch{DefaultTTL: new(time.Hour.Seconds())}))
+	if m, _ := f.Open(t.Context(), "a"); m.Topic.Config.DefaultTTL != time.Hour {
+		t.Error("Open does not reflect the update")
+	}
+	f.Must(f.CreateSubscription(t.Context(), "a", "s", SubscriptionConfig{}, Start{}))
+	if m, _ := f.Open(t.Context(), "a"); m.Subscriptions["s"] == nil {
+		t.Error("Open does not reflect the new subscription")
+	}
+	f.Must(f.Delete(t.Context(), "a"))
+	_, err := f.Open(t.Context(), "a")
+	teststore.WantCode(t, err, queue.CodeTopicNotFound)
+}
+
+// A load that began before a change must not cache its result after the change.
+func TestSlowLoadDoesNotHideAChange(t *testing.T) {
+	f := newFixture(t)
+	f.create(t, "a", Config{})
+	_, err := f.cache.fill(t.Context(), "a", func(ctx context.Context, name string) (*Map, error) {
+		m, err := f.load(ctx, name)
+		if _, err := f.Update(ctx, "a", wire.TopicPatch{DefaultTTL: new(time.Hour.Seconds())}); err != nil {
+			t.Error(err)
+		}
+		return m, err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if m, err := f.Open(t.Context(), "a"); err != nil || m.Topic.Config.DefaultTTL != time.Hour {
+		t.Errorf("Open returned the old config or the error %v, want the new config", err)
+	}
+}
+
+func TestCacheIsBounded(t *testing.T) {
+	f := newFixture(t)
+	f.cache.limit = 2
+	for _, name := range []string{"a", "b", "c"} {
+		f.create(t, name, Config{})
+		f.Must(f.Open(t.Context(), name))
+	}
+	if f.cache.get("c") == nil || len(f.cache.entries) != 2 {
+		t.Errorf("%d topics are cached, want 2, including the last one", len(f.cache.entries))
+	}
+}
+
+func TestConcurrentReloadsShareReads(t *testing.T) {
+	f := newFixture(t)
+	f.create(t, "a", Config{})
+	before := f.Meter.Snapshot()
+	const callers = 64
+	var wg sync.WaitGroup
+	for range callers {
+		wg.Go(func() {
+			if _, err := f.Reload(t.Context(), "a"); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	wg.Wait()
+	if n := f.Meter.Snapshot().Sub(before).Calls(); n > 2*callers || f.cache.locks.Len() != 0 {
+		t.Errorf("got %d calls and %d held locks, want at most 2 calls per caller and no locks", n, f.cache.locks.Len())
+	}
+}
+
+func TestCanceledCallerDoesNotEndASharedLoad(t *testing.T) {
+	f := newFixture(t)
+	f.create(t, "a", Config{})
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := f.Reload(ctx, "a"); err != nil && !queue.Is(err, queue.KindCanceled) {
+		t.Errorf("canceled Reload: got %v, want nil or Canceled", err)
+	}
+	if _, err := f.Reload(t.Context(), "a"); err != nil {
+		t.Error(err)
 	}
 }

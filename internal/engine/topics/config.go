@@ -209,7 +209,8 @@ func normalizeStorage(c Config) (Config, error) {
 	case !compacted && c.CompactUnread:
 		return c, queue.Invalid("compact_unread", nil, "needs compaction %s", record.LatestPerKey)
 	case compacted && c.Retention.Consumed > 0:
-		return c, queue.Invalid("retention.consumed", 0, "must be 0 with compaction %s, which keeps the newest message of each key for later readers", record.LatestPerKey)
+		return c, queue.Invalid("retention.consumed", 0,
+			"must be 0 with compaction %s, which keeps the newest message of each key for later readers", record.LatestPerKey)
 	}
 	return c, nil
 }
@@ -243,7 +244,8 @@ func NormalizeRetention(r Retention) (Retention, error) {
 		return r, queue.Invalid("retention.bytes", queue.Bound(r.Bytes, queue.MinRetentionBytes, queue.MaxRetentionBytes),
 			"must be %d to %d, or 0 for no limit, not %d", queue.MinRetentionBytes, int64(queue.MaxRetentionBytes), r.Bytes)
 	case r.Age > 0 && r.Consumed >= r.Age:
-		return r, queue.Invalid("retention.consumed", nil, "must be below retention.age (%s seconds), which drops messages whether they were consumed or not",
+		return r, queue.Invalid("retention.consumed", nil,
+			"must be below retention.age (%s seconds), which drops messages whether they were consumed or not",
 			queue.Plain(r.Age.Seconds()))
 	}
 	return r, nil

@@ -66,7 +66,8 @@ func (s *Service) AddDelayShards(ctx context.Context, m *Map) (more bool, err er
 func (s *Service) hasDelayed(ctx context.Context, t *record.Topic) (bool, error) {
 	const page = 16 // the first record usually decides
 	for shard := range max(t.DelayShards, 1) {
-		for d, err := range meta.Records[*record.Delayed](ctx, s.meta, meta.Range{PK: record.DelayedPK(t.ID, shard), To: record.DelayedEnd, Limit: page}) {
+		entries := meta.Range{PK: record.DelayedPK(t.ID, shard), To: record.DelayedEnd, Limit: page}
+		for d, err := range meta.Records[*record.Delayed](ctx, s.meta, entries) {
 			// A seal also waits for purged entries to be removed, because nothing would remove them afterwards.
 			if err != nil || len(d.Removed) < len(d.Slots) && (!t.Purged(d) || t.Pending == record.StepDrain) {
 				return true, err

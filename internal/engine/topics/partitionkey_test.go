@@ -70,9 +70,9 @@ func TestPartitionKey(t *testing.T) {
 		{"empty object", "$.a", `{}`, nil, ""},
 		{"escaped value", "$.a", `{"a":"\u00e9\n\"x"}`, nil, "é\n\"x"},
 		{"escaped name", "$.a", `{"\u0061":"x"}`, nil, "x"},
-		{"escaped quote in passed string", "$.a", `{"z":"\\\"}","a":"x"}`, nil, "x"},
+		{"escaped quote in a skipped string", "$.a", `{"z":"\\\"}","a":"x"}`, nil, "x"},
 		{"first of equal names", "$.a", `{"a":"x","a":"y"}`, nil, "x"},
-		{"name inside a passed value", "$.a", `{"z":{"a":"no"},"a":"x"}`, nil, "x"},
+		{"name inside a skipped value", "$.a", `{"z":{"a":"no"},"a":"x"}`, nil, "x"},
 		{"integer", "$.a", `{"a":1}`, nil, "1"},
 		{"float that is integer", "$.a", `{"a":1.0}`, nil, "1"},
 		{"exponent", "$.a", `{"a":1e0}`, nil, "1"},
@@ -98,10 +98,10 @@ func TestPartitionKey(t *testing.T) {
 		{"bad escape", "$.a", `{"a":"\q"}`, nil, ""},
 		{"not UTF-8", "$.a", "{\"a\":\"\xff\"}", nil, ""},
 		{"missing comma", "$.b", `{"a":1 "b":2}`, nil, ""},
-		{"too deep to pass", "$.z", `{"a":` + deep + `,"z":"x"}`, nil, ""},
+		{"too deep to skip", "$.z", `{"a":` + deep + `,"z":"x"}`, nil, ""},
 		{"longest", "$.a", `{"a":"` + strings.Repeat("k", queue.MaxKeyBytes) + `"}`, nil, strings.Repeat("k", queue.MaxKeyBytes)},
 		{"too long", "$.a", `{"a":"` + strings.Repeat("k", queue.MaxKeyBytes+1) + `"}`, nil, ""},
-		{"rule that is none", "nonsense", `{"a":1}`, nil, ""},
+		{"invalid rule", "nonsense", `{"a":1}`, nil, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got, ok := keyBy(c.rule, []byte(c.body), c.headers)
@@ -127,18 +127,18 @@ func FuzzPartitionKey(f *testing.F) {
 	f.Add("$.a", []byte("{\"\\u0061\":\"\\ud800\"}"))
 	f.Fuzz(func(t *testing.T, rule string, body []byte) {
 		key, ok := keyBy(rule, body, nil)
-		retry, _ := keyBy(rule, body, nil)
-		if !bytes.Equal(key, retry) || ok != (len(key) > 0) || len(key) > queue.MaxKeyBytes {
-			t.Errorf("key %q, then %q, ok %v", key, retry, ok)
+		again, _ := keyBy(rule, body, nil)
+		if !bytes.Equal(key, again) || ok != (len(key) > 0) || len(key) > queue.MaxKeyBytes {
+			t.Errorf("key %q, then %q, ok %v", key, again, ok)
 		}
 	})
 }
 
-// keyBy is ParseRule and Key in one. A rule that does not parse gives no key.
+// keyBy parses a rule and applies it. An invalid rule yields no key.
 func keyBy(rule string, body []byte, headers map[string]string) ([]byte, bool) {
-	r, err := ParseRule("partition_key", rule)
+	f, err := ParseRule("partition_key", rule)
 	if err != nil {
 		return nil, false
 	}
-	return r.Key(body, headers)
+	return f.Key(body, headers)
 }

@@ -32,7 +32,8 @@ func CheckScope(ctx context.Context, what string, topics ...*Map) error {
 		if scope := ScopeOf(ctx); !scope.Covers(m.Name) {
 			return &queue.Error{
 				Op: "check scope", Subject: m.Name, Kind: queue.KindDenied, Code: queue.CodeForbidden,
-				Message: fmt.Sprintf("%q leads to a topic outside the token's prefixes, and %s would outlive that link; use a token that covers the topic's own name",
+				Message: fmt.Sprintf("%q leads to a topic outside the token's prefixes, and %s would outlive that link; "+
+					"use a token that covers the topic's own name",
 					scope.Redact(cmp.Or(m.Via, m.Name)), what),
 			}
 		}
@@ -56,7 +57,8 @@ func (s *Service) CheckScopeOf(ctx context.Context, what, name string) error {
 // SuspensionMessage explains why something that a scoped token has set no longer works. what is its kind, such as
 // "trigger". The message names no topic.
 func SuspensionMessage(what string) string {
-	return fmt.Sprintf("the %s is suspended: it was set by a token with prefixes, and a topic now has a name outside them; set it again with a token that covers that name", what)
+	return fmt.Sprintf("the %s is suspended: it was set by a token with prefixes, and a topic now has a name outside them; "+
+		"set it again with a token that covers that name", what)
 }
 
 // errSuspended is the cause of the NotFound errors of suspended links and dead-letter settings.
@@ -67,7 +69,10 @@ var errSuspended = errors.New("outside the stored scope")
 func IsSuspended(err error) bool { return errors.Is(err, errSuspended) }
 
 func suspended(what, subject string) error {
-	return &queue.Error{Op: "open topic", Subject: subject, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound, Message: SuspensionMessage(what), Err: errSuspended}
+	return &queue.Error{
+		Op: "open topic", Subject: subject, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound,
+		Message: SuspensionMessage(what), Err: errSuspended,
+	}
 }
 
 // deletedTarget is the cause of the error of a link whose topic was deleted. It holds that topic's last name.

@@ -89,7 +89,8 @@ const MaxDeadLetterTargets = queue.MaxCommitRefs
 // no or too many subscriptions; store errors.
 func (s *Service) DeadLetterTargets(ctx context.Context, m *Map) (out []DeadLetterTarget, _ error) {
 	if n := len(m.Subscriptions); m.Topic.EverDelayed() && (n == 0 || n > MaxDeadLetterTargets) {
-		return nil, queue.Invalid("delayed", MaxDeadLetterTargets, "dead_letter needs 1 to %d subscriptions, and the topic has %d", MaxDeadLetterTargets, n)
+		return nil, queue.Invalid("delayed", MaxDeadLetterTargets,
+			"dead_letter needs 1 to %d subscriptions, and the topic has %d", MaxDeadLetterTargets, n)
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Subscriptions)) {
 		sub := m.Subscriptions[name]
@@ -286,7 +287,8 @@ func eachOpen(ctx context.Context, m *Map, do func(context.Context, *record.Segm
 // index was read (see KeepDraining).
 func (s *Service) recordStepDone(ctx context.Context, t *record.Topic, next record.Step) (*record.Topic, error) {
 	return meta.Update(ctx, s.meta, s.ids, t.Key(), func(old *record.Topic) (*record.Topic, error) {
-		if old.State != t.State || old.HeadFenceEpoch() != t.HeadFenceEpoch() || old.Pending != t.Pending || t.Pending == record.StepDrain && old.Modified != t.Modified {
+		if old.State != t.State || old.HeadFenceEpoch() != t.HeadFenceEpoch() || old.Pending != t.Pending ||
+			t.Pending == record.StepDrain && old.Modified != t.Modified {
 			return old, nil
 		}
 		topic := old.Revised(s.clock.Millis())

@@ -143,7 +143,9 @@ func (s *Service) checkComplete(ctx context.Context, m *Map) error {
 // dropped.
 //
 // Errors: Invalid; Conflict if the topic's segments keep changing.
-func (s *Service) ReaderStart(ctx context.Context, m *Map, start Start) (_ *Map, cut map[queue.SegmentID]queue.Offset, behind queue.Epoch, err error) {
+func (s *Service) ReaderStart(
+	ctx context.Context, m *Map, start Start,
+) (_ *Map, cut map[queue.SegmentID]queue.Offset, behind queue.Epoch, err error) {
 	resolve := s.resolveStart
 	if start.Kind == StartEarliest || start.Kind == StartTime && start.Time > 0 {
 		retention, err := s.hasHadRetention(ctx, m)

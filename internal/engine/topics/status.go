@@ -338,7 +338,9 @@ func (s *Service) headsWithLoss(ctx context.Context, st *Status, move *record.Pa
 
 // countLost counts the lost messages from at.Next on, and adds them to at.Lost. more is true if it stopped before the
 // end of the segment.
-func (s *Service) countLost(ctx context.Context, t *record.Topic, head *record.Head, at record.SegmentMove, budget int) (_ record.LostMessages, more bool, _ error) {
+func (s *Service) countLost(
+	ctx context.Context, t *record.Topic, head *record.Head, at record.SegmentMove, budget int,
+) (_ record.LostMessages, more bool, _ error) {
 	now := s.clock.Millis()
 	err := s.walkRefs(ctx, head, record.OffsetRange{Lo: at.Next, Hi: head.Next}, func(first queue.Offset, ref *record.Ref) bool {
 		if more = budget == 0; more {

@@ -82,7 +82,8 @@ func normalizeSubscription(c SubscriptionConfig) (SubscriptionConfig, error) {
 	case c.Ordering != record.OrderingNone && c.Ordering != record.OrderingKey:
 		return c, queue.Invalid("ordering", nil, "must be none or key")
 	case c.MaxDeliveries > 0 && c.DeadLetterTopic == "":
-		return c, queue.Invalid("dead_letter_topic", nil, "is required with max_deliveries: it receives the messages that have used up their deliveries")
+		return c, queue.Invalid("dead_letter_topic", nil,
+			"is required with max_deliveries: it receives the messages that have used up their deliveries")
 	case c.MaxDeliveries == 0 && c.DeadLetterTopic != "":
 		return c, queue.Invalid("max_deliveries", nil, "is required with dead_letter_topic")
 	case c.DeadLetterTopic != "":
@@ -97,7 +98,9 @@ func normalizeSubscription(c SubscriptionConfig) (SubscriptionConfig, error) {
 // Errors: NotFound with CodeTopicNotFound; Exists with CodeSubscriptionExists if the existing one has a different
 // config or start; Invalid, also if the topic already has queue.MaxSubscriptions or the dead-letter topic does not
 // exist; Conflict under persistent contention.
-func (s *Service) CreateSubscription(ctx context.Context, topic, name string, cfg SubscriptionConfig, start Start) (sub *record.Subscription, created bool, _ error) {
+func (s *Service) CreateSubscription(
+	ctx context.Context, topic, name string, cfg SubscriptionConfig, start Start,
+) (sub *record.Subscription, created bool, _ error) {
 	return s.CreateSubscriptionWith(ctx, topic, NewSubscription{name, cfg, start}, func(*Map) *wire.TopicPatch { return nil })
 }
 
@@ -111,7 +114,9 @@ type NewSubscription struct {
 // CreateSubscriptionWith is like CreateSubscription, and patches the topic in the same transaction. If the subscription
 // exists, the topic is not patched. patchOf returns the patch for the current topic, or nil. It must not change the
 // scaling settings.
-func (s *Service) CreateSubscriptionWith(ctx context.Context, topic string, n NewSubscription, patchOf func(*Map) *wire.TopicPatch) (sub *record.Subscription, created bool, _ error) {
+func (s *Service) CreateSubscriptionWith(
+	ctx context.Context, topic string, n NewSubscription, patchOf func(*Map) *wire.TopicPatch,
+) (sub *record.Subscription, created bool, _ error) {
 	name, cfg, start := n.Name, n.Config, n.Start
 	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
 		return nil, false, err
@@ -186,7 +191,8 @@ func (s *Service) matchExisting(ctx context.Context, m *Map, stored, want *recor
 	}
 	return nil, &queue.Error{
 		Op: "create subscription", Subject: want.Name, Kind: queue.KindExists, Code: queue.CodeSubscriptionExists,
-		Message: "the subscription already exists with a different configuration (" + strings.Join(diffs, "; ") + "); use PATCH to change it, or seek to move it",
+		Message: "the subscription already exists with a different configuration (" + strings.Join(diffs, "; ") +
+			"); use PATCH to change it, or seek to move it",
 	}
 }
 
@@ -236,7 +242,8 @@ func (s *Service) UpdateSubscriptionWith(
 			return err
 		}
 		if config.TracksKeys() != sub.TracksKeys() {
-			return queue.Invalid("max_in_flight_per_key", nil, "can be changed, but without ordering by key it cannot be added or removed; create another subscription")
+			return queue.Invalid("max_in_flight_per_key", nil,
+				"can be changed, but without ordering by key it cannot be added or removed; create another subscription")
 		}
 		if sub.SubscriptionConfig = config; patch.DeadLetterTopic == nil {
 			return nil
@@ -255,7 +262,9 @@ func (s *Service) Seek(ctx context.Context, topic, name string, start Start) (*r
 }
 
 // seek implements Seek, with an optional edit of the config.
-func (s *Service) seek(ctx context.Context, topic, name string, start Start, edit func(*SubscriptionConfig) error) (*record.Subscription, error) {
+func (s *Service) seek(
+	ctx context.Context, topic, name string, start Start, edit func(*SubscriptionConfig) error,
+) (*record.Subscription, error) {
 	for range maxAttempts {
 		m, err := s.Reload(ctx, topic)
 		if err != nil {
@@ -307,7 +316,9 @@ type subscriptionCall struct{ op, topic, name string }
 
 // changeSubscription reloads the topic and updates the subscription by compare-and-swap. The extra ops join the same
 // transaction.
-func (s *Service) changeSubscription(ctx context.Context, of subscriptionCall, change func(*record.Subscription) error, extra ...meta.Op) (*record.Subscription, error) {
+func (s *Service) changeSubscription(
+	ctx context.Context, of subscriptionCall, change func(*record.Subscription) error, extra ...meta.Op,
+) (*record.Subscription, error) {
 	m, err := s.Reload(ctx, of.topic)
 	if err != nil {
 		return nil, err
@@ -316,12 +327,15 @@ func (s *Service) changeSubscription(ctx context.Context, of subscriptionCall, c
 }
 
 // changeSubscriptionOf is changeSubscription for a topic that has just been read.
-func (s *Service) changeSubscriptionOf(ctx context.Context, m *Map, of subscriptionCall, change func(*record.Subscription) error, extra ...meta.Op) (*record.Subscription, error) {
+func (s *Service) changeSubscriptionOf(
+	ctx context.Context, m *Map, of subscriptionCall, change func(*record.Subscription) error, extra ...meta.Op,
+) (*record.Subscription, error) {
 	if err := queue.ValidateSubscriptionName("subscription", of.name); err != nil {
 		return nil, err
 	}
 	defer s.cache.invalidate(m.Name)
-	sub, err := meta.Update(ctx, s.meta, s.ids, record.SubscriptionKey(m.ID(), of.name), func(old *record.Subscription) (*record.Subscription, error) {
+	key := record.SubscriptionKey(m.ID(), of.name)
+	sub, err := meta.Update(ctx, s.meta, s.ids, key, func(old *record.Subscription) (*record.Subscription, error) {
 		old, err := s.withDeadLetterName(ctx, m, old)
 		if err != nil {
 			return nil, err
@@ -413,7 +427,9 @@ func (s *Service) ListSubscriptions(ctx context.Context, topic, cursor string, l
 
 // SetTrigger replaces a subscription's trigger by the result of change; nil means no trigger. It is meant for package
 // trigger, which validates the settings. Errors are as for UpdateSubscription.
-func (s *Service) SetTrigger(ctx context.Context, m *Map, name string, change func(*record.Trigger) *record.Trigger) (*record.Subscription, error) {
+func (s *Service) SetTrigger(
+	ctx context.Context, m *Map, name string, change func(*record.Trigger) *record.Trigger,
+) (*record.Subscription, error) {
 	sub, err := s.changeSubscription(ctx, subscriptionCall{"set trigger", m.Name, name}, func(sub *record.Subscription) error {
 		sub.Trigger = change(sub.Trigger)
 		return nil

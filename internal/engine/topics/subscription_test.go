@@ -2,9 +2,7 @@ package topics
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,61 +13,47 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
-func wantField(t *testing.T, err error, field string) {
-	t.Helper()
-	var e *queue.Error
-	if !errors.As(err, &e) || e.Field != field {
-		t.Errorf("error %v, want one on field %q", err, field)
-	}
-}
-
-func wantText(t *testing.T, err error, text string) {
-	t.Helper()
-	if err == nil || !strings.Contains(err.Error(), text) {
-		t.Errorf("error %v, want one that says %s", err, text)
-	}
-}
-
-func TestCreateSubscription(t *testing.T) {
-	r := newRig(t)
-	r.create(t, "a", Config{MinSegments: 2})
-	r.create(t, "dead", Config{})
+func TestCreateSubscriptionIsIdempotent(t *testing.T) {
+	f := newFixture(t)
+	f.create(t, "a", Config{MinSegments: 2})
+	f.create(t, "dead", Config{})
 	cfg := SubscriptionConfig{MaxDeliveries: 3, DeadLetterTopic: "dead", Backoff: []time.Duration{time.Second}}
 	latest := Start{Kind: StartLatest}
-	sub, created, err := r.CreateSubscription(t.Context(), "a", "s", cfg, latest)
+	sub, created, err := f.CreateSubscription(t.Context(), "a", "s", cfg, latest)
 	if err != nil || !created {
-		t.Fatal(created, err)
+		t.Fatalf("CreateSubscription = %v, %v; want true, nil", created, err)
 	}
 	if sub.VisibilityTimeout != queue.DefaultVisibilityTimeout || sub.MaxInFlight != queue.DefaultMaxInFlight {
-		t.Errorf("defaults: %+v", sub)
+		t.Errorf("got %+v, want the defaults filled in", sub)
 	}
-	retry, created, err := r.CreateSubscription(t.Context(), "a", "s", cfg, latest)
-	if err != nil || created || retry.ID != sub.ID {
-		t.Errorf("same config: %v %v", created, err)
+	again, created, err := f.CreateSubscription(t.Context(), "a", "s", cfg, latest)
+	if err != nil || created || again.ID != sub.ID {
+		t.Errorf("creation with the same config = %v, %v; want the existing subscription", created, err)
 	}
 	cfg.Ordering = record.OrderingKey
-	_, _, err = r.CreateSubscription(t.Context(), "a", "s", cfg, latest)
-	wantCode(t, err, queue.CodeSubscriptionExists)
+	_, _, err = f.CreateSubscription(t.Context(), "a", "s", cfg, latest)
+	teststore.WantCode(t, err, queue.CodeSubscriptionExists)
 	wantText(t, err, `(ordering: unset, not "key")`)
 	cfg.Ordering, cfg.Backoff = record.OrderingNone, nil
-	_, _, err = r.CreateSubscription(t.Context(), "a", "s", cfg, Start{})
-	wantCode(t, err, queue.CodeSubscriptionExists)
+	_, _, err = f.CreateSubscription(t.Context(), "a", "s", cfg, Start{})
+	teststore.WantCode(t, err, queue.CodeSubscriptionExists)
 	wantText(t, err, `(backoff: [1s], not unset; start: "latest", not "earliest")`)
-	_, _, err = r.CreateSubscription(t.Context(), "none", "s", cfg, latest)
-	wantCode(t, err, queue.CodeTopicNotFound)
-	got, err := r.Subscription(t.Context(), "a", "s")
+	_, _, err = f.CreateSubscription(t.Context(), "none", "s", cfg, latest)
+	teststore.WantCode(t, err, queue.CodeTopicNotFound)
+	got, err := f.Subscription(t.Context(), "a", "s")
 	if err != nil || got.ID != sub.ID {
-		t.Errorf("Subscription = %v, %v", got, err)
+		t.Errorf("Subscription = %v, %v; want the created subscription", got, err)
 	}
-	_, err = r.Subscription(t.Context(), "a", "other")
-	wantCode(t, err, queue.CodeSubscriptionNotFound)
+	_, err = f.Subscription(t.Context(), "a", "other")
+	teststore.WantCode(t, err, queue.CodeSubscriptionNotFound)
 }
 
-func TestCreateSubscriptionRefuses(t *testing.T) {
-	r := newRig(t)
-	r.create(t, "a", Config{})
+func TestCreateSubscriptionRejectsInvalidConfig(t *testing.T) {
+	f := newFixture(t)
+	f.create(t, "a", Config{})
 	for _, c := range []struct {
 		name, field string
 		cfg         SubscriptionConfig
@@ -91,29 +75,27 @@ func TestCreateSubscriptionRefuses(t *testing.T) {
 		{"cut of unknown segment", "start", SubscriptionConfig{}, Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{"x": 0}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			_, _, err := r.CreateSubscription(t.Context(), "a", "s", c.cfg, c.start)
-			wantCode(t, err, queue.CodeInvalidArgument)
+			_, _, err := f.CreateSubscription(t.Context(), "a", "s", c.cfg, c.start)
+			teststore.WantCode(t, err, queue.CodeInvalidArgument)
 			wantField(t, err, c.field)
 		})
 	}
-	_, _, err := r.CreateSubscription(t.Context(), "a", "", SubscriptionConfig{}, Start{})
+	_, _, err := f.CreateSubscription(t.Context(), "a", "", SubscriptionConfig{}, Start{})
 	wantField(t, err, "subscription")
 }
 
-func TestSubscriptionLimit(t *testing.T) {
-	r := newRig(t)
-	st := r.create(t, "a", Config{})
+func TestSubscriptionLimitIsEnforced(t *testing.T) {
+	f := newFixture(t)
+	st := f.create(t, "a", Config{})
 	for i := range queue.MaxSubscriptions {
-		sub := &record.Subscription{Topic: st.ID(), Name: fmt.Sprintf("s%04d", i), ID: r.ids.Subscription()}
-		if _, err := r.store.Apply(t.Context(), meta.Put{Record: sub, Version: 1}); err != nil {
-			t.Fatal(err)
-		}
+		sub := &record.Subscription{Topic: st.ID(), Name: fmt.Sprintf("s%04d", i), ID: f.IDs.Subscription()}
+		f.Must(f.Records.Apply(t.Context(), meta.Put{Record: sub, Version: 1}))
 	}
-	_, _, err := r.CreateSubscription(t.Context(), "a", "one-more", SubscriptionConfig{}, Start{})
+	_, _, err := f.CreateSubscription(t.Context(), "a", "one-more", SubscriptionConfig{}, Start{})
 	wantField(t, err, "subscription")
 	n := 0
 	for cursor := ""; ; {
-		page, next, err := r.ListSubscriptions(t.Context(), "a", cursor, 300)
+		page, next, err := f.ListSubscriptions(t.Context(), "a", cursor, 300)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -128,22 +110,21 @@ func TestSubscriptionLimit(t *testing.T) {
 		}
 	}
 	if n != queue.MaxSubscriptions {
-		t.Errorf("listed %d", n)
+		t.Errorf("listed %d subscriptions, want queue.MaxSubscriptions", n)
 	}
 }
 
-// TestSubscriptionsAtOnce: every creation succeeds up to the limit and none beyond it, however many processes they are
-// made in.
-func TestSubscriptionsAtOnce(t *testing.T) {
+// All creations up to the limit succeed and none beyond it, however many processes make them.
+func TestSubscriptionLimitIsExactUnderConcurrency(t *testing.T) {
 	for _, c := range []struct{ processes, each int }{{1, 500}, {500, 1}, {11, 100}} {
 		t.Run(fmt.Sprintf("%d processes, %d each", c.processes, c.each), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t)
-				r.create(t, "a", Config{})
-				var created, refused atomic.Int64
+				f := newFixture(t)
+				f.create(t, "a", Config{})
+				var created, rejected atomic.Int64
 				var all sync.WaitGroup
 				for p := range c.processes {
-					s := New(Deps{Meta: slow{r.store}, IDs: queue.NewIDs(nil), Clock: time.Now})
+					s := New(Deps{Meta: slowStore{f.Records}, IDs: queue.NewIDs(nil), Clock: time.Now})
 					for i := range c.each {
 						all.Go(func() {
 							_, ok, err := s.CreateSubscription(t.Context(), "a", fmt.Sprintf("s%d-%d", p, i), SubscriptionConfig{}, Start{})
@@ -151,7 +132,7 @@ func TestSubscriptionsAtOnce(t *testing.T) {
 							case ok:
 								created.Add(1)
 							case queue.Is(err, queue.KindInvalid):
-								refused.Add(1)
+								rejected.Add(1)
 							default:
 								t.Error(err)
 							}
@@ -162,56 +143,58 @@ func TestSubscriptionsAtOnce(t *testing.T) {
 				all.Wait()
 				t.Logf("took %v", time.Since(start))
 				n := int64(c.processes * c.each)
-				if want := min(n, queue.MaxSubscriptions); created.Load() != want || refused.Load() != n-want {
-					t.Errorf("%d created, %d refused", created.Load(), refused.Load())
+				if want := min(n, queue.MaxSubscriptions); created.Load() != want || rejected.Load() != n-want {
+					t.Errorf("got %d created and %d rejected, want all created up to the limit and the rest rejected",
+						created.Load(), rejected.Load())
 				}
 			})
 		})
 	}
 }
 
-// slow is a store with the times of a distant one.
-type slow struct{ meta.Store }
+// slowStore adds the latency of a remote store.
+type slowStore struct{ meta.Store }
 
-func (s slow) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
+func (s slowStore) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 	time.Sleep(5 * time.Millisecond)
 	return s.Store.Query(ctx, q)
 }
 
-func (s slow) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+func (s slowStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
 	time.Sleep(10 * time.Millisecond)
 	return s.Store.Transact(ctx, ops)
 }
 
 func TestUpdateAndDeleteSubscription(t *testing.T) {
-	r := newRig(t)
-	r.create(t, "a", Config{})
-	first, _, err := r.CreateSubscription(t.Context(), "a", "s", SubscriptionConfig{}, Start{})
+	f := newFixture(t)
+	f.create(t, "a", Config{})
+	first, _, err := f.CreateSubscription(t.Context(), "a", "s", SubscriptionConfig{}, Start{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := r.UpdateSubscription(t.Context(), "a", "s", wire.SubscriptionConfig{
+	got, err := f.UpdateSubscription(t.Context(), "a", "s", wire.SubscriptionConfig{
 		VisibilityTimeout: new(60.0),
-		MaxInFlight:       ptr(7),
+		MaxInFlight:       new(7),
 		Backoff:           &[]float64{1},
 	})
 	if err != nil || got.VisibilityTimeout != time.Minute || got.MaxInFlight != 7 || len(got.Backoff) != 1 || got.ID != first.ID {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("got %+v, %v; want the patched settings and the same id", got, err)
 	}
-	_, err = r.UpdateSubscription(t.Context(), "a", "s", wire.SubscriptionConfig{MaxDeliveries: ptr(2)})
+	_, err = f.UpdateSubscription(t.Context(), "a", "s", wire.SubscriptionConfig{MaxDeliveries: new(2)})
 	wantField(t, err, "dead_letter_topic")
-	_, err = r.UpdateSubscription(t.Context(), "a", "none", wire.SubscriptionConfig{})
-	wantCode(t, err, queue.CodeSubscriptionNotFound)
-	if err := r.DeleteSubscription(t.Context(), "a", "s"); err != nil {
+	_, err = f.UpdateSubscription(t.Context(), "a", "none", wire.SubscriptionConfig{})
+	teststore.WantCode(t, err, queue.CodeSubscriptionNotFound)
+	if err := f.DeleteSubscription(t.Context(), "a", "s"); err != nil {
 		t.Error(err)
 	}
-	wantCode(t, r.DeleteSubscription(t.Context(), "a", "s"), queue.CodeSubscriptionNotFound)
-	_, err = r.Seek(t.Context(), "a", "s", Start{})
-	wantCode(t, err, queue.CodeSubscriptionNotFound)
+	teststore.WantCode(t, f.DeleteSubscription(t.Context(), "a", "s"), queue.CodeSubscriptionNotFound)
+	_, err = f.Seek(t.Context(), "a", "s", Start{})
+	teststore.WantCode(t, err, queue.CodeSubscriptionNotFound)
 }
 
-// log appends refs that become visible at given times, in seconds after base; a roll is -1.
-func (r *rig) log(t *testing.T, id queue.SegmentID, base queue.Millis, visible ...int) {
+// appendRefs appends refs of two messages that become visible at the given seconds after base. -1 rolls the tail into a
+// page.
+func (f *fixture) appendRefs(t *testing.T, id queue.SegmentID, base queue.Millis, visible ...int) {
 	t.Helper()
 	var at queue.Millis
 	for i, sec := range visible {
@@ -221,16 +204,16 @@ func (r *rig) log(t *testing.T, id queue.SegmentID, base queue.Millis, visible .
 			op := record.Append{Segment: id, Epoch: 1, At: at, Refs: []record.Ref{{
 				Kind: record.RefBatch, ID: record.RefID{byte(i)}, Object: "o", Count: 2, Created: base, Visible: v,
 			}}}
-			if _, err := r.store.Apply(t.Context(), op); err != nil {
+			if _, err := f.Records.Apply(t.Context(), op); err != nil {
 				t.Fatal(err)
 			}
 			continue
 		}
-		h, _, err := meta.Fetch[*record.Head](t.Context(), r.store, record.HeadKey(id))
+		h, _, err := meta.Fetch[*record.Head](t.Context(), f.Records, record.HeadKey(id))
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = r.store.Transact(t.Context(), []meta.Op{
+		_, err = f.Records.Transact(t.Context(), []meta.Op{
 			meta.Put{Record: &record.RefPage{Segment: id, First: h.TailFirst, Refs: h.Tail, Rolled: h.LastAppend}, Version: 1},
 			record.Trim{Segment: id, First: h.TailFirst, Count: len(h.Tail)},
 		})
@@ -240,17 +223,17 @@ func (r *rig) log(t *testing.T, id queue.SegmentID, base queue.Millis, visible .
 	}
 }
 
-func TestSeek(t *testing.T) {
-	r := newRig(t)
-	st := r.create(t, "a", Config{})
+func TestSeekFindsTheOffsetOfAStart(t *testing.T) {
+	f := newFixture(t)
+	st := f.create(t, "a", Config{})
 	id := st.Segments[0].ID
-	base := queue.MillisOf(r.clock())
-	// Two messages each: 0-11 in three pages, 12-15 in the tail. The one visible at 6 was promoted
-	// late: it stands behind one of 15.
-	r.log(t, id, base, 1, 2, -1, 10, 15, -1, 6, 20, -1, 30, 40)
-	sub, _, err := r.CreateSubscription(t.Context(), "a", "s", SubscriptionConfig{}, Start{})
+	base := f.Millis()
+	// Offsets 0-11 are in three pages, and 12-15 in the tail. The ref that is visible at second 6 was promoted late, so
+	// it comes after the one of second 15.
+	f.appendRefs(t, id, base, 1, 2, -1, 10, 15, -1, 6, 20, -1, 30, 40)
+	sub, _, err := f.CreateSubscription(t.Context(), "a", "s", SubscriptionConfig{}, Start{})
 	if err != nil || sub.Cut != nil {
-		t.Fatal(sub, err)
+		t.Fatalf("CreateSubscription = %+v, %v; want no cut", sub, err)
 	}
 	at := func(sec int) Start {
 		return Start{Kind: StartTime, Time: base.Add(time.Duration(sec) * time.Second)}
@@ -265,7 +248,7 @@ func TestSeek(t *testing.T) {
 		{"second", at(2), 2},
 		{"between pages", at(3), 4},
 		{"in a page", at(11), 6},
-		{"behind a late one", at(16), 10},
+		{"after a late one", at(16), 10},
 		{"in the tail", at(21), 12},
 		{"last", at(40), 14},
 		{"after all", at(41), 16},
@@ -273,47 +256,47 @@ func TestSeek(t *testing.T) {
 		{"cut", Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{id: 7}}, 7},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			got, err := r.Seek(t.Context(), "a", "s", c.start)
+			got, err := f.Seek(t.Context(), "a", "s", c.start)
 			if err != nil || got.Cut[id] != c.want {
 				t.Errorf("cut %v, want %d: %v", got, c.want, err)
 			}
 			if got != nil && got.ID == sub.ID {
-				t.Error("the id stayed, so old receipts live on")
+				t.Error("Seek did not change the id, so old receipts remain valid")
 			}
 		})
 	}
-	_, err = r.Seek(t.Context(), "a", "s", Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{id: 17}})
+	_, err = f.Seek(t.Context(), "a", "s", Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{id: 17}})
 	wantField(t, err, "start")
-	if _, created, err := r.CreateSubscription(t.Context(), "a", "s", SubscriptionConfig{}, Start{}); created || err != nil {
-		t.Errorf("the same creation after a seek: %v %v", created, err)
+	if _, created, err := f.CreateSubscription(t.Context(), "a", "s", SubscriptionConfig{}, Start{}); created || err != nil {
+		t.Errorf("repeated creation after a seek = %v, %v; want false, nil", created, err)
 	}
 }
 
-func TestStartTexts(t *testing.T) {
-	pt := Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{"a": 1, "b": 2}}
+func TestEqualStartsHaveEqualTexts(t *testing.T) {
+	one := Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{"a": 1, "b": 2}}
 	two := Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{"b": 2, "a": 1}}
 	three := Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{"a": 1, "b": 3}}
-	if pt.text() != two.text() || pt.text() == three.text() {
-		t.Error(pt.text(), two.text(), three.text())
+	if one.text() != two.text() || one.text() == three.text() {
+		t.Errorf("got the texts %q, %q and %q; want only the first two equal", one.text(), two.text(), three.text())
 	}
 	if (Start{}).text() != "earliest" || (Start{Kind: StartLatest}).text() != "latest" {
-		t.Error("texts of fixed starts")
+		t.Error("want the texts earliest and latest")
 	}
 }
 
-func TestConcurrentSubscriptionsAllCount(t *testing.T) {
-	r := newRig(t)
-	r.create(t, "a", Config{})
+func TestConcurrentSubscriptionsAreAllCreated(t *testing.T) {
+	f := newFixture(t)
+	f.create(t, "a", Config{})
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {
-			if _, _, err := r.CreateSubscription(t.Context(), "a", fmt.Sprint(i), SubscriptionConfig{}, Start{}); err != nil {
+			if _, _, err := f.CreateSubscription(t.Context(), "a", fmt.Sprint(i), SubscriptionConfig{}, Start{}); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	wg.Wait()
-	if m, _ := r.Open(t.Context(), "a"); len(m.Subscriptions) != 8 {
-		t.Errorf("%d subscriptions", len(m.Subscriptions))
+	if m, _ := f.Open(t.Context(), "a"); len(m.Subscriptions) != 8 {
+		t.Errorf("got %d subscriptions, want 8", len(m.Subscriptions))
 	}
 }

@@ -225,7 +225,8 @@ func (s *Service) patched(old *record.Topic, patch *wire.TopicPatch) (*record.To
 	if s.raisesAge(old, patch) {
 		topic.AgeRaised = topic.Modified
 	}
-	if before, after := old.Config.Times(), config.Times(); before.AllowsDelay() != after.AllowsDelay() || (before.DefaultDelay > 0) != (after.DefaultDelay > 0) ||
+	before, after := old.Config.Times(), config.Times()
+	if before.AllowsDelay() != after.AllowsDelay() || (before.DefaultDelay > 0) != (after.DefaultDelay > 0) ||
 		(before.DedupWindow > 0) != (after.DedupWindow > 0) {
 		topic.TimesChanged = now
 	}

@@ -1,7 +1,6 @@
 package scale_test
 
 import (
-	"fmt"
 	"testing"
 	"time"
 
@@ -14,14 +13,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// spent counts what a step costs: calls by name, and the ops of transactions.
-type spent struct {
+// callCounter counts store calls between successive calls of since.
+type callCounter struct {
 	m    *meter.Meter
 	last meter.Snapshot
 }
 
-// since gives the calls, and the ops that transactions held, since it was last asked.
-func (s *spent) since() (calls map[string]int64, total, ops int64) {
+// since returns the calls by name, their total, and the number of ops in transactions since it was last called.
+func (s *callCounter) since() (calls map[string]int64, total, ops int64) {
 	now := s.m.Snapshot()
 	diff := now.Sub(s.last)
 	s.last = now
@@ -36,66 +35,59 @@ func (s *spent) since() (calls map[string]int64, total, ops int64) {
 	return calls, total, ops
 }
 
-func newCostRig(t *testing.T) (*rig, *spent) {
-	m := meter.New()
-	r := newRig(t, m.Meta)
-	return r, &spent{m: m}
-}
-
-// TestCost holds the price of a change: a read of the map, and one transaction of a fixed number of ops for
-// each segment that goes or comes. The leader costs one query where nothing is watched, and as many calls for
-// a calm topic as for any that needs no change.
-func TestCost(t *testing.T) {
-	r, spent := newCostRig(t)
-	r.create("t", topics.Config{})
-	spent.since()
+// A manual change reads the Map and writes one transaction, with a fixed number of ops for each parent and child. The
+// leader costs one query if no topic is watched.
+func TestStoreCallsOfManualChanges(t *testing.T) {
+	f := newFixture(t)
+	counter := &callCounter{m: f.Meter}
+	f.CreateTopic("t", topics.Config{})
+	counter.since()
 	for _, k := range []int{2, 4, queue.MaxSplit} {
-		open := r.load("t").Open
-		spent.since()
-		made, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: open[0].ID, Into: k})
+		open := f.Topic("t").Open
+		counter.since()
+		made, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: open[0].ID, Into: k})
 		if err != nil {
 			t.Fatal(err)
 		}
-		// Topic, event and watch; descriptor and head of the parent and of each child. Before it: name and
-		// map, head and load samples.
-		if calls, total, ops := spent.since(); total != 5 || calls["transact"] != 1 || ops != int64(3+2+2*k) {
-			t.Errorf("a split into %d: %d calls %v, %d ops", k, total, calls, ops)
+		// The ops are the topic, the event, the rebalance request, and the descriptor and head of the parent and of
+		// each child. The reads are the name, the Map, the head and the load samples.
+		if calls, total, ops := counter.since(); total != 5 || calls["transact"] != 1 || ops != int64(3+2+2*k) {
+			t.Errorf("split into %d: got %d calls %v with %d ops, want 5 calls with %d ops", k, total, calls, ops, 3+2+2*k)
 		}
-		if _, err := r.scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: made.Made}); err != nil {
-			t.Fatal(err)
-		}
-		if calls, total, ops := spent.since(); total != 3 || calls["transact"] != 1 || ops != int64(3+2*k+2) {
-			t.Errorf("a merge of %d: %d calls %v, %d ops", k, total, calls, ops)
+		f.Must(f.Scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: made.Made}))
+		if calls, total, ops := counter.since(); total != 3 || calls["transact"] != 1 || ops != int64(3+2*k+2) {
+			t.Errorf("merge of %d: got %d calls %v with %d ops, want 3 calls with %d ops", k, total, calls, ops, 3+2*k+2)
 		}
 	}
 
-	r.now = r.now.Add(time.Hour)
-	r.runLeader()
-	spent.since()
+	f.Advance(time.Hour)
+	f.runLeader()
+	counter.since()
 	for range 3 {
-		if rep := r.runLeader(); rep.Led {
-			t.Fatalf("%+v", rep)
+		if rep := f.runLeader(); rep.Led {
+			t.Fatalf("got report %+v, want an idle run", rep)
 		}
 	}
-	if calls, total, _ := spent.since(); total != 3 {
-		t.Errorf("three runs of an idle leader: %v", calls)
+	if calls, total, _ := counter.since(); total != 3 {
+		t.Errorf("three idle runs: got the calls %v, want 3", calls)
 	}
 }
 
-// TestLeaderCost: a watched topic costs a query for its map, one for its load samples, a read for each
-// hundred heads, and one write of a sample; the run costs one query and the lease. Each change is one more transaction.
-func TestLeaderCost(t *testing.T) {
-	r, spent := newCostRig(t)
-	r.create("t", topics.Config{MinSegments: 2, TargetMessages: 1000})
-	watch := func(pressed bool) { r.topics.RequestRebalance(t.Context(), r.load("t"), pressed) }
+// A watched topic costs one query for its Map, one for its load samples, one read per hundred heads, and one write of a
+// sample. The run itself costs one query and the lease. Each change adds one transaction.
+func TestStoreCallsOfALeaderRun(t *testing.T) {
+	f := newFixture(t)
+	counter := &callCounter{m: f.Meter}
+	f.CreateTopic("t", topics.Config{MinSegments: 2, TargetMessages: 1000})
+	watch := func(throttled bool) { f.Topics.RequestRebalance(t.Context(), f.Topic("t"), throttled) }
 	watch(false)
-	r.runLeader()
-	r.now = r.now.Add(time.Minute)
-	spent.since()
-	if rep := r.runLeader(); rep.Watched != 1 || rep.Splits != 0 {
-		t.Fatalf("%+v", rep)
+	f.runLeader()
+	f.Advance(time.Minute)
+	counter.since()
+	if rep := f.runLeader(); rep.Watched != 1 || rep.Splits != 0 {
+		t.Fatalf("got report %+v, want one watched topic and no split", rep)
 	}
-	calls, total, _ := spent.since()
+	calls, total, _ := counter.since()
 	want := map[string]int64{"query watch": 1, "get lease": 1, "put lease": 2, "query topic": 1, "get all head": 1, "query gauge": 1, "put gauge": 1, "transact": 0}
 	for name, n := range want {
 		if calls[name] != n {
@@ -107,77 +99,74 @@ func TestLeaderCost(t *testing.T) {
 		t.Errorf("a calm topic: %d calls %v, want %d", total, calls, calm)
 	}
 
-	// One of the two is to be split.
-	least := 3
-	if _, err := r.topics.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &least}}); err != nil {
-		t.Fatal(err)
+	// Force a split of one of the two segments.
+	minSegments := 3
+	f.Must(f.Topics.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &minSegments}}))
+	f.Advance(time.Minute)
+	counter.since()
+	if rep := f.runLeader(); rep.Splits != 1 {
+		t.Fatalf("got report %+v, want one split", rep)
 	}
-	r.now = r.now.Add(time.Minute)
-	spent.since()
-	if rep := r.runLeader(); rep.Splits != 1 {
-		t.Fatalf("%+v", rep)
-	}
-	// Lease, topic and event; descriptor and head of the parent and of two children.
-	calls, total, ops := spent.since()
+	// The ops are the lease, the topic, the event, and the descriptor and head of the parent and of two children.
+	calls, total, ops := counter.since()
 	if total != calm+1 || calls["transact"] != 1 || ops != 3+2+4 {
-		t.Errorf("a split by the leader: %d calls %v, %d ops", total, calls, ops)
+		t.Errorf("split by the leader: got %d calls %v with %d ops, want 9 calls with 9 ops", total, calls, ops)
 	}
 }
 
-// TestProduceCostAfterChange: a commit costs what it always does; a guarded one reads each predecessor of a
-// young segment once in a process, and not at all once the segment is older than any retry.
-func TestProduceCostAfterChange(t *testing.T) {
-	r, spent := newCostRig(t)
-	r.create("t", topics.Config{})
-	seg := r.send("t", produce.Idempotency{}, "a")[0].Segment
-	if _, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 2}); err != nil {
-		t.Fatal(err)
-	}
-	r.load("t")
-	r.send("t", produce.Idempotency{}, "a")
+// A plain commit costs the same after a split. An idempotent one reads each predecessor of a young segment once per
+// process, and none once the segment is older than any possible retry.
+func TestStoreCallsOfProduceAfterASplit(t *testing.T) {
+	f := newFixture(t)
+	counter := &callCounter{m: f.Meter}
+	f.CreateTopic("t", topics.Config{})
+	seg := f.send("t", produce.Idempotency{}, "a")[0].Segment
+	f.Must(f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 2}))
+	f.Topic("t")
+	f.send("t", produce.Idempotency{}, "a")
 	sequence := uint64(0)
-	cost := func(guarded bool) (map[string]int64, int64) {
-		if _, err := r.topics.Open(t.Context(), "t"); err != nil { // the map is in the cache
+	cost := func(idempotent bool) (map[string]int64, int64) {
+		if _, err := f.Topics.Open(t.Context(), "t"); err != nil { // caches the Map
 			t.Fatal(err)
 		}
-		spent.since()
-		sample := produce.Idempotency{}
-		if sequence++; guarded {
-			sample = produce.Idempotency{ProducerID: "p", Sequence: sequence}
+		counter.since()
+		idem := produce.Idempotency{}
+		if sequence++; idempotent {
+			idem = produce.Idempotency{ProducerID: "p", Sequence: sequence}
 		}
-		r.send("t", sample, "a")
-		calls, total, _ := spent.since()
+		f.send("t", idem, "a")
+		calls, total, _ := counter.since()
 		return calls, total
 	}
 	if calls, total := cost(false); total != 1 {
-		t.Errorf("a commit to a young segment: %v", calls)
+		t.Errorf("commit to a young segment: got the calls %v, want 1", calls)
 	}
 	if calls, total := cost(true); total != 2 || calls["get head"] != 1 {
-		t.Errorf("the first guarded commit to a young segment: %v", calls)
+		t.Errorf("first idempotent commit to a young segment: got the calls %v, want 2, one of them a head read", calls)
 	}
 	if calls, total := cost(true); total != 1 {
-		t.Errorf("the second guarded commit to a young segment: %v", calls)
+		t.Errorf("second idempotent commit to a young segment: got the calls %v, want 1", calls)
 	}
-	r.assemble(r.store) // another process
-	r.now = r.now.Add(queue.ProducerWindow + 2*queue.ClockSlack)
+	f.Restart() // another process
+	f.Advance(queue.ProducerWindow + 2*queue.ClockSlack)
 	if calls, total := cost(true); total != 1 {
-		t.Errorf("a guarded commit to an old segment: %v", calls)
+		t.Errorf("idempotent commit to an old segment: got the calls %v, want 1", calls)
 	}
 }
 
-// TestLeaderCostOfManySegments: a topic of 5,000 segments costs the leader one query page for 100 of them at
-// most, and the same again for their heads.
-func TestLeaderCostOfManySegments(t *testing.T) {
-	r, spent := newCostRig(t)
-	r.create("t", topics.Config{MinSegments: queue.MaxSegments})
-	r.topics.RequestRebalance(t.Context(), r.load("t"), false)
-	r.runLeader()
-	r.now = r.now.Add(time.Minute)
-	spent.since()
-	if rep := r.runLeader(); rep.Watched != 1 || rep.Splits+rep.Merges != 0 {
-		t.Fatalf("%+v", rep)
+// With 5,000 segments, the leader needs at most one query page per 100 segments, and one read per 100 heads.
+func TestStoreCallsOfALeaderRunWithManySegments(t *testing.T) {
+	f := newFixture(t)
+	counter := &callCounter{m: f.Meter}
+	f.CreateTopic("t", topics.Config{MinSegments: queue.MaxSegments})
+	f.Topics.RequestRebalance(t.Context(), f.Topic("t"), false)
+	f.runLeader()
+	f.Advance(time.Minute)
+	counter.since()
+	if rep := f.runLeader(); rep.Watched != 1 || rep.Splits+rep.Merges != 0 {
+		t.Fatalf("got report %+v, want one watched topic and no change", rep)
 	}
-	calls, _, _ := spent.since()
+	calls, _, _ := counter.since()
 	queries, heads := int64(0), calls["get all head"]
 	for name, n := range calls {
 		if len(name) > 5 && name[:5] == "query" {
@@ -185,7 +174,7 @@ func TestLeaderCostOfManySegments(t *testing.T) {
 		}
 	}
 	if queries > queue.MaxSegments/100 || heads != queue.MaxSegments/meta.MaxGetKeys {
-		t.Errorf("%d queries and %d reads of heads: %v", queries, heads, calls)
+		t.Errorf("got %d queries and %d reads of heads (%v), want one of each per 100 segments", queries, heads, calls)
 	}
-	t.Log(fmt.Sprint(calls))
+	t.Log(calls)
 }

@@ -15,20 +15,20 @@ import (
 
 const decideNow = queue.Millis(1_785_000_000_000)
 
-// load is an open segment as a table gives it: its rates are multiples of the target.
+// load describes an open segment in a test case. Its rates are multiples of the target.
 type load struct {
 	last  float64
 	rates [queue.RateWindowCount]float64
-	// age is how long ago it was made; 0 means long ago.
+	// age is the time since its creation; 0 means an hour.
 	age time.Duration
 	// slots is how many slots it owns; 0 means an equal part of the ring.
 	slots uint32
 	hot   bool
-	// at is where in its range the messages fell, by bucket.
+	// at is the number of messages in each bucket of its range.
 	at map[int]uint64
 }
 
-// steady is a load that has been the same for long.
+// steady returns a load that is the same in all windows.
 func steady(x float64) load { return load{last: x, rates: [queue.RateWindowCount]float64{x, x, x, x}} }
 
 func (l load) aged(d time.Duration) load {
@@ -39,11 +39,11 @@ func (l load) aged(d time.Duration) load {
 const decideTarget = 1000
 
 func rateOf(x float64) record.Rate {
-	// Many messages a commit, so that messages alone count.
+	// Use many messages per commit, so that only the message rate counts.
 	return record.Rate{Messages: float32(x * decideTarget), Commits: float32(x)}
 }
 
-// stateOf lays loads out on the ring, one segment after the other.
+// stateOf returns a State with one segment per load, laid out consecutively on the ring.
 func stateOf(p topics.Policy, loads ...load) scale.State {
 	p.Messages, p.Bytes = decideTarget, 1<<40
 	if p.Min == 0 {
@@ -79,8 +79,8 @@ func stateOf(p topics.Policy, loads ...load) scale.State {
 	return st
 }
 
-// told renders decisions: "split s0 into 2", "merge s1 s2", "hot s3".
-func told(all []scale.Decision) string {
+// describe formats decisions as "split s0 into 2", "merge s1 s2" or "hot s3".
+func describe(all []scale.Decision) string {
 	var out []string
 	for _, d := range all {
 		text := string(d.Action)
@@ -102,11 +102,11 @@ func TestDecide(t *testing.T) {
 		return l
 	}
 	cold, warm := steady(0.1), steady(0.9)
-	view := load{last: 20, rates: [4]float64{20, 20, 20, 20}, slots: 1}
-	oneHot := view
+	oneSlot := load{last: 20, rates: [4]float64{20, 20, 20, 20}, slots: 1}
+	oneHot := oneSlot
 	oneHot.hot = true
-	wait := steady(0.9)
-	wait.slots = queue.Slots - 1
+	others := steady(0.9)
+	others.slots = queue.Slots - 1
 	for name, tc := range map[string]struct {
 		state scale.State
 		want  string
@@ -122,23 +122,23 @@ func TestDecide(t *testing.T) {
 		"by the last rate, if greater": {stateOf(topics.Policy{}, load{last: 12, rates: [4]float64{5.5, 0, 0, 0}}), "split s0 into 12"},
 		"16 parts at most":             {stateOf(topics.Policy{}, steady(100)), "split s0 into 16"},
 
-		"pressed above the target":  {pressed(stateOf(topics.Policy{}, load{last: 3.2})), "split s0 into 4"},
-		"a flood begins":            {pressed(sudden(stateOf(topics.Policy{}, load{last: 1.6}))), "split s0 into 13"},
-		"a great flood begins":      {pressed(sudden(stateOf(topics.Policy{}, load{last: 9}))), "split s0 into 16"},
-		"a small flood begins":      {pressed(sudden(stateOf(topics.Policy{}, load{last: 0.6}))), "split s0 into 5"},
-		"it begins, nobody waits":   {sudden(stateOf(topics.Policy{}, load{last: 3.2})), ""},
-		"pressed at the target":     {pressed(stateOf(topics.Policy{}, load{last: 1})), "split s0 into 2"},
-		"pressed above the half":    {pressed(stateOf(topics.Policy{}, load{last: 0.51})), "split s0 into 2"},
-		"pressed at the half":       {pressed(stateOf(topics.Policy{}, load{last: 0.5})), ""},
-		"pressed, and young":        {pressed(stateOf(topics.Policy{}, load{last: 4}.aged(scale.SplitCooldown))), "split s0 into 4"},
-		"pressed before it was old": {pressedAgo(11*time.Second, stateOf(topics.Policy{}, load{last: 4}.aged(scale.SplitCooldown))), ""},
-		"not pressed, a short peak": {stateOf(topics.Policy{}, load{last: 4}), ""},
+		"throttled above the target":        {throttled(stateOf(topics.Policy{}, load{last: 3.2})), "split s0 into 4"},
+		"a burst begins":                    {throttled(sudden(stateOf(topics.Policy{}, load{last: 1.6}))), "split s0 into 13"},
+		"a large burst begins":              {throttled(sudden(stateOf(topics.Policy{}, load{last: 9}))), "split s0 into 16"},
+		"a small burst begins":              {throttled(sudden(stateOf(topics.Policy{}, load{last: 0.6}))), "split s0 into 5"},
+		"a burst begins without throttling": {sudden(stateOf(topics.Policy{}, load{last: 3.2})), ""},
+		"throttled at the target":           {throttled(stateOf(topics.Policy{}, load{last: 1})), "split s0 into 2"},
+		"throttled above the half":          {throttled(stateOf(topics.Policy{}, load{last: 0.51})), "split s0 into 2"},
+		"throttled at the half":             {throttled(stateOf(topics.Policy{}, load{last: 0.5})), ""},
+		"throttled, and young":              {throttled(stateOf(topics.Policy{}, load{last: 4}.aged(scale.SplitCooldown))), "split s0 into 4"},
+		"throttled before it was old":       {throttledAgo(11*time.Second, stateOf(topics.Policy{}, load{last: 4}.aged(scale.SplitCooldown))), ""},
+		"not throttled, a short peak":       {stateOf(topics.Policy{}, load{last: 4}), ""},
 
-		"too young to split":      {stateOf(topics.Policy{}, steady(9).aged(scale.SplitCooldown-time.Millisecond)), ""},
-		"old enough to split":     {stateOf(topics.Policy{}, steady(2.5).aged(scale.SplitCooldown)), "split s0 into 3"},
-		"too young to merge":      {stateOf(topics.Policy{}, cold.aged(scale.MergeCooldown-time.Millisecond), cold), ""},
-		"old enough to merge":     {stateOf(topics.Policy{}, cold.aged(scale.MergeCooldown), cold), "merge s0 s1"},
-		"young ones merge nobody": {stateOf(topics.Policy{}, cold, cold.aged(time.Minute), cold, cold), "merge s2 s3"},
+		"too young to split":                 {stateOf(topics.Policy{}, steady(9).aged(scale.SplitCooldown-time.Millisecond)), ""},
+		"old enough to split":                {stateOf(topics.Policy{}, steady(2.5).aged(scale.SplitCooldown)), "split s0 into 3"},
+		"too young to merge":                 {stateOf(topics.Policy{}, cold.aged(scale.MergeCooldown-time.Millisecond), cold), ""},
+		"old enough to merge":                {stateOf(topics.Policy{}, cold.aged(scale.MergeCooldown), cold), "merge s0 s1"},
+		"a young segment interrupts a merge": {stateOf(topics.Policy{}, cold, cold.aged(time.Minute), cold, cold), "merge s2 s3"},
 
 		"greatest load first":           {stateOf(topics.Policy{}, steady(2.5), steady(4.5), steady(3.5)), "split s1 into 5, split s2 into 4, split s0 into 3"},
 		"up to the maximum":             {stateOf(topics.Policy{Max: 6}, steady(3.5), steady(6.5)), "split s1 into 5"},
@@ -148,38 +148,38 @@ func TestDecide(t *testing.T) {
 		"far above the maximum":         {stateOf(topics.Policy{Max: 2}, warm, warm, warm, warm), "merge s0 s1, merge s2 s3"},
 		"above the maximum, all loaded": {stateOf(topics.Policy{Max: 2}, steady(9), steady(9), steady(8)), "merge s1 s2"},
 
-		"below the minimum":             {stateOf(topics.Policy{Min: 3}, cold), "split s0 into 3"},
-		"below the minimum, two":        {stateOf(topics.Policy{Min: 3}, cold, steady(0.2)), "split s1 into 2"},
-		"far below the minimum":         {stateOf(topics.Policy{Min: 40}, cold, cold), "split s0 into 16, split s1 into 16"},
-		"below the minimum, young":      {stateOf(topics.Policy{Min: 2}, cold.aged(time.Millisecond)), "split s0 into 2"},
-		"a loaded one fills as it must": {stateOf(topics.Policy{Min: 4}, steady(1.5), cold), "split s0 into 2, split s1 into 2"},
+		"below the minimum":                           {stateOf(topics.Policy{Min: 3}, cold), "split s0 into 3"},
+		"below the minimum, two":                      {stateOf(topics.Policy{Min: 3}, cold, steady(0.2)), "split s1 into 2"},
+		"far below the minimum":                       {stateOf(topics.Policy{Min: 40}, cold, cold), "split s0 into 16, split s1 into 16"},
+		"below the minimum, young":                    {stateOf(topics.Policy{Min: 2}, cold.aged(time.Millisecond)), "split s0 into 2"},
+		"a split for load counts towards the minimum": {stateOf(topics.Policy{Min: 4}, steady(1.5), cold), "split s0 into 2, split s1 into 2"},
 
-		"cold ones join":              {stateOf(topics.Policy{}, cold, cold, cold), "merge s0 s1 s2"},
-		"not below the minimum":       {stateOf(topics.Policy{Min: 2}, cold, cold, cold), "merge s0 s1"},
-		"two runs, one minimum":       {stateOf(topics.Policy{Min: 4}, cold, cold, warm, cold, cold), "merge s0 s1"},
-		"two runs, room for both":     {stateOf(topics.Policy{Min: 3}, cold, cold, warm, cold, cold), "merge s0 s1, merge s3 s4"},
-		"a split makes room to merge": {stateOf(topics.Policy{Min: 4}, steady(1.5), cold, cold, cold), "split s0 into 2, merge s1 s2"},
-		"at the minimum":              {stateOf(topics.Policy{Min: 2}, cold, cold), ""},
-		"together no more than cold":  {stateOf(topics.Policy{}, steady(0.2), steady(0.2), steady(0.2)), "merge s0 s1"},
-		"together too warm":           {stateOf(topics.Policy{}, steady(0.3), steady(0.3)), ""},
-		"warm neighbours keep apart":  {stateOf(topics.Policy{}, cold, warm, cold), ""},
-		"one that was warm lately":    {stateOf(topics.Policy{}, load{rates: [4]float64{0, 0, 0, 0.6}}, cold), ""},
-		"never what was split just now": {
+		"cold segments merge":                {stateOf(topics.Policy{}, cold, cold, cold), "merge s0 s1 s2"},
+		"not below the minimum":              {stateOf(topics.Policy{Min: 2}, cold, cold, cold), "merge s0 s1"},
+		"two runs, one minimum":              {stateOf(topics.Policy{Min: 4}, cold, cold, warm, cold, cold), "merge s0 s1"},
+		"two runs, room for both":            {stateOf(topics.Policy{Min: 3}, cold, cold, warm, cold, cold), "merge s0 s1, merge s3 s4"},
+		"a split makes room to merge":        {stateOf(topics.Policy{Min: 4}, steady(1.5), cold, cold, cold), "split s0 into 2, merge s1 s2"},
+		"at the minimum":                     {stateOf(topics.Policy{Min: 2}, cold, cold), ""},
+		"together no more than cold":         {stateOf(topics.Policy{}, steady(0.2), steady(0.2), steady(0.2)), "merge s0 s1"},
+		"together too warm":                  {stateOf(topics.Policy{}, steady(0.3), steady(0.3)), ""},
+		"a warm segment separates cold ones": {stateOf(topics.Policy{}, cold, warm, cold), ""},
+		"recently warm":                      {stateOf(topics.Policy{}, load{rates: [4]float64{0, 0, 0, 0.6}}, cold), ""},
+		"at the maximum, cold segments still merge": {
 			stateOf(topics.Policy{Max: 3}, steady(9), cold, cold, cold), "merge s1 s2 s3",
 		},
 
-		"one hot slot":        {stateOf(topics.Policy{}, view, wait), "hot s0"},
-		"one hot slot, again": {stateOf(topics.Policy{}, oneHot, wait), ""},
+		"one hot slot":        {stateOf(topics.Policy{}, oneSlot, others), "hot s0"},
+		"one hot slot, again": {stateOf(topics.Policy{}, oneHot, others), ""},
 	} {
 		got := scale.Decide(tc.state)
-		if told(got) != tc.want {
-			t.Errorf("%s: %q, want %q", name, told(got), tc.want)
+		if describe(got) != tc.want {
+			t.Errorf("%s: %q, want %q", name, describe(got), tc.want)
 		}
-		holds(t, name, tc.state, got)
+		checkDecisions(t, name, tc.state, got)
 	}
 }
 
-func pressedAgo(d time.Duration, s scale.State) scale.State {
+func throttledAgo(d time.Duration, s scale.State) scale.State {
 	s.ThrottledAt = decideNow.Add(-d)
 	return s
 }
@@ -191,20 +191,20 @@ func sudden(s scale.State) scale.State {
 	return s
 }
 
-func pressed(s scale.State) scale.State {
+func throttled(s scale.State) scale.State {
 	s.ThrottledAt = decideNow
 	return s
 }
 
-// holds checks what is so of any decisions: no segment is in two, ranges tile what they replace, and the
-// bounds are kept, or come nearer.
-func holds(t *testing.T, name string, s scale.State, all []scale.Decision) {
+// checkDecisions checks what must hold for all decisions: no segment is in two of them, the new ranges tile the old
+// ones, and the number of segments does not move out of, or further from, the policy's bounds.
+func checkDecisions(t *testing.T, name string, s scale.State, all []scale.Decision) {
 	t.Helper()
 	seen := make(map[queue.SegmentID]bool)
 	count := len(s.Open)
 	for _, d := range all {
 		if d.Reason == "" {
-			t.Errorf("%s: %s gives no reason", name, told([]scale.Decision{d}))
+			t.Errorf("%s: %s has no reason", name, describe([]scale.Decision{d}))
 		}
 		for i := range d.Segments {
 			if id := d.Segments[i].Segment.ID; seen[id] {
@@ -223,7 +223,7 @@ func holds(t *testing.T, name string, s scale.State, all []scale.Decision) {
 		edge := d.Segments[0].Segment.Range.Lo
 		for _, r := range d.Ranges {
 			if r.Lo != edge || r.Hi <= r.Lo {
-				t.Errorf("%s: %v leave or share slots at %d", name, d.Ranges, edge)
+				t.Errorf("%s: %v have a gap or overlap at %d", name, d.Ranges, edge)
 			}
 			edge = r.Hi
 		}
@@ -232,20 +232,20 @@ func holds(t *testing.T, name string, s scale.State, all []scale.Decision) {
 		}
 		for i := range d.Segments[1:] {
 			if d.Segments[i].Segment.Range.Hi != d.Segments[i+1].Segment.Range.Lo {
-				t.Errorf("%s: %s are no neighbours", name, told([]scale.Decision{d}))
+				t.Errorf("%s: %s: the segments are not adjacent", name, describe([]scale.Decision{d}))
 			}
 		}
 	}
-	if least := min(s.Policy.Min, len(s.Open)); count < least {
-		t.Errorf("%s: %d segments, fewer than %d", name, count, least)
+	if minSegments := min(s.Policy.Min, len(s.Open)); count < minSegments {
+		t.Errorf("%s: %d segments, fewer than %d", name, count, minSegments)
 	}
 	if most := max(s.Policy.Max, len(s.Open)); count > most {
 		t.Errorf("%s: %d segments, more than %d", name, count, most)
 	}
 }
 
-// TestCutPoints: a split cuts where the load is equal; one bucket that has most of it is cut out.
-func TestCutPoints(t *testing.T) {
+// A split cuts a range into parts of equal load, or isolates a bucket that has most of the load.
+func TestSplitCutsByLoad(t *testing.T) {
 	bucket := uint32(queue.Slots / queue.LoadBuckets)
 	hot := steady(3)
 	for name, tc := range map[string]struct {
@@ -257,7 +257,7 @@ func TestCutPoints(t *testing.T) {
 		"nothing counted":          {nil, 3.5, topics.Policy{}, []uint32{16384, 32768, 49152, 65536}},
 		"even":                     {even(10), 3.5, topics.Policy{}, []uint32{16384, 32768, 49152, 65536}},
 		"all of it in one half":    {map[int]uint64{0: 5, 1: 5, 2: 5, 3: 5, 4: 5, 5: 5, 6: 5, 7: 5}, 3.5, topics.Policy{}, []uint32{8192, 16384, 24576, 65536}},
-		"two places":               {map[int]uint64{2: 10, 9: 10}, 1.5, topics.Policy{}, []uint32{3 * bucket, 65536}},
+		"two buckets":              {map[int]uint64{2: 10, 9: 10}, 1.5, topics.Policy{}, []uint32{3 * bucket, 65536}},
 		"within a bucket":          {map[int]uint64{0: 1, 4: 2, 15: 1}, 1.5, topics.Policy{}, []uint32{4*bucket + bucket/2, 65536}},
 		"a hot bucket":             {map[int]uint64{4: 85, 9: 15}, 7.5, topics.Policy{}, []uint32{4 * bucket, 5 * bucket, 65536}},
 		"a hot bucket, the first":  {map[int]uint64{0: 85, 9: 15}, 7.5, topics.Policy{}, []uint32{bucket, 65536}},
@@ -275,9 +275,9 @@ func TestCutPoints(t *testing.T) {
 		l.last = tc.x
 		st := stateOf(tc.p, l)
 		got := scale.Decide(st)
-		holds(t, name, st, got)
+		checkDecisions(t, name, st, got)
 		if len(got) != 1 {
-			t.Errorf("%s: %s", name, told(got))
+			t.Errorf("%s: got %q, want one decision", name, describe(got))
 			continue
 		}
 		var ends []uint32
@@ -298,21 +298,21 @@ func even(n uint64) map[int]uint64 {
 	return out
 }
 
-// TestMinimumIsEven: what is made for the minimum's sake is made for a load to come, which is spread over the ring. So no
-// segment is left with much more of it than others, whatever few messages there were.
-func TestMinimumIsEven(t *testing.T) {
+// Segments that are created to reach the minimum serve future load, which is assumed to be uniform. So none may be much
+// wider than the others, wherever a few earlier messages fell.
+func TestSplitsForTheMinimumAreEven(t *testing.T) {
 	for name, first := range map[string]load{
 		"no load":     {},
 		"one message": {last: 0.001, at: map[int]uint64{5: 1}},
 	} {
-		for _, least := range []int{2, 3, 16, 17, 40, 100, 256, 1000} {
-			st := stateOf(topics.Policy{Min: least, Max: least}, first)
-			for run := 0; len(st.Open) < least; run++ {
+		for _, minSegments := range []int{2, 3, 16, 17, 40, 100, 256, 1000} {
+			st := stateOf(topics.Policy{Min: minSegments, Max: minSegments}, first)
+			for run := 0; len(st.Open) < minSegments; run++ {
 				if run > 4 {
-					t.Fatalf("%s: %d of %d segments after %d runs", name, len(st.Open), least, run)
+					t.Fatalf("%s: %d of %d segments after %d runs", name, len(st.Open), minSegments, run)
 				}
 				got := scale.Decide(st)
-				holds(t, name, st, got)
+				checkDecisions(t, name, st, got)
 				for _, d := range got {
 					i := slices.IndexFunc(st.Open, func(m scale.Measurement) bool { return m.Segment == d.Segments[0].Segment })
 					var parts []scale.Measurement
@@ -327,15 +327,15 @@ func TestMinimumIsEven(t *testing.T) {
 			for i := range st.Open {
 				widest = max(widest, st.Open[i].Segment.Range.Len())
 			}
-			if most := uint32(2*queue.Slots/least + 2); widest > most {
-				t.Errorf("%s: of %d segments one has %d slots", name, least, widest)
+			if most := uint32(2*queue.Slots/minSegments + 2); widest > most {
+				t.Errorf("%s: the widest of %d segments has %d slots, want at most about twice the average", name, minSegments, widest)
 			}
 		}
 	}
 }
 
-// TestHotSlotIsCutOut: whatever a hot slot's segment, a few splits leave the slot alone in one of its own.
-func TestHotSlotIsCutOut(t *testing.T) {
+// A few splits isolate a hot slot in a segment of its own.
+func TestHotSlotIsIsolated(t *testing.T) {
 	const slot = 43210
 	r := queue.SlotRange{Lo: 0, Hi: queue.Slots}
 	for n := 1; ; n++ {
@@ -344,15 +344,15 @@ func TestHotSlotIsCutOut(t *testing.T) {
 		st.Open[0].Load[r.LoadBucket(slot)] = 1000
 		got := scale.Decide(st)
 		if len(got) != 1 {
-			t.Fatalf("%v: %s", r, told(got))
+			t.Fatalf("%v: got %q, want one decision", r, describe(got))
 		}
 		if got[0].Action == record.ActionHot {
 			if r.Len() != 1 || n > 6 {
-				t.Errorf("after %d splits the slot is in %v", n-1, r)
+				t.Errorf("after %d splits the slot is in %v, want it alone after at most 5", n-1, r)
 			}
 			return
 		}
-		holds(t, r.String(), st, got)
+		checkDecisions(t, r.String(), st, got)
 		i := slices.IndexFunc(got[0].Ranges, func(r queue.SlotRange) bool { return r.Contains(slot) })
 		if n > 20 || got[0].Ranges[i].Len() >= r.Len() {
 			t.Fatalf("%v is cut into %v", r, got[0].Ranges)

@@ -12,92 +12,90 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
-// everyFault are the standard faults, and requests that are refused, arrive late or twice.
-func everyFault() []fault.Fault {
+// allFaults returns the default faults, plus throttling and store calls that arrive late or twice.
+func allFaults() []fault.Fault {
 	return append(fault.DefaultFaults(), fault.Throttle, fault.Late, fault.Repeat)
 }
 
-// next makes the rig another process, on the bare store.
-func (r *rig) next() { r.assemble(r.bare) }
-
-// TestByHandAtEachFault stops a split, and then a merge, at each store call in each way. Whatever became of
-// it, the topic is whole, and the next process produces and changes it.
-func TestByHandAtEachFault(t *testing.T) {
+// A split and then a merge are interrupted at each store call by each fault. The topic stays consistent, and the next
+// process can produce to it and split it.
+func TestManualChangesAtEachFault(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		r := newRig(t)
-		r.create("t", topics.Config{})
-		r.send("t", produce.Idempotency{}, keys("k", 60)...)
-		seg := r.load("t").Open[0].ID
-		r.assemble(fault.Meta(r.bare, plan))
-		made, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 3})
+		f := newFixture(t)
+		f.CreateTopic("t", topics.Config{})
+		f.send("t", produce.Idempotency{}, keys("k", 60)...)
+		seg := f.Topic("t").Open[0].ID
+		f.Restart(testsys.WithMeta(fault.Meta(f.Records, plan)))
+		made, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 3})
 		if err == nil {
-			_, err = r.scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: made.Made[:2]})
+			_, err = f.Scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: made.Made[:2]})
 		}
-		plan.Release() // what was late arrives
-		r.next()
-		r.tiles("t")
-		switch n := len(r.load("t").Open); {
+		plan.Release() // delivers the late store calls
+		f.Restart()
+		f.checkTiling("t")
+		switch n := len(f.Topic("t").Open); {
 		case err == nil && n != 2:
-			t.Errorf("%d open segments", n)
+			t.Errorf("got %d open segments, want 2", n)
 		case len(made.Made) > 0 && n == 1:
-			t.Error("the split is said to be made, and is not")
+			t.Error("the split was reported as made, but the topic has one segment")
 		}
-		r.send("t", produce.Idempotency{}, keys("k", 60)...)
-		if _, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: r.load("t").Open[0].ID}); err != nil {
+		f.send("t", produce.Idempotency{}, keys("k", 60)...)
+		if _, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: f.Topic("t").Open[0].ID}); err != nil {
 			t.Errorf("the next split: %v", err)
 		}
-		r.tiles("t")
-		if n := r.messages("t"); n != 120 {
+		f.checkTiling("t")
+		if n := f.countMessages("t"); n != 120 {
 			t.Errorf("%d messages, want 120", n)
 		}
-	}, everyFault()...)
+	}, allFaults()...)
 }
 
-// hot makes a topic whose load asks for a split.
-func (r *rig) hot() {
-	r.t.Helper()
-	r.create("t", topics.Config{TargetMessages: 10})
+// createOverloaded creates the topic "t" with enough load to call for a split.
+func (f *fixture) createOverloaded() {
+	f.T.Helper()
+	f.CreateTopic("t", topics.Config{TargetMessages: 10})
 	for range 90 {
-		r.send("t", produce.Idempotency{}, keys("k", 200)...)
-		r.now = r.now.Add(time.Second)
+		f.send("t", produce.Idempotency{}, keys("k", 200)...)
+		f.Advance(time.Second)
 	}
 }
 
-// TestLeaderAtEachFault stops a leader at each store call in each way: the next one finishes, later by the
-// lease at most.
+// The leader is interrupted at each store call by each fault. The next leader finishes the work, at the latest once the
+// lease has expired.
 func TestLeaderAtEachFault(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		r := newRig(t)
-		r.hot()
-		r.assemble(fault.Meta(r.bare, plan))
-		_, _ = r.scale.Run(t.Context()) // what it could not do the next one does
+		f := newFixture(t)
+		f.createOverloaded()
+		f.Restart(testsys.WithMeta(fault.Meta(f.Records, plan)))
+		_, _ = f.Scale.Run(t.Context()) // the next leader does whatever fails here
 		plan.Release()
-		r.next()
-		r.tiles("t")
+		f.Restart()
+		f.checkTiling("t")
 		for range 3 {
-			r.send("t", produce.Idempotency{}, keys("k", 1000)...)
-			r.runLeader()
-			r.now = r.now.Add(scale.LeaderTTL + time.Second)
+			f.send("t", produce.Idempotency{}, keys("k", 1000)...)
+			f.runLeader()
+			f.Advance(scale.LeaderTTL + time.Second)
 		}
-		r.tiles("t")
-		if n := len(r.load("t").Open); n < 8 {
-			t.Errorf("%d open segments", n)
+		f.checkTiling("t")
+		if n := len(f.Topic("t").Open); n < 8 {
+			t.Errorf("got %d open segments, want at least 8", n)
 		}
-		if n := r.messages("t"); n != 90*200+3000 {
-			t.Errorf("%d messages", n)
+		if n := f.countMessages("t"); n != 90*200+3000 {
+			t.Errorf("got %d messages, want all that were sent", n)
 		}
-	}, everyFault()...)
+	}, allFaults()...)
 }
 
-// stalled holds one transaction back until it is released: a leader that is frozen in the middle.
-type stalled struct {
+// stallingStore blocks the first transaction of a change until hold is closed, like a leader that is frozen.
+type stallingStore struct {
 	meta.Store
 	hold, reached chan struct{}
 }
 
-func (s *stalled) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+func (s *stallingStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
 	for _, op := range ops {
 		if put, ok := op.(meta.Put); ok && put.Record.Kind() == meta.KindSegment {
 			select {
@@ -110,14 +108,14 @@ func (s *stalled) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, e
 	return s.Store.Transact(ctx, ops)
 }
 
-// TestTwoLeaders: a leader that was frozen before its change, while another took over and made changes of
-// its own, changes nothing when it goes on.
-func TestTwoLeaders(t *testing.T) {
-	r := newRig(t)
-	r.hot()
-	st := &stalled{Store: r.bare, hold: make(chan struct{}), reached: make(chan struct{}, 1)}
-	r.assemble(st)
-	old := r.scale
+// A leader is frozen just before its change, and another takes over and makes its own. When the first one resumes, it
+// must change nothing.
+func TestDeposedLeaderChangesNothing(t *testing.T) {
+	f := newFixture(t)
+	f.createOverloaded()
+	st := &stallingStore{Store: f.Records, hold: make(chan struct{}), reached: make(chan struct{}, 1)}
+	f.Restart(testsys.WithMeta(st))
+	old := f.Scale
 	done := make(chan error, 1)
 	go func() { _, err := old.Run(context.Background()); done <- err }()
 	select {
@@ -125,30 +123,30 @@ func TestTwoLeaders(t *testing.T) {
 	case err := <-done:
 		t.Fatalf("the first leader changed nothing: %v", err)
 	}
-	r.next()
-	r.runLeader() // sees the other's lease
-	r.now = r.now.Add(scale.LeaderTTL + time.Second)
-	if rep := r.runLeader(); rep.Splits != 1 {
-		t.Fatalf("the second leader: %+v", rep)
+	f.Restart()
+	f.runLeader() // observes the first leader's lease
+	f.Advance(scale.LeaderTTL + time.Second)
+	if rep := f.runLeader(); rep.Splits != 1 {
+		t.Fatalf("second leader: got report %+v, want one split", rep)
 	}
-	epoch := r.load("t").Topic.Epoch
+	epoch := f.Topic("t").Topic.Epoch
 	close(st.hold)
 	if err := <-done; !queue.Is(err, queue.KindFenced) {
-		t.Errorf("the first leader: %v", err)
+		t.Errorf("first leader: got %v, want Fenced", err)
 	}
-	if got := r.load("t").Topic.Epoch; got != epoch {
-		t.Errorf("topic epoch %d became %d", epoch, got)
+	if got := f.Topic("t").Topic.Epoch; got != epoch {
+		t.Errorf("the topic's epoch changed from %d to %d", epoch, got)
 	}
-	r.tiles("t")
+	f.checkTiling("t")
 }
 
-// overtaken carries out the first change that it is given, lets another in, and loses the answer.
-type overtaken struct {
+// overtakingStore commits the first change, calls then with one of the new segments, and loses the response.
+type overtakingStore struct {
 	meta.Store
 	then func(made queue.SegmentID)
 }
 
-func (o *overtaken) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+func (o *overtakingStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
 	results, err := o.Store.Transact(ctx, ops)
 	for _, op := range ops {
 		put, ok := op.(meta.Put)
@@ -165,35 +163,35 @@ func (o *overtaken) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result,
 	return results, err
 }
 
-// TestOvertakenByHand: a change whose answer is lost was made, also if somebody has changed what it made before
-// its outcome is looked up.
-func TestOvertakenByHand(t *testing.T) {
-	r := newRig(t)
-	r.create("t", topics.Config{})
-	r.next()
-	other := r.scale
-	r.assemble(&overtaken{Store: r.bare, then: func(made queue.SegmentID) {
+// A change whose response is lost is reported as made, even if another change has replaced its children before the
+// outcome is checked.
+func TestLostResponseIsResolvedAfterALaterChange(t *testing.T) {
+	f := newFixture(t)
+	f.CreateTopic("t", topics.Config{})
+	f.Restart()
+	other := f.Scale
+	f.Restart(testsys.WithMeta(&overtakingStore{Store: f.Records, then: func(made queue.SegmentID) {
 		if _, err := other.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: made}); err != nil {
 			t.Errorf("the second split: %v", err)
 		}
-	}})
-	made, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: r.load("t").Open[0].ID})
+	}}))
+	made, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: f.Topic("t").Open[0].ID})
 	if err != nil || len(made.Made) != 2 {
-		t.Errorf("the split that was made is answered %+v, %v", made, err)
+		t.Errorf("Split = %+v, %v; want two new segments", made, err)
 	}
-	r.tiles("t")
-	if n := len(r.load("t").Open); n != 3 {
+	f.checkTiling("t")
+	if n := len(f.Topic("t").Open); n != 3 {
 		t.Errorf("%d open segments, want 3", n)
 	}
 }
 
-// hurried ends the caller's time with the first change that it carries out.
-type hurried struct {
+// cancelingStore cancels the caller's context once it has committed a change.
+type cancelingStore struct {
 	meta.Store
 	end context.CancelFunc
 }
 
-func (h *hurried) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+func (h *cancelingStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
 	results, err := h.Store.Transact(ctx, ops)
 	for _, op := range ops {
 		if put, ok := op.(meta.Put); ok && put.Record.Kind() == meta.KindSegment {
@@ -203,33 +201,33 @@ func (h *hurried) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, e
 	return results, err
 }
 
-// TestOutOfTime: a run whose time ends among its changes keeps what it has measured, so that the new segments have
-// their parents' rates, and lets the next leader begin at once.
-func TestOutOfTime(t *testing.T) {
-	r := newRig(t)
-	r.create("t", topics.Config{TargetMessages: 3, MinSegments: 4})
+// A run that is canceled between its changes saves its samples, so that the new segments have their parents' rates. It
+// also releases the lease, so that the next leader can start at once.
+func TestCanceledRunSavesSamplesAndReleasesTheLease(t *testing.T) {
+	f := newFixture(t)
+	f.CreateTopic("t", topics.Config{TargetMessages: 3, MinSegments: 4})
 	for range 90 {
-		r.send("t", produce.Idempotency{}, keys("k", 200)...)
-		r.now = r.now.Add(time.Second)
+		f.send("t", produce.Idempotency{}, keys("k", 200)...)
+		f.Advance(time.Second)
 	}
 	ctx, end := context.WithCancel(t.Context())
-	r.assemble(&hurried{r.bare, end})
-	rep, err := r.scale.Run(ctx)
+	f.Restart(testsys.WithMeta(&cancelingStore{f.Records, end}))
+	rep, err := f.Scale.Run(ctx)
 	if err != nil || rep.Splits != 1 {
-		t.Fatalf("%+v, %v", rep, err)
+		t.Fatalf("Run = %+v, %v; want one split", rep, err)
 	}
-	v, err := r.scale.SegmentsPage(t.Context(), "t", scale.Page{})
+	v, err := f.Scale.SegmentsPage(t.Context(), "t", scale.Page{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, seg := range v.Segments {
 		if seg.Sealed == 0 && (!seg.Measured || seg.Score == 0) {
-			t.Errorf("nothing is known of the load of %s, made in epoch %d", seg.ID, seg.Epoch)
+			t.Errorf("segment %s of epoch %d has no measured load", seg.ID, seg.Epoch)
 		}
 	}
-	r.next()
-	if rep := r.runLeader(); rep.Splits != 3 {
-		t.Errorf("the next leader: %+v", rep)
+	f.Restart()
+	if rep := f.runLeader(); rep.Splits != 3 {
+		t.Errorf("next leader: got report %+v, want 3 splits", rep)
 	}
 }
 
@@ -259,15 +257,15 @@ func (s *lateFirstWrite) Get(ctx context.Context, key meta.Key) (meta.Item, erro
 
 // A conflict would tell the caller that nothing was changed.
 func TestSplitThatCannotBeConfirmedHasUnknownOutcome(t *testing.T) {
-	r := newRig(t)
-	r.create("t", topics.Config{})
-	seg := r.load("t").Open[0].ID
-	r.assemble(&lateFirstWrite{Store: r.bare})
-	if _, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg}); !queue.Is(err, queue.KindOutcomeUnknown) {
+	f := newFixture(t)
+	f.CreateTopic("t", topics.Config{})
+	seg := f.Topic("t").Open[0].ID
+	f.Restart(testsys.WithMeta(&lateFirstWrite{Store: f.Records}))
+	if _, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg}); !queue.Is(err, queue.KindOutcomeUnknown) {
 		t.Errorf("got error %v, want an unknown outcome", err)
 	}
-	r.next()
-	if n := len(r.load("t").Open); n != 2 {
+	f.Restart()
+	if n := len(f.Topic("t").Open); n != 2 {
 		t.Errorf("got %d open segments, want 2", n)
 	}
 }

@@ -61,7 +61,8 @@ func (s *Service) planSplit(ctx context.Context, m *topics.Map, req SplitRequest
 		return nil, err
 	}
 	if n, most := len(m.Open)+len(ranges)-1, s.Topics.Policy(m).Max; n > most {
-		return nil, conflict("split segment", req.Topic, queue.CodeSegmentBounds, "the topic would have %d segments, more than its maximum of %d", n, most)
+		return nil, conflict("split segment", req.Topic, queue.CodeSegmentBounds,
+			"the topic would have %d segments, more than its maximum of %d", n, most)
 	}
 	return s.newChange(m, &record.Event{Action: record.ActionSplit, Reason: manualReason}, []*record.Segment{seg}, ranges), nil
 }
@@ -72,7 +73,8 @@ func (s *Service) rangesOf(ctx context.Context, m *topics.Map, seg *record.Segme
 		last := seg.Range.Lo
 		for i, p := range req.At {
 			if points[i] = uint32(p); points[i] <= last || points[i] >= seg.Range.Hi {
-				return nil, queue.Invalid("at", nil, "must be ascending slots within the segment's range %v, excluding its first slot", seg.Range)
+				return nil, queue.Invalid("at", nil,
+					"must be ascending slots within the segment's range %v, excluding its first slot", seg.Range)
 			}
 			last = points[i]
 		}
@@ -129,7 +131,8 @@ func (s *Service) planMerge(m *topics.Map, req MergeRequest) (*change, error) {
 		}
 	}
 	if n, least := len(m.Open)-len(parents)+1, s.Topics.Policy(m).Min; n < least {
-		return nil, conflict("merge segments", req.Topic, queue.CodeSegmentBounds, "the topic would have %d segments, fewer than its minimum of %d", n, least)
+		return nil, conflict("merge segments", req.Topic, queue.CodeSegmentBounds,
+			"the topic would have %d segments, fewer than its minimum of %d", n, least)
 	}
 	whole := queue.SlotRange{Lo: parents[0].Range.Lo, Hi: parents[len(parents)-1].Range.Hi}
 	return s.newChange(m, &record.Event{Action: record.ActionMerge, Reason: manualReason}, parents, []queue.SlotRange{whole}), nil

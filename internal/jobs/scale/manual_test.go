@@ -13,24 +13,25 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
-func TestSplitAndMergeByHand(t *testing.T) {
-	r := newRig(t)
-	r.create("t", topics.Config{})
-	first := r.send("t", produce.Idempotency{}, keys("k", 100)...)
+func TestManualSplitAndMerge(t *testing.T) {
+	f := newFixture(t)
+	f.CreateTopic("t", topics.Config{})
+	first := f.send("t", produce.Idempotency{}, keys("k", 100)...)
 	seg := first[0].Segment
-	dryRun, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 4, DryRun: true})
-	if err != nil || len(dryRun.Made) != 0 || len(dryRun.Ranges) != 4 || len(r.load("t").Open) != 1 {
-		t.Fatalf("%+v, %v", dryRun, err)
+	dryRun, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 4, DryRun: true})
+	if err != nil || len(dryRun.Made) != 0 || len(dryRun.Ranges) != 4 || len(f.Topic("t").Open) != 1 {
+		t.Fatalf("dry run = %+v, %v; want 4 ranges and no change", dryRun, err)
 	}
-	made, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 4})
+	made, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 4})
 	if err != nil || !slices.Equal(made.Ranges, dryRun.Ranges) || len(made.Made) != 4 {
-		t.Fatalf("%+v, %v", made, err)
+		t.Fatalf("Split = %+v, %v; want the 4 ranges of the dry run", made, err)
 	}
-	r.tiles("t")
+	f.checkTiling("t")
 	// The producer still has the old map.
-	second := r.send("t", produce.Idempotency{}, keys("k", 100)...)
+	second := f.send("t", produce.Idempotency{}, keys("k", 100)...)
 	seen := make(map[queue.SegmentID]bool)
 	for _, id := range second {
 		if seen[id.Segment] = true; id.Segment == seg {
@@ -38,49 +39,49 @@ func TestSplitAndMergeByHand(t *testing.T) {
 		}
 	}
 	if len(seen) != 4 {
-		t.Errorf("messages went to %d segments", len(seen))
+		t.Errorf("messages went to %d segments, want 4", len(seen))
 	}
-	merged, err := r.scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: made.Made[1:3]})
+	merged, err := f.Scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: made.Made[1:3]})
 	if err != nil || len(merged.Made) != 1 {
-		t.Fatalf("%+v, %v", merged, err)
+		t.Fatalf("Merge = %+v, %v; want one new segment", merged, err)
 	}
-	r.tiles("t")
-	view := r.load("t").Segment(merged.Made[0])
-	if len(view.Predecessors) != 2 || !slices.Contains(view.Predecessors, made.Made[1]) || !slices.Contains(view.Predecessors, made.Made[2]) {
-		t.Errorf("predecessors %v", view.Predecessors)
+	f.checkTiling("t")
+	child := f.Topic("t").Segment(merged.Made[0])
+	if len(child.Predecessors) != 2 || !slices.Contains(child.Predecessors, made.Made[1]) || !slices.Contains(child.Predecessors, made.Made[2]) {
+		t.Errorf("got the predecessors %v, want the two merged segments", child.Predecessors)
 	}
-	r.send("t", produce.Idempotency{}, keys("k", 100)...)
-	if n := r.messages("t"); n != 300 {
+	f.send("t", produce.Idempotency{}, keys("k", 100)...)
+	if n := f.countMessages("t"); n != 300 {
 		t.Errorf("%d messages, want 300", n)
 	}
-	events, _, err := r.scale.Events(t.Context(), "", "", 10)
+	events, _, err := f.Scale.Events(t.Context(), "", "", 10)
 	if err != nil || len(events) != 2 || events[0].Action != record.ActionMerge && events[1].Action != record.ActionMerge {
-		t.Errorf("%d events, %v", len(events), err)
+		t.Errorf("got %d events, %v; want a split and a merge", len(events), err)
 	}
-	v, err := r.scale.SegmentsPage(t.Context(), "t", scale.Page{})
+	v, err := f.Scale.SegmentsPage(t.Context(), "t", scale.Page{})
 	if err != nil || len(v.Segments) != 6 || v.Epoch != 3 {
-		t.Errorf("%+v, %v", v, err)
+		t.Errorf("SegmentsPage = %+v, %v; want 6 segments at epoch 3", v, err)
 	}
 }
 
-// TestSplitOfAFewMessages: one message is no reason to cut its place out, and to make fewer parts than were asked for.
-func TestSplitOfAFewMessages(t *testing.T) {
-	r := newRig(t)
-	r.create("t", topics.Config{})
-	seg := r.send("t", produce.Idempotency{}, "one")[0].Segment
-	made, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 8})
+// A single message must not count as a hot bucket, which would yield fewer parts than requested.
+func TestSplitIgnoresTheSlotsOfAFewMessages(t *testing.T) {
+	f := newFixture(t)
+	f.CreateTopic("t", topics.Config{})
+	seg := f.send("t", produce.Idempotency{}, "one")[0].Segment
+	made, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 8})
 	if err != nil || len(made.Made) != 8 || made.Ranges[0].Len() != queue.Slots/8 {
-		t.Errorf("%+v, %v", made, err)
+		t.Errorf("Split = %+v, %v; want 8 equal parts", made, err)
 	}
 }
 
-// meanwhile lets others in before the first change that it carries out.
-type meanwhile struct {
+// beforeTransaction calls others once, before the first transaction.
+type beforeTransaction struct {
 	meta.Store
 	others func()
 }
 
-func (m *meanwhile) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+func (m *beforeTransaction) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
 	if others := m.others; others != nil {
 		m.others = nil
 		others()
@@ -88,48 +89,48 @@ func (m *meanwhile) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result,
 	return m.Store.Transact(ctx, ops)
 }
 
-// TestOtherSegmentsChange: a change by hand is made though others change other segments of the topic just then; who changes
-// the same one is told that it is sealed.
-func TestOtherSegmentsChange(t *testing.T) {
+// A manual split succeeds although another segment is split concurrently. If the same segment is, it fails because the
+// segment is sealed.
+func TestManualSplitReplansAfterAConcurrentChange(t *testing.T) {
 	for name, same := range map[string]bool{"another": false, "the same": true} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t)
-			r.create("t", topics.Config{MinSegments: 4})
-			open := r.load("t").Open
-			theirs, other := open[3].ID, r.scale
+			f := newFixture(t)
+			f.CreateTopic("t", topics.Config{MinSegments: 4})
+			open := f.Topic("t").Open
+			theirs, other := open[3].ID, f.Scale
 			if same {
 				theirs = open[0].ID
 			}
-			r.assemble(&meanwhile{r.bare, func() {
+			f.Restart(testsys.WithMeta(&beforeTransaction{f.Records, func() {
 				if _, err := other.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: theirs}); err != nil {
 					t.Error(err)
 				}
-			}})
-			made, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: open[0].ID})
+			}}))
+			made, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: open[0].ID})
 			var e *queue.Error
 			switch {
-			case !same && (err != nil || len(made.Made) != 2 || len(r.load("t").Open) != 6):
-				t.Errorf("%+v, %v", made, err)
+			case !same && (err != nil || len(made.Made) != 2 || len(f.Topic("t").Open) != 6):
+				t.Errorf("Split = %+v, %v; want both splits to succeed", made, err)
 			case same && (!errors.As(err, &e) || e.Code != queue.CodeSegmentSealed):
-				t.Errorf("%+v, %v", made, err)
+				t.Errorf("Split = %+v, %v; want a sealed segment", made, err)
 			}
-			r.tiles("t")
+			f.checkTiling("t")
 		})
 	}
 }
 
-func TestByHandRefuses(t *testing.T) {
-	r := newRig(t)
-	r.create("t", topics.Config{MinSegments: 2, MaxSegments: 3})
-	open := r.load("t").Open
+func TestManualChangesRejectInvalidRequests(t *testing.T) {
+	f := newFixture(t)
+	f.CreateTopic("t", topics.Config{MinSegments: 2, MaxSegments: 3})
+	open := f.Topic("t").Open
 	a, b := open[0].ID, open[1].ID
 	split := func(req scale.SplitRequest) error {
 		req.Topic = "t"
-		_, err := r.scale.Split(t.Context(), req)
+		_, err := f.Scale.Split(t.Context(), req)
 		return err
 	}
 	merge := func(ids ...queue.SegmentID) error {
-		_, err := r.scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: ids})
+		_, err := f.Scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: ids})
 		return err
 	}
 	for name, tc := range map[string]struct {
@@ -153,63 +154,57 @@ func TestByHandRefuses(t *testing.T) {
 			t.Errorf("%s: %v, want %v", name, tc.err, tc.kind)
 		}
 	}
-	if err := split(scale.SplitRequest{Segment: a, At: []queue.Slot{100}}); err != nil {
-		t.Fatal(err)
-	}
+	f.Must(split(scale.SplitRequest{Segment: a, At: []queue.Slot{100}}))
 	if err := split(scale.SplitRequest{Segment: a}); !queue.Is(err, queue.KindConflict) {
-		t.Errorf("a sealed segment: %v", err)
+		t.Errorf("split of a sealed segment: got %v, want Conflict", err)
 	}
-	parts := r.load("t").Open
+	parts := f.Topic("t").Open
 	if err := merge(parts[0].ID, parts[2].ID); !queue.Is(err, queue.KindInvalid) {
-		t.Errorf("not neighbours: %v", err)
+		t.Errorf("merge of non-adjacent segments: got %v, want Invalid", err)
 	}
-	if _, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "none", Segment: a}); !queue.Is(err, queue.KindNotFound) {
-		t.Errorf("no topic: %v", err)
+	if _, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "none", Segment: a}); !queue.Is(err, queue.KindNotFound) {
+		t.Errorf("split in a missing topic: got %v, want NotFound", err)
 	}
 }
 
-// TestRetryAcrossChange: a guarded call that is tried again after a split or merge finds what its first try
-// committed, to the segments that are sealed now.
-func TestRetryAcrossChange(t *testing.T) {
-	for name, guard := range map[string]func(n uint64) produce.Idempotency{
+// An idempotent request that is retried after a split or merge finds what its first attempt committed to segments that
+// are now sealed.
+func TestRetryIsRecognizedAcrossChanges(t *testing.T) {
+	for name, idem := range map[string]func(n uint64) produce.Idempotency{
 		"sequence": func(n uint64) produce.Idempotency { return produce.Idempotency{ProducerID: "p", Sequence: n} },
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t)
-			r.create("t", topics.Config{})
+			f := newFixture(t)
+			f.CreateTopic("t", topics.Config{})
 			ks := keys("k", 50)
-			r.send("t", guard(1), keys("x", 3)...)
-			first := r.send("t", guard(2), ks...)
-			parts, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: first[0].Segment, Into: 4})
+			f.send("t", idem(1), keys("x", 3)...)
+			first := f.send("t", idem(2), ks...)
+			parts, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: first[0].Segment, Into: 4})
 			if err != nil {
 				t.Fatal(err)
 			}
-			r.now = r.now.Add(time.Minute)
-			if again := r.send("t", guard(2), ks...); !slices.Equal(again, first) {
-				t.Errorf("after the split the retry gives other ids")
+			f.Advance(time.Minute)
+			if again := f.send("t", idem(2), ks...); !slices.Equal(again, first) {
+				t.Errorf("after the split the retry returns different ids")
 			}
-			// Twice split and merged again: the first try is behind several changes.
-			if _, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: parts.Made[0]}); err != nil {
-				t.Fatal(err)
+			// After another split and a merge, the first attempt lies several changes back.
+			f.Must(f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: parts.Made[0]}))
+			f.Must(f.Scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: parts.Made[1:]}))
+			f.Advance(queue.ProducerWindow - time.Minute - time.Second) // the latest retry that is guaranteed to work
+			if again := f.send("t", idem(2), ks...); !slices.Equal(again, first) {
+				t.Errorf("after the merge the retry returns different ids")
 			}
-			if _, err := r.scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: parts.Made[1:]}); err != nil {
-				t.Fatal(err)
+			if _, err := f.trySend(t.Context(), "t", idem(1), keys("x", 3)...); !queue.Is(err, queue.KindConflict) {
+				t.Errorf("older sequence: got %v, want Conflict", err)
 			}
-			r.now = r.now.Add(queue.ProducerWindow - time.Minute - time.Second) // as late as is promised
-			if again := r.send("t", guard(2), ks...); !slices.Equal(again, first) {
-				t.Errorf("after the merge the retry gives other ids")
-			}
-			if _, err := r.trySend(t.Context(), "t", guard(1), keys("x", 3)...); !queue.Is(err, queue.KindConflict) {
-				t.Errorf("an older sequence: %v", err)
-			}
-			next := r.send("t", guard(3), ks...)
+			next := f.send("t", idem(3), ks...)
 			if slices.ContainsFunc(next, func(id queue.MessageID) bool { return slices.Contains(first, id) }) {
-				t.Error("the next sequence is answered with the last one's ids")
+				t.Error("the next sequence returns the previous one's ids")
 			}
-			if again := r.send("t", guard(3), ks...); !slices.Equal(again, next) {
-				t.Error("the next sequence's retry gives other ids")
+			if again := f.send("t", idem(3), ks...); !slices.Equal(again, next) {
+				t.Error("the next sequence's retry returns different ids")
 			}
-			if n := r.messages("t"); n != 103 {
+			if n := f.countMessages("t"); n != 103 {
 				t.Errorf("%d messages, want 103", n)
 			}
 		})

@@ -1,51 +1,270 @@
 package scale_test
 
 import (
+	"context"
+	"slices"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
-// TestRunFollowsLoad drives a topic through a flood and back: the leader is asked by the producer, splits,
-// and in the end has merged everything and forgotten the topic.
+// The producer requests rebalancing during a burst, and the leader splits. After the burst it merges everything again
+// and stops watching the topic.
 func TestRunFollowsLoad(t *testing.T) {
-	r := newRig(t)
-	r.create("t", topics.Config{TargetMessages: 100})
-	if rep := r.runLeader(); rep.Led {
-		t.Fatalf("an idle system: %+v", rep)
+	f := newFixture(t)
+	f.CreateTopic("t", topics.Config{TargetMessages: 100})
+	if rep := f.runLeader(); rep.Led {
+		t.Fatalf("got report %+v, want an idle run", rep)
 	}
 	// 2,000 messages a second for two minutes.
 	splits, most := 0, 0
 	for range 120 {
 		for range 10 {
-			r.send("t", produce.Idempotency{}, keys("k", 200)...)
-			r.now = r.now.Add(100 * time.Millisecond)
+			f.send("t", produce.Idempotency{}, keys("k", 200)...)
+			f.Advance(100 * time.Millisecond)
 		}
-		if r.woken > 0 {
-			r.woken = 0
-			splits += r.runLeader().Splits
+		if f.woken > 0 {
+			f.woken = 0
+			splits += f.runLeader().Splits
 		}
-		most = max(most, len(r.load("t").Open))
+		most = max(most, len(f.Topic("t").Open))
 	}
 	if most < 10 || most > 40 {
-		t.Errorf("2,000 messages a second at a target of 100 made %d segments", most)
+		t.Errorf("2,000 messages per second at a target of 100: got %d segments, want 10 to 40", most)
 	}
-	r.tiles("t")
-	if n := r.messages("t"); n != 120*10*200 {
-		t.Errorf("%d messages", n)
+	f.checkTiling("t")
+	if n := f.countMessages("t"); n != 120*10*200 {
+		t.Errorf("got %d messages, want all that were sent", n)
 	}
-	// Idle: a run a minute.
+	// Idle, with one run per minute.
 	runs := 0
-	for r.runLeader().Watched > 0 {
-		if r.now, runs = r.now.Add(time.Minute), runs+1; runs > 240 {
-			t.Fatalf("after %d minutes %d segments are left", runs, len(r.load("t").Open))
+	for f.runLeader().Watched > 0 {
+		f.Advance(time.Minute)
+		if runs++; runs > 240 {
+			t.Fatalf("after %d minutes %d segments are left", runs, len(f.Topic("t").Open))
 		}
 	}
-	r.tiles("t")
-	if n := len(r.load("t").Open); n != 1 {
-		t.Errorf("%d segments are left", n)
+	f.checkTiling("t")
+	if n := len(f.Topic("t").Open); n != 1 {
+		t.Errorf("%d segments are left, want 1", n)
 	}
 	t.Logf("%d splits to %d segments, back to one after %d minutes", splits, most, runs)
+}
+
+// The leader stops watching a calm topic, unless a producer requests a rebalance during any of the run's store calls.
+func TestRequestDuringARunIsKept(t *testing.T) {
+	for at, calls := 0, 1; at <= calls; at++ {
+		synctest.Test(t, func(t *testing.T) { calls = max(calls, requestAt(t, at)) })
+	}
+}
+
+// requestAt runs the leader while a producer requests a rebalance at its at-th store call (0 for never). It returns the
+// number of calls.
+func requestAt(t *testing.T, at int) (calls int) {
+	t.Helper()
+	f := newFixture(t)
+	f.CreateTopic("t", topics.Config{})
+	f.Topics.RequestRebalance(t.Context(), f.Topic("t"), true)
+	f.runLeader()
+	f.Advance(time.Hour)
+	store := &interruptingStore{Store: f.Records, at: at, fault: noFault}
+	store.change = func() {
+		other := f.NewProcess()
+		other.Topics.RequestRebalance(t.Context(), other.Topic("t"), true)
+	}
+	f.Restart(testsys.WithMeta(store))
+	f.runLeader()
+	left, err := f.Records.Query(t.Context(), meta.Range{PK: record.RebalancePK, Limit: 10})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if n := len(left.Items); (n == 0) != (at == 0) {
+		t.Errorf("request at call %d of %d: %d requests remain, want one exactly if one was made", at, store.calls, n)
+	}
+	return store.calls
+}
+
+// failingHotEvents fails the write of a hot-slot event while fails is set.
+type failingHotEvents struct {
+	meta.Store
+	fails bool
+}
+
+func (e *failingHotEvents) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+	for _, op := range ops {
+		if p, ok := op.(meta.Put); ok && e.fails && len(ops) == 2 && p.Record.Kind() == meta.KindEvent {
+			return nil, &queue.Error{Op: "test", Kind: queue.KindUnavailable}
+		}
+	}
+	return e.Store.Transact(ctx, ops)
+}
+
+// A key with more load than a segment should carry ends up in a segment of one slot. Exactly one event reports it, even
+// if the first writes of that event fail.
+func TestHotSlotIsReportedOnce(t *testing.T) {
+	f := newFixture(t)
+	store := &failingHotEvents{Store: f.Records, fails: true}
+	f.Restart(testsys.WithMeta(store))
+	f.CreateTopic("t", topics.Config{TargetMessages: 100})
+	hot, failed := 0, 0
+	for range 40 {
+		for range 100 {
+			f.send("t", produce.Idempotency{}, slices.Repeat([]string{"one key"}, 120)...)
+			f.Advance(200 * time.Millisecond)
+		}
+		rep, err := f.Scale.Run(t.Context())
+		if err != nil {
+			failed++
+			store.fails = failed < 2
+			continue
+		}
+		hot += rep.Hot
+	}
+	slot := queue.SlotOf([]byte("one key"))
+	if got := f.Topic("t").Route(slot).Range.Len(); got != 1 {
+		t.Errorf("the key's segment has %d slots, want 1", got)
+	}
+	events, _, err := f.Scale.Events(t.Context(), "t", "", 100)
+	if err != nil {
+		t.Fatal(err)
+	}
+	reported := 0
+	for _, e := range events {
+		if e.Action == record.ActionHot {
+			reported++
+		}
+	}
+	if failed != 2 || hot != 1 || reported != 1 {
+		t.Errorf("got %d failures, %d hot slots in reports and %d events; want 2, 1 and 1", failed, hot, reported)
+	}
+	f.checkTiling("t")
+	// The segment counts as hot only while the load lasts.
+	if rep := f.runLeader(); rep.HotSegments != 1 {
+		t.Errorf("%d hot segments, want 1", rep.HotSegments)
+	}
+	if n, err := f.Scale.Hot(t.Context(), f.Topic("t").ID()); n != 1 || err != nil {
+		t.Errorf("Hot = %d, %v; want 1", n, err)
+	}
+	f.Advance(time.Hour)
+	f.runLeader()
+	f.Advance(time.Minute)
+	if rep := f.runLeader(); rep.HotSegments != 0 {
+		t.Errorf("after an hour without load %d segments are hot, want 0", rep.HotSegments)
+	}
+}
+
+// beforeHeads calls do before the n-th read of heads. If do is nil, it throttles that read instead.
+type beforeHeads struct {
+	meta.Store
+	n  int
+	do func()
+}
+
+func (s *beforeHeads) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
+	if s.n--; s.n == 0 {
+		if s.do == nil {
+			return nil, &queue.Error{Op: "test", Kind: queue.KindThrottled}
+		}
+		s.do()
+	}
+	return s.Store.GetAll(ctx, keys)
+}
+
+// If the second read of the heads is throttled too, the leader still acts on the first measurement.
+func TestThrottledSecondReadStillSplits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		headReads := &beforeHeads{Store: f.Records}
+		f.Restart(testsys.WithMeta(headReads))
+		f.CreateTopic("t", topics.Config{TargetMessages: 100})
+		f.Advance(time.Minute)
+		f.send("t", produce.Idempotency{}, keys("k", 60*90)...)
+		f.Topics.RequestRebalance(t.Context(), f.Topic("t"), true)
+		headReads.n = 2
+		f.runLeader()
+		if n := len(f.Topic("t").Open); headReads.n > 0 || n != 2 {
+			t.Errorf("%d segments, want 2; reads left %d", n, headReads.n)
+		}
+	})
+}
+
+// Throttling splits a segment whose load has long been steady into two parts, not sixteen.
+func TestSteadyLoadIsNotABurst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const rate = 90 // messages per second; the target is 100
+		f := newFixture(t)
+		headReads := &beforeHeads{Store: f.Records}
+		f.Restart(testsys.WithMeta(headReads))
+		f.CreateTopic("t", topics.Config{TargetMessages: 100})
+		f.Topics.RequestRebalance(t.Context(), f.Topic("t"), false)
+		for range 10 {
+			f.send("t", produce.Idempotency{}, keys("k", 60*rate)...)
+			f.Advance(time.Minute)
+			f.runLeader()
+		}
+		f.send("t", produce.Idempotency{}, keys("k", 60*rate)...)
+		f.Advance(time.Minute)
+		f.Topics.RequestRebalance(t.Context(), f.Topic("t"), true)
+		headReads.n, headReads.do = 2, func() { f.send("t", produce.Idempotency{}, keys("k", rate)...) }
+		f.runLeader()
+		if n := len(f.Topic("t").Open); n != 2 {
+			t.Errorf("%d segments, want 2", n)
+		}
+	})
+}
+
+// A burst that began seconds ago on a long-quiet topic gets as many segments as its current rate calls for, whether or
+// not the topic was already watched. Without throttling, the heads are not read a second time.
+func TestBurstIsSplitInOneRun(t *testing.T) {
+	for _, tc := range []struct {
+		name               string
+		watched, throttled bool
+		segments           int
+	}{
+		{"not watched before", false, true, 16},
+		{"watched for a while", true, true, 16},
+		{"no throttling", false, false, 1},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFixture(t)
+				headReads := &beforeHeads{Store: f.Records}
+				f.Restart(testsys.WithMeta(headReads))
+				f.CreateTopic("t", topics.Config{TargetMessages: 100})
+				if tc.watched {
+					f.Topics.RequestRebalance(t.Context(), f.Topic("t"), false)
+					f.runLeader()
+				}
+				f.Advance(time.Minute)
+				f.send("t", produce.Idempotency{}, keys("k", 300)...)
+				f.Topics.RequestRebalance(t.Context(), f.Topic("t"), tc.throttled)
+				// The second read comes one second after the first, and finds 400 more messages.
+				headReads.n, headReads.do = 2, func() { f.send("t", produce.Idempotency{}, keys("k", 400)...) }
+				rep := f.runLeader()
+				if n := len(f.Topic("t").Open); n != tc.segments || rep.Watched != 1 {
+					t.Errorf("%d segments, want %d: %+v", n, tc.segments, rep)
+				}
+				if second := headReads.n <= 0; second != tc.throttled {
+					t.Errorf("heads read a second time: %v, want %v", second, tc.throttled)
+				}
+				events, _, err := f.Scale.Events(t.Context(), "t", "", 1)
+				if err != nil || len(events) != min(tc.segments-1, 1) {
+					t.Fatalf("got %d events, %v; want one per split", len(events), err)
+				}
+				for _, e := range events {
+					if !strings.Contains(e.Reason, "the rate is 4.0 times the target") {
+						t.Errorf("got the reason %q, want a rate of 4.0 times the target", e.Reason)
+					}
+				}
+			})
+		})
+	}
 }

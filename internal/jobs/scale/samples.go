@@ -89,7 +89,10 @@ func (s *Service) samples(ctx context.Context, id queue.TopicID) (*topicLoad, ma
 		}
 		r, ok := item.Record.(*record.LoadSample)
 		if !ok || r.Number != len(l.stored) {
-			return nil, nil, &queue.Error{Op: "read load samples", Subject: item.Record.Key().String(), Kind: queue.KindCorrupt, Message: "unexpected record kind or sample number"}
+			return nil, nil, &queue.Error{
+				Op: "read load samples", Subject: item.Record.Key().String(), Kind: queue.KindCorrupt,
+				Message: "unexpected record kind or sample number",
+			}
 		}
 		l.stored = append(l.stored, item.Version)
 		for i := range r.Segments {

@@ -105,10 +105,10 @@ func (s *Service) SegmentsPage(ctx context.Context, topic string, p Page) (View,
 		h := heads[i]
 		view := SegmentView{Segment: seg, First: h.Start, Next: h.Next, Bytes: h.Bytes, Commits: h.Load.Commits}
 		view.setMean(now)
-		if sample := last[seg.ID]; sample.sample != nil && seg.Sealed == 0 {
-			v.Measured = max(v.Measured, sample.at)
-			view.Measured, view.Last, view.Rates, view.Hot = true, sample.sample.Last, sample.sample.Rates, sample.sample.Hot
-			view.Score = peakScore(v.Policy, sample.sample)
+		if stored := last[seg.ID]; stored.sample != nil && seg.Sealed == 0 {
+			v.Measured = max(v.Measured, stored.at)
+			view.Measured, view.Last, view.Rates, view.Hot = true, stored.sample.Last, stored.sample.Rates, stored.sample.Hot
+			view.Score = peakScore(v.Policy, stored.sample)
 		}
 		v.Segments[i] = view
 	}
@@ -118,8 +118,8 @@ func (s *Service) SegmentsPage(ctx context.Context, topic string, p Page) (View,
 // Hot returns how many of a topic's segments the leader last found overloaded by a single slot. It costs one query.
 func (s *Service) Hot(ctx context.Context, topic queue.TopicID) (n int, err error) {
 	_, last, err := s.samples(ctx, topic)
-	for _, sample := range last {
-		if sample.sample.Hot {
+	for _, stored := range last {
+		if stored.sample.Hot {
 			n++
 		}
 	}

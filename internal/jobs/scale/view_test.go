@@ -12,23 +12,21 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestSegmentsPage walks all pages of all states: what they show together is what one view shows.
-func TestSegmentsPage(t *testing.T) {
-	r := newRig(t)
-	r.create("t", topics.Config{TargetMessages: 10})
-	r.send("t", produce.Idempotency{}, keys("k", 100)...)
-	r.now = r.now.Add(20 * time.Second)
+// For each state and page size, the pages together list the same segments as an unpaged view.
+func TestSegmentPagesAddUpToTheWholeView(t *testing.T) {
+	f := newFixture(t)
+	f.CreateTopic("t", topics.Config{TargetMessages: 10})
+	f.send("t", produce.Idempotency{}, keys("k", 100)...)
+	f.Advance(20 * time.Second)
 	for range 3 {
-		for _, seg := range r.load("t").Open {
-			if _, err := r.scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg.ID}); err != nil {
-				t.Fatal(err)
-			}
+		for _, seg := range f.Topic("t").Open {
+			f.Must(f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg.ID}))
 		}
 	}
-	r.now = r.now.Add(time.Minute)
-	whole, err := r.scale.SegmentsPage(t.Context(), "t", scale.Page{})
+	f.Advance(time.Minute)
+	whole, err := f.Scale.SegmentsPage(t.Context(), "t", scale.Page{})
 	if err != nil || len(whole.Segments) != 15 || whole.Next != "" {
-		t.Fatalf("%d segments, next %q, %v", len(whole.Segments), whole.Next, err)
+		t.Fatalf("got %d segments, the cursor %q and %v; want 15 on one page", len(whole.Segments), whole.Next, err)
 	}
 	for _, state := range []scale.SegmentState{"", scale.SegmentOpen, scale.SegmentSealed} {
 		var want []queue.SegmentID
@@ -40,9 +38,9 @@ func TestSegmentsPage(t *testing.T) {
 		for _, limit := range []int{1, 4, 15, queue.MaxPageSize} {
 			var got []queue.SegmentID
 			for p := (scale.Page{Limit: limit, State: state}); ; {
-				v, err := r.scale.SegmentsPage(t.Context(), "t", p)
+				v, err := f.Scale.SegmentsPage(t.Context(), "t", p)
 				if err != nil || len(v.Segments) > limit {
-					t.Fatalf("%d segments, %v", len(v.Segments), err)
+					t.Fatalf("got %d segments and %v, want at most the limit", len(v.Segments), err)
 				}
 				for _, s := range v.Segments {
 					got = append(got, s.ID)
@@ -58,11 +56,11 @@ func TestSegmentsPage(t *testing.T) {
 	}
 	first := whole.Segments[slices.IndexFunc(whole.Segments, func(s scale.SegmentView) bool { return s.Range == queue.Ring() })]
 	if first.Life != 20*time.Second || first.Mean != (record.Rate{Messages: 5, Bytes: first.Mean.Bytes, Commits: 0.05}) {
-		t.Errorf("the first segment took %+v over %v", first.Mean, first.Life)
+		t.Errorf("the first segment has the mean rate %+v over %v, want 5 messages per second over 20s", first.Mean, first.Life)
 	}
 	for _, p := range []scale.Page{{Limit: -1}, {Limit: queue.MaxPageSize + 1}, {State: "shut"}} {
-		if _, err := r.scale.SegmentsPage(t.Context(), "t", p); !queue.Is(err, queue.KindInvalid) {
-			t.Errorf("%+v: %v", p, err)
+		if _, err := f.Scale.SegmentsPage(t.Context(), "t", p); !queue.Is(err, queue.KindInvalid) {
+			t.Errorf("%+v: got %v, want Invalid", p, err)
 		}
 	}
 }

@@ -13,24 +13,24 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// unbalanced fails puts of rebalance requests.
-type unbalanced struct {
+// failingRequests fails the puts of rebalance requests while fails is set.
+type failingRequests struct {
 	meta.Store
 	fails bool
 }
 
-func (u *unbalanced) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+func (u *failingRequests) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	if p, ok := op.(meta.Put); ok && u.fails && p.Record.Kind() == meta.KindRebalanceRequest {
 		return meta.Result{}, &queue.Error{Op: "test", Kind: queue.KindUnavailable}
 	}
 	return u.Store.Apply(ctx, op)
 }
 
-// TestRebalanceRequests: an alert of load does not replace a request with Pressed set; one of throttling replaces any;
-// new bounds are not written without a request of their own.
-func TestRebalanceRequests(t *testing.T) {
+// A request because of load does not replace one that reports throttling, but one that reports throttling replaces any.
+// New scaling bounds are never stored without a request of their own.
+func TestRebalanceRequestsKeepReportsOfThrottling(t *testing.T) {
 	now := time.UnixMilli(1_700_000_000_000)
-	store := &unbalanced{Store: memmeta.New(t)}
+	store := &failingRequests{Store: memmeta.New(t)}
 	woken := 0
 	process := func() *topics.Service {
 		return topics.New(topics.Deps{Meta: store, IDs: queue.NewIDs(nil), Clock: func() time.Time { return now }, Wake: func() { woken++ }})
@@ -52,30 +52,32 @@ func TestRebalanceRequests(t *testing.T) {
 	}
 	a.RequestRebalance(t.Context(), m, false)
 	if w := request(); w.LastContention != 0 || woken != 1 {
-		t.Errorf("after an alert of load: %+v, woken %d times", w, woken)
+		t.Errorf("after a request for load: got %+v and %d wake-ups, want no contention and 1", w, woken)
 	}
 	now = now.Add(time.Second)
 	process().RequestRebalance(t.Context(), m, true)
 	first := queue.MillisOf(now)
 	if w := request(); w.LastContention != first || woken != 2 {
-		t.Errorf("after an alert of pressure: %+v, woken %d times", w, woken)
+		t.Errorf("after a request for throttling: got %+v and %d wake-ups, want contention and 2", w, woken)
 	}
 	now = now.Add(time.Second)
 	process().RequestRebalance(t.Context(), m, false)
 	if w := request(); w.LastContention != first {
-		t.Errorf("an alert of load took the pressure away: %+v", w)
+		t.Errorf("a request for load cleared the contention: %+v", w)
 	}
-	least := 3
+	minSegments := 3
 	store.fails = true
-	if _, err := a.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &least}}); !queue.Is(err, queue.KindUnavailable) {
-		t.Errorf("bounds without a request: %v", err)
+	_, err = a.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &minSegments}})
+	if !queue.Is(err, queue.KindUnavailable) {
+		t.Errorf("Update with a failing rebalance request: got %v, want Unavailable", err)
 	}
 	if m, err = a.Reload(t.Context(), "t"); err != nil || m.Topic.Config.MinSegments != 1 {
-		t.Errorf("the bounds were put: %+v, %v", m.Topic.Config, err)
+		t.Errorf("got %+v, %v; want unchanged bounds", m.Topic.Config, err)
 	}
 	store.fails = false
 	now = now.Add(time.Second)
-	if _, err := a.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &least}}); err != nil || request().Written != queue.MillisOf(now) || request().LastContention != 0 {
-		t.Errorf("%v, %+v", err, request())
+	_, err = a.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &minSegments}})
+	if err != nil || request().Written != queue.MillisOf(now) || request().LastContention != 0 {
+		t.Errorf("got %v and the request %+v, want a fresh request without contention", err, request())
 	}
 }

@@ -9,13 +9,14 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
 const day = 24 * time.Hour
 
-// TestHistorySettings: what a patch makes of them, and which combinations are refused, with the field that is at fault.
-func TestHistorySettings(t *testing.T) {
-	latest := wire.TopicPatch{Compaction: ptr(record.LatestPerKey)}
+// Each case gives either the resulting settings or the field that the validation error must name.
+func TestPatchValidatesStorageSettings(t *testing.T) {
+	latest := wire.TopicPatch{Compaction: new(record.LatestPerKey)}
 	for name, c := range map[string]struct {
 		have  Config
 		patch wire.TopicPatch
@@ -23,66 +24,76 @@ func TestHistorySettings(t *testing.T) {
 		field string
 	}{
 		"each limit by itself": {
-			have: Config{Retention: Retention{Age: 7 * day, Consumed: time.Hour}}, patch: wire.TopicPatch{Retention: &wire.Retention{Bytes: ptr(int64(1e9))}},
-			want: Config{Retention: Retention{Age: 7 * day, Bytes: 1e9, Consumed: time.Hour}},
+			have:  Config{Retention: Retention{Age: 7 * day, Consumed: time.Hour}},
+			patch: wire.TopicPatch{Retention: &wire.Retention{Bytes: new(int64(1e9))}},
+			want:  Config{Retention: Retention{Age: 7 * day, Bytes: 1e9, Consumed: time.Hour}},
 		},
-		"everything again": {
+		"all limits removed": {
 			have:  Config{Retention: Retention{Age: 7 * day, Bytes: 1e9, Consumed: time.Hour}},
-			patch: wire.TopicPatch{Retention: &wire.Retention{Age: new(0.0), Bytes: ptr(int64(0)), Consumed: new(0.0)}},
+			patch: wire.TopicPatch{Retention: &wire.Retention{Age: new(0.0), Bytes: new(int64(0)), Consumed: new(0.0)}},
 		},
 		"days taken for seconds": {patch: wire.TopicPatch{Retention: &wire.Retention{Age: new(30.0)}}, field: "retention.age"},
 		"negative age":           {patch: wire.TopicPatch{Retention: &wire.Retention{Age: new((-day).Seconds())}}, field: "retention.age"},
-		"age beyond all ttls":    {patch: wire.TopicPatch{Retention: &wire.Retention{Age: new((queue.MaxTTL + time.Second).Seconds())}}, field: "retention.age"},
-		"gigabytes for bytes":    {patch: wire.TopicPatch{Retention: &wire.Retention{Bytes: ptr(int64(100))}}, field: "retention.bytes"},
-		"too many bytes":         {patch: wire.TopicPatch{Retention: &wire.Retention{Bytes: ptr(int64(queue.MaxRetentionBytes + 1))}}, field: "retention.bytes"},
-		"consumed too short":     {patch: wire.TopicPatch{Retention: &wire.Retention{Consumed: new(1.0)}}, field: "retention.consumed"},
-		"consumed without effect": {
-			have: Config{Retention: Retention{Consumed: day}}, patch: wire.TopicPatch{Retention: &wire.Retention{Age: new(day.Seconds())}}, field: "retention.consumed",
+		"age beyond all ttls": {
+			patch: wire.TopicPatch{Retention: &wire.Retention{Age: new((queue.MaxTTL + time.Second).Seconds())}}, field: "retention.age",
 		},
-		"files":                {patch: wire.TopicPatch{Files: ptr("parquet")}, want: Config{Files: record.FilesParquet}},
-		"no files":             {have: Config{Files: record.FilesParquet}, patch: wire.TopicPatch{Files: ptr("none")}},
-		"unknown files":        {patch: wire.TopicPatch{Files: ptr("csv")}, field: "files"},
-		"files without a name": {patch: wire.TopicPatch{Files: ptr("")}, field: "files"},
+		"gigabytes for bytes": {patch: wire.TopicPatch{Retention: &wire.Retention{Bytes: new(int64(100))}}, field: "retention.bytes"},
+		"too many bytes": {
+			patch: wire.TopicPatch{Retention: &wire.Retention{Bytes: new(int64(queue.MaxRetentionBytes + 1))}}, field: "retention.bytes",
+		},
+		"consumed too short": {patch: wire.TopicPatch{Retention: &wire.Retention{Consumed: new(1.0)}}, field: "retention.consumed"},
+		"consumed without effect": {
+			have:  Config{Retention: Retention{Consumed: day}},
+			patch: wire.TopicPatch{Retention: &wire.Retention{Age: new(day.Seconds())}}, field: "retention.consumed",
+		},
+		"files":                {patch: wire.TopicPatch{Files: new("parquet")}, want: Config{Files: record.FilesParquet}},
+		"no files":             {have: Config{Files: record.FilesParquet}, patch: wire.TopicPatch{Files: new("none")}},
+		"unknown files":        {patch: wire.TopicPatch{Files: new("csv")}, field: "files"},
+		"files without a name": {patch: wire.TopicPatch{Files: new("")}, field: "files"},
 		"compaction":           {patch: latest, want: Config{Compaction: record.LatestPerKey, TombstoneGrace: queue.DefaultTombstoneGrace}},
-		"unknown compaction":   {patch: wire.TopicPatch{Compaction: ptr("latest")}, field: "compaction"},
+		"unknown compaction":   {patch: wire.TopicPatch{Compaction: new("latest")}, field: "compaction"},
 		"compaction again keeps its settings": {
 			have: Config{Compaction: record.LatestPerKey, TombstoneGrace: time.Minute, CompactUnread: true}, patch: latest,
 			want: Config{Compaction: record.LatestPerKey, TombstoneGrace: time.Minute, CompactUnread: true},
 		},
-		"no compaction takes its settings along": {
-			have: Config{Compaction: record.LatestPerKey, TombstoneGrace: time.Minute, CompactUnread: true}, patch: wire.TopicPatch{Compaction: ptr("none")},
+		"turning compaction off resets its settings": {
+			have:  Config{Compaction: record.LatestPerKey, TombstoneGrace: time.Minute, CompactUnread: true},
+			patch: wire.TopicPatch{Compaction: new("none")},
 		},
 		"grace without compaction":  {patch: wire.TopicPatch{TombstoneGrace: new(60.0)}, field: "tombstone_grace"},
-		"unread without compaction": {patch: wire.TopicPatch{CompactUnread: ptr(true)}, field: "compact_unread"},
-		"negative grace":            {patch: wire.TopicPatch{Compaction: latest.Compaction, TombstoneGrace: new((-day).Seconds())}, field: "tombstone_grace"},
-		"compaction of what goes when consumed": {
+		"unread without compaction": {patch: wire.TopicPatch{CompactUnread: new(true)}, field: "compact_unread"},
+		"negative grace": {
+			patch: wire.TopicPatch{Compaction: latest.Compaction, TombstoneGrace: new((-day).Seconds())}, field: "tombstone_grace",
+		},
+		"compaction with consumed retention": {
 			have: Config{Retention: Retention{Consumed: time.Hour}}, patch: latest, field: "retention.consumed",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			have := Defaults()
-			have.Retention, have.Files, have.Compaction, have.TombstoneGrace, have.CompactUnread = c.have.Retention, c.have.Files, c.have.Compaction, c.have.TombstoneGrace, c.have.CompactUnread
+			have.Retention, have.Files, have.Compaction = c.have.Retention, c.have.Files, c.have.Compaction
+			have.TombstoneGrace, have.CompactUnread = c.have.TombstoneGrace, c.have.CompactUnread
 			got, err := PatchConfig(have, c.patch)
 			if c.field != "" {
-				wantCode(t, err, queue.CodeInvalidArgument)
+				teststore.WantCode(t, err, queue.CodeInvalidArgument)
 				wantField(t, err, c.field)
 				return
 			}
 			got = Config{Retention: got.Retention, Files: got.Files, Compaction: got.Compaction, TombstoneGrace: got.TombstoneGrace, CompactUnread: got.CompactUnread}
 			if err != nil || !reflect.DeepEqual(got, c.want) {
-				t.Errorf("%+v, %v, want %+v", got, err, c.want)
+				t.Errorf("got %+v, %v; want %+v", got, err, c.want)
 			}
 		})
 	}
 }
 
-// TestDefaultRetention: new topics take it unless they say otherwise, existing ones keep theirs, and to create a topic again stays
-// without effect when the default has changed.
-func TestDefaultRetention(t *testing.T) {
-	r := newRig(t)
+// New topics get the default unless they set their own retention, and existing topics keep theirs. Creating a topic
+// again remains a no-op after the default has changed.
+func TestDefaultRetentionAppliesOnlyToNewTopics(t *testing.T) {
+	f := newFixture(t)
 	week, none := Retention{Age: 7 * day}, Retention{}
-	r.create(t, "old", Config{})
-	r.retention = week
+	f.create(t, "old", Config{})
+	f.retention = week
 	for name, c := range map[string]struct {
 		cfg  Config
 		want Retention
@@ -93,24 +104,23 @@ func TestDefaultRetention(t *testing.T) {
 		"by key":  {Config{Compaction: record.LatestPerKey}, none},
 		"by both": {Config{Compaction: record.LatestPerKey, Retention: week}, week},
 	} {
-		if st := r.create(t, strings.ReplaceAll(name, " ", "-"), c.cfg); st.Topic.Config.Retention != c.want {
-			t.Errorf("%s: %+v", name, st.Topic.Config.Retention)
+		if st := f.create(t, strings.ReplaceAll(name, " ", "-"), c.cfg); st.Topic.Config.Retention != c.want {
+			t.Errorf("%s: got retention %+v, want %+v", name, st.Topic.Config.Retention, c.want)
 		}
 	}
-	r.create(t, "new", Config{})
-	r.retention = Retention{Age: day}
+	f.create(t, "new", Config{})
+	f.retention = Retention{Age: day}
 	for name, want := range map[string]Retention{"old": none, "new": week} {
-		st, created, err := r.Create(t.Context(), name, Config{})
+		st, created, err := f.Create(t.Context(), name, Config{})
 		if err != nil || created || st.Topic.Config.Retention != want {
-			t.Errorf("%s again: %+v %v", name, st.Topic, err)
+			t.Errorf("%s created again: got %+v, %v; want the existing topic with its retention", name, st.Topic, err)
 		}
 	}
-	_, _, err := r.Create(t.Context(), "new", Config{Retention: Retention{Age: KeepAll}})
-	wantCode(t, err, queue.CodeTopicExists)
+	_, _, err := f.Create(t.Context(), "new", Config{Retention: Retention{Age: KeepAll}})
+	teststore.WantCode(t, err, queue.CodeTopicExists)
 	wantText(t, err, "(retention.age: 168h0m0s, not 0s)")
 }
 
-// TestParseRetention reads what people type, right and wrong.
 func TestParseRetention(t *testing.T) {
 	for in, want := range map[string]Retention{
 		"": {}, "forever": {}, "0": {}, "7d": {Age: 7 * day}, "100GB": {Bytes: 100e9}, "10G": {Bytes: 10 << 30}, "10m": {Age: 10 * time.Minute},
@@ -127,14 +137,14 @@ func TestParseRetention(t *testing.T) {
 		"7d,consumed=7d": "retention.consumed: must be below retention.age",
 	} {
 		_, err := ParseRetention(in)
-		wantCode(t, err, queue.CodeInvalidArgument)
+		teststore.WantCode(t, err, queue.CodeInvalidArgument)
 		wantText(t, err, text)
 	}
 }
 
-// TestUnbounded: whatever bounds a topic keeps it out of the growing ones, and so does having no messages.
-func TestUnbounded(t *testing.T) {
-	r := newRig(t)
+// A topic with any limit is not unbounded, and Growth also ignores empty topics.
+func TestUnboundedMeansNoEffectiveLimit(t *testing.T) {
+	f := newFixture(t)
 	for name, c := range map[string]struct {
 		cfg  Config
 		subs int
@@ -149,17 +159,15 @@ func TestUnbounded(t *testing.T) {
 		"everything-expires":  {cfg: Config{DefaultTTL: day}},
 		"files-bound-nothing": {cfg: Config{Files: record.FilesParquet}, want: true},
 	} {
-		r.create(t, name, c.cfg)
+		f.create(t, name, c.cfg)
 		for range c.subs {
-			if _, _, err := r.CreateSubscription(t.Context(), name, "s", SubscriptionConfig{}, Start{}); err != nil {
-				t.Fatal(err)
-			}
+			f.Must(f.CreateSubscription(t.Context(), name, "s", SubscriptionConfig{}, Start{}))
 		}
-		if st, err := r.Status(t.Context(), name); err != nil || st.Unbounded() != c.want {
-			t.Errorf("%s: %v, %v", name, st.Unbounded(), err)
+		if st, err := f.Status(t.Context(), name); err != nil || st.Unbounded() != c.want {
+			t.Errorf("%s: Unbounded = %v, %v; want %v", name, st.Unbounded(), err, c.want)
 		}
 	}
-	if g, err := r.Growth(t.Context()); err != nil || g != (Growth{}) {
-		t.Errorf("empty topics grow: %+v, %v", g, err)
+	if g, err := f.Growth(t.Context()); err != nil || g != (Growth{}) {
+		t.Errorf("Growth = %+v, %v; want zero for empty topics", g, err)
 	}
 }
