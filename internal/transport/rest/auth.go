@@ -1,12 +1,15 @@
 package rest
 
 import (
+	"context"
 	"crypto/sha256"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -25,18 +28,19 @@ const (
 	RightAdmin   = httpapi.RightAdmin
 )
 
-// Token is a bearer token, and what its bearer may do.
+// Token is a bearer token and its permissions.
 type Token struct {
-	// Name stands for the token in the log and in errors.
+	// Name identifies the token in the log and in errors.
 	Name, Secret string
 	Rights       []Right
-	// Prefixes, if there are any, limit the rights to names that begin with one of them. The name in the call counts, so a link
-	// lets the tokens of the link's name use its topic, but not manage it or derive anything that outlives the link (meta.Scope).
+	// Prefixes, if not empty, limit the rights to names that begin with one of them. What counts is the name in the
+	// request, so a link lets the tokens that cover the link's name use its topic. They cannot manage that topic, or
+	// derive anything from it that outlives the link (see record.Scope).
 	Prefixes []string
 	Targets
 }
 
-// Validate returns an Invalid error for rights or prefixes that cannot be meant.
+// Validate returns an Invalid error if the token's rights, prefixes or targets are malformed.
 func (t *Token) Validate() error {
 	unknown := func(r Right) bool {
 		return !slices.Contains([]Right{RightSend, RightProduce, RightConsume, RightMetrics, RightAdmin}, r)
@@ -46,7 +50,7 @@ func (t *Token) Validate() error {
 	}
 	for _, p := range t.Prefixes {
 		if p == "" || queue.ValidateTopicName("", p) != nil && queue.ValidateTopicName("", p+"x") != nil {
-			return queue.Invalid("prefixes", nil, "%q is not the beginning of a topic's name, such as \"shop.\"", p)
+			return queue.Invalid("prefixes", nil, "%q is not a valid prefix of a topic name, such as \"shop.\"", p)
 		}
 		if slices.Contains(t.Rights, RightMetrics) {
 			return queue.Invalid("prefixes", nil, "cannot limit the right metrics, which shows all topics")
@@ -55,7 +59,7 @@ func (t *Token) Validate() error {
 	return t.validateTargets()
 }
 
-// keyring finds tokens by the hash of their secret, so that the time it takes reveals neither a secret nor its length.
+// keyring looks up tokens by the hash of their secret, so that timing reveals neither a secret nor its length.
 type keyring map[[sha256.Size]byte]*Token
 
 func newKeyring(d *Deps) keyring {
@@ -69,70 +73,70 @@ func newKeyring(d *Deps) keyring {
 	return k
 }
 
-// authenticate notes the token of a call in its answer, and reports whether the call has one or needs none.
-func (k keyring) authenticate(a *answer, r *http.Request) bool {
+// authenticate stores the request's token in rw. It reports whether the request has a valid token or needs none.
+func (k keyring) authenticate(rw *responseWriter, r *http.Request) bool {
 	if p := r.URL.Path; len(k) == 0 || p == pathHealth || p == pathReady || strings.HasPrefix(p, pathObjects) {
 		return true
 	}
 	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if secret = strings.TrimSpace(secret); secret != "" && strings.EqualFold(scheme, "Bearer") {
-		a.token = k[sha256.Sum256([]byte(secret))]
+		rw.token = k[sha256.Sum256([]byte(secret))]
 	}
-	return a.token != nil
+	return rw.token != nil
 }
 
-// token is the caller's; nil if the call needs none.
-func (c *call) token() *Token { return c.w.(*answer).token }
+// token returns the client's token, or nil if the request needs none.
+func (c *requestContext) token() *Token { return c.w.token }
 
-// permit refuses a call that its token does not cover. One that names no topic concerns all of them.
-func (c *call) permit(route *route) error {
+// authorize rejects a request that its token does not permit. A request that names no topic concerns all topics.
+func (c *requestContext) authorize(route *route) error {
 	t, name := c.token(), c.topic+c.link
 	if t == nil {
 		return nil
 	}
 	switch route.Operation {
 	case "openapi", "listTopics": // see visibleTopics
-		return t.has(route.Rights)
+		return t.requireRight(route.Rights)
 	case "listEvents":
 		name = c.query.text("topic")
 	}
-	return t.may(name, route.Rights...)
+	return t.authorizeName(name, route.Rights...)
 }
 
-// permitBody refuses a call whose body names another topic or a trigger target that its token does not cover.
-func (c *call) permitBody(in any) error {
+// authorizeBody rejects a request whose body names a second topic or a trigger target that its token does not cover.
+func (c *requestContext) authorizeBody(in any) error {
 	t := c.token()
 	if t == nil {
 		return nil
 	}
 	switch in := in.(type) {
 	case *wire.SubscriptionConfig:
-		if err := t.mayFilter(deref(in.Filter).Headers); err != nil {
+		if err := t.authorizeFilter(deref(in.Filter).Headers); err != nil {
 			return err
 		}
 		if name := deref(in.DeadLetterTopic); name != "" {
-			return t.may(name, RightProduce, RightSend)
+			return t.authorizeName(name, RightProduce, RightSend)
 		}
 	case *wire.RedriveRequest:
-		if err := t.mayFilter(in.Filter.Headers); err != nil {
+		if err := t.authorizeFilter(in.Filter.Headers); err != nil {
 			return err
 		}
 		if in.To != "" {
-			return t.may(in.To)
+			return t.authorizeName(in.To)
 		}
 	case *wire.RenameRequest:
-		return t.may(in.To)
+		return t.authorizeName(in.To)
 	case *wire.ForkRequest:
-		return t.may(in.To)
+		return t.authorizeName(in.To)
 	case *wire.LinkRequest:
-		return t.may(in.Target)
+		return t.authorizeName(in.Target)
 	case *wire.TriggerConfig:
-		return t.mayAttach(in)
+		return t.authorizeTrigger(in)
 	}
 	return nil
 }
 
-func (t *Token) has(oneOf []Right) error {
+func (t *Token) requireRight(oneOf []Right) error {
 	if slices.ContainsFunc(t.Rights, func(r Right) bool { return r == RightAdmin || slices.Contains(oneOf, r) }) {
 		return nil
 	}
@@ -140,44 +144,189 @@ func (t *Token) has(oneOf []Right) error {
 	if len(oneOf) > 0 {
 		need = oneOf[0]
 	}
-	return t.refuse("lacks the right " + string(need))
+	return t.forbidden("lacks the right " + string(need))
 }
 
-func (t *Token) may(name string, oneOf ...Right) error {
+func (t *Token) authorizeName(name string, oneOf ...Right) error {
 	if len(t.Prefixes) > 0 && !slices.ContainsFunc(t.Prefixes, func(p string) bool { return strings.HasPrefix(name, p) }) {
-		return t.refuse(`is only for calls about topics that begin with "` + strings.Join(t.Prefixes, `" or "`) + `"`)
+		return t.forbidden(`is limited to topics that begin with "` + strings.Join(t.Prefixes, `" or "`) + `"`)
 	}
-	return t.has(oneOf)
+	return t.requireRight(oneOf)
 }
 
-func (t *Token) refuse(why string) error {
+func (t *Token) forbidden(why string) error {
 	return &queue.Error{Kind: queue.KindDenied, Code: queue.CodeForbidden, Message: fmt.Sprintf("token %q %s", t.Name, why)}
 }
 
-// visibleTopics lists the names that the caller's token covers. It asks prefix by prefix: the cursor of a page that was
-// filtered afterwards would name a topic of somebody else.
-func (s *server) visibleTopics(c *call) (page []*record.Name, next string, _ error) {
-	t, asked, after := c.token(), c.query.text("prefix"), c.cursor
+// visibleTopics returns a page of the names that the client's token covers. It lists each prefix separately, because
+// the cursor of a page that was filtered afterwards could reveal another tenant's topic.
+func (s *server) visibleTopics(c *requestContext) (page []*record.Name, next string, _ error) {
+	t, prefix, after := c.token(), c.query.text("prefix"), c.cursor
 	if t == nil || len(t.Prefixes) == 0 {
-		return s.Topics.List(c.Context(), asked, after, c.limit)
+		return s.sys.Topics.List(c.Context(), prefix, after, c.limit)
 	}
 	for _, p := range t.Prefixes {
-		if strings.HasPrefix(asked, p) {
-			p = asked
+		if strings.HasPrefix(prefix, p) {
+			p = prefix
 		}
-		if !strings.HasPrefix(p, asked) || after > p && !strings.HasPrefix(after, p) {
+		if !strings.HasPrefix(p, prefix) || after > p && !strings.HasPrefix(after, p) {
 			continue
 		}
 		if len(page) == c.limit {
 			return page, after, nil
 		}
-		part, next, err := s.Topics.List(c.Context(), p, after, c.limit-len(page))
+		part, next, err := s.sys.Topics.List(c.Context(), p, after, c.limit-len(page))
 		if page = append(page, part...); err != nil || next != "" {
 			return page, next, err
 		}
 		if len(part) > 0 {
-			after = part[len(part)-1].Name // so prefixes that overlap list nothing twice
+			after = part[len(part)-1].Name // so that overlapping prefixes list no name twice
 		}
 	}
 	return page, "", nil
+}
+
+// Scope returns the token's prefixes in their stored form. The scope of a nil token is unlimited.
+func (t *Token) Scope() record.Scope {
+	if t == nil {
+		return ""
+	}
+	return record.NewScope(t.Prefixes)
+}
+
+// withScope returns the request with the token's scope in its context, where the services find it.
+func (t *Token) withScope(r *http.Request) *http.Request {
+	if scope := t.Scope(); scope != "" {
+		return r.WithContext(topics.WithScope(r.Context(), scope))
+	}
+	return r
+}
+
+// ActAs limits the exchange to the prefixes of the client's token, and returns the context for service calls.
+func (x *Exchange) ActAs(t *Token) context.Context {
+	x.Request = t.withScope(x.Request)
+	return x.Request.Context()
+}
+
+func (c *requestContext) scope() record.Scope { return topics.ScopeOf(c.Context()) }
+
+// authorizeThroughLink rejects a change that needs RightAdmin if the client reaches the topic only through a link,
+// because the effect would outlive the link. Subscriptions and reader groups do not record their creator, so those
+// whose names begin with one of the client's prefixes count as the client's own.
+func (s *server) authorizeThroughLink(route *route, c *requestContext) error {
+	scope := c.scope()
+	createsTopic := route.Method == http.MethodPut && route.Pattern == pathTopic // PUT never changes an existing topic
+	if scope == "" || c.topic == "" || route.Method == http.MethodGet || route.Rights != nil || createsTopic {
+		return nil
+	}
+	what := "this change"
+	if part := c.subscription + c.group; part != "" && route.Pattern != pathTrigger {
+		if scope.Covers(part) {
+			return nil
+		}
+		what = "a change to a subscription or reader group whose name does not begin with one of those prefixes"
+	}
+	return s.sys.Topics.CheckScopeOf(c.Context(), what, c.topic)
+}
+
+// topicName returns the name to show for the request's topic: its own name, or the link's if the client may not see the
+// own name.
+func (c *requestContext) topicName(own string) string {
+	if c.scope().Covers(own) {
+		return own
+	}
+	return c.topic
+}
+
+// hideNames removes the names outside the client's scope from the status of a topic.
+func (c *requestContext) hideNames(t *wire.Topic) {
+	scope := c.scope()
+	if scope == "" {
+		return
+	}
+	hidden := func(name string) bool { return !scope.Covers(name) }
+	t.Name, t.Links, t.Forks = c.topicName(t.Name), slices.DeleteFunc(slices.Clone(t.Links), hidden), slices.DeleteFunc(t.Forks, hidden)
+	if t.Link != nil {
+		t.Link.Target = scope.Redact(t.Link.Target)
+	}
+	if t.Fork != nil {
+		t.Fork.Parent = scope.Redact(t.Fork.Parent)
+	}
+	for i, hold := range t.HeldBy {
+		if hold.Reason != wire.HoldSubscription {
+			t.HeldBy[i].Name = scope.Redact(hold.Name)
+		}
+	}
+}
+
+// authorizeFilter rejects a filter that could reveal the hidden source topic of dead letters.
+func (t *Token) authorizeFilter(f queue.HeaderFilter) error {
+	if t.Scope().CoversFilter(f) {
+		return nil
+	}
+	return t.forbidden("may filter on " + queue.HeaderDeadSourceTopic + " only by names within its prefixes")
+}
+
+// anyTarget in a list of Targets allows every target of that kind.
+const anyTarget = "*"
+
+// Targets are the trigger targets that a token with prefixes may attach. Commands run with the server's environment and functions
+// are invoked with its AWS credentials, so the default for both is none.
+type Targets struct {
+	// Commands are names of the server's trigger commands. Functions are names or ARNs, spelled exactly as in the
+	// trigger.
+	Commands, Functions []string
+	// Webhooks are origins, such as "https://example.com". A webhook carries no credentials of the server, so an empty list allows
+	// every address that the server itself allows.
+	Webhooks []string
+}
+
+// validateTargets rejects lists that would have no effect, or that no webhook could match.
+func (t *Token) validateTargets() error {
+	for _, list := range []struct {
+		field   string
+		entries []string
+	}{{"commands", t.Commands}, {"functions", t.Functions}, {"webhooks", t.Webhooks}} {
+		if len(list.entries) > 0 && (len(t.Prefixes) == 0 || !slices.Contains(t.Rights, RightAdmin)) {
+			return queue.Invalid(list.field, nil, "applies only to a token with prefixes and the right admin")
+		}
+	}
+	for _, origin := range t.Webhooks {
+		if origin != anyTarget && originOf(origin) != strings.ToLower(origin) || origin == "" {
+			return queue.Invalid("webhooks", nil, "each entry must be an origin without a path, such as https://example.com")
+		}
+	}
+	return nil
+}
+
+// authorizeTrigger rejects a trigger whose target the operator has not allowed for the token.
+func (t *Token) authorizeTrigger(in *wire.TriggerConfig) error {
+	listed := func(list []string, target string) bool {
+		return slices.Contains(list, anyTarget) || slices.Contains(list, target)
+	}
+	reject := func(kind, target string) error {
+		return t.forbidden(fmt.Sprintf("may not attach the %s %.200q; the operator can add it to the token's %ss in the configuration file", kind, target, kind))
+	}
+	switch {
+	case len(t.Prefixes) == 0:
+	case in.Command != "" && !listed(t.Commands, in.Command):
+		return reject("command", in.Command)
+	case in.Lambda != "" && !listed(t.Functions, in.Lambda):
+		return reject("function", in.Lambda)
+	case in.Webhook != nil && len(t.Webhooks) > 0:
+		origin := originOf(in.Webhook.URL) // the rest of the URL may contain a secret, and errors are logged
+		if !slices.ContainsFunc(t.Webhooks, func(allowed string) bool { return allowed == anyTarget || strings.EqualFold(allowed, origin) }) {
+			return reject("webhook", origin)
+		}
+	}
+	return nil
+}
+
+// originOf returns the scheme, host and port of a URL in lower case, or "" if it is not an HTTP URL.
+func originOf(address string) string {
+	u, err := url.Parse(address)
+	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+		return ""
+	}
+	return strings.ToLower(u.Scheme + "://" + u.Host)
 }

@@ -9,12 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
-	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
-	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
-	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -34,12 +29,9 @@ func withToken(t *testing.T, token rest.Token) *api {
 			t.Errorf("the log must name the token, and not have its secret:\n%s", text)
 		}
 	})
-	system := system.New(system.Deps{
-		Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
-		IDs: queue.NewIDs(nil), Logger: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug})),
-	})
+	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	token.Name, token.Secret = "app", "s3cret"
-	return &api{new(fakes), rest.New(system, rest.Deps{Token: "root", Tokens: []rest.Token{token}})}
+	return newSystem(t, func(d *rest.Deps) { d.Logger, d.Token, d.Tokens = logger, "root", []rest.Token{token} })
 }
 
 // statusFor calls a route about a topic.
@@ -144,7 +136,7 @@ func TestRightsToLists(t *testing.T) {
 			}
 		}
 	}
-	if got := a.do(t, "GET", "/v1/events", "", auth...); got.fault().Code != queue.CodeForbidden {
+	if got := a.do(t, "GET", "/v1/events", "", auth...); got.apiError().Code != queue.CodeForbidden {
 		t.Errorf("the events of all topics: %s", got.body)
 	}
 }

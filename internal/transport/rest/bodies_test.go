@@ -20,9 +20,7 @@ import (
 
 // TestRefusalReachesWhoSendsFirst: clients such as Python's read nothing before they have sent everything.
 func TestRefusalReachesWhoSendsFirst(t *testing.T) {
-	d := new(fakes).deps()
-	d.Token = "secret"
-	s := httptest.NewServer(rest.NewHandler(d))
+	s := httptest.NewServer(newAPI(t, func(d *rest.Deps) { d.Token = "secret" }).handler)
 	defer s.Close()
 	for _, c := range []struct {
 		path, token string
@@ -84,7 +82,7 @@ func (b neverEnding) Read(p []byte) (int, error) {
 // TestEndlessBody: who never stops sending is told so while it sends, and is disconnected.
 func TestEndlessBody(t *testing.T) {
 	for _, length := range []string{"Transfer-Encoding: chunked", "Content-Length: 1000000000000"} {
-		conn := stalling(t, new(fakes))
+		conn := dialImpatient(t, newAPI(t))
 		_, _ = fmt.Fprintf(conn, "POST /v1/topics/orders/messages HTTP/1.1\r\nHost: x\r\n%s\r\n\r\n", length)
 		sent := make(chan struct{})
 		go func() {
@@ -118,7 +116,7 @@ func TestBodiesAsTheyAreSaved(t *testing.T) {
 		"{\"messages\":[{\"body\":\"a\"}\n,\n ]}": "request: invalid JSON at byte 29: a comma before ]",
 	} {
 		const target = "/v1/topics/orders/messages" // in sendTo, because the spec has no byte order mark
-		if got := newAPI().sendTo(t, httptest.NewRequest(http.MethodPost, "/", strings.NewReader(body)), target); got.fault().Message != want {
+		if got := newAPI(t).sendTo(t, httptest.NewRequest(http.MethodPost, "/", strings.NewReader(body)), target); got.apiError().Message != want {
 			t.Errorf("%q: %s, want %q", body, got.body, want)
 		}
 	}

@@ -3,8 +3,11 @@ package rest
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
+	"strconv"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -12,15 +15,15 @@ import (
 )
 
 const (
-	// releaseTimeout bounds the release of messages that the caller did not receive.
+	// releaseTimeout bounds the release of messages that the client did not receive.
 	releaseTimeout = 5 * time.Second
 	// flushBytes is how much of a response is buffered before it is sent.
 	flushBytes = 64 << 10
-	// messageRoom is about the size of a message in JSON without its body.
-	messageRoom = 512
+	// messageOverhead is the approximate size of a message in JSON, without its body.
+	messageOverhead = 512
 )
 
-func (s *server) claim(c *call, in *wire.ClaimRequest) error {
+func (s *server) claim(c *requestContext, in *wire.ClaimRequest) error {
 	req, err := claimRequest(in)
 	if err != nil {
 		return err
@@ -28,32 +31,37 @@ func (s *server) claim(c *call, in *wire.ClaimRequest) error {
 	req.Topic, req.Subscription = c.topic, c.subscription
 	acked := parseReceipts("ack", deref(in.Ack))
 	req.Ack = acked.valid
-	claimed, err := s.Consume.Claim(c.reading(), req)
+	claimed, err := s.sys.Consume.Claim(c.readContext(), req)
 	if err != nil {
 		return err
 	}
+	return s.sendClaimed(c, &claimed, acked)
+}
+
+// sendClaimed responds to a claim, and releases the messages that the client does not receive.
+func (s *server) sendClaimed(c *requestContext, claimed *consume.Claimed, acked *receiptList) (err error) {
 	frames := s.frames(c.Request, claimed.Deliveries)
-	// If the caller has disconnected while it waited, the messages are released at once, and the delivery is not
-	// counted. The same happens to messages that did not fit into the response.
+	// If the client disconnected while it waited, the messages are released immediately and the delivery is not
+	// counted. The same applies to messages that do not fit in the response.
 	//
-	// Once the whole response has been written without an error it counts as received: a caller that closes its
-	// connection right after the last byte cannot be told from one that disconnected before.
+	// A response that was written completely and without an error counts as received: a client that closes its
+	// connection right after the last byte is indistinguishable from one that disconnected earlier.
 	delivered := false
-	var left []queue.Receipt
+	var unsent []queue.Receipt
 	defer func() {
 		if !delivered {
-			left = receiptsOf(frames)
+			unsent = receiptsOf(frames)
 		}
-		s.giveBack(c.Context(), c.topic, c.subscription, left)
+		s.releaseUndelivered(c.Context(), c.topic, c.subscription, unsent)
 	}()
 	if c.Context().Err() != nil {
 		return &queue.Error{Op: "claim", Kind: queue.KindCanceled, Err: c.Context().Err()}
 	}
-	if err := acked.enter(c.w, claimed.Acked); err != nil {
+	if err := acked.setResults(c.w, claimed.Acked); err != nil {
 		return err
 	}
-	if left, err = s.deliver(c, frames, acked.results, &claimed); err != nil {
-		return &queue.Error{Op: "answer claim", Kind: queue.KindCanceled, Err: err}
+	if unsent, err = s.deliver(c, frames, acked.results, claimed); err != nil {
+		return &queue.Error{Op: "send claimed messages", Kind: queue.KindCanceled, Err: err}
 	}
 	delivered = true
 	return nil
@@ -95,21 +103,21 @@ func claimRequest(in *wire.ClaimRequest) (consume.ClaimRequest, error) {
 	return req, nil
 }
 
-// giveBack releases claimed messages without counting the delivery.
-func (s *server) giveBack(ctx context.Context, topic, sub string, receipts []queue.Receipt) {
+// releaseUndelivered releases claimed messages without counting the delivery.
+func (s *server) releaseUndelivered(ctx context.Context, topic, sub string, receipts []queue.Receipt) {
 	if len(receipts) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
 	// If this fails, the claim expires by itself.
-	_, _ = s.Consume.Release(ctx, topic, sub, receipts, consume.ReleaseOptions{HasDelay: true, Uncounted: true})
+	_, _ = s.sys.Consume.Release(ctx, topic, sub, receipts, consume.ReleaseOptions{HasDelay: true, Uncounted: true})
 }
 
-// deliver sends deliveries, as frames or as JSON, with the results of what the claim acknowledged. It returns those that
-// did not fit into the response. An error means that the caller did not receive all of it.
-func (s *server) deliver(c *call, frames []*wire.Frame, acked []wire.ReceiptResult, claimed *consume.Claimed) (left []queue.Receipt, err error) {
-	send, list := s.sendMessages, listing{field: "messages"}
+// deliver sends claimed messages as frames or JSON, with the results of the piggybacked acks. It returns the receipts
+// of the messages that did not fit. An error means that the client did not receive the whole response.
+func (s *server) deliver(c *requestContext, frames []*wire.Frame, acked []wire.ReceiptResult, claimed *consume.Claimed) (unsent []queue.Receipt, err error) {
+	send, list := s.sendMessages, envelope{field: "messages"}
 	if wantsFrames(c.Request) {
 		send = s.sendFrames
 		if len(acked) > 0 {
@@ -120,39 +128,121 @@ func (s *server) deliver(c *call, frames []*wire.Frame, acked []wire.ReceiptResu
 		if err != nil {
 			return nil, err
 		}
-		list.more = `,"acked":` + string(more)
+		list.extraFields = `,"acked":` + string(more)
 	}
 	if claimed.Paused {
 		c.w.Header().Set(wire.HeaderPaused, "true")
-		list.more += `,"paused":true`
+		list.extraFields += `,"paused":true`
 	}
 	if claimed.More {
 		c.w.Header().Set(wire.HeaderMore, "true")
-		list.more += `,"more":true`
+		list.extraFields += `,"more":true`
 	}
 	if claimed.End {
 		c.w.Header().Set(wire.HeaderEndOfTopic, "true")
-		list.more += `,"end":true`
+		list.extraFields += `,"end":true`
 	}
-	if left, err = send(c.w, frames, list); err != nil {
+	if unsent, err = send(c.w, frames, list); err != nil {
 		return nil, err
 	}
-	// Otherwise the last bytes would be sent after the handler has returned, and an error would go unnoticed.
-	if err := http.NewResponseController(c.w).Flush(); err != nil && !isUnsupported(err) {
+	// Without a flush, the last bytes would be sent after the handler returns, and a write error would go unnoticed.
+	// Writers that cannot flush (in tests and on Lambda) send everything at the end.
+	if err := http.NewResponseController(c.w).Flush(); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return nil, err
 	}
-	return left, nil
+	return unsent, nil
 }
 
-// listing is what surrounds a list of messages.
-type listing struct {
-	field string
-	// more are further fields, as JSON, each with a comma before it.
-	more string
-	// after are further entries of the list.
-	after []wire.Message
-	// whole: the call fails unless all messages fit into Deps.MaxResponseBytes.
-	whole bool
-	// resume, if set, gives the fields that replace after and more if the messages from next on did not fit.
-	resume func(next queue.MessageID) string
+func (s *server) ack(c *requestContext, in *wire.ReceiptsRequest) error {
+	return s.settle(c, in.Receipts, func(receipts []queue.Receipt) ([]error, error) {
+		return s.sys.Consume.Ack(c.Context(), c.topic, c.subscription, receipts)
+	})
+}
+
+func (s *server) release(c *requestContext, in *wire.ReleaseRequest) error {
+	delay, err := seconds("delay", in.Delay, 0, queue.MaxVisibilityTimeout)
+	switch {
+	case err != nil:
+		return err
+	case len(in.Reason) > wire.MaxReasonBytes || !utf8.ValidString(in.Reason):
+		return queue.Invalid("reason", wire.MaxReasonBytes, "is longer than %d bytes", wire.MaxReasonBytes)
+	case in.DeadLetter && in.Delay != nil:
+		return queue.Invalid("delay", nil, "cannot be combined with dead_letter")
+	}
+	options := consume.ReleaseOptions{
+		Delay: deref(delay), HasDelay: delay != nil, Reason: in.Reason, DeadLetter: in.DeadLetter,
+		Uncounted: in.CountDelivery != nil && !*in.CountDelivery,
+	}
+	return s.settle(c, in.Receipts, func(receipts []queue.Receipt) ([]error, error) {
+		return s.sys.Consume.Release(c.Context(), c.topic, c.subscription, receipts, options)
+	})
+}
+
+func (s *server) extend(c *requestContext, in *wire.ExtendRequest) error {
+	if in.VisibilityTimeout == nil {
+		return queue.Invalid("visibility_timeout", nil, "is required")
+	}
+	visibility, err := seconds("visibility_timeout", in.VisibilityTimeout, queue.MinVisibilityTimeout, queue.MaxVisibilityTimeout)
+	if err != nil {
+		return err
+	}
+	return s.settle(c, in.Receipts, func(receipts []queue.Receipt) ([]error, error) {
+		return s.sys.Consume.Extend(c.Context(), c.topic, c.subscription, receipts, *visibility)
+	})
+}
+
+// settle applies do to the valid receipts and responds with a result for each receipt. An invalid receipt does not
+// affect the others.
+func (s *server) settle(c *requestContext, texts []string, do func([]queue.Receipt) ([]error, error)) error {
+	if err := validateCount("receipts", len(texts), queue.MaxReceipts); err != nil {
+		return err
+	}
+	r := parseReceipts("receipts", texts)
+	if len(r.valid) > 0 {
+		errs, err := do(r.valid)
+		if err == nil {
+			err = r.setResults(c.w, errs)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return s.writeJSON(c.w, http.StatusOK, wire.ReceiptsAnswer{Results: r.results})
+}
+
+// receiptList holds the receipts of a request and the result for each.
+type receiptList struct {
+	results []wire.ReceiptResult
+	valid   []queue.Receipt
+	indexes []int // the index in the request of each valid receipt
+}
+
+// parseReceipts parses the receipts in a field. The result of an invalid receipt is its parse error.
+func parseReceipts(field string, texts []string) *receiptList {
+	r := &receiptList{results: make([]wire.ReceiptResult, len(texts))}
+	for i, text := range texts {
+		receipt, err := queue.ParseReceipt(text)
+		if err != nil {
+			r.results[i].Error = wire.ErrorOf(renameField(err, "receipts", field+"["+strconv.Itoa(i)+"]"))
+			continue
+		}
+		r.valid, r.indexes = append(r.valid, receipt), append(r.indexes, i)
+	}
+	return r
+}
+
+// setResults records the outcome of each valid receipt.
+func (r *receiptList) setResults(w http.ResponseWriter, errs []error) error {
+	if len(errs) != len(r.valid) {
+		return &queue.Error{Op: "settle", Kind: queue.KindInternal, Message: "the number of results does not match the receipts"}
+	}
+	for i, err := range errs {
+		if err != nil {
+			recordEntryError(w, err)
+			r.results[r.indexes[i]].Error = wire.ErrorOf(err)
+		} else {
+			r.results[r.indexes[i]].OK = true
+		}
+	}
+	return nil
 }

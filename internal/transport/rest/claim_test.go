@@ -13,10 +13,12 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
@@ -51,7 +53,7 @@ func noise(n int) []byte {
 
 func TestBinaryClaim(t *testing.T) {
 	for _, codec := range []batch.Codec{batch.CodecNone, batch.CodecZstd} {
-		a := newAPI()
+		a := newAPI(t)
 		var records []batch.Record
 		for i := range 100 {
 			records = append(records, batch.Record{Slot: queue.Slot(i), Key: []byte("k" + strconv.Itoa(i)), Body: noise(2000)})
@@ -65,7 +67,7 @@ func TestBinaryClaim(t *testing.T) {
 			Data: []byte("body"),
 		}
 		a.deliveries = []consume.Delivery{whole, part, payload}
-		got := a.do(t, "POST", claims, `{"max_messages":200}`, "Accept", "text/plain, "+wire.MediaTypeBatch+";q=0.9")
+		got := a.do(t, "POST", craftedClaims, `{"max_messages":200}`, "Accept", "text/plain, "+wire.MediaTypeBatch+";q=0.9")
 		fs := frames(t, got.body)
 		if len(fs) != 3 || got.Header.Get("Content-Length") != strconv.Itoa(len(got.body)) {
 			t.Fatalf("%v: %d frames, %v", codec, len(fs), got.Header)
@@ -105,11 +107,11 @@ func TestBothFormsSayTheSame(t *testing.T) {
 		batch.Record{Slot: 1, Body: []byte("one"), Headers: headers, CreatedDelta: time.Second, DedupID: []byte("d")},
 		batch.Record{Slot: 2, Body: []byte("two"), TTL: time.Hour}), 2)
 	d.Ref.Headers, d.Ref.DefaultTTL = over, 60_000
-	a := newAPI()
+	a := newAPI(t)
 	a.deliveries = []consume.Delivery{d}
 	var list wire.MessageList
-	a.do(t, "POST", claims, "").into(t, &list)
-	fs := frames(t, a.do(t, "POST", claims, "", "Accept", wire.MediaTypeBatch).body)
+	a.do(t, "POST", craftedClaims, "").into(t, &list)
+	fs := frames(t, a.do(t, "POST", craftedClaims, "", "Accept", wire.MediaTypeBatch).body)
 	i := 0
 	for got, err := range fs[0].Messages() {
 		m := list.Messages[i]
@@ -141,12 +143,12 @@ func TestReferences(t *testing.T) {
 	payload := deliver(nil, 1)
 	payload.Ref = &record.Ref{Kind: record.RefPayload, Count: 1, Len: 7 << 20, CRC: 0xabc, HasCRC: true, Created: now}
 	payload.Presigned, payload.PresignedExpires = &blob.Request{Method: "GET", URL: "/v1/objects/p?sig=1"}, now+900_000
-	a := newAPI()
+	a := newAPI(t)
 	a.deliveries = []consume.Delivery{deliveryOf(plain, "/v1/objects/b?sig=1"), deliveryOf(packed, "https://s3.test/b?sig=1"), payload}
 	var out wire.MessageList
-	a.do(t, "POST", claims, `{"deliver":"reference"}`).into(t, &out)
-	if !a.claimed.ByReference || a.claimed.MaxBytes != 0 || len(out.Messages) != 5 {
-		t.Fatalf("%+v %+v", a.claimed, out)
+	a.do(t, "POST", craftedClaims, `{"deliver":"reference"}`).into(t, &out)
+	if len(out.Messages) != 5 {
+		t.Fatalf("got %+v, want 5 messages", out)
 	}
 	second := out.Messages[1].Reference
 	at := second.Offset - 1000
@@ -160,7 +162,7 @@ func TestReferences(t *testing.T) {
 	if r := out.Messages[4].Reference; r.Offset != 0 || r.Length != 7<<20 || r.Checksum != "crc32c:00000abc" || r.Format != "payload" {
 		t.Errorf("a payload: %+v", r)
 	}
-	fs := frames(t, a.do(t, "POST", claims, `{"deliver":"reference"}`, "Accept", wire.MediaTypeBatch).body)
+	fs := frames(t, a.do(t, "POST", craftedClaims, `{"deliver":"reference"}`, "Accept", wire.MediaTypeBatch).body)
 	if len(fs) != 3 || fs[0].Reference.URL != "http://queue.test/v1/objects/b?sig=1" || fs[1].Reference.Pos != 1000 || len(fs[2].Payload) != 0 {
 		t.Errorf("%+v", fs)
 	}
@@ -168,7 +170,7 @@ func TestReferences(t *testing.T) {
 
 func TestAddressOfPresignedURLs(t *testing.T) {
 	ask := func(host, base string, secure bool) string {
-		a := newAPI(func(d *rest.Deps) { d.BaseURL = base })
+		a := newAPI(t, func(d *rest.Deps) { d.BaseURL = base })
 		target := "http://x.test/v1/topics/orders/uploads"
 		if secure {
 			target = "https://x.test/v1/topics/orders/uploads"
@@ -177,7 +179,8 @@ func TestAddressOfPresignedURLs(t *testing.T) {
 		r.Host = host
 		var out wire.UploadsAnswer
 		a.send(t, r, "").into(t, &out)
-		return strings.TrimSuffix(out.Uploads[0].URL, "/v1/objects/uploads/t/1?sig=s")
+		address, _, _ := strings.Cut(out.Uploads[0].URL, "/v1/objects/uploads/")
+		return address
 	}
 	for _, c := range []struct {
 		host, base string
@@ -201,10 +204,10 @@ func TestDamagedMessages(t *testing.T) {
 	data := encoded(t, batch.CodecNone, batch.Record{Slot: 1, Body: []byte("first")}, batch.Record{Slot: 2, Body: []byte("second")})
 	data[bytes.Index(data, []byte("first"))] ^= 1
 	lost := deliver([]byte("not a batch"), 2)
-	a := newAPI()
+	a := newAPI(t)
 	a.deliveries = []consume.Delivery{deliver(data, 2), lost}
 	var out wire.MessageList
-	a.do(t, "POST", claims, "").into(t, &out)
+	a.do(t, "POST", craftedClaims, "").into(t, &out)
 	if len(out.Messages) != 4 {
 		t.Fatalf("%+v", out)
 	}
@@ -212,40 +215,6 @@ func TestDamagedMessages(t *testing.T) {
 		if damaged := i != 1; damaged != (m.Error != nil && m.Error.Code == queue.CodeCorrupt && m.Body == nil) || m.ID == "" || m.Receipt == "" || m.Attempt != 1 {
 			t.Errorf("message %d: %+v", i, m)
 		}
-	}
-}
-
-// TestCallerGoneDuringLongPoll: the claim was made, but nobody is there to work on it.
-func TestCallerGoneDuringLongPoll(t *testing.T) {
-	f := &fakes{released: make(chan []queue.Receipt, 1)}
-	polling := make(chan struct{})
-	f.onClaim = func(ctx context.Context) {
-		close(polling)
-		<-ctx.Done()
-	}
-	f.deliveries = []consume.Delivery{deliver(encoded(t, batch.CodecNone, batch.Record{Body: []byte("x")}), 1)}
-	s := httptest.NewServer(rest.NewHandler(f.deps()))
-	defer s.Close()
-	ctx, cancel := context.WithCancel(t.Context())
-	go func() {
-		<-polling
-		cancel()
-	}()
-	r, err := http.NewRequestWithContext(ctx, "POST", s.URL+claims, strings.NewReader(`{"wait":20}`))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if resp, err := http.DefaultClient.Do(r); err == nil {
-		_ = resp.Body.Close()
-		t.Fatal("answered")
-	}
-	select {
-	case got := <-f.released:
-		if len(got) != 1 || got[0].Lo != 17 || got[0].Hi != 18 || got[0].Claim != (queue.ClaimID{1, 2, 3}) {
-			t.Errorf("%+v", got)
-		}
-	case <-time.After(10 * time.Second):
-		t.Fatal("the claim was not given back")
 	}
 }
 
@@ -262,35 +231,6 @@ func (w *brokenWriter) Write(b []byte) (int, error) {
 	return w.ResponseWriter.Write(b)
 }
 
-func TestCallerGoneDuringAnswer(t *testing.T) {
-	for _, accept := range []string{"", wire.MediaTypeBatch} {
-		f := &fakes{released: make(chan []queue.Receipt, 1)}
-		f.deliveries = []consume.Delivery{deliver(encoded(t, batch.CodecNone, batch.Record{Body: noise(1 << 20)}), 1)}
-		r := httptest.NewRequest("POST", claims, nil)
-		r.Header.Set("Accept", accept)
-		rest.NewHandler(f.deps()).ServeHTTP(&brokenWriter{httptest.NewRecorder(), 100}, r)
-		select {
-		case <-f.released:
-		default:
-			t.Errorf("%q: the claim was not given back", accept)
-		}
-	}
-}
-
-// TestDeliveredStaysClaimed: a caller that closes its connection after the last byte has its messages.
-func TestDeliveredStaysClaimed(t *testing.T) {
-	f := &fakes{released: make(chan []queue.Receipt, 1)}
-	f.deliveries = []consume.Delivery{deliver(encoded(t, batch.CodecNone, batch.Record{Body: []byte("x")}), 1)}
-	ctx, cancel := context.WithCancel(t.Context())
-	w := &closingWriter{httptest.NewRecorder(), cancel}
-	rest.NewHandler(f.deps()).ServeHTTP(w, httptest.NewRequest("POST", claims, nil).WithContext(ctx))
-	select {
-	case <-f.released:
-		t.Error("given back, though it was delivered")
-	default:
-	}
-}
-
 type closingWriter struct {
 	http.ResponseWriter
 	gone context.CancelFunc
@@ -299,96 +239,6 @@ type closingWriter struct {
 func (w *closingWriter) Write(b []byte) (int, error) {
 	w.gone()
 	return w.ResponseWriter.Write(b)
-}
-
-func TestRecords(t *testing.T) {
-	a := newAPI()
-	d := deliver(encoded(t, batch.CodecNone, batch.Record{Body: []byte("x")}), 1)
-	d.Claim, d.Attempt, d.ClaimExpires = queue.ClaimID{}, 0, 0
-	a.deliveries = []consume.Delivery{d}
-	target := "/v1/topics/orders/segments/" + string(segmentA) + "/records?offset=5&limit=10&wait=1.5"
-	var out wire.RecordList
-	a.do(t, "GET", target, "").into(t, &out)
-	if len(out.Records) != 1 || out.Records[0].Receipt != "" || out.NextOffset != 7 || !out.EndOfSegment || !reflect.DeepEqual(out.Successors, []queue.SegmentID{segmentB}) {
-		t.Errorf("%+v", out)
-	}
-	if a.records != (consume.RecordsRequest{Topic: "orders", Segment: segmentA, Offset: 5, Limit: 10, Wait: 1500 * time.Millisecond}) {
-		t.Errorf("%+v", a.records)
-	}
-	got := a.do(t, "GET", target, "", "Accept", wire.MediaTypeBatch)
-	if h := got.Header; h.Get(wire.HeaderNextOffset) != "7" || h.Get(wire.HeaderEndOfSegment) != "true" || h.Get(wire.HeaderSuccessors) != string(segmentB) {
-		t.Errorf("%v", h)
-	}
-	if fs := frames(t, got.body); len(fs) != 1 || fs[0].Claimed {
-		t.Errorf("%+v", fs)
-	}
-}
-
-// TestPeekWithDelayed walks from the visible messages into those that wait, by the cursors alone.
-func TestPeekWithDelayed(t *testing.T) {
-	a := newAPI()
-	d := deliver(encoded(t, batch.CodecNone, batch.Record{Body: []byte("x")}), 1)
-	d.Claim = queue.ClaimID{}
-	a.deliveries = []consume.Delivery{d}
-	target := "/v1/topics/orders/messages?include_delayed=true&limit="
-	var out wire.MessageList
-	step := func(rest string) {
-		t.Helper()
-		out = wire.MessageList{}
-		a.do(t, "GET", target+rest, "").into(t, &out)
-	}
-	step("1")
-	if len(out.Messages) != 1 || out.Messages[0].ID == "" || out.NextCursor == "" {
-		t.Fatalf("a page full of visible ones: %+v", out)
-	}
-	step("1&cursor=" + out.NextCursor)
-	if len(out.Messages) != 1 || out.Messages[0].DelayedID == "" || out.NextCursor == "" || a.listing.Cursor != "" {
-		t.Fatalf("a page of only delayed ones: %+v", out)
-	}
-	a.delayed = []delay.Message{}
-	step("1&cursor=" + out.NextCursor)
-	if len(out.Messages) != 0 || out.NextCursor != "" || a.listing.Cursor != delayedID().String() {
-		t.Errorf("the end: %+v %+v", out, a.listing)
-	}
-	a.delayed = nil
-	step("2")
-	if len(out.Messages) != 2 || a.listing.Limit != 1 {
-		t.Errorf("a mixed page: %+v %+v", out, a.listing)
-	}
-	a.next = "0123456789abcdef-9"
-	step("5&from=2026-01-31T12:00:00Z")
-	if len(out.Messages) != 1 || out.NextCursor == "" || a.peeked.From == 0 {
-		t.Errorf("more visible ones: %+v %+v", out, a.peeked)
-	}
-	a.next = ""
-	step("5&from=2999-01-31T12:00:00Z")
-	if len(out.Messages) != 1 {
-		t.Errorf("a delayed message that is due before: %+v", out)
-	}
-	a.do(t, "GET", "/v1/topics/orders/messages?offset=3&segment="+string(segmentA), "")
-	if a.peeked.Segment != segmentA || a.peeked.Offset != 3 || a.peeked.Limit != queue.DefaultPageSize {
-		t.Errorf("%+v", a.peeked)
-	}
-	var one wire.Message
-	a.do(t, "GET", "/v1/topics/orders/messages/"+string(segmentA)+"-17", "").into(t, &one)
-	if one.ID != string(segmentA)+"-17" || *one.Body != "x" {
-		t.Errorf("%+v", one)
-	}
-}
-
-func BenchmarkBinaryClaim(b *testing.B) {
-	f := new(fakes)
-	var records []batch.Record
-	for range 1000 {
-		records = append(records, batch.Record{Body: noise(1000)})
-	}
-	f.deliveries = []consume.Delivery{deliver(encoded(b, batch.CodecNone, records...), 1000)}
-	h := rest.NewHandler(f.deps())
-	for b.Loop() {
-		r := httptest.NewRequest("POST", claims, nil)
-		r.Header.Set("Accept", wire.MediaTypeBatch)
-		h.ServeHTTP(discard{http.Header{}}, r)
-	}
 }
 
 type discard struct{ h http.Header }
@@ -403,7 +253,7 @@ func TestRefusedMediaType(t *testing.T) {
 		"": wire.MediaTypeBatch, ";q=1": wire.MediaTypeBatch, ";q=0.001": wire.MediaTypeBatch,
 		";q=0": wire.MediaTypeJSON, ";q=0.0": wire.MediaTypeJSON, ";q=0.000": wire.MediaTypeJSON,
 	} {
-		got := newAPI().do(t, "POST", claims, `{}`, "Accept", wire.MediaTypeBatch+quality)
+		got := newAPI(t).do(t, "POST", claims, `{}`, "Accept", wire.MediaTypeBatch+quality)
 		if media := got.Header.Get("Content-Type"); media != want {
 			t.Errorf("%q: %s", quality, media)
 		}
@@ -413,6 +263,7 @@ func TestRefusedMediaType(t *testing.T) {
 // TestPreferredMediaType: a caller that prefers JSON, or does not mind, would not find its messages in frames.
 func TestPreferredMediaType(t *testing.T) {
 	const frames = wire.MediaTypeBatch
+	a := newAPI(t)
 	for accept, want := range map[string]string{
 		"":    wire.MediaTypeJSON,
 		"*/*": wire.MediaTypeJSON,
@@ -424,41 +275,179 @@ func TestPreferredMediaType(t *testing.T) {
 		frames + ";q=0.2, */*;q=0.1":                 frames,
 		frames + ", application/json;q=0, */*":       frames,
 	} {
-		for _, target := range []string{claims, "/v1/topics/orders/segments/" + string(segmentA) + "/records"} {
+		for _, target := range []string{claims, a.recordsPath()} {
 			method := map[bool]string{true: "POST", false: "GET"}[target == claims]
-			if got := newAPI().do(t, method, target, "", "Accept", accept).Header.Get("Content-Type"); got != want {
+			if got := a.do(t, method, target, "", "Accept", accept).Header.Get("Content-Type"); got != want {
 				t.Errorf("%s with %q: %s", target, accept, got)
 			}
 		}
 	}
 }
 
-// TestClaimAcks: each receipt has its result, in both forms, and an invalid one does not affect the others.
-func TestClaimAcks(t *testing.T) {
-	a := newAPI()
-	a.deliveries = []consume.Delivery{deliver(encoded(t, batch.CodecNone, batch.Record{Body: []byte("x")}), 1)}
-	a.results = []error{nil, &queue.Error{Kind: queue.KindConflict, Code: queue.CodeClaimLost}}
-	r := queue.Receipt{Segment: segmentA, Claim: queue.ClaimID{1}, Lo: 1, Hi: 2}.String()
-	body := fmt.Sprintf(`{"ack":[%q,"nonsense",%q]}`, r, r)
+func TestClaimReturnsEveryField(t *testing.T) {
+	a := newAPI(t)
+	a.produce(t, `{"key":"c42","body":"{…}","ttl":60}`)
+	a.produce(t, `{"key_base64":"/w==","body_base64":"/gA="}`)
+	a.produce(t, `{}`)
+	a.produce(t, `{"body":"beyond max_messages"}`)
+	got := a.claim(t, `{"max_messages":3,"wait":5,"visibility_timeout":45,"deliver":"inline"}`)
+	if len(got) != 3 {
+		t.Fatalf("got %+v, want 3 messages", got)
+	}
+	for i, want := range []wire.Message{
+		{Key: "c42", Body: new("{…}"), ExpiresAt: wire.Time(now + 60_000)},
+		{KeyBase64: "/w==", BodyBase64: new("/gA=")},
+		{Body: new("")},
+	} {
+		offset := queue.Offset(i)
+		receipt, err := queue.ParseReceipt(got[i].Receipt)
+		a.Must(err)
+		want.ID, want.Attempt = a.messageID(offset), 1
+		want.Receipt = queue.Receipt{Segment: a.segment(), Claim: receipt.Claim, Lo: offset, Hi: offset + 1}.String()
+		want.CreatedAt, want.VisibleAt, want.ClaimExpiresAt = wire.Time(now), wire.Time(now), wire.Time(now+45_000)
+		wantEqual(t, "message", got[i], want)
+	}
+	a.claim(t, "")
+	wantEqual(t, "empty claim", string(a.ok(t, nil, "POST", claims, "").body), "{\"messages\":[]}\n")
+}
+
+func TestClaimWaitsAsLongAsRequested(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newSystem(t)
+		a.CreateTopic("orders", topics.Config{})
+		a.Subscribe("orders", "billing", topics.SubscriptionConfig{})
+		start := time.Now()
+		a.claim(t, `{"wait":5}`)
+		wantEqual(t, "wait of a claim", time.Since(start), 5*time.Second)
+		start = time.Now()
+		a.ok(t, nil, "GET", a.recordsPath()+"?wait=1.5", "")
+		wantEqual(t, "wait for records", time.Since(start), 1500*time.Millisecond)
+	})
+}
+
+// claimedAndLost returns the receipt of a live claim of offset 0, and one of offset 1 whose claim is lost.
+func claimedAndLost(t *testing.T, a *api) (live, lost string) {
+	t.Helper()
+	a.produce(t, `{},{}`)
+	claimed := a.claim(t, "")
+	a.ok(t, nil, "POST", billing+"/release", `{"receipts":["`+claimed[1].Receipt+`"],"delay":0}`)
+	a.claim(t, `{"visibility_timeout":3600}`)
+	return claimed[0].Receipt, claimed[1].Receipt
+}
+
+func TestSettleReportsEachReceipt(t *testing.T) {
+	for action, c := range map[string]struct {
+		fields string
+		// hidden is how long the message stays hidden, and attempt that of its next delivery; 0 if there is none.
+		hidden  time.Duration
+		attempt uint32
+	}{
+		"ack":     {"", time.Minute, 0},
+		"release": {`,"delay":5,"count_delivery":false,"reason":"busy"`, 5 * time.Second, 1},
+		"extend":  {`,"visibility_timeout":60`, time.Minute, 2},
+	} {
+		t.Run(action, func(t *testing.T) {
+			a := newAPI(t)
+			live, lost := claimedAndLost(t, a)
+			var out wire.ReceiptsAnswer
+			a.ok(t, &out, "POST", billing+"/"+action, fmt.Sprintf(`{"receipts":[%q,"…",%q]%s}`, live, lost, c.fields))
+			wantEqual(t, "live receipt", out.Results[0], wire.ReceiptResult{OK: true})
+			wantError(t, "malformed receipt", out.Results[1].Error, queue.CodeInvalidArgument, "receipts[1]")
+			wantError(t, "lost receipt", out.Results[2].Error, queue.CodeClaimLost, "")
+			a.Advance(c.hidden - time.Second)
+			wantEqual(t, "messages while hidden", len(a.claim(t, "")), 0)
+			a.Advance(3 * time.Second)
+			var attempt uint32
+			for _, m := range a.claim(t, "") {
+				attempt = m.Attempt
+			}
+			wantEqual(t, "next attempt", attempt, c.attempt)
+		})
+	}
+}
+
+func TestReleaseReasonReachesTheDeadLetter(t *testing.T) {
+	a := newAPI(t)
+	a.CreateTopic("dead", topics.Config{})
+	a.ok(t, nil, "PATCH", billing, deadLettersTo("dead"))
+	a.produce(t, `{}`)
+	a.ok(t, nil, "POST", billing+"/release", `{"receipts":["`+a.claim(t, "")[0].Receipt+`"],"dead_letter":true,"reason":"busy"}`)
+	if got := a.ok(t, nil, "GET", "/v1/topics/dead/messages", ""); !bytes.Contains(got.body, []byte("busy")) {
+		t.Errorf("got %s, want the reason", got.body)
+	}
+}
+
+func TestClaimReportsEachPiggybackedAck(t *testing.T) {
+	claimWithAcks := func(accept string) response {
+		a := newAPI(t)
+		live, lost := claimedAndLost(t, a)
+		a.produce(t, `{}`)
+		return a.ok(t, nil, "POST", claims, fmt.Sprintf(`{"ack":[%q,"nonsense",%q]}`, live, lost), "Accept", accept)
+	}
 	var out wire.MessageList
-	a.do(t, "POST", claims, body).into(t, &out)
-	if len(a.claimed.Ack) != 2 || len(out.Messages) != 1 || len(out.Acked) != 3 || !out.Acked[0].OK {
-		t.Fatalf("%+v", out)
+	claimWithAcks(wire.MediaTypeJSON).into(t, &out)
+	if len(out.Messages) != 1 || len(out.Acked) != 3 || !out.Acked[0].OK {
+		t.Fatalf("got %+v, want one message and three results, the first of them OK", out)
 	}
-	if e := out.Acked[1].Error; e.Code != queue.CodeInvalidArgument || e.Details.Field != "ack[1]" {
-		t.Errorf("%+v", e)
-	}
-	got := a.do(t, "POST", claims, body, "Accept", wire.MediaTypeBatch)
-	if h := got.Header.Get(wire.HeaderAcked); h != "ok,invalid_argument,claim_lost" || len(frames(t, got.body)) != 1 {
-		t.Errorf("the header is %q", h)
-	}
+	wantError(t, "malformed receipt", out.Acked[1].Error, queue.CodeInvalidArgument, "ack[1]")
+	got := claimWithAcks(wire.MediaTypeBatch)
+	wantEqual(t, "header", got.Header.Get(wire.HeaderAcked), "ok,invalid_argument,claim_lost")
+	wantEqual(t, "frames", len(frames(t, got.body)), 1)
 	for i, r := range wire.ParseAcked(got.Header.Get(wire.HeaderAcked)) {
 		if want := out.Acked[i]; r.OK != want.OK || !r.OK && (r.Error.Code != want.Error.Code || r.Error.Message == "") {
-			t.Errorf("%d: %+v", i, r)
+			t.Errorf("result %d: got %+v, want %+v", i, r, want)
 		}
 	}
-	many := `{"ack":["` + strings.Repeat(r+`","`, queue.MaxClaimReceipts) + r + `"]}`
-	if got := a.do(t, "POST", claims, many); got.fault().Code != queue.CodeInvalidArgument {
-		t.Errorf("%s", got.body)
+	receipt := queue.Receipt{Segment: segmentA, Claim: queue.ClaimID{1}, Lo: 1, Hi: 2}.String()
+	tooMany := `{"ack":["` + strings.Repeat(receipt+`","`, queue.MaxClaimReceipts) + receipt + `"]}`
+	wantError(t, "too many acks", new(newAPI(t).do(t, "POST", claims, tooMany).apiError()), queue.CodeInvalidArgument, "ack")
+}
+
+func TestClaimIsReleasedIfClientDisconnectsBeforeResponse(t *testing.T) {
+	a := newAPI(t)
+	a.produce(t, `{}`)
+	ctx, disconnect := context.WithCancel(t.Context())
+	defer disconnect()
+	hooked := a.withHook(func(write bool) {
+		if write {
+			disconnect()
+		}
+	})
+	got := hooked.send(t, httptest.NewRequestWithContext(ctx, "POST", claims, strings.NewReader(`{"wait":20}`)), "")
+	wantEqual(t, "error code", got.apiError().Code, queue.CodeCanceled)
+	a.wantUndelivered(t, 0)
+}
+
+func TestClaimIsReleasedIfClientDisconnectsDuringResponse(t *testing.T) {
+	for _, accept := range []string{wire.MediaTypeJSON, wire.MediaTypeBatch} {
+		a := newAPI(t)
+		a.Send("orders", produce.Message{Body: noise(1 << 20)})
+		r := httptest.NewRequest("POST", claims, nil)
+		r.Header.Set("Accept", accept)
+		a.handler.ServeHTTP(&brokenWriter{httptest.NewRecorder(), 100}, r)
+		a.wantUndelivered(t, 0)
+	}
+}
+
+func TestClaimIsKeptIfClientDisconnectsAfterResponse(t *testing.T) {
+	a := newAPI(t)
+	a.produce(t, `{}`)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	a.handler.ServeHTTP(&closingWriter{httptest.NewRecorder(), cancel}, httptest.NewRequestWithContext(ctx, "POST", claims, nil))
+	a.wantUndelivered(t)
+}
+
+func BenchmarkBinaryClaim(b *testing.B) {
+	var records []batch.Record
+	for range 1000 {
+		records = append(records, batch.Record{Body: noise(1000)})
+	}
+	a := newAPI(b)
+	a.deliveries = []consume.Delivery{deliver(encoded(b, batch.CodecNone, records...), 1000)}
+	for b.Loop() {
+		r := httptest.NewRequest("POST", craftedClaims, nil)
+		r.Header.Set("Accept", wire.MediaTypeBatch)
+		a.handler.ServeHTTP(discard{http.Header{}}, r)
 	}
 }

@@ -21,43 +21,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-func TestEveryErrorOfAUseCaseIsAnsweredWithItsCode(t *testing.T) {
-	for _, row := range queue.Codes() {
-		a := newAPI()
-		a.err = &queue.Error{Op: "op", Subject: "orders", Kind: queue.KindInternal, Code: row.Code, Message: "secret cause", Err: errors.New("deeper")}
-		got := a.do(t, "GET", "/v1/topics/orders", "")
-		if got.StatusCode != row.Status || got.fault().Code != row.Code {
-			t.Errorf("%s: %d %s", row.Code, got.StatusCode, got.body)
-		}
-		if row.Status == 500 && strings.Contains(string(got.body), "secret") || strings.Contains(string(got.body), "deeper") {
-			t.Errorf("%s: the cause goes to the caller: %s", row.Code, got.body)
-		}
-	}
-}
-
-func TestRetryAfter(t *testing.T) {
-	a := newAPI()
-	a.err = &queue.Error{Kind: queue.KindThrottled, Code: queue.CodeTooManyInFlight, RetryAfter: 2500 * time.Millisecond}
-	got := a.do(t, "POST", "/v1/topics/orders/subscriptions/b/claims", "{}")
-	if got.Header.Get("Retry-After") != "3" || got.fault().Details.RetryAfter != 2.5 {
-		t.Errorf("%v %s", got.Header, got.body)
-	}
-}
-
-func TestPlainContextErrorsAreCanceled(t *testing.T) {
-	a := newAPI()
-	a.err = context.DeadlineExceeded
-	if got := a.do(t, "GET", "/v1/topics/orders", ""); got.fault().Code != queue.CodeCanceled {
-		t.Errorf("%s", got.body)
-	}
-}
-
 func TestRequestID(t *testing.T) {
 	for given, kept := range map[string]bool{
 		"abc-1": true, strings.Repeat("x", 128): true, strings.Repeat("x", 129): false,
 		"a b": false, "a\tb": false, "é": false, "": false,
 	} {
-		a := newAPI()
+		a := newAPI(t)
 		r := httptest.NewRequest("GET", "/v1/topics", nil)
 		if given != "" {
 			r.Header["X-Request-Id"] = []string{given}
@@ -76,8 +45,8 @@ func TestNoRoute(t *testing.T) {
 		"/v1/topics/a/segments/0123456789abcdef/merge", "/v1/topics/a/segments/split", "/v1/objects", "/HEALTHZ", "/healthz/x", "/v2/topics",
 	} {
 		for _, method := range []string{"GET", "POST", "PUT", "HEAD", "OPTIONS", "TRACE", "BREW"} {
-			got := newAPI().do(t, method, target, "")
-			if got.StatusCode != 404 || got.fault().Code != queue.CodeRouteNotFound {
+			got := newAPI(t).do(t, method, target, "")
+			if got.StatusCode != 404 || got.apiError().Code != queue.CodeRouteNotFound {
 				t.Errorf("%s %s: %d %s", method, target, got.StatusCode, got.body)
 			}
 		}
@@ -85,14 +54,14 @@ func TestNoRoute(t *testing.T) {
 }
 
 func TestMethodNotAllowed(t *testing.T) {
-	allowed := map[string][]string{}
+	a, allowed := newPopulatedAPI(t), map[string][]string{}
 	for _, r := range httpapi.Routes() {
 		allowed[r.Pattern] = append(allowed[r.Pattern], r.Method)
 	}
 	for _, r := range httpapi.Routes() {
-		target := fill(r.Pattern)
-		got := newAPI().do(t, "BREW", target, "")
-		if got.StatusCode != 405 || got.fault().Code != queue.CodeMethodNotAllowed {
+		target := a.fill(r.Pattern)
+		got := a.do(t, "BREW", target, "")
+		if got.StatusCode != 405 || got.apiError().Code != queue.CodeMethodNotAllowed {
 			t.Errorf("%s: %d %s", target, got.StatusCode, got.body)
 		}
 		for _, m := range allowed[r.Pattern] {
@@ -103,28 +72,20 @@ func TestMethodNotAllowed(t *testing.T) {
 	}
 }
 
-// fill puts good names into a pattern.
-func fill(pattern string) string {
-	id := queue.MessageID{Segment: segmentA, Offset: 17}.String()
-	if strings.Contains(pattern, "/delayed/") {
-		id = delayedID().String()
-	}
-	return strings.NewReplacer("redrive/{id}", "redrive/"+string(segmentA), "{topic}", "orders", "{subscription}", "billing", "{group}", "index", "{schedule}", "daily", "{link}", "live", "{segment}", string(segmentA), "{id}", id).Replace(pattern)
-}
-
 func TestHead(t *testing.T) {
+	a := newPopulatedAPI(t)
 	for _, r := range httpapi.Routes() {
 		if r.Method != "GET" {
 			continue
 		}
-		if got := newAPI().do(t, "HEAD", fill(r.Pattern), ""); got.StatusCode != 200 {
+		if got := a.do(t, "HEAD", a.fill(r.Pattern), ""); got.StatusCode != 200 {
 			t.Errorf("%s: %d", r.Pattern, got.StatusCode)
 		}
 	}
 }
 
 func TestAround(t *testing.T) {
-	a := newAPI(func(d *rest.Deps) { d.Spec = docs.OpenAPI })
+	a := newAPI(t)
 	if got := a.do(t, "GET", "/v1/openapi.yaml", ""); !bytes.Equal(got.body, docs.OpenAPI) {
 		t.Error("the spec is not served")
 	}
@@ -134,7 +95,7 @@ func TestAround(t *testing.T) {
 	if got := a.do(t, "GET", "/v1/objects/uploads/a?sig=x", ""); string(got.body) != "/v1/objects/uploads/a" {
 		t.Errorf("%s", got.body)
 	}
-	bare := newAPI(func(d *rest.Deps) {
+	bare := newAPI(t, func(d *rest.Deps) {
 		d.Metrics, d.Objects = nil, nil
 		d.Ready = func(context.Context) error { return errors.New("starting") }
 	})
@@ -149,7 +110,7 @@ func TestAround(t *testing.T) {
 }
 
 func TestAuth(t *testing.T) {
-	a := newAPI(func(d *rest.Deps) { d.Token = "s3cret" })
+	a := newAPI(t, func(d *rest.Deps) { d.Token = "s3cret" })
 	for _, target := range []string{"/healthz", "/v1/objects/uploads/a"} {
 		if got := a.do(t, "GET", target, ""); got.StatusCode != 200 {
 			t.Errorf("%s: %d", target, got.StatusCode)
@@ -191,7 +152,7 @@ func TestAuth(t *testing.T) {
 func TestLogHasNoSecrets(t *testing.T) {
 	var log bytes.Buffer
 	var seen []rest.Observation
-	a := newAPI(func(d *rest.Deps) {
+	a := newAPI(t, func(d *rest.Deps) {
 		d.Token = "s3cret"
 		d.Logger = slog.New(slog.NewJSONHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 		d.Observe = func(o rest.Observation) { seen = append(seen, o) }
@@ -215,27 +176,13 @@ func TestLogHasNoSecrets(t *testing.T) {
 	}
 }
 
-func TestPanic(t *testing.T) {
-	var log bytes.Buffer
-	a := newAPI(func(d *rest.Deps) { d.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
-	a.onClaim = func(context.Context) { panic("boom in the engine room") }
-	got := a.do(t, "POST", "/v1/topics/orders/subscriptions/b/claims", "{}")
-	if got.StatusCode != 500 || got.fault().Code != queue.CodeInternal || strings.Contains(string(got.body), "boom") {
-		t.Errorf("%d %s", got.StatusCode, got.body)
-	}
-	if !strings.Contains(log.String(), "boom in the engine room") {
-		t.Errorf("the panic is not in the log: %s", log.String())
-	}
-}
-
 // TestPanicWithHalfAnAnswer: the connection is cut, so that no client takes the half for the whole.
 func TestPanicWithHalfAnAnswer(t *testing.T) {
-	d := new(fakes).deps()
-	d.Objects = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	objects := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write([]byte("half"))
 		panic("late")
 	})
-	s := httptest.NewServer(rest.NewHandler(d))
+	s := httptest.NewServer(newAPI(t, func(d *rest.Deps) { d.Objects = objects }).handler)
 	defer s.Close()
 	resp, err := http.Get(s.URL + "/v1/objects/a")
 	if err != nil {
@@ -250,9 +197,8 @@ func TestPanicWithHalfAnAnswer(t *testing.T) {
 // TestAnswerToABodyThatIsNotRead: of a caller that is still sending the connection is closed gently. A
 // reset could overtake the answer, and the caller would see that alone.
 func TestAnswerToABodyThatIsNotRead(t *testing.T) {
-	d := new(fakes).deps()
-	d.Objects = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) })
-	s := httptest.NewServer(rest.NewHandler(d))
+	objects := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) })
+	s := httptest.NewServer(newAPI(t, func(d *rest.Deps) { d.Objects = objects }).handler)
 	defer s.Close()
 	for path, want := range map[string]int{"/v1/objects/a": 403, "/v1/topics/orders/messages": 413, "/nothing": 404} {
 		t.Run(path, func(t *testing.T) { sendHalf(t, s.Listener.Addr().String(), path, want) })
@@ -279,5 +225,51 @@ func sendHalf(t *testing.T, address, path string, want int) {
 	_, _ = io.Copy(io.Discard, resp.Body)
 	if _, err := in.ReadByte(); !errors.Is(err, io.EOF) {
 		t.Errorf("after the answer: %v, want the end", err)
+	}
+}
+
+// respondWith returns the response of a handler that fails with err.
+func respondWith(t *testing.T, err error) response {
+	t.Helper()
+	a := newAPI(t, func(d *rest.Deps) { d.Backup = func(http.ResponseWriter, *http.Request) error { return err } })
+	return a.do(t, "POST", "/backup", "")
+}
+
+func TestEveryErrorCodeHasItsStatusAndHidesItsCause(t *testing.T) {
+	for _, row := range queue.Codes() {
+		got := respondWith(t, &queue.Error{
+			Op: "op", Subject: "orders", Kind: queue.KindInternal, Code: row.Code, Message: "secret cause", Err: errors.New("deeper"),
+		})
+		if got.StatusCode != row.Status || got.apiError().Code != row.Code {
+			t.Errorf("got %d %s, want %d with %s", got.StatusCode, got.body, row.Status, row.Code)
+		}
+		if row.Status == 500 && strings.Contains(string(got.body), "secret") || strings.Contains(string(got.body), "deeper") {
+			t.Errorf("%s: the response reveals the cause: %s", row.Code, got.body)
+		}
+	}
+}
+
+func TestRetryAfterIsRoundedUp(t *testing.T) {
+	got := respondWith(t, &queue.Error{Kind: queue.KindThrottled, Code: queue.CodeTooManyInFlight, RetryAfter: 2500 * time.Millisecond})
+	wantEqual(t, "header", got.Header.Get("Retry-After"), "3")
+	wantEqual(t, "field", got.apiError().Details.RetryAfter, 2.5)
+}
+
+func TestPlainContextErrorsAreCanceled(t *testing.T) {
+	wantEqual(t, "code", respondWith(t, context.DeadlineExceeded).apiError().Code, queue.CodeCanceled)
+}
+
+func TestPanicIsLoggedAndHiddenFromTheClient(t *testing.T) {
+	var log bytes.Buffer
+	a := newAPI(t, func(d *rest.Deps) {
+		d.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		d.Ready = func(context.Context) error { panic("boom") }
+	})
+	got := a.do(t, "GET", "/readyz", "")
+	if got.StatusCode != 500 || got.apiError().Code != queue.CodeInternal || strings.Contains(string(got.body), "boom") {
+		t.Errorf("got %d %s, want 500 without the panic's value", got.StatusCode, got.body)
+	}
+	if !strings.Contains(log.String(), "boom") {
+		t.Errorf("the panic is not in the log: %s", log.String())
 	}
 }

@@ -19,7 +19,7 @@ func TestCrossOrigin(t *testing.T) {
 		"other": {[]string{"https://shop.example.org"}, false}, "all": {[]string{"*"}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			a := newAPI(func(d *rest.Deps) { d.Token, d.Origins = "s3cret", c.origins })
+			a := newAPI(t, func(d *rest.Deps) { d.Token, d.Origins = "s3cret", c.origins })
 			r := httptest.NewRequest("OPTIONS", "/v1/topics/orders/messages", nil)
 			r.Header.Set("Origin", page)
 			r.Header.Set("Access-Control-Request-Method", "POST")

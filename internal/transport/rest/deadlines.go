@@ -12,75 +12,79 @@ import (
 const (
 	// DefaultStallTimeout is the default of Deps.StallTimeout.
 	DefaultStallTimeout = 30 * time.Second
-	// minBytesPerSecond is the minimum average rate of a request's body, so that a byte now and then does not count as
+	// minBytesPerSecond is the minimum average rate of a request body, so that an occasional byte does not count as
 	// progress.
 	minBytesPerSecond = 8 << 10
-	// awaitedBytesPerSecond is the same, in both directions, while other calls wait for the memory that this one holds.
-	awaitedBytesPerSecond = 64 << 10
-	// writeBytes is how much of a response the caller has to read within the stall timeout.
-	writeBytes = 256 << 10
+	// contendedBytesPerSecond is the minimum rate, in both directions, while other requests wait for the memory that
+	// this one holds.
+	contendedBytesPerSecond = 64 << 10
+	// writeChunkBytes is how much of a response the client must read within the stall timeout.
+	writeChunkBytes = 256 << 10
 )
 
-// deadlines end calls whose caller has stopped sending its body or reading the response: it would hold a goroutine,
-// buffers and claimed messages. They are extended as bytes are transferred, because an upload may take hours.
+// deadlines aborts a request whose client has stopped sending the body or reading the response, and would otherwise
+// hold on to a goroutine, buffers and claimed messages. The deadlines move as bytes are transferred, because an upload
+// may take hours.
 //
-// net/http resets the read deadline at the end of the body, and the write deadline after the call. A test checks this,
-// because otherwise long polls would fail by the first, and the next call of a connection by the second.
+// net/http resets the read deadline at the end of the body and the write deadline after the request. A test verifies
+// this: otherwise the read deadline would fail long polls, and the write deadline would fail the connection's next
+// request.
 type deadlines struct {
 	connection *http.ResponseController
 	stall      time.Duration
 	start      time.Time
 	// responded is when the response began.
 	responded time.Time
-	awaited   func() bool
+	contended func() bool
 }
 
-// newDeadlines starts a call. The read deadline is set at once, because net/http reads a part of the body before it responds
-// if the handler has not.
+// newDeadlines starts the deadlines of a request. It sets the read deadline immediately, because net/http reads part of
+// the body before responding if the handler has not.
 func newDeadlines(w http.ResponseWriter, r *http.Request, stall time.Duration) *deadlines {
-	p := &deadlines{connection: http.NewResponseController(w), stall: stall, start: time.Now(), awaited: func() bool { return false }}
+	d := &deadlines{connection: http.NewResponseController(w), stall: stall, start: time.Now(), contended: func() bool { return false }}
 	if r.ContentLength != 0 {
-		p.beforeRead(0)
+		d.beforeRead(0)
 	}
-	return p
+	return d
 }
 
-// beforeRead is called with the number of bytes received so far. Writers without deadlines (in tests and on Lambda) have no
-// caller to wait for.
-func (p *deadlines) beforeRead(received int64) {
+// beforeRead sets the read deadline, given the number of bytes received so far. It ignores errors: writers without
+// deadlines (in tests and on Lambda) have no client to wait for.
+func (d *deadlines) beforeRead(received int64) {
 	rate := int64(minBytesPerSecond)
-	if p.awaited() {
-		rate = awaitedBytesPerSecond
+	if d.contended() {
+		rate = contendedBytesPerSecond
 	}
-	_ = p.connection.SetReadDeadline(p.deadline(p.start, received, rate))
+	_ = d.connection.SetReadDeadline(d.deadline(d.start, received, rate))
 }
 
-// deadline is the end of the stall timeout, or earlier if less than rate bytes a second were transferred since start.
-func (p *deadlines) deadline(start time.Time, transferred, rate int64) time.Time {
-	deadline := time.Now().Add(p.stall)
-	if slowest := start.Add(p.stall + time.Duration(transferred/rate)*time.Second); slowest.Before(deadline) {
+// deadline returns the end of the stall timeout, or an earlier time if the average since start is below rate bytes per
+// second.
+func (d *deadlines) deadline(start time.Time, transferred, rate int64) time.Time {
+	deadline := time.Now().Add(d.stall)
+	if slowest := start.Add(d.stall + time.Duration(transferred/rate)*time.Second); slowest.Before(deadline) {
 		return slowest
 	}
 	return deadline
 }
 
-// afterRead turns the error of an exceeded read deadline into one that says so.
-func (p *deadlines) afterRead(err error) error {
+// afterRead replaces the error of an expired read deadline with a descriptive one.
+func (d *deadlines) afterRead(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return &queue.Error{Op: "read request", Kind: queue.KindCanceled, Message: "the request body was not received in time", Err: err}
 	}
 	return err
 }
 
-// beforeWrite is called before each write of at most writeBytes, with the number of bytes sent so far.
-func (p *deadlines) beforeWrite(sent int64) {
+// beforeWrite sets the deadline for a write of at most writeChunkBytes, given the number of bytes sent so far.
+func (d *deadlines) beforeWrite(sent int64) {
 	now := time.Now()
-	if p.responded.IsZero() {
-		p.responded = now
+	if d.responded.IsZero() {
+		d.responded = now
 	}
-	deadline := now.Add(p.stall)
-	if p.awaited() {
-		deadline = p.deadline(p.responded, sent, awaitedBytesPerSecond)
+	deadline := now.Add(d.stall)
+	if d.contended() {
+		deadline = d.deadline(d.responded, sent, contendedBytesPerSecond)
 	}
-	_ = p.connection.SetWriteDeadline(deadline)
+	_ = d.connection.SetWriteDeadline(deadline)
 }

@@ -2,7 +2,6 @@ package rest_test
 
 import (
 	"bufio"
-	"context"
 	"fmt"
 	"io"
 	"net"
@@ -12,18 +11,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
-	"github.com/spillway-mq/spillway/pkg/batch"
-	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// stalling opens a connection to a server with a short stall timeout.
-func stalling(t *testing.T, f *fakes) net.Conn {
+// dialImpatient opens a connection to a server with a short stall timeout.
+func dialImpatient(t *testing.T, a *api) net.Conn {
 	t.Helper()
-	d := f.deps()
-	d.StallTimeout = 200 * time.Millisecond
-	s := httptest.NewServer(rest.NewHandler(d))
+	s := httptest.NewServer(rest.New(a.Process.System, rest.Deps{StallTimeout: 200 * time.Millisecond}))
 	t.Cleanup(s.Close)
 	conn, err := net.Dial("tcp", s.Listener.Addr().String())
 	if err != nil {
@@ -42,7 +39,7 @@ func TestStalledBody(t *testing.T) {
 		"read": "/v1/topics/orders/messages", "not read": "/v1/nothing",
 	} {
 		for _, trickles := range []bool{false, true} {
-			conn := stalling(t, new(fakes))
+			conn := dialImpatient(t, newAPI(t))
 			begin := time.Now()
 			_, _ = fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n{", path)
 			stop := make(chan struct{})
@@ -70,30 +67,19 @@ func TestStalledBody(t *testing.T) {
 	}
 }
 
-// TestUntakenClaim: messages whose claimer does not take the answer go back, long before the claim ends.
-func TestUntakenClaim(t *testing.T) {
-	f := &fakes{released: make(chan []queue.Receipt, 1)}
-	f.deliveries = []consume.Delivery{deliver(encoded(t, batch.CodecNone, batch.Record{Body: noise(8 << 20)}), 1)}
-	conn := stalling(t, f)
-	_, _ = fmt.Fprint(conn, "POST /v1/topics/orders/subscriptions/billing/claims HTTP/1.1\r\nHost: x\r\n\r\n")
-	select {
-	case <-f.released:
-	case <-time.After(10 * time.Second):
-		t.Error("the messages stay with a caller that does not take them")
-	}
-}
-
 // TestDeadlinesEndWithTheirCall: a connection serves calls that come after the stall timeout of the ones
 // before, long polls included.
 func TestDeadlinesEndWithTheirCall(t *testing.T) {
-	f := new(fakes)
-	f.onClaim = func(context.Context) { time.Sleep(500 * time.Millisecond) } // longer than the stall timeout
-	conn := stalling(t, f)
+	a := newSystem(t)
+	a.CreateTopic("orders", topics.Config{})
+	a.CreateTopic("idle", topics.Config{})
+	a.Subscribe("idle", "billing", topics.SubscriptionConfig{})
+	conn := dialImpatient(t, a)
 	in := bufio.NewReader(conn)
 	for i := range 3 {
 		for path, body := range map[string]string{
-			"/v1/topics/orders/messages":                     `{"messages":[{}]}`,
-			"/v1/topics/orders/subscriptions/billing/claims": `{"wait":5}`,
+			"/v1/topics/orders/messages":                   `{"messages":[{}]}`,
+			"/v1/topics/idle/subscriptions/billing/claims": `{"wait":0.5}`, // longer than the stall timeout
 		} {
 			_, _ = fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n", path, len(body))
 			if line, err := in.ReadString('\n'); err != nil || line != "HTTP/1.1 100 Continue\r\n" {
@@ -117,10 +103,8 @@ func TestDeadlinesEndWithTheirCall(t *testing.T) {
 
 // TestSlowBodyGivesWay: a caller that sends its large body slowly loses its memory to one that waits for it.
 func TestSlowBodyGivesWay(t *testing.T) {
-	f := new(fakes)
-	d := f.deps()
-	d.StallTimeout, d.BodyBytes = 200*time.Millisecond, 1<<20
-	s := httptest.NewServer(rest.NewHandler(d))
+	d := rest.Deps{StallTimeout: 200 * time.Millisecond, BodyBytes: 1 << 20}
+	s := httptest.NewServer(rest.New(newAPI(t).Process.System, d))
 	defer s.Close()
 	conn, err := net.Dial("tcp", s.Listener.Addr().String())
 	if err != nil {
@@ -155,4 +139,21 @@ func TestSlowBodyGivesWay(t *testing.T) {
 		t.Errorf("the waiting call got %d", resp.StatusCode)
 	}
 	<-ended
+}
+
+func TestClaimIsReleasedIfClientStopsReading(t *testing.T) {
+	a := newAPI(t)
+	a.ok(t, nil, "PATCH", orders, `{"max_message_bytes":8388608}`)
+	a.Send("orders", produce.Message{Body: noise(8 << 20)})
+	conn := dialImpatient(t, a)
+	_, _ = fmt.Fprint(conn, "POST "+claims+" HTTP/1.1\r\nHost: x\r\n\r\n")
+	a.Must(conn.Read(make([]byte, 1))) // the message is claimed by now
+	// The fixture's clock stands still, so the claim cannot expire.
+	for deadline := time.Now().Add(10 * time.Second); get[wire.Subscription](t, a, billing).Status.InFlight > 0; {
+		if time.Now().After(deadline) {
+			t.Fatal("the message is still claimed by a client that does not read it")
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	a.wantUndelivered(t, 0)
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-func (s *server) listDelayed(c *call) error {
-	page, next, err := s.Delayed.List(c.Context(), c.topic, s.delayedListing(c.cursor, c.limit))
+func (s *server) listDelayed(c *requestContext) error {
+	page, next, err := s.sys.Delay.List(c.Context(), c.topic, s.delayedListing(c.cursor, c.limit))
 	if err != nil {
 		return err
 	}
@@ -17,11 +17,11 @@ func (s *server) listDelayed(c *call) error {
 	if err != nil {
 		return err
 	}
-	return s.writeJSON(c.w, http.StatusOK, wire.DelayedList{Messages: messages, NextCursor: opaque(next)})
+	return s.writeJSON(c.w, http.StatusOK, wire.DelayedList{Messages: messages, NextCursor: encodeCursor(next)})
 }
 
-func (s *server) getDelayed(c *call) error {
-	msg, err := s.Delayed.Get(c.Context(), c.topic, c.delayed)
+func (s *server) getDelayed(c *requestContext) error {
+	msg, err := s.sys.Delay.Get(c.Context(), c.topic, c.delayed)
 	if err != nil {
 		return err
 	}
@@ -32,7 +32,7 @@ func (s *server) getDelayed(c *call) error {
 	return s.writeJSON(c.w, http.StatusOK, messages[0])
 }
 
-func (s *server) editDelayed(c *call, in *wire.DelayedPatch) (err error) {
+func (s *server) editDelayed(c *requestContext, in *wire.DelayedPatch) (err error) {
 	var edit delay.Edit
 	if in.Body != nil || in.BodyBase64 != nil {
 		body, err := bodyOf(in.Body, in.BodyBase64)
@@ -56,19 +56,19 @@ func (s *server) editDelayed(c *call, in *wire.DelayedPatch) (err error) {
 	if edit == (delay.Edit{}) {
 		return queue.Invalid("request", nil, "nothing to change: give body, headers or delay")
 	}
-	msg, err := s.Delayed.Edit(c.Context(), c.topic, c.delayed, edit)
+	msg, err := s.sys.Delay.Edit(c.Context(), c.topic, c.delayed, edit)
 	if err != nil {
 		return err
 	}
-	if t := c.token(); t != nil && t.has([]Right{RightConsume}) != nil {
+	if t := c.token(); t != nil && t.requireRight([]Right{RightConsume}) != nil {
 		msg.Key, msg.Headers, msg.Body, msg.DedupID = nil, nil, nil, "" // the message may be another producer's
 	}
-	// The body is only known if the edit has set it.
+	// The body is known only if the edit has set it.
 	return s.writeJSON(c.w, http.StatusOK, delayedMessage(&msg, msg.Body != nil))
 }
 
-func (s *server) cancelDelayed(c *call) error {
-	return c.noContent(s.Delayed.Cancel(c.Context(), c.topic, c.delayed))
+func (s *server) cancelDelayed(c *requestContext) error {
+	return c.noContent(s.sys.Delay.Cancel(c.Context(), c.topic, c.delayed))
 }
 
 func delayedMessage(m *delay.Message, body bool) wire.Message {
@@ -76,7 +76,7 @@ func delayedMessage(m *delay.Message, body bool) wire.Message {
 		DelayedID: m.ID.String(), Headers: m.Headers, DedupID: m.DedupID, CreatedAt: wire.Time(m.Created),
 		VisibleAt: wire.Time(m.Visible), ExpiresAt: wire.Time(m.Expires), Size: wire.Of(m.Size),
 	}
-	out.Key, out.KeyBase64 = textOr64(m.Key)
+	out.Key, out.KeyBase64 = textOrBase64(m.Key)
 	switch {
 	case m.Err != nil:
 		out.Error = wire.ErrorOf(m.Err)

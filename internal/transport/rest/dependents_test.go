@@ -1,34 +1,17 @@
 package rest_test
 
 import (
-	"context"
 	"encoding/base64"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
-
-type relationFakes struct{}
-
-func (relationFakes) DeadLetterBlock(context.Context, string, *record.Subscription) (topics.DeadLetterBlock, error) {
-	return "", nil
-}
-
-func (relationFakes) DeadLetterSources(context.Context, string, []*record.Name) ([]topics.DeadLetterSource, error) {
-	return []topics.DeadLetterSource{{Topic: "orders", Subscription: "billing"}}, nil
-}
-
-func (relationFakes) Aliases(_ context.Context, topic string) ([]string, error) {
-	return []string{topic}, nil
-}
 
 func deadLettersTo(topic string) string {
 	return fmt.Sprintf(`{"max_deliveries": 1, "dead_letter_topic": %q}`, topic)
@@ -111,5 +94,3 @@ func TestDeadLetterSources(t *testing.T) {
 		}
 	}
 }
-
-func (relationFakes) CheckScopeOf(context.Context, string, string) error { return nil }

@@ -1,22 +1,22 @@
-// Package rest is the HTTP edge: it decodes requests, calls the use cases and encodes their
-// answers. docs/openapi.yaml describes what it speaks; a test holds the two together.
+// Package rest implements the HTTP API: it decodes requests, calls the services of a system.System and encodes their
+// results. The routes are declared in pkg/httpapi and described in docs/openapi.yaml; tests keep the three consistent.
+// The SQS API is served through the same handler (see SQS).
 //
-// Vocabulary: a route is a method and a path pattern; an entry is one item of a call that answers per
-// item; a rendering turns a delivery into messages of JSON or into a frame of pkg/httpapi/wire.
+// Invariants:
+//   - Every response has a request ID. Every failure, whatever the request was, is sent in the API's error format with
+//     a code from pkg/queue.
+//   - A rejected request has changed nothing.
+//   - In a request with per-entry results, one invalid entry does not fail the others.
+//   - No log line contains a payload, a query string or a credential.
+//   - The memory of one request is a small multiple of queue.MaxRequestBytes and queue.MaxClaimBytes. Deps.BodyBytes
+//     bounds that of all large requests together.
 //
-// Invariants: every answer but a success of a route is the error form, with a code of the table in
-// pkg/queue, whatever the request was; every answer has a request id; a request that is refused has
-// changed nothing; one bad entry does not fail the others; no log line holds a payload, a query
-// string or a credential; memory per call is bounded by queue.MaxRequestBytes and
-// queue.MaxClaimBytes times small constants, and that of all large calls together by Deps.BodyBytes.
+// Pitfalls:
+//   - The status in the response to a change is read after the change. If that read fails, the error must not claim
+//     that nothing was changed (see afterChange).
+//   - A 200 response may contain errors of single entries. Server errors among them must go through recordEntryError,
+//     or neither the log nor the metrics show them.
+//   - A timeout is not a cancellation: a client would take status 499 to mean that it disconnected (see timeoutError).
 //
-// Traps:
-//   - What an answer tells besides is read after the change was made. If that fails, the error must not say that
-//     nothing was changed (afterwards).
-//   - An answer 200 may hold errors of single entries. Those that are the server's fault go through noteEntry,
-//     or neither log nor metrics show them.
-//   - Out of time is not canceled: a client would take 499 for its own doing (outOfTime).
-//
-// Non-goals: storing anything, retries, TLS, rate limits, serving objects (a handler that is passed
-// in does that).
+// The package stores nothing, and leaves retries, TLS, rate limits and serving objects to its callers.
 package rest

@@ -10,8 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -26,59 +27,6 @@ func largeResponse(t *testing.T, a *api, method, target string) []byte {
 		t.Fatalf("%s %s: status %d with %d bytes", method, target, w.Code, w.Body.Len())
 	}
 	return w.Body.Bytes()
-}
-
-// withZeros has two deliveries of a message of n zeros, which JSON writes with six bytes each.
-func withZeros(t *testing.T, n int) *api {
-	a := newAPI()
-	a.released = make(chan []queue.Receipt, 1)
-	first := deliver(encoded(t, batch.CodecNone, batch.Record{Body: make([]byte, n)}), 1)
-	second := first
-	second.Offset++
-	a.deliveries = []consume.Delivery{first, second}
-	return a
-}
-
-func TestTextWithTooManyEscapesComesInBase64(t *testing.T) {
-	const size = 6 << 20
-	a, want := withZeros(t, size), []byte(`"body_base64":"`+base64.StdEncoding.EncodeToString(make([]byte, size))+`"`)
-	a.deliveries = a.deliveries[:1]
-	for _, request := range [][2]string{
-		{"POST", claims},
-		{"GET", "/v1/topics/orders/messages"},
-		{"GET", "/v1/topics/orders/messages/" + string(segmentA) + "-5"},
-		{"GET", "/v1/topics/orders/segments/" + string(segmentA) + "/records"},
-	} {
-		if got := largeResponse(t, a, request[0], request[1]); !bytes.Contains(got, want) {
-			t.Errorf("%s: %.200s", request, got)
-		}
-	}
-}
-
-func TestResponseEndsAtItsEncodedLimit(t *testing.T) {
-	a := withZeros(t, 3<<20)
-	left := a.deliveries[1].Offset
-	// fieldsAfter decodes the fields that follow the only message of a response.
-	fieldsAfter := func(response []byte, into any) {
-		t.Helper()
-		_, rest, _ := bytes.Cut(response, []byte("\n],"))
-		if err := json.Unmarshal(slices.Concat([]byte("{"), rest), into); err != nil || bytes.Count(response, []byte(`"body"`)) != 1 {
-			t.Fatalf("%v: %.200s", err, rest)
-		}
-	}
-	largeResponse(t, a, "POST", claims)
-	if back := a.givenBack(); len(back) != 1 || back[0].Lo != left {
-		t.Errorf("the claim gave back %+v", back)
-	}
-	var records wire.RecordList
-	if fieldsAfter(largeResponse(t, a, "GET", "/v1/topics/orders/segments/"+string(segmentA)+"/records"), &records); records.NextOffset != left || records.EndOfSegment {
-		t.Errorf("the records continue with %+v", records)
-	}
-	var peeked wire.MessageList
-	fieldsAfter(largeResponse(t, a, "GET", "/v1/topics/orders/messages"), &peeked)
-	if cursor, _ := base64.RawURLEncoding.DecodeString(peeked.NextCursor); !strings.HasSuffix(string(cursor), queue.MessageID{Segment: segmentA, Offset: left}.String()) {
-		t.Errorf("the peek continues at %q", cursor)
-	}
 }
 
 func TestDelayedPageEndsByItsEncodedSize(t *testing.T) {
@@ -103,6 +51,108 @@ func TestExpiredDelayedMessageIsNotListed(t *testing.T) {
 		var page wire.MessageList
 		if a.ok(t, &page, "GET", target, ""); len(page.Messages) != 1 || *page.Messages[0].Body != "alive" {
 			t.Errorf("%s has %+v", target, page.Messages)
+		}
+	}
+}
+
+// withZeros returns an API with count messages of size zero bytes, each of which takes six bytes in JSON.
+func withZeros(t *testing.T, count, size int) *api {
+	a := newAPI(t)
+	a.ok(t, nil, "PATCH", orders, `{"max_message_bytes":8388608}`)
+	for range count {
+		a.Send("orders", produce.Message{Body: make([]byte, size)})
+	}
+	return a
+}
+
+func TestTextWithTooManyEscapesIsSentInBase64(t *testing.T) {
+	const size = 6 << 20
+	a, want := withZeros(t, 1, size), []byte(`"body_base64":"`+base64.StdEncoding.EncodeToString(make([]byte, size))+`"`)
+	for _, request := range [][2]string{
+		{"POST", claims}, {"GET", orders + "/messages"}, {"GET", orders + "/messages/" + a.messageID(0)}, {"GET", a.recordsPath()},
+	} {
+		if got := largeResponse(t, a, request[0], request[1]); !bytes.Contains(got, want) {
+			t.Errorf("%s: got %.200s, want the body in base64", request, got)
+		}
+	}
+}
+
+func TestResponseEndsAtItsEncodedLimit(t *testing.T) {
+	a := withZeros(t, 2, 3<<20)
+	// fieldsAfter decodes the fields that follow the only message of a response.
+	fieldsAfter := func(body []byte, into any) {
+		t.Helper()
+		_, fields, _ := bytes.Cut(body, []byte("\n],"))
+		if err := json.Unmarshal(slices.Concat([]byte("{"), fields), into); err != nil || bytes.Count(body, []byte(`"body"`)) != 1 {
+			t.Fatalf("got %.200s (%v), want one message and further fields", fields, err)
+		}
+	}
+	wantEqual(t, "claimed messages", bytes.Count(largeResponse(t, a, "POST", claims), []byte(`"body"`)), 1)
+	a.wantUndelivered(t, 1)
+	var records wire.RecordList
+	if fieldsAfter(largeResponse(t, a, "GET", a.recordsPath()), &records); records.NextOffset != 1 || records.EndOfSegment {
+		t.Errorf("got %+v, want the records to continue at offset 1", records)
+	}
+	var peeked wire.MessageList
+	fieldsAfter(largeResponse(t, a, "GET", orders+"/messages"), &peeked)
+	if cursor, _ := base64.RawURLEncoding.DecodeString(peeked.NextCursor); !strings.HasSuffix(string(cursor), a.messageID(1)) {
+		t.Errorf("got cursor %q, want the peek to continue at %s", cursor, a.messageID(1))
+	}
+}
+
+// smallLimit is a MaxResponseBytes that tests can reach cheaply.
+const smallLimit = 100_000
+
+func newLimitedAPI(t *testing.T) *api {
+	return newAPI(t, func(d *rest.Deps) { d.MaxResponseBytes = smallLimit })
+}
+
+func TestClaimReleasesExactlyWhatDoesNotFit(t *testing.T) {
+	message := batch.Record{Body: []byte(strings.Repeat("x", 20_000))}
+	for accept, unsent := range map[string][]queue.Offset{wire.MediaTypeJSON: {4, 5}, wire.MediaTypeBatch: {3, 4, 5}} {
+		a := newLimitedAPI(t)
+		for range 2 {
+			a.produceBatch(t, encoded(t, batch.CodecNone, message, message, message))
+		}
+		got, count := a.ok(t, nil, "POST", claims, `{"max_messages":10}`, "Accept", accept), 0
+		if accept == wire.MediaTypeJSON {
+			var out wire.MessageList
+			got.into(t, &out)
+			count = len(out.Messages)
+		} else {
+			for _, f := range frames(t, got.body) {
+				count += f.Count
+			}
+		}
+		if want := 6 - len(unsent); count != want || len(got.body) > smallLimit {
+			t.Errorf("%s: got %d messages in %d bytes, want %d in at most %d", accept, count, len(got.body), want, smallLimit)
+		}
+		a.wantUndelivered(t, unsent...)
+	}
+}
+
+func TestFirstMessageFitsByFallingBackToBase64(t *testing.T) {
+	a, body := newLimitedAPI(t), bytes.Repeat([]byte{1}, 60_000)
+	a.Send("orders", produce.Message{Body: body})
+	var out wire.MessageList
+	got := a.ok(t, &out, "POST", claims, "")
+	if m := out.Messages; len(m) != 1 || m[0].Body != nil || *m[0].BodyBase64 != base64.StdEncoding.EncodeToString(body) || len(got.body) > smallLimit {
+		t.Errorf("got %.200s in %d bytes, want the body in base64", got.body, len(got.body))
+	}
+	a.wantUndelivered(t)
+}
+
+func TestReadBeyondTheLimitAsksForFewerEntries(t *testing.T) {
+	a := newLimitedAPI(t)
+	for range 2 {
+		a.produceBatch(t, encoded(t, batch.CodecNone, batch.Record{Body: []byte(strings.Repeat("x", 60_000))}))
+	}
+	for _, target := range []string{orders + "/messages", a.recordsPath()} {
+		for _, accept := range []string{"", wire.MediaTypeBatch} {
+			got := a.do(t, "GET", target, "", "Accept", accept)
+			if e := got.apiError(); got.StatusCode != 413 || e.Code != queue.CodeTooLarge || !strings.Contains(e.Message, "ask for fewer") {
+				t.Errorf("%s, %q: got %d %.200s, want 413", target, accept, got.StatusCode, got.body)
+			}
 		}
 	}
 }

@@ -13,37 +13,38 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The ETag of a topic or subscription stands for its configuration alone: the counts beside it change all the time, and who
-// changes the configuration does not mean them.
+// The ETag of a topic or subscription covers only its configuration. The counts in the same response change all the
+// time, and are irrelevant to a conditional update.
 
 func topicTag(t *record.Topic) string { return entityTag(string(t.ID), topicConfig(&t.Config)) }
 
-// subscriptionTag hashes the configuration as the caller sees it, or a hidden name could be found by trial.
-func (c *call) subscriptionTag(sub *record.Subscription) string {
-	return entityTag(fmt.Sprint(sub.Topic, sub.Name, sub.Created), subscription(c, sub).Config)
+// subscriptionTag hashes the configuration as the client sees it. Otherwise a hidden name could be found by guessing.
+func (c *requestContext) subscriptionTag(sub *record.Subscription) string {
+	return entityTag(fmt.Sprint(sub.Topic, sub.Name, sub.Created), subscriptionOf(c, sub).Config)
 }
 
 func entityTag(id string, config any) string {
 	text, err := json.Marshal(config)
 	if err != nil {
-		return `""` // no configuration has what JSON lacks
+		return `""` // unreachable: every configuration can be encoded
 	}
 	sum := sha256.Sum256(append([]byte(id+" "), text...))
 	return `"` + hex.EncodeToString(sum[:8]) + `"`
 }
 
-// precondition is what the If-Match of a call demands of the record that it changes; nil if it has none.
-func precondition[T any](c *call, tag func(T) string) func(T) error {
-	given := strings.Split(strings.Join(c.Header.Values(wire.HeaderIfMatch), ","), ",")
-	for i := range given {
+// precondition returns a function that validates a record against the request's If-Match header, or nil if any record
+// matches.
+func precondition[T any](c *requestContext, tag func(T) string) func(T) error {
+	tags := strings.Split(strings.Join(c.Header.Values(wire.HeaderIfMatch), ","), ",")
+	for i := range tags {
 		// A proxy that compresses responses marks their tags as weak.
-		given[i] = strings.TrimPrefix(strings.TrimSpace(given[i]), "W/")
+		tags[i] = strings.TrimPrefix(strings.TrimSpace(tags[i]), "W/")
 	}
-	if len(c.Header.Values(wire.HeaderIfMatch)) == 0 || slices.Contains(given, "*") {
+	if len(c.Header.Values(wire.HeaderIfMatch)) == 0 || slices.Contains(tags, "*") {
 		return nil
 	}
 	return func(record T) error {
-		if slices.Contains(given, tag(record)) {
+		if slices.Contains(tags, tag(record)) {
 			return nil
 		}
 		return &queue.Error{

@@ -1,4 +1,41 @@
 package rest
 
-// NewHandler creates a handler on the services in Deps.
-var NewHandler = newHandler
+import (
+	"net/http"
+
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/readers"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+// ServeDeliveries makes a handler from New respond to claims at path with the given deliveries. Tests use it for
+// deliveries that a healthy system does not produce on demand, such as damaged ones.
+func ServeDeliveries(handler http.Handler, path string, deliveries func() []consume.Delivery) {
+	s := handler.(*server)
+	s.mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
+		r.Pattern = pathTopic + "/subscriptions/{subscription}/claims"
+		c := &requestContext{Request: r, w: w.(*responseWriter)}
+		if err := s.sendClaimed(c, &consume.Claimed{Deliveries: deliveries()}, new(receiptList)); err != nil {
+			s.fail(w, r, err)
+		}
+	})
+}
+
+// The conversions of states that only background jobs or failures bring about.
+var (
+	Dropped              = dropped
+	EventOf              = eventOf
+	SegmentOf            = segmentOf
+	SubscriptionStatusOf = subscriptionStatusOf
+)
+
+func GroupOf(st *readers.Status) wire.ReaderGroup { return groupOf(anyRequest(), st) }
+func RedriveOf(r *record.Redrive) wire.Redrive    { return redriveOf(anyRequest(), r) }
+func ScheduleOf(s *record.Schedule) wire.Schedule { return scheduleOf(anyRequest(), s) }
+func TriggerOf(t trigger.Trigger) wire.Trigger    { return triggerOf(anyRequest(), t) }
+
+func anyRequest() *requestContext {
+	return &requestContext{Request: new(http.Request), topic: "orders", group: "index"}
+}

@@ -1,16 +1,13 @@
 package rest_test
 
 import (
-	"context"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
@@ -50,7 +47,7 @@ func TestChangesAtEachFault(t *testing.T) {
 				got := newSystemOn(t, fault.Meta(store, plan), clock).do(t, c.call[0], c.call[1], c.call[2])
 				plan.Release()
 				is := look()
-				switch code := got.fault().Code; code {
+				switch code := got.apiError().Code; code {
 				case queue.CodeOutcomeUnknown, queue.CodeCanceled:
 				case "":
 					if is == was {
@@ -66,29 +63,41 @@ func TestChangesAtEachFault(t *testing.T) {
 	}
 }
 
-// deserted finds no subscription: others have deleted it since.
-type deserted struct{ rest.Reading }
-
-func (deserted) Status(context.Context, string, string) (consume.Status, error) {
-	return consume.Status{}, &queue.Error{Op: "test", Kind: queue.KindNotFound, Code: queue.CodeSubscriptionNotFound}
-}
-
-// TestChangeOfWhatIsGone: whoever has made or changed a subscription is told so, though others delete it before its
-// messages are counted.
-func TestChangeOfWhatIsGone(t *testing.T) {
-	a := newAPI(func(d *rest.Deps) { d.Reading = deserted{d.Reading} })
-	const sub = "/v1/topics/orders/subscriptions/billing"
+// Another client may delete a resource after a request has changed it and before the request reads its status. The
+// change must still be reported as a success.
+func TestChangeSucceedsThoughItsResourceIsDeletedRightAfter(t *testing.T) {
 	for _, c := range []struct {
-		method, path, body string
-		status             int
+		method, resource, action, body string
+		want                           int
 	}{
-		{"PUT", sub, `{}`, http.StatusCreated},
-		{"PATCH", sub, `{"max_in_flight":7}`, http.StatusOK},
-		{"POST", sub + "/seek", `{"to":"latest"}`, http.StatusOK},
-		{"GET", sub, "", http.StatusNotFound},
+		{"PUT", "/v1/topics/new", "", `{}`, http.StatusCreated},
+		{"PUT", orders + "/subscriptions/new", "", `{}`, http.StatusCreated},
+		{"PATCH", billing, "", `{"max_in_flight":7}`, http.StatusOK},
+		{"POST", billing, "/seek", `{"to":"latest"}`, http.StatusOK},
+		{"GET", billing, "", "", http.StatusNotFound},
 	} {
-		if got := a.do(t, c.method, c.path, c.body); got.StatusCode != c.status {
-			t.Errorf("%s %s: %d %s", c.method, c.path, got.StatusCode, got.body)
+		// Delete after each store call in turn. The last iteration deletes nothing.
+		vanished := false
+		for n, calls := 1, 1; n <= calls+1; n++ {
+			a := newAPI(t)
+			a.produce(t, `{}`)
+			written, deleted := false, false
+			calls = 0
+			got := a.withHook(func(write bool) {
+				written = written || write
+				if calls++; calls == n && (written || c.method == "GET") {
+					a.Advance(time.Minute) // expires the caches of both processes
+					deleted = a.do(t, "DELETE", c.resource, "").StatusCode == http.StatusNoContent
+				}
+			}).do(t, c.method, c.resource+c.action, c.body)
+			emptyStatus := !strings.Contains(string(got.body), `"ready":1`)
+			vanished = vanished || deleted && emptyStatus
+			if deleted && got.StatusCode != c.want && (c.method != "GET" || emptyStatus) {
+				t.Errorf("%s %s, deleted after store call %d: got %d %s, want %d", c.method, c.resource, n, got.StatusCode, got.body, c.want)
+			}
+		}
+		if !vanished {
+			t.Errorf("%s %s: no deletion came before the status was read", c.method, c.resource)
 		}
 	}
 }

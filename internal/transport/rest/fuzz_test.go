@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
@@ -17,7 +18,7 @@ import (
 // request is not held against the spec: a call is taken that has one bad entry.
 func fuzzPost(f *testing.F, target string, setup func(*api)) {
 	f.Fuzz(func(t *testing.T, body []byte) {
-		a := newAPI()
+		a := newAPI(t)
 		if setup != nil {
 			setup(a)
 		}
@@ -46,8 +47,7 @@ func FuzzClaimJSON(f *testing.F) {
 	for _, s := range []string{`{"max_messages":10,"max_bytes":5,"wait":5,"visibility_timeout":30,"deliver":"inline"}`, `{"deliver":"reference"}`, ``} {
 		f.Add([]byte(s))
 	}
-	data := encoded(f, batch.CodecZstd, batch.Record{Key: []byte("k"), Body: []byte("x")})
-	fuzzPost(f, claims, func(a *api) { a.deliveries = []consume.Delivery{deliver(data, 1)} })
+	fuzzPost(f, claims, func(a *api) { a.Send("orders", produce.Message{Key: []byte("k"), Body: []byte("x")}) })
 }
 
 // FuzzDeliveries gives the edge deliveries whose bytes are anything: a damaged store must not take the
@@ -56,15 +56,15 @@ func FuzzDeliveries(f *testing.F) {
 	f.Add(encoded(f, batch.CodecZstd, batch.Record{Key: []byte("k"), Body: []byte("x")}, batch.Record{Slot: 1}), uint8(2), uint32(0))
 	f.Add(encoded(f, batch.CodecNone, batch.Record{Key: []byte("k"), Body: []byte("x")}), uint8(1), uint32(7))
 	f.Fuzz(func(t *testing.T, data []byte, count uint8, first uint32) {
-		a := newAPI()
+		a := newAPI(t)
 		d := deliver(data, max(1, int(count)))
 		d.First = first
 		a.deliveries = []consume.Delivery{d}
 		var out wire.MessageList
-		if err := json.Unmarshal(send(a, claims, ""), &out); err != nil || len(out.Messages) != d.Count {
+		if err := json.Unmarshal(send(a, craftedClaims, ""), &out); err != nil || len(out.Messages) != d.Count {
 			t.Errorf("%d messages for %d: %v", len(out.Messages), d.Count, err)
 		}
-		r := httptest.NewRequest(http.MethodPost, claims, nil)
+		r := httptest.NewRequest(http.MethodPost, craftedClaims, nil)
 		r.Header.Set("Accept", wire.MediaTypeBatch)
 		w := httptest.NewRecorder()
 		a.handler.ServeHTTP(w, r)
@@ -97,7 +97,7 @@ func FuzzPathsAndQuery(f *testing.F) {
 		if err != nil || strings.ContainsAny(method, " \t\r\n") || method == "" {
 			return // net/http does not let it through
 		}
-		a := newAPI()
+		a := newAPI(t)
 		r := httptest.NewRequest(http.MethodGet, "http://queue.test/", nil)
 		r.Method, r.URL, r.RequestURI = method, where, target
 		got := a.send(t, r, "")

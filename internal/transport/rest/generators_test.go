@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/getkin/kin-openapi/openapi3"
 
@@ -138,7 +139,9 @@ func TestSpecExamples(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if got := newAPI().do(t, method, fill(path), string(body)); got.StatusCode >= 300 {
+				a := newPopulatedAPI(t)
+				a.prepareExample(t, op.OperationID)
+				if got := a.do(t, method, a.fill(path), a.fill(string(body))); got.StatusCode >= 300 {
 					t.Errorf("%s: %s", what, got.body)
 				}
 			}
@@ -153,10 +156,26 @@ func TestRequiredBodies(t *testing.T) {
 			if op.RequestBody == nil {
 				continue
 			}
-			got := newAPI().do(t, method, fill(path), "")
+			a := newPopulatedAPI(t)
+			got := a.do(t, method, a.fill(path), "")
 			if refused := got.StatusCode == 400; refused != op.RequestBody.Value.Required {
 				t.Errorf("%s %s: required: %t, without a body: %d %s", method, path, op.RequestBody.Value.Required, got.StatusCode, got.body)
 			}
 		}
+	}
+}
+
+// prepareExample creates the state that the spec's example for an operation presumes.
+func (a *api) prepareExample(t *testing.T, operation string) {
+	t.Helper()
+	switch operation {
+	case "createTopic":
+		a.ok(t, nil, "DELETE", orders, "")
+	case "createSubscription":
+		a.ok(t, nil, "DELETE", billing, "")
+	case "fenceTopic":
+		a.ok(t, nil, "PUT", orders+"/fence", `{"token":"writer-1"}`)
+	case "truncateTopic", "seek":
+		a.SetTime(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC))
 	}
 }

@@ -15,24 +15,24 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// minGzipBytes is the least size of a response that is compressed: a smaller one takes one packet either way.
+// minGzipBytes is the size from which a response is compressed. A smaller one fits in one packet anyway.
 const minGzipBytes = 1400
 
-// compressible are the media types of responses that gzip shortens; batches are compressed already.
+// compressible lists the media types that are worth compressing. Batches are already compressed.
 var compressible = []string{wire.MediaTypeJSON, mediaTypeYAML}
 
-// zipsFor is s.zips if the caller accepts a compressed response, or else nil.
-func (s *server) zipsFor(r *http.Request) *sync.Pool {
+// gzipWritersFor returns the pool of gzip writers if the client accepts a compressed response, and otherwise nil.
+func (s *server) gzipWritersFor(r *http.Request) *sync.Pool {
 	if r.Method == http.MethodHead || quality(r.Header.Values("Accept-Encoding"), "gzip", "*") == 0 {
 		return nil
 	}
-	return &s.zips
+	return &s.gzipWriters
 }
 
-// compress has the response compressed if its caller accepts that, and size is worth it. It is called before the headers are
-// sent.
-func (a *answer) compress(size int) {
-	h := a.Header()
+// compress turns on compression if the client accepts it and the response is large enough. It must be called before the
+// headers are sent.
+func (rw *responseWriter) compress(size int) {
+	h := rw.Header()
 	if !slices.Contains(compressible, h.Get("Content-Type")) {
 		return
 	}
@@ -40,91 +40,93 @@ func (a *answer) compress(size int) {
 	if length, err := strconv.Atoi(h.Get("Content-Length")); err == nil {
 		size = length
 	}
-	if a.zips == nil || size < minGzipBytes {
+	if rw.gzipWriters == nil || size < minGzipBytes {
 		return
 	}
 	h.Del("Content-Length")
 	h.Set("Content-Encoding", "gzip")
-	a.zip = a.zips.Get().(*gzip.Writer)
-	a.zip.Reset(sender{a})
+	rw.gz = rw.gzipWriters.Get().(*gzip.Writer)
+	rw.gz.Reset(rawWriter{rw})
 }
 
-// newZip makes a writer for server.zips, which each have some hundred KB.
-func newZip() any {
-	zip, _ := gzip.NewWriterLevel(io.Discard, gzip.BestSpeed) // fails for an unknown level only
-	return zip
+// newGzipWriter creates a writer for server.gzipWriters. They are pooled because each takes several hundred KB.
+func newGzipWriter() any {
+	gz, _ := gzip.NewWriterLevel(io.Discard, gzip.BestSpeed) // fails only for an unknown level
+	return gz
 }
 
-// sender writes what is compressed.
-type sender struct{ a *answer }
+// rawWriter sends the output of the gzip writer to the client.
+type rawWriter struct{ rw *responseWriter }
 
-func (s sender) Write(b []byte) (int, error) { return s.a.send(b) }
+func (s rawWriter) Write(b []byte) (int, error) { return s.rw.writeRaw(b) }
 
-// FlushError ends the response: http.ResponseController calls it, and handlers flush only what is complete.
-func (a *answer) FlushError() error {
-	if err := a.finish(); err != nil {
+// FlushError is called by http.ResponseController. It ends the gzip stream, so handlers must flush only complete
+// responses.
+func (rw *responseWriter) FlushError() error {
+	if err := rw.finish(); err != nil {
 		return err
 	}
-	return http.NewResponseController(a.ResponseWriter).Flush()
+	return http.NewResponseController(rw.ResponseWriter).Flush()
 }
 
-// finish sends what the compression has kept back.
-func (a *answer) finish() error {
-	if a.zip == nil {
+// finish flushes and ends the gzip stream, if there is one.
+func (rw *responseWriter) finish() error {
+	if rw.gz == nil {
 		return nil
 	}
-	zip := a.zip
-	a.zip = nil
-	err := zip.Close()
-	zip.Reset(io.Discard) // or it would keep the call
-	a.zips.Put(zip)
+	gz := rw.gz
+	rw.gz = nil
+	err := gz.Close()
+	gz.Reset(io.Discard) // so that the pool does not keep the request alive
+	rw.gzipWriters.Put(gz)
 	return err
 }
 
-// decompress makes the body of a request with Content-Encoding that which was compressed.
+// decompress replaces the body of a request that has a Content-Encoding with a reader that decompresses it.
 func decompress(r *http.Request) error {
 	switch strings.ToLower(r.Header.Get("Content-Encoding")) {
 	case "", "identity":
 		return nil
 	case "gzip":
-		// The limit is for one that never yields anything; a little more than that of what it yields, as gzip can add some.
-		source := &source{Reader: io.LimitReader(r.Body, queue.MaxRequestBytes+smallBytes)}
-		r.Body, r.ContentLength = &unzipped{Closer: r.Body, source: source}, -1
+		// The limit stops an endless stream that decompresses to nothing. It is slightly above the limit for the
+		// decompressed body, because gzip can enlarge data.
+		source := &errorRecorder{Reader: io.LimitReader(r.Body, queue.MaxRequestBytes+unreservedBytes)}
+		r.Body, r.ContentLength = &gzipBody{Closer: r.Body, source: source}, -1
 		return nil
 	}
 	return unsupported("Content-Encoding", "must be gzip, or none")
 }
 
-// source remembers the error that ended it.
-type source struct {
+// errorRecorder remembers the error of its last read.
+type errorRecorder struct {
 	io.Reader
 	err error
 }
 
 // Read implements io.Reader.
-func (s *source) Read(p []byte) (int, error) {
+func (s *errorRecorder) Read(p []byte) (int, error) {
 	n, err := s.Reader.Read(p)
 	s.err = err
 	return n, err
 }
 
-// unzipped is a body that was sent compressed.
-type unzipped struct {
+// gzipBody decompresses a request body.
+type gzipBody struct {
 	io.Closer
-	source *source
-	zip    *gzip.Reader
+	source *errorRecorder
+	gz     *gzip.Reader
 }
 
-// Read implements io.Reader. An error is that of the connection, or else the body is not gzip.
-func (u *unzipped) Read(p []byte) (n int, err error) {
-	if u.zip == nil {
-		u.zip, err = gzip.NewReader(u.source)
+// Read implements io.Reader. It passes on connection errors, and reports any other error as invalid gzip.
+func (u *gzipBody) Read(p []byte) (n int, err error) {
+	if u.gz == nil {
+		u.gz, err = gzip.NewReader(u.source)
 	}
 	if err == nil {
-		n, err = u.zip.Read(p)
+		n, err = u.gz.Read(p)
 	}
 	switch {
-	case err == nil, err == io.EOF && u.zip != nil: //nolint:errorlint // as io.Reader has it
+	case err == nil, err == io.EOF && u.gz != nil: //nolint:errorlint // as io.Reader has it
 		return n, err
 	case u.source.err != nil && !errors.Is(u.source.err, io.EOF):
 		return n, u.source.err

@@ -9,9 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spillway-mq/spillway/docs"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -28,8 +26,8 @@ func zipped(t *testing.T, text string) string {
 }
 
 func TestCompressedRequest(t *testing.T) {
-	call := func(body, encoding string) (*api, reply) {
-		a := newAPI()
+	call := func(body, encoding string) (*api, response) {
+		a := newAPI(t)
 		r := httptest.NewRequest("POST", "/v1/topics/orders/messages", io.MultiReader(strings.NewReader(body))) // of unknown length
 		r.Header.Set("Content-Encoding", encoding)
 		got := a.send(t, r, "")
@@ -37,7 +35,7 @@ func TestCompressedRequest(t *testing.T) {
 	}
 	good := zipped(t, `{"messages":[{"body":"hello"}]}`)
 	a, got := call(good, "GZip")
-	if got.StatusCode != 200 || string(a.produced.Messages[0].Body) != "hello" {
+	if got.StatusCode != 200 || *a.claim(t, "")[0].Body != "hello" {
 		t.Errorf("%d %s", got.StatusCode, got.body)
 	}
 	for name, c := range map[string]struct {
@@ -52,7 +50,7 @@ func TestCompressedRequest(t *testing.T) {
 		"too large inside":  {zipped(t, strings.Repeat(" ", queue.MaxRequestBytes+1)), "gzip", queue.CodeTooLarge},
 		"endless, of empty": {strings.Repeat(zipped(t, ""), queue.MaxRequestBytes/20), "gzip", queue.CodeInvalidArgument},
 	} {
-		if _, got := call(c.body, c.encoding); got.fault().Code != c.code {
+		if _, got := call(c.body, c.encoding); got.apiError().Code != c.code {
 			t.Errorf("%s: %d %s", name, got.StatusCode, got.body)
 		}
 	}
@@ -60,14 +58,11 @@ func TestCompressedRequest(t *testing.T) {
 
 // TestCompressedResponse: what is long is compressed for those who accept it, to the last byte, and else stays as it is.
 func TestCompressedResponse(t *testing.T) {
-	f := new(fakes)
+	a := newAPI(t)
 	large := batch.Record{Body: bytes.Repeat([]byte("abcdefgh"), 100_000)}
-	f.deliveries = []consume.Delivery{deliver(encoded(t, batch.CodecNone, large, large), 2)}
-	d := f.deps()
-	d.Spec = docs.OpenAPI
-	s := httptest.NewServer(rest.NewHandler(d))
+	a.deliveries = []consume.Delivery{deliver(encoded(t, batch.CodecNone, large, large), 2)}
+	s := httptest.NewServer(a.handler)
 	defer s.Close()
-	claim := "/v1/topics/orders/subscriptions/billing/claims"
 	for _, c := range []struct {
 		method, path, accept, encoding string
 		want                           bool
@@ -78,8 +73,8 @@ func TestCompressedResponse(t *testing.T) {
 		{"GET", "/v1/openapi.yaml", "", "identity", false},
 		{"HEAD", "/v1/openapi.yaml", "", "gzip", false},
 		{"GET", "/healthz", "", "gzip", false},
-		{"POST", claim, "", "gzip", true},
-		{"POST", claim, wire.MediaTypeBatch, "gzip", false},
+		{"POST", craftedClaims, "", "gzip", true},
+		{"POST", craftedClaims, wire.MediaTypeBatch, "gzip", false},
 	} {
 		fetch := func(encoding string) (*http.Response, []byte) {
 			r, err := http.NewRequestWithContext(t.Context(), c.method, s.URL+c.path, nil)
@@ -127,9 +122,7 @@ func TestCompressedResponse(t *testing.T) {
 }
 
 func BenchmarkCompressedResponse(b *testing.B) {
-	d := new(fakes).deps()
-	d.Spec = docs.OpenAPI
-	handler := rest.NewHandler(d)
+	handler := newAPI(b).handler
 	r := httptest.NewRequest("GET", "/v1/openapi.yaml", nil)
 	r.Header.Set("Accept-Encoding", "gzip")
 	b.ReportAllocs()

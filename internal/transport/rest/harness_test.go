@@ -15,7 +15,6 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 
 	"github.com/spillway-mq/spillway/docs"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
@@ -58,28 +57,13 @@ func must(t testing.TB, load func() (*openapi3.T, error)) *openapi3.T {
 	return doc
 }
 
-// api is a handler under test whose every answer is held against the spec.
-type api struct {
-	*fakes
-	handler http.Handler
-}
-
-func newAPI(change ...func(*rest.Deps)) *api {
-	f := new(fakes)
-	d := f.deps()
-	for _, c := range change {
-		c(&d)
-	}
-	return &api{f, rest.NewHandler(d)}
-}
-
-// reply is an answer, read.
-type reply struct {
+// response is an answer, read.
+type response struct {
 	*http.Response
 	body []byte
 }
 
-func (r reply) into(t testing.TB, v any) {
+func (r response) into(t testing.TB, v any) {
 	t.Helper()
 	d := json.NewDecoder(bytes.NewReader(r.body))
 	d.DisallowUnknownFields()
@@ -89,14 +73,14 @@ func (r reply) into(t testing.TB, v any) {
 }
 
 // fault is the error of an answer; empty if it is none.
-func (r reply) fault() wire.Error {
+func (r response) apiError() wire.Error {
 	var e wire.ErrorAnswer
 	_ = json.Unmarshal(r.body, &e)
 	return e.Error
 }
 
 // do makes a call. Headers come in pairs.
-func (a *api) do(t testing.TB, method, target, body string, headers ...string) reply {
+func (a *api) do(t testing.TB, method, target, body string, headers ...string) response {
 	t.Helper()
 	var reader io.Reader
 	if body != "" {
@@ -110,7 +94,7 @@ func (a *api) do(t testing.TB, method, target, body string, headers ...string) r
 }
 
 // sendTo sends r to a target that httptest would not take.
-func (a *api) sendTo(t testing.TB, r *http.Request, target string, body ...string) reply {
+func (a *api) sendTo(t testing.TB, r *http.Request, target string, body ...string) response {
 	t.Helper()
 	where, err := url.ParseRequestURI(target)
 	if err != nil {
@@ -120,24 +104,24 @@ func (a *api) sendTo(t testing.TB, r *http.Request, target string, body ...strin
 	return a.send(t, r, strings.Join(body, ""))
 }
 
-func (a *api) send(t testing.TB, r *http.Request, body string) reply {
+func (a *api) send(t testing.TB, r *http.Request, body string) response {
 	t.Helper()
 	w := httptest.NewRecorder()
 	a.handler.ServeHTTP(w, r)
-	out := reply{w.Result(), w.Body.Bytes()}
+	out := response{w.Result(), w.Body.Bytes()}
 	a.check(t, r, body, out)
 	return out
 }
 
 // check holds what holds for every answer, and the answer and its request against the spec.
-func (a *api) check(t testing.TB, r *http.Request, body string, got reply) {
+func (a *api) check(t testing.TB, r *http.Request, body string, got response) {
 	t.Helper()
 	what := r.Method + " " + r.RequestURI
 	if id := got.Header.Get(wire.HeaderRequestID); id == "" || len(id) > 128 {
 		t.Errorf("%s: request id %q", what, id)
 	}
 	if got.StatusCode >= 300 {
-		checkFault(t, what, got)
+		checkErrorResponse(t, what, got)
 	}
 	item := must(t, closedDocument).Paths.Value(r.Pattern)
 	if item == nil || r.Method == http.MethodHead {
@@ -191,9 +175,9 @@ func matches(t testing.TB, what string, content openapi3.Content, media string, 
 	}
 }
 
-func checkFault(t testing.TB, what string, got reply) {
+func checkErrorResponse(t testing.TB, what string, got response) {
 	t.Helper()
-	e := got.fault()
+	e := got.apiError()
 	if e.Code == "" || e.Message == "" || e.Code.Status() != got.StatusCode || e.Retryable != e.Code.Retryable() {
 		t.Errorf("%s: %d with %s", what, got.StatusCode, got.body)
 	}

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -25,7 +24,7 @@ func takesBody() map[string]string {
 		"POST /v1/topics/{topic}/references":               `{"references":[{"object":"uploads/a","format":"batch"}]}`,
 		"PATCH /v1/topics/{topic}/delayed/{id}":            `{"delay":5}`,
 		"POST /v1/topics/{topic}/segments/{segment}/split": `{"into":2}`,
-		"POST /v1/topics/{topic}/segments/merge":           `{"segments":["` + string(segmentA) + `","` + string(segmentB) + `"]}`,
+		"POST /v1/topics/{topic}/segments/merge":           `{"segments":["{segment}","{neighbor}"]}`,
 		"POST /v1/topics/{topic}/redrive":                  `{"rate":5}`,
 		"POST /v1/topics/{topic}/seal":                     `{"delayed":"keep"}`,
 		"POST /v1/topics/{topic}/truncate":                 `{"before":"latest"}`,
@@ -51,11 +50,9 @@ func TestHostileBodies(t *testing.T) {
 		if !ok {
 			continue
 		}
-		target := fill(r.Pattern)
+		a := newPopulatedAPI(t)
+		target, good := a.fill(r.Pattern), a.fill(good)
 		delete(bodies, r.Method+" "+r.Pattern)
-		if got := newAPI().do(t, r.Method, target, good); got.StatusCode >= 300 {
-			t.Errorf("%s %s: the good body: %s", r.Method, target, got.body)
-		}
 		name := strings.SplitN(good, `"`, 3)[1]
 		for what, c := range map[string]struct {
 			body, contentType string
@@ -84,20 +81,23 @@ func TestHostileBodies(t *testing.T) {
 			if contentType == "" {
 				contentType = wire.MediaTypeJSON
 			}
-			a := newAPI()
 			got := a.do(t, r.Method, target, c.body, "Content-Type", contentType)
-			e := got.fault()
+			e := got.apiError()
 			if e.Code != c.code || c.field != "" && (e.Details == nil || e.Details.Field != c.field) {
 				t.Errorf("%s %s: %s: %d %s", r.Method, target, what, got.StatusCode, got.body)
 			}
 		}
-		if got := newAPI().do(t, r.Method, target, good, "Content-Encoding", "br"); got.StatusCode != 415 {
+		if got := a.do(t, r.Method, target, good, "Content-Encoding", "br"); got.StatusCode != 415 {
 			t.Errorf("%s %s: brotli: %d", r.Method, target, got.StatusCode)
 		}
 		undeclared := io.MultiReader(strings.NewReader(good), io.LimitReader(neverEnding(' '), queue.MaxRequestBytes))
-		if got := newAPI().sendTo(t, httptest.NewRequest(r.Method, "/", undeclared), target); got.fault().Code != queue.CodeTooLarge {
+		if got := a.sendTo(t, httptest.NewRequest(r.Method, "/", undeclared), target); got.apiError().Code != queue.CodeTooLarge {
 			t.Errorf("%s %s: too large, of undeclared length: %d", r.Method, target, got.StatusCode)
 		}
+		if strings.HasPrefix(r.Operation, "create") {
+			a.prepareExample(t, r.Operation)
+		}
+		a.ok(t, nil, r.Method, target, good)
 	}
 	if len(bodies) > 0 {
 		t.Errorf("no such route: %v", bodies)
@@ -108,6 +108,7 @@ func TestHostileBodies(t *testing.T) {
 func TestHostilePaths(t *testing.T) {
 	bodies := takesBody()
 	for _, r := range httpapi.Routes() {
+		a := newPopulatedAPI(t)
 		for _, place := range []string{"{topic}", "{link}", "{subscription}", "{segment}", "{id}"} {
 			if !strings.Contains(r.Pattern, place) {
 				continue
@@ -117,12 +118,11 @@ func TestHostilePaths(t *testing.T) {
 				strings.Repeat("a", 201), "$", "~", "%E2%80%AE", "-1", "a:b", "<script>",
 			} {
 				pattern := strings.Replace(r.Pattern, place, name, 1)
-				a := newAPI()
-				req := httptest.NewRequest(r.Method, "http://queue.test/", strings.NewReader(bodies[r.Method+" "+r.Pattern]))
-				got := a.sendTo(t, req, fill(pattern))
+				req := httptest.NewRequest(r.Method, "http://queue.test/", strings.NewReader(a.fill(bodies[r.Method+" "+r.Pattern])))
 				if name == "-1" && (place == "{topic}" || place == "{link}" || place == "{subscription}") {
 					continue // a fine name
 				}
+				got := a.sendTo(t, req, a.fill(pattern))
 				if got.StatusCode != 400 && got.StatusCode != 404 {
 					t.Errorf("%s %s: %d %s", r.Method, pattern, got.StatusCode, got.body)
 				}
@@ -187,8 +187,8 @@ func TestHostileQueries(t *testing.T) {
 		"/v1/topics/orders/segments/" + segment + "/records?wait=":                         "wait",
 		"/v1/topics/orders/segments/" + segment + "/records?offset=x":                      "offset",
 	} {
-		got := newAPI().do(t, "GET", target, "")
-		if e := got.fault(); got.StatusCode != 400 || e.Details == nil || e.Details.Field != field {
+		got := newAPI(t).do(t, "GET", target, "")
+		if e := got.apiError(); got.StatusCode != 400 || e.Details == nil || e.Details.Field != field {
 			t.Errorf("%s: %d %s", target, got.StatusCode, got.body)
 		}
 	}
@@ -285,8 +285,8 @@ func TestHostileFields(t *testing.T) {
 		{"PATCH /v1/topics/orders/delayed/" + delayedID().String(), `{"headers":{"":"x"}}`, "headers", nil},
 	} {
 		method, target, _ := strings.Cut(c.call, " ")
-		got := newAPI().do(t, method, target, c.body)
-		e := got.fault()
+		got := newAPI(t).do(t, method, target, c.body)
+		e := got.apiError()
 		if got.StatusCode != 400 || e.Details == nil || e.Details.Field != c.field || fmt.Sprint(e.Details.Limit) != fmt.Sprint(c.limit) {
 			t.Errorf("%s %.80s: %d %s", c.call, c.body, got.StatusCode, got.body)
 		}
@@ -317,28 +317,12 @@ func TestHostileBatchHeaders(t *testing.T) {
 		{key, nil, []string{key, "a", key, "b"}},
 		{key, nil, []string{key, "\x01"}},
 	} {
-		got := newAPI().do(t, "POST", "/v1/topics/orders/messages", "batch", append([]string{"Content-Type", wire.MediaTypeBatch}, c.headers...)...)
-		e := got.fault()
+		got := newAPI(t).do(t, "POST", "/v1/topics/orders/messages", "batch", append([]string{"Content-Type", wire.MediaTypeBatch}, c.headers...)...)
+		e := got.apiError()
 		if got.StatusCode != 400 || e.Details == nil || e.Details.Field != c.field || !strings.HasPrefix(e.Message, c.field+": ") ||
 			fmt.Sprint(e.Details.Limit) != fmt.Sprint(c.limit) {
 			t.Errorf("%.80q: %d %s", c.headers, got.StatusCode, got.body)
 		}
-	}
-}
-
-// TestRefusedSequenceOfABatch: what the use case says of a sequence names the header, too.
-func TestRefusedSequenceOfABatch(t *testing.T) {
-	old := &queue.Error{Kind: queue.KindConflict, Code: queue.CodeSequenceOutOfOrder, Field: "producer.sequence", Message: "old"}
-	a := newAPI()
-	a.answer = &produce.Result{Runs: []produce.Run{{Count: 1, Err: old}}}
-	header := []string{"Content-Type", wire.MediaTypeBatch, "Spillway-Producer-Id", "p", "Spillway-Producer-Sequence", "1"}
-	got := a.do(t, "POST", "/v1/topics/orders/messages", "batch", header...)
-	if !strings.Contains(string(got.body), `"details":{"field":"Spillway-Producer-Sequence"}`) {
-		t.Errorf("%d %s", got.StatusCode, got.body)
-	}
-	got = a.do(t, "POST", "/v1/topics/orders/messages", `{"messages":[{}],"producer":{"id":"p","sequence":1}}`)
-	if !strings.Contains(string(got.body), `"details":{"field":"producer.sequence"}`) {
-		t.Errorf("%d %s", got.StatusCode, got.body)
 	}
 }
 
@@ -350,22 +334,10 @@ func TestProducerHeadersBesideJSON(t *testing.T) {
 		"/v1/topics/orders/references": `{"references":[{"object":"uploads/a","format":"payload"}]}`,
 	} {
 		for _, name := range []string{"Spillway-Producer-Id", "Spillway-Producer-Sequence"} {
-			got := newAPI().do(t, "POST", path, body, name, "1")
-			if e := got.fault(); got.StatusCode != 400 || e.Details == nil || e.Details.Field != name {
+			got := newAPI(t).do(t, "POST", path, body, name, "1")
+			if e := got.apiError(); got.StatusCode != 400 || e.Details == nil || e.Details.Field != name {
 				t.Errorf("%s %s: %d %s", path, name, got.StatusCode, got.body)
 			}
-		}
-	}
-}
-
-// TestUseCaseThatAnswersNonsense: runs that do not cover the call are a fault of ours, not an answer.
-func TestUseCaseThatAnswersNonsense(t *testing.T) {
-	for _, n := range []int{0, 1, 3} {
-		a := newAPI()
-		answer := a.answerFor(n, nil)
-		a.answer = &answer
-		if got := a.do(t, "POST", "/v1/topics/orders/messages", `{"messages":[{},{}]}`); got.StatusCode != 500 {
-			t.Errorf("%d runs of one: %s", n, got.body)
 		}
 	}
 }

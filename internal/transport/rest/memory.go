@@ -12,98 +12,98 @@ import (
 )
 
 const (
-	// smallBytes is what a call may have in memory without asking for it.
-	smallBytes = 64 << 10
-	// memoryWait is how long a large call waits for others to end before it is refused.
+	// unreservedBytes is how much memory a request may use without reserving it.
+	unreservedBytes = 64 << 10
+	// memoryWait is how long a large request waits for memory before it is rejected.
 	memoryWait = 5 * time.Second
-	// After a burst, memory is given back to the system when no large call has ended for memoryIdle. Less than
-	// memoryIdleBytes are not worth a garbage collection.
+	// After a burst, memory is returned to the operating system once no large request has finished for memoryIdle. Less
+	// than memoryIdleBytes is not worth a garbage collection.
 	memoryIdle      = time.Second
 	memoryIdleBytes = 32 << 20
 )
 
-// memory bounds the bytes of large request bodies and responses that are in memory at once, over all calls.
+// memoryBudget bounds the total size of the large request and response bodies in memory.
 //
-// A call waits only while it holds nothing, or calls could wait for each other for ever.
-type memory struct {
+// A request waits only while it holds no memory. Otherwise requests could deadlock.
+type memoryBudget struct {
 	size    int64
 	free    *semaphore.Weighted
 	waiting atomic.Int32
-	// ended are the bytes of calls that have ended since memory was last given back.
-	ended atomic.Int64
-	idle  *time.Timer
+	// released counts the bytes released since memory was last returned to the operating system.
+	released atomic.Int64
+	idle     *time.Timer
 }
 
-// newMemory makes the bound; nil, which bounds nothing, if size is 0. giveBack is called when a burst is over.
-func newMemory(size int64, giveBack func()) *memory {
+// newMemoryBudget returns a budget of size bytes, or nil (unlimited) if size is 0. It calls freeOSMemory when a burst
+// is over.
+func newMemoryBudget(size int64, freeOSMemory func()) *memoryBudget {
 	if size == 0 {
 		return nil
 	}
-	m := &memory{size: size, free: semaphore.NewWeighted(size)}
+	m := &memoryBudget{size: size, free: semaphore.NewWeighted(size)}
 	m.idle = time.AfterFunc(memoryIdle, func() {
-		if m.ended.Load() >= memoryIdleBytes {
-			m.ended.Store(0)
-			giveBack()
+		if m.released.Load() >= memoryIdleBytes {
+			m.released.Store(0)
+			freeOSMemory()
 		}
 	})
 	return m
 }
 
-// share is what one call has in memory.
-type share struct {
-	*memory
-	asked, held int64
+// reservation is the part of the budget that one request holds.
+type reservation struct {
+	*memoryBudget
+	requested, held int64
 }
 
-// reading is the context of a use case that reads bodies for the response.
-func (c *call) reading() context.Context {
-	a := c.w.(*answer)
-	if a.memory.memory == nil {
+// readContext returns the context for a service call that reads message bodies, which count against the memory budget.
+func (c *requestContext) readContext() context.Context {
+	if c.w.memory.memoryBudget == nil {
 		return c.Context()
 	}
-	return consume.WithReserve(c.Context(), a.memory.take)
+	return consume.WithReserve(c.Context(), c.w.memory.reserve)
 }
 
-// take asks for n more bytes. More than there is in all counts as that.
-func (s *share) take(ctx context.Context, n int64) error {
-	s.asked += n
-	if s.memory == nil || s.asked <= smallBytes {
+// reserve reserves n more bytes. A request for more than the whole budget reserves the whole budget.
+func (r *reservation) reserve(ctx context.Context, n int64) error {
+	r.requested += n
+	if r.memoryBudget == nil || r.requested <= unreservedBytes {
 		return nil
 	}
-	if n = min(s.asked, s.size) - s.held; n == 0 { // the semaphore would refuse even that while others wait
+	if n = min(r.requested, r.size) - r.held; n == 0 { // TryAcquire(0) would fail while others wait
 		return nil
 	}
-	if !s.free.TryAcquire(n) && (s.held > 0 || !s.wait(ctx, n)) {
+	if !r.free.TryAcquire(n) && (r.held > 0 || !r.wait(ctx, n)) {
 		if ctx.Err() != nil {
 			return &queue.Error{Op: "serve", Kind: queue.KindCanceled, Err: ctx.Err()}
 		}
 		return &queue.Error{
-			Op: "serve", Kind: queue.KindThrottled, Limit: s.size, RetryAfter: time.Second,
+			Op: "serve", Kind: queue.KindThrottled, Limit: r.size, RetryAfter: time.Second,
 			Message: "too many large requests and responses at once",
 		}
 	}
-	s.held += n
+	r.held += n
 	return nil
 }
 
-func (s *share) wait(ctx context.Context, n int64) bool {
-	s.waiting.Add(1)
-	defer s.waiting.Add(-1)
+func (r *reservation) wait(ctx context.Context, n int64) bool {
+	r.waiting.Add(1)
+	defer r.waiting.Add(-1)
 	ctx, cancel := context.WithTimeout(ctx, memoryWait)
 	defer cancel()
-	return s.free.Acquire(ctx, n) == nil
+	return r.free.Acquire(ctx, n) == nil
 }
 
-// awaited reports whether others wait for what the call holds.
-func (s *share) awaited() bool { return s.held > 0 && s.waiting.Load() > 0 }
+// contended reports whether the request holds memory while others wait for some.
+func (r *reservation) contended() bool { return r.held > 0 && r.waiting.Load() > 0 }
 
-// release ends the share with its call.
-func (s *share) release() {
-	if s.held == 0 {
+// release returns the reserved memory to the budget.
+func (r *reservation) release() {
+	if r.held == 0 {
 		return
 	}
-	s.free.Release(s.held)
-	s.ended.Add(s.held)
-	s.idle.Reset(memoryIdle)
-	s.held = 0
+	r.free.Release(r.held)
+	r.released.Add(r.held)
+	r.idle.Reset(memoryIdle)
+	r.held = 0
 }

@@ -16,13 +16,13 @@ func TestMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 20 << 20
 		var given atomic.Int32
-		m := newMemory(size, func() { given.Add(1) })
+		m := newMemoryBudget(size, func() { given.Add(1) })
 		var mu sync.Mutex // guards what follows
 		var inMemory, most, refused int64
 		call := func(n int64, takes time.Duration) {
-			s := &share{memory: m}
+			s := &reservation{memoryBudget: m}
 			defer s.release()
-			if err := s.take(t.Context(), n); err != nil {
+			if err := s.reserve(t.Context(), n); err != nil {
 				if queue.CodeOf(err) != queue.CodeThrottled || !queue.Retryable(err) {
 					t.Error(err)
 				}
@@ -57,8 +57,8 @@ func TestMemory(t *testing.T) {
 		}
 		synctest.Wait()
 		start := time.Now()
-		small := &share{memory: m}
-		if err := small.take(t.Context(), smallBytes); err != nil {
+		small := &reservation{memoryBudget: m}
+		if err := small.reserve(t.Context(), unreservedBytes); err != nil {
 			t.Error(err)
 		}
 		if took := time.Since(start); took != 0 {
@@ -78,19 +78,19 @@ func TestMemory(t *testing.T) {
 // TestMemoryDoesNotWaitTwice: a call that holds a share and wants more does not wait, as the others may do the same.
 func TestMemoryDoesNotWaitTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory(10<<20, func() {})
-		a, b := &share{memory: m}, &share{memory: m}
-		for _, s := range []*share{a, b} {
-			if err := s.take(t.Context(), 5<<20); err != nil {
+		m := newMemoryBudget(10<<20, func() {})
+		a, b := &reservation{memoryBudget: m}, &reservation{memoryBudget: m}
+		for _, s := range []*reservation{a, b} {
+			if err := s.reserve(t.Context(), 5<<20); err != nil {
 				t.Fatal(err)
 			}
 		}
 		start := time.Now()
-		if err := a.take(t.Context(), 1<<20); queue.CodeOf(err) != queue.CodeThrottled || time.Since(start) != 0 {
+		if err := a.reserve(t.Context(), 1<<20); queue.CodeOf(err) != queue.CodeThrottled || time.Since(start) != 0 {
 			t.Errorf("%v after %v", err, time.Since(start))
 		}
 		b.release()
-		if err := a.take(t.Context(), 1<<20); err != nil {
+		if err := a.reserve(t.Context(), 1<<20); err != nil {
 			t.Error(err)
 		}
 		a.release()
@@ -99,7 +99,7 @@ func TestMemoryDoesNotWaitTwice(t *testing.T) {
 		if !m.free.TryAcquire(m.size) {
 			t.Error("something was left behind")
 		}
-		if err := b.take(ctx, 1<<20); !queue.Is(err, queue.KindCanceled) {
+		if err := b.reserve(ctx, 1<<20); !queue.Is(err, queue.KindCanceled) {
 			t.Errorf("%v for a caller that is gone", err)
 		}
 	})

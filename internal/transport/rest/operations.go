@@ -3,16 +3,17 @@ package rest
 import (
 	"net/http"
 
+	"github.com/spillway-mq/spillway/docs"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const mediaTypeYAML = "application/yaml"
 
-func (s *server) health(c *call) error {
+func (s *server) health(c *requestContext) error {
 	return s.writeJSON(c.w, http.StatusOK, map[string]string{"status": "ok"})
 }
 
-func (s *server) ready(c *call) error {
+func (s *server) ready(c *requestContext) error {
 	if s.Ready != nil {
 		if err := s.Ready(c.Context()); err != nil {
 			return &queue.Error{Op: "ready", Kind: queue.KindUnavailable, Message: "the server is not ready", Err: err}
@@ -21,19 +22,19 @@ func (s *server) ready(c *call) error {
 	return s.writeJSON(c.w, http.StatusOK, map[string]string{"status": "ready"})
 }
 
-func (s *server) metrics(c *call) error { return s.optional(c, s.Metrics) }
+func (s *server) metrics(c *requestContext) error { return s.serveOptional(c, s.Metrics) }
 
-func (s *server) check(c *call) error { return s.optional(c, s.Check) }
+func (s *server) check(c *requestContext) error { return s.serveOptional(c, s.Check) }
 
-func (s *server) backup(c *call) error {
+func (s *server) backup(c *requestContext) error {
 	if s.Backup == nil {
-		return s.optional(c, nil)
+		return s.serveOptional(c, nil)
 	}
 	return s.Backup(c.w, c.Request)
 }
 
-// optional leaves a call to a handler that the server may not have.
-func (s *server) optional(c *call, h http.Handler) error {
+// serveOptional passes the request to h, or responds with 404 if h is nil.
+func (s *server) serveOptional(c *requestContext, h http.Handler) error {
 	if h == nil {
 		s.noRoute(c.w, c.Request)
 		return nil
@@ -42,10 +43,10 @@ func (s *server) optional(c *call, h http.Handler) error {
 	return nil
 }
 
-func (s *server) spec(c *call) error {
+func (s *server) spec(c *requestContext) error {
 	buf := s.buffer()
 	defer s.recycle(buf)
-	buf.Write(s.Spec)
+	buf.Write(docs.OpenAPI)
 	return writeBody(c.w, http.StatusOK, mediaTypeYAML, buf)
 }
 

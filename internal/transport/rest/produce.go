@@ -5,7 +5,10 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
+	"errors"
+	"fmt"
 	"net/http"
+	"net/url"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -14,7 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-func (s *server) produce(c *call) error {
+func (s *server) produce(c *requestContext) error {
 	media, err := mediaType(c.Request)
 	if err != nil {
 		return err
@@ -31,58 +34,58 @@ func (s *server) produce(c *call) error {
 	if err := decodeJSON(c.Request, buf.Bytes(), &in, s.json.DecodeShared); err != nil {
 		return err
 	}
-	if err := between("messages", len(in.Messages), queue.MaxBatchRecords); err != nil {
+	if err := validateCount("messages", len(in.Messages), queue.MaxBatchRecords); err != nil {
 		return err
 	}
-	if err := jsonConditions(c, in.ExpectedOffset); err != nil {
+	if err := validateJSONConditions(c, in.ExpectedOffset); err != nil {
 		return err
 	}
 	req := produce.Request{Topic: c.topic, Fence: in.Fence, ExpectedOffset: in.ExpectedOffset}
-	if req.Idempotency, err = jsonGuard(c.Request, in.Producer, buf.Bytes()); err != nil {
+	if req.Idempotency, err = jsonIdempotency(c.Request, in.Producer, buf.Bytes()); err != nil {
 		return err
 	}
-	req.Messages, req.Errors = convert(in.Messages, message)
-	if err := allValid("messages", req.Errors); err != nil && in.ExpectedOffset != nil {
+	req.Messages, req.Errors = convertEntries(in.Messages, convertMessage)
+	if err := firstEntryError("messages", req.Errors); err != nil && in.ExpectedOffset != nil {
 		return err
 	}
-	given, err := s.Produce.Produce(c.Context(), req)
+	result, err := s.sys.Produce.Produce(c.Context(), req)
 	if err != nil {
 		return err
 	}
-	noteAnswer(c.w, given)
-	return s.sendResults(c.w, given, "messages", len(in.Messages))
+	recordProduceResult(c.w, result)
+	return s.sendResults(c.w, result, "messages", len(in.Messages))
 }
 
-// produceBatch accepts an encoded batch, which is stored as it is.
-func (s *server) produceBatch(c *call, body *bytes.Buffer) error {
+// produceBatch handles an encoded batch, which is stored as it is.
+func (s *server) produceBatch(c *requestContext, body *bytes.Buffer) error {
 	producer, err := headerProducer(c.Request)
 	if err != nil {
 		return err
 	}
-	g, err := guard(c.Request, producer, body.Bytes())
+	g, err := idempotencyOf(c.Request, producer, body.Bytes())
 	if err != nil {
-		return inHeaders(err)
+		return withHeaderNames(err)
 	}
 	req := produce.BatchRequest{Topic: c.topic, Data: body.Bytes(), Idempotency: g}
 	if req.Fence, req.ExpectedOffset, err = batchConditions(c); err != nil {
 		return err
 	}
-	given, err := s.Produce.ProduceBatch(c.Context(), req)
+	result, err := s.sys.Produce.ProduceBatch(c.Context(), req)
 	if err != nil {
-		return inHeaders(err)
+		return withHeaderNames(err)
 	}
-	noteAnswer(c.w, given)
-	out := wire.RunsAnswer{Runs: make([]wire.Run, len(given.Runs))}
-	for i := range given.Runs {
-		run := given.Runs[i]
-		run.Err = inHeaders(run.Err)
+	recordProduceResult(c.w, result)
+	out := wire.RunsAnswer{Runs: make([]wire.Run, len(result.Runs))}
+	for i := range result.Runs {
+		run := result.Runs[i]
+		run.Err = withHeaderNames(run.Err)
 		out.Runs[i] = runOf(&run)
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
-// inHeaders replaces the names of the producer's JSON fields in an error by those of the headers of a batch call.
-func inHeaders(err error) error {
+// withHeaderNames replaces the JSON field names in an error with the headers that a batch request uses instead.
+func withHeaderNames(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -90,7 +93,7 @@ func inHeaders(err error) error {
 	return renameField(renameField(err, "producer.id", wire.HeaderProducerID), "producer.sequence", wire.HeaderProducerSequence)
 }
 
-// headerProducer reads a batch call's "producer" object from its headers; nil if there is none.
+// headerProducer reads the producer of a batch request from its headers. It returns nil if there is none.
 func headerProducer(r *http.Request) (*wire.Producer, error) {
 	id, sequence := r.Header.Values(wire.HeaderProducerID), r.Header.Values(wire.HeaderProducerSequence)
 	switch {
@@ -101,23 +104,23 @@ func headerProducer(r *http.Request) (*wire.Producer, error) {
 	case len(sequence) != 1:
 		return nil, queue.Invalid(wire.HeaderProducerSequence, nil, "must be given once, together with %s", wire.HeaderProducerID)
 	}
-	n, err := whole(wire.HeaderProducerSequence, sequence[0], 1, uint64(queue.MaxOffset))
+	n, err := parseInteger(wire.HeaderProducerSequence, sequence[0], 1, uint64(queue.MaxOffset))
 	return &wire.Producer{ID: id[0], Sequence: &n}, err
 }
 
-// jsonGuard is guard for a JSON body, which contains the producer. The headers of a batch call are rejected, because ignoring
-// them would make retries produce duplicates.
-func jsonGuard(r *http.Request, p *wire.Producer, body []byte) (produce.Idempotency, error) {
+// jsonIdempotency is idempotencyOf for a JSON body, which contains the producer. It rejects the producer headers of
+// batch requests, because ignoring them would make retries produce duplicates.
+func jsonIdempotency(r *http.Request, p *wire.Producer, body []byte) (produce.Idempotency, error) {
 	for _, name := range []string{wire.HeaderProducerID, wire.HeaderProducerSequence} {
 		if len(r.Header.Values(name)) > 0 {
 			return produce.Idempotency{}, queue.Invalid(name, nil, "is for encoded batches only; a JSON body has a producer object")
 		}
 	}
-	return guard(r, p, body)
+	return idempotencyOf(r, p, body)
 }
 
-// guard reads the producer or Idempotency-Key that makes a call safe to retry.
-func guard(r *http.Request, p *wire.Producer, body []byte) (produce.Idempotency, error) {
+// idempotencyOf validates the producer or Idempotency-Key that makes a request safe to retry.
+func idempotencyOf(r *http.Request, p *wire.Producer, body []byte) (produce.Idempotency, error) {
 	var g produce.Idempotency
 	keys := r.Header.Values(wire.HeaderIdempotencyKey)
 	if p != nil {
@@ -147,11 +150,12 @@ func guard(r *http.Request, p *wire.Producer, body []byte) (produce.Idempotency,
 	return g, nil
 }
 
-// convert converts the entries of a call. errs has the errors of invalid entries by index, and is nil if there are none.
-func convert[In, Out any](in []In, one func(*In, *Out) error) (out []Out, errs []error) {
+// convertEntries converts the entries of a request. errs holds the errors of invalid entries by index, and is nil if
+// all are valid.
+func convertEntries[In, Out any](in []In, convert func(*In, *Out) error) (out []Out, errs []error) {
 	out = make([]Out, len(in))
 	for i := range in {
-		if err := one(&in[i], &out[i]); err != nil {
+		if err := convert(&in[i], &out[i]); err != nil {
 			if errs == nil {
 				errs = make([]error, len(in))
 			}
@@ -161,18 +165,18 @@ func convert[In, Out any](in []In, one func(*In, *Out) error) (out []Out, errs [
 	return out, errs
 }
 
-func between(field string, n, most int) error {
+func validateCount(field string, n, limit int) error {
 	switch {
 	case n == 0:
 		return queue.Invalid(field, 1, "must have at least one entry")
-	case n > most:
-		return queue.Invalid(field, most, "has %d entries, more than %d", n, most)
+	case n > limit:
+		return queue.Invalid(field, limit, "has %d entries, more than %d", n, limit)
 	}
 	return nil
 }
 
-// message converts one message. Errors name fields relative to it.
-func message(in *wire.MessageIn, out *produce.Message) error {
+// convertMessage converts one message. Field names in errors are relative to the message.
+func convertMessage(in *wire.MessageIn, out *produce.Message) error {
 	var err error
 	if out.Key, err = keyOf(in.Key, in.KeyBase64); err != nil {
 		return err
@@ -235,80 +239,80 @@ func bodyOf(body, body64 wire.Text) ([]byte, error) {
 	return body, nil
 }
 
-// place is the result of a message: that of message k of a run.
-type place struct {
+// resultRef locates the result of a message: it is message k of run.
+type resultRef struct {
 	run *produce.Run
 	k   int
 }
 
-// placesOf finds the result of each message. want is the number of messages, or 0 if only the answer tells it.
-func placesOf(given produce.Result, want int) ([]place, error) {
+// locateResults finds the result of each message. want is the number of messages, or 0 if only the result can tell.
+func locateResults(result produce.Result, want int) ([]resultRef, error) {
 	total := 0
-	for i := range given.Runs {
-		total += given.Runs[i].Count
+	for i := range result.Runs {
+		total += result.Runs[i].Count
 	}
 	if want == 0 {
 		want = total
 	}
-	out := make([]place, want)
+	out := make([]resultRef, want)
 	covered := 0
-	for i := range given.Runs {
-		run := &given.Runs[i]
+	for i := range result.Runs {
+		run := &result.Runs[i]
 		if run.First < 0 || run.Count < 0 || run.First > want-run.Count {
-			return nil, incomplete()
+			return nil, incompleteResultError()
 		}
 		for k := range run.Count {
-			if at := &out[run.First+k]; at.run == nil {
-				*at = place{run, k}
+			if ref := &out[run.First+k]; ref.run == nil {
+				*ref = resultRef{run, k}
 				covered++
 			}
 		}
 	}
 	if covered != want || total != want {
-		return nil, incomplete()
+		return nil, incompleteResultError()
 	}
 	return out, nil
 }
 
-// sendResults answers with a wire.ProduceAnswer.
-func (s *server) sendResults(w http.ResponseWriter, given produce.Result, list string, want int) error {
-	places, err := placesOf(given, want)
+// sendResults responds with a wire.ProduceAnswer.
+func (s *server) sendResults(w http.ResponseWriter, result produce.Result, list string, want int) error {
+	indexes, err := locateResults(result, want)
 	if err != nil {
 		return err
 	}
 	buf := s.buffer()
 	defer s.recycle(buf)
-	buf.Grow(len(places) * resultRoom)
+	buf.Grow(len(indexes) * resultSizeHint)
 	buf.WriteString(`{"results":[`)
-	for i, at := range places {
+	for i, ref := range indexes {
 		if i > 0 {
 			buf.WriteByte(',')
 		}
-		if plainRun(at.run) {
-			buf.Write(appendResult(buf.AvailableBuffer(), at.run, at.k))
+		if isPlainRun(ref.run) {
+			buf.Write(appendResult(buf.AvailableBuffer(), ref.run, ref.k))
 			continue
 		}
-		if err := encodeJSON(buf, resultOf(at.run, list, at.k)); err != nil {
+		if err := encodeJSON(buf, resultOf(ref.run, list, ref.k)); err != nil {
 			return err
 		}
-		buf.Truncate(buf.Len() - 1) // the line end
+		buf.Truncate(buf.Len() - 1) // the encoder's newline
 	}
 	buf.WriteString("]}\n")
-	_ = writeBody(w, http.StatusOK, wire.MediaTypeJSON, buf) // if it fails, the caller has disconnected
+	_ = writeBody(w, http.StatusOK, wire.MediaTypeJSON, buf) // fails only if the client has disconnected
 	return nil
 }
 
-// resultRoom is about the size of a result in JSON.
-const resultRoom = 128
+// resultSizeHint is the approximate size of a result in JSON.
+const resultSizeHint = 128
 
-func incomplete() error {
-	return &queue.Error{Op: "answer produce", Kind: queue.KindInternal, Message: "the runs do not cover the messages of the call"}
+func incompleteResultError() error {
+	return &queue.Error{Op: "send produce results", Kind: queue.KindInternal, Message: "the results do not cover the messages of the request"}
 }
 
-// resultOf is the result of message k of a run.
+// resultOf returns the result of message k of a run.
 func resultOf(run *produce.Run, list string, k int) wire.ProduceResult {
 	if run.Err != nil {
-		return wire.ProduceResult{Error: wire.ErrorOf(withinEntry(run.Err, list))}
+		return wire.ProduceResult{Error: wire.ErrorOf(trimEntryPrefix(run.Err, list))}
 	}
 	out := wire.ProduceResult{
 		CreatedAt: wire.Time(run.Created), VisibleAt: wire.Time(run.Visible), ExpiresAt: wire.Time(run.Expires),
@@ -350,15 +354,15 @@ func warningsOf(list []produce.Warning) []string {
 	return out
 }
 
-func (s *server) createUploads(c *call, in *wire.UploadsRequest) error {
-	if err := between("objects", len(in.Objects), queue.MaxReferences); err != nil {
+func (s *server) createUploads(c *requestContext, in *wire.UploadsRequest) error {
+	if err := validateCount("objects", len(in.Objects), queue.MaxReferences); err != nil {
 		return err
 	}
 	out := wire.UploadsAnswer{Uploads: make([]wire.Upload, len(in.Objects))}
-	var terms []blob.Expected
-	var places []int // of terms, in the call
+	var expected []blob.Expected
+	var indexes []int // the index in the request of each valid object
 	for i, o := range in.Objects {
-		t, err := termsOf(o.Size, o.Checksum)
+		t, err := expectedOf(o.Size, o.Checksum)
 		if o.Size == nil {
 			err = queue.Invalid("size", nil, "is required")
 		}
@@ -366,29 +370,29 @@ func (s *server) createUploads(c *call, in *wire.UploadsRequest) error {
 			out.Uploads[i].Error = wire.ErrorOf(err)
 			continue
 		}
-		terms, places = append(terms, t), append(places, i)
+		expected, indexes = append(expected, t), append(indexes, i)
 	}
-	if len(terms) == 0 {
+	if len(expected) == 0 {
 		return s.writeJSON(c.w, http.StatusOK, out)
 	}
-	given, err := s.Produce.Uploads(c.Context(), c.topic, terms)
+	result, err := s.sys.Produce.Uploads(c.Context(), c.topic, expected)
 	if err != nil {
 		return err
 	}
-	if len(given) != len(terms) {
-		return incomplete()
+	if len(result) != len(expected) {
+		return incompleteResultError()
 	}
-	for i, u := range given {
-		out.Uploads[places[i]] = wire.Upload{
-			Object: u.Object, URL: s.absolute(c.Request, u.Request.URL), Method: u.Request.Method,
+	for i, u := range result {
+		out.Uploads[indexes[i]] = wire.Upload{
+			Object: u.Object, URL: s.absoluteURL(c.Request, u.Request.URL), Method: u.Request.Method,
 			Headers: u.Request.Headers, ExpiresAt: wire.Time(u.Expires),
 		}
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
-// termsOf checks an object's size, and its checksum if there is one.
-func termsOf(size *int64, checksum string) (blob.Expected, error) {
+// expectedOf validates an object's size and optional checksum.
+func expectedOf(size *int64, checksum string) (blob.Expected, error) {
 	var t blob.Expected
 	if size != nil {
 		if *size < 0 {
@@ -407,7 +411,7 @@ func termsOf(size *int64, checksum string) (blob.Expected, error) {
 	return t, err
 }
 
-func (s *server) submitReferences(c *call) error {
+func (s *server) submitReferences(c *requestContext) error {
 	buf := s.buffer()
 	defer s.recycle(buf)
 	if err := readBody(c.w, c.Request, buf); err != nil {
@@ -417,37 +421,37 @@ func (s *server) submitReferences(c *call) error {
 	if err := decodeJSON(c.Request, buf.Bytes(), &in, s.json.Decode); err != nil {
 		return err
 	}
-	if err := between("references", len(in.References), queue.MaxReferences); err != nil {
+	if err := validateCount("references", len(in.References), queue.MaxReferences); err != nil {
 		return err
 	}
-	if err := jsonConditions(c, in.ExpectedOffset); err != nil {
+	if err := validateJSONConditions(c, in.ExpectedOffset); err != nil {
 		return err
 	}
 	req := produce.ReferencesRequest{Topic: c.topic, Fence: in.Fence, ExpectedOffset: in.ExpectedOffset}
 	var err error
-	if req.Idempotency, err = jsonGuard(c.Request, in.Producer, buf.Bytes()); err != nil {
+	if req.Idempotency, err = jsonIdempotency(c.Request, in.Producer, buf.Bytes()); err != nil {
 		return err
 	}
-	req.References, req.Errors = convert(in.References, reference)
-	if err := allValid("references", req.Errors); err != nil && in.ExpectedOffset != nil {
+	req.References, req.Errors = convertEntries(in.References, convertReference)
+	if err := firstEntryError("references", req.Errors); err != nil && in.ExpectedOffset != nil {
 		return err
 	}
-	given, err := s.Produce.References(c.Context(), req)
+	result, err := s.sys.Produce.References(c.Context(), req)
 	if err != nil {
 		return err
 	}
-	noteAnswer(c.w, given)
-	return s.sendResults(c.w, given, "references", 0)
+	recordProduceResult(c.w, result)
+	return s.sendResults(c.w, result, "references", 0)
 }
 
-// reference converts one reference. Errors name fields relative to it.
-func reference(in *wire.ReferenceIn, out *produce.Reference) error {
+// convertReference converts one reference. Field names in errors are relative to the reference.
+func convertReference(in *wire.ReferenceIn, out *produce.Reference) error {
 	if err := blob.ValidateKey("object", in.Object); err != nil {
 		return err
 	}
 	out.Object = in.Object
 	var err error
-	if out.Expected, err = termsOf(in.Size, in.Checksum); err != nil {
+	if out.Expected, err = expectedOf(in.Size, in.Checksum); err != nil {
 		return err
 	}
 	if in.Checksum != "" && in.Size == nil {
@@ -473,4 +477,43 @@ func reference(in *wire.ReferenceIn, out *produce.Reference) error {
 		return err
 	}
 	return queue.ValidateHeaders("headers", in.Headers)
+}
+
+// batchConditions reads the fencing token and expected offsets of a batch request, which the batch format cannot carry.
+// The offsets are a query parameter because older servers reject unknown parameters, but would ignore a header and
+// append anyway.
+func batchConditions(c *requestContext) (fence string, expected wire.Offsets, err error) {
+	if tokens := c.Header.Values(wire.HeaderFence); len(tokens) > 0 {
+		if fence, err = url.PathUnescape(tokens[0]); err != nil || len(tokens) > 1 {
+			return "", nil, queue.Invalid(wire.HeaderFence, nil, "must be given once, percent-encoded")
+		}
+	}
+	if c.query.has(wire.QueryExpectedOffset) {
+		expected, err = wire.ParseOffsets(wire.QueryExpectedOffset, c.query.text(wire.QueryExpectedOffset))
+	}
+	return fence, expected, err
+}
+
+// validateJSONConditions rejects conditions that would have no effect on a request with a JSON body.
+func validateJSONConditions(c *requestContext, expected wire.Offsets) error {
+	switch {
+	case c.query.has(wire.QueryExpectedOffset):
+		return queue.Invalid(wire.QueryExpectedOffset, nil, "is a parameter for encoded batches only; a JSON body has a field of that name")
+	case len(c.Header.Values(wire.HeaderFence)) > 0:
+		return queue.Invalid(wire.HeaderFence, nil, "is for encoded batches only; a JSON body has the field fence")
+	case expected != nil && len(expected) == 0:
+		return queue.Invalid("expected_offset", 1, "must name at least one segment")
+	}
+	return nil
+}
+
+// firstEntryError returns the first entry error as an error of the whole request, with the entry's index in its field
+// name.
+func firstEntryError(list string, errs []error) error {
+	for i, err := range errs {
+		if e, ok := errors.AsType[*queue.Error](err); ok {
+			return renameField(err, e.Field, fmt.Sprintf("%s[%d].%s", list, i, e.Field))
+		}
+	}
+	return nil
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// query has the query parameters of a call, each of which is known and given once.
+// query holds the query parameters of a request. Each is known to the route and occurs once.
 type query struct{ values url.Values }
 
 func parseQuery(raw string, known []string) (query, error) {
@@ -40,10 +40,10 @@ func parseQuery(raw string, known []string) (query, error) {
 	return query{values}, nil
 }
 
-// shownName is the field of an error about an unknown parameter: its name, unless that is long or not UTF-8.
+// shownName returns the field to report for an unknown parameter: its name, unless that is long or not UTF-8.
 func shownName(name string) string {
-	const most = 128
-	if len(name) > most || !utf8.ValidString(name) {
+	const limit = 128
+	if len(name) > limit || !utf8.ValidString(name) {
 		return "query"
 	}
 	return name
@@ -53,16 +53,16 @@ func (q query) text(name string) string { return q.values.Get(name) }
 
 func (q query) has(name string) bool { return q.values.Has(name) }
 
-// whole reads an integer from lo to hi; def if it is absent.
-func (q query) whole(name string, def, lo, hi uint64) (uint64, error) {
+// integer parses an integer from lo to hi. It returns def if the parameter is absent.
+func (q query) integer(name string, def, lo, hi uint64) (uint64, error) {
 	if !q.has(name) {
 		return def, nil
 	}
-	return whole(name, q.text(name), lo, hi)
+	return parseInteger(name, q.text(name), lo, hi)
 }
 
-// whole reads the text of an integer from lo to hi in a parameter or a header.
-func whole(name, text string, lo, hi uint64) (uint64, error) {
+// parseInteger parses an integer from lo to hi in a parameter or a header.
+func parseInteger(name, text string, lo, hi uint64) (uint64, error) {
 	digits, ok := strictjson.Whole(text)
 	n, err := strconv.ParseUint(digits, 10, 64)
 	if err != nil || n < lo || n > hi || !ok || !json.Valid([]byte(text)) {
@@ -75,7 +75,7 @@ func whole(name, text string, lo, hi uint64) (uint64, error) {
 	return n, nil
 }
 
-// time reads a time; 0 if it is absent.
+// time parses a time. It returns 0 if the parameter is absent.
 func (q query) time(name string) (queue.Millis, error) {
 	if !q.has(name) {
 		return 0, nil
@@ -90,11 +90,11 @@ func (q query) time(name string) (queue.Millis, error) {
 
 // limit reads the maximum number of entries.
 func (q query) limit() (int, error) {
-	n, err := q.whole("limit", queue.DefaultPageSize, 1, queue.MaxPageSize)
+	n, err := q.integer("limit", queue.DefaultPageSize, 1, queue.MaxPageSize)
 	return int(n), err
 }
 
-// seconds reads a duration; 0 if it is absent.
+// seconds parses a duration. It returns 0 if the parameter is absent.
 func (q query) seconds(name string, hi time.Duration) (time.Duration, error) {
 	if !q.has(name) {
 		return 0, nil
@@ -128,7 +128,8 @@ func (q query) flag(name string) (bool, error) {
 // cursorVersion lets later versions change the format.
 const cursorVersion = "1"
 
-// cursor decodes a cursor; "" if it is absent or empty, as next_cursor is at the end.
+// cursor decodes the cursor parameter. It returns "" if the parameter is absent or empty, as next_cursor is on the last
+// page.
 func (q query) cursor() (string, error) {
 	if q.text("cursor") == "" {
 		return "", nil
@@ -140,8 +141,8 @@ func (q query) cursor() (string, error) {
 	return string(b[1:]), nil
 }
 
-// opaque encodes a use case's cursor; "" stays "".
-func opaque(cursor string) string {
+// encodeCursor makes a service's cursor opaque. An empty cursor stays empty.
+func encodeCursor(cursor string) string {
 	if cursor == "" {
 		return ""
 	}
@@ -160,8 +161,8 @@ func seconds(field string, v *float64, lo, hi time.Duration) (*time.Duration, er
 	return &d, nil
 }
 
-// durationOf converts an optional number of seconds without checking bounds, which the use case does; a number that is out
-// of range becomes the nearest duration.
+// durationOf converts an optional number of seconds, and leaves validating its bounds to the service. A number that is
+// out of range becomes the nearest duration.
 func durationOf(seconds *float64) *time.Duration {
 	if seconds == nil {
 		return nil

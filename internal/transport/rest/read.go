@@ -9,16 +9,15 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// delayedCursor is the prefix of a peek's cursor once it has reached the delayed messages. No cursor of the use case
+// delayedCursor prefixes a peek's cursor once the listing has reached the delayed messages. No cursor of the service
 // starts with it.
 const delayedCursor = "delayed:"
 
-func (s *server) peek(c *call) error {
+func (s *server) peek(c *requestContext) error {
 	withDelayed, err := c.query.flag("include_delayed")
 	if err != nil {
 		return err
@@ -39,56 +38,56 @@ func (s *server) peek(c *call) error {
 	}
 	var page consume.Peeked
 	if !inDelayed {
-		if page, err = s.Reading.Peek(c.reading(), req); err != nil {
+		if page, err = s.sys.Consume.Peek(c.readContext(), req); err != nil {
 			return err
 		}
 		cursor = ""
 	}
-	list := listing{field: "messages", whole: true, resume: func(next queue.MessageID) string { return cursorField(next.String()) }}
+	list := envelope{field: "messages", mustFit: true, resume: func(next queue.MessageID) string { return cursorField(next.String()) }}
 	if withDelayed && page.Next == "" {
-		if list.after, page.Next, err = s.peekDelayed(c, &req, cursor, page.Deliveries); err != nil {
+		if list.trailing, page.Next, err = s.peekDelayed(c, &req, cursor, page.Deliveries); err != nil {
 			return err
 		}
 	}
-	list.more = cursorField(page.Next)
+	list.extraFields = cursorField(page.Next)
 	_, err = s.sendMessages(c.w, s.frames(c.Request, page.Deliveries), list)
-	return unlessTooLarge("answer peek", err)
+	return sendError("send messages", err)
 }
 
-// cursorField renders the field next_cursor, with a comma before it; nothing at the end of a listing.
+// cursorField renders the next_cursor field with a leading comma, or nothing at the end of a listing.
 func cursorField(next string) string {
 	if next == "" {
 		return ""
 	}
-	return string(appendText([]byte(`,"next_cursor":`), opaque(next)))
+	return string(appendText([]byte(`,"next_cursor":`), encodeCursor(next)))
 }
 
-// unlessTooLarge converts an error of sending messages: unless they were too large, the caller has disconnected.
-func unlessTooLarge(op string, err error) error {
+// sendError classifies an error from sending messages: unless the response was too large, the client has disconnected.
+func sendError(op string, err error) error {
 	if err != nil && !queue.Is(err, queue.KindTooLarge) {
 		return &queue.Error{Op: op, Kind: queue.KindCanceled, Err: err}
 	}
 	return err
 }
 
-// mixedPageBytes bounds the bodies of visible messages that delayed ones may follow in the same page.
+// mixedPageBytes is the largest total size of visible messages that delayed messages may follow on the same page.
 const mixedPageBytes = 1 << 20
 
 // peekDelayed continues with the delayed messages after all visible ones.
-func (s *server) peekDelayed(c *call, req *consume.PeekRequest, cursor string, visible []consume.Delivery) ([]wire.Message, string, error) {
-	room, bytes := c.limit, int64(0)
+func (s *server) peekDelayed(c *requestContext, req *consume.PeekRequest, cursor string, visible []consume.Delivery) ([]wire.Message, string, error) {
+	remaining, bytes := c.limit, int64(0)
 	for i := range visible {
-		room, bytes = room-visible[i].Count, bytes+visible[i].Ref.Bytes
+		remaining, bytes = remaining-visible[i].Count, bytes+visible[i].Ref.Bytes
 	}
-	if room <= 0 || bytes > mixedPageBytes {
-		// Look for one message, to return a cursor only if there are any.
-		page, _, err := s.Delayed.List(c.Context(), c.topic, delay.ListOptions{Limit: 1, Unexpired: true})
+	if remaining <= 0 || bytes > mixedPageBytes {
+		// The page is full. Return a cursor only if there is a delayed message.
+		page, _, err := s.sys.Delay.List(c.Context(), c.topic, delay.ListOptions{Limit: 1, Unexpired: true})
 		if err != nil || len(page) == 0 {
 			return nil, "", err
 		}
 		return nil, delayedCursor, nil
 	}
-	page, next, err := s.Delayed.List(c.Context(), c.topic, s.delayedListing(cursor, room))
+	page, next, err := s.sys.Delay.List(c.Context(), c.topic, s.delayedListing(cursor, remaining))
 	if err != nil {
 		return nil, "", err
 	}
@@ -99,7 +98,7 @@ func (s *server) peekDelayed(c *call, req *consume.PeekRequest, cursor string, v
 	return out, next, err
 }
 
-func peekRequest(c *call) (consume.PeekRequest, error) {
+func peekRequest(c *requestContext) (consume.PeekRequest, error) {
 	q := c.query
 	req := consume.PeekRequest{Topic: c.topic, Segment: queue.SegmentID(q.text("segment")), Limit: c.limit, Cursor: c.cursor}
 	if q.has("segment") && !queue.ValidID(string(req.Segment)) {
@@ -108,7 +107,7 @@ func peekRequest(c *call) (consume.PeekRequest, error) {
 	if q.has("offset") && !q.has("segment") {
 		return req, queue.Invalid("segment", nil, "is required with offset")
 	}
-	offset, err := q.whole("offset", 0, 0, uint64(queue.MaxOffset))
+	offset, err := q.integer("offset", 0, 0, uint64(queue.MaxOffset))
 	if err != nil {
 		return req, err
 	}
@@ -120,16 +119,16 @@ func peekRequest(c *call) (consume.PeekRequest, error) {
 	return req, err
 }
 
-func (s *server) getMessage(c *call) error {
-	found, err := s.Reading.Message(c.reading(), c.topic, c.message)
+func (s *server) getMessage(c *requestContext) error {
+	found, err := s.sys.Consume.Message(c.readContext(), c.topic, c.message)
 	if err != nil {
 		return err
 	}
-	return unlessTooLarge("answer message", s.sendMessage(c.w, s.frameOf(c.Request, &found)))
+	return sendError("send message", s.sendMessage(c.w, s.frameOf(c.Request, &found)))
 }
 
-func (s *server) readRecords(c *call) error {
-	offset, err := c.query.whole("offset", 0, 0, uint64(queue.MaxOffset))
+func (s *server) readRecords(c *requestContext) error {
+	offset, err := c.query.integer("offset", 0, 0, uint64(queue.MaxOffset))
 	if err != nil {
 		return err
 	}
@@ -141,17 +140,17 @@ func (s *server) readRecords(c *call) error {
 	if req.IncludeRedriven, err = c.query.flag("include_redriven"); err != nil {
 		return err
 	}
-	if err := s.sameTopic(c); err != nil {
+	if err := s.checkTopicID(c); err != nil {
 		return err
 	}
-	page, err := s.Reading.Records(c.reading(), req)
-	if err := cmp.Or(s.sameTopic(c), err); err != nil {
+	page, err := s.sys.Consume.Records(c.readContext(), req)
+	if err := cmp.Or(s.checkTopicID(c), err); err != nil {
 		return err
 	}
 	return s.writeRecords(c, &page)
 }
 
-func (s *server) writeRecords(c *call, page *consume.Records) error {
+func (s *server) writeRecords(c *requestContext, page *consume.Records) error {
 	ids := make([]string, len(page.Successors))
 	for i, id := range page.Successors {
 		ids[i] = string(id)
@@ -168,7 +167,7 @@ func (s *server) writeRecords(c *call, page *consume.Records) error {
 		if page.Dropped > 0 {
 			h.Set(wire.HeaderDropped, dropped)
 		}
-		_, err = s.sendFrames(c.w, frames, listing{whole: true})
+		_, err = s.sendFrames(c.w, frames, envelope{mustFit: true})
 	} else {
 		list := "[]"
 		if len(ids) > 0 {
@@ -181,14 +180,14 @@ func (s *server) writeRecords(c *call, page *consume.Records) error {
 			}
 			return text
 		}
-		_, err = s.sendMessages(c.w, frames, listing{
-			field: "records", more: fields(next, page.End, list), whole: true,
-			resume: func(left queue.MessageID) string {
-				return fields(strconv.FormatUint(uint64(left.Offset), 10), false, "[]")
+		_, err = s.sendMessages(c.w, frames, envelope{
+			field: "records", extraFields: fields(next, page.End, list), mustFit: true,
+			resume: func(unsent queue.MessageID) string {
+				return fields(strconv.FormatUint(uint64(unsent.Offset), 10), false, "[]")
 			},
 		})
 	}
-	return unlessTooLarge("answer records", err)
+	return sendError("send records", err)
 }
 
 func (s *server) frames(r *http.Request, deliveries []consume.Delivery) []*wire.Frame {
@@ -197,47 +196,4 @@ func (s *server) frames(r *http.Request, deliveries []consume.Delivery) []*wire.
 		out[i] = s.frameOf(r, &deliveries[i])
 	}
 	return out
-}
-
-// afterwards converts an error of reading the status for a response after the change itself has succeeded: it must not say
-// that nothing was changed, or that what was just created does not exist.
-func afterwards(c *call, err error) error {
-	switch {
-	case c.Method == http.MethodGet, c.Method == http.MethodHead:
-		return err
-	case queue.Is(err, queue.KindNotFound):
-		return nil // deleted since
-	}
-	return queue.Unsure(err, true)
-}
-
-// writeSubscription sends a subscription with its status.
-func (s *server) writeSubscription(c *call, status int, sub *record.Subscription) error {
-	st, err := s.Reading.Status(c.Context(), c.topic, sub.Name)
-	if err := afterwards(c, err); err != nil {
-		return err
-	}
-	c.w.Header().Set(wire.HeaderETag, c.subscriptionTag(sub))
-	out := subscription(c, sub)
-	out.Status = &wire.SubscriptionStatus{
-		Ready: st.Ready, InFlight: st.InFlight, Delayed: st.Delayed, DroppedUnread: st.Dropped, Unreadable: st.Unreadable, End: st.End,
-		Segments: make([]wire.SegmentCursor, len(st.Segments)), ReadyIsUpperBound: st.UpperBound,
-	}
-	out.Status.TopicPaused = st.TopicPaused
-	if out.Status.Trigger, err = s.triggerHealth(c, sub); err != nil {
-		return err
-	}
-	if out.Status.DeadLetterBlocked, err = s.deadLetterBlock(c, sub); err != nil {
-		return err
-	}
-	if st.HasOldest {
-		out.Status.OldestAge = wire.Of(st.OldestAge.Seconds())
-	}
-	for i, seg := range st.Segments {
-		out.Status.Segments[i] = wire.SegmentCursor{
-			Segment: seg.Segment, Floor: seg.Committed, Next: seg.Next, End: seg.End,
-			Ready: seg.Ready, InFlight: seg.InFlight, Delayed: seg.Delayed,
-		}
-	}
-	return s.writeJSON(c.w, status, out)
 }

@@ -2,10 +2,8 @@ package rest
 
 import (
 	"cmp"
-	"context"
 	"net/http"
 	"strconv"
-	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/readers"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -14,29 +12,11 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Groups manages reader groups. *readers.Service is one.
-type Groups interface {
-	Join(ctx context.Context, req readers.JoinRequest) (readers.Assignment, error)
-	Heartbeat(ctx context.Context, r readers.Report) (readers.Assignment, error)
-	Checkpoint(ctx context.Context, r readers.Report) error
-	Leave(ctx context.Context, r readers.Report) error
-	Status(ctx context.Context, topic, group string) (readers.Status, error)
-	List(ctx context.Context, topic, cursor string, limit int) (page []*record.ReaderGroup, next string, err error)
-	Delete(ctx context.Context, topic, group string) error
-}
-
-// Following tells readers what there is to read. *readers.Service is one.
-type Following interface {
-	Follow(ctx context.Context, req readers.FollowRequest) (readers.FollowResult, error)
-	Poll(ctx context.Context, t readers.Topic, offsets map[queue.SegmentID]queue.Offset, wait time.Duration) ([]readers.SegmentUpdate, error)
-	CheckTopic(ctx context.Context, t readers.Topic) error
-}
-
-func (s *server) joinGroup(c *call, in *wire.JoinRequest) error {
+func (s *server) joinGroup(c *requestContext, in *wire.JoinRequest) error {
 	if err := queue.ValidateSubscriptionName("member", in.Member); err != nil {
 		return err
 	}
-	a, err := s.Groups.Join(c.Context(), readers.JoinRequest{
+	a, err := s.sys.Readers.Join(c.Context(), readers.JoinRequest{
 		Topic: c.topic, Group: c.group, Member: in.Member, Start: startOf(deref(in.Start)),
 		Lease: *cmp.Or(durationOf(in.Lease), new(queue.DefaultReaderLease)),
 	})
@@ -46,7 +26,7 @@ func (s *server) joinGroup(c *call, in *wire.JoinRequest) error {
 	return s.writeAssignment(c, &a)
 }
 
-func (s *server) heartbeat(c *call, in *wire.HeartbeatRequest) error {
+func (s *server) heartbeat(c *requestContext, in *wire.HeartbeatRequest) error {
 	r, err := reportOf(c, &wire.CheckpointRequest{TopicID: in.TopicID, Member: in.Member, Epoch: in.Epoch, Positions: in.Positions})
 	if err != nil {
 		return err
@@ -62,30 +42,30 @@ func (s *server) heartbeat(c *call, in *wire.HeartbeatRequest) error {
 		}
 		r.Expired[member] = meta.Version(beat)
 	}
-	a, err := s.Groups.Heartbeat(c.Context(), r)
+	a, err := s.sys.Readers.Heartbeat(c.Context(), r)
 	if err != nil {
 		return err
 	}
 	return s.writeAssignment(c, &a)
 }
 
-func (s *server) checkpoint(c *call, in *wire.CheckpointRequest) error {
+func (s *server) checkpoint(c *requestContext, in *wire.CheckpointRequest) error {
 	r, err := reportOf(c, in)
 	if err != nil {
 		return err
 	}
-	return c.noContent(s.Groups.Checkpoint(c.Context(), r))
+	return c.noContent(s.sys.Readers.Checkpoint(c.Context(), r))
 }
 
-func (s *server) leaveGroup(c *call, in *wire.CheckpointRequest) error {
+func (s *server) leaveGroup(c *requestContext, in *wire.CheckpointRequest) error {
 	r, err := reportOf(c, in)
 	if err != nil {
 		return err
 	}
-	return c.noContent(s.Groups.Leave(c.Context(), r))
+	return c.noContent(s.sys.Readers.Leave(c.Context(), r))
 }
 
-func reportOf(c *call, in *wire.CheckpointRequest) (readers.Report, error) {
+func reportOf(c *requestContext, in *wire.CheckpointRequest) (readers.Report, error) {
 	if in.Epoch == 0 {
 		return readers.Report{}, queue.Invalid("epoch", nil, "is required")
 	}
@@ -97,7 +77,7 @@ func reportOf(c *call, in *wire.CheckpointRequest) (readers.Report, error) {
 	}, err
 }
 
-// checkpointsOf also adds to droppedBefore.
+// checkpointsOf converts checkpoints, and raises the entries of droppedBefore to the offsets that they report.
 func checkpointsOf(field string, in []wire.Checkpoint, droppedBefore map[queue.SegmentID]queue.Offset) ([]record.SegmentLease, error) {
 	out := make([]record.SegmentLease, len(in))
 	for i, at := range in {
@@ -110,7 +90,7 @@ func checkpointsOf(field string, in []wire.Checkpoint, droppedBefore map[queue.S
 	return out, nil
 }
 
-func (s *server) writeAssignment(c *call, a *readers.Assignment) error {
+func (s *server) writeAssignment(c *requestContext, a *readers.Assignment) error {
 	return s.writeJSON(c.w, http.StatusOK, wire.Assignment{
 		TopicID: a.Topic, Epoch: a.Epoch, Segments: grants(a.Segments), Share: a.Share, Members: groupMembers(a.Members), Sealed: a.Sealed,
 	})
@@ -134,11 +114,15 @@ func groupMembers(in []*readers.Member) []wire.GroupMember {
 	return out
 }
 
-func (s *server) getGroup(c *call) error {
-	st, err := s.Groups.Status(c.Context(), c.topic, c.group)
+func (s *server) getGroup(c *requestContext) error {
+	st, err := s.sys.Readers.Status(c.Context(), c.topic, c.group)
 	if err != nil {
 		return err
 	}
+	return s.writeJSON(c.w, http.StatusOK, groupOf(c, &st))
+}
+
+func groupOf(c *requestContext, st *readers.Status) wire.ReaderGroup {
 	out := wire.ReaderGroup{
 		Name: c.group, Topic: c.topic, CreatedAt: wire.Time(st.Created), Members: groupMembers(st.Members),
 		Segments: make([]wire.GroupSegment, len(st.Segments)), Partial: st.Partial, Sealed: len(st.Segments) == 0,
@@ -148,33 +132,33 @@ func (s *server) getGroup(c *call) error {
 		out.Segments[i] = wire.GroupSegment(seg)
 		out.Lag += uint64(seg.End - seg.Offset)
 	}
-	return s.writeJSON(c.w, http.StatusOK, out)
+	return out
 }
 
-func (s *server) listGroups(c *call) error {
-	page, next, err := s.Groups.List(c.Context(), c.topic, c.cursor, c.limit)
+func (s *server) listGroups(c *requestContext) error {
+	page, next, err := s.sys.Readers.List(c.Context(), c.topic, c.cursor, c.limit)
 	if err != nil {
 		return err
 	}
-	out := wire.ReaderGroupList{Groups: make([]wire.ReaderGroupEntry, len(page)), NextCursor: opaque(next)}
+	out := wire.ReaderGroupList{Groups: make([]wire.ReaderGroupEntry, len(page)), NextCursor: encodeCursor(next)}
 	for i, g := range page {
 		out.Groups[i] = wire.ReaderGroupEntry{Name: g.Name, CreatedAt: wire.Time(g.Created)}
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
-func (s *server) deleteGroup(c *call) error {
-	return c.noContent(s.Groups.Delete(c.Context(), c.topic, c.group))
+func (s *server) deleteGroup(c *requestContext) error {
+	return c.noContent(s.sys.Readers.Delete(c.Context(), c.topic, c.group))
 }
 
-func (s *server) follow(c *call, in *wire.FollowRequest) error {
+func (s *server) follow(c *requestContext, in *wire.FollowRequest) error {
 	switch {
 	case in.Cursor != "" && in.Start != nil:
 		return queue.Invalid("start", nil, "cannot be combined with cursor")
 	case in.Cursor == "" && len(in.Finished) > 0:
 		return queue.Invalid("cursor", nil, "is required with finished")
 	}
-	f, err := s.Following.Follow(c.Context(), readers.FollowRequest{
+	f, err := s.sys.Readers.Follow(c.Context(), readers.FollowRequest{
 		Topic: c.topic, Start: startOf(deref(in.Start)), Cursor: in.Cursor, Finished: in.Finished,
 	})
 	if err != nil {
@@ -185,7 +169,7 @@ func (s *server) follow(c *call, in *wire.FollowRequest) error {
 	})
 }
 
-func (s *server) pollSegments(c *call, in *wire.PollRequest) error {
+func (s *server) pollSegments(c *requestContext, in *wire.PollRequest) error {
 	if len(in.Segments) == 0 {
 		return queue.Invalid("segments", 1, "must not be empty")
 	}
@@ -196,21 +180,22 @@ func (s *server) pollSegments(c *call, in *wire.PollRequest) error {
 		}
 		offsets[at.Segment] = at.Offset
 	}
-	news, err := s.Following.Poll(c.Context(), readers.Topic{Name: c.topic, ID: in.TopicID}, offsets, *durationOf(&in.Wait))
+	updates, err := s.sys.Readers.Poll(c.Context(), readers.Topic{Name: c.topic, ID: in.TopicID}, offsets, *durationOf(&in.Wait))
 	if err != nil {
 		return err
 	}
-	out := wire.PollAnswer{Segments: make([]wire.SegmentNews, len(news))}
-	for i, n := range news {
+	out := wire.PollAnswer{Segments: make([]wire.SegmentNews, len(updates))}
+	for i, n := range updates {
 		out.Segments[i] = wire.SegmentNews(n)
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
-// sameTopic checks the query parameter topic_id, if there is one. A read finds its topic by name, so it asks before and after.
-func (s *server) sameTopic(c *call) error {
+// checkTopicID verifies the topic_id query parameter, if present. A read resolves its topic by name, so it calls this
+// both before and after reading.
+func (s *server) checkTopicID(c *requestContext) error {
 	if !c.query.has("topic_id") {
 		return nil
 	}
-	return s.Following.CheckTopic(c.Context(), readers.Topic{Name: c.topic, ID: queue.TopicID(c.query.text("topic_id"))})
+	return s.sys.Readers.CheckTopic(c.Context(), readers.Topic{Name: c.topic, ID: queue.TopicID(c.query.text("topic_id"))})
 }

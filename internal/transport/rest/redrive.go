@@ -6,20 +6,13 @@ import (
 	"net/http"
 	"unicode/utf8"
 
+	"github.com/spillway-mq/spillway/internal/engine/redrive"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Redrives sends dead letters back; *redrive.Service is one.
-type Redrives interface {
-	Start(ctx context.Context, topic string, cfg record.RedriveConfig) (r *record.Redrive, created bool, err error)
-	Get(ctx context.Context, topic, id string) (*record.Redrive, error)
-	List(ctx context.Context, topic, cursor string, limit int) (page []*record.Redrive, next string, err error)
-	Cancel(ctx context.Context, topic, id string) (*record.Redrive, error)
-}
-
-func (s *server) startRedrive(c *call, in *wire.RedriveRequest) error {
+func (s *server) startRedrive(c *requestContext, in *wire.RedriveRequest) error {
 	if err := queue.ValidateTopicName("to", in.To); err != nil && in.To != "" {
 		return err
 	}
@@ -31,7 +24,7 @@ func (s *server) startRedrive(c *call, in *wire.RedriveRequest) error {
 	if err != nil {
 		return err
 	}
-	r, created, err := s.Redrives.Start(c.Context(), c.topic, record.RedriveConfig{
+	r, created, err := s.sys.Redrive.Start(c.Context(), c.topic, record.RedriveConfig{
 		Subscription: in.Subscription, To: in.To, Rate: in.Rate,
 		Filter: record.RedriveFilter{From: f.From.Millis(), Until: f.Until.Millis(), Reason: f.Reason, Key: key, Headers: f.Headers},
 	})
@@ -42,12 +35,12 @@ func (s *server) startRedrive(c *call, in *wire.RedriveRequest) error {
 	return s.writeJSON(c.w, statusOf(created), redriveOf(c, r))
 }
 
-func onRedrive(do func(Redrives, context.Context, string, string) (*record.Redrive, error)) handlerFunc {
-	return func(s *server, c *call) error {
+func onRedrive(do func(*redrive.Service, context.Context, string, string) (*record.Redrive, error)) handlerFunc {
+	return func(s *server, c *requestContext) error {
 		if !queue.ValidID(c.PathValue("id")) {
 			return queue.Invalid("id", nil, "is not the id of a redrive")
 		}
-		r, err := do(s.Redrives, c.Context(), c.topic, c.PathValue("id"))
+		r, err := do(s.sys.Redrive, c.Context(), c.topic, c.PathValue("id"))
 		if err != nil {
 			return err
 		}
@@ -55,8 +48,8 @@ func onRedrive(do func(Redrives, context.Context, string, string) (*record.Redri
 	}
 }
 
-func (s *server) listRedrives(c *call) error {
-	page, next, err := s.Redrives.List(c.Context(), c.topic, c.cursor, c.limit)
+func (s *server) listRedrives(c *requestContext) error {
+	page, next, err := s.sys.Redrive.List(c.Context(), c.topic, c.cursor, c.limit)
 	if err != nil {
 		return err
 	}
@@ -67,7 +60,7 @@ func (s *server) listRedrives(c *call) error {
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
-func redriveOf(c *call, r *record.Redrive) wire.Redrive {
+func redriveOf(c *requestContext, r *record.Redrive) wire.Redrive {
 	r = c.scope().RedactRedrive(r)
 	f := wire.RedriveFilter{From: wire.Time(r.Filter.From), Until: wire.Time(r.Filter.Until), Reason: r.Filter.Reason, Headers: r.Filter.Headers}
 	if key := r.Filter.Key; utf8.Valid(key) {

@@ -14,7 +14,7 @@ import (
 // allocations and two copies of its body. The output is the same as that of encoding/json for the types of package wire,
 // which a test checks. Everything else (errors, warnings, references) goes through encoding/json.
 
-// appendResult appends the wire.ProduceResult of message k of a run that is plain.
+// appendResult appends the wire.ProduceResult of message k of a run for which isPlainRun is true.
 func appendResult(dst []byte, run *produce.Run, k int) []byte {
 	id := run.ID
 	id.Offset += queue.Offset(k)
@@ -26,18 +26,19 @@ func appendResult(dst []byte, run *produce.Run, k int) []byte {
 	return append(dst, '}')
 }
 
-// plainRun reports whether appendResult can render the messages of a run.
-func plainRun(run *produce.Run) bool {
+// isPlainRun reports whether appendResult can render the messages of a run.
+func isPlainRun(run *produce.Run) bool {
 	return run.Err == nil && run.Delayed == nil && len(run.Warnings) == 0 && !run.Duplicate
 }
 
-// appendMessage appends the wire.Message of a delivered message that has its body and no error. Within a large body it calls
-// flush, which sends what there is and returns an empty slice; nil has everything stay in memory.
+// appendMessage appends the wire.Message of a delivered message that has an inline body and no error. Within a large
+// body it calls flush, which must send its argument and return an empty slice. If flush is nil, everything stays in
+// memory.
 func appendMessage(dst []byte, claimed bool, d *wire.Delivered, flush func([]byte) []byte) []byte {
 	return appendMessageAs(dst, claimed, d, false, flush)
 }
 
-// appendMessageAs is appendMessage. With inBase64 the body is in base64 even if it is UTF-8.
+// appendMessageAs is like appendMessage, but with inBase64 it encodes even a UTF-8 body in base64.
 func appendMessageAs(dst []byte, claimed bool, d *wire.Delivered, inBase64 bool, flush func([]byte) []byte) []byte {
 	dst = append(dst, `{"id":"`...)
 	dst = append(d.ID.AppendTo(dst), '"')
@@ -110,7 +111,7 @@ func appendText[T string | []byte](dst []byte, text T) []byte {
 
 func appendEscaped[T string | []byte](dst []byte, text T) []byte {
 	const digits = "0123456789abcdef"
-	done := 0 // text before it has been appended
+	done := 0 // text[:done] has been appended
 	for i := 0; i < len(text); i++ {
 		c := text[i]
 		switch {

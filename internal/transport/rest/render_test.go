@@ -2,7 +2,9 @@ package rest
 
 import (
 	"bytes"
+	"maps"
 	"net/http/httptest"
+	"slices"
 	"testing"
 	"unicode/utf8"
 
@@ -10,6 +12,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -82,7 +85,7 @@ func TestPlainMessages(t *testing.T) {
 		}
 		var buf bytes.Buffer
 		buf.WriteString("[")
-		if err := renderMessage(&page{Buffer: &buf}, f, d, nil); err != nil || buf.String() != "["+want+"\n" {
+		if err := renderMessage(&jsonStream{Buffer: &buf}, f, d, nil); err != nil || buf.String() != "["+want+"\n" {
 			t.Fatalf("%s, %v\nwant %s", buf.String(), err, want)
 		}
 	})
@@ -94,7 +97,7 @@ func TestLargeBodies(t *testing.T) {
 		d := wire.Delivered{Body: bytes.Repeat([]byte(part), 1<<20/len(part))}
 		f := &wire.Frame{}
 		out := httptest.NewRecorder()
-		buf := &page{Buffer: new(bytes.Buffer), to: out}
+		buf := &jsonStream{Buffer: new(bytes.Buffer), to: out}
 		if err := renderMessage(buf, f, d, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -116,7 +119,7 @@ func TestPlainResults(t *testing.T) {
 			Created: millis(t, "created"), Visible: millis(t, "visible"), Expires: millis(t, "expires"),
 		}
 		k := rapid.IntRange(0, 8).Draw(t, "k")
-		if !plainRun(&run) {
+		if !isPlainRun(&run) {
 			t.Fatal("the run is plain")
 		}
 		want := asJSON(t, resultOf(&run, "messages", k))
@@ -129,7 +132,7 @@ func TestPlainResults(t *testing.T) {
 		"refused": {Err: &queue.Error{Kind: queue.KindSealed}}, "delayed": {Delayed: &delayed},
 		"warned": {Warnings: []produce.Warning{produce.WarnDelayIgnored}},
 	} {
-		if plainRun(&run) {
+		if isPlainRun(&run) {
 			t.Errorf("a run that is %s is not plain", name)
 		}
 	}
@@ -149,7 +152,7 @@ func TestPlaces(t *testing.T) {
 		"too far":  {[]produce.Run{{First: 1, Count: 3}}, false},
 		"negative": {[]produce.Run{{First: -1, Count: 3}}, false},
 	} {
-		places, err := placesOf(produce.Result{Runs: c.runs}, 3)
+		places, err := locateResults(produce.Result{Runs: c.runs}, 3)
 		if (err == nil) != c.ok {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -158,5 +161,27 @@ func TestPlaces(t *testing.T) {
 				t.Errorf("%s: message %d is answered as %d", name, i, at.run.First+at.k)
 			}
 		}
+	}
+}
+
+func TestResultsThatMissMessagesAreAnInternalError(t *testing.T) {
+	for _, n := range []int{0, 1, 3} {
+		var result produce.Result
+		for i := range n {
+			result.Runs = append(result.Runs, produce.Run{First: i, Count: 1})
+		}
+		if err := new(server).sendResults(httptest.NewRecorder(), result, "messages", 2); queue.CodeOf(err).Status() != 500 {
+			t.Errorf("%d results for 2 messages: got %v, want status 500", n, err)
+		}
+	}
+}
+
+func TestEveryRouteHasAnEndpoint(t *testing.T) {
+	var want []string
+	for _, r := range httpapi.Routes() {
+		want = append(want, r.Operation)
+	}
+	if got := slices.Sorted(maps.Keys(endpoints())); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+		t.Errorf("got endpoints %v, want %v", got, want)
 	}
 }

@@ -5,13 +5,14 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/redrive"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // handlerFunc sends the response to a request, or returns the error to respond with.
-type handlerFunc func(s *server, c *call) error
+type handlerFunc func(s *server, c *requestContext) error
 
 // endpoint is the server's side of a route.
 type endpoint struct {
@@ -44,30 +45,30 @@ type route struct {
 func endpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"listTopics":    {handle: (*server).listTopics},
-		"createTopic":   {handle: body((*server).createTopic), review: reviewIfCreated},
+		"createTopic":   {handle: withBody((*server).createTopic), review: reviewIfCreated},
 		"getTopic":      {handle: (*server).getTopic},
-		"updateTopic":   {handle: body((*server).updateTopic), review: reviewAlways},
+		"updateTopic":   {handle: withBody((*server).updateTopic), review: reviewAlways},
 		"deleteTopic":   {handle: (*server).deleteTopic, review: reviewAlways, audit: "deleted"},
-		"sealTopic":     {handle: body((*server).sealTopic), review: reviewAlways, audit: "sealed"},
-		"truncateTopic": {handle: body((*server).truncateTopic), audit: "truncated"},
-		"fenceTopic":    {handle: body((*server).fenceTopic), review: reviewAlways},
-		"renameTopic":   {handle: body((*server).renameTopic), review: reviewAlways, audit: "renamed"},
-		"forkTopic":     {handle: body((*server).forkTopic), review: reviewAlways},
-		"pauseTopic":    {handle: body(pauseTopic(true)), audit: "paused"},
-		"resumeTopic":   {handle: body(pauseTopic(false)), audit: "resumed"},
-		"purgeTopic":    {handle: body((*server).purgeTopic), audit: "purged"},
+		"sealTopic":     {handle: withBody((*server).sealTopic), review: reviewAlways, audit: "sealed"},
+		"truncateTopic": {handle: withBody((*server).truncateTopic), audit: "truncated"},
+		"fenceTopic":    {handle: withBody((*server).fenceTopic), review: reviewAlways},
+		"renameTopic":   {handle: withBody((*server).renameTopic), review: reviewAlways, audit: "renamed"},
+		"forkTopic":     {handle: withBody((*server).forkTopic), review: reviewAlways},
+		"pauseTopic":    {handle: withBody(pauseTopic(true)), audit: "paused"},
+		"resumeTopic":   {handle: withBody(pauseTopic(false)), audit: "resumed"},
+		"purgeTopic":    {handle: withBody((*server).purgeTopic), audit: "purged"},
 
-		"setLink":    {handle: body((*server).setLink), review: reviewAlways},
+		"setLink":    {handle: withBody((*server).setLink), review: reviewAlways},
 		"getLink":    {handle: (*server).getLink},
 		"deleteLink": {handle: (*server).deleteLink, review: reviewAlways, audit: "deleted"},
 
 		"listSegments":  {handle: (*server).listSegments},
-		"splitSegment":  {handle: body((*server).splitSegment)},
-		"mergeSegments": {handle: body((*server).mergeSegments)},
+		"splitSegment":  {handle: withBody((*server).splitSegment)},
+		"mergeSegments": {handle: withBody((*server).mergeSegments)},
 		"listEvents":    {handle: (*server).listEvents},
 
 		"produce":          {handle: (*server).produce},
-		"createUploads":    {handle: body((*server).createUploads)},
+		"createUploads":    {handle: withBody((*server).createUploads)},
 		"submitReferences": {handle: (*server).submitReferences},
 
 		"peek":        {handle: (*server).peek},
@@ -76,49 +77,49 @@ func endpoints() map[string]endpoint {
 
 		"listDelayed":   {handle: (*server).listDelayed},
 		"getDelayed":    {handle: (*server).getDelayed},
-		"editDelayed":   {handle: body((*server).editDelayed)},
+		"editDelayed":   {handle: withBody((*server).editDelayed)},
 		"cancelDelayed": {handle: (*server).cancelDelayed},
 
 		"listSchedules":  {handle: (*server).listSchedules},
-		"setSchedule":    {handle: body((*server).putSchedule), review: reviewAlways},
+		"setSchedule":    {handle: withBody((*server).putSchedule), review: reviewAlways},
 		"getSchedule":    {handle: (*server).getSchedule},
 		"deleteSchedule": {handle: (*server).deleteSchedule, review: reviewAlways, audit: "deleted"},
 
 		"listSubscriptions":  {handle: (*server).listSubscriptions},
-		"createSubscription": {handle: body((*server).createSubscription), review: reviewIfCreated},
+		"createSubscription": {handle: withBody((*server).createSubscription), review: reviewIfCreated},
 		"getSubscription":    {handle: (*server).getSubscription},
-		"updateSubscription": {handle: body((*server).updateSubscription), review: reviewAlways},
+		"updateSubscription": {handle: withBody((*server).updateSubscription), review: reviewAlways},
 		"deleteSubscription": {handle: (*server).deleteSubscription, review: reviewAlways, audit: "deleted"},
-		"seek":               {handle: body((*server).seek)},
-		"pauseSubscription":  {handle: body(pauseSubscription(true)), audit: "paused"},
-		"resumeSubscription": {handle: body(pauseSubscription(false)), audit: "resumed"},
-		"purgeSubscription":  {handle: body((*server).purgeSubscription), audit: "purged"},
+		"seek":               {handle: withBody((*server).seek)},
+		"pauseSubscription":  {handle: withBody(pauseSubscription(true)), audit: "paused"},
+		"resumeSubscription": {handle: withBody(pauseSubscription(false)), audit: "resumed"},
+		"purgeSubscription":  {handle: withBody((*server).purgeSubscription), audit: "purged"},
 
-		"claim":   {handle: body((*server).claim)},
-		"ack":     {handle: body((*server).ack)},
-		"release": {handle: body((*server).release)},
-		"extend":  {handle: body((*server).extend)},
+		"claim":   {handle: withBody((*server).claim)},
+		"ack":     {handle: withBody((*server).ack)},
+		"release": {handle: withBody((*server).release)},
+		"extend":  {handle: withBody((*server).extend)},
 
-		"setTrigger":    {handle: body((*server).setTrigger), review: reviewAlways, audit: "trigger set"},
+		"setTrigger":    {handle: withBody((*server).setTrigger), review: reviewAlways, audit: "trigger set"},
 		"getTrigger":    {handle: (*server).getTrigger},
 		"deleteTrigger": {handle: (*server).deleteTrigger, review: reviewAlways, audit: "trigger removed"},
 		"listTriggers":  {handle: (*server).listTriggers},
 
 		"listDeadLetterSources": {handle: (*server).listDeadLetterSources},
-		"startRedrive":          {handle: body((*server).startRedrive), audit: "redrive started"},
+		"startRedrive":          {handle: withBody((*server).startRedrive), audit: "redrive started"},
 		"listRedrives":          {handle: (*server).listRedrives},
-		"getRedrive":            {handle: onRedrive(Redrives.Get)},
-		"cancelRedrive":         {handle: onRedrive(Redrives.Cancel)},
+		"getRedrive":            {handle: onRedrive((*redrive.Service).Get)},
+		"cancelRedrive":         {handle: onRedrive((*redrive.Service).Cancel)},
 
-		"follow":            {handle: body((*server).follow)},
-		"pollSegments":      {handle: body((*server).pollSegments)},
+		"follow":            {handle: withBody((*server).follow)},
+		"pollSegments":      {handle: withBody((*server).pollSegments)},
 		"listReaderGroups":  {handle: (*server).listGroups},
 		"getReaderGroup":    {handle: (*server).getGroup},
 		"deleteReaderGroup": {handle: (*server).deleteGroup, audit: "deleted"},
-		"joinReaderGroup":   {handle: body((*server).joinGroup)},
-		"heartbeat":         {handle: body((*server).heartbeat)},
-		"checkpoint":        {handle: body((*server).checkpoint)},
-		"leaveReaderGroup":  {handle: body((*server).leaveGroup)},
+		"joinReaderGroup":   {handle: withBody((*server).joinGroup)},
+		"heartbeat":         {handle: withBody((*server).heartbeat)},
+		"checkpoint":        {handle: withBody((*server).checkpoint)},
+		"leaveReaderGroup":  {handle: withBody((*server).leaveGroup)},
 
 		"health":  {handle: (*server).health},
 		"ready":   {handle: (*server).ready},
@@ -140,10 +141,11 @@ const (
 	pathReady   = "/readyz"
 )
 
-// call is a request with its parsed path and query parameters. Those that the route does not have are empty.
-type call struct {
+// requestContext is a request with its response writer and its parsed path and query parameters. Parameters that the
+// route does not have are empty.
+type requestContext struct {
 	*http.Request
-	w http.ResponseWriter
+	w *responseWriter
 
 	topic, subscription string
 	group, link         string
@@ -155,17 +157,17 @@ type call struct {
 	limit  int // defaults to queue.DefaultPageSize
 	cursor string
 
-	// outcome is what the handler adds to the line of logChange.
+	// outcome is an attribute that the handler adds to the audit log line.
 	outcome slog.Attr
 	// newName is the name that a rename or fork creates.
 	newName string
-	// guarded: the request must pass Deps.Guard.
+	// guarded reports that the request must pass Deps.Guard.
 	guarded bool
 }
 
-// body adapts a handler that takes the JSON body of its call.
-func body[T any](handle func(s *server, c *call, in *T) error) handlerFunc {
-	return func(s *server, c *call) error {
+// withBody adapts a handler that takes the request's decoded JSON body.
+func withBody[T any](handle func(s *server, c *requestContext, in *T) error) handlerFunc {
+	return func(s *server, c *requestContext) error {
 		in := new(T)
 		if c.guarded {
 			return s.handleGuarded(c, in, func() error { return handle(s, c, in) })
@@ -173,17 +175,17 @@ func body[T any](handle func(s *server, c *call, in *T) error) handlerFunc {
 		if err := s.readJSON(c.w, c.Request, in); err != nil {
 			return err
 		}
-		if err := c.permitBody(in); err != nil {
+		if err := c.authorizeBody(in); err != nil {
 			return err
 		}
 		return handle(s, c, in)
 	}
 }
 
-// serve parses a request as its route declares and handles it.
+// serve parses, authorizes and handles a request to a route.
 func (s *server) serve(route *route, w http.ResponseWriter, r *http.Request) error {
-	c := &call{w: w}
-	c.Request = c.token().scoped(r)
+	c := &requestContext{w: w.(*responseWriter)}
+	c.Request = c.token().withScope(r)
 	if err := c.parsePath(); err != nil {
 		return err
 	}
@@ -193,12 +195,12 @@ func (s *server) serve(route *route, w http.ResponseWriter, r *http.Request) err
 		}
 	}
 	if r.Method != http.MethodGet && (r.Method != http.MethodPatch || c.Pattern == pathDelayed) && len(r.Header.Values(wire.HeaderIfMatch)) > 0 {
-		return queue.Invalid(wire.HeaderIfMatch, nil, "cannot be used here: only PATCH of a topic or a subscription heeds it")
+		return queue.Invalid(wire.HeaderIfMatch, nil, "is supported only for PATCH of a topic or a subscription")
 	}
-	if err := c.permit(route); err != nil {
+	if err := c.authorize(route); err != nil {
 		return err
 	}
-	if err := s.permitThroughLink(route, c); err != nil {
+	if err := s.authorizeThroughLink(route, c); err != nil {
 		return err
 	}
 	s.reviewOnSuccess(route, c)
@@ -209,9 +211,10 @@ func (s *server) serve(route *route, w http.ResponseWriter, r *http.Request) err
 	return nil
 }
 
-// handle calls the handler of a route. A guarded request that has a body is checked in body, once that is decoded.
-func (s *server) handle(route *route, c *call) error {
-	if s.guards(c.token()) {
+// handle calls the handler of a route. A guarded request with a body is checked in withBody, after the body has been
+// decoded.
+func (s *server) handle(route *route, c *requestContext) error {
+	if s.isGuarded(c.token()) {
 		c.guarded = route.review != reviewNever
 	}
 	if c.guarded && route.Method == http.MethodDelete {
@@ -220,7 +223,7 @@ func (s *server) handle(route *route, c *call) error {
 	return route.handle(s, c)
 }
 
-func (c *call) parsePath() (err error) {
+func (c *requestContext) parsePath() (err error) {
 	if c.link = c.PathValue("link"); c.link != "" {
 		return queue.ValidateTopicName("link", c.link)
 	}
@@ -248,7 +251,7 @@ func (c *call) parsePath() (err error) {
 	return err
 }
 
-func (c *call) parseQuery(known []string) (err error) {
+func (c *requestContext) parseQuery(known []string) (err error) {
 	if c.query, err = parseQuery(c.URL.RawQuery, known); err != nil {
 		return err
 	}
@@ -260,17 +263,34 @@ func (c *call) parseQuery(known []string) (err error) {
 }
 
 // noContent responds with 204 unless there is an error.
-func (c *call) noContent(err error) error {
+func (c *requestContext) noContent(err error) error {
 	if err == nil {
 		c.w.WriteHeader(http.StatusNoContent)
 	}
 	return err
 }
 
-// statusOf is 201 for a PUT that has created its subject, and 200 for one that found it with the same configuration.
+// statusOf returns 201 if a request has created its resource, and 200 if the resource existed with the same
+// configuration.
 func statusOf(created bool) int {
 	if created {
 		return http.StatusCreated
 	}
 	return http.StatusOK
+}
+
+// logChange logs who made a successful change, if the route is audited.
+func (s *server) logChange(route *route, c *requestContext) {
+	if route.audit == "" {
+		return
+	}
+	var attrs []slog.Attr
+	for _, name := range [][2]string{
+		{"topic", c.topic}, {"subscription", c.subscription}, {"group", c.group}, {"link", c.link}, {"schedule", c.PathValue("schedule")}, {"token", deref(c.token()).Name},
+	} {
+		if name[1] != "" {
+			attrs = append(attrs, slog.String(name[0], name[1]))
+		}
+	}
+	s.Logger.LogAttrs(c.Context(), slog.LevelInfo, route.audit, append(attrs, c.outcome, slog.String("request_id", c.w.requestID))...)
 }

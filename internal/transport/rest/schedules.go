@@ -1,7 +1,6 @@
 package rest
 
 import (
-	"context"
 	"net/http"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -10,67 +9,59 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// Schedules manages schedules. *schedule.Service is one.
-type Schedules interface {
-	Put(ctx context.Context, topic, name string, when record.Timing, message record.ScheduledMessage) (_ *record.Schedule, created bool, _ error)
-	Get(ctx context.Context, topic, name string) (*record.Schedule, error)
-	List(ctx context.Context, topic, cursor string, limit int) (page []*record.Schedule, next string, _ error)
-	Delete(ctx context.Context, topic, name string) error
-}
-
-func (s *server) putSchedule(c *call, in *wire.ScheduleConfig) error {
+func (s *server) putSchedule(c *requestContext, in *wire.ScheduleConfig) error {
 	interval, err := seconds("interval", in.Interval, schedule.MinInterval, schedule.MaxInterval)
 	if err != nil {
 		return err
 	}
 	var m produce.Message
-	given := &in.Message
-	if err := message(&wire.MessageIn{
-		Key: given.Key, KeyBase64: given.KeyBase64, Body: given.Body, BodyBase64: given.BodyBase64, Headers: given.Headers, TTL: given.TTL,
+	msg := &in.Message
+	if err := convertMessage(&wire.MessageIn{
+		Key: msg.Key, KeyBase64: msg.KeyBase64, Body: msg.Body, BodyBase64: msg.BodyBase64, Headers: msg.Headers, TTL: msg.TTL,
 	}, &m); err != nil {
-		return inMessage(err)
+		return withMessagePrefix(err)
 	}
-	put, created, err := s.Schedules.Put(c.Context(), c.topic, c.PathValue("schedule"),
+	put, created, err := s.sys.Schedules.Put(c.Context(), c.topic, c.PathValue("schedule"),
 		record.Timing{Cron: in.Cron, Zone: in.Zone, Interval: deref(interval)}, record.ScheduledMessage{Key: m.Key, Body: m.Body, Headers: m.Headers, TTL: m.TTL})
 	if err != nil {
-		return inMessage(withinEntry(err, "messages"))
+		return withMessagePrefix(trimEntryPrefix(err, "messages"))
 	}
 	return s.writeJSON(c.w, statusOf(created), scheduleOf(c, put))
 }
 
-// inMessage gives the fields of a schedule's message their whole names in an error.
-func inMessage(err error) error {
+// withMessagePrefix qualifies the field in an error about a schedule's message with "message.".
+func withMessagePrefix(err error) error {
 	for _, field := range []string{"key", "key_base64", "body", "body_base64", "headers", "ttl"} {
 		err = renameField(err, field, "message."+field)
 	}
 	return err
 }
 
-func (s *server) getSchedule(c *call) error {
-	found, err := s.Schedules.Get(c.Context(), c.topic, c.PathValue("schedule"))
+func (s *server) getSchedule(c *requestContext) error {
+	found, err := s.sys.Schedules.Get(c.Context(), c.topic, c.PathValue("schedule"))
 	if err != nil {
 		return err
 	}
 	return s.writeJSON(c.w, http.StatusOK, scheduleOf(c, found))
 }
 
-func (s *server) listSchedules(c *call) error {
-	page, next, err := s.Schedules.List(c.Context(), c.topic, c.cursor, c.limit)
+func (s *server) listSchedules(c *requestContext) error {
+	page, next, err := s.sys.Schedules.List(c.Context(), c.topic, c.cursor, c.limit)
 	if err != nil {
 		return err
 	}
-	out := wire.ScheduleList{Schedules: make([]wire.Schedule, len(page)), NextCursor: opaque(next)}
+	out := wire.ScheduleList{Schedules: make([]wire.Schedule, len(page)), NextCursor: encodeCursor(next)}
 	for i, found := range page {
 		out.Schedules[i] = scheduleOf(c, found)
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
-func (s *server) deleteSchedule(c *call) error {
-	return c.noContent(s.Schedules.Delete(c.Context(), c.topic, c.PathValue("schedule")))
+func (s *server) deleteSchedule(c *requestContext) error {
+	return c.noContent(s.sys.Schedules.Delete(c.Context(), c.topic, c.PathValue("schedule")))
 }
 
-func scheduleOf(c *call, s *record.Schedule) wire.Schedule {
+func scheduleOf(c *requestContext, s *record.Schedule) wire.Schedule {
 	out := wire.Schedule{
 		Name: s.Name, Topic: c.topic, CreatedAt: wire.Time(s.Created), NextAt: wire.Time(s.Next), LastAt: wire.Time(s.Last), LastError: c.scope().RedactText(s.Error),
 	}

@@ -13,43 +13,43 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-func (s *server) listSegments(c *call) error {
+func (s *server) listSegments(c *requestContext) error {
 	p := scale.Page{State: scale.SegmentState(c.query.text("state")), Limit: c.limit, Cursor: c.cursor}
 	if c.query.has("state") && p.State != scale.SegmentOpen && p.State != scale.SegmentSealed {
 		return queue.Invalid("state", nil, "must be open or sealed")
 	}
-	v, err := s.Scale.SegmentsPage(c.Context(), c.topic, p)
+	v, err := s.sys.Scale.SegmentsPage(c.Context(), c.topic, p)
 	if err != nil {
 		return err
 	}
-	out := wire.SegmentList{Segments: make([]wire.Segment, len(v.Segments)), NextCursor: opaque(v.Next)}
+	out := wire.SegmentList{Segments: make([]wire.Segment, len(v.Segments)), NextCursor: encodeCursor(v.Next)}
 	for i := range v.Segments {
-		out.Segments[i] = segment(&v, &v.Segments[i])
+		out.Segments[i] = segmentOf(&v, &v.Segments[i])
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
-func segment(v *scale.View, seg *scale.SegmentView) wire.Segment {
+func segmentOf(v *scale.View, seg *scale.SegmentView) wire.Segment {
 	out := wire.Segment{
 		ID: seg.ID, Range: seg.Range, State: string(scale.StateOf(seg.Segment)), Epoch: seg.Epoch,
 		FirstOffset: seg.First, NextOffset: seg.Next, Bytes: seg.Bytes, Commits: seg.Commits,
 		CreatedAt: wire.Time(seg.Created), SealedAt: wire.Time(seg.Sealed),
-		Predecessors: noNil(seg.Predecessors), Successors: noNil(seg.Successors),
-		Mean: rate(v.Policy, seg.Mean, seg.Life),
+		Predecessors: orEmpty(seg.Predecessors), Successors: orEmpty(seg.Successors),
+		Mean: rateOf(v.Policy, seg.Mean, seg.Life),
 	}
 	if seg.Measured {
 		load := &wire.SegmentLoad{
-			MeasuredAt: wire.Time(v.Measured), Score: finite(seg.Score), Hot: seg.Hot, Last: rate(v.Policy, seg.Last, 0),
+			MeasuredAt: wire.Time(v.Measured), Score: finite(seg.Score), Hot: seg.Hot, Last: rateOf(v.Policy, seg.Last, 0),
 		}
 		for i, window := range queue.RateWindows() {
-			load.Rates = append(load.Rates, rate(v.Policy, seg.Rates[i], window))
+			load.Rates = append(load.Rates, rateOf(v.Policy, seg.Rates[i], window))
 		}
 		out.Load = load
 	}
 	return out
 }
 
-func rate(p topics.Policy, r record.Rate, window time.Duration) wire.Rate {
+func rateOf(p topics.Policy, r record.Rate, window time.Duration) wire.Rate {
 	messages, bytes, commits := finite(float64(r.Messages)), finite(float64(r.Bytes)), finite(float64(r.Commits))
 	return wire.Rate{
 		Window: window.Seconds(), Score: finite(p.Score(r)),
@@ -66,8 +66,8 @@ func finite(f float64) float64 {
 	return math.Round(f*digits) / digits
 }
 
-func (s *server) splitSegment(c *call, in *wire.SplitRequest) error {
-	if in.Into != nil { // the use case takes 0 as absent
+func (s *server) splitSegment(c *requestContext, in *wire.SplitRequest) error {
+	if in.Into != nil { // validated here, because the service treats 0 as absent
 		if err := queue.Whole("into", *in.Into, 2, queue.MaxSplit); err != nil {
 			return err
 		}
@@ -79,14 +79,14 @@ func (s *server) splitSegment(c *call, in *wire.SplitRequest) error {
 		}
 		req.At = append(req.At, queue.Slot(at))
 	}
-	made, err := s.Scale.Split(c.Context(), req)
+	change, err := s.sys.Scale.Split(c.Context(), req)
 	if err != nil {
 		return err
 	}
-	return s.writeJSON(c.w, http.StatusOK, segmentChange(c, made))
+	return s.writeJSON(c.w, http.StatusOK, segmentChange(c, change))
 }
 
-func (s *server) mergeSegments(c *call, in *wire.MergeRequest) error {
+func (s *server) mergeSegments(c *requestContext, in *wire.MergeRequest) error {
 	if n := len(in.Segments); n < 2 || n > queue.MaxSplit {
 		return queue.Invalid("segments", queue.Bound(n, 2, queue.MaxSplit), "must have 2 to %d entries, not %d", queue.MaxSplit, n)
 	}
@@ -95,37 +95,41 @@ func (s *server) mergeSegments(c *call, in *wire.MergeRequest) error {
 			return queue.Invalid("segments["+strconv.Itoa(i)+"]", nil, "is not a segment id")
 		}
 	}
-	made, err := s.Scale.Merge(c.Context(), scale.MergeRequest{Topic: c.topic, Segments: in.Segments, DryRun: in.DryRun})
+	change, err := s.sys.Scale.Merge(c.Context(), scale.MergeRequest{Topic: c.topic, Segments: in.Segments, DryRun: in.DryRun})
 	if err != nil {
 		return err
 	}
-	return s.writeJSON(c.w, http.StatusOK, segmentChange(c, made))
+	return s.writeJSON(c.w, http.StatusOK, segmentChange(c, change))
 }
 
-func segmentChange(c *call, p scale.Change) wire.SegmentChange {
+func segmentChange(c *requestContext, p scale.Change) wire.SegmentChange {
 	return wire.SegmentChange{
 		Topic: c.topicName(p.Topic), Action: string(p.Action), DryRun: p.DryRun,
-		Segments: noNil(p.Segments), Made: noNil(p.Made), Ranges: noNil(p.Ranges),
+		Segments: orEmpty(p.Segments), Made: orEmpty(p.Made), Ranges: orEmpty(p.Ranges),
 	}
 }
 
-func (s *server) listEvents(c *call) error {
+func (s *server) listEvents(c *requestContext) error {
 	topic := c.query.text("topic")
 	if c.query.has("topic") {
 		if err := queue.ValidateTopicName("topic", topic); err != nil {
 			return err
 		}
 	}
-	page, next, err := s.Scale.Events(c.Context(), topic, c.cursor, c.limit)
+	page, next, err := s.sys.Scale.Events(c.Context(), topic, c.cursor, c.limit)
 	if err != nil {
 		return err
 	}
-	out := wire.EventList{Events: make([]wire.Event, len(page)), NextCursor: opaque(next)}
+	out := wire.EventList{Events: make([]wire.Event, len(page)), NextCursor: encodeCursor(next)}
 	for i, e := range page {
-		out.Events[i] = wire.Event{
-			ID: e.ID, At: wire.Time(e.At), Topic: e.Name, TopicID: e.Topic, Action: string(e.Action), Reason: e.Reason,
-			LeaderEpoch: e.LeaderEpoch, Segments: noNil(e.Segments), Made: noNil(e.Successors), Ranges: noNil(e.Ranges),
-		}
+		out.Events[i] = eventOf(e)
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
+}
+
+func eventOf(e *record.Event) wire.Event {
+	return wire.Event{
+		ID: e.ID, At: wire.Time(e.At), Topic: e.Name, TopicID: e.Topic, Action: string(e.Action), Reason: e.Reason,
+		LeaderEpoch: e.LeaderEpoch, Segments: orEmpty(e.Segments), Made: orEmpty(e.Successors), Ranges: orEmpty(e.Ranges),
+	}
 }

@@ -3,6 +3,8 @@ package rest
 import (
 	"bytes"
 	"cmp"
+	"context"
+	"fmt"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -12,56 +14,51 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/spillway-mq/spillway/docs"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/strictjson"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
+// server is the handler of the API.
 type server struct {
 	Deps
+	sys   *system.System
+	ids   *queue.IDs
+	clock queue.Clock
+
 	mux    *http.ServeMux
 	json   *strictjson.Decoder
 	tokens keyring
-	memory *memory
+	memory *memoryBudget
 	// buffers holds *bytes.Buffer of at most maxPooledBytes.
 	buffers sync.Pool
-	// zips holds *gzip.Writer.
-	zips sync.Pool
+	// gzipWriters holds *gzip.Writer.
+	gzipWriters sync.Pool
 	// guardLocks holds a semaphore (chan struct{}) for each meta.Scope; see admit.
 	guardLocks sync.Map
 }
 
-// maxPooledBytes keeps the buffers of large calls out of the pool.
+// maxPooledBytes keeps the buffers of large requests out of the pool.
 const maxPooledBytes = 1 << 20
 
 // New returns the handler of the API for the services of sys.
 func New(sys *system.System, d Deps) http.Handler {
-	d.Topics, d.Streams, d.Queues, d.Subscriptions, d.Relations = sys.Topics, sys.Topics, sys.Topics, sys.Topics, sys.Topics
-	d.Produce, d.Consume, d.Reading, d.Schedules, d.Redrives = sys.Produce, sys.Consume, sys.Consume, sys.Schedules, sys.Redrive
-	d.Delayed, d.Scale, d.Triggers, d.Groups, d.Following = sys.Delay, sys.Scale, sys.Triggers, sys.Readers, sys.Readers
 	_, ids, clock, logger := sys.Shared()
-	d.IDs, d.Clock, d.Logger, d.Spec = ids, clock, cmp.Or(d.Logger, logger), docs.OpenAPI
-	return newHandler(d)
-}
-
-func newHandler(d Deps) http.Handler {
-	if d.Logger == nil {
-		d.Logger = slog.New(slog.DiscardHandler)
-	}
+	d.Logger = cmp.Or(d.Logger, logger)
 	if d.StallTimeout == 0 {
 		d.StallTimeout = DefaultStallTimeout
 	}
 	s := &server{
-		Deps: d, mux: http.NewServeMux(), tokens: newKeyring(&d),
-		json:    strictjson.New(strictjson.Limits{Depth: queue.MaxJSONDepth, Items: queue.MaxBatchRecords}),
-		memory:  newMemory(d.BodyBytes, debug.FreeOSMemory),
-		buffers: sync.Pool{New: func() any { return new(bytes.Buffer) }},
-		zips:    sync.Pool{New: newZip},
+		Deps: d, sys: sys, ids: ids, clock: clock, mux: http.NewServeMux(), tokens: newKeyring(&d),
+		json:        strictjson.New(strictjson.Limits{Depth: queue.MaxJSONDepth, Items: queue.MaxBatchRecords}),
+		memory:      newMemoryBudget(d.BodyBytes, debug.FreeOSMemory),
+		buffers:     sync.Pool{New: func() any { return new(bytes.Buffer) }},
+		gzipWriters: sync.Pool{New: newGzipWriter},
 	}
 	if previous, ok := d.Replaces.(*server); ok {
-		s.memory, s.Replaces = previous.memory, nil // or every handler would keep all earlier ones alive
+		s.memory, s.Replaces = previous.memory, nil // cleared, or each handler would keep all earlier ones alive
 	}
 	byPath := make(map[string]map[string]*route)
 	byOperation := endpoints()
@@ -78,6 +75,139 @@ func newHandler(d Deps) http.Handler {
 	s.mux.HandleFunc(strings.TrimSuffix(pathObjects, "/"), s.noRoute)
 	s.mux.HandleFunc("/", s.noRoute)
 	return s
+}
+
+// ServeHTTP implements http.Handler.
+func (s *server) ServeHTTP(w http.ResponseWriter, original *http.Request) {
+	// Work on a copy, because net/http inspects the body of its own request afterwards. If that body was not read to
+	// its end, net/http closes the connection gracefully, so that the response is not lost in a reset.
+	r := original.WithContext(queue.StoreCall(original.Context()))
+	start := s.clock()
+	timeouts := newDeadlines(w, r, s.StallTimeout)
+	rw := &responseWriter{ResponseWriter: w, deadlines: timeouts, memory: reservation{memoryBudget: s.memory}, requestID: s.requestID(r), gzipWriters: s.gzipWritersFor(r)}
+	timeouts.contended = rw.memory.contended
+	body := &countingBody{ReadCloser: http.NoBody, deadlines: timeouts}
+	if r.Body != nil {
+		body.ReadCloser = r.Body
+	}
+	r.Body = body
+	rw.Header().Set(wire.HeaderRequestID, rw.requestID)
+	known := isCanonicalPath(r.URL.EscapedPath())
+	defer func() {
+		abort := s.handlePanic(rw, r, recover())
+		if !abort {
+			_ = rw.finish() // fails only if the client has disconnected
+		}
+		rw.memory.release()
+		s.record(rw, r, Observation{
+			Route: routeName(r.Pattern), Method: r.Method, Status: rw.status, Code: rw.code,
+			Duration: s.clock().Sub(start), Received: body.n, Sent: rw.sent, EntryFailed: rw.entryErr != nil,
+		})
+		if abort {
+			panic(http.ErrAbortHandler)
+		}
+		body.drain()
+	}()
+	switch {
+	case s.AllowHost != nil && !s.AllowHost(r.Host):
+		s.rejectHost(rw, r)
+	case s.setCORSHeaders(rw.Header(), r):
+		rw.WriteHeader(http.StatusNoContent)
+	case s.SQS != nil && s.SQS.Matches(r):
+		s.serveSQS(rw, r)
+	case s.CrossOrigin != nil && s.CrossOrigin.Check(r) != nil:
+		s.fail(rw, r, crossOriginError())
+	case !s.tokens.authenticate(rw, r):
+		if known {
+			_, r.Pattern = s.mux.Handler(r)
+		}
+		rw.Header().Set("WWW-Authenticate", "Bearer")
+		s.fail(rw, r, &queue.Error{
+			Kind: queue.KindDenied, Code: queue.CodeUnauthorized, Message: "a valid bearer token is required",
+		})
+	case !known:
+		s.noRoute(rw, r)
+	default:
+		s.mux.ServeHTTP(rw, r)
+		original.Pattern = r.Pattern
+	}
+}
+
+func routeName(pattern string) string {
+	if pattern == "/" || pattern == "" {
+		return "other"
+	}
+	return pattern
+}
+
+// requestID returns the client's request ID if it is printable and not too long, and otherwise a new one.
+func (s *server) requestID(r *http.Request) string {
+	id := r.Header.Get(wire.HeaderRequestID)
+	if id == "" || len(id) > maxRequestIDBytes {
+		return s.ids.ID()
+	}
+	for _, c := range []byte(id) {
+		if c <= ' ' || c > '~' {
+			return s.ids.ID()
+		}
+	}
+	return id
+}
+
+// handlePanic responds to the value recovered from a handler, if any. The client learns only the request ID. If part of
+// the response has been sent, abort is true: closing the connection is the only way to show that the response is
+// incomplete.
+func (s *server) handlePanic(rw *responseWriter, r *http.Request, p any) (abort bool) {
+	switch p {
+	case nil:
+		return false
+	case http.ErrAbortHandler: // compared by identity, as net/http does
+		rw.code = queue.CodeCanceled
+		return true
+	}
+	s.fail(rw, r, &queue.Error{Op: "serve", Kind: queue.KindInternal, Err: fmt.Errorf("panic: %v\n%s", p, debug.Stack())})
+	return rw.truncated
+}
+
+// record reports a finished request to the metrics and the log.
+func (s *server) record(rw *responseWriter, r *http.Request, o Observation) {
+	level := slog.LevelDebug
+	switch {
+	case o.Route == pathReady && o.Code == queue.CodeUnavailable:
+		level = slog.LevelInfo // expected while the server starts or stops
+	case o.Status >= http.StatusInternalServerError, o.EntryFailed:
+		level = slog.LevelError
+	case o.Status >= http.StatusBadRequest && o.Code != queue.CodeCanceled:
+		level = slog.LevelInfo
+	}
+	if s.Observe != nil {
+		s.Observe(o)
+	}
+	if !s.Logger.Enabled(r.Context(), level) {
+		return
+	}
+	where := r.URL.EscapedPath() // without the query, which may hold a signature
+	if len(where) > maxLoggedBytes {
+		where = where[:maxLoggedBytes]
+	}
+	attrs := []slog.Attr{
+		slog.String("request_id", rw.requestID), slog.String("method", o.Method), slog.String("path", where),
+		slog.String("route", o.Route), slog.Int("status", o.Status), slog.Duration("duration", o.Duration),
+		slog.Int64("received", o.Received), slog.Int64("sent", o.Sent),
+	}
+	if rw.token != nil && rw.token.Name != "" {
+		attrs = append(attrs, slog.String("token", rw.token.Name))
+	}
+	if o.Code != "" {
+		attrs = append(attrs, slog.String("code", string(o.Code)))
+	}
+	if rw.err != nil {
+		attrs = append(attrs, slog.String("error", rw.err.Error()))
+	}
+	if rw.entryErr != nil {
+		attrs = append(attrs, slog.String("entry_code", string(queue.CodeOf(rw.entryErr))), slog.String("entry_error", rw.entryErr.Error()))
+	}
+	s.Logger.LogAttrs(context.WithoutCancel(r.Context()), level, "request", attrs...)
 }
 
 // dispatch selects the route of a path by method. The mux could, but its 405 would not have the API's error format.
@@ -107,8 +237,9 @@ func (s *server) dispatch(methods map[string]*route) http.Handler {
 	})
 }
 
-// canonical reports whether the mux accepts the path as it is, and would not redirect, which API clients do not expect.
-func canonical(escaped string) bool {
+// isCanonicalPath reports whether the mux accepts the path as it is. The mux would redirect any other, which API
+// clients do not expect.
+func isCanonicalPath(escaped string) bool {
 	if escaped == "" || escaped[0] != '/' {
 		return false
 	}
@@ -127,4 +258,48 @@ func (s *server) recycle(b *bytes.Buffer) {
 		b.Reset()
 		s.buffers.Put(b)
 	}
+}
+
+// rejectHost responds to a request whose Host header Deps.AllowHost rejects, in the error format of the API that it
+// addresses.
+func (s *server) rejectHost(rw *responseWriter, r *http.Request) {
+	err := &queue.Error{
+		Kind: queue.KindDenied, Code: queue.CodeForbidden,
+		Message: fmt.Sprintf("the host %.255q is not allowed, as a protection against DNS rebinding; if it is this server's name, add it with spillway serve --allow-host", r.Host),
+	}
+	if s.SQS == nil || !s.SQS.Matches(r) {
+		s.fail(rw, r, err)
+		return
+	}
+	o := s.SQS.Serve(&Exchange{Writer: rw, Request: r, RequestID: rw.requestID, Rejection: err, s: s})
+	r.Pattern, rw.code, rw.err = o.Route, o.Code, err
+}
+
+// anyOrigin in Deps.Origins allows every origin.
+const anyOrigin = "*"
+
+// setCORSHeaders sets the CORS headers if the request comes from an allowed origin. It reports whether the request is a
+// preflight, which carries no credentials and needs no further handling.
+//
+// All headers are allowed and exposed. Gateways that need explicit lists use wire.RequestHeaders and
+// wire.ResponseHeaders.
+func (s *server) setCORSHeaders(h http.Header, r *http.Request) (preflight bool) {
+	if len(s.Origins) == 0 {
+		return false
+	}
+	h.Add("Vary", "Origin")
+	origin := r.Header.Get("Origin")
+	allowed := func(pattern string) bool { return pattern == anyOrigin || strings.EqualFold(pattern, origin) }
+	if origin == "" || !slices.ContainsFunc(s.Origins, allowed) {
+		return false
+	}
+	h.Set("Access-Control-Allow-Origin", origin)
+	h.Set("Access-Control-Expose-Headers", "*")
+	if r.Method != http.MethodOptions || r.Header.Get("Access-Control-Request-Method") == "" {
+		return false
+	}
+	h.Set("Access-Control-Allow-Methods", "GET, HEAD, POST, PUT, PATCH, DELETE")
+	h.Set("Access-Control-Allow-Headers", r.Header.Get("Access-Control-Request-Headers")) // "*" would exclude Authorization
+	h.Set("Access-Control-Max-Age", "7200")                                               // seconds; the maximum that browsers honor
+	return true
 }

@@ -16,7 +16,7 @@ func TestSpecHasEveryRouteAndNoOther(t *testing.T) {
 	var have, want []string
 	for _, r := range httpapi.Routes() {
 		query := slices.DeleteFunc(slices.Sorted(slices.Values(r.Query)), func(name string) bool { return name == "*" })
-		have = append(have, r.Method+" "+r.Pattern+" "+strings.Join(query, " "))
+		have = append(have, r.Operation+" "+r.Method+" "+r.Pattern+" "+strings.Join(query, " "))
 	}
 	for path, item := range spec(t).Paths.Map() {
 		for method, op := range item.Operations() {
@@ -27,7 +27,7 @@ func TestSpecHasEveryRouteAndNoOther(t *testing.T) {
 				}
 			}
 			slices.Sort(query)
-			want = append(want, method+" "+path+" "+strings.Join(query, " "))
+			want = append(want, op.OperationID+" "+method+" "+path+" "+strings.Join(query, " "))
 		}
 	}
 	slices.Sort(have)

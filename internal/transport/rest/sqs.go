@@ -10,40 +10,42 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// SQS is the SQS API, which answers at the same address and under the same guards. *sqsapi.API is one. It authenticates its
-// callers itself.
+// SQS is the SQS API, which shares the address, limits and host checks of the HTTP API, but authenticates its clients
+// itself. *sqsapi.API implements it; the interface avoids an import cycle.
 type SQS interface {
-	// Matches reports whether a request is one of SQS's.
+	// Matches reports whether r is an SQS request.
 	Matches(r *http.Request) bool
 	Serve(x *Exchange) Outcome
 }
 
-// Exchange is a call of the SQS API.
+// Exchange is one SQS request and its response.
 type Exchange struct {
 	Writer    http.ResponseWriter
 	Request   *http.Request
 	RequestID string
-	// Body is valid until Serve returns. Refusal, if not nil, is why the call must not be carried out.
+	// Body is valid until Serve returns. If Rejection is not nil, Serve must respond with that error instead of
+	// executing the request.
 	Body      []byte
 	Rejection error
 
 	s *server
-	// reserved is the memory that Reading has reserved for the encoded response, and that Reserve has not used yet.
+	// reserved is the memory that ReadContext has reserved for the encoded response and Reserve has not used yet.
 	reserved int
 }
 
-// Outcome is what log and metrics say of an Exchange.
+// Outcome describes a finished Exchange for the log and the metrics.
 type Outcome struct {
-	// Route and Code are labels of metrics, and so of a bounded set.
+	// Route and Code are metric labels, so their values must come from a bounded set.
 	Route string
 	Code  queue.Code
-	// Err is the cause of a server error, Entry that of an entry of a batch.
+	// Err is the cause of a server error of the request, and EntryErr that of a batch entry.
 	Err, EntryErr error
 	Token         *Token
 }
 
-// ReadContext is the context for a use case that reads bodies for the response: they count against Deps.BodyBytes, together with
-// room for their usual encoded form. A call can wait for memory only while it holds none, so it asks for both at once.
+// ReadContext returns the context for a service call that reads message bodies for the response. The bodies count
+// against Deps.BodyBytes, together with the usual size of their encoded form. Both are reserved at once, because a
+// request can wait for memory only while it holds none.
 func (x *Exchange) ReadContext() context.Context {
 	return consume.WithReserve(x.Request.Context(), func(_ context.Context, bodies int64) error {
 		encoded := int(bodies + bodies/2)
@@ -52,14 +54,14 @@ func (x *Exchange) ReadContext() context.Context {
 	})
 }
 
-// Frame gives access to the messages of a delivery.
+// Frame converts a delivery to a frame, from which its messages can be read.
 func (x *Exchange) Frame(d *consume.Delivery) *wire.Frame { return x.s.frameOf(x.Request, d) }
 
-// URL completes a path with the address that the caller used.
-func (x *Exchange) URL(path string) string { return x.s.absolute(x.Request, path) }
+// URL makes a path absolute, with the address that the client used.
+func (x *Exchange) URL(path string) string { return x.s.absoluteURL(x.Request, path) }
 
 // Fits reports whether a response of that size is within the limit; see Deps.MaxResponseBytes.
-func (x *Exchange) Fits(size int) bool { return x.s.room(size) >= 0 }
+func (x *Exchange) Fits(size int) bool { return x.s.remainingBytes(size) >= 0 }
 
 // Reserve counts n more bytes of the encoded response against Deps.BodyBytes.
 func (x *Exchange) Reserve(n int) error {
@@ -68,39 +70,40 @@ func (x *Exchange) Reserve(n int) error {
 	return reserveMemory(x.Writer, x.Request, n-covered)
 }
 
-// ReleaseUndelivered releases claimed messages that the caller did not get, without counting the delivery.
+// ReleaseUndelivered releases claimed messages that the client did not receive, without counting the delivery.
 func (x *Exchange) ReleaseUndelivered(topic, subscription string, receipts []queue.Receipt) {
-	x.s.giveBack(x.Request.Context(), topic, subscription, receipts)
+	x.s.releaseUndelivered(x.Request.Context(), topic, subscription, receipts)
 }
 
-// Authorize returns a Denied error unless the token has one of the rights, or RightAdmin, for a topic; for any topic if that is empty.
-// A nil token may do everything.
+// Authorize returns a Denied error unless the token has RightAdmin or one of the given rights for the topic. If topic
+// is empty, only the rights are checked. A nil token has all rights.
 func (t *Token) Authorize(topic string, oneOf ...Right) error {
 	switch {
 	case t == nil:
 		return nil
 	case topic == "":
-		return t.has(oneOf)
+		return t.requireRight(oneOf)
 	}
-	return t.may(topic, oneOf...)
+	return t.authorizeName(topic, oneOf...)
 }
 
-func (s *server) serveSQS(a *answer, r *http.Request) {
+func (s *server) serveSQS(rw *responseWriter, r *http.Request) {
 	buf := s.buffer()
 	defer s.recycle(buf)
-	x := &Exchange{Writer: a, Request: r, RequestID: a.id, s: s}
+	x := &Exchange{Writer: rw, Request: r, RequestID: rw.requestID, s: s}
 	if s.CrossOrigin != nil && s.CrossOrigin.Check(asPost(r)) != nil {
-		x.Rejection = foreignPage()
+		x.Rejection = crossOriginError()
 	} else {
-		x.Rejection = readBody(a, r, buf)
+		x.Rejection = readBody(rw, r, buf)
 		x.Body = buf.Bytes()
 	}
 	o := s.SQS.Serve(x)
-	r.Pattern, a.code, a.err, a.entry, a.token = o.Route, o.Code, o.Err, o.EntryErr, o.Token
+	r.Pattern, rw.code, rw.err, rw.entryErr, rw.token = o.Route, o.Code, o.Err, o.EntryErr, o.Token
 }
 
-// asPost has a GET checked like a POST, since in SQS's Query protocol it changes things, too. Where browsers do not say which
-// page wants an image (plain HTTP to another machine), it counts as a foreign one.
+// asPost makes a GET look like a POST to the cross-origin check, because in SQS's Query protocol a GET can change
+// things too. A browser request without Sec-Fetch-Site (an image loaded over plain HTTP from another machine) counts as
+// cross-site.
 func asPost(r *http.Request) *http.Request {
 	if r.Method == http.MethodPost {
 		return r
@@ -113,7 +116,7 @@ func asPost(r *http.Request) *http.Request {
 	return post
 }
 
-func foreignPage() error {
+func crossOriginError() error {
 	return &queue.Error{
 		Kind: queue.KindDenied, Code: queue.CodeForbidden, Message: "this web page may not call the API; see spillway serve --cors-origin",
 	}

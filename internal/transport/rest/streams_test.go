@@ -1,64 +1,12 @@
 package rest_test
 
 import (
-	"context"
 	"strings"
 	"testing"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
-
-type streamFakes struct{ *fakes }
-
-func (f streamFakes) Truncate(context.Context, string, topics.Start) (topics.Status, error) {
-	return f.status(), f.err
-}
-
-func (f streamFakes) Rename(context.Context, string, string, bool) (topics.Status, error) {
-	return f.status(), f.err
-}
-
-func (f streamFakes) Fork(context.Context, string, string, topics.Start) (topics.Status, bool, error) {
-	return f.status(), true, f.err
-}
-
-func (f streamFakes) Fence(context.Context, string, string, *string) (uint64, error) { return 1, f.err }
-
-func (f streamFakes) Link(ctx context.Context, name, _ string) (topics.Link, bool, error) {
-	link, err := f.ReadLink(ctx, name)
-	return link, true, err
-}
-
-func (f streamFakes) ReadLink(_ context.Context, name string) (topics.Link, error) {
-	return topics.Link{Name: name, Target: "orders", Topic: topicID, Created: now}, f.err
-}
-
-func (f streamFakes) Unlink(context.Context, string) error { return f.err }
-
-func (f streamFakes) Pause(context.Context, string, bool) (topics.Status, error) {
-	return f.status(), f.err
-}
-
-func (f streamFakes) PauseSubscription(ctx context.Context, topic, name string, _ bool) (*record.Subscription, error) {
-	return f.Subscription(ctx, topic, name)
-}
-
-func (f streamFakes) DeleteEmpty(context.Context, string) error { return f.err }
-
-func (f *fakes) Purge(context.Context, string, string) (uint64, error) { return 1, f.err }
-
-func (d delayedFakes) Purge(context.Context, string) (uint64, bool, error) { return 1, true, d.f.err }
-
-func (d delayedFakes) Seal(context.Context, string, bool) (topics.Status, error) {
-	return d.f.status(), d.f.err
-}
-
-func (topicFakes) Details(context.Context, topics.Status) (topics.Details, error) {
-	return topics.Details{}, nil
-}
 
 // TestStreamShapes takes a topic through its life with the real use cases. SEG stands for its segment.
 func TestStreamShapes(t *testing.T) {
@@ -180,8 +128,8 @@ func TestBatchConditionsAreChecked(t *testing.T) {
 		"segment twice": {one + "," + one, "a", wire.QueryExpectedOffset},
 		"not encoded":   {one, "100%", wire.HeaderFence},
 	} {
-		got := newAPI().do(t, "POST", "/v1/topics/a/messages?expected_offset="+c.query, string(data), "Content-Type", wire.MediaTypeBatch, wire.HeaderFence, c.fence)
-		if d := got.fault().Details; d == nil || d.Field != c.field {
+		got := newAPI(t).do(t, "POST", "/v1/topics/a/messages?expected_offset="+c.query, string(data), "Content-Type", wire.MediaTypeBatch, wire.HeaderFence, c.fence)
+		if d := got.apiError().Details; d == nil || d.Field != c.field {
 			t.Errorf("%s: %s", name, got.body)
 		}
 	}

@@ -1,15 +1,17 @@
 package rest
 
 import (
+	"log/slog"
 	"net/http"
 
+	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-func (s *server) createSubscription(c *call, in *wire.SubscriptionConfig) error {
+func (s *server) createSubscription(c *requestContext, in *wire.SubscriptionConfig) error {
 	config, err := topics.PatchSubscriptionConfig(topics.SubscriptionDefaults(), *in)
 	if err != nil {
 		return err
@@ -17,14 +19,15 @@ func (s *server) createSubscription(c *call, in *wire.SubscriptionConfig) error 
 	if config.Ordering, err = orderingOf(in.Ordering); err != nil {
 		return err
 	}
-	sub, created, err := s.Subscriptions.CreateSubscription(c.Context(), c.topic, c.subscription, config, startOf(deref(in.Start)))
+	sub, created, err := s.sys.Topics.CreateSubscription(c.Context(), c.topic, c.subscription, config, startOf(deref(in.Start)))
 	if err != nil {
 		return err
 	}
 	return s.writeSubscription(c, statusOf(created), sub)
 }
 
-// ValidateSubscription returns an Invalid error for settings that a new subscription cannot have, whichever topics there are.
+// ValidateSubscription returns an Invalid error for settings that no new subscription can have, regardless of which
+// topics exist.
 func ValidateSubscription(in *wire.SubscriptionConfig) error {
 	_, err := topics.PatchSubscriptionConfig(topics.SubscriptionDefaults(), *in)
 	if err == nil {
@@ -33,7 +36,7 @@ func ValidateSubscription(in *wire.SubscriptionConfig) error {
 	return err
 }
 
-func (s *server) updateSubscription(c *call, in *wire.SubscriptionConfig) error {
+func (s *server) updateSubscription(c *requestContext, in *wire.SubscriptionConfig) error {
 	switch {
 	case in.Start != nil:
 		return queue.Invalid("start", nil, "cannot be changed; use seek to move a subscription")
@@ -41,7 +44,7 @@ func (s *server) updateSubscription(c *call, in *wire.SubscriptionConfig) error 
 		return queue.Invalid("ordering", nil, "cannot be changed; create another subscription")
 	}
 	hooks := topics.SubscriptionHooks{If: precondition(c, c.subscriptionTag)}
-	sub, err := s.Subscriptions.UpdateSubscriptionWith(c.Context(), c.topic, c.subscription, *in, hooks)
+	sub, err := s.sys.Topics.UpdateSubscriptionWith(c.Context(), c.topic, c.subscription, *in, hooks)
 	if err != nil {
 		return err
 	}
@@ -74,42 +77,42 @@ func startOf(p wire.Position) topics.Start {
 	return topics.Start{Kind: topics.StartEarliest}
 }
 
-func (s *server) getSubscription(c *call) error {
-	sub, err := s.Subscriptions.Subscription(c.Context(), c.topic, c.subscription)
+func (s *server) getSubscription(c *requestContext) error {
+	sub, err := s.sys.Topics.Subscription(c.Context(), c.topic, c.subscription)
 	if err != nil {
 		return err
 	}
 	return s.writeSubscription(c, http.StatusOK, sub)
 }
 
-func (s *server) deleteSubscription(c *call) error {
-	return c.noContent(s.Subscriptions.DeleteSubscription(c.Context(), c.topic, c.subscription))
+func (s *server) deleteSubscription(c *requestContext) error {
+	return c.noContent(s.sys.Topics.DeleteSubscription(c.Context(), c.topic, c.subscription))
 }
 
-func (s *server) listSubscriptions(c *call) error {
-	page, next, err := s.Subscriptions.ListSubscriptions(c.Context(), c.topic, c.cursor, c.limit)
+func (s *server) listSubscriptions(c *requestContext) error {
+	page, next, err := s.sys.Topics.ListSubscriptions(c.Context(), c.topic, c.cursor, c.limit)
 	if err != nil {
 		return err
 	}
-	out := wire.SubscriptionList{Subscriptions: make([]wire.Subscription, len(page)), NextCursor: opaque(next)}
+	out := wire.SubscriptionList{Subscriptions: make([]wire.Subscription, len(page)), NextCursor: encodeCursor(next)}
 	for i, sub := range page {
-		out.Subscriptions[i] = subscription(c, sub)
+		out.Subscriptions[i] = subscriptionOf(c, sub)
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
-func (s *server) seek(c *call, in *wire.SeekRequest) error {
+func (s *server) seek(c *requestContext, in *wire.SeekRequest) error {
 	if in.To == nil {
 		return queue.Invalid("to", nil, "is required")
 	}
-	sub, err := s.Subscriptions.Seek(c.Context(), c.topic, c.subscription, startOf(*in.To))
+	sub, err := s.sys.Topics.Seek(c.Context(), c.topic, c.subscription, startOf(*in.To))
 	if err != nil {
 		return renameField(err, "start", "to")
 	}
 	return s.writeSubscription(c, http.StatusOK, sub)
 }
 
-func subscription(c *call, stored *record.Subscription) wire.Subscription {
+func subscriptionOf(c *requestContext, stored *record.Subscription) wire.Subscription {
 	sub := *stored
 	sub.SubscriptionConfig = c.scope().RedactConfig(sub.SubscriptionConfig)
 	backoff := make([]float64, len(sub.Backoff))
@@ -140,8 +143,8 @@ func subscription(c *call, stored *record.Subscription) wire.Subscription {
 	return out
 }
 
-// positionOf parses the stored start of a subscription. Of a cut only a hash is stored, so it is left out, as are
-// offsets and message ids, which older clients cannot read.
+// positionOf parses the stored start of a subscription. It returns nil for a cut, of which only a hash is stored, and
+// for offsets and message IDs, which older clients cannot parse.
 func positionOf(text string) *wire.Position {
 	switch text {
 	case wire.Earliest, wire.Latest:
@@ -152,4 +155,58 @@ func positionOf(text string) *wire.Position {
 		return nil
 	}
 	return &wire.Position{Time: wire.Time(m)}
+}
+
+// writeSubscription sends a subscription with its status.
+func (s *server) writeSubscription(c *requestContext, status int, sub *record.Subscription) error {
+	st, err := s.sys.Consume.Status(c.Context(), c.topic, sub.Name)
+	if err := afterChange(c, err); err != nil {
+		return err
+	}
+	c.w.Header().Set(wire.HeaderETag, c.subscriptionTag(sub))
+	out := subscriptionOf(c, sub)
+	out.Status = subscriptionStatusOf(&st)
+	if out.Status.Trigger, err = s.triggerHealth(c, sub); err != nil {
+		return err
+	}
+	if out.Status.DeadLetterBlocked, err = s.deadLetterBlock(c, sub); err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, status, out)
+}
+
+func subscriptionStatusOf(st *consume.Status) *wire.SubscriptionStatus {
+	out := &wire.SubscriptionStatus{
+		Ready: st.Ready, InFlight: st.InFlight, Delayed: st.Delayed, DroppedUnread: st.Dropped, Unreadable: st.Unreadable, End: st.End,
+		Segments: make([]wire.SegmentCursor, len(st.Segments)), ReadyIsUpperBound: st.UpperBound, TopicPaused: st.TopicPaused,
+	}
+	if st.HasOldest {
+		out.OldestAge = wire.Of(st.OldestAge.Seconds())
+	}
+	for i, seg := range st.Segments {
+		out.Segments[i] = wire.SegmentCursor{
+			Segment: seg.Segment, Floor: seg.Committed, Next: seg.Next, End: seg.End,
+			Ready: seg.Ready, InFlight: seg.InFlight, Delayed: seg.Delayed,
+		}
+	}
+	return out
+}
+
+func pauseSubscription(paused bool) func(*server, *requestContext, *noFields) error {
+	return func(s *server, c *requestContext, _ *noFields) error {
+		sub, err := s.sys.Topics.PauseSubscription(c.Context(), c.topic, c.subscription, paused)
+		if err != nil {
+			return err
+		}
+		return s.writeSubscription(c, http.StatusOK, sub)
+	}
+}
+
+func (s *server) purgeSubscription(c *requestContext, _ *noFields) error {
+	n, err := s.sys.Consume.Purge(c.Context(), c.topic, c.subscription)
+	if err != nil {
+		return err
+	}
+	c.outcome = slog.Any("messages", n)
+	return s.writeJSON(c.w, http.StatusOK, wire.PurgeAnswer{Purged: n})
 }

@@ -9,59 +9,12 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/engine/delay"
-	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/jobs/scale"
-	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/blob"
-	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
-	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
-	"github.com/spillway-mq/spillway/internal/store/lease"
-	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
-
-// newSystem is the handler over the real use cases on memory drivers.
-func newSystem(t *testing.T) *api { return newSystemOn(t, memmeta.New(t), time.Now) }
-
-// newSystemOn is a process on a store that others may use, too.
-func newSystemOn(t *testing.T, store meta.Store, clock queue.Clock) *api {
-	ids, hub := queue.NewIDs(nil), notify.NewHub()
-	objects := memblob.New(t, clock, memblob.Options{})
-	signer := signedurl.NewSigner([signedurl.KeyBytes]byte{1})
-	log := segment.New(segment.Deps{Meta: store, Blob: objects, IDs: ids, Clock: clock})
-	top := topics.New(topics.Deps{Meta: store, IDs: ids, Clock: clock})
-	late := delay.New(delay.Deps{Meta: store, Blob: objects, Log: log, Topics: top, IDs: ids, Clock: clock, Hub: hub})
-	out := consume.New(consume.Deps{Meta: store, Presigner: signer, Log: log, Topics: top, Delay: late, Hub: hub, IDs: ids, Clock: clock})
-	in := produce.New(produce.Deps{Meta: store, Blob: objects, Presigner: signer, Log: log, Topics: top, Hub: hub, IDs: ids, Clock: clock})
-	follow := scale.New(scale.Deps{Meta: store, Topics: top, Lease: lease.New(store, ids, clock), IDs: ids, Clock: clock})
-	return &api{new(fakes), rest.NewHandler(rest.Deps{
-		Scale: follow, Topics: top, Streams: top, Queues: top, Subscriptions: top, Relations: top, Produce: in, Consume: out, Reading: out, Delayed: late,
-		IDs: ids, Clock: clock, Objects: signedurl.Handler(objects, signer, clock),
-	})}
-}
-
-// ok makes a call that must succeed.
-func (a *api) ok(t *testing.T, into any, method, target, body string, headers ...string) reply {
-	t.Helper()
-	got := a.do(t, method, target, body, headers...)
-	if got.StatusCode >= 300 {
-		t.Fatalf("%s %s: %d %s", method, target, got.StatusCode, got.body)
-	}
-	if into != nil {
-		got.into(t, into)
-	}
-	return got
-}
 
 // TestSystem drives the real use cases through the edge: what they answer must fit the spec, too.
 func TestSystem(t *testing.T) {
@@ -69,7 +22,7 @@ func TestSystem(t *testing.T) {
 	var topic wire.Topic
 	a.ok(t, &topic, "PUT", "/v1/topics/orders", `{"attributes":{"team":"a"}}`)
 	a.ok(t, nil, "PUT", "/v1/topics/orders", `{"attributes":{"team":"a"}}`)
-	if got := a.do(t, "PUT", "/v1/topics/orders", `{"max_delay":5}`); got.fault().Code != queue.CodeTopicExists {
+	if got := a.do(t, "PUT", "/v1/topics/orders", `{"max_delay":5}`); got.apiError().Code != queue.CodeTopicExists {
 		t.Errorf("%s", got.body)
 	}
 	sub := "/v1/topics/orders/subscriptions/billing"
@@ -134,7 +87,7 @@ func TestSystem(t *testing.T) {
 		"/v1/topics/orders/messages/" + seg + "-99": queue.CodeMessageNotFound, "/v1/topics/orders/segments/0000000000000000/records": queue.CodeSegmentNotFound,
 		"/v1/topics/orders/delayed/9000000000000-00000000000000dd-0": queue.CodeDelayedNotFound,
 	} {
-		if got := a.do(t, "GET", target, ""); got.fault().Code != code {
+		if got := a.do(t, "GET", target, ""); got.apiError().Code != code {
 			t.Errorf("%s: %s", target, got.body)
 		}
 	}
@@ -298,7 +251,7 @@ func TestSystemSegments(t *testing.T) {
 	}
 	for body, field := range map[string]string{`{"at":[16384]}`: "at", `{"into":17}`: "into", `{"at":[1],"into":2}`: "at"} {
 		got := a.do(t, "POST", "/v1/topics/orders/segments/"+string(made.Made[0])+"/split", body)
-		if e := got.fault(); e.Code != queue.CodeInvalidArgument || e.Details.Field != field {
+		if e := got.apiError(); e.Code != queue.CodeInvalidArgument || e.Details.Field != field {
 			t.Errorf("%s: %s", body, got.body)
 		}
 	}
@@ -311,14 +264,14 @@ func TestSystemSegments(t *testing.T) {
 		{"/v1/topics/orders/segments/0123456789abcdef/split", `{}`, queue.CodeSegmentNotFound},
 		{"/v1/topics/nope/segments/0123456789abcdef/split", `{}`, queue.CodeTopicNotFound},
 	} {
-		if got := a.do(t, "POST", c.target, c.body); got.fault().Code != c.code {
+		if got := a.do(t, "POST", c.target, c.body); got.apiError().Code != c.code {
 			t.Errorf("%s %s: %s", c.target, c.body, got.body)
 		}
 	}
 	merge := `{"segments":["` + string(made.Made[2]) + `","` + string(made.Made[1]) + `"]}`
 	var merged wire.SegmentChange
 	a.ok(t, &merged, "POST", "/v1/topics/orders/segments/merge", merge)
-	if got := a.do(t, "POST", "/v1/topics/orders/segments/merge", merge); got.fault().Code != queue.CodeSegmentSealed {
+	if got := a.do(t, "POST", "/v1/topics/orders/segments/merge", merge); got.apiError().Code != queue.CodeSegmentSealed {
 		t.Errorf("the same merge again: %s", got.body)
 	}
 	a.ok(t, &topic, "PATCH", "/v1/topics/orders", `{"scaling":{"min_segments":2,"max_segments":0,"target_bytes_per_second":0}}`)
@@ -326,10 +279,10 @@ func TestSystemSegments(t *testing.T) {
 		t.Errorf("policy %+v", topic.Scaling)
 	}
 	two := `{"segments":["` + string(made.Made[0]) + `","` + string(merged.Made[0]) + `"]}`
-	if got := a.do(t, "POST", "/v1/topics/orders/segments/merge", two); got.fault().Code != queue.CodeSegmentBounds {
+	if got := a.do(t, "POST", "/v1/topics/orders/segments/merge", two); got.apiError().Code != queue.CodeSegmentBounds {
 		t.Errorf("below the minimum: %s", got.body)
 	}
-	if got := a.do(t, "PATCH", "/v1/topics/orders", `{"scaling":{"max_segments":1}}`); got.fault().Details.Field != "scaling.max_segments" {
+	if got := a.do(t, "PATCH", "/v1/topics/orders", `{"scaling":{"max_segments":1}}`); got.apiError().Details.Field != "scaling.max_segments" {
 		t.Errorf("a maximum below the minimum: %s", got.body)
 	}
 	total := uint64(0)
@@ -370,7 +323,7 @@ func TestIfMatch(t *testing.T) {
 		if read == "" || changed == read {
 			t.Errorf("%s: %s became %s", target, read, changed)
 		}
-		if got := a.do(t, "PATCH", target, patch[1], "If-Match", read); got.StatusCode != 412 || got.fault().Code != queue.CodePreconditionFailed {
+		if got := a.do(t, "PATCH", target, patch[1], "If-Match", read); got.StatusCode != 412 || got.apiError().Code != queue.CodePreconditionFailed {
 			t.Errorf("%s: %d %s", target, got.StatusCode, got.body)
 		}
 		if now := a.ok(t, nil, "GET", target, "").Header.Get("ETag"); now != changed {
@@ -388,7 +341,7 @@ func TestIfMatch(t *testing.T) {
 	for target, method := range map[string]string{
 		"/v1/topics/orders/delayed/" + made.Results[0].DelayedID: "PATCH", "/v1/topics/orders": "DELETE", "/v1/topics/orders/subscriptions/billing": "PUT",
 	} {
-		if got := a.do(t, method, target, `{}`, "If-Match", `"x"`); got.StatusCode != 400 || got.fault().Details.Field != "If-Match" {
+		if got := a.do(t, method, target, `{}`, "If-Match", `"x"`); got.StatusCode != 400 || got.apiError().Details.Field != "If-Match" {
 			t.Errorf("%s %s, which does not heed it: %s", method, target, got.body)
 		}
 	}
@@ -398,7 +351,7 @@ func TestIfMatch(t *testing.T) {
 func TestReplayedAnswer(t *testing.T) {
 	a := newSystem(t)
 	a.ok(t, nil, "PUT", "/v1/topics/orders", "")
-	produced := func() reply {
+	produced := func() response {
 		return a.ok(t, nil, "POST", "/v1/topics/orders/messages", `{"messages":[{"body":"x"}]}`, "Idempotency-Key", "k")
 	}
 	first, second := produced(), produced()

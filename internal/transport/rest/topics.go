@@ -2,6 +2,7 @@ package rest
 
 import (
 	"cmp"
+	"log/slog"
 	"maps"
 	"net/http"
 	"slices"
@@ -13,7 +14,7 @@ import (
 )
 
 // createTopic treats the configuration of a new topic as a patch of the defaults.
-func (s *server) createTopic(c *call, in *wire.TopicPatch) error {
+func (s *server) createTopic(c *requestContext, in *wire.TopicPatch) error {
 	if in.IfModifiedAt != 0 {
 		return queue.Invalid(wire.FieldIfModifiedAt, nil, "is for PATCH only")
 	}
@@ -29,7 +30,7 @@ func (s *server) createTopic(c *call, in *wire.TopicPatch) error {
 	if in.Retention != nil && config.Retention == (topics.Retention{}) {
 		config.Retention.Age = topics.KeepAll
 	}
-	st, created, err := s.Topics.Create(c.Context(), c.topic, config)
+	st, created, err := s.sys.Topics.Create(c.Context(), c.topic, config)
 	if err != nil {
 		return err
 	}
@@ -42,38 +43,38 @@ func ValidateTopic(in *wire.TopicPatch) error {
 	return err
 }
 
-func (s *server) updateTopic(c *call, in *wire.TopicPatch) error {
-	st, err := s.Topics.UpdateIf(c.Context(), c.topic, *in, precondition(c, topicTag))
+func (s *server) updateTopic(c *requestContext, in *wire.TopicPatch) error {
+	st, err := s.sys.Topics.UpdateIf(c.Context(), c.topic, *in, precondition(c, topicTag))
 	if err != nil {
 		return err
 	}
 	return s.writeTopic(c, http.StatusOK, st)
 }
 
-func (s *server) getTopic(c *call) error {
-	st, err := s.Topics.Status(c.Context(), c.topic)
+func (s *server) getTopic(c *requestContext) error {
+	st, err := s.sys.Topics.Status(c.Context(), c.topic)
 	if err != nil {
 		return err
 	}
 	return s.writeTopic(c, http.StatusOK, st)
 }
 
-func (s *server) deleteTopic(c *call) error {
+func (s *server) deleteTopic(c *requestContext) error {
 	switch ifEmpty, err := c.query.flag(wire.QueryIfEmpty); {
 	case err != nil:
 		return err
 	case ifEmpty:
-		return c.noContent(s.Queues.DeleteEmpty(c.Context(), c.topic))
+		return c.noContent(s.sys.Topics.DeleteEmpty(c.Context(), c.topic))
 	}
-	return c.noContent(s.Topics.Delete(c.Context(), c.topic))
+	return c.noContent(s.sys.Topics.Delete(c.Context(), c.topic))
 }
 
-func (s *server) listTopics(c *call) error {
+func (s *server) listTopics(c *requestContext) error {
 	page, next, err := s.visibleTopics(c)
 	if err != nil {
 		return err
 	}
-	out := wire.TopicList{Topics: make([]wire.TopicEntry, len(page)), NextCursor: opaque(next)}
+	out := wire.TopicList{Topics: make([]wire.TopicEntry, len(page)), NextCursor: encodeCursor(next)}
 	for i, t := range page {
 		out.Topics[i] = entryOf(t, c.scope())
 	}
@@ -93,7 +94,7 @@ func entryOf(n *record.Name, scope record.Scope) wire.TopicEntry {
 	return out
 }
 
-func (s *server) writeTopic(c *call, status int, st topics.Status) error {
+func (s *server) writeTopic(c *requestContext, status int, st topics.Status) error {
 	delayed, more, err := s.delayedCount(c, st)
 	if err != nil {
 		return err
@@ -117,14 +118,14 @@ func (s *server) writeTopic(c *call, status int, st topics.Status) error {
 	c.hideNames(&out)
 	c.w.Header().Set(wire.HeaderETag, topicTag(t))
 	if c.Method == http.MethodGet {
-		if out.Segments.Hot, err = s.Scale.Hot(c.Context(), t.ID); err != nil {
+		if out.Segments.Hot, err = s.sys.Scale.Hot(c.Context(), t.ID); err != nil {
 			return err
 		}
 	}
 	return s.writeJSON(c.w, status, out)
 }
 
-// dropped lists what retention has dropped, in the order of the reasons' names.
+// dropped lists what retention has dropped, sorted by reason.
 func dropped(r *record.Retained) (out []wire.Dropped) {
 	if r == nil {
 		return nil
@@ -136,7 +137,7 @@ func dropped(r *record.Retained) (out []wire.Dropped) {
 	return out
 }
 
-// lost lists the lost messages in the order of their segments' IDs; nil if there are none.
+// lost lists the lost messages, sorted by segment ID. It returns nil if there are none.
 func lost(loss topics.Loss) *wire.Lost {
 	if len(loss.Segments) == 0 {
 		return nil
@@ -151,17 +152,17 @@ func lost(loss topics.Loss) *wire.Lost {
 	return out
 }
 
-// maxCounted bounds how many delayed messages a status counts, because each is read from the index.
-const maxCounted = 10_000
+// maxCountedDelayed bounds how many delayed messages a status counts, because counting reads them from the index.
+const maxCountedDelayed = 10_000
 
-// delayedCount counts a topic's delayed messages up to maxCounted; more says that there are more. It costs no store call if
-// the topic never had any.
-func (s *server) delayedCount(c *call, st topics.Status) (n int, more bool, err error) {
-	n, more, err = s.Delayed.Count(c.Context(), st.Name, maxCounted)
+// delayedCount counts a topic's delayed messages up to maxCountedDelayed, and reports whether there are more. It makes
+// no store call if the topic never had any.
+func (s *server) delayedCount(c *requestContext, st topics.Status) (n int, more bool, err error) {
+	n, more, err = s.sys.Delay.Count(c.Context(), st.Name, maxCountedDelayed)
 	if queue.Is(err, queue.KindNotFound) {
-		return 0, false, nil // deleted since
+		return 0, false, nil // the topic was deleted in the meantime
 	}
-	return n, more, afterwards(c, err)
+	return n, more, afterChange(c, err)
 }
 
 func topicConfig(c *topics.Config) wire.TopicConfig {
@@ -194,10 +195,182 @@ func deref[T any](p *T) T {
 	return *p
 }
 
-// noNil replaces nil by an empty list, which JSON renders as [].
-func noNil[T any](list []T) []T {
+// orEmpty replaces nil with an empty slice, which JSON renders as [].
+func orEmpty[T any](list []T) []T {
 	if list == nil {
 		return []T{}
 	}
 	return list
+}
+
+func (s *server) sealTopic(c *requestContext, in *wire.SealRequest) error {
+	deadLetter := deref(in.Delayed) == wire.DelayedDeadLetter
+	if in.Delayed != nil && !deadLetter && *in.Delayed != wire.DelayedKeep {
+		return queue.Invalid("delayed", nil, "must be %s or %s", wire.DelayedKeep, wire.DelayedDeadLetter)
+	}
+	st, err := s.sys.Delay.Seal(c.Context(), c.topic, deadLetter)
+	if err != nil {
+		return err
+	}
+	return s.writeTopic(c, http.StatusOK, st)
+}
+
+func (s *server) truncateTopic(c *requestContext, in *wire.TruncateRequest) error {
+	if in.Before == nil {
+		return queue.Invalid("before", nil, "is required")
+	}
+	st, err := s.sys.Topics.Truncate(c.Context(), c.topic, startOf(*in.Before))
+	if err != nil {
+		return err
+	}
+	return s.writeTopic(c, http.StatusOK, st)
+}
+
+func (s *server) renameTopic(c *requestContext, in *wire.RenameRequest) error {
+	if err := queue.ValidateTopicName("to", in.To); err != nil {
+		return err
+	}
+	c.outcome, c.newName = slog.String("to", in.To), in.To
+	st, err := s.sys.Topics.Rename(c.Context(), c.topic, in.To, in.LeaveLink)
+	if err != nil {
+		return err
+	}
+	return s.writeTopic(c, http.StatusOK, st)
+}
+
+func (s *server) forkTopic(c *requestContext, in *wire.ForkRequest) error {
+	if err := queue.ValidateTopicName("to", in.To); err != nil {
+		return err
+	}
+	c.newName = in.To
+	at := topics.Start{Kind: topics.StartLatest}
+	if in.At != nil {
+		at = startOf(*in.At)
+	}
+	st, created, err := s.sys.Topics.Fork(c.Context(), c.topic, in.To, at)
+	if err != nil {
+		return err
+	}
+	return s.writeTopic(c, statusOf(created), st)
+}
+
+func (s *server) fenceTopic(c *requestContext, in *wire.FenceRequest) error {
+	if in.Token == nil {
+		return queue.Invalid("token", nil, "is required; an empty one lifts the fence")
+	}
+	epoch, err := s.sys.Topics.Fence(c.Context(), c.topic, *in.Token, in.If)
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, wire.Fence{Epoch: epoch, Active: *in.Token != ""})
+}
+
+func (s *server) setLink(c *requestContext, in *wire.LinkRequest) error {
+	if err := queue.ValidateTopicName("target", in.Target); err != nil {
+		return err
+	}
+	link, created, err := s.sys.Topics.Link(c.Context(), c.link, in.Target)
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, statusOf(created), linkOf(c, link))
+}
+
+func (s *server) getLink(c *requestContext) error {
+	link, err := s.sys.Topics.ReadLink(c.Context(), c.link)
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, linkOf(c, link))
+}
+
+func (s *server) deleteLink(c *requestContext) error {
+	return c.noContent(s.sys.Topics.Unlink(c.Context(), c.link))
+}
+
+func linkOf(c *requestContext, l topics.Link) wire.Link {
+	return wire.Link{Name: l.Name, Target: c.scope().Redact(l.Target), TopicID: l.Topic, Dangling: l.Topic == "", Suspended: l.Suspended, CreatedAt: wire.Time(l.Created)}
+}
+
+// addDetails adds links, forks, the fence and retention holds to the status of a topic.
+func (s *server) addDetails(c *requestContext, st topics.Status, out *wire.Topic) error {
+	d, err := s.sys.Topics.Details(c.Context(), st)
+	if err != nil {
+		return afterChange(c, err)
+	}
+	out.Links, out.Start, out.OldestAt, out.NewestAt = st.Topic.Links, d.Start, wire.Time(d.Oldest), wire.Time(d.Newest)
+	if st.Via != "" {
+		out.Link = &wire.LinkMark{Name: st.Via, Target: st.Name}
+	}
+	if p := d.Parent; p.ID != "" {
+		out.Fork = &wire.Fork{Parent: p.Name, ParentID: p.ID, ParentDeleted: p.Deleted, Cut: d.Cut}
+	}
+	if t := st.Topic; t.FenceEpoch > 0 {
+		out.Fence = &wire.Fence{Epoch: t.FenceEpoch, Active: t.Fenced()}
+	}
+	if out.Unbounded && st.Messages > 0 {
+		out.HeldBy = append(out.HeldBy, wire.Hold{Reason: wire.HoldNoRetention})
+	}
+	for _, fork := range d.Forks {
+		reason := wire.HoldDeletedFork
+		if !fork.Deleted {
+			reason, out.Forks = wire.HoldFork, append(out.Forks, fork.Name)
+		}
+		out.HeldBy = append(out.HeldBy, wire.Hold{Reason: reason, Name: fork.Name})
+	}
+	slices.Sort(out.Forks)
+	for _, name := range d.Awaited {
+		out.HeldBy = append(out.HeldBy, wire.Hold{Reason: wire.HoldSubscription, Name: name})
+	}
+	return nil
+}
+
+// noFields is the body of a request without arguments. It is still decoded, so that a purge with a filter is rejected
+// and does not purge everything.
+type noFields struct{}
+
+func pauseTopic(paused bool) func(*server, *requestContext, *noFields) error {
+	return func(s *server, c *requestContext, _ *noFields) error {
+		st, err := s.sys.Topics.Pause(c.Context(), c.topic, paused)
+		if err != nil {
+			return err
+		}
+		return s.writeTopic(c, http.StatusOK, st)
+	}
+}
+
+func (s *server) purgeTopic(c *requestContext, _ *noFields) error {
+	n, more, err := s.sys.Delay.Purge(c.Context(), c.topic)
+	if err != nil {
+		return err
+	}
+	c.outcome = slog.Any("messages", n)
+	return s.writeJSON(c.w, http.StatusOK, wire.PurgeAnswer{Purged: n, More: more})
+}
+
+// listDeadLetterSources searches one page of the topics that the client may see, so that neither the entries nor the
+// cursor reveal a name outside the token's prefixes.
+func (s *server) listDeadLetterSources(c *requestContext) error {
+	candidates, next, err := s.visibleTopics(c)
+	if err != nil {
+		return err
+	}
+	sources, err := s.sys.Topics.DeadLetterSources(c.Context(), c.topic, candidates)
+	if err != nil {
+		return err
+	}
+	out := wire.DeadLetterSourceList{Sources: make([]wire.DeadLetterSource, len(sources)), NextCursor: encodeCursor(next)}
+	for i, source := range sources {
+		out.Sources[i] = wire.DeadLetterSource(source)
+	}
+	return s.writeJSON(c.w, http.StatusOK, out)
+}
+
+// deadLetterBlock returns the field dead_letter_blocked of a subscription's status.
+func (s *server) deadLetterBlock(c *requestContext, sub *record.Subscription) (string, error) {
+	if !sub.DeadLetters() {
+		return "", nil
+	}
+	block, err := s.sys.Topics.DeadLetterBlock(c.Context(), c.topic, sub)
+	return string(block), afterChange(c, err)
 }

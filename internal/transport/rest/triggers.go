@@ -1,7 +1,6 @@
 package rest
 
 import (
-	"context"
 	"net/http"
 	"slices"
 
@@ -11,15 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Triggers manages triggers. *trigger.Service is one.
-type Triggers interface {
-	Put(ctx context.Context, topic, sub string, config trigger.Config) (t trigger.Trigger, created bool, err error)
-	Get(ctx context.Context, topic, sub string) (trigger.Trigger, error)
-	Delete(ctx context.Context, topic, sub string) error
-	List(ctx context.Context, topic string) ([]trigger.Trigger, error)
-}
-
-// TriggerConfig converts the body of a call. The use case checks it.
+// TriggerConfig converts a request body. The service validates the result.
 func TriggerConfig(in *wire.TriggerConfig) trigger.Config {
 	return trigger.Config{
 		Function: in.Lambda, URL: deref(in.Webhook).URL, Secret: deref(in.Webhook).Secret, Command: in.Command, MaxHops: in.MaxHops,
@@ -27,8 +18,8 @@ func TriggerConfig(in *wire.TriggerConfig) trigger.Config {
 	}
 }
 
-func (s *server) setTrigger(c *call, in *wire.TriggerConfig) error {
-	t, created, err := s.Triggers.Put(c.Context(), c.topic, c.subscription, TriggerConfig(in))
+func (s *server) setTrigger(c *requestContext, in *wire.TriggerConfig) error {
+	t, created, err := s.sys.Triggers.Put(c.Context(), c.topic, c.subscription, TriggerConfig(in))
 	if err != nil {
 		for from, to := range map[string]string{"function": "lambda", "url": "webhook.url", "secret": "webhook.secret", "batch_window": "window"} {
 			err = renameField(err, from, to)
@@ -38,20 +29,20 @@ func (s *server) setTrigger(c *call, in *wire.TriggerConfig) error {
 	return s.writeJSON(c.w, statusOf(created), triggerOf(c, t))
 }
 
-func (s *server) getTrigger(c *call) error {
-	t, err := s.Triggers.Get(c.Context(), c.topic, c.subscription)
+func (s *server) getTrigger(c *requestContext) error {
+	t, err := s.sys.Triggers.Get(c.Context(), c.topic, c.subscription)
 	if err != nil {
 		return err
 	}
 	return s.writeJSON(c.w, http.StatusOK, triggerOf(c, t))
 }
 
-func (s *server) deleteTrigger(c *call) error {
-	return c.noContent(s.Triggers.Delete(c.Context(), c.topic, c.subscription))
+func (s *server) deleteTrigger(c *requestContext) error {
+	return c.noContent(s.sys.Triggers.Delete(c.Context(), c.topic, c.subscription))
 }
 
-func (s *server) listTriggers(c *call) error {
-	all, err := s.Triggers.List(c.Context(), c.topic)
+func (s *server) listTriggers(c *requestContext) error {
+	all, err := s.sys.Triggers.List(c.Context(), c.topic)
 	if err != nil {
 		return err
 	}
@@ -59,26 +50,27 @@ func (s *server) listTriggers(c *call) error {
 	if len(all) > c.limit {
 		all, next = all[:c.limit], all[c.limit-1].Subscription
 	}
-	out := wire.TriggerList{Triggers: make([]wire.Trigger, len(all)), NextCursor: opaque(next)}
+	out := wire.TriggerList{Triggers: make([]wire.Trigger, len(all)), NextCursor: encodeCursor(next)}
 	for i, t := range all {
 		out.Triggers[i] = triggerOf(c, t)
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
-// triggerHealth is nil, at no cost, for a subscription without a trigger.
-func (s *server) triggerHealth(c *call, sub *record.Subscription) (*wire.TriggerHealth, error) {
+// triggerHealth returns the health of a subscription's trigger. Without a trigger it returns nil and makes no store
+// call.
+func (s *server) triggerHealth(c *requestContext, sub *record.Subscription) (*wire.TriggerHealth, error) {
 	if sub.Trigger == nil {
 		return nil, nil
 	}
-	t, err := s.Triggers.Get(c.Context(), c.topic, sub.Name)
-	if queue.Is(err, queue.KindNotFound) { // removed since
+	t, err := s.sys.Triggers.Get(c.Context(), c.topic, sub.Name)
+	if queue.Is(err, queue.KindNotFound) { // the trigger was removed in the meantime
 		return nil, nil
 	}
-	return new(triggerOf(c, t).Health), afterwards(c, err)
+	return new(triggerOf(c, t).Health), afterChange(c, err)
 }
 
-func triggerOf(c *call, t trigger.Trigger) wire.Trigger {
+func triggerOf(c *requestContext, t trigger.Trigger) wire.Trigger {
 	h := t.Health
 	out := wire.Trigger{
 		Topic: c.topicName(t.Topic), Subscription: t.Subscription, CreatedAt: wire.Time(t.Created), ModifiedAt: wire.Time(t.Modified), Paused: t.Paused, Suspended: t.Suspended,

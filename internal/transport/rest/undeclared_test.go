@@ -1,7 +1,6 @@
 package rest_test
 
 import (
-	"context"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -9,8 +8,8 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
-	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
@@ -22,11 +21,12 @@ func TestMemoryOfUndeclaredBodies(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a := newAPI(func(d *rest.Deps) { d.BodyBytes = 1 << 20 })
-				a.onClaim = func(context.Context) { time.Sleep(time.Minute) }
+				a := newSystem(t, func(d *rest.Deps) { d.BodyBytes = 1 << 20 })
+				a.CreateTopic("orders", topics.Config{})
+				a.Subscribe("orders", "billing", topics.SubscriptionConfig{})
 				call := func() int {
 					w := httptest.NewRecorder()
-					large := strings.NewReader(`{"wait":0}` + strings.Repeat(" ", 900<<10))
+					large := strings.NewReader(`{"wait":20}` + strings.Repeat(" ", 900<<10))
 					a.handler.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/v1/topics/orders/subscriptions/billing/claims", body(large)))
 					return w.Code
 				}

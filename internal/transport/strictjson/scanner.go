@@ -16,11 +16,11 @@ type scanner struct {
 	data   []byte
 	pos    int
 	limits Limits
-	path   []step
+	path   []pathElement
 }
 
-// step is one element of a path: a name, or an index if that is not negative.
-type step struct {
+// pathElement is an array index or, if index is negative, a field name.
+type pathElement struct {
 	name  []byte
 	index int
 }
@@ -42,32 +42,32 @@ func (s *scanner) field() string {
 			b.WriteString(".")
 			fallthrough
 		default:
-			b.WriteString(shown(string(p.name)))
+			b.WriteString(truncateName(string(p.name)))
 		}
 	}
 	return b.String()
 }
 
-func shown(name string) string {
+func truncateName(name string) string {
 	if len(name) > maxShownBytes {
 		return strings.ToValidUTF8(name[:maxShownBytes], "") + "…"
 	}
 	return name
 }
 
-func (s *scanner) syntax(what string) error {
+func (s *scanner) syntaxError(what string) error {
 	return queue.Invalid("request", nil, "invalid JSON at byte %d: %s", s.pos, what)
 }
 
-// mismatch is the error for a value of the wrong type.
+// mismatch returns the error for a value of the wrong type.
 func (s *scanner) mismatch(want string) error {
 	if s.pos >= len(s.data) {
-		return s.syntax("unexpected end of input")
+		return s.syntaxError("unexpected end of input")
 	}
 	return queue.Invalid(s.field(), nil, "must be %s", want)
 }
 
-func (s *scanner) space() {
+func (s *scanner) skipSpace() {
 	for s.pos < len(s.data) {
 		switch s.data[s.pos] {
 		case ' ', '\t', '\n', '\r':
@@ -78,14 +78,14 @@ func (s *scanner) space() {
 	}
 }
 
-// take skips c, and white space around it.
-func (s *scanner) take(c byte) bool {
-	s.space()
+// consume skips c and the white space around it, and reports whether c was there.
+func (s *scanner) consume(c byte) bool {
+	s.skipSpace()
 	if s.pos >= len(s.data) || s.data[s.pos] != c {
 		return false
 	}
 	s.pos++
-	s.space()
+	s.skipSpace()
 	return true
 }
 
@@ -98,7 +98,7 @@ func (s *scanner) literal(word string) bool {
 }
 
 // nested calls do one level deeper.
-func (s *scanner) nested(p step, do func() error) error {
+func (s *scanner) nested(p pathElement, do func() error) error {
 	if len(s.path) >= s.limits.Depth {
 		return queue.Invalid("request", s.limits.Depth, "is nested deeper than %d", s.limits.Depth)
 	}
@@ -114,51 +114,51 @@ func (s *scanner) tooMany() error {
 	return queue.Invalid(s.field(), s.limits.Items, "has more than %d entries", s.limits.Items)
 }
 
-// object reads an object; each is called to read every value, with its name, which it must not keep.
+// object reads an object. It calls each to read every value; each must not retain the name.
 func (s *scanner) object(each func(name []byte) error) error {
 	return s.entries("an object", '{', '}', func(int) error {
 		if s.pos >= len(s.data) || s.data[s.pos] != '"' {
-			return s.syntax("a field name is expected")
+			return s.syntaxError("a field name is expected")
 		}
-		name, _, err := s.raw()
+		name, _, err := s.stringBytes()
 		if err != nil {
 			return err
 		}
-		if !s.take(':') {
-			return s.syntax("a colon is expected")
+		if !s.consume(':') {
+			return s.syntaxError("a colon is expected")
 		}
-		return s.nested(step{name, -1}, func() error { return each(name) })
+		return s.nested(pathElement{name, -1}, func() error { return each(name) })
 	})
 }
 
-// array reads an array; each is called to read every value.
+// array reads an array. It calls each to read every value.
 func (s *scanner) array(each func() error) error {
-	return s.entries("an array", '[', ']', func(n int) error { return s.nested(step{index: n}, each) })
+	return s.entries("an array", '[', ']', func(n int) error { return s.nested(pathElement{index: n}, each) })
 }
 
-// entries reads what an object and an array have in common; one is called to read every entry, with its index.
-func (s *scanner) entries(what string, open, end byte, one func(n int) error) error {
-	if !s.take(open) {
+// entries reads the delimiters of an object or array. It calls readEntry with the index of every entry.
+func (s *scanner) entries(what string, open, end byte, readEntry func(n int) error) error {
+	if !s.consume(open) {
 		return s.mismatch(what)
 	}
-	if s.take(end) {
+	if s.consume(end) {
 		return nil
 	}
 	for n := 0; ; n++ {
 		if n == s.limits.Items {
 			return s.tooMany()
 		}
-		if err := one(n); err != nil {
+		if err := readEntry(n); err != nil {
 			return err
 		}
-		if s.take(',') {
+		if s.consume(',') {
 			if s.pos < len(s.data) && s.data[s.pos] == end {
-				return s.syntax("a comma before " + string(end))
+				return s.syntaxError("a comma before " + string(end))
 			}
 			continue
 		}
-		if !s.take(end) {
-			return s.syntax("a comma or " + string(end) + " is expected")
+		if !s.consume(end) {
+			return s.syntaxError("a comma or " + string(end) + " is expected")
 		}
 		return nil
 	}
@@ -167,13 +167,13 @@ func (s *scanner) entries(what string, open, end byte, one func(n int) error) er
 // skip validates any value and skips it.
 func (s *scanner) skip() error {
 	if s.pos >= len(s.data) {
-		return s.syntax("unexpected end of input")
+		return s.syntaxError("unexpected end of input")
 	}
 	switch s.data[s.pos] {
 	case '{':
 		seen := make(map[string]struct{})
 		return s.object(func(name []byte) error {
-			if _, twice := seen[string(name)]; twice {
+			if _, duplicate := seen[string(name)]; duplicate {
 				return queue.Invalid(s.field(), nil, "is given more than once")
 			}
 			seen[string(name)] = struct{}{}
@@ -182,7 +182,7 @@ func (s *scanner) skip() error {
 	case '[':
 		return s.array(s.skip)
 	case '"':
-		_, _, err := s.raw()
+		_, _, err := s.stringBytes()
 		return err
 	}
 	if s.literal("true") || s.literal("false") || s.literal("null") {
@@ -192,18 +192,18 @@ func (s *scanner) skip() error {
 	return err
 }
 
-// numberText reads a number; whole means that it has neither fraction nor exponent.
+// numberText reads a number. whole reports that it has neither a fraction nor an exponent.
 func (s *scanner) numberText() (text string, whole bool, err error) {
 	start := s.pos
-	s.one("-")
+	s.acceptAny("-")
 	digits := s.digits()
 	ok := digits == 1 || digits > 1 && s.data[s.pos-digits] != '0'
 	whole = true
-	if ok && s.one(".") {
+	if ok && s.acceptAny(".") {
 		whole, ok = false, s.digits() > 0
 	}
-	if ok && s.one("eE") {
-		s.one("+-")
+	if ok && s.acceptAny("eE") {
+		s.acceptAny("+-")
 		whole, ok = false, s.digits() > 0
 	}
 	if !ok {
@@ -213,7 +213,7 @@ func (s *scanner) numberText() (text string, whole bool, err error) {
 	return string(s.data[start:s.pos]), whole, nil
 }
 
-func (s *scanner) one(of string) bool {
+func (s *scanner) acceptAny(of string) bool {
 	if s.pos < len(s.data) && strings.IndexByte(of, s.data[s.pos]) >= 0 {
 		s.pos++
 		return true
@@ -231,30 +231,30 @@ func (s *scanner) digits() int {
 
 // text reads a string.
 func (s *scanner) text() (string, error) {
-	b, _, err := s.raw()
+	b, _, err := s.stringBytes()
 	return string(b), err
 }
 
-// raw reads a string as bytes, which point into the text unless own is set.
-func (s *scanner) raw() (b []byte, own bool, err error) {
+// stringBytes reads a string. The result aliases the input unless copied is true.
+func (s *scanner) stringBytes() (b []byte, copied bool, err error) {
 	if s.pos >= len(s.data) || s.data[s.pos] != '"' {
 		return nil, false, s.mismatch("a string")
 	}
 	start := s.pos + 1
 	end := start + Plain(s.data[start:])
 	if end < len(s.data) && s.data[end] == '\\' {
-		b, err = s.escaped(start, end)
+		b, err = s.unescape(start, end)
 		return b, true, err
 	}
-	b, err = s.closed(s.data[start:end], end)
+	b, err = s.closeString(s.data[start:end], end)
 	return b, false, err
 }
 
-// Plain is the length of the prefix of b without quotes, backslashes and control characters.
+// Plain returns the length of the longest prefix of b without quotes, backslashes and control characters.
 func Plain(b []byte) int {
 	const ones = 0x0101010101010101
 	i := 0
-	for ; i+8 <= len(b); i += 8 { // eight at once: only such a byte begins a borrow
+	for ; i+8 <= len(b); i += 8 { // eight bytes at once: only a matching byte starts a borrow
 		w := binary.LittleEndian.Uint64(b[i:])
 		if ((w-ones*' ')|((w^ones*'"')-ones)|((w^ones*'\\')-ones))&^w&(ones*0x80) != 0 {
 			break
@@ -268,14 +268,14 @@ func Plain(b []byte) int {
 	return len(b)
 }
 
-// closed skips the closing quote, which must be at end, and validates the string.
-func (s *scanner) closed(b []byte, end int) ([]byte, error) {
+// closeString skips the closing quote, which must be at end, and validates the string.
+func (s *scanner) closeString(b []byte, end int) ([]byte, error) {
 	s.pos = end
 	switch {
 	case end >= len(s.data):
-		return nil, s.syntax("unterminated string")
+		return nil, s.syntaxError("unterminated string")
 	case s.data[end] != '"':
-		return nil, s.syntax("unescaped control character in a string")
+		return nil, s.syntaxError("unescaped control character in a string")
 	}
 	s.pos++
 	if !utf8.Valid(b) {
@@ -284,14 +284,14 @@ func (s *scanner) closed(b []byte, end int) ([]byte, error) {
 	return b, nil
 }
 
-// escaped reads a string that starts at start and has its first escape sequence at i.
-func (s *scanner) escaped(start, i int) ([]byte, error) {
+// unescape reads a string that starts at start and has its first escape sequence at i.
+func (s *scanner) unescape(start, i int) ([]byte, error) {
 	buf := append(make([]byte, 0, lengthBound(s.data[start:])), s.data[start:i]...)
 	for i < len(s.data) && s.data[i] == '\\' {
 		s.pos = i
 		r, n := s.escape(s.data[i+1:])
 		if n == 0 {
-			return nil, s.syntax("invalid escape sequence or unpaired surrogate in a string")
+			return nil, s.syntaxError("invalid escape sequence or unpaired surrogate in a string")
 		}
 		buf = utf8.AppendRune(buf, r)
 		i += 1 + n
@@ -299,10 +299,11 @@ func (s *scanner) escaped(start, i int) ([]byte, error) {
 		buf = append(buf, s.data[i:i+run]...)
 		i += run
 	}
-	return s.closed(buf, i)
+	return s.closeString(buf, i)
 }
 
-// lengthBound is an upper bound of the length of the string at the start of b: no escape sequence is shorter than its character.
+// lengthBound returns an upper bound for the decoded length of the string at the start of b. No escape sequence is
+// shorter than the character that it encodes.
 func lengthBound(b []byte) int {
 	for at := 0; ; {
 		quote := bytes.IndexByte(b[at:], '"')
@@ -321,7 +322,7 @@ func lengthBound(b []byte) int {
 	}
 }
 
-// escape decodes what follows a backslash, and returns its length; 0 if it is invalid.
+// escape decodes the sequence after a backslash. It returns the sequence's length, or 0 if it is invalid.
 func (s *scanner) escape(b []byte) (r rune, n int) {
 	if len(b) == 0 {
 		return 0, 0

@@ -1,15 +1,17 @@
-// Package strictjson decodes untrusted JSON into structs. It rejects what encoding/json tolerates and parsers interpret
-// differently: unknown fields (names are case-sensitive), duplicate names, invalid UTF-8 and unpaired surrogates, nesting
-// and arrays beyond a limit, and trailing data. Errors name the field by its path: "messages[3].ttl".
+// Package strictjson decodes untrusted JSON into structs. It rejects input that encoding/json tolerates and that
+// parsers interpret differently: unknown fields (names are case-sensitive), duplicate names, invalid UTF-8, unpaired
+// surrogates, excessive nesting or array length, and trailing data. Errors name the field by its path, such as
+// "messages[3].ttl", or "request" for the top level.
 //
-// Vocabulary: a path leads from the top of the text to a field; "request" stands for the top.
+// Invariants:
+//   - Every error caused by the input is a *queue.Error of KindInvalid.
+//   - Memory use is a small multiple of the input.
+//   - A byte slice receives the text of a JSON string, without base64 decoding.
+//   - null means that a field is absent.
+//   - A number that is out of range becomes the nearest value of its type, so that the caller's validation reports the
+//     field's own limit.
 //
-// Invariants: every error is a *queue.Error of KindInvalid or KindTooLarge; memory is bounded by a
-// small multiple of the input; byte slices are filled with text, as strings are; null means that a field is absent; a
-// number that is out of range becomes the nearest one of the type, so that the caller's check names the limit of the
-// field.
-//
-// Non-goals: writing JSON; interfaces, embedded structs and the options of struct tags.
+// The package does not encode JSON, and supports neither interfaces, embedded structs nor struct tag options.
 package strictjson
 
 import (
@@ -26,7 +28,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Limits bound what a Decoder takes.
+// Limits bound the input that a Decoder accepts.
 type Limits struct {
 	// Depth is the maximum nesting of arrays and objects.
 	Depth int
@@ -36,10 +38,10 @@ type Limits struct {
 	SkipUnknown bool
 }
 
-// Decoder reads JSON. Safe for concurrent use.
+// Decoder decodes JSON. It is safe for concurrent use.
 type Decoder struct {
 	limits Limits
-	fields sync.Map // reflect.Type of a struct: map[string]int, the field's number by its JSON name
+	fields sync.Map // for each struct's reflect.Type, a map[string]int from JSON name to field index
 }
 
 // New creates a Decoder.
@@ -48,18 +50,18 @@ func New(limits Limits) *Decoder { return &Decoder{limits: limits} }
 // Decode decodes data into dst, a pointer. It keeps no reference to data. After an error dst may be partly filled.
 func (d *Decoder) Decode(data []byte, dst any) error { return d.decode(data, dst, false) }
 
-// DecodeShared is Decode without copies of large texts: byte slices in dst may be parts of data.
+// DecodeShared is like Decode, but avoids copying large strings: byte slices in dst may alias data.
 func (d *Decoder) DecodeShared(data []byte, dst any) error { return d.decode(data, dst, true) }
 
 func (d *Decoder) decode(data []byte, dst any, shared bool) error {
-	s := state{scanner: scanner{data: data, limits: d.limits}, decoder: d, shared: shared}
-	s.space()
-	if err := s.value(reflect.ValueOf(dst).Elem()); err != nil {
+	s := decodeState{scanner: scanner{data: data, limits: d.limits}, decoder: d, shared: shared}
+	s.skipSpace()
+	if err := s.decodeValue(reflect.ValueOf(dst).Elem()); err != nil {
 		return err
 	}
-	s.space()
+	s.skipSpace()
 	if s.pos < len(s.data) {
-		return s.syntax("unexpected data after the JSON value")
+		return s.syntaxError("unexpected data after the JSON value")
 	}
 	return nil
 }
@@ -79,14 +81,14 @@ func (d *Decoder) fieldsOf(t reflect.Type) map[string]int {
 	return fields
 }
 
-type state struct {
+type decodeState struct {
 	scanner
 	decoder *Decoder
 	shared  bool
 }
 
-// value reads the value at pos into v.
-func (s *state) value(v reflect.Value) error {
+// decodeValue decodes the value at pos into v.
+func (s *decodeState) decodeValue(v reflect.Value) error {
 	if s.literal("null") {
 		return nil
 	}
@@ -96,23 +98,23 @@ func (s *state) value(v reflect.Value) error {
 			return err
 		}
 		if err := u.UnmarshalJSON(s.data[start:s.pos]); err != nil {
-			return s.relabel(err)
+			return s.withPath(err)
 		}
 		return nil
 	}
 	switch v.Kind() {
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
-		return s.value(v.Elem())
+		return s.decodeValue(v.Elem())
 	case reflect.Struct:
-		return s.structure(v)
+		return s.decodeStruct(v)
 	case reflect.Map:
-		return s.mapping(v)
+		return s.decodeMap(v)
 	case reflect.Slice:
 		if v.Type().Elem().Kind() == reflect.Uint8 {
-			return s.bytes(v)
+			return s.decodeBytes(v)
 		}
-		return s.slice(v)
+		return s.decodeSlice(v)
 	case reflect.String:
 		text, err := s.text()
 		v.SetString(text)
@@ -129,26 +131,26 @@ func (s *state) value(v reflect.Value) error {
 		return nil
 	default:
 		if u, ok := v.Addr().Interface().(encoding.TextUnmarshaler); ok {
-			return s.textual(u)
+			return s.unmarshalText(u)
 		}
-		return s.number(v)
+		return s.decodeNumber(v)
 	}
 }
 
-// textual reads a number that is written as a string, such as a time.
-func (s *state) textual(u encoding.TextUnmarshaler) error {
+// unmarshalText decodes a numeric type that is written as a string, such as a time.
+func (s *decodeState) unmarshalText(u encoding.TextUnmarshaler) error {
 	text, err := s.text()
 	if err != nil {
 		return err
 	}
 	if err := u.UnmarshalText([]byte(text)); err != nil {
-		return s.relabel(err)
+		return s.withPath(err)
 	}
 	return nil
 }
 
-// relabel adds the path to the error of a json.Unmarshaler.
-func (s *state) relabel(err error) error {
+// withPath adds the current path to the error of an unmarshaler.
+func (s *decodeState) withPath(err error) error {
 	text := err.Error()
 	if e, ok := err.(*queue.Error); ok { //nolint:errorlint // the types here give it as it is
 		if _, rest, found := strings.Cut(e.Message, ": "); found {
@@ -158,9 +160,9 @@ func (s *state) relabel(err error) error {
 	return queue.Invalid(s.field(), nil, "%s", text)
 }
 
-func (s *state) structure(v reflect.Value) error {
+func (s *decodeState) decodeStruct(v reflect.Value) error {
 	fields := s.decoder.fieldsOf(v.Type())
-	var seen uint64 // by number of field: no struct of the API has more than 64
+	var seen uint64 // one bit per field index; no struct of the API has more than 64 fields
 	return s.object(func(name []byte) error {
 		i, ok := fields[string(name)]
 		if !ok && s.limits.SkipUnknown {
@@ -173,11 +175,11 @@ func (s *state) structure(v reflect.Value) error {
 			return queue.Invalid(s.field(), nil, "is given more than once")
 		}
 		seen |= 1 << i
-		return s.value(v.Field(i))
+		return s.decodeValue(v.Field(i))
 	})
 }
 
-func (s *state) mapping(v reflect.Value) error {
+func (s *decodeState) decodeMap(v reflect.Value) error {
 	v.Set(reflect.MakeMap(v.Type()))
 	elem := reflect.New(v.Type().Elem()).Elem()
 	return s.object(func(name []byte) error {
@@ -186,7 +188,7 @@ func (s *state) mapping(v reflect.Value) error {
 			return queue.Invalid(s.field(), nil, "is given more than once")
 		}
 		elem.SetZero()
-		if err := s.entry(elem); err != nil {
+		if err := s.decodeElement(elem); err != nil {
 			return err
 		}
 		v.SetMapIndex(key, elem)
@@ -194,8 +196,8 @@ func (s *state) mapping(v reflect.Value) error {
 	})
 }
 
-// slice uses the room of an empty slice that v has already.
-func (s *state) slice(v reflect.Value) error {
+// decodeSlice decodes an array. It reuses the capacity of v if v is empty.
+func (s *decodeState) decodeSlice(v reflect.Value) error {
 	if v.IsNil() || v.Len() > 0 {
 		v.Set(reflect.MakeSlice(v.Type(), 0, 0))
 	}
@@ -204,32 +206,32 @@ func (s *state) slice(v reflect.Value) error {
 		v.Grow(1)
 		v.SetLen(n + 1)
 		v.Index(n).SetZero()
-		return s.entry(v.Index(n))
+		return s.decodeElement(v.Index(n))
 	})
 }
 
-// bytes reads text into a byte slice, which is not nil afterwards.
-func (s *state) bytes(v reflect.Value) error {
-	b, own, err := s.raw()
+// decodeBytes decodes a string into a byte slice, which is non-nil afterwards.
+func (s *decodeState) decodeBytes(v reflect.Value) error {
+	b, copied, err := s.stringBytes()
 	if err != nil {
 		return err
 	}
-	if !own && !s.shared {
+	if !copied && !s.shared {
 		b = append([]byte{}, b...)
 	}
 	v.SetBytes(b[:len(b):len(b)])
 	return nil
 }
 
-// entry reads an entry of an array or a map. Unlike a field it must not be null, unless it is a pointer.
-func (s *state) entry(v reflect.Value) error {
+// decodeElement decodes an element of an array or map. Unlike a field, it must not be null unless it is a pointer.
+func (s *decodeState) decodeElement(v reflect.Value) error {
 	if v.Kind() != reflect.Pointer && bytes.HasPrefix(s.data[s.pos:], []byte("null")) {
 		return queue.Invalid(s.field(), nil, "must not be null")
 	}
-	return s.value(v)
+	return s.decodeValue(v)
 }
 
-func (s *state) number(v reflect.Value) error {
+func (s *decodeState) decodeNumber(v reflect.Value) error {
 	text, whole, err := s.numberText()
 	if err != nil {
 		return err
@@ -241,11 +243,11 @@ func (s *state) number(v reflect.Value) error {
 	}
 	switch v.Kind() {
 	case reflect.Float64:
-		f, _ := strconv.ParseFloat(text, 64) // the text is a number; out of range gives an infinity
+		f, _ := strconv.ParseFloat(text, 64) // the syntax is valid; overflow returns an infinity
 		v.SetFloat(finite(f))
 		return nil
 	case reflect.Int, reflect.Int64:
-		n, _ := strconv.ParseInt(text, 10, 64) // out of range gives the nearest
+		n, _ := strconv.ParseInt(text, 10, 64) // overflow returns the nearest value
 		v.SetInt(n)
 		return nil
 	case reflect.Uint64:
@@ -259,8 +261,8 @@ func (s *state) number(v reflect.Value) error {
 	return &queue.Error{Op: "decode JSON", Kind: queue.KindInternal, Message: fmt.Sprintf("no rule for %v", v.Type())}
 }
 
-// Whole writes a JSON number such as 10.0 or 1e3, which is an integer in the sense of JSON Schema, in digits. ok is false if it
-// has a fraction.
+// Whole rewrites a JSON number such as 10.0 or 1e3, which JSON Schema counts as an integer, as plain digits. ok is
+// false if the number has a fraction.
 func Whole(number string) (digits string, ok bool) {
 	if !strings.ContainsAny(number, ".eE") {
 		return number, true

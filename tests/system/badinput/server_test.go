@@ -66,7 +66,7 @@ func start(t *testing.T) *testServer {
 			t.Errorf("close: %v", err)
 		}
 		for line := range strings.Lines(s.log.String()) {
-			for _, bad := range []string{"level=ERROR msg=call", "panic", secret, "signature="} {
+			for _, bad := range []string{"level=ERROR msg=request", "panic", secret, "signature="} {
 				if strings.Contains(line, bad) {
 					t.Errorf("%q is in the log: %s", bad, line)
 				}

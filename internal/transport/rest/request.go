@@ -1,0 +1,182 @@
+package rest
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"mime"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// mediaType returns the Content-Type without parameters, or "" if there is none.
+func mediaType(r *http.Request) (string, error) {
+	header := r.Header.Get("Content-Type")
+	if header == "" {
+		return "", nil
+	}
+	media, params, err := mime.ParseMediaType(header)
+	if err != nil {
+		return "", unsupported("Content-Type", "cannot be read")
+	}
+	if charset, ok := params["charset"]; ok && !strings.EqualFold(charset, "utf-8") {
+		return "", unsupported("Content-Type", "charset must be utf-8")
+	}
+	return media, nil
+}
+
+func unsupported(header, what string) error {
+	return &queue.Error{
+		Kind: queue.KindInvalid, Code: queue.CodeUnsupportedMediaType, Field: header,
+		Message: header + ": " + what,
+	}
+}
+
+// readBody reads a request's body, at most queue.MaxRequestBytes, into buf.
+func readBody(w http.ResponseWriter, r *http.Request, buf *bytes.Buffer) error {
+	if r.ContentLength > queue.MaxRequestBytes {
+		return queue.TooLarge("request", queue.MaxRequestBytes, r.ContentLength)
+	}
+	if err := decompress(r); err != nil {
+		return err
+	}
+	err := reserveAndRead(w, r, buf)
+	var tooLarge *http.MaxBytesError
+	var known *queue.Error
+	switch {
+	case err == nil:
+		return nil
+	case errors.As(err, &tooLarge):
+		return queue.TooLarge("request", queue.MaxRequestBytes, queue.MaxRequestBytes+1)
+	case errors.As(err, &known):
+		return err
+	case r.Context().Err() != nil || errors.Is(err, io.ErrUnexpectedEOF):
+		return &queue.Error{Op: "read request", Kind: queue.KindCanceled, Err: err}
+	}
+	return queue.Invalid("request", nil, "cannot be read")
+}
+
+// reserveAndRead reserves memory for the body and reads it. A body of unknown length reserves the maximum, unless it
+// ends within unreservedBytes.
+func reserveAndRead(w http.ResponseWriter, r *http.Request, buf *bytes.Buffer) error {
+	rw := w.(*responseWriter) // MaxBytesReader needs net/http's own writer, not the wrapper
+	body, length := http.MaxBytesReader(rw.ResponseWriter, r.Body, queue.MaxRequestBytes), r.ContentLength
+	if length < 0 {
+		if _, err := io.CopyN(buf, body, unreservedBytes); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		length = queue.MaxRequestBytes
+	}
+	if err := rw.memory.reserve(r.Context(), length); err != nil {
+		return err
+	}
+	rw.deadlines.start = time.Now() // the client could not send while the request waited for memory
+	if r.ContentLength > 0 {
+		// A little more than the length, so that the end of the body is found without growing the buffer again.
+		buf.Grow(int(r.ContentLength) + bytes.MinRead)
+	}
+	_, err := buf.ReadFrom(body)
+	return err
+}
+
+// readJSON reads a JSON body into dst. An empty body counts as an empty object.
+func (s *server) readJSON(w http.ResponseWriter, r *http.Request, dst any) error {
+	buf := s.buffer()
+	defer s.recycle(buf)
+	if err := readBody(w, r, buf); err != nil {
+		return err
+	}
+	return decodeJSON(r, buf.Bytes(), dst, s.json.Decode)
+}
+
+// decodeJSON checks the media type of a body and decodes it.
+func decodeJSON(r *http.Request, body []byte, dst any, decode func(data []byte, dst any) error) error {
+	body = bytes.TrimPrefix(body, []byte("\ufeff")) // RFC 8259 lets a parser ignore a byte order mark
+	if len(body) == 0 {
+		return nil
+	}
+	media, err := mediaType(r)
+	if err != nil {
+		return err
+	}
+	if media != "" && media != wire.MediaTypeJSON {
+		return unsupported("Content-Type", "must be "+wire.MediaTypeJSON)
+	}
+	switch {
+	case bytes.HasPrefix(body, []byte("\x1f\x8b")):
+		return queue.Invalid("request", nil, "is compressed with gzip; say so with Content-Encoding: gzip")
+	case bytes.IndexByte(body[:min(len(body), 4)], 0) >= 0: // JSON begins with ASCII, which these encodings pad with zeros
+		return queue.Invalid("request", nil, "is UTF-16 or UTF-32; send it as UTF-8")
+	}
+	return decode(body, dst)
+}
+
+// countingBody is a request body that counts the bytes read and applies read deadlines.
+type countingBody struct {
+	io.ReadCloser
+	deadlines *deadlines
+	n         int64
+	ended     bool
+}
+
+// Read implements io.Reader.
+func (c *countingBody) Read(p []byte) (int, error) {
+	c.deadlines.beforeRead(c.n)
+	n, err := c.ReadCloser.Read(p)
+	c.n += int64(n)
+	c.ended = c.ended || errors.Is(err, io.EOF)
+	return n, c.deadlines.afterRead(err)
+}
+
+// drain discards the rest of a body that the handler did not need. Many clients send the whole request before they
+// read, so closing the connection earlier would show them a reset instead of the response. Draining stops when the
+// client pauses, and after the stall timeout at the latest.
+func (c *countingBody) drain() {
+	if c.ended || c.ReadCloser == http.NoBody {
+		return
+	}
+	connection, end := c.deadlines.connection, time.Now().Add(c.deadlines.stall)
+	_ = connection.Flush()
+	var err error
+	for buf := make([]byte, 32<<10); err == nil && time.Now().Before(end); {
+		_ = connection.SetReadDeadline(time.Now().Add(drainIdleTimeout))
+		_, err = c.ReadCloser.Read(buf)
+	}
+}
+
+// wantsFrames reports whether the client prefers a stream of frames to JSON. Wildcards count as JSON, and JSON wins a
+// tie: a client that got frames by mistake could not read its messages, and they would stay claimed.
+func wantsFrames(r *http.Request) bool {
+	accept := r.Header.Values("Accept")
+	return quality(accept, wire.MediaTypeBatch) > quality(accept, wire.MediaTypeJSON, "application/*", "*/*")
+}
+
+// quality returns the weight (RFC 9110, 12.4.2) of the first of names that the header lists, or 0 if it lists none.
+// Pass an encoding or media type first, then the wildcards that cover it.
+func quality(header []string, names ...string) float64 {
+	weights := make(map[string]float64)
+	for part := range strings.SplitSeq(strings.Join(header, ","), ",") {
+		name, params, err := mime.ParseMediaType(part)
+		if err != nil {
+			continue
+		}
+		q, err := strconv.ParseFloat(params["q"], 64)
+		if err != nil || q < 0 || q > 1 {
+			q = 1
+		}
+		weights[name] = max(weights[name], q)
+	}
+	for _, name := range names {
+		if q, ok := weights[name]; ok {
+			return q
+		}
+	}
+	return 0
+}
