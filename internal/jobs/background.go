@@ -43,7 +43,7 @@ type Deps struct {
 	OnScale func(scale.Report)
 	// ScaleRequests receives when a producer of this process has put a rebalance request.
 	ScaleRequests <-chan struct{}
-	// DelayTimer hears of all writes of the process (delay.DueTracker.Observe).
+	// DelayTimer hears of all writes of the process (delay.DueTracker.Listener).
 	DelayTimer *delay.DueTracker
 	Leases     *lease.Keeper
 	Logger     *slog.Logger

@@ -119,7 +119,7 @@ func newFleet(t *testing.T, n int) []*process {
 	for range n {
 		p := &process{meter: meter.New(), wire: &wire{Store: records}, log: new(lockedBuffer)}
 		schedule, ids := delay.NewDueTracker(), queue.NewIDs(nil)
-		store := schedule.Observe(p.meter.Meta(p.wire))
+		store := meta.Observe(p.meter.Meta(p.wire), schedule.Listener())
 		logger := slog.New(slog.NewTextHandler(p.log, nil))
 		p.System = system.New(system.Deps{Meta: store, Blob: p.meter.Blob(objects), Presigner: presigner{}, IDs: ids, Logger: logger})
 		w := jobs.New(jobs.Deps{

@@ -173,7 +173,7 @@ func (s *Server) serve(listener net.Listener) error {
 	base, cancel := context.WithCancel(context.Background())
 	s.stop, s.triggers = cancel, newDispatching(&s.o, s.url)
 	objects, schedule, ids := s.meter.Blob(s.o.Blob), delay.NewDueTracker(), queue.NewIDs(nil)
-	records := schedule.Observe(s.meter.Meta(s.o.Meta))
+	records := s.meter.Meta(s.o.Meta)
 	woken := make(chan struct{}, 1)
 	var leases *lease.Keeper
 	var later func(func())
@@ -185,8 +185,8 @@ func (s *Server) serve(listener net.Listener) error {
 		Produced: counted.traffic.produced, Finished: counted.traffic.finished, Triggers: s.triggers.hooks(),
 		Dropped: drops.dropped, Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 		Meta: records, Blob: objects, Presigner: s.o.Presigner, IDs: ids, Logger: s.o.Logger, CacheBytes: s.o.CacheBytes,
-		PayloadsSweptUntil: s.o.PayloadsSweptUntil,
-		PaidRequests:       s.o.Fleet, Targets: s.o.Targets, Retention: s.o.Retention, Background: later, Wake: func() {
+		PayloadsSweptUntil: s.o.PayloadsSweptUntil, DueTracker: schedule,
+		PaidRequests: s.o.Fleet, Targets: s.o.Targets, Retention: s.o.Retention, Background: later, Wake: func() {
 			select {
 			case woken <- struct{}{}:
 			default: // it will look

@@ -69,7 +69,7 @@ type Deps struct {
 	// LeaseWait is as in scale.Deps.
 	LeaseWait time.Duration
 	// PaidRequests is for stores where each request costs money. This process records that it appends
-	// (messageage.RecordActivity), and measures the age of messages by the records of all. Its compactor does not delete
+	// (messageage.ActivityListener), and measures the age of messages by the records of all. Its compactor does not delete
 	// payload records that soon expire. All processes on the stores must have it, or none.
 	PaidRequests bool
 	// PayloadTTL says that the metadata store deletes payload records at the time in their IDs, as DynamoDB does. PaidRequests
@@ -77,6 +77,8 @@ type Deps struct {
 	// meta.PayloadExpiry.SweptUntil.
 	PayloadTTL         bool
 	PayloadsSweptUntil queue.Millis
+	// DueTracker, if not nil, is told when delayed messages become due. A process with background jobs needs one.
+	DueTracker *delay.DueTracker
 	// Triggers connect triggers to the process.
 	Triggers trigger.Hooks
 	// Compact tunes the compactor; Files is as in compact.Deps.
@@ -123,10 +125,9 @@ func New(d Deps) *System {
 	var activity meta.Store
 	if d.PaidRequests {
 		activity = d.Meta
-		d.Meta = messageage.RecordActivity(d.Meta, d.IDs, d.Clock)
 	}
 	waker := trigger.NewWaker(d.Triggers.Wake, d.Clock)
-	d.Meta = waker.Observe(d.Meta)
+	d.Meta = meta.Observe(d.Meta, listeners(&d, waker)...)
 	payloads := record.PayloadExpiry{Disabled: !d.PayloadTTL && !d.PaidRequests, SweptUntil: d.PayloadsSweptUntil}
 	s.Topics = topics.New(topics.Deps{
 		Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Targets: d.Targets, Retention: d.Retention, KeepSealed: d.KeepSealed, Wake: d.Wake,

@@ -16,7 +16,7 @@ const retryAfter = time.Second
 
 // DueTracker knows which topics have something due and when, so that the backstop asks the store nothing
 // while nothing is due, however many topics there are. It hears of entries by observing what the process
-// writes (Observe), and of those that were there before, that other processes wrote, or whose write was of
+// writes (Listener), and of those that were there before, that other processes wrote, or whose write was of
 // unknown outcome, from Service.Review.
 //
 // It is a memory aid only: what it misses waits for the next review, or for a claim. Safe for
@@ -40,32 +40,16 @@ func NewDueTracker() *DueTracker {
 	return &DueTracker{due: make(map[queue.TopicID]queue.Millis), names: make(map[queue.TopicID]string)}
 }
 
-// Observe gives a store whose writes the schedule hears of. All writers of the process must go through it.
-func (a *DueTracker) Observe(s meta.Store) meta.Store { return &observed{s, a} }
-
-type observed struct {
-	meta.Store
-	schedule *DueTracker
-}
-
-// Apply implements meta.Store.
-func (w *observed) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	res, err := w.Store.Apply(ctx, op)
-	if err == nil || queue.Is(err, queue.KindOutcomeUnknown) {
-		w.schedule.hear(op)
-	}
-	return res, err
-}
-
-// Transact implements meta.Store.
-func (w *observed) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	res, err := w.Store.Transact(ctx, ops)
-	if err == nil || queue.Is(err, queue.KindOutcomeUnknown) {
-		for _, op := range ops {
-			w.schedule.hear(op)
+// Listener returns the listener that feeds the tracker. It must observe every write of the process.
+func (a *DueTracker) Listener() meta.Listener {
+	return meta.Listener{AfterWrite: func(w meta.Write) {
+		if !w.MayHaveCommitted() {
+			return
 		}
-	}
-	return res, err
+		for op := range w.Ops() {
+			a.hear(op)
+		}
+	}}
 }
 
 func (a *DueTracker) hear(op meta.Op) {

@@ -17,7 +17,7 @@ func watchedRig(t *testing.T) (*rig, *DueTracker) {
 	t.Helper()
 	r := newRig(t, delayedTopic(1))
 	a := NewDueTracker()
-	r.writer = a.Observe(r.meter.Meta(r.store))
+	r.writer = meta.Observe(r.meter.Meta(r.store), a.Listener())
 	r.Service = r.on(r.writer, r.blobs)
 	if _, err := r.Rescan(t.Context(), a); err != nil {
 		t.Fatal(err)
@@ -95,7 +95,7 @@ func TestScheduleAfterRestart(t *testing.T) {
 	r := newRig(t, delayedTopic(1))
 	r.put(t, group{visible: r.in(60), name: "a"})
 	a := NewDueTracker()
-	r.Service = r.on(a.Observe(r.store), r.blobs)
+	r.Service = r.on(meta.Observe(r.store, a.Listener()), r.blobs)
 	if _, err := r.Rescan(t.Context(), a); err != nil {
 		t.Fatal(err)
 	}
@@ -137,7 +137,7 @@ func (l *lossy) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 func TestScheduleSurvivesFailures(t *testing.T) {
 	r := newRig(t, delayedTopic(1))
 	a, store := NewDueTracker(), &lossy{Store: r.store}
-	r.Service = r.on(a.Observe(store), r.blobs)
+	r.Service = r.on(meta.Observe(store, a.Listener()), r.blobs)
 	if _, err := r.Rescan(t.Context(), a); err != nil {
 		t.Fatal(err)
 	}

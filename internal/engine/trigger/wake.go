@@ -1,7 +1,6 @@
 package trigger
 
 import (
-	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -112,34 +111,16 @@ func (w *Waker) forget(t *watched) {
 	}
 }
 
-// Observe gives a store whose commits wake dispatchers. All writers of the process must go through it.
-func (w *Waker) Observe(s meta.Store) meta.Store { return &observed{s, w} }
-
-type observed struct {
-	meta.Store
-	waker *Waker
-}
-
-// Apply implements meta.Store.
-func (o *observed) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	res, err := o.Store.Apply(ctx, op)
-	o.waker.changes.note(op)
-	if o.waker.used.Load() {
-		o.waker.hear([]meta.Op{op}, []meta.Result{res}, err)
-	}
-	return res, err
-}
-
-// Transact implements meta.Store.
-func (o *observed) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	res, err := o.Store.Transact(ctx, ops)
-	for _, op := range ops {
-		o.waker.changes.note(op)
-	}
-	if o.waker.used.Load() {
-		o.waker.hear(ops, res, err)
-	}
-	return res, err
+// Listener returns the listener that wakes dispatchers after commits. It must observe every write of the process.
+func (w *Waker) Listener() meta.Listener {
+	return meta.Listener{AfterWrite: func(write meta.Write) {
+		for op := range write.Ops() {
+			w.changes.note(op)
+		}
+		if w.used.Load() {
+			w.hear(write)
+		}
+	}}
 }
 
 // mayHaveCommitted counts the refusals that the second copy of an append gets.
@@ -149,22 +130,19 @@ func mayHaveCommitted(err error) bool {
 }
 
 // hear sends the events that a write calls for.
-func (w *Waker) hear(ops []meta.Op, results []meta.Result, err error) {
-	if !mayHaveCommitted(err) {
+func (w *Waker) hear(write meta.Write) {
+	if !mayHaveCommitted(write.Err) {
 		return
 	}
 	var events []Event
 	now := w.clock.Millis()
 	w.mu.Lock()
-	for i, op := range ops {
+	for op, result := range write.Ops() {
 		t := w.concerned(op, now)
 		if t == nil {
 			continue
 		}
-		var head *record.Head
-		if err == nil {
-			head, _ = results[i].Item.Record.(*record.Head)
-		}
+		head, _ := result.Item.Record.(*record.Head) // nil unless the write succeeded
 		for _, sub := range t.subs {
 			awake := head != nil && holds(head.AwakeUntil[sub.Trigger.ID], now)
 			if e := eventOf(t.m, sub); !awake && !paused(t.m, sub) && !slices.Contains(events, e) {

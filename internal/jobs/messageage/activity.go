@@ -2,7 +2,6 @@ package messageage
 
 import (
 	"context"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -21,11 +20,11 @@ const (
 	markerReach = markerEvery + queue.CommitTimeout + queue.ClockSlack
 )
 
-// RecordActivity wraps a store: before it appends messages it writes the activity marker, at most once a minute. So a
-// process writes one small record a minute more, and none while it appends nothing. If that write fails the next append
-// tries again.
-func RecordActivity(s meta.Store, ids *queue.IDs, clock queue.Clock) meta.Store {
-	return &recorder{Store: s, ids: ids, clock: clock}
+// ActivityListener returns a listener that writes the activity marker to s before messages are appended, at most once a
+// minute. So a process writes one more small record a minute, and none while it appends nothing. If that write fails,
+// the next append retries it. s must be the store that is observed, not the one that meta.Observe returns.
+func ActivityListener(s meta.Store, ids *queue.IDs, clock queue.Clock) meta.Listener {
+	return meta.Listener{BeforeWrite: (&recorder{Store: s, ids: ids, clock: clock}).record}
 }
 
 type recorder struct {
@@ -36,29 +35,25 @@ type recorder struct {
 	next atomic.Int64
 }
 
-// Apply implements meta.Store.
-func (r *recorder) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	r.record(ctx, op)
-	return r.Store.Apply(ctx, op)
-}
-
-// Transact implements meta.Store.
-func (r *recorder) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	r.record(ctx, ops...)
-	return r.Store.Transact(ctx, ops)
-}
-
 // record writes the marker if one of ops appends messages and it is time to. Of several calls at once only one does.
-func (r *recorder) record(ctx context.Context, ops ...meta.Op) {
+func (r *recorder) record(ctx context.Context, w meta.Write) {
 	now, next := r.clock.Millis(), r.next.Load()
-	appends := func(op meta.Op) bool { _, ok := op.(record.Append); return ok }
-	if int64(now) < next || !slices.ContainsFunc(ops, appends) || !r.next.CompareAndSwap(next, int64(now.Add(markerEvery))) {
+	if int64(now) < next || !appends(w) || !r.next.CompareAndSwap(next, int64(now.Add(markerEvery))) {
 		return
 	}
 	marker := &record.Progress{Name: markerName, Again: now}
 	if _, err := r.Store.Apply(ctx, meta.Put{Record: marker, Version: meta.NewVersion(r.ids)}); err != nil {
 		r.next.CompareAndSwap(int64(now.Add(markerEvery)), next)
 	}
+}
+
+func appends(w meta.Write) bool {
+	for op := range w.Ops() {
+		if _, ok := op.(record.Append); ok {
+			return true
+		}
+	}
+	return false
 }
 
 // lastActivity is the time in the activity marker; 0 if there is none.

@@ -3,7 +3,7 @@
 //
 // Vocabulary: a place is one subscription in one segment; it is settled if no message there waits, is in flight or is
 // to be retried; a walk reads all places, topic by topic, in several runs if there are many; the activity marker is a
-// record that says that messages were appended lately (RecordActivity).
+// record that says that messages were appended lately (ActivityListener).
 //
 // The cost of a run:
 //   - Nothing was appended since the last walk, and all places are settled: one read, of the activity marker. The walk

@@ -300,7 +300,8 @@ func TestMark(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	clock := func() time.Time { return now }
 	m := meter.New()
-	s := messageage.RecordActivity(m.Meta(memmeta.New(t)), queue.NewIDs(nil), clock)
+	inner := m.Meta(memmeta.New(t))
+	s := meta.Observe(inner, messageage.ActivityListener(inner, queue.NewIDs(nil), clock))
 	head := &record.Head{Segment: "0123456789abcdef", Range: queue.Ring()}
 	if _, err := s.Apply(t.Context(), meta.Put{Record: head, Version: 1}); err != nil {
 		t.Fatal(err)

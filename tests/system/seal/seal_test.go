@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -87,7 +88,7 @@ func TestDueTrackerFinishesAFailedSeal(t *testing.T) {
 		fx.create("before", 1)
 		tracker := delay.NewDueTracker()
 		plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "seal", Nth: 1, Fault: fault.FailBefore})
-		p := fx.NewProcess(testsys.WithMeta(tracker.Observe(fault.Meta(fx.Records, plan))))
+		p := fx.NewProcess(testsys.WithMeta(fault.Meta(fx.Records, plan)), func(d *system.Deps) { d.DueTracker = tracker })
 		_, err := p.Delay.Seal(ctx, "before", false)
 		fx.wantCode(err, queue.CodeOutcomeUnknown)
 		must(fx.Topics.Rename(ctx, "before", "t", false))
