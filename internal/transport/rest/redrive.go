@@ -53,7 +53,7 @@ func (s *server) listRedrives(c *requestContext) error {
 	if err != nil {
 		return err
 	}
-	out := wire.RedriveList{Redrives: make([]wire.Redrive, len(page)), NextCursor: next}
+	out := wire.RedriveList{Redrives: make([]wire.Redrive, len(page)), NextCursor: encodeCursor(next)}
 	for i, r := range page {
 		out.Redrives[i] = redriveOf(c, r)
 	}
