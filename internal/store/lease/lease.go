@@ -1,17 +1,26 @@
-// Package lease implements time-bounded ownership of a name: one holder at a time, and fencing of former ones.
-//
-// Vocabulary: a keeper takes leases for one process; held is a lease that was taken; a guard is the op that makes a transaction
-// conditional on the lease.
+// Package lease implements time-bounded ownership of a name. A lease has one holder at a time, and former holders are
+// fenced.
 //
 // Invariants:
-//   - Epochs of a name only grow, because the record stays when a lease ends.
-//   - A transaction under a lease (Held.Commit) takes effect only if nobody else has taken the lease. Safety depends on
-//     that, not on clocks.
-//   - A lease is taken over once an observer has seen the same version of it for its whole TTL by its own clock. Clocks are
-//     never compared.
-//   - A holder counts its TTL from before the write that got the lease, and stops before its end.
+//   - The epoch of a name only grows, because the record stays when a lease ends.
+//   - A transaction under a lease ([Held.Commit]) takes effect only if nobody else has acquired the lease since. Safety
+//     rests on this condition, not on clocks.
+//   - A lease is taken over once an observer has seen the same version of it for a whole TTL, by its own clock. Clocks
+//     of different processes are never compared.
+//   - A holder counts the TTL from before the write that acquired or renewed the lease, and stops before the TTL ends.
 //
-// Non-goals: waiting for a lease; fairness; leases on several names at once.
+// Acquire never waits, is not fair, and locks one name at a time.
+//
+// # The three kinds of leases
+//
+// Spillway has two more kinds of leases. They do not use this package, because each has a different job:
+//   - This package's leases fence. They protect transactions on other records, such as those of the compactor and the
+//     scaler, and a write under a lost lease changes nothing.
+//   - A trigger's lease (package trigger) is advisory. It only limits the number of dispatchers, since claims already
+//     protect the messages. It expires by the wall clock, so that a short-lived process can evaluate it from a single
+//     read instead of observing it for a TTL.
+//   - A reader group's leases (package readers) are held by clients. They are part of the member's record, together
+//     with its checkpoints, and the other members decide when they have expired.
 package lease
 
 import (
@@ -25,17 +34,17 @@ import (
 )
 
 const (
-	// maxTries bounds the store calls of one step.
-	maxTries = 6
-	// maxSeen bounds the leases of others that a keeper observes; forgetting one costs its TTL.
+	// maxAttempts bounds the attempts of one acquisition or commit.
+	maxAttempts = 6
+	// maxSeen bounds the leases of other holders that a Keeper observes. Forgetting one delays its takeover by a TTL.
 	maxSeen = 10_000
-	// slack: a holder stops 1/slack of the TTL before its end.
-	slack = 4
-	// leastWait is the least RetryAfter: the TTL may have ended during a slow read.
-	leastWait = time.Millisecond
+	// A holder stops 1/slack of the TTL before the lease ends.
+	safetyShare = 4
+	// minWait is the minimum RetryAfter. The TTL may have ended during a slow read.
+	minWait = time.Millisecond
 )
 
-// Keeper takes leases. Safe for concurrent use.
+// Keeper acquires leases for one process. It is safe for concurrent use.
 type Keeper struct {
 	meta  meta.Store
 	ids   *queue.IDs
@@ -43,33 +52,37 @@ type Keeper struct {
 	owner string
 
 	mu   sync.Mutex // guards seen
-	seen map[string]sighting
+	seen map[string]observation
 }
 
-// sighting is which version of another's lease was seen, and when first.
-type sighting struct {
+// observation is a version of another holder's lease, and the time at which it was first seen.
+type observation struct {
 	version meta.Version
 	at      time.Time
 }
 
-// New makes a keeper. clock should be monotonic, as time.Now is. On Lambda, where that clock stops with the process between
-// calls, it must be the wall clock, or the lease of a crashed process would end hours late.
+// New returns a Keeper. clock should be monotonic, as time.Now is. On Lambda the monotonic clock stops while the
+// process is frozen between invocations, so clock must be the wall clock there. Otherwise the lease of a crashed
+// process would end hours late.
 func New(store meta.Store, ids *queue.IDs, clock queue.Clock) *Keeper {
-	return &Keeper{meta: store, ids: ids, clock: clock, owner: ids.ID(), seen: make(map[string]sighting)}
+	return &Keeper{meta: store, ids: ids, clock: clock, owner: ids.ID(), seen: make(map[string]observation)}
 }
 
-// Acquire takes the lease of a name if it is new, was released, or has been unchanged for its whole TTL while this keeper
-// observed it. It costs a read and a write.
+// Acquire acquires the lease of a name if it is new, was released, or has been unchanged for a whole TTL while this
+// Keeper observed it. It costs one read and one write.
 //
-// A new lease is created only if the given checks hold. So the record that the lease protects can be removed together with the
-// lease, without the lease being created again.
+// A new lease is created only if the given checks hold. So a record can be deleted together with the lease that
+// protects it, without the lease being created again.
 //
-// Errors: Conflict, with RetryAfter, if another holds it; NotFound if a given check fails; OutcomeUnknown if it may have been
-// taken, or may still be: then nobody has it until its TTL is over; the store's.
-func (k *Keeper) Acquire(ctx context.Context, name string, ttl time.Duration, given ...meta.Check) (*Held, error) {
-	t := taking{keeper: k, name: name, ttl: ttl, tries: make(map[meta.Version]time.Time)}
+// Besides the store's errors it returns:
+//   - Conflict, with RetryAfter, if another process holds the lease.
+//   - NotFound if one of the given checks fails.
+//   - OutcomeUnknown if the lease may have been acquired, or may still be. Nobody can use it then until its TTL is
+//     over.
+func (k *Keeper) Acquire(ctx context.Context, name string, ttl time.Duration, checks ...meta.Check) (*Held, error) {
+	a := acquisition{keeper: k, name: name, ttl: ttl, attempts: make(map[meta.Version]time.Time)}
 	var last error
-	for range maxTries {
+	for range maxAttempts {
 		start := k.clock()
 		next := &record.Lease{Name: name, Owner: k.owner, Epoch: 1, TTL: ttl}
 		put := meta.Put{Record: next, If: meta.Absent(), Version: meta.NewVersion(k.ids)}
@@ -77,86 +90,99 @@ func (k *Keeper) Acquire(ctx context.Context, name string, ttl time.Duration, gi
 		switch {
 		case queue.Is(err, queue.KindNotFound):
 		case err != nil:
-			return nil, t.unsure(err)
+			return nil, a.wrapUnknown(err)
 		default:
-			if began, mine := t.tries[version]; mine {
-				return t.held(old, version, began), nil // by an earlier write, which came late
+			if began, mine := a.attempts[version]; mine {
+				return a.held(old, version, began), nil // an earlier attempt took effect late
 			}
 			if wait := k.wait(old, version, start); wait > 0 {
-				// Our earlier writes can no longer succeed: their conditions do not hold any more.
+				// Our earlier attempts can no longer succeed, because their conditions no longer hold.
 				return nil, &queue.Error{
 					Op: "acquire lease", Subject: name, Kind: queue.KindConflict, RetryAfter: wait,
-					Message: "another holds it",
+					Message: "another process holds it",
 				}
 			}
 			next.Epoch, next.Value, put.If = old.Epoch+1, old.Value, meta.At(version)
-			t.over = t.over || !old.Free
+			a.tookOver = a.tookOver || !old.Free
 		}
-		t.tries[put.Version] = start
-		switch err = k.put(ctx, put, old == nil, given); {
-		case isRefused(err) && !meta.IsConditionFailed(err, meta.ReasonExists) && old == nil:
-			return nil, &queue.Error{Op: "acquire lease", Subject: name, Kind: queue.KindNotFound, Message: "what the lease protects is gone", Err: err}
+		a.attempts[put.Version] = start
+		err = k.put(ctx, put, old == nil, checks)
+		failed, conditionFailed := meta.AsConditionFailed(err)
+		switch {
 		case err == nil:
-			return t.held(next, put.Version, start), nil
-		case queue.Is(err, queue.KindOutcomeUnknown), isRefused(err):
-			// This write or an earlier one may have succeeded: then the record has its version.
-			mine, got, ferr := meta.Fetch[*record.Lease](ctx, k.meta, put.Target())
-			if ferr == nil && !t.tries[got].IsZero() {
-				return t.held(mine, got, t.tries[got]), nil
+			return a.held(next, put.Version, start), nil
+		case conditionFailed && old == nil && failed.Reason != meta.ReasonExists:
+			return nil, &queue.Error{
+				Op: "acquire lease", Subject: name, Kind: queue.KindNotFound, Err: err,
+				Message: "the record that the lease protects is gone",
 			}
-			// A refusal alone proves nothing: the store's client may have resent the write, and this is the second response.
-			t.lost = t.lost || !isRefused(err) || ferr != nil && !queue.Is(ferr, queue.KindNotFound)
+		case conditionFailed: // another process was faster, or an earlier attempt took effect late
+		case queue.Is(err, queue.KindOutcomeUnknown):
+			a.unknown = true
 		default:
-			return nil, t.unsure(err)
+			return nil, a.wrapUnknown(err)
+		}
+		if a.unknown {
+			// This attempt or an earlier one may have succeeded. If so, the record has its version.
+			stored, version, readErr := meta.Fetch[*record.Lease](ctx, k.meta, put.Target())
+			if began, mine := a.attempts[version]; readErr == nil && mine {
+				return a.held(stored, version, began), nil
+			}
 		}
 		last = err
 	}
-	return nil, t.unsure(&queue.Error{Op: "acquire lease", Subject: name, Kind: queue.KindConflict, Message: "others keep taking it", Err: last})
+	return nil, a.wrapUnknown(&queue.Error{
+		Op: "acquire lease", Subject: name, Kind: queue.KindConflict, Err: last,
+		Message: "other processes keep acquiring it",
+	})
 }
 
-// taking is one call of Acquire.
-type taking struct {
+// acquisition is the state of one call of Acquire.
+type acquisition struct {
 	keeper *Keeper
 	name   string
 	ttl    time.Duration
-	// tries are the versions that it tried to put, and when each attempt began; lost says that the outcome of one is unknown.
-	tries map[meta.Version]time.Time
-	lost  bool
-	// over says that the last holder has not released it.
-	over bool
+	// attempts maps the version of each attempt to its start time. unknown is set if the outcome of an attempt is
+	// unknown.
+	attempts map[meta.Version]time.Time
+	unknown  bool
+	// tookOver is set if the previous holder did not release the lease.
+	tookOver bool
 }
 
-func (t *taking) held(l *record.Lease, v meta.Version, began time.Time) *Held {
-	return &Held{keeper: t.keeper, lease: l, version: v, until: began.Add(t.ttl - t.ttl/slack), over: t.over}
+func (a *acquisition) held(l *record.Lease, v meta.Version, began time.Time) *Held {
+	return &Held{keeper: a.keeper, lease: l, version: v, validUntil: began.Add(a.ttl - a.ttl/safetyShare), tookOver: a.tookOver}
 }
 
-// unsure is the error of a call with a write whose outcome may be unknown.
-func (t *taking) unsure(err error) error {
-	if !t.lost {
+// wrapUnknown returns err, wrapped as OutcomeUnknown if the outcome of an attempt is unknown.
+func (a *acquisition) wrapUnknown(err error) error {
+	if !a.unknown {
 		return err
 	}
-	return &queue.Error{Op: "acquire lease", Subject: t.name, Kind: queue.KindOutcomeUnknown, Err: err}
+	return &queue.Error{Op: "acquire lease", Subject: a.name, Kind: queue.KindOutcomeUnknown, Err: err}
 }
 
-// put takes the lease; if it is created the given checks must hold.
-func (k *Keeper) put(ctx context.Context, put meta.Put, made bool, given []meta.Check) error {
-	if !made || len(given) == 0 {
+// put writes the lease. If that creates the record, the given checks must hold too.
+func (k *Keeper) put(ctx context.Context, put meta.Put, create bool, checks []meta.Check) error {
+	if !create || len(checks) == 0 {
 		_, err := k.meta.Apply(ctx, put)
 		return err
 	}
 	ops := []meta.Op{put}
-	for _, check := range given {
+	for _, check := range checks {
 		ops = append(ops, check)
 	}
 	_, err := k.meta.Transact(ctx, ops)
 	return err
 }
 
-// wait says how long the keeper must wait for the lease; 0 if it may take it. asked is when the read began that found it. A
-// version counts as observed from the end of the first read that found it to the beginning of the last one: a read may be
-// slow, and its result may have been written just before the response.
-func (k *Keeper) wait(l *record.Lease, version meta.Version, asked time.Time) time.Duration {
-	answered := k.clock()
+// wait returns how long the Keeper must wait before it may take over a lease, or 0 if it may do so now. readStart is
+// when the read that returned l began.
+//
+// A version counts as observed from the end of the first read that returned it to the start of the last one. A read may
+// be slow, and the version may have been written just before the response.
+func (k *Keeper) wait(l *record.Lease, version meta.Version, readStart time.Time) time.Duration {
+	readEnd := k.clock()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if l.Free {
@@ -168,72 +194,70 @@ func (k *Keeper) wait(l *record.Lease, version meta.Version, asked time.Time) ti
 		if len(k.seen) >= maxSeen {
 			clear(k.seen)
 		}
-		s = sighting{version, answered}
+		s = observation{version, readEnd}
 		k.seen[l.Name] = s
 	}
-	if end := s.at.Add(l.TTL); asked.Before(end) {
-		return max(end.Sub(answered), leastWait)
+	if end := s.at.Add(l.TTL); readStart.Before(end) {
+		return max(end.Sub(readEnd), minWait)
 	}
-	// It stays in seen: an attempt without a response may still succeed, so the next one must not have to wait.
+	// Keep the sighting. If our write gets no response and fails, the next attempt should not have to wait again.
 	return 0
 }
 
-func isRefused(err error) bool {
-	_, ok := meta.AsConditionFailed(err)
-	return ok
-}
-
-// Held is a lease that was taken. Not safe for concurrent use.
+// Held is an acquired lease. It is not safe for concurrent use.
 type Held struct {
-	keeper  *Keeper
-	lease   *record.Lease
-	version meta.Version
-	until   time.Time
-	lost    bool
-	over    bool
+	keeper     *Keeper
+	lease      *record.Lease
+	version    meta.Version
+	validUntil time.Time
+	lost       bool
+	tookOver   bool
 }
 
-// TookOver reports whether the last holder has not released the lease. It may still write what it began before, unless that goes
-// through Commit.
-func (h *Held) TookOver() bool { return h.over }
+// TookOver reports whether the previous holder did not release the lease. That holder may still complete writes that it
+// began earlier, unless they go through Commit.
+func (h *Held) TookOver() bool { return h.tookOver }
 
-// Epoch is the lease's.
+// Epoch returns the lease's epoch, which grows with every acquisition.
 func (h *Held) Epoch() queue.Epoch { return h.lease.Epoch }
 
-// Value is what the last holder left, or the last Commit of this one.
+// Value returns the value that is stored with the lease, as the previous holder left it or as this one last set it.
 func (h *Held) Value() uint64 { return h.lease.Value }
 
-// Valid reports whether the lease should still be held; if not, the holder should stop. It makes no store call, and Commit is
-// safe whatever it says.
-func (h *Held) Valid() bool { return !h.lost && h.keeper.clock().Before(h.until) }
+// Valid reports whether the lease should still be held. If not, the holder should stop. It makes no store call, and
+// Commit is safe whatever Valid returns.
+func (h *Held) Valid() bool { return !h.lost && h.keeper.clock().Before(h.validUntil) }
 
-// Commit carries out ops in one transaction that takes effect only if the lease is still held, renews
-// it, and leaves value in it. At most meta.MaxTransactOps-1 ops.
+// Commit commits ops in one transaction that takes effect only if the lease is still held. The transaction also renews
+// the lease and stores value in it. It takes at most meta.MaxTransactOps-1 ops.
 //
-// Errors: Fenced if the lease was lost: nothing was changed, nor will be; *meta.Refused of one of ops, with its Index among
-// them, Throttled and Unavailable: nothing was changed; OutcomeUnknown, after which the lease must not be used any more.
+// It returns:
+//   - Fenced if the lease was lost. Nothing was changed, or will be.
+//   - *meta.ConditionFailed for one of ops, with its Index in ops, or Throttled or Unavailable. Nothing was changed.
+//   - OutcomeUnknown, after which the lease must not be used any more.
 func (h *Held) Commit(ctx context.Context, value uint64, ops ...meta.Op) error {
 	next := *h.lease
 	next.Value = value
 	return h.commit(ctx, &next, ops)
 }
 
-// SetValue has the next write of the lease leave value in it; a holder that crashes before leaves the former one.
+// SetValue sets the value that the next write of the lease stores. If the holder crashes before that write, the
+// previous value stays.
 func (h *Held) SetValue(value uint64) {
 	next := *h.lease
 	next.Value = value
 	h.lease = &next
 }
 
-// KeepAlive is Leave, and renews the lease if half of its time is over.
+// KeepAlive calls SetValue, and renews the lease if half of its TTL has passed.
 func (h *Held) KeepAlive(ctx context.Context, value uint64) error {
-	if h.SetValue(value); h.until.Sub(h.keeper.clock()) > h.lease.TTL/2-h.lease.TTL/slack {
+	if h.SetValue(value); h.validUntil.Sub(h.keeper.clock()) > h.lease.TTL/2-h.lease.TTL/safetyShare {
 		return nil
 	}
 	return h.Commit(ctx, value)
 }
 
-// Release ends the lease early, so that others need not wait. The record stays.
+// Release ends the lease early, so that other processes need not wait. The record stays.
 func (h *Held) Release(ctx context.Context) error {
 	next := *h.lease
 	next.Free = true
@@ -247,7 +271,7 @@ func (h *Held) commit(ctx context.Context, next *record.Lease, ops []meta.Op) er
 	if h.lost {
 		return fenced
 	}
-	// All attempts put the same version, so only one of them can succeed.
+	// All attempts have the same condition and version, so at most one of them succeeds.
 	guard := meta.Put{Record: next, If: meta.At(h.version), Version: meta.NewVersion(h.keeper.ids)}
 	all := append([]meta.Op{guard}, ops...)
 	unknown := func(err error) error {
@@ -255,12 +279,12 @@ func (h *Held) commit(ctx context.Context, next *record.Lease, ops []meta.Op) er
 		return &queue.Error{Op: "commit under lease", Subject: next.Name, Kind: queue.KindOutcomeUnknown, Err: err}
 	}
 	var err error
-	// unsure: an attempt had no response, and may still succeed.
-	unsure := false
-	for range maxTries {
+	// inDoubt is set once an attempt got no response. That attempt may still succeed.
+	inDoubt := false
+	for range maxAttempts {
 		start := h.keeper.clock()
 		if len(ops) == 0 {
-			_, err = h.keeper.meta.Apply(ctx, guard) // for half the price
+			_, err = h.keeper.meta.Apply(ctx, guard) // half the price of a transaction
 		} else {
 			_, err = h.keeper.meta.Transact(ctx, all)
 		}
@@ -268,32 +292,34 @@ func (h *Held) commit(ctx context.Context, next *record.Lease, ops []meta.Op) er
 			h.renewed(next, guard.Version, start)
 			return nil
 		}
-		refused, isRefusal := meta.AsConditionFailed(err)
+		failed, conditionFailed := meta.AsConditionFailed(err)
 		switch {
-		case !isRefusal && !queue.Is(err, queue.KindOutcomeUnknown), isRefusal && refused.Index > 0:
-			if unsure {
-				return unknown(err)
-			}
-			if isRefusal {
-				refused.Index--
-			}
-			return err
-		case !isRefusal:
-			unsure = true
-		}
-		_, have, ferr := meta.Fetch[*record.Lease](ctx, h.keeper.meta, guard.Target())
-		switch {
-		case ferr != nil:
-			return unknown(err)
-		case have == guard.Version: // the whole transaction succeeded
-			h.renewed(next, have, start)
-			return nil
-		case have != h.version:
-			// Taken over. Our transaction may have succeeded before that; only its other records can tell.
-			if isRefusal && !unsure {
+		case queue.Is(err, queue.KindOutcomeUnknown):
+			inDoubt = true
+		case conditionFailed && failed.Index == 0:
+			if !inDoubt {
 				h.lost = true
 				return fenced
 			}
+			// The guard may have failed because an earlier attempt took effect late.
+		case inDoubt:
+			return unknown(err)
+		default:
+			if conditionFailed {
+				failed.Index-- // the caller does not know of the guard
+			}
+			return err
+		}
+		_, stored, readErr := meta.Fetch[*record.Lease](ctx, h.keeper.meta, guard.Target())
+		switch {
+		case readErr != nil:
+			return unknown(err)
+		case stored == guard.Version: // the whole transaction succeeded
+			h.renewed(next, stored, start)
+			return nil
+		case stored != h.version:
+			// The lease was taken over. An attempt without a response may have succeeded before that, which only the
+			// other records of the transaction can tell.
 			return unknown(err)
 		}
 	}
@@ -301,5 +327,5 @@ func (h *Held) commit(ctx context.Context, next *record.Lease, ops []meta.Op) er
 }
 
 func (h *Held) renewed(l *record.Lease, v meta.Version, start time.Time) {
-	h.lease, h.version, h.until = l, v, start.Add(l.TTL-l.TTL/slack)
+	h.lease, h.version, h.validUntil = l, v, start.Add(l.TTL-l.TTL/safetyShare)
 }

@@ -19,61 +19,61 @@ const ttl = time.Minute
 
 func keeper(s meta.Store) *lease.Keeper { return lease.New(s, queue.NewIDs(nil), time.Now) }
 
-func note(name string) meta.Op {
+func putName(name string) meta.Op {
 	return meta.Put{Record: &record.Name{Name: name}, If: meta.Absent(), Version: 1}
 }
 
-// TestTakeOver: another takes the lease only after it has itself watched it for its TTL, and whatever
-// the old holder then does changes nothing.
-func TestTakeOver(t *testing.T) {
+// A Keeper takes over a lease only after it has itself observed it for a TTL. The former holder can change nothing
+// after that.
+func TestTakeOverNeedsAFullTTLAndFences(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := memmeta.New(t)
 		old, err := keeper(store).Acquire(t.Context(), "x", ttl)
 		if err != nil || old.Epoch() != 1 || !old.Valid() {
-			t.Fatalf("%+v, %v", old, err)
+			t.Fatalf("got %+v, %v; want a valid lease of epoch 1", old, err)
 		}
-		time.Sleep(10 * ttl) // nobody has looked: no time has passed for others
+		time.Sleep(10 * ttl) // nobody has observed the lease, so this time does not count
 		if old.Valid() {
-			t.Error("the holder trusts a lease that has ended")
+			t.Error("an expired lease is still valid")
 		}
 		other := keeper(store)
 		if _, err := other.Acquire(t.Context(), "x", ttl); !queue.Is(err, queue.KindConflict) {
-			t.Fatalf("taken at first sight: %v", err)
+			t.Fatalf("first observation: got %v, want Conflict", err)
 		}
 		time.Sleep(ttl - time.Second)
 		if _, err := other.Acquire(t.Context(), "x", ttl); !queue.Is(err, queue.KindConflict) {
-			t.Fatalf("taken before its end: %v", err)
+			t.Fatalf("before the TTL ended: got %v, want Conflict", err)
 		}
-		// The holder works: its lease begins anew, for the observer, too.
-		if err := old.Commit(t.Context(), 7, note("a")); err != nil || !old.Valid() {
+		// A commit renews the lease, for the observer too.
+		if err := old.Commit(t.Context(), 7, putName("a")); err != nil || !old.Valid() {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
 		if _, err := other.Acquire(t.Context(), "x", ttl); !queue.Is(err, queue.KindConflict) {
-			t.Fatalf("taken after it was renewed: %v", err)
+			t.Fatalf("after a renewal: got %v, want Conflict", err)
 		}
 		time.Sleep(ttl)
 		held, err := other.Acquire(t.Context(), "x", ttl)
 		if err != nil || held.Epoch() != 2 || held.Value() != 7 {
-			t.Fatalf("%+v, %v", held, err)
+			t.Fatalf("got %+v, %v; want the lease with the next epoch", held, err)
 		}
-		if err := old.Commit(t.Context(), 8, note("b")); !queue.Is(err, queue.KindFenced) {
-			t.Errorf("a write under a lost lease: %v", err)
+		if err := old.Commit(t.Context(), 8, putName("b")); !queue.Is(err, queue.KindFenced) {
+			t.Errorf("a write under a lost lease: got %v, want Fenced", err)
 		}
 		if _, err := store.Get(t.Context(), record.NameKey("b")); !queue.Is(err, queue.KindNotFound) {
-			t.Errorf("it changed something: %v", err)
+			t.Errorf("the record of the fenced write: got %v, want NotFound", err)
 		}
 		if err := old.Release(t.Context()); !queue.Is(err, queue.KindFenced) {
-			t.Errorf("release of a lost lease: %v", err)
+			t.Errorf("release of a lost lease: got %v, want Fenced", err)
 		}
-		if err := held.Commit(t.Context(), 9, note("c")); err != nil {
+		if err := held.Commit(t.Context(), 9, putName("c")); err != nil {
 			t.Errorf("the new holder: %v", err)
 		}
 	})
 }
 
-// TestRelease: a lease given up is taken at once, under a greater epoch.
-func TestRelease(t *testing.T) {
+// A released lease can be acquired at once, with a higher epoch.
+func TestReleasedLeaseIsAcquiredAtOnce(t *testing.T) {
 	store := memmeta.New(t)
 	a, b := keeper(store), keeper(store)
 	for i := range 5 {
@@ -83,19 +83,18 @@ func TestRelease(t *testing.T) {
 		}
 		held, err := k.Acquire(t.Context(), "x", ttl)
 		if err != nil || held.Epoch() != queue.Epoch(i+1) {
-			t.Fatalf("%+v, %v", held, err)
+			t.Fatalf("got %+v, %v; want the lease with the next epoch", held, err)
 		}
 		if err := held.Release(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if err := held.Commit(t.Context(), 1, note("z")); !queue.Is(err, queue.KindFenced) {
-			t.Errorf("a write after the release: %v", err)
+		if err := held.Commit(t.Context(), 1, putName("z")); !queue.Is(err, queue.KindFenced) {
+			t.Errorf("a write after the release: got %v, want Fenced", err)
 		}
 	}
 }
 
-// TestOneHolder: of many at once one gets it.
-func TestOneHolder(t *testing.T) {
+func TestOneOfConcurrentAcquirersWins(t *testing.T) {
 	store := memmeta.New(t)
 	var wg sync.WaitGroup
 	var mu sync.Mutex
@@ -111,43 +110,41 @@ func TestOneHolder(t *testing.T) {
 	}
 	wg.Wait()
 	if won != 1 {
-		t.Errorf("%d hold it", won)
+		t.Errorf("got %d holders, want 1", won)
 	}
 }
 
-// TestRefusedOp: what another condition refuses is told with its place among the ops, and the lease
-// goes on.
-func TestRefusedOp(t *testing.T) {
+// A failed condition of one of the caller's ops is reported with its index among them, and the lease stays usable.
+func TestFailedOpKeepsTheLease(t *testing.T) {
 	store := memmeta.New(t)
 	held, err := keeper(store).Acquire(t.Context(), "x", ttl)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := held.Commit(t.Context(), 0, note("a")); err != nil {
+	if err := held.Commit(t.Context(), 0, putName("a")); err != nil {
 		t.Fatal(err)
 	}
-	err = held.Commit(t.Context(), 0, note("b"), note("a"))
+	err = held.Commit(t.Context(), 0, putName("b"), putName("a"))
 	if r, ok := meta.AsConditionFailed(err); !ok || r.Index != 1 || r.Reason != meta.ReasonExists {
-		t.Fatalf("%v", err)
+		t.Fatalf("got %v, want a failed condition of op 1", err)
 	}
-	if err := held.Commit(t.Context(), 0, note("b")); err != nil {
+	if err := held.Commit(t.Context(), 0, putName("b")); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestFaults breaks each step: at most one write takes effect, epochs grow, and a lease is never held
-// by two who may write.
-func TestFaults(t *testing.T) {
+// Each store call fails in each way. Transactions stay atomic, epochs grow, and two holders can never both write.
+func TestFaultsNeverYieldTwoWriters(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		now := time.Unix(1000, 0)
 		clock := func() time.Time { return now }
 		bare := memmeta.New(t)
 		k := lease.New(fault.Meta(bare, plan), queue.NewIDs(nil), clock)
 		held, err := k.Acquire(t.Context(), "x", ttl)
-		made := false
+		committed := false
 		if err == nil {
-			err = held.Commit(t.Context(), 5, note("a"))
-			made = err == nil
+			err = held.Commit(t.Context(), 5, putName("a"))
+			committed = err == nil
 			_ = held.Release(t.Context())
 		}
 		next := lease.New(bare, queue.NewIDs(nil), clock)
@@ -160,40 +157,40 @@ func TestFaults(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, gerr := bare.Get(t.Context(), record.NameKey("a"))
-		if made && (gerr != nil || second.Value() != 5) {
+		if committed && (gerr != nil || second.Value() != 5) {
 			t.Errorf("what was committed is gone: %v, value %d", gerr, second.Value())
 		}
 		if (gerr == nil) != (second.Value() == 5) {
-			t.Errorf("a half of the transaction: %v, value %d", gerr, second.Value())
+			t.Errorf("only half of the transaction took effect: %v, value %d", gerr, second.Value())
 		}
 		if held != nil {
 			if second.Epoch() <= held.Epoch() {
 				t.Errorf("epoch %d after %d", second.Epoch(), held.Epoch())
 			}
-			if err := held.Commit(t.Context(), 6, note("b")); err == nil {
-				t.Error("two hold it")
+			if err := held.Commit(t.Context(), 6, putName("b")); err == nil {
+				t.Error("the former holder can still write")
 			}
 		}
 	}, append(fault.DefaultFaults(), fault.Repeat)...)
 }
 
-// TestGiven: a lease is made only while what it is of is there, and taken again whatever has become of that.
-func TestGiven(t *testing.T) {
+// A lease is created only while the record that it protects exists. An existing lease can be acquired regardless.
+func TestChecksApplyOnlyToNewLease(t *testing.T) {
 	store := memmeta.New(t)
 	head := &record.Head{Segment: "s"}
-	there := meta.Check{Key: head.Key(), If: meta.Present(), Kind: meta.KindHead}
+	headExists := meta.Check{Key: head.Key(), If: meta.Present(), Kind: meta.KindHead}
 	k := keeper(store)
-	if _, err := k.Acquire(t.Context(), "x", ttl, there); !queue.Is(err, queue.KindNotFound) {
-		t.Errorf("the lease of what is gone: %v", err)
+	if _, err := k.Acquire(t.Context(), "x", ttl, headExists); !queue.Is(err, queue.KindNotFound) {
+		t.Errorf("the lease of a missing record: got %v, want NotFound", err)
 	}
 	if _, err := store.Get(t.Context(), record.LeaseKey("x")); !queue.Is(err, queue.KindNotFound) {
-		t.Errorf("it is there: %v", err)
+		t.Errorf("the lease record: got %v, want NotFound", err)
 	}
 	if _, err := store.Apply(t.Context(), meta.Put{Record: head, Version: 1}); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
-		held, err := k.Acquire(t.Context(), "x", ttl, there)
+		held, err := k.Acquire(t.Context(), "x", ttl, headExists)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -206,12 +203,12 @@ func TestGiven(t *testing.T) {
 	}
 }
 
-// slowStore takes long to carry out what it is asked for, or loses it for a while.
+// slowStore delays reads, and delays writes past their response.
 type slowStore struct {
 	meta.Store
-	// get is how long the next read is on its way.
+	// get is how long the next read takes.
 	get time.Duration
-	// lose is how many writes have no answer; they arrive before the next one.
+	// lose is the number of writes that get no response. Each arrives just before the next write.
 	lose int
 	lost []meta.Op
 }
@@ -224,7 +221,7 @@ func (s *slowStore) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 
 func (s *slowStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	for _, late := range s.lost {
-		_, _ = s.Store.Apply(ctx, late) // whatever becomes of it
+		_, _ = s.Store.Apply(ctx, late) // it may fail its condition
 	}
 	s.lost = nil
 	if s.lose > 0 {
@@ -235,9 +232,9 @@ func (s *slowStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) 
 	return s.Store.Apply(ctx, op)
 }
 
-// TestSlowRead: time that a read was on its way is not time for which the lease was seen. The other begins to read
-// long before the holder renews the lease, finds it just after, and asks again a TTL after it began.
-func TestSlowRead(t *testing.T) {
+// The time that a read is in flight does not count as observing the lease. The observer starts a read long before the
+// holder renews, sees the renewed version, and tries again one TTL after it started.
+func TestSlowReadDoesNotCountAsObservation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := memmeta.New(t)
 		held, err := keeper(store).Acquire(t.Context(), "x", ttl)
@@ -249,7 +246,7 @@ func TestSlowRead(t *testing.T) {
 		var reading sync.WaitGroup
 		reading.Go(func() {
 			if _, err := other.Acquire(t.Context(), "x", ttl); !queue.Is(err, queue.KindConflict) {
-				t.Errorf("taken at first sight: %v", err)
+				t.Errorf("first observation: got %v, want Conflict", err)
 			}
 		})
 		time.Sleep(ttl - 2*time.Second)
@@ -259,30 +256,30 @@ func TestSlowRead(t *testing.T) {
 		reading.Wait()
 		time.Sleep(2 * time.Second)
 		if _, err := other.Acquire(t.Context(), "x", ttl); !queue.Is(err, queue.KindConflict) || !held.Valid() {
-			t.Errorf("taken from a holder who renewed it 3 s ago and trusts in it (%v): %v", held.Valid(), err)
+			t.Errorf("3 s after a renewal: valid %v, takeover %v; want true and Conflict", held.Valid(), err)
 		}
 	})
 }
 
-// lateAnswers carries writes out at once, and answers them late.
-type lateAnswers struct {
+// lateResponses applies writes at once, and responds late.
+type lateResponses struct {
 	meta.Store
 	late time.Duration
 }
 
-func (s lateAnswers) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+func (s lateResponses) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	defer time.Sleep(s.late)
 	return s.Store.Apply(ctx, op)
 }
 
-func (s lateAnswers) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+func (s lateResponses) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
 	defer time.Sleep(s.late)
 	return s.Store.Transact(ctx, ops)
 }
 
-// TestOneTrustsIt: when another takes a lease over, its holder no longer trusts in it, however late the store has answered the
-// write that took or renewed it.
-func TestOneTrustsIt(t *testing.T) {
+// When a lease is taken over, its holder no longer considers it valid, however late the store responded to the write
+// that acquired or renewed it.
+func TestHolderStopsBeforeTakeOver(t *testing.T) {
 	for _, late := range []time.Duration{0, ttl / 3, ttl - time.Second} {
 		for _, renewed := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
@@ -299,7 +296,7 @@ func TestOneTrustsIt(t *testing.T) {
 						time.Sleep(100 * time.Millisecond)
 					}
 				}()
-				held, err := keeper(lateAnswers{store, late}).Acquire(t.Context(), "x", ttl)
+				held, err := keeper(lateResponses{store, late}).Acquire(t.Context(), "x", ttl)
 				if err == nil && renewed {
 					err = held.Commit(t.Context(), 1)
 				}
@@ -308,21 +305,21 @@ func TestOneTrustsIt(t *testing.T) {
 				}
 				<-taken
 				if held.Valid() {
-					t.Errorf("answered after %v, renewed %v: two trust in the lease", late, renewed)
+					t.Errorf("response after %v, renewed %v: the lease is valid for two holders", late, renewed)
 				}
 			})
 		}
 	}
 }
 
-// TestLateWrites: a keeper knows a lease as its own that a write of before took, when that one came at last; and
-// says that it does not know where none of its writes was answered.
-func TestLateWrites(t *testing.T) {
+// Acquire recognizes a lease that one of its earlier attempts wrote late. If no attempt gets a response, it returns
+// OutcomeUnknown.
+func TestAcquireRecognizesItsLateWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &slowStore{Store: memmeta.New(t), lose: 1}
 		held, err := keeper(store).Acquire(t.Context(), "x", ttl)
 		if err != nil || held.Epoch() != 1 {
-			t.Fatalf("%+v, %v", held, err)
+			t.Fatalf("got %+v, %v; want the lease with the next epoch", held, err)
 		}
 		if err := held.Commit(t.Context(), 7); err != nil {
 			t.Errorf("a commit under it: %v", err)
@@ -331,76 +328,77 @@ func TestLateWrites(t *testing.T) {
 			t.Fatal(err)
 		}
 		store.lose = 1000
-		if _, err := keeper(deaf{store}).Acquire(t.Context(), "x", ttl); !queue.Is(err, queue.KindOutcomeUnknown) {
-			t.Errorf("none of its writes was answered, and it says: %v", err)
+		if _, err := keeper(droppingStore{store}).Acquire(t.Context(), "x", ttl); !queue.Is(err, queue.KindOutcomeUnknown) {
+			t.Errorf("no write got a response: got %v, want OutcomeUnknown", err)
 		}
 	})
 }
 
-// deaf loses all writes for good.
-type deaf struct{ *slowStore }
+// droppingStore loses all writes permanently.
+type droppingStore struct{ *slowStore }
 
-func (d deaf) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+func (d droppingStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	d.lost = nil
 	return d.slowStore.Apply(ctx, op)
 }
 
-// silent gives its answers to transactions one after another, and carries none out.
-type silent struct {
+// scriptedStore fails its next transactions with the given kinds of errors, without applying them.
+type scriptedStore struct {
 	meta.Store
-	answers []queue.Kind
+	failures []queue.Kind
 }
 
-func (s *silent) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	if len(s.answers) == 0 {
+func (s *scriptedStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+	if len(s.failures) == 0 {
 		return s.Store.Transact(ctx, ops)
 	}
-	kind := s.answers[0]
-	s.answers = s.answers[1:]
+	kind := s.failures[0]
+	s.failures = s.failures[1:]
 	return nil, &queue.Error{Kind: kind}
 }
 
-// TestUnsureCommit: a commit one try of which had no answer may take effect yet, whatever the next try was
-// answered; it is not said to have changed nothing, and the lease is not used any more.
-func TestUnsureCommit(t *testing.T) {
-	store := &silent{Store: memmeta.New(t)}
+// An attempt without a response may still take effect, whatever the next attempt returns. Commit must not report that
+// nothing changed, and the lease must become invalid.
+func TestCommitStaysUnknownAfterLostResponse(t *testing.T) {
+	store := &scriptedStore{Store: memmeta.New(t)}
 	held, err := keeper(store).Acquire(t.Context(), "x", ttl)
 	if err != nil {
 		t.Fatal(err)
 	}
-	store.answers = []queue.Kind{queue.KindUnavailable}
-	if err := held.Commit(t.Context(), 1, note("a")); !queue.Is(err, queue.KindUnavailable) {
-		t.Errorf("nothing was changed, and it says: %v", err)
+	store.failures = []queue.Kind{queue.KindUnavailable}
+	if err := held.Commit(t.Context(), 1, putName("a")); !queue.Is(err, queue.KindUnavailable) {
+		t.Errorf("got %v, want Unavailable", err)
 	}
-	store.answers = []queue.Kind{queue.KindOutcomeUnknown, queue.KindUnavailable}
-	if err := held.Commit(t.Context(), 2, note("a")); !queue.Is(err, queue.KindOutcomeUnknown) || held.Valid() {
-		t.Errorf("trusts in the lease %v, and says: %v", held.Valid(), err)
+	store.failures = []queue.Kind{queue.KindOutcomeUnknown, queue.KindUnavailable}
+	if err := held.Commit(t.Context(), 2, putName("a")); !queue.Is(err, queue.KindOutcomeUnknown) || held.Valid() {
+		t.Errorf("got valid %v and error %v, want false and OutcomeUnknown", held.Valid(), err)
 	}
 }
 
-// twice sends a write of one record twice and gives the second answer, as a store's client may; then it can read nothing.
-type twice struct {
+// resendingStore sends a write twice. The second copy fails its condition, so it reports an unknown outcome, as the
+// store contract requires. After that all reads fail.
+type resendingStore struct {
 	meta.Store
 	sent bool
 }
 
-func (s *twice) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+func (s *resendingStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	_, _ = s.Store.Apply(ctx, op)
 	s.sent = true
-	return s.Store.Apply(ctx, op)
+	_, err := s.Store.Apply(ctx, op)
+	return meta.Result{}, &queue.Error{Kind: queue.KindOutcomeUnknown, Err: err}
 }
 
-func (s *twice) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
+func (s *resendingStore) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 	if s.sent {
 		return meta.Item{}, &queue.Error{Kind: queue.KindThrottled}
 	}
 	return s.Store.Get(ctx, key)
 }
 
-// TestRefusedByItself: an Acquire that was refused, maybe because of its own write, and cannot find out, does not say that it
-// changed nothing.
-func TestRefusedByItself(t *testing.T) {
-	if held, err := keeper(&twice{Store: memmeta.New(t)}).Acquire(t.Context(), "x", ttl); !queue.Is(err, queue.KindOutcomeUnknown) {
-		t.Errorf("%+v, %v", held, err)
+// An Acquire whose write may have succeeded, and that cannot read the lease, must not report that nothing changed.
+func TestAcquireStaysUnknownIfItCannotRead(t *testing.T) {
+	if held, err := keeper(&resendingStore{Store: memmeta.New(t)}).Acquire(t.Context(), "x", ttl); !queue.Is(err, queue.KindOutcomeUnknown) {
+		t.Errorf("got %+v, %v; want OutcomeUnknown", held, err)
 	}
 }
