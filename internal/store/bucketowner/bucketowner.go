@@ -1,0 +1,290 @@
+// Package bucketowner ties an object store (the bucket) to one metadata store (the table). With the records of another
+// table, the compactor would find no refs to the bucket's objects and delete them all (docs/internals/decisions/0035).
+//
+// A table owns a bucket when its ownership record and the bucket's marker object hold the same ID.
+//
+// Invariants:
+//   - A bucket has one marker, and the first table to put it wins.
+//   - A table without a bucket may claim a bucket that has no messages, or one that has some of the table's own. Only
+//     objects from before the claim count as evidence, because Lambda functions also write to a wrong bucket until
+//     somebody notices.
+//   - Each step of Claim depends only on what the stores hold, so any process can continue where another one stopped.
+//
+// Two tables with the same ID, such as a table and its restored copy, are not told apart.
+package bucketowner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"strings"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// writesBeforeClaim is how long before its first claim a deployment may have started to write. Its functions do not
+	// wait for the claim.
+	writesBeforeClaim = 15 * time.Minute
+	// maxSteps bounds the steps of a claim. It needs three, and more if it loses races against other processes.
+	maxSteps = 10
+	// maxLookups bounds the objects that are looked up as evidence, and maxSegments the segments whose refs are read to
+	// find them.
+	maxLookups  = 100
+	maxSegments = 1000
+)
+
+// Stores is a table and a bucket that are used together.
+type Stores struct {
+	Meta  meta.Store
+	Blob  blob.Store
+	Clock queue.Clock
+	// Table and Bucket are the names that appear in errors.
+	Table, Bucket string
+}
+
+// state is the ownership record and the marker, as they were read.
+type state struct {
+	ownership record.BucketOwnership
+	version   meta.Version // 0 if there is no record
+	// marker is the ID in the bucket's marker, or "" if there is none. markerTable is the name of the table that put
+	// the marker, which follows the ID after a space. markerTime is when it did so.
+	marker, markerTable string
+	markerTime          queue.Millis
+}
+
+func (s *state) owned() bool {
+	return s.marker != "" && s.marker == s.ownership.ID && s.ownership.ClaimStarted == 0
+}
+
+// Check verifies that the table owns the bucket or could claim it, and writes nothing. It costs two reads if the table
+// owns the bucket.
+//
+// It returns Conflict if the bucket belongs, or may belong, to another table.
+func (p *Stores) Check(ctx context.Context) error {
+	s, err := p.readState(ctx)
+	if err != nil {
+		return err
+	}
+	return p.validate(ctx, s)
+}
+
+// Claim is like Check, and also claims the bucket if the table does not own it yet. It must succeed before anything is
+// deleted from the bucket.
+func (p *Stores) Claim(ctx context.Context) error {
+	ids := queue.NewIDs(nil)
+	var last error
+	for range maxSteps {
+		s, err := p.readState(ctx)
+		if err != nil || s.owned() {
+			return err
+		}
+		if last = p.step(ctx, s, ids); last != nil && !mayHaveAdvanced(last) {
+			return last
+		}
+	}
+	return last
+}
+
+// mayHaveAdvanced reports whether a step may have been taken despite err, by another process or by this one.
+func mayHaveAdvanced(err error) bool {
+	_, failed := meta.AsConditionFailed(err)
+	return failed || queue.Is(err, queue.KindExists) || queue.Is(err, queue.KindOutcomeUnknown)
+}
+
+// step takes the next step of a claim:
+//  1. Put the record with a new ID and the current time. Objects that the deployment writes from then on are not
+//     evidence.
+//  2. Put the marker. The ID is in the table first, because a crash could otherwise leave a marker that no table knows.
+//  3. Complete the record with the marker's ID.
+func (p *Stores) step(ctx context.Context, s *state, ids *queue.IDs) error {
+	next, cond := record.BucketOwnership{ID: s.marker}, meta.At(s.version)
+	if s.version == 0 {
+		next.ID, next.ClaimStarted, cond = ids.ID(), p.Clock.Millis(), meta.Absent()
+	} else if err := p.validate(ctx, s); err != nil {
+		return err
+	} else if s.marker == "" {
+		text := s.ownership.ID + " " + p.Table
+		_, err := p.Blob.Put(ctx, blob.OwnerMarkerKey, strings.NewReader(text), blob.Expected{Size: int64(len(text))})
+		return err
+	}
+	_, err := p.Meta.Apply(ctx, meta.Put{Record: next.Record(), If: cond, Version: meta.NewVersion(ids)})
+	return err
+}
+
+// readState reads the record and the marker.
+func (p *Stores) readState(ctx context.Context) (*state, error) {
+	s := &state{}
+	stored, version, err := meta.Fetch[*record.Progress](ctx, p.Meta, record.BucketOwnershipKey())
+	if err == nil {
+		s.ownership, s.version = stored.BucketOwnership(), version
+	} else if !queue.Is(err, queue.KindNotFound) {
+		return nil, err
+	}
+	r, info, err := p.Blob.Open(ctx, blob.OwnerMarkerKey, blob.Span{})
+	if queue.Is(err, queue.KindNotFound) {
+		return s, nil
+	} else if err != nil {
+		return nil, err
+	}
+	text, err := io.ReadAll(r)
+	s.marker, s.markerTable, _ = strings.Cut(strings.TrimSpace(string(text)), " ")
+	s.markerTime = queue.MillisOf(info.Modified)
+	return s, errors.Join(err, r.Close())
+}
+
+// validate returns a Conflict error unless the table may use the bucket.
+func (p *Stores) validate(ctx context.Context, s *state) error {
+	switch {
+	case s.marker != "" && s.marker == s.ownership.ID:
+		return nil
+	case s.version != 0 && s.ownership.ClaimStarted == 0:
+		return p.conflict(s, "the messages of table "+p.Table+" are in another bucket: use that one")
+	}
+	before := p.Clock.Millis()
+	if s.version != 0 {
+		before = s.ownership.ClaimStarted
+	}
+	if before = before.Add(-writesBeforeClaim); s.marker != "" {
+		before = min(before, s.markerTime)
+	}
+	ours, empty, err := p.findEvidence(ctx, before)
+	if err == nil && !ours && (s.marker != "" || !empty) {
+		err = p.conflict(s, "it has messages of another table than "+p.Table+": use that table, or an empty bucket")
+	}
+	return err
+}
+
+func (p *Stores) conflict(s *state, message string) error {
+	if s.markerTable != "" {
+		message += "; it was first used with table " + s.markerTable
+	}
+	if s.version != 0 {
+		message += fmt.Sprintf(" (the id of %s is %s)", p.Table, s.ownership.ID)
+	}
+	return &queue.Error{Op: "use bucket", Subject: p.Bucket, Kind: queue.KindConflict, Message: message}
+}
+
+// findEvidence examines the objects that are older than before. ours reports whether the table knows one of them, and
+// empty whether there are none.
+func (p *Stores) findEvidence(ctx context.Context, before queue.Millis) (ours, empty bool, err error) {
+	empty = true
+	for _, prefix := range []string{blob.PrefixUploads, blob.PrefixFiles, blob.PrefixBatches, blob.PrefixSegments} {
+		key, err := p.firstOlder(ctx, prefix, before)
+		if err != nil {
+			return false, false, err
+		}
+		if empty = empty && key == ""; key == "" || prefix != blob.PrefixUploads && prefix != blob.PrefixFiles {
+			continue
+		}
+		topic, _, _ := strings.Cut(key[len(prefix):], "/")
+		if _, err = p.Meta.Get(ctx, record.TopicKey(queue.TopicID(topic))); !queue.Is(err, queue.KindNotFound) {
+			return err == nil, false, err
+		}
+	}
+	if empty {
+		return false, true, nil
+	}
+	lookups := 0
+	for key, err := range p.referencedObjects(ctx) {
+		var info blob.Info
+		if err == nil {
+			info, err = p.Blob.Head(ctx, key)
+		}
+		if err == nil && queue.MillisOf(info.Modified) < before {
+			return true, false, nil
+		}
+		if err != nil && !queue.Is(err, queue.KindNotFound) {
+			return false, false, err
+		}
+		if lookups++; lookups == maxLookups {
+			break
+		}
+	}
+	return false, false, nil
+}
+
+// firstOlder returns the key of the first object under prefix that is older than before, or "" if there is none.
+func (p *Stores) firstOlder(ctx context.Context, prefix string, before queue.Millis) (string, error) {
+	for after := ""; ; {
+		page, err := p.Blob.List(ctx, prefix, after, queue.MaxPageSize)
+		if err != nil {
+			return "", err
+		}
+		for _, o := range page.Objects {
+			if o.Key != blob.OwnerMarkerKey && queue.MillisOf(o.Modified) < before {
+				return o.Key, nil
+			}
+		}
+		if after = page.Next(); !page.More {
+			return "", nil
+		}
+	}
+}
+
+// referencedObjects yields keys of objects that the table refers to: the oldest object in the head and in the first
+// page of each segment, and the objects that await deletion.
+func (p *Stores) referencedObjects(ctx context.Context) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		segments := 0
+		for name, err := range meta.Records[*record.Name](ctx, p.Meta, meta.Range{PK: record.NamespacePK}) {
+			if err != nil {
+				yield("", err)
+				return
+			}
+			of := record.SegmentsOf(name.Topic)
+			for seg, err := range meta.Records[*record.Segment](ctx, p.Meta, of) {
+				var page meta.Page
+				if err == nil {
+					page, err = p.Meta.Query(ctx, meta.Range{PK: record.HeadPK(seg.ID), Limit: 2})
+				}
+				if err != nil {
+					yield("", err)
+					return
+				}
+				for _, item := range page.Items {
+					if key := firstObject(item.Record); key != "" && !yield(key, nil) {
+						return
+					}
+				}
+				if segments++; segments == maxSegments {
+					return
+				}
+			}
+		}
+		for g, err := range meta.Records[*record.Garbage](ctx, p.Meta, meta.Range{PK: record.WorkPK(0)}) {
+			if err != nil {
+				yield("", err)
+				return
+			}
+			for i := range g.Runs {
+				if r := &g.Runs[i]; !r.Inline && !yield(r.Object, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// firstObject returns the first object that the refs of a head or page point to, or "" if there is none.
+func firstObject(r meta.Record) string {
+	var refs []record.Ref
+	switch r := r.(type) {
+	case *record.Head:
+		refs = r.Tail
+	case *record.RefPage:
+		refs = r.Refs
+	}
+	for i := range refs {
+		if ref := &refs[i]; !ref.Inline && !ref.Dropped() {
+			return ref.Object
+		}
+	}
+	return ""
+}
