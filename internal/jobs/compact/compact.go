@@ -1,34 +1,37 @@
-// Package compact merges the small batches behind a segment's pages into large objects, and deletes objects that no ref
-// reaches any more.
+// Package compact is the compactor. It merges small batches into large objects, applies retention, compacts topics by
+// key, exports Parquet files, removes deleted topics, and deletes the objects that no ref needs any more.
+// docs/internals/garbage-collection.md gives an overview.
 //
-// Vocabulary: a group is the pages that one step changes; a run is what one ref owns of an object; a garbage record lists
-// runs whose refs became unreachable; a change gives pages other refs, and has a note that is pending until all of them are
-// replaced; to settle a change is to end it where it stopped; a reference keeps an object for refs that share it with its owners; a tombstone
-// marks an object as deleted; the grace period is the time between the garbage record and the deletion.
+// All work except the sweeps is found through one time-ordered index (record.WorkPK), so an idle run costs one query.
+// [Service.Run] dispatches its records:
+//   - record.Work: merge.go, then files.go, expiry.go and cleaner.go for the topics that need them
+//   - record.RetentionWork: retention*.go
+//   - record.Garbage: gc.go
+//   - record.Removal: removal.go
 //
-// Invariants (docs/internals/decisions/0007 and 0031 have the reasons):
-//   - Every record of an object has at most one owner. What is dropped was noted before or in the same transaction, so a
-//     crash loses nothing: any later run continues from the records.
-//   - A page is replaced only if it is still the one that was read, and while the note of its change is pending. Whoever takes
-//     over a lease settles the changes of the last holder first, who changes nothing any more.
-//   - An object is deleted a grace period after all its owners were dropped, if no reference is left. A new ref to
-//     shared bytes is made only in a transaction that checks that an owner still exists.
-//   - Refs are dropped in two ways: by a change, or with the garbage record in the same transaction (drops). Retention raises the start of the
-//     segment before that.
-//   - A payload record that would expire before its topic's retention age is moved to an object, or its messages are counted as
-//     lost (docs/internals/decisions/0049).
-//   - Merging moves bytes only: offsets, ids, times and headers do not change. Where compaction by key drops messages, refs without
-//     bytes keep the offsets of the others (docs/internals/decisions/0033).
+// rewrite.go has the protocol by which pages get new refs, and sweep.go finds what crashed requests left behind.
 //
-// Work is found by an index (meta.WorkPK): an idle system costs one query a run.
+// Invariants (docs/internals/decisions/0007 and 0031 give the reasons):
+//   - Every message of an object is owned by at most one ref. A ref is dropped only after, or in the same transaction
+//     as, a record that lists what it owned. So a crash loses nothing, and any later run continues from the records.
+//   - Refs are dropped in two ways: by a pageRewrite, or by a deleteBatch. Retention raises the segment's start first.
+//   - A page is replaced only if it still has the version that was read, and only while the intent record of its
+//     rewrite is pending. A compactor that takes over a lease first recovers the rewrites of the previous holder, whose
+//     late writes then fail.
+//   - An object is deleted one grace period after its last owner was dropped, unless an object reference keeps it. A
+//     new ref to shared bytes is created only in a transaction that checks that an owner still exists.
+//   - A payload record that would expire before its topic's retention age is moved into an object, or else its messages
+//     are counted as lost (docs/internals/decisions/0049).
+//   - Merging only moves bytes: offsets, IDs, times and headers do not change. Where compaction by key drops messages,
+//     refs without bytes preserve the offsets of the others (docs/internals/decisions/0033).
 //
-// Traps:
-//   - A name that leads nowhere may still have bytes: what was deleted is readable by URL for a while. The sweep
-//     follows removals as it follows names.
-//   - Pages change, though what is at an offset does not. queue.PageTTL and the life of a URL must stay below
-//     queue.GracePeriod together.
+// Pitfalls:
+//   - A topic without a name may still own bytes, because a deleted topic stays readable by URL for a while. The sweep
+//     therefore follows removal records as well as names.
+//   - Pages change, although the message at an offset does not. The sum of queue.PageTTL and the lifetime of a
+//     presigned URL must stay below queue.GracePeriod.
 //
-// Non-goals, for now: joining batches into one.
+// Batches are copied as they are, and never joined into one.
 package compact
 
 import (
@@ -48,71 +51,74 @@ import (
 )
 
 const (
-	defaultTarget = 8 << 20
-	defaultFile   = 128 << 20
-	// maxPages is the number of pages that are read at once, or removed in one transaction.
+	defaultTargetBytes = 8 << 20
+	defaultFileBytes   = 128 << 20
+	// maxPages is the number of pages that are read in one query, or deleted in one transaction.
 	maxPages = 64
-	// maxRuns bounds the runs of one garbage record.
+	// maxRuns bounds the runs in one garbage record.
 	maxRuns = 1500
-	// maxGroupBytes bounds the pages of a group, which keys and headers can make large.
+	// maxGroupBytes bounds the total size of the page records in a mergeGroup. Keys and headers can make pages large.
 	maxGroupBytes = 4 << 20
 	// leaseTTL is how long a segment stays locked after its compactor crashed.
 	leaseTTL = 2 * time.Minute
-	// lastStep is about how long a step takes: no new one begins with less time left.
-	lastStep = 10 * time.Second
-	// lookLimit is the number of small records or objects listed at once; workLimit that of work records: a garbage record
-	// may take 200 KB.
-	lookLimit = 100
+	// stepTime is roughly how long one step takes. No step starts with less time left.
+	stepTime = 10 * time.Second
+	// listLimit is the page size for listing small records and objects. workLimit is the page size for the work index,
+	// where one garbage record can take 200 KB.
+	listLimit = 100
 	workLimit = 16
-	// tombstoneLife is how long a tombstone is kept.
-	tombstoneLife = 7 * 24 * time.Hour
+	// tombstoneTTL is how long the tombstone of a deleted object is kept.
+	tombstoneTTL = 7 * 24 * time.Hour
 )
 
-// Deps are what a Service stands on. Meta, Blob, Log, Lease, IDs, Clock and Logger are required.
+// Deps are the dependencies of a Service. Meta, Blob, Log, Lease, IDs, Clock and Logger are required.
 type Deps struct {
 	Meta meta.Store
 	Blob blob.Store
-	// Log reads the batches that are merged, each once: it should have a cache of its own that keeps nothing.
+	// Log reads the batches to merge. Each is read only once, so Log should have its own cache that keeps nothing.
 	Log    *segment.Log
 	Lease  *lease.Keeper
 	IDs    *queue.IDs
 	Clock  queue.Clock
 	Logger *slog.Logger
-	// PaidRequests is as in system.Deps.
+	// PaidRequests means that store calls cost money, so that payload records are left to expire where that is cheaper
+	// than deleting them.
 	PaidRequests bool
 	// Payloads says whether the store deletes payload records by itself.
 	Payloads record.PayloadExpiry
-	// OnDrop hears what the retention of a topic has dropped, by reason, and how many of the messages subscriptions had not
-	// finished, summed over them; it may be nil.
+	// OnDrop, if not nil, is called with what a topic's retention has dropped, by reason. unread is the number of these
+	// messages that a subscription had not finished, summed over all subscriptions.
 	OnDrop func(by map[record.DropReason]record.Dropped, unread uint64)
-	// NewFileWriter begins a file of messages, written to w. A process without it leaves the topics that ask for files to others.
+	// NewFileWriter starts an exported file that is written to w. If it is nil, this process leaves topics that export
+	// files to other processes.
 	NewFileWriter func(w io.Writer) FileWriter
 	Tuning
 }
 
-// Service compacts. Safe for concurrent use; any number may work on the same stores.
+// Service is a compactor. It is safe for concurrent use, and any number of them may work on the same stores.
 type Service struct {
 	Deps
 }
 
-// New makes a Service.
+// New returns a Service.
 func New(d Deps) *Service {
-	d.Tuning = d.defaults()
+	d.Tuning = d.withDefaults()
 	return &Service{d}
 }
 
-// Report says what a run has done.
+// Report counts what a run has done.
 type Report struct {
-	// Pages and Refs were replaced by NewPages, whose bytes lie in Objects new objects.
+	// Pages and Refs count what was replaced. NewPages and Objects count what replaced it.
 	Pages, NewPages, Refs, Objects int
-	// Deleted objects and payload records.
+	// Deleted counts the deleted objects and payload records.
 	Deleted int
-	// Removed topics, and ids of subscriptions, of which nothing is left.
+	// Removed counts the topics and subscription IDs whose removal was completed.
 	Removed int
-	// Files were written for other programs.
+	// Files counts the exported files.
 	Files int
-	// expires: there are messages that expire. keeps: the topic has a retention, which sees to them.
-	expires, keeps bool
+	// hasTTL is set if the segment has messages with a TTL. hasRetention is set if the topic has a retention, whose
+	// passes drop such messages.
+	hasTTL, hasRetention bool
 }
 
 func (r *Report) add(o Report) {
@@ -123,23 +129,24 @@ func (r *Report) add(o Report) {
 	r.Deleted += o.Deleted
 	r.Removed += o.Removed
 	r.Files += o.Files
-	r.expires, r.keeps = r.expires || o.expires, r.keeps || o.keeps
+	r.hasTTL, r.hasRetention = r.hasTTL || o.hasTTL, r.hasRetention || o.hasRetention
 }
 
-// Run processes the work that is due, until none is left or the time of ctx is about to run out; the next run continues. It
-// goes on after a failure; the errors are joined.
+// Run processes the work that is due, until none is left or the deadline of ctx is near. The next run continues from
+// there. Run does not stop at a failure, and returns all errors joined.
 func (s *Service) Run(ctx context.Context) (Report, error) {
 	var total Report
 	var errs []error
 	due := s.horizon(s.Clock.Millis())
-	p := &progress{compacted: make(map[queue.SegmentID]bool), visited: make(map[queue.TopicID]bool), damaged: make(map[string]bool)}
-	for item, err := range meta.Items(ctx, s.Meta, meta.Range{PK: record.WorkPK(0), To: record.WorkSK(due+1, ""), Limit: workLimit}) {
-		if err == nil && !s.goOn(ctx) {
+	state := &runState{merged: map[queue.SegmentID]bool{}, topicDone: map[queue.TopicID]bool{}, damaged: map[string]bool{}}
+	dueWork := meta.Range{PK: record.WorkPK(0), To: record.WorkSK(due+1, ""), Limit: workLimit}
+	for item, err := range meta.Items(ctx, s.Meta, dueWork) {
+		if err == nil && !s.hasTime(ctx) {
 			break
 		}
 		if err == nil {
 			var r Report
-			r, err = s.step(ctx, item, p)
+			r, err = s.process(ctx, item, state)
 			total.add(r)
 		}
 		if err != nil {
@@ -149,92 +156,122 @@ func (s *Service) Run(ctx context.Context) (Report, error) {
 	return total, errors.Join(errs...)
 }
 
-// goOn reports whether there is time for one more step.
-func (s *Service) goOn(ctx context.Context) bool {
+// hasTime reports whether there is time for one more step.
+func (s *Service) hasTime(ctx context.Context) bool {
 	if ctx.Err() != nil {
 		return false
 	}
 	end, ok := ctx.Deadline()
-	return !ok || time.Until(end) > lastStep
+	return !ok || time.Until(end) > stepTime
 }
 
-// progress is what a run has done so far.
-type progress struct {
-	// compacted has the segments that were looked at, with false for those that have to be processed again.
-	compacted map[queue.SegmentID]bool
-	visited   map[queue.TopicID]bool
-	// unsettled: the note of a change has to wait for the next run. It needs the object that lists what the change has dropped, and later
-	// garbage may be that object. So all of it waits, too. For a list that is damaged, which may stay so, only garbage that names its
-	// object does.
-	unsettled bool
-	damaged   map[string]bool
+// runState is the state of one Run.
+type runState struct {
+	// merged has the segments that this run has tried to merge. The value is false if the merge is incomplete.
+	merged map[queue.SegmentID]bool
+	// topicDone has the topics whose retention and compaction by key this run has handled.
+	topicDone map[queue.TopicID]bool
+	// intentPending is set when an intent record has to wait for the next run. Processing it needs the object that
+	// lists the dropped runs, and a later garbage record may release that very object, so all garbage waits too. A
+	// damaged list may never become readable. It only holds back the garbage that names its object, which is noted in
+	// damaged.
+	intentPending bool
+	damaged       map[string]bool
 }
 
-// waits reports whether garbage is left for the next run.
-func (p *progress) waits(g *record.Garbage) bool {
-	return p.unsettled || slices.ContainsFunc(g.Runs, func(r record.Run) bool { return p.damaged[r.Object] })
+// mustWait reports whether g must be left for the next run.
+func (p *runState) mustWait(g *record.Garbage) bool {
+	return p.intentPending || slices.ContainsFunc(g.Runs, func(r record.Run) bool { return p.damaged[r.Object] })
 }
 
-func (s *Service) step(ctx context.Context, item *meta.Item, p *progress) (Report, error) {
+// process processes one record of the work index.
+func (s *Service) process(ctx context.Context, item *meta.Item, state *runState) (Report, error) {
 	switch r := item.Record.(type) {
 	case *record.Work:
-		done, known := p.compacted[r.Segment]
-		var report Report
-		if !known {
-			var err error
-			if report, done, err = s.segment(ctx, r); err != nil {
-				return report, err
-			}
-			p.compacted[r.Segment] = done
-		}
-		if !done {
-			return report, nil // another process holds the lease, or the time ran out: the record stays
-		}
-		if r.Topic != "" {
-			written, done, err := s.files(ctx, r)
-			if report.add(written); err != nil || !done {
-				return report, err
-			}
-		}
-		// A later roll puts a work record of its own.
-		if !report.keeps && (report.expires || r.Due%fullMinute == 0) {
-			expired, err := s.expire(ctx, r.Topic, r.Segment)
-			if report.add(expired); err != nil {
-				return report, err
-			}
-		}
-		if r.Topic != "" && !p.visited[r.Topic] {
-			for _, visit := range []func(context.Context, queue.TopicID) (Report, error){s.rolled, s.latest} {
-				visited, err := visit(ctx, r.Topic)
-				if report.add(visited); err != nil {
-					return report, err
-				}
-			}
-			p.visited[r.Topic] = true
-		}
-		_, err := s.Meta.Apply(ctx, meta.Delete{Key: r.Key(), Kind: r.Kind()})
-		return report, err
+		return s.processSegment(ctx, r, state)
 	case *record.Garbage:
-		if p.waits(r) {
+		if state.mustWait(r) {
 			return Report{}, nil
 		}
-		n, err := s.collect(ctx, r, item.Version)
-		if c := r.PageMove(); err != nil && c != nil {
+		n, err := s.collectGarbage(ctx, r, item.Version)
+		if intent := r.PageMove(); err != nil && intent != nil {
 			if queue.Is(err, queue.KindCorrupt) {
-				p.damaged[c.Object] = true
+				state.damaged[intent.Object] = true
 			} else {
-				p.unsettled, err = true, ignoreRefusal(err)
+				state.intentPending, err = true, ignoreConditionFailed(err)
 			}
 		}
 		return Report{Deleted: n}, err
 	case *record.RetentionWork:
-		return s.retain(ctx, r.Topic, r)
+		return s.applyRetention(ctx, r.Topic, r)
 	case *record.Removal:
-		n, err := s.remove(ctx, r, item.Version)
+		n, err := s.continueRemoval(ctx, r, item.Version)
 		return Report{Removed: n}, err
 	}
 	return Report{}, &queue.Error{
 		Op: "compact", Subject: item.Record.Key().String(), Kind: queue.KindCorrupt,
-		Message: "a record of another kind is in the work index",
+		Message: "unexpected kind of record in the work index",
 	}
+}
+
+// processSegment merges a segment, does the work that its topic's config asks for, and deletes the work record. It
+// keeps the record if another process holds the segment's lease or time runs out.
+func (s *Service) processSegment(ctx context.Context, work *record.Work, state *runState) (report Report, err error) {
+	done, known := state.merged[work.Segment]
+	if !known {
+		if report, done, err = s.mergeSegment(ctx, work); err != nil {
+			return report, err
+		}
+		state.merged[work.Segment] = done
+	}
+	if !done {
+		return report, nil
+	}
+	if work.Topic != "" {
+		exported, done, err := s.export(ctx, work)
+		if report.add(exported); err != nil || !done {
+			return report, err
+		}
+	}
+	if !report.hasRetention && (report.hasTTL || work.Due%fullMinute == 0) {
+		expired, err := s.dropExpired(ctx, work.Topic, work.Segment)
+		if report.add(expired); err != nil {
+			return report, err
+		}
+	}
+	if work.Topic != "" && !state.topicDone[work.Topic] {
+		retained, err := s.retainAfterRoll(ctx, work.Topic)
+		if report.add(retained); err != nil {
+			return report, err
+		}
+		cleaned, err := s.compactByKey(ctx, work.Topic)
+		if report.add(cleaned); err != nil {
+			return report, err
+		}
+		state.topicDone[work.Topic] = true
+	}
+	return report, s.deleteRecord(ctx, work) // later rolls put their own work records
+}
+
+// ignoreFenced returns nil for the error that another process has taken over the lease.
+func ignoreFenced(err error) error {
+	if queue.Is(err, queue.KindFenced) {
+		return nil
+	}
+	return err
+}
+
+// ignoreConditionFailed returns nil for a failed condition, which means that another process is doing the same work.
+func ignoreConditionFailed(err error) error {
+	if _, failed := meta.AsConditionFailed(err); failed {
+		return nil
+	}
+	return err
+}
+
+func ignoreNotFound(err error) error {
+	if queue.Is(err, queue.KindNotFound) {
+		return nil
+	}
+	return err
 }

@@ -1,4 +1,4 @@
 package compact
 
-// LastStep is how much time a run leaves unused.
-const LastStep = lastStep
+// StepTime is the time that a run leaves unused before its deadline.
+const StepTime = stepTime

@@ -24,21 +24,16 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
-const oneDay = 24 * time.Hour
-
-// rows reads the files of a topic. It holds that each message is in one file, of the day that it became visible on, in order.
-func (r *rig) rows(m *topics.Map) map[queue.MessageID]seen {
-	r.t.Helper()
-	out := make(map[queue.MessageID]seen)
-	for _, key := range r.files(m) {
-		data, err := r.blob.Get(r.t.Context(), key, blob.Span{}, nil)
-		if err != nil {
-			r.t.Fatal(err)
-		}
+// readFiles reads the exported files of a topic. It checks that each message is in exactly one file, which is that of
+// the day on which it became visible, and that the rows are in order.
+func (f *fixture) readFiles(m *topics.Map) map[queue.MessageID]readMessage {
+	f.T.Helper()
+	out := make(map[queue.MessageID]readMessage)
+	for _, key := range f.fileKeys(m) {
+		data, err := f.Objects.Get(f.T.Context(), key, blob.Span{}, nil)
+		f.Must(err)
 		file, err := parquet.NewReader(bytes.NewReader(data), int64(len(data)))
-		if err != nil {
-			r.t.Fatal(err)
-		}
+		f.Must(err)
 		last := queue.Offset(0)
 		for {
 			row, err := file.Next()
@@ -46,39 +41,42 @@ func (r *rig) rows(m *topics.Map) map[queue.MessageID]seen {
 				break
 			}
 			if err != nil {
-				r.t.Fatal(err)
+				f.T.Fatal(err)
 			}
 			id := queue.MessageID{Segment: row.Segment, Offset: row.Offset}
 			if _, twice := out[id]; twice {
-				r.t.Errorf("%s is twice in the files, again in %s", id, key)
+				f.T.Errorf("%s is twice in the files, again in %s", id, key)
 			}
 			if row.Offset < last {
-				r.t.Errorf("%s is not in order in %s", id, key)
+				f.T.Errorf("%s is not in order in %s", id, key)
 			}
 			last = row.Offset
 			if day := row.Visible.Time().Format("day=2006-01-02"); !strings.Contains(key, day) {
-				r.t.Errorf("%s is in %s, and became visible at %s", id, key, row.Visible)
+				f.T.Errorf("%s is in %s, and became visible at %s", id, key, row.Visible)
 			}
 			headers, err := batch.MakeHeaders(row.Headers)
 			if err != nil {
-				r.t.Fatal(err)
+				f.T.Fatal(err)
 			}
 			if row.Size != int64(len(row.Body)) && (row.Body != nil || row.Size <= queue.MaxInlineMessageBytes) {
-				r.t.Errorf("%s has size %d and a body of %d bytes", id, row.Size, len(row.Body))
+				f.T.Errorf("%s has size %d and a body of %d bytes", id, row.Size, len(row.Body))
 			}
-			out[id] = seen{key: string(row.Key), body: string(row.Body), headers: string(headers), created: row.Created, visible: row.Visible, expires: row.Expires}
+			out[id] = readMessage{
+				key: string(row.Key), body: string(row.Body), headers: string(headers), created: row.Created,
+				visible: row.Visible, expires: row.Expires,
+			}
 		}
 	}
 	return out
 }
 
-func (r *rig) files(m *topics.Map) []string {
-	return slices.DeleteFunc(r.objects(), func(key string) bool { return !strings.HasPrefix(key, blob.PrefixFiles+string(m.ID())) })
+func (f *fixture) fileKeys(m *topics.Map) []string {
+	return slices.DeleteFunc(f.ObjectKeys(), func(key string) bool { return !strings.HasPrefix(key, blob.PrefixFiles+string(m.ID())) })
 }
 
-// readable is what a reader sees, but for the slots, which files do not have.
-func (r *rig) readable(topic string) map[queue.MessageID]seen {
-	all := r.read(topic)
+// readWithoutSlots is read without the slots, which files do not have.
+func (f *fixture) readWithoutSlots(topic string) map[queue.MessageID]readMessage {
+	all := f.read(topic)
 	for id, s := range all {
 		s.slot = 0
 		all[id] = s
@@ -86,156 +84,147 @@ func (r *rig) readable(topic string) map[queue.MessageID]seen {
 	return all
 }
 
-// midnight moves the clock to some time after the end of the day.
-func (r *rig) midnight() {
-	r.pass(oneDay - time.Duration(r.now.Load()%oneDay.Milliseconds())*time.Millisecond + time.Hour)
+// advancePastMidnight moves the clock to an hour after the end of the day.
+func (f *fixture) advancePastMidnight() {
+	f.Advance(day - time.Duration(int64(f.Millis())%day.Milliseconds())*time.Millisecond + time.Hour)
 }
 
-// Each message is in one file soon after its day has ended, whatever was merged meanwhile, and none of the current day is.
-func TestFilesOfEachDay(t *testing.T) {
-	r := newRig(t)
-	m := r.create("t", topics.Config{Files: record.FilesParquet, MinSegments: 3, Delays: record.DelaysAllowed})
+// Each message is in exactly one file soon after its day has ended, whatever was merged meanwhile. Messages of the
+// current day are in none.
+func TestFilesAreWrittenAfterEachDay(t *testing.T) {
+	f := newFixture(t)
+	m := f.newTopic("t", topics.Config{Files: record.FilesParquet, MinSegments: 3, Delays: record.DelaysAllowed})
 	for n := range 4 {
-		r.fill("t", 300, 1000*n)
-		before := r.readable("t")
+		f.fill("t", 300, 1000*n)
+		before := f.readWithoutSlots("t")
 		if n%2 == 0 {
-			r.pass(11*time.Hour + 30*time.Minute)
-			r.fill("t", 100, 1000*n+500) // across midnight on some days
-			before = r.readable("t")
+			f.Advance(11*time.Hour + 30*time.Minute)
+			f.fill("t", 100, 1000*n+500) // across midnight on some days
+			before = f.readWithoutSlots("t")
 		}
-		r.midnight()
-		today := r.now.Load()
-		r.fill("t", 10, 1000*n+900)
-		r.run()
-		maps.DeleteFunc(before, func(_ queue.MessageID, s seen) bool {
-			return int64(s.visible) >= today-today%oneDay.Milliseconds()
+		f.advancePastMidnight()
+		today := int64(f.Millis())
+		f.fill("t", 10, 1000*n+900)
+		f.run()
+		maps.DeleteFunc(before, func(_ queue.MessageID, s readMessage) bool {
+			return int64(s.visible) >= today-today%day.Milliseconds()
 		})
-		r.same("files", r.rows(m), before)
-		files := r.files(m)
-		r.run()
-		if again := r.files(m); !slices.Equal(again, files) {
+		f.wantMessages("files", f.readFiles(m), before)
+		files := f.fileKeys(m)
+		f.run()
+		if again := f.fileKeys(m); !slices.Equal(again, files) {
 			t.Errorf("an idle topic got files: %q, then %q", files, again)
 		}
 	}
-	r.settle()
-	r.audit()
+	f.collectAll()
+	f.Audit()
 }
 
-// A compactor that stops at any of its calls, or whose calls take effect without an answer, or twice, leaves each message in one
-// file in the end.
-func TestFilesAfterCrashes(t *testing.T) {
+// A compactor fails at each of its store calls, in each way. In the end each message is in exactly one file.
+func TestFilesSurviveFaults(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		r := newRig(t)
-		m := r.create("t", topics.Config{Files: record.FilesParquet})
-		s := r.compactor(fault.Meta(r.meta, plan), fault.Blob(r.blob, plan))
-		for range 3 { // what comes in between would be in another range, if the first were not noted
-			r.send("t", sized(3, 10)...)
-			r.send("t", sized(1, 10)...)
-			r.midnight()
+		f := newFixture(t)
+		m := f.newTopic("t", topics.Config{Files: record.FilesParquet})
+		s := f.compactor(fault.Meta(f.Records, plan), fault.Blob(f.Objects, plan))
+		for range 3 { // without a saved plan, new messages would change the range of a repeated export
+			f.Send("t", sized(3, 10)...)
+			f.Send("t", sized(1, 10)...)
+			f.advancePastMidnight()
 			_, _ = s.Run(t.Context())
 		}
 		plan.Heal()
-		want := r.readable("t")
-		r.settle()
-		r.same("files", r.rows(m), want)
+		want := f.readWithoutSlots("t")
+		f.collectAll()
+		f.wantMessages("files", f.readFiles(m), want)
 	}, append(fault.DefaultFaults(), fault.Repeat)...)
 }
 
-// Whatever another compactor does between two calls of one, each message is in one file.
-func TestFilesByTwoCompactors(t *testing.T) {
+// Whatever a second compactor does between two store calls of the first, each message is in exactly one file.
+func TestFilesSurviveConcurrentCompactors(t *testing.T) {
 	for at := 1; ; at++ {
-		r := newRig(t)
-		m := r.create("t", topics.Config{Files: record.FilesParquet})
-		r.fill("t", 10, 0)
-		r.midnight()
+		f := newFixture(t)
+		m := f.newTopic("t", topics.Config{Files: record.FilesParquet})
+		f.fill("t", 10, 0)
+		f.advancePastMidnight()
 		tuning := compact.Tuning{FileBytes: 200}
-		met := false
+		stalled := false
 		plan := fault.NewPlan(fault.Options{Before: func(context.Context) {
-			met = true
-			r.fill("t", 3, 500) // which may fall on the day before, if a clock is behind
-			if _, err := r.tuned(r.meta, r.blob, tuning).Run(t.Context()); err != nil {
+			stalled = true
+			f.fill("t", 3, 500) // which may fall on the day before, if a clock is behind
+			if _, err := f.tunedCompactor(f.Records, f.Objects, tuning).Run(t.Context()); err != nil {
 				t.Error(err)
 			}
 		}}, fault.Rule{Nth: at, Fault: fault.Delay})
-		if _, err := r.tuned(fault.Meta(r.meta, plan), fault.Blob(r.blob, plan), tuning).Run(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		r.midnight()
-		if _, err := r.tuned(r.meta, r.blob, tuning).Run(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		r.same("files", r.rows(m), r.readable("t"))
-		if !met {
+		f.Must(f.tunedCompactor(fault.Meta(f.Records, plan), fault.Blob(f.Objects, plan), tuning).Run(t.Context()))
+		f.advancePastMidnight()
+		f.Must(f.tunedCompactor(f.Records, f.Objects, tuning).Run(t.Context()))
+		f.wantMessages("files", f.readFiles(m), f.readWithoutSlots("t"))
+		if !stalled {
 			if at < 20 {
-				t.Errorf("only %d calls", at)
+				t.Errorf("the export made only %d calls, want at least 20", at)
 			}
 			return
 		}
 	}
 }
 
-// Files do not wait for the end of the day if they are full, and no file is larger than it should be.
-func TestFullFiles(t *testing.T) {
-	r := newRig(t)
-	m := r.create("t", topics.Config{Files: record.FilesParquet})
+// A full file does not wait for the end of the day, and no file is too large.
+func TestFullFilesAreWrittenEarly(t *testing.T) {
+	f := newFixture(t)
+	m := f.newTopic("t", topics.Config{Files: record.FilesParquet})
 	run := func() {
 		t.Helper()
-		if _, err := r.tuned(r.meta, r.blob, compact.Tuning{FileBytes: 1 << 20, TargetBytes: 100_000}).Run(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		f.Must(f.tunedCompactor(f.Records, f.Objects, compact.Tuning{FileBytes: 1 << 20, TargetBytes: 100_000}).Run(t.Context()))
 	}
-	r.pass(time.Hour)
-	run() // the first look, at a topic without messages
+	f.Advance(time.Hour)
+	run() // the first check, of an empty topic
 	for range 512 {
-		r.send("t", sized(4, 1000)...)
+		f.Send("t", sized(4, 1000)...)
 	}
 	run()
-	if files := r.files(m); len(files) != 0 {
+	if files := f.fileKeys(m); len(files) != 0 {
 		t.Errorf("files of fresh messages: %q", files)
 	}
-	r.pass(time.Hour)
+	f.Advance(time.Hour)
 	run()
-	if n := len(r.rows(m)); n < 1048 || n > 1060 || len(r.files(m)) != 1 {
-		t.Errorf("%d messages in %d files before the day has ended", n, len(r.files(m)))
+	if n := len(f.readFiles(m)); n < 1048 || n > 1060 || len(f.fileKeys(m)) != 1 {
+		t.Errorf("%d messages in %d files before the day has ended", n, len(f.fileKeys(m)))
 	}
-	r.send("t", sized(40, 100_000)...) // a batch that fills some files by itself
-	r.midnight()
+	f.Send("t", sized(40, 100_000)...) // a batch that fills some files by itself
+	f.advancePastMidnight()
 	run()
-	r.same("files", r.rows(m), r.readable("t"))
-	if n := len(r.files(m)); n < 6 || n > 8 {
-		t.Errorf("%d files", n)
+	f.wantMessages("files", f.readFiles(m), f.readWithoutSlots("t"))
+	if n := len(f.fileKeys(m)); n < 6 || n > 8 {
+		t.Errorf("got %d files, want 6 to 8", n)
 	}
 }
 
-// What the messages say of themselves is in the files: of dead letters, delayed ones, and large uploads, which are without their
-// bodies. Expired ones are left out.
-func TestFilesOfAllKinds(t *testing.T) {
-	r := newRig(t)
-	dead := r.create("dead", topics.Config{Files: record.FilesParquet})
-	m := r.create("t", topics.Config{Files: record.FilesParquet, Delays: record.DelaysAllowed, MaxDelay: 48 * time.Hour, MaxMessageBytes: queue.MaxInlineMessageBytes})
+// Files hold the metadata of dead letters, delayed messages and large uploads, the last without their bodies. Expired
+// messages are omitted.
+func TestFilesHoldEveryKindOfMessage(t *testing.T) {
+	f := newFixture(t)
+	dead := f.newTopic("dead", topics.Config{Files: record.FilesParquet})
+	m := f.newTopic("t", topics.Config{
+		Files: record.FilesParquet, Delays: record.DelaysAllowed, MaxDelay: 48 * time.Hour,
+		MaxMessageBytes: queue.MaxInlineMessageBytes,
+	})
 	sub := topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}
-	if _, _, err := r.sys.Topics.CreateSubscription(t.Context(), "t", "sub", sub, topics.Start{}); err != nil {
-		t.Fatal(err)
-	}
-	r.send("t", produce.Message{Key: []byte("k"), Headers: map[string]string{"h": "v"}, Body: []byte("x"), TTL: 100 * time.Hour})
-	r.letters(r.sys, "t", 1)
-	r.send("t",
-		produce.Message{Body: []byte("tomorrow"), Delay: oneDay, HasDelay: true},
+	f.Subscribe("t", "sub", sub)
+	f.Send("t", produce.Message{Key: []byte("k"), Headers: map[string]string{"h": "v"}, Body: []byte("x"), TTL: 100 * time.Hour})
+	f.deadLetter(f.Process, "t", 1)
+	f.Send("t",
+		produce.Message{Body: []byte("tomorrow"), Delay: day, HasDelay: true},
 		produce.Message{Body: []byte("short"), TTL: time.Minute},
 		produce.Message{Body: nil, Key: []byte("empty")})
-	r.send("t", sized(3, 4<<20)...)
-	small, large := r.upload("t", "small"), r.upload("t", strings.Repeat("x", queue.MaxInlineMessageBytes+1))
-	if err := r.submit("t", small, large); err != nil {
-		t.Fatal(err)
-	}
+	f.Send("t", sized(3, 4<<20)...)
+	small, large := f.upload("t", "small"), f.upload("t", strings.Repeat("x", queue.MaxInlineMessageBytes+1))
+	f.Must(f.submit("t", small, large))
 	for range 3 {
-		r.midnight()
-		if _, _, err := r.sys.Delay.PromoteAll(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		r.run()
+		f.advancePastMidnight()
+		f.Must(f.Delay.PromoteAll(t.Context()))
+		f.run()
 	}
-	want := r.readable("t")
+	want := f.readWithoutSlots("t")
 	for id, s := range want {
 		if len(s.body) > queue.MaxInlineMessageBytes {
 			s.body = ""
@@ -243,115 +232,107 @@ func TestFilesOfAllKinds(t *testing.T) {
 		}
 	}
 	if len(want) != 8 {
-		t.Errorf("%d messages", len(want))
+		t.Errorf("got %d messages, want 8", len(want))
 	}
-	r.same("files", r.rows(m), want)
-	r.same("dead letters", r.rows(dead), r.readable("dead"))
-	r.settle()
-	r.audit()
+	f.wantMessages("files", f.readFiles(m), want)
+	f.wantMessages("dead letters", f.readFiles(dead), f.readWithoutSlots("dead"))
+	f.collectAll()
+	f.Audit()
 }
 
-// Files go with the messages in them, and with their topic.
-func TestFilesAreDeleted(t *testing.T) {
-	r := newRig(t)
-	m := r.create("t", topics.Config{Files: record.FilesParquet, Retention: topics.Retention{Age: 72 * time.Hour}})
+// Files are deleted when their messages are dropped, or when their topic is removed.
+func TestFilesAreDeletedWithTheirMessages(t *testing.T) {
+	f := newFixture(t)
+	m := f.newTopic("t", topics.Config{Files: record.FilesParquet, Retention: topics.Retention{Age: 72 * time.Hour}})
 	for n := range 3 {
-		r.fill("t", 40, n)
-		r.midnight()
-		r.run()
+		f.fill("t", 40, n)
+		f.advancePastMidnight()
+		f.run()
 	}
-	files := r.files(m)
+	files := f.fileKeys(m)
 	if len(files) != 3 {
-		t.Fatalf("%q", files)
+		t.Fatalf("got files %q, want 3", files)
 	}
-	// All of the first day are gone, and all but one of the second.
+	// Drop all messages of the first day, and all but one of the second.
 	cut := queue.Offset(0)
-	for id, s := range r.rows(m) {
+	for id, s := range f.readFiles(m) {
 		if s.visible.Time().Day() <= 1 {
 			cut = max(cut, id.Offset)
 		}
 	}
-	if _, err := r.meta.Apply(t.Context(), record.Truncate{Segment: m.Open[0].ID, Start: cut}); err != nil {
-		t.Fatal(err)
-	}
-	r.midnight()
-	r.run()
-	if left := r.files(m); !slices.Equal(left, files[1:]) {
+	f.Must(f.Records.Apply(t.Context(), record.Truncate{Segment: m.Open[0].ID, Start: cut}))
+	f.advancePastMidnight()
+	f.run()
+	if left := f.fileKeys(m); !slices.Equal(left, files[1:]) {
 		t.Errorf("%q are left of %q", left, files)
 	}
-	if err := r.sys.Topics.Delete(t.Context(), "t"); err != nil {
-		t.Fatal(err)
-	}
-	r.settle()
-	if left := r.files(m); len(left) > 0 {
+	f.Must(f.Topics.Delete(t.Context(), "t"))
+	f.collectAll()
+	if left := f.fileKeys(m); len(left) > 0 {
 		t.Errorf("%q are left of a topic that was deleted", left)
 	}
-	r.audit()
+	f.Audit()
 }
 
-// A topic that gets files later has those of its history, too; one that no longer wants them gets no more.
-func TestFilesOnAndOff(t *testing.T) {
-	r := newRig(t)
-	m := r.create("t", topics.Config{MinSegments: 2})
+// Turning files on also exports a topic's history. Turning them off stops new files.
+func TestFilesCanBeTurnedOnAndOff(t *testing.T) {
+	f := newFixture(t)
+	m := f.newTopic("t", topics.Config{MinSegments: 2})
 	set := func(files string) {
 		t.Helper()
-		if _, err := r.sys.Topics.Update(t.Context(), "t", wire.TopicPatch{Files: &files}); err != nil {
-			t.Fatal(err)
-		}
+		f.Must(f.Topics.Update(t.Context(), "t", wire.TopicPatch{Files: &files}))
 	}
 	for n := range 5 {
-		r.fill("t", 40, n)
-		r.midnight()
-		r.run()
+		f.fill("t", 40, n)
+		f.advancePastMidnight()
+		f.run()
 	}
-	if n := len(r.files(m)); n > 0 {
-		t.Fatalf("%d files that nobody asked for", n)
+	if n := len(f.fileKeys(m)); n > 0 {
+		t.Fatalf("got %d files while files are off, want 0", n)
 	}
 	set(record.FilesParquet)
-	r.pass(time.Hour)
-	r.run()
-	want := r.readable("t")
-	r.same("history", r.rows(m), want)
+	f.Advance(time.Hour)
+	f.run()
+	want := f.readWithoutSlots("t")
+	f.wantMessages("history", f.readFiles(m), want)
 	set("none")
-	r.fill("t", 40, 99)
+	f.fill("t", 40, 99)
 	for range 2 {
-		r.midnight()
-		r.run()
+		f.advancePastMidnight()
+		f.run()
 	}
-	r.same("turned off", r.rows(m), want)
+	f.wantMessages("turned off", f.readFiles(m), want)
 	set(record.FilesParquet)
-	r.pass(time.Hour)
-	r.run()
-	r.same("turned on again", r.rows(m), r.readable("t"))
+	f.Advance(time.Hour)
+	f.run()
+	f.wantMessages("turned on again", f.readFiles(m), f.readWithoutSlots("t"))
 }
 
-// An idle topic costs a few calls a day, and nothing between them.
-func TestFilesCostOfIdleTopics(t *testing.T) {
-	r := newRig(t)
-	r.create("t", topics.Config{Files: record.FilesParquet})
-	r.send("t", sized(40, 10)...)
+// An idle topic costs a few store calls once a day.
+func TestFilesStoreCallsWhenIdle(t *testing.T) {
+	f := newFixture(t)
+	f.CreateTopic("t", topics.Config{Files: record.FilesParquet})
+	f.Send("t", sized(40, 10)...)
 	for range 2 {
-		r.midnight()
-		r.run()
+		f.advancePastMidnight()
+		f.run()
 	}
 	counts := meter.New()
-	s := r.compactor(counts.Meta(r.meta), counts.Blob(r.blob))
+	s := f.compactor(counts.Meta(f.Records), counts.Blob(f.Objects))
 	run := func() int64 {
 		t.Helper()
 		before := counts.Snapshot().Calls()
-		if _, err := s.Run(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		f.Must(s.Run(t.Context()))
 		return counts.Snapshot().Calls() - before
 	}
 	for range 20 {
 		if n := run(); n != 1 {
-			t.Errorf("a run with nothing to do made %d calls", n)
+			t.Errorf("an idle run made %d calls, want 1", n)
 		}
-		r.pass(time.Hour)
+		f.Advance(time.Hour)
 	}
-	r.midnight()
+	f.advancePastMidnight()
 	if n := run(); n > 15 {
-		t.Errorf("the daily look made %d calls:\n%s", n, counts.Snapshot())
+		t.Errorf("the daily check made %d calls, want at most 15:\n%s", n, counts.Snapshot())
 	}
 }

@@ -10,105 +10,225 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
 )
 
-// commits makes calls of n messages of so many bytes, with keys for all segments.
-func (r *rig) commits(topic string, calls, n, size int) {
-	r.t.Helper()
+// After a merge every message is unchanged, in far fewer pages and objects. After the grace period the old bytes are
+// deleted, and nothing else is.
+func TestMergePreservesMessages(t *testing.T) {
+	f := newFixture(t)
+	f.CreateTopic("one", topics.Config{})
+	f.CreateTopic("four", topics.Config{MinSegments: 4})
+	f.fill("one", 660, 0)
+	f.fill("four", 660, 1000)
+	one, four := f.read("one"), f.read("four")
+	before := f.countStored()
+	f.scheduleMerge("one")
+	f.scheduleMerge("four")
+	if got := f.run(); got != (compact.Report{}) {
+		t.Errorf("got %+v, want no merge of pages that writers may still search", got)
+	}
+	f.Advance(queue.CompactAge)
+	f.scheduleMerge("one")
+	f.scheduleMerge("four")
+	got := f.run()
+	if got.Pages == 0 || got.NewPages >= got.Pages || got.Objects == 0 || got.Refs < 10*got.Objects || got.Deleted != 0 {
+		t.Errorf("got report %+v, want fewer pages, 10 or more refs per object, and no deletions", got)
+	}
+	f.wantMessages("one", f.read("one"), one)
+	f.wantMessages("four", f.read("four"), four)
+	f.Advance(queue.GracePeriod - 3*queue.ClockSlack)
+	if got := f.run(); got.Deleted != 0 || got.Objects != 0 {
+		t.Errorf("deleted within the grace period: %+v", got)
+	}
+	f.collectAll()
+	f.wantMessages("one, after the grace period", f.read("one"), one)
+	f.wantMessages("four, after the grace period", f.read("four"), four)
+	f.Audit()
+	if after := f.countStored(); after > before/2 {
+		t.Errorf("%d of %d objects are left, want at most half", after, before)
+	}
+}
+
+// An idle run costs one query, and so does a run in which nothing is due. Besides the lease, other work costs:
+//   - merging pages: 1 or 2 queries, a read of each object, 1 put, 1 write per page (a transaction where pages are
+//     joined), and 2 writes of the intent record
+//   - deleting an object, an hour later: 1 query and 1 delete, plus 2 queries and 1 put for each of several owners
+//   - removing a topic: the head, pages and cursors of each segment, twice (TestRemovalStoreCalls)
+//   - sweeping, every 6 hours: 64 queries and 1 listing per 1,000 objects; if there are candidates, also an update of
+//     each head and reads of the newer pages
+func TestMergeStoreCalls(t *testing.T) {
+	f := newFixture(t)
+	m := meter.New()
+	s := f.compactor(m.Meta(f.Records), m.Blob(f.Objects))
+	f.Must(s.Run(t.Context()))
+	if got := m.Snapshot(); got.Ops("query") != 1 || got.Total().Calls != 1 {
+		t.Errorf("an idle run must cost one query, got\n%s", got)
+	}
+	topic := f.newTopic("one", topics.Config{})
+	f.fill("one", 128, 0) // 4 pages, all of them in one group or two
+	f.Advance(queue.CompactAge + time.Hour)
+	f.PutRecord(&record.Work{Due: 1, Segment: topic.Open[0].ID})
+	m = meter.New()
+	s = f.compactor(m.Meta(f.Records), m.Blob(f.Objects))
+	got, err := s.Run(t.Context())
+	f.Must(err)
+	snap := m.Snapshot()
+	groups := int64(got.Objects)
+	if groups == 0 || snap.Ops("put object") != groups || snap.Ops("put drop") != 2*groups || snap.Ops("delete drop") != 0 ||
+		snap.Ops("put lease") != 2 || snap.Ops("put page") != int64(got.NewPages) || snap.Ops("get payload")+snap.Ops("get object") != 128 {
+		t.Errorf("unexpected store calls for a run with report %+v:\n%s", got, snap)
+	}
+}
+
+// Rolls add records to the work index, and the compactor deletes them.
+func TestRollsScheduleMerges(t *testing.T) {
+	f := newFixture(t)
+	f.CreateTopic("one", topics.Config{})
+	f.fill("one", 1500, 1) // the first message has no TTL, which would add a work record
+	n := len(f.QueryAll(record.WorkPK(0)))
+	if n == 0 || n > 20 {
+		t.Fatalf("47 rolls left %d work records, want 1 to 20", n)
+	}
+	f.Advance(queue.CompactAge + 2*queue.ClockSlack)
+	want := f.read("one")
+	if got := f.run(); got.Pages == 0 {
+		t.Errorf("got report %+v, want merged pages", got)
+	}
+	f.collectAll()
+	if left := f.QueryAll(record.WorkPK(0)); len(left) != 0 {
+		t.Errorf("%d work records are left, want 0", len(left))
+	}
+	f.wantMessages("one", f.read("one"), want)
+	f.Audit()
+}
+
+// A compactor fails at each of its store calls, in each way, and another one finishes. Nothing is lost or leaked.
+func TestMergeSurvivesFaults(t *testing.T) {
+	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+		f := newFixture(t)
+		f.targetBytes = 9_000
+		f.CreateTopic("two", topics.Config{MinSegments: 2})
+		for i := range 8 { // both segments share each request's bytes, inline or not
+			f.Send("two", sized(4, []int{2500, 700, 700}[i%3])...)
+		}
+		f.rollAll("two")
+		want := f.read("two")
+		f.Advance(queue.CompactAge + time.Minute)
+		f.scheduleMerge("two")
+		s := f.compactor(fault.Meta(f.Records, plan), fault.Blob(f.Objects, plan))
+		got, _ := s.Run(t.Context())
+		if len(plan.Fired()) == 0 && got.Objects < 2 {
+			t.Errorf("the scenario compacts nothing: %+v", got)
+		}
+		f.wantMessages("after the first run", f.read("two"), want)
+		f.Advance(queue.GracePeriod + time.Minute)
+		_, _ = s.Run(t.Context())
+		f.wantMessages("after the second run", f.read("two"), want)
+		plan.Heal()
+		f.collectAll()
+		f.scheduleMerge("two")
+		f.collectAll()
+		f.wantMessages("after other compactors ran", f.read("two"), want)
+		f.Audit()
+	}, append(fault.DefaultFaults(), fault.Repeat)...)
+}
+
+// sendRequests sends the given number of requests, each with n messages of size bytes, with keys for all segments.
+func (f *fixture) sendRequests(topic string, calls, n, size int) {
+	f.T.Helper()
 	for i := range calls {
 		msgs := make([]produce.Message, n)
 		for j := range msgs {
 			msgs[j] = produce.Message{Key: fmt.Appendf(nil, "k%d", i*n+j), Body: bytes.Repeat([]byte{byte(i), byte(j)}, size/2)}
 		}
-		r.send(topic, msgs...)
+		f.Send(topic, msgs...)
 	}
 }
 
-// TestCopiedTwice: a topic whose calls have one message ends as objects of full size, and two more for each segment at most.
-// Compactors come by while it is written. They copy small messages twice, and others once. All sizes are a fiftieth of the real
-// ones.
-func TestCopiedTwice(t *testing.T) {
+// A topic with one message per request ends up as full-size objects, plus at most two per segment. Compactors run while
+// it is written. They copy small messages twice and larger ones once. All sizes are a fiftieth of the real ones.
+func TestBytesAreCopiedAtMostTwice(t *testing.T) {
 	const target, calls, segments = 8 << 20 / 50, 6000, 2
-	for size, most := range map[int]float64{1000: 1, 400: 2} {
+	for size, limit := range map[int]float64{1000: 1, 400: 2} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			r := newRig(t)
-			r.create("one", topics.Config{MinSegments: segments})
+			f := newFixture(t)
+			f.CreateTopic("one", topics.Config{MinSegments: segments})
 			m := meter.New()
-			s := r.tuned(m.Meta(r.meta), m.Blob(r.blob), compact.Tuning{TargetBytes: target, MaxRefs: 200})
+			s := f.tunedCompactor(m.Meta(f.Records), m.Blob(f.Objects), compact.Tuning{TargetBytes: target, MaxRefs: 200})
 			for range 20 {
-				r.commits("one", calls/20, 1, size)
-				r.pass(queue.CompactAge + 2*queue.ClockSlack)
-				if _, err := s.Run(t.Context()); err != nil {
-					t.Fatal(err)
-				}
+				f.sendRequests("one", calls/20, 1, size)
+				f.Advance(queue.CompactAge + 2*queue.ClockSlack)
+				f.Must(s.Run(t.Context()))
 			}
-			want := r.read("one")
+			want := f.read("one")
 			for range 4 {
-				r.pass(queue.GracePeriod + queue.ClockSlack)
-				if _, err := s.Run(t.Context()); err != nil {
-					t.Fatal(err)
-				}
+				f.Advance(queue.GracePeriod + queue.ClockSlack)
+				f.Must(s.Run(t.Context()))
 			}
-			r.same("one", r.read("one"), want)
-			r.audit()
+			f.wantMessages("one", f.read("one"), want)
+			f.Audit()
 			stored := 0.0
-			for _, key := range r.objects() {
-				info, err := r.blob.Head(t.Context(), key)
+			for _, key := range f.ObjectKeys() {
+				info, err := f.Objects.Head(t.Context(), key)
 				if err != nil {
 					t.Fatal(err)
 				}
 				stored += float64(info.Size)
 			}
 			factor := float64(m.Snapshot().Row("put object").Bytes) / stored
-			objects, bound := len(r.objects()), calls*size/target+2*segments
+			objects, bound := len(f.ObjectKeys()), calls*size/target+2*segments
 			t.Logf("%d calls of %d bytes: %d objects, at most %d; bytes were copied %.2f times", calls, size, objects, bound, factor)
-			if objects > bound || objects < bound/3 || factor > most+0.01 {
-				t.Errorf("%d objects, at most %d; bytes were copied %.2f times, at most %v", objects, bound, factor, most)
+			if objects > bound || objects < bound/3 || factor > limit+0.01 {
+				t.Errorf("%d objects, at most %d; bytes were copied %.2f times, at most %v", objects, bound, factor, limit)
 			}
 		})
 	}
 }
 
-// TestColdRead: history that was compacted is read by a twentieth of the requests, and with the times of AWS in a fifth of the
-// time.
-func TestColdRead(t *testing.T) {
+// Merged history takes a twentieth of the requests to read and, with AWS latencies, a fifth of the time.
+func TestMergeSpeedsUpColdReads(t *testing.T) {
 	for _, n := range []int{1, 10} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t)
-			r.target = 1 << 20
-			r.create("one", topics.Config{})
-			// So many pages of 32 refs fill 4 objects.
+			f := newFixture(t)
+			f.targetBytes = 1 << 20
+			f.CreateTopic("one", topics.Config{})
+			// This many pages of 32 refs fill 4 objects.
 			pages := 4 * ((1<<20-1)/(queue.RollRefs*n*1000) + 1)
-			r.commits("one", pages*queue.RollRefs, n, 1000)
-			r.rollAll("one")
+			f.sendRequests("one", pages*queue.RollRefs, n, 1000)
+			f.rollAll("one")
 			cold := func() (int64, time.Duration) {
 				m := meter.New()
-				table := storetimes.NewTable(r.meta, storetimes.DynamoDB(), 1000, storetimes.NewSource(1, 1))
-				bucket := storetimes.NewBucket(r.blob, storetimes.S3Standard(), storetimes.NewSource(1, 2))
-				sys := r.system(m.Meta(table), m.Blob(bucket), r.clock)
+				table := storetimes.NewTable(f.Records, storetimes.DynamoDB(), 1000, storetimes.NewSource(1, 1))
+				bucket := storetimes.NewBucket(f.Objects, storetimes.S3Standard(), storetimes.NewSource(1, 2))
+				sys := f.NewProcess(func(d *system.Deps) { d.Meta, d.Blob = table, bucket }, withMeter(m))
 				begin := time.Now()
-				if got := len(r.readBy(sys, "one")); got != pages*queue.RollRefs*n {
-					t.Fatalf("%d messages", got)
+				if got := len(f.readWith(sys, "one")); got != pages*queue.RollRefs*n {
+					t.Fatalf("got %d messages, want %d", got, pages*queue.RollRefs*n)
 				}
 				return m.Snapshot().Calls(), time.Since(begin)
 			}
 			calls, took := cold()
-			r.pass(2 * queue.CompactAge)
-			r.note("one")
-			r.settle()
+			f.Advance(2 * queue.CompactAge)
+			f.scheduleMerge("one")
+			f.collectAll()
 			fewer, faster := cold()
 			t.Logf("calls of %d: %d requests in %v as written, %d in %v compacted", n, calls, took, fewer, faster)
 			if calls < 20*fewer || took < 5*faster {
 				t.Errorf("calls of %d: %d requests in %v as written, %d in %v compacted", n, calls, took, fewer, faster)
 			}
-			for _, key := range r.objects() {
+			for _, key := range f.ObjectKeys() {
 				if !strings.HasPrefix(key, blob.PrefixSegments) {
 					t.Errorf("%s was not merged", key)
 				}
@@ -117,77 +237,161 @@ func TestColdRead(t *testing.T) {
 	}
 }
 
-// TestCrashAgain stops a compactor at each store call of a run that merges batches, and then the small objects that it made.
-func TestCrashAgain(t *testing.T) {
+// A compactor fails at each store call of a run that merges batches and then merges the resulting small objects.
+func TestSecondMergeSurvivesFaults(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		r := newRig(t)
-		r.create("one", topics.Config{})
+		f := newFixture(t)
+		f.CreateTopic("one", topics.Config{})
 		for range 3 {
-			r.commits("one", 4, 1, 100)
-			r.rollAll("one")
+			f.sendRequests("one", 4, 1, 100)
+			f.rollAll("one")
 		}
-		want := r.read("one")
-		r.pass(queue.CompactAge + time.Minute)
-		r.note("one")
+		want := f.read("one")
+		f.Advance(queue.CompactAge + time.Minute)
+		f.scheduleMerge("one")
 		tuning := compact.Tuning{TargetBytes: 1000, MaxRefs: 4}
-		s := r.tuned(fault.Meta(r.meta, plan), fault.Blob(r.blob, plan), tuning)
+		s := f.tunedCompactor(fault.Meta(f.Records, plan), fault.Blob(f.Objects, plan), tuning)
 		got, _ := s.Run(t.Context())
 		if len(plan.Fired()) == 0 && (got.Refs != 24 || got.Objects != 4) {
 			t.Errorf("the scenario merges nothing again: %+v", got)
 		}
-		r.same("after the first run", r.read("one"), want)
+		f.wantMessages("after the first run", f.read("one"), want)
 		plan.Heal()
-		other := r.tuned(r.meta, r.blob, tuning)
+		other := f.tunedCompactor(f.Records, f.Objects, tuning)
 		for range 5 {
-			r.pass(queue.GracePeriod + time.Minute)
-			r.note("one")
-			if _, err := other.Run(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-			r.same("after another came", r.read("one"), want)
+			f.Advance(queue.GracePeriod + time.Minute)
+			f.scheduleMerge("one")
+			f.Must(other.Run(t.Context()))
+			f.wantMessages("after another compactor ran", f.read("one"), want)
 		}
-		r.audit()
+		f.Audit()
 	}, append(fault.DefaultFaults(), fault.Repeat)...)
 }
 
-// damaged are objects of which those that a compactor made are read wrongly.
-type damaged struct{ blob.Store }
+// corruptMerged is an object store in which every read of a merged object fails as corrupt.
+type corruptMerged struct{ blob.Store }
 
-func (d damaged) Get(ctx context.Context, key string, span blob.Span, dst []byte) ([]byte, error) {
+func (d corruptMerged) Get(ctx context.Context, key string, span blob.Span, dst []byte) ([]byte, error) {
 	if strings.HasPrefix(key, blob.PrefixSegments) {
 		return nil, &queue.Error{Op: "read object", Subject: key, Kind: queue.KindCorrupt}
 	}
 	return d.Store.Get(ctx, key, span, dst)
 }
 
-// TestDamagedList: while it cannot be read what a merge has dropped, the object that lists it stays, though its topic was deleted.
-// Other garbage goes.
-func TestDamagedList(t *testing.T) {
-	r := newRig(t)
+// While the list of the runs that a merge dropped cannot be read, the object that holds the list is kept, even though
+// its topic was deleted. Other garbage is collected.
+func TestDamagedRunListKeepsItsObject(t *testing.T) {
+	f := newFixture(t)
 	for _, name := range []string{"merged", "other"} {
-		r.create(name, topics.Config{})
-		r.fill(name, 300, 0)
+		f.CreateTopic(name, topics.Config{})
+		f.fill(name, 300, 0)
 	}
-	r.pass(queue.CompactAge + time.Minute)
-	r.note("merged")
-	if got := r.run(); got.Objects == 0 {
+	f.Advance(queue.CompactAge + time.Minute)
+	f.scheduleMerge("merged")
+	if got := f.run(); got.Objects == 0 {
 		t.Fatalf("nothing was merged: %+v", got)
 	}
-	before := r.stored()
+	before := f.countStored()
 	for _, name := range []string{"merged", "other"} {
-		if err := r.sys.Topics.Delete(t.Context(), name); err != nil {
-			t.Fatal(err)
-		}
+		f.Must(f.Topics.Delete(t.Context(), name))
 	}
 	for range 5 {
-		r.pass(queue.GracePeriod + time.Minute)
-		if _, err := r.compactor(r.meta, damaged{r.blob}).Run(t.Context()); !queue.Is(err, queue.KindCorrupt) {
-			t.Fatalf("the list could be read: %v", err)
+		f.Advance(queue.GracePeriod + time.Minute)
+		if _, err := f.compactor(f.Records, corruptMerged{f.Objects}).Run(t.Context()); !queue.Is(err, queue.KindCorrupt) {
+			t.Fatalf("got error %v, want Corrupt", err)
 		}
 	}
-	if left := r.stored(); left == 0 || left >= before {
-		t.Errorf("%d of %d objects are left", left, before)
+	if left := f.countStored(); left == 0 || left >= before {
+		t.Errorf("%d of %d objects are left, want some but not all", left, before)
 	}
-	r.settle()
-	r.audit()
+	f.collectAll()
+	f.Audit()
+}
+
+// limitedStore rejects transactions that are larger than DynamoDB allows.
+type limitedStore struct{ meta.Store }
+
+func (s limitedStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+	const limit = 4 << 20
+	size := 0
+	for _, op := range ops {
+		if put, ok := op.(meta.Put); ok {
+			frame, err := record.Encode(nil, &meta.Item{Record: put.Record, Version: put.Version})
+			if err != nil {
+				return nil, err
+			}
+			size += len(frame)
+		}
+	}
+	if size > limit {
+		return nil, queue.TooLarge("transaction", limit, int64(size))
+	}
+	return s.Store.Transact(ctx, ops)
+}
+
+// References with large headers create pages of which 64 do not fit in one transaction. The small messages between them
+// are still merged.
+func TestMergeHandlesLargePages(t *testing.T) {
+	f := newFixture(t)
+	f.targetBytes = 8 << 20
+	m := f.newTopic("mixed", topics.Config{})
+	log := segment.New(segment.Deps{Meta: f.Records, Blob: f.Objects, IDs: f.IDs, Clock: f.Now})
+	headers, err := batch.MakeHeaders(map[string]string{"h": string(bytes.Repeat([]byte{'x'}, 15<<10))})
+	f.Must(err)
+	for i := range 100 {
+		f.Send("mixed", produce.Message{Body: fmt.Appendf(nil, "small %d", i)})
+		at := f.Millis()
+		c := segment.Commit{Segment: m.Open[0], At: at, Deadline: at.Add(queue.CommitTimeout)}
+		for j := range 8 {
+			c.Refs = append(c.Refs, record.Ref{
+				Kind: record.RefPayload, ID: record.RefID{byte(i), byte(j), 1}, Object: fmt.Sprintf("uploads/%d-%d", i, j),
+				Len: 1, Count: 1, Bytes: 1, Created: at, Headers: headers,
+			})
+		}
+		f.Must(log.Append(t.Context(), c))
+	}
+	f.Advance(queue.CompactAge + time.Hour)
+	f.scheduleMerge("mixed")
+	got, err := f.compactor(limitedStore{f.Records}, f.Objects).Run(t.Context())
+	if err != nil || got.Refs < 50 {
+		t.Errorf("got report %+v, %v; want at least 50 refs", got, err)
+	}
+}
+
+// Merged history of single messages takes few requests to read, although each commit still has its own ref.
+// docs/internals/decisions/0012 relies on this.
+func TestReplayCost(t *testing.T) {
+	const commits = 2048
+	f := newFixture(t)
+	f.targetBytes = 1 << 20
+	f.CreateTopic("one", topics.Config{})
+	for i := range commits {
+		f.Send("one", produce.Message{Key: fmt.Appendf(nil, "k%d", i%100), Body: fmt.Appendf(nil, "%0100d", i)})
+	}
+	cost := func() meter.Snapshot {
+		m := meter.New()
+		if got := f.readWith(f.NewProcess(withMeter(m)), "one"); len(got) != commits {
+			t.Fatalf("got %d messages, want %d", len(got), commits)
+		}
+		return m.Snapshot()
+	}
+	before, want := cost(), f.read("one")
+	f.Advance(2 * queue.CompactAge)
+	f.scheduleMerge("one")
+	f.targetBytes = 100_000
+	if got := f.run(); got.Pages < 60 || got.NewPages > 10 {
+		t.Fatalf("got report %+v, want at least 60 pages replaced by at most 10", got)
+	}
+	f.collectAll()
+	after := cost()
+	f.wantMessages("one", f.read("one"), want)
+	t.Logf("before:\n%s\nafter:\n%s", before, after)
+	if before.Ops("get payload") != commits {
+		t.Errorf("before compaction a replay costs\n%s", before)
+	}
+	// Refs in the tail, or in a group that is not full, are still read one by one.
+	few := int64(commits / 16)
+	if n := after.Ops("get payload") + after.Ops("get object"); n > few || after.Ops("query page") > before.Ops("query page")/4 {
+		t.Errorf("after compaction a replay costs\n%s", after)
+	}
 }

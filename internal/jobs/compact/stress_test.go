@@ -1,10 +1,8 @@
 package compact_test
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -13,22 +11,24 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/store/blob"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// stress is readers that must not notice what compactors do. Page caches, URLs and grace periods keep their proportions, and
-// time goes a few thousand times faster.
+// stress runs readers that must not notice the compactor. Time passes a few thousand times faster than usual, so page
+// caches, URLs and grace periods keep their proportions.
 type stress struct {
-	*rig
+	*fixture
 	topic string
-	// lasts is how long it goes on, by the rig's clock, if nothing fails. grace is the compactors'.
+	// lasts is the duration of the test by the fixture's clock, unless something fails. grace is the compactor's grace
+	// period.
 	lasts, grace time.Duration
-	// claims, downloads and reads are what readers did, errors what they saw.
+	// claims, downloads and reads count what the readers did, and errors counts their failures.
 	claims, downloads, reads, errors atomic.Int64
 	first                            atomic.Pointer[string]
 }
@@ -39,37 +39,37 @@ func (s *stress) failed(what string, err error) {
 	s.errors.Add(1)
 }
 
-// run produces, reads and compacts at once. A topic with a retention can join: what it drops is no error.
+// run produces, reads and compacts concurrently. Messages that a retention drops are not errors.
 func (s *stress) run() {
-	s.t.Helper()
-	ctx, stop := context.WithCancel(s.t.Context())
+	s.T.Helper()
+	ctx, stop := context.WithCancel(s.T.Context())
 	defer stop()
 	var wg sync.WaitGroup
-	loop := func(f func(i int)) {
+	loop := func(step func(i int)) {
 		wg.Go(func() {
 			for i := 0; ctx.Err() == nil; i++ {
-				f(i)
+				step(i)
 				time.Sleep(time.Millisecond)
 			}
 		})
 	}
 	loop(func(i int) { s.fill(s.topic, 20, 20*i) })
-	compactor := s.tuned(s.meta, s.blob, compact.Tuning{TargetBytes: s.target, MaxRefs: 150, Grace: s.grace})
+	compactor := s.tunedCompactor(s.Records, s.Objects, compact.Tuning{TargetBytes: s.targetBytes, MaxRefs: 150, Grace: s.grace})
 	loop(func(int) {
-		s.note(s.topic)
-		if _, err := compactor.Run(s.t.Context()); err != nil {
+		s.scheduleMerge(s.topic)
+		if _, err := compactor.Run(s.T.Context()); err != nil {
 			s.failed("compact", err)
 		}
 	})
 	for n := range 3 {
-		reader := s.system(s.meta, s.blob, s.clock)
+		reader := s.NewProcess()
 		sub := fmt.Sprint("sub", n)
-		if _, _, err := reader.Topics.CreateSubscription(ctx, s.topic, sub, topics.SubscriptionConfig{}, topics.Start{}); err != nil {
-			s.t.Fatal(err)
-		}
+		reader.Subscribe(s.topic, sub, topics.SubscriptionConfig{})
 		from := queue.Offset(0)
 		loop(func(int) {
-			got, err := reader.Consume.Records(s.t.Context(), consume.RecordsRequest{Topic: s.topic, Segment: s.segment(s.topic), Offset: from, Limit: 1000})
+			got, err := reader.Consume.Records(s.T.Context(), consume.RecordsRequest{
+				Topic: s.topic, Segment: s.firstSegment(s.topic), Offset: from, Limit: 1000,
+			})
 			if err != nil {
 				s.failed("read", err)
 			}
@@ -81,8 +81,8 @@ func (s *stress) run() {
 		loop(func(i int) { s.claim(reader.Consume, sub, i%2 == 0) })
 	}
 	done := make(chan struct{})
-	for until := s.now.Load() + s.lasts.Milliseconds(); ; {
-		if (s.now.Load() >= until || s.errors.Load() > 0) && ctx.Err() == nil {
+	for until := int64(s.Millis()) + s.lasts.Milliseconds(); ; {
+		if (int64(s.Millis()) >= until || s.errors.Load() > 0) && ctx.Err() == nil {
 			stop()
 			go func() { wg.Wait(); close(done) }()
 		}
@@ -90,55 +90,57 @@ func (s *stress) run() {
 		case <-done:
 			return
 		case <-time.After(time.Millisecond):
-			s.pass(5 * time.Second)
+			s.Advance(5 * time.Second)
 		}
 	}
 }
 
-// claim takes messages, and downloads some of what it gets URLs for at any time before they expire.
+// claim claims messages, waits for a random time, and downloads those whose URLs are still valid.
 func (s *stress) claim(from *consume.Service, sub string, byReference bool) {
-	got, err := from.Claim(s.t.Context(), consume.ClaimRequest{Topic: s.topic, Subscription: sub, MaxMessages: 50, ByReference: byReference, Visibility: queue.MaxVisibilityTimeout})
+	got, err := from.Claim(s.T.Context(), consume.ClaimRequest{
+		Topic: s.topic, Subscription: sub, MaxMessages: 50, ByReference: byReference, Visibility: queue.MaxVisibilityTimeout,
+	})
 	if err != nil {
 		s.failed("claim", err)
 		return
 	}
 	s.claims.Add(1)
 	wait := time.Duration(rand.IntN(int(queue.PresignTTL/time.Minute)-1)) * time.Minute
-	for end := s.now.Load() + wait.Milliseconds(); s.now.Load() < end; {
+	for end := int64(s.Millis()) + wait.Milliseconds(); int64(s.Millis()) < end; {
 		time.Sleep(time.Millisecond)
 	}
 	for i := range got.Deliveries {
 		d := &got.Deliveries[i]
-		if d.Presigned == nil || queue.MillisOf(s.clock()) >= d.PresignedExpires {
+		if d.Presigned == nil || s.Millis() >= d.PresignedExpires {
 			continue
 		}
-		if _, err := s.blob.Get(s.t.Context(), strings.TrimPrefix(d.Presigned.URL, "/"), blob.Span{Pos: d.Ref.Pos, Len: d.Ref.Len}, nil); err != nil {
+		if _, err := s.Objects.Get(s.T.Context(), strings.TrimPrefix(d.Presigned.URL, "/"), blob.Span{Pos: d.Ref.Pos, Len: d.Ref.Len}, nil); err != nil {
 			s.failed("download", err)
 		}
 		s.downloads.Add(1)
 	}
 }
 
-// TestStressNoGrace: the readers of TestStress do see errors if bytes go without the grace period. Most do so within the first hours.
-func TestStressNoGrace(t *testing.T) {
+// The readers of TestStress do see errors if bytes are deleted without a grace period, usually within the first hours.
+func TestStressFailsWithoutGracePeriod(t *testing.T) {
 	for range 12 {
-		r := newRig(t)
-		r.create("one", keeping(topics.Retention{}))
-		s := &stress{rig: r, topic: "one", lasts: 3 * time.Hour, grace: time.Second}
+		f := newFixture(t)
+		f.CreateTopic("one", withRetention(topics.Retention{}))
+		s := &stress{fixture: f, topic: "one", lasts: 3 * time.Hour, grace: time.Second}
 		if s.run(); s.errors.Load() > 0 {
 			return
 		}
 	}
-	t.Error("nobody notices that there is no grace period")
+	t.Error("no reader saw an error without a grace period")
 }
 
-// TestStress: readers, claims and downloads see no error through compactions and retention.
+// Reads, claims and downloads see no error during merges and retention.
 func TestStress(t *testing.T) {
 	for _, age := range []time.Duration{0, time.Hour} {
 		t.Run(fmt.Sprint("retention ", age), func(t *testing.T) {
-			r := newRig(t)
-			r.create("one", keeping(topics.Retention{Age: age}))
-			s := &stress{rig: r, topic: "one", lasts: 150 * time.Minute, grace: queue.GracePeriod}
+			f := newFixture(t)
+			f.CreateTopic("one", withRetention(topics.Retention{Age: age}))
+			s := &stress{fixture: f, topic: "one", lasts: 150 * time.Minute, grace: queue.GracePeriod}
 			s.run()
 			t.Logf("%d reads, %d claims, %d downloads, %d errors", s.reads.Load(), s.claims.Load(), s.downloads.Load(), s.errors.Load())
 			if first := s.first.Load(); first != nil {
@@ -148,68 +150,211 @@ func TestStress(t *testing.T) {
 				t.Error("the readers did too little")
 			}
 			if age > 0 {
-				if kept := r.retained("one"); kept.Dropped[record.DropAge].Messages < 100 {
+				if kept := f.retained("one"); kept.Dropped[record.DropAge].Messages < 100 {
 					t.Errorf("the retention did too little: %+v", kept)
 				}
-				r.settle()
-				r.audit()
+				f.collectAll()
+				f.Audit()
 				return
 			}
-			want := r.read("one")
-			r.settle()
-			r.same("one", r.read("one"), want)
-			r.audit()
+			want := f.read("one")
+			f.collectAll()
+			f.wantMessages("one", f.read("one"), want)
+			f.Audit()
 		})
 	}
 }
 
-// latePut is an object store whose next put waits for what happens meanwhile.
-type latePut struct {
-	blob.Store
-	once  sync.Once
-	while func()
+// Producers, readers, dead letters and compactors run concurrently, for the race detector and for arbitrary
+// interleavings.
+func TestConcurrentCompactionLosesNothing(t *testing.T) {
+	f := newFixture(t)
+	f.targetBytes = 20_000
+	f.CreateTopic("one", topics.Config{MinSegments: 2})
+	f.CreateTopic("dead", topics.Config{})
+	sub := topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}
+	f.Subscribe("one", "sub", sub)
+	f.fill("one", 300, 0)
+	f.Advance(queue.CompactAge + time.Minute)
+	before := f.read("one")
+	f.scheduleMerge("one")
+	var wg sync.WaitGroup
+	for i := range 2 {
+		wg.Go(func() { f.fill("one", 100, 1000*(i+1)) })
+		wg.Go(func() { f.deadLetter(f.NewProcess(), "one", 150) })
+		wg.Go(func() {
+			s := f.compactor(f.Records, f.Objects)
+			for range 5 {
+				f.scheduleMerge("one")
+				if _, err := s.Run(t.Context()); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+		wg.Go(func() {
+			for range 3 {
+				f.readWith(f.NewProcess(), "one")
+			}
+		})
+	}
+	wg.Wait()
+	after := f.read("one")
+	for id, m := range before {
+		if after[id] != m {
+			t.Fatalf("%s is %+v, was %+v", id, after[id], m)
+		}
+	}
+	dead := f.read("dead")
+	if len(dead) == 0 {
+		t.Error("no dead letter")
+	}
+	f.collectAll()
+	f.wantMessages("one", f.read("one"), after)
+	f.wantMessages("dead", f.read("dead"), dead)
+	f.Audit()
 }
 
-func (s *latePut) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
-	data, err := io.ReadAll(r)
-	if err != nil {
-		return blob.Info{}, err
+// Each seed mixes requests of all sizes, delayed messages that are edited, cancelled or expire, dead letters, acks,
+// compactions and passing time. Nothing is lost, and in the end nothing is left over.
+func TestRandomWorkloadLosesNothing(t *testing.T) {
+	for seed := range uint64(12) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { runRandomWorkload(t, rand.New(rand.NewPCG(seed, 1))) })
 	}
-	s.once.Do(s.while)
-	return s.Store.Put(ctx, key, bytes.NewReader(data), terms)
 }
 
-// TestLatePut: a compactor stalls before it puts its object, until others have done its work and removed all that it left. Its
-// put brings nothing back, and does not stay.
-func TestLatePut(t *testing.T) {
-	r := newRig(t)
-	r.create("one", topics.Config{})
-	r.fill("one", 200, 0)
-	r.rollAll("one")
-	want := r.read("one")
-	r.pass(queue.CompactAge + time.Minute)
-	r.note("one")
-	met := false
-	other := r.compactor(r.meta, r.blob)
-	slow := &latePut{Store: r.blob, while: func() {
-		met = true
-		for range 6 {
-			if _, err := other.Run(t.Context()); err != nil {
-				t.Error(err)
-			}
-			r.pass(queue.GracePeriod)
-		}
-		for _, item := range r.query(record.WorkPK(0)) {
-			if item.Record.Kind() == meta.KindGarbage {
-				t.Errorf("the others have left %+v", item.Record)
-			}
-		}
-	}}
-	if got, err := r.compactor(r.meta, slow).Run(t.Context()); err != nil || got.Objects != 0 || !met {
-		t.Errorf("the late compactor: %+v, %v", got, err)
+func runRandomWorkload(t *testing.T, rng *rand.Rand) {
+	f := newSeededFixture(t, byte(rng.Uint32()))
+	f.targetBytes = 10_000
+	f.CreateTopic("one", topics.Config{MinSegments: 3})
+	f.CreateTopic("late", topics.Config{MinSegments: 2, DefaultDelay: time.Minute, MaxDelay: time.Hour})
+	f.CreateTopic("dead", topics.Config{})
+	for _, topic := range []string{"one", "late"} {
+		sub := topics.SubscriptionConfig{MaxDeliveries: 2, DeadLetterTopic: "dead"}
+		f.Subscribe(topic, "sub", sub)
 	}
-	r.same("after the late put", r.read("one"), want)
-	r.settle()
-	r.same("later", r.read("one"), want)
-	r.audit()
+	known := make(map[string]map[queue.MessageID]readMessage)
+	check := func() {
+		t.Helper()
+		for _, topic := range []string{"one", "late", "dead"} {
+			now := f.read(topic)
+			for id, was := range known[topic] {
+				if is, ok := now[id]; (!ok || is != was) && (was.expires == 0 || was.expires > f.Millis()) {
+					t.Fatalf("%s %s is %+v (%t), was %+v", topic, id, is, ok, was)
+				}
+			}
+			known[topic] = now
+		}
+	}
+	report := compact.Report{}
+	defer func() {
+		if report.Refs == 0 {
+			t.Errorf("the seed merges nothing: %+v", report)
+		}
+	}()
+	for step := range 70 {
+		switch rng.IntN(8) {
+		case 0, 1:
+			f.fill("one", 10+rng.IntN(30), step*100)
+		case 2, 3:
+			f.sendDelayed(rng, step)
+		case 4:
+			f.consumeRandomly(rng, []string{"one", "late"}[rng.IntN(2)])
+		case 5:
+			f.Advance(time.Duration(rng.IntN(30)) * time.Minute)
+		case 6:
+			for _, topic := range []string{"one", "late", "dead"} {
+				f.scheduleMerge(topic)
+			}
+			got := f.run()
+			report.Refs, report.Deleted = report.Refs+got.Refs, report.Deleted+got.Deleted
+			if rng.IntN(3) == 0 {
+				f.Advance(7 * time.Hour)
+				f.sweep()
+			}
+		case 7:
+			check()
+		}
+	}
+	check()
+	f.Advance(2 * time.Hour)
+	for _, topic := range []string{"one", "late", "dead"} {
+		f.scheduleMerge(topic)
+	}
+	f.Must(f.Delay.PromoteAll(t.Context()))
+	f.collectAll()
+	check()
+	f.Audit()
+}
+
+// sendDelayed sends delayed messages, and edits or cancels some of them.
+func (f *fixture) sendDelayed(rng *rand.Rand, step int) {
+	f.T.Helper()
+	var msgs []produce.Message
+	for i := range 1 + rng.IntN(12) {
+		msg := produce.Message{Key: fmt.Appendf(nil, "k%d", i), Body: fmt.Appendf(nil, "late %d/%d", step, i)}
+		if rng.IntN(2) == 0 {
+			msg.Body = append(msg.Body, make([]byte, 3000)...)
+		}
+		msg.Delay, msg.HasDelay = time.Duration(rng.IntN(3))*10*time.Minute, true
+		if rng.IntN(4) == 0 {
+			msg.TTL = 5 * time.Minute // some expire before they are due
+		}
+		msgs = append(msgs, msg)
+	}
+	got, err := f.Produce.Produce(f.T.Context(), produce.Request{Topic: "late", Messages: msgs})
+	f.Must(err)
+	for _, run := range got.Runs {
+		for i := range run.Count {
+			if run.Delayed == nil {
+				continue
+			}
+			id := *run.Delayed
+			id.Index += uint32(i)
+			switch rng.IntN(4) {
+			case 0:
+				f.editDelayed(rng, id)
+			case 1:
+				f.Must(f.Delay.Cancel(f.T.Context(), "late", id))
+			}
+		}
+	}
+}
+
+func (f *fixture) editDelayed(rng *rand.Rand, id queue.DelayedID) {
+	f.T.Helper()
+	body, wait := []byte("edited"), time.Duration(rng.IntN(40))*time.Minute
+	e := delay.Edit{Delay: &wait}
+	switch rng.IntN(3) {
+	case 0:
+		e.Delay = nil
+		e.Body = &body
+	case 1:
+		body = make([]byte, 10_000)
+		e.Body = &body
+	}
+	if _, err := f.Delay.Edit(f.T.Context(), "late", id, e); err != nil && queue.CodeOf(err) != queue.CodeAlreadyPromoted {
+		f.T.Fatal(err)
+	}
+}
+
+// consumeRandomly claims some messages, acks some of them and dead-letters others.
+func (f *fixture) consumeRandomly(rng *rand.Rand, topic string) {
+	f.T.Helper()
+	claimed, err := f.Consume.Claim(f.T.Context(), consume.ClaimRequest{Topic: topic, Subscription: "sub", MaxMessages: 1 + rng.IntN(40)})
+	f.Must(err)
+	for _, d := range claimed.Deliveries {
+		receipt := []queue.Receipt{{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + queue.Offset(d.Count)}}
+		var errs []error
+		switch rng.IntN(3) {
+		case 0:
+			errs, err = f.Consume.Ack(f.T.Context(), topic, "sub", receipt)
+		case 1:
+			errs, err = f.Consume.Release(f.T.Context(), topic, "sub", receipt, consume.ReleaseOptions{DeadLetter: true})
+		}
+		for _, e := range append(errs, err) {
+			if e != nil {
+				f.T.Fatal(e)
+			}
+		}
+	}
 }

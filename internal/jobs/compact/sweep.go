@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -12,41 +15,44 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The sweeps, by the names of their progress records.
+// The names of the sweeps' progress records.
 const (
 	sweepUploads = "uploads"
 	sweepOrphans = "orphans"
 )
 
-// Sweep removes what has no owner and no garbage record: uploads that were not submitted within Deps.UploadAge, and what
-// crashed calls left: objects, payload records, and references to uploads. It continues where the last call stopped, ends
-// when it is done or the time of ctx is about to run out, and starts over a quarter of UploadAge later. While nothing is
-// due it costs one read.
+// Sweep deletes what has neither an owner nor a garbage record. That is uploads that were not submitted within
+// Tuning.UploadAge, and the objects, payload records and upload references that crashed requests left behind.
+//
+// Sweep continues where the last call stopped, and returns when it is done or the deadline of ctx is near. A complete
+// sweep starts over a quarter of UploadAge later. While nothing is due, a call costs one read.
 func (s *Service) Sweep(ctx context.Context) (deleted int, err error) {
-	have := make(map[string]*record.Progress)
-	for p, err := range meta.Records[*record.Progress](ctx, s.Meta, meta.Range{PK: record.ProgressPK, Limit: lookLimit}) {
+	saved := make(map[string]*record.Progress)
+	for p, err := range meta.Records[*record.Progress](ctx, s.Meta, meta.Range{PK: record.ProgressPK, Limit: listLimit}) {
 		if err != nil {
 			return 0, err
 		}
-		have[p.Name] = p
+		saved[p.Name] = p
 	}
-	n, err := s.sweep(ctx, sweepUploads, have, s.uploadStep)
-	m, merr := s.sweep(ctx, sweepOrphans, have, s.orphanStep)
+	n, err := s.runSweep(ctx, sweepUploads, saved, s.uploadStep)
+	m, merr := s.runSweep(ctx, sweepOrphans, saved, s.orphanStep)
 	return n + m, errors.Join(err, merr)
 }
 
-// sweep takes steps until one says that it was the last. A step moves After on; the next sweep begins with what the last
-// one leaves there.
-func (s *Service) sweep(ctx context.Context, name string, have map[string]*record.Progress, step func(context.Context, *record.Progress) (int, bool, error)) (deleted int, err error) {
+// runSweep calls step until it reports that nothing more is left, and saves the progress after each call. A step
+// advances Progress.After, and the next sweep starts with the value that the last step left there.
+func (s *Service) runSweep(
+	ctx context.Context, name string, saved map[string]*record.Progress, step func(context.Context, *record.Progress) (int, bool, error),
+) (deleted int, err error) {
 	next := &record.Progress{Name: name}
 	now := s.Clock.Millis()
-	if p := have[name]; p != nil {
+	if p := saved[name]; p != nil {
 		if p.Again > now {
 			return 0, nil
 		}
 		next.After = p.After
 	}
-	for s.goOn(ctx) {
+	for s.hasTime(ctx) {
 		n, more, err := step(ctx, next)
 		deleted += n
 		if err != nil {
@@ -55,65 +61,68 @@ func (s *Service) sweep(ctx context.Context, name string, have map[string]*recor
 		if !more {
 			next.Again = now.Add(s.UploadAge / 4)
 		}
-		saved := *next
-		if _, err := s.Meta.Apply(ctx, meta.Put{Record: &saved, Version: meta.NewVersion(s.IDs)}); err != nil || !more {
+		snapshot := *next
+		if _, err := s.Meta.Apply(ctx, meta.Put{Record: &snapshot, Version: meta.NewVersion(s.IDs)}); err != nil || !more {
 			return deleted, err
 		}
 	}
 	return deleted, nil
 }
 
-// uploadWalk is how far the sweep for uploads is. It checks those that were written in [since, until), so each one once: an upload
-// that has references by then is deleted when the last of them is released.
-type uploadWalk struct {
+// uploadPosition is the position of the upload sweep. The sweep checks the uploads that were written in [since, until),
+// so it checks each of them once. An upload that has references by then is deleted when the last of them is released.
+type uploadPosition struct {
 	since, until queue.Millis
 	after        string
 }
 
-func (w uploadWalk) String() string { return fmt.Sprintf("%d/%d/%s", w.since, w.until, w.after) }
+func (pos uploadPosition) String() string {
+	return fmt.Sprintf("%d/%d/%s", pos.since, pos.until, pos.after)
+}
 
-// parseUploadWalk reads the result of String. Anything else, such as the key that earlier versions stored, starts from the beginning.
-func parseUploadWalk(text string) uploadWalk {
-	var w uploadWalk
-	if _, err := fmt.Sscanf(text, "%d/%d/", &w.since, &w.until); err != nil {
-		return uploadWalk{}
+// parseUploadPosition parses the result of String. Any other text, such as the key that earlier versions stored,
+// restarts the sweep.
+func parseUploadPosition(text string) uploadPosition {
+	var pos uploadPosition
+	if _, err := fmt.Sscanf(text, "%d/%d/", &pos.since, &pos.until); err != nil {
+		return uploadPosition{}
 	}
-	w.after = strings.SplitN(text, "/", 3)[2]
-	return w
+	pos.after = strings.SplitN(text, "/", 3)[2]
+	return pos
 }
 
 // uploadStep lists one page of uploads, and deletes those that have newly passed UploadAge without a reference.
 func (s *Service) uploadStep(ctx context.Context, p *record.Progress) (int, bool, error) {
-	w := parseUploadWalk(p.After)
-	if w.after == "" {
-		w.since, w.until = w.until, s.Clock.Millis().Add(-s.UploadAge)+1
+	pos := parseUploadPosition(p.After)
+	if pos.after == "" {
+		pos.since, pos.until = pos.until, s.Clock.Millis().Add(-s.UploadAge)+1
 	}
-	page, err := s.Blob.List(ctx, blob.PrefixUploads, w.after, queue.MaxPageSize)
+	page, err := s.Blob.List(ctx, blob.PrefixUploads, pos.after, queue.MaxPageSize)
 	if err != nil {
 		return 0, false, err
 	}
-	w.after = page.Next()
+	pos.after = page.Next()
 	var due []object
 	for _, info := range page.Objects {
-		if at := queue.MillisOf(info.Modified); at < w.since || at >= w.until {
+		if at := queue.MillisOf(info.Modified); at < pos.since || at >= pos.until {
 			continue
 		}
-		// Each takes a query, and a step has to be short.
-		if due = append(due, object{key: info.Key}); len(due) == lookLimit {
-			w.after = info.Key
+		// Each upload costs a query, and a step must be short.
+		if due = append(due, object{key: info.Key}); len(due) == listLimit {
+			pos.after = info.Key
 			break
 		}
 	}
-	p.After = w.String()
-	n, err := s.discard(ctx, due)
-	return n, w.after != "", err
+	p.After = pos.String()
+	n, err := s.deleteUnreferenced(ctx, due)
+	return n, pos.after != "", err
 }
 
-// discard deletes those objects that have no references.
-func (s *Service) discard(ctx context.Context, objects []object) (int, error) {
+// deleteUnreferenced deletes those of the objects that have no references, and returns their number.
+func (s *Service) deleteUnreferenced(ctx context.Context, objects []object) (int, error) {
 	var gone []object
 	for _, o := range objects {
-		u, err := s.usage(ctx, o)
+		u, err := s.readUsage(ctx, o)
 		free := false
 		if err == nil && len(u.references) == 0 {
 			free, err = s.putTombstone(ctx, o)
@@ -125,18 +134,513 @@ func (s *Service) discard(ctx context.Context, objects []object) (int, error) {
 			gone = append(gone, o)
 		}
 	}
-	return len(gone), s.delete(ctx, gone, gone)
+	return len(gone), s.deleteObjects(ctx, gone, gone)
 }
 
-// CollectAll does all that is due, and then looks for orphans among everything, whenever the last sweep was: internal/jobs/fsck has it repair
-// what it has found.
+// CollectAll processes all work that is due, and then runs full sweeps regardless of when the last ones ran. Package
+// fsck calls it to repair what it has found.
 func (s *Service) CollectAll(ctx context.Context) error {
 	_, err := s.Run(ctx)
 	for _, name := range []string{sweepUploads, sweepOrphans} {
-		err = errors.Join(err, s.forget(ctx, &record.Progress{Name: name}))
+		err = errors.Join(err, s.deleteRecord(ctx, &record.Progress{Name: name}))
 	}
 	if err == nil {
 		_, err = s.Sweep(ctx)
 	}
 	return err
+}
+
+const (
+	// maxCandidates bounds the candidates that one trace searches for.
+	maxCandidates = 20_000
+	// orphanAge is the minimum age of an orphan. No commit is attempted that long after its bytes were put, and no
+	// garbage record is that much older than the trace.
+	orphanAge = 2 * queue.GracePeriod
+	// fullSweepInterval is the interval between sweeps that check everything, not only what is new since the last
+	// sweep. They find what a writer put with an old timestamp.
+	fullSweepInterval = 7 * 24 * time.Hour
+	// maxListTime bounds the time that one step spends listing, after which the position is saved. A listing that
+	// crosses delete markers can take hours without finding a candidate.
+	maxListTime = 30 * time.Second
+)
+
+// orphanPosition is the position of the orphan sweep. The sweep checks each payload record, object and referenced
+// upload once, when its time is in [since, until). For uploads that is delayed by UploadAge, the time within which they
+// may be submitted.
+type orphanPosition struct {
+	since, until queue.Millis
+	// lastFull is when the last full sweep began.
+	lastFull queue.Millis
+	// phase is a shard of payload records, or one of the constants below. after is the key at which to continue within
+	// the phase.
+	phase int
+	after string
+}
+
+const (
+	phaseBatches = record.PayloadShards + iota
+	phaseUploads
+	phaseDone // between two sweeps
+)
+
+func (pos *orphanPosition) String() string {
+	return fmt.Sprintf("%d/%d/%d/%d/%s", pos.since, pos.until, pos.lastFull, pos.phase, pos.after)
+}
+
+// resume restores the position that the last step saved, or starts a new sweep if the last one is complete.
+func (pos *orphanPosition) resume(from string, now queue.Millis) {
+	pos.phase = phaseDone
+	parts := strings.SplitN(from, "/", 5)
+	if len(parts) == 5 {
+		if _, err := fmt.Sscan(strings.Join(parts[:4], " "), &pos.since, &pos.until, &pos.lastFull, &pos.phase); err != nil {
+			*pos = orphanPosition{phase: phaseDone}
+		} else {
+			pos.after = parts[4]
+		}
+	}
+	if pos.phase != phaseDone {
+		return
+	}
+	pos.since, pos.until, pos.phase, pos.after = pos.until, now.Add(-orphanAge), 0, ""
+	if now.Sub(pos.lastFull) >= fullSweepInterval {
+		pos.since, pos.lastFull = 0, now
+	}
+}
+
+// orphanStep lists up to maxCandidates candidates, traces the refs to them, and deletes the orphans.
+func (s *Service) orphanStep(ctx context.Context, p *record.Progress) (int, bool, error) {
+	var pos orphanPosition
+	pos.resume(p.After, s.Clock.Millis())
+	t := &trace{Service: s, candidates: make(map[object]candidate), scanned: make(map[queue.TopicID]bool)}
+	listTime := maxListTime
+	if end, ok := ctx.Deadline(); ok {
+		listTime = min(listTime, (time.Until(end)-stepTime)/2) // the trace needs the other half
+	}
+	listUntil := s.Clock.Millis().Add(listTime)
+	for pos.phase < phaseDone && len(t.candidates) < maxCandidates {
+		next, err := s.listCandidates(ctx, &pos, t)
+		if err != nil {
+			return 0, false, err
+		}
+		if pos.after = next; next == "" {
+			pos.phase++
+		}
+		if s.Clock.Millis() >= listUntil {
+			break
+		}
+	}
+	n := 0
+	if len(t.candidates) > 0 {
+		if err := t.run(ctx); err != nil {
+			return 0, false, err
+		}
+		var err error
+		if n, err = t.deleteOrphans(ctx); err != nil {
+			return n, false, err
+		}
+	}
+	p.After = pos.String()
+	return n, pos.phase < phaseDone, nil
+}
+
+func errOutOfTime() error {
+	return &queue.Error{Op: "sweep orphans", Kind: queue.KindCanceled, Message: "time ran out; the next run continues"}
+}
+
+// listCandidates adds one page of candidates to the trace. next is "" at the end of the phase.
+func (s *Service) listCandidates(ctx context.Context, pos *orphanPosition, t *trace) (next string, err error) {
+	if pos.phase < phaseBatches {
+		q := record.PayloadsOf(pos.phase, pos.since, pos.until, meta.MaxQueryLimit)
+		if s.Payloads.Disabled && pos.since == 0 {
+			q.To = "" // a full sweep includes the records that earlier versions wrote with an expiry
+		}
+		if pos.after != "" {
+			q.From = meta.After(pos.after)
+		}
+		page, err := s.Meta.Query(ctx, q)
+		if err != nil {
+			return "", err
+		}
+		for _, item := range page.Items {
+			next = item.Record.Key().SK
+			if at, ok := s.Payloads.OrphanTime(next); ok && at < pos.until {
+				written, _ := record.PayloadTime(next) // 0 if the ID has an expiry: then the trace reads all pages
+				t.add(object{next, true}, written)
+			}
+		}
+		if !page.More {
+			next = ""
+		}
+		return next, nil
+	}
+	prefix, wait := blob.PrefixBatches, time.Duration(0)
+	if pos.phase == phaseUploads {
+		prefix, wait = blob.PrefixUploads, s.UploadAge
+	}
+	page, err := s.Blob.List(ctx, prefix, pos.after, queue.MaxPageSize)
+	if err != nil {
+		return "", err
+	}
+	for _, info := range page.Objects {
+		if at := queue.MillisOf(info.Modified); at.Add(wait) >= pos.since && at.Add(wait) < pos.until {
+			t.add(object{key: info.Key}, at)
+		}
+	}
+	return page.Next(), nil
+}
+
+// deleteOrphans deletes the candidates that have no owner. For the others it releases the messages that have none: a
+// request that crashed between two segments leaves an object with fewer owners than its refs state.
+func (t *trace) deleteOrphans(ctx context.Context) (deleted int, err error) {
+	var orphans []object
+	var missing []record.Run
+	for _, o := range slices.SortedFunc(maps.Keys(t.candidates), object.compare) {
+		c := t.candidates[o]
+		if c.complete() && !o.isUpload() {
+			continue // the common case
+		}
+		u, err := t.readUsage(ctx, o)
+		if err != nil {
+			return 0, err
+		}
+		for _, r := range u.releases {
+			c.add(&r.Run)
+		}
+		switch {
+		case o.isUpload() && len(u.references) == 0: // the upload sweep checks each upload only once
+			orphans = append(orphans, o)
+		case o.isUpload():
+			old := t.Clock.Millis().Add(-orphanAge)
+			for _, id := range slices.Sorted(maps.Keys(u.references)) {
+				if ref := u.references[id]; ref.Created < old {
+					missing = append(missing, c.missing(o, id, ref.Total)...)
+				}
+			}
+		case c[""] == nil && len(u.references) == 0:
+			orphans = append(orphans, o)
+		default:
+			missing = append(missing, c.missing(o, "", 0)...)
+		}
+	}
+	for runs := range slices.Chunk(missing, maxRuns) {
+		if _, err := t.Meta.Apply(ctx, record.PutGarbage(t.Clock.Millis(), t.IDs, runs...)); err != nil {
+			return 0, err
+		}
+	}
+	return t.deleteUnreferenced(ctx, orphans)
+}
+
+// candidate records which messages of a possible orphan have owners. The key is the ID of an object reference, or ""
+// for the refs of the request that wrote the object.
+type candidate map[string]*ownedRanges
+
+type ownedRanges struct {
+	total uint32
+	// unknown is set if a ref does not state how many messages are owned in total.
+	unknown bool
+	// runs are the ranges of messages that have owners, by the position of their batch in the object.
+	runs map[int64][]record.OffsetRange
+}
+
+// add records a run that has an owner, or whose owner has released it.
+func (c candidate) add(r *record.Run) {
+	a := c[r.Reference]
+	if a == nil {
+		a = &ownedRanges{runs: make(map[int64][]record.OffsetRange)}
+		c[r.Reference] = a
+	}
+	a.total = max(a.total, r.Total)
+	a.unknown = a.unknown || r.Total == 0
+	first := queue.Offset(r.First)
+	a.runs[r.Pos] = record.JoinRanges(append(a.runs[r.Pos], record.OffsetRange{Lo: first, Hi: first + queue.Offset(r.Count)}))
+}
+
+func (a *ownedRanges) count() (n uint32) {
+	for _, ranges := range a.runs {
+		for _, r := range ranges {
+			n += uint32(r.Len())
+		}
+	}
+	return n
+}
+
+// complete reports whether all expected owners of a candidate were found.
+func (c candidate) complete() bool {
+	a := c[""]
+	return a != nil && (a.unknown || a.count() >= a.total)
+}
+
+// missingPos is the position in runs that stand for messages whose refs were never committed.
+const missingPos = -1
+
+// missing returns a run for the messages that should have owners under a reference but have none. total is the number
+// that the reference states, or 0 if only the refs state it.
+func (c candidate) missing(o object, reference string, total uint32) []record.Run {
+	a := c[reference]
+	if a == nil {
+		a = &ownedRanges{}
+	}
+	total = max(total, a.total)
+	if a.unknown || a.count() >= total {
+		return nil
+	}
+	first := uint32(0)
+	for _, r := range a.runs[missingPos] {
+		first = max(first, uint32(r.Hi))
+	}
+	return []record.Run{{
+		Object: o.key, Inline: o.inline, Reference: reference, Pos: missingPos, First: first, Count: total - a.count(), Total: total,
+	}}
+}
+
+// trace searches all records for refs to a set of candidates. Refs move while it runs, so it scans in the order in
+// which they move: delayed entries, the entries that edits moved them to, heads, pages from newest to oldest, and
+// garbage records. A ref that moves is therefore found at its destination, and at worst twice.
+type trace struct {
+	*Service
+	candidates map[object]candidate
+	scanned    map[queue.TopicID]bool
+	// oldest is the time of the oldest candidate. Refs that were appended long before it cannot point to a candidate.
+	oldest queue.Millis
+}
+
+func (t *trace) add(o object, at queue.Millis) {
+	if len(t.candidates) == 0 || at < t.oldest {
+		t.oldest = at
+	}
+	t.candidates[o] = make(candidate)
+}
+
+func (t *trace) markOwned(runs ...record.Run) {
+	for i := range runs {
+		if c := t.candidates[object{runs[i].Object, runs[i].Inline}]; c != nil {
+			c.add(&runs[i])
+		}
+	}
+}
+
+// run scans all topics, and then the garbage records. It scans named topics before those that are being removed,
+// because a topic moves from the first list to the second. Both lists change meanwhile, so it reads them until they
+// have no new topic.
+func (t *trace) run(ctx context.Context) error {
+	for foundNew := true; foundNew; {
+		foundNew = false
+		for _, list := range []func(context.Context) ([]queue.TopicID, error){t.namedTopics, t.removedTopics} {
+			ids, err := list(ctx)
+			if err != nil {
+				return err
+			}
+			for _, id := range ids {
+				foundNew = foundNew || !t.scanned[id]
+				if err := t.scanTopic(ctx, id); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	incomplete := false // most candidates are complete by now
+	for _, c := range t.candidates {
+		incomplete = incomplete || !c.complete()
+	}
+	for g, err := range meta.Records[*record.Garbage](ctx, t.Meta, meta.Range{PK: record.WorkPK(0)}) {
+		if err != nil {
+			return err
+		}
+		if c := g.PageMove(); c != nil && incomplete {
+			err = t.scanRewrite(ctx, c)
+		} else if !g.Recheck {
+			t.markOwned(g.Runs...)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// scanRewrite records the runs that a rewrite drops. A pending rewrite may have no object yet, and has then dropped
+// nothing.
+func (t *trace) scanRewrite(ctx context.Context, c *record.PageMove) error {
+	lists, err := t.Log.RunLists(ctx, c)
+	switch {
+	case err == nil:
+		t.markOwned(lists.Old...)
+	case !queue.Is(err, queue.KindNotFound):
+		return err
+	}
+	return nil
+}
+
+// namedTopics lists the topics that have names. It starts over if a topic was renamed in the meantime, because that
+// name may have moved into the part that was already read.
+func (t *trace) namedTopics(ctx context.Context) ([]queue.TopicID, error) {
+	for t.hasTime(ctx) {
+		noRenames := meta.Check{Key: record.ProgressKey(record.Renames), If: meta.Absent(), Kind: meta.KindProgress}
+		if item, err := t.Meta.Get(ctx, noRenames.Key); err == nil {
+			noRenames.If = meta.At(item.Version)
+		} else if !queue.Is(err, queue.KindNotFound) {
+			return nil, err
+		}
+		ids, err := t.listNames(ctx)
+		if err == nil {
+			_, err = t.Meta.Transact(ctx, []meta.Op{noRenames}) // a plain read could overtake a transaction in flight
+		}
+		if _, failed := meta.AsConditionFailed(err); !failed {
+			return ids, err
+		}
+	}
+	return nil, errOutOfTime()
+}
+
+func (t *trace) listNames(ctx context.Context) (ids []queue.TopicID, err error) {
+	for name, err := range meta.Records[*record.Name](ctx, t.Meta, meta.Range{PK: record.NamespacePK}) {
+		if err != nil {
+			return nil, err
+		}
+		if name.Topic != "" {
+			ids = append(ids, name.Topic)
+		}
+	}
+	return ids, nil
+}
+
+func (t *trace) removedTopics(ctx context.Context) (ids []queue.TopicID, err error) {
+	for r, err := range meta.Records[*record.Removal](ctx, t.Meta, meta.Range{PK: record.WorkPK(0)}) {
+		if err != nil {
+			return nil, err
+		}
+		if r.Subscription == "" {
+			ids = append(ids, r.Topic)
+		}
+	}
+	return ids, nil
+}
+
+// abortStalledCommits advances the last-append time of a topic's open heads, so that a writer that stalled after
+// putting its object can no longer commit. It also scans the ancestors of a fork, which may have no name.
+func (t *trace) abortStalledCommits(ctx context.Context, id queue.TopicID) error {
+	now := t.Clock.Millis()
+	forksAndSegments := meta.Range{PK: record.TopicPK(id), From: record.ForkPrefix, To: record.SegmentPrefixEnd}
+	for item, err := range meta.Items(ctx, t.Meta, forksAndSegments) {
+		if err != nil {
+			return err
+		}
+		if f, ok := item.Record.(*record.Fork); ok {
+			err = t.scanTopic(ctx, f.Parent)
+		} else if seg, ok := item.Record.(*record.Segment); ok && seg.Sealed == 0 {
+			_, err = t.Meta.Apply(ctx, record.Touch{Segment: seg.ID, At: now})
+		}
+		if err != nil && !meta.IsConditionFailed(err, meta.ReasonAbsent) {
+			return err
+		}
+	}
+	return nil
+}
+
+// scanTopic scans a topic, unless the trace has already done so.
+func (t *trace) scanTopic(ctx context.Context, id queue.TopicID) error {
+	if t.scanned[id] {
+		return nil
+	}
+	if !t.hasTime(ctx) {
+		return errOutOfTime()
+	}
+	t.scanned[id] = true
+	if err := t.abortStalledCommits(ctx, id); err != nil {
+		return err
+	}
+	shards, err := record.DelayShardsOf(ctx, t.Meta, id)
+	if err != nil {
+		return err
+	}
+	for shard := range shards {
+		entries := meta.Range{PK: record.DelayedPK(id, shard), To: record.DelayedEnd}
+		for d, err := range meta.Records[*record.Delayed](ctx, t.Meta, entries) {
+			if err != nil {
+				return err
+			}
+			t.markOwned(runsOf(d.Waiting())...)
+		}
+	}
+	if err := t.scanEdited(ctx, id); err != nil {
+		return err
+	}
+	for seg, err := range meta.Records[*record.Segment](ctx, t.Meta, record.SegmentsOf(id)) {
+		if err == nil {
+			err = t.scanSegment(ctx, seg.ID)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	// Segments are archived after their last commit. A segment that was archived in the meantime is scanned twice.
+	for seg, err := range meta.Records[*record.ArchivedSegment](ctx, t.Meta, meta.Range{PK: record.ArchivePK(id)}) {
+		if err == nil && seg.Sealed >= t.earliestCommit() {
+			err = t.scanSegment(ctx, seg.ID)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// earliestCommit returns the time before which no ref to a candidate was committed. It has a margin because a page's
+// time is that of its last commit, and a commit's time can be earlier than the put of its bytes.
+func (t *trace) earliestCommit() queue.Millis { return t.oldest.Add(-queue.GracePeriod) }
+
+// scanEdited scans the delayed entries that edits have moved. They may move again into the part that was already
+// scanned, but their forward records stay in place.
+func (t *trace) scanEdited(ctx context.Context, id queue.TopicID) error {
+	for f, err := range meta.Records[*record.Forward](ctx, t.Meta, meta.Range{PK: record.ForwardPK(id)}) {
+		if err != nil {
+			return err
+		}
+		for f.Entry != "" {
+			d, _, err := record.FetchDelayed(ctx, t.Meta, id, f.Visible, f.Entry)
+			if err == nil {
+				t.markOwned(runsOf(d.Waiting())...)
+				break
+			}
+			if !queue.Is(err, queue.KindNotFound) {
+				return err
+			}
+			was := f.Entry
+			f, _, err = meta.Fetch[*record.Forward](ctx, t.Meta, f.Key())
+			if queue.Is(err, queue.KindNotFound) || err == nil && f.Entry == was {
+				break // promoted or cancelled
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// scanSegment scans a head and then its pages, as far back as they can refer to a candidate. Compactors move refs to
+// pages with lower offsets, which this scan reaches later.
+func (t *trace) scanSegment(ctx context.Context, id queue.SegmentID) error {
+	head, _, err := meta.Fetch[*record.Head](ctx, t.Meta, record.HeadKey(id))
+	switch {
+	case queue.Is(err, queue.KindNotFound): // the segment is being removed, but may still have pages
+	case err != nil:
+		return err
+	default:
+		t.markOwned(runsOf(head.Tail)...)
+	}
+	pages := record.PagesFrom(id, 0, listLimit)
+	pages.Reverse = true
+	for p, err := range meta.Records[*record.RefPage](ctx, t.Meta, pages) {
+		switch {
+		case err != nil:
+			return err
+		case p.Rolled < t.earliestCommit():
+			return nil
+		case !t.hasTime(ctx):
+			return errOutOfTime()
+		}
+		t.markOwned(runsOf(p.Refs)...)
+	}
+	return nil
 }

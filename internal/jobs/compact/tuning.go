@@ -8,36 +8,35 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Tuning are the measures of a compactor; zero fields take the defaults.
+// Tuning holds the sizes and periods of a compactor. Zero fields take their defaults.
 //
-// A shorter Age or Grace is for deployments that are being tried, not for ones that hold anything: readers
-// may go by a page for queue.PageTTL and by a URL for queue.PresignTTL, and what they read is deleted Grace
-// after it was replaced.
+// A shorter Age or Grace is only for test deployments. Readers may use a cached page for queue.PageTTL and a URL for
+// queue.PresignTTL, but the bytes that they read are deleted Grace after they were replaced.
 type Tuning struct {
-	// TargetBytes is the size from which on an object is large enough; 0 means 8 MiB. A group's
-	// object is at most one batch larger.
+	// TargetBytes is the size at which an object is large enough. The default is 8 MiB. An object exceeds it by at most
+	// one batch.
 	TargetBytes int64
-	// MaxRefs bounds the refs whose batches make one object, however small they are: then their object is merged once more.
-	// 0 means 10,000, so that messages of more than 800 bytes are copied once. Each look at a segment reads the pages that
-	// are not merged yet.
+	// MaxRefs bounds the refs whose batches are merged into one object, however small they are. Such an object is
+	// merged a second time. The default is 10,000, so that messages of more than 800 bytes are copied only once. Every
+	// merge attempt reads all pages that are not merged yet.
 	MaxRefs int
-	// Age is how old a page is at least before it is compacted, at most queue.CompactAge, the default;
-	// Grace how long what was dropped is kept, at most queue.GracePeriod, the default.
+	// Age is the minimum age of a page before it is compacted. The default and maximum is queue.CompactAge. Grace is
+	// how long dropped bytes are kept. The default and maximum is queue.GracePeriod.
 	Age, Grace time.Duration
-	// UploadAge is how long an upload may wait to be submitted; 0 means a day.
+	// UploadAge is how long an upload may wait to be submitted. The default is one day.
 	UploadAge time.Duration
-	// FilePeriod is how often the messages of a topic with files are written, at least: once it has ended. 0 means a day.
+	// FilePeriod is the period after whose end a topic's messages are exported at the latest. The default is one day.
 	FilePeriod time.Duration
-	// FileBytes is the size of the bodies at which a file ends, before compression; 0 means 128 MiB. A file is in memory until it
-	// is put.
+	// FileBytes is the uncompressed size of the bodies at which an exported file ends. The default is 128 MiB. A file
+	// is held in memory until it is put.
 	FileBytes int64
 }
 
-// ParseTuning reads "age=1m,grace=2m,target=4096,uploads=1h,files=1h", each part of which may be absent. Invalid,
-// naming the part, for anything else.
+// ParseTuning parses text such as "age=1m,grace=2m,target=4096,uploads=1h,files=1h". Every part is optional. Any other
+// text returns an Invalid error that names the part.
 func ParseTuning(s string) (t Tuning, err error) {
-	for part := range strings.SplitSeq(s, ",") {
-		name, value, _ := strings.Cut(strings.TrimSpace(part), "=")
+	for percent := range strings.SplitSeq(s, ",") {
+		name, value, _ := strings.Cut(strings.TrimSpace(percent), "=")
 		switch name {
 		case "":
 		case "target":
@@ -45,15 +44,15 @@ func ParseTuning(s string) (t Tuning, err error) {
 				return t, queue.Invalid("compact target", nil, "must be a number of bytes")
 			}
 		case "age":
-			t.Age, err = duration(name, value, queue.CompactAge)
+			t.Age, err = parseDuration(name, value, queue.CompactAge)
 		case "grace":
-			t.Grace, err = duration(name, value, queue.GracePeriod)
+			t.Grace, err = parseDuration(name, value, queue.GracePeriod)
 		case "uploads":
-			t.UploadAge, err = duration(name, value, queue.MaxTTL)
+			t.UploadAge, err = parseDuration(name, value, queue.MaxTTL)
 		case "files":
-			t.FilePeriod, err = duration(name, value, day)
+			t.FilePeriod, err = parseDuration(name, value, day)
 		default:
-			return t, queue.Invalid("compact", nil, "has no part %q: age, grace, target, uploads and files", name)
+			return t, queue.Invalid("compact", nil, "has no part %q; the parts are age, grace, target, uploads and files", name)
 		}
 		if err != nil {
 			return t, err
@@ -62,17 +61,17 @@ func ParseTuning(s string) (t Tuning, err error) {
 	return t, nil
 }
 
-func duration(name, value string, most time.Duration) (time.Duration, error) {
+func parseDuration(name, value string, limit time.Duration) (time.Duration, error) {
 	d, err := time.ParseDuration(value)
-	if err != nil || d < time.Second || d > most {
-		return 0, queue.Invalid("compact "+name, most.String(), "must be a duration from 1s to %s", most)
+	if err != nil || d < time.Second || d > limit {
+		return 0, queue.Invalid("compact "+name, limit.String(), "must be a duration from 1s to %s", limit)
 	}
 	return d, nil
 }
 
-func (t Tuning) defaults() Tuning {
+func (t Tuning) withDefaults() Tuning {
 	if t.TargetBytes == 0 {
-		t.TargetBytes = defaultTarget
+		t.TargetBytes = defaultTargetBytes
 	}
 	if t.MaxRefs == 0 {
 		t.MaxRefs = 10_000
@@ -90,10 +89,11 @@ func (t Tuning) defaults() Tuning {
 		t.FilePeriod = day
 	}
 	if t.FileBytes == 0 {
-		t.FileBytes = defaultFile
+		t.FileBytes = defaultFileBytes
 	}
 	return t
 }
 
-// horizon is up to when work is due at now. The notes say when by the defaults.
+// horizon returns the latest due time that counts as due at now. Records state their due times for the default grace
+// period, so a shorter Grace makes them due earlier.
 func (t Tuning) horizon(now queue.Millis) queue.Millis { return now.Add(queue.GracePeriod - t.Grace) }

@@ -1,12 +1,8 @@
-// Package compacttest tells whether a pair of stores holds exactly what it should: everything that can be
-// reached from the namespace, and nothing else. Tests of the compactor and the simulator ask it.
+// Package compacttest checks that a metadata store and an object store hold exactly what is live: everything that is
+// reachable from the namespace, and nothing else. The compactor's tests and the simulator use it.
 //
-// Vocabulary: live is what can be reached; lost is what is live and not there; leaked is what is there and
-// not live.
-//
-// Invariants: it shares no code with the compactor, and needs the whole of both stores.
-//
-// Non-goals: whether the contents are right.
+// It shares no code with the compactor, and needs the full contents of both stores. It does not check the contents of
+// messages.
 package compacttest
 
 import (
@@ -20,57 +16,60 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Findings are what an audit found, each as a line.
+// Findings are the result of an audit, one line each. Lost is what is live but missing, and Leaked is what exists but
+// is not live.
 type Findings struct {
 	Lost, Leaked []string
 }
 
-// audit is what is live.
+// audit holds the sets of live things.
 type audit struct {
 	now     queue.Millis
 	records []meta.Item
 	topics  map[queue.TopicID]bool
-	// parents are the topics that live ones were forked from, deleted or not.
+	// parents are the topics, deleted or not, from which live topics were forked.
 	parents  map[queue.TopicID]bool
 	segments map[queue.SegmentID]bool
 	subs     map[queue.SubscriptionID]bool
-	// bytes are objects ("b/…") and payload records ("p/…"), holds those with a hold's id.
-	bytes, holds map[string]bool
-	there        map[string]bool
+	// bytes are the live objects ("b/…") and payload records ("p/…"). references are the live object references: such a
+	// name, followed by the reference's ID.
+	bytes, references map[string]bool
+	exists            map[string]bool
 }
 
-func name(object string, inline bool) string {
+func storageName(object string, inline bool) string {
 	if inline {
 		return "p/" + object
 	}
 	return "b/" + object
 }
 
-// Audit looks at all records and the keys of all objects of a system that is at rest: nothing is due any
-// more at now, and no process is at work. Records that the store removes by itself are no leak.
+// Audit checks all records and all object keys of a system at rest, in which no work is due at now and no process is
+// running. Records that the store deletes by itself are not leaks.
 func Audit(records []meta.Item, objects []string, now queue.Millis) Findings {
 	a := &audit{
 		now: now, records: records, topics: make(map[queue.TopicID]bool), segments: make(map[queue.SegmentID]bool),
-		subs: make(map[queue.SubscriptionID]bool), bytes: make(map[string]bool), holds: make(map[string]bool), there: make(map[string]bool),
+		subs: make(map[queue.SubscriptionID]bool), bytes: make(map[string]bool), references: make(map[string]bool),
+		exists: make(map[string]bool),
 	}
-	a.reach()
-	for id, there := range a.topics {
+	a.markReachable()
+	for id, live := range a.topics {
 		for _, o := range objects {
-			if there && strings.HasPrefix(o, blob.PrefixFiles+string(id)+"/") {
-				a.bytes[name(o, false)] = true
+			if live && strings.HasPrefix(o, blob.PrefixFiles+string(id)+"/") {
+				a.bytes[storageName(o, false)] = true
 			}
 		}
 	}
 	var f Findings
 	for _, o := range objects {
-		a.there[name(o, false)] = true
-		if !a.bytes[name(o, false)] {
+		a.exists[storageName(o, false)] = true
+		if !a.bytes[storageName(o, false)] {
 			f.Leaked = append(f.Leaked, "object "+o)
 		}
 	}
 	for _, item := range records {
 		if p, ok := item.Record.(*record.Payload); ok {
-			a.there[name(p.ID, true)] = true
+			a.exists[storageName(p.ID, true)] = true
 		}
 	}
 	for _, item := range records {
@@ -79,14 +78,14 @@ func Audit(records []meta.Item, objects []string, now queue.Millis) Findings {
 		}
 	}
 	for o := range a.bytes {
-		if !a.there[o] {
+		if !a.exists[o] {
 			f.Lost = append(f.Lost, o)
 		}
 	}
-	for o := range a.holds {
+	for o := range a.references {
 		if !slices.ContainsFunc(records, func(i meta.Item) bool {
 			h, ok := i.Record.(*record.ObjectReference)
-			return ok && name(h.Object, h.Inline)+" "+h.ID == o
+			return ok && storageName(h.Object, h.Inline)+" "+h.ID == o
 		}) {
 			f.Lost = append(f.Lost, "hold "+o)
 		}
@@ -95,8 +94,8 @@ func Audit(records []meta.Item, objects []string, now queue.Millis) Findings {
 	return f
 }
 
-// reach goes from the names to the bytes.
-func (a *audit) reach() {
+// markReachable marks everything that is reachable from the topic names.
+func (a *audit) markReachable() {
 	for _, item := range a.records {
 		if n, ok := item.Record.(*record.Name); ok {
 			a.topics[n.Topic] = true
@@ -111,14 +110,14 @@ func (a *audit) reach() {
 	for _, item := range a.records {
 		switch r := item.Record.(type) {
 		case *record.Segment:
-			a.segments[r.ID] = a.kept(r.Topic)
+			a.segments[r.ID] = a.segmentsLive(r.Topic)
 		case *record.ArchivedSegment:
-			a.segments[r.ID] = a.kept(r.Topic)
+			a.segments[r.ID] = a.segmentsLive(r.Topic)
 		case *record.Subscription:
 			a.subs[r.ID] = a.topics[r.Topic]
 		case *record.Delayed:
 			if a.topics[r.Topic] {
-				a.refs(r.Ref)
+				a.markRefs(r.Ref)
 			}
 		}
 	}
@@ -126,44 +125,44 @@ func (a *audit) reach() {
 		switch r := item.Record.(type) {
 		case *record.Head:
 			if a.segments[r.Segment] {
-				a.refs(r.Tail...)
+				a.markRefs(r.Tail...)
 			}
 		case *record.RefPage:
 			if a.segments[r.Segment] {
-				a.refs(r.Refs...)
+				a.markRefs(r.Refs...)
 			}
 		}
 	}
 }
 
-func (a *audit) refs(refs ...record.Ref) {
+func (a *audit) markRefs(refs ...record.Ref) {
 	for i := range refs {
 		r := &refs[i]
 		if gone := r.GoneAt(); r.Dropped() || gone != 0 && gone <= a.now {
 			continue // nobody reads it
 		}
-		a.bytes[name(r.Object, r.Inline)] = true
+		a.bytes[storageName(r.Object, r.Inline)] = true
 		if r.Reference != (record.RefID{}) {
-			a.holds[name(r.Object, r.Inline)+" "+r.Reference.String()] = true
+			a.references[storageName(r.Object, r.Inline)+" "+r.Reference.String()] = true
 		}
 	}
 }
 
 func (a *audit) live(r meta.Record) bool {
 	if e, ok := r.(meta.Expiring); ok && e.ExpiresAt() != 0 {
-		return true // the store removes it by itself
+		return true // the store deletes it by itself
 	}
 	switch r := r.(type) {
 	case *record.Topic:
 		return a.topics[r.ID] && r.State != record.TopicDeleting || a.parents[r.ID]
 	case *record.Fork:
-		return a.kept(r.Topic)
+		return a.segmentsLive(r.Topic)
 	case *record.Segment:
-		return a.kept(r.Topic)
+		return a.segmentsLive(r.Topic)
 	case *record.ArchivedSegment:
-		return a.kept(r.Topic)
+		return a.segmentsLive(r.Topic)
 	case *record.Archive:
-		return a.kept(r.Topic)
+		return a.segmentsLive(r.Topic)
 	case *record.CleanerCheckpoint:
 		return a.topics[r.Topic]
 	case *record.ReaderGroup:
@@ -175,7 +174,7 @@ func (a *audit) live(r meta.Record) bool {
 	case *record.Schedule:
 		return a.topics[r.Topic]
 	case *record.Occurrence:
-		return a.topics[r.Topic] || r.At == 0 || r.At > a.now // it is removed when it is due
+		return a.topics[r.Topic] || r.At == 0 || r.At > a.now // it is deleted when it is due
 	case *record.Retained:
 		return a.topics[r.Topic]
 	case *record.FilesCheckpoint:
@@ -193,14 +192,14 @@ func (a *audit) live(r meta.Record) bool {
 	case *record.Cursor:
 		return a.segments[r.Segment] && a.subs[r.Subscription]
 	case *record.Payload:
-		return a.bytes[name(r.ID, true)]
+		return a.bytes[storageName(r.ID, true)]
 	case *record.ObjectReference:
-		return a.holds[name(r.Object, r.Inline)+" "+r.ID]
+		return a.references[storageName(r.Object, r.Inline)+" "+r.ID]
 	case *record.ObjectRelease:
-		return a.there[name(r.Run.Object, r.Run.Inline)]
+		return a.exists[storageName(r.Run.Object, r.Run.Inline)]
 	case *record.Lease:
-		seg, of := strings.CutPrefix(r.Name, "compact/")
-		return !of || a.segments[queue.SegmentID(seg)]
+		seg, isSegment := strings.CutPrefix(r.Name, "compact/")
+		return !isSegment || a.segments[queue.SegmentID(seg)]
 	case *record.Work:
 		return r.Due > a.now
 	case *record.Removal:
@@ -208,8 +207,8 @@ func (a *audit) live(r meta.Record) bool {
 	case *record.Garbage:
 		return false
 	}
-	return true // a name, a progress
+	return true // names and progress records
 }
 
-// kept reports whether a topic's segments are live.
-func (a *audit) kept(id queue.TopicID) bool { return a.topics[id] || a.parents[id] }
+// segmentsLive reports whether a topic's segments are live.
+func (a *audit) segmentsLive(id queue.TopicID) bool { return a.topics[id] || a.parents[id] }

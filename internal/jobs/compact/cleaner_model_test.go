@@ -17,28 +17,29 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
-// tableModel is what readers of a topic with meta.LatestPerKey may expect, by what they have read. It knows nothing of how the
-// compactor works.
+// tableModel tracks what readers of a topic with record.LatestPerKey may expect, based on what they have read. It knows
+// nothing of how the compactor works.
 type tableModel struct {
-	*rig
+	*fixture
 	topic string
 	grace time.Duration
 	// age is the topic's retention, or 0.
 	age time.Duration
-	// log has every message that was ever readable, epochs those of their segments.
-	log    map[queue.MessageID]seen
+	// log has every message that was ever readable. epochs has the epochs of their segments.
+	log    map[queue.MessageID]readMessage
 	epochs map[queue.SegmentID]queue.Epoch
-	// replaced is when a message of a key was last readable that is not its newest.
+	// replaced is the last time at which a replaced message of each key was readable.
 	replaced map[string]queue.Millis
-	// owed are the messages that each subscription has finished, or has not (true).
+	// owed has, for each subscription, true for the messages that it has yet to finish and false for those that it has
+	// finished.
 	owed    map[string]map[queue.MessageID]bool
 	dropped int
 }
 
-func keyOf(m seen) string { return fmt.Sprintf("%d/%s", m.slot, m.key) }
+func keyOf(m readMessage) string { return fmt.Sprintf("%d/%s", m.slot, m.key) }
 
-// over reports whether a message has expired, or is too old.
-func (m *tableModel) over(msg seen, now queue.Millis) bool {
+// expired reports whether a message has expired or aged out.
+func (m *tableModel) expired(msg readMessage, now queue.Millis) bool {
 	return msg.expires != 0 && msg.expires <= now || m.age != 0 && msg.visible.Add(m.age) <= now
 }
 
@@ -49,13 +50,10 @@ func (m *tableModel) later(a, b queue.MessageID) bool {
 	return a.Offset > b.Offset
 }
 
-// check reads the whole topic and holds what is gone against what may be.
+// check reads the whole topic, and verifies that every missing message was allowed to be dropped.
 func (m *tableModel) check() {
-	m.t.Helper()
-	all, err := m.sys.Topics.Reload(m.t.Context(), m.topic)
-	if err != nil {
-		m.t.Fatal(err)
-	}
+	m.T.Helper()
+	all := m.Topic(m.topic)
 	for _, seg := range all.Segments {
 		m.epochs[seg.ID] = seg.Epoch
 	}
@@ -63,7 +61,7 @@ func (m *tableModel) check() {
 	for id, now := range is {
 		was, known := m.log[id]
 		if known && was != now {
-			m.t.Fatalf("%s is %+v, was %+v", id, now, was)
+			m.T.Fatalf("%s is %+v, was %+v", id, now, was)
 		}
 		if m.log[id] = now; !known {
 			for _, owed := range m.owed {
@@ -79,7 +77,7 @@ func (m *tableModel) check() {
 			newest[keyOf(msg)] = id
 		}
 	}
-	now := queue.MillisOf(m.clock())
+	now := m.Millis()
 	for id, msg := range is {
 		if msg.key != "" && newest[keyOf(msg)] != id {
 			m.replaced[keyOf(msg)] = now
@@ -87,42 +85,42 @@ func (m *tableModel) check() {
 	}
 	m.dropped = 0
 	for id, msg := range m.log {
-		if _, readable := is[id]; readable || m.over(msg, now) {
+		if _, readable := is[id]; readable || m.expired(msg, now) {
 			continue
 		}
 		m.dropped++
 		key := keyOf(msg)
 		switch {
 		case msg.key == "":
-			m.t.Fatalf("%s without a key is gone", id)
+			m.T.Fatalf("%s without a key is gone", id)
 		case newest[key] != id:
 		case msg.body != "":
-			m.t.Fatalf("the newest of %s is gone: %s", key, id)
+			m.T.Fatalf("the newest of %s is gone: %s", key, id)
 		case now.Sub(m.replaced[key]) < m.grace:
-			m.t.Fatalf("%s, a tombstone of %s, is gone %s after it replaced another", id, key, now.Sub(m.replaced[key]))
+			m.T.Fatalf("%s, a tombstone of %s, is gone %s after it replaced another", id, key, now.Sub(m.replaced[key]))
 		}
 		for name, owed := range m.owed {
 			if owed[id] {
-				m.t.Fatalf("%s is gone before %s has finished it", id, name)
+				m.T.Fatalf("%s is gone before %s has finished it", id, name)
 			}
 		}
 	}
 }
 
-// compacted holds that, after all have finished and enough time has passed, a key has one message at most, and no tombstone is left.
-func (m *tableModel) compacted() {
-	m.t.Helper()
+// wantCompacted checks that each key has at most one message and that no tombstone is left.
+func (m *tableModel) wantCompacted() {
+	m.T.Helper()
 	of := make(map[string]queue.MessageID)
 	for id, msg := range m.read(m.topic) {
 		if other, twice := of[keyOf(msg)]; msg.key != "" && (twice || msg.body == "") {
-			m.t.Errorf("%s is left: %+v, and %s", id, msg, other)
+			m.T.Errorf("%s is left: %+v, and %s", id, msg, other)
 		}
 		of[keyOf(msg)] = id
 	}
 }
 
 func (m *tableModel) produce(rng *rand.Rand, step int) {
-	m.t.Helper()
+	m.T.Helper()
 	for range 1 + rng.IntN(12) {
 		var msgs []produce.Message
 		for i := range 1 + rng.IntN(30) {
@@ -139,27 +137,29 @@ func (m *tableModel) produce(rng *rand.Rand, step int) {
 			}
 			msgs = append(msgs, msg)
 		}
-		m.send(m.topic, msgs...)
+		m.Send(m.topic, msgs...)
 	}
 }
 
-// finish has a subscription claim some messages and acknowledge a part of them.
-func (m *tableModel) finish(name string, most, part int, rng *rand.Rand) (claimed int) {
-	m.t.Helper()
-	got, err := m.sys.Consume.Claim(m.t.Context(), consume.ClaimRequest{Topic: m.topic, Subscription: name, MaxMessages: most})
+// finish claims up to limit messages for a subscription, and acks the given percentage of them.
+func (m *tableModel) finish(name string, limit, percent int, rng *rand.Rand) (claimed int) {
+	m.T.Helper()
+	got, err := m.Consume.Claim(m.T.Context(), consume.ClaimRequest{Topic: m.topic, Subscription: name, MaxMessages: limit})
 	if err != nil {
-		m.t.Fatal(err)
+		m.T.Fatal(err)
 	}
 	for _, d := range got.Deliveries {
 		claimed += d.Count
 		for i := range d.Count {
 			id := queue.MessageID{Segment: d.Segment, Offset: d.Offset + queue.Offset(i)}
-			if rng.IntN(100) >= part {
+			if rng.IntN(100) >= percent {
 				continue
 			}
-			errs, err := m.sys.Consume.Ack(m.t.Context(), m.topic, name, []queue.Receipt{{Segment: d.Segment, Claim: d.Claim, Lo: id.Offset, Hi: id.Offset + 1}})
+			errs, err := m.Consume.Ack(m.T.Context(), m.topic, name, []queue.Receipt{{
+				Segment: d.Segment, Claim: d.Claim, Lo: id.Offset, Hi: id.Offset + 1,
+			}})
 			if errors.Join(append(errs, err)...) != nil {
-				m.t.Fatal(err, errs)
+				m.T.Fatal(err, errs)
 			}
 			m.owed[name][id] = false
 		}
@@ -167,15 +167,17 @@ func (m *tableModel) finish(name string, most, part int, rng *rand.Rand) (claime
 	return claimed
 }
 
-// begin makes a subscription, or moves it back to the first message.
+// begin creates a subscription, or moves it back to the first message.
 func (m *tableModel) begin(name string, ordering record.Ordering) {
-	m.t.Helper()
-	_, created, err := m.sys.Topics.CreateSubscription(m.t.Context(), m.topic, name, topics.SubscriptionConfig{Ordering: ordering, VisibilityTimeout: time.Minute}, topics.Start{})
+	m.T.Helper()
+	_, created, err := m.Topics.CreateSubscription(m.T.Context(), m.topic, name, topics.SubscriptionConfig{
+		Ordering: ordering, VisibilityTimeout: time.Minute,
+	}, topics.Start{})
 	if err == nil && !created {
-		_, err = m.sys.Topics.Seek(m.t.Context(), m.topic, name, topics.Start{})
+		_, err = m.Topics.Seek(m.T.Context(), m.topic, name, topics.Start{})
 	}
 	if err != nil {
-		m.t.Fatal(err)
+		m.T.Fatal(err)
 	}
 	m.owed[name] = make(map[queue.MessageID]bool)
 	for id := range m.read(m.topic) {
@@ -185,59 +187,59 @@ func (m *tableModel) begin(name string, ordering record.Ordering) {
 
 // reshape splits a segment or merges two.
 func (m *tableModel) reshape(rng *rand.Rand) {
-	m.t.Helper()
-	all, err := m.sys.Topics.Reload(m.t.Context(), m.topic)
-	if err != nil {
-		m.t.Fatal(err)
-	}
+	m.T.Helper()
+	all := m.Topic(m.topic)
+	var err error
 	i := rng.IntN(len(all.Open))
 	if len(all.Open) < 4 {
-		_, err = m.sys.Scale.Split(m.t.Context(), scale.SplitRequest{Topic: m.topic, Segment: all.Open[i].ID})
+		_, err = m.Scale.Split(m.T.Context(), scale.SplitRequest{Topic: m.topic, Segment: all.Open[i].ID})
 	} else {
 		i = min(i, len(all.Open)-2)
-		_, err = m.sys.Scale.Merge(m.t.Context(), scale.MergeRequest{Topic: m.topic, Segments: []queue.SegmentID{all.Open[i].ID, all.Open[i+1].ID}})
+		_, err = m.Scale.Merge(m.T.Context(), scale.MergeRequest{
+			Topic: m.topic, Segments: []queue.SegmentID{all.Open[i].ID, all.Open[i+1].ID},
+		})
 	}
 	if err != nil {
-		m.t.Fatal(err)
+		m.T.Fatal(err)
 	}
 }
 
-// compact runs a compactor that something happens to, and then perhaps another one.
+// compact runs a compactor with a random fault, and sometimes a healthy one after it.
 func (m *tableModel) compact(rng *rand.Rand) {
-	m.t.Helper()
-	m.noteTopic(m.topic)
+	m.T.Helper()
+	m.scheduleCleaner(m.topic)
 	faults := append(fault.DefaultFaults(), fault.Repeat, fault.None)
 	plan := fault.NewPlan(fault.Options{}, fault.Rule{Nth: 1 + rng.IntN(60), Fault: faults[rng.IntN(len(faults))]})
-	_, _ = m.compactor(fault.Meta(m.meta, plan), fault.Blob(m.blob, plan)).Run(m.t.Context())
+	_, _ = m.compactor(fault.Meta(m.Records, plan), fault.Blob(m.Objects, plan)).Run(m.T.Context())
 	m.check()
 	if rng.IntN(2) == 0 {
-		m.pass(3 * time.Minute) // the lease of one that crashed ends
+		m.Advance(3 * time.Minute) // the lease of a crashed compactor expires
 		m.run()
 		m.check()
 	}
 }
 
-// TestLatestModel: whatever happens, the newest message of each key stays readable, and so does what a subscription has not
-// finished; tombstones stay for their grace period.
-func TestLatestModel(t *testing.T) {
+// Whatever happens, the newest message of each key stays readable, and so does every message that a subscription has
+// not finished. Tombstones stay for their grace period.
+func TestCleanerMatchesModel(t *testing.T) {
 	dropped := 0
 	for seed := range uint64(12) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 13))
 			m := &tableModel{
-				rig: newRig(t), topic: "table", grace: 5 * time.Hour, log: make(map[queue.MessageID]seen), epochs: make(map[queue.SegmentID]queue.Epoch),
+				fixture: newSeededFixture(t, byte(seed)+1), topic: "table", grace: 5 * time.Hour,
+				log: make(map[queue.MessageID]readMessage), epochs: make(map[queue.SegmentID]queue.Epoch),
 				replaced: make(map[string]queue.Millis), owed: make(map[string]map[queue.MessageID]bool),
 			}
-			m.seed(byte(seed))
-			m.sys = system.New(system.Deps{Meta: m.meta, Blob: m.blob, Presigner: signer{}, IDs: m.ids, Clock: m.clock, MaxCursorBytes: 200})
-			m.target = int64(1000 + rng.IntN(6000))
+			m.Restart(func(d *system.Deps) { d.PayloadTTL, d.MaxCursorBytes = false, 200 })
+			m.targetBytes = int64(1000 + rng.IntN(6000))
 			config := table(1 + rng.IntN(2))
 			config.TombstoneGrace, config.Delays, config.MaxDelay = m.grace, record.DelaysAllowed, time.Hour
 			if rng.IntN(3) == 0 {
 				m.age = time.Duration(10+rng.IntN(60)) * time.Hour
 				config.Retention.Age = m.age
 			}
-			m.create(m.topic, config)
+			m.CreateTopic(m.topic, config)
 			names := []string{"a", "b"}[:rng.IntN(3)]
 			for i, name := range names {
 				m.begin(name, []record.Ordering{record.OrderingNone, record.OrderingKey}[i])
@@ -262,8 +264,8 @@ func TestLatestModel(t *testing.T) {
 						m.begin(names[0], record.OrderingNone)
 					}
 				default:
-					m.pass(time.Duration(rng.IntN(500)) * time.Minute)
-					if _, _, err := m.sys.Delay.PromoteAll(t.Context()); err != nil {
+					m.Advance(time.Duration(rng.IntN(500)) * time.Minute)
+					if _, _, err := m.Delay.PromoteAll(t.Context()); err != nil {
 						t.Fatal(err)
 					}
 					m.check()
@@ -271,35 +273,35 @@ func TestLatestModel(t *testing.T) {
 				}
 			}
 			dropped += m.dropped
-			m.pass(time.Hour)
-			if _, _, err := m.sys.Delay.PromoteAll(t.Context()); err != nil {
+			m.Advance(time.Hour)
+			if _, _, err := m.Delay.PromoteAll(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			for _, name := range names {
 				for idle := 0; idle < 20; idle++ { // a claim may find only what is too old
-					if m.pass(2 * time.Minute); m.finish(name, 1000, 100, rng) > 0 {
+					if m.Advance(2 * time.Minute); m.finish(name, 1000, 100, rng) > 0 {
 						idle = 0
 					}
 				}
-				now := queue.MillisOf(m.clock())
+				now := m.Millis()
 				for id, owed := range m.owed[name] {
-					if msg := m.log[id]; owed && !m.over(msg, now) {
+					if msg := m.log[id]; owed && !m.expired(msg, now) {
 						t.Errorf("%s never got %s, %+v", name, id, msg)
 					}
 				}
 			}
 			for range 5 {
-				m.pass(30 * 24 * time.Hour)
-				m.settle()
-				m.sweep() // a crash leaves bytes to it
+				m.Advance(30 * 24 * time.Hour)
+				m.collectAll()
+				m.sweep() // deletes what crashes left behind
 			}
 			m.check()
-			m.compacted()
+			m.wantCompacted()
 			m.run() // what became due meanwhile
-			m.audit()
+			m.Audit()
 		})
 	}
 	if dropped < 3000 {
-		t.Errorf("the seeds try little: %d messages were dropped", dropped)
+		t.Errorf("the seeds dropped only %d messages, want at least 3000", dropped)
 	}
 }

@@ -9,54 +9,55 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// removing is one pass over what a removal covers.
-type removing struct {
-	*drops
+// removalPass is one pass over the records of a deleted topic or subscription ID.
+type removalPass struct {
+	*deleteBatch
 	removal *record.Removal
 	version meta.Version
-	// lineage is that of a fork; forked says that the topic has forks, which keep its segments.
+	// lineage is set if the topic is a fork. forked is set if the topic has forks, which keep its segments alive.
 	lineage record.Lineage
 	forked  bool
 }
 
-// remove continues a removal. Its first step ends everything that may still change the topic. Then come passes, a grace
-// period apart, each of which removes what it finds, until one finds nothing. Each step is conditional or idempotent, so
-// any number of processes may work on it, and stop anywhere.
-func (s *Service) remove(ctx context.Context, removal *record.Removal, version meta.Version) (removed int, err error) {
-	r := &removing{drops: &drops{Service: s, commit: s.transact}, removal: removal, version: version}
+// continueRemoval continues the removal of a topic, or of the cursors of a subscription ID. The first step stops
+// everything that could still change the topic. Then passes, one grace period apart, delete what they find, until a
+// pass finds nothing. Every step is conditional or idempotent, so any number of processes may work on a removal and may
+// stop anywhere.
+func (s *Service) continueRemoval(ctx context.Context, removal *record.Removal, version meta.Version) (removed int, err error) {
+	r := &removalPass{deleteBatch: &deleteBatch{Service: s, commit: s.transact}, removal: removal, version: version}
 	if removal.Pending {
-		// From here on the transaction that would make the topic is refused.
+		// After this write, the transaction that would create the topic fails its condition.
 		next := *removal
 		next.Pending = false
 		if saved, err := r.save(ctx, &next); err != nil || !saved {
-			return 0, err // the topic was made, or another process is at it
+			return 0, err // the topic was created, or another process is removing it
 		}
 	}
 	if r.removal.Subscription == "" && !r.removal.Dead {
-		return 0, r.end(ctx)
+		return 0, r.completeDeletion(ctx)
 	}
 	if r.removal.HeldByForks {
 		topic, _, err := meta.Fetch[*record.Topic](ctx, r.Meta, record.TopicKey(removal.Topic))
-		if ignoreMissing(err) != nil {
+		if ignoreNotFound(err) != nil {
 			return 0, err
 		}
-		// Once the forks are gone, a new pass begins at the first segment.
-		return 0, r.again(ctx, err == nil && len(topic.Forks) > 0)
+		// Once the forks are gone, a new pass starts at the first segment.
+		return 0, r.reschedule(ctx, err == nil && len(topic.Forks) > 0)
 	}
-	through, err := r.pass(ctx)
+	complete, err := r.run(ctx)
 	switch {
 	case err != nil:
 		return 0, err
-	case !through:
+	case !complete:
 		stopped := *r.removal
-		stopped.Found = stopped.Found || r.forked && stopped.Subscription == "" // the forks may be gone when it goes on
-		_, err = r.save(ctx, &stopped)                                          // the time ran out; the next run continues from there
+		stopped.Found = stopped.Found || r.forked && stopped.Subscription == "" // the forks may be gone when it resumes
+		_, err = r.save(ctx, &stopped)                                          // time ran out: the next run resumes here
 		return 0, err
 	case r.removal.Found || r.found:
-		return 0, r.again(ctx, false)
+		return 0, r.reschedule(ctx, false)
 	case r.removal.Subscription != "":
 	case r.forked:
-		return 0, r.again(ctx, true)
+		return 0, r.reschedule(ctx, true)
 	default:
 		if done, err := r.leaveParent(ctx, r.lineage); err != nil || !done {
 			return 0, err
@@ -65,18 +66,18 @@ func (s *Service) remove(ctx context.Context, removal *record.Removal, version m
 	return 1, r.finish(ctx)
 }
 
-// save updates the removal's record; not saved if another process has changed it.
-func (r *removing) save(ctx context.Context, next *record.Removal) (saved bool, err error) {
+// save updates the removal record. saved is false if another process has changed it.
+func (r *removalPass) save(ctx context.Context, next *record.Removal) (saved bool, err error) {
 	put := meta.Put{Record: next, If: meta.At(r.version), Version: meta.NewVersion(r.IDs)}
 	if _, err := r.Meta.Apply(ctx, put); err != nil {
-		return false, ignoreRefusal(err)
+		return false, ignoreConditionFailed(err)
 	}
 	r.removal, r.version = next, put.Version
 	return true, nil
 }
 
-// again postpones the removal by a grace period, for another pass.
-func (r *removing) again(ctx context.Context, held bool, beside ...meta.Op) error {
+// reschedule schedules another pass a grace period from now, in one transaction with the given ops.
+func (r *removalPass) reschedule(ctx context.Context, held bool, with ...meta.Op) error {
 	next := &record.Removal{
 		Due: r.Clock.Millis().Add(queue.GracePeriod), Topic: r.removal.Topic, Name: r.removal.Name,
 		Subscription: r.removal.Subscription, Dead: true, HeldByForks: held,
@@ -84,13 +85,13 @@ func (r *removing) again(ctx context.Context, held bool, beside ...meta.Op) erro
 	_, err := r.Meta.Transact(ctx, append([]meta.Op{
 		meta.Delete{Key: r.removal.Key(), If: meta.At(r.version), Kind: meta.KindRemoval},
 		record.PutRemoval(next, r.IDs),
-	}, beside...))
-	return ignoreRefusal(err)
+	}, with...))
+	return ignoreConditionFailed(err)
 }
 
-// end completes a deletion whose caller may have crashed: no head takes commits, and the name is free.
-func (r *removing) end(ctx context.Context) error {
-	segments, _, err := r.topic(ctx)
+// completeDeletion completes a topic deletion whose caller may have crashed: it seals all heads and frees the name.
+func (r *removalPass) completeDeletion(ctx context.Context) error {
+	segments, _, err := r.readTopic(ctx)
 	if err != nil {
 		return err
 	}
@@ -110,23 +111,23 @@ func (r *removing) end(ctx context.Context) error {
 		name, version, err := meta.Fetch[*record.Name](ctx, r.Meta, record.NameKey(r.removal.Name))
 		if err == nil && name.Topic == r.removal.Topic {
 			_, err = r.Meta.Apply(ctx, meta.Delete{Key: name.Key(), If: meta.At(version), Kind: meta.KindName})
-			err = ignoreRefusal(err)
+			err = ignoreConditionFailed(err)
 		}
 		if err != nil && !queue.Is(err, queue.KindNotFound) {
 			return err
 		}
 	}
-	// Visits free what was kept for this topic, and what its own forks do not need.
+	// Retention passes free what ancestors kept for this topic, and what its own forks do not need.
 	now := r.Clock.Millis()
 	visits := r.lineage.WakeAncestors(now, r.IDs)
 	if r.forked {
 		work := &record.RetentionWork{Due: now.Add(queue.GracePeriod), Topic: r.removal.Topic}
 		visits = append(visits, meta.Put{Record: work, Version: meta.NewVersion(r.IDs)})
 	}
-	return r.again(ctx, false, visits...)
+	return r.reschedule(ctx, false, visits...)
 }
 
-func (r *removing) seal(ctx context.Context, head *record.Head) error {
+func (r *removalPass) seal(ctx context.Context, head *record.Head) error {
 	if head.Sealed {
 		return nil
 	}
@@ -134,8 +135,8 @@ func (r *removing) seal(ctx context.Context, head *record.Head) error {
 	return err
 }
 
-// topic lists the topic's segments, archived or not, in order of their ids, and subscriptions.
-func (r *removing) topic(ctx context.Context) (segments []queue.SegmentID, subs []*record.Subscription, err error) {
+// readTopic returns the topic's segments, including archived ones, sorted by ID, and its subscriptions.
+func (r *removalPass) readTopic(ctx context.Context) (segments []queue.SegmentID, subs []*record.Subscription, err error) {
 	for item, err := range meta.Items(ctx, r.Meta, meta.Range{PK: record.TopicPK(r.removal.Topic)}) {
 		if err != nil {
 			return nil, nil, err
@@ -151,7 +152,7 @@ func (r *removing) topic(ctx context.Context) (segments []queue.SegmentID, subs 
 			subs = append(subs, rec)
 		}
 	}
-	// Read after the others: a segment is archived before it is removed from there.
+	// Read the archive last: a segment is added to it before it leaves the topic's partition.
 	for seg, err := range meta.Records[*record.ArchivedSegment](ctx, r.Meta, meta.Range{PK: record.ArchivePK(r.removal.Topic)}) {
 		if err != nil {
 			return nil, nil, err
@@ -162,9 +163,9 @@ func (r *removing) topic(ctx context.Context) (segments []queue.SegmentID, subs 
 	return slices.Compact(segments), subs, nil
 }
 
-// pass removes what it finds; through is false if the time ran out before the end.
-func (r *removing) pass(ctx context.Context) (through bool, err error) {
-	segments, subs, err := r.topic(ctx)
+// run deletes what it finds. complete is false if time ran out before the end.
+func (r *removalPass) run(ctx context.Context) (complete bool, err error) {
+	segments, subs, err := r.readTopic(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -184,15 +185,15 @@ func (r *removing) pass(ctx context.Context) (through bool, err error) {
 		if id <= r.removal.After {
 			continue
 		}
-		if !r.goOn(ctx) {
+		if !r.hasTime(ctx) {
 			return false, nil
 		}
 		if _, own := slices.BinarySearch(segments, id); whole && own && !r.forked {
-			if err := r.segment(ctx, id); err != nil {
+			if err := r.emptySegment(ctx, id); err != nil {
 				return false, err
 			}
 		}
-		if err := r.cursors(ctx, ids, id); err != nil {
+		if err := r.deleteCursors(ctx, ids, id); err != nil {
 			return false, err
 		}
 		next := *r.removal
@@ -202,7 +203,7 @@ func (r *removing) pass(ctx context.Context) (through bool, err error) {
 	if !whole {
 		return true, nil
 	}
-	if err := r.delayed(ctx); err != nil {
+	if err := r.deleteTopicState(ctx); err != nil {
 		return false, err
 	}
 	if _, err := r.deleteFiles(ctx, r.removal.Topic, func(string) (bool, error) {
@@ -219,15 +220,16 @@ func (r *removing) pass(ctx context.Context) (through bool, err error) {
 	return true, r.flush(ctx)
 }
 
-// segment empties a segment: first the tail, so that no roll makes another page, then the pages.
-func (r *removing) segment(ctx context.Context, id queue.SegmentID) error {
+// emptySegment empties a segment. It clears the tail first, so that no roll can create another page, and then deletes
+// the pages.
+func (r *removalPass) emptySegment(ctx context.Context, id queue.SegmentID) error {
 	head, _, err := meta.Fetch[*record.Head](ctx, r.Meta, record.HeadKey(id))
 	switch {
 	case queue.Is(err, queue.KindNotFound):
 	case err != nil:
 		return err
 	case !head.Sealed:
-		r.found = true // its grace period begins now
+		r.found = true // its grace period starts now
 		return r.seal(ctx, head)
 	case len(head.Tail) > 0:
 		trim := record.Trim{Segment: id, First: head.TailFirst, Count: len(head.Tail), Seen: head}
@@ -242,31 +244,31 @@ func (r *removing) segment(ctx context.Context, id queue.SegmentID) error {
 		if err != nil {
 			return err
 		}
-		if err := r.page(ctx, item); err != nil {
+		if err := r.deletePage(ctx, item); err != nil {
 			return err
 		}
 	}
 	return r.flush(ctx)
 }
 
-// cursors removes those of some subscriptions in a segment.
-func (r *removing) cursors(ctx context.Context, subs []queue.SubscriptionID, id queue.SegmentID) error {
+// deleteCursors deletes the cursors that the given subscriptions have in a segment.
+func (r *removalPass) deleteCursors(ctx context.Context, subs []queue.SubscriptionID, id queue.SegmentID) error {
 	for _, sub := range subs {
-		if err := r.partition(ctx, record.CursorPK(sub, id)); err != nil {
+		if err := r.deletePartition(ctx, record.CursorPK(sub, id)); err != nil {
 			return err
 		}
 	}
 	return r.flush(ctx)
 }
 
-// delayed empties the delayed index, and removes the forwards and load samples.
-func (r *removing) delayed(ctx context.Context) error {
+// deleteTopicState deletes the topic's delayed entries, forwards, load samples, retention state and reader groups.
+func (r *removalPass) deleteTopicState(ctx context.Context) error {
 	shards, err := record.DelayShardsOf(ctx, r.Meta, r.removal.Topic)
 	if err != nil {
 		return err
 	}
 	for shard := range shards {
-		entries := meta.Range{PK: record.DelayedPK(r.removal.Topic, shard), To: record.DelayedEnd, Limit: lookLimit}
+		entries := meta.Range{PK: record.DelayedPK(r.removal.Topic, shard), To: record.DelayedEnd, Limit: listLimit}
 		for item, err := range meta.Items(ctx, r.Meta, entries) {
 			if err != nil {
 				return err
@@ -278,7 +280,7 @@ func (r *removing) delayed(ctx context.Context) error {
 			waiting := d.Waiting()
 			op := meta.Op(meta.Delete{Key: d.Key(), If: meta.At(item.Version), Kind: meta.KindDelayed})
 			if len(waiting) > maxRuns {
-				// Too many for one garbage record: the next pass finds the rest.
+				// Too many runs for one garbage record. The next pass finds the rest.
 				waiting = waiting[:maxRuns]
 				op = r.shorten(d, item.Version, waiting)
 			}
@@ -287,16 +289,19 @@ func (r *removing) delayed(ctx context.Context) error {
 			}
 		}
 	}
-	for _, pk := range []string{record.ForwardPK(r.removal.Topic), record.LoadSamplePK(r.removal.Topic), record.RetainedPK(r.removal.Topic), record.ReadersPK(r.removal.Topic)} {
-		if err := r.partition(ctx, pk); err != nil {
+	for _, pk := range []string{
+		record.ForwardPK(r.removal.Topic), record.LoadSamplePK(r.removal.Topic), record.RetainedPK(r.removal.Topic),
+		record.ReadersPK(r.removal.Topic),
+	} {
+		if err := r.deletePartition(ctx, pk); err != nil {
 			return err
 		}
 	}
 	return r.flush(ctx)
 }
 
-// shorten marks some refs of an entry as gone.
-func (r *removing) shorten(d *record.Delayed, version meta.Version, refs []record.Ref) meta.Op {
+// shorten returns the op that marks the messages of refs as removed from a delayed entry.
+func (r *removalPass) shorten(d *record.Delayed, version meta.Version, refs []record.Ref) meta.Op {
 	last := refs[len(refs)-1]
 	upTo := last.First + last.Count - d.Ref.First
 	rest := *d
@@ -312,27 +317,27 @@ func (r *removing) shorten(d *record.Delayed, version meta.Version, refs []recor
 	return meta.Put{Record: &rest, If: meta.At(version), Version: meta.NewVersion(r.IDs)}
 }
 
-// finish removes the records by which all others are found, and the removal's own at the very end.
-func (r *removing) finish(ctx context.Context) error {
+// finish deletes the records through which all others are found, and the removal record last.
+func (r *removalPass) finish(ctx context.Context) error {
 	if topic := r.removal.Topic; r.removal.Subscription == "" {
 		for _, pk := range []string{record.TopicPK(topic), record.ArchivePK(topic)} {
-			if err := r.descriptors(ctx, pk); err != nil {
+			if err := r.deleteSegments(ctx, pk); err != nil {
 				return err
 			}
 		}
-		if err := r.forget(ctx, &record.Archive{Topic: topic}); err != nil {
+		if err := r.deleteRecord(ctx, &record.Archive{Topic: topic}); err != nil {
 			return err
 		}
-		if err := r.forget(ctx, &record.Topic{ID: topic}); err != nil {
+		if err := r.deleteRecord(ctx, &record.Topic{ID: topic}); err != nil {
 			return err
 		}
 	}
 	_, err := r.Meta.Apply(ctx, meta.Delete{Key: r.removal.Key(), If: meta.At(r.version), Kind: meta.KindRemoval})
-	return ignoreRefusal(err)
+	return ignoreConditionFailed(err)
 }
 
-// descriptors removes the segments that a partition describes.
-func (r *removing) descriptors(ctx context.Context, pk string) error {
+// deleteSegments deletes the segment descriptors of a partition, each with its head and lease.
+func (r *removalPass) deleteSegments(ctx context.Context, pk string) error {
 	for item, err := range meta.Items(ctx, r.Meta, meta.Range{PK: pk}) {
 		if err != nil {
 			return err
@@ -357,4 +362,39 @@ func (r *removing) descriptors(ctx context.Context, pk string) error {
 		}
 	}
 	return r.flush(ctx)
+}
+
+// withInherited returns a topic's own segments and those that it inherits, sorted by ID. A fork has cursors in both.
+func (r *removalPass) withInherited(ctx context.Context, own []queue.SegmentID) ([]queue.SegmentID, error) {
+	all := slices.Clone(own)
+	for seg, err := range r.lineage.Inherited(ctx, r.Meta, "", 0) {
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, seg.ID)
+	}
+	slices.Sort(all)
+	return all, nil
+}
+
+// leaveParent takes a fork that is being removed off its parent's list, and then deletes its lineage records.
+func (r *removalPass) leaveParent(ctx context.Context, lineage record.Lineage) (done bool, _ error) {
+	if f := lineage.Origin(); f != nil {
+		parent, version, err := meta.Fetch[*record.Topic](ctx, r.Meta, record.TopicKey(f.Parent))
+		if err == nil && slices.Contains(parent.Forks, f.Topic) {
+			next := *parent
+			next.Forks = slices.DeleteFunc(slices.Clone(next.Forks), func(id queue.TopicID) bool { return id == f.Topic })
+			put := meta.Put{Record: &next, If: meta.At(version), Version: meta.NewVersion(r.IDs)}
+			_, err = r.Meta.Transact(ctx, append(lineage.WakeAncestors(r.Clock.Millis(), r.IDs), put))
+		}
+		if ignoreNotFound(err) != nil {
+			return false, ignoreConditionFailed(err)
+		}
+	}
+	for _, f := range lineage {
+		if err := r.add(ctx, meta.Delete{Key: f.Key(), Kind: f.Kind()}); err != nil {
+			return false, err
+		}
+	}
+	return true, r.flush(ctx)
 }

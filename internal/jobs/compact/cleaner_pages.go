@@ -1,0 +1,372 @@
+package compact
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"iter"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// maxRewriteBytes is the largest ref, in body bytes, that the cleaner rewrites. maxReadBytes bounds the body bytes
+	// that it reads to produce one object.
+	maxRewriteBytes = 32 << 20
+	maxReadBytes    = 512 << 20
+	// minGap is the number of consecutive dropped messages that are worth a ref of their own: an empty entry in a
+	// batch takes 11 bytes, and another ref with its batch header about 200. maxPieces is divided among the refs of a
+	// page and bounds the pieces that they are split into. Each ref gets at least one.
+	minGap    = 16
+	maxPieces = 512
+)
+
+// messageKey identifies a message's slot and key by 128 bits of a cryptographic hash, which rules out collisions. The
+// slot is included because messages are ordered only within a slot.
+type messageKey [16]byte
+
+// position orders the messages of a key across segments.
+type position struct {
+	epoch  queue.Epoch
+	offset queue.Offset
+}
+
+func (p position) before(o position) bool {
+	return p.epoch < o.epoch || p.epoch == o.epoch && p.offset < o.offset
+}
+
+// message is what the cleaner needs to know about a message. An expired message with no key and no body is the
+// placeholder for one that was dropped earlier.
+type message struct {
+	key                   messageKey
+	keyed, empty, expired bool
+}
+
+func (m *message) isPlaceholder() bool { return m.expired && m.empty && !m.keyed }
+
+func (c *cleaner) newMessage(slot queue.Slot, key []byte, bytes int64, expires queue.Millis) message {
+	m := message{keyed: len(key) > 0, empty: bytes == 0, expired: expires != 0 && expires <= c.now}
+	if m.keyed {
+		var buf [64]byte
+		sum := sha256.Sum256(append(binary.BigEndian.AppendUint16(buf[:0], uint16(slot)), key...))
+		copy(m.key[:], sum[:])
+	}
+	return m
+}
+
+// scannedRef is a ref with the messages that were read from it.
+type scannedRef struct {
+	ref    *record.Ref
+	offset queue.Offset
+	// messages is nil if they cannot be read. data is their encoded batch, or nil if it was not read.
+	messages []message
+	data     []byte
+}
+
+// readRefs reads a prefix of refs, whose first message has the given offset. It reads at least one ref, and more while
+// their total size stays within the limit.
+func (c *cleaner) readRefs(ctx context.Context, refs []record.Ref, offset queue.Offset, limit int64) ([]scannedRef, error) {
+	var out []scannedRef
+	var batches []*record.Ref
+	for i, bytes := 0, int64(0); i < len(refs) && (i == 0 || bytes+bytesOf(&refs[i]) <= limit); i++ {
+		r := &refs[i]
+		bytes += bytesOf(r)
+		out = append(out, scannedRef{ref: r, offset: offset})
+		offset += queue.Offset(r.Count)
+		if r.Kind == record.RefBatch && !r.Dropped() && r.Bytes <= maxRewriteBytes {
+			batches = append(batches, r)
+		}
+	}
+	data, err := c.readBatches(ctx, batches)
+	if err != nil {
+		return nil, err
+	}
+	for i := range out {
+		s := &out[i]
+		r := s.ref
+		switch {
+		case r.Dropped():
+		case r.Kind == record.RefPayload:
+			s.messages = []message{c.newMessage(r.Slot, r.Key, r.Bytes, r.MinExpires)}
+		case r.Bytes > maxRewriteBytes:
+			index, _, err := c.Log.Index(ctx, r)
+			if err != nil {
+				return nil, err
+			}
+			s.messages = c.newMessages(r, index.EntriesOf(int(r.First), int(r.Count)))
+		default:
+			if s.data, data = data[0], data[1:]; s.data == nil {
+				continue
+			}
+			index, err := batch.OpenIndex(s.data)
+			if err != nil {
+				return nil, err
+			}
+			s.messages = c.newMessages(r, index.Entries())
+		}
+	}
+	return out, nil
+}
+
+func (c *cleaner) newMessages(r *record.Ref, entries iter.Seq2[int, batch.Entry]) []message {
+	out := make([]message, 0, r.Count)
+	for _, e := range entries {
+		out = append(out, c.newMessage(e.Slot, e.Key, e.BodyLen, segment.ExpiryOf(r, &e.Record)))
+	}
+	return out
+}
+
+// cleanedPages holds consecutive pages, and their new refs without the messages that can be dropped.
+type cleanedPages struct {
+	pages []pageItem
+	refs  [][]record.Ref
+	// data has the batch of each ref that moves into the new object, and nil for the other refs.
+	data [][][]byte
+	// object is the old object of the last scanned ref. bytes is the size of the refs that move, and read the size of
+	// all scanned refs.
+	object      string
+	bytes, read int64
+	// freed is the size of the dropped bodies.
+	freed   int64
+	scanned int
+	// lastDropped is the offset of the last dropped message.
+	lastDropped               queue.Offset
+	dropped, kept, tombstones uint64
+	pinned                    bool
+	// next is the offset at which the next step starts.
+	next queue.Offset
+}
+
+// full reports whether r belongs in the next object. The refs of one old object stay together where possible, so that
+// the old object can be deleted.
+func (t *cleanedPages) full(r *record.Ref, by *Tuning) bool {
+	return t.bytes >= by.TargetBytes && (r.Object != t.object || t.bytes >= 2*by.TargetBytes) || t.read >= maxReadBytes ||
+		t.scanned >= by.MaxRefs
+}
+
+// cleanPages scans the messages of a segment from an offset, until the messages that are kept fill an object.
+func (c *cleaner) cleanPages(ctx context.Context, seg *record.Segment, from queue.Offset, mark record.CleanerMark) (*cleanedPages, error) {
+	t, span := &cleanedPages{next: mark.Upto}, maxSpan(c.config.Retention)
+	for item, err := range c.pages(ctx, seg.ID, from, mark.Upto) {
+		if err != nil {
+			return nil, err
+		}
+		if len(t.pages) > 0 && span > 0 && item.page.Rolled.Sub(t.pages[0].page.Refs[0].VisibleAt()) > span {
+			t.next = min(t.next, item.page.First)
+		}
+		if t.next < mark.Upto {
+			break
+		}
+		t.pages, t.refs, t.data = append(t.pages, item), append(t.refs, nil), append(t.data, nil)
+		offset := item.page.First
+		for refs := item.page.Refs; len(refs) > 0; {
+			end := offset + queue.Offset(refs[0].Count)
+			inside := end > from && offset < t.next
+			if inside && t.full(&refs[0], &c.Tuning) {
+				t.next, inside = offset, false
+			}
+			if !inside {
+				t.add(refs[0], nil)
+				refs, offset = refs[1:], end
+				continue
+			}
+			scanned, err := c.readRefs(ctx, refs, offset, c.TargetBytes)
+			if err != nil {
+				return nil, err
+			}
+			for i := range scanned {
+				c.cleanRef(ctx, t, seg.Epoch, &scanned[i], mark)
+			}
+			last := scanned[len(scanned)-1]
+			refs, offset = refs[len(scanned):], last.offset+queue.Offset(last.ref.Count)
+		}
+	}
+	return t, nil
+}
+
+// add appends a ref to the last page, joining adjacent dropped refs.
+func (t *cleanedPages) add(r record.Ref, data []byte) {
+	i := len(t.refs) - 1
+	if n := len(t.refs[i]); n > 0 && r.Dropped() {
+		if p := &t.refs[i][n-1]; p.Dropped() && p.Count+r.Count <= queue.MaxBatchRecords {
+			*p = record.DroppedRef(p.Count+r.Count, max(p.Created, r.Created))
+			return
+		}
+	}
+	t.refs[i], t.data[i] = append(t.refs[i], r), append(t.data[i], data)
+	if data != nil {
+		t.bytes += bytesOf(&r)
+	}
+}
+
+// cleanRef appends a ref to the last page, without the messages that can be dropped.
+func (c *cleaner) cleanRef(ctx context.Context, t *cleanedPages, epoch queue.Epoch, s *scannedRef, mark record.CleanerMark) {
+	t.object, t.read, t.scanned = s.ref.Object, t.read+s.ref.Bytes, t.scanned+1
+	keep := make([]bool, len(s.messages))
+	dropped, kept, tombstones := uint64(0), uint64(0), uint64(0)
+	last := t.lastDropped
+	for i := range s.messages {
+		m, at := &s.messages[i], position{epoch, s.offset + queue.Offset(i)}
+		switch {
+		case m.isPlaceholder():
+		case at.offset < mark.Upto && c.canDrop(m, at, mark):
+			dropped++
+			last = at.offset
+		default:
+			keep[i] = true
+			kept++
+			if m.keyed && m.empty {
+				tombstones++
+			}
+		}
+	}
+	if dropped == 0 {
+		data := s.data
+		if !isMerged(s.ref.Object) && !c.worthMoving(s.ref) {
+			data = nil
+		}
+		t.add(*s.ref, data)
+	} else {
+		refs, data, err := c.splitRef(s, keep, max(1, maxPieces/len(t.pages[len(t.pages)-1].page.Refs)))
+		if err != nil {
+			c.Logger.LogAttrs(ctx, slog.LevelError, "replaced messages cannot be dropped, so the topic keeps its tombstones",
+				slog.String("object", s.ref.Object), slog.Any("error", err))
+			t.pinned = true
+			t.kept += dropped + kept
+			t.add(*s.ref, nil)
+			return
+		}
+		t.freed += s.ref.Bytes
+		for i := range refs {
+			t.freed -= refs[i].Bytes
+			t.add(refs[i], data[i])
+		}
+	}
+	t.lastDropped, t.dropped, t.kept, t.tombstones = last, t.dropped+dropped, t.kept+kept, t.tombstones+tombstones
+}
+
+// canDrop reports whether a message can be dropped: it has expired, a newer message replaces it, or it is a tombstone
+// that has been the only message of its key for long enough.
+func (c *cleaner) canDrop(m *message, at position, mark record.CleanerMark) bool {
+	if m.expired && m.keyed && keepsReplaced(c.checkpoint) {
+		return false // a later pass needs its key
+	}
+	if m.expired || !m.keyed {
+		return m.expired
+	}
+	if at.offset < c.sharedEnd {
+		return false // a fork may not see the message that replaces it
+	}
+	return at.before(c.newest[m.key]) || m.empty && c.checkpoint.Pass.Expire && at.offset < mark.Settled
+}
+
+// splitRef splits a ref into refs for the kept messages, which it returns with their new batches, and refs without
+// bytes for the rest. The number of kept pieces is limited.
+func (c *cleaner) splitRef(s *scannedRef, keep []bool, limit int) (refs []record.Ref, data [][]byte, err error) {
+	list := keptPieces(keep, minGap)
+	for gap := 4 * minGap; len(list) > limit; gap *= 4 {
+		list = keptPieces(keep, gap)
+	}
+	next := 0
+	drop := func(to int) {
+		if next < to {
+			refs, data = append(refs, record.DroppedRef(uint32(to-next), s.ref.VisibleAt())), append(data, nil)
+		}
+	}
+	for _, p := range list {
+		r, batch, err := encodePiece(s, keep, p, c.IDs.Nonce())
+		if err != nil {
+			return nil, nil, err
+		}
+		drop(p.from)
+		refs, data = append(refs, r), append(data, batch)
+		next = p.to
+	}
+	drop(len(keep))
+	return refs, data, nil
+}
+
+type piece struct{ from, to int }
+
+// keptPieces returns the index ranges of the kept messages. Ranges that are fewer than gap messages apart are joined.
+func keptPieces(keep []bool, gap int) (out []piece) {
+	for i, kept := range keep {
+		switch n := len(out); {
+		case !kept:
+		case n > 0 && i-out[n-1].to < gap:
+			out[n-1].to = i + 1
+		default:
+			out = append(out, piece{i, i + 1})
+		}
+	}
+	return out
+}
+
+// encodePiece builds the batch and the ref for one piece of a ref. Dropped messages become empty entries that have
+// expired. Each kept message gets a TTL of its own, because the new ref has no default TTL.
+func encodePiece(s *scannedRef, keep []bool, p piece, nonce [batch.NonceSize]byte) (r record.Ref, data []byte, err error) {
+	if s.data == nil {
+		return r, nil, queue.TooLarge("batch", maxRewriteBytes, s.ref.Bytes)
+	}
+	rd, err := batch.Open(s.data)
+	if err == nil {
+		err = rd.Seek(p.from, p.to-p.from)
+	}
+	if err != nil {
+		return r, nil, err
+	}
+	r = *s.ref
+	r.Count, r.Bytes, r.DefaultTTL, r.MinExpires, r.MaxExpires = uint32(p.to-p.from), 0, 0, 0, 0
+	enc := batch.NewEncoder(batch.Options{Codec: rd.Index().Header().Codec})
+	neverExpires := false
+	var rec batch.Record
+	for i := p.from; rd.Next(&rec); i++ {
+		expires := segment.ExpiryOf(s.ref, &rec)
+		if !keep[i] {
+			rec = batch.Record{Slot: rec.Slot, TTL: time.Millisecond}
+			expires = s.ref.Created + 1
+		} else if rec.TTL = 0; expires != 0 {
+			rec.TTL = expires.Sub(s.ref.Created.Add(rec.CreatedDelta))
+		}
+		if neverExpires = neverExpires || expires == 0; expires != 0 {
+			r.MinExpires = min(expires, cmp.Or(r.MinExpires, expires))
+			r.MaxExpires = max(expires, r.MaxExpires)
+		}
+		r.Bytes += int64(len(rec.Body))
+		rec.Body = slices.Clone(rec.Body) // the reader reuses its buffer
+		if err := enc.Add(&rec); err != nil {
+			return r, nil, err
+		}
+	}
+	if neverExpires {
+		r.MaxExpires = 0
+	}
+	if err := rd.Err(); err != nil {
+		return r, nil, err
+	}
+	data, err = enc.Finish(nil, nonce)
+	return r, data, err
+}
+
+// rewrite returns the rewrite that replaces the pages by their cleaned versions.
+func (t *cleanedPages) rewrite(s *Service, id queue.SegmentID) (*pageRewrite, error) {
+	c := s.newRewrite(id, t.pages, t.bytes >= s.TargetBytes)
+	c.refs = t.refs
+	for i := range t.data {
+		for j, data := range t.data[i] {
+			if data != nil {
+				if err := s.addBatch(c, &c.refs[i][j], data); err != nil {
+					return nil, err
+				}
+			}
+		}
+	}
+	return c, nil
+}

@@ -1,0 +1,390 @@
+package compact
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+)
+
+// object identifies an object or, if inline is set, a payload record.
+type object struct {
+	key    string
+	inline bool
+}
+
+func (o object) compare(p object) int {
+	if o.inline != p.inline {
+		if o.inline {
+			return -1
+		}
+		return 1
+	}
+	return strings.Compare(o.key, p.key)
+}
+
+func (o object) isUpload() bool { return !o.inline && strings.HasPrefix(o.key, blob.PrefixUploads) }
+
+// collectGarbage releases the runs of a garbage record and deletes the objects that have no owner left. It is
+// idempotent: the record is deleted last, so after a crash the next run processes all of it again.
+func (s *Service) collectGarbage(ctx context.Context, g *record.Garbage, version meta.Version) (deleted int, err error) {
+	runs := g.Runs
+	switch c := g.PageMove(); {
+	case c != nil:
+		if runs, err = s.processIntent(ctx, g, c); err != nil || runs == nil {
+			return 0, err
+		}
+	case g.Pending:
+		// After this write, the transaction that would make the object reachable fails its condition.
+		next := *g
+		next.Pending = false
+		put := meta.Put{Record: &next, If: meta.At(version), Version: meta.NewVersion(s.IDs)}
+		if _, err := s.Meta.Apply(ctx, put); err != nil {
+			return 0, ignoreConditionFailed(err) // the object is in use, or another compactor is collecting it
+		}
+	case g.Recheck:
+		objects, _ := byObject(g.Runs)
+		if err := s.clearReleases(ctx, objects); err != nil {
+			return 0, err
+		}
+		return 0, s.deleteRecord(ctx, g)
+	}
+	if deleted, err = s.releaseAll(ctx, runs); err != nil {
+		return 0, err
+	}
+	return deleted, s.deleteRecord(ctx, g)
+}
+
+func byObject(all []record.Run) (order []object, runs map[object][]record.Run) {
+	runs = make(map[object][]record.Run)
+	for _, r := range all {
+		o := object{r.Object, r.Inline}
+		if runs[o] == nil {
+			order = append(order, o)
+		}
+		runs[o] = append(runs[o], r)
+	}
+	return order, runs
+}
+
+// releaseAll releases runs and deletes the objects that become free.
+func (s *Service) releaseAll(ctx context.Context, all []record.Run) (deleted int, err error) {
+	order, runs := byObject(s.needRelease(all))
+	var mu sync.Mutex // guards unowned and recorded
+	var unowned, recorded []object
+	g, gctx := errgroup.WithContext(ctx)
+	g.SetLimit(concurrency(len(order)))
+	for _, o := range order {
+		g.Go(func() error {
+			free, records, err := s.release(gctx, o, runs[o])
+			mu.Lock()
+			defer mu.Unlock()
+			if free {
+				unowned = append(unowned, o)
+			}
+			if records {
+				recorded = append(recorded, o)
+			}
+			return err
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return 0, err
+	}
+	return len(unowned), s.deleteObjects(ctx, unowned, recorded)
+}
+
+// expiryBreakEven is how long storing a payload record costs less than deleting it. In DynamoDB, deleting 1 KB costs a
+// write unit, at $0.625 per million. Storage and backup cost $0.45 per GB and month, which adds up to the same after 44
+// days. The margin allows for records that stay a few days after they expire.
+const expiryBreakEven = 40 * 24 * time.Hour
+
+// needRelease returns the runs that need to be released. It omits payload records that the store will soon delete by
+// itself, unless the run belongs to an object reference.
+func (s *Service) needRelease(runs []record.Run) []record.Run {
+	from := s.Clock.Millis()
+	if s.PaidRequests {
+		from = from.Add(expiryBreakEven)
+	}
+	return slices.DeleteFunc(slices.Clone(runs), func(r record.Run) bool {
+		if !r.Inline || r.Reference != "" {
+			return false
+		}
+		if s.Payloads.Disabled {
+			return s.Payloads.Swept(r.Object)
+		}
+		at := record.PayloadExpires(r.Object)
+		return at != 0 && at <= from
+	})
+}
+
+// usage holds the bookkeeping records of an object. Most objects have none.
+type usage struct {
+	deleted    bool // it has a tombstone
+	references map[string]*record.ObjectReference
+	releases   []*record.ObjectRelease
+}
+
+func (s *Service) readUsage(ctx context.Context, o object) (*usage, error) {
+	return s.queryUsage(ctx, meta.Range{PK: record.ObjectPK(o.key, o.inline)})
+}
+
+func (s *Service) queryUsage(ctx context.Context, records meta.Range) (*usage, error) {
+	u := &usage{references: make(map[string]*record.ObjectReference)}
+	for item, err := range meta.Items(ctx, s.Meta, records) {
+		if err != nil {
+			return nil, err
+		}
+		switch r := item.Record.(type) {
+		case *record.Tombstone:
+			u.deleted = true
+		case *record.ObjectReference:
+			u.references[r.ID] = r
+		case *record.ObjectRelease:
+			u.releases = append(u.releases, r)
+		}
+	}
+	return u, nil
+}
+
+// released returns how many messages were released under a reference, or under "" for the object's original refs, and
+// how many there are in total.
+func (u *usage) released(reference string) (n, total uint32) {
+	for _, r := range u.releases {
+		if r.Run.Reference == reference {
+			n += r.Run.Count
+			total = max(total, r.Run.Total)
+		}
+	}
+	return n, total
+}
+
+// release records that runs of an object were released. free reports whether the object now has neither owners nor
+// references, and records whether it has release records that must be deleted with it.
+//
+// It writes before it reads. So if several compactors release the last runs at once, the one that reads last sees all
+// releases.
+func (s *Service) release(ctx context.Context, o object, runs []record.Run) (free, records bool, err error) {
+	// A stale read is enough: references were created while the runs had owners, at least a grace period ago.
+	u, err := s.queryUsage(ctx, meta.Range{PK: record.ObjectPK(o.key, o.inline), Stale: true})
+	if err != nil {
+		return false, false, err
+	}
+	if coversObject(runs) && len(u.references) == 0 {
+		if records = len(u.releases) > 0; len(runs) == 1 {
+			return true, records, nil // the common case: one owner, and no records except of former references
+		}
+		free, err = s.putTombstone(ctx, o) // prevents a later release of only some of the runs
+		return free, records, err
+	}
+	for _, r := range runs {
+		if err := s.releaseRun(ctx, u, r); err != nil {
+			return false, false, err
+		}
+	}
+	if u, err = s.readUsage(ctx, o); err != nil {
+		return false, false, err
+	}
+	for _, id := range slices.Sorted(maps.Keys(u.references)) {
+		ref := u.references[id]
+		if n, _ := u.released(id); n >= ref.Total {
+			if err := s.deleteRecord(ctx, ref); err != nil {
+				return false, false, err
+			}
+			delete(u.references, id)
+		}
+	}
+	n, total := u.released("")
+	if len(u.references) > 0 || !u.deleted && !o.isUpload() && (total == 0 || n < total) {
+		return false, false, nil
+	}
+	free, err = s.putTombstone(ctx, o)
+	return free, free, err
+}
+
+// coversObject reports whether runs cover all messages of their object.
+func coversObject(runs []record.Run) bool {
+	n := uint32(0)
+	for i := range runs {
+		if runs[i].Reference != "" || runs[i].Total == 0 {
+			return false
+		}
+		n += runs[i].Count
+	}
+	return n == runs[0].Total
+}
+
+func (s *Service) releaseRun(ctx context.Context, u *usage, r record.Run) error {
+	ref := u.references[r.Reference]
+	switch {
+	case r.Total == 0 || r.Reference == "" && u.deleted || r.Reference != "" && ref == nil:
+		return nil // the owners are unknown, or an earlier run has released it
+	case ref != nil && r.Count >= ref.Total:
+		return s.deleteRecord(ctx, ref)
+	}
+	_, err := s.Meta.Apply(ctx, meta.Put{Record: &record.ObjectRelease{Run: r}, Version: meta.NewVersion(s.IDs)})
+	return err
+}
+
+func (s *Service) deleteRecord(ctx context.Context, r meta.Record) error {
+	_, err := s.Meta.Apply(ctx, meta.Delete{Key: r.Key(), Kind: r.Kind()})
+	return err
+}
+
+// putTombstone puts the tombstone of an object that has no references, and reports whether it still has none.
+// Submitting an upload adds a reference in a transaction that fails once the tombstone exists. A reference that was
+// added just before keeps the upload until it is released.
+func (s *Service) putTombstone(ctx context.Context, o object) (bool, error) {
+	put := meta.Put{
+		Record:  &record.Tombstone{Object: o.key, Inline: o.inline, Expires: s.Clock.Millis().Add(tombstoneTTL)},
+		Version: meta.NewVersion(s.IDs),
+	}
+	if _, err := s.Meta.Apply(ctx, put); err != nil {
+		return false, err
+	}
+	u, err := s.readUsage(ctx, o)
+	return err == nil && len(u.references) == 0, err
+}
+
+// deleteObjects deletes objects and payload records, and then the release records of those in recorded.
+func (s *Service) deleteObjects(ctx context.Context, objects, recorded []object) error {
+	var keys []string
+	for _, o := range objects {
+		if !o.inline {
+			keys = append(keys, o.key)
+			continue
+		}
+		if err := s.deleteRecord(ctx, &record.Payload{ID: o.key}); err != nil {
+			return err
+		}
+	}
+	if len(keys) > 0 {
+		if err := s.Blob.Delete(ctx, keys...); err != nil {
+			return err
+		}
+	}
+	return s.clearReleases(ctx, recorded)
+}
+
+// clearReleases deletes the release records of deleted objects. Another compactor's write may still be in flight, so
+// objects that had release records are checked again a grace period later, until they have none.
+func (s *Service) clearReleases(ctx context.Context, objects []object) error {
+	var releases []*record.ObjectRelease
+	var again []record.Run
+	for _, o := range objects {
+		u, err := s.readUsage(ctx, o)
+		if err != nil {
+			return err
+		}
+		if len(u.releases) > 0 {
+			releases = append(releases, u.releases...)
+			again = append(again, record.Run{Object: o.key, Inline: o.inline})
+		}
+	}
+	// Schedule the recheck first. Otherwise a crash after the deletions would leave nothing to trigger it.
+	for runs := range slices.Chunk(again, maxRuns) {
+		if _, err := s.Meta.Apply(ctx, record.PutRecheck(s.Clock.Millis(), s.IDs, runs...)); err != nil {
+			return err
+		}
+	}
+	for _, r := range releases {
+		if err := s.deleteRecord(ctx, r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// maxDeletes bounds the records that one transaction deletes. It leaves space for a garbage record and a lease.
+const maxDeletes = meta.MaxTransactOps - 2
+
+// commitFunc commits a transaction.
+type commitFunc func(ctx context.Context, ops []meta.Op) error
+
+// deleteBatch deletes records in as few transactions as possible. Each transaction also puts a garbage record for the
+// runs that the deleted refs owned.
+type deleteBatch struct {
+	*Service
+	commit commitFunc
+	// found is set once something was deleted, or was found and cannot be deleted yet.
+	found bool
+	// ops are the deletions of the next transaction, and runs are what their refs own.
+	ops  []meta.Op
+	runs []record.Run
+}
+
+// transact is the commitFunc for deletions that need no lease. It ignores a failed condition, because the next pass
+// finds the records again.
+func (s *Service) transact(ctx context.Context, ops []meta.Op) error {
+	_, err := s.Meta.Transact(ctx, ops)
+	return ignoreConditionFailed(err)
+}
+
+// add adds a deletion, and the runs that the record's refs own, to the next transaction.
+func (d *deleteBatch) add(ctx context.Context, op meta.Op, runs ...record.Run) error {
+	if len(d.ops) == maxDeletes || len(d.ops) > 0 && len(d.runs)+len(runs) > maxRuns {
+		if err := d.flush(ctx); err != nil {
+			return err
+		}
+	}
+	d.ops, d.runs = append(d.ops, op), append(d.runs, runs...)
+	return nil
+}
+
+// deletePage deletes a page. Pages can be large, so fewer of them fit in a transaction than other records.
+func (d *deleteBatch) deletePage(ctx context.Context, item *meta.Item) error {
+	p, ok := item.Record.(*record.RefPage)
+	if !ok {
+		return nil
+	}
+	if len(d.ops) == maxPages {
+		if err := d.flush(ctx); err != nil {
+			return err
+		}
+	}
+	return d.add(ctx, meta.Delete{Key: p.Key(), If: meta.At(item.Version), Kind: meta.KindPage}, runsOf(p.Refs)...)
+}
+
+// deletePartition deletes all records of a partition. They must not own any object.
+func (d *deleteBatch) deletePartition(ctx context.Context, pk string) error {
+	for item, err := range meta.Items(ctx, d.Meta, meta.Range{PK: pk}) {
+		if err == nil && item.Record.Kind() != meta.KindArchive { // Keep the archive record, which stops older compactors from removing the rest.
+			err = d.add(ctx, meta.Delete{Key: item.Record.Key(), Kind: item.Record.Kind()})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// flush commits the pending deletions together with a garbage record for their runs.
+func (d *deleteBatch) flush(ctx context.Context) error {
+	ops, runs := d.ops, d.runs
+	if d.ops, d.runs = nil, nil; len(ops) == 0 {
+		return nil
+	}
+	d.found = true
+	if runs = d.needRelease(runs); len(runs) > 0 {
+		ops = append(ops, record.PutGarbage(d.Clock.Millis(), d.IDs, runs...))
+	}
+	return d.commit(ctx, ops)
+}
+
+func runsOf(refs []record.Ref) []record.Run {
+	runs := make([]record.Run, 0, len(refs))
+	for i := range refs {
+		if !refs[i].Dropped() {
+			runs = append(runs, refs[i].Owned())
+		}
+	}
+	return runs
+}

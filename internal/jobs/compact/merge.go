@@ -1,0 +1,294 @@
+package compact
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/lease"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// LeaseName returns the name of the lease under which a segment is compacted. The lease's value is the offset up to
+// which the segment's batches have been merged.
+func LeaseName(id queue.SegmentID) string { return "compact/" + string(id) }
+
+// finalSuffix ends the keys of objects that are never merged again.
+const finalSuffix = "-f"
+
+// isMerged reports whether a compactor wrote the object.
+func isMerged(object string) bool { return strings.HasPrefix(object, blob.PrefixSegments) }
+
+// isFinal reports whether the object is never merged again.
+func isFinal(object string) bool { return isMerged(object) && strings.HasSuffix(object, finalSuffix) }
+
+// pageGroup is a sequence of consecutive pages whose batches are merged into one object.
+type pageGroup struct {
+	segment queue.SegmentID
+	pages   []pageItem
+	// next is the offset after the last scanned page.
+	next queue.Offset
+	// bytes and refs measure what will be moved.
+	bytes int64
+	refs  int
+	// recordBytes is the total size of the page records.
+	recordBytes int
+	// hasTTL is set if any scanned page has messages with a TTL.
+	hasTTL bool
+}
+
+// start returns the offset of the first page that has something to move.
+func (g *pageGroup) start() queue.Offset {
+	if len(g.pages) == 0 {
+		return g.next
+	}
+	return g.pages[0].page.First
+}
+
+// add appends a page, and counts the refs for which moves returns true.
+func (g *pageGroup) add(item pageItem, moves func(*record.Ref) bool) {
+	g.pages = append(g.pages, item)
+	g.recordBytes += item.size
+	for i := range item.page.Refs {
+		r := &item.page.Refs[i]
+		g.hasTTL = g.hasTTL || r.MaxExpires != 0 && !r.Dropped()
+		if moves(r) {
+			g.bytes += bytesOf(r)
+			g.refs++
+		}
+	}
+}
+
+// bytesOf returns what a ref counts towards the size of an object: the size of its bodies, or half of its encoded size
+// if that is more. Otherwise an object of tiny messages would grow too large.
+func bytesOf(r *record.Ref) int64 {
+	return max(r.Bytes, r.Len*int64(r.Count)/int64(max(r.Total, r.Count))/2)
+}
+
+// mergeSegment merges the batches of a segment under its lease. done is false if the work record must be kept, because
+// another process holds the lease or time ran out.
+func (s *Service) mergeSegment(ctx context.Context, work *record.Work) (total Report, done bool, err error) {
+	id := work.Segment
+	config, err := s.configOf(ctx, work.Topic)
+	if err != nil {
+		return total, false, err
+	}
+	held, err := s.lockSegment(ctx, id)
+	switch {
+	case queue.Is(err, queue.KindConflict):
+		return total, false, nil
+	case queue.Is(err, queue.KindNotFound):
+		return total, true, nil // the segment was removed, and only its work record is left
+	}
+	if err != nil {
+		return total, false, err
+	}
+	total, done, err = s.merge(ctx, held, id, &config)
+	total.hasRetention = config.Retention != (record.Retention{})
+	if rerr := held.Release(ctx); err == nil && !queue.Is(rerr, queue.KindFenced) {
+		err = rerr
+	}
+	return total, done, err
+}
+
+// merge merges small batches into large objects, and then merges the objects that turned out too small. So bytes are
+// copied at most twice.
+func (s *Service) merge(
+	ctx context.Context, held *lease.Held, id queue.SegmentID, config *record.TopicConfig,
+) (total Report, done bool, err error) {
+	hasUndersized, span := false, maxSpan(config.Retention)
+	for held.Valid() && s.hasTime(ctx) {
+		g, full, err := s.nextGroup(ctx, id, queue.Offset(held.Value()), span)
+		if err != nil {
+			return total, false, err
+		}
+		total.hasTTL = total.hasTTL || g.hasTTL
+		if !full {
+			held.SetValue(uint64(g.start()))
+			if hasUndersized {
+				return s.mergeObjects(ctx, held, id, config, total)
+			}
+			return total, true, nil
+		}
+		hasUndersized = hasUndersized || g.bytes < s.TargetBytes && span == 0
+		r, ok, err := s.mergeGroup(ctx, g, config, g.bytes >= s.TargetBytes, s.worthMoving)
+		total.add(r)
+		if err != nil || !ok {
+			return total, false, err
+		}
+		if err := held.KeepAlive(ctx, uint64(g.next)); err != nil {
+			return total, false, ignoreFenced(err)
+		}
+	}
+	return total, false, nil
+}
+
+// nextGroup collects the next group of pages from an offset, skipping leading pages that have nothing to move. full
+// reports whether the group fills an object or has reached the limits of one step.
+func (s *Service) nextGroup(
+	ctx context.Context, id queue.SegmentID, from queue.Offset, span time.Duration,
+) (g *pageGroup, full bool, err error) {
+	g = &pageGroup{segment: id, next: from}
+	old := s.Clock.Millis().Add(-s.Age)
+	for item, err := range meta.Items(ctx, s.Meta, record.PagesFrom(id, from, maxPages)) {
+		if err != nil {
+			return nil, false, err
+		}
+		p, ok := item.Record.(*record.RefPage)
+		if !ok || p.First != g.next && len(g.pages) > 0 {
+			return nil, false, &queue.Error{
+				Op: "compact", Subject: item.Record.Key().String(), Kind: queue.KindCorrupt,
+				Message: fmt.Sprintf("no page starts at offset %d, where the previous page ends", g.next),
+			}
+		}
+		if p.Rolled > old {
+			break
+		}
+		if len(g.pages) > 0 && span > 0 && p.Rolled.Sub(g.pages[0].page.Refs[0].VisibleAt()) > span {
+			*g = pageGroup{segment: id, hasTTL: g.hasTTL} // too little data within the span: leave those pages unmerged
+		}
+		g.next = p.Next()
+		if g.add(pageItem{p, item.Version, item.Size}, s.worthMoving); g.refs == 0 {
+			g.pages, g.recordBytes = g.pages[:0], 0
+			continue
+		}
+		if g.bytes >= s.TargetBytes || g.refs >= s.MaxRefs || g.recordBytes >= maxGroupBytes {
+			return g, true, nil
+		}
+	}
+	return g, false, nil
+}
+
+// worthMoving reports whether a ref's bytes are worth moving: they belong to a batch that is small or that shares its
+// object with others. These are never moved:
+//   - payload refs (uploaded bodies), and refs that were merged before
+//   - a large batch that has its object to itself
+//   - a ref without a Total, because its old bytes could not be released
+//   - a ref that has expired or is about to be gone, because what readers consider expired must not come back
+func (s *Service) worthMoving(r *record.Ref) bool {
+	gone := s.Payloads.GoneAt(r)
+	switch {
+	case gone != 0 && gone <= s.Clock.Millis().Add(queue.GracePeriod), s.expired(r):
+		return false
+	case r.Kind != record.RefBatch || r.Total == 0 || r.Bytes >= s.TargetBytes || isMerged(r.Object):
+		return false
+	case r.Count == r.Total && r.Len >= s.TargetBytes/2 && !r.Inline:
+		return false
+	}
+	return true
+}
+
+// mergeObjects merges undersized objects a second time, as far as they fill whole objects. It covers those between the
+// last full object and the offset in the lease.
+func (s *Service) mergeObjects(
+	ctx context.Context, held *lease.Held, id queue.SegmentID, config *record.TopicConfig, total Report,
+) (Report, bool, error) {
+	groups, err := s.undersizedGroups(ctx, id, queue.Offset(held.Value()))
+	if err != nil {
+		return total, false, err
+	}
+	for _, g := range groups {
+		if !held.Valid() || !s.hasTime(ctx) {
+			return total, false, nil
+		}
+		r, ok, err := s.mergeGroup(ctx, g, config, true, mergesAgain)
+		total.add(r)
+		if err != nil || !ok {
+			return total, false, err
+		}
+		if err := held.KeepAlive(ctx, held.Value()); err != nil {
+			return total, false, ignoreFenced(err)
+		}
+	}
+	return total, true, nil
+}
+
+// mergesAgain reports whether a ref points into an object that may be merged a second time.
+func mergesAgain(r *record.Ref) bool { return isMerged(r.Object) && !isFinal(r.Object) }
+
+// undersizedGroups returns groups of undersized objects below end that are large enough together.
+func (s *Service) undersizedGroups(ctx context.Context, id queue.SegmentID, end queue.Offset) (groups []*pageGroup, err error) {
+	pages := record.PagesFrom(id, 0, listLimit)
+	pages.To, pages.Reverse = record.PageKey(id, end).SK, true
+	type object struct {
+		name  string
+		pages []pageItem
+		bytes int64
+	}
+	var found []*object // newest first, as are the pages of each
+	for item, err := range meta.Items(ctx, s.Meta, pages) {
+		if err != nil {
+			return nil, err
+		}
+		p, ok := item.Record.(*record.RefPage)
+		if !ok {
+			continue
+		}
+		name, bytes := "", int64(0)
+		for i := range p.Refs {
+			if r := &p.Refs[i]; isMerged(r.Object) {
+				name, bytes = r.Object, bytes+bytesOf(r)
+			}
+		}
+		if isFinal(name) {
+			break
+		}
+		if len(found) == 0 || name != "" && found[len(found)-1].name != name {
+			found = append(found, &object{name: name})
+		}
+		o := found[len(found)-1]
+		o.pages, o.bytes = append(o.pages, pageItem{p, item.Version, item.Size}), o.bytes+bytes
+		if o.bytes >= s.TargetBytes { // a full object without the final suffix
+			found = found[:len(found)-1]
+			break
+		}
+	}
+	g := &pageGroup{segment: id}
+	for _, o := range slices.Backward(found) {
+		for _, item := range slices.Backward(o.pages) {
+			g.add(item, mergesAgain)
+		}
+		if g.bytes >= s.TargetBytes {
+			groups = append(groups, g)
+			g = &pageGroup{segment: id}
+		}
+	}
+	return groups, nil
+}
+
+// mergeGroup moves the bytes of a group's refs into one new object. It drops expired refs, unless the cleaner needs
+// their keys.
+func (s *Service) mergeGroup(
+	ctx context.Context, g *pageGroup, config *record.TopicConfig, final bool, moves func(*record.Ref) bool,
+) (Report, bool, error) {
+	c := s.newRewrite(g.segment, g.pages, final)
+	var refs []*record.Ref
+	for _, page := range c.refs {
+		for i := range page {
+			if r := &page[i]; s.expired(r) && !r.Dropped() && config.Compaction != record.LatestPerKey {
+				*r = record.DroppedRef(r.Count, r.VisibleAt()) // it expired behind messages that have not
+			} else if moves(r) {
+				refs = append(refs, r)
+			}
+		}
+	}
+	data, err := s.readBatches(ctx, refs)
+	if err != nil {
+		return Report{}, false, err
+	}
+	for i, r := range refs {
+		if data[i] == nil {
+			continue // unreadable, so it stays where it is
+		}
+		if err := s.addBatch(c, r, data[i]); err != nil {
+			return Report{}, false, err
+		}
+		data[i] = nil
+	}
+	return s.commitRewrite(ctx, c)
+}

@@ -1,0 +1,611 @@
+package compact
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"iter"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// The interval between two retention passes over a topic is 1/intervalShare of the time for which it keeps
+	// messages, so that not every message costs a pass, but at least minInterval. It is at most activeInterval while
+	// the topic has messages under a "consumed" or size limit. An empty topic gets a pass after activeInterval and then
+	// less and less often, up to maxInterval, because its next message requests one.
+	intervalShare  = 50
+	minInterval    = 5 * time.Minute
+	activeInterval = time.Hour
+	maxInterval    = 24 * time.Hour
+	// An object spans at most 1/spanShare of the retention time, because it is kept until its last message is dropped.
+	spanShare = 25
+	// busyInterval is the delay before a retry if another process is compacting a segment.
+	busyInterval = leaseTTL
+)
+
+// retentionPass is one application of a topic's retention limits to all its segments (docs/internals/decisions/0029).
+// It also frees what truncation or the deletion of a forked topic has made unreadable.
+type retentionPass struct {
+	*Service
+	topic       *record.Topic
+	version     meta.Version
+	lineage     record.Lineage
+	forks       descendants
+	subs        []*record.Subscription
+	subVersions map[string]meta.Version
+	// retained counts what retention has dropped so far. retainedUnchanged is the condition that this record is
+	// unchanged.
+	retained          record.Retained
+	retainedUnchanged meta.Condition
+	// previousDue is the due time of the topic's work record when the pass began.
+	previousDue queue.Millis
+	now         queue.Millis
+	// mustStay has the segments whose successors must not be removed, because readers would not find what follows them.
+	// retired caches the IDs of deleted or moved subscriptions that still have cursors.
+	mustStay map[queue.SegmentID]bool
+	retired  []queue.SubscriptionID
+	// excess is the number of bytes that must still be dropped to meet the size limit.
+	excess uint64
+	// firstExpiry is the earliest time at which a remaining message expires or ages out, or 0 for never.
+	firstExpiry queue.Millis
+	// nextPass is the earliest time for which another pass was requested, or 0.
+	nextPass queue.Millis
+	// hasMessages is set if the topic has messages, and changed if the pass has dropped any. busy is set if the pass
+	// conflicted with another process and must be repeated soon.
+	hasMessages, changed, busy bool
+	report                     Report
+}
+
+func (s *Service) newRetentionPass() *retentionPass {
+	return &retentionPass{
+		Service: s, now: s.Clock.Millis(), subVersions: make(map[string]meta.Version), mustStay: make(map[queue.SegmentID]bool),
+	}
+}
+
+// applyRetention runs a retention pass: it drops what the topic's limits no longer keep, and schedules the next pass.
+// work is the record that requested the pass, or nil. Any number of processes may do this for a topic at once.
+func (s *Service) applyRetention(ctx context.Context, id queue.TopicID, work *record.RetentionWork) (Report, error) {
+	rp := s.newRetentionPass()
+	segments, err := rp.load(ctx, id)
+	if err != nil {
+		return Report{}, err
+	}
+	if work != nil && rp.previousDue != 0 && rp.previousDue < work.Due { // the topic's own work record is due earlier, and stays
+		return Report{}, s.deleteRecord(ctx, work)
+	}
+	if rp.hasLimits() || rp.isTruncated() {
+		if complete, err := rp.run(ctx, segments); err != nil || !complete {
+			return rp.report, err // the work record stays
+		}
+	}
+	return rp.report, rp.finish(ctx, work)
+}
+
+// maxSpan returns the longest time span that the messages of one object may cover, or 0 for no limit.
+func maxSpan(r record.Retention) time.Duration { return cmp.Or(r.Age, r.Consumed) / spanShare }
+
+// retainAfterRoll runs a retention pass over a topic that has grown, unless the topic only has an age limit and its
+// pass is scheduled. This also recovers a topic whose work record was lost.
+func (s *Service) retainAfterRoll(ctx context.Context, id queue.TopicID) (Report, error) {
+	found, err := s.Meta.GetAll(ctx, []meta.Key{record.TopicKey(id), record.RetainedKey(id)})
+	if err != nil {
+		return Report{}, err
+	}
+	topic, ok := found[0].Record.(*record.Topic)
+	if !ok || topic.Config.Retention == (record.Retention{}) {
+		return Report{}, nil
+	}
+	retained, ok := found[1].Record.(*record.Retained)
+	if limits := topic.Config.Retention; ok && limits.Bytes == 0 && limits.Consumed == 0 &&
+		retained.Due.Add(maxInterval) > s.Clock.Millis() {
+		return Report{}, nil
+	}
+	return s.applyRetention(ctx, id, nil)
+}
+
+// hasLimits reports whether the topic has a retention to apply. After its age limit was removed, it may still have lost
+// messages to drop.
+func (rp *retentionPass) hasLimits() bool {
+	return rp.topic != nil && rp.topic.State != record.TopicDeleting &&
+		(rp.topic.Config.Retention != (record.Retention{}) || rp.topic.AgeRaised != 0)
+}
+
+// isTruncated reports whether the topic's segments may have messages that it no longer reads, because it was truncated,
+// or because it was deleted and has forks.
+func (rp *retentionPass) isTruncated() bool {
+	if rp.topic != nil && rp.topic.State == record.TopicDeleting {
+		return len(rp.topic.Forks) > 0
+	}
+	return rp.topic != nil && !rp.topic.Start.IsZero()
+}
+
+// load reads the topic, its subscriptions and its retention counts, and returns its segments.
+func (rp *retentionPass) load(ctx context.Context, id queue.TopicID) (segments []*segmentCut, err error) {
+	// Read in reverse so that the topic record comes first. While it keeps its version, the list of subscriptions is
+	// complete.
+	for item, err := range meta.Items(ctx, rp.Meta, meta.Range{PK: record.TopicPK(id), Reverse: true}) {
+		if err != nil {
+			return nil, err
+		}
+		switch r := item.Record.(type) {
+		case *record.Topic:
+			rp.topic, rp.version = r, item.Version
+		case *record.Fork:
+			rp.lineage = rp.lineage.With(r)
+		case *record.Subscription:
+			rp.subs, rp.subVersions[r.Name] = append(rp.subs, r), item.Version
+		case *record.Segment:
+			segments = append(segments, &segmentCut{Segment: r, version: item.Version})
+		}
+	}
+	rp.retained, rp.retainedUnchanged = record.Retained{Topic: id}, meta.Absent()
+	retained, version, err := meta.Fetch[*record.Retained](ctx, rp.Meta, record.RetainedKey(id))
+	if err == nil {
+		rp.retained, rp.retainedUnchanged = *retained, meta.At(version)
+	} else if !queue.Is(err, queue.KindNotFound) {
+		return nil, err
+	}
+	rp.previousDue = rp.retained.Due
+	return segments, nil
+}
+
+// finish schedules the next pass. The same transaction deletes the work record that requested this one.
+func (rp *retentionPass) finish(ctx context.Context, work *record.RetentionWork) error {
+	next, old := rp.nextDue(), map[queue.Millis]bool{rp.previousDue: true}
+	if work != nil && work.Due == rp.previousDue && next == rp.now.Add(minInterval) && rp.now < rp.previousDue.Add(activeInterval) {
+		return nil // leave it due for the next run: moving the record costs ten times as much as another pass
+	}
+	if work != nil {
+		old[work.Due] = true
+	}
+	var ops []meta.Op
+	for _, due := range slices.Sorted(maps.Keys(old)) {
+		if stale := (&record.RetentionWork{Due: due, Topic: rp.retained.Topic}); due != 0 && due != next {
+			ops = append(ops, meta.Delete{Key: stale.Key(), Kind: stale.Kind()})
+		}
+	}
+	if next != 0 {
+		ops = append(ops, meta.Put{Record: &record.RetentionWork{Due: next, Topic: rp.retained.Topic}, Version: meta.NewVersion(rp.IDs)})
+	}
+	if rp.topic != nil && rp.topic.State != record.TopicDeleting && next != rp.previousDue {
+		rp.retained.Due = next
+		ops = append(ops, rp.putRetained(), meta.Check{Key: rp.topic.Key(), If: meta.At(rp.version), Kind: meta.KindTopic})
+	}
+	if len(ops) == 0 {
+		return nil
+	}
+	_, err := rp.Meta.Transact(ctx, ops)
+	return ignoreConditionFailed(err) // the topic changed or another process ran a pass: the work record stays
+}
+
+func (rp *retentionPass) putRetained() meta.Op {
+	retained := rp.retained
+	return meta.Put{Record: &retained, If: rp.retainedUnchanged, Version: meta.NewVersion(rp.IDs)}
+}
+
+// nextDue returns when the next pass is due, or 0 for never.
+func (rp *retentionPass) nextDue() queue.Millis {
+	if rp.busy {
+		return rp.now.Add(busyInterval)
+	}
+	if rp.hasLimits() {
+		rp.requestPass(rp.limitsDue())
+	}
+	return rp.nextPass
+}
+
+// requestPass requests another pass no later than at.
+func (rp *retentionPass) requestPass(at queue.Millis) { rp.nextPass = min(cmp.Or(rp.nextPass, at), at) }
+
+// tooRecent reports whether refs were appended too recently to be deleted, because their writer may still search for
+// them. If so, it requests another pass for a truncated topic, which nothing else may schedule soon.
+func (rp *retentionPass) tooRecent(appended queue.Millis) bool {
+	young := appended >= rp.now.Add(-rp.Age)
+	if young && rp.isTruncated() {
+		rp.requestPass(rp.now.Add(rp.Age + time.Second))
+	}
+	return young
+}
+
+// limitsDue returns when the topic's limits must be applied again.
+func (rp *retentionPass) limitsDue() queue.Millis {
+	limits := rp.topic.Config.Retention
+	byTime := limits.Bytes == 0 && limits.Consumed == 0 // the oldest message determines the next drop
+	switch {
+	case byTime && rp.firstExpiry != 0:
+		return max(rp.firstExpiry.Add(queue.ClockSlack), rp.now.Add(min(max(limits.Age/intervalShare, minInterval), maxInterval)))
+	case !byTime && (rp.hasMessages || rp.changed): // new messages may have followed the dropped ones
+		rp.retained.Wait = 0
+		return rp.now.Add(min(max(limits.Consumed/intervalShare, minInterval), activeInterval))
+	}
+	rp.retained.Wait = min(max(2*rp.retained.Wait, activeInterval), maxInterval)
+	if byTime {
+		return rp.now.Add(max(rp.retained.Wait, limits.Age))
+	}
+	return rp.now.Add(rp.retained.Wait)
+}
+
+// segmentCut is a segment during a retention pass. The pass advances cut over the refs that nothing keeps, and then
+// drops everything below it.
+type segmentCut struct {
+	*record.Segment
+	version meta.Version
+	// archived is set if the segment is in the topic's archive, or is inherited.
+	archived bool
+	// head is the head as the topic sees it. It differs from stored only if the segment is shared (see
+	// retention_shared.go).
+	head, stored *record.Head
+	shared       bool
+
+	cut queue.Offset
+	// bytesBelowStart is the size of the bodies below the head's start, and cutBytes the size of those from there to
+	// cut.
+	bytesBelowStart, cutBytes uint64
+	dropped                   map[record.DropReason]record.Dropped
+	// lost are the ranges that are dropped whether or not subscriptions have finished them.
+	lost []record.OffsetRange
+	// consumed caches the offset below which all subscriptions have finished everything.
+	consumed *queue.Offset
+	// cleaned caches the result of cleanedUpTo.
+	cleaned *queue.Offset
+	// hasPages is set if the segment has pages. hasLeftovers is set if pages or tail refs remain below the head's
+	// start.
+	hasPages, hasLeftovers bool
+
+	nextRef  func() (locatedRef, error, bool)
+	stopRefs func()
+	// ref is the ref at cut. It is zero at the end of the segment.
+	ref locatedRef
+}
+
+// run applies retention to all segments of the topic. complete is false if time ran out.
+func (rp *retentionPass) run(ctx context.Context, all []*segmentCut) (complete bool, err error) {
+	if rp.forks, err = rp.descendantsOf(ctx, rp.topic); errors.Is(err, errForksChanged) || len(rp.lineage) != rp.topic.Depth {
+		rp.busy = true
+		return true, nil
+	} else if err != nil {
+		return false, err
+	}
+	old, err := rp.listArchived(ctx, all)
+	if err != nil {
+		return false, err
+	}
+	if all, err = rp.readHeads(ctx, append(old, all...)); err != nil {
+		return false, err
+	}
+	slices.SortFunc(all, func(a, b *segmentCut) int { return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.ID, b.ID)) })
+	defer func() {
+		for _, sc := range all {
+			sc.closeRefs()
+		}
+	}()
+	if complete, err = rp.applyLimits(ctx, all); err == nil {
+		err = rp.raiseStart(ctx, all)
+	}
+	if err != nil || !complete || rp.topic.State == record.TopicDeleting {
+		return complete, err
+	}
+	if complete, err = rp.movePayloads(ctx, all); err != nil || !complete {
+		return false, err
+	}
+	return true, rp.markEmptyDrained(ctx, all)
+}
+
+// applyLimits first drops messages by TTL, age and consumption. If the topic still exceeds its size limit, it then
+// drops the oldest messages across all segments.
+func (rp *retentionPass) applyLimits(ctx context.Context, all []*segmentCut) (complete bool, err error) {
+	limit, total := rp.topic.Config.Retention.Bytes, uint64(0)
+	for _, sc := range all {
+		if !rp.hasTime(ctx) {
+			return false, nil
+		}
+		if err := rp.resolveSharing(ctx, sc); err != nil {
+			return false, err
+		}
+		if err := rp.beginSegment(ctx, sc); err != nil {
+			return false, err
+		}
+		if total += sc.head.Bytes - min(sc.head.Bytes, sc.bytesBelowStart+sc.cutBytes); limit == 0 {
+			if err := rp.finishSegment(ctx, sc); err != nil { // right away, so that a pass that runs out of time makes progress
+				return false, err
+			}
+		}
+	}
+	if limit == 0 {
+		return true, nil
+	}
+	if total > uint64(limit) {
+		rp.excess = total - uint64(limit)
+		if err := rp.applySizeLimit(ctx, all); err != nil {
+			return false, err
+		}
+	}
+	for _, sc := range all {
+		if !rp.hasTime(ctx) {
+			return false, nil
+		}
+		if err := rp.finishSegment(ctx, sc); err != nil {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// finishSegment drops everything below a segment's cut, or removes the segment if it has been empty for long enough.
+func (rp *retentionPass) finishSegment(ctx context.Context, sc *segmentCut) error {
+	sc.closeRefs()
+	rp.hasMessages = rp.hasMessages || sc.head.Start < sc.head.Next
+	if sc.ref.Ref != nil {
+		for _, at := range []queue.Millis{sc.ref.MaxExpires, rp.topic.Config.Retention.ExpiresAt(sc.ref.Ref)} {
+			if at != 0 && (rp.firstExpiry == 0 || at < rp.firstExpiry) {
+				rp.firstExpiry = at
+			}
+		}
+	}
+	follows := slices.ContainsFunc(sc.Predecessors, func(id queue.SegmentID) bool { return rp.mustStay[id] })
+	rp.mustStay[sc.ID] = follows || !sc.empty() || !rp.lineage.Inherits(sc.Epoch)
+	switch {
+	case sc.shared: // raiseStart handles it
+	case sc.cut > sc.head.Start || sc.hasLeftovers || sc.bytesBelowStart > sc.head.Dropped:
+		// This also saves a new count of the bytes below the start, so that no later pass repeats it.
+		if sc.archived && sc.cut == sc.head.Next && rp.isTruncated() {
+			rp.requestPass(rp.now.Add(maxInterval))
+		}
+		return rp.dropBelowCut(ctx, sc)
+	case follows || !rp.removable(sc):
+	case sc.Sealed.Add(emptySegmentTTL) <= rp.now:
+		return rp.removeSegment(ctx, sc)
+	case !rp.hasLimits():
+		rp.requestPass(rp.now.Add(maxInterval))
+	}
+	return nil
+}
+
+func (sc *segmentCut) closeRefs() {
+	if sc.stopRefs != nil {
+		sc.stopRefs()
+		sc.stopRefs = nil
+	}
+}
+
+// listArchived returns the topic's archived segments, and those that it inherits as a fork.
+func (rp *retentionPass) listArchived(ctx context.Context, all []*segmentCut) (out []*segmentCut, err error) {
+	known := make(map[queue.SegmentID]bool, len(all))
+	for _, sc := range all {
+		known[sc.ID] = true
+	}
+	if !slices.ContainsFunc(all, func(sc *segmentCut) bool {
+		return slices.ContainsFunc(sc.Predecessors, func(id queue.SegmentID) bool { return !known[id] })
+	}) {
+		return nil, nil
+	}
+	for item, err := range meta.Items(ctx, rp.Meta, meta.Range{PK: record.ArchivePK(rp.topic.ID)}) {
+		if err != nil {
+			return nil, err
+		}
+		if seg, ok := item.Record.(*record.ArchivedSegment); ok && !known[seg.ID] {
+			out = append(out, &segmentCut{Segment: &seg.Segment, version: item.Version, archived: true})
+		}
+	}
+	for seg, err := range rp.lineage.Inherited(ctx, rp.Meta, "", 0) {
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, &segmentCut{Segment: &seg.Segment, archived: true})
+	}
+	return out, nil
+}
+
+// readHeads reads the heads of the segments, and omits archived segments that were removed in the meantime.
+func (rp *retentionPass) readHeads(ctx context.Context, all []*segmentCut) ([]*segmentCut, error) {
+	found, err := meta.GetEach(ctx, rp.Meta, all, func(sc *segmentCut) meta.Key { return record.HeadKey(sc.ID) })
+	if err != nil {
+		return nil, err
+	}
+	for i, sc := range all {
+		if h, ok := found[i].Record.(*record.Head); ok {
+			sc.stored, sc.head = h, rp.lineage.Bounded(h, rp.topic.Start)
+		} else if !sc.archived {
+			return nil, &queue.Error{
+				Op: "read heads", Subject: record.HeadKey(sc.ID).String(), Kind: queue.KindCorrupt, Message: "a segment has no head",
+			}
+		}
+	}
+	return slices.DeleteFunc(all, func(sc *segmentCut) bool { return sc.head == nil }), nil
+}
+
+// beginSegment advances a segment's cut by the limits that do not depend on other segments.
+func (rp *retentionPass) beginSegment(ctx context.Context, sc *segmentCut) error {
+	sc.cut, sc.bytesBelowStart, sc.dropped = sc.head.Start, sc.head.Dropped, make(map[record.DropReason]record.Dropped)
+	if sc.head.Next == 0 || sc.shared && (!rp.hasLimits() || sc.head.Start == sc.head.Next) {
+		return nil
+	}
+	if sc.head.Start > 0 && sc.bytesBelowStart == 0 && rp.hasLimits() { // the bytes below the start were never counted
+		retained := uint64(0)
+		for ref, err := range rp.refs(ctx, sc) {
+			if err != nil {
+				return err
+			}
+			retained += ref.bytesFrom(max(sc.head.Start, ref.end-queue.Offset(ref.Count)))
+		}
+		sc.bytesBelowStart = sc.head.Bytes - min(retained, sc.head.Bytes)
+	}
+	sc.hasLeftovers = len(sc.head.Tail) > 0 && sc.head.TailFirst+queue.Offset(sc.head.Tail[0].Count) <= sc.head.Start
+	sc.nextRef, sc.stopRefs = iter.Pull2(rp.refs(ctx, sc))
+	return rp.advanceCut(ctx, sc)
+}
+
+// pagesAhead is the number of pages read in one query. It is small because there may be many segments.
+const pagesAhead = 4
+
+// refs yields the refs of a segment that end after its start, first from the pages and then from the tail.
+func (rp *retentionPass) refs(ctx context.Context, sc *segmentCut) iter.Seq2[locatedRef, error] {
+	return func(yield func(locatedRef, error) bool) {
+		next := sc.head.Start
+		each := func(off queue.Offset, refs []record.Ref) bool {
+			for i := range refs {
+				if off += queue.Offset(refs[i].Count); off > next && (!yield(sc.clip(&refs[i], off), nil) || off >= sc.head.Next) {
+					return false
+				}
+			}
+			next = max(next, off)
+			return true
+		}
+		if sc.head.TailFirst > 0 {
+			pages, err := rp.pagesOf(ctx, sc)
+			if err != nil {
+				yield(locatedRef{}, err)
+				return
+			}
+			for p, err := range meta.Records[*record.RefPage](ctx, rp.Meta, pages) {
+				if err != nil {
+					yield(locatedRef{}, err)
+					return
+				}
+				sc.hasPages = true
+				if sc.hasLeftovers = sc.hasLeftovers || p.Next() <= sc.head.Start; p.First >= sc.head.TailFirst {
+					break // rolled since the head was read
+				}
+				if p.First > next {
+					rp.busy = true // another compactor has joined pages in the meantime
+					return
+				}
+				if !each(p.First, p.Refs) {
+					return
+				}
+			}
+		}
+		if next >= sc.head.TailFirst {
+			each(sc.head.TailFirst, sc.head.Tail)
+		}
+	}
+}
+
+// pagesOf returns the query for a segment's pages, without those that are kept only for other topics.
+func (rp *retentionPass) pagesOf(ctx context.Context, sc *segmentCut) (meta.Range, error) {
+	if !sc.shared {
+		return record.PagesFrom(sc.ID, 0, pagesAhead), nil
+	}
+	return rp.pagesContaining(ctx, sc.ID, sc.head.Start, pagesAhead)
+}
+
+// clip returns a ref that ends at the given offset, without the messages past the end of an inherited segment.
+func (sc *segmentCut) clip(r *record.Ref, end queue.Offset) locatedRef {
+	if end <= sc.head.Next {
+		return locatedRef{r, end}
+	}
+	percent, rest := *r, end-sc.head.Next
+	percent.Count, percent.Bytes = r.Count-uint32(rest), r.Bytes-int64(r.BytesOfLast(rest))
+	return locatedRef{&percent, sc.head.Next}
+}
+
+// advanceCut moves a segment's cut past all refs that nothing keeps.
+func (rp *retentionPass) advanceCut(ctx context.Context, sc *segmentCut) error {
+	for {
+		if sc.ref.Ref == nil {
+			ref, err, ok := sc.nextRef()
+			if err != nil || !ok {
+				return err
+			}
+			sc.ref = ref
+		}
+		reason, err := rp.dropReason(ctx, sc)
+		if err != nil || reason == "" {
+			return err
+		}
+		rp.cutAt(sc, reason, sc.ref.end)
+	}
+}
+
+// cutAt moves the cut to end, an offset within the current ref or at its end, and counts the dropped messages.
+func (rp *retentionPass) cutAt(sc *segmentCut, reason record.DropReason, end queue.Offset) {
+	if sc.ref.Dropped() { // already dropped by compaction
+		sc.cut, sc.ref = sc.ref.end, locatedRef{}
+		return
+	}
+	bytes := sc.ref.bytesFrom(sc.cut)
+	if end < sc.ref.end {
+		bytes -= sc.ref.bytesFrom(end)
+	}
+	rp.excess -= min(rp.excess, bytes)
+	sc.cutBytes += bytes
+	previous := sc.dropped[reason]
+	sc.dropped[reason] = record.Dropped{Messages: previous.Messages + uint64(end-sc.cut), Bytes: previous.Bytes + bytes}
+	if reason == record.DropAge || reason == record.DropBytes {
+		sc.lost = append(sc.lost, record.OffsetRange{Lo: sc.cut, Hi: end})
+	}
+	if sc.cut = end; end == sc.ref.end {
+		sc.ref = locatedRef{}
+	}
+}
+
+// dropReason returns why the ref at the cut is dropped, or "" if it stays.
+func (rp *retentionPass) dropReason(ctx context.Context, sc *segmentCut) (record.DropReason, error) {
+	limits, visible, now := rp.topic.Config.Retention, sc.ref.VisibleAt(), rp.now.Add(-queue.ClockSlack)
+	ttl, until := sc.ref.MaxExpires, limits.ExpiresAt(sc.ref.Ref)
+	switch {
+	case ttl != 0 && ttl <= now && (until == 0 || ttl <= until):
+		if until == 0 || until > now { // otherwise the messages that it replaces have aged out too
+			if waits, err := rp.awaitsCleaner(ctx, sc); err != nil || waits {
+				return "", err
+			}
+		}
+		return record.DropExpired, nil
+	case until != 0 && until <= now, rp.hasLimits() && rp.Payloads.Gone(sc.ref.Ref, now): // only the topic's own pass counts the loss
+		return record.DropAge, nil
+	case limits.Consumed > 0 && visible.Add(limits.Consumed) <= rp.now:
+		if sc.consumed == nil {
+			off, err := rp.consumedOffset(ctx, sc)
+			if err != nil {
+				return "", err
+			}
+			sc.consumed = &off
+		}
+		if sc.ref.end <= *sc.consumed {
+			return record.DropConsumed, nil
+		}
+	}
+	return "", nil
+}
+
+// applySizeLimit drops the oldest messages across all segments until the topic meets its size limit.
+func (rp *retentionPass) applySizeLimit(ctx context.Context, all []*segmentCut) error {
+	for rp.excess > 0 {
+		var first *segmentCut
+		until := queue.Millis(math.MaxInt64) // when the oldest message of any other segment became visible
+		for _, sc := range all {
+			switch at := sc.visibleAt(); {
+			case sc.ref.Ref == nil:
+			case first == nil || at < first.visibleAt():
+				first, until = sc, min(until, first.visibleAt())
+			default:
+				until = min(until, at)
+			}
+		}
+		if first == nil {
+			return nil
+		}
+		for rp.excess > 0 && first.ref.Ref != nil && first.visibleAt() <= until {
+			rp.cutAt(first, record.DropBytes, first.ref.after(first.cut, rp.excess))
+			if err := rp.advanceCut(ctx, first); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// visibleAt returns when the ref at the cut became visible, or the maximum time if there is no such ref.
+func (sc *segmentCut) visibleAt() queue.Millis {
+	if sc == nil || sc.ref.Ref == nil {
+		return math.MaxInt64
+	}
+	return sc.ref.VisibleAt()
+}

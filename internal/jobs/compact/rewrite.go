@@ -1,0 +1,291 @@
+package compact
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/lease"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// maxPageRefs, maxPageBytes and maxPageBodies bound a page that is joined from several: the number of its refs, its
+	// encoded size, and the size of its messages. One query costs little compared with reading that many bodies.
+	maxPageRefs   = 256
+	maxPageBytes  = 64 << 10
+	maxPageBodies = 4 << 20
+	// A rewrite has 1/rewriteShare of the grace period to complete. Its intent record is due two such parts early, so
+	// that it is processed before any garbage that drops the new refs, even by a clock that is behind. That matters
+	// because the list of runs to release is deleted with the new object.
+	rewriteShare = 60
+)
+
+// pageRewrite replaces the refs of consecutive pages of a segment. The new refs may point into a new object.
+type pageRewrite struct {
+	segment queue.SegmentID
+	// pages are the pages as they were read, in order and without gaps.
+	pages []pageItem
+	// refs are the new refs of each page. They must cover the same offsets as the old ones.
+	refs [][]record.Ref
+	// object is the key of the new object, and data its content.
+	object string
+	data   []byte
+}
+
+// newRewrite starts a rewrite whose refs are copies of the current ones. If final is set, the new object is never
+// merged again.
+func (s *Service) newRewrite(id queue.SegmentID, pages []pageItem, final bool) *pageRewrite {
+	c := &pageRewrite{segment: id, pages: pages, refs: make([][]record.Ref, len(pages)), object: blob.PrefixSegments + s.IDs.ID()}
+	if final {
+		c.object += finalSuffix
+	}
+	for i := range pages {
+		c.refs[i] = slices.Clone(pages[i].page.Refs)
+	}
+	return c
+}
+
+// addBatch appends an encoded batch to the new object and points r, one of c.refs, at it.
+func (s *Service) addBatch(c *pageRewrite, r *record.Ref, data []byte) (err error) {
+	if c.data, err = s.Log.Extract(c.data, data, 0, r); err == nil {
+		r.Object, r.Inline, r.Reference = c.object, false, record.RefID{}
+	}
+	return err
+}
+
+// pageSwap is one new page and the old pages that it replaces.
+type pageSwap struct {
+	page *record.RefPage
+	old  []pageItem
+}
+
+// swaps returns the page replacements of a rewrite. It joins pages where that saves reads, and omits pages that do not
+// change. A new page always starts at the offset of an old one.
+func (c *pageRewrite) swaps() (out []pageSwap) {
+	var buf []byte
+	size := func(refs []record.Ref) (encoded int, bodies int64) {
+		for i := range refs {
+			buf = record.AppendRef(buf[:0], &refs[i])
+			encoded += len(buf)
+			bodies += refs[i].Bytes
+		}
+		return encoded, bodies
+	}
+	for i := 0; i < len(c.pages); {
+		p := *c.pages[i].page
+		p.Refs = c.refs[i]
+		encoded, bodies := size(p.Refs)
+		from := i
+		for i++; i < len(c.pages) && i-from < meta.MaxTransactOps; i++ {
+			more, moreBodies := size(c.refs[i])
+			encoded, bodies = encoded+more, bodies+moreBodies
+			if len(p.Refs)+len(c.refs[i]) > maxPageRefs || encoded > maxPageBytes || bodies > maxPageBodies {
+				break
+			}
+			p.Refs = append(p.Refs, c.refs[i]...)
+			p.Rolled = max(p.Rolled, c.pages[i].page.Rolled)
+		}
+		if i-from > 1 || !slices.Equal(runsOf(p.Refs), runsOf(c.pages[from].page.Refs)) {
+			out = append(out, pageSwap{&p, c.pages[from:i]})
+		}
+	}
+	return out
+}
+
+// commitRewrite carries out a rewrite in four steps:
+//  1. Put a pending intent record (record.PageMove).
+//  2. Put the new object, which ends with the list of old and new runs.
+//  3. Replace each page, if it still has the version that was read.
+//  4. Mark the intent record as complete. The old runs are released when it is due, a grace period later.
+//
+// If the process stops in between, another compactor finds the pending intent record and recovers the rewrite. This is
+// safe without a lease. done is false if another process changed the pages in the meantime.
+func (s *Service) commitRewrite(ctx context.Context, c *pageRewrite) (r Report, done bool, err error) {
+	lists := c.assignOwnership()
+	swaps := c.swaps()
+	if len(lists.Old) == 0 || len(swaps) == 0 {
+		return r, true, nil
+	}
+	list, err := lists.Encode(s.IDs.Nonce())
+	if err != nil {
+		return r, false, err
+	}
+	first, last := c.pages[0].page, c.pages[len(c.pages)-1].page
+	intent := &record.PageMove{
+		Segment: c.segment, First: first.First, Next: last.Next(), Object: c.object, Pos: int64(len(c.data)), Len: uint32(len(list)),
+	}
+	c.data = append(c.data, list...)
+	began := s.Clock.Millis()
+	due := began.Add(queue.GracePeriod - 2*s.Grace/rewriteShare)
+	put := meta.Put{Record: intent.Garbage(due, s.IDs.ID(), true), If: meta.Absent(), Version: meta.NewVersion(s.IDs)}
+	if _, err := s.Meta.Apply(ctx, put); err != nil {
+		return r, false, fmt.Errorf("put intent record: %w", err)
+	}
+	expected := blob.Expected{Size: int64(len(c.data)), CRC32C: blob.CRC32C(c.data), HasCRC32C: true}
+	if _, err := s.Blob.Put(ctx, c.object, bytes.NewReader(c.data), expected); err != nil {
+		return r, false, fmt.Errorf("put merged object: %w", err)
+	}
+	for i := range swaps {
+		if ok, err := s.swapPages(ctx, &swaps[i]); err != nil {
+			return r, false, err
+		} else if !ok {
+			return r, false, ignoreConditionFailed(s.recoverRewrite(ctx, intent, lists, put.Record))
+		}
+		r.Pages += len(swaps[i].old)
+		r.NewPages++
+	}
+	r.Refs, r.Objects = len(lists.Old), 1
+	if s.Clock.Millis() > began.Add(s.Grace/rewriteShare) { // too slow: the grace period would end too early
+		return r, true, ignoreConditionFailed(s.recoverRewrite(ctx, intent, lists, put.Record))
+	}
+	complete := intent.Garbage(due, put.Record.(*record.Garbage).ID, false) //nolint:forcetypeassert // set above
+	_, err = s.Meta.Apply(ctx, meta.Put{Record: complete, If: meta.At(put.Version), Version: meta.NewVersion(s.IDs)})
+	return r, true, ignoreConditionFailed(err) // another compactor has recovered it
+}
+
+// assignOwnership sets Total in the refs to the new object, and returns the runs that the rewrite drops and adds.
+func (c *pageRewrite) assignOwnership() *segment.RunLists {
+	total := uint32(0)
+	for _, refs := range c.refs {
+		for i := range refs {
+			if refs[i].Object == c.object {
+				total += refs[i].Count
+			}
+		}
+	}
+	lists := &segment.RunLists{}
+	kept := make(map[record.Run]bool)
+	for _, refs := range c.refs {
+		for i := range refs {
+			if r := &refs[i]; r.Object == c.object {
+				r.Total = total
+				lists.New = append(lists.New, r.Owned())
+			} else {
+				kept[r.Owned()] = true
+			}
+		}
+	}
+	for _, item := range c.pages {
+		for _, run := range runsOf(item.page.Refs) {
+			if !kept[run] {
+				lists.Old = append(lists.Old, run)
+			}
+		}
+	}
+	return lists
+}
+
+// swapPages replaces the old pages by the new one. It reports false if one of them has changed since it was read, or if
+// the outcome is unknown. In both cases recoverRewrite finds out what the pages hold, and makes a late copy of the
+// write fail.
+func (s *Service) swapPages(ctx context.Context, w *pageSwap) (ok bool, err error) {
+	ops := []meta.Op{meta.Put{Record: w.page, If: meta.At(w.old[0].version), Version: meta.NewVersion(s.IDs)}}
+	for _, item := range w.old[1:] {
+		ops = append(ops, meta.Delete{Key: item.page.Key(), If: meta.At(item.version), Kind: meta.KindPage})
+	}
+	err = meta.Commit(ctx, s.Meta, ops...)
+	if queue.Is(err, queue.KindOutcomeUnknown) {
+		return false, nil
+	}
+	return err == nil, ignoreConditionFailed(err)
+}
+
+// recoverRewrite ends a rewrite that may be incomplete. It gives every page that has not moved a new version, so that a
+// stalled writer can no longer replace it. Then it puts garbage records for all old and new runs that no page refers
+// to. If lists is nil, it is read from the new object.
+//
+// It is idempotent, and several compactors may run it at once. It returns a failed condition if a page changes in the
+// meantime.
+func (s *Service) recoverRewrite(ctx context.Context, c *record.PageMove, lists *segment.RunLists, intent meta.Record) error {
+	live := make(map[record.Run]bool)
+	for item, err := range s.pages(ctx, c.Segment, c.First, c.Next) { // the first page may have been joined to its predecessor
+		if err != nil {
+			return err
+		}
+		moved := false
+		for i := range item.page.Refs {
+			r := &item.page.Refs[i]
+			live[r.Owned()] = true
+			moved = moved || r.Object == c.Object
+		}
+		if !moved {
+			if _, err := s.Meta.Apply(ctx, meta.Put{Record: item.page, If: meta.At(item.version), Version: meta.NewVersion(s.IDs)}); err != nil {
+				return err // if the page is changing, a later run sees the result
+			}
+		}
+	}
+	if lists == nil {
+		// Only now does a missing object prove that no page refers to it. Until the pages had new versions, its writer
+		// could still put the object and replace them.
+		var err error
+		if lists, err = s.Log.RunLists(ctx, c); queue.Is(err, queue.KindNotFound) {
+			lists = &segment.RunLists{} // the object may still be put later
+		} else if err != nil {
+			return err
+		}
+	}
+	if len(lists.New) == 0 { // no ref will ever point into the object
+		lists.New = []record.Run{{Object: c.Object, Count: 1, Total: 1}}
+	}
+	dropped := slices.DeleteFunc(slices.Concat(lists.Old, lists.New), func(r record.Run) bool { return live[r] })
+	for runs := range slices.Chunk(dropped, maxRuns) {
+		if _, err := s.Meta.Apply(ctx, record.PutGarbage(s.Clock.Millis(), s.IDs, runs...)); err != nil {
+			return err
+		}
+	}
+	return s.deleteRecord(ctx, intent)
+}
+
+// processIntent processes an intent record that is due. It recovers a pending rewrite, and returns the dropped runs of
+// a complete one.
+func (s *Service) processIntent(ctx context.Context, g *record.Garbage, c *record.PageMove) (runs []record.Run, err error) {
+	if g.Pending {
+		return nil, s.recoverRewrite(ctx, c, nil, g)
+	}
+	lists, err := s.Log.RunLists(ctx, c)
+	switch {
+	case queue.Is(err, queue.KindNotFound):
+		return nil, s.deleteRecord(ctx, g) // the orphan sweep finds the runs that it listed
+	case err != nil:
+		return nil, err
+	}
+	if len(lists.New) == 0 {
+		return append(lists.Old, record.Run{Object: c.Object, Count: 1, Total: 1}), nil
+	}
+	return lists.Old, nil
+}
+
+// lockSegment acquires the lease of a segment. It returns Conflict if another process holds it, and NotFound if the
+// segment was removed. If the previous holder did not release the lease, its pending rewrites are recovered first, so
+// that none of its late writes takes effect.
+func (s *Service) lockSegment(ctx context.Context, id queue.SegmentID) (*lease.Held, error) {
+	headExists := meta.Check{Key: record.HeadKey(id), If: meta.Present(), Kind: meta.KindHead}
+	held, err := s.Lease.Acquire(ctx, LeaseName(id), leaseTTL, headExists)
+	if err != nil || !held.TookOver() {
+		return held, err
+	}
+	for g, err := range meta.Records[*record.Garbage](ctx, s.Meta, meta.Range{PK: record.WorkPK(0)}) {
+		if err != nil {
+			return nil, err
+		}
+		if c := g.PageMove(); c != nil && g.Pending && c.Segment == id {
+			_, err = s.processIntent(ctx, g, c)
+		}
+		if _, failed := meta.AsConditionFailed(err); failed {
+			err = &queue.Error{
+				Op: "lock segment", Subject: string(id), Kind: queue.KindConflict,
+				Message: "the previous lease holder is still changing it",
+			}
+		}
+		if err != nil {
+			return nil, err // the lease is not released, so the next holder repeats the recovery
+		}
+	}
+	return held, nil
+}
