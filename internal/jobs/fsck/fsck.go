@@ -1,7 +1,23 @@
+// Package fsck checks the consistency of the stores. It reads every record, lists every object, and reports what is
+// missing, corrupt, unreferenced or inconsistent.
+//
+// Invariants:
+//   - Nothing is written without Options.Repair.
+//   - A check may run while any number of processes use the stores. Data moves during a scan, so a problem is reported
+//     only if two consecutive scans find it. Unreferenced bytes are reported only when they are old, because newer ones
+//     may be about to be committed.
+//   - A repair never deletes what a message needs. It hands leftovers to the compactor, which searches for owners
+//     itself.
+//
+// Memory use is about 100 bytes for each object and each unmerged small batch, 500 bytes for each segment, and 200
+// bytes for each subscription in each segment. It does not grow with the number of messages.
+//
+// The package does not restore lost data, and does not check running processes.
 package fsck
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/segment"
@@ -11,38 +27,38 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Compactor removes what nothing refers to. *compact.Service is one.
+// Compactor deletes what nothing refers to. *compact.Service implements it.
 type Compactor interface {
-	// CollectAll does what is due, and looks for leftovers among everything.
+	// CollectAll processes all work that is due, and sweeps everything for leftovers.
 	CollectAll(ctx context.Context) error
 }
 
-// Deps are what a check needs. All but Compactor and File are required.
+// Deps are the dependencies of a check. Meta, Scanner, Blob, IDs and Clock are required.
 type Deps struct {
 	Meta    meta.Store
 	Scanner meta.Scanner
 	Blob    blob.Store
 	IDs     *queue.IDs
 	Clock   queue.Clock
-	// Compactor is for Options.Repair.
+	// Compactor is required for Options.Repair.
 	Compactor Compactor
-	// File is the file of an object in local storage.
+	// File, if not nil, returns the path of an object in local storage.
 	File func(key string) string
 	// Payloads says whether the store deletes payload records by itself.
 	Payloads record.PayloadExpiry
 }
 
-// Options say how to check.
+// Options configure a check.
 type Options struct {
-	// Data has every body read and compared with its checksum.
+	// Data reads every body and verifies its checksum.
 	Data bool `json:"data,omitempty"`
-	// Repair has repaired what can be without losing a message.
+	// Repair repairs what can be repaired without losing a message.
 	Repair bool `json:"repair,omitempty"`
-	// ReadUnits bounds what a second's reads of records may cost, in units of 4 KiB; 0 is no bound.
+	// ReadUnits limits the rate at which records are read, in units of 4 KiB per second. 0 means no limit.
 	ReadUnits int `json:"read_units,omitempty"`
 }
 
-// Summary counts what a check has seen, so far or in all.
+// Summary counts what a check has seen, so far or in total.
 type Summary struct {
 	Records  uint64 `json:"records"`
 	Objects  uint64 `json:"objects"`
@@ -50,69 +66,70 @@ type Summary struct {
 	Topics   uint64 `json:"topics"`
 	Segments uint64 `json:"segments"`
 	Messages uint64 `json:"messages"`
-	// SecondPass: something looked wrong, and everything is looked at a second time.
+	// SecondPass means that the first scan found something suspect, so everything is scanned again.
 	SecondPass bool `json:"again,omitempty"`
-	// Harmful and Room are the findings that concern messages, and those that only cost room.
+	// Harmful counts the findings that affect messages, and Harmless those that only waste space.
 	Harmful  uint64 `json:"harm"`
 	Harmless uint64 `json:"room"`
-	// Young objects belong to nothing, but may be of a call that is under way: whether they are left over shows after YoungUntil.
+	// Young counts the unreferenced objects that may belong to a request in flight. Whether they are leftovers is known
+	// after YoungUntil.
 	Young      uint64    `json:"young,omitempty"`
 	YoungBytes uint64    `json:"young_bytes,omitempty"`
 	YoungUntil time.Time `json:"young_until,omitzero"`
 }
 
-// Sink takes what a check has to say, from one goroutine. An error ends the check.
+// Sink receives the output of a check, from one goroutine. An error ends the check.
 type Sink interface {
 	Found(f *Finding) error
-	// Progress is called every now and then.
+	// Progress is called about once a second.
 	Progress(s *Summary) error
 }
 
-// maxSuspects bounds what the first look remembers to be wrong.
+// maxSuspects bounds the problems that the first scan remembers.
 const maxSuspects = 1_000_000
 
-// checker is one run.
+// checker holds the state of a check that outlasts one scan.
 type checker struct {
 	Deps
 	Options
 	log  *segment.Log
 	sink Sink
-	// suspects are findings by their id, and bad bytes by their hash, that the first look has noted.
-	suspects map[string]bool
-	bad      map[uint64]bool
-	sum      Summary
-	said     time.Time
-	found    []*Finding
-	// unsure: records are missing or wrong, so that what seems to be left over may belong to them.
-	unsure bool
+	// suspects are the IDs of the first scan's findings, and bad the hashes of the objects that it found to be bad.
+	suspects     map[string]bool
+	bad          map[uint64]bool
+	sum          Summary
+	lastProgress time.Time
+	found        []*Finding
+	// recordsDamaged is set if records are missing or wrong. Apparent leftovers may then belong to those records.
+	recordsDamaged bool
 }
 
-// Check looks at everything, and again if something seems wrong. It returns what it has seen; the error is of a store that
-// does not answer, of the sink, or of ctx.
+// Check scans both stores, and scans them again if anything looks wrong. It sends the confirmed findings to sink and
+// returns a summary. It fails only if a store call fails, sink returns an error, or ctx ends.
 func Check(ctx context.Context, d Deps, o Options, sink Sink) (*Summary, error) {
 	c := &checker{Deps: d, Options: o, sink: sink, suspects: make(map[string]bool), bad: make(map[uint64]bool)}
 	c.log = segment.New(segment.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock})
-	if err := newLook(c).run(ctx); err != nil {
+	if err := newScan(c).run(ctx); err != nil {
 		return &c.sum, err
 	}
 	if len(c.suspects)+len(c.bad) == 0 {
 		return &c.sum, nil
 	}
 	c.sum = Summary{SecondPass: true}
-	second := newLook(c)
-	second.again = true
+	second := newScan(c)
+	second.second = true
 	if err := second.run(ctx); err != nil {
 		return &c.sum, err
 	}
 	return &c.sum, c.finish(ctx)
 }
 
-// finish repairs what the second look has confirmed, if it is to, and reports it.
+// finish reports the findings that the second scan has confirmed. With Options.Repair it repairs them first.
 func (c *checker) finish(ctx context.Context) error {
 	compact := false
 	for _, f := range c.found {
-		if f.Harmless && c.unsure {
-			f.fix, f.Remedy = nil, "none until the other findings are settled: it may belong to what is missing"
+		if f.Harmless && c.recordsDamaged {
+			f.fix, f.Remedy = nil, "none until the other findings are resolved: it may belong to what is missing"
 		}
 		if !c.Repair || f.fix == nil {
 			continue
@@ -146,13 +163,71 @@ func (c *checker) count(f *Finding) {
 	}
 }
 
-// every is how often progress is told.
-const every = time.Second
+// progressInterval is the interval between two progress reports.
+const progressInterval = time.Second
 
 func (c *checker) progress() error {
-	if time.Since(c.said) < every {
+	if time.Since(c.lastProgress) < progressInterval {
 		return nil
 	}
-	c.said = time.Now()
+	c.lastProgress = time.Now()
 	return c.sink.Progress(&c.sum)
 }
+
+// Kind classifies a finding.
+type Kind string
+
+// The kinds of findings.
+const (
+	Missing      Kind = "missing"
+	Corrupt      Kind = "corrupt"
+	Unreferenced Kind = "unreferenced"
+	Inconsistent Kind = "inconsistent"
+)
+
+// Finding is one problem in the stores.
+type Finding struct {
+	Kind Kind `json:"kind"`
+	// Harmless means that no message is affected, and only space is wasted.
+	Harmless bool `json:"harmless,omitempty"`
+	// Topic, Subscription and Segment locate the problem, where they apply.
+	Topic        string          `json:"topic,omitempty"`
+	Subscription string          `json:"subscription,omitempty"`
+	Segment      queue.SegmentID `json:"segment,omitempty"`
+	// First and Last are the IDs of the first and last affected message. Messages is the number of affected messages.
+	First    string `json:"first,omitempty"`
+	Last     string `json:"last,omitempty"`
+	Messages uint64 `json:"messages,omitempty"`
+	// Key is the key of the object or record. File is its path in local storage.
+	Key  string `json:"key,omitempty"`
+	File string `json:"file,omitempty"`
+	// Text says what is wrong, Effect what the consequence is, and Remedy what to do.
+	Text   string `json:"text"`
+	Effect string `json:"effect"`
+	Remedy string `json:"remedy"`
+	// Repaired means that this check has repaired the problem.
+	Repaired bool `json:"repaired,omitempty"`
+
+	fix func(context.Context) error
+}
+
+// id identifies a finding across the two scans.
+func (f *Finding) id() string {
+	return fmt.Sprintf("%s %s %s %s %s", f.Kind, f.Segment, f.Key, f.First, f.Text)
+}
+
+// setRange sets the affected messages to [lo, hi) of a segment.
+func (f *Finding) setRange(seg queue.SegmentID, lo, hi queue.Offset) {
+	f.Segment, f.Messages = seg, uint64(hi-lo)
+	f.First = queue.MessageID{Segment: seg, Offset: lo}.String()
+	f.Last = queue.MessageID{Segment: seg, Offset: hi - 1}.String()
+}
+
+// Texts that several findings share.
+const (
+	effectUnreadable = "these messages cannot be read; consumers get all others"
+	effectSpace      = "no message is affected, only space is wasted"
+	remedyRestore    = "restore it from a backup (on AWS the bucket keeps what was deleted: docs/guides/aws.md#restoring-lost-data)"
+	remedyCompactor  = "--repair has the compactor remove it"
+	remedyReportBug  = "please report this: it is a bug in Spillway"
+)

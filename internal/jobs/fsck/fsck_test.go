@@ -1,440 +1,336 @@
 package fsck_test
 
 import (
-	"fmt"
+	"bytes"
+	"context"
+	"errors"
+	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
-// strange is stored under the key and kind of another record, and cannot be decoded.
-type strange struct {
-	key  meta.Key
-	kind meta.Kind
-	Text string `json:"strange"`
-}
-
-func (s *strange) Key() meta.Key   { return s.key }
-func (s *strange) Kind() meta.Kind { return s.kind }
-
-func (r *rig) spoil(rec meta.Record) {
-	r.t.Helper()
-	key := rec.Key()
-	if store, ok := r.meta.(*tabled); ok {
-		item := map[string]map[string]string{"pk": {"S": key.PK}, "sk": {"S": key.SK}, "rec": {"B": "c3RyYW5nZQ=="}}
-		command(r.t, store.table, "PutItem", map[string]any{"TableName": tableName, "Item": item})
-		return
+// sendBatch appends nine messages in one object, and returns its key and the ID of the first one.
+func (f *fixture) sendBatch(bodyBytes int) (string, queue.MessageID) {
+	f.T.Helper()
+	req, random := produce.Request{Topic: "orders"}, rand.NewChaCha8([32]byte{})
+	for range 9 {
+		body := make([]byte, bodyBytes)
+		_, _ = random.Read(body)
+		req.Messages = append(req.Messages, produce.Message{Key: []byte("k"), Body: body})
 	}
-	r.put(&strange{key: key, kind: rec.Kind()})
+	got, err := f.Produce.Produce(f.T.Context(), req)
+	f.Must(errors.Join(err, got.Runs[0].Err))
+	tail := f.head("orders").Tail
+	return tail[len(tail)-1].Object, got.Runs[0].ID
 }
 
-// head is that of a topic with one segment.
-func (r *rig) head(topic string) *record.Head {
-	r.t.Helper()
-	m, err := r.sys.Topics.Reload(r.t.Context(), topic)
-	r.must(err)
-	h, _, err := meta.Fetch[*record.Head](r.t.Context(), r.meta, record.HeadKey(m.Open[0].ID))
-	r.must(err)
-	return h
-}
-
-// page is a page of a topic, which is not its last.
-func (r *rig) page(topic string) *record.RefPage {
-	r.t.Helper()
-	seg := r.head(topic).Segment
-	for _, p := range all[*record.RefPage](r) {
-		if p.Segment == seg {
-			return p
+// An operator uses these IDs to decide what to send again.
+func TestLossesNameTheirMessages(t *testing.T) {
+	f := newFixture(t, "memory")
+	damaged, first := f.sendBatch(20_000)
+	gone, _ := f.sendBatch(20_000)
+	alsoGone, _ := f.sendBatch(20_000)
+	f.sendBatch(20_000)
+	f.blob.keys[damaged] = true
+	f.Must(f.blob.Delete(t.Context(), gone, alsoGone))
+	id := func(n queue.Offset) string {
+		return queue.MessageID{Segment: first.Segment, Offset: first.Offset + n}.String()
+	}
+	type loss struct {
+		kind        fsck.Kind
+		first, last string
+		messages    uint64
+	}
+	want := map[string]loss{
+		damaged: {fsck.Corrupt, id(4), id(4), 1}, gone: {fsck.Missing, id(9), id(17), 9}, alsoGone: {fsck.Missing, id(18), id(26), 9},
+	}
+	found, sum := f.check(fsck.Options{Data: true})
+	for _, finding := range found {
+		if got := (loss{finding.Kind, finding.First, finding.Last, finding.Messages}); got != want[finding.Key] ||
+			finding.Topic != "orders" {
+			t.Errorf("%s of %q: %+v, want %+v", finding.Key, finding.Topic, got, want[finding.Key])
 		}
 	}
-	r.t.Fatal("there is no page")
-	return nil
+	if len(found) != len(want) || sum.Harmful != uint64(len(want)) || sum.Harmless != 0 {
+		t.Errorf("%d findings, want %d: %+v", len(found), len(want), sum)
+	}
 }
 
-// planted is a damage with the finding that is expected of it.
-type planted struct {
-	name string
-	// undecodable records cannot be planted in the memory driver, which checks what it is given.
-	undecodable bool
-	damage      func(r *rig) (messages uint64)
-	kind        fsck.Kind
-	text        string
-	harmless    bool
-	// repaired: with Options.Repair nothing is found afterwards.
-	repaired bool
+// A failed store call must end the check. It must neither be reported as a loss nor hide one.
+func TestOutageIsNotDamage(t *testing.T) {
+	f := newFixture(t, "memory")
+	damaged, _ := f.sendBatch(150_000) // too large to be read at once and cached
+	f.blob.keys[damaged] = true
+	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+		var s sink
+		deps := fsck.Deps{Meta: fault.Meta(f.meta, plan), Scanner: f.meta, Blob: fault.Blob(f.blob, plan), IDs: f.IDs, Clock: f.Now}
+		_, err := fsck.Check(t.Context(), deps, fsck.Options{Data: true}, &s)
+		if len(plan.Fired()) > 0 && queue.Is(err, queue.KindUnavailable) && len(s.found) == 0 {
+			return
+		}
+		if err != nil || len(s.found) != 1 || s.found[0].Messages != 1 {
+			t.Errorf("%d findings, want the one damaged message: %v", len(s.found), err)
+		}
+	}, fault.FailBefore)
 }
 
-func damages() []planted {
-	return []planted{
-		{name: "object", kind: fsck.Missing, text: "bytes of these messages are gone", damage: func(r *rig) uint64 {
-			key := r.merged()
-			r.must(r.blob.Delete(r.t.Context(), key))
-			return r.messagesIn(key)
-		}},
-		{name: "payload record", kind: fsck.Missing, text: "bytes of these messages are gone", damage: func(r *rig) uint64 {
-			ref := r.inline("orders")
-			r.drop(&record.Payload{ID: ref.Object})
-			return 1
-		}},
-		{name: "delayed payload", kind: fsck.Missing, text: "bytes of delayed messages", damage: func(r *rig) uint64 {
-			r.drop(&record.Payload{ID: all[*record.Delayed](r)[0].Ref.Object})
-			return 1
-		}},
-		{name: "byte of an object", kind: fsck.Corrupt, text: "damaged", damage: func(r *rig) uint64 {
-			r.blob.keys[r.merged()] = true
-			return 1
-		}},
-		{name: "undecodable payload", undecodable: true, kind: fsck.Corrupt, text: "bytes of these messages are damaged", damage: func(r *rig) uint64 {
-			r.spoil(&record.Payload{ID: r.inline("orders").Object})
-			return 1
-		}},
-		{name: "page", kind: fsck.Missing, text: "lists these messages is gone", damage: func(r *rig) uint64 {
-			p := r.page("orders")
-			r.drop(p)
-			return uint64(p.Next() - p.First)
-		}},
-		{name: "undecodable page", undecodable: true, kind: fsck.Corrupt, text: "lists these messages is damaged", damage: func(r *rig) uint64 {
-			p := r.page("orders")
-			r.spoil(p)
-			return uint64(p.Next() - p.First)
-		}},
-		{name: "head", kind: fsck.Missing, text: "head is gone", damage: func(r *rig) uint64 {
-			r.drop(r.head("orders"))
-			return 0
-		}},
-		{name: "undecodable subscription", undecodable: true, kind: fsck.Corrupt, text: "decode", damage: func(r *rig) uint64 {
-			r.spoil(all[*record.Subscription](r)[0])
-			return 0
-		}},
-		{name: "topic", kind: fsck.Missing, text: "leads to a topic that is gone", damage: func(r *rig) uint64 {
-			r.drop(r.topic("orders"))
-			return 0
-		}},
-		{name: "name", kind: fsck.Missing, text: "name is gone", repaired: true, damage: func(r *rig) uint64 {
-			r.drop(&record.Name{Name: "orders"})
-			return 0
-		}},
-		{name: "descriptor", kind: fsck.Missing, text: "no topic has this segment", damage: func(r *rig) uint64 {
-			h := r.head("orders")
-			r.drop(&record.Segment{Topic: r.topic("orders").ID, ID: h.Segment})
-			return uint64(h.Next)
-		}},
-		{name: "slots", kind: fsck.Inconsistent, text: "slots", damage: func(r *rig) uint64 {
-			h := *r.head("orders")
-			h.Range.Hi--
-			r.put(&h)
-			return 0
-		}},
-		{name: "position", kind: fsck.Inconsistent, text: "segment ends at", damage: func(r *rig) uint64 {
-			c := *all[*record.Cursor](r)[0]
-			c.Committed, c.Next, c.Done, c.Claims, c.Retries = 1e6, 1e6, nil, nil, nil
-			r.put(&c)
-			return 0
-		}},
-		{name: "state of a cursor", kind: fsck.Inconsistent, text: "done range", damage: func(r *rig) uint64 {
-			c := *all[*record.Cursor](r)[0]
-			c.Done = []record.OffsetRange{{Lo: 2, Hi: 1}}
-			r.put(&c)
-			return 0
-		}},
-		{name: "owned twice", kind: fsck.Inconsistent, text: "more messages refer to it", damage: func(r *rig) uint64 {
-			h := *r.head("dead")
-			p := r.page("orders")
-			h.Tail = append(h.Tail[:len(h.Tail):len(h.Tail)], p.Refs[0])
-			h.Next += queue.Offset(p.Refs[0].Count)
-			r.put(&h)
-			return 0
-		}},
-		{name: "unused object", kind: fsck.Unreferenced, text: "nothing refers to it", harmless: true, repaired: true, damage: func(r *rig) uint64 {
-			_, err := r.blob.Create(r.t.Context(), blob.PrefixBatches, []byte("x"))
-			r.must(err)
-			return 0
-		}},
-		{name: "unused payload", kind: fsck.Unreferenced, text: "nothing refers to it", harmless: true, repaired: true, damage: func(r *rig) uint64 {
-			r.put(&record.Payload{ID: record.PayloadID(queue.MillisOf(r.clock()), "x"), Data: []byte("x")})
-			return 0
-		}},
-		{name: "topic that was not removed", kind: fsck.Unreferenced, text: "was deleted", harmless: true, repaired: true, damage: func(r *rig) uint64 {
-			r.must(r.sys.Topics.Delete(r.t.Context(), "later"))
-			for _, removal := range all[*record.Removal](r) {
-				r.drop(removal)
+// The objects of a lost page look unreferenced, but the page may still be restored.
+func TestRepairSparesWhatMayBelongToALoss(t *testing.T) {
+	f := newFixture(t, "memory")
+	page := f.page("orders")
+	f.deleteRecord(page)
+	f.put(&record.Cursor{Subscription: f.IDs.Subscription(), Segment: page.Segment})
+	f.Advance(50 * time.Hour)
+	found, sum := f.check(fsck.Options{Repair: true})
+	for _, finding := range found {
+		if finding.Repaired {
+			t.Errorf("repaired: %+v", finding)
+		}
+	}
+	if sum.Harmful != 1 || sum.Harmless == 0 {
+		t.Errorf("unexpected summary: %+v", sum)
+	}
+	f.put(page)
+	if _, sum := f.check(fsck.Options{Data: true}); sum.Harmful != 0 {
+		t.Errorf("with the page restored: %+v", sum)
+	}
+}
+
+// A truncated report must not pass for a report without findings.
+func TestTruncatedStreamIsAnError(t *testing.T) {
+	var out bytes.Buffer
+	stream := &fsck.Stream{W: &out, Flush: func() error { return nil }}
+	if err := errors.Join(stream.Progress(&fsck.Summary{}), stream.Found(&fsck.Finding{Text: "lost"}), stream.End(&fsck.Summary{Harmful: 1}, nil)); err != nil {
+		t.Fatal(err)
+	}
+	whole, s := strings.TrimSpace(out.String()), new(sink)
+	if sum, err := fsck.Receive(strings.NewReader(whole), s); err != nil || sum.Harmful != 1 || len(s.found) != 1 ||
+		s.found[0].Text != "lost" {
+		t.Errorf("the whole stream: %+v, %d findings, %v", sum, len(s.found), err)
+	}
+	for n := range len(whole) {
+		if _, err := fsck.Receive(strings.NewReader(whole[:n]), new(sink)); err == nil {
+			t.Fatalf("no error for the first %d of %d bytes", n, len(whole))
+		}
+	}
+
+	out.Reset()
+	if err := stream.End(&fsck.Summary{}, &queue.Error{Op: "scan", Kind: queue.KindDenied}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := fsck.Receive(&out, new(sink)); !queue.Is(err, queue.KindDenied) {
+		t.Errorf("a check that failed: %v", err)
+	}
+	broken := errors.New("broken pipe")
+	stream.Flush = func() error { return broken }
+	if err := stream.Found(&fsck.Finding{}); !errors.Is(err, broken) {
+		t.Errorf("a flush that fails: %v", err)
+	}
+}
+
+// pagedTopic creates the topic "paged", and returns its pages in order.
+func (f *fixture) pagedTopic(cfg topics.Config, pages int) []*record.RefPage {
+	f.T.Helper()
+	f.Must(f.Topics.Create(f.T.Context(), "paged", cfg))
+	for range pages * queue.RollRefs {
+		f.send("paged", []byte("x"), 0)
+	}
+	segment := f.head("paged").Segment
+	return slices.DeleteFunc(all[*record.RefPage](f), func(p *record.RefPage) bool { return p.Segment != segment })
+}
+
+func TestEachLostPageIsFound(t *testing.T) {
+	for name, lost := range map[string][]int{"first": {0}, "middle": {2}, "last": {4}, "two apart": {1, 3}} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, "memory")
+			pages := f.pagedTopic(topics.Config{}, 5)
+			var got, want []string
+			for _, i := range lost {
+				f.deleteRecord(pages[i])
+				want = append(want, queue.MessageID{Segment: pages[i].Segment, Offset: pages[i].First}.String())
 			}
-			return 0
-		}},
-		{name: "cursor of nobody", kind: fsck.Unreferenced, text: "subscription that is gone", harmless: true, repaired: true, damage: func(r *rig) uint64 {
-			r.put(&record.Cursor{Subscription: r.ids.Subscription(), Segment: r.head("orders").Segment})
-			return 0
-		}},
-		{name: "lease of nothing", kind: fsck.Unreferenced, text: "segment that is gone", harmless: true, repaired: true, damage: func(r *rig) uint64 {
-			r.put(&record.Lease{Name: "compact/" + string(r.ids.Segment())})
-			return 0
-		}},
-		{name: "page of nothing", kind: fsck.Unreferenced, text: "segment that is gone", harmless: true, repaired: true, damage: func(r *rig) uint64 {
-			ref := *r.inline("orders")
-			p, _, err := meta.Fetch[*record.Payload](r.t.Context(), r.meta, record.PayloadKey(ref.Object))
-			r.must(err)
-			ref.Object = "000000000001-x"
-			r.put(&record.Payload{ID: ref.Object, Data: p.Data})
-			r.put(&record.RefPage{Segment: r.ids.Segment(), Refs: []record.Ref{ref}})
-			return 0
-		}},
-		{name: "samples of nothing", kind: fsck.Unreferenced, text: "topic that is gone", harmless: true, repaired: true, damage: func(r *rig) uint64 {
-			r.put(&record.LoadSample{Topic: r.ids.Topic()})
-			return 0
-		}},
-		{name: "file of nothing", kind: fsck.Unreferenced, text: "file is of a topic that is gone", harmless: true, damage: func(r *rig) uint64 {
-			_, err := r.blob.Put(r.t.Context(), blob.PrefixFiles+string(r.ids.Topic())+"/x.parquet", strings.NewReader("PAR1PAR1"), blob.Expected{Size: 8})
-			r.must(err)
-			return 0
-		}},
-		{name: "half a file", kind: fsck.Corrupt, text: "not whole", damage: func(r *rig) uint64 {
-			_, err := r.blob.Put(r.t.Context(), blob.PrefixFiles+string(r.topic("orders").ID)+"/x.parquet", strings.NewReader("PAR1PAR"), blob.Expected{Size: 7})
-			r.must(err)
-			return 0
-		}},
-		{name: "note for the compactor", kind: fsck.Inconsistent, text: "much to merge", harmless: true, damage: func(r *rig) uint64 {
-			p, ref := *r.page("orders"), *r.inline("orders")
-			data, _, err := meta.Fetch[*record.Payload](r.t.Context(), r.meta, record.PayloadKey(ref.Object))
-			r.must(err)
-			refs := make([]record.Ref, p.Next()-p.First)
-			for i := range refs {
-				refs[i] = ref
-				refs[i].Object, refs[i].Bytes = fmt.Sprintf("000000000001-%d", i), 1<<20-1
-				r.put(&record.Payload{ID: refs[i].Object, Data: data.Data})
-			}
-			r.drop(&p)
-			p.Refs = refs
-			r.put(&p)
-			for _, w := range all[*record.Work](r) {
-				r.drop(w)
-			}
-			return 0
-		}},
-		{name: "slots of delayed messages", kind: fsck.Inconsistent, text: "has slots for 0 of 1", damage: func(r *rig) uint64 {
-			d := *all[*record.Delayed](r)[0]
-			d.Slots = nil
-			r.put(&d)
-			return 0
-		}},
-		{name: "sums", kind: fsck.Inconsistent, text: "archived", harmless: true, repaired: true, damage: func(r *rig) uint64 {
-			r.put(&record.Archive{Topic: r.topic("orders").ID, Segments: 5})
-			return 0
-		}},
-	}
-}
-
-func (r *rig) topic(name string) *record.Topic {
-	r.t.Helper()
-	m, err := r.sys.Topics.Reload(r.t.Context(), name)
-	r.must(err)
-	return m.Topic
-}
-
-// inline is a ref to a payload record of one message that is not compacted.
-func (r *rig) inline(topic string) *record.Ref {
-	r.t.Helper()
-	tail := r.head(topic).Tail
-	for i := range tail {
-		if tail[i].Inline && tail[i].Count == 1 {
-			return &tail[i]
-		}
-	}
-	r.t.Fatal("there is none")
-	return nil
-}
-
-// messagesIn counts the messages of an object that is in one segment.
-func (r *rig) messagesIn(key string) (n uint64) {
-	r.t.Helper()
-	for _, p := range all[*record.RefPage](r) {
-		for i := range p.Refs {
-			if p.Refs[i].Object == key {
-				n += uint64(p.Refs[i].Count)
-			}
-		}
-	}
-	return n
-}
-
-// merged is an object with messages; others wait for their deletion.
-func (r *rig) merged() string {
-	for _, key := range r.objects(blob.PrefixSegments) {
-		if r.messagesIn(key) > 0 {
-			return key
-		}
-	}
-	r.t.Fatal("no object has messages")
-	return ""
-}
-
-// TestFilesOfNothing: a topic that is gone is one finding however many files it has left, whole or not, and a repair removes them.
-func TestFilesOfNothing(t *testing.T) {
-	r := newRig(t, "memory")
-	folder := blob.PrefixFiles + string(r.ids.Topic()) + "/"
-	for name, text := range map[string]string{"x": "PAR1PAR1", "y": "PAR1PAR1", "z": "PAR1PAR"} {
-		_, err := r.blob.Put(t.Context(), folder+name+".parquet", strings.NewReader(text), blob.Expected{Size: int64(len(text))})
-		r.must(err)
-	}
-	found, sum := r.check(fsck.Options{Data: true})
-	if len(found) != 1 || sum.Harmless != 1 || found[0].Kind != fsck.Unreferenced || found[0].Key != folder {
-		t.Errorf("%+v", sum)
-		for _, f := range found {
-			t.Errorf("%+v", f)
-		}
-	}
-	r.repair()
-	if left, err := r.blob.List(t.Context(), folder, "", 10); err != nil || len(left.Objects) > 0 {
-		t.Errorf("left: %+v, %v", left.Objects, err)
-	}
-}
-
-// TestPlanted plants each damage by itself, holds that it is found and nothing else is, that looking changes nothing, and that a
-// repair leaves nothing behind.
-func TestPlanted(t *testing.T) {
-	for _, p := range damages() {
-		if !p.undecodable {
-			t.Run(p.name, func(t *testing.T) { p.test(t, newRig(t, "memory")) })
-		}
-	}
-}
-
-func (p *planted) test(t *testing.T, r *rig) {
-	messages := p.damage(r)
-	r.pass(50 * time.Hour)
-	before := len(all[meta.Record](r))
-	found, sum := r.check(fsck.Options{Data: true})
-	p.expect(t, found, messages)
-	for _, f := range found {
-		// What the missing records referred to seems to be left over.
-		if f.Harmless != p.harmless && !strings.Contains(f.Remedy, "may belong to what is missing") {
-			t.Errorf("found besides: %+v", f)
-		}
-	}
-	if !p.harmless != (sum.Harmful > 0) {
-		t.Errorf("%+v", sum)
-	}
-	if after := len(all[meta.Record](r)); after != before {
-		t.Errorf("looking left %d of %d records", after, before)
-	}
-	if p.repaired {
-		r.repair()
-	}
-}
-
-// expect holds that the damage is among the findings, with all its messages.
-func (p *planted) expect(t *testing.T, found []*fsck.Finding, messages uint64) {
-	t.Helper()
-	hit := 0
-	var lost uint64
-	for _, f := range found {
-		if f.Kind == p.kind && strings.Contains(f.Text, p.text) && f.Harmless == p.harmless {
-			hit++
-			lost += f.Messages
-		}
-	}
-	if hit > 0 && lost == messages {
-		return
-	}
-	t.Errorf("%s: %d findings of %d messages, want %d", p.name, hit, lost, messages)
-	for _, f := range found {
-		t.Logf("found: %+v", f)
-	}
-}
-
-// repair holds that a repair and a few hours leave nothing that is wrong.
-func (r *rig) repair() {
-	r.t.Helper()
-	r.check(fsck.Options{Repair: true})
-	for range 4 {
-		r.pass(2 * time.Hour)
-		r.must(r.sys.Compact.CollectAll(r.t.Context()))
-	}
-	if found, _ := r.check(fsck.Options{Data: true}); len(found) > 0 {
-		r.t.Errorf("after the repair: %+v", found[0])
-	}
-}
-
-// TestDrivers plants several damages at once in stores that take longer to fill.
-func TestDrivers(t *testing.T) {
-	groups := map[string][]string{
-		"lost":   {"object", "delayed payload", "undecodable subscription", "unused object"},
-		"broken": {"undecodable page", "undecodable payload", "slots", "position"},
-		"repaired": {
-			"unused object", "unused payload", "topic that was not removed", "cursor of nobody", "lease of nothing", "page of nothing",
-			"samples of nothing", "sums",
-		},
-	}
-	for _, driver := range []string{"folder", "table"} {
-		for group, names := range groups {
-			t.Run(driver+"/"+group, func(t *testing.T) {
-				r := newRig(t, driver)
-				var done []planted
-				var messages []uint64
-				for _, p := range damages() {
-					if slices.Contains(names, p.name) {
-						done, messages = append(done, p), append(messages, p.damage(r))
-					}
+			found, _ := f.check(fsck.Options{})
+			for _, finding := range found {
+				if got = append(got, finding.First); finding.Kind != fsck.Missing || finding.Messages != queue.RollRefs {
+					t.Errorf("unexpected finding: %+v", finding)
 				}
-				r.pass(50 * time.Hour)
-				found, _ := r.check(fsck.Options{})
-				for i := range done {
-					if done[i].text != "nothing refers to it" { // which several are
-						done[i].expect(t, found, messages[i])
-					}
-				}
-				if len(done) != len(names) || len(found) < len(names) {
-					t.Errorf("%d damages, %d findings, want %d", len(done), len(found), len(names))
-				}
-				if group == "repaired" {
-					r.repair()
-				}
-			})
-		}
-	}
-}
-
-// TestHealthy: a system that nothing has happened to has nothing wrong.
-func TestHealthy(t *testing.T) {
-	for driver := range drivers {
-		t.Run(driver, func(t *testing.T) {
-			r := newRig(t, driver)
-			found, sum := r.check(fsck.Options{Data: true})
-			for _, f := range found {
-				t.Errorf("%+v", f)
 			}
-			if sum.Topics < 3 || sum.Messages < 70 || sum.Objects < 2 || sum.SecondPass || sum.Young > 0 {
-				t.Errorf("seen: %+v", sum)
+			if !slices.Equal(got, want) {
+				t.Errorf("losses begin at %v, want %v", got, want)
 			}
 		})
 	}
 }
 
-// TestYoung: objects that nothing refers to are counted until they are old enough to be reported.
-func TestYoung(t *testing.T) {
-	r := newRig(t, "memory")
-	made := r.clock()
+// Large batches stay as they are, however many there are. The work record of a repair names the topic if its config
+// affects the merge.
+func TestOnlySmallBatchesNeedAMerge(t *testing.T) {
+	for name, c := range map[string]struct {
+		bytes      int64
+		retention  topics.Retention
+		findings   int
+		namesTopic bool
+	}{
+		"large":                {bytes: 1 << 20},
+		"small":                {bytes: 1<<20 - 1, findings: 1},
+		"small with retention": {bytes: 1<<20 - 1, retention: topics.Retention{Consumed: time.Hour}, findings: 1, namesTopic: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, "memory")
+			for _, p := range f.pagedTopic(topics.Config{Retention: c.retention}, 2) {
+				page := *p
+				page.Refs = slices.Clone(p.Refs)
+				for i := range page.Refs {
+					page.Refs[i].Bytes = c.bytes
+				}
+				f.deleteRecord(p)
+				f.put(&page)
+			}
+			for _, w := range all[*record.Work](f) {
+				f.deleteRecord(w)
+			}
+			f.Advance(25 * time.Hour)
+			var s sink
+			_, err := fsck.Check(t.Context(), fsck.Deps{
+				Meta: f.meta, Scanner: f.meta, Blob: f.blob, IDs: f.IDs, Clock: f.Now, Compactor: idleCompactor{},
+			}, fsck.Options{Repair: true}, &s)
+			f.Must(err)
+			work := all[*record.Work](f)
+			if len(s.found) != c.findings || len(work) != c.findings || len(work) > 0 && (work[0].Topic != "") != c.namesTopic {
+				t.Errorf("%d findings, want %d; work records: %+v", len(s.found), c.findings, work)
+			}
+		})
+	}
+}
+
+// idleCompactor leaves the records of a repair for the test to inspect.
+type idleCompactor struct{}
+
+func (idleCompactor) CollectAll(context.Context) error { return nil }
+
+// The limit protects the capacity of a table that is in use.
+func TestReadUnitsLimitTheScan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, "memory")
+		f.pagedTopic(topics.Config{}, 5)
+		size := 0
+		for record, err := range meta.ScanAll(t.Context(), f.meta) {
+			f.Must(err)
+			size += record.Size
+		}
+		for units, want := range map[int]time.Duration{0: 0, 1: time.Duration(size) * time.Second / 4096} {
+			began := time.Now()
+			f.check(fsck.Options{ReadUnits: units})
+			if took := time.Since(began); took > want+time.Millisecond || took < want-time.Second {
+				t.Errorf("%d bytes at %d units a second took %v, want %v", size, units, took, want)
+			}
+		}
+	})
+}
+
+// A check finds nothing while messages are produced, consumed and compacted, and topics are created and deleted.
+func TestBusySystemHasNoFindings(t *testing.T) {
+	f := newFixture(t, "memory")
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	loop := func(work func() error) {
+		workers.Go(func() {
+			for ctx.Err() == nil {
+				if err := work(); err != nil && ctx.Err() == nil && !queue.Is(err, queue.KindConflict) {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	for range 2 {
+		loop(func() error {
+			_, err := f.Produce.Produce(ctx, produce.Request{Topic: "orders", Messages: []produce.Message{{Body: make([]byte, 5000)}}})
+			return err
+		})
+	}
+	loop(func() error {
+		_, err := f.Consume.Claim(ctx, consume.ClaimRequest{Topic: "orders", Subscription: "billing", MaxMessages: 100, MaxBytes: 1 << 20})
+		if queue.KindOf(err) == queue.KindThrottled { // too many in flight
+			return nil
+		}
+		return err
+	})
+	loop(func() error {
+		_, _, err := f.Topics.Create(ctx, "short", topics.Config{})
+		return errors.Join(err, f.Topics.Delete(ctx, "short"))
+	})
+	segment := f.head("orders").Segment
+	loop(func() error {
+		f.Advance(100 * time.Millisecond)
+		_, err := f.meta.Apply(ctx, meta.Put{Record: &record.Work{Due: f.Millis(), Segment: segment}, Version: 1})
+		if err == nil {
+			_, err = f.Compact.Run(ctx)
+		}
+		return err
+	})
+	checks, again := 0, 0
+	for ctx.Err() == nil {
+		found, sum := f.check(fsck.Options{})
+		if len(found) > 0 {
+			t.Fatalf("check %d: %+v", checks, found[0])
+		}
+		if checks++; sum.SecondPass {
+			again++
+		}
+	}
+	t.Logf("%d checks, %d of them scanned twice", checks, again)
+}
+
+func TestHealthySystemHasNoFindings(t *testing.T) {
+	for driver := range drivers {
+		t.Run(driver, func(t *testing.T) {
+			f := newFixture(t, driver)
+			found, sum := f.check(fsck.Options{Data: true})
+			for _, finding := range found {
+				t.Errorf("unexpected finding: %+v", finding)
+			}
+			if sum.Topics < 3 || sum.Messages < 70 || sum.Objects < 2 || sum.SecondPass || sum.Young > 0 {
+				t.Errorf("unexpected summary: %+v", sum)
+			}
+		})
+	}
+}
+
+// Unreferenced objects are only counted until they are old enough to be reported.
+func TestYoungOrphansAreOnlyCounted(t *testing.T) {
+	f := newFixture(t, "memory")
+	made := f.Now()
 	for _, prefix := range []string{blob.PrefixBatches, blob.PrefixUploads} {
-		_, err := r.blob.Create(t.Context(), prefix, []byte("left over"))
-		r.must(err)
+		f.Must(f.blob.Create(t.Context(), prefix, []byte("left over")))
 	}
 	for _, step := range []struct {
 		after        time.Duration
 		young, found int
 	}{{time.Hour, 2, 0}, {25 * time.Hour, 1, 1}, {49 * time.Hour, 0, 2}} {
-		r.pass(made.Add(step.after).Sub(r.clock()))
-		found, sum := r.check(fsck.Options{})
+		f.Advance(made.Add(step.after).Sub(f.Now()))
+		found, sum := f.check(fsck.Options{})
 		if len(found) != step.found || sum.Young != uint64(step.young) || sum.YoungBytes != uint64(9*step.young) {
 			t.Errorf("after %v: %d findings, %+v", step.after, len(found), sum)
 		}
 		if want := made.Add(48 * time.Hour); step.young > 0 && !sum.YoungUntil.Truncate(time.Second).Equal(want.Truncate(time.Second)) {
-			t.Errorf("after %v they are judged at %v, want %v", step.after, sum.YoungUntil, want)
+			t.Errorf("after %v YoungUntil is %v, want %v", step.after, sum.YoungUntil, want)
 		}
 	}
 }

@@ -8,17 +8,17 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Event is a line of a stream: one field is set.
+// Event is one line of a stream. It is a progress report, a finding, a summary or an error.
 type Event struct {
 	Progress *Summary `json:"progress,omitempty"`
 	Finding  *Finding `json:"finding,omitempty"`
-	// Summary, or Error and its Kind, is the last line.
+	// The last line has either Summary, or Error and Kind.
 	Summary *Summary   `json:"summary,omitempty"`
 	Error   string     `json:"error,omitempty"`
 	Kind    queue.Kind `json:"kind,omitempty"`
 }
 
-// Stream is a Sink that writes events as lines of JSON. Flush is called after each.
+// Stream is a Sink that writes events as JSON lines. It calls Flush after each line.
 type Stream struct {
 	W     io.Writer
 	Flush func() error
@@ -46,7 +46,8 @@ func (s *Stream) End(sum *Summary, err error) error {
 	return s.Send(&Event{Summary: sum})
 }
 
-// Receive reads a stream to its end.
+// Receive reads a stream to its end, passes its events to sink, and returns its summary. A truncated stream is an
+// error.
 func Receive(r io.Reader, sink Sink) (*Summary, error) {
 	lines := bufio.NewScanner(r)
 	lines.Buffer(nil, 1<<20)
