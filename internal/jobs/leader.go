@@ -11,19 +11,19 @@ import (
 )
 
 const (
-	// LeaseName is the name of the leader's lease, which is held for as long as the process lives. Scaling and the
-	// compaction of a segment have leases of their own, for single runs.
+	// LeaseName is the name of the leader's lease, which a process holds for as long as it lives. Scaling and the
+	// compaction of a segment have their own leases, which last for one run.
 	LeaseName = "background"
-	// LeaseTTL is how long the others wait for a leader that does not renew its lease before one of them takes over.
-	// Each of them reads the lease about once in that time; the leader renews it every renewEvery.
-	LeaseTTL   = time.Minute
-	renewEvery = LeaseTTL / 2
-	// releaseTimeout bounds the release of the lease by a leader that stops.
+	// LeaseTTL is how long the other processes wait for a leader that does not renew its lease, before one of them
+	// takes over. Each of them reads the lease about once in that time. The leader renews it every renewInterval.
+	LeaseTTL      = time.Minute
+	renewInterval = LeaseTTL / 2
+	// releaseTimeout bounds the time that a stopping leader spends releasing the lease.
 	releaseTimeout = 3 * time.Second
 )
 
-// runInFleet works while this process is the leader, and observes the lease while another is. When ctx ends a leader
-// releases the lease, so that another process takes over when it next reads it.
+// runInFleet works while this process leads, and polls the lease while another one does. When ctx ends, a leader
+// releases the lease, so that another process takes over at its next poll.
 func (w *Worker) runInFleet(ctx context.Context) {
 	for ctx.Err() == nil {
 		held, err := w.Leases.Acquire(ctx, LeaseName, LeaseTTL)
@@ -31,27 +31,27 @@ func (w *Worker) runInFleet(ctx context.Context) {
 			w.lead(ctx, held)
 			continue
 		}
-		// What it has seen of its own writes is of no use: a new leader begins with a review.
+		// A follower has no use for the due times of its own writes, because a new leader starts with a full scan.
 		w.DelayTimer.Forget()
-		rest := LeaseTTL
+		wait := LeaseTTL
 		var e *queue.Error
 		switch {
 		case errors.As(err, &e) && e.RetryAfter > 0:
-			rest = min(e.RetryAfter, LeaseTTL)
+			wait = min(e.RetryAfter, LeaseTTL)
 		case ctx.Err() == nil:
 			w.Logger.Warn("read the leader's lease", "error", err)
 		}
-		sleep(ctx, rest)
+		sleep(ctx, wait)
 	}
 }
 
 // lead works until the lease is lost or ctx ends.
 func (w *Worker) lead(ctx context.Context, held *lease.Held) {
-	w.Logger.Info("leading: this process does the background work of all")
+	w.Logger.Info("leading: this process runs the background jobs of the fleet")
 	working, stop := context.WithCancel(ctx)
 	var work sync.WaitGroup
 	work.Go(func() { w.work(working, FleetScanInterval) })
-	w.keep(ctx, held)
+	w.renew(ctx, held)
 	stop()
 	work.Wait()
 	if ctx.Err() == nil {
@@ -61,13 +61,13 @@ func (w *Worker) lead(ctx context.Context, held *lease.Held) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
 	if err := held.Release(ctx); err != nil {
-		w.Logger.Info("the leader's lease could not be released, and expires", "error", err)
+		w.Logger.Info("the leader's lease could not be released and will expire", "error", err)
 	}
 }
 
-// keep renews the lease until it is lost or ctx ends.
-func (w *Worker) keep(ctx context.Context, held *lease.Held) {
-	for sleep(ctx, renewEvery) {
+// renew renews the lease until it is lost or ctx ends.
+func (w *Worker) renew(ctx context.Context, held *lease.Held) {
+	for sleep(ctx, renewInterval) {
 		err := held.Commit(ctx, held.Value())
 		for err != nil && queue.Retryable(err) && held.Valid() && sleep(ctx, time.Second) {
 			err = held.Commit(ctx, held.Value())
@@ -81,14 +81,7 @@ func (w *Worker) keep(ctx context.Context, held *lease.Held) {
 	}
 }
 
-// sleep says whether the time has passed before ctx ended.
+// sleep waits for d, and reports false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
-	}
+	return queue.Backoff{First: d, Last: d}.Wait(ctx, 0, nil) == nil
 }

@@ -1,25 +1,27 @@
-// Package messageage is the use case that measures how long the oldest message has been waiting to be claimed,
-// over all subscriptions of all topics: the metric for an alarm on consumers that fall behind.
+// Package messageage measures how long the oldest message has been waiting to be claimed, over all subscriptions of all
+// topics. That is the metric for an alarm on consumers that fall behind.
 //
-// Vocabulary: a place is one subscription in one segment; it is settled if no message there waits, is in flight or is
-// to be retried; a walk reads all places, topic by topic, in several runs if there are many; the activity marker is a
-// record that says that messages were appended lately (ActivityListener).
+// It tracks one backlog per subscription and segment. A backlog is settled if none of its messages is waiting, in
+// flight or due for a retry. A scan reads all backlogs, topic by topic, and takes several runs if there are many.
+// Producers write an activity marker (ActivityListener), which tells a run whether anything was appended recently.
 //
 // The cost of a run:
-//   - Nothing was appended since the last walk, and all places are settled: one read, of the activity marker. The walk
-//     reads idleLooks more places, so that messages without a marker (their writer died) are found in the end.
-//   - Messages were appended: the walk reads maxLooks more places. A settled place whose head has not moved costs one
-//     read, any other two, or three if its messages are in a page. A topic costs the two reads that open it, and counts
-//     as a place.
-//   - Places that are not settled are read in each run, the longest waiting first, at most maxLooks of them.
+//   - If nothing was appended since the last scan and all backlogs are settled, a run reads the activity marker. It
+//     also advances the scan by idleReads, so that messages whose writer could not write the marker are found
+//     eventually.
+//   - If messages were appended, a run advances the scan by maxReads. A settled backlog whose head has not moved costs
+//     one read. Any other backlog costs two, or three if its messages are in a page. Opening a topic costs two reads
+//     and counts as one backlog.
+//   - Every run reads up to maxReads unsettled backlogs, the longest waiting first.
 //
-// So the age is exact, to a run, while there are no more than maxLooks topics and places together. With more, a
-// place that falls behind is noticed within (places / maxLooks) runs, and is exact from then on.
+// So the age is exact, as of the last run, while topics and backlogs together number at most maxReads. With more, a
+// backlog that falls behind is noticed within (backlogs / maxReads) runs, and is exact from then on.
 //
-// Invariants: nothing but the marker is written; what is kept between runs only saves reads, so any
-// number of processes may run, and a new one walks once.
+// Nothing but the marker is written. The state that is kept between runs only saves reads, so any number of processes
+// may measure, and a new one starts with a full scan.
 //
-// Non-goals: counts of messages (internal/engine/consume has them, for one subscription), ages of messages in flight.
+// The package does not count messages (package consume does, for one subscription), and ignores the age of messages in
+// flight.
 package messageage
 
 import (
@@ -36,98 +38,99 @@ import (
 )
 
 const (
-	// maxLooks bounds the topics and places of one run's walk, and the places that are looked at again.
-	maxLooks = 200
-	// idleLooks is the bound for a walk while nothing was appended: a topic and a place.
-	idleLooks = 2
-	// maxKnown bounds the places that are kept between runs; the others are read again.
+	// maxReads bounds the topics and backlogs by which one run advances the scan. It separately bounds the unsettled
+	// backlogs that a run reads again.
+	maxReads = 200
+	// idleReads is the bound for the scan while nothing is appended: one topic and one backlog.
+	idleReads = 2
+	// maxKnown bounds the backlogs that are remembered between runs. Forgotten ones are read again.
 	maxKnown = 20_000
 )
 
-// Topics finds topics; *topics.Service is one.
+// Topics finds topics. *topics.Service implements it.
 type Topics interface {
 	List(ctx context.Context, prefix, cursor string, limit int) ([]*record.Name, string, error)
 	Open(ctx context.Context, name string) (*topics.Map, error)
 }
 
-// Backlogs reads places; *consume.Service is one.
+// Backlogs reads the backlog of a subscription in a segment. *consume.Service implements it.
 type Backlogs interface {
-	Backlog(ctx context.Context, m *topics.Map, sub *record.Subscription, seg *record.Segment, settled queue.Offset) (consume.Backlog, error)
+	Backlog(ctx context.Context, m *topics.Map, sub *record.Subscription, seg *record.Segment,
+		settled queue.Offset) (consume.Backlog, error)
 }
 
-// Deps are what a Service stands on. Topics, Backlogs and Clock are required.
+// Deps are the dependencies of a Service. Topics, Backlogs and Clock are required.
 type Deps struct {
 	Topics   Topics
 	Backlogs Backlogs
 	Clock    queue.Clock
-	// Meta is where the activity marker is read. Nil is for a process whose reads cost nothing: each run then
-	// walks as if messages had been appended.
+	// Meta is the store from which the activity marker is read. Leave it nil if reads are free: every run then scans as
+	// if messages had been appended.
 	Meta meta.Store
 }
 
-// Report is what a run found.
+// Report is the result of a run.
 type Report struct {
-	// Oldest is for how long the oldest message that may be claimed, and is not, has been visible;
-	// 0 if there is none.
+	// Oldest is how long the oldest claimable message has been visible, or 0 if there is none.
 	Oldest time.Duration
-	// BySubscription is Oldest for each subscription that has such messages, by TOPIC/SUBSCRIPTION.
+	// BySubscription is Oldest for each subscription that has claimable messages. The key is TOPIC/SUBSCRIPTION.
 	BySubscription map[string]time.Duration
-	// Waiting is how many places have such messages, and Looks how many the run read.
+	// Waiting is the number of backlogs with claimable messages, and Reads the number of backlogs that the run read.
 	Waiting, Reads int
 }
 
-// Service measures. Safe for concurrent use; runs of one Service wait for each other.
+// Service measures message age. It is safe for concurrent use, and serializes its runs.
 type Service struct {
 	Deps
-	// last is nil unless the last run has read the activity marker.
+	// last is nil unless the last run read the activity marker.
 	last atomic.Pointer[activity]
 
-	mu    sync.Mutex // guards what follows, for a whole run
-	known map[place]*state
-	walk  walk
+	mu    sync.Mutex // guards the fields below, and is held for a whole run
+	known map[backlogKey]*backlogState
+	scan  scanPosition
 	// runs counts the runs.
 	runs uint64
 }
 
-// place is a subscription in a segment. A seek gives the subscription another id.
-type place struct {
+// backlogKey identifies the backlog of a subscription in a segment. A seek gives the subscription a new ID.
+type backlogKey struct {
 	sub queue.SubscriptionID
 	seg queue.SegmentID
 }
 
-// state is what was last read of a place.
-type state struct {
+// backlogState is the result of the last read of a backlog.
+type backlogState struct {
 	topic, sub string
-	// open: not settled. Otherwise settled is the segment's end.
+	// open is set if the backlog is not settled. Otherwise settled is the end of the segment.
 	open    bool
 	settled queue.Offset
-	// ended: the segment is sealed and settled.
+	// ended is set if the segment is sealed and the backlog is settled.
 	ended bool
-	// oldest is when the oldest waiting message became visible; 0 if none waits.
+	// oldest is when the oldest waiting message became visible, or 0 if none is waiting.
 	oldest queue.Millis
-	// looked is the run that read it.
-	looked uint64
+	// lastRun is the number of the run that last read the backlog.
+	lastRun uint64
 }
 
-// New makes a Service.
+// New returns a Service.
 func New(d Deps) *Service {
-	return &Service{Deps: d, known: make(map[place]*state)}
+	return &Service{Deps: d, known: make(map[backlogKey]*backlogState)}
 }
 
-// Measure makes one run. If a place cannot be read the error says so, and the report has what was last known of that
-// place. If ctx ends, the run ends early with what it has.
+// Measure performs one run. If a backlog cannot be read, it returns an error together with a report that has the last
+// known state of that backlog. If ctx ends, it returns early with what it has.
 func (s *Service) Measure(ctx context.Context) (Report, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.runs++
 	r := &run{
-		Service: s, opened: make(map[string]*topics.Map), counted: make(map[string]bool), seen: make(map[place]bool),
+		Service: s, opened: make(map[string]*topics.Map), counted: make(map[string]bool), seen: make(map[backlogKey]bool),
 	}
 	now := s.Clock.Millis()
-	looks, seen, err := s.looks(ctx, now)
-	r.note(err)
-	r.again(ctx)
-	r.goOn(ctx, looks, now)
+	budget, seen, err := s.readBudget(ctx, now)
+	r.addError(err)
+	r.rereadUnsettled(ctx)
+	r.advanceScan(ctx, budget, now)
 	report := Report{Reads: len(r.seen), BySubscription: make(map[string]time.Duration)}
 	now = s.Clock.Millis()
 	for p, st := range s.known {
@@ -144,18 +147,19 @@ func (s *Service) Measure(ctx context.Context) (Report, error) {
 	return report, r.err()
 }
 
-// looks is how many places the walk may read in this run, by the activity marker if that was read.
-func (s *Service) looks(ctx context.Context, now queue.Millis) (int, *activity, error) {
-	if s.Meta == nil || s.walk.ended == 0 {
-		return maxLooks, nil, nil
+// readBudget returns the number of backlogs by which this run may advance the scan, and the activity marker if it read
+// that.
+func (s *Service) readBudget(ctx context.Context, now queue.Millis) (int, *activity, error) {
+	if s.Meta == nil || s.scan.lastComplete == 0 {
+		return maxReads, nil, nil
 	}
 	at, err := lastActivity(ctx, s.Meta)
 	if err != nil {
-		return maxLooks, nil, err
+		return maxReads, nil, err
 	}
 	seen := &activity{marker: at, read: now, open: make(map[queue.SubscriptionID]bool)}
-	if seen.after(s.walk.ended) { // perhaps when the walk had passed their place
-		return maxLooks, seen, nil
+	if seen.after(s.scan.lastComplete) { // possibly after the scan had passed their segment
+		return maxReads, seen, nil
 	}
-	return idleLooks, seen, nil
+	return idleReads, seen, nil
 }

@@ -1,18 +1,13 @@
 package messageage_test
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/messageage"
-	"github.com/spillway-mq/spillway/internal/store/blob"
-	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -20,181 +15,137 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
-// rig is a deployment of two processes on memory stores: one that takes calls, and the leader, whose reads
-// are counted. Its clock is moved by hand.
-type rig struct {
-	t       *testing.T
-	calls   *system.System
-	leader  *system.System
-	meter   *meter.Meter
-	records meta.Store
-	now     time.Time
+// fixture is a deployment of two processes: the embedded one serves requests, and leader measures. Meter counts only
+// the store calls of leader.
+type fixture struct {
+	*testsys.System
+	leader *testsys.Process
 }
 
-type noURLs struct{}
-
-func (noURLs) PresignPut(context.Context, string, blob.Expected, time.Time) (blob.Request, error) {
-	return blob.Request{}, errors.New("no URLs here")
+func newFixture(t *testing.T) *fixture {
+	stores := teststore.New(t, teststore.Options{})
+	s := testsys.New(stores, system.Deps{Meta: stores.Records, Blob: stores.Objects, PaidRequests: true})
+	return &fixture{System: s, leader: s.NewProcess(testsys.WithMeta(stores.Meta))}
 }
 
-func (noURLs) PresignGet(context.Context, string, time.Time) (blob.Request, error) {
-	return blob.Request{}, errors.New("no URLs here")
-}
-
-func newRig(t *testing.T) *rig {
-	r := &rig{t: t, meter: meter.New(), now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
-	clock := func() time.Time { return r.now }
-	r.records = memmeta.New(t)
-	objects := memblob.New(t, clock, memblob.Options{})
-	system := func(m meta.Store) *system.System {
-		return system.New(system.Deps{Meta: m, Blob: objects, Presigner: noURLs{}, Clock: clock, PaidRequests: true})
-	}
-	r.calls, r.leader = system(r.records), system(r.meter.Meta(r.records))
-	return r
-}
-
-func (r *rig) topic(name string, subscriptions ...string) {
-	r.t.Helper()
-	if _, _, err := r.calls.Topics.Create(r.t.Context(), name, topics.Config{}); err != nil {
-		r.t.Fatal(err)
-	}
+func (f *fixture) topic(name string, subscriptions ...string) {
+	f.T.Helper()
+	f.CreateTopic(name, topics.Config{})
 	for _, s := range subscriptions {
-		if _, _, err := r.calls.Topics.CreateSubscription(r.t.Context(), name, s, topics.SubscriptionConfig{}, topics.Start{}); err != nil {
-			r.t.Fatal(err)
-		}
+		f.Subscribe(name, s, topics.SubscriptionConfig{})
 	}
 }
 
-func (r *rig) produce(topic string, ttl time.Duration) {
-	r.t.Helper()
-	a, err := r.calls.Produce.Produce(r.t.Context(), produce.Request{Topic: topic, Messages: []produce.Message{{Body: []byte("x"), TTL: ttl}}})
-	if err != nil || a.Runs[0].Err != nil {
-		r.t.Fatal(err, a)
-	}
+func (f *fixture) produce(topic string, ttl time.Duration) {
+	f.T.Helper()
+	f.Send(topic, produce.Message{Body: []byte("x"), TTL: ttl})
 }
 
-func (r *rig) claim(topic, subscription string) []queue.Receipt {
-	r.t.Helper()
-	got, err := r.calls.Consume.Claim(r.t.Context(), consume.ClaimRequest{Topic: topic, Subscription: subscription, MaxMessages: 100})
+// drain claims and acks the messages of a subscription.
+func (f *fixture) drain(topic, subscription string) {
+	f.T.Helper()
+	f.Ack(topic, subscription, testsys.Receipts(f.Claim(topic, subscription, 100))...)
+}
+
+// measure advances the clock by a minute and runs the leader.
+func (f *fixture) measure() messageage.Report {
+	f.T.Helper()
+	f.Advance(time.Minute)
+	report, err := f.leader.MessageAge.Measure(f.T.Context())
 	if err != nil {
-		r.t.Fatal(err)
-	}
-	var out []queue.Receipt
-	for _, d := range got.Deliveries {
-		out = append(out, queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + queue.Offset(d.Count)})
-	}
-	return out
-}
-
-func (r *rig) ack(topic, subscription string, receipts []queue.Receipt) {
-	r.t.Helper()
-	if _, err := r.calls.Consume.Ack(r.t.Context(), topic, subscription, receipts); err != nil {
-		r.t.Fatal(err)
-	}
-}
-
-// look makes a run a minute later.
-func (r *rig) look() messageage.Report {
-	r.t.Helper()
-	r.now = r.now.Add(time.Minute)
-	report, err := r.leader.MessageAge.Measure(r.t.Context())
-	if err != nil {
-		r.t.Fatal(err)
+		f.T.Fatal(err)
 	}
 	return report
 }
 
-func (r *rig) want(age time.Duration, waiting int) {
-	r.t.Helper()
-	if got := r.look(); got.Oldest != age || got.Waiting != waiting {
-		r.t.Errorf("waits for %s in %d places, want %s in %d", got.Oldest, got.Waiting, age, waiting)
+func (f *fixture) wantAge(age time.Duration, waiting int) {
+	f.T.Helper()
+	if got := f.measure(); got.Oldest != age || got.Waiting != waiting {
+		f.T.Errorf("got age %s in %d backlogs, want %s in %d", got.Oldest, got.Waiting, age, waiting)
 	}
 }
 
-// TestAge follows messages from their production to their end.
-func TestAge(t *testing.T) {
-	r := newRig(t)
-	r.want(0, 0)
-	r.topic("a", "s", "slow")
-	r.want(0, 0)
-	r.produce("a", 0)
-	r.want(time.Minute, 2)
-	r.want(2*time.Minute, 2)
-	r.claim("a", "s") // for 30 seconds
-	if got, err := r.leader.MessageAge.Measure(t.Context()); err != nil || got.Waiting != 1 || got.Oldest != 2*time.Minute || got.BySubscription["a/slow"] != got.Oldest || len(got.BySubscription) != 1 {
+func TestAgeFollowsMessagesUntilAcked(t *testing.T) {
+	f := newFixture(t)
+	f.wantAge(0, 0)
+	f.topic("a", "s", "slow")
+	f.wantAge(0, 0)
+	f.produce("a", 0)
+	f.wantAge(time.Minute, 2)
+	f.wantAge(2*time.Minute, 2)
+	f.Claim("a", "s", 100) // for 30 seconds
+	if got, err := f.leader.MessageAge.Measure(t.Context()); err != nil || got.Waiting != 1 || got.Oldest != 2*time.Minute ||
+		got.BySubscription["a/slow"] != got.Oldest || len(got.BySubscription) != 1 {
 		t.Errorf("in flight for one, waiting for the other: %+v, %v", got, err)
 	}
-	r.want(3*time.Minute, 2) // the claim has ended
-	r.ack("a", "s", r.claim("a", "s"))
-	r.ack("a", "slow", r.claim("a", "slow"))
-	r.want(0, 0)
-	r.produce("a", 0)
-	r.want(time.Minute, 2)
-	if err := r.calls.Topics.DeleteSubscription(t.Context(), "a", "slow"); err != nil {
-		t.Fatal(err)
-	}
-	r.want(2*time.Minute, 1)
-	if err := r.calls.Topics.Delete(t.Context(), "a"); err != nil {
-		t.Fatal(err)
-	}
-	r.want(0, 0)
+	f.wantAge(3*time.Minute, 2) // the claim has ended
+	f.drain("a", "s")
+	f.drain("a", "slow")
+	f.wantAge(0, 0)
+	f.produce("a", 0)
+	f.wantAge(time.Minute, 2)
+	f.Must(f.Topics.DeleteSubscription(t.Context(), "a", "slow"))
+	f.wantAge(2*time.Minute, 1)
+	f.Must(f.Topics.Delete(t.Context(), "a"))
+	f.wantAge(0, 0)
 }
 
-// TestExpired: what has expired waits for nobody, and does not hide what has not.
-func TestExpired(t *testing.T) {
-	r := newRig(t)
-	r.topic("a", "s")
-	r.produce("a", 90*time.Second)
-	r.want(time.Minute, 1)
-	r.want(0, 0)
-	r.produce("a", 0)
-	r.want(time.Minute, 1)
+// An expired message is not waiting, and does not hide the messages behind it.
+func TestExpiredMessagesDoNotCount(t *testing.T) {
+	f := newFixture(t)
+	f.topic("a", "s")
+	f.produce("a", 90*time.Second)
+	f.wantAge(time.Minute, 1)
+	f.wantAge(0, 0)
+	f.produce("a", 0)
+	f.wantAge(time.Minute, 1)
 }
 
-// TestSeek: messages that a seek brings back wait again.
-func TestSeek(t *testing.T) {
-	r := newRig(t)
-	r.topic("a", "s")
-	r.produce("a", 0)
-	r.ack("a", "s", r.claim("a", "s"))
+func TestSeekMakesMessagesWaitAgain(t *testing.T) {
+	f := newFixture(t)
+	f.topic("a", "s")
+	f.produce("a", 0)
+	f.drain("a", "s")
 	for range 5 {
-		r.want(0, 0)
+		f.wantAge(0, 0)
 	}
-	r.produce("a", 0)
-	r.ack("a", "s", r.claim("a", "s"))
-	if _, err := r.calls.Topics.Seek(t.Context(), "a", "s", topics.Start{}); err != nil {
-		t.Fatal(err)
-	}
-	r.want(6*time.Minute, 1)
+	f.produce("a", 0)
+	f.drain("a", "s")
+	f.Must(f.Topics.Seek(t.Context(), "a", "s", topics.Start{}))
+	f.wantAge(6*time.Minute, 1)
 }
 
-// settle runs until the mark is old and a walk is over.
-func (r *rig) settle() {
+// runUntilIdle runs until the marker is old and a scan is complete.
+func (f *fixture) runUntilIdle() {
 	for range 10 {
-		r.look()
+		f.measure()
 	}
 }
 
-// TestIdleCost: an idle system costs a read of the mark and a step of the walk, however many topics it has.
-func TestIdleCost(t *testing.T) {
-	r := newRig(t)
+// An idle system costs one read of the marker and one step of the scan, however many topics it has.
+func TestIdleStoreCalls(t *testing.T) {
+	f := newFixture(t)
 	for i := range 60 {
-		r.topic(fmt.Sprintf("t%02d", i), "s")
-		r.produce(fmt.Sprintf("t%02d", i), 0)
-		r.ack(fmt.Sprintf("t%02d", i), "s", r.claim(fmt.Sprintf("t%02d", i), "s"))
+		f.topic(fmt.Sprintf("t%02d", i), "s")
+		f.produce(fmt.Sprintf("t%02d", i), 0)
+		f.drain(fmt.Sprintf("t%02d", i), "s")
 	}
-	r.settle()
-	before := r.meter.Snapshot()
+	f.runUntilIdle()
+	before := f.Meter.Snapshot()
 	const runs = 100
 	for range runs {
-		if got := r.look(); got.Oldest != 0 {
-			t.Fatalf("%+v", got)
+		if got := f.measure(); got.Oldest != 0 {
+			t.Fatalf("got %+v, want age 0", got)
 		}
 	}
-	used := r.meter.Snapshot().Sub(before)
-	for op, want := range map[string]int64{"get progress": runs, "query name": runs, "get name": runs, "query topic": runs, "get cursor": 0} {
+	used := f.Meter.Snapshot().Sub(before)
+	for op, want := range map[string]int64{
+		"get progress": runs, "query name": runs, "get name": runs, "query topic": runs, "get cursor": 0,
+	} {
 		if got := used.Ops(op); got > want {
 			t.Errorf("%d of %q in %d runs, want at most %d:\n%s", got, op, runs, want, used)
 		}
@@ -203,62 +154,57 @@ func TestIdleCost(t *testing.T) {
 		t.Errorf("%d read units in %d runs:\n%s", got, runs, used)
 	}
 	if got := used.Total().WriteUnits; got != 0 {
-		t.Errorf("%d write units:\n%s", got, used)
+		t.Errorf("got %d write units, want 0:\n%s", got, used)
 	}
 }
 
-// TestMarkEndsIdleness: what is appended after a long time of nothing is seen by the next run, wherever it is.
-func TestMarkEndsIdleness(t *testing.T) {
-	r := newRig(t)
+// The next run sees a message that is appended after a long idle time, wherever the scan is.
+func TestMarkerEndsIdleness(t *testing.T) {
+	f := newFixture(t)
 	for i := range 60 {
-		r.topic(fmt.Sprintf("t%02d", i), "s")
+		f.topic(fmt.Sprintf("t%02d", i), "s")
 	}
-	r.settle()
+	f.runUntilIdle()
 	for range 7 {
-		r.look() // somewhere in the middle
+		f.measure() // somewhere in the middle
 	}
-	r.produce("t03", 0)
+	f.produce("t03", 0)
 	for n := time.Duration(1); n <= 3; n++ {
-		r.want(n*time.Minute, 1)
+		f.wantAge(n*time.Minute, 1)
 	}
 }
 
-// TestLostMark: without a mark, by a writer that could not write it, the walk comes by.
-func TestLostMark(t *testing.T) {
-	r := newRig(t)
+func TestScanFindsMessagesWithoutMarker(t *testing.T) {
+	f := newFixture(t)
 	for i := range 10 {
-		r.topic(fmt.Sprintf("t%d", i), "s")
+		f.topic(fmt.Sprintf("t%d", i), "s")
 	}
-	r.settle()
-	plain := system.New(system.Deps{
-		Meta: r.records, Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: noURLs{}, Clock: func() time.Time { return r.now },
-	})
-	r.calls.Produce = plain.Produce
-	r.produce("t7", 0)
+	f.runUntilIdle()
+	f.Restart(func(d *system.Deps) { d.PaidRequests = false }) // this process writes no marker
+	f.produce("t7", 0)
 	for n := 1; ; n++ {
 		if n > 22 {
-			t.Fatal("two looks a run, and ten topics: not seen after 22 runs")
+			t.Fatal("not found after 22 runs, with two reads per run and ten topics")
 		}
-		if r.look().Waiting == 1 {
+		if f.measure().Waiting == 1 {
 			return
 		}
 	}
 }
 
-// TestManyPlaces: with more places than one run looks at, what waits stays in sight once it was seen, and
-// the age is never less than that.
-func TestManyPlaces(t *testing.T) {
-	r := newRig(t)
+// With more backlogs than one run reads, a waiting message is tracked exactly once it was found.
+func TestBacklogStaysTrackedAmongMany(t *testing.T) {
+	f := newFixture(t)
 	for i := range 300 {
-		r.topic(fmt.Sprintf("t%03d", i), "s")
+		f.topic(fmt.Sprintf("t%03d", i), "s")
 	}
-	r.produce("t250", 0)
+	f.produce("t250", 0)
 	var first int
 	for n := 1; n <= 10; n++ {
-		got := r.look()
+		got := f.measure()
 		switch {
 		case got.Reads > 400:
-			t.Errorf("%d looks in one run", got.Reads)
+			t.Errorf("%d reads in one run, want at most 400", got.Reads)
 		case got.Waiting == 1 && first == 0:
 			first = n
 		case first > 0 && (got.Waiting != 1 || got.Oldest != time.Duration(n)*time.Minute):
@@ -266,24 +212,24 @@ func TestManyPlaces(t *testing.T) {
 		}
 	}
 	if first == 0 || first > 4 {
-		t.Errorf("first seen by run %d", first)
+		t.Errorf("first found by run %d, want 1 to 4", first)
 	}
 }
 
-// TestFaults: every read of a run fails once; the next run makes good, and what was known is still told.
-func TestFaults(t *testing.T) {
-	r := newRig(t)
-	r.topic("a", "s")
-	r.topic("b", "s")
-	r.produce("b", 0)
+// Each read of a run fails once. The last known state is still reported, and later runs catch up.
+func TestFailedReadKeepsLastKnownState(t *testing.T) {
+	f := newFixture(t)
+	f.topic("a", "s")
+	f.topic("b", "s")
+	f.produce("b", 0)
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		waiting := messageage.New(messageage.Deps{
-			Topics:   topics.New(topics.Deps{Meta: fault.Meta(r.records, plan), IDs: queue.NewIDs(nil), Clock: func() time.Time { return r.now }}),
-			Backlogs: r.calls.Consume, Clock: func() time.Time { return r.now }, Meta: fault.Meta(r.records, plan),
+			Topics:   topics.New(topics.Deps{Meta: fault.Meta(f.Records, plan), IDs: queue.NewIDs(nil), Clock: f.Now}),
+			Backlogs: f.Consume, Clock: f.Now, Meta: fault.Meta(f.Records, plan),
 		})
 		got, err := waiting.Measure(t.Context())
 		if err == nil && got.Waiting != 1 {
-			t.Errorf("no fault, and %+v", got)
+			t.Errorf("got %+v without an error, want 1 waiting backlog", got)
 		}
 		again, err := waiting.Measure(t.Context())
 		if err == nil && again.Waiting != 1 || again.Waiting < got.Waiting {
@@ -295,8 +241,8 @@ func TestFaults(t *testing.T) {
 	}, fault.FailBefore, fault.Throttle)
 }
 
-// TestMark: a process marks once a minute, before it appends, and not for other writes.
-func TestMark(t *testing.T) {
+// A process writes the marker before it appends, at most once a minute, and not for other writes.
+func TestMarkerIsWrittenOnceAMinute(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	clock := func() time.Time { return now }
 	m := meter.New()
@@ -307,10 +253,13 @@ func TestMark(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := m.Snapshot().Ops("put progress"); n != 0 {
-		t.Errorf("%d marks for a put", n)
+		t.Errorf("got %d marker writes for a put, want 0", n)
 	}
 	for i := range 10 {
-		op := record.Append{Segment: head.Segment, Refs: []record.Ref{{Kind: record.RefBatch, Object: "batches/x", ID: record.RefID{byte(i + 1)}, Count: 1}}, At: 1}
+		op := record.Append{
+			Segment: head.Segment,
+			Refs:    []record.Ref{{Kind: record.RefBatch, Object: "batches/x", ID: record.RefID{byte(i + 1)}, Count: 1}}, At: 1,
+		}
 		var err error
 		if i%2 == 0 {
 			_, err = s.Apply(t.Context(), op)
@@ -323,6 +272,6 @@ func TestMark(t *testing.T) {
 		now = now.Add(20 * time.Second)
 	}
 	if n := m.Snapshot().Ops("put progress"); n != 4 {
-		t.Errorf("%d marks in 200 seconds, want 4", n)
+		t.Errorf("%d marker writes in 200 seconds, want 4", n)
 	}
 }

@@ -1,0 +1,227 @@
+// Package jobs runs a server's background work, which no request waits for. It promotes delayed messages, runs
+// schedules, splits and merges segments, continues redrives, and runs the compactor.
+//
+// In a fleet, which is any number of processes on the same stores, the process that holds the leader's lease does this
+// work for all.
+//
+// Invariants:
+//   - Claims in any process promote as many due messages as they take, and each process promotes the rest
+//     (delay.Service.PromoteRemaining). So consumers depend neither on this package's promotion nor on the leader.
+//     Without them, only messages that nobody claims are promoted late.
+//   - The leader only avoids duplicate work, and correctness does not depend on it. If two processes work at once, the
+//     conditions of their writes keep them apart.
+//   - A process that does not lead makes one read per LeaseTTL, and keeps nothing in memory.
+//
+// No process of a fleet sees the writes of the others, so its delay.DueTracker alone would miss entries. The leader
+// therefore scans all topics every FleetScanInterval, like the scheduled function on AWS, and between scans promotes
+// what it has found when that is due. On a topic that nobody claims from, a message is promoted at most
+// FleetScanInterval late. If the leader is killed, up to twice LeaseTTL is added to that.
+package jobs
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/engine/redrive"
+	"github.com/spillway-mq/spillway/internal/engine/schedule"
+	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/jobs/scale"
+	"github.com/spillway-mq/spillway/internal/store/lease"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// promoteInterval is the interval at which due messages that no claim has promoted are promoted. Thanks to the
+	// DelayTimer this makes no store call while nothing is due.
+	promoteInterval = time.Second
+	// SingleScanInterval is the interval at which a single process scans all topics for entries that its DelayTimer
+	// does not know of, such as an entry whose write took effect after its outcome was reported as unknown.
+	SingleScanInterval = 10 * time.Minute
+	// FleetScanInterval is that interval for the leader of a fleet, which must also find what other processes wrote.
+	FleetScanInterval = time.Minute
+	// compactInterval is the interval between compactor runs, and sweepInterval the interval between sweeps for orphans
+	// and abandoned uploads.
+	compactInterval = 2 * time.Minute
+	sweepInterval   = time.Hour
+)
+
+// Deps are the dependencies of a Worker. All are required except OnScale, ScaleRequests and Leases.
+type Deps struct {
+	Delay   *delay.Service
+	Compact *compact.Service
+	Redrive *redrive.Service
+	Scale   *scale.Service
+	// Schedules runs the topics' recurring messages.
+	Schedules *schedule.Service
+	// OnScale, if not nil, is called with the report of each run of Scale.
+	OnScale func(scale.Report)
+	// ScaleRequests receives a value when a producer in this process has put a rebalance request.
+	ScaleRequests <-chan struct{}
+	// DelayTimer tracks when the delayed entries that this process has written are due.
+	DelayTimer *delay.DueTracker
+	Leases     *lease.Keeper
+	Logger     *slog.Logger
+}
+
+// Worker does the background work of one process.
+type Worker struct {
+	Deps
+	// leading is set while this process does the background work for all.
+	leading atomic.Bool
+}
+
+// New returns a Worker.
+func New(d Deps) *Worker { return &Worker{Deps: d} }
+
+// Run works until ctx ends. With Leases, the process is part of a fleet and does the shared work only while it leads.
+// Without Leases, no other process may write to the stores.
+func (w *Worker) Run(ctx context.Context) {
+	var loops sync.WaitGroup
+	loops.Go(func() { w.scaleOnRequest(ctx) })
+	loops.Go(func() { w.Delay.PromoteRemaining(ctx) })
+	loops.Go(func() { w.Redrive.Serve(ctx) })
+	defer loops.Wait()
+	if w.Leases == nil {
+		loops.Go(func() { w.scheduleLoop(ctx, SingleScanInterval) })
+		w.work(ctx, SingleScanInterval)
+		return
+	}
+	loops.Go(func() { w.scheduleLoop(ctx, FleetScanInterval) })
+	w.runInFleet(ctx)
+}
+
+// work runs the leader's jobs until ctx ends.
+func (w *Worker) work(ctx context.Context, scanInterval time.Duration) {
+	w.leading.Store(true)
+	defer w.leading.Store(false)
+	var loops sync.WaitGroup
+	loops.Go(func() { w.promoteLoop(ctx, scanInterval) })
+	loops.Go(func() { w.compactLoop(ctx) })
+	loops.Go(func() { w.scaleLoop(ctx) })
+	loops.Wait()
+}
+
+// promoteLoop promotes the due messages of topics that nobody claims from. It scans all topics at the given interval.
+func (w *Worker) promoteLoop(ctx context.Context, scanInterval time.Duration) {
+	var nextScan time.Time
+	for sleep(ctx, promoteInterval) {
+		var err error
+		if now := time.Now(); !now.Before(nextScan) {
+			// A failed scan may have missed topics, so the next iteration repeats it.
+			if _, err = w.Delay.Rescan(ctx, w.DelayTimer); err == nil {
+				nextScan = now.Add(scanInterval)
+			}
+		} else {
+			_, err = w.Delay.PromoteDue(ctx, w.DelayTimer)
+		}
+		if err != nil && ctx.Err() == nil {
+			w.Logger.Warn("promote due messages", "error", err)
+		}
+	}
+}
+
+// compactLoop runs the compactor and its sweeps, as the scheduled function does on AWS.
+func (w *Worker) compactLoop(ctx context.Context) {
+	var lastSweep time.Time
+	for sleep(ctx, compactInterval) {
+		if _, err := w.Compact.Run(ctx); err != nil && ctx.Err() == nil {
+			w.Logger.Warn("compact", "error", err)
+		}
+		if time.Since(lastSweep) < sweepInterval {
+			continue
+		}
+		lastSweep = time.Now()
+		if _, err := w.Compact.Sweep(ctx); err != nil && ctx.Err() == nil {
+			w.Logger.Warn("sweep abandoned uploads", "error", err)
+		}
+	}
+}
+
+const (
+	// ScaleIdleInterval is the interval between two runs of Scale while no topic is watched for load.
+	ScaleIdleInterval = time.Minute
+	// ScaleBusyInterval is that interval while topics are watched.
+	ScaleBusyInterval = 10 * time.Second
+	// minRequestedScaleInterval is the minimum interval between two runs that producers request.
+	minRequestedScaleInterval = 2 * time.Second
+)
+
+// scaleLoop periodically splits and merges segments according to their load.
+func (w *Worker) scaleLoop(ctx context.Context) {
+	wait := ScaleBusyInterval
+	for sleep(ctx, wait) {
+		if wait = ScaleIdleInterval; w.runScale(ctx) > 0 {
+			wait = ScaleBusyInterval
+		}
+	}
+}
+
+// scaleOnRequest runs Scale as soon as a producer in this process requests it. It need not be the leader, because Scale
+// has its own lease.
+func (w *Worker) scaleOnRequest(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-w.ScaleRequests:
+		}
+		w.runScale(ctx)
+		if !sleep(ctx, minRequestedScaleInterval) {
+			return
+		}
+	}
+}
+
+// runScale runs Scale once, and returns the number of watched topics.
+func (w *Worker) runScale(ctx context.Context) int {
+	report, err := w.Scale.Run(ctx)
+	if report.Redrives > 0 {
+		w.Redrive.Notify() // the process that started them may be gone
+	}
+	if w.OnScale != nil {
+		w.OnScale(report)
+	}
+	if err != nil && ctx.Err() == nil {
+		w.Logger.Warn("scale topics", "error", err)
+	}
+	return report.Watched
+}
+
+// scheduleLoop runs schedules when they are due. In between, only the leader makes store calls, for its periodic scan.
+// A follower runs schedules only after it has put one, and only until the leader must have seen it.
+func (w *Worker) scheduleLoop(ctx context.Context, scanInterval time.Duration) {
+	var next queue.Millis
+	var lastScan, added time.Time
+	// Read the clock every second, because it may be adjusted and timers stop while a machine sleeps.
+	for wait := time.Second; sleep(ctx, wait); {
+		if at := w.Schedules.TakeAdded(); at != 0 {
+			next, added = schedule.Earlier(next, at), time.Now()
+		}
+		leading := w.leading.Load()
+		if !leading && time.Since(added) > 2*scanInterval {
+			next = 0
+		}
+		if next != 0 && next <= w.Schedules.Clock.Millis() || leading && time.Since(lastScan) >= scanInterval {
+			next, lastScan = w.runSchedules(ctx), time.Now()
+		}
+		if wait = time.Second; next != 0 {
+			wait = min(wait, next.Sub(w.Schedules.Clock.Millis()))
+		}
+	}
+}
+
+// runSchedules runs the due schedules once, and returns when the next one is due.
+func (w *Worker) runSchedules(ctx context.Context) queue.Millis {
+	run, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	report, err := w.Schedules.Run(run)
+	if err != nil && ctx.Err() == nil {
+		w.Logger.Warn("run schedules", "error", err)
+		return w.Schedules.Clock.Millis().Add(time.Second)
+	}
+	return report.Next
+}

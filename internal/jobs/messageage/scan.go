@@ -1,0 +1,207 @@
+package messageage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// scanPosition is the position of the scan over all backlogs.
+type scanPosition struct {
+	// after is the last topic that was scanned completely. In the next topic the scan continues with the subscription
+	// sub, after its first skip segments.
+	after, sub string
+	skip       int
+	// began is when the current scan began. lastComplete is when the last complete scan began, which saw everything
+	// appended before that time. Both are 0 if there is no such scan.
+	began, lastComplete queue.Millis
+}
+
+// run is the state of one call of Measure.
+type run struct {
+	*Service
+	// opened are the topics that this run has opened. The value is nil if the topic is gone.
+	opened map[string]*topics.Map
+	// counted are the topics that have been charged to the scan's budget.
+	counted map[string]bool
+	// seen are the backlogs that this run has read.
+	seen map[backlogKey]bool
+	errs []error
+}
+
+// maxErrors bounds the errors that a run returns. They usually have the same cause.
+const maxErrors = 3
+
+func (r *run) addError(err error) {
+	if err != nil && len(r.errs) < maxErrors {
+		r.errs = append(r.errs, err)
+	}
+}
+
+func (r *run) err() error { return errors.Join(r.errs...) }
+
+// rereadUnsettled reads the unsettled backlogs again: first those whose messages have waited longest, then those whose
+// messages are in flight or due for a later retry.
+func (r *run) rereadUnsettled(ctx context.Context) {
+	since := func(p backlogKey) queue.Millis { return cmp.Or(r.known[p].oldest, math.MaxInt64) }
+	var open []backlogKey
+	for p, st := range r.known {
+		if st.open {
+			open = append(open, p)
+		}
+	}
+	slices.SortFunc(open, func(a, b backlogKey) int {
+		return cmp.Or(cmp.Compare(since(a), since(b)), cmp.Compare(r.known[a].lastRun, r.known[b].lastRun),
+			cmp.Compare(a.seg, b.seg), cmp.Compare(a.sub, b.sub))
+	})
+	for _, p := range open[:min(len(open), maxReads)] {
+		if ctx.Err() != nil {
+			return
+		}
+		st := r.known[p]
+		m, err := r.openTopic(ctx, st.topic)
+		if err != nil {
+			r.addError(err)
+			continue
+		}
+		var sub *record.Subscription
+		var seg *record.Segment
+		if m != nil {
+			if sub = m.Subscriptions[st.sub]; sub != nil {
+				view, _, err := m.ViewFor(ctx, sub)
+				if err != nil {
+					r.addError(err)
+					continue
+				}
+				seg = view.Segment(p.seg)
+			}
+		}
+		if sub == nil || seg == nil || sub.ID != p.sub {
+			delete(r.known, p) // deleted, or moved by a seek: the scan finds the current state
+			continue
+		}
+		r.readBacklog(ctx, m, sub, seg)
+	}
+}
+
+// advanceScan advances the scan within a budget of topics and backlogs. If it completes a scan that an earlier run
+// began, it starts another, so that a run with enough budget reads every backlog.
+func (r *run) advanceScan(ctx context.Context, budget int, now queue.Millis) {
+	w := &r.scan
+	inProgress := w.after != "" || w.sub != "" || w.skip != 0
+	if !inProgress {
+		w.began = now
+	}
+	for budget > 0 {
+		listed, more, err := r.Topics.List(ctx, "", w.after, min(budget, queue.MaxPageSize))
+		if err != nil {
+			r.addError(err)
+			return
+		}
+		for i := range listed {
+			if !listed[i].IsLink() && !r.scanTopic(ctx, listed[i].Name, &budget) {
+				return
+			}
+			w.after, w.sub, w.skip = listed[i].Name, "", 0
+		}
+		if more != "" {
+			continue
+		}
+		w.after, w.lastComplete = "", w.began
+		if !inProgress {
+			return
+		}
+		inProgress, w.began = false, now
+	}
+}
+
+// scanTopic reads the backlogs of a topic from the scan's position, and reports whether it reached their end. It skips
+// a topic that cannot be read, because the scan would otherwise never get past it.
+func (r *run) scanTopic(ctx context.Context, name string, budget *int) bool {
+	if *budget <= 0 || ctx.Err() != nil {
+		return false
+	}
+	m, err := r.openTopic(ctx, name)
+	if r.addError(err); m == nil {
+		return true
+	}
+	if !r.counted[name] {
+		r.counted[name] = true
+		*budget-- // for opening it
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.Subscriptions)) {
+		if name < r.scan.sub {
+			continue
+		}
+		if name != r.scan.sub {
+			r.scan.sub, r.scan.skip = name, 0
+		}
+		view, sub, err := m.ViewFor(ctx, m.Subscriptions[name])
+		if err != nil {
+			r.addError(err)
+			continue
+		}
+		for ; r.scan.skip < len(view.Segments); r.scan.skip++ {
+			if *budget <= 0 || ctx.Err() != nil {
+				return false
+			}
+			if r.readBacklog(ctx, m, sub, view.Segments[r.scan.skip]) {
+				*budget--
+			}
+		}
+	}
+	return true
+}
+
+// openTopic opens a topic, at most once per run. It returns nil if the topic is gone.
+func (r *run) openTopic(ctx context.Context, name string) (*topics.Map, error) {
+	if m, ok := r.opened[name]; ok {
+		return m, nil
+	}
+	m, err := r.Topics.Open(ctx, name)
+	if err != nil && !queue.Is(err, queue.KindNotFound) {
+		return nil, err
+	}
+	r.opened[name] = m
+	return m, nil
+}
+
+// readBacklog reads a backlog, unless this run has already read it or it can no longer change. It reports whether it
+// made a read.
+func (r *run) readBacklog(ctx context.Context, m *topics.Map, sub *record.Subscription, seg *record.Segment) bool {
+	p := backlogKey{sub.ID, seg.ID}
+	st := r.known[p]
+	if r.seen[p] || st != nil && st.ended {
+		return false
+	}
+	r.seen[p] = true
+	if st == nil {
+		st = &backlogState{sub: sub.Name}
+	}
+	st.topic = m.Name // it may have been renamed
+	b, err := r.Backlogs.Backlog(ctx, m, sub, seg, st.settled)
+	switch {
+	case queue.Is(err, queue.KindNotFound):
+		delete(r.known, p) // the topic was deleted in the meantime
+		return true
+	case err != nil:
+		r.addError(err)
+		return true
+	}
+	if len(r.known) >= maxKnown {
+		clear(r.known)
+	}
+	st.open, st.settled, st.ended, st.oldest, st.lastRun = !b.Settled, 0, b.Settled && b.Sealed, b.Oldest, r.runs
+	if b.Settled {
+		st.settled = b.End
+	}
+	r.known[p] = st
+	return true
+}
