@@ -89,7 +89,11 @@ func (p *Stores) Claim(ctx context.Context) error {
 			return last
 		}
 	}
-	return last
+	if last != nil {
+		return last
+	}
+	// The last step succeeded, but it may have been only the first of the three.
+	return &queue.Error{Op: "use bucket", Subject: p.Bucket, Kind: queue.KindUnavailable, Message: "the claim is not complete; try again"}
 }
 
 // mayHaveAdvanced reports whether a step may have been taken despite err, by another process or by this one.

@@ -278,3 +278,28 @@ func TestInterruptedClaimIsCompleted(t *testing.T) {
 		})
 	}
 }
+
+// lossyTable loses its first writes, and reports their outcome as unknown.
+type lossyTable struct {
+	meta.Store
+	lose int
+}
+
+func (s *lossyTable) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+	if s.lose--; s.lose >= 0 {
+		return meta.Result{}, &queue.Error{Kind: queue.KindOutcomeUnknown}
+	}
+	return s.Store.Apply(ctx, op)
+}
+
+// However many of its attempts are lost, a claim must not succeed on another table's bucket.
+func TestLostWritesNeverClaimAForeignBucket(t *testing.T) {
+	f := newFixture(t)
+	bucket := f.bucket()
+	f.mustClaim(f.stores(memmeta.New(t), bucket))
+	for lost := range 20 {
+		if err := f.stores(&lossyTable{memmeta.New(t), lost}, bucket).Claim(t.Context()); err == nil {
+			t.Errorf("after %d lost writes: the claim succeeded, want an error", lost)
+		}
+	}
+}
