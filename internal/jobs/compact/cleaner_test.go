@@ -54,7 +54,7 @@ func (f *fixture) wantLastRound(topic string, keys, rounds int) {
 		bytes += uint64(len(m.body))
 		var k, round int
 		if _, err := fmt.Sscanf(m.body, "%d/%d", &k, &round); err != nil || m.key != fmt.Sprintf("k%d", k) || round != rounds-1 {
-			f.T.Errorf("%s is %+v", id, m)
+			f.T.Errorf("%s is %+v, want a message of the last round", id, m)
 		}
 	}
 	if len(got) != keys {
@@ -62,7 +62,7 @@ func (f *fixture) wantLastRound(topic string, keys, rounds int) {
 	}
 	st, err := f.Topics.Status(f.T.Context(), topic)
 	if err != nil || st.Messages != uint64(keys) || st.Bytes > bytes {
-		f.T.Errorf("the status has %d messages of %d bytes, not %d of %d: %v", st.Messages, st.Bytes, keys, bytes, err)
+		f.T.Errorf("the status has %d messages of %d bytes, want %d of %d: %v", st.Messages, st.Bytes, keys, bytes, err)
 	}
 }
 
@@ -233,7 +233,7 @@ func TestCleanerWorksWithRetention(t *testing.T) {
 	}
 	kept, err := f.Topics.Retained(t.Context(), m)
 	if err != nil || kept.Dropped[record.DropAge].Messages != 30 || kept.Dropped[record.DropExpired].Messages != 0 {
-		t.Errorf("dropped: %+v, %v", kept, err)
+		t.Errorf("got counts %+v, %v; want 30 dropped by age and none by expiry", kept, err)
 	}
 	if n := f.countStored(); n != 0 {
 		t.Errorf("%d objects and payloads are left, want 0", n)
@@ -252,7 +252,7 @@ func TestDroppedBytesNeverExceedTotal(t *testing.T) {
 	f.runForHours(2)
 	head, _, err := meta.Fetch[*record.Head](t.Context(), f.Records, record.HeadKey(seg))
 	if err != nil || head.Start != 6 || head.Check() != nil {
-		t.Errorf("the head is %+v, %v, %v", head, err, head.Check())
+		t.Errorf("got head %+v, %v, %v; want a valid head that starts at 6", head, err, head.Check())
 	}
 }
 
@@ -297,7 +297,7 @@ func TestTombstoneWaitsForNewSubscription(t *testing.T) {
 	left(1)
 	got, err := f.Consume.Claim(t.Context(), consume.ClaimRequest{Topic: "table", Subscription: "late"})
 	if err != nil || len(got.Deliveries) != 1 {
-		t.Fatal(got, err)
+		t.Fatalf("claimed %+v, %v; want 1 delivery", got, err)
 	}
 	d := got.Deliveries[0]
 	receipts := []queue.Receipt{{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + 1}}
@@ -435,7 +435,7 @@ func TestCleanerStoreCallsWhenIdle(t *testing.T) {
 	m := meter.New()
 	f.Must(f.compactor(m.Meta(f.Records), m.Blob(f.Objects)).Run(t.Context()))
 	if got := m.Snapshot(); got.Total().Calls > 20 || got.Ops("get object") > 0 || got.Ops("put object") > 0 {
-		t.Errorf("a check costs\n%s", got)
+		t.Errorf("a check must cost at most 20 calls and no object access, got\n%s", got)
 	} else {
 		t.Logf("a check costs\n%s", got)
 	}
@@ -443,6 +443,6 @@ func TestCleanerStoreCallsWhenIdle(t *testing.T) {
 	m = meter.New()
 	f.Must(f.compactor(m.Meta(f.Records), m.Blob(f.Objects)).Run(t.Context()))
 	if got := m.Snapshot(); got.Total().Calls != 1 {
-		t.Errorf("a run within a day costs\n%s", got)
+		t.Errorf("a run within a day must cost one call, got\n%s", got)
 	}
 }

@@ -264,7 +264,7 @@ func TestFilesAreDeletedWithTheirMessages(t *testing.T) {
 	f.advancePastMidnight()
 	f.run()
 	if left := f.fileKeys(m); !slices.Equal(left, files[1:]) {
-		t.Errorf("%q are left of %q", left, files)
+		t.Errorf("got files %q, want %q", left, files[1:])
 	}
 	f.Must(f.Topics.Delete(t.Context(), "t"))
 	f.collectAll()

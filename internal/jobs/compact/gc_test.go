@@ -46,7 +46,7 @@ func TestDeadLettersKeepSharedBytes(t *testing.T) {
 		receipts := testsys.Receipts(claimed)
 		errs, err := sys.Consume.Release(t.Context(), topic, "sub", receipts, consume.ReleaseOptions{DeadLetter: true})
 		if err != nil || !slow.stalled {
-			t.Fatal(err, slow.stalled)
+			t.Fatalf("got error %v and stalled %t, want a stall without an error", err, slow.stalled)
 		}
 		for _, err := range errs {
 			if err != nil {

@@ -300,7 +300,7 @@ func TestRemovalStoreCalls(t *testing.T) {
 	m := meter.New()
 	f.Must(f.NewProcess(testsys.WithMeta(m.Meta(f.Records))).Topics.Delete(t.Context(), "one"))
 	if got := m.Snapshot(); got.Ops("put removal") != 1 || got.Total().Calls != 6 {
-		t.Errorf("a deletion costs\n%s", got)
+		t.Errorf("a deletion must cost 6 calls, got\n%s", got)
 	}
 	m = meter.New()
 	s := f.compactor(m.Meta(f.Records), m.Blob(f.Objects))

@@ -270,7 +270,7 @@ func TestLateRaiseReportsLoss(t *testing.T) {
 			f.advanceWithCompactor(10 * day)
 			f.wantSaved("one", want)
 			if kept := f.retained("one"); kept.Dropped[record.DropAge].Messages != 40 || kept.Unread["slow"] != 40 {
-				t.Errorf("dropped: %+v", kept)
+				t.Errorf("got counts %+v, want 40 dropped by age, all unread", kept)
 			}
 			f.Audit()
 		})

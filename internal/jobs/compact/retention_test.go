@@ -112,7 +112,7 @@ func TestRetentionKeepsBytesForGracePeriod(t *testing.T) {
 		f.run()
 	}
 	if got := f.run(); got.Deleted != 0 || len(f.ObjectKeys()) != 2*queue.RollRefs {
-		t.Errorf("a moment later %d objects are left: %+v", len(f.ObjectKeys()), got)
+		t.Errorf("right after the drop %d objects are left, want all; report %+v", len(f.ObjectKeys()), got)
 	}
 	f.runForHours(2)
 	if n := len(f.ObjectKeys()); n != 0 {
@@ -136,7 +136,7 @@ func TestRetentionDropsOldestOverSizeLimit(t *testing.T) {
 	}
 	for id, m := range f.read("one") {
 		if m.created < f.Millis()-queue.Millis((2*time.Hour+102*time.Second)/time.Millisecond) {
-			t.Errorf("%v of %v is left", id, m.created)
+			t.Errorf("message %v, created at %v, is left; want only the newest 100", id, m.created)
 		}
 	}
 	f.Audit()
@@ -187,7 +187,7 @@ func TestRetentionDropsWhatAllHaveConsumed(t *testing.T) {
 		t.Errorf("%d messages are left, want 0", len(left))
 	}
 	if kept := f.retained("one"); kept.Dropped[record.DropConsumed].Messages != uint64(len(all)) || len(kept.Unread) != 0 {
-		t.Errorf("dropped %+v", kept)
+		t.Errorf("got counts %+v, want all dropped as consumed and none unread", kept)
 	}
 	f.Audit()
 }
@@ -300,16 +300,16 @@ func TestRetentionStoreCalls(t *testing.T) {
 		return of.Calls(), of
 	}
 	if n, of := calls(); n != 1 {
-		t.Errorf("an idle run takes %d calls\n%s", n, of)
+		t.Errorf("an idle run made %d calls, want 1:\n%s", n, of)
 	}
 	f.Advance(25*time.Hour + 2*time.Minute)
 	// Each topic costs reads of the topic, its counts and its heads, and a transaction. Dropping adds a query of the
 	// pages, the lease, a transaction to raise the start, the pages again, a transaction to delete, and the release.
 	if n, of := calls(); n > 1+20*4+8 {
-		t.Errorf("20 passes of which one drops a message take %d calls\n%s", n, of)
+		t.Errorf("20 passes, one of which drops a message, made %d calls, want at most 89:\n%s", n, of)
 	}
 	if n, of := calls(); n != 1 {
-		t.Errorf("the next run takes %d calls\n%s", n, of)
+		t.Errorf("the next run made %d calls, want 1:\n%s", n, of)
 	}
 }
 
@@ -344,7 +344,7 @@ func TestRetentionDropsConsumedWithinMinutes(t *testing.T) {
 				f.consumeUpTo("one", "sub", 10)
 				f.runFor(2 * compactorEvery)
 				if st, err := f.Topics.Status(t.Context(), "one"); err != nil || st.Messages != 0 {
-					t.Errorf("round %d: %d messages are left, %v", round, st.Messages, err)
+					t.Errorf("round %d: %d messages are left, %v; want 0", round, st.Messages, err)
 				}
 			}
 			f.collectAll()
@@ -416,7 +416,7 @@ func TestRetentionYearlyCost(t *testing.T) {
 			prices := meter.USEast1()
 			year := (visits.Snapshot().Cost(prices).Total - idle.Snapshot().Cost(prices).Total) * 365 / days
 			if t.Logf("$%.4f a year", year); year > tc.limit {
-				t.Errorf("more than $%.4f\n%s", tc.limit, visits.Snapshot())
+				t.Errorf("the yearly cost exceeds $%.4f:\n%s", tc.limit, visits.Snapshot())
 			}
 		})
 	}

@@ -140,7 +140,7 @@ func TestSweepChecksCandidatesOnce(t *testing.T) {
 	}
 	first := cost()
 	if first.Ops("touch") != 1 {
-		t.Errorf("the first sweep costs\n%s", first)
+		t.Errorf("the first sweep must touch one head, got\n%s", first)
 	}
 	if got := cost(); got.Total().Calls != 1 {
 		t.Errorf("a sweep right after another must cost one call, got\n%s", got)

@@ -13,7 +13,7 @@
 //
 // # The three kinds of leases
 //
-// Spillway has two more kinds of leases. They do not use this package, because each has a different job:
+// Spillway has three kinds of leases. They are separate because each has a different job:
 //   - This package's leases fence. They protect transactions on other records, such as those of the compactor and the
 //     scaler, and a write under a lost lease changes nothing.
 //   - A trigger's lease (package trigger) is advisory. It only limits the number of dispatchers, since claims already
