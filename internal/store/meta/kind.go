@@ -12,9 +12,9 @@ type Record interface {
 	Kind() Kind
 }
 
-// Expiring is a record that the store may remove by itself any time after ExpiresAt, and until then
-// does not (DynamoDB's TTL; other drivers sweep). Reads may still return it after that time, and ops
-// still find it. 0 means that it never expires. The embedded driver keeps payload records and their releases (PayloadExpiry).
+// Expiring is a record that the store may remove by itself at any time after ExpiresAt, but not before. DynamoDB uses
+// its TTL, and the other drivers sweep. Until the record is removed, reads and ops still find it. An ExpiresAt of 0
+// means never. The embedded driver does not remove payload records and their releases (see record.PayloadExpiry).
 type Expiring interface {
 	Record
 	ExpiresAt() queue.Millis

@@ -7,34 +7,35 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// ArchivedSegment is the descriptor of a sealed segment that is no longer in its topic's partition, so that reading that
-// costs nothing for it (docs/internals/decisions/0021).
+// ArchivedSegment is the descriptor of a sealed segment that was moved out of its topic's partition, so that loading
+// the topic no longer reads it (docs/internals/decisions/0021).
 type ArchivedSegment struct {
 	Segment
-	// Next is the offset after its last message.
+	// Next is the offset after the segment's last message.
 	Next queue.Offset `json:"next,omitempty"`
 }
 
-// ArchivePK is the partition of a topic's archived segments, in order of epoch and id.
+// ArchivePK returns the partition of a topic's archived segments, which are ordered by epoch and ID.
 func ArchivePK(topic queue.TopicID) string { return "a/" + string(topic) }
 
-// ArchiveSK is the sort key of an archived segment; with an empty id, of the first of an epoch.
+// ArchiveSK returns the sort key of an archived segment. With an empty id it returns the lower bound of the epoch.
 func ArchiveSK(epoch queue.Epoch, id queue.SegmentID) string {
 	return fmt.Sprintf("%016d/%s", epoch, id)
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (s *ArchivedSegment) Key() meta.Key {
 	return meta.Key{ArchivePK(s.Topic), ArchiveSK(s.Epoch, s.ID)}
 }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (s *ArchivedSegment) Kind() meta.Kind { return meta.KindArchivedSegment }
 
-// Archive sums up a topic's archived segments, as the topic sees them; Messages and Bytes include what a fork inherits.
-// It lies behind the topic's forwards, which a compactor reads before it
-// deletes anything: one that does not know this kind fails there. It would miss the archived segments, delete their
-// objects as unused, and leave them behind when the topic is deleted.
+// Archive holds the totals of a topic's archived segments. Messages and Bytes include what a fork inherits.
+//
+// The record is stored in the partition of the topic's forwards, which a compactor reads before it deletes anything. An
+// older compactor that does not know this kind fails on that read. Otherwise it would miss the archived segments,
+// delete their objects as unused, and leave the segments behind when the topic is deleted.
 type Archive struct {
 	Topic    queue.TopicID `json:"topic"`
 	Segments int           `json:"segments"`
@@ -42,22 +43,22 @@ type Archive struct {
 	Bytes    uint64        `json:"bytes"`
 }
 
-// ArchiveKey is the key of a topic's Archive.
+// ArchiveKey returns the key of a topic's Archive.
 func ArchiveKey(topic queue.TopicID) meta.Key { return meta.Key{ForwardPK(topic), "archive"} }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (a *Archive) Key() meta.Key { return ArchiveKey(a.Topic) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (a *Archive) Kind() meta.Kind { return meta.KindArchive }
 
-// Add counts the messages of a segment.
+// Add adds a segment's retained messages to the totals.
 func (a *Archive) Add(h *Head) {
 	a.Messages += uint64(h.Next - h.Start)
 	a.Bytes += h.RetainedBytes()
 }
 
-// Subtract takes dropped messages off the sums.
+// Subtract removes dropped messages from the totals.
 func (a *Archive) Subtract(messages, bytes uint64) {
 	a.Messages -= min(a.Messages, messages)
 	a.Bytes -= min(a.Bytes, bytes)

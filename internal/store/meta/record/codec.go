@@ -13,12 +13,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// codecVersion is the format written. A new field anywhere means a new version: a decoder of this
-// one would drop the field when it writes the record back. Decode reads every version ever written;
-// golden files in testdata pin each.
+// codecVersion is the version of the frame and of the existing fields' encoding. Golden files in testdata pin it.
+//
+// A new field does not need a new version, but must be omitted while it is empty. Older programs then read every record
+// that does not use the field, and reject the others instead of dropping the field when they write the record back.
 const codecVersion = 1
 
-// The frame of a stored record, integers big-endian:
+// A record is stored as a frame, with big-endian integers:
 //
 //	0   kind of the record
 //	1   codec version
@@ -26,17 +27,16 @@ const codecVersion = 1
 //	10  CRC32C of the partition key, a NUL, the sort key, and all other bytes of the frame, 4 bytes
 //	14  body
 //
-// What a record's key says (segment, payload id, …) is not repeated in binary bodies; the checksum
-// takes it in, so that a frame that got under another key is found out.
+// Binary bodies omit the fields that the key contains, such as the segment or payload ID. The checksum covers the key,
+// so a frame stored under the wrong key is detected.
 const (
 	frameCRC  = 10
 	frameBody = 14
 )
 
-// Encode appends item's stored form to dst: the frame above. Equal items give equal bytes. It fails
-// with KindTooLarge past MaxRecordBytes and with KindInvalid for a record that cannot be stored; dst
-// is then of no use beyond its old length. item.Size is not read and not set: the size is what was
-// appended.
+// Encode appends the frame of item to dst. Equal items produce equal bytes. It returns KindTooLarge for a frame above
+// meta.MaxRecordBytes and KindInvalid for a record that cannot be stored; the result is then undefined beyond the
+// original length of dst. Encode neither reads nor sets item.Size.
 func Encode(dst []byte, item *meta.Item) ([]byte, error) { return encode(dst, item, nil) }
 
 func encode(dst []byte, item *meta.Item, tails Tails) ([]byte, error) {
@@ -76,17 +76,16 @@ func encodeBody(dst []byte, r meta.Record, tails Tails) ([]byte, error) {
 	return append(dst, body...), nil
 }
 
-// frameSum is the CRC32C of a key and its frame, without the frame's own sum.
+// frameSum returns the CRC32C of a key and its frame, excluding the checksum field.
 func frameSum(key meta.Key, frame []byte) uint32 {
-	table := crc32.MakeTable(crc32.Castagnoli) // made once, by the library
+	table := crc32.MakeTable(crc32.Castagnoli) // the library caches the table
 	sum := textSum(textSum(0, table, key.PK), table, "\x00")
 	sum = textSum(sum, table, key.SK)
 	sum = crc32.Update(sum, table, frame[:frameCRC])
 	return crc32.Update(sum, table, frame[frameBody:])
 }
 
-// textSum is crc32.Update for a short text: the library takes bytes only, and a copy of each key would
-// be garbage.
+// textSum is crc32.Update for a short string. The library accepts only bytes, and converting each key would allocate.
 func textSum(sum uint32, table *crc32.Table, text string) uint32 {
 	sum = ^sum
 	for i := range len(text) {
@@ -95,9 +94,9 @@ func textSum(sum uint32, table *crc32.Table, text string) uint32 {
 	return ^sum
 }
 
-// Decode reads what Encode wrote of the record under key; its Size is len(data). It keeps no part of
-// data. Every failure is KindCorrupt: a wrong checksum, an unknown kind or version, a body that does
-// not parse to its last byte, a record that belongs under another key.
+// Decode decodes the frame that is stored under key, and sets the item's Size to len(data). It does not retain data.
+// Every error is KindCorrupt: a wrong checksum, an unknown kind or version, a body that does not parse completely, or a
+// record that belongs under another key.
 func Decode(key meta.Key, data []byte) (meta.Item, error) {
 	rec, err := decodeFrame(key, data)
 	if err != nil {
@@ -143,8 +142,7 @@ func decodeBody(kind meta.Kind, key meta.Key, body []byte) (meta.Record, error) 
 	return r, decodeJSON(r, body)
 }
 
-// decodeJSON refuses unknown fields: a field that this program does not know would be lost when it
-// writes the record back.
+// decodeJSON rejects unknown fields, because this program would lose them when it writes the record back.
 func decodeJSON(r meta.Record, body []byte) error {
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
@@ -152,7 +150,67 @@ func decodeJSON(r meta.Record, body []byte) error {
 		return err
 	}
 	if d.InputOffset() != int64(len(body)) {
-		return errors.New("bytes after the record")
+		return errors.New("trailing bytes after the record")
+	}
+	return nil
+}
+
+// constructors has, for each kind, a function that returns an empty record to decode into.
+var constructors = [...]func() meta.Record{
+	meta.KindName:             newRecord[Name],
+	meta.KindTopic:            newRecord[Topic],
+	meta.KindSegment:          newRecord[Segment],
+	meta.KindHead:             newRecord[Head],
+	meta.KindPage:             newRecord[RefPage],
+	meta.KindPayload:          newRecord[Payload],
+	meta.KindSubscription:     newRecord[Subscription],
+	meta.KindCursor:           newRecord[Cursor],
+	meta.KindDelayed:          newRecord[Delayed],
+	meta.KindForward:          newRecord[Forward],
+	meta.KindAttempt:          newRecord[Attempt],
+	meta.KindLease:            newRecord[Lease],
+	meta.KindWork:             newRecord[Work],
+	meta.KindGarbage:          newRecord[Garbage],
+	meta.KindObjectReference:  newRecord[ObjectReference],
+	meta.KindObjectRelease:    newRecord[ObjectRelease],
+	meta.KindTombstone:        newRecord[Tombstone],
+	meta.KindProgress:         newRecord[Progress],
+	meta.KindRemoval:          newRecord[Removal],
+	meta.KindRebalanceRequest: newRecord[RebalanceRequest],
+	meta.KindLoadSample:       newRecord[LoadSample],
+	meta.KindEvent:            newRecord[Event],
+	meta.KindLeafDue:          newRecord[LeafDue],
+	meta.KindChainMark:        newRecord[ChainMark],
+	meta.KindProducer:         newRecord[ProducerRecord],
+	meta.KindRetentionWork:    newRecord[RetentionWork],
+	meta.KindRetained:         newRecord[Retained],
+	meta.KindFiles:            newRecord[FilesCheckpoint],
+	meta.KindCleaner:          newRecord[CleanerCheckpoint],
+	meta.KindArchivedSegment:  newRecord[ArchivedSegment],
+	meta.KindArchive:          newRecord[Archive],
+	meta.KindFork:             newRecord[Fork],
+	meta.KindReaderGroup:      newRecord[ReaderGroup],
+	meta.KindReaderMember:     newRecord[ReaderMember],
+	meta.KindTriggerState:     newRecord[TriggerState],
+	meta.KindDedup:            newRecord[Dedup],
+	meta.KindDedupOutcome:     newRecord[DedupOutcome],
+	meta.KindSchedule:         newRecord[Schedule],
+	meta.KindOccurrence:       newRecord[Occurrence],
+	meta.KindRedrive:          newRecord[Redrive],
+	meta.KindRedriveRequest:   newRecord[RedriveRequest],
+}
+
+func newRecord[T any, P interface {
+	*T
+	meta.Record
+}]() meta.Record {
+	return P(new(T))
+}
+
+// constructorOf returns nil for an unknown kind.
+func constructorOf(k meta.Kind) func() meta.Record {
+	if int(k) < len(constructors) {
+		return constructors[k]
 	}
 	return nil
 }

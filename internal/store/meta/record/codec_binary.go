@@ -13,18 +13,18 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// binaryRecord is a record with a binary body: one that is written often, or large. What its key says is not in the
-// body.
+// binaryRecord is a record with a binary body instead of JSON, because it is large or written often. The body omits the
+// fields that the key contains.
 type binaryRecord interface {
 	meta.Record
-	// setKey fills in what key says; false if it is no key of this kind.
+	// setKey sets the fields that the key contains. It reports false if the key is not one of this kind.
 	setKey(key meta.Key) bool
 	code(c *coder)
 }
 
-var errWrongKey = errors.New("the key belongs to no record of this kind")
+var errWrongKey = errors.New("the key is invalid for this kind of record")
 
-// Which fields of a ref are present. The numbers are stored.
+// These flags say which fields of a ref are present. Their values are stored.
 const (
 	refInline = 1 << iota
 	refPos
@@ -56,18 +56,18 @@ func refFlags(r *Ref) (flags uint64) {
 	return flags
 }
 
-// minRefBytes is the least that an encoded ref takes: kind, flags, id and five numbers.
+// minRefBytes is the minimum size of an encoded ref: kind, flags, ID and five numbers.
 const minRefBytes = 1 + 1 + len(RefID{}) + 5
 
-// AppendRef appends the stored form of a ref. It does not depend on other refs, and equal refs give equal bytes, so
-// that a store can look for a ref by its bytes.
+// AppendRef appends the encoding of a ref. The encoding does not depend on other refs, and equal refs produce equal
+// bytes, so a store can search for a ref by its bytes.
 func AppendRef(dst []byte, r *Ref) []byte {
 	c := coder{b: dst}
 	c.ref(r)
 	return c.b
 }
 
-// DecodeRef reads what AppendRef wrote, to the last byte of data. Every failure is KindCorrupt.
+// DecodeRef decodes data, which must be exactly one result of AppendRef. Every error is KindCorrupt.
 func DecodeRef(data []byte) (ref Ref, err error) {
 	c := coder{b: data, reading: true}
 	c.ref(&ref)
@@ -135,14 +135,14 @@ func (c *coder) ref(r *Ref) {
 	}
 }
 
-// The flags of a head's body. The numbers are stored.
+// The flags of a head's body. Their values are stored.
 const (
 	headSealed = 1 << iota
-	headTotals // no longer written: messages and bytes, which Next and Bytes say, and the load's buckets
+	headTotals // only read: an old form of the load, with totals that duplicate Next and Bytes
 	headLoad
-	headMoved // a program that does not know it would take a producer's sequence twice, and refuses the head
+	headProducersEvicted // ProducersEvicted; an older program rejects the head instead of accepting a sequence twice
 	headDropped
-	headGate
+	headFenceEpoch
 	headAwake
 	headKnownFlags = 1<<iota - 1
 )
@@ -162,19 +162,19 @@ func (h *Head) code(c *coder) {
 		flags |= headLoad
 	}
 	if h.ProducersEvicted {
-		flags |= headMoved
+		flags |= headProducersEvicted
 	}
 	if h.Dropped != 0 {
 		flags |= headDropped
 	}
 	if h.FenceEpoch != 0 {
-		flags |= headGate
+		flags |= headFenceEpoch
 	}
 	if len(h.AwakeUntil) > 0 {
 		flags |= headAwake
 	}
 	if c.flags(&flags, headKnownFlags); c.reading {
-		h.Sealed, h.ProducersEvicted = flags&headSealed != 0, flags&headMoved != 0
+		h.Sealed, h.ProducersEvicted = flags&headSealed != 0, flags&headProducersEvicted != 0
 	}
 	number(c, &h.Epoch)
 	number(c, &h.Range.Lo)
@@ -202,7 +202,7 @@ func (h *Head) code(c *coder) {
 	if flags&headDropped != 0 {
 		number(c, &h.Dropped)
 	}
-	if flags&headGate != 0 {
+	if flags&headFenceEpoch != 0 {
 		number(c, &h.FenceEpoch)
 	}
 	if flags&headAwake != 0 {
@@ -279,7 +279,7 @@ func (c *Cursor) setKey(key meta.Key) bool {
 	return true // decodeFrame compares the keys
 }
 
-// offsets codes a range by its distance from an offset and its length.
+// offsets codes a range as its distance from an offset and its length.
 func (c *coder) offsets(r *OffsetRange, from queue.Offset) {
 	lo, n := r.Lo-from, r.Hi-r.Lo
 	number(c, &lo)
@@ -289,11 +289,11 @@ func (c *coder) offsets(r *OffsetRange, from queue.Offset) {
 	}
 }
 
-// code stores offsets as distances from the committed one, and times as distances from the time stored before: claims
-// made together expire together.
+// code stores offsets relative to the committed offset, and each time relative to the previous one, because claims that
+// were created together expire together.
 func (c *Cursor) code(w *coder) {
 	if !w.reading && strings.Contains(string(c.Segment), "/") {
-		w.fail(queue.Invalid("segment", nil, "holds a slash")) // only the key says where the subscription's id ends
+		w.fail(queue.Invalid("segment", nil, "contains a slash")) // the key would be ambiguous
 		return
 	}
 	number(w, &c.Committed)
@@ -340,11 +340,11 @@ func (c *Cursor) code(w *coder) {
 	}
 }
 
-// codeOptional codes the parts that a body ends before if it has no use for them.
+// codeOptional codes the trailing fields, which are omitted when they are unused.
 func (c *Cursor) codeOptional(w *coder, claims []Claim) {
 	stamped := slices.ContainsFunc(claims, func(cl Claim) bool { return cl.FirstDelivered != 0 }) ||
 		slices.ContainsFunc(c.Retries, func(r Retry) bool { return r.FirstDelivered != 0 })
-	// A program that knows of no leaves refuses a cursor that has some: it would take what they hold for done.
+	// An older program rejects a cursor with leaves. Otherwise it would treat the messages in the leaves as done.
 	if w.reading && len(w.b) > 0 || c.Leaves != (Leaves{}) || stamped {
 		number(w, &c.Leaves.Version)
 		number(w, &c.Leaves.End)

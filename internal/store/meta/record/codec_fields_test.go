@@ -11,8 +11,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestNoFieldIsLost fills every field of every record with values of its own and holds that they come
-// back: a field that is added to a record and not to its codec is found here.
+// TestNoFieldIsLost fills every field of the listed records with random values and checks that they survive a round
+// trip. It catches a field that was added to a record but not to its codec.
 func TestNoFieldIsLost(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for _, rec := range []meta.Record{
@@ -45,14 +45,14 @@ func TestNoFieldIsLost(t *testing.T) {
 					t.Fatal(err)
 				}
 				if !reflect.DeepEqual(got, item) {
-					t.Fatalf("comes back as\n%+v\nwas\n%+v", got.Record, rec)
+					t.Fatalf("round trip returned\n%+v\nwant\n%+v", got.Record, rec)
 				}
 			}
 		})
 	}
 }
 
-// rekey files claims under their own ids, as the contract has it.
+// rekey stores each claim under its own ID, as Cursor requires.
 func rekey(c *record.Cursor) {
 	claims := make(map[queue.ClaimID]record.Claim)
 	for _, cl := range c.Claims {
@@ -61,7 +61,7 @@ func rekey(c *record.Cursor) {
 	c.Claims = claims
 }
 
-// inOrder gives producers the order of their ids, as the contract has it.
+// inOrder sorts producers by ID, as Producers requires.
 func inOrder(list record.Producers) (out record.Producers) {
 	for _, p := range list {
 		out = out.With(p.ID, p.ProducerState)
@@ -69,10 +69,10 @@ func inOrder(list record.Producers) (out record.Producers) {
 	return out
 }
 
-// fill gives every field in v, at any depth, a value that is not zero.
+// fill recursively sets every field of v to a non-zero value.
 func fill(t *testing.T, rng *rand.Rand, v reflect.Value) {
 	t.Helper()
-	if f, ok := v.Addr().Interface().(*queue.HeaderFilter); ok { // its conditions nest without end
+	if f, ok := v.Addr().Interface().(*queue.HeaderFilter); ok { // a recursive type
 		value := strconv.Itoa(rng.Int())
 		*f = queue.HeaderFilter{"kind": {{Equals: &value}, {Not: queue.Conditions{{Prefix: &value}}}}}
 		return
@@ -114,6 +114,6 @@ func fill(t *testing.T, rng *rand.Rand, v reflect.Value) {
 			fill(t, rng, v.Field(i))
 		}
 	default:
-		t.Fatalf("a field of kind %v: teach fill about it", v.Kind())
+		t.Fatalf("fill does not support fields of kind %v", v.Kind())
 	}
 }

@@ -2,8 +2,10 @@ package record_test
 
 import (
 	"bytes"
+	"encoding/binary"
 	"encoding/hex"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -22,7 +24,7 @@ const (
 	topID = queue.TopicID("top0000000000000")
 )
 
-// inlineRef is a ref as a small produce call makes it.
+// inlineRef returns a typical ref of a small produce request.
 func inlineRef() record.Ref {
 	return record.Ref{
 		Kind: record.RefBatch, Inline: true, ID: record.RefID{1, 2, 3}, Object: "01j8zq4m0v7e2k9d3c5b6a1f", Len: 1100, Count: 10, Total: 10,
@@ -175,9 +177,9 @@ func golden() map[string]meta.Item {
 	}
 }
 
-// TestGolden holds that version 1 of the format is read for ever and written as it was. A file that is
-// missing is written if SPILLWAY_WRITE_GOLDEN is set; none is ever overwritten: a changed file is a
-// changed format, and needs a new version instead.
+// TestGolden checks that version 1 of the format is still read and written unchanged. A missing file is created if
+// SPILLWAY_WRITE_GOLDEN is set. An existing one is never overwritten, because a changed file means a changed format,
+// which needs a new version.
 func TestGolden(t *testing.T) {
 	for name, item := range golden() {
 		t.Run(name, func(t *testing.T) {
@@ -210,8 +212,8 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// TestHeadTotals: heads that were written when they counted messages and bytes twice are read.
-func TestHeadTotals(t *testing.T) {
+// TestDecodeHeadWithLegacyTotals decodes a head from when the load had its own totals of messages and bytes.
+func TestDecodeHeadWithLegacyTotals(t *testing.T) {
 	dump, err := os.ReadFile(filepath.Join("testdata", "v1", "head.hex"))
 	if err != nil {
 		t.Fatal(err)
@@ -226,7 +228,7 @@ func TestHeadTotals(t *testing.T) {
 	}
 }
 
-// parseDump reads what hex.Dump writes.
+// parseDump parses the output of hex.Dump.
 func parseDump(t *testing.T, dump string) (data []byte) {
 	t.Helper()
 	for line := range strings.Lines(dump) {
@@ -245,20 +247,20 @@ func parseDump(t *testing.T, dump string) (data []byte) {
 func TestRefIsSmall(t *testing.T) {
 	ref := inlineRef()
 	if n := len(record.AppendRef(nil, &ref)); n >= 80 {
-		t.Errorf("an inline ref takes %d bytes", n)
+		t.Errorf("an inline ref takes %d bytes, want fewer than 80", n)
 	}
 	for _, r := range []record.Ref{inlineRef(), fullRef(), {}, {Key: []byte{}, Headers: []byte{}}} {
 		got, err := record.DecodeRef(record.AppendRef(nil, &r))
 		if err != nil || !reflect.DeepEqual(got, r) {
-			t.Errorf("%+v comes back as %+v, %v", r, got, err)
+			t.Errorf("round trip of %+v returned %+v, %v", r, got, err)
 		}
 	}
 	if _, err := record.DecodeRef(append(record.AppendRef(nil, &ref), 0)); !queue.Is(err, queue.KindCorrupt) {
-		t.Errorf("a byte too many ended with %v", err)
+		t.Errorf("a byte too many: got %v, want KindCorrupt", err)
 	}
 }
 
-// TestCorruption flips every bit and cuts at every byte: never a panic, never a silent success.
+// TestCorruption flips every bit and truncates at every byte. Decode must fail every time, and never panic.
 func TestCorruption(t *testing.T) {
 	for name, item := range golden() {
 		t.Run(name, func(t *testing.T) {
@@ -270,7 +272,7 @@ func TestCorruption(t *testing.T) {
 			corrupt := func(what string, key meta.Key, data []byte) {
 				t.Helper()
 				if _, err := record.Decode(key, data); !queue.Is(err, queue.KindCorrupt) {
-					t.Errorf("%s ended with %v", what, err)
+					t.Errorf("%s: got %v, want KindCorrupt", what, err)
 				}
 			}
 			for i := range len(data) * 8 {
@@ -289,7 +291,7 @@ func TestCorruption(t *testing.T) {
 	}
 }
 
-func TestEncodeRefuses(t *testing.T) {
+func TestEncodeRejectsUnstorableRecords(t *testing.T) {
 	for name, tc := range map[string]struct {
 		record meta.Record
 		kind   queue.Kind
@@ -298,13 +300,13 @@ func TestEncodeRefuses(t *testing.T) {
 		"segment id that is a path": {&record.Cursor{Subscription: "a", Segment: "b/c"}, queue.KindInvalid},
 	} {
 		if _, err := record.Encode(nil, &meta.Item{Record: tc.record}); !queue.Is(err, tc.kind) {
-			t.Errorf("%s ended with %v", name, err)
+			t.Errorf("%s: got %v, want %v", name, err, tc.kind)
 		}
 	}
 }
 
-// FuzzDecode holds that no bytes panic, and that what decodes encodes to something that decodes to the
-// same. The checksum is put right first, or the fuzzer would never get past it.
+// FuzzDecode checks that no input causes a panic, and that any decoded record survives a round trip. It fixes the
+// checksum first, because the fuzzer would never get past it.
 func FuzzDecode(f *testing.F) {
 	for _, item := range golden() {
 		data, err := record.Encode(nil, &item)
@@ -319,21 +321,21 @@ func FuzzDecode(f *testing.F) {
 		item, err := record.Decode(key, data)
 		if err != nil {
 			if !queue.Is(err, queue.KindCorrupt) {
-				t.Fatalf("kind of %v", err)
+				t.Fatalf("got error %v, want KindCorrupt", err)
 			}
 			return
 		}
 		again, err := record.Encode(nil, &item)
 		if err != nil {
-			return // too large, or an id with a slash
+			return // too large, or an ID with a slash
 		}
 		second, err := record.Decode(key, again)
 		if err != nil {
-			t.Fatalf("%+v does not come back: %v", item.Record, err)
+			t.Fatalf("round trip of %+v failed: %v", item.Record, err)
 		}
 		third, err := record.Encode(nil, &second)
 		if err != nil || !bytes.Equal(again, third) {
-			t.Fatalf("%+v comes back as %+v (%v)", item.Record, second.Record, err)
+			t.Fatalf("round trip of %+v returned %+v (%v)", item.Record, second.Record, err)
 		}
 	})
 }
@@ -377,15 +379,20 @@ func BenchmarkEncodeHead(b *testing.B) {
 	})
 }
 
-// TestPayloadIDs: an id tells its time, and what is no such id tells none.
-func TestPayloadIDs(t *testing.T) {
-	id := record.PayloadID(1_785_000_000_000, "abc")
-	if at, ok := record.PayloadTime(id); !ok || at != 1_785_000_000_000 {
-		t.Errorf("%s is of %d, %v", id, at, ok)
-	}
-	for _, id := range []string{"", "x", "0001", "zzzzzzzzzzzz-a", "-00000000001-a", "000000000001a"} {
-		if at, ok := record.PayloadTime(id); ok {
-			t.Errorf("%q is of %d", id, at)
+// TestFrameSum checks a frame's checksum against the definition of the format.
+func TestFrameSum(t *testing.T) {
+	for _, rec := range []meta.Record{
+		&record.Payload{ID: "0000000000001-0123456789abcdef", Data: []byte("body")}, &record.Name{Name: "shop.orders.eu"}, &record.Name{Name: "ü"},
+	} {
+		data, err := record.Encode(nil, &meta.Item{Record: rec, Version: 9})
+		if err != nil {
+			t.Fatal(err)
+		}
+		key := rec.Key()
+		all := append([]byte(key.PK+"\x00"+key.SK), data[:10]...)
+		want := crc32.Checksum(append(all, data[14:]...), crc32.MakeTable(crc32.Castagnoli))
+		if got := binary.BigEndian.Uint32(data[10:]); got != want {
+			t.Errorf("%v: checksum %08x, want %08x", key, got, want)
 		}
 	}
 }

@@ -6,10 +6,10 @@ import (
 	"io"
 )
 
-// coder carries a binary body in one direction: it appends fields to b or, when reading, takes them from it. A
-// record therefore states its layout once, for both. When writing, fields are only read: a record may be shared.
+// coder encodes or decodes a binary body: it appends fields to b or, when reading, consumes them from b. A record
+// therefore describes its layout only once. Encoding never modifies a field, because records are shared.
 //
-// The first failure sticks, and whatever is read after it is zero, so that it is asked for once, at the end.
+// The first error is sticky and all later fields decode as zero, so callers check for an error once, at the end.
 type coder struct {
 	tails   Tails
 	b       []byte
@@ -17,7 +17,7 @@ type coder struct {
 	err     error
 }
 
-var errOverflow = errors.New("a number is out of its range")
+var errOverflow = errors.New("a number is out of range")
 
 func (c *coder) fail(err error) {
 	if c.err == nil {
@@ -26,16 +26,16 @@ func (c *coder) fail(err error) {
 	c.b = nil
 }
 
-// end gives the first failure, or one if a body that was read goes on.
+// end returns the first error, or an error if a decoded body has trailing bytes.
 func (c *coder) end() error {
 	if c.err == nil && c.reading && len(c.b) > 0 {
-		return errors.New("bytes after the record")
+		return errors.New("trailing bytes after the record")
 	}
 	return c.err
 }
 
-// took moves on by the size that encoding/binary gives for a varint.
-func (c *coder) took(size int) bool {
+// advance consumes a varint, given the size that encoding/binary returned for it. It reports whether that was valid.
+func (c *coder) advance(size int) bool {
 	switch {
 	case size > 0:
 		c.b = c.b[size:]
@@ -54,7 +54,7 @@ func number[T ~uint8 | ~uint16 | ~uint32 | ~uint64 | ~int64](c *coder, v *T) {
 		return
 	}
 	n, size := binary.Uvarint(c.b)
-	if !c.took(size) {
+	if !c.advance(size) {
 		return
 	}
 	if *v = T(n); uint64(*v) != n {
@@ -62,14 +62,14 @@ func number[T ~uint8 | ~uint16 | ~uint32 | ~uint64 | ~int64](c *coder, v *T) {
 	}
 }
 
-// distance codes a number as its signed distance from another one.
+// distance codes a number as its signed difference from another number.
 func distance[T ~uint16 | ~uint32 | ~int64](c *coder, v *T, from T) {
 	if !c.reading {
 		c.b = binary.AppendVarint(c.b, int64(*v)-int64(from))
 		return
 	}
 	n, size := binary.Varint(c.b)
-	if !c.took(size) {
+	if !c.advance(size) {
 		return
 	}
 	if n += int64(from); int64(T(n)) != n {
@@ -79,7 +79,7 @@ func distance[T ~uint16 | ~uint32 | ~int64](c *coder, v *T, from T) {
 	*v = T(n)
 }
 
-// flags codes a set of flags; one that is not known fails.
+// flags codes a set of flags, and fails on an unknown one.
 func (c *coder) flags(v *uint64, known uint64) {
 	if number(c, v); *v > known {
 		c.fail(errOverflow)
@@ -87,20 +87,20 @@ func (c *coder) flags(v *uint64, known uint64) {
 	}
 }
 
-// length codes that of a list whose elements take at least least bytes each, so that a damaged one cannot ask for
-// more memory than the body is worth.
-func (c *coder) length(n, least int) int {
+// length codes the length of a list whose elements take at least minSize bytes each. The minimum keeps a corrupt length
+// from allocating more memory than the body could fill.
+func (c *coder) length(n, minSize int) int {
 	size := uint64(n)
-	if number(c, &size); c.reading && size > uint64(len(c.b)/least) {
+	if number(c, &size); c.reading && size > uint64(len(c.b)/minSize) {
 		c.fail(io.ErrUnexpectedEOF)
 		return 0
 	}
 	return int(size)
 }
 
-// list codes the elements of a slice, each by code.
-func list[S ~[]T, T any](c *coder, s *S, least int, code func(*T)) {
-	n := c.length(len(*s), least)
+// list codes the length of a slice and then each element.
+func list[S ~[]T, T any](c *coder, s *S, minSize int, code func(*T)) {
+	n := c.length(len(*s), minSize)
 	if c.reading && n > 0 {
 		*s = make(S, n)
 	}
@@ -109,7 +109,7 @@ func list[S ~[]T, T any](c *coder, s *S, least int, code func(*T)) {
 	}
 }
 
-// raw codes bytes whose number is known.
+// raw codes bytes of a known length.
 func (c *coder) raw(b []byte) {
 	switch {
 	case !c.reading:
@@ -131,7 +131,7 @@ func text[T ~string](c *coder, s *T) {
 	*s, c.b = T(c.b[:n]), c.b[n:]
 }
 
-// data codes bytes of any number; when read they are a copy, and never nil.
+// data codes bytes of any length. The decoded slice is a copy, and never nil.
 func (c *coder) data(b *[]byte) {
 	n := c.length(len(*b), 1)
 	if c.reading {

@@ -9,25 +9,27 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Cursor is a subscription's state in one segment. Every offset is in exactly one place: below Committed or in Done (done),
-// in a part of a claim (in flight), in a retry (to be claimed again), or at or above Next (never claimed).
+// Cursor is a subscription's state in one segment. Every offset is in exactly one state: done (below Committed or in
+// Done), in flight (in a part of a claim), waiting to be claimed again (in a retry), or never claimed (at or above
+// Next).
 //
-// A cursor with many claims and retries is kept in several records, so that each stays small. The first one moves what is not
-// done to records of their own, its leaves, and has it as done itself (docs/internals/decisions/0017).
+// A cursor with many claims and retries is split into several records, so that each stays small. The root record moves
+// unfinished messages to further records, its leaves, and then counts them as done itself
+// (docs/internals/decisions/0017).
 type Cursor struct {
 	Subscription queue.SubscriptionID
 	Segment      queue.SegmentID
-	// Leaf names a leaf; empty for the first record. A leaf says nothing of offsets from its Next on.
+	// Leaf is the name of a leaf, or empty in the root record. A leaf does not cover offsets at or above its Next.
 	Leaf      string
 	Committed queue.Offset
 	Next      queue.Offset
 	Claims    map[queue.ClaimID]Claim
-	// Done holds what is done above Committed, ascending, disjoint, never adjacent.
+	// Done has the finished ranges above Committed. They are ascending, disjoint and never adjacent.
 	Done []OffsetRange
 	// Retries are ascending and disjoint.
 	Retries []Retry
-	// Leaves says where the leaves are, and LeafClaims how many messages were moved to them in flight or claimed from them, ever.
-	// Both are for the first record.
+	// Leaves locates the leaves. LeafClaims is the total number of messages that were moved to leaves while in flight,
+	// or claimed from leaves. Both apply to the root record.
 	Leaves     Leaves
 	LeafClaims uint64
 }
@@ -37,17 +39,17 @@ type OffsetRange struct {
 	Lo, Hi queue.Offset
 }
 
-// Len is the number of offsets in r.
+// Len returns the number of offsets in r.
 func (r OffsetRange) Len() int { return int(r.Hi - r.Lo) }
 
-// Claim is messages in flight to one consumer, all with the same delivery count.
+// Claim is a set of messages in flight to one consumer, all with the same delivery count.
 type Claim struct {
 	ID queue.ClaimID
-	// Attempt is the delivery count of its messages, from 1.
+	// Attempt is the delivery count of the messages, starting at 1.
 	Attempt uint32
-	// Parts are its messages that are not yet acked or released: ascending, disjoint, never empty.
+	// Parts has the messages that are not yet acked or released. They are ascending, disjoint and never empty.
 	Parts []Part
-	// FirstDelivered is when its messages were first claimed; 0 unless the subscription keeps that.
+	// FirstDelivered is when the messages were first claimed, or 0 without SubscriptionConfig.KeepFirstDelivery.
 	FirstDelivered queue.Millis
 }
 
@@ -57,27 +59,27 @@ type Part struct {
 	Expires queue.Millis
 }
 
-// Retry is a range of messages that were delivered and are not done, or that were skipped because others with their keys
-// were in flight: these have no Attempts.
+// Retry is a range of messages that wait to be claimed again. Either they were delivered and not acked, or they were
+// skipped because other messages with the same keys were in flight; in that case Attempts is 0.
 type Retry struct {
 	OffsetRange
-	// Attempts is how often they were delivered so far; a release may say that its delivery does not count.
+	// Attempts is the number of deliveries so far. A release can exclude its delivery from the count.
 	Attempts uint32
-	// NotBefore is when they may be claimed again.
+	// NotBefore is when the messages may be claimed again.
 	NotBefore queue.Millis
-	// Isolate says that they are from an expired claim, so it is unknown which message failed: they are claimed apart from
-	// others, in ever smaller ranges.
+	// Isolate means that the messages come from an expired claim, so it is unknown which of them failed. They are
+	// claimed separately from other messages, in ever smaller ranges.
 	Isolate bool
-	// Reason is what the consumer gave at its release; at most MaxReasonBytes.
+	// Reason is the text that the consumer sent with its release, at most MaxReasonBytes long.
 	Reason string
 	// FirstDelivered is as in a Claim.
 	FirstDelivered queue.Millis
 }
 
-// MaxReasonBytes bounds a retry's reason.
+// MaxReasonBytes is the maximum length of Retry.Reason.
 const MaxReasonBytes = 256
 
-// CursorKey is the key of a cursor's first record.
+// CursorKey returns the key of a cursor's root record.
 func CursorKey(sub queue.SubscriptionID, segment queue.SegmentID) meta.Key {
 	return cursorKey(sub, segment, "")
 }
@@ -90,13 +92,13 @@ func cursorKey(sub queue.SubscriptionID, segment queue.SegmentID, leaf string) m
 	return meta.Key{"c/" + string(sub) + "/" + string(segment), sk}
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (c *Cursor) Key() meta.Key { return cursorKey(c.Subscription, c.Segment, c.Leaf) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (c *Cursor) Kind() meta.Kind { return meta.KindCursor }
 
-// InFlight is the number of messages in claims, expired or not.
+// InFlight returns the number of messages in claims, including expired claims.
 func (c *Cursor) InFlight() int {
 	n := 0
 	for _, cl := range c.Claims {
@@ -107,7 +109,7 @@ func (c *Cursor) InFlight() int {
 	return n
 }
 
-// Entries is the number of claim parts, retries and done ranges, which the record's size depends on.
+// Entries returns the number of claim parts, retries and done ranges, which determines the record's size.
 func (c *Cursor) Entries() int {
 	n := len(c.Done) + len(c.Retries)
 	for _, cl := range c.Claims {
@@ -138,13 +140,13 @@ func (c Claim) Holds(off queue.Offset) bool {
 	return slices.ContainsFunc(c.Parts, func(p Part) bool { return off >= p.Lo && off < p.Hi })
 }
 
-// With is the claim with a part more.
+// With returns a copy of the claim that also holds p.
 func (c Claim) With(p Part) Claim {
 	c.Parts = joinParts(append(slices.Clone(c.Parts), p))
 	return c
 }
 
-// Without is the claim without r; held says that it had all of r.
+// Without returns a copy of the claim without r, and reports whether the claim held all of r.
 func (c Claim) Without(r OffsetRange) (rest Claim, held bool) {
 	missing := r.Len()
 	var cut []Part
@@ -173,7 +175,7 @@ func (c *Cursor) clone() *Cursor {
 
 func byStart(a, b OffsetRange) int { return cmp.Compare(a.Lo, b.Lo) }
 
-// JoinRanges sorts ranges and joins those that touch or overlap; empty ones are left out.
+// JoinRanges sorts ranges, joins those that touch or overlap, and omits empty ones.
 func JoinRanges(ranges []OffsetRange) (joined []OffsetRange) {
 	for _, r := range slices.SortedFunc(slices.Values(ranges), byStart) {
 		switch n := len(joined); {
@@ -187,7 +189,7 @@ func JoinRanges(ranges []OffsetRange) (joined []OffsetRange) {
 	return joined
 }
 
-// finish adds ranges to what is done and moves the committed offset over the contiguous prefix.
+// finish marks ranges as done, and advances the committed offset over the contiguous prefix.
 func (c *Cursor) finish(ranges []OffsetRange) {
 	c.Done = JoinRanges(append(c.Done, ranges...))
 	for len(c.Done) > 0 && c.Done[0].Lo <= c.Committed {
@@ -211,7 +213,55 @@ func cursorOf(op meta.Op, cur *meta.Item) (*Cursor, error) {
 	}
 	c, ok := cur.Record.(*Cursor)
 	if !ok {
-		return nil, corruptKind(op)
+		return nil, wrongKindError(op)
 	}
 	return c, nil
+}
+
+// Check returns a KindCorrupt error for the first invariant that the cursor violates. Every offset below Next must be
+// in exactly one of the committed prefix, Done, the claims and the retries, and each of these must be sorted.
+func (c *Cursor) Check() error {
+	bad := func(format string, args ...any) error { return invariantError(c, format, args...) }
+	if c.Committed > c.Next || c.Next > queue.MaxOffset {
+		return bad("committed %d and next %d are out of order", c.Committed, c.Next)
+	}
+	var all []OffsetRange
+	last := c.Committed
+	for _, d := range c.Done {
+		if d.Lo >= d.Hi || d.Lo <= last {
+			return bad("done range [%d,%d) is empty, or touches the done range before it", d.Lo, d.Hi)
+		}
+		last = d.Hi
+		all = append(all, d)
+	}
+	for id, cl := range c.Claims {
+		if cl.ID != id || cl.Attempt == 0 || len(cl.Parts) == 0 {
+			return bad("claim %s is malformed", id)
+		}
+		if !slices.IsSortedFunc(cl.Parts, func(a, b Part) int { return cmp.Compare(a.Lo, b.Lo) }) {
+			return bad("the parts of claim %s are out of order", id)
+		}
+		all = appendParts(all, cl)
+	}
+	if !slices.IsSortedFunc(c.Retries, func(a, b Retry) int { return cmp.Compare(a.Lo, b.Lo) }) {
+		return bad("the retries are out of order")
+	}
+	for _, r := range c.Retries {
+		all = append(all, r.OffsetRange)
+	}
+	for _, r := range all {
+		if r.Lo >= r.Hi {
+			return bad("range [%d,%d) is empty", r.Lo, r.Hi)
+		}
+	}
+	joined, ok := disjoint(all)
+	switch {
+	case !ok:
+		return bad("an offset is in two places")
+	case c.Committed == c.Next && len(joined) == 0:
+		return nil
+	case len(joined) != 1 || joined[0] != OffsetRange{c.Committed, c.Next}:
+		return bad("the offsets [%d,%d) are not covered exactly: %v", c.Committed, c.Next, joined)
+	}
+	return nil
 }

@@ -9,21 +9,21 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Mark is an offset of a segment, with the length of the bodies below it.
+// Mark is an offset in a segment, with the total size of the message bodies below it.
 type Mark struct {
 	Offset queue.Offset
 	Bytes  uint64
 }
 
-// EndMark is a mark at or after the end of a sealed segment, whatever its bytes are.
+// EndMark returns a mark at or after the end of a sealed segment, for use where the segment's size is not known.
 func EndMark(end queue.Offset) Mark { return Mark{end, math.MaxUint64} }
 
-// MarshalJSON writes a pair: a record has to hold the marks of 5,000 segments.
+// MarshalJSON encodes the mark as a pair, because a record must have space for the marks of 5,000 segments.
 func (m Mark) MarshalJSON() ([]byte, error) {
 	return json.Marshal([2]uint64{uint64(m.Offset), m.Bytes})
 }
 
-// UnmarshalJSON reads that pair.
+// UnmarshalJSON decodes that pair.
 func (m *Mark) UnmarshalJSON(data []byte) error {
 	var pair [2]uint64
 	err := json.Unmarshal(data, &pair)
@@ -31,8 +31,8 @@ func (m *Mark) UnmarshalJSON(data []byte) error {
 	return err
 }
 
-// Cut is a position in a topic, whose size does not grow with the topic's history. Of the segments without a mark, those
-// made up to the epoch Behind lie before it, and later ones after it. The zero Cut is before everything.
+// Cut is a position in a topic. Its size does not grow with the topic's history: a segment without a mark lies entirely
+// before the cut if its epoch is at most Behind, and entirely after it otherwise. The zero Cut is before all messages.
 type Cut struct {
 	Behind queue.Epoch              `json:"behind,omitempty"`
 	Marks  map[queue.SegmentID]Mark `json:"marks,omitempty"`
@@ -41,7 +41,7 @@ type Cut struct {
 // IsZero reports whether nothing lies before the cut.
 func (c Cut) IsZero() bool { return c.Behind == 0 && len(c.Marks) == 0 }
 
-// At is where the cut is in a segment of an epoch; at queue.MaxOffset if all of it lies before.
+// At returns the cut's position in a segment, which is queue.MaxOffset if the whole segment lies before the cut.
 func (c Cut) At(id queue.SegmentID, epoch queue.Epoch) Mark {
 	mark, marked := c.Marks[id]
 	if !marked && c.Behind != 0 && epoch <= c.Behind {
@@ -50,7 +50,7 @@ func (c Cut) At(id queue.SegmentID, epoch queue.Epoch) Mark {
 	return mark
 }
 
-// Offsets are those of the marks.
+// Offsets returns the offset of each mark.
 func (c Cut) Offsets() map[queue.SegmentID]queue.Offset {
 	out := make(map[queue.SegmentID]queue.Offset, len(c.Marks))
 	for id, mark := range c.Marks {
@@ -59,23 +59,24 @@ func (c Cut) Offsets() map[queue.SegmentID]queue.Offset {
 	return out
 }
 
-// Point is where a cut is in one segment.
+// Point is the position of a cut in one segment.
 type Point struct {
 	*Segment
 	Mark
-	// Passed: the segment is sealed, and the cut is at its end.
+	// Passed means that the segment is sealed and the cut is at its end.
 	Passed bool
-	// NewlySealed: it was sealed after its descriptor was read.
+	// NewlySealed means that the segment was sealed after its descriptor was read.
 	NewlySealed bool
 }
 
-// CutOf finds the Cut with the fewest marks, because a topic may have had more segments than fit into a record. Behind is at
-// least the epoch least, if that is possible.
-func CutOf(points []Point, least queue.Epoch) Cut {
+// CutOf returns the Cut through points that has the fewest marks, because a topic may have had more segments than fit
+// into a record. Behind is at least minEpoch, if possible.
+func CutOf(points []Point, minEpoch queue.Epoch) Cut {
 	points = slices.Clone(points)
 	slices.SortStableFunc(points, func(a, b Point) int { return cmp.Compare(a.Epoch, b.Epoch) })
 	drained := drainedOf(points)
-	// Segments sealed since they were read have successors that may be missing, and that must not be skipped.
+	// A segment that was sealed after it was read has successors that may be missing from points. Behind must not skip
+	// those.
 	last := queue.Epoch(math.MaxUint64)
 	entries := 0
 	for _, p := range points {
@@ -87,7 +88,7 @@ func CutOf(points []Point, least queue.Epoch) Cut {
 		}
 	}
 	behind, fewest := queue.Epoch(0), entries
-	if least > 0 {
+	if minEpoch > 0 {
 		fewest = math.MaxInt
 	}
 	for i, p := range points {
@@ -98,7 +99,7 @@ func CutOf(points []Point, least queue.Epoch) Cut {
 			entries++
 		}
 		whole := i+1 == len(points) || points[i+1].Epoch > p.Epoch
-		if whole && p.Epoch >= least && p.Epoch <= last && entries <= fewest {
+		if whole && p.Epoch >= minEpoch && p.Epoch <= last && entries <= fewest {
 			behind, fewest = p.Epoch, entries
 		}
 	}
@@ -111,18 +112,18 @@ func CutOf(points []Point, least queue.Epoch) Cut {
 	return cut
 }
 
-// drainedOf finds the segments that are passed, as are all their predecessors. points are ordered by epoch, so predecessors come
-// first.
+// drainedOf finds the segments that are passed and whose predecessors are all passed too. points must be sorted by
+// epoch, so that predecessors come first.
 func drainedOf(points []Point) map[queue.SegmentID]bool {
 	drained := make(map[queue.SegmentID]bool, len(points))
 	for _, p := range points {
-		is := p.Passed
+		done := p.Passed
 		for _, id := range p.Predecessors {
 			if before, known := drained[id]; known && !before {
-				is = false
+				done = false
 			}
 		}
-		drained[p.ID] = is
+		drained[p.ID] = done
 	}
 	return drained
 }

@@ -10,26 +10,26 @@ import (
 
 const dedupPrefix = "dd/"
 
-// Dedup reserves a dedup id for one commit. It is put before the commit is sent (docs/internals/decisions/0046).
+// Dedup reserves a dedup ID for one commit. It is written before the commit is sent (docs/internals/decisions/0046).
 type Dedup struct {
 	Topic queue.TopicID
-	// Hash stands for the id.
+	// Hash is the hash of the dedup ID.
 	Hash   string
 	Commit DedupCommit
-	// Index is the message's place in the commit, or in its Entry if it is delayed.
+	// Index is the message's position in the commit, or in Entry if the message is delayed.
 	Index uint32
 	Entry queue.EntryID
-	// Visible and Expires are the message's.
+	// Visible and Expires are the message's times.
 	Visible, Expires queue.Millis
 }
 
-// DedupCommit is what it takes to find or to fence a commit of messages with dedup ids.
+// DedupCommit identifies a commit of messages with dedup IDs, so that another process can find or abort it.
 type DedupCommit struct {
 	Producer Sequence
-	// Created is the commit time, Until the end of the window.
+	// Created is the commit time, and Until is the end of the dedup window.
 	Created, Until queue.Millis
-	// Segment, Epoch and Gate are those of the Append, Ref and First those of its first ref. All are zero for a transaction
-	// of delayed entries.
+	// Segment, Epoch and FenceEpoch come from the Append, and Ref and First from its first ref. All are zero for a
+	// transaction of delayed entries.
 	Segment    queue.SegmentID
 	Epoch      queue.Epoch
 	FenceEpoch uint64
@@ -37,18 +37,18 @@ type DedupCommit struct {
 	First      uint32
 }
 
-// expires leaves time for the retries of a guarded call, which judge the window by the time of its first try.
+// expires allows for the retries of an idempotent request, which evaluate the window at the time of the first attempt.
 func (c DedupCommit) expires() queue.Millis {
 	return c.Until.Add(queue.ProducerWindow + queue.ClockSlack)
 }
 
-// Outcome is the commit's outcome if it has stored nothing.
+// Outcome returns the outcome record for the case that the commit stored nothing.
 func (c DedupCommit) Outcome(topic queue.TopicID) *DedupOutcome {
 	name := string(c.Segment) + "/" + c.Producer.ID + "/" + strconv.FormatUint(c.Producer.Number, 10)
 	return &DedupOutcome{Topic: topic, Commit: name, Expires: c.expires()}
 }
 
-// DedupKey is the key of a dedup id's record.
+// DedupKey returns the key of a dedup ID's record.
 func DedupKey(topic queue.TopicID, hash string) meta.Key {
 	return meta.Key{dedupPrefix + string(topic) + "/" + hash, "id"}
 }
@@ -58,13 +58,13 @@ func splitDedupKey(key meta.Key) (topic queue.TopicID, name string) {
 	return queue.TopicID(id), name
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (d *Dedup) Key() meta.Key { return DedupKey(d.Topic, d.Hash) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (d *Dedup) Kind() meta.Kind { return meta.KindDedup }
 
-// ExpiresAt implements Expiring.
+// ExpiresAt implements meta.Expiring.
 func (d *Dedup) ExpiresAt() queue.Millis { return d.Commit.expires() }
 
 func (d *Dedup) setKey(key meta.Key) bool {
@@ -88,25 +88,26 @@ func (d *Dedup) code(c *coder) {
 	number(c, &d.Expires)
 }
 
-// DedupOutcome says what became of a DedupCommit. Immutable.
+// DedupOutcome records whether a DedupCommit took effect. It is immutable.
 type DedupOutcome struct {
 	Topic  queue.TopicID
 	Commit string
-	// Stored: the messages are in, in a segment from Offset on. Otherwise they never will be.
+	// Stored means that the messages were committed, starting at Offset if they went to a segment. Otherwise they never
+	// will be.
 	Stored  bool
 	Offset  queue.Offset
 	Expires queue.Millis
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (o *DedupOutcome) Key() meta.Key {
 	return meta.Key{dedupPrefix + string(o.Topic) + "/" + o.Commit, "outcome"}
 }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (o *DedupOutcome) Kind() meta.Kind { return meta.KindDedupOutcome }
 
-// ExpiresAt implements Expiring.
+// ExpiresAt implements meta.Expiring.
 func (o *DedupOutcome) ExpiresAt() queue.Millis { return o.Expires }
 
 func (o *DedupOutcome) setKey(key meta.Key) bool {

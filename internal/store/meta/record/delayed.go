@@ -13,82 +13,81 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Delayed is an entry of the delayed index: messages of one produce call that become visible at the
-// same time and expire at the same time. Message i of the entry is record Ref.First+i of the batch.
+// Delayed is an entry of the delayed index: the messages of one produce request that have the same visible time and the
+// same expiry. Message i of the entry is record Ref.First+i of the batch.
 type Delayed struct {
 	Topic   queue.TopicID `json:"topic"`
 	Shard   int           `json:"shard"`
 	Visible queue.Millis  `json:"visible"`
 	ID      queue.EntryID `json:"id"`
-	// Ref is the ref as promotion will append it, but for its run.
+	// Ref is the ref that promotion appends, except that promotion selects the run.
 	Ref Ref `json:"ref"`
-	// Slots has the slot of each message, ascending.
+	// Slots has the slot of each message, in ascending order.
 	Slots []queue.Slot `json:"slots"`
-	// Sizes has the length of each message's body in bytes, so that a run of the entry knows its
-	// own Ref.Bytes; nil where that is not known, and then a run takes its share of the whole.
+	// Sizes has the body size of each message, from which a run of the entry computes its Ref.Bytes. If it is nil, a
+	// run gets a proportional share of the total.
 	Sizes []uint32 `json:"sizes,omitempty"`
-	// Removed lists the messages (ascending) that were cancelled, moved by an edit to an entry of
-	// their own, or promoted already: an entry that spans more segments than one transaction
-	// may touch is promoted in parts. Of an entry that an edit has emptied, and that stays until it is due, all are.
+	// Removed lists, in ascending order, the messages that were canceled, moved to an entry of their own by an edit, or
+	// already promoted. (An entry that spans more segments than one transaction can change is promoted in parts.) An
+	// entry that an edit has emptied lists all of its messages, and stays until it is due.
 	Removed []uint32 `json:"gone,omitempty"`
-	// Home is the id that the caller knows the message by, if the entry holds one message that
-	// an edit moved here; a Forward leads from it to this entry.
+	// Home is set if the entry holds a single message that an edit moved here. It is the ID by which the caller knows
+	// the message, and a Forward leads from that ID to this entry.
 	Home *queue.DelayedID `json:"home,omitempty"`
-	// Purges is the topic's, as the producer knew it.
+	// Purges is Topic.Purges as the producer knew it.
 	Purges uint64 `json:"purges,omitempty"`
 }
 
-// DelayedPK is the partition of one shard of a topic's delayed index.
+// DelayedPK returns the partition of one shard of a topic's delayed index.
 func DelayedPK(topic queue.TopicID, shard int) string {
 	return "d/" + string(topic) + "/" + strconv.Itoa(shard)
 }
 
-// DelayedSK orders entries by visible time: 15 decimal digits (until the year 33658), then the id.
-// DelayedSK(t, "") is below every entry visible at t or later.
+// DelayedSK returns the sort key of an entry: the visible time as 15 decimal digits (enough until the year 33658), then
+// the ID. DelayedSK(t, "") is below every entry that is visible at t or later.
 func DelayedSK(visible queue.Millis, id queue.EntryID) string {
 	return fmt.Sprintf("%015d/%s", visible, id)
 }
 
-// DelayedEnd is above every entry of a shard and below every forward.
+// DelayedEnd is a sort key above every entry of a shard.
 const DelayedEnd = "a"
 
-// DelayedKey is where an entry stands.
+// DelayedKey returns the key of an entry.
 func DelayedKey(topic queue.TopicID, shard int, visible queue.Millis, id queue.EntryID) meta.Key {
 	return meta.Key{DelayedPK(topic, shard), DelayedSK(visible, id)}
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (d *Delayed) Key() meta.Key { return DelayedKey(d.Topic, d.Shard, d.Visible, d.ID) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (d *Delayed) Kind() meta.Kind { return meta.KindDelayed }
 
-// Forward leads from the id by which a caller knows a delayed message to the entry that an edit
-// moved it to.
+// Forward maps the ID by which a caller knows a delayed message to the entry that an edit moved it to.
 type Forward struct {
 	Topic queue.TopicID   `json:"topic"`
 	Home  queue.DelayedID `json:"home"`
-	// Visible and Entry are the new entry's; Entry is empty once the message was promoted
-	// before its home's visible time, so that a late edit is told so.
+	// Visible and Entry identify the new entry. Entry is empty if the message was promoted before the visible time of
+	// its home, so that a late edit can report that.
 	Visible queue.Millis  `json:"visible,omitempty"`
 	Entry   queue.EntryID `json:"entry,omitempty"`
 }
 
-// ForwardPK is the partition of a topic's forwards.
+// ForwardPK returns the partition of a topic's forwards.
 func ForwardPK(topic queue.TopicID) string { return "f/" + string(topic) }
 
-// ForwardKey is where the forward of a delayed message stands.
+// ForwardKey returns the key of a delayed message's forward.
 func ForwardKey(topic queue.TopicID, home queue.DelayedID) meta.Key {
 	return meta.Key{ForwardPK(topic), DelayedSK(home.Visible, home.Entry) + "/" + strconv.FormatUint(uint64(home.Index), 10)}
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (f *Forward) Key() meta.Key { return ForwardKey(f.Topic, f.Home) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (f *Forward) Kind() meta.Kind { return meta.KindForward }
 
-// DelayShard is the shard of an entry in an index of so many shards, a power of 2.
+// DelayShard returns the shard of an entry in an index with the given number of shards, which is a power of 2.
 func DelayShard(id queue.EntryID, shards int) int {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(id)) // a hash never fails
@@ -96,7 +95,8 @@ func DelayShard(id queue.EntryID, shards int) int {
 	return int((x ^ x>>16) % uint32(max(shards, 1)))
 }
 
-// FetchDelayed reads an entry, however many shards the index had when it was put. NotFound if there is none.
+// FetchDelayed reads an entry, however many shards the index had when the entry was written. It returns KindNotFound if
+// the entry does not exist.
 func FetchDelayed(ctx context.Context, s meta.Store, topic queue.TopicID, visible queue.Millis, id queue.EntryID) (d *Delayed, v meta.Version, err error) {
 	last := -1
 	for shards := 1; shards <= queue.DelayShards; shards *= 2 {
@@ -112,7 +112,7 @@ func FetchDelayed(ctx context.Context, s meta.Store, topic queue.TopicID, visibl
 	return d, v, err
 }
 
-// DelayShardsOf reads how many shards a topic's delayed index has. Of a topic that is gone it may have had all.
+// DelayShardsOf reads the number of shards of a topic's delayed index. For a deleted topic it returns the maximum.
 func DelayShardsOf(ctx context.Context, s meta.Store, topic queue.TopicID) (int, error) {
 	t, _, err := meta.Fetch[*Topic](ctx, s, TopicKey(topic))
 	if queue.Is(err, queue.KindNotFound) {
@@ -124,25 +124,25 @@ func DelayShardsOf(ctx context.Context, s meta.Store, topic queue.TopicID) (int,
 	return max(t.DelayShards, 1), nil
 }
 
-// QueryDelayed reads entries of an index of so many shards, in order of visible time. The range's partition is not looked
-// at, and a page may hold Limit entries of each shard.
+// QueryDelayed reads entries from all shards of an index, in order of visible time. It ignores q.PK, and the page may
+// have up to q.Limit entries from each shard.
 func QueryDelayed(ctx context.Context, s meta.Store, topic queue.TopicID, shards int, q meta.Range) (meta.Page, error) {
 	pages, errs := make([]meta.Page, max(shards, 1)), make([]error, max(shards, 1))
 	var wg sync.WaitGroup
 	for shard := range pages {
-		of := q
-		of.PK = DelayedPK(topic, shard)
+		shardRange := q
+		shardRange.PK = DelayedPK(topic, shard)
 		if len(pages) == 1 {
-			return s.Query(ctx, of)
+			return s.Query(ctx, shardRange)
 		}
-		wg.Go(func() { pages[shard], errs[shard] = s.Query(ctx, of) })
+		wg.Go(func() { pages[shard], errs[shard] = s.Query(ctx, shardRange) })
 	}
 	wg.Wait()
 	if err := cmp.Or(errs...); err != nil {
 		return meta.Page{}, err
 	}
 	var all meta.Page
-	end := DelayedEnd // what lies behind it may not be all there is
+	end := DelayedEnd // the merged page is complete only up to this key
 	for _, page := range pages {
 		all.Items = append(all.Items, page.Items...)
 		if n := len(page.Items); page.More && n > 0 {
@@ -152,4 +152,27 @@ func QueryDelayed(ctx context.Context, s meta.Store, topic queue.TopicID, shards
 	all.Items = slices.DeleteFunc(all.Items, func(item meta.Item) bool { return item.Record.Key().SK > end })
 	slices.SortFunc(all.Items, func(a, b meta.Item) int { return cmp.Compare(a.Record.Key().SK, b.Record.Key().SK) })
 	return all, nil
+}
+
+// Waiting returns a ref for each range of messages that are still in the entry, in order. Each ref has the times and
+// sizes of the whole entry.
+func (d *Delayed) Waiting() []Ref {
+	var out []Ref
+	gone := d.Removed
+	for i := uint32(0); i < d.Ref.Count; {
+		if len(gone) > 0 && gone[0] == i {
+			gone = gone[1:]
+			i++
+			continue
+		}
+		end := d.Ref.Count
+		if len(gone) > 0 {
+			end = min(end, gone[0])
+		}
+		r := d.Ref
+		r.First, r.Count = r.First+i, end-i
+		out = append(out, r)
+		i = end
+	}
+	return out
 }

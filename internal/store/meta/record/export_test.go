@@ -6,7 +6,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
-// FixChecksum makes the checksum of a frame right, whatever the frame holds.
+// FixChecksum sets the correct checksum for whatever the frame contains.
 func FixChecksum(key meta.Key, frame []byte) {
 	if len(frame) >= frameBody {
 		binary.BigEndian.PutUint32(frame[frameCRC:], frameSum(key, frame))

@@ -11,51 +11,51 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Fork says what a topic inherits: the segments that Parent had at Epoch, up to End. A fork of a fork has copies of its parent's
-// records, too. Immutable (docs/internals/decisions/0037).
+// Fork describes what a topic inherits: the segments that Parent had at Epoch, up to End. A fork of a fork also has
+// copies of its parent's Fork records. The record is immutable (docs/internals/decisions/0037).
 type Fork struct {
 	Topic  queue.TopicID `json:"topic"`
 	Parent queue.TopicID `json:"parent"`
-	// Depth is 1 where Parent is no fork itself.
+	// Depth is 1 if Parent is not a fork itself.
 	Depth int         `json:"depth"`
 	Epoch queue.Epoch `json:"epoch"`
 	End   Cut         `json:"end,omitzero"`
-	// At is the position that was asked for, as in Subscription.Start.
+	// At is the requested position, in the form of Subscription.Start.
 	At string `json:"at"`
-	// Last are the segments that were open in the parent, by id. First are those that succeed them in the fork; they have
-	// the ranges of queue.Tile.
+	// Last has the segments that were open in the parent, sorted by ID. First has their successors in the fork, whose
+	// slot ranges come from queue.Tile.
 	Last  []queue.SegmentID `json:"last"`
 	First []queue.SegmentID `json:"first"`
-	// Segments is how many are inherited.
+	// Segments is the number of inherited segments.
 	Segments int          `json:"segments"`
 	Created  queue.Millis `json:"created"`
 }
 
-// ForkPrefix begins the sort keys of Fork records, which come right before the segments in a topic's partition.
+// ForkPrefix is the sort key prefix of Fork records, which sort directly before the segments in a topic's partition.
 const ForkPrefix = "fork/"
 
-// ForkKey is the key of one of a topic's Fork records.
+// ForkKey returns the key of one of a topic's Fork records.
 func ForkKey(topic queue.TopicID, depth int) meta.Key {
 	return meta.Key{TopicPK(topic), fmt.Sprintf("%s%02d", ForkPrefix, depth)}
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (f *Fork) Key() meta.Key { return ForkKey(f.Topic, f.Depth) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (f *Fork) Kind() meta.Kind { return meta.KindFork }
 
-// Lineage is all Fork records of a topic, by depth; empty unless it is a fork.
+// Lineage is the list of a topic's Fork records, sorted by depth. It is empty unless the topic is a fork.
 type Lineage []*Fork
 
-// With adds a record.
+// With returns a copy of the lineage that includes f.
 func (l Lineage) With(f *Fork) Lineage {
 	out := append(slices.Clone(l), f)
 	slices.SortFunc(out, func(a, b *Fork) int { return cmp.Compare(a.Depth, b.Depth) })
 	return out
 }
 
-// Origin is the record of the topic's own forking; nil if it is no fork.
+// Origin returns the record of the fork that created the topic, or nil if the topic is not a fork.
 func (l Lineage) Origin() *Fork {
 	if len(l) == 0 {
 		return nil
@@ -66,7 +66,7 @@ func (l Lineage) Origin() *Fork {
 // Inherits reports whether the segments of an epoch belong to an ancestor.
 func (l Lineage) Inherits(epoch queue.Epoch) bool { return l.owner(epoch) != nil }
 
-// owner is the record whose Parent made the segments of an epoch; nil for the topic's own.
+// owner returns the record whose Parent created the segments of an epoch, or nil for the topic's own segments.
 func (l Lineage) owner(epoch queue.Epoch) *Fork {
 	for _, f := range l {
 		if epoch <= f.Epoch {
@@ -76,7 +76,7 @@ func (l Lineage) owner(epoch queue.Epoch) *Fork {
 	return nil
 }
 
-// end is where a segment ends for the topic at the latest.
+// end returns an upper bound for the part of a segment that belongs to the topic.
 func (l Lineage) end(id queue.SegmentID, epoch queue.Epoch) Mark {
 	end := EndMark(queue.MaxOffset)
 	for _, f := range l {
@@ -87,8 +87,9 @@ func (l Lineage) end(id queue.SegmentID, epoch queue.Epoch) Mark {
 	return end
 }
 
-// Bounded is a head as a topic with that start sees it; h itself if that makes no difference. An inherited segment is sealed, and its
-// last ref may reach past Next. The result is for reading only: other topics may need what lies below its Start.
+// Bounded returns a head as it appears to a topic with the given start, or h itself if there is no difference. An
+// inherited segment appears sealed, and its last ref may extend past Next. The result must not be written back, because
+// other topics may need the messages below its Start.
 func (l Lineage) Bounded(h *Head, start Cut) *Head {
 	from, inherited := start.At(h.Segment, h.Epoch), l.Inherits(h.Epoch)
 	if from.Offset <= h.Start && !inherited {
@@ -111,7 +112,8 @@ func (l Lineage) Bounded(h *Head, start Cut) *Head {
 	return &n
 }
 
-// WakeAncestors has the compactor look at the ancestors: they may keep what the topic no longer needs.
+// WakeAncestors returns the ops that make the compactor check the ancestors, which may be retaining messages that the
+// topic no longer needs.
 func (l Lineage) WakeAncestors(now queue.Millis, ids *queue.IDs) (ops []meta.Op) {
 	for _, f := range l {
 		ops = append(ops, meta.Put{Record: &RetentionWork{Due: now, Topic: f.Parent}, Version: meta.NewVersion(ids)})
@@ -119,7 +121,7 @@ func (l Lineage) WakeAncestors(now queue.Millis, ids *queue.IDs) (ops []meta.Op)
 	return ops
 }
 
-// inherit describes an ancestor's segment, which ends at next, as the topic sees it.
+// inherit returns the topic's view of an ancestor's segment, which ends at next.
 func (l Lineage) inherit(seg *Segment, next queue.Offset) *ArchivedSegment {
 	f := l.owner(seg.Epoch)
 	out := &ArchivedSegment{Segment: *seg, Next: min(next, l.end(seg.ID, seg.Epoch).Offset)}
@@ -135,9 +137,10 @@ func (l Lineage) inherit(seg *Segment, next queue.Offset) *ArchivedSegment {
 	return out
 }
 
-// Find describes the inherited segments of heads, and leaves out those that the topic does not have: one or two reads for each hundred.
+// Find returns the descriptors of the inherited segments among heads, and omits segments that the topic does not have.
+// It makes one or two reads for every hundred heads.
 func (l Lineage) Find(ctx context.Context, s meta.Store, heads []*Head) (out []*ArchivedSegment, _ error) {
-	// The archive comes second: a segment is put there before it leaves its topic's partition.
+	// Read the archive second, because a segment is written there before it is removed from its topic's partition.
 	for _, key := range []func(*Head) meta.Key{
 		func(h *Head) meta.Key { return (&Segment{Topic: l.owner(h.Epoch).Parent, ID: h.Segment}).Key() },
 		func(h *Head) meta.Key {
@@ -164,7 +167,7 @@ func (l Lineage) Find(ctx context.Context, s meta.Store, heads []*Head) (out []*
 	return out, nil
 }
 
-// Archived gives the topic's archive from q.From on, with the inherited segments before its own.
+// Archived iterates over the topic's archive from q.From, with the inherited segments before the topic's own.
 func (l Lineage) Archived(ctx context.Context, s meta.Store, q meta.Range) iter.Seq2[*ArchivedSegment, error] {
 	return func(yield func(*ArchivedSegment, error) bool) {
 		for seg, err := range l.Inherited(ctx, s, q.From, q.Limit) {
@@ -176,8 +179,8 @@ func (l Lineage) Archived(ctx context.Context, s meta.Store, q meta.Range) iter.
 	}
 }
 
-// Inherited gives the inherited segments as if they were in the topic's archive: in its order, from a sort key on, limit to a query.
-// After an error the iteration ends.
+// Inherited iterates over the inherited segments as if they were in the topic's archive: in archive order, starting at
+// the sort key from. limit is the page size. The iteration ends after an error.
 func (l Lineage) Inherited(ctx context.Context, s meta.Store, from string, limit int) iter.Seq2[*ArchivedSegment, error] {
 	return func(yield func(*ArchivedSegment, error) bool) {
 		for _, f := range l {
@@ -189,9 +192,10 @@ func (l Lineage) Inherited(ctx context.Context, s meta.Store, from string, limit
 	}
 }
 
-// inheritedOf merges the segments in one ancestor's partition with a range of its archive. It reports whether to go on.
+// inheritedOf merges the segments in one ancestor's partition with a range of its archive. It reports whether the
+// iteration should continue.
 func (l Lineage) inheritedOf(ctx context.Context, s meta.Store, f *Fork, q meta.Range, yield func(*ArchivedSegment, error) bool) bool {
-	recent, err := l.recent(ctx, s, f, q)
+	recent, err := l.unarchived(ctx, s, f, q)
 	if err != nil {
 		yield(nil, err)
 		return false
@@ -216,17 +220,18 @@ func (l Lineage) inheritedOf(ctx context.Context, s meta.Store, f *Fork, q meta.
 	return upTo(q.To)
 }
 
-// recent gives the segments of an ancestor that would be in a range of its archive, and are not archived yet.
-func (l Lineage) recent(ctx context.Context, s meta.Store, f *Fork, q meta.Range) (out []*ArchivedSegment, _ error) {
-	var whole []*ArchivedSegment // only their heads know where they end
+// unarchived returns the segments of an ancestor that are not archived yet, but would fall into the range q of its
+// archive.
+func (l Lineage) unarchived(ctx context.Context, s meta.Store, f *Fork, q meta.Range) (out []*ArchivedSegment, _ error) {
+	var whole []*ArchivedSegment // inherited in full, so their end must be read from their heads
 	for seg, err := range meta.Records[*Segment](ctx, s, SegmentsOf(f.Parent)) {
 		if err != nil {
 			return nil, err
 		}
 		if sk := ArchiveSK(seg.Epoch, seg.ID); sk >= q.From && sk < q.To {
-			one := l.inherit(seg, queue.MaxOffset)
-			if out = append(out, one); one.Next == queue.MaxOffset {
-				whole = append(whole, one)
+			inherited := l.inherit(seg, queue.MaxOffset)
+			if out = append(out, inherited); inherited.Next == queue.MaxOffset {
+				whole = append(whole, inherited)
 			}
 		}
 	}

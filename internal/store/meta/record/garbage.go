@@ -1,104 +1,58 @@
 package record
 
 import (
-	"encoding/hex"
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The records by which objects are deleted (docs/internals/decisions/0007). Each message of an object is owned by one ref; these
-// records track refs that were dropped.
+// The records in this file drive the deletion of objects (docs/internals/decisions/0007). Each message in an object is
+// owned by one ref, and these records track the refs that were dropped.
 
-// Lease is time-bounded ownership of a name. The record outlives its holders, so that its epoch only grows.
-type Lease struct {
-	Name  string      `json:"name"`
-	Owner string      `json:"owner"`
-	Epoch queue.Epoch `json:"epoch"`
-	// TTL is how long others must wait, from when they first saw this version, before they take the lease.
-	TTL time.Duration `json:"ttl"`
-	// Free says that the owner has released it.
-	Free bool `json:"free,omitempty"`
-	// Value is what the owner leaves for the next one.
-	Value uint64 `json:"value,omitempty"`
-}
-
-// LeaseKey is the key of a lease.
-func LeaseKey(name string) meta.Key { return meta.Key{"l/" + name, "lease"} }
-
-// Key implements Record.
-func (l *Lease) Key() meta.Key { return LeaseKey(l.Name) }
-
-// Kind implements Record.
-func (l *Lease) Kind() meta.Kind { return meta.KindLease }
-
-// WorkPK is the partition of what the compactor has to do, ordered by when it is due.
-func WorkPK(shard int) string { return fmt.Sprintf("w/%d", shard) }
-
-// WorkShards is the number of shards of the work index.
-const WorkShards = 1
-
-// WorkSK orders work by due time. WorkSK(t, "") is below all that is due at t or later.
-func WorkSK(due queue.Millis, id string) string { return fmt.Sprintf("%015d/%s", due, id) }
-
-// Work says that a segment may have pages to compact, from Due on.
-type Work struct {
-	Due     queue.Millis    `json:"due"`
-	Segment queue.SegmentID `json:"segment"`
-	// Topic is set if its config says what is done with them (TopicConfig.AffectsCompactor).
-	Topic queue.TopicID `json:"topic,omitempty"`
-}
-
-// Key implements Record.
-func (w *Work) Key() meta.Key { return meta.Key{WorkPK(0), WorkSK(w.Due, string(w.Segment))} }
-
-// Kind implements Record.
-func (w *Work) Kind() meta.Kind { return meta.KindWork }
-
-// Garbage lists what refs owned that are no longer reachable, to be released from Due on, a grace period later. It is put in
-// the transaction that makes them unreachable.
+// Garbage lists the runs of refs that are no longer reachable. It is written in the transaction that makes them
+// unreachable, and the compactor releases the runs at Due, one grace period later.
 type Garbage struct {
 	Due queue.Millis `json:"due"`
 	ID  string       `json:"id"`
-	// Pending says that the runs are about to become reachable: the transaction that makes them so deletes the record. A
-	// compactor that finds it due clears Pending first, after which that transaction is refused.
+	// Pending means that the runs are about to become reachable, by a transaction that also deletes this record. A
+	// compactor that finds the record due first clears Pending, which makes that transaction fail.
 	Pending bool `json:"intent,omitempty"`
-	// Recheck says that the objects of Runs are deleted already, and only releases that were written since, by a late
-	// request of another compactor, are to be deleted.
+	// Recheck means that the objects of Runs are already deleted. Only the release records that a late request of
+	// another compactor has written since then remain to be deleted.
 	Recheck bool  `json:"again,omitempty"`
 	Runs    []Run `json:"runs"`
 }
 
-// PutGarbage is the op for refs that own runs and are dropped at now.
+// PutGarbage returns the op that records the runs of refs that are dropped at now.
 func PutGarbage(now queue.Millis, ids *queue.IDs, runs ...Run) meta.Put {
 	return meta.Put{Record: &Garbage{Due: now.Add(queue.GracePeriod), ID: ids.ID(), Runs: runs}, If: meta.Absent(), Version: meta.NewVersion(ids)}
 }
 
-// PutRecheck is the op that has the records of deleted objects checked once more.
+// PutRecheck returns the op that schedules another check of the records about deleted objects.
 func PutRecheck(now queue.Millis, ids *queue.IDs, runs ...Run) meta.Put {
 	return meta.Put{Record: &Garbage{Due: now.Add(queue.GracePeriod), ID: ids.ID(), Recheck: true, Runs: runs}, If: meta.Absent(), Version: meta.NewVersion(ids)}
 }
 
-// PageMove is a note on pages whose refs move to a new object (docs/internals/decisions/0031). It is pending until all of them have
-// moved. The object itself lists the runs that were dropped, so that the note is small.
+// PageMove records that the refs of some pages are moving to a new object (docs/internals/decisions/0031). It is
+// pending until all of them have moved. The list of dropped runs is stored in the object itself, which keeps the record
+// small.
 //
-// It is stored as Garbage that is checked Again, with one inline run: no such object exists, so a program that does not know
-// of changes finds nothing to do for it.
+// A PageMove is stored as a Garbage record with Recheck and a single inline run. No such payload exists, so an older
+// program finds nothing to do for it.
 type PageMove struct {
 	Segment queue.SegmentID
-	// The pages are those that begin in [First, Next).
+	// First and Next select the pages that begin in [First, Next).
 	First, Next queue.Offset
-	// Object is the new object; the list has Len bytes at Pos.
+	// Object is the new object. The list of runs is the Len bytes at Pos.
 	Object string
 	Pos    int64
 	Len    uint32
 }
 
-// Garbage is the record that stands for the change.
+// Garbage returns the stored form of the move.
 func (c *PageMove) Garbage(due queue.Millis, id string, pending bool) *Garbage {
 	where := fmt.Sprintf("%s/%d/%d", c.Segment, c.First, c.Next)
 	return &Garbage{Due: due, ID: id, Pending: pending, Recheck: true, Runs: []Run{
@@ -106,7 +60,7 @@ func (c *PageMove) Garbage(due queue.Millis, id string, pending bool) *Garbage {
 	}}
 }
 
-// PageMove is what the record stands for; nil if it lists runs itself.
+// PageMove returns the move that the record represents, or nil if it is an ordinary list of runs.
 func (g *Garbage) PageMove() *PageMove {
 	if !g.Recheck || len(g.Runs) != 1 || g.Runs[0].Count == 0 {
 		return nil
@@ -126,13 +80,13 @@ func (g *Garbage) PageMove() *PageMove {
 	return c
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (g *Garbage) Key() meta.Key { return meta.Key{WorkPK(0), WorkSK(g.Due, g.ID)} }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (g *Garbage) Kind() meta.Kind { return meta.KindGarbage }
 
-// Run is what one ref owns: its run of records in an object. See Ref.
+// Run is the sequence of records in an object that one ref owns. See Ref for the fields.
 type Run struct {
 	Object    string `json:"o"`
 	Inline    bool   `json:"i,omitempty"`
@@ -143,20 +97,13 @@ type Run struct {
 	Total     uint32 `json:"t,omitempty"`
 }
 
-// Owned is what the ref owns.
+// Owned returns the run that the ref owns.
 func (r *Ref) Owned() Run {
 	return Run{Object: r.Object, Inline: r.Inline, Reference: r.Reference.String(), Pos: r.Pos, First: r.First, Count: r.Count, Total: r.Total}
 }
 
-// String is the id in hexadecimal; "" for the zero id.
-func (id RefID) String() string {
-	if id == (RefID{}) {
-		return ""
-	}
-	return hex.EncodeToString(id[:])
-}
-
-// ObjectPK is the partition of the records about an object or payload record; most have none.
+// ObjectPK returns the partition of the records about an object or, if inline, a payload record. Most objects have no
+// such records.
 func ObjectPK(object string, inline bool) string {
 	if inline {
 		return "o/p/" + object
@@ -171,8 +118,8 @@ const (
 	releasePrefix   = "freed/"
 )
 
-// ObjectReference keeps an object for refs that are not of the call that wrote it: dead letters, and each
-// submission of an upload. Its refs own Total records under it.
+// ObjectReference keeps an object alive for refs that do not come from the request that wrote it: dead letters, and
+// each submission of an upload. Those refs own Total records under this reference.
 type ObjectReference struct {
 	Object  string       `json:"object"`
 	Inline  bool         `json:"inline,omitempty"`
@@ -181,32 +128,32 @@ type ObjectReference struct {
 	Created queue.Millis `json:"created"`
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (r *ObjectReference) Key() meta.Key { return ObjectReferenceKey(r.Object, r.Inline, r.ID) }
 
-// ObjectReferenceKey is the key of a reference.
+// ObjectReferenceKey returns the key of an ObjectReference.
 func ObjectReferenceKey(object string, inline bool, id string) meta.Key {
 	return meta.Key{ObjectPK(object, inline), referencePrefix + id}
 }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (r *ObjectReference) Kind() meta.Kind { return meta.KindObjectReference }
 
-// ObjectRelease says that a run was released, for an object or reference with several owners.
+// ObjectRelease records that one run was released, for an object or reference that has several owners.
 type ObjectRelease struct {
 	Run Run `json:"run"`
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (f *ObjectRelease) Key() meta.Key {
 	r := &f.Run
 	return meta.Key{ObjectPK(r.Object, r.Inline), fmt.Sprintf("%s%s/%d/%d", releasePrefix, r.Reference, r.Pos, r.First)}
 }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (f *ObjectRelease) Kind() meta.Kind { return meta.KindObjectRelease }
 
-// ExpiresAt implements Expiring: a release goes with the payload record that it is of.
+// ExpiresAt implements meta.Expiring. The release of a payload record expires with that record.
 func (f *ObjectRelease) ExpiresAt() queue.Millis {
 	if !f.Run.Inline {
 		return 0
@@ -214,23 +161,23 @@ func (f *ObjectRelease) ExpiresAt() queue.Millis {
 	return PayloadExpires(f.Run.Object)
 }
 
-// Tombstone says that an object was deleted or is about to be: an upload can no longer be submitted.
+// Tombstone records that an object was deleted or is about to be, so that it can no longer be submitted as an upload.
 type Tombstone struct {
 	Object  string       `json:"object"`
 	Inline  bool         `json:"inline,omitempty"`
 	Expires queue.Millis `json:"expires"`
 }
 
-// TombstoneKey is the key of an object's tombstone.
+// TombstoneKey returns the key of an object's tombstone.
 func TombstoneKey(object string, inline bool) meta.Key {
 	return meta.Key{ObjectPK(object, inline), tombstoneSK}
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (t *Tombstone) Key() meta.Key { return TombstoneKey(t.Object, t.Inline) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (t *Tombstone) Kind() meta.Kind { return meta.KindTombstone }
 
-// ExpiresAt implements Expiring.
+// ExpiresAt implements meta.Expiring.
 func (t *Tombstone) ExpiresAt() queue.Millis { return t.Expires }

@@ -7,8 +7,9 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
-// TestChange: the note of a change is a garbage record that older programs read, and no other such record is taken for one.
-func TestChange(t *testing.T) {
+// TestPageMoveIsStoredAsGarbage checks that a PageMove round-trips as a Garbage record, and that no other Garbage
+// record is mistaken for one.
+func TestPageMoveIsStoredAsGarbage(t *testing.T) {
 	want := record.PageMove{Segment: "0123456789abcdef", First: 7, Next: 1 << 40, Object: "segments/x-f", Pos: 1 << 33, Len: 99}
 	g := want.Garbage(5, "id", true)
 	data, err := record.Encode(nil, &meta.Item{Record: g, Version: 1})
@@ -28,7 +29,7 @@ func TestChange(t *testing.T) {
 		{Recheck: true, Runs: []record.Run{{Object: "a", Inline: true}}},
 	} {
 		if c := other.PageMove(); c != nil {
-			t.Errorf("%+v is taken for %+v", other, c)
+			t.Errorf("%+v is mistaken for %+v", other, c)
 		}
 	}
 }

@@ -14,12 +14,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// cursorModel has the place of each offset below next: "done", "retry" or "claim<id>", and until when
-// it is held or kept back there.
+// cursorModel has the state of each offset below Next ("done", "retry" or "claim<id>"), and the time until which it is
+// claimed or hidden.
 type cursorModel struct {
 	places  []string
 	expires []queue.Millis
-	claims  byte // made so far
+	claims  byte // number created so far
 }
 
 func (m *cursorModel) set(r record.OffsetRange, place string, expires queue.Millis) {
@@ -38,15 +38,15 @@ func (m *cursorModel) check(t *rapid.T, c *record.Cursor) {
 	if int(c.Next) != len(m.places) {
 		t.Fatalf("next is %d, want %d", c.Next, len(m.places))
 	}
-	floor := slices.IndexFunc(m.places, func(p string) bool { return p != "done" })
-	if floor < 0 {
-		floor = len(m.places)
+	committed := slices.IndexFunc(m.places, func(p string) bool { return p != "done" })
+	if committed < 0 {
+		committed = len(m.places)
 	}
-	if int(c.Committed) != floor {
-		t.Fatalf("floor is %d, want %d", c.Committed, floor)
+	if int(c.Committed) != committed {
+		t.Fatalf("committed is %d, want %d", c.Committed, committed)
 	}
 	for off, want := range m.places {
-		if got := placeOf(c, queue.Offset(off)); got != at(want, m.expires[off]) {
+		if got := stateOf(c, queue.Offset(off)); got != at(want, m.expires[off]) {
 			t.Fatalf("offset %d is at %q, want %q", off, got, at(want, m.expires[off]))
 		}
 	}
@@ -54,7 +54,7 @@ func (m *cursorModel) check(t *rapid.T, c *record.Cursor) {
 
 func at(place string, expires queue.Millis) string { return fmt.Sprintf("%s until %d", place, expires) }
 
-func placeOf(c *record.Cursor, off queue.Offset) string {
+func stateOf(c *record.Cursor, off queue.Offset) string {
 	if c.IsDone(off) {
 		return at("done", 0)
 	}
@@ -78,9 +78,9 @@ func drawRange(t *rapid.T, limit int) record.OffsetRange {
 	return record.OffsetRange{Lo: queue.Offset(lo), Hi: queue.Offset(rapid.IntRange(lo, min(limit, lo+6)).Draw(t, "hi"))}
 }
 
-// take claims fresh messages, and at times takes over a claim and a retry whole: part of that is done,
-// part claimed anew, part put back.
-func (m *cursorModel) take(t *rapid.T, c *record.Cursor) record.ClaimUpdate {
+// claim returns an update that claims new messages, and sometimes takes over a whole claim and a whole retry. It marks
+// some of those messages as done, claims some, and puts some back.
+func (m *cursorModel) claim(t *rapid.T, c *record.Cursor) record.ClaimUpdate {
 	m.claims++
 	id := queue.ClaimID{m.claims}
 	fresh := record.OffsetRange{Lo: c.Next, Hi: c.Next + queue.Offset(rapid.IntRange(0, 8).Draw(t, "fresh"))}
@@ -128,8 +128,8 @@ func (m *cursorModel) take(t *rapid.T, c *record.Cursor) record.ClaimUpdate {
 	return op
 }
 
-// settle names ranges at random: those that the claim does not hold are passed over.
-func (m *cursorModel) settle(t *rapid.T, c *record.Cursor) (op record.AckUpdate, ok bool) {
+// ack returns an update with random ranges. Offsets that the claim does not hold must be ignored.
+func (m *cursorModel) ack(t *rapid.T, c *record.Cursor) (op record.AckUpdate, ok bool) {
 	op = record.AckUpdate{Subscription: subID, Segment: segID, Claim: queue.ClaimID{rapid.ByteRange(1, max(1, m.claims)).Draw(t, "claim")}}
 	_, ok = c.Claims[op.Claim]
 	op.Until = queue.Millis(rapid.IntRange(1, 9).Draw(t, "until"))
@@ -159,7 +159,7 @@ func (m *cursorModel) settle(t *rapid.T, c *record.Cursor) (op record.AckUpdate,
 	return op, ok
 }
 
-// TestCursorAgainstModel holds ClaimUpdate and AckUpdate to a plain list of where each offset is.
+// TestCursorAgainstModel compares ClaimUpdate and AckUpdate with a plain list of each offset's state.
 func TestCursorAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := &cursorModel{}
@@ -173,19 +173,19 @@ func TestCursorAgainstModel(t *testing.T) {
 			var op meta.Op
 			holds := true
 			if rapid.Bool().Draw(t, "take") && m.claims < 250 {
-				op = m.take(t, c)
+				op = m.claim(t, c)
 			} else {
-				op, holds = m.settle(t, c)
+				op, holds = m.ack(t, c)
 			}
 			if err := driver.ValidateOp(op); err != nil {
 				t.Fatal(err)
 			}
 			next, _, err := op.Change(item)
 			if holds != (err == nil) {
-				t.Fatalf("%+v ended with %v", op, err)
+				t.Fatalf("%+v: got error %v, want success: %v", op, err, holds)
 			}
 			if after, err := record.Encode(nil, item); err != nil || !slices.Equal(before, after) {
-				t.Fatalf("%+v changed the record it found (%v)", op, err)
+				t.Fatalf("%+v modified its input record (%v)", op, err)
 			}
 			if err == nil {
 				item = next
@@ -205,16 +205,16 @@ func TestCursorAgainstModel(t *testing.T) {
 	})
 }
 
-// TestHeadAgainstModel holds Append, Trim and Seal to a plain list of refs.
+// TestHeadAgainstModel compares Append, Trim and Seal with a plain list of refs.
 func TestHeadAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var all []record.Ref // ever appended
+		var all []record.Ref // every ref that was appended
 		trimmed, sealed := 0, false
 		item := &meta.Item{Record: &record.Head{Segment: segID, Range: queue.Ring()}, Version: 5}
 		for range rapid.IntRange(1, 60).Draw(t, "steps") {
 			h := item.Record.(*record.Head)
 			var op meta.Op
-			refused := false
+			wantFailure := false
 			var apply func()
 			switch rapid.IntRange(0, 9).Draw(t, "op") {
 			default:
@@ -228,13 +228,13 @@ func TestHeadAgainstModel(t *testing.T) {
 					refs[len(refs)-1] = rapid.SampledFrom(h.Tail).Draw(t, "ref")
 				}
 				op = record.Append{Segment: segID, Refs: refs, At: 1}
-				refused = sealed || again || len(h.Tail)+len(refs) > queue.MaxTailRefs
+				wantFailure = sealed || again || len(h.Tail)+len(refs) > queue.MaxTailRefs
 				apply = func() { all = append(all, refs...) }
 			case 0, 1:
 				n := rapid.IntRange(0, queue.MaxTailRefs).Draw(t, "count")
 				first := h.TailFirst + queue.Offset(rapid.IntRange(0, 1).Draw(t, "moved"))
 				op = record.Trim{Segment: segID, First: first, Count: n}
-				refused = n > len(h.Tail) || first != h.TailFirst
+				wantFailure = n > len(h.Tail) || first != h.TailFirst
 				apply = func() { trimmed += n }
 			case 2:
 				if rapid.IntRange(0, 9).Draw(t, "seal") > 0 {
@@ -244,12 +244,12 @@ func TestHeadAgainstModel(t *testing.T) {
 				apply = func() { sealed = true }
 			}
 			next, res, err := op.Change(item)
-			if refused != (err != nil) {
-				t.Fatalf("%s ended with %v", op.Name(), err)
+			if wantFailure != (err != nil) {
+				t.Fatalf("%s: got error %v, want failure: %v", op.Name(), err, wantFailure)
 			}
 			if err == nil {
 				if a, ok := op.(record.Append); ok && res.Offset != queue.Offset(record.CountOf(all)) {
-					t.Fatalf("%v was answered offset %d, want %d", a.Refs, res.Offset, record.CountOf(all))
+					t.Fatalf("%v got offset %d, want %d", a.Refs, res.Offset, record.CountOf(all))
 				}
 				apply()
 				item = next
@@ -260,7 +260,7 @@ func TestHeadAgainstModel(t *testing.T) {
 			}
 			if h.Sealed != sealed || h.Next != queue.Offset(record.CountOf(all)) || h.TailFirst != queue.Offset(record.CountOf(all[:trimmed])) ||
 				len(h.Tail) != len(all)-trimmed || h.Bytes != uint64(3*len(all)) || item.Version != 5 {
-				t.Fatalf("head is %+v after %d refs, %d trimmed", h, len(all), trimmed)
+				t.Fatalf("unexpected head: %+v after %d refs, %d trimmed", h, len(all), trimmed)
 			}
 			for i := range h.Tail {
 				if !h.Tail[i].Same(&all[trimmed+i]) {
@@ -271,8 +271,8 @@ func TestHeadAgainstModel(t *testing.T) {
 	})
 }
 
-// TestCheckFindsWhatIsBroken breaks one invariant at a time.
-func TestCheckFindsWhatIsBroken(t *testing.T) {
+// TestCheckFindsViolations violates one invariant at a time.
+func TestCheckFindsViolations(t *testing.T) {
 	good := func() *record.Cursor {
 		return &record.Cursor{
 			Subscription: subID, Segment: segID, Committed: 2, Next: 20,
@@ -284,22 +284,22 @@ func TestCheckFindsWhatIsBroken(t *testing.T) {
 	if err := good().Check(); err != nil {
 		t.Fatal(err)
 	}
-	for name, spoil := range map[string]func(*record.Cursor){
-		"floor above next":       func(c *record.Cursor) { c.Committed = 21 },
-		"floor lags behind done": func(c *record.Cursor) { c.Committed = 5; c.Claims = nil },
-		"a gap":                  func(c *record.Cursor) { c.Next++ },
-		"an offset twice":        func(c *record.Cursor) { c.Retries[0].Lo-- },
-		"an empty range":         func(c *record.Cursor) { c.Retries[0].Lo = c.Retries[0].Hi },
-		"adjacent done":          func(c *record.Cursor) { c.Done = []record.OffsetRange{{Lo: 5, Hi: 7}, {Lo: 7, Hi: 10}} },
-		"a claim without parts":  func(c *record.Cursor) { c.Claims[queue.ClaimID{2}] = record.Claim{ID: queue.ClaimID{2}, Attempt: 1} },
+	for name, violate := range map[string]func(*record.Cursor){
+		"committed above next":       func(c *record.Cursor) { c.Committed = 21 },
+		"committed lags behind done": func(c *record.Cursor) { c.Committed = 5; c.Claims = nil },
+		"a gap":                      func(c *record.Cursor) { c.Next++ },
+		"an offset twice":            func(c *record.Cursor) { c.Retries[0].Lo-- },
+		"an empty range":             func(c *record.Cursor) { c.Retries[0].Lo = c.Retries[0].Hi },
+		"adjacent done":              func(c *record.Cursor) { c.Done = []record.OffsetRange{{Lo: 5, Hi: 7}, {Lo: 7, Hi: 10}} },
+		"a claim without parts":      func(c *record.Cursor) { c.Claims[queue.ClaimID{2}] = record.Claim{ID: queue.ClaimID{2}, Attempt: 1} },
 		"a claim misfiled": func(c *record.Cursor) {
 			c.Claims[queue.ClaimID{2}] = c.Claims[queue.ClaimID{1}]
 			delete(c.Claims, queue.ClaimID{1})
 		},
 	} {
 		c := good()
-		if spoil(c); !queue.Is(c.Check(), queue.KindCorrupt) {
-			t.Errorf("%s passes: %v", name, c.Check())
+		if violate(c); !queue.Is(c.Check(), queue.KindCorrupt) {
+			t.Errorf("%s: Check = %v, want KindCorrupt", name, c.Check())
 		}
 	}
 	for name, h := range map[string]*record.Head{
@@ -309,11 +309,11 @@ func TestCheckFindsWhatIsBroken(t *testing.T) {
 		"empty ref":          {Segment: segID, Range: queue.Ring(), Tail: []record.Ref{{}}},
 		"a ref twice":        {Segment: segID, Range: queue.Ring(), Next: 2, Tail: []record.Ref{{Count: 1}, {Count: 1}}},
 		"producer ahead":     {Segment: segID, Range: queue.Ring(), Producers: record.Producers{{ID: "p", ProducerState: record.ProducerState{Count: 1}}}},
-		"producers astray":   {Segment: segID, Range: queue.Ring(), Producers: record.Producers{{ID: "p"}, {ID: "o"}}},
+		"producers unsorted": {Segment: segID, Range: queue.Ring(), Producers: record.Producers{{ID: "p"}, {ID: "o"}}},
 		"a producer twice":   {Segment: segID, Range: queue.Ring(), Producers: record.Producers{{ID: "p"}, {ID: "p"}}},
 	} {
 		if !queue.Is(h.Check(), queue.KindCorrupt) {
-			t.Errorf("%s passes", name)
+			t.Errorf("%s: Check did not return KindCorrupt", name)
 		}
 	}
 }

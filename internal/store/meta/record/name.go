@@ -5,22 +5,23 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Name is an entry of the namespace: the name of a topic, or a link to one (docs/internals/decisions/0036). It has all that a list
-// of topics shows.
+// Name is an entry of the namespace: a topic's own name, or a link to a topic (docs/internals/decisions/0036). It
+// contains everything that a list of topics shows.
 type Name struct {
 	Name string `json:"name"`
 	// Topic is empty for a link.
 	Topic queue.TopicID `json:"topic,omitempty"`
-	// Target is the topic of a link, and Link that topic's name, which the link goes by once the topic is gone.
+	// Target is the topic that a link points to. Link is that topic's name, which the link falls back to once the topic
+	// is deleted.
 	Target  queue.TopicID `json:"target,omitempty"`
 	Link    string        `json:"link,omitempty"`
 	Created queue.Millis  `json:"created"`
-	// Scope is that of the token that set the link.
+	// Scope is the scope of the token that set the link.
 	Scope Scope `json:"scope,omitempty"`
-	// Sealed and Forked say that the topic is sealed, and a fork.
+	// Sealed and Forked say whether the topic is sealed and whether it is a fork.
 	Sealed bool `json:"sealed,omitempty"`
 	Forked bool `json:"forked,omitempty"`
-	// First and Former are the first and the previous name of a topic that was renamed.
+	// First and Former are the original and the previous name of a renamed topic.
 	First  string `json:"first,omitempty"`
 	Former string `json:"former,omitempty"`
 }
@@ -28,14 +29,14 @@ type Name struct {
 // NamespacePK is the partition of all names.
 const NamespacePK = "n"
 
-// NameKey is the key of a name.
+// NameKey returns the key of a name.
 func NameKey(name string) meta.Key { return meta.Key{NamespacePK, name} }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (n *Name) Key() meta.Key { return NameKey(n.Name) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (n *Name) Kind() meta.Kind { return meta.KindName }
 
-// IsLink reports whether the name is not a topic's own.
+// IsLink reports whether the name is a link instead of a topic's own name.
 func (n *Name) IsLink() bool { return n.Link != "" }

@@ -2,21 +2,59 @@ package record
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// pageTries is how often a page is read before it counts as missing. Reads in DynamoDB may see a part of a transaction: the
-// head after a roll, or the deletion of an old page, but not yet the new page.
-const pageTries = 3
+// RefPage is an immutable record of a segment's older refs. It is created by rolling a head's tail.
+type RefPage struct {
+	Segment queue.SegmentID
+	// First is the offset of the first message of Refs[0].
+	First queue.Offset
+	Refs  []Ref
+	// Rolled is the head's LastAppend at the time of the roll. No ref in the page was appended later.
+	Rolled queue.Millis
+}
 
-// FetchPage reads the page that holds an offset which the segment's head has rolled, and its item: one query. Corrupt
-// if there is none.
+// pagePrefix is the sort key prefix of pages.
+const pagePrefix = "page/"
+
+// PageKey returns the key of the page that begins at first. The offset has a fixed width, so pages sort by offset.
+func PageKey(segment queue.SegmentID, first queue.Offset) meta.Key {
+	return meta.Key{HeadPK(segment), fmt.Sprintf("%s%016x", pagePrefix, uint64(first))}
+}
+
+// PagesFrom returns the range of a segment's pages that start at or after first.
+func PagesFrom(segment queue.SegmentID, first queue.Offset, limit int) meta.Range {
+	return meta.Range{PK: HeadPK(segment), From: PageKey(segment, first).SK, To: "page0", Limit: limit}
+}
+
+// PageAt returns the query for the last page that starts at or below offset.
+func PageAt(segment queue.SegmentID, offset queue.Offset) meta.Range {
+	return meta.Range{PK: HeadPK(segment), From: pagePrefix, To: PageKey(segment, offset+1).SK, Limit: 1, Reverse: true}
+}
+
+// Key implements meta.Record.
+func (p *RefPage) Key() meta.Key { return PageKey(p.Segment, p.First) }
+
+// Kind implements meta.Record.
+func (p *RefPage) Kind() meta.Kind { return meta.KindPage }
+
+// Next returns the offset after the page's last message.
+func (p *RefPage) Next() queue.Offset { return p.First + queue.Offset(CountOf(p.Refs)) }
+
+// pageAttempts is how often a page is read before it counts as missing. A read may see part of a transaction: the head
+// after a roll, or the deletion of an old page, but not yet the new page.
+const pageAttempts = 3
+
+// FetchPage reads the page that holds an offset below the head's tail, normally with one query, and also returns its
+// item. It returns KindCorrupt if there is no such page.
 func FetchPage(ctx context.Context, s meta.Store, segment queue.SegmentID, offset queue.Offset) (*RefPage, *meta.Item, error) {
 	wait := queue.Backoff{First: 5 * time.Millisecond, Last: 10 * time.Millisecond}
-	for n := range pageTries {
+	for n := range pageAttempts {
 		if n > 0 && wait.Wait(ctx, n-1, nil) != nil {
 			return nil, nil, meta.Canceled(ctx, "read page")
 		}

@@ -12,37 +12,55 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// PayloadShards is the number of partitions of payload records: enough for the writes of a whole table (DynamoDB allows 1,000
-// write units a second in each), few enough to list.
+// Payload is a small batch that is stored in the metadata store. It is immutable. Its ID comes from PayloadID or
+// ExpiringPayloadID.
+type Payload struct {
+	ID   string
+	Data []byte
+}
+
+// Key implements meta.Record.
+func (p *Payload) Key() meta.Key { return PayloadKey(p.ID) }
+
+// Kind implements meta.Record.
+func (p *Payload) Kind() meta.Kind { return meta.KindPayload }
+
+// ExpiresAt implements meta.Expiring.
+func (p *Payload) ExpiresAt() queue.Millis { return PayloadExpires(p.ID) }
+
+// PayloadShards is the number of partitions of payload records. It is large enough for the writes of a whole table
+// (DynamoDB allows 1,000 write units per second and partition), and small enough to list them all.
 const PayloadShards = 64
 
-// payloadPrefix begins the partitions of payload records.
+// payloadPrefix is the prefix of the partition keys of payload records.
 const payloadPrefix = "p/"
 
-// payloadTimeDigits is the length of the time that a payload's id begins with.
+// payloadTimeDigits is the length of the timestamp at the start of a payload ID.
 const payloadTimeDigits = 12
 
-// expiringMark begins the id of a payload record that expires. It comes after all digits, so that the ranges of PayloadsOf
-// leave these records out.
+// expiringMark is the ID prefix of a payload record that expires. It sorts after all digits, so the ranges of
+// PayloadsOf exclude these records.
 const expiringMark = "x"
 
-// A payload record that expires lives payloadSlack longer than its topic keeps the messages. For the last payloadMargin of
-// it they count as expired (Ref.GoneAt), so nobody reads a record that the store may have removed. Clocks of writers, readers
-// and the store may differ by up to payloadMargin, less the time of one call.
+// An expiring payload record lives payloadSlack longer than its topic retains the messages. During the last
+// payloadMargin of its life the messages count as expired (Ref.GoneAt), so nobody reads a record that the store may
+// have removed. The clocks of writers, readers and the store may therefore differ by up to payloadMargin, minus the
+// duration of one request.
 const (
 	payloadSlack  = 2 * queue.GracePeriod
 	payloadMargin = queue.GracePeriod
 )
 
-// ExpiringPayloadID makes the id of a payload record of messages that became visible at a time and are kept for age. A
-// store with a TTL deletes it some time after that. If the age is raised, the compactor moves the payload before (PayloadMove).
+// ExpiringPayloadID returns the ID of a payload record whose messages become visible at the given time and are retained
+// for age. A store with a TTL deletes the record some time after that. If the retention age is raised, the compactor
+// moves the payload first (PayloadMove).
 func ExpiringPayloadID(visible queue.Millis, age time.Duration, rest string) string {
 	return expiringMark + PayloadID(visible.Add(age+payloadSlack), rest)
 }
 
-// PayloadExpires is when the payload record of that id expires; 0 for never.
+// PayloadExpires returns when the payload record with this ID expires, or 0 for never.
 func PayloadExpires(id string) queue.Millis {
-	if rest, expires := strings.CutPrefix(id, expiringMark); expires { // readers ask for each ref
+	if rest, expires := strings.CutPrefix(id, expiringMark); expires { // must be cheap: readers call this for each ref
 		if at, ok := PayloadTime(rest); ok {
 			return at
 		}
@@ -50,8 +68,8 @@ func PayloadExpires(id string) queue.Millis {
 	return 0
 }
 
-// PayloadID makes the id of a payload record of at: ids rise with time, so that those of a time can be
-// listed. rest makes it unique.
+// PayloadID returns the ID of a payload record that is written at the given time. IDs sort by time, so that the records
+// of a period can be listed. rest must make the ID unique.
 func PayloadID(at queue.Millis, rest string) string {
 	return payloadTime(at) + "-" + rest
 }
@@ -60,7 +78,7 @@ func payloadTime(at queue.Millis) string {
 	return fmt.Sprintf("%0*x", payloadTimeDigits, int64(max(at, 0)))
 }
 
-// PayloadTime is the time in an id; not ok if PayloadID did not make it, or the record expires.
+// PayloadTime returns the time in an ID from PayloadID. It reports false for other IDs, including expiring ones.
 func PayloadTime(id string) (queue.Millis, bool) {
 	if len(id) <= payloadTimeDigits || id[payloadTimeDigits] != '-' {
 		return 0, false
@@ -69,11 +87,11 @@ func PayloadTime(id string) (queue.Millis, bool) {
 	return queue.Millis(n), err == nil && n >= 0
 }
 
-// PayloadPK is one of the partitions of payload records; shard is from 0 to PayloadShards-1.
+// PayloadPK returns the partition of payload records for a shard from 0 to PayloadShards-1.
 func PayloadPK(shard int) string { return payloadPrefix + hex.EncodeToString([]byte{byte(shard)}) }
 
-// PayloadsOf is the range of a shard's payload records whose ids were made of [from, to), without those that expire; from 0
-// begins with the first of all.
+// PayloadsOf returns the range of a shard's non-expiring payload records with times in [from, to). A from of 0 starts
+// at the beginning of the partition.
 func PayloadsOf(shard int, from, to queue.Millis, limit int) meta.Range {
 	r := meta.Range{PK: PayloadPK(shard), To: payloadTime(to), Limit: limit}
 	if from > 0 {
@@ -82,7 +100,7 @@ func PayloadsOf(shard int, from, to queue.Millis, limit int) meta.Range {
 	return r
 }
 
-// PayloadKey is the key of a payload.
+// PayloadKey returns the key of a payload record.
 func PayloadKey(id string) meta.Key {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(id)) // a hash never fails

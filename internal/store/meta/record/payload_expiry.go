@@ -12,12 +12,12 @@ import (
 type PayloadExpiry struct {
 	// Disabled means that payload records stay until the compactor deletes them. New records get IDs without an expiry.
 	Disabled bool
-	// SweptUntil is set with Disabled if an earlier version, which did expire payload records, has used the store. The records
-	// that expired up to this time are deleted.
+	// SweptUntil is set with Disabled if an earlier version, which did expire payload records, has used the store. That
+	// version has deleted the records that expired up to this time.
 	SweptUntil queue.Millis
 }
 
-// GoneAt is Ref.GoneAt on this store: 0 if the bytes of the ref stay until the compactor deletes them.
+// GoneAt returns Ref.GoneAt for this store, or 0 if the ref's bytes stay until the compactor deletes them.
 func (e PayloadExpiry) GoneAt(r *Ref) queue.Millis {
 	if e.Disabled && !e.Swept(r.Object) {
 		return 0
@@ -42,8 +42,8 @@ func (e PayloadExpiry) Swept(id string) bool {
 	return at != 0 && at <= e.SweptUntil
 }
 
-// OrphanTime is the time from which the age of a payload record counts in the search for orphans: when it was written, or its expiry
-// if the ID has only that. It is not ok for a record that the store deletes by itself.
+// OrphanTime returns the time from which the search for orphans measures a payload record's age: when it was written,
+// or its expiry if the ID contains only that. It reports false for a record that the store deletes by itself.
 func (e PayloadExpiry) OrphanTime(id string) (_ queue.Millis, ok bool) {
 	if at := PayloadExpires(id); at != 0 {
 		return at, e.Disabled

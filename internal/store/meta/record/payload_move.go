@@ -17,13 +17,13 @@ const (
 // PayloadStatus says whether the payload of a ref lasts as long as a topic keeps its messages.
 type PayloadStatus int
 
-// The fates of a payload.
+// The values of PayloadStatus.
 const (
-	// PayloadSafe: the payload outlives its messages, or the messages have already reached their age or time to live.
+	// PayloadSafe means that the payload outlives its messages, or that the messages have already expired.
 	PayloadSafe PayloadStatus = iota
-	// PayloadAtRisk: the payload expires before its messages, unless the compactor moves it.
+	// PayloadAtRisk means that the payload expires before its messages unless the compactor moves it.
 	PayloadAtRisk
-	// PayloadLost: the payload expires before its messages, and it is too late to move it.
+	// PayloadLost means that the payload expires before its messages, and that it is too late to move it.
 	PayloadLost
 )
 

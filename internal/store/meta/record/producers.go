@@ -9,66 +9,66 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Producers are the idempotent producers that a head remembers, or some of them, in ascending order of their ids, none
-// twice. A head shares them with the heads after it, so they are never changed: With and Without copy.
-// (An ordered list and not a map, because each commit of a producer copies and encodes all of them.)
+// Producers is a list of idempotent producers, sorted by ID and without duplicates. Successive heads share the list, so
+// it is never modified: With and Without return copies. It is a slice instead of a map because every commit with a
+// producer copies and encodes all of it.
 type Producers []Producer
 
-// Producer is one idempotent producer that a head remembers.
+// Producer is an idempotent producer that a head tracks.
 type Producer struct {
 	ID string
 	ProducerState
 }
 
-// ProducerState is what a segment remembers of an idempotent producer.
+// ProducerState is an idempotent producer's last commit to a segment.
 type ProducerState struct {
 	Sequence uint64 `json:"sequence"`
-	// First and Count are the offsets that the last sequence got in this segment. A Count of 0 is a fence:
-	// the sequence has no messages here and gets none.
+	// First and Count are the offsets of that commit. A Count of 0 is a sequence barrier: the sequence has no messages
+	// in this segment and never will.
 	First queue.Offset `json:"first"`
 	Count uint32       `json:"count,omitempty"`
 	At    queue.Millis `json:"at"`
 }
 
-// ProducerRecord is what a segment remembers of a producer that its head had no room for. The head's own state, if it has one
-// again, is newer. The record is put in the transaction that removes the producer from the head, and never deleted before it
-// expires.
+// ProducerRecord is the state of a producer that was evicted from a full head. If the head tracks the producer again,
+// the head's state is newer. The record is written in the transaction that evicts the producer, and is never deleted
+// before it expires.
 type ProducerRecord struct {
 	Segment queue.SegmentID `json:"segment"`
 	ID      string          `json:"id"`
 	ProducerState
 }
 
-// ProducersPK is the partition of a segment's ProducerRecords.
+// ProducersPK returns the partition of a segment's ProducerRecords.
 func ProducersPK(segment queue.SegmentID) string { return "q/" + string(segment) }
 
-// ProducerKey is the key of a ProducerRecord.
+// ProducerKey returns the key of a ProducerRecord.
 func ProducerKey(segment queue.SegmentID, id string) meta.Key {
 	return meta.Key{ProducersPK(segment), id}
 }
 
-// ProducersOf is the range of the records that Producers.Of picks from, and of few others.
+// ProducersOf returns a range that contains the records that Producers.Of would select, and possibly a few others.
 func ProducersOf(segment queue.SegmentID, id string) meta.Range {
 	return meta.Range{PK: ProducersPK(segment), From: id, To: id + prefixEndAfterSlash}
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (p *ProducerRecord) Key() meta.Key { return ProducerKey(p.Segment, p.ID) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (p *ProducerRecord) Kind() meta.Kind { return meta.KindProducer }
 
-// ExpiresAt implements Expiring.
+// ExpiresAt implements meta.Expiring.
 func (p *ProducerRecord) ExpiresAt() queue.Millis {
 	return p.At.Add(queue.ProducerWindow + queue.ClockSlack)
 }
 
-// find is the place of id, or where it would be.
-func (p Producers) find(id string) (place int, found bool) {
-	return slices.BinarySearchFunc(p, id, func(one Producer, id string) int { return cmp.Compare(one.ID, id) })
+// find returns the index at which id is, or would be inserted.
+func (p Producers) find(id string) (index int, found bool) {
+	return slices.BinarySearchFunc(p, id, func(p Producer, id string) int { return cmp.Compare(p.ID, id) })
 }
 
-// Get is what is remembered of one producer.
+// Get returns the state of one producer.
 func (p Producers) Get(id string) (ProducerState, bool) {
 	if i, found := p.find(id); found {
 		return p[i].ProducerState, true
@@ -76,7 +76,7 @@ func (p Producers) Get(id string) (ProducerState, bool) {
 	return ProducerState{}, false
 }
 
-// With is p with the state of one producer as given.
+// With returns a copy of p in which the producer has the given state.
 func (p Producers) With(id string, state ProducerState) Producers {
 	i, found := p.find(id)
 	rest := p[i:]
@@ -88,19 +88,19 @@ func (p Producers) With(id string, state ProducerState) Producers {
 	return append(out, rest...)
 }
 
-// Of are the producer id and the names that are derived from it (ID/...).
+// Of returns the producer id and the producers derived from it, whose IDs are id + "/" + a suffix.
 func (p Producers) Of(id string) Producers {
-	return p.Without(func(one *Producer) bool {
-		rest, is := strings.CutPrefix(one.ID, id)
-		return !is || rest != "" && rest[0] != '/'
+	return p.Without(func(candidate *Producer) bool {
+		rest, ok := strings.CutPrefix(candidate.ID, id)
+		return !ok || rest != "" && rest[0] != '/'
 	})
 }
 
-// Without is p without those that gone picks; nil if there are none left.
-func (p Producers) Without(gone func(*Producer) bool) Producers {
+// Without returns a copy of p without the producers for which remove is true, or nil if none are left.
+func (p Producers) Without(remove func(*Producer) bool) Producers {
 	var out Producers
 	for i := range p {
-		if !gone(&p[i]) {
+		if !remove(&p[i]) {
 			out = append(out, p[i])
 		}
 	}

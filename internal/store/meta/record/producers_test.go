@@ -2,8 +2,6 @@ package record_test
 
 import (
 	"cmp"
-	"encoding/binary"
-	"hash/crc32"
 	"slices"
 	"testing"
 
@@ -14,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestProducersModel holds a list of producers against a map, and that no list changes by what is made of it.
+// TestProducersModel compares Producers with a map, and checks that With and Without never modify their receiver.
 func TestProducersModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var list record.Producers
@@ -52,35 +50,17 @@ func TestProducersModel(t *testing.T) {
 	})
 }
 
-// TestProducersOutOfOrder: whoever looks one up counts on the order, so a record without it is damaged.
+// TestProducersOutOfOrder checks that unsorted producers are corrupt, because lookups rely on the order.
 func TestProducersOutOfOrder(t *testing.T) {
 	head := &record.Head{Segment: segID, Range: queue.Ring()}
-	for name, list := range map[string]record.Producers{"astray": {{ID: "p"}, {ID: "o"}}, "twice": {{ID: "p"}, {ID: "p"}}} {
+	for name, list := range map[string]record.Producers{"unsorted": {{ID: "p"}, {ID: "o"}}, "twice": {{ID: "p"}, {ID: "p"}}} {
 		head.Producers = list
 		data, err := record.Encode(nil, &meta.Item{Record: head})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if _, err := record.Decode(head.Key(), data); !queue.Is(err, queue.KindCorrupt) {
-			t.Errorf("%s: %v", name, err)
-		}
-	}
-}
-
-// TestFrameSum holds the checksum of a frame to its definition in the format.
-func TestFrameSum(t *testing.T) {
-	for _, rec := range []meta.Record{
-		&record.Payload{ID: "0000000000001-0123456789abcdef", Data: []byte("body")}, &record.Name{Name: "shop.orders.eu"}, &record.Name{Name: "ü"},
-	} {
-		data, err := record.Encode(nil, &meta.Item{Record: rec, Version: 9})
-		if err != nil {
-			t.Fatal(err)
-		}
-		key := rec.Key()
-		all := append([]byte(key.PK+"\x00"+key.SK), data[:10]...)
-		want := crc32.Checksum(append(all, data[14:]...), crc32.MakeTable(crc32.Castagnoli))
-		if got := binary.BigEndian.Uint32(data[10:]); got != want {
-			t.Errorf("%v: checksum %08x, want %08x", key, got, want)
+			t.Errorf("%s: %v, want KindCorrupt", name, err)
 		}
 	}
 }

@@ -8,22 +8,23 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// ReaderGroup is how far a reader group has come in a topic (docs/internals/decisions/0039). It is put whenever a member or a lease comes or
-// goes, so while it keeps its version, who holds what stays the same.
+// ReaderGroup is a reader group's progress in a topic (docs/internals/decisions/0039). It is rewritten whenever a
+// member or a lease is added or removed, so an unchanged version means an unchanged assignment of segments.
 type ReaderGroup struct {
 	Topic   queue.TopicID
 	Name    string
 	Created queue.Millis
 	// Deleted is set while the records of its members are being removed.
 	Deleted queue.Millis
-	// Epoch grows with each put; the members and leases which that put adds have it as theirs.
+	// Epoch increases with each write. The members and leases that a write adds get its epoch.
 	Epoch queue.Epoch
-	// After is an ArchiveSK. Segments up to there are finished unless they are Pending; later ones are not begun.
+	// After is an ArchiveSK. Segments up to that key are finished unless they are in Pending, and later ones are not
+	// started.
 	After string
-	// Pending is ordered by ArchiveSK. It has segments beyond After only if the group's start lies within them.
+	// Pending is sorted by ArchiveSK. It has segments beyond After only if the group's start position lies inside them.
 	Pending []PendingSegment
-	// DroppedUnread counts the messages that were dropped before a checkpoint passed them. RemovedSegments counts the segments that
-	// retention removed before they were finished: how many messages they had is not known.
+	// DroppedUnread counts the messages that were dropped before a checkpoint passed them. RemovedSegments counts the
+	// segments that retention removed before they were finished; the number of their messages is not known.
 	DroppedUnread, RemovedSegments uint64
 }
 
@@ -32,11 +33,11 @@ type PendingSegment struct {
 	ID    queue.SegmentID
 	Epoch queue.Epoch
 	Range queue.SlotRange
-	// Offset is where to go on, unless a member has a lease on the segment.
+	// Offset is where reading resumes, unless a member has a lease on the segment.
 	Offset queue.Offset
 }
 
-// ReaderMember is a member of a reader group. Each new version is a sign of life.
+// ReaderMember is a member of a reader group. Each new version is a heartbeat.
 type ReaderMember struct {
 	Topic queue.TopicID
 	Group string
@@ -44,7 +45,7 @@ type ReaderMember struct {
 	Epoch queue.Epoch
 	// TTL is how long others must see the same version before they remove the member.
 	TTL time.Duration
-	// Seen is when the record was put, by the clock of that server.
+	// Seen is when the record was written, by the writing server's clock.
 	Seen   queue.Millis
 	Leases []SegmentLease
 }
@@ -62,33 +63,33 @@ const (
 	memberPrefix  = "member/"
 )
 
-// ReadersPK is the partition of all reader groups of a topic, and of their members.
+// ReadersPK returns the partition of a topic's reader groups and their members.
 func ReadersPK(topic queue.TopicID) string { return readersPrefix + string(topic) }
 
-// ReaderGroupKey is the key of a group.
+// ReaderGroupKey returns the key of a group.
 func ReaderGroupKey(topic queue.TopicID, name string) meta.Key {
 	return meta.Key{ReadersPK(topic), groupPrefix + name}
 }
 
-// ReaderGroupsAfter are a topic's groups with names after the given one, which may be empty.
+// ReaderGroupsAfter returns the range of a topic's groups whose names sort after name, which may be empty.
 func ReaderGroupsAfter(topic queue.TopicID, name string) meta.Range {
 	return meta.Range{PK: ReadersPK(topic), From: meta.After(groupPrefix + name), To: "group" + prefixEndAfterSlash}
 }
 
-// ReaderMemberKey is the key of a member.
+// ReaderMemberKey returns the key of a member.
 func ReaderMemberKey(topic queue.TopicID, group, id string) meta.Key {
 	return meta.Key{ReadersPK(topic), memberPrefix + group + "/" + id}
 }
 
-// ReaderMembers are the members of a group.
+// ReaderMembers returns the range of a group's members.
 func ReaderMembers(topic queue.TopicID, group string) meta.Range {
 	return meta.Range{PK: ReadersPK(topic), From: memberPrefix + group + "/", To: memberPrefix + group + prefixEndAfterSlash}
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (g *ReaderGroup) Key() meta.Key { return ReaderGroupKey(g.Topic, g.Name) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (g *ReaderGroup) Kind() meta.Kind { return meta.KindReaderGroup }
 
 func (g *ReaderGroup) setKey(key meta.Key) bool {
@@ -111,7 +112,7 @@ func (g *ReaderGroup) code(c *coder) {
 			c.fail(errOverflow)
 		}
 	})
-	// The counts are left out while both are 0, which is also the form of earlier versions.
+	// The counts are omitted while both are 0, which is also what earlier versions wrote.
 	counted := func() bool { return g.DroppedUnread != 0 || g.RemovedSegments != 0 }
 	if c.reading && len(c.b) > 0 || !c.reading && counted() {
 		number(c, &g.DroppedUnread)
@@ -121,10 +122,10 @@ func (g *ReaderGroup) code(c *coder) {
 	}
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (m *ReaderMember) Key() meta.Key { return ReaderMemberKey(m.Topic, m.Group, m.ID) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (m *ReaderMember) Kind() meta.Kind { return meta.KindReaderMember }
 
 func (m *ReaderMember) setKey(key meta.Key) bool {

@@ -7,58 +7,60 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Redrive moves the messages that a subscription has not finished to other topics. Each of its transactions puts it anew, on
-// condition of its version (docs/internals/decisions/0043).
+// Redrive is a job that moves a subscription's unfinished messages to other topics. Each of its transactions also
+// updates this record by compare-and-swap (docs/internals/decisions/0043).
 type Redrive struct {
 	Topic queue.TopicID `json:"topic"`
-	// ID rises with Created.
+	// ID sorts by creation time.
 	ID string `json:"id"`
-	// Name is the topic's at the start.
+	// Name is the topic's name when the redrive started.
 	Name string `json:"name"`
 	RedriveConfig
 	SubscriptionID queue.SubscriptionID `json:"subscription_id"`
 	ToID           queue.TopicID        `json:"to_id,omitempty"`
-	// Scope is that of the token that started it.
+	// Scope is the scope of the token that started the redrive.
 	Scope Scope `json:"scope,omitempty"`
 
-	// Epoch and Ends are where the topic ended at the start. Ends has the segments that were open, until they are passed.
+	// Epoch and Ends are the end of the topic when the redrive started. Ends has the segments that were open then,
+	// until the redrive has passed them.
 	Epoch queue.Epoch                      `json:"epoch"`
 	Ends  map[queue.SegmentID]queue.Offset `json:"ends,omitempty"`
-	// After is the ArchiveSK of the last segment that was passed. In Segment it has come to Offset.
+	// After is the ArchiveSK of the last completed segment. Segment and Offset are the current position.
 	After   string          `json:"after,omitempty"`
 	Segment queue.SegmentID `json:"segment,omitempty"`
 	Offset  queue.Offset    `json:"offset,omitempty"`
-	// Due is when the rate allows the next step.
+	// Due is when the rate limit allows the next step.
 	Due queue.Millis `json:"due,omitempty"`
 
 	State RedriveState `json:"state"`
-	// Total were unfinished at the start. Unmatched stay because of the filter, Skipped for another reason.
+	// Total is the number of unfinished messages at the start. Unmatched messages stay because of the filter, and
+	// Skipped ones for another reason.
 	Total     uint64 `json:"total"`
 	Moved     uint64 `json:"moved,omitempty"`
 	Unmatched uint64 `json:"unmatched,omitempty"`
 	Skipped   uint64 `json:"skipped,omitempty"`
-	// Reason is why it failed, or else why the last message was skipped. Cause is the code of the last such reason, other than a
-	// consumer that held the message.
+	// Reason says why the redrive failed or, if it did not, why the last message was skipped. Cause is the code of the
+	// last such reason, other than a consumer holding the message.
 	Cause    queue.Code   `json:"cause,omitempty"`
 	Reason   string       `json:"reason,omitempty"`
 	Created  queue.Millis `json:"created"`
 	Modified queue.Millis `json:"modified"`
 }
 
-// RedriveConfig is what a redrive is asked to do.
+// RedriveConfig has the parameters of a redrive.
 type RedriveConfig struct {
-	// Subscription is the one that messages are taken from.
+	// Subscription is the subscription whose messages are moved.
 	Subscription string `json:"subscription"`
-	// To is the topic that gets them; if empty, each goes back to the subscription that gave it up.
+	// To is the destination topic. If it is empty, each message returns to the subscription that dead-lettered it.
 	To     string        `json:"to,omitempty"`
 	Filter RedriveFilter `json:"filter"`
-	// Rate bounds the messages moved a second; 0 is no bound.
+	// Rate is the maximum number of messages moved per second; 0 means no limit.
 	Rate int `json:"rate,omitempty"`
 }
 
-// RedriveFilter selects the messages that meet all of its fields that are set.
+// RedriveFilter selects the messages that match all of its non-zero fields.
 type RedriveFilter struct {
-	// [StartOffset, Until) is when they came into the topic.
+	// From and Until select the messages that entered the topic in [From, Until).
 	From    queue.Millis       `json:"from,omitempty"`
 	Until   queue.Millis       `json:"until,omitempty"`
 	Reason  string             `json:"reason,omitempty"`
@@ -66,7 +68,7 @@ type RedriveFilter struct {
 	Headers queue.HeaderFilter `json:"headers,omitempty"`
 }
 
-// RedriveState is the life of a redrive.
+// RedriveState is a redrive's lifecycle state.
 type RedriveState string
 
 // The states of a redrive. All but the first are final.
@@ -77,22 +79,22 @@ const (
 	RedriveFailed   RedriveState = "failed"
 )
 
-// RedriveTTL is for how long a redrive is kept after its end.
+// RedriveTTL is how long a redrive's record is kept after it has ended.
 const RedriveTTL = 14 * 24 * time.Hour
 
-// RedrivePK is the partition of a topic's redrives.
+// RedrivePK returns the partition of a topic's redrives.
 func RedrivePK(topic queue.TopicID) string { return "redrive/" + string(topic) }
 
-// RedriveKey is the key of a redrive.
+// RedriveKey returns the key of a redrive.
 func RedriveKey(topic queue.TopicID, id string) meta.Key { return meta.Key{RedrivePK(topic), id} }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (r *Redrive) Key() meta.Key { return RedriveKey(r.Topic, r.ID) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (r *Redrive) Kind() meta.Kind { return meta.KindRedrive }
 
-// ExpiresAt implements Expiring.
+// ExpiresAt implements meta.Expiring.
 func (r *Redrive) ExpiresAt() queue.Millis {
 	if r.State == RedriveRunning {
 		return 0
@@ -100,7 +102,7 @@ func (r *Redrive) ExpiresAt() queue.Millis {
 	return r.Modified.Add(RedriveTTL)
 }
 
-// Remaining is about how many messages it has not come to.
+// Remaining returns the approximate number of messages that the redrive has not reached yet.
 func (r *Redrive) Remaining() uint64 {
 	if r.State == RedriveDone {
 		return 0
@@ -108,28 +110,28 @@ func (r *Redrive) Remaining() uint64 {
 	return r.Total - min(r.Total, r.Moved+r.Unmatched+r.Skipped)
 }
 
-// Request is the record that exists while r runs.
+// Request returns the record that exists while r is running.
 func (r *Redrive) Request() *RedriveRequest {
 	return &RedriveRequest{Topic: r.Topic, Subscription: r.Subscription, ID: r.ID}
 }
 
-// RedriveRequest names the one redrive that is running from a subscription. It lies among the rebalance requests, so the leader
-// needs no further query to learn that there is none.
+// RedriveRequest identifies the only running redrive of a subscription. It is stored with the rebalance requests, so
+// the leader needs no extra query to learn that no redrive is running.
 type RedriveRequest struct {
 	Topic        queue.TopicID `json:"topic"`
 	Subscription string        `json:"subscription"`
 	ID           string        `json:"id"`
 }
 
-// RedriveRequests is the range of all of them.
+// RedriveRequests returns the range of all RedriveRequest records.
 func RedriveRequests() meta.Range {
 	return meta.Range{PK: RebalancePK, From: "redrive/", To: "redrive0"}
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (r *RedriveRequest) Key() meta.Key {
 	return meta.Key{RebalancePK, RedrivePK(r.Topic) + "/" + r.Subscription}
 }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (r *RedriveRequest) Kind() meta.Kind { return meta.KindRedriveRequest }

@@ -8,45 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Truncate raises the first readable offset of a segment to Start, and notes the length of the bodies that are gone; Dropped is 0 if
-// nobody has counted them. Both only grow: a truncation that would lower one changes nothing, so the result's head says up to where
-// messages are gone. Refused if the head is absent, if Start is past its next offset (next), or if it would raise Start and lower
-// Dropped (trim): more was dropped since its caller counted. A sealed head may be truncated.
-//
-// Refs below Start stay in the tail and in pages until internal/jobs/compact drops them.
-type Truncate struct {
-	Segment queue.SegmentID
-	Start   queue.Offset
-	Dropped uint64
-}
-
-// Target implements Op.
-func (t Truncate) Target() meta.Key { return HeadKey(t.Segment) }
-
-// Name implements Op.
-func (t Truncate) Name() string { return "truncate" }
-
-// Change implements Op.
-func (t Truncate) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
-	h, err := headOf(t, cur)
-	if err != nil {
-		return nil, meta.Result{}, err
-	}
-	switch {
-	case t.Start > h.Next:
-		return nil, meta.Result{}, meta.FailCondition(t, cur, meta.ReasonNext)
-	case t.Start > h.Start && t.Dropped < h.Dropped:
-		return nil, meta.Result{}, meta.FailCondition(t, cur, meta.ReasonTrim)
-	case t.Start < h.Start, t.Dropped < h.Dropped, t.Start == h.Start && t.Dropped == h.Dropped:
-		return cur, meta.Result{Item: *cur}, nil
-	}
-	n := *h
-	n.Start, n.Dropped = t.Start, t.Dropped
-	next := &meta.Item{Record: &n, Version: cur.Version}
-	return next, meta.Result{Item: *next}, nil
-}
-
-// ExpiresAt is when the messages of a ref are no longer readable because of their age; 0 for never.
+// ExpiresAt returns when the messages of a ref become unreadable because of their age, or 0 for never.
 func (r Retention) ExpiresAt(ref *Ref) queue.Millis {
 	if r.Age == 0 {
 		return 0
@@ -60,25 +22,25 @@ func (r Retention) Expired(ref *Ref, now queue.Millis) bool {
 	return until != 0 && until <= now
 }
 
-// RetentionWork says that a topic's retention is due. A topic with retention has one, of the time that its Retained says, and
-// others for a short time: whoever wants a visit now puts one more.
+// RetentionWork tells the compactor that a topic's retention is due. A topic with retention has one at Retained.Due.
+// Anyone who wants an immediate retention pass writes an additional, short-lived one.
 type RetentionWork struct {
 	Due   queue.Millis  `json:"due"`
 	Topic queue.TopicID `json:"topic"`
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (w *RetentionWork) Key() meta.Key {
 	return meta.Key{WorkPK(0), WorkSK(w.Due, "retain/"+string(w.Topic))}
 }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (w *RetentionWork) Kind() meta.Kind { return meta.KindRetentionWork }
 
-// DropReason is why messages were dropped.
+// DropReason says why messages were dropped.
 type DropReason string
 
-// The reasons, the strongest first: the first that holds for a message counts.
+// The reasons in order of precedence. A message is counted under the first one that applies.
 const (
 	DropTruncated DropReason = "truncated"
 	DropExpired   DropReason = "ttl"
@@ -87,22 +49,23 @@ const (
 	DropBytes     DropReason = "bytes"
 )
 
-// Retained is what the retention of a topic has dropped.
+// Retained is the state of a topic's retention, with counts of what it has dropped.
 type Retained struct {
 	Topic queue.TopicID `json:"topic"`
-	// Due is when the topic's RetentionWork is due, 0 if it has none. Wait is how long the next one waits at least if nothing
-	// happens until then.
+	// Due is the time of the topic's RetentionWork, or 0 if it has none. Wait is the minimum interval until the next
+	// one if nothing happens in the meantime.
 	Due  queue.Millis  `json:"due,omitempty"`
 	Wait time.Duration `json:"wait,omitempty"`
-	// Dropped is counted by reason. Unread is how many of the messages each subscription had not finished, by its name; those that
-	// had expired do not count. A claim that passes over aged-out messages adds them before they are dropped.
+	// Dropped has the counts by reason. Unread has, by subscription name, how many of the dropped messages were
+	// unfinished, not counting those past their time to live. A claim that skips aged-out messages adds them before
+	// they are dropped.
 	Dropped map[DropReason]Dropped `json:"dropped,omitempty"`
 	Unread  map[string]uint64      `json:"unread,omitempty"`
 	// Move is set while the topic has an AgeRaised.
 	Move PayloadMove `json:"move,omitzero"`
 }
 
-// With is a copy that counts more dropped messages.
+// With returns a copy of r with n added to the count for reason.
 func (r *Retained) With(reason DropReason, n Dropped, now queue.Millis) Retained {
 	next, sum := *r, r.Dropped[reason]
 	next.Dropped = make(map[DropReason]Dropped)
@@ -111,21 +74,21 @@ func (r *Retained) With(reason DropReason, n Dropped, now queue.Millis) Retained
 	return next
 }
 
-// Dropped counts dropped messages, and the bytes of their bodies. Last is when the last ones were dropped.
+// Dropped counts dropped messages and the size of their bodies. Last is the time of the latest drop.
 type Dropped struct {
 	Messages uint64       `json:"messages"`
 	Bytes    uint64       `json:"bytes"`
 	Last     queue.Millis `json:"last"`
 }
 
-// RetainedPK is the partition of a topic's Retained.
+// RetainedPK returns the partition of a topic's Retained record.
 func RetainedPK(topic queue.TopicID) string { return "r/" + string(topic) }
 
-// RetainedKey is the key of a topic's Retained.
+// RetainedKey returns the key of a topic's Retained record.
 func RetainedKey(topic queue.TopicID) meta.Key { return meta.Key{RetainedPK(topic), "retained"} }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (r *Retained) Key() meta.Key { return RetainedKey(r.Topic) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (r *Retained) Kind() meta.Kind { return meta.KindRetained }

@@ -15,14 +15,14 @@ type Schedule struct {
 	Timing  Timing           `json:"timing"`
 	Message ScheduledMessage `json:"message"`
 	Created queue.Millis     `json:"created"`
-	// Next is the first occurrence that has not been dealt with, 0 if there is none. Last is the latest one that was appended.
+	// Next is the first unprocessed occurrence, or 0 if there is none. Last is the latest occurrence that was appended.
 	Next queue.Millis `json:"next,omitempty"`
 	Last queue.Millis `json:"last,omitempty"`
-	// Error is why the topic refused the occurrence before Next; empty if it did not.
+	// Error says why the topic rejected the occurrence before Next. It is empty if the topic accepted it.
 	Error string `json:"error,omitempty"`
-	// TopicName is a name that the topic had: its own record has none until it is renamed.
+	// TopicName is a current or former name of the topic. The Topic record has no name until it is renamed.
 	TopicName string `json:"topic_name,omitempty"`
-	// Scope is that of the token that set it.
+	// Scope is the scope of the token that set the schedule.
 	Scope Scope `json:"scope,omitempty"`
 }
 
@@ -33,7 +33,7 @@ type Timing struct {
 	Interval time.Duration `json:"interval,omitempty"`
 }
 
-// ScheduledMessage is what a schedule appends.
+// ScheduledMessage is the message that a schedule appends.
 type ScheduledMessage struct {
 	Key     []byte            `json:"key,omitempty"`
 	Body    []byte            `json:"body,omitempty"`
@@ -41,32 +41,33 @@ type ScheduledMessage struct {
 	TTL     time.Duration     `json:"ttl,omitempty"`
 }
 
-// ScheduleKey is the key of a schedule. It shares the partition of the topic's reader groups, which is removed with the topic
-// and not read with its map.
+// ScheduleKey returns the key of a schedule. Schedules share the partition of the topic's reader groups, which is
+// removed with the topic but is not read when the topic's map is loaded.
 func ScheduleKey(topic queue.TopicID, name string) meta.Key {
 	return meta.Key{ReadersPK(topic), "schedule/" + name}
 }
 
-// SchedulesAfter are a topic's schedules with names after the given one, which may be empty.
+// SchedulesAfter returns the range of a topic's schedules whose names sort after name, which may be empty.
 func SchedulesAfter(topic queue.TopicID, name string) meta.Range {
 	key := ScheduleKey(topic, name)
 	return meta.Range{PK: key.PK, From: meta.After(key.SK), To: "schedule" + prefixEndAfterSlash}
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (s *Schedule) Key() meta.Key { return ScheduleKey(s.Topic, s.Name) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (s *Schedule) Kind() meta.Kind { return meta.KindSchedule }
 
-// Due is the schedule's next occurrence.
+// Due returns the schedule's next occurrence.
 func (s *Schedule) Due() *Occurrence {
 	return &Occurrence{At: s.Next, Topic: s.Topic, Name: s.Name, TopicName: s.TopicName}
 }
 
-// Occurrence is a schedule's entry in the index of what is due next. It is written in one transaction with the schedule.
+// Occurrence is a schedule's entry in the index of due times. It is written in the same transaction as the schedule.
 //
-// The zero value is a mark among the rebalance requests, which the leader reads anyway: without it there never was a schedule.
+// The zero value is a marker that is stored with the rebalance requests, which the leader reads anyway. If the marker
+// is missing, no schedule was ever created.
 type Occurrence struct {
 	At        queue.Millis  `json:"at"`
 	Topic     queue.TopicID `json:"topic"`
@@ -77,7 +78,7 @@ type Occurrence struct {
 // OccurrencesPK is the partition of all occurrences, in order of time.
 const OccurrencesPK = "occurrences"
 
-// Key implements Record.
+// Key implements meta.Record.
 func (o *Occurrence) Key() meta.Key {
 	if o.At == 0 {
 		return meta.Key{RebalancePK, "schedules"}
@@ -85,5 +86,5 @@ func (o *Occurrence) Key() meta.Key {
 	return meta.Key{OccurrencesPK, fmt.Sprintf("%015d/%s/%s", o.At, o.Topic, o.Name)}
 }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (o *Occurrence) Kind() meta.Kind { return meta.KindOccurrence }

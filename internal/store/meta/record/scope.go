@@ -10,10 +10,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Scope is the prefixes of a token, separated by spaces. The empty Scope is unlimited.
+// Scope is the list of topic name prefixes that a token may access, separated by spaces. The empty Scope is unlimited.
 //
-// Links, dead-letter settings, triggers, schedules and redrives store the Scope of the caller that set them. Each is suspended
-// while the own name of a topic that it connects is outside that Scope (docs/internals/decisions/0050).
+// Links, dead-letter settings, triggers, schedules and redrives store the Scope of the caller that set them. Each is
+// suspended while the own name of a topic that it connects is outside that Scope (docs/internals/decisions/0050).
 type Scope string
 
 // HiddenName replaces the name of a topic outside the caller's Scope. It is a valid name, so clients that validate responses accept it.

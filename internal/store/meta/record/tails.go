@@ -6,13 +6,14 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
-// Tails lets the appends of one group commit share the refs of a head, which each would otherwise copy and encode. Heads stay
-// immutable, as each sees only its own part of an array. The key is the array's first element. Nil shares nothing.
+// Tails lets the appends of one group commit share a head's refs, which each append would otherwise copy and encode.
+// Heads stay immutable, because each sees only its own prefix of the shared array. The map's key is the array's first
+// element. A nil Tails shares nothing.
 type Tails map[*Ref]sharedTail
 
 type sharedTail struct {
 	refs []Ref
-	// encoded is the stored form of the first done refs.
+	// encoded is the encoding of refs[:done].
 	encoded []byte
 	done    int
 }
@@ -28,7 +29,7 @@ func (t Tails) Change(op meta.Op, cur *meta.Item) (*meta.Item, meta.Result, erro
 // Encode is like the function Encode, but reuses the refs that t has already encoded.
 func (t Tails) Encode(dst []byte, item *meta.Item) ([]byte, error) { return encode(dst, item, t) }
 
-// join is a tail with more refs.
+// join returns tail followed by more.
 func (t Tails) join(tail, more []Ref) []Ref {
 	if t == nil || len(tail) == 0 {
 		return slices.Concat(tail, more)
@@ -41,7 +42,7 @@ func (t Tails) join(tail, more []Ref) []Ref {
 			c.ref(&tail[s.done])
 		}
 		s.refs, s.encoded = append(s.refs, more...), c.b
-	} else { // the first append, or one that was not committed has what follows
+	} else { // the first append, or an uncommitted append already uses the rest of the array
 		s = sharedTail{refs: slices.Concat(tail, more)}
 	}
 	t[&s.refs[0]] = s

@@ -12,7 +12,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestSharedTailsChangeNothing also goes on from older heads, as a store does after a transaction that was refused.
+// TestSharedTailsChangeNothing compares appends with and without shared tails. It sometimes continues from an older
+// head, as a store does after a failed transaction.
 func TestSharedTailsChangeNothing(t *testing.T) {
 	for seed := range uint64(50) {
 		rng, tails := rand.New(rand.NewPCG(seed, 1)), make(record.Tails)
@@ -26,7 +27,7 @@ func TestSharedTailsChangeNothing(t *testing.T) {
 			want, _ := driver.Evaluate(op, cur, nil, nil)
 			got, err := driver.Evaluate(op, cur, nil, tails)
 			if err != nil || !bytes.Equal(got.Frame, want.Frame) {
-				t.Fatalf("seed %d, step %d: another frame, or %v", seed, n, err)
+				t.Fatalf("seed %d, step %d: the frames differ, or error %v", seed, n, err)
 			}
 			made = append(made, got)
 		}

@@ -1,133 +1,103 @@
 package record
 
 import (
-	"maps"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Trigger sends a subscription's messages to a target. It is part of the subscription's record, so commits know of it from
-// their map (docs/internals/decisions/0041).
+// Trigger sends a subscription's messages to a target. It is part of the subscription's record, so that writers learn
+// of it from the topic's map (docs/internals/decisions/0041).
 type Trigger struct {
-	// ID names its awake marks and its TriggerState. It stays when the config changes.
+	// ID identifies the trigger's awake marks and its TriggerState. It does not change with the config.
 	ID string `json:"id"`
 	TriggerConfig
 	Created queue.Millis `json:"created"`
-	// Modified rises with each change.
+	// Modified increases with each change.
 	Modified queue.Millis `json:"modified"`
-	// Scope is that of the token that set it.
+	// Scope is the scope of the token that set the trigger.
 	Scope Scope `json:"scope,omitempty"`
 }
 
-// TriggerConfig is what the owner of a trigger sets; internal/engine/trigger holds it to its bounds.
+// TriggerConfig has the settings of a trigger. Package trigger validates them.
 type TriggerConfig struct {
-	// The target is one of these: the name or ARN of a Lambda function, the URL of a webhook, the name of a server's command.
+	// Exactly one of these is the target: a Lambda function's name or ARN, a webhook's URL, or the name of a server's
+	// command.
 	Function string `json:"function,omitempty"`
 	URL      string `json:"url,omitempty"`
 	Command  string `json:"command,omitempty"`
 	// Secret signs the requests to a webhook.
 	Secret string `json:"secret,omitempty"`
-	// BatchSize bounds the messages of one call, and BatchWindow how long fewer wait for more.
+	// BatchSize is the maximum number of messages per invocation. BatchWindow is how long a smaller batch waits for
+	// more.
 	BatchSize   int           `json:"batch_size"`
 	BatchWindow time.Duration `json:"batch_window,omitempty"`
-	// Concurrency bounds the calls under way, and Timeout the time of each.
+	// Concurrency is the maximum number of invocations in flight, and Timeout limits each of them.
 	Concurrency int           `json:"concurrency"`
 	Timeout     time.Duration `json:"timeout"`
-	// MaxHops is how many triggers in a row may handle what stems from one message.
+	// MaxHops limits the length of a chain of triggers that starts from one message.
 	MaxHops int `json:"max_hops"`
-	// Declared: a stack or configuration file has made it, and removes it again.
+	// Declared means that a stack or configuration file created the trigger, and will also remove it.
 	Declared bool `json:"declared,omitempty"`
 }
 
-// TriggerState is what the dispatchers of a trigger share: their lease, and the target's health.
+// TriggerState is the state that a trigger's dispatchers share: their lease and the target's health.
 type TriggerState struct {
 	Trigger string `json:"trigger"`
-	// Owner holds the lease before Until.
+	// Owner holds the lease until Until.
 	Owner meta.Version `json:"owner,omitempty"`
 	Until queue.Millis `json:"until,omitempty"`
-	// Modified is that of the trigger whose target has failed and rests.
+	// Modified is the Trigger.Modified that the failures and the cooldown apply to.
 	Modified queue.Millis `json:"modified"`
 	TriggerHealth
 	Expires queue.Millis `json:"expires"`
 }
 
-// TriggerHealth is how the calls of a target went.
+// TriggerHealth summarizes the recent invocations of a target.
 type TriggerHealth struct {
 	LastSuccess queue.Millis `json:"last_success,omitempty"`
 	LastFailure queue.Millis `json:"last_failure,omitempty"`
 	LastError   string       `json:"last_error,omitempty"`
-	// Failures are the calls with new messages that failed since the last success.
+	// Failures counts the failed invocations with new messages since the last success.
 	Failures int `json:"failures,omitempty"`
-	// Cooldown is the pause between the calls of a target that keeps failing; the next one is at RetryAt.
+	// Cooldown is the pause between the invocations of a target that keeps failing. The next one is due at RetryAt.
 	Cooldown time.Duration `json:"rest,omitempty"`
 	RetryAt  queue.Millis  `json:"retry_at,omitempty"`
-	// ProbeCooldown and ProbeAt are the same for messages that have never failed. Only their failures lengthen it.
+	// ProbeCooldown and ProbeAt are the same for messages that have never failed. Only failures of such messages extend
+	// them.
 	ProbeCooldown time.Duration `json:"probe_rest,omitempty"`
 	ProbeAt       queue.Millis  `json:"probe_at,omitempty"`
-	// Rejections are the calls with new messages that the target blamed on those messages, since the last success. They are not
-	// in Failures.
+	// Rejections counts the invocations with new messages, since the last success, whose failure the target blamed on
+	// the messages. They are not included in Failures.
 	Rejections int `json:"rejections,omitempty"`
-	// DeferredUntil is the end of the target's Retry-After. No call begins before it.
+	// DeferredUntil is the end of the target's Retry-After. No invocation starts before then.
 	DeferredUntil queue.Millis `json:"deferred_until,omitempty"`
-	// FailedKeys are keys whose last call has failed, the most recent last.
+	// FailedKeys has the keys whose last invocation failed, oldest first.
 	FailedKeys []FailedKey `json:"failed_keys,omitempty"`
 }
 
-// FailedKey is a message key whose last call of a trigger's target has failed.
+// FailedKey is a message key whose last invocation of a trigger's target failed.
 type FailedKey struct {
-	// Hash is the key's hash, as in the chains of a cursor; 0 stands for messages without a key.
+	// Hash is the key's hash, as in ChainOf, or 0 for messages without a key.
 	Hash uint64 `json:"hash"`
-	// Failures are its failed first attempts in a row, up to a bound.
+	// Failures counts the key's consecutive failed first attempts, up to a limit.
 	Failures int `json:"failures,omitempty"`
-	// Retried: a retry of one of its messages has failed as a probe.
+	// Retried means that a retry of one of the key's messages has failed as a probe.
 	Retried bool `json:"retried,omitempty"`
-	// At is when a call with only this key last failed, or the end of the rest in which it did. It is 0 if
-	// the failed calls had other keys, too.
+	// At is when an invocation with only this key last failed, or the end of the cooldown in which it did. It is 0 if
+	// the failed invocations also had other keys.
 	At queue.Millis `json:"at,omitempty"`
 }
 
-// TriggerStateKey is the key of a trigger's state.
+// TriggerStateKey returns the key of a trigger's state.
 func TriggerStateKey(trigger string) meta.Key { return meta.Key{"trigger/" + trigger, "state"} }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (s *TriggerState) Key() meta.Key { return TriggerStateKey(s.Trigger) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (s *TriggerState) Kind() meta.Kind { return meta.KindTriggerState }
 
-// ExpiresAt implements Expiring.
+// ExpiresAt implements meta.Expiring.
 func (s *TriggerState) ExpiresAt() queue.Millis { return s.Expires }
-
-// MarkAwake sets a trigger's awake mark in a head, sealed or not; an Until of 0 removes it. Refused if the head is absent.
-type MarkAwake struct {
-	Segment queue.SegmentID
-	Trigger string
-	Until   queue.Millis
-}
-
-// Target implements Op.
-func (m MarkAwake) Target() meta.Key { return HeadKey(m.Segment) }
-
-// Name implements Op.
-func (m MarkAwake) Name() string { return "mark awake" }
-
-// Change implements Op.
-func (m MarkAwake) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
-	h, err := headOf(m, cur)
-	if err != nil {
-		return nil, meta.Result{}, err
-	}
-	n := *h
-	n.AwakeUntil = make(map[string]queue.Millis, len(h.AwakeUntil)+1)
-	maps.Copy(n.AwakeUntil, h.AwakeUntil)
-	if n.AwakeUntil[m.Trigger] = m.Until; m.Until == 0 {
-		delete(n.AwakeUntil, m.Trigger)
-	}
-	if len(n.AwakeUntil) == 0 {
-		n.AwakeUntil = nil
-	}
-	next := &meta.Item{Record: &n, Version: cur.Version}
-	return next, meta.Result{Item: *next}, nil
-}

@@ -7,45 +7,51 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// ClaimUpdate is the update of a claim call. It is computed from a cursor that the caller read, and conditional on just those
-// parts of it that it replaces, so that two claimers conflict only over the same messages. It may claim new messages,
-// expired claims and due retries, return what it does not deliver, and mark messages done (expired ones, or, in a
-// transaction with the append to the dead-letter topic, those that were delivered too often).
+// ClaimUpdate is the op that claims messages. It is computed from a cursor that the caller has read, and is conditional
+// only on the parts that it replaces, so two claimers conflict only over the same messages. It can claim new messages,
+// expired claims and due retries, and put back what it does not deliver. It can also mark messages as done: expired
+// ones or, in a transaction with the append to the dead-letter topic, those that were delivered too often.
 //
-// It is refused if the cursor is absent and Create is nil (absent), or exists and Create is set (exists); Next is not From
-// (next); a claim of Drop is gone or changed (claim); a retry of DropRetries is gone or changed (retry); the leaves have
-// changed since Split was made (leaves). The result's Item is the cursor after it, Before the one before.
+// Its condition fails with:
+//   - ReasonAbsent if the cursor does not exist and Create is nil
+//   - ReasonExists if the cursor exists and Create is set
+//   - ReasonNext if the cursor's Next is not From
+//   - ReasonLeaves if the leaves have changed since Split was computed
+//   - ReasonClaim if a claim in Drop is gone or has changed
+//   - ReasonRetry if a retry in DropRetries is gone or has changed
+//
+// The result has the cursor before and after the update.
 type ClaimUpdate struct {
 	Subscription queue.SubscriptionID
 	Segment      queue.SegmentID
-	// Leaf names the record that it changes, as in a Cursor.
+	// Leaf selects the record to change, as Cursor.Leaf does.
 	Leaf string
-	// Create is the initial cursor if there is none yet; nil if there is one.
+	// Create is the initial cursor if none exists yet, and nil otherwise.
 	Create *Cursor
-	// From and To move Next; if they are equal Next stays, and is no condition.
+	// From and To advance Next. If they are equal, Next is neither changed nor checked.
 	From, To queue.Offset
-	// Drop are the claims that it replaces, as they were read.
+	// Drop has the claims to replace, as they were read.
 	Drop []Claim
-	// DropRetries are the retries that it replaces, as they were read.
+	// DropRetries has the retries to replace, as they were read.
 	DropRetries []Retry
-	// Add are new claims, AddRetries what is returned, Done what is done now. Together they cover exactly what is
-	// replaced and [StartOffset, To).
+	// Add has the new claims, AddRetries the messages that are put back, and Done the messages that are finished.
+	// Together they must cover exactly Drop, DropRetries and [From, To).
 	Add        []Claim
 	AddRetries []Retry
 	Done       []OffsetRange
-	// Split is the cursor's Leaves after it, of the next Version; the zero Leaves keeps them.
+	// Split is the cursor's new Leaves, with the next Version. The zero value leaves them unchanged.
 	Split Leaves
-	// LeafClaims is added to the cursor's.
+	// LeafClaims is added to the cursor's LeafClaims.
 	LeafClaims uint64
 }
 
-// Target implements Op.
+// Target implements meta.Op.
 func (u ClaimUpdate) Target() meta.Key { return cursorKey(u.Subscription, u.Segment, u.Leaf) }
 
-// Name implements Op.
+// Name implements meta.Op.
 func (u ClaimUpdate) Name() string { return "take" }
 
-// Change implements Op.
+// Change implements meta.Op.
 func (u ClaimUpdate) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
 	c, err := u.start(cur)
 	if err != nil {
@@ -87,11 +93,11 @@ func (u ClaimUpdate) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
 	return next, meta.Result{Item: *next, Before: c}, nil
 }
 
-// Validate refuses an update that would lose a message or deliver it twice: what it replaces and what it adds must be the
-// same offsets.
+// Validate rejects an update that would lose a message or deliver it twice: it must add exactly the offsets that it
+// replaces.
 func (u ClaimUpdate) Validate() error {
 	if u.From > u.To || u.To > queue.MaxOffset {
-		return queue.Invalid("claim", nil, "[%d,%d) is no range of offsets", u.From, u.To)
+		return queue.Invalid("claim", nil, "[%d,%d) is not a valid range of offsets", u.From, u.To)
 	}
 	used := []OffsetRange{{u.From, u.To}}
 	var made []OffsetRange
@@ -103,7 +109,7 @@ func (u ClaimUpdate) Validate() error {
 	}
 	for _, c := range u.Add {
 		if len(c.Parts) == 0 || c.Attempt == 0 {
-			return queue.Invalid("claim", nil, "adds a claim without messages or attempt")
+			return queue.Invalid("claim", nil, "adds a claim without messages or with attempt 0")
 		}
 		made = appendParts(made, c)
 	}
@@ -126,7 +132,7 @@ func appendParts(ranges []OffsetRange, c Claim) []OffsetRange {
 	return ranges
 }
 
-// disjoint joins ranges; not ok if two overlap or one is backwards.
+// disjoint joins ranges. It reports false if two of them overlap or one is reversed.
 func disjoint(ranges []OffsetRange) (joined []OffsetRange, ok bool) {
 	var end queue.Offset
 	for _, r := range slices.SortedFunc(slices.Values(ranges), byStart) {
@@ -155,33 +161,33 @@ func (u ClaimUpdate) start(cur *meta.Item) (*Cursor, error) {
 	return u.Create, nil
 }
 
-// AckUpdate acks, releases, dead-letters or extends some messages of one claim. It is refused only if the cursor or the claim
-// is absent (claim). Offsets that the claim no longer holds are ignored; Before (the cursor as the op found it) shows which
-// those were. AckUpdates of different claims never conflict.
+// AckUpdate is the op that acks, releases, dead-letters or extends messages of one claim. Its condition fails only if
+// the cursor (ReasonAbsent) or the claim (ReasonClaim) does not exist. It ignores offsets that the claim no longer
+// holds; the result's Before shows which those were. Updates of different claims never conflict.
 type AckUpdate struct {
 	Subscription queue.SubscriptionID
 	Segment      queue.SegmentID
-	// Leaf names the record that it changes, as in a Cursor.
+	// Leaf selects the record to change, as Cursor.Leaf does.
 	Leaf  string
 	Claim queue.ClaimID
-	// Done are acked, or dead-lettered in the same transaction.
+	// Done has the messages that are acked, or dead-lettered in the same transaction.
 	Done []OffsetRange
-	// Release are returned, each as the retry that it becomes; only what the claim still holds of its range.
+	// Release has the messages to put back, as the retries that they become. Each is cut to what the claim still holds.
 	Release []Retry
-	// Extend now expire at Until.
+	// Extend has the messages whose expiry becomes Until.
 	Extend []OffsetRange
 	Until  queue.Millis
-	// All refuses the op (claim) unless the claim holds every offset that it names.
+	// All makes the condition fail with ReasonClaim unless the claim holds every offset in the update.
 	All bool
 }
 
-// Target implements Op.
+// Target implements meta.Op.
 func (s AckUpdate) Target() meta.Key { return cursorKey(s.Subscription, s.Segment, s.Leaf) }
 
-// Name implements Op.
+// Name implements meta.Op.
 func (s AckUpdate) Name() string { return "settle" }
 
-// Change implements Op.
+// Change implements meta.Op.
 func (s AckUpdate) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
 	c, err := cursorOf(s, cur)
 	if err != nil {
@@ -227,8 +233,8 @@ func (s AckUpdate) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
 	return next, meta.Result{Item: *next, Before: c}, nil
 }
 
-// named are all ranges that the update names.
-func (s AckUpdate) named() []OffsetRange {
+// ranges returns all ranges in the update.
+func (s AckUpdate) ranges() []OffsetRange {
 	all := slices.Concat(s.Done, s.Extend)
 	for _, r := range s.Release {
 		all = append(all, r.OffsetRange)
@@ -236,10 +242,10 @@ func (s AckUpdate) named() []OffsetRange {
 	return all
 }
 
-// Validate refuses ranges that run backwards, and a reason that is too long to keep.
+// Validate rejects reversed ranges and reasons that are too long.
 func (s AckUpdate) Validate() error {
-	if slices.ContainsFunc(s.named(), func(r OffsetRange) bool { return r.Lo > r.Hi }) {
-		return queue.Invalid("ack", nil, "has a range that runs backwards")
+	if slices.ContainsFunc(s.ranges(), func(r OffsetRange) bool { return r.Lo > r.Hi }) {
+		return queue.Invalid("ack", nil, "has a reversed range")
 	}
 	if slices.ContainsFunc(s.Release, func(r Retry) bool { return len(r.Reason) > MaxReasonBytes }) {
 		return queue.Invalid("reason", MaxReasonBytes, "is longer than %d bytes", MaxReasonBytes)
@@ -248,7 +254,7 @@ func (s AckUpdate) Validate() error {
 }
 
 func (s AckUpdate) holdsAll(claim Claim) bool {
-	return !slices.ContainsFunc(s.named(), func(r OffsetRange) bool {
+	return !slices.ContainsFunc(s.ranges(), func(r OffsetRange) bool {
 		_, cut := cutParts(claim.Parts, r)
 		missing := r.Len()
 		for _, p := range cut {
@@ -258,7 +264,7 @@ func (s AckUpdate) holdsAll(claim Claim) bool {
 	})
 }
 
-// cutParts takes r out of parts: what remains, and the pieces that lay in r.
+// cutParts removes r from parts. It returns the remaining parts and the pieces that were inside r.
 func cutParts(parts []Part, r OffsetRange) (rest, cut []Part) {
 	for _, p := range parts {
 		lo, hi := max(p.Lo, r.Lo), min(p.Hi, r.Hi)
@@ -277,7 +283,7 @@ func cutParts(parts []Part, r OffsetRange) (rest, cut []Part) {
 	return rest, cut
 }
 
-// joinParts sorts parts and joins neighbours of one expiry.
+// joinParts sorts parts and joins adjacent ones with the same expiry.
 func joinParts(parts []Part) []Part {
 	slices.SortFunc(parts, func(a, b Part) int { return byStart(a.OffsetRange, b.OffsetRange) })
 	var out []Part

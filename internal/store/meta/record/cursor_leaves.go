@@ -12,16 +12,17 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Leaves says where a cursor keeps what is not in its first record.
+// Leaves locates the state that a cursor has moved out of a record.
 type Leaves struct {
-	// Version grows with each change, so that two of them never look alike.
+	// Version increases with each change, so that no two states compare equal.
 	Version uint64
-	// End of the first record is where it begins: what is not done below End is in a leaf, and 0 means that there are none. End
-	// of a leaf that was split is where it ends, in place of Next.
+	// End is a boundary whose meaning depends on the record. In the root record, all unfinished messages below End are
+	// in leaves, and 0 means that there are no leaves. In a leaf that was split, End is where the leaf ends, instead of
+	// Next.
 	End queue.Offset
 }
 
-// Sort keys within a cursor's partition, after the first record's.
+// Sort keys of the other records in a cursor's partition.
 const (
 	leafPrefix  = "leaf/"
 	leafEnd     = "leaf0"
@@ -31,90 +32,92 @@ const (
 	lastInChain = "g" // above every offset in hexadecimal
 )
 
-// CursorPK is the partition of all records of a cursor.
+// CursorPK returns the partition of all records of a cursor.
 func CursorPK(sub queue.SubscriptionID, segment queue.SegmentID) string {
 	return CursorKey(sub, segment).PK
 }
 
-// Chain names the leaves of one key, of which the first one has its first messages. A subscription that does not keep the order
-// of keys has its leaves in the empty chain, by offset alone.
+// Chain identifies the sequence of leaves that hold one key's messages, oldest first. A subscription that does not
+// track keys has all its leaves in the empty chain, ordered by offset.
 type Chain string
 
-// ChainOf is the chain of a key's hash.
+// ChainOf returns the chain for a key's hash.
 func ChainOf(key uint64) Chain { return Chain(fmt.Sprintf("%016x/", key)) }
 
-// leaf names the leaf of the messages from lo on.
+// leaf returns the name of the chain's leaf that starts at lo.
 func (c Chain) leaf(lo queue.Offset) string { return fmt.Sprintf("%s%016x", c, uint64(lo)) }
 
-// Chain is that of a leaf.
+// Chain returns the chain that a leaf belongs to.
 func (c *Cursor) Chain() Chain { return Chain(c.Leaf[:strings.IndexByte(c.Leaf, '/')+1]) }
 
-// LeafRange are the offsets that a leaf speaks for. Of a key's leaf they are done as far as they are of other keys.
+// LeafRange returns the offsets that a leaf covers. In a key's leaf, the offsets of other keys count as done.
 func (c *Cursor) LeafRange() OffsetRange {
-	lo, _ := strconv.ParseUint(c.Leaf[len(c.Chain()):], 16, 64) // Chain.leaf made it
+	lo, _ := strconv.ParseUint(c.Leaf[len(c.Chain()):], 16, 64) // the name comes from Chain.leaf
 	return OffsetRange{queue.Offset(lo), cmp.Or(c.Leaves.End, c.Next)}
 }
 
-// AllLeaves are the leaves of a cursor, by chain and offset.
+// AllLeaves returns the range of a cursor's leaves, ordered by chain and offset.
 func AllLeaves(sub queue.SubscriptionID, segment queue.SegmentID) meta.Range {
 	return meta.Range{PK: CursorPK(sub, segment), From: leafPrefix, To: leafEnd}
 }
 
-// FirstLeaf finds the first leaf of a chain from an offset on.
-func FirstLeaf(sub queue.SubscriptionID, segment queue.SegmentID, of Chain, from queue.Offset) meta.Range {
-	return meta.Range{PK: CursorPK(sub, segment), From: leafPrefix + of.leaf(from), To: leafPrefix + string(of) + lastInChain, Limit: 1}
+// FirstLeaf returns the query for the first leaf of a chain that starts at or after an offset.
+func FirstLeaf(sub queue.SubscriptionID, segment queue.SegmentID, ranges Chain, from queue.Offset) meta.Range {
+	return meta.Range{PK: CursorPK(sub, segment), From: leafPrefix + ranges.leaf(from), To: leafPrefix + string(ranges) + lastInChain, Limit: 1}
 }
 
-// LeafOf finds the one leaf of a chain that may hold an offset.
-func LeafOf(sub queue.SubscriptionID, segment queue.SegmentID, of Chain, off queue.Offset) meta.Range {
+// LeafOf returns the query for the only leaf of a chain that can hold an offset.
+func LeafOf(sub queue.SubscriptionID, segment queue.SegmentID, ranges Chain, off queue.Offset) meta.Range {
 	return meta.Range{
-		PK: CursorPK(sub, segment), From: leafPrefix + string(of), To: meta.After(leafPrefix + of.leaf(off)),
+		PK: CursorPK(sub, segment), From: leafPrefix + string(ranges), To: meta.After(leafPrefix + ranges.leaf(off)),
 		Limit: 1, Reverse: true,
 	}
 }
 
-// ChainMark says that a key has leaves, so that its other messages have to wait for those. It is put anew with each new leaf.
+// ChainMark records that a key has leaves, so the key's later messages must wait for those. It gets a new version with
+// each new leaf.
 type ChainMark struct {
 	Subscription queue.SubscriptionID `json:"subscription"`
 	Segment      queue.SegmentID      `json:"segment"`
 	Chain        Chain                `json:"chain"`
 }
 
-// ChainMarkKey is the key of a chain's mark.
-func ChainMarkKey(sub queue.SubscriptionID, segment queue.SegmentID, of Chain) meta.Key {
-	return meta.Key{CursorPK(sub, segment), chainPrefix + string(of)}
+// ChainMarkKey returns the key of a chain's mark.
+func ChainMarkKey(sub queue.SubscriptionID, segment queue.SegmentID, ranges Chain) meta.Key {
+	return meta.Key{CursorPK(sub, segment), chainPrefix + string(ranges)}
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (m *ChainMark) Key() meta.Key { return ChainMarkKey(m.Subscription, m.Segment, m.Chain) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (m *ChainMark) Kind() meta.Kind { return meta.KindChainMark }
 
-// LeafDue says that something in a leaf, or in the first leaf of a key's chain, may be claimed from At on. Each leaf or chain
-// that is not done has one at or before the time when that is so. One that comes too early, or whose leaf is gone, does no harm.
+// LeafDue is an index entry: a message in a leaf, or in the first leaf of a key's chain, may be claimable from At on.
+// Every unfinished leaf or chain has an entry at or before the time when it becomes claimable. An entry that is too
+// early, or whose leaf is gone, is harmless.
 type LeafDue struct {
 	Subscription queue.SubscriptionID `json:"subscription"`
 	Segment      queue.SegmentID      `json:"segment"`
 	At           queue.Millis         `json:"at"`
-	// Leaf names the leaf or the chain.
+	// Leaf is the name of the leaf or the chain.
 	Leaf string `json:"leaf"`
 }
 
-// NewLeafDue is the LeafDue of a leaf or its chain.
+// NewLeafDue returns the index entry for a leaf, or for its chain if it has one.
 func NewLeafDue(leaf *Cursor, at queue.Millis) *LeafDue {
 	return &LeafDue{Subscription: leaf.Subscription, Segment: leaf.Segment, At: at, Leaf: cmp.Or(string(leaf.Chain()), leaf.Leaf)}
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (d *LeafDue) Key() meta.Key {
 	return meta.Key{CursorPK(d.Subscription, d.Segment), fmt.Sprintf("%s%015d/%s", duePrefix, d.At, d.Leaf)}
 }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (d *LeafDue) Kind() meta.Kind { return meta.KindLeafDue }
 
-// First finds the leaf that d is about.
+// First returns the query for the leaf that d refers to.
 func (d *LeafDue) First() meta.Range {
 	if chain, ok := strings.CutSuffix(d.Leaf, "/"); ok {
 		return FirstLeaf(d.Subscription, d.Segment, Chain(chain+"/"), 0)
@@ -122,19 +125,20 @@ func (d *LeafDue) First() meta.Range {
 	return meta.Range{PK: CursorPK(d.Subscription, d.Segment), From: leafPrefix + d.Leaf, To: meta.After(leafPrefix + d.Leaf), Limit: 1}
 }
 
-// LeavesDue are what a cursor's leaves have due, the earliest first.
+// LeavesDue returns the range of a cursor's LeafDue entries, earliest first.
 func LeavesDue(sub queue.SubscriptionID, segment queue.SegmentID) meta.Range {
 	return meta.Range{PK: CursorPK(sub, segment), From: duePrefix, To: dueEnd}
 }
 
-// CursorAt is an empty cursor's record with that key; false if the key is none of a cursor.
+// CursorAt returns an empty cursor record with the given key. It reports false if the key is not a cursor's.
 func CursorAt(key meta.Key) (*Cursor, bool) {
 	c := &Cursor{}
 	return c, c.setKey(key) && c.Key() == key
 }
 
-// Due is when something of the cursor may be claimed again; 0 if all that was claimed is done. Of a key's leaf in order that is its first
-// message, once no other is in flight; a FIFO queue does not wait for later messages.
+// Due returns when the next message of the record can be claimed again, or 0 if all claimed messages are done. In a
+// key's leaf of an ordered subscription, that is when the first message is due and no other is in flight. A FIFO queue
+// does not wait for the later messages.
 func (c *Cursor) Due(sub *Subscription) (at queue.Millis) {
 	keyed, first, inFlight := c.Chain() != "" && sub.OrderedByKey(), queue.MaxOffset, queue.Millis(0)
 	add := func(lo queue.Offset, t queue.Millis) {
@@ -157,40 +161,40 @@ func (c *Cursor) Due(sub *Subscription) (at queue.Millis) {
 	return at
 }
 
-// place is where a range of offsets is in a cursor's record, with about the bytes that DynamoDB counts for it.
-type place struct {
+// entry is a claim part, retry or done range of a cursor, with its approximate size in DynamoDB.
+type entry struct {
 	OffsetRange
 	bytes int
 }
 
-func (c *Cursor) places() (all []place) {
+func (c *Cursor) entries() (all []entry) {
 	const claim, part, retry, done = 56, 10, 22, 14
 	stamp := func(first queue.Millis) int { return 8 * int(min(first, 1)) }
 	for _, cl := range c.Claims {
 		for _, p := range cl.Parts {
-			all = append(all, place{p.OffsetRange, (claim+stamp(cl.FirstDelivered))/len(cl.Parts) + part})
+			all = append(all, entry{p.OffsetRange, (claim+stamp(cl.FirstDelivered))/len(cl.Parts) + part})
 		}
 	}
 	for i := range c.Retries {
-		all = append(all, place{c.Retries[i].OffsetRange, retry + len(c.Retries[i].Reason) + stamp(c.Retries[i].FirstDelivered)})
+		all = append(all, entry{c.Retries[i].OffsetRange, retry + len(c.Retries[i].Reason) + stamp(c.Retries[i].FirstDelivered)})
 	}
 	for _, d := range c.Done {
-		all = append(all, place{d, done})
+		all = append(all, entry{d, done})
 	}
 	return all
 }
 
-// EstimatedSize is about the number of bytes that the cursor's state takes in DynamoDB, whatever the store.
+// EstimatedSize returns the approximate size of the cursor's state in DynamoDB. It is the same for every driver.
 func (c *Cursor) EstimatedSize() (bytes int) {
-	for _, p := range c.places() {
+	for _, p := range c.entries() {
 		bytes += p.bytes
 	}
 	return bytes
 }
 
-// Split moves what is not done to new leaves of about so many bytes, at most limit: it gives the update that takes it out of the
-// cursor, and the leaves, which belong in one transaction. Of a leaf the first part stays where it is. There are no leaves if
-// there is nothing to move.
+// Split moves unfinished messages to at most limit new leaves of about the given size. It returns the update that
+// removes them from the record, and the leaves; both must be written in one transaction. When a leaf is split, its
+// first part stays in place. There are no leaves if there is nothing to move.
 func (c *Cursor) Split(bytes, limit int) (ClaimUpdate, []*Cursor) {
 	starts, end := c.cuts(bytes, limit)
 	if len(starts) == 0 {
@@ -207,31 +211,31 @@ func (c *Cursor) Split(bytes, limit int) (ClaimUpdate, []*Cursor) {
 	if c.Leaf != "" {
 		end = starts[0]
 	}
-	return c.moved([]OffsetRange{{starts[0], windows[len(windows)-1].Hi}}, end), c.leaves(c.Chain(), windows, nil)
+	return c.removal([]OffsetRange{{starts[0], windows[len(windows)-1].Hi}}, end), c.leaves(c.Chain(), windows, nil)
 }
 
-// SplitKeys moves all messages of some keys to leaves of about so many bytes. It is for a first record whose subscription keeps
-// the order of keys. For each chain it is given the messages of its key that are not done.
+// SplitKeys is like Split, but moves all messages of some keys. It applies to the root record of a subscription that
+// tracks keys. keys has the unfinished messages of each chain.
 func (c *Cursor) SplitKeys(keys map[Chain][]OffsetRange, bytes int) (ClaimUpdate, []*Cursor) {
 	var all []OffsetRange
 	var leaves []*Cursor
 	for _, chain := range slices.Sorted(maps.Keys(keys)) {
-		of := keys[chain]
-		all = append(all, of...)
-		const perRange = 36 // a retry, and what is done before it
-		const most = 50     // leaves of one chain; those of a long one are larger
-		each := max(1, bytes/perRange, len(of)/most+1)
-		// Messages that are in flight together stay together: the first leaf alone says whether the key is in flight.
-		for n := max(each, c.claimed(of)); len(of) > 0; n = each {
-			part := of[:min(n, len(of))]
-			of = of[len(part):]
+		ranges := keys[chain]
+		all = append(all, ranges...)
+		const perRange = 36  // bytes for a retry and the done range before it
+		const maxLeaves = 50 // per chain; a longer chain gets larger leaves
+		each := max(1, bytes/perRange, len(ranges)/maxLeaves+1)
+		// All messages in flight go into the first leaf, because that leaf alone decides whether the key is in flight.
+		for n := max(each, c.claimed(ranges)); len(ranges) > 0; n = each {
+			part := ranges[:min(n, len(ranges))]
+			ranges = ranges[len(part):]
 			leaves = append(leaves, c.leaves(chain, []OffsetRange{{part[0].Lo, part[len(part)-1].Hi}}, part)...)
 		}
 	}
-	return c.moved(JoinRanges(all), c.Next), leaves
+	return c.removal(JoinRanges(all), c.Next), leaves
 }
 
-// claimed is how many of some ascending ranges there are up to the last one with a message in a claim.
+// claimed returns the length of the shortest prefix of the ascending ranges that contains all their claimed messages.
 func (c *Cursor) claimed(ranges []OffsetRange) (n int) {
 	for _, cl := range c.Claims {
 		for i := len(ranges) - 1; i >= n; i-- {
@@ -243,10 +247,10 @@ func (c *Cursor) claimed(ranges []OffsetRange) (n int) {
 	return n
 }
 
-// cuts says where the new leaves of a Split begin, and where the last one ends.
+// cuts returns where each new leaf of a Split begins, and where the last one ends.
 func (c *Cursor) cuts(bytes, limit int) (starts []queue.Offset, end queue.Offset) {
-	all := c.places()
-	slices.SortFunc(all, func(a, b place) int { return cmp.Compare(a.Lo, b.Lo) })
+	all := c.entries()
+	slices.SortFunc(all, func(a, b entry) int { return cmp.Compare(a.Lo, b.Lo) })
 	starts = []queue.Offset{c.Committed}
 	sum := 0
 	for _, p := range all {
@@ -257,7 +261,7 @@ func (c *Cursor) cuts(bytes, limit int) (starts []queue.Offset, end queue.Offset
 	if c.Leaf != "" {
 		return starts[max(1, len(starts)-limit):], c.LeafRange().Hi
 	}
-	// What would make a small leaf stays in the first record.
+	// A remainder that would make a small leaf stays in the root record.
 	if last := len(starts) - 1; last > 0 && (last >= limit || sum < bytes/2) {
 		last = min(last, limit)
 		return starts[:last], starts[last]
@@ -265,7 +269,7 @@ func (c *Cursor) cuts(bytes, limit int) (starts []queue.Offset, end queue.Offset
 	return starts, c.Next
 }
 
-// leaves makes a leaf for each window in which something is not done. only, if set, is what it may take of it.
+// leaves creates a leaf for each window that has unfinished messages. If only is set, a leaf gets just those ranges.
 func (c *Cursor) leaves(chain Chain, windows, only []OffsetRange) (out []*Cursor) {
 	for _, w := range windows {
 		leaf := &Cursor{
@@ -275,7 +279,7 @@ func (c *Cursor) leaves(chain Chain, windows, only []OffsetRange) (out []*Cursor
 		if ranges == nil {
 			ranges = []OffsetRange{w}
 		}
-		left := leaf.take(c, ranges)
+		left := leaf.copyFrom(c, ranges)
 		if len(left) == 0 {
 			continue
 		}
@@ -285,8 +289,8 @@ func (c *Cursor) leaves(chain Chain, windows, only []OffsetRange) (out []*Cursor
 	return out
 }
 
-// take gives the leaf what c has in some ranges, and says which messages that are.
-func (c *Cursor) take(from *Cursor, ranges []OffsetRange) (left []OffsetRange) {
+// copyFrom copies the claims and retries that another record has in the given ranges, and returns their offsets.
+func (c *Cursor) copyFrom(from *Cursor, ranges []OffsetRange) (left []OffsetRange) {
 	for id, cl := range from.Claims {
 		_, cut := cutAll(cl.Parts, ranges)
 		if len(cut) == 0 {
@@ -307,7 +311,7 @@ func (c *Cursor) take(from *Cursor, ranges []OffsetRange) (left []OffsetRange) {
 	return JoinRanges(left)
 }
 
-// gaps is what of w is not in ranges, which are ascending, disjoint and within it.
+// gaps returns the parts of w outside ranges, which must be ascending, disjoint and inside w.
 func gaps(w OffsetRange, ranges []OffsetRange) (out []OffsetRange) {
 	for _, r := range ranges {
 		out = append(out, OffsetRange{w.Lo, r.Lo})
@@ -316,7 +320,7 @@ func gaps(w OffsetRange, ranges []OffsetRange) (out []OffsetRange) {
 	return append(out, w)
 }
 
-// cutAll takes several ranges out of parts.
+// cutAll is cutParts for several ranges.
 func cutAll(parts []Part, ranges []OffsetRange) (rest, cut []Part) {
 	rest = parts
 	for _, r := range ranges {
@@ -327,8 +331,9 @@ func cutAll(parts []Part, ranges []OffsetRange) (rest, cut []Part) {
 	return rest, joinParts(cut)
 }
 
-// moved is the update that takes what the cursor has in some ranges out of it, as if it were done; end is its Leaves.End.
-func (c *Cursor) moved(ranges []OffsetRange, end queue.Offset) ClaimUpdate {
+// removal returns the update that removes the claims and retries in the given ranges from the record, by marking them
+// as done. end becomes the record's Leaves.End.
+func (c *Cursor) removal(ranges []OffsetRange, end queue.Offset) ClaimUpdate {
 	u := ClaimUpdate{
 		Subscription: c.Subscription, Segment: c.Segment, Leaf: c.Leaf, From: c.Next, To: c.Next,
 		Split: Leaves{Version: c.Leaves.Version + 1, End: end},

@@ -8,72 +8,74 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The records by which segments are split and merged (docs/internals/decisions/0009). The leader has no other state.
+// The records in this file drive the splitting and merging of segments (docs/internals/decisions/0009). The leader has
+// no other state.
 
-// RebalanceRequest asks the leader to watch a topic's load. Producers put it when load is high or the store throttles them;
-// the leader deletes it once the load is low and the topic at its minimum of segments. An idle system has none.
+// RebalanceRequest asks the leader to monitor a topic's load. Producers write it when the load is high or the store
+// throttles them. The leader deletes it once the load is low and the topic has its minimum number of segments, so an
+// idle system has none.
 type RebalanceRequest struct {
 	Topic queue.TopicID `json:"topic"`
 	Name  string        `json:"name"`
-	// LastContention is when a producer or consumer was last throttled or met contention on a segment; 0 for never.
+	// LastContention is when a producer or consumer was last throttled or met contention on a segment, or 0 for never.
 	LastContention queue.Millis `json:"pressed,omitempty"`
-	// Written is when the record was put.
+	// Written is when the record was written.
 	Written queue.Millis `json:"put"`
 }
 
-// RebalancePK is the partition of all requests.
+// RebalancePK is the partition of all rebalance requests.
 const RebalancePK = "watch"
 
-// Key implements Record.
+// Key implements meta.Record.
 func (r *RebalanceRequest) Key() meta.Key { return meta.Key{RebalancePK, string(r.Topic)} }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (r *RebalanceRequest) Kind() meta.Kind { return meta.KindRebalanceRequest }
 
-// LoadSample is what the leader last measured of some of a topic's open segments.
+// LoadSample is the leader's latest measurement of a group of a topic's open segments.
 type LoadSample struct {
 	Topic queue.TopicID `json:"topic"`
-	// Number distinguishes the samples of a topic, from 0.
+	// Number distinguishes the samples of one topic, starting at 0.
 	Number   int           `json:"number"`
 	At       queue.Millis  `json:"at"`
 	Segments []SegmentLoad `json:"segments"`
 }
 
-// LoadSampleSegments is how many segments one sample holds.
+// LoadSampleSegments is the maximum number of segments in one sample.
 const LoadSampleSegments = 500
 
-// SegmentLoad is the measure of one segment.
+// SegmentLoad is the measurement of one segment.
 type SegmentLoad struct {
 	ID queue.SegmentID `json:"id"`
 	// Messages, Bytes and Commits are the head's counters at the time of the sample.
 	Messages uint64 `json:"m"`
 	Bytes    uint64 `json:"b"`
 	Commits  uint64 `json:"c"`
-	// Last is the rate since the measure before.
+	// Last is the rate since the previous measurement.
 	Last Rate `json:"l"`
 	// Rates are moving averages over queue.RateWindows.
 	Rates [queue.RateWindowCount]Rate `json:"r"`
-	// Base are the head's histogram buckets at BaseAt; the distribution of the load is that of the messages since.
+	// Base is the head's histogram at BaseAt. The load distribution is computed from the messages since then.
 	Base   [queue.LoadBuckets]uint64 `json:"h"`
 	BaseAt queue.Millis              `json:"a"`
-	// Hot says that most of the load is on one slot, which cannot be split.
+	// Hot means that most of the load is on one slot, which cannot be split.
 	Hot bool `json:"hot,omitempty"`
 }
 
-// Rate is load a second.
+// Rate is the load per second.
 type Rate struct {
 	Messages float32 `json:"m"`
 	Bytes    float32 `json:"b"`
 	Commits  float32 `json:"c"`
 }
 
-// RecentRate is the rate of the tail's refs since the first one; not ok for a tail that is too short.
+// RecentRate estimates the rate from the refs in the tail. It reports false if the tail is too short.
 func (h *Head) RecentRate(now queue.Millis) (pace Rate, ok bool) {
 	const (
-		least   = 8                      // refs
-		minSpan = 500 * time.Millisecond // that they are taken to have come in, at the least
+		minRefs = 8
+		minSpan = 500 * time.Millisecond // lower bound for the time in which the refs arrived
 	)
-	if len(h.Tail) < least {
+	if len(h.Tail) < minRefs {
 		return Rate{}, false
 	}
 	seconds := float32(max(minSpan, now.Sub(h.Tail[0].VisibleAt())).Seconds())
@@ -86,18 +88,18 @@ func (h *Head) RecentRate(now queue.Millis) (pace Rate, ok bool) {
 	return pace, true
 }
 
-// LoadSamplePK is the partition of a topic's samples.
+// LoadSamplePK returns the partition of a topic's samples.
 func LoadSamplePK(topic queue.TopicID) string { return "g/" + string(topic) }
 
-// LoadSampleKey is the key of a sample.
+// LoadSampleKey returns the key of a sample.
 func LoadSampleKey(topic queue.TopicID, number int) meta.Key {
 	return meta.Key{LoadSamplePK(topic), fmt.Sprintf("%05d", number)}
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (l *LoadSample) Key() meta.Key { return LoadSampleKey(l.Topic, l.Number) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (l *LoadSample) Kind() meta.Kind { return meta.KindLoadSample }
 
 // Action is the kind of an event.
@@ -107,21 +109,21 @@ type Action string
 const (
 	ActionSplit Action = "split"
 	ActionMerge Action = "merge"
-	// ActionHot: most of a segment's load is on one slot.
+	// ActionHot reports that most of a segment's load is on one slot.
 	ActionHot Action = "hot"
 )
 
-// Event is a change of a topic's segments, or an observation about them, with its reason. It is put in the transaction that
-// makes the change.
+// Event records a change of a topic's segments, or an observation about them, with its reason. It is written in the
+// transaction that makes the change.
 type Event struct {
 	At     queue.Millis  `json:"at"`
 	ID     string        `json:"id"`
 	Topic  queue.TopicID `json:"topic"`
 	Name   string        `json:"name"`
 	Action Action        `json:"action"`
-	// LeaderEpoch is the leader's lease epoch; 0 for an operator.
+	// LeaderEpoch is the epoch of the leader's lease, or 0 if an operator made the change.
 	LeaderEpoch queue.Epoch `json:"by,omitempty"`
-	// Segments are the ones that were replaced, Made those that replace them, with their ranges.
+	// Segments are the replaced segments, Successors replace them, and Ranges are the successors' slot ranges.
 	Segments   []queue.SegmentID `json:"segments"`
 	Successors []queue.SegmentID `json:"made,omitempty"`
 	Ranges     []queue.SlotRange `json:"ranges,omitempty"`
@@ -131,22 +133,22 @@ type Event struct {
 const (
 	// EventPK is the partition of all events.
 	EventPK = "events"
-	// EventsKept is how many events are kept at least.
+	// EventsKept is how many of the latest events survive pruning.
 	EventsKept = 1000
-	// EventTTL is for how long an event is kept at most.
+	// EventTTL is how long an event is kept at most.
 	EventTTL = 90 * 24 * time.Hour
 )
 
-// EventKey is the key of an event.
+// EventKey returns the key of an event.
 func EventKey(at queue.Millis, id string) meta.Key {
 	return meta.Key{EventPK, fmt.Sprintf("%015d/%s", at, id)}
 }
 
-// Key implements Record.
+// Key implements meta.Record.
 func (e *Event) Key() meta.Key { return EventKey(e.At, e.ID) }
 
-// Kind implements Record.
+// Kind implements meta.Record.
 func (e *Event) Kind() meta.Kind { return meta.KindEvent }
 
-// ExpiresAt implements Expiring.
+// ExpiresAt implements meta.Expiring.
 func (e *Event) ExpiresAt() queue.Millis { return e.At.Add(EventTTL) }
