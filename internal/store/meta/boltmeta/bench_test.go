@@ -31,8 +31,8 @@ func benchRef(n uint64) record.Ref {
 	return r
 }
 
-// BenchmarkAppend holds each head at about 32 refs: every 16th append to it is followed by a roll,
-// page and trim in one transaction, which counts in the time but not in the ops.
+// BenchmarkAppend keeps each head at about 32 refs: every 16th append is followed by a roll, which counts in the time
+// but not as an op.
 func BenchmarkAppend(b *testing.B) {
 	for _, payload := range []int{0, 1024} {
 		for _, segments := range []int{1, 16} {
@@ -89,7 +89,7 @@ func benchAppend(b *testing.B, payload, segments, callers int) {
 					meta.Put{Record: page, If: meta.Absent(), Version: 1},
 					record.Trim{Segment: h.Segment, First: h.TailFirst, Count: 16},
 				})
-				if _, refused := meta.AsConditionFailed(err); err != nil && !refused {
+				if _, failed := meta.AsConditionFailed(err); err != nil && !failed {
 					return err
 				}
 			}
@@ -130,10 +130,10 @@ func report(b *testing.B, s *Store) {
 	b.ReportMetric(float64(st.Ops)/float64(max(1, st.Commits)), "ops/commit")
 }
 
-// BenchmarkTakeSettle counts pairs of a take of 10 messages and the settle that acks them all. Each caller has
-// a subscription of its own, which is how a loaded topic with several groups looks; claimers of one cursor contend
-// on next and would measure their retries.
-func BenchmarkTakeSettle(b *testing.B) {
+// BenchmarkClaimAck measures pairs of a claim of 10 messages and the ack of all of them. Each caller has its own
+// subscription, as on a busy topic with several consumer groups. Claimers of one cursor would contend on Next, and the
+// benchmark would measure their retries.
+func BenchmarkClaimAck(b *testing.B) {
 	for _, callers := range []int{1, 8, 64, 256} {
 		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {
 			s := openBench(b)

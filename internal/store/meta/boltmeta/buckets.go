@@ -11,16 +11,16 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// change puts a value under a key, whose first byte says in which bucket; nil removes the key.
+// change sets a key to a value, or removes the key if the value is nil. The key's first byte selects the bucket.
 type change struct {
 	key   string
 	value []byte
 }
 
-// recent are the changes that the WAL has and the file has not.
+// recent holds the changes that are in the WAL but not yet in the file.
 type recent = btree.Map[string, []byte]
 
-// buckets are those of one transaction, as the recent changes make them.
+// buckets is a transaction's view of the bbolt buckets, with the recent changes applied on top.
 type buckets struct {
 	file   [len(bucketNames)]*bolt.Bucket
 	recent *recent
@@ -38,7 +38,7 @@ func bucketsOf(tx *bolt.Tx, r *recent) (buckets, error) {
 }
 
 func (b buckets) get(key meta.Key) []byte {
-	k := place(key)
+	k := storageKey(key)
 	if value, ok := b.recent.Get(k); ok {
 		return value
 	}
@@ -46,8 +46,8 @@ func (b buckets) get(key meta.Key) []byte {
 	return b.file[k[0]].Get(append(buf[:0], k[1:]...))
 }
 
-// rewrittenWith is about the most that a change of a key adds to a checkpoint, apart from its value: a branch and a leaf, which
-// bbolt does not split below five values, however large they are.
+// rewrittenWith estimates the most that a change of key adds to a checkpoint, besides its value: one branch page and
+// one leaf. bbolt does not split a leaf with fewer than five values, however large they are.
 func (b buckets) rewrittenWith(key string) int {
 	const neighbours = 4
 	if _, counted := b.recent.Get(key); counted {
@@ -72,7 +72,7 @@ func (b buckets) rewrittenWith(key string) int {
 	return size
 }
 
-// write puts the recent changes into the transaction, and then more.
+// write applies the recent changes to the transaction, and then those in more.
 func (b buckets) write(more []change) (err error) {
 	put := func(key string, value []byte) bool {
 		if bucket, k := b.file[key[0]], []byte(key[1:]); value == nil {
@@ -89,7 +89,7 @@ func (b buckets) write(more []change) (err error) {
 	return err
 }
 
-// span is the keys of a bucket from lo to below hi; an empty hi is its end.
+// span is the key range [lo, hi) of a bucket. An empty hi means the end of the bucket.
 type span struct {
 	bucket  byte
 	lo, hi  string
@@ -98,7 +98,7 @@ type span struct {
 
 func (s span) has(key string) bool { return key >= s.lo && (s.hi == "" || key < s.hi) }
 
-// walk gives the keys and values of a span, in order.
+// walk iterates over the keys and values of a span, in order.
 func (b buckets) walk(s span) iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
 		k, v, next := s.inFile(b.file[s.bucket].Cursor())
@@ -123,7 +123,7 @@ func (b buckets) walk(s span) iter.Seq2[string, []byte] {
 	}
 }
 
-// inFile moves c to where the span begins; next goes on from there, also past its end.
+// inFile moves c to the start of the span. next advances from there, and does not stop at the span's end.
 func (s span) inFile(c *bolt.Cursor) (k, v []byte, next func() (k, v []byte)) {
 	if !s.reverse {
 		k, v = c.Seek([]byte(s.lo))

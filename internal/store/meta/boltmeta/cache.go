@@ -10,17 +10,16 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
-// cache keeps decoded heads and cursors within a bound of memory; the least recently used go first. What is in it is
-// published.
+// cache is an LRU cache of decoded heads and cursors with a memory limit. It contains only published records.
 //
-// A reader that missed may add what it read from the file, but not if anything was published after it began to read
-// (generation):
+// After a miss, a reader may add what it read from the file, but only if nothing was published since it began to read.
+// The generation detects this race:
 //
-//	reader reads head v1 from the file … committer publishes v2 … reader puts v1 in: lost update
+//	reader reads head v1 from the file … committer publishes v2 … reader adds v1: lost update
 //
-// In the other order (put, then publish) the publication overwrites the entry.
+// In the other order, the publication overwrites the reader's entry.
 type cache struct {
-	mu         sync.Mutex // guards all of it
+	mu         sync.Mutex // guards all fields
 	limit      int
 	used       int
 	items      *simplelru.LRU[meta.Key, meta.Item]
@@ -31,20 +30,20 @@ type cache struct {
 
 func newCache(limit int) *cache {
 	c := &cache{limit: limit}
-	// The error is of a length that is not positive; it is the memory that is bounded.
+	// NewLRU fails only for a size that is not positive. The real limit is on memory, not on entries.
 	c.items, _ = simplelru.NewLRU(math.MaxInt, func(_ meta.Key, item meta.Item) { c.used -= costOf(&item) })
 	return c
 }
 
-// cacheable reports whether the record under key is of a kind that is changed over and over.
+// cacheable reports whether key belongs to a head or a cursor's root record, which change constantly.
 func cacheable(key meta.Key) bool {
 	return key.SK == "head" && strings.HasPrefix(key.PK, "s/") || key.SK == "cursor" && strings.HasPrefix(key.PK, "c/")
 }
 
-// costOf estimates the memory of a decoded record: a ref takes about four times its stored form.
+// costOf estimates the memory of a decoded record. A ref takes about four times its encoded size.
 func costOf(item *meta.Item) int { return 256 + 4*item.Size }
 
-// get also gives the generation, for fill.
+// get also returns the generation to pass to fill.
 func (c *cache) get(key meta.Key) (item meta.Item, generation uint64, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -56,7 +55,7 @@ func (c *cache) get(key meta.Key) (item meta.Item, generation uint64, ok bool) {
 	return item, c.generation, ok
 }
 
-// fill adds what was read from the file after get gave that generation.
+// fill adds an item that was read from the file, unless something was published since get returned generation.
 func (c *cache) fill(key meta.Key, item meta.Item, generation uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -65,7 +64,7 @@ func (c *cache) fill(key meta.Key, item meta.Item, generation uint64) {
 	}
 }
 
-// publish takes over what a commit made durable; a nil item is a record that it removed.
+// publish applies the changes of a durable commit. A nil item is a deleted record.
 func (c *cache) publish(o *overlay) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

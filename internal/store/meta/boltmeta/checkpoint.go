@@ -13,38 +13,39 @@ import (
 )
 
 const (
-	// maxRewritten bounds what a checkpoint writes besides the changes, and so how long it holds up commits.
+	// maxRewritten limits what a checkpoint writes besides the changes, and therefore how long it delays commits.
 	maxRewritten = 16 << 20
-	// reserveBytes is room in the file for a checkpoint: that, and the changes in pages that are half full.
+	// reserveBytes is the file space that a checkpoint needs: maxRewritten, plus the changes in half-full pages.
 	reserveBytes = maxRewritten + 2*walBytes
-	// The mark says that the WAL continues the file. It is the salt, and the id of the transaction that wrote it.
+	// The mark in the file says that the WAL continues it. It consists of the salt and the ID of the transaction that
+	// wrote it.
 	bucketWAL, keyMark = "wal", "mark"
 )
 
-// persist makes the changes of a batch durable and publishes them: by the WAL if that is in use and has room.
+// persist makes a batch's changes durable and publishes them. It uses the WAL if that is open and has space.
 func (s *Store) persist(b *batch, changes []change) error {
-	s.lately++
+	s.recentCommits++
 	if s.wal != nil && !s.wal.intact() {
 		s.closeWAL()
 	}
 	if s.wal == nil || !s.fits(b, changes) {
-		return s.checkpoint(b, changes, s.wal != nil || s.lately >= s.opts.WALAfter && !s.marked)
+		return s.checkpoint(b, changes, s.wal != nil || s.recentCommits >= s.opts.WALAfter && !s.marked)
 	}
 	if s.append(s.wal, changes) == nil {
 		s.stats.fsyncs.Add(1)
 		s.durable.add(changes, func() { s.cache.publish(&b.overlay) })
 		return nil
 	}
-	// Whether the entry is on disk or not, it no longer counts after a checkpoint.
+	// The entry may or may not be on disk. A checkpoint makes it obsolete either way.
 	if err := s.checkpoint(b, changes, false); err != nil {
 		return s.unknown(err)
 	}
 	return nil
 }
 
-// fits reports whether the WAL has room for the changes, and the file for their checkpoint.
+// fits reports whether the WAL has space for the changes, and the file has space for their checkpoint.
 func (s *Store) fits(b *batch, changes []change) bool {
-	if !s.wal.hasRoom(changes) {
+	if !s.wal.hasSpace(changes) {
 		return false
 	}
 	damaged, _ := guarded("commit", func() error {
@@ -56,18 +57,18 @@ func (s *Store) fits(b *batch, changes []change) bool {
 	return !damaged && s.wal.rewritten <= maxRewritten
 }
 
-// checkpoint commits the recent changes and those of the batch to the file. With useWAL the WAL then begins anew, if the disk
-// has room for the next checkpoint; otherwise it is removed.
+// checkpoint commits the recent changes and the batch's changes to the file. With useWAL, the WAL then starts over,
+// provided that the disk has space for the next checkpoint. Otherwise the WAL is removed.
 func (s *Store) checkpoint(b *batch, changes []change, useWAL bool) error {
 	tx, txid, began := b.tx, b.tx.ID(), time.Now()
 	b.tx = nil
-	if !useWAL || s.snapshots.Load() > 0 || reserve(s.path, tx.Size(), 2*reserveBytes) != nil { // for this one, too
+	if !useWAL || s.snapshots.Load() > 0 || reserve(s.path, tx.Size(), 2*reserveBytes) != nil { // this checkpoint and the next
 		s.closeWAL()
 	} else if s.wal == nil {
-		s.wal, _ = createWAL(s.path + WALSuffix) // commits work without one
+		s.wal, _ = createWAL(s.path + WALSuffix) // commits also work without a WAL
 	}
 	if useWAL && s.wal == nil {
-		s.lately = 0 // not again at once
+		s.recentCommits = 0 // do not retry immediately
 	}
 	panicked, err := guarded("commit", func() error {
 		if err := errors.Join(b.buckets.write(changes), s.mark(tx)); err != nil {
@@ -82,7 +83,7 @@ func (s *Store) checkpoint(b *batch, changes []change, useWAL bool) error {
 	s.durable.raise(txid, func() { s.cache.publish(&b.overlay) })
 	if s.marked && s.wal == nil {
 		s.marked = false
-		_ = os.Remove(s.path + WALSuffix) // without a mark nobody reads it
+		_ = os.Remove(s.path + WALSuffix) // it is never read without a mark
 	}
 	stats := tx.Stats()
 	s.stats.fsyncs.Add(2)
@@ -90,7 +91,7 @@ func (s *Store) checkpoint(b *batch, changes []change, useWAL bool) error {
 	return nil
 }
 
-// mark writes the mark with a new salt, or removes it.
+// mark writes the mark with a new salt, or removes it if the WAL is closed.
 func (s *Store) mark(tx *bolt.Tx) error {
 	if s.wal == nil {
 		if tx.Bucket([]byte(bucketWAL)) == nil {
@@ -110,12 +111,12 @@ func (s *Store) mark(tx *bolt.Tx) error {
 // closeWAL makes the next commit a checkpoint.
 func (s *Store) closeWAL() {
 	if s.wal != nil {
-		_ = s.wal.f.Close() // what counts is synced
-		s.wal, s.lately = nil, 0
+		_ = s.wal.f.Close() // all acknowledged entries are synced
+		s.wal, s.recentCommits = nil, 0
 	}
 }
 
-// endWAL leaves everything in the file. If it fails, the WAL stays as it is.
+// endWAL moves all changes into the file and removes the WAL. If it fails, the WAL is left unchanged.
 func (s *Store) endWAL(b *batch) error {
 	if !s.marked {
 		return nil
@@ -127,7 +128,7 @@ func (s *Store) endWAL(b *batch) error {
 	return s.checkpoint(b, nil, false)
 }
 
-// replay takes over what the WAL has, if the file has a mark.
+// replay loads the changes in the WAL, if the file has a mark.
 func (s *Store) replay() error {
 	var mark []byte
 	_, err := guarded("open store", func() error {

@@ -14,30 +14,30 @@ import (
 )
 
 const (
-	// maxBatch and maxBatchBytes bound what one commit carries, and so how long it takes.
+	// maxBatch and maxBatchBytes limit the size of a commit, and therefore its duration.
 	maxBatch      = 4096
 	maxBatchBytes = 16 << 20
-	// gatherRounds bounds how often the committer steps aside for callers that are about to queue.
+	// gatherRounds limits how often the committer yields to callers that are about to enqueue.
 	gatherRounds = 16
 )
 
-// batch is the work of one commit.
+// batch is the state of one group commit.
 type batch struct {
 	store   *Store
-	tx      *bolt.Tx // only read before its checkpoint, so that batches which go to the WAL share one
+	tx      *bolt.Tx // only read until the checkpoint, so batches that go to the WAL share it
 	buckets buckets
 	overlay overlay
 	tails   record.Tails
-	changes []staged // of the request being judged
+	changes []staged // of the request being evaluated
 	ops     int
-	grew    bool // a request that grows was added
+	grew    bool // includes a request that grows the file
 }
 
 func (s *Store) newBatch() *batch {
 	return &batch{store: s, tails: make(record.Tails), overlay: overlay{slots: make(map[meta.Key]*slot)}}
 }
 
-// clear makes the batch ready for its next requests.
+// clear resets the batch for the next requests.
 func (b *batch) clear() {
 	b.store.arena.reset()
 	b.overlay.reset()
@@ -45,7 +45,7 @@ func (b *batch) clear() {
 	b.ops, b.grew = 0, false
 }
 
-// run is the committer.
+// run is the committer goroutine.
 func (s *Store) run() {
 	defer close(s.stopped)
 	var ticks <-chan time.Time
@@ -60,11 +60,11 @@ func (s *Store) run() {
 		select {
 		case <-s.queue.wake:
 		case <-ticks:
-			if s.sweep(b); s.lately < s.opts.WALAfter {
-				_ = s.endWAL(b) // or at the next tick
+			if s.sweep(b); s.recentCommits < s.opts.WALAfter {
+				_ = s.endWAL(b) // retried at the next tick
 			}
-			s.lately = 0
-			s.forget()
+			s.recentCommits = 0
+			s.dropMappedPages()
 			continue
 		case ended := <-s.endRequests:
 			ended <- s.endWAL(b)
@@ -74,19 +74,19 @@ func (s *Store) run() {
 		var ended bool
 		requests, ended = s.queue.take(maxBatch, requests)
 		for rest := requests; len(rest) > 0; {
-			rest = rest[s.carryOut(b, rest):]
+			rest = rest[s.process(b, rest):]
 		}
 		clear(requests)
 		if ended {
 			s.closeWAL()
-			_, _ = s.endWAL(b), b.abandon() // or else the next start reads the WAL
+			_, _ = s.endWAL(b), b.abandon() // on failure, the next start replays the WAL
 			return
 		}
 	}
 }
 
-// gather yields to callers that the last commit has woken, as long as they queue more requests. Without it the first of them
-// would get a commit of its own, and the others would wait for the next.
+// gather yields to the callers that the last commit woke, for as long as they enqueue more requests. Otherwise the
+// first of them would get a commit to itself, and the others would wait for the next one.
 func (s *Store) gather() {
 	n := s.queue.len()
 	for range gatherRounds {
@@ -99,12 +99,12 @@ func (s *Store) gather() {
 	}
 }
 
-// carryOut commits as many of the requests as one batch holds, answers them and says how many.
-func (s *Store) carryOut(b *batch, requests []*request) int {
-	n, changed, err := b.judgeAll(requests)
+// process commits as many of the requests as fit into one batch, completes them, and returns their number.
+func (s *Store) process(b *batch, requests []*request) int {
+	n, changed, err := b.evaluateAll(requests)
 	switch {
 	case err != nil:
-		n = len(requests) // none was judged
+		n = len(requests) // none was evaluated
 	case !changed:
 		err = b.abandon()
 	default:
@@ -128,8 +128,9 @@ func (s *Store) carryOut(b *batch, requests []*request) int {
 	return n
 }
 
-// withoutGrowth retries a batch that the disk had no room for, without the requests that grow the file: messages must be
-// consumable when the disk is full. It returns the error for all requests; if that is nil, each has its own result.
+// withoutGrowth retries a batch that did not fit on the disk, leaving out the requests that grow the file: messages
+// must stay consumable when the disk is full. A non-nil error applies to all requests. Otherwise each has its own
+// result.
 func (s *Store) withoutGrowth(b *batch, requests []*request, full error) error {
 	b.clear()
 	rest := 0
@@ -151,7 +152,7 @@ func (s *Store) withoutGrowth(b *batch, requests []*request, full error) error {
 			r.results, r.err = nil, full
 		default:
 			r.err = nil
-			b.judge(r)
+			b.evaluate(r)
 		}
 	}
 	if len(b.overlay.slots) == 0 {
@@ -160,29 +161,29 @@ func (s *Store) withoutGrowth(b *batch, requests []*request, full error) error {
 	return s.commitBatch(b)
 }
 
-// judgeAll begins a transaction and judges requests until the batch is full. After an error no request was judged.
-func (b *batch) judgeAll(requests []*request) (n int, changed bool, err error) {
-	refuseGrowth, err := b.begin()
+// evaluateAll begins a transaction and evaluates requests until the batch is full. On error, no request was evaluated.
+func (b *batch) evaluateAll(requests []*request) (n int, changed bool, err error) {
+	growthErr, err := b.begin()
 	if err != nil {
 		return 0, false, err
 	}
 	for n < len(requests) && b.store.arena.size() < maxBatchBytes {
 		switch r := requests[n]; {
 		case !r.take():
-		case refuseGrowth != nil && r.grows():
-			r.err = refuseGrowth
+		case growthErr != nil && r.grows():
+			r.err = growthErr
 		default:
-			b.judge(r)
+			b.evaluate(r)
 		}
 		n++
 	}
 	return n, len(b.overlay.slots) > 0, nil
 }
 
-// begin begins a transaction, if commits may be tried.
-func (b *batch) begin() (refuseGrowth, err error) {
-	if refuseGrowth, err = b.store.writable(); err != nil || b.tx != nil {
-		return refuseGrowth, err
+// begin begins a transaction, unless commits are paused. See Store.writable for growthErr.
+func (b *batch) begin() (growthErr, err error) {
+	if growthErr, err = b.store.writable(); err != nil || b.tx != nil {
+		return growthErr, err
 	}
 	_, err = guarded("begin commit", func() error {
 		var err error
@@ -195,18 +196,18 @@ func (b *batch) begin() (refuseGrowth, err error) {
 	if err != nil {
 		return nil, b.failed(err)
 	}
-	return refuseGrowth, nil
+	return growthErr, nil
 }
 
-// judge computes the effects of a request. It writes nothing; only if all ops succeed does the request enter the overlay.
-func (b *batch) judge(r *request) {
+// evaluate computes the effects of a request without writing them. They enter the overlay only if all ops succeed.
+func (b *batch) evaluate(r *request) {
 	b.changes = b.changes[:0]
 	r.results = make([]meta.Result, len(r.ops))
 	for i, op := range r.ops {
 		var res meta.Result
 		_, err := guarded(op.Name(), func() error {
 			var err error
-			res, err = b.judgeOp(op)
+			res, err = b.evaluateOp(op)
 			return err
 		})
 		if err != nil {
@@ -220,20 +221,20 @@ func (b *batch) judge(r *request) {
 	b.grew = b.grew || r.grows()
 }
 
-func (b *batch) judgeOp(op meta.Op) (meta.Result, error) {
+func (b *batch) evaluateOp(op meta.Op) (meta.Result, error) {
 	key := op.Target()
 	cur, base, err := b.find(key)
 	if err != nil {
 		return meta.Result{}, err
 	}
 	arena := &b.store.arena
-	effect, err := b.carry(op, cur, arena.tail())
+	effect, err := b.effectOf(op, cur, arena.tail())
 	if err != nil {
 		return meta.Result{}, err
 	}
 	arena.keep(len(effect.Frame))
 	if a, ok := op.(record.Append); ok && a.Payload != nil {
-		if err := b.judgePayload(a.Payload); err != nil {
+		if err := b.stagePayload(a.Payload); err != nil {
 			return meta.Result{}, err
 		}
 	}
@@ -243,8 +244,8 @@ func (b *batch) judgeOp(op meta.Op) (meta.Result, error) {
 	return effect.Result, nil
 }
 
-// carry is meta.Evaluate, but returns an error if the op panics: one caller's bug must not stop the committer.
-func (b *batch) carry(op meta.Op, cur *meta.Item, buf []byte) (e driver.Effect, err error) {
+// effectOf calls driver.Evaluate and turns a panic into an error, so that one caller's bug cannot stop the committer.
+func (b *batch) effectOf(op meta.Op, cur *meta.Item, buf []byte) (e driver.Effect, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = &queue.Error{Op: op.Name(), Kind: queue.KindInternal, Message: fmt.Sprintf("the op panicked: %v", p)}
@@ -253,8 +254,8 @@ func (b *batch) carry(op meta.Op, cur *meta.Item, buf []byte) (e driver.Effect, 
 	return driver.Evaluate(op, cur, buf, b.tails)
 }
 
-// judgePayload puts the payload if its id is new, and else keeps the one there is.
-func (b *batch) judgePayload(p *record.Payload) error {
+// stagePayload stages the payload, unless one with its ID already exists.
+func (b *batch) stagePayload(p *record.Payload) error {
 	key := p.Key()
 	if sl := b.overlay.slots[key]; sl != nil && sl.item != nil || sl == nil && b.buckets.get(key) != nil {
 		return nil
@@ -273,8 +274,8 @@ func (b *batch) judgePayload(p *record.Payload) error {
 	return nil
 }
 
-// find looks for a record as this batch sees it: in the overlay, the cache, the file. base is the
-// record as the file has it, if it expires.
+// find returns a record as this batch sees it, searching the overlay, the cache and the file. base is the stored
+// version of the record, if that version expires.
 func (b *batch) find(key meta.Key) (cur, base *meta.Item, err error) {
 	if sl := b.overlay.slots[key]; sl != nil {
 		return sl.item, sl.base, nil
@@ -299,8 +300,8 @@ func (b *batch) find(key meta.Key) (cur, base *meta.Item, err error) {
 	return &item, base, nil
 }
 
-// commitBatch writes the overlay, commits and publishes. An error means that nothing of the batch
-// happened, unless it is OutcomeUnknown.
+// commitBatch writes the overlay, commits it and publishes it. After any error but KindOutcomeUnknown, nothing of the
+// batch took effect.
 func (s *Store) commitBatch(b *batch) error {
 	changes := b.overlay.changes()
 	if err := s.persist(b, changes); err != nil {

@@ -19,7 +19,7 @@ func TestConformance(t *testing.T) { conform(t, math.MaxInt) }
 func TestConformanceWithWAL(t *testing.T) { conform(t, 1) }
 
 func conform(t *testing.T, walAfter int) {
-	paths := make(map[meta.Store]string) // tests of the suite do not run in parallel
+	paths := make(map[meta.Store]string) // the suite's tests do not run in parallel
 	var now atomic.Int64
 	clock := func() time.Time { return time.UnixMilli(now.Load()) }
 	open := func(t *testing.T, path string) meta.Store {
@@ -45,7 +45,7 @@ func conform(t *testing.T, walAfter int) {
 			return open(t, paths[s])
 		},
 		Expire: func(t *testing.T, s meta.Store, at queue.Millis) {
-			last := &record.Attempt{Topic: "t", Token: "last", Expires: at} // the sweep goes by the time of expiry
+			last := &record.Attempt{Topic: "t", Token: "last", Expires: at} // swept last, because the sweep goes in order of expiry
 			if _, err := s.Apply(t.Context(), meta.Put{Record: last, Version: 1}); err != nil {
 				t.Fatal(err)
 			}

@@ -20,7 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// childEnv makes the test binary run as a child of a test; its value is "<role> <path>".
+// childEnv makes the test binary run as a test's child process. Its value is "<role> <path>".
 const childEnv = "SPILLWAY_BOLTMETA_CHILD"
 
 func TestMain(m *testing.M) {
@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 	var err error
 	switch role {
 	case "append":
-		err = appendForEver(path)
+		err = appendForever(path)
 	case "full":
 		err = fillUp(path)
 	case "shrink":
@@ -63,9 +63,9 @@ func crashRef(n uint64) record.Ref {
 	return r
 }
 
-// appendForEver appends from 8 goroutines, rolling as a writer does, and says each acknowledged append
-// on its own line: "<ref number> <offset>".
-func appendForEver(path string) error {
+// appendForever appends from 8 goroutines and rolls as a real writer does. It prints one line for each acknowledged
+// append: "<ref number> <offset>".
+func appendForever(path string) error {
 	s, err := boltmeta.Open(path, boltmeta.Options{})
 	if err != nil {
 		return err
@@ -115,15 +115,15 @@ func roll(ctx context.Context, s meta.Store) error {
 		meta.Put{Record: &record.RefPage{Segment: crashSegment, First: h.TailFirst, Refs: h.Tail}, If: meta.Absent(), Version: 1},
 		record.Trim{Segment: crashSegment, First: h.TailFirst, Count: len(h.Tail)},
 	})
-	if _, refused := meta.AsConditionFailed(err); refused {
+	if _, failed := meta.AsConditionFailed(err); failed {
 		return nil
 	}
 	return err
 }
 
-// TestKill kills a process that appends, in the middle of it, and holds that every append it had
-// acknowledged is there, at its offset, with its payload.
-func TestKill(t *testing.T) {
+// TestKillKeepsAcknowledgedAppends kills a process while it appends. Every acknowledged append must be stored at its
+// offset, with its payload.
+func TestKillKeepsAcknowledgedAppends(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "meta.db")
 	acked := make(map[queue.Offset]uint64)
 	for round := range 6 {
@@ -140,17 +140,17 @@ func TestKill(t *testing.T) {
 			var ref uint64
 			var off queue.Offset
 			if _, err := fmt.Sscan(lines.Text(), &ref, &off); err != nil {
-				t.Fatalf("the child says %q", lines.Text())
+				t.Fatalf("unexpected output from the child: %q", lines.Text())
 			}
 			acked[off] = ref
 			if n == 100+round*150 {
-				// What the child says from here to its death is read and counts too.
+				// Lines that the child prints before it dies are still read and checked.
 				if err := cmd.Process.Kill(); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}
-		_ = cmd.Wait() // killed: the error is what was asked for
+		_ = cmd.Wait() // the child was killed, so an error is expected
 		checkAcked(t, path, acked)
 	}
 	if len(acked) < 1000 {

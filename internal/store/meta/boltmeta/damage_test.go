@@ -14,7 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// sample makes a file of a few hundred records; closed says whether its list of free pages is in it.
+// sample returns a file with a few hundred records. If closed is set, the file includes its free list.
 func sample(t *testing.T, closed bool) []byte {
 	t.Helper()
 	s := openTest(t, Options{})
@@ -40,9 +40,9 @@ func sample(t *testing.T, closed bool) []byte {
 	return data
 }
 
-// TestDamage spoils files at random and uses them: errors are KindCorrupt and nothing panics, and what
-// reads well reads as it was written.
-func TestDamage(t *testing.T) {
+// TestDamagedFiles corrupts files at random and then uses them. Nothing may panic, errors must be KindCorrupt, and a
+// successful read must return what was written.
+func TestDamagedFiles(t *testing.T) {
 	for _, closed := range []bool{true, false} {
 		whole := sample(t, closed)
 		for seed := range uint64(24) {
@@ -53,7 +53,7 @@ func TestDamage(t *testing.T) {
 				data = data[:rng.IntN(len(data))]
 			case 1:
 				data[rng.IntN(len(data))] ^= 1 << rng.IntN(8)
-			case 2: // the header or an element of some page
+			case 2: // the header or an element of a page
 				at := rng.IntN(len(data)/4096)*4096 + rng.IntN(64)
 				data[at] ^= byte(1 + rng.IntN(255))
 			case 3:
@@ -74,7 +74,7 @@ func useDamaged(t *testing.T, data []byte) {
 	}
 	bad := func(err error) bool {
 		if err != nil && !queue.Is(err, queue.KindCorrupt) && !queue.Is(err, queue.KindNotFound) {
-			t.Errorf("ended with %v", err)
+			t.Errorf("got %v", err)
 		}
 		return err != nil
 	}
@@ -86,7 +86,7 @@ func useDamaged(t *testing.T, data []byte) {
 	for i := range 20 {
 		item, err := s.Get(t.Context(), record.NameKey(fmt.Sprintf("n%d.%d", i, i)))
 		if !bad(err) && item.Record.(*record.Name).Link != "some.other.name" {
-			t.Errorf("reads %+v", item.Record)
+			t.Errorf("read the wrong record: %+v", item.Record)
 		}
 		_, err = s.Get(t.Context(), record.PayloadKey(fmt.Sprint(i)))
 		bad(err)
@@ -99,7 +99,7 @@ func useDamaged(t *testing.T, data []byte) {
 	bad(err)
 }
 
-// TestVerifyAcceptsWhatBoltWrites holds the walk of verify.go against bbolt's own check.
+// TestVerifyAcceptsWhatBoltWrites checks that verifyFile accepts a file that passes bbolt's own check.
 func TestVerifyAcceptsWhatBoltWrites(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "meta.db")
 	if err := os.WriteFile(path, sample(t, false), 0o600); err != nil {

@@ -9,30 +9,31 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// watermark is the id of the last bolt transaction that is published, with the recent changes on top of it.
+// watermark tracks what is published: the ID of the last bbolt transaction, and the recent changes on top of it.
 //
-// bbolt's commit writes the meta
-// page and then syncs it; a read transaction that begins in between sees what a loss of power could
-// still undo, and what the cache does not show yet. Such a reader has an id above the watermark, and
-// waits:
+// A bbolt commit writes the meta page and then syncs it. A read transaction that begins in between sees data that a
+// loss of power could still undo, and that the cache does not show yet. Such a reader has an ID above the watermark,
+// and waits:
 //
 //	committer: meta page of 8 written   | synced | cache published | watermark 8
 //	reader:              begins, id 8 ──────── waits ────────────────▶ reads
 //
-// The committer cannot be waiting for that reader in turn: it remaps the file only before it writes
-// the meta page, and before the next commit it raises the watermark.
+// This cannot deadlock. The committer waits for readers only to remap the file, which it does before it writes the meta
+// page, and it raises the watermark before the next commit.
 type watermark struct {
-	mu      sync.Mutex // guards what is below
+	mu      sync.Mutex // guards the fields below
 	txid    int
-	changed chan struct{} // closed, and made anew, when txid or failed change
-	failed  bool          // the commit above txid failed: do not wait for it
-	// recent is changed by the committer, which may read it without mu. Readers share a copy, made when one needs it.
+	changed chan struct{} // closed and replaced when txid or failed changes
+	failed  bool          // the commit after txid failed, so do not wait for it
+	// recent is modified only by the committer, which may read it without mu. Readers use shared, a copy made on
+	// demand.
 	recent, shared *recent
 }
 
 func newWatermark() *watermark { return &watermark{changed: make(chan struct{}), recent: new(recent)} }
 
-// raise publishes a transaction. toCache runs in the same step, or a reader could see a record and then an older one.
+// raise publishes a transaction. toCache runs under the same lock; otherwise a reader could see a record and then an
+// older version of it.
 func (w *watermark) raise(txid int, toCache func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -43,7 +44,7 @@ func (w *watermark) raise(txid int, toCache func()) {
 	w.set(txid, false)
 }
 
-// add publishes changes that are in the WAL, as raise does.
+// add is like raise for changes that were written to the WAL.
 func (w *watermark) add(changes []change, toCache func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -54,7 +55,7 @@ func (w *watermark) add(changes []change, toCache func()) {
 	w.shared = nil
 }
 
-// now is what is published.
+// now returns the published state.
 func (w *watermark) now() (txid int, _ *recent) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -64,7 +65,7 @@ func (w *watermark) now() (txid int, _ *recent) {
 	return w.txid, w.shared
 }
 
-// fail wakes those who wait for the current commit: it will not be published.
+// fail wakes the readers that wait for the current commit, which will not be published.
 func (w *watermark) fail() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -77,7 +78,7 @@ func (w *watermark) set(txid int, failed bool) {
 	w.changed = make(chan struct{})
 }
 
-// wait returns once txid is published.
+// wait blocks until txid is published.
 func (w *watermark) wait(ctx context.Context, op string, txid int) error {
 	for {
 		w.mu.Lock()
@@ -87,7 +88,7 @@ func (w *watermark) wait(ctx context.Context, op string, txid int) error {
 		case txid <= at:
 			return nil
 		case failed:
-			return &queue.Error{Op: op, Kind: queue.KindUnavailable, Message: "a commit failed and the file is being opened anew"}
+			return &queue.Error{Op: op, Kind: queue.KindUnavailable, Message: "a commit failed and the file is being reopened"}
 		}
 		select {
 		case <-changed:

@@ -20,8 +20,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// beginFull opens a new file where there is room for a part of its first pages only, or for none.
-func beginFull(path string) error {
+// createOnFullDisk opens a new file when there is space for only some of its first pages, or none.
+func createOnFullDisk(path string) error {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_FSIZE, &limit); err != nil {
 		return err
@@ -33,18 +33,18 @@ func beginFull(path string) error {
 			return err
 		}
 		if s, err := boltmeta.Open(path, boltmeta.Options{}); !queue.Is(err, queue.KindFull) {
-			return fmt.Errorf("room for %d pages: %v, %w, want storage full", pages, s, err)
+			return fmt.Errorf("space for %d pages: %v, %w, want storage full", pages, s, err)
 		}
 	}
 	limit.Cur = was
 	return syscall.Setrlimit(syscall.RLIMIT_FSIZE, &limit)
 }
 
-// fillUp writes until the file may not grow (a limit of the process stands in for a full disk), then
-// lifts the limit and writes on.
+// fillUp writes until the file cannot grow, then lifts the limit and continues. A file size limit simulates the full
+// disk.
 func fillUp(path string) error {
 	signal.Ignore(syscall.SIGXFSZ)
-	if err := beginFull(path); err != nil {
+	if err := createOnFullDisk(path); err != nil {
 		return err
 	}
 	s, err := boltmeta.Open(path, boltmeta.Options{})
@@ -69,7 +69,7 @@ func fillUp(path string) error {
 	for ; err == nil && n < 10_000; n++ {
 		err = put(n)
 	}
-	n-- // refused
+	n-- // the last put failed
 	if !queue.Is(err, queue.KindFull) {
 		return fmt.Errorf("after %d puts: %w, want storage full", n, err)
 	}
@@ -77,7 +77,7 @@ func fillUp(path string) error {
 		return fmt.Errorf("read on a full disk: %w", err)
 	}
 	if _, err := s.Get(ctx, record.PayloadKey(fmt.Sprint(n))); !queue.Is(err, queue.KindNotFound) {
-		return fmt.Errorf("read of what was refused: %w", err)
+		return fmt.Errorf("read of the rejected payload: %w", err)
 	}
 	limit.Cur = was
 	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &limit); err != nil {
@@ -102,18 +102,18 @@ func fillUp(path string) error {
 			return fmt.Errorf("payload %d of %d: %w", i, n, err)
 		}
 	}
-	fmt.Println("well after", n)
+	fmt.Println("recovered after", n)
 	return s.Close()
 }
 
 func TestDiskFull(t *testing.T) {
 	out, err := child(t.Context(), "full", filepath.Join(t.TempDir(), "meta.db")).Output()
-	if err != nil || !strings.Contains(string(out), "well after") {
-		t.Errorf("the child ended with %v and says %q", err, out)
+	if err != nil || !strings.Contains(string(out), "recovered after") {
+		t.Errorf("the child failed with error %v and output %q", err, out)
 	}
 }
 
-// shrinkFull opens a file that is mostly free where there is no room for a copy.
+// shrinkFull opens a mostly free file when there is no space for a copy.
 func shrinkFull(path string) error {
 	signal.Ignore(syscall.SIGXFSZ)
 	before, err := os.Stat(path)
@@ -134,22 +134,22 @@ func shrinkFull(path string) error {
 	}
 	after, err := os.Stat(path)
 	if err != nil || !os.SameFile(before, after) {
-		return fmt.Errorf("the file was replaced though there was no room: %w", err)
+		return fmt.Errorf("the file was replaced although there was no space: %w", err)
 	}
 	if _, err := os.Stat(path + ".new"); err == nil {
-		return errors.New("the copy stays")
+		return errors.New("the copy was not removed")
 	}
 	_, err = s.Get(context.Background(), record.PayloadKey("00000"))
-	fmt.Println("as it was")
+	fmt.Println("unchanged")
 	return err
 }
 
-func TestShrinkWithoutRoom(t *testing.T) {
+func TestShrinkOnFullDisk(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "meta.db")
 	mostlyDeleted(t, path, true)
 	out, err := child(t.Context(), "shrink-full", path).Output()
-	if err != nil || !strings.Contains(string(out), "as it was") {
-		t.Errorf("the child ended with %v and says %q", err, out)
+	if err != nil || !strings.Contains(string(out), "unchanged") {
+		t.Errorf("the child failed with error %v and output %q", err, out)
 	}
 	s := openShrink(t, path, -1)
 	checkKept(t, s)

@@ -13,9 +13,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// guarded runs fn, which reads the mapped file, and turns its panics into KindCorrupt: bbolt's
-// assertions about damaged pages, and faults of the mapping (a page past the end of a file that was
-// cut short). panicked tells them from errors that fn returned.
+// guarded runs fn, which reads the mapped file, and turns panics into KindCorrupt. They come from bbolt's assertions
+// about damaged pages, and from memory faults such as a page past the end of a truncated file. panicked distinguishes
+// them from errors that fn returned.
 func guarded(op string, fn func() error) (panicked bool, err error) {
 	old := debug.SetPanicOnFault(true)
 	defer debug.SetPanicOnFault(old)
@@ -28,7 +28,8 @@ func guarded(op string, fn func() error) (panicked bool, err error) {
 	return false, fn()
 }
 
-// translate gives an error of bbolt or the operating system its kind; what has one keeps it.
+// translate assigns a kind to an error from bbolt or the operating system. An error that has a kind is returned
+// unchanged.
 func translate(op, path string, err error) error {
 	if err == nil {
 		return nil
@@ -51,7 +52,7 @@ func translate(op, path string, err error) error {
 	return e
 }
 
-// isFull looks at the text too: bbolt formats some causes into its errors without wrapping them.
+// isFull also checks the message, because bbolt formats some causes into its errors without wrapping them.
 func isFull(err error) bool {
 	for _, cause := range []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG} {
 		if errors.Is(err, cause) || strings.Contains(err.Error(), cause.Error()) {

@@ -10,12 +10,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The buckets of the file:
+// The file has these buckets:
 //
-//	records   partition key, NUL, sort key → frame (meta.Encode)
-//	payloads  payload id, NUL, shard → frame, for payload records: ids made one after the other go
-//	          to the right edge of a tree of their own, whose pages are filled up
-//	expiry    expiry in ms (8 bytes, big-endian), then a key of records → nothing
+//	records   partition key, NUL, sort key → frame (record.Encode)
+//	payloads  payload ID, NUL, shard → frame. Payload IDs increase with time, so in a tree of their
+//	          own they go to the right edge, where pages can be filled completely
+//	expiry    expiry in ms (8 bytes, big-endian), then a key of the records bucket → empty
 //	wal       the mark, while the WAL is in use (checkpoint.go)
 const (
 	bucketRecords  = "records"
@@ -23,12 +23,12 @@ const (
 	bucketExpiry   = "expiry"
 
 	payloadPrefix = "p/"
-	// edgeFill is how full a page of a bucket that grows at its right edge is made: there will be
-	// no insertions into it.
+	// edgeFill is the page fill factor of a bucket that grows only at its right edge, so its pages get no later
+	// insertions.
 	edgeFill = 0.95
 )
 
-// The buckets by number, as the key of a change begins.
+// The bucket numbers, which are the first byte of a change's key.
 const (
 	inRecords byte = iota
 	inPayloads
@@ -46,15 +46,15 @@ func createBuckets(tx *bolt.Tx) error {
 	return nil
 }
 
-// place is the number of a record's bucket, and then its key there.
-func place(key meta.Key) string {
+// storageKey returns the number of a record's bucket, followed by its key in that bucket.
+func storageKey(key meta.Key) string {
 	if shard, ok := strings.CutPrefix(key.PK, payloadPrefix); ok {
 		return string(inPayloads) + key.SK + "\x00" + shard
 	}
 	return string(inRecords) + key.PK + "\x00" + key.SK
 }
 
-// keyAt is the key of the record that a bucket has under k; not ok if k is damaged.
+// keyAt returns the key of the record that is stored under k in a bucket. It reports false if k is damaged.
 func keyAt(bucket byte, k string) (_ meta.Key, ok bool) {
 	first, second, ok := strings.Cut(k, "\x00")
 	if bucket == inPayloads {
@@ -63,13 +63,14 @@ func keyAt(bucket byte, k string) (_ meta.Key, ok bool) {
 	return meta.Key{PK: first, SK: second}, ok
 }
 
-// expiryPlace is where the expiry index names the record under key.
-func expiryPlace(at queue.Millis, key meta.Key) string {
+// expiryKey returns the storage key of a record's entry in the expiry index.
+func expiryKey(at queue.Millis, key meta.Key) string {
 	return string(inExpiry) + string(binary.BigEndian.AppendUint64(nil, uint64(at))) + key.PK + "\x00" + key.SK
 }
 
-// expiryOf is 0 for a record that does not expire, or that is not there. Payload records and their releases stay until the
-// compactor deletes them, whatever their IDs say: their topic's retention age may have been raised since.
+// expiryOf returns 0 for a nil item and for a record that does not expire. Payload records and their releases stay
+// until the compactor deletes them, whatever their IDs say, because their topic's retention age may have been raised
+// since.
 func expiryOf(item *meta.Item) queue.Millis {
 	if item == nil || item.Record.Kind() == meta.KindPayload || item.Record.Kind() == meta.KindObjectRelease {
 		return 0

@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
-// residentFile is how much of mapped files counts as memory of this process, in KiB.
+// residentFile returns the resident memory of this process's mapped files, in KiB.
 func residentFile(t *testing.T) int {
 	t.Helper()
 	status, err := os.ReadFile("/proc/self/status")
@@ -27,8 +27,8 @@ func residentFile(t *testing.T) int {
 	return kib
 }
 
-// TestOpenAfterCrashTakesNoMemory: the walk of a file that was not closed leaves nothing in memory, and
-// what was read can be let go of.
+// TestOpenAfterCrashTakesNoMemory checks that the walk of a file that was not closed leaves no pages resident, and that
+// pages which were read can be dropped.
 func TestOpenAfterCrashTakesNoMemory(t *testing.T) {
 	const payloads, size = 100, 300 << 10
 	path := filepath.Join(t.TempDir(), "meta.db")
@@ -42,7 +42,7 @@ func TestOpenAfterCrashTakesNoMemory(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	// As a killed process leaves it: without a list of free pages.
+	// Leave the file as a killed process would: without a free list.
 	db, err := openFile(path, time.Second)
 	if err != nil {
 		t.Fatal(err)
@@ -58,7 +58,7 @@ func TestOpenAfterCrashTakesNoMemory(t *testing.T) {
 	if s, err = Open(path, Options{}); err != nil {
 		t.Fatal(err)
 	}
-	defer s.Close() //nolint:errcheck // the end of the test
+	defer s.Close() //nolint:errcheck // the test is over
 	if grown := residentFile(t) - before; grown > most {
 		t.Errorf("opening takes %d KiB", grown)
 	}
@@ -70,9 +70,9 @@ func TestOpenAfterCrashTakesNoMemory(t *testing.T) {
 	if grown := residentFile(t) - before; grown < most {
 		t.Errorf("reading all takes %d KiB: the test measures nothing", grown)
 	}
-	s.forget()
+	s.dropMappedPages()
 	if grown := residentFile(t) - before; grown > most {
-		t.Errorf("%d KiB are not let go of", grown)
+		t.Errorf("%d KiB are still resident after dropping the pages", grown)
 	}
 	if _, err := s.Get(t.Context(), record.PayloadKey("0007")); err != nil {
 		t.Error(err)

@@ -4,23 +4,23 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
-// overlay is what a batch has changed so far.
+// overlay holds the changes of a batch so far.
 type overlay struct {
 	slots map[meta.Key]*slot
-	// obsolete are entries of the expiry index that are removed without their records.
+	// obsolete has entries to remove from the expiry index without removing their records.
 	obsolete []string
 }
 
 // slot is a record that a batch changes.
 type slot struct {
-	item  *meta.Item // nil: removed
-	frame []byte     // item in stored form; lives in the batch's arena
-	// base is when the record that the file holds expires; its entry in the expiry index goes
-	// when the slot is written.
+	item  *meta.Item // nil if the record is deleted
+	frame []byte     // the encoded item, in the batch's arena
+	// base is the stored version of the record, if that version expires. Its entry in the expiry index is replaced when
+	// the slot is written.
 	base *meta.Item
 }
 
-// staged is one change of a request that is not judged to its end.
+// staged is one change of a request that is still being evaluated.
 type staged struct {
 	key meta.Key
 	slot
@@ -31,7 +31,7 @@ func (o *overlay) reset() {
 	o.obsolete = nil
 }
 
-// add takes over the changes of a request that has been judged.
+// add applies the changes of a request whose ops have all succeeded.
 func (o *overlay) add(changes []staged) {
 	for i := range changes {
 		c := &changes[i]
@@ -42,7 +42,7 @@ func (o *overlay) add(changes []staged) {
 	}
 }
 
-// changes are those of the records, and of their entries in the expiry index.
+// changes returns the changes of the records and of their entries in the expiry index.
 func (o *overlay) changes() []change {
 	changes := make([]change, 0, len(o.slots))
 	for _, entry := range o.obsolete {
@@ -51,31 +51,31 @@ func (o *overlay) changes() []change {
 	for key, sl := range o.slots {
 		if old, now := expiryOf(sl.base), expiryOf(sl.item); old != now {
 			if old != 0 {
-				changes = append(changes, change{expiryPlace(old, key), nil})
+				changes = append(changes, change{expiryKey(old, key), nil})
 			}
 			if now != 0 {
-				changes = append(changes, change{expiryPlace(now, key), []byte{}})
+				changes = append(changes, change{expiryKey(now, key), []byte{}})
 			}
 		}
-		changes = append(changes, change{place(key), sl.frame})
+		changes = append(changes, change{storageKey(key), sl.frame})
 	}
 	return changes
 }
 
 const (
 	chunkBytes = 1 << 20
-	// keepChunks is how many chunks the arena holds on to between batches.
+	// keepChunks is how many chunks the arena keeps between batches.
 	keepChunks = 4
 )
 
-// arena holds the frames of one batch: bolt refers to a value until its transaction ends, so frames
-// need to live as long, and no longer.
+// arena holds the frames of one batch. bbolt refers to a value until its transaction ends, so the frames must live
+// exactly that long.
 type arena struct {
-	chunks [][]byte // each of length 0 or in use
-	at     int      // the chunk in use
+	chunks [][]byte // each is either empty or in use
+	at     int      // index of the current chunk
 }
 
-// tail is where the next frame is appended; it has room for one of the greatest size.
+// tail returns the buffer to append the next frame to. It has capacity for a frame of the maximum size.
 func (a *arena) tail() []byte {
 	for ; a.at < len(a.chunks); a.at++ {
 		if c := a.chunks[a.at]; cap(c)-len(c) >= meta.MaxRecordBytes {
@@ -86,7 +86,7 @@ func (a *arena) tail() []byte {
 	return a.chunks[a.at]
 }
 
-// keep makes n bytes appended to tail part of the arena.
+// keep marks n bytes that were appended to tail as used.
 func (a *arena) keep(n int) {
 	c := a.chunks[a.at]
 	if len(c)+n <= cap(c) {
@@ -94,7 +94,7 @@ func (a *arena) keep(n int) {
 	}
 }
 
-// reset gives all room back; frames handed out are void.
+// reset frees all space, which invalidates all frames.
 func (a *arena) reset() {
 	for i := range a.chunks {
 		a.chunks[i] = a.chunks[i][:0]
@@ -106,7 +106,7 @@ func (a *arena) reset() {
 	a.at = 0
 }
 
-// size is the number of bytes in use.
+// size returns the number of bytes in use.
 func (a *arena) size() int {
 	n := 0
 	for _, c := range a.chunks {

@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The states of a request. It leaves waiting once: the committer takes it or its caller gives up.
+// The states of a request. It leaves the waiting state once, when the committer takes it or its caller cancels it.
 const (
 	waiting int32 = iota
 	taken
@@ -20,7 +20,7 @@ const (
 type request struct {
 	ops   []meta.Op
 	state atomic.Int32
-	done  chan struct{} // closed by the committer, after it has set results and err
+	done  chan struct{} // closed by the committer after it has set results and err
 	// results and err belong to the committer until done is closed.
 	results []meta.Result
 	err     error
@@ -33,8 +33,8 @@ func newRequest(ops []meta.Op) *request {
 func (r *request) take() bool   { return r.state.CompareAndSwap(waiting, taken) }
 func (r *request) cancel() bool { return r.state.CompareAndSwap(waiting, canceled) }
 
-// grows reports whether the request adds to the file: what only gives messages out, settles or removes
-// them does not, but for the pages it changes.
+// grows reports whether the request adds data to the file. Claims, acks and deletions do not, apart from the pages that
+// they rewrite.
 func (r *request) grows() bool {
 	return slices.ContainsFunc(r.ops, func(op meta.Op) bool {
 		switch op.(type) {
@@ -46,14 +46,14 @@ func (r *request) grows() bool {
 	})
 }
 
-// requestQueue hands requests to the committer.
+// requestQueue passes requests to the committer.
 type requestQueue struct {
 	limit int
-	wake  chan struct{} // holds a token when there may be something to do
+	wake  chan struct{} // holds a token when there may be work
 
-	closed atomic.Bool // changes under mu
+	closed atomic.Bool // written under mu
 
-	mu      sync.Mutex // guards what is below
+	mu      sync.Mutex // guards waiting
 	waiting []*request
 }
 
@@ -69,7 +69,7 @@ func (q *requestQueue) add(r *request) error {
 		return errClosed()
 	}
 	if len(q.waiting) >= q.limit {
-		return &queue.Error{Op: "queue request", Kind: queue.KindThrottled, Message: "too many requests wait for the disk"}
+		return &queue.Error{Op: "queue request", Kind: queue.KindThrottled, Message: "too many requests are waiting for the disk"}
 	}
 	q.waiting = append(q.waiting, r)
 	q.signal()
@@ -83,8 +83,8 @@ func (q *requestQueue) signal() {
 	}
 }
 
-// take gives up to n requests and whether the queue is closed and this was its end. into is a slice
-// to use again.
+// take removes up to n requests and returns them in the reused slice into. It also reports whether the queue is now
+// closed and empty.
 func (q *requestQueue) take(n int, into []*request) (batch []*request, ended bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -106,7 +106,7 @@ func (q *requestQueue) len() int {
 	return len(q.waiting)
 }
 
-// close refuses further requests; false if it was closed before.
+// close makes the queue reject further requests. It reports false if the queue was already closed.
 func (q *requestQueue) close() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

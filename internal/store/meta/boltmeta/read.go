@@ -13,7 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// maxPageBytes ends a page of a query early.
+// maxPageBytes is the size at which a page of results ends early.
 const maxPageBytes = 4 << 20
 
 // Get implements meta.Store.
@@ -97,8 +97,8 @@ func (s *Store) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 	return page, err
 }
 
-// query reads a range. The bucket of payloads is ordered by id alone, for fast writes: there the records of other shards
-// are skipped.
+// query reads a range. The payloads bucket is ordered by ID alone, for fast writes, so query skips the records of other
+// shards there.
 func query(b buckets, q meta.Range) (meta.Page, error) {
 	s := span{inRecords, q.PK + "\x00" + q.From, q.PK + "\x01", q.Reverse}
 	switch {
@@ -132,7 +132,7 @@ func query(b buckets, q meta.Range) (meta.Page, error) {
 	return page, nil
 }
 
-// view runs fn on the buckets of a read transaction that sees only what is published.
+// view runs fn in a read transaction that sees only published data.
 func (s *Store) view(ctx context.Context, op string, fn func(buckets) error) error {
 	s.dbMu.RLock()
 	defer s.dbMu.RUnlock()
@@ -149,7 +149,7 @@ func (s *Store) view(ctx context.Context, op string, fn func(buckets) error) err
 		if err := s.durable.wait(ctx, op, tx.ID()); err != nil {
 			return err
 		}
-		if tx.ID() != txid { // a checkpoint came between, and has them
+		if tx.ID() != txid { // a checkpoint in between has written the changes to the file
 			changes = new(recent)
 		}
 		b, err := bucketsOf(tx, changes)

@@ -13,40 +13,40 @@ import (
 )
 
 const (
-	// minPause is how long commits are refused at least after one failed: each failure makes
-	// bbolt walk the file to find its free pages.
+	// minPause is the minimum time for which commits are rejected after one has failed. Each failure makes bbolt walk
+	// the file to find its free pages.
 	minPause = 100 * time.Millisecond
-	// initialMap is address space, not memory: it keeps bbolt from remapping (which waits for all
-	// readers) until the file is that large.
+	// initialMap is address space, not memory. It keeps bbolt from remapping, which waits for all readers, until the
+	// file reaches this size.
 	initialMap = 1 << 30
 )
 
-// failure says how a commit failed.
+// failure describes a failed commit.
 type failure struct {
 	txid     int
 	panicked bool
 	took     time.Duration
-	// grew says that a request of the batch grows.
+	// grew means that the batch included a request that grows the file.
 	grew bool
 }
 
-// writable tells whether a commit may be tried now; it opens the file anew if need be. refuseGrowth is
-// what requests that grow are to be answered with, if others may be tried.
-func (s *Store) writable() (refuseGrowth, err error) {
-	if time.Now().Before(s.paused) {
-		if !s.halfPaused {
-			return nil, s.pause
+// writable returns an error if no commit may be attempted now, and reopens the file if necessary. If growthErr is not
+// nil, requests that grow the file must fail with it, while others may proceed.
+func (s *Store) writable() (growthErr, err error) {
+	if time.Now().Before(s.pausedUntil) {
+		if !s.onlyGrowthPaused {
+			return nil, s.pauseErr
 		}
-		refuseGrowth = s.pause
+		growthErr = s.pauseErr
 	}
 	if s.db == nil { // only the committer writes db while it runs
-		return refuseGrowth, s.reopen(nil)
+		return growthErr, s.reopen(nil)
 	}
-	return refuseGrowth, inPlace(s.path, s.file)
+	return growthErr, inPlace(s.path, s.file)
 }
 
-// inPlace checks that the open file is still the one at path. If it is not, everything written from now on would be lost when
-// the process ends.
+// inPlace checks that path still refers to the open file. Otherwise all further writes would be lost when the process
+// exits.
 func inPlace(path string, file os.FileInfo) error {
 	at, err := os.Stat(path)
 	if err == nil && os.SameFile(at, file) || err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -58,7 +58,7 @@ func inPlace(path string, file os.FileInfo) error {
 	}
 }
 
-// Ready reports whether the store should accept writes, without trying one.
+// Ready returns nil if the store is expected to accept writes. It does not attempt one.
 func (s *Store) Ready() error {
 	s.dbMu.RLock()
 	defer s.dbMu.RUnlock()
@@ -68,7 +68,8 @@ func (s *Store) Ready() error {
 	return inPlace(s.path, s.file)
 }
 
-// abandon ends the transaction of a batch that changes nothing. While the WAL is in use it is kept for the next batch.
+// abandon ends the transaction of a batch that changed nothing. While the WAL is in use, the transaction is kept for
+// the next batch instead.
 func (b *batch) abandon() error {
 	if b.tx == nil || b.store.wal != nil {
 		return nil
@@ -80,23 +81,25 @@ func (b *batch) abandon() error {
 	return nil
 }
 
-// failed is Store.failed for a batch that did not get as far as to commit.
+// failed is Store.failed for a batch that failed before its commit began.
 func (b *batch) failed(err error) error {
 	tx := b.tx
 	b.tx = nil
 	return b.store.failed(tx, nil, err)
 }
 
-// failed puts the store in order after a commit that failed (f nil: that did not get as far as to
-// commit) and gives the error that the batch is answered with.
+// failed recovers from a failed commit and returns the error for the batch's requests. f is nil if the commit had not
+// begun.
 //
-// What bbolt does on a failed commit, by step: spilling, growing the file, or writing or syncing
-// pages fails: no meta page refers to the pages, so nothing happened; bbolt rolls back and finds its
-// free pages again. Writing the meta page fails: nothing happened either, as far as the file can be
-// read (a torn page fails its checksum and the older one counts). Syncing the meta page fails: the
-// file as it reads now has the commit, the disk may or may not. To go on from there would be wrong:
-// the next commit reuses pages that the older meta page needs. So the commit's id in the file as it
-// reads now tells the cases apart.
+// A bbolt commit can fail at three stages:
+//   - Spilling, growing the file, or writing or syncing data pages. No meta page refers to the pages, so nothing
+//     happened. bbolt rolls back and rebuilds its free list.
+//   - Writing the meta page. Readers of the file see no change either: a torn page fails its checksum, so the older
+//     meta page is used.
+//   - Syncing the meta page. Readers of the file see the commit, but it may not be on disk. Continuing would be unsafe,
+//     because the next commit reuses pages that the older meta page needs.
+//
+// The transaction ID that a reader now finds in the file distinguishes the last case from the others.
 func (s *Store) failed(tx *bolt.Tx, f *failure, err error) error {
 	err = translate("commit", s.path, err)
 	if f == nil {
@@ -107,8 +110,8 @@ func (s *Store) failed(tx *bolt.Tx, f *failure, err error) error {
 	}
 	s.closeWAL()
 	s.cache.reset()
-	s.pause, s.paused = err, time.Now().Add(max(minPause, 4*f.took))
-	s.halfPaused = f.grew && queue.Is(err, queue.KindFull)
+	s.pauseErr, s.pausedUntil = err, time.Now().Add(max(minPause, 4*f.took))
+	s.onlyGrowthPaused = f.grew && queue.Is(err, queue.KindFull)
 	if !f.panicked {
 		at, readErr := s.txidInFile()
 		if readErr == nil && (f.txid == 0 || at < f.txid) {
@@ -118,7 +121,7 @@ func (s *Store) failed(tx *bolt.Tx, f *failure, err error) error {
 	s.durable.fail()
 	reopenErr := s.reopen(err)
 	if f.txid == 0 {
-		return err // there was no commit
+		return err // no commit was attempted
 	}
 	if reopenErr == nil {
 		if at, readErr := s.txidInFile(); readErr == nil && at < f.txid {
@@ -135,7 +138,7 @@ func (s *Store) unknown(err error) error {
 	}
 }
 
-// endTx rolls back what bbolt has not rolled back itself.
+// endTx rolls back tx, unless bbolt has already done so.
 func (s *Store) endTx(tx *bolt.Tx) error {
 	_, err := guarded("roll back", func() error {
 		if err := tx.Rollback(); !errors.Is(err, berrors.ErrTxClosed) {
@@ -146,7 +149,7 @@ func (s *Store) endTx(tx *bolt.Tx) error {
 	return err
 }
 
-// txidInFile is the id of the commit that a reader would see now.
+// txidInFile returns the ID of the commit that a reader would see now.
 func (s *Store) txidInFile() (txid int, err error) {
 	_, err = guarded("read meta page", func() error {
 		tx, err := s.db.Begin(false)
@@ -159,33 +162,33 @@ func (s *Store) txidInFile() (txid int, err error) {
 	return txid, err
 }
 
-// reopen closes the file, makes sure that the meta page it shows is on disk, and opens it again. On an
-// error the store is down, and the committer tries again with its next batch.
+// reopen closes the file, makes sure that its current meta page is on disk, and opens it again. After an error the
+// store is down, and the committer retries with its next batch.
 func (s *Store) reopen(cause error) error {
 	s.dbMu.Lock()
 	defer s.dbMu.Unlock()
 	if s.db != nil {
-		// Not under bbolt's lock any more if this fails, but then neither can a commit.
-		err := settleMeta(s.path)
+		// If this fails, bbolt's file lock is released all the same, but no commit can run either.
+		err := syncMetaPages(s.path)
 		db := s.db
 		s.db, s.down = nil, cause
 		if closeErr := closeWithin(db, s.opts.LockTimeout); err != nil || closeErr != nil {
-			s.down = translate("open file anew", s.path, errors.Join(err, closeErr))
+			s.down = translate("reopen file", s.path, errors.Join(err, closeErr))
 			return s.down
 		}
-	} else if err := settleMeta(s.path); err != nil {
-		s.down = translate("open file anew", s.path, err)
+	} else if err := syncMetaPages(s.path); err != nil {
+		s.down = translate("reopen file", s.path, err)
 		return s.down
 	}
 	err := s.adopt(openFile(s.path, s.opts.LockTimeout))
 	if err != nil {
 		s.down = err
-		s.pause, s.paused, s.halfPaused = err, time.Now().Add(minPause), false
+		s.pauseErr, s.pausedUntil, s.onlyGrowthPaused = err, time.Now().Add(minPause), false
 	}
 	return err
 }
 
-// adopt makes a file the store's, if it could be opened. The caller holds dbMu or is Open.
+// adopt makes db the store's file, unless opening it failed with err. The caller must hold dbMu, or be Open.
 func (s *Store) adopt(db *bolt.DB, err error) error {
 	if s.db, s.down = db, err; err != nil {
 		return err
@@ -201,18 +204,18 @@ func (s *Store) adopt(db *bolt.DB, err error) error {
 		return err
 	}
 	s.durable.raise(txid, s.cache.reset)
-	s.forget()
+	s.dropMappedPages()
 	return nil
 }
 
-// forget bounds the memory that the mapped file takes. It failing costs nothing but that.
-func (s *Store) forget() {
+// dropMappedPages limits the memory that the mapped file occupies. A failure has no other consequence.
+func (s *Store) dropMappedPages() {
 	if s.db != nil {
-		_, _ = guarded("forget pages", func() error { return forget(s.db) })
+		_, _ = guarded("drop mapped pages", func() error { return dropMappedPages(s.db) })
 	}
 }
 
-// openFile opens the file with bbolt, after looking it over, and makes its buckets.
+// openFile verifies the file, opens it with bbolt, and creates its buckets.
 func openFile(path string, lockTimeout time.Duration) (db *bolt.DB, err error) {
 	op := "open store"
 	if err := verifyFile(path, lockTimeout); err != nil {
@@ -226,7 +229,7 @@ func openFile(path string, lockTimeout time.Duration) (db *bolt.DB, err error) {
 	})
 	if err != nil {
 		if isFull(err) && (errors.Is(statErr, os.ErrNotExist) || statErr == nil && info.Size() == 0) {
-			err = errors.Join(err, removeBegun(path))
+			err = errors.Join(err, removeIncomplete(path))
 		}
 		return nil, translate(op, path, err)
 	}
@@ -252,11 +255,11 @@ func openFile(path string, lockTimeout time.Duration) (db *bolt.DB, err error) {
 	return db, nil
 }
 
-// openReadOnly opens the file without changing it, after looking it over.
+// openReadOnly verifies the file and opens it without changing it.
 func openReadOnly(path string, lockTimeout time.Duration) (db *bolt.DB, err error) {
 	op := "open store"
 	if _, err := os.Stat(path); err != nil {
-		return nil, translate(op, path, err) // bbolt would say that it cannot lock it
+		return nil, translate(op, path, err) // bbolt would report a failure to lock it
 	}
 	if err := verifyFile(path, lockTimeout); err != nil {
 		return nil, translate(op, path, err)
@@ -269,7 +272,8 @@ func openReadOnly(path string, lockTimeout time.Duration) (db *bolt.DB, err erro
 	return db, translate(op, path, err)
 }
 
-// openAt opens the file that is at path once it is locked: until then another process may put another one there (shrink.go).
+// openAt opens and locks the file, and checks that it is still the one at path. Until the lock is held, another process
+// may replace it (shrink.go).
 func openAt(path string, lockTimeout time.Duration) (*bolt.DB, error) {
 	var opened os.FileInfo
 	db, err := bolt.Open(path, 0o600, &bolt.Options{
@@ -294,9 +298,9 @@ func openAt(path string, lockTimeout time.Duration) (*bolt.DB, error) {
 	return db, nil
 }
 
-// removeBegun removes a file that a full disk kept from being made: the next open would take the first of its four
-// pages for what is left of a damaged one.
-func removeBegun(path string) error {
+// removeIncomplete removes a file whose creation failed on a full disk. The next open would otherwise report its
+// incomplete first four pages as damage.
+func removeIncomplete(path string) error {
 	const pages = 4
 	info, err := os.Stat(path)
 	if err != nil || info.Size() >= int64(pages*os.Getpagesize()) {
@@ -305,8 +309,7 @@ func removeBegun(path string) error {
 	return os.Remove(path)
 }
 
-// syncPath makes a file durable, or the entries of a folder: a file that a loss of power takes out of its
-// folder was not created.
+// syncPath syncs a file or a directory. A new file is not durable until its directory entry is.
 func syncPath(path string) error {
 	d, err := os.Open(path)
 	if err != nil {
@@ -315,9 +318,9 @@ func syncPath(path string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// closeFile closes the file after a last commit that writes the list of free pages, which saves the
-// next open the walk of the file. That commit may fail: the list can be found again. It is left out if the file has
-// a mark, which names the last commit.
+// closeFile closes the file after a last commit that writes the free list, which saves the next open a walk of the
+// file. That commit may fail, because the list can be rebuilt. It is skipped if the file has a mark, which must name
+// the last commit.
 func closeFile(db *bolt.DB, path string, marked bool) error {
 	_, err := guarded("close store", func() error {
 		if !marked {
@@ -329,8 +332,8 @@ func closeFile(db *bolt.DB, path string, marked bool) error {
 	return translate("close store", path, err)
 }
 
-// closeWithin closes db unless that takes too long: a panic in the middle of bbolt can leave one of
-// its locks taken for ever, and then the file cannot be closed by this process.
+// closeWithin closes db, but waits no longer than limit. A panic inside bbolt can leave one of its locks held forever,
+// and then this process cannot close the file.
 func closeWithin(db *bolt.DB, limit time.Duration) error {
 	closed := make(chan error, 1)
 	go func() {

@@ -10,10 +10,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestWaitsForReplacedFile: who waits for the lock of a file that is replaced meanwhile, as by shrink, does not write to the one that
-// is gone.
+// TestWaitsForReplacedFile checks that a process which waits for the lock while shrink replaces the file does not write
+// to the removed file.
 func TestWaitsForReplacedFile(t *testing.T) {
-	refused := 0
+	rejected := 0
 	for range 5 {
 		s := openTest(t, Options{})
 		ended := make(chan error)
@@ -25,7 +25,7 @@ func TestWaitsForReplacedFile(t *testing.T) {
 			}
 			ended <- err
 		}()
-		time.Sleep(100 * time.Millisecond) // mostly it waits by then
+		time.Sleep(100 * time.Millisecond) // usually long enough for the goroutine to block on the lock
 		if err := copyFile(s.db, s.path+shrinkSuffix); err != nil {
 			t.Fatal(err)
 		}
@@ -36,7 +36,7 @@ func TestWaitsForReplacedFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := <-ended; queue.Is(err, queue.KindUnavailable) {
-			refused++
+			rejected++
 			continue
 		} else if err != nil {
 			t.Fatal(err)
@@ -47,7 +47,7 @@ func TestWaitsForReplacedFile(t *testing.T) {
 		}
 		if err := db.View(func(tx *bolt.Tx) error {
 			if tx.Bucket([]byte("mine")) == nil {
-				t.Error("what was written is lost")
+				t.Error("the write was lost")
 			}
 			return nil
 		}); err != nil {
@@ -57,7 +57,7 @@ func TestWaitsForReplacedFile(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if refused == 0 {
-		t.Error("nobody waited: the test shows nothing")
+	if rejected == 0 {
+		t.Error("no goroutine waited for the lock, so the test proves nothing")
 	}
 }

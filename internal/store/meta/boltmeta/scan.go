@@ -10,14 +10,14 @@ import (
 
 var _ meta.Scanner = (*Store)(nil)
 
-// Scan implements meta.Scanner: first the bucket of records, then that of payloads. A page ends early once it holds 4 MB.
+// Scan implements meta.Scanner. It reads the records bucket and then the payloads bucket. A page ends early at 4 MB.
 func (s *Store) Scan(ctx context.Context, after meta.Key, limit int) (found []meta.Scanned, more bool, err error) {
 	const op = "scan records"
 	if err := meta.Canceled(ctx, op); err != nil {
 		return nil, false, err
 	}
 	err = s.view(ctx, op, func(b buckets) error {
-		size, last := 0, place(after)
+		size, last := 0, storageKey(after)
 		for bucket, from := last[0], last[1:]+"\x00"; bucket <= inPayloads; bucket, from = bucket+1, "" {
 			for k, v := range b.walk(span{bucket: bucket, lo: from}) {
 				if more = len(found) == limit || size > maxPageBytes; more {

@@ -9,21 +9,22 @@ import (
 )
 
 const (
-	// shrinkSuffix names the copy under way, beside the file.
+	// shrinkSuffix is appended to the file's name for the copy in progress.
 	shrinkSuffix = ".new"
-	// shrinkTx is how many bytes one transaction copies: it has them in memory.
+	// shrinkTx is the number of bytes that one transaction copies, and holds in memory.
 	shrinkTx = 16 << 20
 )
 
-// shrink gives room back after much was deleted: bbolt uses free pages again, but its file never gets smaller. If more than
-// half of a large file is free it is copied without them, and the copy takes its place. It gives the open file to go on with:
-// db, if there is nothing to do or the copy fails, for example for want of room. After an error none is open.
+// shrink returns disk space after large deletions, because a bbolt file never gets smaller by itself. If more than half
+// of a large file is free, shrink replaces it by a compact copy. It returns the open file to use, which is db if there
+// was nothing to do or the copy failed, for example on a full disk. After an error no file is open.
 //
-// The file is replaced by a rename once the copy is on disk, so a crash leaves one or the other, whole. db stays open, and so
-// locked, until the copy has its place; a process that waited for that lock finds that it has opened a removed file (openAt).
+// The copy is renamed into place once it is on disk, so a crash leaves one complete file or the other. db stays open,
+// and therefore locked, until after the rename. A process that waited for the lock then detects that it has opened a
+// removed file (openAt).
 func (s *Store) shrink(db *bolt.DB) (*bolt.DB, error) {
 	next := s.path + shrinkSuffix
-	_ = os.Remove(next) // which a process that was killed may have left
+	_ = os.Remove(next) // a killed process may have left one
 	if !s.mostlyFree(db) {
 		return db, nil
 	}
@@ -33,9 +34,9 @@ func (s *Store) shrink(db *bolt.DB) (*bolt.DB, error) {
 	}
 	if err != nil {
 		_ = os.Remove(next)
-		return db, nil //nolint:nilerr // the file is as good as it was
+		return db, nil //nolint:nilerr // the original file is intact
 	}
-	// Closing takes as long as the system needs to free the old file.
+	// Closing blocks until the operating system has freed the old file.
 	if err := errors.Join(syncPath(filepath.Dir(s.path)), db.Close()); err != nil {
 		return nil, translate("open store", s.path, err)
 	}
@@ -66,7 +67,7 @@ func copyFile(db *bolt.DB, path string) error {
 		}
 		err = bolt.Compact(to, db, shrinkTx)
 		if err == nil {
-			to.NoFreelistSync = false // saves the next open a walk
+			to.NoFreelistSync = false // saves the next open a walk of the file
 			err = errors.Join(to.Update(func(*bolt.Tx) error { return nil }), to.Sync())
 		}
 		return errors.Join(err, to.Close())

@@ -18,8 +18,8 @@ const (
 	shrinkRecords = 2000
 	shrinkBytes   = 8000
 	shrinkAbove   = 1 << 20
-	// keptOf: of so many records one is kept.
-	keptOf = 10
+	// One in keepEvery records is kept.
+	keepEvery = 10
 )
 
 func openShrink(t *testing.T, path string, above int64) *boltmeta.Store {
@@ -31,7 +31,8 @@ func openShrink(t *testing.T, path string, above int64) *boltmeta.Store {
 	return s
 }
 
-// mostlyDeleted makes a file of 16 MB of which a tenth is in use. closed is false for a file as a killed process leaves it.
+// mostlyDeleted creates a file of 16 MB, of which a tenth is in use. Unless closed is set, the file is left as by a
+// killed process.
 func mostlyDeleted(t *testing.T, path string, closed bool) {
 	t.Helper()
 	s := openShrink(t, path, -1)
@@ -51,7 +52,7 @@ func mostlyDeleted(t *testing.T, path string, closed bool) {
 	for lo := 0; lo < shrinkRecords; lo += 100 {
 		var ops []meta.Op
 		for i := lo; i < lo+100; i++ {
-			if i%keptOf != 0 {
+			if i%keepEvery != 0 {
 				ops = append(ops, meta.Delete{Key: record.PayloadKey(fmt.Sprintf("%05d", i)), Kind: meta.KindPayload})
 			}
 		}
@@ -73,12 +74,12 @@ func mostlyDeleted(t *testing.T, path string, closed bool) {
 	}
 }
 
-// checkKept holds that the store has what mostlyDeleted left, takes writes, and still knows what expires.
+// checkKept checks that the store has exactly the payloads that mostlyDeleted left, and accepts writes.
 func checkKept(t *testing.T, s *boltmeta.Store) {
 	t.Helper()
 	for i := range shrinkRecords {
 		p, _, err := meta.Fetch[*record.Payload](t.Context(), s, record.PayloadKey(fmt.Sprintf("%05d", i)))
-		kept := i%keptOf == 0
+		kept := i%keepEvery == 0
 		if kept && (err != nil || !bytes.Equal(p.Data, bytes.Repeat([]byte{byte(i)}, shrinkBytes))) || !kept && !queue.Is(err, queue.KindNotFound) {
 			t.Fatalf("payload %d, kept %v: %v", i, kept, err)
 		}
@@ -97,7 +98,7 @@ func size(t *testing.T, path string) int64 {
 	return info.Size()
 }
 
-// TestShrink: a file that is mostly free gets smaller when it is opened, whether it was closed or not, and loses nothing.
+// TestShrink checks that Open shrinks a mostly free file without losing anything, whether or not it was closed cleanly.
 func TestShrink(t *testing.T) {
 	for _, closed := range []bool{true, false} {
 		path := filepath.Join(t.TempDir(), "meta.db")
@@ -121,7 +122,7 @@ func TestShrink(t *testing.T) {
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
-		s, err := boltmeta.Open(path, boltmeta.Options{SweepEvery: time.Millisecond}) // an expired record is found by its index
+		s, err := boltmeta.Open(path, boltmeta.Options{SweepEvery: time.Millisecond}) // the expiry index must have survived
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -129,7 +130,7 @@ func TestShrink(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		if n := s.Stats().Swept; n != shrinkRecords/100 {
-			t.Errorf("%d records expired, not %d", n, shrinkRecords/100)
+			t.Errorf("%d records expired, want %d", n, shrinkRecords/100)
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
@@ -137,7 +138,7 @@ func TestShrink(t *testing.T) {
 	}
 }
 
-// TestShrinkIsNotRepeated: what cannot get smaller is left as it is.
+// TestShrinkIsNotRepeated checks that Open does not copy a file that cannot get smaller.
 func TestShrinkIsNotRepeated(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "meta.db")
 	mostlyDeleted(t, path, true)
@@ -154,8 +155,8 @@ func TestShrinkIsNotRepeated(t *testing.T) {
 	}
 }
 
-// TestKilledShrinking kills processes while they shrink a file, and holds that the next one has everything.
-func TestKilledShrinking(t *testing.T) {
+// TestKillDuringShrink kills processes while they shrink a file. The next process must find all records.
+func TestKillDuringShrink(t *testing.T) {
 	dir := t.TempDir()
 	original := filepath.Join(dir, "original")
 	mostlyDeleted(t, original, true)
@@ -173,7 +174,7 @@ func TestKilledShrinking(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		// The copy takes some milliseconds from when it appears.
+		// The copy takes a few milliseconds once it has appeared.
 		for deadline := time.Now().Add(5 * time.Second); time.Now().Before(deadline); time.Sleep(100 * time.Microsecond) {
 			if _, err := os.Stat(path + ".new"); err == nil || size(t, path) < int64(len(data)) {
 				break
@@ -181,7 +182,7 @@ func TestKilledShrinking(t *testing.T) {
 		}
 		time.Sleep(time.Duration(round) * time.Millisecond)
 		_ = cmd.Process.Kill()
-		_ = cmd.Wait() // killed: the error is what was asked for
+		_ = cmd.Wait() // the child was killed, so an error is expected
 		if _, err := os.Stat(path + ".new"); err == nil {
 			halfway++
 		}
@@ -191,10 +192,10 @@ func TestKilledShrinking(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := os.Stat(path + ".new"); err == nil {
-			t.Error("the copy of a killed process stays")
+			t.Error("the copy of a killed process was not removed")
 		}
 	}
 	if halfway == 0 {
-		t.Error("no process was killed during its copy: the test shows nothing")
+		t.Error("no process was killed during its copy, so the test proves nothing")
 	}
 }

@@ -8,10 +8,11 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
-// Snapshot writes a file that Open accepts, with everything that was published before the call, as of one commit. It needs no WAL.
+// Snapshot writes a consistent copy of the store, with everything that was published before the call. Open accepts the
+// copy without a WAL.
 //
-// w must not wait for anyone, so it is a local file: until the end freed pages are not used again, and a commit that has
-// to map the file anew (at each full GiB) waits.
+// w must not block, so it should be a local file. Until Snapshot returns, free pages are not reused, and a commit that
+// must remap the file (at each full GiB) waits.
 func (s *Store) Snapshot(ctx context.Context, w io.Writer) error {
 	const op = "copy store"
 	if err := cmp.Or(meta.Canceled(ctx, op), s.Ready()); err != nil {

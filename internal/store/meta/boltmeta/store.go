@@ -14,26 +14,25 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Options tunes a store. The zero value of each field means its default.
+// Options configures a store. The zero value of each field selects its default.
 type Options struct {
-	// Clock tells when records have expired; time.Now by default.
+	// Clock decides when records have expired. The default is time.Now.
 	Clock queue.Clock
-	// CacheBytes bounds the cache of decoded heads and cursors, in bytes of memory, roughly; 64 MiB
-	// by default.
+	// CacheBytes is the approximate memory limit of the cache of decoded heads and cursors. The default is 64 MiB.
 	CacheBytes int
-	// MaxQueue bounds the requests that wait for the committer; 10,000 by default. Past it, calls
-	// end with KindThrottled.
+	// MaxQueue is the maximum number of requests that wait for the committer. Further requests fail with KindThrottled.
+	// The default is 10,000.
 	MaxQueue int
-	// LockTimeout is how long Open waits for another process to let go of the file; 1 s by default.
+	// LockTimeout is how long Open waits for another process to release the file. The default is 1 s.
 	LockTimeout time.Duration
-	// SweepEvery is how often expired records are removed; 1 min by default, negative for never.
+	// SweepEvery is how often expired records are removed. The default is 1 min, and a negative value means never.
 	SweepEvery time.Duration
-	// ShrinkAbove is the size from which on a file that is mostly free is rewritten by Open; 64 MiB by default, negative
-	// for never.
+	// ShrinkAbove is the size above which Open rewrites a file that is mostly free. The default is 64 MiB, and a
+	// negative value means never.
 	ShrinkAbove int64
-	// WALAfter is how many commits between two sweeps make the write-ahead log worth its file; 64 by default.
+	// WALAfter is the number of commits between two sweeps at which the store starts to use the WAL. The default is 64.
 	WALAfter int
-	// ReadOnly opens a file that exists and changes nothing in it. Every write is refused.
+	// ReadOnly opens an existing file without changing it. All writes fail.
 	ReadOnly bool
 }
 
@@ -62,11 +61,11 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// outcomeWait bounds how long a caller whose context has ended waits for a commit under way. A commit
-// takes milliseconds; one that takes longer than this hangs in the disk.
+// outcomeWait limits how long a caller whose context has ended waits for a commit in progress. A commit takes
+// milliseconds, so one that exceeds this limit is stuck on the disk.
 const outcomeWait = 10 * time.Second
 
-// Store implements meta.Store. Close it.
+// Store implements meta.Store. It must be closed.
 type Store struct {
 	path    string
 	opts    Options
@@ -75,38 +74,40 @@ type Store struct {
 	stats   counters
 
 	queue   requestQueue
-	stopped chan struct{} // closed when the committer has ended
-	// endRequests ask the committer to end the WAL. It begins none while there are snapshots.
+	stopped chan struct{} // closed when the committer has exited
+	// endRequests asks the committer to end the WAL. It does not start a new one while snapshots are in progress.
 	endRequests chan chan<- error
 	snapshots   atomic.Int32
 
-	// dbMu guards db: readers hold it shared for as long as they use db; only opening anew and
-	// Close hold it alone. Lock order: dbMu, then bbolt's own locks.
+	// dbMu guards db. Readers hold it shared while they use db; only reopen and Close hold it exclusively. It is
+	// acquired before bbolt's own locks.
 	dbMu sync.RWMutex
 	db   *bolt.DB    // nil while the file could not be opened
-	file os.FileInfo // of what db has open
+	file os.FileInfo // identity of the file that db has open
 	down error       // why db is nil
 
-	// Only the committer touches what follows.
-	arena  arena
-	paused time.Time // until when commits are refused with pause, after one failed
-	pause  error
-	// halfPaused says that only requests that grow are refused: the disk is full, and what gives
-	// messages out or settles them mostly gets by with the pages that the file has.
-	halfPaused bool
-	wal        *wal // nil if the next commit is a checkpoint
-	marked     bool // the file may have a mark
-	lately     int  // commits since the last sweep, or since the WAL was closed
-	// commit and append are those of tx and w but in tests, which have them fail.
+	// Only the committer accesses the fields below.
+	arena       arena
+	pausedUntil time.Time // after a failed commit, requests fail with pauseErr until this time
+	pauseErr    error
+	// onlyGrowthPaused limits the pause to requests that grow the file. The disk is full, but claims and acks usually
+	// fit into the pages that the file already has.
+	onlyGrowthPaused bool
+	wal              *wal // nil if the next commit is a checkpoint
+	marked           bool // the file may have a mark
+	recentCommits    int  // commits since the last sweep, or since the WAL was closed
+	// append and commit are wal.append and Tx.Commit. Tests replace them to inject failures.
 	append func(w *wal, changes []change) error
 	commit func(tx *bolt.Tx) error
 }
 
 var _ meta.Store = (*Store)(nil)
 
-// Open opens or creates the store in the file at path; its folder must exist. Errors: KindUnavailable
-// if another process has it open, KindDenied if file or folder may not be written, KindCorrupt if it is
-// damaged, KindFull, KindInternal. A large file that is mostly free is made smaller first (shrink.go).
+// Open opens or creates the store in the file at path, whose directory must exist. It first shrinks a large file that
+// is mostly free.
+//
+// Errors: KindUnavailable if another process has the file open, KindDenied if the file or directory is not writable,
+// KindCorrupt if the file is damaged, KindFull, KindInternal.
 func Open(path string, opts Options) (*Store, error) {
 	s := &Store{
 		path: path, opts: opts.withDefaults(), durable: newWatermark(),
@@ -141,7 +142,7 @@ func (s *Store) open() error {
 	if err := s.replay(); err != nil || s.opts.ReadOnly {
 		return err
 	}
-	// On a full disk it can still be read, and each commit tries again.
+	// On a full disk the store can still be read, and each commit retries the checkpoint.
 	if err := s.endWAL(s.newBatch()); queue.Is(err, queue.KindFull) {
 		return nil
 	} else if err != nil {
@@ -150,8 +151,8 @@ func (s *Store) open() error {
 	return s.adopt(s.shrink(s.db))
 }
 
-// Close carries out what is queued, refuses what comes after (KindUnavailable), and closes the file.
-// Closing twice is no error.
+// Close executes the queued requests and closes the file. Later calls fail with KindUnavailable. Closing twice is not
+// an error.
 func (s *Store) Close() error {
 	if !s.queue.close() && !s.opts.ReadOnly {
 		<-s.stopped
@@ -196,8 +197,8 @@ func (s *Store) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, err
 	return r.results, nil
 }
 
-// do queues r and waits for its answer. Once a commit carries the request its outcome is worth more
-// than the caller's haste: it is waited for, up to outcomeWait.
+// do enqueues r and waits for its result. Once the committer has taken the request, do waits up to outcomeWait beyond
+// the end of ctx, because a definite outcome is worth the delay.
 func (s *Store) do(ctx context.Context, op string, r *request) error {
 	if err := meta.Canceled(ctx, op); err != nil {
 		return err
@@ -219,27 +220,26 @@ func (s *Store) do(ctx context.Context, op string, r *request) error {
 	case <-r.done:
 		return r.err
 	case <-limit.C:
-		return &queue.Error{Op: op, Kind: queue.KindOutcomeUnknown, Message: "the commit has not ended", Err: context.Cause(ctx)}
+		return &queue.Error{Op: op, Kind: queue.KindOutcomeUnknown, Message: "the commit has not finished", Err: context.Cause(ctx)}
 	}
 }
 
-// Stats counts what the store has done since it was opened.
+// Stats has the store's counters since it was opened.
 type Stats struct {
-	// Commits that succeeded, and the ops that they carried; Ops/Commits is the depth of group
-	// commit.
+	// Commits counts successful commits, and Ops their ops. Ops/Commits is the average size of a group commit.
 	Commits, Ops uint64
-	// Refused counts requests that were refused or failed by themselves, FailedCommits whole
+	// Refused counts requests that ended with an error, including failed conditions. FailedCommits counts whole
 	// commits.
 	Refused, FailedCommits uint64
-	// Fsyncs of the file and the WAL.
+	// Fsyncs counts the syncs of the file and the WAL.
 	Fsyncs uint64
-	// RecordBytes is what the records written take, PageBytes the pages written for them.
+	// RecordBytes is the size of the written records, and PageBytes the size of the pages written for them.
 	RecordBytes, PageBytes uint64
-	// CacheHits and CacheMisses count look-ups of heads and cursors.
+	// CacheHits and CacheMisses count lookups of heads and cursors.
 	CacheHits, CacheMisses uint64
-	// Swept counts expired records removed.
+	// Swept counts the expired records that were removed.
 	Swept uint64
-	// Queued is the number of requests waiting now, FileBytes the size of the file.
+	// Queued is the current number of waiting requests, and FileBytes is the size of the file.
 	Queued    int
 	FileBytes int64
 }
@@ -248,7 +248,7 @@ type counters struct {
 	commits, ops, refused, failed, fsyncs, recordBytes, pageBytes, swept atomic.Uint64
 }
 
-// Stats reads the counters.
+// Stats returns the current counters.
 func (s *Store) Stats() Stats {
 	st := Stats{
 		Commits: s.stats.commits.Load(), Ops: s.stats.ops.Load(), Refused: s.stats.refused.Load(),

@@ -48,7 +48,7 @@ func must(t *testing.T, s *Store, op meta.Op) {
 	}
 }
 
-// eventually applies op until it succeeds: after a failed commit the store pauses.
+// eventually applies op until it succeeds, because the store pauses after a failed commit.
 func eventually(t *testing.T, s *Store, op meta.Op) {
 	t.Helper()
 	for range 200 {
@@ -57,11 +57,11 @@ func eventually(t *testing.T, s *Store, op meta.Op) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	t.Fatalf("%s never succeeds again", op.Name())
+	t.Fatalf("%s keeps failing", op.Name())
 }
 
-// TestFailedCommit breaks a commit at each step, with a head in the cache, and holds what is answered,
-// what is read meanwhile, and that the store goes on.
+// TestFailedCommit makes a commit fail at each stage, with a head in the cache. It checks the error, what reads return
+// afterwards, and that the store recovers.
 func TestFailedCommit(t *testing.T) {
 	for _, tc := range []struct {
 		name     string
@@ -70,7 +70,7 @@ func TestFailedCommit(t *testing.T) {
 		happened bool
 	}{
 		{"before the pages", func(*bolt.Tx) error { return syscall.EIO }, queue.KindUnavailable, false},
-		{"no room", func(*bolt.Tx) error { return errors.New("file resize error: " + syscall.ENOSPC.Error()) }, queue.KindFull, false},
+		{"disk full", func(*bolt.Tx) error { return errors.New("file resize error: " + syscall.ENOSPC.Error()) }, queue.KindFull, false},
 		{"after the meta page", func(tx *bolt.Tx) error { return errors.Join(tx.Commit(), syscall.EIO) }, queue.KindOutcomeUnknown, true},
 		{"panic", func(*bolt.Tx) error { panic("page 7 is not what it should be") }, queue.KindCorrupt, false},
 		{"panic after the meta page", func(tx *bolt.Tx) error { _ = tx.Commit(); panic("late") }, queue.KindOutcomeUnknown, true},
@@ -85,7 +85,7 @@ func TestFailedCommit(t *testing.T) {
 			commit := s.commit
 			s.commit = func(tx *bolt.Tx) (err error) {
 				failed := false
-				defer func() { s.commit = commit }() // the committer is the only one who reads it
+				defer func() { s.commit = commit }() // only the committer reads it
 				once.Do(func() { failed = true })
 				if failed {
 					return tc.commit(tx)
@@ -93,25 +93,25 @@ func TestFailedCommit(t *testing.T) {
 				return commit(tx)
 			}
 			if _, err := s.Transact(t.Context(), []meta.Op{appendOne(2), topic(2)}); !queue.Is(err, tc.kind) {
-				t.Fatalf("ended with %v, want %v", err, tc.kind)
+				t.Fatalf("got %v, want %v", err, tc.kind)
 			}
 			want := queue.Epoch(1)
 			if tc.happened {
 				want = 2
 			}
 			if got := epochOf(t, s); got != want {
-				t.Errorf("the topic is at %d, want %d", got, want)
+				t.Errorf("got epoch %d, want %d", got, want)
 			}
 			h, _, err := meta.Fetch[*record.Head](t.Context(), s, record.HeadKey("s"))
 			if err != nil || len(h.Tail) != int(want) {
-				t.Errorf("the head is %+v, %v", h, err)
+				t.Errorf("unexpected head: %+v, %v", h, err)
 			}
 			eventually(t, s, topic(3))
 			if got := epochOf(t, s); got != 3 {
-				t.Errorf("the topic is at %d", got)
+				t.Errorf("got epoch %d, want 3", got)
 			}
 			if st := s.Stats(); st.FailedCommits != 1 {
-				t.Errorf("%d commits failed", st.FailedCommits)
+				t.Errorf("%d commits failed, want 1", st.FailedCommits)
 			}
 		})
 	}
@@ -136,10 +136,10 @@ func TestCancelWhileQueued(t *testing.T) {
 	began, release := hold(s)
 	defer release()
 	ctx, cancel := context.WithCancel(t.Context())
-	carried := make(chan error)
+	committing := make(chan error)
 	go func() {
 		_, err := s.Apply(ctx, topic(2))
-		carried <- err
+		committing <- err
 	}()
 	<-began
 	queued := make(chan error)
@@ -151,28 +151,28 @@ func TestCancelWhileQueued(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 	if _, err := s.Apply(t.Context(), topic(4)); !queue.Is(err, queue.KindThrottled) {
-		t.Errorf("past the bound of the queue: %v", err)
+		t.Errorf("with a full queue: %v, want KindThrottled", err)
 	}
 	if got := epochOf(t, s); got != 1 {
-		t.Errorf("a commit that has not ended shows: %d", got)
+		t.Errorf("got epoch %d during an unfinished commit, want 1", got)
 	}
 	cancel()
 	if err := <-queued; !queue.Is(err, queue.KindCanceled) {
-		t.Errorf("canceled while queued: %v", err)
+		t.Errorf("canceled while queued: %v, want KindCanceled", err)
 	}
 	release()
-	if err := <-carried; err != nil {
+	if err := <-committing; err != nil {
 		t.Errorf("canceled while the commit ran: %v", err)
 	}
-	// The queue has room again once the committer has passed over what was canceled.
+	// The queue has capacity again once the committer has skipped the canceled request.
 	eventually(t, s, meta.Put{Record: &record.Name{Name: "later"}, Version: 1})
 	if got := epochOf(t, s); got != 2 {
-		t.Errorf("the topic is at %d, want 2", got)
+		t.Errorf("got epoch %d, want 2", got)
 	}
 }
 
-// TestReadBetweenMetaPageAndSync holds the window that durable.go is about: the meta page is written,
-// its fsync has not returned.
+// TestReadBetweenMetaPageAndSync reads in the window that watermark guards: the meta page is written, but its fsync has
+// not returned.
 func TestReadBetweenMetaPageAndSync(t *testing.T) {
 	s := openTest(t, Options{})
 	must(t, s, topic(1))
@@ -194,7 +194,7 @@ func TestReadBetweenMetaPageAndSync(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if item, err := s.Get(ctx, record.TopicKey("t")); !queue.Is(err, queue.KindCanceled) {
-		t.Errorf("a read in the window gave %+v, %v", item.Record, err)
+		t.Errorf("a read before the fsync returned %+v, %v, want KindCanceled", item.Record, err)
 	}
 	read := make(chan error)
 	go func() {
@@ -206,7 +206,7 @@ func TestReadBetweenMetaPageAndSync(t *testing.T) {
 		t.Error(err)
 	}
 	if got := epochOf(t, s); got != 2 {
-		t.Errorf("the topic is at %d", got)
+		t.Errorf("got epoch %d, want 2", got)
 	}
 }
 
@@ -224,8 +224,8 @@ func TestSweep(t *testing.T) {
 	for token, expires := range map[string]queue.Millis{"a": 1_000_001, "b": 1_000_001, "c": 1_000_002, "never": 0} {
 		must(t, s, attempt(token, expires))
 	}
-	must(t, s, attempt("b", 1_000_003)) // lives on
-	must(t, s, attempt("c", 1_000_001)) // dies earlier
+	must(t, s, attempt("b", 1_000_003)) // now expires later
+	must(t, s, attempt("c", 1_000_001)) // now expires earlier
 	must(t, s, meta.Delete{Key: record.AttemptKey("t", "a")})
 	must(t, s, attempt("a", 1_000_009))
 	mu.Lock()
@@ -240,7 +240,7 @@ func TestSweep(t *testing.T) {
 		}
 	}
 	if n := s.Stats().Swept; n != 1 {
-		t.Errorf("swept %d", n)
+		t.Errorf("swept %d records, want 1", n)
 	}
 }
 
@@ -265,11 +265,11 @@ func TestClose(t *testing.T) {
 	wg.Wait()
 	for _, key := range []meta.Key{record.TopicKey("t"), record.HeadKey("s")} {
 		if _, err := s.Get(t.Context(), key); !queue.Is(err, queue.KindUnavailable) {
-			t.Errorf("get after close: %v", err)
+			t.Errorf("get after close: %v, want KindUnavailable", err)
 		}
 	}
 	if _, err := s.Apply(t.Context(), topic(2)); !queue.Is(err, queue.KindUnavailable) {
-		t.Errorf("put after close: %v", err)
+		t.Errorf("put after close: %v, want KindUnavailable", err)
 	}
 }
 
@@ -278,14 +278,14 @@ func TestSecondOpen(t *testing.T) {
 	began := time.Now()
 	_, err := Open(s.path, Options{LockTimeout: 100 * time.Millisecond})
 	if !queue.Is(err, queue.KindUnavailable) || time.Since(began) > 5*time.Second {
-		t.Errorf("ended with %v after %v", err, time.Since(began))
+		t.Errorf("got %v after %v", err, time.Since(began))
 	}
 }
 
-func TestOpenRefuses(t *testing.T) {
+func TestOpenRejectsBadPaths(t *testing.T) {
 	dir := t.TempDir()
 	if _, err := Open(filepath.Join(dir, "none", "meta.db"), Options{}); err == nil {
-		t.Error("a folder that is not there opens")
+		t.Error("Open succeeded in a missing directory")
 	}
 	for name, content := range map[string][]byte{"short": []byte("x"), "text": make([]byte, 1<<16)} {
 		path := filepath.Join(dir, name)
@@ -293,17 +293,17 @@ func TestOpenRefuses(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := Open(path, Options{}); !queue.Is(err, queue.KindCorrupt) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v, want KindCorrupt", name, err)
 		}
 	}
 	if os.Geteuid() == 0 {
-		return // nothing is read-only to root
+		return // root can write to a read-only directory
 	}
 	if err := os.Chmod(dir, 0o500); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Open(filepath.Join(dir, "new"), Options{}); !queue.Is(err, queue.KindDenied) {
-		t.Errorf("read-only folder: %v", err)
+		t.Errorf("read-only folder: %v, want KindDenied", err)
 	}
 }
 
@@ -315,7 +315,7 @@ func TestTranslate(t *testing.T) {
 		{&os.PathError{Op: "open", Err: syscall.EACCES}, queue.KindDenied},
 		{&os.PathError{Op: "open", Err: syscall.EROFS}, queue.KindDenied},
 		{syscall.ENOSPC, queue.KindFull},
-		{errors.New("file resize error: " + syscall.EFBIG.Error()), queue.KindFull}, // as bbolt words it
+		{errors.New("file resize error: " + syscall.EFBIG.Error()), queue.KindFull}, // bbolt's wording
 		{syscall.EIO, queue.KindUnavailable},
 		{queue.Invalid("x", nil, "y"), queue.KindInvalid},
 	} {
@@ -325,9 +325,9 @@ func TestTranslate(t *testing.T) {
 	}
 }
 
-// TestFullDiskConsumes: where the disk has no room for what is new, what settles is carried out: in the
-// batch that failed, and while new messages are refused without being tried.
-func TestFullDiskConsumes(t *testing.T) {
+// TestFullDiskAllowsDeletes checks that requests which do not grow the file succeed on a full disk: in the batch that
+// failed, and while new records are rejected without an attempt.
+func TestFullDiskAllowsDeletes(t *testing.T) {
 	s := openTest(t, Options{})
 	payload := func(n int) meta.Put {
 		return meta.Put{Record: &record.Payload{ID: fmt.Sprint(n), Data: []byte("x")}, If: meta.Absent(), Version: 1}
@@ -350,10 +350,10 @@ func TestFullDiskConsumes(t *testing.T) {
 	for s.Stats().Queued < 2 {
 		time.Sleep(time.Millisecond)
 	}
-	commit := s.commit // of the committer, which waits in it
-	tries := 0
+	commit := s.commit // safe to read, because the committer is blocked
+	attempts := 0
 	s.commit = func(tx *bolt.Tx) error {
-		tries++
+		attempts++
 		if k, _ := tx.Bucket([]byte(bucketPayloads)).Cursor().First(); k != nil {
 			return errors.Join(tx.Rollback(), syscall.ENOSPC)
 		}
@@ -361,18 +361,18 @@ func TestFullDiskConsumes(t *testing.T) {
 	}
 	release()
 	if err := errors.Join(<-held, <-removed); err != nil {
-		t.Errorf("beside what does not fit: %v", err)
+		t.Errorf("requests that do not grow the file: %v", err)
 	}
 	if err := <-put; !queue.Is(err, queue.KindFull) {
-		t.Errorf("what does not fit: %v", err)
+		t.Errorf("the put that does not fit: %v, want KindFull", err)
 	}
-	before := tries
-	s.paused = time.Now().Add(time.Hour) // of the committer, which has nothing to do
-	if _, err := s.Apply(t.Context(), payload(2)); !queue.Is(err, queue.KindFull) || tries != before {
-		t.Errorf("%d tries while the disk is full: %v", tries-before, err)
+	before := attempts
+	s.pausedUntil = time.Now().Add(time.Hour) // safe to write, because the committer is idle
+	if _, err := s.Apply(t.Context(), payload(2)); !queue.Is(err, queue.KindFull) || attempts != before {
+		t.Errorf("%d attempts while the disk is full: %v, want KindFull", attempts-before, err)
 	}
 	must(t, s, meta.Delete{Key: name(1).Key(), Kind: meta.KindName})
-	s.paused = time.Time{}
+	s.pausedUntil = time.Time{}
 	s.commit = commit
 	must(t, s, payload(1))
 	for n, want := range []queue.Kind{queue.KindNotFound, queue.KindNotFound, 0} {
@@ -382,30 +382,30 @@ func TestFullDiskConsumes(t *testing.T) {
 	}
 }
 
-// TestFileIsTakenAway: nothing is acknowledged that went to a file which the next start will not find.
-func TestFileIsTakenAway(t *testing.T) {
+// TestMovedFileRejectsWrites checks that no write is acknowledged if the next start would not find its file.
+func TestMovedFileRejectsWrites(t *testing.T) {
 	s := openTest(t, Options{})
 	must(t, s, topic(1))
-	refused := func(what string) {
+	wantUnavailable := func(what string) {
 		t.Helper()
 		if _, err := s.Apply(t.Context(), topic(2)); !queue.Is(err, queue.KindUnavailable) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: %v, want KindUnavailable", what, err)
 		}
 		if err := s.Ready(); !queue.Is(err, queue.KindUnavailable) {
-			t.Errorf("%s, ready: %v", what, err)
+			t.Errorf("%s, ready: %v, want KindUnavailable", what, err)
 		}
 	}
 	away := s.path + ".away"
 	if err := os.Rename(s.path, away); err != nil {
 		t.Fatal(err)
 	}
-	refused("moved away")
+	wantUnavailable("moved away")
 	if err := os.WriteFile(s.path, []byte("another"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	refused("replaced")
+	wantUnavailable("replaced")
 	if got := epochOf(t, s); got != 1 {
-		t.Errorf("the topic is at %d", got)
+		t.Errorf("got epoch %d, want 1", got)
 	}
 	if err := os.Rename(away, s.path); err != nil {
 		t.Fatal(err)

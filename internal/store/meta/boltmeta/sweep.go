@@ -6,23 +6,23 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// sweep removes expired records in commits of their own, between batches.
+// sweep removes expired records, in separate commits between batches.
 func (s *Store) sweep(b *batch) {
 	now := s.opts.Clock.Millis()
 	for {
-		n, err := s.sweepSome(b, now)
+		n, err := s.sweepOnce(b, now)
 		if err != nil || n < sweepBatch {
 			return
 		}
 	}
 }
 
-// sweepBatch bounds the records removed in one commit.
+// sweepBatch is the maximum number of records that one commit removes.
 const sweepBatch = 500
 
-func (s *Store) sweepSome(b *batch, now queue.Millis) (n int, err error) {
+func (s *Store) sweepOnce(b *batch, now queue.Millis) (n int, err error) {
 	defer b.clear()
-	if _, _, err = b.judgeAll(nil); err != nil {
+	if _, _, err = b.evaluateAll(nil); err != nil {
 		return 0, err
 	}
 	_, err = guarded("sweep", func() error { return b.findExpired(now) })
@@ -39,7 +39,7 @@ func (s *Store) sweepSome(b *batch, now queue.Millis) (n int, err error) {
 	return n, nil
 }
 
-// findExpired puts the removal of up to sweepBatch expired records into the overlay.
+// findExpired adds the deletion of up to sweepBatch expired records to the overlay.
 func (b *batch) findExpired(now queue.Millis) error {
 	const stamp = 8
 	for k := range b.buckets.walk(span{bucket: inExpiry}) {
@@ -56,7 +56,7 @@ func (b *batch) findExpired(now queue.Millis) error {
 			return err
 		}
 		if base == nil { // earlier versions also put payload records and their releases into the index
-			b.overlay.obsolete = append(b.overlay.obsolete, expiryPlace(at, key))
+			b.overlay.obsolete = append(b.overlay.obsolete, expiryKey(at, key))
 			continue
 		}
 		b.overlay.slots[key] = &slot{base: base}

@@ -13,8 +13,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestSweepKeepsPayloadsOfEarlierVersions: earlier versions put payload records and their releases into the expiry index. The sweep
-// removes those entries, keeps the records, and still reaches the records that expire after them.
+// TestSweepKeepsPayloadsOfEarlierVersions covers files of earlier versions, which put payload records and their
+// releases into the expiry index. The sweep must remove those entries, keep the records, and still reach the records
+// that expire later.
 func TestSweepKeepsPayloadsOfEarlierVersions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path, now := filepath.Join(t.TempDir(), "meta.db"), queue.MillisOf(time.Now())
@@ -48,7 +49,7 @@ func TestSweepKeepsPayloadsOfEarlierVersions(t *testing.T) {
 		})
 		for _, r := range kept {
 			editIndex(func(index *bolt.Bucket) error {
-				return index.Put([]byte(expiryPlace(r.ExpiresAt(), r.Key())[1:]), []byte{})
+				return index.Put([]byte(expiryKey(r.ExpiresAt(), r.Key())[1:]), []byte{})
 			})
 		}
 		serve(func(s *Store) {
@@ -60,7 +61,7 @@ func TestSweepKeepsPayloadsOfEarlierVersions(t *testing.T) {
 				}
 			}
 			if _, err := s.Get(t.Context(), attempt.Key()); !queue.Is(err, queue.KindNotFound) {
-				t.Errorf("the expired attempt: %v", err)
+				t.Errorf("the expired attempt: %v, want KindNotFound", err)
 			}
 		})
 		editIndex(func(index *bolt.Bucket) error {

@@ -8,7 +8,7 @@ import (
 
 func dataSync(f *os.File) error { return syscall.Fdatasync(int(f.Fd())) }
 
-// reserve has the system set blocks aside for n bytes of a file, but not the last ones of its disk.
+// reserve preallocates n bytes of a file, unless the disk is nearly full.
 func reserve(path string, from, n int64) error {
 	var disk syscall.Statfs_t
 	if err := syscall.Statfs(path, &disk); err != nil {

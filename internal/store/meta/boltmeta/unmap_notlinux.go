@@ -4,5 +4,5 @@ package boltmeta
 
 import bolt "go.etcd.io/bbolt"
 
-// forget does nothing: the system decides what of a mapped file counts as the process's memory.
-func forget(*bolt.DB) error { return nil }
+// dropMappedPages does nothing. The operating system decides which mapped pages count as memory of the process.
+func dropMappedPages(*bolt.DB) error { return nil }

@@ -14,11 +14,11 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// bbolt's file format, as far as it is read here (bbolt v1, integers in the machine's order):
+// The parts of bbolt's v1 file format that the verifier reads, with integers in native byte order:
 //
 //	page     id 8, flags 2, count 2, overflow 4, then count elements, then keys and values
 //	meta     pages 0 and 1: magic 4, version 4, page size 4, flags 4, root page 8, sequence 8,
-//	         free list 8, page count 8, transaction id 8, FNV-64a of the foregoing 8
+//	         free list 8, page count 8, transaction id 8, FNV-64a of the preceding fields 8
 //	branch   position (from the element) 4, key length 4, page 8
 //	leaf     flags 4, position (from the element) 4, key length 4, value length 4
 //	bucket   the value of a leaf element with flag 1: root page 8, sequence 8; root 0: a page follows
@@ -37,13 +37,12 @@ const (
 	maxDepth = 64
 )
 
-// verifyFile looks a file over before bbolt maps it. bbolt finds the free pages of a file that was not
-// closed in a goroutine of its own, where a damaged page would panic past every guard; so such a file
-// is walked here first, by bounded reads. A file that was closed is only checked for its length and
-// free list: damage elsewhere shows when it is read. Errors: KindCorrupt, or as opening files.
+// verifyFile checks a file before bbolt opens it for writing. For a file that was not closed cleanly, bbolt rebuilds
+// the free list in its own goroutine, where a damaged page would cause a panic that no guard can catch. verifyFile
+// therefore walks such a file first, with bounds-checked reads. For a cleanly closed file it checks only the length and
+// the free list; other damage is detected on access. It returns KindCorrupt, or the error from opening the file.
 //
-// The shared lock that bbolt takes on a file opened for reading keeps other processes from changing
-// it meanwhile.
+// bbolt's shared lock on a read-only file keeps other processes from changing it meanwhile.
 func verifyFile(path string, lockTimeout time.Duration) error {
 	info, err := os.Stat(path)
 	if errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 {
@@ -64,13 +63,13 @@ func verifyFile(path string, lockTimeout time.Duration) error {
 	return errors.Join(verifyPages(path, db.Info().PageSize), db.Close())
 }
 
-// verifyPages needs the lock to be held: until then another process may change the file.
+// verifyPages requires the file lock, because another process could otherwise change the file.
 func verifyPages(path string, pageSize int) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // it was only read
+	defer func() { _ = f.Close() }() // opened read-only
 	info, err := f.Stat()
 	if err != nil {
 		return err
@@ -88,7 +87,7 @@ func verifyPages(path string, pageSize int) error {
 
 type metaPage struct{ root, freelist, pages, txid uint64 }
 
-// parseMeta reads a meta page; not ok if it is not a valid one.
+// parseMeta parses a meta page, and reports whether it is valid.
 func parseMeta(page []byte) (m metaPage, ok bool) {
 	if len(page) < pageHeader+metaSize {
 		return m, false
@@ -106,8 +105,8 @@ func parseMeta(page []byte) (m metaPage, ok bool) {
 type verifier struct {
 	file     io.ReaderAt
 	pageSize int64
-	pages    uint64 // that the file is long
-	limit    uint64 // that are in use
+	pages    uint64 // length of the file, in pages
+	limit    uint64 // number of pages in use
 	seen     []uint64
 }
 
@@ -145,7 +144,7 @@ func (v *verifier) verify(m metaPage) error {
 	return err
 }
 
-// read gives a page with what overflows it, once.
+// read returns a page including its overflow pages. It fails if any of them was read before.
 func (v *verifier) read(id uint64) ([]byte, error) {
 	if id < 2 || id >= v.limit {
 		return nil, fmt.Errorf("page %d is out of bounds", id)
@@ -158,7 +157,7 @@ func (v *verifier) read(id uint64) ([]byte, error) {
 	ne := binary.NativeEndian
 	overflow := uint64(ne.Uint32(header[12:]))
 	if ne.Uint64(header) != id || overflow >= v.limit-id {
-		return nil, fmt.Errorf("page %d is not what it should be", id)
+		return nil, fmt.Errorf("page %d has an invalid header", id)
 	}
 	for p := id; p <= id+overflow; p++ {
 		if v.seen[p/64]&(1<<(p%64)) != 0 {
@@ -174,7 +173,7 @@ func (v *verifier) read(id uint64) ([]byte, error) {
 func (v *verifier) freelist(page []byte) error {
 	ne := binary.NativeEndian
 	if ne.Uint16(page[8:]) != flagFreelist {
-		return errors.New("the list of free pages is none")
+		return errors.New("the free list page has the wrong type")
 	}
 	ids, count := page[pageHeader:], uint64(ne.Uint16(page[10:]))
 	if count == 0xFFFF {
@@ -191,8 +190,7 @@ func (v *verifier) freelist(page []byte) error {
 	return nil
 }
 
-// tree walks the tree at page id, whose keys must be in [lo, hi), nil meaning no bound, and gives its
-// greatest key.
+// tree verifies the tree at page id and returns its greatest key. All keys must be in [lo, hi); nil means unbounded.
 func (v *verifier) tree(id uint64, lo, hi []byte, depth int) (last []byte, err error) {
 	if depth > maxDepth {
 		return nil, errors.New("the tree is too deep")
@@ -242,13 +240,13 @@ func (v *verifier) node(page, lo, hi []byte, depth int) (last []byte, err error)
 func (v *verifier) bucket(value []byte, depth int) error {
 	const header = 16
 	if len(value) < header {
-		return errors.New("a bucket is cut short")
+		return errors.New("a bucket is truncated")
 	}
 	var err error
 	if root := binary.NativeEndian.Uint64(value); root != 0 {
 		_, err = v.tree(root, nil, nil, depth+1)
 	} else if len(value) < header+pageHeader {
-		err = errors.New("a bucket is cut short")
+		err = errors.New("a bucket is truncated")
 	} else {
 		_, err = v.node(value[header:], nil, nil, depth+1)
 	}
@@ -282,10 +280,10 @@ func parseElement(page []byte, i int, leaf bool) (e element, err error) {
 	return e, nil
 }
 
-// settleMeta writes the valid meta pages of a file again, as they read, and syncs them. After a failed
-// fsync the system may take a page for clean that never reached the disk; writing it again makes it
-// dirty, and the fsync here then speaks for it.
-func settleMeta(path string) error {
+// syncMetaPages rewrites the file's valid meta pages unchanged and syncs them. After a failed fsync, the operating
+// system may consider a page clean although it never reached the disk. Rewriting makes it dirty again, so that this
+// fsync covers it.
+func syncMetaPages(path string) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0o600)
 	if err != nil {
 		return err
@@ -294,8 +292,8 @@ func settleMeta(path string) error {
 }
 
 func rewriteMeta(f *os.File) error {
-	// Wherever the second meta page is, the first tells the page size, if it is valid; if not, the
-	// second was, and is the older or the only one: a sync of it alone is all that is left.
+	// The first meta page has the page size, which locates the second one. If the first is invalid, assume the default
+	// size.
 	first := make([]byte, pageHeader+metaSize)
 	if _, err := f.ReadAt(first, 0); err != nil {
 		return err

@@ -12,19 +12,20 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// WALSuffix makes the name of the write-ahead log from that of the store's file.
+// WALSuffix is appended to the name of the store's file to form the name of the write-ahead log.
 const WALSuffix = "-wal"
 
-// The format is in docs/internals/formats.md. Each entry begins a block, so that a torn write cannot damage the one before.
+// The format is described in docs/internals/formats.md. Each entry starts on a block boundary, so that a torn write
+// cannot damage the previous entry.
 const (
 	walBytes   = 4 << 20
 	blockBytes = 4096
 	saltBytes  = 8
-	// An entry begins with salt, checksum, its own position and the length of its changes.
+	// An entry starts with the salt, a checksum, its own position and the length of its changes.
 	sumAt, positionAt, lengthAt, changesAt = 8, 12, 16, 20
 )
 
-// salt tells the entries since a checkpoint from what was in the file before.
+// salt distinguishes the entries since the last checkpoint from older content of the file.
 type salt [saltBytes]byte
 
 // wal is the write-ahead log, open for appending.
@@ -38,14 +39,14 @@ type wal struct {
 	rewritten int
 }
 
-// createWAL fills the file with zeros, so that later syncs have neither a size nor new blocks to record.
+// createWAL fills the file with zeros, so that later syncs need not record a new size or new blocks.
 func createWAL(path string) (*wal, error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, err
 	}
 	w := &wal{f: f, buf: make([]byte, blockBytes)}
-	// Block by block: the system caches a large write as one piece, and would go through all of it at each sync.
+	// Write block by block. The kernel caches a large write as one unit, and would process all of it at each sync.
 	for at := 0; at < walBytes && err == nil; at += blockBytes {
 		_, err = f.Write(w.buf)
 	}
@@ -58,13 +59,14 @@ func createWAL(path string) (*wal, error) {
 	return w, nil
 }
 
-// intact reports whether the next start would find the file as it was made.
+// intact reports whether the WAL's path still refers to the open file at its full size, so the next start would find
+// it.
 func (w *wal) intact() bool {
 	at, err := os.Stat(w.f.Name())
 	return err == nil && os.SameFile(at, w.info) && at.Size() == walBytes
 }
 
-func (w *wal) hasRoom(changes []change) bool {
+func (w *wal) hasSpace(changes []change) bool {
 	size := changesAt
 	for _, c := range changes {
 		size += 2*binary.MaxVarintLen32 + len(c.key) + len(c.value)
@@ -72,7 +74,7 @@ func (w *wal) hasRoom(changes []change) bool {
 	return w.end+size <= walBytes
 }
 
-// append writes an entry and syncs it. After an error the entry may be there or not.
+// append writes an entry and syncs it. After an error the entry may or may not be on disk.
 func (w *wal) append(changes []change) error {
 	e := append(w.buf[:0], w.salt[:]...)[:changesAt]
 	for _, c := range changes {
@@ -95,7 +97,7 @@ func (w *wal) append(changes []change) error {
 	return dataSync(w.f)
 }
 
-// entrySum covers the salt: a torn write may have put a new one before an old entry.
+// entrySum includes the salt, because a torn write may have put a new salt in front of an old entry.
 func entrySum(e []byte) uint32 {
 	table := crc32.MakeTable(crc32.Castagnoli)
 	return crc32.Update(crc32.Checksum(e[:sumAt], table), table, e[positionAt:])
@@ -103,8 +105,8 @@ func entrySum(e []byte) uint32 {
 
 func wholeBlocks(n int) int { return (n + blockBytes - 1) / blockBytes * blockBytes }
 
-// parseWAL gives the changes of all entries with the salt, in order. Only the last entry can be torn by a crash, so a good
-// one after a bad one means damage.
+// parseWAL returns the changes of all entries with the given salt, in order. A crash can tear only the last entry, so a
+// valid entry after an invalid one means that the file is damaged.
 func parseWAL(data []byte, s salt) (changes []change, err error) {
 	if len(data) != walBytes {
 		return nil, fmt.Errorf("it has %d bytes, not %d", len(data), walBytes)
@@ -143,7 +145,7 @@ func parseChanges(b []byte) (changes []change, ok bool) {
 	return changes, true
 }
 
-// readWAL is parseWAL for a file. It syncs what a killed process may have left unsynced, if it can.
+// readWAL reads and parses the WAL. It also tries to sync the file, which a killed process may have left unsynced.
 func readWAL(path string, s salt) ([]change, error) {
 	data, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {

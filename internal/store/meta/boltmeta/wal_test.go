@@ -33,7 +33,7 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// withWAL has epoch 1 of the topic in the file, and epochs 2 to last in a block of the WAL each.
+// withWAL returns a store that has epoch 1 of the topic in its file, and epochs 2 to last in one WAL block each.
 func withWAL(t *testing.T, last queue.Epoch) *Store {
 	t.Helper()
 	s := openTest(t, Options{WALAfter: 1, SweepEvery: -1})
@@ -68,7 +68,7 @@ func reopened(t *testing.T, path string, opts Options) *Store {
 func wantEpoch(t *testing.T, s *Store, want queue.Epoch) {
 	t.Helper()
 	if got := epochOf(t, s); got != want {
-		t.Errorf("the topic is at %d, want %d", got, want)
+		t.Errorf("got epoch %d, want %d", got, want)
 	}
 }
 
@@ -88,13 +88,13 @@ func TestWALAfterCrash(t *testing.T) {
 	s := withWAL(t, 4)
 	flip := func(at int) func([]byte) []byte { return func(b []byte) []byte { b[at] ^= 1; return b } }
 	for name, tc := range map[string]struct {
-		spoil   func([]byte) []byte
+		corrupt func([]byte) []byte
 		epoch   queue.Epoch
-		refusal string
+		wantErr string
 	}{
 		"whole":              {bytes.Clone, 4, ""},
 		"last entry torn":    {flip(2*blockBytes + changesAt + 9), 3, ""},
-		"given up":           {func(b []byte) []byte { clear(b); return b }, 1, ""},
+		"zeroed":             {func(b []byte) []byte { clear(b); return b }, 1, ""},
 		"earlier entry":      {flip(blockBytes + changesAt + 9), 0, "at byte 4096"},
 		"earlier salt":       {flip(0), 0, "at byte 0"},
 		"earlier length":     {flip(lengthAt), 0, "at byte 0"},
@@ -106,14 +106,14 @@ func TestWALAfterCrash(t *testing.T) {
 			path := crashed(t, s)
 			data, err := os.ReadFile(path + WALSuffix)
 			check(t, errors.Join(err, os.Remove(path+WALSuffix)))
-			if data = tc.spoil(data); data != nil {
+			if data = tc.corrupt(data); data != nil {
 				check(t, os.WriteFile(path+WALSuffix, data, 0o600))
 			}
 			for _, readOnly := range []bool{true, false, false} {
 				after, err := Open(path, Options{ReadOnly: readOnly})
-				if tc.refusal != "" {
-					if text := fmt.Sprint(err); !queue.Is(err, queue.KindCorrupt) || !strings.Contains(text, tc.refusal) || !strings.Contains(text, WALSuffix) {
-						t.Fatalf("opens with %v", err)
+				if tc.wantErr != "" {
+					if text := fmt.Sprint(err); !queue.Is(err, queue.KindCorrupt) || !strings.Contains(text, tc.wantErr) || !strings.Contains(text, WALSuffix) {
+						t.Fatalf("Open: %v, want KindCorrupt", err)
 					}
 					continue
 				}
@@ -127,7 +127,8 @@ func TestWALAfterCrash(t *testing.T) {
 	}
 }
 
-// TestStoredWAL opens what the first version with a WAL left: the mark, and then each block without its last zeros.
+// TestStoredWAL opens the output of the first version with a WAL. The test file has the mark, and then each block
+// without its trailing zeros.
 func TestStoredWAL(t *testing.T) {
 	text, err := os.ReadFile("testdata/wal.hex")
 	check(t, err)
@@ -144,7 +145,7 @@ func TestStoredWAL(t *testing.T) {
 	}), db.Close(), os.WriteFile(path+"-wal", data[4096:], 0o600)))
 	want := map[meta.Key]meta.Version{record.TopicKey("t"): 3, record.PayloadKey("p"): 5, record.AttemptKey("t", "a"): 6}
 	if got := scanAll(t, reopened(t, path, Options{}), 10); !reflect.DeepEqual(got, want) {
-		t.Errorf("has %v, want %v", got, want)
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
@@ -154,12 +155,13 @@ func TestWALAfterAnEarlierVersion(t *testing.T) {
 	check(t, err)
 	check(t, errors.Join(db.Update(createBuckets), db.Close()))
 	if _, err := Open(path, Options{}); !queue.Is(err, queue.KindCorrupt) || !strings.Contains(err.Error(), "earlier version") {
-		t.Errorf("opens with %v", err)
+		t.Errorf("Open: %v, want KindCorrupt", err)
 	}
 }
 
-// TestWALBeginsAnew fills the WAL with bytes, and with keys: what it had before the checkpoint must not count again.
-func TestWALBeginsAnew(t *testing.T) {
+// TestWALStartsOverAfterCheckpoint fills the WAL, once with large values and once with many keys. Entries from before
+// the checkpoint must not be replayed.
+func TestWALStartsOverAfterCheckpoint(t *testing.T) {
 	for size, commits := range map[int]int{8000: 7, 1: maxRewritten/(blockBytes/2)/90 + 2} {
 		s := withWAL(t, 2)
 		for n := range commits {
@@ -181,14 +183,14 @@ func TestWALBeginsAnew(t *testing.T) {
 	}
 }
 
-// TestWALFails has an append fail before or after its write, and then the checkpoint that is to make up for it.
-func TestWALFails(t *testing.T) {
+// TestFailedWALAppend makes a WAL append fail before or after its write, and then also the checkpoint that replaces it.
+func TestFailedWALAppend(t *testing.T) {
 	for name, tc := range map[string]struct {
 		commit func(*bolt.Tx) error
 		epoch  queue.Epoch
 	}{
 		"works":               {(*bolt.Tx).Commit, 3},
-		"no room":             {func(*bolt.Tx) error { return syscall.ENOSPC }, 2},
+		"disk full":           {func(*bolt.Tx) error { return syscall.ENOSPC }, 2},
 		"panics":              {func(*bolt.Tx) error { panic("a page") }, 2},
 		"after the meta page": {func(tx *bolt.Tx) error { return errors.Join(tx.Commit(), syscall.EIO) }, 3},
 	} {
@@ -206,11 +208,11 @@ func TestWALFails(t *testing.T) {
 				if _, err := s.Apply(t.Context(), topic(3)); name == "works" {
 					check(t, err)
 				} else if !queue.Is(err, queue.KindOutcomeUnknown) {
-					t.Fatalf("ended with %v", err)
+					t.Fatalf("got %v, want KindOutcomeUnknown", err)
 				}
 				wantEpoch(t, s, tc.epoch)
 				if got := epochOf(t, reopened(t, crashed(t, s), Options{})); got < tc.epoch {
-					t.Errorf("a crash takes the topic back to %d", got)
+					t.Errorf("after a crash the epoch went back to %d", got)
 				}
 				for range 3 {
 					eventually(t, s, meta.Put{Record: &record.Name{Name: "later"}, Version: 1})
@@ -221,13 +223,14 @@ func TestWALFails(t *testing.T) {
 	}
 }
 
-// TestWALOutlastsFailedCheckpoints: while the file takes no commit, the WAL is the only place of what was acknowledged.
+// TestWALOutlastsFailedCheckpoints checks that the WAL is kept while checkpoints fail, because it has the only copy of
+// acknowledged writes.
 func TestWALOutlastsFailedCheckpoints(t *testing.T) {
 	s := withWAL(t, 3)
 	s.commit, s.wal.end = func(*bolt.Tx) error { return syscall.EIO }, walBytes
 	for s.Stats().FailedCommits < 2 {
 		if _, err := s.Apply(t.Context(), topic(4)); !queue.Is(err, queue.KindUnavailable) {
-			t.Fatalf("ended with %v", err)
+			t.Fatalf("got %v, want KindUnavailable", err)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -235,27 +238,29 @@ func TestWALOutlastsFailedCheckpoints(t *testing.T) {
 	wantEpoch(t, reopened(t, s.path, Options{}), 3)
 }
 
-// TestEntryIsSynced uses a file that takes writes and refuses syncs: no kill would show that one is missing.
+// TestEntryIsSynced uses a file that accepts writes and fails syncs, because killing a process cannot reveal a missing
+// sync.
 func TestEntryIsSynced(t *testing.T) {
 	f, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
 	check(t, err)
 	w := wal{f: f, buf: make([]byte, blockBytes)}
 	if err := w.append(nil); !errors.Is(err, syscall.EINVAL) {
-		t.Errorf("ended with %v", err)
+		t.Errorf("got %v", err)
 	}
 	check(t, f.Close())
 }
 
-func TestWALIsTakenAway(t *testing.T) {
-	for _, spoil := range []func(string) error{os.Remove, func(path string) error { return os.Truncate(path, 0) }} {
+func TestRemovedWALLosesNothing(t *testing.T) {
+	for _, corrupt := range []func(string) error{os.Remove, func(path string) error { return os.Truncate(path, 0) }} {
 		s := withWAL(t, 2)
-		check(t, spoil(s.path+WALSuffix))
+		check(t, corrupt(s.path+WALSuffix))
 		must(t, s, topic(3))
 		wantEpoch(t, reopened(t, crashed(t, s), Options{}), 3)
 	}
 }
 
-// TestCheckpointFitsItsReserve: a deletion takes a few bytes of the WAL, but has its large neighbours written anew.
+// TestCheckpointFitsItsReserve covers deletions, which take a few bytes in the WAL but make the checkpoint rewrite
+// their large neighbors.
 func TestCheckpointFitsItsReserve(t *testing.T) {
 	const records = 5000
 	s := openTest(t, Options{WALAfter: 1, SweepEvery: -1})
@@ -283,8 +288,8 @@ func TestCheckpointFitsItsReserve(t *testing.T) {
 	every(4, func(id string) meta.Op { return meta.Delete{Key: record.PayloadKey(id)} })
 }
 
-// TestFileStandsAlone: a snapshot, an idle store and a closed one need no WAL.
-func TestFileStandsAlone(t *testing.T) {
+// TestFileIsCompleteWithoutWAL checks that a snapshot, an idle store and a closed store need no WAL.
+func TestFileIsCompleteWithoutWAL(t *testing.T) {
 	s, path := withWAL(t, 3), filepath.Join(t.TempDir(), "copy.db")
 	var snapshot bytes.Buffer
 	check(t, s.Snapshot(t.Context(), &snapshot))
@@ -293,7 +298,7 @@ func TestFileStandsAlone(t *testing.T) {
 
 	s = withWAL(t, 3)
 	if check(t, s.Close()); hasWAL(s.path) {
-		t.Error("the WAL stays after Close")
+		t.Error("the WAL still exists after Close")
 	}
 	s = reopened(t, s.path, Options{WALAfter: 1, SweepEvery: 20 * time.Millisecond})
 	wantEpoch(t, s, 3)
@@ -316,13 +321,14 @@ func scanAll(t *testing.T, s meta.Scanner, limit int) map[meta.Key]meta.Version 
 		check(t, err)
 		for _, r := range found {
 			after = r.Key
-			all[after] += r.Item.Version // which shows one that comes twice
+			all[after] += r.Item.Version // adding reveals a duplicate
 		}
 	}
 	return all
 }
 
-// TestReadsMergeWALAndFile compares with the store in memory, while records are partly in the WAL and partly in the file.
+// TestReadsMergeWALAndFile compares the store with memmeta while its records are partly in the WAL and partly in the
+// file.
 func TestReadsMergeWALAndFile(t *testing.T) {
 	s, model, rng := openTest(t, Options{WALAfter: 1}), memmeta.New(t), rand.New(rand.NewPCG(1, 2))
 	record := func(kind int) meta.Record {
@@ -342,7 +348,7 @@ func TestReadsMergeWALAndFile(t *testing.T) {
 			q := meta.Range{PK: record(kind).Key().PK, From: bound(), To: bound(), Limit: 1 + rng.IntN(9), Reverse: rng.IntN(2) == 0}
 			got, err := s.Query(t.Context(), q)
 			if want, _ := model.Query(t.Context(), q); err != nil || got.More != want.More || len(got.Items)+len(want.Items) > 0 && !reflect.DeepEqual(got.Items, want.Items) {
-				t.Fatalf("step %d: %+v gives %+v, %v, want %+v", step, q, got, err, want)
+				t.Fatalf("step %d: %+v returned %+v, %v, want %+v", step, q, got, err, want)
 			}
 		}
 		reader := s
@@ -350,12 +356,12 @@ func TestReadsMergeWALAndFile(t *testing.T) {
 			reader = reopened(t, crashed(t, s), Options{ReadOnly: step > 300})
 		}
 		if got, want := scanAll(t, reader, 5), scanAll(t, model, 5); !reflect.DeepEqual(got, want) {
-			t.Fatalf("step %d: has %v, want %v", step, got, want)
+			t.Fatalf("step %d: got %v, want %v", step, got, want)
 		}
 	}
 }
 
-// TestReadsNeverGoBack reads two records that change together, through the cache and past it, across checkpoints.
+// TestReadsNeverGoBack reads two records that change together, with and without the cache, across checkpoints.
 func TestReadsNeverGoBack(t *testing.T) {
 	s := openTest(t, Options{WALAfter: 1})
 	var least atomic.Uint64
@@ -383,13 +389,14 @@ func TestReadsNeverGoBack(t *testing.T) {
 	})
 	for v := meta.Version(2); v <= last; v++ {
 		if put(v); v%3 == 0 {
-			s.wal.end = walBytes // of the committer, which has nothing to do
+			s.wal.end = walBytes // safe to write, because the committer is idle
 		}
 	}
 	readers.Wait()
 }
 
-// TestReadDuringCheckpoint: a read that sees the new file must not lay the changes from before it on top.
+// TestReadDuringCheckpoint checks that a read which sees the new file does not apply the older WAL changes on top of
+// it.
 func TestReadDuringCheckpoint(t *testing.T) {
 	s, read := withWAL(t, 2), make(chan meta.Item, 1)
 	s.wal.end = walBytes
@@ -404,7 +411,7 @@ func TestReadDuringCheckpoint(t *testing.T) {
 	}
 	must(t, s, topic(3))
 	if item := <-read; item.Version != topic(3).Version {
-		t.Errorf("reads %+v", item.Record)
+		t.Errorf("read the wrong record: %+v", item.Record)
 	}
 }
 
@@ -418,7 +425,7 @@ func TestParseChangesOfAnyBytes(t *testing.T) {
 		changes, _ := parseChanges(b)
 		for _, c := range changes {
 			if len(c.key) < 2 || c.key[0] > inExpiry {
-				t.Fatalf("%v gives the key %q", b, c.key)
+				t.Fatalf("%v parses to the invalid key %q", b, c.key)
 			}
 		}
 	}
