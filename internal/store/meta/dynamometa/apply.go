@@ -7,39 +7,62 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// write is one conditional change of one item.
-type write struct {
-	key meta.Key
-	// put is the whole item; nil for an update or a delete.
-	put attrs
-	del bool
-	// check: nothing is changed. Of transactions only.
-	check bool
-	*expr
-	// want is what an update returns: the item before or after it.
-	want types.ReturnValue
-	// single: after a lost response only the caller may retry (meta.Once). A second copy of the request could take
-	// effect before the first one and hide it, or after the result of the first one is gone.
-	single bool
-	// res is what a write of a whole record answers with.
-	res meta.Result
+// Apply implements meta.Store. The package comment lists the cost of each op.
+func (s *Store) Apply(ctx context.Context, op meta.Op) (_ meta.Result, err error) {
+	ctx, end := queue.StoreOperation(ctx, 0)
+	defer end(&err)
+	if err := driver.ValidateOp(op); err != nil {
+		return meta.Result{}, err
+	}
+	if err := meta.Canceled(ctx, op.Name()); err != nil {
+		return meta.Result{}, err
+	}
+	switch op := op.(type) {
+	case meta.Check, record.CheckNext:
+		return s.check(ctx, op)
+	case record.Append:
+		if err := checkAppendSize(op); err != nil {
+			return meta.Result{}, err
+		}
+		if err := s.putPayload(ctx, op.Payload); err != nil {
+			return meta.Result{}, err
+		}
+	}
+	out, err := s.execute(ctx, op)
+	if err != nil {
+		return meta.Result{}, err
+	}
+	return s.result(ctx, op, out)
 }
 
-// outcome is how a write ended, if it did not fail.
+// checkAppendSize returns KindTooLarge for refs that no head could hold, so that their payload is not written first.
+func checkAppendSize(a record.Append) error {
+	size := 0
+	for i := range a.Refs {
+		size += len(record.AppendRef(nil, &a.Refs[i]))
+	}
+	if size > meta.MaxRecordBytes {
+		return tooLarge(a.Name(), a.Target(), size)
+	}
+	return nil
+}
+
+// outcome is the result of a request that DynamoDB executed or whose condition failed.
 type outcome struct {
-	// write is the one that was carried out; nil if its condition did not hold, or none was needed.
+	// write is the executed write. It is nil if the condition failed or no write was needed.
 	write *write
-	// got is the item that an update answered with, or that the condition did not hold for.
+	// got is the item that an update returned, or the item for which the condition failed.
 	got stored
 }
 
-// send carries out w once.
+// send makes one SDK call for w.
 func (s *Store) send(ctx context.Context, op string, w *write) (outcome, *call, error) {
-	c := &call{op: op, subject: w.key.String(), write: true, single: w.single}
+	c := &call{op: op, subject: w.key.String(), write: true, noResend: w.noResend}
 	s.stats.requests.Add(1)
 	var raw attrs
 	var used *types.ConsumedCapacity
@@ -70,14 +93,14 @@ func (s *Store) send(ctx context.Context, op string, w *write) (outcome, *call, 
 		var out *dynamodb.UpdateItemOutput
 		out, err = s.api.UpdateItem(ctx, &dynamodb.UpdateItemInput{
 			TableName: &s.table, Key: keyAttrs(w.key), ConditionExpression: w.condition(), UpdateExpression: w.update(),
-			ExpressionAttributeNames: w.names, ExpressionAttributeValues: w.vals, ReturnValues: w.want,
+			ExpressionAttributeNames: w.names, ExpressionAttributeValues: w.vals, ReturnValues: w.returnValues,
 			ReturnConsumedCapacity: types.ReturnConsumedCapacityTotal, ReturnValuesOnConditionCheckFailure: allOld,
 		}, c.watch)
 		if err == nil {
 			used, raw = out.ConsumedCapacity, out.Attributes
 		}
 	}
-	if found, refused := refusedWith(err); refused {
+	if found, failed := conditionFailedItem(err); failed {
 		got, derr := decodeItem(w.key, found)
 		return outcome{got: got}, c, derr
 	}
@@ -85,13 +108,13 @@ func (s *Store) send(ctx context.Context, op string, w *write) (outcome, *call, 
 		return outcome{}, c, err
 	}
 	if used != nil {
-		s.wrote(*used)
+		s.countWrite(*used)
 	}
 	got, err := decodeItem(w.key, raw)
 	return outcome{w, got}, c, err
 }
 
-// unchanged reports whether op leaves its record as it is, which op.Change has accepted.
+// unchanged reports whether op, which op.Change has accepted, leaves its record as it is.
 func unchanged(op meta.Op, cur *meta.Item) bool {
 	switch op := op.(type) {
 	case record.Touch, record.Truncate, record.RaiseFenceEpoch:
@@ -110,13 +133,13 @@ func unchanged(op meta.Op, cur *meta.Item) bool {
 	return false
 }
 
-// try states op until it is carried out or refused: the first time without a read, where that is possible, and then for
-// the record that was found.
-func (s *Store) try(ctx context.Context, op meta.Op) (outcome, error) {
+// execute plans and sends op until it succeeds or its condition fails. The first attempt is blind if possible. Later
+// attempts are planned for the record that the previous one found.
+func (s *Store) execute(ctx context.Context, op meta.Op) (outcome, error) {
 	var cur *stored
 	var last error
-	for n := range s.opts.Tries {
-		w, err := state(op, cur)
+	for n := range s.opts.MaxAttempts {
+		w, err := planWrite(op, cur)
 		if err == nil && w == nil {
 			var found stored
 			if found, err = s.get(ctx, op.Name(), op.Target()); err == nil {
@@ -124,7 +147,7 @@ func (s *Store) try(ctx context.Context, op meta.Op) (outcome, error) {
 			}
 			if err == nil {
 				cur = &found
-				w, err = state(op, cur)
+				w, err = planWrite(op, cur)
 			}
 		}
 		if err != nil {
@@ -137,7 +160,7 @@ func (s *Store) try(ctx context.Context, op meta.Op) (outcome, error) {
 		switch {
 		case err != nil && conflicted(err) && !c.lost:
 			last = err
-			if !pause(ctx, n) {
+			if !backoff(ctx, n) {
 				return outcome{}, c.fail(ctx, err)
 			}
 			continue
@@ -148,28 +171,29 @@ func (s *Store) try(ctx context.Context, op meta.Op) (outcome, error) {
 		case out.write != nil:
 			return out, nil
 		}
-		if cur, err = s.judge(ctx, op, out.got); err != nil {
+		if cur, err = s.explainFailure(ctx, op, out.got); err != nil {
 			if c.lost {
-				return outcome{got: *cur}, own(op, cur, c, err)
+				return outcome{got: *cur}, resolveResend(op, cur, c, err)
 			}
 			return outcome{}, err
 		}
 		if c.lost {
 			return outcome{}, c.unknown(nil)
 		}
-		// The first time it was the guess that missed; then others got in between.
-		if n > 0 && !pause(ctx, n) {
+		// The first failure only means that the blind guess was wrong. Later ones mean contention.
+		if n > 0 && !backoff(ctx, n) {
 			return outcome{}, meta.Canceled(ctx, op.Name())
 		}
 	}
 	return outcome{}, contended(op.Name(), op.Target().String(), last)
 }
 
-// judge finds out why a condition did not hold for the record got: a *Refused, or nil if op would change the record after
-// all, because the write was stated for another one. It gives the record in any case.
-func (s *Store) judge(ctx context.Context, op meta.Op, got stored) (*stored, error) {
+// explainFailure determines why DynamoDB rejected the condition for the item got. It returns a *meta.ConditionFailed,
+// or nil if op.Change accepts the record, which means that the write was planned for a different state. It always
+// returns the record.
+func (s *Store) explainFailure(ctx context.Context, op meta.Op, got stored) (*stored, error) {
 	if got.item == nil {
-		// No item, or a server that does not send it.
+		// Either the item does not exist, or the server does not return it.
 		found, err := s.get(ctx, op.Name(), op.Target())
 		if err != nil {
 			return &got, err
@@ -180,25 +204,25 @@ func (s *Store) judge(ctx context.Context, op meta.Op, got stored) (*stored, err
 	return &got, err
 }
 
-// own decides about a condition that failed when the client retried: nil if the op's own first attempt succeeded, because
-// the version of a put or the refs of an append are there, even if the head is sealed by now. For other ops the caller has
-// to read.
-func own(op meta.Op, cur *stored, c *call, refusal error) error {
+// resolveResend interprets a failed condition of a request that the SDK resent. It returns nil if the first attempt
+// provably succeeded, because the put's version or the append's refs are stored, even if the head is sealed by now.
+// Otherwise the outcome is unknown.
+func resolveResend(op meta.Op, cur *stored, c *call, failure error) error {
 	switch op := op.(type) {
 	case meta.Put:
 		if cur.item != nil && cur.item.Version == op.Version {
 			return nil
 		}
 	case record.Append:
-		if _, in := placeOf(cur, op); in {
+		if _, in := findAppend(cur, op); in {
 			return nil
 		}
 	}
-	return c.unknown(refusal)
+	return c.unknown(failure)
 }
 
-// placeOf finds an append in the head's tail.
-func placeOf(cur *stored, a record.Append) (queue.Offset, bool) {
+// findAppend returns the offset of an append's refs in the head's tail.
+func findAppend(cur *stored, a record.Append) (queue.Offset, bool) {
 	if cur.item == nil {
 		return 0, false
 	}
@@ -208,4 +232,101 @@ func placeOf(cur *stored, a record.Append) (queue.Offset, bool) {
 	}
 	off, ref, ok := h.Find(a.Refs[0].ID, a.Refs[0].First)
 	return off, ok && ref.Same(&a.Refs[0])
+}
+
+// putPayload stores an append's payload with one PutItem, unless it is nil or exists. The ID determines a payload's
+// bytes, so an existing one is identical.
+func (s *Store) putPayload(ctx context.Context, p *record.Payload) error {
+	if p == nil {
+		return nil
+	}
+	w, err := payloadWrite(p)
+	if err != nil {
+		return err
+	}
+	for n := range s.opts.MaxAttempts {
+		_, c, err := s.send(ctx, "put payload", w)
+		switch {
+		case err == nil:
+			return nil
+		case !conflicted(err) || c.lost:
+			if err = c.fail(ctx, err); queue.Is(err, queue.KindOutcomeUnknown) {
+				// The head was not written yet, so the append itself cannot have taken effect.
+				return &queue.Error{Op: "put payload", Subject: w.key.String(), Kind: queue.KindUnavailable, Err: err}
+			}
+			return err
+		case !backoff(ctx, n):
+			return c.fail(ctx, err)
+		}
+	}
+	return contended("put payload", w.key.String(), nil)
+}
+
+func payloadWrite(p *record.Payload) (*write, error) {
+	raw, err := encodeItem(&meta.Item{Record: p})
+	if err != nil {
+		return nil, err
+	}
+	w := &write{key: p.Key(), put: raw, expr: &expr{}}
+	w.require(meta.Absent())
+	return w, nil
+}
+
+// check executes a Check or CheckNext outside a transaction, as a read.
+func (s *Store) check(ctx context.Context, op meta.Op) (meta.Result, error) {
+	cur, err := s.get(ctx, op.Name(), op.Target())
+	if err != nil {
+		return meta.Result{}, err
+	}
+	_, res, err := op.Change(cur.item)
+	return res, err
+}
+
+// result builds the result of an op that execute has completed.
+func (s *Store) result(ctx context.Context, op meta.Op, out outcome) (meta.Result, error) {
+	if w := out.write; w != nil && (w.put != nil || w.del) {
+		return w.res, nil
+	}
+	switch op := op.(type) {
+	case record.Append:
+		off := headIn(&out.got).Next - queue.Offset(record.CountOf(op.Refs))
+		if out.write == nil {
+			off, _ = findAppend(&out.got, op) // others may have appended since
+		}
+		return meta.Result{Item: *out.got.item, Offset: off}, nil
+	case record.ClaimUpdate, record.AckUpdate:
+		// The item is the cursor before the update. A blind ack may turn out to refer to a claim that holds nothing any
+		// more. Its condition then fails here, which is correct because the write did not change the cursor's meaning.
+		next, res, err := op.Change(out.got.item)
+		if err != nil {
+			return meta.Result{}, err
+		}
+		if out.write != nil {
+			s.compact(ctx, out.got, next)
+		}
+		return sized(res, next), nil
+	}
+	return meta.Result{Item: *out.got.item}, nil
+}
+
+// sized sets the result's item to next, with the size of the cursor filled in.
+func sized(res meta.Result, next *meta.Item) meta.Result {
+	if c, ok := next.Record.(*record.Cursor); ok {
+		next.Size = cursorSize(c)
+	}
+	res.Item = *next
+	return res
+}
+
+// compact removes a cursor's stale entries when an op takes their number past a multiple of CompactEvery, so that only
+// one of many concurrent ops does it. If it fails, a later op compacts instead.
+func (s *Store) compact(ctx context.Context, before stored, next *meta.Item) {
+	stale := staleEntries(before)
+	// before lacks the op's own stale entries, of which an ack leaves at most two.
+	if stale/s.opts.CompactEvery == (stale+2)/s.opts.CompactEvery {
+		return
+	}
+	if e := compactPlan(before); e != nil {
+		_, _, _ = s.send(ctx, "fold cursor", &write{key: next.Record.Key(), expr: e, returnValues: types.ReturnValueNone})
+	}
 }

@@ -7,26 +7,26 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestCompactInSteps: a compaction that cannot remove all stale entries at once keeps the cursor's meaning: no entry is
-// removed before the joined one that replaces it.
-func TestCompactInSteps(t *testing.T) {
+// TestPartialCompactionKeepsMeaning checks that a compaction which cannot remove all stale entries at once writes the
+// joined entry before it removes those that it replaces.
+func TestPartialCompactionKeepsMeaning(t *testing.T) {
 	const acks = 2 * maxCompact
 	key := record.CursorKey("0000000000000000", "1111111111111111")
-	for range 100 { // the entries come in any order
+	for range 100 { // map iteration order is random
 		raw := keyAttrs(key)
 		raw[attrVersion] = versionAttr(0)
 		encodeCursor(raw, &record.Cursor{Subscription: "0000000000000000", Segment: "1111111111111111", Next: acks + 2})
 		done := objectOf(raw, curDone)
-		for off := queue.Offset(1); off <= acks; off++ { // 0 is not done, so the floor stays
+		for off := queue.Offset(1); off <= acks; off++ { // 0 is not done, so the committed offset stays
 			done[offsetKey(off)] = number(off + 1)
 		}
 		before, err := decodeItem(key, raw)
 		if err != nil {
 			t.Fatal(err)
 		}
-		// What is joined is one entry, and the floor stays.
+		// The only SET is the joined entry.
 		if e := compactPlan(before); len(e.remove) == 0 || len(e.set) != 1 {
-			t.Fatalf("it drops %d entries, and says in their place: %v", len(e.remove), e.set)
+			t.Fatalf("the plan removes %d entries and sets %v, want some removals and one set", len(e.remove), e.set)
 		}
 	}
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// endpoint is where the tests' DynamoDB is: what AWS_ENDPOINT_URL names, or one in this process.
+// endpoint returns AWS_ENDPOINT_URL if it is set, and otherwise the URL of a new in-process DynamoDB.
 func endpoint(t *testing.T) string {
 	t.Helper()
 	if url := os.Getenv("AWS_ENDPOINT_URL"); url != "" {
@@ -31,7 +31,7 @@ func endpoint(t *testing.T) string {
 	return srv.URL
 }
 
-// client speaks to url through rt; nil stands for the usual one.
+// client returns a client for url that uses rt, or the default transport if rt is nil.
 func client(url string, rt http.RoundTripper, opts ...func(*dynamodb.Options)) *dynamodb.Client {
 	o := dynamodb.Options{
 		Region: "us-east-1", BaseEndpoint: aws.String(url), HTTPClient: &http.Client{Transport: rt},
@@ -66,7 +66,7 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// expire does what DynamoDB's TTL may do at now: it deletes the items whose time, in seconds, has passed.
+// expire deletes the items that DynamoDB's TTL may delete at now.
 func expire(t *testing.T, c *dynamodb.Client, table string, now queue.Millis) {
 	t.Helper()
 	items, err := c.Scan(t.Context(), &dynamodb.ScanInput{TableName: &table})

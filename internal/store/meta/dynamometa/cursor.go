@@ -16,28 +16,29 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The attributes of a cursor, next to pk, sk, v and k.
+// The attributes of a cursor, besides pk, sk, v and k.
 const (
 	curCommitted = "f"
 	curNext      = "n"
-	curClaims    = "c" // map: claim id in hexadecimal to a claim, below
-	curDone      = "d" // map: lo to hi of what is done; entries may overlap, touch, and lie below f
-	curRetries   = "r" // map: lo to a retry (retryAttr)
+	curClaims    = "c" // map from the claim ID in hexadecimal to a claim (see below)
+	curDone      = "d" // map from lo to hi of done ranges, which may overlap, touch, or lie below f
+	curRetries   = "r" // map from lo to a retry (retryAttr)
 
-	// Of a first record with leaves, or that had some (meta.Leaves); of a leaf that was split the first one.
+	// These are present in a leaf, and in a root record that has or had leaves (record.Leaves).
 	curLeaves    = "w" // version
 	curLeafEnd   = "e"
 	curLeafClaim = "m"
 
-	// A claim is a map. One of a single part holds [l, h) until x; one that was released or extended in part lists its
-	// parts in p. Of these it holds what is not done by d and f: an ack changes nothing of the claim but s.
+	// A claim is a map. A claim with a single part covers [l, h) until x. One that was partly released or extended
+	// lists its parts in p. The claim holds those of its messages that d and f do not mark as done, so an ack changes
+	// only s.
 	claimAttempt = "a"
 	claimLo      = "l"
 	claimHi      = "h"
 	claimExpires = "x"
 	claimParts   = "p"
-	claimFirst   = "t" // the first delivery, if it is kept
-	claimChanges = "s" // count of changes, so that a claim never looks as it did before
+	claimFirst   = "t" // time of the first delivery, if it is kept
+	claimChanges = "s" // change counter, so that a claim never returns to an earlier state
 )
 
 // span is a half-open range of offsets.
@@ -65,8 +66,8 @@ func encodeCursor(raw attrs, c *record.Cursor) {
 	raw[curClaims], raw[curDone], raw[curRetries] = mapOf(claims), mapOf(done), mapOf(retries)
 }
 
-// cursorSize is the size of a cursor's item without stale entries: it depends on the record alone, so that a result and a
-// later read agree.
+// cursorSize returns the size of a cursor's item without stale entries. It depends only on the record, so an op's
+// result agrees with a later read.
 func cursorSize(c *record.Cursor) int {
 	raw := keyAttrs(c.Key())
 	raw[attrVersion] = versionAttr(0)
@@ -94,16 +95,16 @@ func claimAttr(c record.Claim, changes uint64) types.AttributeValue {
 	return mapOf(m)
 }
 
-// nextChange is the count of changes for a claim that replaces was; nil is no claim.
-func nextChange(was types.AttributeValue) uint64 {
-	if was == nil {
+// nextChange returns the change counter for a claim that replaces old, which is nil if there is no such claim.
+func nextChange(old types.AttributeValue) uint64 {
+	if old == nil {
 		return 0
 	}
-	f := fields{m: claimFields(was)}
+	f := fields{m: claimFields(old)}
 	return f.optUint(claimChanges) + 1
 }
 
-// retryStamped, beside the attempts of a retry, says that the time of its first delivery comes before the reason.
+// retryStamped is a flag in a retry's attempts field. It means that the time of the first delivery precedes the reason.
 const retryStamped = 1 << 33
 
 func retryAttr(r record.Retry) types.AttributeValue {
@@ -158,7 +159,7 @@ func (f *fields) offsetOf(key string) queue.Offset {
 	return queue.Offset(n)
 }
 
-// joinDone moves the committed offset over the contiguous prefix of what is done and joins the rest.
+// joinDone advances the committed offset over the contiguous prefix of done, and joins the remaining ranges.
 func joinDone(committed queue.Offset, done []span) (queue.Offset, []span) {
 	done = record.JoinRanges(done)
 	for len(done) > 0 && done[0].Lo <= committed {
@@ -168,7 +169,7 @@ func joinDone(committed queue.Offset, done []span) (queue.Offset, []span) {
 	return committed, done
 }
 
-// claims decodes what each claim still holds. A claim that holds nothing has ended.
+// claims decodes the messages that each claim still holds, and omits claims that hold none.
 func (f *fields) claims(c *record.Cursor) map[queue.ClaimID]record.Claim {
 	stored := f.object(curClaims)
 	if len(stored) == 0 {
@@ -199,7 +200,7 @@ func (f *fields) claims(c *record.Cursor) map[queue.ClaimID]record.Claim {
 	return out
 }
 
-// subtract takes what lies below committed or in done (ascending, disjoint) out of r.
+// subtract returns the parts of r that are neither below committed nor in done, which must be ascending and disjoint.
 func subtract(r span, committed queue.Offset, done []span) []span {
 	var out []span
 	r.Lo = max(r.Lo, committed)
@@ -221,16 +222,16 @@ func subtract(r span, committed queue.Offset, done []span) []span {
 	return out
 }
 
-var errShort = errors.New("a binary attribute ends too early or too late")
+var errShort = errors.New("a binary attribute has the wrong length")
 
-// numbers reads varints to the end of a binary attribute.
-type numbers struct {
+// varints reads the varints in a binary attribute.
+type varints struct {
 	b   []byte
 	bad bool
 }
 
-// take reads one number by binary.Uvarint or binary.Varint; 0 after a failure.
-func take[T uint64 | int64](r *numbers, read func([]byte) (T, int)) T {
+// readVarint reads one number with binary.Uvarint or binary.Varint. It returns 0 after an error.
+func readVarint[T uint64 | int64](r *varints, read func([]byte) (T, int)) T {
 	n, size := read(r.b)
 	if size <= 0 {
 		r.b, r.bad = nil, true
@@ -240,19 +241,19 @@ func take[T uint64 | int64](r *numbers, read func([]byte) (T, int)) T {
 	return n
 }
 
-// parts are those of a claim as it was made, released or extended.
+// parts returns a claim's stored parts, from which acks have not been subtracted.
 func (f *fields) parts() []record.Part {
 	if f.m[claimParts] == nil {
 		run := record.Part{Expires: f.millis(claimExpires)}
 		run.Lo, run.Hi = f.offset(claimLo), f.offset(claimHi)
 		return []record.Part{run}
 	}
-	r := numbers{b: f.bytes(claimParts)}
+	r := varints{b: f.bytes(claimParts)}
 	var out []record.Part
 	for len(r.b) > 0 {
-		lo := queue.Offset(take(&r, binary.Uvarint))
-		hi := lo + queue.Offset(take(&r, binary.Uvarint))
-		out = append(out, record.Part{OffsetRange: span{Lo: lo, Hi: hi}, Expires: queue.Millis(take(&r, binary.Varint))})
+		lo := queue.Offset(readVarint(&r, binary.Uvarint))
+		hi := lo + queue.Offset(readVarint(&r, binary.Uvarint))
+		out = append(out, record.Part{OffsetRange: span{Lo: lo, Hi: hi}, Expires: queue.Millis(readVarint(&r, binary.Varint))})
 	}
 	if r.bad {
 		f.fail(claimParts)
@@ -267,17 +268,17 @@ func (f *fields) retries() []record.Retry {
 	}
 	out := make([]record.Retry, 0, len(m.m))
 	for name := range m.m {
-		r := numbers{b: m.bytes(name)}
+		r := varints{b: m.bytes(name)}
 		lo := f.offsetOf(name)
-		hi := lo + queue.Offset(take(&r, binary.Uvarint))
-		attempts := take(&r, binary.Uvarint)
+		hi := lo + queue.Offset(readVarint(&r, binary.Uvarint))
+		attempts := readVarint(&r, binary.Uvarint)
 		rt := record.Retry{
 			OffsetRange: span{Lo: lo, Hi: hi}, Attempts: uint32(attempts >> 1 & math.MaxUint32), Isolate: attempts&1 != 0,
-			NotBefore: queue.Millis(take(&r, binary.Varint)),
+			NotBefore: queue.Millis(readVarint(&r, binary.Varint)),
 		}
 		if attempts&retryStamped != 0 {
 			attempts &^= retryStamped
-			rt.FirstDelivered = queue.Millis(take(&r, binary.Varint))
+			rt.FirstDelivered = queue.Millis(readVarint(&r, binary.Varint))
 		}
 		rt.Reason = string(r.b)
 		if (r.bad || attempts>>1 > math.MaxUint32) && f.err == nil {

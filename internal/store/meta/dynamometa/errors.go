@@ -17,18 +17,18 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// call follows one call of the client through its tries.
+// call tracks one SDK call across the SDK's retries.
 type call struct {
 	op, subject string
 	write       bool
-	// seen: the client reported at least one attempt; lost: one of them may have taken effect.
+	// seen means that the SDK reported at least one failed attempt, and lost that one of them may have taken effect.
 	seen, lost bool
-	// single: the client must not resend the request once an attempt may have taken effect.
-	single bool
+	// noResend forbids the SDK to resend the request once an attempt may have taken effect.
+	noResend bool
 }
 
-// watch gives the client a retryer that notes how each attempt ended: that a later attempt was refused says nothing about
-// an earlier one whose response was lost.
+// watch is an SDK option that records how each attempt ended. The final error alone is not enough, because it says
+// nothing about an earlier attempt whose response was lost.
 func (c *call) watch(o *dynamodb.Options) {
 	if o.Retryer == nil {
 		return
@@ -36,16 +36,16 @@ func (c *call) watch(o *dynamodb.Options) {
 	o.Retryer = &watcher{Retryer: o.Retryer, call: c}
 }
 
-// watcher is the client's retryer, watched.
+// watcher wraps the SDK's retryer to observe the attempts.
 type watcher struct {
 	aws.Retryer
 	call *call
 }
 
-// IsErrorRetryable implements aws.Retryer. The client asks it of each try that failed.
+// IsErrorRetryable implements aws.Retryer. The SDK calls it for every failed attempt.
 func (w *watcher) IsErrorRetryable(err error) bool {
-	w.call.note(err)
-	if w.call.single && w.call.lost {
+	w.call.recordAttempt(err)
+	if w.call.noResend && w.call.lost {
 		return false
 	}
 	return w.Retryer.IsErrorRetryable(err)
@@ -59,17 +59,17 @@ func (w *watcher) GetAttemptToken(ctx context.Context) (func(error) error, error
 	return w.Retryer.GetInitialToken(), nil
 }
 
-func (c *call) note(err error) {
+func (c *call) recordAttempt(err error) {
 	c.seen = true
 	if _, definite := classify(err); !definite {
 		c.lost = true
 	}
 }
 
-// fail translates the error that a call ended with.
+// fail translates the final error of the call.
 func (c *call) fail(ctx context.Context, err error) error {
 	if !c.seen {
-		c.note(err)
+		c.recordAttempt(err)
 	}
 	kind, _ := classify(err)
 	message := messageOf(err)
@@ -77,7 +77,7 @@ func (c *call) fail(ctx context.Context, err error) error {
 	case c.write && c.lost:
 		kind = queue.KindOutcomeUnknown
 	case ctx.Err() != nil:
-		// No try is on its way: a write that was would count as lost.
+		// No write is in flight, because it would count as lost.
 		kind, err = queue.KindCanceled, errors.Join(context.Cause(ctx), err)
 	}
 	return &queue.Error{Op: c.op, Subject: c.subject, Kind: kind, Message: message, Err: err}
@@ -95,8 +95,8 @@ func (c *call) unknown(err error) error {
 	}
 }
 
-// classify finds the kind of a client's error, and whether it is certain that the request changed
-// nothing. What is not known is not certain.
+// classify returns the kind of an SDK error, and whether the request definitely changed nothing. An unrecognized error
+// is not definite.
 func classify(err error) (kind queue.Kind, definite bool) {
 	var api smithy.APIError
 	var res *smithyhttp.ResponseError
@@ -111,7 +111,7 @@ func classify(err error) (kind queue.Kind, definite bool) {
 	case errors.As(err, &dial) && dial.Op == "dial":
 		return queue.KindUnavailable, true
 	case strings.Contains(err.Error(), "get identity: "):
-		return queue.KindUnavailable, true // no credentials, for which the client has no type: nothing was sent
+		return queue.KindUnavailable, true // no credentials, so nothing was sent; the SDK has no error type for this
 	}
 	return queue.KindUnavailable, false
 }
@@ -139,18 +139,18 @@ func classifyCode(api smithy.APIError) (queue.Kind, bool) {
 	if api.ErrorFault() == smithy.FaultServer {
 		return queue.KindUnavailable, false
 	}
-	// The table is missing, or the permissions, credentials or clock are wrong: an operator has to act.
+	// The table is missing, or the permissions, credentials or clock are wrong. An operator must fix that.
 	return queue.KindUnavailable, true
 }
 
-// isTooLarge recognises what DynamoDB says of an item or a transaction past its limits. There is no
-// code of its own for it.
+// isTooLarge recognizes DynamoDB's messages for an item or a transaction above its size limit, which have no error code
+// of their own.
 func isTooLarge(message string) bool {
 	return strings.Contains(message, "size has exceeded") || strings.Contains(message, "size to update has exceeded") ||
 		strings.Contains(message, "aggregate size")
 }
 
-// messageOf says to an operator what to do, where that is known.
+// messageOf returns advice for the operator, or "" if there is none.
 func messageOf(err error) string {
 	var api smithy.APIError
 	if !errors.As(err, &api) {
@@ -169,23 +169,23 @@ func messageOf(err error) string {
 	return ""
 }
 
-// wrongKeys recognises what DynamoDB says of a request with the keys of another table. There is no code of its own
-// for it, and each kind of request has words of its own.
+// wrongKeys recognizes DynamoDB's messages for a request whose keys do not match the table. They have no error code of
+// their own, and differ by operation.
 func wrongKeys(message string) bool {
 	return strings.Contains(message, "key element") || strings.Contains(message, "key schema") ||
 		strings.Contains(message, "missing the key") || strings.Contains(message, "conditions on the keys")
 }
 
-// conflicted reports whether a write was refused because a transaction held its record just then.
+// conflicted reports whether a write was rejected because a transaction held its record at that moment.
 func conflicted(err error) bool {
 	var c *types.TransactionConflictException
 	var r *types.ReplicatedWriteConflictException
 	return errors.As(err, &c) || errors.As(err, &r)
 }
 
-// refusedWith gives the item that a condition did not hold for; nil if there was none, or if the
-// server did not say.
-func refusedWith(err error) (attrs, bool) {
+// conditionFailedItem reports whether err is a failed condition, and returns the item for which it failed. The item is
+// nil if it did not exist or the server did not return it.
+func conditionFailedItem(err error) (attrs, bool) {
 	var c *types.ConditionalCheckFailedException
 	if !errors.As(err, &c) {
 		return nil, false

@@ -9,12 +9,11 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// attrs is an item, or a map within one, in the client's form.
+// attrs is an item, or a map within an item, in the SDK's representation.
 type attrs = map[string]types.AttributeValue
 
-// expr collects the parts of a condition and an update expression with their placeholders. Every
-// attribute name is a placeholder, so that no name can meet one of DynamoDB's reserved words and
-// producer ids may hold any character.
+// expr builds a condition expression and an update expression with their placeholders. Every attribute name gets a
+// placeholder, so that no name collides with a reserved word and producer IDs may contain any character.
 type expr struct {
 	cond, set, add, remove []string
 
@@ -23,7 +22,7 @@ type expr struct {
 	vals  attrs
 }
 
-// path renders a document path of attribute and map keys.
+// path returns the document path for an attribute name followed by map keys.
 func (e *expr) path(parts ...string) string {
 	var b strings.Builder
 	for i, p := range parts {
@@ -52,14 +51,14 @@ func (e *expr) val(v types.AttributeValue) string {
 	return p
 }
 
-// where adds a condition made of its parts: where(e.path("n"), " = ", e.val(v)).
+// where adds the concatenation of parts as a condition: where(e.path("n"), " = ", e.val(v)).
 func (e *expr) where(parts ...string) { e.cond = append(e.cond, strings.Join(parts, "")) }
 
 func (e *expr) setTo(path string, v types.AttributeValue) {
 	e.set = append(e.set, path+" = "+e.val(v))
 }
 
-// addTo adds to a number of the item's top level, which may be absent; nothing if n is 0.
+// addTo adds n to a top-level number, which may be absent. It does nothing if n is 0.
 func (e *expr) addTo(name string, n uint64) {
 	if n != 0 {
 		e.add = append(e.add, e.path(name)+" "+e.val(number(n)))
@@ -68,10 +67,10 @@ func (e *expr) addTo(name string, n uint64) {
 
 func (e *expr) drop(path string) { e.remove = append(e.remove, path) }
 
-// exists asks that the record is there.
+// exists adds the condition that the record exists.
 func (e *expr) exists() { e.where("attribute_exists(", e.path(attrPK), ")") }
 
-// condition renders the condition, nil if there is none; update the update expression.
+// condition returns the condition expression, or nil if there is none.
 func (e *expr) condition() *string {
 	if len(e.cond) == 0 {
 		return nil
@@ -107,5 +106,5 @@ func binaryOf(b []byte) types.AttributeValue { return &types.AttributeValueMembe
 
 func mapOf(m attrs) types.AttributeValue { return &types.AttributeValueMemberM{Value: m} }
 
-// offsetKey is how an offset names an entry of a map.
+// offsetKey returns the map key for an offset.
 func offsetKey(o queue.Offset) string { return strconv.FormatUint(uint64(o), 10) }

@@ -22,21 +22,21 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// fault is what happens to one request on its way.
+// fault intercepts one HTTP request.
 type fault func(next http.RoundTripper, r *http.Request) (*http.Response, error)
 
-// wire carries requests and lets faults happen to those of the API's op.
-type wire struct {
-	mu     sync.Mutex // guards what is below
+// transport records requests, and injects faults into those of one API operation.
+type transport struct {
+	mu     sync.Mutex // guards the fields below
 	op     string
-	faults []fault // one for each request, in order; nil lets it pass
-	last   bool    // the last fault happens to all that follow
+	faults []fault // one per request, in order; nil means no fault
+	last   bool    // the last fault also applies to all later requests
 	seen   []string
-	// between runs before the n-th request of op is sent, 1 for the second.
+	// between runs before the n-th request of op is sent, starting at 1.
 	between func(n int)
 }
 
-func (w *wire) RoundTrip(r *http.Request) (*http.Response, error) {
+func (w *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	op := strings.TrimPrefix(r.Header.Get("X-Amz-Target"), "DynamoDB_20120810.")
 	w.mu.Lock()
 	w.seen = append(w.seen, op)
@@ -68,20 +68,20 @@ func (w *wire) RoundTrip(r *http.Request) (*http.Response, error) {
 	return f(http.DefaultTransport, r)
 }
 
-// arm makes faults happen to the requests of op from now on.
-func (w *wire) arm(op string, last bool, faults ...fault) {
+// arm injects faults into the following requests of op, and resets the recorded requests.
+func (w *transport) arm(op string, last bool, faults ...fault) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.op, w.faults, w.last, w.seen, w.between = op, faults, last, nil, nil
 }
 
-func (w *wire) count() int {
+func (w *transport) count() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return len(w.seen)
 }
 
-// lose has the request carried out and its answer lost.
+// lose executes the request and drops its response.
 func lose(next http.RoundTripper, r *http.Request) (*http.Response, error) {
 	res, err := next.RoundTrip(r)
 	if err == nil {
@@ -91,14 +91,14 @@ func lose(next http.RoundTripper, r *http.Request) (*http.Response, error) {
 	return nil, errors.Join(errors.New("connection reset by peer"), err)
 }
 
-// lose500 has the request carried out and answers that the server failed.
+// lose500 executes the request and then responds with a server error.
 func lose500(next http.RoundTripper, r *http.Request) (*http.Response, error) {
 	_, _ = lose(next, r)
-	return answer(500, "InternalServerError", "it broke")(next, r)
+	return respond(500, "InternalServerError", "it broke")(next, r)
 }
 
-// answer answers in the server's stead; the request is not carried out.
-func answer(status int, code, message string) fault {
+// respond returns an error response without executing the request.
+func respond(status int, code, message string) fault {
 	return func(_ http.RoundTripper, r *http.Request) (*http.Response, error) {
 		rec := httptest.NewRecorder()
 		rec.Header().Set("Content-Type", "application/x-amz-json-1.0")
@@ -110,7 +110,7 @@ func answer(status int, code, message string) fault {
 	}
 }
 
-// reasons are a canceled transaction's; its message is then the code of the first.
+// reasons returns the cancellation reasons of a canceled transaction, with message as the code of the first.
 func reasons(code, message string) string {
 	if code != "TransactionCanceledException" {
 		return ""
@@ -118,18 +118,18 @@ func reasons(code, message string) string {
 	return `,"CancellationReasons":[{"Code":"` + message + `","Message":"Item size to update has exceeded the maximum allowed size"},{"Code":"None"}]`
 }
 
-var throttle = answer(400, "ProvisionedThroughputExceededException", "too fast")
+var throttle = respond(400, "ProvisionedThroughputExceededException", "too fast")
 
-// rig is a store behind a wire, and one in calm on the same table.
-type rig struct {
+// fixture has two stores on one table: store uses the faulty transport, and direct does not.
+type fixture struct {
 	*testing.T
-	wire        *wire
-	store, calm *dynamometa.Store
+	transport     *transport
+	store, direct *dynamometa.Store
 }
 
-func newRig(t *testing.T, attempts int) *rig {
+func newFixture(t *testing.T, attempts int) *fixture {
 	url := endpoint(t)
-	w := &wire{}
+	w := &transport{}
 	plain := client(url, nil)
 	table := newTable(t, plain)
 	quick := client(url, w, func(o *dynamodb.Options) {
@@ -138,9 +138,9 @@ func newRig(t *testing.T, attempts int) *rig {
 			o.Backoff = retry.BackoffDelayerFunc(func(int, error) (time.Duration, error) { return time.Millisecond, nil })
 		})
 	})
-	r := &rig{
-		T: t, wire: w, store: dynamometa.New(quick, table, dynamometa.Options{Tries: 4}),
-		calm: dynamometa.New(plain, table, dynamometa.Options{}),
+	r := &fixture{
+		T: t, transport: w, store: dynamometa.New(quick, table, dynamometa.Options{MaxAttempts: 4}),
+		direct: dynamometa.New(plain, table, dynamometa.Options{}),
 	}
 	r.must(meta.Put{Record: &record.Head{Segment: segID, Range: queue.Ring()}, If: meta.Absent(), Version: 1})
 	r.must(record.ClaimUpdate{
@@ -154,9 +154,9 @@ func claimOf(id byte, lo, hi queue.Offset) record.Claim {
 	return record.Claim{ID: queue.ClaimID{id}, Attempt: 1, Parts: []record.Part{{OffsetRange: record.OffsetRange{Lo: lo, Hi: hi}, Expires: 9}}}
 }
 
-func (r *rig) must(op meta.Op) {
+func (r *fixture) must(op meta.Op) {
 	r.Helper()
-	if _, err := r.calm.Apply(r.Context(), op); err != nil {
+	if _, err := r.direct.Apply(r.Context(), op); err != nil {
 		r.Fatal(err)
 	}
 }
@@ -165,103 +165,104 @@ var (
 	topic     = &record.Topic{ID: "topic"}
 	putTopic  = meta.Put{Record: topic, If: meta.Absent(), Version: 7}
 	appendOne = record.Append{Segment: segID, Refs: []record.Ref{refOf(1, 3)}, At: 1000}
-	// appendSeq may be sent again by the client: the sequence keeps a late first copy out.
+	// The SDK may resend appendSeq, because the sequence rejects a late first copy.
 	appendSeq = record.Append{
 		Segment: segID, Refs: []record.Ref{refOf(1, 3)}, At: 1000, Producer: &record.Sequence{ID: "p", Number: 1},
 	}
-	// putEntry and another are of the delayed index.
-	putEntry = meta.Put{Record: &record.Delayed{Topic: "topic", Visible: 1000, ID: "e1", Ref: refOf(1, 1), Slots: []queue.Slot{0}}, If: meta.Absent(), Version: 8}
-	another  = meta.Put{Record: &record.Delayed{Topic: "topic", Visible: 1000, ID: "e2", Ref: refOf(2, 1), Slots: []queue.Slot{0}}, If: meta.Absent(), Version: 9}
-	sealIt   = record.Seal{Segment: segID}
-	takeMore = record.ClaimUpdate{Subscription: subID, Segment: segID, From: 10, To: 20, Add: []record.Claim{claimOf(2, 10, 20)}}
-	ackSome  = record.AckUpdate{Subscription: subID, Segment: segID, Claim: queue.ClaimID{1}, Done: []record.OffsetRange{{Lo: 2, Hi: 5}}}
-	giveBack = record.AckUpdate{Subscription: subID, Segment: segID, Claim: queue.ClaimID{1}, Release: []record.Retry{{OffsetRange: record.OffsetRange{Lo: 2, Hi: 5}}}}
+	// putEntry and putEntry2 create entries of the delayed index.
+	putEntry    = meta.Put{Record: &record.Delayed{Topic: "topic", Visible: 1000, ID: "e1", Ref: refOf(1, 1), Slots: []queue.Slot{0}}, If: meta.Absent(), Version: 8}
+	putEntry2   = meta.Put{Record: &record.Delayed{Topic: "topic", Visible: 1000, ID: "e2", Ref: refOf(2, 1), Slots: []queue.Slot{0}}, If: meta.Absent(), Version: 9}
+	seal        = record.Seal{Segment: segID}
+	claimMore   = record.ClaimUpdate{Subscription: subID, Segment: segID, From: 10, To: 20, Add: []record.Claim{claimOf(2, 10, 20)}}
+	ackSome     = record.AckUpdate{Subscription: subID, Segment: segID, Claim: queue.ClaimID{1}, Done: []record.OffsetRange{{Lo: 2, Hi: 5}}}
+	releaseSome = record.AckUpdate{Subscription: subID, Segment: segID, Claim: queue.ClaimID{1}, Release: []record.Retry{{OffsetRange: record.OffsetRange{Lo: 2, Hi: 5}}}}
 )
 
-// TestClientRetries has the client meet its own first try, whose answer was lost.
-func TestClientRetries(t *testing.T) {
+// TestSDKResendAfterLostResponse checks the outcome of each op when the SDK's retry finds the effect of its own first
+// attempt.
+func TestSDKResendAfterLostResponse(t *testing.T) {
 	for _, tc := range []struct {
 		name, api string
 		op        meta.Op
 		check     func(res meta.Result, err error) bool
 	}{
 		{"put", "PutItem", putTopic, func(res meta.Result, err error) bool { return err == nil && res.Item.Version == 7 }},
-		// An entry may be promoted and gone before a second copy arrives.
+		// An entry may be promoted and deleted before a second copy arrives.
 		{"put of a delayed entry", "PutItem", putEntry, isUnknown},
-		{"put of an intent", "PutItem", meta.Put{Record: &record.Garbage{Due: 1, ID: "a", Pending: true}, If: meta.Absent(), Version: 8}, isUnknown},
-		// Without a sequence, trying again is left to the caller, who marks it.
+		{"put of pending garbage", "PutItem", meta.Put{Record: &record.Garbage{Due: 1, ID: "a", Pending: true}, If: meta.Absent(), Version: 8}, isUnknown},
+		// Without a sequence only the caller may retry, using a retry marker.
 		{"append", "UpdateItem", appendOne, isUnknown},
-		{"append of a producer", "UpdateItem", appendSeq, func(res meta.Result, err error) bool {
+		{"append with a producer", "UpdateItem", appendSeq, func(res meta.Result, err error) bool {
 			return err == nil && res.Offset == 0 && res.Item.Record.(*record.Head).Next == 3
 		}},
-		{"seal", "UpdateItem", sealIt, func(res meta.Result, err error) bool { return err == nil && res.Item.Record.(*record.Head).Sealed }},
-		{"take", "UpdateItem", takeMore, isUnknown},
+		{"seal", "UpdateItem", seal, func(res meta.Result, err error) bool { return err == nil && res.Item.Record.(*record.Head).Sealed }},
+		{"claim", "UpdateItem", claimMore, isUnknown},
 		{"ack", "UpdateItem", ackSome, isUnknown},
-		{"release", "UpdateItem", giveBack, isUnknown},
+		{"release", "UpdateItem", releaseSome, isUnknown},
 	} {
 		for name, lost := range map[string]fault{"reset": lose, "500": lose500} {
 			t.Run(tc.name+"/"+name, func(t *testing.T) {
-				r := newRig(t, 3)
-				r.wire.arm(tc.api, false, lost)
+				r := newFixture(t, 3)
+				r.transport.arm(tc.api, false, lost)
 				if res, err := r.store.Apply(t.Context(), tc.op); !tc.check(res, err) {
-					t.Errorf("ended with %+v, %v", res, err)
+					t.Errorf("got %+v, %v", res, err)
 				}
 			})
 		}
 	}
 	t.Run("delete", func(t *testing.T) {
-		r := newRig(t, 3)
+		r := newFixture(t, 3)
 		r.must(putTopic)
-		r.wire.arm("DeleteItem", false, lose)
+		r.transport.arm("DeleteItem", false, lose)
 		if res, err := r.store.Apply(t.Context(), meta.Delete{Key: topic.Key(), If: meta.At(7)}); !isUnknown(res, err) {
-			t.Errorf("ended with %v", err)
+			t.Errorf("got %v, want KindOutcomeUnknown", err)
 		}
 	})
-	t.Run("an append that is in is never told sealed", func(t *testing.T) {
-		r := newRig(t, 3)
-		r.wire.arm("UpdateItem", false, lose)
-		r.wire.between = func(n int) {
+	t.Run("a committed append succeeds although the head is sealed since", func(t *testing.T) {
+		r := newFixture(t, 3)
+		r.transport.arm("UpdateItem", false, lose)
+		r.transport.between = func(n int) {
 			if n == 2 {
 				more := appendOne
 				more.Refs = []record.Ref{refOf(2, 5)}
 				r.must(more)
-				r.must(sealIt)
+				r.must(seal)
 			}
 		}
 		if res, err := r.store.Apply(t.Context(), appendSeq); err != nil || res.Offset != 0 {
-			t.Errorf("ended with %+v, %v", res, err)
+			t.Errorf("got %+v, %v", res, err)
 		}
 	})
-	t.Run("an append that may have been in and rolled is unknown", func(t *testing.T) {
-		r := newRig(t, 3)
-		r.wire.arm("UpdateItem", false, lose)
-		r.wire.between = func(n int) {
+	t.Run("an append that may have been committed and rolled is unknown", func(t *testing.T) {
+		r := newFixture(t, 3)
+		r.transport.arm("UpdateItem", false, lose)
+		r.transport.between = func(n int) {
 			if n == 2 {
 				r.must(record.Trim{Segment: segID, Count: 1})
-				r.must(sealIt)
+				r.must(seal)
 			}
 		}
 		if res, err := r.store.Apply(t.Context(), appendSeq); !isUnknown(res, err) {
-			t.Errorf("ended with %v", err)
+			t.Errorf("got %v, want KindOutcomeUnknown", err)
 		}
 	})
 	t.Run("transaction", func(t *testing.T) {
-		r := newRig(t, 3)
-		r.wire.arm("TransactWriteItems", false, lose)
+		r := newFixture(t, 3)
+		r.transport.arm("TransactWriteItems", false, lose)
 		res, err := r.store.Transact(t.Context(), []meta.Op{putTopic, appendOne})
 		if err != nil || res[1].Offset != 0 || res[1].Item.Record.(*record.Head).Next != 3 {
-			t.Errorf("ended with %+v, %v", res, err)
+			t.Errorf("got %+v, %v", res, err)
 		}
 	})
 }
 
-// TestDelayedAgain loses the answer to a put of the delayed index and promotes the entry before the client could
-// send a copy, which must not bring it back.
-func TestDelayedAgain(t *testing.T) {
+// TestResendDoesNotRestoreDelayedEntry loses the response to the put of a delayed entry, and promotes the entry before
+// the SDK could resend. The entry must not come back.
+func TestResendDoesNotRestoreDelayedEntry(t *testing.T) {
 	for name, tc := range map[string]struct {
 		api string
 		put func(s meta.Store) error
-		// want is how it ends, 0: well.
+		// want is the kind of the error, or 0 for success.
 		want queue.Kind
 	}{
 		"one": {"PutItem", func(s meta.Store) error {
@@ -269,27 +270,27 @@ func TestDelayedAgain(t *testing.T) {
 			return err
 		}, queue.KindOutcomeUnknown},
 		"several": {"TransactWriteItems", func(s meta.Store) error {
-			_, err := s.Transact(t.Context(), []meta.Op{putEntry, another})
+			_, err := s.Transact(t.Context(), []meta.Op{putEntry, putEntry2})
 			return err
 		}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, 3)
+			r := newFixture(t, 3)
 			promoted := 0
 			promote := func() {
 				promoted++
 				r.must(meta.Delete{Key: putEntry.Target(), If: meta.At(putEntry.Version)})
 			}
-			r.wire.arm(tc.api, false, func(next http.RoundTripper, req *http.Request) (*http.Response, error) {
+			r.transport.arm(tc.api, false, func(next http.RoundTripper, req *http.Request) (*http.Response, error) {
 				res, err := lose(next, req)
 				promote()
 				return res, err
 			})
 			if err := tc.put(r.store); tc.want == 0 && err != nil || tc.want != 0 && !queue.Is(err, tc.want) {
-				t.Errorf("ended with %v", err)
+				t.Errorf("got %v", err)
 			}
-			if _, err := r.calm.Get(t.Context(), putEntry.Target()); !queue.Is(err, queue.KindNotFound) || promoted != 1 {
-				t.Errorf("promoted %d times, and then it is there again: %v", promoted, err)
+			if _, err := r.direct.Get(t.Context(), putEntry.Target()); !queue.Is(err, queue.KindNotFound) || promoted != 1 {
+				t.Errorf("promoted %d times, and Get returned %v, want once and KindNotFound", promoted, err)
 			}
 		})
 	}
@@ -297,14 +298,16 @@ func TestDelayedAgain(t *testing.T) {
 
 func isUnknown(_ meta.Result, err error) bool { return queue.Is(err, queue.KindOutcomeUnknown) }
 
-// TestErrorKinds has one thing go wrong, again and again, and holds the kind of the error, and that what
-// is said to have changed nothing has changed nothing.
+// TestErrorKinds injects one failure into every attempt and checks the kind of the error. If that kind says that
+// nothing changed, the head must be unchanged.
 func TestErrorKinds(t *testing.T) {
 	refuse := func(http.RoundTripper, *http.Request) (*http.Response, error) {
-		_, err := (&http.Transport{}).RoundTrip(httptest.NewRequest(http.MethodPost, "http://127.0.0.1:1/", nil))
+		closed := httptest.NewServer(nil)
+		closed.Close()
+		_, err := (&http.Transport{}).RoundTrip(httptest.NewRequest(http.MethodPost, closed.URL, nil))
 		return nil, err
 	}
-	tooLarge := answer(400, "ValidationException", "Item size to update has exceeded the maximum allowed size")
+	tooLarge := respond(400, "ValidationException", "Item size to update has exceeded the maximum allowed size")
 	for _, tc := range []struct {
 		name  string
 		fault fault
@@ -312,21 +315,21 @@ func TestErrorKinds(t *testing.T) {
 		read  queue.Kind
 	}{
 		{"throttled", throttle, queue.KindThrottled, queue.KindThrottled},
-		{"throttled otherwise", answer(400, "ThrottlingException", "slow"), queue.KindThrottled, queue.KindThrottled},
-		{"failing", answer(500, "InternalServerError", "no"), queue.KindOutcomeUnknown, queue.KindUnavailable},
-		{"unavailable", answer(503, "ServiceUnavailable", "no"), queue.KindOutcomeUnknown, queue.KindUnavailable},
-		{"not speaking JSON", answer(502, "", `"<html>`), queue.KindOutcomeUnknown, queue.KindUnavailable},
-		{"losing answers", lose, queue.KindOutcomeUnknown, queue.KindUnavailable},
+		{"throttled otherwise", respond(400, "ThrottlingException", "slow"), queue.KindThrottled, queue.KindThrottled},
+		{"failing", respond(500, "InternalServerError", "no"), queue.KindOutcomeUnknown, queue.KindUnavailable},
+		{"unavailable", respond(503, "ServiceUnavailable", "no"), queue.KindOutcomeUnknown, queue.KindUnavailable},
+		{"response is not JSON", respond(502, "", `"<html>`), queue.KindOutcomeUnknown, queue.KindUnavailable},
+		{"lost responses", lose, queue.KindOutcomeUnknown, queue.KindUnavailable},
 		{"refusing connections", refuse, queue.KindUnavailable, queue.KindUnavailable},
 		{"too large", tooLarge, queue.KindTooLarge, queue.KindTooLarge},
-		{"too large for a request", answer(413, "", "no"), queue.KindTooLarge, queue.KindTooLarge},
-		{"of another form", answer(400, "ValidationException", "what?"), queue.KindInternal, queue.KindInternal},
-		{"without the table", answer(400, "ResourceNotFoundException", "no"), queue.KindUnavailable, queue.KindUnavailable},
-		{"denied", answer(400, "AccessDeniedException", "no"), queue.KindUnavailable, queue.KindUnavailable},
-		{"in conflict", answer(400, "TransactionConflictException", "busy"), queue.KindThrottled, queue.KindConflict},
+		{"too large for a request", respond(413, "", "no"), queue.KindTooLarge, queue.KindTooLarge},
+		{"invalid request", respond(400, "ValidationException", "what?"), queue.KindInternal, queue.KindInternal},
+		{"without the table", respond(400, "ResourceNotFoundException", "no"), queue.KindUnavailable, queue.KindUnavailable},
+		{"denied", respond(400, "AccessDeniedException", "no"), queue.KindUnavailable, queue.KindUnavailable},
+		{"in conflict", respond(400, "TransactionConflictException", "busy"), queue.KindThrottled, queue.KindConflict},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			r := newRig(t, 2)
+			r := newFixture(t, 2)
 			apply := func(op meta.Op) error { _, err := r.store.Apply(t.Context(), op); return err }
 			for api, call := range map[string]func() error{
 				"UpdateItem": func() error { return apply(appendOne) },
@@ -337,53 +340,53 @@ func TestErrorKinds(t *testing.T) {
 					return err
 				},
 			} {
-				r.wire.arm(api, true, tc.fault)
+				r.transport.arm(api, true, tc.fault)
 				if err := call(); !queue.Is(err, tc.write) {
-					t.Errorf("%s ended with %v, want %v", api, err, tc.write)
+					t.Errorf("%s: got %v, want %v", api, err, tc.write)
 				}
 			}
-			r.wire.arm("GetItem", true, tc.fault)
+			r.transport.arm("GetItem", true, tc.fault)
 			if _, err := r.store.Get(t.Context(), topic.Key()); !queue.Is(err, tc.read) {
-				t.Errorf("get ended with %v, want %v", err, tc.read)
+				t.Errorf("get: got %v, want %v", err, tc.read)
 			}
-			r.wire.arm("Query", true, tc.fault)
+			r.transport.arm("Query", true, tc.fault)
 			if _, err := r.store.Query(t.Context(), meta.Range{PK: "a", Limit: 1}); !queue.Is(err, tc.read) {
-				t.Errorf("query ended with %v, want %v", err, tc.read)
+				t.Errorf("query: got %v, want %v", err, tc.read)
 			}
 			if tc.write == queue.KindOutcomeUnknown {
 				return
 			}
-			head, _, err := meta.Fetch[*record.Head](t.Context(), r.calm, record.HeadKey(segID))
+			head, _, err := meta.Fetch[*record.Head](t.Context(), r.direct, record.HeadKey(segID))
 			if err != nil || head.Next != 0 {
-				t.Errorf("the head is %+v, %v", head, err)
+				t.Errorf("unexpected head: %+v, %v", head, err)
 			}
 		})
 	}
 }
 
-// TestFaultsThatPass recovers from what does not last.
-func TestFaultsThatPass(t *testing.T) {
-	conflict := answer(400, "TransactionConflictException", "busy")
-	progress := answer(400, "TransactionInProgressException", "wait")
-	canceled := answer(400, "TransactionCanceledException", "TransactionConflict")
-	crowded := answer(400, "TransactionCanceledException", "ThrottlingError")
+// TestTransientFaults checks which temporary faults the driver recovers from.
+func TestTransientFaults(t *testing.T) {
+	conflict := respond(400, "TransactionConflictException", "busy")
+	progress := respond(400, "TransactionInProgressException", "wait")
+	canceled := respond(400, "TransactionCanceledException", "TransactionConflict")
+	crowded := respond(400, "TransactionCanceledException", "ThrottlingError")
 	for name, tc := range map[string]struct {
 		api    string
 		faults []fault
-		want   queue.Kind // 0: none
+		want   queue.Kind // KindInternal means success
 	}{
 		"throttled once":                {"UpdateItem", []fault{throttle}, queue.KindInternal},
 		"a conflict twice":              {"UpdateItem", []fault{conflict, conflict}, queue.KindInternal},
-		"lost, then throttled for good": {"UpdateItem", []fault{lose, throttle, throttle, throttle}, queue.KindOutcomeUnknown},
+		"lost, then always throttled":   {"UpdateItem", []fault{lose, throttle, throttle, throttle}, queue.KindOutcomeUnknown},
 		"a transaction's conflict":      {"TransactWriteItems", []fault{canceled, canceled}, queue.KindInternal},
 		"a transaction throttled twice": {"TransactWriteItems", []fault{crowded, crowded}, queue.KindInternal},
 		"a transaction throttled":       {"TransactWriteItems", []fault{crowded, crowded, crowded}, queue.KindThrottled},
-		"a transaction too large":       {"TransactWriteItems", []fault{answer(400, "TransactionCanceledException", "ValidationError")}, queue.KindTooLarge},
+		"a transaction too large":       {"TransactWriteItems", []fault{respond(400, "TransactionCanceledException", "ValidationError")}, queue.KindTooLarge},
 		"a transaction in progress":     {"TransactWriteItems", []fault{progress, progress, progress}, queue.KindOutcomeUnknown},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, 3)
-			r.wire.arm(tc.api, false, tc.faults...)
+			r := newFixture(t, 3)
+			r.transport.arm(tc.api, false, tc.faults...)
 			var err error
 			if tc.api == "UpdateItem" {
 				_, err = r.store.Apply(t.Context(), appendOne)
@@ -391,29 +394,29 @@ func TestFaultsThatPass(t *testing.T) {
 				_, err = r.store.Transact(t.Context(), []meta.Op{putTopic, appendOne})
 			}
 			if tc.want == queue.KindInternal && err != nil || tc.want != queue.KindInternal && !queue.Is(err, tc.want) {
-				t.Errorf("ended with %v", err)
+				t.Errorf("got %v", err)
 			}
 		})
 	}
 }
 
-// TestPayloadLost loses the answer to a payload's put: the head is not touched, so nothing is unknown.
-func TestPayloadLost(t *testing.T) {
-	r := newRig(t, 1)
-	r.wire.arm("PutItem", false, lose)
+// TestLostPayloadResponse loses the response to a payload's put. The head was not written, so the outcome is known.
+func TestLostPayloadResponse(t *testing.T) {
+	r := newFixture(t, 1)
+	r.transport.arm("PutItem", false, lose)
 	a := appendOne
 	a.Payload = &record.Payload{ID: "0001", Data: []byte("x")}
 	if _, err := r.store.Apply(t.Context(), a); !queue.Is(err, queue.KindUnavailable) {
-		t.Errorf("ended with %v", err)
+		t.Errorf("got %v, want KindUnavailable", err)
 	}
 	if _, err := r.store.Apply(t.Context(), a); err != nil {
-		t.Errorf("the second try ended with %v", err)
+		t.Errorf("the second attempt: got %v, want success", err)
 	}
 }
 
-// TestGoingAway ends the caller's context at different moments.
-func TestGoingAway(t *testing.T) {
-	r := newRig(t, 3)
+// TestCancellation cancels the caller's context at different moments.
+func TestCancellation(t *testing.T) {
+	r := newFixture(t, 3)
 	hang := func(cancel func()) fault {
 		return func(_ http.RoundTripper, req *http.Request) (*http.Response, error) {
 			cancel()
@@ -422,37 +425,39 @@ func TestGoingAway(t *testing.T) {
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	r.wire.arm("UpdateItem", false, hang(cancel))
+	r.transport.arm("UpdateItem", false, hang(cancel))
 	if _, err := r.store.Apply(ctx, appendOne); !queue.Is(err, queue.KindOutcomeUnknown) {
-		t.Errorf("a write on its way ended with %v", err)
+		t.Errorf("a write in flight: got %v, want KindOutcomeUnknown", err)
 	}
 	ctx, cancel = context.WithCancel(t.Context())
-	r.wire.arm("GetItem", false, hang(cancel))
+	r.transport.arm("GetItem", false, hang(cancel))
 	if _, err := r.store.Get(ctx, topic.Key()); !queue.Is(err, queue.KindCanceled) {
-		t.Errorf("a read on its way ended with %v", err)
+		t.Errorf("a read in flight: got %v, want KindCanceled", err)
 	}
 	ctx, cancel = context.WithCancel(t.Context())
-	r.wire.arm("UpdateItem", false, func(next http.RoundTripper, req *http.Request) (*http.Response, error) {
+	r.transport.arm("UpdateItem", false, func(next http.RoundTripper, req *http.Request) (*http.Response, error) {
 		cancel()
 		return throttle(next, req)
 	})
 	if _, err := r.store.Apply(ctx, appendOne); !queue.Is(err, queue.KindCanceled) {
-		t.Errorf("a write that was throttled ended with %v", err)
+		t.Errorf("a write that was throttled: got %v, want KindCanceled", err)
 	}
-	if n := r.wire.count(); n != 1 {
-		t.Errorf("%d requests", n)
+	if n := r.transport.count(); n != 1 {
+		t.Errorf("got %d requests, want 1", n)
 	}
 }
 
-// TestNoCredentials sends nothing.
+// TestNoCredentials checks that a write without credentials sends nothing and has a known outcome.
 func TestNoCredentials(t *testing.T) {
-	c := client("http://127.0.0.1:1", nil, func(o *dynamodb.Options) {
+	srv := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("a request was sent") }))
+	defer srv.Close()
+	c := client(srv.URL, nil, func(o *dynamodb.Options) {
 		o.Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
 			return aws.Credentials{}, errors.New("none")
 		})
 	})
 	s := dynamometa.New(c, "table", dynamometa.Options{})
 	if _, err := s.Apply(t.Context(), putTopic); !queue.Is(err, queue.KindUnavailable) {
-		t.Errorf("ended with %v", err)
+		t.Errorf("got %v, want KindUnavailable", err)
 	}
 }

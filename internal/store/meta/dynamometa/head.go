@@ -16,37 +16,37 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The attributes of a head, next to pk, sk, v and k.
+// The attributes of a head, besides pk, sk, v and k.
 const (
-	headEpoch     = "e"
-	headSealed    = "s" // present if sealed
-	headGate      = "g"
-	headLo        = "lo"
-	headHi        = "hi"
-	headStart     = "st"
-	headNext      = "n"
-	headBytes     = "y"
-	headDropped   = "yd"
-	headTailFirst = "tf"
-	headTail      = "t"  // list of refs, each as meta.AppendRef writes it
-	headLast      = "la" // LastAppend, rounded up to a multiple of lastAppendUnit
-	headProducers = "p"  // map: id to sequence, count and time (producerAttr)
-	headFirsts    = "pf" // map: id to the first offset of the last sequence
-	headMoved     = "pm" // present if producers were moved to records
-	headCommits   = "lc"
-	headBucket    = "b"  // b0 to b15
-	headAwake     = "w_" // and a trigger's id
+	headEpoch            = "e"
+	headSealed           = "s" // present if sealed
+	headFenceEpoch       = "g"
+	headLo               = "lo"
+	headHi               = "hi"
+	headStart            = "st"
+	headNext             = "n"
+	headBytes            = "y"
+	headDropped          = "yd"
+	headTailFirst        = "tf"
+	headTail             = "t"  // list of refs, each encoded by record.AppendRef
+	headLast             = "la" // LastAppend, rounded up to a multiple of lastAppendUnit
+	headProducers        = "p"  // map from producer ID to sequence, count and time (producerAttr)
+	headFirsts           = "pf" // map from producer ID to the first offset of its last sequence
+	headProducersEvicted = "pm" // present if producers were evicted
+	headCommits          = "lc"
+	headBucket           = "b"  // b0 to b15
+	headAwake            = "w_" // followed by a trigger's ID
 )
 
-// lastAppendUnit, in ms, is what LastAppend is rounded up to. An update cannot store the maximum of two times, so commits
-// that arrive in another order than their clocks say would conflict. Rounded, all commits of one second store the same
-// value, and only one from an earlier second than the head's leaves it unchanged (planAppend). It is rounded up because
+// lastAppendUnit is the granularity of LastAppend, in milliseconds. An update cannot compute the maximum of two times,
+// so commits that arrive out of timestamp order would conflict. With rounding, all commits of one second store the same
+// value, and only a commit from an earlier second must leave it unchanged (planAppend). Times are rounded up because
 // LastAppend promises that nothing was appended later.
 const lastAppendUnit = 1000
 
 func roundUp(t queue.Millis) queue.Millis {
 	if t <= 0 {
-		return t // only in tests: there was no commit before 1970
+		return t // only tests have commit times before 1970
 	}
 	return (t + lastAppendUnit - 1) / lastAppendUnit * lastAppendUnit
 }
@@ -71,12 +71,12 @@ func encodeHead(raw attrs, h *record.Head) {
 	}
 	raw[headProducers], raw[headFirsts] = mapOf(producers), mapOf(firsts)
 	if h.ProducersEvicted {
-		raw[headMoved] = number(1)
+		raw[headProducersEvicted] = number(1)
 	}
 	for trigger, until := range h.AwakeUntil {
 		raw[headAwake+trigger] = number(until)
 	}
-	setCounter(raw, headGate, h.FenceEpoch)
+	setCounter(raw, headFenceEpoch, h.FenceEpoch)
 	setCounter(raw, headBytes, h.Bytes)
 	setCounter(raw, headDropped, h.Dropped)
 	setCounter(raw, headCommits, h.Load.Commits)
@@ -85,7 +85,7 @@ func encodeHead(raw attrs, h *record.Head) {
 	}
 }
 
-// setCounter leaves a zero out: ADD makes the attribute.
+// setCounter omits a zero, because ADD creates a missing attribute.
 func setCounter(raw attrs, name string, n uint64) {
 	if n != 0 {
 		raw[name] = number(n)
@@ -102,9 +102,9 @@ func refList(refs []record.Ref) types.AttributeValue {
 	return &types.AttributeValueMemberL{Value: list}
 }
 
-// producerAttr holds what is known of a producer's last sequence before the append. It begins with the sequence in
-// big-endian order, so that DynamoDB's comparison of binary values compares sequences. The first offset has an attribute
-// of its own, because the append itself copies it from the head's next offset.
+// producerAttr encodes the part of a producer's state that is known before the append. It starts with the big-endian
+// sequence, so that DynamoDB's comparison of binary values compares sequences. The first offset is a separate
+// attribute, because the update copies it from the head's next offset.
 func producerAttr(p record.ProducerState) types.AttributeValue {
 	b := sequenceBytes(p.Sequence)
 	b = binary.AppendUvarint(b, uint64(p.Count))
@@ -132,7 +132,7 @@ func decodeProducer(v types.AttributeValue) (p record.ProducerState, ok bool) {
 func decodeHead(key meta.Key, f *fields) *record.Head {
 	h := &record.Head{
 		Segment: queue.SegmentID(strings.TrimPrefix(key.PK, record.HeadPK(""))),
-		Epoch:   queue.Epoch(f.uint(headEpoch)), Sealed: f.m[headSealed] != nil, FenceEpoch: f.optUint(headGate),
+		Epoch:   queue.Epoch(f.uint(headEpoch)), Sealed: f.m[headSealed] != nil, FenceEpoch: f.optUint(headFenceEpoch),
 		Range: queue.SlotRange{Lo: f.uint32(headLo), Hi: f.uint32(headHi)},
 		Start: f.offset(headStart), Next: f.offset(headNext), TailFirst: f.offset(headTailFirst),
 		Bytes: f.optUint(headBytes), Dropped: f.optUint(headDropped), LastAppend: f.millis(headLast),
@@ -164,7 +164,7 @@ func decodeHead(key meta.Key, f *fields) *record.Head {
 			h.Tail[i] = ref
 		}
 	}
-	h.Producers, h.ProducersEvicted = f.producers(), f.m[headMoved] != nil
+	h.Producers, h.ProducersEvicted = f.producers(), f.m[headProducersEvicted] != nil
 	return h
 }
 
@@ -189,7 +189,7 @@ func (f *fields) producers() record.Producers {
 	return out
 }
 
-// headPlan is the update that carries out op on a head. last is the head as an earlier try found it; only a Trim needs it.
+// headPlan returns the update that executes op on a head. last is the head as it was last seen. A Trim requires it.
 func headPlan(op meta.Op, last *record.Head) *expr {
 	e := &expr{}
 	switch op := op.(type) {
@@ -201,7 +201,7 @@ func headPlan(op meta.Op, last *record.Head) *expr {
 		e.setTo(e.path(headSealed), number(1))
 	case record.RaiseFenceEpoch:
 		e.exists()
-		planGate(e, op.FenceEpoch)
+		planFenceEpoch(e, op.FenceEpoch)
 	case record.MarkAwake:
 		if e.exists(); op.Until == 0 {
 			e.drop(e.path(headAwake + op.Trigger))
@@ -223,7 +223,7 @@ func headPlan(op meta.Op, last *record.Head) *expr {
 			e.set = append(e.set, dropped+" = "+bytes)
 		}
 	case record.Touch:
-		// Not rounded: it is a bound, not a commit time.
+		// At is a bound and not a commit time, so it is not rounded.
 		e.exists()
 		e.where("attribute_not_exists(", e.path(headSealed), ")")
 		e.where(e.path(headLast), " < ", e.val(number(op.At)))
@@ -232,9 +232,9 @@ func headPlan(op meta.Op, last *record.Head) *expr {
 	return e
 }
 
-// planGate sets the gate of a head that has no higher one.
-func planGate(e *expr, gate uint64) {
-	path := e.path(headGate)
+// planFenceEpoch sets a head's fence epoch, on condition that the stored one is not higher.
+func planFenceEpoch(e *expr, gate uint64) {
+	path := e.path(headFenceEpoch)
 	if gate == 0 {
 		e.where("attribute_not_exists(", path, ")")
 		return
@@ -248,7 +248,7 @@ func planAppend(e *expr, a record.Append, last *record.Head) {
 	e.exists()
 	e.where("attribute_not_exists(", e.path(headSealed), ")")
 	e.where(e.path(headEpoch), " = ", e.val(number(a.Epoch)))
-	planGate(e, a.FenceEpoch)
+	planFenceEpoch(e, a.FenceEpoch)
 	if a.Next != nil {
 		e.where(e.path(headNext), " = ", e.val(number(*a.Next)))
 	}
@@ -267,7 +267,7 @@ func planAppend(e *expr, a record.Append, last *record.Head) {
 		planTail(e, a)
 	}
 
-	// LastAppend only grows: if it was later, it still is.
+	// LastAppend never decreases, so if it was later than this commit, it still is.
 	if at := roundUp(a.At); last == nil || last.LastAppend <= at {
 		v := e.val(number(at))
 		e.where(e.path(headLast), " <= ", v)
@@ -284,12 +284,12 @@ func planAppend(e *expr, a record.Append, last *record.Head) {
 		case record.IsRetryMarker(p.ID):
 			unknown += " AND size(" + e.path(headProducers) + ") < " + e.val(number(queue.MaxHeadProducers))
 		case a.SeenFrom == nil:
-			unknown += " AND attribute_not_exists(" + e.path(headMoved) + ")"
+			unknown += " AND attribute_not_exists(" + e.path(headProducersEvicted) + ")"
 		}
 		e.where("(", state, " < ", seq, " OR ", unknown, ")")
 		e.setTo(state, producerAttr(record.ProducerState{Sequence: p.Number, Count: uint32(count), At: a.At}))
-		// Operands are read before anything is written: this is the next offset before the append. (The 0 is for minidyn,
-		// where the two attributes would else share one number, which the ADD then changes.)
+		// Operands are read before anything is written, so this is the next offset before the append. Adding 0 works
+		// around minidyn, where the two attributes would otherwise share one number that the ADD then changes.
 		e.set = append(e.set, e.path(headFirsts, p.ID)+" = "+e.path(headNext)+" + "+e.val(number(0)))
 	}
 	var bytes uint64
@@ -304,15 +304,15 @@ func planAppend(e *expr, a record.Append, last *record.Head) {
 	}
 }
 
-// planTail puts the refs of an append in the tail.
+// planTail adds the refs of an append to the tail.
 func planTail(e *expr, a record.Append) {
 	tail, refs := e.path(headTail), refList(a.Refs)
-	if len(a.Refs) > 0 { // one NOT for all: an expression holds 4 KB and 300 operators
-		var there []string
+	if len(a.Refs) > 0 { // a single NOT, because an expression is limited to 4 KB and 300 operators
+		var present []string
 		for _, ref := range refs.(*types.AttributeValueMemberL).Value {
-			there = append(there, "contains("+tail+", "+e.val(ref)+")")
+			present = append(present, "contains("+tail+", "+e.val(ref)+")")
 		}
-		e.where("NOT (", strings.Join(there, " OR "), ")")
+		e.where("NOT (", strings.Join(present, " OR "), ")")
 	}
 	e.where("size(", tail, ") <= ", e.val(number(queue.MaxTailRefs-len(a.Refs))))
 	e.set = append(e.set, tail+" = list_append("+tail+", "+e.val(refs)+")")
@@ -322,17 +322,17 @@ func planTrim(e *expr, t record.Trim, h *record.Head) {
 	e.where(e.path(headTailFirst), " = ", e.val(number(t.First)))
 	tail := e.path(headTail)
 	e.where("size(", tail, ") >= ", e.val(number(t.Count)))
-	for i := t.Count - 1; i >= 0; i-- { // from the end, because emulators shift the rest after each
+	for i := t.Count - 1; i >= 0; i-- { // backwards, because emulators shift the list after each removal
 		e.drop(tail + "[" + strconv.Itoa(i) + "]")
 	}
-	// The refs after First are known: what is at an offset never changes.
+	// The refs in h are still valid, because the ref at an offset never changes.
 	e.setTo(e.path(headTailFirst), number(t.First+queue.Offset(record.CountOf(h.Tail[:t.Count]))))
 	if t.ProducersEvicted {
-		e.setTo(e.path(headMoved), number(1))
+		e.setTo(e.path(headProducersEvicted), number(1))
 	}
 	for _, p := range t.Evict {
 		if now, known := h.Producers.Get(p.ID); !known || now != p.ProducerState {
-			continue // it has appended since
+			continue // the producer has appended since
 		}
 		state := e.path(headProducers, p.ID)
 		e.where(state, " = ", e.val(producerAttr(p.ProducerState)))

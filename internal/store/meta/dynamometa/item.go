@@ -14,24 +14,24 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The attributes of every item. Names are short where a commit pays for them.
+// The common attributes of items. Names are short because every write pays for them.
 const (
 	attrPK      = "pk"
 	attrSK      = "sk"
-	attrTTL     = "ttl" // seconds since 1970; of expiring records only
+	attrTTL     = "ttl" // Unix time in seconds; only in expiring records
 	attrVersion = "v"   // the version token, 8 bytes big-endian
-	attrFrame   = "rec" // the codec's frame; of all records but heads and cursors
+	attrFrame   = "rec" // the codec's frame; in all records except heads and cursors
 	attrLayout  = "k"   // layoutHead, layoutCursor or layoutLeaves
 )
 
-// Layouts of items that are not frames. A change of their attributes needs a new one.
+// The layouts of items that are not frames. Changing their attributes requires a new layout.
 const (
 	layoutHead   = "h1"
 	layoutCursor = "c1"
 	layoutLeaves = "c2" // a cursor with leaves, or a leaf
 )
 
-// stored is an item as it stands in the table: raw and decoded. The zero stored is no item.
+// stored is an item of the table in raw and decoded form. The zero value means that the item does not exist.
 type stored struct {
 	raw  attrs
 	item *meta.Item
@@ -41,8 +41,8 @@ func keyAttrs(key meta.Key) attrs {
 	return attrs{attrPK: text(key.PK), attrSK: text(key.SK)}
 }
 
-// encodeItem makes the whole item of a record. Fails with KindTooLarge past meta.MaxRecordBytes by
-// DynamoDB's own count, KindInvalid for what cannot be stored.
+// encodeItem returns the item for a record. It returns KindTooLarge above meta.MaxRecordBytes as DynamoDB counts them,
+// and KindInvalid for a record that cannot be stored.
 func encodeItem(item *meta.Item) (attrs, error) {
 	raw := keyAttrs(item.Record.Key())
 	raw[attrVersion] = versionAttr(item.Version)
@@ -59,7 +59,7 @@ func encodeItem(item *meta.Item) (attrs, error) {
 		raw[attrFrame] = binaryOf(frame)
 	}
 	if e, ok := item.Record.(meta.Expiring); ok && e.ExpiresAt() != 0 {
-		// Rounded up: never removed before its time.
+		// Round up, so that the record is never removed early.
 		raw[attrTTL] = number((int64(e.ExpiresAt()) + 999) / 1000)
 	}
 	if size := sizeOf(raw); size > meta.MaxRecordBytes {
@@ -74,7 +74,7 @@ func tooLarge(op string, key meta.Key, size int) error {
 	return e
 }
 
-// decodeItem reads an item; the zero stored for none. Every failure is KindCorrupt.
+// decodeItem decodes an item, and returns the zero value if raw is empty. Every error is KindCorrupt.
 func decodeItem(key meta.Key, raw attrs) (stored, error) {
 	if len(raw) == 0 {
 		return stored{}, nil
@@ -119,7 +119,7 @@ func decodeAttrs(key meta.Key, raw attrs) (*meta.Item, error) {
 	return item, nil
 }
 
-// keyOf reads an item's own key, for queries.
+// keyOf returns the key that is stored in an item.
 func keyOf(raw attrs) meta.Key {
 	f := fields{m: raw}
 	return meta.Key{PK: f.text(attrPK), SK: f.text(attrSK)}
@@ -129,8 +129,8 @@ func versionAttr(v meta.Version) types.AttributeValue {
 	return binaryOf(binary.BigEndian.AppendUint64(nil, uint64(v)))
 }
 
-// fields reads attributes. The first failure sticks, and every read after it gives zero, so that
-// callers check once, at the end.
+// fields reads the attributes of an item. The first error is sticky and a failed read returns zero, so callers check
+// for an error once, at the end.
 type fields struct {
 	m   attrs
 	err error
@@ -138,11 +138,11 @@ type fields struct {
 
 func (f *fields) fail(name string) {
 	if f.err == nil {
-		f.err = fmt.Errorf("attribute %q is absent or of another form", name)
+		f.err = fmt.Errorf("attribute %q is missing or has the wrong type", name)
 	}
 }
 
-// uint reads a number that must be there; optUint gives 0 if it is not.
+// uint reads a required number. optUint returns 0 for a missing one.
 func (f *fields) uint(name string) uint64 {
 	if v, ok := f.m[name].(*types.AttributeValueMemberN); ok {
 		if n, err := strconv.ParseUint(v.Value, 10, 64); err == nil {
@@ -226,8 +226,8 @@ func (f *fields) object(name string) attrs {
 	return v.Value
 }
 
-// sizeOf is an item's size in bytes as DynamoDB counts it: names and values, a number at about a byte
-// for two digits and one more, three bytes for a list or map and one for each element
+// sizeOf returns an item's size in bytes as DynamoDB counts it: names plus values, where a number takes about one byte
+// per two digits plus one, and a list or map takes three bytes plus one per element
 // (https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/CapacityUnitCalculations.html).
 func sizeOf(raw attrs) int {
 	n := 0
@@ -256,4 +256,17 @@ func valueSize(v types.AttributeValue) int {
 		return container + len(v.Value) + sizeOf(v.Value)
 	}
 	return 1
+}
+
+// SizeOf returns the size of a record's item as DynamoDB counts it, for estimating costs without a table. A cursor is
+// measured without stale entries. The errors are those of a Put: KindTooLarge and KindInvalid.
+func SizeOf(item *meta.Item) (int, error) {
+	if c, ok := item.Record.(*record.Cursor); ok {
+		return cursorSize(c), nil
+	}
+	raw, err := encodeItem(item)
+	if err != nil {
+		return 0, err
+	}
+	return sizeOf(raw), nil
 }

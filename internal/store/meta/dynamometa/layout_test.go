@@ -14,7 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// render writes attributes in a fixed order.
+// render formats an attribute deterministically.
 func render(v types.AttributeValue) string {
 	switch v := v.(type) {
 	case *types.AttributeValueMemberS:
@@ -71,8 +71,8 @@ func sampleCursor() *record.Cursor {
 	}
 }
 
-// TestGolden pins the layouts h1 and c1, and when an item expires. A table holds these for ever: whoever
-// changes one adds a layout.
+// TestGolden pins the layouts h1 and c1, and the expiry attribute. Tables keep these forever, so any change needs a new
+// layout.
 func TestGolden(t *testing.T) {
 	for _, tc := range []struct {
 		name string
@@ -83,7 +83,7 @@ func TestGolden(t *testing.T) {
 			`p={p=0x0000000000000102058e4e} pf={p=7} pk="s/seg" s=1 sk="head" st=2 ` +
 			`t=[0x010001000000000000000000000000000000016f04050c07] tf=7 v=0x0000000000000102 y=77`},
 		{
-			"head with moved producers",
+			"head with evicted producers",
 			meta.Item{Record: &record.Head{Segment: "seg", ProducersEvicted: true}, Version: 1},
 			`e=0 hi=0 k="h1" la=0 lo=0 n=0 p={} pf={} pk="s/seg" pm=1 sk="head" st=0 t=[] tf=0 v=0x0000000000000001`,
 		},
@@ -109,7 +109,7 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// TestDamagedItems takes each attribute away, or gives it another form: never a record, never a panic.
+// TestDamagedItems removes each attribute or changes its type. Decoding must fail with KindCorrupt and never panic.
 func TestDamagedItems(t *testing.T) {
 	optional := map[string]bool{attrPK: true, attrSK: true, headSealed: true, headBytes: true, headCommits: true, "b15": true}
 	for _, r := range []meta.Record{sampleHead(), sampleCursor(), &record.Name{Name: "n"}} {
@@ -132,17 +132,17 @@ func TestDamagedItems(t *testing.T) {
 					delete(bad, name)
 				}
 				_, err := decodeItem(r.Key(), bad)
-				negative := name == headLast && what == "negative" // a time may be
+				negative := name == headLast && what == "negative" // a negative time is valid
 				fits := optional[name] || negative || r.Kind() == meta.KindName && name == attrVersion
 				if !fits && !queue.Is(err, queue.KindCorrupt) || err != nil && !queue.Is(err, queue.KindCorrupt) {
-					t.Errorf("%s with %q %s ended with %v", r.Kind(), name, what, err)
+					t.Errorf("%s with %q %s: got %v", r.Kind(), name, what, err)
 				}
 			}
 		}
 	}
 }
 
-// FuzzBinary decodes what stands in binary attributes.
+// FuzzBinary decodes arbitrary bytes in the binary attributes.
 func FuzzBinary(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 0, 0, 0, 1, 2, 5, 0x8e, 0x4e})
 	f.Add([]byte{0x0c, 2, 0x8a, 0x0e})
@@ -169,13 +169,13 @@ func FuzzBinary(f *testing.F) {
 func TestBelow(t *testing.T) {
 	for _, tc := range [][2]string{{"b", "a\U0010FFFF\U0010FFFF\U0010FFFF\U0010FFFF"}, {"a\x01", "a"}, {"a\uE000", "a\uD7FF\U0010FFFF\U0010FFFF\U0010FFFF\U0010FFFF"}} {
 		if got := below(tc[0]); got != tc[1] || got >= tc[0] {
-			t.Errorf("below %q is %q", tc[0], got)
+			t.Errorf("below(%q) = %q, want %q", tc[0], got, tc[1])
 		}
 	}
 }
 
-// TestLongestTrim: DynamoDB takes expressions of 4 KB and 300 operators. A roll removes a full tail, and as many producers as
-// one transaction has room for.
+// TestLongestTrim checks that the largest roll, of a full tail and as many producers as fit into a transaction, stays
+// within DynamoDB's expression limits of 4 KB and 300 operators.
 func TestLongestTrim(t *testing.T) {
 	h := &record.Head{Segment: "seg"}
 	for i := range queue.MaxTailRefs {

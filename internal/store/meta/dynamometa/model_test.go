@@ -22,8 +22,8 @@ const (
 	subID = queue.SubscriptionID("sub0000000000000")
 )
 
-// TestModel makes the same random ops on DynamoDB and in memory: answers, refusals and records are the
-// same after each. The memory store runs the ops' own Change functions.
+// TestModel applies the same random ops to DynamoDB and to the memory store, which runs the ops' Change functions.
+// Results, failed conditions and records must be equal after each op.
 func TestModel(t *testing.T) {
 	url := endpoint(t)
 	c := client(url, nil)
@@ -50,7 +50,7 @@ type model struct {
 	t        *testing.T
 	rand     *rand.Rand
 	mem, dyn meta.Store
-	// stale is a cursor of some time ago, from which some takes are computed.
+	// stale is an earlier state of the cursor, from which some claim updates are computed.
 	stale *record.Cursor
 	// seen is the head as it was at an earlier trim.
 	seen  *record.Head
@@ -75,17 +75,17 @@ func (m *model) both(op meta.Op) {
 	}
 	unknown := queue.Is(gotErr, queue.KindOutcomeUnknown)
 	if unknown {
-		got, gotErr = want, wantErr // MiniStack dropped the connection, as it does now and then: the record decides
+		got, gotErr = want, wantErr // MiniStack occasionally drops a connection; compare only the record
 	}
 	if fromSeen && gotErr == nil && wantErr == nil {
-		got, unknown = want, true // the transaction's answer is made from the head as it was seen, which may be old
+		got, unknown = want, true // the transaction's result is based on the seen head, which may be old
 	}
-	r, refused := meta.AsConditionFailed(wantErr)
-	if q, ok := meta.AsConditionFailed(gotErr); ok != refused || ok && q.Reason != r.Reason || (gotErr == nil) != (wantErr == nil) {
-		m.t.Fatalf("%s ended with %v, want %v; op %+v", op.Name(), gotErr, wantErr, op)
+	r, failed := meta.AsConditionFailed(wantErr)
+	if q, ok := meta.AsConditionFailed(gotErr); ok != failed || ok && q.Reason != r.Reason || (gotErr == nil) != (wantErr == nil) {
+		m.t.Fatalf("%s: got %v, want %v; op %+v", op.Name(), gotErr, wantErr, op)
 	}
 	if wantErr == nil && (!same(m.t, got.Item.Record, want.Item.Record) || !same(m.t, got.Before, want.Before) || got.Offset != want.Offset) {
-		m.t.Fatalf("%s answered\n%+v, want\n%+v; op %+v", op.Name(), got, want, op)
+		m.t.Fatalf("%s returned\n%+v, want\n%+v; op %+v", op.Name(), got, want, op)
 	}
 	a, errA := m.mem.Get(m.t.Context(), op.Target())
 	b, errB := m.dyn.Get(m.t.Context(), op.Target())
@@ -96,7 +96,7 @@ func (m *model) both(op meta.Op) {
 		m.t.Fatalf("after %+v the record is\n%+v, want\n%+v", op, b.Record, a.Record)
 	}
 	if wantErr == nil && !unknown && got.Item.Size != b.Size {
-		m.t.Fatalf("%s answered size %d, a read says %d", op.Name(), got.Item.Size, b.Size)
+		m.t.Fatalf("%s returned size %d, but a read returns %d", op.Name(), got.Item.Size, b.Size)
 	}
 }
 
@@ -190,9 +190,9 @@ func (m *model) cursorOp() meta.Op {
 		if m.rand.IntN(8) == 0 {
 			c = m.stale
 		}
-		return m.take(c)
+		return m.claimOp(c)
 	}
-	return m.settle(c)
+	return m.ackOp(c)
 }
 
 func (m *model) newClaim() queue.ClaimID {
@@ -202,7 +202,7 @@ func (m *model) newClaim() queue.ClaimID {
 
 func (m *model) millis() queue.Millis { return queue.Millis(1000 + m.rand.IntN(4)) }
 
-func (m *model) take(c *record.Cursor) meta.Op {
+func (m *model) claimOp(c *record.Cursor) meta.Op {
 	t := record.ClaimUpdate{Subscription: subID, Segment: segID, From: c.Next, To: c.Next}
 	if m.rand.IntN(2) == 0 || len(c.Claims)+len(c.Retries) == 0 {
 		t.To += queue.Offset(1 + m.rand.IntN(12))
@@ -246,7 +246,7 @@ func claimIDs(c *record.Cursor) []queue.ClaimID {
 	return ids
 }
 
-func (m *model) settle(c *record.Cursor) meta.Op {
+func (m *model) ackOp(c *record.Cursor) meta.Op {
 	s := record.AckUpdate{Subscription: subID, Segment: segID, Claim: queue.ClaimID{m.claim, 1}, Until: m.millis(), All: m.rand.IntN(6) == 0}
 	ids := claimIDs(c)
 	var parts []record.Part
@@ -260,7 +260,7 @@ func (m *model) settle(c *record.Cursor) meta.Op {
 			lo, hi = parts[0].Lo, parts[len(parts)-1].Hi
 		}
 		if m.rand.IntN(3) == 0 {
-			return record.OffsetRange{Lo: lo, Hi: hi} // all of it
+			return record.OffsetRange{Lo: lo, Hi: hi} // the whole range
 		}
 		at := lo + queue.Offset(m.rand.IntN(int(hi-lo)+1))
 		return record.OffsetRange{Lo: at, Hi: at + queue.Offset(m.rand.IntN(4))}
@@ -278,20 +278,20 @@ func (m *model) settle(c *record.Cursor) meta.Op {
 	return s
 }
 
-// TestManyEntries goes past what one expression holds: maps are then written whole.
+// TestManyEntries exceeds what one expression can hold, so that whole maps are replaced.
 func TestManyEntries(t *testing.T) {
 	srv := httptest.NewServer(dynamotest.New())
 	defer srv.Close()
 	c := client(srv.URL, nil)
 	m := &model{t: t, rand: rand.New(rand.NewPCG(1, 1)), mem: memmeta.New(t), dyn: dynamometa.New(c, newTable(t, c), dynamometa.Options{})}
 	m.both(meta.Put{Record: &record.Cursor{Subscription: subID, Segment: segID}, Version: 1})
-	take := record.ClaimUpdate{Subscription: subID, Segment: segID, To: 600}
+	claimOp := record.ClaimUpdate{Subscription: subID, Segment: segID, To: 600}
 	for i := range queue.Offset(200) {
-		take.Add = append(take.Add, record.Claim{ID: queue.ClaimID{byte(i), 2}, Attempt: 1, Parts: []record.Part{
+		claimOp.Add = append(claimOp.Add, record.Claim{ID: queue.ClaimID{byte(i), 2}, Attempt: 1, Parts: []record.Part{
 			{OffsetRange: record.OffsetRange{Lo: 3 * i, Hi: 3*i + 3}, Expires: 9},
 		}})
 	}
-	m.both(take)
+	m.both(claimOp)
 	one := record.ClaimUpdate{Subscription: subID, Segment: segID, From: 600, To: 1000, Add: []record.Claim{{ID: queue.ClaimID{1, 3}, Attempt: 1, Parts: []record.Part{
 		{OffsetRange: record.OffsetRange{Lo: 600, Hi: 1000}, Expires: 9},
 	}}}}

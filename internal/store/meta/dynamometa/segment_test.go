@@ -21,13 +21,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// weather loses answers, fails and throttles at random.
-type weather struct {
+// flakyTransport randomly loses responses, fails requests and throttles them.
+type flakyTransport struct {
 	mu   sync.Mutex // guards rand
 	rand *rand.Rand
 }
 
-func (w *weather) RoundTrip(r *http.Request) (*http.Response, error) {
+func (w *flakyTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	w.mu.Lock()
 	n := w.rand.IntN(100)
 	w.mu.Unlock()
@@ -39,27 +39,27 @@ func (w *weather) RoundTrip(r *http.Request) (*http.Response, error) {
 	case n < 18:
 		return throttle(http.DefaultTransport, r)
 	case n < 22:
-		return answer(500, "InternalServerError", "no")(http.DefaultTransport, r)
+		return respond(500, "InternalServerError", "no")(http.DefaultTransport, r)
 	}
 	return http.DefaultTransport.RoundTrip(r)
 }
 
-// TestSegmentInBadWeather commits to one segment from several writers, rolls included, while a fifth of
-// all requests go wrong: every commit is in the segment once.
-func TestSegmentInBadWeather(t *testing.T) {
+// TestCommitsSurviveRandomFaults commits to one segment from several writers, including rolls, while a fifth of all
+// requests fail. Every commit must be in the segment exactly once.
+func TestCommitsSurviveRandomFaults(t *testing.T) {
 	url := endpoint(t)
 	plain := client(url, nil)
 	table := newTable(t, plain)
-	c := client(url, &weather{rand: rand.New(rand.NewPCG(1, 2))}, func(o *dynamodb.Options) {
+	c := client(url, &flakyTransport{rand: rand.New(rand.NewPCG(1, 2))}, func(o *dynamodb.Options) {
 		o.Retryer = retry.NewStandard(func(o *retry.StandardOptions) {
 			o.MaxAttempts, o.RateLimiter = 2, ratelimit.None
 			o.Backoff = retry.BackoffDelayerFunc(func(int, error) (time.Duration, error) { return time.Millisecond, nil })
 		})
 	})
 	store := dynamometa.New(c, table, dynamometa.Options{})
-	calm := dynamometa.New(plain, table, dynamometa.Options{})
+	direct := dynamometa.New(plain, table, dynamometa.Options{})
 	desc := &record.Segment{ID: segID, Range: queue.Ring(), Epoch: 1}
-	if _, err := calm.Apply(t.Context(), meta.Put{Record: &record.Head{Segment: segID, Epoch: 1, Range: queue.Ring()}, Version: 1}); err != nil {
+	if _, err := direct.Apply(t.Context(), meta.Put{Record: &record.Head{Segment: segID, Epoch: 1, Range: queue.Ring()}, Version: 1}); err != nil {
 		t.Fatal(err)
 	}
 	const writers, each = 6, 30
@@ -73,7 +73,7 @@ func TestSegmentInBadWeather(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	log := newLog(t, calm)
+	log := newLog(t, direct)
 	head, err := log.Head(t.Context(), segID)
 	if err != nil {
 		t.Fatal(err)
@@ -85,7 +85,7 @@ func TestSegmentInBadWeather(t *testing.T) {
 			t.Fatal(err)
 		}
 		if loc.Offset != next || seen[loc.Ref.ID] {
-			t.Errorf("ref %x stands at %d, after [.., %d); seen before: %v", loc.Ref.ID, loc.Offset, next, seen[loc.Ref.ID])
+			t.Errorf("ref %x is at %d, after [.., %d); seen before: %v", loc.Ref.ID, loc.Offset, next, seen[loc.Ref.ID])
 		}
 		seen[loc.Ref.ID], next = true, loc.End()
 	}
@@ -117,5 +117,5 @@ func commitUntilDone(t *testing.T, log *segment.Log, desc *record.Segment, n uin
 		}
 		c.Retry = true
 	}
-	t.Errorf("commit %d was never done", n)
+	t.Errorf("commit %d never succeeded", n)
 }

@@ -11,12 +11,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/driver"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// API is what the store uses of *dynamodb.Client.
+// API is the part of *dynamodb.Client that the store uses.
 type API interface {
 	GetItem(ctx context.Context, in *dynamodb.GetItemInput, opts ...func(*dynamodb.Options)) (*dynamodb.GetItemOutput, error)
 	BatchGetItem(ctx context.Context, in *dynamodb.BatchGetItemInput, opts ...func(*dynamodb.Options)) (*dynamodb.BatchGetItemOutput, error)
@@ -27,15 +25,15 @@ type API interface {
 	TransactWriteItems(ctx context.Context, in *dynamodb.TransactWriteItemsInput, opts ...func(*dynamodb.Options)) (*dynamodb.TransactWriteItemsOutput, error)
 }
 
-// Options tune a store; the zero value is what production uses.
+// Options configures a store. Production uses the zero value.
 type Options struct {
-	// Tries bounds how often one op is tried because of concurrent changes; 0 stands for 10.
-	Tries int
-	// CompactEvery is how many stale entries a cursor gathers before an ack removes them; 0 stands for 16.
+	// MaxAttempts limits how often an op is attempted because of concurrent changes; 0 means 10.
+	MaxAttempts int
+	// CompactEvery is how many stale entries a cursor accumulates before an ack removes them; 0 means 16.
 	CompactEvery int
 }
 
-// Store implements meta.Store. It keeps no state but counters.
+// Store implements meta.Store. Its only state is its counters.
 type Store struct {
 	api   API
 	table string
@@ -45,10 +43,10 @@ type Store struct {
 
 var _ meta.Store = (*Store)(nil)
 
-// New makes a store on a table as CreateTable makes it. Nothing is sent before the first call.
+// New returns a store on a table with the layout of TableInput. It sends no request.
 func New(api API, table string, opts Options) *Store {
-	if opts.Tries <= 0 {
-		opts.Tries = 10
+	if opts.MaxAttempts <= 0 {
+		opts.MaxAttempts = 10
 	}
 	if opts.CompactEvery <= 0 {
 		opts.CompactEvery = 16
@@ -56,21 +54,21 @@ func New(api API, table string, opts Options) *Store {
 	return &Store{api: api, table: table, opts: opts}
 }
 
-// Stats is what a store has sent and consumed since it was made.
+// Stats has the requests and capacity that a store has used since it was created.
 type Stats struct {
-	// Requests counts calls of the client, without its own retries.
+	// Requests counts the calls of the SDK client, excluding its own retries.
 	Requests int64
-	// ReadUnits and WriteUnits are the capacity units that responses report. Those of failed conditions report none,
-	// though they are charged for.
+	// ReadUnits and WriteUnits are the capacity units that the responses reported. A failed condition reports none,
+	// although it is charged for.
 	ReadUnits, WriteUnits float64
 }
 
-// counters hold the Stats; units are counted in halves, the least that a read consumes.
+// counters backs Stats. It counts half units, because a read can consume as little as that.
 type counters struct {
 	requests, readHalves, writeHalves atomic.Int64
 }
 
-// Stats tells the counts so far.
+// Stats returns the current counters.
 func (s *Store) Stats() Stats {
 	return Stats{
 		Requests:   s.stats.requests.Load(),
@@ -79,94 +77,20 @@ func (s *Store) Stats() Stats {
 	}
 }
 
-func (s *Store) read(c *types.ConsumedCapacity) {
+func (s *Store) countRead(c *types.ConsumedCapacity) {
 	if c != nil {
 		s.stats.readHalves.Add(int64(2 * aws.ToFloat64(c.CapacityUnits)))
 	}
 }
 
-func (s *Store) wrote(c ...types.ConsumedCapacity) {
+func (s *Store) countWrite(c ...types.ConsumedCapacity) {
 	for i := range c {
 		s.stats.writeHalves.Add(int64(2 * aws.ToFloat64(c[i].CapacityUnits)))
 	}
 }
 
-// Get implements meta.Store: one strongly consistent GetItem, a unit for each 4 KB.
-func (s *Store) Get(ctx context.Context, key meta.Key) (_ meta.Item, err error) {
-	ctx, end := queue.StoreOperation(ctx, 0)
-	defer end(&err)
-	if err := driver.ValidateKey(key); err != nil {
-		return meta.Item{}, err
-	}
-	if err := meta.Canceled(ctx, "get record"); err != nil {
-		return meta.Item{}, err
-	}
-	cur, err := s.get(ctx, "get record", key)
-	switch {
-	case err != nil:
-		return meta.Item{}, err
-	case cur.item == nil:
-		return meta.Item{}, meta.NotFound(key)
-	}
-	return *cur.item, nil
-}
-
-func (s *Store) get(ctx context.Context, op string, key meta.Key) (stored, error) {
-	c := &call{op: op, subject: key.String()}
-	s.stats.requests.Add(1)
-	out, err := s.api.GetItem(ctx, &dynamodb.GetItemInput{
-		TableName: &s.table, Key: keyAttrs(key), ConsistentRead: aws.Bool(true),
-		ReturnConsumedCapacity: types.ReturnConsumedCapacityTotal,
-	}, c.watch)
-	if err != nil {
-		return stored{}, c.fail(ctx, err)
-	}
-	s.read(out.ConsumedCapacity)
-	return decodeItem(key, out.Item)
-}
-
-// Apply implements meta.Store. The package comment says what each op costs.
-func (s *Store) Apply(ctx context.Context, op meta.Op) (_ meta.Result, err error) {
-	ctx, end := queue.StoreOperation(ctx, 0)
-	defer end(&err)
-	if err := driver.ValidateOp(op); err != nil {
-		return meta.Result{}, err
-	}
-	if err := meta.Canceled(ctx, op.Name()); err != nil {
-		return meta.Result{}, err
-	}
-	switch op := op.(type) {
-	case meta.Check, record.CheckNext:
-		return s.check(ctx, op)
-	case record.Append:
-		if err := checkAppend(op); err != nil {
-			return meta.Result{}, err
-		}
-		if err := s.putPayload(ctx, op.Payload); err != nil {
-			return meta.Result{}, err
-		}
-	}
-	out, err := s.try(ctx, op)
-	if err != nil {
-		return meta.Result{}, err
-	}
-	return s.result(ctx, op, out)
-}
-
-// checkAppend refuses (KindTooLarge) what no head could hold, before its payload is written.
-func checkAppend(a record.Append) error {
-	size := 0
-	for i := range a.Refs {
-		size += len(record.AppendRef(nil, &a.Refs[i]))
-	}
-	if size > meta.MaxRecordBytes {
-		return tooLarge(a.Name(), a.Target(), size)
-	}
-	return nil
-}
-
-// pause waits before try n+1, with jitter. It reports whether ctx is still valid.
-func pause(ctx context.Context, n int) bool {
+// backoff waits, with jitter, before attempt n+1. It reports false if ctx ended.
+func backoff(ctx context.Context, n int) bool {
 	return queue.Backoff{First: 4 * time.Millisecond, Last: 250 * time.Millisecond}.Wait(ctx, n, jitter) == nil
 }
 
@@ -174,7 +98,7 @@ func jitter(d time.Duration) time.Duration {
 	return d/2 + rand.N(d/2) // #nosec G404 -- jitter needs no secrecy
 }
 
-// contended is the error of an op that met concurrent changes at each of its tries; nothing was changed.
+// contended returns the error of an op whose every attempt met a concurrent change. Nothing was changed.
 func contended(op, subject string, err error) error {
 	return &queue.Error{Op: op, Subject: subject, Kind: queue.KindThrottled, Message: "too much contention on the record", Err: err}
 }

@@ -11,17 +11,16 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TableAPI is what CreateTable uses of *dynamodb.Client.
+// TableAPI is the part of *dynamodb.Client that CreateTable uses.
 type TableAPI interface {
 	CreateTable(ctx context.Context, in *dynamodb.CreateTableInput, opts ...func(*dynamodb.Options)) (*dynamodb.CreateTableOutput, error)
 	DescribeTable(ctx context.Context, in *dynamodb.DescribeTableInput, opts ...func(*dynamodb.Options)) (*dynamodb.DescribeTableOutput, error)
 }
 
-// TTLAttribute is the attribute that the table's time to live must be switched on for, by whoever deploys
-// the table: records that expire hold it.
+// TTLAttribute is the attribute that holds a record's expiry. A deployment must enable the table's time to live for it.
 const TTLAttribute = attrTTL
 
-// TableInput is the table as the store needs it: keys pk and sk, both strings, paid for by request.
+// TableInput describes the table that the store needs: string keys pk and sk, with on-demand billing.
 func TableInput(name string) *dynamodb.CreateTableInput {
 	return &dynamodb.CreateTableInput{
 		TableName: aws.String(name), BillingMode: types.BillingModePayPerRequest,
@@ -36,8 +35,8 @@ func TableInput(name string) *dynamodb.CreateTableInput {
 	}
 }
 
-// CreateTable makes the table and waits until it is there, for tests and for trying things out; a stack
-// deploys its own. A table that is there already is no error. Errors are of KindUnavailable.
+// CreateTable creates the table unless it exists, and waits until it is ready. It is for tests and experiments; a stack
+// deploys its own table. Errors are KindUnavailable.
 func CreateTable(ctx context.Context, api TableAPI, name string) error {
 	fail := func(err error) error {
 		return &queue.Error{Op: "create table", Subject: name, Kind: queue.KindUnavailable, Err: err}
@@ -53,9 +52,29 @@ func CreateTable(ctx context.Context, api TableAPI, name string) error {
 		case err != nil:
 			return fail(err)
 		case out.Table != nil && out.Table.TableStatus != types.TableStatusCreating:
-			return nil // some emulators tell no status
-		case !pause(ctx, n):
+			return nil // some emulators report no status
+		case !backoff(ctx, n):
 			return fail(context.Cause(ctx))
 		}
 	}
+}
+
+// describeAPI is optional, like scanAPI.
+type describeAPI interface {
+	DescribeTable(ctx context.Context, in *dynamodb.DescribeTableInput, opts ...func(*dynamodb.Options)) (*dynamodb.DescribeTableOutput, error)
+}
+
+// Size returns the table's size in bytes, which DynamoDB updates about every six hours. It requires the additional
+// permission dynamodb:DescribeTable.
+func (s *Store) Size(ctx context.Context) (bytes int64, err error) {
+	api, ok := s.api.(describeAPI)
+	if !ok {
+		return 0, &queue.Error{Op: "describe table", Kind: queue.KindInternal, Message: "the client has no DescribeTable"}
+	}
+	c := &call{op: "describe table", subject: s.table}
+	out, err := api.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: &s.table}, c.watch)
+	if err != nil {
+		return 0, c.fail(ctx, err)
+	}
+	return aws.ToInt64(out.Table.TableSizeBytes), nil
 }

@@ -14,11 +14,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Transact implements meta.Store: one TransactWriteItems, at twice the write units. The records of a Trim, Touch, Truncate,
-// RaiseFenceEpoch, AckUpdate and ClaimUpdate are read just before it, unless the Trim's caller has seen the head. DynamoDB's answer holds no items, so
-// the head of each Append and Seal is read after it, and the result's Item may include later appends. The Item of
-// the others is the record as it was read, with the op's change, and may lack concurrent changes; what the op depends on
-// cannot have changed.
+// Transact implements meta.Store with one TransactWriteItems, which costs twice the write units. It first reads the
+// records of the ops for which needsRead holds, except for a Trim whose caller has seen the head.
+//
+// DynamoDB's response contains no items. The head of each Append and Seal is therefore read afterwards, and the
+// result's Item may include later appends. For the other ops, Item is the record as it was read with the op's change
+// applied. It may lack concurrent changes, but none that the op depends on.
 func (s *Store) Transact(ctx context.Context, ops []meta.Op) (_ []meta.Result, err error) {
 	ctx, end := queue.StoreOperation(ctx, 0)
 	defer end(&err)
@@ -27,7 +28,7 @@ func (s *Store) Transact(ctx context.Context, ops []meta.Op) (_ []meta.Result, e
 	}
 	for _, op := range ops {
 		if a, ok := op.(record.Append); ok {
-			if err := checkAppend(a); err != nil {
+			if err := checkAppendSize(a); err != nil {
 				return nil, err
 			}
 		}
@@ -43,42 +44,42 @@ func (s *Store) Transact(ctx context.Context, ops []meta.Op) (_ []meta.Result, e
 			}
 		}
 	}
-	for n := range s.opts.Tries {
-		done, err := t.once(ctx)
+	for n := range s.opts.MaxAttempts {
+		done, err := t.attempt(ctx)
 		if err != nil {
 			return nil, err
 		}
 		if done {
-			return t.answer(ctx)
+			return t.completeResults(ctx)
 		}
-		if !pause(ctx, n+firstPause*t.throttled) {
-			return nil, meta.Canceled(ctx, "transact") // nothing is on its way
+		if !backoff(ctx, n+throttleSkip*t.throttled) {
+			return nil, meta.Canceled(ctx, "transact") // no request is in flight
 		}
 	}
 	return nil, contended("transact", ops[0].Target().String(), nil)
 }
 
-// maxThrottled is how often a throttled transaction is made again. For all other requests the client does that by itself.
+// maxThrottled is how often a throttled transaction is retried. The SDK retries all other throttled requests by itself.
 const maxThrottled = 2
 
-// transaction is a Transact under way.
+// transaction is the state of one Transact call.
 type transaction struct {
 	store *Store
 	ops   []meta.Op
 	// throttled counts the attempts that were throttled.
 	throttled int
-	// found holds the records that the ops are stated for; nil where none is needed, or it is still to be read.
+	// found has the record that each op is planned for. It is nil if the op needs none, or the record is not read yet.
 	found   []*stored
 	results []meta.Result
 	items   []types.TransactWriteItem
-	// owner is the op that each item belongs to.
+	// owner has the index of the op that each item belongs to.
 	owner []int
 }
 
-// once reads what is to be read and makes one attempt. Not done and no error asks for another.
-func (t *transaction) once(ctx context.Context) (done bool, err error) {
+// attempt reads the missing records and sends the transaction once. It returns false and no error to request a retry.
+func (t *transaction) attempt(ctx context.Context) (done bool, err error) {
 	for i, op := range t.ops {
-		if t.found[i] == nil && wantsRead(op) {
+		if t.found[i] == nil && needsRead(op) {
 			cur, err := t.store.get(ctx, op.Name(), op.Target())
 			if err != nil {
 				return false, err
@@ -87,11 +88,11 @@ func (t *transaction) once(ctx context.Context) (done bool, err error) {
 		}
 		if t.found[i] != nil {
 			if _, _, err := op.Change(t.found[i].item); err != nil {
-				return false, t.firstRefusal(ctx, i, err)
+				return false, t.firstFailure(ctx, i, err)
 			}
 		}
 	}
-	if err := t.state(); err != nil {
+	if err := t.plan(); err != nil {
 		return false, err
 	}
 	c := &call{op: "transact", subject: t.ops[0].Target().String(), write: true}
@@ -100,7 +101,7 @@ func (t *transaction) once(ctx context.Context) (done bool, err error) {
 		TransactItems: t.items, ReturnConsumedCapacity: types.ReturnConsumedCapacityTotal,
 	}, c.watch)
 	if err == nil {
-		t.store.wrote(out.ConsumedCapacity...)
+		t.store.countWrite(out.ConsumedCapacity...)
 		return true, nil
 	}
 	var canceled *types.TransactionCanceledException
@@ -111,14 +112,14 @@ func (t *transaction) once(ctx context.Context) (done bool, err error) {
 		return false, c.fail(ctx, err)
 	}
 	if err = t.canceled(ctx, canceled.CancellationReasons, c.fail(ctx, err)); c.lost {
-		// The attempt whose answer was lost may have done it all.
+		// The attempt whose response was lost may have succeeded.
 		return false, c.unknown(err)
 	}
 	return false, err
 }
 
-// wantsRead reports whether a transaction needs op's record before it.
-func wantsRead(op meta.Op) bool {
+// needsRead reports whether a transaction must read op's record before it can plan the op.
+func needsRead(op meta.Op) bool {
 	switch op := op.(type) {
 	case record.Trim, record.AckUpdate, record.Touch, record.Truncate, record.RaiseFenceEpoch, record.MarkAwake:
 		return true
@@ -128,12 +129,12 @@ func wantsRead(op meta.Op) bool {
 	return false
 }
 
-// firstRefusal is the error if op i is refused by what was read. It has to be the first refusal of the transaction, so the
-// records of the ops before it are checked, too.
-func (t *transaction) firstRefusal(ctx context.Context, i int, refusal error) error {
+// firstFailure returns the error for op i, whose condition fails for the record that was read. The contract asks for
+// the first failed condition of the transaction, so the earlier ops are checked too.
+func (t *transaction) firstFailure(ctx context.Context, i int, failure error) error {
 	for j, op := range t.ops[:i] {
-		if wantsRead(op) {
-			continue // has been looked at
+		if needsRead(op) {
+			continue // already checked
 		}
 		cur, err := t.store.get(ctx, op.Name(), op.Target())
 		if err != nil {
@@ -143,11 +144,11 @@ func (t *transaction) firstRefusal(ctx context.Context, i int, refusal error) er
 			return driver.WithIndex(err, j)
 		}
 	}
-	return driver.WithIndex(refusal, i)
+	return driver.WithIndex(failure, i)
 }
 
-// state makes the items of all ops, and the results as far as they are known before.
-func (t *transaction) state() error {
+// plan builds the items for all ops, and the results that are known in advance.
+func (t *transaction) plan() error {
 	t.items, t.owner = t.items[:0], t.owner[:0]
 	t.results = make([]meta.Result, len(t.ops))
 	for i, op := range t.ops {
@@ -156,11 +157,11 @@ func (t *transaction) state() error {
 			if err != nil {
 				return err
 			}
-			// An existing payload must not cancel the transaction: it is the same.
+			// An existing, identical payload must not cancel the transaction.
 			w.cond[0] += " OR " + w.path(attrFrame) + " = " + w.val(w.put[attrFrame])
 			t.add(i, w)
 		}
-		w, err := t.write(i, op)
+		w, err := t.planOp(i, op)
 		if err != nil {
 			return err
 		}
@@ -169,14 +170,14 @@ func (t *transaction) state() error {
 	return nil
 }
 
-// write states op i, and works out its result where that is known before.
-func (t *transaction) write(i int, op meta.Op) (*write, error) {
+// planOp plans op i, and computes its result if that is known in advance.
+func (t *transaction) planOp(i int, op meta.Op) (*write, error) {
 	cur := t.found[i]
-	w, err := state(op, cur)
+	w, err := planWrite(op, cur)
 	if err != nil {
 		return nil, err
 	}
-	if !wantsRead(op) {
+	if !needsRead(op) {
 		t.results[i] = w.res
 		return w, nil
 	}
@@ -230,8 +231,8 @@ func (t *transaction) add(i int, w *write) {
 	t.items, t.owner = append(t.items, item), append(t.owner, i)
 }
 
-// canceled finds out why a transaction was canceled; nil if it is to be tried again. other is the error for reasons that
-// are neither conditions nor conflicts.
+// canceled determines why a transaction was canceled, and returns nil if it should be retried. other is the error for
+// reasons other than conditions and conflicts.
 func (t *transaction) canceled(ctx context.Context, reasons []types.CancellationReason, other error) error {
 	found := make([]*stored, len(t.ops))
 	again := false
@@ -248,14 +249,14 @@ func (t *transaction) canceled(ctx context.Context, reasons []types.Cancellation
 			if t.items[j].Put != nil && op.Target() != keyOf(t.items[j].Put.Item) {
 				return &queue.Error{
 					Op: op.Name(), Subject: op.Target().String(), Kind: queue.KindCorrupt,
-					Message: "another payload stands under the payload's id",
+					Message: "a different payload is stored under the payload's ID",
 				}
 			}
 			got, err := decodeItem(op.Target(), reason.Item)
 			if err != nil {
 				return err
 			}
-			if found[i], err = t.store.judge(ctx, op, got); err != nil {
+			if found[i], err = t.store.explainFailure(ctx, op, got); err != nil {
 				return driver.WithIndex(err, i)
 			}
 			again = true
@@ -276,7 +277,7 @@ func (t *transaction) canceled(ctx context.Context, reasons []types.Cancellation
 	if !again {
 		return other
 	}
-	t.found = found // the others are read again
+	t.found = found // the other records are read again
 	return nil
 }
 
@@ -295,8 +296,8 @@ func (t *transaction) reason(op meta.Op, code, message string, other error) erro
 	return e
 }
 
-// answer completes the results of a transaction that was carried out.
-func (t *transaction) answer(ctx context.Context) ([]meta.Result, error) {
+// completeResults fills in the results that must be read after a successful transaction.
+func (t *transaction) completeResults(ctx context.Context) ([]meta.Result, error) {
 	for i, op := range t.ops {
 		a, isAppend := op.(record.Append)
 		switch op.(type) {
@@ -317,15 +318,15 @@ func (t *transaction) answer(ctx context.Context) ([]meta.Result, error) {
 		if err != nil {
 			return nil, &queue.Error{
 				Op: op.Name(), Subject: op.Target().String(), Kind: queue.KindOutcomeUnknown,
-				Message: "the transaction is carried out, but its result could not be read", Err: err,
+				Message: "the transaction succeeded, but its result could not be read", Err: err,
 			}
 		}
 	}
 	return t.results, nil
 }
 
-// offsetOf finds the refs of an append that was carried out: in the tail, or, if that was rolled since, in one of the
-// newest pages.
+// offsetOf finds the refs of a successful append in the tail or, if they have been rolled since, in one of the newest
+// pages.
 func (s *Store) offsetOf(ctx context.Context, a record.Append, cur stored) (queue.Offset, error) {
 	head, ok := cur.item.Record.(*record.Head)
 	if !ok {

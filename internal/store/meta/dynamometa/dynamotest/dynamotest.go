@@ -1,9 +1,8 @@
-// Package dynamotest is a DynamoDB for tests, in process: minidyn, made to do as the real one does where it does
-// not.
+// Package dynamotest provides an in-process DynamoDB for tests. It is minidyn, corrected where that differs from the
+// real service.
 //
-// Invariants: what a transaction refused left no trace; a token is carried out once.
-//
-// Non-goals: signatures, rights, limits of size and throughput, streams. Nothing shipped imports it.
+// A canceled transaction leaves no trace, and a transaction is executed once per token. The server does not implement
+// signatures, permissions, size and throughput limits, or streams. No shipped code imports it.
 package dynamotest
 
 import (
@@ -22,20 +21,21 @@ import (
 	"github.com/truora/minidyn/server"
 )
 
-// Server is a DynamoDB with no tables at first, an http.Handler that is safe for concurrent use. What it adds to minidyn:
+// Server is a DynamoDB that starts without tables. It is an http.Handler and safe for concurrent use. It corrects
+// minidyn as follows:
 //
-//   - An empty list or map has its type in an answer; minidyn sends none, and forgets it altogether
-//     when it rolls a transaction back (mend).
-//   - A function of an attribute that is not there makes a condition false; minidyn, which does not
-//     stop at the first part that does not hold, calls the expression wrong.
-//   - An update that only removes an attribute of the top level does so; minidyn keeps it.
-//   - A transaction sent again under its token is done once.
-//   - A read that does not ask for consistency is refused: DynamoDB might answer it with an old state, which would show as a
-//     wrong result only now and then.
+//   - An empty list or map keeps its type in responses. minidyn omits the type, and loses it altogether when it rolls
+//     back a transaction (restoreEmptyTypes).
+//   - A function of a missing attribute makes a condition false. minidyn does not short-circuit, and rejects the
+//     expression.
+//   - An update that only removes a top-level attribute does remove it. minidyn keeps it.
+//   - A transaction that is resent with the same token is executed once.
+//   - A read without ConsistentRead is rejected. DynamoDB might return stale data for it, which would cause only
+//     occasional wrong results.
 type Server struct {
 	inner *server.Server
 
-	mu     sync.Mutex // guards what is below, and makes mending one step with what it mends
+	mu     sync.Mutex // guards tokens, and makes a request and its correction atomic
 	tokens map[string]bool
 }
 
@@ -45,7 +45,7 @@ var (
 	noOperand = regexp.MustCompile(`(contains is not supported for path=NULL|type not supported: size NULL)`)
 )
 
-// New makes one.
+// New returns an empty server.
 func New() *Server {
 	return &Server{inner: server.NewServer(), tokens: make(map[string]bool)}
 }
@@ -58,26 +58,27 @@ func (f *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	f.mu.Lock()
-	status, answer := f.do(r.Context(), strings.TrimPrefix(r.Header.Get("X-Amz-Target"), "DynamoDB_20120810."), body)
+	status, response := f.do(r.Context(), strings.TrimPrefix(r.Header.Get("X-Amz-Target"), "DynamoDB_20120810."), body)
 	f.mu.Unlock()
 	w.Header().Set("Content-Type", "application/x-amz-json-1.0")
-	w.Header().Set("X-Amz-Crc32", strconv.FormatUint(uint64(crc32.ChecksumIEEE(answer)), 10))
+	w.Header().Set("X-Amz-Crc32", strconv.FormatUint(uint64(crc32.ChecksumIEEE(response)), 10))
 	w.WriteHeader(status)
-	_, _ = w.Write(answer) // #nosec G705 -- to a test's own client
+	_, _ = w.Write(response) // #nosec G705 -- the client is the test itself
 }
 
-// reading is what of a read's request says that it must be consistent.
-type reading struct {
+// readRequest has the fields of a read request that select consistency.
+type readRequest struct {
 	ConsistentRead bool
-	RequestItems   map[string]reading
+	RequestItems   map[string]readRequest
 }
 
-// mayBeStale reports whether a request is a read that DynamoDB may answer with an old state. Scans are the tests' own.
+// mayBeStale reports whether a request is a read for which DynamoDB may return stale data. Scans are exempt, because
+// tests make their own.
 func mayBeStale(op string, body []byte) bool {
-	var in reading
+	var in readRequest
 	switch op {
 	case "GetItem", "Query":
-		in.RequestItems = map[string]reading{"": {}}
+		in.RequestItems = map[string]readRequest{"": {}}
 	case "BatchGetItem":
 	default:
 		return false
@@ -94,7 +95,7 @@ func mayBeStale(op string, body []byte) bool {
 }
 
 func (f *Server) do(ctx context.Context, op string, body []byte) (int, []byte) {
-	// Of an object's records the compactor asks long after they were written.
+	// Stale reads of an object's records are allowed, because the compactor reads them long after they were written.
 	if mayBeStale(op, body) && !bytes.Contains(body, []byte(`"S":"o/`)) {
 		return http.StatusBadRequest, []byte(`{"__type":"ValidationException","message":"a read without ConsistentRead"}`)
 	}
@@ -110,20 +111,20 @@ func (f *Server) do(ctx context.Context, op string, body []byte) (int, []byte) {
 			return http.StatusOK, []byte("{}")
 		}
 	}
-	status, answer := f.call(ctx, op, body)
+	status, response := f.call(ctx, op, body)
 	switch {
 	case op == "TransactWriteItems" && status == http.StatusOK:
 		f.tokens[in.ClientRequestToken] = true
 	case op == "TransactWriteItems":
 		for _, item := range in.TransactItems[0] {
-			f.mend(ctx, item.TableName)
+			f.restoreEmptyTypes(ctx, item.TableName)
 		}
 	case op == "UpdateItem" && status == http.StatusOK && bytes.Contains(body, []byte(`"REMOVE `)):
-		answer = f.remove(ctx, body, answer)
-	case status == http.StatusBadRequest && noOperand.Match(answer):
-		answer = []byte(`{"__type":"ConditionalCheckFailedException","message":"The conditional request failed"}`)
+		response = f.remove(ctx, body, response)
+	case status == http.StatusBadRequest && noOperand.Match(response):
+		response = []byte(`{"__type":"ConditionalCheckFailedException","message":"The conditional request failed"}`)
 	}
-	return status, answer
+	return status, response
 }
 
 func (f *Server) call(ctx context.Context, op string, body []byte) (int, []byte) {
@@ -134,16 +135,16 @@ func (f *Server) call(ctx context.Context, op string, body []byte) (int, []byte)
 	return rec.Code, typed(rec.Body.Bytes())
 }
 
-func typed(answer []byte) []byte {
-	answer = emptyList.ReplaceAll(answer, []byte(`"t":{"L":[]}`))
-	return emptyMap.ReplaceAll(answer, []byte(`"$1":{"M":{}}`))
+func typed(response []byte) []byte {
+	response = emptyList.ReplaceAll(response, []byte(`"t":{"L":[]}`))
+	return emptyMap.ReplaceAll(response, []byte(`"$1":{"M":{}}`))
 }
 
-// mend gives the empty lists and maps of a table back what they lost.
-func (f *Server) mend(ctx context.Context, table string) {
-	_, answer := f.call(ctx, "Scan", []byte(`{"TableName":"`+table+`"}`))
+// restoreEmptyTypes rewrites the items of a table whose empty lists and maps have lost their type.
+func (f *Server) restoreEmptyTypes(ctx context.Context, table string) {
+	_, response := f.call(ctx, "Scan", []byte(`{"TableName":"`+table+`"}`))
 	var out struct{ Items []json.RawMessage }
-	if err := json.Unmarshal(answer, &out); err != nil {
+	if err := json.Unmarshal(response, &out); err != nil {
 		panic(err)
 	}
 	for _, item := range out.Items {
@@ -153,22 +154,22 @@ func (f *Server) mend(ctx context.Context, table string) {
 	}
 }
 
-// remove completes an update that removes one attribute of the top level and answers with the new item.
-func (f *Server) remove(ctx context.Context, body, answer []byte) []byte {
+// remove completes an update that removes one top-level attribute and returns the new item.
+func (f *Server) remove(ctx context.Context, body, response []byte) []byte {
 	var in struct {
 		TableName, UpdateExpression, ReturnValues string
 		ExpressionAttributeNames                  map[string]string
 	}
 	var out struct{ Attributes map[string]json.RawMessage }
-	if json.Unmarshal(body, &in) != nil || json.Unmarshal(answer, &out) != nil {
-		return answer
+	if json.Unmarshal(body, &in) != nil || json.Unmarshal(response, &out) != nil {
+		return response
 	}
 	name, top := in.ExpressionAttributeNames[strings.TrimPrefix(in.UpdateExpression, "REMOVE ")]
 	if !top || in.ReturnValues != "ALL_NEW" {
-		return answer
+		return response
 	}
 	delete(out.Attributes, name)
-	item, _ := json.Marshal(out.Attributes) // it was JSON before
+	item, _ := json.Marshal(out.Attributes) // it was decoded from JSON
 	f.call(ctx, "PutItem", []byte(`{"TableName":"`+in.TableName+`","Item":`+string(item)+`}`))
 	return []byte(`{"Attributes":` + string(item) + `}`)
 }

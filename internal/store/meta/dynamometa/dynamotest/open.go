@@ -11,7 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
 )
 
-// Open gives a store on a table of its own, in this process. The table removes nothing by itself.
+// Open returns a store on a new in-process table. The table never expires records.
 func Open(t testing.TB) *dynamometa.Store {
 	t.Helper()
 	const table = "spillway"

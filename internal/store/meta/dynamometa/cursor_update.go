@@ -1,25 +1,28 @@
 package dynamometa
 
 import (
+	"encoding/hex"
 	"maps"
 	"slices"
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// maxPathEdits bounds the entries of one map that an update names one by one: an expression holds 4 KB.
-// Past it the map is written whole, on condition that it is as it was read.
+// maxPathEdits limits the entries of one map that an update addresses individually, because an expression is limited to
+// 4 KB. Above it the whole map is replaced, on condition that it has not changed since it was read.
 const maxPathEdits = 40
 
-// edit changes one entry of a cursor's map. was is the condition on it, nil for none; is replaces it, nil removes it.
+// edit changes one entry of a cursor's map. old is the expected value, or nil for no condition. next is the new value,
+// or nil to remove the entry.
 type edit struct {
-	name    string
-	was, is types.AttributeValue
+	name      string
+	old, next types.AttributeValue
 }
 
-// editOf finds the edit of an entry, or adds one.
+// editOf returns the edit for an entry, and adds one if there is none.
 func editOf(list *[]edit, name string) *edit {
 	i := slices.IndexFunc(*list, func(e edit) bool { return e.name == name })
 	if i < 0 {
@@ -38,7 +41,7 @@ func (d *edits) fit() bool {
 	return len(d.claims) <= maxPathEdits && len(d.done) <= maxPathEdits && len(d.retries) <= maxPathEdits
 }
 
-// plan adds the edits to an update. raw is the item that they were made for; it is not needed for edits that fit.
+// plan adds the edits to an update. raw is the item that they were computed for, and is needed only if they do not fit.
 func (d *edits) plan(e *expr, raw attrs) {
 	for _, m := range []struct {
 		name string
@@ -57,14 +60,14 @@ func (d *edits) plan(e *expr, raw attrs) {
 	}
 }
 
-// edit changes the entry of a map.
+// edit adds the change of one entry of a map.
 func (e *expr) edit(ed edit, in string) {
 	path := e.path(in, ed.name)
-	if ed.was != nil {
-		e.where(path, " = ", e.val(ed.was))
+	if ed.old != nil {
+		e.where(path, " = ", e.val(ed.old))
 	}
-	if ed.is != nil {
-		e.setTo(path, ed.is)
+	if ed.next != nil {
+		e.setTo(path, ed.next)
 	} else {
 		e.drop(path)
 	}
@@ -77,25 +80,25 @@ func replaceMap(e *expr, name string, raw attrs, list []edit) {
 		next = make(attrs, len(list))
 	}
 	for _, ed := range list {
-		if ed.is != nil {
-			next[ed.name] = ed.is
+		if ed.next != nil {
+			next[ed.name] = ed.next
 		} else {
 			delete(next, ed.name)
 		}
 	}
-	if name == curDone { // a filter adds entries faster than compactions join them
+	if name == curDone { // a filter adds entries faster than compaction joins them
 		f := fields{m: attrs{curDone: mapOf(next)}}
 		next = attrs{}
 		for _, ed := range doneEdits(f.done()) {
-			next[ed.name] = ed.is
+			next[ed.name] = ed.next
 		}
 	}
 	e.where(e.path(name), " = ", e.val(mapOf(old)))
 	e.setTo(e.path(name), mapOf(next))
 }
 
-// planClaim states a ClaimUpdate on a cursor that exists. cur is the cursor as it was read. Without it the update guesses
-// how the claims that it drops are stored: as claims of one part that was never acked. It is nil where that cannot be.
+// planClaim plans a ClaimUpdate of an existing cursor. cur is the cursor as it was read. If cur is nil, the plan
+// guesses that each dropped claim is stored as a single part without acks, and is nil if that cannot be true.
 func planClaim(t record.ClaimUpdate, cur *stored) *expr {
 	var raw attrs
 	if cur != nil {
@@ -108,20 +111,20 @@ func planClaim(t record.ClaimUpdate, cur *stored) *expr {
 			return nil
 		}
 		ed := editOf(&d.claims, c.ID.String())
-		if ed.was = claims[ed.name]; ed.was == nil {
-			ed.was = claimAttr(c, 0)
+		if ed.old = claims[ed.name]; ed.old == nil {
+			ed.old = claimAttr(c, 0)
 		}
 	}
 	for _, c := range t.Add {
 		ed := editOf(&d.claims, c.ID.String())
-		ed.is = claimAttr(c, nextChange(ed.was))
+		ed.next = claimAttr(c, nextChange(ed.old))
 	}
 	for _, r := range t.DropRetries {
-		editOf(&d.retries, offsetKey(r.Lo)).was = retryAttr(r)
+		editOf(&d.retries, offsetKey(r.Lo)).old = retryAttr(r)
 	}
 	for _, r := range t.AddRetries {
 		if r.Lo < r.Hi {
-			editOf(&d.retries, offsetKey(r.Lo)).is = retryAttr(r)
+			editOf(&d.retries, offsetKey(r.Lo)).next = retryAttr(r)
 		}
 	}
 	if cur == nil && !d.fit() {
@@ -135,10 +138,10 @@ func planClaim(t record.ClaimUpdate, cur *stored) *expr {
 	}
 	if t.Split != (record.Leaves{}) {
 		version := e.path(curLeaves)
-		if was := t.Split.Version - 1; was > 0 {
-			e.where(version, " = ", e.val(number(was)))
+		if old := t.Split.Version - 1; old > 0 {
+			e.where(version, " = ", e.val(number(old)))
 		} else {
-			e.where("(attribute_not_exists(", version, ") OR ", version, " = ", e.val(number(was)), ")")
+			e.where("(attribute_not_exists(", version, ") OR ", version, " = ", e.val(number(old)), ")")
 		}
 		e.setTo(version, number(t.Split.Version))
 		e.setTo(e.path(curLeafEnd), number(t.Split.End))
@@ -151,20 +154,20 @@ func planClaim(t record.ClaimUpdate, cur *stored) *expr {
 
 func doneEdits(ranges []span) (out []edit) {
 	for _, r := range record.JoinRanges(ranges) {
-		out = append(out, edit{name: offsetKey(r.Lo), is: number(r.Hi)})
+		out = append(out, edit{name: offsetKey(r.Lo), next: number(r.Hi)})
 	}
 	return out
 }
 
-// planAck states an AckUpdate for the cursor as it was read, and as the update will make it. Its conditions are on the
-// claim alone: nothing but updates of the claim changes what it holds.
+// planAck plans an AckUpdate from the cursor as it was read and as the update leaves it. Its conditions concern only
+// the claim, because only updates of that claim change what it holds.
 func planAck(s record.AckUpdate, cur *stored, next *record.Cursor) *expr {
 	old := cur.item.Record.(*record.Cursor)
 	name := s.Claim.String()
-	change := edit{name: name, was: objectOf(cur.raw, curClaims)[name]}
+	change := edit{name: name, old: objectOf(cur.raw, curClaims)[name]}
 	claim, kept := next.Claims[s.Claim]
 	if kept {
-		change.is = claimAttr(asRun(claim, next), nextChange(change.was))
+		change.next = claimAttr(asRun(claim, next), nextChange(change.old))
 	}
 	before := make(map[record.Retry]bool, len(old.Retries))
 	for _, r := range old.Retries {
@@ -174,11 +177,11 @@ func planAck(s record.AckUpdate, cur *stored, next *record.Cursor) *expr {
 	rest := rangesOf(claim)
 	for _, r := range next.Retries {
 		if !before[r] {
-			d.retries = append(d.retries, edit{name: offsetKey(r.Lo), is: retryAttr(r)})
+			d.retries = append(d.retries, edit{name: offsetKey(r.Lo), next: retryAttr(r)})
 			rest = append(rest, r.OffsetRange)
 		}
 	}
-	// What the claim held, and neither it nor a retry holds now, is done.
+	// Whatever the claim held, and is now in neither the claim nor a retry, is done.
 	rest = record.JoinRanges(rest)
 	var done []span
 	for _, p := range old.Claims[s.Claim].Parts {
@@ -187,27 +190,27 @@ func planAck(s record.AckUpdate, cur *stored, next *record.Cursor) *expr {
 	d.done = doneEdits(done)
 	e := &expr{}
 	e.exists()
-	// A release, and an update that must hold all it names, require that nothing was acked since.
+	// A release, and an update with All, require that nothing was acked since the read.
 	if len(s.Release) > 0 || s.All || len(d.done) > maxPathEdits {
 		d.claims = []edit{change}
 		d.plan(e, cur.raw)
 		return e
 	}
-	// Other acks of the claim may come in between, so the conditions are on its parts only. What is acked meanwhile is
-	// done, whatever the parts say.
+	// Other acks of the claim may come in between, so the conditions concern only its parts. Messages that are acked
+	// meanwhile are done, whatever the parts say.
 	if len(s.Extend) == 0 {
-		change.is = nil
+		change.next = nil
 	}
-	was, is := claimFields(change.was), claimFields(change.is)
+	prev, updated := claimFields(change.old), claimFields(change.next)
 	for _, field := range []string{claimLo, claimHi, claimParts, claimExpires} {
 		path := []string{curClaims, name, field}
-		if v := was[field]; v != nil && (is != nil || field != claimExpires) {
+		if v := prev[field]; v != nil && (updated != nil || field != claimExpires) {
 			e.where(e.path(path...), " = ", e.val(v))
 		}
 		switch {
-		case is[field] != nil:
-			e.setTo(e.path(path...), is[field])
-		case is != nil && was[field] != nil:
+		case updated[field] != nil:
+			e.setTo(e.path(path...), updated[field])
+		case updated != nil && prev[field] != nil:
 			e.drop(e.path(path...))
 		}
 	}
@@ -215,14 +218,14 @@ func planAck(s record.AckUpdate, cur *stored, next *record.Cursor) *expr {
 	return e
 }
 
-// planAckBlind states an AckUpdate without a read; nil if it needs one. It can for:
+// planAckBlind plans an AckUpdate without a read, or returns nil if it needs one. It handles:
 //
-//   - Acks that lie within a claim of one part. Some of it may be done already: within the part every message is held by
-//     the claim or done, and marking done what is done changes nothing.
+//   - Acks within a claim of one part. Some of the messages may be done already. That is harmless, because every
+//     message in the part is either held by the claim or done.
 //   - An extension that covers the whole part.
 //
-// A claim of which nothing is left may still be stored, so Store.cursor decides by the answer whether the update is
-// refused.
+// A claim that holds nothing any more may still be stored, so Store.result decides from the response whether the op's
+// condition held.
 func planAckBlind(s record.AckUpdate) *expr {
 	done, extend := record.JoinRanges(s.Done), record.JoinRanges(s.Extend)
 	acks := len(extend) == 0 && len(done) > 0 && len(done) <= maxPathEdits
@@ -245,20 +248,20 @@ func planAckBlind(s record.AckUpdate) *expr {
 	return e
 }
 
-// ack marks ranges of a claim done and counts the change. No entry may start at the same offset: another ack may have
-// made a longer one, which this one would cut short.
+// ack marks ranges of a claim as done and increments its change counter. No done entry may exist at the same offset:
+// another ack may have written a longer one, which this one would shorten.
 func (e *expr) ack(claim string, done []edit) {
 	for _, ed := range done {
 		entry := e.path(curDone, ed.name)
 		e.where("attribute_not_exists(", entry, ")")
-		e.setTo(entry, ed.is)
+		e.setTo(entry, ed.next)
 	}
 	changes := e.path(curClaims, claim, claimChanges)
 	e.set = append(e.set, changes+" = "+changes+" + "+e.val(number(1)))
 }
 
-// asRun makes one part of a claim's parts if they expire together and everything between them is done, as in a claim
-// that was acked in part and then extended. Then acks of it need no read.
+// asRun joins a claim's parts into one if they expire together and everything between them is done, as after a partial
+// ack and an extension. Acks of the claim then need no read.
 func asRun(claim record.Claim, c *record.Cursor) record.Claim {
 	run := record.Part{OffsetRange: span{Lo: claim.Parts[0].Lo, Hi: claim.Parts[len(claim.Parts)-1].Hi}, Expires: claim.Parts[0].Expires}
 	sameEnd := !slices.ContainsFunc(claim.Parts, func(p record.Part) bool { return p.Expires != run.Expires })
@@ -284,3 +287,73 @@ func claimFields(v types.AttributeValue) attrs {
 }
 
 func objectOf(raw attrs, name string) attrs { return claimFields(raw[name]) }
+
+// staleEntries counts the redundant entries of a stored cursor: done entries that could be joined or lie below the
+// committed offset, and claims that hold nothing any more.
+func staleEntries(cur stored) int {
+	c, ok := cur.item.Record.(*record.Cursor)
+	if !ok {
+		return 0
+	}
+	return len(objectOf(cur.raw, curDone)) - len(c.Done) + len(objectOf(cur.raw, curClaims)) - len(c.Claims)
+}
+
+// maxCompact is the maximum number of entries that one compaction changes.
+const maxCompact = 60
+
+// compactPlan returns the update that removes a cursor's stale entries without changing its meaning, or nil if there
+// are none. It advances the committed offset, joins done entries and removes ended claims. It is conditional on
+// everything that it changes, so one of two concurrent compactions fails, and no other update does.
+func compactPlan(cur stored) *expr {
+	c := cur.item.Record.(*record.Cursor)
+	e := &expr{}
+	f := fields{m: cur.raw}
+	committed := f.offset(curCommitted)
+	e.where(e.path(curCommitted), " = ", e.val(number(committed)))
+	if c.Committed != committed {
+		e.setTo(e.path(curCommitted), number(c.Committed))
+	}
+	budget := maxCompact
+	change := func(in, name string, old, next types.AttributeValue) {
+		if budget > 0 {
+			budget--
+			e.edit(edit{name, old, next}, in)
+		}
+	}
+	for id, v := range objectOf(cur.raw, curClaims) {
+		if _, live := c.Claims[claimIDOf(id)]; !live {
+			change(curClaims, id, v, nil)
+		}
+	}
+	// Write the joined entries before removing those that they replace, so that nothing is lost if the budget runs out.
+	done := objectOf(cur.raw, curDone)
+	joined := make(map[string]bool, len(c.Done))
+	for _, r := range c.Done {
+		lo := offsetKey(r.Lo)
+		joined[lo] = true
+		if v := done[lo]; offsetOf(v) != r.Hi {
+			change(curDone, lo, v, number(r.Hi))
+		}
+	}
+	for lo, v := range done {
+		if !joined[lo] {
+			change(curDone, lo, v, nil)
+		}
+	}
+	if len(e.set)+len(e.remove) == 0 {
+		return nil
+	}
+	return e
+}
+
+func offsetOf(v types.AttributeValue) queue.Offset {
+	f := fields{m: attrs{"": v}}
+	return f.offset("")
+}
+
+func claimIDOf(name string) (id queue.ClaimID) {
+	if b, err := hex.DecodeString(name); err == nil {
+		copy(id[:], b)
+	}
+	return id
+}
