@@ -18,15 +18,14 @@ type blobStore struct {
 	plan  *Plan
 }
 
-// presigningStore is a blobStore whose inner store presigns; making a URL reaches no store and does
-// not fail here.
+// presigningStore is a blobStore whose inner store presigns URLs. Presigning makes no request, so it gets no faults.
 type presigningStore struct {
 	*blobStore
 	blob.Presigner
 }
 
-// Blob wraps store so that plan decides over its calls. If store is a blob.Presigner, so is what Blob
-// returns. A reader that Open gave fails with Canceled once the process has died.
+// Blob returns a store that injects the faults of plan into the calls of store. The result is a blob.Presigner if store
+// is one. A reader from Open fails with Canceled once the process has crashed.
 func Blob(store blob.Store, plan *Plan) blob.Store {
 	s := &blobStore{store, plan}
 	if p, ok := store.(blob.Presigner); ok {
@@ -39,7 +38,7 @@ func Blob(store blob.Store, plan *Plan) blob.Store {
 func (s *blobStore) Create(ctx context.Context, prefix string, data []byte) (string, error) {
 	return run(ctx, s.plan, &Call{Op: "create object", Key: prefix, Write: true}, func(ctx context.Context) (string, error) {
 		return s.inner.Create(ctx, prefix, data)
-	}, func() { data = bytes.Clone(data) }) // the caller may use data again once the call has returned
+	}, func() { data = bytes.Clone(data) }) // the caller may reuse data after the call
 }
 
 // Put implements blob.Store.
@@ -50,7 +49,7 @@ func (s *blobStore) Put(ctx context.Context, key string, r io.Reader, terms blob
 	}, func() {
 		data, err := io.ReadAll(io.LimitReader(r, terms.Size+1))
 		source = func() io.Reader {
-			if err != nil { // a source that fails does so each time
+			if err != nil { // a failing source fails on every attempt
 				return io.MultiReader(bytes.NewReader(data), iotest.ErrReader(err))
 			}
 			return bytes.NewReader(data)
@@ -69,7 +68,7 @@ func (s *blobStore) Get(ctx context.Context, key string, span blob.Span, dst []b
 	return out, err
 }
 
-// opened is what Open answers with.
+// opened is the result of Open.
 type opened struct {
 	r    io.ReadCloser
 	info blob.Info
@@ -82,20 +81,20 @@ func (s *blobStore) Open(ctx context.Context, key string, span blob.Span) (io.Re
 		if err != nil {
 			return opened{nil, info}, err
 		}
-		return opened{&mortalReader{r, s.plan, key}, info}, nil
+		return opened{&crashingReader{r, s.plan, key}, info}, nil
 	}, nil)
 	return o.r, o.info, err
 }
 
-// mortalReader ends when its process dies.
-type mortalReader struct {
+// crashingReader fails once its process has crashed.
+type crashingReader struct {
 	io.ReadCloser
 	plan *Plan
 	key  string
 }
 
 // Read implements io.Reader.
-func (r *mortalReader) Read(p []byte) (int, error) {
+func (r *crashingReader) Read(p []byte) (int, error) {
 	if r.plan.Crashed() {
 		return 0, (&Call{Op: "open object", Key: r.key}).fail(queue.KindCanceled)
 	}

@@ -21,7 +21,7 @@ func TestBlobConformance(t *testing.T) {
 	})
 }
 
-// withObject is a store that holds "0123456789" as uploads/a, under a plan of one fault.
+// withObject returns a store that has "0123456789" under uploads/a, and a wrapper whose first call gets f.
 func withObject(t *testing.T, f fault.Fault) (bare, wrapped blob.Store) {
 	t.Helper()
 	bare = newBlob()
@@ -60,7 +60,7 @@ func TestFailedGetKeepsDst(t *testing.T) {
 	got, err := s.Get(t.Context(), "uploads/a", blob.Span{}, []byte("dst"))
 	wantKind(t, err, queue.KindUnavailable)
 	if string(got) != "dst" {
-		t.Errorf("dst is now %q", got)
+		t.Errorf("got %q, want dst unchanged", got)
 	}
 }
 
@@ -73,7 +73,7 @@ func TestRepeatedPut(t *testing.T) {
 	if string(got) != "xyz" || err != nil {
 		t.Errorf("got %q, error %v", got, err)
 	}
-	// A source that breaks off breaks off each time.
+	// A failing source fails on both attempts.
 	_, s = withObject(t, fault.Repeat)
 	broken := io.MultiReader(strings.NewReader("x"), iotestError{})
 	_, err = s.Put(ctx, "uploads/b", broken, blob.Expected{Size: 3})
@@ -97,9 +97,9 @@ func (presigning) PresignGet(context.Context, string, time.Time) (blob.Request, 
 func TestBlobKeepsPresigner(t *testing.T) {
 	plan := fault.NewPlan(fault.Options{})
 	if _, ok := fault.Blob(newBlob(), plan).(blob.Presigner); ok {
-		t.Error("a store that does not presign seems to, once it is wrapped")
+		t.Error("the wrapper of a plain store is a Presigner")
 	}
 	if _, ok := fault.Blob(presigning{newBlob()}, plan).(blob.Presigner); !ok {
-		t.Error("a store that presigns does not any more, once it is wrapped")
+		t.Error("the wrapper of a Presigner is not a Presigner")
 	}
 }

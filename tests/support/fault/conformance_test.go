@@ -14,7 +14,7 @@ func TestMetaConformance(t *testing.T) {
 	var inner *memmeta.Store
 	metatest.Run(t, metatest.Harness{
 		New: func(*testing.T) meta.Store {
-			inner = memmeta.New(nil) // the suite breaks rules on purpose, so violations are not reported
+			inner = memmeta.New(nil) // the suite violates the contract on purpose, so do not report it
 			return fault.Meta(inner, fault.NewPlan(fault.Options{}))
 		},
 		Expire: func(_ *testing.T, _ meta.Store, now queue.Millis) { inner.Sweep(now) },

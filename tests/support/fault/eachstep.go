@@ -6,24 +6,22 @@ import (
 	"testing"
 )
 
-// DefaultFaults are the faults that EachStep injects unless it is told others: each durable step fails
-// before and after it took effect, and the process dies before and after it.
+// DefaultFaults returns the faults that EachStep injects by default: a failure and a crash, each before and after the
+// call takes effect.
 func DefaultFaults() []Fault { return []Fault{FailBefore, FailAfter, CrashBefore, CrashAfter} }
 
-// EachStep runs scenario once without a fault, as subtest "clean", and counts the calls that it makes
-// through plan; then once for each call and each of faults (none given: Standard) with that one fault
-// in that one call, as subtests like "step 3 append s/abc head: fail after". Each run gets a plan of
-// its own and must build its own stores. A run that fails prints its calls.
+// EachStep runs scenario once without faults, as subtest "clean", and records the calls that it makes through plan. It
+// then runs the scenario once for each combination of a call and one of faults (by default DefaultFaults), in subtests
+// such as "step 3 append s/abc head: fail after". Each run gets a new plan and must create its own stores. A failed run
+// logs its calls.
 //
-// The scenario tells by the errors it gets, or by plan.Fired and plan.Crashed, what it may expect, and
-// then checks what must hold in any case, on the bare stores or after plan.Heal: those calls are not
-// steps. With Late among faults it must itself release the plan.
+// The scenario can tell what to expect from its errors, or from plan.Fired and plan.Crashed. It should then check its
+// invariants on the bare stores or after plan.Heal, where calls do not count as steps. If faults includes Late, the
+// scenario must call plan.Release itself. It must not retry forever, because a crashed process never succeeds.
 //
-// The scenario must not try again for ever: a dead process never gets an answer.
-//
-// The k-th call of its name gets the fault, not the k-th call of all, so scenarios may make calls of
-// several names at once. A read is not tried with a fault that to it is the same as another of the
-// list: a caller cannot tell whether a read that failed was carried out. Nor is Repeat.
+// A fault targets the k-th call with a given name, not the k-th call overall, so a scenario may make differently named
+// calls concurrently. A read is skipped for Repeat, and for a fault that is equivalent to another one in the list,
+// because a caller cannot tell whether a failed read was executed.
 func EachStep(t *testing.T, scenario func(t *testing.T, plan *Plan), faults ...Fault) {
 	t.Helper()
 	if len(faults) == 0 {
@@ -40,7 +38,7 @@ func EachStep(t *testing.T, scenario func(t *testing.T, plan *Plan), faults ...F
 	for _, c := range clean.Calls() {
 		seen[c.Op]++
 		for _, f := range faults {
-			if pointless(c, f, faults) {
+			if redundant(c, f, faults) {
 				continue
 			}
 			tried++
@@ -49,13 +47,13 @@ func EachStep(t *testing.T, scenario func(t *testing.T, plan *Plan), faults ...F
 				traceIfFailed(t, plan)
 				scenario(t, plan)
 				if len(plan.Fired()) == 0 {
-					t.Errorf("the scenario made this call in its clean run and not in this one, though nothing had failed yet: it is not repeatable")
+					t.Errorf("the scenario is not repeatable: it made this call in the clean run, but not in this one")
 				}
 			})
 		}
 	}
 	if tried == 0 {
-		t.Fatal("the scenario makes no call through its plan that a fault could be tried on")
+		t.Fatal("the scenario makes no call through its plan that could get a fault")
 	}
 }
 
@@ -67,8 +65,8 @@ func traceIfFailed(t *testing.T, plan *Plan) {
 	})
 }
 
-// pointless reports whether to c the fault f is the same as another of faults, or none at all.
-func pointless(c Call, f Fault, faults []Fault) bool {
+// redundant reports whether the fault f has no effect on c, or the same effect as another of faults.
+func redundant(c Call, f Fault, faults []Fault) bool {
 	switch f {
 	case FailAfter, Late:
 		return !c.Write && slices.Contains(faults, FailBefore)

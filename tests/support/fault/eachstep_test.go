@@ -14,7 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
-// publish stores an object, then a name that points to it: a small commit.
+// publish is a small commit: it stores an object, and then a name that points to it.
 func publish(ctx context.Context, records meta.Store, objects blob.Store) error {
 	key, err := objects.Create(ctx, blob.PrefixBatches, []byte("payload"))
 	if err != nil {
@@ -43,7 +43,7 @@ func TestEachStepBreaksEveryStep(t *testing.T) {
 		if plan.Crashed() != queue.Is(err, queue.KindCanceled) {
 			t.Errorf("crashed %t, error %v", plan.Crashed(), err)
 		}
-		// The next process finishes the work, and what is pointed to is there.
+		// The next process finishes the work, and the name must point to an existing object.
 		if err := publish(t.Context(), bare, objects); err != nil {
 			t.Fatal(err)
 		}
@@ -75,7 +75,7 @@ func TestEachStepNamesItsRuns(t *testing.T) {
 		_, _ = s.Transact(t.Context(), []meta.Op{meta.Put{Record: name("a"), Version: 1}, meta.Put{Record: name("b"), Version: 1}})
 		_ = create(t.Context(), s, "c")
 		plan.Heal()
-		_, _ = s.Get(t.Context(), record.NameKey("a")) // checks are no steps
+		_, _ = s.Get(t.Context(), record.NameKey("a")) // calls after Heal are not steps
 	}, fault.FailBefore, fault.FailAfter, fault.Repeat)
 	want := []string{
 		"clean",
@@ -83,7 +83,7 @@ func TestEachStepNamesItsRuns(t *testing.T) {
 		"step_2_transact_(put_name,_put_name)_n_a,_n_b:_fail_before",
 		"step_2_transact_(put_name,_put_name)_n_a,_n_b:_fail_after",
 		"step_2_transact_(put_name,_put_name)_n_a,_n_b:_repeat",
-		// "put name" within the transaction above is no call of that name.
+		// The "put name" ops in the transaction above do not count as calls of that name.
 		"step_3_put_name_n_c:_fail_before",
 		"step_3_put_name_n_c:_fail_after",
 		"step_3_put_name_n_c:_repeat",
@@ -93,7 +93,7 @@ func TestEachStepNamesItsRuns(t *testing.T) {
 	}
 }
 
-// With Late, a request arrives after the next process has done its work: here it must not win.
+// With Late, a request arrives after the next process has done its work, and must not overwrite it.
 func TestEachStepWithLateRequests(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		bare := memmeta.New(t)

@@ -6,30 +6,27 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Fault is what happens to one call.
+// Fault is a way in which one call can fail.
 type Fault uint8
 
-// The faults. A read that is answered with an error is answered with Unavailable, whether it was
-// carried out or not.
+// The faults. A read that fails reports Unavailable where a write would report OutcomeUnknown.
 const (
-	// None: the call is carried out as it is.
+	// None executes the call normally.
 	None Fault = iota
-	// FailBefore: nothing happens; Unavailable.
+	// FailBefore returns Unavailable without executing the call.
 	FailBefore
-	// FailAfter: the call is carried out and its answer dropped; OutcomeUnknown for a write.
+	// FailAfter executes the call and loses its response. A write returns OutcomeUnknown.
 	FailAfter
-	// CrashBefore: the process dies before the call; Canceled, and so is every later call.
+	// CrashBefore crashes the process before the call. This call and all later ones return Canceled.
 	CrashBefore
-	// CrashAfter: the call is carried out, then the process dies; Canceled, and so is every
-	// later call.
+	// CrashAfter executes the call and then crashes the process. This call and all later ones return Canceled.
 	CrashAfter
-	// Throttle: nothing happens; Throttled.
+	// Throttle returns Throttled without executing the call.
 	Throttle
-	// Delay: the call is carried out after Options.Before.
+	// Delay runs Options.Before and then executes the call.
 	Delay
-	// Late: the caller is told OutcomeUnknown at once, and the request arrives when
-	// Plan.Release is called, whatever has become of its context; its answer is lost. To a read
-	// it is FailBefore.
+	// Late returns OutcomeUnknown at once, and executes the call when Plan.Release is called, even if its context has
+	// ended. For a read it is the same as FailBefore.
 	Late
 	// Repeat executes the call twice, like a client library that retries after a lost response. The caller gets the second
 	// response, except for a write to the metadata store. That obeys the contract of package meta: it ends in success or
@@ -37,21 +34,21 @@ const (
 	Repeat
 )
 
-// String names the fault in words.
+// String returns the fault's name.
 func (f Fault) String() string {
 	return [...]string{"no fault", "fail before", "fail after", "crash before", "crash after", "throttle", "delay", "late", "repeat"}[f]
 }
 
-// fail makes the error of a call that a fault has ended.
+// fail returns the injected error for the call.
 func (c *Call) fail(kind queue.Kind) error {
 	cause := fmt.Errorf("injected at step %d: %s", c.Step, c.Fault)
 	if c.Step == 0 {
-		cause = fmt.Errorf("injected: the process is dead")
+		cause = fmt.Errorf("injected: the process has crashed")
 	}
 	return &queue.Error{Op: c.Op, Subject: c.Key, Kind: kind, Err: cause}
 }
 
-// lost is the error of a call that was carried out and whose answer the caller never sees.
+// lost returns the error of a call whose response never arrives.
 func (c *Call) lost() error {
 	if c.Write {
 		return c.fail(queue.KindOutcomeUnknown)

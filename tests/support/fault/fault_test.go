@@ -20,7 +20,7 @@ func newBlob() blob.Store { return memblob.New(nil, time.Now, memblob.Options{})
 
 func name(n string) *record.Name { return &record.Name{Name: n, Created: 1} }
 
-// create makes a name, if it is absent.
+// create writes a name unless it exists.
 func create(ctx context.Context, s meta.Store, n string) error {
 	_, err := s.Apply(ctx, meta.Put{Record: name(n), If: meta.Absent(), Version: 1})
 	return err
@@ -35,7 +35,7 @@ func exists(t *testing.T, s meta.Store, n string) bool {
 	return err == nil
 }
 
-// noKind stands for success in the tables below.
+// noKind means success in the tables below.
 const noKind = queue.KindInternal
 
 func wantKind(t *testing.T, err error, kind queue.Kind) {
@@ -98,7 +98,7 @@ func TestRulesFindTheirCalls(t *testing.T) {
 	cases := []struct {
 		name string
 		rule fault.Rule
-		// hits are the calls of the sequence below that the rule is to hit.
+		// hits are the numbers of the calls below that the rule must match.
 		hits []int
 	}{
 		{"every call", fault.Rule{}, []int{1, 2, 3, 4, 5, 6}},
@@ -174,7 +174,7 @@ func TestLateCallArrivesOnRelease(t *testing.T) {
 	wantKind(t, err, queue.KindOutcomeUnknown)
 	_, err = fault.Blob(objects, plan).Put(ctx, "uploads/a", strings.NewReader("def"), blob.Expected{Size: 3})
 	wantKind(t, err, queue.KindOutcomeUnknown)
-	// The caller goes on with its life.
+	// The caller reuses its buffer, cancels and crashes.
 	copy(data, "xxx")
 	cancel()
 	plan.Crash()
@@ -217,7 +217,7 @@ func TestCrashEndsTheProcess(t *testing.T) {
 	}
 	wantKind(t, create(ctx, records, "a"), queue.KindCanceled)
 	wantKind(t, blobs.Delete(ctx, "uploads/a"), queue.KindCanceled)
-	if len(plan.Calls()) != 1 || !strings.Contains(plan.Trace(), "2 calls by the dead process") {
+	if len(plan.Calls()) != 1 || !strings.Contains(plan.Trace(), "2 calls after the crash") {
 		t.Errorf("trace:\n%s", plan.Trace())
 	}
 	plan.Heal()
@@ -230,8 +230,8 @@ func TestCrashEndsTheProcess(t *testing.T) {
 	}
 }
 
-// A call that is under way when the process dies takes effect, but nobody gets its answer.
-func TestCrashDropsAnswersUnderWay(t *testing.T) {
+// A call that is in progress during a crash takes effect, but its caller gets no response.
+func TestCrashDropsResponsesInFlight(t *testing.T) {
 	bare := memmeta.New(t)
 	plan := fault.NewPlan(fault.Options{})
 	s := fault.Meta(&crashing{bare, plan}, plan)
@@ -241,7 +241,7 @@ func TestCrashDropsAnswersUnderWay(t *testing.T) {
 	}
 }
 
-// crashing is a store within whose Apply the process dies.
+// crashing is a store that crashes the process inside Apply.
 type crashing struct {
 	meta.Store
 	plan *fault.Plan

@@ -15,8 +15,8 @@ type metaStore struct {
 	plan  *Plan
 }
 
-// Meta wraps store so that plan decides over its calls. Ops that make no sense, and so may have no
-// name, are left to the store to refuse; they are no steps.
+// Meta returns a store that injects the faults of plan into the calls of store. Invalid ops, which may have no name, go
+// straight to store and do not count as steps.
 func Meta(store meta.Store, plan *Plan) meta.Store { return &metaStore{store, plan} }
 
 // Get implements meta.Store.

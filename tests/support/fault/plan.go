@@ -7,55 +7,53 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Options are what a plan may be told besides its faults; the zero value is fine.
+// Options configures a plan. The zero value is valid.
 type Options struct {
-	// Before is what overtakes a call that gets Delay: it is run before the call is carried out.
+	// Before runs just before a call with the fault Delay is executed, to simulate a concurrent writer.
 	Before func(ctx context.Context)
 }
 
-// Plan decides what happens to the calls of one process's stores, and remembers them.
+// Plan decides the faults for the calls of one process, and records those calls.
 type Plan struct {
 	options Options
 
-	mu    sync.Mutex // guards all below
+	mu    sync.Mutex // guards the fields below
 	rules []Rule
 	log   []*Call
-	// dead counts the calls made after the crash.
-	dead            int
+	// afterCrash counts the calls made after the crash.
+	afterCrash      int
 	crashed, healed bool
 	late            []func()
 }
 
-// NewPlan makes a plan of rules. Of those that match a call and are due, the first decides; all count
-// it. A plan without rules injects nothing and only keeps its log.
+// NewPlan returns a plan with the given rules. Every matching rule counts a call, and the first one that is due decides
+// its fault. A plan without rules only records calls.
 func NewPlan(opts Options, rules ...Rule) *Plan { return &Plan{options: opts, rules: rules} }
 
-// Crash ends the process: calls under way do not get their answer, and every later call fails with
-// Canceled. What is Late is still on its way.
+// Crash simulates the death of the process. Calls in progress lose their responses, and all later calls fail with
+// Canceled. Late calls stay in flight.
 func (p *Plan) Crash() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.crashed = !p.healed
 }
 
-// Crashed reports whether the process has died.
+// Crashed reports whether the process has crashed.
 func (p *Plan) Crashed() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.crashed
 }
 
-// Heal ends all faults for good, a crash included: from now on calls are carried out as they are,
-// without being counted as steps. It lets a scenario go on with the same wrapped stores, as the next
-// process would with new ones. What is Late stays on its way.
+// Heal permanently ends all faults, including a crash. Later calls are executed normally and do not count as steps, so
+// a scenario can continue with the same wrapped stores as if it were the next process. Late calls stay in flight.
 func (p *Plan) Heal() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.healed, p.crashed = true, false
 }
 
-// Release delivers what is Late, in the order in which it was sent; when it returns the calls have been
-// carried out.
+// Release executes the Late calls in the order in which they were sent, and returns when they are done.
 func (p *Plan) Release() {
 	p.mu.Lock()
 	late := p.late
@@ -66,19 +64,19 @@ func (p *Plan) Release() {
 	}
 }
 
-// run takes one call through the plan. do carries it out; hold, if not nil, makes do callable more than once and
-// after the call has returned.
-func run[T any](ctx context.Context, p *Plan, c *Call, do func(context.Context) (T, error), hold func()) (answer T, err error) {
+// run passes one call through the plan. do executes the call. hold, if not nil, copies the call's arguments so that do
+// can run more than once, or after the call has returned.
+func run[T any](ctx context.Context, p *Plan, c *Call, do func(context.Context) (T, error), hold func()) (none T, err error) {
 	if err := p.enter(ctx, c); err != nil {
 		p.end(c, err, "")
-		return answer, err
+		return none, err
 	}
 	if hold != nil && (c.Fault == Late || c.Fault == Repeat) {
 		hold()
 	}
 	switch c.Fault {
 	case Late:
-		return answer, p.postpone(ctx, c, func(ctx context.Context) error {
+		return none, p.postpone(ctx, c, func(ctx context.Context) error {
 			_, err := do(ctx)
 			return err
 		})
@@ -92,16 +90,16 @@ func run[T any](ctx context.Context, p *Plan, c *Call, do func(context.Context) 
 	if err := p.leave(c); err != nil {
 		p.end(c, err, outcome(stored))
 		if o, ok := any(v).(opened); ok && stored == nil {
-			_ = o.r.Close() // nobody has read from it
+			_ = o.r.Close() // the caller never sees the reader
 		}
-		return answer, err
+		return none, err
 	}
 	p.end(c, stored, "")
 	return v, stored
 }
 
-// enter numbers a call, decides its fault, and does what comes before carrying it out. An error is
-// the call's answer.
+// enter numbers a call, decides its fault, and applies the part of the fault that precedes the call. An error ends the
+// call.
 func (p *Plan) enter(ctx context.Context, c *Call) error {
 	if !p.decide(c) {
 		return c.fail(queue.KindCanceled)
@@ -121,7 +119,7 @@ func (p *Plan) enter(ctx context.Context, c *Call) error {
 	return nil
 }
 
-// decide finds the fault of a call; false if the process is dead.
+// decide sets the fault of a call. It reports false if the process has crashed.
 func (p *Plan) decide(c *Call) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -129,7 +127,7 @@ func (p *Plan) decide(c *Call) bool {
 	case p.healed:
 		return true
 	case p.crashed:
-		p.dead++
+		p.afterCrash++
 		return false
 	}
 	p.log = append(p.log, c)
@@ -146,7 +144,7 @@ func (p *Plan) decide(c *Call) bool {
 	return true
 }
 
-// leave does what comes after a call was carried out; an error replaces its answer.
+// leave applies the part of a fault that follows the call. An error replaces the call's result.
 func (p *Plan) leave(c *Call) error {
 	if c.Fault == CrashAfter {
 		p.Crash()
@@ -162,12 +160,12 @@ func (p *Plan) leave(c *Call) error {
 
 // postpone keeps a Late call until Release.
 func (p *Plan) postpone(ctx context.Context, c *Call, do func(context.Context) error) error {
-	answer := c.lost()
-	p.end(c, answer, "")
-	// Its sender may be gone when the request arrives, and with it the sender's context.
+	lost := c.lost()
+	p.end(c, lost, "")
+	// The request must arrive even if its sender's context has ended.
 	ctx = context.WithoutCancel(ctx)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.late = append(p.late, func() { p.end(c, answer, outcome(do(ctx))) })
-	return answer
+	p.late = append(p.late, func() { p.end(c, lost, outcome(do(ctx))) })
+	return lost
 }

@@ -21,9 +21,9 @@ func TestTrace(t *testing.T) {
 	_, _ = s.Get(t.Context(), record.NameKey("b"))
 	want := []string{
 		`step 1 put name n a: NO FAULT: ok`,
-		`step 2 put name n a: FAIL AFTER: put name "n a": outcome unknown: injected at step 2: fail after (the store said: put name "n a": condition failed: exists)`,
+		`step 2 put name n a: FAIL AFTER: put name "n a": outcome unknown: injected at step 2: fail after (the store returned: put name "n a": condition failed: exists)`,
 		`step 3 get n b: `,
-		`0 calls by the dead process, 0 still on their way`,
+		`0 calls after the crash, 0 still in flight`,
 	}
 	got := strings.Split(plan.Trace(), "\n")
 	for i, w := range want {
@@ -78,11 +78,11 @@ func TestConcurrentUse(t *testing.T) {
 	for _, names := range acked {
 		for _, n := range names {
 			if !exists(t, bare, n) {
-				t.Errorf("%s was acknowledged and is not there", n)
+				t.Errorf("%s was acknowledged but is missing", n)
 			}
 		}
 	}
 	if n := len(plan.Calls()); n != workers*each {
-		t.Errorf("%d steps", n)
+		t.Errorf("got %d steps, want %d", n, workers*each)
 	}
 }

@@ -5,29 +5,28 @@ import (
 	"strings"
 )
 
-// Rule says which calls get which fault.
+// Rule selects the calls that get a fault.
 type Rule struct {
-	// Op is a call's name, or its start and "*": "put *". A transaction is found as "transact"
-	// and by each of its ops. Empty stands for every call.
+	// Op is a call's name, or a prefix followed by "*", such as "put *". A transaction matches "transact" and the name
+	// of each of its ops. Empty matches every call.
 	Op string
-	// Key is how the call's key starts; for a transaction the key of the op that Op names, or
-	// of any of them; for a delete, any of its keys. Empty stands for every key.
+	// Key is a prefix of the call's key. In a transaction it applies to the op that Op matches, and in a delete to any
+	// of the keys. Empty matches every key.
 	Key string
-	// Nth is the first call to get the fault, from 1, counted among those that match Op and Key;
-	// 0 stands for all of them.
+	// Nth is the first matching call that gets the fault, starting at 1. 0 means every matching call.
 	Nth int
-	// Times is how many calls get the fault from Nth on; 0 stands for 1.
+	// Times is how many consecutive matching calls get the fault, starting at Nth; 0 means 1.
 	Times int
-	// Fault is what happens to them.
+	// Fault is the fault to inject.
 	Fault Fault
 
-	// exact matches the whole name of a call and never a part of a transaction.
+	// exact matches only a call's whole name, never a part of a transaction.
 	exact bool
 	// seen counts the calls that matched.
 	seen int
 }
 
-// fires counts c if the rule is about it, and reports whether c gets the fault.
+// fires counts c if it matches the rule, and reports whether c gets the fault.
 func (r *Rule) fires(c *Call) bool {
 	if !r.matches(c) {
 		return false

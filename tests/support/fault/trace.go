@@ -6,18 +6,18 @@ import (
 	"strings"
 )
 
-// Call is one call of a wrapped store, as a plan remembers it.
+// Call is a plan's record of one store call.
 type Call struct {
-	// Step is its number in the plan, from 1.
+	// Step is the call's number in the plan, starting at 1.
 	Step int
-	// Op and Key name it; a transaction has the names and keys of its ops, comma-separated.
+	// Op and Key identify the call. A transaction lists the names and keys of its ops, separated by commas.
 	Op, Key string
-	// Write says that it may change the store.
+	// Write means that the call may change the store.
 	Write bool
-	// Fault is what was done to it.
+	// Fault is the fault that was injected.
 	Fault Fault
-	// Outcome says how it ended: "ok", the error that the caller got, or, if the answer was
-	// dropped, that and what the store had said. Empty while it is under way.
+	// Outcome is "ok" or the error that the caller got, followed by the store's own result if that was dropped. It is
+	// empty while the call is in progress.
 	Outcome string
 
 	// parts are the ops or keys of a call that has several.
@@ -35,17 +35,17 @@ func outcome(err error) string {
 	return err.Error()
 }
 
-// end notes how c ended: with answer for the caller; stored is what the store had said, if that was dropped.
-func (p *Plan) end(c *Call, answer error, stored string) {
+// end records the outcome of c. err is what the caller got, and dropped is the store's result if the caller did not see
+// it.
+func (p *Plan) end(c *Call, err error, dropped string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c.Outcome = outcome(answer); stored != "" {
-		c.Outcome += " (the store said: " + stored + ")"
+	if c.Outcome = outcome(err); dropped != "" {
+		c.Outcome += " (the store returned: " + dropped + ")"
 	}
 }
 
-// Calls lists the plan's calls in the order of their steps. Calls made when dead or healed are no steps and
-// not in it.
+// Calls returns the plan's calls in step order. It omits calls made after a crash or after Heal.
 func (p *Plan) Calls() []Call {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -56,12 +56,12 @@ func (p *Plan) Calls() []Call {
 	return out
 }
 
-// Fired lists the calls that got a fault.
+// Fired returns the calls that got a fault.
 func (p *Plan) Fired() []Call {
 	return slices.DeleteFunc(p.Calls(), func(c Call) bool { return c.Fault == None })
 }
 
-// Trace renders a line for each call.
+// Trace returns one line of text for each call.
 func (p *Plan) Trace() string {
 	var b strings.Builder
 	for _, c := range p.Calls() {
@@ -69,6 +69,6 @@ func (p *Plan) Trace() string {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	fmt.Fprintf(&b, "%d calls by the dead process, %d still on their way\n", p.dead, len(p.late))
+	fmt.Fprintf(&b, "%d calls after the crash, %d still in flight\n", p.afterCrash, len(p.late))
 	return b.String()
 }

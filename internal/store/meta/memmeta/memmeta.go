@@ -1,20 +1,18 @@
-// Package memmeta is the metadata store in memory: for tests, the simulator and servers that need not
-// outlive their process.
+// Package memmeta implements the metadata store in memory, for tests, the simulator and servers that need no
+// durability.
 //
-// Vocabulary: a partition is the sorted records of one partition key; a violation is a use of the
-// store that breaks the contract's rules for its callers.
+// Results are decoded from the stored form, so that tests notice anything that the codec loses. They depend only on the
+// sequence of calls, not on clocks, randomness or map order.
 //
-// Invariants: results are decoded from the stored form, so that tests notice what the codec loses; they depend on the calls
-// alone (no clocks, no randomness, no map order). The store reports a violation and fails the op if an immutable record (a
-// payload; a page, unless by compare-and-swap, as the compactor does) would get other content, or if a caller has changed a
-// record that it was given.
-//
-// Non-goals: durability, speed beyond what tests need.
+// The store also detects callers that violate the contract. It reports a violation and fails the op if a caller has
+// modified a record that it read, or would change the content of an immutable record. Payloads are immutable, and so
+// are pages except under the compactor's compare-and-swap.
 package memmeta
 
 import (
 	"bytes"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 
@@ -24,11 +22,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// maxPageBytes ends a page of a query early, as DynamoDB does at 1 MB, so that callers meet short
-// pages in tests.
+// maxPageBytes ends a page of a query early, as DynamoDB does, so that tests exercise short pages.
 const maxPageBytes = 1 << 20
 
-// Reporter hears of violations; *testing.T is one.
+// Reporter is notified of contract violations. *testing.T implements it.
 type Reporter interface {
 	Errorf(format string, args ...any)
 }
@@ -37,7 +34,7 @@ type Reporter interface {
 type Store struct {
 	reporter Reporter
 
-	mu         sync.RWMutex // guards what is below
+	mu         sync.RWMutex // guards partitions
 	partitions map[string]*partition
 }
 
@@ -53,7 +50,7 @@ type entry struct {
 
 var _ meta.Store = (*Store)(nil)
 
-// New makes an empty store. reporter may be nil: violations then only fail their op.
+// New returns an empty store. If reporter is nil, a violation only fails its op.
 func New(reporter Reporter) *Store {
 	return &Store{reporter: reporter, partitions: make(map[string]*partition)}
 }
@@ -146,7 +143,7 @@ func (s *Store) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, err
 	return s.change(ops)
 }
 
-// write is one record as it will be; frame nil removes it.
+// write is the new state of one record. A nil frame deletes it.
 type write struct {
 	key   meta.Key
 	frame []byte
@@ -158,7 +155,7 @@ func (s *Store) change(ops []meta.Op) ([]meta.Result, error) {
 	var writes []write
 	results := make([]meta.Result, len(ops))
 	for i, op := range ops {
-		res, ws, err := s.judge(op)
+		res, ws, err := s.evaluate(op)
 		if err != nil {
 			return nil, driver.WithIndex(err, i)
 		}
@@ -187,15 +184,15 @@ func (s *Store) change(ops []meta.Op) ([]meta.Result, error) {
 	return results, nil
 }
 
-// judge works out what op writes; it changes nothing.
-func (s *Store) judge(op meta.Op) (meta.Result, []write, error) {
+// evaluate computes the writes of op without applying them.
+func (s *Store) evaluate(op meta.Op) (meta.Result, []write, error) {
 	key := op.Target()
 	old := s.find(key)
 	var cur *meta.Item
 	if old != nil {
 		cur = old.item
 		if frame, err := record.Encode(nil, cur); err != nil || !bytes.Equal(frame, old.frame) {
-			return meta.Result{}, nil, s.violation(key, "a holder of the record has changed it")
+			return meta.Result{}, nil, s.violation(key, "a caller has modified a record that it read")
 		}
 	}
 	effect, err := driver.Evaluate(op, cur, nil, nil)
@@ -228,7 +225,7 @@ func (s *Store) putPayload(p *record.Payload) ([]write, error) {
 	}
 	if old := s.find(p.Key()); old != nil {
 		if have, ok := old.item.Record.(*record.Payload); !ok || !bytes.Equal(have.Data, p.Data) {
-			return nil, s.violation(p.Key(), "a payload's id was used again for other bytes")
+			return nil, s.violation(p.Key(), "a payload's ID was reused for different bytes")
 		}
 		return nil, nil
 	}
@@ -246,7 +243,7 @@ func (s *Store) checkImmutable(put meta.Put, old *entry) error {
 		return err
 	}
 	if !bytes.Equal(same, old.frame) {
-		return s.violation(put.Target(), "an immutable record was replaced by other content")
+		return s.violation(put.Target(), "an immutable record was replaced with different content")
 	}
 	return nil
 }
@@ -258,8 +255,8 @@ func (s *Store) violation(key meta.Key, what string) error {
 	return &queue.Error{Op: "change record", Subject: key.String(), Kind: queue.KindInternal, Message: what}
 }
 
-// Sweep removes every record that has expired at now and says how many there were. The store never
-// does so by itself, so that tests stay deterministic.
+// Sweep removes the records that have expired at now, and returns their number. The store never sweeps by itself, so
+// that tests stay deterministic.
 func (s *Store) Sweep(now queue.Millis) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -278,7 +275,7 @@ func (s *Store) Sweep(now queue.Millis) int {
 	return len(expired)
 }
 
-// Len is the number of records of all kinds.
+// Len returns the number of records.
 func (s *Store) Len() int {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -296,7 +293,7 @@ func (s *Store) find(key meta.Key) *entry {
 	return nil
 }
 
-// set puts e under key, or removes what is there if e is nil.
+// set stores e under key, or deletes the record if e is nil.
 func (s *Store) set(key meta.Key, e *entry) {
 	p := s.partitions[key.PK]
 	if p == nil {
@@ -329,4 +326,45 @@ func first(errs ...error) error {
 		}
 	}
 	return nil
+}
+
+var _ meta.Scanner = (*Store)(nil)
+
+// Scan implements meta.Scanner.
+func (s *Store) Scan(ctx context.Context, after meta.Key, limit int) (found []meta.Scanned, more bool, err error) {
+	if err := meta.Canceled(ctx, "scan records"); err != nil {
+		return nil, false, err
+	}
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, pk := range slices.Sorted(maps.Keys(s.partitions)) {
+		if pk < after.PK {
+			continue
+		}
+		p := s.partitions[pk]
+		for _, sk := range p.sks {
+			if pk == after.PK && sk <= after.SK {
+				continue
+			}
+			if len(found) == limit {
+				return found, true, nil
+			}
+			found = append(found, meta.Scanned{Key: meta.Key{PK: pk, SK: sk}, Item: *p.items[sk].item})
+		}
+	}
+	return found, false, nil
+}
+
+// All returns every record in key order, for tests that check for leftovers.
+func (s *Store) All() []meta.Item {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	var out []meta.Item
+	for _, pk := range slices.Sorted(maps.Keys(s.partitions)) {
+		p := s.partitions[pk]
+		for _, sk := range p.sks {
+			out = append(out, *p.items[sk].item)
+		}
+	}
+	return out
 }

@@ -11,10 +11,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-type recorder struct{ said []string }
+type recorder struct{ reports []string }
 
 func (r *recorder) Errorf(format string, args ...any) {
-	r.said = append(r.said, fmt.Sprintf(format, args...))
+	r.reports = append(r.reports, fmt.Sprintf(format, args...))
 }
 
 func page(count uint32) *record.RefPage {
@@ -26,7 +26,7 @@ func TestViolations(t *testing.T) {
 		name    string
 		first   meta.Record
 		then    meta.Op
-		say     string
+		want    string
 		allowed bool
 	}{
 		{"page replaced blindly", page(1), meta.Put{Record: page(2), Version: 2}, "immutable", false},
@@ -37,9 +37,9 @@ func TestViolations(t *testing.T) {
 			meta.Put{Record: &record.Payload{ID: "x", Data: []byte("b")}, If: meta.At(1), Version: 2},
 			"immutable", false,
 		},
-		{"payload id used again by an append", &record.Payload{ID: "x", Data: []byte("a")}, record.Append{
+		{"payload ID reused by an append", &record.Payload{ID: "x", Data: []byte("a")}, record.Append{
 			Segment: "seg", Refs: page(1).Refs, Payload: &record.Payload{ID: "x", Data: []byte("b")},
-		}, "used again", false},
+		}, "reused", false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			rec := &recorder{}
@@ -51,10 +51,10 @@ func TestViolations(t *testing.T) {
 			}
 			_, err := s.Apply(t.Context(), tc.then)
 			if tc.allowed != (err == nil) {
-				t.Errorf("the op ended with %v", err)
+				t.Errorf("got error %v, want success: %v", err, tc.allowed)
 			}
-			if said := strings.Join(rec.said, "\n"); tc.allowed != (said == "") || !strings.Contains(said, tc.say) {
-				t.Errorf("the store said %q, want something about %q", said, tc.say)
+			if reports := strings.Join(rec.reports, "\n"); tc.allowed != (reports == "") || !strings.Contains(reports, tc.want) {
+				t.Errorf("got reports %q, want one that contains %q", reports, tc.want)
 			}
 		})
 	}
@@ -72,10 +72,10 @@ func TestChangedSnapshotIsReported(t *testing.T) {
 	}
 	item.Record.(*record.Topic).Epoch = 7
 	if _, err := s.Apply(t.Context(), meta.Put{Record: &record.Topic{ID: "t"}, Version: 2}); !queue.Is(err, queue.KindInternal) {
-		t.Errorf("the put ended with %v", err)
+		t.Errorf("the put: got %v, want KindInternal", err)
 	}
-	if len(rec.said) != 1 {
-		t.Errorf("the store said %q", rec.said)
+	if len(rec.reports) != 1 {
+		t.Errorf("got reports %q, want exactly one", rec.reports)
 	}
 }
 
@@ -87,9 +87,9 @@ func TestSweep(t *testing.T) {
 		}
 	}
 	if n := s.Sweep(10); n != 1 || s.Len() != 2 {
-		t.Errorf("swept %d, %d remain", n, s.Len())
+		t.Errorf("swept %d and kept %d, want 1 and 2", n, s.Len())
 	}
 	if _, err := s.Get(t.Context(), record.AttemptKey("t", "old")); !queue.Is(err, queue.KindNotFound) {
-		t.Errorf("get of a swept record: %v", err)
+		t.Errorf("get of a swept record: %v, want KindNotFound", err)
 	}
 }

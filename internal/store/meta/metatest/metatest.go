@@ -1,13 +1,8 @@
-// Package metatest is the conformance suite of the metadata store: what every driver of internal/store/meta must
-// do, concurrency included.
+// Package metatest is the conformance suite that every driver of the metadata store must pass.
 //
-// Vocabulary: a harness makes stores of one driver; reopening is ending the program that holds a store
-// and starting it again, without losing what was acknowledged.
-//
-// Invariants: the suite uses nothing but the contract, so a driver that passes may stand in for any
-// other. Each test takes a fresh store, or keys of its own.
-//
-// Non-goals: crashes in mid-write and lost answers, which are each driver's own tests.
+// The suite relies only on the contract of package meta, so drivers that pass it are interchangeable. It covers
+// concurrent use, and the outcomes of writes under the faults that a driver's harness injects. Each driver tests
+// crashes in the middle of a write by itself.
 package metatest
 
 import (
@@ -21,48 +16,48 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Harness makes the stores that the suite runs on.
+// Harness adapts one driver to the suite.
 type Harness struct {
-	// New makes an empty store that ends with the test.
+	// New returns an empty store that is closed when the test ends.
 	New func(t *testing.T) meta.Store
-	// Reopen ends a store that New made and opens it again; nil for stores that are not durable.
+	// Reopen closes a store from New and opens it again. It is nil for drivers that are not durable.
 	Reopen func(t *testing.T, s meta.Store) meta.Store
-	// Expire makes a store remove everything that it may remove by itself at now.
+	// Expire makes a store remove every record that it may remove by itself at now.
 	Expire func(t *testing.T, s meta.Store, now queue.Millis)
-	// KeepsPayloads says that payload records and their releases never expire in this store (meta.PayloadExpiry).
+	// KeepsPayloads means that this store never expires payload records and their releases (record.PayloadExpiry).
 	KeepsPayloads bool
 }
 
-// Run runs the whole suite, each test on a store of its own.
+// Run runs the whole suite. Each test gets a new store.
 func Run(t *testing.T, h Harness) {
 	t.Helper()
 	tests := []struct {
 		name string
 		run  func(t *testing.T, h Harness)
 	}{
-		{"Refusals", testRefusals},
+		{"FailedConditions", testFailedConditions},
 		{"Put", testPut},
 		{"Delete", testDelete},
 		{"Append", testAppend},
 		{"AppendRolled", testAppendRolled},
 		{"AppendPayload", testAppendPayload},
 		{"TrimAndSeal", testTrimAndSeal},
-		{"TrimAsSeen", testTrimAsSeen},
+		{"TrimIgnoresStaleHead", testTrimIgnoresStaleHead},
 		{"Truncate", testTruncate},
-		{"MovedProducers", testMovedProducers},
-		{"Gate", testGate},
-		{"Awake", testAwake},
-		{"Next", testNext},
+		{"EvictedProducers", testEvictedProducers},
+		{"FenceEpoch", testFenceEpoch},
+		{"AwakeMarks", testAwakeMarks},
+		{"NextOffset", testNextOffset},
 		{"CheckAndTouch", testCheckAndTouch},
-		{"Fence", testFence},
-		{"TakeAndSettle", testTakeAndSettle},
+		{"SequenceBarrier", testSequenceBarrier},
+		{"ClaimAndAck", testClaimAndAck},
 		{"Leaves", testLeaves},
 		{"KeyLeaves", testKeyLeaves},
-		{"Records", testRecords},
-		{"Input", testInput},
+		{"RecordsRoundTrip", testRecordsRoundTrip},
+		{"InvalidInput", testInvalidInput},
 		{"TooLarge", testTooLarge},
 		{"Transact", testTransact},
-		{"TransactRefused", testTransactRefused},
+		{"TransactConditionFailed", testTransactConditionFailed},
 		{"TransactInput", testTransactInput},
 		{"GetAll", testGetAll},
 		{"Query", testQuery},
@@ -77,7 +72,7 @@ func Run(t *testing.T, h Harness) {
 		{"RollRace", testRollRace},
 		{"AppendRace", testAppendRace},
 		{"ClaimRace", testClaimRace},
-		{"SettleRace", testSettleRace},
+		{"AckRace", testAckRace},
 		{"CounterRace", testCounterRace},
 		{"ReadYourWrites", testReadYourWrites},
 	}
@@ -86,7 +81,7 @@ func Run(t *testing.T, h Harness) {
 	}
 }
 
-// store is a store with the checks that tests make over and over.
+// store adds assertions to a meta.Store.
 type store struct {
 	meta.Store
 	t *testing.T
@@ -104,24 +99,24 @@ func (s store) must(op meta.Op) meta.Result {
 	return res
 }
 
-// refused applies op, which must be refused for reason and tell the record as it stands; that must be
-// the same afterwards.
-func (s store) refused(op meta.Op, reason meta.Reason) {
+// mustFail applies op, whose condition must fail with reason. The error must carry the current record, and that record
+// must stay unchanged.
+func (s store) mustFail(op meta.Op, reason meta.Reason) {
 	s.t.Helper()
 	before := s.find(op.Target())
 	_, err := s.Apply(s.t.Context(), op)
 	r, ok := meta.AsConditionFailed(err)
 	if !ok || r.Reason != reason {
-		s.t.Fatalf("%s ended with %v, want a refusal: %s", op.Name(), err, reason)
+		s.t.Fatalf("%s: got error %v, want a failed condition: %s", op.Name(), err, reason)
 	}
 	if r.Op != op.Name() || r.Key != op.Target() || r.Index != 0 {
-		s.t.Errorf("the refusal names op %q on %q at %d", r.Op, r.Key, r.Index)
+		s.t.Errorf("the error names op %q on %q at index %d, want this op at index 0", r.Op, r.Key, r.Index)
 	}
-	s.sameItem("current of the refusal", r.Current, before)
-	s.sameItem("record after the refusal", s.find(op.Target()), before)
+	s.sameItem("ConditionFailed.Current", r.Current, before)
+	s.sameItem("record after the failed condition", s.find(op.Target()), before)
 }
 
-// find reads a record; nil if there is none.
+// find reads a record, and returns nil if it does not exist.
 func (s store) find(key meta.Key) *meta.Item {
 	s.t.Helper()
 	item, err := s.Get(s.t.Context(), key)
@@ -190,7 +185,7 @@ const (
 	topID = queue.TopicID("top0000000000000")
 )
 
-// ref makes the n-th ref of a test, of count messages.
+// ref returns the n-th ref of a test, with count messages.
 func ref(n uint64, count uint32) record.Ref {
 	r := record.Ref{
 		Kind: record.RefBatch, Object: fmt.Sprintf("batches/%d", n), Len: 100, Count: count,
@@ -222,16 +217,16 @@ func claimID(n byte) (id queue.ClaimID) { id[0] = n; return id }
 
 func span(lo, hi queue.Offset) record.OffsetRange { return record.OffsetRange{Lo: lo, Hi: hi} }
 
-// claim is one of attempt 1 on one part.
+// claim returns a first-attempt claim with one part.
 func claim(n byte, lo, hi queue.Offset, expires queue.Millis) record.Claim {
 	return record.Claim{ID: claimID(n), Attempt: 1, Parts: []record.Part{{OffsetRange: span(lo, hi), Expires: expires}}}
 }
 
-// take claims fresh messages.
-func take(n byte, lo, hi queue.Offset) record.ClaimUpdate {
+// claimNew returns the op that claims the new messages [lo, hi).
+func claimNew(n byte, lo, hi queue.Offset) record.ClaimUpdate {
 	return record.ClaimUpdate{Subscription: subID, Segment: segID, From: lo, To: hi, Add: []record.Claim{claim(n, lo, hi, 9000)}}
 }
 
-func settle(n byte) record.AckUpdate {
+func ackOf(n byte) record.AckUpdate {
 	return record.AckUpdate{Subscription: subID, Segment: segID, Claim: claimID(n)}
 }

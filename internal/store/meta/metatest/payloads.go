@@ -12,8 +12,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// testPayloadLists holds that payload records are found by the time of their ids, each in one shard, in
-// order, whatever the length of a page and in both directions.
+// testPayloadLists checks that payload records can be listed by the time in their IDs: each in one shard, in order, for
+// any page size and in both directions.
 func testPayloadLists(t *testing.T, h Harness) {
 	s := open(t, h)
 	const records = 300
@@ -41,7 +41,7 @@ func testPayloadLists(t *testing.T, h Harness) {
 					sorted = slices.IsSortedFunc(ids, func(a, b string) int { return strings.Compare(b, a) })
 				}
 				if !sorted {
-					t.Errorf("shard %d gives %v", shard, ids)
+					t.Errorf("shard %d is not sorted: %v", shard, ids)
 				}
 				if len(ids) > 0 {
 					full++
@@ -63,8 +63,8 @@ func testPayloadLists(t *testing.T, h Harness) {
 	}
 }
 
-// testPayloadExpiry holds that a payload record goes when its id says, however it was put, and not before; and that its
-// releases go with it. A store that keeps payloads removes neither.
+// testPayloadExpiry checks that a payload record and its releases expire at the time in its ID and not before, however
+// the record was written. A store that keeps payloads removes neither.
 func testPayloadExpiry(t *testing.T, h Harness) {
 	s := open(t, h)
 	const visible, age = 1_000_000, 24 * time.Hour
@@ -91,19 +91,19 @@ func testPayloadExpiry(t *testing.T, h Harness) {
 	for _, r := range stays {
 		s.must(meta.Put{Record: r, If: meta.Absent(), Version: 1})
 	}
-	there := func(when string, want bool, records []meta.Record) {
+	checkExists := func(when string, want bool, records []meta.Record) {
 		t.Helper()
 		for _, r := range records {
 			if got := s.find(r.Key()); (got != nil) != want {
-				t.Errorf("%s, %s is there: %v", when, r.Key(), !want)
+				t.Errorf("%s, %s exists: %v, want %v", when, r.Key(), !want, want)
 			}
 		}
 	}
 	h.Expire(t, s.Store, end-1)
-	there("before its time", true, expiring)
+	checkExists("before its time", true, expiring)
 	h.Expire(t, s.Store, end.Add(time.Second))
-	there("after its time", h.KeepsPayloads, expiring)
-	there("for ever", true, stays)
+	checkExists("after its time", h.KeepsPayloads, expiring)
+	checkExists("without expiry", true, stays)
 	for shard := range record.PayloadShards {
 		if ids := s.all(record.PayloadsOf(shard, 0, end.Add(age), 9)); slices.ContainsFunc(ids, func(id string) bool { return record.PayloadExpires(id) != 0 }) {
 			t.Errorf("records that expire are listed by their time: %v", ids)

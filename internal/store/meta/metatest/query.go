@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// all reads a range page by page.
+// all reads a range page by page, and returns the sort keys.
 func (s store) all(q meta.Range) (sks []string) {
 	s.t.Helper()
 	for {
@@ -42,7 +42,7 @@ func (s store) all(q meta.Range) (sks []string) {
 
 func testQuery(t *testing.T, h Harness) {
 	s := open(t, h)
-	// Partitions that are prefixes of each other must not mix.
+	// Partitions whose keys are prefixes of each other must stay separate.
 	for _, topic := range []queue.TopicID{"t", "ta", "t0", "tt"} {
 		for _, id := range []queue.SegmentID{"b", "a", "d", "c", "ab"} {
 			s.must(meta.Put{Record: &record.Segment{Topic: topic, ID: id}, Version: 1})
@@ -84,7 +84,7 @@ func testQuery(t *testing.T, h Harness) {
 		}
 	}
 	if got := s.all(meta.Range{PK: record.TopicPK("none"), Limit: 5}); len(got) != 0 {
-		t.Errorf("a partition that is not there holds %v", got)
+		t.Errorf("a missing partition has records %v", got)
 	}
 }
 
@@ -105,10 +105,10 @@ func testGetAll(t *testing.T, h Harness) {
 		t.Fatalf("%d items, %v", len(items), err)
 	}
 	for i := range items {
-		if one, err := s.Get(t.Context(), keys[i]); err == nil {
-			s.sameItem("the answer", &items[i], &one)
+		if single, err := s.Get(t.Context(), keys[i]); err == nil {
+			s.sameItem("result", &items[i], &single)
 		} else if items[i].Record != nil {
-			t.Errorf("key %d: found %+v, where there is none", i, items[i].Record)
+			t.Errorf("key %d: found %+v, want no record", i, items[i].Record)
 		}
 	}
 	for name, keys := range map[string][]meta.Key{
@@ -116,17 +116,17 @@ func testGetAll(t *testing.T, h Harness) {
 		"malformed": {keys[1], {PK: "a", SK: ""}},
 	} {
 		if _, err := s.GetAll(t.Context(), keys); !queue.Is(err, queue.KindInvalid) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v, want KindInvalid", name, err)
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := s.GetAll(ctx, keys); !queue.Is(err, queue.KindCanceled) {
-		t.Errorf("canceled: %v", err)
+		t.Errorf("canceled: %v, want KindCanceled", err)
 	}
 }
 
-// testQueryPages reads more bytes than a store gives in one page.
+// testQueryPages reads more bytes than a store returns in one page.
 func testQueryPages(t *testing.T, h Harness) {
 	s := open(t, h)
 	const records = 20
@@ -142,7 +142,7 @@ func testQueryPages(t *testing.T, h Harness) {
 	}
 }
 
-// testQueryHelpers holds the ranges that the contract makes against the keys that it makes.
+// testQueryHelpers checks that the ranges of package record match its keys.
 func testQueryHelpers(t *testing.T, h Harness) {
 	s := open(t, h)
 	s.must(putHead(newHead()))
@@ -152,20 +152,68 @@ func testQueryHelpers(t *testing.T, h Harness) {
 	for off, want := range map[queue.Offset]queue.Offset{0: 0, 8: 0, 9: 9, 10: 10, 254: 10, 256: 256, 1 << 41: 1 << 40} {
 		page, err := s.Query(t.Context(), record.PageAt(segID, off))
 		if err != nil || len(page.Items) != 1 || page.Items[0].Record.(*record.RefPage).First != want {
-			t.Errorf("the page at %d is %+v, %v; want that of %d", off, page, err, want)
+			t.Errorf("the page at %d is %+v, %v; want the one at %d", off, page, err, want)
 		}
 	}
 	if got := s.all(record.PagesFrom(segID, 10, 2)); len(got) != 4 {
-		t.Errorf("pages from 10 are %v", got)
+		t.Errorf("pages from 10: got %v, want 4", got)
 	}
 	for _, visible := range []queue.Millis{1, 999, 1000, 1 << 44} {
 		s.must(meta.Put{Record: &record.Delayed{Topic: topID, Visible: visible, ID: "e", Ref: ref(1, 1)}, Version: 1})
 	}
 	due := s.all(meta.Range{PK: record.DelayedPK(topID, 0), To: record.DelayedSK(1000, ""), Limit: 10})
 	if len(due) != 2 {
-		t.Errorf("what is visible before 1000 is %v", due)
+		t.Errorf("entries visible before 1000: got %v, want 2", due)
 	}
 	if rest := s.all(meta.Range{PK: record.DelayedPK(topID, 0), From: record.DelayedSK(1000, ""), To: record.DelayedEnd, Limit: 10}); len(rest) != 2 {
-		t.Errorf("what is visible at 1000 or later is %v", rest)
+		t.Errorf("entries visible at 1000 or later: got %v, want 2", rest)
+	}
+}
+
+// testScan checks that a scan returns every record once, for any page size, and that each partition except those of
+// payloads is contiguous and in order. It does not apply to wrappers, which are not Scanners.
+func testScan(t *testing.T, h Harness) {
+	s := open(t, h)
+	scanner, ok := s.Store.(meta.Scanner)
+	if !ok {
+		return
+	}
+	want := make(map[meta.Key]bool)
+	for i := range 30 {
+		recs := []meta.Record{
+			&record.Segment{Topic: queue.TopicID(fmt.Sprint(i % 4)), ID: queue.SegmentID(fmt.Sprintf("%03d", i))},
+			&record.Payload{ID: record.PayloadID(queue.Millis(i), "x"), Data: []byte{1}},
+			&record.Name{Name: fmt.Sprint(i)},
+		}
+		for _, r := range recs {
+			s.must(meta.Put{Record: r, Version: 1})
+			want[r.Key()] = true
+		}
+	}
+	for _, limit := range []int{1, 7, meta.MaxQueryLimit} {
+		seen, ended := make(map[meta.Key]bool), make(map[string]bool)
+		var last meta.Key
+		for more := true; more; {
+			var found []meta.Scanned
+			var err error
+			if found, more, err = scanner.Scan(t.Context(), last, limit); err != nil || len(found) > limit || len(found) == 0 && more {
+				t.Fatalf("%d records, more %v, %v", len(found), more, err)
+			}
+			for _, r := range found {
+				switch {
+				case r.Err != nil || r.Record.Key() != r.Key || !want[r.Key] || seen[r.Key]:
+					t.Errorf("found %+v, seen before: %v", r, seen[r.Key])
+				case r.Record.Kind() == meta.KindPayload: // in any order
+				case ended[r.Key.PK] || r.Key.PK == last.PK && r.Key.SK <= last.SK:
+					t.Errorf("%s comes after %s", r.Key, last)
+				case r.Key.PK != last.PK:
+					ended[last.PK] = true
+				}
+				seen[r.Key], last = true, r.Key
+			}
+		}
+		if len(seen) != len(want) {
+			t.Errorf("limit %d: got %d records, want %d", limit, len(seen), len(want))
+		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// parallel runs fn n times at once and reports its errors.
+// parallel runs fn in n goroutines and reports their errors.
 func parallel(t *testing.T, n int, fn func(ctx context.Context, i int) error) {
 	t.Helper()
 	var wg sync.WaitGroup
@@ -28,8 +28,8 @@ func parallel(t *testing.T, n int, fn func(ctx context.Context, i int) error) {
 	wg.Wait()
 }
 
-// testRollRace rolls one head 16 times at once, again and again: exactly one wins, and every ref is in
-// exactly one place afterwards.
+// testRollRace repeatedly rolls one head from 16 goroutines. Exactly one must win each time, and every ref must end up
+// in exactly one place.
 func testRollRace(t *testing.T, h Harness) {
 	s := open(t, h)
 	s.must(putHead(newHead()))
@@ -56,7 +56,7 @@ func testRollRace(t *testing.T, h Harness) {
 			return err
 		})
 		if won.Load() != 1 {
-			t.Fatalf("%d rolls won", won.Load())
+			t.Fatalf("%d rolls won, want 1", won.Load())
 		}
 	}
 	var next queue.Offset
@@ -76,7 +76,7 @@ func testRollRace(t *testing.T, h Harness) {
 	}
 }
 
-// testAppendRace has 64 appenders on one head: no two conflict, and offsets are dense and unique.
+// testAppendRace appends to one head from 64 goroutines. None may conflict, and the offsets must be dense and unique.
 func testAppendRace(t *testing.T, h Harness) {
 	s := open(t, h)
 	s.must(putHead(newHead()))
@@ -94,19 +94,19 @@ func testAppendRace(t *testing.T, h Harness) {
 		}
 		seen[off] = true
 		if at, _, ok := head.Find(ref(uint64(i), 3).ID, 0); !ok || at != off {
-			t.Errorf("append %d was answered %d and stands at %d", i, off, at)
+			t.Errorf("append %d returned offset %d but is at %d", i, off, at)
 		}
 	}
 }
 
-// claimAll claims fresh messages in runs of 3 until there are no more, and tells each.
+// claimAll claims new messages in runs of 3 until none are left, and passes each claim to got.
 func claimAll(ctx context.Context, s meta.Store, worker int, end queue.Offset, got func(record.Claim)) error {
 	for n := byte(0); ; {
 		c, _, err := meta.Fetch[*record.Cursor](ctx, s, record.CursorKey(subID, segID))
 		if err != nil || c.Next >= end {
 			return err
 		}
-		op := take(0, c.Next, min(c.Next+3, end))
+		op := claimNew(0, c.Next, min(c.Next+3, end))
 		op.Add[0].ID = queue.ClaimID{byte(worker), n, 1}
 		_, err = s.Apply(ctx, op)
 		if meta.IsConditionFailed(err, meta.ReasonNext) {
@@ -125,7 +125,7 @@ func putCursor(s store) {
 	s.must(meta.Put{Record: &record.Cursor{Subscription: subID, Segment: segID}, If: meta.Absent(), Version: 1})
 }
 
-// testClaimRace has 8 claimers: each offset ends in exactly one claim.
+// testClaimRace claims from 8 goroutines. Each offset must end up in exactly one claim.
 func testClaimRace(t *testing.T, h Harness) {
 	s := open(t, h)
 	putCursor(s)
@@ -149,18 +149,17 @@ func testClaimRace(t *testing.T, h Harness) {
 	}
 }
 
-// testSettleRace has 8 consumers that claim and ack at once: no settle of a live claim is refused, and
-// in the end all is done.
-func testSettleRace(t *testing.T, h Harness) {
+// testAckRace claims and acks from 8 goroutines. No ack of a live claim may fail, and all messages must end up done.
+func testAckRace(t *testing.T, h Harness) {
 	s := open(t, h)
 	putCursor(s)
 	const end = 240
 	parallel(t, 8, func(ctx context.Context, i int) error {
 		var failed error
 		err := claimAll(ctx, s.Store, i, end, func(c record.Claim) {
-			st := settle(0)
-			st.Claim, st.All, st.Done = c.ID, true, []record.OffsetRange{c.Parts[0].OffsetRange}
-			if _, err := s.Apply(ctx, st); err != nil {
+			update := ackOf(0)
+			update.Claim, update.All, update.Done = c.ID, true, []record.OffsetRange{c.Parts[0].OffsetRange}
+			if _, err := s.Apply(ctx, update); err != nil {
 				failed = err
 			}
 		})
@@ -170,7 +169,7 @@ func testSettleRace(t *testing.T, h Harness) {
 		return err
 	})
 	if c := s.cursor(); c.Committed != end || c.Entries() != 0 {
-		t.Errorf("the cursor is %+v", c)
+		t.Errorf("unexpected cursor: %+v", c)
 	}
 }
 
@@ -200,12 +199,12 @@ func testCounterRace(t *testing.T, h Harness) {
 		return nil
 	})
 	if topic := s.find(record.TopicKey(topID)).Record.(*record.Topic); topic.Epoch != workers*each {
-		t.Errorf("the counter is %d", topic.Epoch)
+		t.Errorf("the counter is %d, want %d", topic.Epoch, workers*each)
 	}
 }
 
-// testReadYourWrites reads after each acknowledged write while others write, and holds that a query
-// never shows a state that a later get takes back.
+// testReadYourWrites reads after each acknowledged write while others write. It also checks that a Get never returns an
+// older state than an earlier Query.
 func testReadYourWrites(t *testing.T, h Harness) {
 	s := open(t, h)
 	for i := range 8 {

@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// everyKind is one well-filled record of each kind.
+// everyKind returns records of many kinds, with most fields set.
 func everyKind() []meta.Record {
 	head := newHead(ref(1, 2), ref(2, 3))
 	head.Producers = head.Producers.With("p/ü", record.ProducerState{Sequence: 1 << 60, First: 1, Count: 2, At: 1999})
@@ -76,14 +76,14 @@ func everyKind() []meta.Record {
 	}
 }
 
-// testRecords holds that each kind comes back from get and query as it was put.
-func testRecords(t *testing.T, h Harness) {
+// testRecordsRoundTrip checks that Get and Query return each record as it was written.
+func testRecordsRoundTrip(t *testing.T, h Harness) {
 	s := open(t, h)
 	for i, r := range everyKind() {
 		want := &meta.Item{Record: r, Version: meta.Version(i + 1)}
 		res := s.must(meta.Put{Record: r, If: meta.Absent(), Version: want.Version})
-		want.Size = res.Item.Size // each store counts in its own way; reads agree with the answer
-		s.sameItem(r.Kind().String()+" as answered", &res.Item, want)
+		want.Size = res.Item.Size // each driver has its own measure, but its reads must agree with its result
+		s.sameItem(r.Kind().String()+" as returned", &res.Item, want)
 		s.sameItem(r.Kind().String()+" by get", s.find(r.Key()), want)
 		page, err := s.Query(t.Context(), meta.Range{PK: r.Key().PK, From: r.Key().SK, To: meta.After(r.Key().SK), Limit: 10})
 		if err != nil || len(page.Items) != 1 || page.More {
@@ -94,15 +94,15 @@ func testRecords(t *testing.T, h Harness) {
 	}
 }
 
-// testInput holds that what no store could make sense of is refused as invalid.
-func testInput(t *testing.T, h Harness) {
+// testInvalidInput checks that malformed input is rejected with KindInvalid.
+func testInvalidInput(t *testing.T, h Harness) {
 	s := open(t, h)
 	s.must(putHead(newHead()))
 	s.must(meta.Put{Record: &record.Cursor{Subscription: subID, Segment: segID, Next: 5}, Version: 1})
 	long := strings.Repeat("x", 4096)
-	twice := take(1, 5, 10)
+	twice := claimNew(1, 5, 10)
 	twice.Done = []record.OffsetRange{span(9, 10)}
-	loses := take(1, 5, 10)
+	loses := claimNew(1, 5, 10)
 	loses.To = 11
 	noPayloadID := appendOf(ref(1, 1))
 	noPayloadID.Payload = &record.Payload{Data: []byte("x")}
@@ -110,41 +110,41 @@ func testInput(t *testing.T, h Harness) {
 	nameless.Producer = &record.Sequence{}
 	badID := appendOf(ref(1, 1))
 	badID.Payload = &record.Payload{ID: "a\x00b"}
-	backwards := settle(1)
+	backwards := ackOf(1)
 	backwards.Done = []record.OffsetRange{span(3, 2)}
-	wordy := settle(1)
-	wordy.Release = []record.Retry{{OffsetRange: span(1, 2), Reason: long}}
+	longReason := ackOf(1)
+	longReason.Release = []record.Retry{{OffsetRange: span(1, 2), Reason: long}}
 	for name, op := range map[string]meta.Op{
-		"put of nothing":          meta.Put{Version: 1},
-		"put without version":     meta.Put{Record: &record.Topic{ID: topID}},
-		"key with an empty part":  meta.Put{Record: &record.Name{}, Version: 1},
-		"key with a NUL":          meta.Put{Record: &record.Name{Name: "a\x00b"}, Version: 1},
-		"key that is too long":    meta.Put{Record: &record.Name{Name: long}, Version: 1},
-		"delete without key":      meta.Delete{},
-		"append of nothing":       appendOf(),
-		"append of an empty ref":  appendOf(ref(1, 0)),
-		"append of too many":      appendOf(refs(1, queue.MaxAppendRefs+1)...),
-		"append of one ref twice": appendOf(ref(1, 1), ref(1, 1)),
-		"payload without id":      noPayloadID,
-		"payload id with a NUL":   badID,
-		"producer without id":     nameless,
-		"trim of a negative":      record.Trim{Segment: segID, Count: -1},
-		"take backwards":          record.ClaimUpdate{Subscription: subID, Segment: segID, From: 6, To: 5},
-		"take that doubles":       twice,
-		"take that loses":         loses,
-		"settle backwards":        backwards,
-		"reason too long":         wordy,
+		"put of nothing":           meta.Put{Version: 1},
+		"put without version":      meta.Put{Record: &record.Topic{ID: topID}},
+		"key with an empty part":   meta.Put{Record: &record.Name{}, Version: 1},
+		"key with a NUL":           meta.Put{Record: &record.Name{Name: "a\x00b"}, Version: 1},
+		"key that is too long":     meta.Put{Record: &record.Name{Name: long}, Version: 1},
+		"delete without key":       meta.Delete{},
+		"append of nothing":        appendOf(),
+		"append of an empty ref":   appendOf(ref(1, 0)),
+		"append of too many":       appendOf(refs(1, queue.MaxAppendRefs+1)...),
+		"append of one ref twice":  appendOf(ref(1, 1), ref(1, 1)),
+		"payload without id":       noPayloadID,
+		"payload id with a NUL":    badID,
+		"producer without id":      nameless,
+		"trim of a negative count": record.Trim{Segment: segID, Count: -1},
+		"reversed claim":           record.ClaimUpdate{Subscription: subID, Segment: segID, From: 6, To: 5},
+		"claim with an overlap":    twice,
+		"claim with a gap":         loses,
+		"reversed ack":             backwards,
+		"reason too long":          longReason,
 	} {
 		if _, err := s.Apply(t.Context(), op); !queue.Is(err, queue.KindInvalid) {
-			t.Errorf("%s ended with %v", name, err)
+			t.Errorf("%s: got %v, want KindInvalid", name, err)
 		}
 		if _, err := s.Transact(t.Context(), []meta.Op{op}); !queue.Is(err, queue.KindInvalid) {
-			t.Errorf("%s in a transaction ended with %v", name, err)
+			t.Errorf("%s in a transaction: got %v, want KindInvalid", name, err)
 		}
 	}
 	for name, key := range map[string]meta.Key{"empty": {}, "no sk": {PK: "a"}, "NUL": {PK: "a", SK: "b\x00"}} {
 		if _, err := s.Get(t.Context(), key); !queue.Is(err, queue.KindInvalid) {
-			t.Errorf("get of a key that is %s ended with %v", name, err)
+			t.Errorf("get of a key that is %s: got %v, want KindInvalid", name, err)
 		}
 	}
 	for name, q := range map[string]meta.Range{
@@ -152,7 +152,7 @@ func testInput(t *testing.T, h Harness) {
 		"NUL": {PK: "a", From: "\x00", Limit: 1},
 	} {
 		if _, err := s.Query(t.Context(), q); !queue.Is(err, queue.KindInvalid) {
-			t.Errorf("query with %s ended with %v", name, err)
+			t.Errorf("query with %s: got %v, want KindInvalid", name, err)
 		}
 	}
 }
@@ -162,7 +162,7 @@ func testTooLarge(t *testing.T, h Harness) {
 	tooLarge := func(err error) {
 		t.Helper()
 		if !queue.Is(err, queue.KindTooLarge) {
-			t.Errorf("ended with %v", err)
+			t.Errorf("got %v, want KindTooLarge", err)
 		}
 	}
 	s.must(meta.Put{Record: &record.Topic{ID: topID, Epoch: 1}, Version: 1})
@@ -185,17 +185,17 @@ func testTooLarge(t *testing.T, h Harness) {
 		t.Errorf("an op that was too large left something behind; the head is %+v", h)
 	}
 	if topic := s.find(record.TopicKey(topID)).Record.(*record.Topic); topic.Epoch != 1 {
-		t.Errorf("topic is %+v", topic)
+		t.Errorf("unexpected topic: %+v", topic)
 	}
-	// Just within the limit is well.
+	// A record just below the limit is accepted.
 	s.must(meta.Put{Record: &record.Payload{ID: "0003", Data: make([]byte, meta.MaxRecordBytes-64)}, Version: 1})
 }
 
-// testSnapshots holds that what was handed out never changes, whatever is written later.
+// testSnapshots checks that later writes never modify a record that was returned.
 func testSnapshots(t *testing.T, h Harness) {
 	s := open(t, h)
 	s.must(putHead(newHead()))
-	first := take(1, 0, 10)
+	first := claimNew(1, 0, 10)
 	first.Create = &record.Cursor{Subscription: subID, Segment: segID}
 	s.must(first)
 	var items []meta.Item
@@ -209,10 +209,10 @@ func testSnapshots(t *testing.T, h Harness) {
 		a.Producer = &record.Sequence{ID: "p", Number: uint64(i) + 1}
 		keep(s.must(a).Item)
 		keep(*s.find(record.HeadKey(segID)))
-		st := settle(1)
-		st.Extend, st.Until = []record.OffsetRange{span(5, 10)}, queue.Millis(9000+i)
-		st.Done = []record.OffsetRange{span(i/2*2, i/2*2+1)}
-		res := s.must(st)
+		update := ackOf(1)
+		update.Extend, update.Until = []record.OffsetRange{span(5, 10)}, queue.Millis(9000+i)
+		update.Done = []record.OffsetRange{span(i/2*2, i/2*2+1)}
+		res := s.must(update)
 		keep(res.Item)
 		keep(meta.Item{Record: res.Before})
 		keep(*s.find(record.CursorKey(subID, segID)))
@@ -236,7 +236,7 @@ func testCanceled(t *testing.T, h Harness) {
 	_, transactErr := s.Transact(ctx, []meta.Op{put})
 	for name, err := range map[string]error{"get": getErr, "query": queryErr, "apply": applyErr, "transact": transactErr} {
 		if !queue.Is(err, queue.KindCanceled) {
-			t.Errorf("%s ended with %v", name, err)
+			t.Errorf("%s: got %v, want KindCanceled", name, err)
 		}
 	}
 	if s.find(record.TopicKey(topID)) != nil {
@@ -246,7 +246,7 @@ func testCanceled(t *testing.T, h Harness) {
 
 func testReopen(t *testing.T, h Harness) {
 	if h.Reopen == nil {
-		return // nothing to hold: the driver says that it is not durable
+		return // the driver is not durable
 	}
 	s := open(t, h)
 	var want []*meta.Item

@@ -15,7 +15,7 @@ func testTransact(t *testing.T, h Harness) {
 	s := open(t, h)
 	s.must(putHead(newHead(ref(1, 2))))
 	s.must(meta.Put{Record: name(1), Version: 1})
-	first := take(1, 0, 2)
+	first := claimNew(1, 0, 2)
 	first.Create = &record.Cursor{Subscription: subID, Segment: segID}
 	a := appendOf(ref(2, 3))
 	a.Payload = &record.Payload{ID: "0001", Data: []byte("x")}
@@ -28,7 +28,7 @@ func testTransact(t *testing.T, h Harness) {
 		t.Fatal(err)
 	}
 	if len(results) != 4 || results[0].Offset != 2 || results[3].Item.Record != nil {
-		t.Errorf("results are %+v", results)
+		t.Errorf("unexpected results: %+v", results)
 	}
 	for i, key := range []meta.Key{record.HeadKey(segID), record.CursorKey(subID, segID), record.NameKey("name002")} {
 		s.sameItem("result", &results[i].Item, s.find(key))
@@ -41,19 +41,19 @@ func testTransact(t *testing.T, h Harness) {
 		most = append(most, meta.Put{Record: name(100 + i), If: meta.Absent(), Version: 1})
 	}
 	if _, err := s.Transact(t.Context(), most); err != nil {
-		t.Errorf("the largest transaction ended with %v", err)
+		t.Errorf("the largest transaction: got %v, want success", err)
 	}
 }
 
-// testTransactRefused breaks each place of a transaction in turn: nothing of it may take effect, and
-// the first op that does not hold is named.
-func testTransactRefused(t *testing.T, h Harness) {
+// testTransactConditionFailed makes each op of a transaction fail in turn. Nothing may take effect, and the error must
+// name the first failed op.
+func testTransactConditionFailed(t *testing.T, h Harness) {
 	for at := range 4 {
 		t.Run(fmt.Sprintf("op %d", at), func(t *testing.T) {
 			s := open(t, h)
 			s.must(putHead(newHead(ref(1, 2))))
 			s.must(meta.Put{Record: name(1), Version: 1})
-			first := take(1, 0, 2)
+			first := claimNew(1, 0, 2)
 			first.Create = &record.Cursor{Subscription: subID, Segment: segID}
 			good := appendOf(ref(2, 3))
 			good.Payload = &record.Payload{ID: "0001", Data: []byte("x")}
@@ -64,21 +64,21 @@ func testTransactRefused(t *testing.T, h Harness) {
 			}
 			stale := good
 			stale.Epoch = 99
-			broken := []meta.Op{stale, take(1, 0, 2), meta.Put{Record: name(2), If: meta.At(5), Version: 2}, meta.Delete{Key: record.NameKey("name001"), If: meta.At(9)}}
+			broken := []meta.Op{stale, claimNew(1, 0, 2), meta.Put{Record: name(2), If: meta.At(5), Version: 2}, meta.Delete{Key: record.NameKey("name001"), If: meta.At(9)}}
 			reasons := []meta.Reason{meta.ReasonEpoch, meta.ReasonAbsent, meta.ReasonAbsent, meta.ReasonVersion}
 			for i := at; i < len(ops); i += 2 {
-				ops[i] = broken[i] // a later one too: the first is named
+				ops[i] = broken[i] // a later op fails too, but must not be named
 			}
 			before := s.find(ops[at].Target())
 			_, err := s.Transact(t.Context(), ops)
 			r, ok := meta.AsConditionFailed(err)
 			if !ok || r.Index != at || r.Reason != reasons[at] || r.Key != ops[at].Target() {
-				t.Fatalf("ended with %v (%+v)", err, r)
+				t.Fatalf("got %v (%+v)", err, r)
 			}
-			s.sameItem("current of the refusal", r.Current, before)
+			s.sameItem("ConditionFailed.Current", r.Current, before)
 			if s.head(segID).Next != 2 || s.find(record.CursorKey(subID, segID)) != nil || s.find(record.NameKey("name002")) != nil ||
 				s.find(record.NameKey("name001")) == nil || s.find(good.Payload.Key()) != nil {
-				t.Error("a refused transaction has changed something")
+				t.Error("a failed transaction has changed something")
 			}
 		})
 	}
@@ -103,7 +103,7 @@ func testTransactInput(t *testing.T, h Harness) {
 		"the payload twice":         {a, meta.Put{Record: a.Payload, Version: 1}},
 	} {
 		if _, err := s.Transact(t.Context(), ops); !queue.Is(err, queue.KindInvalid) {
-			t.Errorf("%s ended with %v", name, err)
+			t.Errorf("%s: got %v, want KindInvalid", name, err)
 		}
 	}
 	if s.head(segID).Next != 0 || s.find(many[0].Target()) != nil {

@@ -1,11 +1,9 @@
-// Package overlaymeta is a copy-on-write view of a metadata store, for dry runs: it reads the records of another store and keeps
-// all writes in memory.
+// Package overlaymeta is a copy-on-write view of a metadata store, for dry runs. It reads the records of a base store
+// and keeps all writes in memory.
 //
-// Vocabulary: the base is the store that is read; a change is a record that the overlay has written or deleted.
-//
-// Invariants: the base is never written, and its type has no method for that; a change hides the base's record from then on.
-//
-// Non-goals: a snapshot (records that the overlay has not changed follow the base), durability, expiry.
+// The base is never written; its interface has no method for that. A record that the overlay has written or deleted
+// hides the base's record from then on. The view is not a snapshot, because all other records follow the base. Records
+// are not durable and do not expire.
 package overlaymeta
 
 import (
@@ -30,7 +28,7 @@ type Store struct {
 	base Base
 
 	mu sync.RWMutex // guards changes; a transaction holds it from its reads to its writes
-	// changes are by partition and sort key. An item without a Record is a deletion.
+	// changes is indexed by partition and sort key. An item without a Record is a deletion.
 	changes map[string]map[string]meta.Item
 }
 
@@ -60,7 +58,7 @@ func (s *Store) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error
 	return s.read(ctx, keys)
 }
 
-// read needs mu. It leaves the validation of keys and context to the base.
+// read requires mu. It leaves the validation of keys and context to the base.
 func (s *Store) read(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
 	items, err := s.base.GetAll(ctx, keys)
 	if err != nil {

@@ -29,7 +29,8 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// TestOverlayReadsLikeACopy writes the same to an overlay and to a copy of its base, and compares pages of every size.
+// TestOverlayReadsLikeACopy applies the same writes to an overlay and to a copy of its base, and compares pages of
+// various sizes.
 func TestOverlayReadsLikeACopy(t *testing.T) {
 	for seed := range uint64(30) {
 		random := rand.New(rand.NewPCG(seed, 0))

@@ -1,0 +1,165 @@
+package metatest
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+func testClaimAndAck(t *testing.T, h Harness) {
+	s := open(t, h)
+	first := claimNew(1, 5, 15)
+	first.Create = &record.Cursor{Subscription: subID, Segment: segID, Committed: 5, Next: 5}
+	s.must(first)
+	res := s.must(claimNew(2, 15, 20))
+	if before := res.Before.(*record.Cursor); before.Next != 15 || len(before.Claims) != 1 {
+		t.Errorf("unexpected Before: %+v", before)
+	}
+	s.sameItem("result", &res.Item, s.find(record.CursorKey(subID, segID)))
+
+	update := ackOf(1)
+	update.Done = []record.OffsetRange{span(5, 7), span(9, 10), span(100, 200)}
+	update.Release = []record.Retry{{OffsetRange: span(10, 12), Attempts: 1, NotBefore: 700, Reason: "no"}}
+	update.Extend, update.Until = []record.OffsetRange{span(13, 99)}, 9900
+	res = s.must(update)
+	if before := res.Before.(*record.Cursor); !before.Claims[claimID(1)].Same(claim(1, 5, 15, 9000)) {
+		t.Errorf("unexpected Before: %+v", before)
+	}
+	c := s.cursor()
+	want := []record.Part{{OffsetRange: span(7, 9), Expires: 9000}, {OffsetRange: span(12, 13), Expires: 9000}, {OffsetRange: span(13, 15), Expires: 9900}}
+	if c.Committed != 7 || !slices.Equal(c.Done, []record.OffsetRange{span(9, 10)}) || !slices.Equal(c.Claims[claimID(1)].Parts, want) {
+		t.Errorf("unexpected cursor: %+v", c)
+	}
+	// A takeover: the expired claim and the retry become one claim, and one range is dead-lettered.
+	over := record.ClaimUpdate{
+		Subscription: subID, Segment: segID,
+		Drop: []record.Claim{c.Claims[claimID(1)]}, DropRetries: c.Retries,
+		Done:       []record.OffsetRange{span(7, 9)},
+		Add:        []record.Claim{{ID: claimID(3), Attempt: 2, Parts: []record.Part{{OffsetRange: span(10, 13), Expires: 9999}}}},
+		AddRetries: []record.Retry{{OffsetRange: span(13, 15), Attempts: 1, NotBefore: 1, Isolate: true}},
+	}
+	s.must(over)
+	s.mustFail(over, meta.ReasonClaim) // a repeated update finds its claims gone
+	s.mustFail(ackOf(1), meta.ReasonClaim)
+	c = s.cursor()
+	if c.Committed != 10 || len(c.Done) != 0 || len(c.Claims) != 2 || len(c.Retries) != 1 || !c.Retries[0].Isolate || c.InFlight() != 8 {
+		t.Errorf("unexpected cursor: %+v", c)
+	}
+	all := ackOf(3)
+	all.All, all.Done = true, []record.OffsetRange{span(10, 12), span(12, 13)}
+	s.must(all)
+	if c = s.cursor(); c.Committed != 13 || len(c.Claims) != 1 {
+		t.Errorf("unexpected cursor: %+v", c)
+	}
+}
+
+// split writes the split of a cursor's record.
+func (s store) split(u record.ClaimUpdate, leaves []*record.Cursor) error {
+	s.t.Helper()
+	ops := []meta.Op{u}
+	for _, leaf := range leaves {
+		ops = append(ops, meta.Put{Record: leaf, If: meta.Absent(), Version: 7}, meta.Put{Record: record.NewLeafDue(leaf, leaf.Due(&record.Subscription{})), Version: 8})
+	}
+	_, err := s.Transact(s.t.Context(), ops)
+	return err
+}
+
+// leaf returns the leaf that holds an offset.
+func (s store) leaf(chain record.Chain, off queue.Offset) *record.Cursor {
+	s.t.Helper()
+	page, err := s.Query(s.t.Context(), record.LeafOf(subID, segID, chain, off))
+	if err != nil || len(page.Items) != 1 {
+		s.t.Fatalf("the leaf of %d: %v, %v", off, page.Items, err)
+	}
+	c, _ := page.Items[0].Record.(*record.Cursor)
+	if err := c.Check(); err != nil {
+		s.t.Error(err)
+	}
+	return c
+}
+
+// testLeaves moves a cursor's claims to leaves, and updates them there.
+func testLeaves(t *testing.T, h Harness) {
+	s := open(t, h)
+	first := claimNew(1, 0, 10)
+	first.Create = &record.Cursor{Subscription: subID, Segment: segID}
+	s.must(first)
+	s.must(claimNew(2, 10, 20))
+	partial := ackOf(1)
+	partial.Done = []record.OffsetRange{span(2, 3), span(5, 6)}
+	partial.Release = []record.Retry{{OffsetRange: span(6, 7), Attempts: 1, NotBefore: 50, Reason: "no"}}
+	s.must(partial)
+	u, leaves := s.cursor().Split(100, 40)
+	if len(leaves) < 2 || u.LeafClaims != 17 {
+		t.Fatalf("got %d leaves and %d messages in flight, want at least 2 and 17", len(leaves), u.LeafClaims)
+	}
+	if err := s.split(u, leaves); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.split(u, leaves); !meta.IsConditionFailed(err, meta.ReasonLeaves) {
+		t.Errorf("the same split again: got %v, want ReasonLeaves", err)
+	}
+	c := s.cursor()
+	if c.Committed != 20 || c.Due(&record.Subscription{}) != 0 || c.Leaves != (record.Leaves{Version: 1, End: 20}) || c.LeafClaims != 17 {
+		t.Errorf("unexpected root record: %+v", c)
+	}
+	s.mustFail(ackOf(1), meta.ReasonClaim)
+	for off := range queue.Offset(20) {
+		leaf := s.leaf("", off)
+		want := map[queue.Offset]bool{2: true, 5: true}[off]
+		if got := leaf.IsDone(off); got != want {
+			t.Errorf("IsDone(%d) = %v, want %v", off, got, want)
+		}
+	}
+	ack := ackOf(2)
+	ack.Leaf, ack.Done = s.leaf("", 12).Leaf, []record.OffsetRange{span(12, 13)}
+	s.must(ack)
+	if leaf := s.leaf("", 12); !leaf.IsDone(12) || leaf.IsDone(13) {
+		t.Errorf("unexpected leaf: %+v", leaf)
+	}
+	again := s.leaf("", 6)
+	s.must(record.ClaimUpdate{
+		Subscription: subID, Segment: segID, Leaf: again.Leaf, DropRetries: again.Retries,
+		Add: []record.Claim{{ID: claimID(3), Attempt: 2, Parts: []record.Part{{OffsetRange: span(6, 7), Expires: 99}}}},
+	})
+	if leaf := s.leaf("", 6); !leaf.Claims[claimID(3)].Holds(6) || len(leaf.Retries) != 0 {
+		t.Errorf("unexpected leaf: %+v", leaf)
+	}
+	s.must(claimNew(4, 20, 30))
+	if c := s.cursor(); c.InFlight() != 10 || c.Leaves.End != 20 {
+		t.Errorf("unexpected root record: %+v", c)
+	}
+}
+
+// testKeyLeaves moves the messages of two keys to their own leaves.
+func testKeyLeaves(t *testing.T, h Harness) {
+	s := open(t, h)
+	first := claimNew(1, 0, 10)
+	first.Create = &record.Cursor{Subscription: subID, Segment: segID}
+	s.must(first)
+	a, b := record.ChainOf(1), record.ChainOf(2)
+	u, leaves := s.cursor().SplitKeys(map[record.Chain][]record.OffsetRange{a: {span(1, 2), span(4, 5)}, b: {span(7, 9)}}, 1000)
+	if err := s.split(u, leaves); err != nil {
+		t.Fatal(err)
+	}
+	if c := s.cursor(); c.InFlight() != 6 || c.Committed != 0 || !c.IsDone(4) || c.IsDone(5) {
+		t.Errorf("unexpected root record: %+v", c)
+	}
+	if leaf := s.leaf(a, 4); leaf.InFlight() != 2 || !leaf.IsDone(2) || leaf.Committed != 1 || leaf.Next != 5 {
+		t.Errorf("unexpected leaf: %+v", leaf)
+	}
+	// All messages in flight go into the first leaf, whatever the leaf size, because it alone marks the key as in
+	// flight.
+	s.must(claimNew(2, 10, 20))
+	_, leaves = s.cursor().SplitKeys(map[record.Chain][]record.OffsetRange{a: {span(11, 12), span(13, 14), span(15, 16)}}, 1)
+	if len(leaves) != 1 || leaves[0].InFlight() != 3 {
+		t.Errorf("the messages in flight are in %d leaves, want 1", len(leaves))
+	}
+	page, err := s.Query(t.Context(), record.FirstLeaf(subID, segID, b, 0))
+	if err != nil || len(page.Items) != 1 || page.Items[0].Record.(*record.Cursor).Chain() != b {
+		t.Errorf("the first leaf of the other key: %v, %v", page.Items, err)
+	}
+}
