@@ -18,5 +18,23 @@ func TestMetaConformance(t *testing.T) {
 			return fault.Meta(inner, fault.NewPlan(fault.Options{}))
 		},
 		Expire: func(_ *testing.T, _ meta.Store, now queue.Millis) { inner.Sweep(now) },
+		Faults: []metatest.Fault{
+			injected(fault.FailBefore), injected(fault.FailAfter), injected(fault.Throttle), injected(fault.Late), injected(fault.Repeat),
+		},
 	})
+}
+
+// injected lets the suite check that f obeys the store's contract.
+func injected(f fault.Fault) metatest.Fault {
+	return metatest.Fault{Name: f.String(), New: func(t *testing.T) (meta.Store, metatest.Injector) {
+		bare := memmeta.New(t)
+		s := &struct{ meta.Store }{bare}
+		return s, func(write func()) func() {
+			plan := fault.NewPlan(fault.Options{}, fault.Rule{Fault: f})
+			s.Store = fault.Meta(bare, plan)
+			write()
+			s.Store = bare
+			return plan.Release
+		}
+	}}
 }

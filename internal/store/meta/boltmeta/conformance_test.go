@@ -1,11 +1,15 @@
 package boltmeta_test
 
 import (
+	"errors"
 	"math"
 	"path/filepath"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
+
+	bolt "go.etcd.io/bbolt"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
@@ -37,7 +41,13 @@ func conform(t *testing.T, walAfter int) {
 	}
 	metatest.Run(t, metatest.Harness{
 		KeepsPayloads: true,
-		New:           func(t *testing.T) meta.Store { return open(t, filepath.Join(t.TempDir(), "meta.db")) },
+		Faults: []metatest.Fault{
+			commitFault("I/O error before the meta page", walAfter, func(*bolt.Tx) error { return syscall.EIO }),
+			commitFault("disk full", walAfter, func(*bolt.Tx) error { return syscall.ENOSPC }),
+			commitFault("fsync of the meta page fails", walAfter, func(tx *bolt.Tx) error { return errors.Join(tx.Commit(), syscall.EIO) }),
+			commitFault("panic after the meta page", walAfter, func(tx *bolt.Tx) error { _ = tx.Commit(); panic("damaged page") }),
+		},
+		New: func(t *testing.T) meta.Store { return open(t, filepath.Join(t.TempDir(), "meta.db")) },
 		Reopen: func(t *testing.T, s meta.Store) meta.Store {
 			if err := s.(*boltmeta.Store).Close(); err != nil {
 				t.Fatal(err)
@@ -56,4 +66,20 @@ func conform(t *testing.T, walAfter int) {
 			}
 		},
 	})
+}
+
+// commitFault makes the WAL, if it is in use, fail after its write, and runs commit in place of the checkpoint's commit.
+func commitFault(name string, walAfter int, commit func(*bolt.Tx) error) metatest.Fault {
+	return metatest.Fault{Name: name, New: func(t *testing.T) (meta.Store, metatest.Injector) {
+		s, err := boltmeta.Open(filepath.Join(t.TempDir(), "meta.db"), boltmeta.Options{SweepEvery: -1, WALAfter: walAfter})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = s.Close() })
+		return s, func(write func()) func() {
+			defer boltmeta.FailCommits(s, commit)()
+			write()
+			return nil
+		}
+	}}
 }

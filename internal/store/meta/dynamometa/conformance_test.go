@@ -63,7 +63,29 @@ func TestConformance(t *testing.T) {
 			return s
 		},
 		Expire: func(t *testing.T, s meta.Store, now queue.Millis) { expire(t, c, tables[s], now) },
+		Faults: []metatest.Fault{
+			httpFault("first response lost", lose),
+			httpFault("every response lost", lose, lose, lose),
+			httpFault("server error after the write", lose500),
+			httpFault("response lost, then throttled", lose, throttle, throttle),
+			httpFault("throttled, then response lost", throttle, throttle, lose),
+			httpFault("first request delayed", delay),
+		},
 	})
+}
+
+// httpFault injects one fault each into the first requests of a write. The SDK makes up to three attempts.
+func httpFault(name string, faults ...fault) metatest.Fault {
+	return metatest.Fault{Name: name, New: func(t *testing.T) (meta.Store, metatest.Injector) {
+		url, tr := endpoint(t), &transport{}
+		c := client(url, tr, fastRetries(3))
+		return dynamometa.New(c, newTable(t, c), dynamometa.Options{}), func(write func()) func() {
+			tr.arm(anyWrite, false, faults...)
+			write()
+			tr.arm("", false)
+			return func() { tr.deliver(t) }
+		}
+	}}
 }
 
 // expire deletes the items that DynamoDB's TTL may delete at now.

@@ -1,11 +1,13 @@
 package dynamometa_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -34,7 +36,14 @@ type transport struct {
 	seen   []string
 	// between runs before the n-th request of op is sent, starting at 1.
 	between func(n int)
+	// delayed are the requests that the fault delay has held back.
+	delayed []*http.Request
 }
+
+// anyWrite, as a transport's op, matches every operation that writes.
+const anyWrite = "write"
+
+var writeOps = []string{"PutItem", "UpdateItem", "DeleteItem", "TransactWriteItems"}
 
 func (w *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	op := strings.TrimPrefix(r.Header.Get("X-Amz-Target"), "DynamoDB_20120810.")
@@ -43,7 +52,7 @@ func (w *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	var f fault
 	var between func(int)
 	n := 0
-	if op == w.op {
+	if op == w.op || w.op == anyWrite && slices.Contains(writeOps, op) {
 		for _, s := range w.seen {
 			if s == op {
 				n++
@@ -65,8 +74,37 @@ func (w *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if f == nil {
 		return http.DefaultTransport.RoundTrip(r)
 	}
-	return f(http.DefaultTransport, r)
+	res, err := f(http.DefaultTransport, r)
+	if errors.Is(err, errDelayed) {
+		body, readErr := io.ReadAll(r.Body)
+		late := r.Clone(context.WithoutCancel(r.Context()))
+		late.Body = io.NopCloser(bytes.NewReader(body))
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.delayed, err = append(w.delayed, late), errors.Join(err, readErr)
+	}
+	return res, err
 }
+
+// deliver sends the delayed requests.
+func (w *transport) deliver(t *testing.T) {
+	t.Helper()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, r := range w.delayed {
+		res, err := http.DefaultTransport.RoundTrip(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = res.Body.Close()
+	}
+	w.delayed = nil
+}
+
+var errDelayed = errors.New("connection reset while the request is in flight")
+
+// delay fails the request for its sender, and makes the transport keep it until deliver.
+func delay(http.RoundTripper, *http.Request) (*http.Response, error) { return nil, errDelayed }
 
 // arm injects faults into the following requests of op, and resets the recorded requests.
 func (w *transport) arm(op string, last bool, faults ...fault) {
@@ -127,17 +165,22 @@ type fixture struct {
 	store, direct *dynamometa.Store
 }
 
+// fastRetries makes the SDK retry without a noticeable delay, up to the given number of attempts.
+func fastRetries(attempts int) func(*dynamodb.Options) {
+	return func(o *dynamodb.Options) {
+		o.Retryer = retry.NewStandard(func(o *retry.StandardOptions) {
+			o.MaxAttempts, o.RateLimiter = attempts, ratelimit.None
+			o.Backoff = retry.BackoffDelayerFunc(func(int, error) (time.Duration, error) { return time.Millisecond, nil })
+		})
+	}
+}
+
 func newFixture(t *testing.T, attempts int) *fixture {
 	url := endpoint(t)
 	w := &transport{}
 	plain := client(url, nil)
 	table := newTable(t, plain)
-	quick := client(url, w, func(o *dynamodb.Options) {
-		o.Retryer = retry.NewStandard(func(o *retry.StandardOptions) {
-			o.MaxAttempts, o.RateLimiter = attempts, ratelimit.None
-			o.Backoff = retry.BackoffDelayerFunc(func(int, error) (time.Duration, error) { return time.Millisecond, nil })
-		})
-	})
+	quick := client(url, w, fastRetries(attempts))
 	r := &fixture{
 		T: t, transport: w, store: dynamometa.New(quick, table, dynamometa.Options{MaxAttempts: 4}),
 		direct: dynamometa.New(plain, table, dynamometa.Options{}),

@@ -9,10 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws/ratelimit"
-	"github.com/aws/aws-sdk-go-v2/aws/retry"
-	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
-
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -50,12 +46,7 @@ func TestCommitsSurviveRandomFaults(t *testing.T) {
 	url := endpoint(t)
 	plain := client(url, nil)
 	table := newTable(t, plain)
-	c := client(url, &flakyTransport{rand: rand.New(rand.NewPCG(1, 2))}, func(o *dynamodb.Options) {
-		o.Retryer = retry.NewStandard(func(o *retry.StandardOptions) {
-			o.MaxAttempts, o.RateLimiter = 2, ratelimit.None
-			o.Backoff = retry.BackoffDelayerFunc(func(int, error) (time.Duration, error) { return time.Millisecond, nil })
-		})
-	})
+	c := client(url, &flakyTransport{rand: rand.New(rand.NewPCG(1, 2))}, fastRetries(2))
 	store := dynamometa.New(c, table, dynamometa.Options{})
 	direct := dynamometa.New(plain, table, dynamometa.Options{})
 	desc := &record.Segment{ID: segID, Range: queue.Ring(), Epoch: 1}

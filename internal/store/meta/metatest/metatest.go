@@ -26,6 +26,8 @@ type Harness struct {
 	Expire func(t *testing.T, s meta.Store, now queue.Millis)
 	// KeepsPayloads means that this store never expires payload records and their releases (record.PayloadExpiry).
 	KeepsPayloads bool
+	// Faults are the ways in which the driver's writes can fail. It is empty for a driver whose writes cannot.
+	Faults []Fault
 }
 
 // Run runs the whole suite. Each test gets a new store.
@@ -68,6 +70,7 @@ func Run(t *testing.T, h Harness) {
 		{"PayloadExpiry", testPayloadExpiry},
 		{"Snapshots", testSnapshots},
 		{"Canceled", testCanceled},
+		{"WriteOutcomes", testWriteOutcomes},
 		{"Reopen", testReopen},
 		{"RollRace", testRollRace},
 		{"AppendRace", testAppendRace},
