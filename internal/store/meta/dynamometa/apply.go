@@ -168,6 +168,8 @@ func (s *Store) execute(ctx context.Context, op meta.Op) (outcome, error) {
 			return outcome{}, err
 		case err != nil:
 			return outcome{}, c.fail(ctx, err)
+		case out.write != nil && c.lost && mayShowOwnAck(op, out.got):
+			return outcome{}, c.unknown(nil)
 		case out.write != nil:
 			return out, nil
 		}
@@ -186,6 +188,18 @@ func (s *Store) execute(ctx context.Context, op meta.Op) (outcome, error) {
 		}
 	}
 	return outcome{}, contended(op.Name(), op.Target().String(), last)
+}
+
+// mayShowOwnAck reports whether op is an AckUpdate whose messages were no longer all held in before, the cursor that its
+// resent request found. The first request may have taken effect, so before does not show what the op did.
+func mayShowOwnAck(op meta.Op, before stored) bool {
+	ack, ok := op.(record.AckUpdate)
+	if !ok {
+		return false
+	}
+	ack.All = true
+	_, _, err := ack.Change(before.item)
+	return err != nil
 }
 
 // explainFailure determines why DynamoDB rejected the condition for the item got. It returns a *meta.ConditionFailed,

@@ -161,6 +161,7 @@ var throttle = respond(400, "ProvisionedThroughputExceededException", "too fast"
 // fixture has two stores on one table: store uses the faulty transport, and direct does not.
 type fixture struct {
 	*testing.T
+	url, table    string
 	transport     *transport
 	store, direct *dynamometa.Store
 }
@@ -182,7 +183,7 @@ func newFixture(t *testing.T, attempts int) *fixture {
 	table := newTable(t, plain)
 	quick := client(url, w, fastRetries(attempts))
 	r := &fixture{
-		T: t, transport: w, store: dynamometa.New(quick, table, dynamometa.Options{MaxAttempts: 4}),
+		T: t, url: url, table: table, transport: w, store: dynamometa.New(quick, table, dynamometa.Options{MaxAttempts: 4}),
 		direct: dynamometa.New(plain, table, dynamometa.Options{}),
 	}
 	r.must(meta.Put{Record: &record.Head{Segment: segID, Range: queue.Ring()}, If: meta.Absent(), Version: 1})
@@ -297,6 +298,48 @@ func TestSDKResendAfterLostResponse(t *testing.T) {
 			t.Errorf("got %+v, %v", res, err)
 		}
 	})
+}
+
+// TestResentAckThatFindsItsMessagesGone covers resent acks and extensions that pass DynamoDB's condition although the
+// claim no longer holds their messages. The first copy took effect, so the driver must report neither a failed condition
+// nor a cursor in which someone else seems to have acked the messages.
+func TestResentAckThatFindsItsMessagesGone(t *testing.T) {
+	ack := func(lo, hi queue.Offset) record.AckUpdate {
+		op := ackSome
+		op.Done = []record.OffsetRange{{Lo: lo, Hi: hi}}
+		return op
+	}
+	extend := ackSome
+	extend.Done, extend.Extend, extend.Until = nil, []record.OffsetRange{{Lo: 0, Hi: 10}}, 99
+	for _, tc := range []struct {
+		name         string
+		op           record.AckUpdate
+		between      []record.AckUpdate
+		compactEvery int
+		wantUnknown  bool
+	}{
+		{name: "extension", op: extend},
+		{name: "extension of a claim that is acked in between", op: extend, between: []record.AckUpdate{ack(0, 10)}, wantUnknown: true},
+		{
+			name: "ack whose done entry is compacted in between", op: ack(0, 5), between: []record.AckUpdate{ack(7, 8)},
+			compactEvery: 1, wantUnknown: true,
+		},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			r := newFixture(t, 3)
+			r.direct = dynamometa.New(client(r.url, nil), r.table, dynamometa.Options{CompactEvery: tc.compactEvery})
+			r.transport.arm("UpdateItem", false, func(next http.RoundTripper, req *http.Request) (*http.Response, error) {
+				res, err := lose(next, req)
+				for _, op := range tc.between {
+					r.must(op)
+				}
+				return res, err
+			})
+			if res, err := r.store.Apply(t.Context(), tc.op); isUnknown(res, err) != tc.wantUnknown || !tc.wantUnknown && err != nil {
+				t.Errorf("got error %v with Before %+v, want an unknown outcome: %v", err, res.Before, tc.wantUnknown)
+			}
+		})
+	}
 }
 
 // TestResendDoesNotRestoreDelayedEntry loses the response to the put of a delayed entry, and promotes the entry before
