@@ -14,7 +14,7 @@
 // internal/store/blob; the model never influences the system.
 //
 // A request whose answer was lost, whose caller gave up, or that the store's client sent twice may arrive minutes later, or
-// never. What is to be sent once (meta.Once) arrives at most once.
+// never. What is to be sent once (meta.NoResend) arrives at most once.
 //
 // In two runs of three the scheduler decides how long requests take, which makes rare orders common. In the others they
 // take the published times of DynamoDB and S3 (tests/support/storetimes).

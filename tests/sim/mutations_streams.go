@@ -49,7 +49,7 @@ func nameMutations() []Mutation {
 	}
 }
 
-func notesRename(op meta.Op) bool { return op.Target() == record.ProgressKey(record.Renames) }
+func notesRename(op meta.Op) bool { return op.Target() == record.RenameMarkerKey() }
 
 func forkMutations() []Mutation {
 	return []Mutation{

@@ -30,7 +30,7 @@ func (s *Service) deadLetter(ctx context.Context, m *topics.Map) (found bool, er
 	began := s.Clock.Millis()
 	for shard := range max(m.Topic.DelayShards, 1) {
 		q := meta.Range{PK: record.DelayedPK(m.ID(), shard), From: record.DelayedSK(began+1, ""), To: record.DelayedEnd, Limit: fullLook}
-		for item, err := range meta.All(ctx, s.Meta, q) {
+		for item, err := range meta.Items(ctx, s.Meta, q) {
 			if err != nil || found && s.Clock.Millis() > began.Add(turnTime) {
 				return found, err
 			}

@@ -475,7 +475,7 @@ func (t *trace) scanRewrite(ctx context.Context, c *record.PageMove) error {
 // name may have moved into the part that was already read.
 func (t *trace) namedTopics(ctx context.Context) ([]queue.TopicID, error) {
 	for t.hasTime(ctx) {
-		noRenames := meta.Check{Key: record.ProgressKey(record.Renames), If: meta.Absent(), Kind: meta.KindProgress}
+		noRenames := meta.Check{Key: record.RenameMarkerKey(), If: meta.Absent(), Kind: meta.KindProgress}
 		if item, err := t.Meta.Get(ctx, noRenames.Key); err == nil {
 			noRenames.If = meta.At(item.Version)
 		} else if !queue.Is(err, queue.KindNotFound) {

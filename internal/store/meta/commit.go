@@ -73,8 +73,8 @@ func Update[T Record](ctx context.Context, s Store, ids *queue.IDs, key Key, cha
 	})
 }
 
-// UpdateWith creates, changes or deletes a record by compare-and-swap, and returns the record after the change. It makes
-// one read and at most one write if nothing fails.
+// UpdateWith creates, changes or deletes a record by compare-and-swap, and returns the record after the change. It
+// makes one read and at most one write if nothing fails.
 //
 // change receives the stored record, or nil if there is none, and must not modify it. It returns the new record, nil to
 // delete the record, or old to write nothing. The ops that it returns go into the same transaction.

@@ -10,9 +10,9 @@ type Op interface {
 	// Name returns a short constant name, such as "append" or "put page". It is a metric label value, and selects the
 	// calls for injected faults.
 	Name() string
-	// Change computes the op's effect on cur, which is nil if the record does not exist, and never modifies cur. A nil next
-	// deletes the record, and next == cur leaves it unchanged. If the condition does not hold, err is a *ConditionFailed
-	// without Index.
+	// Change computes the op's effect on cur, which is nil if the record does not exist, and never modifies cur. A nil
+	// next deletes the record, and next == cur leaves it unchanged. If the condition does not hold, err is a
+	// *ConditionFailed without Index.
 	Change(cur *Item) (next *Item, res Result, err error)
 }
 

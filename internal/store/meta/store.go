@@ -51,16 +51,16 @@ import (
 type Store interface {
 	// Get reads one record. It returns KindNotFound if the record does not exist.
 	Get(ctx context.Context, key Key) (Item, error)
-	// GetAll reads the records of 1 to MaxGetKeys distinct keys, each as Get does, but not as one snapshot. The items are
-	// in the order of the keys. The item of a missing record has a nil Record.
+	// GetAll reads the records of 1 to MaxGetKeys distinct keys, each as Get does, but not as one snapshot. The items
+	// are in the order of the keys. The item of a missing record has a nil Record.
 	GetAll(ctx context.Context, keys []Key) ([]Item, error)
 	// Query reads records of one partition in the order of their sort keys.
 	Query(ctx context.Context, q Range) (Page, error)
 	// Apply executes one op. If NoResend holds for the op, it is executed at most once.
 	Apply(ctx context.Context, op Op) (Result, error)
-	// Transact executes 1 to MaxTransactOps ops on distinct records, all or none. The payload of an Append counts as one
-	// more op. A *ConditionFailed names the first op whose condition did not hold. If NoResend holds for all ops, the
-	// transaction is executed at most once.
+	// Transact executes 1 to MaxTransactOps ops on distinct records, all or none. The payload of an Append counts as
+	// one more op. A *ConditionFailed names the first op whose condition did not hold. If NoResend holds for all ops,
+	// the transaction is executed at most once.
 	Transact(ctx context.Context, ops []Op) ([]Result, error)
 }
 
@@ -139,8 +139,8 @@ func After(sk string) string { return sk + "\x01" }
 // code that serves requests can depend on it.
 type Scanner interface {
 	// Scan returns records after the given key; the zero Key starts at the beginning. The records of a partition are
-	// adjacent and ordered by sort key, except that payload records come in any order. Records that change during the scan
-	// may be missed or returned twice. Only more marks the end, not a short result.
+	// adjacent and ordered by sort key, except that payload records come in any order. Records that change during the
+	// scan may be missed or returned twice. Only more marks the end, not a short result.
 	Scan(ctx context.Context, after Key, limit int) (found []Scanned, more bool, err error)
 }
 

@@ -68,7 +68,8 @@ func conform(t *testing.T, walAfter int) {
 	})
 }
 
-// commitFault makes the WAL, if it is in use, fail after its write, and runs commit in place of the checkpoint's commit.
+// commitFault makes the WAL, if it is in use, fail after its write, and runs commit in place of the checkpoint's
+// commit.
 func commitFault(name string, walAfter int, commit func(*bolt.Tx) error) metatest.Fault {
 	return metatest.Fault{Name: name, New: func(t *testing.T) (meta.Store, metatest.Injector) {
 		s, err := boltmeta.Open(filepath.Join(t.TempDir(), "meta.db"), boltmeta.Options{SweepEvery: -1, WALAfter: walAfter})

@@ -190,8 +190,8 @@ func (s *Store) execute(ctx context.Context, op meta.Op) (outcome, error) {
 	return outcome{}, contended(op.Name(), op.Target().String(), last)
 }
 
-// mayShowOwnAck reports whether op is an AckUpdate whose messages were no longer all held in before, the cursor that its
-// resent request found. The first request may have taken effect, so before does not show what the op did.
+// mayShowOwnAck reports whether op is an AckUpdate whose messages were no longer all held in before, the cursor that
+// its resent request found. The first request may have taken effect, so before does not show what the op did.
 func mayShowOwnAck(op meta.Op, before stored) bool {
 	ack, ok := op.(record.AckUpdate)
 	if !ok {

@@ -233,13 +233,13 @@ func headPlan(op meta.Op, last *record.Head) *expr {
 }
 
 // planFenceEpoch sets a head's fence epoch, on condition that the stored one is not higher.
-func planFenceEpoch(e *expr, gate uint64) {
+func planFenceEpoch(e *expr, epoch uint64) {
 	path := e.path(headFenceEpoch)
-	if gate == 0 {
+	if epoch == 0 {
 		e.where("attribute_not_exists(", path, ")")
 		return
 	}
-	v := e.val(number(gate))
+	v := e.val(number(epoch))
 	e.where("(attribute_not_exists(", path, ") OR ", path, " <= ", v, ")")
 	e.set = append(e.set, path+" = "+v)
 }

@@ -17,8 +17,8 @@ type Fault struct {
 	New func(t *testing.T) (meta.Store, Injector)
 }
 
-// Injector calls write, which makes one store call, with a fault active. Afterwards the store must work normally. If the
-// fault holds requests back, deliver sends them to the store; otherwise deliver may be nil.
+// Injector calls write, which makes one store call, with a fault active. Afterwards the store must work normally. If
+// the fault holds requests back, deliver sends them to the store; otherwise deliver may be nil.
 type Injector func(write func()) (deliver func())
 
 // writeCase is one write to a store that setUpOutcomes has filled.
@@ -65,8 +65,8 @@ func writeCases() []writeCase {
 }
 
 // testWriteOutcomes checks that a write's error tells the truth, without faults and under each fault of the harness.
-// Success means that the write took effect exactly once, and an unknown outcome at most once. Any other error, above all
-// a failed condition, means that no copy of the write ever takes effect.
+// Success means that the write took effect exactly once, and an unknown outcome at most once. Any other error, above
+// all a failed condition, means that no copy of the write ever takes effect.
 func testWriteOutcomes(t *testing.T, h Harness) {
 	noFault := Fault{"no fault", func(t *testing.T) (meta.Store, Injector) {
 		return h.New(t), func(write func()) func() { write(); return nil }

@@ -69,7 +69,7 @@ func TestOverlayReadsLikeACopy(t *testing.T) {
 }
 
 func list(t *testing.T, s meta.Store, q meta.Range) (entries []string) {
-	for item, err := range meta.All(t.Context(), s, q) {
+	for item, err := range meta.Items(t.Context(), s, q) {
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -62,14 +62,14 @@ func AllLeaves(sub queue.SubscriptionID, segment queue.SegmentID) meta.Range {
 }
 
 // FirstLeaf returns the query for the first leaf of a chain that starts at or after an offset.
-func FirstLeaf(sub queue.SubscriptionID, segment queue.SegmentID, ranges Chain, from queue.Offset) meta.Range {
-	return meta.Range{PK: CursorPK(sub, segment), From: leafPrefix + ranges.leaf(from), To: leafPrefix + string(ranges) + lastInChain, Limit: 1}
+func FirstLeaf(sub queue.SubscriptionID, segment queue.SegmentID, chain Chain, from queue.Offset) meta.Range {
+	return meta.Range{PK: CursorPK(sub, segment), From: leafPrefix + chain.leaf(from), To: leafPrefix + string(chain) + lastInChain, Limit: 1}
 }
 
 // LeafOf returns the query for the only leaf of a chain that can hold an offset.
-func LeafOf(sub queue.SubscriptionID, segment queue.SegmentID, ranges Chain, off queue.Offset) meta.Range {
+func LeafOf(sub queue.SubscriptionID, segment queue.SegmentID, chain Chain, off queue.Offset) meta.Range {
 	return meta.Range{
-		PK: CursorPK(sub, segment), From: leafPrefix + string(ranges), To: meta.After(leafPrefix + ranges.leaf(off)),
+		PK: CursorPK(sub, segment), From: leafPrefix + string(chain), To: meta.After(leafPrefix + chain.leaf(off)),
 		Limit: 1, Reverse: true,
 	}
 }
@@ -83,8 +83,8 @@ type ChainMark struct {
 }
 
 // ChainMarkKey returns the key of a chain's mark.
-func ChainMarkKey(sub queue.SubscriptionID, segment queue.SegmentID, ranges Chain) meta.Key {
-	return meta.Key{CursorPK(sub, segment), chainPrefix + string(ranges)}
+func ChainMarkKey(sub queue.SubscriptionID, segment queue.SegmentID, chain Chain) meta.Key {
+	return meta.Key{CursorPK(sub, segment), chainPrefix + string(chain)}
 }
 
 // Key implements meta.Record.
@@ -273,7 +273,8 @@ func (c *Cursor) cuts(bytes, limit int) (starts []queue.Offset, end queue.Offset
 func (c *Cursor) leaves(chain Chain, windows, only []OffsetRange) (out []*Cursor) {
 	for _, w := range windows {
 		leaf := &Cursor{
-			Subscription: c.Subscription, Segment: c.Segment, Leaf: chain.leaf(w.Lo), Committed: w.Lo, Next: w.Hi, Claims: make(map[queue.ClaimID]Claim),
+			Subscription: c.Subscription, Segment: c.Segment, Leaf: chain.leaf(w.Lo), Committed: w.Lo, Next: w.Hi,
+			Claims: make(map[queue.ClaimID]Claim),
 		}
 		ranges := only
 		if ranges == nil {

@@ -97,7 +97,9 @@ func DelayShard(id queue.EntryID, shards int) int {
 
 // FetchDelayed reads an entry, however many shards the index had when the entry was written. It returns KindNotFound if
 // the entry does not exist.
-func FetchDelayed(ctx context.Context, s meta.Store, topic queue.TopicID, visible queue.Millis, id queue.EntryID) (d *Delayed, v meta.Version, err error) {
+func FetchDelayed(
+	ctx context.Context, s meta.Store, topic queue.TopicID, visible queue.Millis, id queue.EntryID,
+) (d *Delayed, v meta.Version, err error) {
 	last := -1
 	for shards := 1; shards <= queue.DelayShards; shards *= 2 {
 		shard := DelayShard(id, shards)

@@ -28,12 +28,14 @@ type Garbage struct {
 
 // PutGarbage returns the op that records the runs of refs that are dropped at now.
 func PutGarbage(now queue.Millis, ids *queue.IDs, runs ...Run) meta.Put {
-	return meta.Put{Record: &Garbage{Due: now.Add(queue.GracePeriod), ID: ids.ID(), Runs: runs}, If: meta.Absent(), Version: meta.NewVersion(ids)}
+	g := &Garbage{Due: now.Add(queue.GracePeriod), ID: ids.ID(), Runs: runs}
+	return meta.Put{Record: g, If: meta.Absent(), Version: meta.NewVersion(ids)}
 }
 
 // PutRecheck returns the op that schedules another check of the records about deleted objects.
 func PutRecheck(now queue.Millis, ids *queue.IDs, runs ...Run) meta.Put {
-	return meta.Put{Record: &Garbage{Due: now.Add(queue.GracePeriod), ID: ids.ID(), Recheck: true, Runs: runs}, If: meta.Absent(), Version: meta.NewVersion(ids)}
+	g := &Garbage{Due: now.Add(queue.GracePeriod), ID: ids.ID(), Recheck: true, Runs: runs}
+	return meta.Put{Record: g, If: meta.Absent(), Version: meta.NewVersion(ids)}
 }
 
 // PageMove records that the refs of some pages are moving to a new object (docs/internals/decisions/0031). It is
@@ -99,7 +101,9 @@ type Run struct {
 
 // Owned returns the run that the ref owns.
 func (r *Ref) Owned() Run {
-	return Run{Object: r.Object, Inline: r.Inline, Reference: r.Reference.String(), Pos: r.Pos, First: r.First, Count: r.Count, Total: r.Total}
+	return Run{
+		Object: r.Object, Inline: r.Inline, Reference: r.Reference.String(), Pos: r.Pos, First: r.First, Count: r.Count, Total: r.Total,
+	}
 }
 
 // ObjectPK returns the partition of the records about an object or, if inline, a payload record. Most objects have no

@@ -108,7 +108,9 @@ func (h *Head) Check() error {
 }
 
 func invariantError(r meta.Record, format string, args ...any) error {
-	return &queue.Error{Op: "check " + r.Kind().String(), Subject: r.Key().String(), Kind: queue.KindCorrupt, Message: fmt.Sprintf(format, args...)}
+	return &queue.Error{
+		Op: "check " + r.Kind().String(), Subject: r.Key().String(), Kind: queue.KindCorrupt, Message: fmt.Sprintf(format, args...),
+	}
 }
 
 // HeadPK returns the partition of a segment's head and pages.

@@ -272,5 +272,7 @@ func headOf(op meta.Op, cur *meta.Item) (*Head, error) {
 }
 
 func wrongKindError(op meta.Op) error {
-	return &queue.Error{Op: op.Name(), Subject: op.Target().String(), Kind: queue.KindCorrupt, Message: "the key holds a record of another kind"}
+	return &queue.Error{
+		Op: op.Name(), Subject: op.Target().String(), Kind: queue.KindCorrupt, Message: "the key holds a record of another kind",
+	}
 }

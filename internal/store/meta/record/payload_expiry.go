@@ -7,8 +7,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// PayloadExpiry says whether a store deletes payload records at the time in their IDs (docs/internals/decisions/0030). The zero value
-// describes a store that does, such as DynamoDB with its TTL.
+// PayloadExpiry says whether a store deletes payload records at the time in their IDs (docs/internals/decisions/0030).
+// The zero value describes a store that does, such as DynamoDB with its TTL.
 type PayloadExpiry struct {
 	// Disabled means that payload records stay until the compactor deletes them. New records get IDs without an expiry.
 	Disabled bool
@@ -51,8 +51,8 @@ func (e PayloadExpiry) OrphanTime(id string) (_ queue.Millis, ok bool) {
 	return PayloadTime(id)
 }
 
-// FindSweptUntil determines PayloadExpiry.SweptUntil, with one query for each payload shard. Earlier versions deleted payload
-// records in the order of their expiry, so every record that expired before the first remaining one is deleted.
+// FindSweptUntil determines PayloadExpiry.SweptUntil, with one query for each payload shard. Earlier versions deleted
+// payload records in the order of their expiry, so every record that expired before the first remaining one is deleted.
 func FindSweptUntil(ctx context.Context, s meta.Store, now queue.Millis) (queue.Millis, error) {
 	until := now
 	for shard := range PayloadShards {

@@ -9,8 +9,8 @@ import (
 const (
 	// MoveTimeout bounds one step of a payload move, from checking a ref to replacing its page.
 	MoveTimeout = 3 * time.Minute
-	// MoveMargin is how long before Ref.GoneAt the move of a payload must begin. A reader with a cached page still sees the old ref
-	// for queue.PageTTL after the move, and would skip its messages from GoneAt on.
+	// MoveMargin is how long before Ref.GoneAt the move of a payload must begin. A reader with a cached page still sees
+	// the old ref for queue.PageTTL after the move, and would skip its messages from GoneAt on.
 	MoveMargin = MoveTimeout + queue.PageTTL + 2*queue.ClockSlack
 )
 
@@ -79,8 +79,8 @@ func (p *PayloadMove) Resume(t *Topic, head *Head) SegmentMove {
 	return at
 }
 
-// LostMessages counts messages of one segment whose payloads expired before the topic's retention age. They lie in [First, Next),
-// where there may be readable messages too.
+// LostMessages counts messages of one segment whose payloads expired before the topic's retention age. They lie in
+// [First, Next), where there may be readable messages too.
 type LostMessages struct {
 	First    queue.Offset `json:"first,omitempty"`
 	Next     queue.Offset `json:"next"`

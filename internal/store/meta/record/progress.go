@@ -21,8 +21,7 @@ const ProgressPK = "w/progress"
 
 // The reserved names of Progress records.
 const (
-	// Renames is the name of the rename marker.
-	Renames             = "renames"
+	renameMarkerName    = "renames"
 	activityMarkerName  = "appended"
 	bucketOwnershipName = "bucket"
 )
@@ -38,10 +37,10 @@ func (p *Progress) Kind() meta.Kind { return meta.KindProgress }
 
 // RenameMarker returns the record that every rename puts with a new version. A listing of all names can miss a topic
 // that is renamed meanwhile, so it is complete only if the marker's version has not changed.
-func RenameMarker() *Progress { return &Progress{Name: Renames} }
+func RenameMarker() *Progress { return &Progress{Name: renameMarkerName} }
 
 // RenameMarkerKey returns the key of the rename marker.
-func RenameMarkerKey() meta.Key { return ProgressKey(Renames) }
+func RenameMarkerKey() meta.Key { return ProgressKey(renameMarkerName) }
 
 // ActivityMarker returns the record that says that messages were appended at about the given time.
 func ActivityMarker(at queue.Millis) *Progress { return &Progress{Name: activityMarkerName, Again: at} }

@@ -16,7 +16,8 @@ import (
 // suspended while the own name of a topic that it connects is outside that Scope (docs/internals/decisions/0050).
 type Scope string
 
-// HiddenName replaces the name of a topic outside the caller's Scope. It is a valid name, so clients that validate responses accept it.
+// HiddenName replaces the name of a topic outside the caller's Scope. It is a valid name, so clients that validate
+// responses accept it.
 const HiddenName = "_hidden"
 
 // NewScope returns the Scope of some prefixes; it is unlimited if there are none.
@@ -36,9 +37,9 @@ func (s Scope) excludes(name string) bool {
 	return true
 }
 
-// TakesOver reports whether a caller with this Scope becomes the owner of a setting by repeating it unchanged. stored is the
-// setting's Scope, and names are its topics. An unlimited caller always does; a limited one only if the setting is suspended, so
-// that an idempotent request does not restrict what the operator has set.
+// TakesOver reports whether a caller with this Scope becomes the owner of a setting by repeating it unchanged. stored
+// is the setting's Scope, and names are its topics. An unlimited caller always does; a limited one only if the setting
+// is suspended, so that an idempotent request does not restrict what the operator has set.
 func (s Scope) TakesOver(stored Scope, names ...string) bool {
 	return s == "" && stored != "" || !stored.Covers(names...)
 }
@@ -53,7 +54,8 @@ func (s Scope) Redact(name string) string {
 
 var quotedName = regexp.MustCompile(`(subscription )?"[\w.-]+"`)
 
-// RedactText hides the names in a stored error text. Such texts quote every name; all but those of subscriptions count as topics.
+// RedactText hides the names in a stored error text. Such texts quote every name; all but those of subscriptions count
+// as topics.
 func (s Scope) RedactText(text string) string {
 	if s == "" {
 		return text
@@ -66,19 +68,20 @@ func (s Scope) RedactText(text string) string {
 	})
 }
 
-// CoversFilter reports whether a filter compares the source topic of dead letters only with names in the Scope. Other filters would
-// let the caller find a hidden name by trial.
+// CoversFilter reports whether a filter compares the source topic of dead letters only with names in the Scope. Other
+// filters would let the caller find a hidden name by trial.
 func (s Scope) CoversFilter(f queue.HeaderFilter) bool {
 	return s == "" || s.coversConditions(f[queue.HeaderDeadSourceTopic])
 }
 
 func (s Scope) coversConditions(conditions queue.Conditions) bool {
 	return !slices.ContainsFunc(conditions, func(c queue.Condition) bool {
-		return c.Equals != nil && s.excludes(*c.Equals) || c.Prefix != nil && s.excludes(*c.Prefix) || c.Range != nil || !s.coversConditions(c.Not)
+		return c.Equals != nil && s.excludes(*c.Equals) || c.Prefix != nil && s.excludes(*c.Prefix) ||
+			c.Range != nil || !s.coversConditions(c.Not)
 	})
 }
 
-func (s Scope) showFilter(f queue.HeaderFilter) queue.HeaderFilter {
+func (s Scope) redactFilter(f queue.HeaderFilter) queue.HeaderFilter {
 	if s.CoversFilter(f) {
 		return f
 	}
@@ -89,13 +92,14 @@ func (s Scope) showFilter(f queue.HeaderFilter) queue.HeaderFilter {
 
 // RedactConfig returns a subscription's config without the names that are outside the Scope.
 func (s Scope) RedactConfig(c SubscriptionConfig) SubscriptionConfig {
-	c.DeadLetterTopic, c.Filter.Headers = s.Redact(c.DeadLetterTopic), s.showFilter(c.Filter.Headers)
+	c.DeadLetterTopic, c.Filter.Headers = s.Redact(c.DeadLetterTopic), s.redactFilter(c.Filter.Headers)
 	return c
 }
 
 // RedactRedrive returns a copy of a redrive without the names that are outside the Scope.
 func (s Scope) RedactRedrive(r *Redrive) *Redrive {
 	shown := *r
-	shown.Name, shown.To, shown.Reason, shown.Filter.Headers = s.Redact(r.Name), s.Redact(r.To), s.RedactText(r.Reason), s.showFilter(r.Filter.Headers)
+	shown.Name, shown.To = s.Redact(r.Name), s.Redact(r.To)
+	shown.Reason, shown.Filter.Headers = s.RedactText(r.Reason), s.redactFilter(r.Filter.Headers)
 	return &shown
 }

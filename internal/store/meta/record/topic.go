@@ -58,8 +58,8 @@ type Topic struct {
 	// TimesChanged is when the config last changed which messages are delayed or deduplicated, by the clock of the
 	// process that changed it. It is 0 if that never happened.
 	TimesChanged queue.Millis `json:"switched,omitempty"`
-	// AgeRaised is the Modified of the last change that raised or removed the retention age. The compactor clears it when no
-	// payload record expires too early and no lost message is left (PayloadMove).
+	// AgeRaised is the Modified of the last change that raised or removed the retention age. The compactor clears it
+	// when no payload record expires too early and no lost message is left (PayloadMove).
 	AgeRaised queue.Millis `json:"age_raised,omitempty"`
 }
 
@@ -151,7 +151,8 @@ const (
 	DelaysAllowed = "allowed"
 )
 
-// MessageTimes is the part of a config that decides when a message becomes visible and expires, and how long it is kept.
+// MessageTimes is the part of a config that decides when a message becomes visible and expires, and how long it is
+// kept.
 type MessageTimes struct {
 	Delays       string        `json:"delays,omitempty"`
 	DefaultDelay time.Duration `json:"default_delay,omitempty"`
