@@ -9,140 +9,145 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Commit is what Append appends: all of its refs or none. One without refs is a fence (meta.Append).
+// Commit is the unit that Append appends: all of its refs or none. A commit without refs sets a sequence barrier (see
+// record.Append).
 type Commit struct {
 	Segment *record.Segment
 	Refs    []record.Ref
-	// FenceEpoch is as in meta.Append.
+	// FenceEpoch is the writer's fence epoch. A head with a higher one rejects the commit.
 	FenceEpoch uint64
-	// At is the commit time; Deadline is as in meta.Append.
+	// At is the commit time. A head that has seen an append later than Deadline rejects the attempt.
 	At, Deadline queue.Millis
-	// Producer makes the commit idempotent; nil for none.
+	// Producer makes the commit idempotent. It may be nil.
 	Producer *record.Sequence
-	// Payload goes before the head update, in the same write where the driver can; nil for none.
+	// Payload is written before the head update, in the same write if the driver can. It may be nil.
 	Payload *record.Payload
-	// Buckets is as in meta.Append.
+	// Buckets counts the messages in each load bucket of the segment's slot range.
 	Buckets [queue.LoadBuckets]uint32
-	// Retry says that an earlier call may have appended the same refs (same ID and First): the segment is searched for
+	// Retry says that an earlier call may have appended the same refs (same ID and First). The segment is searched for
 	// them before anything is written.
 	Retry bool
 }
 
-// Committed is where a commit's messages are.
+// Committed says where the messages of a commit are.
 type Committed struct {
-	// Offset is the first message's; the others follow.
+	// Offset is the offset of the first message. The others follow.
 	Offset queue.Offset
-	// Count is the number of messages: the first commit's, if Repeated.
+	// Count is the number of messages. If Repeated is set, it is that of the original commit.
 	Count int
-	// Repeated: an earlier call has appended the refs.
+	// Repeated says that an earlier call has appended the refs.
 	Repeated bool
-	// At is the commit time that the messages have: the first commit's, if Repeated.
+	// At is the commit time of the messages. If Repeated is set, it is that of the original commit.
 	At queue.Millis
-	// Head is the head after the append; nil if Repeated or if the response was lost.
+	// Head is the head after the append. It is nil if Repeated is set or the store's response was lost.
 	Head *record.Head
-	// Contended says that several attempts were throttled. It is also set if the commit failed.
+	// Contended says that several attempts were throttled. It is set even if the commit failed.
 	Contended bool
 }
 
-// maxTries bounds the attempts of one commit. Each has another reason (tail full, unknown outcome, ...); if they are not
-// enough the segment is too busy.
-const maxTries = 12
+// maxAttempts bounds the attempts of one commit. Each retry has a cause of its own, such as a full tail or an unknown
+// outcome. If the attempts are exhausted, the segment is too busy.
+const maxAttempts = 12
 
 // Append commits refs to an open segment, at most once:
 //
-//   - The head refuses a ref that is in its tail, so the store client may retry by itself.
-//   - After a lost response the segment is searched for the refs. If they are not there, the retry has SeenFrom, the next
-//     offset at the time of the search: it is refused if a ref after that may have left the tail.
-//   - The retry also leaves a marker among the head's producers, which fences the earlier request however late it arrives:
-//     the retry's own refs may have left the tail by then.
-//   - With a producer the sequence does all this. The head knows the latest producers; for others their record is read, and
-//     SeenFrom ensures that it still holds.
+//   - The head rejects a ref that is already in its tail, so a driver may resend the write.
+//   - After a lost response, Append searches the segment for the refs. If they are not there, the retry carries
+//     SeenFrom, the next offset at the time of the search. The head rejects the retry if a ref after that may have left
+//     the tail.
+//   - The retry also leaves a marker among the head's producers. The marker blocks the earlier write however late that
+//     arrives, even if the retry's own refs have left the tail by then.
+//   - With a producer, the sequence does all of this. The head knows the latest producers. For any other, Append reads
+//     the producer's record, and SeenFrom ensures that the record is still current.
 //
-// Errors: Sealed, Fenced and NotFound mean that the segment map is outdated, and nothing was appended; Conflict with
-// CodeSequenceOutOfOrder that the producer's sequence is older than its last one; Throttled and Unavailable that nothing was
-// appended; OutcomeUnknown that the refs may have been appended: the same commit with Again finds out.
-func (l *Log) Append(ctx context.Context, c Commit) (Committed, error) {
-	t := l.newTry(c)
-	if c.Retry {
-		if done, found, err := t.look(ctx, nil); err != nil || found {
+// Errors:
+//   - Sealed, Fenced, NotFound: the segment map is stale, and nothing was appended.
+//   - Conflict with CodeSequenceOutOfOrder: the producer's sequence is older than its last one.
+//   - Throttled, Unavailable: nothing was appended.
+//   - OutcomeUnknown: the refs may have been appended. The same commit with Retry set finds out.
+func (l *Log) Append(ctx context.Context, commit Commit) (Committed, error) {
+	c := l.newAppendCall(commit)
+	if commit.Retry {
+		if done, found, err := c.findCommit(ctx, nil); err != nil || found {
 			return done, err
 		}
 	} else {
-		t.from = l.TailFirst(c.Segment.ID)
-		if done, found, err := t.lookAhead(ctx); found || err != nil && !queue.Retryable(err) {
+		c.from = l.TailFirst(commit.Segment.ID)
+		if done, found, err := c.checkEvicted(ctx); found || err != nil && !queue.Retryable(err) {
 			return done, err
 		}
 	}
 	var err error
-	for n := range maxTries {
+	for n := range maxAttempts {
 		var done Committed
-		var again bool
-		if done, again, err = t.once(ctx); !again {
-			done.Contended = t.pressed()
-			return done, queue.Unsure(err, t.unknown)
+		var retry bool
+		if done, retry, err = c.attempt(ctx); !retry {
+			done.Contended = c.contended()
+			return done, queue.Unsure(err, c.unknown)
 		}
-		t.noteThrottled(err)
-		if _, refused := meta.AsConditionFailed(err); !refused {
-			// The store is busy or unavailable. After a refusal there is no need to wait.
-			if serr := l.pause(ctx, n); serr != nil {
+		c.countThrottled(err)
+		if _, rejected := meta.AsConditionFailed(err); !rejected {
+			// The store is busy or unavailable. A failed condition is retried without waiting.
+			if serr := l.backoff(ctx, n); serr != nil {
 				break
 			}
 		}
 	}
-	failed := Committed{Contended: t.pressed()}
-	if t.unknown {
-		return failed, l.fail(c, queue.KindOutcomeUnknown, "the store did not say whether it appended", err)
+	failed := Committed{Contended: c.contended()}
+	if c.unknown {
+		return failed, l.appendError(commit, queue.KindOutcomeUnknown, "the store did not confirm the append", err)
 	}
-	if _, refused := meta.AsConditionFailed(err); !refused && err != nil {
+	if _, rejected := meta.AsConditionFailed(err); !rejected && err != nil {
 		return failed, err
 	}
-	return failed, l.fail(c, queue.KindThrottled, "too much contention on the segment", err)
+	return failed, l.appendError(commit, queue.KindThrottled, "too much contention on the segment", err)
 }
 
-type try struct {
+// appendCall is the state of one commit across its attempts.
+type appendCall struct {
 	log    *Log
 	commit Commit
 	op     record.Append
-	// unknown: a request of ours may still take effect.
+	// unknown says that an earlier attempt may have taken effect, or still may.
 	unknown bool
 	// throttled counts the throttled attempts.
 	throttled int
-	// from is an offset that had left the tail before our first request: our refs cannot be below it.
+	// from is an offset that had left the tail before the first attempt, so the refs cannot be below it.
 	from queue.Offset
 }
 
-func (l *Log) newTry(c Commit) *try {
-	return &try{log: l, commit: c, op: record.Append{
+func (l *Log) newAppendCall(c Commit) *appendCall {
+	return &appendCall{log: l, commit: c, op: record.Append{
 		Segment: c.Segment.ID, Epoch: c.Segment.Epoch, FenceEpoch: c.FenceEpoch, Refs: c.Refs, At: c.At, Deadline: c.Deadline,
 		Producer: c.Producer, Payload: c.Payload, Buckets: c.Buckets,
 	}}
 }
 
-func (t *try) noteThrottled(err error) {
+func (c *appendCall) countThrottled(err error) {
 	if queue.Is(err, queue.KindThrottled) {
-		t.throttled++
+		c.throttled++
 	}
 }
 
-// pressed reports whether the commit was throttled more than once. Once may be due to a single slow transaction on the head,
-// against which more segments would not help.
-func (t *try) pressed() bool { return t.throttled > 1 }
+// contended reports whether the commit was throttled more than once. A single throttle may be due to one slow
+// transaction on the head, which more segments would not prevent.
+func (c *appendCall) contended() bool { return c.throttled > 1 }
 
-// once makes one attempt. again asks for another; then err says why.
-func (t *try) once(ctx context.Context) (done Committed, again bool, err error) {
-	res, err := t.log.meta.Apply(ctx, t.op)
+// attempt makes one attempt. If retry is true, another one should follow, and err is the reason.
+func (c *appendCall) attempt(ctx context.Context) (done Committed, retry bool, err error) {
+	res, err := c.log.meta.Apply(ctx, c.op)
 	if err == nil {
-		return t.appended(ctx, res), false, nil
+		return c.onSuccess(ctx, res), false, nil
 	}
-	if refused, ok := meta.AsConditionFailed(err); ok {
-		return t.refused(ctx, refused)
+	if rejected, ok := meta.AsConditionFailed(err); ok {
+		return c.onConditionFailed(ctx, rejected)
 	}
 	switch queue.KindOf(err) {
 	case queue.KindOutcomeUnknown:
-		t.unknown = true
-		done, found, lerr := t.look(ctx, nil)
+		c.unknown = true
+		done, found, lerr := c.findCommit(ctx, nil)
 		if lerr != nil {
-			return Committed{}, false, t.notFoundOut(lerr)
+			return Committed{}, false, c.searchFailed(lerr)
 		}
 		if found {
 			return done, false, nil
@@ -151,120 +156,122 @@ func (t *try) once(ctx context.Context) (done Committed, again bool, err error) 
 	case queue.KindUnavailable, queue.KindThrottled:
 		return Committed{}, true, err
 	case queue.KindTooLarge:
-		return t.makeRoom(ctx, err)
+		return c.rollLargeHead(ctx, err)
 	default:
 		return Committed{}, false, err
 	}
 }
 
-// appended takes note of a successful attempt.
-func (t *try) appended(ctx context.Context, res meta.Result) Committed {
+// onSuccess updates the caches after a successful attempt, and starts a roll if one is due.
+func (c *appendCall) onSuccess(ctx context.Context, res meta.Result) Committed {
 	head, _ := res.Item.Record.(*record.Head)
-	t.log.cache.noteTail(head)
-	t.log.noteMoved(head)
-	if t.rollIsOurs(head, res.Item.Size) {
-		t.log.rollInBackground(ctx, head)
+	c.log.cache.recordTail(head)
+	c.log.cacheIfEvicting(head)
+	if c.shouldRoll(head, res.Item.Size) {
+		c.log.rollInBackground(ctx, head)
 	}
-	return Committed{Offset: res.Offset, Count: t.count(), At: t.op.At, Head: head}
+	return Committed{Offset: res.Offset, Count: c.count(), At: c.op.At, Head: head}
 }
 
-// rollIsOurs reports whether this commit made the tail long enough to roll, so that only one writer rolls it. If that fails,
-// the next one does when the tail is as long again. A head that is large because of large refs is rolled by every writer.
-func (t *try) rollIsOurs(head *record.Head, size int) bool {
+// shouldRoll reports whether this commit made the tail long enough to roll, so that only one writer rolls it. If that
+// roll fails, the next is due when the tail has grown by the same length again. A head that is large in bytes is rolled
+// by every writer.
+func (c *appendCall) shouldRoll(head *record.Head, size int) bool {
 	n := len(head.Tail)
-	return n/queue.RollRefs > (n-len(t.op.Refs))/queue.RollRefs || size >= queue.RollBytes
+	return n/queue.RollRefs > (n-len(c.op.Refs))/queue.RollRefs || size >= queue.RollBytes
 }
 
-// rollFull rolls a full tail, and retries if the store is busy. Appending in the meantime would be refused, at the cost of a
-// successful append, and use up the head's throughput, which the roll needs.
-func (t *try) rollFull(ctx context.Context, head *record.Head) error {
+// rollFullTail rolls a full tail, and retries if the store is busy. Retrying the append instead would fail, cost as
+// much as a successful append, and use up the head's throughput that the roll needs.
+func (c *appendCall) rollFullTail(ctx context.Context, head *record.Head) error {
 	var err error
-	for n := range maxTries {
+	for n := range maxAttempts {
 		if n > 0 {
-			if serr := t.log.pause(ctx, n-1); serr != nil {
+			if serr := c.log.backoff(ctx, n-1); serr != nil {
 				return err
 			}
-			// A read is cheaper than a roll that another writer has made already.
-			now, rerr := t.log.Head(ctx, head.Segment)
+			// Reading is cheaper than repeating a roll that another writer has made.
+			now, rerr := c.log.Head(ctx, head.Segment)
 			if rerr == nil && (now.TailFirst != head.TailFirst || now.Sealed) {
 				return nil
 			}
 		}
-		if err = t.log.Roll(ctx, head); err == nil || !queue.Retryable(err) {
+		if err = c.log.Roll(ctx, head); err == nil || !queue.Retryable(err) {
 			return err
 		}
-		t.noteThrottled(err)
+		c.countThrottled(err)
 	}
 	return err
 }
 
-// makeRoom rolls a head whose record would get too large: refs may have keys and headers.
-func (t *try) makeRoom(ctx context.Context, cause error) (Committed, bool, error) {
-	head, err := t.log.Head(ctx, t.op.Segment)
+// rollLargeHead rolls a head whose record would become too large, which refs with keys and headers can cause.
+func (c *appendCall) rollLargeHead(ctx context.Context, cause error) (Committed, bool, error) {
+	head, err := c.log.Head(ctx, c.op.Segment)
 	if err != nil {
 		return Committed{}, false, err
 	}
 	if len(head.Tail) == 0 {
 		return Committed{}, false, cause
 	}
-	if err := t.log.Roll(ctx, head); err != nil && !queue.Retryable(err) {
+	if err := c.log.Roll(ctx, head); err != nil && !queue.Retryable(err) {
 		return Committed{}, false, err
 	}
-	return Committed{}, true, &meta.ConditionFailed{Op: t.op.Name(), Key: t.op.Target(), Reason: meta.ReasonTailFull}
+	return Committed{}, true, &meta.ConditionFailed{Op: c.op.Name(), Key: c.op.Target(), Reason: meta.ReasonTailFull}
 }
 
-func (t *try) refused(ctx context.Context, r *meta.ConditionFailed) (done Committed, again bool, err error) {
+// onConditionFailed decides how to continue after the head has rejected an attempt. Its results are those of attempt.
+func (c *appendCall) onConditionFailed(ctx context.Context, r *meta.ConditionFailed) (done Committed, retry bool, err error) {
 	head := headIn(r)
 	switch r.Reason {
 	case meta.ReasonTailFull:
-		if err := t.rollFull(ctx, head); err != nil {
+		if err := c.rollFullTail(ctx, head); err != nil {
 			return Committed{}, queue.Retryable(err), err
 		}
 		return Committed{}, true, r
 	case meta.ReasonDuplicate:
-		done, found := t.inTail(head)
+		done, found := c.findInTail(head)
 		if !found {
-			return Committed{}, false, t.log.fail(t.commit, queue.KindCorrupt, "the tail holds a part of the commit", r)
+			return Committed{}, false, c.log.appendError(c.commit, queue.KindCorrupt, "the tail holds a part of the commit", r)
 		}
 		return done, false, nil
 	case meta.ReasonSequence:
-		last, _ := head.Producers.Get(t.op.Producer.ID)
-		done, err := t.repeated(last, r)
+		last, _ := head.Producers.Get(c.op.Producer.ID)
+		done, err := c.repeated(last, r)
 		return done, false, err
 	case meta.ReasonLate, meta.ReasonUnseen, meta.ReasonProducerEvicted:
-		// Late: earlier requests of ours are either fenced or applied. Search for the refs, and set a new deadline by
-		// the head's time, because our clock may be behind.
-		done, found, err := t.look(ctx, head)
+		// With ReasonLate, the earlier attempts have either been applied or can no longer be. Search for the refs, and
+		// derive a new deadline from the head's time, because the local clock may be behind.
+		done, found, err := c.findCommit(ctx, head)
 		if err != nil || found {
 			return done, queue.Retryable(err), err
 		}
-		// But not for ever: the bytes of a commit that never came are deleted. The time must also be over by our own
-		// clock: the head may be ahead of it because the clock was set back, and then no commit would succeed until it
-		// has caught up.
-		last := t.commit.At.Add(queue.MaxCommitDelay)
-		if r.Reason == meta.ReasonLate && head.LastAppend > last && t.log.clock.Millis() > last {
+		// The deadline cannot be extended indefinitely, because the bytes of a commit that never arrived are deleted.
+		// The limit must have passed by the local clock too. The head may be ahead because the clock was set back, and
+		// then no commit would succeed until the clock had caught up.
+		last := c.commit.At.Add(queue.MaxCommitDelay)
+		if r.Reason == meta.ReasonLate && head.LastAppend > last && c.log.clock.Millis() > last {
 			kind := queue.KindUnavailable
-			if t.unknown {
+			if c.unknown {
 				kind = queue.KindOutcomeUnknown
 			}
-			return Committed{}, false, t.log.fail(t.commit, kind, "the commit comes too late", r)
+			return Committed{}, false, c.log.appendError(c.commit, kind, "the commit arrived too late", r)
 		}
-		t.op.Deadline = max(t.op.Deadline, head.LastAppend.Add(queue.CommitTimeout))
+		c.op.Deadline = max(c.op.Deadline, head.LastAppend.Add(queue.CommitTimeout))
 		return Committed{}, true, r
 	case meta.ReasonMarkers:
-		return Committed{}, false, t.log.fail(t.commit, queue.KindThrottled, "too many commits to this segment got no answer from the store", r)
+		return Committed{}, false, c.log.appendError(c.commit, queue.KindThrottled, "too many commits to this segment got no response from the store", r)
 	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonFenceEpoch:
-		// An earlier request of ours may have succeeded; after this error the caller appends to another segment.
-		if done, found := t.inTail(head); found {
+		// The caller appends to another segment after this error, so make sure that no earlier attempt has succeeded.
+		if done, found := c.findInTail(head); found {
 			return done, false, nil
 		}
-		if !t.unknown {
+		if !c.unknown {
 			return Committed{}, false, r
 		}
-		done, found, err := t.look(ctx, head)
+		done, found, err := c.findCommit(ctx, head)
 		switch {
 		case err != nil:
-			return Committed{}, false, t.notFoundOut(err)
+			return Committed{}, false, c.searchFailed(err)
 		case found:
 			return done, false, nil
 		}
@@ -274,72 +281,73 @@ func (t *try) refused(ctx context.Context, r *meta.ConditionFailed) (done Commit
 	}
 }
 
-// repeated is the result for a sequence that is not new: the first commit's offsets, if it is the producer's last one.
-func (t *try) repeated(last record.ProducerState, cause error) (Committed, error) {
-	if last.Sequence != t.op.Producer.Number {
+// repeated returns the result for a sequence that is not new. If it is the producer's last one, that is the original
+// commit's position.
+func (c *appendCall) repeated(last record.ProducerState, cause error) (Committed, error) {
+	if last.Sequence != c.op.Producer.Number {
 		return Committed{}, &queue.Error{
-			Op: "append", Subject: string(t.op.Segment), Kind: queue.KindConflict, Code: queue.CodeSequenceOutOfOrder,
+			Op: "append", Subject: string(c.op.Segment), Kind: queue.KindConflict, Code: queue.CodeSequenceOutOfOrder,
 			Field: "producer.sequence", Limit: last.Sequence, Err: cause,
 			Message: "the producer's sequence is older than its last one",
 		}
 	}
-	return Committed{Offset: last.First, Count: int(last.Count), Repeated: !t.unknown, At: last.At}, nil
+	return Committed{Offset: last.First, Count: int(last.Count), Repeated: !c.unknown, At: last.At}, nil
 }
 
-// look searches for the commit, and notes up to where it has searched. head is the segment's, as it was found just now; nil if
-// it is to be read.
-func (t *try) look(ctx context.Context, head *record.Head) (Committed, bool, error) {
+// findCommit searches the segment for the commit. If it is not there, the op is made conditional on the state that was
+// searched. head is the current head, or nil to read it.
+func (c *appendCall) findCommit(ctx context.Context, head *record.Head) (Committed, bool, error) {
 	if head == nil {
 		var err error
-		if head, err = t.log.Head(ctx, t.op.Segment); err != nil {
+		if head, err = c.log.Head(ctx, c.op.Segment); err != nil {
 			return Committed{}, false, err
 		}
 	}
-	if done, found := t.inTail(head); found {
+	if done, found := c.findInTail(head); found {
 		return done, true, nil
 	}
-	if t.commit.Producer != nil {
-		return t.lookUp(ctx, head)
+	if c.commit.Producer != nil {
+		return c.findSequence(ctx, head)
 	}
-	want := &t.op.Refs[0]
-	for loc, err := range t.log.since(ctx, head, t.from, t.commit.At) {
+	want := &c.op.Refs[0]
+	for loc, err := range c.log.since(ctx, head, c.from, c.commit.At) {
 		if err != nil {
 			return Committed{}, false, err
 		}
 		if loc.Ref.ID == want.ID && loc.Ref.First == want.First {
-			return Committed{Offset: loc.Offset, Count: t.count(), Repeated: !t.unknown, At: loc.Ref.Created}, true, nil
+			return Committed{Offset: loc.Offset, Count: c.count(), Repeated: !c.unknown, At: loc.Ref.Created}, true, nil
 		}
 	}
 	seen := head.Next
-	t.op.SeenFrom = &seen
-	t.op.Producer = &record.Sequence{ID: record.RetryMarker(want), Number: 1}
+	c.op.SeenFrom = &seen
+	c.op.Producer = &record.Sequence{ID: record.RetryMarker(want), Number: 1}
 	return Committed{}, false, nil
 }
 
-// notFoundOut is the error if the search after a lost answer failed.
-func (t *try) notFoundOut(err error) error {
+// searchFailed returns the error for a search that failed after a lost response.
+func (c *appendCall) searchFailed(err error) error {
 	if queue.CodeOf(err) == queue.CodeSequenceOutOfOrder {
 		return err
 	}
-	return t.log.fail(t.commit, queue.KindOutcomeUnknown, "reading after a lost answer", err)
+	return c.log.appendError(c.commit, queue.KindOutcomeUnknown, "reading after a lost response", err)
 }
 
-// inTail looks the commit up in a head's tail. Its refs are appended together, so the first one's place is the
-// commit's. A fence has none: the head remembers its sequence.
-func (t *try) inTail(head *record.Head) (Committed, bool) {
-	if len(t.op.Refs) == 0 {
+// findInTail looks for the commit in a head's tail. The refs are appended together, so the first one's offset is the
+// commit's. A barrier has no refs and is recognized by its sequence instead.
+func (c *appendCall) findInTail(head *record.Head) (Committed, bool) {
+	if len(c.op.Refs) == 0 {
 		return Committed{}, false
 	}
-	off, ref, found := head.Find(t.op.Refs[0].ID, t.op.Refs[0].First)
+	off, ref, found := head.Find(c.op.Refs[0].ID, c.op.Refs[0].First)
 	if !found {
 		return Committed{}, false
 	}
-	return Committed{Offset: off, Count: t.count(), Repeated: !t.unknown, At: ref.Created}, true
+	return Committed{Offset: off, Count: c.count(), Repeated: !c.unknown, At: ref.Created}, true
 }
 
-func (t *try) count() int { return int(record.CountOf(t.op.Refs)) }
+func (c *appendCall) count() int { return int(record.CountOf(c.op.Refs)) }
 
-func (l *Log) fail(c Commit, kind queue.Kind, message string, cause error) error {
+func (l *Log) appendError(c Commit, kind queue.Kind, message string, cause error) error {
 	return &queue.Error{Op: "append", Subject: string(c.Segment.ID), Kind: kind, Message: message, Err: cause}
 }
 
@@ -354,7 +362,7 @@ func headIn(r *meta.ConditionFailed) *record.Head {
 	return h
 }
 
-// pause waits before attempt n+1.
-func (l *Log) pause(ctx context.Context, n int) error {
+// backoff waits before attempt n+1.
+func (l *Log) backoff(ctx context.Context, n int) error {
 	return queue.Backoff{First: 5 * time.Millisecond, Last: 200 * time.Millisecond}.Wait(ctx, n, l.ids.Jitter)
 }

@@ -16,14 +16,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// cache keeps what cannot change (batches, indexes) and what seldom does (pages, for queue.PageTTL) within a bound of
-// bytes; the least recently used go first. Of each segment it also keeps the greatest TailFirst seen.
+// cache is an LRU cache, bounded in bytes, of batches and indexes, which are immutable, and of pages, which it keeps
+// for queue.PageTTL. It also remembers the highest TailFirst seen of each segment.
 type cache struct {
 	mu      sync.Mutex // guards all below
 	limit   int64
 	used    int64
 	entries *simplelru.LRU[string, *entry]
-	// pages finds a cached page by any offset of it: each segment's pages, ascending.
+	// pages has each segment's cached pages in ascending order, to find a page by any of its offsets.
 	pages map[queue.SegmentID][]*entry
 	tails map[queue.SegmentID]queue.Offset
 }
@@ -31,34 +31,34 @@ type cache struct {
 type entry struct {
 	key  string
 	data []byte
-	// index is that of data, once it was asked for.
+	// index is the parsed index of data, once it has been requested.
 	index *batch.Index
 	page  *record.RefPage
-	// version and at are a page's: which it was, and when it was read.
+	// version is the page's version, and at is when the page was read.
 	version meta.Version
 	at      time.Time
 	size    int64
 }
 
 const (
-	// entryOverhead is about what an entry costs besides its bytes.
+	// entryOverhead is the approximate memory of an entry besides its data.
 	entryOverhead = 200
-	// maxTails bounds the segments whose TailFirst is remembered; losing one costs a read.
+	// maxTails bounds the segments whose TailFirst is remembered. A miss costs one read.
 	maxTails = 10_000
 )
 
 func newCache(limit int64) *cache {
 	c := &cache{limit: limit, pages: make(map[queue.SegmentID][]*entry), tails: make(map[queue.SegmentID]queue.Offset)}
-	// The error is of a length that is not positive; it is the bytes that are bounded.
-	c.entries, _ = simplelru.NewLRU(math.MaxInt, func(_ string, e *entry) { c.removed(e) })
+	// NewLRU only fails for a size that is not positive. The cache bounds bytes, not entries.
+	c.entries, _ = simplelru.NewLRU(math.MaxInt, func(_ string, e *entry) { c.onEvict(e) })
 	return c
 }
 
-func cacheKey(ref *record.Ref, what byte) string {
-	return string(what) + ref.Object + "@" + strconv.FormatInt(ref.Pos, 10)
+func cacheKey(ref *record.Ref, kind byte) string {
+	return string(kind) + ref.Object + "@" + strconv.FormatInt(ref.Pos, 10)
 }
 
-func (c *cache) noteTail(h *record.Head) {
+func (c *cache) recordTail(h *record.Head) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if old, ok := c.tails[h.Segment]; ok && old >= h.TailFirst {
@@ -86,7 +86,7 @@ func (c *cache) bytes(key string) ([]byte, bool) {
 	return e.data, true
 }
 
-// index gives the index of a cached batch or prefix; nil if it is not cached any more, or not opened yet.
+// index returns the index of a cached batch or prefix, or nil if data is no longer cached or has not been parsed.
 func (c *cache) index(key string, data []byte) *batch.Index {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -116,7 +116,7 @@ func (c *cache) putBytes(key string, data []byte) {
 func (c *cache) page(id queue.SegmentID, offset queue.Offset, now time.Time) (*record.RefPage, meta.Version) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e := c.holds(id, offset)
+	e := c.pageAt(id, offset)
 	if e == nil {
 		return nil, 0
 	}
@@ -124,16 +124,16 @@ func (c *cache) page(id queue.SegmentID, offset queue.Offset, now time.Time) (*r
 		c.entries.Remove(e.key)
 		return nil, 0
 	}
-	c.entries.Get(e.key) // it was used
+	c.entries.Get(e.key) // marks it as recently used
 	return e.page, e.version
 }
 
-// holds finds the page that holds offset; nil if there is none.
-func (c *cache) holds(id queue.SegmentID, offset queue.Offset) *entry {
+// pageAt returns the cached page that holds offset, or nil.
+func (c *cache) pageAt(id queue.SegmentID, offset queue.Offset) *entry {
 	pages := c.pages[id]
 	i, exact := findPage(pages, offset)
 	if !exact {
-		i-- // the one that starts below
+		i-- // the page that starts below offset
 	}
 	if i < 0 || offset >= pages[i].page.Next() {
 		return nil
@@ -144,7 +144,7 @@ func (c *cache) holds(id queue.SegmentID, offset queue.Offset) *entry {
 func (c *cache) forget(id queue.SegmentID, offset queue.Offset) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if e := c.holds(id, offset); e != nil {
+	if e := c.pageAt(id, offset); e != nil {
 		c.entries.Remove(e.key)
 	}
 }
@@ -153,12 +153,12 @@ func findPage(pages []*entry, first queue.Offset) (int, bool) {
 	return slices.BinarySearchFunc(pages, first, func(e *entry, off queue.Offset) int { return cmp.Compare(e.page.First, off) })
 }
 
-// putPage replaces those cached pages that hold some of the same offsets: a page that was merged with its neighbours
-// holds theirs, too.
+// putPage caches a page and removes the cached pages that overlap it. A merged page also holds the offsets of its
+// former neighbors.
 func (c *cache) putPage(p *record.RefPage, item *meta.Item, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if e := c.holds(p.Segment, p.First); e != nil {
+	if e := c.pageAt(p.Segment, p.First); e != nil {
 		c.entries.Remove(e.key)
 	}
 	for {
@@ -170,10 +170,10 @@ func (c *cache) putPage(p *record.RefPage, item *meta.Item, now time.Time) {
 		c.entries.Remove(pages[i].key)
 	}
 	// In memory a ref takes several times its encoded size.
-	const blowUp = 4
+	const expansion = 4
 	c.put(&entry{
 		key: "p" + p.Key().String(), page: p, version: item.Version, at: now,
-		size: int64(blowUp*item.Size) + entryOverhead,
+		size: int64(expansion*item.Size) + entryOverhead,
 	})
 }
 
@@ -192,8 +192,8 @@ func (c *cache) put(e *entry) {
 	}
 }
 
-// removed is called for each entry that leaves.
-func (c *cache) removed(e *entry) {
+// onEvict is called for each entry that leaves the cache.
+func (c *cache) onEvict(e *entry) {
 	c.used -= e.size
 	if e.page == nil {
 		return

@@ -1,7 +1,13 @@
 package segment
 
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -10,41 +16,40 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// wholeBatchBytes is the size up to which a batch is read whole even if only a part is wanted: one
-// request costs more than the bytes.
+// wholeBatchBytes is the size up to which a batch is read whole even if only a part is needed, because a second request
+// costs more than the extra bytes.
 const wholeBatchBytes = 1 << 20
 
-// ReadWhole reports whether all of a batch is read, and cached, for any part of it.
+// ReadWhole reports whether reading any part of a batch reads and caches all of it.
 func ReadWhole(ref *record.Ref) bool { return ref.Inline || ref.Len <= wholeBatchBytes }
 
-// Data gives an encoded batch that holds the records [first, first+count) of a batch ref, and the
-// number that record first has in it; or, for a payload ref, the body and 0. The bytes are shared:
-// they must not be changed. Of a large batch only the run is fetched.
+// Data returns an encoded batch that holds the records [first, first+count) of a batch ref, and the index that record
+// first has in it. For a payload ref it returns the body and 0. Of a large batch, only the requested records are
+// fetched. The bytes are shared and must not be modified.
 //
-// Errors: NotFound if the object is gone, Corrupt if its bytes do not fit the ref.
+// Errors: NotFound if the object is gone; Corrupt if its bytes do not match the ref.
 func (l *Log) Data(ctx context.Context, ref *record.Ref, first, count uint32) (data []byte, base uint32, err error) {
 	if ref.Len <= wholeBatchBytes || ref.Kind == record.RefPayload || ref.Inline {
-		data, err = l.whole(ctx, ref)
+		data, err = l.readCached(ctx, ref)
 		return data, first, err
 	}
 	idx, prefix, err := l.Index(ctx, ref)
 	if err != nil {
 		return nil, 0, err
 	}
-	if first == 0 && int(count) == idx.Count() { // all of it: no need to encode it again
+	if first == 0 && int(count) == idx.Count() { // the whole batch need not be encoded again
 		bodies := blob.Span{Pos: ref.Pos + int64(len(prefix)), Len: ref.Len - int64(len(prefix))}
 		data, err = l.blob.Get(ctx, ref.Object, bodies, append(make([]byte, 0, ref.Len), prefix...))
 		return data, 0, err
 	}
-	data, err = l.part(ctx, ref, idx, first, count)
+	data, err = l.fetchRun(ctx, ref, idx, first, count)
 	return data, 0, err
 }
 
-// Index gives the index of a batch ref without its bodies, and the bytes that it was opened on
-// (header, index and block table).
+// Index returns the index of a batch ref, and the bytes that it was parsed from (header, index and block table).
 func (l *Log) Index(ctx context.Context, ref *record.Ref) (*batch.Index, []byte, error) {
 	if ReadWhole(ref) {
-		data, err := l.whole(ctx, ref)
+		data, err := l.readCached(ctx, ref)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -56,7 +61,7 @@ func (l *Log) Index(ctx context.Context, ref *record.Ref) (*batch.Index, []byte,
 	}
 	key := cacheKey(ref, 'i')
 	if prefix, ok := l.cache.bytes(key); ok {
-		idx, err := l.opened(key, prefix)
+		idx, err := l.parseIndex(key, prefix)
 		return idx, prefix, err
 	}
 	prefix, err := l.blob.Get(ctx, ref.Object, blob.Span{Pos: ref.Pos, Len: int64(ref.Prefix)}, nil)
@@ -68,20 +73,20 @@ func (l *Log) Index(ctx context.Context, ref *record.Ref) (*batch.Index, []byte,
 		return nil, nil, err
 	}
 	if ref.HasCRC && idx.Header().CRC != ref.CRC {
-		return nil, nil, corrupt(ref, "another batch lies where the ref points")
+		return nil, nil, corrupt(ref, "the ref points to a different batch")
 	}
 	l.cache.putBytes(key, prefix)
 	l.cache.putIndex(key, prefix, idx)
 	return idx, prefix, nil
 }
 
-// ParsedIndex gives the index of an encoded batch that Data has returned for ref. That of a cached batch is checked once,
-// however often single messages of it are read.
+// ParsedIndex returns the index of an encoded batch that Data has returned for ref. The index of a cached batch is
+// validated only once, however often its messages are read.
 func (l *Log) ParsedIndex(ref *record.Ref, data []byte) (*batch.Index, error) {
-	return l.opened(cacheKey(ref, 'd'), data)
+	return l.parseIndex(cacheKey(ref, 'd'), data)
 }
 
-func (l *Log) opened(key string, data []byte) (*batch.Index, error) {
+func (l *Log) parseIndex(key string, data []byte) (*batch.Index, error) {
 	if index := l.cache.index(key, data); index != nil {
 		return index, nil
 	}
@@ -92,7 +97,7 @@ func (l *Log) opened(key string, data []byte) (*batch.Index, error) {
 	return index, err
 }
 
-func (l *Log) whole(ctx context.Context, ref *record.Ref) ([]byte, error) {
+func (l *Log) readCached(ctx context.Context, ref *record.Ref) ([]byte, error) {
 	key := cacheKey(ref, 'd')
 	if data, ok := l.cache.bytes(key); ok {
 		return data, nil
@@ -122,11 +127,11 @@ func (l *Log) fetch(ctx context.Context, ref *record.Ref) ([]byte, error) {
 	return p.Data[ref.Pos : ref.Pos+ref.Len : ref.Pos+ref.Len], nil
 }
 
-// verify holds fetched bytes against the ref; a batch's bodies are checked as they are read.
+// verify checks fetched bytes against the ref. The bodies in a batch are checked later, as they are read.
 func verify(ref *record.Ref, data []byte) error {
 	if ref.Kind == record.RefPayload {
 		if ref.HasCRC && blob.CRC32C(data) != ref.CRC {
-			return corrupt(ref, "the body's checksum does not fit")
+			return corrupt(ref, "the body's checksum does not match")
 		}
 		return nil
 	}
@@ -135,13 +140,13 @@ func verify(ref *record.Ref, data []byte) error {
 		return err
 	}
 	if h.Len() != int64(len(data)) || ref.HasCRC && h.CRC != ref.CRC {
-		return corrupt(ref, "another batch lies where the ref points")
+		return corrupt(ref, "the ref points to a different batch")
 	}
 	return nil
 }
 
-// part fetches a run's bodies and encodes it as a small batch of its own.
-func (l *Log) part(ctx context.Context, ref *record.Ref, index *batch.Index, first, count uint32) ([]byte, error) {
+// fetchRun fetches the bodies of a run and encodes it as a batch of its own.
+func (l *Log) fetchRun(ctx context.Context, ref *record.Ref, index *batch.Index, first, count uint32) ([]byte, error) {
 	pos, length := index.Span(int(first), int(count))
 	var bodies []byte
 	var err error
@@ -159,7 +164,7 @@ func (l *Log) part(ctx context.Context, ref *record.Ref, index *batch.Index, fir
 	var rec batch.Record
 	for r.Next(&rec) {
 		if index.Header().Codec != batch.CodecNone {
-			rec.Body = append([]byte(nil), rec.Body...) // the reader's buffer is good until the next Next only
+			rec.Body = append([]byte(nil), rec.Body...) // the reader reuses its buffer
 		}
 		if err := enc.Add(&rec); err != nil {
 			return nil, err
@@ -171,8 +176,8 @@ func (l *Log) part(ctx context.Context, ref *record.Ref, index *batch.Index, fir
 	return enc.Finish(nil, l.ids.Nonce())
 }
 
-// Copy appends the run of a batch ref to object, as a batch of its own, and points r to that place; which object it is in is
-// for the caller to say. Errors are those of Data; object and r are then as they were.
+// Copy appends the run of a batch ref to object, as a batch of its own, and updates the position in r. The caller must
+// set r.Object. Errors are those of Data, and leave object and r unchanged.
 func (l *Log) Copy(ctx context.Context, object []byte, r *record.Ref) ([]byte, error) {
 	data, base, err := l.Data(ctx, r, r.First, r.Count)
 	if err != nil {
@@ -181,7 +186,7 @@ func (l *Log) Copy(ctx context.Context, object []byte, r *record.Ref) ([]byte, e
 	return l.Extract(object, data, base, r)
 }
 
-// Extract is Copy for the answer that Data has given for the run of r.
+// Extract is Copy for a caller that already has the result of Data for the run of r.
 func (l *Log) Extract(object, data []byte, base uint32, r *record.Ref) ([]byte, error) {
 	h, err := batch.ParseHeader(data)
 	if err != nil {
@@ -204,8 +209,8 @@ func corrupt(ref *record.Ref, message string) error {
 	return &queue.Error{Op: "read batch", Subject: ref.Object, Kind: queue.KindCorrupt, Message: message}
 }
 
-// ExpiryOf is when a record of ref expires; 0 for never. Where all messages of the ref expire together,
-// the ref decides, whatever the records say: a dead letter has left its own ttl behind.
+// ExpiryOf returns when a record of ref expires, or 0 for never. If all messages of the ref expire together, the ref
+// overrides the record: a dead letter no longer has its original TTL.
 func ExpiryOf(ref *record.Ref, rec *batch.Record) queue.Millis {
 	created := ref.Created.Add(rec.CreatedDelta)
 	switch {
@@ -217,4 +222,74 @@ func ExpiryOf(ref *record.Ref, rec *batch.Record) queue.Millis {
 		return created + queue.Millis(ref.DefaultTTL)
 	}
 	return 0
+}
+
+const (
+	// maxGap is how many unneeded bytes between two batches are worth reading to save a request.
+	maxGap = 64 << 10
+	// maxRangeReads bounds the concurrent reads of one Prefetch.
+	maxRangeReads = 8
+)
+
+// Prefetch fills the cache of Data, reading batches that are close to each other in one object with a single request.
+// The compactor packs the small batches of many commits into one object, so reading history would otherwise take one
+// request for each commit. Prefetch ignores errors: Data reads the batch again and returns them.
+func (l *Log) Prefetch(ctx context.Context, refs []*record.Ref) {
+	var wanted []*record.Ref
+	for _, r := range refs {
+		if r.Kind != record.RefBatch || r.Inline || r.Len > wholeBatchBytes {
+			continue
+		}
+		if _, ok := l.cache.bytes(cacheKey(r, 'd')); !ok {
+			wanted = append(wanted, r)
+		}
+	}
+	slices.SortFunc(wanted, func(a, b *record.Ref) int {
+		return cmp.Or(strings.Compare(a.Object, b.Object), cmp.Compare(a.Pos, b.Pos))
+	})
+	var reads errgroup.Group
+	reads.SetLimit(maxRangeReads)
+	for len(wanted) > 0 {
+		group := wanted[:countNearby(wanted)]
+		if len(group) > 1 {
+			reads.Go(func() error {
+				l.readRange(ctx, group)
+				return nil
+			})
+		}
+		wanted = wanted[len(group):]
+	}
+	_ = reads.Wait() // the reads return no errors
+}
+
+// countNearby returns how many of the leading refs are close enough to share one read.
+func countNearby(refs []*record.Ref) int {
+	first := refs[0]
+	end := first.Pos + first.Len
+	for n, r := range refs[1:] {
+		if r.Object != first.Object || r.Pos > end+maxGap || max(end, r.Pos+r.Len)-first.Pos > wholeBatchBytes {
+			return n + 1
+		}
+		end = max(end, r.Pos+r.Len)
+	}
+	return len(refs)
+}
+
+// readRange reads refs, which are in one object and sorted, with one request. It caches a copy of each, so that one
+// cached batch does not pin the memory of all.
+func (l *Log) readRange(ctx context.Context, refs []*record.Ref) {
+	from, end := refs[0].Pos, refs[0].Pos
+	for _, r := range refs {
+		end = max(end, r.Pos+r.Len)
+	}
+	data, err := l.blob.Get(ctx, refs[0].Object, blob.Span{Pos: from, Len: end - from}, nil)
+	if err != nil || int64(len(data)) < end-from {
+		return
+	}
+	for _, r := range refs {
+		own := bytes.Clone(data[r.Pos-from : r.Pos-from+r.Len])
+		if verify(r, own) == nil {
+			l.cache.putBytes(cacheKey(r, 'd'), own)
+		}
+	}
 }

@@ -15,89 +15,90 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
-// from is a commit of one message by producer p, with bytes of its own.
-func (w *world) from(p int, sequence uint64) segment.Commit {
-	w.commits++
-	c := w.commit(byte(w.commits), 1)
-	c.Refs[0].ID[1], c.Refs[0].ID[2], c.Refs[0].ID[3] = byte(w.commits>>8), byte(w.commits>>16), 1
+// commitFrom returns a commit of one message by producer p, with a unique ref.
+func (f *fixture) commitFrom(p int, sequence uint64) segment.Commit {
+	f.commits++
+	c := f.commit(byte(f.commits), 1)
+	c.Refs[0].ID[1], c.Refs[0].ID[2], c.Refs[0].ID[3] = byte(f.commits>>8), byte(f.commits>>16), 1
 	c.Producer = &record.Sequence{ID: fmt.Sprintf("producer-%d", p), Number: sequence}
 	return c
 }
 
-func (w *world) must(log *segment.Log, c segment.Commit) segment.Committed {
-	w.t.Helper()
-	done, err := log.Append(w.t.Context(), c)
+func (f *fixture) mustAppend(log *segment.Log, c segment.Commit) segment.Committed {
+	f.t.Helper()
+	done, err := log.Append(f.t.Context(), c)
 	if err != nil {
-		w.t.Fatalf("%+v: %v", c.Producer, err)
+		f.t.Fatalf("%+v: %v", c.Producer, err)
 	}
 	return done
 }
 
-// TestManyProducers: none is refused because of the others, the head stays small, and what each sent last is known as long as
-// promised.
-func TestManyProducers(t *testing.T) {
+// No producer is rejected because of the others, the head stays small, and each producer's last sequence is remembered
+// for the producer window.
+func TestManyProducersKeepHeadSmall(t *testing.T) {
 	const producers = 2000
-	w := newWorld(t)
+	f := newFixture(t)
 	last := make([]segment.Committed, producers)
 	for n := range uint64(3) {
 		for p := range producers {
-			last[p] = w.must(w.clean, w.from(p, n+1))
+			last[p] = f.mustAppend(f.log, f.commitFrom(p, n+1))
 		}
 	}
-	head, err := w.clean.Head(t.Context(), segID)
+	head, err := f.log.Head(t.Context(), segID)
 	if err != nil || len(head.Producers) > 64 || head.Next != 3*producers {
-		t.Fatalf("the head knows %d producers and ends at %d, %v", len(head.Producers), head.Next, err)
+		t.Fatalf("the head knows %d producers and ends at %d, %v; want at most 64 and %d", len(head.Producers), head.Next, err, 3*producers)
 	}
-	w.now = w.now.Add(queue.ProducerWindow - time.Second)
+	f.Advance(queue.ProducerWindow - time.Second)
 	for p := range producers {
-		log := w.clean
+		log := f.log
 		if p%100 == 0 {
-			log = w.log(w.meta, w.blob) // one that has not seen the head
+			log = f.newLog(f.Records, f.Objects) // a process that has not seen the head
 		}
-		if again := w.must(log, w.from(p, 3)); !again.Repeated || again.Offset != last[p].Offset || again.Count != 1 || again.At != last[p].At {
-			t.Fatalf("the same sequence of producer %d gives %+v, want %+v", p, again, last[p])
+		if again := f.mustAppend(log, f.commitFrom(p, 3)); !again.Repeated || again.Offset != last[p].Offset || again.Count != 1 || again.At != last[p].At {
+			t.Fatalf("the same sequence of producer %d: got %+v, want %+v", p, again, last[p])
 		}
-		if _, err := log.Append(t.Context(), w.from(p, 2)); queue.CodeOf(err) != queue.CodeSequenceOutOfOrder {
-			t.Fatalf("an old sequence of producer %d: %v", p, err)
+		if _, err := log.Append(t.Context(), f.commitFrom(p, 2)); queue.CodeOf(err) != queue.CodeSequenceOutOfOrder {
+			t.Fatalf("an old sequence of producer %d: got %v, want sequence_out_of_order", p, err)
 		}
 	}
-	if got := w.layout(); len(got) != 3*producers {
+	if got := f.layout(); len(got) != 3*producers {
 		t.Errorf("%d messages, want %d", len(got), 3*producers)
 	}
-	// An id may begin anew after that time, even if the store has not deleted its record yet.
-	w.now = w.now.Add(2*queue.ClockSlack + time.Second)
-	if again := w.must(w.clean, w.from(0, 1)); again.Repeated {
-		t.Errorf("a forgotten producer is answered %+v", again)
+	// After the window a producer may start over, even if the store has not deleted its record yet.
+	f.Advance(2*queue.ClockSlack + time.Second)
+	if again := f.mustAppend(f.log, f.commitFrom(0, 1)); again.Repeated {
+		t.Errorf("a forgotten producer: got %+v, want a new commit", again)
 	}
 }
 
-// TestRetryAtEveryAge: the last sequence of a producer is known at every age up to the promised one, while others go on and roll
-// the head, be the producer in the head or moved to a record.
-func TestRetryAtEveryAge(t *testing.T) {
+// A producer's last sequence is recognized throughout the producer window while others append and roll, whether the
+// producer is in the head or evicted.
+func TestRetryIsRecognizedAtEveryAge(t *testing.T) {
 	for name, producers := range map[string]int{"few": 2, "many": 100} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
+			f := newFixture(t)
 			first := make([]segment.Committed, producers)
 			for p := range producers {
-				first[p] = w.must(w.clean, w.from(p, 1))
+				first[p] = f.mustAppend(f.log, f.commitFrom(p, 1))
 			}
-			began, others := w.now, producers
+			began, others := f.Now(), producers
 			for _, age := range []time.Duration{
-				time.Second, queue.CommitTimeout + time.Second, time.Minute, 5 * time.Minute, queue.ProducerWindow - time.Minute, queue.ProducerWindow - time.Second,
+				time.Second, queue.CommitTimeout + time.Second, time.Minute, 5 * time.Minute,
+				queue.ProducerWindow - time.Minute, queue.ProducerWindow - time.Second,
 			} {
-				w.now = began.Add(age)
+				f.SetTime(began.Add(age))
 				for range 2 * queue.RollRefs {
 					if others++; others%2 == 0 {
-						w.must(w.clean, w.from(others, 1))
+						f.mustAppend(f.log, f.commitFrom(others, 1))
 					} else {
-						w.commits++
-						w.must(w.clean, w.commit(byte(w.commits), 1))
+						f.commits++
+						f.mustAppend(f.log, f.commit(byte(f.commits), 1))
 					}
 				}
-				for _, log := range []*segment.Log{w.clean, w.log(w.meta, w.blob)} {
+				for _, log := range []*segment.Log{f.log, f.newLog(f.Records, f.Objects)} {
 					for p := range producers {
-						if again := w.must(log, w.from(p, 1)); !again.Repeated || again.Offset != first[p].Offset {
-							t.Fatalf("after %v producer %d is answered %+v, want %+v", age, p, again, first[p])
+						if again := f.mustAppend(log, f.commitFrom(p, 1)); !again.Repeated || again.Offset != first[p].Offset {
+							t.Fatalf("after %v producer %d got %+v, want %+v", age, p, again, first[p])
 						}
 					}
 				}
@@ -106,20 +107,20 @@ func TestRetryAtEveryAge(t *testing.T) {
 	}
 }
 
-// TestProducerCost holds the price of a commit: one head update by a producer that the head knows; a read more by others; and a
-// record for each that leaves the head.
+// A commit costs one head update if the head knows the producer, and one more read otherwise. Each eviction costs one
+// record.
 func TestProducerCost(t *testing.T) {
-	w := newWorld(t)
+	f := newFixture(t)
 	cost := func(log func(meta.Store) *segment.Log, producers, commits int) meter.Snapshot {
 		m := meter.New()
-		l := log(m.Meta(w.meta))
+		l := log(m.Meta(f.Records))
 		for i := range commits {
-			w.sequence++
-			w.must(l, w.from(i%producers, w.sequence))
+			f.sequence++
+			f.mustAppend(l, f.commitFrom(i%producers, f.sequence))
 		}
 		return m.Snapshot()
 	}
-	fresh := func(m meta.Store) *segment.Log { return w.log(m, w.blob) }
+	fresh := func(m meta.Store) *segment.Log { return f.newLog(m, f.Objects) }
 	if s := cost(fresh, 32, 320); s.Ops("append") != 320 || s.Ops("trim") != 10 || s.Ops("get")+s.Ops("query")+s.Ops("put producer") != 0 {
 		t.Errorf("32 producers cost\n%s", s)
 	}
@@ -132,36 +133,36 @@ func TestProducerCost(t *testing.T) {
 	}
 }
 
-// TestProducerMovesMeanwhile: while a call sits between its look at a producer's record and its append, another process stores
-// the same sequence, and the producer leaves the head again. The call must find that out.
-func TestProducerMovesMeanwhile(t *testing.T) {
-	for name, rolls := range map[string]int{"still in the head": 0, "moved again": 3} {
+// Between a writer's read of a producer's record and its append, another process stores the same sequence, and the
+// producer may be evicted again. The writer must notice.
+func TestSequenceStoredBetweenLookupAndAppendIsFound(t *testing.T) {
+	for name, rolls := range map[string]int{"still in the head": 0, "evicted again": 3} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			w.must(w.clean, w.from(0, 1))
+			f := newFixture(t)
+			f.mustAppend(f.log, f.commitFrom(0, 1))
 			for p := range 100 {
-				w.must(w.clean, w.from(1+p, 1))
+				f.mustAppend(f.log, f.commitFrom(1+p, 1))
 			}
 			var first segment.Committed
-			gate := &before{Store: w.meta, op: "append", do: func() {
-				first = w.must(w.clean, w.from(0, 2))
+			store := &interruptedStore{Store: f.Records, op: "append", do: func() {
+				first = f.mustAppend(f.log, f.commitFrom(0, 2))
 				for p := range rolls * queue.RollRefs {
-					w.must(w.clean, w.from(1000+p, 1))
+					f.mustAppend(f.log, f.commitFrom(1000+p, 1))
 				}
 			}}
-			late := w.log(gate, w.blob)
-			if _, err := late.Head(t.Context(), segID); err != nil { // so that it looks ahead
+			late := f.newLog(store, f.Objects)
+			if _, err := late.Head(t.Context(), segID); err != nil { // so that it reads the producer's record before appending
 				t.Fatal(err)
 			}
-			if again := w.must(late, w.from(0, 2)); !again.Repeated || again.Offset != first.Offset {
-				t.Errorf("the same sequence gives %+v, want %+v", again, first)
+			if again := f.mustAppend(late, f.commitFrom(0, 2)); !again.Repeated || again.Offset != first.Offset {
+				t.Errorf("the same sequence: got %+v, want %+v", again, first)
 			}
 		})
 	}
 }
 
-// before does something else before the first op of a name.
-type before struct {
+// interruptedStore calls do before the first op with the given name.
+type interruptedStore struct {
 	meta.Store
 	op   string
 	do   func()
@@ -169,94 +170,94 @@ type before struct {
 }
 
 // Apply implements meta.Store.
-func (b *before) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+func (b *interruptedStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	if op.Name() == b.op {
 		b.once.Do(b.do)
 	}
 	return b.Store.Apply(ctx, op)
 }
 
-// TestProducerFaults breaks every store call of a commit that brings a producer back to a head and rolls it. Made again by
-// another process, the commit is there exactly once.
-func TestProducerFaults(t *testing.T) {
+// Every fault is injected at every store call of a commit that brings an evicted producer back and rolls the head.
+// After a retry by another process, the commit is stored exactly once.
+func TestEvictedProducerSurvivesFaultAtEachStep(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		w := newWorld(t)
-		w.must(w.clean, w.from(0, 1))
+		f := newFixture(t)
+		f.mustAppend(f.log, f.commitFrom(0, 1))
 		for p := range 4*queue.RollRefs - 2 {
-			w.must(w.clean, w.from(1+p, 1))
+			f.mustAppend(f.log, f.commitFrom(1+p, 1))
 		}
-		log := w.log(fault.Meta(w.meta, plan), fault.Blob(w.blob, plan))
-		done, err := log.Append(t.Context(), w.from(0, 2))
-		again := w.must(w.clean, w.from(0, 2))
+		log := f.newLog(fault.Meta(f.Records, plan), fault.Blob(f.Objects, plan))
+		done, err := log.Append(t.Context(), f.commitFrom(0, 2))
+		again := f.mustAppend(f.log, f.commitFrom(0, 2))
 		if err == nil && (again.Offset != done.Offset || !again.Repeated) {
-			t.Errorf("acknowledged at %+v, and then %+v", done, again)
+			t.Errorf("the retry got %+v, want a repeat of %+v", again, done)
 		}
-		if got := w.layout(); len(got) != 4*queue.RollRefs {
+		if got := f.layout(); len(got) != 4*queue.RollRefs {
 			t.Errorf("%d messages, want %d", len(got), 4*queue.RollRefs)
 		}
 	})
 }
 
-// TestHeadOfEarlierVersion: a head with as many producers as earlier versions kept goes on, forgets none, and shrinks.
-func TestHeadOfEarlierVersion(t *testing.T) {
-	w := newWorld(t)
-	at := queue.MillisOf(w.now)
+// A head with as many producers as earlier versions kept still works, forgets none of them, and shrinks.
+func TestLargeHeadOfEarlierVersionShrinks(t *testing.T) {
+	f := newFixture(t)
+	at := f.Millis()
 	old := &record.Head{Segment: segID, Epoch: 1, Range: queue.Ring(), Next: 512, LastAppend: at}
 	for p := range queue.Offset(512) {
-		old.Tail = append(old.Tail[:0:0], w.commit(1, 512).Refs...)
+		old.Tail = append(old.Tail[:0:0], f.commit(1, 512).Refs...)
 		old.Producers = old.Producers.With(fmt.Sprintf("producer-%d", p), record.ProducerState{Sequence: 5, First: p, Count: 1, At: at})
 	}
-	if _, err := w.meta.Apply(t.Context(), meta.Put{Record: old, Version: 1}); err != nil {
+	if _, err := f.Records.Apply(t.Context(), meta.Put{Record: old, Version: 1}); err != nil {
 		t.Fatal(err)
 	}
 	for p := range 8 * queue.RollRefs {
-		w.must(w.clean, w.from(1000+p, 1))
+		f.mustAppend(f.log, f.commitFrom(1000+p, 1))
 	}
 	for p := range 512 {
-		if again := w.must(w.clean, w.from(p, 5)); !again.Repeated || again.Offset != queue.Offset(p) {
-			t.Fatalf("the last sequence of producer %d gives %+v", p, again)
+		if again := f.mustAppend(f.log, f.commitFrom(p, 5)); !again.Repeated || again.Offset != queue.Offset(p) {
+			t.Fatalf("the last sequence of producer %d: got %+v, want a repeat at offset %[1]d", p, again)
 		}
 	}
-	if head, err := w.clean.Head(t.Context(), segID); err != nil || len(head.Producers) > 64 {
-		t.Errorf("the head knows %d producers, %v", len(head.Producers), err)
+	if head, err := f.log.Head(t.Context(), segID); err != nil || len(head.Producers) > 64 {
+		t.Errorf("the head knows %d producers, %v; want at most 64", len(head.Producers), err)
 	}
 }
 
-// TestSameSequenceAtOnce: two processes send each sequence at the same time, on a segment whose head keeps one producer. Both
-// are told the same place, and it is stored once.
-func TestSameSequenceAtOnce(t *testing.T) {
+// Two processes send each sequence at the same time, to a segment whose head keeps one producer. Both get the same
+// offset, and the commit is stored once.
+func TestConcurrentSameSequenceIsStoredOnce(t *testing.T) {
 	const producers, sequences = 24, 40
-	w := newWorld(t)
+	f := newFixture(t)
 	logs := make([]*segment.Log, 2)
 	for i := range logs {
-		logs[i] = segment.New(segment.Deps{Meta: w.meta, Blob: w.blob, IDs: queue.NewIDs(nil), Clock: w.clock, Producers: 1})
+		logs[i] = segment.New(segment.Deps{Meta: f.Records, Blob: f.Objects, IDs: queue.NewIDs(nil), Clock: f.Now, Producers: 1})
 	}
 	var all sync.WaitGroup
 	for p := range producers {
 		all.Go(func() {
 			for n := range uint64(sequences) {
-				var places [2]queue.Offset
+				var offsets [2]queue.Offset
 				var both sync.WaitGroup
 				for i, log := range logs {
 					both.Go(func() {
-						c := w.commit(byte(n), 1)
+						c := f.commit(byte(n), 1)
 						c.Refs[0].ID[1], c.Refs[0].ID[2] = byte(p), byte(i)
 						c.Producer = &record.Sequence{ID: fmt.Sprint("p", p), Number: n + 1}
 						done, err := log.Append(t.Context(), c)
 						if err != nil {
 							t.Error(err)
 						}
-						places[i] = done.Offset
+						offsets[i] = done.Offset
 					})
 				}
-				if both.Wait(); places[0] != places[1] {
-					t.Errorf("sequence %d of producer %d is at %v", n+1, p, places)
+				if both.Wait(); offsets[0] != offsets[1] {
+					t.Errorf("sequence %d of producer %d got different offsets %v", n+1, p, offsets)
 				}
 			}
 		})
 	}
 	all.Wait()
-	if head, err := w.clean.Head(t.Context(), segID); err != nil || head.Next != producers*sequences || !head.ProducersEvicted {
+	if head, err := f.log.Head(t.Context(), segID); err != nil || head.Next != producers*sequences || !head.ProducersEvicted {
 		t.Errorf("%d messages, want %d, %v", head.Next, producers*sequences, err)
 	}
 }

@@ -6,35 +6,38 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Located is a ref with its place in the segment.
+// Located is a ref with its position in the segment.
 type Located struct {
-	// Offset is the first message's.
+	// Offset is the offset of the ref's first message.
 	Offset queue.Offset
 	Ref    *record.Ref
 
-	place
+	source
 }
 
-// place is where refs were read: in a page, of which it has the version, or in the tail that begins at first.
-type place struct {
+// source is where refs were read from: a page with the given version, or the tail that begins at first.
+type source struct {
 	segment queue.SegmentID
 	first   queue.Offset
 	page    meta.Version
 	paged   bool
 }
 
-func tailOf(head *record.Head) place { return place{segment: head.Segment, first: head.TailFirst} }
-
-func pageOf(p *record.RefPage, version meta.Version) place {
-	return place{p.Segment, p.First, version, true}
+func tailSource(head *record.Head) source {
+	return source{segment: head.Segment, first: head.TailFirst}
 }
 
-// Check is an op that holds only while the ref is still where it was read. In a transaction that makes another ref to the
-// same bytes it ensures that they still have an owner: a ref leaves its page before its bytes are released. All refs of one
-// page or tail have the same Check.
+func pageSource(p *record.RefPage, version meta.Version) source {
+	return source{p.Segment, p.First, version, true}
+}
+
+// Check returns an op that succeeds only while the ref is still where it was read. In a transaction that creates
+// another ref to the same bytes, it ensures that they still have an owner, because a ref leaves its page before its
+// bytes are released. All refs of one page or tail have the same Check.
 func (l Located) Check() meta.Op {
 	if l.paged {
 		return meta.Check{Key: record.PageKey(l.segment, l.first), If: meta.At(l.page), Kind: meta.KindPage}
@@ -42,18 +45,18 @@ func (l Located) Check() meta.Op {
 	return record.Trim{Segment: l.segment, First: l.first}
 }
 
-// TailOf gives the refs of a head's tail.
+// TailOf returns the refs of a head's tail.
 func TailOf(head *record.Head) []Located {
 	out := make([]Located, 0, len(head.Tail))
-	each(tailOf(head), head.Tail, head.TailFirst, func(loc Located, _ error) bool {
+	yieldFrom(tailSource(head), head.Tail, head.TailFirst, func(loc Located, _ error) bool {
 		out = append(out, loc)
 		return true
 	})
 	return out
 }
 
-// Relocate finds out where the bytes of a ref are now, if its object is gone: a compactor may have moved them since the
-// page was read. moved is false if they are where they were.
+// Relocate returns the current location of a ref whose object is gone: the compactor may have moved the bytes since the
+// page was read. moved is false if they have not moved.
 func (l *Log) Relocate(ctx context.Context, loc Located) (now Located, moved bool, err error) {
 	l.Forget(loc.segment, loc.Offset)
 	refs, err := l.PageRefs(ctx, loc.segment, loc.Offset)
@@ -73,12 +76,11 @@ func (l *Log) Relocate(ctx context.Context, loc Located) (now Located, moved boo
 // Forget drops the cached page that holds offset.
 func (l *Log) Forget(id queue.SegmentID, offset queue.Offset) { l.cache.forget(id, offset) }
 
-// End is the offset after the last message.
+// End returns the offset after the last message.
 func (l Located) End() queue.Offset { return l.Offset + queue.Offset(l.Ref.Count) }
 
-// Refs gives the refs of a segment in order, from the one that holds offset from up to the head's
-// next offset as head tells it. Pages are read as they are needed, one store call each unless they
-// are cached. After an error the iteration ends.
+// Refs iterates over the refs of a segment in order, from the one that holds offset from up to the end of the given
+// head. Pages are read on demand, at one store call each unless they are cached. The iteration ends after an error.
 func (l *Log) Refs(ctx context.Context, head *record.Head, from queue.Offset) iter.Seq2[Located, error] {
 	return func(yield func(Located, error) bool) {
 		for from < head.TailFirst {
@@ -87,17 +89,17 @@ func (l *Log) Refs(ctx context.Context, head *record.Head, from queue.Offset) it
 				yield(Located{}, err)
 				return
 			}
-			if !each(pageOf(page, version), page.Refs, from, yield) {
+			if !yieldFrom(pageSource(page, version), page.Refs, from, yield) {
 				return
 			}
 			from = page.Next()
 		}
-		each(tailOf(head), head.Tail, from, yield)
+		yieldFrom(tailSource(head), head.Tail, from, yield)
 	}
 }
 
-// each yields the refs at or after from; it reports false if the consumer has stopped.
-func each(at place, refs []record.Ref, from queue.Offset, yield func(Located, error) bool) bool {
+// yieldFrom yields the refs that end after from. It returns false if the consumer has stopped.
+func yieldFrom(at source, refs []record.Ref, from queue.Offset, yield func(Located, error) bool) bool {
 	off := at.first
 	for i := range refs {
 		loc := Located{off, &refs[i], at}
@@ -109,22 +111,22 @@ func each(at place, refs []record.Ref, from queue.Offset, yield func(Located, er
 	return true
 }
 
-// PageRefs gives the refs of the page that holds offset, from the one that holds it on. It reads no
-// head: for offsets below TailFirst.
+// PageRefs returns the refs of the page that holds offset, beginning with the ref that holds it. It reads no head, so
+// offset must be below TailFirst.
 func (l *Log) PageRefs(ctx context.Context, id queue.SegmentID, offset queue.Offset) ([]Located, error) {
 	page, version, err := l.page(ctx, id, offset)
 	if err != nil {
 		return nil, err
 	}
 	out := make([]Located, 0, len(page.Refs))
-	each(pageOf(page, version), page.Refs, offset, func(loc Located, _ error) bool {
+	yieldFrom(pageSource(page, version), page.Refs, offset, func(loc Located, _ error) bool {
 		out = append(out, loc)
 		return true
 	})
 	return out, nil
 }
 
-// page finds the page that holds offset, and its version.
+// page returns the page that holds offset, and its version.
 func (l *Log) page(ctx context.Context, id queue.SegmentID, offset queue.Offset) (*record.RefPage, meta.Version, error) {
 	now := l.clock()
 	if p, version := l.cache.page(id, offset, now); p != nil {
@@ -136,4 +138,105 @@ func (l *Log) page(ctx context.Context, id queue.SegmentID, offset queue.Offset)
 	}
 	l.cache.putPage(p, item, now)
 	return p, item.Version, nil
+}
+
+// pagesPerQuery is how many pages one query of a search reads.
+const pagesPerQuery = 100
+
+// Since iterates, in order, over the refs that a commit with time at may have appended, up to the state of head. It
+// costs one read if no page can hold them, and otherwise a binary search and one query for each pagesPerQuery pages.
+// The iteration ends after an error.
+//
+// It does not depend on synchronized clocks. An append raises the head's LastAppend to at least its own time, and the
+// page that it is rolled into gets that time or a later one as Rolled. So a page whose Rolled is before at cannot hold
+// the refs, and neither can any earlier page.
+func (l *Log) Since(ctx context.Context, head *record.Head, at queue.Millis) iter.Seq2[Located, error] {
+	return l.since(ctx, head, 0, at)
+}
+
+// since is Since for a caller that knows that the refs are not below lowest. It skips pages below the head's start,
+// which may be deleted.
+func (l *Log) since(ctx context.Context, head *record.Head, lowest queue.Offset, at queue.Millis) iter.Seq2[Located, error] {
+	return func(yield func(Located, error) bool) {
+		from, err := l.firstSince(ctx, head, max(lowest, head.Start), at)
+		for err == nil && from < head.TailFirst {
+			var pages []meta.Item
+			if pages, err = l.pagesFrom(ctx, head.Segment, from); err != nil {
+				break
+			}
+			for i := range pages {
+				page, ok := pages[i].Record.(*record.RefPage)
+				if !ok || page.First > from || from >= head.TailFirst {
+					break // the tail was rolled or the pages were compacted in the meantime: query again from here
+				}
+				if !yieldFrom(pageSource(page, pages[i].Version), page.Refs, from, yield) {
+					return
+				}
+				from = page.Next()
+			}
+		}
+		if err != nil {
+			yield(Located{}, err)
+			return
+		}
+		yieldFrom(tailSource(head), head.Tail, head.TailFirst, yield)
+	}
+}
+
+// pagesFrom reads the page that holds from, and following ones. from was the start of a page, but the compactor may
+// have merged that page into its predecessor.
+func (l *Log) pagesFrom(ctx context.Context, id queue.SegmentID, from queue.Offset) ([]meta.Item, error) {
+	found, err := l.meta.Query(ctx, record.PagesFrom(id, from, pagesPerQuery))
+	if err != nil {
+		return nil, err
+	}
+	if len(found.Items) > 0 {
+		if page, ok := found.Items[0].Record.(*record.RefPage); ok && page.First == from {
+			return found.Items, nil
+		}
+	}
+	l.Forget(id, from)
+	page, version, err := l.page(ctx, id, from)
+	if err != nil {
+		return nil, err
+	}
+	return []meta.Item{{Record: page, Version: version}}, nil
+}
+
+// firstSince returns the start of the first page that may hold the refs of a commit with time at, or the tail's first
+// offset if no page can. It steps back from the newest page in doubling strides until a page is too old, and then
+// bisects.
+func (l *Log) firstSince(ctx context.Context, head *record.Head, lowest queue.Offset, at queue.Millis) (queue.Offset, error) {
+	lo, hi := lowest, head.TailFirst
+	older := false
+	for stride := queue.Offset(1); lo < hi; {
+		page, _, err := l.page(ctx, head.Segment, hi-min(stride, hi-lo))
+		if err != nil {
+			return 0, err
+		}
+		if page.Rolled < at {
+			lo, older = page.Next(), true
+		} else {
+			hi = page.First
+		}
+		if stride = 2 * (head.TailFirst - hi); older && lo < hi {
+			stride = (hi - lo + 1) / 2
+		}
+	}
+	return hi, nil
+}
+
+// TargetSubscription returns the only subscription that a redriven message is meant for, or "" if the ref is for all.
+// The header only counts if the redrive time beside it matches the ref, because a consumer may produce the message
+// again with all its headers.
+func TargetSubscription(ref *record.Ref) string {
+	headers := batch.Headers(ref.Headers)
+	name, ok := headers.Get(queue.HeaderRedriveSubscription)
+	if !ok {
+		return ""
+	}
+	if at, ok := headers.Get(queue.HeaderRedriveMoved); !ok || at != ref.Visible.String() {
+		return ""
+	}
+	return name
 }

@@ -9,14 +9,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Roll moves the tail of head into a page, by one transaction that puts the page, if absent, and trims the stored head, if it
-// still begins there. All but the latest producers leave the head, too. Of concurrent rolls one succeeds, and the others return
-// without an error; those of one Log share a call. If head is outdated Roll does nothing.
+// Roll moves the tail of head into a page. One transaction puts the page if it is absent, trims the stored head if its
+// tail still begins at the same offset, and evicts all but the latest producers. Of several concurrent rolls one
+// succeeds and the others return nil; those of one Log are coalesced. If head is stale, Roll does nothing.
 func (l *Log) Roll(ctx context.Context, head *record.Head) error {
 	if len(head.Tail) == 0 {
 		return nil
 	}
-	// The call continues if its first caller cancels: others may wait for it.
+	// The roll continues if its first caller cancels, because others may be waiting for it.
 	_, err, _ := l.rolls.Do(record.PageKey(head.Segment, head.TailFirst).String(), func() (any, error) {
 		return nil, l.roll(context.WithoutCancel(ctx), head)
 	})
@@ -25,7 +25,7 @@ func (l *Log) Roll(ctx context.Context, head *record.Head) error {
 
 func (l *Log) roll(ctx context.Context, head *record.Head) error {
 	n := len(head.Tail)
-	leave, moved := l.leaving(head, l.clock.Millis())
+	leave, moved := l.pickEvictions(head, l.clock.Millis())
 	ops := append(l.newPage(head, head.Tail[:n:n], head.LastAppend), record.Trim{
 		Segment: head.Segment, First: head.TailFirst, Count: n,
 		Evict: leave, ProducersEvicted: len(moved) > 0, Seen: head,
@@ -37,7 +37,7 @@ func (l *Log) roll(ctx context.Context, head *record.Head) error {
 	results, err := l.meta.Transact(ctx, ops)
 	if err == nil {
 		if trimmed, ok := results[1].Item.Record.(*record.Head); ok {
-			l.noteMoved(trimmed)
+			l.cacheIfEvicting(trimmed)
 		}
 	}
 	if meta.IsConditionFailed(err, meta.ReasonTrim) || meta.IsConditionFailed(err, meta.ReasonExists) {
@@ -46,23 +46,23 @@ func (l *Log) roll(ctx context.Context, head *record.Head) error {
 	return err
 }
 
-// newPage puts the page of refs that leave a head, or go past it.
+// newPage returns the ops that put a page of refs and, for some pages, a work record for the compactor.
 func (l *Log) newPage(head *record.Head, refs []record.Ref, last queue.Millis) []meta.Op {
 	page := &record.RefPage{Segment: head.Segment, First: head.TailFirst, Refs: refs, Rolled: last}
 	ops := []meta.Op{meta.Put{Record: page, If: meta.Absent(), Version: meta.NewVersion(l.ids)}}
-	if putsWork(head.TailFirst) {
+	if needsWorkRecord(head.TailFirst) {
 		work := &record.Work{Due: l.clock.Millis().Add(queue.CompactAge + queue.ClockSlack), Segment: head.Segment, Topic: l.topicOf(head.Segment)}
 		ops = append(ops, meta.Put{Record: work, Version: meta.NewVersion(l.ids)})
 	}
 	return ops
 }
 
-// MaxRolled is how many ops Rolled adds.
+// MaxRolled is the largest number of ops that RollOps returns.
 const MaxRolled = 2
 
-// RollOps has an append of a transaction roll its own refs, if there are enough of them for a page and the tail is empty. It
-// gives the ops that the transaction needs besides; none if the append stays as it was. A tail that is empty is mostly one that
-// nobody else appends to; if somebody does, the transaction is refused (trim).
+// RollOps makes an append within a transaction put its refs straight into a page, if there are enough of them and the
+// tail is empty. It modifies a and returns the additional ops for the transaction, or none if a is unchanged. An empty
+// tail usually means that nobody else is appending. If somebody is, the transaction fails with ReasonTrim.
 func (l *Log) RollOps(ctx context.Context, a *record.Append) []meta.Op {
 	if len(a.Refs) < queue.RollRefs {
 		return nil
@@ -75,7 +75,7 @@ func (l *Log) RollOps(ctx context.Context, a *record.Append) []meta.Op {
 	return l.newPage(head, a.Refs, max(head.LastAppend, a.At))
 }
 
-// rollInBackground rolls a head that a commit has made long. The commit has succeeded even if the roll fails; then a later
+// rollInBackground rolls a head after a commit. The commit has succeeded even if the roll fails, in which case a later
 // writer rolls.
 func (l *Log) rollInBackground(ctx context.Context, head *record.Head) {
 	if l.background == nil {
@@ -85,7 +85,7 @@ func (l *Log) rollInBackground(ctx context.Context, head *record.Head) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.rolling[head.Segment] != nil {
-		return // one is running
+		return // a roll is already running
 	}
 	done := make(chan struct{})
 	l.rolling[head.Segment] = done
@@ -107,18 +107,18 @@ func (l *Log) AnyRolling() bool {
 	return len(l.rolling) > 0
 }
 
-// Rolling is closed when the segment's roll in the background has ended; nil if there is none. A store whose transactions lock
-// their records refuses commits meanwhile.
+// Rolling returns a channel that is closed when the segment's background roll ends, or nil if none is running. A store
+// whose transactions lock their records throttles commits during a roll.
 func (l *Log) Rolling(id queue.SegmentID) <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.rolling[id]
 }
 
-// putsWork reports whether the roll of the tail that starts at first puts a work record for the compactor. One in
-// queue.WorkRolls does, chosen by a hash of the offset, which saves a counter in the head.
-func putsWork(first queue.Offset) bool {
-	// SplitMix64: first's low bits alone are alike for tails of one length.
+// needsWorkRecord reports whether the roll of the tail that starts at first puts a work record for the compactor. One
+// in queue.WorkRolls does. Choosing by a hash of the offset saves a counter in the head.
+func needsWorkRecord(first queue.Offset) bool {
+	// SplitMix64. The low bits of first would not do, because they repeat if all tails have the same length.
 	x := uint64(first) + 0x9e3779b97f4a7c15
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
@@ -126,8 +126,8 @@ func putsWork(first queue.Offset) bool {
 	return x%queue.WorkRolls == 0
 }
 
-// AfterAppend rolls the long or large heads among the results of a transaction, side by side, as Append does after a commit. If a
-// roll fails the next writer rolls.
+// AfterAppend takes the results of a transaction and rolls its long or large heads in parallel, as Append does after a
+// commit. If a roll fails, the next writer rolls.
 func (l *Log) AfterAppend(ctx context.Context, results []meta.Result) {
 	var rolls sync.WaitGroup
 	defer rolls.Wait()

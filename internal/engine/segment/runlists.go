@@ -10,21 +10,22 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// RunLists are what a change of pages drops, and what its object has in place of it (docs/internals/decisions/0031). The object keeps
-// them as its last batch, whose records have parts of them, as JSON.
+// RunLists are the runs that a page move drops, and the runs in its object that replace them
+// (docs/internals/decisions/0031). The object stores the lists as its last batch, with a part of them in each record as
+// JSON.
 type RunLists struct {
 	Old []record.Run `json:"old"`
 	New []record.Run `json:"new"`
 }
 
-// listedRuns bounds the runs of each list in one record.
-const listedRuns = 1500
+// maxRunsPerRecord bounds the runs of each list in one record.
+const maxRunsPerRecord = 1500
 
-// Encode gives the batch.
+// Encode returns the lists as an encoded batch.
 func (l RunLists) Encode(nonce [batch.NonceSize]byte) ([]byte, error) {
 	e := batch.NewEncoder(batch.Options{Codec: batch.CodecZstd})
 	for len(l.Old)+len(l.New) > 0 {
-		o, n := min(len(l.Old), listedRuns), min(len(l.New), listedRuns)
+		o, n := min(len(l.Old), maxRunsPerRecord), min(len(l.New), maxRunsPerRecord)
 		text, err := json.Marshal(RunLists{l.Old[:o], l.New[:n]})
 		if err == nil {
 			err = e.Add(&batch.Record{Body: text})
@@ -37,7 +38,7 @@ func (l RunLists) Encode(nonce [batch.NonceSize]byte) ([]byte, error) {
 	return e.Finish(nil, nonce)
 }
 
-// RunLists reads the lists of a change. NotFound if its object does not exist.
+// RunLists reads the lists of a page move. It returns NotFound if the move's object does not exist.
 func (l *Log) RunLists(ctx context.Context, c *record.PageMove) (*RunLists, error) {
 	data, err := l.blob.Get(ctx, c.Object, blob.Span{Pos: c.Pos, Len: int64(c.Len)}, nil)
 	if err != nil {
@@ -54,7 +55,7 @@ func (l *Log) RunLists(ctx context.Context, c *record.PageMove) (*RunLists, erro
 		err = r.Err()
 	}
 	if err != nil {
-		return nil, &queue.Error{Op: "read what a change drops", Subject: c.Object, Kind: queue.KindCorrupt, Err: err}
+		return nil, &queue.Error{Op: "read run lists", Subject: c.Object, Kind: queue.KindCorrupt, Err: err}
 	}
 	return lists, nil
 }

@@ -1,21 +1,21 @@
-// Package segment commits to, rolls and reads the log of a segment.
+// Package segment appends to the log of a segment, rolls it and reads it.
 //
-// Vocabulary: the head is the record that a commit changes; its tail has the newest refs; a roll moves the tail into a page;
-// a located ref is a ref with the offset of its first message.
+// A commit updates the segment's head, whose tail holds the newest refs. A roll moves the tail into a page.
 //
-// Invariants: a commit appends at most once, whatever the store's responses (see Append); offsets are dense; a page is written
-// only in the transaction that trims the same refs off the head, so a late writer cannot restore an old one; the message at
-// an offset never changes.
+// Invariants:
+//   - A commit appends at most once, whatever the store responds (see Append).
+//   - Offsets are dense, and the message at an offset never changes.
+//   - A page is written only in the transaction that trims the same refs off the head, so a late writer cannot restore
+//     an old page.
 //
-// Traps:
-//   - An append does not know its offset beforehand. Offsets in a tail follow from the counts of the refs before
-//     them.
-//   - A ref's id is not its object's: two submissions of one batch file are two appends of one object.
-//   - Whoever drops a ref puts Garbage in the same transaction, or the bytes stay for ever. Whoever makes a
-//     second ref to the same bytes puts an ObjectReference and Located.Check in the same transaction, or they
-//     may be deleted.
+// Pitfalls:
+//   - An append does not know its offset in advance. Offsets in a tail follow from the counts of the preceding refs.
+//   - A ref's id does not identify its object: two submissions of one batch file are two appends of one object.
+//   - Code that drops a ref must put a Garbage record in the same transaction, or the bytes are never deleted. Code
+//     that creates a second ref to the same bytes must put an ObjectReference and Located.Check in the same
+//     transaction, or the bytes may be deleted.
 //
-// Non-goals: topics, routing and subscriptions; deciding when to seal.
+// The package knows nothing of topics, routing or subscriptions, and does not decide when to seal.
 package segment
 
 import (
@@ -31,50 +31,55 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Deps are what a Log stands on. All but CacheBytes are required.
+// Deps are the dependencies of a Log. Meta, Blob, IDs and Clock are required.
 type Deps struct {
 	Meta  meta.Store
 	Blob  blob.Store
 	IDs   *queue.IDs
 	Clock queue.Clock
-	// CacheBytes bounds the memory that cached pages, indexes and batches take; 0 means 16 MiB.
+	// CacheBytes bounds the memory of cached pages, indexes and batches. 0 means 16 MiB.
 	CacheBytes int64
-	// Background runs the roll of a tail that a commit has made long, after the commit returned. It is for stores where a
-	// roll is slow and blocks commits meanwhile; other calls of the process wait for it (Rolling). With nil the commit
-	// rolls before it returns.
+	// Background runs a roll after the commit that triggered it has returned. It is for stores where a roll is slow and
+	// blocks commits. Other requests of the process wait for the roll (see Rolling). If it is nil, a commit rolls
+	// before it returns.
 	Background func(work func())
-	// TopicOf is the topic that the work records of a segment name, "" for none; it may be nil.
+	// TopicOf returns the topic to name in a segment's work records, or "" if it is unknown. It may be nil.
 	TopicOf func(queue.SegmentID) queue.TopicID
-	// Producers is how many idempotent producers a roll leaves in a head; 0 means 32.
+	// Producers is how many idempotent producers a roll leaves in a head. 0 means 32.
 	Producers int
 }
 
-// Log works on any number of segments. Safe for concurrent use. Its only state is caches of what cannot change, and lower
-// bounds of what only grows.
+// Log works on any number of segments. It is safe for concurrent use. Its only state is caches of immutable data, and
+// lower bounds of values that only increase.
 type Log struct {
 	meta  meta.Store
 	blob  blob.Store
 	ids   *queue.IDs
 	clock queue.Clock
 	cache *cache
-	// rolls merges concurrent rolls of one tail.
+	// rolls coalesces concurrent rolls of one tail.
 	rolls singleflight.Group
-	// sealed keeps heads that take no more appends. Their refs and producers stay true, even if the tail was rolled since.
+	// sealed caches the heads of sealed segments. Their refs and producers stay valid even if the tail is rolled later.
 	sealed *lru.Cache[queue.SegmentID, *record.Head]
-	// moving has the last seen heads that have moved producers, and moved what sealed ones have moved of a producer.
-	moving     *lru.Cache[queue.SegmentID, seenHead]
-	moved      *lru.Cache[movedOf, record.Producers]
-	producers  int
-	background func(func())
-	topicOf    func(queue.SegmentID) queue.TopicID
-	// rolling has a channel for each segment with a roll in the background, closed at its end.
+	// evictingHeads has the last seen version of each head that has evicted producers. evicted caches the evicted
+	// producers of sealed segments.
+	evictingHeads *lru.Cache[queue.SegmentID, seenHead]
+	evicted       *lru.Cache[evictedKey, record.Producers]
+	producers     int
+	background    func(func())
+	topicOf       func(queue.SegmentID) queue.TopicID
+	// rolling has a channel for each segment with a background roll. It is closed when the roll ends.
 	mu      sync.Mutex // guards rolling
 	rolling map[queue.SegmentID]chan struct{}
 }
 
-const defaultCacheBytes = 16 << 20
+const (
+	defaultCacheBytes = 16 << 20
+	// maxCachedHeads bounds each cache of heads. A miss costs one read.
+	maxCachedHeads = 256
+)
 
-// New makes a Log.
+// New returns a Log.
 func New(d Deps) *Log {
 	if d.CacheBytes == 0 {
 		d.CacheBytes = defaultCacheBytes
@@ -85,17 +90,18 @@ func New(d Deps) *Log {
 	if d.TopicOf == nil {
 		d.TopicOf = func(queue.SegmentID) queue.TopicID { return "" }
 	}
-	// The errors are of sizes that are not positive.
-	sealed, _ := lru.New[queue.SegmentID, *record.Head](maxSealed)
-	moving, _ := lru.New[queue.SegmentID, seenHead](maxSealed)
-	moved, _ := lru.New[movedOf, record.Producers](maxMoved)
+	// lru.New only fails for a size that is not positive.
+	sealed, _ := lru.New[queue.SegmentID, *record.Head](maxCachedHeads)
+	evictingHeads, _ := lru.New[queue.SegmentID, seenHead](maxCachedHeads)
+	evicted, _ := lru.New[evictedKey, record.Producers](maxCachedEvicted)
 	return &Log{
 		meta: d.Meta, blob: d.Blob, ids: d.IDs, clock: d.Clock, cache: newCache(d.CacheBytes), background: d.Background,
-		sealed: sealed, moving: moving, moved: moved, producers: d.Producers, topicOf: d.TopicOf, rolling: make(map[queue.SegmentID]chan struct{}),
+		sealed: sealed, evictingHeads: evictingHeads, evicted: evicted, producers: d.Producers, topicOf: d.TopicOf,
+		rolling: make(map[queue.SegmentID]chan struct{}),
 	}
 }
 
-// Head reads a segment's head; NotFound (CodeSegmentNotFound) if there is none.
+// Head reads a segment's head. It returns NotFound with CodeSegmentNotFound if there is none.
 func (l *Log) Head(ctx context.Context, id queue.SegmentID) (*record.Head, error) {
 	h, _, err := meta.Fetch[*record.Head](ctx, l.meta, record.HeadKey(id))
 	if err != nil {
@@ -104,11 +110,23 @@ func (l *Log) Head(ctx context.Context, id queue.SegmentID) (*record.Head, error
 		}
 		return nil, err
 	}
-	l.cache.noteTail(h)
-	l.noteMoved(h)
+	l.cache.recordTail(h)
+	l.cacheIfEvicting(h)
 	return h, nil
 }
 
-// TailFirst is a lower bound of the first offset in the head's tail: everything below is in pages, and can be read without the
-// head. 0 if this Log has not read the head yet. No store call.
+// CachedHead is like Head, but reads a sealed head only once.
+func (l *Log) CachedHead(ctx context.Context, id queue.SegmentID) (*record.Head, error) {
+	if h, ok := l.sealed.Get(id); ok {
+		return h, nil
+	}
+	h, err := l.Head(ctx, id)
+	if err == nil && h.Sealed {
+		l.sealed.Add(id, h)
+	}
+	return h, err
+}
+
+// TailFirst returns a lower bound of the first offset in the head's tail, without a store call. All lower offsets are
+// in pages and can be read without the head. It returns 0 if this Log has not seen the head yet.
 func (l *Log) TailFirst(id queue.SegmentID) queue.Offset { return l.cache.tailFirst(id) }
