@@ -128,7 +128,7 @@ func (l *workload) checkScalingErrors(o *op, err error) {
 	case queue.KindSealed, queue.KindFenced:
 	default:
 		text := err.Error()
-		if !strings.Contains(text, "change faster than the call can follow") && !strings.Contains(text, "segment map keeps changing") {
+		if !strings.Contains(text, "change faster than the request can follow") && !strings.Contains(text, "segment map keeps changing") {
 			return
 		}
 	}

@@ -7,245 +7,383 @@ import (
 	"encoding/hex"
 	"slices"
 	"strconv"
+	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// A call with dedup ids goes in rounds (docs/internals/decisions/0046). Each reads the ids' records, answers for the messages that are
-// stored already (outcomes.go), and then reserves the other ids and commits their messages (reserve.go). It takes another round
-// if it loses a race, or meets a split.
+// Deduplication uses two kinds of record (docs/internals/decisions/0046). A dedup record reserves an id and names the
+// commit that is about to store its message. An outcome record says whether that commit has succeeded, and at which
+// offset.
+//
+// A request works in rounds. Each round reads the records of the ids, reports the messages that are already stored as
+// duplicates, and then reserves the other ids and commits their messages (dedup_round.go). Another round follows if the
+// request loses a race or meets a split.
 
-const maxRounds = 12
+const (
+	maxDedupRounds = 12
+	// outcomeWaits is how often a request waits for the outcome of another request's commit before it aborts that
+	// commit: a quarter of a second in all. Aborting at once would be as safe, but racing requests would keep each
+	// other from finishing.
+	outcomeWaits = 6
+	// abandonedAfter is the age from which a commit without an outcome is aborted without waiting.
+	abandonedAfter = 2 * time.Second
+)
 
-var roundBackoff = queue.Backoff{First: 4 * time.Millisecond, Last: 500 * time.Millisecond}
+var dedupBackoff = queue.Backoff{First: 4 * time.Millisecond, Last: 500 * time.Millisecond}
 
-// errLeftOut marks the messages that a round does not store. No caller sees it.
-var errLeftOut = &queue.Error{Op: "produce", Kind: queue.KindInternal, Message: "the message is left out"}
-
-// identify notes the dedup id of a message that was accepted. scope is its key if the id counts for that key alone.
-func (c *call) identify(pos int, id, scope []byte) {
-	switch r := &c.results[pos]; {
-	case len(id) == 0:
-	case c.times.DedupWindow == 0:
-		r.warnings = append(r.warnings, WarnDedupIgnored)
-	case c.conditional():
-		r.err = queue.Invalid("dedup_id", nil, "cannot be combined with %s on a topic with a dedup_window", fieldExpected)
-	default:
-		r.dedup, c.dedups = dedupHash(id, scope), true
-	}
-}
-
-func dedupHash(id, scope []byte) string {
+// hashDedupID returns the name of an id's dedup record. scope is the message's key if the id only applies to that key.
+func hashDedupID(id, scope []byte) string {
 	sum := sha256.Sum256(slices.Concat(id, []byte{0}, scope))
 	return hex.EncodeToString(sum[:16])
 }
 
-// deduplication is a call with dedup ids under way.
-type deduplication struct {
-	*call
-	plan func(*call) error
-	// hashes has the id of each message; open says which have no result yet.
+// deduplicator has the state that lasts across the rounds of a request. Its slices and maps are indexed by the position
+// of a message.
+type deduplicator struct {
+	*attempt
+	plan *plan
+	// hashes has the name of each message's dedup record, or "" if it needs none.
 	hashes []string
-	open   []bool
-	// replaces are the versions of the records that may be replaced, by message: their window is over, or their commit void.
-	replaces map[int]meta.Version
-	// unsettled are the records of the last round's messages, also of those without an id. Their commits may have taken effect.
-	unsettled map[int]*record.Dedup
+	// pending marks the messages that have no result yet.
+	pending []bool
+	// existing has the versions of the dedup records that the round has read. Those of pending messages may be
+	// replaced, because their window is over or their commit was aborted.
+	existing map[int]meta.Version
+	// inDoubt has the records of the last round's messages, including those without an id. Their commits may have taken
+	// effect.
+	inDoubt map[int]*record.Dedup
 }
 
-// deduplicate stores the messages of a planned call whose ids are new.
-func (c *call) deduplicate(ctx context.Context, plan func(*call) error) error {
-	if g := c.guard; g != nil && g.producer != "" && g.attempt != nil && g.attempt.Hash != "" && g.attempt.Hash != c.dedupDigest() {
-		return c.orBarred(usedBefore(c.topic.Name))
-	}
-	d := &deduplication{call: c, plan: plan, hashes: make([]string, len(c.results)), open: make([]bool, len(c.results))}
-	first := make(map[string]int)
-	for pos := range c.results {
-		r := &c.results[pos]
-		if r.err != nil {
+// deduplicate stores the messages of p whose dedup ids are new, and completes the results of all messages.
+func deduplicate(ctx context.Context, a *attempt, p *plan) {
+	d := &deduplicator{attempt: a, plan: p, hashes: make([]string, len(p.results)), pending: make([]bool, len(p.results))}
+	firstWith := make(map[string]int) // the first message with each hash
+	for pos := range p.results {
+		if p.results[pos].err != nil {
 			continue
 		}
-		hash := r.dedup
-		if hash == "" && c.guard != nil {
-			// Tries differ in what they append, so no head can tell them by the guard.
-			hash = dedupHash(nil, strconv.AppendInt(c.nonce[:], int64(pos), 10))
+		hash := p.results[pos].dedupHash
+		if hash == "" && p.idempotent {
+			// Attempts differ in what they append, so no head can recognize a retry. The message gets a derived id
+			// instead.
+			hash = hashDedupID(nil, strconv.AppendInt(p.nonce[:], int64(pos), 10))
 		}
-		if _, seen := first[hash]; !seen || hash == "" {
-			first[hash], d.open[pos] = pos, true
+		if _, seen := firstWith[hash]; !seen || hash == "" {
+			firstWith[hash], d.pending[pos] = pos, true
 		}
 		d.hashes[pos] = hash
 	}
-	if err := d.rounds(ctx); err != nil {
-		for pos, open := range d.open {
-			if open {
-				c.results[pos].err = queue.Unsure(err, d.unsettled[pos] != nil)
+
+	if err := d.runRounds(ctx); err != nil {
+		for pos, pending := range d.pending {
+			if pending {
+				p.results[pos].err = queue.Unsure(err, d.inDoubt[pos] != nil)
 			}
 		}
 	}
+
+	// Messages that repeat an id within the request share the result of the first.
 	for pos, hash := range d.hashes {
-		if hash != "" && first[hash] != pos {
-			c.results[pos] = c.results[first[hash]]
-			c.results[pos].duplicate = true
+		if hash != "" && firstWith[hash] != pos {
+			p.results[pos] = p.results[firstWith[hash]]
+			p.results[pos].duplicate = true
 		}
 	}
-	return nil
 }
 
-// dedupDigest tells the call from another one under the same sequence, as a head does: by the number of messages.
-func (c *call) dedupDigest() string { return strconv.Itoa(len(c.results)) }
-
-// rounds ends when all messages have a result, or with the error of those that have none.
-func (d *deduplication) rounds(ctx context.Context) error {
-	for n := range maxRounds {
-		if err := d.readIDs(ctx, n); err != nil || !slices.Contains(d.open, true) {
+// runRounds runs rounds until all messages have a result. An error applies to the messages that are still pending.
+func (d *deduplicator) runRounds(ctx context.Context) error {
+	for n := range maxDedupRounds {
+		if err := d.findDuplicates(ctx, outcomeWaits+n); err != nil || d.done() {
 			return err
 		}
-		if err := d.barred(); err != nil {
+		if err := d.admissionErr(); err != nil {
 			return err
 		}
-		r, err := d.newRound(n)
+		round, err := d.newRound(ctx, n)
 		if err != nil {
 			return err
 		}
-		failure := r.store(ctx)
-		if d.topic = r.topic; !slices.Contains(d.open, true) {
+		roundErr := round.run(ctx)
+		if d.done() {
 			return nil
 		}
-		if err := d.answerFrom(ctx, d.unsettled, 0, false); err != nil {
+		if err := d.resolve(ctx, d.inDoubt, 0, false); err != nil {
 			return err
 		}
-		if d.unsettled = nil; failure != nil || !slices.Contains(d.open, true) {
-			return failure
+		d.inDoubt = nil
+		if roundErr != nil || d.done() {
+			return roundErr
 		}
-		if roundBackoff.Wait(ctx, n, d.IDs.Jitter) != nil {
+		if dedupBackoff.Wait(ctx, n, d.IDs.Jitter) != nil {
 			return meta.Canceled(ctx, "produce")
 		}
 	}
 	return &queue.Error{Op: "produce", Subject: d.topic.Name, Kind: queue.KindThrottled, Message: "too much contention on the dedup ids"}
 }
 
-// readIDs answers for the open messages that are duplicates.
-func (d *deduplication) readIDs(ctx context.Context, round int) error {
+func (d *deduplicator) done() bool { return !slices.Contains(d.pending, true) }
+
+// findDuplicates reads the dedup records of the pending messages, and sets the results of those that are duplicates.
+func (d *deduplicator) findDuplicates(ctx context.Context, waits int) error {
 	var keys []meta.Key
-	var places []int
+	var positions []int
 	for pos, hash := range d.hashes {
-		if d.open[pos] && hash != "" {
-			keys, places = append(keys, record.DedupKey(d.topic.ID(), hash)), append(places, pos)
+		if d.pending[pos] && hash != "" {
+			keys, positions = append(keys, record.DedupKey(d.topic.ID(), hash)), append(positions, pos)
 		}
 	}
-	items, err := d.getAll(ctx, keys)
+	items, err := getAll(ctx, d.Meta, keys)
 	if err != nil {
 		return err
 	}
-	d.replaces = make(map[int]meta.Version)
-	taken := make(map[int]*record.Dedup)
+	d.existing = make(map[int]meta.Version)
+	reserved := make(map[int]*record.Dedup)
 	for i, item := range items {
-		if record, ok := item.Record.(*record.Dedup); ok {
-			if d.replaces[places[i]] = item.Version; d.counts(record) {
-				taken[places[i]] = record
+		if rec, ok := item.Record.(*record.Dedup); ok {
+			d.existing[positions[i]] = item.Version
+			if d.inWindow(rec) {
+				reserved[positions[i]] = rec
 			}
 		}
 	}
-	if err := d.answerFrom(ctx, taken, patience+round, true); err != nil {
+	if err := d.resolve(ctx, reserved, waits, true); err != nil {
 		return err
 	}
-	return d.readOtherScope(ctx, round)
+	return d.findDuplicatesInOtherScope(ctx, waits)
 }
 
-// counts reports whether a record makes the call's message a duplicate if its commit was stored. If the clock was set back to
-// before dedupSince, new records would be ignored too, so then all count.
-func (d *deduplication) counts(record *record.Dedup) bool {
-	return record.Commit.Until > d.created && (record.Commit.Created >= d.dedupSince || d.created < d.dedupSince)
-}
-
-// readOtherScope answers for the open messages whose ids were used in the other scope. Those records are never replaced.
-func (d *deduplication) readOtherScope(ctx context.Context, round int) error {
+// findDuplicatesInOtherScope is findDuplicates for Request.DedupBothScopes. It never replaces the records that it
+// reads.
+func (d *deduplicator) findDuplicatesInOtherScope(ctx context.Context, waits int) error {
 	var keys []meta.Key
-	places := make(map[string][]int) // messages of several keys may have one id
-	for pos, open := range d.open {
-		if hash := d.results[pos].otherDedup; open && hash != "" {
-			if places[hash] = append(places[hash], pos); len(places[hash]) == 1 {
+	positions := make(map[string][]int) // messages with different keys may share an id
+	for pos, pending := range d.pending {
+		if hash := d.plan.results[pos].otherScopeHash; pending && hash != "" {
+			if positions[hash] == nil {
 				keys = append(keys, record.DedupKey(d.topic.ID(), hash))
 			}
+			positions[hash] = append(positions[hash], pos)
 		}
 	}
 	if len(keys) == 0 {
 		return nil
 	}
-	items, err := d.getAll(ctx, keys)
+	items, err := getAll(ctx, d.Meta, keys)
 	if err != nil {
 		return err
 	}
-	taken := make(map[int]*record.Dedup)
+	reserved := make(map[int]*record.Dedup)
 	for _, item := range items {
-		if record, ok := item.Record.(*record.Dedup); ok && d.counts(record) {
-			for _, pos := range places[record.Hash] {
-				taken[pos] = record
+		if rec, ok := item.Record.(*record.Dedup); ok && d.inWindow(rec) {
+			for _, pos := range positions[rec.Hash] {
+				reserved[pos] = rec
 			}
 		}
 	}
-	err = d.answerFrom(ctx, taken, patience+round, true)
-	for pos := range taken {
-		d.results[pos].otherScope = !d.open[pos]
+	err = d.resolve(ctx, reserved, waits, true)
+	for pos := range reserved {
+		d.plan.results[pos].otherScope = !d.pending[pos]
 	}
 	return err
 }
 
-// answerFrom gives messages the results that their records lead to. Those whose commit is void stay open.
-func (d *deduplication) answerFrom(ctx context.Context, records map[int]*record.Dedup, waits int, earlier bool) error {
+// inWindow reports whether rec makes a message of this request a duplicate, provided that its commit has succeeded.
+// dedupSince is ignored if the clock was set back to before it, because new records would otherwise be ignored too.
+func (d *deduplicator) inWindow(rec *record.Dedup) bool {
+	now, since := d.plan.created, d.req.dedupSince
+	return rec.Commit.Until > now && (rec.Commit.Created >= since || now < since)
+}
+
+// resolve sets the result of each pending message whose record names a successful commit. Messages whose commit was
+// aborted stay pending. asDuplicates says that the records are not those of this attempt's last round.
+func (d *deduplicator) resolve(ctx context.Context, records map[int]*record.Dedup, waits int, asDuplicates bool) error {
 	var commits []record.DedupCommit
 	seen := make(map[record.DedupCommit]bool)
-	for pos, open := range d.open {
-		if record := records[pos]; record != nil && open && !seen[record.Commit] {
-			commits, seen[record.Commit] = append(commits, record.Commit), true
+	for pos, pending := range d.pending {
+		if rec := records[pos]; rec != nil && pending && !seen[rec.Commit] {
+			commits, seen[rec.Commit] = append(commits, rec.Commit), true
 		}
 	}
-	outcomes, err := d.outcomes(ctx, commits, waits)
+	outcomes, err := d.awaitOutcomes(ctx, commits, waits)
 	if err != nil {
 		return err
 	}
-	late := make(map[queue.EntryID]error)
-	for pos, open := range d.open {
-		record := records[pos]
-		if record == nil || !open || !outcomes[record.Commit].Stored {
+	entryErrors := make(map[queue.EntryID]error)
+	for pos, pending := range d.pending {
+		rec := records[pos]
+		if rec == nil || !pending || !outcomes[rec.Commit].Stored {
 			continue
 		}
-		if _, checked := late[record.Entry]; !checked && record.Entry != "" {
-			late[record.Entry] = queue.Unsure(d.inTime(ctx, record), true)
+		if _, checked := entryErrors[rec.Entry]; !checked && rec.Entry != "" {
+			entryErrors[rec.Entry] = queue.Unsure(d.checkPromotable(ctx, rec), true)
 		}
-		d.settle(pos, record, outcomes[record.Commit].Offset)
-		r := &d.results[pos]
-		r.err, r.duplicate = late[record.Entry], earlier && r.dedup != ""
+		d.setStored(pos, rec, outcomes[rec.Commit].Offset)
+		r := &d.plan.results[pos]
+		r.err, r.duplicate = entryErrors[rec.Entry], asDuplicates && r.dedupHash != ""
 	}
 	return nil
 }
 
-// settle gives a message its place, in a commit that begins at offset.
-func (d *deduplication) settle(pos int, record *record.Dedup, offset queue.Offset) {
-	r := &d.results[pos]
-	r.created, r.visible, r.expires, d.open[pos] = record.Commit.Created, record.Visible, record.Expires, false
-	if record.Entry != "" {
-		r.delayed = &queue.DelayedID{Visible: record.Visible, Entry: record.Entry, Index: record.Index}
+// setStored sets the id and times of a message from its record. The record's commit begins at offset.
+func (d *deduplicator) setStored(pos int, rec *record.Dedup, offset queue.Offset) {
+	d.pending[pos] = false
+	r := &d.plan.results[pos]
+	r.created, r.visible, r.expires = rec.Commit.Created, rec.Visible, rec.Expires
+	if rec.Entry != "" {
+		r.delayed = &queue.DelayedID{Visible: rec.Visible, Entry: rec.Entry, Index: rec.Index}
 	} else {
-		r.id = queue.MessageID{Segment: record.Commit.Segment, Offset: offset + queue.Offset(record.Index)}
+		r.id = queue.MessageID{Segment: rec.Commit.Segment, Offset: offset + queue.Offset(rec.Index)}
 	}
 }
 
-// inTime is nil unless a delayed message was stored too late for a seal, or its topic is deleted.
-func (c *call) inTime(ctx context.Context, record *record.Dedup) error {
-	if err := c.stillOpen(ctx); queue.Is(err, queue.KindNotFound) {
-		return c.perhapsLate(err)
-	} else if c.barred() == nil {
+// checkPromotable returns an error if the delayed message of rec was stored too late for a seal, or if its topic is
+// deleted.
+func (d *deduplicator) checkPromotable(ctx context.Context, rec *record.Dedup) error {
+	err := d.recheckAdmission(ctx)
+	if queue.Is(err, queue.KindNotFound) {
+		return errPossiblyLate(d.topic.Name, err)
+	}
+	if d.admissionErr() == nil {
 		return err
 	}
-	if held, err := c.Topics.KeepDraining(ctx, c.topic); held || err != nil {
+	if draining, err := d.Topics.KeepDraining(ctx, d.topic); draining || err != nil {
 		return err
 	}
-	if waits, err := c.stillWaits(ctx, record.Visible, record.Entry); waits || err != nil {
-		return cmp.Or(err, c.barred())
+	if waiting, err := isWaiting(ctx, d.attempt, rec.Visible, rec.Entry); waiting || err != nil {
+		return cmp.Or(err, d.admissionErr())
 	}
 	return nil
+}
+
+// awaitOutcomes returns the outcome of each commit. It aborts those that have none after the given number of waits.
+func (d *deduplicator) awaitOutcomes(
+	ctx context.Context, commits []record.DedupCommit, waits int,
+) (map[record.DedupCommit]*record.DedupOutcome, error) {
+	outcomes := make(map[record.DedupCommit]*record.DedupOutcome, len(commits))
+	isRecent := func(commit record.DedupCommit) bool { return d.Clock.Millis().Sub(commit.Created) < abandonedAfter }
+	for n := 0; ; n++ {
+		keys := make([]meta.Key, len(commits))
+		for i, commit := range commits {
+			keys[i] = commit.Outcome(d.topic.ID()).Key()
+		}
+		items, err := getAll(ctx, d.Meta, keys)
+		if err != nil {
+			return nil, err
+		}
+		for i, item := range items {
+			outcomes[commits[i]], _ = item.Record.(*record.DedupOutcome)
+		}
+		commits = slices.DeleteFunc(commits, func(commit record.DedupCommit) bool { return outcomes[commit] != nil })
+		if n == waits || !slices.ContainsFunc(commits, isRecent) || dedupBackoff.Wait(ctx, n, d.IDs.Jitter) != nil {
+			break
+		}
+	}
+	for _, commit := range commits {
+		outcome := commit.Outcome(d.topic.ID())
+		var err error
+		// Delayed entries are written together with their outcome, so writing a negative outcome is enough to abort
+		// them.
+		if commit.Segment != "" {
+			outcome.Offset, outcome.Stored, err = d.abortCommit(ctx, commit)
+		}
+		if err == nil {
+			outcomes[commit], err = d.putOutcome(ctx, outcome)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return outcomes, nil
+}
+
+// putOutcome writes an outcome unless the commit has one. It returns the one that was written first.
+func (d *deduplicator) putOutcome(ctx context.Context, outcome *record.DedupOutcome) (*record.DedupOutcome, error) {
+	_, err := d.Meta.Apply(ctx, meta.Put{Record: outcome, If: meta.Absent(), Version: meta.NewVersion(d.IDs)})
+	if failed, ok := meta.AsConditionFailed(err); ok && failed.Current != nil {
+		if first, ok := failed.Current.Record.(*record.DedupOutcome); ok {
+			return first, nil
+		}
+	}
+	return outcome, err
+}
+
+// abortCommit sets a sequence barrier, so that the commit can no longer succeed. If the commit has succeeded already,
+// it returns its offset. It may miss a commit whose outcome has been written, but then that outcome takes precedence.
+func (d *deduplicator) abortCommit(ctx context.Context, commit record.DedupCommit) (first queue.Offset, stored bool, _ error) {
+	done, err := d.Log.Append(ctx, segment.Commit{
+		Segment: &record.Segment{ID: commit.Segment, Epoch: commit.Epoch}, FenceEpoch: commit.FenceEpoch, Producer: &commit.Producer,
+		At: d.Clock.Millis(), Deadline: d.deadline,
+	})
+	switch {
+	case err == nil && done.Count > 0:
+		return done.Offset, true, nil
+	case queue.Is(err, queue.KindNotFound), err != nil && queue.CodeOf(err) == queue.CodeSequenceOutOfOrder:
+		return 0, false, nil
+	case err != nil && !isStaleMap(err): // a head that rejects the barrier as stale also rejects the commit
+		return 0, false, err
+	}
+	head, err := d.Log.Head(ctx, commit.Segment)
+	if err != nil {
+		return 0, false, err
+	}
+	names, err := d.Log.ProducersOf(ctx, head, commit.Producer.ID)
+	if err != nil {
+		return 0, false, err
+	}
+	if last, _ := names.Get(commit.Producer.ID); last.Sequence == commit.Producer.Number && last.Count > 0 {
+		return last.First, true, nil
+	}
+	if d.Clock.Millis().Sub(commit.Created) < queue.ProducerWindow-queue.ClockSlack {
+		return 0, false, nil
+	}
+	// The segment may have forgotten the producer, so search for the commit's first ref.
+	for loc, err := range d.Log.Since(ctx, head, commit.Created) {
+		switch {
+		case err != nil, loc.Ref.Created.Sub(commit.Created) > queue.MaxCommitDelay+queue.ClockSlack:
+			return 0, false, err
+		case loc.Ref.ID == commit.Ref && loc.Ref.First == commit.First:
+			return loc.Offset, true, nil
+		}
+	}
+	return 0, false, nil
+}
+
+// getAll reads any number of records.
+func getAll(ctx context.Context, store meta.Store, keys []meta.Key) ([]meta.Item, error) {
+	items, chunks := make([]meta.Item, len(keys)), slices.Collect(slices.Chunk(keys, meta.MaxGetKeys))
+	return items, inParallel(len(chunks), maxParallel, func(i int) error {
+		chunk, err := store.GetAll(ctx, chunks[i])
+		copy(items[i*meta.MaxGetKeys:], chunk)
+		return err
+	})
+}
+
+// inParallel calls do with 0 to n-1 on up to the given number of workers. After an error it starts no further calls.
+// A single call runs on the caller's goroutine.
+func inParallel(n, workers int, do func(int) error) error {
+	if n == 1 {
+		return do(0)
+	}
+	errs := make([]error, min(n, workers))
+	var started atomic.Int64
+	var wg sync.WaitGroup
+	for worker := range errs {
+		wg.Go(func() {
+			for i := int(started.Add(1)); i <= n; i = int(started.Add(1)) {
+				if errs[worker] = do(i - 1); errs[worker] != nil {
+					started.Store(int64(n))
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+	return cmp.Or(errs...)
 }

@@ -15,24 +15,24 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
-	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
 const window = 5 * time.Minute
 
-func dedupWorld(t *testing.T, window time.Duration) *world {
-	w := newWorld(t)
-	w.topic("t", topics.Config{DedupWindow: window, Delays: record.DelaysAllowed})
-	return w
+func newDedupFixture(t *testing.T, window time.Duration) *fixture {
+	f := newFixture(t)
+	f.createTopic("t", topics.Config{DedupWindow: window, Delays: record.DelaysAllowed})
+	return f
 }
 
-// named makes a message of each word, which is its body and its dedup id; the first letter is its key. A word with + is delayed, and
-// one with - has no id.
-func named(words string) produce.Request {
+// requestOf returns a request with one message for each word. The word is the message's body and dedup id, and its
+// first letter is the key. A word with + is delayed, and a word with - has no dedup id.
+func requestOf(words string) produce.Request {
 	req := produce.Request{Topic: "t"}
 	for word := range strings.FieldsSeq(words) {
 		m := produce.Message{Key: []byte(word[:1]), Body: []byte(word), DedupID: word}
@@ -47,6 +47,7 @@ func named(words string) produce.Request {
 	return req
 }
 
+// duplicates returns one character for each message: D for a duplicate, and a dot otherwise.
 func duplicates(a produce.Result) (out string) {
 	for _, r := range a.Runs {
 		out += strings.Repeat(map[bool]string{true: "D", false: "."}[r.Duplicate], r.Count)
@@ -54,38 +55,18 @@ func duplicates(a produce.Result) (out string) {
 	return out
 }
 
-// another is a process under plan; the world's own reads stay free of faults.
-func (w *world) another(plan *fault.Plan) *produce.Service {
-	other := *w
-	return other.process(fault.Meta(w.meta, plan), fault.Blob(w.blob, plan))
+func (f *fixture) split() {
+	f.Must(f.Scale.Split(f.t.Context(), scale.SplitRequest{Topic: "t", Segment: f.Topic("t").Route(queue.SlotOf([]byte("a"))).ID, Into: 4}))
 }
 
-func (w *world) segments() *topics.Map {
-	m, err := w.topics.Reload(w.t.Context(), "t")
-	w.must(nil, err)
-	return m
-}
-
-func (w *world) must(_ any, err error) {
-	w.t.Helper()
-	if err != nil {
-		w.t.Fatal(err)
-	}
-}
-
-func (w *world) split() {
-	s := scale.New(scale.Deps{Meta: w.meta, Topics: w.topics, IDs: w.ids, Clock: w.clock})
-	w.must(s.Split(w.t.Context(), scale.SplitRequest{Topic: "t", Segment: w.segments().Route(queue.SlotOf([]byte("a"))).ID, Into: 4}))
-}
-
-// ledger has the id that each body was answered with.
+// ledger records the message id that was reported for each body.
 type ledger struct {
-	*world
-	mu sync.Mutex
-	of map[string]string
+	*fixture
+	mu   sync.Mutex
+	idOf map[string]string
 }
 
-// send reports whether all messages were accepted.
+// send produces req, records the ids, and reports whether all messages were accepted.
 func (l *ledger) send(p *produce.Service, req produce.Request) bool {
 	a, err := p.Produce(l.t.Context(), req)
 	l.mu.Lock()
@@ -95,91 +76,92 @@ func (l *ledger) send(p *produce.Service, req produce.Request) bool {
 		switch body := string(req.Messages[i].Body); {
 		case strings.HasPrefix(id, "error"):
 			ok = false
-		case l.of[body] != "" && l.of[body] != id:
-			l.t.Errorf("%s was answered with %s, and with %s", body, l.of[body], id)
+		case l.idOf[body] != "" && l.idOf[body] != id:
+			l.t.Errorf("%s got two ids: %s and %s", body, l.idOf[body], id)
 		default:
-			l.of[body] = id
+			l.idOf[body] = id
 		}
 	}
 	return ok
 }
 
-// check wants the topic to have n messages, each where it was said to be, and those of a key in the order of their bodies.
+// check verifies that the topic has n messages, that each has the reported id, and that those of one key are ordered by
+// body.
 func (l *ledger) check(n int) {
 	l.t.Helper()
-	have, m := l.bodies("t"), l.segments()
+	have, m := l.bodies("t"), l.Topic("t")
 	for _, d := range l.entries("t") {
 		for i := range d.Ref.Count {
 			have["delayed "+queue.DelayedID{Visible: d.Visible, Entry: d.ID, Index: i}.String()] = "+"
 		}
 	}
-	if len(have) != n || len(l.of) != n {
-		l.t.Fatalf("want %d messages; stored are %v, answered %v", n, have, l.of)
+	if len(have) != n || len(l.idOf) != n {
+		l.t.Fatalf("want %d messages, got %v stored and %v reported", n, have, l.idOf)
 	}
 	last := make(map[byte]string)
-	for _, body := range slices.Sorted(maps.Keys(l.of)) {
-		stored := have[l.of[body]]
-		if delete(have, l.of[body]); stored == "+" && strings.Contains(body, "+") {
+	for _, body := range slices.Sorted(maps.Keys(l.idOf)) {
+		stored := have[l.idOf[body]]
+		if delete(have, l.idOf[body]); stored == "+" && strings.Contains(body, "+") {
 			continue
 		}
-		seg, offset, _ := strings.Cut(l.of[body], "-")
+		seg, offset, _ := strings.Cut(l.idOf[body], "-")
 		place := fmt.Sprintf("%9d%9s", m.Segment(queue.SegmentID(seg)).Epoch, offset)
 		if stored != body || place < last[body[0]] {
-			l.t.Errorf("%s is said to be at %s, which has %q; its predecessor is at %s", body, place, stored, last[body[0]])
+			l.t.Errorf("%s was reported at %s, which holds %q; its predecessor is at %s", body, place, stored, last[body[0]])
 		}
 		last[body[0]] = place
 	}
 }
 
 func TestDedupWindow(t *testing.T) {
-	w := dedupWorld(t, window)
-	first := w.produce(named("a1 b1+ a1 c-"))
-	w.now = w.now.Add(window - time.Millisecond)
-	second := w.produce(named("a1 b1+ a2 c-"))
+	f := newDedupFixture(t, window)
+	first := f.mustProduce(requestOf("a1 b1+ a1 c-"))
+	f.Advance(window - time.Millisecond)
+	second := f.mustProduce(requestOf("a1 b1+ a2 c-"))
 	if got := duplicates(first) + duplicates(second); got != "..D.DD.." || ids(first)[0] != ids(first)[2] ||
 		!slices.Equal(ids(first)[:2], ids(second)[:2]) || !slices.Equal(times(first)[:2], times(second)[:2]) {
-		t.Errorf("%s: %+v, then %+v", got, first, second)
+		t.Errorf("got duplicates %s, want ..D.DD.. with the originals' ids; results %+v and %+v", got, first, second)
 	}
-	w.now = w.now.Add(time.Millisecond)
-	if got := duplicates(w.produce(named("a1 b1+ a2"))); got != "..D" || len(w.bodies("t")) != 5 {
-		t.Errorf("after the window: %s, %v", got, w.bodies("t"))
+	f.Advance(time.Millisecond)
+	if got := duplicates(f.mustProduce(requestOf("a1 b1+ a2"))); got != "..D" || len(f.bodies("t")) != 5 {
+		t.Errorf("after the window: got %s and messages %v, want ..D and 5 messages", got, f.bodies("t"))
 	}
 	const records = 3 + 5 // ids and commits
-	if n := w.meta.(*memmeta.Store).Sweep(queue.Clock(w.clock).Millis().Add(window + 16*time.Minute)); n != records {
+	if n := f.Records.Sweep(f.Millis().Add(window + 16*time.Minute)); n != records {
 		t.Errorf("%d records expire, want %d", n, records)
 	}
 }
 
-func TestDedupScopeAndRefusals(t *testing.T) {
-	w := dedupWorld(t, window)
+func TestDedupScopesAndRejections(t *testing.T) {
+	f := newDedupFixture(t, window)
 	for perKey, want := range map[bool]string{false: "..DD", true: "...D"} {
-		req := named("a0 a1 b1 a2")
-		req.Messages[0].TTL = -1 // a refused message does not use its id up
+		req := requestOf("a0 a1 b1 a2")
+		req.Messages[0].TTL = -1 // a rejected message does not reserve its id
 		for i := range req.Messages {
 			req.Messages[i].DedupID, req.Messages[i].DedupPerKey = "same", perKey
 		}
-		if got := duplicates(w.produce(req)); got != want {
+		if got := duplicates(f.mustProduce(req)); got != want {
 			t.Errorf("per key %v: %s, want %s", perKey, got, want)
 		}
 	}
-	req := named("a3")
-	req.ExpectedOffset = map[queue.SegmentID]queue.Offset{w.segments().Open[0].ID: 3}
-	if _, err := w.Produce(t.Context(), req); !queue.Is(err, queue.KindInvalid) {
-		t.Errorf("with expected_offset: %v", err)
+	req := requestOf("a3")
+	req.ExpectedOffset = map[queue.SegmentID]queue.Offset{f.Topic("t").Open[0].ID: 3}
+	if _, err := f.Produce.Produce(t.Context(), req); !queue.Is(err, queue.KindInvalid) {
+		t.Errorf("with expected_offset: got %v, want Invalid", err)
 	}
 	for i, words := range []string{"a4", "a4 a5"} {
-		req = named(words)
+		req = requestOf(words)
 		req.Idempotency = produce.Idempotency{ProducerID: "p", Sequence: 1}
-		if _, err := w.Produce(t.Context(), req); queue.Is(err, queue.KindConflict) != (i == 1) {
-			t.Errorf("sequence 1 for %s: %v", words, err)
+		if _, err := f.Produce.Produce(t.Context(), req); queue.Is(err, queue.KindConflict) != (i == 1) {
+			t.Errorf("sequence 1 for %s: got %v, want a conflict only for the second request", words, err)
 		}
 	}
 }
 
 func TestDedupCost(t *testing.T) {
-	off, on := dedupWorld(t, 0), dedupWorld(t, window)
+	off, on := newDedupFixture(t, 0), newDedupFixture(t, window)
 	for _, c := range []struct {
-		w        *world
+		f        *fixture
 		words    string
 		sequence uint64
 		want     map[string]int64
@@ -188,15 +170,19 @@ func TestDedupCost(t *testing.T) {
 		{on, "a- b-", 1, map[string]int64{"put payload": 1, "append": 1}},
 		{on, "a1 a2 a3 b-", 0, map[string]int64{"get all": 1, "put dedup": 3, "put payload": 1, "append": 1, "put dedup outcome": 1}},
 		{on, "a1 a2 a3", 0, map[string]int64{"get all dedup": 1, "get all dedup outcome": 1}},
-		{on, "a4 a2 a5", 0, map[string]int64{"get all dedup": 1, "get all dedup outcome": 1, "put dedup": 2, "put payload": 1, "append": 1, "put dedup outcome": 1}},
-		{on, "a6 b-", 2, map[string]int64{"get": 1, "put attempt": 1, "get all": 1, "put dedup": 2, "put payload": 1, "append": 1, "put dedup outcome": 1}},
+		{on, "a4 a2 a5", 0, map[string]int64{
+			"get all dedup": 1, "get all dedup outcome": 1, "put dedup": 2, "put payload": 1, "append": 1, "put dedup outcome": 1,
+		}},
+		{on, "a6 b-", 2, map[string]int64{
+			"get": 1, "put attempt": 1, "get all": 1, "put dedup": 2, "put payload": 1, "append": 1, "put dedup outcome": 1,
+		}},
 	} {
-		req, before := named(c.words), c.w.meter.Snapshot()
+		req, before := requestOf(c.words), c.f.Meter.Snapshot()
 		if c.sequence > 0 {
 			req.Idempotency = produce.Idempotency{ProducerID: "p", Sequence: c.sequence}
 		}
-		c.w.produce(req)
-		cost := c.w.meter.Snapshot().Sub(before)
+		c.f.mustProduce(req)
+		cost := c.f.Meter.Snapshot().Sub(before)
 		others := cost.Total().Ops
 		for op, n := range c.want {
 			if cost.Ops(op) != n {
@@ -205,48 +191,48 @@ func TestDedupCost(t *testing.T) {
 			others -= n
 		}
 		if others != 0 {
-			t.Errorf("%s costs\n%s", c.words, cost)
+			t.Errorf("%s: got store calls\n%s\nwant only %v", c.words, cost, c.want)
 		}
 	}
-	if head, err := on.log.Head(t.Context(), on.segments().Open[0].ID); err != nil || len(head.Producers) != 2 || len(head.Tail) != 4 {
-		t.Errorf("want the producers of caller and process, and a ref for each call: %+v, %v", head, err)
+	if head, err := on.Produce.Log.Head(t.Context(), on.Topic("t").Open[0].ID); err != nil || len(head.Producers) != 2 || len(head.Tail) != 4 {
+		t.Errorf("got head %+v, %v; want the caller's and the process's producer, and 4 refs", head, err)
 	}
 }
 
-// TestDedupEachStep fails a call at each step. Another one overlaps it, and then it is repeated.
-func TestDedupEachStep(t *testing.T) {
-	nothing := func(*world) {}
-	turn := func(to time.Duration) func(*world) {
-		return func(w *world) {
-			w.must(w.topics.Update(w.t.Context(), "t", wire.TopicPatch{DedupWindow: new(to.Seconds())}))
+// A request fails at each of its store calls. Then an overlapping request runs, and then the first one is retried.
+func TestDedupSurvivesFaultAtEachStep(t *testing.T) {
+	nothing := func(*fixture) {}
+	setWindow := func(to time.Duration) func(*fixture) {
+		return func(f *fixture) {
+			f.Must(f.Topics.Update(f.t.Context(), "t", wire.TopicPatch{DedupWindow: new(to.Seconds())}))
 		}
 	}
 	producer, key := produce.Idempotency{ProducerID: "p", Sequence: 1}, produce.Idempotency{IdempotencyKey: "k"}
 	for name, c := range map[string]struct {
 		window        time.Duration
-		guard         produce.Idempotency
+		idem          produce.Idempotency
 		first, second string
-		between       func(*world)
+		between       func(*fixture)
 	}{
 		"plain":          {window, produce.Idempotency{}, "a1 a2 b1 c+", "a1 b1 b2 c+", nothing},
-		"split":          {window, produce.Idempotency{}, "a1 a2 b1 c+", "a1 b1 b2", (*world).split},
-		"producer":       {window, producer, "a1 a2- b1 c+-", "a1 b1 b2", (*world).split},
+		"split":          {window, produce.Idempotency{}, "a1 a2 b1 c+", "a1 b1 b2", (*fixture).split},
+		"producer":       {window, producer, "a1 a2- b1 c+-", "a1 b1 b2", (*fixture).split},
 		"key":            {window, key, "a1 a2- b1 c+-", "a1 b1 b2", nothing},
 		"window is over": {time.Second, producer, "a1 a2- b1 c+", "d1", nothing},
-		"turned on":      {0, producer, "a1 a2- b1 c1", "d1", turn(window)},
-		"turned off":     {window, producer, "a1 a2- b1 c1", "d1", turn(0)},
+		"turned on":      {0, producer, "a1 a2- b1 c1", "d1", setWindow(window)},
+		"turned off":     {window, producer, "a1 a2- b1 c1", "d1", setWindow(0)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 				synctest.Test(t, func(t *testing.T) {
-					l := &ledger{world: dedupWorld(t, c.window), of: make(map[string]string)}
-					req := named(c.first)
-					req.Idempotency = c.guard
-					l.send(l.another(plan), req)
-					c.between(l.world)
-					l.now = l.now.Add(queue.CommitTimeout)
-					if !l.send(l.Service, named(c.second)) || !l.send(l.Service, req) {
-						t.Error("a call without faults fails")
+					l := &ledger{fixture: newDedupFixture(t, c.window), idOf: make(map[string]string)}
+					req := requestOf(c.first)
+					req.Idempotency = c.idem
+					l.send(l.newProducer(testsys.WithFaults(plan)), req)
+					c.between(l.fixture)
+					l.Advance(queue.CommitTimeout)
+					if !l.send(l.Produce, requestOf(c.second)) || !l.send(l.Produce, req) {
+						t.Error("a request without injected faults failed")
 					}
 					plan.Release()
 					l.check(5)
@@ -256,20 +242,20 @@ func TestDedupEachStep(t *testing.T) {
 	}
 }
 
-// TestDedupOvertaken lets a whole call pass before each step of another one.
-func TestDedupOvertaken(t *testing.T) {
+// A whole request runs before each store call of another one.
+func TestDedupWhenOvertakenAtEachStep(t *testing.T) {
 	for _, split := range []bool{false, true} {
 		for step, reached := 1, true; reached; step++ {
 			synctest.Test(t, func(t *testing.T) {
-				l := &ledger{world: dedupWorld(t, window), of: make(map[string]string)}
+				l := &ledger{fixture: newDedupFixture(t, window), idOf: make(map[string]string)}
 				plan := fault.NewPlan(fault.Options{Before: func(context.Context) {
 					if split {
 						l.split()
 					}
-					l.send(l.Service, named("a1 b1 b2 c+"))
+					l.send(l.Produce, requestOf("a1 b1 b2 c+"))
 				}}, fault.Rule{Nth: step, Fault: fault.Delay})
-				if !l.send(l.another(plan), named("a1 a2 a3- b1 c+ d+")) {
-					t.Errorf("step %d: the call fails\n%s", step, plan.Trace())
+				if !l.send(l.newProducer(testsys.WithFaults(plan)), requestOf("a1 a2 a3- b1 c+ d+")) {
+					t.Errorf("step %d: the request failed\n%s", step, plan.Trace())
 				}
 				if reached = len(plan.Fired()) > 0; reached {
 					l.check(7)
@@ -279,24 +265,25 @@ func TestDedupOvertaken(t *testing.T) {
 	}
 }
 
-// TestDedupRaces has processes on a slow store send the same messages, each in batches of its own size.
-func TestDedupRaces(t *testing.T) {
+// Several processes on a slow store send the same messages, each with a batch size of its own.
+func TestDedupAcrossRacingProcesses(t *testing.T) {
 	var words []string
 	for i := range 60 {
 		words = append(words, fmt.Sprintf("%c%02d%s", 'a'+i%5, i, strings.Repeat("+", i%7/6)))
 	}
 	synctest.Test(t, func(t *testing.T) {
-		l := &ledger{world: dedupWorld(t, window), of: make(map[string]string)}
+		l := &ledger{fixture: newDedupFixture(t, window), idOf: make(map[string]string)}
 		slow := fault.Options{Before: func(context.Context) { time.Sleep(rand.N(10 * time.Millisecond)) }}
 		var wg sync.WaitGroup
 		for size := 3; size < 11; size++ {
-			p := l.another(fault.NewPlan(slow, fault.Rule{Op: "append", Nth: size / 2, Fault: fault.FailAfter}, fault.Rule{Fault: fault.Delay}))
+			plan := fault.NewPlan(slow, fault.Rule{Op: "append", Nth: size / 2, Fault: fault.FailAfter}, fault.Rule{Fault: fault.Delay})
+			p := l.newProducer(testsys.WithFaults(plan))
 			wg.Go(func() {
-				for some := range slices.Chunk(words, size) {
-					req := named(strings.Join(some, " "))
-					for tries := 0; !l.send(p, req); tries++ {
-						if tries == 2 {
-							t.Errorf("%v does not get through", some)
+				for chunk := range slices.Chunk(words, size) {
+					req := requestOf(strings.Join(chunk, " "))
+					for retries := 0; !l.send(p, req); retries++ {
+						if retries == 2 {
+							t.Errorf("%v still fails after 2 retries", chunk)
 							return
 						}
 					}
@@ -312,22 +299,23 @@ func TestDedupRaces(t *testing.T) {
 	})
 }
 
-// TestDedupWithoutOutcome repeats a message whose process died right after the append.
-func TestDedupWithoutOutcome(t *testing.T) {
+// The original's process crashed right after its append, so no outcome was recorded.
+func TestDedupFindsOriginalWithoutOutcome(t *testing.T) {
 	for name, age := range map[string]time.Duration{"message dropped": time.Minute, "producer forgotten": time.Hour} {
 		t.Run(name, func(t *testing.T) {
-			w := dedupWorld(t, 24*time.Hour)
-			_, _ = w.another(fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Fault: fault.CrashAfter})).Produce(t.Context(), named("a1 a2"))
-			w.now = w.now.Add(age)
+			f := newDedupFixture(t, 24*time.Hour)
+			crash := fault.NewPlan(fault.Options{}, fault.Rule{Op: "append", Fault: fault.CrashAfter})
+			_, _ = f.newProducer(testsys.WithFaults(crash)).Produce(t.Context(), requestOf("a1 a2"))
+			f.Advance(age)
 			for range queue.RollRefs - 1 {
-				w.produce(named("b-"))
+				f.mustProduce(requestOf("b-"))
 			}
-			seg := w.segments().Open[0].ID
+			seg := f.Topic("t").Open[0].ID
 			if age < queue.ProducerWindow {
-				w.must(w.meta.Apply(t.Context(), record.Truncate{Segment: seg, Start: queue.RollRefs + 1}))
+				f.Must(f.Records.Apply(t.Context(), record.Truncate{Segment: seg, Start: queue.RollRefs + 1}))
 			}
-			if a := w.produce(named("a2")); duplicates(a) != "D" || ids(a)[0] != string(seg)+"-1" {
-				t.Errorf("%+v", a)
+			if a := f.mustProduce(requestOf("a2")); duplicates(a) != "D" || ids(a)[0] != string(seg)+"-1" {
+				t.Errorf("got %+v, want a duplicate of offset 1", a)
 			}
 		})
 	}
@@ -335,54 +323,98 @@ func TestDedupWithoutOutcome(t *testing.T) {
 
 func TestDedupAfterSeal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := dedupWorld(t, window)
-		req := named("a1 b+ c-")
+		f := newDedupFixture(t, window)
+		req := requestOf("a1 b+ c-")
 		req.Idempotency = produce.Idempotency{ProducerID: "p", Sequence: 1}
-		stale := w.another(fault.NewPlan(fault.Options{}))
+		stale := f.newProducer(testsys.WithFaults(fault.NewPlan(fault.Options{})))
 		first, err := stale.Produce(t.Context(), req)
-		w.must(nil, err)
-		w.must(w.topics.MarkSealed(t.Context(), "t", false))
-		if again := w.produce(req); !slices.Equal(ids(first), ids(again)) {
-			t.Errorf("%v, then %v", ids(first), ids(again))
+		f.Must(err)
+		f.Must(f.Topics.MarkSealed(t.Context(), "t", false))
+		if again := f.mustProduce(req); !slices.Equal(ids(first), ids(again)) {
+			t.Errorf("the retry got %v, want %v", ids(again), ids(first))
 		}
-		if _, err := stale.Produce(t.Context(), named("a2")); !queue.Is(err, queue.KindSealed) {
-			t.Errorf("a new message: %v", err)
+		if _, err := stale.Produce(t.Context(), requestOf("a2")); !queue.Is(err, queue.KindSealed) {
+			t.Errorf("a new message: got %v, want Sealed", err)
 		}
 	})
 }
 
-func TestDedupLargeCalls(t *testing.T) {
-	l := &ledger{world: dedupWorld(t, window), of: make(map[string]string)}
+func TestDedupLargeRequests(t *testing.T) {
+	l := &ledger{fixture: newDedupFixture(t, window), idOf: make(map[string]string)}
 	for _, step := range []int{3, 1} {
-		req := named("")
+		req := requestOf("")
 		for i := 0; i < 300; i += step {
-			pair := named(fmt.Sprintf("%c%03d z%d+", 'a'+i%3, i, i)).Messages
+			pair := requestOf(fmt.Sprintf("%c%03d z%d+", 'a'+i%3, i, i)).Messages
 			pair[1].Delay += time.Duration(i) * time.Second
 			req.Messages = append(req.Messages, pair...)
 		}
-		l.send(l.Service, req)
+		l.send(l.Produce, req)
 	}
 	l.check(600)
 }
 
 func TestDedupSince(t *testing.T) {
 	for name, c := range map[string]struct {
-		since time.Duration // from the first call
+		since time.Duration // from the first request
 		want  string
 	}{
-		"at the first call":      {0, "D"},
-		"between the calls":      {time.Millisecond, "."},
+		"at the first request":   {0, "D"},
+		"between the requests":   {time.Millisecond, "."},
 		"the clock was set back": {time.Hour, "D"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := dedupWorld(t, window)
-			p, req := w.process(w.meta, w.blob), named("a1")
-			req.DedupSince = queue.MillisOf(w.now.Add(c.since))
+			f := newDedupFixture(t, window)
+			p, req := f.newProducer(), requestOf("a1")
+			req.DedupSince = queue.MillisOf(f.Now().Add(c.since))
 			for _, want := range []string{".", c.want, "D"} {
 				if got, err := p.Produce(t.Context(), req); err != nil || duplicates(got) != want {
 					t.Fatalf("got %q, %v; want %q", duplicates(got), err, want)
 				}
-				w.now = w.now.Add(time.Second)
+				f.Advance(time.Second)
+			}
+		})
+	}
+}
+
+// The response to one store call is lost and all later calls fail, so the producer cannot find out what happened. A
+// message that is stored must then be reported as stored or unknown, because after a plain failure a client may send it
+// elsewhere.
+func TestOutageNeverDeniesAStoredMessage(t *testing.T) {
+	for name, words := range map[string]string{"with dedup IDs": "a1 b1", "without": "a1- b1-", "mixed": "a1 b1-"} {
+		t.Run(name, func(t *testing.T) {
+			unknown := 0
+			for step, reached := 1, true; reached; step++ {
+				t.Run(fmt.Sprint("from store call ", step), func(t *testing.T) {
+					reached = false
+					synctest.Test(t, func(t *testing.T) {
+						f, req := newDedupFixture(t, window), requestOf(words)
+						plan := fault.NewPlan(fault.Options{},
+							fault.Rule{Nth: step, Fault: fault.FailAfter}, fault.Rule{Nth: step + 1, Times: 1 << 20, Fault: fault.FailBefore})
+						response, err := f.newProducer(testsys.WithFaults(plan)).Produce(t.Context(), req)
+						reached = len(plan.Fired()) > 0
+						errs := slices.Repeat([]error{err}, len(req.Messages))
+						for _, run := range response.Runs {
+							for i := range run.Count {
+								errs[run.First+i] = run.Err
+							}
+						}
+						stored := slices.Collect(maps.Values(f.bodies("t")))
+						for i, m := range req.Messages {
+							switch isStored := slices.Contains(stored, string(m.Body)); {
+							case isStored && queue.Is(errs[i], queue.KindOutcomeUnknown):
+								unknown++
+							case !queue.Is(errs[i], queue.KindOutcomeUnknown) && isStored != (errs[i] == nil):
+								t.Errorf("%s: stored is %t, and the error is %v\n%s", m.Body, isStored, errs[i], plan.Trace())
+							}
+						}
+					})
+				})
+				if t.Failed() {
+					return
+				}
+			}
+			if unknown == 0 {
+				t.Error("no outage came between a commit and its response")
 			}
 		})
 	}

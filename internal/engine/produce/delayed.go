@@ -6,232 +6,308 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
+	"math"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// maxEntriesPerWrite leaves room in a transaction for the attempt record of a guarded call.
+// maxEntriesPerWrite leaves one op of a transaction for an attempt record or a dedup outcome.
 const maxEntriesPerWrite = meta.MaxTransactOps - 1
 
-// expectDelayed prepares the topic for the entries of parts.
-func (c *call) expectDelayed(ctx context.Context, parts []part) error {
-	if c.Clock.Millis() > c.deadline {
-		// We have stalled since the object was put; it may have been swept.
-		return tookTooLong(c.topic.Name)
+// delayedWriter puts the delayed parts of a plan in the delayed index, as one entry each.
+type delayedWriter struct {
+	*attempt
+	plan *plan
+}
+
+// put writes the entries and records the messages' ids in the plan's results.
+func (w delayedWriter) put(ctx context.Context, idem idempotency) error {
+	if err := w.announce(ctx); err != nil {
+		return err
 	}
-	last := queue.Millis(0)
-	for _, p := range parts {
-		last = max(last, p.records()[0].visible)
+	return idem.putDelayed(ctx, w.plan)
+}
+
+// announce records in the topic until when entries may be waiting, so that claims look for them. It fails if the topic
+// no longer admits the request, unless that may be a retry whose entries are written already.
+func (w delayedWriter) announce(ctx context.Context) error {
+	if w.Clock.Millis() > w.deadline {
+		// The process has stalled since the object was stored, so the orphan sweep may have deleted it.
+		return errTookTooLong(w.topic.Name)
 	}
-	if err := c.Topics.ExpectDelayed(ctx, c.topic, last); err != nil {
-		if !queue.Is(err, queue.KindConflict) || c.reroute(ctx) != nil || c.barred() == nil {
+	var last queue.Millis
+	for _, p := range w.plan.delayed {
+		last = max(last, p.messages()[0].visible)
+	}
+	if err := w.Topics.ExpectDelayed(ctx, w.topic, last); err != nil {
+		// A conflict may be due to a seal or fence, which the next check reports.
+		if !queue.Is(err, queue.KindConflict) || w.refreshTopic(ctx) != nil || w.admissionErr() == nil {
 			return err
 		}
 	}
-	if err := c.stillOpen(ctx); err != nil && (c.guard == nil || c.barred() == nil) {
+	if err := w.recheckAdmission(ctx); err != nil && (!w.plan.idempotent || w.admissionErr() == nil) {
 		return err
 	}
 	return nil
 }
 
-// putDelayed puts parts in the delayed index: one entry for each run of messages with one visible
-// and one expiry time.
-func (c *call) putDelayed(ctx context.Context, parts []part) error {
-	if err := c.expectDelayed(ctx, parts); err != nil {
-		return err
-	}
-	if c.guard != nil {
-		return c.guard.putEntries(ctx, c, parts)
-	}
-	for i := 0; i < len(parts); i += maxEntriesPerWrite {
+// putUntracked writes the entries of a request that is not idempotent.
+func (w delayedWriter) putUntracked(ctx context.Context) error {
+	parts := w.plan.delayed
+	for from := 0; from < len(parts); from += maxEntriesPerWrite {
+		to := min(from+maxEntriesPerWrite, len(parts))
 		var entries []meta.Op
-		err := c.spread(ctx, func() error {
-			entries = c.entries(parts, i, min(i+maxEntriesPerWrite, len(parts)))
-			return c.putEntries(ctx, entries)
+		err := w.addShardsIfThrottled(ctx, func() error {
+			entries = w.newEntries(from, to)
+			return w.writeOnce(ctx, entries)
 		})
-		if err == nil {
-			err = c.confirm(ctx, entries, i == 0)
-		}
 		if err != nil {
 			return err
 		}
-		c.report(parts[i : i+len(entries)])
+		if from > 0 {
+			entries = nil // withdrawing them would not undo the whole request
+		}
+		if err := w.confirm(ctx, entries); err != nil {
+			return err
+		}
+		w.countProduced(parts[from:to])
 	}
 	return nil
 }
 
-// spread calls put, and once more over twice the shards of the index if the store refuses it for being asked too much.
-func (c *call) spread(ctx context.Context, put func() error) error {
-	err := put()
-	if !queue.Is(err, queue.KindThrottled) {
-		return err
-	}
-	if more, werr := c.Topics.AddDelayShards(ctx, c.topic); werr != nil || !more || c.reroute(ctx) != nil || c.barred() != nil {
-		return err
-	}
-	return put()
-}
-
-// entries makes the entries of parts [from, to) and notes their messages' ids.
-func (c *call) entries(parts []part, from, to int) []meta.Op {
-	out := make([]meta.Op, 0, to-from)
-	for n := from; n < to; n++ {
-		recs := parts[n].records()
-		d := &record.Delayed{
-			Topic: c.topic.ID(), Visible: recs[0].visible, ID: c.entryID(n), Ref: parts[n].ref(),
-			Slots: make([]queue.Slot, len(recs)), Sizes: make([]uint32, len(recs)), Purges: c.topic.Topic.Purges,
-		}
-		d.Shard = record.DelayShard(d.ID, c.topic.Topic.DelayShards)
-		d.Ref.Visible = d.Visible
-		for i, rec := range recs {
-			d.Slots[i] = rec.slot
-			d.Sizes[i] = uint32(min(rec.size, int64(^uint32(0))))
-			c.results[rec.pos].delayed = &queue.DelayedID{Visible: d.Visible, Entry: d.ID, Index: uint32(i)}
-		}
-		out = append(out, meta.Put{Record: d, If: meta.Absent(), Version: meta.NewVersion(c.IDs)})
-	}
-	return out
-}
-
-// entryID is random, or, for a guarded call, the same in each try; with dedup ids, throughout a round.
-func (c *call) entryID(n int) queue.EntryID {
-	if c.guard == nil && !c.dedups {
-		return c.IDs.Entry()
-	}
-	return queue.EntryIDOf(c.unitID(n))
-}
-
-// putEntries puts entries that are not guarded. An unknown outcome is read back; if the entry is not
-// there, it cannot be told whether it never was or has been promoted already, and the caller hears
-// so.
-func (c *call) putEntries(ctx context.Context, entries []meta.Op) error {
-	var err error
+// writeOnce writes entries without ever resending them. If the outcome is unknown and the first entry is not there, it
+// may have been promoted already, so the outcome stays unknown.
+func (w delayedWriter) writeOnce(ctx context.Context, entries []meta.Op) (err error) {
 	if len(entries) == 1 {
-		_, err = c.Meta.Apply(ctx, entries[0])
+		_, err = w.Meta.Apply(ctx, entries[0])
 	} else {
-		_, err = c.Meta.Transact(ctx, entries)
+		_, err = w.Meta.Transact(ctx, entries)
 	}
-	if meta.IsConditionFailed(err, meta.ReasonExists) {
-		return nil // ids are random: the store's client sent our own put twice
-	}
-	if !queue.Is(err, queue.KindOutcomeUnknown) {
-		return err
-	}
-	if _, rerr := c.Meta.Get(ctx, entries[0].Target()); rerr == nil {
-		return nil
-	}
-	return err
+	first, _ := entries[0].(meta.Put)
+	return meta.Resolve(ctx, w.Meta, first, err)
 }
 
-// progress is what the attempt record of a guarded call notes of its entries: how many of them are put, in the order of
-// the parts. The entries themselves need no note, as their ids and times follow from the call's nonce and time. Digest
-// tells the call's parts from those of another call under the same sequence.
-type progress struct {
-	Put    int    `json:"put"`
-	Of     int    `json:"of"`
-	Digest string `json:"digest"`
-}
-
-// putEntries puts the entries of a guarded call, and in the same transaction the note that they are: an entry may be
-// promoted and gone by the time of a retry, so its absence says nothing. More entries than a transaction takes go in
-// several, and the next try goes on from where the last one came to. Between two of them the first messages can be visible
-// already: a call is not atomic in what others see of it, on delayed topics as little as over segments.
-func (g *guarded) putEntries(ctx context.Context, c *call, parts []part) error {
-	p := progress{Of: len(parts), Digest: c.digest(parts)}
-	if note := g.attempt.Delayed; len(note) > 0 && !p.goOn(note, parts) {
-		c.refuse(parts, c.orBarred(usedBefore(c.topic.Name)))
+// putTracked writes the entries of an idempotent request. Each transaction also records the progress in the attempt
+// record, and sets its expiry. The entries cannot show the progress: one that is absent may have been promoted.
+//
+// If the entries need several transactions, a retry continues where the last attempt stopped. The first messages can
+// become visible in between. A request is no more atomic here than it is across segments.
+func (w delayedWriter) putTracked(ctx context.Context, tracker *attemptRecord, expires queue.Millis) error {
+	parts := w.plan.delayed
+	progress := delayedProgress{Of: len(parts), Digest: delayedDigest(w.plan)}
+	if last := tracker.current; last != nil && len(last.Delayed) > 0 && !progress.resume(last.Delayed, parts) {
+		w.plan.fail(parts, w.preferAdmissionErr(errSequenceReused(w.topic.Name)))
 		return nil
 	}
-	if c.barred() != nil {
-		return c.recallEntries(ctx, parts, p.Put)
+	if w.admissionErr() != nil {
+		return w.replay(ctx, progress.Put)
 	}
-	c.entries(parts, 0, p.Put) // for the ids
-	for p.Put < p.Of {
-		from := p.Put
-		p.Put = min(from+maxEntriesPerWrite, p.Of)
-		note, err := json.Marshal(p)
+	w.newEntries(0, progress.Put) // records the ids of the messages that earlier attempts have written
+	for progress.Put < progress.Of {
+		from := progress.Put
+		progress.Put = min(from+maxEntriesPerWrite, progress.Of)
+		note, err := json.Marshal(progress)
 		if err != nil {
-			return &queue.Error{Op: "produce", Subject: c.topic.Name, Kind: queue.KindInternal, Err: err}
+			return &queue.Error{Op: "produce", Subject: w.topic.Name, Kind: queue.KindInternal, Err: err}
 		}
-		next := *g.attempt
-		next.Delayed = note
-		if g.producer != "" {
-			next.Expires = c.created.Add(queue.ProducerWindow)
-		}
-		var entries []meta.Op
-		err = c.spread(ctx, func() error {
-			entries = c.entries(parts, from, p.Put)
-			return g.write(ctx, c, &next, entries)
+		next := *tracker.current
+		next.Delayed, next.Expires = note, expires
+		err = w.addShardsIfThrottled(ctx, func() error {
+			return tracker.write(ctx, w.attempt, &next, w.newEntries(from, progress.Put)...)
 		})
 		if err == nil {
-			err = c.confirm(ctx, entries, from == 0)
+			// Nothing is withdrawn, because another attempt may have reported these entries. A retry learns their fate.
+			err = w.confirm(ctx, nil)
 		}
-		if r, refused := meta.AsConditionFailed(err); refused {
-			err = underWay(c.topic.Name, r)
+		if failed, ok := meta.AsConditionFailed(err); ok {
+			err = errConcurrentAttempt(w.topic.Name, failed)
 		}
 		if from > 0 && queue.Retryable(err) {
-			// Nobody may be told that nothing was changed.
+			// The caller must not be told that nothing has changed.
 			err = &queue.Error{
-				Op: "produce", Subject: c.topic.Name, Kind: queue.KindOutcomeUnknown, Err: err,
-				Message: "a part of the messages is in; a retry under the same guard puts the rest",
+				Op: "produce", Subject: w.topic.Name, Kind: queue.KindOutcomeUnknown, Err: err,
+				Message: "some of the messages are stored; a retry with the same sequence or Idempotency-Key stores the rest",
 			}
 		}
 		if err != nil {
 			return err
 		}
-		c.report(parts[from:p.Put])
+		w.countProduced(parts[from:progress.Put])
 	}
 	return nil
 }
 
-// goOn takes over how far an earlier try came; false if its note is of other messages.
-func (p *progress) goOn(note []byte, parts []part) bool {
-	if note[0] == '[' {
-		return p.goOnList(note, parts)
+// newEntries returns the puts for the delayed parts [from, to), and records the ids of their messages in the results.
+func (w delayedWriter) newEntries(from, to int) []meta.Op {
+	puts := make([]meta.Op, 0, to-from)
+	for n := from; n < to; n++ {
+		p := w.plan.delayed[n]
+		messages := p.messages()
+		entry := &record.Delayed{
+			Topic: w.topic.ID(), Visible: messages[0].visible, ID: w.entryID(n), Ref: p.ref(),
+			Slots: make([]queue.Slot, len(messages)), Sizes: make([]uint32, len(messages)), Purges: w.topic.Topic.Purges,
+		}
+		entry.Shard = record.DelayShard(entry.ID, w.topic.Topic.DelayShards)
+		entry.Ref.Visible = entry.Visible
+		for i, m := range messages {
+			entry.Slots[i], entry.Sizes[i] = m.slot, uint32(min(m.size, math.MaxUint32))
+			w.plan.results[m.pos].delayed = &queue.DelayedID{Visible: entry.Visible, Entry: entry.ID, Index: uint32(i)}
+		}
+		puts = append(puts, meta.Put{Record: entry, If: meta.Absent(), Version: meta.NewVersion(w.IDs)})
 	}
-	var last progress
-	err := json.Unmarshal(note, &last)
-	if err != nil || last.Of != p.Of || last.Digest != p.Digest || last.Put > p.Of {
+	return puts
+}
+
+// entryID returns the id of the n-th entry. It is derived from the nonce if other attempts or dedup records refer to
+// it, and is random otherwise.
+func (w delayedWriter) entryID(n int) queue.EntryID {
+	if w.plan.idempotent || w.plan.hasDedupIDs {
+		return queue.EntryIDOf(w.plan.refID(n))
+	}
+	return w.IDs.Entry()
+}
+
+// addShardsIfThrottled calls write. If the store throttles it, it doubles the shards of the index and calls write once
+// more.
+func (w delayedWriter) addShardsIfThrottled(ctx context.Context, write func() error) error {
+	err := write()
+	if !queue.Is(err, queue.KindThrottled) {
+		return err
+	}
+	if added, addErr := w.Topics.AddDelayShards(ctx, w.topic); addErr != nil || !added || w.refreshTopic(ctx) != nil || w.admissionErr() != nil {
+		return err
+	}
+	return write()
+}
+
+// confirm returns nil if the entries that were just written came before any seal, fence or deletion of the topic.
+//
+// If they came too late, confirm tries to withdraw the given entries, so that it can reject the request outright. Their
+// bodies are later swept as orphans. Entries that stay may be promoted, so the outcome is then unknown.
+func (w delayedWriter) confirm(ctx context.Context, withdrawable []meta.Op) error {
+	cause := w.recheckAdmission(ctx)
+	if cause == nil {
+		return nil
+	}
+	if len(withdrawable) > 0 && (w.admissionErr() != nil || topicEnded(cause)) && w.withdraw(ctx, withdrawable) == nil {
+		return cause
+	}
+	return errPossiblyLate(w.topic.Name, cause)
+}
+
+// withdraw marks all messages of the entries as removed, provided that nobody has touched the entries.
+func (w delayedWriter) withdraw(ctx context.Context, entries []meta.Op) error {
+	ops := make([]meta.Op, len(entries))
+	for i, op := range entries {
+		put, _ := op.(meta.Put)
+		entry, _ := put.Record.(*record.Delayed)
+		emptied := *entry
+		for n := range entry.Ref.Count {
+			emptied.Removed = append(emptied.Removed, n)
+		}
+		ops[i] = meta.Put{Record: &emptied, If: meta.At(put.Version), Version: meta.NewVersion(w.IDs)}
+	}
+	_, err := w.Meta.Transact(ctx, ops)
+	return err
+}
+
+// replay sets the results of a request that is not admitted, of whose entries earlier attempts have written the given
+// number. Those entries may have come too late for a seal, and their attempt may have stopped before it noticed.
+func (w delayedWriter) replay(ctx context.Context, written int) error {
+	parts := w.plan.delayed
+	w.plan.fail(parts[written:], w.admissionErr())
+	if written == 0 {
+		return nil
+	}
+	w.newEntries(0, written) // records the ids of the messages
+	if draining, err := w.Topics.KeepDraining(ctx, w.topic); draining || err != nil {
+		return err
+	}
+	// The topic is closed, so an entry that is still in the index will never be promoted.
+	for n, p := range parts[:written] {
+		waiting, err := isWaiting(ctx, w.attempt, p.messages()[0].visible, w.entryID(n))
+		if err != nil {
+			return err
+		}
+		if waiting {
+			w.plan.fail(parts[n:n+1], w.admissionErr())
+		}
+	}
+	return nil
+}
+
+// isWaiting reports whether an entry is in the delayed index and still has messages.
+func isWaiting(ctx context.Context, a *attempt, visible queue.Millis, id queue.EntryID) (bool, error) {
+	entry, _, err := record.FetchDelayed(ctx, a.Meta, a.topic.ID(), visible, id)
+	if queue.Is(err, queue.KindNotFound) {
+		return false, nil
+	}
+	return err == nil && len(entry.Removed) < len(entry.Slots), err
+}
+
+func errPossiblyLate(topic string, cause error) error {
+	return &queue.Error{
+		Op: "produce", Subject: topic, Kind: queue.KindOutcomeUnknown, Err: cause,
+		Message: "the delayed messages were stored, but perhaps after the topic was sealed, fenced or deleted",
+	}
+}
+
+// delayedProgress is stored in an attempt record. It says how many of the request's entries are written, in the order
+// of the plan. The entries' ids and times need not be stored, because they follow from the plan's parameters.
+type delayedProgress struct {
+	Put int `json:"put"`
+	Of  int `json:"of"`
+	// Digest distinguishes the request from another one with the same sequence.
+	Digest string `json:"digest"`
+}
+
+// resume adopts the progress that an earlier attempt has stored. It returns false if that is of other messages.
+func (p *delayedProgress) resume(stored []byte, parts []part) bool {
+	if stored[0] == '[' {
+		return p.resumeLegacy(stored, parts)
+	}
+	var last delayedProgress
+	if json.Unmarshal(stored, &last) != nil || last.Of != p.Of || last.Digest != p.Digest || last.Put > p.Of {
 		return false
 	}
 	p.Put = last.Put
 	return true
 }
 
-// goOnList is goOn for a note of the first versions of Spillway: the list of the messages' ids, all of which are put.
-func (p *progress) goOnList(note []byte, parts []part) bool {
-	noted, err := decodeAnswer(note)
-	at := make(map[int]bool)
-	for _, run := range noted.Runs {
+// resumeLegacy is resume for the format of the first versions of Spillway: a list of the results of all delayed
+// messages, which were written together.
+func (p *delayedProgress) resumeLegacy(stored []byte, parts []part) bool {
+	result, err := decodeResult(stored)
+	listed := make(map[int]bool)
+	for _, run := range result.Runs {
 		for i := range run.Count {
-			at[run.First+i] = true
+			listed[run.First+i] = true
 		}
 	}
-	n := 0
-	for _, part := range parts {
-		for _, rec := range part.records() {
-			if n++; !at[rec.pos] {
+	for _, pt := range parts {
+		for _, m := range pt.messages() {
+			if !listed[m.pos] {
 				return false
 			}
 		}
 	}
 	p.Put = p.Of
-	return err == nil && n == len(at)
+	return err == nil && countMessages(parts) == len(listed)
 }
 
-// digest sums up which messages the parts hold, and their times within the call.
-func (c *call) digest(parts []part) string {
+// delayedDigest hashes the positions, slots, sizes and relative times of the plan's delayed messages.
+func delayedDigest(p *plan) string {
 	h := sha256.New()
 	var b []byte
-	for _, p := range parts {
-		for _, rec := range p.records() {
-			b = binary.AppendUvarint(b[:0], uint64(rec.pos))
-			b = binary.AppendUvarint(b, uint64(rec.slot))
-			b = binary.AppendVarint(b, rec.size)
-			b = binary.AppendVarint(b, int64(rec.visible-c.created))
-			b = binary.AppendVarint(b, int64(max(rec.expires, c.created)-c.created))
+	for _, pt := range p.delayed {
+		for _, m := range pt.messages() {
+			b = binary.AppendUvarint(b[:0], uint64(m.pos))
+			b = binary.AppendUvarint(b, uint64(m.slot))
+			b = binary.AppendVarint(b, m.size)
+			b = binary.AppendVarint(b, int64(m.visible-p.created))
+			b = binary.AppendVarint(b, int64(max(m.expires, p.created)-p.created))
 			h.Write(b)
 		}
 	}

@@ -3,229 +3,209 @@ package produce
 import (
 	"cmp"
 	"slices"
-	"strconv"
+	"sync/atomic"
 
-	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// planMessages encodes messages: one batch for all that go to segments now, and one per visible and
-// expiry time of the delayed, all in one object.
-func (c *call) planMessages(req Request) error {
-	c.results, c.dedupSince = make([]result, len(req.Messages)), req.DedupSince
-	byClass := make(map[class][]int)
-	recs := make([]batch.Record, len(req.Messages))
-	for i := range req.Messages {
-		if len(c.only) > 0 && !c.only[i] {
-			continue
-		}
-		m := &req.Messages[i]
-		if i < len(req.Errors) && req.Errors[i] != nil {
-			c.results[i].err = req.Errors[i]
-			continue
-		}
-		cl, warnings, err := c.judge(m, &recs[i])
-		if err != nil {
-			c.results[i].err = at("messages", i, err)
-			continue
-		}
-		c.accept(i, cl, warnings)
-		scope, otherScope := []byte(nil), recs[i].Key
-		if m.DedupPerKey {
-			scope, otherScope = otherScope, scope
-		}
-		c.identify(i, recs[i].DedupID, scope)
-		if req.DedupBothScopes && c.results[i].dedup != "" && len(recs[i].Key) > 0 {
-			c.results[i].otherDedup = dedupHash(recs[i].DedupID, otherScope)
-		}
-		if cl.visible == 0 {
-			cl.expires = 0 // a batch for segments may mix expiries
-		}
-		byClass[cl] = append(byClass[cl], i)
+// planParams are the inputs of a plan besides the request and the topic. Attempts with the same parameters get the same
+// ref ids, slots and times, which is how a retry recognizes the writes of an earlier attempt.
+type planParams struct {
+	// nonce identifies the request. Ref ids and the slot of messages without a key are derived from it.
+	nonce   [16]byte
+	created queue.Millis
+	// times is the part of the topic's config that decides delays, expiry and deduplication.
+	times record.MessageTimes
+
+	// idempotent says that other attempts of the request may exist, and that they have the same nonce.
+	idempotent bool
+	// sharedObject says that all attempts store their bodies under the same name, which is derived from the content.
+	sharedObject bool
+	// resumed says that this attempt took over from an unfinished one, which may have committed some messages.
+	resumed bool
+}
+
+// plan is a validated and encoded request. buildPlan returns it, and the later steps fill in two things: storeBodies
+// sets the location of the bodies in the batches' refs, and the commit completes results.
+type plan struct {
+	planParams
+	batches []*encodedBatch
+	// object is the concatenation of the batches that are not uploads.
+	object []byte
+	// immediate are the parts that go to segments, and delayed those that go to the delayed index. Rejected messages
+	// are in neither.
+	immediate, delayed []part
+	// results has one entry for each message, in request order.
+	results []messageResult
+
+	// hasDelays says that some message has a delay. Rejected messages count, because attempts may differ in what they
+	// reject.
+	hasDelays bool
+	// hasDedupIDs says that some message is to be deduplicated.
+	hasDedupIDs bool
+	// barrierOnly says that the appends carry no refs, and only set sequence barriers (see
+	// producerSequence.setBarriers).
+	barrierOnly bool
+	// metBarrier is set if an append finds a sequence barrier of another attempt. The request must then be planned
+	// again.
+	metBarrier atomic.Bool
+}
+
+// encodedBatch is a range of bytes that holds messages: an encoded batch, or the uploaded body of a single message.
+type encodedBatch struct {
+	// ref has the fields that all refs to the batch share.
+	ref record.Ref
+	// uploaded says that the client has uploaded the bytes. Otherwise they are in plan.object.
+	uploaded bool
+	// messages are in the order of the batch, which is by slot.
+	messages []plannedMessage
+}
+
+// plannedMessage is what routing and accounting need to know about a message.
+type plannedMessage struct {
+	slot queue.Slot
+	// size is the length of the body.
+	size int64
+	// pos is the message's position in the request.
+	pos int
+	timing
+}
+
+// timing says when a message becomes visible and when it expires.
+type timing struct {
+	// visible is 0 unless the message is delayed. expires is 0 for never.
+	visible, expires queue.Millis
+}
+
+// part is a range of a batch's messages that have the same destination. It becomes one ref.
+type part struct {
+	batch        *encodedBatch
+	first, count int
+}
+
+func (p part) messages() []plannedMessage { return p.batch.messages[p.first : p.first+p.count] }
+
+// ref returns the ref that points to the part's messages.
+func (p part) ref() record.Ref {
+	r := p.batch.ref
+	if r.Kind == record.RefBatch {
+		r.First = uint32(p.first)
 	}
-	classes := make([]class, 0, len(byClass))
-	for cl := range byClass {
-		classes = append(classes, cl)
+	r.Count = uint32(p.count)
+	neverExpires := false
+	for _, m := range p.messages() {
+		r.Bytes += m.size
+		switch {
+		case m.expires == 0:
+			neverExpires = true
+		case r.MinExpires == 0 || m.expires < r.MinExpires:
+			r.MinExpires = m.expires
+		}
+		r.MaxExpires = max(r.MaxExpires, m.expires)
 	}
-	slices.SortFunc(classes, func(a, b class) int {
-		return cmp.Or(cmp.Compare(a.visible, b.visible), cmp.Compare(a.expires, b.expires))
+	if neverExpires {
+		r.MaxExpires = 0
+	}
+	return r
+}
+
+func countMessages(parts []part) (n int) {
+	for _, p := range parts {
+		n += p.count
+	}
+	return n
+}
+
+// refID returns the id of the n-th batch or delayed entry. It is the same in all attempts of an idempotent request.
+func (p *plan) refID(n int) record.RefID {
+	id := record.RefID(p.nonce)
+	id[14] ^= byte(n >> 8)
+	id[15] ^= byte(n)
+	return id
+}
+
+// splitByDestination cuts the batches into parts, leaving out the messages that have an error.
+func (p *plan) splitByDestination() (immediate, delayed []part) {
+	for _, b := range p.batches {
+		for i := 0; i < len(b.messages); {
+			first := &b.messages[i]
+			j := i + 1
+			for j < len(b.messages) && p.sameDestination(first, &b.messages[j]) {
+				j++
+			}
+			switch {
+			case p.results[first.pos].err != nil:
+			case first.visible != 0:
+				delayed = append(delayed, part{b, i, j - i})
+			default:
+				immediate = append(immediate, part{b, i, j - i})
+			}
+			i = j
+		}
+	}
+	return immediate, delayed
+}
+
+// sameDestination reports whether two messages can be in one part. All messages of a delayed entry have the same times.
+func (p *plan) sameDestination(a, b *plannedMessage) bool {
+	if p.results[a.pos].err != nil || p.results[b.pos].err != nil {
+		return p.results[a.pos].err != nil && p.results[b.pos].err != nil
+	}
+	return a.visible == b.visible && (a.visible == 0 || a.expires == b.expires)
+}
+
+// mergeAdjacent sorts parts in place into the order of the plan, and merges adjacent ones. So the same messages always
+// yield the same refs in the same order, whichever segments they were routed to before.
+func (p *plan) mergeAdjacent(parts []part) []part {
+	if len(parts) < 2 {
+		return parts
+	}
+	index := make(map[*encodedBatch]int, len(p.batches))
+	for i, b := range p.batches {
+		index[b] = i
+	}
+	slices.SortFunc(parts, func(a, b part) int {
+		return cmp.Or(cmp.Compare(index[a.batch], index[b.batch]), cmp.Compare(a.first, b.first))
 	})
-	enc := batch.NewEncoder(batch.Options{})
-	for _, cl := range classes {
-		if err := c.encode(enc, recs, byClass[cl], cl); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// judge validates one message and fills in its record.
-func (c *call) judge(m *Message, rec *batch.Record) (class, []Warning, error) {
-	limit := c.topic.Topic.Config.MaxMessageBytes
-	if n := int64(len(m.Body)); n > limit {
-		return class{}, nil, queue.TooLarge("body", limit, n)
-	}
-	key := m.Key
-	if len(key) == 0 {
-		if k, ok := c.topic.Rule.Key(m.Body, m.Headers); ok {
-			key = k
-		}
-	}
-	if len(key) > queue.MaxKeyBytes {
-		return class{}, nil, queue.TooLarge("key", queue.MaxKeyBytes, int64(len(key)))
-	}
-	headers, err := batch.MakeHeaders(m.Headers)
-	if err != nil {
-		return class{}, nil, err
-	}
-	if m.DedupID != "" {
-		if err := queue.ValidateToken("dedup_id", m.DedupID, queue.MaxDedupIDBytes); err != nil {
-			return class{}, nil, err
-		}
-	}
-	if m.TTL < 0 || m.TTL > queue.MaxTTL {
-		return class{}, nil, queue.Invalid("ttl", queue.MaxTTL.Seconds(), "must be from 0 to %s seconds", queue.Plain(queue.MaxTTL.Seconds()))
-	}
-	if m.Delay < 0 || m.Delay > queue.MaxMaxDelay {
-		return class{}, nil, queue.Invalid("delay", queue.MaxMaxDelay.Seconds(), "must be from 0 to %s seconds", queue.Plain(queue.MaxMaxDelay.Seconds()))
-	}
-	cl, warnings, err := c.judgeTimes(m.Delay, m.HasDelay, m.TTL)
-	if err != nil {
-		return class{}, nil, err
-	}
-	*rec = batch.Record{
-		Slot: c.keylessSlot(), Key: key, Headers: headers, Body: m.Body,
-		Delay: m.Delay, HasDelay: m.HasDelay, TTL: m.TTL, DedupID: []byte(m.DedupID),
-	}
-	switch {
-	case len(key) > 0:
-		rec.Slot = queue.SlotOf(key)
-	case m.hasSlot:
-		rec.Slot = m.slot
-	}
-	return cl, warnings, nil
-}
-
-// encode adds one batch of the given messages to the call's object.
-func (c *call) encode(enc *batch.Encoder, recs []batch.Record, members []int, cl class) error {
-	enc.Reset()
-	enc.Grow(len(members))
-	added := members[:0]
-	for _, i := range members {
-		if err := enc.Add(&recs[i]); err != nil {
-			c.results[i].err = at("messages", i, err)
+	merged := parts[:1]
+	for _, next := range parts[1:] {
+		if last := &merged[len(merged)-1]; last.batch == next.batch && last.first+last.count == next.first {
+			last.count += next.count
 			continue
 		}
-		added = append(added, i)
+		merged = append(merged, next)
 	}
-	if len(added) == 0 {
-		return nil
-	}
-	pos := len(c.object)
-	data, err := enc.Finish(slices.Grow(c.object, int(enc.SizeBound())), c.unitID(len(c.units)))
-	if err != nil {
-		return err
-	}
-	c.object = data
-	h, err := batch.ParseHeader(data[pos:])
-	if err != nil {
-		return err
-	}
-	records := make([]recordValue, len(added))
-	for n, k := range enc.Order() {
-		i := added[k]
-		records[n] = recordValue{
-			slot: recs[i].Slot, size: int64(len(recs[i].Body)), pos: i,
-			visible: cl.visible, expires: c.results[i].expires,
+	return merged
+}
+
+// fail makes err the result of all messages in parts.
+func (p *plan) fail(parts []part, err error) {
+	for _, pt := range parts {
+		for _, m := range pt.messages() {
+			p.results[m.pos].err = err
 		}
 	}
-	c.batchUnit(h, int64(pos), records, true)
-	return nil
 }
 
-// planBatch takes an encoded batch as it came. Where the topic takes keys out of bodies or the batch
-// has records without the key that its rule would give, or duplicates are left out, the messages are taken one by one.
-func (c *call) planBatch(data []byte) error {
-	if err := batch.Verify(data); err != nil {
-		return queue.Invalid("body", nil, "is not a batch of docs/internals/formats.md: %v", err)
-	}
-	idx, err := batch.OpenIndex(data)
-	if err != nil {
-		return queue.Invalid("body", nil, "is not a batch of docs/internals/formats.md: %v", err)
-	}
-	if c.topic.Rule.IsSet() && anyKeyless(idx) || slices.Contains(c.only, false) {
-		return c.planDecoded(data)
-	}
-	c.results = make([]result, idx.Count())
-	c.object = data
-	c.batchUnit(idx.Header(), 0, c.indexed(idx, "messages", 0, c.topic.Topic.Config.MaxMessageBytes), true)
-	return nil
-}
-
-func anyKeyless(idx *batch.Index) bool {
-	for _, e := range idx.Entries() {
-		if len(e.Key) == 0 {
-			return true
+// anyFailed reports whether a message in parts has an error.
+func (p *plan) anyFailed(parts []part) bool {
+	for _, pt := range parts {
+		for _, m := range pt.messages() {
+			if p.results[m.pos].err != nil {
+				return true
+			}
 		}
 	}
 	return false
 }
 
-// indexed judges the records of a batch by its index alone. base is the place of the first among the
-// call's messages.
-func (c *call) indexed(idx *batch.Index, field string, base int, maxBody int64) []recordValue {
-	records := make([]recordValue, idx.Count())
-	for i, e := range idx.Entries() {
-		pos := base + i
-		records[i] = recordValue{slot: e.Slot, size: e.BodyLen, pos: pos}
-		cl, warnings, err := c.judgeTimes(e.Delay, e.HasDelay, e.TTL)
-		switch {
-		case err != nil:
-		case e.BodyLen > maxBody:
-			err = queue.TooLarge("body", maxBody, e.BodyLen)
-		case len(e.Key) > 0 && e.Slot != queue.SlotOf(e.Key):
-			err = queue.Invalid("slot", nil, "is not the hash of the record's key")
-		case e.CreatedDelta != 0:
-			err = queue.Invalid("created_delta", 0, "may be set by the compactor only")
+// firstError returns the error of the first message that has one.
+func (p *plan) firstError() error {
+	for i := range p.results {
+		if err := p.results[i].err; err != nil {
+			return err
 		}
-		if err != nil {
-			c.results[pos].err = at(field, i, err)
-			continue
-		}
-		records[i].visible, records[i].expires = cl.visible, cl.expires
-		c.accept(pos, cl, warnings)
-		c.identify(pos, e.DedupID, nil)
 	}
-	return records
-}
-
-// planDecoded takes the records of a batch as single messages.
-func (c *call) planDecoded(data []byte) error {
-	r, err := batch.Open(data)
-	if err != nil {
-		return err
-	}
-	req := Request{Messages: make([]Message, 0, r.Index().Count())}
-	var rec batch.Record
-	for r.Next(&rec) {
-		req.Messages = append(req.Messages, Message{
-			Key: rec.Key, Body: slices.Clone(rec.Body), Headers: rec.Headers.Map(),
-			Delay: rec.Delay, HasDelay: rec.HasDelay, TTL: rec.TTL, DedupID: string(rec.DedupID), slot: rec.Slot, hasSlot: true,
-		})
-	}
-	if err := r.Err(); err != nil {
-		return err
-	}
-	return c.planMessages(req)
-}
-
-// at puts an entry's place before the field that its error names.
-func at(list string, i int, err error) error {
-	var e *queue.Error
-	if !asError(err, &e) || e.Field == "" {
-		return err
-	}
-	moved := *e
-	moved.Field = list + "[" + strconv.Itoa(i) + "]." + e.Field
-	return &moved
+	return nil
 }

@@ -1,0 +1,180 @@
+package produce
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// maxUploadsPerWrite is how many uploads fit into one transaction. Each takes a check and an object reference.
+const maxUploadsPerWrite = meta.MaxTransactOps / 2
+
+// storeBodies makes the bodies of the plan's messages durable, and points the batches' refs to them. A large object
+// goes to the blob store, and a small one into a payload record.
+//
+// A payload that only one head update needs is not written here. It is returned, to be written with that update, which
+// saves a round trip. If the segment is rolling the append has to wait anyway, so the payload is written in the
+// meantime.
+func storeBodies(ctx context.Context, a *attempt, p *plan, rolling bool) (unwritten *record.Payload, _ error) {
+	setOwnerCounts(p)
+	if err := retainUploads(ctx, a, p); err != nil {
+		return nil, err
+	}
+	inObject := func(pt part) bool { return !pt.batch.uploaded }
+	if !slices.ContainsFunc(p.immediate, inObject) && !slices.ContainsFunc(p.delayed, inObject) {
+		return nil, nil
+	}
+	if len(p.object) > queue.InlinePayloadBytes {
+		return nil, putObject(ctx, a, p)
+	}
+	payload := newPayload(a, p)
+	if len(p.delayed) == 0 && len(route(a.topic, p.immediate)) == 1 && !rolling {
+		return payload, nil
+	}
+	return nil, putPayload(ctx, a, payload)
+}
+
+// putObject puts the plan's object in the blob store.
+func putObject(ctx context.Context, a *attempt, p *plan) (err error) {
+	var key string
+	if p.sharedObject {
+		key = blob.PrefixBatches + record.PayloadID(p.created, objectName(a, p))
+		expected := blob.Expected{Size: int64(len(p.object)), CRC32C: blob.CRC32C(p.object), HasCRC32C: true}
+		if _, err = a.Blob.Put(ctx, key, bytes.NewReader(p.object), expected); queue.Is(err, queue.KindExists) {
+			err = nil // an earlier attempt has put the same bytes
+		}
+	} else {
+		key, err = a.Blob.Create(ctx, blob.PrefixBatches, p.object)
+	}
+	if err == nil {
+		setLocation(p, key, false)
+	}
+	return err
+}
+
+// newPayload returns the payload record for the plan's object, and points the refs to it.
+//
+// Payload ids increase with time, so that the embedded store fills its pages in order. If the topic retains messages
+// for a limited time and the store has a TTL, the record expires by itself. That is not so if it holds delayed
+// messages, whose visible time may be edited.
+func newPayload(a *attempt, p *plan) *record.Payload {
+	var id string
+	if age := p.times.Age; age > 0 && !p.hasDelays && !a.Payloads.Disabled {
+		id = record.ExpiringPayloadID(p.created, age, objectName(a, p))
+	} else {
+		id = record.PayloadID(p.created, objectName(a, p))
+	}
+	setLocation(p, id, true)
+	return &record.Payload{ID: id, Data: p.object}
+}
+
+// putPayload writes a payload record. An existing record with the same id has the same bytes, whichever attempt wrote
+// it. So an unknown outcome needs no read: sending the put again settles it.
+func putPayload(ctx context.Context, a *attempt, payload *record.Payload) error {
+	put := meta.Put{Record: payload, If: meta.Absent(), Version: meta.NewVersion(a.IDs)}
+	_, err := a.Meta.Apply(ctx, put)
+	if queue.Is(err, queue.KindOutcomeUnknown) {
+		_, err = a.Meta.Apply(ctx, put)
+	}
+	if meta.IsConditionFailed(err, meta.ReasonExists) {
+		return nil
+	}
+	return err
+}
+
+// objectName returns a unique name for the plan's object. It is random unless the attempts share the object.
+//
+// Under an Idempotency-Key the name is derived from the nonce and the bytes. Attempts with the same bytes then append
+// identical refs, so a head recognizes a first attempt's append that arrives after the second one's. A producer does
+// not need this, because the heads know its sequence.
+func objectName(a *attempt, p *plan) string {
+	if !p.sharedObject {
+		return a.IDs.ID()
+	}
+	sum := sha256.Sum256(append(p.nonce[:], p.object...))
+	return string(queue.EntryIDOf([16]byte(sum[:16])))
+}
+
+// setLocation points the refs of the batches in the plan's object to where that is stored.
+func setLocation(p *plan, object string, inline bool) {
+	for _, b := range p.batches {
+		if !b.uploaded {
+			b.ref.Object, b.ref.Inline = object, inline
+		}
+	}
+}
+
+// setOwnerCounts sets Total in each batch's ref: the number of messages that keep the object alive, so that whoever
+// drops the last of them can tell (docs/internals/decisions/0007). For the plan's object these are all accepted
+// messages. An upload can be submitted several times, so each submission counts its own messages under an object
+// reference.
+func setOwnerCounts(p *plan) {
+	accepted := make(map[*encodedBatch]uint32)
+	for _, pt := range slices.Concat(p.immediate, p.delayed) {
+		accepted[pt.batch] += uint32(pt.count)
+	}
+	var inObject uint32
+	for _, b := range p.batches {
+		switch {
+		case b.uploaded:
+		case p.sharedObject:
+			// The attempts may differ in what they reject, so every message that any of them could accept counts.
+			inObject += uint32(len(b.messages))
+		default:
+			inObject += accepted[b]
+		}
+	}
+	for _, b := range p.batches {
+		if b.uploaded {
+			b.ref.Total, b.ref.Reference = accepted[b], b.ref.ID
+		} else {
+			b.ref.Total = inObject
+		}
+	}
+}
+
+// retainUploads writes an object reference for each submitted upload, before any ref points to it. An upload that has a
+// tombstone, because it was not submitted in time, is rejected like a missing one. A retry of an idempotent request
+// writes the same references again.
+func retainUploads(ctx context.Context, a *attempt, p *plan) error {
+	var uploads []*encodedBatch
+	for _, pt := range slices.Concat(p.immediate, p.delayed) {
+		if pt.batch.uploaded && !slices.Contains(uploads, pt.batch) {
+			uploads = append(uploads, pt.batch)
+		}
+	}
+	for chunk := range slices.Chunk(uploads, maxUploadsPerWrite) {
+		var ops []meta.Op
+		checked := make(map[string]bool)
+		for _, b := range chunk {
+			ops = append(ops, meta.Put{
+				Record:  &record.ObjectReference{Object: b.ref.Object, ID: b.ref.Reference.String(), Total: b.ref.Total, Created: p.created},
+				Version: meta.NewVersion(a.IDs),
+			})
+			if !checked[b.ref.Object] {
+				checked[b.ref.Object] = true
+				ops = append(ops, meta.Check{Key: record.TombstoneKey(b.ref.Object, false), If: meta.Absent(), Kind: meta.KindTombstone})
+			}
+		}
+		_, err := a.Meta.Transact(ctx, ops)
+		if queue.Is(err, queue.KindOutcomeUnknown) {
+			_, err = a.Meta.Transact(ctx, ops) // the puts are unconditional, so repeating them is harmless
+		}
+		if meta.IsConditionFailed(err, meta.ReasonExists) {
+			return &queue.Error{
+				Op: "submit reference", Kind: queue.KindNotFound, Code: queue.CodeObjectNotFound, Field: "object", Err: err,
+				Message: "an upload was not submitted in time and has been removed: upload it again",
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,349 @@
+package produce
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// buildPlan validates and encodes the request. An invalid message gets an error in the plan's results and does not fail
+// the others. It writes nothing, and reads only the sizes and indexes of uploads.
+//
+// If only is not nil, it selects the messages to encode. Uploads are always planned whole.
+func buildPlan(ctx context.Context, a *attempt, params planParams, only []bool) (*plan, error) {
+	p := planner{attempt: a, plan: &plan{planParams: params}, only: only}
+	var err error
+	switch {
+	case len(a.req.messages) > 0:
+		err = p.addMessages(a.req.messages)
+	case len(a.req.references) > 0:
+		err = p.addReferences(ctx, a.req.references)
+	default:
+		err = p.addBatch(a.req.batch)
+	}
+	if err != nil {
+		return nil, err
+	}
+	p.immediate, p.delayed = p.splitByDestination()
+	return p.plan, nil
+}
+
+// planner builds a plan.
+type planner struct {
+	*attempt
+	*plan
+	only []bool
+}
+
+// addMessages encodes messages into the plan's object: one batch for all that are not delayed, and one for each timing
+// of the delayed ones.
+func (p planner) addMessages(messages []Message) error {
+	p.results = make([]messageResult, len(messages))
+	byTiming := make(map[timing][]int)
+	records := make([]batch.Record, len(messages))
+	for i := range messages {
+		if len(p.only) > 0 && !p.only[i] {
+			continue
+		}
+		if err := p.req.entryError(i); err != nil {
+			p.results[i].err = err
+			continue
+		}
+		m, rec := &messages[i], &records[i]
+		t, warnings, err := p.validateMessage(m, rec)
+		if err != nil {
+			p.results[i].err = withIndex("messages", i, err)
+			continue
+		}
+		p.accept(i, t, warnings)
+		scope, otherScope := []byte(nil), rec.Key
+		if m.DedupPerKey {
+			scope, otherScope = otherScope, scope
+		}
+		p.setDedupID(i, rec.DedupID, scope)
+		if p.req.dedupBothScopes && p.results[i].dedupHash != "" && len(rec.Key) > 0 {
+			p.results[i].otherScopeHash = hashDedupID(rec.DedupID, otherScope)
+		}
+		if t.visible == 0 {
+			t.expires = 0 // messages that are not delayed share a batch whatever their expiry
+		}
+		byTiming[t] = append(byTiming[t], i)
+	}
+
+	timings := make([]timing, 0, len(byTiming))
+	for t := range byTiming {
+		timings = append(timings, t)
+	}
+	slices.SortFunc(timings, func(a, b timing) int {
+		return cmp.Or(cmp.Compare(a.visible, b.visible), cmp.Compare(a.expires, b.expires))
+	})
+	enc := batch.NewEncoder(batch.Options{})
+	for _, t := range timings {
+		if err := p.encodeBatch(enc, records, byTiming[t], t.visible); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// validateMessage validates m and fills in its record.
+func (p planner) validateMessage(m *Message, rec *batch.Record) (timing, []Warning, error) {
+	limit := p.topic.Topic.Config.MaxMessageBytes
+	if n := int64(len(m.Body)); n > limit {
+		return timing{}, nil, queue.TooLarge("body", limit, n)
+	}
+	key := m.Key
+	if len(key) == 0 {
+		if k, ok := p.topic.Rule.Key(m.Body, m.Headers); ok {
+			key = k
+		}
+	}
+	if len(key) > queue.MaxKeyBytes {
+		return timing{}, nil, queue.TooLarge("key", queue.MaxKeyBytes, int64(len(key)))
+	}
+	headers, err := batch.MakeHeaders(m.Headers)
+	if err != nil {
+		return timing{}, nil, err
+	}
+	if m.DedupID != "" {
+		if err := queue.ValidateToken("dedup_id", m.DedupID, queue.MaxDedupIDBytes); err != nil {
+			return timing{}, nil, err
+		}
+	}
+	if m.TTL < 0 || m.TTL > queue.MaxTTL {
+		return timing{}, nil, errOutOfRange("ttl", queue.MaxTTL)
+	}
+	if m.Delay < 0 || m.Delay > queue.MaxMaxDelay {
+		return timing{}, nil, errOutOfRange("delay", queue.MaxMaxDelay)
+	}
+	t, warnings, err := p.resolveTiming(m.Delay, m.HasDelay, m.TTL)
+	if err != nil {
+		return timing{}, nil, err
+	}
+	*rec = batch.Record{
+		Slot: p.keylessSlot(), Key: key, Headers: headers, Body: m.Body,
+		Delay: m.Delay, HasDelay: m.HasDelay, TTL: m.TTL, DedupID: []byte(m.DedupID),
+	}
+	switch {
+	case len(key) > 0:
+		rec.Slot = queue.SlotOf(key)
+	case m.hasSlot:
+		rec.Slot = m.slot
+	}
+	return t, warnings, nil
+}
+
+// resolveTiming applies the topic's defaults and limits to a message's delay and TTL. A TTL of 0 means the default.
+func (p planner) resolveTiming(delay time.Duration, hasDelay bool, ttl time.Duration) (t timing, warnings []Warning, _ error) {
+	if ttl == 0 {
+		ttl = p.times.DefaultTTL
+	}
+	if ttl > 0 {
+		t.expires = p.created.Add(ttl)
+	}
+	switch {
+	case !p.times.AllowsDelay():
+		if hasDelay && delay > 0 {
+			warnings = append(warnings, WarnDelayIgnored)
+		}
+		return t, warnings, nil
+	case !hasDelay:
+		delay = p.times.DefaultDelay
+	case delay > p.times.MaxDelay:
+		limit := p.times.MaxDelay.Seconds()
+		return t, nil, queue.Invalid("delay", limit, "must be at most the topic's max_delay of %s seconds", queue.Plain(limit))
+	}
+	if delay <= 0 {
+		return t, nil, nil
+	}
+	if p.req.fencingToken != "" || p.req.conditional() {
+		return t, nil, queue.Invalid("delay", 0, "must be 0 in a request with fence or %s", fieldExpectedOffset)
+	}
+	p.hasDelays = true
+	t.visible = p.created.Add(delay)
+	if t.expires != 0 && t.expires <= t.visible {
+		warnings = append(warnings, WarnExpiresBeforeVisible)
+	}
+	return t, warnings, nil
+}
+
+// keylessSlot returns the slot of the messages without a key. They all share one, so that they cost one head update. It
+// is the same in all attempts of an idempotent request.
+func (p planner) keylessSlot() queue.Slot {
+	slot := queue.SlotOf(p.nonce[:])
+	if len(p.expectedSegments) == 0 {
+		return slot
+	}
+	r := p.expectedSegments[0].Range
+	return queue.Slot(r.Lo + uint32(slot)%(r.Hi-r.Lo))
+}
+
+// accept records the times and warnings of a valid message.
+func (p planner) accept(pos int, t timing, warnings []Warning) {
+	r := &p.results[pos]
+	r.created, r.visible, r.expires, r.warnings = p.created, cmp.Or(t.visible, p.created), t.expires, warnings
+}
+
+// setDedupID records the dedup id of an accepted message. scope is the message's key if the id only applies to that
+// key.
+func (p planner) setDedupID(pos int, id, scope []byte) {
+	switch r := &p.results[pos]; {
+	case len(id) == 0:
+	case p.times.DedupWindow == 0:
+		r.warnings = append(r.warnings, WarnDedupIgnored)
+	case p.req.conditional():
+		r.err = queue.Invalid("dedup_id", nil, "cannot be combined with %s on a topic with a dedup_window", fieldExpectedOffset)
+	default:
+		r.dedupHash, p.hasDedupIDs = hashDedupID(id, scope), true
+	}
+}
+
+// encodeBatch encodes the records at the given positions as one batch, and appends it to the plan's object.
+func (p planner) encodeBatch(enc *batch.Encoder, records []batch.Record, positions []int, visible queue.Millis) error {
+	enc.Reset()
+	enc.Grow(len(positions))
+	added := positions[:0]
+	for _, pos := range positions {
+		if err := enc.Add(&records[pos]); err != nil {
+			p.results[pos].err = withIndex("messages", pos, err)
+			continue
+		}
+		added = append(added, pos)
+	}
+	if len(added) == 0 {
+		return nil
+	}
+	start := len(p.object)
+	object, err := enc.Finish(slices.Grow(p.object, int(enc.SizeBound())), p.refID(len(p.batches)))
+	if err != nil {
+		return err
+	}
+	p.object = object
+	header, err := batch.ParseHeader(object[start:])
+	if err != nil {
+		return err
+	}
+	messages := make([]plannedMessage, len(added))
+	for n, k := range enc.Order() {
+		pos := added[k]
+		messages[n] = plannedMessage{
+			slot: records[pos].Slot, size: int64(len(records[pos].Body)), pos: pos, timing: timing{visible, p.results[pos].expires},
+		}
+	}
+	p.addEncoded(header, int64(start), messages)
+	return nil
+}
+
+// addEncoded adds a batch that begins at byte start of its object.
+func (p planner) addEncoded(header batch.Header, start int64, messages []plannedMessage) *encodedBatch {
+	b := &encodedBatch{messages: messages, ref: record.Ref{
+		Kind: record.RefBatch, ID: p.refID(len(p.batches)), Pos: start, Len: header.Len(),
+		Prefix: uint32(header.PrefixLen()), CRC: header.CRC, HasCRC: true,
+		Created: p.created, DefaultTTL: p.times.DefaultTTL.Milliseconds(),
+	}}
+	p.batches = append(p.batches, b)
+	return b
+}
+
+// addBatch adds the client's encoded batch as it is. It decodes and re-encodes the batch only if the topic's
+// partition_key rule must supply missing keys, or if some messages are left out.
+func (p planner) addBatch(data []byte) error {
+	if err := batch.Verify(data); err != nil {
+		return errNotABatch(err)
+	}
+	index, err := batch.OpenIndex(data)
+	if err != nil {
+		return errNotABatch(err)
+	}
+	if p.topic.Rule.IsSet() && anyKeyless(index) || slices.Contains(p.only, false) {
+		messages, err := decodeMessages(data)
+		if err != nil {
+			return err
+		}
+		return p.addMessages(messages)
+	}
+	p.results = make([]messageResult, index.Count())
+	p.object = data
+	p.addEncoded(index.Header(), 0, p.validateIndex(index, 0, p.topic.Topic.Config.MaxMessageBytes))
+	return nil
+}
+
+// validateIndex validates the records of a batch from its index alone. firstPos is the position of the batch's first
+// record among the request's messages.
+func (p planner) validateIndex(index *batch.Index, firstPos int, maxBodyBytes int64) []plannedMessage {
+	messages := make([]plannedMessage, index.Count())
+	for i, e := range index.Entries() {
+		pos := firstPos + i
+		messages[i] = plannedMessage{slot: e.Slot, size: e.BodyLen, pos: pos}
+		t, warnings, err := p.resolveTiming(e.Delay, e.HasDelay, e.TTL)
+		switch {
+		case err != nil:
+		case e.BodyLen > maxBodyBytes:
+			err = queue.TooLarge("body", maxBodyBytes, e.BodyLen)
+		case len(e.Key) > 0 && e.Slot != queue.SlotOf(e.Key):
+			err = queue.Invalid("slot", nil, "is not the hash of the record's key")
+		case e.CreatedDelta != 0:
+			err = queue.Invalid("created_delta", 0, "may be set by the compactor only")
+		}
+		if err != nil {
+			p.results[pos].err = withIndex("messages", i, err)
+			continue
+		}
+		messages[i].timing = t
+		p.accept(pos, t, warnings)
+		p.setDedupID(pos, e.DedupID, nil)
+	}
+	return messages
+}
+
+func anyKeyless(index *batch.Index) bool {
+	for _, e := range index.Entries() {
+		if len(e.Key) == 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// decodeMessages returns the records of a batch as individual messages.
+func decodeMessages(data []byte) ([]Message, error) {
+	r, err := batch.Open(data)
+	if err != nil {
+		return nil, err
+	}
+	messages := make([]Message, 0, r.Index().Count())
+	var rec batch.Record
+	for r.Next(&rec) {
+		messages = append(messages, Message{
+			Key: rec.Key, Body: slices.Clone(rec.Body), Headers: rec.Headers.Map(),
+			Delay: rec.Delay, HasDelay: rec.HasDelay, TTL: rec.TTL, DedupID: string(rec.DedupID), slot: rec.Slot, hasSlot: true,
+		})
+	}
+	return messages, r.Err()
+}
+
+// withIndex prefixes the field that err names with its place in the request, as in "messages[3].body".
+func withIndex(list string, i int, err error) error {
+	e, ok := errors.AsType[*queue.Error](err)
+	if !ok || e.Field == "" {
+		return err
+	}
+	indexed := *e
+	indexed.Field = list + "[" + strconv.Itoa(i) + "]." + e.Field
+	return &indexed
+}
+
+func errOutOfRange(field string, limit time.Duration) error {
+	return queue.Invalid(field, limit.Seconds(), "must be from 0 to %s seconds", queue.Plain(limit.Seconds()))
+}
+
+func errNotABatch(cause error) error {
+	return queue.Invalid("body", nil, "is not a batch of docs/internals/formats.md: %v", cause)
+}

@@ -1,0 +1,332 @@
+// Package produce accepts messages. It validates and encodes them, stores their bodies, and then appends them to
+// segments or puts them in the delayed index.
+//
+// This file has the main path. Each step has a file of its own: plan.go, bodies.go, delayed.go and append.go. The
+// optional protocols are in idempotency*.go, dedup*.go, fencing.go and conditional.go, and
+// docs/internals/idempotency.md explains how they fit together.
+//
+// Invariants:
+//   - A message that is reported without an error is durable.
+//   - A plain request costs one write for its bodies and one head update for each segment that it touches.
+//   - An idempotent request stores each message at most once, however often it is retried.
+//
+// Pitfalls:
+//   - A segment does not know the producers of its predecessors. Code that checks a sequence or searches for an earlier
+//     attempt must search the predecessors too (see searchEarlierAttempts).
+//   - After a change of which messages a topic delays, one attempt may append what another delays. Only one of them may
+//     succeed (see producerSequence.pinConfig).
+//   - A delayed entry passes no head, so nothing rejects it when the topic is sealed. The writer must confirm
+//     afterwards that no seal came first (see delayedWriter.confirm).
+//   - Messages with dedup ids are appended under producer ids that belong to the process, not under the caller's.
+//   - A request that exceeds its commit timeout fails as Unavailable. Canceled would mean that the caller went away.
+package produce
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/notify"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// maxReroutes bounds how often a request follows a change of its link or of the topic's segments.
+	maxReroutes = 5
+	// maxPlans bounds how often an attempt is planned. Only a producer's request is planned again, and only after a
+	// config change: when it meets a sequence barrier, loses the race for its attempt record, or sets a barrier too
+	// late.
+	maxPlans = 5
+)
+
+// Deps are the dependencies of a Service. All but Presigner and Produced are required.
+type Deps struct {
+	Meta meta.Store
+	Blob blob.Store
+	// Presigner signs upload URLs. Without it, Uploads fails.
+	Presigner blob.Presigner
+	Log       *segment.Log
+	Topics    *topics.Service
+	Hub       *notify.Hub
+	IDs       *queue.IDs
+	Clock     queue.Clock
+	// Produced is called with the number of newly stored messages. Messages that a retry finds already stored do not
+	// count.
+	Produced func(topic queue.TopicID, messages int)
+	// Payloads says whether the store deletes expired payload records by itself.
+	Payloads record.PayloadExpiry
+}
+
+// Service accepts messages. It is safe for concurrent use.
+type Service struct {
+	Deps
+	dedupProducers producerPool
+}
+
+// New returns a Service.
+func New(d Deps) *Service { return &Service{Deps: d} }
+
+// Produce encodes, stores and commits messages. The result covers every message, and a rejected message does not fail
+// the others, so every run may have an Err although the error is nil. An error concerns the whole request: nothing was
+// stored, unless its kind is OutcomeUnknown.
+func (s *Service) Produce(ctx context.Context, req Request) (Result, error) {
+	if err := validateCount("messages", len(req.Messages), queue.MaxBatchRecords); err != nil {
+		return Result{}, err
+	}
+	return s.produce(ctx, &request{
+		topic: req.Topic, idempotency: req.Idempotency, fencingToken: req.Fence, expectedOffsets: req.ExpectedOffset,
+		messages: req.Messages, entryErrors: req.Errors, dedupSince: req.DedupSince, dedupBothScopes: req.DedupBothScopes,
+	})
+}
+
+// ProduceBatch stores an encoded batch as it is. Positions in the result are those of the batch's records. Errors are
+// as for Produce. A batch that cannot be decoded is Invalid with CodeInvalidArgument.
+func (s *Service) ProduceBatch(ctx context.Context, req BatchRequest) (Result, error) {
+	return s.produce(ctx, &request{
+		topic: req.Topic, idempotency: req.Idempotency, fencingToken: req.Fence, expectedOffsets: req.ExpectedOffset,
+		batch: req.Data,
+	})
+}
+
+// References commits uploaded objects as messages. It checks that each object exists and validates its size, its
+// checksum and, for a batch file, its index. It reads no message body. Positions in the result count messages in
+// request order: one for a single body, and one for each record of a batch file.
+func (s *Service) References(ctx context.Context, req ReferencesRequest) (Result, error) {
+	if err := validateCount("references", len(req.References), queue.MaxReferences); err != nil {
+		return Result{}, err
+	}
+	return s.produce(ctx, &request{
+		topic: req.Topic, idempotency: req.Idempotency, fencingToken: req.Fence, expectedOffsets: req.ExpectedOffset,
+		references: req.References, entryErrors: req.Errors,
+	})
+}
+
+// produce resolves the topic and produces to it. If the topic turns out to be sealed or deleted, and the request named
+// a link that points to another topic by now, it starts over there.
+func (s *Service) produce(ctx context.Context, req *request) (Result, error) {
+	topic, err := s.openTopic(ctx, req)
+	if err != nil {
+		return Result{}, err
+	}
+	if err := req.validate(); err != nil {
+		return Result{}, err
+	}
+	for range maxReroutes {
+		result, err := s.produceTo(ctx, topic, req)
+		if !topicEnded(err) && !slices.ContainsFunc(result.Runs, func(r Run) bool { return topicEnded(r.Err) }) {
+			return result, err
+		}
+
+		next, reloadErr := s.Topics.Reload(ctx, req.topic)
+		switch {
+		case topicEnded(reloadErr), reloadErr == nil && (next.ID() == topic.ID() || next.Via == "" && topic.Topic.State == record.TopicOpen):
+			return result, err // there is no other topic to go to
+		case err == nil:
+			// Some messages were stored before the topic ended. The others fail with an error that asks for a retry.
+			for i := range result.Runs {
+				if topicEnded(result.Runs[i].Err) {
+					result.Runs[i].Err = cmp.Or(reloadErr, errLinkMoved(req.topic))
+				}
+			}
+			return result, nil
+		case reloadErr != nil:
+			return Result{}, reloadErr
+		}
+		topic = next
+	}
+	return Result{}, errLinkMoved(req.topic)
+}
+
+// produceTo makes one attempt on one topic: it checks the fencing token, begins the idempotency protocol, writes the
+// messages and finishes the protocol.
+func (s *Service) produceTo(ctx context.Context, topic *topics.Map, req *request) (Result, error) {
+	began := s.Clock.Millis()
+	params := planParams{nonce: s.IDs.Nonce(), created: began, times: topic.Topic.Config.Times()}
+	a := &attempt{Service: s, req: *req, topic: topic}
+	idem := newIdempotency(a)
+
+	if err := rejectEarly(ctx, a, idem); err != nil {
+		return Result{}, err
+	}
+	if err := a.findExpectedSegments(ctx); err != nil {
+		return Result{}, err
+	}
+	params, replayed, err := idem.begin(ctx, params)
+	if err != nil {
+		return Result{}, err
+	}
+	if replayed != nil {
+		return *replayed, nil
+	}
+
+	now := s.Clock.Millis()
+	if now.Sub(began) > queue.MaxCommitDelay {
+		// The process was suspended. A commit with so old a timestamp would look older than its object, and the orphan
+		// sweep could delete the object.
+		err := errTookTooLong(req.topic)
+		idem.finish(ctx, Result{}, err)
+		return Result{}, err
+	}
+	a.deadline = now.Add(queue.CommitTimeout)
+	commitCtx, cancel := context.WithTimeout(ctx, queue.CommitTimeout)
+	defer cancel()
+
+	var result Result
+	p, err := a.write(commitCtx, idem, params)
+	if err == nil {
+		err = a.wholeRequestError(p)
+	}
+	if err == nil {
+		for i := range p.results {
+			p.results[i].err = timeoutAsUnavailable(ctx, p.results[i].err)
+		}
+		result = mergeResults(p.results)
+	}
+	idem.finish(commitCtx, result, err)
+	return result, timeoutAsUnavailable(ctx, err)
+}
+
+// write plans the request, stores the bodies and commits the messages. The returned plan has the result of each
+// message.
+func (a *attempt) write(ctx context.Context, idem idempotency, params planParams) (*plan, error) {
+	for range maxPlans {
+		// Fencing: a writer that is no longer admitted stores nothing, but a retry still learns what it stored earlier.
+		if a.admissionErr() != nil {
+			return replayStored(ctx, a, idem, params)
+		}
+
+		// Plan: validate and encode the messages, and decide which of them are delayed.
+		p, err := buildPlan(ctx, a, params, nil)
+		if err != nil || a.req.conditional() && p.firstError() != nil {
+			return p, err
+		}
+
+		// Idempotency: all attempts of one request must be planned with the same topic config.
+		pinned, err := idem.pinConfig(ctx, p)
+		if err != nil {
+			return nil, err
+		}
+		if pinned != nil {
+			params = *pinned
+			continue
+		}
+
+		// Deduplication: ids must be reserved between storing and appending, so it runs the remaining steps itself.
+		if p.hasDedupIDs {
+			deduplicate(ctx, a, p)
+			return p, nil
+		}
+
+		// Store the bodies. A small payload for a single segment is returned instead, and is written with the append.
+		rolls := runningRolls(a, p.immediate)
+		payload, err := storeBodies(ctx, a, p, len(rolls) > 0)
+		if err != nil {
+			return nil, err
+		}
+
+		// Commit: delayed messages go to the delayed index, and all others to their segments. The side effects of these
+		// writes, such as waking triggers and the delay timer, are registered in internal/system/listeners.go.
+		if len(p.delayed) > 0 {
+			if err := (delayedWriter{a, p}).put(ctx, idem); err != nil {
+				return nil, err
+			}
+		}
+		awaitRolls(ctx, rolls)
+		appender{a, p, idem, payload}.append(ctx, p.immediate)
+		if p.metBarrier.Load() {
+			continue
+		}
+		a.Hub.Signal(a.topic.ID()) // wakes the long polls of this process
+		return p, nil
+	}
+	return nil, errConcurrentAttempt(a.topic.Name, nil)
+}
+
+// attempt is the context that the steps share while a request runs on one topic. What a step computes is not kept here:
+// it is returned.
+type attempt struct {
+	*Service
+	req request
+	// topic is the newest map of the topic that the attempt has seen. Only refreshTopic replaces it.
+	topic *topics.Map
+	// expectedSegments are the segments of req.expectedOffsets, sorted by id.
+	expectedSegments []*record.Segment
+	// deadline is the time after which the heads reject the attempt's appends.
+	deadline queue.Millis
+}
+
+// openTopic returns the map of the request's topic. It bypasses the cache if the cached map would reject the fencing
+// token or an expected segment, because that map may be stale.
+func (s *Service) openTopic(ctx context.Context, req *request) (*topics.Map, error) {
+	m, err := s.Topics.Open(ctx, req.topic)
+	if err == nil && (queue.Is(m.CheckWriter("produce", req.fencingToken), queue.KindFenced) || !allOpen(m, req.expectedOffsets)) {
+		return s.Topics.Reload(ctx, req.topic)
+	}
+	return m, err
+}
+
+// refreshTopic reads the topic's map again.
+func (a *attempt) refreshTopic(ctx context.Context) error {
+	m, err := a.Topics.Refresh(ctx, a.topic)
+	if err != nil {
+		return err
+	}
+	a.topic = m
+	return nil
+}
+
+// countProduced reports messages that this attempt has stored to Deps.Produced.
+func (a *attempt) countProduced(parts []part) {
+	if a.Produced != nil {
+		a.Produced(a.topic.ID(), countMessages(parts))
+	}
+}
+
+// wholeRequestError returns the error with which the whole request fails although its messages have results of their
+// own. A conditional request fails with the error of any message. Another request fails if it stored nothing because
+// the topic is sealed or fenced, or because the topic behind its link is deleted.
+func (a *attempt) wholeRequestError(p *plan) (cause error) {
+	if a.req.conditional() {
+		return p.firstError()
+	}
+	for i := range p.results {
+		switch err := p.results[i].err; {
+		case err == nil, queue.Retryable(err):
+			return nil
+		case queue.Is(err, queue.KindSealed), queue.Is(err, queue.KindFenced), topicEnded(err) && a.topic.Via != "":
+			cause = err
+		}
+	}
+	return cause
+}
+
+// topicEnded reports whether err says that the topic is sealed or deleted.
+func topicEnded(err error) bool {
+	return err != nil && (queue.Is(err, queue.KindSealed) || queue.CodeOf(err) == queue.CodeTopicNotFound)
+}
+
+// timeoutAsUnavailable maps Canceled to Unavailable if the commit timed out while the caller is still waiting. Nothing
+// was appended in that case: a store call that may have taken effect fails as OutcomeUnknown, not as Canceled.
+func timeoutAsUnavailable(caller context.Context, err error) error {
+	if caller.Err() != nil || !queue.Is(err, queue.KindCanceled) {
+		return err
+	}
+	return &queue.Error{
+		Op: "produce", Kind: queue.KindUnavailable, Err: err,
+		Message: fmt.Sprintf("the stores did not respond within %v; nothing was appended", queue.CommitTimeout),
+	}
+}
+
+func errTookTooLong(topic string) error {
+	return &queue.Error{Op: "produce", Subject: topic, Kind: queue.KindUnavailable, Message: "the request took too long and was abandoned"}
+}
+
+func errLinkMoved(link string) error {
+	return &queue.Error{Op: "produce", Subject: link, Kind: queue.KindUnavailable, Message: "the link was re-pointed during the request"}
+}

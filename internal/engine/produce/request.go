@@ -1,0 +1,184 @@
+package produce
+
+import (
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Request is a produce request with individual messages.
+type Request struct {
+	Topic       string
+	Messages    []Message
+	Idempotency Idempotency
+	// Fence is the fencing token of the topic's exclusive writer (see topics.Service.Fence), or empty if the topic has
+	// none. Any other value is rejected with CodeFenced. With a token, messages that would be delayed are rejected.
+	Fence string
+	// ExpectedOffset makes the request conditional: it stores all messages or none, and only if each of these segments
+	// is open and has the given next offset (otherwise CodeOffsetMismatch). It must name every segment that a message
+	// goes to. Messages without a key or slot go to the segment with the lowest id. No message may be delayed.
+	ExpectedOffset map[queue.SegmentID]queue.Offset
+	// DedupSince, unless 0, makes the request ignore dedup ids that were used before that time.
+	DedupSince queue.Millis
+	// DedupBothScopes also finds duplicates that were produced with the opposite DedupPerKey. It costs one more read
+	// for each message.
+	DedupBothScopes bool
+	// Errors is nil or has one entry for each message. A non-nil entry means that the transport has already rejected
+	// the message, for example for its encoding. The entry becomes the message's result.
+	Errors []error
+}
+
+// Message is one message of a Request.
+type Message struct {
+	// Key is the partition key. If it is empty, the topic's partition_key rule supplies one. Without a rule, any slot
+	// is used.
+	Key     []byte
+	Body    []byte
+	Headers map[string]string
+	// Delay is the message's own delay if HasDelay is set. It only applies on topics that allow delays.
+	Delay    time.Duration
+	HasDelay bool
+	// TTL is the message's lifetime from its creation. 0 means the topic's default_ttl.
+	TTL time.Duration
+	// DedupID makes later messages with the same id duplicates for the topic's dedup_window. With DedupPerKey, this
+	// only applies to messages with the same key.
+	DedupID     string
+	DedupPerKey bool
+
+	// slot is where the message goes if it gets no key and hasSlot is set. A batch can use it to keep such messages
+	// together.
+	slot    queue.Slot
+	hasSlot bool
+}
+
+// Idempotency makes a request safe to retry. At most one of ProducerID and IdempotencyKey may be set.
+type Idempotency struct {
+	// ProducerID identifies an idempotent producer, whose Sequence increases with each request.
+	ProducerID string
+	Sequence   uint64
+	// IdempotencyKey identifies the request itself. BodyHash is the hex SHA-256 of the request's body.
+	IdempotencyKey string
+	BodyHash       string
+}
+
+// BatchRequest is a produce request whose messages come as one encoded batch (docs/internals/formats.md). The server
+// neither parses the bodies nor copies them one by one.
+type BatchRequest struct {
+	Topic string
+	// Data is the batch. The service does not keep it after it returns.
+	Data        []byte
+	Idempotency Idempotency
+	// Fence and ExpectedOffset have the same meaning as in Request.
+	Fence          string
+	ExpectedOffset map[queue.SegmentID]queue.Offset
+}
+
+// ReferencesRequest submits uploaded objects.
+type ReferencesRequest struct {
+	Topic       string
+	References  []Reference
+	Idempotency Idempotency
+	// Fence, ExpectedOffset and Errors have the same meaning as in Request.
+	Fence          string
+	ExpectedOffset map[queue.SegmentID]queue.Offset
+	Errors         []error
+}
+
+// Reference submits one uploaded object.
+type Reference struct {
+	// Object is a key that Uploads returned.
+	Object string
+	// Batch says that the object is an encoded batch. Otherwise it is the body of one message, which the following
+	// fields describe.
+	Batch    bool
+	Key      []byte
+	Headers  map[string]string
+	Delay    time.Duration
+	HasDelay bool
+	TTL      time.Duration
+	DedupID  string
+	// Expected has the size and checksum that the client expects. They are compared with the object's if Checked is
+	// set.
+	Expected blob.Expected
+	Checked  bool
+}
+
+// request is the common form of the three kinds of request. It is never modified.
+type request struct {
+	// topic is the name of a topic or of a link.
+	topic           string
+	idempotency     Idempotency
+	fencingToken    string
+	expectedOffsets map[queue.SegmentID]queue.Offset
+	dedupSince      queue.Millis
+	dedupBothScopes bool
+
+	// The content is messages if there are any, otherwise references if there are any, and otherwise batch.
+	messages   []Message
+	references []Reference
+	batch      []byte
+	// entryErrors has the transport's errors for messages or references (see Request.Errors).
+	entryErrors []error
+}
+
+// conditional reports whether the request expects offsets.
+func (r *request) conditional() bool { return len(r.expectedOffsets) > 0 }
+
+// entryError returns the error with which the transport has rejected message or reference i, if any.
+func (r *request) entryError(i int) error {
+	if i < len(r.entryErrors) {
+		return r.entryErrors[i]
+	}
+	return nil
+}
+
+// validate checks everything but the content, which is validated during planning.
+func (r *request) validate() error {
+	if err := r.idempotency.validate(); err != nil {
+		return err
+	}
+	if n := len(r.expectedOffsets); n > queue.MaxExpectedOffsets {
+		return queue.Invalid(fieldExpectedOffset, queue.MaxExpectedOffsets, "names %d segments, more than %d", n, queue.MaxExpectedOffsets)
+	}
+	for id, next := range r.expectedOffsets {
+		if next > queue.MaxOffset {
+			return queue.Invalid(fieldExpectedOffset, uint64(queue.MaxOffset), "has an offset above %d", uint64(queue.MaxOffset))
+		}
+		if err := queue.ValidateToken(fieldExpectedOffset, string(id), queue.MaxNameBytes); err != nil {
+			return err
+		}
+	}
+	if r.fencingToken == "" {
+		return nil
+	}
+	return queue.ValidateToken("fence", r.fencingToken, queue.MaxFenceTokenBytes)
+}
+
+func (i Idempotency) validate() error {
+	if i.ProducerID != "" {
+		if err := queue.ValidateToken("producer.id", i.ProducerID, queue.MaxProducerIDBytes); err != nil {
+			return err
+		}
+		if i.Sequence == 0 || i.Sequence > uint64(queue.MaxOffset) {
+			return queue.Invalid("producer.sequence", uint64(queue.MaxOffset), "must be from 1 to %d", uint64(queue.MaxOffset))
+		}
+	}
+	if i.IdempotencyKey != "" {
+		if i.ProducerID != "" {
+			return queue.Invalid("Idempotency-Key", nil, "cannot be used together with a producer's sequence")
+		}
+		return queue.ValidateToken("Idempotency-Key", i.IdempotencyKey, queue.MaxIdempotencyKeyBytes)
+	}
+	return nil
+}
+
+func validateCount(field string, n, limit int) error {
+	if n == 0 {
+		return queue.Invalid(field, nil, "is empty")
+	}
+	if n > limit {
+		return queue.Invalid(field, limit, "has %d entries, more than %d", n, limit)
+	}
+	return nil
+}
