@@ -259,7 +259,8 @@ func (c *appendCall) onConditionFailed(ctx context.Context, r *meta.ConditionFai
 		c.op.Deadline = max(c.op.Deadline, head.LastAppend.Add(queue.CommitTimeout))
 		return Committed{}, true, r
 	case meta.ReasonMarkers:
-		return Committed{}, false, c.log.appendError(c.commit, queue.KindThrottled, "too many commits to this segment got no response from the store", r)
+		const message = "too many commits to this segment got no response from the store"
+		return Committed{}, false, c.log.appendError(c.commit, queue.KindThrottled, message, r)
 	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonFenceEpoch:
 		// The caller appends to another segment after this error, so make sure that no earlier attempt has succeeded.
 		if done, found := c.findInTail(head); found {

@@ -435,7 +435,8 @@ func (f *fillingStore) Apply(context.Context, meta.Op) (meta.Result, error) {
 func TestFullDiskAfterAnUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		if _, err := f.newLog(&fillingStore{Store: f.Records}, f.Objects).Append(t.Context(), f.commit(1, 1)); queue.KindOf(err) != queue.KindOutcomeUnknown {
+		_, err := f.newLog(&fillingStore{Store: f.Records}, f.Objects).Append(t.Context(), f.commit(1, 1))
+		if queue.KindOf(err) != queue.KindOutcomeUnknown {
 			t.Errorf("got %v, want OutcomeUnknown", err)
 		}
 	})

@@ -54,7 +54,8 @@ func TestManyProducersKeepHeadSmall(t *testing.T) {
 		if p%100 == 0 {
 			log = f.newLog(f.Records, f.Objects) // a process that has not seen the head
 		}
-		if again := f.mustAppend(log, f.commitFrom(p, 3)); !again.Repeated || again.Offset != last[p].Offset || again.Count != 1 || again.At != last[p].At {
+		again := f.mustAppend(log, f.commitFrom(p, 3))
+		if !again.Repeated || again.Offset != last[p].Offset || again.Count != 1 || again.At != last[p].At {
 			t.Fatalf("the same sequence of producer %d: got %+v, want %+v", p, again, last[p])
 		}
 		if _, err := log.Append(t.Context(), f.commitFrom(p, 2)); queue.CodeOf(err) != queue.CodeSequenceOutOfOrder {
