@@ -9,10 +9,10 @@ import (
 	cron "github.com/netresearch/go-cron"
 )
 
-// dialect is crontab's, with the L, W and # of Quartz.
+// dialect is the syntax of crontab, plus the L, W and # of Quartz.
 const dialect = cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.DowOrDom | cron.Descriptor | cron.Extended
 
-// cronField describes one of the five fields. names are those of its values from lowest on.
+// cronField describes one of the five fields. names has the names of its values, starting with lowest.
 type cronField struct {
 	lowest, highest int
 	names           []string
@@ -28,8 +28,8 @@ var cronFields = [...]cronField{
 
 var cronName = regexp.MustCompile(`[A-Za-z]{4,}`)
 
-// parseCron parses an expression whose times count as UTC. Only an expression that the library rejects is translated, so the
-// translation cannot change the timing of a stored schedule that the library accepts.
+// parseCron parses an expression whose times count as UTC. Only an expression that the library rejects is translated,
+// so the translation cannot change the timing of a stored schedule that the library accepts.
 func parseCron(expression string) (cron.Schedule, error) {
 	parsed, err := parseWithLibrary(expression)
 	fields := strings.Fields(expression)
@@ -62,8 +62,8 @@ func (f cronField) abbreviate(word string) string {
 	return word
 }
 
-// resolveRandom replaces a random range of cronie, such as 0~30 or ~, by one of its values. The seed comes from the expression,
-// so that every process picks the same value.
+// resolveRandom replaces a random range of cronie, such as 0~30 or ~, by one of its values. The seed comes from the
+// expression, so that every process picks the same value.
 func (f cronField) resolveRandom(item string, seed int) string {
 	from, to, random := strings.Cut(item, "~")
 	if !random {
@@ -92,8 +92,8 @@ func (f cronField) value(text string, fallback int) int {
 	return -1
 }
 
-// withoutLongStep replaces a range whose step reaches past its end, such as */60 for minutes, by its first value. That is all
-// that crontab matches for it, and the library rejects such a step.
+// withoutLongStep replaces a range whose step reaches past its end, such as */60 for minutes, by its first value. That
+// is all that crontab matches for it, and the library rejects such a step.
 func withoutLongStep(field int, item string) string {
 	span, step, _ := strings.Cut(item, "/")
 	if n, err := strconv.Atoi(step); err != nil || n < 2 || isValidItem(field, item) || !isValidItem(field, span) {
@@ -113,8 +113,8 @@ func isValidItem(field int, item string) bool {
 	return err == nil
 }
 
-// hasFixedTime reports whether crontab runs an expression late when the clocks skip its time: it does unless the minute or the
-// hour begins with a wildcard.
+// hasFixedTime reports whether crontab runs an expression late when the clocks skip its time: it does unless the minute
+// or the hour begins with a wildcard.
 func hasFixedTime(expression string) bool {
 	fields := strings.Fields(expression)
 	if len(fields) < 2 {

@@ -23,34 +23,37 @@ const (
 )
 
 const (
-	// pageSize occurrences are about one read unit.
+	// pageSize is the number of occurrence records that fit into about one read unit.
 	pageSize = 16
-	// maxDue bounds the schedules of one run, parallel the topics that it works on at once.
-	maxDue   = 10_000
-	parallel = 8
-	// tickSlack is how late an occurrence can be without an outage: ticks come once a minute, at any second of it.
+	// maxDue bounds the schedules of one run, and maxParallelTopics bounds the topics that it works on at once.
+	maxDue            = 10_000
+	maxParallelTopics = 8
+	// maxRetries bounds the retries for one occurrence.
+	maxRetries = 8
+	// tickSlack is how late an occurrence can be without an outage. Ticks come once a minute, but at any second of it.
 	tickSlack = 2 * time.Minute
 )
 
-// Report is what a run has done.
+// Report is the result of a run.
 type Report struct {
-	// Appended counts messages; it misses those whose transaction lost its answer.
+	// Appended counts messages. It misses those whose transaction lost its response.
 	Appended int
-	// Next is when to run again, 0 if there is no schedule. It says nothing after an error.
+	// Next is when to run again, or 0 if there is no schedule. It is meaningless after an error.
 	Next queue.Millis
 }
 
-// Run appends the latest occurrence of each schedule that is due. If none is, it costs one query. A topic that fails does not
-// affect others; the errors are joined, and the next run goes on.
+// Run appends the latest occurrence of each schedule that is due. If none is due, it costs one query. A topic that
+// fails does not affect the others. The errors are joined, and the next run retries.
 func (s *Service) Run(ctx context.Context) (Report, error) { return s.run(ctx, 0) }
 
-// Tick is Run for a caller that comes once a minute: what fell due since its last call was not missed, and is all appended. The
-// query is at half the price, and may leave what was put just now to the next tick.
+// Tick is Run for a caller that runs once a minute. The occurrences since its last call do not count as missed, so all
+// of them are appended. It queries with an eventually consistent read at half the price, which may leave a new schedule
+// to the next tick.
 func (s *Service) Tick(ctx context.Context) (Report, error) { return s.run(ctx, tickSlack) }
 
 func (s *Service) run(ctx context.Context, slack time.Duration) (rep Report, err error) {
-	var visits []*visit
-	byTopic, now, n := make(map[queue.TopicID]*visit), s.Clock.Millis(), 0
+	var runs []*topicRun
+	byTopic, now, n := make(map[queue.TopicID]*topicRun), s.Clock.Millis(), 0
 	for o, failed := range meta.Records[*record.Occurrence](ctx, s.Meta, meta.Range{PK: record.OccurrencesPK, Limit: pageSize, Stale: slack > 0}) {
 		if err = failed; err != nil {
 			break
@@ -59,147 +62,160 @@ func (s *Service) run(ctx context.Context, slack time.Duration) (rep Report, err
 			rep.Next = o.At
 			break
 		}
-		v := byTopic[o.Topic]
-		if v == nil {
-			v = &visit{Service: s, now: now, slack: slack}
-			byTopic[o.Topic], visits = v, append(visits, v)
+		t := byTopic[o.Topic]
+		if t == nil {
+			t = &topicRun{Service: s, now: now, slack: slack}
+			byTopic[o.Topic], runs = t, append(runs, t)
 		}
-		v.due = append(v.due, o)
+		t.due = append(t.due, o)
 	}
-	var all errgroup.Group
-	all.SetLimit(parallel)
-	for _, v := range visits {
-		all.Go(func() error { v.err = v.run(ctx); return nil })
+	var group errgroup.Group
+	group.SetLimit(maxParallelTopics)
+	for _, t := range runs {
+		group.Go(func() error { t.err = t.run(ctx); return nil })
 	}
-	_ = all.Wait() // the visits have the errors
-	for _, v := range visits {
-		rep.Appended, rep.Next, err = rep.Appended+v.Appended, Earlier(rep.Next, v.Next), errors.Join(err, v.err)
+	_ = group.Wait() // each topicRun keeps its own error
+	for _, t := range runs {
+		rep.Appended, rep.Next, err = rep.Appended+t.Appended, Earlier(rep.Next, t.Next), errors.Join(err, t.err)
 	}
 	return rep, err
 }
 
-// visit is a run's work on one topic. Its schedules take turns, as their transactions would collide at the heads.
-type visit struct {
+// topicRun is a run's work on one topic. It handles the schedules one by one, because their transactions would conflict
+// at the heads.
+type topicRun struct {
 	*Service
 	Report
 	now   queue.Millis
 	slack time.Duration
 	due   []*record.Occurrence
-	// topic is nil if it was deleted.
+	// topic is nil if the topic was deleted.
 	topic *topics.Map
-	// ahead is the time of a head's last append, if that was far ahead of our clock.
+	// ahead is the time of a head's last append, if that was far ahead of the local clock.
 	ahead queue.Millis
 	err   error
 }
 
-func (v *visit) run(ctx context.Context) error {
-	err := v.load(ctx)
+func (t *topicRun) run(ctx context.Context) error {
+	err := t.load(ctx)
 	if err != nil {
 		return err
 	}
-	for _, o := range v.due {
-		if err = errors.Join(err, v.catchUp(ctx, o)); err != nil && ctx.Err() != nil {
+	for _, o := range t.due {
+		if err = errors.Join(err, t.catchUp(ctx, o)); err != nil && ctx.Err() != nil {
 			break
 		}
 	}
 	return err
 }
 
-func (v *visit) load(ctx context.Context) error {
-	id := v.due[0].Topic
-	m, err := v.Topics.OpenID(ctx, cmp.Or(v.due[0].TopicName, string(id)), id)
+func (t *topicRun) load(ctx context.Context) error {
+	id := t.due[0].Topic
+	m, err := t.Topics.OpenID(ctx, cmp.Or(t.due[0].TopicName, string(id)), id)
 	if err != nil && queue.CodeOf(err) != queue.CodeTopicNotFound {
 		return err
 	}
-	v.topic = m
+	t.topic = m
 	return nil
 }
 
-// catchUp advances a schedule until it is not due. After a failure it reads the schedule, which tells what has happened.
-func (v *visit) catchUp(ctx context.Context, o *record.Occurrence) error {
+// catchUp advances a schedule until it is no longer due. After a failure it reads the schedule again, which shows
+// whether the write took effect. If the topic was deleted, catchUp deletes the schedule.
+func (t *topicRun) catchUp(ctx context.Context, o *record.Occurrence) error {
 	key := record.ScheduleKey(o.Topic, o.Name)
-	for tries := 0; v.topic != nil; {
-		old, version, err := meta.Fetch[*record.Schedule](ctx, v.Meta, key)
+	backoff := queue.Backoff{First: 5 * time.Millisecond, Last: 200 * time.Millisecond}
+	for retries := 0; t.topic != nil; {
+		old, version, err := meta.Fetch[*record.Schedule](ctx, t.Meta, key)
 		if queue.Is(err, queue.KindNotFound) {
 			return nil
 		}
-		if err == nil && v.isDue(old) {
-			old, err = v.advance(ctx, old, version)
+		if err == nil && t.isDue(old) {
+			old, err = t.advance(ctx, old, version)
 		}
-		switch r, refused := meta.AsConditionFailed(err); {
-		case err == nil && v.isDue(old):
-			tries = 0
+		switch r, failed := meta.AsConditionFailed(err); {
+		case err == nil && t.isDue(old):
+			retries = 0
 			continue
 		case err == nil:
-			v.Next = Earlier(v.Next, old.Next)
+			t.Next = Earlier(t.Next, old.Next)
 			return nil
-		case tries == maxTries:
-			return tooBusy(key, err)
-		case refused:
-			err = v.makeWay(ctx, r)
-		case queue.Retryable(err) && queue.Backoff{First: 5 * time.Millisecond, Last: 200 * time.Millisecond}.Wait(ctx, tries, v.IDs.Jitter) == nil:
+		case retries == maxRetries:
+			return &queue.Error{
+				Op: "change schedule", Subject: key.String(), Kind: queue.KindThrottled, Message: "too much contention; try again", Err: err,
+			}
+		case failed:
+			err = t.onConditionFailed(ctx, r)
+		case queue.Retryable(err) && backoff.Wait(ctx, retries, t.IDs.Jitter) == nil:
 			err = nil
 		}
-		if tries++; err != nil {
+		if retries++; err != nil {
 			return err
 		}
 	}
-	_, err := v.Meta.Transact(ctx, []meta.Op{meta.Delete{Key: key, Kind: meta.KindSchedule}, meta.Delete{Key: o.Key(), Kind: o.Kind()}})
+	_, err := t.Meta.Transact(ctx, []meta.Op{meta.Delete{Key: key, Kind: meta.KindSchedule}, meta.Delete{Key: o.Key(), Kind: o.Kind()}})
 	return err
 }
 
-func (v *visit) isDue(s *record.Schedule) bool { return s.Next != 0 && s.Next <= v.now }
+func (t *topicRun) isDue(s *record.Schedule) bool { return s.Next != 0 && s.Next <= t.now }
 
-// advance deals with one occurrence. If the topic refuses the message, that is noted and the occurrence skipped.
-func (v *visit) advance(ctx context.Context, old *record.Schedule, version meta.Version) (*record.Schedule, error) {
+// advance appends the message of one occurrence and moves the schedule to the next. If the topic rejects the message,
+// the error is recorded in the schedule and the occurrence is skipped.
+func (t *topicRun) advance(ctx context.Context, old *record.Schedule, version meta.Version) (*record.Schedule, error) {
 	times, err := parse(old.Timing)
 	if err != nil {
 		return nil, err
 	}
 	at, next := old.Next, *old
-	if v.now.Sub(at) > v.slack {
-		at = times.latest(at, v.now)
+	if t.now.Sub(at) > t.slack {
+		at = times.latest(at, t.now)
 	}
 	next.Next = times.next(at)
-	op, refusal := v.Produce.Prepare(v.topic, messageOf(old, at))
-	if refusal == nil && outOfScope(v.topic, old) {
-		refusal = errSuspended
+	op, rejection := t.Produce.Prepare(t.topic, messageOf(old, at))
+	if rejection == nil && outOfScope(t.topic, old) {
+		rejection = errSuspended
 	}
-	if refusal != nil {
-		if next.Error = refusal.Error(); queue.Is(refusal, queue.KindSealed) {
-			next.Next = 0 // a seal is for good
+	if rejection != nil {
+		if next.Error = rejection.Error(); queue.Is(rejection, queue.KindSealed) {
+			next.Next = 0 // a seal is permanent
 		}
-		_, err := v.Meta.Transact(ctx, v.replace(old, version, &next))
+		_, err := t.Meta.Transact(ctx, t.replace(old, version, &next))
 		return &next, err
 	}
-	next.Last, next.Error, op.Deadline = at, "", max(op.Deadline, v.ahead.Add(queue.CommitTimeout))
-	results, err := v.Meta.Transact(ctx, append(v.replace(old, version, &next), op))
+	next.Last, next.Error, op.Deadline = at, "", max(op.Deadline, t.ahead.Add(queue.CommitTimeout))
+	results, err := t.Meta.Transact(ctx, append(t.replace(old, version, &next), op))
 	if err != nil {
 		return nil, err
 	}
-	v.Appended++
-	v.Produce.AfterCommit(ctx, v.topic, results[len(results)-1])
+	t.Appended++
+	t.Produce.AfterCommit(ctx, t.topic, results[len(results)-1])
 	return &next, nil
 }
 
-// makeWay deals with the reason why a head has refused.
-func (v *visit) makeWay(ctx context.Context, r *meta.ConditionFailed) error {
+// onConditionFailed removes the cause of a failed condition, so that the transaction can be retried.
+func (t *topicRun) onConditionFailed(ctx context.Context, r *meta.ConditionFailed) error {
 	if r.Index == 0 { // the schedule has changed
 		return nil
 	}
 	if r.Current != nil {
 		switch head, _ := r.Current.Record.(*record.Head); r.Reason {
 		case meta.ReasonTailFull:
-			return v.Produce.Log.Roll(ctx, head)
+			return t.Produce.Log.Roll(ctx, head)
 		case meta.ReasonLate:
-			v.ahead = head.LastAppend
+			t.ahead = head.LastAppend
 			return nil
 		default:
 		}
 	}
-	return v.load(ctx)
+	return t.load(ctx)
 }
 
+// replace returns the ops that replace old, which was read at version, by next. The first op is the conditional put.
+func (t *topicRun) replace(old *record.Schedule, version meta.Version, next *record.Schedule) []meta.Op {
+	put := meta.Put{Record: next, If: meta.At(version), Version: meta.NewVersion(t.IDs)}
+	return append([]meta.Op{put}, t.moveOccurrence(old, next)...)
+}
+
+// messageOf returns the message for a schedule's occurrence at the given time.
 func messageOf(s *record.Schedule, at queue.Millis) produce.Message {
 	headers := make(map[string]string, len(s.Message.Headers)+2)
 	maps.Copy(headers, s.Message.Headers)

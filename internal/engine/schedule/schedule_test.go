@@ -16,76 +16,56 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
-	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
-// rig is a system with the topic "t", on a clock that the test sets.
-type rig struct {
-	*system.System
-	t        *testing.T
-	records  *memmeta.Store
-	objects  *memblob.Store
-	now      time.Time
-	findings []string
+// fixture is a system with the topic "t", on a clock that the test sets.
+type fixture struct {
+	*testsys.System
+	t *testing.T
 }
 
 const minute = "2006-01-02 15:04"
 
-func newRig(t *testing.T) *rig {
-	r := &rig{t: t, records: memmeta.New(t), now: time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)}
-	r.objects = memblob.New(t, r.clock, memblob.Options{})
-	r.System = r.on(r.records)
-	_, _, err := r.Topics.Create(t.Context(), "t", topics.Config{})
-	r.ok(nil, err)
-	return r
+func newFixture(t *testing.T) *fixture {
+	stores := teststore.New(t, teststore.Options{Start: time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)})
+	f := &fixture{testsys.New(stores, system.Deps{}), t}
+	f.CreateTopic("t", topics.Config{})
+	return f
 }
 
-func (r *rig) clock() time.Time { return r.now }
-
-func (r *rig) on(records meta.Store) *system.System {
-	return system.New(system.Deps{Meta: records, Blob: r.objects, Clock: r.clock})
-}
-
-func (r *rig) ok(_ any, err error) {
-	r.t.Helper()
-	if err != nil {
-		r.t.Fatal(err)
-	}
-}
-
-func (r *rig) put(name string, when record.Timing, body string) *record.Schedule {
-	r.t.Helper()
-	s, _, err := r.Schedules.Put(r.t.Context(), "t", name, when, record.ScheduledMessage{Body: []byte(body)})
-	r.ok(s, err)
+func (f *fixture) put(name string, when record.Timing, body string) *record.Schedule {
+	f.t.Helper()
+	s, _, err := f.Schedules.Put(f.t.Context(), "t", name, when, record.ScheduledMessage{Body: []byte(body)})
+	f.Must(err)
 	return s
 }
 
-func (r *rig) runAfter(d time.Duration) schedule.Report {
-	r.t.Helper()
-	r.now = r.now.Add(d)
-	rep, err := r.Schedules.Run(r.t.Context())
-	r.ok(rep, err)
+func (f *fixture) runAfter(d time.Duration) schedule.Report {
+	f.t.Helper()
+	f.Advance(d)
+	rep, err := f.Schedules.Run(f.t.Context())
+	f.Must(err)
 	return rep
 }
 
-// appended are the occurrences that a topic has messages of.
-func (r *rig) appended(topic string) (times []time.Time) {
-	r.t.Helper()
+// appended returns the occurrences of which a topic has messages.
+func (f *fixture) appended(topic string) (times []time.Time) {
+	f.t.Helper()
 	for req := (consume.PeekRequest{Topic: topic}); ; {
-		page, err := r.on(r.records).Consume.Peek(r.t.Context(), req)
-		r.ok(page, err)
+		page, err := f.NewProcess().Consume.Peek(f.t.Context(), req)
+		f.Must(err)
 		for _, d := range page.Deliveries {
 			index, err := batch.OpenIndex(d.Data)
-			r.ok(index, err)
+			f.Must(err)
 			for _, e := range index.Entries() {
 				if at, err := time.Parse(time.RFC3339, e.Headers.Map()[schedule.HeaderTime]); err == nil {
 					times = append(times, at)
@@ -98,19 +78,18 @@ func (r *rig) appended(topic string) (times []time.Time) {
 	}
 }
 
-// has compares the occurrences of a topic, in UTC, with the ends of their text.
-func (r *rig) has(topic string, want ...string) {
-	r.t.Helper()
-	if got := r.appended(topic); !slices.EqualFunc(got, want, func(at time.Time, end string) bool { return strings.HasSuffix(at.Format(minute), end) }) {
-		r.t.Fatalf("appended %v, want %q", got, want)
+// wantOccurrences checks the occurrences that a topic has messages of. Each of want is a suffix of a time in UTC.
+func (f *fixture) wantOccurrences(topic string, want ...string) {
+	f.t.Helper()
+	matches := func(at time.Time, suffix string) bool { return strings.HasSuffix(at.Format(minute), suffix) }
+	if got := f.appended(topic); !slices.EqualFunc(got, want, matches) {
+		f.t.Fatalf("appended %v, want %q", got, want)
 	}
 }
 
-func (r *rig) Found(f *fsck.Finding) error  { r.findings = append(r.findings, f.Text); return nil }
-func (r *rig) Progress(*fsck.Summary) error { return nil }
-
-func (r *rig) stored() (n int) {
-	for _, item := range r.records.All() {
+// stored counts the schedule and occurrence records.
+func (f *fixture) stored() (n int) {
+	for _, item := range f.Records.All() {
 		if item.Record.Kind() == meta.KindSchedule || item.Record.Key().PK == record.OccurrencesPK {
 			n++
 		}
@@ -120,7 +99,7 @@ func (r *rig) stored() (n int) {
 
 var hourly = record.Timing{Cron: "@hourly"}
 
-func TestOccurrences(t *testing.T) {
+func TestCronOccurrences(t *testing.T) {
 	for _, c := range []struct{ cron, zone, from, want string }{
 		{"\ufeff 0  9 * * mon-FRI\r\n", "Europe/Berlin", "2027-01-01 00:00", "01-01 08:00,01-04 08:00"},
 		{"30 2 * * *", "Europe/Berlin", "2027-03-27 00:00", "03-27 01:30,03-28 01:00,03-29 00:30"},
@@ -150,221 +129,263 @@ func TestOccurrences(t *testing.T) {
 		{"@Daily", "Asia/Kathmandu", "2027-01-01 00:00", "01-01 18:15"},
 	} {
 		t.Run(c.cron, func(t *testing.T) {
-			r, want := newRig(t), strings.Split(c.want, ",")
-			r.now, _ = time.Parse(minute, c.from)
-			next := r.put("s", record.Timing{Cron: c.cron, Zone: c.zone}, "").Next
+			f, want := newFixture(t), strings.Split(c.want, ",")
+			from, err := time.Parse(minute, c.from)
+			f.Must(err)
+			f.SetTime(from)
+			next := f.put("s", record.Timing{Cron: c.cron, Zone: c.zone}, "").Next
 			for range want {
-				if r.runAfter(next.Time().Sub(r.now)-time.Millisecond).Appended != 0 {
+				if f.runAfter(next.Time().Sub(f.Now())-time.Millisecond).Appended != 0 {
 					t.Fatal("a message came early")
 				}
-				next = r.runAfter(time.Millisecond).Next
+				next = f.runAfter(time.Millisecond).Next
 			}
-			r.has("t", want...)
+			f.wantOccurrences("t", want...)
 		})
 	}
 }
 
-// TestYear compares with a watcher of the zone's clocks. The 10th to 12th of each month are an outage.
-func TestYear(t *testing.T) {
+// A year of occurrences is compared with a model that watches the zone's clocks. The 10th to 12th of each month are an
+// outage.
+func TestYearOfOccurrencesMatchesWallClock(t *testing.T) {
 	for _, name := range []string{"Europe/Berlin", "Australia/Lord_Howe", "America/Havana"} {
-		r := newRig(t)
+		f := newFixture(t)
 		zone, err := time.LoadLocation(name)
-		r.ok(zone, err)
-		next := r.put("s", record.Timing{Cron: "15 0,2 * * *", Zone: name}, "").Next
+		f.Must(err)
+		next := f.put("s", record.Timing{Cron: "15 0,2 * * *", Zone: name}, "").Next
 		var want, pending []string
-		began := r.now
-		for seen := map[string]bool{}; r.now.Year() == 2027; r.now = r.now.Add(15 * time.Minute) {
+		began := f.Now()
+		for seen := map[string]bool{}; f.Now().Year() == 2027; f.Advance(15 * time.Minute) {
 			for _, due := range []string{"00:15", "02:15"} { // when the clocks first show that time or a later one
-				if wall := r.now.In(zone); wall.Format("15:04") >= due && !seen[wall.Format(time.DateOnly)+due] {
-					if seen[wall.Format(time.DateOnly)+due] = true; r.now.After(began) {
-						pending = []string{r.now.Format(minute)}
+				if wall := f.Now().In(zone); wall.Format("15:04") >= due && !seen[wall.Format(time.DateOnly)+due] {
+					if seen[wall.Format(time.DateOnly)+due] = true; f.Now().After(began) {
+						pending = []string{f.Now().Format(minute)}
 					}
 				}
 			}
-			if day := r.now.Day(); day < 10 || day > 12 {
-				if want, pending = append(want, pending...), nil; queue.MillisOf(r.now) >= next {
-					next = r.runAfter(0).Next
+			if day := f.Now().Day(); day < 10 || day > 12 {
+				if want, pending = append(want, pending...), nil; f.Millis() >= next {
+					next = f.runAfter(0).Next
 				}
 			}
 		}
-		r.has("t", want...)
-		if r.stored() != 2 {
-			t.Errorf("%d records after a year", r.stored())
+		f.wantOccurrences("t", want...)
+		if f.stored() != 2 {
+			t.Errorf("got %d records after a year, want 2", f.stored())
 		}
 	}
 }
 
-func TestOnlyAnOutageSkips(t *testing.T) {
+func TestTickSkipsOccurrencesOnlyAfterOutage(t *testing.T) {
 	for _, when := range []record.Timing{{Cron: "* * * * *"}, {Interval: time.Minute}} {
-		r := newRig(t)
-		r.put("s", when, "")
+		f := newFixture(t)
+		f.put("s", when, "")
 		for _, d := range []time.Duration{59 * time.Second, 62 * time.Second, 3650 * 24 * time.Hour} {
-			r.now = r.now.Add(d)
-			r.ok(r.Schedules.Tick(t.Context()))
+			f.Advance(d)
+			f.Must(f.Schedules.Tick(t.Context()))
 		}
-		r.runAfter(2 * time.Minute)
-		r.has("t", "00:01", "00:02", "2036-12-29 00:02", "00:04")
+		f.runAfter(2 * time.Minute)
+		f.wantOccurrences("t", "00:01", "00:02", "2036-12-29 00:02", "00:04")
 	}
 }
 
-func TestRefusals(t *testing.T) {
-	r := newRig(t)
+func TestInvalidSchedulesAreRejected(t *testing.T) {
+	f := newFixture(t)
 	for when, want := range map[record.Timing]string{
 		{}: "is required", {Cron: "* * * *"}: "found 4", {Cron: "61 * * * *"}: "61", {Cron: "0 0 30 2 *"}: "never occurs",
 		{Cron: "@every 1h"}: "interval", {Cron: "TZ=UTC @daily"}: "zone", {Cron: strings.Repeat("1,", 200)}: "longer", {Cron: "@manual"}: "never",
 		{Cron: "*/5 2 * 3 SUN#L", Zone: "Europe/Berlin"}: "never occurs", {Cron: "@daily", Zone: "Berlin"}: "not a time zone",
 		{Cron: "@daily", Zone: "Local"}: "not a time zone", {Cron: "@daily", Interval: time.Hour}: "combined",
-		{Cron: "@reboot"}: "process", {Cron: "*/0 * * * *"}: "step", {Cron: "70-80/30 * * * *"}: "80", {Cron: "0 0 * * monkey"}: "monkey", {Cron: "9~3 * * * *"}: "9~3",
+		{Cron: "@reboot"}: "process", {Cron: "*/0 * * * *"}: "step", {Cron: "70-80/30 * * * *"}: "80",
+		{Cron: "0 0 * * monkey"}: "monkey", {Cron: "9~3 * * * *"}: "9~3",
 		{Interval: time.Hour, Zone: "UTC"}: "combined", {Interval: time.Millisecond}: "interval",
 	} {
-		if _, _, err := r.Schedules.Put(t.Context(), "t", "s", when, record.ScheduledMessage{}); !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), want) {
+		_, _, err := f.Schedules.Put(t.Context(), "t", "s", when, record.ScheduledMessage{})
+		if !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want %q", when, err, want)
 		}
 	}
-	if _, _, err := r.Schedules.Put(t.Context(), "t", "s", hourly, record.ScheduledMessage{Body: make([]byte, 8<<10)}); !queue.Is(err, queue.KindTooLarge) || r.stored() != 0 {
-		t.Errorf("a large message: %v", err)
+	_, _, err := f.Schedules.Put(t.Context(), "t", "s", hourly, record.ScheduledMessage{Body: make([]byte, 8<<10)})
+	if !queue.Is(err, queue.KindTooLarge) || f.stored() != 0 {
+		t.Errorf("a large message: got %v, want TooLarge and nothing stored", err)
 	}
 }
 
-func TestReplace(t *testing.T) {
-	r, when := newRig(t), record.Timing{Interval: time.Hour}
-	r.put("s", when, "a")
-	r.runAfter(40 * time.Minute)
-	r.put("s", when, "b")
-	r.runAfter(30 * time.Minute)
-	r.put("s", record.Timing{Interval: 5 * time.Minute}, "b")
-	r.runAfter(5 * time.Minute)
-	r.now = r.now.Add(-time.Minute) // the clock is set back
-	r.put("s", record.Timing{Cron: "*/5 * * * *"}, "b")
-	r.runAfter(time.Minute)
-	r.has("t", "01:00", "01:15")
+func TestPutReplacesTimingAndMessage(t *testing.T) {
+	f, when := newFixture(t), record.Timing{Interval: time.Hour}
+	f.put("s", when, "a")
+	f.runAfter(40 * time.Minute)
+	f.put("s", when, "b")
+	f.runAfter(30 * time.Minute)
+	f.put("s", record.Timing{Interval: 5 * time.Minute}, "b")
+	f.runAfter(5 * time.Minute)
+	f.Advance(-time.Minute) // the clock is set back
+	f.put("s", record.Timing{Cron: "*/5 * * * *"}, "b")
+	f.runAfter(time.Minute)
+	f.wantOccurrences("t", "01:00", "01:15")
 }
 
-func TestManyAndTheirCost(t *testing.T) {
-	r, counts := newRig(t), meter.New()
-	metered := r.on(counts.Meta(r.records))
+func TestTickCostWithManySchedules(t *testing.T) {
+	f := newFixture(t)
+	metered := f.NewProcess()
 	tick := func(appended, calls int) {
 		t.Helper()
-		before := counts.Snapshot()
+		before := f.Meter.Snapshot()
 		rep, err := metered.Schedules.Tick(t.Context())
-		if spent := counts.Snapshot().Sub(before); err != nil || rep.Appended != appended || int(spent.Calls()) != calls {
-			t.Fatalf("%+v, %v:\n%v", rep, err, spent)
+		if cost := f.Meter.Snapshot().Sub(before); err != nil || rep.Appended != appended || int(cost.Calls()) != calls {
+			t.Fatalf("got %+v, %v; want %d appended in %d store calls:\n%v", rep, err, appended, calls, cost)
 		}
 	}
 	tick(0, 1)
 	for i := range 250 {
-		r.put(fmt.Sprint("s", i), record.Timing{Cron: "@daily"}, "")
+		f.put(fmt.Sprint("s", i), record.Timing{Cron: "@daily"}, "")
 	}
-	r.put("s", hourly, "")
+	f.put("s", hourly, "")
 	tick(0, 1)
-	r.now = r.now.Add(time.Hour)
+	f.Advance(time.Hour)
 	tick(1, 4)
-	if rep := r.runAfter(23 * time.Hour); rep.Appended != 251 {
-		t.Errorf("%+v", rep)
+	if rep := f.runAfter(23 * time.Hour); rep.Appended != 251 {
+		t.Errorf("got %+v, want 251 appended", rep)
 	}
 	cursor := ""
 	for _, want := range []int{100, 100, 51} {
-		page, next, err := r.Schedules.List(t.Context(), "t", cursor, queue.MaxPageSize)
+		page, next, err := f.Schedules.List(t.Context(), "t", cursor, queue.MaxPageSize)
 		if cursor = next; err != nil || len(page) != want {
-			t.Fatalf("a page of %d: %v", len(page), err)
+			t.Fatalf("got a page of %d, %v; want %d", len(page), err, want)
 		}
 	}
 }
 
-func TestEachStep(t *testing.T) {
+func TestScheduleSurvivesFaultAtEachStep(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		r, ctx := newRig(t), t.Context()
-		failing := r.on(fault.Meta(r.records, plan)).Schedules
+		f, ctx := newFixture(t), t.Context()
+		failing := f.NewProcess(testsys.WithFaults(plan)).Schedules
 		if _, _, err := failing.Put(ctx, "t", "s", hourly, record.ScheduledMessage{}); err != nil {
-			r.put("s", hourly, "")
+			f.put("s", hourly, "")
 		}
-		r.now = r.now.Add(time.Hour)
+		f.Advance(time.Hour)
 		if _, err := failing.Run(ctx); err == nil {
-			r.has("t", "01:00")
+			f.wantOccurrences("t", "01:00")
 		}
-		r.runAfter(0)
-		r.runAfter(time.Hour)
+		f.runAfter(0)
+		f.runAfter(time.Hour)
 		plan.Release()
 		if failing.Delete(ctx, "t", "s") != nil {
-			_ = r.Schedules.Delete(ctx, "t", "s") // it may be gone
+			_ = f.Schedules.Delete(ctx, "t", "s") // it may be gone
 		}
 		plan.Release()
-		r.runAfter(time.Hour)
-		if r.has("t", "01:00", "02:00"); r.stored() != 0 {
-			t.Errorf("%d records are left", r.stored())
+		f.runAfter(time.Hour)
+		if f.wantOccurrences("t", "01:00", "02:00"); f.stored() != 0 {
+			t.Errorf("%d records are left", f.stored())
 		}
 	}, append(fault.DefaultFaults(), fault.Throttle, fault.Late, fault.Repeat)...)
 }
 
-func TestOvertaken(t *testing.T) {
+func TestRunOvertakenByOtherChange(t *testing.T) {
 	ctx := t.Context()
 	for name, c := range map[string]struct {
-		by   func(r *rig)
+		by   func(f *fixture)
 		want []string
 	}{
-		"run":    {func(r *rig) { r.runAfter(0) }, []string{"01:00"}},
-		"delete": {func(r *rig) { r.ok(nil, r.Schedules.Delete(ctx, "t", "s")) }, nil},
-		"seal":   {func(r *rig) { r.ok(r.Topics.MarkSealed(ctx, "t", false)) }, nil},
-		"split": {func(r *rig) {
-			m, err := r.Topics.Open(ctx, "t")
-			r.ok(m, err)
-			r.ok(r.Scale.Split(ctx, scale.SplitRequest{Topic: "t", Segment: m.Open[0].ID}))
+		"run":    {func(f *fixture) { f.runAfter(0) }, []string{"01:00"}},
+		"delete": {func(f *fixture) { f.Must(f.Schedules.Delete(ctx, "t", "s")) }, nil},
+		"seal":   {func(f *fixture) { f.Must(f.Topics.MarkSealed(ctx, "t", false)) }, nil},
+		"split": {func(f *fixture) {
+			m, err := f.Topics.Open(ctx, "t")
+			f.Must(err)
+			f.Must(f.Scale.Split(ctx, scale.SplitRequest{Topic: "t", Segment: m.Open[0].ID}))
 		}, []string{"01:00"}},
-		"a clock that is ahead": {func(r *rig) {
-			r.now = r.now.Add(time.Hour)
-			r.ok(r.Produce.Produce(ctx, produce.Request{Topic: "t", Messages: make([]produce.Message, 1)}))
-			r.now = r.now.Add(-time.Hour)
+		"a clock that is ahead": {func(f *fixture) {
+			f.Advance(time.Hour)
+			f.Must(f.Produce.Produce(ctx, produce.Request{Topic: "t", Messages: make([]produce.Message, 1)}))
+			f.Advance(-time.Hour)
 		}, []string{"01:00"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t)
-			r.now = r.put("s", hourly, "").Next.Time()
-			plan := fault.NewPlan(fault.Options{Before: func(context.Context) { c.by(r) }}, fault.Rule{Op: "transact", Nth: 1, Fault: fault.Delay})
-			r.ok(r.on(fault.Meta(r.records, plan)).Schedules.Run(ctx))
-			r.has("t", c.want...)
+			f := newFixture(t)
+			f.SetTime(f.put("s", hourly, "").Next.Time())
+			plan := fault.NewPlan(fault.Options{Before: func(context.Context) { c.by(f) }}, fault.Rule{Op: "transact", Nth: 1, Fault: fault.Delay})
+			f.Must(f.NewProcess(testsys.WithFaults(plan)).Schedules.Run(ctx))
+			f.wantOccurrences("t", c.want...)
 		})
 	}
 }
 
-func TestLifeOfTheTopic(t *testing.T) {
-	r, ctx := newRig(t), t.Context()
-	r.put("s", hourly, "")
-	r.put("rare", record.Timing{Cron: "@yearly"}, "")
-	r.ok(r.Topics.Rename(ctx, "t", "u", true))
-	r.ok(r.Topics.Pause(ctx, "u", true))
-	_, _, err := r.Topics.Fork(ctx, "u", "fork", topics.Start{Kind: topics.StartLatest})
-	r.ok(nil, err)
-	r.runAfter(time.Hour)
-	r.ok(r.Topics.Fence(ctx, "u", "writer", nil))
-	r.runAfter(time.Hour)
-	if s, err := r.Schedules.Get(ctx, "t", "s"); err != nil || !strings.Contains(s.Error, "exclusive writer") {
-		t.Errorf("fenced: %+v, %v", s, err)
+func TestScheduleFollowsTopicLifecycle(t *testing.T) {
+	f, ctx := newFixture(t), t.Context()
+	f.put("s", hourly, "")
+	f.put("rare", record.Timing{Cron: "@yearly"}, "")
+	f.Must(f.Topics.Rename(ctx, "t", "u", true))
+	f.Must(f.Topics.Pause(ctx, "u", true))
+	_, _, err := f.Topics.Fork(ctx, "u", "fork", topics.Start{Kind: topics.StartLatest})
+	f.Must(err)
+	f.runAfter(time.Hour)
+	f.Must(f.Topics.Fence(ctx, "u", "writer", nil))
+	f.runAfter(time.Hour)
+	if s, err := f.Schedules.Get(ctx, "t", "s"); err != nil || !strings.Contains(s.Error, "exclusive writer") {
+		t.Errorf("on a fenced topic: got %+v, %v; want an error about the exclusive writer", s, err)
 	}
-	r.ok(r.Topics.Fence(ctx, "u", "", nil))
-	r.ok(r.Topics.Update(ctx, "u", wire.TopicPatch{DefaultDelay: new(60.0)}))
-	r.runAfter(time.Hour)
-	r.has("u", "01:00", "03:00")
-	r.has("fork")
-	r.ok(nil, r.Topics.Delete(ctx, "u"))
+	f.Must(f.Topics.Fence(ctx, "u", "", nil))
+	f.Must(f.Topics.Update(ctx, "u", wire.TopicPatch{DefaultDelay: new(60.0)}))
+	f.runAfter(time.Hour)
+	f.wantOccurrences("u", "01:00", "03:00")
+	f.wantOccurrences("fork")
+	f.Must(f.Topics.Delete(ctx, "u"))
 	for range 4 {
-		r.runAfter(2 * queue.GracePeriod)
-		r.ok(r.Compact.Run(ctx))
+		f.runAfter(2 * queue.GracePeriod)
+		f.Must(f.Compact.Run(ctx))
 	}
-	left := r.stored()
-	if r.runAfter(schedule.MaxInterval); left != 1 || r.stored() != 0 {
-		t.Errorf("%d records after the removal, and %d a year later", left, r.stored())
+	left := f.stored()
+	if f.runAfter(schedule.MaxInterval); left != 1 || f.stored() != 0 {
+		t.Errorf("got %d records after the removal and %d a year later, want 1 and 0", left, f.stored())
 	}
 }
 
-func TestCheckFindsALostOccurrence(t *testing.T) {
+// findings is an fsck.Sink that collects the text of each finding.
+type findings []string
+
+func (all *findings) Found(finding *fsck.Finding) error {
+	*all = append(*all, finding.Text)
+	return nil
+}
+
+func (*findings) Progress(*fsck.Summary) error { return nil }
+
+func TestFsckFindsLostOccurrence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
-		r.put("kept", hourly, "")
-		r.runAfter(time.Hour)
-		r.ok(r.records.Apply(t.Context(), meta.Delete{Key: r.put("s", hourly, "").Due().Key(), Kind: meta.KindOccurrence}))
-		r.ok(r.Check(t.Context(), r.records, nil, fsck.Options{Data: true}, r))
-		if !slices.Equal(r.findings, []string{"the next occurrence of schedule s is gone"}) {
-			t.Errorf("%q", r.findings)
+		f := newFixture(t)
+		f.put("kept", hourly, "")
+		f.runAfter(time.Hour)
+		f.Must(f.Records.Apply(t.Context(), meta.Delete{Key: f.put("s", hourly, "").Due().Key(), Kind: meta.KindOccurrence}))
+		var found findings
+		f.Must(f.Check(t.Context(), f.Records, nil, fsck.Options{Data: true}, &found))
+		if want := (findings{"the next occurrence of schedule s is gone"}); !slices.Equal(found, want) {
+			t.Errorf("got findings %q, want %q", found, want)
 		}
 	})
+}
+
+// A server puts its schedules at each start or reload. That may be before an occurrence, while it is overdue, or after
+// it.
+func TestRepeatedPutKeepsOccurrences(t *testing.T) {
+	f, when := newFixture(t), record.Timing{Interval: time.Hour}
+	f.put("s", when, "a")
+	for range 4 {
+		f.Advance(31 * time.Minute)
+		f.put("s", when, "a")
+		f.runAfter(0)
+		f.put("s", when, "a")
+		f.runAfter(0)
+	}
+	f.wantOccurrences("t", "01:00", "02:00")
+}
+
+func TestRepeatedPutSucceedsOnSealedTopic(t *testing.T) {
+	f, when := newFixture(t), record.Timing{Cron: "0  * * * *"}
+	f.put("s", when, "a")
+	f.Must(f.Delay.Seal(t.Context(), "t", false))
+	f.put("s", when, "a")
+	if _, _, err := f.Schedules.Put(t.Context(), "t", "s", when, record.ScheduledMessage{Body: []byte("b")}); !queue.Is(err, queue.KindSealed) {
+		t.Errorf("another message: %v, want Sealed", err)
+	}
 }

@@ -1,16 +1,18 @@
-// Package schedule appends messages to topics at recurring times.
+// Package schedule appends messages to topics at recurring times. A schedule's timing is a cron expression in a time
+// zone, or an interval. Each of its times is an occurrence.
 //
-// Vocabulary: a timing is a cron expression in a time zone, or an interval; an occurrence is one of its times.
+// One transaction appends the message of an occurrence and advances the schedule, on the condition that the schedule is
+// unchanged since it was read. So any number of processes may run schedules at once, without a lease, and no occurrence
+// is appended twice.
 //
-// Invariants: one transaction appends the message of an occurrence and moves its schedule to the next, on condition that the
-// schedule is as it was read. So any number of processes may run at once, without a lease, and none appends an occurrence twice.
-//
-// Traps: a program that puts or runs schedules must import time/tzdata. This package does not, as all functions link it.
+// A program that puts or runs schedules must import time/tzdata. This package does not, because all Lambda functions
+// link it.
 package schedule
 
 import (
 	"bytes"
 	"context"
+	"errors"
 	"maps"
 	"sync"
 
@@ -21,10 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// maxTries bounds how often a write is tried anew.
-const maxTries = 8
-
-// Deps are what a Service stands on. All are required.
+// Deps are the dependencies of a Service. All are required.
 type Deps struct {
 	Meta    meta.Store
 	Topics  *topics.Service
@@ -33,7 +32,7 @@ type Deps struct {
 	Clock   queue.Clock
 }
 
-// Service manages and runs the schedules of all topics. Safe for concurrent use.
+// Service manages and runs the schedules of all topics. It is safe for concurrent use.
 type Service struct {
 	Deps
 
@@ -41,14 +40,17 @@ type Service struct {
 	added queue.Millis
 }
 
-// New makes a Service.
+// New returns a Service.
 func New(d Deps) *Service { return &Service{Deps: d} }
 
-// Put creates or replaces a schedule. With the same timing it keeps its next occurrence.
+// Put creates or replaces a schedule. If the timing is unchanged, the schedule keeps its next occurrence.
 //
-// Errors: NotFound with CodeTopicNotFound; Invalid; Denied as topics.CheckScope; TooLarge, Sealed or Fenced if the topic would refuse the message.
-func (s *Service) Put(ctx context.Context, topic, name string, when record.Timing, message record.ScheduledMessage) (_ *record.Schedule, created bool, _ error) {
-	when = normal(when)
+// Errors: NotFound with CodeTopicNotFound; Invalid; Denied as for topics.CheckScope; TooLarge, Sealed or Fenced if the
+// topic would reject the message.
+func (s *Service) Put(
+	ctx context.Context, topic, name string, when record.Timing, message record.ScheduledMessage,
+) (_ *record.Schedule, created bool, _ error) {
+	when = normalize(when)
 	times, err := parse(when)
 	if err != nil {
 		return nil, false, err
@@ -61,13 +63,17 @@ func (s *Service) Put(ctx context.Context, topic, name string, when record.Timin
 		return nil, false, err
 	}
 	now, scope := s.Clock.Millis(), topics.ScopeOf(ctx)
-	fresh := record.Schedule{Topic: m.ID(), TopicName: m.Name, Name: name, Timing: when, Message: message, Created: now, Next: times.next(now), Scope: scope}
+	fresh := record.Schedule{
+		Topic: m.ID(), TopicName: m.Name, Name: name, Timing: when, Message: message, Created: now, Next: times.next(now), Scope: scope,
+	}
 	if fresh.Next == 0 {
 		return nil, false, queue.Invalid("cron", nil, "never occurs in %s", when.Zone)
 	}
 	if _, err := s.Produce.Prepare(m, messageOf(&fresh, fresh.Next)); err != nil {
-		// Repeating a Put changes nothing, so a seal or fence since the first one must not fail a deploy script or a server's start.
-		if old, _, unread := meta.Fetch[*record.Schedule](ctx, s.Meta, fresh.Key()); unread == nil && old.Timing == when && same(&old.Message, &message) {
+		// Repeating a Put changes nothing. So a seal or fence since the first one must not fail a deploy script or the
+		// start of a server.
+		old, _, readErr := meta.Fetch[*record.Schedule](ctx, s.Meta, fresh.Key())
+		if readErr == nil && old.Timing == when && sameMessage(&old.Message, &message) {
 			return old, false, nil
 		}
 		return nil, false, err
@@ -80,7 +86,7 @@ func (s *Service) Put(ctx context.Context, topic, name string, when record.Timin
 			created = true
 			return &fresh
 		}
-		if old.Timing == when && same(&old.Message, &message) && !scope.TakesOver(old.Scope, m.Name) {
+		if old.Timing == when && sameMessage(&old.Message, &message) && !scope.TakesOver(old.Scope, m.Name) {
 			return old
 		}
 		next := *old
@@ -92,11 +98,12 @@ func (s *Service) Put(ctx context.Context, topic, name string, when record.Timin
 	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.added = Earlier(s.added, fresh.Next) // also after an error: the outcome may be unknown
+	s.added = Earlier(s.added, fresh.Next) // even after an error, whose outcome may be unknown
 	return put, created, err
 }
 
-// TakeAdded is the first occurrence of the schedules that this process has put since the last call; 0 if there are none.
+// TakeAdded returns the earliest first occurrence of the schedules that this process has put since the last call, or 0
+// if it has put none.
 func (s *Service) TakeAdded() (at queue.Millis) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -104,7 +111,7 @@ func (s *Service) TakeAdded() (at queue.Millis) {
 	return at
 }
 
-func same(a, b *record.ScheduledMessage) bool {
+func sameMessage(a, b *record.ScheduledMessage) bool {
 	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Body, b.Body) && maps.Equal(a.Headers, b.Headers) && a.TTL == b.TTL
 }
 
@@ -124,19 +131,19 @@ func (s *Service) Get(ctx context.Context, topic, name string) (*record.Schedule
 	return withSuspension(m, found), nil
 }
 
-// List gives a page of a topic's schedules by name, and the cursor of the next one.
+// List returns a page of a topic's schedules, sorted by name, and the cursor of the next page.
 func (s *Service) List(ctx context.Context, topic, cursor string, limit int) (page []*record.Schedule, next string, _ error) {
 	if err := queue.Whole("limit", limit, 1, queue.MaxPageSize); err != nil {
 		return nil, "", err
 	}
 	if cursor != "" && queue.ValidateSubscriptionName("cursor", cursor) != nil {
-		return nil, "", queue.Invalid("cursor", nil, "is not one that this call has given")
+		return nil, "", queue.Invalid("cursor", nil, "was not returned by this listing")
 	}
 	m, err := s.Topics.Reload(ctx, topic)
 	if err != nil {
 		return nil, "", err
 	}
-	limit = min(limit, queue.DefaultPageSize) // with their messages, more may not fit a function's response
+	limit = min(limit, queue.DefaultPageSize) // more schedules, with their messages, may not fit a Lambda response
 	q := record.SchedulesAfter(m.ID(), cursor)
 	q.Limit = limit + 1
 	for found, err := range meta.Records[*record.Schedule](ctx, s.Meta, q) {
@@ -151,7 +158,7 @@ func (s *Service) List(ctx context.Context, topic, cursor string, limit int) (pa
 	return page, "", nil
 }
 
-// Delete removes a schedule; nothing of it is appended afterwards. Errors: as Get.
+// Delete removes a schedule. None of its messages is appended afterwards. Errors are as for Get.
 func (s *Service) Delete(ctx context.Context, topic, name string) error {
 	m, err := s.open(ctx, topic, name)
 	if err != nil {
@@ -181,60 +188,61 @@ func notFound(name string) error {
 	}
 }
 
-// change replaces a schedule by compare-and-swap; nil is none. to returns its argument if there is nothing to write.
+// change updates a schedule and its occurrence record by compare-and-swap. For to, nil stands for no schedule, and
+// returning its argument means that there is nothing to write.
 func (s *Service) change(ctx context.Context, key meta.Key, to func(*record.Schedule) *record.Schedule) (*record.Schedule, error) {
-	unknown := false
-	for range maxTries {
-		old, version, err := meta.Fetch[*record.Schedule](ctx, s.Meta, key)
-		if err != nil && !queue.Is(err, queue.KindNotFound) {
-			return nil, queue.Unsure(err, unknown)
-		}
+	return meta.UpdateWith(ctx, s.Meta, s.IDs, key, func(old *record.Schedule) (*record.Schedule, []meta.Op, error) {
 		next := to(old)
-		if next == old {
-			return old, nil
-		}
-		_, err = s.Meta.Transact(ctx, s.replace(old, version, next))
-		switch _, refused := meta.AsConditionFailed(err); {
-		case err == nil:
-			return next, nil
-		case refused, queue.Is(err, queue.KindOutcomeUnknown):
-			unknown = true // a refusal may be of a second copy, which the store's client sent
-		default:
-			return nil, queue.Unsure(err, unknown)
-		}
-	}
-	return nil, queue.Unsure(tooBusy(key, nil), unknown)
+		return next, s.moveOccurrence(old, next), nil
+	})
 }
 
-// replace is the transaction that replaces a schedule and its occurrence; nil is none. The first op has the condition.
-func (s *Service) replace(old *record.Schedule, version meta.Version, next *record.Schedule) (ops []meta.Op) {
-	var was, is queue.Millis
-	condition := meta.Absent()
+// moveOccurrence returns the ops that update the index of occurrences when next replaces old. Either may be nil.
+func (s *Service) moveOccurrence(old, next *record.Schedule) (ops []meta.Op) {
+	var from, to queue.Millis
 	if old != nil {
-		was, condition = old.Next, meta.At(version)
+		from = old.Next
 	}
-	if next == nil {
-		ops = append(ops, meta.Delete{Key: old.Key(), If: condition, Kind: meta.KindSchedule})
-	} else {
-		is, ops = next.Next, append(ops, meta.Put{Record: next, If: condition, Version: meta.NewVersion(s.IDs)})
+	if next != nil {
+		to = next.Next
 	}
-	if was != is && was != 0 {
+	if from != to && from != 0 {
 		ops = append(ops, meta.Delete{Key: old.Due().Key(), Kind: meta.KindOccurrence})
 	}
-	if was != is && is != 0 {
+	if from != to && to != 0 {
 		ops = append(ops, meta.Put{Record: next.Due(), If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
 	}
 	return ops
 }
 
-func tooBusy(key meta.Key, cause error) error {
-	return &queue.Error{Op: "change schedule", Subject: key.String(), Kind: queue.KindThrottled, Message: "too much contention; try again", Err: cause}
-}
-
-// Earlier is the earlier of two times, of which 0 is none.
+// Earlier returns the earlier of two times, where 0 means never.
 func Earlier(a, b queue.Millis) queue.Millis {
 	if a == 0 || b != 0 && b < a {
 		return b
 	}
 	return a
+}
+
+var errSuspended = errors.New(topics.SuspensionMessage("schedule"))
+
+// outOfScope reports whether the topic was renamed out of the prefixes of the token that put the schedule. It uses the
+// name in the topic's record, because a run may have opened the map by id.
+func outOfScope(m *topics.Map, s *record.Schedule) bool {
+	return m.Topic.Name != "" && !s.Scope.Covers(m.Topic.Name)
+}
+
+// IsSuspended reports whether a schedule that Get or List has returned skips its occurrences because of its
+// record.Scope.
+func IsSuspended(s *record.Schedule) bool { return s.Error == errSuspended.Error() }
+
+// withSuspension returns a copy of a schedule whose Error shows a rename at once, and not only after the next
+// occurrence.
+func withSuspension(m *topics.Map, s *record.Schedule) *record.Schedule {
+	shown := *s
+	if outOfScope(m, s) {
+		shown.Error = errSuspended.Error()
+	} else if IsSuspended(s) {
+		shown.Error = ""
+	}
+	return &shown
 }

@@ -21,23 +21,23 @@ const (
 	day          = 24 * time.Hour
 	maxCronBytes = 256
 	maxZoneBytes = 64
-	// searchYears reaches the next fifth Monday of a February.
+	// searchYears is long enough to reach the next fifth Monday of a February.
 	searchYears = 40
-	// maxGap is the change of the clocks from which on crontab does not make up for skipped times.
+	// maxGap is the smallest clock change for which crontab does not make up for skipped times.
 	maxGap = 3 * time.Hour
 )
 
-// timing finds the occurrences of a meta.Timing.
+// timing finds the occurrences of a record.Timing.
 type timing struct {
 	interval time.Duration
 	cron     cron.Schedule
 	zone     *time.Location
-	// fixedTime says that a time which the clocks skip occurs when they have moved.
+	// fixedTime says that an occurrence which a clock change skips happens right after the change.
 	fixedTime bool
 }
 
-// normal is the form in which a timing is stored and compared.
-func normal(t record.Timing) record.Timing {
+// normalize returns the form in which a timing is stored and compared.
+func normalize(t record.Timing) record.Timing {
 	t.Cron, t.Zone = strings.Join(strings.Fields(strings.TrimPrefix(t.Cron, "\ufeff")), " "), strings.TrimSpace(t.Zone)
 	if strings.HasPrefix(t.Cron, "@") {
 		t.Cron = strings.ToLower(t.Cron)
@@ -62,14 +62,14 @@ func parse(t record.Timing) (timing, error) {
 	case len(t.Cron) > maxCronBytes:
 		return timing{}, queue.Invalid("cron", maxCronBytes, "is longer than %d bytes", maxCronBytes)
 	case strings.Contains(t.Cron, "="):
-		return timing{}, queue.Invalid("cron", nil, "cannot name a time zone: give that as zone")
+		return timing{}, queue.Invalid("cron", nil, "cannot name a time zone: set zone instead")
 	case strings.HasPrefix(t.Cron, "@every"):
-		return timing{}, queue.Invalid("cron", nil, "cannot be @every: give an interval instead")
+		return timing{}, queue.Invalid("cron", nil, "cannot be @every: set an interval instead")
 	case t.Cron == "@reboot":
 		return timing{}, queue.Invalid("cron", nil, "cannot be @reboot: a schedule belongs to a topic, not to a process")
 	}
 	zone, err := time.LoadLocation(t.Zone)
-	if err != nil || strings.HasPrefix(strings.ToLower(t.Zone), "local") { // which differs from process to process
+	if err != nil || strings.HasPrefix(strings.ToLower(t.Zone), "local") { // the local zone differs between processes
 		return timing{}, queue.Invalid("zone", nil, "%.*q is not a time zone such as Europe/Berlin or UTC; case matters", maxZoneBytes, t.Zone)
 	}
 	parsed, err := parseCron(t.Cron)
@@ -79,8 +79,8 @@ func parse(t record.Timing) (timing, error) {
 	return timing{cron: parsed, zone: zone, fixedTime: hasFixedTime(t.Cron)}, nil
 }
 
-// next is the first occurrence after a time, 0 if there is none. The library counts wall-clock times as if they were UTC: its
-// own rules for daylight saving time are not ours.
+// next returns the first occurrence after the given time, or 0 if there is none. The library gets wall-clock times as
+// if they were UTC, because its rules for daylight saving time differ from crontab's.
 func (t timing) next(after queue.Millis) queue.Millis {
 	if t.cron == nil {
 		return after.Add(t.interval)
@@ -88,15 +88,16 @@ func (t timing) next(after queue.Millis) queue.Millis {
 	wall := after.Time().Add(t.offset(after.Time())).UTC()
 	end := wall.AddDate(searchYears, 0, 0)
 	for wall = t.cron.Next(wall); !wall.IsZero() && wall.Before(end); wall = t.cron.Next(wall) {
-		if at := t.first(wall); at > after {
+		if at := t.firstInstant(wall); at > after {
 			return at
 		}
 	}
 	return 0
 }
 
-// first is when the zone's clocks first show a time. If they skip a fixed time, it is the end of that gap; otherwise 0.
-func (t timing) first(wall time.Time) queue.Millis {
+// firstInstant returns when the zone's clocks first show a wall-clock time. If they skip it, the result is the end of
+// the gap for a fixed time, and 0 otherwise.
+func (t timing) firstInstant(wall time.Time) queue.Millis {
 	for _, near := range []time.Duration{-day, day} {
 		offset := t.offset(wall.Add(near))
 		if at := wall.Add(-offset); t.offset(at) == offset {
@@ -116,7 +117,8 @@ func (t timing) offset(at time.Time) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// latest is the last occurrence up to now; due is one, and not after now. It bisects, as a long outage has many.
+// latest returns the last occurrence up to now. due must be an occurrence that is not after now. It bisects, because a
+// long outage may span many occurrences.
 func (t timing) latest(due, now queue.Millis) queue.Millis {
 	if t.cron == nil {
 		return due.Add(now.Sub(due).Truncate(t.interval))
