@@ -12,46 +12,45 @@ import (
 )
 
 const (
-	// maxAppendRefs is what a head takes at once if it was rolled when it should be.
+	// maxAppendRefs is how many refs a head accepts at once if it has been rolled on time.
 	maxAppendRefs = queue.MaxAppendRefs
-	// maxAppendBytes bounds the keys and headers of one append's refs, which payload refs carry:
-	// a head is one record.
+	// maxAppendBytes bounds the keys and headers in the refs of one append, because a head is a single record.
 	maxAppendBytes = 64 << 10
 )
 
-// maxDropped bounds the runs that a chunk notes as expired: a record holds no more. Of an entry that has
-// been cut to pieces by thousands of cancellations the bytes are kept for ever.
+// maxDropped bounds the expired runs that a chunk lists in its garbage record, which can hold no more. If thousands of
+// cancellations have cut an entry into more runs, its bytes are never deleted.
 const maxDropped = 2000
 
-// waiting is an entry that is due, as it was read.
-type waiting struct {
+// dueEntry is a due entry and the version at which it was read.
+type dueEntry struct {
 	entry   *record.Delayed
 	version meta.Version
 }
 
-// chunk is one transaction: marks, the ops on entries and forwards, and then the appends. Marks come
-// first, because a refusal names the first op: if an entry was changed, that is the reason that
-// counts.
+// chunk is one transaction of a promotion. The ops on entries and forwards come before the appends, because a failed
+// condition names the first failing op, and a changed entry is the cause that matters most.
 type chunk struct {
-	ops   []meta.Op
-	marks int
-	// entries is how many of the due entries it takes; rest is the last of them as it will be, if
-	// only a part of its messages fits.
+	ops []meta.Op
+	// indexOps is the number of leading ops that write entries and forwards.
+	indexOps int
+	// entries is how many due entries the chunk takes. If only some messages of the last one fit, rest is what remains
+	// of it.
 	entries int
-	rest    *waiting
-	// messages is how many are appended.
+	rest    *dueEntry
+	// messages is the number of messages that are appended.
 	messages int
-	// dropped are those that have expired instead.
+	// dropped are the runs that have expired.
 	dropped []record.Run
 
-	// gate is what the appends pass.
-	gate    uint64
-	appends map[queue.SegmentID]*draft
-	order   []*draft
+	// fenceEpoch is the fence epoch of the appends.
+	fenceEpoch uint64
+	appends    map[queue.SegmentID]*pendingAppend
+	order      []*pendingAppend
 }
 
-// draft is the append to one segment.
-type draft struct {
+// pendingAppend is the append to one segment, with the length of the keys and headers in its refs.
+type pendingAppend struct {
 	op    record.Append
 	bytes int
 }
@@ -62,22 +61,22 @@ type run struct {
 	segment      *record.Segment
 }
 
-// plan makes a chunk of as many due entries as fit, at least a part of the first. Entries that fit no
-// chunk as a whole, because they span more segments than a transaction may touch, go in parts.
-func (p *promotion) plan(due []*waiting) *chunk {
-	c := &chunk{gate: p.m.Topic.HeadFenceEpoch(), appends: make(map[queue.SegmentID]*draft)}
+// newChunk returns a chunk with as many due entries as fit, and at least a part of the first. An entry that fits into
+// no chunk, for example because it spans more segments than a transaction can touch, is promoted in parts.
+func (p *promotion) newChunk(due []*dueEntry) *chunk {
+	c := &chunk{fenceEpoch: p.topic.Topic.HeadFenceEpoch(), appends: make(map[queue.SegmentID]*pendingAppend)}
 	for _, w := range due {
-		runs := runsOf(w.entry, p.m)
+		runs := runsOf(w.entry, p.topic)
 		expired := []run(nil)
-		if w.entry.Ref.Expired(p.now) || p.m.Topic.Purged(w.entry) {
+		if w.entry.Ref.Expired(p.now) || p.topic.Topic.Purged(w.entry) {
 			expired, runs = runs, nil
 		}
-		marks := 1
+		indexOps := 1
 		if w.entry.Home != nil {
-			marks = 2
+			indexOps = 2
 		}
-		fit := c.fitting(w.entry, runs, marks)
-		if fit < len(runs) && c.entries > 0 || c.size()+marks > meta.MaxTransactOps {
+		fit := c.countFitting(w.entry, runs, indexOps)
+		if fit < len(runs) && c.entries > 0 || c.size()+indexOps > meta.MaxTransactOps {
 			break
 		}
 		for _, r := range runs[:fit] {
@@ -85,42 +84,42 @@ func (p *promotion) plan(due []*waiting) *chunk {
 		}
 		c.entries++
 		if fit < len(runs) {
-			c.leave(w, runs[:fit], p.service)
+			c.removeRuns(w, runs[:fit], p.service)
 			break
 		}
-		c.finish(w, p)
+		c.removeEntry(w, p)
 		for _, r := range expired[:min(len(expired), maxDropped-len(c.dropped))] {
 			ref := refOf(w.entry, r.first, r.count)
 			c.dropped = append(c.dropped, ref.Owned())
 		}
 	}
-	c.marks = len(c.ops)
+	c.indexOps = len(c.ops)
 	for _, d := range c.order {
 		c.ops = append(c.ops, d.op)
 	}
 	if len(c.dropped) > 0 {
-		// By the clock as it is now: the process may have stood still since the look, and the grace begins here.
+		// Read the clock again. The grace period begins now, and the process may have been suspended since the scan.
 		c.ops = append(c.ops, record.PutGarbage(p.service.Clock.Millis(), p.service.IDs, c.dropped...))
 	}
 	return c
 }
 
-// roll puts long appends into pages at once, which saves a transaction for each.
-func (c *chunk) roll(ctx context.Context, log *segment.Log) {
-	for i := c.marks; i < c.marks+len(c.order) && len(c.ops)+segment.MaxRolled <= meta.MaxTransactOps; i++ {
-		d := c.order[i-c.marks]
+// rollLongAppends makes long appends put their refs straight into pages, which saves a roll transaction for each.
+func (c *chunk) rollLongAppends(ctx context.Context, log *segment.Log) {
+	for i := c.indexOps; i < c.indexOps+len(c.order) && len(c.ops)+segment.MaxRolled <= meta.MaxTransactOps; i++ {
+		d := c.order[i-c.indexOps]
 		more := log.RollOps(ctx, &d.op)
 		c.ops[i] = d.op
 		c.ops = append(c.ops, more...)
 	}
 }
 
-// size is the number of ops so far, with room for the note of what has expired.
+// size returns the number of ops so far, including the appends and one for a garbage record.
 func (c *chunk) size() int { return len(c.ops) + len(c.order) + 1 }
 
-// fitting says how many of an entry's runs the chunk has room for.
-func (c *chunk) fitting(e *record.Delayed, runs []run, marks int) int {
-	room := meta.MaxTransactOps - c.size() - marks
+// countFitting returns how many of an entry's runs fit into the chunk, if the entry takes indexOps ops.
+func (c *chunk) countFitting(e *record.Delayed, runs []run, indexOps int) int {
+	capacity := meta.MaxTransactOps - c.size() - indexOps
 	refs := make(map[queue.SegmentID]int)
 	bytes := len(e.Ref.Key) + len(e.Ref.Headers)
 	for i, r := range runs {
@@ -130,9 +129,9 @@ func (c *chunk) fitting(e *record.Delayed, runs []run, marks int) int {
 		}
 		n := refs[r.segment.ID]
 		if have+n == 0 {
-			room--
+			capacity--
 		}
-		if room < 0 || have+n >= maxAppendRefs || have+n > 0 && taken+(n+1)*bytes > maxAppendBytes {
+		if capacity < 0 || have+n >= maxAppendRefs || have+n > 0 && taken+(n+1)*bytes > maxAppendBytes {
 			return i
 		}
 		refs[r.segment.ID] = n + 1
@@ -140,11 +139,11 @@ func (c *chunk) fitting(e *record.Delayed, runs []run, marks int) int {
 	return len(runs)
 }
 
-// add appends a run, and gives its ref, which may be changed until the next one is added.
+// add appends a run and returns its ref, which may be modified until the next run is added.
 func (c *chunk) add(e *record.Delayed, r run, now queue.Millis) *record.Ref {
 	d := c.appends[r.segment.ID]
 	if d == nil {
-		d = &draft{op: record.Append{Segment: r.segment.ID, Epoch: r.segment.Epoch, FenceEpoch: c.gate, At: now}}
+		d = &pendingAppend{op: record.Append{Segment: r.segment.ID, Epoch: r.segment.Epoch, FenceEpoch: c.fenceEpoch, At: now}}
 		c.appends[r.segment.ID] = d
 		c.order = append(c.order, d)
 	}
@@ -157,16 +156,16 @@ func (c *chunk) add(e *record.Delayed, r run, now queue.Millis) *record.Ref {
 	return &d.op.Refs[len(d.op.Refs)-1]
 }
 
-// finish takes an entry out of the index.
-func (c *chunk) finish(w *waiting, p *promotion) {
+// removeEntry adds the ops that remove an entry from the index.
+func (c *chunk) removeEntry(w *dueEntry, p *promotion) {
 	c.ops = append(c.ops, meta.Delete{Key: w.entry.Key(), If: meta.At(w.version), Kind: w.entry.Kind()})
 	if w.entry.Home != nil {
-		c.ops = append(c.ops, forwardAfter(w.entry, p.now, p.service))
+		c.ops = append(c.ops, retireForward(w.entry, p.now, p.service))
 	}
 }
 
-// leave marks the promoted part of an entry as gone.
-func (c *chunk) leave(w *waiting, runs []run, s *Service) {
+// removeRuns adds the op that marks some runs of an entry as removed.
+func (c *chunk) removeRuns(w *dueEntry, runs []run, s *Service) {
 	rest := *w.entry
 	rest.Removed = slices.Clone(rest.Removed)
 	for _, r := range runs {
@@ -177,12 +176,12 @@ func (c *chunk) leave(w *waiting, runs []run, s *Service) {
 	slices.Sort(rest.Removed)
 	version := meta.NewVersion(s.IDs)
 	c.ops = append(c.ops, meta.Put{Record: &rest, If: meta.At(w.version), Version: version})
-	c.rest = &waiting{entry: &rest, version: version}
+	c.rest = &dueEntry{entry: &rest, version: version}
 }
 
-// forwardAfter is what becomes of the forward to an entry that is promoted or has expired. It asks
-// nothing of the forward: whoever changes that changes the entry in the same transaction.
-func forwardAfter(e *record.Delayed, now queue.Millis, s *Service) meta.Op {
+// retireForward returns the op that deletes the forward to a promoted or expired entry, or turns it into a tombstone.
+// The op needs no condition, because whoever changes a forward changes its entry in the same transaction.
+func retireForward(e *record.Delayed, now queue.Millis, s *Service) meta.Op {
 	f := &record.Forward{Topic: e.Topic, Home: *e.Home}
 	if e.Home.Visible <= now {
 		return meta.Delete{Key: f.Key(), Kind: f.Kind()}
@@ -190,20 +189,20 @@ func forwardAfter(e *record.Delayed, now queue.Millis, s *Service) meta.Op {
 	return meta.Put{Record: f, Version: meta.NewVersion(s.IDs)}
 }
 
-// runsOf cuts an entry where messages are gone and where its slots pass from one segment to another.
-// Slots ascend, so a segment's part is in one piece but for the gaps.
+// runsOf cuts an entry into runs, at removed messages and at segment boundaries. The slots are sorted, so a segment's
+// messages are contiguous except for the removed ones.
 func runsOf(e *record.Delayed, m *topics.Map) []run {
 	var out []run
-	gone := e.Removed
+	removed := e.Removed
 	for i := 0; i < len(e.Slots); {
-		if len(gone) > 0 && int(gone[0]) == i {
-			gone = gone[1:]
+		if len(removed) > 0 && int(removed[0]) == i {
+			removed = removed[1:]
 			i++
 			continue
 		}
 		end := len(e.Slots)
-		if len(gone) > 0 {
-			end = min(end, int(gone[0]))
+		if len(removed) > 0 {
+			end = min(end, int(removed[0]))
 		}
 		seg := m.Route(e.Slots[i])
 		n := 1
@@ -216,7 +215,7 @@ func runsOf(e *record.Delayed, m *topics.Map) []run {
 	return out
 }
 
-// refOf is the ref of the messages [first, first+count) of an entry.
+// refOf returns the ref of the messages [first, first+count) of an entry.
 func refOf(e *record.Delayed, first, count int) record.Ref {
 	r := e.Ref
 	r.First += uint32(first)
@@ -226,8 +225,8 @@ func refOf(e *record.Delayed, first, count int) record.Ref {
 	return r
 }
 
-// bytesOf is the length of the bodies of a run. Shares are differences of rounded sums, so that those
-// of all runs add up to the whole.
+// bytesOf returns the total body length of a run. If the entry has no sizes it estimates, using differences of rounded
+// sums so that the runs add up to the entry's total.
 func bytesOf(e *record.Delayed, first, count int) int64 {
 	if len(e.Sizes) == len(e.Slots) {
 		total := int64(0)
@@ -241,11 +240,11 @@ func bytesOf(e *record.Delayed, first, count int) int64 {
 	return upTo(first+count) - upTo(first)
 }
 
-// withGone adds one message to those that are gone; the old list stays as it is.
-func withGone(gone []uint32, i uint32) []uint32 {
-	at, found := slices.BinarySearch(gone, i)
+// withRemoved returns a sorted list of removed messages that includes i. It does not modify its argument.
+func withRemoved(removed []uint32, i uint32) []uint32 {
+	at, found := slices.BinarySearch(removed, i)
 	if found {
-		return gone
+		return removed
 	}
-	return slices.Insert(slices.Clone(gone), at, i)
+	return slices.Insert(slices.Clone(removed), at, i)
 }

@@ -10,34 +10,35 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// ReasonSealed is the reason of a dead letter that was a delayed message when its topic was sealed.
+// ReasonSealed is the dead-letter reason of a message that was still delayed when its topic was sealed.
 const ReasonSealed = "topic_sealed"
 
-// mover moves the delayed messages of a sealed topic to dead-letter topics.
-type mover struct {
+// deadLetterMover moves the delayed messages of a sealed topic to dead-letter topics.
+type deadLetterMover struct {
 	promotion
 	targets []topics.DeadLetterTarget
-	// most is how many messages one transaction moves.
-	most int
+	// maxMessages is how many messages one transaction moves.
+	maxMessages int
 }
 
-// deadLetter goes through a topic's index once, for turnTime at most, and moves what is not due. It reports whether it found any.
+// deadLetter makes one pass over a topic's index, for at most maxTopicTime, and moves the messages that are not due. It
+// reports whether it found any.
 func (s *Service) deadLetter(ctx context.Context, m *topics.Map) (found bool, err error) {
-	v := &mover{promotion: promotion{service: s, m: m}}
+	v := &deadLetterMover{promotion: promotion{service: s, topic: m}}
 	if v.targets, err = s.Topics.DeadLetterTargets(ctx, m); err != nil {
 		return false, err
 	}
 	began := s.Clock.Millis()
 	for shard := range max(m.Topic.DelayShards, 1) {
-		q := meta.Range{PK: record.DelayedPK(m.ID(), shard), From: record.DelayedSK(began+1, ""), To: record.DelayedEnd, Limit: fullLook}
+		q := meta.Range{PK: record.DelayedPK(m.ID(), shard), From: record.DelayedSK(began+1, ""), To: record.DelayedEnd, Limit: scanSize}
 		for item, err := range meta.Items(ctx, s.Meta, q) {
-			if err != nil || found && s.Clock.Millis() > began.Add(turnTime) {
+			if err != nil || found && s.Clock.Millis() > began.Add(maxTopicTime) {
 				return found, err
 			}
-			// Promotion reports a damaged entry.
+			// A damaged entry is skipped here. Promotion reports it.
 			if d, ok := item.Record.(*record.Delayed); ok && len(d.Slots) == int(d.Ref.Count) {
 				found = true
-				if err := v.move(ctx, &waiting{d, item.Version}); err != nil {
+				if err := v.move(ctx, &dueEntry{d, item.Version}); err != nil {
 					return found, err
 				}
 			}
@@ -46,94 +47,95 @@ func (s *Service) deadLetter(ctx context.Context, m *topics.Map) (found bool, er
 	return found, nil
 }
 
-// move moves the messages of one entry, unless somebody else changes it. Each transaction asks for the entry's version, so it
-// can be repeated whatever became of it.
-func (v *mover) move(ctx context.Context, w *waiting) error {
+// move moves the messages of one entry, unless another writer changes it. Each transaction is conditional on the
+// entry's version, so it is safe to repeat whatever its outcome was.
+func (v *deadLetterMover) move(ctx context.Context, w *dueEntry) error {
 	s := v.service
-	v.most = topics.MaxDeadLetterTargets / len(v.targets)
-	for tries := 0; w != nil; {
-		c := v.letters(w)
+	v.maxMessages = topics.MaxDeadLetterTargets / len(v.targets)
+	for failures := 0; w != nil; {
+		c := v.nextChunk(w)
 		results, err := s.Meta.Transact(ctx, c.ops)
 		if err == nil {
 			s.Log.AfterAppend(ctx, results)
 			for _, to := range v.targets {
 				s.Hub.Signal(to.Topic.ID())
 			}
-			w, tries = c.rest, 0
+			w, failures = c.rest, 0
 			continue
 		}
-		if r, refused := meta.AsConditionFailed(err); refused && r.Index < c.marks {
+		if r, failed := meta.AsConditionFailed(err); failed && r.Index < c.indexOps {
 			return nil // the next pass reads what is left
 		}
-		if tries++; tries > maxTries {
-			return tooBusy("move delayed messages", v.m.Name, err)
+		if failures++; failures > maxAttempts {
+			return errContention("move delayed messages", v.topic.Name, err)
 		}
-		if err := v.mend(ctx, c, err); err != nil {
+		if err := v.recoverFrom(ctx, c, err); err != nil {
 			return err
 		}
-		if err := s.pause(ctx, tries-1); err != nil {
+		if err := s.backoff(ctx, failures-1); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// mend puts in order what kept a chunk from its dead-letter topics; an error says that another try is of no use.
-func (v *mover) mend(ctx context.Context, c *chunk, cause error) (err error) {
+// recoverFrom removes the cause of a chunk's failure if it can. It returns an error if a retry is pointless.
+func (v *deadLetterMover) recoverFrom(ctx context.Context, c *chunk, cause error) (err error) {
 	s := v.service
-	switch _, refused := meta.AsConditionFailed(cause); {
+	switch _, failed := meta.AsConditionFailed(cause); {
 	case queue.Is(cause, queue.KindTooLarge), meta.IsConditionFailed(cause, meta.ReasonTailFull):
-		v.most = max(1, v.most/2)
+		v.maxMessages = max(1, v.maxMessages/2)
 		for _, d := range c.order {
 			if head, err := s.Log.Head(ctx, d.op.Segment); err == nil {
-				_ = s.Log.Roll(ctx, head) // if it fails, so does the next try
+				_ = s.Log.Roll(ctx, head) // if this fails, so does the next attempt
 			}
 		}
-	case refused:
+	case failed:
 		for _, to := range v.targets {
 			s.Topics.Invalidate(to.Topic.Name)
 		}
-		v.targets, err = s.Topics.DeadLetterTargets(ctx, v.m)
+		v.targets, err = s.Topics.DeadLetterTargets(ctx, v.topic)
 	case !queue.Retryable(cause), queue.Is(cause, queue.KindCanceled):
 		return cause
 	}
 	return err
 }
 
-// letters makes the transaction that moves the first messages of an entry; those that have expired are only removed. The entry
-// gives up its bytes, and each subscription's letters hold them by a reference (docs/internals/decisions/0007).
-func (v *mover) letters(w *waiting) *chunk {
+// nextChunk returns the transaction that moves the first messages of an entry. Expired messages are only removed. The
+// entry releases its bytes, and the dead letters of each subscription retain them through an object reference
+// (docs/internals/decisions/0007).
+func (v *deadLetterMover) nextChunk(w *dueEntry) *chunk {
 	s, e := v.service, w.entry
 	v.now = s.Clock.Millis()
-	c := &chunk{appends: make(map[queue.SegmentID]*draft)}
-	var some []run
-	for i := 0; i < len(e.Slots) && len(some) < v.most; i++ {
-		if !isGone(e, uint32(i)) {
+	c := &chunk{appends: make(map[queue.SegmentID]*pendingAppend)}
+	var runs []run
+	for i := 0; i < len(e.Slots) && len(runs) < v.maxMessages; i++ {
+		if !isRemoved(e, uint32(i)) {
 			ref := refOf(e, i, 1)
-			some, c.dropped = append(some, run{first: i, count: 1}), append(c.dropped, ref.Owned())
+			runs, c.dropped = append(runs, run{first: i, count: 1}), append(c.dropped, ref.Owned())
 		}
 	}
-	if len(e.Removed)+len(some) < len(e.Slots) {
-		c.leave(w, some, s)
+	if len(e.Removed)+len(runs) < len(e.Slots) {
+		c.removeRuns(w, runs, s)
 	} else {
-		c.finish(w, &v.promotion)
+		c.removeEntry(w, &v.promotion)
 	}
-	if c.marks = len(c.ops); len(some) == 0 {
+	if c.indexOps = len(c.ops); len(runs) == 0 {
 		return c
 	}
-	if c.ops = append(c.ops, record.PutGarbage(v.now, s.IDs, c.dropped...)); e.Ref.Expired(v.now) || v.m.Topic.Purged(e) {
+	if c.ops = append(c.ops, record.PutGarbage(v.now, s.IDs, c.dropped...)); e.Ref.Expired(v.now) || v.topic.Topic.Purged(e) {
 		return c
 	}
 	for _, to := range v.targets {
-		id, total := record.RefID(s.IDs.Nonce()), uint32(len(some))
+		id, total := record.RefID(s.IDs.Nonce()), uint32(len(runs))
 		held := &record.ObjectReference{Object: e.Ref.Object, Inline: e.Ref.Inline, ID: id.String(), Total: total, Created: v.now}
 		c.ops = append(c.ops, meta.Put{Record: held, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
-		c.gate = to.Topic.Topic.FenceEpoch
-		for _, r := range some {
+		c.fenceEpoch = to.Topic.Topic.FenceEpoch
+		for _, r := range runs {
 			r.segment = to.Topic.Route(e.Slots[r.first])
 			ref := c.add(e, r, v.now)
 			ref.Reference, ref.Total = id, total
-			v.label(ref, e, to)
+			v.markAsDeadLetter(ref, e, to)
 		}
 	}
 	for _, d := range c.order {
@@ -142,8 +144,9 @@ func (v *mover) letters(w *waiting) *chunk {
 	return c
 }
 
-// label makes a dead letter of the ref of one message of e: it is visible now, and lives by the rule of its new topic.
-func (v *mover) label(ref *record.Ref, e *record.Delayed, to topics.DeadLetterTarget) {
+// markAsDeadLetter turns the ref of one message of e into a dead letter. It is visible at once, and has the default TTL
+// of its new topic.
+func (v *deadLetterMover) markAsDeadLetter(ref *record.Ref, e *record.Delayed, to topics.DeadLetterTarget) {
 	id := queue.DelayedID{Visible: e.Visible, Entry: e.ID, Index: ref.First - e.Ref.First}
 	if e.Home != nil {
 		id = *e.Home
@@ -154,7 +157,7 @@ func (v *mover) label(ref *record.Ref, e *record.Delayed, to topics.DeadLetterTa
 	}
 	ref.Headers = batch.Headers(ref.Headers).Merge(map[string]string{
 		queue.HeaderDeadReason:       ReasonSealed,
-		queue.HeaderDeadSourceTopic:  v.m.Name,
+		queue.HeaderDeadSourceTopic:  v.topic.Name,
 		queue.HeaderDeadSourceID:     id.String(),
 		queue.HeaderDeadSubscription: to.Subscription,
 		queue.HeaderDeadAttempts:     "0",

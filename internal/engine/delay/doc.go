@@ -1,28 +1,29 @@
-// Package delay is the use case of messages that wait: it promotes what is due from the delayed index
-// into segments, and lets auditors list, edit and cancel what is not.
+// Package delay manages messages that are not visible yet. It promotes due messages from the delayed index into
+// segments, and lists, edits and cancels those that are still waiting. Package produce puts them in the index.
 //
-// Vocabulary: an entry is a record of the index: messages of one produce call with one visible and
-// one expiry time; a message's home id is what its producer was told, its first place in the index;
-// an edit moves a message to an entry of its own, and a forward leads there from the home id; a
-// forward whose message was promoted before the home's visible time is left as a tombstone; a chunk
-// is what one transaction promotes, and a slice what one call does; the backstop is the scheduled promotion that needs no
-// consumer.
+// An entry of the index holds messages of one produce request that have the same visible and expiry times. The id that
+// the producer received, the home id, names a message's first position. An edit moves the message to an entry of its
+// own, and a forward record leads there from the home id. If the message is promoted before its original visible time,
+// the forward stays as a tombstone until then.
 //
-// Invariants: a message leaves the index only in the transaction that appends it, or by cancellation,
-// purge or expiry; so it is never promoted twice, never lost and never early, whoever stops where. Whatever
-// touches an entry does so by its version, so of promoter, editor and canceller one wins and the others
-// see that. A forward is only ever written in a transaction with the entry that it leads to. A topic
-// that was never delayed costs no store call here.
+// Claims promote on demand (Promote). A periodic scan (PromoteAll, or PromoteDue and Rescan) promotes where nobody
+// claims.
 //
-// Traps:
-//   - A topic on which nothing is delayed makes no call here, also if that was different once:
-//     Topic.DelayedUntil says until when entries may wait.
-//   - An edit must not delete records: on AWS the function produce makes it, which has no permission to. So an
-//     entry may be left without messages; it is skipped, and deleted when it is due.
-//   - The heads of a sealed topic stay open, for promotion alone, until nothing waits (seal.go).
-//   - A Schedule knows only of writes that go through its Observe. In a fleet that is one process's, so reviews
-//     find the others.
+// Invariants:
+//   - A message leaves the index only in the transaction that appends it, or by cancellation, purge or expiry. So it is
+//     never promoted twice, lost or promoted early, wherever a process stops.
+//   - Every write to an entry is conditional on its version. Of a promotion, an edit and a cancellation, one wins and
+//     the others notice.
+//   - A forward is only written in a transaction with the entry that it leads to.
+//   - A topic that was never delayed costs no store call here.
 //
-// Non-goals: putting messages into the index (internal/engine/produce); removing the bytes of what was cancelled,
-// expired or edited (the compactor's); recurring messages.
+// Pitfalls:
+//   - Promote also skips a topic that no longer delays messages. Topic.DelayedUntil says until when entries may be
+//     waiting.
+//   - An edit must not delete records, because on AWS it runs in the produce function, which has no permission to. So
+//     an entry may be left without messages. It is skipped, and deleted when it is due.
+//   - The heads of a sealed topic stay open, for promotion only, until no message is waiting (seal.go).
+//   - A DueTracker only sees the writes of its own process. Rescan finds those of other processes.
+//
+// The compactor, not this package, deletes the bytes of cancelled, expired and edited messages.
 package delay

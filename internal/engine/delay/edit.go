@@ -2,70 +2,75 @@ package delay
 
 import (
 	"context"
+	"math"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Edit says what of a delayed message is changed; nil fields stay as they are.
+// Edit describes a change to a delayed message. Nil fields leave the message's values unchanged.
 type Edit struct {
 	// Body is the new body, up to the topic's max_message_bytes.
 	Body *[]byte
 	// Headers replace all headers.
 	Headers *map[string]string
-	// Delay counts from the message's creation, 0 to the topic's max_delay. What would be visible
-	// in the past becomes visible now.
+	// Delay counts from the message's creation, and may be from 0 to the topic's max_delay. If the resulting time is in
+	// the past, the message becomes visible now.
 	Delay *time.Duration
 }
 
-// Edit changes a message that has not been promoted, and answers with the message as it is then. Key,
-// slot and expiry stay. The first edit takes the message out of its entry into one of its own; its id
-// stays. The new bytes are put first, or in the same transaction if they are few.
+// Edit changes a message that has not been promoted, and returns the changed message. Its id, key, slot and expiry stay
+// the same. The first edit moves the message to an entry of its own. New bytes are stored beforehand, or in the same
+// transaction if they are small.
 //
-// Errors: Conflict with CodeAlreadyPromoted, NotFound with CodeDelayedNotFound or CodeTopicNotFound;
-// Invalid and TooLarge for the edit (fields "body", "headers", "delay"); Conflict where others keep
-// changing it; OutcomeUnknown where the edit may have been made and the message promoted since.
+// Errors:
+//   - Conflict with CodeAlreadyPromoted; NotFound with CodeDelayedNotFound or CodeTopicNotFound.
+//   - Invalid, TooLarge: the edit is not acceptable (fields "body", "headers", "delay").
+//   - Conflict: other requests keep changing the entry.
+//   - OutcomeUnknown: the edit may have taken effect, and the message has been promoted since.
 func (s *Service) Edit(ctx context.Context, topic string, id queue.DelayedID, e Edit) (Message, error) {
 	m, err := s.Topics.Open(ctx, topic)
 	if err != nil {
 		return Message{}, err
 	}
-	if err := e.check(m.Topic.Config); err != nil {
+	if err := e.validate(m.Topic.Config); err != nil {
 		return Message{}, err
 	}
-	var lost error
-	for n := range maxTries {
+	var unknownErr error
+	for n := range maxAttempts {
 		p, err := s.find(ctx, m, id)
 		if err != nil {
-			if lost != nil && queue.CodeOf(err) == queue.CodeAlreadyPromoted {
-				return Message{}, lost
+			if unknownErr != nil && queue.CodeOf(err) == queue.CodeAlreadyPromoted {
+				return Message{}, unknownErr
 			}
 			return Message{}, err
 		}
-		moved, err := s.edit(ctx, m, id, p, e)
+		moved, err := s.applyEdit(ctx, m, id, p, e)
 		switch {
 		case err == nil:
-			return s.message(ctx, moved, 0, nil, false), nil
+			return s.readMessage(ctx, moved, 0, nil, false), nil
 		case queue.Is(err, queue.KindOutcomeUnknown):
-			// Made or not, the same edit from where the message is now does it. A request that
-			// arrives late cannot undo that: it asks for a version that is gone.
-			lost = err
-		case !again(err):
+			// Whether or not it took effect, repeating the edit from the message's current position gives the right
+			// result. A late write cannot undo that, because it expects a version that is gone.
+			unknownErr = err
+		case !isTransient(err):
 			return Message{}, err
 		}
-		if err := s.pause(ctx, n); err != nil {
+		if err := s.backoff(ctx, n); err != nil {
 			return Message{}, err
 		}
 	}
-	return Message{}, tooBusy("edit delayed message", id.String(), lost)
+	return Message{}, errContention("edit delayed message", id.String(), unknownErr)
 }
 
-func (e Edit) check(c record.TopicConfig) error {
+func (e Edit) validate(c record.TopicConfig) error {
 	if e.Body == nil && e.Headers == nil && e.Delay == nil {
-		return queue.Invalid("body", nil, "nothing to change: give body, headers or delay")
+		return queue.Invalid("body", nil, "nothing to change: set body, headers or delay")
 	}
 	if e.Body != nil && int64(len(*e.Body)) > c.MaxMessageBytes {
 		return queue.TooLarge("body", c.MaxMessageBytes, int64(len(*e.Body)))
@@ -81,9 +86,9 @@ func (e Edit) check(c record.TopicConfig) error {
 	return nil
 }
 
-// again reports whether a change that was not made may be tried anew, from a new look.
-func again(err error) bool {
-	if _, refused := meta.AsConditionFailed(err); refused {
+// isTransient reports whether a write that changed nothing may succeed after the message has been located again.
+func isTransient(err error) bool {
+	if _, failed := meta.AsConditionFailed(err); failed {
 		return true
 	}
 	switch queue.KindOf(err) {
@@ -94,128 +99,265 @@ func again(err error) bool {
 	}
 }
 
-// edit makes one attempt from one look.
-func (s *Service) edit(ctx context.Context, m *topics.Map, id queue.DelayedID, p place, e Edit) (*record.Delayed, error) {
-	next, payload, err := s.edited(ctx, m, id, p, e)
+// applyEdit makes one attempt to edit the message at p.
+func (s *Service) applyEdit(ctx context.Context, m *topics.Map, id queue.DelayedID, p location, e Edit) (*record.Delayed, error) {
+	next, payload, err := s.editedEntry(ctx, m, id, p, e)
 	if err == nil {
 		err = s.Topics.ExpectDelayed(ctx, m, next.Visible)
 	}
 	if err != nil {
 		return nil, err
 	}
-	version := meta.NewVersion(s.IDs)
-	put := meta.Put{Record: next, If: meta.Absent(), Version: version}
+	put := meta.Put{Record: next, If: meta.Absent(), Version: meta.NewVersion(s.IDs)}
 	forward := &record.Forward{Topic: m.ID(), Home: id, Visible: next.Visible, Entry: next.ID}
 	var ops []meta.Op
 	switch {
 	case p.entry.Home == nil:
-		ops = append(ops, s.moveOut(p), put, meta.Put{Record: forward, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
+		ops = append(ops, s.markRemoved(p), put, meta.Put{Record: forward, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
 	case next.Visible == p.entry.Visible:
 		next.ID, next.Shard = p.entry.ID, p.entry.Shard
 		put.If = meta.At(p.version)
 		ops = append(ops, put)
 	default:
-		// The forward needs no condition: who changes it changes the entry in the same transaction.
-		ops = append(ops, s.moveOut(p), put, meta.Put{Record: forward, Version: meta.NewVersion(s.IDs)})
+		// The forward needs no condition, because whoever changes it changes the entry in the same transaction.
+		ops = append(ops, s.markRemoved(p), put, meta.Put{Record: forward, Version: meta.NewVersion(s.IDs)})
 	}
 	if old := refOf(p.entry, int(p.index), 1); next.Ref.Object != old.Object {
 		ops = append(ops, record.PutGarbage(s.Clock.Millis(), s.IDs, old.Owned()))
 		if !next.Ref.Inline {
-			// An object that nothing referred to for hours, as we stalled, may have been swept.
+			// If this process has stalled for hours, the orphan sweep may have deleted the new object.
 			ops = append(ops, meta.Check{Key: record.TombstoneKey(next.Ref.Object, false), If: meta.Absent(), Kind: meta.KindTombstone})
 		}
 	}
 	if payload != nil {
 		ops = append(ops, meta.Put{Record: payload, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
 	}
-	if _, err = s.Meta.Transact(ctx, ops); err == nil {
-		return next, nil
+	_, err = s.Meta.Transact(ctx, ops)
+	if err := meta.Resolve(ctx, s.Meta, put, err); err != nil {
+		return nil, err
 	}
-	if _, refused := meta.AsConditionFailed(err); refused || queue.Is(err, queue.KindOutcomeUnknown) {
-		// The refusal may be of the store client's own second try: our version tells.
-		if made, have, ferr := s.fetch(ctx, m, next.Visible, next.ID); ferr == nil && made != nil && have == version {
-			return made, nil
-		}
-	}
-	return nil, err
+	return next, nil
 }
 
-// takeOut removes a message from its entry, and the entry if nothing is left in it.
-func (s *Service) takeOut(p place) meta.Op {
+// removeMessage returns the op that removes a message from its entry, or deletes the entry if that was its last
+// message.
+func (s *Service) removeMessage(p location) meta.Op {
 	if len(p.entry.Removed)+1 >= len(p.entry.Slots) {
 		return meta.Delete{Key: p.entry.Key(), If: meta.At(p.version), Kind: p.entry.Kind()}
 	}
-	return s.moveOut(p)
+	return s.markRemoved(p)
 }
 
-// moveOut marks a message as gone from its entry. An entry of which nothing is left stays, empty, until it is
-// due and a promotion deletes it: so an edit deletes nothing, and may be made by a process that has no right to. An
-// emptied entry is no message's second place any more, so its promotion leaves the forward alone.
-func (s *Service) moveOut(p place) meta.Op {
+// markRemoved returns the op that marks a message as removed from its entry. An emptied entry stays until it is due and
+// a promotion deletes it, so an edit needs no permission to delete. An emptied entry loses its Home, so that its
+// promotion leaves the forward alone.
+func (s *Service) markRemoved(p location) meta.Op {
 	rest := *p.entry
-	rest.Removed = withGone(rest.Removed, p.index)
+	rest.Removed = withRemoved(rest.Removed, p.index)
 	if len(rest.Removed) >= len(rest.Slots) {
 		rest.Home = nil
 	}
 	return meta.Put{Record: &rest, If: meta.At(p.version), Version: meta.NewVersion(s.IDs)}
 }
 
-// Cancel removes a message that has not been promoted: it will never be claimable. Its bytes become
-// garbage, for the compactor.
+// Cancel removes a message that has not been promoted, so that it never becomes claimable. The compactor deletes its
+// bytes later.
 //
-// Errors: as Edit. One that is cancelled already is not found.
+// Errors: as for Edit. A message that is already cancelled is not found.
 func (s *Service) Cancel(ctx context.Context, topic string, id queue.DelayedID) error {
 	m, err := s.Topics.Open(ctx, topic)
 	if err != nil {
 		return err
 	}
-	var tried error
-	for n := range maxTries {
+	var writeErr error
+	for n := range maxAttempts {
 		p, err := s.find(ctx, m, id)
 		if err != nil {
-			return settleCancel(err, tried, id.Visible > s.Clock.Millis().Add(clockSlack))
+			return cancelResult(err, writeErr, id.Visible > s.Clock.Millis().Add(clockSlack))
 		}
-		gone := refOf(p.entry, int(p.index), 1)
-		ops := []meta.Op{s.takeOut(p), record.PutGarbage(s.Clock.Millis(), s.IDs, gone.Owned())}
+		ref := refOf(p.entry, int(p.index), 1)
+		ops := []meta.Op{s.removeMessage(p), record.PutGarbage(s.Clock.Millis(), s.IDs, ref.Owned())}
 		if p.entry.Home != nil {
 			ops = append(ops, meta.Delete{Key: record.ForwardKey(m.ID(), id), Kind: meta.KindForward})
 		}
 		_, err = s.Meta.Transact(ctx, ops)
 		if err == nil {
-			_ = s.closeIfDone(ctx, m) // else the next claim or the backstop does
+			_ = s.closeIfDone(ctx, m) // if this fails, the next claim or periodic scan does it
 			return nil
 		}
-		if !again(err) && !queue.Is(err, queue.KindOutcomeUnknown) {
+		if !isTransient(err) && !queue.Is(err, queue.KindOutcomeUnknown) {
 			return err
 		}
-		if tried == nil || queue.Is(err, queue.KindOutcomeUnknown) {
-			tried = err
+		if writeErr == nil || queue.Is(err, queue.KindOutcomeUnknown) {
+			writeErr = err
 		}
-		if err := s.pause(ctx, n); err != nil {
+		if err := s.backoff(ctx, n); err != nil {
 			return err
 		}
 	}
-	return tooBusy("cancel delayed message", id.String(), tried)
+	return errContention("cancel delayed message", id.String(), writeErr)
 }
 
-// clockSlack is more than the clocks of two processes differ.
+// clockSlack is an upper bound of the difference between the clocks of two processes.
 const clockSlack = 10 * time.Second
 
-// settleCancel judges a message that is not found after an attempt to cancel it. early says that its
-// visible time has not come by any process's clock: then it cannot have been promoted from its first
-// place, and a promotion from elsewhere leaves a tombstone: so it was cancelled, by us or by another who
-// wanted the same. One whose time has come, or may have come for a process whose clock is ahead of ours,
-// may have been either.
-func settleCancel(found, tried error, early bool) error {
+// cancelResult returns the result of Cancel if the message could not be located. findErr is the reason, and writeErr is
+// the error of an earlier attempt to cancel it, if there was one.
+//
+// early says that the original visible time has not come by any process's clock. The message then cannot have been
+// promoted from its first entry, and a promotion from another entry would have left a tombstone. So it was cancelled,
+// by this request or by another. Without early, it may have been either cancelled or promoted.
+func cancelResult(findErr, writeErr error, early bool) error {
 	switch {
-	case tried == nil:
-		return found
-	case queue.CodeOf(found) == queue.CodeDelayedNotFound && early:
+	case writeErr == nil:
+		return findErr
+	case queue.CodeOf(findErr) == queue.CodeDelayedNotFound && early:
 		return nil
-	case queue.CodeOf(found) == queue.CodeDelayedNotFound && queue.Is(tried, queue.KindOutcomeUnknown):
-		return tried
-	case queue.CodeOf(found) == queue.CodeAlreadyPromoted && queue.Is(tried, queue.KindOutcomeUnknown):
-		return tried
+	case queue.CodeOf(findErr) == queue.CodeDelayedNotFound && queue.Is(writeErr, queue.KindOutcomeUnknown):
+		return writeErr
+	case queue.CodeOf(findErr) == queue.CodeAlreadyPromoted && queue.Is(writeErr, queue.KindOutcomeUnknown):
+		return writeErr
 	}
-	return found
+	return findErr
+}
+
+// editedEntry returns the entry that an edit moves a message to. It stores large new bytes in the blob store. Small
+// ones are returned as a payload, to be written with the entry.
+func (s *Service) editedEntry(
+	ctx context.Context, m *topics.Map, id queue.DelayedID, p location, e Edit,
+) (*record.Delayed, *record.Payload, error) {
+	i := int(p.index)
+	next := &record.Delayed{
+		Topic: p.entry.Topic, Visible: p.entry.Visible, ID: s.IDs.Entry(),
+		Ref: refOf(p.entry, i, 1), Slots: []queue.Slot{p.entry.Slots[i]}, Home: &id, Purges: p.entry.Purges,
+	}
+	next.Shard = record.DelayShard(next.ID, m.Topic.DelayShards)
+	if e.Delay != nil {
+		next.Visible = max(next.Ref.Created.Add(*e.Delay), s.Clock.Millis())
+	}
+	next.Ref.Visible = next.Visible
+	var payload *record.Payload
+	var err error
+	switch {
+	case e.Body == nil && e.Headers == nil:
+	case e.Body == nil && next.Ref.Kind == record.RefPayload:
+		// The headers are in the ref, so the body, which may be very large, need not be read.
+		next.Ref.Headers, err = batch.MakeHeaders(*e.Headers)
+	default:
+		payload, err = s.rewrite(ctx, &next.Ref, next.Slots[0], e)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	if n := next.Ref.Bytes; n <= math.MaxUint32 {
+		next.Sizes = []uint32{uint32(n)}
+	}
+	return next, payload, nil
+}
+
+// rewrite encodes an edited message as a batch of its own, and points ref to it.
+func (s *Service) rewrite(ctx context.Context, ref *record.Ref, slot queue.Slot, e Edit) (*record.Payload, error) {
+	rec, err := s.readRecord(ctx, ref, nil, e.Body == nil)
+	if err != nil {
+		return nil, err
+	}
+	rec.Slot = slot
+	if e.Body != nil {
+		rec.Body = *e.Body
+	}
+	if e.Headers != nil {
+		if rec.Headers, err = batch.MakeHeaders(*e.Headers); err != nil {
+			return nil, err
+		}
+	}
+	if e.Delay != nil {
+		rec.Delay, rec.HasDelay = e.Delay.Round(time.Millisecond), true
+	}
+	enc := batch.NewEncoder(batch.Options{})
+	if err := enc.Add(rec); err != nil {
+		return nil, err
+	}
+	nonce := s.IDs.Nonce()
+	data, err := enc.Finish(nil, nonce)
+	if err != nil {
+		return nil, err
+	}
+	h, err := batch.ParseHeader(data)
+	if err != nil {
+		return nil, err
+	}
+	*ref = record.Ref{
+		Kind: record.RefBatch, ID: nonce, Len: int64(len(data)), Count: 1, Total: 1, Prefix: uint32(h.PrefixLen()),
+		CRC: h.CRC, HasCRC: true, Created: ref.Created, Visible: ref.Visible, DefaultTTL: ref.DefaultTTL,
+		MinExpires: ref.MinExpires, MaxExpires: ref.MaxExpires, Bytes: int64(len(rec.Body)),
+	}
+	if len(data) <= queue.InlinePayloadBytes {
+		ref.Inline, ref.Object = true, record.PayloadID(s.Clock.Millis(), s.IDs.ID())
+		return &record.Payload{ID: ref.Object, Data: data}, nil
+	}
+	ref.Object, err = s.Blob.Create(ctx, blob.PrefixBatches, data)
+	return nil, err
+}
+
+// readRecord reads the single message of ref, including its body if requested. It fails with TooLarge for an uploaded
+// body that is larger than the server handles inline. idx is the batch's index, or nil to read it.
+func (s *Service) readRecord(ctx context.Context, ref *record.Ref, idx *batch.Index, body bool) (*batch.Record, error) {
+	if body && ref.Bytes > queue.MaxInlineMessageBytes {
+		err := queue.TooLarge("headers", queue.MaxInlineMessageBytes, ref.Bytes)
+		err.Message = "the message's body was uploaded in a batch and is too large to be rewritten with other headers"
+		return nil, err
+	}
+	if ref.Kind == record.RefPayload {
+		rec := &batch.Record{Key: ref.Key, Headers: ref.Headers}
+		if ref.MinExpires != 0 {
+			rec.TTL = ref.MinExpires.Sub(ref.Created)
+		}
+		var err error
+		if body {
+			rec.Body, _, err = s.Log.Data(ctx, ref, 0, 1)
+		}
+		return rec, err
+	}
+	var err error
+	if idx == nil {
+		if idx, _, err = s.Log.Index(ctx, ref); err != nil {
+			return nil, err
+		}
+	}
+	entry, ok := idx.Entry(int(ref.First))
+	if !ok {
+		return nil, errNoSuchRecord(ref)
+	}
+	rec := entry.Record
+	if len(ref.Headers) > 0 {
+		rec.Headers = rec.Headers.Merge(batch.Headers(ref.Headers).Map())
+	}
+	if body {
+		rec.Body, err = s.batchBody(ctx, ref)
+	}
+	return &rec, err
+}
+
+// batchBody reads the body of the one record of ref.
+func (s *Service) batchBody(ctx context.Context, ref *record.Ref) ([]byte, error) {
+	data, base, err := s.Log.Data(ctx, ref, ref.First, 1)
+	if err != nil {
+		return nil, err
+	}
+	r, err := batch.Open(data)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.Seek(int(base), 1); err != nil {
+		return nil, errNoSuchRecord(ref)
+	}
+	var rec batch.Record
+	if !r.Next(&rec) {
+		return nil, r.Err()
+	}
+	return rec.Body, nil
+}
+
+func errNoSuchRecord(ref *record.Ref) error {
+	return &queue.Error{Op: "read delayed message", Subject: ref.Object, Kind: queue.KindCorrupt, Message: "the batch has no such record"}
 }

@@ -17,9 +17,10 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
-func TestEdit(t *testing.T) {
+func TestEditedMessageIsPromotedAsEdited(t *testing.T) {
 	large := bytes.Repeat([]byte("0123456789abcdef"), 2*queue.InlinePayloadBytes/16)
 	for _, c := range []struct {
 		name    string
@@ -28,34 +29,36 @@ func TestEdit(t *testing.T) {
 		headers map[string]string
 		visible int // seconds from creation
 	}{
-		{name: "body", edits: []Edit{{Body: ptr([]byte("new"))}}, body: "new", headers: map[string]string{"kind": "test"}, visible: 60},
-		{name: "empty body", edits: []Edit{{Body: ptr([]byte{})}}, headers: map[string]string{"kind": "test"}, visible: 60},
+		{name: "body", edits: []Edit{{Body: new([]byte("new"))}}, body: "new", headers: map[string]string{"kind": "test"}, visible: 60},
+		{name: "empty body", edits: []Edit{{Body: new([]byte{})}}, headers: map[string]string{"kind": "test"}, visible: 60},
 		{name: "large body", edits: []Edit{{Body: &large}}, body: string(large), headers: map[string]string{"kind": "test"}, visible: 60},
 		{name: "headers", edits: []Edit{{Headers: &map[string]string{"a": "b"}}}, body: "a-1", headers: map[string]string{"a": "b"}, visible: 60},
 		{name: "no headers", edits: []Edit{{Headers: &map[string]string{}}}, body: "a-1", visible: 60},
-		{name: "later", edits: []Edit{{Delay: ptr(90 * time.Second)}}, body: "a-1", headers: map[string]string{"kind": "test"}, visible: 90},
-		{name: "sooner", edits: []Edit{{Delay: ptr(20 * time.Second)}}, body: "a-1", headers: map[string]string{"kind": "test"}, visible: 20},
-		{name: "in the past is now", edits: []Edit{{Delay: ptr(time.Duration(0))}}, body: "a-1", headers: map[string]string{"kind": "test"}, visible: 10},
-		{name: "the same", edits: []Edit{{Delay: ptr(60 * time.Second)}}, body: "a-1", headers: map[string]string{"kind": "test"}, visible: 60},
+		{name: "later", edits: []Edit{{Delay: new(90 * time.Second)}}, body: "a-1", headers: map[string]string{"kind": "test"}, visible: 90},
+		{name: "sooner", edits: []Edit{{Delay: new(20 * time.Second)}}, body: "a-1", headers: map[string]string{"kind": "test"}, visible: 20},
+		{
+			name: "in the past is now", edits: []Edit{{Delay: new(time.Duration(0))}}, body: "a-1", headers: map[string]string{"kind": "test"}, visible: 10,
+		},
+		{name: "the same", edits: []Edit{{Delay: new(60 * time.Second)}}, body: "a-1", headers: map[string]string{"kind": "test"}, visible: 60},
 		{
 			name: "all, then again", visible: 70, body: "two", headers: map[string]string{"n": "1"},
 			edits: []Edit{
-				{Body: ptr([]byte("one")), Headers: &map[string]string{"n": "1"}, Delay: ptr(80 * time.Second)},
-				{Body: ptr([]byte("two"))},
-				{Delay: ptr(30 * time.Second)},
-				{Delay: ptr(70 * time.Second)},
+				{Body: new([]byte("one")), Headers: &map[string]string{"n": "1"}, Delay: new(80 * time.Second)},
+				{Body: new([]byte("two"))},
+				{Delay: new(30 * time.Second)},
+				{Delay: new(70 * time.Second)},
 			},
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := newRig(t, delayedTopic(2))
-			start := r.millis()
-			ids := r.put(t, group{visible: r.in(60), expires: r.in(500), slots: spread(3), name: "a"})
-			r.pass(10 * time.Second)
+			f := newFixture(t, delayedTopic(2))
+			start := f.stores.Millis()
+			ids := f.put(t, entrySpec{visible: f.in(60), expires: f.in(500), slots: spread(3), name: "a"})
+			f.stores.Advance(10 * time.Second)
 			var got Message
 			for _, e := range c.edits {
 				var err error
-				if got, err = r.Edit(t.Context(), topicName, ids[1], e); err != nil {
+				if got, err = f.Edit(t.Context(), topicName, ids[1], e); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -64,49 +67,49 @@ func TestEdit(t *testing.T) {
 				t.Helper()
 				if m.ID != ids[1] || m.Visible != visible || m.Created != start || m.Expires != start.Add(500*time.Second) ||
 					string(m.Key) != "a-1" || !maps.Equal(m.Headers, c.headers) || m.Size != int64(len(c.body)) || m.Err != nil {
-					t.Errorf("%+v", m)
+					t.Errorf("got %+v; want the original id, key and times, visible at %v, headers %v", m, visible, c.headers)
 				}
 				if bodyToo && string(m.Body) != c.body {
-					t.Errorf("body %.20q", m.Body)
+					t.Errorf("got body %.20q, want %.20q", m.Body, c.body)
 				}
 			}
 			check(got, false)
-			read, err := r.Get(t.Context(), topicName, ids[1])
+			read, err := f.Get(t.Context(), topicName, ids[1])
 			if err != nil {
 				t.Fatal(err)
 			}
 			check(read, true)
-			if n := len(r.waiting(t)); n != 3 || r.forwards(t) != 1 || r.entries(t) != 2 {
-				t.Errorf("%d wait, %d forwards, %d entries", n, r.forwards(t), r.entries(t))
+			if n := len(f.waiting(t)); n != 3 || f.forwards(t) != 1 || f.entries(t) != 2 {
+				t.Errorf("got %d messages, %d forwards, %d entries; want 3, 1, 2", n, f.forwards(t), f.entries(t))
 			}
-			r.pass(visible.Sub(r.millis()))
-			r.promote(t)
-			i := slices.IndexFunc(r.contents(t), func(m promotedMessage) bool {
+			f.stores.Advance(visible.Sub(f.stores.Millis()))
+			f.promote(t)
+			i := slices.IndexFunc(f.contents(t), func(m promotedMessage) bool {
 				return m.body == c.body && m.visible == visible && m.slot == spread(3)[1] && maps.Equal(m.headers, c.headers)
 			})
 			if i < 0 {
-				t.Errorf("not promoted as edited: %v", r.contents(t))
+				t.Errorf("not promoted as edited: %v", f.contents(t))
 			}
-			_, err = r.Edit(t.Context(), topicName, ids[1], c.edits[0])
-			wantCode(t, err, queue.CodeAlreadyPromoted)
-			r.pass(2 * time.Minute)
-			if _, _, err := r.PromoteAll(t.Context()); err != nil {
+			_, err = f.Edit(t.Context(), topicName, ids[1], c.edits[0])
+			teststore.WantCode(t, err, queue.CodeAlreadyPromoted)
+			f.stores.Advance(2 * time.Minute)
+			if _, _, err := f.PromoteAll(t.Context()); err != nil {
 				t.Error(err)
 			}
-			if got := bodies(r.contents(t)); len(got) != 3 || r.forwards(t) != 0 || len(r.stored(t)) != 0 {
-				t.Errorf("%.40v, %d forwards, %d entries left", got, r.forwards(t), len(r.stored(t)))
+			if got := bodies(f.contents(t)); len(got) != 3 || f.forwards(t) != 0 || len(f.stored(t)) != 0 {
+				t.Errorf("got messages %.40v, %d forwards, %d entries; want 3 messages and nothing else", got, f.forwards(t), len(f.stored(t)))
 			}
 		})
 	}
 }
 
-// putsOnly is a store for a process that has no right to delete.
-type putsOnly struct {
+// noDeleteStore fails the test on a delete, like the store of a process without that permission.
+type noDeleteStore struct {
 	meta.Store
 	t *testing.T
 }
 
-func (p putsOnly) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+func (p noDeleteStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
 	for _, op := range ops {
 		if _, ok := op.(meta.Delete); ok {
 			p.t.Errorf("an edit deletes %v", op.Target())
@@ -115,219 +118,219 @@ func (p putsOnly) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, e
 	return p.Store.Transact(ctx, ops)
 }
 
-// TestEditDeletesNothing: in AWS edits are made by the function that may not. What an edit leaves behind holds no
-// message, is not waited for, and goes when it is due.
+// On AWS, edits run in a function that may not delete. The entries that an edit leaves behind hold no message, do not
+// count as the next due time, and are deleted when they are due.
 func TestEditDeletesNothing(t *testing.T) {
-	r := newRig(t, delayedTopic(1))
-	id := r.put(t, group{visible: r.in(60), name: "a"})[0]
-	s := r.on(putsOnly{r.store, t}, r.blobs)
+	f := newFixture(t, delayedTopic(1))
+	id := f.put(t, entrySpec{visible: f.in(60), name: "a"})[0]
+	s := f.serviceOn(noDeleteStore{f.stores.Records, t}, f.stores.Objects)
 	for _, e := range []Edit{
-		{Delay: ptr(20 * time.Second)},
-		{Body: ptr([]byte("b")), Delay: ptr(30 * time.Second)},
-		{Delay: ptr(10 * time.Second)},
-		{Delay: ptr(50 * time.Second), Headers: &map[string]string{"h": "1"}},
+		{Delay: new(20 * time.Second)},
+		{Body: new([]byte("b")), Delay: new(30 * time.Second)},
+		{Delay: new(10 * time.Second)},
+		{Delay: new(50 * time.Second), Headers: &map[string]string{"h": "1"}},
 	} {
 		if _, err := s.Edit(t.Context(), topicName, id, e); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if n, _, err := r.Count(t.Context(), topicName, 10); err != nil || n != 1 || len(r.stored(t)) != 5 {
-		t.Errorf("%d wait in %d entries, %v", n, len(r.stored(t)), err)
+	if n, _, err := f.Count(t.Context(), topicName, 10); err != nil || n != 1 || len(f.stored(t)) != 5 {
+		t.Errorf("got %d messages in %d entries, %v; want 1 in 5", n, len(f.stored(t)), err)
 	}
-	r.pass(15 * time.Second)
-	if n, next := r.promote(t); n != 0 || next != r.in(35) {
-		t.Errorf("promoted %d, next %v", n, next)
+	f.stores.Advance(15 * time.Second)
+	if n, next := f.promote(t); n != 0 || next != f.in(35) {
+		t.Errorf("promoted %d, next %v; want 0, %v", n, next, f.in(35))
 	}
-	if m, err := r.Get(t.Context(), topicName, id); err != nil || string(m.Body) != "b" || len(r.stored(t)) != 4 {
-		t.Errorf("%+v, %v, %d entries", m, err, len(r.stored(t)))
+	if m, err := f.Get(t.Context(), topicName, id); err != nil || string(m.Body) != "b" || len(f.stored(t)) != 4 {
+		t.Errorf("got %+v, %v, and %d entries; want body b and 4 entries", m, err, len(f.stored(t)))
 	}
-	r.pass(40 * time.Second)
-	if n, next := r.promote(t); n != 1 || next != 0 {
-		t.Errorf("promoted %d, next %v", n, next)
+	f.stores.Advance(40 * time.Second)
+	if n, next := f.promote(t); n != 1 || next != 0 {
+		t.Errorf("promoted %d, next %v; want 1, 0", n, next)
 	}
-	wantCode(t, r.Cancel(t.Context(), topicName, id), queue.CodeAlreadyPromoted)
-	r.pass(2 * time.Minute)
-	if _, _, err := r.PromoteAll(t.Context()); err != nil {
+	teststore.WantCode(t, f.Cancel(t.Context(), topicName, id), queue.CodeAlreadyPromoted)
+	f.stores.Advance(2 * time.Minute)
+	if _, _, err := f.PromoteAll(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if got := bodies(r.contents(t)); !slices.Equal(got, []string{"b"}) || len(r.stored(t)) != 0 || r.forwards(t) != 0 {
-		t.Errorf("%v, %d entries, %d forwards", got, len(r.stored(t)), r.forwards(t))
+	if got := bodies(f.contents(t)); !slices.Equal(got, []string{"b"}) || len(f.stored(t)) != 0 || f.forwards(t) != 0 {
+		t.Errorf("got messages %v, %d entries, %d forwards; want only message b", got, len(f.stored(t)), f.forwards(t))
 	}
 }
 
-func TestEditRefuses(t *testing.T) {
-	r := newRig(t, topics.Config{DefaultDelay: time.Second, MaxDelay: time.Minute, MaxMessageBytes: 4})
-	ids := r.put(t, group{visible: r.in(60), slots: spread(2), name: "a"})
+func TestInvalidEditIsRejected(t *testing.T) {
+	f := newFixture(t, topics.Config{DefaultDelay: time.Second, MaxDelay: time.Minute, MaxMessageBytes: 4})
+	ids := f.put(t, entrySpec{visible: f.in(60), slots: spread(2), name: "a"})
 	for _, c := range []struct {
 		name, field string
 		code        queue.Code
 		edit        Edit
 	}{
 		{"nothing", "body", queue.CodeInvalidArgument, Edit{}},
-		{"body too large", "body", queue.CodeTooLarge, Edit{Body: ptr([]byte("12345"))}},
+		{"body too large", "body", queue.CodeTooLarge, Edit{Body: new([]byte("12345"))}},
 		{"headers", "headers", queue.CodeInvalidArgument, Edit{Headers: &map[string]string{"": "x"}}},
-		{"delay too long", "delay", queue.CodeInvalidArgument, Edit{Delay: ptr(time.Minute + time.Millisecond)}},
-		{"negative delay", "delay", queue.CodeInvalidArgument, Edit{Delay: ptr(-1 * time.Second)}},
+		{"delay too long", "delay", queue.CodeInvalidArgument, Edit{Delay: new(time.Minute + time.Millisecond)}},
+		{"negative delay", "delay", queue.CodeInvalidArgument, Edit{Delay: new(-1 * time.Second)}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			_, err := r.Edit(t.Context(), topicName, ids[0], c.edit)
-			wantCode(t, err, c.code)
+			_, err := f.Edit(t.Context(), topicName, ids[0], c.edit)
+			teststore.WantCode(t, err, c.code)
 			var e *queue.Error
 			if errors.As(err, &e); e == nil || e.Field != c.field {
 				t.Errorf("%v, want field %s", err, c.field)
 			}
 		})
 	}
-	if n := r.forwards(t); n != 0 {
-		t.Errorf("a refused edit moved a message")
+	if n := f.forwards(t); n != 0 {
+		t.Errorf("a rejected edit moved a message")
 	}
 }
 
-func TestUnknownIDs(t *testing.T) {
-	r := newRig(t, delayedTopic(1))
-	ids := r.put(t, group{visible: r.in(60), slots: spread(2), name: "a"})
+func TestUnknownIDsAreRejected(t *testing.T) {
+	f := newFixture(t, delayedTopic(1))
+	ids := f.put(t, entrySpec{visible: f.in(60), slots: spread(2), name: "a"})
 	id := ids[0]
-	if _, err := r.Edit(t.Context(), topicName, id, Edit{Delay: ptr(90 * time.Second)}); err != nil {
+	if _, err := f.Edit(t.Context(), topicName, id, Edit{Delay: new(90 * time.Second)}); err != nil {
 		t.Fatal(err)
 	}
-	moved, _ := r.stored(t)[1].Record.(*record.Delayed)
+	moved, _ := f.stored(t)[1].Record.(*record.Delayed)
 	for name, c := range map[string]struct {
 		id   queue.DelayedID
 		code queue.Code
 	}{
-		"past the end":     {queue.DelayedID{Visible: id.Visible, Entry: id.Entry, Index: 2}, queue.CodeDelayedNotFound},
-		"other entry":      {queue.DelayedID{Visible: id.Visible, Entry: r.IDs.Entry()}, queue.CodeDelayedNotFound},
-		"other time":       {queue.DelayedID{Visible: id.Visible + 1, Entry: id.Entry}, queue.CodeDelayedNotFound},
-		"visible before":   {queue.DelayedID{Visible: r.in(-1), Entry: id.Entry}, queue.CodeAlreadyPromoted},
-		"place of an edit": {queue.DelayedID{Visible: moved.Visible, Entry: moved.ID}, queue.CodeDelayedNotFound},
+		"past the end":           {queue.DelayedID{Visible: id.Visible, Entry: id.Entry, Index: 2}, queue.CodeDelayedNotFound},
+		"other entry":            {queue.DelayedID{Visible: id.Visible, Entry: f.IDs.Entry()}, queue.CodeDelayedNotFound},
+		"other time":             {queue.DelayedID{Visible: id.Visible + 1, Entry: id.Entry}, queue.CodeDelayedNotFound},
+		"visible before":         {queue.DelayedID{Visible: f.in(-1), Entry: id.Entry}, queue.CodeAlreadyPromoted},
+		"position after an edit": {queue.DelayedID{Visible: moved.Visible, Entry: moved.ID}, queue.CodeDelayedNotFound},
 	} {
-		_, err := r.Get(t.Context(), topicName, c.id)
+		_, err := f.Get(t.Context(), topicName, c.id)
 		if queue.CodeOf(err) != c.code {
 			t.Errorf("%s: %v, want %s", name, err, c.code)
 		}
-		wantCode(t, r.Cancel(t.Context(), topicName, c.id), c.code)
+		teststore.WantCode(t, f.Cancel(t.Context(), topicName, c.id), c.code)
 	}
-	_, err := r.Get(t.Context(), "none", id)
-	wantCode(t, err, queue.CodeTopicNotFound)
+	_, err := f.Get(t.Context(), "none", id)
+	teststore.WantCode(t, err, queue.CodeTopicNotFound)
 }
 
-func TestCancel(t *testing.T) {
-	r := newRig(t, delayedTopic(1))
-	ids := r.put(t, group{visible: r.in(60), slots: spread(4), name: "a"})
-	if _, err := r.Edit(t.Context(), topicName, ids[1], Edit{Delay: ptr(90 * time.Second)}); err != nil {
+func TestCancelledMessagesAreNotPromoted(t *testing.T) {
+	f := newFixture(t, delayedTopic(1))
+	ids := f.put(t, entrySpec{visible: f.in(60), slots: spread(4), name: "a"})
+	if _, err := f.Edit(t.Context(), topicName, ids[1], Edit{Delay: new(90 * time.Second)}); err != nil {
 		t.Fatal(err)
 	}
 	for _, id := range ids[:3] {
-		if err := r.Cancel(t.Context(), topicName, id); err != nil {
+		if err := f.Cancel(t.Context(), topicName, id); err != nil {
 			t.Fatal(err)
 		}
-		wantCode(t, r.Cancel(t.Context(), topicName, id), queue.CodeDelayedNotFound)
+		teststore.WantCode(t, f.Cancel(t.Context(), topicName, id), queue.CodeDelayedNotFound)
 	}
-	if got := bodiesOf(r.waiting(t)); !slices.Equal(got, []string{"a-3"}) || r.forwards(t) != 0 {
-		t.Errorf("waiting %v, %d forwards", got, r.forwards(t))
+	if got := bodiesOf(f.waiting(t)); !slices.Equal(got, []string{"a-3"}) || f.forwards(t) != 0 {
+		t.Errorf("got waiting %v and %d forwards, want a-3 and none", got, f.forwards(t))
 	}
-	r.pass(2 * time.Minute)
-	r.promote(t)
-	if got := bodies(r.contents(t)); !slices.Equal(got, []string{"a-3"}) {
-		t.Errorf("promoted %v", got)
+	f.stores.Advance(2 * time.Minute)
+	f.promote(t)
+	if got := bodies(f.contents(t)); !slices.Equal(got, []string{"a-3"}) {
+		t.Errorf("promoted %v, want a-3", got)
 	}
 	for _, id := range ids {
-		wantCode(t, r.Cancel(t.Context(), topicName, id), queue.CodeAlreadyPromoted)
+		teststore.WantCode(t, f.Cancel(t.Context(), topicName, id), queue.CodeAlreadyPromoted)
 	}
 }
 
-func TestCancelTheLastOfAGroupRemovesIt(t *testing.T) {
-	r := newRig(t, delayedTopic(1))
-	for _, id := range r.put(t, group{visible: r.in(60), slots: spread(3), name: "a"}) {
-		if err := r.Cancel(t.Context(), topicName, id); err != nil {
+func TestCancellingLastMessageDeletesEntry(t *testing.T) {
+	f := newFixture(t, delayedTopic(1))
+	for _, id := range f.put(t, entrySpec{visible: f.in(60), slots: spread(3), name: "a"}) {
+		if err := f.Cancel(t.Context(), topicName, id); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if n := r.entries(t); n != 0 {
+	if n := f.entries(t); n != 0 {
 		t.Errorf("%d entries left", n)
 	}
 }
 
-// A message that was made visible sooner and promoted leaves a tombstone until its first visible time:
-// without it a late edit would be told that the message never was.
-func TestTombstone(t *testing.T) {
-	r := newRig(t, delayedTopic(1))
-	ids := r.put(t, group{visible: r.in(60), name: "a"})
-	if _, err := r.Edit(t.Context(), topicName, ids[0], Edit{Delay: ptr(time.Second)}); err != nil {
+// A message that is edited to be visible sooner leaves a tombstone from its promotion until its original visible time.
+// Without it, a late edit would be told that the message never existed.
+func TestEarlyPromotionLeavesTombstone(t *testing.T) {
+	f := newFixture(t, delayedTopic(1))
+	ids := f.put(t, entrySpec{visible: f.in(60), name: "a"})
+	if _, err := f.Edit(t.Context(), topicName, ids[0], Edit{Delay: new(time.Second)}); err != nil {
 		t.Fatal(err)
 	}
-	r.pass(time.Second)
-	r.promote(t)
+	f.stores.Advance(time.Second)
+	f.promote(t)
 	for range 2 {
-		wantCode(t, r.Cancel(t.Context(), topicName, ids[0]), queue.CodeAlreadyPromoted)
-		if _, _, err := r.PromoteAll(t.Context()); err != nil {
+		teststore.WantCode(t, f.Cancel(t.Context(), topicName, ids[0]), queue.CodeAlreadyPromoted)
+		if _, _, err := f.PromoteAll(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if n := r.forwards(t); n != 1 {
-			t.Errorf("%d forwards before the first visible time", n)
+		if n := f.forwards(t); n != 1 {
+			t.Errorf("got %d forwards before the original visible time, want 1", n)
 		}
 	}
-	r.pass(time.Minute)
-	if _, _, err := r.PromoteAll(t.Context()); err != nil {
+	f.stores.Advance(time.Minute)
+	if _, _, err := f.PromoteAll(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if n := r.forwards(t); n != 0 {
+	if n := f.forwards(t); n != 0 {
 		t.Errorf("%d tombstones left", n)
 	}
-	wantCode(t, r.Cancel(t.Context(), topicName, ids[0]), queue.CodeAlreadyPromoted)
+	teststore.WantCode(t, f.Cancel(t.Context(), topicName, ids[0]), queue.CodeAlreadyPromoted)
 }
 
 // putReference puts an entry whose message is an uploaded object.
-func (r *rig) putReference(t tester, data string) queue.DelayedID {
+func (f *fixture) putReference(t teststore.TB, data string) queue.DelayedID {
 	t.Helper()
 	headers, _ := batch.MakeHeaders(map[string]string{"kind": "test"})
 	d := &record.Delayed{
-		Topic: r.open(t).ID(), Visible: r.in(60), ID: r.IDs.Entry(), Slots: []queue.Slot{5}, Sizes: []uint32{uint32(len(data))},
+		Topic: f.open(t).ID(), Visible: f.in(60), ID: f.IDs.Entry(), Slots: []queue.Slot{5}, Sizes: []uint32{uint32(len(data))},
 		Ref: record.Ref{
-			Kind: record.RefPayload, ID: r.IDs.Nonce(), Object: r.object(t, data), Len: int64(len(data)), Count: 1,
-			CRC: blob.CRC32C([]byte(data)), HasCRC: true, Created: r.millis(), Visible: r.in(60), Bytes: int64(len(data)),
-			MinExpires: r.in(100), MaxExpires: r.in(100), Slot: 5, Key: []byte("k"), Headers: headers,
+			Kind: record.RefPayload, ID: f.IDs.Nonce(), Object: f.object(t, data), Len: int64(len(data)), Count: 1,
+			CRC: blob.CRC32C([]byte(data)), HasCRC: true, Created: f.stores.Millis(), Visible: f.in(60), Bytes: int64(len(data)),
+			MinExpires: f.in(100), MaxExpires: f.in(100), Slot: 5, Key: []byte("k"), Headers: headers,
 		},
 	}
-	r.putEntry(t, d)
+	f.putEntry(t, d)
 	return queue.DelayedID{Visible: d.Visible, Entry: d.ID}
 }
 
-func TestEditOfAReference(t *testing.T) {
-	r := newRig(t, delayedTopic(1))
-	start := r.millis()
-	id := r.putReference(t, "uploaded")
-	before := r.meter.Snapshot()
-	got, err := r.Edit(t.Context(), topicName, id, Edit{Headers: &map[string]string{"a": "b"}})
+func TestEditOfUploadedBody(t *testing.T) {
+	f := newFixture(t, delayedTopic(1))
+	start := f.stores.Millis()
+	id := f.putReference(t, "uploaded")
+	before := f.stores.Meter.Snapshot()
+	got, err := f.Edit(t.Context(), topicName, id, Edit{Headers: &map[string]string{"a": "b"}})
 	if err != nil || got.Headers["a"] != "b" || got.Size != 8 {
 		t.Fatal(got, err)
 	}
-	if n := r.meter.Snapshot().Sub(before).Row("get object").Ops; n != 0 {
-		t.Errorf("new headers cost %d reads of the payload", n)
+	if n := f.stores.Meter.Snapshot().Sub(before).Row("get object").Ops; n != 0 {
+		t.Errorf("new headers cost %d reads of the body, want 0", n)
 	}
-	if got, err = r.Get(t.Context(), topicName, id); err != nil || string(got.Body) != "uploaded" {
+	if got, err = f.Get(t.Context(), topicName, id); err != nil || string(got.Body) != "uploaded" {
 		t.Fatal(got, err)
 	}
-	if _, err = r.Edit(t.Context(), topicName, id, Edit{Body: ptr([]byte("typed"))}); err != nil {
+	if _, err = f.Edit(t.Context(), topicName, id, Edit{Body: new([]byte("typed"))}); err != nil {
 		t.Fatal(err)
 	}
-	got, err = r.Get(t.Context(), topicName, id)
+	got, err = f.Get(t.Context(), topicName, id)
 	if err != nil || string(got.Body) != "typed" || got.Headers["a"] != "b" || string(got.Key) != "k" ||
 		got.Expires != start.Add(100*time.Second) || got.Slot != 5 {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("got %+v, %v; want the new body and everything else unchanged", got, err)
 	}
-	r.pass(time.Minute)
-	r.promote(t)
-	if got := r.contents(t); len(got) != 1 || got[0].body != "typed" || got[0].slot != 5 {
-		t.Errorf("%+v", got)
+	f.stores.Advance(time.Minute)
+	f.promote(t)
+	if got := f.contents(t); len(got) != 1 || got[0].body != "typed" || got[0].slot != 5 {
+		t.Errorf("got %+v, want the new body in slot 5", got)
 	}
 }
 
 func TestListPages(t *testing.T) {
-	r := newRig(t, delayedTopic(1))
+	f := newFixture(t, delayedTopic(1))
 	var want []string
 	for i := range 5 {
-		r.put(t, group{visible: r.in(60 + i), slots: spread(5), name: fmt.Sprint(i)})
+		f.put(t, entrySpec{visible: f.in(60 + i), slots: spread(5), name: fmt.Sprint(i)})
 		for j := range 5 {
 			want = append(want, fmt.Sprintf("%d-%d", i, j))
 		}
@@ -335,75 +338,75 @@ func TestListPages(t *testing.T) {
 	for _, limit := range []int{1, 2, 5, 7, 24, 25, 26} {
 		var got []string
 		for cursor := ""; ; {
-			page, next, err := r.List(t.Context(), topicName, ListOptions{Cursor: cursor, Limit: limit})
+			page, next, err := f.List(t.Context(), topicName, ListOptions{Cursor: cursor, Limit: limit})
 			if err != nil {
 				t.Fatal(err)
 			}
 			for _, m := range page {
 				got = append(got, string(m.Key))
 				if m.Body != nil {
-					t.Error("a body that nobody asked for")
+					t.Error("got a body that was not requested")
 				}
 			}
 			if cursor = next; cursor == "" {
 				break
 			}
 			if len(page) != limit {
-				t.Errorf("%d in a page of %d", len(page), limit)
+				t.Errorf("got a page of %d, want %d", len(page), limit)
 			}
 		}
 		if !slices.Equal(got, want) {
-			t.Errorf("limit %d: %v", limit, got)
+			t.Errorf("limit %d: got %v, want %v", limit, got, want)
 		}
 	}
-	if n, more, err := r.Count(t.Context(), topicName, 7); n != 7 || !more || err != nil {
-		t.Errorf("Count = %d %v %v", n, more, err)
+	if n, more, err := f.Count(t.Context(), topicName, 7); n != 7 || !more || err != nil {
+		t.Errorf("Count = %d, %v, %v; want 7, true", n, more, err)
 	}
 	for _, l := range []ListOptions{{Limit: 0}, {Limit: queue.MaxPageSize + 1}, {Limit: 1, Cursor: "x"}} {
-		_, _, err := r.List(t.Context(), topicName, l)
-		wantCode(t, err, queue.CodeInvalidArgument)
+		_, _, err := f.List(t.Context(), topicName, l)
+		teststore.WantCode(t, err, queue.CodeInvalidArgument)
 	}
 }
 
 func TestListBoundsBodies(t *testing.T) {
-	r := newRig(t, topics.Config{DefaultDelay: time.Minute, MaxMessageBytes: queue.MaxInlineMessageBytes})
+	f := newFixture(t, topics.Config{DefaultDelay: time.Minute, MaxMessageBytes: queue.MaxInlineMessageBytes})
 	for i := range 4 {
-		ids := r.put(t, group{visible: r.in(60), name: fmt.Sprint(i)})
+		ids := f.put(t, entrySpec{visible: f.in(60), name: fmt.Sprint(i)})
 		body := []byte(strings.Repeat("x", queue.DefaultClaimBytes/2+1))
-		if _, err := r.Edit(t.Context(), topicName, ids[0], Edit{Body: &body}); err != nil {
+		if _, err := f.Edit(t.Context(), topicName, ids[0], Edit{Body: &body}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	page, next, err := r.List(t.Context(), topicName, ListOptions{Limit: 100, Bodies: true})
+	page, next, err := f.List(t.Context(), topicName, ListOptions{Limit: 100, Bodies: true})
 	if err != nil || len(page) != 2 || next == "" {
-		t.Errorf("%d messages, cursor %q: %v", len(page), next, err)
+		t.Errorf("got %d messages, cursor %q, %v; want 2 and a cursor", len(page), next, err)
 	}
 }
 
 // One message whose bytes are lost does not hide the others.
 func TestListWithMissingObject(t *testing.T) {
-	r := newRig(t, delayedTopic(1))
-	id := r.putReference(t, "lost")
-	lost := r.put(t, group{visible: r.in(60), name: "lost"})
-	r.put(t, group{visible: r.in(61), name: "kept"})
+	f := newFixture(t, delayedTopic(1))
+	id := f.putReference(t, "lost")
+	lost := f.put(t, entrySpec{visible: f.in(60), name: "lost"})
+	f.put(t, entrySpec{visible: f.in(61), name: "kept"})
 	for _, d := range []queue.DelayedID{id, lost[0]} {
-		e, _, err := record.FetchDelayed(t.Context(), r.store, r.open(t).ID(), d.Visible, d.Entry)
+		e, _, err := record.FetchDelayed(t.Context(), f.stores.Records, f.open(t).ID(), d.Visible, d.Entry)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := r.blobs.Delete(t.Context(), e.Ref.Object); err != nil {
+		if err := f.stores.Objects.Delete(t.Context(), e.Ref.Object); err != nil {
 			t.Fatal(err)
 		}
 	}
-	got, _, err := r.List(t.Context(), topicName, ListOptions{Limit: 10, Bodies: true})
+	got, _, err := f.List(t.Context(), topicName, ListOptions{Limit: 10, Bodies: true})
 	if err != nil || len(got) != 3 {
 		t.Fatal(got, err)
 	}
 	if got[0].Err == nil || got[1].Err == nil || got[2].Err != nil || string(got[2].Body) != "kept-0" {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want two errors and then kept-0", got)
 	}
-	_, err = r.Get(t.Context(), topicName, lost[0])
+	_, err = f.Get(t.Context(), topicName, lost[0])
 	if !queue.Is(err, queue.KindNotFound) {
-		t.Errorf("Get: %v", err)
+		t.Errorf("Get: got %v, want NotFound", err)
 	}
 }

@@ -1,6 +1,7 @@
 package delay
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/spillway-mq/spillway/internal/engine/segment"
@@ -11,9 +12,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Message is a delayed message as an auditor sees it.
+// Message describes a delayed message.
 type Message struct {
-	// ID is the home id, also after edits.
+	// ID is the id that the producer received. It stays the same after edits.
 	ID      queue.DelayedID
 	Slot    queue.Slot
 	Key     []byte
@@ -21,35 +22,35 @@ type Message struct {
 	DedupID string
 	// Size is the body's length in bytes.
 	Size int64
-	// Body is set if it was asked for and Size is at most queue.MaxInlineMessageBytes.
+	// Body is set if it was requested and Size is at most queue.MaxInlineMessageBytes.
 	Body []byte
-	// Created is the commit time, Visible when the message becomes claimable, Expires when it
-	// expires (0: never).
+	// Created is the commit time, Visible is when the message becomes claimable, and Expires is when it expires (0 for
+	// never).
 	Created, Visible, Expires queue.Millis
-	// Err is set if the message's bytes could not be read; then Key and Headers may be unset. It
-	// does not keep the others of a listing from being seen.
+	// Err is set if the message's bytes could not be read. Key and Headers may then be unset. The other messages of a
+	// listing are not affected.
 	Err error
 }
 
-// ListOptions says what part of an index is listed.
+// ListOptions select a page of a listing.
 type ListOptions struct {
-	// Cursor is what the page before answered; "" starts at the message that is visible first.
+	// Cursor is the cursor that the previous page returned. If it is empty, the page starts with the message that
+	// becomes visible first.
 	Cursor string
-	// Limit is how many messages to answer at most, 1 to queue.MaxPageSize.
+	// Limit is the maximum number of messages, from 1 to queue.MaxPageSize.
 	Limit int
-	// Bodies asks for bodies. The page ends when they are over queue.DefaultClaimBytes together.
+	// Bodies includes the bodies. The page then ends once they total queue.DefaultClaimBytes.
 	Bodies bool
-	// Unexpired leaves out the messages whose time to live is over.
+	// Unexpired leaves out messages that have expired.
 	Unexpired bool
-	// Size, if set, is what a message counts towards that bound, in place of the length of its body.
+	// Size, if set, returns how much a message counts towards that total, instead of the length of its body.
 	Size func(*Message) int64
 }
 
-// List gives the messages that wait, in order of visible time, moved ones under their home id. A
-// further page starts with the cursor that it answers; "" means that there is none. Messages that are
-// due and not yet promoted are among them. A topic that was never delayed costs no store call.
+// List returns a page of waiting messages in order of visible time, and the cursor of the next page, or "" after the
+// last. It includes messages that are due but not yet promoted. A topic that was never delayed costs no store call.
 //
-// Errors: NotFound with CodeTopicNotFound; Invalid for the listing; the store's.
+// Errors: NotFound with CodeTopicNotFound; Invalid for the options; those of the store.
 func (s *Service) List(ctx context.Context, topic string, l ListOptions) ([]Message, string, error) {
 	if l.Limit < 1 || l.Limit > queue.MaxPageSize {
 		return nil, "", queue.Invalid("limit", queue.MaxPageSize, "must be 1 to %d", queue.MaxPageSize)
@@ -58,18 +59,18 @@ func (s *Service) List(ctx context.Context, topic string, l ListOptions) ([]Mess
 	if l.Cursor != "" {
 		var err error
 		if after, err = queue.ParseDelayedID(l.Cursor); err != nil {
-			return nil, "", queue.Invalid("cursor", nil, "is not one that a listing gave")
+			return nil, "", queue.Invalid("cursor", nil, "was not returned by a listing")
 		}
 	}
 	m, err := s.Topics.Open(ctx, topic)
 	if err != nil || !m.Topic.EverDelayed() {
 		return nil, "", err
 	}
-	q := meta.Range{To: record.DelayedEnd, Limit: min(l.Limit, fullLook)}
+	q := meta.Range{To: record.DelayedEnd, Limit: min(l.Limit, scanSize)}
 	if l.Cursor != "" {
 		q.From = record.DelayedSK(after.Visible, after.Entry)
 	}
-	page := listing{service: s, ListOptions: l, after: after}
+	page := pageBuilder{service: s, ListOptions: l, after: after}
 	for {
 		items, err := record.QueryDelayed(ctx, s.Meta, m.ID(), m.Topic.DelayShards, q)
 		if err != nil {
@@ -87,36 +88,36 @@ func (s *Service) List(ctx context.Context, topic string, l ListOptions) ([]Mess
 	}
 }
 
-// listing is a page in the making.
-type listing struct {
+// pageBuilder collects one page of a listing.
+type pageBuilder struct {
 	ListOptions
 	service *Service
-	// after is where the page before ended, last where this one does: places in the index, which
-	// for a moved message is not its id.
+	// after is where the previous page ended, and last is where this one ends. They are positions in the index, which
+	// for an edited message differ from its id.
 	after, last queue.DelayedID
 	out         []Message
 	bytes       int64
 }
 
-// add lists the messages of an entry; false if there are more than the page has room for.
-func (l *listing) add(ctx context.Context, d *record.Delayed) bool {
+// add adds the messages of an entry. It returns false if the page is full before all are added.
+func (l *pageBuilder) add(ctx context.Context, d *record.Delayed) bool {
 	if l.Unexpired && d.Ref.Expired(l.service.Clock.Millis()) { // all messages of an entry expire together
 		return true
 	}
 	var idx *batch.Index
 	for i := range d.Slots {
 		at := queue.DelayedID{Visible: d.Visible, Entry: d.ID, Index: uint32(i)}
-		if isGone(d, at.Index) || l.after.Entry == at.Entry && l.after.Visible == at.Visible && at.Index <= l.after.Index {
+		if isRemoved(d, at.Index) || l.after.Entry == at.Entry && l.after.Visible == at.Visible && at.Index <= l.after.Index {
 			continue
 		}
 		if len(l.out) >= l.Limit || l.bytes >= queue.DefaultClaimBytes {
 			return false
 		}
 		if idx == nil && d.Ref.Kind == record.RefBatch {
-			// Once for all messages of the entry. An error shows again with each of them.
+			// Read the index once for the whole entry. If that fails, each message reports the error.
 			idx, _, _ = l.service.Log.Index(ctx, &d.Ref)
 		}
-		msg := l.service.message(ctx, d, at.Index, idx, l.Bodies)
+		msg := l.service.readMessage(ctx, d, at.Index, idx, l.Bodies)
 		size := int64(len(msg.Body))
 		if l.Size != nil {
 			size = l.Size(&msg)
@@ -126,8 +127,10 @@ func (l *listing) add(ctx context.Context, d *record.Delayed) bool {
 	return true
 }
 
-// Get gives one message, with its body. Errors: Conflict with CodeAlreadyPromoted, NotFound with
-// CodeDelayedNotFound or CodeTopicNotFound; the store's, where the bytes cannot be read.
+// Get returns one message with its body.
+//
+// Errors: Conflict with CodeAlreadyPromoted; NotFound with CodeDelayedNotFound or CodeTopicNotFound; those of the store
+// if the bytes cannot be read.
 func (s *Service) Get(ctx context.Context, topic string, id queue.DelayedID) (Message, error) {
 	m, err := s.Topics.Open(ctx, topic)
 	if err != nil {
@@ -138,14 +141,14 @@ func (s *Service) Get(ctx context.Context, topic string, id queue.DelayedID) (Me
 		return Message{}, err
 	}
 	if p.entry.Ref.Expired(s.Clock.Millis()) {
-		return Message{}, unknownID(id)
+		return Message{}, errUnknownID(id)
 	}
-	msg := s.message(ctx, p.entry, p.index, nil, true)
+	msg := s.readMessage(ctx, p.entry, p.index, nil, true)
 	return msg, msg.Err
 }
 
-// message reads one message of an entry; idx is its batch's index if the caller has it.
-func (s *Service) message(ctx context.Context, d *record.Delayed, index uint32, idx *batch.Index, body bool) Message {
+// readMessage reads one message of an entry. idx is the batch's index, or nil to read it.
+func (s *Service) readMessage(ctx context.Context, d *record.Delayed, index uint32, idx *batch.Index, body bool) Message {
 	ref := refOf(d, int(index), 1)
 	msg := Message{
 		ID: queue.DelayedID{Visible: d.Visible, Entry: d.ID, Index: index}, Slot: d.Slots[index], Size: ref.Bytes,
@@ -154,7 +157,7 @@ func (s *Service) message(ctx context.Context, d *record.Delayed, index uint32, 
 	if d.Home != nil {
 		msg.ID = *d.Home
 	}
-	rec, err := s.record(ctx, &ref, idx, body && ref.Bytes <= queue.MaxInlineMessageBytes)
+	rec, err := s.readRecord(ctx, &ref, idx, body && ref.Bytes <= queue.MaxInlineMessageBytes)
 	if rec != nil {
 		msg.Key, msg.Headers, msg.Body = rec.Key, rec.Headers.Map(), rec.Body
 		msg.DedupID = string(rec.DedupID)
@@ -167,12 +170,14 @@ func (s *Service) message(ctx context.Context, d *record.Delayed, index uint32, 
 	return msg
 }
 
-// LastVisible is the latest time in [from, to) at which a waiting message becomes visible; 0 if there is none. It costs a query
-// for each shard of the index, and more only behind entries that were purged or emptied.
+// LastVisible returns the latest time in [from, to) at which a waiting message becomes visible, or 0 if there is none.
+// It costs one query for each shard of the index, and more only to skip purged or emptied entries.
 func (s *Service) LastVisible(ctx context.Context, m *topics.Map, from, to queue.Millis) (last queue.Millis, _ error) {
 	for shard := range max(1, m.Topic.DelayShards) {
-		q := meta.Range{PK: record.DelayedPK(m.ID(), shard), From: record.DelayedSK(from, ""), To: record.DelayedSK(to, ""), Limit: 1, Reverse: true}
-		for more := from < to; more; q.Limit = fullLook {
+		q := meta.Range{
+			PK: record.DelayedPK(m.ID(), shard), From: record.DelayedSK(from, ""), To: record.DelayedSK(to, ""), Limit: 1, Reverse: true,
+		}
+		for more := from < to; more; q.Limit = scanSize {
 			page, err := s.Meta.Query(ctx, q)
 			if err != nil {
 				return 0, err
@@ -187,4 +192,84 @@ func (s *Service) LastVisible(ctx context.Context, m *topics.Map, from, to queue
 		}
 	}
 	return last, nil
+}
+
+// Count counts the waiting messages, up to limit, which must be at least 1. more says that it stopped early, so there
+// may be more. A topic that was never delayed costs no store call. Errors are as for List.
+func (s *Service) Count(ctx context.Context, topic string, limit int) (n int, more bool, err error) {
+	m, err := s.Topics.Open(ctx, topic)
+	if err != nil {
+		return 0, false, err
+	}
+	return s.count(ctx, m, limit)
+}
+
+func (s *Service) count(ctx context.Context, m *topics.Map, limit int) (n int, more bool, err error) {
+	if !m.Topic.EverDelayed() {
+		return 0, false, nil
+	}
+	t, err := s.tally(ctx, m, meta.Range{To: record.DelayedEnd}, limit)
+	return min(t.messages, limit), t.more, err
+}
+
+// tally is the count of a range of the index. first and last are the visible times of its first and last entry. more
+// says that counting stopped at the limit.
+type tally struct {
+	messages    int
+	first, last queue.Millis
+	more        bool
+}
+
+func (s *Service) tally(ctx context.Context, m *topics.Map, q meta.Range, limit int) (t tally, _ error) {
+	q.Limit = scanSize
+	for purged := 0; ; {
+		page, err := record.QueryDelayed(ctx, s.Meta, m.ID(), m.Topic.DelayShards, q)
+		if err != nil {
+			return tally{}, err
+		}
+		for _, item := range page.Items {
+			q.From = meta.After(item.Record.Key().SK)
+			if d, ok := item.Record.(*record.Delayed); ok && m.Topic.Purged(d) {
+				purged++
+			} else if ok {
+				t.messages += len(d.Slots) - len(d.Removed)
+				t.first, t.last = cmp.Or(t.first, d.Visible), d.Visible
+			}
+			if t.more = t.messages >= limit || purged > limit; t.more {
+				return t, nil
+			}
+		}
+		if !page.More {
+			return t, nil
+		}
+	}
+}
+
+// samples is the number of intervals into which Estimate divides the time that it does not count.
+const samples = 100
+
+// Estimate counts the waiting messages exactly up to limit. Beyond that, it estimates those that become visible by
+// until from samples, which together hold about limit messages again.
+func (s *Service) Estimate(ctx context.Context, m *topics.Map, limit int, until queue.Millis) (int, error) {
+	if !m.Topic.EverDelayed() {
+		return 0, nil
+	}
+	counted, err := s.tally(ctx, m, meta.Range{To: record.DelayedEnd}, limit)
+	if !counted.more || counted.messages == 0 {
+		return counted.messages, err
+	}
+	last, err := s.LastVisible(ctx, m, counted.last, until+1)
+	n, interval := counted.messages, (last-counted.last)/samples+1
+	width := min(interval, (counted.last-counted.first)/samples+1)
+	for i, at := queue.Millis(0), counted.last+1; at <= last && err == nil; i, at = i+1, at+interval {
+		from := at + (interval-width)*(i*61%samples)/samples // varies the position, since senders may be periodic
+		var t tally
+		t, err = s.tally(ctx, m, meta.Range{From: record.DelayedSK(from, ""), To: record.DelayedSK(from+width, "")}, 4*limit/samples)
+		seen := width
+		if t.more && t.messages > 0 {
+			seen = t.last + 1 - from
+		}
+		n += t.messages * int(interval) / int(seen)
+	}
+	return n, err
 }

@@ -20,58 +20,57 @@ type modelMessage struct {
 	state                     string // waiting, promoted, cancelled, expired
 }
 
-// model is a plain list of messages beside a rig.
+// model is a plain list of messages that mirrors a fixture.
 type model struct {
-	*rig
+	*fixture
 	all   []*modelMessage
 	puts  int
 	edits int
 }
 
 func (m *model) put(t *rapid.T) {
-	g := group{
+	g := entrySpec{
 		visible: m.in(rapid.IntRange(1, 30).Draw(t, "delay")),
 		slots:   spread(rapid.IntRange(1, 4).Draw(t, "messages")), name: fmt.Sprintf("p%d", m.puts),
-		noSizes: false,
 	}
 	if rapid.IntRange(0, 3).Draw(t, "expires") == 0 {
 		g.expires = m.in(rapid.IntRange(1, 40).Draw(t, "ttl"))
 	}
 	m.puts++
-	for i, id := range m.rig.put(t, g) {
+	for i, id := range m.fixture.put(t, g) {
 		m.all = append(m.all, &modelMessage{
-			id: id, body: fmt.Sprintf("%s-%d", g.name, i), created: m.millis(), visible: g.visible, expires: g.expires, state: "waiting",
+			id: id, body: fmt.Sprintf("%s-%d", g.name, i), created: m.stores.Millis(), visible: g.visible, expires: g.expires, state: "waiting",
 		})
 	}
 }
 
-func (m *model) any(t *rapid.T) *modelMessage {
+func (m *model) pick(t *rapid.T) *modelMessage {
 	if len(m.all) == 0 {
 		m.put(t)
 	}
 	return m.all[rapid.IntRange(0, len(m.all)-1).Draw(t, "message")]
 }
 
-// wantGone holds an error about a message that no longer waits to what the model knows.
+// wantGone checks the error for a message that is no longer waiting against the model.
 func (m *model) wantGone(t *rapid.T, msg *modelMessage, err error) {
 	code := queue.CodeOf(err)
 	ok := code == queue.CodeAlreadyPromoted
-	if msg.state != "promoted" && msg.id.Visible > m.millis() {
+	if msg.state != "promoted" && msg.id.Visible > m.stores.Millis() {
 		ok = code == queue.CodeDelayedNotFound || msg.state == "expired" && ok
 	}
 	if err == nil || !ok {
-		t.Errorf("%s, %s: %v", msg.body, msg.state, err)
+		t.Errorf("message %s is %s: got %v, want an error that says so", msg.body, msg.state, err)
 	}
 }
 
 func (m *model) edit(t *rapid.T) {
-	msg := m.any(t)
+	msg := m.pick(t)
 	var e Edit
 	body := msg.body
 	if rapid.Bool().Draw(t, "edit body") {
 		m.edits++
 		body = fmt.Sprintf("e%d", m.edits)
-		e.Body = ptr([]byte(body))
+		e.Body = new([]byte(body))
 	}
 	delay := time.Duration(rapid.IntRange(0, 40).Draw(t, "new delay")) * time.Second
 	if e.Body == nil || rapid.Bool().Draw(t, "edit delay") {
@@ -84,7 +83,7 @@ func (m *model) edit(t *rapid.T) {
 	}
 	msg.body = body
 	if e.Delay != nil {
-		msg.visible = max(msg.created.Add(delay), m.millis())
+		msg.visible = max(msg.created.Add(delay), m.stores.Millis())
 	}
 	if err != nil || got.ID != msg.id || got.Visible != msg.visible || got.Size != int64(len(body)) || got.Expires != msg.expires {
 		t.Errorf("%+v, want %+v: %v", got, msg, err)
@@ -92,7 +91,7 @@ func (m *model) edit(t *rapid.T) {
 }
 
 func (m *model) cancel(t *rapid.T) {
-	msg := m.any(t)
+	msg := m.pick(t)
 	err := m.Cancel(t.Context(), topicName, msg.id)
 	if msg.state != "waiting" {
 		m.wantGone(t, msg, err)
@@ -109,9 +108,9 @@ func (m *model) promoteDue(t *rapid.T) {
 	for _, msg := range m.all {
 		switch {
 		case msg.state != "waiting":
-		case msg.visible > m.millis():
+		case msg.visible > m.stores.Millis():
 			wantNext = earlier(wantNext, msg.visible)
-		case msg.expires != 0 && msg.expires <= m.millis():
+		case msg.expires != 0 && msg.expires <= m.stores.Millis():
 			msg.state = "expired"
 		default:
 			msg.state = "promoted"
@@ -151,17 +150,19 @@ func (m *model) check(t *rapid.T) {
 	}
 }
 
-func TestModel(t *testing.T) {
+func TestServiceMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		m := &model{rig: newRig(t, delayedTopic(rapid.IntRange(1, 4).Draw(t, "segments")))}
+		m := &model{fixture: newFixture(t, delayedTopic(rapid.IntRange(1, 4).Draw(t, "segments")))}
 		t.Repeat(map[string]func(*rapid.T){
 			"put":     m.put,
 			"edit":    m.edit,
 			"cancel":  m.cancel,
 			"promote": m.promoteDue,
-			"pass":    func(t *rapid.T) { m.pass(time.Duration(rapid.IntRange(1, 15).Draw(t, "seconds")) * time.Second) },
-			"sweep": func(t *rapid.T) {
-				if err := m.sweep(t.Context(), m.open(t).ID(), m.millis()); err != nil {
+			"advance": func(t *rapid.T) {
+				m.stores.Advance(time.Duration(rapid.IntRange(1, 15).Draw(t, "seconds")) * time.Second)
+			},
+			"prune": func(t *rapid.T) {
+				if err := m.pruneTombstones(t.Context(), m.open(t).ID(), m.stores.Millis()); err != nil {
 					t.Error(err)
 				}
 			},
@@ -170,7 +171,7 @@ func TestModel(t *testing.T) {
 					m.split(t, open[rapid.IntRange(0, len(open)-1).Draw(t, "segment")])
 				}
 			},
-			"widen": func(t *rapid.T) {
+			"add shards": func(t *rapid.T) {
 				if _, err := m.Topics.AddDelayShards(t.Context(), m.open(t)); err != nil {
 					t.Error(err)
 				}
@@ -180,15 +181,15 @@ func TestModel(t *testing.T) {
 	})
 }
 
-// The text of an id is what a caller keeps.
-func TestIDsSurviveTheirText(t *testing.T) {
-	r := newRig(t, delayedTopic(1))
-	id := r.put(t, group{visible: r.in(60), slots: spread(3), name: "a"})[2]
+// Callers keep ids as text.
+func TestIDRoundTripsThroughText(t *testing.T) {
+	f := newFixture(t, delayedTopic(1))
+	id := f.put(t, entrySpec{visible: f.in(60), slots: spread(3), name: "a"})[2]
 	parsed, err := queue.ParseDelayedID(id.String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := r.Get(t.Context(), topicName, parsed); err != nil || !strings.HasSuffix(string(got.Body), "-2") {
-		t.Errorf("%q, %v", got.Body, err)
+	if got, err := f.Get(t.Context(), topicName, parsed); err != nil || !strings.HasSuffix(string(got.Body), "-2") {
+		t.Errorf("got %q, %v; want a-2", got.Body, err)
 	}
 }

@@ -10,155 +10,158 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Promote moves messages of a topic that are due at now into its segments, in order of visible time, and wakes those
-// who wait for messages of the topic. What has expired is removed instead. It ends when it has promoted want messages or a
-// few more, and leaves the rest to the background (PromoteRemaining) or, where there is none, to later calls. next is the
-// visible time of the first message that still waits, 0 if none does: when to promote again. It is not after now if more
-// may be due. promoted counts messages. It is exact unless answers were lost or others promote too: then it may miss some,
-// or count theirs, and calls of one process that were served together all get the count.
+// Promote moves the messages of a topic that are due at now into its segments, in order of visible time, and wakes the
+// topic's long polls. Expired messages are removed instead. It stops after want messages or a few more, and leaves the
+// rest to PromoteRemaining or, if that is not running, to later calls.
 //
-// A topic that is not delayed, and was not lately, costs no store call. Where nothing is due it costs
-// one query of a few records; what is due costs further queries and one transaction for each chunk.
+// next is when to promote again: the visible time of the first waiting message, or 0 if there is none. It is not after
+// now if more may be due. promoted counts messages. After lost responses or with concurrent promotions it may be too
+// low or too high, and coalesced callers all get the same count.
 //
-// Errors: Throttled, Unavailable and Conflict say that something due may still wait, and that the
-// next call goes on from there; NotFound that the topic was deleted; Corrupt that an entry cannot be
-// promoted, and was passed over.
+// A topic that has not delayed messages recently costs no store call. If nothing is due, Promote costs one query of a
+// few records. Due messages cost further queries, and one transaction for each chunk.
+//
+// Errors:
+//   - Throttled, Unavailable, Conflict: due messages may still be waiting, and the next call continues with them.
+//   - NotFound: the topic was deleted.
+//   - Corrupt: an entry cannot be promoted and was skipped.
 func (s *Service) Promote(ctx context.Context, m *topics.Map, now queue.Millis, want int) (promoted int, next queue.Millis, err error) {
 	if !m.Topic.NeedsPromotion(now) {
 		return 0, 0, nil
 	}
-	promoted, next, err = s.together(ctx, m, now, slice{messages: want})
+	promoted, next, err = s.promoteCoalesced(ctx, m, now, quota{messages: want})
 	if err == nil && next == 0 {
 		err = s.closeIfDone(ctx, m)
 	}
 	if isDue(next, now) {
 		select {
-		case s.left <- m:
-		default: // there is no background, or it is about to look
+		case s.remaining <- m:
+		default: // PromoteRemaining is not running, or is busy
 		}
 	}
 	return promoted, next, err
 }
 
-// slice is what a run promotes: as many messages as are due, until it is enough.
-type slice struct {
+// quota says how much a promotion is to promote. It stops earlier if nothing more is due.
+type quota struct {
 	messages int
-	// full: an earlier run has left more, so the first look is a full one.
-	full bool
+	// skipProbe says that an earlier promotion has left due messages, so the first read should be a full one.
+	skipProbe bool
 }
 
-// isDue reports whether next, as a promotion at now gave it, says that more may be due.
+// isDue reports whether next, as returned by a promotion at now, says that more may be due.
 func isDue(next, now queue.Millis) bool { return next != 0 && next <= now }
 
-// promotion is one run over a topic's index.
+// promotion is one pass over a topic's index.
 type promotion struct {
 	service *Service
-	m       *topics.Map
-	slice   slice
-	outcome
-	// bad collects errors of entries that were passed over.
-	bad []error
+	topic   *topics.Map
+	quota   quota
+	promotionResult
+	// skipped has the errors of the damaged entries that were skipped.
+	skipped []error
 }
 
-// errAgain asks for the index to be read anew.
-var errAgain = errors.New("read the index again")
+// errReread says that the index must be read again.
+var errReread = errors.New("read the index again")
 
 func (p *promotion) run(ctx context.Context) error {
-	from, looks, again := "", 0, 0
+	from, scans, rereads := "", 0, 0
 	for {
-		if p.m.Topic.Closed() { // what is still there came too late, and was not acknowledged
+		if p.topic.Topic.Closed() { // any remaining entries came after the seal and were never acknowledged
 			return nil
 		}
-		if p.now < p.m.Topic.PurgingUntil {
-			p.next = p.now.Add(purgeRest)
+		if p.now < p.topic.Topic.PurgingUntil {
+			p.next = p.now.Add(purgeRetryDelay)
 			return nil
 		}
-		l, err := p.look(ctx, from, from == "" && !p.slice.full)
+		found, err := p.scan(ctx, from, from == "" && !p.quota.skipProbe)
 		if err != nil {
 			return err
 		}
 		before := p.promoted
-		switch err := p.entries(ctx, l.due); {
-		case errors.Is(err, errAgain):
-			// From the same place: what is done is gone from there.
-			if again++; p.promoted > before {
-				again = 0
+		switch err := p.promoteEntries(ctx, found.due); {
+		case errors.Is(err, errReread):
+			// Read from the same position. The entries that were promoted are no longer there.
+			if rereads++; p.promoted > before {
+				rereads = 0
 			}
-			if again > maxTries {
-				return tooBusy("promote", p.m.Name, err)
+			if rereads > maxAttempts {
+				return errContention("promote", p.topic.Name, err)
 			}
-			if err := p.service.pause(ctx, again); err != nil {
+			if err := p.service.backoff(ctx, rereads); err != nil {
 				return err
 			}
 			continue
 		case err != nil:
-			return errors.Join(append(p.bad, err)...)
+			return errors.Join(append(p.skipped, err)...)
 		}
-		if len(l.due) > 0 { // else the entries there are damaged, and stay
-			looks++
+		if len(found.due) > 0 { // otherwise all entries read were damaged, and they stay
+			scans++
 		}
-		if !isDue(l.next, p.now) || looks > 0 && p.promoted >= p.slice.messages || looks == maxLooks {
-			p.next = l.next
-			return errors.Join(p.bad...)
+		if !isDue(found.next, p.now) || scans > 0 && p.promoted >= p.quota.messages || scans == maxScans {
+			p.next = found.next
+			return errors.Join(p.skipped...)
 		}
-		from = l.end
+		from = found.end
 	}
 }
 
-// look is what was read of the index: entries that are due, up to end; next is as in Promote.
-type look struct {
-	due  []*waiting
+// scanResult has the due entries that a scan found before the sort key end. next has the same meaning as in Promote.
+type scanResult struct {
+	due  []*dueEntry
 	end  string
 	next queue.Millis
 }
 
-// look reads entries that are due. A short look reads a few at first, as mostly none is due, and goes on if all are: so
-// one transaction takes them all.
-func (p *promotion) look(ctx context.Context, from string, short bool) (look, error) {
-	l := look{end: from}
-	q := meta.Range{From: from, To: record.DelayedEnd, Limit: firstLook}
+// scan reads due entries. With probe it reads only a few at first, because usually none is due. If all of those are due
+// it reads more, so that one transaction promotes them all.
+func (p *promotion) scan(ctx context.Context, from string, probe bool) (scanResult, error) {
+	found := scanResult{end: from}
+	q := meta.Range{From: from, To: record.DelayedEnd, Limit: probeSize}
 	for {
-		if !short {
-			q.Limit = max(1, fullLook/max(1, p.m.Topic.DelayShards))
+		if !probe {
+			q.Limit = max(1, scanSize/max(1, p.topic.Topic.DelayShards))
 		}
-		page, err := record.QueryDelayed(ctx, p.service.Meta, p.m.ID(), p.m.Topic.DelayShards, q)
+		page, err := record.QueryDelayed(ctx, p.service.Meta, p.topic.ID(), p.topic.Topic.DelayShards, q)
 		if err != nil {
-			return l, err
+			return found, err
 		}
-		due, next := p.split(page.Items)
-		l.due = append(l.due, due...)
+		due, next := p.selectDue(page.Items)
+		found.due = append(found.due, due...)
 		if next != 0 || !page.More {
-			l.next = next
-			return l, nil
+			found.next = next
+			return found, nil
 		}
 		q.From = meta.After(page.Items[len(page.Items)-1].Record.Key().SK)
-		if !short {
-			l.end, l.next = q.From, p.now
-			return l, nil
+		if !probe {
+			found.end, found.next = q.From, p.now
+			return found, nil
 		}
-		short = false
+		probe = false
 	}
 }
 
-// split parts what is due or purged from what waits; items are in order of visible time.
-func (p *promotion) split(items []meta.Item) (due []*waiting, next queue.Millis) {
+// selectDue returns the entries that are due or purged, and the visible time of the first that is waiting. items must
+// be sorted by visible time.
+func (p *promotion) selectDue(items []meta.Item) (due []*dueEntry, next queue.Millis) {
 	for _, item := range items {
 		d, ok := item.Record.(*record.Delayed)
 		if !ok {
-			p.bad = append(p.bad, corrupt(item.Record.Key(), "a record of another kind is in the index"))
+			p.skipped = append(p.skipped, corrupt(item.Record.Key(), "a record of another kind is in the index"))
 			continue
 		}
-		if d.Visible > p.now && !p.m.Topic.Purged(d) {
+		if d.Visible > p.now && !p.topic.Topic.Purged(d) {
 			if len(d.Removed) >= len(d.Slots) {
-				continue // emptied: nobody waits for it
+				continue // the entry has no messages left
 			}
 			return due, d.Visible
 		}
 		if len(d.Slots) != int(d.Ref.Count) {
-			p.bad = append(p.bad, corrupt(d.Key(), "the entry has not one slot for each message"))
+			p.skipped = append(p.skipped, corrupt(d.Key(), "the entry does not have one slot for each message"))
 			continue
 		}
-		due = append(due, &waiting{entry: d, version: item.Version})
+		due = append(due, &dueEntry{entry: d, version: item.Version})
 	}
 	return due, 0
 }
@@ -167,31 +170,31 @@ func corrupt(key meta.Key, message string) error {
 	return &queue.Error{Op: "promote", Subject: key.String(), Kind: queue.KindCorrupt, Message: message}
 }
 
-// entries promotes what is due, chunk by chunk.
-func (p *promotion) entries(ctx context.Context, due []*waiting) error {
-	tries := 0
+// promoteEntries promotes due entries, one chunk at a time.
+func (p *promotion) promoteEntries(ctx context.Context, due []*dueEntry) error {
+	failures := 0
 	for len(due) > 0 {
-		if len(p.m.Open) == 0 {
-			return &queue.Error{Op: "promote", Subject: p.m.Name, Kind: queue.KindSealed, Message: "the topic has no open segment"}
+		if len(p.topic.Open) == 0 {
+			return &queue.Error{Op: "promote", Subject: p.topic.Name, Kind: queue.KindSealed, Message: "the topic has no open segment"}
 		}
-		c := p.plan(due)
-		if tries == 0 {
-			c.roll(ctx, p.service.Log)
+		c := p.newChunk(due)
+		if failures == 0 {
+			c.rollLongAppends(ctx, p.service.Log)
 		}
 		results, err := p.service.Meta.Transact(ctx, c.ops)
 		if err == nil {
-			due = p.succeeded(ctx, c, results, due)
-			tries = 0
+			due = p.onCommitted(ctx, c, results, due)
+			failures = 0
 			continue
 		}
-		if tries++; tries > maxTries {
-			return tooBusy("promote", p.m.Name, err)
+		if failures++; failures > maxAttempts {
+			return errContention("promote", p.topic.Name, err)
 		}
-		if due, err = p.failed(ctx, c, due, err); err != nil {
+		if due, err = p.onFailed(ctx, c, due, err); err != nil {
 			return err
 		}
-		if tries > 1 {
-			if err := p.service.pause(ctx, tries-2); err != nil {
+		if failures > 1 {
+			if err := p.service.backoff(ctx, failures-2); err != nil {
 				return err
 			}
 		}
@@ -199,48 +202,49 @@ func (p *promotion) entries(ctx context.Context, due []*waiting) error {
 	return nil
 }
 
-// succeeded takes note of a chunk's success and gives what is left.
-func (p *promotion) succeeded(ctx context.Context, c *chunk, results []meta.Result, due []*waiting) []*waiting {
-	p.count(c)
+// onCommitted handles a committed chunk and returns the entries that remain.
+func (p *promotion) onCommitted(ctx context.Context, c *chunk, results []meta.Result, due []*dueEntry) []*dueEntry {
+	p.countAndSignal(c)
 	p.service.Log.AfterAppend(ctx, results)
 	for i := range results {
 		if head, ok := results[i].Item.Record.(*record.Head); ok {
-			p.service.Topics.ObserveCommit(ctx, p.m, head, results[i].Offset, false)
+			p.service.Topics.ObserveCommit(ctx, p.topic, head, results[i].Offset, false)
 		}
 	}
 	due = due[c.entries:]
 	if c.rest != nil {
-		due = append([]*waiting{c.rest}, due...)
+		due = append([]*dueEntry{c.rest}, due...)
 	}
 	return due
 }
 
-func (p *promotion) count(c *chunk) {
+// countAndSignal counts the messages of a committed chunk and wakes the topic's long polls.
+func (p *promotion) countAndSignal(c *chunk) {
 	p.promoted += c.messages
 	if c.messages > 0 {
-		p.service.Hub.Signal(p.m.ID())
+		p.service.Hub.Signal(p.topic.ID())
 	}
 }
 
-// failed finds out why a chunk was not promoted, and puts in order what is in the way. It gives what
-// to go on with, or an error that ends the run.
-func (p *promotion) failed(ctx context.Context, c *chunk, due []*waiting, err error) ([]*waiting, error) {
+// onFailed finds out why a chunk was not committed, and removes the cause if it can. It returns the entries to continue
+// with, or an error that ends the promotion.
+func (p *promotion) onFailed(ctx context.Context, c *chunk, due []*dueEntry, err error) ([]*dueEntry, error) {
 	if r, ok := meta.AsConditionFailed(err); ok {
-		return p.refused(ctx, c, due, r)
+		return p.onConditionFailed(ctx, c, due, r)
 	}
 	switch queue.KindOf(err) {
 	case queue.KindOutcomeUnknown:
-		// All or nothing, so the first entry tells. It may also be gone by another's work, with
-		// the chunk's other entries still there: the index is read again in any case.
+		// The transaction is atomic, so the first entry shows whether it took effect. But another process may have
+		// removed that entry and left the others, so the index is read again in any case.
 		first := due[0]
-		item, gerr := p.service.Meta.Get(ctx, first.entry.Key())
+		item, readErr := p.service.Meta.Get(ctx, first.entry.Key())
 		switch {
-		case queue.Is(gerr, queue.KindNotFound), gerr == nil && c.rest != nil && item.Version == c.rest.version:
-			p.count(c)
-		case gerr != nil:
-			return nil, gerr
+		case queue.Is(readErr, queue.KindNotFound), readErr == nil && c.rest != nil && item.Version == c.rest.version:
+			p.countAndSignal(c)
+		case readErr != nil:
+			return nil, readErr
 		}
-		return nil, errAgain
+		return nil, errReread
 	case queue.KindThrottled, queue.KindUnavailable, queue.KindConflict:
 		return due, nil
 	default:
@@ -248,20 +252,17 @@ func (p *promotion) failed(ctx context.Context, c *chunk, due []*waiting, err er
 	}
 }
 
-func (p *promotion) refused(ctx context.Context, c *chunk, due []*waiting, r *meta.ConditionFailed) ([]*waiting, error) {
-	if r.Index < c.marks {
-		// An editor, a canceller or another promoter was faster; or the store's client repeated
-		// our own transaction. Where that was a promotion, our waiters want to know.
-		switch {
-		case r.Current == nil:
-			p.service.Hub.Signal(p.m.ID())
-		case c.rest != nil && r.Current.Version == c.rest.version:
-			p.count(c)
+func (p *promotion) onConditionFailed(ctx context.Context, c *chunk, due []*dueEntry, r *meta.ConditionFailed) ([]*dueEntry, error) {
+	if r.Index < c.indexOps {
+		// An edit, a cancellation or another promotion was faster. If the entry is gone it may have been promoted, so
+		// wake the long polls.
+		if r.Current == nil {
+			p.service.Hub.Signal(p.topic.ID())
 		}
-		return nil, errAgain
+		return nil, errReread
 	}
 	switch r.Reason {
-	case meta.ReasonTrim, meta.ReasonExists: // others append, too
+	case meta.ReasonTrim, meta.ReasonExists: // another writer has appended to a head that the chunk took for empty
 		return due, nil
 	case meta.ReasonTailFull:
 		if h, ok := r.Current.Record.(*record.Head); ok {
@@ -271,12 +272,12 @@ func (p *promotion) refused(ctx context.Context, c *chunk, due []*waiting, r *me
 		}
 		return due, nil
 	case meta.ReasonSealed, meta.ReasonEpoch, meta.ReasonFenceEpoch, meta.ReasonAbsent:
-		m, err := p.service.Topics.Refresh(ctx, p.m)
+		m, err := p.service.Topics.Refresh(ctx, p.topic)
 		if err != nil {
 			return nil, err
 		}
-		if p.m = m; m.Topic.Closed() {
-			return nil, errAgain
+		if p.topic = m; m.Topic.Closed() {
+			return nil, errReread
 		}
 		return due, nil
 	default:

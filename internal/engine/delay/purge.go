@@ -6,16 +6,16 @@ import (
 )
 
 const (
-	// purgeRest is when a promotion that has met a purge looks again.
-	purgeRest = time.Second
+	// purgeRetryDelay is how long after finding a purge in progress a promotion is due again.
+	purgeRetryDelay = time.Second
 	// maxPurgeCount bounds how many delayed messages a purge counts, because each is read from the index.
 	maxPurgeCount = 10_000
 )
 
-// Purge drops all messages of a topic, stored and delayed, in one transaction, and counts them; more is as in Count.
-// Promotion removes the entries later (docs/internals/decisions/0040).
+// Purge drops all messages of a topic, appended and delayed, in one transaction, and counts them. more has the same
+// meaning as in Count. Promotion removes the purged entries later (docs/internals/decisions/0040).
 //
-// Errors: as topics.Service.Truncate.
+// Errors: as for topics.Service.Truncate.
 func (s *Service) Purge(ctx context.Context, name string) (n uint64, more bool, _ error) {
 	m, waiting, err := s.Topics.BeginPurge(ctx, name)
 	delayed := 0

@@ -14,19 +14,19 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Two processes promote, one edits, one cancels, one splits segments, all at once, while time passes.
-// Each message that was not cancelled is promoted once, and an acknowledged cancel holds.
-func TestRaces(t *testing.T) {
-	r := newRig(t, delayedTopic(2))
+// Two processes promote while others edit, cancel and split segments, and time passes. Each message that was not
+// cancelled is promoted once, and each successful cancellation holds.
+func TestPromoteEditCancelAndSplitRace(t *testing.T) {
+	f := newFixture(t, delayedTopic(2))
 	const groups, size = 12, 6
 	var ids []queue.DelayedID
 	for i := range groups {
-		ids = append(ids, r.put(t, group{visible: r.in(i + 1), slots: spread(size), name: fmt.Sprintf("g%02d", i)})...)
+		ids = append(ids, f.put(t, entrySpec{visible: f.in(i + 1), slots: spread(size), name: fmt.Sprintf("g%02d", i)})...)
 	}
 	stop := make(chan struct{})
 	var promoters, changers sync.WaitGroup
 	for range 2 {
-		s := r.next()
+		s := f.newService()
 		promoters.Go(func() {
 			for {
 				m, err := s.Topics.Open(t.Context(), topicName)
@@ -34,7 +34,7 @@ func TestRaces(t *testing.T) {
 					t.Error(err)
 					return
 				}
-				if _, _, err := s.Promote(t.Context(), m, r.millis(), all); err != nil && !queue.Retryable(err) {
+				if _, _, err := s.Promote(t.Context(), m, f.stores.Millis(), all); err != nil && !queue.Retryable(err) {
 					t.Error(err)
 				}
 				select {
@@ -47,22 +47,22 @@ func TestRaces(t *testing.T) {
 	}
 	var mu sync.Mutex
 	cancelled := map[string]bool{}
-	change := func(seed uint64, f func(s *Service, i int) error) {
-		s := r.next()
+	change := func(seed uint64, do func(s *Service, i int) error) {
+		s := f.newService()
 		rng := rand.New(rand.NewPCG(seed, 1))
 		changers.Go(func() {
 			for range 60 {
-				if err := f(s, rng.IntN(len(ids))); err != nil && !queue.Retryable(err) &&
+				if err := do(s, rng.IntN(len(ids))); err != nil && !queue.Retryable(err) &&
 					queue.CodeOf(err) != queue.CodeAlreadyPromoted && queue.CodeOf(err) != queue.CodeDelayedNotFound {
 					t.Error(err)
 				}
-				r.pass(time.Duration(rng.IntN(200)) * time.Millisecond)
+				f.stores.Advance(time.Duration(rng.IntN(200)) * time.Millisecond)
 			}
 		})
 	}
 	body := func(i int) string { return fmt.Sprintf("g%02d-%d", i/size, i%size) }
 	change(1, func(s *Service, i int) error {
-		_, err := s.Edit(t.Context(), topicName, ids[i], Edit{Delay: ptr(time.Duration(i%20) * time.Second)})
+		_, err := s.Edit(t.Context(), topicName, ids[i], Edit{Delay: new(time.Duration(i%20) * time.Second)})
 		return err
 	})
 	change(2, func(s *Service, i int) error {
@@ -81,12 +81,12 @@ func TestRaces(t *testing.T) {
 		}
 		return err
 	})
-	changers.Go(func() { r.split(t, r.open(t).Open[0]) })
+	changers.Go(func() { f.split(t, f.open(t).Open[0]) })
 	changers.Wait()
 	close(stop)
 	promoters.Wait()
-	r.pass(time.Minute)
-	if _, _, err := r.PromoteAll(t.Context()); err != nil {
+	f.stores.Advance(time.Minute)
+	if _, _, err := f.PromoteAll(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	var want []string
@@ -95,73 +95,73 @@ func TestRaces(t *testing.T) {
 			want = append(want, body(i))
 		}
 	}
-	if got := bodies(r.contents(t)); !slices.Equal(got, want) {
+	if got := bodies(f.contents(t)); !slices.Equal(got, want) {
 		t.Errorf("promoted %v\nwant %v\ncancelled %v", got, want, cancelled)
 	}
-	if r.entries(t)+r.forwards(t) != 0 {
-		t.Errorf("%d entries, %d forwards left", r.entries(t), r.forwards(t))
+	if f.entries(t)+f.forwards(t) != 0 {
+		t.Errorf("%d entries, %d forwards left", f.entries(t), f.forwards(t))
 	}
 }
 
-// Callers of one process share runs, and none is answered by a run that began before it called.
-func TestConcurrentCallersShareRuns(t *testing.T) {
-	r := newRig(t, delayedTopic(1))
-	m := r.open(t)
+// Callers in one process share promotions, but none gets the result of a promotion that began before its call.
+func TestConcurrentCallersSharePromotions(t *testing.T) {
+	f := newFixture(t, delayedTopic(1))
+	m := f.open(t)
 	var wg sync.WaitGroup
 	for i := range 64 {
 		wg.Go(func() {
-			ids := r.put(t, group{visible: r.millis(), name: fmt.Sprintf("m%d", i)})
-			if _, _, err := r.Promote(t.Context(), m, r.millis(), all); err != nil {
+			ids := f.put(t, entrySpec{visible: f.stores.Millis(), name: fmt.Sprintf("m%d", i)})
+			if _, _, err := f.Promote(t.Context(), m, f.stores.Millis(), all); err != nil {
 				t.Error(err)
 			}
-			// What was put before the call is promoted after it.
-			if _, err := r.Get(t.Context(), topicName, ids[0]); queue.CodeOf(err) != queue.CodeAlreadyPromoted {
-				t.Errorf("left behind: %v", err)
+			// An entry that was put before the call is promoted when the call returns.
+			if _, err := f.Get(t.Context(), topicName, ids[0]); queue.CodeOf(err) != queue.CodeAlreadyPromoted {
+				t.Errorf("got %v, want already_promoted", err)
 			}
 		})
 	}
 	wg.Wait()
-	if n, _ := r.promote(t); n != 0 || len(r.contents(t)) != 64 || r.turns.Len() != 0 {
-		t.Errorf("%d left, %d promoted, %d turns held", n, len(r.contents(t)), r.turns.Len())
+	if n, _ := f.promote(t); n != 0 || len(f.contents(t)) != 64 || f.topicLocks.Len() != 0 {
+		t.Errorf("got %d left, %d promoted, %d locks held; want 0, 64, 0", n, len(f.contents(t)), f.topicLocks.Len())
 	}
 }
 
-// silent is a store that does not answer queries before their caller gives up.
-type silent struct{ meta.Store }
+// hangingStore blocks each query until its context ends.
+type hangingStore struct{ meta.Store }
 
-func (silent) Query(ctx context.Context, _ meta.Range) (meta.Page, error) {
+func (hangingStore) Query(ctx context.Context, _ meta.Range) (meta.Page, error) {
 	<-ctx.Done()
 	return meta.Page{}, meta.Canceled(ctx, "query")
 }
 
-// The time of a shared run is up while its caller still waits: the stores are to blame, not the caller, who is not to be
-// told that it went away.
-func TestRunOutOfTime(t *testing.T) {
+// A shared promotion times out while its caller is still waiting. The error must blame the stores, and not say that the
+// caller has cancelled.
+func TestPromotionTimeoutIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, delayedTopic(1))
-		_, _, err := r.on(silent{r.store}, r.blobs).Promote(t.Context(), r.open(t), r.millis(), all)
+		f := newFixture(t, delayedTopic(1))
+		_, _, err := f.serviceOn(hangingStore{f.stores.Records}, f.stores.Objects).Promote(t.Context(), f.open(t), f.stores.Millis(), all)
 		if queue.CodeOf(err) != queue.CodeUnavailable {
-			t.Errorf("promote on stores that are silent: %v", err)
+			t.Errorf("got %v, want unavailable", err)
 		}
 	})
 }
 
-// A caller with a later idea of now is not content with the run of one with an earlier idea.
-func TestSharedRunWithAnotherNow(t *testing.T) {
-	r := newRig(t, delayedTopic(1))
-	m := r.open(t)
-	r.put(t, group{visible: r.in(5), name: "a"})
+// A caller with a later now does not accept the result of a promotion that used an earlier one.
+func TestSharedPromotionHonorsEachCallersNow(t *testing.T) {
+	f := newFixture(t, delayedTopic(1))
+	m := f.open(t)
+	f.put(t, entrySpec{visible: f.in(5), name: "a"})
 	var wg sync.WaitGroup
 	for i := range 16 {
 		wg.Go(func() {
-			now := r.in(i % 2 * 10)
-			if _, next, err := r.Promote(t.Context(), m, now, all); err != nil || next != 0 && next <= now {
+			now := f.in(i % 2 * 10)
+			if _, next, err := f.Promote(t.Context(), m, now, all); err != nil || next != 0 && next <= now {
 				t.Error(next, err)
 			}
 		})
 	}
 	wg.Wait()
-	if len(r.contents(t)) != 1 {
-		t.Error("not promoted")
+	if len(f.contents(t)) != 1 {
+		t.Error("the message was not promoted")
 	}
 }

@@ -10,15 +10,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// settleAfter is how long a step of a seal or fence is left to the call that began it.
-const settleAfter = 10 * time.Second
+// takeOverAfter is how long a pending step of a seal or fence is left to the request that began it.
+const takeOverAfter = 10 * time.Second
 
-// Seal is topics.Service.Seal with all that follows from it: it promotes what is due, with deadLetter moves what is not to the
-// dead-letter topic of each subscription, and wakes those who wait for messages. If it is interrupted, the next call or the
-// backstop continues.
+// Seal seals a topic completely. After topics.Service.MarkSealed it promotes what is due and wakes the long polls. With
+// deadLetter, it moves the messages that are not due to the dead-letter topic of each subscription. If it is
+// interrupted, the next call or the periodic scan continues.
 //
-// Errors: as topics.Service.Seal. If a dead-letter topic becomes unusable meanwhile (Invalid), the topic is sealed all the same,
-// and its messages wait until they can be moved or are due.
+// Errors: as for topics.Service.MarkSealed. If a dead-letter topic becomes unusable meanwhile (Invalid), the topic is
+// still sealed, and its messages wait until they can be moved or are due.
 func (s *Service) Seal(ctx context.Context, name string, deadLetter bool) (topics.Status, error) {
 	st, err := s.Topics.MarkSealed(ctx, name, deadLetter)
 	if err != nil {
@@ -27,9 +27,9 @@ func (s *Service) Seal(ctx context.Context, name string, deadLetter bool) (topic
 	if s.Hub.Signal(st.ID()); st.Topic.Pending == "" {
 		return st, nil
 	}
-	_, _, err = s.finish(ctx, st.Map, slice{})
+	_, _, err = s.drain(ctx, st.Map, quota{})
 	for more := true; more && err == nil; {
-		more, err = s.moveAndSettle(ctx, st.Map)
+		more, err = s.continueSeal(ctx, st.Map)
 	}
 	if err != nil {
 		return topics.Status{}, queue.Unsure(err, true)
@@ -37,12 +37,13 @@ func (s *Service) Seal(ctx context.Context, name string, deadLetter bool) (topic
 	if after, err := s.Topics.Status(ctx, name); err == nil && after.ID() == st.ID() {
 		return after, nil
 	}
-	return st, nil // sealed, too, with earlier counts
+	return st, nil // also shows the topic as sealed, but has older counts
 }
 
-// moveAndSettle takes a turn at what is pending of a topic. more says that there may be further dead letters.
-func (s *Service) moveAndSettle(ctx context.Context, m *topics.Map) (more bool, err error) {
-	t, err := s.settle(ctx, m)
+// continueSeal runs the topic's pending steps and, if the seal asks for it, one pass of dead-lettering. more says that
+// further messages may have to be moved.
+func (s *Service) continueSeal(ctx context.Context, m *topics.Map) (more bool, err error) {
+	t, err := s.runPendingSteps(ctx, m)
 	if err != nil || t.Pending != record.StepDrain || !t.DeadLetterDelayed {
 		return false, err
 	}
@@ -52,8 +53,8 @@ func (s *Service) moveAndSettle(ctx context.Context, m *topics.Map) (more bool, 
 	return s.deadLetter(ctx, m)
 }
 
-// settle is topics.Service.Settle, and wakes those who wait if the topic has ended.
-func (s *Service) settle(ctx context.Context, m *topics.Map) (*record.Topic, error) {
+// runPendingSteps calls topics.Service.RunPendingSteps, and wakes the long polls if that has closed the topic.
+func (s *Service) runPendingSteps(ctx context.Context, m *topics.Map) (*record.Topic, error) {
 	t, err := s.Topics.RunPendingSteps(ctx, m)
 	if err == nil && t.Closed() && m.Topic.Pending != "" {
 		s.Hub.Signal(m.ID())
@@ -61,21 +62,21 @@ func (s *Service) settle(ctx context.Context, m *topics.Map) (*record.Topic, err
 	return t, err
 }
 
-// closeIfDone closes the heads of a sealed topic in which nothing seems to wait any more.
+// closeIfDone seals the heads of a sealed topic in which no message seems to be waiting any more.
 func (s *Service) closeIfDone(ctx context.Context, m *topics.Map) (err error) {
-	if t := m.Topic; t.Pending == record.StepDrain || t.Pending == record.StepSealHeads && s.Clock.Millis() >= t.Modified.Add(settleAfter) {
-		_, err = s.settle(ctx, m)
+	if t := m.Topic; t.Pending == record.StepDrain || t.Pending == record.StepSealHeads && s.Clock.Millis() >= t.Modified.Add(takeOverAfter) {
+		_, err = s.runPendingSteps(ctx, m)
 	}
 	return err
 }
 
-// takeOver continues a seal or fence for the backstop. next is when to come again; 0 for never.
+// takeOver continues a seal or fence for the periodic scan. next is when to continue again, or 0 if there is no need.
 func (s *Service) takeOver(ctx context.Context, m *topics.Map) (next queue.Millis, _ error) {
-	more, err := s.moveAndSettle(ctx, m)
+	more, err := s.continueSeal(ctx, m)
 	e, ok := errors.AsType[*queue.Error](err)
 	switch {
 	case ok && (e.Field == "delayed" || e.Code == queue.CodeTopicNotFound):
-		return 0, nil // nothing that a retry would mend; reviews find it when its owner has
+		return 0, nil // a retry cannot help; a rescan continues once the owner has fixed the cause
 	case more && err == nil:
 		return s.Clock.Millis(), nil
 	}

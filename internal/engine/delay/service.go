@@ -19,24 +19,23 @@ import (
 )
 
 const (
-	// firstLook is how many entries a promotion reads at first: mostly none is due, and then the
-	// rest would have been read for nothing.
-	firstLook = 4
-	// fullLook is how many it reads once those were due: with them as many as one transaction takes.
-	fullLook = 90
-	// maxLooks bounds the full looks of one run, so that a claim does not wait for thousands that have expired.
-	maxLooks = 64
-	// maxTries bounds how often one step starts anew: each has a reason of its own (tail full, map
-	// changed, another was faster), and more of them in a row mean too much contention.
-	maxTries = 16
-	// promoteTimeout bounds a promotion that several callers share, and that therefore no caller's
-	// context ends.
+	// probeSize is how many entries a promotion reads first. Usually none is due, and reading more would be wasted.
+	probeSize = 4
+	// scanSize is how many entries it reads next if those were all due. Together they fit into one transaction.
+	scanSize = 90
+	// maxScans bounds the scans of one promotion, so that a claim does not wait while thousands of expired entries are
+	// removed.
+	maxScans = 64
+	// maxAttempts bounds the retries of one step. Each has a cause of its own, such as a full tail, a changed map or a
+	// lost race. More of them in a row mean too much contention.
+	maxAttempts = 16
+	// promoteTimeout bounds a promotion. Several callers share it, so no caller's context can end it.
 	promoteTimeout = queue.CommitTimeout
-	// turnTime is how long the backstop stays with one topic while others may wait.
-	turnTime = 5 * time.Second
+	// maxTopicTime is how long the periodic scan works on one topic while others may be waiting.
+	maxTopicTime = 5 * time.Second
 )
 
-// Deps are what a Service stands on. All but Visited are required.
+// Deps are the dependencies of a Service. All but OnScanned are required.
 type Deps struct {
 	Meta   meta.Store
 	Blob   blob.Store
@@ -45,37 +44,40 @@ type Deps struct {
 	IDs    *queue.IDs
 	Clock  queue.Clock
 	Hub    *notify.Hub
-	// OnScanned hears of each topic that the backstop has been to, and when its next message is due; 0 if none waits.
+	// OnScanned is called for each topic that the periodic scan has processed, with the time at which its next message
+	// is due, or 0 if none is waiting.
 	OnScanned func(m *topics.Map, next queue.Millis)
 }
 
-// Service works on the delayed indexes of all topics. Safe for concurrent use; it keeps no state that
-// is not in the store.
+// Service manages the delayed indexes of all topics. It is safe for concurrent use. All durable state is in the store.
 type Service struct {
 	Deps
-	flights singleflight.Group
-	turns   *keylock.Mutex[string]
-	// left has the topics of which a claim leaves something due, if PromoteRemaining runs.
-	left chan *topics.Map
+	// flights coalesces the callers that wait for a topic's next promotion. topicLocks lets one promotion run at a
+	// time.
+	flights    singleflight.Group
+	topicLocks *keylock.Mutex[string]
+	// remaining passes the topics in which Promote has left due messages to PromoteRemaining, if that is running.
+	remaining chan *topics.Map
 
-	mu     sync.Mutex // guards wanted
-	wanted map[string]slice
+	mu sync.Mutex // guards wanted
+	// wanted has, by topic, what the callers of the next promotion ask for in total.
+	wanted map[string]quota
 }
 
-// New makes a Service.
+// New returns a Service.
 func New(d Deps) *Service {
-	return &Service{Deps: d, turns: keylock.New[string](), left: make(chan *topics.Map), wanted: make(map[string]slice)}
+	return &Service{Deps: d, topicLocks: keylock.New[string](), remaining: make(chan *topics.Map), wanted: make(map[string]quota)}
 }
 
-// PromoteAll is the backstop, for a ticker or schedule: it promotes what is due in every topic that
-// ever was delayed, removes tombstones that nobody needs any more, and continues seals and fences. It goes on after a topic that
-// fails; the errors are joined. Then it goes round again if more is due. next is the visible time of the first message that still waits
-// anywhere, 0 if none does.
+// PromoteAll is the periodic scan. It promotes what is due in every topic that was ever delayed, removes tombstones
+// that are no longer needed, and continues unfinished seals and fences. It continues after a topic that fails and joins
+// the errors, and it starts over while more is due. next is the earliest visible time of any waiting message, or 0 if
+// none is waiting.
 func (s *Service) PromoteAll(ctx context.Context) (promoted int, next queue.Millis, err error) {
 	for {
 		next = 0
 		n, err := s.eachTopic(ctx, func(id queue.TopicID, name string) (int, error) {
-			n, at, err := s.backstop(ctx, id, name)
+			n, at, err := s.scanTopic(ctx, id, name)
 			next = earlier(next, at)
 			return n, err
 		})
@@ -85,7 +87,7 @@ func (s *Service) PromoteAll(ctx context.Context) (promoted int, next queue.Mill
 	}
 }
 
-// eachTopic calls promote for every topic, adds up what it promoted and joins its errors.
+// eachTopic calls promote for every topic, adds up the counts and joins the errors.
 func (s *Service) eachTopic(ctx context.Context, promote func(queue.TopicID, string) (int, error)) (promoted int, err error) {
 	var errs []error
 	cursor := ""
@@ -114,24 +116,24 @@ func (s *Service) eachTopic(ctx context.Context, promote func(queue.TopicID, str
 	}
 }
 
-// PromoteRemaining promotes what Promote leaves due in this process, until ctx ends. After a failure the rest waits for the
-// next call of Promote.
+// PromoteRemaining runs until ctx ends, and promotes the due messages that calls of Promote in this process have left.
+// After a failure, the rest waits for the next call of Promote.
 func (s *Service) PromoteRemaining(ctx context.Context) {
-	var busy sync.Map // topics that are worked on
-	var all sync.WaitGroup
-	defer all.Wait()
+	var busy sync.Map // the topics that have a worker
+	var workers sync.WaitGroup
+	defer workers.Wait()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case m := <-s.left:
-			if _, before := busy.LoadOrStore(m.ID(), true); before {
+		case m := <-s.remaining:
+			if _, running := busy.LoadOrStore(m.ID(), true); running {
 				continue
 			}
-			all.Go(func() {
+			workers.Go(func() {
 				defer busy.Delete(m.ID())
 				for more := true; more && ctx.Err() == nil; {
-					_, next, err := s.finish(ctx, s.newer(ctx, m), slice{full: true})
+					_, next, err := s.drain(ctx, s.latestMap(ctx, m), quota{skipProbe: true})
 					more = err == nil && isDue(next, s.Clock.Millis())
 				}
 			})
@@ -139,30 +141,31 @@ func (s *Service) PromoteRemaining(ctx context.Context) {
 	}
 }
 
-// finish promotes what is due now, slice by slice: so claims get their turn in between. After turnTime it leaves the rest to
-// its next call, so that other topics get theirs.
-func (s *Service) finish(ctx context.Context, m *topics.Map, one slice) (promoted int, next queue.Millis, err error) {
-	for now := s.Clock.Millis(); ; one.full = true {
+// drain promotes what is due now in small steps, so that claims can run in between. After maxTopicTime it leaves the
+// rest to its next call, so that other topics are not starved.
+func (s *Service) drain(ctx context.Context, m *topics.Map, step quota) (promoted int, next queue.Millis, err error) {
+	for now := s.Clock.Millis(); ; step.skipProbe = true {
 		var n int
-		n, next, err = s.together(ctx, m, now, one)
+		n, next, err = s.promoteCoalesced(ctx, m, now, step)
 		promoted += n
-		if !isDue(next, now) || s.Clock.Millis() > now.Add(turnTime) {
+		if !isDue(next, now) || s.Clock.Millis() > now.Add(maxTopicTime) {
 			return promoted, next, err
 		}
-		m = s.newer(ctx, m)
+		m = s.latestMap(ctx, m)
 	}
 }
 
-// newer is a topic's cached map, if there is one to be had: segments may have been split, or a purge begun.
-func (s *Service) newer(ctx context.Context, m *topics.Map) *topics.Map {
+// latestMap returns the topic's cached map, or m if there is none. Segments may have been split since m was read, or a
+// purge begun.
+func (s *Service) latestMap(ctx context.Context, m *topics.Map) *topics.Map {
 	if fresh, err := s.Topics.Open(ctx, m.Name); err == nil && fresh.ID() == m.ID() {
 		return fresh
 	}
 	return m
 }
 
-// backstop promotes one topic, and continues its seal or fence. name is one that it had.
-func (s *Service) backstop(ctx context.Context, id queue.TopicID, name string) (n int, next queue.Millis, _ error) {
+// scanTopic is the periodic scan of one topic. name is a name that the topic has or once had.
+func (s *Service) scanTopic(ctx context.Context, id queue.TopicID, name string) (n int, next queue.Millis, _ error) {
 	m, err := s.Topics.Open(ctx, name)
 	if err == nil && m.ID() != id || queue.Is(err, queue.KindNotFound) {
 		m, err = s.Topics.OpenID(ctx, name, id)
@@ -175,20 +178,20 @@ func (s *Service) backstop(ctx context.Context, id queue.TopicID, name string) (
 	}
 	if m.Topic.EverDelayed() && !m.Topic.Closed() {
 		now := s.Clock.Millis()
-		n, next, err = s.finish(ctx, m, slice{})
-		err = errors.Join(err, s.sweep(ctx, m.ID(), now))
+		n, next, err = s.drain(ctx, m, quota{})
+		err = errors.Join(err, s.pruneTombstones(ctx, m.ID(), now))
 	}
 	if s.OnScanned != nil {
 		s.OnScanned(m, next)
 	}
-	again, failed := s.takeOver(ctx, m)
-	return n, earlier(next, again), errors.Join(err, failed)
+	resumeAt, resumeErr := s.takeOver(ctx, m)
+	return n, earlier(next, resumeAt), errors.Join(err, resumeErr)
 }
 
-// sweep removes tombstones whose home's visible time has passed: from then on the id itself tells that
+// pruneTombstones removes the tombstones whose original visible time has passed. From then on, the id itself shows that
 // its message is gone.
-func (s *Service) sweep(ctx context.Context, topic queue.TopicID, now queue.Millis) error {
-	q := meta.Range{PK: record.ForwardPK(topic), To: record.DelayedSK(now+1, ""), Limit: fullLook}
+func (s *Service) pruneTombstones(ctx context.Context, topic queue.TopicID, now queue.Millis) error {
+	q := meta.Range{PK: record.ForwardPK(topic), To: record.DelayedSK(now+1, ""), Limit: scanSize}
 	for {
 		page, err := s.Meta.Query(ctx, q)
 		if err != nil {
@@ -201,8 +204,8 @@ func (s *Service) sweep(ctx context.Context, topic queue.TopicID, now queue.Mill
 				continue
 			}
 			_, err := s.Meta.Apply(ctx, meta.Delete{Key: f.Key(), If: meta.At(item.Version), Kind: f.Kind()})
-			if _, refused := meta.AsConditionFailed(err); err != nil && !refused {
-				// A lost answer too: the next sweep finds what is left.
+			if _, changed := meta.AsConditionFailed(err); err != nil && !changed {
+				// An unknown outcome needs no recovery: the next scan finds what is left.
 				return err
 			}
 		}
@@ -212,7 +215,7 @@ func (s *Service) sweep(ctx context.Context, topic queue.TopicID, now queue.Mill
 	}
 }
 
-// earlier is the earlier of two times, of which 0 is none.
+// earlier returns the earlier of two times, where 0 means never.
 func earlier(a, b queue.Millis) queue.Millis {
 	if a == 0 || b != 0 && b < a {
 		return b
@@ -220,31 +223,15 @@ func earlier(a, b queue.Millis) queue.Millis {
 	return a
 }
 
-// want adds to what the next run over a topic promotes.
-func (s *Service) want(topic string, more slice) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	all := s.wanted[topic]
-	s.wanted[topic] = slice{all.messages + more.messages, all.full || more.full}
-}
-
-// take gives what a run is to promote.
-func (s *Service) take(topic string) slice {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	defer delete(s.wanted, topic)
-	return s.wanted[topic]
-}
-
-func tooBusy(op, subject string, cause error) error {
+func errContention(op, subject string, cause error) error {
 	return &queue.Error{
 		Op: op, Subject: subject, Kind: queue.KindConflict, Err: cause,
-		Message: "others keep changing it; try again",
+		Message: "it is being changed by other requests; try again",
 	}
 }
 
-// pause waits before try n+1 after a store's refusal to work.
-func (s *Service) pause(ctx context.Context, n int) error {
+// backoff waits before attempt n+1.
+func (s *Service) backoff(ctx context.Context, n int) error {
 	err := queue.Backoff{First: 5 * time.Millisecond, Last: 200 * time.Millisecond}.Wait(ctx, n, s.IDs.Jitter)
 	if err != nil {
 		return &queue.Error{Op: "wait", Kind: queue.KindCanceled, Err: err}

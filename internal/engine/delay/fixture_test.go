@@ -2,126 +2,93 @@ package delay
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
-	"sync"
-	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/blob"
-	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
-
-// tester is the part of *testing.T that the rig needs; *rapid.T has it too.
-type tester interface {
-	Helper()
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-	Fatal(args ...any)
-}
-
-// rig is a delay service on memory stores, with a clock that stands still unless it is moved.
-type rig struct {
-	*Service
-	store *memmeta.Store
-	// writer is what entries are put through: store unless told otherwise.
-	writer meta.Store
-	blobs  *memblob.Store
-	meter  *meter.Meter
-
-	mu  sync.Mutex // guards now
-	now queue.Millis
-}
 
 const topicName = "orders"
 
-func (r *rig) clock() time.Time {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.now.Time()
+// fixture is a delay service and one topic on memory stores. The clock only moves when the test advances it.
+type fixture struct {
+	*Service
+	stores *teststore.Stores
+	// writer is the store that the fixture puts entries through.
+	writer meta.Store
 }
 
-func (r *rig) pass(d time.Duration) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.now = r.now.Add(d)
+// in returns the time that is the given number of seconds from now.
+func (f *fixture) in(seconds int) queue.Millis {
+	return f.stores.Millis().Add(time.Duration(seconds) * time.Second)
 }
 
-func (r *rig) millis() queue.Millis { return queue.MillisOf(r.clock()) }
-
-func (r *rig) in(seconds int) queue.Millis {
-	return r.millis().Add(time.Duration(seconds) * time.Second)
-}
-
-func newRig(t tester, cfg topics.Config) *rig {
+func newFixture(t teststore.TB, cfg topics.Config) *fixture {
 	t.Helper()
-	r := &rig{meter: meter.New(), now: 1_700_000_000_000}
-	reporter, _ := t.(memblob.Reporter)
-	r.store = memmeta.New(t)
-	r.writer = r.store
-	r.blobs = memblob.New(reporter, r.clock, memblob.Options{})
-	r.Service = r.on(r.meter.Meta(r.store), r.meter.Blob(r.blobs))
-	if _, _, err := r.Topics.Create(background(), topicName, cfg); err != nil {
+	stores := teststore.New(t, teststore.Options{})
+	f := &fixture{stores: stores, writer: stores.Records}
+	f.Service = f.serviceOn(stores.Meta, stores.Blob)
+	if _, _, err := f.Topics.Create(t.Context(), topicName, cfg); err != nil {
 		t.Fatal(err)
 	}
-	return r
+	return f
 }
 
 func delayedTopic(segments int) topics.Config {
 	return topics.Config{DefaultDelay: time.Minute, MaxDelay: time.Hour, MinSegments: segments}
 }
 
-// on makes another process on stores.
-func (r *rig) on(m meta.Store, b blob.Store) *Service {
+// serviceOn returns the service of another process, on the given stores.
+func (f *fixture) serviceOn(m meta.Store, b blob.Store) *Service {
 	ids := queue.NewIDs(nil)
 	return New(Deps{
-		Meta: m, Blob: b, IDs: ids, Clock: r.clock, Hub: notify.NewHub(),
-		Log:    segment.New(segment.Deps{Meta: m, Blob: b, IDs: ids, Clock: r.clock}),
-		Topics: topics.New(topics.Deps{Meta: m, IDs: ids, Clock: r.clock}),
+		Meta: m, Blob: b, IDs: ids, Clock: f.stores.Now, Hub: notify.NewHub(),
+		Log:    segment.New(segment.Deps{Meta: m, Blob: b, IDs: ids, Clock: f.stores.Now}),
+		Topics: topics.New(topics.Deps{Meta: m, IDs: ids, Clock: f.stores.Now}),
 	})
 }
 
-// next is another process on the bare stores.
-func (r *rig) next() *Service { return r.on(r.store, r.blobs) }
+// newService returns the service of another process, on the bare stores.
+func (f *fixture) newService() *Service { return f.serviceOn(f.stores.Records, f.stores.Objects) }
 
-func (r *rig) open(t tester) *topics.Map {
+func (f *fixture) open(t teststore.TB) *topics.Map {
 	t.Helper()
-	m, err := r.Topics.Reload(background(), topicName)
+	m, err := f.Topics.Reload(t.Context(), topicName)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return m
 }
 
-func (r *rig) promote(t tester) (int, queue.Millis) {
+func (f *fixture) promote(t teststore.TB) (int, queue.Millis) {
 	t.Helper()
-	n, next, err := r.Promote(background(), r.open(t), r.millis(), all)
+	n, next, err := f.Promote(t.Context(), f.open(t), f.stores.Millis(), all)
 	if err != nil {
 		t.Fatalf("promote: %v", err)
 	}
 	return n, next
 }
 
-// group describes an entry to put.
-type group struct {
+// entrySpec describes an entry to put.
+type entrySpec struct {
 	visible, expires queue.Millis
-	// slots of the messages, ascending; bodies are "<name>-<index>".
+	// slots are the slots of the messages, in ascending order. The bodies are "<name>-<index>".
 	slots []queue.Slot
 	name  string
 	// noSizes leaves Sizes out.
 	noSizes bool
 }
 
+// spread returns n slots that are spread evenly over the ring.
 func spread(n int) []queue.Slot {
 	out := make([]queue.Slot, n)
 	for i := range out {
@@ -130,15 +97,15 @@ func spread(n int) []queue.Slot {
 	return out
 }
 
-// put puts an entry as internal/engine/produce does, and gives its messages' ids.
-func (r *rig) put(t tester, g group) []queue.DelayedID {
+// put puts an entry as package produce does, and returns the ids of its messages.
+func (f *fixture) put(t teststore.TB, g entrySpec) []queue.DelayedID {
 	t.Helper()
 	if g.slots == nil {
 		g.slots = []queue.Slot{7}
 	}
-	m := r.open(t)
+	m := f.open(t)
 	enc := batch.NewEncoder(batch.Options{})
-	d := &record.Delayed{Topic: m.ID(), Visible: g.visible, ID: r.IDs.Entry(), Slots: g.slots}
+	d := &record.Delayed{Topic: m.ID(), Visible: g.visible, ID: f.IDs.Entry(), Slots: g.slots}
 	d.Shard = record.DelayShard(d.ID, m.Topic.DelayShards)
 	var ids []queue.DelayedID
 	total := 0
@@ -147,7 +114,7 @@ func (r *rig) put(t tester, g group) []queue.DelayedID {
 		headers, _ := batch.MakeHeaders(map[string]string{"kind": "test"})
 		rec := batch.Record{Slot: slot, Key: []byte(body), Body: []byte(body), Headers: headers}
 		if g.expires != 0 {
-			rec.TTL = g.expires.Sub(r.millis())
+			rec.TTL = g.expires.Sub(f.stores.Millis())
 		}
 		if err := enc.Add(&rec); err != nil {
 			t.Fatal(err)
@@ -159,34 +126,34 @@ func (r *rig) put(t tester, g group) []queue.DelayedID {
 	if g.noSizes {
 		d.Sizes = nil
 	}
-	nonce := r.IDs.Nonce()
+	nonce := f.IDs.Nonce()
 	data, err := enc.Finish(nil, nonce)
 	if err != nil {
 		t.Fatal(err)
 	}
 	h, _ := batch.ParseHeader(data)
-	key, err := r.blobs.Create(background(), blob.PrefixBatches, data)
+	key, err := f.stores.Objects.Create(t.Context(), blob.PrefixBatches, data)
 	if err != nil {
 		t.Fatal(err)
 	}
 	d.Ref = record.Ref{
 		Kind: record.RefBatch, ID: nonce, Object: key, Len: int64(len(data)), Count: uint32(len(g.slots)),
-		Prefix: uint32(h.PrefixLen()), CRC: h.CRC, HasCRC: true, Created: r.millis(), Visible: g.visible,
+		Prefix: uint32(h.PrefixLen()), CRC: h.CRC, HasCRC: true, Created: f.stores.Millis(), Visible: g.visible,
 		MinExpires: g.expires, MaxExpires: g.expires, Bytes: int64(total),
 	}
-	r.putEntry(t, d)
+	f.putEntry(t, d)
 	return ids
 }
 
-func (r *rig) putEntry(t tester, d *record.Delayed) {
+func (f *fixture) putEntry(t teststore.TB, d *record.Delayed) {
 	t.Helper()
-	_, err := r.writer.Apply(background(), meta.Put{Record: d, If: meta.Absent(), Version: meta.NewVersion(r.IDs)})
+	_, err := f.writer.Apply(t.Context(), meta.Put{Record: d, If: meta.Absent(), Version: meta.NewVersion(f.IDs)})
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
-// promoted is a message in a segment.
+// promotedMessage is a message in a segment.
 type promotedMessage struct {
 	body    string
 	visible queue.Millis
@@ -196,18 +163,19 @@ type promotedMessage struct {
 	headers map[string]string
 }
 
-// contents reads all messages of the topic's segments, and holds refs and counters to their rules.
-func (r *rig) contents(t tester) []promotedMessage {
+// contents returns all messages in the topic's segments. It checks that the refs and the heads' counters agree with
+// them.
+func (f *fixture) contents(t teststore.TB) []promotedMessage {
 	t.Helper()
 	var out []promotedMessage
-	s := r.next()
-	for _, seg := range r.open(t).Segments {
-		h, err := s.Log.Head(background(), seg.ID)
+	s := f.newService()
+	for _, seg := range f.open(t).Segments {
+		h, err := s.Log.Head(t.Context(), seg.ID)
 		if err != nil {
 			t.Fatal(err)
 		}
 		next, bytes := queue.Offset(0), int64(0)
-		for loc, err := range s.Log.Refs(background(), h, 0) {
+		for loc, err := range s.Log.Refs(t.Context(), h, 0) {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -215,7 +183,7 @@ func (r *rig) contents(t tester) []promotedMessage {
 				t.Errorf("segment %s: a gap at %d", seg.ID, next)
 			}
 			next = loc.End()
-			msgs := r.messages(t, s, seg, loc)
+			msgs := f.messages(t, s, seg, loc)
 			sum := 0
 			for _, m := range msgs {
 				sum += len(m.body)
@@ -237,10 +205,10 @@ func (r *rig) contents(t tester) []promotedMessage {
 	return out
 }
 
-func (r *rig) messages(t tester, s *Service, seg *record.Segment, loc segment.Located) []promotedMessage {
+func (f *fixture) messages(t teststore.TB, s *Service, seg *record.Segment, loc segment.Located) []promotedMessage {
 	t.Helper()
 	if loc.Ref.Kind == record.RefPayload {
-		data, _, err := s.Log.Data(background(), loc.Ref, 0, 1)
+		data, _, err := s.Log.Data(t.Context(), loc.Ref, 0, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -248,7 +216,7 @@ func (r *rig) messages(t tester, s *Service, seg *record.Segment, loc segment.Lo
 			string(data), loc.Ref.VisibleAt(), seg.ID, loc.Offset, loc.Ref.Slot, batch.Headers(loc.Ref.Headers).Map(),
 		}}
 	}
-	data, base, err := s.Log.Data(background(), loc.Ref, loc.Ref.First, loc.Ref.Count)
+	data, base, err := s.Log.Data(t.Context(), loc.Ref, loc.Ref.First, loc.Ref.Count)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -279,12 +247,12 @@ func bodies(msgs []promotedMessage) []string {
 	return out
 }
 
-// waiting lists all messages of the index.
-func (r *rig) waiting(t tester) []Message {
+// waiting lists all messages in the index, and checks their order and count.
+func (f *fixture) waiting(t teststore.TB) []Message {
 	t.Helper()
 	var out []Message
 	for cursor := ""; ; {
-		page, next, err := r.List(background(), topicName, ListOptions{Cursor: cursor, Limit: 3, Bodies: true})
+		page, next, err := f.List(t.Context(), topicName, ListOptions{Cursor: cursor, Limit: 3, Bodies: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -294,11 +262,11 @@ func (r *rig) waiting(t tester) []Message {
 		}
 	}
 	if !slices.IsSortedFunc(out, func(a, b Message) int { return cmp.Compare(a.Visible, b.Visible) }) {
-		t.Errorf("not in order of visible time")
+		t.Errorf("the listing is not in order of visible time")
 	}
-	n, more, err := r.Count(background(), topicName, len(out)+1)
+	n, more, err := f.Count(t.Context(), topicName, len(out)+1)
 	if err != nil || n != len(out) || more {
-		t.Errorf("Count = %d %v %v, listed %d", n, more, err, len(out))
+		t.Errorf("Count = %d, %v, %v; want %d as listed", n, more, err, len(out))
 	}
 	return out
 }
@@ -312,29 +280,30 @@ func bodiesOf(msgs []Message) []string {
 	return out
 }
 
-func (r *rig) forwards(t tester) int {
+func (f *fixture) forwards(t teststore.TB) int {
 	t.Helper()
-	page, err := r.store.Query(background(), meta.Range{PK: record.ForwardPK(r.open(t).ID()), Limit: meta.MaxQueryLimit})
+	page, err := f.stores.Records.Query(t.Context(), meta.Range{PK: record.ForwardPK(f.open(t).ID()), Limit: meta.MaxQueryLimit})
 	if err != nil || page.More {
 		t.Fatalf("query the forwards: %v", err)
 	}
 	return len(page.Items)
 }
 
-// stored are the entries of the index, emptied ones too; entries counts those that hold a message.
-func (r *rig) stored(t tester) []meta.Item {
+// stored returns all entries of the index, including emptied ones.
+func (f *fixture) stored(t teststore.TB) []meta.Item {
 	t.Helper()
-	m := r.open(t)
-	page, err := record.QueryDelayed(background(), r.store, m.ID(), m.Topic.DelayShards, meta.Range{Limit: meta.MaxQueryLimit})
+	m := f.open(t)
+	page, err := record.QueryDelayed(t.Context(), f.stores.Records, m.ID(), m.Topic.DelayShards, meta.Range{Limit: meta.MaxQueryLimit})
 	if err != nil || page.More {
 		t.Fatalf("query the index: %v", err)
 	}
 	return page.Items
 }
 
-func (r *rig) entries(t tester) (n int) {
+// entries counts the entries that still hold a message.
+func (f *fixture) entries(t teststore.TB) (n int) {
 	t.Helper()
-	for _, item := range r.stored(t) {
+	for _, item := range f.stored(t) {
 		if d, ok := item.Record.(*record.Delayed); ok && len(d.Removed) < len(d.Slots) {
 			n++
 		}
@@ -342,16 +311,5 @@ func (r *rig) entries(t tester) (n int) {
 	return n
 }
 
-func wantCode(t *testing.T, err error, code queue.Code) {
-	t.Helper()
-	if err == nil || queue.CodeOf(err) != code {
-		t.Errorf("error %v, want code %s", err, code)
-	}
-}
-
-func ptr[T any](v T) *T { return &v }
-
-func background() context.Context { return context.Background() }
-
-// all is more messages than a test has.
+// all is more messages than any test has.
 const all = 1 << 20

@@ -1,0 +1,175 @@
+package delay
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// retryAfter is how long the periodic scan waits before it retries a topic that has failed.
+const retryAfter = time.Second
+
+// DueTracker remembers when each topic has something due, so that the periodic scan makes no store call while nothing
+// is due, however many topics there are. It learns of the process's own writes from its Listener. Service.Rescan adds
+// the entries that existed before, that other processes wrote, or that arrived after a write had ended with an unknown
+// outcome.
+//
+// It is only an optimization: an entry that it misses waits for the next rescan or for a claim. It is safe for
+// concurrent use.
+//
+// A due time is recorded after the entry is written, and removed before the index is read, so no interleaving loses an
+// entry. At worst a scan promotes the entry before its time is recorded, and the next scan finds nothing.
+type DueTracker struct {
+	mu  sync.Mutex // guards what follows
+	due map[queue.TopicID]queue.Millis
+	// names has the name of each topic seen since the last rescan began. oldNames has those seen earlier, and is
+	// dropped when that rescan succeeds. So deleted topics are eventually forgotten.
+	names, oldNames map[queue.TopicID]string
+}
+
+// NewDueTracker returns an empty tracker. Pass it to Rescan before relying on it.
+func NewDueTracker() *DueTracker {
+	return &DueTracker{due: make(map[queue.TopicID]queue.Millis), names: make(map[queue.TopicID]string)}
+}
+
+// Listener returns the listener that feeds the tracker. It must observe every write of the process.
+func (t *DueTracker) Listener() meta.Listener {
+	return meta.Listener{AfterWrite: func(w meta.Write) {
+		if !w.MayHaveCommitted() {
+			return
+		}
+		for op := range w.Ops() {
+			t.observe(op)
+		}
+	}}
+}
+
+func (t *DueTracker) observe(op meta.Op) {
+	put, ok := op.(meta.Put)
+	if !ok {
+		return
+	}
+	switch r := put.Record.(type) {
+	case *record.Delayed:
+		t.noteDue(r.Topic, r.Visible)
+	case *record.Topic:
+		if r.Pending != "" {
+			t.noteDue(r.ID, r.Modified.Add(takeOverAfter))
+		}
+	case *record.Name:
+		if !r.IsLink() {
+			t.noteName(r.Topic, r.Name)
+		}
+	}
+}
+
+// noteDue records that something in the topic becomes due at the given time. It ignores 0.
+func (t *DueTracker) noteDue(topic queue.TopicID, at queue.Millis) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if at = earlier(t.due[topic], at); at != 0 {
+		t.due[topic] = at
+	}
+}
+
+func (t *DueTracker) noteName(topic queue.TopicID, name string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.names[topic] = name
+}
+
+// Forget empties the tracker, which would only grow while nobody uses it. Pass it to Rescan before relying on it again.
+func (t *DueTracker) Forget() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	clear(t.due)
+	clear(t.names)
+	t.oldNames = nil
+}
+
+// beginRescan and endRescan enclose a rescan.
+func (t *DueTracker) beginRescan() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.oldNames == nil {
+		t.oldNames, t.names = t.names, make(map[queue.TopicID]string)
+	}
+}
+
+func (t *DueTracker) endRescan() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.oldNames = nil
+}
+
+type dueTopic struct {
+	topic queue.TopicID
+	name  string // empty if the name is unknown
+}
+
+// takeDue removes and returns the topics that have something due at now.
+func (t *DueTracker) takeDue(now queue.Millis) []dueTopic {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var out []dueTopic
+	for topic, at := range t.due {
+		if at > now {
+			continue
+		}
+		name := t.names[topic]
+		if name == "" {
+			name = t.oldNames[topic]
+		}
+		delete(t.due, topic)
+		out = append(out, dueTopic{topic, name})
+	}
+	return out
+}
+
+// PromoteDue is PromoteAll for the topics that are due according to the tracker. It makes no store call if there are
+// none.
+func (s *Service) PromoteDue(ctx context.Context, t *DueTracker) (promoted int, err error) {
+	var errs []error
+	now := s.Clock.Millis()
+	for _, due := range t.takeDue(now) {
+		if due.name == "" {
+			continue // the next rescan lists the topic, if it still exists
+		}
+		n, err := s.scanAndTrack(ctx, t, due.topic, due.name)
+		promoted += n
+		if err != nil {
+			errs = append(errs, err)
+			t.noteDue(due.topic, now.Add(retryAfter))
+		}
+	}
+	return promoted, errors.Join(errs...)
+}
+
+// Rescan is PromoteAll, and also tells the tracker of all topics and their next due times.
+func (s *Service) Rescan(ctx context.Context, t *DueTracker) (promoted int, err error) {
+	t.beginRescan()
+	promoted, err = s.eachTopic(ctx, func(id queue.TopicID, name string) (int, error) {
+		t.noteName(id, name)
+		n, err := s.scanAndTrack(ctx, t, id, name)
+		if err != nil {
+			t.noteDue(id, s.Clock.Millis().Add(retryAfter))
+		}
+		return n, err
+	})
+	if err == nil {
+		t.endRescan()
+	}
+	return promoted, err
+}
+
+// scanAndTrack scans one topic and records its next due time.
+func (s *Service) scanAndTrack(ctx context.Context, t *DueTracker, id queue.TopicID, name string) (int, error) {
+	n, next, err := s.scanTopic(ctx, id, name)
+	t.noteDue(id, next)
+	return n, err
+}
