@@ -68,7 +68,10 @@ func newKeyring(d *Deps) keyring {
 		k[sha256.Sum256([]byte(d.Token))] = &Token{Rights: []Right{RightAdmin}}
 	}
 	for _, t := range d.Tokens {
-		k[sha256.Sum256([]byte(t.Secret))] = &Token{Name: t.Name, Rights: t.Rights, Prefixes: slices.Sorted(slices.Values(t.Prefixes)), Targets: t.Targets}
+		k[sha256.Sum256([]byte(t.Secret))] = &Token{
+			Name: t.Name, Rights: t.Rights,
+			Prefixes: slices.Sorted(slices.Values(t.Prefixes)), Targets: t.Targets,
+		}
 	}
 	return k
 }
@@ -270,14 +273,14 @@ func (t *Token) authorizeFilter(f queue.HeaderFilter) error {
 // anyTarget in a list of Targets allows every target of that kind.
 const anyTarget = "*"
 
-// Targets are the trigger targets that a token with prefixes may attach. Commands run with the server's environment and functions
-// are invoked with its AWS credentials, so the default for both is none.
+// Targets are the trigger targets that a token with prefixes may attach. Commands run with the server's environment and
+// functions are invoked with its AWS credentials, so the default for both is none.
 type Targets struct {
 	// Commands are names of the server's trigger commands. Functions are names or ARNs, spelled exactly as in the
 	// trigger.
 	Commands, Functions []string
-	// Webhooks are origins, such as "https://example.com". A webhook carries no credentials of the server, so an empty list allows
-	// every address that the server itself allows.
+	// Webhooks are origins, such as "https://example.com". A webhook carries no credentials of the server, so an empty
+	// list allows every address that the server itself allows.
 	Webhooks []string
 }
 
@@ -305,7 +308,8 @@ func (t *Token) authorizeTrigger(in *wire.TriggerConfig) error {
 		return slices.Contains(list, anyTarget) || slices.Contains(list, target)
 	}
 	reject := func(kind, target string) error {
-		return t.forbidden(fmt.Sprintf("may not attach the %s %.200q; the operator can add it to the token's %ss in the configuration file", kind, target, kind))
+		return t.forbidden(fmt.Sprintf("may not attach the %s %.200q; the operator can add it to the token's %ss in the configuration file",
+			kind, target, kind))
 	}
 	switch {
 	case len(t.Prefixes) == 0:

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"net/http/httptest"
 	"regexp"
 	"slices"
@@ -16,17 +17,17 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// guarded is the real system with the token "root", and one that has the secret "s3cret".
-func guarded(t *testing.T, right rest.Right, prefixes ...string) *api {
+// withRight returns an API with two tokens: "root", which has all rights, and "s3cret", which has the given right.
+func withRight(t *testing.T, right rest.Right, prefixes ...string) *api {
 	return withToken(t, rest.Token{Rights: []rest.Right{right}, Prefixes: prefixes})
 }
 
-// withToken is guarded for any token, whose name and secret it sets.
+// withToken is like withRight for any token. It sets the token's name and secret.
 func withToken(t *testing.T, token rest.Token) *api {
 	var log bytes.Buffer
 	t.Cleanup(func() {
 		if text := log.String(); strings.Contains(text, "s3cret") || !strings.Contains(text, "token=app") {
-			t.Errorf("the log must name the token, and not have its secret:\n%s", text)
+			t.Errorf("the log must name the token and omit its secret:\n%s", text)
 		}
 	})
 	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
@@ -34,7 +35,7 @@ func withToken(t *testing.T, token rest.Token) *api {
 	return newSystem(t, func(d *rest.Deps) { d.Logger, d.Token, d.Tokens = logger, "root", []rest.Token{token} })
 }
 
-// statusFor calls a route about a topic.
+// statusFor returns the status of a request to a route for a topic.
 func (a *api) statusFor(secret string, route httpapi.Route, topic, body string) int {
 	id := queue.NewIDs(nil).ID()
 	path := strings.NewReplacer(
@@ -47,20 +48,20 @@ func (a *api) statusFor(secret string, route httpapi.Route, topic, body string) 
 	return w.Code
 }
 
-// TestRights tries every route with every right. What is not listed here, as a new route, must be refused.
-func TestRights(t *testing.T) {
-	const look = "GET /v1/openapi.yaml, GET /v1/topics, GET /v1/events, GET T, GET T/segments, GET /v1/links/{link}, "
+// Every route is requested with every right. A route that is not listed here, such as a new one, must be forbidden.
+func TestEveryRouteRequiresItsRights(t *testing.T) {
+	const common = "GET /v1/openapi.yaml, GET /v1/topics, GET /v1/events, GET T, GET T/segments, GET /v1/links/{link}, "
 	short := strings.NewReplacer("/v1/topics/{topic}/subscriptions/{subscription}", "S", "/v1/topics/{topic}/readers/{group}", "G", "/v1/topics/{topic}", "T")
 	for right, calls := range map[rest.Right]string{
-		rest.RightSend:    look + "POST T/messages, POST T/uploads, POST T/references",
-		rest.RightProduce: look + "POST T/messages, POST T/uploads, POST T/references, PATCH T/delayed/{id}, DELETE T/delayed/{id}",
-		rest.RightConsume: look + "GET T/messages, GET T/messages/{id}, GET T/segments/{segment}/records, GET T/delayed, GET T/delayed/{id}, " +
+		rest.RightSend:    common + "POST T/messages, POST T/uploads, POST T/references",
+		rest.RightProduce: common + "POST T/messages, POST T/uploads, POST T/references, PATCH T/delayed/{id}, DELETE T/delayed/{id}",
+		rest.RightConsume: common + "GET T/messages, GET T/messages/{id}, GET T/segments/{segment}/records, GET T/delayed, GET T/delayed/{id}, " +
 			"GET T/subscriptions, GET S, PUT S, POST S/claims, POST S/ack, POST S/release, POST S/extend, " +
 			"POST T/follow, POST T/poll, GET T/readers, GET G, POST G/join, POST G/heartbeat, POST G/checkpoint, POST G/leave",
 		rest.RightMetrics: "GET /metrics",
 		rest.RightAdmin:   "",
 	} {
-		all, shop := guarded(t, right), guarded(t, right, "ads.", "shop.")
+		all, shop := withRight(t, right), withRight(t, right, "ads.", "shop.")
 		for _, route := range httpapi.Routes() {
 			call := route.Method + " " + short.Replace(route.Pattern)
 			open := call == "GET /healthz" || call == "GET /readyz"
@@ -71,7 +72,7 @@ func TestRights(t *testing.T) {
 				api           *api
 				secret, topic string
 				allowed       bool
-				refusal       int
+				rejection     int
 			}{
 				"no token":           {all, "", "shop.a", false, 401},
 				"its name as secret": {all, "app", "shop.a", false, 401},
@@ -80,18 +81,18 @@ func TestRights(t *testing.T) {
 				"inside its prefix":  {shop, "s3cret", "shop.a", allowed && (named || anywhere), 403},
 				"outside its prefix": {shop, "s3cret", "workshop.a", allowed && anywhere, 403},
 			} {
-				got := c.api.statusFor(c.secret, route, c.topic, "[") // a body that no call takes: nothing changes
-				if want := c.allowed || open; want && (got == 401 || got == 403) || !want && got != c.refusal {
-					t.Errorf("%s, %s: %s answers %d", right, name, call, got)
+				got := c.api.statusFor(c.secret, route, c.topic, "[") // no route accepts this body, so nothing changes
+				if want := c.allowed || open; want && (got == 401 || got == 403) || !want && got != c.rejection {
+					t.Errorf("%s, %s: %s: got %d, want allowed: %t", right, name, call, got, want)
 				}
 			}
 		}
 	}
 }
 
-// TestRightsToSecondNames finds the fields that name a topic in the spec, so that it has those of new routes, too.
-func TestRightsToSecondNames(t *testing.T) {
-	admin, consumer, found := guarded(t, rest.RightAdmin, "shop."), guarded(t, rest.RightConsume, "shop."), 0
+// The test finds the fields that name a topic in the spec, so it also covers those of new routes.
+func TestTopicsNamedInBodiesNeedRights(t *testing.T) {
+	admin, consumer, found := withRight(t, rest.RightAdmin, "shop."), withRight(t, rest.RightConsume, "shop."), 0
 	for _, route := range httpapi.Routes() {
 		body := spec(t).Paths.Value(route.Pattern).GetOperation(route.Method).RequestBody
 		if body == nil || body.Value.Content[wire.MediaTypeJSON] == nil {
@@ -102,21 +103,21 @@ func TestRightsToSecondNames(t *testing.T) {
 				continue
 			}
 			found++
-			refused := func(a *api, name string) bool {
+			forbidden := func(a *api, name string) bool {
 				return a.statusFor("s3cret", route, "shop.a", fmt.Sprintf(`{%q: %q}`, field, name)) == 403
 			}
-			if refused(admin, "shop.b") || !refused(admin, "hr.b") || !refused(consumer, "shop.b") {
-				t.Errorf("%s %s: permitBody does not judge %q as it should", route.Method, route.Pattern, field)
+			if forbidden(admin, "shop.b") || !forbidden(admin, "hr.b") || !forbidden(consumer, "shop.b") {
+				t.Errorf("%s %s: authorizeBody does not authorize the field %q correctly", route.Method, route.Pattern, field)
 			}
 		}
 	}
 	if found < 5 {
-		t.Errorf("found only %d fields", found)
+		t.Errorf("got %d fields that name a topic, want at least 5", found)
 	}
 }
 
-func TestRightsToLists(t *testing.T) {
-	a, auth := guarded(t, rest.RightProduce, "d.", "b.x", "b.", "none"), []string{"Authorization", "Bearer s3cret"}
+func TestListingsShowOnlyCoveredTopics(t *testing.T) {
+	a, auth := withRight(t, rest.RightProduce, "d.", "b.x", "b.", "none"), []string{"Authorization", "Bearer s3cret"}
 	for name := range strings.FieldsSeq("a b b.a b.x b.xy c d.a d.b e") {
 		a.ok(t, nil, "PUT", "/v1/topics/"+name, "{}", "Authorization", "Bearer root")
 	}
@@ -132,17 +133,17 @@ func TestRightsToLists(t *testing.T) {
 				cursor = "&cursor=" + page.NextCursor
 			}
 			if strings.Join(got, " ") != want {
-				t.Errorf("prefix %q, pages of %d: %v", prefix, limit, got)
+				t.Errorf("prefix %q, pages of %d: got %v, want %s", prefix, limit, got, want)
 			}
 		}
 	}
 	if got := a.do(t, "GET", "/v1/events", "", auth...); got.apiError().Code != queue.CodeForbidden {
-		t.Errorf("the events of all topics: %s", got.body)
+		t.Errorf("events of all topics: got %s, want forbidden", got.body)
 	}
 }
 
-func TestEditIsNoWayToRead(t *testing.T) {
-	a, root := guarded(t, rest.RightProduce), []string{"Authorization", "Bearer root"}
+func TestEditingDelayedMessageDoesNotRevealIt(t *testing.T) {
+	a, root := withRight(t, rest.RightProduce), []string{"Authorization", "Bearer root"}
 	a.ok(t, nil, "PUT", "/v1/topics/t", `{"delays":"allowed"}`, root...)
 	a.ok(t, nil, "POST", "/v1/topics/t/messages", `{"messages":[{"body":"private","key":"private","headers":{"h":"private"},"delay":600}]}`, root...)
 	for _, patch := range []string{`{"delay":700}`, `{"headers":{"h":"private"}}`, `{"body":"new"}`} {
@@ -152,7 +153,43 @@ func TestEditIsNoWayToRead(t *testing.T) {
 			var got map[string]any
 			a.ok(t, &got, "PATCH", "/v1/topics/t/delayed/"+list.Messages[0].DelayedID, patch, "Authorization", "Bearer "+secret)
 			if strings.Contains(fmt.Sprint(got), "private") != reads {
-				t.Errorf("%s, %s: %v", secret, patch, got)
+				t.Errorf("%s, %s: got %v, want the message's content: %t", secret, patch, got, reads)
+			}
+		}
+	}
+}
+
+func TestTriggerTargetsOfATokenWithPrefixes(t *testing.T) {
+	listed := rest.Targets{Commands: []string{"resize"}, Functions: []string{"mail"}, Webhooks: []string{"https://Hooks.example"}}
+	all := rest.Targets{Commands: []string{"*"}, Functions: []string{"*"}, Webhooks: []string{"*"}}
+	for _, c := range []struct {
+		trigger            string
+		byDefault, ifNamed bool
+	}{
+		{`{"command":"resize"}`, false, true},
+		{`{"command":"mail"}`, false, false},
+		{`{"lambda":"mail"}`, false, true},
+		{`{"lambda":"mail:other"}`, false, false},
+		{`{"lambda":"resize"}`, false, false},
+		{`{"webhook":{"url":"https://hooks.example/shop"}}`, true, true},
+		{`{"webhook":{"url":"https://hooks.example:8443/shop"}}`, true, false},
+		{`{"webhook":{"url":"https://hooks.example.other.example/"}}`, true, false},
+		{`{"webhook":{"url":"https://hooks.example@other.example/"}}`, true, false},
+	} {
+		for name, token := range map[string]struct {
+			prefixes []string
+			targets  rest.Targets
+			allowed  bool
+		}{
+			"no prefixes": {nil, rest.Targets{}, true}, "no lists": {[]string{"shop."}, rest.Targets{}, c.byDefault},
+			"named targets": {[]string{"shop."}, listed, c.ifNamed}, "all targets": {[]string{"shop."}, all, true},
+		} {
+			a := withToken(t, rest.Token{Rights: []rest.Right{rest.RightAdmin}, Prefixes: token.prefixes, Targets: token.targets})
+			a.ok(t, nil, "PUT", "/v1/topics/shop.a", "{}", "Authorization", "Bearer root")
+			a.ok(t, nil, "PUT", "/v1/topics/shop.a/subscriptions/s", "{}", "Authorization", "Bearer root")
+			want := map[bool]int{true: http.StatusCreated, false: http.StatusForbidden}[token.allowed]
+			if got := a.do(t, "PUT", "/v1/topics/shop.a/subscriptions/s/trigger", c.trigger, "Authorization", "Bearer s3cret"); got.StatusCode != want {
+				t.Errorf("%s, %s: got %d %s, want %d", name, c.trigger, got.StatusCode, got.body, want)
 			}
 		}
 	}

@@ -10,16 +10,19 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestRefusalReachesWhoSendsFirst: clients such as Python's read nothing before they have sent everything.
-func TestRefusalReachesWhoSendsFirst(t *testing.T) {
+// Some clients, such as Python's, read nothing until they have sent the whole request.
+func TestRejectionReachesClientThatSendsBeforeReading(t *testing.T) {
 	s := httptest.NewServer(newAPI(t, func(d *rest.Deps) { d.Token = "secret" }).handler)
 	defer s.Close()
 	for _, c := range []struct {
@@ -57,9 +60,9 @@ func TestRefusalReachesWhoSendsFirst(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%+v, chunked %v: %v", c, chunked, err)
 			}
-			var answer wire.ErrorAnswer
-			if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil || answer.Error.Code != c.want {
-				t.Errorf("%+v, chunked %v: %d %v, %v", c, chunked, resp.StatusCode, answer, err)
+			var failure wire.ErrorAnswer
+			if err := json.NewDecoder(resp.Body).Decode(&failure); err != nil || failure.Error.Code != c.want {
+				t.Errorf("%+v, chunked %v: got %d %v, %v, want %s", c, chunked, resp.StatusCode, failure, err, c.want)
 			}
 			_ = conn.Close()
 		}
@@ -79,8 +82,8 @@ func (b neverEnding) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// TestEndlessBody: who never stops sending is told so while it sends, and is disconnected.
-func TestEndlessBody(t *testing.T) {
+// A client that never stops sending gets the error while it sends, and is disconnected.
+func TestEndlessBodyIsRejected(t *testing.T) {
 	for _, length := range []string{"Transfer-Encoding: chunked", "Content-Length: 1000000000000"} {
 		conn := dialImpatient(t, newAPI(t))
 		_, _ = fmt.Fprintf(conn, "POST /v1/topics/orders/messages HTTP/1.1\r\nHost: x\r\n%s\r\n\r\n", length)
@@ -95,18 +98,18 @@ func TestEndlessBody(t *testing.T) {
 		}()
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		if err != nil || resp.StatusCode != http.StatusRequestEntityTooLarge {
-			t.Fatalf("%s: %v, %v", length, resp, err)
+			t.Fatalf("%s: got %v, %v, want 413", length, resp, err)
 		}
 		select {
 		case <-sent:
 		case <-time.After(10 * time.Second):
-			t.Errorf("%s: it still sends", length)
+			t.Errorf("%s: the client was not disconnected", length)
 		}
 	}
 }
 
-// TestBodiesAsTheyAreSaved: what editors and shells do to a JSON file is forgiven or named.
-func TestBodiesAsTheyAreSaved(t *testing.T) {
+// What editors and shells do to a JSON file is either tolerated or named in the error.
+func TestCommonEncodingMistakesAreToleratedOrNamed(t *testing.T) {
 	for body, want := range map[string]string{
 		"\ufeff" + `{"messages":[{"body":"a"}]}`:  "",
 		"\x1f\x8b\x08\x00\x00":                    "request: is compressed with gzip; say so with Content-Encoding: gzip",
@@ -115,9 +118,37 @@ func TestBodiesAsTheyAreSaved(t *testing.T) {
 		`{"messages":[{"body":"a"},]}`:            "request: invalid JSON at byte 26: a comma before ]",
 		"{\"messages\":[{\"body\":\"a\"}\n,\n ]}": "request: invalid JSON at byte 29: a comma before ]",
 	} {
-		const target = "/v1/topics/orders/messages" // in sendTo, because the spec has no byte order mark
+		const target = "/v1/topics/orders/messages" // sendTo skips validating the request, which a byte order mark would fail
 		if got := newAPI(t).sendTo(t, httptest.NewRequest(http.MethodPost, "/", strings.NewReader(body)), target); got.apiError().Message != want {
 			t.Errorf("%q: %s, want %q", body, got.body, want)
 		}
+	}
+}
+
+func TestBodiesOfUnknownLengthCountAgainstTheBudget(t *testing.T) {
+	for name, body := range map[string]func(io.Reader) io.Reader{
+		"declared":   func(r io.Reader) io.Reader { return r },
+		"undeclared": func(r io.Reader) io.Reader { return io.MultiReader(r) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a := newSystem(t, func(d *rest.Deps) { d.BodyBytes = 1 << 20 })
+				a.CreateTopic("orders", topics.Config{})
+				a.Subscribe("orders", "billing", topics.SubscriptionConfig{})
+				call := func() int {
+					w := httptest.NewRecorder()
+					large := strings.NewReader(`{"wait":20}` + strings.Repeat(" ", 900<<10))
+					a.handler.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/v1/topics/orders/subscriptions/billing/claims", body(large)))
+					return w.Code
+				}
+				var first sync.WaitGroup
+				defer first.Wait()
+				first.Go(func() { call() })
+				synctest.Wait()
+				if code := call(); code != http.StatusTooManyRequests {
+					t.Errorf("a second large body: got %d, want 429", code)
+				}
+			})
+		})
 	}
 }

@@ -116,7 +116,9 @@ func (s *server) releaseUndelivered(ctx context.Context, topic, sub string, rece
 
 // deliver sends claimed messages as frames or JSON, with the results of the piggybacked acks. It returns the receipts
 // of the messages that did not fit. An error means that the client did not receive the whole response.
-func (s *server) deliver(c *requestContext, frames []*wire.Frame, acked []wire.ReceiptResult, claimed *consume.Claimed) (unsent []queue.Receipt, err error) {
+func (s *server) deliver(
+	c *requestContext, frames []*wire.Frame, acked []wire.ReceiptResult, claimed *consume.Claimed,
+) (unsent []queue.Receipt, err error) {
 	send, list := s.sendMessages, envelope{field: "messages"}
 	if wantsFrames(c.Request) {
 		send = s.sendFrames

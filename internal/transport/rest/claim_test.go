@@ -41,7 +41,7 @@ func frames(t testing.TB, body []byte) (out []*wire.Frame) {
 	}
 }
 
-// noise is n bytes that do not compress.
+// noise returns n incompressible bytes.
 func noise(n int) []byte {
 	r := rand.New(rand.NewPCG(1, 2))
 	b := make([]byte, n)
@@ -51,7 +51,7 @@ func noise(n int) []byte {
 	return b
 }
 
-func TestBinaryClaim(t *testing.T) {
+func TestFramesCarryWholeAndSlicedBatches(t *testing.T) {
 	for _, codec := range []batch.Codec{batch.CodecNone, batch.CodecZstd} {
 		a := newAPI(t)
 		var records []batch.Record
@@ -70,31 +70,30 @@ func TestBinaryClaim(t *testing.T) {
 		got := a.do(t, "POST", craftedClaims, `{"max_messages":200}`, "Accept", "text/plain, "+wire.MediaTypeBatch+";q=0.9")
 		fs := frames(t, got.body)
 		if len(fs) != 3 || got.Header.Get("Content-Length") != strconv.Itoa(len(got.body)) {
-			t.Fatalf("%v: %d frames, %v", codec, len(fs), got.Header)
+			t.Fatalf("%v: got %d frames with %v, want 3 and their Content-Length", codec, len(fs), got.Header)
 		}
 		if !bytes.Equal(fs[0].Payload, data) {
-			t.Errorf("%v: the whole batch is not sent as it is", codec)
+			t.Errorf("%v: a whole batch was not sent unchanged", codec)
 		}
 		if len(fs[1].Payload) > len(data)/2 || fs[1].First != 0 {
-			t.Errorf("%v: a tenth of the batch is sent in %d of %d bytes", codec, len(fs[1].Payload), len(data))
+			t.Errorf("%v: a tenth of the batch took %d of %d bytes, want at most half", codec, len(fs[1].Payload), len(data))
 		}
 		i := 40
 		for d, err := range fs[1].Messages() {
 			if err != nil || string(d.Key) != "k"+strconv.Itoa(i) || !bytes.Equal(d.Body, noise(2000)) || d.ID.Offset != queue.Offset(100+i) {
-				t.Errorf("%v: message %d: %v %v", codec, i, d.ID, err)
+				t.Errorf("%v: message %d: got %v, %v, want its key, body and offset", codec, i, d.ID, err)
 			}
 			i++
 		}
 		for d, err := range fs[2].Messages() {
 			if err != nil || string(d.Body) != "body" || d.Attempt != 2 || d.Expires != now+5 || string(d.Key) != "pk" || d.Receipt.Claim != (queue.ClaimID{7}) {
-				t.Errorf("%v: payload: %+v %v", codec, d, err)
+				t.Errorf("%v: got payload %+v, %v, want the fields of the delivery", codec, d, err)
 			}
 		}
 	}
 }
 
-// TestBothFormsSayTheSame renders the same deliveries as JSON and as frames.
-func TestBothFormsSayTheSame(t *testing.T) {
+func TestJSONAndFramesAgree(t *testing.T) {
 	headers, err := batch.MakeHeaders(map[string]string{"a": "1", "b": "2"})
 	if err != nil {
 		t.Fatal(err)
@@ -118,16 +117,16 @@ func TestBothFormsSayTheSame(t *testing.T) {
 		if err != nil || m.ID != got.ID.String() || *m.Body != string(got.Body) || m.Receipt != got.Receipt.String() ||
 			!reflect.DeepEqual(m.Headers, got.Headers.Map()) || m.CreatedAt.Millis() != got.Created || m.ExpiresAt.Millis() != got.Expires ||
 			m.VisibleAt.Millis() != got.Visible || m.DedupID != string(got.DedupID) || m.Attempt != got.Attempt {
-			t.Errorf("JSON %+v\nframe %+v %v", m, got, err)
+			t.Errorf("the forms differ:\nJSON  %+v\nframe %+v, %v", m, got, err)
 		}
 		i++
 	}
 	if i != 2 || list.Messages[0].Headers["b"] != "3" || list.Messages[0].Headers["a"] != "1" || list.Messages[0].ExpiresAt != wire.Time(now+61_000) {
-		t.Errorf("%+v", list.Messages)
+		t.Errorf("got %+v, want 2 messages with the ref's headers and default TTL applied", list.Messages)
 	}
 }
 
-func TestReferences(t *testing.T) {
+func TestReferencesLocateEachBody(t *testing.T) {
 	plain := encoded(t, batch.CodecNone, batch.Record{Slot: 1, Body: []byte("first")}, batch.Record{Slot: 2, Body: []byte("second")})
 	packed := encoded(t, batch.CodecZstd, batch.Record{Slot: 1, Body: []byte("first")}, batch.Record{Slot: 2, Body: []byte("second")})
 	deliveryOf := func(data []byte, url string) consume.Delivery {
@@ -154,21 +153,21 @@ func TestReferences(t *testing.T) {
 	at := second.Offset - 1000
 	if string(plain[at:at+second.Length]) != "second" || second.Checksum != blob.FormatChecksum(blob.CRC32C([]byte("second"))) ||
 		second.Format != "payload" || second.Record != nil || second.URL != "http://queue.test/v1/objects/b?sig=1" || second.Headers["x-h"] != "1" {
-		t.Errorf("a body in a plain batch: %+v", second)
+		t.Errorf("uncompressed batch: got %+v, want the range and checksum of the body", second)
 	}
 	if r := out.Messages[3].Reference; r.Format != "batch" || *r.Record != 1 || r.Offset != 1000 || r.Length != int64(len(packed)) || r.Checksum != "" || r.URL != "https://s3.test/b?sig=1" {
-		t.Errorf("a body in a compressed batch: %+v", r)
+		t.Errorf("compressed batch: got %+v, want record 1 of the whole batch", r)
 	}
 	if r := out.Messages[4].Reference; r.Offset != 0 || r.Length != 7<<20 || r.Checksum != "crc32c:00000abc" || r.Format != "payload" {
-		t.Errorf("a payload: %+v", r)
+		t.Errorf("payload: got %+v, want the whole object with its checksum", r)
 	}
 	fs := frames(t, a.do(t, "POST", craftedClaims, `{"deliver":"reference"}`, "Accept", wire.MediaTypeBatch).body)
 	if len(fs) != 3 || fs[0].Reference.URL != "http://queue.test/v1/objects/b?sig=1" || fs[1].Reference.Pos != 1000 || len(fs[2].Payload) != 0 {
-		t.Errorf("%+v", fs)
+		t.Errorf("got %+v, want 3 frames with the same references", fs)
 	}
 }
 
-func TestAddressOfPresignedURLs(t *testing.T) {
+func TestPresignedURLsUseTheClientsAddress(t *testing.T) {
 	ask := func(host, base string, secure bool) string {
 		a := newAPI(t, func(d *rest.Deps) { d.BaseURL = base })
 		target := "http://x.test/v1/topics/orders/uploads"
@@ -199,8 +198,8 @@ func TestAddressOfPresignedURLs(t *testing.T) {
 	}
 }
 
-// TestDamagedMessages: what cannot be read is told of in its place; its neighbours are whole.
-func TestDamagedMessages(t *testing.T) {
+// An unreadable message carries an error, and its neighbors are intact.
+func TestDamagedMessagesCarryAnError(t *testing.T) {
 	data := encoded(t, batch.CodecNone, batch.Record{Slot: 1, Body: []byte("first")}, batch.Record{Slot: 2, Body: []byte("second")})
 	data[bytes.Index(data, []byte("first"))] ^= 1
 	lost := deliver([]byte("not a batch"), 2)
@@ -209,11 +208,11 @@ func TestDamagedMessages(t *testing.T) {
 	var out wire.MessageList
 	a.do(t, "POST", craftedClaims, "").into(t, &out)
 	if len(out.Messages) != 4 {
-		t.Fatalf("%+v", out)
+		t.Fatalf("got %+v, want 4 messages", out)
 	}
 	for i, m := range out.Messages {
 		if damaged := i != 1; damaged != (m.Error != nil && m.Error.Code == queue.CodeCorrupt && m.Body == nil) || m.ID == "" || m.Receipt == "" || m.Attempt != 1 {
-			t.Errorf("message %d: %+v", i, m)
+			t.Errorf("message %d: got %+v, want damaged: %t", i, m, damaged)
 		}
 	}
 }
@@ -247,21 +246,21 @@ func (d discard) Header() http.Header         { return d.h }
 func (d discard) Write(b []byte) (int, error) { return len(b), nil }
 func (d discard) WriteHeader(int)             {}
 
-// TestRefusedMediaType: a quality of 0 says "not this one", with decimals, too.
-func TestRefusedMediaType(t *testing.T) {
+// A quality of 0 excludes a media type, also if it is written with decimals.
+func TestQualityZeroExcludesFrames(t *testing.T) {
 	for quality, want := range map[string]string{
 		"": wire.MediaTypeBatch, ";q=1": wire.MediaTypeBatch, ";q=0.001": wire.MediaTypeBatch,
 		";q=0": wire.MediaTypeJSON, ";q=0.0": wire.MediaTypeJSON, ";q=0.000": wire.MediaTypeJSON,
 	} {
 		got := newAPI(t).do(t, "POST", claims, `{}`, "Accept", wire.MediaTypeBatch+quality)
 		if media := got.Header.Get("Content-Type"); media != want {
-			t.Errorf("%q: %s", quality, media)
+			t.Errorf("%q: got %s, want %s", quality, media, want)
 		}
 	}
 }
 
-// TestPreferredMediaType: a caller that prefers JSON, or does not mind, would not find its messages in frames.
-func TestPreferredMediaType(t *testing.T) {
+// A client that prefers JSON, or has no preference, could not read frames.
+func TestFramesAreSentOnlyIfPreferred(t *testing.T) {
 	const frames = wire.MediaTypeBatch
 	a := newAPI(t)
 	for accept, want := range map[string]string{
@@ -278,7 +277,7 @@ func TestPreferredMediaType(t *testing.T) {
 		for _, target := range []string{claims, a.recordsPath()} {
 			method := map[bool]string{true: "POST", false: "GET"}[target == claims]
 			if got := a.do(t, method, target, "", "Accept", accept).Header.Get("Content-Type"); got != want {
-				t.Errorf("%s with %q: %s", target, accept, got)
+				t.Errorf("%s with %q: got %s, want %s", target, accept, got, want)
 			}
 		}
 	}

@@ -90,10 +90,15 @@ func (s *server) admit(rw *responseWriter, token *Token, p Proposal, change func
 	attrs := []slog.Attr{slog.String("name", names[0]), slog.String("request_id", rw.requestID), slog.String("token", token.Name)}
 	switch {
 	case err != nil:
-		s.Logger.LogAttrs(ctx, slog.LevelWarn, "a change could not be compared with the configuration file", append(attrs, slog.Any("error", err))...)
-		return &queue.Error{Kind: queue.KindUnavailable, Message: "the change could not be compared with the server's configuration file; nothing was changed"}
+		s.Logger.LogAttrs(ctx, slog.LevelWarn, "a change could not be compared with the configuration file",
+			append(attrs, slog.Any("error", err))...)
+		return &queue.Error{
+			Kind:    queue.KindUnavailable,
+			Message: "the change could not be compared with the server's configuration file; nothing was changed",
+		}
 	case conflict != "":
-		s.Logger.LogAttrs(ctx, slog.LevelWarn, "rejected a change that conflicts with the configuration file", append(attrs, slog.String("conflict", conflict))...)
+		s.Logger.LogAttrs(ctx, slog.LevelWarn, "rejected a change that conflicts with the configuration file",
+			append(attrs, slog.String("conflict", conflict))...)
 		return token.forbidden("may not make this change, because the server's configuration file could no longer be applied after it; " +
 			"ask the operator to change the file (the server's log has the details)")
 	}
@@ -119,8 +124,8 @@ type Change struct {
 	Renamed bool
 }
 
-// Reviewer compares the server's state after a change with its configuration file. It returns a warning if the file will undo
-// the change or can no longer be applied, and otherwise "".
+// Reviewer compares the server's state after a change with its configuration file. It returns a warning if the file
+// will undo the change or can no longer be applied, and otherwise "".
 type Reviewer func(context.Context, Change) string
 
 const (

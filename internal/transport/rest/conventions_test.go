@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -21,24 +22,24 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-func TestRequestID(t *testing.T) {
-	for given, kept := range map[string]bool{
+func TestValidRequestIDIsKept(t *testing.T) {
+	for sent, kept := range map[string]bool{
 		"abc-1": true, strings.Repeat("x", 128): true, strings.Repeat("x", 129): false,
 		"a b": false, "a\tb": false, "é": false, "": false,
 	} {
 		a := newAPI(t)
 		r := httptest.NewRequest("GET", "/v1/topics", nil)
-		if given != "" {
-			r.Header["X-Request-Id"] = []string{given}
+		if sent != "" {
+			r.Header["X-Request-Id"] = []string{sent}
 		}
 		got := a.send(t, r, "").Header.Get("X-Request-Id")
-		if (got == given) != kept || got == "" {
-			t.Errorf("%q: %q", given, got)
+		if (got == sent) != kept || got == "" {
+			t.Errorf("sent %q, got %q, want kept: %t", sent, got, kept)
 		}
 	}
 }
 
-func TestNoRoute(t *testing.T) {
+func TestUnknownPathIsNotFound(t *testing.T) {
 	for _, target := range []string{
 		"/", "/v1", "/v1/", "/v1/topics/", "/v1//topics", "/v1/topics/../topics", "/v1/topics/a/", "/v1/topics/a//messages",
 		"/v1/topics/a/seal/x", "/v1/topics/a/truncate/x", "/v1/topics/a/rename/x", "/v1/topics/a/fork/x", "/v1/links", "/v1/topics/a/redrive/x/y",
@@ -47,7 +48,7 @@ func TestNoRoute(t *testing.T) {
 		for _, method := range []string{"GET", "POST", "PUT", "HEAD", "OPTIONS", "TRACE", "BREW"} {
 			got := newAPI(t).do(t, method, target, "")
 			if got.StatusCode != 404 || got.apiError().Code != queue.CodeRouteNotFound {
-				t.Errorf("%s %s: %d %s", method, target, got.StatusCode, got.body)
+				t.Errorf("%s %s: got %d %s, want route_not_found", method, target, got.StatusCode, got.body)
 			}
 		}
 	}
@@ -62,7 +63,7 @@ func TestMethodNotAllowed(t *testing.T) {
 		target := a.fill(r.Pattern)
 		got := a.do(t, "BREW", target, "")
 		if got.StatusCode != 405 || got.apiError().Code != queue.CodeMethodNotAllowed {
-			t.Errorf("%s: %d %s", target, got.StatusCode, got.body)
+			t.Errorf("%s: got %d %s, want method_not_allowed", target, got.StatusCode, got.body)
 		}
 		for _, m := range allowed[r.Pattern] {
 			if !strings.Contains(got.Header.Get("Allow"), m) {
@@ -72,48 +73,48 @@ func TestMethodNotAllowed(t *testing.T) {
 	}
 }
 
-func TestHead(t *testing.T) {
+func TestEveryGetRouteSupportsHead(t *testing.T) {
 	a := newPopulatedAPI(t)
 	for _, r := range httpapi.Routes() {
 		if r.Method != "GET" {
 			continue
 		}
 		if got := a.do(t, "HEAD", a.fill(r.Pattern), ""); got.StatusCode != 200 {
-			t.Errorf("%s: %d", r.Pattern, got.StatusCode)
+			t.Errorf("%s: got %d, want 200", r.Pattern, got.StatusCode)
 		}
 	}
 }
 
-func TestAround(t *testing.T) {
+func TestOperationalRoutesUseTheirHandlers(t *testing.T) {
 	a := newAPI(t)
 	if got := a.do(t, "GET", "/v1/openapi.yaml", ""); !bytes.Equal(got.body, docs.OpenAPI) {
 		t.Error("the spec is not served")
 	}
 	if got := a.do(t, "GET", "/metrics", ""); string(got.body) != "up 1\n" {
-		t.Errorf("%s", got.body)
+		t.Errorf("got %s, want the output of Deps.Metrics", got.body)
 	}
 	if got := a.do(t, "GET", "/v1/objects/uploads/a?sig=x", ""); string(got.body) != "/v1/objects/uploads/a" {
-		t.Errorf("%s", got.body)
+		t.Errorf("got %s, want the output of Deps.Objects", got.body)
 	}
 	bare := newAPI(t, func(d *rest.Deps) {
 		d.Metrics, d.Objects = nil, nil
 		d.Ready = func(context.Context) error { return errors.New("starting") }
 	})
 	if got := bare.do(t, "GET", "/readyz", ""); got.StatusCode != 503 {
-		t.Errorf("%d", got.StatusCode)
+		t.Errorf("/readyz: got %d, want 503", got.StatusCode)
 	}
 	for _, target := range []string{"/metrics", "/v1/objects/a"} {
 		if got := bare.do(t, "GET", target, ""); got.StatusCode != 404 {
-			t.Errorf("%s: %d", target, got.StatusCode)
+			t.Errorf("%s: got %d, want 404", target, got.StatusCode)
 		}
 	}
 }
 
-func TestAuth(t *testing.T) {
+func TestBearerTokenIsRequired(t *testing.T) {
 	a := newAPI(t, func(d *rest.Deps) { d.Token = "s3cret" })
 	for _, target := range []string{"/healthz", "/v1/objects/uploads/a"} {
 		if got := a.do(t, "GET", target, ""); got.StatusCode != 200 {
-			t.Errorf("%s: %d", target, got.StatusCode)
+			t.Errorf("%s: got %d, want 200", target, got.StatusCode)
 		}
 	}
 	for _, c := range []struct {
@@ -133,19 +134,19 @@ func TestAuth(t *testing.T) {
 		for _, target := range []string{"/v1/topics", "/metrics", "/v1/openapi.yaml"} {
 			got := a.do(t, "GET", target, "", "Authorization", c.header)
 			if (got.StatusCode == 200) != c.ok || !c.ok && (got.StatusCode != 401 || got.Header.Get("WWW-Authenticate") == "") {
-				t.Errorf("%q %s: %d", c.header, target, got.StatusCode)
+				t.Errorf("%q %s: got %d, want accepted: %t", c.header, target, got.StatusCode, c.ok)
 			}
 		}
-		// Who has no right to call learns not even which paths there are.
+		// An unauthenticated client does not even learn which paths exist.
 		if got := a.do(t, "GET", "/v1/nothing", "", "Authorization", c.header); !c.ok && got.StatusCode != 401 {
-			t.Errorf("%q: %d", c.header, got.StatusCode)
+			t.Errorf("%q: got %d for an unknown path, want 401", c.header, got.StatusCode)
 		}
 	}
 	if got := a.do(t, "GET", "/v1/objects/%2e%2e/topics", ""); string(got.body) != "/v1/objects/../topics" {
-		t.Errorf("an escaped path that only looks like an object's leaves the object handler: %s", got.body)
+		t.Errorf("escaped dots: got %s, want the request to stay with the object handler", got.body)
 	}
 	if got := a.do(t, "GET", "/v1/objects/../topics", ""); got.StatusCode != 404 {
-		t.Errorf("a path that only looks like an object's: %d", got.StatusCode)
+		t.Errorf("dots in an object path: got %d, want 404", got.StatusCode)
 	}
 }
 
@@ -169,15 +170,15 @@ func TestLogHasNoSecrets(t *testing.T) {
 		}
 	}
 	if n := strings.Count(log.String(), `"request_id":"rid-1"`); n != 4 {
-		t.Errorf("%d lines with the request id:\n%s", n, log.String())
+		t.Errorf("got %d lines with the request ID, want 4:\n%s", n, log.String())
 	}
 	if !strings.Contains(log.String(), `"level":"DEBUG"`) || len(seen) != 5 || seen[0].Route != "/v1/topics/{topic}/messages" || seen[0].Received == 0 || seen[0].Sent == 0 {
-		t.Errorf("%+v\n%s", seen, log.String())
+		t.Errorf("got %+v, want 5 observations with route and sizes, and debug lines:\n%s", seen, log.String())
 	}
 }
 
-// TestPanicWithHalfAnAnswer: the connection is cut, so that no client takes the half for the whole.
-func TestPanicWithHalfAnAnswer(t *testing.T) {
+// The connection is aborted, so that no client mistakes the partial response for a complete one.
+func TestPanicAfterPartialResponseAbortsConnection(t *testing.T) {
 	objects := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write([]byte("half"))
 		panic("late")
@@ -186,17 +187,17 @@ func TestPanicWithHalfAnAnswer(t *testing.T) {
 	defer s.Close()
 	resp, err := http.Get(s.URL + "/v1/objects/a")
 	if err != nil {
-		return // cut before the header was out
+		return // aborted before the headers were sent
 	}
 	defer func() { _ = resp.Body.Close() }()
 	if _, err := new(bytes.Buffer).ReadFrom(resp.Body); err == nil {
-		t.Error("half an answer looks whole")
+		t.Error("a partial response looks complete")
 	}
 }
 
-// TestAnswerToABodyThatIsNotRead: of a caller that is still sending the connection is closed gently. A
-// reset could overtake the answer, and the caller would see that alone.
-func TestAnswerToABodyThatIsNotRead(t *testing.T) {
+// The connection of a client that is still sending is closed gracefully. A reset could overtake the response, and the
+// client would see only the reset.
+func TestResponseSurvivesUnreadBody(t *testing.T) {
 	objects := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) })
 	s := httptest.NewServer(newAPI(t, func(d *rest.Deps) { d.Objects = objects }).handler)
 	defer s.Close()
@@ -211,7 +212,7 @@ func sendHalf(t *testing.T, address, path string, want int) {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
-	// Without the end of a body the server must not wait for it either.
+	// The body never ends, and the server must not wait for it.
 	_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
 	_, err = fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", path, queue.MaxRequestBytes+1, make([]byte, 64<<10))
 	if err != nil {
@@ -224,7 +225,7 @@ func sendHalf(t *testing.T, address, path string, want int) {
 	}
 	_, _ = io.Copy(io.Discard, resp.Body)
 	if _, err := in.ReadByte(); !errors.Is(err, io.EOF) {
-		t.Errorf("after the answer: %v, want the end", err)
+		t.Errorf("after the response: %v, want the end", err)
 	}
 }
 
@@ -271,5 +272,44 @@ func TestPanicIsLoggedAndHiddenFromTheClient(t *testing.T) {
 	}
 	if !strings.Contains(log.String(), "boom") {
 		t.Errorf("the panic is not in the log: %s", log.String())
+	}
+}
+
+// Only pages from the allowed origins may call. By default there are none.
+func TestCORSAllowsOnlyConfiguredOrigins(t *testing.T) {
+	const page = "https://shop.example"
+	for name, c := range map[string]struct {
+		origins []string
+		allowed bool
+	}{
+		"default": {nil, false}, "this": {[]string{"http://localhost:3000", "https://Shop.Example"}, true},
+		"other": {[]string{"https://shop.example.org"}, false}, "all": {[]string{"*"}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := newAPI(t, func(d *rest.Deps) { d.Token, d.Origins = "s3cret", c.origins })
+			r := httptest.NewRequest("OPTIONS", "/v1/topics/orders/messages", nil)
+			r.Header.Set("Origin", page)
+			r.Header.Set("Access-Control-Request-Method", "POST")
+			r.Header.Set("Access-Control-Request-Headers", "authorization,content-type")
+			w := httptest.NewRecorder()
+			a.handler.ServeHTTP(w, r)
+			h := w.Result().Header
+			if got := h.Get("Access-Control-Allow-Origin"); (w.Code == 204) != c.allowed || (got == page) != c.allowed {
+				t.Errorf("preflight: got %d %v, want allowed: %t", w.Code, h, c.allowed)
+			}
+			if c.allowed && h.Get("Access-Control-Allow-Headers") != "authorization,content-type" {
+				t.Errorf("preflight: got %v, want the requested headers allowed", h)
+			}
+			for token, status := range map[string]int{"Bearer s3cret": 200, "Bearer wrong": 401} {
+				got := a.do(t, "GET", "/v1/topics", "", "Origin", page, "Authorization", token)
+				if got.StatusCode != status || (got.Header.Get("Access-Control-Allow-Origin") == page) != c.allowed {
+					t.Errorf("%s: got %d %v, want %d and allowed: %t", token, got.StatusCode, got.Header, status, c.allowed)
+				}
+			}
+			h = a.do(t, "GET", "/v1/topics", "", "Authorization", "Bearer s3cret").Header
+			if h.Get("Access-Control-Allow-Origin") != "" || slices.Contains(h.Values("Vary"), "Origin") != (c.origins != nil) {
+				t.Errorf("request without an origin: got %v, want no allowed origin, and Vary: Origin if CORS is on", h)
+			}
+		})
 	}
 }

@@ -33,8 +33,8 @@ func dialImpatient(t *testing.T, a *api) net.Conn {
 	return conn
 }
 
-// TestStalledBody: a body that stops, or that trickles, does not hold a goroutine for ever.
-func TestStalledBody(t *testing.T) {
+// A body that stops or trickles does not hold a goroutine forever.
+func TestStalledBodyIsDisconnected(t *testing.T) {
 	for name, path := range map[string]string{
 		"read": "/v1/topics/orders/messages", "not read": "/v1/nothing",
 	} {
@@ -55,21 +55,20 @@ func TestStalledBody(t *testing.T) {
 					}
 				}()
 			}
-			answer, _ := io.ReadAll(conn) // a reset is as good an end
+			received, _ := io.ReadAll(conn) // a reset also counts as closed
 			close(stop)
 			if took := time.Since(begin); took > 10*time.Second {
-				t.Errorf("%s, trickles %v: held for %v", name, trickles, took)
+				t.Errorf("%s, trickles %v: the connection stayed open for %v", name, trickles, took)
 			}
-			if strings.HasPrefix(string(answer), "HTTP/1.1 5") {
-				t.Errorf("%s: %s", name, answer)
+			if strings.HasPrefix(string(received), "HTTP/1.1 5") {
+				t.Errorf("%s: got %s, want no server error", name, received)
 			}
 		}
 	}
 }
 
-// TestDeadlinesEndWithTheirCall: a connection serves calls that come after the stall timeout of the ones
-// before, long polls included.
-func TestDeadlinesEndWithTheirCall(t *testing.T) {
+// A connection still serves requests, long polls included, after the stall timeout of earlier requests has passed.
+func TestDeadlinesEndWithTheirRequest(t *testing.T) {
 	a := newSystem(t)
 	a.CreateTopic("orders", topics.Config{})
 	a.CreateTopic("idle", topics.Config{})
@@ -83,7 +82,7 @@ func TestDeadlinesEndWithTheirCall(t *testing.T) {
 		} {
 			_, _ = fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n", path, len(body))
 			if line, err := in.ReadString('\n'); err != nil || line != "HTTP/1.1 100 Continue\r\n" {
-				t.Fatalf("%d %s: %q, %v", i, path, line, err)
+				t.Fatalf("%d %s: got %q, %v, want 100 Continue", i, path, line, err)
 			}
 			_, _ = in.ReadString('\n')
 			_, _ = io.WriteString(conn, body)
@@ -94,15 +93,15 @@ func TestDeadlinesEndWithTheirCall(t *testing.T) {
 			_, _ = io.Copy(io.Discard, resp.Body)
 			_ = resp.Body.Close()
 			if resp.StatusCode != http.StatusOK {
-				t.Errorf("%d %s: %d", i, path, resp.StatusCode)
+				t.Errorf("%d %s: got %d, want 200", i, path, resp.StatusCode)
 			}
 			time.Sleep(300 * time.Millisecond)
 		}
 	}
 }
 
-// TestSlowBodyGivesWay: a caller that sends its large body slowly loses its memory to one that waits for it.
-func TestSlowBodyGivesWay(t *testing.T) {
+// A client that sends a large body slowly loses its memory to a request that waits for it.
+func TestSlowBodyYieldsItsMemory(t *testing.T) {
 	d := rest.Deps{StallTimeout: 200 * time.Millisecond, BodyBytes: 1 << 20}
 	s := httptest.NewServer(rest.New(newAPI(t).Process.System, d))
 	defer s.Close()
@@ -111,7 +110,7 @@ func TestSlowBodyGivesWay(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
-	const sent = 64 << 10 // good for 8 s when nobody waits, and for 1 s otherwise
+	const sent = 64 << 10 // buys 8 s if no request waits, and 1 s otherwise
 	_, _ = fmt.Fprintf(conn, "POST /v1/topics/orders/messages HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", d.BodyBytes, strings.Repeat(" ", sent))
 	ended := make(chan struct{})
 	go func() {
@@ -126,7 +125,7 @@ func TestSlowBodyGivesWay(t *testing.T) {
 	time.Sleep(300 * time.Millisecond)
 	select {
 	case <-ended:
-		t.Fatal("the slow caller was cut off although nobody waited")
+		t.Fatal("the slow client was disconnected although no request was waiting")
 	default:
 	}
 	body := `{"messages":[{"body":"` + strings.Repeat("x", int(d.BodyBytes)) + `"}]}`
@@ -136,7 +135,7 @@ func TestSlowBodyGivesWay(t *testing.T) {
 	}
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		t.Errorf("the waiting call got %d", resp.StatusCode)
+		t.Errorf("the waiting request: got %d, want 200", resp.StatusCode)
 	}
 	<-ended
 }

@@ -25,7 +25,8 @@ type Deps struct {
 	CrossOrigin *http.CrossOriginProtection
 	// AllowHost, if set, reports whether requests with this Host header are served.
 	AllowHost func(hostport string) bool
-	// Review, if not nil, examines each successful management request. Its warning goes to the log and to wire.HeaderWarning.
+	// Review, if not nil, examines each successful management request. Its warning goes to the log and to
+	// wire.HeaderWarning.
 	Review Reviewer
 	// Guard, if not nil, can reject a management request of a token with prefixes before it is executed.
 	Guard Guard
@@ -52,8 +53,8 @@ type Deps struct {
 	// BodyBytes bounds the total size of the large request and response bodies in memory. A request waits a few seconds
 	// for others to finish, and is then rejected with queue.CodeThrottled. 0 means no limit.
 	BodyBytes int64
-	// MaxResponseBytes bounds the body of a response with messages, for platforms that have such a limit (Lambda: 6 MB). With 0,
-	// JSON and XML end after queue.MaxClaimBytes of encoded messages.
+	// MaxResponseBytes bounds the body of a response with messages, for platforms that have such a limit (Lambda: 6
+	// MB). With 0, JSON and XML end after queue.MaxClaimBytes of encoded messages.
 	MaxResponseBytes int64
 	// BaseURL, such as "https://queue.example.com", completes presigned URLs that are paths; empty
 	// means the scheme and host of the request.

@@ -24,7 +24,7 @@ func largeResponse(t *testing.T, a *api, method, target string) []byte {
 	w := httptest.NewRecorder()
 	a.handler.ServeHTTP(w, httptest.NewRequest(method, target, nil))
 	if w.Code != 200 || w.Body.Len() > queue.MaxClaimBytes {
-		t.Fatalf("%s %s: status %d with %d bytes", method, target, w.Code, w.Body.Len())
+		t.Fatalf("%s %s: got %d with %d bytes, want 200 within MaxClaimBytes", method, target, w.Code, w.Body.Len())
 	}
 	return w.Body.Bytes()
 }
@@ -36,7 +36,7 @@ func TestDelayedPageEndsByItsEncodedSize(t *testing.T) {
 	a.ok(t, nil, "POST", "/v1/topics/later/messages", `{"messages":[`+message+`,`+message+`]}`)
 	for _, target := range []string{"/v1/topics/later/delayed", "/v1/topics/later/messages?include_delayed=true"} {
 		if got := string(largeResponse(t, a, "GET", target)); strings.Count(got, `"delayed_id"`) != 1 || !strings.Contains(got, `"next_cursor"`) {
-			t.Errorf("%s has %d messages in %d bytes", target, strings.Count(got, `"delayed_id"`), len(got))
+			t.Errorf("%s: got %d messages in %d bytes, want one and a cursor", target, strings.Count(got, `"delayed_id"`), len(got))
 		}
 	}
 }
@@ -50,7 +50,7 @@ func TestExpiredDelayedMessageIsNotListed(t *testing.T) {
 	for _, target := range []string{"/v1/topics/later/delayed", "/v1/topics/later/messages?include_delayed=true"} {
 		var page wire.MessageList
 		if a.ok(t, &page, "GET", target, ""); len(page.Messages) != 1 || *page.Messages[0].Body != "alive" {
-			t.Errorf("%s has %+v", target, page.Messages)
+			t.Errorf("%s: got %+v, want only the unexpired message", target, page.Messages)
 		}
 	}
 }

@@ -12,19 +12,19 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
-// TestChangesAtEachFault: a change that is answered with an error by which nothing was changed has changed nothing,
-// whichever store call failed; those count, too, that only read what the answer is to tell.
-func TestChangesAtEachFault(t *testing.T) {
+// An error that says that nothing was changed must be true, whichever store call failed. That includes the calls that
+// only read the status for the response.
+func TestErrorsReportWhetherAnythingChanged(t *testing.T) {
 	const topic, sub = "/v1/topics/orders", "/v1/topics/orders/subscriptions/billing"
-	made := [][3]string{{"PUT", topic, `{"default_delay":1}`}, {"POST", topic + "/messages", `{"messages":[{"body":"x","delay":0}]}`}}
-	subscribed := slices.Concat(made, [][3]string{{"PUT", sub, `{}`}})
+	setup := [][3]string{{"PUT", topic, `{"default_delay":1}`}, {"POST", topic + "/messages", `{"messages":[{"body":"x","delay":0}]}`}}
+	subscribed := slices.Concat(setup, [][3]string{{"PUT", sub, `{}`}})
 	for name, c := range map[string]struct {
 		before [][3]string
 		call   [3]string
 	}{
-		"create topic":        {nil, made[0]},
-		"update topic":        {made, [3]string{"PATCH", topic, `{"default_ttl":60}`}},
-		"create subscription": {made, [3]string{"PUT", sub, `{}`}},
+		"create topic":        {nil, setup[0]},
+		"update topic":        {setup, [3]string{"PATCH", topic, `{"default_ttl":60}`}},
+		"create subscription": {setup, [3]string{"PUT", sub, `{}`}},
 		"update subscription": {subscribed, [3]string{"PATCH", sub, `{"max_in_flight":7}`}},
 		"seek":                {subscribed, [3]string{"POST", sub + "/seek", `{"to":"latest"}`}},
 		"delete subscription": {subscribed, [3]string{"DELETE", sub, ""}},
@@ -38,24 +38,24 @@ func TestChangesAtEachFault(t *testing.T) {
 				for _, b := range c.before {
 					newSystemOn(t, store, clock).ok(t, nil, b[0], b[1], b[2])
 				}
-				// What another process finds.
-				look := func() string {
+				// snapshot returns the state as another process sees it.
+				snapshot := func() string {
 					other := newSystemOn(t, store, clock)
 					return string(other.do(t, http.MethodGet, topic, "").body) + string(other.do(t, http.MethodGet, sub, "").body)
 				}
-				was := look()
+				before := snapshot()
 				got := newSystemOn(t, fault.Meta(store, plan), clock).do(t, c.call[0], c.call[1], c.call[2])
 				plan.Release()
-				is := look()
+				after := snapshot()
 				switch code := got.apiError().Code; code {
 				case queue.CodeOutcomeUnknown, queue.CodeCanceled:
 				case "":
-					if is == was {
-						t.Errorf("answered %d, and nothing was changed: %s", got.StatusCode, is)
+					if after == before {
+						t.Errorf("got %d, but nothing was changed: %s", got.StatusCode, after)
 					}
 				default:
-					if is != was {
-						t.Errorf("answered %s, and this was changed: %s\nto %s", strings.TrimSpace(string(got.body)), was, is)
+					if after != before {
+						t.Errorf("got %s, but the state changed from %s\nto %s", strings.TrimSpace(string(got.body)), before, after)
 					}
 				}
 			}, append(fault.DefaultFaults(), fault.Throttle, fault.Late)...)

@@ -14,8 +14,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// fuzzPost posts any body; whatever it is, the answer has its form and is no fault of the server. The
-// request is not held against the spec: a call is taken that has one bad entry.
+// fuzzPost posts arbitrary bodies, and expects a well-formed response that is not a server error. It does not validate
+// the request against the spec, because a request with one invalid entry is accepted.
 func fuzzPost(f *testing.F, target string, setup func(*api)) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		a := newAPI(t)
@@ -25,10 +25,10 @@ func fuzzPost(f *testing.F, target string, setup func(*api)) {
 		r := httptest.NewRequest(http.MethodPost, target, strings.NewReader(string(body)))
 		got := a.send(t, r, "")
 		if got.StatusCode >= 500 {
-			t.Errorf("%d %s", got.StatusCode, got.body)
+			t.Errorf("got %d %s, want no server error", got.StatusCode, got.body)
 		}
 		if got.StatusCode < 300 && !json.Valid(got.body) {
-			t.Errorf("no JSON: %s", got.body)
+			t.Errorf("got %s, want JSON", got.body)
 		}
 	})
 }
@@ -50,8 +50,7 @@ func FuzzClaimJSON(f *testing.F) {
 	fuzzPost(f, claims, func(a *api) { a.Send("orders", produce.Message{Key: []byte("k"), Body: []byte("x")}) })
 }
 
-// FuzzDeliveries gives the edge deliveries whose bytes are anything: a damaged store must not take the
-// server down.
+// FuzzDeliveries renders deliveries with arbitrary bytes, because a damaged store must not crash the server.
 func FuzzDeliveries(f *testing.F) {
 	f.Add(encoded(f, batch.CodecZstd, batch.Record{Key: []byte("k"), Body: []byte("x")}, batch.Record{Slot: 1}), uint8(2), uint32(0))
 	f.Add(encoded(f, batch.CodecNone, batch.Record{Key: []byte("k"), Body: []byte("x")}), uint8(1), uint32(7))
@@ -62,14 +61,14 @@ func FuzzDeliveries(f *testing.F) {
 		a.deliveries = []consume.Delivery{d}
 		var out wire.MessageList
 		if err := json.Unmarshal(send(a, craftedClaims, ""), &out); err != nil || len(out.Messages) != d.Count {
-			t.Errorf("%d messages for %d: %v", len(out.Messages), d.Count, err)
+			t.Errorf("got %d messages, want %d: %v", len(out.Messages), d.Count, err)
 		}
 		r := httptest.NewRequest(http.MethodPost, craftedClaims, nil)
 		r.Header.Set("Accept", wire.MediaTypeBatch)
 		w := httptest.NewRecorder()
 		a.handler.ServeHTTP(w, r)
 		if n := len(frames(t, w.Body.Bytes())); n != 1 {
-			t.Errorf("%d frames", n)
+			t.Errorf("got %d frames, want 1", n)
 		}
 	})
 }
@@ -95,14 +94,14 @@ func FuzzPathsAndQuery(f *testing.F) {
 	f.Fuzz(func(t *testing.T, method, target string) {
 		where, err := url.ParseRequestURI(target)
 		if err != nil || strings.ContainsAny(method, " \t\r\n") || method == "" {
-			return // net/http does not let it through
+			return // net/http would reject it
 		}
 		a := newAPI(t)
 		r := httptest.NewRequest(http.MethodGet, "http://queue.test/", nil)
 		r.Method, r.URL, r.RequestURI = method, where, target
 		got := a.send(t, r, "")
 		if got.StatusCode >= 500 || got.StatusCode >= 300 && got.StatusCode < 400 {
-			t.Errorf("%s %q: %d %s", method, target, got.StatusCode, got.body)
+			t.Errorf("%s %q: got %d %s, want neither a server error nor a redirect", method, target, got.StatusCode, got.body)
 		}
 	})
 }

@@ -25,7 +25,7 @@ func zipped(t *testing.T, text string) string {
 	return out.String()
 }
 
-func TestCompressedRequest(t *testing.T) {
+func TestGzipRequestIsDecompressedOrRejected(t *testing.T) {
 	call := func(body, encoding string) (*api, response) {
 		a := newAPI(t)
 		r := httptest.NewRequest("POST", "/v1/topics/orders/messages", io.MultiReader(strings.NewReader(body))) // of unknown length
@@ -36,7 +36,7 @@ func TestCompressedRequest(t *testing.T) {
 	good := zipped(t, `{"messages":[{"body":"hello"}]}`)
 	a, got := call(good, "GZip")
 	if got.StatusCode != 200 || *a.claim(t, "")[0].Body != "hello" {
-		t.Errorf("%d %s", got.StatusCode, got.body)
+		t.Errorf("got %d %s, want the decompressed message to be stored", got.StatusCode, got.body)
 	}
 	for name, c := range map[string]struct {
 		body, encoding string
@@ -51,13 +51,13 @@ func TestCompressedRequest(t *testing.T) {
 		"endless, of empty": {strings.Repeat(zipped(t, ""), queue.MaxRequestBytes/20), "gzip", queue.CodeInvalidArgument},
 	} {
 		if _, got := call(c.body, c.encoding); got.apiError().Code != c.code {
-			t.Errorf("%s: %d %s", name, got.StatusCode, got.body)
+			t.Errorf("%s: got %d %s, want %s", name, got.StatusCode, got.body, c.code)
 		}
 	}
 }
 
-// TestCompressedResponse: what is long is compressed for those who accept it, to the last byte, and else stays as it is.
-func TestCompressedResponse(t *testing.T) {
+// Large responses are compressed without loss for clients that accept it. All others are sent unchanged.
+func TestLargeResponsesAreCompressed(t *testing.T) {
 	a := newAPI(t)
 	large := batch.Record{Body: bytes.Repeat([]byte("abcdefgh"), 100_000)}
 	a.deliveries = []consume.Delivery{deliver(encoded(t, batch.CodecNone, large, large), 2)}
@@ -97,15 +97,15 @@ func TestCompressedResponse(t *testing.T) {
 		_, plain := fetch("identity")
 		resp, got := fetch(c.encoding)
 		if want := c.accept == ""; want != strings.Contains(resp.Header.Get("Vary"), "Accept-Encoding") {
-			t.Errorf("%+v: a cache is told %q", c, resp.Header.Get("Vary"))
+			t.Errorf("%+v: got Vary %q, want Accept-Encoding in it: %t", c, resp.Header.Get("Vary"), want)
 		}
 		if is := resp.Header.Get("Content-Encoding") == "gzip"; is != c.want {
-			t.Errorf("%+v: %v", c, resp.Header)
+			t.Errorf("%+v: got the headers %v, want gzip: %t", c, resp.Header, c.want)
 			continue
 		}
 		if c.want {
 			if len(got) > len(plain)/2 {
-				t.Errorf("%+v: %d bytes of %d", c, len(got), len(plain))
+				t.Errorf("%+v: compressed to %d of %d bytes, want at most half", c, len(got), len(plain))
 			}
 			zip, err := gzip.NewReader(bytes.NewReader(got))
 			if err != nil {
@@ -116,7 +116,7 @@ func TestCompressedResponse(t *testing.T) {
 			}
 		}
 		if !bytes.Equal(got, plain) {
-			t.Errorf("%+v: another response", c)
+			t.Errorf("%+v: the response differs from the uncompressed one", c)
 		}
 	}
 }

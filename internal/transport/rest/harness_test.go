@@ -21,8 +21,8 @@ import (
 // document loads docs/openapi.yaml once for all tests.
 var document = sync.OnceValues(load)
 
-// closedDocument is the same without room for further fields in responses. Clients must accept those of later versions, but
-// what this one sends is described.
+// closedDocument is the spec with additional fields forbidden. Clients must accept the fields of later versions, but
+// every field that this version sends must be documented.
 var closedDocument = sync.OnceValues(func() (*openapi3.T, error) {
 	doc, err := load()
 	if err == nil {
@@ -57,7 +57,7 @@ func must(t testing.TB, load func() (*openapi3.T, error)) *openapi3.T {
 	return doc
 }
 
-// response is an answer, read.
+// response is an HTTP response with its body.
 type response struct {
 	*http.Response
 	body []byte
@@ -72,14 +72,14 @@ func (r response) into(t testing.TB, v any) {
 	}
 }
 
-// fault is the error of an answer; empty if it is none.
+// apiError returns the error in a response, or the zero value if there is none.
 func (r response) apiError() wire.Error {
 	var e wire.ErrorAnswer
 	_ = json.Unmarshal(r.body, &e)
 	return e.Error
 }
 
-// do makes a call. Headers come in pairs.
+// do makes a request. headers are pairs of name and value.
 func (a *api) do(t testing.TB, method, target, body string, headers ...string) response {
 	t.Helper()
 	var reader io.Reader
@@ -93,7 +93,7 @@ func (a *api) do(t testing.TB, method, target, body string, headers ...string) r
 	return a.sendTo(t, r, target, body)
 }
 
-// sendTo sends r to a target that httptest would not take.
+// sendTo sends r to a target that httptest would reject.
 func (a *api) sendTo(t testing.TB, r *http.Request, target string, body ...string) response {
 	t.Helper()
 	where, err := url.ParseRequestURI(target)
@@ -113,12 +113,12 @@ func (a *api) send(t testing.TB, r *http.Request, body string) response {
 	return out
 }
 
-// check holds what holds for every answer, and the answer and its request against the spec.
+// check verifies the invariants of every response, and validates the response and its request against the spec.
 func (a *api) check(t testing.TB, r *http.Request, body string, got response) {
 	t.Helper()
 	what := r.Method + " " + r.RequestURI
 	if id := got.Header.Get(wire.HeaderRequestID); id == "" || len(id) > 128 {
-		t.Errorf("%s: request id %q", what, id)
+		t.Errorf("%s: got request ID %q, want 1 to 128 bytes", what, id)
 	}
 	if got.StatusCode >= 300 {
 		checkErrorResponse(t, what, got)
@@ -131,14 +131,14 @@ func (a *api) check(t testing.TB, r *http.Request, body string, got response) {
 	if op == nil {
 		return
 	}
-	answer := op.Responses.Status(got.StatusCode)
-	if answer == nil {
-		answer = op.Responses.Default()
+	declared := op.Responses.Status(got.StatusCode)
+	if declared == nil {
+		declared = op.Responses.Default()
 	}
-	if answer == op.Responses.Default() && got.StatusCode < 300 {
+	if declared == op.Responses.Default() && got.StatusCode < 300 {
 		t.Errorf("%s: status %d is not in the spec", what, got.StatusCode)
 	}
-	matches(t, what+" answer", answer.Value.Content, got.Header.Get("Content-Type"), got.body)
+	matches(t, what+" response", declared.Value.Content, got.Header.Get("Content-Type"), got.body)
 	if got.StatusCode < 300 && body != "" && op.RequestBody != nil {
 		media := r.Header.Get("Content-Type")
 		if media == "" {
@@ -152,7 +152,7 @@ func matches(t testing.TB, what string, content openapi3.Content, media string, 
 	t.Helper()
 	if len(content) == 0 {
 		if len(body) > 0 {
-			t.Errorf("%s: the spec knows no body", what)
+			t.Errorf("%s: has a body, but the spec declares none", what)
 		}
 		return
 	}
@@ -179,20 +179,20 @@ func checkErrorResponse(t testing.TB, what string, got response) {
 	t.Helper()
 	e := got.apiError()
 	if e.Code == "" || e.Message == "" || e.Code.Status() != got.StatusCode || e.Retryable != e.Code.Retryable() {
-		t.Errorf("%s: %d with %s", what, got.StatusCode, got.body)
+		t.Errorf("%s: got %d %s, want an error whose code matches its status and retryability", what, got.StatusCode, got.body)
 	}
 	if got.Header.Get("Content-Type") != wire.MediaTypeJSON {
-		t.Errorf("%s: an error of type %q", what, got.Header.Get("Content-Type"))
+		t.Errorf("%s: got an error with Content-Type %q, want JSON", what, got.Header.Get("Content-Type"))
 	}
 	if retry := got.Header.Get("Retry-After"); (retry != "") != (got.StatusCode == 429 || got.StatusCode == 503) {
-		t.Errorf("%s: %d with Retry-After %q", what, got.StatusCode, retry)
+		t.Errorf("%s: got %d with Retry-After %q, want that header exactly for 429 and 503", what, got.StatusCode, retry)
 	}
 	if got.StatusCode == http.StatusMethodNotAllowed && strings.HasPrefix(what, "BREW ") && got.Header.Get("Allow") == "" {
-		t.Errorf("%s: no Allow", what)
+		t.Errorf("%s: got 405 without Allow", what)
 	}
 }
 
-// send posts without looking at the answer but for its body.
+// send posts a body and returns the response body, without validating either.
 func send(a *api, target, body string) []byte {
 	w := httptest.NewRecorder()
 	a.handler.ServeHTTP(w, httptest.NewRequest(http.MethodPost, target, strings.NewReader(body)))

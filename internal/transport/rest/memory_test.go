@@ -11,15 +11,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestMemory: large calls hold no more than the bound together, wait for each other, and are refused when that takes long.
-func TestMemory(t *testing.T) {
+// Large requests together stay within the budget, wait for each other, and are rejected if the wait is too long.
+func TestMemoryBudgetBoundsLargeRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 20 << 20
-		var given atomic.Int32
-		m := newMemoryBudget(size, func() { given.Add(1) })
-		var mu sync.Mutex // guards what follows
-		var inMemory, most, refused int64
-		call := func(n int64, takes time.Duration) {
+		var freed atomic.Int32
+		m := newMemoryBudget(size, func() { freed.Add(1) })
+		var mu sync.Mutex // guards the counters below
+		var inMemory, peak, rejected int64
+		request := func(n int64, duration time.Duration) {
 			s := &reservation{memoryBudget: m}
 			defer s.release()
 			if err := s.reserve(t.Context(), n); err != nil {
@@ -27,33 +27,33 @@ func TestMemory(t *testing.T) {
 					t.Error(err)
 				}
 				mu.Lock()
-				refused++
+				rejected++
 				mu.Unlock()
 				return
 			}
 			mu.Lock()
 			inMemory += n
-			most = max(most, inMemory)
+			peak = max(peak, inMemory)
 			mu.Unlock()
-			time.Sleep(takes)
+			time.Sleep(duration)
 			mu.Lock()
 			inMemory -= n
 			mu.Unlock()
 		}
-		var calls sync.WaitGroup
+		var requests sync.WaitGroup
 		for range 10 { // two at a time
-			calls.Go(func() { call(8<<20, memoryIdle/2) })
+			requests.Go(func() { request(8<<20, memoryIdle/2) })
 		}
-		calls.Wait()
-		if most != 16<<20 || refused != 0 || given.Load() != 0 {
-			t.Errorf("%d bytes at once, %d calls refused, given back %d times during the burst", most, refused, given.Load())
+		requests.Wait()
+		if peak != 16<<20 || rejected != 0 || freed.Load() != 0 {
+			t.Errorf("during the burst: got %d bytes at once, %d rejections and %d releases to the OS, want 16 MiB, 0 and 0", peak, rejected, freed.Load())
 		}
 		time.Sleep(2 * memoryIdle)
-		if given.Load() != 1 {
-			t.Errorf("given back %d times after the burst", given.Load())
+		if freed.Load() != 1 {
+			t.Errorf("after the burst: got %d releases to the OS, want 1", freed.Load())
 		}
 		for range 4 { // two hold everything for too long
-			calls.Go(func() { call(10<<20, 2*memoryWait) })
+			requests.Go(func() { request(10<<20, 2*memoryWait) })
 		}
 		synctest.Wait()
 		start := time.Now()
@@ -62,21 +62,21 @@ func TestMemory(t *testing.T) {
 			t.Error(err)
 		}
 		if took := time.Since(start); took != 0 {
-			t.Errorf("a small call waited for %v", took)
+			t.Errorf("a small request waited for %v", took)
 		}
-		calls.Wait()
-		if most != size || refused != 2 {
-			t.Errorf("%d bytes at once, %d calls refused, not 2", most, refused)
+		requests.Wait()
+		if peak != size || rejected != 2 {
+			t.Errorf("got %d bytes at once and %d rejections, want the whole budget and 2", peak, rejected)
 		}
-		call(10*size, 0) // more than there is gets all
-		if refused != 2 || !m.free.TryAcquire(size) {
-			t.Error("a call larger than the bound was refused, or has left something behind")
+		request(10*size, 0) // more than the budget reserves all of it
+		if rejected != 2 || !m.free.TryAcquire(size) {
+			t.Error("a request larger than the budget was rejected, or did not release its memory")
 		}
 	})
 }
 
-// TestMemoryDoesNotWaitTwice: a call that holds a share and wants more does not wait, as the others may do the same.
-func TestMemoryDoesNotWaitTwice(t *testing.T) {
+// A request that holds memory does not wait for more, because others may be doing the same.
+func TestRequestThatHoldsMemoryDoesNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMemoryBudget(10<<20, func() {})
 		a, b := &reservation{memoryBudget: m}, &reservation{memoryBudget: m}
@@ -87,7 +87,7 @@ func TestMemoryDoesNotWaitTwice(t *testing.T) {
 		}
 		start := time.Now()
 		if err := a.reserve(t.Context(), 1<<20); queue.CodeOf(err) != queue.CodeThrottled || time.Since(start) != 0 {
-			t.Errorf("%v after %v", err, time.Since(start))
+			t.Errorf("got %v after %v, want throttled immediately", err, time.Since(start))
 		}
 		b.release()
 		if err := a.reserve(t.Context(), 1<<20); err != nil {
@@ -97,10 +97,10 @@ func TestMemoryDoesNotWaitTwice(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if !m.free.TryAcquire(m.size) {
-			t.Error("something was left behind")
+			t.Error("not all memory was released")
 		}
 		if err := b.reserve(ctx, 1<<20); !queue.Is(err, queue.KindCanceled) {
-			t.Errorf("%v for a caller that is gone", err)
+			t.Errorf("got %v for a disconnected client, want Canceled", err)
 		}
 	})
 }

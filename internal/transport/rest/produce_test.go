@@ -24,7 +24,6 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
-// TestOneBadEntryDoesNotFailTheOthers, in any of the calls that answer per entry.
 func TestOneBadEntryDoesNotFailTheOthers(t *testing.T) {
 	for name, c := range map[string]struct{ path, list, bad, good, field string }{
 		"both bodies":       {"messages", "messages", `{"body":"a","body_base64":"YQ=="}`, `{"body":"a"}`, "body_base64"},
@@ -51,7 +50,7 @@ func TestOneBadEntryDoesNotFailTheOthers(t *testing.T) {
 		c.good = strings.Replace(c.good, `"object":"x"`, `"object":"`+object+`"`, 1)
 		r := a.do(t, "POST", "/v1/topics/orders/"+c.path, `{"`+c.list+`":[`+c.good+`]}`)
 		if r.StatusCode != 200 {
-			t.Errorf("%s: the good one: %s", name, r.body)
+			t.Errorf("%s: the valid entry alone: got %s, want 200", name, r.body)
 		}
 		w := send(a, "/v1/topics/orders/"+c.path, `{"`+c.list+`":[`+c.good+`,`+c.bad+`]}`)
 		var lists map[string][]struct {
@@ -60,12 +59,12 @@ func TestOneBadEntryDoesNotFailTheOthers(t *testing.T) {
 			Error  *wire.Error `json:"error"`
 		}
 		if err := json.Unmarshal(w, &lists); err != nil {
-			t.Errorf("%s: %s", name, w)
+			t.Errorf("%s: got %s, want lists of results", name, w)
 			continue
 		}
 		list := slices.Concat(lists["results"], lists["uploads"])
 		if len(list) != 2 || list[0].Error != nil || list[0].ID+list[0].Object == "" || list[1].Error == nil || list[1].Error.Details.Field != c.field {
-			t.Errorf("%s: %s", name, w)
+			t.Errorf("%s: got %s, want a success and then an error for %s", name, w, c.field)
 		}
 	}
 }

@@ -74,7 +74,9 @@ func sendError(op string, err error) error {
 const mixedPageBytes = 1 << 20
 
 // peekDelayed continues with the delayed messages after all visible ones.
-func (s *server) peekDelayed(c *requestContext, req *consume.PeekRequest, cursor string, visible []consume.Delivery) ([]wire.Message, string, error) {
+func (s *server) peekDelayed(
+	c *requestContext, req *consume.PeekRequest, cursor string, visible []consume.Delivery,
+) ([]wire.Message, string, error) {
 	remaining, bytes := c.limit, int64(0)
 	for i := range visible {
 		remaining, bytes = remaining-visible[i].Count, bytes+visible[i].Ref.Bytes

@@ -108,7 +108,8 @@ func groupMembers(in []*readers.Member) []wire.GroupMember {
 	out := make([]wire.GroupMember, len(in))
 	for i, m := range in {
 		out[i] = wire.GroupMember{
-			Member: m.ID, Beat: strconv.FormatUint(uint64(m.Beat), 16), Lease: m.TTL.Seconds(), SeenAt: wire.Time(m.Seen), Segments: len(m.Leases),
+			Member: m.ID, Beat: strconv.FormatUint(uint64(m.Beat), 16),
+			Lease: m.TTL.Seconds(), SeenAt: wire.Time(m.Seen), Segments: len(m.Leases),
 		}
 	}
 	return out

@@ -11,8 +11,8 @@ import (
 )
 
 // Results and messages in their common form are rendered here by hand: with encoding/json a message would cost a dozen
-// allocations and two copies of its body. The output is the same as that of encoding/json for the types of package wire,
-// which a test checks. Everything else (errors, warnings, references) goes through encoding/json.
+// allocations and two copies of its body. The output is the same as that of encoding/json for the types of package
+// wire, which a test checks. Everything else (errors, warnings, references) goes through encoding/json.
 
 // appendResult appends the wire.ProduceResult of message k of a run for which isPlainRun is true.
 func appendResult(dst []byte, run *produce.Run, k int) []byte {

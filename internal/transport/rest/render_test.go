@@ -17,7 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// asJSON is what encoding/json gives, as the API writes it.
+// asJSON returns the output of encoding/json with the API's settings.
 func asJSON(t interface{ Fatal(...any) }, v any) string {
 	var buf bytes.Buffer
 	if err := encodeJSON(&buf, v); err != nil {
@@ -26,7 +26,7 @@ func asJSON(t interface{ Fatal(...any) }, v any) string {
 	return string(bytes.TrimSuffix(buf.Bytes(), []byte("\n")))
 }
 
-// FuzzText holds text to encoding/json's form of it.
+// FuzzText compares appendText with encoding/json.
 func FuzzText(f *testing.F) {
 	for _, text := range []string{"", "plain", "\"\\/\b\f\n\r\t\x00\x1f\x7f", "é😀\u2027\u2028\u2029\u202a<>&", "\xe2\x80", "\xe2\x80\xa8x"} {
 		f.Add(text)
@@ -49,15 +49,14 @@ func millis(t *rapid.T, name string) queue.Millis {
 	return queue.Millis(rapid.OneOf(rapid.Just(int64(0)), rapid.Int64Range(1, int64(queue.MaxOffset)/64)).Draw(t, name))
 }
 
-func someBytes(t *rapid.T, name string) []byte {
+func anyBytes(t *rapid.T, name string) []byte {
 	return rapid.OneOf(
 		rapid.Just([]byte(nil)), rapid.SliceOfN(rapid.Byte(), 0, 40),
 		rapid.Map(rapid.StringN(0, 30, -1), func(s string) []byte { return []byte(s) }),
 	).Draw(t, name)
 }
 
-// TestPlainMessages holds the messages rendered by hand to encoding/json's form of wire.Message.
-func TestPlainMessages(t *testing.T) {
+func TestRenderedMessagesMatchEncodingJSON(t *testing.T) {
 	ids := queue.NewIDs(nil)
 	rapid.Check(t, func(t *rapid.T) {
 		f := &wire.Frame{Claimed: rapid.Bool().Draw(t, "claimed")}
@@ -68,7 +67,7 @@ func TestPlainMessages(t *testing.T) {
 		}
 		d := wire.Delivered{
 			ID:  queue.MessageID{Segment: ids.Segment(), Offset: queue.Offset(rapid.Uint64Range(0, uint64(queue.MaxOffset)).Draw(t, "offset"))},
-			Key: someBytes(t, "key"), Body: someBytes(t, "body"), Headers: headers,
+			Key: anyBytes(t, "key"), Body: anyBytes(t, "body"), Headers: headers,
 			DedupID: []byte(rapid.StringMatching(`[a-z"é]{0,5}`).Draw(t, "dedup")),
 			Attempt: rapid.Uint32Range(0, 3).Draw(t, "attempt"), Created: millis(t, "created"), Visible: millis(t, "visible"),
 			Expires: millis(t, "expires"), ClaimExpires: millis(t, "claim"),
@@ -78,9 +77,9 @@ func TestPlainMessages(t *testing.T) {
 		if got := string(appendMessage(nil, f.Claimed, &d, nil)); got != want {
 			t.Fatalf("%s\nwant %s", got, want)
 		}
-		for room, wantFits := range map[int]bool{len(want): true, len(want) - 1: false} {
-			if fits, _ := measure(f.Claimed, &d, room); fits != wantFits {
-				t.Fatalf("%s fits into %d bytes: %v", want, room, fits)
+		for limit, wantFits := range map[int]bool{len(want): true, len(want) - 1: false} {
+			if fits, _ := measure(f.Claimed, &d, limit); fits != wantFits {
+				t.Fatalf("%s fits in %d bytes: got %v, want %v", want, limit, fits, wantFits)
 			}
 		}
 		var buf bytes.Buffer
@@ -91,8 +90,8 @@ func TestPlainMessages(t *testing.T) {
 	})
 }
 
-// TestLargeBodies: a large body is sent in parts, which need little memory and make the same message.
-func TestLargeBodies(t *testing.T) {
+// A large body is streamed in parts, which need little memory and add up to the same message.
+func TestLargeBodiesAreStreamed(t *testing.T) {
 	for name, part := range map[string]string{"text": "é\u2028\"😀x", "bytes": "\xff\x00", "plain": "x"} {
 		d := wire.Delivered{Body: bytes.Repeat([]byte(part), 1<<20/len(part))}
 		f := &wire.Frame{}
@@ -102,16 +101,15 @@ func TestLargeBodies(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := out.Body.String() + buf.String(); got != asJSON(t, messageOf(f, &d, nil))+"\n" {
-			t.Errorf("%s: another message than in one part", name)
+			t.Errorf("%s: the streamed message differs from the one rendered at once", name)
 		}
 		if n := buf.Cap(); n > 8*flushBytes {
-			t.Errorf("%s: %d bytes of memory", name, n)
+			t.Errorf("%s: got a buffer of %d bytes, want at most %d", name, n, 8*flushBytes)
 		}
 	}
 }
 
-// TestPlainResults does the same for the results of a produce call.
-func TestPlainResults(t *testing.T) {
+func TestRenderedResultsMatchEncodingJSON(t *testing.T) {
 	ids := queue.NewIDs(nil)
 	rapid.Check(t, func(t *rapid.T) {
 		run := produce.Run{
@@ -120,7 +118,7 @@ func TestPlainResults(t *testing.T) {
 		}
 		k := rapid.IntRange(0, 8).Draw(t, "k")
 		if !isPlainRun(&run) {
-			t.Fatal("the run is plain")
+			t.Fatal("isPlainRun is false for a plain run")
 		}
 		want := asJSON(t, resultOf(&run, "messages", k))
 		if got := string(appendResult(nil, &run, k)); got != want {
@@ -129,17 +127,17 @@ func TestPlainResults(t *testing.T) {
 	})
 	delayed := queue.DelayedID{Visible: 1, Entry: ids.Entry()}
 	for name, run := range map[string]produce.Run{
-		"refused": {Err: &queue.Error{Kind: queue.KindSealed}}, "delayed": {Delayed: &delayed},
+		"failed": {Err: &queue.Error{Kind: queue.KindSealed}}, "delayed": {Delayed: &delayed},
 		"warned": {Warnings: []produce.Warning{produce.WarnDelayIgnored}},
 	} {
 		if isPlainRun(&run) {
-			t.Errorf("a run that is %s is not plain", name)
+			t.Errorf("isPlainRun is true for a run that is %s", name)
 		}
 	}
 }
 
-// TestPlaces: runs that overlap or leave a message out are a fault of ours, and no answer.
-func TestPlaces(t *testing.T) {
+// Runs that overlap or omit a message are an internal error.
+func TestRunsMustCoverEachMessageOnce(t *testing.T) {
 	for name, c := range map[string]struct {
 		runs []produce.Run
 		ok   bool
@@ -154,11 +152,11 @@ func TestPlaces(t *testing.T) {
 	} {
 		places, err := locateResults(produce.Result{Runs: c.runs}, 3)
 		if (err == nil) != c.ok {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want success: %t", name, err, c.ok)
 		}
 		for i := range places {
 			if at := places[i]; at.run.First+at.k != i {
-				t.Errorf("%s: message %d is answered as %d", name, i, at.run.First+at.k)
+				t.Errorf("%s: message %d has the result of message %d", name, i, at.run.First+at.k)
 			}
 		}
 	}

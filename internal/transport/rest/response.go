@@ -131,7 +131,10 @@ func (s *server) fail(w http.ResponseWriter, r *http.Request, err error) {
 // timeoutError returns the error for a request whose own deadline expired: the client is still connected, but a store
 // did not respond. If the request changes something, its outcome is unknown.
 func timeoutError(method string, err error) error {
-	e := &queue.Error{Op: "serve", Kind: queue.KindOutcomeUnknown, Message: "the request timed out before a store responded; it may have taken effect", Err: err}
+	e := &queue.Error{
+		Op: "serve", Kind: queue.KindOutcomeUnknown,
+		Message: "the request timed out before a store responded; it may have taken effect", Err: err,
+	}
 	if method == http.MethodGet || method == http.MethodHead {
 		e.Kind, e.Message = queue.KindUnavailable, "the request timed out before a store responded"
 	}
@@ -167,12 +170,12 @@ func recordEntryError(w http.ResponseWriter, err error) {
 
 // recordProduceResult records the entry errors of a produce request, and sets wire.HeaderReplayed if the result is a
 // replay.
-func recordProduceResult(w http.ResponseWriter, given produce.Result) {
-	if given.Replayed {
+func recordProduceResult(w http.ResponseWriter, result produce.Result) {
+	if result.Replayed {
 		w.Header().Set(wire.HeaderReplayed, "true")
 	}
-	for i := range given.Runs {
-		recordEntryError(w, given.Runs[i].Err)
+	for i := range result.Runs {
+		recordEntryError(w, result.Runs[i].Err)
 	}
 }
 

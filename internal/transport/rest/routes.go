@@ -30,8 +30,8 @@ type reviewMode int
 const (
 	reviewNever reviewMode = iota
 	reviewAlways
-	// reviewIfCreated skips Deps.Review unless the status is 201, because consumers repeat their idempotent creations at
-	// every start.
+	// reviewIfCreated skips Deps.Review unless the status is 201, because consumers repeat their idempotent creations
+	// at every start.
 	reviewIfCreated
 )
 
@@ -286,7 +286,12 @@ func (s *server) logChange(route *route, c *requestContext) {
 	}
 	var attrs []slog.Attr
 	for _, name := range [][2]string{
-		{"topic", c.topic}, {"subscription", c.subscription}, {"group", c.group}, {"link", c.link}, {"schedule", c.PathValue("schedule")}, {"token", deref(c.token()).Name},
+		{"topic", c.topic},
+		{"subscription", c.subscription},
+		{"group", c.group},
+		{"link", c.link},
+		{"schedule", c.PathValue("schedule")},
+		{"token", deref(c.token()).Name},
 	} {
 		if name[1] != "" {
 			attrs = append(attrs, slog.String(name[0], name[1]))

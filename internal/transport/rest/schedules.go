@@ -22,7 +22,12 @@ func (s *server) putSchedule(c *requestContext, in *wire.ScheduleConfig) error {
 		return withMessagePrefix(err)
 	}
 	put, created, err := s.sys.Schedules.Put(c.Context(), c.topic, c.PathValue("schedule"),
-		record.Timing{Cron: in.Cron, Zone: in.Zone, Interval: deref(interval)}, record.ScheduledMessage{Key: m.Key, Body: m.Body, Headers: m.Headers, TTL: m.TTL})
+		record.Timing{
+			Cron: in.Cron, Zone: in.Zone, Interval: deref(interval),
+		}, record.ScheduledMessage{
+			Key:  m.Key,
+			Body: m.Body, Headers: m.Headers, TTL: m.TTL,
+		})
 	if err != nil {
 		return withMessagePrefix(trimEntryPrefix(err, "messages"))
 	}
@@ -63,7 +68,8 @@ func (s *server) deleteSchedule(c *requestContext) error {
 
 func scheduleOf(c *requestContext, s *record.Schedule) wire.Schedule {
 	out := wire.Schedule{
-		Name: s.Name, Topic: c.topic, CreatedAt: wire.Time(s.Created), NextAt: wire.Time(s.Next), LastAt: wire.Time(s.Last), LastError: c.scope().RedactText(s.Error),
+		Name: s.Name, Topic: c.topic, CreatedAt: wire.Time(s.Created), NextAt: wire.Time(s.Next),
+		LastAt: wire.Time(s.Last), LastError: c.scope().RedactText(s.Error),
 	}
 	out.Suspended = schedule.IsSuspended(s)
 	out.Cron, out.Zone, out.Message.Headers = s.Timing.Cron, s.Timing.Zone, s.Message.Headers

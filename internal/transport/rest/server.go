@@ -36,7 +36,7 @@ type server struct {
 	buffers sync.Pool
 	// gzipWriters holds *gzip.Writer.
 	gzipWriters sync.Pool
-	// guardLocks holds a semaphore (chan struct{}) for each meta.Scope; see admit.
+	// guardLocks holds a mutex (a chan struct{}) for each record.Scope; see admit.
 	guardLocks sync.Map
 }
 
@@ -84,7 +84,10 @@ func (s *server) ServeHTTP(w http.ResponseWriter, original *http.Request) {
 	r := original.WithContext(queue.StoreCall(original.Context()))
 	start := s.clock()
 	timeouts := newDeadlines(w, r, s.StallTimeout)
-	rw := &responseWriter{ResponseWriter: w, deadlines: timeouts, memory: reservation{memoryBudget: s.memory}, requestID: s.requestID(r), gzipWriters: s.gzipWritersFor(r)}
+	rw := &responseWriter{
+		ResponseWriter: w, deadlines: timeouts, memory: reservation{memoryBudget: s.memory},
+		requestID: s.requestID(r), gzipWriters: s.gzipWritersFor(r),
+	}
 	timeouts.contended = rw.memory.contended
 	body := &countingBody{ReadCloser: http.NoBody, deadlines: timeouts}
 	if r.Body != nil {
@@ -186,12 +189,12 @@ func (s *server) record(rw *responseWriter, r *http.Request, o Observation) {
 	if !s.Logger.Enabled(r.Context(), level) {
 		return
 	}
-	where := r.URL.EscapedPath() // without the query, which may hold a signature
-	if len(where) > maxLoggedBytes {
-		where = where[:maxLoggedBytes]
+	logged := r.URL.EscapedPath() // without the query, which may hold a signature
+	if len(logged) > maxLoggedBytes {
+		logged = logged[:maxLoggedBytes]
 	}
 	attrs := []slog.Attr{
-		slog.String("request_id", rw.requestID), slog.String("method", o.Method), slog.String("path", where),
+		slog.String("request_id", rw.requestID), slog.String("method", o.Method), slog.String("path", logged),
 		slog.String("route", o.Route), slog.Int("status", o.Status), slog.Duration("duration", o.Duration),
 		slog.Int64("received", o.Received), slog.Int64("sent", o.Sent),
 	}
@@ -265,7 +268,8 @@ func (s *server) recycle(b *bytes.Buffer) {
 func (s *server) rejectHost(rw *responseWriter, r *http.Request) {
 	err := &queue.Error{
 		Kind: queue.KindDenied, Code: queue.CodeForbidden,
-		Message: fmt.Sprintf("the host %.255q is not allowed, as a protection against DNS rebinding; if it is this server's name, add it with spillway serve --allow-host", r.Host),
+		Message: fmt.Sprintf("the host %.255q is not allowed, as a protection against DNS rebinding; if it is this server's name, add it with spillway serve --allow-host",
+			r.Host),
 	}
 	if s.SQS == nil || !s.SQS.Matches(r) {
 		s.fail(rw, r, err)

@@ -1,17 +1,23 @@
 package rest_test
 
 import (
+	"encoding/json"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/getkin/kin-openapi/openapi3"
 
 	"github.com/spillway-mq/spillway/docs"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestSpecHasEveryRouteAndNoOther holds the spec's operations, with their query parameters, to the rows of the API.
+// The spec's operations and their query parameters must match the route table.
 func TestSpecHasEveryRouteAndNoOther(t *testing.T) {
 	var have, want []string
 	for _, r := range httpapi.Routes() {
@@ -36,11 +42,11 @@ func TestSpecHasEveryRouteAndNoOther(t *testing.T) {
 		t.Errorf("the server has\n%s\nthe spec has\n%s", strings.Join(have, "\n"), strings.Join(want, "\n"))
 	}
 	if len(slices.Compact(have)) != len(want) {
-		t.Error("a route is there twice")
+		t.Error("a route is declared twice")
 	}
 }
 
-// TestSpecListsEveryCode holds the spec's codes, with the comments that explain them, to the table.
+// The spec's error codes and their comments must match the table in pkg/queue.
 func TestSpecListsEveryCode(t *testing.T) {
 	var have, want []string
 	for _, row := range queue.Codes() {
@@ -59,8 +65,8 @@ func TestSpecListsEveryCode(t *testing.T) {
 	}
 }
 
-// TestSpecLimits holds the numbers of the spec to their one definition.
-func TestSpecLimits(t *testing.T) {
+// The limits in the spec must match the constants in pkg/queue.
+func TestSpecLimitsMatchTheCode(t *testing.T) {
 	schemas := spec(t).Components.Schemas
 	property := func(schema, name string) (lo, hi float64) {
 		t.Helper()
@@ -98,27 +104,195 @@ func TestSpecLimits(t *testing.T) {
 		}
 	}
 	if items := schemas["ProduceRequest"].Value.Properties["messages"].Value.MaxItems; *items != queue.MaxBatchRecords {
-		t.Errorf("messages: %d", *items)
+		t.Errorf("messages: got %d, want MaxBatchRecords", *items)
 	}
 	if items := schemas["Receipts"].Value.MaxItems; *items != queue.MaxReceipts {
-		t.Errorf("receipts: %d", *items)
+		t.Errorf("receipts: got %d, want MaxReceipts", *items)
 	}
 	if items := schemas["ClaimRequest"].Value.Properties["ack"].Value.MaxItems; *items != queue.MaxClaimReceipts {
-		t.Errorf("receipts of a claim: %d", *items)
+		t.Errorf("receipts of a claim: got %d, want MaxClaimReceipts", *items)
 	}
 	if items := schemas["MergeRequest"].Value.Properties["segments"].Value.MaxItems; *items != queue.MaxSplit {
-		t.Errorf("segments to merge: %d", *items)
+		t.Errorf("segments to merge: got %d, want MaxSplit", *items)
 	}
 	if items := schemas["SplitRequest"].Value.Properties["at"].Value.MaxItems; *items != queue.MaxSplit-1 {
-		t.Errorf("slots to cut at: %d", *items)
+		t.Errorf("slots to split at: got %d, want MaxSplit-1", *items)
 	}
 	if n := schemas["Name"].Value.MaxLength; *n != queue.MaxNameBytes {
-		t.Errorf("names: %d", *n)
+		t.Errorf("names: got %d, want MaxNameBytes", *n)
 	}
 	if n := schemas["Headers"].Value.MaxProps; *n != queue.MaxHeaders {
-		t.Errorf("headers: %d", *n)
+		t.Errorf("headers: got %d, want MaxHeaders", *n)
 	}
 	if p := spec(t).Components.Parameters["Limit"].Value.Schema.Value; *p.Max != queue.MaxPageSize {
-		t.Errorf("limit: %v", *p.Max)
+		t.Errorf("limit: got %v, want MaxPageSize", *p.Max)
+	}
+}
+
+// These tests verify what client generators need from the spec. tests/external/clients runs some generators.
+
+// Generators create one type for each component, whatever its kind.
+func TestSpecNamesAreUnique(t *testing.T) {
+	c := spec(t).Components
+	kinds := map[string]string{}
+	add := func(kind, name string) {
+		if other, ok := kinds[name]; ok {
+			t.Errorf("%s is a %s and a %s", name, other, kind)
+		}
+		kinds[name] = kind
+	}
+	for name := range c.Schemas {
+		add("schema", name)
+	}
+	for name := range c.Parameters {
+		add("parameter", name)
+	}
+	for name := range c.Responses {
+		add("response", name)
+	}
+}
+
+// schemaWalk calls visit with each schema below s once.
+func schemaWalk(s *openapi3.SchemaRef, seen map[*openapi3.Schema]bool, visit func(*openapi3.Schema)) {
+	if s == nil || s.Value == nil || seen[s.Value] {
+		return
+	}
+	seen[s.Value] = true
+	visit(s.Value)
+	for _, p := range s.Value.Properties {
+		schemaWalk(p, seen, visit)
+	}
+	for _, p := range slices.Concat(s.Value.OneOf, s.Value.AnyOf, s.Value.AllOf) {
+		schemaWalk(p, seen, visit)
+	}
+	schemaWalk(s.Value.Items, seen, visit)
+	schemaWalk(s.Value.AdditionalProperties.Schema, seen, visit)
+}
+
+// Request schemas are closed, so that typos are caught. Response schemas are open, so that today's clients accept
+// future fields. Each enum has a type, each integer that can exceed 32 bits says so, and each alternative has a type.
+func TestSpecSchemasSuitGenerators(t *testing.T) {
+	requests, responses := map[*openapi3.Schema]bool{}, map[*openapi3.Schema]bool{}
+	for path, item := range spec(t).Paths.Map() {
+		for method, op := range item.Operations() {
+			what := method + " " + path
+			if op.RequestBody != nil {
+				for _, media := range op.RequestBody.Value.Content {
+					schemaWalk(media.Schema, requests, func(s *openapi3.Schema) {
+						checkSchema(t, what, s)
+						if s.Default != nil {
+							t.Errorf("%s: generated clients would send the default %v even in a patch, or require the field", what, s.Default)
+						}
+						if has := s.AdditionalProperties.Has; len(s.Properties) > 0 && (has == nil || *has) {
+							t.Errorf("%s: the request schema that requires %v allows unknown fields", what, s.Required)
+						}
+					})
+				}
+			}
+			for _, response := range op.Responses.Map() {
+				for _, media := range response.Value.Content {
+					schemaWalk(media.Schema, responses, func(s *openapi3.Schema) {
+						checkSchema(t, what, s)
+						if s.AdditionalProperties.Has != nil {
+							t.Errorf("%s: the response schema that requires %v restricts additional fields", what, s.Required)
+						}
+					})
+				}
+			}
+			for _, p := range slices.Concat(item.Parameters, op.Parameters) {
+				checkSchema(t, what+" "+p.Value.Name, p.Value.Schema.Value)
+			}
+		}
+	}
+}
+
+func checkSchema(t *testing.T, what string, s *openapi3.Schema) {
+	t.Helper()
+	if len(s.Enum) > 0 && s.Type == nil {
+		t.Errorf("%s: the enum %v has no type", what, s.Enum)
+	}
+	if s.Type.Includes("integer") && (s.Max == nil || *s.Max > math.MaxInt32) && len(s.Enum) == 0 && s.Format != "int64" {
+		t.Errorf("%s: an integer that may need more than 32 bits lacks the format int64: %s", what, s.Description)
+	}
+	for _, branch := range slices.Concat(s.OneOf, s.AnyOf) {
+		if branch.Value.Type == nil {
+			t.Errorf("%s: an alternative has no type", what)
+		}
+	}
+}
+
+// Every JSON body has a valid example, and the server accepts the examples of requests.
+func TestSpecExamplesAreAccepted(t *testing.T) {
+	valid := func(what string, content openapi3.Content) []any {
+		media := content[wire.MediaTypeJSON]
+		if media == nil {
+			return nil
+		}
+		s := media.Schema.Value
+		if len(s.OneOf) > 0 {
+			s = s.OneOf[0].Value
+		}
+		if len(s.Examples) == 0 {
+			t.Errorf("%s has no example", what)
+		}
+		for _, v := range s.Examples {
+			if err := s.VisitJSON(v, openapi3.EnableJSONSchema2020(), openapi3.EnableFormatValidation()); err != nil {
+				t.Errorf("%s: %v", what, err)
+			}
+		}
+		return s.Examples
+	}
+	for path, item := range must(t, closedDocument).Paths.Map() {
+		for method, op := range item.Operations() {
+			what := method + " " + path
+			for _, response := range op.Responses.Map() {
+				valid(what+" response", response.Value.Content)
+			}
+			if op.RequestBody == nil {
+				continue
+			}
+			for _, v := range valid(what+" request", op.RequestBody.Value.Content) {
+				body, err := json.Marshal(v)
+				if err != nil {
+					t.Fatal(err)
+				}
+				a := newPopulatedAPI(t)
+				a.prepareExample(t, op.OperationID)
+				if got := a.do(t, method, a.fill(path), a.fill(string(body))); got.StatusCode >= 300 {
+					t.Errorf("%s: the example is rejected: %s", what, got.body)
+				}
+			}
+		}
+	}
+}
+
+// A request without a body is rejected exactly if the spec requires one.
+func TestRequiredBodiesMatchTheSpec(t *testing.T) {
+	for path, item := range spec(t).Paths.Map() {
+		for method, op := range item.Operations() {
+			if op.RequestBody == nil {
+				continue
+			}
+			a := newPopulatedAPI(t)
+			got := a.do(t, method, a.fill(path), "")
+			if rejected := got.StatusCode == 400; rejected != op.RequestBody.Value.Required {
+				t.Errorf("%s %s: required: %t, without a body: %d %s", method, path, op.RequestBody.Value.Required, got.StatusCode, got.body)
+			}
+		}
+	}
+}
+
+// prepareExample creates the state that the spec's example for an operation presumes.
+func (a *api) prepareExample(t *testing.T, operation string) {
+	t.Helper()
+	switch operation {
+	case "createTopic":
+		a.ok(t, nil, "DELETE", orders, "")
+	case "createSubscription":
+		a.ok(t, nil, "DELETE", billing, "")
+	case "fenceTopic":
+		a.ok(t, nil, "PUT", orders+"/fence", `{"token":"writer-1"}`)
+	case "truncateTopic", "seek":
+		a.SetTime(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC))
 	}
 }

@@ -289,7 +289,10 @@ func (s *server) deleteLink(c *requestContext) error {
 }
 
 func linkOf(c *requestContext, l topics.Link) wire.Link {
-	return wire.Link{Name: l.Name, Target: c.scope().Redact(l.Target), TopicID: l.Topic, Dangling: l.Topic == "", Suspended: l.Suspended, CreatedAt: wire.Time(l.Created)}
+	return wire.Link{
+		Name: l.Name, Target: c.scope().Redact(l.Target), TopicID: l.Topic,
+		Dangling: l.Topic == "", Suspended: l.Suspended, CreatedAt: wire.Time(l.Created),
+	}
 }
 
 // addDetails adds links, forks, the fence and retention holds to the status of a topic.

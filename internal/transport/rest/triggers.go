@@ -21,7 +21,10 @@ func TriggerConfig(in *wire.TriggerConfig) trigger.Config {
 func (s *server) setTrigger(c *requestContext, in *wire.TriggerConfig) error {
 	t, created, err := s.sys.Triggers.Put(c.Context(), c.topic, c.subscription, TriggerConfig(in))
 	if err != nil {
-		for from, to := range map[string]string{"function": "lambda", "url": "webhook.url", "secret": "webhook.secret", "batch_window": "window"} {
+		for from, to := range map[string]string{
+			"function": "lambda",
+			"url":      "webhook.url", "secret": "webhook.secret", "batch_window": "window",
+		} {
 			err = renameField(err, from, to)
 		}
 		return err
@@ -73,7 +76,8 @@ func (s *server) triggerHealth(c *requestContext, sub *record.Subscription) (*wi
 func triggerOf(c *requestContext, t trigger.Trigger) wire.Trigger {
 	h := t.Health
 	out := wire.Trigger{
-		Topic: c.topicName(t.Topic), Subscription: t.Subscription, CreatedAt: wire.Time(t.Created), ModifiedAt: wire.Time(t.Modified), Paused: t.Paused, Suspended: t.Suspended,
+		Topic: c.topicName(t.Topic), Subscription: t.Subscription, CreatedAt: wire.Time(t.Created),
+		ModifiedAt: wire.Time(t.Modified), Paused: t.Paused, Suspended: t.Suspended,
 		TriggerConfig: wire.TriggerConfig{
 			Lambda: t.Function, Command: t.Command, BatchSize: t.BatchSize, Window: t.BatchWindow.Seconds(),
 			Concurrency: t.Concurrency, Timeout: t.Timeout.Seconds(), MaxHops: t.MaxHops,

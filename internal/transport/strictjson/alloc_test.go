@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestAllocations: text costs its own length and no more, with escapes or without; names cost nothing.
-func TestAllocations(t *testing.T) {
+// A string costs only its own length, with or without escapes, and field names cost nothing.
+func TestStringsCostOnlyTheirLength(t *testing.T) {
 	d := decoder()
 	for name, body := range map[string]string{
 		"plain": strings.Repeat("x", 4000), "escaped": strings.Repeat(`{\"a\":\"\\\"é\u00e9`, 200),
@@ -19,16 +19,16 @@ func TestAllocations(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(v.Text) == 0 || cap(v.Text) > len(body)+len(body)/4 {
-			t.Errorf("%s: %d bytes in JSON became %d in room for %d", name, len(body), len(v.Text), cap(v.Text))
+			t.Errorf("%s: %d bytes of JSON became %d with a capacity of %d, want at most a quarter more than the JSON", name, len(body), len(v.Text), cap(v.Text))
 		}
-		// The text, and what Decode itself needs.
+		// One allocation for the text, and the rest for Decode itself.
 		if got := testing.AllocsPerRun(50, func() {
 			v.Text = nil
 			if err := d.Decode(data, &v); err != nil {
 				t.Error(err)
 			}
 		}); got > 4 {
-			t.Errorf("%s: %v allocations", name, got)
+			t.Errorf("%s: got %v allocations, want at most 4", name, got)
 		}
 	}
 }

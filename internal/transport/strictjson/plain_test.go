@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestPlainFindsEveryByteAtEveryPlace(t *testing.T) {
+func TestPlainFindsEveryByteAtEveryPosition(t *testing.T) {
 	for _, filler := range []byte{' ', '#', 0x80, 0xff} {
 		for n := range 256 * 19 {
 			text, at, c := bytes.Repeat([]byte{filler}, 19), n/256, byte(n)

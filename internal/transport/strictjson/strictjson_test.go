@@ -29,7 +29,7 @@ type outer struct {
 	Text  text            `json:"text"`
 }
 
-// text is bytes that are a string in JSON.
+// text is a byte slice that is a string in JSON.
 type text []byte
 
 func (t *text) UnmarshalText(b []byte) error {
@@ -62,7 +62,7 @@ func TestAgreesWithEncodingJSON(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestInvalidInputIsRejectedWithItsField(t *testing.T) {
 	for name, c := range map[string]struct{ text, field string }{
 		"empty":                 {``, "request"},
 		"not JSON":              {`hello`, "request"},
@@ -120,7 +120,7 @@ func TestRefusals(t *testing.T) {
 		var v outer
 		err := decoder().Decode([]byte(c.text), &v)
 		if !queue.Is(err, queue.KindInvalid) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want Invalid", name, err)
 			continue
 		}
 		if got := err.(*queue.Error).Field; got != c.field { //nolint:errorlint // it is one
@@ -129,8 +129,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestKeepsNothing: whoever decodes may use the memory of the text again.
-func TestKeepsNothing(t *testing.T) {
+// The caller may reuse the input's memory after Decode.
+func TestResultDoesNotAliasTheInput(t *testing.T) {
 	const text = `{"name":"plain","text":"plain","list":[{"tags":{"key":"value","k\n":"v\n"}}],"raw":{"a":"b"}}`
 	var got, want outer
 	data := []byte(text)
@@ -144,12 +144,12 @@ func TestKeepsNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !reflect.DeepEqual(got, want) {
-		t.Errorf("after the text was overwritten: %+v", got)
+		t.Errorf("the result changed when the input was overwritten: %+v", got)
 	}
 }
 
-// TestHugeNumbers: the nearest number, so that the field's own limit is what the caller hears of.
-func TestHugeNumbers(t *testing.T) {
+// The nearest value is stored, so that the caller's validation reports the field's own limit.
+func TestHugeNumbersAreClamped(t *testing.T) {
 	var v outer
 	err := decoder().Decode([]byte(`{"count":-99999999999999999999,"size":99999999999999999999,"seq":99999999999999999999,"times":[1e999,-1e999]}`), &v)
 	if err != nil {
@@ -157,11 +157,11 @@ func TestHugeNumbers(t *testing.T) {
 	}
 	if v.Count != math.MinInt64 || *v.Size != math.MaxInt64 || *v.Seq != math.MaxUint64 ||
 		(*v.Times)[0] != math.MaxFloat64 || (*v.Times)[1] != -math.MaxFloat64 {
-		t.Errorf("%+v %v %v %v", v, *v.Size, *v.Seq, *v.Times)
+		t.Errorf("got %+v %v %v %v, want the extreme value of each type", v, *v.Size, *v.Seq, *v.Times)
 	}
 }
 
-// FuzzDecode: whatever is taken, encoding/json takes, and reads the same.
+// FuzzDecode verifies that encoding/json accepts everything that Decode does, with the same result.
 func FuzzDecode(f *testing.F) {
 	f.Add([]byte(`{"name":"a😀","count":-12,"list":[{"ttl":1.5e3,"tags":{"a":"b"}}],"raw":[{}],"times":[1]}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -169,15 +169,15 @@ func FuzzDecode(f *testing.F) {
 		err := decoder().Decode(data, &got)
 		if err != nil {
 			if !queue.Is(err, queue.KindInvalid) {
-				t.Errorf("kind of %v", err)
+				t.Errorf("got %v, want Invalid", err)
 			}
 			return
 		}
 		if err := json.Unmarshal(data, &want); err != nil {
 			if strings.Contains(err.Error(), "cannot unmarshal number") {
-				return // out of range: the nearest is given
+				return // out of range: Decode stores the nearest value
 			}
-			t.Fatalf("taken, but: %v", err)
+			t.Fatalf("accepted, but encoding/json fails: %v", err)
 		}
 		if !reflect.DeepEqual(got, want) {
 			t.Errorf("got  %+v\nwant %+v", got, want)
@@ -185,15 +185,15 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// TestWholeNumbers: in JSON Schema, and in languages with one type of number, 10.0 and 1e1 are the integer 10.
-func TestWholeNumbers(t *testing.T) {
+// In JSON Schema, and in languages with only one number type, 10.0 and 1e1 are the integer 10.
+func TestIntegralFloatsAreIntegers(t *testing.T) {
 	var v outer
 	err := decoder().Decode([]byte(`{"count":-10.0,"size":1e3,"seq":9007199254740991.0}`), &v)
 	if err != nil || v.Count != -10 || *v.Size != 1000 || *v.Seq != 1<<53-1 {
-		t.Errorf("%+v: %v", v, err)
+		t.Errorf("got %+v, %v, want -10, 1000 and 1<<53-1", v, err)
 	}
 	err = decoder().Decode([]byte(`{"count":1e999,"size":-1e999,"seq":1e300}`), &v)
 	if err != nil || v.Count != math.MaxInt || *v.Size != math.MinInt64 || *v.Seq != math.MaxUint64 {
-		t.Errorf("%+v: %v", v, err)
+		t.Errorf("got %+v, %v, want the extreme value of each type", v, err)
 	}
 }

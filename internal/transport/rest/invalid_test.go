@@ -12,8 +12,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// takesBody says which routes read a JSON body, and gives one that is good.
-func takesBody() map[string]string {
+// validBodies returns a valid body for routes that read JSON.
+func validBodies() map[string]string {
 	receipt := queue.Receipt{Segment: segmentA, Claim: queue.ClaimID{1}, Lo: 1, Hi: 2}.String()
 	const sub = "/v1/topics/{topic}/subscriptions/{subscription}"
 	return map[string]string{
@@ -42,9 +42,8 @@ func takesBody() map[string]string {
 	}
 }
 
-// TestHostileBodies gives every route that reads a body what no client should send.
-func TestHostileBodies(t *testing.T) {
-	bodies := takesBody()
+func TestMalformedBodiesAreRejected(t *testing.T) {
+	bodies := validBodies()
 	for _, r := range httpapi.Routes() {
 		good, ok := bodies[r.Method+" "+r.Pattern]
 		if !ok {
@@ -84,15 +83,15 @@ func TestHostileBodies(t *testing.T) {
 			got := a.do(t, r.Method, target, c.body, "Content-Type", contentType)
 			e := got.apiError()
 			if e.Code != c.code || c.field != "" && (e.Details == nil || e.Details.Field != c.field) {
-				t.Errorf("%s %s: %s: %d %s", r.Method, target, what, got.StatusCode, got.body)
+				t.Errorf("%s %s: %s: got %d %s, want %s for %q", r.Method, target, what, got.StatusCode, got.body, c.code, c.field)
 			}
 		}
 		if got := a.do(t, r.Method, target, good, "Content-Encoding", "br"); got.StatusCode != 415 {
-			t.Errorf("%s %s: brotli: %d", r.Method, target, got.StatusCode)
+			t.Errorf("%s %s: brotli: got %d, want 415", r.Method, target, got.StatusCode)
 		}
 		undeclared := io.MultiReader(strings.NewReader(good), io.LimitReader(neverEnding(' '), queue.MaxRequestBytes))
 		if got := a.sendTo(t, httptest.NewRequest(r.Method, "/", undeclared), target); got.apiError().Code != queue.CodeTooLarge {
-			t.Errorf("%s %s: too large, of undeclared length: %d", r.Method, target, got.StatusCode)
+			t.Errorf("%s %s: oversized body of unknown length: got %d, want 413", r.Method, target, got.StatusCode)
 		}
 		if strings.HasPrefix(r.Operation, "create") {
 			a.prepareExample(t, r.Operation)
@@ -104,9 +103,8 @@ func TestHostileBodies(t *testing.T) {
 	}
 }
 
-// TestHostilePaths puts names that are none into every place of every path.
-func TestHostilePaths(t *testing.T) {
-	bodies := takesBody()
+func TestInvalidNamesInPathsAreRejected(t *testing.T) {
+	bodies := validBodies()
 	for _, r := range httpapi.Routes() {
 		a := newPopulatedAPI(t)
 		for _, place := range []string{"{topic}", "{link}", "{subscription}", "{segment}", "{id}"} {
@@ -120,18 +118,18 @@ func TestHostilePaths(t *testing.T) {
 				pattern := strings.Replace(r.Pattern, place, name, 1)
 				req := httptest.NewRequest(r.Method, "http://queue.test/", strings.NewReader(a.fill(bodies[r.Method+" "+r.Pattern])))
 				if name == "-1" && (place == "{topic}" || place == "{link}" || place == "{subscription}") {
-					continue // a fine name
+					continue // a valid name
 				}
 				got := a.sendTo(t, req, a.fill(pattern))
 				if got.StatusCode != 400 && got.StatusCode != 404 {
-					t.Errorf("%s %s: %d %s", r.Method, pattern, got.StatusCode, got.body)
+					t.Errorf("%s %s: got %d %s, want 400 or 404", r.Method, pattern, got.StatusCode, got.body)
 				}
 			}
 		}
 	}
 }
 
-func TestHostileQueries(t *testing.T) {
+func TestInvalidQueriesAreRejected(t *testing.T) {
 	segment := string(segmentA)
 	for target, field := range map[string]string{
 		"/v1/topics?limit=0":                                         "limit",
@@ -189,14 +187,13 @@ func TestHostileQueries(t *testing.T) {
 	} {
 		got := newAPI(t).do(t, "GET", target, "")
 		if e := got.apiError(); got.StatusCode != 400 || e.Details == nil || e.Details.Field != field {
-			t.Errorf("%s: %d %s", target, got.StatusCode, got.body)
+			t.Errorf("%s: got %d %s, want 400 for %s", target, got.StatusCode, got.body, field)
 		}
 	}
 }
 
-// TestHostileFields breaks each rule of each call once. The answer names the field and, where there is
-// one, the limit.
-func TestHostileFields(t *testing.T) {
+// Each rule of each request is broken once. The error names the field and, if there is one, the limit.
+func TestInvalidFieldsAreRejected(t *testing.T) {
 	sub, segment := "/v1/topics/orders/subscriptions/billing", "/v1/topics/orders/segments/"+string(segmentA)
 	many := func(entry string, n int) string { return strings.TrimSuffix(strings.Repeat(entry+",", n), ",") }
 	for _, c := range []struct {
@@ -288,13 +285,13 @@ func TestHostileFields(t *testing.T) {
 		got := newAPI(t).do(t, method, target, c.body)
 		e := got.apiError()
 		if got.StatusCode != 400 || e.Details == nil || e.Details.Field != c.field || fmt.Sprint(e.Details.Limit) != fmt.Sprint(c.limit) {
-			t.Errorf("%s %.80s: %d %s", c.call, c.body, got.StatusCode, got.body)
+			t.Errorf("%s %.80s: got %d %s, want 400 for %s with limit %v", c.call, c.body, got.StatusCode, got.body, c.field, c.limit)
 		}
 	}
 }
 
-// TestHostileBatchHeaders: errors name the header, not the JSON field that a batch call does not have.
-func TestHostileBatchHeaders(t *testing.T) {
+// Errors name the header, not the JSON field that a batch request does not have.
+func TestInvalidBatchHeadersAreRejected(t *testing.T) {
 	const id, sequence, key = "Spillway-Producer-Id", "Spillway-Producer-Sequence", "Idempotency-Key"
 	for _, c := range []struct {
 		field   string
@@ -321,14 +318,13 @@ func TestHostileBatchHeaders(t *testing.T) {
 		e := got.apiError()
 		if got.StatusCode != 400 || e.Details == nil || e.Details.Field != c.field || !strings.HasPrefix(e.Message, c.field+": ") ||
 			fmt.Sprint(e.Details.Limit) != fmt.Sprint(c.limit) {
-			t.Errorf("%.80q: %d %s", c.headers, got.StatusCode, got.body)
+			t.Errorf("%.80q: got %d %s, want 400 for %s with limit %v", c.headers, got.StatusCode, got.body, c.field, c.limit)
 		}
 	}
 }
 
-// TestProducerHeadersBesideJSON: they would do nothing there, and whoever sends them believes that a
-// retry is safe.
-func TestProducerHeadersBesideJSON(t *testing.T) {
+// The headers would have no effect on a JSON request, while the client believes that a retry is safe.
+func TestProducerHeadersAreRejectedWithJSON(t *testing.T) {
 	for path, body := range map[string]string{
 		"/v1/topics/orders/messages":   `{"messages":[{}]}`,
 		"/v1/topics/orders/references": `{"references":[{"object":"uploads/a","format":"payload"}]}`,
@@ -336,7 +332,7 @@ func TestProducerHeadersBesideJSON(t *testing.T) {
 		for _, name := range []string{"Spillway-Producer-Id", "Spillway-Producer-Sequence"} {
 			got := newAPI(t).do(t, "POST", path, body, name, "1")
 			if e := got.apiError(); got.StatusCode != 400 || e.Details == nil || e.Details.Field != name {
-				t.Errorf("%s %s: %d %s", path, name, got.StatusCode, got.body)
+				t.Errorf("%s %s: got %d %s, want 400 for that header", path, name, got.StatusCode, got.body)
 			}
 		}
 	}
