@@ -1,12 +1,11 @@
-// Package system puts the use cases together on the stores that it is given: the system is the same whether
-// they are embedded (pkg/local), in AWS (functions) or simulated.
+// Package system wires the engine's services together on a metadata store and an object store. The wiring is the same
+// for embedded storage (pkg/local), AWS (functions) and the simulator. The side effects of a commit are registered in
+// listeners.go.
 //
-// Vocabulary: a system is one process's set of use cases over one pair of stores, with one clock, one
-// source of ids, and caches of its own.
+// Nothing here depends on which store drivers are used. Two systems on the same stores share nothing else: each has its
+// own clock, ID source and caches.
 //
-// Invariants: nothing here knows which drivers run; two systems on the same stores share nothing else.
-//
-// Non-goals: opening stores, listening, schedules, metrics registries.
+// The package does not open stores, listen or run background jobs.
 package system
 
 import (
@@ -36,57 +35,58 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Deps are what a system stands on. Meta, Blob and Presigner are required.
+// Deps are the dependencies and settings of a system. Meta, Blob and Presigner are required.
 type Deps struct {
 	Meta      meta.Store
 	Blob      blob.Store
 	Presigner blob.Presigner
-	// IDs and Clock are random and time.Now unless given.
+	// IDs defaults to random IDs, and Clock to time.Now.
 	IDs   *queue.IDs
 	Clock queue.Clock
-	// Logger gets errors that no caller is told of; it may be nil.
+	// Logger receives the errors that are returned to no caller. It may be nil.
 	Logger *slog.Logger
-	// DeadLettered is as in consume.Deps, Dropped as in compact.Deps.
+	// DeadLettered and Dropped, if not nil, count the messages that are dead-lettered, and that retention drops.
 	DeadLettered func(messages int)
 	Dropped      func(by map[record.DropReason]record.Dropped, unread uint64)
-	// Produced is as in produce.Deps, Finished as in consume.Deps.
+	// Produced and Finished, if not nil, count the messages that are produced, and acknowledged or dead-lettered.
 	Produced func(topic queue.TopicID, messages int)
 	Finished func(sub *record.Subscription, acknowledged, dead int)
-	// CacheBytes is as in segment.Deps, MaxInlineBytes as in consume.Deps.
+	// CacheBytes is passed on to segment.Deps, and MaxInlineBytes to consume.Deps.
 	CacheBytes     int64
 	MaxInlineBytes int64
-	// MaxCursorBytes is as in consume.Deps.
+	// MaxCursorBytes is passed on to consume.Deps.
 	MaxCursorBytes int
-	// Targets, Retention, KeepSealed, Shared and Wake are as in topics.Deps. PaidRequests implies Shared.
+	// Targets, Retention, KeepSealed, Shared and Wake are passed on to topics.Deps. PaidRequests implies Shared.
 	Targets    topics.Targets
 	Retention  topics.Retention
 	KeepSealed int
 	Shared     bool
 	Wake       func()
-	// Background and Producers are as in segment.Deps.
+	// Background and Producers are passed on to segment.Deps.
 	Background func(work func())
 	Producers  int
-	// LeaseWait is as in scale.Deps.
+	// LeaseWait is passed on to scale.Deps.
 	LeaseWait time.Duration
-	// PaidRequests is for stores where each request costs money. This process records that it appends
-	// (messageage.ActivityListener), and measures the age of messages by the records of all. Its compactor does not delete
-	// payload records that soon expire. All processes on the stores must have it, or none.
+	// PaidRequests is for stores where each call costs money. The process then records its appends in the activity
+	// marker (see messageage.ActivityListener), and consults the marker when it measures the age of messages. Its
+	// compactor does not delete payload records that will soon expire. Either all processes on the stores must set it,
+	// or none.
 	PaidRequests bool
-	// PayloadTTL says that the metadata store deletes payload records at the time in their IDs, as DynamoDB does. PaidRequests
-	// implies it. Without it, payload records stay until the compactor deletes them, and PayloadsSweptUntil is as
-	// meta.PayloadExpiry.SweptUntil.
+	// PayloadTTL reports that the metadata store deletes payload records at the time in their IDs, as DynamoDB does.
+	// PaidRequests implies it. Without it, payload records stay until the compactor deletes them, and
+	// PayloadsSweptUntil is passed on as record.PayloadExpiry.SweptUntil.
 	PayloadTTL         bool
 	PayloadsSweptUntil queue.Millis
 	// DueTracker, if not nil, is told when delayed messages become due. A process with background jobs needs one.
 	DueTracker *delay.DueTracker
-	// Triggers connect triggers to the process.
+	// Triggers are the hooks through which triggers reach their targets.
 	Triggers trigger.Hooks
-	// Compact tunes the compactor; Files is as in compact.Deps.
+	// Compact tunes the compactor, and Files creates its writers of Parquet files.
 	Compact compact.Tuning
 	Files   func(io.Writer) compact.FileWriter
 }
 
-// System is the use cases of one process.
+// System holds the services of one process.
 type System struct {
 	Topics  *topics.Service
 	Produce *produce.Service
@@ -96,12 +96,12 @@ type System struct {
 	Compact *compact.Service
 	Scale   *scale.Service
 	Readers *readers.Service
-	// MessageAge tells how long the oldest message waits.
+	// MessageAge measures how long the oldest message has been waiting.
 	MessageAge *messageage.Service
 	Schedules  *schedule.Service
-	// Triggers send messages to functions, webhooks and commands.
+	// Triggers delivers messages to functions, webhooks and commands.
 	Triggers *trigger.Service
-	// Hub wakes the system's long polls; closing it ends them.
+	// Hub wakes the system's long polls. Closing it ends them.
 	Hub *notify.Hub
 
 	ids    *queue.IDs
@@ -151,10 +151,14 @@ func New(d Deps) *System {
 	s.Schedules = schedule.New(schedule.Deps{Meta: d.Meta, Topics: s.Topics, Produce: s.Produce, IDs: d.IDs, Clock: d.Clock})
 	s.Consume = consume.New(consume.Deps{
 		Meta: d.Meta, Presigner: d.Presigner, Log: log, Topics: s.Topics, Delay: s.Delay, Hub: s.Hub, Finished: d.Finished, Payloads: payloads,
-		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered, MaxInlineBytes: d.MaxInlineBytes, MaxCursorBytes: d.MaxCursorBytes,
+		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered,
+		MaxInlineBytes: d.MaxInlineBytes, MaxCursorBytes: d.MaxCursorBytes,
 		Dropped: d.Dropped,
 	})
-	s.Redrive = redrive.New(redrive.Deps{Meta: d.Meta, Topics: s.Topics, Consume: s.Consume, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Wake: d.Wake})
+	s.Redrive = redrive.New(redrive.Deps{
+		Meta: d.Meta, Topics: s.Topics,
+		Consume: s.Consume, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Wake: d.Wake,
+	})
 	s.Readers = readers.New(readers.Deps{Meta: d.Meta, Topics: s.Topics, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock})
 	s.Compact = compact.New(compact.Deps{
 		Meta: d.Meta, Blob: d.Blob, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
@@ -170,17 +174,21 @@ func New(d Deps) *System {
 	return s
 }
 
-// compactCacheBytes leaves nothing in the cache: the compactor reads each batch once.
+// compactCacheBytes effectively disables the compactor's cache, because it reads each batch only once.
 const compactCacheBytes = 1
 
-// Check checks everything in the stores (internal/jobs/fsck). records reads those of Deps.Meta; file, if not nil, is where an object lies.
-func (s *System) Check(ctx context.Context, records meta.Scanner, file func(key string) string, o fsck.Options, sink fsck.Sink) (*fsck.Summary, error) {
+// Check verifies the consistency of the stores (see package fsck). records must scan Deps.Meta. file, if not nil,
+// returns the path of an object's file.
+func (s *System) Check(
+	ctx context.Context, records meta.Scanner, file func(key string) string, o fsck.Options, sink fsck.Sink,
+) (*fsck.Summary, error) {
 	d := s.stores
 	d.Scanner, d.File = records, file
 	return fsck.Check(ctx, d, o, sink)
 }
 
-// Shared is what the use cases have in common, for an edge that keeps records of its own.
+// Shared returns the dependencies that the services share, for use by a transport. Writes to the store notify the
+// system's listeners.
 func (s *System) Shared() (meta.Store, *queue.IDs, queue.Clock, *slog.Logger) {
 	return s.stores.Meta, s.ids, s.clock, s.logger
 }

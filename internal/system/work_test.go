@@ -14,9 +14,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestWorkNamesTopic: the work records of rolls name the topic if the compactor has to know its config, and are as ever
-// otherwise.
-func TestWorkNamesTopic(t *testing.T) {
+// The work record of a roll names its topic only if the compactor needs the topic's config.
+func TestRollWorkNamesTopicOnlyIfCompactorNeedsIt(t *testing.T) {
 	store := memmeta.New(t)
 	s := system.New(system.Deps{Meta: store, Blob: memblob.New(t, time.Now, memblob.Options{})})
 	want := make(map[queue.SegmentID]queue.TopicID)
