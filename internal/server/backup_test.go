@@ -11,13 +11,13 @@ import (
 	"time"
 )
 
-// TestBackupMustKeepPace: one may take hours if it is large, but not because its caller reads a little now and then.
+// A backup may take hours because it is large, but not because its client reads slowly.
 func TestBackupMustKeepPace(t *testing.T) {
 	for perSecond, want := range map[int]any{backupRate: nil, backupRate / 10: http.ErrAbortHandler} {
 		synctest.Test(t, func(t *testing.T) {
 			c := &Maintenance{Backup: func(_ context.Context, w io.Writer) (err error) {
 				part := make([]byte, perSecond)
-				for began := time.Now(); err == nil && time.Since(began) < 2*backupTime; time.Sleep(time.Second) {
+				for start := time.Now(); err == nil && time.Since(start) < 2*backupTime; time.Sleep(time.Second) {
 					_, err = w.Write(part)
 				}
 				return err
@@ -27,7 +27,7 @@ func TestBackupMustKeepPace(t *testing.T) {
 					t.Errorf("%d bytes a second: %v, want %v", perSecond, got, want)
 				}
 			}()
-			serve := c.backups(t.Context(), slog.New(slog.DiscardHandler))
+			serve := c.backupHandler(t.Context(), slog.New(slog.DiscardHandler))
 			if err := serve(&httptest.ResponseRecorder{}, httptest.NewRequest(http.MethodPost, "/backup", nil)); err != nil {
 				t.Error(err)
 			}

@@ -1,15 +1,12 @@
-// Package server is one process of Spillway over the stores that it is given: the listener, the HTTP API, the
-// metrics, the background work, and graceful shutdown.
-//
-// Vocabulary: draining is the time between the request to stop and the end of the last call; a fleet is any number of
-// processes on the same stores.
+// Package server runs one Spillway process on the stores that it is given: the listener, the HTTP and SQS APIs,
+// metrics, background jobs and graceful shutdown.
 //
 // Invariants:
-//   - Nothing listens on other than loopback addresses unless a token is required, or the caller confirms that access is
-//     restricted some other way.
-//   - /readyz returns 503 before anything else ends, and the listener stays open for the drain delay after that, so that
-//     load balancers have stopped sending calls when it closes.
-//   - Nothing acknowledged depends on Close being called.
+//   - The server listens on a non-loopback address only if it requires credentials, or if the caller confirms that
+//     access is restricted some other way.
+//   - On shutdown, /readyz returns 503 first. The listener stays open for the drain delay after that, so that load
+//     balancers have stopped sending requests when it closes.
+//   - No acknowledged message depends on Close being called.
 //
-// Non-goals: opening stores (pkg/local, internal/server/fleet), command lines and environments (cmd/spillway).
+// Opening stores is left to pkg/local and package fleet, and reading flags and the environment to cmd/spillway.
 package server

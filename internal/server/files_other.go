@@ -2,5 +2,5 @@
 
 package server
 
-// maxOpenFiles is how many files the process may have open; 0 if that is not known.
+// maxOpenFiles returns the process's limit on open files, or 0 if it is unknown.
 func maxOpenFiles() int { return 0 }

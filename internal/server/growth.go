@@ -12,32 +12,33 @@ import (
 )
 
 const (
-	// growthEvery is how old the figures of topics that grow without bound may be. Where reads cost money that is the server's age
-	// at the last reading, up to paidGrowthEvery: most topics of a new deployment come soon after its start.
+	// growthEvery is how long the measurement of unbounded topics is cached. When store calls cost money, the interval
+	// is the server's uptime at the last measurement, up to paidGrowthEvery, because a new deployment creates most of
+	// its topics soon after it starts.
 	growthEvery     = time.Minute
 	paidGrowthEvery = time.Hour
-	// growthTimeout bounds how long a scrape, or the line at the start, waits for them.
+	// growthTimeout bounds how long a scrape, or the log line at startup, waits for a measurement.
 	growthTimeout = 5 * time.Second
 )
 
-// growth is what unbounded topics keep, as it was last read.
-type growth struct {
+// growthCollector collects the size of the topics that grow without bound.
+type growthCollector struct {
 	s      *Server
 	topics *topics.Service
-	began  time.Time
+	start  time.Time
 
-	mu   sync.Mutex // guards what follows, for a whole reading
+	mu   sync.Mutex // guards the fields below; held for a whole measurement
 	last topics.Growth
 	at   time.Time
 }
 
-// read gives the figures; known is false as long as no reading has succeeded.
-func (g *growth) read(ctx context.Context) (sum topics.Growth, known bool) {
+// read returns the cached or a new measurement. known is false until a measurement has succeeded.
+func (g *growthCollector) read(ctx context.Context) (sum topics.Growth, known bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	every := growthEvery
-	if g.s.o.Fleet {
-		every = min(max(every, g.at.Sub(g.began)), paidGrowthEvery)
+	if g.s.options.Fleet {
+		every = min(max(every, g.at.Sub(g.start)), paidGrowthEvery)
 	}
 	if !g.at.IsZero() && time.Since(g.at) < every {
 		return g.last, true
@@ -47,7 +48,7 @@ func (g *growth) read(ctx context.Context) (sum topics.Growth, known bool) {
 	sum, err := g.topics.Growth(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
-			g.s.o.Logger.Warn("measure the topics that grow without bound", "error", err)
+			g.s.options.Logger.Warn("measure the topics that grow without bound", "error", err)
 		}
 		return g.last, !g.at.IsZero()
 	}
@@ -55,56 +56,61 @@ func (g *growth) read(ctx context.Context) (sum topics.Growth, known bool) {
 	return sum, true
 }
 
-// announce logs one line if there are unbounded topics.
-func (g *growth) announce(ctx context.Context) {
+// logUnbounded logs one line if there are unbounded topics.
+func (g *growthCollector) logUnbounded(ctx context.Context) {
 	if sum, _ := g.read(ctx); sum.Topics > 0 {
-		g.s.o.Logger.Info("topics grow without bound: to limit one, run spillway topic update TOPIC --retention-age 30d",
+		g.s.options.Logger.Info("topics grow without bound: to limit one, run spillway topic update TOPIC --retention-age 30d",
 			"topics", sum.Topics, "bytes", sum.Bytes, "largest", sum.Largest)
 	}
 }
 
-// Describe implements prometheus.Collector, as an unchecked one.
-func (g *growth) Describe(chan<- *prometheus.Desc) {}
+// Describe implements prometheus.Collector. It describes nothing, which makes the collector unchecked.
+func (g *growthCollector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
-func (g *growth) Collect(out chan<- prometheus.Metric) {
+func (g *growthCollector) Collect(out chan<- prometheus.Metric) {
 	sum, known := g.read(context.Background())
 	if !known {
-		return // 0 would say that there are none
+		return // zeros would claim that there are none
 	}
-	for _, one := range []struct {
+	for _, metric := range []struct {
 		name, help string
 		value      float64
 	}{
-		{"spillway_unbounded_topics", "Topics with messages that nothing limits: no retention, and no compaction by key. Read once a minute; with --aws less and less often, down to once an hour.", float64(sum.Topics)},
-		{"spillway_unbounded_topics_bytes", "Size of the message bodies that these topics keep.", float64(sum.Bytes)},
+		{
+			"spillway_unbounded_topics",
+			"Non-empty topics with neither retention nor compaction by key. Measured once a minute; with --aws at growing intervals of up to an hour.", float64(sum.Topics),
+		},
+		{"spillway_unbounded_topics_bytes", "Body bytes stored in topics that grow without bound.", float64(sum.Bytes)},
 	} {
-		out <- prometheus.MustNewConstMetric(prometheus.NewDesc(one.name, one.help, nil, nil), prometheus.GaugeValue, one.value)
+		out <- prometheus.MustNewConstMetric(prometheus.NewDesc(metric.name, metric.help, nil, nil), prometheus.GaugeValue, metric.value)
 	}
 }
 
-// retention counts what this process dropped.
-type retention struct {
+// dropMetrics counts the messages that retention dropped in this process.
+type dropMetrics struct {
 	messages, bytes *prometheus.CounterVec
 	unread          prometheus.Counter
 }
 
-func newRetention() *retention {
+func newDropMetrics() *dropMetrics {
 	byReason := []string{"reason"}
-	return &retention{
+	return &dropMetrics{
 		messages: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "spillway_dropped_messages_total", Help: "Messages that retention dropped in this process, by reason: age, bytes, consumed, or ttl for expired ones.",
+			Name: "spillway_dropped_messages_total",
+			Help: "Messages that retention dropped in this process, by reason: age, bytes, consumed, or ttl for expired ones.",
 		}, byReason),
 		bytes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "spillway_dropped_bytes_total", Help: "Size of their bodies.",
+			Name: "spillway_dropped_bytes_total", Help: "Body bytes of the messages that retention dropped in this process.",
 		}, byReason),
 		unread: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "spillway_dropped_unread_messages_total", Help: "How many of them subscriptions had not finished, summed over the subscriptions.",
+			Name: "spillway_dropped_unread_messages_total",
+			Help: "Dropped messages that a subscription had not finished, summed over the subscriptions.",
 		}),
 	}
 }
 
-func (r *retention) dropped(by map[record.DropReason]record.Dropped, unread uint64) {
+func (r *dropMetrics) dropped(by map[record.DropReason]record.Dropped, unread uint64) {
 	for reason, d := range by {
 		r.messages.WithLabelValues(string(reason)).Add(float64(d.Messages))
 		r.bytes.WithLabelValues(string(reason)).Add(float64(d.Bytes))

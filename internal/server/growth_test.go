@@ -17,13 +17,13 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
-// TestGrowthIsSeenSoon: where reads cost money, too, the topics of a new deployment are in the metrics within minutes, and nothing is
-// as long as it is not known.
-func TestGrowthIsSeenSoon(t *testing.T) {
+// Even when store calls cost money, the topics of a new deployment appear in the metrics within minutes. The metric is
+// absent until its value is known.
+func TestUnboundedTopicsAppearInMetricsSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		plan := fault.NewPlan(fault.Options{})
-		system := system.New(system.Deps{Meta: fault.Meta(memmeta.New(t), plan), Blob: memblob.New(t, time.Now, memblob.Options{})})
-		g := &growth{s: &Server{o: Options{Fleet: true, Config: Config{Logger: slog.New(slog.DiscardHandler)}}}, topics: system.Topics, began: time.Now()}
+		sys := system.New(system.Deps{Meta: fault.Meta(memmeta.New(t), plan), Blob: memblob.New(t, time.Now, memblob.Options{})})
+		g := &growthCollector{s: &Server{options: Options{Fleet: true, Config: Config{Logger: slog.New(slog.DiscardHandler)}}}, topics: sys.Topics, start: time.Now()}
 		registry := prometheus.NewPedanticRegistry()
 		registry.MustRegister(g)
 		scrape := func() string {
@@ -40,31 +40,31 @@ func TestGrowthIsSeenSoon(t *testing.T) {
 		}
 		plan.Crash()
 		if got := scrape(); got != "absent" {
-			t.Errorf("%s while the store is away", got)
+			t.Errorf("while the store is down: got %s, want absent", got)
 		}
 		plan.Heal()
 		if got := scrape(); got != "0" {
-			t.Errorf("%s without a topic", got)
+			t.Errorf("without a topic: got %s, want 0", got)
 		}
-		if _, _, err := system.Topics.Create(t.Context(), "t", topics.Config{}); err != nil {
+		if _, _, err := sys.Topics.Create(t.Context(), "t", topics.Config{}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := system.Produce.Produce(t.Context(), produce.Request{Topic: "t", Messages: []produce.Message{{Body: []byte("x")}}}); err != nil {
+		if _, err := sys.Produce.Produce(t.Context(), produce.Request{Topic: "t", Messages: []produce.Message{{Body: []byte("x")}}}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(growthEvery)
 		if got := scrape(); got != "1" {
-			t.Errorf("%s a minute after the start", got)
+			t.Errorf("a minute after the start: got %s, want 1", got)
 		}
-		readings, last := 0, g.at
+		measurements, last := 0, g.at
 		for range 24 * 60 {
 			time.Sleep(time.Minute)
 			if scrape(); g.at != last {
-				readings, last = readings+1, g.at
+				measurements, last = measurements+1, g.at
 			}
 		}
-		if readings > 24+7 {
-			t.Errorf("%d readings a day", readings)
+		if measurements > 24+7 {
+			t.Errorf("got %d measurements in a day, want at limit 31", measurements)
 		}
 	})
 }

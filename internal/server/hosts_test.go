@@ -39,18 +39,18 @@ func withHost(t *testing.T, c *http.Client, method, url, host string) (status in
 
 func TestAllowedHosts(t *testing.T) {
 	for name, c := range map[string]struct {
-		options           server.Config
-		accepted, refused string
+		options            server.Config
+		accepted, rejected string
 	}{
 		"default": {
 			accepted: "127.0.0.1 127.0.0.1:80 192.0.2.7:8080 [::1] [::1]:8080 [::ffff:127.0.0.1]:80 localhost LOCALHOST:8080 localhost. spillway my_queue:8080 " +
 				"app.localhost mac.local host.docker.internal:9324 queue.test. localhost.localstack.cloud:4566 sqs.us-east-1.localhost.localstack.cloud",
-			refused: "site.example site.example.:8080 localhost.site.example 127.0.0.1.site.example site.notlocal site.latest " +
+			rejected: "site.example site.example.:8080 localhost.site.example 127.0.0.1.site.example site.notlocal site.latest " +
 				"localstack.cloud notlocalhost.localstack.cloud localhost.localstack.cloud.site.example",
 		},
 		"named hosts": {
 			options:  server.Config{Access: server.Access{Hosts: []string{"Queue.Example.", "*.dev.example"}}},
-			accepted: "queue.example QUEUE.example:443 a.b.dev.example localhost", refused: "a.queue.example dev.example adev.example",
+			accepted: "queue.example QUEUE.example:443 a.b.dev.example localhost", rejected: "a.queue.example dev.example adev.example",
 		},
 		"all hosts": {options: server.Config{Access: server.Access{Hosts: []string{"*"}}}, accepted: "site.example"},
 		"hosts of other settings": {
@@ -58,18 +58,18 @@ func TestAllowedHosts(t *testing.T) {
 				Access:  server.Access{Origins: []string{"https://app.example:3000", "*"}},
 				BaseURL: "https://base.example/queue", Triggers: target.Options{BaseURL: "http://reference.example:8080"},
 			},
-			accepted: "app.example base.example reference.example", refused: "site.example",
+			accepted: "app.example base.example reference.example", rejected: "site.example",
 		},
 		"token":    {options: server.Config{Access: server.Access{Token: "secret"}}, accepted: "site.example"},
 		"insecure": {options: server.Config{Access: server.Access{Insecure: true}}, accepted: "site.example"},
 		"insecure with named hosts": {
 			options:  server.Config{Access: server.Access{Insecure: true, Hosts: []string{"localhost"}}},
-			accepted: "localhost spillway", refused: "site.example",
+			accepted: "localhost spillway", rejected: "site.example",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := startWith(t, c.options)
-			for want, hosts := range map[int]string{http.StatusOK: c.accepted, http.StatusForbidden: c.refused} {
+			for want, hosts := range map[int]string{http.StatusOK: c.accepted, http.StatusForbidden: c.rejected} {
 				for host := range strings.FieldsSeq(hosts) {
 					if status, body := withHost(t, http.DefaultClient, "GET", s.URL()+"/healthz", host); status != want {
 						t.Errorf("Host %s: status %d, want %d: %s", host, status, want, body)
@@ -80,7 +80,7 @@ func TestAllowedHosts(t *testing.T) {
 	}
 }
 
-func TestForeignHostIsRefusedOnEveryPath(t *testing.T) {
+func TestForeignHostIsRejectedOnEveryPath(t *testing.T) {
 	s := start(t, server.Options{Objects: func(blob.Store) http.Handler {
 		return http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("an object request was served") })
 	}})
@@ -92,11 +92,11 @@ func TestForeignHostIsRefusedOnEveryPath(t *testing.T) {
 		method, path, _ := strings.Cut(request, " ")
 		status, body := withHost(t, http.DefaultClient, method, s.URL()+path, "site.example")
 		if status != http.StatusForbidden || !strings.Contains(body, code) || !strings.Contains(body, "--allow-host") {
-			t.Errorf("%s: %d %s", request, status, body)
+			t.Errorf("%s: got %d %s, want 403 with %s and a hint", request, status, body, code)
 		}
 	}
 	if got := call(http.DefaultClient, "GET", s.URL()+"/v1/topics/t", nil); got.status != http.StatusOK {
-		t.Errorf("the topic after the refused deletion: %+v", got)
+		t.Errorf("the topic after the rejected deletion: got %+v, want 200", got)
 	}
 }
 
@@ -116,7 +116,7 @@ func TestHostOfTheCertificateIsAllowed(t *testing.T) {
 	s := startWith(t, server.Config{Access: server.Access{TLS: files}})
 	for host, want := range map[string]int{"example.com": http.StatusOK, "site.example": http.StatusForbidden} {
 		if status, body := withHost(t, donor.Client(), "GET", s.URL()+"/v1/topics", host); status != want {
-			t.Errorf("Host %s: %d %s", host, status, body)
+			t.Errorf("Host %s: got %d %s, want %d", host, status, body, want)
 		}
 	}
 }
@@ -124,7 +124,7 @@ func TestHostOfTheCertificateIsAllowed(t *testing.T) {
 func TestMalformedAllowedHosts(t *testing.T) {
 	for _, host := range []string{"", "https://queue.example", "queue.example:8080", "queue.example/path", "*example.com", "a..b"} {
 		if err := (server.Access{Listen: server.DefaultListen, Hosts: []string{host}}).Validate(); !queue.Is(err, queue.KindInvalid) {
-			t.Errorf("%q: %v", host, err)
+			t.Errorf("%q: got %v, want Invalid", host, err)
 		}
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -18,36 +17,38 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
-// metrics are the server's figures for Prometheus. Their labels are routes and operations. Those by topic need a bound: see counts.
+// metrics holds the server's Prometheus metrics whose labels are routes and operations. Metrics by topic need a bound
+// on their series; see topicCollector.
 type metrics struct {
 	registry *prometheus.Registry
-	calls    *prometheus.CounterVec
+	requests *prometheus.CounterVec
 	seconds  *prometheus.HistogramVec
 	bytes    *prometheus.CounterVec
 	changes  *prometheus.CounterVec
 	hot      prometheus.Gauge
 }
 
-// newMetrics makes them; figures are the stores' own, and may be nil.
-func newMetrics(counts *meter.Meter, figures prometheus.Collector, oldestAge func() float64, version string) *metrics {
+// newMetrics creates and registers the metrics. storeMetrics may be nil.
+func newMetrics(counts *meter.Meter, storeMetrics prometheus.Collector, oldestAge func() float64, version string) *metrics {
 	m := &metrics{
 		registry: prometheus.NewRegistry(),
-		calls: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "spillway_http_requests_total", Help: "API calls answered, by route, method, status and error code.",
+		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "spillway_http_requests_total", Help: "HTTP requests served, by route, method, status and error code.",
 		}, []string{"route", "method", "status", "code"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "spillway_http_request_duration_seconds", Help: "Time from a call's arrival to the end of its answer; long polls wait in it.",
+			Name:    "spillway_http_request_duration_seconds",
+			Help:    "Time from a request's arrival to the end of its response, including the wait of long polls.",
 			Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 20},
 		}, []string{"route", "method"}),
 		bytes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "spillway_http_body_bytes_total", Help: "Bytes of request and answer bodies.",
+			Name: "spillway_http_body_bytes_total", Help: "Bytes of request and response bodies.",
 		}, []string{"direction"}),
 		changes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "spillway_segment_changes_total", Help: "Changes of segments that this process made as the leader, by action.",
+			Name: "spillway_segment_changes_total", Help: "Segment splits and merges that this process made as the leader, by action.",
 		}, []string{"action"}),
 		hot: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "spillway_hot_segments",
-			Help: "Segments of topics under load, nearly all of whose load is of one slot, when this process last looked as the leader.",
+			Help: "Loaded segments whose load is nearly all on one slot, as of this process's last run as the leader.",
 		}),
 	}
 	info := prometheus.NewGauge(prometheus.GaugeOpts{
@@ -56,27 +57,27 @@ func newMetrics(counts *meter.Meter, figures prometheus.Collector, oldestAge fun
 	info.Set(1)
 	age := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "spillway_oldest_message_age_seconds",
-		Help: "For how long the oldest message that may be claimed, and is not, has been visible, over all subscriptions; 0 if there is none.",
+		Help: "How long the oldest unclaimed, claimable message has been visible, over all subscriptions; 0 if there is none.",
 	}, oldestAge)
 	m.registry.MustRegister(
-		m.calls, m.seconds, m.bytes, m.changes, m.hot, info, &storeCollector{counts}, age,
+		m.requests, m.seconds, m.bytes, m.changes, m.hot, info, &storeCollector{counts}, age,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
-	if figures != nil {
-		m.registry.MustRegister(figures)
+	if storeMetrics != nil {
+		m.registry.MustRegister(storeMetrics)
 	}
 	return m
 }
 
 func (m *metrics) observe(o rest.Observation) {
-	m.calls.WithLabelValues(o.Route, o.Method, strconv.Itoa(o.Status), string(o.Code)).Inc()
+	m.requests.WithLabelValues(o.Route, o.Method, strconv.Itoa(o.Status), string(o.Code)).Inc()
 	m.seconds.WithLabelValues(o.Route, o.Method).Observe(o.Duration.Seconds())
 	m.bytes.WithLabelValues("received").Add(float64(o.Received))
 	m.bytes.WithLabelValues("sent").Add(float64(o.Sent))
 }
 
-// led counts what a run of scaling did.
-func (m *metrics) led(r scale.Report) {
+// observeScaling records the result of a run of the scaler.
+func (m *metrics) observeScaling(r scale.Report) {
 	m.changes.WithLabelValues(string(record.ActionSplit)).Add(float64(r.Splits))
 	m.changes.WithLabelValues(string(record.ActionMerge)).Add(float64(r.Merges))
 	if r.Led {
@@ -88,11 +89,11 @@ func (m *metrics) handler() http.Handler {
 	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{})
 }
 
-// storeCollector counts operations on the stores.
+// storeCollector exports the counts of store operations.
 type storeCollector struct{ counts *meter.Meter }
 
-// Describe implements prometheus.Collector; describing nothing makes the collector an unchecked one,
-// since the operations that occur are not known beforehand.
+// Describe implements prometheus.Collector. It describes nothing, which makes the collector unchecked, because the
+// operations are not known in advance.
 func (c *storeCollector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
@@ -113,62 +114,16 @@ func (c *storeCollector) Collect(out chan<- prometheus.Metric) {
 // ageTimeout bounds how long a scrape waits for the age of the oldest message.
 const ageTimeout = 2 * time.Second
 
-// oldestAge measures, at each scrape, for how long messages have been waiting. A measurement is bounded (package
-// messageage).
+// oldestAge returns a function that measures how long the oldest message has been waiting. Package messageage bounds
+// the cost of a measurement.
 func (s *Server) oldestAge(age *messageage.Service) func() float64 {
 	return func() float64 {
 		ctx, cancel := context.WithTimeout(context.Background(), ageTimeout)
 		defer cancel()
 		report, err := age.Measure(ctx)
 		if err != nil {
-			s.o.Logger.Warn("measure the age of the oldest message", "error", err)
+			s.options.Logger.Warn("measure the age of the oldest message", "error", err)
 		}
 		return report.Oldest.Seconds()
 	}
-}
-
-// series writes metrics of a topic, of a subscription, or without labels.
-type series struct {
-	out    chan<- prometheus.Metric
-	descs  map[string]*prometheus.Desc
-	labels []string
-}
-
-func (w series) of(labels ...string) series { return series{w.out, w.descs, labels} }
-
-func (w series) put(name, help string, value float64) {
-	if w.descs[name] == nil {
-		w.descs[name] = prometheus.NewDesc(name, help, []string{"topic", "subscription"}[:len(w.labels)], nil)
-	}
-	kind := prometheus.GaugeValue
-	if strings.HasSuffix(name, "_total") {
-		kind = prometheus.CounterValue
-	}
-	w.out <- prometheus.MustNewConstMetric(w.descs[name], kind, value, w.labels...)
-}
-
-func (w series) topic(t *topicCounts, f flow) {
-	w.put("spillway_topic_stored_messages", "Messages that the topic keeps, consumed or not.", float64(t.stored))
-	w.put("spillway_topic_stored_bytes", "Size of the bodies that the topic keeps.", float64(t.bytes))
-	w.put("spillway_topic_delayed_messages", "Messages that are not visible yet, counted up to 10,000.", float64(t.delayed))
-	w.put("spillway_topic_produced_messages_total", "Messages that producers stored through this process.", float64(f.produced))
-}
-
-func (w series) subscription(st *subscriptionCounts, f flow) {
-	bound, paused := 0.0, 0.0
-	if st.paused {
-		paused = 1
-	}
-	if st.UpperBound {
-		bound = 1
-	}
-	w.put("spillway_subscription_ready_messages", "Messages that a consumer would get now.", float64(st.Ready))
-	w.put("spillway_subscription_ready_is_upper_bound", "1 if there were too many ready messages to check that none has expired, else 0.", bound)
-	w.put("spillway_subscription_paused", "1 if the subscription or its topic is paused, else 0.", paused)
-	w.put("spillway_subscription_in_flight_messages", "Messages that consumers hold.", float64(st.InFlight))
-	w.put("spillway_subscription_delayed_messages", "Messages that wait after a failed delivery.", float64(st.Delayed))
-	w.put("spillway_subscription_oldest_message_age_seconds", "Age of the oldest message that is ready, in flight or delayed; 0 if there is none.", st.OldestAge.Seconds())
-	w.put("spillway_subscription_acknowledged_messages_total", "Messages acknowledged through this process.", float64(f.acknowledged))
-	w.put("spillway_subscription_dead_lettered_messages_total", "Messages that this process moved to the dead-letter topic.", float64(f.dead))
-	w.trigger(st.health)
 }

@@ -13,14 +13,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Reviewer is an rest.Reviewer that is given the server's records to read.
+// Reviewer is a rest.Reviewer that also receives the server's records, for reading.
 type Reviewer func(ctx context.Context, records meta.Store, change rest.Change) string
 
-// Guard is an rest.Guard that is given the server's records to read.
+// Guard is a rest.Guard that also receives the server's records, for reading.
 type Guard func(ctx context.Context, records meta.Store, p rest.Proposal) (conflict string, err error)
 
-// reloadableAPI serves the API with the current access settings. A reload builds a whole new handler on the same use cases and
-// swaps it in, so that no request sees a mixture of old and new settings.
+// reloadableAPI serves the API with the current access settings. A reload builds a new handler on the same services and
+// swaps it in, so that no request sees a mix of old and new settings.
 type reloadableAPI struct {
 	system *system.System
 	// fixed has the dependencies that no reload changes.
@@ -38,11 +38,11 @@ func (api *reloadableAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	(*api.handler.Load()).ServeHTTP(w, r)
 }
 
-// install makes the access settings of o those of all later requests.
+// install applies the access settings of o to all later requests.
 func (api *reloadableAPI) install(o *Options) {
 	d := api.fixed
 	d.Token, d.Tokens, d.Origins, d.CrossOrigin, d.AllowHost = o.Token, o.Tokens, o.Origins, o.crossOrigin(), o.hostCheck(api.cert)
-	d.SQS = sqsapi.Over(api.system, sqsapi.Deps{Authenticate: o.sqsCallers(), NoCooldown: o.SQSNoCooldown})
+	d.SQS = sqsapi.Over(api.system, sqsapi.Deps{Authenticate: o.sqsAuthenticator(), NoCooldown: o.SQSNoCooldown})
 	if review := o.Review; review != nil {
 		d.Review = func(ctx context.Context, change rest.Change) string { return review(ctx, api.records, change) }
 	}
@@ -56,27 +56,30 @@ func (api *reloadableAPI) install(o *Options) {
 	api.handler.Store(new(rest.New(api.system, d)))
 }
 
-// Reload replaces the tokens, keys, origins, hosts and certificate files, Options.Review and Options.Guard. Requests in progress
-// finish with the old settings. Listen, Insecure and whether the server uses TLS stay as they are.
+// Reload replaces the tokens, keys, origins, hosts and certificate files, and Config.Review and Config.Guard. Requests
+// in progress finish with the old settings. Listen, Insecure and whether the server uses TLS do not change.
 //
-// Errors are Invalid, and then nothing has changed. That includes settings that would open an API that needs credentials now:
-// a file that was truncated by accident must not do that.
+// Errors are Invalid, and then nothing has changed. Reload also rejects settings that would open an API that currently
+// requires credentials, so that an accidentally truncated file cannot do that.
 func (s *Server) Reload(access Access, review Reviewer, guard Guard) error {
 	api := s.api
 	api.mu.Lock()
 	defer api.mu.Unlock()
-	was, o := api.access, s.o
-	access.Listen, access.Insecure = was.Listen, was.Insecure
-	if (access.TLS == TLS{}) != (was.TLS == TLS{}) {
-		access.TLS = was.TLS
+	previous, o := api.access, s.options
+	access.Listen, access.Insecure = previous.Listen, previous.Insecure
+	if (access.TLS == TLS{}) != (previous.TLS == TLS{}) {
+		access.TLS = previous.TLS
 	}
 	o.Access, o.Review, o.Guard = access, review, guard
 	if err := o.Validate(); err != nil {
 		return err
 	}
-	o.closeOwnAPI()
-	if !o.guarded() && (was.guarded() || len(was.Keys) > 0 && len(o.Keys) == 0) {
-		return &queue.Error{Kind: queue.KindInvalid, Message: "the new settings would let anyone call the server; restart it to remove its last token or key"}
+	o.lockHTTPAPI()
+	if !o.hasTokens() && (previous.hasTokens() || len(previous.Keys) > 0 && len(o.Keys) == 0) {
+		return &queue.Error{
+			Kind:    queue.KindInvalid,
+			Message: "the new settings would let anyone call the server; restart it to remove its last token or key",
+		}
 	}
 	if api.cert != nil {
 		if err := api.cert.switchTo(o.TLS); err != nil {
@@ -87,18 +90,5 @@ func (s *Server) Reload(access Access, review Reviewer, guard Guard) error {
 	return nil
 }
 
-// Records is the server's metadata store, for dry runs. Callers must not write to it.
+// Records returns the server's metadata store, for dry runs. Callers must not write to it.
 func (s *Server) Records() meta.Store { return s.api.records }
-
-// switchTo follows other files from now on, unless they are not a valid pair.
-func (c *certificate) switchTo(files TLS) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	previous := c.files
-	c.files = files
-	err := c.load()
-	if err != nil {
-		c.files = previous
-	}
-	return err
-}

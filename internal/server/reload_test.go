@@ -35,37 +35,37 @@ func TestReloadNeverOpensTheServer(t *testing.T) {
 	keys := sqsauth.Keys{"ID": {Name: "app", Secret: "secret", Rights: []rest.Right{rest.RightAdmin}}}
 	for name, c := range map[string]struct {
 		from, to server.Access
-		refused  bool
-		// ownOpen and sqsOpen say which API serves a request without credentials afterwards.
-		ownOpen, sqsOpen bool
+		rejected bool
+		// httpOpen and sqsOpen report which API serves a request without credentials afterwards.
+		httpOpen, sqsOpen bool
 	}{
-		"open stays open":          {ownOpen: true, sqsOpen: true},
+		"open stays open":          {httpOpen: true, sqsOpen: true},
 		"first token":              {to: server.Access{Token: "a"}},
 		"first key":                {to: server.Access{Keys: keys}},
 		"token becomes key":        {from: server.Access{Token: "a"}, to: server.Access{Keys: keys}},
 		"key becomes token":        {from: server.Access{Keys: keys}, to: server.Access{Token: "a"}},
-		"last token":               {from: server.Access{Token: "a"}, refused: true},
-		"last key":                 {from: server.Access{Keys: keys}, refused: true},
+		"last token":               {from: server.Access{Token: "a"}, rejected: true},
+		"last key":                 {from: server.Access{Keys: keys}, rejected: true},
 		"insecure is not reloaded": {from: server.Access{Token: "a"}, to: server.Access{Keys: keys, Insecure: true}},
-		"insecure, last token":     {from: server.Access{Token: "a", Keys: keys, Insecure: true}, to: server.Access{Keys: keys}, refused: true},
-		"insecure, last key":       {from: server.Access{Keys: keys, Insecure: true}, refused: true, ownOpen: true},
-		"insecure, same keys":      {from: server.Access{Keys: keys, Insecure: true}, to: server.Access{Keys: keys}, ownOpen: true},
-		"malformed origin":         {to: server.Access{Token: "a", Origins: []string{"x"}}, refused: true, ownOpen: true, sqsOpen: true},
+		"insecure, last token":     {from: server.Access{Token: "a", Keys: keys, Insecure: true}, to: server.Access{Keys: keys}, rejected: true},
+		"insecure, last key":       {from: server.Access{Keys: keys, Insecure: true}, rejected: true, httpOpen: true},
+		"insecure, same keys":      {from: server.Access{Keys: keys, Insecure: true}, to: server.Access{Keys: keys}, httpOpen: true},
+		"malformed origin":         {to: server.Access{Token: "a", Origins: []string{"x"}}, rejected: true, httpOpen: true, sqsOpen: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := startWith(t, server.Config{Access: c.from})
-			if err := s.Reload(c.to, nil, nil); c.refused != (err != nil) || err != nil && !queue.Is(err, queue.KindInvalid) {
-				t.Errorf("Reload: %v, want refused: %t", err, c.refused)
+			if err := s.Reload(c.to, nil, nil); c.rejected != (err != nil) || err != nil && !queue.Is(err, queue.KindInvalid) {
+				t.Errorf("Reload: %v, want rejected: %t", err, c.rejected)
 			}
 			own, sqs := request(t, s, "GET", "/v1/topics", "").StatusCode, request(t, s, "GET", "/?Action=ListQueues", "").StatusCode
-			if c.ownOpen != (own == http.StatusOK) || c.sqsOpen != (sqs == http.StatusOK) {
-				t.Errorf("without credentials the own API responds with %d, SQS with %d", own, sqs)
+			if c.httpOpen != (own == http.StatusOK) || c.sqsOpen != (sqs == http.StatusOK) {
+				t.Errorf("without credentials: got %d from the HTTP API and %d from SQS, want open: %t and %t", own, sqs, c.httpOpen, c.sqsOpen)
 			}
 		})
 	}
 }
 
-func TestReviewOfChanges(t *testing.T) {
+func TestOnlyChangesAreReviewed(t *testing.T) {
 	reviews := 0
 	review := func(_ context.Context, _ meta.Store, c rest.Change) string {
 		reviews++
@@ -78,11 +78,11 @@ func TestReviewOfChanges(t *testing.T) {
 	const topic = "/v1/topics/shop.a"
 	got := request(t, s, "PUT", topic, "root").Header.Get(wire.HeaderWarning)
 	if !strings.HasPrefix(got, `about shop.a and hr.pay:\r\n\u00fcxx`) || len(got) > 2100 {
-		t.Errorf("an admin gets %d bytes: %.60s", len(got), got)
+		t.Errorf("an admin got %d bytes, %.60s, want the escaped and truncated warning", len(got), got)
 	}
 	for _, token := range []string{"shop", "worker"} {
 		if got := request(t, s, "PUT", topic+"/subscriptions/"+token, token).Header.Get(wire.HeaderWarning); got == "" || strings.Contains(got, "hr.pay") {
-			t.Errorf("the token %s gets %.60q", token, got)
+			t.Errorf("the token %s got %.60q, want a warning without details", token, got)
 		}
 	}
 	before := reviews

@@ -48,51 +48,50 @@ func startWith(t *testing.T, config server.Config) *server.Server {
 	return start(t, server.Options{Config: config})
 }
 
-type answer struct {
+type response struct {
 	status int
 	closed bool // the server ends the connection
 	body   string
 	err    error
 }
 
-func call(c *http.Client, method, url string, body io.Reader) answer {
+func call(c *http.Client, method, url string, body io.Reader) response {
 	req, err := http.NewRequest(method, url, body)
 	if err != nil {
-		return answer{err: err}
+		return response{err: err}
 	}
 	req.Header.Set("Content-Type", "application/json")
 	resp, err := c.Do(req)
 	if err != nil {
-		return answer{err: err}
+		return response{err: err}
 	}
 	defer func() { _ = resp.Body.Close() }()
 	data, err := io.ReadAll(resp.Body)
-	return answer{resp.StatusCode, resp.Close, string(data), err}
+	return response{resp.StatusCode, resp.Close, string(data), err}
 }
 
 func setUp(t *testing.T, s *server.Server) {
 	t.Helper()
 	for _, path := range []string{"/v1/topics/t", "/v1/topics/t/subscriptions/s"} {
 		if a := call(http.DefaultClient, "PUT", s.URL()+path, strings.NewReader(`{}`)); a.status/100 != 2 {
-			t.Fatalf("%s: %+v", path, a)
+			t.Fatalf("%s: got %+v, want success", path, a)
 		}
 	}
 }
 
-// eventually waits for what another goroutine does soon.
+// eventually polls until done returns true.
 func eventually(t *testing.T, what string, done func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(10 * time.Second); !done(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("never: %s", what)
+			t.Fatalf("timed out waiting until %s", what)
 		}
 	}
 }
 
-// TestStopInOrder: first /readyz is red, while calls are answered and their connections end; after the drain
-// delay nobody listens, the long poll is answered empty, the call under way gets its answer, and the stores close
-// last.
-func TestStopInOrder(t *testing.T) {
+// First /readyz fails, while requests are still served and their connections closed. After the drain delay the listener
+// closes, the long poll returns empty, and the request in progress finishes. The stores are closed last.
+func TestCloseShutsDownInOrder(t *testing.T) {
 	for _, fleet := range []bool{false, true} {
 		t.Run(map[bool]string{false: "alone", true: "fleet"}[fleet], func(t *testing.T) { stopInOrder(t, fleet) })
 	}
@@ -103,65 +102,65 @@ func stopInOrder(t *testing.T, fleet bool) {
 	var storesClosed atomic.Bool
 	s := start(t, server.Options{Config: server.Config{DrainDelay: delay}, Fleet: fleet, CloseStores: func() error {
 		storesClosed.Store(true)
-		return errors.New("said at the end")
+		return errors.New("closing the stores failed")
 	}})
 	setUp(t, s)
 	messages, claims := s.URL()+"/v1/topics/t/messages", s.URL()+"/v1/topics/t/subscriptions/s/claims"
 	if a := call(http.DefaultClient, "GET", s.URL()+"/readyz", nil); a.status != 200 || a.closed {
-		t.Fatalf("readyz before: %+v", a)
+		t.Fatalf("/readyz before Close: got %+v, want 200", a)
 	}
-	polled, produced := make(chan answer, 1), make(chan answer, 1)
+	polled, produced := make(chan response, 1), make(chan response, 1)
 	go func() { polled <- call(http.DefaultClient, "POST", claims, strings.NewReader(`{"wait":20}`)) }()
 	rest, body := io.Pipe()
 	slow := &http.Client{Transport: &http.Transport{}}
 	go func() { produced <- call(slow, "POST", messages, rest) }()
-	if _, err := io.WriteString(body, `{"messages":[`); err != nil { // it is read once the call has begun
+	if _, err := io.WriteString(body, `{"messages":[`); err != nil { // blocks until the request has started
 		t.Fatal(err)
 	}
 	time.Sleep(100 * time.Millisecond)
 
-	began, closed := time.Now(), make(chan error, 1)
+	start, closed := time.Now(), make(chan error, 1)
 	go func() { closed <- s.Close(context.Background()) }()
-	eventually(t, "readyz is red", func() bool { return call(http.DefaultClient, "GET", s.URL()+"/readyz", nil).status == 503 })
+	eventually(t, "/readyz fails", func() bool { return call(http.DefaultClient, "GET", s.URL()+"/readyz", nil).status == 503 })
 	if a := call(http.DefaultClient, "POST", claims, strings.NewReader(`{}`)); a.status != 200 || !a.closed {
-		t.Errorf("a call while draining: %+v", a)
+		t.Errorf("a request while draining: got %+v, want 200 and a closed connection", a)
 	}
 	select {
 	case a := <-polled:
-		t.Errorf("the poll ended %v after the word to stop: %+v", time.Since(began), a)
+		t.Errorf("the long poll ended %v after Close, within the drain delay: %+v", time.Since(start), a)
 	default:
 	}
-	if a := <-polled; a.status != 200 || !strings.Contains(a.body, `"messages":[]`) || time.Since(began) < delay {
-		t.Errorf("the poll after %v: %+v", time.Since(began), a)
+	if a := <-polled; a.status != 200 || !strings.Contains(a.body, `"messages":[]`) || time.Since(start) < delay {
+		t.Errorf("the long poll after %v: got %+v, want an empty list after the drain delay", time.Since(start), a)
 	}
-	eventually(t, "nobody listens", func() bool {
+	eventually(t, "the listener is closed", func() bool {
 		return call(&http.Client{Transport: &http.Transport{}}, "GET", s.URL()+"/readyz", nil).err != nil
 	})
 	if storesClosed.Load() {
-		t.Error("the stores closed before the last call ended")
+		t.Error("the stores were closed before the last request finished")
 	}
 	if _, err := io.WriteString(body, `{"body":"x"}]}`); err != nil {
 		t.Fatal(err)
 	}
 	_ = body.Close()
 	if a := <-produced; a.status != 200 || !strings.Contains(a.body, `"id"`) {
-		t.Errorf("the call under way: %+v", a)
+		t.Errorf("the request in progress: got %+v, want success", a)
 	}
-	if err := <-closed; err == nil || err.Error() != "said at the end" || !storesClosed.Load() {
-		t.Errorf("close: %v", err)
+	if err := <-closed; err == nil || err.Error() != "closing the stores failed" || !storesClosed.Load() {
+		t.Errorf("Close: got %v, want the error of CloseStores", err)
 	}
 	if err := s.Err(); err != nil {
-		t.Errorf("a server that was closed says it ended by itself: %v", err)
+		t.Errorf("Err after Close: got %v, want nil", err)
 	}
 }
 
-// TestStopCutShort: the end of Close's context ends the delay and the calls that remain.
-func TestStopCutShort(t *testing.T) {
+// When the context of Close ends, so do the drain delay and the remaining requests.
+func TestCloseAbortsRequestsWhenItsContextEnds(t *testing.T) {
 	s := startWith(t, server.Config{DrainDelay: server.MaxDrainDelay})
 	setUp(t, s)
 	rest, body := io.Pipe()
 	defer func() { _ = body.Close() }()
-	produced := make(chan answer, 1)
+	produced := make(chan response, 1)
 	go func() { produced <- call(http.DefaultClient, "POST", s.URL()+"/v1/topics/t/messages", rest) }()
 	if _, err := io.WriteString(body, `{"messages":[`); err != nil {
 		t.Fatal(err)
@@ -169,29 +168,30 @@ func TestStopCutShort(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	if err := s.Close(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("close: %v", err)
+		t.Errorf("Close: got %v, want DeadlineExceeded", err)
 	}
-	_ = body.CloseWithError(errors.New("given up")) // the client would go on sending
+	_ = body.CloseWithError(errors.New("aborted")) // the client would keep sending
 	if a := <-produced; a.err == nil && a.status < 400 {
-		t.Errorf("the call that was cut off: %+v", a)
+		t.Errorf("the aborted request: got %+v, want a failure", a)
 	}
 }
 
-// TestForeignPages: without a token, a page that somebody visits could claim messages: browsers send a POST without a body for it.
-func TestForeignPages(t *testing.T) {
+// Without a token, any page that a user visits could claim messages, because browsers send a POST without a body
+// unasked.
+func TestCrossOriginRequestsAreRejected(t *testing.T) {
 	for name, c := range map[string]struct {
 		access server.Access
 		want   int
 	}{
-		"by default": {server.Access{}, 403}, "another one may": {server.Access{Origins: []string{"https://example.com"}}, 403},
-		"this one may": {server.Access{Origins: []string{"https://Shop.example"}}, 200}, "all may": {server.Access{Origins: []string{"*"}}, 200},
+		"by default": {server.Access{}, 403}, "another origin allowed": {server.Access{Origins: []string{"https://example.com"}}, 403},
+		"this origin allowed": {server.Access{Origins: []string{"https://Shop.example"}}, 200}, "all origins allowed": {server.Access{Origins: []string{"*"}}, 200},
 		"the token protects": {server.Access{Token: "x"}, 401},
 	} {
 		s := startWith(t, server.Config{Access: c.access})
 		if c.access.Token == "" {
-			setUp(t, s) // by a caller that is no page
+			setUp(t, s) // as a client that is not a browser
 		}
-		for _, site := range []string{"cross-site", ""} { // which older browsers do not send
+		for _, site := range []string{"cross-site", ""} { // older browsers do not send the header
 			req, err := http.NewRequest("POST", s.URL()+"/v1/topics/t/subscriptions/s/claims", nil)
 			if err != nil {
 				t.Fatal(err)
@@ -209,15 +209,15 @@ func TestForeignPages(t *testing.T) {
 	}
 }
 
-func TestRefusedOptions(t *testing.T) {
-	door := server.Access{Listen: "127.0.0.1:0"}
+func TestInvalidOptionsAreRejected(t *testing.T) {
+	loopback := server.Access{Listen: "127.0.0.1:0"}
 	for name, config := range map[string]server.Config{
-		"an open door":      {Access: server.Access{Listen: "0.0.0.0:0"}},
-		"no address":        {},
-		"a page, no origin": {Access: server.Access{Listen: "127.0.0.1:0", Origins: []string{"https://example.com/shop"}}},
-		"a host, no origin": {Access: server.Access{Listen: "127.0.0.1:0", Origins: []string{"example.com"}}},
-		"a negative delay":  {Access: door, DrainDelay: -1},
-		"a long delay":      {Access: door, DrainDelay: server.MaxDrainDelay + 1},
+		"a public address":           {Access: server.Access{Listen: "0.0.0.0:0"}},
+		"no address":                 {},
+		"an origin with a path":      {Access: server.Access{Listen: "127.0.0.1:0", Origins: []string{"https://example.com/shop"}}},
+		"an origin without a scheme": {Access: server.Access{Listen: "127.0.0.1:0", Origins: []string{"example.com"}}},
+		"a negative delay":           {Access: loopback, DrainDelay: -1},
+		"a long delay":               {Access: loopback, DrainDelay: server.MaxDrainDelay + 1},
 	} {
 		o := server.Options{Config: config}
 		o.Meta, o.Blob, o.Presigner = memmeta.New(t), memblob.New(t, time.Now, memblob.Options{}), presigner{}
@@ -226,7 +226,7 @@ func TestRefusedOptions(t *testing.T) {
 			_ = s.Close(t.Context())
 		}
 		if queue.CodeOf(err) != queue.CodeInvalidArgument {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want invalid_argument", name, err)
 		}
 	}
 }

@@ -16,19 +16,19 @@ import (
 // TLS names the PEM files of a certificate, followed by its chain, and of its key. The zero value means plain HTTP.
 type TLS struct{ Cert, Key string }
 
-// certificate follows its files. They are read for each new connection, which costs little beside the handshake and works
-// however they are replaced: in place, by a rename, or by a symbolic link that is pointed elsewhere.
+// certificate tracks a pair of PEM files. It reads them for each new connection, which is cheap next to the handshake
+// and works however they are replaced: in place, by a rename, or by repointing a symbolic link.
 type certificate struct {
 	files  TLS
 	logger *slog.Logger
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	current *tls.Certificate
-	sum     [sha256.Size]byte // of the files that current is made of
-	warned  string            // the error that was logged last
+	sum     [sha256.Size]byte // hash of the files that current was loaded from
+	warned  string            // the last error logged
 }
 
-// open reads the files; the certificate is nil if there are none.
+// open loads the certificate. It returns nil if no files are configured.
 func (t TLS) open(logger *slog.Logger) (*certificate, error) {
 	switch {
 	case t == TLS{}:
@@ -50,7 +50,7 @@ func (c *certificate) load() error {
 	}
 	key, err := os.ReadFile(c.files.Key)
 	if err != nil {
-		// Without the name: it may be the key itself, given in its place.
+		// Omit the file name: the user may have passed the key itself by mistake.
 		return queue.Invalid("tls-key", nil, "must name a file that can be read: %v", errors.Unwrap(err))
 	}
 	sum := sha256.Sum256(slices.Concat(cert, key))
@@ -68,7 +68,8 @@ func (c *certificate) load() error {
 	return nil
 }
 
-// get keeps the last good certificate while the files are not a pair, as in the middle of a renewal.
+// get returns the current certificate. It keeps the last valid one while the files do not match, as in the middle of a
+// renewal.
 func (c *certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -81,7 +82,28 @@ func (c *certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	return c.current, nil
 }
 
-// secure offers HTTP/1.1 only: the bounds on connections and on stalled calls count on one call for each connection.
+// secure wraps l in TLS. It offers only HTTP/1.1, because the limits on connections and on stalled requests assume one
+// request at a time per connection.
 func (c *certificate) secure(l net.Listener) net.Listener {
 	return tls.NewListener(l, &tls.Config{GetCertificate: c.get, MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"}})
+}
+
+// switchTo makes the certificate follow other files, unless they are not a valid pair.
+func (c *certificate) switchTo(files TLS) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	previous := c.files
+	c.files = files
+	err := c.load()
+	if err != nil {
+		c.files = previous
+	}
+	return err
+}
+
+// covers reports whether the current certificate is valid for a host name.
+func (c *certificate) covers(host string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.current.Leaf != nil && c.current.Leaf.VerifyHostname(host) == nil
 }

@@ -1,9 +1,8 @@
-// Package dryrun serves the API on a throwaway copy of a server's records. A management request gets the response that the
-// server would give, from the same code, and changes nothing (docs/internals/decisions/0052).
+// Package dryrun serves the API on a throwaway overlay of a server's records. A management request gets the response
+// that the server would send, from the same code, but changes nothing.
 //
-// Invariants: the records are only read; no background work runs, and no trigger delivers.
-//
-// Non-goals: messages. A dry run has no object store, so counts that need a batch's index are estimates.
+// The records are only read. No background job runs, and no trigger delivers. A dry run has no access to the object
+// store, so it cannot read messages, and counts that need a batch's index are estimates.
 package dryrun
 
 import (
@@ -21,7 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 )
 
-// Records reads the records of a server. Every meta.Store is one.
+// Records reads the records of a server. Every meta.Store implements it.
 type Records = overlaymeta.Base
 
 // NoRecords returns the records of a server that has never started.
@@ -29,17 +28,17 @@ func NoRecords() Records { return memmeta.New(nil) }
 
 // Options are the settings of the server that decide whether a management request succeeds.
 type Options struct {
-	// Retention is as in topics.Deps.
+	// Retention applies to topics that are created without one.
 	Retention topics.Retention
-	// CheckTrigger is trigger.Hooks.Check; nil accepts every target.
+	// CheckTrigger validates the target of a trigger. Nil accepts every target.
 	CheckTrigger func(context.Context, trigger.Config) error
 }
 
 // New returns the HTTP and SQS API, without authentication. Later requests see the changes of earlier ones.
 func New(records Records, o Options) http.Handler {
-	system := system.New(system.Deps{
+	sys := system.New(system.Deps{
 		Meta: overlaymeta.New(records), Blob: memblob.New(nil, time.Now, memblob.Options{}),
 		Retention: o.Retention, Triggers: trigger.Hooks{Check: o.CheckTrigger},
 	})
-	return rest.New(system, rest.Deps{SQS: sqsapi.Over(system, sqsapi.Deps{Authenticate: sqsapi.Anyone, NoCooldown: true})})
+	return rest.New(sys, rest.Deps{SQS: sqsapi.Over(sys, sqsapi.Deps{Authenticate: sqsapi.Anyone, NoCooldown: true})})
 }

@@ -28,11 +28,11 @@ import (
 // findings is a fsck.Sink.
 type findings []*fsck.Finding
 
-func (f *findings) Found(one *fsck.Finding) error { *f = append(*f, one); return nil }
-func (f *findings) Progress(*fsck.Summary) error  { return nil }
+func (f *findings) Found(finding *fsck.Finding) error { *f = append(*f, finding); return nil }
+func (f *findings) Progress(*fsck.Summary) error      { return nil }
 
-// aws has a table and a bucket in this process, and points the environment to them.
-func aws(t *testing.T) cloud.Config {
+// fakeAWS serves a table and a bucket in this process, and points the environment at them.
+func fakeAWS(t *testing.T) cloud.Config {
 	t.Helper()
 	c := cloud.Config{Table: "table", Bucket: "bucket", Region: "us-east-1"}
 	backend := s3mem.New()
@@ -74,47 +74,47 @@ func createTable(t *testing.T, name string) {
 	_ = resp.Body.Close()
 }
 
-// TestCheck checks a deployment: it says before what that costs, and finds an object that is gone.
-func TestCheck(t *testing.T) {
-	c := aws(t)
+func TestCheckEstimatesCostAndFindsMissingObject(t *testing.T) {
+	c := fakeAWS(t)
 	stores, err := cloud.Open(t.Context(), c)
 	if err != nil {
 		t.Fatal(err)
 	}
-	system := system.New(system.Deps{Meta: stores.Meta, Blob: stores.Blob, Presigner: stores.Blob})
-	if _, _, err := system.Topics.Create(t.Context(), "t", topics.Config{}); err != nil {
+	sys := system.New(system.Deps{Meta: stores.Meta, Blob: stores.Blob, Presigner: stores.Blob})
+	if _, _, err := sys.Topics.Create(t.Context(), "t", topics.Config{}); err != nil {
 		t.Fatal(err)
 	}
 	large := []produce.Message{{Body: make([]byte, 50_000)}}
-	if _, err := system.Produce.Produce(t.Context(), produce.Request{Topic: "t", Messages: large}); err != nil {
+	if _, err := sys.Produce.Produce(t.Context(), produce.Request{Topic: "t", Messages: large}); err != nil {
 		t.Fatal(err)
 	}
-	check := func() (found findings, said string) {
+	check := func() (found findings, estimate string) {
 		t.Helper()
-		sum, err := fleet.Check(t.Context(), c, fsck.Options{Data: true, ReadUnits: 1000}, func(text string) { said += text }, &found)
+		sum, err := fleet.Check(t.Context(), c, fsck.Options{Data: true, ReadUnits: 1000}, func(text string) { estimate += text }, &found)
 		if err != nil || sum.Messages != 1 {
-			t.Fatalf("%+v, %v", sum, err)
+			t.Fatalf("got %+v, %v, want a summary of 1 message", sum, err)
 		}
-		return found, said
+		return found, estimate
 	}
-	if found, said := check(); len(found) > 0 || !strings.Contains(said, "reading the table") || !strings.Contains(said, "$") {
-		t.Errorf("found %+v, said %q", found, said)
+	if found, estimate := check(); len(found) > 0 || !strings.Contains(estimate, "reading the table") || !strings.Contains(estimate, "$") {
+		t.Errorf("got findings %+v and the estimate %q, want none and a price", found, estimate)
 	}
 	page, err := stores.Blob.List(t.Context(), blob.PrefixBatches, "", 10)
 	if err != nil || len(page.Objects) != 1 {
-		t.Fatalf("%+v, %v", page, err)
+		t.Fatalf("got %+v, %v, want one object", page, err)
 	}
 	if err := stores.Blob.Delete(t.Context(), page.Objects[0].Key); err != nil {
 		t.Fatal(err)
 	}
 	if found, _ := check(); len(found) != 1 || found[0].Kind != fsck.Missing || found[0].Messages != 1 {
-		t.Errorf("found %+v", found)
+		t.Errorf("got %+v, want one missing message", found)
 	}
 }
 
-// TestWrongBucket: whoever could delete something refuses a new table on the bucket of another one, and a used table on another bucket.
-func TestWrongBucket(t *testing.T) {
-	right := aws(t)
+// Everything that could delete data rejects a new table with another table's bucket, and a used table with another
+// bucket.
+func TestMismatchedTableAndBucketAreRejected(t *testing.T) {
+	right := fakeAWS(t)
 	start := func(c cloud.Config) error {
 		s, err := fleet.Start(t.Context(), c, server.Config{Access: server.Access{Listen: "127.0.0.1:0"}})
 		if err == nil {
@@ -129,13 +129,13 @@ func TestWrongBucket(t *testing.T) {
 	newTable.Table, newBucket.Bucket = "staging", "empty"
 	createTable(t, newTable.Table)
 	for _, c := range []cloud.Config{newTable, newBucket} {
-		check := func(how fsck.Options) error {
-			_, err := fleet.Check(t.Context(), c, how, func(string) {}, new(findings))
+		check := func(options fsck.Options) error {
+			_, err := fleet.Check(t.Context(), c, options, func(string) {}, new(findings))
 			return err
 		}
 		for name, err := range map[string]error{"serve": start(c), "fsck": check(fsck.Options{}), "fsck --repair": check(fsck.Options{Repair: true})} {
 			if !queue.Is(err, queue.KindConflict) || !strings.Contains(err.Error(), c.Bucket) || !strings.Contains(err.Error(), c.Table) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want a Conflict that names the table and the bucket", name, err)
 			}
 		}
 	}

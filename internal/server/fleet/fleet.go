@@ -1,35 +1,39 @@
-// Package fleet runs one process of a fleet: a server without state on the table and the bucket of a deployment in
-// AWS, beside any number of others, and beside the deployment's functions.
+// Package fleet runs a stateless server on the table and bucket of an AWS deployment, alongside any number of other
+// servers and the deployment's Lambda functions. It also checks such a deployment and reads its records.
 //
-// Vocabulary: a fleet is all processes on one table and bucket.
+// A process holds nothing that another needs, and may be killed at any moment. Messages that it claimed for a client
+// that got no response are redelivered when the claim expires.
 //
-// Invariants: a process keeps nothing that another needs, and may be killed at any moment. Messages that it had claimed
-// for a caller that got no answer come back when the claim expires.
-//
-// Non-goals: embedded storage (pkg/local), making tables and buckets (infra), balancing the load.
+// The package neither creates the table and bucket (see infra) nor balances load.
 package fleet
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/server"
+	"github.com/spillway-mq/spillway/internal/server/dryrun"
+	"github.com/spillway-mq/spillway/internal/store/meter"
+	"github.com/spillway-mq/spillway/internal/system"
 )
 
-// cacheBytes is the size of the cache for pages and batches: each read that it saves costs money.
+// cacheBytes is the size of the cache for pages and batches. Each hit saves a paid read.
 const cacheBytes = 64 << 20
 
-// checkTimeout bounds the first check of table and bucket.
+// checkTimeout bounds the initial check of the table and the bucket.
 const checkTimeout = 30 * time.Second
 
-// Start checks that table and bucket are there and belong together, and serves them until Close. ctx bounds the start only.
+// Start verifies that the table and the bucket exist and belong together, and serves them until Close. ctx bounds only
+// the start.
 //
-// GET /readyz does not ask the stores: if they do not answer, no process of the fleet can work, and there is no
-// better one to send a call to.
+// GET /readyz makes no store calls: if the stores are down, no process of the fleet can work, so there is no better one
+// to send a request to.
 //
-// Errors are *queue.Error: Invalid for options that are refused; Unavailable for an address that is taken; what
-// cloud.Stores.Check and bucketowner.Pair.Claim say of the stores.
+// Errors are *queue.Error: Invalid for an invalid config, Unavailable if the address is in use, and those of
+// cloud.Stores.Check and of claiming the bucket.
 func Start(ctx context.Context, storage cloud.Config, config server.Config) (*server.Server, error) {
 	if err := config.Validate(); err != nil {
 		return nil, err
@@ -38,15 +42,76 @@ func Start(ctx context.Context, storage cloud.Config, config server.Config) (*se
 	if err != nil {
 		return nil, err
 	}
-	look, cancel := context.WithTimeout(ctx, checkTimeout)
+	checkCtx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	if err := stores.Check(look); err != nil {
+	if err := stores.Check(checkCtx); err != nil {
 		return nil, err
 	}
-	if err := stores.Pair().Claim(look); err != nil {
+	if err := stores.Pair().Claim(checkCtx); err != nil {
 		return nil, err
 	}
 	return server.Start(ctx, server.Options{
 		Config: config, Meta: stores.Meta, Blob: stores.Blob, Presigner: stores.Blob, Fleet: true, CacheBytes: cacheBytes,
 	})
+}
+
+// Check runs fsck on a deployment's table and bucket, which may be in use. It first calls say with an estimate of the
+// cost.
+//
+// Errors are those of cloud.Stores.Check, of verifying the bucket's ownership, and of fsck.Check.
+func Check(ctx context.Context, c cloud.Config, options fsck.Options, say func(string), sink fsck.Sink) (*fsck.Summary, error) {
+	stores, err := cloud.Open(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	if err := stores.Check(ctx); err != nil {
+		return nil, err
+	}
+	verifyOwner := stores.Pair().Check
+	if options.Repair {
+		verifyOwner = stores.Pair().Claim
+	}
+	if err := verifyOwner(ctx); err != nil {
+		return nil, err
+	}
+	say(estimateCost(ctx, stores, options))
+	return system.New(system.Deps{Meta: stores.Meta, Blob: stores.Blob, PayloadTTL: true}).Check(ctx, stores.Meta, nil, options, sink)
+}
+
+// estimateCost describes the cost of a check, based on the table's size, which may be some hours old.
+func estimateCost(ctx context.Context, stores *cloud.Stores, options fsck.Options) string {
+	prices := meter.USEast1()
+	text := fmt.Sprintf("S3 charges about $%.3f for each million objects", prices.Puts/1000)
+	if options.Data {
+		text = fmt.Sprintf("S3 charges about $%.2f for each million objects, and for the transfer out of its region", prices.Gets)
+	}
+	bytes, err := stores.Meta.Size(ctx)
+	if err != nil {
+		return text + "; the size of the table is not known: " + err.Error()
+	}
+	const unit = 4 << 10
+	n := float64(bytes) / unit
+	text = fmt.Sprintf("reading the table (%.1f GB) takes about %.0f s and $%.2f; %s",
+		float64(bytes)/1e9, n/float64(max(options.ReadUnits, 1)), n*prices.ReadUnits/1e6, text)
+	return text + "; twice that if a problem is found"
+}
+
+// ReadRecords verifies the table and the bucket as Start does, and calls read with the table's records. It changes
+// nothing.
+//
+// Errors are those of cloud.Stores.Check, of verifying the bucket's ownership, and of read.
+func ReadRecords(ctx context.Context, c cloud.Config, read func(dryrun.Records) error) error {
+	stores, err := cloud.Open(ctx, c)
+	if err != nil {
+		return err
+	}
+	bounded, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	if err := stores.Check(bounded); err != nil {
+		return err
+	}
+	if err := stores.Pair().Check(bounded); err != nil {
+		return err
+	}
+	return read(stores.Meta)
 }

@@ -26,56 +26,57 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
-// watched is a whole server in a synctest bubble. topics are those of another process on its stores.
-type watched struct {
+// fixture is a whole server in a synctest bubble. topics belongs to another process on the same stores.
+type fixture struct {
 	*Server
 	t      *testing.T
 	topics *topics.Service
 	plan   *fault.Plan
 }
 
-// deaf is a listener that nobody can reach.
-type deaf chan struct{}
+// idleListener never accepts a connection.
+type idleListener chan struct{}
 
-func (d deaf) Accept() (net.Conn, error) { <-d; return nil, net.ErrClosed }
-func (d deaf) Close() error              { close(d); return nil }
-func (deaf) Addr() net.Addr              { return &net.TCPAddr{} }
+func (d idleListener) Accept() (net.Conn, error) { <-d; return nil, net.ErrClosed }
+func (d idleListener) Close() error              { close(d); return nil }
+func (idleListener) Addr() net.Addr              { return &net.TCPAddr{} }
 
-func watch(t *testing.T, fleet bool, test func(*testing.T, *watched)) {
+func withServer(t *testing.T, fleet bool, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		store, objects, plan := memmeta.New(t), memblob.New(t, time.Now, memblob.Options{}), fault.NewPlan(fault.Options{})
 		s := &Server{
-			o:     Options{Meta: fault.Meta(store, plan), Blob: objects, Fleet: fleet, Config: Config{Logger: slog.New(slog.DiscardHandler)}},
-			meter: meter.New(), done: make(chan struct{}),
+			options: Options{Meta: fault.Meta(store, plan), Blob: objects, Fleet: fleet, Config: Config{Logger: slog.New(slog.DiscardHandler)}},
+			meter:   meter.New(), done: make(chan struct{}),
 		}
-		if err := s.serve(make(deaf)); err != nil {
+		if err := s.serve(make(idleListener)); err != nil {
 			t.Fatal(err)
 		}
 		defer func() { _ = s.Close(context.Background()) }()
 		synctest.Wait()
-		test(t, &watched{s, t, system.New(system.Deps{Meta: store, Blob: objects}).Topics, plan})
+		test(t, &fixture{s, t, system.New(system.Deps{Meta: store, Blob: objects}).Topics, plan})
 	})
 }
 
-func (w *watched) ok(results ...any) {
+func (w *fixture) ok(results ...any) {
 	w.t.Helper()
 	if err, _ := results[len(results)-1].(error); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *watched) do(method, path, body string) string {
+func (w *fixture) do(method, path, body string) string {
 	w.t.Helper()
-	req, answer := httptest.NewRequest(method, "http://127.0.0.1"+path, strings.NewReader(body)), httptest.NewRecorder()
+	req, response := httptest.NewRequest(method, "http://127.0.0.1"+path, strings.NewReader(body)), httptest.NewRecorder()
 	req.Header.Set("Content-Type", "application/json")
-	if w.http.Handler.ServeHTTP(answer, req); answer.Code >= 300 {
-		w.t.Fatalf("%s %s: %s", method, path, answer.Body)
+	if w.http.Handler.ServeHTTP(response, req); response.Code >= 300 {
+		w.t.Fatalf("%s %s: got %s, want success", method, path, response.Body)
 	}
-	return answer.Body.String()
+	return response.Body.String()
 }
 
-// scrape holds that the metrics have these lines, but for the prefix. It returns all, and the store calls that they took.
-func (w *watched) scrape(lines ...string) (text string, calls int64) {
+// scrape expects the metrics to contain these lines, each prefixed with "spillway_". It returns all metrics, and the
+// number of store calls that the scrape made.
+func (w *fixture) scrape(lines ...string) (text string, calls int64) {
 	w.t.Helper()
 	synctest.Wait()
 	before := w.Meter()
@@ -88,8 +89,8 @@ func (w *watched) scrape(lines ...string) (text string, calls int64) {
 	return text, w.Meter().Sub(before).Calls()
 }
 
-// use leaves messages in every state in t and its subscription s. What may be repeated is done twice.
-func (w *watched) use() {
+// populate leaves messages in every state in the topic t and its subscription s. It repeats the idempotent requests.
+func (w *fixture) populate() {
 	const sub = "/v1/topics/t/subscriptions/s"
 	w.do("PUT", "/v1/topics/dead", `{}`)
 	w.do("PUT", "/v1/topics/t", `{"delays":"allowed"}`)
@@ -113,9 +114,9 @@ func (w *watched) use() {
 	time.Sleep(9 * time.Second)
 }
 
-func TestCounts(t *testing.T) {
-	watch(t, false, func(t *testing.T, w *watched) {
-		w.use()
+func TestTopicMetricsFollowRenamesAndDeletions(t *testing.T) {
+	withServer(t, false, func(t *testing.T, w *fixture) {
+		w.populate()
 		for _, name := range []string{"t", "renamed"} {
 			if name != "t" {
 				w.ok(w.topics.Rename(t.Context(), "t", name, true))
@@ -129,7 +130,7 @@ func TestCounts(t *testing.T) {
 				`topic_stored_messages{topic="dead"} 1`, "metrics_omitted_topics 0", "metrics_omitted_subscriptions 0", "metrics_age_seconds 0",
 			)
 			if n := strings.Count(text, `topic="`); n != 2*4+8 {
-				t.Errorf("%d series of two topics and a subscription", n)
+				t.Errorf("got %d series for two topics and a subscription, want 16", n)
 			}
 		}
 		w.ok(w.topics.DeleteSubscription(t.Context(), "renamed", "s"))
@@ -145,9 +146,9 @@ func TestCounts(t *testing.T) {
 	})
 }
 
-// TestCountsSayTheirAge: where reads cost money, and while the store is away, earlier counts are repeated.
-func TestCountsSayTheirAge(t *testing.T) {
-	watch(t, true, func(_ *testing.T, w *watched) {
+// When store calls cost money, and while the store is down, the last values are repeated and their age is reported.
+func TestStaleTopicMetricsReportTheirAge(t *testing.T) {
+	withServer(t, true, func(_ *testing.T, w *fixture) {
 		const stored = `topic_stored_messages{topic="t"} `
 		w.do("PUT", "/v1/topics/t", `{}`)
 		w.scrape(stored + "0")
@@ -162,9 +163,9 @@ func TestCountsSayTheirAge(t *testing.T) {
 	})
 }
 
-// TestScrapeCost: with 10,000 topics series and store calls are bounded, and every topic that is shown gets its turns.
-func TestScrapeCost(t *testing.T) {
-	watch(t, false, func(t *testing.T, w *watched) {
+// With 10,000 topics, series and store calls stay bounded, and every exported topic is refreshed.
+func TestScrapeCostIsBounded(t *testing.T) {
+	withServer(t, false, func(t *testing.T, w *fixture) {
 		for i := range 10_000 {
 			name := fmt.Sprintf("t%04d", i)
 			w.ok(w.topics.Create(t.Context(), name, topics.Config{}))
@@ -174,44 +175,44 @@ func TestScrapeCost(t *testing.T) {
 		}
 		w.ok(w.topics.Link(t.Context(), "z", "t0000"))
 		time.Sleep(growthEvery)
-		most := int64(5_500) // with the unbounded topics
+		limit := int64(5_500) // includes measuring the unbounded topics
 		for range 2 {
 			time.Sleep(time.Second)
 			for range 3 {
-				if _, calls := w.scrape(); calls > most {
-					t.Errorf("%d store calls, want at most %d", calls, most)
+				if _, calls := w.scrape(); calls > limit {
+					t.Errorf("%d store calls, want at most %d", calls, limit)
 				}
-				most = 2_500
+				limit = 2_500
 			}
 			text, _ := w.scrape("metrics_omitted_topics 9000", "metrics_omitted_subscriptions 100", "metrics_age_seconds 0")
 			if n := strings.Count(text, `topic="`); n != 20_000 {
-				t.Errorf("%d series", n)
+				t.Errorf("got %d series, want 20000", n)
 			}
 		}
 	})
 }
 
-// TestTrafficIsBounded: topics that come and go neither fill the memory nor keep those that are shown from being counted.
+// Short-lived topics neither fill the memory nor keep the exported topics from being counted.
 func TestTrafficIsBounded(t *testing.T) {
 	tr, sub := newTraffic(), &record.Subscription{Topic: "late", Name: "s"}
 	for i := range 2 * maxFlows {
 		tr.produced(queue.TopicID(fmt.Sprint(i)), 1)
 	}
 	if len(tr.flows) != maxFlows {
-		t.Errorf("%d counters", len(tr.flows))
+		t.Errorf("got %d counters, want maxFlows", len(tr.flows))
 	}
 	shown := []flowID{{topic: "0"}, flowOf(sub)}
-	tr.of(shown)
+	tr.snapshot(shown)
 	allocs := testing.AllocsPerRun(99, func() { tr.produced("0", 1); tr.finished(sub, 1, 0) })
-	if got := tr.of(shown); got[shown[0]].produced != 101 || got[shown[1]].acknowledged != 100 || len(tr.flows) != 2 || allocs > 0 {
-		t.Errorf("%v of %d counters, %v allocations", got, len(tr.flows), allocs)
+	if got := tr.snapshot(shown); got[shown[0]].produced != 101 || got[shown[1]].acknowledged != 100 || len(tr.flows) != 2 || allocs > 0 {
+		t.Errorf("got %v from %d counters with %v allocations, want 101 produced and 100 acknowledged from 2 with 0", got, len(tr.flows), allocs)
 	}
 }
 
-// TestNamedMetricsAreServed: the dashboard and the manual name no other metrics, and all follow the conventions.
+// The dashboard and the manual name only metrics that exist, and all metrics follow Prometheus conventions.
 func TestNamedMetricsAreServed(t *testing.T) {
-	watch(t, false, func(t *testing.T, w *watched) {
-		w.use()
+	withServer(t, false, func(t *testing.T, w *fixture) {
+		w.populate()
 		text, _ := w.scrape()
 		if problems, err := promlint.New(strings.NewReader(text)).Lint(); err != nil || len(problems) > 0 {
 			t.Error(problems, err)
@@ -221,11 +222,11 @@ func TestNamedMetricsAreServed(t *testing.T) {
 			w.ok(err)
 			names := regexp.MustCompile(`\b(spillway|go|process)_\w*[a-z]\b`).FindAllString(string(data), -1)
 			if len(names) == 0 || file == "grafana.json" && !json.Valid(data) {
-				t.Errorf("%s is empty or broken", file)
+				t.Errorf("%s names no metrics, or is invalid", file)
 			}
 			for _, name := range names {
 				if !strings.Contains(text, "\n"+name+"{") && !strings.Contains(text, "# TYPE "+name+" ") {
-					t.Errorf("%s names %s", file, name)
+					t.Errorf("%s names %s, which is not served", file, name)
 				}
 			}
 		}
@@ -233,8 +234,8 @@ func TestNamedMetricsAreServed(t *testing.T) {
 }
 
 func TestPausedGauge(t *testing.T) {
-	watch(t, false, func(_ *testing.T, w *watched) {
-		w.use()
+	withServer(t, false, func(_ *testing.T, w *fixture) {
+		w.populate()
 		for _, path := range []string{"/v1/topics/t", "/v1/topics/t/subscriptions/s"} {
 			w.do("POST", path+"/pause", `{}`)
 			w.scrape(`subscription_paused{subscription="s",topic="t"} 1`)

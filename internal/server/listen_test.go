@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// TestBoundedConnections: past the bound connections wait, and come in as others leave.
-func TestBoundedConnections(t *testing.T) {
+// Connections beyond the limit wait, and are accepted as others close.
+func TestConnectionsBeyondTheLimitWait(t *testing.T) {
 	inner, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := newBounded(inner, 2)
+	l := newLimitListener(inner, 2)
 	accepted := make(chan net.Conn)
 	ended := make(chan error, 1)
 	go func() {
@@ -36,7 +36,7 @@ func TestBoundedConnections(t *testing.T) {
 	first, second := <-accepted, <-accepted
 	select {
 	case <-accepted:
-		t.Fatal("a third connection of two")
+		t.Fatal("accepted a third connection with a limit of two")
 	case <-time.After(50 * time.Millisecond):
 	}
 	for range 2 { // closing twice frees one slot
@@ -45,7 +45,7 @@ func TestBoundedConnections(t *testing.T) {
 	third := <-accepted
 	select {
 	case <-accepted:
-		t.Fatal("a fourth connection while two are open")
+		t.Fatal("accepted a fourth connection while two are open")
 	case <-time.After(50 * time.Millisecond):
 	}
 	if err := l.Close(); err != nil {
@@ -57,7 +57,7 @@ func TestBoundedConnections(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(5 * time.Second):
-		t.Fatal("accept waits on after the close")
+		t.Fatal("Accept still blocks after Close")
 	}
 	_, _ = second.Close(), third.Close()
 	if n := maxOpenFiles(); n < 0 {

@@ -1,0 +1,86 @@
+package server
+
+import (
+	"log/slog"
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/transport/target"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Config holds the settings of a server that do not depend on its storage. The command line fills it in, and pkg/local
+// and package fleet pass it on unchanged.
+type Config struct {
+	Access
+	// BaseURL completes presigned URLs that are paths. If it is empty, the address that the client used does.
+	BaseURL string
+	// Prepare, if not nil, may call the API without a token, before any other request is served and before background
+	// jobs start. If it fails, so does Start. The handler stays usable until Close.
+	Prepare func(api http.Handler) error
+	// Review, if not nil, examines each successful management request, except those made with the handler of Prepare.
+	Review Reviewer
+	// Guard, if not nil, can reject a management request of a token with prefixes before it is executed.
+	Guard Guard
+	// DrainDelay is how long a stopping server keeps serving while /readyz returns 503, so that load balancers can
+	// notice. It is between 0 and MaxDrainDelay.
+	DrainDelay time.Duration
+	// SQSNoCooldown is passed on as sqsapi.Deps.NoCooldown.
+	SQSNoCooldown bool
+	// Triggers configures the targets that triggers may call.
+	Triggers target.Options
+	// Retention applies to topics that are created without one.
+	Retention topics.Retention
+	// Logger may be nil.
+	Logger *slog.Logger
+	// Version is the label of the metric spillway_build_info.
+	Version string
+}
+
+// Validate returns an Invalid error if Start would reject the configuration.
+func (c *Config) Validate() error {
+	if err := c.Access.Validate(); err != nil {
+		return err
+	}
+	if c.DrainDelay < 0 || c.DrainDelay > MaxDrainDelay {
+		return queue.Invalid("drain_delay", MaxDrainDelay.Seconds(), "must be 0 to %s seconds", queue.Plain(MaxDrainDelay.Seconds()))
+	}
+	return nil
+}
+
+// Options are a configuration and the storage to serve. Listen, Meta, Blob and Presigner are required.
+type Options struct {
+	Config
+	Meta      meta.Store
+	Blob      blob.Store
+	Presigner blob.Presigner
+	// Fleet reports that other processes use the same stores, and that each store call costs money. One process at a
+	// time then runs the background jobs for all of them.
+	Fleet bool
+	// PayloadsSweptUntil, CacheBytes and Targets are passed on to system.Deps. A fleet ignores PayloadsSweptUntil.
+	PayloadsSweptUntil queue.Millis
+	CacheBytes         int64
+	Targets            topics.Targets
+	// Objects returns the handler for presigned URLs, for an object store that cannot serve them itself. It receives
+	// the metered store. Nil means that presigned URLs point elsewhere.
+	Objects func(blob.Store) http.Handler
+	// Ready returns an error while the stores are known not to work. It is called for every GET /readyz, so it must not
+	// make store calls. Nil means always ready.
+	Ready func() error
+	// StoreMetrics collects the stores' own metrics. It may be nil.
+	StoreMetrics prometheus.Collector
+	// Maintenance, if not nil, enables POST /fsck and POST /backup.
+	Maintenance *Maintenance
+	// Intercept, if not nil, wraps the API, outside its authentication.
+	Intercept func(api http.Handler) http.Handler
+	// CloseStores, if not nil, is called after the last request has finished.
+	CloseStores func() error
+}
+
+// MaxDrainDelay bounds Config.DrainDelay.
+const MaxDrainDelay = 10 * time.Minute

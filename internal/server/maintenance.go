@@ -1,0 +1,118 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Maintenance lets a server check and back up its own storage, because no other process can open a data folder that is
+// in use.
+type Maintenance struct {
+	// Records scans Options.Meta.
+	Records meta.Scanner
+	// Folder is the data folder. File returns the path of an object's file in it.
+	Folder string
+	File   func(key string) string
+	// Backup writes a backup of the folder.
+	Backup func(context.Context, io.Writer) error
+}
+
+// checkHandler returns the handler of POST /fsck. A check is aborted when base ends.
+func (c *Maintenance) checkHandler(base context.Context, sys *system.System) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithCancel(r.Context())
+		defer cancel()
+		defer context.AfterFunc(base, cancel)()
+		w.Header().Set("Content-Type", "application/x-ndjson")
+		out := &fsck.Stream{W: w, Flush: http.NewResponseController(w).Flush}
+		q := r.URL.Query()
+		if dir := q.Get("folder"); dir != "" && !sameFile(dir, c.Folder) {
+			_ = out.End(nil, &queue.Error{
+				Op: "check", Subject: dir, Kind: queue.KindConflict, Message: "another process uses it: this server's data is in " + c.Folder,
+			})
+			return
+		}
+		sum, err := sys.Check(ctx, c.Records, c.File, fsck.Options{Data: q.Get("bodies") == "true", Repair: q.Get("repair") == "true"}, out)
+		_ = out.End(sum, err) // fails only if the client has disconnected
+	})
+}
+
+func sameFile(a, b string) bool {
+	infoA, errA := os.Stat(a) // #nosec G703 -- the caller learns only whether it is this server's folder
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}
+
+// A backup holds up deletions, so it may take only backupTime, plus one second for each backupRate bytes sent. A client
+// that stops reading is disconnected much earlier, as in any request.
+const (
+	backupTime = time.Hour
+	backupRate = 1 << 20
+)
+
+// backupHandler returns the handler of POST /backup. A backup is aborted when base ends.
+func (c *Maintenance) backupHandler(base context.Context, log *slog.Logger) func(http.ResponseWriter, *http.Request) error {
+	var running sync.Mutex // overlapping backups could hold up deletions forever
+	return func(w http.ResponseWriter, r *http.Request) error {
+		reject := func(kind queue.Kind, why string) error { return &queue.Error{Op: "back up", Kind: kind, Message: why} }
+		if dir := r.URL.Query().Get("folder"); dir != "" && !sameFile(dir, c.Folder) {
+			return reject(queue.KindConflict, "another process uses that folder: this server's data is in "+c.Folder)
+		}
+		if !running.TryLock() {
+			return reject(queue.KindConflict, "another backup is in progress: try again when it has finished")
+		}
+		defer running.Unlock()
+		ctx, cancel := context.WithCancelCause(r.Context())
+		defer cancel(nil)
+		defer context.AfterFunc(base, func() { cancel(reject(queue.KindUnavailable, "the server is stopping")) })()
+		w.Header().Set("Content-Type", "application/x-tar")
+		w.Header().Set("Cache-Control", "no-store")
+		start, sent := time.Now(), 0
+		err := c.Backup(ctx, writerFunc(func(b []byte) (int, error) {
+			if time.Since(start) > backupTime+time.Duration(sent/backupRate)*time.Second {
+				return 0, errors.New("the client reads too slowly")
+			}
+			sent += len(b)
+			return writeUntil(ctx, w, b)
+		}))
+		if err == nil {
+			log.Info("backup sent", "bytes", sent, "duration", time.Since(start))
+			return nil
+		}
+		if sent == 0 {
+			return cmp.Or(context.Cause(ctx), err)
+		}
+		log.Warn("backup aborted", "bytes", sent, "error", err, "stopping", base.Err() != nil)
+		panic(http.ErrAbortHandler) // otherwise the response would look complete
+	}
+}
+
+// writeUntil writes b, but stops waiting for the client when ctx ends.
+func writeUntil(ctx context.Context, w http.ResponseWriter, b []byte) (int, error) {
+	done := make(chan struct{})
+	stop := context.AfterFunc(ctx, func() {
+		defer close(done)
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Now())
+	})
+	n, err := w.Write(b)
+	if !stop() {
+		<-done // w must not be used after the handler returns
+	}
+	return n, err
+}
+
+type writerFunc func([]byte) (int, error)
+
+func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
