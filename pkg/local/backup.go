@@ -12,21 +12,21 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Backup writes a backup of the data folder of a server that is not running, and changes nothing in it.
+// Backup writes a backup of a data folder that no server is using. It changes nothing in the folder.
 //
-// Errors: as of Check; those of w.
-func Backup(ctx context.Context, dir string, w io.Writer) (*backup.Summary, error) {
-	opened, err := openUsed(dir, true)
+// Errors are those of Check and of w.
+func Backup(ctx context.Context, dir string, w io.Writer) (*BackupSummary, error) {
+	opened, err := openExisting(dir, true)
 	if err != nil {
 		return nil, err
 	}
-	sum, err := opened.archive(ctx, w, opened.at.meta, time.Now())
+	sum, err := opened.archive(ctx, w, opened.paths.meta, time.Now())
 	return sum, errors.Join(err, opened.close())
 }
 
-// backup writes a backup of stores that are in use. An object is stored before a record names it, and deleted after the
-// last one that did. So with deletions held from before the snapshot, a listing after it has all that the snapshot names,
-// and the backup is what a crash at that moment could have left.
+// backup writes a backup of stores that are in use. An object is stored before any record refers to it, and deleted
+// after the last such record. Deletions are held from before the snapshot, so a listing after the snapshot contains
+// every object that the snapshot refers to. The backup equals what a crash at that moment could have left.
 func (s *stores) backup(ctx context.Context, w io.Writer) error {
 	began := time.Now()
 	release, err := s.files.Hold(ctx)
@@ -34,18 +34,18 @@ func (s *stores) backup(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	defer release()
-	// Through a file, so that no commit ever waits for w.
+	// The snapshot goes through a file, so that no commit ever waits for w.
 	snapshot, err := s.files.CreateTemp()
 	if err != nil {
 		return err
 	}
-	defer os.Remove(snapshot.Name()) //nolint:errcheck // or else the next start does
+	defer os.Remove(snapshot.Name()) //nolint:errcheck // otherwise the next start removes it
 	defer context.AfterFunc(ctx, func() { _ = snapshot.Close() })()
 	err = errors.Join(s.meta.Snapshot(ctx, snapshot), snapshot.Close())
 	if queue.Is(err, queue.KindFull) {
 		return &queue.Error{
 			Op: "back up", Kind: queue.KindFull, Err: err,
-			Message: "the server's disk has no room for a copy of meta.db: make room, or stop the server and use --data",
+			Message: "the server's disk is too full for a copy of meta.db: free some space, or stop the server and use --data",
 		}
 	}
 	if err == nil {
@@ -54,8 +54,8 @@ func (s *stores) backup(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// archive writes the metadata in a file that does not change, and all objects that there are now.
-func (s *stores) archive(ctx context.Context, w io.Writer, snapshot string, began time.Time) (*backup.Summary, error) {
+// archive writes the metadata from the file snapshot, which must not change, and all objects that exist now.
+func (s *stores) archive(ctx context.Context, w io.Writer, snapshot string, began time.Time) (*BackupSummary, error) {
 	objects, err := s.files.Files()
 	if err != nil {
 		return nil, err
@@ -67,12 +67,12 @@ func (s *stores) archive(ctx context.Context, w io.Writer, snapshot string, bega
 	if err := addFile(out, metaName, snapshot); err != nil {
 		return nil, err
 	}
-	// Only a server that has crashed leaves one.
+	// Only a crashed server leaves a write-ahead log.
 	if err := addFile(out, walName, snapshot+boltmeta.WALSuffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	// It may have been removed in order to get a new one.
-	if err := addFile(out, keyName, s.at.key); err != nil && !errors.Is(err, os.ErrNotExist) {
+	// The key may have been deleted in order to rotate it.
+	if err := addFile(out, keyName, s.paths.key); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
 	err = objects.Copy(func(name string, size int64, modified time.Time, content io.Reader) error {

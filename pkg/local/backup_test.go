@@ -16,7 +16,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
-	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/lib/backup"
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -37,19 +36,19 @@ func succeeds(t *testing.T, err error) {
 	}
 }
 
-// past works on a server's stores by a clock that is days behind. So its compactor can be hurried, and leaves alone what the
-// server's clients do.
-type past struct {
+// laggingProcess works on a server's stores with a clock that is days behind. A test can therefore fast-forward its
+// compactor, which ignores what the server's own clients write.
+type laggingProcess struct {
 	blob.Store
-	t            *testing.T
-	sys          *system.System
-	hours, tries atomic.Int64
+	t              *testing.T
+	sys            *system.System
+	hours, deletes atomic.Int64
 }
 
-func newPast(t *testing.T, s *local.Server) *past {
+func newLaggingProcess(t *testing.T, s *local.Server) *laggingProcess {
 	t.Helper()
 	records, objects := s.Stores()
-	p, began := &past{Store: objects, t: t}, time.Now().Add(-100*time.Hour)
+	p, began := &laggingProcess{Store: objects, t: t}, time.Now().Add(-100*time.Hour)
 	p.sys = system.New(system.Deps{
 		Meta: records, Blob: p, Clock: func() time.Time { return began.Add(time.Duration(p.hours.Load()) * time.Hour) },
 		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
@@ -57,16 +56,16 @@ func newPast(t *testing.T, s *local.Server) *past {
 	return p
 }
 
-// Delete gives up if it has to wait.
-func (p *past) Delete(ctx context.Context, keys ...string) error {
+// Delete times out if deletions are being held.
+func (p *laggingProcess) Delete(ctx context.Context, keys ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
 	defer cancel()
-	p.tries.Add(1)
+	p.deletes.Add(1)
 	return p.Store.Delete(ctx, keys...)
 }
 
 // produce stores a message in an object.
-func (p *past) produce(topic string, config topics.Config, size int) {
+func (p *laggingProcess) produce(topic string, config topics.Config, size int) {
 	_, _, err := p.sys.Topics.Create(p.t.Context(), topic, config)
 	succeeds(p.t, err)
 	got, err := p.sys.Produce.Produce(p.t.Context(), produce.Request{Topic: topic, Messages: []produce.Message{{Body: make([]byte, size)}}})
@@ -74,7 +73,7 @@ func (p *past) produce(topic string, config topics.Config, size int) {
 	succeeds(p.t, got.Runs[0].Err)
 }
 
-func (p *past) compactUntil(what string, done func() bool) {
+func (p *laggingProcess) compactUntil(what string, done func() bool) {
 	for !done() {
 		if _, err := p.sys.Compact.Run(p.t.Context()); p.hours.Add(1) > 90 {
 			p.t.Fatalf("the compactor does not %s: %v", what, err)
@@ -82,35 +81,36 @@ func (p *past) compactUntil(what string, done func() bool) {
 	}
 }
 
-// steps is the context and the output of a backup.
-type steps struct {
+// backupHooks is both the context and the output of a backup, so that a test can act between its steps.
+type backupHooks struct {
 	context.Context //nolint:containedctx // it is one
 	out             bytes.Buffer
-	// early is called whenever the backup looks at its context before it writes, writing at its first write.
+	// early is called whenever the backup checks its context before its first write, and writing at the first write.
 	early, writing func()
 }
 
-func (s *steps) Err() error {
+func (s *backupHooks) Err() error {
 	if s.out.Len() == 0 {
 		s.early()
 	}
 	return s.Context.Err()
 }
 
-func (s *steps) Write(b []byte) (int, error) {
+func (s *backupHooks) Write(b []byte) (int, error) {
 	if s.out.Len() == 0 {
 		s.writing()
 	}
 	return s.out.Write(b)
 }
 
-// TestBackupUnderLoad takes a backup while the clients of the kill loop work and a compactor deletes what it has yet to copy.
+// The backup runs while the workload of the crash tests is running, and a compactor tries to delete objects that the
+// backup has yet to copy.
 func TestBackupUnderLoad(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	s := start(t, local.Options{})
 	files := func(dir string) string { return filepath.Join(dir, "objects", "files") }
-	p := newPast(t, s)
+	p := newLaggingProcess(t, s)
 	p.produce("filed", topics.Config{Files: record.FilesParquet}, 300_000)
 	p.compactUntil("write a file", func() bool { _, err := os.Stat(files(s.Dir())); return err == nil })
 	_, _, err := p.sys.Topics.Fork(ctx, "filed", "forked", topics.Start{Kind: topics.StartLatest})
@@ -133,11 +133,11 @@ func TestBackupUnderLoad(t *testing.T) {
 	}
 	work(150)
 	before := load.Ledger()
-	taken := &steps{Context: ctx, early: func() { p.produce("busy", topics.Config{}, 20_000) }, writing: func() {
-		p.tries.Store(0)
+	taken := &backupHooks{Context: ctx, early: func() { p.produce("busy", topics.Config{}, 20_000) }, writing: func() {
+		p.deletes.Store(0)
 		succeeds(t, p.sys.Topics.Delete(ctx, "doomed"))
-		p.compactUntil("delete", func() bool { return p.tries.Load() > 0 })
-		work(20) // nobody waits for the backup
+		p.compactUntil("delete", func() bool { return p.deletes.Load() > 0 })
+		work(20) // clients do not wait for the backup
 	}}
 	succeeds(t, s.Backup(taken, taken))
 	after := load.Ledger()
@@ -150,14 +150,14 @@ func TestBackupUnderLoad(t *testing.T) {
 	_, err = local.Restore(ctx, &taken.out, dir)
 	succeeds(t, err)
 	var found findings
-	_, err = local.Check(ctx, dir, fsck.Options{Data: true}, &found)
+	_, err = local.Check(ctx, dir, local.CheckOptions{Data: true}, &found)
 	succeeds(t, err)
 	if len(found) > 0 {
 		t.Fatalf("fsck has %d findings: %+v", len(found), found[0])
 	}
 	written, _ := filepath.Glob(filepath.Join(files(dir), "*", "*", "*.parquet"))
 	if len(written) != 1 {
-		t.Fatalf("Parquet files: %v", written)
+		t.Fatalf("got the Parquet files %v, want one", written)
 	}
 	got, _ := os.ReadFile(written[0])
 	if want, err := os.ReadFile(strings.Replace(written[0], dir, s.Dir(), 1)); err != nil || !bytes.Equal(got, want) {
@@ -176,10 +176,10 @@ func TestBackupUnderLoad(t *testing.T) {
 	linearizability.JudgeCopy(ctx, t, c, before, after)
 }
 
-// TestBackupAfterCrash: the latest messages are in the write-ahead log alone.
+// After a crash, the latest messages are only in the write-ahead log.
 func TestBackupAfterCrash(t *testing.T) {
 	s, crashed, dir := start(t, local.Options{}), t.TempDir(), t.TempDir()
-	for p, n := newPast(t, s), 0; n < 100; n++ {
+	for p, n := newLaggingProcess(t, s), 0; n < 100; n++ {
 		p.produce("t", topics.Config{}, 10)
 	}
 	succeeds(t, os.CopyFS(crashed, os.DirFS(s.Dir())))
@@ -197,12 +197,12 @@ func TestBackupAfterCrash(t *testing.T) {
 	}
 }
 
-// TestBackupThatIsNotRead: its caller keeps neither writes from going on nor the server from stopping, nor, once it is gone,
-// deletions.
-func TestBackupThatIsNotRead(t *testing.T) {
+// A client that does not read its backup blocks neither writes nor shutdown, and stops blocking deletions once it
+// disconnects.
+func TestUnreadBackupBlocksNothing(t *testing.T) {
 	s := start(t, local.Options{})
 	_, objects := s.Stores()
-	_, err := objects.Create(t.Context(), blob.PrefixBatches, make([]byte, 32<<20)) // more than a connection holds
+	_, err := objects.Create(t.Context(), blob.PrefixBatches, make([]byte, 32<<20)) // more than the connection's buffers hold
 	succeeds(t, err)
 	begin := func(query string) *http.Response {
 		resp, err := http.Post(s.URL()+"/backup"+query, "", nil)
@@ -212,9 +212,9 @@ func TestBackupThatIsNotRead(t *testing.T) {
 	}
 	foreign, first, second := begin("?folder=elsewhere"), begin(""), begin("")
 	if foreign.StatusCode != http.StatusConflict || first.StatusCode != http.StatusOK || second.StatusCode != http.StatusConflict {
-		t.Fatalf("of another folder: %s; the first: %s; the second: %s", foreign.Status, first.Status, second.Status)
+		t.Fatalf("got %s for another folder, %s for the first backup and %s for the second, want 409, 200 and 409", foreign.Status, first.Status, second.Status)
 	}
-	newPast(t, s).produce("t", topics.Config{}, 20_000)
+	newLaggingProcess(t, s).produce("t", topics.Config{}, 20_000)
 	succeeds(t, first.Body.Close())
 	succeeds(t, objects.Delete(t.Context(), "batches/any"))
 	for second.StatusCode == http.StatusConflict {
@@ -222,14 +222,14 @@ func TestBackupThatIsNotRead(t *testing.T) {
 	}
 	stop(t, s)
 	if _, err := io.Copy(io.Discard, second.Body); err == nil {
-		t.Errorf("a response (%s) that was broken off ends as a whole one", second.Status)
+		t.Errorf("an aborted response (%s) looks complete", second.Status)
 	}
 	if left, err := os.ReadDir(filepath.Join(s.Dir(), "objects", "tmp")); err != nil || len(left) > 0 {
 		t.Errorf("left behind: %v, %v", left, err)
 	}
 }
 
-func TestRestoreRefusesAndLeavesNothing(t *testing.T) {
+func TestRejectedRestoreLeavesNothing(t *testing.T) {
 	for names, want := range map[string]string{
 		"objects/../../../out": "not a file of a data folder",
 		"notes.txt":            "not a file of a data folder",
@@ -250,16 +250,17 @@ func TestRestoreRefusesAndLeavesNothing(t *testing.T) {
 			t.Errorf("%s: %v, want %q", names, err, want)
 		}
 		if left, err := os.ReadDir(parent); err != nil || len(left) > 0 {
-			t.Errorf("%s leaves %v, %v", names, left, err)
+			t.Errorf("%s: left behind %v, %v", names, left, err)
 		}
 	}
 }
 
-// TestRestoreUnderWay: on a new volume, nobody takes what is there halfway for data. A stopped folder is only read.
-func TestRestoreUnderWay(t *testing.T) {
+// During a restore onto a new volume, nothing mistakes the partial files for data. Backing up a stopped server's folder
+// only reads it.
+func TestRestoreInProgressBlocksTheFolder(t *testing.T) {
 	s := start(t, local.Options{})
 	stop(t, s)
-	was, dir := content(t, s.Dir()), t.TempDir()
+	was, dir := folderHash(t, s.Dir()), t.TempDir()
 	succeeds(t, os.Mkdir(filepath.Join(dir, "lost+found"), 0o700))
 	r, w := io.Pipe()
 	ended := make(chan error, 1)
@@ -271,15 +272,15 @@ func TestRestoreUnderWay(t *testing.T) {
 	_, err := local.Backup(t.Context(), s.Dir(), w)
 	succeeds(t, err)
 	if _, err := local.Start(t.Context(), local.Options{Dir: dir, Listen: "127.0.0.1:0"}); !queue.Is(err, queue.KindCorrupt) {
-		t.Errorf("a server: %v", err)
+		t.Errorf("Start during a restore: got %v, want Corrupt", err)
 	}
 	if _, err := local.Restore(t.Context(), http.NoBody, dir); !queue.Is(err, queue.KindExists) {
-		t.Errorf("another restore: %v", err)
+		t.Errorf("a second restore: got %v, want Exists", err)
 	}
 	succeeds(t, w.Close())
 	succeeds(t, <-ended)
 	start(t, local.Options{Dir: dir})
-	if content(t, s.Dir()) != was {
+	if folderHash(t, s.Dir()) != was {
 		t.Error("the backup has changed its folder")
 	}
 }

@@ -3,22 +3,20 @@ package local
 import (
 	"context"
 	"errors"
-	"os"
-	"path/filepath"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/jobs/fsck"
-	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Check checks the data folder of a server that is not running (internal/jobs/fsck). Without o.Repair nothing in it is changed.
+// Check verifies the consistency of a data folder that no server is using, and reports findings to sink. It changes
+// nothing unless o.Repair is set.
 //
-// Errors: NotFound if there is none; Unavailable if a server has it; Corrupt if a server would refuse it.
-func Check(ctx context.Context, dir string, o fsck.Options, sink fsck.Sink) (sum *fsck.Summary, err error) {
-	opened, err := openUsed(dir, !o.Repair)
+// Errors are NotFound if there is no data, Unavailable if a server is using the folder, and Corrupt if a server would
+// reject it.
+func Check(ctx context.Context, dir string, o CheckOptions, sink CheckSink) (sum *CheckSummary, err error) {
+	opened, err := openExisting(dir, !o.Repair)
 	if err != nil {
 		return nil, err
 	}
@@ -27,34 +25,6 @@ func Check(ctx context.Context, dir string, o fsck.Options, sink fsck.Sink) (sum
 	if err != nil {
 		return nil, err
 	}
-	system := system.New(system.Deps{Meta: opened.meta, Blob: opened.files, PayloadsSweptUntil: swept})
-	return system.Check(ctx, opened.meta, fileIn(dir), o, sink)
-}
-
-// openUsed opens a data folder, and makes none.
-func openUsed(dir string, readOnly bool) (*stores, error) {
-	at := layoutOf(dir)
-	if err := at.checkUsed(); err != nil {
-		return nil, err
-	}
-	if _, err := os.Stat(at.meta); err != nil {
-		return nil, &queue.Error{Op: "open data folder", Subject: dir, Kind: queue.KindNotFound, Message: "no server has stored anything there", Err: err}
-	}
-	opened := new(stores)
-	if err := opened.open(dir, readOnly); err != nil {
-		return nil, errors.Join(err, opened.close())
-	}
-	return opened, nil
-}
-
-// fileIn says where in a data folder an object lies.
-func fileIn(dir string) func(key string) string {
-	return func(key string) string { return filepath.Join(layoutOf(dir).objects, fileblob.File(key)) }
-}
-
-func absolute(dir string) string {
-	if abs, err := filepath.Abs(dir); err == nil {
-		return abs
-	}
-	return dir
+	sys := system.New(system.Deps{Meta: opened.meta, Blob: opened.files, PayloadsSweptUntil: swept})
+	return sys.Check(ctx, opened.meta, objectPaths(dir), o, sink)
 }

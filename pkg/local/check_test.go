@@ -16,14 +16,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// findings is a fsck.Sink.
-type findings []*fsck.Finding
+// findings is a local.CheckSink.
+type findings []*local.Finding
 
-func (f *findings) Found(one *fsck.Finding) error { *f = append(*f, one); return nil }
-func (f *findings) Progress(*fsck.Summary) error  { return nil }
+func (f *findings) Found(one *local.Finding) error     { *f = append(*f, one); return nil }
+func (f *findings) Progress(*local.CheckSummary) error { return nil }
 
-// ask has a running server check its folder.
-func ask(t *testing.T, s *local.Server, query url.Values) (findings, *fsck.Summary, error) {
+// checkOnline asks a running server to check its folder.
+func checkOnline(t *testing.T, s *local.Server, query url.Values) (findings, *local.CheckSummary, error) {
 	t.Helper()
 	resp, err := http.Post(s.URL()+"/fsck?"+query.Encode(), "", nil)
 	if err != nil {
@@ -35,8 +35,8 @@ func ask(t *testing.T, s *local.Server, query url.Values) (findings, *fsck.Summa
 	return found, sum, err
 }
 
-// content is the hash of every file of a folder.
-func content(t *testing.T, dir string) [sha256.Size]byte {
+// folderHash returns a hash of all files in a folder.
+func folderHash(t *testing.T, dir string) [sha256.Size]byte {
 	t.Helper()
 	var all bytes.Buffer
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -54,8 +54,8 @@ func content(t *testing.T, dir string) [sha256.Size]byte {
 	return sha256.Sum256(all.Bytes())
 }
 
-// TestCheck: a running server checks its folder itself, and one that is stopped can be checked without changing a byte.
-func TestCheck(t *testing.T) {
+// A running server checks its own folder. A stopped server's folder can be checked without changing a byte.
+func TestCheckWorksOnlineAndOffline(t *testing.T) {
 	dir := t.TempDir()
 	s := start(t, local.Options{Dir: dir})
 	call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{}, &wire.Topic{})
@@ -63,21 +63,21 @@ func TestCheck(t *testing.T) {
 		body := wire.Text(string(bytes.Repeat([]byte("x"), 20_000)))
 		call(t, s, "POST", "/v1/topics/t/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: body}}}, &wire.ProduceAnswer{})
 	}
-	if found, sum, err := ask(t, s, url.Values{"folder": {dir}, "bodies": {"true"}}); err != nil || len(found) > 0 || sum.Messages != 3 {
-		t.Errorf("a running server finds %v, %+v, %v", found, sum, err)
+	if found, sum, err := checkOnline(t, s, url.Values{"folder": {dir}, "bodies": {"true"}}); err != nil || len(found) > 0 || sum.Messages != 3 {
+		t.Errorf("a running server: got %v, %+v, %v, want 3 messages and no findings", found, sum, err)
 	}
-	if _, _, err := ask(t, s, url.Values{"folder": {t.TempDir()}, "repair": {"true"}}); !queue.Is(err, queue.KindConflict) {
-		t.Errorf("a folder of another server: %v", err)
+	if _, _, err := checkOnline(t, s, url.Values{"folder": {t.TempDir()}, "repair": {"true"}}); !queue.Is(err, queue.KindConflict) {
+		t.Errorf("another server's folder: got %v, want Conflict", err)
 	}
 	var found findings
-	if _, err := local.Check(t.Context(), dir, fsck.Options{}, &found); !queue.Is(err, queue.KindUnavailable) {
-		t.Errorf("a folder that is in use: %v", err)
+	if _, err := local.Check(t.Context(), dir, local.CheckOptions{}, &found); !queue.Is(err, queue.KindUnavailable) {
+		t.Errorf("a folder in use: got %v, want Unavailable", err)
 	}
 	stop(t, s)
 
 	packs, err := filepath.Glob(filepath.Join(dir, "objects", "packs", "*"))
 	if err != nil || len(packs) != 1 {
-		t.Fatalf("%v, %v", packs, err)
+		t.Fatalf("got %v, %v, want one pack", packs, err)
 	}
 	pack, err := os.ReadFile(packs[0])
 	if err != nil {
@@ -87,21 +87,21 @@ func TestCheck(t *testing.T) {
 	if err := os.WriteFile(packs[0], pack, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	before := content(t, dir)
-	sum, err := local.Check(t.Context(), dir, fsck.Options{Data: true}, &found)
-	if err != nil || len(found) != 1 || found[0].Kind != fsck.Corrupt || found[0].Messages != 1 || found[0].File != packs[0] || found[0].Topic != "t" || sum.Harmful != 1 {
-		t.Errorf("a changed byte: %+v, %+v, %v", found, sum, err)
+	before := folderHash(t, dir)
+	sum, err := local.Check(t.Context(), dir, local.CheckOptions{Data: true}, &found)
+	if err != nil || len(found) != 1 || found[0].Kind != local.FindingCorrupt || found[0].Messages != 1 || found[0].File != packs[0] || found[0].Topic != "t" || sum.Harmful != 1 {
+		t.Errorf("a flipped bit: got %+v, %+v, %v, want one corrupt message of t in that pack", found, sum, err)
 	}
-	if content(t, dir) != before {
+	if folderHash(t, dir) != before {
 		t.Error("checking has changed the folder")
 	}
 	if err := os.Remove(filepath.Join(dir, "meta.db")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := local.Check(t.Context(), dir, fsck.Options{}, &found); !queue.Is(err, queue.KindCorrupt) {
-		t.Errorf("a folder without its database: %v", err)
+	if _, err := local.Check(t.Context(), dir, local.CheckOptions{}, &found); !queue.Is(err, queue.KindCorrupt) {
+		t.Errorf("a folder without meta.db: got %v, want Corrupt", err)
 	}
-	if _, err := local.Check(t.Context(), filepath.Join(dir, "none"), fsck.Options{}, &found); !queue.Is(err, queue.KindNotFound) {
-		t.Errorf("no folder: %v", err)
+	if _, err := local.Check(t.Context(), filepath.Join(dir, "none"), local.CheckOptions{}, &found); !queue.Is(err, queue.KindNotFound) {
+		t.Errorf("no folder: got %v, want NotFound", err)
 	}
 }

@@ -1,9 +1,9 @@
-// Package local runs the whole of Spillway in one process on embedded storage: it opens a data folder and
-// has internal/server serve it. It also checks, backs up and restores such a folder.
+// Package local embeds a Spillway server in a Go program. It is the server of "spillway serve" on a data folder: the
+// HTTP and SQS APIs, metrics, triggers and background jobs. The package also checks, backs up and restores a data
+// folder. For a server in a test, see package spillwaytest.
 //
-// Vocabulary: a data folder holds everything (objects/, meta.db with its write-ahead log, url.key).
+// A data folder holds all state: objects/, meta.db with its write-ahead log, and url.key. Only one process can use it
+// at a time. A folder that has lost one of its parts is rejected, not initialized again.
 //
-// Invariants: one process per data folder; a folder that has lost a part is refused, not initialised again.
-//
-// Non-goals: command lines and environments (cmd/spillway), several processes on one folder.
+// The package reads no flags and no environment variables of its own, and handles no signals.
 package local

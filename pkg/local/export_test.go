@@ -9,10 +9,10 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
-// Stores lets a test run a compactor of its own: the server's takes hours to delete anything.
+// Stores lets a test run its own compactor, because the server's takes hours to delete anything.
 func (s *Server) Stores() (meta.Store, blob.Store) { return s.stores.meta, s.stores.files }
 
-// Backup is POST /backup without a connection in between, so that a test can act at its steps.
+// Backup is POST /backup without the connection, so that a test can act between its steps.
 func (s *Server) Backup(ctx context.Context, w io.Writer) error { return s.stores.backup(ctx, w) }
 
 // RestoreWithSync is Restore with a replacement for fsync.

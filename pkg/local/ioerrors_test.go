@@ -19,11 +19,11 @@ import (
 var errDisk = errors.New("the disk has failed")
 
 // fullDisk accepts a number of bytes, and then fails.
-type fullDisk struct{ room int }
+type fullDisk struct{ free int }
 
 func (d *fullDisk) Write(b []byte) (int, error) {
-	n := min(len(b), d.room)
-	if d.room -= n; n < len(b) {
+	n := min(len(b), d.free)
+	if d.free -= n; n < len(b) {
 		return n, errDisk
 	}
 	return n, nil
@@ -33,7 +33,7 @@ func (d *fullDisk) Write(b []byte) (int, error) {
 func serverWithObjects(t *testing.T) *local.Server {
 	t.Helper()
 	s := start(t, local.Options{})
-	p := newPast(t, s)
+	p := newLaggingProcess(t, s)
 	p.produce("t", topics.Config{}, 20_000)
 	p.produce("t", topics.Config{}, 1<<20)
 	return s
@@ -55,23 +55,22 @@ func wantEmpty(t *testing.T, dir string) {
 
 func TestBackupReportsFullDisk(t *testing.T) {
 	s := serverWithObjects(t)
-	for _, room := range []int{0, 1 << 20} {
-		if err := s.Backup(t.Context(), &fullDisk{room}); !errors.Is(err, errDisk) {
-			t.Errorf("a running server, room for %d bytes: %v", room, err)
+	for _, free := range []int{0, 1 << 20} {
+		if err := s.Backup(t.Context(), &fullDisk{free}); !errors.Is(err, errDisk) {
+			t.Errorf("a running server, %d bytes free: got %v, want the disk's error", free, err)
 		}
 	}
 	stop(t, s)
 	whole, err := local.Backup(t.Context(), s.Dir(), io.Discard)
 	succeeds(t, err)
-	for _, room := range []int{0, 1 << 20, int(whole.Bytes) - 1} {
-		if _, err := local.Backup(t.Context(), s.Dir(), &fullDisk{room}); !errors.Is(err, errDisk) {
-			t.Errorf("a stopped server, room for %d of %d bytes: %v", room, whole.Bytes, err)
+	for _, free := range []int{0, 1 << 20, int(whole.Bytes) - 1} {
+		if _, err := local.Backup(t.Context(), s.Dir(), &fullDisk{free}); !errors.Is(err, errDisk) {
+			t.Errorf("a stopped server, %d of %d bytes free: got %v, want the disk's error", free, whole.Bytes, err)
 		}
 	}
 }
 
-// TestRestoreSyncsEverything checks what a power loss would show: every file is synced at its full size, and every folder
-// with its final entries.
+// Every file must be synced at its full size, and every folder with its final entries, or a power loss would lose data.
 func TestRestoreSyncsEverything(t *testing.T) {
 	type state struct {
 		info    fs.FileInfo
@@ -113,7 +112,7 @@ func TestRestoreSyncsEverything(t *testing.T) {
 	}
 }
 
-// TestRestoreReportsFailedSync fails each sync in turn. The folder must be left so that the restore can be repeated.
+// Each sync fails in turn. The folder must be left so that the restore can be repeated.
 func TestRestoreReportsFailedSync(t *testing.T) {
 	file := sampleBackup(t)
 	for failing := 1; ; failing++ {
@@ -129,7 +128,7 @@ func TestRestoreReportsFailedSync(t *testing.T) {
 			return
 		}
 		if !errors.Is(err, errDisk) {
-			t.Errorf("sync %d fails: %v", failing, err)
+			t.Errorf("sync %d fails: got %v, want the disk's error", failing, err)
 		}
 		wantEmpty(t, parent)
 	}
@@ -141,13 +140,13 @@ func TestRestoreReportsReadError(t *testing.T) {
 		dir := t.TempDir()
 		in := io.MultiReader(bytes.NewReader(file[:readable]), iotest.ErrReader(errDisk))
 		if _, err := local.Restore(t.Context(), in, dir); !errors.Is(err, errDisk) {
-			t.Errorf("a read error after %d of %d bytes: %v", readable, len(file), err)
+			t.Errorf("a read error after %d of %d bytes: got %v, want that error", readable, len(file), err)
 		}
 		wantEmpty(t, dir)
 	}
 }
 
-// TestRestoreKeepsWhatAppearsMeanwhile: somebody puts a file into the folder while the backup is unpacked.
+// Another process puts a file into the folder while the backup is unpacked.
 func TestRestoreKeepsWhatAppearsMeanwhile(t *testing.T) {
 	dir := t.TempDir()
 	other := filepath.Join(dir, "meta.db")
@@ -155,6 +154,6 @@ func TestRestoreKeepsWhatAppearsMeanwhile(t *testing.T) {
 		return os.WriteFile(other, []byte("other data"), 0o600)
 	})
 	if kept, _ := os.ReadFile(other); err == nil || string(kept) != "other data" {
-		t.Errorf("the file has %.20q, and the error is %v", kept, err)
+		t.Errorf("got the file %.20q and the error %v, want the file unchanged and an error", kept, err)
 	}
 }

@@ -2,7 +2,6 @@ package local
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"log/slog"
 	"net/http"
@@ -11,64 +10,70 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/blob"
-	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
-	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
-	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
-	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// DefaultListen is where a server listens unless told otherwise; DefaultDir where its data is.
+// The defaults of Options.Listen and Options.Dir.
 const (
 	DefaultListen = server.DefaultListen
 	DefaultDir    = "./spillway-data"
 )
 
-// Options configure a server; the zero value runs one with the defaults.
+// Options configure a server. The zero value runs one with the defaults.
 type Options struct {
-	// Dir is the data folder, made if it does not exist; empty means DefaultDir.
+	// Dir is the data folder, which is created if it does not exist. Empty means DefaultDir.
 	Dir string
-	// Listen is host and port; port 0 takes a free one. Empty means DefaultListen. An address
-	// that is not a loopback one is refused without Token or Insecure.
+	// Listen is host:port; port 0 picks a free port. Empty means DefaultListen. A non-loopback address is rejected
+	// without Token, Tokens, Keys or Insecure.
 	Listen string
-	// Token, Tokens, Keys, TLS, Prepare, Review and Guard are as in server.Options.
-	Token   string
-	Tokens  []rest.Token
-	Keys    sqsauth.Keys
-	TLS     server.TLS
+	// Token is a bearer token with all rights, and Tokens are tokens with rights of their own. If there is any token,
+	// every request to the HTTP API needs one, except /healthz, /readyz and presigned URLs.
+	Token  string
+	Tokens []Token
+	// Keys are the access keys that may call the SQS API. A server with tokens but no keys rejects all SQS requests.
+	Keys Keys
+	// TLS enables HTTPS. The files are read again for each new connection, so they can be renewed at any time.
+	TLS TLS
+	// Prepare, if not nil, may call the API without a token, before any other request is served and before background
+	// jobs start. If it fails, so does Start. The handler stays usable until Close.
 	Prepare func(api http.Handler) error
-	Review  server.Reviewer
-	Guard   server.Guard
-	// ShareRecords lets ReadRecords work while the server runs. For that the server keeps a file with its address in the folder.
+	// Review, if not nil, examines each successful management request, except those made with the handler of Prepare.
+	Review Reviewer
+	// Guard, if not nil, can reject a management request of a token with prefixes before it is executed.
+	Guard Guard
+	// ShareRecords lets ReadRecords work while the server runs. The server then keeps a file with its address in Dir.
 	ShareRecords bool
 	// Insecure confirms that access is restricted some other way, by a firewall or a proxy.
 	Insecure bool
-	// Origins and Hosts are as in server.Access.
+	// Origins are the origins that CORS allows, such as "https://example.com", or "*" for all.
 	Origins []string
-	Hosts   []string
-	// BaseURL completes presigned URLs; empty means the address that each caller used.
+	// Hosts are additional names allowed in the Host header: "queue.example.com", "*.example.com", or "*" for all. The
+	// header is checked if there are any, and on a server that has neither a token, Keys nor Insecure.
+	Hosts []string
+	// BaseURL is the address in presigned URLs. Empty means the address that each client used.
 	BaseURL string
-	// DrainDelay is as in server.Options.
+	// DrainDelay is how long Close keeps serving while /readyz returns 503, so that load balancers can notice. It is
+	// at most 10 minutes.
 	DrainDelay time.Duration
-	// SQSNoCooldown is as in server.Options.
+	// SQSNoCooldown lifts the 60 seconds that SQS requires between two purges, and between deleting and creating a
+	// queue.
 	SQSNoCooldown bool
-	// Triggers say what triggers may call.
-	Triggers target.Options
-	// Retention is as in topics.Deps.
-	Retention topics.Retention
-	// Logger may be nil.
+	// Triggers configures the targets that triggers may call.
+	Triggers TriggerOptions
+	// Retention applies to topics that are created without one. The zero value keeps all messages.
+	Retention Retention
+	// Logger receives the server's log. Nil discards it.
 	Logger *slog.Logger
-	// Version is a label of the metrics.
+	// Version is the label of the metric spillway_build_info.
 	Version string
 }
 
 // Config returns the options that do not concern the data folder.
-func (o *Options) Config() server.Config {
-	return server.Config{
-		Access: server.Access{
+func (o *Options) Config() Config {
+	return Config{
+		Access: Access{
 			Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS,
 			Insecure: o.Insecure, Origins: o.Origins, Hosts: o.Hosts,
 		},
@@ -77,19 +82,22 @@ func (o *Options) Config() server.Config {
 	}
 }
 
-// Server is a running server. Safe for concurrent use.
+// Server is a running server. It is safe for concurrent use.
+//
+// URL returns its address and Close shuts it down gracefully. Done and Err report a failure of the listener, Reload
+// replaces its credentials, and Meter counts its store operations.
 type Server struct {
 	*server.Server
 	stores *stores
 }
 
-// Dir is the data folder.
-func (s *Server) Dir() string { return s.stores.at.dir }
+// Dir returns the data folder.
+func (s *Server) Dir() string { return s.stores.paths.dir }
 
-// Start opens the data folder and serves until Close. ctx bounds the start only.
+// Start opens the data folder and serves until Close. ctx bounds only the start.
 //
-// Errors are *queue.Error: Invalid for options that are refused; Unavailable if another process has
-// the folder or the address; Denied, Full and Corrupt as the drivers say.
+// Errors are *queue.Error: Invalid for invalid options; Unavailable if another process uses the folder or the address;
+// Denied, Full or Corrupt if the folder cannot be opened.
 func Start(ctx context.Context, o Options) (*Server, error) {
 	if o.Dir == "" {
 		o.Dir = DefaultDir
@@ -99,7 +107,7 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	}
 	config := o.Config()
 	if err := config.Validate(); err != nil {
-		return nil, err // before a folder is made
+		return nil, err // before a folder is created
 	}
 	opened := new(stores)
 	if err := opened.open(o.Dir, false); err != nil {
@@ -112,9 +120,9 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	signer := signedurl.NewSigner(opened.key)
 	options := server.Options{
 		Config: config, Meta: opened.meta, Blob: opened.files, Presigner: signer, Targets: topics.LocalTargets(), PayloadsSweptUntil: swept,
-		Ready: opened.meta.Ready, StoreMetrics: figures{opened}, CloseStores: opened.close,
+		Ready: opened.meta.Ready, StoreMetrics: storeCollector{opened}, CloseStores: opened.close,
 		Objects:     func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
-		Maintenance: &server.Maintenance{Records: opened.meta, Folder: absolute(o.Dir), File: fileIn(o.Dir), Backup: opened.backup},
+		Maintenance: &server.Maintenance{Records: opened.meta, Folder: absolute(o.Dir), File: objectPaths(o.Dir), Backup: opened.backup},
 	}
 	var sharing *recordSharing
 	if o.ShareRecords {
@@ -127,50 +135,10 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 		return nil, errors.Join(err, opened.close())
 	}
 	if sharing != nil {
-		// A full disk must not keep the server down: it is needed to free space.
+		// A full disk must not keep the server from starting, because the server is needed to free space.
 		if err := sharing.publish(running.URL()); err != nil && o.Logger != nil {
 			o.Logger.Warn("serve --check cannot compare a configuration with the data while this server runs", "error", err)
 		}
 	}
 	return &Server{Server: running, stores: opened}, nil
-}
-
-// stores are the parts of a data folder, open.
-type stores struct {
-	at    layout
-	files *fileblob.Store
-	meta  *boltmeta.Store
-	key   [signedurl.KeyBytes]byte
-}
-
-// open opens or makes them, or only reads them. After an error close closes what was opened.
-func (s *stores) open(dir string, readOnly bool) (err error) {
-	at := layoutOf(dir)
-	s.at = at
-	if err := at.checkUsed(); err != nil {
-		return err
-	}
-	// First, as it makes the folders, durably.
-	if s.files, err = fileblob.Open(at.objects, time.Now, fileblob.Options{ReadOnly: readOnly}); err != nil {
-		return err
-	}
-	if s.meta, err = boltmeta.Open(at.meta, boltmeta.Options{ReadOnly: readOnly}); err != nil {
-		return err
-	}
-	if readOnly {
-		return nil
-	}
-	s.key, err = signedurl.LoadOrCreateKey(at.key, rand.Reader)
-	return err
-}
-
-func (s *stores) close() error {
-	var errs []error
-	if s.meta != nil {
-		errs = append(errs, s.meta.Close())
-	}
-	if s.files != nil {
-		errs = append(errs, s.files.Close())
-	}
-	return errors.Join(errs...)
 }

@@ -15,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -46,13 +45,13 @@ func stop(t *testing.T, s *local.Server) {
 	}
 }
 
-// call makes one API call and decodes its answer into out, if that is not nil.
+// call makes a request, and decodes the response into out unless that is nil.
 func call(t *testing.T, s *local.Server, method, path string, in, out any) int {
 	t.Helper()
 	status, data := raw(t, s, method, path, in)
 	if out != nil {
 		if status >= 300 {
-			t.Fatalf("%s %s: %d %s", method, path, status, data)
+			t.Fatalf("%s %s: got %d %s, want success", method, path, status, data)
 		}
 		if err := json.Unmarshal(data, out); err != nil {
 			t.Fatalf("%s %s: %v in %s", method, path, err, data)
@@ -88,17 +87,16 @@ func raw(t *testing.T, s *local.Server, method, path string, in any) (int, []byt
 	return resp.StatusCode, data
 }
 
-// TestJourney is a message's whole life over HTTP, and over a restart.
-func TestJourney(t *testing.T) {
+func TestMessagesSurviveRestart(t *testing.T) {
 	dir := t.TempDir()
 	s := start(t, local.Options{Dir: dir})
 	call(t, s, "PUT", "/v1/topics/orders", wire.TopicConfig{}, &wire.Topic{})
 	call(t, s, "PUT", "/v1/topics/orders/subscriptions/billing", struct{}{}, &map[string]any{})
-	var made wire.ProduceAnswer
+	var created wire.ProduceAnswer
 	call(t, s, "POST", "/v1/topics/orders/messages", wire.ProduceRequest{Messages: []wire.MessageIn{
 		{Key: "c42", Body: wire.Text("one"), Headers: map[string]string{"kind": "new"}},
 		{Key: "c43", Body: wire.Text("two")},
-	}}, &made)
+	}}, &created)
 	stop(t, s)
 
 	s = start(t, local.Options{Dir: dir})
@@ -113,22 +111,22 @@ func TestJourney(t *testing.T) {
 		receipts.Receipts = append(receipts.Receipts, m.Receipt)
 		bodies[m.ID] = *m.Body
 	}
-	if bodies[made.Results[0].ID] != "one" || bodies[made.Results[1].ID] != "two" {
-		t.Errorf("claimed %v, produced %+v", bodies, made.Results)
+	if bodies[created.Results[0].ID] != "one" || bodies[created.Results[1].ID] != "two" {
+		t.Errorf("claimed %v, produced %+v", bodies, created.Results)
 	}
 	var done wire.ReceiptsAnswer
 	call(t, s, "POST", "/v1/topics/orders/subscriptions/billing/ack", receipts, &done)
 	if !done.Results[0].OK || !done.Results[1].OK {
-		t.Errorf("ack: %+v", done)
+		t.Errorf("ack: got %+v, want OK for both", done)
 	}
 	got = wire.MessageList{}
 	call(t, s, "POST", "/v1/topics/orders/subscriptions/billing/claims", wire.ClaimRequest{}, &got)
 	if len(got.Messages) != 0 {
-		t.Errorf("after the ack %d messages are left", len(got.Messages))
+		t.Errorf("got %d messages after the ack, want none", len(got.Messages))
 	}
 }
 
-func TestListen(t *testing.T) {
+func TestPublicAddressesAreRejected(t *testing.T) {
 	for _, tc := range []struct {
 		listen   string
 		token    string
@@ -150,27 +148,27 @@ func TestListen(t *testing.T) {
 	} {
 		o := local.Options{Dir: filepath.Join(t.TempDir(), "d"), Listen: tc.listen, Token: tc.token, Insecure: tc.insecure}
 		if tc.listen == "" {
-			continue // the default port may be taken on a developer's machine
+			continue // the default port may be in use on a developer's machine
 		}
 		s, err := local.Start(t.Context(), o)
 		if err == nil {
 			stop(t, s)
 		}
-		// A machine without IPv6 cannot listen on [::1]; that is not a refusal.
-		refused := queue.CodeOf(err) == queue.CodeInvalidArgument
-		if err != nil && refused == tc.ok {
+		// A machine without IPv6 cannot listen on [::1], which is not a rejection of the options.
+		rejected := queue.CodeOf(err) == queue.CodeInvalidArgument
+		if err != nil && rejected == tc.ok {
 			t.Errorf("listen %q: %v", tc.listen, err)
 		}
 		if err == nil && !tc.ok {
-			t.Errorf("listen %q was not refused", tc.listen)
+			t.Errorf("listen %q was not rejected", tc.listen)
 		}
-		if _, serr := os.Stat(o.Dir); refused && serr == nil {
-			t.Errorf("listen %q was refused and left a folder", tc.listen)
+		if _, serr := os.Stat(o.Dir); rejected && serr == nil {
+			t.Errorf("listen %q was rejected, but the folder was created", tc.listen)
 		}
 	}
 }
 
-func TestToken(t *testing.T) {
+func TestTokenIsRequired(t *testing.T) {
 	s := start(t, local.Options{Token: "secret"})
 	for _, tc := range []struct {
 		path, auth string
@@ -198,60 +196,58 @@ func TestToken(t *testing.T) {
 	}
 }
 
-func TestSecondProcessOnTheFolder(t *testing.T) {
+func TestSecondServerOnTheFolderIsRejected(t *testing.T) {
 	dir := t.TempDir()
 	start(t, local.Options{Dir: dir})
 	_, err := local.Start(t.Context(), local.Options{Dir: dir, Listen: "127.0.0.1:0"})
 	if !queue.Is(err, queue.KindUnavailable) && queue.KindOf(err) != queue.KindUnavailable || !strings.Contains(err.Error(), dir) {
-		t.Errorf("the second server on %s: %v", dir, err)
+		t.Errorf("a second server on %s: got %v, want Unavailable with the folder's name", dir, err)
 	}
 }
 
-func TestPortTaken(t *testing.T) {
+func TestPortInUseReleasesTheFolder(t *testing.T) {
 	s := start(t, local.Options{})
 	dir := t.TempDir()
 	addr := strings.TrimPrefix(s.URL(), "http://")
 	if _, err := local.Start(t.Context(), local.Options{Dir: dir, Listen: addr}); queue.KindOf(err) != queue.KindUnavailable {
-		t.Errorf("a taken port: %v", err)
+		t.Errorf("a port in use: got %v, want Unavailable", err)
 	}
-	start(t, local.Options{Dir: dir}) // the failed start let the folder go
+	start(t, local.Options{Dir: dir}) // the failed start has released the folder
 }
 
-// TestCloseEndsLongPolls: a long poll ends at once and empty when the server stops; and the server is
-// not ready from then on.
+// A long poll returns immediately, and empty, when the server stops.
 func TestCloseEndsLongPolls(t *testing.T) {
 	s := start(t, local.Options{})
 	call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{}, &wire.Topic{})
 	call(t, s, "PUT", "/v1/topics/t/subscriptions/s", struct{}{}, &map[string]any{})
-	type answer struct {
+	type response struct {
 		status int
 		data   string
 	}
-	polled := make(chan answer, 1)
+	polled := make(chan response, 1)
 	go func() {
 		resp, err := http.Post(s.URL()+"/v1/topics/t/subscriptions/s/claims", "application/json", strings.NewReader(`{"wait":20}`))
 		if err != nil {
-			polled <- answer{0, err.Error()}
+			polled <- response{0, err.Error()}
 			return
 		}
 		defer func() { _ = resp.Body.Close() }()
 		data, _ := io.ReadAll(resp.Body)
-		polled <- answer{resp.StatusCode, string(data)}
+		polled <- response{resp.StatusCode, string(data)}
 	}()
 	time.Sleep(100 * time.Millisecond)
 	began := time.Now()
 	stop(t, s)
 	if a := <-polled; a.status != 200 || !strings.Contains(a.data, `"messages":[]`) {
-		t.Errorf("the poll was answered %d %s", a.status, a.data)
+		t.Errorf("the long poll: got %d %s, want an empty list", a.status, a.data)
 	}
 	if d := time.Since(began); d > 5*time.Second {
-		t.Errorf("closing took %v", d)
+		t.Errorf("Close took %v, want at most 5 s", d)
 	}
 }
 
-// TestDelayedWakesPoll: a long poll wakes when a delayed message becomes due, not before and not much
-// later.
-func TestDelayedWakesPoll(t *testing.T) {
+// A long poll returns when a delayed message becomes due: not before, and not much later.
+func TestDelayedMessageWakesLongPoll(t *testing.T) {
 	s := start(t, local.Options{})
 	delay, wait := 0.5, 10.0
 	call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{DefaultDelay: &delay}, &wire.Topic{})
@@ -265,8 +261,7 @@ func TestDelayedWakesPoll(t *testing.T) {
 	}
 }
 
-// TestBackstop: a delayed message of a topic that nobody reads is promoted all the same.
-func TestBackstop(t *testing.T) {
+func TestDelayedMessageIsPromotedWithoutConsumers(t *testing.T) {
 	s := start(t, local.Options{})
 	delay := 0.1
 	call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{DefaultDelay: &delay}, &wire.Topic{})
@@ -278,13 +273,12 @@ func TestBackstop(t *testing.T) {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("still %+v", st.Messages)
+			t.Fatalf("got %+v, want 1 ready and none delayed", st.Messages)
 		}
 	}
 }
 
-// TestUploadByReference: a payload goes to the presigned URL and comes back by one, and the server
-// verifies both ways.
+// A payload is uploaded to one presigned URL and downloaded from another. The server verifies the upload's length.
 func TestUploadByReference(t *testing.T) {
 	s := start(t, local.Options{})
 	call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{}, &wire.Topic{})
@@ -308,16 +302,16 @@ func TestUploadByReference(t *testing.T) {
 		t.Errorf("another length: %d, want 403", status)
 	}
 	if status := put(payload); status != 201 {
-		t.Fatalf("put: %d", status)
+		t.Fatalf("PUT: got %d, want 201", status)
 	}
-	var made wire.ProduceAnswer
+	var created wire.ProduceAnswer
 	call(t, s, "POST", "/v1/topics/t/references", wire.ReferencesRequest{References: []wire.ReferenceIn{
 		{Object: up.Uploads[0].Object, Format: wire.FormatPayload, Key: "k"},
-	}}, &made)
+	}}, &created)
 	var got wire.MessageList
 	call(t, s, "POST", "/v1/topics/t/subscriptions/s/claims", wire.ClaimRequest{Deliver: wire.DeliverReference}, &got)
 	if len(got.Messages) != 1 || got.Messages[0].Reference == nil {
-		t.Fatalf("claimed %+v", got)
+		t.Fatalf("got %+v, want one message with a reference", got)
 	}
 	ref := got.Messages[0].Reference
 	req, _ := http.NewRequest("GET", ref.URL, nil)
@@ -337,7 +331,7 @@ func TestMetrics(t *testing.T) {
 	call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{}, &wire.Topic{})
 	call(t, s, "PUT", "/v1/topics/t/subscriptions/s", wire.SubscriptionConfig{}, &wire.Subscription{})
 	if _, before := raw(t, s, "GET", "/metrics", nil); !strings.Contains(string(before), "\nspillway_oldest_message_age_seconds 0\n") {
-		t.Error("something waits in an empty topic")
+		t.Error("the age of the oldest message is not 0 for an empty topic")
 	}
 	call(t, s, "POST", "/v1/topics/t/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text("x")}}}, &wire.ProduceAnswer{})
 	time.Sleep(5 * time.Millisecond) // for the message to have an age
@@ -346,7 +340,7 @@ func TestMetrics(t *testing.T) {
 		t.Fatal(status)
 	}
 	if !regexp.MustCompile(`\nspillway_oldest_message_age_seconds (0\.\d|[1-9])`).Match(data) {
-		t.Errorf("the message that waits has no age in the metrics:\n%s", data)
+		t.Errorf("the waiting message has no age in the metrics:\n%s", data)
 	}
 	for _, want := range []string{
 		`spillway_build_info{version="1.2.3"} 1`, `spillway_store_operations_total{operation="append"} 1`,
@@ -358,17 +352,17 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// TestGrowth: a server says at its start, in one line, and in its metrics, that topics grow without bound.
-func TestGrowth(t *testing.T) {
+// Topics that grow without bound are reported in one log line at startup, and in the metrics.
+func TestUnboundedTopicsAreReported(t *testing.T) {
 	var log bytes.Buffer
-	o := local.Options{Dir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(&log, nil)), Retention: topics.Retention{Age: time.Hour}}
+	o := local.Options{Dir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(&log, nil)), Retention: local.Retention{Age: time.Hour}}
 	s := start(t, o)
 	for name, body := range map[string]string{
 		"old": `{"retention":{"age":0}}`, "larger": `{"retention":{"age":0}}`, "empty": `{"retention":{"age":0}}`, "limited": `{}`, "by-key": `{"compaction":"latest_per_key"}`,
 		"unread": `{"retention":{"consumed":3600}}`,
 	} {
-		if status, answer := raw(t, s, "PUT", "/v1/topics/"+name, json.RawMessage(body)); status != 201 {
-			t.Fatalf("%s", answer)
+		if status, response := raw(t, s, "PUT", "/v1/topics/"+name, json.RawMessage(body)); status != 201 {
+			t.Fatalf("got %s, want 201", response)
 		}
 		if name != "empty" {
 			text := map[bool]string{true: "a long message", false: "short"}[name == "larger"]
@@ -377,7 +371,7 @@ func TestGrowth(t *testing.T) {
 	}
 	stop(t, s)
 	if strings.Contains(log.String(), "without bound") {
-		t.Errorf("a new server warns:\n%s", log.String())
+		t.Errorf("a new server logged unbounded topics:\n%s", log.String())
 	}
 	s = start(t, o)
 	_, data := raw(t, s, "GET", "/metrics", nil)
@@ -388,6 +382,6 @@ func TestGrowth(t *testing.T) {
 	}
 	stop(t, s)
 	if n := strings.Count(log.String(), "without bound"); n != 1 || !strings.Contains(log.String(), "topics=3 bytes=24 largest=larger") {
-		t.Errorf("%d lines:\n%s", n, log.String())
+		t.Errorf("got %d lines about unbounded topics, want one with their totals:\n%s", n, log.String())
 	}
 }

@@ -15,16 +15,16 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// A data folder is locked while its server runs, so another process has to read the records through that server. It cannot use
-// the configured address and tokens for that, because those may be what a new configuration changes. Instead the server leaves
-// its address and a random secret in the folder: whoever can read that file can read the records on disk anyway.
+// A data folder is locked while its server runs, so another process has to read the records through that server. It
+// cannot use the configured address and tokens for that, because those may be what a new configuration changes. Instead
+// the server leaves its address and a random secret in the folder: whoever can read that file can read the records on
+// disk anyway.
 
 const (
 	contactName         = "server.json"
@@ -33,7 +33,7 @@ const (
 	maxRecordsRequest = 1 << 20
 )
 
-// contact is the content of the file contactName.
+// contact is the content of the file named contactName.
 type contact struct {
 	URL    string `json:"url"`
 	Secret string `json:"secret"`
@@ -51,19 +51,19 @@ type recordsResponse struct {
 	Error   string
 }
 
-// storedRecord has no Frame if there is no such record.
+// storedRecord is an encoded record. Frame is nil if the record does not exist.
 type storedRecord struct {
 	Key   meta.Key
 	Frame []byte
 }
 
-// ReadRecords calls read with the records of a data folder, and changes nothing. If a server uses the folder, the records come
-// from that server, which needs Options.ShareRecords.
+// ReadRecords calls read with the records of a data folder, and changes nothing. If a server is using the folder, the
+// records come from that server, which needs Options.ShareRecords.
 //
-// Errors: NotFound if there is no data; Unavailable if the folder is in use and no server responds; Corrupt if a server would
-// refuse the folder; those of read.
-func ReadRecords(ctx context.Context, dir string, read func(dryrun.Records) error) error {
-	opened, err := openUsed(dir, true)
+// Errors are NotFound if there is no data; Unavailable if the folder is in use and no server responds; Corrupt if a
+// server would reject the folder; and those of read.
+func ReadRecords(ctx context.Context, dir string, read func(Records) error) error {
+	opened, err := openExisting(dir, true)
 	if err == nil {
 		return errors.Join(read(opened.meta), opened.close())
 	}
@@ -81,7 +81,7 @@ func ReadRecords(ctx context.Context, dir string, read func(dryrun.Records) erro
 			Message: "another process uses it, such as a server that is still starting or is of an older version",
 		}
 	}
-	// The address is this machine's own, and a certificate is for the server's public name.
+	// The certificate cannot be verified: the address is local, but the certificate is for the server's public name.
 	remote.transport = &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} // #nosec G402 -- see above
 	defer remote.transport.CloseIdleConnections()
 	if _, err := remote.Query(ctx, meta.Range{PK: record.NamespacePK, Limit: 1}); err != nil {
@@ -90,13 +90,13 @@ func ReadRecords(ctx context.Context, dir string, read func(dryrun.Records) erro
 	return read(&remote)
 }
 
-// remoteRecords implements dryrun.Records with requests to a running server.
+// remoteRecords implements Records with requests to a running server.
 type remoteRecords struct {
 	contact
 	transport *http.Transport
 }
 
-// GetAll implements dryrun.Records.
+// GetAll implements Records.
 func (r *remoteRecords) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
 	if err := driver.ValidateKeys(keys); err != nil {
 		return nil, err
@@ -105,7 +105,7 @@ func (r *remoteRecords) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Ite
 	return page.Items, err
 }
 
-// Query implements dryrun.Records.
+// Query implements Records.
 func (r *remoteRecords) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 	if err := driver.ValidateRange(q); err != nil {
 		return meta.Page{}, err
@@ -182,7 +182,8 @@ func (s *recordSharing) publish(address string) error {
 	return os.WriteFile(s.file, text, 0o600)
 }
 
-// withdraw removes the contact file. The caller must still hold the folder's lock, or the file may be the next server's.
+// withdraw removes the contact file. The caller must still hold the folder's lock, or the file may be the next
+// server's.
 func (s *recordSharing) withdraw() error {
 	if err := os.Remove(s.file); !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -203,7 +204,7 @@ func (s *recordSharing) intercept(api http.Handler) http.Handler {
 			out = recordsResponse{Error: err.Error()}
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(out) // if it fails, the caller has disconnected
+		_ = json.NewEncoder(w).Encode(out) // fails only if the client has disconnected
 	})
 }
 

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/local"
@@ -21,12 +20,12 @@ func TestSharedRecordsNeedTheFoldersSecret(t *testing.T) {
 		t.Fatal(status)
 	}
 	var items []meta.Item
-	read := func(records dryrun.Records) (err error) {
+	read := func(records local.Records) (err error) {
 		items, err = records.GetAll(t.Context(), []meta.Key{record.NameKey("absent"), record.NameKey("orders")})
 		return err
 	}
 	if err := local.ReadRecords(t.Context(), dir, read); err != nil || items[0].Record != nil || items[1].Record == nil || items[1].Version == 0 {
-		t.Fatalf("%+v, %v", items, err)
+		t.Fatalf("got %+v, %v, want only the second record, with its version", items, err)
 	}
 
 	file := filepath.Join(dir, "server.json")

@@ -14,31 +14,32 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Restore makes a data folder of a backup, durably. dir must be empty or not exist, and is so again after an error.
+// Restore creates a data folder from a backup, durably. dir must be empty or absent, and is left that way after an
+// error.
 //
-// The files are gathered in a folder inside dir, which may be a volume. While that exists no server starts on dir and no
-// other restore does, also if this process is killed.
+// The files are staged in a folder inside dir, because dir may be a mount point. While the staging folder exists, even
+// after this process was killed, no server and no other restore can start on dir.
 //
-// Errors: Exists if there is something in dir; Corrupt as of backup.Read, or if a server would refuse the data; those of r
-// and of the disk.
-func Restore(ctx context.Context, r io.Reader, dir string) (*backup.Summary, error) {
+// Errors are Exists if dir is not empty; Corrupt if the backup is damaged or a server would reject its data; and those
+// of r and of the disk.
+func Restore(ctx context.Context, r io.Reader, dir string) (*BackupSummary, error) {
 	return restorer{sync: (*os.File).Sync}.restore(ctx, r, dir)
 }
 
-// restorer holds the one system call of a restore whose effect a test cannot see in the files.
+// restorer makes fsync replaceable, because a test cannot see its effect in the files.
 type restorer struct {
 	sync func(*os.File) error
 }
 
-func (rs restorer) restore(ctx context.Context, r io.Reader, dir string) (sum *backup.Summary, err error) {
+func (rs restorer) restore(ctx context.Context, r io.Reader, dir string) (sum *BackupSummary, err error) {
 	dir = filepath.Clean(dir)
 	if err := checkEmpty(dir, ""); err != nil {
 		return nil, err
 	}
-	made := missing(dir)
+	created := missingFolders(dir)
 	defer func() {
-		for i := 0; err != nil && i < len(made); i++ {
-			_ = os.Remove(made[i]) // only if it is empty
+		for i := 0; err != nil && i < len(created); i++ {
+			_ = os.Remove(created[i]) // only if it is empty
 		}
 	}()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -53,12 +54,12 @@ func (rs restorer) restore(ctx context.Context, r io.Reader, dir string) (sum *b
 		moved, err = rs.moveUp(stage, dir)
 	}
 	if err != nil {
-		// The stage goes last: it keeps a server from starting on a part of the data.
+		// The staging folder is removed last, because it keeps a server from starting on partial data.
 		return nil, errors.Join(err, removeAll(append(moved, stage)))
 	}
 	err = os.RemoveAll(stage)
-	for _, one := range made {
-		err = errors.Join(err, rs.syncFolder(filepath.Dir(one)))
+	for _, folder := range created {
+		err = errors.Join(err, rs.syncFolder(filepath.Dir(folder)))
 	}
 	if err := errors.Join(err, rs.syncFolder(dir)); err != nil {
 		return nil, errors.Join(err, removeAll(moved))
@@ -73,8 +74,8 @@ func removeAll(paths []string) (err error) {
 	return err
 }
 
-// checkEmpty refuses a folder that has more than own, and than a new volume has.
-func checkEmpty(dir, own string) error {
+// checkEmpty returns an error if dir contains anything but the entry allowed and the lost+found of a new volume.
+func checkEmpty(dir, allowed string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -82,26 +83,26 @@ func checkEmpty(dir, own string) error {
 	for _, e := range entries {
 		message := "the folder is not empty, and nothing is overwritten: move it away, or use another one"
 		switch e.Name() {
-		case own, "lost+found":
+		case allowed, "lost+found":
 			continue
 		case stageName:
-			message = unfinished
+			message = unfinishedRestore
 		}
 		return &queue.Error{Op: "restore", Subject: dir, Kind: queue.KindExists, Message: message}
 	}
 	return err
 }
 
-// missing is dir and the folders above it, as far as they do not exist.
-func missing(dir string) []string {
+// missingFolders returns dir and its ancestors, innermost first, as far as they do not exist.
+func missingFolders(dir string) []string {
 	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) || dir == filepath.Dir(dir) {
 		return nil
 	}
-	return append([]string{dir}, missing(filepath.Dir(dir))...)
+	return append([]string{dir}, missingFolders(filepath.Dir(dir))...)
 }
 
-// unpack fills a new folder, and opens it once as a server would.
-func (rs restorer) unpack(ctx context.Context, r io.Reader, dir string) (*backup.Summary, error) {
+// unpack extracts the backup into a new folder, and opens it once as a server would.
+func (rs restorer) unpack(ctx context.Context, r io.Reader, dir string) (*BackupSummary, error) {
 	at := layoutOf(dir)
 	if err := os.Mkdir(at.objects, 0o700); err != nil {
 		return nil, err
@@ -145,13 +146,14 @@ func (rs restorer) createFile(path string, modified time.Time, content io.Reader
 	return errors.Join(err, f.Close())
 }
 
-// moveUp moves the parts of a data folder to dir. It returns the new paths of those that it has moved, also with an error.
+// moveUp moves the parts of a data folder from stage to dir. It returns the new paths of the parts that it moved, even
+// with an error.
 func (rs restorer) moveUp(stage, dir string) (moved []string, _ error) {
 	if err := checkEmpty(dir, stageName); err != nil { // hours may have passed
 		return nil, err
 	}
 	parts := []string{objectsName, keyName, metaName}
-	if _, err := os.Stat(filepath.Join(stage, walName)); err == nil { // the disk had no room for its checkpoint
+	if _, err := os.Stat(filepath.Join(stage, walName)); err == nil { // the disk was too full to checkpoint it
 		parts = append(parts, walName)
 	}
 	for _, name := range parts {

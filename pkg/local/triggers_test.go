@@ -10,8 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
-	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
@@ -21,7 +19,7 @@ import (
 type triggered struct {
 	*local.Server
 	t *testing.T
-	// calls has the records of each call, which lasts until finish is closed.
+	// calls receives the records of each call of the command. A call blocks until finish is closed.
 	calls  chan []eventRecord
 	finish chan struct{}
 }
@@ -34,7 +32,7 @@ type eventRecord struct {
 
 func startTriggered(t *testing.T, dir string, grace time.Duration) *triggered {
 	s := &triggered{t: t, calls: make(chan []eventRecord, 8), finish: make(chan struct{})}
-	handle := func(ctx context.Context, _ *trigger.Batch, input io.Reader, _ io.Writer) error {
+	handle := func(ctx context.Context, _ *local.TriggerBatch, input io.Reader, _ io.Writer) error {
 		var event struct{ Records []eventRecord }
 		err := json.NewDecoder(input).Decode(&event)
 		s.calls <- event.Records
@@ -46,7 +44,7 @@ func startTriggered(t *testing.T, dir string, grace time.Duration) *triggered {
 		}
 	}
 	var err error
-	allowed := target.Options{Commands: map[string]target.Command{"c": handle}, StopGrace: grace}
+	allowed := local.TriggerOptions{Commands: map[string]local.TriggerCommand{"c": handle}, StopGrace: grace}
 	s.Server, err = local.Start(t.Context(), local.Options{Dir: dir, Listen: "127.0.0.1:0", Triggers: allowed})
 	if err != nil {
 		t.Fatal(err)
@@ -66,8 +64,8 @@ func (s *triggered) do(method, path, body string, headers ...string) string {
 		s.t.Fatal(err)
 	}
 	defer func() { _ = resp.Body.Close() }()
-	answer, _ := io.ReadAll(resp.Body)
-	return string(answer)
+	response, _ := io.ReadAll(resp.Body)
+	return string(response)
 }
 
 func (s *triggered) produce(body string) {
@@ -83,12 +81,13 @@ func (s *triggered) called() eventRecord {
 	case records := <-s.calls:
 		return records[0]
 	case <-time.After(time.Minute):
-		s.t.Fatal("no call")
+		s.t.Fatal("the command was not called")
 		return eventRecord{}
 	}
 }
 
-// TestStopWaitsForTriggers: the server answers until a handler, here of a large body, has finished, and acknowledges for it.
+// A stopping server keeps serving until the command has finished, and then acknowledges its message. The body is large
+// enough to be passed by reference.
 func TestStopWaitsForTriggers(t *testing.T) {
 	t.Parallel()
 	dir, body := t.TempDir(), strings.Repeat("1234567", 1_000_000)
@@ -96,7 +95,7 @@ func TestStopWaitsForTriggers(t *testing.T) {
 	s.produce(body)
 	var ref wire.Reference
 	if r := s.called(); json.Unmarshal([]byte(r.Body), &ref) != nil || r.Attributes["SpillwayBodyEncoding"] != "reference" {
-		t.Fatalf("%.100s %v", r.Body, r.Attributes)
+		t.Fatalf("got %.100s with %v, want a reference", r.Body, r.Attributes)
 	}
 	if path, whole := strings.CutPrefix(ref.URL, s.URL()); !whole || s.do("GET", path, "")[ref.Offset:][:ref.Length] != body {
 		t.Errorf("the body is not at %+v", ref)
@@ -127,7 +126,7 @@ func TestTriggerCutOffByStopDoesNotCount(t *testing.T) {
 	s = startTriggered(t, dir, 0)
 	close(s.finish)
 	if r := s.called(); r.Body != "a" || r.Attributes["ApproximateReceiveCount"] != "1" {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want the same message in its first delivery", r)
 	}
 }
 
@@ -146,7 +145,7 @@ func TestTriggerOfSQSQueue(t *testing.T) {
 		encoded, _ := json.Marshal(attributes)
 		return s.sqs("SendMessage", fmt.Sprintf(`"MessageGroupId":"g","MessageBody":%q,"MessageAttributes":%s`, body, encoded))
 	}
-	full := make(map[string]any) // as many as SQS takes, and too large for headers
+	full := make(map[string]any) // as many as SQS allows, and too large for headers
 	for i := range 10 {
 		full[fmt.Sprint("a", i)] = map[string]string{"DataType": "String", "StringValue": strings.Repeat("x", 2000)}
 	}
@@ -157,13 +156,13 @@ func TestTriggerOfSQSQueue(t *testing.T) {
 	r := s.called()
 	for _, name := range []string{"SequenceNumber", "ApproximateFirstReceiveTimestamp"} {
 		if !strings.Contains(received, fmt.Sprintf("%q:%q", name, r.Attributes[name])) {
-			t.Errorf("%s is %q after %s", name, r.Attributes[name], received)
+			t.Errorf("got %s = %q, want the value in %s", name, r.Attributes[name], received)
 		}
 	}
-	if answer := send("second", r.MessageAttributes); !strings.Contains(answer, "MessageId") {
-		t.Fatal(answer)
+	if response := send("second", r.MessageAttributes); !strings.Contains(response, "MessageId") {
+		t.Fatal(response)
 	}
 	if r = s.called(); r.Body != "second" || len(r.MessageAttributes) != 11 || r.MessageAttributes[client.HeaderHops].StringValue != "2" {
-		t.Errorf("%.20v", r)
+		t.Errorf("got %.20v, want the second message with 11 attributes and 2 hops", r)
 	}
 }

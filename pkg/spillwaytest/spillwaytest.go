@@ -2,12 +2,10 @@
 //
 //	s := spillwaytest.Start(t, "orders/billing")
 //
-// Vocabulary: that of pkg/client.
+// It is the server of "spillway serve", on a temporary folder and a free loopback port. Servers share nothing, so tests
+// can run in parallel. The server is stopped and its folder removed when the test ends.
 //
-// Invariants: it is the server of `spillway serve`, on a temporary folder and a free port of the loopback interface. Servers
-// share nothing, so tests can run in parallel. Server and folder are gone when the test has ended.
-//
-// Non-goals: tokens, TLS, a simulated clock.
+// The server has no tokens, no TLS and no simulated clock. For more options, use package local.
 package spillwaytest
 
 import (
@@ -22,16 +20,16 @@ import (
 
 // Server is a running server.
 type Server struct {
-	// URL is its endpoint, such as "http://127.0.0.1:41234", for SQS clients, too.
+	// URL is the endpoint of the HTTP and SQS APIs, such as "http://127.0.0.1:41234".
 	URL string
-	// Client is a client of it.
+	// Client is connected to the server.
 	Client *client.Client
 }
 
-// closeTimeout bounds the wait for calls that a test has left under way.
+// closeTimeout bounds the wait for requests that a test has left in progress.
 const closeTimeout = 30 * time.Second
 
-// Start starts a server, or fails the test. For each "topic" or "topic/subscription" it creates those, with the default
+// Start starts a server, or fails the test. Each argument, "topic" or "topic/subscription", is created with default
 // settings.
 func Start(t testing.TB, create ...string) *Server {
 	t.Helper()

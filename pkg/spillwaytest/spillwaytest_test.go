@@ -40,6 +40,6 @@ func TestSQS(t *testing.T) {
 		last, _ = io.ReadAll(resp.Body)
 	}
 	if want := `route="sqs:PurgeQueue",status="200"} 2`; !strings.Contains(string(last), want) {
-		t.Errorf("no %s in %s", want, last)
+		t.Errorf("want %s in the metrics, got %s", want, last)
 	}
 }

@@ -12,12 +12,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestLostParts: a folder that was used and has lost a part is refused, not begun anew.
-func TestLostParts(t *testing.T) {
+// A used folder that has lost a part is rejected, not initialized again.
+func TestFolderWithLostPartIsRejected(t *testing.T) {
 	for _, tc := range []struct {
-		name string
-		harm func(dir string) error
-		ok   bool
+		name   string
+		damage func(dir string) error
+		ok     bool
 	}{
 		{"nothing", func(string) error { return nil }, true},
 		{"no metadata", func(dir string) error { return os.Remove(filepath.Join(dir, "meta.db")) }, false},
@@ -34,7 +34,7 @@ func TestLostParts(t *testing.T) {
 			call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{}, &wire.Topic{})
 			call(t, s, "POST", "/v1/topics/t/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text(strings.Repeat("x", 20_000))}}}, &wire.ProduceAnswer{})
 			stop(t, s)
-			if err := tc.harm(dir); err != nil {
+			if err := tc.damage(dir); err != nil {
 				t.Fatal(err)
 			}
 			s, err := local.Start(t.Context(), local.Options{Dir: dir, Listen: "127.0.0.1:0"})
@@ -42,21 +42,21 @@ func TestLostParts(t *testing.T) {
 				stop(t, s)
 			}
 			if (err == nil) != tc.ok || !tc.ok && !queue.Is(err, queue.KindCorrupt) {
-				t.Errorf("start: %v", err)
+				t.Errorf("Start: got %v, want success: %t, and otherwise Corrupt", err, tc.ok)
 			}
 		})
 	}
 }
 
-// TestFolderIsTakenAway: a server whose folder is gone acknowledges nothing and is not ready.
-func TestFolderIsTakenAway(t *testing.T) {
+// A server whose folder has disappeared acknowledges nothing and is not ready.
+func TestServerWithoutItsFolderAcknowledgesNothing(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	s := start(t, local.Options{Dir: dir})
 	call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{}, &wire.Topic{})
 	produce := func(size int) queue.Code {
-		var made wire.ProduceAnswer
-		call(t, s, "POST", "/v1/topics/t/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text(strings.Repeat("x", size))}}}, &made)
-		if e := made.Results[0].Error; e != nil {
+		var created wire.ProduceAnswer
+		call(t, s, "POST", "/v1/topics/t/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text(strings.Repeat("x", size))}}}, &created)
+		if e := created.Results[0].Error; e != nil {
 			return e.Code
 		}
 		return ""
@@ -70,16 +70,16 @@ func TestFolderIsTakenAway(t *testing.T) {
 	for _, size := range []int{10, 20_000} {
 		status, data := raw(t, s, "POST", "/v1/topics/t/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text(strings.Repeat("x", size))}}})
 		if !strings.Contains(string(data), `"unavailable"`) {
-			t.Errorf("%d bytes into a folder that is gone: %d %s", size, status, data)
+			t.Errorf("%d bytes while the folder is gone: got %d %s, want unavailable", size, status, data)
 		}
 	}
 	if status, _ := raw(t, s, "GET", "/readyz", nil); status != http.StatusServiceUnavailable {
-		t.Errorf("readyz: %d", status)
+		t.Errorf("/readyz: got %d, want 503", status)
 	}
 	if err := os.Rename(dir+".away", dir); err != nil {
 		t.Fatal(err)
 	}
 	if code := produce(10) + produce(20_000); code != "" {
-		t.Errorf("put back: %s", code)
+		t.Errorf("after the folder is back: got %s, want success", code)
 	}
 }

@@ -1,0 +1,136 @@
+package local
+
+import (
+	"crypto/rand"
+	"errors"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
+	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
+	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	objectsName = "objects"
+	metaName    = "meta.db"
+	walName     = metaName + boltmeta.WALSuffix
+	keyName     = "url.key"
+	// stageName is the staging folder of a restore in progress.
+	stageName         = "restoring"
+	unfinishedRestore = "a restore into it has not finished: wait for it or, if it was killed, empty the folder and restore again"
+)
+
+// layout holds the paths of the parts of a data folder.
+type layout struct{ dir, objects, meta, key string }
+
+func layoutOf(dir string) layout {
+	return layout{dir, filepath.Join(dir, objectsName), filepath.Join(dir, metaName), filepath.Join(dir, keyName)}
+}
+
+// checkComplete rejects a folder that was used before and has since lost a part. A start would recreate that part
+// empty, and silently lose all acknowledged messages. The key is written last, after the other parts are durable, so if
+// the key exists they must exist too, and the metadata file cannot be empty.
+func (l layout) checkComplete() error {
+	if _, err := os.Stat(filepath.Join(l.dir, stageName)); err == nil {
+		return l.corruptError(l.dir, unfinishedRestore)
+	}
+	if _, err := os.Stat(l.key); err != nil && !l.hasPacks() {
+		return nil
+	}
+	const advice = "put it back, or use another folder"
+	info, err := os.Stat(l.meta)
+	switch {
+	case os.IsNotExist(err):
+		return l.corruptError(l.meta, "it is missing from a folder that was used: "+advice)
+	case err == nil && info.Size() == 0:
+		return l.corruptError(l.meta, "it is empty in a folder that was used: "+advice)
+	}
+	if _, err := os.Stat(l.objects); os.IsNotExist(err) {
+		return l.corruptError(l.objects, "it is missing from a folder that was used: "+advice)
+	}
+	return nil
+}
+
+// hasPacks recognizes a used folder whose key was deleted in order to rotate it.
+func (l layout) hasPacks() bool {
+	names, err := os.ReadDir(filepath.Join(l.objects, "packs"))
+	return err == nil && len(names) > 0
+}
+
+func (l layout) corruptError(path, message string) error {
+	return &queue.Error{Op: "open data folder", Subject: path, Kind: queue.KindCorrupt, Message: message}
+}
+
+// stores holds the open parts of a data folder.
+type stores struct {
+	paths layout
+	files *fileblob.Store
+	meta  *boltmeta.Store
+	key   [signedurl.KeyBytes]byte
+}
+
+// open opens the stores, and creates them unless readOnly is set. After an error the caller must still call close.
+func (s *stores) open(dir string, readOnly bool) (err error) {
+	at := layoutOf(dir)
+	s.paths = at
+	if err := at.checkComplete(); err != nil {
+		return err
+	}
+	// The object store comes first, because it creates the folders durably.
+	if s.files, err = fileblob.Open(at.objects, time.Now, fileblob.Options{ReadOnly: readOnly}); err != nil {
+		return err
+	}
+	if s.meta, err = boltmeta.Open(at.meta, boltmeta.Options{ReadOnly: readOnly}); err != nil {
+		return err
+	}
+	if readOnly {
+		return nil
+	}
+	s.key, err = signedurl.LoadOrCreateKey(at.key, rand.Reader)
+	return err
+}
+
+func (s *stores) close() error {
+	var errs []error
+	if s.meta != nil {
+		errs = append(errs, s.meta.Close())
+	}
+	if s.files != nil {
+		errs = append(errs, s.files.Close())
+	}
+	return errors.Join(errs...)
+}
+
+// openExisting opens a data folder without creating one.
+func openExisting(dir string, readOnly bool) (*stores, error) {
+	at := layoutOf(dir)
+	if err := at.checkComplete(); err != nil {
+		return nil, err
+	}
+	if _, err := os.Stat(at.meta); err != nil {
+		return nil, &queue.Error{
+			Op: "open data folder", Subject: dir,
+			Kind: queue.KindNotFound, Message: "no server has stored anything there", Err: err,
+		}
+	}
+	opened := new(stores)
+	if err := opened.open(dir, readOnly); err != nil {
+		return nil, errors.Join(err, opened.close())
+	}
+	return opened, nil
+}
+
+// objectPaths returns a function that maps an object's key to its file in the data folder.
+func objectPaths(dir string) func(key string) string {
+	return func(key string) string { return filepath.Join(layoutOf(dir).objects, fileblob.File(key)) }
+}
+
+func absolute(dir string) string {
+	if abs, err := filepath.Abs(dir); err == nil {
+		return abs
+	}
+	return dir
+}
