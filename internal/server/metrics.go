@@ -103,11 +103,11 @@ func (c *storeCollector) Collect(out chan<- prometheus.Metric) {
 	}
 	ops := byOp("spillway_store_operations_total", "Operations on the stores.")
 	failures := byOp("spillway_store_errors_total", "Operations on the stores that failed.")
-	refusals := byOp("spillway_store_refusals_total", "Conditional operations whose condition did not hold.")
+	conditionFailures := byOp("spillway_store_refusals_total", "Conditional operations whose condition did not hold.")
 	for _, row := range c.counts.Snapshot().Rows {
 		out <- prometheus.MustNewConstMetric(ops, prometheus.CounterValue, float64(row.Ops), row.Op)
 		out <- prometheus.MustNewConstMetric(failures, prometheus.CounterValue, float64(row.Errors), row.Op)
-		out <- prometheus.MustNewConstMetric(refusals, prometheus.CounterValue, float64(row.ConditionFailures), row.Op)
+		out <- prometheus.MustNewConstMetric(conditionFailures, prometheus.CounterValue, float64(row.ConditionFailures), row.Op)
 	}
 }
 

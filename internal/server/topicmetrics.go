@@ -129,7 +129,7 @@ func (c *topicCollector) refresh(ctx context.Context) (failure error) {
 
 // list updates the set of topics and their names.
 func (c *topicCollector) list(ctx context.Context) error {
-	topics, listed, room, after := make(map[queue.TopicID]*topicCounts), 0, maxShownSubscriptions, ""
+	topics, listed, capacity, after := make(map[queue.TopicID]*topicCounts), 0, maxShownSubscriptions, ""
 	for range maxListings {
 		names, next, err := c.system.Topics.List(ctx, "", after, queue.MaxPageSize)
 		if err != nil {
@@ -144,14 +144,14 @@ func (c *topicCollector) list(ctx context.Context) error {
 				if t == nil {
 					t = &topicCounts{id: n.Topic, shown: make(map[flowID]subscriptionCounts)}
 				}
-				topics[t.id], room = t.withName(n.Name), room-len(t.shown)
+				topics[t.id], capacity = t.withName(n.Name), capacity-len(t.shown)
 			}
 		}
 		if after = next; after == "" {
 			break
 		}
 	}
-	c.topics, c.listed, c.capacity = topics, listed, room
+	c.topics, c.listed, c.capacity = topics, listed, capacity
 	return nil
 }
 

@@ -126,11 +126,11 @@ func (s *server) deliver(
 			c.w.Header().Set(wire.HeaderAcked, wire.FormatAcked(acked))
 		}
 	} else if len(acked) > 0 {
-		more, err := json.Marshal(acked)
+		results, err := json.Marshal(acked)
 		if err != nil {
 			return nil, err
 		}
-		list.extraFields = `,"acked":` + string(more)
+		list.extraFields = `,"acked":` + string(results)
 	}
 	if claimed.Paused {
 		c.w.Header().Set(wire.HeaderPaused, "true")

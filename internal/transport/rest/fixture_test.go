@@ -47,6 +47,8 @@ type api struct {
 	*testsys.System
 	handler    http.Handler
 	deliveries []consume.Delivery
+	// skipSchemas turns off schema validation, which is slow, while a fixture is populated.
+	skipSchemas bool
 	// fill replaces the placeholders of a route pattern, and the IDs in the spec's examples, with names that exist.
 	// Only newPopulatedAPI sets it.
 	fill func(string) string
@@ -89,6 +91,8 @@ func newAPI(t testing.TB, options ...func(*rest.Deps)) *api {
 func newPopulatedAPI(t *testing.T) *api {
 	t.Helper()
 	a := newAPI(t)
+	a.skipSchemas = true
+	defer func() { a.skipSchemas = false }()
 	a.CreateTopic("orders.dead", topics.Config{})
 	a.CreateTopic("orders.green", topics.Config{})
 	var split wire.SegmentChange

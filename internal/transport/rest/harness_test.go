@@ -124,7 +124,7 @@ func (a *api) check(t testing.TB, r *http.Request, body string, got response) {
 		checkErrorResponse(t, what, got)
 	}
 	item := must(t, closedDocument).Paths.Value(r.Pattern)
-	if item == nil || r.Method == http.MethodHead {
+	if item == nil || r.Method == http.MethodHead || a.skipSchemas {
 		return
 	}
 	op := item.GetOperation(r.Method)

@@ -117,10 +117,10 @@ func TestInvalidNamesInPathsAreRejected(t *testing.T) {
 			} {
 				pattern := strings.Replace(r.Pattern, place, name, 1)
 				req := httptest.NewRequest(r.Method, "http://queue.test/", strings.NewReader(a.fill(bodies[r.Method+" "+r.Pattern])))
+				got := a.sendTo(t, req, a.fill(pattern))
 				if name == "-1" && (place == "{topic}" || place == "{link}" || place == "{subscription}") {
 					continue // a valid name
 				}
-				got := a.sendTo(t, req, a.fill(pattern))
 				if got.StatusCode != 400 && got.StatusCode != 404 {
 					t.Errorf("%s %s: got %d %s, want 400 or 404", r.Method, pattern, got.StatusCode, got.body)
 				}

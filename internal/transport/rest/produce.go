@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
+// produce handles a request with JSON messages, or passes an encoded batch on to produceBatch.
 func (s *server) produce(c *requestContext) error {
 	media, err := mediaType(c.Request)
 	if err != nil {
@@ -62,11 +63,11 @@ func (s *server) produceBatch(c *requestContext, body *bytes.Buffer) error {
 	if err != nil {
 		return err
 	}
-	g, err := idempotencyOf(c.Request, producer, body.Bytes())
+	idempotency, err := idempotencyOf(c.Request, producer, body.Bytes())
 	if err != nil {
 		return withHeaderNames(err)
 	}
-	req := produce.BatchRequest{Topic: c.topic, Data: body.Bytes(), Idempotency: g}
+	req := produce.BatchRequest{Topic: c.topic, Data: body.Bytes(), Idempotency: idempotency}
 	if req.Fence, req.ExpectedOffset, err = batchConditions(c); err != nil {
 		return err
 	}
@@ -121,33 +122,33 @@ func jsonIdempotency(r *http.Request, p *wire.Producer, body []byte) (produce.Id
 
 // idempotencyOf validates the producer or Idempotency-Key that makes a request safe to retry.
 func idempotencyOf(r *http.Request, p *wire.Producer, body []byte) (produce.Idempotency, error) {
-	var g produce.Idempotency
+	var idempotency produce.Idempotency
 	keys := r.Header.Values(wire.HeaderIdempotencyKey)
 	if p != nil {
 		if err := queue.ValidateToken("producer.id", p.ID, queue.MaxProducerIDBytes); err != nil {
-			return g, err
+			return idempotency, err
 		}
 		sequence := deref(p.Sequence)
 		if err := queue.Whole("producer.sequence", sequence, 1, uint64(queue.MaxOffset)); err != nil {
-			return g, err
+			return idempotency, err
 		}
-		g.ProducerID, g.Sequence = p.ID, sequence
+		idempotency.ProducerID, idempotency.Sequence = p.ID, sequence
 	}
 	if len(keys) == 0 {
-		return g, nil
+		return idempotency, nil
 	}
 	if len(keys) > 1 {
-		return g, queue.Invalid(wire.HeaderIdempotencyKey, nil, "is given more than once")
+		return idempotency, queue.Invalid(wire.HeaderIdempotencyKey, nil, "is given more than once")
 	}
 	if p != nil {
-		return g, queue.Invalid(wire.HeaderIdempotencyKey, nil, "cannot be combined with a producer's sequence")
+		return idempotency, queue.Invalid(wire.HeaderIdempotencyKey, nil, "cannot be combined with a producer's sequence")
 	}
 	if err := queue.ValidateToken(wire.HeaderIdempotencyKey, keys[0], queue.MaxIdempotencyKeyBytes); err != nil {
-		return g, err
+		return idempotency, err
 	}
 	sum := sha256.Sum256(body)
-	g.IdempotencyKey, g.BodyHash = keys[0], hex.EncodeToString(sum[:])
-	return g, nil
+	idempotency.IdempotencyKey, idempotency.BodyHash = keys[0], hex.EncodeToString(sum[:])
+	return idempotency, nil
 }
 
 // convertEntries converts the entries of a request. errs holds the errors of invalid entries by index, and is nil if
@@ -276,15 +277,15 @@ func locateResults(result produce.Result, want int) ([]resultRef, error) {
 
 // sendResults responds with a wire.ProduceAnswer.
 func (s *server) sendResults(w http.ResponseWriter, result produce.Result, list string, want int) error {
-	indexes, err := locateResults(result, want)
+	refs, err := locateResults(result, want)
 	if err != nil {
 		return err
 	}
 	buf := s.buffer()
 	defer s.recycle(buf)
-	buf.Grow(len(indexes) * resultSizeHint)
+	buf.Grow(len(refs) * resultSizeHint)
 	buf.WriteString(`{"results":[`)
-	for i, ref := range indexes {
+	for i, ref := range refs {
 		if i > 0 {
 			buf.WriteByte(',')
 		}
@@ -362,7 +363,7 @@ func (s *server) createUploads(c *requestContext, in *wire.UploadsRequest) error
 	var expected []blob.Expected
 	var indexes []int // the index in the request of each valid object
 	for i, o := range in.Objects {
-		t, err := expectedOf(o.Size, o.Checksum)
+		object, err := expectedOf(o.Size, o.Checksum)
 		if o.Size == nil {
 			err = queue.Invalid("size", nil, "is required")
 		}
@@ -370,19 +371,19 @@ func (s *server) createUploads(c *requestContext, in *wire.UploadsRequest) error
 			out.Uploads[i].Error = wire.ErrorOf(err)
 			continue
 		}
-		expected, indexes = append(expected, t), append(indexes, i)
+		expected, indexes = append(expected, object), append(indexes, i)
 	}
 	if len(expected) == 0 {
 		return s.writeJSON(c.w, http.StatusOK, out)
 	}
-	result, err := s.sys.Produce.Uploads(c.Context(), c.topic, expected)
+	uploads, err := s.sys.Produce.Uploads(c.Context(), c.topic, expected)
 	if err != nil {
 		return err
 	}
-	if len(result) != len(expected) {
+	if len(uploads) != len(expected) {
 		return incompleteResultError()
 	}
-	for i, u := range result {
+	for i, u := range uploads {
 		out.Uploads[indexes[i]] = wire.Upload{
 			Object: u.Object, URL: s.absoluteURL(c.Request, u.Request.URL), Method: u.Request.Method,
 			Headers: u.Request.Headers, ExpiresAt: wire.Time(u.Expires),
@@ -393,22 +394,22 @@ func (s *server) createUploads(c *requestContext, in *wire.UploadsRequest) error
 
 // expectedOf validates an object's size and optional checksum.
 func expectedOf(size *int64, checksum string) (blob.Expected, error) {
-	var t blob.Expected
+	var expected blob.Expected
 	if size != nil {
 		if *size < 0 {
-			return t, queue.Invalid("size", 0, "must not be negative")
+			return expected, queue.Invalid("size", 0, "must not be negative")
 		}
 		if *size > queue.MaxUploadBytes {
-			return t, queue.TooLarge("size", queue.MaxUploadBytes, *size)
+			return expected, queue.TooLarge("size", queue.MaxUploadBytes, *size)
 		}
-		t.Size = *size
+		expected.Size = *size
 	}
 	if checksum == "" {
-		return t, nil
+		return expected, nil
 	}
 	sum, err := blob.ParseChecksum("checksum", checksum)
-	t.CRC32C, t.HasCRC32C = sum, err == nil
-	return t, err
+	expected.CRC32C, expected.HasCRC32C = sum, err == nil
+	return expected, err
 }
 
 func (s *server) submitReferences(c *requestContext) error {

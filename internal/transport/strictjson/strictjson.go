@@ -152,7 +152,7 @@ func (s *decodeState) unmarshalText(u encoding.TextUnmarshaler) error {
 // withPath adds the current path to the error of an unmarshaler.
 func (s *decodeState) withPath(err error) error {
 	text := err.Error()
-	if e, ok := err.(*queue.Error); ok { //nolint:errorlint // the types here give it as it is
+	if e, ok := err.(*queue.Error); ok { //nolint:errorlint // the API's types return it unwrapped
 		if _, rest, found := strings.Cut(e.Message, ": "); found {
 			text = rest
 		}
