@@ -415,6 +415,13 @@ func TestClaimIsReleasedIfClientDisconnectsBeforeResponse(t *testing.T) {
 	got := hooked.send(t, httptest.NewRequestWithContext(ctx, "POST", claims, strings.NewReader(`{"wait":20}`)), "")
 	wantEqual(t, "error code", got.apiError().Code, queue.CodeCanceled)
 	a.wantUndelivered(t, 0)
+
+	// The same if the service has returned the messages before it could notice.
+	a.produce(t, `{}`)
+	a.deliveries = a.Claim("orders", "billing", 1).Deliveries
+	got = a.send(t, httptest.NewRequestWithContext(ctx, "POST", craftedClaims, nil), "")
+	wantEqual(t, "error code", got.apiError().Code, queue.CodeCanceled)
+	a.wantUndelivered(t, 1)
 }
 
 func TestClaimIsReleasedIfClientDisconnectsDuringResponse(t *testing.T) {

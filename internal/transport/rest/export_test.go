@@ -10,13 +10,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// ServeDeliveries makes a handler from New respond to claims at path with the given deliveries. Tests use it for
-// deliveries that a healthy system does not produce on demand, such as damaged ones.
+// ServeDeliveries makes a handler from New respond at path as if a claim of orders/billing had returned the given
+// deliveries. Tests use it for what a healthy system does not produce on demand, such as damaged messages.
 func ServeDeliveries(handler http.Handler, path string, deliveries func() []consume.Delivery) {
 	s := handler.(*server)
 	s.mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
 		r.Pattern = pathTopic + "/subscriptions/{subscription}/claims"
-		c := &requestContext{Request: r, w: w.(*responseWriter)}
+		c := &requestContext{Request: r, w: w.(*responseWriter), topic: "orders", subscription: "billing"}
 		if err := s.sendClaimed(c, &consume.Claimed{Deliveries: deliveries()}, new(receiptList)); err != nil {
 			s.fail(w, r, err)
 		}
