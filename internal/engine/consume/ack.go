@@ -3,8 +3,6 @@ package consume
 import (
 	"context"
 	"slices"
-	"sort"
-	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -12,162 +10,211 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// group is the receipts of one claim.
-type group struct {
-	m     *topics.Map
-	sub   *record.Subscription
-	seg   *record.Segment
-	claim queue.ClaimID
-	// leaf names the record of the cursor that has the claim, and held is what that leaf had of it.
-	leaf     string
-	held     record.Claim
-	receipts []queue.Receipt
-	// places are where the receipts stand in the call.
-	places []int
-	// ranges are the receipts' offsets, joined.
-	ranges []record.OffsetRange
-	// unknown: the cursor does not have the claim.
-	unknown bool
-}
-
-// update is an update of the group's claim that changes nothing yet.
-func (g *group) update() record.AckUpdate {
-	return record.AckUpdate{Subscription: g.sub.ID, Segment: g.seg.ID, Leaf: g.leaf, Claim: g.claim}
-}
-
-// key is that of the record that has the claim.
-func (g *group) key() meta.Key { return g.update().Target() }
-
-// action is an ack, release or extension of a group's messages. before is the cursor that it found, acted the offsets for
-// which it succeeded.
-type action func(ctx context.Context, g *group) (before *record.Cursor, acted []record.OffsetRange, err error)
-
-// Ack ends claims: their messages are done. There is an error (or nil) for each receipt, in order. It is no
-// error if a receipt's messages are done already, so an ack may be repeated. If the claim no longer holds one of
-// its messages the receipt's error is CodeClaimLost, and the others of the call are acked. The cost is one update
-// per claim, or less if calls meet.
+// This file is the path of an ack, in call order:
 //
-// The second error is of the call as a whole: NotFound for topic or subscription, Invalid for a number
-// of receipts outside 1 to queue.MaxReceipts.
+//	Ack           settles the receipts with ackGroup
+//	settle        groups the receipts by claim, and collects a result for each receipt
+//	settleGroup   finds the cursor record that holds a group's claim
+//	ackGroup      coalesces concurrent acks of one claim
+//	writeSettle   writes the update, and resends it if the response is lost
+//
+// A release (ack_release.go) and an extension (ack_extend.go) take the same path with their own settleFunc.
+
+// maxCoalescedAcks limits the requests that share one ack update. DynamoDB can apply that many ranges without a read of
+// the cursor.
+const maxCoalescedAcks = 40
+
+// Ack marks claimed messages as done. It returns an error, or nil, for each receipt, in order.
+//
+// A receipt whose messages are already done succeeds, so an ack can be repeated. A receipt whose claim no longer holds
+// one of its messages fails with CodeClaimLost, and the other receipts are still acknowledged. The cost is one update
+// per claim, or less if concurrent requests are coalesced.
+//
+// The second result is an error of the whole request: NotFound for the topic or the subscription, or Invalid unless
+// there are 1 to queue.MaxReceipts receipts.
 func (s *Service) Ack(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]error, error) {
-	return s.eachClaim(ctx, topic, subscription, receipts, func(ctx context.Context, g *group) (*record.Cursor, []record.OffsetRange, error) {
-		before, err := s.ackTogether(ctx, g)
-		if err == nil {
-			s.ended(g.m, g.sub)
-		}
-		return before, append(heldBy(before, g.claim), doneIn(before)...), err
-	})
+	return s.settle(ctx, topic, subscription, receipts, s.ackGroup)
 }
 
-// ended wakes long polls: messages may have waited for those of their keys whose claim has ended, or for the limit of
-// messages in flight.
-func (s *Service) ended(m *topics.Map, sub *record.Subscription) {
-	if sub.TracksKeys() || isSealed(m) || s.watch.full(sub.ID) {
-		s.Hub.Signal(m.ID())
-	}
-}
+// settleFunc acknowledges, releases or extends a group's messages in one cursor record. It returns the record as it was
+// before, and the offsets for which it succeeded.
+type settleFunc func(ctx context.Context, g *receiptGroup) (before *record.Cursor, settled []record.OffsetRange, err error)
 
-// Extend makes claims end visibility from now, queue.MinVisibilityTimeout to
-// queue.MaxVisibilityTimeout. Answers and errors are as for Ack, but messages that are done are CodeClaimLost.
-func (s *Service) Extend(ctx context.Context, topic, subscription string, receipts []queue.Receipt, visibility time.Duration) ([]error, error) {
-	if err := checkVisibility(visibility); err != nil {
-		return nil, err
-	}
-	return s.extendTo(ctx, topic, subscription, receipts, s.Clock.Millis().Add(visibility))
-}
-
-func (s *Service) extendTo(ctx context.Context, topic, subscription string, receipts []queue.Receipt, until queue.Millis) ([]error, error) {
-	return s.eachClaim(ctx, topic, subscription, receipts, func(ctx context.Context, g *group) (*record.Cursor, []record.OffsetRange, error) {
-		u := g.update()
-		u.Extend, u.Until = g.ranges, until
-		at := until
-		if !slices.ContainsFunc(g.held.Parts, func(p record.Part) bool { return p.Expires > until }) {
-			at = 0 // nothing is due earlier than it was
-		}
-		before, _, err := s.apply(ctx, g.sub, u, at)
-		return before, g.notTruncated(heldBy(before, g.claim)), err // tells a consumer to drop the purged messages that it holds
-	})
-}
-
-// eachClaim groups receipts by claim and acts on several groups at a time.
-func (s *Service) eachClaim(ctx context.Context, topic, subscription string, receipts []queue.Receipt, act action) ([]error, error) {
+// settle groups receipts by claim, applies f to each group, and returns an error, or nil, for each receipt.
+func (s *Service) settle(ctx context.Context, topic, subscription string, receipts []queue.Receipt, f settleFunc) ([]error, error) {
 	if n := len(receipts); n < 1 || n > queue.MaxReceipts {
 		return nil, queue.Invalid("receipts", queue.MaxReceipts, "must be 1 to %d, not %d", queue.MaxReceipts, n)
 	}
-	m, sub, err := s.subscription(ctx, topic, subscription)
+	m, sub, err := s.openSubscription(ctx, topic, subscription)
 	if err != nil {
 		return nil, err
 	}
-	groups, errs, err := s.groups(ctx, m, sub, receipts)
+	groups, errs, err := s.groupReceipts(ctx, m, sub, receipts)
 	if err != nil {
 		return nil, err
 	}
-	s.actAll(ctx, groups, errs, act)
-	groups = slices.DeleteFunc(groups, func(g *group) bool { return !g.unknown })
-	if len(groups) == 0 {
-		return errs, nil
+	settleAll := func(groups []*receiptGroup) {
+		parallel(len(groups), func(i int) {
+			before, settled, err := s.settleGroup(ctx, groups[i], f)
+			groups[i].report(errs, before, settled, err)
+		})
 	}
-	// A claim that the cursor does not have may have ended. Or another process has moved or recreated the subscription, and
-	// the claim is under its new id: then the cursor under the old id says nothing about it.
-	now, err := s.Topics.Reload(ctx, topic)
-	if err == nil && now.Subscriptions[subscription] == nil {
-		err = noSubscription(subscription)
-	}
-	if err != nil {
-		for _, g := range groups {
-			for _, place := range g.places {
-				// What is done may be so because of this call: of a try whose answer was lost, or that the store's client sent twice.
-				errs[place] = queue.Unsure(err, errs[place] == nil)
-			}
-		}
-		return errs, nil
-	}
-	if moved := now.Subscriptions[subscription]; moved.ID != sub.ID {
-		for _, g := range groups {
-			g.m, g.sub = now, moved
-		}
-		s.actAll(ctx, groups, errs, act)
+	settleAll(groups)
+
+	missing := slices.DeleteFunc(groups, func(g *receiptGroup) bool { return !g.claimMissing })
+	if len(missing) > 0 && s.retarget(ctx, topic, subscription, missing, errs) {
+		settleAll(missing)
 	}
 	return errs, nil
 }
 
-// actAll acts on several groups at a time and enters the outcome for each receipt in errs.
-func (s *Service) actAll(ctx context.Context, groups []*group, errs []error, act action) {
-	each(len(groups), func(i int) {
-		g := groups[i]
-		before, acted, err := s.actOn(ctx, g, act)
-		if err == nil {
-			g.unknown = before == nil || before.Claims[g.claim].Attempt == 0
+// settleGroup applies f to each cursor record that holds messages of the group. That is usually the first record alone.
+// before is a record that had the claim, if any did.
+func (s *Service) settleGroup(
+	ctx context.Context, g *receiptGroup, f settleFunc,
+) (before *record.Cursor, settled []record.OffsetRange, err error) {
+	id := cursorID{g.sub.ID, g.seg.ID}
+	leafEnd := s.cache.raiseLeafEnd(id, 0)
+	if g.ranges[len(g.ranges)-1].Hi <= leafEnd && !g.sub.TracksKeys() { // all of the messages have moved to leaves
+		return s.settleInLeaves(ctx, g, f, leafEnd, nil, nil)
+	}
+	before, settled, err = f(ctx, g)
+	if err != nil || before == nil || before.Leaves.End <= g.ranges[0].Lo {
+		return before, settled, err
+	}
+	return s.settleInLeaves(ctx, g, f, s.cache.raiseLeafEnd(id, before.Leaves.End), before, settled)
+}
+
+// ackGroup is the settleFunc of an ack. Many consumers may share one claim, so requests that arrive while the claim is
+// being updated share the next update.
+func (s *Service) ackGroup(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
+	own := &ackWaiter{done: g.ranges}
+	err := s.acks.Do(ctx, claimLocation{g.key(), g.claim}, own, func(ctx context.Context, waiters []*ackWaiter) {
+		if len(waiters) > 1 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, coalescedTimeout)
+			defer cancel()
 		}
-		acted = union(acted)
-		for j, place := range g.places {
-			if errs[place] = err; err == nil && !covers(acted, &g.receipts[j]) {
-				errs[place] = lost(&g.receipts[j])
-			}
+		u := g.newUpdate()
+		for _, w := range waiters {
+			u.Done = append(u.Done, w.done...)
+		}
+		u.Done = union(u.Done)
+		before, _, err := s.writeSettle(ctx, g.sub, u, 0)
+		s.reportContention(ctx, g.m, 0, err)
+		if before != nil {
+			s.Finished(g.sub, countOverlap(before.Claims[g.claim].Parts, u.Done), 0)
+		}
+		for _, w := range waiters {
+			w.before, w.err = before, err
 		}
 	})
+	if err != nil {
+		return nil, nil, meta.Canceled(ctx, "ack")
+	}
+	if own.err != nil {
+		return nil, nil, own.err
+	}
+	s.wakeBlockedPolls(g.m, g.sub)
+	return own.before, append(heldBy(own.before, g.claim), doneIn(own.before)...), nil
 }
 
-// covers reports whether ranges, which are joined, hold all messages of a receipt.
-func covers(ranges []record.OffsetRange, r *queue.Receipt) bool {
-	i := sort.Search(len(ranges), func(i int) bool { return ranges[i].Hi > r.Lo })
-	return i < len(ranges) && ranges[i].Lo <= r.Lo && ranges[i].Hi >= r.Hi
+// writeSettle writes an update of a claim, and returns the cursor record as it was before, or nil if there was none.
+// dueAt is when the update makes messages due, if that may be earlier than they were due before, and otherwise 0.
+//
+// If the response is lost, the update is sent again. That is safe: acks and extensions are idempotent, and a second
+// release finds nothing to release. unknown then reports that before may already show the effect of an earlier attempt.
+func (s *Service) writeSettle(
+	ctx context.Context, sub *record.Subscription, u record.AckUpdate, dueAt queue.Millis,
+) (before *record.Cursor, unknown bool, err error) {
+	for attempt := 0; ; attempt++ {
+		var res meta.Result
+		if dueAt == 0 || u.Leaf == "" {
+			res, err = s.Meta.Apply(ctx, u)
+		} else {
+			res, err = s.applyWithLeafDue(ctx, u, dueAt)
+		}
+		if err == nil {
+			before, _ = res.Before.(*record.Cursor)
+			after, _ := res.Item.Record.(*record.Cursor)
+			s.splitOrPrune(ctx, sub, before, after)
+			return before, unknown, nil
+		}
+		if failed, ok := meta.AsConditionFailed(err); ok {
+			return currentCursor(failed), unknown, nil
+		}
+		unknown = unknown || queue.Is(err, queue.KindOutcomeUnknown)
+		if !queue.Retryable(err) || queue.Is(err, queue.KindCanceled) || attempt == maxAttempts || !waitToRetry(ctx, attempt) {
+			return nil, unknown, queue.Unsure(err, unknown)
+		}
+	}
 }
 
-// groups sorts receipts by claim. A receipt of a segment that the topic does not have is lost.
-func (s *Service) groups(ctx context.Context, m *topics.Map, sub *record.Subscription, receipts []queue.Receipt) ([]*group, []error, error) {
+// wakeBlockedPolls wakes the topic's long polls after messages are done, if a poll may have been waiting for that: for
+// earlier messages of a key, for the end of a sealed topic, or for capacity under the in-flight limit.
+func (s *Service) wakeBlockedPolls(m *topics.Map, sub *record.Subscription) {
+	if sub.TracksKeys() || isSealed(m) || s.polls.waitsForCapacity(sub.ID) {
+		s.Hub.Signal(m.ID())
+	}
+}
+
+// claimLocation identifies a claim in one cursor record.
+type claimLocation struct {
+	record meta.Key
+	claim  queue.ClaimID
+}
+
+// ackWaiter is one request's share of a coalesced ack: the offsets to acknowledge, and the result.
+type ackWaiter struct {
+	done   []record.OffsetRange
+	before *record.Cursor
+	err    error
+}
+
+// receiptGroup is the receipts of one request that belong to one claim.
+type receiptGroup struct {
+	m     *topics.Map
+	sub   *record.Subscription
+	seg   *record.Segment
+	claim queue.ClaimID
+	// leaf names the cursor record to update; empty for the first record. inLeaf is that leaf's part of the claim.
+	leaf   string
+	inLeaf record.Claim
+
+	receipts []queue.Receipt
+	// positions are the indexes of the receipts in the request.
+	positions []int
+	// ranges is the union of the receipts' offsets.
+	ranges []record.OffsetRange
+	// claimMissing is set if the cursor turned out not to have the claim.
+	claimMissing bool
+}
+
+// newUpdate returns an empty update of the group's claim.
+func (g *receiptGroup) newUpdate() record.AckUpdate {
+	return record.AckUpdate{Subscription: g.sub.ID, Segment: g.seg.ID, Leaf: g.leaf, Claim: g.claim}
+}
+
+// key returns the key of the cursor record to update.
+func (g *receiptGroup) key() meta.Key { return g.newUpdate().Target() }
+
+// groupReceipts groups receipts by claim. It also returns the request's per-receipt errors, already filled in for
+// receipts that are malformed or name a segment which the topic does not have.
+func (s *Service) groupReceipts(
+	ctx context.Context, m *topics.Map, sub *record.Subscription, receipts []queue.Receipt,
+) ([]*receiptGroup, []error, error) {
 	type key struct {
 		seg   queue.SegmentID
 		claim queue.ClaimID
 	}
-	var groups []*group
-	index := make(map[key]*group)
+	var groups []*receiptGroup
+	index := make(map[key]*receiptGroup)
 	errs := make([]error, len(receipts))
 	m, _, err := m.ViewFor(ctx, sub)
 	if err != nil {
 		return nil, nil, err
 	}
-	reloaded := false
+	refreshed := false
 	for i, r := range receipts {
 		if r.Lo >= r.Hi || r.Hi-r.Lo > queue.MaxClaimMessages || r.Hi > queue.MaxOffset+1 {
 			errs[i] = queue.Invalid("receipts", nil, "not a receipt")
@@ -176,28 +223,28 @@ func (s *Service) groups(ctx context.Context, m *topics.Map, sub *record.Subscri
 		g := index[key{r.Segment, r.Claim}]
 		if g == nil {
 			seg, err := m.Find(ctx, r.Segment)
-			if err == nil && seg == nil && !reloaded {
-				// Another process may have known the segment first. One look is enough for all receipts.
+			if err == nil && seg == nil && !refreshed {
+				// Another process may have learned of the segment first. One refresh is enough for all receipts.
 				if m, err = s.Topics.Refresh(ctx, m); err == nil {
 					seg, err = m.Find(ctx, r.Segment)
 				}
-				reloaded = true
+				refreshed = true
 			}
 			if err != nil {
 				return nil, nil, err
 			}
 			if seg == nil {
-				errs[i] = lost(&r)
+				errs[i] = claimLost(&r)
 				continue
 			}
-			g = &group{m: m, sub: sub, seg: seg, claim: r.Claim}
-			if n := len(receipts); i == 0 { // mostly all are of one claim
-				g.receipts, g.places = make([]queue.Receipt, 0, n), make([]int, 0, n)
+			g = &receiptGroup{m: m, sub: sub, seg: seg, claim: r.Claim}
+			if n := len(receipts); i == 0 { // usually all receipts belong to one claim
+				g.receipts, g.positions = make([]queue.Receipt, 0, n), make([]int, 0, n)
 			}
 			index[key{r.Segment, r.Claim}] = g
 			groups = append(groups, g)
 		}
-		g.receipts, g.places = append(g.receipts, r), append(g.places, i)
+		g.receipts, g.positions = append(g.receipts, r), append(g.positions, i)
 		g.ranges = appendRange(g.ranges, record.OffsetRange{Lo: r.Lo, Hi: r.Hi})
 	}
 	for _, g := range groups {
@@ -206,34 +253,52 @@ func (s *Service) groups(ctx context.Context, m *topics.Map, sub *record.Subscri
 	return groups, errs, nil
 }
 
-func lost(r *queue.Receipt) error {
+// report turns the result of settleGroup into an entry in errs for each of the group's receipts.
+func (g *receiptGroup) report(errs []error, before *record.Cursor, settled []record.OffsetRange, err error) {
+	if err == nil {
+		g.claimMissing = before == nil || before.Claims[g.claim].Attempt == 0
+	}
+	settled = union(settled)
+	for i, pos := range g.positions {
+		r := &g.receipts[i]
+		if errs[pos] = err; err == nil && !covers(settled, record.OffsetRange{Lo: r.Lo, Hi: r.Hi}) {
+			errs[pos] = claimLost(r)
+		}
+	}
+}
+
+// retarget handles groups whose claim the cursor does not have. Usually the claim has simply ended. But another process
+// may have moved or recreated the subscription, which changes its ID, and the cursor under the old ID then says nothing
+// about the claim. In that case retarget points the groups at the new ID and returns true. If it cannot tell, it puts
+// the error into errs.
+func (s *Service) retarget(ctx context.Context, topic, subscription string, groups []*receiptGroup, errs []error) bool {
+	m, err := s.Topics.Reload(ctx, topic)
+	if err == nil && m.Subscriptions[subscription] == nil {
+		err = subscriptionNotFound(subscription)
+	}
+	if err != nil {
+		for _, g := range groups {
+			for _, pos := range g.positions {
+				// Messages that are done may be done because of this request, by an attempt whose response was lost.
+				errs[pos] = queue.Unsure(err, errs[pos] == nil)
+			}
+		}
+		return false
+	}
+	sub := m.Subscriptions[subscription]
+	if sub.ID == groups[0].sub.ID {
+		return false
+	}
+	for _, g := range groups {
+		g.m, g.sub = m, sub
+	}
+	return true
+}
+
+func claimLost(r *queue.Receipt) error {
 	return &queue.Error{
 		Op: "settle claim", Subject: queue.MessageID{Segment: r.Segment, Offset: r.Lo}.String(),
 		Kind: queue.KindConflict, Code: queue.CodeClaimLost,
 		Message: "the claim no longer holds the message",
-	}
-}
-
-// apply carries out an update of a claim and returns the cursor's record as it was before; nil if there was none. at
-// is when the update makes something due, if that may be earlier than before, else 0. If the answer is lost the
-// update is sent again: acks and extensions have the same effect twice, and a second release finds nothing to
-// release. unknown says that an earlier try may have taken effect before the one that before is from.
-func (s *Service) apply(ctx context.Context, sub *record.Subscription, u record.AckUpdate, at queue.Millis) (before *record.Cursor, unknown bool, err error) {
-	for try := 0; ; try++ {
-		res, err := s.announce(ctx, u, at)
-		if err == nil {
-			before, _ = res.Before.(*record.Cursor)
-			after, _ := res.Item.Record.(*record.Cursor)
-			s.tidy(ctx, sub, before, after)
-			return before, unknown, nil
-		}
-		if refused, ok := meta.AsConditionFailed(err); ok {
-			return cursorIn(refused), unknown, nil
-		}
-		unknown = unknown || queue.Is(err, queue.KindOutcomeUnknown)
-		switch {
-		case !queue.Retryable(err), queue.Is(err, queue.KindCanceled), try == maxTries, !pause(ctx, try):
-			return nil, unknown, queue.Unsure(err, unknown)
-		}
 	}
 }

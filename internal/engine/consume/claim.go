@@ -1,457 +1,354 @@
 package consume
 
 import (
+	"cmp"
 	"context"
-	"fmt"
-	"log/slog"
-	"slices"
-	"time"
+	"errors"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// call is a claim call in progress.
-type call struct {
-	s           *Service
-	m           *topics.Map
-	sub         *record.Subscription
-	visibility  time.Duration // as asked for; 0 takes the subscription's
-	stayVisible bool
-	fifo        bool
-	byReference bool
-	selector    *Selector
-	// waited is the subscription that it has waited for messages of.
-	waited queue.SubscriptionID
-	// acks is what it acknowledges; nil for nothing, and from the second look on.
-	acks *acks
-
-	// The rest is of one pass over the segments, which began at now.
-	now queue.Millis
-	limits
-	leases []lease
-	// refused counts updates that were not made because others had changed the cursor.
-	refused int
-	// moved says that it has come to messages that were never claimed.
-	moved bool
-	// members are calls that this one is made for (claimTogether); it has no answer of its own then.
-	members []*call
-	// halved are expired claims of which the answer has a piece: the rest, which may be in another leaf, is for another answer.
-	halved map[queue.ClaimID]bool
-	// full: MaxInFlight kept messages back. stale: the map does not know that a segment is sealed, or lacks segments that the
-	// store has. err is the first failure of a segment.
-	full, stale bool
-	err         error
-	// drained are segments found to have nothing more for the subscription, for good; those in unrecorded are to be
-	// added to the subscription's record.
-	drained    map[queue.SegmentID]bool
-	unrecorded []queue.SegmentID
-	// next is when something will be due; 0 if that is not known.
-	next queue.Millis
-}
-
-func (s *Service) newCall(req *ClaimRequest) (*call, error) {
-	c := &call{s: s, visibility: req.Visibility, stayVisible: req.StayVisible, fifo: req.FIFO, byReference: req.ByReference}
-	c.messages, c.bytes, c.selector = req.MaxMessages, req.MaxBytes, req.Selector
-	if c.messages == 0 {
-		c.messages = queue.DefaultClaimMessages
-	}
-	// Bodies that do not travel in the answer are bounded only if the caller asks for it.
-	c.bounded = !c.byReference || c.bytes != 0
-	if c.bytes == 0 {
-		c.bytes = queue.DefaultClaimBytes
-	}
-	switch {
-	case c.messages < 1 || c.messages > queue.MaxClaimMessages:
-		return nil, queue.Invalid("max_messages", queue.MaxClaimMessages, "must be 1 to %d, not %d", queue.MaxClaimMessages, c.messages)
-	case c.bytes < 1 || c.bytes > queue.MaxClaimBytes:
-		return nil, queue.Invalid("max_bytes", queue.MaxClaimBytes, "must be 1 to %d, not %d", queue.MaxClaimBytes, c.bytes)
-	case req.Wait < 0 || req.Wait > queue.MaxWait:
-		return nil, queue.Invalid("wait", queue.MaxWait.Seconds(), "must be 0 to %s seconds", queue.Plain(queue.MaxWait.Seconds()))
-	case c.visibility != 0:
-		if err := checkVisibility(c.visibility); err != nil {
-			return nil, err
-		}
-	}
-	if !c.byReference {
-		c.bytes = min(c.bytes, s.MaxInlineBytes)
-	}
-	var err error
-	c.acks, err = newAcks(req.Ack)
-	return c, err
-}
-
-func checkVisibility(d time.Duration) error {
-	if d < queue.MinVisibilityTimeout || d > queue.MaxVisibilityTimeout {
-		return queue.Invalid("visibility_timeout", queue.MaxVisibilityTimeout.Seconds(), "must be %s to %s seconds",
-			queue.Plain(queue.MinVisibilityTimeout.Seconds()), queue.Plain(queue.MaxVisibilityTimeout.Seconds()))
-	}
-	return nil
-}
-
-// Claim takes messages of a subscription and keeps them from other consumers for the visibility timeout. It goes
-// through the topic's segments, from a random one on, until it has what was asked for. If there are no messages, or only
-// the limit of messages in flight keeps them back, it waits up to Wait for a first one; an empty answer is no error.
+// This file is the path of a claim, in call order:
 //
-// If a payload cannot be read (gone, damaged) its message is not delivered. It is tried again after a pause, and each try
-// counts as a delivery, so that it gets to the dead-letter topic. No other message is affected.
+//	Claim          polls until there are messages or the wait is over
+//	poll           makes one pass over the topic, and reads the bodies of what it claimed
+//	scanTopic      promotes delayed messages, and chooses the segments to scan
+//	scanSegments   joins the queue of requests for each segment's cursor in turn
+//	serveClaims    forms a group of the requests that are waiting for one cursor
+//	claimSegment   claims for the group from the cursor's leaves, if any, and from its first record
+//	claimRecord    plans an update of one record, and plans again after a conflict
+//	writePlan      writes the update
 //
-// Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; Invalid for a field out of
-// range; Throttled with CodeTooManyInFlight if there are messages and only the limit of messages in flight
-// keeps them back; Canceled if ctx ends, and then nothing stays claimed; the store's, if a store
-// failed and nothing could be claimed elsewhere.
-func (s *Service) Claim(ctx context.Context, req ClaimRequest) (Claimed, error) {
-	asked, err := s.newCall(&req)
+// The state is in three types: claimRequest, claimPass (both in claim_pass.go) and claimGroup (claim_group.go).
+
+// Claim returns messages of a subscription and hides them from other consumers for the visibility timeout. It scans the
+// topic's segments, starting at a random one, until the request's limits are reached. If no message is available, or
+// only the in-flight limit holds messages back, it waits up to req.Wait. An empty result is not an error.
+//
+// A message whose payload is missing or damaged is not delivered, and affects no other message. It is retried after a
+// delay, and each attempt counts as a delivery, so it eventually reaches the dead-letter topic.
+//
+// Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; Invalid for a field that is out of range;
+// Throttled with CodeTooManyInFlight if only the in-flight limit holds messages back; Canceled if ctx ends, in which
+// case nothing stays claimed; a store's error if nothing could be claimed from another segment.
+func (s *Service) Claim(ctx context.Context, in ClaimRequest) (Claimed, error) {
+	req, err := s.newClaimRequest(&in)
 	if err != nil {
 		return Claimed{}, err
 	}
-	p := s.newPoll(ctx, req.Wait)
-	defer func() { s.watch.leave(asked.waited, 0) }()
+	acks := newPiggybackedAcks(in.Ack) // only the first poll carries them
 	var acked []error
-	origin := origin{began: s.Clock.Millis()}
+	wait := s.newLongPoll(ctx, in.Wait)
+	defer wait.leaveGroup(0)
+	origin := pollOrigin{began: s.Clock.Millis()}
 	for {
-		c := *asked
-		if c.m, c.sub, err = s.subscription(ctx, req.Topic, req.Subscription); err != nil {
+		m, sub, err := s.openSubscription(ctx, req.topic, req.subscription)
+		if err != nil {
 			return Claimed{}, err
 		}
-		if req.EndIfReplaced && origin.replacedBy(c.sub) {
+		if in.EndIfReplaced && origin.replacedBy(sub) {
 			return Claimed{Acked: acked}, nil
 		}
-		signal, leave := s.Hub.Wait(c.m.ID())
-		out, err := s.look(ctx, &c)
-		if asked.acks != nil {
-			rest := slices.Contains(asked.acks.done, false)
-			acked, asked.acks = s.ackRest(ctx, &req, asked.acks), nil
-			if rest && len(out) == 0 && (err == nil || isTooMany(err)) {
-				leave() // what was done just now may have kept others back
-				continue
+		signal, unsubscribe := s.Hub.Wait(m.ID()) // before the poll, so that no signal is missed
+		pass, deliveries, err := s.poll(ctx, &req, m, sub, acks, wait)
+		empty, failed := len(deliveries) == 0, err != nil && !isTooManyInFlight(err)
+
+		if acks != nil {
+			pending := acks.pending()
+			acked, acks = s.finishAcks(ctx, &req, acks), nil
+			if pending && empty && !failed {
+				unsubscribe()
+				continue // the messages that were just acknowledged may have been blocking others
 			}
 		}
-		end := err == nil && len(out) == 0 && !c.paused() && s.atEnd(&c) && s.stillMeant(ctx, &req, &c)
-		if err != nil && !isTooMany(err) || len(out) > 0 || end || p.over() {
-			leave()
+
+		end := err == nil && empty && !pass.paused() && pass.atEnd(ctx)
+		if !empty || failed || end || wait.expired() {
+			unsubscribe()
 			return Claimed{
-				Deliveries: out, Subscription: c.sub.ID, Next: c.next, Acked: acked,
-				End: end, Paused: len(out) == 0 && c.paused(), More: len(out) == 0 && !end && (c.spent() || c.selector != nil && c.moved),
+				Deliveries: deliveries, Subscription: pass.sub.ID, Next: pass.nextDue, Acked: acked, End: end,
+				Paused: empty && pass.paused(),
+				More:   empty && !end && (pass.skipLimitReached() || req.selector != nil && pass.advanced),
 			}, err
 		}
-		if c.spent() {
-			leave()
-			continue
+		if pass.skipLimitReached() {
+			unsubscribe()
+			continue // there are more messages behind those that the filter skipped
 		}
-		asked.waited = c.sub.ID
-		woken, awake := s.watch.begin(c.sub.ID, err != nil)
-		if woken == nil {
-			p.sleep(ctx, signal, c.next, len(c.m.Open))
-		} else {
-			p.wait(ctx, woken, p.end.Sub(s.Clock()))
-		}
-		awake()
-		leave()
+		wait.sleepInGroup(ctx, pass, signal, isTooManyInFlight(err))
+		unsubscribe()
 		if ctx.Err() != nil {
-			return Claimed{}, canceled(ctx, "claim")
+			return Claimed{}, meta.Canceled(ctx, "claim")
 		}
 	}
 }
 
-// look goes through the topic's segments, and once more if nothing that it claimed could be read.
-func (s *Service) look(ctx context.Context, c *call) ([]Delivery, error) {
-	want := *c
+// poll makes a pass over the topic and reads the bodies of the messages that it claimed. If none of them is readable it
+// makes a second pass. It always returns the last pass, even with an error.
+func (s *Service) poll(
+	ctx context.Context, req *claimRequest, m *topics.Map, sub *record.Subscription, acks *piggybackedAcks, wait *longPoll,
+) (*claimPass, []Delivery, error) {
+	var pass *claimPass
 	for range 2 {
-		*c = want
-		c.now = s.Clock.Millis()
-		s.visit(ctx, c)
-		if c.stale && len(c.leases) == 0 { // there may be segments that it does not have
-			if m, err := s.Topics.Refresh(ctx, c.m); err == nil {
-				c.m = m
-				s.visit(ctx, c)
+		pass = s.newClaimPass(req, m, sub, acks)
+		pass.scanTopic(ctx)
+		if pass.staleMap && len(pass.claims) == 0 { // the messages may be in segments that the map lacks
+			if refreshed, err := s.Topics.Refresh(ctx, pass.m); err == nil {
+				pass.m = refreshed
+				pass.scanTopic(ctx)
 			}
 		}
-		if len(c.leases) == 0 {
+		if len(pass.claims) == 0 {
 			break
 		}
-		s.watch.leave(c.waited, wakes)
-		out, err := s.deliver(ctx, c)
-		if len(out) > 0 || err != nil {
-			return out, err
+		wait.leaveGroup(wakeFanOut)
+		if deliveries, err := pass.deliver(ctx); len(deliveries) > 0 || err != nil {
+			return pass, deliveries, err
 		}
 	}
 	switch {
 	case ctx.Err() != nil:
-		return nil, canceled(ctx, "claim")
-	case c.err != nil:
-		return nil, c.err
-	case len(c.leases) > 0:
-	case c.full:
-		return nil, tooMany(c.sub)
+		return pass, nil, meta.Canceled(ctx, "claim")
+	case pass.err != nil:
+		return pass, nil, pass.err
+	case len(pass.claims) == 0 && pass.atInFlightLimit:
+		return pass, nil, tooManyInFlight(pass.sub)
 	}
-	return nil, nil
+	return pass, nil, nil
 }
 
-func tooMany(sub *record.Subscription) error {
-	return &queue.Error{
-		Op: "claim", Subject: sub.Name, Kind: queue.KindThrottled, Code: queue.CodeTooManyInFlight,
-		Limit: sub.MaxInFlight, RetryAfter: time.Second,
-		Message: fmt.Sprintf("%d messages of a segment are in flight, the subscription's limit (max_in_flight); ack or release some first", sub.MaxInFlight),
-	}
-}
-
-func isTooMany(err error) bool { return queue.CodeOf(err) == queue.CodeTooManyInFlight }
-
-// visit claims from the topic's segments, after promoting delayed messages.
-func (s *Service) visit(ctx context.Context, c *call) {
+// scanTopic promotes delayed messages that are due, and claims from the topic's segments.
+func (c *claimPass) scanTopic(ctx context.Context) {
 	if c.paused() {
 		return
 	}
 	if c.m.Topic.NeedsPromotion(c.now) {
-		s.promote(ctx, c)
+		c.promoteDelayed(ctx)
 	}
-	s.known.adopt(c.sub)
-	for more := true; more && len(c.leases) == 0 && ctx.Err() == nil; more = s.recordDrained(ctx, c) {
+	c.s.cache.loadDrained(c.sub)
+	// The loop repeats only for a subscription that reads archived segments, which it sees a few at a time.
+	for more := true; more && len(c.claims) == 0 && ctx.Err() == nil; more = c.recordDrained(ctx) {
 		m, sub, err := c.m.ViewFor(ctx, c.sub)
 		if err != nil {
 			c.fail(err)
 			return
 		}
-		if c.m, c.sub = m, sub; c.sub.TracksKeys() {
-			s.visitInOrder(ctx, c)
+		c.m, c.sub = m, sub
+		if sub.TracksKeys() {
+			c.scanInKeyOrder(ctx)
 		} else {
-			s.visitEach(ctx, c, c.m.Segments)
+			c.scanSegments(ctx, m.Segments)
 		}
 	}
 }
 
-// visitEach claims from one segment after another. A segment that fails does not keep others from being claimed
-// from. It reports whether the answer has room for more.
-func (s *Service) visitEach(ctx context.Context, c *call, segs []*record.Segment) bool {
-	first, width := c.first(segs), 1
+// scanSegments claims from one segment after another, and reports whether the response has capacity left. A segment
+// that fails does not stop the scan.
+func (c *claimPass) scanSegments(ctx context.Context, segs []*record.Segment) bool {
+	s := c.s
+	first, width := c.startSegment(segs), 1
 	for i := 0; i < len(segs); {
 		var wave []*candidate
 		for ; i < len(segs) && len(wave) < width; i++ {
-			seg := segs[(first+i)%len(segs)]
-			if !s.isDrained(c, seg) {
+			if seg := segs[(first+i)%len(segs)]; !s.isDrained(c.sub, seg) {
 				wave = append(wave, &candidate{seg: seg})
 			}
 		}
 		if len(wave) > 1 {
-			each(len(wave), func(j int) { wave[j].err = s.readAhead(ctx, c, wave[j]) })
+			parallel(len(wave), func(j int) { wave[j].err = s.readCandidate(ctx, c.m, c.sub, c.now, wave[j]) })
 		}
-		before := len(c.leases)
-		for _, one := range wave {
+		claimsBefore := len(c.claims)
+		for _, cand := range wave {
 			if c.satisfied() || ctx.Err() != nil {
 				return false
 			}
-			c.fail(s.claimTogether(ctx, c, one))
+			if cand.err != nil {
+				c.fail(cand.err)
+				continue
+			}
+			// Requests that arrive while the cursor is being updated wait here, and share the next update.
+			waiter := &claimWaiter{pass: c, cand: cand}
+			if s.claims.Do(ctx, cursorID{c.sub.ID, cand.seg.ID}, waiter, s.serveClaims) != nil {
+				c.fail(meta.Canceled(ctx, "claim"))
+				continue
+			}
+			c.fail(waiter.err)
 		}
-		// Empty segments are read several at a time, so that many of them do not take long. After one that has
-		// messages the next is read alone, as it may not be needed.
-		if width = min(2*width, workers); len(c.leases) > before {
+		// While segments are empty, read more of them at once, so that a topic with many segments is quick to poll.
+		// After a segment with messages, read the next one alone, because it may not be needed.
+		width = min(2*width, maxParallel)
+		if len(c.claims) > claimsBefore {
 			width = 1
 		}
 	}
 	return true
 }
 
-// candidate is a segment to claim from, and what was read of it.
-type candidate struct {
-	seg  *record.Segment
-	cur  *record.Cursor
-	view *view // nil if nothing was read
-	err  error
-	// elsewhere is how many messages are in flight in other records of the cursor. leafClaims are those that the call has
-	// claimed from leaves, which the first record does not count yet.
-	elsewhere  int
-	leafClaims uint64
-	// tired says that the last scan ended early, and another may find more.
-	tired bool
-	// vain counts leaves that had something due, but not for this answer.
-	vain int
-	// retriesOnly says that leaves are being looked for by their redeliveries.
-	retriesOnly bool
-	// ancestors are for a segment that has opened early; ahead is how many unfinished messages of its key come before a leaf.
-	ancestors ancestors
-	ahead     int
-	horizon   horizon
-	// continuation is set while a FIFO claim follows one key from its leaves into the first record.
-	continuation *continuation
+// serveClaims claims from one segment for all requests that are waiting for its cursor. No other request of this
+// process claims from the cursor meanwhile.
+func (s *Service) serveClaims(ctx context.Context, waiters []*claimWaiter) {
+	first := waiters[0]
+	if len(waiters) == 1 && first.pass.acks == nil {
+		g := singleGroup(first.pass)
+		first.err = g.claimSegment(ctx, first.cand)
+		s.reportContention(ctx, g.m, g.conflicts, first.err)
+		return
+	}
+
+	cand := first.cand
+	if len(waiters) > 1 {
+		cand = &candidate{seg: cand.seg} // what the request read while it waited predates the last update
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, coalescedTimeout)
+		defer cancel()
+	}
+	g := coalescedGroup(waiters)
+	err := g.claimSegment(ctx, cand)
+	err = cmp.Or(err, g.err)
+	s.reportContention(ctx, g.m, g.conflicts, err)
+	g.reportTo(waiters, err)
 }
 
-// fresh reports whether there are messages that were never claimed.
-func (one *candidate) fresh(ctx context.Context, cur *record.Cursor) (bool, error) {
-	if cur.Leaf != "" {
-		return false, nil
-	}
-	_, fresh, err := one.view.at(ctx, max(cur.Next, one.view.start))
-	if queue.Is(err, queue.KindCorrupt) {
-		return true, nil // a page that is gone: the scan deals with it
-	}
-	return fresh || cur.Next < one.view.start, err
-}
-
-// readAhead reads a segment's cursor and the refs that the claim begins with.
-func (s *Service) readAhead(ctx context.Context, c *call, one *candidate) (err error) {
-	if one.cur, err = s.cursor(ctx, record.CursorKey(c.sub.ID, one.seg.ID)); err != nil {
-		return err
-	}
-	one.view = s.view(c.m, one.seg, c.now).as(c.sub.Name)
-	if one.cur == nil {
-		return one.view.load(ctx)
-	}
-	if _, _, err = one.view.at(ctx, max(one.cur.Next, one.view.start)); queue.Is(err, queue.KindCorrupt) {
-		return nil // a page that is gone: the plan deals with it
-	}
-	return err
-}
-
-// promote makes delayed messages that are due claimable, as many as the call takes. An entry that cannot be promoted must not fail
-// all claims of the topic; that a store does not answer is reported.
-func (s *Service) promote(ctx context.Context, c *call) {
-	_, next, err := s.Delay.Promote(ctx, c.m, c.now, c.messages)
-	c.wakeAt(next)
-	switch {
-	case err == nil:
-	case queue.Is(err, queue.KindUnavailable), queue.Is(err, queue.KindThrottled), queue.Is(err, queue.KindCanceled):
-		c.fail(err)
-	default:
-		s.Logger.LogAttrs(ctx, slog.LevelWarn, "delayed messages were not promoted",
-			slog.String("topic", c.m.Name), slog.Any("error", err))
-	}
-}
-
-func (c *call) fail(err error) {
-	if c.err == nil {
-		c.err = err
-	}
-}
-
-func (c *call) wakeAt(at queue.Millis) {
-	if at > c.now && (c.next == 0 || at < c.next) {
-		c.next = at
-	}
-}
-
-// timeout is the visibility timeout of the call's claims.
-func (c *call) timeout() time.Duration {
-	if c.stayVisible {
-		return 0
-	}
-	if c.visibility != 0 {
-		return c.visibility
-	}
-	return c.sub.VisibilityTimeout
-}
-
-// claimFrom claims from one segment. Of all calls of one process it is the only one to do so meanwhile.
-func (s *Service) claimFrom(ctx context.Context, c *call, one *candidate) error {
-	if one.view == nil {
-		if err := s.readAhead(ctx, c, one); err != nil {
+// claimSegment claims from one segment: first from the cursor's leaves, if it has any, and then from its first record.
+// The common case is a cursor without leaves, one call of claimRecord, and one iteration.
+func (g *claimGroup) claimSegment(ctx context.Context, cand *candidate) error {
+	s := g.s
+	if cand.view == nil {
+		if err := s.readCandidate(ctx, g.m, g.sub, g.now, cand); err != nil {
 			return err
 		}
 	}
-	if takesTurns(c.sub) {
-		if open, err := s.readAncestors(ctx, c, one); !open {
+	if roundRobin(g.sub) {
+		if open, err := g.readAncestors(ctx, cand); !open {
 			return err
 		}
 	}
-	c.isolated, c.firsts = false, false
-	for range maxTries {
-		before := c.messages
-		more, err := s.claimLeaves(ctx, c, one, true)
+	g.startNewSegment()
+	for range maxAttempts {
+		wanted := g.messages
+		leavesHaveMore, err := g.claimLeaves(ctx, cand, true)
 		if err != nil {
 			return err
 		}
-		one.tired = false
-		if one.cur, err = s.claimRecord(ctx, c, one); err != nil {
+		cand.scanTruncated = false
+		if cand.cur, err = g.claimRecord(ctx, cand); err != nil {
 			return err
 		}
-		if one.tired && takesTurns(c.sub) { // now, while this process knows the keys of what it has passed over
-			if one.cur, err = s.splitFirst(ctx, c, one); err != nil {
+
+		if cand.scanTruncated && roundRobin(g.sub) {
+			// Split now, while this process has cached the keys of the messages that it skipped.
+			if g.now, err = s.splitFirstRecord(ctx, g.sub, cand, g.now); err != nil {
 				return err
 			}
 		}
-		if c.byGroup() && more && c.satisfied() {
-			s.known.leavesFirst.Add(cursorID{c.sub.ID, one.seg.ID}, struct{}{})
+		if g.fifo() && leavesHaveMore && g.satisfied() {
+			s.cache.leavesFirst.Add(cursorID{g.sub.ID, cand.seg.ID}, struct{}{})
 		}
-		// Nobody took what was kept for messages that were never claimed, or a FIFO claim has just moved groups to leaves.
-		if (more || c.byGroup() && one.tired) && !c.satisfied() {
-			if _, err := s.claimLeaves(ctx, c, one, false); err != nil {
+		// Return to the leaves if the first record did not use the capacity that was reserved for it, or if a FIFO
+		// claim has just moved groups to leaves.
+		if (leavesHaveMore || g.fifo() && cand.scanTruncated) && !g.satisfied() {
+			if _, err := g.claimLeaves(ctx, cand, false); err != nil {
 				return err
 			}
-			if err := s.countLeafClaims(ctx, one); err != nil || !c.byGroup() {
+			if err := s.flushLeafClaims(ctx, cand); err != nil || !g.fifo() {
 				return err
 			}
 		}
-		if !one.tired || c.messages < before || c.spent() {
+		// Repeat only if the scan stopped early without claiming anything.
+		if !cand.scanTruncated || g.messages < wanted || g.skipLimitReached() {
 			return nil
 		}
 	}
 	return nil
 }
 
-// claimRecord claims from one record of a cursor, and returns it as it is then; nil if it is a leaf that is gone.
-func (s *Service) claimRecord(ctx context.Context, c *call, one *candidate) (*record.Cursor, error) {
-	cur, err := s.deadLetterDue(ctx, c, one)
-	c.fail(err) // messages that cannot be moved now stay, and others are claimed
-	for try := range maxTries {
-		if cur == nil && one.cur != nil && one.cur.Leaf != "" {
-			return nil, nil // all of it is done
+// claimRecord claims from the cursor record cand.cur and returns its new state, or nil for a leaf that no longer
+// exists.
+func (g *claimGroup) claimRecord(ctx context.Context, cand *candidate) (*record.Cursor, error) {
+	cur, err := g.deadLetterExhausted(ctx, cand)
+	g.fail(err) // messages that cannot be moved now stay in the cursor, and others are still claimed
+	for attempt := range maxAttempts {
+		if cur == nil && cand.cur != nil && cand.cur.Leaf != "" {
+			return nil, nil // the leaf was deleted, so all of its messages are done
 		}
-		p, err := c.newPlan(ctx, one, cur)
+		p, err := g.plan(ctx, cand, cur)
 		if err != nil {
 			return cur, err
 		}
-		if p.update.LeafClaims = one.leafClaims; !p.changes() {
-			c.learn(p)
+		p.update.LeafClaims = cand.leafClaims
+		if !p.hasChanges() {
+			g.noteFindings(p)
 			return p.cur, nil
 		}
-		var made bool
-		if cur, made, err = s.write(ctx, p); err != nil {
+
+		var written bool
+		if cur, written, err = g.s.writePlan(ctx, p); err != nil {
 			return cur, err
 		}
-		if made {
-			one.leafClaims = 0
-			c.take(p)
-			p.cur = cur
-			c.learn(p)
-			if c.sub.TracksKeys() { // those that wait for others may have to be moved first
-				one.tired = p.tired
-				return cur, nil
-			}
-			if !p.tired || c.messages <= 0 || c.spent() {
-				return cur, nil
+		if !written { // another process changed the record, so plan again from its current state
+			g.conflicts++
+			if attempt > 2 && !waitToRetry(ctx, attempt-2) {
+				return cur, meta.Canceled(ctx, "claim")
 			}
 			continue
 		}
-		c.refused++
-		if try > 2 && !pause(ctx, try-2) {
-			return cur, canceled(ctx, "claim")
+
+		cand.leafClaims, p.cur = 0, cur
+		g.accept(p)
+		g.noteFindings(p)
+		if g.sub.TracksKeys() { // blocked messages may have to move to leaves before the next scan
+			cand.scanTruncated = p.scanTruncated
+			return cur, nil
+		}
+		if !p.scanTruncated || g.messages <= 0 || g.skipLimitReached() {
+			return cur, nil
 		}
 	}
 	return cur, &queue.Error{
-		Op: "claim", Subject: string(one.seg.ID), Kind: queue.KindThrottled,
-		Message: "too many consumers at once",
+		Op: "claim", Subject: string(cand.seg.ID), Kind: queue.KindThrottled, Message: "too many consumers at once",
 	}
 }
 
-// learn notes what a plan has found out.
-func (c *call) learn(p *plan) {
-	c.wakeAt(p.next)
-	c.full = c.full || p.full
-	if h := p.view.head; h != nil && h.Sealed && p.seg.Sealed == 0 && !isSealed(c.m) {
-		c.stale = true
+// writePlan writes a plan's conditional update, which commits its claims, and returns the cursor record afterwards. If
+// written is false the update did not take effect, and cur is the state to plan from again.
+func (s *Service) writePlan(ctx context.Context, p *plan) (cur *record.Cursor, written bool, err error) {
+	if aged := p.view.agedIn(p.update.Done); len(aged) == 0 {
+		cur, err = cursorAfter(s.Meta.Apply(ctx, p.update))
+	} else {
+		cur, err = s.applyCountingAged(ctx, source{sub: p.sub, seg: p.seg, view: p.view}, &p.update, aged)
 	}
-	if drained(p.view.head, p.cur) && !c.early(p.seg) {
-		c.drain(p.seg.ID)
+	if err == nil {
+		return cur, true, nil
 	}
+	if failed, ok := meta.AsConditionFailed(err); ok {
+		return currentCursor(failed), false, nil
+	}
+	switch {
+	case errors.Is(err, errAgeChanged):
+		cur, err = s.readCursor(ctx, p.update.Target())
+		return cur, false, err
+	case queue.Is(err, queue.KindOutcomeUnknown), queue.Is(err, queue.KindCanceled):
+		return s.resolveUnknownWrite(ctx, p, err)
+	}
+	return nil, false, err
 }
 
-func (c *call) drain(id queue.SegmentID) {
-	if c.drained == nil {
-		c.drained = make(map[queue.SegmentID]bool)
+// resolveUnknownWrite finds out whether a plan's update took effect although its response was lost: if it did, the
+// cursor holds the plan's random claim IDs. If the caller has canceled meanwhile, those claims are reverted.
+func (s *Service) resolveUnknownWrite(ctx context.Context, p *plan, cause error) (cur *record.Cursor, written bool, err error) {
+	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	defer cancel()
+	if cur, err = s.readCursorWithRetry(cleanupCtx, p.update.Target()); err != nil {
+		return nil, false, cause // no consumer has the receipts, so the messages come back when the claims expire
 	}
-	c.drained[id] = true
-	if c.s.known.drain(cursorID{c.sub.ID, id}) {
-		c.unrecorded = append(c.unrecorded, id)
+	if ctx.Err() == nil && !queue.Is(cause, queue.KindCanceled) {
+		return cur, p.appliedIn(cur), nil
 	}
+	if p.appliedIn(cur) {
+		s.revertClaims(ctx, p.claims)
+	}
+	return nil, false, &queue.Error{Op: "claim", Kind: queue.KindCanceled, Err: context.Cause(ctx)}
 }

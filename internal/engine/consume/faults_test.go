@@ -4,83 +4,76 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
-// second gives e a service on the bare stores: the next process.
-func (e *env) second() {
-	clock := queue.Clock(func() time.Time { return time.UnixMilli(e.now.Load()) })
-	e.svc = consume.New(consume.Deps{
-		Meta: e.bare, Presigner: signer{}, Topics: e.names, Delay: e.delay, Hub: e.hub, IDs: e.ids, Clock: clock,
-		Log: segment.New(segment.Deps{Meta: e.bare, Blob: e.bareBlob, IDs: e.ids, Clock: clock}),
-	})
-}
-
-// drain plays the next process until nothing is left: all that "a" still holds is claimed and acked.
-// It gives the bodies that were delivered meanwhile, and those of the dead-letter topic.
-func (e *env) drain() (delivered, dead []string) {
-	e.t.Helper()
-	e.second()
+// drain claims and acknowledges everything that is left in "a", as a new process without faults. It returns the bodies
+// that it received, and those in the dead-letter topic.
+func (f *fixture) drain() (delivered, dead []string) {
+	f.T.Helper()
+	f.useBareProcess()
 	for range 60 {
-		e.pass(5 * time.Minute)
-		got := e.claim("a", 100)
+		f.Advance(5 * time.Minute)
+		got := f.claim("a", 100)
 		for _, m := range got {
 			delivered = append(delivered, m.body)
 		}
 		if len(got) > 0 {
-			e.ack("a", got)
+			f.ack("a", got)
 		}
 	}
-	m := e.names.maps["a"]
+	m := f.registry.maps["a"]
 	for _, seg := range m.Open {
-		h, err := e.log.Head(context.Background(), seg.ID)
+		h, err := f.log.Head(context.Background(), seg.ID)
 		if err != nil {
-			e.t.Fatal(err)
+			f.T.Fatal(err)
 		}
-		cur := e.cursor(m, seg)
+		cur := f.cursor(m, seg)
 		if cur == nil || cur.Committed != h.Next || len(cur.Claims)+len(cur.Retries) != 0 {
-			e.t.Errorf("something is stuck: %+v, the segment ends at %d", cur, h.Next)
+			f.T.Errorf("cursor = %+v, want everything done up to the segment's end, %d", cur, h.Next)
 		}
-		e.sound(m)
+		f.wantValidCursors(m)
 	}
-	if e.names.maps["dead"] == nil {
+	if f.registry.maps["dead"] == nil {
 		return delivered, nil
 	}
-	got, err := e.svc.Peek(context.Background(), consume.PeekRequest{Topic: "dead", Limit: 1000})
+	got, err := f.svc.Peek(context.Background(), consume.PeekRequest{Topic: "dead", Limit: 1000})
 	if err != nil {
-		e.t.Fatal(err)
+		f.T.Fatal(err)
 	}
-	for _, m := range messages(e.t, got.Deliveries) {
+	for _, m := range messages(f.T, got.Deliveries) {
 		dead = append(dead, m.body)
 	}
 	return delivered, dead
 }
 
-// sound checks that the cursors of a topic hold every offset in one place.
-func (e *env) sound(m *topics.Map) {
-	e.t.Helper()
+// wantValidCursors checks that each cursor of a topic has every offset in exactly one state.
+func (f *fixture) wantValidCursors(m *topics.Map) {
+	f.T.Helper()
 	for _, seg := range m.Open {
-		if cur := e.cursor(m, seg); cur != nil {
+		if cur := f.cursor(m, seg); cur != nil {
 			if err := cur.Check(); err != nil {
-				e.t.Errorf("cursor of %s: %v", seg.ID, err)
+				f.T.Errorf("cursor of %s: %v", seg.ID, err)
 			}
 		}
 	}
 }
 
-// accounted checks that each message is accounted for. It must be in exactly one of: acked, delivered to the next process (and acked there), or
-// the dead-letter topic. What a failed call may have done goes either way.
-func (e *env) accounted(n int, acked map[string]bool) {
-	e.t.Helper()
-	delivered, dead := e.drain()
+// wantAllAccountedFor checks that each of n messages left the subscription exactly once: it is in acked, is delivered
+// to the next process, or is in the dead-letter topic. A call that failed may have had either outcome.
+func (f *fixture) wantAllAccountedFor(n int, acked map[string]bool) {
+	f.T.Helper()
+	delivered, dead := f.drain()
 	seen := make(map[string]int)
 	for body := range acked {
 		seen[body]++
@@ -93,92 +86,93 @@ func (e *env) accounted(n int, acked map[string]bool) {
 	}
 	for i := range n {
 		if body := fmt.Sprintf("m%d", i); seen[body] != 1 {
-			e.t.Errorf("%s left %d times (acked %v, delivered %v, dead %v)", body, seen[body], acked[body], slices.Contains(delivered, body), slices.Contains(dead, body))
+			f.T.Errorf("%s left the subscription %d times, want once (acked %v, delivered %v, dead %v)",
+				body, seen[body], acked[body], slices.Contains(delivered, body), slices.Contains(dead, body))
 		}
 	}
 }
 
-// eachStep runs each scenario in a bubble, where the pauses between tries take no time. Besides the
-// standard faults a store's client may send a request twice and give the second answer.
+// eachStep runs a scenario once for each store call and fault, including a request that the store's client sends
+// twice. It uses synctest bubbles, so backoffs take no time.
 func eachStep(t *testing.T, scenario func(*testing.T, *fault.Plan)) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		synctest.Test(t, func(t *testing.T) { scenario(t, plan) })
 	}, append(fault.DefaultFaults(), fault.Repeat)...)
 }
 
-func TestFaultsOfClaim(t *testing.T) {
+func TestFaultsDuringClaim(t *testing.T) {
 	eachStep(t, func(t *testing.T, plan *fault.Plan) {
-		e := newEnv(t, options{plan: plan})
-		m := e.topic("a", 1, nil)
-		e.add(m.Open[0], false, rec{"m0", 0}, rec{"m1", 0})
-		e.add(m.Open[0], false, rec{"gone", time.Millisecond})
-		e.add(m.Open[0], true, rec{"m2", 0})
-		e.pass(time.Second)
-		got, err := e.svc.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub"})
+		f := newFixture(t, options{plan: plan})
+		m := f.createTopic("a", 1, nil)
+		f.add(m.Open[0], false, testMessage{body: "m0"}, testMessage{body: "m1"})
+		f.add(m.Open[0], false, testMessage{body: "gone", ttl: time.Millisecond})
+		f.add(m.Open[0], true, testMessage{body: "m2"})
+		f.Advance(time.Second)
+		got, err := f.svc.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub"})
 		ms := messages(t, got.Deliveries)
 		if err == nil && len(plan.Fired()) == 0 && len(ms) != 3 {
-			t.Errorf("claimed %v", ms)
+			t.Errorf("claimed %v, want 3 messages", ms)
 		}
 		if err != nil && len(ms) != 0 {
-			t.Errorf("messages with an error: %v", err)
+			t.Errorf("got both messages and the error %v", err)
 		}
-		// What was delivered is held: nobody else gets it before its time.
-		e.second()
-		for _, other := range e.claim("a", 10) {
-			if slices.ContainsFunc(ms, func(m msg) bool { return m.off == other.off }) {
+		// No other consumer gets the delivered messages before their claim expires.
+		f.useBareProcess()
+		for _, other := range f.claim("a", 10) {
+			if slices.ContainsFunc(ms, func(m received) bool { return m.off == other.off }) {
 				t.Errorf("message %d is in two live claims", other.off)
 			}
 		}
-		e.sound(m)
-		e.accounted(3, nil)
+		f.wantValidCursors(m)
+		f.wantAllAccountedFor(3, nil)
 	})
 }
 
-func TestFaultsOfRedelivery(t *testing.T) {
+func TestFaultsDuringRedelivery(t *testing.T) {
 	eachStep(t, func(t *testing.T, plan *fault.Plan) {
-		e := newEnv(t, options{plan: plan})
-		m := e.topic("a", 1, nil)
-		e.add(m.Open[0], false, numbered(8)...)
-		first := e.svc
-		e.second()
-		got := e.claim("a", 6)
-		e.release("a", got[:2], consume.ReleaseOptions{})
-		e.pass(time.Minute)
-		e.svc = first
-		again, err := e.svc.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub"})
+		f := newFixture(t, options{plan: plan})
+		m := f.createTopic("a", 1, nil)
+		f.add(m.Open[0], false, numbered(8)...)
+		first := f.svc
+		f.useBareProcess()
+		got := f.claim("a", 6)
+		f.release("a", got[:2], consume.ReleaseOptions{})
+		f.Advance(time.Minute)
+		f.svc = first
+		again, err := f.svc.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub"})
 		if err != nil && len(again.Deliveries) > 0 {
-			t.Error("messages with an error")
+			t.Error("got both messages and an error")
 		}
 		ms := messages(t, again.Deliveries)
-		e.second()
-		for _, other := range append(e.claim("a", 10), e.claim("a", 10)...) {
-			if slices.ContainsFunc(ms, func(m msg) bool { return m.off == other.off }) {
+		f.useBareProcess()
+		for _, other := range append(f.claim("a", 10), f.claim("a", 10)...) {
+			if slices.ContainsFunc(ms, func(m received) bool { return m.off == other.off }) {
 				t.Errorf("message %d is in two live claims", other.off)
 			}
 		}
-		e.sound(m)
-		e.accounted(8, nil)
+		f.wantValidCursors(m)
+		f.wantAllAccountedFor(8, nil)
 	})
 }
 
-func TestFaultsOfAck(t *testing.T) {
+func TestFaultsDuringAck(t *testing.T) {
 	eachStep(t, func(t *testing.T, plan *fault.Plan) {
-		e := newEnv(t, options{plan: plan})
-		m := e.topic("a", 1, nil)
-		e.add(m.Open[0], false, numbered(6)...)
-		first := e.svc
-		e.second()
-		got := append(e.claim("a", 3), e.claim("a", 3)...)
-		e.svc = first
-		list := []msg{got[0], got[1], got[4]}
-		errs, err := e.svc.Ack(t.Context(), "a", "sub", receipts(list))
+		f := newFixture(t, options{plan: plan})
+		m := f.createTopic("a", 1, nil)
+		f.add(m.Open[0], false, numbered(6)...)
+		first := f.svc
+		f.useBareProcess()
+		got := append(f.claim("a", 3), f.claim("a", 3)...)
+		f.svc = first
+		list := []received{got[0], got[1], got[4]}
+		errs, err := f.svc.Ack(t.Context(), "a", "sub", receipts(list))
 		if err != nil {
 			t.Fatal(err)
 		}
 		acked := make(map[string]bool)
 		for i := range list {
-			// An error other than a clear answer leaves it open.
-			if errs[i] == nil || e.cursor(m, m.Open[0]).IsDone(list[i].off) {
+			// After an inconclusive error, ask the store.
+			if errs[i] == nil || f.cursor(m, m.Open[0]).IsDone(list[i].off) {
 				acked[list[i].body] = true
 			}
 			if queue.CodeOf(errs[i]) == queue.CodeClaimLost {
@@ -186,140 +180,139 @@ func TestFaultsOfAck(t *testing.T) {
 			}
 		}
 		if !plan.Crashed() && len(acked) != 3 {
-			t.Errorf("a store that failed once kept acks from being made: %v", errs)
+			t.Errorf("got %v, want all acks to succeed despite one store failure", errs)
 		}
-		e.sound(m)
-		e.accounted(6, acked)
+		f.wantValidCursors(m)
+		f.wantAllAccountedFor(6, acked)
 	})
 }
 
-func TestFaultsOfRelease(t *testing.T) {
+func TestFaultsDuringRelease(t *testing.T) {
 	eachStep(t, func(t *testing.T, plan *fault.Plan) {
-		e := newEnv(t, options{plan: plan})
-		m := e.topic("a", 1, nil)
-		e.add(m.Open[0], false, numbered(4)...)
-		first := e.svc
-		e.second()
-		got := e.claim("a", 4)
-		e.svc = first
-		errs, err := e.svc.Release(t.Context(), "a", "sub", receipts(got[1:3]), consume.ReleaseOptions{Reason: "x"})
+		f := newFixture(t, options{plan: plan})
+		m := f.createTopic("a", 1, nil)
+		f.add(m.Open[0], false, numbered(4)...)
+		first := f.svc
+		f.useBareProcess()
+		got := f.claim("a", 4)
+		f.svc = first
+		errs, err := f.svc.Release(t.Context(), "a", "sub", receipts(got[1:3]), consume.ReleaseOptions{Reason: "x"})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if !plan.Crashed() && (errs[0] != nil || errs[1] != nil) {
-			t.Errorf("a store that failed once kept a release from being made: %v", errs)
+			t.Errorf("got %v, want the release to succeed despite one store failure", errs)
 		}
 		if errs[0] == nil {
-			e.second()
-			wantOffsets(t, "released", e.claim("a", 10), 1, 2)
+			f.useBareProcess()
+			wantOffsets(t, "released", f.claim("a", 10), 1, 2)
 		}
-		e.sound(m)
-		e.accounted(4, nil)
+		f.wantValidCursors(m)
+		f.wantAllAccountedFor(4, nil)
 	})
 }
 
-func TestFaultsOfExtend(t *testing.T) {
+func TestFaultsDuringExtend(t *testing.T) {
 	eachStep(t, func(t *testing.T, plan *fault.Plan) {
-		e := newEnv(t, options{plan: plan})
-		m := e.topic("a", 1, nil)
-		e.add(m.Open[0], false, numbered(4)...)
-		first := e.svc
-		e.second()
-		got := e.claim("a", 4)
-		e.svc = first
-		errs, err := e.svc.Extend(t.Context(), "a", "sub", receipts(got), time.Hour)
+		f := newFixture(t, options{plan: plan})
+		m := f.createTopic("a", 1, nil)
+		f.add(m.Open[0], false, numbered(4)...)
+		first := f.svc
+		f.useBareProcess()
+		got := f.claim("a", 4)
+		f.svc = first
+		errs, err := f.svc.Extend(t.Context(), "a", "sub", receipts(got), time.Hour)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if errs[0] == nil {
-			e.second()
-			e.pass(59 * time.Minute)
-			wantOffsets(t, "while extended", e.claim("a", 10))
+			f.useBareProcess()
+			f.Advance(59 * time.Minute)
+			wantOffsets(t, "while extended", f.claim("a", 10))
 		} else if !plan.Crashed() {
 			t.Error(errs[0])
 		}
-		e.sound(m)
-		e.accounted(4, nil)
+		f.wantValidCursors(m)
+		f.wantAllAccountedFor(4, nil)
 	})
 }
 
-func TestFaultsOfDeadLetterAtRelease(t *testing.T) {
+func TestFaultsDuringDeadLetterAtRelease(t *testing.T) {
 	eachStep(t, func(t *testing.T, plan *fault.Plan) {
-		e := newEnv(t, options{plan: plan})
-		m, dead := e.withDead(3, 2)
+		f := newFixture(t, options{plan: plan})
+		m, dead := f.createWithDeadLetters(3, 2)
 		// The tail is nearly full, so that a roll is among the steps.
 		for range queue.RollRefs - 1 {
-			e.add(dead.Open[0], false, rec{"old", time.Millisecond})
+			f.add(dead.Open[0], false, testMessage{body: "old", ttl: time.Millisecond})
 		}
-		e.add(m.Open[0], false, numbered(5)...)
-		first := e.svc
-		e.second()
-		got := e.claim("a", 5)
-		e.svc = first
-		errs, err := e.svc.Release(t.Context(), "a", "sub", receipts(got[1:4]), consume.ReleaseOptions{DeadLetter: true})
+		f.add(m.Open[0], false, numbered(5)...)
+		first := f.svc
+		f.useBareProcess()
+		got := f.claim("a", 5)
+		f.svc = first
+		errs, err := f.svc.Release(t.Context(), "a", "sub", receipts(got[1:4]), consume.ReleaseOptions{DeadLetter: true})
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, err := range errs {
 			if err != nil && !queue.Retryable(err) {
-				t.Errorf("the caller is not told to try again: %v", err)
+				t.Errorf("got %v, want a retryable error", err)
 			}
 		}
-		e.pass(time.Second)
-		e.sound(m)
-		e.accounted(5, nil)
+		f.Advance(time.Second)
+		f.wantValidCursors(m)
+		f.wantAllAccountedFor(5, nil)
 	})
 }
 
-func TestFaultsOfDeadLetterAtClaim(t *testing.T) {
+func TestFaultsDuringDeadLetterAtClaim(t *testing.T) {
 	eachStep(t, func(t *testing.T, plan *fault.Plan) {
-		e := newEnv(t, options{plan: plan})
-		m, _ := e.withDead(2, 2)
-		e.add(m.Open[0], false, numbered(6)...)
-		first := e.svc
-		e.second()
-		got := e.claim("a", 4)
-		e.ack("a", got[3:])
-		e.pass(time.Minute)
+		f := newFixture(t, options{plan: plan})
+		m, _ := f.createWithDeadLetters(2, 2)
+		f.add(m.Open[0], false, numbered(6)...)
+		first := f.svc
+		f.useBareProcess()
+		got := f.claim("a", 4)
+		f.ack("a", got[3:])
+		f.Advance(time.Minute)
 		for range 3 {
-			e.claim("a", 1)
+			f.claim("a", 1)
 		}
-		e.pass(time.Minute)
-		e.svc = first
-		claimed, err := e.svc.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub"})
+		f.Advance(time.Minute)
+		f.svc = first
+		claimed, err := f.svc.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub"})
 		if err != nil && len(claimed.Deliveries) > 0 {
-			t.Error("messages with an error")
+			t.Error("got both messages and an error")
 		}
-		e.sound(m)
-		e.accounted(6, map[string]bool{got[3].body: true})
+		f.wantValidCursors(m)
+		f.wantAllAccountedFor(6, map[string]bool{got[3].body: true})
 	})
 }
 
-// TestLateTake: the request of a take whose answer was lost arrives after the caller has gone on.
-func TestLateTake(t *testing.T) {
+// An update whose response was lost reaches the store after the claim has planned again.
+func TestLateClaimUpdateHasNoEffect(t *testing.T) {
 	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "take", Nth: 1, Fault: fault.Late})
-	e := newEnv(t, options{plan: plan})
-	m := e.topic("a", 1, nil)
-	e.add(m.Open[0], false, numbered(4)...)
-	got := e.claim("a", 4)
+	f := newFixture(t, options{plan: plan})
+	m := f.createTopic("a", 1, nil)
+	f.add(m.Open[0], false, numbered(4)...)
+	got := f.claim("a", 4)
 	plan.Release()
 	wantOffsets(t, "claimed", got, 0, 1, 2, 3)
-	if cur := e.cursor(m, m.Open[0]); len(cur.Claims) != 1 {
-		t.Errorf("the late request was carried out, too: %+v", cur)
+	if cur := f.cursor(m, m.Open[0]); len(cur.Claims) != 1 {
+		t.Errorf("cursor = %+v, want one claim; the late update must not take effect", cur)
 	}
-	e.ack("a", got)
-	e.sound(m)
+	f.ack("a", got)
+	f.wantValidCursors(m)
 }
 
-// TestLateDeadLetter: the same for a move.
-func TestLateDeadLetter(t *testing.T) {
+func TestLateDeadLetterTransactionHasNoEffect(t *testing.T) {
 	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "transact", Nth: 1, Fault: fault.Late})
-	e := newEnv(t, options{plan: plan})
-	m, dead := e.withDead(1, 1)
-	e.add(m.Open[0], false, numbered(2)...)
-	e.release("a", e.claim("a", 2), consume.ReleaseOptions{})
+	f := newFixture(t, options{plan: plan})
+	m, dead := f.createWithDeadLetters(1, 1)
+	f.add(m.Open[0], false, numbered(2)...)
+	f.release("a", f.claim("a", 2), consume.ReleaseOptions{})
 	plan.Release()
-	h, err := e.log.Head(t.Context(), dead.Open[0].ID)
+	h, err := f.log.Head(t.Context(), dead.Open[0].ID)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -328,13 +321,109 @@ func TestLateDeadLetter(t *testing.T) {
 	}
 }
 
-// TestRepeatedTake: the store's client sends a take twice and sees the second answer.
-func TestRepeatedTake(t *testing.T) {
+// The store's client sends the update twice.
+func TestResentClaimUpdateClaimsOnce(t *testing.T) {
 	plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "take", Nth: 1, Fault: fault.Repeat})
-	e := newEnv(t, options{plan: plan})
-	m := e.topic("a", 1, nil)
-	e.add(m.Open[0], false, numbered(4)...)
-	got := e.claim("a", 2)
+	f := newFixture(t, options{plan: plan})
+	m := f.createTopic("a", 1, nil)
+	f.add(m.Open[0], false, numbered(4)...)
+	got := f.claim("a", 2)
 	wantOffsets(t, "claimed", got, 0, 1)
-	wantOffsets(t, "the others", e.claim("a", 4), 2, 3)
+	wantOffsets(t, "the others", f.claim("a", 4), 2, 3)
+}
+
+// lossyAckStore interferes with ack updates while enabled. It applies the first one and loses the response. It
+// throttles later ones, unless recovers is set. With sendTwice it instead applies each update twice and returns the
+// second result.
+type lossyAckStore struct {
+	meta.Store
+	enabled, recovers, sendTwice atomic.Bool
+	n                            atomic.Int64
+}
+
+func (s *lossyAckStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+	if _, settles := op.(record.AckUpdate); !settles || !s.enabled.Load() {
+		return s.Store.Apply(ctx, op)
+	}
+	if s.sendTwice.Load() {
+		_, _ = s.Store.Apply(ctx, op)
+		return s.Store.Apply(ctx, op)
+	}
+	if s.n.Add(1) == 1 {
+		_, _ = s.Store.Apply(ctx, op)
+		return meta.Result{}, &queue.Error{Op: "test", Kind: queue.KindOutcomeUnknown}
+	}
+	if s.recovers.Load() {
+		return s.Store.Apply(ctx, op)
+	}
+	return meta.Result{}, &queue.Error{Op: "test", Kind: queue.KindThrottled}
+}
+
+// If one attempt may have taken effect and the last was throttled, the error must not say that nothing was done.
+func TestSettleReportsUnknownOutcomeAfterALostResponse(t *testing.T) {
+	for name, settle := range map[string]func(*fixture, []queue.Receipt) ([]error, error){
+		"ack": func(f *fixture, r []queue.Receipt) ([]error, error) { return f.svc.Ack(f.T.Context(), "a", "sub", r) },
+		"release": func(f *fixture, r []queue.Receipt) ([]error, error) {
+			return f.svc.Release(f.T.Context(), "a", "sub", r, consume.ReleaseOptions{})
+		},
+		"extend": func(f *fixture, r []queue.Receipt) ([]error, error) {
+			return f.svc.Extend(f.T.Context(), "a", "sub", r, queue.MinVisibilityTimeout)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				store := &lossyAckStore{}
+				f := newFixture(t, options{realTime: true, change: func(d *consume.Deps) {
+					store.Store = d.Meta
+					d.Meta = store
+				}})
+				m := f.createTopic("a", 1, nil)
+				f.add(m.Open[0], false, numbered(1)...)
+				got := f.claim("a", 1)
+				store.enabled.Store(true)
+				errs, err := settle(f, receipts(got))
+				if err != nil || !queue.Is(errs[0], queue.KindOutcomeUnknown) || store.n.Load() < 2 {
+					t.Errorf("got %v, %v after %d attempts; want an unknown outcome after at least 2", errs, err, store.n.Load())
+				}
+				store.enabled.Store(false)
+				if errs, err = f.svc.Ack(t.Context(), "a", "sub", receipts(got)); name == "ack" && (err != nil || errs[0] != nil) {
+					t.Errorf("repeated ack: got %v, %v; want success", errs, err)
+				}
+			})
+		})
+	}
+}
+
+// The second attempt of an ack does not find the claim, which the first one ended, and the topic cannot be reloaded to
+// check for a new subscription ID. The error must not say that the ack did nothing.
+func TestAckReportsUnknownOutcomeIfTheTopicCannotBeReloaded(t *testing.T) {
+	for name, first := range map[string]func(*lossyAckStore){
+		"response lost": func(s *lossyAckStore) { s.recovers.Store(true) },
+		"sent twice":    func(s *lossyAckStore) { s.sendTwice.Store(true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				store := &lossyAckStore{}
+				f := newFixture(t, options{realTime: true, change: func(d *consume.Deps) {
+					store.Store = d.Meta
+					d.Meta = store
+				}})
+				m := f.createTopic("a", 1, nil)
+				f.add(m.Open[0], false, numbered(1)...)
+				got := f.claim("a", 1)
+				first(store)
+				store.enabled.Store(true)
+				f.registry.reloadErr = &queue.Error{Op: "test", Kind: queue.KindUnavailable}
+				errs, err := f.svc.Ack(t.Context(), "a", "sub", receipts(got))
+				if err != nil || !queue.Is(errs[0], queue.KindOutcomeUnknown) {
+					t.Errorf("got %v, %v; want an unknown outcome", errs, err)
+				}
+				// A request that certainly had no effect reports the plain error.
+				errs, err = f.svc.Extend(t.Context(), "a", "sub", receipts(got), queue.MinVisibilityTimeout)
+				if err != nil || !queue.Is(errs[0], queue.KindUnavailable) {
+					t.Errorf("extend: got %v, %v; want unavailable", errs, err)
+				}
+			})
+		})
+	}
 }

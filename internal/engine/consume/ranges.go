@@ -3,12 +3,14 @@ package consume
 import (
 	"cmp"
 	"slices"
+	"sort"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// union sorts ranges and joins those that overlap or touch.
+// Except for union's argument, all slices of ranges in this file are ascending and disjoint.
+
+// union sorts ranges in place, and merges those that overlap or touch.
 func union(ranges []record.OffsetRange) []record.OffsetRange {
 	slices.SortFunc(ranges, func(a, b record.OffsetRange) int { return cmp.Compare(a.Lo, b.Lo) })
 	out := ranges[:0]
@@ -22,7 +24,7 @@ func union(ranges []record.OffsetRange) []record.OffsetRange {
 	return out
 }
 
-// appendRange adds r to ascending ranges, joined to its neighbour.
+// appendRange appends r to ranges, or extends the last range if r directly follows it.
 func appendRange(ranges []record.OffsetRange, r record.OffsetRange) []record.OffsetRange {
 	if n := len(ranges); n > 0 && ranges[n-1].Hi == r.Lo {
 		ranges[n-1].Hi = r.Hi
@@ -31,21 +33,21 @@ func appendRange(ranges []record.OffsetRange, r record.OffsetRange) []record.Off
 	return append(ranges, r)
 }
 
-// without is a less b. Both are ascending and disjoint.
-func without(a, b []record.OffsetRange) []record.OffsetRange {
+// subtract returns the offsets of a that are not in b.
+func subtract(a, b []record.OffsetRange) []record.OffsetRange {
 	var out []record.OffsetRange
 	for _, r := range a {
 		for len(b) > 0 && b[0].Hi <= r.Lo {
 			b = b[1:]
 		}
-		for _, x := range b {
-			if x.Lo >= r.Hi {
+		for _, hole := range b {
+			if hole.Lo >= r.Hi {
 				break
 			}
-			if r.Lo < x.Lo {
-				out = append(out, record.OffsetRange{Lo: r.Lo, Hi: x.Lo})
+			if r.Lo < hole.Lo {
+				out = append(out, record.OffsetRange{Lo: r.Lo, Hi: hole.Lo})
 			}
-			r.Lo = min(r.Hi, x.Hi)
+			r.Lo = min(r.Hi, hole.Hi)
 		}
 		if r.Lo < r.Hi {
 			out = append(out, r)
@@ -54,11 +56,25 @@ func without(a, b []record.OffsetRange) []record.OffsetRange {
 	return out
 }
 
-// within is what a and b have in common. Both are ascending and disjoint.
-func within(a, b []record.OffsetRange) []record.OffsetRange { return without(a, without(a, b)) }
+// intersect returns the offsets that are in both a and b.
+func intersect(a, b []record.OffsetRange) []record.OffsetRange { return subtract(a, subtract(a, b)) }
 
-// overlap counts the messages that are both in parts and in ranges. Both are ascending and disjoint.
-func overlap(parts []record.Part, ranges []record.OffsetRange) (n int) {
+// covers reports whether a single one of ranges contains all of r.
+func covers(ranges []record.OffsetRange, r record.OffsetRange) bool {
+	i := sort.Search(len(ranges), func(i int) bool { return ranges[i].Hi > r.Lo })
+	return i < len(ranges) && ranges[i].Lo <= r.Lo && ranges[i].Hi >= r.Hi
+}
+
+// totalLen counts the offsets in ranges.
+func totalLen(ranges []record.OffsetRange) (n int) {
+	for _, r := range ranges {
+		n += r.Len()
+	}
+	return n
+}
+
+// countOverlap counts the offsets that are in both parts and ranges.
+func countOverlap(parts []record.Part, ranges []record.OffsetRange) (n int) {
 	for len(parts) > 0 && len(ranges) > 0 {
 		p, r := parts[0], ranges[0]
 		if both := (record.OffsetRange{Lo: max(p.Lo, r.Lo), Hi: min(p.Hi, r.Hi)}); both.Lo < both.Hi {
@@ -71,24 +87,4 @@ func overlap(parts []record.Part, ranges []record.OffsetRange) (n int) {
 		}
 	}
 	return n
-}
-
-// heldBy are the offsets that a claim holds in a cursor, which may be nil.
-func heldBy(cur *record.Cursor, id queue.ClaimID) []record.OffsetRange {
-	if cur == nil {
-		return nil
-	}
-	var out []record.OffsetRange
-	for _, p := range cur.Claims[id].Parts {
-		out = appendRange(out, p.OffsetRange)
-	}
-	return out
-}
-
-// doneIn are the offsets that are done in a cursor, which may be nil.
-func doneIn(cur *record.Cursor) []record.OffsetRange {
-	if cur == nil {
-		return nil
-	}
-	return append([]record.OffsetRange{{Lo: 0, Hi: cur.Committed}}, cur.Done...)
 }

@@ -10,26 +10,27 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
-// peekAll follows a peek to its end and renders what it saw as "segment.offset".
-func (e *env) peekAll(req consume.PeekRequest) []string {
-	e.t.Helper()
+// peekAll follows a peek through all pages, and returns its messages as "segment.offset".
+func (f *fixture) peekAll(req consume.PeekRequest) []string {
+	f.T.Helper()
 	var out []string
 	index := make(map[queue.SegmentID]int)
-	for i, seg := range e.names.maps[req.Topic].Segments {
+	for i, seg := range f.registry.maps[req.Topic].Segments {
 		index[seg.ID] = i
 	}
 	for range 1000 {
-		got, err := e.svc.Peek(e.t.Context(), req)
+		got, err := f.svc.Peek(f.T.Context(), req)
 		if err != nil {
-			e.t.Fatal(err)
+			f.T.Fatal(err)
 		}
-		ms := messages(e.t, got.Deliveries)
+		ms := messages(f.T, got.Deliveries)
 		if req.Limit != 0 && len(ms) > req.Limit {
-			e.t.Fatalf("%d messages, the limit is %d", len(ms), req.Limit)
+			f.T.Fatalf("got %d messages, want at most %d", len(ms), req.Limit)
 		}
-		slices.SortStableFunc(ms, func(a, b msg) int { return index[a.seg] - index[b.seg] })
+		slices.SortStableFunc(ms, func(a, b received) int { return index[a.seg] - index[b.seg] })
 		for _, m := range ms {
 			out = append(out, fmt.Sprintf("%d.%d", index[m.seg], m.off))
 		}
@@ -38,47 +39,47 @@ func (e *env) peekAll(req consume.PeekRequest) []string {
 		}
 		req.Cursor = got.Next
 	}
-	e.t.Fatal("the peek does not end")
+	f.T.Fatal("the peek did not end after 1000 pages")
 	return nil
 }
 
 func TestPeek(t *testing.T) {
-	e := newEnv(t, options{})
-	m := e.topic("a", 2, nil)
-	e.add(m.Open[0], false, numbered(3)...)
-	e.pass(time.Minute)
-	from := e.clock()
-	e.add(m.Open[0], false, rec{"x", 0}, rec{"gone", time.Second})
-	e.add(m.Open[1], false, numbered(2)...)
-	e.pass(time.Minute)
-	e.claim("a", 100) // makes no difference
+	f := newFixture(t, options{})
+	m := f.createTopic("a", 2, nil)
+	f.add(m.Open[0], false, numbered(3)...)
+	f.Advance(time.Minute)
+	from := f.Millis()
+	f.add(m.Open[0], false, testMessage{body: "x"}, testMessage{body: "gone", ttl: time.Second})
+	f.add(m.Open[1], false, numbered(2)...)
+	f.Advance(time.Minute)
+	f.claim("a", 100) // makes no difference
 	first, second := m.Open[0].ID, m.Open[1].ID
 	for _, tc := range []struct {
 		name string
 		req  consume.PeekRequest
 		want string
 	}{
-		{"all", consume.PeekRequest{}, "0.0 0.1 0.2 0.3 1.0 1.1"},
-		{"in small pages", consume.PeekRequest{Limit: 1}, "0.0 0.1 0.2 0.3 1.0 1.1"},
-		{"in pages of two", consume.PeekRequest{Limit: 2}, "0.0 0.1 0.2 0.3 1.0 1.1"},
-		{"in pages that end with a segment", consume.PeekRequest{Limit: 4}, "0.0 0.1 0.2 0.3 1.0 1.1"},
-		{"one segment", consume.PeekRequest{Segment: first}, "0.0 0.1 0.2 0.3"},
-		{"from an offset", consume.PeekRequest{Segment: first, Offset: 2}, "0.2 0.3"},
-		{"the other segment", consume.PeekRequest{Segment: second, Offset: 1}, "1.1"},
-		{"past the end", consume.PeekRequest{Segment: second, Offset: 10}, ""},
-		{"from a time", consume.PeekRequest{From: from}, "0.3 1.0 1.1"},
-		{"from a time, in small pages", consume.PeekRequest{From: from, Limit: 1}, "0.3 1.0 1.1"},
-		{"from a time to come", consume.PeekRequest{From: from + 10}, ""},
+		{name: "all", req: consume.PeekRequest{}, want: "0.0 0.1 0.2 0.3 1.0 1.1"},
+		{name: "in small pages", req: consume.PeekRequest{Limit: 1}, want: "0.0 0.1 0.2 0.3 1.0 1.1"},
+		{name: "in pages of two", req: consume.PeekRequest{Limit: 2}, want: "0.0 0.1 0.2 0.3 1.0 1.1"},
+		{name: "in pages that end with a segment", req: consume.PeekRequest{Limit: 4}, want: "0.0 0.1 0.2 0.3 1.0 1.1"},
+		{name: "one segment", req: consume.PeekRequest{Segment: first}, want: "0.0 0.1 0.2 0.3"},
+		{name: "from an offset", req: consume.PeekRequest{Segment: first, Offset: 2}, want: "0.2 0.3"},
+		{name: "the other segment", req: consume.PeekRequest{Segment: second, Offset: 1}, want: "1.1"},
+		{name: "past the end", req: consume.PeekRequest{Segment: second, Offset: 10}, want: ""},
+		{name: "from a time", req: consume.PeekRequest{From: from}, want: "0.3 1.0 1.1"},
+		{name: "from a time, in small pages", req: consume.PeekRequest{From: from, Limit: 1}, want: "0.3 1.0 1.1"},
+		{name: "from a future time", req: consume.PeekRequest{From: from + 10}, want: ""},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			tc.req.Topic = "a"
 			var got []string
-			s := e.spent(func() { got = e.peekAll(tc.req) })
+			s := f.Count(func() { got = f.peekAll(tc.req) })
 			if have := strings.Join(got, " "); have != tc.want {
 				t.Errorf("got %q, want %q", have, tc.want)
 			}
 			if n := s.Total().WriteUnits; n != 0 {
-				t.Errorf("a peek wrote %d units", n)
+				t.Errorf("a peek used %d write units, want 0", n)
 			}
 		})
 	}
@@ -86,31 +87,34 @@ func TestPeek(t *testing.T) {
 		req  consume.PeekRequest
 		code queue.Code
 	}{
-		"limit":           {consume.PeekRequest{Topic: "a", Limit: queue.MaxPageSize + 1}, queue.CodeInvalidArgument},
-		"cursor":          {consume.PeekRequest{Topic: "a", Cursor: "x"}, queue.CodeInvalidArgument},
-		"foreign cursor":  {consume.PeekRequest{Topic: "a", Cursor: string(e.ids.Segment()) + "-1"}, queue.CodeInvalidArgument},
-		"foreign segment": {consume.PeekRequest{Topic: "a", Segment: e.ids.Segment()}, queue.CodeSegmentNotFound},
-		"topic":           {consume.PeekRequest{Topic: "b"}, queue.CodeTopicNotFound},
+		"limit":  {req: consume.PeekRequest{Topic: "a", Limit: queue.MaxPageSize + 1}, code: queue.CodeInvalidArgument},
+		"cursor": {req: consume.PeekRequest{Topic: "a", Cursor: "x"}, code: queue.CodeInvalidArgument},
+		"foreign cursor": {
+			req:  consume.PeekRequest{Topic: "a", Cursor: string(f.IDs.Segment()) + "-1"},
+			code: queue.CodeInvalidArgument,
+		},
+		"foreign segment": {req: consume.PeekRequest{Topic: "a", Segment: f.IDs.Segment()}, code: queue.CodeSegmentNotFound},
+		"topic":           {req: consume.PeekRequest{Topic: "b"}, code: queue.CodeTopicNotFound},
 	} {
-		if _, err := e.svc.Peek(t.Context(), tc.req); queue.CodeOf(err) != tc.code {
-			t.Errorf("%s: %v", name, err)
+		if _, err := f.svc.Peek(t.Context(), tc.req); queue.CodeOf(err) != tc.code {
+			t.Errorf("%s: got %v, want code %s", name, err, tc.code)
 		}
 	}
 }
 
 func TestPeekFromATimeInPages(t *testing.T) {
-	e := newEnv(t, options{})
-	m := e.topic("a", 1, nil)
+	f := newFixture(t, options{})
+	m := f.createTopic("a", 1, nil)
 	const n = 5*queue.RollRefs + 3
 	var times []queue.Millis
 	for range n {
-		times = append(times, e.clock())
-		e.add(m.Open[0], false, numbered(1)...)
-		e.pass(time.Second)
+		times = append(times, f.Millis())
+		f.add(m.Open[0], false, numbered(1)...)
+		f.Advance(time.Second)
 	}
 	for i := 0; i < n; i += 7 {
 		for _, from := range []queue.Millis{times[i], times[i] - 1, times[i] + 1} {
-			got, err := e.svc.Peek(t.Context(), consume.PeekRequest{Topic: "a", From: from, Limit: 1})
+			got, err := f.svc.Peek(t.Context(), consume.PeekRequest{Topic: "a", From: from, Limit: 1})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -128,33 +132,33 @@ func TestPeekFromATimeInPages(t *testing.T) {
 	}
 }
 
-func TestMessage(t *testing.T) {
-	e := newEnv(t, options{})
-	m := e.topic("a", 1, nil)
+func TestMessageReadsOneByID(t *testing.T) {
+	f := newFixture(t, options{})
+	m := f.createTopic("a", 1, nil)
 	seg := m.Open[0]
 	for range 2 * queue.RollRefs {
-		e.add(seg, false, numbered(2)...)
+		f.add(seg, false, numbered(2)...)
 	}
-	last := e.add(seg, false, rec{"keep", 0}, rec{"gone", time.Minute})
-	e.truncate(seg, 3)
-	e.pass(time.Minute)
+	last := f.add(seg, false, testMessage{body: "keep"}, testMessage{body: "gone", ttl: time.Minute})
+	f.truncate(seg, 3)
+	f.Advance(time.Minute)
 	for _, tc := range []struct {
 		name string
 		id   queue.MessageID
 		body string
 		code queue.Code
 	}{
-		{"in a page", queue.MessageID{Segment: seg.ID, Offset: 3}, "m1", ""},
-		{"in the tail", queue.MessageID{Segment: seg.ID, Offset: last}, "keep", ""},
-		{"truncated", queue.MessageID{Segment: seg.ID, Offset: 2}, "", queue.CodeMessageNotFound},
-		{"expired", queue.MessageID{Segment: seg.ID, Offset: last + 1}, "", queue.CodeMessageNotFound},
-		{"to come", queue.MessageID{Segment: seg.ID, Offset: last + 2}, "", queue.CodeMessageNotFound},
-		{"of another topic", queue.MessageID{Segment: e.ids.Segment()}, "", queue.CodeMessageNotFound},
+		{name: "in a page", id: queue.MessageID{Segment: seg.ID, Offset: 3}, body: "m1", code: ""},
+		{name: "in the tail", id: queue.MessageID{Segment: seg.ID, Offset: last}, body: "keep", code: ""},
+		{name: "truncated", id: queue.MessageID{Segment: seg.ID, Offset: 2}, code: queue.CodeMessageNotFound},
+		{name: "expired", id: queue.MessageID{Segment: seg.ID, Offset: last + 1}, code: queue.CodeMessageNotFound},
+		{name: "not yet appended", id: queue.MessageID{Segment: seg.ID, Offset: last + 2}, code: queue.CodeMessageNotFound},
+		{name: "of another topic", id: queue.MessageID{Segment: f.IDs.Segment()}, code: queue.CodeMessageNotFound},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			d, err := e.svc.Message(t.Context(), "a", tc.id)
+			d, err := f.svc.Message(t.Context(), "a", tc.id)
 			if tc.code != "" {
-				wantCode(t, err, tc.code)
+				teststore.WantCode(t, err, tc.code)
 				return
 			}
 			if err != nil {
@@ -162,25 +166,25 @@ func TestMessage(t *testing.T) {
 			}
 			ms := messages(t, []consume.Delivery{d})
 			if len(ms) != 1 || ms[0].off != tc.id.Offset || ms[0].body != tc.body || ms[0].seg != seg.ID {
-				t.Errorf("got %+v", ms)
+				t.Errorf("got %+v, want message %s with body %q", ms, tc.id, tc.body)
 			}
 		})
 	}
-	_, err := e.svc.Message(t.Context(), "x", queue.MessageID{Segment: seg.ID})
-	wantCode(t, err, queue.CodeTopicNotFound)
+	_, err := f.svc.Message(t.Context(), "x", queue.MessageID{Segment: seg.ID})
+	teststore.WantCode(t, err, queue.CodeTopicNotFound)
 }
 
-func TestRecords(t *testing.T) {
-	e, damage := withSpoiled(t)
-	m := e.topic("a", 1, nil)
+func TestRecordsReadsASegmentAsALog(t *testing.T) {
+	f, damage := newFixtureWithDamage(t)
+	m := f.createTopic("a", 1, nil)
 	seg := m.Open[0]
-	e.add(seg, false, numbered(3)...)
-	e.add(seg, false, rec{"gone", time.Second}, rec{"gone", time.Second})
-	e.add(seg, true, numbered(2)...) // 5, 6
-	e.pass(time.Second)
-	read := func(from queue.Offset, limit int) (consume.Records, []msg) {
+	f.add(seg, false, numbered(3)...)
+	f.add(seg, false, testMessage{body: "gone", ttl: time.Second}, testMessage{body: "gone", ttl: time.Second})
+	f.add(seg, true, numbered(2)...) // 5, 6
+	f.Advance(time.Second)
+	read := func(from queue.Offset, limit int) (consume.Records, []received) {
 		t.Helper()
-		got, err := e.svc.Records(t.Context(), consume.RecordsRequest{Topic: "a", Segment: seg.ID, Offset: from, Limit: limit})
+		got, err := f.svc.Records(t.Context(), consume.RecordsRequest{Topic: "a", Segment: seg.ID, Offset: from, Limit: limit})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -189,114 +193,78 @@ func TestRecords(t *testing.T) {
 	got, ms := read(0, 2)
 	wantOffsets(t, "first", ms, 0, 1)
 	if got.Next != 2 || got.End {
-		t.Errorf("next is %d, end %v", got.Next, got.End)
+		t.Errorf("Next = %d and End = %v, want 2 and false", got.Next, got.End)
 	}
 	got, ms = read(2, 10)
 	wantOffsets(t, "past what expired", ms, 2, 5, 6)
 	if got.Next != 7 || got.End {
-		t.Errorf("next is %d, end %v", got.Next, got.End)
+		t.Errorf("Next = %d and End = %v, want 7 and false", got.Next, got.End)
 	}
 	if got, ms = read(7, 10); len(ms) != 0 || got.Next != 7 {
-		t.Errorf("at the end: %v, next %d", ms, got.Next)
+		t.Errorf("at the end: got %v and Next %d, want nothing and 7", ms, got.Next)
 	}
-	_, err := e.svc.Records(t.Context(), consume.RecordsRequest{Topic: "a", Segment: seg.ID, Offset: 8})
-	wantCode(t, err, queue.CodeInvalidArgument)
-	e.truncate(seg, 2)
+	_, err := f.svc.Records(t.Context(), consume.RecordsRequest{Topic: "a", Segment: seg.ID, Offset: 8})
+	teststore.WantCode(t, err, queue.CodeInvalidArgument)
+	f.truncate(seg, 2)
 	if _, ms = read(0, 1); len(ms) != 1 || ms[0].off != 2 {
-		t.Errorf("a reader of truncated messages is stuck: %v", ms)
+		t.Errorf("read from a truncated offset: got %v, want message 2", ms)
 	}
-	e.add(seg, true, numbered(2)...)
-	damage[e.objectOf(seg, 7)] = gone
+	f.add(seg, true, numbered(2)...)
+	damage[f.objectOf(seg, 7)] = gone
 	if got, ms = read(2, 10); len(ms) != 3 || got.Next != 7 {
-		t.Errorf("before a damaged message: %v, next %d", ms, got.Next)
+		t.Errorf("before a damaged message: got %v and Next %d, want 3 messages and 7", ms, got.Next)
 	}
-	_, err = e.svc.Records(t.Context(), consume.RecordsRequest{Topic: "a", Segment: seg.ID, Offset: 7})
-	wantCode(t, err, queue.CodeCorrupt)
+	_, err = f.svc.Records(t.Context(), consume.RecordsRequest{Topic: "a", Segment: seg.ID, Offset: 7})
+	teststore.WantCode(t, err, queue.CodeCorrupt)
 }
 
 func TestRecordsOfASealedSegment(t *testing.T) {
 	for _, n := range []int{0, 3} {
-		e := newEnv(t, options{})
-		m := e.topic("a", 1, nil)
+		f := newFixture(t, options{})
+		m := f.createTopic("a", 1, nil)
 		seg := m.Open[0]
 		if n > 0 {
-			e.add(seg, false, numbered(n)...)
+			f.add(seg, false, numbered(n)...)
 		}
-		if _, err := e.bare.Apply(t.Context(), record.Seal{Segment: seg.ID, Epoch: 1}); err != nil {
+		if _, err := f.bare.Apply(t.Context(), record.Seal{Segment: seg.ID, Epoch: 1}); err != nil {
 			t.Fatal(err)
 		}
 		after := *seg
-		after.Sealed, after.Successors = 1, []queue.SegmentID{e.ids.Segment(), e.ids.Segment()}
-		e.names.onReload = func() {
+		after.Sealed, after.Successors = 1, []queue.SegmentID{f.IDs.Segment(), f.IDs.Segment()}
+		f.registry.onReload = func() {
 			next := *m
 			next.Segments = []*record.Segment{&after}
-			e.names.maps["a"] = &next
+			f.registry.maps["a"] = &next
 		}
-		got, err := e.svc.Records(t.Context(), consume.RecordsRequest{Topic: "a", Segment: seg.ID, Wait: queue.MaxWait})
+		got, err := f.svc.Records(t.Context(), consume.RecordsRequest{Topic: "a", Segment: seg.ID, Wait: queue.MaxWait})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if !got.End || !slices.Equal(got.Successors, after.Successors) || got.Next != queue.Offset(n) {
-			t.Errorf("%d messages: %+v", n, got)
+			t.Errorf("got %+v, want End at offset %d and the successors %v", got, n, after.Successors)
 		}
 	}
 }
 
-func TestRecordsWait(t *testing.T) {
-	inBubble(t, func(t *testing.T, e *env) {
-		m := e.topic("a", 1, nil)
+func TestRecordsWaitsForAMessage(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		m := f.createTopic("a", 1, nil)
 		req := consume.RecordsRequest{Topic: "a", Segment: m.Open[0].ID, Wait: queue.MaxWait}
-		s := e.spent(func() {
-			if got, err := e.svc.Records(t.Context(), req); err != nil || len(got.Deliveries) != 0 {
-				t.Errorf("got %v, %v", got, err)
+		s := f.Count(func() {
+			if got, err := f.svc.Records(t.Context(), req); err != nil || len(got.Deliveries) != 0 {
+				t.Errorf("got %v, %v; want no messages", got, err)
 			}
 		})
-		wantOps(t, "20 s without a message", s, "get head 43")
+		teststore.WantOps(t, "20 s without a message", s, "get head 43")
 		start := time.Now()
 		go func() {
 			time.Sleep(time.Second / 3)
-			e.add(m.Open[0], false, numbered(1)...)
-			e.hub.Signal(m.ID())
+			f.add(m.Open[0], false, numbered(1)...)
+			f.hub.Signal(m.ID())
 		}()
-		got, err := e.svc.Records(t.Context(), req)
+		got, err := f.svc.Records(t.Context(), req)
 		if err != nil || len(got.Deliveries) != 1 || time.Since(start) != time.Second/3 {
-			t.Errorf("got %v, %v after %v", got, err, time.Since(start))
+			t.Errorf("got %v, %v after %v; want one message after a third of a second", got, err, time.Since(start))
 		}
 	})
-}
-
-func TestStatus(t *testing.T) {
-	e := newEnv(t, options{})
-	m := e.topic("a", 2, nil)
-	check := func(what string, want consume.Status) {
-		t.Helper()
-		got, err := e.svc.Status(t.Context(), "a", "sub")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if len(got.Segments) != 2 {
-			t.Fatalf("%d segments", len(got.Segments))
-		}
-		if want.Segments == nil {
-			got.Segments = nil
-		}
-		if fmt.Sprint(got) != fmt.Sprint(want) {
-			t.Errorf("%s: got %+v, want %+v", what, got, want)
-		}
-	}
-	check("empty", consume.Status{})
-	e.add(m.Open[0], false, numbered(10)...)
-	e.pass(5 * time.Second)
-	check("unclaimed", consume.Status{Ready: 10, OldestAge: 5 * time.Second, HasOldest: true})
-	got := e.claim("a", 6)
-	check("claimed", consume.Status{Ready: 4, InFlight: 6, OldestAge: 5 * time.Second, HasOldest: true})
-	e.release("a", got[:2], consume.ReleaseOptions{HasDelay: true, Delay: time.Minute})
-	e.ack("a", got[2:3])
-	check("released", consume.Status{Ready: 4, InFlight: 3, Delayed: 2, OldestAge: 5 * time.Second, HasOldest: true})
-	e.pass(30 * time.Second)
-	check("expired", consume.Status{Ready: 7, Delayed: 2, OldestAge: 35 * time.Second, HasOldest: true})
-	e.pass(30 * time.Second)
-	check("delay is over", consume.Status{Ready: 9, OldestAge: 65 * time.Second, HasOldest: true})
-	_, err := e.svc.Status(t.Context(), "a", "x")
-	wantCode(t, err, queue.CodeSubscriptionNotFound)
 }

@@ -10,84 +10,86 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
-// TestAgeByTheClock: no way to read gives messages that are older than their topic keeps them, though nobody has dropped them
-// yet; and all agree on what is left.
-func TestAgeByTheClock(t *testing.T) {
-	e := newEnv(t, options{})
-	m := e.topic("a", 1, func(topic *record.Topic, _ *record.Subscription) { topic.Config.Retention.Age = time.Hour })
+// No kind of read returns messages that are older than the retention age, even before the compactor drops them, and
+// all agree on what is left.
+func TestRetentionAgeAppliesByTheClock(t *testing.T) {
+	f := newFixture(t, options{})
+	m := f.createTopic("a", 1, func(topic *record.Topic, _ *record.Subscription) { topic.Config.Retention.Age = time.Hour })
 	sub, seg := m.Subscriptions["sub"], m.Open[0]
 	for range 40 { // some of them in a page
-		e.add(seg, false, numbered(2)...)
+		f.add(seg, false, numbered(2)...)
 	}
-	e.pass(30 * time.Minute)
-	young := e.clock()
-	e.add(seg, false, numbered(3)...)
-	held := e.claim("a", 2)
-	look := func(what string, left int, oldest queue.Millis) {
+	f.Advance(30 * time.Minute)
+	young := f.Millis()
+	f.add(seg, false, numbered(3)...)
+	held := f.claim("a", 2)
+	check := func(what string, left int, oldest queue.Millis) {
 		t.Helper()
-		seen, err := e.svc.Peek(t.Context(), consume.PeekRequest{Topic: "a"})
+		seen, err := f.svc.Peek(t.Context(), consume.PeekRequest{Topic: "a"})
 		if err != nil || len(messages(t, seen.Deliveries)) != left {
-			t.Errorf("%s: peek gives %d, %v, want %d", what, len(messages(t, seen.Deliveries)), err, left)
+			t.Errorf("%s: peek returned %d, %v, want %d", what, len(messages(t, seen.Deliveries)), err, left)
 		}
-		log, err := e.svc.Records(t.Context(), consume.RecordsRequest{Topic: "a", Segment: seg.ID})
+		log, err := f.svc.Records(t.Context(), consume.RecordsRequest{Topic: "a", Segment: seg.ID})
 		if err != nil || len(messages(t, log.Deliveries)) != left || log.Next != 83 {
-			t.Errorf("%s: the log gives %d up to %d, %v, want %d", what, len(messages(t, log.Deliveries)), log.Next, err, left)
+			t.Errorf("%s: the log returned %d up to %d, %v, want %d", what, len(messages(t, log.Deliveries)), log.Next, err, left)
 		}
 		for off, there := range map[queue.Offset]bool{3: left > 3, 81: left > 0} {
-			if _, err := e.svc.Message(t.Context(), "a", queue.MessageID{Segment: seg.ID, Offset: off}); (err == nil) != there {
-				t.Errorf("%s: message %d: %v", what, off, err)
+			if _, err := f.svc.Message(t.Context(), "a", queue.MessageID{Segment: seg.ID, Offset: off}); (err == nil) != there {
+				t.Errorf("%s: message %d: got error %v, want readable %v", what, off, err, there)
 			}
 		}
-		backlog, err := e.svc.Backlog(t.Context(), m, sub, seg, 0)
+		backlog, err := f.svc.Backlog(t.Context(), m, sub, seg, 0)
 		if err != nil || backlog.Oldest != oldest {
-			t.Errorf("%s: backlog is %+v, %v, want %d", what, backlog, err, oldest)
+			t.Errorf("%s: backlog = %+v, %v; want Oldest %d", what, backlog, err, oldest)
 		}
-		st, err := e.svc.Status(t.Context(), "a", "sub")
+		st, err := f.svc.Status(t.Context(), "a", "sub")
 		if err != nil || st.Ready+st.InFlight != uint64(left) || st.HasOldest != (left > 0) || st.OldestAge >= time.Hour {
-			t.Errorf("%s: status is %+v, %v", what, st, err)
+			t.Errorf("%s: status = %+v, %v; want %d messages, none an hour old", what, st, err, left)
 		}
 	}
-	look("before", 83, e.clock().Add(-30*time.Minute))
-	e.pass(30*time.Minute - time.Millisecond)
-	look("a moment before", 83, e.clock().Add(time.Millisecond-time.Hour))
-	e.pass(time.Millisecond)
-	e.ack("a", held[:1]) // of a message that is too old: as of one that has expired
-	look("an hour after the first", 3, young)
-	got := e.claim("a", 100)
+	check("before", 83, f.Millis().Add(-30*time.Minute))
+	f.Advance(30*time.Minute - time.Millisecond)
+	check("a moment before", 83, f.Millis().Add(time.Millisecond-time.Hour))
+	f.Advance(time.Millisecond)
+	f.ack("a", held[:1]) // succeeds for an aged message, as it does for an expired one
+	check("an hour after the first", 3, young)
+	got := f.claim("a", 100)
 	wantOffsets(t, "claimed", got, 80, 81, 82)
-	e.release("a", got, consume.ReleaseOptions{})
-	e.pass(time.Hour)
-	look("after all", 0, 0)
-	if got := e.claim("a", 100); len(got) != 0 {
-		t.Errorf("claimed %v", offsets(got))
+	f.release("a", got, consume.ReleaseOptions{})
+	f.Advance(time.Hour)
+	check("after all", 0, 0)
+	if got := f.claim("a", 100); len(got) != 0 {
+		t.Errorf("claimed %v, want nothing", offsets(got))
 	}
-	if cur := e.cursor(m, seg); cur.Committed != 83 {
-		t.Errorf("the cursor stays at %+v", cur)
+	if cur := f.cursor(m, seg); cur.Committed != 83 {
+		t.Errorf("cursor = %+v, want Committed = 83", cur)
 	}
 }
 
-// beforePages does something before the first query.
-type beforePages struct {
+// beforeQueryStore calls a hook before the first query.
+type beforeQueryStore struct {
 	meta.Store
 	query func()
 }
 
-func (b *beforePages) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
-	if f := b.query; f != nil {
+func (b *beforeQueryStore) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
+	if hook := b.query; hook != nil {
 		b.query = nil
-		f()
+		hook()
 	}
 	return b.Store.Query(ctx, q)
 }
 
-// TestDroppedWhileReading: retention may drop a page after a reader has seen the head that leads to it.
-func TestDroppedWhileReading(t *testing.T) {
-	for name, read := range map[string]func(*env, *record.Segment) []msg{
-		"claim": func(e *env, _ *record.Segment) []msg { return e.claim("a", 2) },
-		"log": func(e *env, seg *record.Segment) []msg {
-			got, err := e.svc.Records(t.Context(), consume.RecordsRequest{Topic: "a", Segment: seg.ID, Limit: 2})
+// Retention may drop a page after a reader has read the head that points to it.
+func TestReadsSkipAPageThatIsDroppedMeanwhile(t *testing.T) {
+	for name, read := range map[string]func(*fixture, *record.Segment) []received{
+		"claim": func(f *fixture, _ *record.Segment) []received { return f.claim("a", 2) },
+		"log": func(f *fixture, seg *record.Segment) []received {
+			got, err := f.svc.Records(t.Context(), consume.RecordsRequest{Topic: "a", Segment: seg.ID, Limit: 2})
 			if err != nil {
 				t.Error(err)
 			}
@@ -95,22 +97,139 @@ func TestDroppedWhileReading(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			store := &beforePages{}
-			e := newEnv(t, options{change: func(d *consume.Deps) {
+			store := &beforeQueryStore{}
+			f := newFixture(t, options{change: func(d *consume.Deps) {
 				store.Store = d.Meta
 				d.Log = segment.New(segment.Deps{Meta: store, IDs: d.IDs, Clock: d.Clock})
 			}})
-			seg := e.topic("a", 1, nil).Open[0]
+			seg := f.createTopic("a", 1, nil).Open[0]
 			for range queue.RollRefs + 5 {
-				e.add(seg, false, numbered(1)...)
+				f.add(seg, false, numbered(1)...)
 			}
 			store.query = func() {
-				e.truncate(seg, queue.RollRefs)
-				if _, err := e.bare.Apply(t.Context(), meta.Delete{Key: record.PageKey(seg.ID, 0), Kind: meta.KindPage}); err != nil {
+				f.truncate(seg, queue.RollRefs)
+				if _, err := f.bare.Apply(t.Context(), meta.Delete{Key: record.PageKey(seg.ID, 0), Kind: meta.KindPage}); err != nil {
 					t.Error(err)
 				}
 			}
-			wantOffsets(t, name, read(e, seg), queue.RollRefs, queue.RollRefs+1)
+			wantOffsets(t, name, read(f, seg), queue.RollRefs, queue.RollRefs+1)
+		})
+	}
+}
+
+// sweep removes all records that the store may have expired by now.
+func (f *fixture) sweep() { f.Records.Sweep(f.Millis()) }
+
+// A dead letter whose payload record expires gets a copy, which follows the dead-letter topic's retention. One record
+// holds all copies of a transaction, and no object reference is written.
+func TestDeadLetterOutlivesItsSource(t *testing.T) {
+	const day = 24 * time.Hour
+	for name, keeps := range map[string]time.Duration{"for ever": 0, "for a month": 30 * day, "for a shorter time": day} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, options{})
+			m, dead := f.createWithDeadLetters(1, 1)
+			dead.Topic.Config.Retention.Age = keeps
+			f.payloadAge = 7 * day
+			f.add(m.Open[0], false, numbered(3)...)
+			f.add(m.Open[0], false, bodies("alone")...)
+			f.add(m.Open[0], true, bodies("an object")...)
+			got := f.claim("a", 10)
+			s := f.Count(func() { f.release("a", []received{got[0], got[2], got[3]}, consume.ReleaseOptions{}) })
+			teststore.WantOps(t, "release", s, "append 1, get cursor 1, get head 1, put payload 1, settle 1, transact 1")
+			s = f.Count(func() { f.release("a", got[4:], consume.ReleaseOptions{}) })
+			teststore.WantOps(t, "release of a message in an object", s, "append 1, get cursor 1, get head 1, put hold 1, settle 1, transact 1, trim 1")
+
+			want := []string{"m0", "m2", "alone", "an object"}
+			if keeps == day {
+				f.Advance(day - time.Minute)
+			} else {
+				f.Advance(7*day + 5*queue.GracePeriod) // the source's payload records have expired
+			}
+			f.sweep()
+			var have []string
+			for _, l := range f.claim("dead", 10) {
+				have = append(have, l.body)
+			}
+			wantSet(t, have, want)
+			f.Advance(31 * day)
+			f.sweep()
+			if got := f.peekAll(consume.PeekRequest{Topic: "dead"}); keeps == 0 && len(got) != len(want) || keeps != 0 && len(got) != 0 {
+				t.Errorf("a month later: got %v, want all dead letters if they are kept forever, and otherwise none", got)
+			}
+		})
+	}
+}
+
+func wantSet(t *testing.T, have, want []string) {
+	t.Helper()
+	count := make(map[string]int)
+	for _, s := range have {
+		count[s]++
+	}
+	for _, s := range want {
+		count[s]--
+	}
+	for s, n := range count {
+		if n != 0 {
+			t.Errorf("%q occurs %+d times too often: got %q, want %q", s, n, have, want)
+		}
+	}
+}
+
+// Whichever store call fails, no message is lost, and dead letters have their own bytes.
+func TestFaultsWhileCopyingDeadLetters(t *testing.T) {
+	eachStep(t, func(t *testing.T, plan *fault.Plan) {
+		f := newFixture(t, options{plan: plan})
+		m, _ := f.createWithDeadLetters(3, 1)
+		f.payloadAge = 24 * time.Hour
+		f.add(m.Open[0], false, numbered(3)...)
+		first := f.svc
+		f.useBareProcess()
+		got := f.claim("a", 3)
+		f.svc = first
+		_, _ = f.svc.Release(t.Context(), "a", "sub", receipts(got[:2]), consume.ReleaseOptions{DeadLetter: true})
+		f.wantAllAccountedFor(3, nil)
+		before := f.peekAll(consume.PeekRequest{Topic: "dead"})
+		f.Advance(f.payloadAge + 2*queue.GracePeriod)
+		f.sweep()
+		f.useBareProcess()
+		wantSet(t, f.peekAll(consume.PeekRequest{Topic: "dead"}), before)
+	})
+}
+
+// Messages whose payload record may soon be removed count as expired, for claims and reads, whatever the topic's
+// config is by then. None is reported as unreadable.
+func TestMessagesExpireBeforeTheirPayloadRecord(t *testing.T) {
+	for name, removed := range map[string]bool{"still there": false, "removed": true} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, options{})
+			m := f.createTopic("a", 1, nil)
+			f.payloadAge = 24 * time.Hour
+			f.add(m.Open[0], false, numbered(2)...)
+			f.Advance(f.payloadAge + queue.ClockSlack)
+			if got := f.claim("a", 1); len(got) != 1 || got[0].body != "m0" {
+				t.Errorf("at the end of the retention age: got %v, want m0", got)
+			}
+			f.Advance(queue.GracePeriod)
+			if removed {
+				f.Advance(queue.GracePeriod)
+				f.sweep()
+			}
+			f.payloadAge = 0
+			f.add(m.Open[0], false, bodies("new")...)
+			if got := f.claim("a", 10); len(got) != 1 || got[0].body != "new" {
+				t.Errorf("claimed %v, want only the new message", got)
+			}
+			got, err := f.svc.Peek(t.Context(), consume.PeekRequest{Topic: "a"})
+			if err != nil || len(messages(t, got.Deliveries)) != 1 {
+				t.Errorf("peek returned %v, %v; want one message", got.Deliveries, err)
+			}
+			if _, err := f.svc.Message(t.Context(), "a", queue.MessageID{Segment: m.Open[0].ID}); queue.CodeOf(err) != queue.CodeMessageNotFound {
+				t.Errorf("reading an expired message: got %v, want not found", err)
+			}
+			if cur := f.cursor(m, m.Open[0]); cur.Committed != 2 {
+				t.Errorf("cursor = %+v, want Committed = 2", cur)
+			}
 		})
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"context"
 	"encoding/binary"
 	"log/slog"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/segment"
@@ -17,31 +19,32 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Topics finds topics by name; *topics.Service is one.
+// Topics is the part of *topics.Service that a Service uses.
 type Topics interface {
-	// Open may answer from a cache.
+	// Open returns a topic's map, possibly from a cache.
 	Open(ctx context.Context, name string) (*topics.Map, error)
-	// Reload reads the store.
+	// Reload reads a topic's map from the store.
 	Reload(ctx context.Context, name string) (*topics.Map, error)
-	// Refresh reads the topic of a map again.
+	// Refresh reads the map of the same topic again.
 	Refresh(ctx context.Context, m *topics.Map) (*topics.Map, error)
-	// DeadLetterTopic may answer from a cache.
+	// DeadLetterTopic returns the map of a subscription's dead-letter topic, possibly from a cache.
 	DeadLetterTopic(ctx context.Context, source *topics.Map, sub *record.Subscription) (*topics.Map, error)
-	// RequestRebalance asks for more segments if the load allows it; pressed says that a store refuses updates.
-	RequestRebalance(ctx context.Context, m *topics.Map, pressed bool)
-	// Retained is what the topic's retention has dropped.
+	// RequestRebalance asks for more segments if the load justifies it. contended means that updates are conflicting or
+	// being throttled.
+	RequestRebalance(ctx context.Context, m *topics.Map, contended bool)
+	// Retained returns the counts of what the topic's retention has dropped.
 	Retained(ctx context.Context, m *topics.Map) (*record.Retained, error)
-	// SkipAll moves a subscription to the end.
+	// SkipAll moves a subscription to the end of its topic.
 	SkipAll(ctx context.Context, m *topics.Map, subscription string) error
 }
 
 // Promoter moves delayed messages that are due into their segments.
 type Promoter interface {
-	// Promote says how many it moved and when the next one is due; next is 0 for none.
+	// Promote returns how many messages it moved, and when the next one is due (0 if there is none).
 	Promote(ctx context.Context, m *topics.Map, now queue.Millis, want int) (promoted int, next queue.Millis, err error)
 }
 
-// Deps are what a Service stands on. Those before Logger are required.
+// Deps are the dependencies and settings of a Service. The fields before Logger are required.
 type Deps struct {
 	Meta      meta.Store
 	Presigner blob.Presigner
@@ -52,60 +55,61 @@ type Deps struct {
 	IDs       *queue.IDs
 	Clock     queue.Clock
 
-	// Logger hears of unreadable payloads and of dead letters that cannot move; nil drops it.
+	// Logger receives failures that no caller sees, such as unreadable payloads and dead letters that cannot be moved.
+	// Nil discards them.
 	Logger *slog.Logger
-	// DeadLettered hears how many messages were moved to a dead-letter topic; it may be nil.
+	// DeadLettered, unless nil, is called with the number of messages that were moved to a dead-letter topic.
 	DeadLettered func(messages int)
-	// Dropped is as in compact.Deps. It receives the number of aged-out messages that a claim has passed over; it may be nil.
+	// Dropped, unless nil, is called with the number of messages that a claim skipped because they were older than the
+	// retention age. It has the signature of compact.Deps.Dropped.
 	Dropped func(by map[record.DropReason]record.Dropped, unread uint64)
-	// Finished hears how many messages a subscription has acknowledged or moved there, of each at most once; it may be nil.
+	// Finished, unless nil, is called with the numbers of messages that a subscription has acknowledged and
+	// dead-lettered. Each message is reported at most once.
 	Finished func(sub *record.Subscription, acknowledged, dead int)
-	// MaxInlineBytes bounds the bodies of one inline answer where the way to the caller is narrow
-	// (Lambda: 6 MB); a larger body goes by reference. 0 means queue.MaxClaimBytes.
+	// MaxInlineBytes limits the bodies in one response, for transports with a size limit (6 MB on Lambda). A larger
+	// body is delivered by reference. 0 means queue.MaxClaimBytes.
 	MaxInlineBytes int64
-	// MaxCursorBytes is about the size from which a record of a cursor is split; 0 means DynamoDB's write unit.
+	// MaxCursorBytes is the approximate size above which a cursor record is split. 0 means one DynamoDB write unit.
 	MaxCursorBytes int
-	// Payloads says whether the store deletes payload records by itself.
+	// Payloads says whether the store expires payload records by itself.
 	Payloads record.PayloadExpiry
 }
 
 const (
-	// A long poll that hears no signal finds what other processes did by looking. The pauses between its looks
-	// double from pollFirst to pollShare for each open segment, as each is read, and to pollMax at most. On Lambda
-	// the reads of a consumer that waits so stay well below the price of the time that it waits (docs/internals/performance.md).
-	pollFirst = 100 * time.Millisecond
-	pollShare = 500 * time.Millisecond
-	pollMax   = 5 * time.Second
-
-	// headMaxAge bounds how long rolled messages are claimed without reading their segment's head, and with it how long a
-	// truncation by another process stays unseen.
-	headMaxAge = 2 * time.Second
-	// maxTries bounds how often one update of a cursor is tried again.
-	maxTries = 10
-	// workers bounds the store calls that one call makes at the same time.
-	workers = 8
-	// cleanupTimeout bounds the work that is done after the caller has gone away.
+	// maxAttempts limits the attempts at one cursor update.
+	maxAttempts = 10
+	// maxParallel limits the concurrent store calls of one request.
+	maxParallel = 8
+	// cleanupTimeout limits the work that continues after the caller has canceled.
 	cleanupTimeout = 5 * time.Second
-	// answerTime is what a long poll leaves of its caller's time for the last look and the answer.
-	answerTime = 500 * time.Millisecond
+	// coalescedTimeout limits an update for several requests, which none of their contexts can cancel.
+	coalescedTimeout = 30 * time.Second
+	// maxConflicts is how many updates of one claim may conflict before that counts as contention. Processes that claim
+	// from the same segment conflict occasionally.
+	maxConflicts = 2
 )
 
-// Service hands messages out. Safe for concurrent use. It keeps nothing but what the store confirms:
-// lower bounds of what only grows, and the locks of the cursors that it works on at the moment.
+// Service delivers messages to consumers. It is safe for concurrent use.
+//
+// All durable state is in the store. A Service only caches facts that stay true, such as lower bounds of values that
+// never decrease, and coordinates the requests that are in progress.
 type Service struct {
 	Deps
 
-	cursors *keylock.Group[cursorID, *turn]
-	acks    *keylock.Group[heldClaim, *acking]
-	watch   *watch
-	known   *knowledge
-	keys    *keyring
-	// ForDispatcher sets these. reading has the batches that are being read.
-	reading *keylock.Mutex[record.RefID]
-	apart   bool
+	// claims coalesces concurrent claims from one cursor, and acks concurrent acks of one claim.
+	claims *keylock.Group[cursorID, *claimWaiter]
+	acks   *keylock.Group[claimLocation, *ackWaiter]
+	polls  *longPollGroup
+	cache  *segmentCache
+	keys   *keyCache
+
+	// ForDispatcher sets these. batchReads serializes the reads of one batch, and separateClaims keeps coalesced
+	// requests from sharing a claim.
+	batchReads     *keylock.Mutex[record.RefID]
+	separateClaims bool
 }
 
-// New makes a Service.
+// New returns a Service.
 func New(d Deps) *Service {
 	d.MaxInlineBytes = cmp.Or(d.MaxInlineBytes, queue.MaxClaimBytes)
 	d.MaxCursorBytes = cmp.Or(d.MaxCursorBytes, 1000)
@@ -116,14 +120,18 @@ func New(d Deps) *Service {
 		d.Finished = func(*record.Subscription, int, int) {}
 	}
 	return &Service{
-		Deps: d, cursors: keylock.NewGroup[cursorID, *turn](maxTogether), acks: keylock.NewGroup[heldClaim, *acking](maxAcksTogether),
-		watch: newWatch(), known: newKnowledge(), keys: newKeyring(),
+		Deps:   d,
+		claims: keylock.NewGroup[cursorID, *claimWaiter](maxCoalescedClaims),
+		acks:   keylock.NewGroup[claimLocation, *ackWaiter](maxCoalescedAcks),
+		polls:  newLongPollGroup(),
+		cache:  newSegmentCache(),
+		keys:   newKeyCache(),
 	}
 }
 
-// subscription finds a topic and its subscription. One that the cached map does not know may be new,
-// so the map is read again before it is said to be absent.
-func (s *Service) subscription(ctx context.Context, topic, name string) (*topics.Map, *record.Subscription, error) {
+// openSubscription looks up a topic and one of its subscriptions. A subscription that the cached map lacks may be new,
+// so the map is reloaded before the subscription is reported as missing.
+func (s *Service) openSubscription(ctx context.Context, topic, name string) (*topics.Map, *record.Subscription, error) {
 	for _, open := range []func(context.Context, string) (*topics.Map, error){s.Topics.Open, s.Topics.Reload} {
 		m, err := open(ctx, topic)
 		if err != nil {
@@ -136,18 +144,19 @@ func (s *Service) subscription(ctx context.Context, topic, name string) (*topics
 			return nil, nil, err
 		}
 	}
-	return nil, nil, noSubscription(name)
+	return nil, nil, subscriptionNotFound(name)
 }
 
-func noSubscription(name string) error {
+func subscriptionNotFound(name string) error {
 	return &queue.Error{
 		Op: "open subscription", Subject: name, Kind: queue.KindNotFound, Code: queue.CodeSubscriptionNotFound,
 		Message: "the topic has no subscription of that name",
 	}
 }
 
-// segment finds a segment of a topic, in the store if the map does not have it; nil if the topic has none of that id.
-func (s *Service) segment(ctx context.Context, m *topics.Map, id queue.SegmentID) (*record.Segment, error) {
+// findSegment looks up a segment of a topic, and refreshes the map if it lacks the segment. It returns nil if the topic
+// has no such segment.
+func (s *Service) findSegment(ctx context.Context, m *topics.Map, id queue.SegmentID) (*record.Segment, error) {
 	if seg, err := m.Find(ctx, id); seg != nil || err != nil {
 		return seg, err
 	}
@@ -158,22 +167,19 @@ func (s *Service) segment(ctx context.Context, m *topics.Map, id queue.SegmentID
 	return m.Find(ctx, id)
 }
 
-// cursor reads a record of a cursor; nil if there is none.
-func (s *Service) cursor(ctx context.Context, key meta.Key) (*record.Cursor, error) {
-	cur, _, err := meta.Fetch[*record.Cursor](ctx, s.Meta, key)
-	if queue.Is(err, queue.KindNotFound) {
-		return nil, nil
+// isSealed reports whether a topic is sealed. Its map then has every segment that will ever exist, and the last
+// segments have sealed heads and no successors.
+func isSealed(m *topics.Map) bool { return m.Topic.State == record.TopicSealed }
+
+// reportContention asks for more segments if a cursor gets more updates than it can take, as producers do for a head.
+// More segments mean more cursors. A backlog is not contention, however large it is.
+func (s *Service) reportContention(ctx context.Context, m *topics.Map, conflicts int, err error) {
+	if conflicts > maxConflicts || queue.CodeOf(err) == queue.CodeThrottled {
+		s.Topics.RequestRebalance(ctx, m, true)
 	}
-	return cur, err
 }
 
-// newCursor is the cursor of a subscription that has taken nothing from a segment yet.
-func newCursor(sub *record.Subscription, seg *record.Segment, head *record.Head) *record.Cursor {
-	from := sub.StartOffset(seg, head)
-	return &record.Cursor{Subscription: sub.ID, Segment: seg.ID, Committed: from, Next: from}
-}
-
-// random is a number in [0, n).
+// random returns a number in [0, n).
 func (s *Service) random(n int) int {
 	if n <= 1 {
 		return 0
@@ -182,20 +188,30 @@ func (s *Service) random(n int) int {
 	return int(binary.BigEndian.Uint64(nonce[:8]) % uint64(n))
 }
 
-func canceled(ctx context.Context, op string) error {
-	return &queue.Error{Op: op, Kind: queue.KindCanceled, Err: context.Cause(ctx)}
+// waitToRetry backs off after a failed attempt, counted from 0. It returns false if ctx ends first.
+func waitToRetry(ctx context.Context, attempt int) bool {
+	return queue.Backoff{First: 5 * time.Millisecond, Last: 100 * time.Millisecond}.Wait(ctx, attempt, nil) == nil
 }
 
-// pause waits before a store is asked again; it reports false if ctx ended first.
-func pause(ctx context.Context, try int) bool {
-	return queue.Backoff{First: 5 * time.Millisecond, Last: 100 * time.Millisecond}.Wait(ctx, try, nil) == nil
-}
-
-// cursorIn is the cursor that a refused op found; nil if there was none.
-func cursorIn(r *meta.ConditionFailed) *record.Cursor {
-	if r.Current == nil {
-		return nil
+// parallel calls f for 0 to n-1, at most maxParallel calls at a time. Unlike an errgroup it works on the calling
+// goroutine and lets each worker start the next, so calls that never block need hardly any goroutines.
+func parallel(n int, f func(int)) {
+	if n == 1 {
+		f(0)
+		return
 	}
-	cur, _ := r.Current.Record.(*record.Cursor)
-	return cur
+	var wg sync.WaitGroup
+	var started atomic.Int64
+	var work func(spareWorkers int)
+	work = func(spareWorkers int) {
+		i := int(started.Add(1)) - 1
+		if spareWorkers > 0 && i+1 < n {
+			wg.Go(func() { work(spareWorkers - 1) })
+		}
+		for ; i < n; i = int(started.Add(1)) - 1 {
+			f(i)
+		}
+	}
+	work(maxParallel - 1)
+	wg.Wait()
 }

@@ -9,134 +9,145 @@ import (
 )
 
 const (
-	// StatusReads bounds the pages and indexes that Status looks at to find messages that have expired, were dropped or do not match.
+	// StatusReads limits the pages and indexes that Status reads to find messages that have expired, were dropped or do
+	// not match the filter.
 	StatusReads = 256
-	// leavesPerRead is how many leaves of cursors a status may read for each of these. A query gives up to a thousand.
+	// leavesPerRead is how many cursor leaves a status may read for each of those reads. One query returns up to a
+	// thousand.
 	leavesPerRead = 100
 )
 
-// Status counts the messages of a subscription, segment by segment, in the order of the topic's map.
-// Segments are read one after another while messages move, so the sums are of about one time. The
-// cost is two reads per segment, one more where the oldest message lies in a page, a search where some are too old, one if
-// retention may have dropped any, and what StatusReads allows.
+// Status counts a subscription's messages, segment by segment, in the order of the topic's map. The segments are read
+// while messages move, so the sums are not an exact snapshot.
+//
+// Each segment costs two reads, one more if its oldest message is in a page, and a search if some messages are older
+// than the retention age. The topic costs one read if retention may have dropped messages, and up to StatusReads more.
 //
 // Errors: NotFound with CodeTopicNotFound or CodeSubscriptionNotFound; the store's.
 func (s *Service) Status(ctx context.Context, topic, subscription string) (Status, error) {
-	m, sub, err := s.subscription(ctx, topic, subscription)
+	m, sub, err := s.openSubscription(ctx, topic, subscription)
 	if err != nil {
 		return Status{}, err
 	}
 	return s.StatusOf(ctx, m, sub, StatusReads)
 }
 
-// counting is one call of StatusOf.
-type counting struct {
-	sub           *record.Subscription
-	reads, leaves allowance
-}
-
-// StatusOf is Status for a topic that has been read, with reads in place of StatusReads.
+// StatusOf is like Status for a topic that has already been read. reads replaces StatusReads.
 func (s *Service) StatusOf(ctx context.Context, m *topics.Map, sub *record.Subscription, reads int64) (Status, error) {
 	m, sub, err := m.ViewFor(ctx, sub)
 	if err != nil {
 		return Status{}, err
 	}
 	now := s.Clock.Millis()
-	c := &counting{sub: sub, reads: allowance{most: reads}, leaves: allowance{most: reads * leavesPerRead}}
-	type part struct {
-		st     SegmentStatus
+	limits := &statusLimits{reads: readLimit{limit: reads}, leaves: readLimit{limit: reads * leavesPerRead}}
+	type result struct {
+		status SegmentStatus
 		oldest queue.Millis
 		err    error
 	}
-	parts := make([]part, len(m.Segments))
-	each(len(parts), func(i int) {
-		parts[i].st, parts[i].oldest, parts[i].err = s.segmentStatus(ctx, c, m.Segments[i], s.view(m, m.Segments[i], now).as(sub.Name))
+	results := make([]result, len(m.Segments))
+	parallel(len(results), func(i int) {
+		r, seg := &results[i], m.Segments[i]
+		r.status, r.oldest, r.err = s.segmentStatus(ctx, sub, seg, s.newView(m, seg, now).forReader(sub.Name), limits)
 	})
-	var out Status
-	truncated := false
-	if out.Ready, err = m.MessagesBeyondView(ctx); err != nil {
+
+	var total Status
+	if total.Ready, err = m.MessagesBeyondView(ctx); err != nil {
 		return Status{}, err
 	}
-	out.UpperBound = out.Ready > 0
-	for i := range parts {
-		p := &parts[i]
-		if p.err != nil {
-			return Status{}, p.err
+	total.UpperBound = total.Ready > 0
+	truncated, allSealed := false, true
+	for i := range results {
+		r := &results[i]
+		if r.err != nil {
+			return Status{}, r.err
 		}
-		out.Segments = append(out.Segments, p.st)
-		out.Ready += p.st.Ready
-		out.InFlight += p.st.InFlight
-		out.Delayed += p.st.Delayed
-		out.Unreadable += p.st.unreadable
-		out.UpperBound = out.UpperBound || p.st.unseen
-		truncated = truncated || p.st.truncated
-		if p.oldest != 0 {
-			out.OldestAge, out.HasOldest = max(out.OldestAge, now.Sub(p.oldest)), true
+		total.Segments = append(total.Segments, r.status)
+		total.Ready += r.status.Ready
+		total.InFlight += r.status.InFlight
+		total.Delayed += r.status.Delayed
+		total.Unreadable += r.status.unreadable
+		total.UpperBound = total.UpperBound || r.status.upperBound
+		truncated, allSealed = truncated || r.status.truncated, allSealed && r.status.sealed
+		if r.oldest != 0 {
+			total.OldestAge, total.HasOldest = max(total.OldestAge, now.Sub(r.oldest)), true
 		}
 	}
-	out.End, out.TopicPaused = out.atEnd(m), m.Topic.Paused
+	total.End = isSealed(m) && allSealed && total.Ready+total.InFlight+total.Delayed == 0
+	total.TopicPaused = m.Topic.Paused
 	if truncated || mayHaveAged(m.Topic, now) {
-		kept, err := s.Topics.Retained(ctx, m)
+		retained, err := s.Topics.Retained(ctx, m)
 		if err != nil {
 			return Status{}, err
 		}
-		out.Dropped = kept.Unread[sub.Name]
+		total.Dropped = retained.Unread[sub.Name]
 	}
-	return out, nil
+	return total, nil
 }
 
-func (s *Service) segmentStatus(ctx context.Context, c *counting, seg *record.Segment, v *view) (SegmentStatus, queue.Millis, error) {
-	sub := c.sub
-	cur, err := s.cursor(ctx, record.CursorKey(sub.ID, seg.ID))
+// statusLimits are the limits that all segments of one status share.
+type statusLimits struct {
+	reads, leaves readLimit
+}
+
+// segmentStatus counts a subscription's messages in one segment. It also returns when the oldest of them became
+// visible, or 0.
+func (s *Service) segmentStatus(
+	ctx context.Context, sub *record.Subscription, seg *record.Segment, v *segmentView, limits *statusLimits,
+) (SegmentStatus, queue.Millis, error) {
+	cur, err := s.readCursor(ctx, record.CursorKey(sub.ID, seg.ID))
 	if err != nil {
 		return SegmentStatus{}, 0, err
 	}
-	// The head is read after the cursor, so that it is never behind it.
-	if err := v.load(ctx); err != nil {
+	// The head is read after the cursor, so that it is never behind the cursor.
+	if err := v.loadHead(ctx); err != nil {
 		return SegmentStatus{}, 0, err
 	}
-	if err := v.skipOld(ctx); err != nil {
+	if err := v.skipAged(ctx); err != nil {
 		return SegmentStatus{}, 0, err
 	}
 	if cur == nil {
 		cur = newCursor(sub, seg, v.head)
 	}
-	st := SegmentStatus{Segment: seg.ID, Committed: cur.Committed, Next: cur.Next, End: v.head.Next, truncated: v.head.Start > 0}
-	st.closed = v.head.Sealed
-	list := appendUnfinished([]unfinished{{OffsetRange: record.OffsetRange{Lo: cur.Next, Hi: v.head.Next}}}, sub, cur, v.now)
-	for leaf, err := range s.leavesOf(ctx, cur) {
+	st := SegmentStatus{
+		Segment: seg.ID, Committed: cur.Committed, Next: cur.Next, End: v.head.Next, truncated: v.head.Start > 0, sealed: v.head.Sealed,
+	}
+	ranges := appendUnfinished([]unfinishedRange{{OffsetRange: record.OffsetRange{Lo: cur.Next, Hi: v.head.Next}}}, sub, cur, v.now)
+	for leaf, err := range s.allLeaves(ctx, cur) {
 		if err != nil {
 			return SegmentStatus{}, 0, err
 		}
-		if st.unseen = !c.leaves.take(); st.unseen {
-			rest := record.OffsetRange{Lo: leaf.LeafRange().Lo, Hi: cur.Leaves.End}
-			if sub.TracksKeys() { // its leaves come key by key
-				rest.Lo = sub.StartOffset(seg, v.head)
+		if !limits.leaves.take() {
+			unread := record.OffsetRange{Lo: leaf.LeafRange().Lo, Hi: cur.Leaves.End}
+			if sub.TracksKeys() { // its leaves come in key order, so the unread ones may cover any offset
+				unread.Lo = sub.StartOffset(seg, v.head)
 			}
-			list, st.Committed = appendRest(list, rest), min(st.Committed, rest.Lo)
+			ranges, st.Committed, st.upperBound = appendAsClaimable(ranges, unread), min(st.Committed, unread.Lo), true
 			break
 		}
-		if list = appendUnfinished(list, sub, leaf, v.now); leaf.Due(sub) != 0 {
+		if ranges = appendUnfinished(ranges, sub, leaf, v.now); leaf.Due(sub) != 0 {
 			st.Committed = min(st.Committed, leaf.Committed)
 		}
 	}
-	// The cursor follows a truncation with the next claim.
+	// The cursor catches up with a truncation only at the next claim.
 	st.Committed, st.Next = max(st.Committed, v.head.Start), max(st.Next, v.head.Start)
-	n := census{view: v, reads: &c.reads, filter: sub.Filter.Headers}
-	err = n.count(ctx, list)
-	st.Ready, st.InFlight, st.Delayed = n.of[claimable], n.of[claimed], n.of[hidden]
-	st.unreadable, st.unseen = n.unreadable, st.unseen || n.unseen
-	return st, n.oldest, err
+	counter := backlogCounter{view: v, reads: &limits.reads, filter: sub.Filter.Headers}
+	err = counter.count(ctx, ranges)
+	st.Ready, st.InFlight, st.Delayed = counter.byState[stateClaimable], counter.byState[stateInFlight], counter.byState[stateHidden]
+	st.unreadable, st.upperBound = counter.unreadable, st.upperBound || counter.upperBound
+	return st, counter.oldest, err
 }
 
-// appendRest adds the messages of r that list says nothing of, as if all could be claimed.
-func appendRest(list []unfinished, r record.OffsetRange) []unfinished {
-	known := make([]record.OffsetRange, len(list))
-	for i := range list {
-		known[i] = list[i].OffsetRange
+// Purge makes a subscription skip all of its unfinished messages, and ends its claims. It returns how many messages
+// Status counted just before. Errors are as for Status.
+func (s *Service) Purge(ctx context.Context, topic, subscription string) (uint64, error) {
+	m, err := s.Topics.Reload(ctx, topic)
+	if err != nil {
+		return 0, err
 	}
-	for _, rest := range without([]record.OffsetRange{r}, union(known)) {
-		list = append(list, unfinished{OffsetRange: rest})
+	st, err := s.Status(ctx, m.Name, subscription)
+	if err != nil {
+		return 0, err
 	}
-	return list
+	return st.Ready + st.InFlight + st.Delayed, s.Topics.SkipAll(ctx, m, subscription)
 }

@@ -12,179 +12,186 @@ import (
 // ClaimRequest asks for messages of a subscription.
 type ClaimRequest struct {
 	Topic, Subscription string
-	// MaxMessages is 1 to queue.MaxClaimMessages; 0 takes queue.DefaultClaimMessages.
+	// MaxMessages is 1 to queue.MaxClaimMessages; 0 means queue.DefaultClaimMessages.
 	MaxMessages int
-	// MaxBytes bounds the bodies together, 1 to queue.MaxClaimBytes; 0 takes
-	// queue.DefaultClaimBytes. The first message is delivered even if it is larger (by
-	// reference if it is larger than Deps.MaxInlineBytes). Under ByReference 0 means no bound.
+	// MaxBytes limits the total size of the bodies, 1 to queue.MaxClaimBytes. 0 means queue.DefaultClaimBytes, or no
+	// limit with ByReference. The first message is delivered even if it is larger, by reference if it exceeds
+	// Deps.MaxInlineBytes.
 	MaxBytes int64
-	// Wait is how long to wait for a first message, 0 to queue.MaxWait.
+	// Wait is how long to wait for the first message, 0 to queue.MaxWait.
 	Wait time.Duration
-	// Visibility is the claim's visibility timeout; 0 takes the subscription's.
+	// Visibility is the claim's visibility timeout; 0 means the subscription's.
 	Visibility time.Duration
-	// StayVisible is a visibility timeout of 0: the delivery counts, and its receipt holds until the message is claimed again.
+	// StayVisible sets a visibility timeout of 0. The delivery counts, and its receipt is valid until the message is
+	// claimed again.
 	StayVisible bool
-	// FIFO selects messages as an SQS FIFO queue does, if the subscription keeps the order of keys: as many of one key as
-	// possible, and a message waits only for earlier messages of its key. The deliveries of each key are adjacent.
+	// FIFO selects messages as an SQS FIFO queue does, if the subscription is ordered by key: the claim takes as many
+	// messages of one key as it can, and a message waits only for earlier messages of its key. The deliveries of each
+	// key are adjacent.
 	FIFO bool
-	// EndIfReplaced ends the wait with an empty result when the names lead to a subscription that was created during the call.
+	// EndIfReplaced ends the wait with an empty result if the names come to refer to a subscription that was created
+	// during the request.
 	EndIfReplaced bool
-	// ByReference asks for presigned references in place of bodies.
+	// ByReference asks for presigned references instead of bodies.
 	ByReference bool
 	// Selector, unless nil, restricts the claim to some messages.
 	Selector *Selector
-	// Ack are receipts to acknowledge first, at most queue.MaxClaimReceipts: where they are of the segment that the claim
-	// is from, in the same update.
+	// Ack lists receipts to acknowledge first, at most queue.MaxClaimReceipts. Receipts of a segment that the request
+	// claims from are acknowledged in the same update.
 	Ack []queue.Receipt
 }
 
-// Claimed is the answer of a claim; empty if there was nothing. The deliveries are in no particular order,
-// or, of a subscription that keeps each key's messages in order, in the order of each segment's offsets.
+// Claimed is the result of a claim.
 type Claimed struct {
+	// Deliveries is empty if nothing was available. If the subscription is ordered by key, the deliveries of each
+	// segment are in offset order; otherwise they are in no particular order.
 	Deliveries []Delivery
-	// Subscription is the ID of the subscription that the deliveries are from. A seek or a link may change it during the wait.
+	// Subscription is the ID of the subscription that the deliveries are from. A seek or a link switch may change it
+	// during the wait.
 	Subscription queue.SubscriptionID
-	// Acked has an error, or nil, for each receipt of the request's Ack, as Service.Ack returns them.
+	// Acked has an error, or nil, for each receipt in the request's Ack, as Service.Ack returns them.
 	Acked []error
-	// End: the topic is sealed and the subscription has finished all of its messages. Only a seek changes that.
+	// End is true if the topic is sealed and the subscription has finished all of its messages. Only a seek changes
+	// that.
 	End bool
-	// Paused: the subscription or its topic is.
+	// Paused is true if the subscription or its topic is paused.
 	Paused bool
-	// More: the answer is empty because the call has skipped, or passed over for its Selector, as many messages as one may.
-	// The next goes on from there.
+	// More is true if the result is empty only because the request reached its limit on messages that are skipped by
+	// the filter or the Selector. The next claim continues from there.
 	More bool
-	// Next is when a delay, retry or claim ends, as far as the call has looked; 0 if none does.
+	// Next is the earliest end of a delay, retry delay or claim that the request saw; 0 if it saw none.
 	Next queue.Millis
 }
 
-// Delivery is a run of consecutive messages of one segment, under one claim, whose bytes lie in one
-// batch or payload.
+// Delivery is a run of consecutive messages of one segment, under one claim, whose bytes are in one batch or payload.
 type Delivery struct {
 	Segment queue.SegmentID
-	// Offset is the first message's; Count the number of messages.
+	// Offset is the offset of the first message, and Count the number of messages.
 	Offset queue.Offset
 	Count  int
 	Claim  queue.ClaimID
 	// Attempt is the delivery count of each message, from 1.
 	Attempt uint32
-	// ClaimExpires is when the claim ends unless extended; 0 for a peek.
+	// ClaimExpires is when the claim expires unless it is extended; 0 for a peek.
 	ClaimExpires queue.Millis
-	// FirstDelivered is when the messages were first claimed, if the subscription keeps that.
+	// FirstDelivered is when the messages were first claimed, if the subscription records that.
 	FirstDelivered queue.Millis
 	// ClaimedFrom is the record of Segment; nil for a peek.
 	ClaimedFrom *record.Segment
-	// Ref says where the bytes are and carries times and headers that count for all messages.
+	// Ref locates the bytes, and carries the times and headers that apply to all of the messages.
 	Ref *record.Ref
-	// First is the batch record of the first message (Ref.First is the whole ref's).
+	// First is the position of the first message in its batch. (Ref.First is that of the whole ref.)
 	First uint32
-	// Data is the whole encoded batch, or the body of a payload ref, for an inline delivery;
-	// nil if Presigned is set. It must not be changed.
+	// Data is the whole encoded batch, or the body of a payload ref. It is nil if Presigned is set, and must not be
+	// modified.
 	Data []byte
-	// Opened is the index of Data if that is a batch.
+	// Opened is the parsed index of Data, if Data is a batch.
 	Opened *batch.Index
-	// Presigned, for a delivery by reference, lets the client fetch the object; Index is then
-	// the batch's header and index (nil for a payload), which tells keys, headers and spans.
+	// Presigned is set for a delivery by reference, and lets the client fetch the object. Index then holds the batch's
+	// encoded header and index, which list keys, headers and byte ranges; it is nil for a payload.
 	Presigned        *blob.Request
 	PresignedExpires queue.Millis
 	Index            []byte
 }
 
-// ReleaseOptions says how messages are given back.
+// ReleaseOptions control how messages are released.
 type ReleaseOptions struct {
-	// Delay is how long they stay hidden; 0 to queue.MaxVisibilityTimeout. Without HasDelay the
-	// subscription's backoff decides, and without that they are claimable at once.
+	// Delay is how long the messages stay hidden, 0 to queue.MaxVisibilityTimeout. Without HasDelay the subscription's
+	// backoff applies, and without a backoff the messages are claimable at once.
 	Delay    time.Duration
 	HasDelay bool
-	// Uncounted: this delivery does not count towards max_deliveries.
+	// Uncounted keeps this delivery from counting towards max_deliveries.
 	Uncounted bool
-	// Reason goes with the message, to the dead-letter topic if it ends there; at most 256
-	// bytes of UTF-8.
+	// Reason stays with the messages, and follows them to the dead-letter topic. It is at most 256 bytes of UTF-8.
 	Reason string
-	// DeadLetter sends the messages to the dead-letter topic now.
+	// DeadLetter moves the messages to the dead-letter topic now.
 	DeadLetter bool
 }
 
-// PeekRequest asks to see messages without claiming them, segment after segment.
+// PeekRequest asks for messages without claiming them, segment by segment.
 type PeekRequest struct {
 	Topic string
-	// Subscription, if set, shows only what its filter matches. A page may then be empty and not the last.
+	// Subscription, if set, restricts the peek to messages that match its filter. A page may then be empty without
+	// being the last.
 	Subscription string
-	// Segment, if set, is the only one read.
+	// Segment, if set, is the only segment to read.
 	Segment queue.SegmentID
-	// Offset is where reading starts in Segment.
+	// Offset is where to start in Segment.
 	Offset queue.Offset
-	// From, if not 0, skips messages that were visible before it. Where refs of one page are not in
-	// order of their visible times it is exact to the ref, not to the message.
+	// From, unless 0, skips messages that became visible before it. If the refs of a page are not in the order of their
+	// visible times, it is accurate to the ref, not to the message.
 	From queue.Millis
-	// Cursor is a Peeked.Next to go on from; the other fields must be as they were then.
+	// Cursor is the Peeked.Next of the previous page. The other fields must be unchanged.
 	Cursor string
-	// Limit is 1 to queue.MaxPageSize; 0 takes queue.DefaultPageSize.
+	// Limit is 1 to queue.MaxPageSize; 0 means queue.DefaultPageSize.
 	Limit int
 }
 
-// Peeked is a page of a peek. Next is where to go on; empty at the end.
+// Peeked is one page of a peek. Next is the cursor of the following page, or empty on the last page.
 type Peeked struct {
 	Deliveries []Delivery
 	Next       string
 }
 
-// RecordsRequest asks for a part of a segment, read as a log.
+// RecordsRequest asks for part of a segment, read as a log.
 type RecordsRequest struct {
 	Topic   string
 	Segment queue.SegmentID
-	// Offset is the first message wanted. One that was truncated stands for the first that was not.
+	// Offset is the first message to read. If it was truncated, the read starts at the first message that was not.
 	Offset queue.Offset
-	// Limit is 1 to queue.MaxPageSize; 0 takes queue.DefaultPageSize.
+	// Limit is 1 to queue.MaxPageSize; 0 means queue.DefaultPageSize.
 	Limit int
-	// Wait is how long to wait for a first message at the end of the log, 0 to queue.MaxWait.
+	// Wait is how long to wait for a message at the end of the log, 0 to queue.MaxWait.
 	Wait time.Duration
 	// IncludeRedriven also returns the messages that were redriven to a single subscription.
 	IncludeRedriven bool
 }
 
-// Records is a part of a segment.
+// Records is part of a segment, read as a log.
 type Records struct {
 	Deliveries []Delivery
-	// Next is where to read on. It moves past messages that have expired or were truncated.
+	// Next is the offset to continue from. It moves past messages that have expired or were truncated.
 	Next queue.Offset
-	// Dropped is how many messages from the request's Offset on were dropped by truncation, a purge or retention.
+	// Dropped counts the messages from the request's Offset on that truncation, a purge or retention has dropped.
 	Dropped uint64
-	// End: the segment is sealed and Next is its end; what follows is in Successors.
+	// End is true if the segment is sealed and Next is its end. The log then continues in Successors.
 	End        bool
 	Successors []queue.SegmentID
 }
 
-// Status counts a subscription's messages. Those that have expired, were dropped or do not match its filter are neither Ready nor Delayed.
+// Status counts a subscription's messages. Messages that have expired, were dropped or do not match the filter are
+// neither Ready nor Delayed.
 type Status struct {
-	// Ready may be claimed now, or once earlier messages of the same key are done. InFlight are claimed. Delayed have
-	// failed and are still hidden, or go to the dead-letter topic with the next claim.
+	// Ready messages can be claimed now, or once earlier messages of their key are done. InFlight messages are claimed.
+	// Delayed messages have failed, and are either still hidden or go to the dead-letter topic with the next claim.
 	Ready, InFlight, Delayed uint64
-	// UpperBound says that there were too many to look at all: a consumer gets at most Ready.
+	// UpperBound is true if there were too many messages to examine. A consumer then gets at most Ready.
 	UpperBound bool
-	// Unreadable are those of them whose payload was gone or damaged when they were last claimed, and which will be tried again.
+	// Unreadable counts the messages, among those above, whose payload was missing or damaged when they were last
+	// claimed. They will be retried.
 	Unreadable uint64
-	// OldestAge is how long the oldest message that is not done has been visible, if HasOldest.
+	// OldestAge is how long the oldest unfinished message has been visible. It is valid if HasOldest is true.
 	OldestAge time.Duration
 	HasOldest bool
-	// Dropped is how many messages the topic's retention dropped before the subscription had finished them.
+	// Dropped counts the messages that the topic's retention dropped before the subscription had finished them.
 	Dropped  uint64
 	Segments []SegmentStatus
-	// End is as in Claimed.
+	// End has the same meaning as in Claimed.
 	End bool
-	// TopicPaused: claims get nothing, even if the subscription itself is not paused.
+	// TopicPaused is true if the topic is paused. Claims then return nothing, even if the subscription is not paused.
 	TopicPaused bool
 }
 
 // SegmentStatus is a subscription's state in one segment.
 type SegmentStatus struct {
 	Segment queue.SegmentID
-	// Committed: all messages below are done. Next is the first message that was never claimed, End the offset
-	// after the last.
+	// All messages below Committed are done. Next is the first message that was never claimed, and End is the offset
+	// after the last message.
 	Committed, Next, End     queue.Offset
 	Ready, InFlight, Delayed uint64
 
 	truncated  bool // retention has dropped messages
-	closed     bool // the head is sealed
-	unseen     bool // Ready is an upper bound
+	sealed     bool // the head is sealed
+	upperBound bool // Ready is an upper bound
 	unreadable uint64
 }

@@ -2,7 +2,9 @@ package consume
 
 import (
 	"context"
+	"log/slog"
 	"sort"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -11,68 +13,68 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// view finds the refs of one segment for one call. It reads the head at most once, and not at all
-// if only pages are needed and the head was read a moment ago. Not safe for concurrent use.
-type view struct {
+// headMaxAge limits how long messages in pages are claimed without reading their segment's head, and so how long a
+// truncation by another process goes unnoticed.
+const headMaxAge = 2 * time.Second
+
+// segmentView finds the refs of one segment for one request. It normally reads the head at most once, and not at all if
+// only pages are needed and this process read the head a moment ago. It is not safe for concurrent use.
+type segmentView struct {
 	s   *Service
 	m   *topics.Map
 	id  queue.SegmentID
 	now queue.Millis
-	// keeps is what the topic keeps: its age counts by the clock, however late the compactor is.
-	keeps record.Retention
-	// aged are the messages that scans have passed over because of the retention age.
+	// retention is the topic's. Its age limit applies by the clock, however far behind the compactor is.
+	retention record.Retention
+	// aged are the messages that scans have discarded because of the retention age.
 	aged []record.OffsetRange
-	// If selective, messages that were redriven for another than reader are left out.
+	// If hasReader is set, messages that were redriven to a subscription other than reader are left out.
 	reader    string
-	selective bool
+	hasReader bool
 
-	// head is as the topic sees it. bounded says that nothing can be read without it: the segment is inherited, or all of it truncated.
-	head    *record.Head
-	bounded bool
-	// refs are those of the tail or page that was used last.
+	// head is the segment's head as this topic sees it; nil until loadHead has run.
+	head *record.Head
+	// needsHead is set if nothing can be read without the head, because the segment is inherited or entirely truncated.
+	needsHead bool
+	// refs are the refs of the tail or page that was used last.
 	refs []segment.Located
-	// start is the first offset that is known to be readable.
+	// start is the first offset that is not known to be truncated.
 	start queue.Offset
 }
 
-func (s *Service) view(m *topics.Map, seg *record.Segment, now queue.Millis) *view {
-	v := &view{s: s, m: m, id: seg.ID, now: now, keeps: m.Topic.Config.Retention}
+func (s *Service) newView(m *topics.Map, seg *record.Segment, now queue.Millis) *segmentView {
+	v := &segmentView{s: s, m: m, id: seg.ID, now: now, retention: m.Topic.Config.Retention}
 	start := m.Topic.Start.At(seg.ID, seg.Epoch).Offset
-	if v.bounded = start == queue.MaxOffset || m.Inherits(seg.Epoch); !v.bounded {
-		v.start = max(start, s.known.seen(seg.ID).start)
+	if v.needsHead = start == queue.MaxOffset || m.Inherits(seg.Epoch); !v.needsHead {
+		v.start = max(start, s.cache.head(seg.ID).start)
 	}
 	return v
 }
 
-// expired reports whether no message of a ref is readable any more, or ever was for this reader.
-func (v *view) expired(ref *record.Ref, now queue.Millis) bool {
-	return v.s.Payloads.Unreadable(ref, now) || v.keeps.Expired(ref, now) || v.foreign(ref)
+// forReader restricts the view to what a subscription may see, or to what a log reader may see if subscription is
+// empty. It returns v.
+func (v *segmentView) forReader(subscription string) *segmentView {
+	v.reader, v.hasReader = subscription, true
+	return v
 }
 
-// skipOld moves start over the messages that are too old by the clock, for counts. The head has been read.
-func (v *view) skipOld(ctx context.Context) error {
-	if v.keeps.Age == 0 || v.start >= v.head.Next {
-		return nil
-	}
-	loc, ok, err := v.s.refAt(ctx, v, v.start)
-	if err != nil || !ok || !v.keeps.Expired(loc.Ref, v.now) {
-		return err
-	}
-	for loc, err := range v.s.Log.Since(ctx, v.head, v.now.Add(-v.keeps.Age)) {
-		if err != nil {
-			return err
-		}
-		if !v.keeps.Expired(loc.Ref, v.now) {
-			v.start = max(v.start, min(loc.Offset, v.head.Next))
-			return nil
-		}
-	}
-	v.start = v.head.Next
-	return nil
+// unavailable reports whether none of a ref's messages can be delivered: they have expired, or are meant for another
+// reader.
+func (v *segmentView) unavailable(ref *record.Ref, now queue.Millis) bool {
+	return v.s.Payloads.Unreadable(ref, now) || v.retention.Expired(ref, now) || v.forOtherReader(ref)
 }
 
-// load reads the head unless it was read.
-func (v *view) load(ctx context.Context) error {
+// forOtherReader reports whether a ref was redriven to a subscription other than the view's reader.
+func (v *segmentView) forOtherReader(ref *record.Ref) bool {
+	if !v.hasReader || len(ref.Headers) == 0 {
+		return false
+	}
+	target := segment.TargetSubscription(ref)
+	return target != "" && target != v.reader
+}
+
+// loadHead reads the head unless the view has it.
+func (v *segmentView) loadHead(ctx context.Context) error {
 	if v.head != nil {
 		return nil
 	}
@@ -80,29 +82,30 @@ func (v *view) load(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	v.s.known.see(h, v.now)
+	v.s.cache.noteHead(h, v.now)
 	v.head = v.m.VisibleHead(h)
 	v.start = max(v.start, v.head.Start)
 	return nil
 }
 
-// reset forgets what was read.
-func (v *view) reset() { v.head, v.refs = nil, nil }
+// reset forgets the head and the refs.
+func (v *segmentView) reset() { v.head, v.refs = nil, nil }
 
-// at finds the ref that has the message at off, which is not below start; ok is false at or past the end of the segment.
-func (v *view) at(ctx context.Context, off queue.Offset) (loc segment.Located, ok bool, err error) {
+// refAt returns the ref that has the message at off, which must not be below v.start. ok is false at or past the end of
+// the segment.
+func (v *segmentView) refAt(ctx context.Context, off queue.Offset) (loc segment.Located, ok bool, err error) {
 	if v.head == nil {
-		fresh := v.now.Sub(v.s.known.seen(v.id).at) < headMaxAge
-		if !fresh || v.bounded || off >= v.s.Log.TailFirst(v.id) {
-			if err := v.load(ctx); err != nil {
+		recent := v.now.Sub(v.s.cache.head(v.id).readAt) < headMaxAge
+		if !recent || v.needsHead || off >= v.s.Log.TailFirst(v.id) {
+			if err := v.loadHead(ctx); err != nil {
 				return segment.Located{}, false, err
 			}
 		}
 	}
-	if v.head != nil && (off >= v.head.Next || v.bounded && off < v.start) {
+	if v.head != nil && (off >= v.head.Next || v.needsHead && off < v.start) {
 		return segment.Located{}, false, nil
 	}
-	if loc, ok = find(v.refs, off); ok {
+	if loc, ok = v.loadedRefAt(off); ok {
 		return loc, true, nil
 	}
 	if v.head != nil && off >= v.head.TailFirst {
@@ -110,12 +113,54 @@ func (v *view) at(ctx context.Context, off queue.Offset) (loc segment.Located, o
 	} else if v.refs, err = v.s.Log.PageRefs(ctx, v.id, off); err != nil {
 		return segment.Located{}, false, err
 	}
-	loc, ok = find(v.refs, off)
+	loc, ok = v.loadedRefAt(off)
 	return loc, ok, nil
 }
 
-// ahead is about how many messages there are from off on, as far as at has looked; never negative.
-func (v *view) ahead(off queue.Offset) int {
+// locate is like refAt, but for an offset that may have been truncated.
+func (v *segmentView) locate(ctx context.Context, off queue.Offset) (loc segment.Located, ok, truncated bool, err error) {
+	if off >= v.start {
+		if loc, ok, err = v.refAt(ctx, off); queue.Is(err, queue.KindCorrupt) {
+			// A truncation may have deleted the page after the head was read. Only a new read of the head can show
+			// that.
+			old := v.head
+			if v.head = nil; v.loadHead(ctx) != nil {
+				v.head = old
+			}
+		}
+	}
+	if off < v.start { // reading the head may just have raised start
+		return segment.Located{}, false, true, nil
+	}
+	return loc, ok, false, err
+}
+
+// readableRefAt is like refAt, but starts no lower than v.start, and logs an unreadable page and treats it as absent.
+func (v *segmentView) readableRefAt(ctx context.Context, off queue.Offset) (segment.Located, bool, error) {
+	loc, ok, err := v.refAt(ctx, max(off, v.start))
+	if isUnreadable(err) {
+		v.s.Logger.LogAttrs(ctx, slog.LevelWarn, "a page of refs cannot be read", slog.Any("error", err))
+		return segment.Located{}, false, nil
+	}
+	return loc, ok, err
+}
+
+// loadedRefAt returns the ref that has the message at off, if it is in the tail or page that was used last.
+func (v *segmentView) loadedRefAt(off queue.Offset) (segment.Located, bool) {
+	refs := v.loadedRefsFrom(off)
+	if len(refs) == 0 || refs[0].Offset > off {
+		return segment.Located{}, false
+	}
+	return refs[0], true
+}
+
+// loadedRefsFrom returns the refs from off on in the tail or page that was used last.
+func (v *segmentView) loadedRefsFrom(off queue.Offset) []segment.Located {
+	return v.refs[sort.Search(len(v.refs), func(i int) bool { return v.refs[i].End() > off }):]
+}
+
+// countFrom returns how many messages there are from off on, as far as the view has read. It is never negative.
+func (v *segmentView) countFrom(off queue.Offset) int {
 	end := off
 	switch {
 	case v.head != nil:
@@ -126,38 +171,8 @@ func (v *view) ahead(off queue.Offset) int {
 	return int(max(end, off) - off)
 }
 
-func find(refs []segment.Located, off queue.Offset) (segment.Located, bool) {
-	i := sort.Search(len(refs), func(i int) bool { return refs[i].End() > off })
-	if i == len(refs) || refs[i].Offset > off {
-		return segment.Located{}, false
-	}
-	return refs[i], true
-}
-
-// following are the refs from off on that were read together with the one that at found last.
-func (v *view) following(off queue.Offset) []segment.Located {
-	return v.refs[sort.Search(len(v.refs), func(i int) bool { return v.refs[i].End() > off }):]
-}
-
-// locate is at for an offset that may have been truncated: then gone is set.
-func (v *view) locate(ctx context.Context, off queue.Offset) (loc segment.Located, ok, gone bool, err error) {
-	if off >= v.start {
-		if loc, ok, err = v.at(ctx, off); queue.Is(err, queue.KindCorrupt) {
-			// The page may be gone because of a truncation, perhaps since the head was read: only a new read tells.
-			old := v.head
-			if v.head = nil; v.load(ctx) != nil {
-				v.head = old
-			}
-		}
-	}
-	if off < v.start { // perhaps as the head says that was read just now
-		return segment.Located{}, false, true, nil
-	}
-	return loc, ok, false, err
-}
-
-// rec is what the index of a batch says of a message.
-type rec struct {
+// indexEntry is what a batch's index says about one message.
+type indexEntry struct {
 	bytes   int64
 	expires queue.Millis
 	slot    queue.Slot
@@ -165,84 +180,61 @@ type rec struct {
 	headers batch.Headers
 }
 
-// records reads what a ref's index says of its messages r; nil if it will never be readable.
-func (v *view) records(ctx context.Context, loc segment.Located, r record.OffsetRange) ([]rec, error) {
-	list, moved, err := v.s.records(ctx, loc, r)
+// indexEntries returns the index entries of the messages in r, which must lie within the ref at loc. It returns nil if
+// the index is permanently unreadable.
+func (v *segmentView) indexEntries(ctx context.Context, loc segment.Located, r record.OffsetRange) ([]indexEntry, error) {
+	entries, moved, err := v.s.readIndexEntries(ctx, loc, r)
 	if moved {
 		v.refs = nil
 	}
-	return list, err
+	return entries, err
 }
 
-// records is view.records; moved says that a compactor has moved the ref's bytes since its page was read.
-func (s *Service) records(ctx context.Context, loc segment.Located, r record.OffsetRange) (list []rec, moved bool, err error) {
+// readIndexEntries is like segmentView.indexEntries, but safe for concurrent use. moved reports that a compactor has
+// moved the ref's bytes since its page was read.
+func (s *Service) readIndexEntries(
+	ctx context.Context, loc segment.Located, r record.OffsetRange,
+) (entries []indexEntry, moved bool, err error) {
 	if ref := loc.Ref; ref.Kind == record.RefPayload {
-		return []rec{{ref.Bytes, ref.MinExpires, ref.Slot, hashKey(ref.Key), nil}}, false, nil
+		return []indexEntry{{bytes: ref.Bytes, expires: ref.MinExpires, slot: ref.Slot, key: hashKey(ref.Key)}}, false, nil
 	}
-	idx, loc, moved, err := s.index(ctx, loc)
-	if idx == nil {
+	index, loc, moved, err := s.readIndex(ctx, loc)
+	if index == nil {
 		return nil, moved, err
 	}
-	one := run{loc: loc, OffsetRange: r}
-	list = make([]rec, 0, r.Len())
-	for _, e := range idx.EntriesOf(int(one.first()), r.Len()) {
-		list = append(list, rec{e.BodyLen, expiryOf(loc.Ref, &e.Record), e.Slot, hashKey(e.Key), e.Headers})
+	messages := run{loc: loc, OffsetRange: r}
+	entries = make([]indexEntry, 0, r.Len())
+	for _, e := range index.EntriesOf(int(messages.firstRecord()), r.Len()) {
+		entries = append(entries, indexEntry{
+			bytes: e.BodyLen, expires: expiryOf(loc.Ref, &e.Record), slot: e.Slot, key: hashKey(e.Key), headers: e.Headers,
+		})
 	}
-	if len(list) != r.Len() {
+	if len(entries) != r.Len() {
 		return nil, moved, nil // the ref points outside its batch
 	}
-	return list, moved, nil
+	return entries, moved, nil
 }
 
-// index reads the index of a batch ref, wherever that is now; nil if it will never be readable.
-func (s *Service) index(ctx context.Context, loc segment.Located) (_ *batch.Index, now segment.Located, moved bool, _ error) {
-	idx, _, err := s.Log.Index(ctx, loc.Ref)
+// readIndex reads the index of a batch ref, following the batch if a compactor has moved it. The index is nil if it is
+// permanently unreadable.
+func (s *Service) readIndex(ctx context.Context, loc segment.Located) (_ *batch.Index, current segment.Located, moved bool, _ error) {
+	index, _, err := s.Log.Index(ctx, loc.Ref)
 	if queue.Is(err, queue.KindNotFound) {
 		if loc, moved, _ = s.Log.Relocate(ctx, loc); moved {
-			idx, _, err = s.Log.Index(ctx, loc.Ref)
+			index, _, err = s.Log.Index(ctx, loc.Ref)
 		}
 	}
-	if unreadable(err) {
+	if isUnreadable(err) {
 		return nil, loc, moved, nil
 	}
-	return idx, loc, moved, err
+	return index, loc, moved, err
 }
 
-// unreadable reports whether an error of reading a payload will stay: the bytes are gone or damaged.
-func unreadable(err error) bool {
-	switch queue.KindOf(err) {
-	case queue.KindNotFound, queue.KindCorrupt, queue.KindInvalid:
-		return true
-	default:
-		return false
-	}
-}
-
-// expiryOf is when a record of ref expires; 0 for never. If all messages of a ref expire at the same time the ref counts
-// and not the record's ttl: so a dead letter outlives its ttl.
+// expiryOf returns when a message of ref expires, or 0 for never. If all messages of the ref expire at the same time,
+// the ref overrides the message's own TTL. That is how a dead letter outlives its TTL.
 func expiryOf(ref *record.Ref, rec *batch.Record) queue.Millis {
 	if ref.MinExpires == ref.MaxExpires {
 		return ref.MinExpires
 	}
 	return segment.ExpiryOf(ref, rec)
 }
-
-// run is consecutive messages of one ref.
-type run struct {
-	seg queue.SegmentID
-	loc segment.Located
-	record.OffsetRange
-	// bytes is the length of the bodies, or more where that was good enough.
-	bytes int64
-	// keys has the key of each message where the subscription keeps them in order; nil elsewhere.
-	keys []keyHash
-	// unfiltered: the index could not be read for the filter, so the run counts as unreadable.
-	unfiltered bool
-}
-
-// first is the batch record of the first message.
-func (r *run) first() uint32 {
-	return r.loc.Ref.First + uint32(r.Lo-r.loc.Offset)
-}
-
-func (r *run) count() uint32 { return uint32(r.Hi - r.Lo) }

@@ -1,8 +1,8 @@
-// Package framing turns the deliveries of internal/engine/consume into frames and messages, for the HTTP API and for triggers.
+// Package framing converts the deliveries of package consume to wire frames and messages, for the HTTP API and for
+// triggers.
 //
-// Invariants: no body is copied; each message of a delivery is yielded, with an error if it cannot be read.
-//
-// Non-goals: encodings; making URLs absolute.
+// It never copies a body, and yields every message of a delivery, with an error if the message cannot be read. Encoding
+// frames and making URLs absolute are left to the caller.
 package framing
 
 import (
@@ -34,7 +34,7 @@ func FromDelivery(d *consume.Delivery) *wire.Frame {
 		f.Claimed, f.Claim, f.Attempt, f.ClaimExpires = true, d.Claim, d.Attempt, d.ClaimExpires
 	}
 	if d.Presigned != nil {
-		headers, _ := batch.MakeHeaders(d.Presigned.Headers) // ours, so within the limits
+		headers, _ := batch.MakeHeaders(d.Presigned.Headers) // the server's own headers are within the limits
 		f.Payload = d.Index
 		f.Reference = &wire.FrameReference{
 			URL: d.Presigned.URL, Headers: headers, Expires: d.PresignedExpires,
@@ -44,7 +44,7 @@ func FromDelivery(d *consume.Delivery) *wire.Frame {
 	return f
 }
 
-// HideSource replaces the source topic in the headers of dead letters if it is outside the scope of whoever receives the frame.
+// HideSource redacts the source topic in the headers of dead letters if that topic is outside the recipient's scope.
 func HideSource(f *wire.Frame, scope record.Scope) {
 	if scope == "" {
 		return
@@ -54,8 +54,8 @@ func HideSource(f *wire.Frame, scope record.Scope) {
 	}
 }
 
-// Reference tells where a body is stored. A body in a compressed batch has no byte range of its own, so
-// the reference is to the whole batch.
+// Reference returns where a message's body is stored. A body in a compressed batch has no byte range of its own, so the
+// reference then covers the whole batch.
 func Reference(f *wire.Frame, d *wire.Delivered) *wire.Reference {
 	r := f.Reference
 	out := &wire.Reference{
@@ -75,19 +75,19 @@ func Reference(f *wire.Frame, d *wire.Delivered) *wire.Reference {
 	return out
 }
 
-// EachMessage yields the messages of a delivery. If its batch cannot be opened, each message has the error, and only ids,
-// receipts and times are known.
+// EachMessage yields the messages of a frame. If its batch cannot be opened, each message comes with that error, and
+// has only its ID, receipt, attempt and times.
 func EachMessage(f *wire.Frame, yield func(wire.Delivered, error)) {
 	for d, err := range f.Messages() {
 		if d.ID.Segment == "" {
-			unreadable(f, err, yield)
+			yieldUnreadable(f, err, yield)
 			return
 		}
 		yield(d, err)
 	}
 }
 
-func unreadable(f *wire.Frame, err error, yield func(wire.Delivered, error)) {
+func yieldUnreadable(f *wire.Frame, err error, yield func(wire.Delivered, error)) {
 	for i := range f.Count {
 		offset := f.Offset + queue.Offset(i)
 		d := wire.Delivered{

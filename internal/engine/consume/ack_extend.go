@@ -1,0 +1,84 @@
+package consume
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Extend makes claims expire after visibility from now, which must be between queue.MinVisibilityTimeout and
+// queue.MaxVisibilityTimeout. Results and errors are as for Ack, except that a receipt whose messages are done fails
+// with CodeClaimLost.
+func (s *Service) Extend(
+	ctx context.Context, topic, subscription string, receipts []queue.Receipt, visibility time.Duration,
+) ([]error, error) {
+	if err := validateVisibility(visibility); err != nil {
+		return nil, err
+	}
+	return s.setExpiry(ctx, topic, subscription, receipts, s.Clock.Millis().Add(visibility))
+}
+
+// Expire makes claims expire now. Unlike after a release, their receipts stay valid until the messages are claimed
+// again. Results and errors are as for Extend.
+func (s *Service) Expire(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]error, error) {
+	m, _, err := s.openSubscription(ctx, topic, subscription)
+	if err != nil {
+		return nil, err
+	}
+	defer s.Hub.Signal(m.ID())
+	return s.setExpiry(ctx, topic, subscription, receipts, s.Clock.Millis())
+}
+
+func (s *Service) setExpiry(ctx context.Context, topic, subscription string, receipts []queue.Receipt, until queue.Millis) ([]error, error) {
+	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
+		u := g.newUpdate()
+		u.Extend, u.Until = g.ranges, until
+		var dueAt queue.Millis
+		if slices.ContainsFunc(g.inLeaf.Parts, func(p record.Part) bool { return p.Expires > until }) {
+			dueAt = until // the leaf becomes due earlier than it was
+		}
+		before, _, err := s.writeSettle(ctx, g.sub, u, dueAt)
+		// Reporting purged messages as lost tells the consumer to stop working on them.
+		return before, g.notTruncated(heldBy(before, g.claim)), err
+	})
+}
+
+// notTruncated returns the part of ranges, in the group's segment, that no truncation or purge of the topic has
+// dropped.
+func (g *receiptGroup) notTruncated(ranges []record.OffsetRange) []record.OffsetRange {
+	start := g.m.Topic.Start.At(g.seg.ID, g.seg.Epoch).Offset
+	if start == 0 {
+		return ranges
+	}
+	return subtract(union(ranges), []record.OffsetRange{{Hi: start}})
+}
+
+// Expiries returns, for each receipt, when the claim on its first message expires or expired, or 0 if the claim no
+// longer holds that message. The cost is one read per claim. Errors: those of a whole Ack request; the store's.
+func (s *Service) Expiries(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]queue.Millis, error) {
+	expiries := make([]queue.Millis, len(receipts))
+	readExpiries := func(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
+		cur, err := s.readCursorWithRetry(ctx, g.key())
+		if err != nil || cur == nil {
+			return nil, nil, err
+		}
+		for _, p := range cur.Claims[g.claim].Parts {
+			for i, r := range g.receipts {
+				if p.Lo <= r.Lo && r.Lo < p.Hi {
+					expiries[g.positions[i]] = p.Expires
+				}
+			}
+		}
+		return cur, heldBy(cur, g.claim), nil
+	}
+	errs, err := s.settle(ctx, topic, subscription, receipts, readExpiries)
+	for _, receiptErr := range errs {
+		if receiptErr != nil && queue.CodeOf(receiptErr) != queue.CodeClaimLost {
+			return nil, receiptErr
+		}
+	}
+	return expiries, err
+}

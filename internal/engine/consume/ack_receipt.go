@@ -1,0 +1,82 @@
+package consume
+
+import (
+	"context"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// CurrentReceipt returns a receipt for a message that was delivered and is not done, whichever consumer has it now. If
+// the message is waiting for a retry, it is put into a claim that has already expired, so it stays claimable and no
+// delivery is counted. ok is false if the message is done or was never delivered.
+//
+// The receipt gives control over another consumer's claim. The caller must therefore have verified that its client once
+// received this very message: after a restore, an ID can name a different one.
+//
+// Errors: the store's; Throttled if the cursor keeps changing.
+func (s *Service) CurrentReceipt(
+	ctx context.Context, m *topics.Map, sub *record.Subscription, id queue.MessageID,
+) (_ queue.Receipt, ok bool, _ error) {
+	receipt := queue.Receipt{Segment: id.Segment, Lo: id.Offset, Hi: id.Offset + 1}
+	seg, err := s.findSegment(ctx, m, id.Segment)
+	if err != nil || seg == nil {
+		return receipt, false, err
+	}
+	for range maxAttempts {
+		cur, err := s.readRecordOf(ctx, &receiptGroup{m: m, sub: sub, seg: seg}, id.Offset)
+		if err != nil || cur == nil {
+			return receipt, false, err
+		}
+		for _, claim := range cur.Claims {
+			if claim.Holds(id.Offset) {
+				receipt.Claim = claim.ID
+				return receipt, true, nil
+			}
+		}
+		i := slices.IndexFunc(cur.Retries, func(r record.Retry) bool { return r.Lo <= id.Offset && id.Offset < r.Hi })
+		if i < 0 || cur.Retries[i].Attempts == 0 {
+			return receipt, false, nil
+		}
+		receipt.Claim = s.IDs.Claim()
+		_, err = s.Meta.Apply(ctx, retryToClaim(cur, cur.Retries[i], receipt))
+		if _, conflict := meta.AsConditionFailed(err); !conflict && !queue.Is(err, queue.KindOutcomeUnknown) {
+			return receipt, err == nil, err
+		}
+		// The next read finds the claim if the update took effect.
+	}
+	return receipt, false, &queue.Error{
+		Op: "find claim", Subject: id.String(), Kind: queue.KindThrottled, Message: "too many consumers at once",
+	}
+}
+
+// readRecordOf reads the cursor record that is responsible for an offset. It returns nil if there is none.
+func (s *Service) readRecordOf(ctx context.Context, g *receiptGroup, off queue.Offset) (*record.Cursor, error) {
+	cur, err := s.readCursor(ctx, record.CursorKey(g.sub.ID, g.seg.ID))
+	if err != nil || cur == nil || off >= cur.Leaves.End || !cur.IsDone(off) {
+		return cur, err
+	}
+	leaf, _, err := s.findLeaf(ctx, g, record.OffsetRange{Lo: off, Hi: off + 1}, cur.Leaves.End)
+	return leaf, err
+}
+
+// retryToClaim returns the update that moves the receipt's messages from a retry into the receipt's claim. The claim
+// expires when the retry would have been due, so a leaf's LeafDue still covers it.
+func retryToClaim(cur *record.Cursor, retry record.Retry, receipt queue.Receipt) record.ClaimUpdate {
+	claimed := record.OffsetRange{Lo: receipt.Lo, Hi: receipt.Hi}
+	u := emptyUpdate(cur)
+	u.DropRetries = []record.Retry{retry}
+	u.Add = []record.Claim{{
+		ID: receipt.Claim, Attempt: retry.Attempts, FirstDelivered: retry.FirstDelivered,
+		Parts: []record.Part{{OffsetRange: claimed, Expires: max(retry.NotBefore, 1)}},
+	}}
+	for _, r := range subtract([]record.OffsetRange{retry.OffsetRange}, []record.OffsetRange{claimed}) {
+		rest := retry
+		rest.OffsetRange = r
+		u.AddRetries = append(u.AddRetries, rest)
+	}
+	return u
+}

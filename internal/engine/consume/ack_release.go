@@ -1,0 +1,165 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"unicode/utf8"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Release returns claimed messages, so that they can be claimed again at once or after a delay. They move to the
+// dead-letter topic instead if opts says so or their deliveries are exhausted. The other messages of their claim are
+// not affected. Results are as for Extend. The cost is one read and one update per claim.
+//
+// In addition to Ack's errors, the request fails with Invalid for a delay or reason that is out of range, and for
+// DeadLetter if the subscription has no dead-letter topic. If the dead-letter topic is missing or sealed, receipts fail
+// with that error under DeadLetter; messages that are merely exhausted are kept, as they are when their claim expires.
+func (s *Service) Release(ctx context.Context, topic, subscription string, receipts []queue.Receipt, opts ReleaseOptions) ([]error, error) {
+	_, sub, err := s.openSubscription(ctx, topic, subscription)
+	if err != nil {
+		return nil, err
+	}
+	if err := opts.validate(sub); err != nil {
+		return nil, err
+	}
+	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
+		cur, err := s.readCursorWithRetry(ctx, g.key())
+		if err != nil || len(heldBy(cur, g.claim)) == 0 {
+			return cur, nil, err
+		}
+		if opts.DeadLetter || !opts.Uncounted && g.sub.Exhausted(cur.Claims[g.claim].Attempt) {
+			before, moved, err := s.releaseToDeadLetter(ctx, g, cur, &opts)
+			if opts.DeadLetter || !queue.Is(err, queue.KindNotFound) && !queue.Is(err, queue.KindSealed) {
+				return before, moved, err
+			}
+		}
+		return s.releaseForRetry(ctx, g, cur, &opts)
+	})
+}
+
+func (o *ReleaseOptions) validate(sub *record.Subscription) error {
+	switch {
+	case o.HasDelay && (o.Delay < 0 || o.Delay > queue.MaxVisibilityTimeout):
+		limit := queue.MaxVisibilityTimeout.Seconds()
+		return queue.Invalid("delay", limit, "must be 0 to %s seconds", queue.Plain(limit))
+	case len(o.Reason) > record.MaxReasonBytes:
+		return queue.Invalid("reason", record.MaxReasonBytes, "is longer than %d bytes", record.MaxReasonBytes)
+	case !utf8.ValidString(o.Reason):
+		return queue.Invalid("reason", nil, "is not UTF-8")
+	case o.DeadLetter && sub.DeadLetterTopic == "":
+		return queue.Invalid("dead_letter", nil, "the subscription has no dead-letter topic")
+	}
+	return nil
+}
+
+// releaseForRetry turns a group's messages into retries. cur is the record that the caller read. Its results are those
+// of a settleFunc.
+func (s *Service) releaseForRetry(
+	ctx context.Context, g *receiptGroup, cur *record.Cursor, opts *ReleaseOptions,
+) (*record.Cursor, []record.OffsetRange, error) {
+	claim, held := cur.Claims[g.claim], heldBy(cur, g.claim)
+	delay := opts.Delay
+	if !opts.HasDelay {
+		delay = g.sub.RetryDelay(claim.Attempt)
+	}
+	retry := record.Retry{
+		Attempts: claim.Attempt, Reason: opts.Reason, NotBefore: s.Clock.Millis().Add(delay), FirstDelivered: claim.FirstDelivered,
+	}
+	if opts.Uncounted {
+		retry.Attempts--
+	}
+	before, unknown, err := s.writeSettle(ctx, g.sub, g.releaseUpdate(retry), max(retry.NotBefore, 1))
+	if !unknown && queue.Is(err, queue.KindTooLarge) && retry.Reason != "" {
+		retry.Reason = "" // the reason does not fit into the record, and the release matters more
+		before, unknown, err = s.writeSettle(ctx, g.sub, g.releaseUpdate(retry), max(retry.NotBefore, 1))
+	}
+	if err != nil {
+		return cur, nil, err
+	}
+	if delay <= maxPollInterval || s.polls.waitsForCapacity(g.sub.ID) {
+		// Long polls must learn when to wake. They find longer delays by their periodic polls.
+		s.Hub.Signal(g.m.ID())
+	}
+	latest := newerIfSplit(cur, before)
+	if unknown && latest == cur {
+		// Whatever the claim held and no longer holds has been released: by an earlier attempt, or by the claim's
+		// expiry.
+		return cur, held, nil
+	}
+	// If the record was split meanwhile, an earlier attempt shows only in retries that equal ours.
+	return latest, append(heldBy(before, g.claim), intersect(held, retriesLike(before, &retry))...), nil
+}
+
+// releaseUpdate returns the update that turns all of the group's messages into copies of retry.
+func (g *receiptGroup) releaseUpdate(retry record.Retry) record.AckUpdate {
+	u := g.newUpdate()
+	for _, r := range g.ranges {
+		retry.OffsetRange = r
+		u.Release = append(u.Release, retry)
+	}
+	return u
+}
+
+// retriesLike returns the offsets of cur's retries that equal template in everything but their range. cur may be nil.
+func retriesLike(cur *record.Cursor, template *record.Retry) []record.OffsetRange {
+	if cur == nil {
+		return nil
+	}
+	var out []record.OffsetRange
+	for _, r := range cur.Retries {
+		want := *template
+		if want.OffsetRange = r.OffsetRange; r == want {
+			out = append(out, r.OffsetRange)
+		}
+	}
+	return out
+}
+
+// newerIfSplit returns the record in which a claim was found, or its newer state if it has been split since. The caller
+// then sees that the claim may have moved to a leaf.
+func newerIfSplit(found, newer *record.Cursor) *record.Cursor {
+	if newer != nil && newer.Leaves != found.Leaves {
+		return newer
+	}
+	return found
+}
+
+// releaseToDeadLetter moves a group's messages to the dead-letter topic, in as many transactions as that takes.
+// Messages that have expired are marked as done without being moved. Its results are those of a settleFunc.
+func (s *Service) releaseToDeadLetter(
+	ctx context.Context, g *receiptGroup, cur *record.Cursor, opts *ReleaseOptions,
+) (*record.Cursor, []record.OffsetRange, error) {
+	reason := ReasonMaxDeliveries
+	if opts.DeadLetter {
+		reason = ReasonRejected
+	}
+	reason = cmp.Or(opts.Reason, reason)
+	v := s.newView(g.m, g.seg, s.Clock.Millis())
+	from := source{m: g.m, sub: g.sub, seg: g.seg, cursor: g.key(), view: v}
+	after, err := s.deadLetter(ctx, from, cur, func(cur *record.Cursor, limit int) (meta.Op, []movedMessage, error) {
+		sel := &selection{limit: limit}
+		sc := newScanner(v, v.now, budget{messages: limit})
+		for _, r := range intersect(heldBy(cur, g.claim), g.ranges) {
+			if _, err := sc.scanRange(ctx, sel, r); err != nil {
+				return nil, nil, err
+			}
+		}
+		if len(sc.selections) == 0 {
+			return nil, nil, nil
+		}
+		u := g.newUpdate()
+		u.Done, u.All = sel.consumed(), true
+		return u, sel.toMove(cur.Claims[g.claim].Attempt, reason), nil
+	})
+	if err != nil {
+		return cur, nil, err
+	}
+	if roundRobin(g.sub) {
+		s.splitOrPrune(ctx, g.sub, cur, after) // otherwise the key would wait until the claim's expiry time
+	}
+	s.wakeBlockedPolls(g.m, g.sub)
+	return newerIfSplit(cur, after), intersect(heldBy(cur, g.claim), doneIn(after)), nil
+}

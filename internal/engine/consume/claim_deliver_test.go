@@ -1,0 +1,398 @@
+package consume_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+)
+
+// damagedStore passes the data of some objects through a function, which may corrupt it or fail.
+type damagedStore struct {
+	blob.Store
+	damage map[string]func([]byte) ([]byte, error)
+}
+
+func (s *damagedStore) Get(ctx context.Context, key string, span blob.Span, dst []byte) ([]byte, error) {
+	data, err := s.Store.Get(ctx, key, span, dst)
+	if damage := s.damage[key]; err == nil && damage != nil {
+		return damage(data)
+	}
+	return data, err
+}
+
+// newFixtureWithDamage returns a fixture whose service reads objects through a damagedStore, and that store's
+// functions by object key.
+func newFixtureWithDamage(t *testing.T) (*fixture, map[string]func([]byte) ([]byte, error)) {
+	damage := make(map[string]func([]byte) ([]byte, error))
+	f := newFixture(t, options{})
+	f.svc = consume.New(f.depsOn(f.Meta, &damagedStore{Store: f.Blob, damage: damage}))
+	return f, damage
+}
+
+func gone([]byte) ([]byte, error) {
+	return nil, &queue.Error{Op: "get object", Kind: queue.KindNotFound}
+}
+
+// objectOf returns the object key of the ref at an offset.
+func (f *fixture) objectOf(seg *record.Segment, off queue.Offset) string {
+	f.T.Helper()
+	h, err := f.log.Head(context.Background(), seg.ID)
+	if err != nil {
+		f.T.Fatal(err)
+	}
+	for loc, err := range f.log.Refs(context.Background(), h, off) {
+		if err != nil {
+			f.T.Fatal(err)
+		}
+		return loc.Ref.Object
+	}
+	f.T.Fatal("no such ref")
+	return ""
+}
+
+func TestUnreadableMessagesAreRetriedAndDeadLettered(t *testing.T) {
+	flip := func(i int) func([]byte) ([]byte, error) {
+		return func(b []byte) ([]byte, error) {
+			b = slices.Clone(b)
+			b[len(b)-i] ^= 1
+			return b, nil
+		}
+	}
+	large := strings.Repeat("x", 300<<10)
+	for _, tc := range []struct {
+		name   string
+		recs   []testMessage
+		damage func([]byte) ([]byte, error)
+		want   []queue.Offset // the readable offsets of the batch, which starts at 2
+	}{
+		{name: "object is gone", recs: bodies("a", "b", "c"), damage: gone, want: nil},
+		{
+			name: "index is damaged",
+			recs: bodies("a", "b", "c"),
+			damage: func(b []byte) ([]byte, error) {
+				b = slices.Clone(b)
+				b[batch.HeaderSize] ^= 1
+				return b, nil
+			},
+			want: nil,
+		},
+		{name: "a body is damaged", recs: bodies("a", "b", "c"), damage: flip(2), want: []queue.Offset{2, 4}},
+		{name: "the last body is damaged", recs: bodies("a", "b", "c"), damage: flip(1), want: []queue.Offset{2, 3}},
+		{
+			name: "all bodies are damaged",
+			recs: bodies("a", "b"),
+			damage: func(b []byte) ([]byte, error) {
+				b = slices.Clone(b)
+				b[len(b)-1] ^= 1
+				b[len(b)-2] ^= 1
+				return b, nil
+			},
+			want: nil,
+		},
+		{
+			name:   "object is cut off",
+			recs:   bodies("a", "b", "c"),
+			damage: func(b []byte) ([]byte, error) { return b[:len(b)-1], nil },
+			want:   nil,
+		},
+		{
+			name: "a body in a large batch is damaged",
+			recs: bodies(large, large, large, large, "z"),
+			damage: func(b []byte) ([]byte, error) {
+				b = slices.Clone(b)
+				if b[len(b)-1] == 'z' {
+					b[len(b)-1] ^= 1
+				}
+				return b, nil
+			},
+			want: []queue.Offset{2, 3, 4, 5},
+		},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			f, damage := newFixtureWithDamage(t)
+			dead := f.createTopic("dead", 1, nil)
+			m := f.createTopic("a", 1, func(_ *record.Topic, s *record.Subscription) { s.MaxDeliveries, s.DeadLetterTopic = 3, "dead" })
+			seg := m.Open[0]
+			f.add(seg, false, bodies("before", "before")...)
+			f.add(seg, true, tc.recs...)
+			last := f.add(seg, false, bodies("after")...)
+			damage[f.objectOf(seg, 2)] = tc.damage
+			got := f.claimWith(consume.ClaimRequest{Topic: "a", MaxMessages: 100})
+			wantOffsets(t, "claim", got, append(append([]queue.Offset{0, 1}, tc.want...), last)...)
+			f.ack("a", got)
+			teststore.WantOps(t, "poll right afterwards", f.Count(func() { f.claim("a", 100) }), "get cursor 1, get head 1")
+			bad := len(tc.recs) - len(tc.want)
+			if st, err := f.svc.Status(t.Context(), "a", "sub"); err != nil || st.Unreadable != uint64(bad) || st.Delayed != uint64(bad) {
+				t.Errorf("status = %+v, %v; want %d unreadable", st, err, bad)
+			}
+			for range 10 {
+				f.Advance(time.Minute)
+				wantOffsets(t, "later", f.claim("a", 100))
+			}
+			h, err := f.log.Head(t.Context(), dead.Open[0].ID)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if int(h.Next) != bad {
+				t.Errorf("%d dead letters, want %d", h.Next, bad)
+			}
+			if reason, _ := batch.Headers(h.Tail[0].Headers).Get(consume.HeaderReason); reason != "payload_unreadable" {
+				t.Errorf("reason = %q, want payload_unreadable", reason)
+			}
+			if cur := f.cursor(m, seg); cur.Committed != last+1 {
+				t.Errorf("cursor = %+v, want Committed = %d", cur, last+1)
+			}
+		})
+	}
+}
+
+func TestObjectStoreOutageDoesNotCountAsADelivery(t *testing.T) {
+	f, damage := newFixtureWithDamage(t)
+	m := f.createTopic("a", 1, nil)
+	seg := m.Open[0]
+	f.add(seg, true, numbered(3)...)
+	down := func([]byte) ([]byte, error) {
+		return nil, &queue.Error{Op: "get object", Kind: queue.KindUnavailable}
+	}
+	object := f.objectOf(seg, 0)
+	damage[object] = down
+	_, err := f.svc.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub"})
+	teststore.WantCode(t, err, queue.CodeUnavailable)
+	f.add(seg, false, numbered(1)...)
+	wantOffsets(t, "what can be read", f.claim("a", 10), 3)
+	delete(damage, object)
+	got := f.claim("a", 10)
+	wantOffsets(t, "once it is back", got, 0, 1, 2)
+	if got[0].attempt != 1 {
+		t.Errorf("attempt = %d, want 1, because no consumer saw the earlier deliveries", got[0].attempt)
+	}
+}
+
+func TestDeliverByReference(t *testing.T) {
+	f := newFixture(t, options{})
+	m := f.createTopic("a", 1, nil)
+	seg := m.Open[0]
+	f.addPayload(seg, "a payload")
+	f.add(seg, true, numbered(3)...)
+	f.add(seg, false, numbered(2)...)
+	got, err := f.svc.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 100, ByReference: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ds := got.Deliveries
+	if len(ds) != 3 {
+		t.Fatalf("got %d deliveries, want 3", len(ds))
+	}
+	slices.SortFunc(ds, func(a, b consume.Delivery) int { return int(a.Offset) - int(b.Offset) })
+	for i, want := range []struct{ url, index, data bool }{
+		{url: true, index: false, data: false},
+		{url: true, index: true, data: false},
+		{url: false, index: false, data: true},
+	} {
+		d := &ds[i]
+		if (d.Presigned != nil) != want.url || (d.Index != nil) != want.index || (d.Data != nil) != want.data {
+			t.Errorf("delivery %d: url %v, index %d bytes, data %d bytes; want %+v", i, d.Presigned, len(d.Index), len(d.Data), want)
+		}
+		if want.url && (!strings.Contains(d.Presigned.URL, d.Ref.Object) || d.PresignedExpires != f.Millis().Add(queue.PresignTTL)) {
+			t.Errorf("delivery %d: got %+v until %v, want its object's URL for PresignTTL", i, d.Presigned, d.PresignedExpires)
+		}
+	}
+	if idx, err := batch.OpenIndex(ds[1].Index); err != nil || idx.Count() != 3 {
+		t.Errorf("got error %v, want an index of 3 records", err)
+	}
+}
+
+func TestLargePayloadGoesByReference(t *testing.T) {
+	f := newFixture(t, options{})
+	m := f.createTopic("a", 1, nil)
+	seg := m.Open[0]
+	ref := record.Ref{
+		Kind: record.RefPayload, ID: record.RefID(f.IDs.Nonce()), Object: "uploads/x", Len: 1 << 30, Count: 1, Bytes: 1 << 30, Created: f.Millis(),
+	}
+	if _, err := f.log.Append(t.Context(), segment.Commit{Segment: seg, At: f.Millis(), Refs: []record.Ref{ref}}); err != nil {
+		t.Fatal(err)
+	}
+	got, err := f.svc.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(got.Deliveries) != 1 || got.Deliveries[0].Presigned == nil {
+		t.Errorf("got %+v, want one delivery by reference", got)
+	}
+}
+
+// cancelingStore cancels a context at the first call that matches at. A write takes effect if applied is set.
+type cancelingStore struct {
+	meta.Store
+	at      string
+	applied bool
+	cancel  context.CancelFunc
+}
+
+func (l *cancelingStore) cancelAt(name string) bool {
+	if l.cancel == nil || name != l.at {
+		return false
+	}
+	l.cancel()
+	l.cancel = nil
+	return true
+}
+
+func (l *cancelingStore) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
+	what := strings.TrimSuffix(key.SK, "0")
+	if strings.HasPrefix(key.PK, "p/") {
+		what = "payload"
+	}
+	if l.cancelAt(what) {
+		return meta.Item{}, meta.Canceled(ctx, "get record")
+	}
+	return l.Store.Get(ctx, key)
+}
+
+func (l *cancelingStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+	if !l.cancelAt(op.Name()) {
+		return l.Store.Apply(ctx, op)
+	}
+	if l.applied {
+		if _, err := l.Store.Apply(context.WithoutCancel(ctx), op); err != nil {
+			return meta.Result{}, err
+		}
+	}
+	return meta.Result{}, &queue.Error{Op: op.Name(), Kind: queue.KindOutcomeUnknown, Err: ctx.Err()}
+}
+
+// No delivery is counted either.
+func TestCanceledClaimLeavesNothingClaimed(t *testing.T) {
+	for _, tc := range []struct {
+		at      string
+		applied bool
+	}{
+		{at: "cursor", applied: false},
+		{at: "head", applied: false},
+		{at: "take", applied: false},
+		{at: "take", applied: true},
+		{at: "payload", applied: false},
+	} {
+		t.Run(tc.at, func(t *testing.T) {
+			f := newFixture(t, options{})
+			l := &cancelingStore{Store: f.Meta, at: tc.at, applied: tc.applied}
+			f.svc = consume.New(f.depsOn(l, f.Blob))
+			m := f.createTopic("a", 1, nil)
+			f.add(m.Open[0], false, numbered(2)...)
+			f.add(m.Open[0], true, numbered(2)...)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			l.cancel = cancel
+			_, err := f.svc.Claim(ctx, consume.ClaimRequest{Topic: "a", Subscription: "sub"})
+			teststore.WantCode(t, err, queue.CodeCanceled)
+			got := f.claim("a", 10)
+			wantOffsets(t, "after it", got, 0, 1, 2, 3)
+			for _, g := range got {
+				if g.attempt != 1 {
+					t.Errorf("attempt of message %d = %d, want 1", g.off, g.attempt)
+				}
+			}
+		})
+	}
+}
+
+func TestClaimReadsABatchOnceForAllItsRuns(t *testing.T) {
+	f := newFixture(t, options{})
+	m := f.createTopic("a", 1, nil)
+	f.add(m.Open[0], true, numbered(20)...)
+	got := f.claimWith(consume.ClaimRequest{Topic: "a", MaxMessages: 20, ByReference: true})
+	for i := 0; i < len(got); i += 2 {
+		f.release("a", got[i:i+1], consume.ReleaseOptions{})
+	}
+	f.restart()
+	s := f.Count(func() { wantOffsets(t, "claim", f.claim("a", 20), 0, 2, 4, 6, 8, 10, 12, 14, 16, 18) })
+	teststore.WantOps(t, "claim", s, "get cursor 1, get head 1, get object 1, take 1")
+}
+
+// The object store fails for some messages of a claim. Later messages of their keys must wait, other keys continue,
+// and no delivery is counted.
+func TestKeysWaitForUnavailableObjects(t *testing.T) {
+	for name, c := range map[string]struct {
+		// objects are single messages in unreadable objects. Each is followed by one of the readable batches.
+		objects, batches []string
+		during, after    string
+	}{
+		"one object": {objects: []string{"a1"}, batches: []string{"a2 c1"}, during: "c1", after: "a1 a2"},
+		"two keys": {
+			objects: []string{"a1", "b1"},
+			batches: []string{"a2 b0 c1", "b2 c2"},
+			during:  "b0 c1 c2",
+			after:   "a1 a2 b1 b2",
+		},
+		"twice the same key":  {objects: []string{"a1", "a3"}, batches: []string{"a2 c1", "a4"}, during: "c1", after: "a1 a2 a3 a4"},
+		"no key, so no order": {objects: []string{"-1"}, batches: []string{"-2 c1"}, during: "-2 c1", after: "-1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f, damage := newFixtureWithDamage(t)
+			_, seg := f.createOrdered(nil)
+			for i, body := range c.objects {
+				f.addPayloadKeyed(seg, body, false)
+				f.addKeys(seg, false, c.batches[i])
+			}
+			uploads, err := f.Objects.List(t.Context(), blob.PrefixUploads, "", 10)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, object := range uploads.Objects {
+				damage[object.Key] = func([]byte) ([]byte, error) {
+					return nil, &queue.Error{Op: "get object", Kind: queue.KindUnavailable}
+				}
+			}
+			f.ack("a", f.wantClaim("during the outage", 10, c.during))
+			clear(damage)
+			for _, m := range f.wantClaim("after the outage", 10, c.after) {
+				if m.attempt != 1 {
+					t.Errorf("%s is at attempt %d, want 1", m.body, m.attempt)
+				}
+			}
+		})
+	}
+}
+
+// A claim reserves memory once, for all bodies of its response. If that fails, its messages are claimable at once and
+// the delivery does not count.
+func TestFailedMemoryReservationRevertsTheClaim(t *testing.T) {
+	f := newFixture(t, options{})
+	m := f.createTopic("a", 2, nil)
+	const size = 2 << 20 // too large to be cached or read as a whole
+	for _, seg := range m.Open {
+		f.add(seg, true, testMessage{body: strings.Repeat("x", size)})
+	}
+	full := errors.New("full")
+	var asked []int64
+	none := func(_ context.Context, n int64) error {
+		asked = append(asked, n)
+		return full
+	}
+	req := consume.ClaimRequest{Topic: "a", Subscription: "sub"}
+	if _, err := f.svc.Claim(consume.WithReserve(t.Context(), none), req); !errors.Is(err, full) {
+		t.Errorf("claim without memory: got %v, want the reservation's error", err)
+	}
+	if _, err := f.svc.Peek(consume.WithReserve(t.Context(), none), consume.PeekRequest{Topic: "a"}); !errors.Is(err, full) {
+		t.Errorf("peek without memory: got %v, want the reservation's error", err)
+	}
+	if len(asked) != 2 || asked[0] != 2*size || asked[1] != size {
+		t.Errorf("reserved %d bytes, want [%d %d]", asked, 2*size, size)
+	}
+	got := f.claim("a", 10)
+	if len(got) != 2 || got[0].attempt != 1 || got[1].attempt != 1 || len(got[0].body) != size {
+		t.Errorf("got %d messages, the first at attempt %d; want 2 at attempt 1", len(got), got[0].attempt)
+	}
+}

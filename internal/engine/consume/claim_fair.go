@@ -1,0 +1,241 @@
+package consume
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// A fair subscription looks ahead in the log and defers the messages of keys that flood it
+// (docs/internals/decisions/0045). Deferred messages become retries that were never delivered. The heuristics in this
+// file decide only what comes first; no guarantee depends on them.
+
+const (
+	// A claim looks beyond the first keyProbeLen messages only if one of them has a key, and beyond the first
+	// floodSampleLen only if one key has a tenth of those.
+	keyProbeLen    = 10
+	floodSampleLen = 100
+	// Keys are classified floodWindow messages at a time. A key floods if it has at least minFlood messages and a
+	// twentieth of the window.
+	floodWindow = 1000
+	minFlood    = 20
+	// certainFlood is how many messages in a window put a key behind another key's backlog, if both have to share one
+	// line.
+	certainFlood = floodWindow / 4
+	// maxLookahead limits the messages of a segment that a request examines, and maxDeferredRanges the entries that
+	// deferring adds to a cursor.
+	maxLookahead      = 128 * floodWindow
+	maxDeferredRanges = 2000
+	// lookaheadTime is how long a request may keep reading beyond maxScanRefs refs. A fast store thus gets through a
+	// flood of small batches in one claim.
+	lookaheadTime = 500 * time.Millisecond
+)
+
+// horizon limits the total lookahead of all plans that one request makes for a segment.
+type horizon struct {
+	end      queue.Offset
+	refsRead int
+}
+
+// lookahead finds the messages that a plan defers.
+type lookahead struct {
+	*plan
+	reader   *scanner
+	deferred []record.OffsetRange
+	// quiet counts the messages that are not deferred, and cursorEntries estimates the entries that deferred will take.
+	quiet, cursorEntries int
+	// flooding holds the keys that were classified as floods.
+	flooding map[keyHash]bool
+	// backlogKeys counts the keys at the front of what earlier claims deferred; nil if they deferred nothing. It is
+	// valid once backlogRead is set.
+	backlogKeys map[keyHash]int
+	backlogRead bool
+}
+
+// deferFloods sets p.floods to the new messages of flooding keys, if the subscription is fair. It looks only as far as
+// it takes to find enough other messages to fill the response.
+func (p *plan) deferFloods(ctx context.Context, cand *candidate, hasNew bool) error {
+	v, from := p.view, p.cur.Next
+	if !hasNew || !p.sub.Fair || from < v.start || v.head != nil && v.countFrom(from) < max(minFlood, p.messages+1) {
+		return nil
+	}
+	l := lookahead{plan: p, reader: newScanner(v, p.pass.now, p.budget)}
+	likely, err := l.floodLikely(ctx)
+	if err == nil && likely {
+		err = l.search(ctx, &cand.horizon)
+	}
+	p.floods = l.deferred
+	if isUnreadable(err) {
+		return nil // the scan handles the damage when it gets there
+	}
+	return err
+}
+
+// floodLikely samples the next messages and reports whether they may begin a flood. If messages have no keys, it reads
+// only what the response is about to need anyway.
+func (l *lookahead) floodLikely(ctx context.Context) (bool, error) {
+	rest := record.OffsetRange{Lo: l.cur.Next, Hi: queue.MaxOffset}
+	if loc, ok, _, err := l.view.locate(ctx, rest.Lo); err != nil || !ok || l.view.unavailable(loc.Ref, l.pass.now) {
+		return false, err
+	}
+	keys, err := l.firstKeys(ctx, rest, min(max(l.messages, 1), keyProbeLen))
+	if err != nil || !slices.ContainsFunc(keys, func(key keyHash) bool { return key != noKey }) {
+		return false, err
+	}
+	keys, err = l.firstKeys(ctx, rest, floodSampleLen)
+	_, largest := countKeys(keys)
+	return largest >= floodSampleLen/10, err
+}
+
+// search defers flooding keys window by window, until it has found enough other messages or reached the horizon.
+func (l *lookahead) search(ctx context.Context, h *horizon) error {
+	if err := l.view.loadHead(ctx); err != nil {
+		return err
+	}
+	if h.end == 0 {
+		h.end = min(l.cur.Next+maxLookahead, l.view.head.Next)
+	}
+	l.flooding = make(map[keyHash]bool)
+	for at := l.cur.Next; at < h.end && !l.foundEnough(); {
+		refsLeft := l.reader.refsLeft
+		keys, err := l.firstKeys(ctx, record.OffsetRange{Lo: at, Hi: h.end}, floodWindow)
+		if err != nil || len(keys) == 0 {
+			return err
+		}
+		noisy, err := l.classify(ctx, keys)
+		if err != nil {
+			return err
+		}
+		l.deferNoisy(at, keys, noisy)
+		at += queue.Offset(len(keys))
+		read := refsLeft - l.reader.refsLeft
+		h.refsRead += read
+		outOfTime := read > 0 && h.refsRead >= maxScanRefs && l.pass.s.Clock.Millis().Sub(l.pass.now) >= lookaheadTime
+		if outOfTime || l.cursorEntries >= maxDeferredRanges {
+			h.end = at
+		}
+	}
+	return nil
+}
+
+func (l *lookahead) foundEnough() bool { return l.quiet >= max(l.messages, 1) }
+
+// classify returns the keys that flood one window. With chains, keys take turns, so a wrong guess costs a key nothing.
+// Without chains all deferred messages share one line, and a mere burst must not end up behind another key's backlog.
+func (l *lookahead) classify(ctx context.Context, keys []keyHash) (map[keyHash]bool, error) {
+	if s := l.pass.req.selector; s.isProbe() && len(s.ExceptKeys) > 0 {
+		return s.excludedKeys(), nil
+	}
+	counts, largest := countKeys(keys)
+	noisy := make(map[keyHash]bool)
+	for key, n := range counts {
+		switch {
+		case n < len(keys)/20, n < minFlood && !l.flooding[key]:
+		case l.flooding[key], n >= certainFlood, l.sub.TracksKeys():
+			noisy[key] = true
+		default:
+			if err := l.readBacklogKeys(ctx); err != nil {
+				return nil, err
+			}
+			if l.backlogKeys[key] > 0 || l.backlogKeys == nil && len(l.flooding) == 0 && 2*n >= largest {
+				noisy[key] = true
+			}
+		}
+	}
+	maps.Copy(l.flooding, noisy)
+	return noisy, nil
+}
+
+// deferNoisy defers the messages of noisy keys. keys belong to consecutive messages, starting at first.
+func (l *lookahead) deferNoisy(first queue.Offset, keys []keyHash, noisy map[keyHash]bool) {
+	for i := 0; i < len(keys) && !l.foundEnough(); i++ {
+		if !noisy[keys[i]] {
+			l.quiet++
+			continue
+		}
+		if i > 0 && keys[i] != keys[i-1] && (l.sub.TracksKeys() || !noisy[keys[i-1]]) {
+			l.cursorEntries++
+		}
+		off := first + queue.Offset(i)
+		l.deferred = appendRange(l.deferred, record.OffsetRange{Lo: off, Hi: off + 1})
+	}
+}
+
+// readBacklogKeys finds out, once, which keys the cursor's deferred backlog belongs to, by sampling its first messages.
+func (l *lookahead) readBacklogKeys(ctx context.Context) error {
+	if l.backlogRead {
+		return nil
+	}
+	l.backlogRead = true
+	s, retries := l.pass.s, l.cur.Retries
+	if l.cur.Leaves.End != 0 {
+		q := record.LeavesDue(l.cur.Subscription, l.cur.Segment)
+		q.To, q.Limit = afterDeferredLeaves(), 1
+		for due, err := range meta.Records[*record.LeafDue](ctx, s.Meta, q) {
+			if err != nil {
+				return err
+			}
+			leaf, err := s.queryLeaf(ctx, due.First())
+			if err != nil {
+				return err
+			}
+			if leaf != nil && slices.ContainsFunc(leaf.Retries, isDeferred) {
+				retries = leaf.Retries
+				break
+			}
+		}
+	}
+	i := slices.IndexFunc(retries, isDeferred)
+	if i < 0 {
+		return nil
+	}
+	keys, err := l.firstKeys(ctx, retries[i].OffsetRange, minFlood)
+	l.backlogKeys, _ = countKeys(keys)
+	return err
+}
+
+// firstKeys returns the keys of the first messages of r: at most limit, and only up to the first one that is missing.
+func (l *lookahead) firstKeys(ctx context.Context, r record.OffsetRange, limit int) (all []keyHash, err error) {
+	r.Hi = min(r.Hi, r.Lo+queue.Offset(limit))
+	err = l.reader.eachKey(ctx, []record.OffsetRange{r}, func(first queue.Offset, keys []keyHash) {
+		if first == r.Lo+queue.Offset(len(all)) {
+			all = append(all, keys...)
+		}
+	})
+	return all, err
+}
+
+// countKeys counts the messages of each key, and also returns the largest count.
+func countKeys(keys []keyHash) (counts map[keyHash]int, largest int) {
+	counts = make(map[keyHash]int)
+	for _, key := range keys {
+		if key != noKey {
+			counts[key]++
+			largest = max(largest, counts[key])
+		}
+	}
+	return counts, largest
+}
+
+// isDeferred reports whether a retry's messages were only skipped: they were never delivered, and have no delay.
+func isDeferred(r record.Retry) bool { return r.Attempts == 0 && r.NotBefore == 0 }
+
+// fairWithoutChains reports whether a subscription defers floods but keeps no chain per key. All deferred messages then
+// share one line, and redeliveries must not wait behind them.
+func fairWithoutChains(sub *record.Subscription) bool { return sub.Fair && !sub.TracksKeys() }
+
+// afterDeferredLeaves returns the sort key that follows the LeafDue records of deferred messages, which are due at time
+// 1.
+func afterDeferredLeaves() string { return (&record.LeafDue{At: 2}).Key().SK }
+
+// redeliveriesDue returns when a leaf is due if its deferred messages are ignored, or 0 if it has no others.
+func redeliveriesDue(sub *record.Subscription, leaf *record.Cursor) queue.Millis {
+	rest := *leaf
+	rest.Retries = slices.DeleteFunc(slices.Clone(leaf.Retries), isDeferred)
+	return rest.Due(sub)
+}

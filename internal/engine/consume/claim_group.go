@@ -1,0 +1,275 @@
+package consume
+
+import (
+	"context"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+)
+
+// maxCoalescedClaims limits the requests that share one cursor update, so that none of them waits long for the others.
+const maxCoalescedClaims = 1000
+
+// claimWaiter is a request that is waiting for its turn at one segment's cursor.
+type claimWaiter struct {
+	pass *claimPass
+	cand *candidate
+	err  error
+}
+
+// claimGroup is the requests that claim from one cursor together, and exists for as long as they hold that cursor's
+// lock. The group reads and writes the cursor's records; each request's pass plans and keeps its own claims.
+//
+// A request that is alone and has no piggybacked acks forms a single group, whose plan is simply the pass's plan.
+// Otherwise the group is coalesced, and merges its members' acks and plans into one update.
+type claimGroup struct {
+	s *Service
+	// progress is the pass's own in a single group. In a coalesced group it is a total, which reportTo hands on.
+	*progress
+	single  *claimPass   // nil in a coalesced group
+	members []*claimPass // in order of arrival; unused in a single group
+
+	// lead is the request that arrived first. It decides whether the group claims in FIFO order.
+	lead *claimRequest
+	// newMessagesFirst is set if every request excludes failed messages.
+	newMessagesFirst bool
+	// conflicts counts the updates that did not take effect because another process had changed the record.
+	conflicts int
+}
+
+func singleGroup(c *claimPass) claimGroup {
+	return claimGroup{s: c.s, progress: &c.progress, single: c, lead: &c.req, newMessagesFirst: c.req.selector.excludesFailed()}
+}
+
+func coalescedGroup(waiters []*claimWaiter) claimGroup {
+	first := waiters[0].pass
+	g := claimGroup{s: first.s, progress: &progress{m: first.m, sub: first.sub}, lead: &first.req, newMessagesFirst: true}
+	for _, w := range waiters {
+		g.members = append(g.members, w.pass)
+		g.now = max(g.now, w.pass.now)
+		g.messages += w.pass.messages
+		g.newMessagesFirst = g.newMessagesFirst && w.pass.req.selector.excludesFailed()
+	}
+	for _, c := range g.members {
+		c.now = g.now
+		c.startNewSegment()
+	}
+	return g
+}
+
+// reportTo hands a coalesced group's findings and error to its requests.
+func (g *claimGroup) reportTo(waiters []*claimWaiter, err error) {
+	first, seg := waiters[0].pass, waiters[0].cand.seg.ID
+	first.unrecorded = append(first.unrecorded, g.unrecorded...)
+	for _, w := range waiters {
+		w.err = err
+		c := w.pass
+		c.noteDue(g.nextDue)
+		c.skipped = max(c.skipped, g.skipped)
+		c.advanced = c.advanced || g.advanced
+		c.atInFlightLimit = c.atInFlightLimit || g.atInFlightLimit
+		c.staleMap = c.staleMap || g.staleMap
+		if g.drained[seg] {
+			g.s.markDrained(&c.progress, seg)
+		}
+	}
+}
+
+func (g *claimGroup) fifo() bool { return g.lead.isFIFO(g.sub) }
+
+// plan plans the group's update of the record cur, which is nil if the cursor does not exist yet.
+//
+// A coalesced group first plans its members' acks, and then plans for each member from the record as the previous
+// member leaves it. The result equals a series of separate updates, with every rule applied to each response, but it
+// takes one write.
+func (g *claimGroup) plan(ctx context.Context, cand *candidate, cur *record.Cursor) (*plan, error) {
+	if g.single != nil {
+		return g.single.plan(ctx, cand, cur, g.budget)
+	}
+	merged := &plan{budget: g.budget, sub: g.sub, seg: cand.seg, view: cand.view, cur: cur}
+	merged.update = record.ClaimUpdate{Subscription: g.sub.ID, Segment: cand.seg.ID}
+	var pending *meta.Item // the record as it will be after everything planned so far
+	if cur != nil {
+		merged.update.Leaf, merged.update.From, merged.update.To = cur.Leaf, cur.Next, cur.Next
+		merged.planAcks(g.members)
+		var err error
+		if pending, _, err = merged.update.Change(&meta.Item{Record: cur}); err != nil {
+			return nil, err
+		}
+	}
+	for _, member := range g.members {
+		if member.satisfied() {
+			continue
+		}
+		p, err := member.planAsMember(ctx, cand, pending, merged.messages)
+		if err != nil {
+			if !merged.hasChanges() {
+				return nil, err
+			}
+			g.fail(err)
+			return merged, nil // the earlier members are still served
+		}
+		if merged.cur == nil {
+			merged.cur = p.cur
+			merged.update.Create, merged.update.From, merged.update.To = p.update.Create, p.update.From, p.update.From
+		}
+		if p.nextDue != 0 && (merged.nextDue == 0 || p.nextDue < merged.nextDue) {
+			merged.nextDue = p.nextDue
+		}
+		merged.atInFlightLimit = merged.atInFlightLimit || p.atInFlightLimit
+		merged.scanTruncated = merged.scanTruncated || p.scanTruncated
+		if !p.hasChanges() {
+			if !member.nonEmpty && member.req.selector == nil {
+				break // there is nothing for the later members either
+			}
+			continue
+		}
+		merged.shareClaim(p)
+		if pending, _, err = p.update.Change(pending); err != nil {
+			return nil, err
+		}
+		merged.merge(p)
+		merged.messages -= member.messages - p.messages
+		merged.skipped += p.skipped - member.skipped
+		if merged.skipLimitReached() {
+			break
+		}
+	}
+	return merged, nil
+}
+
+// planAsMember plans at most limit messages from a record that has not been written yet.
+func (c *claimPass) planAsMember(ctx context.Context, cand *candidate, pending *meta.Item, limit int) (*plan, error) {
+	var cur *record.Cursor
+	if pending != nil {
+		cur, _ = pending.Record.(*record.Cursor)
+	}
+	limited := c.budget
+	limited.messages = min(c.messages, limit)
+	p, err := c.plan(ctx, cand, cur, limited)
+	if err != nil {
+		return nil, err
+	}
+	p.messages += c.messages - limited.messages
+	return p, nil
+}
+
+// shareClaim adds the single message of a member's plan to an earlier member's claim that differs only in its messages,
+// so that the cursor needs one entry for both. This costs nothing in isolation: expired claims are redelivered in
+// smaller and smaller runs to find the message that fails, and a single message is as small as a run gets.
+func (p *plan) shareClaim(member *plan) {
+	if member.pass.s.separateClaims || len(member.claims) != 1 {
+		return
+	}
+	own := &member.claims[0]
+	if len(own.claim.Parts) != 1 || own.claim.Parts[0].Len() != 1 {
+		return
+	}
+	if member.pass.req.stayVisible {
+		return // the earlier claim expired at once, and may have been taken over already
+	}
+	i := slices.IndexFunc(p.claims, func(other plannedClaim) bool {
+		return other.shareable && other.revertTo == own.revertTo && other.claim.Attempt == own.claim.Attempt &&
+			other.claim.Parts[0].Expires == own.claim.Parts[0].Expires
+	})
+	own.shareable = true
+	if i < 0 {
+		return
+	}
+	earlier := p.claims[i].claim
+	shared := earlier.With(own.claim.Parts[0])
+	added := slices.IndexFunc(member.update.Add, func(c record.Claim) bool { return c.ID == own.claim.ID })
+	member.update.Add[added], member.update.Drop = shared, append(member.update.Drop, earlier)
+	p.claims[i].claim, own.claim.ID = shared, earlier.ID
+}
+
+// merge appends a member's plan to p. Entries that an earlier member added and this one drops cancel out, and never
+// reach the store.
+func (p *plan) merge(member *plan) {
+	u, next := &p.update, &member.update
+	u.To = next.To
+	for _, dropped := range next.Drop {
+		if i := slices.IndexFunc(u.Add, func(c record.Claim) bool { return c.ID == dropped.ID }); i >= 0 {
+			u.Add = slices.Delete(u.Add, i, i+1)
+		} else {
+			u.Drop = append(u.Drop, dropped)
+		}
+	}
+	for _, dropped := range next.DropRetries {
+		if i := slices.Index(u.AddRetries, dropped); i >= 0 {
+			u.AddRetries = slices.Delete(u.AddRetries, i, i+1)
+		} else {
+			u.DropRetries = append(u.DropRetries, dropped)
+		}
+	}
+	u.Add = append(u.Add, next.Add...)
+	u.AddRetries = append(u.AddRetries, next.AddRetries...)
+	u.Done = append(u.Done, next.Done...)
+	p.members = append(p.members, member)
+	for _, pc := range member.claims {
+		if !slices.ContainsFunc(p.claims, func(other plannedClaim) bool { return other.claim.ID == pc.claim.ID }) {
+			p.claims = append(p.claims, pc)
+		}
+	}
+}
+
+// accept hands the claims and acks of a plan that was written to the requests that they belong to.
+func (g *claimGroup) accept(p *plan) {
+	if g.single != nil {
+		g.single.accept(p)
+		return
+	}
+	g.charge(p)
+	for _, member := range p.members {
+		member.pass.accept(member)
+	}
+	for _, done := range p.acked {
+		*done = true
+	}
+	if len(p.acked) > 0 {
+		g.s.Finished(g.sub, p.ackedMessages, 0)
+		g.s.wakeBlockedPolls(g.m, g.sub)
+	}
+}
+
+// noteFindings records what a plan has found out about its segment.
+func (g *claimGroup) noteFindings(p *plan) {
+	g.noteDue(p.nextDue)
+	g.atInFlightLimit = g.atInFlightLimit || p.atInFlightLimit
+	if h := p.view.head; h != nil && h.Sealed && p.seg.Sealed == 0 && !isSealed(g.m) {
+		g.staleMap = true
+	}
+	if cursorIsDrained(p.view.head, p.cur) && !g.openedEarly(p.seg) {
+		g.s.markDrained(g.progress, p.seg.ID)
+	}
+}
+
+// reservation is capacity that reserve has taken out of a group's budget.
+type reservation struct {
+	messages int
+	bytes    int64
+	members  []*claimPass // all members, including those that were set aside
+}
+
+// reserve takes capacity out of the budget until unreserve is called. A coalesced group sets aside whole members,
+// starting with the last, until they add up to the messages.
+func (g *claimGroup) reserve(messages int, bytes int64) reservation {
+	r := reservation{members: g.members}
+	if g.single != nil {
+		r.messages, r.bytes = messages, bytes
+	}
+	for n := len(r.members) - 1; n >= 0 && r.messages < messages; n-- {
+		g.members = r.members[:n]
+		r.messages += r.members[n].messages
+	}
+	g.messages -= r.messages
+	g.bytes -= r.bytes
+	return r
+}
+
+func (g *claimGroup) unreserve(r reservation) {
+	g.members = r.members
+	g.messages += r.messages
+	g.bytes += r.bytes
+}

@@ -1,0 +1,360 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// maxDueLeaves is how many LeafDue records are read at once. It also limits how many leaves one request may read
+	// that are due but yield nothing for its response.
+	maxDueLeaves = 32
+	// maxDuePages limits the pages of LeafDue records that one search reads.
+	maxDuePages = 64
+	// slowCount is how long counting the messages in a cursor's leaves may take before it is done less often.
+	slowCount = 50 * time.Millisecond
+)
+
+// claimLeaves splits the cursor's first record if it is too large, and claims what is due in the leaves. With share it
+// leaves part of the response to the first record, and more then reports that the leaves may have more to give.
+func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share bool) (more bool, err error) {
+	if cand.cur == nil {
+		return false, nil
+	}
+	s, id := g.s, cursorID{g.sub.ID, cand.seg.ID}
+	if g.now, err = s.splitFirstRecord(ctx, g.sub, cand, g.now); err != nil || cand.cur.Leaves.End == 0 {
+		return false, err
+	}
+	s.cache.raiseLeafEnd(id, cand.cur.Leaves.End)
+	if cand.inFlightElsewhere, err = s.inFlightInLeaves(ctx, g.sub, cand.cur, g.now, g.messages); err != nil {
+		return false, err
+	}
+	hasNew, err := cand.hasNewMessages(ctx, cand.cur)
+	if err != nil {
+		return false, err
+	}
+	if share && g.newMessagesFirst {
+		return true, nil // leaves hold mostly retries, so the first record goes first
+	}
+
+	inFirstRecord := 0
+	if hasNew {
+		inFirstRecord = cand.view.countFrom(cand.cur.Next)
+	}
+	if g.sub.Fair { // what is due in the first record must not wait for the leaves either
+		due, _ := dueEntries(g.sub, cand.cur, g.now)
+		for i := range due {
+			inFirstRecord += due[i].count
+		}
+	}
+	if !share || !hasNew && inFirstRecord == 0 {
+		return false, g.claimDueLeaves(ctx, cand)
+	}
+	if g.fifo() {
+		// Half a response each would break up groups. The first record goes first, unless it filled the last response.
+		if !s.cache.leavesFirst.Remove(id) {
+			return true, nil
+		}
+		return false, g.claimDueLeaves(ctx, cand)
+	}
+	reserved := g.reserve(min((g.messages+s.random(2))/2, inFirstRecord), g.bytes/2)
+	defer g.unreserve(reserved)
+	err = g.claimDueLeaves(ctx, cand)
+	return g.satisfied(), err
+}
+
+// claimDueLeaves claims from one leaf after another, starting with the one that has been due the longest.
+func (g *claimGroup) claimDueLeaves(ctx context.Context, cand *candidate) error {
+	q := record.LeavesDue(g.sub.ID, cand.seg.ID)
+	q.Limit = maxDueLeaves
+	if fairWithoutChains(g.sub) { // redeliveries go before deferred floods
+		redeliveries := q
+		redeliveries.From, cand.retriesOnly = afterDeferredLeaves(), true
+		err := g.searchLeafIndex(ctx, cand, redeliveries)
+		if cand.retriesOnly = false; err != nil {
+			return err
+		}
+	}
+	return g.searchLeafIndex(ctx, cand, q)
+}
+
+// dueLeaf is a leaf to claim from, with the LeafDue records that point to it.
+type dueLeaf struct {
+	first *record.LeafDue
+	items []meta.Item
+	leaf  *record.Cursor // nil if it has been deleted
+	err   error
+}
+
+func (d *dueLeaf) chain() record.Chain { return (&record.Cursor{Leaf: d.first.Leaf}).Chain() }
+
+// searchLeafIndex claims from the leaves that the LeafDue records in q point to.
+func (g *claimGroup) searchLeafIndex(ctx context.Context, cand *candidate, q meta.Range) error {
+	s := g.s
+	for range maxDuePages {
+		page, err := s.Meta.Query(ctx, q)
+		if err != nil {
+			return err
+		}
+		due, sawFuture := g.dueLeavesIn(page.Items)
+		if len(due) == 0 && q.From == record.LeavesDue(g.sub.ID, cand.seg.ID).From {
+			return s.pruneLeafIndex(ctx, cand, page.Items)
+		}
+		// Read the leaves in waves that grow while the response has capacity.
+		for width := 1; len(due) > 0; width = min(2*width, maxParallel) {
+			wave := due[:min(width, len(due))]
+			due = due[len(wave):]
+			parallel(len(wave), func(i int) { wave[i].leaf, wave[i].err = s.queryLeaf(ctx, wave[i].first.First()) })
+			for _, d := range wave {
+				if g.satisfied() || cand.emptyLeaves >= maxDueLeaves {
+					return nil
+				}
+				if d.err != nil {
+					return d.err
+				}
+				if err := g.claimDueLeaf(ctx, cand, d); err != nil {
+					return err
+				}
+			}
+		}
+		if sawFuture || !page.More || g.satisfied() || cand.emptyLeaves >= maxDueLeaves {
+			return nil
+		}
+		// The whole page was due, and the next may be too. Many LeafDue records are stale and yield nothing.
+		q.From = meta.After(page.Items[len(page.Items)-1].Record.Key().SK)
+	}
+	return nil
+}
+
+// dueLeavesIn groups LeafDue records, which are in time order, by leaf. It stops at the first one that is not due yet,
+// and then sets sawFuture.
+func (g *claimGroup) dueLeavesIn(items []meta.Item) (due []*dueLeaf, sawFuture bool) {
+	for _, item := range items {
+		entry, ok := item.Record.(*record.LeafDue)
+		if !ok {
+			continue
+		}
+		if entry.At > g.now {
+			g.noteDue(entry.At)
+			return due, true
+		}
+		i := slices.IndexFunc(due, func(d *dueLeaf) bool { return d.first.Leaf == entry.Leaf })
+		if i < 0 {
+			i = len(due)
+			due = append(due, &dueLeaf{first: entry})
+		}
+		due[i].items = append(due[i].items, item)
+	}
+	return due, false
+}
+
+// claimDueLeaf claims from a leaf. If nothing in it is due afterwards, it deletes the LeafDue records that led there.
+func (g *claimGroup) claimDueLeaf(ctx context.Context, cand *candidate, d *dueLeaf) error {
+	if d.leaf != nil && roundRobin(g.sub) {
+		return g.claimChain(ctx, cand, d)
+	}
+	s, wanted := g.s, g.messages
+	leaf, err := g.claimFromLeaf(ctx, cand, d.leaf, 0)
+	if err != nil {
+		return err
+	}
+	if leaf == nil || leaf.Due(g.sub) == 0 {
+		if last, err := s.pruneLeaf(ctx, d.first.Subscription, d.first.Segment, d.chain(), leaf); err != nil || !last {
+			return err
+		}
+		return s.deleteLeafDues(ctx, d.items)
+	}
+	at := leaf.Due(g.sub)
+	if cand.retriesOnly {
+		at = redeliveriesDue(g.sub, leaf)
+	}
+	if at != 0 && at <= g.now { // still due, so its LeafDue records stay
+		if g.messages == wanted {
+			cand.emptyLeaves++
+		}
+		return nil
+	}
+	// The old records keep the leaf in the index until the new one is stored.
+	if _, err := s.Meta.Apply(ctx, s.putLeafDue(leaf, max(at, 1))); err != nil {
+		return err
+	}
+	return s.deleteLeafDues(ctx, d.items)
+}
+
+// claimFromLeaf claims from a leaf and returns its new state. A nil leaf, as argument or result, is one that has been
+// deleted. ahead counts the unfinished messages of the leaf's key that precede it.
+func (g *claimGroup) claimFromLeaf(ctx context.Context, cand *candidate, leaf *record.Cursor, ahead int) (*record.Cursor, error) {
+	if leaf == nil || leaf.Due(g.sub) == 0 {
+		return leaf, nil
+	}
+	wanted := g.messages
+	elsewhere := cand.inFlightElsewhere + countAgainstLimit(g.sub, cand.cur, g.now) - countAgainstLimit(g.sub, leaf, g.now)
+	leaf, err := g.claimRecord(ctx, &candidate{seg: cand.seg, cur: leaf, view: cand.view, inFlightElsewhere: elsewhere, aheadOfLeaf: ahead})
+	if err != nil {
+		return nil, err
+	}
+	claimed := wanted - g.messages
+	cand.inFlightElsewhere += claimed
+	cand.leafClaims += uint64(claimed)
+	// A leaf that holds a deferred flood can collect any number of claims, even after fairness has been turned off.
+	if leaf != nil && !g.sub.TracksKeys() && (g.sub.Fair || len(leaf.Claims) > maxClaimsPerRecord) &&
+		leaf.EstimatedSize() > 2*g.s.MaxCursorBytes {
+		leaf = g.s.splitByOffset(ctx, g.sub, leaf)
+	}
+	return leaf, nil
+}
+
+// flushLeafClaims adds the messages claimed from leaves to the first record's LeafClaims, when no other update will.
+func (s *Service) flushLeafClaims(ctx context.Context, cand *candidate) error {
+	if cand.leafClaims == 0 {
+		return nil
+	}
+	u := emptyUpdate(cand.cur)
+	u.LeafClaims = cand.leafClaims
+	_, err := s.Meta.Apply(ctx, u)
+	return err
+}
+
+// leafCount is a count of the messages in flight in a cursor's leaves.
+type leafCount struct {
+	messages int
+	// leafClaims is the cursor's LeafClaims at the time of the count.
+	leafClaims uint64
+	// notBefore delays the next count, if there are so many leaves that counting would take most of the time.
+	notBefore time.Time
+}
+
+// inFlightInLeaves returns an upper bound of the messages in flight in a cursor's leaves: the last count plus
+// everything claimed from leaves since. It counts again only if the bound could keep a claim of wanted messages from
+// being filled.
+func (s *Service) inFlightInLeaves(
+	ctx context.Context, sub *record.Subscription, cur *record.Cursor, now queue.Millis, wanted int,
+) (int, error) {
+	id := cursorID{cur.Subscription, cur.Segment}
+	last, _ := s.cache.leafCounts.Get(id)
+	bound := last.messages + int(max(cur.LeafClaims, last.leafClaims)-last.leafClaims)
+	began := s.Clock()
+	if cur.InFlight()+bound+wanted <= sub.MaxInFlight || began.Before(last.notBefore) {
+		return bound, nil
+	}
+	count := leafCount{leafClaims: cur.LeafClaims}
+	for leaf, err := range s.allLeaves(ctx, cur) {
+		if err != nil {
+			return 0, err
+		}
+		count.messages += countLive(leaf, now)
+	}
+	if end := s.Clock(); end.Sub(began) > slowCount {
+		count.notBefore = end.Add(10 * end.Sub(began))
+	}
+	s.cache.leafCounts.Add(id, count)
+	return count.messages, nil
+}
+
+// roundRobin reports whether a subscription's keys wait only for their own messages. Its chains are then served in
+// turn, and a successor segment opens key by key (docs/internals/decisions/0045).
+func roundRobin(sub *record.Subscription) bool {
+	return sub.TracksKeys() && (sub.Fair || !sub.OrderedByKey())
+}
+
+// keyWindow returns how many unfinished messages of a key block the later ones. The number of such messages only
+// decreases, so a stale count is safe, and processes need not agree on it.
+func keyWindow(sub *record.Subscription) int {
+	if sub.OrderedByKey() {
+		return 1
+	}
+	return sub.MaxInFlightPerKey
+}
+
+// nextTurn returns the time for the LeafDue of a leaf that is due at the given time. With round-robin, the leaf goes
+// behind those that are already due.
+func (s *Service) nextTurn(sub *record.Subscription, due queue.Millis) queue.Millis {
+	switch {
+	case !roundRobin(sub):
+		return due
+	case sub.OrderedByKey():
+		return max(due, s.Clock.Millis())
+	}
+	return s.Clock.Millis() // another leaf of the chain may be due earlier
+}
+
+// claimChain is claimDueLeaf for a round-robin subscription. It claims from one key's chain, and then moves the chain
+// to the back of the line.
+func (g *claimGroup) claimChain(ctx context.Context, cand *candidate, d *dueLeaf) error {
+	s, chain, wanted := g.s, d.chain(), g.messages
+	ahead, err := s.countInAncestors(ctx, g.sub, cand.ancestors, chain)
+	if err != nil {
+		return err
+	}
+	dueAt, err := g.claimAlongChain(ctx, cand, d.leaf, ahead)
+	if err != nil {
+		return err
+	}
+	if ahead > 0 {
+		dueAt = g.now // an ack in an earlier segment does not update this segment's index, so the chain stays due
+	}
+	if dueAt == 0 {
+		if last, err := s.pruneLeaf(ctx, g.sub.ID, cand.seg.ID, chain, nil); err != nil || !last {
+			return err
+		}
+		return s.deleteLeafDues(ctx, d.items)
+	}
+	if dueAt <= g.now && g.messages == wanted {
+		// A chain that yielded nothing keeps its place, unless so many do that they would hide the others.
+		if cand.emptyLeaves++; cand.emptyLeaves <= maxDueLeaves/2 {
+			return nil
+		}
+	}
+	if _, err := s.Meta.Apply(ctx, s.putLeafDue(d.leaf, max(dueAt, g.now))); err != nil {
+		return err
+	}
+	return s.deleteLeafDues(ctx, d.items)
+}
+
+// claimAlongChain claims from a leaf and those after it, until the rest of the key's messages are blocked. ahead counts
+// the key's unfinished messages that precede the leaf. It returns when the chain is due again, or 0 if it has nothing
+// left.
+func (g *claimGroup) claimAlongChain(ctx context.Context, cand *candidate, leaf *record.Cursor, ahead int) (dueAt queue.Millis, err error) {
+	for window := keyWindow(g.sub); leaf != nil && ahead < window; {
+		next := record.FirstLeaf(g.sub.ID, cand.seg.ID, leaf.Chain(), leaf.LeafRange().Hi)
+		if !g.satisfied() {
+			if leaf, err = g.claimFromLeaf(ctx, cand, leaf, ahead); err != nil {
+				return 0, err
+			}
+		}
+		if n := totalLen(unfinishedIn(leaf)); n > 0 {
+			leafDue := dueWithin(g.sub, leaf, window-ahead)
+			dueAt, ahead = min(cmp.Or(dueAt, leafDue), leafDue), ahead+n
+		} else if _, err := g.s.pruneLeaf(ctx, g.sub.ID, cand.seg.ID, "", leaf); err != nil {
+			return 0, err
+		}
+		if ahead >= window {
+			return dueAt, g.continueGroup(ctx, cand, leaf)
+		}
+		if leaf, err = g.s.queryLeaf(ctx, next); err != nil {
+			return 0, err
+		}
+	}
+	return dueAt, nil
+}
+
+// dueWithin returns when a key's leaf is due, ignoring the retries after its first n unfinished messages, which are
+// blocked.
+func dueWithin(sub *record.Subscription, leaf *record.Cursor, n int) queue.Millis {
+	unblocked := *leaf
+	for _, r := range unfinishedIn(leaf) {
+		if r.Len() >= n {
+			end := r.Lo + queue.Offset(n)
+			unblocked.Retries = slices.DeleteFunc(slices.Clone(leaf.Retries), func(retry record.Retry) bool { return retry.Lo >= end })
+			break
+		}
+		n -= r.Len()
+	}
+	return unblocked.Due(sub)
+}

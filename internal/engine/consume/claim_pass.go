@@ -1,0 +1,268 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// claimRequest is a validated ClaimRequest with its defaults applied. It is never modified.
+type claimRequest struct {
+	topic, subscription string
+	// limits is the budget that each pass starts with.
+	limits      budget
+	visibility  time.Duration // 0 means the subscription's
+	stayVisible bool
+	fifo        bool
+	byReference bool
+	selector    *Selector
+}
+
+func (s *Service) newClaimRequest(in *ClaimRequest) (claimRequest, error) {
+	messages, bytes := cmp.Or(in.MaxMessages, queue.DefaultClaimMessages), cmp.Or(in.MaxBytes, queue.DefaultClaimBytes)
+	if messages < 1 || messages > queue.MaxClaimMessages {
+		return claimRequest{}, queue.Invalid("max_messages", queue.MaxClaimMessages, "must be 1 to %d, not %d", queue.MaxClaimMessages, messages)
+	}
+	if bytes < 1 || bytes > queue.MaxClaimBytes {
+		return claimRequest{}, queue.Invalid("max_bytes", queue.MaxClaimBytes, "must be 1 to %d, not %d", queue.MaxClaimBytes, bytes)
+	}
+	if err := validateWait(in.Wait); err != nil {
+		return claimRequest{}, err
+	}
+	if in.Visibility != 0 {
+		if err := validateVisibility(in.Visibility); err != nil {
+			return claimRequest{}, err
+		}
+	}
+	if n := len(in.Ack); n > queue.MaxClaimReceipts {
+		return claimRequest{}, queue.Invalid("ack", queue.MaxClaimReceipts, "must be at most %d receipts, not %d", queue.MaxClaimReceipts, n)
+	}
+	if !in.ByReference {
+		bytes = min(bytes, s.MaxInlineBytes)
+	}
+	return claimRequest{
+		topic: in.Topic, subscription: in.Subscription,
+		// Bodies that are not part of the response are limited only if the caller asks for that.
+		limits:     budget{messages: messages, bytes: bytes, limitsBytes: !in.ByReference || in.MaxBytes != 0},
+		visibility: in.Visibility, stayVisible: in.StayVisible, fifo: in.FIFO, byReference: in.ByReference, selector: in.Selector,
+	}, nil
+}
+
+func validateVisibility(d time.Duration) error {
+	if d < queue.MinVisibilityTimeout || d > queue.MaxVisibilityTimeout {
+		return queue.Invalid("visibility_timeout", queue.MaxVisibilityTimeout.Seconds(), "must be %s to %s seconds",
+			queue.Plain(queue.MinVisibilityTimeout.Seconds()), queue.Plain(queue.MaxVisibilityTimeout.Seconds()))
+	}
+	return nil
+}
+
+// visibilityTimeout returns the visibility timeout of the request's claims.
+func (r *claimRequest) visibilityTimeout(sub *record.Subscription) time.Duration {
+	if r.stayVisible {
+		return 0
+	}
+	return cmp.Or(r.visibility, sub.VisibilityTimeout)
+}
+
+// isFIFO reports whether the request selects messages by group, as claim_fifo.go describes.
+func (r *claimRequest) isFIFO(sub *record.Subscription) bool { return r.fifo && sub.OrderedByKey() }
+
+// budget is what a response can still take.
+type budget struct {
+	messages int
+	// bytes applies only if limitsBytes is set and the response is nonEmpty: the first message is taken whatever its
+	// size.
+	bytes       int64
+	limitsBytes bool
+	nonEmpty    bool
+	// hasIsolated is set once the response has a piece of a run that was split after a failure, and hasExpiredFirst
+	// once it has messages whose first delivery expired. The cursor does not record which run a piece came from, and
+	// extended messages of a first delivery may belong to a run that has been split since. To keep suspects apart, a
+	// response therefore has at most one such piece per segment, and never both kinds.
+	hasIsolated, hasExpiredFirst bool
+	// skipped is the cost of the messages that the filter has skipped, in the units of maxSkipped.
+	skipped int
+}
+
+// satisfied reports whether the response can take no more.
+func (b *budget) satisfied() bool {
+	return b.messages <= 0 || b.skipLimitReached() || b.limitsBytes && b.nonEmpty && b.bytes <= 0
+}
+
+// skipLimitReached reports whether the filter has skipped as many messages as one pass may.
+func (b *budget) skipLimitReached() bool { return b.skipped >= maxSkipped }
+
+// startNewSegment resets the limits that apply per segment.
+func (b *budget) startNewSegment() { b.hasIsolated, b.hasExpiredFirst = false, false }
+
+// progress is the running total that a claimPass keeps for one request, and a claimGroup for all of its requests: the
+// budget that is left, and what the scans have found out besides messages.
+type progress struct {
+	m   *topics.Map
+	sub *record.Subscription
+	// now is the time against which visibility and expiry are evaluated.
+	now queue.Millis
+	budget
+
+	// advanced is set if a cursor's Next has moved.
+	advanced bool
+	// atInFlightLimit is set if the subscription's MaxInFlight held messages back.
+	atInFlightLimit bool
+	// staleMap is set if m lacks a seal or a segment that the store has.
+	staleMap bool
+	// nextDue is the earliest future time at which more messages become claimable; 0 if none is known.
+	nextDue queue.Millis
+	// drained holds the segments that were found to have nothing left for the subscription, permanently. Those in
+	// unrecorded have yet to be added to the subscription's record.
+	drained    map[queue.SegmentID]bool
+	unrecorded []queue.SegmentID
+	// err is the first failure. It is reported only if no message is delivered.
+	err error
+}
+
+// fail records err unless an earlier error is recorded. err may be nil.
+func (pr *progress) fail(err error) {
+	if pr.err == nil {
+		pr.err = err
+	}
+}
+
+// noteDue records that messages become claimable at the given time, if that is in the future.
+func (pr *progress) noteDue(at queue.Millis) {
+	if at > pr.now && (pr.nextDue == 0 || at < pr.nextDue) {
+		pr.nextDue = at
+	}
+}
+
+// charge accounts for a plan that was written.
+func (pr *progress) charge(p *plan) {
+	pr.budget = p.budget
+	pr.advanced = pr.advanced || p.update.From != p.update.To
+}
+
+// claimPass is one pass of one request over the topic's segments. It collects the claims of the response. A long poll
+// starts a new pass each time it polls.
+type claimPass struct {
+	s   *Service
+	req claimRequest
+	// acks are the receipts to piggyback on this pass's updates; nil if there are none.
+	acks *piggybackedAcks
+	progress
+
+	// claims are the claims that have been written.
+	claims []plannedClaim
+	// takenOver holds the expired claims that the response has a piece of. The rest of such a claim, which may be in
+	// another leaf, must go to another response.
+	takenOver map[queue.ClaimID]bool
+}
+
+func (s *Service) newClaimPass(req *claimRequest, m *topics.Map, sub *record.Subscription, acks *piggybackedAcks) *claimPass {
+	return &claimPass{
+		s: s, req: *req, acks: acks,
+		progress: progress{m: m, sub: sub, now: s.Clock.Millis(), budget: req.limits},
+	}
+}
+
+func (c *claimPass) paused() bool { return c.sub.Paused || c.m.Topic.Paused }
+
+// accept adds the claims of a plan that was written to the response.
+func (c *claimPass) accept(p *plan) {
+	c.charge(p)
+	c.claims = append(c.claims, p.claims...)
+	for _, expired := range p.update.Drop {
+		if c.takenOver == nil {
+			c.takenOver = make(map[queue.ClaimID]bool)
+		}
+		c.takenOver[expired.ID] = true
+	}
+}
+
+// promoteDelayed makes delayed messages that are due claimable, as many as the request can take. An unavailable store
+// is reported to the caller. Other errors are only logged, because one entry that cannot be promoted must not fail
+// every claim on the topic.
+func (c *claimPass) promoteDelayed(ctx context.Context) {
+	_, next, err := c.s.Delay.Promote(ctx, c.m, c.now, c.messages)
+	c.noteDue(next)
+	switch {
+	case err == nil:
+	case queue.Is(err, queue.KindUnavailable), queue.Is(err, queue.KindThrottled), queue.Is(err, queue.KindCanceled):
+		c.fail(err)
+	default:
+		c.s.Logger.LogAttrs(ctx, slog.LevelWarn, "delayed messages were not promoted",
+			slog.String("topic", c.m.Name), slog.Any("error", err))
+	}
+}
+
+func tooManyInFlight(sub *record.Subscription) error {
+	return &queue.Error{
+		Op: "claim", Subject: sub.Name, Kind: queue.KindThrottled, Code: queue.CodeTooManyInFlight,
+		Limit: sub.MaxInFlight, RetryAfter: time.Second,
+		Message: fmt.Sprintf(
+			"%d messages of a segment are in flight, the subscription's limit (max_in_flight); ack or release some first", sub.MaxInFlight),
+	}
+}
+
+func isTooManyInFlight(err error) bool { return queue.CodeOf(err) == queue.CodeTooManyInFlight }
+
+// candidate is a cursor record to claim from, with what has been read of its segment. The record is the cursor's first
+// one, except in the short-lived candidates that claimFromLeaf creates.
+type candidate struct {
+	seg  *record.Segment
+	cur  *record.Cursor // nil if the cursor does not exist yet
+	view *segmentView   // nil until readCandidate has run
+	err  error          // from readCandidate
+
+	// scanTruncated is set if the last scan stopped at one of its limits, so that another scan may find more.
+	scanTruncated bool
+
+	// inFlightElsewhere counts the messages in flight in the cursor's other records.
+	inFlightElsewhere int
+	// leafClaims counts the messages claimed from leaves that the first record's LeafClaims does not include yet.
+	leafClaims uint64
+	// emptyLeaves counts the leaves that were due but yielded nothing for this response.
+	emptyLeaves int
+	// retriesOnly is set while only the leaves that have redeliveries are being searched.
+	retriesOnly bool
+
+	// ancestors is set for a segment that is claimed from before its predecessors are drained.
+	ancestors ancestors
+	// aheadOfLeaf counts the unfinished messages of a leaf's key that precede the leaf.
+	aheadOfLeaf int
+	// horizon limits the lookahead of a fair subscription.
+	horizon horizon
+	// continuation is set while a FIFO claim follows one key from its leaves into the first record.
+	continuation *continuation
+}
+
+// readCandidate reads the first record of a segment's cursor, and the refs at which a claim would start.
+func (s *Service) readCandidate(ctx context.Context, m *topics.Map, sub *record.Subscription, now queue.Millis, cand *candidate) (err error) {
+	if cand.cur, err = s.readCursor(ctx, record.CursorKey(sub.ID, cand.seg.ID)); err != nil {
+		return err
+	}
+	cand.view = s.newView(m, cand.seg, now).forReader(sub.Name)
+	if cand.cur == nil {
+		return cand.view.loadHead(ctx)
+	}
+	if _, _, err = cand.view.refAt(ctx, max(cand.cur.Next, cand.view.start)); queue.Is(err, queue.KindCorrupt) {
+		return nil // a page is missing, which the scan handles
+	}
+	return err
+}
+
+// hasNewMessages reports whether a record has messages that were never claimed. Leaves never have any.
+func (cand *candidate) hasNewMessages(ctx context.Context, cur *record.Cursor) (bool, error) {
+	if cur.Leaf != "" {
+		return false, nil
+	}
+	_, found, err := cand.view.refAt(ctx, max(cur.Next, cand.view.start))
+	if queue.Is(err, queue.KindCorrupt) {
+		return true, nil // a page is missing, which the scan handles
+	}
+	return found || cur.Next < cand.view.start, err
+}

@@ -1,0 +1,102 @@
+package consume
+
+import (
+	"context"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// piggybackedAcks are the receipts that a claim request acknowledges. done marks those that one of the claim's own
+// updates has acknowledged.
+type piggybackedAcks struct {
+	receipts []queue.Receipt
+	done     []bool
+}
+
+// newPiggybackedAcks returns nil if there are no receipts.
+func newPiggybackedAcks(receipts []queue.Receipt) *piggybackedAcks {
+	if len(receipts) == 0 {
+		return nil
+	}
+	return &piggybackedAcks{receipts, make([]bool, len(receipts))}
+}
+
+// pending reports whether any receipt is still to be acknowledged.
+func (a *piggybackedAcks) pending() bool { return slices.Contains(a.done, false) }
+
+// startSegment returns the index of the segment at which a scan starts. That is a random one, except that a request
+// with acks usually starts at their segment, where one update does both. It still starts at random now and then, so
+// that no segment has to wait for another to become empty.
+func (c *claimPass) startSegment(segs []*record.Segment) int {
+	randomOneIn := 8
+	if c.sub.Fair {
+		randomOneIn = 2 // a flood keeps its segment full
+	}
+	if c.acks != nil && c.s.random(randomOneIn) > 0 {
+		if i := slices.IndexFunc(segs, func(seg *record.Segment) bool { return seg.ID == c.acks.receipts[0].Segment }); i >= 0 {
+			return i
+		}
+	}
+	return c.s.random(len(segs))
+}
+
+// planAcks adds the members' acks to the plan, for those receipts whose messages are in flight in the plan's record.
+func (p *plan) planAcks(members []*claimPass) {
+	remaining := make(map[queue.ClaimID]record.Claim)
+	for _, member := range members {
+		if member.acks == nil {
+			continue
+		}
+		for i, r := range member.acks.receipts {
+			if r.Segment != p.seg.ID || member.acks.done[i] || r.Lo >= r.Hi {
+				continue
+			}
+			claim, changed := remaining[r.Claim]
+			if !changed {
+				claim = p.cur.Claims[r.Claim]
+			}
+			done := record.OffsetRange{Lo: r.Lo, Hi: r.Hi}
+			rest, held := claim.Without(done)
+			if !held {
+				continue
+			}
+			if !changed {
+				p.update.Drop = append(p.update.Drop, claim)
+			}
+			remaining[r.Claim] = rest
+			p.update.Done = append(p.update.Done, done)
+			p.acked = append(p.acked, &member.acks.done[i])
+			p.ackedMessages += done.Len()
+		}
+	}
+	for _, dropped := range p.update.Drop {
+		if rest := remaining[dropped.ID]; len(rest.Parts) > 0 {
+			p.update.Add = append(p.update.Add, rest)
+		}
+	}
+}
+
+// finishAcks sends an ordinary ack for the receipts that the claim's updates did not cover, because the claim did not
+// update their record or the record does not hold them. It returns an error, or nil, for each receipt of the request.
+func (s *Service) finishAcks(ctx context.Context, req *claimRequest, acks *piggybackedAcks) []error {
+	errs := make([]error, len(acks.receipts))
+	var rest []queue.Receipt
+	var positions []int
+	for i, r := range acks.receipts {
+		if !acks.done[i] {
+			rest, positions = append(rest, r), append(positions, i)
+		}
+	}
+	if len(rest) == 0 {
+		return errs
+	}
+	results, err := s.Ack(ctx, req.topic, req.subscription, rest)
+	for i, pos := range positions {
+		if errs[pos] = err; err == nil {
+			errs[pos] = results[i]
+		}
+	}
+	return errs
+}

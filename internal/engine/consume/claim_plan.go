@@ -1,0 +1,326 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// plan is an update of one cursor record, with the claims that it creates. Planning reads the stores but never writes.
+type plan struct {
+	// budget is what is left once the plan is written.
+	budget
+	// pass is the request that the plan is for. It is nil in a coalesced group's plan, which has members instead.
+	pass *claimPass
+	sub  *record.Subscription
+	seg  *record.Segment
+	view *segmentView
+	cur  *record.Cursor
+
+	// These are copied from the candidate.
+	inFlightElsewhere int
+	ancestors         ancestors
+	aheadOfLeaf       int
+	// floods are new messages of flooding keys, which the plan defers.
+	floods []record.OffsetRange
+	// probeFrom is the first offset that a probe may take.
+	probeFrom queue.Offset
+
+	update record.ClaimUpdate
+	claims []plannedClaim
+	// members are the plans that a coalesced group's plan was merged from.
+	members []*plan
+	// acked points to the done flags of the piggybacked receipts that the update acknowledges, and ackedMessages counts
+	// their messages.
+	acked         []*bool
+	ackedMessages int
+
+	// atInFlightLimit is set if MaxInFlight held messages back.
+	atInFlightLimit bool
+	// scanTruncated is set if the scan stopped at one of its limits, so that another scan may find more.
+	scanTruncated bool
+	// nextDue is when more of the record's messages become due; 0 if none will.
+	nextDue queue.Millis
+}
+
+// plannedClaim is a claim, written or about to be, with the runs that it delivers.
+type plannedClaim struct {
+	m     *topics.Map
+	sub   *record.Subscription
+	seg   *record.Segment
+	claim record.Claim
+	runs  []run
+	// revertTo is the retry that the messages become if the delivery is undone. The user sets its range.
+	revertTo record.Retry
+	// undelivered are retries for the messages that could not be delivered.
+	undelivered []record.Retry
+	// shareable is set if each of the claim's messages goes to a different response; see shareClaim.
+	shareable bool
+}
+
+// plan plans what the request claims from the record cur, within a budget. cur is nil if the cursor does not exist yet.
+//
+// With ordering by key, a message is selected only if no message of its key is in flight and no earlier one was left
+// behind. A plan therefore always has the first unfinished messages of a key. Of two plans for the same key only one
+// can be written, because both consume the same part of the cursor.
+func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Cursor, b budget) (*plan, error) {
+	p := &plan{
+		budget: b, pass: c, sub: c.sub, seg: cand.seg, view: cand.view, cur: cur,
+		inFlightElsewhere: cand.inFlightElsewhere, ancestors: cand.ancestors, aheadOfLeaf: cand.aheadOfLeaf,
+		update: record.ClaimUpdate{Subscription: c.sub.ID, Segment: cand.seg.ID},
+	}
+	if cur == nil {
+		if err := p.view.loadHead(ctx); err != nil {
+			return nil, err
+		}
+		p.cur = newCursor(c.sub, p.seg, p.view.head)
+		p.update.Create = p.cur
+	}
+	p.update.Leaf, p.update.From, p.update.To = p.cur.Leaf, p.cur.Next, p.cur.Next
+
+	due, nextDue := dueEntries(c.sub, p.cur, c.now)
+	p.nextDue = nextDue
+	hasNew, err := cand.hasNewMessages(ctx, p.cur)
+	if err != nil || !hasNew && len(due) == 0 {
+		return p, err
+	}
+	if c.req.isFIFO(c.sub) {
+		return p, p.planFIFO(ctx, cand, due, hasNew)
+	}
+	if err := p.deferFloods(ctx, cand, hasNew); err != nil {
+		return nil, err
+	}
+	sc, err := p.scanWithSelector(ctx, due, hasNew)
+	if err != nil {
+		return nil, err
+	}
+	p.adopt(sc)
+	return p, nil
+}
+
+// scanWithReserve selects messages so that redeliveries leave half of the response to new messages. Each kind can use
+// what the other leaves, so neither a flood of failures nor a flood of new messages starves the other. For an odd
+// number of messages, such as one, chance decides who gets the last.
+func (p *plan) scanWithReserve(ctx context.Context, due []dueEntry, hasNew bool) (*scanner, error) {
+	var o scanOptions
+	if hasNew {
+		o.reservedMessages = min((p.messages+p.pass.s.random(2))/2, p.view.countFrom(p.cur.Next))
+		o.reservedBytes = p.bytes / 2
+	}
+	sc, err := p.scan(ctx, due, hasNew, o)
+	if err == nil && sc.hitReserve && !sc.filled { // reserve only as much as the new messages used
+		o.reservedMessages -= sc.reservedMessages
+		o.reservedBytes -= sc.reservedBytes
+		return p.scan(ctx, due, hasNew, o)
+	}
+	return sc, err
+}
+
+// scanOptions restrict what a plan's scan selects.
+type scanOptions struct {
+	// reservedMessages and reservedBytes are what redeliveries must leave to other messages.
+	reservedMessages int
+	reservedBytes    int64
+	// quota, if set, lists the only FIFO groups to select from.
+	quota *groupQuota
+	// skipFailing leaves out messages that were delivered failingAttempts times or more.
+	skipFailing bool
+}
+
+// sourceRange is a range of offsets, with the selection that its messages go to.
+type sourceRange struct {
+	record.OffsetRange
+	sel *selection // nil for messages that cannot be selected, and only block their keys
+}
+
+// scan selects from the record's unfinished messages: first from those that are due, then from the new ones.
+func (p *plan) scan(ctx context.Context, due []dueEntry, hasNew bool, o scanOptions) (*scanner, error) {
+	now, selector := p.pass.now, p.pass.req.selector
+	sc := newScanner(p.view, now, p.budget)
+	sc.reservedMessages, sc.reservedBytes = o.reservedMessages, o.reservedBytes
+	sc.capacity = p.sub.MaxInFlight - countAgainstLimit(p.sub, p.cur, now) - p.inFlightElsewhere
+	sc.takeoverCapacity, sc.filter = sc.capacity, p.sub.Filter.Headers
+	sc.excludedKeys, sc.from = selector.excludedKeys(), p.probeFrom
+
+	var ranges []sourceRange
+	for i := range due {
+		d := &due[i]
+		if d.claim != nil {
+			sc.takeoverCapacity += d.count
+		}
+		var sel *selection
+		if !p.sub.Exhausted(d.attempts) && (!o.skipFailing || d.attempts < failingAttempts) && selector.admits(d) {
+			sel = &selection{due: d, limit: d.maxRunLength(p.sub)}
+		}
+		for _, r := range d.ranges {
+			ranges = append(ranges, sourceRange{r, sel})
+		}
+	}
+	if p.sub.TracksKeys() {
+		// Messages that are not due yet block their keys too, and everything is scanned in offset order.
+		if err := p.blockKeys(ctx, sc); err != nil {
+			return nil, err
+		}
+		if o.quota != nil {
+			sc.quota, sc.skipsLeft, sc.refsLeft, sc.chainSegments = o.quota, o.quota.maxSkips, o.quota.maxRefs, nil
+		}
+		for _, r := range p.cur.Retries {
+			if r.NotBefore > now {
+				ranges = append(ranges, sourceRange{r.OffsetRange, nil})
+			}
+		}
+		for _, r := range backingOff(p.sub, p.cur, now) {
+			ranges = append(ranges, sourceRange{r, nil})
+		}
+		slices.SortFunc(ranges, func(a, b sourceRange) int { return cmp.Compare(a.Lo, b.Lo) })
+	}
+
+	for _, r := range ranges {
+		if sel := r.sel; sel != nil && sel.count == 0 && (sc.mustIsolate(sel.due) || p.pass.overlaps(p.seg, sel.due)) {
+			r.sel = nil
+		}
+		if _, err := sc.scanRange(ctx, r.sel, r.OffsetRange); err != nil {
+			return nil, err
+		}
+		if sc.hitReserve && !sc.tracksKeys() {
+			break // redeliveries have had their share, and scanning the rest would use up refsLeft
+		}
+	}
+	if !hasNew {
+		return sc, nil
+	}
+	return sc, p.scanNew(ctx, sc)
+}
+
+// blockKeys makes a scanner track keys, starting with the messages that are in flight or precede the plan's record.
+func (p *plan) blockKeys(ctx context.Context, sc *scanner) error {
+	sub := p.sub
+	sc.sub, sc.perKey, sc.perKeyLimit = sub, make(map[keyHash]int), max(sub.MaxInFlightPerKey, 1)-p.aheadOfLeaf
+	for key, n := range p.ancestors.keys {
+		sc.countUnfinished(key, n)
+	}
+	if p.cur.Leaf == "" && p.cur.Leaves.End != 0 {
+		sc.chainSegments = []queue.SegmentID{p.seg.ID}
+	}
+	if sc.chainSegments = append(sc.chainSegments, p.ancestors.withLeaves...); len(sc.chainSegments) > 0 {
+		sc.chainChecked = make(map[keyHash]bool)
+	}
+	if p.cur.Leaf != "" && (sub.Fair || sub.MaxInFlightPerKey > 0) {
+		sc.skipsLeft = keyWindow(sub) // all messages of a leaf have the same key, so skipping more finds nothing
+	}
+	if p.pass.req.isFIFO(sub) {
+		sc.firstInFlight = make(map[keyHash]queue.Offset)
+	}
+	return sc.blockInFlight(ctx, p.cur)
+}
+
+// scanNew selects from the messages that were never claimed, except for those in p.floods.
+func (p *plan) scanNew(ctx context.Context, sc *scanner) error {
+	if sc.excludedKeys != nil && !sc.tracksKeys() {
+		// Excluded messages that earlier claims deferred must not use up the limits and hide new ones.
+		sc.refsLeft, sc.skipsLeft = maxScanRefs, maxScanSkips
+	}
+	sel, at := &selection{limit: p.messages}, p.cur.Next
+	for i := 0; ; i++ {
+		flood := record.OffsetRange{Lo: queue.MaxOffset}
+		if i < len(p.floods) {
+			flood = p.floods[i]
+		}
+		var err error
+		if at, err = sc.scanRange(ctx, sel, record.OffsetRange{Lo: at, Hi: flood.Lo}); err != nil {
+			return err
+		}
+		if i == len(p.floods) || at < flood.Lo {
+			break
+		}
+		if sc.tracksKeys() {
+			if err := sc.eachKey(ctx, p.floods[i:i+1], func(_ queue.Offset, keys []keyHash) { sc.block(keys) }); err != nil {
+				return err
+			}
+		}
+		at, sel.next = flood.Hi, flood.Hi
+	}
+	// Move the cursor past blocked messages if there are too many to skip again, or if the segment's successors wait
+	// for the cursor to reach the end. A scan with a quota must not do that: it also skips messages that are not
+	// blocked.
+	tooManyBlocked := sc.skipsLeft <= 0 && sc.tracksKeys()
+	successorsWait := roundRobin(p.sub) && p.view.head != nil && p.view.head.Sealed
+	if sc.quota == nil && (tooManyBlocked || successorsWait) {
+		sel.next = at
+	}
+	if sel.next > p.cur.Next {
+		sc.register(sel)
+	}
+	return nil
+}
+
+// overlaps reports whether d must go to another response, because this one already has a piece of the same expired
+// claim or, if the request leaves messages visible, the same messages.
+func (c *claimPass) overlaps(seg *record.Segment, d *dueEntry) bool {
+	if d.claim != nil && c.takenOver[d.claim.ID] && !d.keepWhole {
+		return true
+	}
+	return c.req.stayVisible && slices.ContainsFunc(c.claims, func(pc plannedClaim) bool {
+		return pc.seg.ID == seg.ID && countOverlap(pc.claim.Parts, d.ranges) > 0
+	})
+}
+
+// adopt turns a scan's selections into the plan's update and claims.
+func (p *plan) adopt(sc *scanner) {
+	for _, sel := range sc.selections {
+		sel.addTo(&p.update)
+		if sel.count > 0 {
+			p.addClaim(sel)
+		}
+	}
+	p.update.AddRetries = mergeRetries(p.update.AddRetries)
+	p.budget, p.atInFlightLimit = sc.budget, sc.atInFlightLimit
+	p.scanTruncated = sc.refsLeft <= 0 || sc.skipsLeft <= 0 || len(p.floods) > 0 && p.update.To > p.floods[0].Lo
+}
+
+// addClaim adds a new claim for the messages of a selection.
+func (p *plan) addClaim(sel *selection) {
+	c := p.pass
+	pc := plannedClaim{m: c.m, sub: p.sub, seg: p.seg, claim: record.Claim{ID: c.s.IDs.Claim(), Attempt: 1}, runs: sel.runs}
+	if sel.due != nil {
+		pc.claim.Attempt, pc.revertTo = sel.due.attempts+1, sel.due.asRetry()
+	} else if fairWithoutChains(p.sub) {
+		pc.revertTo.NotBefore = c.now // without a time, reverted messages would count as a deferred flood
+	}
+	if p.sub.KeepFirstDelivery {
+		pc.claim.FirstDelivered = cmp.Or(pc.revertTo.FirstDelivered, c.now)
+	}
+	expires := c.now.Add(c.req.visibilityTimeout(p.sub))
+	for i := range sel.runs {
+		r := sel.runs[i].OffsetRange
+		if n := len(pc.claim.Parts); n > 0 && pc.claim.Parts[n-1].Hi == r.Lo {
+			pc.claim.Parts[n-1].Hi = r.Hi
+			continue
+		}
+		pc.claim.Parts = append(pc.claim.Parts, record.Part{OffsetRange: r, Expires: expires})
+	}
+	p.update.Add = append(p.update.Add, pc.claim)
+	p.claims = append(p.claims, pc)
+}
+
+// hasChanges reports whether there is anything to write.
+func (p *plan) hasChanges() bool {
+	return p.update.From != p.update.To || len(p.update.Drop)+len(p.update.DropRetries) > 0 || p.update.LeafClaims > 0
+}
+
+// appliedIn reports whether cur holds the plan's claims, which proves that its update took effect.
+func (p *plan) appliedIn(cur *record.Cursor) bool {
+	if cur == nil {
+		return false
+	}
+	for i := range p.claims {
+		if stored, ok := cur.Claims[p.claims[i].claim.ID]; !ok || !stored.Same(p.claims[i].claim) {
+			return false
+		}
+	}
+	return len(p.claims) > 0
+}

@@ -1,0 +1,536 @@
+package consume_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+)
+
+// Every consumer that receives the poison message dies. All other messages get through, and the poison message ends up
+// alone in the dead-letter topic.
+func TestPoisonIsIsolated(t *testing.T) {
+	const n, poison, deliveries = 40, 17, 5
+	f := newFixture(t, options{})
+	f.createTopic("dead", 1, nil)
+	m := f.createTopic("a", 1, func(_ *record.Topic, s *record.Subscription) {
+		s.MaxDeliveries, s.DeadLetterTopic = deliveries, "dead"
+	})
+	seg := m.Open[0]
+	f.add(seg, false, numbered(n)...)
+	acked := make(map[queue.Offset]bool)
+	lastSize := n // the size of the poison message's last claim
+	for range 200 {
+		got := f.claim("a", 100)
+		for _, with := range byClaim(got) {
+			i := slices.IndexFunc(with, func(g received) bool { return g.off == poison })
+			if i < 0 {
+				for _, g := range with {
+					acked[g.off] = true
+				}
+				f.ack("a", with)
+				continue
+			}
+			switch attempt := with[i].attempt; {
+			case attempt == 2 && len(with) > lastSize/2:
+				t.Errorf("second delivery: got %d of %d messages together, want at most half", len(with), lastSize)
+			case attempt > 2 && len(with) > 1:
+				t.Errorf("delivery %d: got %d messages together, want 1", attempt, len(with))
+			}
+			lastSize = len(with)
+		}
+		f.Advance(30 * time.Second)
+	}
+	if len(acked) != n-1 {
+		t.Errorf("%d messages were acked, want %d", len(acked), n-1)
+	}
+	got := f.claim("dead", 10)
+	if len(got) != 1 || got[0].body != "m17" {
+		t.Fatalf("dead letters = %v, want only m17", got)
+	}
+	if cur := f.cursor(m, seg); cur.Committed != n || len(cur.Claims)+len(cur.Retries) != 0 {
+		t.Errorf("cursor = %+v, want Committed = %d, len(Claims)+len(Retries) = 0", cur, n)
+	}
+}
+
+// byClaim groups messages by their claim.
+func byClaim(ms []received) [][]received {
+	var out [][]received
+	index := make(map[queue.ClaimID]int)
+	for _, m := range ms {
+		i, ok := index[m.claim]
+		if !ok {
+			i = len(out)
+			index[m.claim] = i
+			out = append(out, nil)
+		}
+		out[i] = append(out[i], m)
+	}
+	return out
+}
+
+func TestExpiredRunComesBackInHalvesThenSingly(t *testing.T) {
+	f := newFixture(t, options{})
+	m := f.createTopic("a", 1, nil)
+	f.add(m.Open[0], false, numbered(8)...)
+	f.claim("a", 8)
+	f.Advance(30 * time.Second)
+	first := f.claim("a", 100)
+	wantOffsets(t, "second delivery, first piece", first, 0, 1, 2, 3)
+	second := f.claim("a", 100)
+	wantOffsets(t, "second delivery, second piece", second, 4, 5, 6, 7)
+	wantOffsets(t, "nothing more", f.claim("a", 100))
+	f.Advance(30 * time.Second)
+	var seen []queue.Offset
+	for range 8 {
+		got := f.claim("a", 100)
+		if len(got) != 1 || got[0].attempt != 3 {
+			t.Fatalf("got %+v, want one message at attempt 3", got)
+		}
+		seen = append(seen, got[0].off)
+	}
+	slices.Sort(seen)
+	if !slices.Equal(seen, span(0, 8)) {
+		t.Errorf("third deliveries = %v, want offsets 0 to 7", seen)
+	}
+}
+
+func TestSecondDeliveryIsAtMostHalfOfTheRun(t *testing.T) {
+	for _, tc := range []struct {
+		name string
+		n    int
+		max  int
+		want []queue.Offset
+	}{
+		{name: "odd run", n: 5, max: 100, want: span(0, 2)},
+		{name: "one message", n: 1, max: 100, want: span(0, 1)},
+		{name: "two messages", n: 2, max: 100, want: span(0, 1)},
+		{name: "fewer wanted than half", n: 10, max: 2, want: span(0, 2)},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			f := newFixture(t, options{})
+			m := f.createTopic("a", 1, nil)
+			f.add(m.Open[0], false, numbered(tc.n)...)
+			f.claim("a", tc.n)
+			f.Advance(30 * time.Second)
+			seen := f.claim("a", tc.max)
+			wantOffsets(t, "first piece", seen, tc.want...)
+			for range 10 {
+				got := f.claim("a", 100)
+				if len(got) > max(1, tc.n/2) {
+					t.Errorf("got %d of %d messages together, want at most half", len(got), tc.n)
+				}
+				seen = append(seen, got...)
+			}
+			if len(seen) != tc.n {
+				t.Errorf("%d messages came back, want %d", len(seen), tc.n)
+			}
+		})
+	}
+}
+
+func TestLastDeliveryIsAlone(t *testing.T) {
+	f := newFixture(t, options{})
+	f.createTopic("dead", 1, nil)
+	m := f.createTopic("a", 1, func(_ *record.Topic, s *record.Subscription) { s.MaxDeliveries, s.DeadLetterTopic = 2, "dead" })
+	f.add(m.Open[0], false, numbered(4)...)
+	f.claim("a", 4)
+	f.Advance(30 * time.Second)
+	for range 4 {
+		if got := f.claim("a", 100); len(got) != 1 {
+			t.Fatalf("last delivery: got %d messages together, want 1", len(got))
+		}
+	}
+}
+
+func TestExpiryOfAPartKeepsTheLivePart(t *testing.T) {
+	f := newFixture(t, options{})
+	m := f.createTopic("a", 1, nil)
+	f.add(m.Open[0], false, numbered(6)...)
+	got := f.claim("a", 6)
+	errs, err := f.svc.Extend(context.Background(), "a", "sub", receipts(got[2:4]), time.Hour)
+	f.wantNoErrors("extend", errs, err)
+	f.Advance(30 * time.Second)
+	again := append(f.claim("a", 100), f.claim("a", 100)...)
+	slices.SortFunc(again, func(a, b received) int { return int(a.off) - int(b.off) })
+	wantOffsets(t, "expired parts", again, 0, 1, 4, 5)
+	f.ack("a", got[2:4])
+	f.ack("a", again)
+	if cur := f.cursor(m, m.Open[0]); cur.Committed != 6 {
+		t.Errorf("cursor = %+v, want Committed = 6", cur)
+	}
+}
+
+func TestReleaseAffectsOnlyTheReleasedMessages(t *testing.T) {
+	f := newFixture(t, options{})
+	m := f.createTopic("a", 1, nil)
+	f.add(m.Open[0], false, numbered(6)...)
+	got := f.claim("a", 6)
+	f.release("a", got[2:4], consume.ReleaseOptions{Reason: "bad"})
+	again := f.claim("a", 100)
+	wantOffsets(t, "released", again, 2, 3)
+	if again[0].attempt != 2 {
+		t.Errorf("attempt = %d, want 2", again[0].attempt)
+	}
+	f.ack("a", append(again, got[0], got[1], got[4], got[5]))
+	if cur := f.cursor(m, m.Open[0]); cur.Committed != 6 {
+		t.Errorf("cursor = %+v, want Committed = 6", cur)
+	}
+}
+
+func TestRedeliveriesAndNewMessagesDoNotStarveEachOther(t *testing.T) {
+	for _, n := range []int{1, 2, 5} {
+		f := newFixture(t, options{})
+		m := f.createTopic("a", 1, nil)
+		f.add(m.Open[0], false, numbered(1000)...)
+		f.release("a", f.claim("a", 400), consume.ReleaseOptions{})
+		due, fresh := 0, 0
+		for range 60 {
+			got := f.claim("a", n)
+			if len(got) != n {
+				t.Fatalf("claimed %d, want %d", len(got), n)
+			}
+			for _, g := range got {
+				if g.attempt > 1 {
+					due++
+				} else {
+					fresh++
+				}
+			}
+		}
+		if due < 10*n || fresh < 10*n {
+			t.Errorf("claims of %d: got %d redeliveries and %d new messages, want at least %d of each", n, due, fresh, 10*n)
+		}
+	}
+}
+
+func TestRedeliveriesAndNewMessagesUseEachOthersShare(t *testing.T) {
+	f := newFixture(t, options{})
+	m := f.createTopic("a", 1, nil)
+	f.add(m.Open[0], false, numbered(20)...)
+	got := f.claim("a", 10)
+	f.release("a", got[:2], consume.ReleaseOptions{})
+	wantOffsets(t, "few due", f.claim("a", 10), append([]queue.Offset{0, 1}, span(10, 18)...)...)
+	f.release("a", got[2:], consume.ReleaseOptions{})
+	wantOffsets(t, "few new", f.claim("a", 10), append(span(2, 10), 18, 19)...)
+}
+
+// Messages that were released at about the same time come in offset order, except that those with more failures come
+// later.
+func TestRedeliveriesComeOldestFirst(t *testing.T) {
+	for pause, want := range map[time.Duration][]queue.Offset{10 * time.Second: {4, 2, 0}, time.Second: {0, 2, 4}} {
+		f := newFixture(t, options{})
+		m := f.createTopic("a", 1, nil)
+		f.add(m.Open[0], false, numbered(6)...)
+		got := f.claim("a", 6)
+		for _, i := range []int{4, 2, 0} {
+			f.release("a", got[i:i+1], consume.ReleaseOptions{})
+			f.Advance(pause)
+		}
+		for _, want := range want {
+			wantOffsets(t, "next, released every "+pause.String(), f.claim("a", 1), want)
+		}
+	}
+	f := newFixture(t, options{})
+	m := f.createTopic("a", 1, nil)
+	f.add(m.Open[0], false, numbered(3)...)
+	f.release("a", f.claim("a", 3), consume.ReleaseOptions{Uncounted: true})
+	for _, want := range []queue.Offset{0, 1, 2, 0} {
+		got := f.claim("a", 1)
+		wantOffsets(t, "next, while each fails", got, want)
+		f.release("a", got, consume.ReleaseOptions{})
+	}
+}
+
+// TestAckRacesWithExpiry checks the result of an ack after the claim has expired, with and without a new claim or a
+// truncation in between.
+func TestAckRacesWithExpiry(t *testing.T) {
+	for _, tc := range []struct {
+		name   string
+		before func(f *fixture)
+		lost   bool
+	}{
+		{name: "expired, not claimed again", before: func(*fixture) {}, lost: false},
+		{name: "claimed again", before: func(f *fixture) { f.claim("a", 10) }, lost: true},
+		{name: "truncated while claimed", before: func(f *fixture) { f.truncate(f.registry.maps["a"].Open[0], 1) }, lost: false},
+		{
+			name: "truncated and skipped",
+			before: func(f *fixture) {
+				f.truncate(f.registry.maps["a"].Open[0], 1)
+				f.claim("a", 10)
+			},
+			lost: false,
+		},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			f := newFixture(t, options{})
+			m := f.createTopic("a", 1, nil)
+			f.add(m.Open[0], false, numbered(1)...)
+			got := f.claim("a", 1)
+			f.Advance(30 * time.Second)
+			tc.before(f)
+			errs, err := f.svc.Ack(t.Context(), "a", "sub", receipts(got))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if tc.lost {
+				teststore.WantCode(t, errs[0], queue.CodeClaimLost)
+			} else if errs[0] != nil {
+				t.Errorf("ack: %v", errs[0])
+			}
+		})
+	}
+}
+
+// Every consumer that receives the poison message dies. The message comes back at once the first time, then after
+// growing delays, and finally becomes a dead letter. All other messages get through.
+func TestExpiredClaimsBackOff(t *testing.T) {
+	const poison = 7
+	steps := []time.Duration{time.Hour, 10 * time.Second, 5 * time.Minute}
+	for _, tc := range []struct {
+		name     string
+		ordering record.Ordering
+		n, most  int // messages in total, and per claim
+		bytes    int // MaxCursorBytes
+		backoff  []time.Duration
+		want     []time.Duration // from each delivery of the poison message to the next
+	}{
+		{
+			name:    "one at a time",
+			n:       20,
+			most:    1,
+			backoff: steps,
+			want:    []time.Duration{0, 10 * time.Second, 5 * time.Minute, 5 * time.Minute},
+		},
+		{
+			name:    "a thousand at once",
+			n:       1000,
+			most:    1000,
+			backoff: steps,
+			want:    []time.Duration{0, 10 * time.Second, 5 * time.Minute, 5 * time.Minute},
+		},
+		{
+			name:    "in leaves",
+			n:       20,
+			most:    1,
+			bytes:   60,
+			backoff: steps,
+			want:    []time.Duration{0, 10 * time.Second, 5 * time.Minute, 5 * time.Minute},
+		},
+		{
+			name:     "order by key",
+			ordering: record.OrderingKey,
+			n:        20,
+			most:     1,
+			backoff:  steps,
+			want:     []time.Duration{0, 10 * time.Second, 5 * time.Minute, 5 * time.Minute},
+		},
+		{
+			name:     "order by key, a thousand",
+			ordering: record.OrderingKey,
+			n:        1000,
+			most:     1000,
+			backoff:  steps,
+			want:     []time.Duration{0, 10 * time.Second, 5 * time.Minute, 5 * time.Minute},
+		},
+		{
+			name:     "order by key, in leaves",
+			ordering: record.OrderingKey,
+			n:        20,
+			most:     1,
+			bytes:    60,
+			backoff:  steps,
+			want:     []time.Duration{0, 10 * time.Second, 5 * time.Minute, 5 * time.Minute},
+		},
+		{name: "no backoff", n: 20, most: 1, want: []time.Duration{0, 0, 0, 0}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			f := newFixture(t, options{change: func(d *consume.Deps) { d.MaxCursorBytes = tc.bytes }})
+			f.createTopic("dead", 1, nil)
+			m := f.createTopic("a", 1, func(_ *record.Topic, s *record.Subscription) {
+				s.MaxDeliveries, s.DeadLetterTopic, s.Ordering, s.Backoff = len(tc.want)+1, "dead", tc.ordering, tc.backoff
+			})
+			recs := make([]batch.Record, tc.n)
+			for i := range recs {
+				recs[i] = batch.Record{
+					Slot: queue.Slot(m.Open[0].Range.Lo), Key: fmt.Appendf(nil, "k%d", i%10), Body: fmt.Appendf(nil, "m%d", i),
+				}
+			}
+			f.addRecords(m.Open[0], false, recs)
+			acked := make(map[queue.Offset]int)
+			var came []queue.Millis
+			for end := f.Millis().Add(20 * time.Minute); f.Millis() < end; f.Advance(time.Second) {
+				for got := f.claim("a", tc.most); len(got) > 0; got = f.claim("a", tc.most) {
+					for _, with := range byClaim(got) {
+						if slices.ContainsFunc(with, func(g received) bool { return g.off == poison }) {
+							came = append(came, f.Millis())
+							continue // the consumer is dead
+						}
+						for _, g := range with {
+							if acked[g.off]++; tc.ordering == record.OrderingKey && g.off%10 == poison && len(came) <= len(tc.want) {
+								t.Fatalf("message %d was delivered before message %d of its key was done", g.off, poison)
+							}
+						}
+						f.ack("a", with)
+					}
+				}
+			}
+			var waits []time.Duration
+			for i := range came[1:] {
+				waits = append(waits, came[i+1].Sub(came[i])-30*time.Second)
+			}
+			if !slices.Equal(waits, tc.want) {
+				t.Errorf("the poison message came back after %v, want %v", waits, tc.want)
+			}
+			if got := f.claim("dead", 10); len(got) != 1 || got[0].body != fmt.Sprintf("m%d", poison) {
+				t.Errorf("dead letters = %v, want only the poison message", got)
+			}
+			if len(acked) != tc.n-1 {
+				t.Errorf("acknowledged %d messages, want %d", len(acked), tc.n-1)
+			}
+		})
+	}
+}
+
+func TestClaimThatBacksOffCanBeAckedAndFreesCapacity(t *testing.T) {
+	f := newFixture(t, options{})
+	m := f.createTopic("a", 1, func(_ *record.Topic, s *record.Subscription) {
+		s.MaxInFlight, s.Backoff = 2, []time.Duration{time.Minute}
+	})
+	f.add(m.Open[0], false, numbered(2)...)
+	f.claim("a", 1)
+	f.claim("a", 1)
+	f.Advance(30 * time.Second)
+	late := f.claim("a", 2)
+	f.add(m.Open[0], false, numbered(4)...)
+	f.Advance(30 * time.Second)
+	status := func(ready, inFlight, delayed uint64) {
+		t.Helper()
+		st, err := f.svc.Status(t.Context(), "a", "sub")
+		if err != nil || st.Ready != ready || st.InFlight != inFlight || st.Delayed != delayed {
+			t.Errorf("status = %+v, %v; want %d ready, %d in flight, %d delayed", st, err, ready, inFlight, delayed)
+		}
+	}
+	status(4, 0, 2)
+	next := f.claim("a", 6)
+	wantOffsets(t, "meanwhile", next, 2, 3)
+	status(2, 2, 2)
+	f.ack("a", slices.Concat(late[:1], next))
+	f.Advance(time.Minute)
+	wantOffsets(t, "after the backoff", f.claim("a", 3), 1, 4)
+}
+
+// If the subscription records the time, it survives expiry, release and the move to leaves.
+func TestFirstDeliveryTimeSurvivesRedeliveries(t *testing.T) {
+	for _, keep := range []bool{true, false} {
+		f, m := newFixtureWithConfig(t, record.SubscriptionConfig{KeepFirstDelivery: keep})
+		f.deps.MaxCursorBytes = 100
+		f.add(m.Open[0], false, numbered(40)...)
+		first, again := make(map[queue.Offset]queue.Millis), 0
+		for range 30 {
+			f.Advance(7 * time.Second)
+			f.restart()
+			got, err := f.svc.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 4})
+			f.wantNoErrors("claim", nil, err)
+			for _, d := range got.Deliveries {
+				for _, off := range span(d.Offset, d.Offset+queue.Offset(d.Count)) {
+					if d.Attempt > 1 {
+						again++
+					} else if keep {
+						first[off] = f.Millis()
+					}
+					if d.FirstDelivered != first[off] {
+						t.Fatalf("delivery %d of message %d: FirstDelivered = %d, want %d", d.Attempt, off, d.FirstDelivered, first[off])
+					}
+				}
+			}
+			f.release("a", messages(t, got.Deliveries)[:1], consume.ReleaseOptions{})
+		}
+		if again < 40 || f.cursor(m, m.Open[0]).Leaves.End == 0 {
+			t.Errorf("got %d redeliveries, want at least 40 and a cursor with leaves", again)
+		}
+	}
+}
+
+func TestStayVisibleCountsDeliveriesWithoutHiding(t *testing.T) {
+	for kind, config := range fairKinds() {
+		config.NoIsolation = true
+		f, m := newFixtureWithConfig(t, config)
+		f.send(m, "a1 a2 a3 a4")
+		var got []received
+		for attempt := range uint32(3) {
+			got = f.claimWith(consume.ClaimRequest{Topic: "a", StayVisible: true})
+			if wantOffsets(t, kind, got, 0, 1, 2, 3); got[0].attempt != attempt+1 {
+				t.Errorf("%s: attempt %d, want %d", kind, got[0].attempt, attempt+1)
+			}
+		}
+		f.ack("a", got)
+		f.wantClaim(kind, 10, "")
+
+		f.send(m, "b1")
+		f.flood(m, "a", 50) // so that one claim makes several updates
+		if got = f.claimWith(consume.ClaimRequest{Topic: "a", StayVisible: true}); len(pick(got, "b1")) != 1 {
+			t.Errorf("%s: got %v, want b1 exactly once", kind, offsets(got))
+		}
+	}
+}
+
+// Claims with several keys each must move out of the first record. With SPILLWAY_GROWTH set, the test goes up to the
+// in-flight limit.
+func TestManyKeysInFlight(t *testing.T) {
+	messages, each := 1040, 2
+	var o options
+	if os.Getenv("SPILLWAY_GROWTH") != "" {
+		messages, each = queue.MaxMaxInFlight, 10
+		records, err := boltmeta.Open(t.TempDir()+"/meta.db", boltmeta.Options{}) // memmeta is slow with a partition this large
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = records.Close() })
+		o.records = records
+	}
+	f := newFixture(t, o)
+	m, _ := f.createOrdered(func(s *record.Subscription) { s.Fair, s.KeepFirstDelivery, s.MaxInFlight = true, true, messages })
+	var held [][]received
+	for n := 0; n < messages; n += each {
+		recs := make([]batch.Record, each)
+		for i := range recs {
+			recs[i].Key = fmt.Append(nil, n+i, "k")
+		}
+		f.addRecords(m.Open[0], false, recs)
+		if held = append(held, f.claim("a", each)); len(held[n/each]) != each {
+			t.Fatalf("got %d messages with %d in flight, want %d", len(held[n/each]), n, each)
+		}
+	}
+	if n := len(f.cursor(m, m.Open[0]).Claims); n > 501 {
+		t.Errorf("the first record has %d claims, want at most 501", n)
+	}
+	f.ack("a", held[1])
+	f.send(m, "0k1")
+	f.wantClaim("its key is in flight", 10, "")
+	f.ack("a", held[0])
+	f.wantClaim("its key is done", 10, "0k1")
+}
+
+// A redelivery that is too large for the redeliveries' share of the bytes must not keep new messages waiting.
+func TestLargeRedeliveriesDoNotBlockNewMessages(t *testing.T) {
+	for _, config := range []record.SubscriptionConfig{{}, {Fair: true}, {Ordering: record.OrderingKey}} {
+		f, m := newFixtureWithConfig(t, config)
+		for range 3 {
+			f.add(m.Open[0], false, testMessage{body: string(make([]byte, 600))})
+		}
+		f.release("a", f.claim("a", 3), consume.ReleaseOptions{})
+		f.add(m.Open[0], false, numbered(2)...)
+		got := f.claimWith(consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 10, MaxBytes: 1000})
+		wantOffsets(t, fmt.Sprintf("%+v", config), got, 0, 3, 4)
+	}
+}

@@ -1,0 +1,485 @@
+package consume_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/lib/notify"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/fault"
+)
+
+// holdTracker checks that no message is held by two consumers at once, or comes back after its ack.
+type holdTracker struct {
+	t     *testing.T
+	mu    sync.Mutex // guards all below
+	held  map[queue.MessageID]queue.ClaimID
+	acked map[queue.MessageID]bool
+}
+
+func (h *holdTracker) take(ms []received) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, m := range ms {
+		id := queue.MessageID{Segment: m.seg, Offset: m.off}
+		if other, ok := h.held[id]; ok {
+			h.t.Errorf("message %s is held by %s and %s", id, other, m.claim)
+		}
+		if h.acked[id] {
+			h.t.Errorf("message %s was acked and came back", id)
+		}
+		h.held[id] = m.claim
+	}
+}
+
+// drop must be called before the request that ends the hold, because afterwards another consumer may have the message.
+func (h *holdTracker) drop(ms []received, acked bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, m := range ms {
+		id := queue.MessageID{Segment: m.seg, Offset: m.off}
+		delete(h.held, id)
+		if acked {
+			h.acked[id] = true
+		}
+	}
+}
+
+// 16 consumers in two processes work on 4 segments while messages arrive. Each message is acknowledged once.
+func TestConcurrentConsumersNeverShareAMessage(t *testing.T) {
+	const consumers, segments, batches, perBatch = 16, 4, 30, 5
+	const total = segments * batches * perBatch
+	f := newFixture(t, options{})
+	m := f.createTopic("a", segments, nil)
+	otherDeps := f.depsOn(f.Meta, f.Blob)
+	otherDeps.Hub = notify.NewHub()
+	other := consume.New(otherDeps)
+	h := &holdTracker{t: t, held: make(map[queue.MessageID]queue.ClaimID), acked: make(map[queue.MessageID]bool)}
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for i := range batches {
+			for _, seg := range m.Open {
+				f.add(seg, i%7 == 0, numbered(perBatch)...)
+			}
+		}
+	})
+	for c := range consumers {
+		svc := f.svc
+		if c%2 == 0 {
+			svc = other
+		}
+		wg.Go(func() { consumeAll(t, svc, h, total, rand.New(rand.NewPCG(uint64(c), 7))) })
+	}
+	wg.Wait()
+	if len(h.acked) != total {
+		t.Errorf("%d messages were acked, want %d", len(h.acked), total)
+	}
+	for _, seg := range m.Open {
+		cur := f.cursor(m, seg)
+		if err := cur.Check(); err != nil {
+			t.Error(err)
+		}
+		if cur.Committed != batches*perBatch || len(cur.Claims)+len(cur.Retries)+len(cur.Done) != 0 {
+			t.Errorf("cursor = %+v, want Committed = %d, len(Claims)+len(Retries)+len(Done) = 0", cur, batches*perBatch)
+		}
+	}
+}
+
+func consumeAll(t *testing.T, svc *consume.Service, h *holdTracker, total int, rng *rand.Rand) {
+	for range 100_000 {
+		h.mu.Lock()
+		done := len(h.acked) == total
+		h.mu.Unlock()
+		if done {
+			return
+		}
+		got, err := svc.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 1 + rng.IntN(12)})
+		if queue.Is(err, queue.KindThrottled) {
+			continue
+		}
+		if err != nil {
+			t.Errorf("claim: %v", err)
+			return
+		}
+		ms := messages(t, got.Deliveries)
+		h.take(ms)
+		if len(ms) == 0 {
+			time.Sleep(time.Millisecond)
+			continue
+		}
+		rng.Shuffle(len(ms), func(i, j int) { ms[i], ms[j] = ms[j], ms[i] })
+		n := rng.IntN(len(ms) + 1)
+		if n < len(ms) {
+			h.drop(ms[n:], false)
+			errs, err := svc.Release(t.Context(), "a", "sub", receipts(ms[n:]), consume.ReleaseOptions{Uncounted: rng.IntN(2) == 0})
+			reportErrors(t, "release", errs, err)
+		}
+		if n > 0 {
+			h.drop(ms[:n], true)
+			errs, err := svc.Ack(t.Context(), "a", "sub", receipts(ms[:n]))
+			reportErrors(t, "ack", errs, err)
+		}
+	}
+	t.Error("not all messages were acknowledged after 100,000 claims")
+}
+
+func reportErrors(t *testing.T, what string, errs []error, err error) {
+	t.Helper()
+	if err != nil {
+		t.Errorf("%s: %v", what, err)
+	}
+	for _, err := range errs {
+		if err != nil {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+}
+
+// They take turns or share an update, so no condition fails.
+func TestClaimsOfOneProcessDoNotConflict(t *testing.T) {
+	f := newFixture(t, options{change: func(d *consume.Deps) { d.MaxCursorBytes = 1 << 20 }})
+	m := f.createTopic("a", 1, nil)
+	f.add(m.Open[0], false, numbered(400)...)
+	var wg sync.WaitGroup
+	s := f.Count(func() {
+		for range 8 {
+			wg.Go(func() {
+				for range 5 {
+					got, err := f.svc.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub"})
+					if err != nil || len(messages(t, got.Deliveries)) != 10 {
+						t.Errorf("claim: %+v, %v", got, err)
+					}
+				}
+			})
+		}
+		wg.Wait()
+	})
+	if take := s.Row("take"); take.Ops > 40 || take.ConditionFailures != 0 {
+		t.Errorf("got %d claim updates and %d failed conditions, want at most 40 and none", take.Ops, take.ConditionFailures)
+	}
+}
+
+// After a conflict with another process, the claim plans from the record that the failed condition returned.
+func TestConflictingClaimReplansWithoutARead(t *testing.T) {
+	for _, tc := range []struct {
+		name   string
+		before func(f *fixture) // what the other process does between our read and our update
+		after  []queue.Offset
+	}{
+		{name: "next has moved", before: func(f *fixture) { f.claim("a", 2) }, after: []queue.Offset{2, 3}},
+		{name: "the cursor was created", before: func(f *fixture) { f.claim("a", 1) }, after: []queue.Offset{1, 2}},
+		{name: "all is taken", before: func(f *fixture) { f.claim("a", 10) }, after: nil},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			f := newFixture(t, options{})
+			m := f.createTopic("a", 1, nil)
+			f.add(m.Open[0], false, numbered(6)...)
+			store := &beforeClaimStore{Store: f.Meta}
+			deps := f.depsOn(f.Meta, f.Blob)
+			deps.Meta = store
+			f.svc = consume.New(deps)
+			ours := f.svc
+			store.hook = func() {
+				f.useBareProcess()
+				tc.before(f)
+				f.svc = ours
+			}
+			var got []received
+			s := f.Count(func() { got = f.claim("a", 2) })
+			wantOffsets(t, "claim", got, tc.after...)
+			if n := s.Ops("get cursor") + s.Ops("get"); n != 1 {
+				t.Errorf("got %d reads of the cursor, want 1", n)
+			}
+			if n := s.Row("take").ConditionFailures; n != 1 {
+				t.Errorf("got %d failed conditions, want 1", n)
+			}
+		})
+	}
+}
+
+// The holder of an expired claim acts between the read and the update of the claim that takes it over.
+func TestTakeoverRaces(t *testing.T) {
+	for _, tc := range []struct {
+		name      string
+		before    func(f *fixture, held []received)
+		want      []queue.Offset // what our claim gets
+		committed queue.Offset   // after we have acknowledged that
+	}{
+		{name: "acks all", before: func(f *fixture, held []received) { f.ack("a", held) }, want: nil, committed: 4},
+		{name: "acks a part", before: func(f *fixture, held []received) { f.ack("a", held[:2]) }, want: []queue.Offset{2}, committed: 3},
+		{
+			name: "extends",
+			before: func(f *fixture, held []received) {
+				errs, err := f.svc.Extend(context.Background(), "a", "sub", receipts(held), time.Minute)
+				f.wantNoErrors("extend", errs, err)
+			},
+			want:      nil,
+			committed: 0,
+		},
+		{
+			name:      "releases one",
+			before:    func(f *fixture, held []received) { f.release("a", held[3:], consume.ReleaseOptions{}) },
+			want:      []queue.Offset{0, 3},
+			committed: 1,
+		},
+		{
+			name:      "is taken over by another",
+			before:    func(f *fixture, _ []received) { f.claim("a", 1) },
+			want:      []queue.Offset{1, 2},
+			committed: 0,
+		},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			f := newFixture(t, options{})
+			m := f.createTopic("a", 1, nil)
+			f.add(m.Open[0], false, numbered(4)...)
+			held := f.claim("a", 4)
+			f.Advance(30 * time.Second)
+			store := &beforeClaimStore{Store: f.Meta}
+			deps := f.depsOn(f.Meta, f.Blob)
+			deps.Meta = store
+			ours := consume.New(deps)
+			f.useBareProcess()
+			theirs := f.svc
+			store.hook = func() {
+				f.svc = theirs
+				tc.before(f, held)
+				f.svc = ours
+			}
+			f.svc = ours
+			got := f.claim("a", 10)
+			wantOffsets(t, "claim", got, tc.want...)
+			if len(got) > 0 {
+				f.ack("a", got)
+			}
+			f.wantValidCursors(m)
+			if cur := f.cursor(m, m.Open[0]); cur.Committed != tc.committed {
+				t.Errorf("cursor = %+v, want Committed = %d", cur, tc.committed)
+			}
+		})
+	}
+}
+
+// beforeClaimStore calls a hook before the first claim update.
+type beforeClaimStore struct {
+	meta.Store
+	hook func()
+}
+
+func (i *beforeClaimStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+	if hook := i.hook; hook != nil && op.Name() == "take" {
+		i.hook = nil
+		hook()
+	}
+	return i.Store.Apply(ctx, op)
+}
+
+// keyTracker tracks the keys that consumers hold, from a claim's response until just before its ack.
+type keyTracker struct {
+	t    *testing.T
+	mu   sync.Mutex // guards what follows
+	held map[string]int
+	next map[string]int
+	done int
+}
+
+// take checks that no other consumer holds one of the keys, and that each key continues where it left off.
+func (h *keyTracker) take(who int, ms []received) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, m := range ms {
+		key := string(keyOf(m.body))
+		if other, ok := h.held[key]; ok && other != who {
+			h.t.Errorf("%s was delivered to consumer %d while consumer %d holds its key", m.body, who, other)
+		}
+		h.held[key] = who
+		if want := fmt.Sprintf("%s%d", key, h.next[key]); m.body != want {
+			h.t.Errorf("got %s, want %s", m.body, want)
+		}
+		h.next[key]++
+	}
+}
+
+func (h *keyTracker) drop(ms []received) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, m := range ms {
+		delete(h.held, string(keyOf(m.body)))
+	}
+	h.done += len(ms)
+}
+
+func (h *keyTracker) finished(n int) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.done >= n || h.t.Failed()
+}
+
+// Consumers in three processes claim and acknowledge concurrently across a split, with and without leaves.
+func TestConcurrentConsumersKeepKeyOrder(t *testing.T) {
+	t.Run("one record", func(t *testing.T) { runKeyedConsumers(t, 0) })
+	t.Run("leaves", func(t *testing.T) { runKeyedConsumers(t, 20) })
+}
+
+func runKeyedConsumers(t *testing.T, bytes int) {
+	const keys, rounds, consumers = 12, 60, 6
+	f := newFixture(t, options{change: func(d *consume.Deps) { d.MaxCursorBytes = bytes }})
+	m, _ := f.createOrdered(nil)
+	f.put(m.Subscriptions["sub"])
+	for i := range rounds {
+		list := ""
+		for k := range keys {
+			list += fmt.Sprintf("%c%d ", 'a'+k, i)
+		}
+		if i == rounds/2 {
+			m = f.publish(f.split(m, m.Open[0]))
+		}
+		f.send(m, list)
+	}
+	hand := &keyTracker{t: t, held: make(map[string]int), next: make(map[string]int)}
+	var services []*consume.Service
+	for range 3 {
+		f.restart()
+		services = append(services, f.svc)
+	}
+	var wg sync.WaitGroup
+	for who := range consumers {
+		svc := services[who%len(services)]
+		wg.Go(func() {
+			for !hand.finished(keys * rounds) {
+				got, err := svc.Claim(context.Background(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 1 + who})
+				if err != nil {
+					if !queue.Is(err, queue.KindThrottled) { // too many consumers at once
+						t.Error(err)
+					}
+					continue
+				}
+				ms := messages(t, got.Deliveries)
+				hand.take(who, ms)
+				hand.drop(ms)
+				if len(ms) == 0 {
+					continue
+				}
+				if errs, err := svc.Ack(context.Background(), "a", "sub", receipts(ms)); err != nil || errs[0] != nil {
+					t.Errorf("ack: %v, %v", errs, err)
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// While one consumer acknowledges the last messages in a key's leaves, other claims move new messages of that key to a
+// leaf. The chain must stay marked, or later messages would overtake them.
+func TestChainMarkSurvivesAConcurrentSplit(t *testing.T) {
+	moved := 0
+	for at, calls := 1, 1; at <= calls; at++ {
+		f := newFixture(t, options{change: func(d *consume.Deps) { d.MaxCursorBytes = 20 }})
+		m, seg := f.createOrdered(nil)
+		leaves := func() (n int) {
+			for _, err := range meta.Items(t.Context(), f.bare, record.AllLeaves(m.Subscriptions["sub"].ID, seg.ID)) {
+				if err != nil {
+					t.Fatal(err)
+				}
+				n++
+			}
+			return n
+		}
+		f.addKeys(seg, false, "a0 w0 a1 x0 a2 y0 a3 z0")
+		last := f.claim("a", 1)
+		f.claim("a", 10)
+		f.claim("a", 1) // moves the key to a leaf
+		for range 3 {
+			f.ack("a", last)
+			last = f.claim("a", 1)
+		}
+		if leaves() == 0 || len(last) != 1 || last[0].body != "a3" {
+			t.Fatalf("got %d leaves and %v, want some leaves and a3", leaves(), last)
+		}
+		meanwhile := func(context.Context) {
+			f.addKeys(seg, false, "a4 b0 a5 c0 a6 d0 a7 e0")
+			before := leaves()
+			for range 3 {
+				f.claim("a", 5)
+			}
+			moved += max(0, leaves()-before)
+		}
+		plan := fault.NewPlan(fault.Options{Before: meanwhile}, fault.Rule{Nth: at, Fault: fault.Delay})
+		d := f.deps
+		d.Meta = fault.Meta(f.bare, plan)
+		if errs, err := consume.New(d).Ack(t.Context(), "a", "sub", receipts(last)); err != nil || errs[0] != nil {
+			t.Fatal(errs, err)
+		}
+		calls = len(plan.Calls())
+		if err := f.checkCursor(m, seg); err != nil {
+			t.Errorf("at call %d of %d: %v", at, calls, err)
+		}
+	}
+	if moved == 0 {
+		t.Error("no message moved to a leaf during the ack, want some")
+	}
+}
+
+// contendedStore lets another process claim a message before each of the first few claim updates, so that those
+// conflict.
+type contendedStore struct {
+	meta.Store
+	f     *fixture
+	times int
+}
+
+func (b *contendedStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+	if op.Name() == "take" && b.times > 0 {
+		b.times--
+		ours := b.f.svc
+		b.f.useBareProcess()
+		b.f.claim("a", 1)
+		b.f.svc = ours
+	}
+	return b.Store.Apply(ctx, op)
+}
+
+// Repeated conflicts and throttling count as contention. A backlog or a single conflict does not.
+func TestContentionRequestsARebalance(t *testing.T) {
+	for _, row := range []struct {
+		name      string
+		conflicts int
+		fault     string // the op that is throttled
+		want      int64
+	}{
+		{name: "a backlog", want: 0},
+		{name: "one conflict", conflicts: 1, want: 0},
+		{name: "many conflicts", conflicts: 4, want: 1},
+		{name: "throttled claims", fault: "take", want: 1},
+		{name: "throttled acks", fault: "settle", want: 1},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				plan := fault.NewPlan(fault.Options{})
+				if row.fault != "" {
+					plan = fault.NewPlan(fault.Options{}, fault.Rule{Op: row.fault, Fault: fault.Throttle})
+				}
+				store := &contendedStore{times: row.conflicts}
+				f := newFixture(t, options{plan: plan, change: func(d *consume.Deps) { store.Store, d.Meta = d.Meta, store }})
+				store.f = f
+				m := f.createTopic("a", 1, nil)
+				f.add(m.Open[0], false, numbered(1000)...)
+				got, err := f.svc.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub"})
+				if err == nil {
+					_, _ = f.svc.Ack(t.Context(), "a", "sub", receipts(messages(t, got.Deliveries)))
+				}
+				if n := f.registry.rebalances.Load(); n != row.want {
+					t.Errorf("got %d rebalance requests, want %d", n, row.want)
+				}
+			})
+		})
+	}
+}

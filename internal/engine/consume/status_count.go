@@ -1,0 +1,188 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync/atomic"
+
+	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// messageState is the state of an unfinished message in a subscription.
+type messageState int
+
+const (
+	stateClaimable messageState = iota
+	stateInFlight
+	// stateHidden is a message that has failed, and is waiting for its next delivery or for the claim that moves it to
+	// the dead-letter topic.
+	stateHidden
+	numStates
+)
+
+// unfinishedRange is a range of messages in the same state that a cursor does not mark as done.
+type unfinishedRange struct {
+	record.OffsetRange
+	state      messageState
+	unreadable bool
+}
+
+// appendUnfinished appends the claims and retries of a cursor record to ranges.
+func appendUnfinished(ranges []unfinishedRange, sub *record.Subscription, cur *record.Cursor, now queue.Millis) []unfinishedRange {
+	afterFailure := func(attempts uint32, hiddenUntil queue.Millis) messageState {
+		if hiddenUntil > now || sub.Exhausted(attempts) {
+			return stateHidden
+		}
+		return stateClaimable
+	}
+	for _, claim := range cur.Claims {
+		for _, p := range claim.Parts {
+			state := stateInFlight
+			if p.Expires <= now {
+				state = afterFailure(claim.Attempt, sub.RedeliverAt(claim.Attempt, p.Expires))
+			}
+			ranges = append(ranges, unfinishedRange{OffsetRange: p.OffsetRange, state: state})
+		}
+	}
+	for _, r := range cur.Retries {
+		ranges = append(ranges, unfinishedRange{
+			OffsetRange: r.OffsetRange, state: afterFailure(r.Attempts, r.NotBefore), unreadable: r.Reason == reasonUnreadable,
+		})
+	}
+	return ranges
+}
+
+// appendAsClaimable appends the messages of r that ranges does not cover, as if all of them were claimable.
+func appendAsClaimable(ranges []unfinishedRange, r record.OffsetRange) []unfinishedRange {
+	known := make([]record.OffsetRange, len(ranges))
+	for i := range ranges {
+		known[i] = ranges[i].OffsetRange
+	}
+	for _, rest := range subtract([]record.OffsetRange{r}, union(known)) {
+		ranges = append(ranges, unfinishedRange{OffsetRange: rest})
+	}
+	return ranges
+}
+
+// readLimit limits the reads of one request. It is safe for concurrent use.
+type readLimit struct {
+	limit int64
+	used  atomic.Int64
+}
+
+// take uses up one read, and reports whether it is within the limit.
+func (l *readLimit) take() bool { return l.used.Add(1) <= l.limit }
+
+// backlogCounter counts those of a segment's unfinished messages that still exist. A cursor learns that messages have
+// expired or were dropped only when a claim reaches them. Until then only their refs show it or, if a batch mixes
+// expiry times, its index.
+type backlogCounter struct {
+	// view must have its head loaded.
+	view *segmentView
+	// reads limits pages and indexes, whether cached or not. The first page is free, so that every segment reports its
+	// oldest message.
+	reads *readLimit
+	// filter is the subscription's. indexReader reads the indexes for it, several at a time.
+	filter      queue.HeaderFilter
+	indexReader *scanner
+	// stopAtOldest ends the count at the first message.
+	stopAtOldest bool
+
+	byState    [numStates]uint64
+	unreadable uint64
+	// oldest is when the first counted message became visible; 0 if there is none.
+	oldest queue.Millis
+	// upperBound is set if some messages were counted without being examined.
+	upperBound bool
+
+	// lastRef is the ref that was examined last, and lastIndex its index entries, if they were read.
+	lastRef   segment.Located
+	lastIndex []indexEntry
+}
+
+// count counts the messages in ranges. It goes in offset order, so that it reads each page once.
+func (c *backlogCounter) count(ctx context.Context, ranges []unfinishedRange) error {
+	slices.SortFunc(ranges, func(a, b unfinishedRange) int { return cmp.Compare(a.Lo, b.Lo) })
+	var next queue.Offset // ranges can overlap, if a record was split while the cursor was being read
+	for _, r := range ranges {
+		for r.Lo = max(r.Lo, next, c.view.start); r.Lo < r.Hi; r.Lo = next {
+			n, end, err := c.countPrefix(ctx, r)
+			if err != nil {
+				return err
+			}
+			next = end
+			c.byState[r.state] += uint64(n)
+			if r.unreadable {
+				c.unreadable += uint64(n)
+			}
+			if n > 0 && c.oldest == 0 && c.lastRef.Ref != nil {
+				c.oldest = c.lastRef.Ref.VisibleAt()
+			}
+			if n > 0 && c.stopAtOldest {
+				return nil
+			}
+		}
+	}
+	return nil
+}
+
+// countPrefix counts the messages that exist from the start of r up to an end of its choice, usually that of one ref.
+func (c *backlogCounter) countPrefix(ctx context.Context, r unfinishedRange) (n, end queue.Offset, _ error) {
+	v := c.view
+	if r.state == stateInFlight && c.oldest != 0 {
+		return r.Hi - r.Lo, r.Hi, nil
+	}
+	pagedEnd := min(r.Hi, v.head.TailFirst)
+	if _, loaded := v.loadedRefAt(r.Lo); !loaded && r.Lo < pagedEnd && (c.lastRef.Ref != nil || c.upperBound) && !c.reads.take() {
+		c.upperBound = true
+		return pagedEnd - r.Lo, pagedEnd, nil
+	}
+	loc, ok, err := v.readableRefAt(ctx, r.Lo)
+	if err != nil || !ok {
+		c.upperBound = true
+		return r.Hi - r.Lo, r.Hi, err
+	}
+	if loc.Ref != c.lastRef.Ref {
+		c.lastRef, c.lastIndex = loc, nil
+	}
+	r.Hi = min(r.Hi, loc.End())
+	switch {
+	case r.state == stateInFlight: // a consumer has the messages, whether or not they have expired
+	case v.unavailable(loc.Ref, v.now):
+		return 0, r.Hi, nil
+	case loc.Ref.PartlyExpired(v.now), len(c.filter) > 0:
+		n, err = c.countByIndex(ctx, r.OffsetRange)
+		return n, r.Hi, err
+	}
+	return r.Hi - r.Lo, r.Hi, nil
+}
+
+// countByIndex counts the messages of r, within lastRef, that match the filter and have not expired.
+func (c *backlogCounter) countByIndex(ctx context.Context, r record.OffsetRange) (n queue.Offset, err error) {
+	loc := c.lastRef
+	if c.lastIndex == nil && c.reads.take() {
+		if len(c.filter) > 0 {
+			if c.indexReader == nil {
+				c.indexReader = newScanner(c.view, c.view.now, budget{})
+			}
+			// Asking for keys reads the following indexes in parallel.
+			if _, err := c.indexReader.keysOf(ctx, loc, r, c.view.head.Next); err != nil {
+				return 0, err
+			}
+		}
+		c.lastIndex, err = c.view.indexEntries(ctx, loc, record.OffsetRange{Lo: loc.Offset, Hi: loc.End()})
+	}
+	if c.lastIndex == nil {
+		c.upperBound = true
+		return r.Hi - r.Lo, err
+	}
+	for _, entry := range c.lastIndex[r.Lo-loc.Offset : r.Hi-loc.Offset] {
+		if (entry.expires == 0 || entry.expires > c.view.now) && matches(c.filter, loc.Ref, &entry) {
+			n++
+		}
+	}
+	return n, nil
+}
