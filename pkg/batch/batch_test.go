@@ -13,7 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// nonce is a fixed one, so that tests are repeatable.
+// nonce is fixed, so that tests are repeatable.
 var nonce = [batch.NonceSize]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
 
 func encode(t testing.TB, o batch.Options, records []batch.Record) []byte {
@@ -31,7 +31,7 @@ func encode(t testing.TB, o batch.Options, records []batch.Record) []byte {
 	return data
 }
 
-// readAll drains r into copies, because a zstd body lives only until the next one.
+// readAll returns copies of the remaining records, because a zstd body is valid only until the next read.
 func readAll(t testing.TB, r *batch.Reader) []batch.Record {
 	t.Helper()
 	var out []batch.Record
@@ -51,8 +51,8 @@ func clone(r batch.Record) batch.Record {
 	return r
 }
 
-// same compares records; nil and empty slices are one.
-func same(a, b batch.Record) bool {
+// sameRecord compares two records, treating nil and empty slices as equal.
+func sameRecord(a, b batch.Record) bool {
 	return a.Slot == b.Slot && bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Headers, b.Headers) &&
 		bytes.Equal(a.Body, b.Body) && a.Delay == b.Delay && a.HasDelay == b.HasDelay &&
 		a.TTL == b.TTL && a.CreatedDelta == b.CreatedDelta && bytes.Equal(a.DedupID, b.DedupID)
@@ -65,13 +65,13 @@ func mustEqual(t fataler, got, want []batch.Record) {
 		t.Fatalf("%d records, want %d", len(got), len(want))
 	}
 	for i := range got {
-		if !same(got[i], want[i]) {
+		if !sameRecord(got[i], want[i]) {
 			t.Fatalf("record %d:\n got %+v\nwant %+v", i, got[i], want[i])
 		}
 	}
 }
 
-// sorted is the plain model of an encoder's order.
+// sorted is the reference model of an encoder's order.
 func sorted(records []batch.Record) []batch.Record {
 	out := slices.Clone(records)
 	slices.SortStableFunc(out, func(a, b batch.Record) int { return int(a.Slot) - int(b.Slot) })
@@ -148,7 +148,7 @@ func TestRoundTripProperty(t *testing.T) {
 		data = data[6:]
 		want := sorted(records)
 		for at, i := range e.Order() {
-			if !same(want[at], records[i]) {
+			if !sameRecord(want[at], records[i]) {
 				t.Fatalf("Order()[%d] = %d", at, i)
 			}
 		}

@@ -10,7 +10,7 @@ import (
 
 const benchRecords, benchBody = 100, 1000
 
-// benchMessages are 100 messages of about 1 KB, half noise, half text, with a key each.
+// benchMessages returns 100 keyed messages of about 1 KB, half random bytes and half text.
 func benchMessages() []batch.Record {
 	random := rand.New(rand.NewPCG(1, 2))
 	records := make([]batch.Record, benchRecords)
@@ -27,7 +27,7 @@ func benchMessages() []batch.Record {
 
 func codecs() []batch.Codec { return []batch.Codec{batch.CodecNone, batch.CodecZstd} }
 
-// encodeOnce is one turn of a warm encoder.
+// encodeOnce encodes one batch with a reused encoder.
 func encodeOnce(tb testing.TB, e *batch.Encoder, dst []byte, records []batch.Record) []byte {
 	e.Reset()
 	for i := range records {
@@ -86,7 +86,7 @@ func BenchmarkDecode(b *testing.B) {
 	}
 }
 
-// BenchmarkOpenIndex is what a server does to an uploaded batch: no body is touched.
+// BenchmarkOpenIndex measures a server's work on an uploaded batch, which reads no bodies.
 func BenchmarkOpenIndex(b *testing.B) {
 	data := encodeOnce(b, batch.NewEncoder(batch.Options{}), nil, benchMessages())
 	var x batch.Index

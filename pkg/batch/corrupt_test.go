@@ -16,10 +16,10 @@ import (
 
 func crc(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
-// seal makes the checksums of block table, index and header fit, as far as the lengths in the header
-// allow, so that what is tested behind them can be reached. Offsets are those of docs/internals/formats.md, not
-// the package's own.
-func seal(data []byte) []byte {
+// fixChecksums recomputes the checksums of the block table, the index and the header, as far as the header's lengths
+// allow, so that a test reaches the checks behind them. It uses the offsets in docs/internals/formats.md, not the
+// package's constants.
+func fixChecksums(data []byte) []byte {
 	b := bytes.Clone(data)
 	if len(b) < 60 {
 		return b
@@ -51,7 +51,7 @@ func smallBatches(t testing.TB) map[string][]byte {
 	}
 }
 
-func TestEveryChangedByteIsFound(t *testing.T) {
+func TestEveryChangedByteIsDetected(t *testing.T) {
 	for name, data := range smallBatches(t) {
 		h, err := batch.ParseHeader(data)
 		if err != nil {
@@ -62,7 +62,7 @@ func TestEveryChangedByteIsFound(t *testing.T) {
 				changed := bytes.Clone(data)
 				changed[at] ^= mask
 				if err := batch.Verify(changed); !queue.Is(err, queue.KindCorrupt) {
-					t.Fatalf("%s: byte %d ^ %#x: %v", name, at, mask, err)
+					t.Fatalf("%s: byte %d ^ %#x: got %v, want KindCorrupt", name, at, mask, err)
 				}
 				_, err := batch.OpenIndex(changed)
 				if found := queue.Is(err, queue.KindCorrupt); found != (at < h.PrefixLen()) {
@@ -72,16 +72,16 @@ func TestEveryChangedByteIsFound(t *testing.T) {
 		}
 		for n := range data {
 			if err := batch.Verify(data[:n]); !queue.Is(err, queue.KindCorrupt) {
-				t.Fatalf("%s: cut to %d bytes: %v", name, n, err)
+				t.Fatalf("%s: truncated to %d bytes: got %v, want KindCorrupt", name, n, err)
 			}
 		}
 		if err := batch.Verify(append(bytes.Clone(data), 0)); !queue.Is(err, queue.KindCorrupt) {
-			t.Fatalf("%s: a byte more: %v", name, err)
+			t.Fatalf("%s: with an extra byte: got %v, want KindCorrupt", name, err)
 		}
 	}
 }
 
-// TestBodyDamageStaysLocal: the records before the damage are read, and those after it too, by Seek.
+// The records before a damaged body can be read, and so can those after it, with Seek.
 func TestBodyDamageStaysLocal(t *testing.T) {
 	for _, codec := range []batch.Codec{batch.CodecNone, batch.CodecZstd} {
 		records := []batch.Record{{Body: compressible(100)}, {Body: compressible(100)}, {Body: compressible(100)}}
@@ -98,13 +98,13 @@ func TestBodyDamageStaysLocal(t *testing.T) {
 			n++
 		}
 		if n != 1 || !queue.Is(r.Err(), queue.KindCorrupt) {
-			t.Errorf("%v: %d records, %v", codec, n, r.Err())
+			t.Errorf("%v: read %d records, then %v; want a corrupt record after the intact ones", codec, n, r.Err())
 		}
-		if err := r.Seek(2, 1); err != nil || !r.Next(&rec) || !same(rec, records[2]) {
+		if err := r.Seek(2, 1); err != nil || !r.Next(&rec) || !sameRecord(rec, records[2]) {
 			t.Errorf("%v: after the damage: %v, %v", codec, err, r.Err())
 		}
 		if out, err := batch.Slice(nil, data, 0, 3, nonce); err == nil && batch.Verify(out) == nil {
-			t.Errorf("%v: slicing covered the damage up", codec)
+			t.Errorf("%v: Slice hid the damage", codec)
 		}
 	}
 }
@@ -122,10 +122,10 @@ func raw(codec byte, records, blocks uint32, stored, rawLen uint64, index, table
 	b = append(b, make([]byte, 16+4)...)
 	b = append(b, index...)
 	b = append(b, table...)
-	return seal(append(b, bodies...))
+	return fixChecksums(append(b, bodies...))
 }
 
-// entry builds an index entry by hand: flags and slot, a body, and what follows the body's checksum.
+// entry builds an index entry by hand from flags, a slot, a body, and the bytes after the body's checksum.
 func entry(flags byte, slot uint16, body []byte, rest ...byte) []byte {
 	b := binary.LittleEndian.AppendUint16([]byte{flags}, slot)
 	b = binary.AppendUvarint(b, uint64(len(body)))
@@ -156,14 +156,14 @@ func TestHandMadeBatchOpens(t *testing.T) {
 	}})
 }
 
-func TestDecoderRefuses(t *testing.T) {
+func TestDecoderRejectsMalformedBatches(t *testing.T) {
 	plain := entry(0, 0, nil, 0, 0)
 	one := entry(0, 0, []byte("a"), 0, 0)
 	two := entry(0, 0, []byte("ab"), 0, 0)
 	large := make([]byte, batch.MaxBlockBytes)
 	set := func(data []byte, at int, to ...byte) []byte {
 		copy(data[at:], to)
-		return seal(data)
+		return fixChecksums(data)
 	}
 	ok := func() []byte { return raw(0, 1, 0, 0, 0, plain, nil, nil) }
 	cases := []struct {
@@ -220,15 +220,15 @@ func TestDecoderRefuses(t *testing.T) {
 			err := batch.Verify(c.data)
 			if !queue.Is(err, queue.KindCorrupt) || !strings.HasPrefix(err.Error(), "decode batch: ") ||
 				!strings.Contains(err.Error(), c.says) {
-				t.Errorf("error %v, want one that says %q", err, c.says)
+				t.Errorf("got error %v, want one that contains %q", err, c.says)
 			}
 		})
 	}
 }
 
-// TestBlockOfAnotherLength: a frame that holds more or less than the block table says is refused,
-// and one that holds more is never decoded past it.
-func TestBlockOfAnotherLength(t *testing.T) {
+// A zstd frame that is longer or shorter than the block table says is rejected, and is never decoded past the declared
+// length.
+func TestBlockWithWrongLengthIsRejected(t *testing.T) {
 	enc, err := zstd.NewWriter(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -240,11 +240,11 @@ func TestBlockOfAnotherLength(t *testing.T) {
 		data := raw(1, 1, 1, uint64(len(frame)), uint64(said), entry(0, 0, claimed, 0, 0),
 			blockRow(uint32(len(frame)), uint32(said)), frame)
 		if err := batch.Verify(data); !queue.Is(err, queue.KindCorrupt) || !strings.Contains(err.Error(), "zstd") {
-			t.Errorf("a frame of %d bytes passes as one of %d: %v", len(body), said, err)
+			t.Errorf("a frame of %d bytes declared as %d: got %v, want a zstd error", len(body), said, err)
 		}
 	}
 	data := raw(1, 1, 1, uint64(len(frame)), 1<<20, entry(0, 0, body, 0, 0), blockRow(uint32(len(frame)), 1<<20), frame)
 	if err := batch.Verify(data); err != nil {
-		t.Errorf("a frame of another encoder: %v", err)
+		t.Errorf("Verify of a frame from another encoder: %v", err)
 	}
 }

@@ -1,21 +1,23 @@
-// Package batch is the byte format of a batch: the messages appended by one commit, encoded
-// together. docs/internals/formats.md is its normative description; golden files in testdata pin it.
+// Package batch encodes and decodes batches, the byte format of the messages that one commit appends.
+// docs/internals/formats.md specifies the format, and the golden files in testdata pin it.
 //
-// Vocabulary: a record is one message inside a batch; the index holds everything of every record
-// but its body; the prefix is header, index and block table, the bytes before the bodies; a block is
-// a group of whole records that is compressed by itself; a run is a contiguous range
-// [first, first+count) of records; raw lengths and positions count bytes before compression, stored
-// ones the bytes in the file.
+// A batch has a fixed header, an index, a block table and the bodies. The index holds every field of each record
+// (message) except its body. Everything before the bodies is called the prefix. With compression, the bodies are
+// grouped into blocks of whole records, which are compressed independently. Raw lengths and positions count bytes
+// before compression, and stored ones count bytes in the encoded batch.
 //
-// Invariants: records are sorted by slot and, within a slot, kept in the order they were added, so
-// the records of any slot range are one run. A batch that opens is well formed in every field: its
-// limits, order, lengths and text encodings hold and need not be checked again. No byte of a batch
-// can change without Verify noticing, and no body is handed out whose checksum does not fit. Any
-// input may be given to a decoder: hostile bytes cost an error, never a panic or memory that is not
-// backed by bytes of the input (one compressed block, at most MaxBlockBytes, excepted). One content
-// and one nonce have one encoding, apart from the choices of the compressor.
+// # Invariants
 //
-// Non-goals: no I/O, no clocks, no randomness (the caller passes the nonce), no routing, no
-// encryption, no absolute times: those are kept in the ref that points to a batch. Types here are
-// not safe for concurrent use, except an Index, which may be read by many at once.
+//   - Records are sorted by slot, and keep the order in which they were added within a slot. The records of any slot
+//     range therefore form one run, a contiguous range [first, first+count).
+//   - A batch that opens successfully is well formed. Callers need not recheck limits, order, lengths or text
+//     encodings.
+//   - Verify detects a change to any byte, and a body is never returned unless its checksum matches.
+//   - Decoders accept untrusted input. They return an error rather than panic, and their memory is proportional to the
+//     input, plus one decompressed block of at most MaxBlockBytes.
+//   - The same records and nonce have only one encoding, apart from the choices of the compressor.
+//
+// The package does no I/O, routing or encryption, and uses neither a clock nor randomness: the caller supplies the
+// nonce, and absolute times are stored in the ref that points to the batch. Its types are not safe for concurrent use,
+// except that an Index may be read concurrently.
 package batch

@@ -9,16 +9,16 @@ import (
 
 // Options are the optional arguments of NewEncoder.
 type Options struct {
-	// Codec is CodecNone unless set.
+	// Codec is the compression of bodies. Default: CodecNone.
 	Codec Codec
-	// BlockBytes is the raw size at which a compressed block is closed, in bytes; 0 means
-	// DefaultBlockBytes, larger than MaxBlockBytes is taken as that. A block holds whole records
-	// and at least one; CodecNone has no blocks.
+	// BlockBytes is the target size of a block before compression, in bytes. Default: DefaultBlockBytes. Values above
+	// MaxBlockBytes are reduced to it. A block holds at least one record, and only whole records. CodecNone has no
+	// blocks.
 	BlockBytes int
 }
 
-// Encoder makes batches, one after another. Once its buffers have grown to the size of the traffic
-// it allocates nothing. Not safe for concurrent use.
+// Encoder encodes batches, one at a time. It stops allocating once its buffers have grown to fit the traffic. It is not
+// safe for concurrent use.
 type Encoder struct {
 	options Options
 
@@ -26,13 +26,13 @@ type Encoder struct {
 	indexBytes int
 	bodyBytes  int64
 
-	keys  []uint64 // slot and position of each Add, to sort by; scratch of Finish
+	keys  []uint64 // sort keys, each a slot and an index into records; used by Finish
 	order []int
-	raw   []byte // gathers the bodies of one block
+	raw   []byte // buffer for the bodies of one block
 	zstd  compressor
 }
 
-// NewEncoder makes an encoder. An unknown codec is refused by Add and Finish.
+// NewEncoder returns an encoder. An unknown codec is reported by Add.
 func NewEncoder(o Options) *Encoder {
 	if o.BlockBytes <= 0 {
 		o.BlockBytes = DefaultBlockBytes
@@ -41,7 +41,7 @@ func NewEncoder(o Options) *Encoder {
 	return &Encoder{options: o}
 }
 
-// Reset drops all records, and the references to the callers' bytes, and keeps the buffers.
+// Reset removes all records and drops the references to the callers' bytes. It keeps the buffers for reuse.
 func (e *Encoder) Reset() {
 	clear(e.records)
 	e.records = e.records[:0]
@@ -49,22 +49,21 @@ func (e *Encoder) Reset() {
 	e.order = e.order[:0]
 }
 
-// Grow makes room for n more records.
+// Grow reserves capacity for n more records.
 func (e *Encoder) Grow(n int) { e.records = slices.Grow(e.records, n) }
 
-// Len is the number of records added.
+// Len returns the number of records added.
 func (e *Encoder) Len() int { return len(e.records) }
 
-// BodyBytes is the length of the bodies added, before compression.
+// BodyBytes returns the total size of the added bodies before compression.
 func (e *Encoder) BodyBytes() int64 { return e.bodyBytes }
 
-// SizeBound is the length, in bytes, that the batch of the records added will not be over. With
-// CodecNone it is exact.
+// SizeBound returns an upper bound on the size of the encoded batch, in bytes. With CodecNone it is exact.
 func (e *Encoder) SizeBound() int64 {
 	return int64(e.prefixBound(e.indexBytes, len(e.records))) + e.bodyBytes
 }
 
-// prefixBound allows for a block per record, the most that there can be.
+// prefixBound returns an upper bound on the size of the prefix. It assumes the worst case of one block per record.
 func (e *Encoder) prefixBound(indexBytes, records int) int {
 	n := HeaderSize + indexBytes
 	if e.options.Codec != CodecNone {
@@ -73,12 +72,12 @@ func (e *Encoder) prefixBound(indexBytes, records int) int {
 	return n
 }
 
-// Add adds one record. The record is copied, the bytes that it points to are not: they must not
-// change until Finish. Durations are rounded up to milliseconds.
+// Add adds one record. It copies the Record but not the bytes that it points to, which must not change until Finish.
+// Durations are rounded up to milliseconds.
 //
-// A record over a limit is refused and not added: KindInvalid, or KindTooLarge where it is the batch
-// or the body that is too large, with Field "key", "headers", "body", "delay", "ttl",
-// "created_delta", "dedup_id", or "messages" for the batch as a whole.
+// A record that exceeds a limit is not added. The error is of KindTooLarge if the batch or the body is too large, and
+// otherwise of KindInvalid. Its Field is "key", "headers", "body", "delay", "ttl", "created_delta", "dedup_id",
+// "codec", or "messages" for the batch as a whole.
 func (e *Encoder) Add(r *Record) error {
 	if e.options.Codec > CodecZstd {
 		return encodeError(queue.Invalid("codec", nil, "unknown %v", e.options.Codec))
@@ -103,14 +102,13 @@ func (e *Encoder) Add(r *Record) error {
 	return nil
 }
 
-// Order gives for each position in the encoded batch the number of the Add call, from 0, that its
-// record came by. It is valid after Finish until Reset.
+// Order maps each position in the encoded batch to the index of its record in the order of Add, counting from 0. The
+// result is valid from Finish until Reset.
 func (e *Encoder) Order() []int { return e.order }
 
-// Finish appends the encoded batch to dst. The nonce should be 16 random bytes, new for each batch.
-// Records and Order stay until Reset, so a batch may be encoded again under another nonce. An
-// encoder without records gives a KindInvalid error on field "messages"; on an error dst comes back
-// as it was.
+// Finish appends the encoded batch to dst. The nonce should be random and new for each batch. The records and Order are
+// kept until Reset, so a batch can be encoded again with another nonce. Without records, the error is of KindInvalid
+// with Field "messages". On error, dst is returned unchanged.
 func (e *Encoder) Finish(dst []byte, nonce [NonceSize]byte) ([]byte, error) {
 	if len(e.records) == 0 {
 		return dst, encodeError(queue.Invalid("messages", nil, "a batch holds at least one record"))
@@ -132,14 +130,14 @@ func (e *Encoder) Finish(dst []byte, nonce [NonceSize]byte) ([]byte, error) {
 	for _, i := range e.order {
 		r := &e.records[i]
 		index = r.appendEntry(index, checksum(r.Body))
-		bodies = append(bodies, r.Body...) // right after its checksum, while it is in the cache
+		bodies = append(bodies, r.Body...) // copy while the checksum has left the body in the CPU cache
 	}
 	h.IndexCRC = checksum(index)
 	h.put(out)
 	return dst, nil
 }
 
-// sort fills order. The position makes the keys unique, so an unstable sort is stable.
+// sort fills e.order. Each key includes the record's position, which makes the sort stable.
 func (e *Encoder) sort() {
 	e.keys = slices.Grow(e.keys[:0], len(e.records))
 	for i := range e.records {
@@ -152,7 +150,7 @@ func (e *Encoder) sort() {
 	}
 }
 
-// finishBlocks is Finish for CodecZstd; h lacks Blocks, StoredBodies and IndexCRC.
+// finishBlocks implements Finish for CodecZstd. It fills in Blocks, StoredBodies and IndexCRC of h.
 func (e *Encoder) finishBlocks(dst []byte, h Header) ([]byte, error) {
 	for next := 0; next < len(e.order); {
 		end, rawLen := e.nextBlock(next)
@@ -190,8 +188,8 @@ func (e *Encoder) finishBlocks(dst []byte, h Header) ([]byte, error) {
 	return dst, nil
 }
 
-// nextBlock says which records, [first, end) in encoded order, make one block: whole records up to
-// the target size, or one larger record alone. A block of empty bodies, of length 0, is not stored.
+// nextBlock returns the end of the block that starts at record first, in encoded order, and its raw length. A block has
+// whole records up to the target size, or a single larger record. A block of length 0 is not stored.
 func (e *Encoder) nextBlock(first int) (end, rawLen int) {
 	for end = first; end < len(e.order); end++ {
 		n := len(e.records[e.order[end]].Body)
@@ -203,7 +201,7 @@ func (e *Encoder) nextBlock(first int) (end, rawLen int) {
 	return end, rawLen
 }
 
-// gather puts the bodies of a block together; a body that is all of it needs no copy.
+// gather concatenates the bodies of a block. It avoids the copy if one body is the whole block.
 func (e *Encoder) gather(first, end, rawLen int) []byte {
 	e.raw = e.raw[:0]
 	for _, i := range e.order[first:end] {

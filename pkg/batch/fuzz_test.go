@@ -8,8 +8,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// seeds gives the decoders' targets valid batches to mutate. The targets try each input as it is and
-// with checksums made to fit, or mutations would never get past the checksums.
+// seeds returns valid batches for the fuzz targets to mutate. The targets test each input both unchanged and with
+// corrected checksums, because mutations would otherwise never get past the checksums.
 func seeds(f *testing.F) [][]byte {
 	var out [][]byte
 	for _, data := range smallBatches(f) {
@@ -31,7 +31,7 @@ func FuzzOpen(f *testing.F) {
 		f.Add(data)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		for _, data := range [][]byte{data, seal(data)} {
+		for _, data := range [][]byte{data, fixChecksums(data)} {
 			r, err := batch.Open(data)
 			if err != nil {
 				wantCorrupt(t, err)
@@ -53,7 +53,7 @@ func FuzzOpen(f *testing.F) {
 			e := batch.NewEncoder(batch.Options{Codec: h.Codec})
 			for i := range records {
 				if err := e.Add(&records[i]); err != nil {
-					t.Fatalf("a decoded record is refused: %v", err)
+					t.Fatalf("Add rejected a decoded record: %v", err)
 				}
 			}
 			again, err := e.Finish(nil, h.Nonce)
@@ -75,7 +75,7 @@ func FuzzIndex(f *testing.F) {
 		f.Add(data, uint16(7), uint16(50_000))
 	}
 	f.Fuzz(func(t *testing.T, data []byte, lo, hi uint16) {
-		for _, data := range [][]byte{data, seal(data)} {
+		for _, data := range [][]byte{data, fixChecksums(data)} {
 			x, err := batch.OpenIndex(data)
 			if err != nil {
 				wantCorrupt(t, err)
@@ -90,7 +90,7 @@ func FuzzIndex(f *testing.F) {
 					t.Fatalf("Run(%v) = [%d,+%d), record %d has slot %d", r, first, count, i, e.Slot)
 				}
 				one, ok := x.Entry(i)
-				if !ok || !same(one.Record, e.Record) || one.BodyPos != pos || e.BodyPos != pos {
+				if !ok || !sameRecord(one.Record, e.Record) || one.BodyPos != pos || e.BodyPos != pos {
 					t.Fatalf("entry %d: %+v, %+v at %d", i, e, one, pos)
 				}
 				at, length := x.Span(i, 1)
@@ -136,7 +136,7 @@ func FuzzSlice(f *testing.F) {
 		f.Add(data, 1, 2)
 	}
 	f.Fuzz(func(t *testing.T, data []byte, first, count int) {
-		for _, data := range [][]byte{data, seal(data)} {
+		for _, data := range [][]byte{data, fixChecksums(data)} {
 			out, err := batch.Slice(nil, data, first, count, nonce)
 			if err != nil {
 				if !queue.Is(err, queue.KindInvalid) {
@@ -146,7 +146,7 @@ func FuzzSlice(f *testing.F) {
 			}
 			part, err := batch.Open(out)
 			if err != nil {
-				t.Fatalf("a slice does not open: %v", err)
+				t.Fatalf("Open of a slice: %v", err)
 			}
 			whole, err := batch.Open(data)
 			if err != nil {
@@ -157,15 +157,15 @@ func FuzzSlice(f *testing.F) {
 			}
 			var a, b batch.Record
 			for whole.Next(&a) {
-				if !part.Next(&b) || !same(a, b) {
+				if !part.Next(&b) || !sameRecord(a, b) {
 					t.Fatalf("slice has %+v, %v, want %+v", b, part.Err(), a)
 				}
 			}
 			if whole.Err() == nil && (part.Next(&b) || part.Err() != nil) {
-				t.Fatalf("slice goes on: %v", part.Err())
+				t.Fatalf("the slice has extra records: %v", part.Err())
 			}
 			if whole.Err() != nil && part.Next(&b) {
-				t.Fatalf("slicing covered damage up: %v", whole.Err())
+				t.Fatalf("Slice hid the damage: %v", whole.Err())
 			}
 		}
 	})
@@ -174,6 +174,6 @@ func FuzzSlice(f *testing.F) {
 func wantCorrupt(t *testing.T, err error) {
 	t.Helper()
 	if !queue.Is(err, queue.KindCorrupt) {
-		t.Fatalf("error of another kind: %v", err)
+		t.Fatalf("got %v, want KindCorrupt", err)
 	}
 }

@@ -15,10 +15,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// update writes the golden files anew: go test ./pkg/batch -run Golden -update. A file of a released
-// version is never changed: stored batches stay as they are. Where only the compressor's output has
-// changed, keep the old file under a name of its own (v1_zstd_<library version>.batch): every
-// testdata/v1_*.batch must decode for ever.
+// update rewrites the golden files: go test ./pkg/batch -run Golden -update. Never change the file of a released
+// version, because stored batches do not change. If only the compressor's output has changed, keep the old file as
+// v1_zstd_<library version>.batch: every testdata/v1_*.batch must remain decodable.
 var update = flag.Bool("update", false, "write the golden files of testdata anew")
 
 // goldenRecords use every field of the format, in an order that the encoder has to sort.
@@ -51,7 +50,7 @@ func TestGolden(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(data, want) {
-			t.Errorf("%s: the encoding has changed; see -update in golden_test.go before going on", file)
+			t.Errorf("%s: the encoding has changed; read the comment on -update in golden_test.go", file)
 		}
 	}
 }
@@ -77,7 +76,7 @@ func TestGoldenFilesDecode(t *testing.T) {
 	}
 }
 
-// documented is the part of docs/internals/formats.md between the comments "what" and "end of what".
+// documented returns the part of docs/internals/formats.md between the comments "<what>" and "end of <what>".
 func documented(t *testing.T, what string) string {
 	t.Helper()
 	doc, err := os.ReadFile(filepath.Join("..", "..", "docs", "internals", "formats.md"))
@@ -87,7 +86,7 @@ func documented(t *testing.T, what string) string {
 	_, part, ok := strings.Cut(string(doc), "<!-- "+what+" -->")
 	part, _, closed := strings.Cut(part, "<!-- end of "+what+" -->")
 	if !ok || !closed {
-		t.Fatalf("docs/internals/formats.md has lost its %s", what)
+		t.Fatalf("docs/internals/formats.md has no %s section", what)
 	}
 	return part
 }
@@ -95,7 +94,7 @@ func documented(t *testing.T, what string) string {
 func TestBatchVector(t *testing.T) {
 	var want []byte
 	for line := range strings.Lines(documented(t, "batch vector")) {
-		code, _, _ := strings.Cut(line, "   ") // the comment stands behind several spaces
+		code, _, _ := strings.Cut(line, "   ") // several spaces separate the bytes from their comment
 		b, err := hex.DecodeString(strings.ReplaceAll(strings.TrimSpace(code), " ", ""))
 		if err == nil {
 			want = append(want, b...)
@@ -115,8 +114,8 @@ func TestBatchVector(t *testing.T) {
 	}
 }
 
-// TestSlotVectors holds queue.SlotOf to the table of docs/internals/formats.md: other languages implement it
-// from there.
+// TestSlotVectors checks queue.SlotOf against the table in docs/internals/formats.md, from which other languages
+// implement it.
 func TestSlotVectors(t *testing.T) {
 	rows := 0
 	for line := range strings.Lines(documented(t, "slot vectors")) {

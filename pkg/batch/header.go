@@ -8,18 +8,18 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Codec says how bodies are stored.
+// Codec identifies the compression of a batch's bodies.
 type Codec uint8
 
 // The codecs of format version 1.
 const (
-	// CodecNone stores the bodies one after another, as they are.
+	// CodecNone stores the bodies consecutively, uncompressed.
 	CodecNone Codec = 0
-	// CodecZstd stores the bodies in blocks of whole records, each compressed by itself.
+	// CodecZstd stores the bodies in blocks of whole records, each compressed independently.
 	CodecZstd Codec = 1
 )
 
-// String is the codec's name in configuration and documentation.
+// String returns the codec's name, as used in configuration and documentation.
 func (c Codec) String() string {
 	switch c {
 	case CodecNone:
@@ -73,27 +73,27 @@ type Header struct {
 	StoredBodies int64
 	// RawBodies is the length of the bodies before compression, in bytes.
 	RawBodies int64
-	// Nonce makes batches of equal content differ.
+	// Nonce distinguishes batches with equal content.
 	Nonce [NonceSize]byte
-	// CRC is the CRC32C of the header. It covers the nonce and IndexCRC, which covers the checksum
-	// of every body: as a ref's checksum it stands for the whole batch.
+	// CRC is the CRC32C of the header. It covers the nonce and IndexCRC, which in turn covers the checksum of every
+	// body, so a ref can use it as the checksum of the whole batch.
 	CRC uint32
 }
 
-// PrefixLen is the number of bytes before the bodies: header, index and block table. It is at most
-// queue.MaxBatchIndexBytes in a header that ParseHeader gave out.
+// PrefixLen returns the number of bytes before the bodies: header, index and block table. It is at most
+// queue.MaxBatchIndexBytes for a header returned by ParseHeader.
 func (h Header) PrefixLen() int { return HeaderSize + h.IndexLen + h.Blocks*blockEntrySize }
 
-// Len is the length of the whole batch, in bytes.
+// Len returns the length of the whole batch, in bytes.
 func (h Header) Len() int64 { return int64(h.PrefixLen()) + h.StoredBodies }
 
-// ParseHeader decodes and checks the header at the start of b, which may be longer. It checks the
-// header alone: the index may still be damaged. The error is of KindCorrupt.
+// ParseHeader decodes and validates the header at the start of b, which may be longer. It does not validate the index.
+// The error is of KindCorrupt.
 func ParseHeader(b []byte) (Header, error) {
 	if len(b) < offFlags || string(b[:len(magic)]) != magic {
 		return Header{}, corrupt("not a batch: no %q magic in its %d bytes", magic, len(b))
 	}
-	// The version comes before the checksum: a newer header may be laid out differently.
+	// Check the version before the checksum, because a newer header may have a different layout.
 	if v := b[offVersion]; v > Version {
 		return Header{}, corrupt("format version %d is newer than version %d, the newest this build reads", v, Version)
 	} else if v == 0 {
@@ -139,7 +139,7 @@ func ParseHeader(b []byte) (Header, error) {
 	return h, nil
 }
 
-// checkCodec checks what the codec says of the other fields.
+// checkCodec checks that the other fields are consistent with the codec.
 func (h Header) checkCodec() error {
 	switch {
 	case h.Len() > MaxBatchBytes:
@@ -174,16 +174,16 @@ func (h *Header) put(b []byte) {
 	le.PutUint32(b[offHeaderCRC:], h.CRC)
 }
 
-// checksum is CRC32C, which amd64 and arm64 compute in hardware.
+// checksum returns the CRC32C of b, which amd64 and arm64 compute in hardware.
 func checksum(b []byte) uint32 {
-	return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) // the table is made once, by the library
+	return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) // the standard library caches the table
 }
 
 func corrupt(format string, args ...any) *queue.Error {
 	return &queue.Error{Op: "decode batch", Kind: queue.KindCorrupt, Message: fmt.Sprintf(format, args...)}
 }
 
-// encodeError marks an error of the domain's validators as one of encoding.
+// encodeError sets the operation of a validation error to "encode batch".
 func encodeError(e *queue.Error) *queue.Error {
 	e.Op = "encode batch"
 	return e

@@ -9,19 +9,19 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Headers is the encoded headers of one message: for each header the name, then the value, each
-// behind its length as an uvarint, sorted by the bytes of the name, names unique. Equal headers have
-// equal bytes. Empty means no headers. The zero value is ready to use.
+// Headers holds the encoded headers of one message: name-value pairs, sorted bytewise by name, with unique names. Each
+// name and value is prefixed with its length as a uvarint. Equal headers have equal bytes. The zero value has no
+// headers.
 type Headers []byte
 
 // maxHeadersBlock bounds an encoded block: the content, and two lengths of at most 3 bytes each.
 const maxHeadersBlock = queue.MaxHeadersBytes + queue.MaxHeaders*2*3
 
-// MakeHeaders encodes a map; the same map always gives the same bytes. An empty map gives nil. A map
-// that breaks queue.ValidateHeaders is refused with a KindInvalid error on field "headers".
+// MakeHeaders encodes a map deterministically. It returns nil for an empty map. If the map fails queue.ValidateHeaders,
+// the error is of KindInvalid with Field "headers".
 func MakeHeaders(m map[string]string) (Headers, error) { return AppendHeaders(nil, m) }
 
-// AppendHeaders is MakeHeaders that appends to dst; on an error dst comes back as it was.
+// AppendHeaders is like MakeHeaders, but appends to dst. On error, dst is returned unchanged.
 func AppendHeaders(dst []byte, m map[string]string) ([]byte, error) {
 	if err := queue.ValidateHeaders("headers", m); err != nil {
 		return dst, err
@@ -30,7 +30,7 @@ func AppendHeaders(dst []byte, m map[string]string) ([]byte, error) {
 }
 
 func appendSorted(dst []byte, m map[string]string) []byte {
-	names := make([]string, 0, queue.MaxHeaders) // of constant size, to stay on the stack
+	names := make([]string, 0, queue.MaxHeaders) // a constant capacity keeps the slice on the stack
 	for name := range m {
 		names = append(names, name)
 	}
@@ -42,7 +42,7 @@ func appendSorted(dst []byte, m map[string]string) []byte {
 	return dst
 }
 
-// next cuts the first pair off h. ok is false at the end and at malformed bytes.
+// next returns the first pair of h and the rest. ok is false if h is empty or malformed.
 func (h Headers) next() (name, value []byte, rest Headers, ok bool) {
 	n, a := uvarint(h)
 	if a <= 0 || n > uint64(len(h)-a) {
@@ -56,8 +56,7 @@ func (h Headers) next() (name, value []byte, rest Headers, ok bool) {
 	return name, h[a : a+int(n)], h[a+int(n):], true
 }
 
-// All iterates over the pairs in order of name. Of a block that does not Validate, the pairs before
-// the fault are given.
+// All iterates over the pairs in order of name. If h is malformed, it stops at the first malformed pair.
 func (h Headers) All() iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
 		for rest := h; ; {
@@ -70,7 +69,7 @@ func (h Headers) All() iter.Seq2[string, string] {
 	}
 }
 
-// Get finds one header. The name is matched byte for byte.
+// Get returns the value of a header, and whether it is present. The name is case-sensitive.
 func (h Headers) Get(name string) (string, bool) {
 	for rest := h; ; {
 		n, value, r, ok := rest.next()
@@ -84,7 +83,7 @@ func (h Headers) Get(name string) (string, bool) {
 	}
 }
 
-// Map decodes the pairs into a new map; no headers give nil.
+// Map decodes the pairs into a new map. It returns nil if there are no headers.
 func (h Headers) Map() map[string]string {
 	if len(h) == 0 {
 		return nil
@@ -96,9 +95,9 @@ func (h Headers) Map() map[string]string {
 	return m
 }
 
-// Merge gives new headers that hold those of h and extra; where both have a name, extra's value
-// stands. Limits are not checked, because callers add to headers that may be full already (the
-// reason of a dead letter): Validate the result where they matter.
+// Merge returns new headers with the pairs of h and extra. If both have a name, extra takes precedence. Merge does not
+// enforce limits, because callers add to headers that may already be full, such as those of a dead letter. Call
+// Validate on the result if the limits matter.
 func (h Headers) Merge(extra map[string]string) Headers {
 	if len(extra) == 0 {
 		return slices.Clone(h)
@@ -122,7 +121,7 @@ func (h Headers) Validate() error {
 	return nil
 }
 
-// check says what is wrong with h, or "".
+// check describes why h is invalid, or returns "" if it is valid.
 func (h Headers) check() string {
 	var previous []byte
 	count, total := 0, 0

@@ -40,7 +40,7 @@ func TestHeadersProperty(t *testing.T) {
 			t.Fatalf("map %v, want %v", h.Map(), m)
 		}
 		if _, ok := h.Get("no such"); ok {
-			t.Fatalf("Get finds what is not there")
+			t.Fatalf("Get found a header that does not exist")
 		}
 		want := maps.Clone(m)
 		if want == nil {
@@ -101,12 +101,12 @@ func TestHeadersValidate(t *testing.T) {
 	}
 }
 
-func TestMakeHeadersRefuses(t *testing.T) {
+func TestMakeHeadersRejectsInvalidHeaders(t *testing.T) {
 	out, err := batch.AppendHeaders([]byte("x"), map[string]string{"": "v"})
 	if !queue.Is(err, queue.KindInvalid) || string(out) != "x" {
-		t.Errorf("%q, %v", out, err)
+		t.Errorf("got %q, %v; want an error", out, err)
 	}
 	if h, err := batch.MakeHeaders(nil); h != nil || err != nil || h.Map() != nil {
-		t.Errorf("no headers: %v, %v", h, err)
+		t.Errorf("empty map: got %v, %v; want nil, nil", h, err)
 	}
 }

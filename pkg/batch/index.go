@@ -9,18 +9,17 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Index is the checked prefix of a batch: enough to verify, count and route its records without any
-// body. It points into the bytes it was opened on, which must not change. Many goroutines may read
-// one Index.
+// Index is the validated prefix of a batch. It is enough to verify, count and route the records without their bodies.
+// It points into the bytes that it was opened on, which must not change. An Index may be read concurrently.
 type Index struct {
 	header  Header
 	entries []byte
 	table   []byte
 	marks   []mark
-	blocks  []blockStart // one more than there are blocks: the last is the end
+	blocks  []blockStart // one per block, and a final entry for the end
 }
 
-// mark is where every markStride-th record is, so that a search need not start at the first.
+// mark locates every markStride-th record, so that a lookup need not scan from the first record.
 type mark struct {
 	off  int // in entries
 	slot queue.Slot
@@ -32,7 +31,7 @@ const markStride = 32
 // blockStart is where a block starts, as stored and before compression.
 type blockStart struct{ stored, raw int64 }
 
-// OpenIndex checks header, index and block table, every entry included, and keeps prefix. Bytes past
+// OpenIndex validates the header, every index entry and the block table. The Index retains prefix. Bytes past
 // Header.PrefixLen are ignored. The error is of KindCorrupt.
 func OpenIndex(prefix []byte) (*Index, error) {
 	x := new(Index)
@@ -42,8 +41,7 @@ func OpenIndex(prefix []byte) (*Index, error) {
 	return x, nil
 }
 
-// Reset is OpenIndex into an existing Index, whose memory is used again. After an error the Index is
-// empty.
+// Reset is like OpenIndex, but reuses the memory of x. After an error, x is empty.
 func (x *Index) Reset(prefix []byte) error {
 	*x = Index{marks: x.marks[:0], blocks: x.blocks[:0]}
 	h, err := ParseHeader(prefix)
@@ -141,9 +139,9 @@ func (x *Index) checkEntries() error {
 	return nil
 }
 
-// checkBlockOf says what is wrong with where a body lies, or ""; block is where the last one was. A
-// block over MaxBlockBytes holds one body: otherwise a writer could make every reader of a small
-// message fetch all of a huge one.
+// checkBlockOf describes why the position of a body is invalid, or returns "". block holds the block of the previous
+// body, and is advanced. A block larger than MaxBlockBytes must hold a single body; otherwise a writer could force
+// every reader of a small message to fetch a huge one as well.
 func (x *Index) checkBlockOf(block *int, pos, length int64) string {
 	if x.header.Codec == CodecNone || length == 0 {
 		return ""
@@ -166,15 +164,15 @@ func (x *Index) blockEntry(i int) (stored, raw, crc uint32) {
 	return le.Uint32(b), le.Uint32(b[4:]), le.Uint32(b[8:])
 }
 
-// blockAt finds the block that holds the raw position pos, which lies before RawBodies.
+// blockAt returns the block that holds the raw position pos, which must be less than RawBodies.
 func (x *Index) blockAt(pos int64) int {
 	return sort.Search(x.header.Blocks, func(i int) bool { return x.blocks[i+1].raw > pos })
 }
 
-// Header is the batch's header.
+// Header returns the batch's header.
 func (x *Index) Header() Header { return x.header }
 
-// Count is the number of records.
+// Count returns the number of records.
 func (x *Index) Count() int { return x.header.Records }
 
 // Entries iterates over all records, with their number in the batch. It does not allocate; the
@@ -183,8 +181,7 @@ func (x *Index) Entries() iter.Seq2[int, Entry] {
 	return func(yield func(int, Entry) bool) { x.each(0, x.header.Records, yield) }
 }
 
-// EntriesOf is Entries for the run [first, first+count); a run that does not lie in the batch gives
-// nothing.
+// EntriesOf is like Entries for the run [first, first+count). It yields nothing if the run is out of range.
 func (x *Index) EntriesOf(first, count int) iter.Seq2[int, Entry] {
 	return func(yield func(int, Entry) bool) { x.each(first, count, yield) }
 }
@@ -203,8 +200,7 @@ func (x *Index) each(first, count int, yield func(int, Entry) bool) {
 	}
 }
 
-// Entry gives one record's entry; ok is false if there is no such record. Its cost does not grow
-// with i.
+// Entry returns the entry of record i in constant time. ok is false if there is no such record.
 func (x *Index) Entry(i int) (e Entry, ok bool) {
 	if !x.has(i, 1) {
 		return Entry{}, false
@@ -225,7 +221,7 @@ type position struct {
 	pos int64
 }
 
-// at finds record i of 0..Records; Records itself is the end.
+// at returns the position of record i. For i equal to Records, it returns the end.
 func (x *Index) at(i int) position {
 	if i == x.header.Records {
 		return position{len(x.entries), x.header.RawBodies}
@@ -239,7 +235,7 @@ func (x *Index) at(i int) position {
 	return c
 }
 
-// next reads the entry at c and moves on. The entries have been checked when the index was opened.
+// next reads the entry at c and advances c. The entries were validated when the index was opened.
 func (x *Index) next(c *position, e *Entry) {
 	n, _ := parseEntry(x.entries[c.off:], e)
 	e.BodyPos = c.pos
@@ -247,16 +243,16 @@ func (x *Index) next(c *position, e *Entry) {
 	c.pos += e.BodyLen
 }
 
-// Run gives the records whose slots lie in r: the run [first, first+count). Where there are none,
-// count is 0 and first is where they would be.
+// Run returns the run [first, first+count) of the records whose slots lie in r. If there are none, count is 0 and first
+// is the position where they would be.
 func (x *Index) Run(r queue.SlotRange) (first, count int) {
 	first = x.lowerBound(r.Lo)
 	return first, max(0, x.lowerBound(r.Hi)-first)
 }
 
-// lowerBound is the number of records whose slot is below slot.
+// lowerBound returns the number of records whose slot is less than slot.
 func (x *Index) lowerBound(slot uint32) int {
-	// The marks below the slot are a prefix; the bound lies after the last of them.
+	// Find the last mark below slot, and scan from there.
 	below := sort.Search(len(x.marks), func(i int) bool { return uint32(x.marks[i].slot) >= slot })
 	if below == 0 {
 		return 0
@@ -272,9 +268,9 @@ func (x *Index) lowerBound(slot uint32) int {
 	return i
 }
 
-// Span gives the bytes of the batch, from its start, that hold the bodies of a run: with CodecNone
-// exactly these, with CodecZstd the blocks that they lie in. A run without bodies, and one that does
-// not lie in the batch, has length 0.
+// Span returns the byte range of the batch that holds the bodies of a run. With CodecNone it covers exactly those
+// bodies, and with CodecZstd the blocks that contain them. The length is 0 if the run has only empty bodies or is out
+// of range.
 func (x *Index) Span(first, count int) (pos, length int64) {
 	prefix := int64(x.header.PrefixLen())
 	if !x.has(first, count) {

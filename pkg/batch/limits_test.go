@@ -13,7 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-func TestAddRefuses(t *testing.T) {
+func TestAddRejectsRecordsOverLimits(t *testing.T) {
 	unsorted := batch.Headers("\x01b\x00\x01a\x00")
 	cases := []struct {
 		name   string
@@ -39,7 +39,7 @@ func TestAddRefuses(t *testing.T) {
 			err := e.Add(&c.record)
 			wantField(t, err, c.kind, c.field)
 			if e.Len() != 0 || e.BodyBytes() != 0 {
-				t.Error("the refused record was added")
+				t.Error("the rejected record was added")
 			}
 		})
 	}
@@ -53,7 +53,7 @@ func wantField(t *testing.T, err error, kind queue.Kind, field string) {
 	}
 }
 
-func TestAddTakesTheLimits(t *testing.T) {
+func TestAddAcceptsRecordsAtLimits(t *testing.T) {
 	full := map[string]string{}
 	for i := range queue.MaxHeaders {
 		full["name-"+strconv.Itoa(i)] = "v"
@@ -93,7 +93,7 @@ func TestDelayZeroDiffersFromNone(t *testing.T) {
 	mustEqual(t, readAll(t, r), want)
 }
 
-func TestEncoderLimitsOfTheBatch(t *testing.T) {
+func TestEncoderEnforcesBatchLimits(t *testing.T) {
 	t.Run("records", func(t *testing.T) {
 		e := batch.NewEncoder(batch.Options{})
 		for i := range queue.MaxBatchRecords {
@@ -175,12 +175,12 @@ func TestNonceMakesEqualContentDiffer(t *testing.T) {
 		t.Fatal(err)
 	}
 	if bytes.Equal(a, b) || ha.CRC == hb.CRC {
-		t.Error("two nonces, one encoding")
+		t.Error("different nonces produced the same encoding")
 	}
 }
 
-// TestBlocks pins how records are cut into blocks and when a block is stored as it is.
-func TestBlocks(t *testing.T) {
+// This test pins how records are grouped into blocks, and when a block is stored uncompressed.
+func TestRecordsAreGroupedIntoBlocks(t *testing.T) {
 	noise := make([]byte, batch.MaxBlockBytes+1)
 	rand.NewChaCha8([32]byte{1}).Read(noise) //nolint:errcheck // never fails
 	zeros := make([]byte, batch.MaxBlockBytes+1)

@@ -1,7 +1,7 @@
 //go:build !race
 
-// What is measured here means nothing under the race detector: it allocates, too, and sync.Pool, which the
-// zstd library uses, drops items at random under it.
+// These measurements are meaningless under the race detector, which allocates itself and makes sync.Pool (used by the
+// zstd library) drop items at random.
 
 package batch_test
 
@@ -36,12 +36,12 @@ func TestNoAllocations(t *testing.T) {
 			first, count := x.Run(queue.SlotRange{Lo: 1000, Hi: 50_000})
 			x.Span(first, count)
 		}); n != 0 {
-			t.Errorf("%v: going over the index allocates %v times", codec, n)
+			t.Errorf("%v: iterating over the index allocates %v times", codec, n)
 		}
 	}
 }
 
-// TestHostileLengthsCostNoMemory: what is claimed and not backed by bytes is not set aside.
+// The decoder must not allocate for a declared length that the input does not contain.
 func TestHostileLengthsCostNoMemory(t *testing.T) {
 	// A frame header that claims 2^40 bytes of content: single segment, 8 bytes of content size.
 	frame := cat([]byte{0x28, 0xb5, 0x2f, 0xfd, 0xe0}, binary.LittleEndian.AppendUint64(nil, 1<<40), make([]byte, 40))
@@ -58,9 +58,9 @@ func TestHostileLengthsCostNoMemory(t *testing.T) {
 			err := batch.Verify(data)
 			runtime.ReadMemStats(&after)
 			if !queue.Is(err, queue.KindCorrupt) {
-				t.Fatalf("error %v", err)
+				t.Fatalf("got %v, want KindCorrupt", err)
 			}
-			// The bound leaves room for a zstd decoder.
+			// The bound allows for a zstd decoder.
 			if n := after.TotalAlloc - before.TotalAlloc; n > 256<<10 {
 				t.Errorf("%d bytes of input cost %d bytes of memory", len(data), n)
 			}

@@ -4,14 +4,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Reader reads the records of a batch, or of the part of it whose bytes it was given. Not safe for
-// concurrent use. The zero value is ready for Reset; a Reader that is Reset again and again does not
-// allocate.
+// Reader reads the records of a whole batch, or of a run whose bytes were fetched. It is not safe for concurrent use.
+// The zero value is ready for Reset, and a Reader that is reused through Reset does not allocate.
 type Reader struct {
 	index     Index
-	shared    bool // index has the memory of another one
+	shared    bool // index shares its memory with another Index
 	bodies    []byte
-	bodiesPos int64 // of bodies[0] in the batch
+	bodiesPos int64 // position of bodies[0] in the batch
 
 	at    position
 	left  int
@@ -23,8 +22,8 @@ type Reader struct {
 	blockBuf decompressor
 }
 
-// Open opens a whole batch, which must be exactly as long as its header says, and stands before its
-// first record. It checks all but the bodies, which are checked as they are read. It keeps data,
+// Open returns a Reader positioned before the first record of a whole batch. data must be exactly as long as its header
+// says. Open validates everything except the bodies, which are verified as they are read. The Reader retains data,
 // which must not change. The error is of KindCorrupt.
 func Open(data []byte) (*Reader, error) {
 	r := new(Reader)
@@ -34,25 +33,25 @@ func Open(data []byte) (*Reader, error) {
 	return r, nil
 }
 
-// Open opens the batch that x is the index of, without checking the index again: to read a few records of a large batch
-// costs little then. data is as for the function Open, and must begin with the bytes that x was opened on.
+// Open is like the function Open, but uses x instead of validating the index again, which makes it cheap to read a few
+// records of a large batch. data must begin with the bytes that x was opened on.
 func (x *Index) Open(data []byte) (*Reader, error) {
 	r := &Reader{index: *x, shared: true, block: -1}
-	if err := r.whole(data); err != nil {
+	if err := r.openWhole(data); err != nil {
 		return nil, err
 	}
 	return r, nil
 }
 
-// Reset is Open into an existing Reader, whose memory is used again.
+// Reset is like Open, but reuses the memory of r.
 func (r *Reader) Reset(data []byte) error {
 	if err := r.resetIndex(data); err != nil {
 		return err
 	}
-	return r.whole(data)
+	return r.openWhole(data)
 }
 
-func (r *Reader) whole(data []byte) error {
+func (r *Reader) openWhole(data []byte) error {
 	h := r.index.header
 	if int64(len(data)) != h.Len() {
 		return r.fail(corrupt("batch is %d bytes long, its header says %d", len(data), h.Len()))
@@ -62,10 +61,9 @@ func (r *Reader) whole(data []byte) error {
 	return nil
 }
 
-// OpenRun opens the run [first, first+count) of a batch of which only some bytes were fetched: the
-// prefix, and the bodies from the byte bodiesPos of the batch on, which must cover what Index.Span
-// says of the run. The error is of KindCorrupt, also for a run that is not in the batch: runs come
-// from refs, and such a ref is damaged.
+// OpenRun returns a Reader for the run [first, first+count) of a partly fetched batch. bodies holds the bytes from
+// position bodiesPos of the batch, and must cover the run's Index.Span. The error is of KindCorrupt, even for a run
+// that is out of range: runs come from refs, so such a ref is damaged.
 func OpenRun(prefix, bodies []byte, bodiesPos int64, first, count int) (*Reader, error) {
 	r := new(Reader)
 	if err := r.ResetRun(prefix, bodies, bodiesPos, first, count); err != nil {
@@ -74,24 +72,24 @@ func OpenRun(prefix, bodies []byte, bodiesPos int64, first, count int) (*Reader,
 	return r, nil
 }
 
-// OpenRun is the function OpenRun for the batch that x is the index of, without checking the index again.
+// OpenRun is like the function OpenRun, but uses x instead of validating the index again.
 func (x *Index) OpenRun(bodies []byte, bodiesPos int64, first, count int) (*Reader, error) {
 	r := &Reader{index: *x, shared: true, block: -1}
-	if err := r.run(bodies, bodiesPos, first, count); err != nil {
+	if err := r.openRun(bodies, bodiesPos, first, count); err != nil {
 		return nil, err
 	}
 	return r, nil
 }
 
-// ResetRun is OpenRun into an existing Reader, whose memory is used again.
+// ResetRun is like OpenRun, but reuses the memory of r.
 func (r *Reader) ResetRun(prefix, bodies []byte, bodiesPos int64, first, count int) error {
 	if err := r.resetIndex(prefix); err != nil {
 		return err
 	}
-	return r.run(bodies, bodiesPos, first, count)
+	return r.openRun(bodies, bodiesPos, first, count)
 }
 
-func (r *Reader) run(bodies []byte, bodiesPos int64, first, count int) error {
+func (r *Reader) openRun(bodies []byte, bodiesPos int64, first, count int) error {
 	if !r.index.has(first, count) {
 		return r.fail(corrupt("run [%d,+%d) is not in a batch of %d records", first, count, r.index.Count()))
 	}
@@ -121,14 +119,14 @@ func (r *Reader) fail(err error) error {
 	return err
 }
 
-// Index is the index of the open batch; it is valid until the next Reset.
+// Index returns the index of the open batch. It is valid until the next Reset.
 func (r *Reader) Index() *Index { return &r.index }
 
-// Err is the error that ended the reading; nil at the plain end of a run.
+// Err returns the error that stopped Next, or nil at the normal end of a run.
 func (r *Reader) Err() error { return r.err }
 
-// Seek moves before record first and lets Next give count records. It clears the error of an earlier
-// read, not that of opening. A run that does not lie in the batch gives a KindInvalid error.
+// Seek positions r so that Next returns the run [first, first+count). It clears the error of an earlier read, but not
+// an error from opening the batch. If the run is out of range, the error is of KindInvalid.
 func (r *Reader) Seek(first, count int) error {
 	if r.index.header.Records == 0 && r.err != nil {
 		return r.err
@@ -147,12 +145,11 @@ func (r *Reader) seek(first, count int) {
 	r.at, r.left, r.err = r.index.at(first), count, nil
 }
 
-// Next reads the next record of the run into rec and checks its body. At the end of the run and at
-// an error it reports false; Err tells which.
+// Next reads the next record of the run into rec and verifies its body. It returns false at the end of the run or on
+// error; Err distinguishes the two.
 //
-// Key, Headers and DedupID point into the prefix. Body points into the bodies that the Reader was
-// given with CodecNone; with CodecZstd it points into a buffer of the Reader and is valid only until
-// the next call of Next, Seek or Reset.
+// Key, Headers and DedupID point into the prefix. With CodecNone, Body points into the bytes that the Reader was opened
+// on. With CodecZstd it points into the Reader's buffer, and is valid only until the next call of Next, Seek or Reset.
 func (r *Reader) Next(rec *Record) bool {
 	if r.left == 0 || r.err != nil {
 		return false
@@ -161,7 +158,7 @@ func (r *Reader) Next(rec *Record) bool {
 	r.index.next(&r.at, &r.entry)
 	body, err := r.body(&r.entry)
 	if err == nil && checksum(body) != r.entry.BodyCRC {
-		err = corrupt("body at %d, %d bytes: checksum does not fit", r.entry.BodyPos, r.entry.BodyLen)
+		err = corrupt("body at %d, %d bytes: checksum mismatch", r.entry.BodyPos, r.entry.BodyLen)
 	}
 	if err != nil {
 		r.err = err
@@ -186,16 +183,16 @@ func (r *Reader) body(e *Entry) ([]byte, error) {
 	return r.raw[at : at+e.BodyLen : at+e.BodyLen], nil
 }
 
-// stored cuts [pos, pos+length) of the stored bodies out of the bytes that the Reader was given.
+// stored returns the range [pos, pos+length) of the stored bodies, which must be among the bytes that r was opened on.
 func (r *Reader) stored(pos, length int64) ([]byte, error) {
 	at := int64(r.index.header.PrefixLen()) + pos - r.bodiesPos
 	if at < 0 || length > int64(len(r.bodies)) || at > int64(len(r.bodies))-length {
-		return nil, corrupt("bodies [%d,+%d) are not among the bytes at hand", pos, length)
+		return nil, corrupt("bodies [%d,+%d) are not among the fetched bytes", pos, length)
 	}
 	return r.bodies[at : at+length : at+length], nil
 }
 
-// load makes block i the one in raw.
+// load verifies and decompresses block i into r.raw, unless it is already there.
 func (r *Reader) load(i int) error {
 	if r.block == i {
 		return nil
@@ -208,7 +205,7 @@ func (r *Reader) load(i int) error {
 		return err
 	}
 	if checksum(stored) != crc {
-		return corrupt("block %d: checksum does not fit", i)
+		return corrupt("block %d: checksum mismatch", i)
 	}
 	raw, err := r.blockBuf.block(stored, int(rawLen))
 	if err != nil {
@@ -226,7 +223,7 @@ func Verify(data []byte) error {
 	}
 	var rec Record
 	for r.Next(&rec) {
-		// Each block holds at least one byte, each byte belongs to a body: all have been read.
+		// Reading every record verifies every block, because no block is empty and each of its bytes belongs to a body.
 		continue
 	}
 	return r.Err()

@@ -9,23 +9,22 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Record is one message of a batch. Times are durations: their base, the commit time, is kept in
-// the ref, so that no client's clock matters.
+// Record is one message of a batch. Its times are durations relative to the commit time, which is stored in the ref, so
+// the client's clock does not matter.
 type Record struct {
-	// Slot decides the segment. It need not be the hash of Key: a topic may partition by
-	// another rule.
+	// Slot determines the segment. It need not be the hash of Key, because a topic may partition by another rule.
 	Slot queue.Slot
-	// Key is the message's key, at most queue.MaxKeyBytes of any bytes; empty means none.
+	// Key is the message's key, up to queue.MaxKeyBytes arbitrary bytes. Empty means no key.
 	Key []byte
 	// Headers is the encoded headers block; empty means none.
 	Headers Headers
 	// Body is the payload, at most MaxBodyBytes; it may be empty.
 	Body []byte
-	// Delay is from commit to visibility, 0 to queue.MaxMaxDelay; it counts only if HasDelay is
-	// set, so that a delay of 0 can override a topic's default.
+	// Delay is the time from commit to visibility, 0 to queue.MaxMaxDelay. It applies only if HasDelay is set, so that
+	// a delay of 0 can override a topic's default.
 	Delay    time.Duration
 	HasDelay bool
-	// TTL is from commit to expiry, up to queue.MaxTTL; 0 means none.
+	// TTL is the time from commit to expiry, up to queue.MaxTTL. Zero means that the record has no TTL of its own.
 	TTL time.Duration
 	// CreatedDelta is how long after the ref's base time the message was committed, up to
 	// MaxCreatedDelta. A compactor sets it when it merges batches of several commits.
@@ -35,7 +34,7 @@ type Record struct {
 	DedupID []byte
 }
 
-// Entry is what the index knows of one record: all but the body, so Body is nil.
+// Entry is the index entry of one record. It has every field of the Record except Body, which is nil.
 type Entry struct {
 	Record
 	// BodyLen is the length of the body before compression, in bytes.
@@ -47,7 +46,7 @@ type Entry struct {
 	BodyPos int64
 }
 
-// MaxCreatedDelta bounds Record.CreatedDelta: 100 years, which a time.Duration holds with ease.
+// MaxCreatedDelta limits Record.CreatedDelta to 100 years, well within the range of a time.Duration.
 const MaxCreatedDelta = 100 * 366 * 24 * time.Hour
 
 // Flags of an index entry: which optional fields follow.
@@ -59,17 +58,17 @@ const (
 	flagsKnown  = flagDelay | flagTTL | flagCreated | flagDedup
 )
 
-// minEntrySize is that of a record without body, key, headers and options: flags 1, slot 2, body
-// length 1, body checksum 4, key length 1, headers length 1.
+// minEntrySize is the size of an entry without body, key, headers or optional fields: flags 1, slot 2, body length 1,
+// body checksum 4, key length 1, headers length 1.
 const minEntrySize = 10
 
-// millis rounds a duration up to milliseconds, the resolution of the format: rounded down, a message
-// could be visible before its delay is over, and a small ttl would turn into none.
+// millis rounds a duration up to milliseconds, the resolution of the format. Rounding down could make a message visible
+// before its delay has passed, and would turn a small TTL into none.
 func millis(d time.Duration) uint64 {
 	return uint64((d + time.Millisecond - 1) / time.Millisecond)
 }
 
-// check holds a record to the limits.
+// check validates a record against the limits.
 func (r *Record) check() *queue.Error {
 	switch {
 	case len(r.Key) > queue.MaxKeyBytes:
@@ -83,7 +82,8 @@ func (r *Record) check() *queue.Error {
 	case r.TTL < 0 || r.TTL > queue.MaxTTL:
 		return queue.Invalid("ttl", queue.Bound(r.TTL, 0, queue.MaxTTL).Seconds(), "must be 0 to %v, not %v", queue.MaxTTL, r.TTL)
 	case r.CreatedDelta < 0 || r.CreatedDelta > MaxCreatedDelta:
-		return queue.Invalid("created_delta", queue.Bound(r.CreatedDelta, 0, MaxCreatedDelta).Seconds(), "must be 0 to %v, not %v", MaxCreatedDelta, r.CreatedDelta)
+		return queue.Invalid("created_delta", queue.Bound(r.CreatedDelta, 0, MaxCreatedDelta).Seconds(),
+			"must be 0 to %v, not %v", MaxCreatedDelta, r.CreatedDelta)
 	}
 	if len(r.DedupID) > 0 {
 		if bad := checkToken(r.DedupID, queue.MaxDedupIDBytes); bad != "" {
@@ -96,7 +96,7 @@ func (r *Record) check() *queue.Error {
 	return nil
 }
 
-// entrySize is the exact length of what appendEntry appends.
+// entrySize returns the exact number of bytes that appendEntry appends.
 func (r *Record) entrySize() int {
 	n := 1 + 2 + uvarintLen(uint64(len(r.Body))) + 4 +
 		uvarintLen(uint64(len(r.Key))) + len(r.Key) +
@@ -145,9 +145,9 @@ func (r *Record) appendEntry(dst []byte, bodyCRC uint32) []byte {
 	return dst
 }
 
-// parseEntry decodes the index entry at the start of b into e, all but BodyPos, and gives its length.
-// A non-empty bad says what is wrong. It checks everything but the inside of the headers block; the
-// slices in e point into b.
+// parseEntry decodes the index entry at the start of b into e, except for BodyPos, and returns its length. If the entry
+// is invalid, bad describes why. It validates everything except the contents of the headers block and the text of the
+// dedup id. The slices in e point into b.
 func parseEntry(b []byte, e *Entry) (n int, bad string) {
 	*e = Entry{}
 	if len(b) < minEntrySize {
@@ -179,8 +179,8 @@ func parseEntry(b []byte, e *Entry) (n int, bad string) {
 	return s.off, s.bad
 }
 
-// scanner reads fields one after another; after the first fault it reads only zeros, so that a
-// caller looks at bad once, at the end.
+// scanner reads consecutive fields. After the first error it returns only zeros, so the caller can check bad once at
+// the end.
 type scanner struct {
 	b   []byte
 	off int
@@ -194,8 +194,8 @@ func (s *scanner) fail(what string) {
 	s.off = len(s.b)
 }
 
-// uvarint reads a number of lo..hi in its shortest form; other forms would give one content
-// several encodings.
+// uvarint reads a number in the range lo to hi. It accepts only the shortest form, so that each batch has a single
+// encoding.
 func (s *scanner) uvarint(lo, hi uint64, what string) uint64 {
 	v, n := uvarint(s.b[s.off:])
 	if n <= 0 || v < lo || v > hi {
@@ -221,7 +221,7 @@ func (s *scanner) duration(lo uint64, hi time.Duration, what string) time.Durati
 	return time.Duration(v) * time.Millisecond
 }
 
-// bytes reads a length and that many bytes; an empty one is nil.
+// bytes reads a length-prefixed byte string. It returns nil for an empty one.
 func (s *scanner) bytes(lo, hi uint64, what string) []byte {
 	n := int(s.uvarint(lo, hi, what))
 	if n > len(s.b)-s.off {
@@ -236,7 +236,7 @@ func (s *scanner) bytes(lo, hi uint64, what string) []byte {
 	return v
 }
 
-// uvarint is binary.Uvarint with a fast path, and n = 0 for a number not in its shortest form.
+// uvarint is like binary.Uvarint, with a fast path. It returns n = 0 for a number that is not in its shortest form.
 func uvarint(b []byte) (v uint64, n int) {
 	if len(b) > 0 && b[0] < 0x80 {
 		return uint64(b[0]), 1
@@ -261,8 +261,8 @@ func appendBytes[T ~[]byte | ~string](dst []byte, b T) []byte {
 	return append(dst, b...)
 }
 
-// checkToken is queue.ValidateToken for bytes, without a copy: 1 to limit bytes of UTF-8 without
-// control characters. It says what is wrong, or "".
+// checkToken is like queue.ValidateToken for bytes, without a copy: b must be 1 to limit bytes of UTF-8 without control
+// characters. It describes why b is invalid, or returns "".
 func checkToken(b []byte, limit int) string {
 	if len(b) == 0 || len(b) > limit {
 		return "is empty or too long"

@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// encodeDrawn encodes drawn records and gives them in the batch's order.
+// encodeDrawn encodes random records, and also returns them in the batch's order.
 func encodeDrawn(t *rapid.T) ([]byte, []batch.Record) {
 	o := genOptions().Draw(t, "options")
 	records := rapid.SliceOfN(genRecord(), 1, 120).Draw(t, "records")
@@ -39,7 +39,7 @@ func TestIndexProperty(t *testing.T) {
 		if err != nil || h.Len() != int64(len(data)) || h.Records != len(want) || h.Nonce != nonce {
 			t.Fatalf("header %+v, %v", h, err)
 		}
-		// More bytes than the prefix are no harm: a server fetches a guess.
+		// Bytes past the prefix are ignored, because a server guesses how much to fetch.
 		x, err := batch.OpenIndex(data[:h.PrefixLen()+rapid.IntRange(0, int(h.StoredBodies)).Draw(t, "more")])
 		if err != nil {
 			t.Fatalf("OpenIndex: %v", err)
@@ -52,7 +52,7 @@ func TestIndexProperty(t *testing.T) {
 				t.Fatalf("entry %d: body [%d,+%d), want [%d,+%d)", i, e.BodyPos, e.BodyLen, pos, len(w.Body))
 			}
 			w.Body = nil
-			if one, ok := x.Entry(i); !same(e.Record, w) || !ok || !same(one.Record, w) || one.BodyPos != pos {
+			if one, ok := x.Entry(i); !sameRecord(e.Record, w) || !ok || !sameRecord(one.Record, w) || one.BodyPos != pos {
 				t.Fatalf("entry %d: %+v, %+v, want %+v", i, e, one, w)
 			}
 			pos += e.BodyLen
@@ -81,7 +81,7 @@ func TestOpenRunProperty(t *testing.T) {
 		}
 		first, count := drawRun(t, len(want))
 		pos, length := x.Span(first, count)
-		// Exactly the span, in memory of its own, so that nothing outside can be read by mistake.
+		// Copy exactly the span, so that nothing outside it can be read by mistake.
 		prefix := append([]byte(nil), data[:x.Header().PrefixLen()]...)
 		bodies := append([]byte(nil), data[pos:pos+length]...)
 		r, err := batch.OpenRun(prefix, bodies, pos, first, count)
@@ -92,7 +92,7 @@ func TestOpenRunProperty(t *testing.T) {
 			var rec batch.Record
 			n := 0
 			for ; r.Next(&rec); n++ {
-				if !same(rec, want[first+n]) {
+				if !sameRecord(rec, want[first+n]) {
 					t.Fatalf("record %d: %+v, want %+v", first+n, rec, want[first+n])
 				}
 			}
@@ -136,7 +136,7 @@ func TestSliceProperty(t *testing.T) {
 			t.Fatalf("Open: %v", err)
 		}
 		if r.Index().Header().Nonce != other {
-			t.Fatalf("the nonce is not the one given")
+			t.Fatalf("the slice does not have the given nonce")
 		}
 		var got []batch.Record
 		var rec batch.Record
@@ -171,7 +171,7 @@ func TestSliceOfAlignedBlocksCopies(t *testing.T) {
 	}
 }
 
-func TestSliceRefusesRuns(t *testing.T) {
+func TestRunsOutOfRangeAreRejected(t *testing.T) {
 	data := encode(t, batch.Options{}, []batch.Record{{Body: []byte("a")}, {Body: []byte("b")}})
 	maxInt := int(^uint(0) >> 1)
 	for _, run := range [][2]int{{0, 0}, {2, 0}, {-1, 1}, {0, 3}, {2, 1}, {1, -1}, {maxInt, 1}, {1, maxInt}, {maxInt, maxInt}} {
@@ -196,7 +196,7 @@ func TestSliceRefusesRuns(t *testing.T) {
 			t.Errorf("Span of run %v: %d bytes", run, length)
 		}
 		for range r.Index().EntriesOf(run[0], run[1]) {
-			t.Errorf("EntriesOf run %v gives entries", run)
+			t.Errorf("EntriesOf(%v) yielded entries, want none", run)
 		}
 	}
 }
@@ -206,17 +206,17 @@ func TestReaderIsReusable(t *testing.T) {
 	two := encode(t, batch.Options{}, []batch.Record{{Slot: 3, Body: []byte("two")}, {Slot: 4}})
 	var r batch.Reader
 	if r.Next(new(batch.Record)) || !queue.Is(r.Seek(0, 1), queue.KindInvalid) {
-		t.Error("a reader that was never opened reads")
+		t.Error("Next succeeded on an unopened Reader")
 	}
 	for range 3 {
 		for _, data := range [][]byte{one, two, one[:50]} {
 			err := r.Reset(data)
 			if len(data) == 50 {
 				if !queue.Is(err, queue.KindCorrupt) || r.Err() == nil || r.Next(new(batch.Record)) {
-					t.Fatalf("cut batch: %v, %v", err, r.Err())
+					t.Fatalf("truncated batch: got %v, %v; want errors", err, r.Err())
 				}
 				if r.Index().Count() != 0 || r.Seek(0, 1) == nil {
-					t.Fatal("a batch that did not open has records")
+					t.Fatal("Next succeeded after a failed Reset")
 				}
 				continue
 			}
@@ -230,7 +230,7 @@ func TestReaderIsReusable(t *testing.T) {
 	}
 }
 
-// compressible is n bytes that zstd makes smaller.
+// compressible returns n bytes that zstd can compress.
 func compressible(n int) []byte {
 	b := make([]byte, n)
 	for i := range b {
@@ -239,7 +239,7 @@ func compressible(n int) []byte {
 	return b
 }
 
-// TestOpenFromIndex: a reader from an open index reads what another one does, and using it again leaves the index as it is.
+// A Reader opened from an Index reads the same records as any other, and resetting it does not modify the Index.
 func TestOpenFromIndex(t *testing.T) {
 	for _, codec := range []batch.Codec{batch.CodecNone, batch.CodecZstd} {
 		encode := func(n int) []byte {
@@ -261,7 +261,7 @@ func TestOpenFromIndex(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := index.Open(data[:len(data)-1]); !queue.Is(err, queue.KindCorrupt) {
-			t.Errorf("cut off: %v", err)
+			t.Errorf("truncated batch: got %v, want an error", err)
 		}
 		for range 2 {
 			r, err := index.Open(data)
@@ -272,7 +272,7 @@ func TestOpenFromIndex(t *testing.T) {
 			if err := r.Seek(450, 1); err != nil || !r.Next(&rec) || string(rec.Body) != "450" {
 				t.Fatalf("read %q, %v, %v", rec.Body, err, r.Err())
 			}
-			if err := r.Reset(encode(400)); err != nil { // whose marks differ
+			if err := r.Reset(encode(400)); err != nil { // a batch with different marks
 				t.Fatal(err)
 			}
 		}

@@ -6,13 +6,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Slice appends to dst a new batch that holds only the run [first, first+count) of the whole batch
-// data, under a new nonce and with the same codec. Blocks that lie in the run are copied as they
-// are; of a block that the run cuts, the part inside is compressed anew. Bodies that are only copied
-// are not checked: their checksums are copied too, so damage shows when they are read.
+// Slice appends to dst a new batch with the run [first, first+count) of the batch in data. The new batch has the given
+// nonce and the same codec. Blocks that lie entirely within the run are copied, and partly covered blocks are
+// recompressed. Copied bodies are not verified, but their checksums are copied too, so damage is detected when they are
+// read.
 //
-// The error is of KindCorrupt where data is damaged, of KindInvalid with Field "run" where the run is
-// empty or does not lie in the batch; on an error dst comes back as it was.
+// The error is of KindCorrupt if data is damaged, and of KindInvalid with Field "run" if the run is empty or out of
+// range. On error, dst is returned unchanged.
 func Slice(dst, data []byte, first, count int, nonce [NonceSize]byte) ([]byte, error) {
 	r, err := Open(data)
 	if err != nil {
@@ -21,7 +21,7 @@ func Slice(dst, data []byte, first, count int, nonce [NonceSize]byte) ([]byte, e
 	return r.slice(dst, first, count, nonce)
 }
 
-// Slice is the function Slice for the batch that x is the index of, without checking the index again. data is as for x.Open.
+// Slice is like the function Slice, but uses x instead of validating the index again. data is as for Index.Open.
 func (x *Index) Slice(dst, data []byte, first, count int, nonce [NonceSize]byte) ([]byte, error) {
 	r, err := x.Open(data)
 	if err != nil {
@@ -40,7 +40,7 @@ func (r *Reader) slice(dst []byte, first, count int, nonce [NonceSize]byte) (_ [
 		Codec: r.index.header.Codec, Records: count, IndexLen: hi.off - lo.off,
 		StoredBodies: hi.pos - lo.pos, RawBodies: hi.pos - lo.pos, Nonce: nonce,
 	}
-	// Entries hold lengths and no positions, so those of a run are copied as they are.
+	// Entries hold lengths rather than positions, so they can be copied unchanged.
 	entries := r.index.entries[lo.off:hi.off]
 	firstBlock, endBlock := 0, 0
 	if h.Codec == CodecZstd && hi.pos > lo.pos {
@@ -84,8 +84,8 @@ func (r *Reader) appendPart(dst []byte, zstd *compressor, i int, lo, hi int64) (
 			return dst, 0, err
 		}
 		if _, _, crc := r.index.blockEntry(i); checksum(stored) != crc {
-			// putBlockEntry is about to make a new checksum, which must not cover up damage.
-			return dst, 0, corrupt("block %d: checksum does not fit", i)
+			// putBlockEntry will compute a new checksum, which must not hide existing damage.
+			return dst, 0, corrupt("block %d: checksum mismatch", i)
 		}
 		return append(dst, stored...), int(hi - lo), nil
 	}

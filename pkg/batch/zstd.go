@@ -10,38 +10,38 @@ import (
 )
 
 const (
-	// DefaultBlockBytes is the raw size at which an encoder closes a block, unless told otherwise.
+	// DefaultBlockBytes is the default of Options.BlockBytes.
 	DefaultBlockBytes = 64 << 10
-	// MaxBlockBytes bounds the raw size of a compressed block, and so what a decoder must set aside
-	// to read one record. A larger record is stored as it is.
+	// MaxBlockBytes limits the raw size of a compressed block, and thus the memory that a decoder needs to read one
+	// record. A larger record is stored uncompressed.
 	MaxBlockBytes = queue.MaxInlineMessageBytes
 
-	// blockEntrySize is that of a block table entry: stored length, raw length and CRC32C of the
-	// stored bytes, 32 bits each.
+	// blockEntrySize is the size of a block table entry: the stored length, the raw length and the CRC32C of the stored
+	// bytes, 32 bits each.
 	blockEntrySize = 12
 
-	// zstdWindow is larger than any usual block; blocks are compressed apart from each other, so a
-	// larger window would only cost memory.
+	// zstdWindow is larger than a typical block. Blocks are compressed independently, so a larger window would only
+	// cost memory.
 	zstdWindow = 1 << 20
 )
 
-// compressor makes stored blocks. The library's encoder is made at the first use and then kept, by
-// the Encoder that owns it, because making one costs far more than compressing a block.
+// compressor compresses blocks. It creates the zstd encoder on first use and keeps it, because creating one costs far
+// more than compressing a block.
 type compressor struct{ enc *zstd.Encoder }
 
-// appendBlock appends the stored form of raw to dst: compressed, or as it is where compression would
-// not make it smaller or raw is over MaxBlockBytes.
+// appendBlock appends the stored form of raw to dst. The block is left uncompressed if compression would not shrink it,
+// or if it exceeds MaxBlockBytes.
 func (c *compressor) appendBlock(dst, raw []byte) ([]byte, error) {
 	if len(raw) > MaxBlockBytes {
 		return append(dst, raw...), nil
 	}
 	if c.enc == nil {
-		// The fastest level: a flood is bound by CPU before it is bound by bytes stored. Our own
-		// checksums make zstd's redundant.
+		// Use the fastest level, because under heavy load CPU runs out before storage does. The batch's own checksums
+		// make zstd's redundant.
 		enc, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true),
 			zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(zstdWindow), zstd.WithEncoderCRC(false))
 		if err != nil {
-			return dst, fmt.Errorf("make zstd encoder: %w", err)
+			return dst, fmt.Errorf("create zstd encoder: %w", err)
 		}
 		c.enc = enc
 	}
@@ -53,26 +53,25 @@ func (c *compressor) appendBlock(dst, raw []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// decompressor reads stored blocks. Its buffer and the library's decoder are kept for reuse by the
-// Reader that owns it.
+// decompressor decompresses blocks. It keeps its buffer and the zstd decoder for reuse.
 type decompressor struct {
 	dec *zstd.Decoder
 	buf []byte
 }
 
-// block gives the raw bytes of a stored block, whose lengths the index has checked. The result is
-// stored itself or lives in the buffer, until the next call.
+// block returns the raw bytes of a stored block, whose lengths the index has validated. The result is either stored
+// itself or the internal buffer, which is valid until the next call.
 func (d *decompressor) block(stored []byte, rawLen int) ([]byte, error) {
 	if len(stored) == rawLen {
 		return stored, nil
 	}
 	if d.dec == nil {
-		// The cap limit holds the output to the declared length whatever the frame claims.
+		// The cap limit bounds the output to the declared length, whatever the zstd frame says.
 		dec, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
 			zstd.WithDecoderMaxWindow(MaxBlockBytes), zstd.WithDecoderMaxMemory(MaxBlockBytes),
 			zstd.WithDecodeAllCapLimit(true))
 		if err != nil {
-			return nil, fmt.Errorf("make zstd decoder: %w", err)
+			return nil, fmt.Errorf("create zstd decoder: %w", err)
 		}
 		d.dec = dec
 	}

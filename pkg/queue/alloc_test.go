@@ -1,6 +1,6 @@
 //go:build !race
 
-// Under the race detector pools drop what they hold at random, so allocations are no fixed number there.
+// Under the race detector, pools drop items at random, so allocation counts vary.
 
 package queue_test
 
@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestAllocations holds what runs once for each message of a call to one allocation, its result.
+// Functions that run once per message may allocate only their result.
 func TestAllocations(t *testing.T) {
 	ids := queue.NewIDs(nil)
 	id := queue.MessageID{Segment: ids.Segment(), Offset: queue.MaxOffset}

@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// Backoff is an exponential backoff: First, doubled with each further attempt, up to Last.
+// Backoff is an exponential backoff. The delay starts at First and doubles with each attempt, up to Last.
 type Backoff struct{ First, Last time.Duration }
 
-// Wait waits before attempt n+1; n counts from 0. jitter, such as IDs.Jitter, randomizes the wait; it may be nil. The error is the
-// cause of ctx's end.
+// Wait sleeps for the delay after attempt n, which counts from 0. jitter, such as IDs.Jitter, randomizes the delay and
+// may be nil. If ctx ends first, Wait returns context.Cause(ctx).
 func (b Backoff) Wait(ctx context.Context, n int, jitter func(time.Duration) time.Duration) error {
-	const most = 30 // doublings, beyond which a duration may overflow
+	const maxDoublings = 30 // more doublings may overflow a duration
 	d := b.Last
-	if n < most {
+	if n < maxDoublings {
 		d = min(b.First<<n, b.Last)
 	}
 	if jitter != nil {

@@ -28,14 +28,14 @@ func TestBackoff(t *testing.T) {
 		} {
 			began := time.Now()
 			if err := b.Wait(t.Context(), tc.n, tc.jitter); err != nil || time.Since(began) != tc.want {
-				t.Errorf("before try %d: %v, %v; want %v", tc.n+1, time.Since(began), err, tc.want)
+				t.Errorf("before attempt %d: got %v, %v; want %v", tc.n+1, time.Since(began), err, tc.want)
 			}
 		}
 		gone := errors.New("gone")
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(gone)
 		if err := b.Wait(ctx, 3, nil); !errors.Is(err, gone) {
-			t.Errorf("a caller that has gone away: %v", err)
+			t.Errorf("canceled context: got %v, want its cause", err)
 		}
 	})
 }

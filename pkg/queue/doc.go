@@ -1,13 +1,11 @@
-// Package queue is the domain of Spillway: names, ids, slots, times, limits and errors that every
-// other package speaks in.
+// Package queue defines the basic types that all of Spillway shares: names, ids, slots, times, filters, limits and
+// errors.
 //
-// Vocabulary: a topic is a named, partitioned stream; a slot is the hash of a partition key on a
-// ring of 65,536; a segment is an append-only log that owns a slot range of one topic; an offset is
-// the position of a message in its segment; a message id is "<segment id>-<offset>".
+// A topic is a named stream of messages, partitioned into segments. A message's key hashes to one of 65,536 slots on a
+// ring, and each segment is an append-only log that owns a range of slots. A message is identified by its segment and
+// its offset in that segment.
 //
-// Invariants held here: an id, a name or a receipt that parses is well formed; every limit of the
-// system has one definition (limits.go); every error that reaches a caller has a code of the one
-// table in codes.go.
-//
-// Non-goals: no I/O, no storage, no wire format. The package imports only the standard library.
+// An id, a name or a receipt that parses is well formed. Every limit of the system has a single definition, and every
+// error that reaches a caller has one of the codes that [Codes] lists. The package does no I/O and imports only the
+// standard library.
 package queue

@@ -9,50 +9,52 @@ import (
 	"strings"
 )
 
-// MaxFilterBytes bounds a filter as compact JSON: it is read with its topic.
+// MaxFilterBytes limits the size of a filter as compact JSON, because filters are loaded with their topic.
 const MaxFilterBytes = 4 << 10
 
-// Filter selects messages. The zero Filter takes all.
+// Filter selects messages. The zero Filter matches all messages.
 type Filter struct {
 	Headers HeaderFilter `json:"headers,omitempty"`
 }
 
-// IsZero reports whether the filter takes all messages.
+// IsZero reports whether the filter is empty, and so matches all messages.
 func (f Filter) IsZero() bool { return len(f.Headers) == 0 }
 
-// HeaderFilter matches a message if each header that it names meets one of its conditions. Names and values are compared byte for byte.
+// HeaderFilter matches a message if each header that it names meets one of its conditions. Names and values are
+// compared byte for byte.
 type HeaderFilter map[string]Conditions
 
-// Conditions are alternatives. In JSON a single one needs no list.
+// Conditions is a list of alternatives. In JSON, a single condition may be written without a list.
 type Conditions []Condition
 
-// Condition is about one header; one of its fields is set. A header that is absent meets none but Exists false.
+// Condition tests the value of one header. Exactly one field is set. An absent header matches only a condition with
+// Exists set to false.
 type Condition struct {
-	// Equals is a plain string in JSON.
+	// Equals matches an identical value. In JSON, such a condition is a plain string.
 	Equals *string `json:"equals,omitempty"`
 	Prefix *string `json:"prefix,omitempty"`
 	Exists *bool   `json:"exists,omitempty"`
-	// Range is the least and the greatest number; nil leaves an end open.
+	// Range has two elements, the inclusive minimum and maximum of a numeric value. A nil element means no bound.
 	Range []*float64 `json:"range,omitempty"`
-	// Not is met by a value that meets none of these.
+	// Not matches a value that matches none of these conditions.
 	Not Conditions `json:"not,omitempty"`
 }
 
-// Match reports whether a message matches; header finds one of its headers.
+// Match reports whether a message matches f. header looks up one of the message's headers.
 func (f HeaderFilter) Match(header func(name string) (value string, ok bool)) bool {
 	for name, conditions := range f {
-		if !conditions.met(header(name)) {
+		if !conditions.match(header(name)) {
 			return false
 		}
 	}
 	return true
 }
 
-func (cs Conditions) met(value string, present bool) bool {
-	return slices.ContainsFunc(cs, func(c Condition) bool { return c.met(value, present) })
+func (cs Conditions) match(value string, present bool) bool {
+	return slices.ContainsFunc(cs, func(c Condition) bool { return c.match(value, present) })
 }
 
-func (c Condition) met(value string, present bool) bool {
+func (c Condition) match(value string, present bool) bool {
 	switch {
 	case c.Exists != nil:
 		return present == *c.Exists
@@ -66,10 +68,10 @@ func (c Condition) met(value string, present bool) bool {
 		n, ok := decimal(value)
 		return ok && (c.Range[0] == nil || n >= *c.Range[0]) && (c.Range[1] == nil || n <= *c.Range[1])
 	}
-	return !c.Not.met(value, true)
+	return !c.Not.match(value, true)
 }
 
-// decimal reads a number. ParseFloat alone would take words such as "inf" for one.
+// decimal parses a decimal number. Unlike strconv.ParseFloat, it rejects words such as "inf".
 func decimal(text string) (float64, bool) {
 	text = strings.TrimSpace(text)
 	if strings.Trim(text, "0123456789+-.eE") != "" {
@@ -79,7 +81,8 @@ func decimal(text string) (float64, bool) {
 	return n, err == nil
 }
 
-// Validate returns an Invalid error that names the condition at fault, below field.
+// Validate returns an error of KindInvalid if f is malformed or too large. The error's Field is the path of the invalid
+// condition, starting with field.
 func (f HeaderFilter) Validate(field string) error {
 	for _, name := range slices.Sorted(maps.Keys(f)) {
 		if name == "" || len(name) > MaxHeaderNameBytes {
@@ -129,12 +132,12 @@ func (c Condition) fields() (n int) {
 	return n
 }
 
-// String is the filter as JSON.
+// String returns the filter as JSON, or "" if it is empty.
 func (f HeaderFilter) String() string {
 	if len(f) == 0 {
 		return ""
 	}
-	text, _ := json.Marshal(f) // Validate refuses what has no JSON
+	text, _ := json.Marshal(f) // Validate rejects filters that cannot be encoded
 	return string(text)
 }
 
@@ -149,7 +152,8 @@ func (c Condition) MarshalJSON() ([]byte, error) {
 	return json.Marshal(conditionFields(c))
 }
 
-// UnmarshalJSON implements json.Unmarshaler. What is no condition becomes an empty one: Validate knows its place.
+// UnmarshalJSON implements json.Unmarshaler. An invalid condition is decoded as an empty one, so that Validate can
+// report it with its path.
 func (c *Condition) UnmarshalJSON(b []byte) error {
 	*c = Condition{}
 	if bytes.HasPrefix(b, []byte(`"`)) {
@@ -164,9 +168,9 @@ func (c *Condition) UnmarshalJSON(b []byte) error {
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (cs *Conditions) UnmarshalJSON(b []byte) error {
-	const spaced = 16 * MaxFilterBytes // each level of nesting reads the text again
+	const maxTextBytes = 16 * MaxFilterBytes // allows for whitespace; bounded because each nesting level parses the text again
 	switch {
-	case len(b) > spaced:
+	case len(b) > maxTextBytes:
 		return Invalid("filter", MaxFilterBytes, "is larger than %d bytes", MaxFilterBytes)
 	case string(b) == "null":
 		return nil
@@ -181,4 +185,72 @@ func decodeKnown(text []byte, into any) error {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	return d.Decode(into)
+}
+
+// ParseFilter parses a filter in command-line syntax. Each term is a Filter in JSON, or has one of these forms:
+//
+//	kind=new   kind!=old   kind^=re   size=1..5   size=10..   kind   !kind
+//
+// Terms for the same header are alternatives, except that its != terms combine into a single alternative. Empty terms
+// are ignored. The error is of KindInvalid.
+func ParseFilter(terms []string) (Filter, error) {
+	f := HeaderFilter{}
+	for _, term := range terms {
+		switch term = strings.TrimSpace(strings.TrimPrefix(term, "\ufeff")); {
+		case term == "":
+		case term[0] == '{':
+			var whole Filter
+			if decodeKnown([]byte(term), &whole) != nil || !json.Valid([]byte(term)) {
+				return Filter{}, Invalid("filter", nil, `is not JSON like {"headers":{"kind":["new"]}}`)
+			}
+			for name, conditions := range whole.Headers {
+				f[name] = append(f[name], conditions...)
+			}
+		default:
+			name, c := parseTerm(term)
+			name = strings.TrimSpace(name)
+			if strings.ContainsAny(name, "<>~! ") || strings.HasPrefix(strings.TrimLeft(term[len(name):], " "), "==") {
+				return Filter{}, Invalid("filter", nil, "%q is none of NAME=VALUE, NAME!=VALUE, NAME^=PREFIX, NAME=MIN..MAX, NAME and !NAME", term)
+			}
+			if i := slices.IndexFunc(f[name], func(o Condition) bool { return o.Not != nil }); i >= 0 && c.Not != nil {
+				f[name][i].Not = append(f[name][i].Not, c.Not...)
+			} else {
+				f[name] = append(f[name], c)
+			}
+		}
+	}
+	return Filter{Headers: f}, f.Validate("filter")
+}
+
+func parseTerm(term string) (string, Condition) {
+	name, value, compares := strings.Cut(term, "=")
+	if !compares {
+		exists := name[0] != '!'
+		return strings.TrimPrefix(name, "!"), Condition{Exists: &exists}
+	}
+	value = strings.TrimSpace(value)
+	if name, ok := strings.CutSuffix(name, "^"); ok {
+		return name, Condition{Prefix: &value}
+	}
+	if name, ok := strings.CutSuffix(name, "!"); ok {
+		return name, Condition{Not: Conditions{parseValue(value)}}
+	}
+	return name, parseValue(value)
+}
+
+// parseValue returns a range condition if value is a range, and otherwise an equality condition.
+func parseValue(value string) Condition {
+	lo, hi, isRange := strings.Cut(value, "..")
+	ends := make([]*float64, 2)
+	for i, text := range []string{lo, hi} {
+		if n, ok := decimal(text); ok {
+			ends[i] = &n
+		} else if text != "" {
+			isRange = false
+		}
+	}
+	if !isRange || lo+hi == "" {
+		return Condition{Equals: &value}
+	}
+	return Condition{Range: ends}
 }

@@ -49,7 +49,7 @@ func TestFilterMatches(t *testing.T) {
 	}
 }
 
-func TestFilterRefusals(t *testing.T) {
+func TestInvalidFiltersAreRejected(t *testing.T) {
 	for term, want := range map[string]string{
 		`{"headers":{"k":[]}}`:                           "at least one",
 		`{"headers":{"k":null}}`:                         "at least one",

@@ -32,18 +32,18 @@ type Offset uint64
 // Epoch is a fencing token: it only increases and is never reused.
 type Epoch uint64
 
-// ClaimID names one claim. It is 96 random bits, which is what makes a receipt unforgeable.
+// ClaimID identifies one claim. Its 96 random bits make a receipt unforgeable.
 type ClaimID [12]byte
 
-// String is the id in hexadecimal.
+// String returns the id in hexadecimal.
 func (c ClaimID) String() string { return hex.EncodeToString(c[:]) }
 
 const (
 	idBytes = 10
 	idChars = 16
-	// idAlphabet is Crockford's base 32 in lower case: no letters that read as digits.
+	// idAlphabet is Crockford's base32 in lower case, which omits letters that look like digits.
 	idAlphabet = "0123456789abcdefghjkmnpqrstvwxyz"
-	// maxDigits is the length of the largest number of 64 bits.
+	// maxDigits is the number of decimal digits of the largest uint64.
 	maxDigits = 20
 	// MaxOffset bounds offsets so that arithmetic on them cannot overflow.
 	MaxOffset Offset = 1<<53 - 1
@@ -53,10 +53,11 @@ var idEncoding = base32.NewEncoding(idAlphabet).WithPadding(base32.NoPadding)
 
 var receiptEncoding = base64.RawURLEncoding.Strict()
 
-// IDs makes new random ids from a source of randomness. Safe for concurrent use if the source is.
+// IDs generates random ids. It is safe for concurrent use if its source of randomness is.
 type IDs struct{ source io.Reader }
 
-// NewIDs reads randomness from source; nil means crypto/rand. A ChaCha8, which gives the same ids for the same seed, is locked.
+// NewIDs returns a generator that reads from source, or from crypto/rand if source is nil. A seeded *rand.ChaCha8
+// yields reproducible ids, and is wrapped in a mutex so that it is safe for concurrent use.
 func NewIDs(source io.Reader) *IDs {
 	if seeded, ok := source.(*mathrand.ChaCha8); ok {
 		source = &lockedSource{source: seeded}
@@ -78,58 +79,58 @@ func (s *lockedSource) Read(b []byte) (int, error) {
 
 func (g *IDs) fill(b []byte) {
 	if g.source == nil {
-		_, _ = rand.Read(b) // it never fails: it ends the program itself
+		_, _ = rand.Read(b) // never returns an error; it crashes the program instead
 		return
 	}
-	// A buffer that is passed to an interface escapes to the heap, so only the sources of tests get a copy.
-	drawn := make([]byte, len(b))
-	if _, err := io.ReadFull(g.source, drawn); err != nil {
+	// Read into a copy. Passing b to an interface method would move it to the heap on the crypto/rand path as well.
+	buf := make([]byte, len(b))
+	if _, err := io.ReadFull(g.source, buf); err != nil {
 		// Without randomness ids would not be unique.
-		panic("queue: source of randomness ran dry: " + err.Error())
+		panic("queue: read from the source of randomness: " + err.Error())
 	}
-	copy(b, drawn)
+	copy(b, buf)
 }
 
-// ID is 16 characters of 80 random bits.
+// ID returns a new id of 16 characters, which encode 80 random bits.
 func (g *IDs) ID() string {
 	var b [idBytes]byte
 	g.fill(b[:])
 	return idOf(b[:])
 }
 
-// idOf is the text of an id's bytes.
+// idOf encodes the bytes of an id as text.
 func idOf(b []byte) string {
 	var text [idChars]byte
 	idEncoding.Encode(text[:], b[:idBytes])
 	return string(text[:])
 }
 
-// Topic makes a TopicID.
+// Topic returns a new TopicID.
 func (g *IDs) Topic() TopicID { return TopicID(g.ID()) }
 
-// Segment makes a SegmentID.
+// Segment returns a new SegmentID.
 func (g *IDs) Segment() SegmentID { return SegmentID(g.ID()) }
 
-// Subscription makes a SubscriptionID.
+// Subscription returns a new SubscriptionID.
 func (g *IDs) Subscription() SubscriptionID { return SubscriptionID(g.ID()) }
 
-// Entry makes an EntryID.
+// Entry returns a new EntryID.
 func (g *IDs) Entry() EntryID { return EntryID(g.ID()) }
 
-// Claim makes a ClaimID.
+// Claim returns a new ClaimID.
 func (g *IDs) Claim() ClaimID {
 	var c ClaimID
 	g.fill(c[:])
 	return c
 }
 
-// Nonce makes 16 random bytes, by which batches with equal content differ.
+// Nonce returns 16 random bytes, which distinguish batches with equal content.
 func (g *IDs) Nonce() (n [16]byte) {
 	g.fill(n[:])
 	return n
 }
 
-// Jitter is a random duration from d/2 to d (not negative).
+// Jitter returns a random duration from d/2 to d. d must not be negative.
 func (g *IDs) Jitter(d time.Duration) time.Duration {
 	n := g.Nonce()
 	return d/2 + time.Duration(binary.BigEndian.Uint64(n[:8])%uint64(d-d/2+1))
@@ -148,24 +149,24 @@ func ValidID(s string) bool {
 	return true
 }
 
-// MessageID is "<segment id>-<offset>", stable for the message's life.
+// MessageID permanently identifies a message by its segment and offset.
 type MessageID struct {
 	Segment SegmentID
 	Offset  Offset
 }
 
-// String renders the id as the API gives it.
+// String returns the id in the API's format, "<segment id>-<offset>".
 func (m MessageID) String() string {
 	return string(m.AppendTo(make([]byte, 0, idChars+1+maxDigits)))
 }
 
-// AppendTo appends what String renders.
+// AppendTo appends the result of String to dst.
 func (m MessageID) AppendTo(dst []byte) []byte {
 	dst = append(append(dst, m.Segment...), '-')
 	return strconv.AppendUint(dst, uint64(m.Offset), 10)
 }
 
-// ParseMessageID reads what String renders; anything else is a KindInvalid error on field "id".
+// ParseMessageID parses the format of MessageID.String. The error is of KindInvalid with Field "id".
 func ParseMessageID(s string) (MessageID, error) {
 	seg, off, ok := strings.Cut(s, "-")
 	n, err := parseCanonical(off)
@@ -175,20 +176,20 @@ func ParseMessageID(s string) (MessageID, error) {
 	return MessageID{SegmentID(seg), Offset(n)}, nil
 }
 
-// DelayedID identifies a delayed message. It contains the visible time with which the message was put into the delayed index,
-// which locates it there unless the delay was edited.
+// DelayedID identifies a delayed message. It contains the visible time with which the message was put into the delayed
+// index, which locates it there unless the delay was edited.
 type DelayedID struct {
 	Visible Millis
 	Entry   EntryID
 	Index   uint32
 }
 
-// String renders "<visible ms>-<entry id>-<index>".
+// String returns the id in the format "<visible ms>-<entry id>-<index>".
 func (d DelayedID) String() string {
 	return strconv.FormatInt(int64(d.Visible), 10) + "-" + string(d.Entry) + "-" + strconv.FormatUint(uint64(d.Index), 10)
 }
 
-// ParseDelayedID reads what String renders; anything else is a KindInvalid error on field "id".
+// ParseDelayedID parses the format of DelayedID.String. The error is of KindInvalid with Field "id".
 func ParseDelayedID(s string) (DelayedID, error) {
 	parts := strings.Split(s, "-")
 	bad := Invalid("id", nil, "is not a delayed message id")
@@ -211,8 +212,8 @@ func parseCanonical(s string) (uint64, error) {
 	return strconv.ParseUint(s, 10, 64)
 }
 
-// Receipt proves a claim on the messages [Lo, Hi) of a segment, usually a single one. It is opaque to callers. It needs no
-// signature, because the server compares it with the claim, whose id cannot be guessed.
+// Receipt proves a claim on the messages [Lo, Hi) of a segment, usually a single one. It is opaque to callers. It needs
+// no signature, because the server compares it with the claim, whose id cannot be guessed.
 type Receipt struct {
 	Segment SegmentID
 	Claim   ClaimID
@@ -221,28 +222,28 @@ type Receipt struct {
 
 const (
 	receiptVersion = 1
-	// receiptFixed is the length of what comes before the offsets, maxReceipt that of the longest.
+	// receiptFixed is the length of the fields before the offsets, and maxReceipt is the maximum length of a receipt.
 	receiptFixed = 1 + idBytes + len(ClaimID{})
 	maxReceipt   = receiptFixed + 2*binary.MaxVarintLen64
 )
 
-// String renders the receipt in URL-safe base 64.
+// String returns the receipt in URL-safe base64.
 func (r Receipt) String() string { return string(r.AppendTo(make([]byte, 0, 2*maxReceipt))) }
 
-// AppendTo appends what String renders.
+// AppendTo appends the result of String to dst.
 func (r Receipt) AppendTo(dst []byte) []byte {
 	b := make([]byte, 1+idBytes, maxReceipt)
 	b[0] = receiptVersion
 	var segment [idChars]byte
 	copy(segment[:], r.Segment)
-	n, _ := idEncoding.Decode(b[1:], segment[:]) // an invalid id gives fewer bytes, and an invalid receipt
+	n, _ := idEncoding.Decode(b[1:], segment[:]) // an invalid id decodes to fewer bytes, which makes the receipt invalid
 	b = append(b[:1+n], r.Claim[:]...)
 	b = binary.AppendUvarint(b, uint64(r.Lo))
 	b = binary.AppendUvarint(b, uint64(r.Hi-r.Lo))
 	return receiptEncoding.AppendEncode(dst, b)
 }
 
-// ParseReceipt reads what String renders; anything else is a KindInvalid error on field "receipts".
+// ParseReceipt parses the format of Receipt.String. The error is of KindInvalid with Field "receipts".
 func ParseReceipt(s string) (Receipt, error) {
 	r, ok := parseReceipt(s)
 	if !ok {
@@ -276,7 +277,7 @@ func parseReceipt(s string) (r Receipt, ok bool) {
 	return r, true
 }
 
-// EntryIDOf derives an EntryID from 16 bytes: the same bytes give the same id.
+// EntryIDOf derives an EntryID deterministically from 16 bytes.
 func EntryIDOf(b [16]byte) EntryID {
 	return EntryID(idOf(b[len(b)-idBytes:]))
 }

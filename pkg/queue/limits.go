@@ -1,6 +1,8 @@
 package queue
 
-import "time"
+import (
+	"time"
+)
 
 // The limits of the system, each defined once. Sizes are bytes unless a name says otherwise.
 const (
@@ -10,7 +12,7 @@ const (
 	MaxKeyBytes = 1024
 	// MaxHeaders bounds the headers of one message.
 	MaxHeaders = 64
-	// MaxHeadersBytes bounds names and values of one message's headers together.
+	// MaxHeadersBytes bounds the total size of one message's header names and values.
 	MaxHeadersBytes = 16 << 10
 	// MaxHeaderNameBytes bounds one header name.
 	MaxHeaderNameBytes = 256
@@ -21,24 +23,23 @@ const (
 	// MaxIdempotencyKeyBytes bounds the Idempotency-Key header.
 	MaxIdempotencyKeyBytes = 255
 
-	// DefaultMaxMessageBytes is a topic's max_message_bytes unless its config says otherwise
-	// (SQS's bound is 1 MiB since 2025).
+	// DefaultMaxMessageBytes is the default of a topic's max_message_bytes (SQS's limit is 1 MiB since 2025).
 	DefaultMaxMessageBytes = 1 << 20
-	// MaxInlineMessageBytes bounds max_message_bytes: a body sent through the server. Larger
-	// bodies go by reference.
+	// MaxInlineMessageBytes bounds max_message_bytes, the size of a body that is sent through the server. Larger bodies
+	// are sent by reference.
 	MaxInlineMessageBytes = 8 << 20
-	// MaxRequestBytes bounds the body of one API call (API Gateway's bound is 10 MB).
+	// MaxRequestBytes bounds the body of one API request (API Gateway's limit is 10 MB).
 	MaxRequestBytes = 10 << 20
 	// MaxUploadBytes bounds one uploaded object (S3's bound for a single PUT is 5 GiB).
 	MaxUploadBytes = 5 << 30
-	// MaxBatchRecords bounds the records of one batch and the messages of one produce call.
+	// MaxBatchRecords bounds the records of one batch and the messages of one produce request.
 	MaxBatchRecords = 10_000
-	// MaxBatchIndexBytes bounds the header and index of a batch: what the server reads of an
-	// uploaded batch file without reading its bodies.
+	// MaxBatchIndexBytes bounds the header and index of a batch, which is the part of an uploaded batch that the server
+	// reads.
 	MaxBatchIndexBytes = 16 << 20
-	// MaxReferences bounds the references of one call, and the uploads asked for in one call.
+	// MaxReferences bounds the references, or the uploads, in one request.
 	MaxReferences = 100
-	// MaxReceipts bounds the receipts of one ack, release or extend call.
+	// MaxReceipts bounds the receipts of one ack, release or extend request.
 	MaxReceipts = 10_000
 	// MaxClaimReceipts bounds the receipts that a claim acknowledges.
 	MaxClaimReceipts = 100
@@ -47,26 +48,26 @@ const (
 	// store: below it a DynamoDB write is cheaper and several times faster than an S3 put.
 	InlinePayloadBytes = 8 << 10
 
-	// RollRefs is the length of a head's tail at which the writer who reached it rolls: what the
-	// tail holds is paid for with every commit. MaxTailRefs is what it may hold at most: the
-	// commits that come in while a roll is under way need room (docs/internals/decisions/0006).
+	// RollRefs is the number of refs in a head's tail at which the writer rolls the tail into a page. The tail is kept
+	// short because every commit pays for its size. MaxTailRefs is the hard limit, which leaves capacity for commits
+	// that arrive during a roll (docs/internals/decisions/0006).
 	RollRefs    = 32
 	MaxTailRefs = 128
-	// RollBytes is the size of a head's record at which a writer rolls whatever its length.
+	// RollBytes is the size of a head's record at which a writer rolls, regardless of the number of refs.
 	RollBytes = 16 << 10
-	// MaxCommitRefs bounds the refs of one commit, MaxCommitRefBytes the keys and headers in them
-	// together: a head's record holds 400 KB.
+	// MaxCommitRefs bounds the refs of one commit, and MaxCommitRefBytes the total size of their keys and headers,
+	// because a head's record holds at most 400 KB.
 	MaxCommitRefs     = 32
 	MaxCommitRefBytes = 128 << 10
-	// MaxExpectedOffsets bounds the segments that a conditional produce call names: it is one transaction.
+	// MaxExpectedOffsets bounds the segments that a conditional produce request names, because it is one transaction.
 	MaxExpectedOffsets = 32
-	// MaxFenceTokenBytes bounds the token of a topic's exclusive writer.
+	// MaxFenceTokenBytes bounds the fencing token of a topic's exclusive writer.
 	MaxFenceTokenBytes = 256
-	// MaxAppendRefs bounds the refs of one append, as those that promote delayed messages carry more than a
-	// commit: a tail that is rolled when it should be has room for them.
+	// MaxAppendRefs bounds the refs of one append. An append that promotes delayed messages may have more refs than a
+	// commit. A tail that is rolled on time has capacity for this many.
 	MaxAppendRefs = MaxTailRefs - RollRefs
-	// MaxHeadProducers bounds the retry markers and idempotent producers in one head: past it, a commit whose answer was lost
-	// is not tried again. It refuses no producer.
+	// MaxHeadProducers bounds the retry markers and idempotent producers in one head. Beyond it, a commit whose
+	// response was lost is not retried. No producer is rejected because of this limit.
 	MaxHeadProducers = 512
 	// ProducerWindow is how long a segment remembers an idle idempotent producer.
 	ProducerWindow = 15 * time.Minute
@@ -76,26 +77,25 @@ const (
 	MinProducerWindow = ProducerWindow
 	// RateWindowCount is the number of windows that the leader keeps rates over (RateWindows).
 	RateWindowCount = 4
-	// MaxSplit bounds the segments that one change makes of one, or makes one of: it is one transaction.
+	// MaxSplit bounds the segments that one split creates or one merge combines, because each is one transaction.
 	MaxSplit = 16
 	// LoadBuckets is the number of buckets of a head's slot histogram.
 	LoadBuckets = 16
 
-	// MaxClaimMessages bounds max_messages of one claim call.
+	// MaxClaimMessages bounds max_messages of one claim request.
 	MaxClaimMessages = 10_000
-	// DefaultClaimMessages is max_messages where a claim does not say (SQS's default is 1; its
-	// bound 10).
+	// DefaultClaimMessages is the default of a claim's max_messages (SQS's default is 1, and its limit 10).
 	DefaultClaimMessages = 10
-	// MaxClaimBytes bounds the bodies of one inline claim answer (a Lambda answer holds 6 MB).
+	// MaxClaimBytes bounds the inline bodies of one claim response (a Lambda response holds 6 MB).
 	MaxClaimBytes = 32 << 20
-	// DefaultClaimBytes is max_bytes where a claim does not say.
+	// DefaultClaimBytes is the default of a claim's max_bytes.
 	DefaultClaimBytes = 4 << 20
-	// MaxWait bounds a long poll (SQS's bound is 20 s; HTTP API ends a call at 30 s).
+	// MaxWait bounds a long poll (SQS's limit is 20 s, and API Gateway ends a request after 30 s).
 	MaxWait = 20 * time.Second
-	// MinVisibilityTimeout and MaxVisibilityTimeout bound a claim's hold (SQS: 0 s to 12 h).
+	// MinVisibilityTimeout and MaxVisibilityTimeout bound the duration of a claim (SQS: 0 s to 12 h).
 	MinVisibilityTimeout = time.Second
 	MaxVisibilityTimeout = 12 * time.Hour
-	// DefaultVisibilityTimeout is a subscription's unless its config says otherwise (as SQS).
+	// DefaultVisibilityTimeout is the default of a subscription's visibility_timeout (as in SQS).
 	DefaultVisibilityTimeout = 30 * time.Second
 	// DefaultMaxInFlight and MaxMaxInFlight bound messages in flight per subscription and
 	// segment (SQS: 120,000 per queue).
@@ -112,26 +112,27 @@ const (
 	// MaxBackoffSteps bounds a subscription's backoff list.
 	MaxBackoffSteps = 16
 
-	// DefaultMaxDelay is a topic's max_delay unless its config says otherwise (as SQS: 900 s).
+	// DefaultMaxDelay is the default of a topic's max_delay (as in SQS).
 	DefaultMaxDelay = 900 * time.Second
-	// MaxMaxDelay bounds what max_delay may be set to.
+	// MaxMaxDelay bounds a topic's max_delay.
 	MaxMaxDelay = 366 * 24 * time.Hour
 	// MaxTTL bounds a message's ttl and a topic's default_ttl.
 	MaxTTL = 10 * 366 * 24 * time.Hour
-	// MinRetention is the least age that a topic's retention may name; MaxTTL is the most. It tells days from seconds in
-	// a number without a unit.
+	// MinRetention is the minimum retention age; the maximum is MaxTTL. It catches a number without a unit that was
+	// meant as days rather than seconds.
 	MinRetention = time.Minute
-	// MinRetentionBytes and MaxRetentionBytes bound the bytes that it may name.
+	// MinRetentionBytes and MaxRetentionBytes bound a topic's retention by size.
 	MinRetentionBytes = 1_000_000
 	MaxRetentionBytes = 1 << 60
-	// MaxRetentionSubscriptions is up to how many subscriptions a topic drops what all have finished.
+	// MaxRetentionSubscriptions is the largest number of subscriptions for which a topic still drops the messages that
+	// all of them have finished.
 	MaxRetentionSubscriptions = 80
-	// DefaultTombstoneGrace is for how long a message that deletes its key stays readable.
+	// DefaultTombstoneGrace is how long a tombstone, a message that deletes its key, stays readable by default.
 	DefaultTombstoneGrace = 24 * time.Hour
 
 	// MaxSegments bounds the open segments of one topic.
 	MaxSegments = 5_000
-	// MaxAttributes and MaxAttributesBytes bound a topic's free attributes.
+	// MaxAttributes and MaxAttributesBytes bound a topic's custom attributes.
 	MaxAttributes      = 64
 	MaxAttributesBytes = 16 << 10
 	// MaxLinks bounds the links to one topic: a rename changes all of them in its transaction.
@@ -144,31 +145,72 @@ const (
 	// DefaultPageSize and MaxPageSize bound the limit of a listing.
 	DefaultPageSize = 100
 	MaxPageSize     = 1_000
-	// MaxJSONDepth bounds the nesting of a JSON request or of a body that a partition_key rule
-	// looks into.
+	// MaxJSONDepth bounds the nesting of a JSON request, or of a body that a partition_key rule reads.
 	MaxJSONDepth = 64
 
-	// PresignTTL is how long a presigned URL lives. The grace period of the compactor is longer.
+	// PresignTTL is how long a presigned URL is valid. It is shorter than GracePeriod.
 	PresignTTL = 15 * time.Minute
-	// GracePeriod is how long what was replaced stays readable: longer than a page may be cached and a
-	// URL made from it lives together, with room for clocks that differ.
+	// GracePeriod is how long replaced data stays readable. It exceeds PageTTL plus PresignTTL, because a URL may be
+	// created from a cached page, and leaves a margin for clock skew.
 	GracePeriod = time.Hour
-	// PageTTL is how long a reader goes by a page that it has cached.
+	// PageTTL is how long a reader may use a cached page.
 	PageTTL = 10 * time.Minute
-	// CompactAge is how old a page is at least before it is compacted: nobody looks for an append
-	// whose answer was lost in it any more.
+	// CompactAge is the minimum age of a page before it is compacted. By then, no writer still searches the page for an
+	// append whose response was lost.
 	CompactAge = 20 * time.Minute
-	// ClockSlack is how far apart the clocks of one system's processes may be.
+	// ClockSlack is the largest tolerated clock skew between the processes of one deployment.
 	ClockSlack = time.Minute
-	// MaxCommitDelay bounds how far past its own time a commit may still be tried again.
+	// MaxCommitDelay bounds how long after its timestamp a commit may still be retried.
 	MaxCommitDelay = 15 * time.Minute
-	// WorkRolls: one in so many rolls leaves a note for the compactor.
+	// WorkRolls is the interval, in rolls, at which a writer queues work for the compactor.
 	WorkRolls = 8
 	// CommitTimeout is how long one commit may take from its start to its head update; a head
 	// update that arrives later is void.
 	CommitTimeout = 10 * time.Second
 	// IdempotencyWindow is how long an Idempotency-Key is remembered.
 	IdempotencyWindow = 10 * time.Minute
-	// DelayShards is the most shards that a topic's delayed index has; a power of 2.
+	// DelayShards is the maximum number of shards of a topic's delayed index. It is a power of 2.
 	DelayShards = 16
 )
+
+// Limits of reader groups.
+const (
+	// MaxGroupMembers bounds the members of a group: each heartbeat reads all of them.
+	MaxGroupMembers = 256
+	// DefaultReaderLease, MinReaderLease and MaxReaderLease are the default and the bounds of the time that a member
+	// may be silent before it is replaced.
+	DefaultReaderLease = 10 * time.Second
+	MinReaderLease     = time.Second
+	MaxReaderLease     = time.Hour
+)
+
+// RateWindows returns the windows of the leader's moving averages, which are the same as in Pravega's stream scaling.
+func RateWindows() [RateWindowCount]time.Duration {
+	return [...]time.Duration{2 * time.Minute, 5 * time.Minute, 10 * time.Minute, 20 * time.Minute}
+}
+
+// Bound returns the bound that n violates, for Error.Limit: lo if n is less than lo, and otherwise hi.
+func Bound[N int | int64 | uint64 | time.Duration](n, lo, hi N) N {
+	if n < lo {
+		return lo
+	}
+	return hi
+}
+
+// Whole validates that the integer n is between lo and hi, inclusive. The error is of KindInvalid, with Field and Limit
+// set.
+func Whole[N int | int64 | uint64](field string, n, lo, hi N) error {
+	if n >= lo && n <= hi {
+		return nil
+	}
+	return Invalid(field, Bound(n, lo, hi), "must be %d to %d, not %d", lo, hi, n)
+}
+
+// Within validates that d is between lo and hi, inclusive. The error is of KindInvalid, with Field set and Limit in
+// seconds.
+func Within(field string, d, lo, hi time.Duration) error {
+	if d >= lo && d <= hi {
+		return nil
+	}
+	return Invalid(field, Bound(d, lo, hi).Seconds(), "must be %s to %s seconds", Plain(lo.Seconds()), Plain(hi.Seconds()))
+}

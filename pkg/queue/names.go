@@ -44,26 +44,26 @@ func validateNameChars(field, name string) error {
 	return nil
 }
 
-// ValidateToken checks an id that a client chooses (producer id, dedup_id, Idempotency-Key): 1 to
-// limit bytes of printable UTF-8.
+// ValidateToken checks an id that a client chooses, such as a producer id, a dedup_id or an Idempotency-Key. It must be
+// 1 to limit bytes of UTF-8 without control characters. The error is of KindInvalid and names field.
 func ValidateToken(field, s string, limit int) error {
-	if fault, bound := tokenFault(s, limit); fault != "" {
-		return Invalid(field, bound, "%s", fault)
+	if problem, bound := checkToken(s, limit); problem != "" {
+		return Invalid(field, bound, "%s", problem)
 	}
 	return nil
 }
 
-// ValidateEntryName checks the name of an entry of a map that a client gives (headers, attributes): 1
-// to MaxHeaderNameBytes bytes of printable UTF-8. The error is about the map, which is the field.
+// ValidateEntryName checks a key of a client-supplied map, such as headers or attributes. It must be 1 to
+// MaxHeaderNameBytes bytes of UTF-8 without control characters. field names the map in the error.
 func ValidateEntryName(field, name string) error {
-	if fault, bound := tokenFault(name, MaxHeaderNameBytes); fault != "" {
-		return Invalid(field, bound, "a name %s", fault)
+	if problem, bound := checkToken(name, MaxHeaderNameBytes); problem != "" {
+		return Invalid(field, bound, "a name %s", problem)
 	}
 	return nil
 }
 
-// tokenFault tells what is wrong with a token, and which limit it exceeds; "" if it is valid.
-func tokenFault(s string, limit int) (fault string, bound any) {
+// checkToken describes why a token is invalid, with the limit that it exceeds, if any. It returns "" for a valid token.
+func checkToken(s string, limit int) (problem string, bound any) {
 	switch {
 	case s == "":
 		return "is empty", nil
@@ -83,11 +83,11 @@ func ValidateHeaders(field string, headers map[string]string) error {
 	return ValidateEntries(field, headers, MaxHeaders, MaxHeadersBytes)
 }
 
-// ValidateEntries checks a client's map: the number of entries, their total size, their names by ValidateEntryName, and that
-// values are UTF-8.
-func ValidateEntries(field string, entries map[string]string, most, mostBytes int) error {
-	if len(entries) > most {
-		return Invalid(field, most, "has %d entries, more than %d", len(entries), most)
+// ValidateEntries checks a client's map: the number of entries, their total size, their names by ValidateEntryName, and
+// that values are UTF-8.
+func ValidateEntries(field string, entries map[string]string, maxEntries, maxBytes int) error {
+	if len(entries) > maxEntries {
+		return Invalid(field, maxEntries, "has %d entries, more than %d", len(entries), maxEntries)
 	}
 	total := 0
 	for name, value := range entries {
@@ -99,8 +99,8 @@ func ValidateEntries(field string, entries map[string]string, most, mostBytes in
 		}
 		total += len(name) + len(value)
 	}
-	if total > mostBytes {
-		return Invalid(field, mostBytes, "is larger than %d bytes", mostBytes)
+	if total > maxBytes {
+		return Invalid(field, maxBytes, "is larger than %d bytes", maxBytes)
 	}
 	return nil
 }

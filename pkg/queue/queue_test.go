@@ -15,7 +15,8 @@ import (
 )
 
 func TestSlotVectors(t *testing.T) {
-	// Pinned: a slot never changes. docs/internals/formats.md gives the same to writers of other clients.
+	// These values are pinned, because a key's slot must never change. docs/internals/formats.md lists them for the
+	// authors of other clients.
 	for key, want := range map[string]queue.Slot{"": 61392, "a": 33442, "c42": 40308, "order-1": 18715} {
 		if got := queue.SlotOf([]byte(key)); got != want {
 			t.Errorf("slot of %q is %d, want %d", key, got, want)
@@ -108,12 +109,12 @@ func FuzzParsers(f *testing.F) {
 	f.Add("1-0123456789abcdef-0")
 	f.Add(queue.Receipt{Segment: "0123456789abcdef", Hi: 3}.String())
 	f.Fuzz(func(t *testing.T, s string) {
-		// Whatever parses is written in one way only, so that ids can be compared as text.
+		// Each id has a single valid spelling, so that ids can be compared as text.
 		if m, err := queue.ParseMessageID(s); err == nil && m.String() != s {
-			t.Errorf("message id %q is also written %q", s, m)
+			t.Errorf("message id %q is formatted as %q", s, m)
 		}
 		if d, err := queue.ParseDelayedID(s); err == nil && d.String() != s {
-			t.Errorf("delayed id %q is also written %q", s, d)
+			t.Errorf("delayed id %q is formatted as %q", s, d)
 		}
 		if r, err := queue.ParseReceipt(s); err == nil && (r.Lo >= r.Hi || !queue.ValidID(string(r.Segment))) {
 			t.Errorf("receipt %q reads as %+v", s, r)
@@ -160,8 +161,8 @@ func TestHeaders(t *testing.T) {
 	}
 }
 
-// TestEntryNameFault: the field of a fault in a name is the map, as no field has a space in it.
-func TestEntryNameFault(t *testing.T) {
+// For an invalid entry name, Field names the map, because a field path never contains a space.
+func TestInvalidEntryNameReportsTheMap(t *testing.T) {
 	var e *queue.Error
 	err := queue.ValidateEntryName("headers", strings.Repeat("n", queue.MaxHeaderNameBytes+1))
 	if !errors.As(err, &e) || e.Field != "headers" || e.Limit != queue.MaxHeaderNameBytes || e.Message != "headers: a name is longer than 256 bytes" {
@@ -169,7 +170,7 @@ func TestEntryNameFault(t *testing.T) {
 	}
 }
 
-// TestSecondsInMessages: limits are written as people write them.
+// Error messages format limits as plain numbers.
 func TestSecondsInMessages(t *testing.T) {
 	for in, want := range map[float64]string{
 		31622401: "delay: must be at most 31622400 seconds, not 31622401",
@@ -202,7 +203,7 @@ func TestSeconds(t *testing.T) {
 	} {
 		got, err := queue.Seconds("delay", tc.in, 0, 900*time.Second)
 		if (err == nil) != tc.ok || got != tc.want {
-			t.Errorf("%g seconds give %v, %v", tc.in, got, err)
+			t.Errorf("Seconds(%g) = %v, %v", tc.in, got, err)
 		}
 		var e *queue.Error
 		if err != nil && (!errors.As(err, &e) || e.Field != "delay") {
@@ -225,7 +226,7 @@ func TestCodes(t *testing.T) {
 		}
 	}
 	if queue.Code("no such code").Status() != 500 {
-		t.Error("an unknown code is not answered as internal")
+		t.Error("an unknown code is not treated as internal")
 	}
 }
 
@@ -233,19 +234,19 @@ func TestErrors(t *testing.T) {
 	cause := io.ErrUnexpectedEOF
 	err := fmt.Errorf("outer: %w", &queue.Error{Op: "commit head", Subject: "abc", Kind: queue.KindUnavailable, Err: cause})
 	if !errors.Is(err, cause) || queue.KindOf(err) != queue.KindUnavailable || !queue.Is(err, queue.KindUnavailable) || !queue.Retryable(err) {
-		t.Errorf("%v lost what it was made of", err)
+		t.Errorf("%v lost its kind or its cause", err)
 	}
 	if want := `outer: commit head "abc": unavailable: unexpected EOF`; err.Error() != want {
 		t.Errorf("got %q, want %q", err, want)
 	}
 	if queue.KindOf(cause) != queue.KindInternal || queue.Is(cause, queue.KindInternal) || queue.Retryable(nil) {
-		t.Error("an error that is not ours has a kind of ours")
+		t.Error("a foreign error has a kind other than KindInternal")
 	}
 }
 
 func TestMillis(t *testing.T) {
 	if !queue.Millis(0).Time().IsZero() || queue.MillisOf(time.Time{}) != 0 || queue.Millis(0).String() != "" {
-		t.Error("0 does not stand for none")
+		t.Error("0 does not convert to and from the zero time")
 	}
 	m := queue.MillisOf(time.Date(2026, 11, 30, 12, 0, 0, 123_999_999, time.FixedZone("", 3600)))
 	if m.String() != "2026-11-30T11:00:00.123Z" || m.Add(time.Second).Sub(m) != time.Second {
@@ -253,11 +254,11 @@ func TestMillis(t *testing.T) {
 	}
 }
 
-// TestTimesFit: what is deleted is out of everyone's reach by then, and what is compacted out of every
-// writer's.
-func TestTimesFit(t *testing.T) {
+// Data must be out of every reader's reach before it is deleted, and out of every writer's reach before it is
+// compacted.
+func TestTimeLimitsAreConsistent(t *testing.T) {
 	if reach := queue.PageTTL + queue.PresignTTL + 2*queue.ClockSlack; reach >= queue.GracePeriod {
-		t.Errorf("a URL made from a cached page may live %v, the grace period is %v", reach, queue.GracePeriod)
+		t.Errorf("a URL created from a cached page may live %v, but the grace period is %v", reach, queue.GracePeriod)
 	}
 	if late := queue.MaxCommitDelay + queue.CommitTimeout + queue.ClockSlack; late >= queue.CompactAge || late >= queue.GracePeriod {
 		t.Errorf("a commit may come %v late, pages are compacted after %v", late, queue.CompactAge)

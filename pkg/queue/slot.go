@@ -5,7 +5,7 @@ import (
 	"math/bits"
 )
 
-// Slot is a position on the ring of 65,536; the hash of a message's partition key. It decides the
+// Slot is a position on a ring of 65,536, computed as the hash of a message's partition key. It determines the
 // message's segment and never changes.
 type Slot uint16
 
@@ -35,23 +35,23 @@ type SlotRange struct {
 	Hi uint32 `json:"hi"`
 }
 
-// Ring is the whole ring.
+// Ring returns the range of all slots.
 func Ring() SlotRange { return SlotRange{0, Slots} }
 
 // Contains reports whether s lies in r.
 func (r SlotRange) Contains(s Slot) bool { return uint32(s) >= r.Lo && uint32(s) < r.Hi }
 
-// Len is the number of slots in r.
+// Len returns the number of slots in r.
 func (r SlotRange) Len() uint32 { return r.Hi - r.Lo }
 
 // Valid reports whether r is a non-empty part of the ring.
 func (r SlotRange) Valid() bool { return r.Lo < r.Hi && r.Hi <= Slots }
 
-// String renders "[lo,hi)".
+// String formats r as "[lo,hi)".
 func (r SlotRange) String() string { return fmt.Sprintf("[%d,%d)", r.Lo, r.Hi) }
 
-// Tile cuts the ring into n ranges whose lengths differ by at most one slot. n is clamped to
-// 1..MaxSegments.
+// Tile divides the ring into n ranges whose lengths differ by at most one slot. n is clamped to the range 1 to
+// MaxSegments.
 func Tile(n int) []SlotRange {
 	n = max(1, min(n, MaxSegments))
 	out := make([]SlotRange, n)
@@ -67,7 +67,7 @@ func tileEdge(i, n int) uint32 {
 	return uint32(q)
 }
 
-// LoadBucket is the bucket of a head's slot histogram that s counts in, for a segment of range r.
+// LoadBucket returns the bucket of s in the slot histogram of a segment with range r. It returns 0 if s is outside r.
 func (r SlotRange) LoadBucket(s Slot) int {
 	if !r.Contains(s) {
 		return 0

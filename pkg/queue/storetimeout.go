@@ -8,30 +8,30 @@ import (
 	"time"
 )
 
-// StoreTimeout bounds one operation of a remote store: all its requests, retries and pauses together.
+// StoreTimeout limits one operation of a remote store, including all its requests, retries and delays.
 const StoreTimeout = 10 * time.Second
 
-// transferRate is the slowest that bytes are expected to move, in bytes a second.
+// transferRate is the slowest expected transfer rate, in bytes per second.
 const transferRate = 1 << 20
 
-var errStoreTimeout = errors.New("the store did not answer in time")
+var errStoreTimeout = errors.New("the store did not respond in time")
 
-// silenceKey is the key of a context's *atomic.Bool, which says that a store operation of the call has timed out.
-type silenceKey struct{}
+// timedOutKey is the context key of an *atomic.Bool that is set once a store operation of the request has timed out.
+type timedOutKey struct{}
 
-// StoreCall is the context of one call that uses stores. When one of its store operations has timed out, later ones fail at
-// once. So a call that tries again, or cleans up, does not take a multiple of StoreTimeout.
+// StoreCall returns the context for one request that uses stores. Once one of its store operations has timed out, later
+// ones fail immediately, so a request that retries or cleans up does not take a multiple of StoreTimeout.
 func StoreCall(ctx context.Context) context.Context {
-	return context.WithValue(ctx, silenceKey{}, new(atomic.Bool))
+	return context.WithValue(ctx, timedOutKey{}, new(atomic.Bool))
 }
 
-// StoreOperation is the context of one operation of a remote store that moves so many bytes: it ends after StoreTimeout, or
-// later if there are more than some MiB. The driver defers end with the operation's error, where KindCanceled becomes
-// KindUnavailable if the store and not the caller was the reason.
+// StoreOperation returns the context for one operation of a remote store that transfers the given number of bytes. The
+// context ends after StoreTimeout plus one second per MiB. The driver must defer end with a pointer to the operation's
+// error. end changes KindCanceled to KindUnavailable if the timeout, rather than the caller, ended the operation.
 func StoreOperation(ctx context.Context, bytes int64) (op context.Context, end func(*error)) {
-	silent, _ := ctx.Value(silenceKey{}).(*atomic.Bool)
+	requestTimedOut, _ := ctx.Value(timedOutKey{}).(*atomic.Bool)
 	limit := StoreTimeout + time.Duration(min(bytes, MaxUploadBytes)/transferRate)*time.Second
-	if silent != nil && silent.Load() {
+	if requestTimedOut != nil && requestTimedOut.Load() {
 		limit = 0
 	}
 	op, cancel := context.WithTimeoutCause(ctx, limit, errStoreTimeout)
@@ -41,14 +41,17 @@ func StoreOperation(ctx context.Context, bytes int64) (op context.Context, end f
 		if *err == nil || !timedOut {
 			return
 		}
-		if silent != nil {
-			silent.Store(true)
+		if requestTimedOut != nil {
+			requestTimedOut.Store(true)
 		}
 		if Is(*err, KindCanceled) {
-			*err = &Error{Op: "wait for the store", Kind: KindUnavailable, Message: fmt.Sprintf("the store did not answer within %v", StoreTimeout), Err: *err}
+			*err = &Error{
+				Op: "wait for the store", Kind: KindUnavailable, Err: *err,
+				Message: fmt.Sprintf("the store did not respond within %v", StoreTimeout),
+			}
 		}
 	}
 }
 
-// StoreTimedOut reports whether ctx is that of a StoreOperation which has used up its time.
+// StoreTimedOut reports whether ctx belongs to a StoreOperation that has timed out.
 func StoreTimedOut(ctx context.Context) bool { return errors.Is(context.Cause(ctx), errStoreTimeout) }

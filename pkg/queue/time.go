@@ -9,7 +9,7 @@ import (
 // Millis is a point in time, in milliseconds since the Unix epoch, UTC; 0 means "none".
 type Millis int64
 
-// MillisOf rounds t down to milliseconds; the zero time gives 0.
+// MillisOf rounds t down to milliseconds. It returns 0 for the zero time.
 func MillisOf(t time.Time) Millis {
 	if t.IsZero() {
 		return 0
@@ -17,7 +17,7 @@ func MillisOf(t time.Time) Millis {
 	return Millis(t.UnixMilli())
 }
 
-// Time is m as a time in UTC; 0 gives the zero time.
+// Time returns m as a time in UTC. It returns the zero time for 0.
 func (m Millis) Time() time.Time {
 	if m == 0 {
 		return time.Time{}
@@ -25,16 +25,16 @@ func (m Millis) Time() time.Time {
 	return time.UnixMilli(int64(m)).UTC()
 }
 
-// Add moves m by d, rounded down to milliseconds.
+// Add returns m+d, with d truncated to milliseconds.
 func (m Millis) Add(d time.Duration) Millis { return m + Millis(d.Milliseconds()) }
 
-// Sub is the span from o to m.
+// Sub returns the duration m-o.
 func (m Millis) Sub(o Millis) time.Duration { return time.Duration(m-o) * time.Millisecond }
 
 // TimeLayout is RFC 3339 with milliseconds, the API's form of a time.
 const TimeLayout = "2006-01-02T15:04:05.000Z07:00"
 
-// String formats m in TimeLayout; 0 gives "".
+// String formats m in TimeLayout. It returns "" for 0.
 func (m Millis) String() string {
 	if m == 0 {
 		return ""
@@ -42,7 +42,7 @@ func (m Millis) String() string {
 	return m.Time().Format(TimeLayout)
 }
 
-// AppendTo appends what String renders.
+// AppendTo appends the result of String to dst.
 func (m Millis) AppendTo(dst []byte) []byte {
 	if m == 0 {
 		return dst
@@ -53,11 +53,11 @@ func (m Millis) AppendTo(dst []byte) []byte {
 // Clock returns the current time. Programs use time.Now; tests and the simulator have their own.
 type Clock func() time.Time
 
-// Millis is the current time in milliseconds.
+// Millis returns the current time in milliseconds.
 func (c Clock) Millis() Millis { return MillisOf(c()) }
 
-// Seconds converts seconds of the API to a duration, rounded to milliseconds. NaN, infinities, and values outside lo..hi are
-// errors with field and limit.
+// Seconds converts a number of seconds from the API to a duration, rounded to milliseconds. For NaN, an infinity or a
+// value outside lo to hi, the error is of KindInvalid and names field.
 func Seconds(field string, s float64, lo, hi time.Duration) (time.Duration, error) {
 	switch {
 	case math.IsNaN(s) || math.IsInf(s, 0):
@@ -72,8 +72,8 @@ func Seconds(field string, s float64, lo, hi time.Duration) (time.Duration, erro
 
 // Plain formats a number without an exponent: 31622400, not 3.16224e+07.
 func Plain(f float64) string {
-	const most = 1e15 // beyond it digits say less than an exponent
-	if math.Abs(f) < most {
+	const maxPlain = 1e15 // above this, an exponent is easier to read
+	if math.Abs(f) < maxPlain {
 		return strconv.FormatFloat(f, 'f', -1, 64)
 	}
 	return strconv.FormatFloat(f, 'g', -1, 64)

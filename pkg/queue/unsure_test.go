@@ -25,13 +25,13 @@ func TestUnsure(t *testing.T) {
 	} {
 		got := queue.Unsure(c.err, c.unknown)
 		if queue.KindOf(got) != c.want || !errors.Is(got, c.err) {
-			t.Errorf("%v, %v: %v", c.err, c.unknown, got)
+			t.Errorf("Unsure(%v, %v) = %v", c.err, c.unknown, got)
 		}
 	}
 	if got := queue.Unsure(plain, true); !errors.Is(got, plain) {
-		t.Errorf("not ours: %v", got)
+		t.Errorf("a foreign error was changed to %v", got)
 	}
 	if queue.Unsure(nil, true) != nil {
-		t.Error("no error became one")
+		t.Error("Unsure turned nil into an error")
 	}
 }

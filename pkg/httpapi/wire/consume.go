@@ -6,7 +6,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Ways to deliver.
+// The values of ClaimRequest.Deliver.
 const (
 	// DeliverInline returns bodies in the response.
 	DeliverInline = "inline"
@@ -27,26 +27,27 @@ type ClaimRequest struct {
 	VisibilityTimeout *float64 `json:"visibility_timeout,omitempty"`
 	// Deliver is DeliverInline (the default) or DeliverReference.
 	Deliver string `json:"deliver,omitempty"`
-	// Ack are receipts to acknowledge first, at most queue.MaxClaimReceipts; nil for none.
+	// Ack lists receipts to acknowledge before claiming, at most queue.MaxClaimReceipts.
 	Ack *[]string `json:"ack,omitempty"`
 }
 
-// MessageList is the response of claims and of a peek. Only a peek has a NextCursor, and only a claim with receipts has
-// Acked: a result for each, in order.
+// MessageList is the response to a claim or a peek. Only a peek has NextCursor. Only a claim with receipts has Acked,
+// which holds one result per receipt, in order.
 type MessageList struct {
 	Messages   []Message       `json:"messages"`
 	NextCursor string          `json:"next_cursor,omitempty"`
 	Acked      []ReceiptResult `json:"acked,omitempty"`
-	// End, of a claim: the topic is sealed, and the subscription has finished all of its messages.
+	// End is set on a claim if the topic is sealed and the subscription has finished all its messages.
 	End bool `json:"end,omitempty"`
-	// Paused, of a claim: the subscription or its topic is.
+	// Paused is set on a claim if the subscription or its topic is paused.
 	Paused bool `json:"paused,omitempty"`
-	// More, of a claim without messages: the filter has skipped as many as one call may. Claim again at once.
+	// More is set on an empty claim if the filter has skipped as many messages as one request may. The client should
+	// claim again immediately.
 	More bool `json:"more,omitempty"`
 }
 
-// Message is a message as it is read. Either Body, BodyBase64 or Reference is set; BodyBase64 and KeyBase64 are used for bytes
-// that are not UTF-8. Attempt, Receipt and ClaimExpiresAt are set if the message is claimed.
+// Message is a message in a response. One of Body, BodyBase64 and Reference is set. BodyBase64 and KeyBase64 are used
+// for bytes that are not UTF-8. Attempt, Receipt and ClaimExpiresAt are set if the message is claimed.
 type Message struct {
 	// ID is empty for a delayed message, which has a DelayedID.
 	ID         string     `json:"id,omitempty"`
@@ -77,11 +78,12 @@ type Reference struct {
 	URL string `json:"url"`
 	// Headers must be sent unchanged.
 	Headers map[string]string `json:"headers,omitempty"`
-	// Offset and Length are the bytes of the object to read: the body, or with FormatBatch the
-	// whole encoded batch, because a body inside a compressed batch has no bytes of its own.
+	// Offset and Length are the byte range of the object to read. The range holds the body, or with FormatBatch the
+	// whole encoded batch, because a body in a compressed batch has no byte range of its own.
 	Offset int64 `json:"offset"`
 	Length int64 `json:"length"`
-	// Checksum is the body's, "crc32c:" and 8 digits; absent if it is not known. A batch contains its own.
+	// Checksum is the checksum of the body: "crc32c:" and 8 hexadecimal digits. It is absent if unknown. A batch
+	// contains its own checksums.
 	Checksum  string `json:"checksum,omitempty"`
 	ExpiresAt Time   `json:"expires_at"`
 	// Format is FormatPayload or FormatBatch; Record is the message's number in the batch.
@@ -124,7 +126,7 @@ type ReceiptsAnswer struct {
 	Results []ReceiptResult `json:"results"`
 }
 
-// FormatAcked is the HeaderAcked for results.
+// FormatAcked encodes results as the value of HeaderAcked.
 func FormatAcked(results []ReceiptResult) string {
 	list := make([]string, len(results))
 	for i, r := range results {
@@ -135,7 +137,8 @@ func FormatAcked(results []ReceiptResult) string {
 	return strings.Join(list, ",")
 }
 
-// ParseAcked gives the results that a HeaderAcked stands for; none if it is empty. Of an error it has the code alone.
+// ParseAcked decodes the value of HeaderAcked. It returns nil for an empty value. The header carries only error codes,
+// so each error gets the generic message of its code.
 func ParseAcked(header string) (results []ReceiptResult) {
 	if header == "" {
 		return nil
@@ -152,7 +155,7 @@ func ParseAcked(header string) (results []ReceiptResult) {
 
 const ackedOK = "ok"
 
-// ReceiptResult is OK or an Error.
+// ReceiptResult is the result for one receipt. Either OK or Error is set.
 type ReceiptResult struct {
 	OK    bool   `json:"ok,omitempty"`
 	Error *Error `json:"error,omitempty"`
@@ -161,9 +164,9 @@ type ReceiptResult struct {
 // RecordList is a part of a segment, read as a log.
 type RecordList struct {
 	Records []Message `json:"records"`
-	// NextOffset is where to continue; it also moves past expired records.
+	// NextOffset is the offset for the next read. It also advances past expired records.
 	NextOffset queue.Offset `json:"next_offset"`
-	// EndOfSegment: the end of a sealed segment was reached; continue with Successors.
+	// EndOfSegment is set at the end of a sealed segment. Reading continues in Successors.
 	EndOfSegment bool              `json:"end_of_segment"`
 	Successors   []queue.SegmentID `json:"successors"`
 	// Dropped is how many messages from the requested offset on were dropped by truncation, a purge or retention.

@@ -21,15 +21,15 @@ type Delivered struct {
 	Body    []byte
 	DedupID []byte
 	Attempt uint32
-	// Receipt covers this message alone; its Claim is zero if the message is not claimed.
+	// Receipt covers only this message. Its Claim is zero if the message is not claimed.
 	Receipt queue.Receipt
-	// Created is the commit time, Visible when the message became claimable; Expires and
-	// ClaimExpires are 0 for none.
+	// Created is the commit time, and Visible is when the message became claimable. Expires and ClaimExpires are 0 if
+	// they do not apply.
 	Created, Visible, Expires, ClaimExpires queue.Millis
-	// Record is the message's number in the batch that Payload or Reference is; 0 for a payload.
+	// Record is the message's index in the frame's batch, or 0 for a FramePayload.
 	Record int
-	// BodyPos is where the body starts in the batch's bytes, or 0 in a payload; -1 if it is
-	// compressed and has no bytes of its own.
+	// BodyPos is the position of the body in the encoded batch, or 0 for a FramePayload. It is -1 if the batch is
+	// compressed.
 	BodyPos int64
 	// BodyLen is the body's length in bytes before compression, BodyCRC its CRC32C if HasCRC.
 	BodyLen int64
@@ -37,30 +37,30 @@ type Delivered struct {
 	HasCRC  bool
 }
 
-// Receipt covers all messages of a claimed frame.
+// Receipt returns a receipt that covers all messages of a claimed frame.
 func (f *Frame) Receipt() queue.Receipt {
 	return queue.Receipt{
 		Segment: f.Segment, Claim: f.Claim, Lo: f.Offset, Hi: f.Offset + queue.Offset(f.Count),
 	}
 }
 
-// Messages iterates over the messages of f, in order. Their slices point into f and may be kept. A corrupt message comes with
-// an error of KindCorrupt and everything but its body, and the messages after it follow. If the batch of the
-// frame cannot be opened, there is a single error with a Delivered that has no id.
+// Messages iterates over the messages of f, in order. Their slices point into f and may be kept. A corrupt message is
+// yielded without its body and with an error of KindCorrupt, and the iteration continues. If the frame's batch cannot
+// be opened, Messages yields a single error, with a zero Delivered.
 func (f *Frame) Messages() iter.Seq2[Delivered, error] {
 	return func(yield func(Delivered, error) bool) {
 		switch {
 		case f.Kind == FramePayload:
 			yield(f.payloadMessage())
 		case f.Reference != nil:
-			f.indexed(yield)
+			f.yieldFromIndex(yield)
 		default:
-			f.inline(yield)
+			f.yieldInline(yield)
 		}
 	}
 }
 
-// message sets the fields of message i that do not depend on the kind of frame.
+// message returns message i with only the fields that are common to all kinds of frames.
 func (f *Frame) message(i int) Delivered {
 	offset := f.Offset + queue.Offset(i)
 	d := Delivered{
@@ -86,13 +86,13 @@ func (f *Frame) payloadMessage() (Delivered, error) {
 	}
 	d.BodyLen = int64(len(f.Payload))
 	if f.HasCRC && crc32.Checksum(f.Payload, crc32.MakeTable(crc32.Castagnoli)) != f.CRC {
-		return d, corruptFrame("message %s: checksum does not fit", d.ID)
+		return d, corruptFrame("message %s: checksum mismatch", d.ID)
 	}
 	d.Body = f.Payload
 	return d, nil
 }
 
-func (f *Frame) indexed(yield func(Delivered, error) bool) {
+func (f *Frame) yieldFromIndex(yield func(Delivered, error) bool) {
 	index, err := batch.OpenIndex(f.Payload)
 	if err == nil && int(f.First)+f.Count > index.Count() {
 		err = corruptFrame("records [%d,+%d) are not in a batch of %d", f.First, f.Count, index.Count())
@@ -101,9 +101,9 @@ func (f *Frame) indexed(yield func(Delivered, error) bool) {
 		yield(Delivered{}, err)
 		return
 	}
-	over, h := f.Headers.Map(), index.Header()
+	overrides, h := f.Headers.Map(), index.Header()
 	for i, e := range index.EntriesOf(int(f.First), f.Count) {
-		if !yield(f.recordMessage(i, &e, over, h), nil) {
+		if !yield(f.recordMessage(i, &e, overrides, h), nil) {
 			return
 		}
 	}
@@ -116,7 +116,7 @@ func (f *Frame) open() (*batch.Reader, error) {
 	return batch.Open(f.Payload)
 }
 
-func (f *Frame) inline(yield func(Delivered, error) bool) {
+func (f *Frame) yieldInline(yield func(Delivered, error) bool) {
 	r, err := f.open()
 	if err == nil && int(f.First)+f.Count > r.Index().Count() {
 		err = corruptFrame("records [%d,+%d) are not in a batch of %d", f.First, f.Count, r.Index().Count())
@@ -128,12 +128,12 @@ func (f *Frame) inline(yield func(Delivered, error) bool) {
 		yield(Delivered{}, err)
 		return
 	}
-	over, h := f.Headers.Map(), r.Index().Header()
+	overrides, h := f.Headers.Map(), r.Index().Header()
 	// With CodecZstd bodies are in a buffer that the next block overwrites.
 	volatile := h.Codec != batch.CodecNone
 	var rec batch.Record
 	for i, e := range r.Index().EntriesOf(int(f.First), f.Count) {
-		d := f.recordMessage(i, &e, over, h)
+		d := f.recordMessage(i, &e, overrides, h)
 		err := f.read(r, i, &rec)
 		if err == nil {
 			if d.Body = rec.Body; volatile {
@@ -146,7 +146,7 @@ func (f *Frame) inline(yield func(Delivered, error) bool) {
 	}
 }
 
-// read reads record i. After a corrupt one it moves the reader to the next.
+// read reads record i. If the record is corrupt, it positions the reader at the next one.
 func (f *Frame) read(r *batch.Reader, i int, rec *batch.Record) error {
 	if r.Next(rec) {
 		return nil
@@ -159,11 +159,11 @@ func (f *Frame) read(r *batch.Reader, i int, rec *batch.Record) error {
 	return err
 }
 
-func (f *Frame) recordMessage(i int, e *batch.Entry, over map[string]string, h batch.Header) Delivered {
+func (f *Frame) recordMessage(i int, e *batch.Entry, overrides map[string]string, h batch.Header) Delivered {
 	d := f.message(i - int(f.First))
 	d.Slot, d.Key, d.Headers, d.DedupID = e.Slot, e.Key, e.Headers, e.DedupID
-	if len(over) > 0 {
-		d.Headers = e.Headers.Merge(over)
+	if len(overrides) > 0 {
+		d.Headers = e.Headers.Merge(overrides)
 	}
 	d.Record, d.BodyLen, d.BodyCRC, d.HasCRC = i, e.BodyLen, e.BodyCRC, true
 	if d.BodyPos = int64(h.PrefixLen()) + e.BodyPos; h.Codec != batch.CodecNone {

@@ -7,14 +7,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// FrameKind says what the payload of a frame is.
+// FrameKind identifies the type of a frame's payload.
 type FrameKind uint8
 
 // The kinds of frames. The numbers are part of the format.
 const (
-	// FrameBatch: an encoded batch; the frame stands for its records [First, First+Count).
+	// FrameBatch has an encoded batch as its payload, and delivers the records [First, First+Count).
 	FrameBatch FrameKind = 1
-	// FramePayload: the body of one message, whose key and headers the frame carries.
+	// FramePayload has the body of one message as its payload. The key and the headers are in the frame's header.
 	FramePayload FrameKind = 2
 )
 
@@ -22,46 +22,45 @@ const (
 type Frame struct {
 	Kind    FrameKind
 	Segment queue.SegmentID
-	// Offset is the first message's, Count the number of messages, 1 to queue.MaxBatchRecords.
+	// Offset is the offset of the first message. Count is the number of messages, 1 to queue.MaxBatchRecords.
 	Offset queue.Offset
 	Count  int
-	// First is the record of the first message in the batch that is the payload, or that Reference
-	// leads to.
+	// First is the index of the first message within the batch that Payload holds or Reference points to.
 	First uint32
-	// Claimed: Claim, Attempt and ClaimExpires are set. A record read from a log is not claimed.
+	// Claimed reports whether Claim, Attempt and ClaimExpires are set. Records that are read as a log are not claimed.
 	Claimed      bool
 	Claim        queue.ClaimID
 	Attempt      uint32
 	ClaimExpires queue.Millis
-	// Created is the commit time that the records' own times count from; Visible is when the
-	// messages became visible, 0 if they were at once.
+	// Created is the commit time, to which the records' own times are relative. Visible is when the messages became
+	// visible, or 0 if they were not delayed.
 	Created, Visible queue.Millis
-	// Expires, if OneExpiry, is the expiry of every message, 0 for none; of a FramePayload it always
-	// is. Else each record's own ttl counts, or DefaultTTL, in ms, for records without, 0 for none.
+	// If OneExpiry is set, and always for a FramePayload, Expires is the expiry of every message. Otherwise each
+	// record's own TTL applies, or DefaultTTL (in milliseconds) if it has none. A value of 0 means no expiry.
 	OneExpiry  bool
 	Expires    queue.Millis
 	DefaultTTL int64
-	// Slot and Key are a FramePayload's message's. Headers, in the block form of the batch format,
-	// are a payload message's, or are laid over the headers of each record of a batch.
+	// Slot, Key and Headers describe the message of a FramePayload. For a FrameBatch, Headers override the headers of
+	// each record.
 	Slot    queue.Slot
 	Key     []byte
 	Headers batch.Headers
-	// CRC is the CRC32C of a FramePayload's body, if HasCRC; a batch carries its own.
+	// CRC is the CRC32C of a FramePayload's body, if HasCRC is set. A batch contains its own checksums.
 	CRC    uint32
 	HasCRC bool
-	// Reference is where the bytes are, if the delivery is by reference. Payload is then the
-	// batch's header, index and block table, or empty for a FramePayload.
+	// Reference locates the bytes of a delivery by reference. Payload then holds only the batch's header, index and
+	// block table, or is empty for a FramePayload.
 	Reference *FrameReference
 	// Payload is an encoded batch, or a body.
 	Payload []byte
-	// Opened is the index of an encoded batch, if the sender has it: then it is not checked again. It is not sent.
+	// Opened optionally holds the index of the batch in Payload, which saves validating it again. It is not sent.
 	Opened *batch.Index
 }
 
 // FrameReference is a presigned GET of an object, or of a part of it.
 type FrameReference struct {
 	URL string
-	// Headers must be sent exactly so; in the block form of the batch format.
+	// Headers must be sent unchanged with the GET request.
 	Headers batch.Headers
 	Expires queue.Millis
 	// Pos and Len are the bytes of the object that hold the batch or the body.
@@ -69,13 +68,13 @@ type FrameReference struct {
 }
 
 const (
-	// FrameVersion is the one version of the frame header.
+	// FrameVersion is the version of the frame header. There is only one so far.
 	FrameVersion = 1
-	// MaxFrameHeaderBytes bounds a frame's header. It has room for a key, for headers that a dead
-	// letter added to, and for a presigned URL.
+	// MaxFrameHeaderBytes limits a frame's header. It is enough for a key, the headers of a dead letter and a presigned
+	// URL.
 	MaxFrameHeaderBytes = 128 << 10
-	// MaxFramePayloadBytes bounds a frame's payload: the bodies of the largest claim, twice, because
-	// a batch is cut only where that saves more than half of it, and its index.
+	// MaxFramePayloadBytes limits a frame's payload. It allows for an index and twice the bodies of the largest claim,
+	// because the server slices a batch only if that saves more than half of it.
 	MaxFramePayloadBytes = 2*queue.MaxClaimBytes + queue.MaxBatchIndexBytes
 
 	flagReference = 1 << 0
@@ -85,21 +84,24 @@ const (
 	flagsKnown    = flagReference | flagClaimed | flagCRC | flagOneExpiry
 
 	idChars = 16
-	// fixedHeader is version 1, kind 1, flags 2, segment 16, offset 8, count 4, first 4, claim 12,
-	// attempt 4, claim expires 8, created 8, visible 8, expires 8, default ttl 8, slot 2, crc 4;
-	// key and headers follow, each behind its length.
+	// fixedHeader is the size of the header's fixed fields: version 1, kind 1, flags 2, segment 16, offset 8, count 4,
+	// first 4, claim 12, attempt 4, claim expires 8, created 8, visible 8, expires 8, default ttl 8, slot 2, crc 4. The
+	// length-prefixed key and headers follow.
 	fixedHeader = 98
 )
 
-// AppendHeader appends what stands before the payload: the length of the header (u32), the header, the
-// length of the payload (u64). All numbers are little-endian. The payload is to follow.
+// AppendHeader appends everything that precedes the payload: the length of the header (u32), the header, and the length
+// of the payload (u64). The caller writes the payload next. All numbers are little-endian.
 //
-// The header is: version u8, kind u8, flags u16 (1: by reference, 2: claimed, 4: has a CRC, 8: one
-// expiry), segment id
-// (16 characters), offset u64, count u32, first record u32, claim id (12 bytes), attempt u32, times of
-// claim expiry, commit, visibility, expiry and the default ttl (i64 each, milliseconds), slot u16, CRC
-// u32; then key and headers, each behind its length as an uvarint; and for a reference: URL and its
-// headers, each behind its length, then expiry, position and length (i64 each).
+// The header has these fields, in order:
+//
+//   - version (u8), kind (u8) and flags (u16; 1: by reference, 2: claimed, 4: has a CRC, 8: one expiry)
+//   - segment id (16 characters), offset (u64), count (u32) and first record (u32)
+//   - claim id (12 bytes) and attempt (u32)
+//   - claim expiry, commit time, visible time, expiry and default TTL (i64 each, in milliseconds)
+//   - slot (u16) and CRC (u32)
+//   - key and headers, each prefixed with its length as a uvarint
+//   - only by reference: the URL and its headers, each length-prefixed, then expiry, position and length (i64 each)
 func (f *Frame) AppendHeader(dst []byte) []byte {
 	le := binary.LittleEndian
 	start := len(dst)

@@ -17,8 +17,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// update writes the golden file anew: go test ./pkg/httpapi/wire -run Golden -update. The frames of a
-// released version never change: clients of that version read them.
+// update rewrites the golden file: go test ./pkg/httpapi/wire -run Golden -update. The frames of a released version
+// must never change, because clients of that version read them.
 var update = flag.Bool("update", false, "write the golden file of testdata anew")
 
 const (
@@ -58,7 +58,7 @@ func records(t testing.TB) []batch.Record {
 	}
 }
 
-// frames are one of each sort.
+// frames returns one frame of each kind.
 func frames(t testing.TB) []*wire.Frame {
 	data := encode(t, batch.CodecNone, records(t)...)
 	index, err := batch.OpenIndex(data)
@@ -135,12 +135,12 @@ func TestFramesGolden(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(data, want) {
-		t.Error("the encoding has changed; see -update before going on")
+		t.Error("the encoding has changed; read the comment on -update")
 	}
 }
 
-// TestFramesCutOff cuts a stream at every byte: between frames that is the end, inside one an error.
-func TestFramesCutOff(t *testing.T) {
+// This test truncates a stream at every byte. Between frames that is a normal end, and inside a frame it is an error.
+func TestTruncatedStream(t *testing.T) {
 	all := frames(t)
 	data := stream(all)
 	ends := map[int]bool{0: true}
@@ -153,7 +153,7 @@ func TestFramesCutOff(t *testing.T) {
 			t.Fatalf("cut at %d: %v", n, err)
 		}
 		if err != nil && !queue.Is(err, queue.KindUnavailable) {
-			t.Fatalf("cut at %d: kind of %v", n, err)
+			t.Fatalf("truncated at %d: wrong kind of error: %v", n, err)
 		}
 	}
 }
@@ -177,7 +177,7 @@ func TestFrameMessages(t *testing.T) {
 		t.Errorf("second: %+v", second)
 	}
 	if kind, _ := second.Headers.Get("kind"); kind != "dead" {
-		t.Errorf("the frame's headers are not laid over the record's: kind is %q", kind)
+		t.Errorf("the frame's headers do not override the record's: kind is %q", kind)
 	}
 	if n, _ := second.Headers.Get("n"); n != "1" {
 		t.Errorf("the record's own headers are lost: n is %q", n)
@@ -206,8 +206,8 @@ func TestFrameMessages(t *testing.T) {
 	}
 }
 
-// TestDamagedNeighbour: one damaged body does not take the messages after it along.
-func TestDamagedNeighbour(t *testing.T) {
+// A damaged body does not affect the messages after it.
+func TestDamagedBodyDoesNotAffectOthers(t *testing.T) {
 	for _, codec := range []batch.Codec{batch.CodecNone, batch.CodecZstd} {
 		rs := records(t)
 		data := encode(t, codec, rs...)
@@ -260,7 +260,7 @@ func TestFrameLimits(t *testing.T) {
 		huge[len(huge)-1-i] = 0x7f
 	}
 	if _, err := readAll(bytes.NewReader(huge)); !queue.Is(err, queue.KindCorrupt) {
-		t.Errorf("a payload length beyond all bounds: %v", err)
+		t.Errorf("oversized payload length: got %v, want an error", err)
 	}
 }
 
@@ -272,7 +272,7 @@ func FuzzFrames(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		got, err := readAll(bytes.NewReader(data))
 		if err != nil && !queue.Is(err, queue.KindCorrupt) && !queue.Is(err, queue.KindUnavailable) {
-			t.Errorf("kind of %v", err)
+			t.Errorf("wrong kind of error: %v", err)
 		}
 		for _, frame := range got {
 			n := 0
@@ -285,7 +285,7 @@ func FuzzFrames(f *testing.F) {
 			}
 		}
 		if again, err := readAll(bytes.NewReader(stream(got))); err != nil || len(again) != len(got) {
-			t.Errorf("what was read does not read again: %v", err)
+			t.Errorf("a decoded frame does not round-trip: %v", err)
 		}
 	})
 }

@@ -9,18 +9,18 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// FrameReader reads a stream of frames. Not safe for concurrent use.
+// FrameReader reads a stream of frames. It is not safe for concurrent use.
 type FrameReader struct {
 	r   io.Reader
 	err error
 }
 
-// NewFrameReader reads from r, with many small reads, so r should be buffered.
+// NewFrameReader returns a FrameReader that reads from r. It makes many small reads, so r should be buffered.
 func NewFrameReader(r io.Reader) *FrameReader { return &FrameReader{r: r} }
 
-// Next reads one frame, which the caller may keep. At the end of the stream it returns io.EOF. A malformed frame is an error of
-// KindCorrupt; a stream that ends inside a frame, or cannot be read, one of KindUnavailable. After an error every call
-// returns the same one.
+// Next reads one frame, which the caller may keep. It returns io.EOF at the end of the stream. The error is of
+// KindCorrupt for a malformed frame, and of KindUnavailable if the stream ends inside a frame or cannot be read. After
+// an error, every call returns the same error.
 func (d *FrameReader) Next() (*Frame, error) {
 	if d.err != nil {
 		return nil, d.err
@@ -39,7 +39,7 @@ func (d *FrameReader) next() (*Frame, error) {
 		if errors.Is(err, io.EOF) { // not ErrUnexpectedEOF: nothing was read
 			return nil, io.EOF
 		}
-		return nil, cutOff(err)
+		return nil, truncatedStream(err)
 	}
 	headerLen := binary.LittleEndian.Uint32(n[:4])
 	if headerLen < fixedHeader || headerLen > MaxFrameHeaderBytes {
@@ -47,14 +47,14 @@ func (d *FrameReader) next() (*Frame, error) {
 	}
 	header := make([]byte, headerLen)
 	if _, err := io.ReadFull(d.r, header); err != nil {
-		return nil, cutOff(err)
+		return nil, truncatedStream(err)
 	}
 	f := new(Frame)
 	if err := f.parseHeader(header); err != nil {
 		return nil, err
 	}
 	if _, err := io.ReadFull(d.r, n[:]); err != nil {
-		return nil, cutOff(err)
+		return nil, truncatedStream(err)
 	}
 	payloadLen := binary.LittleEndian.Uint64(n[:])
 	if payloadLen > MaxFramePayloadBytes {
@@ -80,7 +80,7 @@ func readPayload(r io.Reader, n int) ([]byte, error) {
 		at := len(buf)
 		buf = buf[:cap(buf)]
 		if _, err := io.ReadFull(r, buf[at:]); err != nil {
-			return nil, cutOff(err)
+			return nil, truncatedStream(err)
 		}
 	}
 	return buf, nil
@@ -102,7 +102,7 @@ func (f *Frame) parseHeader(b []byte) error {
 		OneExpiry: flags&flagOneExpiry != 0,
 	}
 	copy(f.Claim[:], b[36:48])
-	rest := variable{b: b[fixedHeader:]}
+	rest := fieldScanner{b: b[fixedHeader:]}
 	f.Key = rest.bytes()
 	f.Headers = rest.bytes()
 	if flags&flagReference != 0 {
@@ -111,7 +111,7 @@ func (f *Frame) parseHeader(b []byte) error {
 		f.Reference.Pos, f.Reference.Len = rest.int64(), rest.int64()
 	}
 	if rest.bad || len(rest.b) > 0 || flags&^flagsKnown != 0 {
-		return corruptFrame("header of %d bytes does not fit its lengths and flags", len(b))
+		return corruptFrame("header of %d bytes does not match its lengths and flags", len(b))
 	}
 	return f.check()
 }
@@ -151,13 +151,13 @@ func (f *Frame) check() error {
 	return nil
 }
 
-// variable reads the fields of variable length, until the first error.
-type variable struct {
+// fieldScanner reads the variable part of a frame's header. After the first error it sets bad and returns only zeros.
+type fieldScanner struct {
 	b   []byte
 	bad bool
 }
 
-func (v *variable) bytes() []byte {
+func (v *fieldScanner) bytes() []byte {
 	n, size := binary.Uvarint(v.b)
 	if size <= 0 || n > uint64(len(v.b)-size) {
 		v.b, v.bad = nil, true
@@ -172,7 +172,7 @@ func (v *variable) bytes() []byte {
 	return out
 }
 
-func (v *variable) int64() int64 {
+func (v *fieldScanner) int64() int64 {
 	if len(v.b) < 8 {
 		v.b, v.bad = nil, true
 		return 0
@@ -190,8 +190,8 @@ func corruptFrame(format string, args ...any) error {
 	return &queue.Error{Op: "decode frame", Kind: queue.KindCorrupt, Message: fmt.Sprintf(format, args...)}
 }
 
-// cutOff replaces io.EOF inside a frame, which is not the end of the stream.
-func cutOff(err error) error {
+// truncatedStream returns the error for a failed read inside a frame, where io.EOF is not a normal end of the stream.
+func truncatedStream(err error) error {
 	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
 	}

@@ -1,6 +1,54 @@
 package wire
 
-// RequestHeaders lists the headers that a client may send. A gateway in front of the API must allow them for browsers (CORS).
+// Media types and headers of the API.
+const (
+	// MediaTypeJSON is the default media type of requests and responses.
+	MediaTypeJSON = "application/json"
+	// MediaTypeBatch, as the Content-Type of a produce request, marks the body as one encoded batch (see
+	// docs/internals/formats.md). In the Accept header of a claim, it requests a stream of frames.
+	MediaTypeBatch = "application/vnd.spillway.batch"
+
+	// HeaderRequestID is in every response; a request may set its own, 1 to 128 printable ASCII
+	// characters.
+	HeaderRequestID = "X-Request-Id"
+	// HeaderWarning, in a successful response, holds a warning for the user, for example that the server's
+	// configuration file will undo the change.
+	HeaderWarning = "Spillway-Warning"
+	// HeaderIdempotencyKey makes a produce request safe to retry within queue.IdempotencyWindow.
+	HeaderIdempotencyKey = "Idempotency-Key"
+	// HeaderReplayed is "true" if the response repeats that of an earlier request with the same Idempotency-Key.
+	HeaderReplayed = "Idempotent-Replayed"
+	// HeaderETag identifies the version of a topic's or subscription's configuration. A PATCH that sends it as
+	// HeaderIfMatch succeeds only if the configuration is unchanged.
+	HeaderETag    = "ETag"
+	HeaderIfMatch = "If-Match"
+	// HeaderProducerID and HeaderProducerSequence replace the "producer" object when the body is an encoded batch.
+	HeaderProducerID       = "Spillway-Producer-Id"
+	HeaderProducerSequence = "Spillway-Producer-Sequence"
+	// HeaderNextOffset, HeaderEndOfSegment ("true" or "false") and HeaderSuccessors (comma-separated ids) are the
+	// fields of a RecordList besides its records, if the response is a stream of frames.
+	HeaderNextOffset   = "Spillway-Next-Offset"
+	HeaderEndOfSegment = "Spillway-End-Of-Segment"
+	HeaderSuccessors   = "Spillway-Successors"
+	// HeaderDropped carries RecordList.Dropped in a stream of frames. It is absent if the count is 0.
+	HeaderDropped = "Spillway-Dropped"
+	// HeaderAcked carries MessageList.Acked in a stream of frames: "ok" or an error code for each receipt, separated by
+	// commas.
+	HeaderAcked = "Spillway-Acked"
+	// HeaderEndOfTopic is "true" in a stream of frames if MessageList.End would be set.
+	HeaderEndOfTopic = "Spillway-End-Of-Topic"
+	// HeaderPaused is "true" in a stream of frames if MessageList.Paused would be set.
+	HeaderPaused = "Spillway-Paused"
+	// HeaderMore is "true" in a stream of frames if MessageList.More would be set.
+	HeaderMore = "Spillway-More"
+	// HeaderFence (percent-encoded) and the query parameter QueryExpectedOffset (see Offsets.String) replace "fence"
+	// and "expected_offset" when the body is an encoded batch.
+	HeaderFence         = "Spillway-Fence"
+	QueryExpectedOffset = "expected_offset"
+)
+
+// RequestHeaders lists the headers that a client may send. A gateway in front of the API must allow them for browsers
+// (CORS).
 func RequestHeaders() []string {
 	return []string{
 		"Authorization", "Content-Type", "Content-Encoding", "Accept", HeaderRequestID, HeaderIdempotencyKey, HeaderIfMatch,
@@ -8,7 +56,8 @@ func RequestHeaders() []string {
 	}
 }
 
-// ResponseHeaders lists the headers of responses that a client needs to read. A gateway must expose them to browsers (CORS).
+// ResponseHeaders lists the headers of responses that a client needs to read. A gateway must expose them to browsers
+// (CORS).
 func ResponseHeaders() []string {
 	return []string{
 		"Retry-After", HeaderRequestID, HeaderReplayed, HeaderETag, HeaderNextOffset, HeaderEndOfSegment, HeaderSuccessors,

@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// TestEveryHeaderIsListed: a header that is in neither list works against a server, and fails in a browser on AWS.
+// A header that is in neither list works against a server, but fails in a browser on AWS.
 func TestEveryHeaderIsListed(t *testing.T) {
 	files, err := filepath.Glob("*.go")
 	if err != nil {

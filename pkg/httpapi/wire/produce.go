@@ -7,13 +7,14 @@ type ProduceRequest struct {
 	// Messages are 1 to queue.MaxBatchRecords.
 	Messages []MessageIn `json:"messages"`
 	Producer *Producer   `json:"producer,omitempty"`
-	// Fence is the token of the topic's exclusive writer.
+	// Fence is the fencing token of the topic's exclusive writer.
 	Fence string `json:"fence,omitempty"`
-	// ExpectedOffset stores all messages or none, and only if each of these segments is open and has that next offset.
+	// ExpectedOffset makes the request atomic and conditional: the messages are stored only if each listed segment is
+	// open and has the given next offset.
 	ExpectedOffset Offsets `json:"expected_offset,omitzero"`
 }
 
-// Producer makes a call safe to retry: the sequence numbers of an id increase with each call.
+// Producer makes a produce request safe to retry. The sequence number of an id increases with each request.
 type Producer struct {
 	// ID is 1 to queue.MaxProducerIDBytes bytes.
 	ID string `json:"id"`
@@ -21,7 +22,7 @@ type Producer struct {
 	Sequence *uint64 `json:"sequence"`
 }
 
-// Text is a JSON string as bytes, which saves a copy. Nil is none.
+// Text is a JSON string held as bytes, which saves a copy. Nil means absent.
 type Text []byte
 
 // MarshalText implements encoding.TextMarshaler.
@@ -48,8 +49,8 @@ type MessageIn struct {
 	DedupID string   `json:"dedup_id,omitempty"`
 }
 
-// ProduceAnswer has one result for each message, in order. An accepted reference of format "batch" has one for each record of
-// the batch; a rejected one has a single result.
+// ProduceAnswer has one result for each message, in order. An accepted reference of format "batch" has one for each
+// record of the batch; a rejected one has a single result.
 type ProduceAnswer struct {
 	Results []ProduceResult `json:"results"`
 }
@@ -63,7 +64,8 @@ type ProduceResult struct {
 	ExpiresAt Time     `json:"expires_at,omitzero"`
 	Warnings  []string `json:"warnings,omitempty"`
 	Error     *Error   `json:"error,omitempty"`
-	// Duplicate: a message with the same dedup_id was stored before. The id and the times are that one's.
+	// Duplicate reports that a message with the same dedup_id was stored earlier. The id and the times are those of the
+	// earlier message.
 	Duplicate bool `json:"duplicate,omitempty"`
 }
 
@@ -72,8 +74,8 @@ type RunsAnswer struct {
 	Runs []Run `json:"runs"`
 }
 
-// Run is the result for Count consecutive records of a batch, starting with record First. Record First+i is message Offset+i of
-// Segment; if it is delayed, its id is DelayedID with i added to the last number.
+// Run is the result for Count consecutive records of a batch, starting with record First. Record First+i is message
+// Offset+i of Segment; if it is delayed, its id is DelayedID with i added to the last number.
 type Run struct {
 	First     int             `json:"first"`
 	Count     int             `json:"count"`
@@ -123,9 +125,9 @@ type Upload struct {
 
 // Formats of a referenced object.
 const (
-	// FormatPayload: the object is the body of one message.
+	// FormatPayload means that the object is the body of one message.
 	FormatPayload = "payload"
-	// FormatBatch: the object is one encoded batch.
+	// FormatBatch means that the object is one encoded batch.
 	FormatBatch = "batch"
 )
 

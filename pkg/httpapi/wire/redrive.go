@@ -2,20 +2,21 @@ package wire
 
 import "github.com/spillway-mq/spillway/pkg/queue"
 
-// RedriveRequest starts a redrive. The zero request sends all dead letters back, as fast as it can.
+// RedriveRequest starts a redrive. The zero value returns all dead letters to their sources, without a rate limit.
 type RedriveRequest struct {
-	// Subscription is the one to take messages from, if the topic has several.
+	// Subscription names the subscription to take messages from, if the topic has several.
 	Subscription string `json:"subscription,omitempty"`
-	// To is a topic, all of whose subscriptions get the messages. If empty, each goes to the subscription that gave it up.
+	// To names a topic whose subscriptions all receive the messages. If it is empty, each message returns to the
+	// subscription that dead-lettered it.
 	To     string        `json:"to,omitempty"`
 	Filter RedriveFilter `json:"filter,omitzero"`
-	// Rate bounds the messages moved a second; 0 is no bound.
+	// Rate limits the messages moved per second, up to queue.MaxRedriveRate. Zero means no limit.
 	Rate int `json:"rate,omitempty"`
 }
 
-// RedriveFilter selects the messages that meet all of its fields that are set.
+// RedriveFilter selects the messages that match every field that is set.
 type RedriveFilter struct {
-	// [From, Until) is when they became dead letters.
+	// From and Until select messages that were dead-lettered in [From, Until).
 	From      Time               `json:"from,omitempty"`
 	Until     Time               `json:"until,omitempty"`
 	Reason    string             `json:"reason,omitempty"`
@@ -38,11 +39,12 @@ type Redrive struct {
 	State string `json:"state"`
 	RedriveRequest
 	Moved uint64 `json:"moved"`
-	// Left is about how many it has not looked at. Unmatched stay because of the filter, Skipped for another reason.
+	// Left estimates the messages that have not been examined yet. Unmatched counts those that the filter excluded, and
+	// Skipped those that were not moved for another reason.
 	Left      uint64 `json:"left"`
 	Unmatched uint64 `json:"unmatched"`
 	Skipped   uint64 `json:"skipped"`
-	// Reason is why it failed, or else why the last message was skipped.
+	// Reason is why the redrive failed, or otherwise why the last skipped message was skipped.
 	Reason     string `json:"reason,omitempty"`
 	CreatedAt  Time   `json:"created_at"`
 	ModifiedAt Time   `json:"modified_at"`

@@ -7,15 +7,16 @@ import (
 
 // ScheduleConfig is the body of PUT schedule. It has either Cron or Interval.
 type ScheduleConfig struct {
-	// Cron is minute, hour, day of month, month and day of week, in Zone: an IANA name, by default UTC.
+	// Cron has the fields minute, hour, day of month, month and day of week. It is evaluated in Zone, an IANA time zone
+	// that defaults to UTC.
 	Cron string `json:"cron,omitempty"`
 	Zone string `json:"zone,omitempty"`
-	// Interval is in seconds, and counts from the call.
+	// Interval is the time between occurrences in seconds, counted from the request.
 	Interval *float64         `json:"interval,omitempty"`
 	Message  ScheduledMessage `json:"message"`
 }
 
-// ScheduledMessage is what a schedule appends. Its fields are as in MessageIn.
+// ScheduledMessage is the message that a schedule appends. Its fields are as in MessageIn.
 type ScheduledMessage struct {
 	Key        string            `json:"key,omitempty"`
 	KeyBase64  string            `json:"key_base64,omitempty"`
@@ -34,9 +35,10 @@ type Schedule struct {
 	// NextAt is the next occurrence, if there is one; LastAt the latest that was appended.
 	NextAt Time `json:"next_at,omitzero"`
 	LastAt Time `json:"last_at,omitzero"`
-	// LastError is why the topic has refused the latest occurrence.
+	// LastError is why the topic rejected the latest occurrence.
 	LastError string `json:"last_error,omitempty"`
-	// Suspended: the topic was renamed out of the prefixes of the token that set the schedule, so its occurrences are skipped.
+	// Suspended is set if the topic was renamed to a name outside the prefixes of the token that set the schedule.
+	// Occurrences are then skipped.
 	Suspended bool `json:"suspended,omitempty"`
 }
 
@@ -46,7 +48,7 @@ type ScheduleList struct {
 	NextCursor string     `json:"next_cursor,omitempty"`
 }
 
-// Set sets key and body: as text if they are UTF-8, else in base 64.
+// Set sets the key and the body, each as text if it is valid UTF-8 and otherwise in base64.
 func (m *ScheduledMessage) Set(key, body []byte) {
 	m.Key, m.KeyBase64, m.Body, m.BodyBase64 = string(key), "", body, nil
 	if !utf8.Valid(key) {

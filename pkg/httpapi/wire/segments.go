@@ -9,7 +9,7 @@ type Segment struct {
 	State string          `json:"state"` // open, sealed
 	// Epoch is the epoch of the topic's segment map in which the segment was created.
 	Epoch queue.Epoch `json:"epoch"`
-	// FirstOffset is that of the oldest message, NextOffset that of the next message to be appended.
+	// FirstOffset is the offset of the oldest message, and NextOffset that of the next message to be appended.
 	FirstOffset queue.Offset `json:"first_offset"`
 	NextOffset  queue.Offset `json:"next_offset"`
 	// Bytes is the total size of all bodies ever appended, Commits the number of appends.
@@ -22,7 +22,7 @@ type Segment struct {
 	Successors   []queue.SegmentID `json:"successors"`
 	// Mean is the average rate while the segment was open.
 	Mean Rate `json:"mean"`
-	// Load is the last measurement of the leader; absent if it does not monitor the segment.
+	// Load is the leader's last measurement. It is absent if the leader does not monitor the segment.
 	Load *SegmentLoad `json:"load,omitempty"`
 }
 
@@ -31,7 +31,7 @@ type SegmentLoad struct {
 	MeasuredAt Time `json:"measured_at"`
 	// Score is the highest score of all rates.
 	Score float64 `json:"score"`
-	// Hot: most of the load is on a single slot, which cannot be split.
+	// Hot is set if most of the load is on a single slot, which cannot be split.
 	Hot bool `json:"hot"`
 	// Last is the rate since the previous measurement, Rates are moving averages.
 	Last  Rate   `json:"last"`

@@ -14,10 +14,10 @@ const (
 	TopicSealed = "sealed"
 )
 
-// Offsets has an offset for each of some segments.
+// Offsets maps segments to offsets.
 type Offsets map[queue.SegmentID]queue.Offset
 
-// String is the form for a query: "<segment>-<offset>" for each, separated by commas.
+// String formats o for a query parameter, as a comma-separated list of "<segment>-<offset>".
 func (o Offsets) String() string {
 	parts := make([]string, 0, len(o))
 	for _, id := range slices.Sorted(maps.Keys(o)) {
@@ -26,7 +26,7 @@ func (o Offsets) String() string {
 	return strings.Join(parts, ",")
 }
 
-// ParseOffsets reads what Offsets.String writes. The error is of KindInvalid and names field.
+// ParseOffsets parses the format of Offsets.String. The error is of KindInvalid and names field.
 func ParseOffsets(field, text string) (Offsets, error) {
 	out := make(Offsets)
 	for part := range strings.SplitSeq(text, ",") {
@@ -42,7 +42,7 @@ func ParseOffsets(field, text string) (Offsets, error) {
 	return out, nil
 }
 
-// UnmarshalJSON implements json.Unmarshaler, as strictly as for a cut. The error is of KindInvalid.
+// UnmarshalJSON implements json.Unmarshaler, with the same validation as for Position.Cut. The error is of KindInvalid.
 func (o *Offsets) UnmarshalJSON(b []byte) error {
 	var p Position
 	if string(b) != "null" && (p.UnmarshalJSON(b) != nil || p.Cut == nil) {
@@ -58,7 +58,7 @@ type SealRequest struct {
 	Delayed *string `json:"delayed,omitempty"`
 }
 
-// What a seal does with delayed messages.
+// The values of SealRequest.Delayed, which decides what happens to delayed messages.
 const (
 	// DelayedKeep delivers them when they are due; the topic ends after the last.
 	DelayedKeep = "keep"
@@ -81,11 +81,11 @@ type RenameRequest struct {
 // ForkRequest is the body of POST fork.
 type ForkRequest struct {
 	To string `json:"to"`
-	// At is the position before which the fork has the topic's messages; "latest" by default.
+	// At is where the fork branches off: it has the topic's messages before this position. Default: "latest".
 	At *Position `json:"at,omitempty"`
 }
 
-// Fork is where a fork comes from.
+// Fork describes the origin of a forked topic.
 type Fork struct {
 	// Parent is the parent's name, or its last one if it is deleted.
 	Parent        string        `json:"parent"`
@@ -97,9 +97,9 @@ type Fork struct {
 
 // FenceRequest is the body of PUT fence.
 type FenceRequest struct {
-	// Token is required; an empty one lifts the fence.
+	// Token is the fencing token. It is required; an empty one removes the fence.
 	Token *string `json:"token"`
-	// If is the token that the topic must have now, empty for none.
+	// If, when set, is the token that the topic must currently have, or "" for none.
 	If *string `json:"if,omitempty"`
 }
 
@@ -107,7 +107,7 @@ type FenceRequest struct {
 type Fence struct {
 	// Epoch counts the changes of the token.
 	Epoch uint64 `json:"epoch"`
-	// Active is false after the fence was lifted.
+	// Active is false after the fence was removed.
 	Active bool `json:"active"`
 }
 
@@ -120,24 +120,25 @@ type LinkRequest struct {
 type Link struct {
 	Name   string `json:"name"`
 	Target string `json:"target"`
-	// TopicID is absent if the link is Dangling: its topic was deleted, and no other has that name; or the link is Suspended.
+	// TopicID is absent if the link is Dangling or Suspended. A link dangles if its topic was deleted and no other
+	// topic has taken the name.
 	TopicID   queue.TopicID `json:"topic_id,omitempty"`
 	Dangling  bool          `json:"dangling,omitempty"`
 	CreatedAt Time          `json:"created_at"`
-	// Suspended: the topic was renamed out of the prefixes of the token that set the link.
+	// Suspended is set if the topic was renamed to a name outside the prefixes of the token that set the link.
 	Suspended bool `json:"suspended,omitempty"`
 }
 
-// LinkMark marks a link in a listing, and a status that was asked for through one.
+// LinkMark identifies a link in a listing, or the link through which a topic's status was requested.
 type LinkMark struct {
 	Name   string `json:"name"`
 	Target string `json:"target"`
 }
 
-// Hold is something that keeps old messages of a topic in storage.
+// Hold is a reason why old messages of a topic remain in storage.
 type Hold struct {
 	Reason string `json:"reason"`
-	// Name is that of the fork or subscription.
+	// Name is the name of the fork or the subscription.
 	Name string `json:"name,omitempty"`
 }
 
@@ -145,21 +146,23 @@ type Hold struct {
 const (
 	HoldNoRetention = "no_retention"
 	HoldFork        = "fork"
-	// HoldDeletedFork lasts for some hours, and while that fork has forks itself.
+	// HoldDeletedFork lasts for some hours after a fork is deleted, and as long as that fork has forks of its own.
 	HoldDeletedFork = "deleted_fork"
-	// HoldSubscription has unfinished messages that retention.consumed or latest_per_key waits for.
+	// HoldSubscription means that retention.consumed or latest_per_key is waiting for a subscription to finish
+	// messages.
 	HoldSubscription = "subscription"
 )
 
-// FieldIfModifiedAt is the field of the conflict that TopicPatch.IfModifiedAt leads to. Repeating that call does not help.
+// FieldIfModifiedAt is the Details.Field of a conflict caused by TopicPatch.IfModifiedAt. Retrying such a request
+// cannot succeed.
 const FieldIfModifiedAt = "if_modified_at"
 
-// QueryIfEmpty is the query parameter with which only a topic without messages is deleted.
+// QueryIfEmpty is the query parameter that makes a delete fail unless the topic is empty.
 const QueryIfEmpty = "if_empty"
 
-// PurgeAnswer says how many messages a purge has dropped.
+// PurgeAnswer is the response to a purge. It counts the dropped messages.
 type PurgeAnswer struct {
 	Purged uint64 `json:"purged"`
-	// More: there were too many delayed messages to count them all.
+	// More is set if there were too many delayed messages to count them all.
 	More bool `json:"purged_more,omitempty"`
 }

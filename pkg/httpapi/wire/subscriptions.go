@@ -15,7 +15,7 @@ type SubscriptionConfig struct {
 	Ordering *string `json:"ordering,omitempty"`
 	// VisibilityTimeout is queue.MinVisibilityTimeout to queue.MaxVisibilityTimeout, in seconds.
 	VisibilityTimeout *float64 `json:"visibility_timeout,omitempty"`
-	// MaxDeliveries is 1 to queue.MaxDeliveries, with DeadLetterTopic; or 0, no limit, without.
+	// MaxDeliveries is 1 to queue.MaxDeliveries if DeadLetterTopic is set, and otherwise 0 for no limit.
 	MaxDeliveries   *int    `json:"max_deliveries,omitempty"`
 	DeadLetterTopic *string `json:"dead_letter_topic,omitempty"`
 	// MaxInFlight is 1 to queue.MaxMaxInFlight, per segment.
@@ -23,11 +23,13 @@ type SubscriptionConfig struct {
 	// Backoff has the delays after the first, second, … failed delivery, in seconds; the last
 	// one applies to all further ones. At most queue.MaxBackoffSteps.
 	Backoff *[]float64 `json:"backoff,omitempty"`
-	// Filter selects the messages that the subscription gets; an empty one takes all. It and the next two are absent from a status if unset.
+	// Filter selects the messages that the subscription receives. An empty filter matches all. Filter, Fair and
+	// MaxInFlightPerKey are absent from a status if they are unset.
 	Filter *queue.Filter `json:"filter,omitempty"`
-	// Fair lets messages of other keys overtake those of a key that floods.
+	// Fair lets the messages of other keys overtake those of a key with a large backlog.
 	Fair *bool `json:"fair,omitempty"`
-	// MaxInFlightPerKey is 1 to queue.MaxMaxInFlightPerKey, or 0 for no limit. With OrderingNone a PATCH cannot add or remove it.
+	// MaxInFlightPerKey is 1 to queue.MaxMaxInFlightPerKey, or 0 for no limit. With OrderingNone a PATCH cannot add or
+	// remove it.
 	MaxInFlightPerKey *int `json:"max_in_flight_per_key,omitempty"`
 	// Start is where a new subscription starts; "earliest" by default. Only for PUT.
 	Start *Position `json:"start,omitempty"`
@@ -49,8 +51,8 @@ const (
 	Latest = "latest"
 )
 
-// Position is a position in a topic: "earliest", "latest", a time, a stream cut (an object with the
-// start offset of each segment), a message id, or an offset of a topic that has had one segment only. One of the fields is set.
+// Position is a position in a topic: "earliest", "latest", a time, a stream cut (an object with the start offset of
+// each segment), a message id, or an offset of a topic that has had one segment only. One of the fields is set.
 type Position struct {
 	Word    string
 	Time    Time
@@ -80,7 +82,8 @@ func (p *Position) UnmarshalJSON(b []byte) error {
 	*p = Position{}
 	bad := queue.Invalid("start", nil, `must be "earliest", "latest", a time, a message id, an offset, or an object of segment ids and offsets`)
 	if bytes.HasPrefix(bytes.TrimSpace(b), []byte("{")) {
-		// A null would be taken as 0 and replay a segment. A float64 has room for each offset, and accepts 10.0.
+		// Decode pointers, because null would otherwise become 0 and replay a segment. A float64 holds every offset
+		// exactly, and accepts 10.0.
 		var cut map[string]*float64
 		if json.Unmarshal(b, &cut) != nil {
 			return bad
@@ -131,32 +134,36 @@ type Subscription struct {
 	ModifiedAt Time                `json:"modified_at"`
 	Config     SubscriptionConfig  `json:"config"`
 	Status     *SubscriptionStatus `json:"status,omitempty"`
-	// Paused: claims get nothing.
+	// Paused is set if the subscription is paused, so that claims return no messages.
 	Paused bool `json:"paused,omitempty"`
 }
 
 // SubscriptionStatus counts a subscription's messages.
 type SubscriptionStatus struct {
-	// Ready can be claimed now, or once earlier messages with the same key are acknowledged; InFlight are claimed;
-	// Delayed were released with a delay that has not passed yet.
+	// Ready counts the messages that can be claimed now, or once earlier messages with the same key are acknowledged.
+	// InFlight counts claimed messages. Delayed counts messages that were released with a delay that has not passed
+	// yet.
 	Ready    uint64 `json:"ready"`
 	InFlight uint64 `json:"in_flight"`
 	Delayed  uint64 `json:"delayed"`
-	// ReadyIsUpperBound: there were too many messages to check that none has expired, was dropped or fails the filter.
+	// ReadyIsUpperBound is set if there were too many messages to check each one, so Ready may include messages that
+	// have expired, were dropped or do not match the filter.
 	ReadyIsUpperBound bool `json:"ready_is_upper_bound,omitempty"`
 	// OldestAge is the age of the oldest unacknowledged message, in seconds; absent if there is none.
 	OldestAge *float64 `json:"oldest_age,omitempty"`
 	// DroppedUnread is how many messages the topic's retention dropped before the subscription had finished them.
 	DroppedUnread uint64 `json:"dropped_unread,omitempty"`
-	// Unreadable are those of the Ready and Delayed whose stored data was missing or damaged when they were last claimed.
+	// Unreadable counts the Ready and Delayed messages whose stored data was missing or damaged when they were last
+	// claimed.
 	Unreadable uint64          `json:"unreadable,omitempty"`
 	Segments   []SegmentCursor `json:"segments"`
-	// End: the topic is sealed, and the subscription has finished all of its messages.
+	// End is set if the topic is sealed and the subscription has finished all its messages.
 	End bool `json:"end,omitempty"`
-	// TopicPaused: claims get nothing, even if the subscription itself is not paused.
+	// TopicPaused is set if the topic is paused. Claims then return no messages, even if the subscription is not
+	// paused.
 	TopicPaused bool `json:"topic_paused,omitempty"`
-	// DeadLetterBlocked is one of DeadLetterSealed and the constants beside it while the dead-letter topic accepts no messages.
-	// Messages that have used up their deliveries then stay in Delayed, and with OrderingKey they block their keys.
+	// DeadLetterBlocked is the reason, such as DeadLetterSealed, why the dead-letter topic accepts no messages.
+	// Messages that have exhausted their deliveries then stay in Delayed, and with OrderingKey they block their keys.
 	DeadLetterBlocked string `json:"dead_letter_blocked,omitempty"`
 	// Trigger is the health of the subscription's trigger, if it has one.
 	Trigger *TriggerHealth `json:"trigger,omitempty"`
@@ -184,4 +191,26 @@ type SubscriptionList struct {
 // SeekRequest is the body of POST seek.
 type SeekRequest struct {
 	To *Position `json:"to"`
+}
+
+// The values of SubscriptionStatus.DeadLetterBlocked.
+const (
+	DeadLetterSealed  = "sealed"
+	DeadLetterFenced  = "fenced"
+	DeadLetterDeleted = "deleted"
+	// DeadLetterSuspended means that one of the two topics was renamed to a name outside the prefixes of the token that
+	// configured the dead-letter topic.
+	DeadLetterSuspended = "suspended"
+)
+
+// DeadLetterSource is a subscription that sends its dead letters to the topic of the request.
+type DeadLetterSource struct {
+	Topic        string `json:"topic"`
+	Subscription string `json:"subscription"`
+}
+
+// DeadLetterSourceList lists the sources found in one page of topics. It may be empty even if NextCursor is set.
+type DeadLetterSourceList struct {
+	Sources    []DeadLetterSource `json:"sources"`
+	NextCursor string             `json:"next_cursor,omitempty"`
 }

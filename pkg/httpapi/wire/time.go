@@ -10,13 +10,13 @@ import (
 // left out.
 type Time queue.Millis
 
-// maxTime is the last millisecond of the year 9999, the last that RFC 3339 can write.
+// maxTime is the last millisecond of the year 9999, the latest time that RFC 3339 can represent.
 const maxTime = queue.Millis(253402300799999)
 
-// Millis converts t.
+// Millis returns t as a queue.Millis.
 func (t Time) Millis() queue.Millis { return queue.Millis(t) }
 
-// String renders t; none gives "".
+// String formats t in queue.TimeLayout. It returns "" for the zero Time.
 func (t Time) String() string { return queue.Millis(t).String() }
 
 // MarshalText implements encoding.TextMarshaler.
@@ -31,8 +31,8 @@ func (t *Time) UnmarshalText(text []byte) error {
 	return err
 }
 
-// ParseTime reads RFC 3339 with any zone and any fraction, rounded down to milliseconds, after 1970
-// and up to the year 9999. The error is of KindInvalid and names field.
+// ParseTime parses an RFC 3339 time with any zone and fraction, and rounds it down to milliseconds. The time must be
+// after the Unix epoch and no later than the year 9999. The error is of KindInvalid and names field.
 func ParseTime(field, text string) (queue.Millis, error) {
 	t, err := time.Parse(time.RFC3339Nano, text)
 	if err != nil {

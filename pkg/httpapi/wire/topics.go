@@ -5,14 +5,15 @@ import "github.com/spillway-mq/spillway/pkg/queue"
 // TopicConfig is the body of PUT of a topic, in which omitted fields take their defaults, and "config" of
 // its status.
 type TopicConfig struct {
-	// Delays is DelaysIgnored, the default, or DelaysAllowed: whether a message's own delay counts while DefaultDelay is 0.
-	// Above 0 it always does, and a status leaves Delays out unless it was set to DelaysAllowed.
+	// Delays is DelaysIgnored, the default, or DelaysAllowed. It decides whether a message's own delay applies while
+	// DefaultDelay is 0; with a larger DefaultDelay it always applies. A status omits Delays unless it was set to
+	// DelaysAllowed.
 	Delays *string `json:"delays,omitempty"`
 	// DefaultDelay is 0 to MaxDelay seconds, for messages without a delay of their own.
 	DefaultDelay *float64 `json:"default_delay,omitempty"`
-	// MaxDelay is 0 to queue.MaxMaxDelay; queue.DefaultMaxDelay by default.
+	// MaxDelay is 0 to queue.MaxMaxDelay, in seconds. Default: queue.DefaultMaxDelay.
 	MaxDelay *float64 `json:"max_delay,omitempty"`
-	// DefaultTTL is 0 (none) to queue.MaxTTL.
+	// DefaultTTL is 0 (none) to queue.MaxTTL, in seconds.
 	DefaultTTL *float64 `json:"default_ttl,omitempty"`
 	// MaxMessageBytes is 1 to queue.MaxInlineMessageBytes.
 	MaxMessageBytes *int64 `json:"max_message_bytes,omitempty"`
@@ -22,18 +23,18 @@ type TopicConfig struct {
 	// Attributes are custom labels.
 	Attributes map[string]string `json:"attributes,omitempty"`
 
-	// Retention bounds what the topic keeps; in a PUT without it the server's default holds.
+	// Retention limits the messages that the topic keeps. If a PUT omits it, the server's default applies.
 	Retention *Retention `json:"retention,omitempty"`
 	// Files is FilesNone or FilesParquet.
 	Files *string `json:"files,omitempty"`
 	// Compaction is CompactionNone or CompactionLatestPerKey.
 	Compaction *string `json:"compaction,omitempty"`
-	// TombstoneGrace is for how many seconds a message without body, which deletes its key, stays readable;
-	// queue.DefaultTombstoneGrace by default. Only with CompactionLatestPerKey, as is CompactUnread.
+	// TombstoneGrace is how long a tombstone (a message without a body, which deletes its key) stays readable, in
+	// seconds. Default: queue.DefaultTombstoneGrace. TombstoneGrace and CompactUnread require CompactionLatestPerKey.
 	TombstoneGrace *float64 `json:"tombstone_grace,omitempty"`
 	// CompactUnread lets compaction drop messages that a subscription has not finished.
 	CompactUnread *bool `json:"compact_unread,omitempty"`
-	// DedupWindow is for how many seconds a message keeps out others with its dedup_id: 0 (off) to 7 days.
+	// DedupWindow is how long a message suppresses others with the same dedup_id, in seconds: 0 (off) to 7 days.
 	DedupWindow *float64 `json:"dedup_window,omitempty"`
 }
 
@@ -56,7 +57,7 @@ type TopicPatch struct {
 	CompactUnread  *bool      `json:"compact_unread,omitempty"`
 	DedupWindow    *float64   `json:"dedup_window,omitempty"`
 
-	// IfModifiedAt refuses the patch with the code conflict unless it is the topic's ModifiedAt.
+	// IfModifiedAt, if set, makes the patch fail with the code conflict unless it equals the topic's ModifiedAt.
 	IfModifiedAt Time `json:"if_modified_at,omitzero"`
 }
 
@@ -66,7 +67,7 @@ const (
 	DelaysAllowed = "allowed"
 )
 
-// DelaysCount reports whether a message's own delay counts on a topic with this config.
+// DelaysCount reports whether a topic with this config honours a message's own delay.
 func (c *TopicConfig) DelaysCount() bool {
 	return c.DefaultDelay != nil && *c.DefaultDelay > 0 || c.Delays != nil && *c.Delays == DelaysAllowed
 }
@@ -101,13 +102,15 @@ type Policy struct {
 	TargetBytesPerSecond    int64 `json:"target_bytes_per_second"`
 }
 
-// Retention limits how long, and how much, a topic keeps. 0 is no limit; a topic without any keeps everything.
+// Retention limits the age and the size of the messages that a topic keeps. Zero means no limit, and a topic without
+// limits keeps everything.
 type Retention struct {
 	// Age is how long messages are kept after they became visible, read or not, in seconds.
 	Age *float64 `json:"age,omitempty"`
 	// Bytes is how many bytes of bodies are kept, read or not.
 	Bytes *int64 `json:"bytes,omitempty"`
-	// Consumed is how long messages that every subscription has finished are kept after they became visible, in seconds.
+	// Consumed is how long messages that every subscription has finished are kept after they became visible, in
+	// seconds.
 	Consumed *float64 `json:"consumed,omitempty"`
 }
 
@@ -123,31 +126,32 @@ type Topic struct {
 	Scaling  Policy        `json:"scaling"`
 	Segments SegmentCounts `json:"segments"`
 	Messages MessageCounts `json:"messages"`
-	// Unbounded: nothing limits what the topic keeps.
+	// Unbounded is set if nothing limits the messages that the topic keeps.
 	Unbounded bool `json:"unbounded"`
-	// Dropped is what its retention has dropped, by reason.
+	// Dropped counts the messages that retention has dropped, by reason.
 	Dropped []Dropped `json:"dropped,omitempty"`
-	// Lost are messages that a raised retention age cannot save; absent if there are none. Messages does not count them.
+	// Lost are messages that a raised retention age cannot save; absent if there are none. Messages does not count
+	// them.
 	Lost *Lost `json:"lost,omitempty"`
-	// MovingPayloads is true after the retention age was raised, until the compactor has moved the small messages that would
-	// expire by the former age. It is never true on the embedded store.
+	// MovingPayloads is true after the retention age was raised, until the compactor has moved the small messages that
+	// would expire by the former age. It is never true on the embedded store.
 	MovingPayloads bool `json:"moving_payloads,omitempty"`
-	// HeldBy is what keeps old messages in storage.
+	// HeldBy lists the reasons why old messages remain in storage.
 	HeldBy []Hold `json:"held_by,omitempty"`
 	// Start is the cut at which the messages begin; absent if none were dropped.
 	Start Offsets `json:"start,omitempty"`
 	// OldestAt and NewestAt are when the first and the last stored message became visible.
 	OldestAt Time `json:"oldest_at,omitzero"`
 	NewestAt Time `json:"newest_at,omitzero"`
-	// Link is the link that the call named, and Links are all that were pointed to the topic.
+	// Link is the link that the request named, if any. Links lists all links that were pointed to the topic.
 	Link  *LinkMark `json:"link,omitempty"`
 	Links []string  `json:"links,omitempty"`
-	// Fork is set if the topic is one. Forks are the names of those that were made of it.
+	// Fork is set if the topic is a fork. Forks names the topics that were forked from this one.
 	Fork  *Fork    `json:"fork,omitempty"`
 	Forks []string `json:"forks,omitempty"`
 	// Fence is absent if the topic never had one.
 	Fence *Fence `json:"fence,omitempty"`
-	// Paused: claims of all subscriptions get nothing.
+	// Paused is set if the topic is paused, so that no subscription's claims return messages.
 	Paused bool `json:"paused,omitempty"`
 }
 
@@ -161,8 +165,8 @@ type Dropped struct {
 	LastAt Time `json:"last_at"`
 }
 
-// Lost counts messages whose payloads expired by a former, shorter retention age. Once they are the oldest messages of their
-// segment, retention drops them and Dropped counts them under "age".
+// Lost counts messages whose payloads expired by a former, shorter retention age. Once they are the oldest messages of
+// their segment, retention drops them and Dropped counts them under "age".
 type Lost struct {
 	Messages uint64 `json:"messages"`
 	Bytes    uint64 `json:"bytes"`
@@ -172,8 +176,8 @@ type Lost struct {
 	Ranges []LostRange `json:"ranges"`
 }
 
-// LostRange names the first and the last lost message of a segment. Messages is how many are lost from First to Last; the others
-// in between can be read.
+// LostRange names the first and the last lost message of a segment. Messages is how many are lost from First to Last;
+// the others in between can be read.
 type LostRange struct {
 	First    string `json:"first"`
 	Last     string `json:"last"`
@@ -192,15 +196,15 @@ type SegmentCounts struct {
 // yet. Bytes is the total size of the bodies in segments.
 type MessageCounts struct {
 	Stored uint64 `json:"stored"`
-	// Ready is Stored by its earlier name, the only one that older servers send.
+	// Ready is the former name of Stored. Older servers send only Ready.
 	Ready   uint64 `json:"ready"`
 	Delayed uint64 `json:"delayed"`
-	// DelayedMore: there are more delayed messages than were counted.
+	// DelayedMore is set if there are more delayed messages than were counted.
 	DelayedMore bool   `json:"delayed_more,omitempty"`
 	Bytes       uint64 `json:"bytes"`
 }
 
-// TopicEntry is one line of a listing.
+// TopicEntry is a topic or a link in a listing.
 type TopicEntry struct {
 	Name      string        `json:"name"`
 	ID        queue.TopicID `json:"id"`

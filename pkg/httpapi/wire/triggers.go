@@ -1,27 +1,27 @@
 package wire
 
-// TriggerConfig is the body of PUT of a trigger. It has one of Lambda, Webhook and Command; other fields that are zero take
-// their defaults.
+// TriggerConfig is the body of PUT of a trigger. It has one of Lambda, Webhook and Command; other fields that are zero
+// take their defaults.
 type TriggerConfig struct {
 	// Lambda is the name or ARN of a function.
 	Lambda  string   `json:"lambda,omitempty"`
 	Webhook *Webhook `json:"webhook,omitempty"`
 	// Command is the name of a command that the server was started with.
 	Command string `json:"command,omitempty"`
-	// BatchSize bounds the messages of one call, and Window the seconds for which fewer wait for more.
+	// BatchSize limits the messages of one invocation. Window is how long a smaller batch waits to fill, in seconds.
 	BatchSize int     `json:"batch_size,omitempty"`
 	Window    float64 `json:"window,omitempty"`
-	// Concurrency bounds the calls under way, and Timeout the seconds of each.
+	// Concurrency limits the concurrent invocations. Timeout limits each invocation, in seconds.
 	Concurrency int     `json:"concurrency,omitempty"`
 	Timeout     float64 `json:"timeout,omitempty"`
-	// MaxHops is how many triggers in a row may handle what stems from one message.
+	// MaxHops limits the length of a chain of triggers that starts from one message.
 	MaxHops int `json:"max_hops,omitempty"`
 }
 
 // Webhook is a URL that messages are posted to.
 type Webhook struct {
 	URL string `json:"url"`
-	// Secret signs the requests. It is in no answer, and may be left out while the URL stays the same.
+	// Secret signs the requests. It never appears in a response, and an update may omit it if the URL is unchanged.
 	Secret string `json:"secret,omitempty"`
 }
 
@@ -32,24 +32,24 @@ type Trigger struct {
 	TriggerConfig
 	CreatedAt  Time `json:"created_at"`
 	ModifiedAt Time `json:"modified_at"`
-	// Paused: the subscription or its topic is, or the trigger is Suspended.
+	// Paused is set if the subscription or its topic is paused, or if the trigger is Suspended.
 	Paused bool          `json:"paused,omitempty"`
 	Health TriggerHealth `json:"health"`
-	// Suspended: the topic was renamed out of the prefixes of the token that set the trigger.
+	// Suspended is set if the topic was renamed to a name outside the prefixes of the token that set the trigger.
 	Suspended bool `json:"suspended,omitempty"`
 }
 
-// TriggerHealth is how the calls of a trigger's target went.
+// TriggerHealth summarizes the invocations of a trigger's target.
 type TriggerHealth struct {
 	// LastSuccessAt may be a minute behind.
 	LastSuccessAt Time   `json:"last_success_at,omitempty"`
 	LastErrorAt   Time   `json:"last_error_at,omitempty"`
 	LastError     string `json:"last_error,omitempty"`
-	// Failures are the calls that failed since the last success.
+	// Failures counts the failed invocations since the last success.
 	Failures int `json:"failures"`
 	// RetryAt is when a target that keeps failing is called again.
 	RetryAt Time `json:"retry_at,omitempty"`
-	// Lag is for how many seconds the oldest message that could be delivered has waited.
+	// Lag is how long the oldest deliverable message has waited, in seconds.
 	Lag float64 `json:"lag"`
 }
 

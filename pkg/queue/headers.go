@@ -1,0 +1,32 @@
+package queue
+
+// The headers that are added to a message when it is dead-lettered: the reason, its original topic and id, the
+// subscription, the number of deliveries and the time of the move.
+const (
+	HeaderDeadReason       = "spillway-dead-letter-reason"
+	HeaderDeadSourceTopic  = "spillway-dead-letter-source-topic"
+	HeaderDeadSourceID     = "spillway-dead-letter-source-id"
+	HeaderDeadSubscription = "spillway-dead-letter-subscription"
+	HeaderDeadAttempts     = "spillway-dead-letter-attempts"
+	HeaderDeadMoved        = "spillway-dead-letter-moved-at"
+)
+
+// The headers that replace the dead-letter headers when a message is redriven.
+const (
+	// HeaderRedriveSourceID is the id that the message had in the dead-letter topic.
+	HeaderRedriveSourceID = "spillway-redrive-source-id"
+	// HeaderRedriveMoved is the time of the redrive, in TimeLayout.
+	HeaderRedriveMoved = "spillway-redrive-moved-at"
+	// HeaderRedriveSubscription names the only subscription that receives the message. It is absent if all do.
+	HeaderRedriveSubscription = "spillway-redrive-subscription"
+)
+
+// MaxRedriveRate limits the rate of a redrive, in messages per second.
+const MaxRedriveRate = 1_000_000
+
+const (
+	// HeaderHops is the message header that counts the consecutive triggers that led to a message.
+	HeaderHops = "spillway-hops"
+	// ReasonMaxHops is the dead-letter reason of a message that has passed through too many triggers.
+	ReasonMaxHops = "max_hops"
+)
