@@ -17,7 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// sink answers produce calls at once and keeps nothing: what is measured is the client.
+// sink responds to produce requests immediately and stores nothing, so that only the client is measured.
 type sink struct{ next atomic.Int64 }
 
 func (s *sink) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -40,7 +40,7 @@ func (s *sink) RoundTrip(r *http.Request) (*http.Response, error) {
 	}, nil
 }
 
-// BenchmarkProducer is one message from Send to its outcome, bodies of 100 bytes, network excluded.
+// BenchmarkProducer measures one 100-byte message from Send to its result, without a network.
 func BenchmarkProducer(b *testing.B) {
 	for name, o := range map[string]ProducerOptions{
 		"none": {}, "zstd": {Codec: batch.CodecZstd}, "none-large-batches": {MaxBatchMessages: 5000},
@@ -78,7 +78,7 @@ func BenchmarkProducer(b *testing.B) {
 	}
 }
 
-// BenchmarkConsumerDecode is one message of a claim's answer, from its frame to a Received.
+// BenchmarkConsumerDecode measures decoding one message of a claim response into a Received.
 func BenchmarkConsumerDecode(b *testing.B) {
 	enc := batch.NewEncoder(batch.Options{})
 	for range 1000 {
@@ -93,7 +93,7 @@ func BenchmarkConsumerDecode(b *testing.B) {
 	frame := &wire.Frame{Kind: wire.FrameBatch, Segment: fakeSegment, Count: 1000, Claimed: true, Payload: data}
 	b.ReportAllocs()
 	for b.Loop() {
-		f := frames{limit: queue.MaxClaimMessages}
+		f := frameCollector{limit: queue.MaxClaimMessages}
 		f.add(frame)
 		if len(f.messages) != 1000 {
 			b.Fatal(len(f.messages))
@@ -102,7 +102,7 @@ func BenchmarkConsumerDecode(b *testing.B) {
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/1000, "ns/message")
 }
 
-// TestNoGoroutineLeft: a producer and a consumer over a real network leave no goroutine behind.
+// A producer and a consumer that use a real network leave no goroutine behind.
 func TestNoGoroutineLeft(t *testing.T) {
 	before := runtime.NumGoroutine()
 	s := newFake(t)

@@ -7,47 +7,53 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// ClaimOptions say what to claim. Zero fields take the defaults of the server or the subscription.
+// ClaimOptions are the optional arguments of Claim. Zero fields take the defaults of the server or the subscription.
 type ClaimOptions struct {
-	// MaxMessages is 1 to queue.MaxClaimMessages.
+	// MaxMessages limits the number of messages, 1 to queue.MaxClaimMessages.
 	MaxMessages int
-	// MaxBytes bounds the bodies together, 1 to queue.MaxClaimBytes; the first message is given
-	// even if it is larger.
+	// MaxBytes limits the total size of the bodies, 1 to queue.MaxClaimBytes. The first message is returned even if it
+	// is larger.
 	MaxBytes int64
-	// Wait is how long to wait for a first message, 0 to queue.MaxWait.
+	// Wait is how long to wait for the first message, 0 to queue.MaxWait.
 	Wait time.Duration
-	// VisibilityTimeout is how long the claim holds, queue.MinVisibilityTimeout to
+	// VisibilityTimeout is how long the messages stay hidden from other consumers, queue.MinVisibilityTimeout to
 	// queue.MaxVisibilityTimeout.
 	VisibilityTimeout time.Duration
-	// ByReference asks for presigned URLs in place of bodies. A body that is too large for an
-	// answer comes so in any case.
+	// ByReference requests presigned URLs instead of bodies. A body that is too large for a response is always
+	// delivered by reference.
 	ByReference bool
-	// Ack, if set, are messages to acknowledge first, by the same call.
+	// Ack, if set, lists messages that the same request acknowledges before it claims.
 	Ack *ClaimAck
-	// Paused, if not nil, is set to whether the subscription or its topic is paused. That is no error.
+	// Paused, if not nil, is set to whether the subscription or its topic is paused. Claiming from a paused
+	// subscription is not an error.
 	Paused *bool
-	// More, if not nil, is set to whether the answer is empty only because the subscription's filter has more to skip.
+	// More, if not nil, is set to true if the response is empty only because the subscription's filter has more
+	// messages to skip. Claim again without a delay in that case.
 	More *bool
 }
 
-// ClaimAck are messages that a claim acknowledges.
+// ClaimAck holds acks that piggyback on a claim request.
 type ClaimAck struct {
-	// Receipts are at most queue.MaxClaimReceipts.
+	// Receipts identify the messages to acknowledge, at most queue.MaxClaimReceipts.
 	Receipts []Receipt
-	// Results are set by Claim, as Client.Ack returns them. They are nil if the call failed: the messages may have been
-	// acknowledged or not, so repeat them.
+	// Results is set by Claim to one error per receipt, as Client.Ack returns them. It is nil if the request failed.
+	// The messages may or may not have been acknowledged then, so acknowledge them again.
 	Results []error
 }
 
-// Claim claims messages of a subscription and returns them; none if there are none. Messages with an Err are
-// claimed, too. If the connection breaks in the middle of the answer, it returns the messages that arrived and
-// an error; the others are delivered again after the visibility timeout. The error is ErrEndOfTopic if the
-// subscription has finished a sealed topic; the results of o.Ack are set then.
+// Claim claims messages of a subscription and returns them. The result is empty if no message is available. A damaged
+// message, which has Err set, is claimed like any other.
+//
+// If the connection breaks during the response, Claim returns the messages that arrived together with an error; the
+// others are redelivered after the visibility timeout. The error is ErrEndOfTopic if the subscription has finished a
+// sealed topic. The results of o.Ack are still set in that case.
 func (c *Client) Claim(ctx context.Context, topic, subscription string, o ClaimOptions) ([]*Received, error) {
 	req := wire.ClaimRequest{}
 	if o.MaxMessages > 0 {
@@ -65,19 +71,19 @@ func (c *Client) Claim(ctx context.Context, topic, subscription string, o ClaimO
 	if o.ByReference {
 		req.Deliver = wire.DeliverReference
 	}
-	f := frames{client: c, op: "claim", limit: orDefault(o.MaxMessages, queue.MaxClaimMessages)}
+	f := frameCollector{client: c, op: "claim", limit: orDefault(o.MaxMessages, queue.MaxClaimMessages)}
 	var runs []receiptRun
 	if o.Ack != nil {
 		o.Ack.Results = nil
-		if runs = joined(o.Ack.Receipts); len(runs) > 0 {
-			req.Ack = Of(textsOf(runs))
+		if runs = coalesceReceipts(o.Ack.Receipts); len(runs) > 0 {
+			req.Ack = Of(encodeReceipts(runs))
 		}
 	}
-	var cut error
+	var readErr error
 	var acked string
-	err := c.onSubscription(ctx, topic, subscription, &call{
+	err := c.onSubscription(ctx, topic, subscription, &request{
 		op: f.op, method: http.MethodPost, in: &req, accept: wire.MediaTypeBatch, wait: o.Wait,
-		// Not an error of the call: making it again would claim other messages.
+		// A read error must not cause a retry, which would claim different messages.
 		read: func(resp *http.Response) error {
 			acked = resp.Header.Get(wire.HeaderAcked)
 			if o.Paused != nil {
@@ -86,9 +92,9 @@ func (c *Client) Claim(ctx context.Context, topic, subscription string, o ClaimO
 			if o.More != nil {
 				*o.More = resp.Header.Get(wire.HeaderMore) == "true"
 			}
-			cut = f.readAll(ctx, resp.Body)
+			readErr = f.readAll(ctx, resp.Body)
 			if len(f.messages) == 0 && resp.Header.Get(wire.HeaderEndOfTopic) == "true" {
-				cut = ErrEndOfTopic
+				readErr = ErrEndOfTopic
 			}
 			return nil
 		},
@@ -97,73 +103,76 @@ func (c *Client) Claim(ctx context.Context, topic, subscription string, o ClaimO
 		return nil, err
 	}
 	if len(runs) > 0 {
-		c.ackAgain(ctx, topic, subscription, o.Ack, o.Ack.enter(runs, wire.ParseAcked(acked)))
+		c.ackSeparately(ctx, topic, subscription, o.Ack, o.Ack.setResults(runs, wire.ParseAcked(acked)))
 	}
-	return f.messages, cut
+	return f.messages, readErr
 }
 
-// enter gives each receipt the result of its run. again are the places of those for which that does not say enough: the claim
-// of a run may be lost for one of its messages only.
-func (a *ClaimAck) enter(runs []receiptRun, results []wire.ReceiptResult) (again []int) {
+// setResults assigns each receipt the result of its run. It returns the indexes of the receipts that must be
+// acknowledged separately: all of them if the server's results do not match the runs, and those of a run that failed
+// with ErrClaimLost, because the claim may be lost for only one of its messages.
+func (a *ClaimAck) setResults(runs []receiptRun, results []wire.ReceiptResult) (retry []int) {
 	a.Results = make([]error, len(a.Receipts))
 	for i, run := range runs {
 		if len(results) != len(runs) {
-			again = append(again, run.places...)
+			retry = append(retry, run.indexes...)
 			continue
 		}
 		err := apiError("ack", results[i].Error)
-		for _, place := range run.places {
-			a.Results[place] = err
+		for _, index := range run.indexes {
+			a.Results[index] = err
 		}
-		if len(run.places) > 1 && claimLost(err) {
-			again = append(again, run.places...)
+		if len(run.indexes) > 1 && claimLost(err) {
+			retry = append(retry, run.indexes...)
 		}
 	}
-	return again
+	return retry
 }
 
-// ackAgain acknowledges some of a's messages by a call of their own.
-func (c *Client) ackAgain(ctx context.Context, topic, subscription string, a *ClaimAck, places []int) {
-	if len(places) == 0 {
+// ackSeparately acknowledges the receipts of a at the given indexes in a request of their own.
+func (c *Client) ackSeparately(ctx context.Context, topic, subscription string, a *ClaimAck, indexes []int) {
+	if len(indexes) == 0 {
 		return
 	}
-	receipts := make([]Receipt, len(places))
-	for i, place := range places {
-		receipts[i] = a.Receipts[place]
+	receipts := make([]Receipt, len(indexes))
+	for i, index := range indexes {
+		receipts[i] = a.Receipts[index]
 	}
 	results, err := c.Ack(ctx, topic, subscription, receipts)
-	for i, place := range places {
-		if a.Results[place] = err; err == nil {
-			a.Results[place] = results[i]
+	for i, index := range indexes {
+		if a.Results[index] = err; err == nil {
+			a.Results[index] = results[i]
 		}
 	}
 }
 
-// Ack acknowledges messages. It returns one error per receipt: nil if the message is done, ErrClaimLost if its
-// claim had ended. A receipt may cover consecutive messages of one claim.
+// Ack acknowledges messages, with 1 to queue.MaxReceipts receipts. It returns one error per receipt: nil if the message
+// is acknowledged, ErrClaimLost if its claim had ended. The second result is an error of the whole request. A receipt
+// may cover consecutive messages of one claim.
 func (c *Client) Ack(ctx context.Context, topic, subscription string, receipts []Receipt) ([]error, error) {
 	return c.settle(ctx, topic, subscription, settlement{"ack", receipts, func(texts []string) any {
 		return &wire.ReceiptsRequest{Receipts: texts}
 	}})
 }
 
-// ReleaseOptions say how messages are given back.
+// ReleaseOptions are the optional arguments of Release.
 type ReleaseOptions struct {
-	// Delay is how long they stay hidden, 0 to queue.MaxVisibilityTimeout, if HasDelay is set; the
-	// subscription's backoff decides otherwise.
+	// Delay is how long the messages stay hidden, 0 to queue.MaxVisibilityTimeout. It applies only if HasDelay is set;
+	// otherwise the subscription's backoff applies.
 	Delay    time.Duration
 	HasDelay bool
-	// Uncounted: this delivery does not count towards max_deliveries.
+	// Uncounted keeps this delivery from counting towards the subscription's max_deliveries.
 	Uncounted bool
-	// Reason goes with the messages to the dead-letter topic; cut to wire.MaxReasonBytes of UTF-8.
+	// Reason is recorded with the messages if they move to the dead-letter topic. It is truncated to
+	// wire.MaxReasonBytes of UTF-8.
 	Reason string
-	// DeadLetter sends the messages to the dead-letter topic now.
+	// DeadLetter moves the messages to the dead-letter topic immediately.
 	DeadLetter bool
 }
 
 // Release returns messages to the subscription, to be delivered again. Results are as for Ack.
 func (c *Client) Release(ctx context.Context, topic, subscription string, receipts []Receipt, o ReleaseOptions) ([]error, error) {
-	req := wire.ReleaseRequest{Reason: cutUTF8(o.Reason, wire.MaxReasonBytes), DeadLetter: o.DeadLetter}
+	req := wire.ReleaseRequest{Reason: truncateUTF8(o.Reason, wire.MaxReasonBytes), DeadLetter: o.DeadLetter}
 	if o.HasDelay {
 		req.Delay = Seconds(o.Delay)
 	}
@@ -183,55 +192,56 @@ func (c *Client) Extend(ctx context.Context, topic, subscription string, receipt
 	}})
 }
 
-// settlement is a call about receipts; request gives its body.
+// settlement is an ack, release or extend request. body builds its JSON body from the encoded receipts.
 type settlement struct {
 	verb     string
 	receipts []Receipt
-	request  func(receipts []string) any
+	body     func(receipts []string) any
 }
 
-// settle makes a call about receipts, and answers for each. It may be repeated: the server knows a claim by
-// its id, and one that has ended is not touched again.
+// settle sends a settlement and returns one result per receipt. Retrying is safe, because the server identifies a claim
+// by its id and does not modify a claim that has ended.
 //
-// Receipts of neighbouring messages go as one. If the claim no longer holds one of their messages, which may
-// have expired, they are asked about one by one: it must not cost the others theirs.
+// Receipts of consecutive messages are coalesced into one. If the claim has lost one of these messages, for example
+// because the message expired, the receipts are sent again individually so that the others still succeed.
 func (c *Client) settle(ctx context.Context, topic, subscription string, s settlement) ([]error, error) {
 	if n := len(s.receipts); n == 0 || n > queue.MaxReceipts {
 		return nil, queue.Invalid("receipts", queue.MaxReceipts, "must be 1 to %d, not %d", queue.MaxReceipts, n)
 	}
 	out := make([]error, len(s.receipts))
-	for todo := joined(s.receipts); ; {
-		var answer wire.ReceiptsAnswer
-		err := c.onSubscription(ctx, topic, subscription, &call{op: s.verb, method: http.MethodPost, in: s.request(textsOf(todo)), out: &answer}, s.verb)
-		if err != nil {
+	for todo := coalesceReceipts(s.receipts); ; {
+		var response wire.ReceiptsAnswer
+		r := &request{op: s.verb, method: http.MethodPost, in: s.body(encodeReceipts(todo)), out: &response}
+		if err := c.onSubscription(ctx, topic, subscription, r, s.verb); err != nil {
 			return nil, err
 		}
-		if len(answer.Results) != len(todo) {
-			return nil, malformed(s.verb, errCount(len(answer.Results), len(todo)))
+		if len(response.Results) != len(todo) {
+			return nil, malformed(s.verb, errCount(len(response.Results), len(todo)))
 		}
-		var again []receiptRun
+		var retry []receiptRun
 		for i, run := range todo {
-			err := apiError(s.verb, answer.Results[i].Error)
-			for k, place := range run.places {
-				if out[place] = err; len(run.places) > 1 && claimLost(err) {
-					again = append(again, receiptRun{s.receipts[place], run.places[k : k+1]})
+			err := apiError(s.verb, response.Results[i].Error)
+			for k, index := range run.indexes {
+				if out[index] = err; len(run.indexes) > 1 && claimLost(err) {
+					retry = append(retry, receiptRun{s.receipts[index], run.indexes[k : k+1]})
 				}
 			}
 		}
-		if len(again) == 0 {
+		if len(retry) == 0 {
 			return out, nil
 		}
-		todo = again
+		todo = retry
 	}
 }
 
-// receiptRun is one receipt for neighbouring messages of one claim; places are where theirs stand in the call.
+// receiptRun is one receipt that covers consecutive messages of a claim. indexes are the positions of the original
+// receipts in the caller's slice.
 type receiptRun struct {
 	receipt Receipt
-	places  []int
+	indexes []int
 }
 
-func textsOf(runs []receiptRun) []string {
+func encodeReceipts(runs []receiptRun) []string {
 	texts := make([]string, len(runs))
 	for i := range runs {
 		texts[i] = runs[i].receipt.String()
@@ -239,7 +249,7 @@ func textsOf(runs []receiptRun) []string {
 	return texts
 }
 
-func joined(receipts []Receipt) []receiptRun {
+func coalesceReceipts(receipts []Receipt) []receiptRun {
 	order := make([]int, len(receipts))
 	for i := range order {
 		order[i] = i
@@ -249,11 +259,11 @@ func joined(receipts []Receipt) []receiptRun {
 		return cmp.Or(strings.Compare(string(a.Segment), string(b.Segment)), slices.Compare(a.Claim[:], b.Claim[:]), cmp.Compare(a.Lo, b.Lo))
 	})
 	var out []receiptRun
-	for i, place := range order {
-		r := receipts[place]
+	for i, index := range order {
+		r := receipts[index]
 		if n := len(out) - 1; n >= 0 && follows(out[n].receipt, r) && r.Hi-out[n].receipt.Lo <= queue.MaxClaimMessages {
 			out[n].receipt.Hi = r.Hi
-			out[n].places = order[i-len(out[n].places) : i+1]
+			out[n].indexes = order[i-len(out[n].indexes) : i+1]
 			continue
 		}
 		out = append(out, receiptRun{r, order[i : i+1]})
@@ -261,8 +271,25 @@ func joined(receipts []Receipt) []receiptRun {
 	return out
 }
 
-// follows reports whether b is of the same claim as a and of the messages right after it.
+// follows reports whether b belongs to the same claim as a and starts where a ends.
 func follows(a, b Receipt) bool { return a.Segment == b.Segment && a.Claim == b.Claim && a.Hi == b.Lo }
 
-// claimLost reports whether an error about a receipt means that the message is not ours any more.
+// claimLost reports whether the result of a receipt means that the claim no longer holds the message.
 func claimLost(err error) bool { return queue.CodeOf(err) == queue.CodeClaimLost }
+
+// truncateUTF8 returns s as valid UTF-8 without control characters, truncated to at most limit bytes.
+func truncateUTF8(s string, limit int) string {
+	s = strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return ' '
+		}
+		return r
+	}, strings.ToValidUTF8(s, "?"))
+	if len(s) <= limit {
+		return s
+	}
+	for limit > 0 && !utf8.RuneStart(s[limit]) {
+		limit--
+	}
+	return s[:limit]
+}

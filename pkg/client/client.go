@@ -23,68 +23,68 @@ const DefaultUserAgent = "spillway-go/1"
 const (
 	dialTimeout = 5 * time.Second
 	keepAlive   = 15 * time.Second
-	// idlePerHost is how many idle connections are kept: net/http's default of 2 would make a busy
-	// producer dial for nearly every call.
+	// idlePerHost is the number of idle connections to keep. With net/http's default of 2, a busy producer would dial
+	// for nearly every request.
 	idlePerHost = 256
-	// idleTimeout is shorter than the idle timeout of usual servers and load balancers (60 s): a
-	// call that meets a connection which the other side is closing has an unknown outcome.
+	// idleTimeout is shorter than the usual idle timeout of servers and load balancers (60 s), because a request sent
+	// on a connection that the other side is closing has an unknown outcome.
 	idleTimeout = 45 * time.Second
-	// transportBuffer holds most batches' headers and the start of their bodies in one write.
+	// transportBuffer is large enough to send the header of most batches and the start of their bodies in one write.
 	transportBuffer = 64 << 10
 )
 
 // Options are the optional arguments of New.
 type Options struct {
-	// HTTPClient makes the calls. By default it is a client with a pool for parallel HTTP/1.1 calls, which
-	// honours the usual proxy variables except for loopback addresses. If it has a Timeout, leave room for long
-	// polls. Redirects are never followed.
+	// HTTPClient sends the requests. The default has a connection pool for parallel HTTP/1.1 requests, and honours the
+	// usual proxy variables except for loopback addresses. If you set a Timeout, allow for long polls. Redirects are
+	// never followed.
 	HTTPClient *http.Client
 	// TLS configures the default HTTPClient, for example with your own certificate authorities.
 	TLS *tls.Config
 	// Token, if set, is sent as "Authorization: Bearer", except to presigned URLs.
 	Token string
-	// Signer, if set, signs calls, instead of Token; not those to presigned URLs. pkg/client/sigv4 has one for
-	// AWS.
+	// Signer, if set, signs requests, except those to presigned URLs. It cannot be combined with Token. Package sigv4
+	// has a Signer for AWS.
 	Signer Signer
-	// MaxRequestBytes limits the body of one call, 1 to queue.MaxRequestBytes, the default. Set it if a proxy
-	// or gateway accepts less. A Producer sends larger batches by reference.
+	// MaxRequestBytes limits the body of one request, 1 to queue.MaxRequestBytes, which is the default. Set it if a
+	// proxy or gateway accepts less. A Producer sends larger batches by reference.
 	MaxRequestBytes int
 	// UserAgent is the User-Agent header. Default: DefaultUserAgent.
 	UserAgent string
-	// Logger takes a warning, once for each topic, when the topic has ignored the delay of messages. It is
-	// slog.Default() unless set; slog.New(slog.DiscardHandler) keeps silent.
+	// Logger receives warnings, for example once per topic when a topic ignores the delay of messages. Default:
+	// slog.Default(). Use slog.New(slog.DiscardHandler) to silence it.
 	Logger *slog.Logger
-	// OnWarning is called with the warning of a successful response, for example that the server's configuration file will undo
-	// the change. By default the warning goes to Logger.
+	// OnWarning is called with the warning of a successful response, for example that the server's configuration file
+	// will undo the change. By default the warning goes to Logger.
 	OnWarning func(text string)
-	// Retry says how often and how soon failed calls are retried.
+	// Retry controls how often and how soon failed requests are retried.
 	Retry RetryPolicy
 	// Clock returns the current time. Default: time.Now. Timers always use real time.
 	Clock queue.Clock
-	// Random is the source of ids, nonces and jitter. Default: crypto/rand. Reads do not overlap.
+	// Random is the source of ids, nonces and jitter. Default: crypto/rand. It is never read concurrently.
 	Random io.Reader
 }
 
-// Client talks to one Spillway server. Safe for concurrent use.
+// Client is a client of one Spillway server. It is safe for concurrent use.
 type Client struct {
-	http      *http.Client
-	base      string // endpoint without a trailing slash
-	token     string
-	signer    Signer
-	maxBody   int64 // of one call
-	userAgent string
-	retry     RetryPolicy
-	clock     queue.Clock
-	ids       *queue.IDs
-	jitter    *jitter
-	logger    *slog.Logger
-	onWarning func(string)
-	ignoring  sync.Map        // names of topics that ignored delays, and of which the logger was told
-	owned     *http.Transport // the transport that New made; nil if the caller brought one
+	http         *http.Client
+	base         string // endpoint without a trailing slash
+	token        string
+	signer       Signer
+	maxBody      int64 // limit on the body of one request, in bytes
+	userAgent    string
+	retry        RetryPolicy
+	clock        queue.Clock
+	ids          *queue.IDs
+	jitter       *jitter
+	logger       *slog.Logger
+	onWarning    func(string)
+	delayWarned  sync.Map        // topics for which the warning about ignored delays was logged
+	ownTransport *http.Transport // the transport that New created; nil if the caller passed an HTTPClient
 }
 
-// New makes a client of the server at endpoint, such as "http://127.0.0.1:8080"; a path is used as a prefix. It
-// makes no call to the server. The error is of KindInvalid, with Field "endpoint", "retry", "signer" or
+// New returns a client of the server at endpoint, such as "http://127.0.0.1:8080". A path in endpoint is used as a
+// prefix. New does not contact the server. The error is of KindInvalid, with Field "endpoint", "retry", "signer" or
 // "max_request_bytes".
 func New(endpoint string, o Options) (*Client, error) {
 	base, err := parseEndpoint(endpoint)
@@ -99,7 +99,8 @@ func New(endpoint string, o Options) (*Client, error) {
 	case o.Token != "" && o.Signer != nil:
 		return nil, queue.Invalid("signer", nil, "cannot be combined with a token")
 	case o.MaxRequestBytes < 0 || o.MaxRequestBytes > queue.MaxRequestBytes:
-		return nil, queue.Invalid("max_request_bytes", int64(queue.MaxRequestBytes), "must be 1 to %d, not %d", queue.MaxRequestBytes, o.MaxRequestBytes)
+		return nil, queue.Invalid("max_request_bytes", int64(queue.MaxRequestBytes),
+			"must be 1 to %d, not %d", queue.MaxRequestBytes, o.MaxRequestBytes)
 	}
 	source := &lockedReader{r: o.Random}
 	if source.r == nil {
@@ -123,10 +124,10 @@ func New(endpoint string, o Options) (*Client, error) {
 		c.userAgent = DefaultUserAgent
 	}
 	if o.HTTPClient == nil {
-		c.owned = newTransport(o.TLS)
-		o.HTTPClient = &http.Client{Transport: c.owned}
+		c.ownTransport = newTransport(o.TLS)
+		o.HTTPClient = &http.Client{Transport: c.ownTransport}
 	}
-	// A copy: the caller may use its own for other things.
+	// Change a copy, because the caller may use its client for other requests.
 	own := *o.HTTPClient
 	own.CheckRedirect = noRedirects
 	c.http = &own
@@ -136,11 +137,11 @@ func New(endpoint string, o Options) (*Client, error) {
 	return c, nil
 }
 
-// Close closes idle connections, unless the Client was given an HTTPClient. It does not affect calls in flight,
-// and the Client can still be used.
+// Close closes idle connections, unless Options.HTTPClient was set. It does not affect requests in flight, and the
+// Client remains usable.
 func (c *Client) Close() {
-	if c.owned != nil {
-		c.owned.CloseIdleConnections()
+	if c.ownTransport != nil {
+		c.ownTransport.CloseIdleConnections()
 	}
 }
 
@@ -160,8 +161,8 @@ func parseEndpoint(endpoint string) (string, error) {
 }
 
 func newTransport(security *tls.Config) *http.Transport {
-	// One HTTP/2 connection is one TCP stream: a lost packet would stop every lane and every claim
-	// at once, and its flow control is slower than TCP's for large bodies.
+	// Use HTTP/1.1 only. HTTP/2 shares one TCP stream, so a lost packet would stall every lane and every claim at once,
+	// and its flow control is slower than TCP's for large bodies.
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	return &http.Transport{
@@ -174,14 +175,14 @@ func newTransport(security *tls.Config) *http.Transport {
 		IdleConnTimeout:     idleTimeout,
 		WriteBufferSize:     transportBuffer,
 		ReadBufferSize:      transportBuffer,
-		// Batches are compressed by themselves, and a body must arrive as its checksum was made.
+		// Batches have their own compression, and a body must arrive unchanged to match its checksum.
 		DisableCompression: true,
 		Protocols:          protocols,
 	}
 }
 
-// noRedirects: no call of the API redirects, and following one would send a body, and what says who we
-// are, to someone else.
+// noRedirects disables redirects. The API never redirects, and following a redirect would send the body and the
+// credentials to a third party.
 func noRedirects(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 
 // lockedReader makes any source of randomness safe for concurrent use.

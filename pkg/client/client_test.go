@@ -33,11 +33,11 @@ func TestNew(t *testing.T) {
 		}
 	}
 	if _, err := New("http://x", Options{Retry: RetryPolicy{Attempts: -1}}); !queue.Is(err, queue.KindInvalid) {
-		t.Errorf("negative attempts: %v", err)
+		t.Errorf("negative attempts: got %v, want KindInvalid", err)
 	}
 }
 
-// TestRetries: which calls are made again after which faults.
+// This table shows which requests are retried after which faults.
 func TestRetries(t *testing.T) {
 	t.Parallel()
 	read := func(ctx context.Context, c *Client) error {
@@ -53,7 +53,7 @@ func TestRetries(t *testing.T) {
 		return err
 	}
 	for name, row := range map[string]struct {
-		call  func(context.Context, *Client) error
+		r     func(context.Context, *Client) error
 		fault fault
 		calls int
 		kind  queue.Kind // of the error; 255 for none
@@ -69,7 +69,7 @@ func TestRetries(t *testing.T) {
 		"bare produce, throttled":     {bare, fault{status: 429, code: queue.CodeThrottled}, 3, 255},
 		"guarded produce, lost":       {guarded, fault{lostAfter: true}, 3, 255},
 		"guarded produce, gateway":    {guarded, fault{status: 504, noBody: true}, 3, 255},
-		"guarded produce, refused":    {guarded, fault{status: 400, code: queue.CodeInvalidArgument}, 1, queue.KindInvalid},
+		"guarded produce, rejected":   {guarded, fault{status: 400, code: queue.CodeInvalidArgument}, 1, queue.KindInvalid},
 		"guarded produce, their bug":  {guarded, fault{status: 500, code: queue.CodeInternal}, 1, queue.KindInternal},
 		"guarded produce, not an API": {guarded, fault{status: 418, noBody: true}, 1, queue.KindInvalid},
 	} {
@@ -85,9 +85,9 @@ func TestRetries(t *testing.T) {
 					}
 					return fault{}
 				}
-				err := row.call(t.Context(), s.client(Options{}))
+				err := row.r(t.Context(), s.client(Options{}))
 				if total != row.calls {
-					t.Errorf("%d calls, want %d", total, row.calls)
+					t.Errorf("got %d requests, want %d", total, row.calls)
 				}
 				if row.kind == 255 && err != nil || row.kind != 255 && !queue.Is(err, row.kind) {
 					t.Errorf("error %v, want kind %v", err, row.kind)
@@ -119,10 +119,10 @@ func TestRetryAfterAndBackoff(t *testing.T) {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took < 15*time.Second || took > 17*time.Second {
-			t.Errorf("took %v, want 7 s and 9 s of pauses", took)
+			t.Errorf("took %v, want delays of 7 s and 9 s", took)
 		}
 
-		// A pause that is longer than the caller's time is not begun.
+		// The client does not start a delay that would outlast the caller's deadline.
 		s.faults = func(string, int) fault {
 			return fault{status: 429, code: queue.CodeThrottled, retryAfter: "60"}
 		}
@@ -132,30 +132,30 @@ func TestRetryAfterAndBackoff(t *testing.T) {
 		_, err := c.GetSubscription(ctx, "orders", "billing")
 		var api *APIError
 		if !errors.As(err, &api) || api.RetryAfter != time.Minute || time.Since(began) != 0 {
-			t.Errorf("%v after %v", err, time.Since(began))
+			t.Errorf("got %v after %v, want an immediate error", err, time.Since(began))
 		}
 	})
 	c := newFake(t).client(Options{Retry: RetryPolicy{MinDelay: 10 * time.Millisecond, MaxDelay: time.Second}})
 	for failed, most := range map[int]time.Duration{1: 10 * time.Millisecond, 2: 20 * time.Millisecond, 5: 160 * time.Millisecond, 10: time.Second, 100: time.Second} {
 		for range 50 {
-			if d := c.pause(failed, nil); d < most/2 || d > most {
-				t.Errorf("pause after %d failures is %v, want %v to %v", failed, d, most/2, most)
+			if d := c.retryDelay(failed, nil); d < most/2 || d > most {
+				t.Errorf("delay after %d failures is %v, want %v to %v", failed, d, most/2, most)
 			}
 		}
 	}
 }
 
-// TestDeleteAfterLostAnswer: what is gone at the second try was deleted by the first.
-func TestDeleteAfterLostAnswer(t *testing.T) {
+// If a retry finds nothing to delete, the first attempt deleted it.
+func TestDeleteSucceedsAfterLostResponse(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		first fault
 		want  error
 	}{
-		"answer lost":  {fault{lostBefore: true}, nil},
-		"not there":    {fault{status: 404, code: queue.CodeTopicNotFound}, ErrTopicNotFound},
-		"turned away":  {fault{status: 503, code: queue.CodeUnavailable}, ErrTopicNotFound},
-		"gateway lost": {fault{status: 502, noBody: true}, nil},
+		"response lost": {fault{lostBefore: true}, nil},
+		"not there":     {fault{status: 404, code: queue.CodeTopicNotFound}, ErrTopicNotFound},
+		"turned away":   {fault{status: 503, code: queue.CodeUnavailable}, ErrTopicNotFound},
+		"gateway lost":  {fault{status: 502, noBody: true}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -167,13 +167,13 @@ func TestDeleteAfterLostAnswer(t *testing.T) {
 				return fault{status: 404, code: queue.CodeTopicNotFound}
 			}
 			if err := s.client(Options{}).DeleteTopic(t.Context(), "orders"); !errors.Is(err, row.want) {
-				t.Errorf("%v, want %v", err, row.want)
+				t.Errorf("got %v, want %v", err, row.want)
 			}
 		})
 	}
 }
 
-func TestErrorsOfTransport(t *testing.T) {
+func TestTransportErrorKinds(t *testing.T) {
 	t.Parallel()
 	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -186,12 +186,12 @@ func TestErrorsOfTransport(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := c.Produce(t.Context(), "orders", []Message{{}}, Guard{}); !queue.Is(err, queue.KindUnavailable) {
-		t.Errorf("nobody listens: %v", err)
+		t.Errorf("no listener: got %v, want KindUnavailable", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := c.GetTopic(ctx, "orders"); !queue.Is(err, queue.KindCanceled) || !errors.Is(err, context.Canceled) {
-		t.Errorf("canceled: %v", err)
+		t.Errorf("canceled context: got %v, want KindCanceled", err)
 	}
 	for _, name := range []string{"", "a/b", "..", "a b"} {
 		if _, err := c.GetTopic(t.Context(), name); !queue.Is(err, queue.KindInvalid) {
@@ -200,9 +200,8 @@ func TestErrorsOfTransport(t *testing.T) {
 	}
 }
 
-// TestConnections: over a real network, connections are used again, one that is reset in the middle
-// costs a retry, and nothing is left behind.
-func TestConnections(t *testing.T) {
+// Over a real network, connections are reused, a reset connection costs one retry, and nothing leaks.
+func TestConnectionsAreReused(t *testing.T) {
 	t.Parallel()
 	s := newFake(t)
 	var calls, opened atomic.Int32
@@ -245,7 +244,7 @@ func TestConnections(t *testing.T) {
 		t.Errorf("%d messages stored, want 1000", n)
 	}
 	if n := opened.Load(); n > 16 {
-		t.Errorf("%d connections for one lane and %d calls with a reset in ten", n, calls.Load())
+		t.Errorf("got %d connections for one lane and %d requests, of which one in ten was reset", n, calls.Load())
 	}
 }
 
@@ -260,7 +259,7 @@ func TestUploads(t *testing.T) {
 	}{
 		"seeker":         {bytes.NewReader(data), int64(len(data)), true, true},
 		"part":           {bytes.NewReader(data), 100, true, true},
-		"stream":         {io.MultiReader(bytes.NewReader(data)), int64(len(data)), false, false}, // its one try is lost
+		"stream":         {io.MultiReader(bytes.NewReader(data)), int64(len(data)), false, false}, // its only attempt is lost
 		"empty":          {bytes.NewReader(nil), 0, true, true},
 		"too short":      {bytes.NewReader(data), int64(len(data)) + 1, true, false},
 		"negative":       {bytes.NewReader(data), -1, true, false},
@@ -272,7 +271,7 @@ func TestUploads(t *testing.T) {
 			s.faults = func(verb string, n int) fault { return fault{lostBefore: verb == "put" && n == 0} }
 			o, err := s.client(Options{Token: "secret"}).Upload(t.Context(), "orders", row.reader, row.size)
 			if row.ok != (err == nil) {
-				t.Fatalf("%+v, %v", o, err)
+				t.Fatalf("Upload returned %+v, %v; want success = %v", o, err, row.ok)
 			}
 			if !row.ok {
 				return
@@ -285,14 +284,14 @@ func TestUploads(t *testing.T) {
 	}
 }
 
-// TestUploadURLTooOld: a URL that was too old when it came is no reason to give up, but one that stays forbidden is; a
-// caller that may not upload at all is told so at once.
-func TestUploadURLTooOld(t *testing.T) {
+// An upload retries with a new URL if the first one had expired, but fails if every URL is forbidden. A caller without
+// permission to upload gets the error immediately.
+func TestUploadReplacesExpiredURL(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		verb  string
 		times int
-		calls int // of uploads
+		calls int // upload requests
 		ok    bool
 	}{
 		"once":        {"put", 1, 2, true},
@@ -310,14 +309,14 @@ func TestUploadURLTooOld(t *testing.T) {
 			}
 			_, err := s.client(Options{}).UploadBytes(t.Context(), "orders", []byte("x"))
 			if row.ok != (err == nil) || !row.ok && !errors.Is(err, ErrForbidden) || s.count("uploads") != row.calls {
-				t.Errorf("%v after %d calls", err, s.count("uploads"))
+				t.Errorf("got %v after %d upload requests", err, s.count("uploads"))
 			}
 		})
 	}
 }
 
-// TestOpenVerifies: a stream ends well only if every byte is right.
-func TestOpenVerifies(t *testing.T) {
+// A stream ends without an error only if every byte is correct.
+func TestOpenVerifiesBody(t *testing.T) {
 	t.Parallel()
 	body := bytes.Repeat([]byte("spillway"), 1000)
 	for name, row := range map[string]struct {
@@ -339,7 +338,7 @@ func TestOpenVerifies(t *testing.T) {
 			}
 			s.faults = func(string, int) fault { return row.fault }
 			m := &Received{Size: int64(len(body)), crc: row.sum, hasCRC: true}
-			m.source = &source{client: s.client(Options{Token: "secret"}), url: "http://fake/objects/o", size: m.Size, lock: make(chan struct{}, 1)}
+			m.source = &bodySource{client: s.client(Options{Token: "secret"}), url: "http://fake/objects/o", size: m.Size, lock: make(chan struct{}, 1)}
 			r, err := m.Open(t.Context())
 			var got []byte
 			if err == nil {
@@ -353,7 +352,7 @@ func TestOpenVerifies(t *testing.T) {
 				}
 			case 254:
 				if err == nil {
-					t.Error("a cut stream ended well")
+					t.Error("got no error for a truncated stream")
 				}
 			default:
 				if !queue.Is(err, row.want) {
@@ -364,13 +363,13 @@ func TestOpenVerifies(t *testing.T) {
 	}
 }
 
-func TestCutUTF8(t *testing.T) {
+func TestTruncateUTF8(t *testing.T) {
 	t.Parallel()
 	for in, want := range map[string]string{
 		"short": "short", "a\x00b\nc": "a b c", "bad\xff": "bad?", "12345678ü": "12345678", "1234567üü": "1234567ü",
 	} {
-		if got := cutUTF8(in, 9); got != want {
-			t.Errorf("%q gives %q, want %q", in, got, want)
+		if got := truncateUTF8(in, 9); got != want {
+			t.Errorf("truncateUTF8(%q) = %q, want %q", in, got, want)
 		}
 	}
 }

@@ -3,6 +3,8 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"math"
 	"time"
 
@@ -17,44 +19,43 @@ const (
 	defaultFetchBelow   = 1 << 20
 	defaultDrainTimeout = 30 * time.Second
 	defaultAckLinger    = 5 * time.Millisecond
-	// settleGrace is how long a drain waits for the last acks and releases.
+	// settleGrace is how long a shutdown waits for the last acks and releases.
 	settleGrace = 10 * time.Second
-	// claimGrace is how long a claim under way may go on after the run's context ended. Cut off at
-	// once, it might have been granted already: its messages would be hidden until their claim ends.
+	// claimGrace is how long a claim request in flight may continue after Run's context has ended. The server may have
+	// granted the claim already, and canceling it at once would hide its messages until the claim expires.
 	claimGrace = 200 * time.Millisecond
 )
 
 // Handler processes one message. If it returns nil the message is acknowledged, otherwise it is released (see
-// RetryAfter and DeadLetter). ctx ends when the claim is lost (context.Cause is ErrClaimLost) and when the
-// DrainTimeout is over. The message must not be used after the handler has returned.
+// RetryAfter, DeadLetter and Stop). ctx ends when the claim is lost, with ErrClaimLost as its context.Cause, or when
+// DrainTimeout has passed. The message must not be used after the handler has returned.
 type Handler func(ctx context.Context, m *Received) error
 
 // ConsumerOptions are the optional arguments of NewConsumer. Zero fields take the defaults.
 type ConsumerOptions struct {
 	// Parallelism is the number of handlers that run at the same time, 1 to 10,000. Default: 8.
 	Parallelism int
-	// MaxMessages bounds one claim, 1 to queue.MaxClaimMessages; 100 unless set.
+	// MaxMessages limits the messages of one claim, 1 to queue.MaxClaimMessages. Default: 100.
 	MaxMessages int
-	// MaxBytes bounds the bodies of one claim, 1 to queue.MaxClaimBytes; the server's default
-	// unless set.
+	// MaxBytes limits the total size of the bodies of one claim, 1 to queue.MaxClaimBytes. Default: the server's.
 	MaxBytes int64
 	// Prefetch is how many messages are claimed ahead of the handlers. Default: the larger of Parallelism and
 	// MaxMessages; negative for none. At most Parallelism + Prefetch messages are claimed at a time.
 	Prefetch int
-	// Claims is the number of claim calls in parallel, 1 to 10,000. Default: 1. More of them increase
-	// throughput if the server is far away.
+	// Claims is the number of parallel claim requests, 1 to 10,000. Default: 1. A higher value increases throughput
+	// when the latency to the server is high.
 	Claims int
-	// Wait is how long a claim waits for a first message, up to queue.MaxWait; 10 s unless set,
-	// negative for not at all: empty claims are then made with growing pauses.
+	// Wait is how long a claim waits for the first message, up to queue.MaxWait. Default: 10 s. A negative value
+	// disables long polling, and empty claims are then repeated with exponential backoff.
 	Wait time.Duration
-	// VisibilityTimeout is how long a claim holds unless it is extended, queue.MinVisibilityTimeout
-	// to queue.MaxVisibilityTimeout; the subscription's unless set.
+	// VisibilityTimeout is how long a claim lasts unless it is extended, queue.MinVisibilityTimeout to
+	// queue.MaxVisibilityTimeout. Default: the subscription's.
 	VisibilityTimeout time.Duration
 	// NoAutoExtend turns off the extension of claims. By default, claims are extended when half of their
 	// visibility timeout is over, until their messages are processed.
 	NoAutoExtend bool
-	// ByReference asks for presigned URLs in place of bodies, so that they do not pass through the
-	// server. Bodies too large for an answer come so in any case.
+	// ByReference requests presigned URLs instead of bodies, so that bodies do not pass through the server. A body that
+	// is too large for a response is always delivered by reference.
 	ByReference bool
 	// FetchBelow is the size up to which a body that is delivered by reference is fetched before its handler
 	// runs. Default: 1 MiB; negative for never. Larger ones have a nil Body: use Received.Open.
@@ -62,7 +63,7 @@ type ConsumerOptions struct {
 	// DrainTimeout is how long handlers may continue after Run's context has ended, before their own context
 	// ends. Default: 30 s.
 	DrainTimeout time.Duration
-	// AckLinger is how long an ack waits for others to share its call. Default: 5 ms.
+	// AckLinger is how long an ack waits to share a request with other acks, up to 1 s. Default: 5 ms.
 	AckLinger time.Duration
 	// Limit ends Run after this many messages were passed to handlers, successfully or not. No more are
 	// claimed. Default: no limit.
@@ -70,27 +71,27 @@ type ConsumerOptions struct {
 	// StopWhenEmpty ends Run when a claim has found no messages within Wait and all messages claimed before are
 	// settled.
 	StopWhenEmpty bool
-	// TryOnce passes no message to a handler again that has failed in the same Run. One that is delivered again is
-	// kept, and released without counting that delivery when Run ends.
+	// TryOnce passes a message to a handler at most once per Run if the handler fails. When such a message is
+	// redelivered, the Consumer holds it until Run ends and then releases it without counting that delivery.
 	TryOnce bool
 	// OutageTimeout ends Run with an error when the server has been unavailable for this long. Default: wait
 	// forever.
 	OutageTimeout time.Duration
-	// NoAck does not acknowledge messages: they are delivered again when their claims expire.
+	// NoAck turns off acknowledgements. Messages are redelivered when their claims expire.
 	NoAck bool
 	// BeforeAck, if set, is called before messages are acknowledged, for example to flush what handlers have
 	// written to a buffer. If it returns an error, the messages are released without counting the delivery, and
 	// Run ends with that error. Calls do not overlap.
 	BeforeAck func() error
-	// OnResult, if set, is called with the outcome of each message that was passed to a handler or is damaged:
-	// nil when it is acknowledged, otherwise the reason why not. Calls may overlap and must not block.
+	// OnResult, if set, is called with the outcome of each message that was passed to a handler or is damaged. err is
+	// nil if the message was acknowledged, and otherwise says why it was not. Calls may overlap and must not block.
 	OnResult func(m *Received, err error)
 	// OnError, if set, is called with errors that Run does not return: failed claims that are retried, errors
 	// and panics of handlers (as *MessageError), lost claims, failed acks and messages that have expired
 	// (ErrExpired). Calls may overlap and must not block.
 	OnError func(error)
-	// OnPause, if set, is called when Run finds the subscription or its topic paused, and when it finds that this is over. A
-	// paused subscription counts as empty for StopWhenEmpty. Calls must not block.
+	// OnPause, if set, is called with true when Run finds the subscription or its topic paused, and with false when it
+	// has been resumed. A paused subscription counts as empty for StopWhenEmpty. Calls must not block.
 	OnPause func(paused bool)
 }
 
@@ -136,8 +137,8 @@ type Consumer struct {
 	options             ConsumerOptions
 }
 
-// NewConsumer makes a consumer, without a call to the server. The error is of KindInvalid and names the topic,
-// the subscription or the option.
+// NewConsumer returns a consumer of a subscription. It does not contact the server. The error is of KindInvalid and
+// names the topic, the subscription or the option.
 func NewConsumer(c *Client, topic, subscription string, o ConsumerOptions) (*Consumer, error) {
 	if err := queue.ValidateTopicName("topic", topic); err != nil {
 		return nil, err
@@ -152,21 +153,20 @@ func NewConsumer(c *Client, topic, subscription string, o ConsumerOptions) (*Con
 	return &Consumer{client: c, topic: topic, subscription: subscription, options: o}, nil
 }
 
-// Run claims messages and passes them to handler until ctx ends. Then it shuts down gracefully: it stops
-// claiming, releases messages whose handlers have not started without counting the delivery, waits for running
-// handlers up to DrainTimeout, and acknowledges what they did. It waits for a server that is unavailable, also
-// when it starts.
+// Run claims messages and passes them to handler until ctx ends. Then it shuts down gracefully: it stops claiming,
+// releases messages whose handlers have not started without counting the delivery, waits up to DrainTimeout for running
+// handlers, and settles their messages. While the server is unavailable Run keeps retrying, even at startup.
 //
-// The error is nil if ctx, Limit or StopWhenEmpty ended it. Without StopWhenEmpty it is ErrEndOfTopic once the
-// subscription has finished a sealed topic. Otherwise claims cannot succeed
-// (ErrSubscriptionNotFound, ErrUnauthorized and similar), or BeforeAck or OutageTimeout ended it. Run may be
-// called again, also concurrently.
+// Run returns nil if ctx, Limit or StopWhenEmpty ended it. Without StopWhenEmpty it returns ErrEndOfTopic once the
+// subscription has finished a sealed topic. Any other error means that claims cannot succeed (ErrSubscriptionNotFound,
+// ErrUnauthorized and similar), or comes from Stop, BeforeAck or OutageTimeout. Run may be called repeatedly and
+// concurrently.
 func (c *Consumer) Run(ctx context.Context, handler Handler) error {
-	var away outage
+	var failures outage
 	for {
 		s, err := c.client.GetSubscription(ctx, c.topic, c.subscription)
 		if err == nil {
-			r, err := newRun(ctx, c, handler, s)
+			r, err := newConsumerRun(ctx, c, handler, s)
 			if err != nil {
 				return err
 			}
@@ -174,40 +174,118 @@ func (c *Consumer) Run(ctx context.Context, handler Handler) error {
 			return r.run()
 		}
 		if ctx.Err() != nil {
-			return nil //nolint:nilerr // the end of ctx is a plain end
+			return nil //nolint:nilerr // the end of ctx is a normal shutdown
 		}
-		if err := c.outlast(ctx, &away, err); err != nil {
+		if err := c.backOff(ctx, &failures, err); err != nil {
 			return err
 		}
 	}
 }
 
-// outage is failed calls in a row.
+// outage tracks consecutive failed requests.
 type outage struct {
-	calls int
-	since time.Time
+	failures int
+	since    time.Time
 }
 
-// outlast reports a failed call and waits before the next, or gives the error back if there should be none.
-func (c *Consumer) outlast(ctx context.Context, o *outage, err error) error {
-	if o.calls++; o.calls == 1 {
+// backOff reports a failed request to OnError and waits before the next attempt. It returns err instead if the consumer
+// should stop retrying.
+func (c *Consumer) backOff(ctx context.Context, o *outage, err error) error {
+	if o.failures++; o.failures == 1 {
 		o.since = time.Now()
 	}
 	limit := c.options.OutageTimeout
-	if hopeless(err) || limit > 0 && (!retryable(err, true) || time.Since(o.since) >= limit) {
+	if isPermanent(err) || limit > 0 && (!retryable(err, true) || time.Since(o.since) >= limit) {
 		return err
 	}
 	c.options.OnError(err)
-	sleepUntilDone(ctx, c.client.pause(o.calls, err))
+	sleepUntilDone(ctx, c.client.retryDelay(o.failures, err))
 	return nil
 }
 
-// hopeless reports whether a call again cannot help until somebody changes something.
-func hopeless(err error) bool {
+// isPermanent reports whether retrying cannot succeed until someone changes the configuration or the credentials.
+func isPermanent(err error) bool {
 	switch queue.KindOf(err) {
 	case queue.KindNotFound, queue.KindDenied, queue.KindInvalid:
 		return true
 	default:
 		return false
 	}
+}
+
+// RetryError is a handler error that sets the delay before redelivery. See RetryAfter.
+type RetryError struct {
+	// After is how long the message stays hidden, 0 to queue.MaxVisibilityTimeout.
+	After time.Duration
+	Err   error
+}
+
+// RetryAfter wraps a handler's error: the message is delivered again after d, instead of after the
+// subscription's backoff.
+func RetryAfter(d time.Duration, err error) error { return &RetryError{After: d, Err: err} }
+
+// Error implements error.
+func (e *RetryError) Error() string { return fmt.Sprintf("retry after %v: %v", e.After, e.Err) }
+
+// Unwrap returns the cause.
+func (e *RetryError) Unwrap() error { return e.Err }
+
+// StopError is a handler error that ends Consumer.Run. See Stop.
+type StopError struct{ Err error }
+
+// Stop wraps a handler's error that would affect every message, such as a closed output. The message is released
+// without counting the delivery, and Run returns err.
+func Stop(err error) error { return &StopError{Err: err} }
+
+// Error implements error.
+func (e *StopError) Error() string { return fmt.Sprintf("stop: %v", e.Err) }
+
+// Unwrap returns the cause.
+func (e *StopError) Unwrap() error { return e.Err }
+
+// DeadLetterError is a handler error for a message that can never be processed. See DeadLetter.
+type DeadLetterError struct{ Err error }
+
+// DeadLetter wraps a handler's error: the message is moved to the dead-letter topic now.
+func DeadLetter(err error) error { return &DeadLetterError{Err: err} }
+
+// Error implements error.
+func (e *DeadLetterError) Error() string { return fmt.Sprintf("dead letter: %v", e.Err) }
+
+// Unwrap returns the cause.
+func (e *DeadLetterError) Unwrap() error { return e.Err }
+
+// PanicError reports that a handler panicked. It holds the recovered value and the stack trace.
+type PanicError struct {
+	Value any
+	Stack []byte
+}
+
+// Error implements error.
+func (e *PanicError) Error() string { return fmt.Sprintf("handler panicked: %v", e.Value) }
+
+// MessageError is an error about one message of a Consumer.
+type MessageError struct {
+	ID  MessageID
+	Err error
+}
+
+// Error implements error.
+func (e *MessageError) Error() string { return fmt.Sprintf("message %s: %v", e.ID, e.Err) }
+
+// Unwrap returns the cause.
+func (e *MessageError) Unwrap() error { return e.Err }
+
+// releaseOptionsFor returns the options for releasing a message whose handler returned err.
+func releaseOptionsFor(err error) ReleaseOptions {
+	o := ReleaseOptions{Reason: err.Error()}
+	var retry *RetryError
+	var dead *DeadLetterError
+	switch {
+	case errors.As(err, &dead):
+		o.DeadLetter, o.Reason = true, fmt.Sprint(dead.Err)
+	case errors.As(err, &retry):
+		o.Delay, o.HasDelay, o.Reason = max(retry.After, 0), true, fmt.Sprint(retry.Err)
+	}
+	return o
 }

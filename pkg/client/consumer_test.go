@@ -19,8 +19,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// consuming is a Run under way.
-type consuming struct {
+// runningConsumer is a Consumer.Run in progress.
+type runningConsumer struct {
 	t      testing.TB
 	cancel context.CancelFunc
 	done   chan error
@@ -30,10 +30,10 @@ type consuming struct {
 	server *fakeServer
 }
 
-func consume(t testing.TB, s *fakeServer, o ConsumerOptions, handler Handler) *consuming {
+func consume(t testing.TB, s *fakeServer, o ConsumerOptions, handler Handler) *runningConsumer {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	r := &consuming{t: t, cancel: cancel, done: make(chan error, 1), server: s}
+	r := &runningConsumer{t: t, cancel: cancel, done: make(chan error, 1), server: s}
 	o.OnError = func(err error) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -47,8 +47,8 @@ func consume(t testing.TB, s *fakeServer, o ConsumerOptions, handler Handler) *c
 	return r
 }
 
-// until waits until the server's state fits.
-func (r *consuming) until(what string, fits func(s *fakeServer) bool) {
+// until waits until the server's state satisfies a condition.
+func (r *runningConsumer) until(what string, fits func(s *fakeServer) bool) {
 	r.t.Helper()
 	for range 20_000 {
 		r.server.mu.Lock()
@@ -63,17 +63,17 @@ func (r *consuming) until(what string, fits func(s *fakeServer) bool) {
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
-	r.t.Fatalf("it never came to this: %s; errors %v", what, r.errors())
+	r.t.Fatalf("timed out waiting for: %s; errors %v", what, r.errors())
 }
 
-func (r *consuming) errors() []error {
+func (r *runningConsumer) errors() []error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.errs)
 }
 
-// stop ends the run and gives what Run did.
-func (r *consuming) stop() error {
+// stop ends the run and returns the error of Run.
+func (r *runningConsumer) stop() error {
 	r.cancel()
 	return <-r.done
 }
@@ -82,12 +82,12 @@ func allDone(n int) func(*fakeServer) bool {
 	return func(s *fakeServer) bool { return len(s.done) == n }
 }
 
-// TestConsumerUnderFaults: whatever happens to calls and answers, every message is handled and done.
+// Every message is handled and acknowledged, whatever happens to requests and responses.
 func TestConsumerUnderFaults(t *testing.T) {
 	t.Parallel()
 	pick := func(list ...fault) func(string, int) fault {
 		return func(verb string, call int) fault {
-			if verb == "billing" { // the subscription's config is asked for once
+			if verb == "billing" { // the subscription's config is requested only once
 				return fault{}
 			}
 			r := rand.New(rand.NewPCG(7, uint64(call)))
@@ -147,17 +147,17 @@ func consumeUnderFaults(t *testing.T, faults func(string, int) fault, atOnce int
 	}
 }
 
-// TestRefusedReceiptsAreTriedAgain: the server refuses some receipts of a call for the moment. None of their messages comes again.
-func TestRefusedReceiptsAreTriedAgain(t *testing.T) {
+// The server temporarily rejects some receipts of a request. None of their messages is redelivered.
+func TestRejectedReceiptsAreRetried(t *testing.T) {
 	t.Parallel()
 	for _, atOnce := range []int{20, 1} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFake(t)
 			s.fill(100)
-			s.refusing = true
+			s.rejectReceipts = true
 			r := consume(t, s, ConsumerOptions{MaxMessages: atOnce}, func(_ context.Context, m *Received) error {
 				if m.Attempt != 1 {
-					t.Errorf("message %s came again", m.ID)
+					t.Errorf("message %s was redelivered", m.ID)
 				}
 				return nil
 			})
@@ -169,8 +169,8 @@ func TestRefusedReceiptsAreTriedAgain(t *testing.T) {
 	}
 }
 
-// TestConsumerJoinsAcks: acks of one claim that end together are one receipt in one call.
-func TestConsumerJoinsAcks(t *testing.T) {
+// Acks of one claim that finish together are sent as one receipt in one request.
+func TestConsumerCoalescesAcks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
@@ -181,17 +181,17 @@ func TestConsumerJoinsAcks(t *testing.T) {
 			t.Error(err)
 		}
 		receipts := 0
-		for _, call := range s.acks {
-			receipts += len(call)
+		for _, r := range s.acks {
+			receipts += len(r)
 		}
 		if len(s.acks) > 20 || receipts > 20 {
-			t.Errorf("%d ack calls with %d receipts for 400 messages in 4 or more claims", len(s.acks), receipts)
+			t.Errorf("got %d ack requests with %d receipts for 400 messages in 4 or more claims", len(s.acks), receipts)
 		}
 	})
 }
 
-// TestConsumerBounds: no more handlers than Parallelism, no more messages than they and Prefetch.
-func TestConsumerBounds(t *testing.T) {
+// At most Parallelism handlers run, and at most Parallelism + Prefetch messages are claimed.
+func TestConsumerRespectsParallelismAndPrefetch(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ parallelism, prefetch, bound int }{{1, -1, 1}, {3, 2, 5}, {8, 30, 38}} {
 		t.Run(fmt.Sprint(row), func(t *testing.T) {
@@ -269,11 +269,11 @@ func TestConsumerReleases(t *testing.T) {
 					t.Errorf("released with %+v, want %+v", got, row.want)
 				}
 				if row.want.Delay != nil && time.Since(began) < 90*time.Second {
-					t.Errorf("came back after %v", time.Since(began))
+					t.Errorf("redelivered after %v", time.Since(began))
 				}
 				var of *MessageError
 				if errs := r.errors(); len(errs) != 1 || !errors.As(errs[0], &of) {
-					t.Errorf("errors %v, want one of a message", errs)
+					t.Errorf("got errors %v, want one *MessageError", errs)
 				}
 				var p *PanicError
 				if row.report != nil && (!errors.As(r.errors()[0], &p) || len(p.Stack) == 0) {
@@ -284,9 +284,9 @@ func TestConsumerReleases(t *testing.T) {
 	}
 }
 
-// TestConsumerExtends: a handler may take many times the visibility timeout, as may a message that
-// waits for one, though every other call fails or hangs.
-func TestConsumerExtends(t *testing.T) {
+// A message may be handled, or wait for a handler, for many times the visibility timeout, even if every second request
+// fails or hangs.
+func TestConsumerExtendsClaims(t *testing.T) {
 	t.Parallel()
 	for name, bad := range map[string]fault{"refused": {status: 503, code: queue.CodeUnavailable}, "hangs": {delay: time.Hour}} {
 		t.Run(name, func(t *testing.T) { consumerExtends(t, bad) })
@@ -306,7 +306,7 @@ func consumerExtends(t *testing.T, bad fault) {
 		}
 		r := consume(t, s, ConsumerOptions{Parallelism: 1, Prefetch: 10}, func(ctx context.Context, m *Received) error {
 			if m.Attempt != 1 {
-				t.Errorf("message %s came again", m.ID)
+				t.Errorf("message %s was redelivered", m.ID)
 			}
 			return wait(ctx, time.Minute)
 		})
@@ -315,12 +315,12 @@ func consumerExtends(t *testing.T, bad fault) {
 			t.Error(err)
 		}
 		if s.extended < 24 || s.extended > 80 {
-			t.Errorf("%d extensions in 4 minutes, want one in 5 s or so", s.extended)
+			t.Errorf("got %d extensions in 4 minutes, want about one every 5 s", s.extended)
 		}
 	})
 }
 
-// wait is a handler that works for d.
+// wait simulates a handler that works for d.
 func wait(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
@@ -330,7 +330,7 @@ func wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// TestConsumerLosesClaim: the handler's context ends, and the message is not settled.
+// When a claim is lost, the handler's context ends and the message is not settled.
 func TestConsumerLosesClaim(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
@@ -342,7 +342,7 @@ func TestConsumerLosesClaim(t *testing.T) {
 		"stolen":        {steal: true, after: 5 * time.Second},
 		"not extended":  {options: ConsumerOptions{NoAutoExtend: true}, after: 10 * time.Second},
 		"server silent": {faults: func(verb string, _ int) fault { return fault{lostBefore: verb == "extend"} }, after: 10 * time.Second},
-		"silent after a late answer": {faults: func(verb string, n int) fault { // which came to an extension made after 5 s
+		"silent after a late response": {faults: func(verb string, n int) fault { // the late response is to an extension sent after 5 s
 			if verb == "extend" && n == 0 {
 				return fault{late: 2 * time.Second}
 			}
@@ -389,7 +389,7 @@ func TestConsumerLosesClaim(t *testing.T) {
 	}
 }
 
-// TestConsumerDrains: what runs is finished and acked, what waits is given back uncounted.
+// On shutdown, running handlers finish and are acknowledged, and waiting messages are released uncounted.
 func TestConsumerDrains(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
@@ -416,11 +416,11 @@ func TestConsumerDrains(t *testing.T) {
 					t.Errorf("drained in %v, want %v", took, row.want)
 				}
 				released := 0
-				for _, call := range s.releases {
-					if call.CountDelivery == nil || *call.CountDelivery {
-						t.Errorf("released with %+v, want it uncounted", call)
+				for _, r := range s.releases {
+					if r.CountDelivery == nil || *r.CountDelivery {
+						t.Errorf("released with %+v, want it uncounted", r)
 					}
-					for _, text := range call.Receipts {
+					for _, text := range r.Receipts {
 						receipt, err := queue.ParseReceipt(text)
 						if err != nil {
 							t.Fatal(err)
@@ -436,14 +436,13 @@ func TestConsumerDrains(t *testing.T) {
 	}
 }
 
-// TestConsumerStopsDuringClaim: a claim that is granted while the run is told to end is not forgotten:
-// its messages are given back.
+// If a claim is granted while the run is stopping, its messages are released.
 func TestConsumerStopsDuringClaim(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		r := consume(t, s, ConsumerOptions{}, func(context.Context, *Received) error {
-			t.Error("a handler was begun after the end")
+			t.Error("a handler started after the run was stopped")
 			return nil
 		})
 		time.Sleep(time.Second)
@@ -457,12 +456,12 @@ func TestConsumerStopsDuringClaim(t *testing.T) {
 			t.Errorf("Run ended with %v after %v", err, time.Since(began))
 		}
 		if s.next != 3 || s.inFlight != 0 || len(s.ready) != 3 {
-			t.Errorf("%d claimed, %d in flight, %d given back, want 3, 0, 3", s.next, s.inFlight, len(s.ready))
+			t.Errorf("%d claimed, %d in flight, %d released, want 3, 0, 3", s.next, s.inFlight, len(s.ready))
 		}
 	})
 }
 
-func TestConsumerEnds(t *testing.T) {
+func TestConsumerEndsOnPermanentErrors(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		verb string
@@ -486,7 +485,7 @@ func TestConsumerEnds(t *testing.T) {
 				}
 				r := consume(t, s, ConsumerOptions{}, func(context.Context, *Received) error { return nil })
 				if err := <-r.done; !errors.Is(err, row.want) {
-					t.Errorf("Run gives %v, want %v", err, row.want)
+					t.Errorf("Run returned %v, want %v", err, row.want)
 				}
 				if s.inFlight != 0 {
 					t.Errorf("%d messages of the first claim were neither acked nor released", s.inFlight)
@@ -497,8 +496,8 @@ func TestConsumerEnds(t *testing.T) {
 	}
 }
 
-// TestConsumerOutage: a server that is away for less than the visibility timeout costs no delivery.
-func TestConsumerOutage(t *testing.T) {
+// An outage that is shorter than the visibility timeout causes no redelivery.
+func TestShortOutageCausesNoRedelivery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
@@ -510,7 +509,7 @@ func TestConsumerOutage(t *testing.T) {
 		}
 		r := consume(t, s, ConsumerOptions{Parallelism: 2}, func(ctx context.Context, m *Received) error {
 			if m.Attempt != 1 {
-				t.Errorf("message %s came again", m.ID)
+				t.Errorf("message %s was redelivered", m.ID)
 			}
 			return wait(ctx, 700*time.Millisecond)
 		})
@@ -521,8 +520,8 @@ func TestConsumerOutage(t *testing.T) {
 	})
 }
 
-// TestConsumerIdle: empty answers are not asked for in a tight loop.
-func TestConsumerIdle(t *testing.T) {
+// An idle consumer does not poll in a tight loop.
+func TestIdleConsumerBacksOff(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		wait time.Duration
@@ -574,15 +573,15 @@ func TestConsumerByReference(t *testing.T) {
 					t.Error(err)
 				}
 				if n := s.count("get"); n > 8 {
-					t.Errorf("%d requests for the bodies of a few claims: a run is fetched once", n)
+					t.Errorf("got %d body requests for a few claims, want each run fetched once", n)
 				}
 			})
 		})
 	}
 }
 
-// TestConsumerDamaged: one damaged message does not cost its neighbours anything.
-func TestConsumerDamaged(t *testing.T) {
+// A damaged message does not affect the other messages of its batch.
+func TestConsumerIsolatesDamagedMessage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)

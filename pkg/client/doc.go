@@ -1,26 +1,31 @@
-// Package client is the Go SDK of Spillway: a Client for one server, a Producer that batches messages, a
-// Consumer that passes them to a handler, and a Reader that reads a topic as a log, alone or in a group.
+// Package client is the Go SDK of Spillway.
 //
-// Vocabulary: a Message is produced, a Received is read; a lane is an ordered stream of produce calls with at
-// most one in flight; a guard (producer id and sequence, or an Idempotency-Key) makes a produce call safe to
-// repeat; a lease is what a Consumer knows of a claimed message.
+//   - [Client] sends single requests to one server: it manages topics and subscriptions, and produces, claims and
+//     acknowledges messages.
+//   - [Producer] batches messages and sends them in the background.
+//   - [Consumer] claims the messages of a subscription and passes them to a handler.
+//   - [Reader] reads a topic as a log, alone or as a member of a group.
 //
-// Invariants:
-//   - A call is retried only if that cannot do its work twice: it changes nothing, it sets a state, it is
-//     guarded, or the server has said that nothing was changed.
-//   - A Future without an error means that the message is durable. Flush and Close return only when every
-//     message accepted before has its result.
-//   - Messages with the same key use one lane, in the order in which they were sent. A retry repeats the same
-//     bytes under the same sequence before the lane's next call starts.
-//   - A Consumer claims no more messages than it can process, settles each at most once, and cancels the
-//     context of a handler whose claim is lost.
-//   - Options limit the memory of what a Producer has accepted, of what a Consumer has claimed, and of one
-//     answer. Goroutines end with Close and with Run.
+// Messages are sent as [Message] and arrive as [Received].
 //
-// Errors: an error answer of the server is an *APIError. An error on the way is of KindUnavailable if the server
-// cannot have received the call, of KindOutcomeUnknown if it may have, and of KindCanceled if the caller's context
-// ended. queue.Is finds the kind, errors.Is the code (ErrTopicNotFound and others). Invalid arguments give a
-// *queue.Error of KindInvalid or KindTooLarge.
+// # Guarantees
 //
-// Non-goals: a server, access to its stores, schemas of bodies.
+//   - A request is retried only if it cannot take effect twice: it is read-only, it sets a state, it has a [Guard], or
+//     the server has reported that nothing changed.
+//   - A [Future] without an error means that the message is durable. Flush and Close return only when every message
+//     accepted earlier has its result.
+//   - A Producer sends over several lanes, each with at most one request in flight. Messages with the same key use the
+//     same lane, in the order of Send. A retry repeats the same bytes under the same sequence number before the lane's
+//     next request starts.
+//   - A Consumer claims no more messages than it can process, settles each at most once, and cancels the context of a
+//     handler whose claim is lost.
+//   - Options bound the memory used by a Producer's accepted messages, a Consumer's claimed messages and a single
+//     response. Goroutines end when Close or Run returns.
+//
+// # Errors
+//
+// An error response from the server is an [*APIError]. A transport error is of KindUnavailable if the server cannot
+// have received the request, of KindOutcomeUnknown if it may have, and of KindCanceled if the caller's context ended.
+// Invalid arguments result in a [*queue.Error] of KindInvalid or KindTooLarge. Use [queue.Is] to test for a kind, and
+// [errors.Is] to test for a code such as [ErrTopicNotFound].
 package client

@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/local"
 )
 
-// serve starts a server for an example; a program has one running elsewhere.
+// serve starts a server for an example. A real program connects to one that is already running.
 func serve() (url string, stop func()) {
 	dir, err := os.MkdirTemp("", "spillway-example")
 	if err != nil {
@@ -28,7 +28,7 @@ func serve() (url string, stop func()) {
 	}
 }
 
-// A topic, a subscription, a message there and back.
+// This example creates a topic and a subscription, produces a message and claims it.
 func Example() {
 	url, stop := serve()
 	defer stop()
@@ -73,7 +73,7 @@ func Example() {
 	// Output: customer-42: one umbrella (new), attempt 1
 }
 
-// A producer batches; Close comes back when everything is durable.
+// A Producer batches messages. Close returns once all of them are durable.
 func ExampleProducer() {
 	url, stop := serve()
 	defer stop()
@@ -96,7 +96,7 @@ func ExampleProducer() {
 		return
 	}
 	for i := range 1000 {
-		// The Future that Send gives tells the message's id; Close tells of every failure.
+		// Send returns a Future with the message's id. It can be ignored, because Close reports failures.
 		if _, err := p.Send(ctx, client.Message{Key: []byte("sensor-7"), Body: fmt.Appendf(nil, "reading %d", i)}); err != nil {
 			fmt.Println(err)
 			return
@@ -116,7 +116,7 @@ func ExampleProducer() {
 	// Output: 1000 readings are stored
 }
 
-// A consumer hands messages to a handler until its context ends.
+// A Consumer passes messages to a handler until its context ends.
 func ExampleConsumer() {
 	url, stop := serve()
 	defer stop()
@@ -152,11 +152,11 @@ func ExampleConsumer() {
 	}
 	err = consumer.Run(ctx, func(_ context.Context, m *client.Received) error {
 		if m.Attempt == 1 {
-			// Back in a moment; any other error takes the subscription's backoff.
+			// Redeliver shortly. Any other error uses the subscription's backoff.
 			return client.RetryAfter(10*time.Millisecond, errors.New("picture is not there yet"))
 		}
 		fmt.Printf("%s, attempt %d\n", m.Body, m.Attempt)
-		cancel() // a service would go on; the context's end drains and ends Run
+		cancel() // a service would keep running; canceling shuts Run down gracefully
 		return nil
 	})
 	if err != nil {
@@ -165,7 +165,7 @@ func ExampleConsumer() {
 	// Output: resize picture 1, attempt 2
 }
 
-// Errors are told apart by their codes.
+// Errors are distinguished by their codes.
 func ExampleAPIError() {
 	url, stop := serve()
 	defer stop()

@@ -10,11 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
-	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
 // inProcess is a transport to a server without a network, whose clock may differ from the client's.
@@ -37,20 +37,20 @@ func (p inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
 // simulated runs a test with the topic "t" and its ordered subscription "s", on a server whose clock is ahead by skew.
 func simulated(t *testing.T, skew time.Duration, config client.TopicConfig, test func(t *testing.T, c *client.Client)) {
 	synctest.Test(t, func(t *testing.T) {
-		clock := func() time.Time { return time.Now().Add(skew) }
-		system := system.New(system.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, clock, memblob.Options{}), Clock: clock})
-		c, err := client.New("http://127.0.0.1:8080", client.Options{HTTPClient: &http.Client{Transport: inProcess{rest.New(system, rest.Deps{}), clock}}})
-		succeeds(t, err)
+		s := testsys.New(teststore.New(t, teststore.Options{Start: time.Now().Add(skew), Running: true}), system.Deps{})
+		transport := inProcess{rest.New(s.Process.System, rest.Deps{}), s.Now}
+		c, err := client.New("http://127.0.0.1:8080", client.Options{HTTPClient: &http.Client{Transport: transport}})
+		noError(t, err)
 		defer c.Close()
 		_, err = c.CreateTopic(t.Context(), "t", config)
-		succeeds(t, err)
+		noError(t, err)
 		_, err = c.CreateSubscription(t.Context(), "t", "s", client.SubscriptionConfig{Ordering: client.Of(client.OrderingKey)})
-		succeeds(t, err)
+		noError(t, err)
 		test(t, c)
 	})
 }
 
-func succeeds(t *testing.T, err error) {
+func noError(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func produceBodies(t *testing.T, c *client.Client, ttls map[string]time.Duration
 		messages = append(messages, client.Message{Key: []byte("k"), Body: []byte(body), TTL: ttls[body]})
 	}
 	_, err := c.Produce(t.Context(), "t", messages, client.Guard{})
-	succeeds(t, err)
+	noError(t, err)
 }
 
 func TestMessageThatExpiresWhileItWaitsIsNotHandled(t *testing.T) {
@@ -73,16 +73,16 @@ func TestMessageThatExpiresWhileItWaitsIsNotHandled(t *testing.T) {
 			consumer, err := client.NewConsumer(c, "t", "s", client.ConsumerOptions{
 				Parallelism: 1, StopWhenEmpty: true, Wait: -1, OnError: func(err error) { reported = append(reported, err) },
 			})
-			succeeds(t, err)
+			noError(t, err)
 			err = consumer.Run(t.Context(), handle)
 			if len(reported) != 1 || !errors.Is(reported[0], client.ErrExpired) {
-				t.Errorf("OnError heard %v", reported)
+				t.Errorf("OnError got unexpected %v", reported)
 			}
 			return err
 		},
 		"reader": func(t *testing.T, c *client.Client, handle client.Handler) error {
 			reader, err := client.NewReader(c, "t", client.ReaderOptions{StopAtEnd: true})
-			succeeds(t, err)
+			noError(t, err)
 			return reader.Run(t.Context(), handle)
 		},
 	}
@@ -92,7 +92,7 @@ func TestMessageThatExpiresWhileItWaitsIsNotHandled(t *testing.T) {
 				simulated(t, skew, client.TopicConfig{}, func(t *testing.T, c *client.Client) {
 					produceBodies(t, c, map[string]time.Duration{"expired": 5 * time.Second, "in time": time.Minute}, "first", "expired", "in time", "last")
 					var handled []string
-					succeeds(t, run(t, c, func(_ context.Context, m *client.Received) error {
+					noError(t, run(t, c, func(_ context.Context, m *client.Received) error {
 						handled = append(handled, string(m.Body))
 						time.Sleep(10 * time.Second)
 						return nil
@@ -110,9 +110,9 @@ func TestConsumerDropsPurgedMessagesThatItHolds(t *testing.T) {
 	simulated(t, 0, client.TopicConfig{}, func(t *testing.T, c *client.Client) {
 		produceBodies(t, c, nil, "first", "purged")
 		consumer, err := client.NewConsumer(c, "t", "s", client.ConsumerOptions{Parallelism: 1, StopWhenEmpty: true, Wait: -1})
-		succeeds(t, err)
+		noError(t, err)
 		handled := 0
-		succeeds(t, consumer.Run(t.Context(), func(ctx context.Context, _ *client.Received) error {
+		noError(t, consumer.Run(t.Context(), func(ctx context.Context, _ *client.Received) error {
 			handled++
 			_, err := c.PurgeTopic(ctx, "t")
 			time.Sleep(time.Minute)
@@ -124,7 +124,7 @@ func TestConsumerDropsPurgedMessagesThatItHolds(t *testing.T) {
 	})
 }
 
-// The messages are too old by the clock only, so the group's count rests on what the reader reports.
+// The messages are too old only by the clock, so the group's count depends on what the reader reports.
 func TestReaderReportsDroppedMessages(t *testing.T) {
 	for _, group := range []string{"", "g"} {
 		simulated(t, 0, client.TopicConfig{Retention: &client.Retention{Age: client.Seconds(time.Minute)}}, func(t *testing.T, c *client.Client) {
@@ -135,15 +135,15 @@ func TestReaderReportsDroppedMessages(t *testing.T) {
 					reported = append(reported, *dropped)
 				}
 			}})
-			succeeds(t, err)
-			succeeds(t, reader.Run(t.Context(), func(context.Context, *client.Received) error {
+			noError(t, err)
+			noError(t, reader.Run(t.Context(), func(context.Context, *client.Received) error {
 				time.Sleep(time.Minute + 300*time.Millisecond) // ends between two checkpoints
 				return nil
 			}))
 			if len(reported) != 1 || reported[0].Offset != 1 || reported[0].Count != 2 {
-				t.Errorf("group %q: OnError heard %+v, want 2 from offset 1", group, reported)
+				t.Errorf("group %q: OnError got %+v, want 2 dropped from offset 1", group, reported)
 			}
-			if group != "" { // which also counts the first message: it was dropped before its checkpoint was stored
+			if group != "" { // the group also counts the first message, which was dropped before its checkpoint was stored
 				if status, err := c.GetReaderGroup(t.Context(), "t", group); err != nil || status.DroppedUnread != 3 {
 					t.Errorf("the group's status is %+v: %v", status, err)
 				}
@@ -159,7 +159,7 @@ func TestReaderReportsDropsBeforeALateFirstRead(t *testing.T) {
 		const sent = 20
 		for i := range sent {
 			_, err := c.Produce(t.Context(), "t", []client.Message{{Key: []byte{byte(i)}, Body: []byte("body")}}, client.Guard{})
-			succeeds(t, err)
+			noError(t, err)
 		}
 		var handled, dropped, reports uint64
 		reader, err := client.NewReader(c, "t", client.ReaderOptions{StopAtEnd: true, Parallelism: 1, OnError: func(err error) {
@@ -167,8 +167,8 @@ func TestReaderReportsDropsBeforeALateFirstRead(t *testing.T) {
 				dropped, reports = dropped+e.Count, reports+1
 			}
 		}})
-		succeeds(t, err)
-		succeeds(t, reader.Run(t.Context(), func(context.Context, *client.Received) error {
+		noError(t, err)
+		noError(t, reader.Run(t.Context(), func(context.Context, *client.Received) error {
 			if handled++; handled == 1 {
 				time.Sleep(2 * time.Minute)
 			}

@@ -21,39 +21,39 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// fault is what happens to one call.
+// fault is the failure to inject into one request.
 type fault struct {
-	// status, if set, is answered and nothing is applied; code and retryAfter (seconds) go with it.
+	// status, if set, is returned without applying the request, along with code and retryAfter (in seconds).
 	status     int
 	code       queue.Code
 	retryAfter string
 	// noBody leaves the API's error body out, as a gateway would; text is sent instead.
 	noBody bool
 	text   string
-	// lostBefore and lostAfter fail the call on its way there or back.
+	// lostBefore loses the request, and lostAfter loses the response.
 	lostBefore, lostAfter bool
-	// cut ends the answer's body after so many bytes, if not 0.
+	// cut, if not 0, truncates the response body to this many bytes.
 	cut int
-	// delay is how long the call takes, and late how long its answer.
+	// delay delays the request, and late delays its response.
 	delay, late time.Duration
-	// refuseHalf stores the first half of a batch and throttles the second, as one of two segments.
-	// A guarded call must come again for the second.
-	refuseHalf bool
+	// rejectHalf stores the first half of a batch and throttles the second, as if they went to two segments. A guarded
+	// request must be retried for the second half.
+	rejectHalf bool
 }
 
 var errLost = errors.New("connection reset")
 
-// fakeServer is a server in memory with one topic of one segment, that is called without a network.
-// It speaks enough of the API for the producer and the consumer, and fails as it is told.
+// fakeServer is an in-memory server with one topic of one segment, used without a network. It implements enough of the
+// API for the producer and the consumer, and injects faults.
 type fakeServer struct {
 	t       testing.TB
 	segment queue.SegmentID
 
-	// faults decides the fate of each call: verb is "messages", "claims", "put" and so on, n counts
-	// its calls from 0. Nil means no faults.
+	// faults, if not nil, chooses the fault for each request. verb is "messages", "claims", "put" and so on, and n
+	// counts the requests with that verb from 0.
 	faults func(verb string, n int) fault
 
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards the fields below
 	calls     map[string]int
 	log       []batch.Record // bodies are copies
 	producers map[string]producerState
@@ -62,7 +62,7 @@ type fakeServer struct {
 	visibility time.Duration
 	ordering   *string
 	byRef      bool
-	old        bool // claims take no receipts
+	old        bool // emulates a server that does not support acks in a claim
 	maxClaim   int
 	claimed    map[queue.Offset]*fakeClaim
 	next       queue.Offset
@@ -74,15 +74,15 @@ type fakeServer struct {
 	maxSeen    int
 	extended   int
 	corrupt    map[queue.Offset]bool
-	// refusing answers every other receipt with an error that is worth a retry; receipts counts them.
-	refusing bool
-	receipts int
+	// rejectReceipts fails every second receipt with a retryable error. receipts counts them.
+	rejectReceipts bool
+	receipts       int
 }
 
 type producerState struct {
 	sequence uint64
-	answer   any
-	// rest is how many records at the end of the batch are not stored yet; stored are the others.
+	response any
+	// rest is the number of records at the end of the batch that are not stored yet. stored describes the others.
 	rest   int
 	stored []wire.Run
 }
@@ -103,7 +103,7 @@ func newFake(t testing.TB) *fakeServer {
 	}
 }
 
-// client gives a client that calls the fake directly.
+// client returns a client that calls the fake directly.
 func (s *fakeServer) client(o Options) *Client {
 	s.t.Helper()
 	o.HTTPClient = &http.Client{Transport: s}
@@ -226,7 +226,7 @@ func (s *fakeServer) serve(w http.ResponseWriter, r *http.Request, verb string, 
 	}
 }
 
-// guard answers a repeated sequence from memory; it reports whether it did.
+// guard replays the response to a repeated sequence, and reports whether it did.
 func (s *fakeServer) guard(w http.ResponseWriter, id string, sequence uint64) bool {
 	last, ok := s.producers[id]
 	switch {
@@ -235,7 +235,7 @@ func (s *fakeServer) guard(w http.ResponseWriter, id string, sequence uint64) bo
 	case sequence < last.sequence:
 		failFake(w, queue.CodeSequenceOutOfOrder, "old")
 	default:
-		writeFake(w, 200, last.answer)
+		writeFake(w, 200, last.response)
 	}
 	return true
 }
@@ -257,13 +257,13 @@ func (s *fakeServer) produce(w http.ResponseWriter, r *http.Request, body []byte
 		return
 	}
 	first, n := 0, reader.Index().Count()
-	answer := wire.RunsAnswer{}
+	response := wire.RunsAnswer{}
 	if resumed {
 		first = n - last.rest
-		answer.Runs = slices.Clone(last.stored)
+		response.Runs = slices.Clone(last.stored)
 	}
 	take := n - first
-	if f.refuseHalf && take > 1 {
+	if f.rejectHalf && take > 1 {
 		take /= 2
 	}
 	run := wire.Run{First: first, Count: take, Segment: s.segment, Offset: queue.Offset(len(s.log)), CreatedAt: 1_700_000_000_000}
@@ -271,15 +271,15 @@ func (s *fakeServer) produce(w http.ResponseWriter, r *http.Request, body []byte
 		s.t.Error(err)
 	}
 	s.store(reader)
-	answer.Runs = append(answer.Runs, run)
-	state := producerState{sequence: sequence, rest: n - first - take, stored: slices.Clone(answer.Runs)}
+	response.Runs = append(response.Runs, run)
+	state := producerState{sequence: sequence, rest: n - first - take, stored: slices.Clone(response.Runs)}
 	if state.rest > 0 {
-		answer.Runs = append(answer.Runs, wire.Run{First: first + take, Count: state.rest, Error: &wire.Error{Code: queue.CodeThrottled, Retryable: true}})
+		response.Runs = append(response.Runs, wire.Run{First: first + take, Count: state.rest, Error: &wire.Error{Code: queue.CodeThrottled, Retryable: true}})
 	}
-	if state.answer = answer; id != "" {
+	if state.response = response; id != "" {
 		s.producers[id] = state
 	}
-	writeFake(w, 200, answer)
+	writeFake(w, 200, response)
 }
 
 func (s *fakeServer) store(reader *batch.Reader) {
@@ -333,11 +333,11 @@ func (s *fakeServer) references(w http.ResponseWriter, body []byte, key string) 
 	if s.guard(w, id, sequence) {
 		return
 	}
-	answer := wire.ProduceAnswer{}
+	response := wire.ProduceAnswer{}
 	for _, ref := range in.References {
 		data, ok := s.objects[ref.Object]
 		if sum := fmt.Sprintf("crc32c:%08x", crc32.Checksum(data, castagnoli())); !ok || ref.Checksum != sum || *ref.Size != int64(len(data)) {
-			answer.Results = append(answer.Results, wire.ProduceResult{Error: &wire.Error{Code: queue.CodeObjectInvalid}})
+			response.Results = append(response.Results, wire.ProduceResult{Error: &wire.Error{Code: queue.CodeObjectInvalid}})
 			continue
 		}
 		before := len(s.log)
@@ -352,13 +352,13 @@ func (s *fakeServer) references(w http.ResponseWriter, body []byte, key string) 
 			s.log = append(s.log, batch.Record{Key: mustBase64(ref.KeyBase64), Body: data})
 		}
 		for i := before; i < len(s.log); i++ {
-			answer.Results = append(answer.Results, wire.ProduceResult{ID: MessageID{Segment: s.segment, Offset: queue.Offset(i)}.String()})
+			response.Results = append(response.Results, wire.ProduceResult{ID: MessageID{Segment: s.segment, Offset: queue.Offset(i)}.String()})
 		}
 	}
 	if id != "" {
-		s.producers[id] = producerState{sequence: sequence, answer: answer}
+		s.producers[id] = producerState{sequence: sequence, response: response}
 	}
-	writeFake(w, 200, answer)
+	writeFake(w, 200, response)
 }
 
 func mustBase64(s string) []byte {
@@ -369,7 +369,7 @@ func mustBase64(s string) []byte {
 	return b
 }
 
-// bodies gives the log's bodies as text.
+// bodies returns the log's bodies as text.
 func (s *fakeServer) bodies() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -380,7 +380,7 @@ func (s *fakeServer) bodies() []string {
 	return out
 }
 
-// byKey gives, for each key, the bodies in order of the log.
+// byKey returns the bodies of each key, in log order.
 func (s *fakeServer) byKey() map[string][]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -561,7 +561,7 @@ func (s *fakeServer) each(text string, do func(queue.Offset, *fakeClaim)) wire.R
 	if err != nil {
 		return wire.ReceiptResult{Error: &wire.Error{Code: queue.CodeInvalidArgument}}
 	}
-	if s.receipts++; s.refusing && s.receipts%2 == 1 {
+	if s.receipts++; s.rejectReceipts && s.receipts%2 == 1 {
 		return wire.ReceiptResult{Error: &wire.Error{Code: queue.CodeThrottled, Retryable: true}}
 	}
 	for o := r.Lo; o < r.Hi; o++ {
@@ -583,9 +583,9 @@ func (s *fakeServer) extend(w http.ResponseWriter, body []byte) {
 	}
 	s.extended++
 	until := time.Now().Add(time.Duration(*in.VisibilityTimeout * float64(time.Second)))
-	var answer wire.ReceiptsAnswer
+	var response wire.ReceiptsAnswer
 	for _, text := range in.Receipts {
-		answer.Results = append(answer.Results, s.each(text, func(_ queue.Offset, c *fakeClaim) { c.until = until }))
+		response.Results = append(response.Results, s.each(text, func(_ queue.Offset, c *fakeClaim) { c.until = until }))
 	}
-	writeFake(w, 200, answer)
+	writeFake(w, 200, response)
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/spillwaytest"
 )
 
-// TestConsumerOutlastsSkipping: an answer that is empty because of the filter's bound does not end a run.
-func TestConsumerOutlastsSkipping(t *testing.T) {
+// A response that is empty only because the filter has more messages to skip does not end a run.
+func TestConsumerContinuesWhileFilterSkips(t *testing.T) {
 	c, ctx := spillwaytest.Start(t, "orders").Client, t.Context()
 	check := func(_ any, err error) {
 		t.Helper()

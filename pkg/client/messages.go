@@ -15,29 +15,28 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// PeekOptions say where to start and what to include. The zero value starts with the oldest message of each
-// segment.
+// PeekOptions are the optional arguments of Peek. The zero value starts with the oldest message of each segment.
 type PeekOptions struct {
-	// Segment and Offset begin at one place of one segment.
+	// Segment and Offset start at a given position in one segment.
 	Segment queue.SegmentID
 	Offset  queue.Offset
-	// From begins with the messages created at that time or after it.
+	// From starts with the messages created at or after that time.
 	From time.Time
-	// IncludeDelayed shows messages that wait for their visible time, too.
+	// IncludeDelayed also returns messages that are not visible yet.
 	IncludeDelayed bool
-	// Subscription shows only messages that its filter matches, consumed or not. A page may then be empty and not the last.
+	// Subscription returns only messages that match the subscription's filter, whether or not they were consumed. A
+	// page may then be empty without being the last.
 	Subscription string
-	// Limit is the number of messages of a page, 1 to queue.MaxPageSize; 0 takes the server's
-	// default.
+	// Limit is the maximum number of messages per page, 1 to queue.MaxPageSize. Default: the server's.
 	Limit int
-	// Cursor continues a peek: a Page's NextCursor.
+	// Cursor is the NextCursor of the previous Page.
 	Cursor string
 }
 
-// Page is a part of a listing of messages.
+// Page is one page of a message listing.
 type Page struct {
 	Messages []*Received
-	// NextCursor continues the listing; empty at its end.
+	// NextCursor continues the listing. It is empty on the last page.
 	NextCursor string
 }
 
@@ -46,7 +45,7 @@ func (c *Client) Peek(ctx context.Context, topic string, o PeekOptions) (*Page, 
 	q := url.Values{}
 	if o.Segment != "" {
 		q.Set("segment", string(o.Segment))
-		if o.Offset > 0 { // with From there must be none
+		if o.Offset > 0 { // the server rejects an offset combined with From
 			q.Set("offset", strconv.FormatUint(uint64(o.Offset), 10))
 		}
 	}
@@ -59,7 +58,7 @@ func (c *Client) Peek(ctx context.Context, topic string, o PeekOptions) (*Page, 
 	if o.IncludeDelayed {
 		q.Set("include_delayed", "true")
 	}
-	return c.messagePage(ctx, topic, &call{op: "peek", path: topicPath(topic, "messages"), query: q}, o.Limit, o.Cursor)
+	return c.messagePage(ctx, topic, &request{op: "peek", path: topicPath(topic, "messages"), query: q}, o.Limit, o.Cursor)
 }
 
 // PeekAll iterates over all messages that Peek would return page by page. o.Limit is the size of a page.
@@ -91,62 +90,64 @@ func allMessages(cursor string, read func(cursor string) (*Page, error)) iter.Se
 }
 
 // messagePage reads one page of messages. A page of delayed messages has the same fields.
-func (c *Client) messagePage(ctx context.Context, topic string, call *call, limit int, cursor string) (*Page, error) {
+func (c *Client) messagePage(ctx context.Context, topic string, r *request, limit int, cursor string) (*Page, error) {
 	if limit > 0 {
-		call.query.Set("limit", strconv.Itoa(limit))
+		r.query.Set("limit", strconv.Itoa(limit))
 	}
 	if cursor != "" {
-		call.query.Set("cursor", cursor)
+		r.query.Set("cursor", cursor)
 	}
-	var answer wire.MessageList
-	call.method, call.out = http.MethodGet, &answer
-	if err := c.onTopic(ctx, topic, call); err != nil {
+	var response wire.MessageList
+	r.method, r.out = http.MethodGet, &response
+	if err := c.onTopic(ctx, topic, r); err != nil {
 		return nil, err
 	}
-	list, err := receivedList(c, call.op, answer.Messages)
+	list, err := receivedList(c, r.op, response.Messages)
 	if err != nil {
 		return nil, err
 	}
-	return &Page{Messages: list, NextCursor: answer.NextCursor}, nil
+	return &Page{Messages: list, NextCursor: response.NextCursor}, nil
 }
 
-// GetMessage returns one message; ErrMessageNotFound if it does not exist or has expired.
+// GetMessage returns one message. The error is ErrMessageNotFound if it does not exist or has expired.
 func (c *Client) GetMessage(ctx context.Context, topic string, id MessageID) (*Received, error) {
-	return c.oneMessage(ctx, topic, &call{op: "get message", method: http.MethodGet, path: topicPath(topic, "messages", id.String())})
+	return c.oneMessage(ctx, topic, &request{op: "get message", method: http.MethodGet, path: topicPath(topic, "messages", id.String())})
 }
 
-// oneMessage makes a call that gives a message.
-func (c *Client) oneMessage(ctx context.Context, topic string, call *call) (*Received, error) {
-	var answer wire.Message
-	call.out = &answer
-	if err := c.onTopic(ctx, topic, call); err != nil {
+// oneMessage sends a request whose response is a single message.
+func (c *Client) oneMessage(ctx context.Context, topic string, r *request) (*Received, error) {
+	var response wire.Message
+	r.out = &response
+	if err := c.onTopic(ctx, topic, r); err != nil {
 		return nil, err
 	}
-	return receivedOfJSON(c, call.op, &answer)
+	return receivedOfJSON(c, r.op, &response)
 }
 
-// RecordsOptions say which part of a segment to read.
+// RecordsOptions select the part of a segment that ReadRecords reads.
 type RecordsOptions struct {
 	Segment queue.SegmentID
-	// Offset is where to begin.
+	// Offset is the first offset to read.
 	Offset queue.Offset
-	// Limit is the number of records, 1 to queue.MaxPageSize; 0 takes the server's default.
+	// Limit is the maximum number of records, 1 to queue.MaxPageSize. Default: the server's.
 	Limit int
-	// Wait is how long to wait for a first record at the segment's end, 0 to queue.MaxWait.
+	// Wait is how long to wait for a record at the end of the segment, 0 to queue.MaxWait.
 	Wait time.Duration
-	// TopicID, if set, is the topic that Offset belongs to: ErrTopicReplaced if the name means another.
+	// TopicID, if set, is the topic that Offset belongs to. The error is ErrTopicReplaced if the name now refers to
+	// another topic.
 	TopicID queue.TopicID
-	// IncludeRedriven also returns the messages that were redriven to a single subscription, which readers of the log skip.
+	// IncludeRedriven also returns the messages that were redriven to a single subscription, which readers of the log
+	// skip.
 	IncludeRedriven bool
 }
 
 // Records is a part of a segment, in order of offset.
 type Records struct {
 	Messages []*Received
-	// NextOffset is where to read on; it moves past records that have expired, too.
+	// NextOffset is the offset for the next read. It also advances past expired records.
 	NextOffset queue.Offset
-	// EndOfSegment: the segment is sealed and NextOffset is its end; read on in Successors. If there are none, the
-	// topic is sealed.
+	// EndOfSegment reports that the segment is sealed and that NextOffset is its end. Reading continues in Successors.
+	// If there are no successors, the topic is sealed.
 	EndOfSegment bool
 	Successors   []queue.SegmentID
 	// Dropped is how many messages from the requested offset on were dropped by truncation, a purge or retention.
@@ -176,7 +177,7 @@ func (c *Client) records(ctx context.Context, topic string, o RecordsOptions, at
 		q.Set("include_redriven", "true")
 	}
 	out := new(Records)
-	err := c.onTopic(ctx, topic, &call{
+	err := c.onTopic(ctx, topic, &request{
 		op: "read records", method: http.MethodGet, path: topicPath(topic, "segments", string(o.Segment), "records"),
 		query: q, accept: wire.MediaTypeBatch, wait: o.Wait, attempts: attempts,
 		read: func(resp *http.Response) error { return c.readRecords(ctx, resp, out) },
@@ -191,7 +192,7 @@ func formatSeconds(d time.Duration) string {
 	return strconv.FormatFloat(d.Seconds(), 'f', -1, 64)
 }
 
-// readRecords decodes the stream of frames and what the headers say besides.
+// readRecords decodes the headers and the frames of a records response.
 func (c *Client) readRecords(ctx context.Context, resp *http.Response, out *Records) error {
 	*out = Records{}
 	next, err := strconv.ParseUint(resp.Header.Get(wire.HeaderNextOffset), 10, 64)
@@ -206,7 +207,7 @@ func (c *Client) readRecords(ctx context.Context, resp *http.Response, out *Reco
 			out.Successors = append(out.Successors, queue.SegmentID(id))
 		}
 	}
-	f := frames{client: c, limit: queue.MaxBatchRecords, op: "read records"}
+	f := frameCollector{client: c, limit: queue.MaxBatchRecords, op: "read records"}
 	err = f.readAll(ctx, resp.Body)
 	out.Messages = f.messages
 	return err
@@ -216,13 +217,13 @@ func (c *Client) readRecords(ctx context.Context, resp *http.Response, out *Reco
 func (c *Client) ListDelayed(ctx context.Context, topic string) iter.Seq2[*Received, error] {
 	return allMessages("", func(cursor string) (*Page, error) {
 		return c.messagePage(ctx, topic,
-			&call{op: "list delayed", path: topicPath(topic, "delayed"), query: url.Values{}}, queue.DefaultPageSize, cursor)
+			&request{op: "list delayed", path: topicPath(topic, "delayed"), query: url.Values{}}, queue.DefaultPageSize, cursor)
 	})
 }
 
-// DelayedEdit changes a delayed message; what is nil stays as it is.
+// DelayedEdit describes changes to a delayed message. Nil fields are left unchanged.
 type DelayedEdit struct {
-	// Body replaces the body if it is not nil; an empty one is allowed.
+	// Body replaces the body if it is not nil. It may be empty.
 	Body []byte
 	// Headers replace all headers if they are not nil.
 	Headers map[string]string
@@ -230,8 +231,8 @@ type DelayedEdit struct {
 	Delay *time.Duration
 }
 
-// EditDelayed changes a message that is not visible yet, and returns it without its body; ErrAlreadyPromoted if
-// it is visible already.
+// EditDelayed changes a message that is not visible yet, and returns it without its body. The error is
+// ErrAlreadyPromoted if the message is already visible.
 func (c *Client) EditDelayed(ctx context.Context, topic, id string, edit DelayedEdit) (*Received, error) {
 	patch := wire.DelayedPatch{Headers: edit.Headers}
 	if edit.Body != nil {
@@ -240,18 +241,19 @@ func (c *Client) EditDelayed(ctx context.Context, topic, id string, edit Delayed
 	if edit.Delay != nil {
 		patch.Delay = Seconds(*edit.Delay)
 	}
-	return c.oneMessage(ctx, topic, &call{op: "edit delayed", method: http.MethodPatch, path: topicPath(topic, "delayed", id), in: &patch})
+	return c.oneMessage(ctx, topic, &request{op: "edit delayed", method: http.MethodPatch, path: topicPath(topic, "delayed", id), in: &patch})
 }
 
-// CancelDelayed removes a message that is not visible yet; ErrAlreadyPromoted if it is visible already. If a
-// retry after a lost answer finds no message, the first call removed it, and there is no error.
+// CancelDelayed removes a message that is not visible yet. The error is ErrAlreadyPromoted if the message is already
+// visible. If a retry after a lost response finds no message, CancelDelayed assumes that the earlier attempt removed it
+// and returns nil.
 func (c *Client) CancelDelayed(ctx context.Context, topic, id string) error {
-	return c.onTopic(ctx, topic, &call{
+	return c.onTopic(ctx, topic, &request{
 		op: "cancel delayed", method: http.MethodDelete, path: topicPath(topic, "delayed", id),
 	})
 }
 
-// GetDelayed returns one delayed message; ErrAlreadyPromoted if it is visible already.
+// GetDelayed returns one delayed message. The error is ErrAlreadyPromoted if the message is already visible.
 func (c *Client) GetDelayed(ctx context.Context, topic, id string) (*Received, error) {
-	return c.oneMessage(ctx, topic, &call{op: "get delayed", method: http.MethodGet, path: topicPath(topic, "delayed", id)})
+	return c.oneMessage(ctx, topic, &request{op: "get delayed", method: http.MethodGet, path: topicPath(topic, "delayed", id)})
 }

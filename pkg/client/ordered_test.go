@@ -13,8 +13,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestOrderedConsumer: of an ordered subscription a handler has one message of a key at a time, in order,
-// though other keys are at work beside it; what follows one that failed goes back, and comes again.
+// With an ordered subscription, the messages of a key are handled one at a time and in order, while other keys are
+// handled concurrently. Messages after a failed one are released and redelivered.
 func TestOrderedConsumer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -32,7 +32,7 @@ func TestOrderedConsumer(t *testing.T) {
 		r := consume(t, s, ConsumerOptions{Parallelism: 8}, func(ctx context.Context, m *Received) error {
 			key := string(m.Key)
 			mu.Lock()
-			if busy[key] && (key != "k1" || !failed) { // the fake's later answers know no order
+			if busy[key] && (key != "k1" || !failed) { // the fake does not order redeliveries
 				t.Errorf("two messages of %s at once", key)
 			}
 			busy[key] = true
@@ -55,12 +55,12 @@ func TestOrderedConsumer(t *testing.T) {
 			t.Error(err)
 		}
 		if most != keys {
-			t.Errorf("%d keys at work at once, want %d", most, keys)
+			t.Errorf("%d keys were handled concurrently, want %d", most, keys)
 		}
 		for key, offsets := range seen {
 			for i, off := range offsets {
 				if (key != "k1" || i < 4) && off != queue.Offset(i*keys+int(key[1]-'0')) {
-					t.Errorf("%s came as %v", key, offsets)
+					t.Errorf("key %s was delivered in the order %v", key, offsets)
 					break
 				}
 			}
@@ -78,13 +78,14 @@ func TestOrderedConsumer(t *testing.T) {
 			}
 		}
 		if back != each-4 {
-			t.Errorf("%d messages went back behind the one that failed, want %d", back, each-4)
+			t.Errorf("%d messages were released behind the failed one, want %d", back, each-4)
 		}
 	})
 }
 
-// TestProducerContinues: a Producer that repeats what one with the same ID has sent stores only the rest, in the same segment.
-func TestProducerContinues(t *testing.T) {
+// A Producer that resends the messages of an earlier one with the same ID stores only the new ones, in the same
+// segment.
+func TestProducerWithSameIDResumes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
@@ -99,7 +100,7 @@ func TestProducerContinues(t *testing.T) {
 			closeProducer(t, p)
 		}
 		send(0, "a", "b", "c", "d")
-		send(2, "c", "d", "e", "f") // c and d were under way when the first one ended
+		send(2, "c", "d", "e", "f") // c and d were in flight when the first producer ended
 		var got []string
 		for i := range s.log {
 			got = append(got, string(s.log[i].Body))
@@ -112,6 +113,6 @@ func TestProducerContinues(t *testing.T) {
 		}
 	})
 	if _, err := NewProducer(newFake(t).client(Options{}), "orders", ProducerOptions{ID: "copy"}); !queue.Is(err, queue.KindInvalid) {
-		t.Errorf("an ID without order: %v", err)
+		t.Errorf("ID without Ordered: got %v, want KindInvalid", err)
 	}
 }

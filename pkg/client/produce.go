@@ -3,7 +3,9 @@ package client
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -18,55 +20,58 @@ import (
 
 // Message is one message to produce. Key and Body must not change until the message has its result.
 type Message struct {
-	// Key is the partition key, at most queue.MaxKeyBytes; messages of one key keep their order.
-	// Without it the topic's partition_key rule decides, and without that any segment will do.
+	// Key is the partition key, at most queue.MaxKeyBytes. Messages with the same key keep their order. If Key is
+	// empty, the topic's partition_key rule applies; without such a rule the message may go to any segment.
 	Key  []byte
 	Body []byte
 	// Headers are bounded by queue.MaxHeaders and queue.MaxHeadersBytes.
 	Headers map[string]string
-	// Delay is the message's own delay, 0 to the topic's max_delay; nil takes the topic's default.
-	// A topic without default delay ignores it unless its config allows delays: then the result has the warning delay_ignored.
+	// Delay is how long the message stays invisible, 0 to the topic's max_delay. Nil takes the topic's default. A topic
+	// without a default delay ignores Delay unless its config allows delays, and the result then has the warning
+	// "delay_ignored".
 	Delay *time.Duration
-	// TTL is the message's life from its creation, to milliseconds, up to queue.MaxTTL; 0 takes the
-	// topic's default.
+	// TTL is the message's time to live from its creation, with millisecond precision, up to queue.MaxTTL. Zero takes
+	// the topic's default.
 	TTL time.Duration
-	// DedupID keeps out later messages with the same one, for the topic's dedup_window.
+	// DedupID, if set, suppresses later messages with the same DedupID for the topic's dedup_window.
 	DedupID string
 }
 
-// Result is what became of one message.
+// Result is the outcome of producing one message.
 type Result struct {
-	// ID names the message if it is in a segment; Delayed if it waits for its visible time. Both
-	// are zero if Err is set.
+	// ID is set if the message was appended to a segment, and Delayed if it is not visible yet. Both are zero if Err is
+	// set.
 	ID      MessageID
 	Delayed DelayedID
-	// Created is the commit time, Visible when the message becomes claimable; Expires is zero if it
-	// never does.
+	// Created is the commit time, and Visible is when the message becomes claimable. Expires is zero if the message
+	// never expires.
 	Created, Visible, Expires time.Time
-	// Warnings are words such as "delay_ignored". They are shared and must not be changed.
+	// Warnings are codes such as "delay_ignored". The slice is shared between results and must not be modified.
 	Warnings []string
-	// Err says why the message was refused: an *APIError, or what a Producer gave up with.
+	// Err is the reason why the message failed: an *APIError, or the error with which a Producer stopped retrying.
 	Err error
-	// Duplicate: a message with the same DedupID was stored before. The id and the times are that one's.
+	// Duplicate reports that a message with the same DedupID was stored earlier. The id and the times are those of the
+	// earlier message.
 	Duplicate bool
 }
 
-// Guard makes a produce call safe to repeat: either a producer id with a sequence, which starts at 1 and grows
-// with each call, or an Idempotency-Key. A repeated call must have the same messages. It also has the call's conditions,
-// which alone do not make it safe to repeat.
+// Guard makes a produce request safe to retry, and holds its conditions. Set either ProducerID and Sequence, which
+// starts at 1 and increases with each request, or IdempotencyKey. A repeated request must have the same messages. The
+// conditions Fence and ExpectedOffset do not by themselves make a request safe to retry.
 type Guard struct {
 	ProducerID     string
 	Sequence       uint64
 	IdempotencyKey string
-	// Fence is the token of the topic's exclusive writer (Client.FenceTopic).
+	// Fence is the fencing token of the topic's exclusive writer (see Client.FenceTopic).
 	Fence string
-	// ExpectedOffset stores all messages or none, and only if each of these segments is open and has that next offset; otherwise
-	// the error is ErrOffsetMismatch, with APIError.Current. It names all segments that the messages go to. Produce sends those
-	// without a key to the first by id. It is a pointer so that guards can be compared.
+	// ExpectedOffset makes the request atomic and conditional: the messages are stored only if each listed segment is
+	// open and has the given next offset. Otherwise the error is ErrOffsetMismatch, with APIError.Current set. It must
+	// list every segment that the messages go to. Produce sends messages without a key to the listed segment with the
+	// lowest id. The field is a pointer so that Guard is comparable.
 	ExpectedOffset *Offsets
 }
 
-func (g Guard) set() bool { return g.ProducerID != "" || g.IdempotencyKey != "" }
+func (g Guard) idempotent() bool { return g.ProducerID != "" || g.IdempotencyKey != "" }
 
 func (g Guard) producer() *wire.Producer {
 	if g.ProducerID == "" {
@@ -75,9 +80,9 @@ func (g Guard) producer() *wire.Producer {
 	return &wire.Producer{ID: g.ProducerID, Sequence: &g.Sequence}
 }
 
-// Produce sends messages in one call and returns a result for each, in order: a refused message does not affect
-// the others. The error is about the whole call. Without a guard, a call whose answer is lost is not retried,
-// and the error is of KindOutcomeUnknown. Use a Producer for a stream of messages.
+// Produce sends messages in one request and returns a result for each, in order. A rejected message does not affect the
+// others; the returned error applies to the whole request. Without a guard, a request whose response is lost is not
+// retried, and the error is of KindOutcomeUnknown. Use a Producer for a stream of messages.
 func (c *Client) Produce(ctx context.Context, topic string, messages []Message, guard Guard) ([]Result, error) {
 	if guard.ExpectedOffset != nil {
 		return c.produceIf(ctx, topic, messages, guard)
@@ -85,7 +90,7 @@ func (c *Client) Produce(ctx context.Context, topic string, messages []Message, 
 	enc := batch.NewEncoder(batch.Options{})
 	results := make([]Result, len(messages))
 	added := make([]int, 0, len(messages))
-	nonce, slot := c.identity(topic, guard)
+	nonce, slot := c.batchIdentity(topic, guard)
 	for i := range messages {
 		rec, err := recordOf(&messages[i], slot)
 		if err == nil {
@@ -117,10 +122,10 @@ func (c *Client) Produce(ctx context.Context, topic string, messages []Message, 
 	return results, nil
 }
 
-// identity gives a batch's nonce and the slot of its records without a key: random ones, or, under a
-// guard, the same for the same call, because a repetition is known by its bytes.
-func (c *Client) identity(topic string, guard Guard) (nonce [batch.NonceSize]byte, slot queue.Slot) {
-	if !guard.set() {
+// batchIdentity returns a batch's nonce and the slot for its records without a key. Without a guard they are random.
+// With a guard they are derived from it, because the server recognizes a repeated request by its bytes.
+func (c *Client) batchIdentity(topic string, guard Guard) (nonce [batch.NonceSize]byte, slot queue.Slot) {
+	if !guard.idempotent() {
 		return c.ids.Nonce(), c.jitter.slot(queue.Ring())
 	}
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %d %q", topic, guard.ProducerID, guard.Sequence, guard.IdempotencyKey))
@@ -128,7 +133,7 @@ func (c *Client) identity(topic string, guard Guard) (nonce [batch.NonceSize]byt
 	return nonce, queue.Slot(binary.LittleEndian.Uint16(sum[batch.NonceSize:]))
 }
 
-// recordOf gives a message the form of the batch format; slot is for one without a key.
+// recordOf converts a message to a batch record. slot is used if the message has no key.
 func recordOf(m *Message, slot queue.Slot) (batch.Record, error) {
 	headers, err := batch.MakeHeaders(m.Headers)
 	if err != nil {
@@ -157,37 +162,37 @@ func (c *Client) ProduceBatch(ctx context.Context, topic string, encoded []byte,
 	return c.produceBatch(ctx, topic, encoded, guard, 0)
 }
 
-// produceBatch sends an encoded batch. attempts is as in call.
+// produceBatch sends an encoded batch. attempts overrides RetryPolicy.Attempts unless it is 0.
 func (c *Client) produceBatch(ctx context.Context, topic string, encoded []byte, guard Guard, attempts int) ([]Result, error) {
 	h, err := batch.ParseHeader(encoded)
 	if err != nil {
 		return nil, err
 	}
-	var answer wire.RunsAnswer
-	call := &call{
+	var response wire.RunsAnswer
+	r := &request{
 		op: opProduce, method: http.MethodPost, path: topicPath(topic, "messages"), body: encoded, mediaType: wire.MediaTypeBatch,
-		out: &answer, guard: guard, repeatable: guard.set(), attempts: attempts,
+		out: &response, guard: guard, idempotent: guard.idempotent(), attempts: attempts,
 	}
 	if guard.ExpectedOffset != nil {
-		call.query = url.Values{wire.QueryExpectedOffset: {guard.ExpectedOffset.String()}}
+		r.query = url.Values{wire.QueryExpectedOffset: {guard.ExpectedOffset.String()}}
 	}
-	if err := c.onProduce(ctx, topic, call); err != nil {
+	if err := c.onProduce(ctx, topic, r); err != nil {
 		return nil, err
 	}
 	out := make([]Result, h.Records)
-	return out, expand(call.op, answer.Runs, out)
+	return out, expand(r.op, response.Runs, out)
 }
 
-// onProduce makes a call that may be repeated only under a guard.
-func (c *Client) onProduce(ctx context.Context, topic string, call *call) error {
+// onProduce sends a produce request, and logs a warning the first time that a topic ignores a delay.
+func (c *Client) onProduce(ctx context.Context, topic string, r *request) error {
 	if err := queue.ValidateTopicName("topic", topic); err != nil {
 		return err
 	}
-	if _, err := c.do(ctx, call); err != nil {
+	if _, err := c.do(ctx, r); err != nil {
 		return err
 	}
 	var ignored bool
-	switch out := call.out.(type) {
+	switch out := r.out.(type) {
 	case *wire.RunsAnswer:
 		ignored = slices.ContainsFunc(out.Runs, func(r wire.Run) bool { return slices.Contains(r.Warnings, delayIgnored) })
 	case *wire.ProduceAnswer:
@@ -196,16 +201,16 @@ func (c *Client) onProduce(ctx context.Context, topic string, call *call) error 
 	if !ignored {
 		return nil
 	}
-	if _, told := c.ignoring.LoadOrStore(topic, true); !told {
+	if _, reported := c.delayWarned.LoadOrStore(topic, true); !reported {
 		c.logger.WarnContext(ctx, `the topic ignored the delay of messages; its config allows delays with "delays": "allowed"`, "topic", topic)
 	}
 	return nil
 }
 
-// delayIgnored is the warning of a message whose delay did not count.
+// delayIgnored is the warning for a message whose delay the topic ignored.
 const delayIgnored = "delay_ignored"
 
-// expand gives each record its result. Runs must cover every record once.
+// expand converts the runs of a response to one result per record. The runs must cover every record exactly once.
 func expand(op string, runs []wire.Run, out []Result) error {
 	covered := 0
 	for i := range runs {
@@ -255,7 +260,7 @@ func expandRun(op string, r *wire.Run, out []Result) error {
 	return nil
 }
 
-// resultOf gives the result of a message that went by reference.
+// resultOf converts one result of a JSON produce response.
 func resultOf(op string, in *wire.ProduceResult) (Result, error) {
 	r := wire.Run{
 		DelayedID: in.DelayedID, CreatedAt: in.CreatedAt, VisibleAt: in.VisibleAt, ExpiresAt: in.ExpiresAt, Warnings: in.Warnings, Error: in.Error,
@@ -273,4 +278,54 @@ func resultOf(op string, in *wire.ProduceResult) (Result, error) {
 		return Result{}, malformed(op, err)
 	}
 	return out[0], nil
+}
+
+// expected returns the expected offsets, or nil if the request is unconditional. A condition that names no segment is
+// passed on, for the server to reject.
+func (g Guard) expected() Offsets {
+	switch {
+	case g.ExpectedOffset == nil:
+		return nil
+	case *g.ExpectedOffset == nil:
+		return Offsets{}
+	}
+	return *g.ExpectedOffset
+}
+
+// produceIf is Produce with expected offsets. It sends JSON rather than a batch: in a batch, a message without a key
+// would need a slot of one of the named segments, and only the server knows their slot ranges.
+func (c *Client) produceIf(ctx context.Context, topic string, messages []Message, guard Guard) ([]Result, error) {
+	req := wire.ProduceRequest{
+		Messages: make([]wire.MessageIn, len(messages)), Producer: guard.producer(), Fence: guard.Fence, ExpectedOffset: guard.expected(),
+	}
+	for i := range messages {
+		m, in := &messages[i], &req.Messages[i]
+		// Validate here, because encoding/json would silently replace invalid UTF-8.
+		if err := queue.ValidateHeaders(fmt.Sprintf("messages[%d].headers", i), m.Headers); err != nil {
+			return nil, err
+		}
+		in.KeyBase64, in.BodyBase64 = base64.StdEncoding.EncodeToString(m.Key), base64.StdEncoding.AppendEncode(nil, m.Body)
+		in.Headers, in.DedupID = m.Headers, m.DedupID
+		if m.Delay != nil {
+			in.Delay = Seconds(*m.Delay)
+		}
+		if m.TTL != 0 {
+			in.TTL = Seconds(m.TTL)
+		}
+	}
+	body, err := json.Marshal(&req)
+	if err != nil {
+		return nil, &queue.Error{Op: opProduce, Kind: queue.KindInvalid, Message: "cannot be encoded as JSON", Err: err}
+	}
+	if int64(len(body)) > c.maxBody {
+		return nil, queue.TooLarge("messages", c.maxBody, int64(len(body)))
+	}
+	results, err := c.produceJSON(ctx, topic, &request{
+		op: opProduce, method: http.MethodPost, path: topicPath(topic, "messages"), body: body, mediaType: wire.MediaTypeJSON,
+		guard: guard, idempotent: guard.idempotent(),
+	})
+	if err == nil && len(results) != len(messages) {
+		return nil, malformed(opProduce, errCount(len(results), len(messages)))
+	}
+	return results, err
 }

@@ -22,11 +22,11 @@ const (
 	defaultBatchMessages = 500
 	defaultBatchBytes    = 1 << 20
 	defaultLinger        = 5 * time.Millisecond
-	// An upload and a reference to it are worth their calls from some megabytes on.
+	// Uploading a batch and submitting its reference takes extra requests, which pay off from a few megabytes.
 	defaultFileMessages = 5000
 	defaultFileBytes    = 8 << 20
 	defaultFileLinger   = 50 * time.Millisecond
-	// An ordered producer makes one call at a time, so it says more in each.
+	// An ordered producer has only one request in flight, so its batches are larger.
 	defaultOrderedMessages = 5000
 	defaultOrderedBytes    = 4 << 20
 	defaultReferenceAbove  = 1 << 20
@@ -34,13 +34,13 @@ const (
 	maxLanes               = 64
 	defaultInFlight        = 64 << 20
 	defaultDeliveryTimeout = 2 * time.Minute
-	// maxDeliveryTimeout is less than queue.ProducerWindow: beyond it the server may have forgotten the sequence that a retry
-	// comes with.
+	// maxDeliveryTimeout is less than queue.ProducerWindow, after which the server may have forgotten the sequence
+	// number of a retried request.
 	maxDeliveryTimeout = 10 * time.Minute
 
-	// messageOverhead is what a message costs in memory besides its bytes.
+	// messageOverhead estimates the memory that a message uses in addition to its own bytes.
 	messageOverhead = 512
-	// maxFailures bounds the errors that a Flush lists one by one.
+	// maxFailures limits the errors that Flush lists individually.
 	maxFailures = 16
 )
 
@@ -51,33 +51,34 @@ type ProducerOptions struct {
 	// MaxBatchBytes limits the bytes of a batch before compression, up to 1 GiB. Default: 1 MiB. An encoded
 	// batch that is larger than Options.MaxRequestBytes is uploaded and submitted by reference.
 	MaxBatchBytes int64
-	// Linger is how long a message waits for others to join its batch. Default: 5 ms; negative for not at all.
-	// A full batch does not wait.
+	// Linger is how long a message waits for others to join its batch. Default: 5 ms; a negative value disables
+	// waiting. A full batch does not wait.
 	Linger time.Duration
-	// Codec is how bodies are stored: batch.CodecNone or batch.CodecZstd.
+	// Codec is the compression of bodies: batch.CodecNone, the default, or batch.CodecZstd.
 	Codec batch.Codec
 	// ReferenceAbove is the size above which a body is uploaded on its own and submitted by reference, up to
 	// queue.MaxInlineMessageBytes. Default: 1 MiB, the default of a topic's max_message_bytes.
 	ReferenceAbove int64
-	// ByReference uploads every batch and submits it by reference, so that no body passes through the
-	// server. Batches are then larger unless set: 5000 messages, 8 MiB, and a Linger of 50 ms.
+	// ByReference uploads every batch and submits it by reference, so that no body passes through the server. It
+	// changes the defaults for a batch to 5000 messages, 8 MiB and a Linger of 50 ms.
 	ByReference bool
-	// Lanes is the number of calls in parallel, 1 to 64. Default: 4. To the server, each lane is a producer of
-	// its own.
+	// Lanes is the number of parallel requests, 1 to 64. Default: 4. The server sees each lane as a separate producer.
 	Lanes int
-	// Ordered stores messages in the order of Send, over one lane: those without a key all in one segment, and
-	// those with a key in the order of their key. Batches are then larger unless set: 5000 messages, 4 MiB.
+	// Ordered stores messages in the order of Send, using a single lane. Messages without a key all go to one segment,
+	// and messages with a key are ordered per key. It changes the defaults for a batch to 5000 messages and 4 MiB.
 	Ordered bool
-	// ID lets another process repeat what this one has sent: messages that the server has already are not stored again if they
-	// come from a Producer with the same ID, in the same batches, within queue.ProducerWindow. It needs Ordered. Batches do not
-	// linger then: they end when they are full, and with Flush. Sent is the number of messages that earlier Producers with the ID
-	// have sent, whatever became of them.
+	// ID lets another process safely resend this Producer's messages. The server does not store a message again if it
+	// comes from a Producer with the same ID, in the same batch, within queue.ProducerWindow. ID requires Ordered. To
+	// make batches reproducible, Linger is ignored: a batch ends only when it is full or flushed.
+	//
+	// Sent is the number of messages that earlier Producers with this ID have sent, successfully or not.
 	ID   string
 	Sent uint64
-	// Fence is the token of the topic's exclusive writer (Client.FenceTopic). Once the topic has another, messages fail with ErrFenced.
+	// Fence is the fencing token of the topic's exclusive writer (see Client.FenceTopic). Once the topic has a
+	// different token, messages fail with ErrFenced.
 	Fence string
-	// MaxInFlightBytes limits the messages that are accepted and have no result yet; Send waits for room.
-	// Default: 64 MiB. A single larger message is accepted when there are no others.
+	// MaxInFlightBytes limits the size of the accepted messages that have no result yet. Send blocks at the limit.
+	// Default: 64 MiB. A single larger message is accepted when no others are in flight.
 	MaxInFlightBytes int64
 	// DeliveryTimeout is how long a batch is retried before its messages fail, up to 10 minutes. Default: 2
 	// minutes.
@@ -85,9 +86,9 @@ type ProducerOptions struct {
 }
 
 func (o ProducerOptions) withDefaults() (ProducerOptions, error) {
-	messages, size, linger, lanes, mostLanes := defaultBatchMessages, int64(defaultBatchBytes), defaultLinger, defaultLanes, maxLanes
+	messages, size, linger, lanes, laneLimit := defaultBatchMessages, int64(defaultBatchBytes), defaultLinger, defaultLanes, maxLanes
 	if o.Ordered {
-		messages, size, lanes, mostLanes = defaultOrderedMessages, defaultOrderedBytes, 1, 1
+		messages, size, lanes, laneLimit = defaultOrderedMessages, defaultOrderedBytes, 1, 1
 	}
 	if o.ByReference {
 		messages, size, linger = defaultFileMessages, defaultFileBytes, defaultFileLinger
@@ -114,37 +115,37 @@ func (o ProducerOptions) withDefaults() (ProducerOptions, error) {
 		queue.Whole("max_batch_messages", o.MaxBatchMessages, 1, queue.MaxBatchRecords),
 		queue.Whole("max_batch_bytes", o.MaxBatchBytes, 1, batch.MaxBodyBytes),
 		queue.Whole("reference_above", o.ReferenceAbove, 1, queue.MaxInlineMessageBytes),
-		queue.Whole("lanes", o.Lanes, 1, mostLanes),
+		queue.Whole("lanes", o.Lanes, 1, laneLimit),
 		queue.Whole("max_in_flight_bytes", o.MaxInFlightBytes, 1, 1<<50),
 		queue.Within("delivery_timeout", o.DeliveryTimeout, 1, maxDeliveryTimeout),
 		queue.Whole("codec", int(o.Codec), int(batch.CodecNone), int(batch.CodecZstd)),
 	)
 }
 
-// Producer batches messages of one topic and sends them over its lanes. Safe for concurrent use.
+// Producer batches messages for one topic and sends them in the background. It is safe for concurrent use.
 type Producer struct {
 	onRetry func(error) // may be nil
 	client  *Client
 	topic   string
 	options ProducerOptions
-	// room bounds the bytes that are accepted and have no outcome. Whoever waits is served in order.
-	room  *semaphore.Weighted
-	lanes []*lane
+	// capacity enforces MaxInFlightBytes. Waiters are served in order.
+	capacity *semaphore.Weighted
+	lanes    []*lane
 	// sticky is the lane that messages without a key go to.
 	sticky atomic.Uint32
 
-	open    context.Context // until Close
+	open    context.Context // canceled by Close
 	closing context.CancelFunc
-	abort   context.CancelFunc // ends the lanes' calls
-	wg      sync.WaitGroup     // the lanes
+	abort   context.CancelFunc // cancels the lanes' requests
+	wg      sync.WaitGroup     // the lanes' goroutines
 
-	mu       sync.Mutex // guards what follows
-	failures []error    // of messages, since the last Flush; at most maxFailures
-	failed   int        // how many there were
+	mu       sync.Mutex // guards the fields below
+	failures []error    // the first maxFailures message errors since the last Flush
+	failed   int        // number of failed messages since the last Flush
 }
 
-// NewProducer makes a producer and starts its goroutines, which end with Close. It makes no call to the server.
-// The error is of KindInvalid and names the topic or the option.
+// NewProducer returns a producer and starts its goroutines, which run until Close. It does not contact the server. The
+// error is of KindInvalid and names the topic or the option.
 func NewProducer(c *Client, topic string, o ProducerOptions) (*Producer, error) {
 	if err := queue.ValidateTopicName("topic", topic); err != nil {
 		return nil, err
@@ -154,7 +155,7 @@ func NewProducer(c *Client, topic string, o ProducerOptions) (*Producer, error) 
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	p := &Producer{client: c, topic: topic, options: o, room: semaphore.NewWeighted(o.MaxInFlightBytes), abort: cancel}
+	p := &Producer{client: c, topic: topic, options: o, capacity: semaphore.NewWeighted(o.MaxInFlightBytes), abort: cancel}
 	p.open, p.closing = context.WithCancel(ctx)
 	for _, slots := range queue.Tile(o.Lanes) {
 		p.lanes = append(p.lanes, newLane(p, slots))
@@ -165,14 +166,14 @@ func NewProducer(c *Client, topic string, o ProducerOptions) (*Producer, error) 
 	return p, nil
 }
 
-// OnRetry has f called with errors of calls that are retried, for example while the server is away. It must be set before
-// the first Send. Calls of f may overlap and must not block.
+// OnRetry registers f to be called with the error of each request that is retried, for example while the server is
+// unavailable. Call it before the first Send. Calls of f may overlap and must not block.
 func (p *Producer) OnRetry(f func(error)) { p.onRetry = f }
 
-// Send accepts a message and returns a Future for its result. The message is sent even if ctx ends; ctx only
-// limits how long Send waits for room (MaxInFlightBytes). Key and Body must not change until the Future is
-// done. The error is ErrClosed after Close, of KindCanceled if ctx ended, or of KindInvalid for invalid
-// headers; other errors are in the Future.
+// Send accepts a message and returns a Future for its result. ctx only limits how long Send blocks on MaxInFlightBytes;
+// an accepted message is sent even if ctx ends. Key and Body must not change until the Future is done. The error is
+// ErrClosed after Close, of KindCanceled if ctx ended, or of KindInvalid for invalid headers. The Future reports all
+// other errors.
 func (p *Producer) Send(ctx context.Context, m Message) (*Future, error) {
 	return p.send(ctx, m, nil)
 }
@@ -191,26 +192,26 @@ func (p *Producer) send(ctx context.Context, m Message, done func(Result)) (*Fut
 	}
 	size := int64(len(m.Body) + len(m.Key) + len(record.Headers) + messageOverhead)
 	f := &Future{record: record, done: done, cost: min(size, p.options.MaxInFlightBytes)}
-	if err := p.enter(ctx, f.cost); err != nil {
+	if err := p.reserve(ctx, f.cost); err != nil {
 		return nil, err
 	}
 	if !p.laneOf(&record).add(f) {
-		p.room.Release(f.cost)
+		p.capacity.Release(f.cost)
 		return nil, ErrClosed
 	}
 	return f, nil
 }
 
-// enter waits until there is room for cost bytes.
-func (p *Producer) enter(ctx context.Context, cost int64) error {
-	if p.room.TryAcquire(cost) {
+// reserve blocks until cost bytes of capacity are available, ctx ends or the producer is closed.
+func (p *Producer) reserve(ctx context.Context, cost int64) error {
+	if p.capacity.TryAcquire(cost) {
 		return nil
 	}
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(p.open, cancel)()
 	switch {
-	case p.room.Acquire(waiting, cost) == nil:
+	case p.capacity.Acquire(waiting, cost) == nil:
 		return nil
 	case ctx.Err() != nil:
 		return canceled(ctx, opProduce)
@@ -228,9 +229,9 @@ func (p *Producer) SendSync(ctx context.Context, m Message) (Result, error) {
 	return f.Wait(ctx)
 }
 
-// laneOf chooses the lane. A lane has a part of the ring, as a segment has: the batches of a lane
-// touch few segments. Messages without a key stay with one lane until its batch is under way, so that
-// batches fill, and then go to one that is free.
+// laneOf chooses the lane for a record. Like a segment, each lane covers a part of the ring, so a lane's batches touch
+// few segments. Messages without a key stick to one lane until its batch is full or in flight, so that batches fill up,
+// and then move to an idle lane.
 func (p *Producer) laneOf(r *batch.Record) *lane {
 	if len(r.Key) > 0 {
 		return p.lanes[int(r.Slot)*len(p.lanes)/queue.Slots]
@@ -257,9 +258,9 @@ func (p *Producer) laneOf(r *batch.Record) *lane {
 	return best
 }
 
-// Flush sends accepted messages without lingering, and returns when every message that was accepted before the
-// call has its result. The error joins those of the messages that failed since the last Flush, at most 16 of
-// them in full. If ctx ends first, it includes one of KindCanceled, and messages are still being sent.
+// Flush sends the accepted messages without lingering, and returns when every message accepted before the call has its
+// result. The error joins the errors of the messages that failed since the last Flush: the first 16, and a count of the
+// rest. If ctx ends first, it includes an error of KindCanceled, and the messages are still being sent.
 func (p *Producer) Flush(ctx context.Context) error {
 	targets := make([]uint64, len(p.lanes))
 	for i, l := range p.lanes {
@@ -273,9 +274,9 @@ func (p *Producer) Flush(ctx context.Context) error {
 	return p.takeFailures()
 }
 
-// Close flushes and ends the Producer. If ctx ends first, calls in flight are cancelled and their messages
-// fail, with KindOutcomeUnknown if they may have been stored. When Close returns, every message has its result.
-// It may be called again.
+// Close flushes and stops the Producer. If ctx ends first, requests in flight are canceled and their messages fail,
+// with KindOutcomeUnknown if they may have been stored. When Close returns, every message has its result. Close may be
+// called more than once.
 func (p *Producer) Close(ctx context.Context) error {
 	p.closing()
 	for _, l := range p.lanes {
@@ -283,23 +284,23 @@ func (p *Producer) Close(ctx context.Context) error {
 	}
 	done := make(chan struct{})
 	go func() { p.wg.Wait(); close(done) }()
-	var cut error
+	var closeErr error
 	select {
 	case <-done:
 	case <-ctx.Done():
 		p.abort()
 		<-done
-		cut = canceled(ctx, "close")
+		closeErr = canceled(ctx, "close")
 	}
 	p.abort()
 	if failures := p.takeFailures(); failures != nil {
-		return errors.Join(cut, failures)
+		return errors.Join(closeErr, failures)
 	}
-	// All messages made it although the time was up.
+	// Every message was stored, so it does not matter whether ctx ended.
 	return nil
 }
 
-// fail notes the error of a message for the next Flush.
+// fail records the error of a message for the next Flush.
 func (p *Producer) fail(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -318,4 +319,75 @@ func (p *Producer) takeFailures() error {
 		list = append(list, fmt.Errorf("and %d more messages failed", more))
 	}
 	return errors.Join(list...)
+}
+
+// Future is the pending result of a message that a Producer has accepted. It is safe for concurrent use.
+type Future struct {
+	record batch.Record
+	// cost is the number of bytes that the message counts against MaxInFlightBytes.
+	cost int64
+	done func(Result) // may be nil
+
+	mu sync.Mutex // guards the fields below
+	// ready is set once, and result does not change afterwards.
+	ready  bool
+	result Result
+	// waiting is created lazily, because most futures are resolved before anyone waits, or are never waited for.
+	waiting chan struct{}
+}
+
+// size estimates how many bytes the message adds to a batch.
+func (f *Future) size() int64 {
+	const entry = 16 // size of an index entry without key and headers
+	return int64(len(f.record.Body) + len(f.record.Key) + len(f.record.Headers) + entry)
+}
+
+// Done returns a channel that is closed when the result is available.
+func (f *Future) Done() <-chan struct{} {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.waiting == nil {
+		f.waiting = make(chan struct{})
+		if f.ready {
+			close(f.waiting)
+		}
+	}
+	return f.waiting
+}
+
+// Wait blocks until the result is available and returns it. A nil error means that the message is stored durably.
+// Otherwise the error is Result.Err, or is of KindCanceled if ctx ended first, in which case the message is still being
+// sent.
+func (f *Future) Wait(ctx context.Context) (Result, error) {
+	if r, ok := f.Result(); ok {
+		return r, r.Err
+	}
+	select {
+	case <-f.Done():
+		r, _ := f.Result()
+		return r, r.Err
+	case <-ctx.Done():
+		return Result{}, canceled(ctx, opProduce)
+	}
+}
+
+// Result returns the result without blocking. ok is false if it is not available yet.
+func (f *Future) Result() (r Result, ok bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.result, f.ready
+}
+
+// resolve sets the result and drops the references to the caller's memory.
+func (f *Future) resolve(r Result) {
+	f.mu.Lock()
+	f.record = batch.Record{}
+	f.result, f.ready = r, true
+	if f.waiting != nil {
+		close(f.waiting)
+	}
+	f.mu.Unlock()
+	if f.done != nil {
+		f.done(r)
+	}
 }

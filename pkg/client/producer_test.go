@@ -33,29 +33,29 @@ func closeProducer(t testing.TB, p *Producer) {
 	}
 }
 
-// TestProducerUnderFaults: whatever happens to calls and answers, each message is stored once, in the
-// order of its key, under the id that its result says, before Flush returns.
+// Whatever happens to requests and responses, each message is stored before Flush returns: once, in the order of its
+// key, and under the id in its result.
 func TestProducerUnderFaults(t *testing.T) {
 	t.Parallel()
 	every := func(n int, f fault) func(string, int) fault {
-		return func(_ string, call int) fault {
-			if call%n == 0 {
+		return func(_ string, r int) fault {
+			if r%n == 0 {
 				return f
 			}
 			return fault{}
 		}
 	}
 	for name, faults := range map[string]func(string, int) fault{
-		"none":                  nil,
-		"call lost":             every(2, fault{lostBefore: true}),
-		"answer lost":           every(2, fault{lostAfter: true}),
-		"answer cut":            every(2, fault{cut: 3}),
-		"outcome unknown":       every(2, fault{status: 503, code: queue.CodeOutcomeUnknown}),
-		"gateway error":         every(2, fault{status: 502, noBody: true}),
-		"throttled":             every(2, fault{status: 429, code: queue.CodeThrottled, retryAfter: "2"}),
-		"slow":                  every(1, fault{delay: 200 * time.Millisecond}),
-		"slower than a try":     every(3, fault{delay: time.Minute}),
-		"second half throttled": every(2, fault{refuseHalf: true}),
+		"none":                   nil,
+		"request lost":           every(2, fault{lostBefore: true}),
+		"response lost":          every(2, fault{lostAfter: true}),
+		"response truncated":     every(2, fault{cut: 3}),
+		"outcome unknown":        every(2, fault{status: 503, code: queue.CodeOutcomeUnknown}),
+		"gateway error":          every(2, fault{status: 502, noBody: true}),
+		"throttled":              every(2, fault{status: 429, code: queue.CodeThrottled, retryAfter: "2"}),
+		"slow":                   every(1, fault{delay: 200 * time.Millisecond}),
+		"slower than an attempt": every(3, fault{delay: time.Minute}),
+		"second half throttled":  every(2, fault{rejectHalf: true}),
 		"all of these": func(_ string, call int) fault {
 			r := rand.New(rand.NewPCG(1, uint64(call)))
 			return []fault{
@@ -64,8 +64,8 @@ func TestProducerUnderFaults(t *testing.T) {
 				{lostAfter: true},
 				{cut: 9},
 				{status: 503, code: queue.CodeUnavailable},
-				{refuseHalf: true},
-				{refuseHalf: true, lostAfter: true},
+				{rejectHalf: true},
+				{rejectHalf: true, lostAfter: true},
 				{delay: 50 * time.Millisecond},
 			}[r.IntN(8)]
 		},
@@ -141,7 +141,7 @@ func TestProducerLingers(t *testing.T) {
 			t.Errorf("first message after %v (%v), want 50ms", time.Since(began), err)
 		}
 		if n := s.count("messages"); n != 1 {
-			t.Errorf("%d calls for two messages within the linger, want 1", n)
+			t.Errorf("got %d requests for two messages within the linger time, want 1", n)
 		}
 		began = time.Now()
 		for range 10 { // a full batch does not wait
@@ -151,7 +151,7 @@ func TestProducerLingers(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := s.count("messages"); n != 2 || time.Since(began) != 0 {
-			t.Errorf("%d calls after %v, want a full batch to go at once", n, time.Since(began))
+			t.Errorf("got %d requests after %v, want a full batch to be sent immediately", n, time.Since(began))
 		}
 		if _, err := p.SendSync(t.Context(), Message{Body: []byte("c")}); err != nil {
 			t.Error(err)
@@ -160,9 +160,8 @@ func TestProducerLingers(t *testing.T) {
 	})
 }
 
-// TestProducerLaneHasOneCall: while a call is under way the lane's next waits, and takes along what
-// came in the meantime.
-func TestProducerLaneHasOneCall(t *testing.T) {
+// While a request is in flight, the lane's next request waits, and then includes the messages that arrived meanwhile.
+func TestLaneHasOneRequestInFlight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
@@ -178,7 +177,7 @@ func TestProducerLaneHasOneCall(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n := s.count("messages"); n != 2 {
-			t.Errorf("%d calls, want 2", n)
+			t.Errorf("got %d requests, want 2", n)
 		}
 		closeProducer(t, p)
 	})
@@ -199,21 +198,21 @@ func TestProducerBackpressure(t *testing.T) {
 		short, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
 		if _, err := p.Send(short, Message{Body: body}); !queue.Is(err, queue.KindCanceled) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("Send without room: %v, want it canceled", err)
+			t.Errorf("Send without capacity: got %v, want it canceled", err)
 		}
 		began := time.Now()
 		if _, err := p.Send(t.Context(), Message{Body: body}); err != nil || time.Since(began) < 500*time.Millisecond {
-			t.Errorf("Send had room after %v (%v), want to wait for the call under way", time.Since(began), err)
+			t.Errorf("Send returned after %v (%v), want it to wait for the request in flight", time.Since(began), err)
 		}
 		if _, err := p.Send(t.Context(), Message{Body: make([]byte, 64<<10)}); err != nil {
-			t.Errorf("a message over the whole budget: %v, want it taken alone", err)
+			t.Errorf("message larger than MaxInFlightBytes: got %v, want it accepted alone", err)
 		}
 		blocked := make(chan error)
 		go func() { _, err := p.Send(t.Context(), Message{Body: body}); blocked <- err }()
 		synctest.Wait()
 		closeProducer(t, p)
 		if err := <-blocked; !errors.Is(err, ErrClosed) {
-			t.Errorf("Send that waits at Close: %v, want ErrClosed", err)
+			t.Errorf("Send blocked during Close: got %v, want ErrClosed", err)
 		}
 		if got := len(s.bodies()); got != 4 {
 			t.Errorf("%d messages stored, want 4", got)
@@ -311,7 +310,7 @@ func TestProducerGivesUp(t *testing.T) {
 				}
 				broken = false
 				if err := p.Flush(t.Context()); err != nil {
-					t.Errorf("second Flush gives errors again: %v", err)
+					t.Errorf("second Flush: got %v, want nil", err)
 				}
 				if _, err := p.SendSync(t.Context(), Message{Key: []byte("k")}); err != nil {
 					t.Errorf("after the fault: %v", err)
@@ -322,11 +321,11 @@ func TestProducerGivesUp(t *testing.T) {
 	}
 }
 
-// TestProducerTellsWhatIsUnknown: whatever the order of tries that were lost and tries that were refused, messages that
-// one of them may have stored are not said to have failed.
-func TestProducerTellsWhatIsUnknown(t *testing.T) {
+// For any order of lost and rejected attempts, messages that one attempt may have stored are reported as outcome
+// unknown rather than as failed.
+func TestProducerReportsUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	tries := []struct {
+	attempts := []struct {
 		fault
 		unknown bool
 	}{
@@ -337,8 +336,8 @@ func TestProducerTellsWhatIsUnknown(t *testing.T) {
 		{fault{status: 504, noBody: true}, true},
 	}
 	ends := []fault{{status: 503, code: queue.CodeUnavailable}, {status: 404, code: queue.CodeTopicNotFound}, {status: 507, code: queue.CodeStorageFull}}
-	for order := range len(tries) * len(tries) * len(ends) {
-		first, second, end := tries[order%len(tries)], tries[order/len(tries)%len(tries)], ends[order/len(tries)/len(tries)]
+	for order := range len(attempts) * len(attempts) * len(ends) {
+		first, second, end := attempts[order%len(attempts)], attempts[order/len(attempts)%len(attempts)], ends[order/len(attempts)/len(attempts)]
 		want := end.code.Kind()
 		if first.unknown || second.unknown {
 			want = queue.KindOutcomeUnknown
@@ -356,8 +355,8 @@ func TestProducerTellsWhatIsUnknown(t *testing.T) {
 	}
 }
 
-// TestProducerForgottenSequence: a lane whose id the server knows better than we do goes on as another.
-func TestProducerForgottenSequence(t *testing.T) {
+// If the server has seen a later sequence for a lane's id, the lane continues under a new id.
+func TestProducerChangesIDAfterSequenceOutOfOrder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
@@ -373,14 +372,13 @@ func TestProducerForgottenSequence(t *testing.T) {
 			t.Errorf("second: %v", err)
 		}
 		if err := p.Close(t.Context()); queue.CodeOf(err) != queue.CodeSequenceOutOfOrder {
-			t.Errorf("Close must give the error: %v", err)
+			t.Errorf("Close: got %v, want the message's error", err)
 		}
 	})
 }
 
-// TestProducerLarge: bodies over the limit go by reference, in the order of their key, and a batch
-// over the limit of a call goes as a file.
-func TestProducerLarge(t *testing.T) {
+// Bodies over the limit are sent by reference, in the order of their key. A batch over the request limit is uploaded.
+func TestProducerSendsLargeDataByReference(t *testing.T) {
 	t.Parallel()
 	t.Run("bodies", func(t *testing.T) {
 		t.Parallel()
@@ -428,7 +426,7 @@ func TestProducerLarge(t *testing.T) {
 		}
 		closeProducer(t, p)
 		if s.count("messages") != 0 || s.count("put") != 1 || s.count("references") != 1 {
-			t.Errorf("calls %v, want one upload and one reference", s.calls)
+			t.Errorf("got requests %v, want one upload and one reference", s.calls)
 		}
 		for i, f := range futures {
 			if r, _ := f.Result(); r.Err != nil || s.log[r.ID.Offset].Body[0] != byte('a'+i) {
@@ -438,7 +436,7 @@ func TestProducerLarge(t *testing.T) {
 	})
 }
 
-func TestProducerRefusesOneMessage(t *testing.T) {
+func TestProducerRejectsOnlyTheInvalidMessage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
@@ -455,7 +453,7 @@ func TestProducerRefusesOneMessage(t *testing.T) {
 			t.Errorf("a key that is too long: %v", err)
 		}
 		if _, err := good.Wait(t.Context()); err != nil {
-			t.Errorf("its neighbour: %v", err)
+			t.Errorf("valid message in the same batch: got %v, want nil", err)
 		}
 		if _, err := p.Send(t.Context(), Message{Headers: map[string]string{"": "x"}}); !queue.Is(err, queue.KindInvalid) {
 			t.Errorf("a header without a name: %v", err)
@@ -466,8 +464,8 @@ func TestProducerRefusesOneMessage(t *testing.T) {
 	})
 }
 
-// TestProducerKeylessSlot: a batch without keys has one slot, so it costs one head update.
-func TestProducerKeylessSlot(t *testing.T) {
+// A batch without keys has a single slot, so it costs one head update.
+func TestKeylessBatchHasOneSlot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
@@ -488,14 +486,14 @@ func TestProducerKeylessSlot(t *testing.T) {
 	})
 }
 
-// TestProducerOrdered: whatever happens to calls, messages are stored in the order of Send and, without keys, under one slot, which
-// keeps them in one segment; large ones among them, too.
+// Whatever happens to requests, messages are stored in the order of Send, including large ones. Messages without a key
+// share one slot, which keeps them in one segment.
 func TestProducerOrdered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
-		s.faults = func(_ string, call int) fault {
-			return []fault{{}, {lostAfter: true}, {status: 503, code: queue.CodeUnavailable}, {delay: 50 * time.Millisecond}}[call%4]
+		s.faults = func(_ string, r int) fault {
+			return []fault{{}, {lostAfter: true}, {status: 503, code: queue.CodeUnavailable}, {delay: 50 * time.Millisecond}}[r%4]
 		}
 		p := newTestProducer(t, s, ProducerOptions{Ordered: true, MaxBatchMessages: 7, ReferenceAbove: 100})
 		const total = 200
@@ -520,11 +518,11 @@ func TestProducerOrdered(t *testing.T) {
 	})
 }
 
-func TestProducerOptionsRefused(t *testing.T) {
+func TestInvalidProducerOptionsAreRejected(t *testing.T) {
 	t.Parallel()
 	c := newFake(t).client(Options{})
 	if _, err := NewProducer(c, "orders", ProducerOptions{Ordered: true, Lanes: 2}); !queue.Is(err, queue.KindInvalid) {
-		t.Errorf("two lanes keep no order: %v", err)
+		t.Errorf("Ordered with two lanes: got %v, want KindInvalid", err)
 	}
 	for field, o := range map[string]ProducerOptions{
 		"lanes":               {Lanes: 65},

@@ -10,17 +10,18 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The codes that readers meet.
+// The error codes that are specific to readers.
 const (
 	ErrGroupNotFound = CodeError(queue.CodeGroupNotFound)
 	ErrTopicReplaced = CodeError(queue.CodeTopicReplaced)
 )
 
-// ErrEndOfTopic is what Reader.Run, Consumer.Run and Client.Claim return at the end of a sealed topic.
+// ErrEndOfTopic is returned by Reader.Run, Consumer.Run and Client.Claim at the end of a sealed topic.
 var ErrEndOfTopic = errors.New("the topic is sealed, and all of it was read")
 
-// ErrLeaseLost is the cause with which the context of a Reader's handler ends when another member may get its segment.
-var ErrLeaseLost = errors.New("the reader's lease has run out")
+// ErrLeaseLost is the context.Cause of a Reader's handler when the lease has ended and another member may take over its
+// segment.
+var ErrLeaseLost = errors.New("the reader's lease has expired")
 
 const (
 	maxReaderParallelism = 1000
@@ -29,45 +30,49 @@ const (
 
 // ReaderOptions are the optional arguments of NewReader.
 type ReaderOptions struct {
-	// Group names the reader group to join, which is created if it is new. Without one the reader gets all segments, and
-	// nothing is stored.
+	// Group names the reader group to join, which is created if necessary. Without a group, the reader reads all
+	// segments and stores no checkpoints.
 	Group string
 	// Start is where a new group, or a reader without one, begins. Default: Earliest.
 	Start Position
-	// Member is how the member's name begins in the group's status. Default: "reader".
+	// Member is the prefix of the member's name in the group's status, up to 100 bytes. Default: "reader".
 	Member string
 	// Lease is how long a member may be silent before others take its segments, queue.MinReaderLease to
 	// queue.MaxReaderLease. It does not limit the handler. Default: 10 s.
 	Lease time.Duration
-	// CheckpointInterval is how often a member stores positions that have moved; each heartbeat does, too. Default: 1 s.
+	// CheckpointInterval is how often a member stores its positions, 1 ms to queue.MaxReaderLease. Each heartbeat also
+	// stores them. Default: 1 s.
 	CheckpointInterval time.Duration
 	// Parallelism is how many segments are read and handled at once, up to 1,000. Default: 1.
 	Parallelism int
-	// MaxMessages is how many messages of a segment are read in one turn, up to queue.MaxPageSize, the default.
+	// MaxMessages limits the messages of one read from a segment, up to queue.MaxPageSize, which is the default.
 	MaxMessages int
-	// StopAtEnd has Run return once the reader, or its whole group, has read all there is.
+	// StopAtEnd makes Run return once the reader, or its whole group, has read all available messages.
 	StopAtEnd bool
-	// SkipDamaged passes over messages whose stored data is missing or damaged, and tells OnError. Otherwise they end Run.
+	// SkipDamaged skips messages whose stored data is missing or damaged, and reports them to OnError. By default such
+	// a message ends Run.
 	SkipDamaged bool
-	// OutageTimeout has Run return when calls have failed for so long. Default: it tries for ever.
+	// OutageTimeout makes Run return an error when requests have failed for this long. Default: retry forever.
 	OutageTimeout time.Duration
-	// Flush, if set, is called after each turn, for handlers that buffer: messages count as read only once it has returned
-	// nil. An error ends Run. It is called from as many goroutines as the handler.
+	// Flush, if set, is called after the messages of each read have been handled, for handlers that buffer their
+	// output. The messages count as read only once it returns nil. An error ends Run. It is called from as many
+	// goroutines as the handler.
 	Flush func() error
-	// OnError hears of errors that Run goes on after. It must not block. A *DroppedError says that the reader has missed
-	// messages; without OnError, that goes to the client's logger.
+	// OnError, if set, is called with errors that do not end Run. It must not block. A *DroppedError means that the
+	// reader has missed messages; without OnError, it is logged to the client's logger.
 	OnError func(error)
 }
 
-// Reader reads a topic as a log, through splits and merges: each segment in order, and after its predecessors, so each key in
-// order. It claims nothing. In a group, messages since the last checkpoint of a member that dies are read again.
+// Reader reads a topic as a log, across splits and merges. It reads each segment in order and after its predecessors,
+// so the messages of each key arrive in order. It does not claim messages. If a member of a group dies, the messages
+// since its last checkpoint are read again.
 type Reader struct {
 	c     *Client
 	topic string
 	o     ReaderOptions
 }
 
-// NewReader makes a reader, without a call to the server. The error is of KindInvalid.
+// NewReader returns a reader of a topic. It does not contact the server. The error is of KindInvalid.
 func NewReader(c *Client, topic string, o ReaderOptions) (*Reader, error) {
 	o.Start.Word = orDefault(o.Start.Word, Earliest)
 	o.Member = orDefault(o.Member, "reader")
@@ -95,22 +100,23 @@ func NewReader(c *Client, topic string, o ReaderOptions) (*Reader, error) {
 	return &Reader{c: c, topic: topic, o: o}, nil
 }
 
-// Run passes messages to handle. It returns nil when ctx ends or StopAtEnd holds, ErrEndOfTopic when all of a sealed topic was
-// read, and otherwise the first error of handle or one that no retry can help, such as ErrGroupNotFound after the group was
-// deleted. Before that it waits for handlers, stores its positions and leaves the group. A message whose handler has failed
-// is the next one that the group reads of that segment.
+// Run passes messages to handle. It returns nil when ctx ends or StopAtEnd applies, and ErrEndOfTopic after the last
+// message of a sealed topic. Otherwise it returns the first error of handle, or a permanent error such as
+// ErrGroupNotFound after the group was deleted. Before it returns, it waits for handlers, stores its positions and
+// leaves the group. A message whose handler failed is the next one that the group reads from that segment.
 //
-// The handler's context ends with ctx and with the lease (ErrLeaseLost); an error that it returns then only means that the
-// message was not read. A member that was replaced joins again.
+// The handler's context ends when ctx ends or the lease is lost (ErrLeaseLost). An error that the handler returns after
+// that only means that the message was not read. A member that was removed from its group rejoins.
 //
-// If the name comes to mean another topic, as when a link is re-pointed, Run goes on there: from the checkpoints of that
-// topic's group, or else from Start, where Latest then means the time when Run began, and a cut means Earliest.
+// If the name starts to refer to another topic, for example because a link was changed, Run continues on that topic. It
+// starts from the checkpoints of that topic's group, or else from Start. In that case Latest means the time when Run
+// began, and a cut means Earliest.
 func (r *Reader) Run(ctx context.Context, handle func(ctx context.Context, m *Received) error) error {
 	from, began := r.o.Start, r.c.clock()
 	for {
-		s := newReading(r, from, handle)
-		again, err := s.run(ctx)
-		if !again {
+		s := newReadSession(r, from, handle)
+		restart, err := s.run(ctx)
+		if !restart {
 			return err
 		}
 		r.o.OnError(err)
@@ -119,7 +125,7 @@ func (r *Reader) Run(ctx context.Context, handle func(ctx context.Context, m *Re
 		} else if from.Word == Latest && from.Time == 0 {
 			from.Time = wire.Time(queue.MillisOf(began))
 		}
-		if !sleepUntilDone(ctx, r.c.pause(1, nil)) {
+		if !sleepUntilDone(ctx, r.c.retryDelay(1, nil)) {
 			return nil
 		}
 	}

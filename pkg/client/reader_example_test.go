@@ -8,7 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
-// Any number of processes run this, and share the topic's segments.
+// Any number of processes can run this code. They share the topic's segments.
 func ExampleReader() {
 	c, err := client.New("http://127.0.0.1:8080", client.Options{})
 	if err != nil {

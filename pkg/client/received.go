@@ -1,7 +1,12 @@
 package client
 
 import (
+	"bufio"
+	"context"
 	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -9,50 +14,49 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// What messages are named by.
+// The identifiers of messages and claims.
 type (
-	// MessageID names a message that is in a segment, for its life.
+	// MessageID permanently identifies a message in a segment.
 	MessageID = queue.MessageID
-	// DelayedID names a message that waits for its visible time.
+	// DelayedID identifies a message that is not visible yet.
 	DelayedID = queue.DelayedID
-	// Receipt proves a claim.
+	// Receipt identifies a claim on messages, for Ack, Release and Extend.
 	Receipt = queue.Receipt
 )
 
-// Received is a message that was read. Its slices may share memory with other messages of the same answer: do
-// not change them, and copy what you keep.
+// Received is a message that was claimed or read. Its slices may share memory with other messages of the same response:
+// do not modify them, and copy what you keep.
 type Received struct {
 	// ID is zero for a delayed message, which has a DelayedID.
 	ID        MessageID
 	DelayedID string
 	// Key is nil if the message has none.
 	Key []byte
-	// Body is nil if the message came by reference and was not fetched: see Open and Bytes. An empty
-	// body may be nil, too.
+	// Body is nil if the message was delivered by reference and has not been fetched; see Open and Bytes. An empty body
+	// may also be nil.
 	Body []byte
-	// Size is the length of the body, in bytes.
+	// Size is the length of the body in bytes, or -1 if it is unknown until the body is fetched.
 	Size    int64
 	DedupID string
-	// Attempt counts deliveries, from 1; 0 if the message is not claimed, as is a zero Receipt.
+	// Attempt counts deliveries, from 1. Attempt and Receipt are zero if the message is not claimed.
 	Attempt uint32
 	Receipt Receipt
-	// Created is the commit time, Visible when the message became (or becomes) claimable. Expires
-	// is zero if it never does, ClaimExpires if it is not claimed. All are UTC, to milliseconds, by
-	// the server's clock.
+	// Created is the commit time, and Visible is when the message became or becomes claimable. Expires is zero if the
+	// message never expires, and ClaimExpires is zero if it is not claimed. All are in UTC by the server's clock, with
+	// millisecond precision.
 	Created, Visible, Expires, ClaimExpires time.Time
 
-	// Err is set, and the body absent, if the message's stored bytes are damaged. The messages
-	// around it are whole.
+	// Err is set, and the body is absent, if the message's stored bytes are damaged. Other messages are unaffected.
 	Err error
 
 	headers batch.Headers
-	source  *source // where the body is; nil if Body is it
-	record  int     // the message's number in source's batch
+	source  *bodySource // location of the body; nil if it was inline
+	record  int         // index of the message in the source's batch
 	crc     uint32
 	hasCRC  bool
 }
 
-// Header returns the value of one header; ok is false if there is none.
+// Header returns the value of one header, and whether the message has it.
 func (m *Received) Header(name string) (value string, ok bool) { return m.headers.Get(name) }
 
 // Headers returns all headers, in a new map.
@@ -61,8 +65,8 @@ func (m *Received) Headers() map[string]string { return m.headers.Map() }
 // ByReference reports whether the body has not been fetched yet.
 func (m *Received) ByReference() bool { return m.source != nil && m.Body == nil }
 
-// receivedOf takes a message of a frame over. src is where the frame's bodies are, nil if inline.
-func receivedOf(d *wire.Delivered, src *source) *Received {
+// receivedOf converts a message of a frame. src locates the frame's bodies, and is nil if they are inline.
+func receivedOf(d *wire.Delivered, src *bodySource) *Received {
 	return &Received{
 		ID: d.ID, Key: d.Key, Body: d.Body, Size: d.BodyLen, DedupID: string(d.DedupID),
 		Attempt: d.Attempt, Receipt: d.Receipt,
@@ -71,7 +75,7 @@ func receivedOf(d *wire.Delivered, src *source) *Received {
 	}
 }
 
-// receivedOfJSON takes a message of a JSON answer over.
+// receivedOfJSON converts a message of a JSON response.
 func receivedOfJSON(c *Client, op string, in *wire.Message) (*Received, error) {
 	m := &Received{
 		DelayedID: in.DelayedID, DedupID: in.DedupID, Attempt: in.Attempt,
@@ -92,13 +96,13 @@ func receivedOfJSON(c *Client, op string, in *wire.Message) (*Received, error) {
 	if m.Key, err = textOrBase64(&in.Key, in.KeyBase64); err != nil {
 		return nil, malformed(op, err)
 	}
-	// Merge holds nothing against the limits for producers, which a dead letter may be over.
+	// Merge does not enforce the limits for producers, which a dead letter may exceed.
 	m.headers = batch.Headers(nil).Merge(in.Headers)
 	switch {
 	case in.Error != nil:
 		m.Err = apiError(op, in.Error)
 	case in.Reference != nil:
-		err = m.refer(c, in.Reference)
+		err = m.setReference(c, in.Reference)
 	default:
 		encoded := ""
 		if in.BodyBase64 != nil {
@@ -136,4 +140,68 @@ func receivedList(c *Client, op string, in []wire.Message) ([]*Received, error) 
 		}
 	}
 	return out, nil
+}
+
+// frameBuffer holds a frame's header and small payloads. Larger payloads bypass the buffer.
+const frameBuffer = 32 << 10
+
+// frameCollector collects the messages of a stream of frames.
+type frameCollector struct {
+	client *Client
+	op     string
+	// limit is the number of messages requested. A response with more is malformed.
+	limit    int
+	messages []*Received
+}
+
+// readAll reads to the end of the stream. On error, the messages of complete frames are kept.
+func (f *frameCollector) readAll(ctx context.Context, body io.Reader) error {
+	r := wire.NewFrameReader(bufio.NewReaderSize(body, frameBuffer))
+	for {
+		frame, err := r.Next()
+		switch {
+		case errors.Is(err, io.EOF):
+			return nil
+		case err != nil && ctx.Err() != nil:
+			return transportError(ctx, f.op, err)
+		case err != nil:
+			return err
+		}
+		if len(f.messages)+frame.Count > f.limit {
+			return malformed(f.op, fmt.Errorf("more than the %d messages requested", f.limit))
+		}
+		f.add(frame)
+	}
+}
+
+func (f *frameCollector) add(frame *wire.Frame) {
+	var src *bodySource
+	if frame.Reference != nil {
+		src = f.client.sourceOf(frame)
+	}
+	for d, err := range frame.Messages() {
+		if err != nil && d.ID.Segment == "" { // the whole batch is unreadable
+			f.addUnreadable(frame, err)
+			return
+		}
+		m := receivedOf(&d, src)
+		if m.Err = err; err != nil {
+			m.Body, m.source = nil, nil
+		}
+		f.messages = append(f.messages, m)
+	}
+}
+
+// addUnreadable adds each message of the frame with err as its error, because a claimed message must be settled even if
+// it cannot be read.
+func (f *frameCollector) addUnreadable(frame *wire.Frame, err error) {
+	for i := range frame.Count {
+		offset := frame.Offset + queue.Offset(i)
+		m := &Received{ID: MessageID{Segment: frame.Segment, Offset: offset}, Created: frame.Created.Time(), Err: err}
+		if frame.Claimed {
+			m.Attempt, m.ClaimExpires = frame.Attempt, frame.ClaimExpires.Time()
+			m.Receipt = Receipt{Segment: frame.Segment, Claim: frame.Claim, Lo: offset, Hi: offset + 1}
+		}
+		f.messages = append(f.messages, m)
+	}
 }

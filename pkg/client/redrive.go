@@ -10,9 +10,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// What redrives look like in the API.
+// The API types of redrives.
 type (
-	// RedriveRequest says which dead letters go where. With the zero request all go back.
+	// RedriveRequest selects dead letters and their destination. The zero value returns all of them to their sources.
 	RedriveRequest = wire.RedriveRequest
 	// RedriveFilter selects dead letters.
 	RedriveFilter = wire.RedriveFilter
@@ -20,26 +20,28 @@ type (
 	Redrive = wire.Redrive
 )
 
-// StartRedrive has the server move the messages of a dead-letter topic back to the subscriptions that gave them up, or to req.To.
-// If the same redrive is running it returns that; if another is, the error is ErrRedriveRunning.
+// StartRedrive starts moving the messages of a dead-letter topic back to the subscriptions they came from, or to
+// req.To. If an identical redrive is running, it returns that one. If a different one is running, the error is
+// ErrRedriveRunning.
 func (c *Client) StartRedrive(ctx context.Context, topic string, req RedriveRequest) (*Redrive, error) {
 	out := new(Redrive)
-	return out, c.onTopic(ctx, topic, &call{op: "start redrive", method: http.MethodPost, path: topicPath(topic, "redrive"), in: req, out: out})
+	return out, c.onTopic(ctx, topic, &request{op: "start redrive", method: http.MethodPost, path: topicPath(topic, "redrive"), in: req, out: out})
 }
 
 // GetRedrive returns the progress of a redrive.
 func (c *Client) GetRedrive(ctx context.Context, topic, id string) (*Redrive, error) {
-	return c.onRedrive(ctx, topic, id, &call{op: "get redrive", method: http.MethodGet})
+	return c.onRedrive(ctx, topic, id, &request{op: "get redrive", method: http.MethodGet})
 }
 
 // CancelRedrive stops a redrive, unless it has ended, and returns its final counts.
 func (c *Client) CancelRedrive(ctx context.Context, topic, id string) (*Redrive, error) {
-	return c.onRedrive(ctx, topic, id, &call{op: "cancel redrive", method: http.MethodDelete})
+	return c.onRedrive(ctx, topic, id, &request{op: "cancel redrive", method: http.MethodDelete})
 }
 
-// WaitForRedrive returns a redrive once it has ended; its State says how. progress, unless nil, hears of it until then.
+// WaitForRedrive polls a redrive until it has ended, and returns it; its State says how it ended. progress, if not nil,
+// is called after each poll that finds it still running.
 func (c *Client) WaitForRedrive(ctx context.Context, topic, id string, progress func(*Redrive)) (*Redrive, error) {
-	for try := 0; ; try++ {
+	for attempt := 0; ; attempt++ {
 		r, err := c.GetRedrive(ctx, topic, id)
 		if err != nil || r.State != wire.RedriveRunning {
 			return r, err
@@ -47,7 +49,7 @@ func (c *Client) WaitForRedrive(ctx context.Context, topic, id string, progress 
 		if progress != nil {
 			progress(r)
 		}
-		if err := (queue.Backoff{First: 20 * time.Millisecond, Last: time.Second}).Wait(ctx, try, nil); err != nil {
+		if err := (queue.Backoff{First: 20 * time.Millisecond, Last: time.Second}).Wait(ctx, attempt, nil); err != nil {
 			return r, err
 		}
 	}
@@ -56,13 +58,13 @@ func (c *Client) WaitForRedrive(ctx context.Context, topic, id string, progress 
 // ListRedrives iterates over a topic's redrives, the newest first.
 func (c *Client) ListRedrives(ctx context.Context, topic string) iter.Seq2[*Redrive, error] {
 	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return failed[*Redrive](err)
+		return errorSeq[*Redrive](err)
 	}
-	return pages(ctx, c, &call{op: "list redrives", path: topicPath(topic, "redrive")},
+	return pages(ctx, c, &request{op: "list redrives", path: topicPath(topic, "redrive")},
 		func(page *wire.RedriveList) ([]Redrive, string) { return page.Redrives, page.NextCursor })
 }
 
-func (c *Client) onRedrive(ctx context.Context, topic, id string, call *call) (*Redrive, error) {
+func (c *Client) onRedrive(ctx context.Context, topic, id string, r *request) (*Redrive, error) {
 	if err := queue.ValidateTopicName("topic", topic); err != nil {
 		return nil, err
 	}
@@ -70,7 +72,7 @@ func (c *Client) onRedrive(ctx context.Context, topic, id string, call *call) (*
 		return nil, queue.Invalid("id", nil, "is not the id of a redrive")
 	}
 	out := new(Redrive)
-	call.path, call.out, call.repeatable = topicPath(topic, "redrive", id), out, true
-	_, err := c.do(ctx, call)
+	r.path, r.out, r.idempotent = topicPath(topic, "redrive", id), out, true
+	_, err := c.do(ctx, r)
 	return out, err
 }

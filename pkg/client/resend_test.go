@@ -15,32 +15,31 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
-	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
-// door is a whole server without a network. Of the produce call that it is armed for it fails the first
-// try, and holds the second one until it is let in.
-type door struct {
+// retryGate is a transport to a complete in-process server. Once armed, it fails the first attempt of a produce
+// request, and blocks the second attempt until the test releases it.
+type retryGate struct {
 	handler http.Handler
-	// fail carries out the first try, or does not, and gives what the client sees of it.
+	// fail may or may not apply the first attempt, and returns what the client sees of it.
 	fail func(send func() *http.Response) (*http.Response, error)
 
-	armed  atomic.Bool
-	tries  atomic.Int64
-	failed chan struct{} // closed after the first try
-	again  chan struct{} // closed when the second one is at the door
-	letIn  chan struct{}
+	armed    atomic.Bool
+	attempts atomic.Int64
+	failed   chan struct{} // closed after the first attempt
+	again    chan struct{} // closed when the second attempt has arrived
+	letIn    chan struct{}
 }
 
-func (d *door) RoundTrip(r *http.Request) (*http.Response, error) {
+func (d *retryGate) RoundTrip(r *http.Request) (*http.Response, error) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return nil, err
@@ -55,7 +54,7 @@ func (d *door) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method != http.MethodPost || !strings.HasSuffix(r.URL.Path, "/messages") || !d.armed.Load() {
 		return send(), nil
 	}
-	switch d.tries.Add(1) {
+	switch d.attempts.Add(1) {
 	case 1:
 		defer close(d.failed)
 		return d.fail(send)
@@ -70,28 +69,27 @@ func (d *door) RoundTrip(r *http.Request) (*http.Response, error) {
 	return send(), nil
 }
 
-// refusing is a store that refuses, while it is told to, commits to one segment.
-type refusing struct {
+// rejectingStore is a store that can be told to reject commits to one segment.
+type rejectingStore struct {
 	meta.Store
 	segment atomic.Pointer[queue.SegmentID]
 }
 
-func (s *refusing) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+func (s *rejectingStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	if id := s.segment.Load(); id != nil && op.Target() == record.HeadKey(*id) {
 		return meta.Result{}, &queue.Error{Op: "apply", Kind: queue.KindThrottled}
 	}
 	return s.Store.Apply(ctx, op)
 }
 
-// TestFlushWaitsForTheResend: a call fails in one of the ways in which it can, the segments that it was for
-// are split or merged, and only then is it made again. Flush must not come back before that second call has
-// its answer: others' clients took a sealed segment's calls off their list, and let Flush go, before they had
-// sent them to its successors. And when it comes back, each message is stored once, in its key's order, under
-// the id of its result.
+// A request fails, its segments are split or merged, and only then is it retried. Flush must not return before the
+// retry has its response. Clients of other systems have had this bug: they forgot a sealed segment's requests, and let
+// Flush return, before resending them to the successors. When Flush returns, each message is stored once, in its key's
+// order, under the id in its result.
 func TestFlushWaitsForTheResend(t *testing.T) {
 	t.Parallel()
 	const total, keys = 120, 10
-	answer := func(status int, code queue.Code) (*http.Response, error) {
+	response := func(status int, code queue.Code) (*http.Response, error) {
 		w := httptest.NewRecorder()
 		w.WriteHeader(status)
 		_, _ = fmt.Fprintf(w, `{"error":{"code":%q,"message":"scripted","retryable":true}}`, code)
@@ -99,26 +97,26 @@ func TestFlushWaitsForTheResend(t *testing.T) {
 	}
 	lost := errors.New("connection reset")
 	for name, how := range map[string]struct {
-		// stored is how many of the messages the first try stores; -1 for some.
+		// stored is the number of messages that the first attempt stores, or -1 for some of them.
 		stored int
 		fail   func(refuse func(bool), send func() *http.Response) (*http.Response, error)
 	}{
 		"lost on its way": {0, func(func(bool), func() *http.Response) (*http.Response, error) { return nil, lost }},
-		"answer lost": {total, func(_ func(bool), send func() *http.Response) (*http.Response, error) {
+		"response lost": {total, func(_ func(bool), send func() *http.Response) (*http.Response, error) {
 			_ = send().Body.Close()
 			return nil, lost
 		}},
 		"throttled": {0, func(func(bool), func() *http.Response) (*http.Response, error) {
-			return answer(429, queue.CodeThrottled)
+			return response(429, queue.CodeThrottled)
 		}},
 		"unavailable": {0, func(func(bool), func() *http.Response) (*http.Response, error) {
-			return answer(503, queue.CodeUnavailable)
+			return response(503, queue.CodeUnavailable)
 		}},
 		"outcome unknown": {total, func(_ func(bool), send func() *http.Response) (*http.Response, error) {
 			_ = send().Body.Close()
-			return answer(503, queue.CodeOutcomeUnknown)
+			return response(503, queue.CodeOutcomeUnknown)
 		}},
-		"one segment refuses": {-1, func(refuse func(bool), send func() *http.Response) (*http.Response, error) {
+		"one segment rejects": {-1, func(refuse func(bool), send func() *http.Response) (*http.Response, error) {
 			refuse(true)
 			defer refuse(false)
 			return send(), nil
@@ -129,7 +127,7 @@ func TestFlushWaitsForTheResend(t *testing.T) {
 				t.Run(name+"/"+guard+"/"+change, func(t *testing.T) {
 					t.Parallel()
 					synctest.Test(t, func(t *testing.T) {
-						d, store, c := newDoor(t)
+						d, store, c := newRetryGate(t)
 						var second queue.SegmentID
 						for s, err := range c.OpenSegments(t.Context(), "orders") {
 							if err != nil {
@@ -148,7 +146,7 @@ func TestFlushWaitsForTheResend(t *testing.T) {
 						if err != nil {
 							t.Fatal(err)
 						}
-						for range warm { // a lane's first call goes under an Idempotency-Key
+						for range warm { // a lane's first request uses an Idempotency-Key rather than a sequence
 							if _, err := p.SendSync(t.Context(), client.Message{Key: []byte("warm"), Body: []byte("0")}); err != nil {
 								t.Fatal(err)
 							}
@@ -170,12 +168,12 @@ func TestFlushWaitsForTheResend(t *testing.T) {
 						synctest.Wait()
 						select {
 						case err := <-flushed:
-							t.Fatalf("Flush came back before the call was made again: %v", err)
+							t.Fatalf("Flush returned before the retry: %v", err)
 						default:
 						}
 						before := len(storedAt(t, c)) - warm
 						if how.stored >= 0 && before != how.stored || how.stored < 0 && (before == 0 || before == total) {
-							t.Fatalf("%d messages are stored before the second try, want %d", before, how.stored)
+							t.Fatalf("%d messages are stored before the second attempt, want %d", before, how.stored)
 						}
 						close(d.letIn)
 						if err := <-flushed; err != nil {
@@ -211,13 +209,12 @@ func TestFlushWaitsForTheResend(t *testing.T) {
 	}
 }
 
-func newDoor(t *testing.T) (*door, *refusing, *client.Client) {
-	store := &refusing{Store: memmeta.New(t)}
-	system := system.New(system.Deps{
-		Meta: store, Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
-	})
-	d := &door{
-		handler: rest.New(system, rest.Deps{}),
+func newRetryGate(t *testing.T) (*retryGate, *rejectingStore, *client.Client) {
+	stores := teststore.New(t, teststore.Options{RealTime: true})
+	store := &rejectingStore{Store: stores.Meta}
+	s := testsys.New(stores, system.Deps{Meta: store})
+	d := &retryGate{
+		handler: rest.New(s.Process.System, rest.Deps{}),
 		failed:  make(chan struct{}), again: make(chan struct{}), letIn: make(chan struct{}),
 	}
 	c, err := client.New("http://queue.test", client.Options{HTTPClient: &http.Client{Transport: d}})
@@ -228,7 +225,7 @@ func newDoor(t *testing.T) (*door, *refusing, *client.Client) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// So that the two can be merged.
+	// Allow the two segments to be merged.
 	if _, err := c.UpdateTopic(t.Context(), "orders", client.TopicPatch{Scaling: &client.Scaling{MinSegments: client.Of(1)}}); err != nil {
 		t.Fatal(err)
 	}
@@ -250,7 +247,7 @@ func splitAll(t *testing.T, c *client.Client) {
 	t.Helper()
 	for _, id := range openIDs(t, c) {
 		if made, err := c.Split(t.Context(), "orders", id, client.SplitOptions{Into: 3}); err != nil || len(made.Made) < 2 {
-			t.Fatalf("%+v, %v", made, err)
+			t.Fatalf("Split returned %+v, %v; want at least 2 segments", made, err)
 		}
 	}
 }
@@ -258,11 +255,11 @@ func splitAll(t *testing.T, c *client.Client) {
 func mergeAll(t *testing.T, c *client.Client) {
 	t.Helper()
 	if made, err := c.Merge(t.Context(), "orders", openIDs(t, c), client.MergeOptions{}); err != nil || len(made.Made) != 1 {
-		t.Fatalf("%+v, %v", made, err)
+		t.Fatalf("Merge returned %+v, %v; want 1 segment", made, err)
 	}
 }
 
-// storedAt reads all that the topic holds.
+// storedAt returns the body of every message in the topic, by id.
 func storedAt(t *testing.T, c *client.Client) map[client.MessageID]string {
 	t.Helper()
 	out := map[client.MessageID]string{}

@@ -9,15 +9,16 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// RetryPolicy says how often and how soon a failed call is retried. Zero fields take the defaults.
+// RetryPolicy controls how often and how soon a failed request is retried. Zero fields take the defaults, and negative
+// ones are invalid.
 type RetryPolicy struct {
-	// Attempts is the number of tries of one call, including the first. Default: 5; 1 for no retries. A
+	// Attempts is the maximum number of attempts per request, including the first. Default: 5; 1 disables retries. A
 	// Producer retries until its DeliveryTimeout instead.
 	Attempts int
-	// MinDelay and MaxDelay limit the delay before a retry, which doubles each time and is reduced by a random
-	// part of up to half. Default: 50 ms and 5 s. A longer Retry-After of the server is respected.
+	// MinDelay and MaxDelay bound the delay before a retry, which doubles each time. Jitter then reduces it by up to
+	// half. Defaults: 50 ms and 5 s. A longer Retry-After from the server takes precedence.
 	MinDelay, MaxDelay time.Duration
-	// AttemptTimeout limits one try, in addition to the wait of a long poll and the time that an upload needs.
+	// AttemptTimeout limits one attempt, in addition to the wait of a long poll and the time that an upload needs.
 	// Default: 30 s, which is longer than the server takes for a commit.
 	AttemptTimeout time.Duration
 }
@@ -48,8 +49,8 @@ func orDefault[T comparable](v, fallback T) T {
 	return v
 }
 
-// pause is how long to wait after failed tries, 1 or more of them.
-func (c *Client) pause(failed int, err error) time.Duration {
+// retryDelay returns how long to wait after the given number of failed attempts, which must be at least 1.
+func (c *Client) retryDelay(failed int, err error) time.Duration {
 	d := c.retry.MaxDelay
 	if shift := failed - 1; shift < 32 && c.retry.MinDelay<<shift>>shift == c.retry.MinDelay {
 		d = min(d, c.retry.MinDelay<<shift)
@@ -57,24 +58,23 @@ func (c *Client) pause(failed int, err error) time.Duration {
 	return max(c.jitter.half(d), retryAfterOf(err))
 }
 
-// persist makes a call until it succeeds, until another try cannot better its error, or until ctx or the
-// number of tries, if most is not 0, ends it. repeatable says that doing it twice is as good as once. unsure
-// says that a try before the last may have taken effect.
-func (c *Client) persist(ctx context.Context, most int, repeatable bool, try func() error) (unsure bool, err error) {
+// withRetries calls attempt until it succeeds, fails with an error that is not retryable, has been called maxAttempts
+// times (0 for no limit), or ctx ends. idempotent is as for retryable. maybeApplied reports whether an attempt before
+// the last one may have taken effect.
+func (c *Client) withRetries(ctx context.Context, maxAttempts int, idempotent bool, attempt func() error) (maybeApplied bool, err error) {
 	for failed := 1; ; failed++ {
-		err = try()
-		if err == nil || failed == most || !retryable(err, repeatable) {
-			return unsure, err
+		err = attempt()
+		if err == nil || failed == maxAttempts || !retryable(err, idempotent) {
+			return maybeApplied, err
 		}
-		unsure = unsure || ambiguous(err)
-		if !sleep(ctx, c.pause(failed, err)) {
-			return unsure, err
+		maybeApplied = maybeApplied || ambiguous(err)
+		if !sleep(ctx, c.retryDelay(failed, err)) {
+			return maybeApplied, err
 		}
 	}
 }
 
-// jitter takes a random half off pauses, so that clients which failed together do not come back
-// together.
+// jitter shortens delays by a random amount of up to half, so that clients that failed together do not retry together.
 type jitter struct {
 	mu   sync.Mutex // guards rand
 	rand *mathrand.Rand
@@ -86,15 +86,15 @@ func (j *jitter) half(d time.Duration) time.Duration {
 	return d/2 + time.Duration(j.rand.Int64N(int64(d/2)+1))
 }
 
-// slot is a random slot of r.
+// slot returns a random slot in r.
 func (j *jitter) slot(r queue.SlotRange) queue.Slot {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return queue.Slot(r.Lo + j.rand.Uint32N(r.Len()))
 }
 
-// sleep waits; it reports false if ctx ends first, or would end before the wait is over, in which
-// case it does not wait at all.
+// sleep waits for d, and returns false if ctx ends first. If the deadline of ctx is less than d away, it returns false
+// immediately.
 func sleep(ctx context.Context, d time.Duration) bool {
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= d {
 		return false
@@ -105,14 +105,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	return sleepUntilDone(ctx, d)
 }
 
-// sleepUntilDone waits for d, or until ctx ends: then it reports false.
+// sleepUntilDone waits for d, and returns false if ctx ends first.
 func sleepUntilDone(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return queue.Backoff{First: d, Last: d}.Wait(ctx, 0, nil) == nil
 }

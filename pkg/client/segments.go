@@ -11,13 +11,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// What segments and their changes look like in the API.
+// The API types of segments.
 type (
 	// Segment is the status of a segment.
 	Segment = wire.Segment
-	// SegmentChange is a split or merge, made or only planned.
+	// SegmentChange describes a split or merge that was performed, or planned by a dry run.
 	SegmentChange = wire.SegmentChange
-	// Event tells of a split, a merge or a hot segment.
+	// Event records a split, a merge or a hot segment.
 	Event = wire.Event
 )
 
@@ -33,9 +33,9 @@ func (c *Client) OpenSegments(ctx context.Context, topic string) iter.Seq2[*Segm
 
 func (c *Client) segments(ctx context.Context, topic, state string) iter.Seq2[*Segment, error] {
 	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return failed[*Segment](err)
+		return errorSeq[*Segment](err)
 	}
-	first := &call{op: "list segments", path: topicPath(topic, "segments"), query: url.Values{}}
+	first := &request{op: "list segments", path: topicPath(topic, "segments"), query: url.Values{}}
 	if state != "" {
 		first.query.Set("state", state)
 	}
@@ -44,17 +44,17 @@ func (c *Client) segments(ctx context.Context, topic, state string) iter.Seq2[*S
 
 // SplitOptions are the optional arguments of Split. The zero value makes two parts of equal load.
 type SplitOptions struct {
-	// Into is the number of parts, 2 to queue.MaxSplit. At lists the slots to cut at instead, ascending; each
-	// is the first of its part.
+	// Into is the number of parts, 2 to queue.MaxSplit. Alternatively, At lists the slots to split at, in ascending
+	// order; each becomes the first slot of a part.
 	Into int
 	At   []queue.Slot
-	// DryRun only asks what would be done.
+	// DryRun returns the planned change without making it.
 	DryRun bool
 }
 
-// Split divides an open segment. The error is ErrSegmentSealed if it has been split or merged already, and
-// ErrSegmentBounds if the topic would have more segments than its maximum. A Split with an unknown outcome
-// (ErrOutcomeUnknown) is not retried: look at the topic's segments; repeating it is safe.
+// Split divides an open segment. The error is ErrSegmentSealed if it has already been split or merged, and
+// ErrSegmentBounds if the topic would exceed its maximum number of segments. Split does not retry after
+// ErrOutcomeUnknown. List the topic's segments to see whether it took effect; calling it again is safe.
 func (c *Client) Split(ctx context.Context, topic string, segment queue.SegmentID, o SplitOptions) (*SegmentChange, error) {
 	if !queue.ValidID(string(segment)) {
 		return nil, queue.Invalid("segment", nil, "is not a segment id")
@@ -66,61 +66,61 @@ func (c *Client) Split(ctx context.Context, topic string, segment queue.SegmentI
 	for _, slot := range o.At {
 		in.At = append(in.At, int64(slot))
 	}
-	return c.changeSegments(ctx, topic, &call{op: "split segment", path: topicPath(topic, "segments", string(segment), "split"), in: in})
+	return c.changeSegments(ctx, topic, &request{op: "split segment", path: topicPath(topic, "segments", string(segment), "split"), in: in})
 }
 
 // MergeOptions are the optional arguments of Merge.
 type MergeOptions struct {
-	// DryRun only asks what would be done.
+	// DryRun returns the planned change without making it.
 	DryRun bool
 }
 
 // Merge joins 2 to queue.MaxSplit adjacent open segments, given in any order. Errors are as for Split;
 // ErrSegmentBounds if the topic would have fewer segments than its minimum.
 func (c *Client) Merge(ctx context.Context, topic string, segments []queue.SegmentID, o MergeOptions) (*SegmentChange, error) {
-	return c.changeSegments(ctx, topic, &call{
+	return c.changeSegments(ctx, topic, &request{
 		op: "merge segments", path: topicPath(topic, "segments", "merge"),
 		in: &wire.MergeRequest{Segments: segments, DryRun: o.DryRun},
 	})
 }
 
-func (c *Client) changeSegments(ctx context.Context, topic string, call *call) (*SegmentChange, error) {
+func (c *Client) changeSegments(ctx context.Context, topic string, r *request) (*SegmentChange, error) {
 	if err := queue.ValidateTopicName("topic", topic); err != nil {
 		return nil, err
 	}
 	out := new(SegmentChange)
-	call.method, call.out = http.MethodPost, out
-	if _, err := c.do(ctx, call); err != nil {
+	r.method, r.out = http.MethodPost, out
+	if _, err := c.do(ctx, r); err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-// Events iterates over splits, merges and hot segments, newest first; of one topic unless topic is empty. The
-// server keeps at least the last 1,000.
+// Events iterates over splits, merges and hot segments, newest first. An empty topic selects all topics. The server
+// keeps at least the last 1,000 events.
 func (c *Client) Events(ctx context.Context, topic string) iter.Seq2[*Event, error] {
 	first, err := listEvents(topic)
 	if err != nil {
-		return failed[*Event](err)
+		return errorSeq[*Event](err)
 	}
 	return pages(ctx, c, first, func(page *wire.EventList) ([]Event, string) { return page.Events, page.NextCursor })
 }
 
-// LatestEvents returns the newest events, newest first, with one call; limit is 1 to queue.MaxPageSize.
+// LatestEvents returns up to limit events in one request, newest first. limit is 1 to queue.MaxPageSize.
 func (c *Client) LatestEvents(ctx context.Context, topic string, limit int) ([]Event, error) {
-	call, err := listEvents(topic)
+	r, err := listEvents(topic)
 	if err != nil {
 		return nil, err
 	}
 	var page wire.EventList
-	call.query.Set("limit", strconv.Itoa(limit))
-	call.method, call.out, call.repeatable = http.MethodGet, &page, true
-	_, err = c.do(ctx, call)
+	r.query.Set("limit", strconv.Itoa(limit))
+	r.method, r.out, r.idempotent = http.MethodGet, &page, true
+	_, err = c.do(ctx, r)
 	return page.Events, err
 }
 
-func listEvents(topic string) (*call, error) {
-	c := &call{op: "list events", path: "/v1/events", query: url.Values{}}
+func listEvents(topic string) (*request, error) {
+	c := &request{op: "list events", path: "/v1/events", query: url.Values{}}
 	if topic == "" {
 		return c, nil
 	}

@@ -11,57 +11,56 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Signer signs calls of the API for what stands before the server, as API Gateway does. Implementations
-// are safe for concurrent use.
+// Signer signs API requests for a gateway in front of the server, such as API Gateway. Implementations must be safe for
+// concurrent use.
 type Signer interface {
-	// Sign adds headers to a request that is complete otherwise. It is called for each try anew. Body
-	// is what will be sent; neither it nor req may be kept. req.Context bounds it. An error ends the
-	// call; one that is no *queue.Error becomes one of KindDenied.
+	// Sign adds headers to an otherwise complete request, within the deadline of req.Context. It is called for every
+	// attempt. body is the request's body; Sign must not retain it or req. An error fails the request, with KindDenied
+	// unless it is a *queue.Error.
 	Sign(req *http.Request, body []byte) error
-	// Refused hears of an answer with status 401 or 403 that does not come from the server but from
-	// what stands before it, so that the call has changed nothing. It reports whether the call should
-	// be signed and made once more, at once, as after the clock was corrected; and in a few words what
-	// to do about it, if it knows, which becomes the error's Advice.
+	// Refused is called when the gateway, not the server, responds with status 401 or 403, so the request had no
+	// effect. again asks the client to sign and send the request once more without delay, for example after the signer
+	// has corrected its clock. advice, if not empty, briefly tells the user what to do, and becomes APIError.Advice.
 	Refused(r Refusal) (again bool, advice string)
 }
 
-// Refusal is an answer that refused a signed call.
+// Refusal is a gateway's response that rejected a signed request.
 type Refusal struct {
 	Status int
 	Header http.Header
-	// Message is what the answer says; empty if it says nothing that can be read.
+	// Message is the error message of the response, or empty if none could be parsed.
 	Message string
 }
 
-// authorize says who calls: with a signature or a token. parent is the caller's context.
-func (c *Client) authorize(parent context.Context, req *http.Request, call *call) error {
+// authorize adds the bearer token or the signature to req. parent is the caller's context.
+func (c *Client) authorize(parent context.Context, req *http.Request, r *request) error {
 	if c.token != "" {
 		req.Header.Set("Authorization", "Bearer "+c.token)
 	}
 	if c.signer == nil {
 		return nil
 	}
-	err := c.signer.Sign(req, call.body)
+	err := c.signer.Sign(req, r.body)
 	var known *queue.Error
 	switch {
 	case err == nil:
 		return nil
 	case parent.Err() != nil:
-		return canceled(parent, call.op)
-	case req.Context().Err() != nil: // a try's time; nothing was sent
-		return &failure{&queue.Error{Op: call.op, Kind: queue.KindUnavailable, Message: "the call could not be signed in time", Err: err}}
+		return canceled(parent, r.op)
+	case req.Context().Err() != nil: // the attempt timed out before anything was sent
+		return &clientError{&queue.Error{Op: r.op, Kind: queue.KindUnavailable, Message: "the request could not be signed in time", Err: err}}
 	case errors.As(err, &known):
 		out := *known
-		out.Op = call.op
-		return &failure{&out}
+		out.Op = r.op
+		return &clientError{&out}
 	}
-	return &failure{&queue.Error{
-		Op: call.op, Kind: queue.KindDenied, Code: queue.CodeUnauthorized, Message: "the call cannot be signed", Err: err,
+	return &clientError{&queue.Error{
+		Op: r.op, Kind: queue.KindDenied, Code: queue.CodeUnauthorized, Message: "the request cannot be signed", Err: err,
 	}}
 }
 
-// refused lets the signer say what it makes of an answer of what stands before the server.
-func (c *Client) refused(resp *http.Response, e *APIError) (again bool) {
+// consultSigner passes a gateway's rejection to the signer, sets e.Advice, and reports whether to sign again.
+func (c *Client) consultSigner(resp *http.Response, e *APIError) (again bool) {
 	if c.signer == nil || resp.StatusCode != http.StatusUnauthorized && resp.StatusCode != http.StatusForbidden {
 		return false
 	}
@@ -69,20 +68,20 @@ func (c *Client) refused(resp *http.Response, e *APIError) (again bool) {
 	return again
 }
 
-// maxGatewayMessage bounds, in characters, what is repeated of an answer that is not the server's.
+// maxGatewayMessage limits the characters that an error quotes from a gateway or an object store.
 const maxGatewayMessage = 300
 
-// gatewayMessage reads what API Gateway, and what is like it, says in an answer; empty if nothing.
+// gatewayMessage returns the message of an error body in the format of API Gateway, or "" if there is none.
 func gatewayMessage(body []byte) string {
-	var answer struct{ Message string }
-	if json.Unmarshal(body, &answer) != nil {
+	var response struct{ Message string }
+	if json.Unmarshal(body, &response) != nil {
 		return ""
 	}
-	return readable(answer.Message)
+	return sanitize(response.Message)
 }
 
-// readable makes a text of somebody else fit into an error: one line, of bounded length.
-func readable(text string) string {
+// sanitize makes third-party text safe to include in an error: one printable line of bounded length.
+func sanitize(text string) string {
 	text = strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {
 			return ' '

@@ -15,9 +15,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// notary signs with a running number, and takes back the signatures up to a number.
-type notary struct {
-	mu      sync.Mutex // guards what follows
+// fakeSigner signs with a running number. It asks to sign again for rejected signatures up to a given number.
+type fakeSigner struct {
+	mu      sync.Mutex // guards the fields below
 	signed  int
 	bodies  []string
 	refused []Refusal
@@ -25,7 +25,7 @@ type notary struct {
 	err     error
 }
 
-func (n *notary) Sign(req *http.Request, body []byte) error {
+func (n *fakeSigner) Sign(req *http.Request, body []byte) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.err != nil {
@@ -37,34 +37,34 @@ func (n *notary) Sign(req *http.Request, body []byte) error {
 	return nil
 }
 
-func (n *notary) Refused(r Refusal) (again bool, advice string) {
+func (n *fakeSigner) Refused(r Refusal) (again bool, advice string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.refused = append(n.refused, r)
 	return n.again, "set the clock"
 }
 
-// TestSignedTries: each try is signed anew; what a gateway refuses is made once more if the signer says so,
-// a call without a guard, too, as it changed nothing.
-func TestSignedTries(t *testing.T) {
+// Each attempt is signed separately. A request that the gateway rejects is sent once more if the signer asks for it,
+// even without a guard, because it changed nothing.
+func TestEachAttemptIsSigned(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		// statuses are the gateway's answers, by turns; 200 is the server's.
+		// statuses are the gateway's successive responses. 200 passes the request to the server.
 		statuses []int
 		again    bool
 		signed   int
 		code     queue.Code // of the error; empty for none
 	}{
-		"taken":                          {[]int{200}, true, 1, ""},
-		"a retry":                        {[]int{429, 200}, false, 2, ""},
-		"refused, then taken":            {[]int{403, 200}, true, 2, ""},
-		"unauthorized, then taken":       {[]int{401, 200}, true, 2, ""},
-		"refused twice":                  {[]int{403, 403, 200}, true, 2, queue.CodeForbidden},
-		"refused, and the signer agrees": {[]int{403, 200}, false, 1, queue.CodeForbidden},
+		"taken":                           {[]int{200}, true, 1, ""},
+		"a retry":                         {[]int{429, 200}, false, 2, ""},
+		"rejected, then accepted":         {[]int{403, 200}, true, 2, ""},
+		"unauthorized, then taken":        {[]int{401, 200}, true, 2, ""},
+		"rejected twice":                  {[]int{403, 403, 200}, true, 2, queue.CodeForbidden},
+		"rejected, and the signer agrees": {[]int{403, 200}, false, 1, queue.CodeForbidden},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			n := &notary{again: c.again}
+			n := &fakeSigner{again: c.again}
 			s := newFake(t)
 			s.faults = func(_ string, n int) fault {
 				if n < len(c.statuses) && c.statuses[n] != 200 {
@@ -78,7 +78,7 @@ func TestSignedTries(t *testing.T) {
 				t.Fatalf("error %v, want %q", err, c.code)
 			}
 			if c.code != "" && !strings.Contains(err.Error(), "set the clock") {
-				t.Errorf("%v does not say what to do", err)
+				t.Errorf("error %v lacks the signer's advice", err)
 			}
 			if n.signed != c.signed {
 				t.Errorf("signed %d times, want %d", n.signed, c.signed)
@@ -92,19 +92,19 @@ func TestSignedTries(t *testing.T) {
 	}
 }
 
-// TestTheServersOwnRefusal does not concern the signer.
-func TestTheServersOwnRefusal(t *testing.T) {
+// The signer is consulted only about rejections by a gateway.
+func TestServerRejectionBypassesSigner(t *testing.T) {
 	t.Parallel()
-	n := &notary{again: true}
+	n := &fakeSigner{again: true}
 	s := newFake(t)
 	s.faults = func(string, int) fault { return fault{status: 401, code: queue.CodeUnauthorized} }
 	_, err := s.client(Options{Signer: n}).Produce(t.Context(), "orders", []Message{{Body: []byte("x")}}, Guard{})
 	if !errors.Is(err, ErrUnauthorized) || n.signed != 1 || len(n.refused) != 0 {
-		t.Errorf("%v, signed %d times, told of %v", err, n.signed, n.refused)
+		t.Errorf("got %v, signed %d times, Refused called with %v", err, n.signed, n.refused)
 	}
 }
 
-func TestWhatCannotBeSigned(t *testing.T) {
+func TestSigningErrorFailsRequest(t *testing.T) {
 	t.Parallel()
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -120,21 +120,21 @@ func TestWhatCannotBeSigned(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newFake(t)
-			_, err := s.client(Options{Signer: &notary{err: c.err}}).Produce(c.ctx, "orders", []Message{{Body: []byte("x")}}, Guard{})
+			_, err := s.client(Options{Signer: &fakeSigner{err: c.err}}).Produce(c.ctx, "orders", []Message{{Body: []byte("x")}}, Guard{})
 			if !queue.Is(err, c.kind) || c.kind == queue.KindDenied && !errors.Is(err, c.err) {
 				t.Errorf("%v, want kind %v", err, c.kind)
 			}
 			if s.count("messages") != 0 {
-				t.Error("it was sent")
+				t.Error("the unsigned request was sent")
 			}
 		})
 	}
 }
 
-// TestPresignedCallsSayNothing: neither upload nor download is signed or carries the token.
-func TestPresignedCallsSayNothing(t *testing.T) {
+// Uploads and downloads are not signed and do not carry the token.
+func TestPresignedRequestsCarryNoCredentials(t *testing.T) {
 	t.Parallel()
-	for name, o := range map[string]Options{"signer": {Signer: &notary{}}, "token": {Token: "secret"}} {
+	for name, o := range map[string]Options{"signer": {Signer: &fakeSigner{}}, "token": {Token: "secret"}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newFake(t)
@@ -161,17 +161,17 @@ func TestPresignedCallsSayNothing(t *testing.T) {
 			}
 			got, err := c.Claim(t.Context(), "orders", "s", ClaimOptions{MaxMessages: 1, VisibilityTimeout: 30 * time.Second})
 			if err != nil || len(got) != 1 {
-				t.Fatalf("%+v, %v", got, err)
+				t.Fatalf("Claim returned %+v, %v; want 1 message", got, err)
 			}
 			if body, err := got[0].Bytes(t.Context()); err != nil || string(body) != "body" {
-				t.Fatalf("%q, %v", body, err)
+				t.Fatalf("Bytes returned %q, %v; want the uploaded body", body, err)
 			}
 			if len(seen["presigned"]) != 2 || strings.Join(seen["presigned"], "") != "" {
-				t.Errorf("presigned calls carry %q", seen["presigned"])
+				t.Errorf("presigned requests carry credentials: %q", seen["presigned"])
 			}
 			for _, a := range seen["api"] {
 				if a == "" {
-					t.Error("a call of the API says nothing of who calls")
+					t.Error("an API request has no credentials")
 				}
 			}
 		})
@@ -182,11 +182,11 @@ type roundTrip func(*http.Request) (*http.Response, error)
 
 func (f roundTrip) RoundTrip(req *http.Request) (*http.Response, error) { return f(req) }
 
-// TestNoRedirectIsFollowed, by a client that was brought along neither.
+// Redirects are not followed, even with a caller's HTTPClient.
 func TestNoRedirectIsFollowed(t *testing.T) {
 	t.Parallel()
 	elsewhere := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		t.Errorf("%s %s came with %v", r.Method, r.URL, r.Header)
+		t.Errorf("the redirect was followed: %s %s with %v", r.Method, r.URL, r.Header)
 	}))
 	defer elsewhere.Close()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -195,7 +195,7 @@ func TestNoRedirectIsFollowed(t *testing.T) {
 	}))
 	defer s.Close()
 	for name, own := range map[string]*http.Client{"made": nil, "brought along": {}} {
-		n := &notary{}
+		n := &fakeSigner{}
 		c, err := New(s.URL, Options{HTTPClient: own, Signer: n, Retry: RetryPolicy{Attempts: 1}})
 		if err != nil {
 			t.Fatal(err)
@@ -210,7 +210,7 @@ func TestNoRedirectIsFollowed(t *testing.T) {
 func TestSignerOptions(t *testing.T) {
 	t.Parallel()
 	for field, o := range map[string]Options{
-		"signer": {Signer: &notary{}, Token: "t"}, "max_request_bytes": {MaxRequestBytes: queue.MaxRequestBytes + 1},
+		"signer": {Signer: &fakeSigner{}, Token: "t"}, "max_request_bytes": {MaxRequestBytes: queue.MaxRequestBytes + 1},
 	} {
 		_, err := New("http://x", o)
 		var e *queue.Error
@@ -220,7 +220,7 @@ func TestSignerOptions(t *testing.T) {
 	}
 }
 
-// TestMaxRequestBytes: what is larger is refused, or goes by reference.
+// A body over MaxRequestBytes is rejected or sent by reference.
 func TestMaxRequestBytes(t *testing.T) {
 	t.Parallel()
 	s := newFake(t)
@@ -245,11 +245,11 @@ func TestMaxRequestBytes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s.count("messages") != 1 || s.count("put") == 0 || len(s.bodies()) != 4 {
-		t.Errorf("%d calls with bodies, %d uploads, %d messages", s.count("messages"), s.count("put"), len(s.bodies()))
+		t.Errorf("%d requests with bodies, %d uploads, %d messages", s.count("messages"), s.count("put"), len(s.bodies()))
 	}
 }
 
-// TestGatewayMessages: what is said before the server gets into the error, on one line, and not too long.
+// A gateway's message appears in the error, on one line and with a bounded length.
 func TestGatewayMessages(t *testing.T) {
 	t.Parallel()
 	for body, want := range map[string]string{

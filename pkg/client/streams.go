@@ -10,13 +10,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// What links, fences and cuts look like in the API.
+// The API types of links, fences and cuts.
 type (
 	// Link is another name for a topic.
 	Link = wire.Link
 	// Fence is the state of a topic's fence.
 	Fence = wire.Fence
-	// Offsets has an offset for each of some segments.
+	// Offsets maps segments to offsets.
 	Offsets = wire.Offsets
 )
 
@@ -28,12 +28,13 @@ const (
 
 // SealOptions are the optional arguments of SealTopic.
 type SealOptions struct {
-	// DeadLetter moves delayed messages to the dead-letter topic of each subscription. Otherwise they are delivered when they
-	// are due, and the topic ends after the last.
+	// DeadLetter moves delayed messages to the dead-letter topic of each subscription. Otherwise they are delivered
+	// when they are due, and the topic ends after the last.
 	DeadLetter bool
 }
 
-// SealTopic ends a topic for good: producers get ErrTopicSealed, and those who have read all of it ErrEndOfTopic.
+// SealTopic permanently closes a topic. Producers then get ErrTopicSealed, and consumers and readers get ErrEndOfTopic
+// after the last message.
 func (c *Client) SealTopic(ctx context.Context, name string, o SealOptions) (*Topic, error) {
 	var in wire.SealRequest
 	if o.DeadLetter {
@@ -42,88 +43,91 @@ func (c *Client) SealTopic(ctx context.Context, name string, o SealOptions) (*To
 	return c.changeTopic(ctx, name, "seal", &in)
 }
 
-// clockSlack is by how much the server's clock is taken to differ at most.
+// clockSlack is the largest assumed difference between the local clock and the server's.
 const clockSlack = time.Minute
 
-// TruncateTopic drops the messages before a position. A call with Latest, or a time that may not have passed, is not retried if
-// its answer is lost, because it would also drop what was produced since: the error is ErrOutcomeUnknown, and Topic.Start tells.
+// TruncateTopic drops the messages before a position. If the position is Latest, or a time that may not have passed
+// yet, the request is not retried after a lost response, because a retry could also drop messages produced in the
+// meantime. The error is then ErrOutcomeUnknown, and Topic.Start shows whether the truncation took effect.
 func (c *Client) TruncateTopic(ctx context.Context, name string, before Position) (*Topic, error) {
 	if err := queue.ValidateTopicName("topic", name); err != nil {
 		return nil, err
 	}
 	out := new(Topic)
-	_, err := c.do(ctx, &call{
+	_, err := c.do(ctx, &request{
 		op: "truncate topic", method: http.MethodPost, path: topicPath(name, "truncate"), in: &wire.TruncateRequest{Before: &before}, out: out,
-		repeatable: before.Word != Latest && before.Time.Millis() < queue.MillisOf(c.clock().Add(-clockSlack)),
+		idempotent: before.Word != Latest && before.Time.Millis() < queue.MillisOf(c.clock().Add(-clockSlack)),
 	})
 	return out, err
 }
 
 // RenameOptions are the optional arguments of RenameTopic.
 type RenameOptions struct {
-	// LeaveLink makes the old name a link to the topic, so that its users go on.
+	// LeaveLink turns the old name into a link to the topic, so that clients that use it keep working.
 	LeaveLink bool
 }
 
-// RenameTopic gives a topic another name. If that is taken, the error is ErrTopicExists.
+// RenameTopic renames a topic. The error is ErrTopicExists if the new name is taken.
 func (c *Client) RenameTopic(ctx context.Context, name, to string, o RenameOptions) (*Topic, error) {
 	return c.changeTopic(ctx, name, "rename", &wire.RenameRequest{To: to, LeaveLink: o.LeaveLink})
 }
 
 // ForkOptions are the optional arguments of ForkTopic.
 type ForkOptions struct {
-	// At is the position before which the fork has the topic's messages. Default: Latest.
+	// At is where the fork branches off: it has the topic's messages before this position. Default: Latest.
 	At *Position
 }
 
-// ForkTopic makes the topic to, which shares the messages of another without a copy. If the same call has made it before, it returns
-// that fork, with the cut of that time; if anything else has the name, the error is ErrTopicExists.
+// ForkTopic creates the topic to as a fork of the topic name, sharing its messages without copying them. If an
+// identical request has already created the fork, ForkTopic returns it with its original cut. If the name is otherwise
+// taken, the error is ErrTopicExists.
 func (c *Client) ForkTopic(ctx context.Context, name, to string, o ForkOptions) (*Topic, error) {
 	return c.changeTopic(ctx, name, "fork", &wire.ForkRequest{To: to, At: o.At})
 }
 
 func (c *Client) changeTopic(ctx context.Context, name, verb string, in any) (*Topic, error) {
 	out := new(Topic)
-	return out, c.onTopic(ctx, name, &call{op: verb + " topic", method: http.MethodPost, path: topicPath(name, verb), in: in, out: out})
+	return out, c.onTopic(ctx, name, &request{op: verb + " topic", method: http.MethodPost, path: topicPath(name, verb), in: in, out: out})
 }
 
 // FenceOptions are the optional arguments of FenceTopic.
 type FenceOptions struct {
-	// If is the token that the topic must have now, empty for none; otherwise the error is ErrFenced.
+	// If, when set, is the token that the topic must currently have, or "" for none. On a mismatch the error is
+	// ErrFenced.
 	If *string
 }
 
-// FenceTopic makes the holder of token the topic's only writer (Guard.Fence, ProducerOptions.Fence); all others get ErrFenced. An
-// empty token lifts the fence.
+// FenceTopic makes the holder of token the topic's only writer (see Guard.Fence and ProducerOptions.Fence). All other
+// writers get ErrFenced. An empty token removes the fence.
 func (c *Client) FenceTopic(ctx context.Context, name, token string, o FenceOptions) (*Fence, error) {
 	out := new(Fence)
-	return out, c.onTopic(ctx, name, &call{
+	return out, c.onTopic(ctx, name, &request{
 		op: "fence topic", method: http.MethodPut, path: topicPath(name, "fence"), in: &wire.FenceRequest{Token: &token, If: o.If}, out: out,
 	})
 }
 
-// SetLink creates a link, or points it to another topic. If a topic has the name, the error is ErrTopicExists. ListTopics lists
-// links, too.
+// SetLink creates a link, or points it to another topic. If a topic has the name, the error is ErrTopicExists.
+// ListTopics lists links, too.
 func (c *Client) SetLink(ctx context.Context, name, target string) (*Link, error) {
 	out := new(Link)
-	return out, c.onLink(ctx, name, &call{op: "set link", method: http.MethodPut, in: &wire.LinkRequest{Target: target}, out: out})
+	return out, c.onLink(ctx, name, &request{op: "set link", method: http.MethodPut, in: &wire.LinkRequest{Target: target}, out: out})
 }
 
-// GetLink says where a link leads.
+// GetLink returns a link with its target.
 func (c *Client) GetLink(ctx context.Context, name string) (*Link, error) {
 	out := new(Link)
-	return out, c.onLink(ctx, name, &call{op: "get link", method: http.MethodGet, out: out})
+	return out, c.onLink(ctx, name, &request{op: "get link", method: http.MethodGet, out: out})
 }
 
-// DeleteLink deletes a link; its topic stays. A lost answer is dealt with as by DeleteTopic.
+// DeleteLink deletes a link, but not its topic. A lost response is handled as in DeleteTopic.
 func (c *Client) DeleteLink(ctx context.Context, name string) error {
-	return c.onLink(ctx, name, &call{op: "delete link", method: http.MethodDelete})
+	return c.onLink(ctx, name, &request{op: "delete link", method: http.MethodDelete})
 }
 
-func (c *Client) onLink(ctx context.Context, name string, call *call) error {
+func (c *Client) onLink(ctx context.Context, name string, r *request) error {
 	if err := queue.ValidateTopicName("link", name); err != nil {
 		return err
 	}
-	call.path = "/v1/links/" + url.PathEscape(name)
-	return c.onTopic(ctx, name, call)
+	r.path = "/v1/links/" + url.PathEscape(name)
+	return c.onTopic(ctx, name, r)
 }

@@ -13,22 +13,21 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
-	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
-	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
-// process is a server without a network, and its client.
+// process is an in-process server with its client.
 type process struct {
 	*client.Client
 	handler http.Handler
 	calls   atomic.Int64
-	// lose loses the next answer.
+	// lose drops the next response.
 	lose atomic.Bool
 }
 
@@ -41,25 +40,23 @@ func (p *process) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// twoProcesses share stores, which have the topic blue, in the time of testing/synctest.
+// twoProcesses runs a test in a synctest bubble, with two servers that share stores. The topic "blue" exists.
 func twoProcesses(t *testing.T, test func(t *testing.T, a, b *process)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		d := system.Deps{
-			Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
-		}
+		s := testsys.New(teststore.New(t, teststore.Options{RealTime: true}), system.Deps{})
 		var both [2]process
 		for i := range both {
 			p := &both[i]
-			p.handler = rest.New(system.New(d), rest.Deps{})
-			p.Client = sure(client.New("http://127.0.0.1", client.Options{HTTPClient: &http.Client{Transport: p}}))(t)
+			p.handler = rest.New(s.NewProcess().System, rest.Deps{})
+			p.Client = must(client.New("http://127.0.0.1", client.Options{HTTPClient: &http.Client{Transport: p}}))(t)
 		}
 		topic(t, both[0].Client, "blue", client.TopicConfig{})
 		test(t, &both[0], &both[1])
 	})
 }
 
-func sure[T any](v T, err error) func(*testing.T) T {
+func must[T any](v T, err error) func(*testing.T) T {
 	return func(t *testing.T) T {
 		t.Helper()
 		if err != nil {
@@ -71,15 +68,15 @@ func sure[T any](v T, err error) func(*testing.T) T {
 
 func (p *process) put(t *testing.T, topic string) client.Result {
 	t.Helper()
-	r := sure(p.Produce(t.Context(), topic, make([]client.Message, 1), client.Guard{}))(t)[0]
-	return sure(r, r.Err)(t)
+	r := must(p.Produce(t.Context(), topic, make([]client.Message, 1), client.Guard{}))(t)[0]
+	return must(r, r.Err)(t)
 }
 
 // consume runs a consumer whose handler takes a second.
 func (p *process) consume(t *testing.T, topic string, o client.ConsumerOptions) (handled *atomic.Int64, ended chan error) {
 	t.Helper()
 	handled, ended = new(atomic.Int64), make(chan error, 1)
-	c := sure(client.NewConsumer(p.Client, topic, "billing", o))(t)
+	c := must(client.NewConsumer(p.Client, topic, "billing", o))(t)
 	go func() {
 		ended <- c.Run(t.Context(), func(context.Context, *client.Received) error {
 			time.Sleep(time.Second)
@@ -108,7 +105,7 @@ func TestStreamConsumerEnds(t *testing.T) {
 				began := time.Now()
 				handled, ended := b.consume(t, "blue", c.o)
 				synctest.Wait()
-				sure(a.SealTopic(t.Context(), "blue", client.SealOptions{}))(t)
+				must(a.SealTopic(t.Context(), "blue", client.SealOptions{}))(t)
 				if err := <-ended; !errors.Is(err, c.want) || handled.Load() != 2 || time.Since(began) > 10*time.Second {
 					t.Errorf("%v after %d messages and %v", err, handled.Load(), time.Since(began))
 				}
@@ -123,14 +120,14 @@ func TestStreamBlueGreen(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			twoProcesses(t, func(t *testing.T, a, b *process) {
 				topic(t, a.Client, "green", client.TopicConfig{})
-				sure(a.SetLink(t.Context(), "live", "blue"))(t)
+				must(a.SetLink(t.Context(), "live", "blue"))(t)
 				handled, ended := b.consume(t, "live", client.ConsumerOptions{})
 				synctest.Wait()
-				sure(a.SetLink(t.Context(), "live", "green"))(t)
-				sure(a.SealTopic(t.Context(), "blue", client.SealOptions{}))(t)
+				must(a.SetLink(t.Context(), "live", "green"))(t)
+				must(a.SealTopic(t.Context(), "blue", client.SealOptions{}))(t)
 				time.Sleep(late)
 				b.put(t, "live")
-				sure(a.SealTopic(t.Context(), "green", client.SealOptions{}))(t)
+				must(a.SealTopic(t.Context(), "green", client.SealOptions{}))(t)
 				if err := <-ended; !errors.Is(err, client.ErrEndOfTopic) || handled.Load() != 1 {
 					t.Errorf("%v after %d messages", err, handled.Load())
 				}
@@ -142,30 +139,30 @@ func TestStreamBlueGreen(t *testing.T) {
 func TestStreamSeekAfterTheEnd(t *testing.T) {
 	twoProcesses(t, func(t *testing.T, a, b *process) {
 		a.put(t, "blue")
-		sure(a.SealTopic(t.Context(), "blue", client.SealOptions{}))(t)
+		must(a.SealTopic(t.Context(), "blue", client.SealOptions{}))(t)
 		for round := range 2 {
 			handled, ended := b.consume(t, "blue", client.ConsumerOptions{})
 			if err := <-ended; !errors.Is(err, client.ErrEndOfTopic) || handled.Load() != 1 {
 				t.Errorf("round %d: %v after %d messages", round, err, handled.Load())
 			}
-			sure(0, a.Seek(t.Context(), "blue", "billing", client.Position{Word: client.Earliest}))(t)
+			must(0, a.Seek(t.Context(), "blue", "billing", client.Position{Word: client.Earliest}))(t)
 		}
 	})
 }
 
-func TestStreamLostAnswers(t *testing.T) {
+func TestStreamLostResponses(t *testing.T) {
 	twoProcesses(t, func(t *testing.T, a, _ *process) {
 		ctx, id := t.Context(), a.put(t, "blue").ID
 		want := func(calls int64, want error) func(any, error) {
 			return func(_ any, err error) {
 				t.Helper()
 				if made := a.calls.Swap(0); made != calls || !errors.Is(err, want) {
-					t.Errorf("%v after %d calls, want %v after %d", err, made, want, calls)
+					t.Errorf("got %v after %d requests, want %v after %d", err, made, want, calls)
 				}
 				a.lose.Store(true)
 			}
 		}
-		patch := client.TopicPatch{DefaultTTL: client.Seconds(time.Hour), IfModifiedAt: sure(a.GetTopic(ctx, "blue"))(t).ModifiedAt}
+		patch := client.TopicPatch{DefaultTTL: client.Seconds(time.Hour), IfModifiedAt: must(a.GetTopic(ctx, "blue"))(t).ModifiedAt}
 		a.calls.Store(0)
 		a.lose.Store(true)
 		want(2, client.ErrOutcomeUnknown)(a.UpdateTopic(ctx, "blue", patch))
@@ -192,21 +189,21 @@ func TestStreamLostAnswers(t *testing.T) {
 	})
 }
 
-func TestConsumerHearsOfPauses(t *testing.T) {
+func TestConsumerReportsPauses(t *testing.T) {
 	twoProcesses(t, func(t *testing.T, a, b *process) {
 		heard := make(chan bool, 10)
-		sure(a.CreateSubscription(t.Context(), "blue", "billing", client.SubscriptionConfig{}))(t)
+		must(a.CreateSubscription(t.Context(), "blue", "billing", client.SubscriptionConfig{}))(t)
 		handled, ended := b.consume(t, "blue", client.ConsumerOptions{Limit: 1, OnPause: func(paused bool) { heard <- paused }})
 		synctest.Wait()
-		sure(a.PauseTopic(t.Context(), "blue"))(t)
+		must(a.PauseTopic(t.Context(), "blue"))(t)
 		time.Sleep(time.Minute)
 		a.put(t, "blue")
 		if time.Sleep(time.Minute); len(heard) != 1 || !<-heard || handled.Load() != 0 {
-			t.Error("the consumer has not paused, or not said so once")
+			t.Error("the consumer did not pause, or did not report it exactly once")
 		}
-		sure(a.ResumeTopic(t.Context(), "blue"))(t)
+		must(a.ResumeTopic(t.Context(), "blue"))(t)
 		if err := <-ended; err != nil || len(heard) != 1 || <-heard || handled.Load() != 1 {
-			t.Errorf("the consumer has not resumed, or not said so once: %v", err)
+			t.Errorf("the consumer did not resume, or did not report it exactly once: %v", err)
 		}
 	})
 }
@@ -215,30 +212,30 @@ func TestStreamConditions(t *testing.T) {
 	c, ctx := start(t), t.Context()
 	topic(t, c, "log", client.TopicConfig{Scaling: &client.Scaling{MinSegments: client.Of(4)}})
 	const token = " 100%, é+ "
-	sure(c.FenceTopic(ctx, "log", token, client.FenceOptions{}))(t)
+	must(c.FenceTopic(ctx, "log", token, client.FenceOptions{}))(t)
 	all := make(client.Offsets)
 	for seg, err := range c.OpenSegments(ctx, "log") {
-		id := sure(seg, err)(t).ID
-		r := sure(c.Produce(ctx, "log", make([]client.Message, 1), client.Guard{Fence: token, ExpectedOffset: &client.Offsets{id: 0}}))(t)
+		id := must(seg, err)(t).ID
+		r := must(c.Produce(ctx, "log", make([]client.Message, 1), client.Guard{Fence: token, ExpectedOffset: &client.Offsets{id: 0}}))(t)
 		if all[id] = 1; r[0].ID.Segment != id {
 			t.Errorf("%+v is not in %s", r, id)
 		}
 	}
 	enc := batch.NewEncoder(batch.Options{})
-	sure(0, enc.Add(&batch.Record{}))(t)
-	data, guard := sure(enc.Finish(nil, [batch.NonceSize]byte{}))(t), client.Guard{Fence: token, ExpectedOffset: &all}
+	must(0, enc.Add(&batch.Record{}))(t)
+	data, guard := must(enc.Finish(nil, [batch.NonceSize]byte{}))(t), client.Guard{Fence: token, ExpectedOffset: &all}
 	now := maps.Clone(all)
-	now[sure(c.ProduceBatch(ctx, "log", data, guard))(t)[0].ID.Segment]++
+	now[must(c.ProduceBatch(ctx, "log", data, guard))(t)[0].ID.Segment]++
 	_, ofBatch := c.ProduceBatch(ctx, "log", data, guard)
-	_, ofReference := c.Reference(ctx, "log", []client.Reference{{Object: sure(c.UploadBytes(ctx, "log", data))(t)}}, guard)
+	_, ofReference := c.Reference(ctx, "log", []client.Reference{{Object: must(c.UploadBytes(ctx, "log", data))(t)}}, guard)
 	for _, err := range []error{ofBatch, ofReference} {
 		if e, _ := errors.AsType[*client.APIError](err); !errors.Is(err, client.ErrOffsetMismatch) || !maps.Equal(e.Current.Offsets, now) {
 			t.Errorf("%v, want a mismatch with %v", err, now)
 		}
 	}
 	for o, want := range map[client.ProducerOptions]error{{Fence: token}: nil, {Fence: token, ByReference: true}: nil, {Fence: "old"}: client.ErrFenced} {
-		p := sure(client.NewProducer(c, "log", o))(t)
-		sure(p.Send(ctx, client.Message{}))(t)
+		p := must(client.NewProducer(c, "log", o))(t)
+		must(p.Send(ctx, client.Message{}))(t)
 		if err := p.Close(ctx); !errors.Is(err, want) {
 			t.Errorf("%+v: %v", o, err)
 		}
@@ -264,13 +261,13 @@ func TestStreamHeldBySubscriptions(t *testing.T) {
 					time.Sleep(time.Second)
 					last = a.put(t, "kept")
 				}
-				st := sure(a.GetTopic(t.Context(), "kept"))(t)
+				st := must(a.GetTopic(t.Context(), "kept"))(t)
 				if !slices.Equal(st.HeldBy, c.want) || !st.OldestAt.Millis().Time().Equal(first.Visible) || !st.NewestAt.Millis().Time().Equal(last.Visible) {
-					t.Errorf("%+v", st)
+					t.Errorf("got status %+v, want holds %v and times %v to %v", st, c.want, first.Visible, last.Visible)
 				}
 				_, ended := a.consume(t, "kept", client.ConsumerOptions{StopWhenEmpty: true})
-				sure(0, <-ended)(t)
-				if got := sure(a.GetTopic(t.Context(), "kept"))(t).HeldBy; got != nil {
+				must(0, <-ended)(t)
+				if got := must(a.GetTopic(t.Context(), "kept"))(t).HeldBy; got != nil {
 					t.Errorf("consumed, and held by %v", got)
 				}
 			})

@@ -9,11 +9,11 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// What subscriptions look like in the API.
+// The API types of subscriptions.
 type (
-	// SubscriptionConfig is what the owner of a subscription sets; a nil field is not given.
+	// SubscriptionConfig holds the settings of a subscription. Nil fields are unset.
 	SubscriptionConfig = wire.SubscriptionConfig
-	// Filter selects messages by their headers; queue.ParseFilter makes one of terms such as kind=new.
+	// Filter selects messages by their headers. queue.ParseFilter builds one from terms such as kind=new.
 	Filter = queue.Filter
 	// Subscription is the status of a subscription.
 	Subscription = wire.Subscription
@@ -21,15 +21,15 @@ type (
 	Position = wire.Position
 )
 
-// The orderings of a subscription, which is set when it is created.
+// The values of SubscriptionConfig.Ordering, which is fixed when the subscription is created.
 const (
-	// OrderingNone hands messages out about in the order they came in.
+	// OrderingNone delivers messages in approximately the order in which they were produced.
 	OrderingNone = wire.OrderingNone
-	// OrderingKey hands out those of one key in the order they came in, one after another.
+	// OrderingKey delivers the messages of each key sequentially, in the order in which they were produced.
 	OrderingKey = wire.OrderingKey
 )
 
-// Words of a Position.
+// The values of Position.Word.
 const (
 	// Earliest is before the oldest message.
 	Earliest = wire.Earliest
@@ -41,7 +41,7 @@ const (
 // another config exists, the error is ErrSubscriptionExists. Nil fields of config take their defaults.
 func (c *Client) CreateSubscription(ctx context.Context, topic, name string, config SubscriptionConfig) (*Subscription, error) {
 	out := new(Subscription)
-	return out, c.onSubscription(ctx, topic, name, &call{
+	return out, c.onSubscription(ctx, topic, name, &request{
 		op: "create subscription", method: http.MethodPut, in: &config, out: out,
 	})
 }
@@ -49,7 +49,7 @@ func (c *Client) CreateSubscription(ctx context.Context, topic, name string, con
 // UpdateSubscription changes the fields that config sets.
 func (c *Client) UpdateSubscription(ctx context.Context, topic, name string, config SubscriptionConfig) (*Subscription, error) {
 	out := new(Subscription)
-	return out, c.onSubscription(ctx, topic, name, &call{
+	return out, c.onSubscription(ctx, topic, name, &request{
 		op: "update subscription", method: http.MethodPatch, in: &config, out: out,
 	})
 }
@@ -57,38 +57,38 @@ func (c *Client) UpdateSubscription(ctx context.Context, topic, name string, con
 // GetSubscription returns a subscription's status, including message counts.
 func (c *Client) GetSubscription(ctx context.Context, topic, name string) (*Subscription, error) {
 	out := new(Subscription)
-	return out, c.onSubscription(ctx, topic, name, &call{
+	return out, c.onSubscription(ctx, topic, name, &request{
 		op: "get subscription", method: http.MethodGet, out: out,
 	})
 }
 
-// DeleteSubscription deletes a subscription and its position. If a retry after a lost answer finds no
-// subscription, the first call deleted it, and there is no error.
+// DeleteSubscription deletes a subscription and its position. If a retry after a lost response finds no subscription,
+// DeleteSubscription assumes that the earlier attempt deleted it and returns nil.
 func (c *Client) DeleteSubscription(ctx context.Context, topic, name string) error {
-	return c.onSubscription(ctx, topic, name, &call{op: "delete subscription", method: http.MethodDelete})
+	return c.onSubscription(ctx, topic, name, &request{op: "delete subscription", method: http.MethodDelete})
 }
 
 // ListSubscriptions iterates over a topic's subscriptions, sorted by name.
 func (c *Client) ListSubscriptions(ctx context.Context, topic string) iter.Seq2[*Subscription, error] {
 	if err := queue.ValidateTopicName("topic", topic); err != nil {
-		return failed[*Subscription](err)
+		return errorSeq[*Subscription](err)
 	}
-	return pages(ctx, c, &call{op: "list subscriptions", path: topicPath(topic, "subscriptions")},
+	return pages(ctx, c, &request{op: "list subscriptions", path: topicPath(topic, "subscriptions")},
 		func(page *wire.SubscriptionList) ([]Subscription, string) { return page.Subscriptions, page.NextCursor })
 }
 
 // Seek moves a subscription back, to read messages again, or ahead, to skip some.
 func (c *Client) Seek(ctx context.Context, topic, name string, to Position) error {
-	return c.onSubscription(ctx, topic, name, &call{
+	return c.onSubscription(ctx, topic, name, &request{
 		op: "seek", method: http.MethodPost, in: &wire.SeekRequest{To: &to},
 	}, "seek")
 }
 
-// onSubscription makes a call to a subscription, or to what is below it.
-func (c *Client) onSubscription(ctx context.Context, topic, name string, call *call, below ...string) error {
+// onSubscription sends an idempotent request to a subscription, or to a resource below it.
+func (c *Client) onSubscription(ctx context.Context, topic, name string, r *request, below ...string) error {
 	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
 		return err
 	}
-	call.path = topicPath(topic, append([]string{"subscriptions", name}, below...)...)
-	return c.onTopic(ctx, topic, call)
+	r.path = topicPath(topic, append([]string{"subscriptions", name}, below...)...)
+	return c.onTopic(ctx, topic, r)
 }

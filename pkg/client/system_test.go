@@ -72,7 +72,7 @@ func TestSystemAdmin(t *testing.T) {
 		t.Errorf("updated topic %+v, %v", got, err)
 	}
 	if _, err := c.CreateTopic(ctx, "shop.a", client.TopicConfig{}); !errors.Is(err, client.ErrTopicExists) {
-		t.Errorf("another config: %v", err)
+		t.Errorf("different config: got %v, want ErrTopicExists", err)
 	}
 	segments := 0
 	for s, err := range c.Segments(ctx, "shop.a") {
@@ -108,8 +108,8 @@ func TestSystemAdmin(t *testing.T) {
 	}
 }
 
-// TestSystemProduceConsume sends through a Producer and reads with a Consumer, both codecs, with
-// headers, keys and bodies that go by reference.
+// This test sends through a Producer and reads with a Consumer. It covers both codecs, headers, keys, and bodies that
+// are sent by reference.
 func TestSystemProduceConsume(t *testing.T) {
 	t.Parallel()
 	c, ctx := start(t), t.Context()
@@ -163,7 +163,7 @@ func TestSystemProduceConsume(t *testing.T) {
 	}
 }
 
-// consumeAll runs a consumer until it has handled total messages, and gives them by body.
+// consumeAll runs a consumer until it has handled total messages, and returns the set of their bodies.
 func consumeAll(t *testing.T, c *client.Client, name string, total int, o client.ConsumerOptions, check func(*client.Received, string)) map[string]bool {
 	t.Helper()
 	o.OnError = func(err error) { t.Error(err) }
@@ -195,7 +195,7 @@ func consumeAll(t *testing.T, c *client.Client, name string, total int, o client
 	if err != nil {
 		t.Error(err)
 	}
-	// What was acked is done: nothing is in flight or comes again.
+	// After the acks, no message is in flight or ready.
 	s, err := c.GetSubscription(t.Context(), name, "billing")
 	if err != nil || s.Status.InFlight != 0 || s.Status.Ready != 0 {
 		t.Errorf("after the run: %+v, %v", s.Status, err)
@@ -203,7 +203,7 @@ func consumeAll(t *testing.T, c *client.Client, name string, total int, o client
 	return maps.Clone(got)
 }
 
-func TestSystemRaw(t *testing.T) {
+func TestSystemLowLevelRequests(t *testing.T) {
 	t.Parallel()
 	c, ctx := start(t), t.Context()
 	topic(t, c, "orders", client.TopicConfig{})
@@ -211,15 +211,15 @@ func TestSystemRaw(t *testing.T) {
 	messages := []client.Message{{Body: []byte("a")}, {Key: []byte("k"), Body: []byte{0xff}}, {Headers: map[string]string{"": ""}}}
 	results, err := c.Produce(ctx, "orders", messages, guard)
 	if err != nil || results[0].Err != nil || results[1].Err != nil || !queue.Is(results[2].Err, queue.KindInvalid) {
-		t.Fatalf("%+v, %v", results, err)
+		t.Fatalf("Produce returned %+v, %v; want two stored messages and an invalid one", results, err)
 	}
 	again, err := c.Produce(ctx, "orders", messages, guard)
 	if err != nil || again[0].ID != results[0].ID || again[1].ID != results[1].ID {
-		t.Errorf("the same call under the same key: %+v, %v, want %+v", again, err, results)
+		t.Errorf("same request with the same key: got %+v, %v, want %+v", again, err, results)
 	}
 	other := []client.Message{{Body: []byte("other")}}
 	if _, err := c.Produce(ctx, "orders", other, guard); queue.CodeOf(err) != queue.CodeIdempotencyMismatch {
-		t.Errorf("another call under the same key: %v", err)
+		t.Errorf("different request with the same key: got %v, want a mismatch", err)
 	}
 	object, err := c.Upload(ctx, "orders", strings.NewReader("uploaded"), 8)
 	if err != nil {
@@ -233,7 +233,7 @@ func TestSystemRaw(t *testing.T) {
 		{Object: object, Message: client.Message{Key: []byte("u")}}, {Object: stream}, {Object: client.Object{Name: "uploads/none"}},
 	}, client.Guard{ProducerID: "p", Sequence: 1})
 	if err != nil || refs[0].Results[0].Err != nil || refs[1].Results[0].Err != nil || refs[2].Results[0].Err == nil {
-		t.Fatalf("%+v, %v", refs, err)
+		t.Fatalf("Reference returned %+v, %v; want two accepted references and a rejected one", refs, err)
 	}
 	claimed, err := c.Claim(ctx, "orders", "billing", client.ClaimOptions{MaxMessages: 10, Wait: time.Second})
 	if err != nil || len(claimed) != 4 {
@@ -298,8 +298,7 @@ func TestSystemBatchFile(t *testing.T) {
 	}
 }
 
-// TestSystemRestart: a server that goes away and comes back costs a producer time, and neither a
-// message nor a duplicate.
+// A server restart delays a producer, but neither loses nor duplicates a message.
 func TestSystemRestart(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -345,14 +344,15 @@ func TestSystemRestart(t *testing.T) {
 	if err != nil || status.Messages.Ready != total {
 		t.Errorf("%+v, %v, want %d messages", status, err, total)
 	}
-	inOrder(t, c, total)
+	checkKeyOrder(t, c, total)
 	if err := (<-restarted).Close(context.Background()); err != nil {
 		t.Error(err)
 	}
 }
 
-// inOrder reads all segments as logs, and holds each key to the order in which it was sent.
-func inOrder(t *testing.T, c *client.Client, total int) {
+// checkKeyOrder reads all segments as logs, and checks that each key's messages are in the order in which they were
+// sent.
+func checkKeyOrder(t *testing.T, c *client.Client, total int) {
 	t.Helper()
 	last, seen := map[string]int{}, 0
 	for s, err := range c.Segments(t.Context(), "orders") {
@@ -390,10 +390,10 @@ func TestSystemDelayed(t *testing.T) {
 	}
 	waits, err := p.SendSync(ctx, client.Message{Body: []byte("waits")})
 	if err != nil || waits.Delayed == (client.DelayedID{}) || waits.ID != (client.MessageID{}) {
-		t.Fatalf("%+v, %v", waits, err)
+		t.Fatalf("got %+v, %v; want only a delayed id", waits, err)
 	}
 	if now, err := p.SendSync(ctx, client.Message{Body: []byte("now"), Delay: client.Of(time.Duration(0))}); err != nil || now.ID.Segment == "" {
-		t.Fatalf("%+v, %v", now, err)
+		t.Fatalf("got %+v, %v; want a message id for a delay of 0", now, err)
 	}
 	if err := p.Close(ctx); err != nil {
 		t.Error(err)
@@ -401,15 +401,15 @@ func TestSystemDelayed(t *testing.T) {
 	id := waits.Delayed.String()
 	edited, err := c.EditDelayed(ctx, "later", id, client.DelayedEdit{Body: []byte("edited"), Headers: map[string]string{"a": "b"}})
 	if err != nil || edited.Size != 6 || edited.DelayedID != id {
-		t.Errorf("%+v, %v", edited, err)
+		t.Errorf("EditDelayed returned %+v, %v; want the same id and size 6", edited, err)
 	}
 	for m, err := range c.ListDelayed(ctx, "later") {
 		if err != nil || m.DelayedID != id || string(m.Body) != "edited" {
-			t.Errorf("%+v, %v", m, err)
+			t.Errorf("ListDelayed yielded %+v, %v; want the edited message", m, err)
 		}
 	}
 	if got, err := c.GetDelayed(ctx, "later", id); err != nil || got.Headers()["a"] != "b" {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("GetDelayed returned %+v, %v; want the edited headers", got, err)
 	}
 	if err := c.CancelDelayed(ctx, "later", id); err != nil {
 		t.Error(err)
@@ -419,7 +419,7 @@ func TestSystemDelayed(t *testing.T) {
 	}
 }
 
-// TestSystemSegments changes segments by hand, and reads what became of them.
+// This test splits and merges segments manually, and checks the resulting status and events.
 func TestSystemSegments(t *testing.T) {
 	t.Parallel()
 	c, ctx := start(t), t.Context()
@@ -441,20 +441,20 @@ func TestSystemSegments(t *testing.T) {
 	}
 	made, err := c.Split(ctx, "orders", whole, client.SplitOptions{At: []queue.Slot{100, 1000}})
 	if err != nil || !slices.Equal(made.Ranges, plan.Ranges) || len(made.Made) != 3 {
-		t.Fatalf("%+v, %v", made, err)
+		t.Fatalf("Split returned %+v, %v; want the 3 segments of the dry run", made, err)
 	}
 	if _, err := c.Split(ctx, "orders", whole, client.SplitOptions{}); !errors.Is(err, client.ErrSegmentSealed) || !queue.Is(err, queue.KindConflict) {
-		t.Errorf("a sealed segment: %v", err)
+		t.Errorf("split of a sealed segment: got %v, want ErrSegmentSealed", err)
 	}
 	if _, err := c.Split(ctx, "orders", made.Made[2], client.SplitOptions{}); !errors.Is(err, client.ErrSegmentBounds) {
-		t.Errorf("above the maximum: %v", err)
+		t.Errorf("split above the maximum: got %v, want ErrSegmentBounds", err)
 	}
 	if _, err := c.Split(ctx, "orders", "x", client.SplitOptions{}); !queue.Is(err, queue.KindInvalid) {
 		t.Errorf("no id: %v", err)
 	}
 	merged, err := c.Merge(ctx, "orders", []queue.SegmentID{made.Made[1], made.Made[0]}, client.MergeOptions{})
 	if err != nil || len(merged.Made) != 1 || merged.Ranges[0] != (queue.SlotRange{Hi: 1000}) {
-		t.Fatalf("%+v, %v", merged, err)
+		t.Fatalf("Merge returned %+v, %v; want one segment for slots [0,1000)", merged, err)
 	}
 	var actions []string
 	for e, err := range c.Events(ctx, "orders") {
@@ -463,7 +463,7 @@ func TestSystemSegments(t *testing.T) {
 		}
 		actions = append(actions, e.Action)
 	}
-	slices.Sort(actions) // both may be of one millisecond
+	slices.Sort(actions) // both may have the same timestamp
 	latest, err := c.LatestEvents(ctx, "", 1)
 	if err != nil || len(latest) != 1 || !slices.Equal(actions, []string{"merge", "split"}) {
 		t.Errorf("events %v, latest %+v, %v", actions, latest, err)
@@ -477,6 +477,6 @@ func TestSystemSegments(t *testing.T) {
 	}
 	got, err := c.UpdateTopic(ctx, "orders", client.TopicPatch{Scaling: &client.Scaling{MaxSegments: client.Of(0), TargetMessagesPerSecond: client.Of(int64(7))}})
 	if err != nil || got.Scaling.MaxSegments != 256 || got.Scaling.TargetMessagesPerSecond != 7 || states["open"] != 2 || states["sealed"] != 3 {
-		t.Errorf("%+v, %v, %v", got, err, states)
+		t.Errorf("got %+v, %v and states %v; want the updated policy, 2 open and 3 sealed segments", got, err, states)
 	}
 }

@@ -14,19 +14,19 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// What topics look like in the API.
+// The API types of topics.
 type (
-	// TopicConfig is what the owner of a topic sets; a nil field is not given.
+	// TopicConfig holds the settings of a topic. Nil fields are unset.
 	TopicConfig = wire.TopicConfig
-	// TopicPatch changes a topic's config: a nil field stays as it is.
+	// TopicPatch describes changes to a topic's config. Nil fields are left unchanged.
 	TopicPatch = wire.TopicPatch
-	// TopicEntry is one line of a listing.
+	// TopicEntry is a topic or a link in a listing.
 	TopicEntry = wire.TopicEntry
-	// Scaling is how a topic's segments follow its load, as far as its owner says.
+	// Scaling holds the settings that control how a topic's segments adapt to its load.
 	Scaling = wire.Scaling
-	// Retention is what a topic keeps.
+	// Retention limits the messages that a topic keeps.
 	Retention = wire.Retention
-	// Dropped is what a topic's retention has dropped for one reason.
+	// Dropped counts the messages that retention has dropped for one reason.
 	Dropped = wire.Dropped
 	// Lost counts the messages that a raised retention age cannot save.
 	Lost = wire.Lost
@@ -55,24 +55,24 @@ const (
 // Of returns a pointer to v, for the optional fields of a config.
 func Of[T any](v T) *T { return &v }
 
-// Seconds returns a duration as an optional number of seconds, as configs have them.
+// Seconds returns a pointer to d in seconds, for the optional duration fields of a config.
 func Seconds(d time.Duration) *float64 { return Of(d.Seconds()) }
 
-// CreateTopic creates a topic. If one with the same config exists, it returns that; if one with another config
-// exists, the error is ErrTopicExists. Nil fields of config take their defaults; without a Retention, a new topic takes the server's
-// and an existing one fits with any.
+// CreateTopic creates a topic. If a topic with the same name and config exists, it returns that topic; if the config
+// differs, the error is ErrTopicExists. Nil fields of config take their defaults. If Retention is nil, a new topic gets
+// the server's default, and the retention of an existing topic is not compared.
 func (c *Client) CreateTopic(ctx context.Context, name string, config TopicConfig) (*Topic, error) {
 	out := new(Topic)
-	return out, c.onTopic(ctx, name, &call{
+	return out, c.onTopic(ctx, name, &request{
 		op: "create topic", method: http.MethodPut, path: topicPath(name), in: &config, out: out,
 	})
 }
 
-// UpdateTopic changes the fields that patch sets. With IfModifiedAt the error is ErrConflict if the topic was changed since, and
-// ErrOutcomeUnknown if that may have been an earlier try of this call.
+// UpdateTopic changes the fields that patch sets. With IfModifiedAt, the error is ErrConflict if the topic has changed
+// since then, and ErrOutcomeUnknown if an earlier attempt of this request may have made that change.
 func (c *Client) UpdateTopic(ctx context.Context, name string, patch TopicPatch) (*Topic, error) {
 	out := new(Topic)
-	return out, c.onTopic(ctx, name, &call{
+	return out, c.onTopic(ctx, name, &request{
 		op: "update topic", method: http.MethodPatch, path: topicPath(name), in: &patch, out: out,
 	})
 }
@@ -80,15 +80,15 @@ func (c *Client) UpdateTopic(ctx context.Context, name string, patch TopicPatch)
 // GetTopic returns a topic's status, including its segments and message counts.
 func (c *Client) GetTopic(ctx context.Context, name string) (*Topic, error) {
 	out := new(Topic)
-	return out, c.onTopic(ctx, name, &call{
+	return out, c.onTopic(ctx, name, &request{
 		op: "get topic", method: http.MethodGet, path: topicPath(name), out: out,
 	})
 }
 
-// DeleteTopic deletes a topic with its messages. If a retry after a lost answer finds no topic, the first call
-// deleted it, and there is no error.
+// DeleteTopic deletes a topic with its messages. If a retry after a lost response finds no topic, DeleteTopic assumes
+// that the earlier attempt deleted it and returns nil.
 func (c *Client) DeleteTopic(ctx context.Context, name string) error {
-	return c.onTopic(ctx, name, &call{
+	return c.onTopic(ctx, name, &request{
 		op: "delete topic", method: http.MethodDelete, path: topicPath(name),
 	})
 }
@@ -100,39 +100,40 @@ func (c *Client) ListTopics(ctx context.Context, prefix string) iter.Seq2[*Topic
 	if prefix != "" {
 		query.Set("prefix", prefix)
 	}
-	return pages(ctx, c, &call{op: "list topics", path: "/v1/topics", query: query},
+	return pages(ctx, c, &request{op: "list topics", path: "/v1/topics", query: query},
 		func(page *wire.TopicList) ([]TopicEntry, string) { return page.Topics, page.NextCursor })
 }
 
-// onTopic makes a call that may be repeated.
-func (c *Client) onTopic(ctx context.Context, topic string, call *call) error {
+// onTopic validates the topic name and sends an idempotent request. It handles the errors that a retry gets because an
+// earlier attempt succeeded.
+func (c *Client) onTopic(ctx context.Context, topic string, r *request) error {
 	if err := queue.ValidateTopicName("topic", topic); err != nil {
 		return err
 	}
-	call.repeatable = true
-	unsure, err := c.do(ctx, call)
-	if unsure && call.method == http.MethodDelete && queue.Is(err, queue.KindNotFound) {
+	r.idempotent = true
+	maybeApplied, err := c.do(ctx, r)
+	if maybeApplied && r.method == http.MethodDelete && queue.Is(err, queue.KindNotFound) {
 		return nil
 	}
-	if e, ok := errors.AsType[*APIError](err); ok && unsure && e.Code == queue.CodeConflict && e.Field == wire.FieldIfModifiedAt {
-		return &failure{&queue.Error{
-			Op: call.op, Subject: topic, Kind: queue.KindOutcomeUnknown,
-			Message: "the topic was changed, maybe by a try of this call whose answer was lost; read it again",
+	if e, ok := errors.AsType[*APIError](err); ok && maybeApplied && e.Code == queue.CodeConflict && e.Field == wire.FieldIfModifiedAt {
+		return &clientError{&queue.Error{
+			Op: r.op, Subject: topic, Kind: queue.KindOutcomeUnknown,
+			Message: "the topic was changed, possibly by an attempt of this request whose response was lost; read it again",
 		}}
 	}
 	return err
 }
 
-// maxPages bounds a listing, so that a cursor which does not end cannot hold its reader for ever.
+// maxPages limits a listing, so that an endless sequence of cursors cannot block the caller forever.
 const maxPages = 1 << 20
 
 // pages iterates over all entries of a paged listing. T is an entry, P a page.
-func pages[T, P any](ctx context.Context, c *Client, first *call, split func(*P) ([]T, string)) iter.Seq2[*T, error] {
+func pages[T, P any](ctx context.Context, c *Client, first *request, split func(*P) ([]T, string)) iter.Seq2[*T, error] {
 	return func(yield func(*T, error) bool) {
 		cursor := ""
 		for range maxPages {
 			next := *first
-			next.method, next.repeatable = http.MethodGet, true
+			next.method, next.idempotent = http.MethodGet, true
 			next.query = url.Values{"limit": {strconv.Itoa(queue.MaxPageSize)}}
 			for k, v := range first.query {
 				next.query[k] = v
@@ -164,31 +165,105 @@ func pages[T, P any](ctx context.Context, c *Client, first *call, split func(*P)
 	}
 }
 
-// failed is a listing that gives an error alone.
-func failed[T any](err error) iter.Seq2[T, error] {
+// errorSeq returns an iterator that yields only err.
+func errorSeq[T any](err error) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var zero T
 		yield(zero, err)
 	}
 }
 
-// maxDocumentBytes bounds what is read of a description of the API.
+// maxDocumentBytes limits how much of the OpenAPI document is read.
 const maxDocumentBytes = 4 << 20
 
 // Document returns the OpenAPI document that the server serves, up to 4 MiB.
 func (c *Client) Document(ctx context.Context) (document []byte, err error) {
-	call := &call{op: "read API document", method: http.MethodGet, path: "/v1/openapi.yaml", accept: "*/*", repeatable: true}
-	call.read = func(resp *http.Response) error {
+	r := &request{op: "read API document", method: http.MethodGet, path: "/v1/openapi.yaml", accept: "*/*", idempotent: true}
+	r.read = func(resp *http.Response) error {
 		if document, err = readBounded(resp.Body, resp.ContentLength, maxDocumentBytes); err != nil {
-			return transportError(ctx, call.op, err)
+			return transportError(ctx, r.op, err)
 		}
 		if len(document) > maxDocumentBytes {
-			return malformed(call.op, fmt.Errorf("longer than %d bytes", maxDocumentBytes))
+			return malformed(r.op, fmt.Errorf("longer than %d bytes", maxDocumentBytes))
 		}
 		return nil
 	}
-	if _, err := c.do(ctx, call); err != nil {
+	if _, err := c.do(ctx, r); err != nil {
 		return nil, err
 	}
 	return document, nil
+}
+
+// PauseTopic stops deliveries to all subscriptions of a topic. Producing, acknowledging and reading as a log still
+// work.
+func (c *Client) PauseTopic(ctx context.Context, name string) (*Topic, error) {
+	return c.changeTopic(ctx, name, "pause", nil)
+}
+
+// ResumeTopic undoes PauseTopic, but not PauseSubscription.
+func (c *Client) ResumeTopic(ctx context.Context, name string) (*Topic, error) {
+	return c.changeTopic(ctx, name, "resume", nil)
+}
+
+// PauseSubscription stops deliveries to a subscription. Claimed messages can still be acknowledged, released and
+// extended.
+func (c *Client) PauseSubscription(ctx context.Context, topic, name string) (*Subscription, error) {
+	out := new(Subscription)
+	return out, c.onSubscription(ctx, topic, name, &request{op: "pause subscription", method: http.MethodPost, out: out}, "pause")
+}
+
+// ResumeSubscription undoes PauseSubscription, but not PauseTopic.
+func (c *Client) ResumeSubscription(ctx context.Context, topic, name string) (*Subscription, error) {
+	out := new(Subscription)
+	return out, c.onSubscription(ctx, topic, name, &request{op: "resume subscription", method: http.MethodPost, out: out}, "resume")
+}
+
+// Purge reports how many messages a purge dropped.
+type Purge = wire.PurgeAnswer
+
+// PurgeTopic drops all stored and delayed messages of a topic, and returns their number. If the response is lost, the
+// error is ErrOutcomeUnknown: a retry would also drop messages produced in the meantime.
+func (c *Client) PurgeTopic(ctx context.Context, name string) (Purge, error) {
+	return c.purge(ctx, "purge topic", name, "purge")
+}
+
+// PurgeSubscription makes a subscription skip all its unfinished messages, and returns their number. The topic keeps
+// its messages, and delayed ones are delivered when they are due. A lost response is handled as in PurgeTopic.
+func (c *Client) PurgeSubscription(ctx context.Context, topic, name string) (Purge, error) {
+	if err := queue.ValidateSubscriptionName("subscription", name); err != nil {
+		return Purge{}, err
+	}
+	return c.purge(ctx, "purge subscription", topic, "subscriptions", name, "purge")
+}
+
+func (c *Client) purge(ctx context.Context, op, topic string, below ...string) (Purge, error) {
+	if err := queue.ValidateTopicName("topic", topic); err != nil {
+		return Purge{}, err
+	}
+	var out Purge
+	_, err := c.do(ctx, &request{op: op, method: http.MethodPost, path: topicPath(topic, below...), out: &out})
+	return out, err
+}
+
+// DeleteTopicIfEmpty is like DeleteTopic, but fails with ErrTopicNotEmpty if the topic has stored or delayed messages.
+// Messages that are produced during the request may be deleted with the topic.
+func (c *Client) DeleteTopicIfEmpty(ctx context.Context, name string) error {
+	return c.onTopic(ctx, name, &request{
+		op: "delete topic", method: http.MethodDelete, path: topicPath(name), query: url.Values{wire.QueryIfEmpty: {"true"}},
+	})
+}
+
+// DeadLetterSource is a subscription that sends its dead letters to a given topic.
+type DeadLetterSource = wire.DeadLetterSource
+
+// ListDeadLetterSources iterates over the subscriptions that use a topic as their dead-letter topic, sorted by topic
+// and subscription. The server reads the subscriptions of every topic that the token may see.
+func (c *Client) ListDeadLetterSources(ctx context.Context, topic string) iter.Seq2[*DeadLetterSource, error] {
+	if err := queue.ValidateTopicName("topic", topic); err != nil {
+		return errorSeq[*DeadLetterSource](err)
+	}
+	return pages(ctx, c, &request{op: "list dead-letter sources", path: topicPath(topic, "dead-letter-sources")},
+		func(page *wire.DeadLetterSourceList) ([]DeadLetterSource, string) {
+			return page.Sources, page.NextCursor
+		})
 }

@@ -15,28 +15,28 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// minUploadRate, in bytes a second, is the slowest transfer that is not given up: a body's time is
-// the usual time of a try and what the body takes at that rate.
+// minUploadRate is the slowest tolerated transfer, in bytes per second. The timeout of a transfer is the attempt
+// timeout plus the time that the body takes at this rate.
 const minUploadRate = 256 << 10
 
-// castagnoli is made anew where it is needed; the standard library caches it.
+// castagnoli returns the CRC-32C table, which the standard library caches.
 func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
 
 func transferTime(size int64) time.Duration {
 	return time.Duration(size/minUploadRate) * time.Second
 }
 
-// Object is an uploaded object, to be submitted with Reference before it is collected.
+// Object is an uploaded object. Submit it with Client.Reference before garbage collection deletes it.
 type Object struct {
 	// Name is the object's key.
 	Name string
 	Size int64
-	// CRC32C is the checksum of its bytes if HasCRC.
+	// CRC32C is the checksum of the object's bytes. It is valid only if HasCRC is set.
 	CRC32C uint32
 	HasCRC bool
 }
 
-// checksum is the API's form of the checksum; empty for none.
+// checksum returns the checksum in the API's format, or "" if there is none.
 func (o Object) checksum() string {
 	if !o.HasCRC {
 		return ""
@@ -44,12 +44,13 @@ func (o Object) checksum() string {
 	return fmt.Sprintf("crc32c:%08x", o.CRC32C)
 }
 
-// Upload writes size bytes of r, 0 to queue.MaxUploadBytes, straight to the object store. An io.ReadSeeker is
-// read twice from its current position: first for a checksum, which the store verifies, then for the upload,
-// which is retried. Any other reader is read once, without checksum and retries.
+// Upload writes size bytes of r, 0 to queue.MaxUploadBytes, directly to the object store. An io.ReadSeeker is read
+// twice from its current position: first to compute a checksum, which the store verifies, and then for the upload,
+// which is retried on failure. Any other reader is read once, without a checksum or retries.
 func (c *Client) Upload(ctx context.Context, topic string, r io.Reader, size int64) (Object, error) {
 	if size < 0 || size > queue.MaxUploadBytes {
-		return Object{}, queue.Invalid("size", queue.Bound(size, 0, queue.MaxUploadBytes), "must be 0 to %d bytes, not %d", int64(queue.MaxUploadBytes), size)
+		return Object{}, queue.Invalid("size", queue.Bound(size, 0, queue.MaxUploadBytes),
+			"must be 0 to %d bytes, not %d", int64(queue.MaxUploadBytes), size)
 	}
 	up := upload{op: "upload", object: Object{Size: size}}
 	seeker, ok := r.(io.ReadSeeker)
@@ -66,7 +67,7 @@ func (c *Client) Upload(ctx context.Context, topic string, r io.Reader, size int
 		return Object{}, fmt.Errorf("read the upload's %d bytes: %w", size, err)
 	}
 	up.object.CRC32C, up.object.HasCRC = sum.Sum32(), true
-	up.again = true
+	up.rewindable = true
 	up.open = func() (io.Reader, error) {
 		_, err := seeker.Seek(start, io.SeekStart)
 		return seeker, err
@@ -77,80 +78,80 @@ func (c *Client) Upload(ctx context.Context, topic string, r io.Reader, size int
 // UploadBytes is Upload for data in memory.
 func (c *Client) UploadBytes(ctx context.Context, topic string, data []byte) (Object, error) {
 	return c.upload(ctx, topic, upload{
-		op:     "upload",
-		object: Object{Size: int64(len(data)), CRC32C: crc32.Checksum(data, castagnoli()), HasCRC: true},
-		again:  true,
-		open:   func() (io.Reader, error) { return bytes.NewReader(data), nil },
+		op:         "upload",
+		object:     Object{Size: int64(len(data)), CRC32C: crc32.Checksum(data, castagnoli()), HasCRC: true},
+		rewindable: true,
+		open:       func() (io.Reader, error) { return bytes.NewReader(data), nil },
 	})
 }
 
-// upload is one object to be put.
+// upload describes one object to upload.
 type upload struct {
 	op     string
 	object Object
-	// again: open may be called more than once.
-	again bool
-	open  func() (io.Reader, error)
+	// rewindable says that open may be called more than once.
+	rewindable bool
+	open       func() (io.Reader, error)
 }
 
-// upload asks for a place and puts the object there. Each try asks anew: the last URL may be what the
-// try failed for, and a place that was written in part is left to the collector.
+// upload requests a presigned URL and uploads the object to it. Each attempt requests a new URL, because the previous
+// one may have caused the failure. A partly written object is left to garbage collection.
 func (c *Client) upload(ctx context.Context, topic string, up upload) (o Object, err error) {
-	most := c.retry.Attempts
-	if !up.again {
-		most = 1
+	maxAttempts := c.retry.Attempts
+	if !up.rewindable {
+		maxAttempts = 1
 	}
-	_, err = c.persist(ctx, most, true, func() error {
+	_, err = c.withRetries(ctx, maxAttempts, true, func() error {
 		o, err = c.uploadOnce(ctx, topic, up)
 		return err
 	})
 	var api *APIError
 	if errors.As(err, &api) && !api.Code.Retryable() {
-		api.Retryable = false // so many URLs were not all too old
+		api.Retryable = false // every attempt had a fresh URL, so expiry was not the cause
 	}
 	return o, err
 }
 
 func (c *Client) uploadOnce(ctx context.Context, topic string, up upload) (Object, error) {
 	o := up.object
-	var answer wire.UploadsAnswer
-	call := &call{
-		op: up.op, method: http.MethodPost, path: topicPath(topic, "uploads"), out: &answer,
+	var response wire.UploadsAnswer
+	r := &request{
+		op: up.op, method: http.MethodPost, path: topicPath(topic, "uploads"), out: &response,
 		in: &wire.UploadsRequest{Objects: []wire.ObjectIn{{Size: &o.Size, Checksum: o.checksum()}}},
 	}
-	if err := c.onTopic(ctx, topic, call); err != nil {
+	if err := c.onTopic(ctx, topic, r); err != nil {
 		return o, err
 	}
-	if len(answer.Uploads) != 1 {
-		return o, malformed(up.op, errCount(len(answer.Uploads), 1))
+	if len(response.Uploads) != 1 {
+		return o, malformed(up.op, errCount(len(response.Uploads), 1))
 	}
-	place := &answer.Uploads[0]
-	if place.Error != nil {
-		return o, apiError(up.op, place.Error)
+	target := &response.Uploads[0]
+	if target.Error != nil {
+		return o, apiError(up.op, target.Error)
 	}
 	body, err := up.open()
 	if err != nil {
 		return o, fmt.Errorf("read the upload again: %w", err)
 	}
-	o.Name = place.Object
-	return o, c.put(ctx, up.op, place, body, o.Size)
+	o.Name = target.Object
+	return o, c.put(ctx, up.op, target, body, o.Size)
 }
 
-// put sends the object to its place.
-func (c *Client) put(parent context.Context, op string, place *wire.Upload, body io.Reader, size int64) error {
+// put sends the object to its presigned URL.
+func (c *Client) put(parent context.Context, op string, target *wire.Upload, body io.Reader, size int64) error {
 	ctx, cancel := context.WithTimeout(parent, c.retry.AttemptTimeout+transferTime(size))
 	defer cancel()
-	// Also hides a Close from net/http: the reader stays the caller's.
+	// LimitReader also hides any Close method from net/http, because the caller owns the reader.
 	body = io.LimitReader(body, size)
 	if size == 0 {
 		body = http.NoBody
 	}
-	req, err := http.NewRequestWithContext(ctx, place.Method, place.URL, body)
+	req, err := http.NewRequestWithContext(ctx, target.Method, target.URL, body)
 	if err != nil {
 		return malformed(op, err)
 	}
 	req.ContentLength = size
-	resp, err := c.present(parent, op, req, place.Headers)
+	resp, err := c.doPresigned(parent, op, req, target.Headers)
 	if err == nil {
 		drain(resp.Body)
 		_ = resp.Body.Close()
@@ -158,22 +159,22 @@ func (c *Client) put(parent context.Context, op string, place *wire.Upload, body
 	}
 	var api *APIError
 	if errors.As(err, &api) {
-		// Bytes that were damaged on their way are sent again, and a URL that was too old is replaced.
+		// Retry if the bytes were damaged in transit or the URL had expired.
 		api.Retryable = api.Retryable || staleURL(err) || api.Code == queue.CodeObjectInvalid
 	}
 	return err
 }
 
-// Reference submits one uploaded object: as the body of one message, which the other fields describe
-// (their Body stays empty), or, if Batch is set, as one encoded batch.
+// Reference describes an uploaded object to submit. If Batch is set, the object is an encoded batch. Otherwise it is
+// the body of Message, whose Body field stays empty.
 type Reference struct {
 	Object  Object
 	Batch   bool
 	Message Message
 }
 
-// ReferenceResult is what became of one reference: one Result for a body, one for each record of a
-// batch, in the order in which the batch holds them, or one alone if the batch was refused as a whole.
+// ReferenceResult is the outcome of one reference. Results has one entry for a body. For a batch it has one entry per
+// record, in the batch's order, or a single entry if the whole batch was rejected.
 type ReferenceResult struct {
 	Results []Result
 }
@@ -194,8 +195,8 @@ func (c *Client) Reference(ctx context.Context, topic string, references []Refer
 	if err != nil {
 		return nil, err
 	}
-	// An accepted batch has as many results as it has records, a refused one has one: those that the other
-	// references leave.
+	// An accepted batch has one result per record, and a rejected one has a single result. Either way, the batch gets
+	// the results that the other references do not account for.
 	ofBatch := len(results) - len(references) + batches
 	if ofBatch < batches || batches == 0 && ofBatch > 0 {
 		return nil, malformed("reference", errCount(len(results), len(references)))
@@ -211,7 +212,8 @@ func (c *Client) Reference(ctx context.Context, topic string, references []Refer
 	return out, nil
 }
 
-// submit submits uploaded objects and returns the results of all messages. attempts is as in call.
+// submit submits uploaded objects and returns the results of all messages. attempts overrides RetryPolicy.Attempts
+// unless it is 0.
 func (c *Client) submit(ctx context.Context, topic string, references []Reference, guard Guard, attempts int) ([]Result, error) {
 	req := wire.ReferencesRequest{
 		References: make([]wire.ReferenceIn, len(references)), Producer: guard.producer(), Fence: guard.Fence, ExpectedOffset: guard.expected(),
@@ -219,23 +221,23 @@ func (c *Client) submit(ctx context.Context, topic string, references []Referenc
 	for i := range references {
 		req.References[i] = referenceIn(&references[i])
 	}
-	return c.produceJSON(ctx, topic, &call{
+	return c.produceJSON(ctx, topic, &request{
 		op: "reference", method: http.MethodPost, path: topicPath(topic, "references"), in: &req,
-		guard: guard, repeatable: guard.set(), attempts: attempts,
+		guard: guard, idempotent: guard.idempotent(), attempts: attempts,
 	})
 }
 
-// produceJSON makes a call that is answered with a result for each message.
-func (c *Client) produceJSON(ctx context.Context, topic string, call *call) ([]Result, error) {
-	var answer wire.ProduceAnswer
-	call.out = &answer
-	if err := c.onProduce(ctx, topic, call); err != nil {
+// produceJSON sends a produce request whose response has one result per message.
+func (c *Client) produceJSON(ctx context.Context, topic string, r *request) ([]Result, error) {
+	var response wire.ProduceAnswer
+	r.out = &response
+	if err := c.onProduce(ctx, topic, r); err != nil {
 		return nil, err
 	}
-	out := make([]Result, len(answer.Results))
+	out := make([]Result, len(response.Results))
 	for i := range out {
 		var err error
-		if out[i], err = resultOf(call.op, &answer.Results[i]); err != nil {
+		if out[i], err = resultOf(r.op, &response.Results[i]); err != nil {
 			return nil, err
 		}
 	}

@@ -1,19 +1,16 @@
-// Package sigv4 signs the calls of a client.Client by AWS Signature Version 4, as an API Gateway with IAM
-// authorization asks for.
+// Package sigv4 signs the requests of a client.Client with AWS Signature Version 4, as required by an API Gateway with
+// IAM authorization.
 //
-//	cfg, err := config.LoadDefaultConfig(ctx) // of aws-sdk-go-v2: environment, profile, SSO, container, instance
+//	cfg, err := config.LoadDefaultConfig(ctx) // from aws-sdk-go-v2: environment, profile, SSO, container, instance
 //	signer, err := sigv4.New(cfg.Credentials, sigv4.Options{Region: cfg.Region})
 //	c, err := client.New(url, client.Options{Signer: signer, MaxRequestBytes: sigv4.MaxRequestBytes})
 //
-// Vocabulary: the offset is what the clock of AWS is ahead of ours.
+// Each attempt is signed separately, with the current credentials and the hash of its body; payloads are never
+// unsigned. If the local clock is wrong, the signer corrects for it from the Date header of the rejection, and the
+// request is sent once more. Errors never contain the secret key or the session token.
 //
-// Invariants: each try is signed anew, with the credentials of that moment and the body's own hash; there
-// are no unsigned payloads. A clock that is off is corrected by the Date of the answer that refuses a call,
-// and that call is made once more. Neither secret nor session token gets into an error.
-//
-// It is a package of its own so that programs which link pkg/client do not link the SDK of AWS.
-//
-// Non-goals: finding credentials, which the SDK's config package does; presigning, which the server does.
+// The package is separate so that programs that use pkg/client need not link the AWS SDK. It does not look up
+// credentials, which the SDK's config package does, and it does not presign URLs, which the server does.
 package sigv4
 
 import (
@@ -23,6 +20,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -34,28 +33,28 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// MaxRequestBytes is what a call's body may have on its way through API Gateway to Lambda, whose events hold
-// 6 MiB, the body in base 64. 48 KiB of that are kept for headers and context, which API Gateway bounds at
-// 10 KB and repeats in part.
+// MaxRequestBytes is the largest request body that can pass through API Gateway to Lambda. A Lambda event holds 6 MiB
+// and carries the body in base64. 48 KiB are reserved for the headers and the request context: API Gateway limits
+// headers to 10 KB, but repeats some of them.
 const MaxRequestBytes = 6<<20/4*3 - 48<<10
 
 const (
-	// tolerated is the offset up to which a refusal is not put down to the clock. AWS takes signatures
-	// of 5 minutes ago; a Date is in seconds and was on its way for a while.
-	tolerated = 2 * time.Minute
+	// maxClockSkew is the largest offset for which a rejection is not attributed to the clock. AWS accepts signatures
+	// that are up to 5 minutes old, and a Date header has whole seconds and is slightly stale when it arrives.
+	maxClockSkew = 2 * time.Minute
 	// service is API Gateway's name in signatures.
 	service = "execute-api"
 )
 
 // Options are the optional arguments of New.
 type Options struct {
-	// Region is the API's. It is required.
+	// Region is the AWS region of the API. It is required.
 	Region string
-	// Clock tells the time; time.Now unless set.
+	// Clock returns the current time. Default: time.Now.
 	Clock queue.Clock
 }
 
-// Signer is a client.Signer. Safe for concurrent use.
+// Signer implements client.Signer. It is safe for concurrent use.
 type Signer struct {
 	credentials *aws.CredentialsCache
 	region      string
@@ -66,8 +65,8 @@ type Signer struct {
 	offset time.Duration
 }
 
-// New makes a signer. Credentials are fetched when they are needed and again before they expire; no
-// call is made here. The error is of KindInvalid, with Field "credentials" or "region".
+// New returns a signer. It does not fetch credentials: they are fetched on first use, and again before they expire. The
+// error is of KindInvalid, with Field "credentials" or "region".
 func New(credentials aws.CredentialsProvider, o Options) (*Signer, error) {
 	switch {
 	case credentials == nil:
@@ -85,17 +84,17 @@ func New(credentials aws.CredentialsProvider, o Options) (*Signer, error) {
 	return &Signer{credentials: cache, region: o.Region, clock: o.Clock, v4: v4.NewSigner()}, nil
 }
 
-// CredentialsError says that there are no credentials to sign with. errors.As finds it in what a call of
-// a client.Client fails with.
+// CredentialsError reports that there are no credentials to sign with. Use errors.As to find it in an error returned by
+// a client.Client.
 type CredentialsError struct {
-	// Err is what the provider said.
+	// Err is the error of the credentials provider.
 	Err error
 }
 
-// Error is the provider's text.
+// Error implements error.
 func (e *CredentialsError) Error() string { return "no AWS credentials: " + e.Err.Error() }
 
-// Unwrap gives the provider's error.
+// Unwrap returns the provider's error.
 func (e *CredentialsError) Unwrap() error { return e.Err }
 
 // Sign signs req and its body.
@@ -116,7 +115,7 @@ func (s *Signer) Sign(req *http.Request, body []byte) error {
 func (s *Signer) retrieve(ctx context.Context) (aws.Credentials, error) {
 	credentials, err := s.credentials.Retrieve(ctx)
 	if err == nil && !credentials.HasKeys() {
-		err = errors.New("the provider gives none")
+		err = errors.New("the provider returned no keys")
 	}
 	if err != nil {
 		return credentials, &CredentialsError{err}
@@ -124,19 +123,20 @@ func (s *Signer) retrieve(ctx context.Context) (aws.Credentials, error) {
 	return credentials, nil
 }
 
-// Offset is what the clock of AWS was found to be ahead of ours, 0 as long as that made no call fail.
+// Offset returns how far the clock of AWS is ahead of the local clock. It is 0 until a rejection reveals a difference.
 func (s *Signer) Offset() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.offset
 }
 
-// Refused corrects the clock if it may be the reason, and gives up credentials that have expired.
+// Refused implements client.Signer. It corrects the clock offset if that may have caused the rejection, and discards
+// expired credentials.
 func (s *Signer) Refused(r client.Refusal) (again bool, advice string) {
-	if s.correct(r.Header.Get("Date")) {
+	if s.correctClock(r.Header.Get("Date")) {
 		return true, ""
 	}
-	if off := s.Offset(); off.Abs() > tolerated {
+	if off := s.Offset(); off.Abs() > maxClockSkew {
 		return false, fmt.Sprintf("this machine's clock is %s: set it", Behind(off))
 	}
 	text := strings.ToLower(r.Message + " " + r.Header.Get("X-Amzn-Errortype"))
@@ -144,7 +144,7 @@ func (s *Signer) Refused(r client.Refusal) (again bool, advice string) {
 	case strings.Contains(text, "signature expired") || strings.Contains(text, "signature not yet current"):
 		return false, "the clocks of this machine and of AWS differ: set this machine's"
 	case strings.Contains(text, "expired"):
-		// Whether there are others shows when the call is signed anew.
+		// Signing again will show whether the provider has newer credentials.
 		s.credentials.Invalidate()
 		return true, "the AWS credentials have expired: get new ones, as with: aws sso login"
 	case strings.Contains(text, "credential should be scoped"):
@@ -156,7 +156,7 @@ func (s *Signer) Refused(r client.Refusal) (again bool, advice string) {
 		"see who you are with: aws sts get-caller-identity", s.source(), s.region)
 }
 
-// source says where the credentials come from, in the SDK's words: "EnvConfigCredentials".
+// source describes where the credentials come from, using the SDK's name, such as "EnvConfigCredentials".
 func (s *Signer) source() string {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -167,8 +167,9 @@ func (s *Signer) source() string {
 	return "from " + credentials.Source
 }
 
-// correct takes over the time of an answer; false if the clock was right enough.
-func (s *Signer) correct(date string) bool {
+// correctClock updates the offset from a Date header. It returns false if the date is invalid or the current offset is
+// accurate enough.
+func (s *Signer) correctClock(date string) bool {
 	theirs, err := http.ParseTime(date)
 	if err != nil {
 		return false
@@ -176,20 +177,39 @@ func (s *Signer) correct(date string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	found := theirs.Sub(s.clock())
-	if (found - s.offset).Abs() <= tolerated {
+	if (found - s.offset).Abs() <= maxClockSkew {
 		return false
 	}
 	s.offset = found
-	// Whether they have expired was judged by the wrong clock.
+	// The expiry of the cached credentials was checked against the wrong clock.
 	s.credentials.Invalidate()
 	return true
 }
 
-// Behind says what an offset is: "6m0s behind", "1h0m0s ahead".
+// Behind describes the local clock for a given Offset, for example "6m0s behind" or "1h0m0s ahead".
 func Behind(offset time.Duration) string {
 	word := "behind"
 	if offset < 0 {
 		word = "ahead"
 	}
 	return offset.Abs().Round(time.Second).String() + " " + word
+}
+
+// host matches API Gateway's default host names: the API id, an optional VPC endpoint id, the region and the
+// partition's DNS suffix.
+var host = regexp.MustCompile(`^[a-z0-9]+(?:-vpce-[a-z0-9]+)?\.execute-api\.([a-z0-9-]+)\.` +
+	`(?:amazonaws\.(?:com|com\.cn|eu)|api\.aws|c2s\.ic\.gov|sc2s\.sgov\.gov|cloud\.adc-e\.uk|csp\.hci\.ic\.gov)$`)
+
+// Region returns the region in an API Gateway URL such as https://ID.execute-api.REGION.amazonaws.com. ok is false for
+// any other URL, including that of a custom domain.
+func Region(endpoint string) (region string, ok bool) {
+	u, err := url.Parse(endpoint)
+	if err != nil || u.Scheme != "https" {
+		return "", false
+	}
+	m := host.FindStringSubmatch(u.Hostname())
+	if m == nil {
+		return "", false
+	}
+	return m[1], true
 }

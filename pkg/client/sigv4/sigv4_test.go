@@ -28,7 +28,7 @@ const region = "eu-west-1"
 
 var start = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 
-// clock is a clock that is set by hand.
+// clock is a fake clock.
 type clock struct {
 	mu sync.Mutex // guards at
 	at time.Time
@@ -46,21 +46,21 @@ func (c *clock) move(d time.Duration) {
 	c.at = c.at.Add(d)
 }
 
-// gateway answers as API Gateway does with IAM authorization, and keeps what it let through.
+// gateway emulates API Gateway with IAM authorization, and records the requests that it accepts.
 type gateway struct {
 	clock *clock
-	// known are the credentials that it takes, by access key.
+	// known are the accepted credentials, by access key.
 	known map[string]aws.Credentials
-	// refuse, if set, refuses all calls in these words, after the signature was found right.
+	// refuse, if set, is the message with which correctly signed requests are rejected.
 	refuse string
-	// fail answers so many calls with 503.
+	// fail is the number of requests that get a 503 response.
 	fail int
-	// after runs after each call.
+	// after runs after each request.
 	after func()
 
-	mu     sync.Mutex // guards what follows
-	times  []string   // X-Amz-Date of each call
-	bodies []string   // of the calls that were let through
+	mu     sync.Mutex // guards the fields below
+	times  []string   // X-Amz-Date of each request
+	bodies []string   // bodies of the accepted requests
 }
 
 func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -87,7 +87,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, `{"name":"t","config":{},"state":"open"}`)
 }
 
-// check signs the request anew, as far as it says that it was signed, and compares.
+// check recomputes the signature over the request's signed headers, and compares the two.
 func (g *gateway) check(r *http.Request, body []byte) string {
 	auth := r.Header.Get("Authorization")
 	_, rest, ok := strings.Cut(auth, "AWS4-HMAC-SHA256 Credential=")
@@ -127,9 +127,9 @@ func (g *gateway) check(r *http.Request, body []byte) string {
 	return g.refuse
 }
 
-// provider gives credentials by turns, the last one for ever.
+// provider returns its credentials in sequence, and then repeats the last.
 type provider struct {
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	list  []aws.Credentials
 	err   error
 	asked int
@@ -149,7 +149,7 @@ func keys(name string) aws.Credentials {
 	return aws.Credentials{AccessKeyID: name, SecretAccessKey: "secret of " + name, SessionToken: "token of " + name, Source: "Test"}
 }
 
-// setup gives a client of a gateway, whose clock is ahead of the client's by skew.
+// setup returns a client of a gateway whose clock is ahead of the client's by skew.
 func setup(t *testing.T, skew time.Duration, p *provider) (*client.Client, *gateway, *sigv4.Signer, *clock) {
 	t.Helper()
 	ours := &clock{at: start}
@@ -174,7 +174,7 @@ func create(t *testing.T, c *client.Client) error {
 	return err
 }
 
-func TestSignaturesAreRight(t *testing.T) {
+func TestSignaturesAreValid(t *testing.T) {
 	t.Parallel()
 	c, g, _, _ := setup(t, 0, &provider{list: []aws.Credentials{keys("A")}})
 	if err := create(t, c); err != nil {
@@ -190,12 +190,12 @@ func TestSignaturesAreRight(t *testing.T) {
 		}
 	}
 	if len(g.bodies) != 3 {
-		t.Errorf("%d calls went through: %q", len(g.bodies), g.bodies)
+		t.Errorf("%d requests were accepted: %q", len(g.bodies), g.bodies)
 	}
 }
 
-// TestARetryIsSignedAnew: by the time and with the credentials that hold then.
-func TestARetryIsSignedAnew(t *testing.T) {
+// A retry is signed with the time and the credentials of that moment.
+func TestRetryIsSignedAgain(t *testing.T) {
 	t.Parallel()
 	first := keys("A")
 	first.CanExpire, first.Expires = true, time.Now().Add(50*time.Millisecond)
@@ -205,7 +205,7 @@ func TestARetryIsSignedAnew(t *testing.T) {
 	g.after = func() {
 		ours.move(time.Minute)
 		g.clock.move(time.Minute)
-		time.Sleep(60 * time.Millisecond) // past the first ones' end
+		time.Sleep(60 * time.Millisecond) // until the first credentials have expired
 	}
 	if err := create(t, c); err != nil {
 		t.Fatal(err)
@@ -216,8 +216,8 @@ func TestARetryIsSignedAnew(t *testing.T) {
 	}
 }
 
-// TestClock: a clock that is off is found out once, whatever the call, and then known.
-func TestClock(t *testing.T) {
+// Clock skew is detected once, by any kind of request, and then remembered.
+func TestClockSkewIsCorrected(t *testing.T) {
 	t.Parallel()
 	for name, skew := range map[string]time.Duration{"behind": 7 * time.Minute, "ahead": -7 * time.Hour} {
 		t.Run(name, func(t *testing.T) {
@@ -229,17 +229,17 @@ func TestClock(t *testing.T) {
 				}
 			}
 			if len(g.times) != 3 || len(g.bodies) != 2 || s.Offset() != skew {
-				t.Errorf("%d calls, %d went through, offset %v, want %v", len(g.times), len(g.bodies), s.Offset(), skew)
+				t.Errorf("%d requests, %d accepted, offset %v, want %v", len(g.times), len(g.bodies), s.Offset(), skew)
 			}
 			g.refuse = "Forbidden"
 			if err := create(t, c); !errors.Is(err, client.ErrForbidden) || !strings.Contains(err.Error(), "clock is "+sigv4.Behind(skew)) {
-				t.Errorf("%v does not speak of the clock", err)
+				t.Errorf("error %v does not mention the clock", err)
 			}
 		})
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestRejectionsIncludeAdvice(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ words, want string }{
 		"no right":     {"Forbidden", "execute-api:Invoke"},
@@ -253,19 +253,19 @@ func TestRefusals(t *testing.T) {
 			g.refuse = c.words
 			err := create(t, cl)
 			if !errors.Is(err, client.ErrForbidden) || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), c.words) {
-				t.Errorf("%v does not say %q", err, c.want)
+				t.Errorf("error %v does not contain %q", err, c.want)
 			}
 			if strings.Contains(err.Error(), "secret") || strings.Contains(err.Error(), "token of") {
-				t.Errorf("%v tells secrets", err)
+				t.Errorf("error %v leaks a secret", err)
 			}
 			if len(g.times) != 1 {
-				t.Errorf("%d calls", len(g.times))
+				t.Errorf("got %d requests", len(g.times))
 			}
 		})
 	}
 }
 
-// TestExpiredCredentials are fetched anew, once.
+// Expired credentials are fetched again, once.
 func TestExpiredCredentials(t *testing.T) {
 	t.Parallel()
 	p := &provider{list: []aws.Credentials{keys("old"), keys("B")}}
@@ -276,7 +276,7 @@ func TestExpiredCredentials(t *testing.T) {
 	p = &provider{list: []aws.Credentials{keys("old")}}
 	c, g, _, _ := setup(t, 0, p)
 	if err := create(t, c); !errors.Is(err, client.ErrForbidden) || !strings.Contains(err.Error(), "have expired") || len(g.times) != 2 {
-		t.Errorf("%v after %d calls", err, len(g.times))
+		t.Errorf("got %v after %d requests, want expired credentials after 2", err, len(g.times))
 	}
 }
 
@@ -290,12 +290,12 @@ func TestNoCredentials(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if len(g.times) != 0 {
-			t.Errorf("%s: it was sent", name)
+			t.Errorf("%s: the request was sent without credentials", name)
 		}
 	}
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestNewRejectsMissingArguments(t *testing.T) {
 	t.Parallel()
 	for field, make := range map[string]func() error{
 		"credentials": func() error { _, err := sigv4.New(nil, sigv4.Options{Region: region}); return err },
@@ -318,7 +318,7 @@ func TestRegion(t *testing.T) {
 		"https://abc123.execute-api.us-iso-east-1.c2s.ic.gov":              "us-iso-east-1",
 		"https://abc123-vpce-0ab.execute-api.us-gov-west-1.amazonaws.com/": "us-gov-west-1",
 		"https://abc123.execute-api.us-east-2.api.aws":                     "us-east-2",
-		"http://abc123.execute-api.eu-west-1.amazonaws.com/":               "", // signatures over plain HTTP are asked for, not found
+		"http://abc123.execute-api.eu-west-1.amazonaws.com/":               "", // signing over plain HTTP must be requested explicitly
 		"https://abc123.execute-api.eu-west-1.amazonaws.com.evil.example":  "",
 		"https://execute-api.eu-west-1.amazonaws.com":                      "",
 		"https://queue.example":                                            "",
@@ -331,7 +331,7 @@ func TestRegion(t *testing.T) {
 	}
 }
 
-// TestMaxRequestBytes: in base 64 it leaves room in the 6 MiB of an event.
+// After base64 encoding, MaxRequestBytes must leave space for headers in a 6 MiB event.
 func TestMaxRequestBytes(t *testing.T) {
 	t.Parallel()
 	if room := 6<<20 - (sigv4.MaxRequestBytes+2)/3*4; room < 32<<10 || room > 128<<10 {

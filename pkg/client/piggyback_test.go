@@ -11,9 +11,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestAcksGoWithClaims: a consumer that takes one message at a time makes one call for each message of a backlog. With a
-// server that does not know such claims it makes two.
-func TestAcksGoWithClaims(t *testing.T) {
+// A consumer that claims one message at a time sends one request per message of a backlog. It sends two if the server
+// does not support acks in a claim.
+func TestAcksPiggybackOnClaims(t *testing.T) {
 	for _, row := range []struct {
 		name         string
 		old          bool
@@ -43,20 +43,20 @@ func TestAcksGoWithClaims(t *testing.T) {
 				}
 				r := consume(t, s, o, func(context.Context, *Received) error { return nil })
 				if err := <-r.done; err != nil || len(r.errors()) > 0 {
-					t.Errorf("%v, %v", err, r.errors())
+					t.Errorf("Run returned %v with errors %v, want none", err, r.errors())
 				}
 				if !row.options.NoAck && len(s.done) != total || results.Load() != total {
 					t.Errorf("%d done, %d results", len(s.done), results.Load())
 				}
 				if s.calls["claims"] > row.claims+4 || s.calls["ack"] > row.acks {
-					t.Errorf("%d claims, %d acks", s.calls["claims"], s.calls["ack"])
+					t.Errorf("too many requests: %d claims, %d acks", s.calls["claims"], s.calls["ack"])
 				}
 			})
 		})
 	}
 }
 
-// TestAcksDoNotWaitForClaims: when no claim is made, an ack goes by itself, and its result does not wait for messages.
+// If no claim is due, an ack is sent separately, and its result does not wait for new messages.
 func TestAcksDoNotWaitForClaims(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
@@ -75,8 +75,8 @@ func TestAcksDoNotWaitForClaims(t *testing.T) {
 	})
 }
 
-// TestAcksThatGoWithClaimsComeAfterBeforeAck: if it fails, the messages are released.
-func TestAcksThatGoWithClaimsComeAfterBeforeAck(t *testing.T) {
+// If BeforeAck fails, the messages are released instead of being acknowledged with a claim.
+func TestPiggybackedAcksWaitForBeforeAck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(10)
@@ -97,7 +97,7 @@ func TestAcksThatGoWithClaimsComeAfterBeforeAck(t *testing.T) {
 	})
 }
 
-// TestClaimWithAcks: each receipt has its result, although neighbours go as one.
+// Each receipt gets its own result, although consecutive receipts are coalesced.
 func TestClaimWithAcks(t *testing.T) {
 	s := newFake(t)
 	s.fill(10)

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// TestIgnoredDelayIsLogged: once for each topic, and only if a delay was ignored.
+// The warning is logged once per topic, and only if a delay was ignored.
 func TestIgnoredDelayIsLogged(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)

@@ -10,9 +10,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestConnectionBreaksAfterTheRequest: a server that ends once it has a call may have carried it out, even if it cannot
-// be reached any more when the call is over.
-func TestConnectionBreaksAfterTheRequest(t *testing.T) {
+// A server that exits after receiving a request may have applied it, even though it is unreachable afterwards.
+func TestConnectionBreakAfterRequestIsOutcomeUnknown(t *testing.T) {
 	var server *httptest.Server
 	server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodPost {
@@ -34,18 +33,18 @@ func TestConnectionBreaksAfterTheRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if _, err := c.GetTopic(t.Context(), "t"); err != nil { // its connection is used again
+	if _, err := c.GetTopic(t.Context(), "t"); err != nil { // opens the connection that the next request reuses
 		t.Fatal(err)
 	}
 	_, err = c.Produce(t.Context(), "t", []client.Message{{Body: []byte("x")}}, client.Guard{IdempotencyKey: "k"})
 	if !queue.Is(err, queue.KindOutcomeUnknown) {
-		t.Errorf("%v, want an unknown outcome", err)
+		t.Errorf("got %v, want an unknown outcome", err)
 	}
 }
 
-// TestEndlessAnswer: an answer of undeclared length is read up to its limit, whether it is an error or not.
-func TestEndlessAnswer(t *testing.T) {
-	const enough = 64 << 20 // more than the limits and all buffers on the way
+// A response of undeclared length is read only up to its limit, whether or not it is an error.
+func TestEndlessResponseIsReadUpToLimit(t *testing.T) {
+	const enough = 64 << 20 // more than the limits plus all buffers in between
 	for _, status := range []int{http.StatusOK, http.StatusBadRequest} {
 		sent := make(chan int, 1)
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -63,10 +62,10 @@ func TestEndlessAnswer(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := c.Document(t.Context()); err == nil {
-			t.Errorf("%d: an endless document is taken", status)
+			t.Errorf("status %d: got no error for an endless response", status)
 		}
 		if n := <-sent; n >= enough {
-			t.Errorf("%d: the client has read all of it", status)
+			t.Errorf("status %d: the client read the whole response, want it to stop at its limit", status)
 		}
 		c.Close()
 		server.Close()

@@ -15,7 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// results collects what OnResult is told, by offset.
+// results collects the arguments of OnResult, by offset.
 type results struct {
 	mu  sync.Mutex // guards got
 	got map[queue.Offset][]error
@@ -30,7 +30,7 @@ func (r *results) add(m *Received, err error) {
 	r.got[m.ID.Offset] = append(r.got[m.ID.Offset], err)
 }
 
-// acked counts the messages that are done.
+// acked counts the acknowledged messages.
 func (r *results) acked() (n int) {
 	for _, errs := range r.got {
 		if errs[len(errs)-1] == nil {
@@ -40,7 +40,7 @@ func (r *results) acked() (n int) {
 	return n
 }
 
-// TestRunLimit: exactly so many messages are handed out and claimed, whatever becomes of them.
+// Exactly Limit messages are claimed and handled, whether or not their handlers succeed.
 func TestRunLimit(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
@@ -86,8 +86,7 @@ func TestRunLimit(t *testing.T) {
 	}
 }
 
-// TestRunStopsWhenEmpty: it ends when all is done, also what goes back or comes in while handlers work, and
-// soon after that.
+// Run returns soon after all messages are done, including those that are released or produced while handlers run.
 func TestRunStopsWhenEmpty(t *testing.T) {
 	t.Parallel()
 	for _, poll := range []time.Duration{-1, 500 * time.Millisecond} {
@@ -121,8 +120,8 @@ func TestRunStopsWhenEmpty(t *testing.T) {
 	}
 }
 
-// TestRunOutlastsAnOutage, at the start and later, for as long as it is told to.
-func TestRunOutlastsAnOutage(t *testing.T) {
+// Run survives an outage at startup or later, for up to OutageTimeout.
+func TestRunSurvivesOutage(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		from, to, limit time.Duration
@@ -156,15 +155,15 @@ func TestRunOutlastsAnOutage(t *testing.T) {
 				}
 				err := <-r.done
 				if took := time.Since(began); !queue.Is(err, queue.KindOutcomeUnknown) || took < row.limit || took > 2*row.limit {
-					t.Errorf("Run ends with %v after %v", err, took)
+					t.Errorf("Run returned %v after %v", err, took)
 				}
 			})
 		})
 	}
 }
 
-// TestBeforeAck: no message is acked before the hook has agreed, and those that it refuses go back uncounted.
-func TestBeforeAck(t *testing.T) {
+// No message is acknowledged before BeforeAck succeeds. If it fails, the messages are released uncounted.
+func TestAcksWaitForBeforeAck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
@@ -172,8 +171,8 @@ func TestBeforeAck(t *testing.T) {
 		var mu sync.Mutex
 		handled, written, calls := 0, 0, 0
 		broken := errors.New("nobody reads")
-		var told results
-		r := consume(t, s, ConsumerOptions{MaxMessages: 10, Prefetch: 10, Parallelism: 1, OnResult: told.add, BeforeAck: func() error {
+		var reported results
+		r := consume(t, s, ConsumerOptions{MaxMessages: 10, Prefetch: 10, Parallelism: 1, OnResult: reported.add, BeforeAck: func() error {
 			mu.Lock()
 			defer mu.Unlock()
 			s.mu.Lock()
@@ -193,10 +192,10 @@ func TestBeforeAck(t *testing.T) {
 			return wait(ctx, time.Millisecond)
 		})
 		if err := <-r.done; !errors.Is(err, broken) {
-			t.Errorf("Run ends with %v", err)
+			t.Errorf("Run returned %v, want the error of BeforeAck", err)
 		}
-		if len(s.done) > written || len(s.done) == 0 || told.acked() != len(s.done) || s.inFlight != 0 {
-			t.Errorf("%d acked, %d written, %d told, %d left in flight", len(s.done), written, told.acked(), s.inFlight)
+		if len(s.done) > written || len(s.done) == 0 || reported.acked() != len(s.done) || s.inFlight != 0 {
+			t.Errorf("%d acked, %d written, %d reported, %d left in flight", len(s.done), written, reported.acked(), s.inFlight)
 		}
 		for _, release := range s.releases {
 			if release.CountDelivery == nil || *release.CountDelivery {
@@ -206,8 +205,8 @@ func TestBeforeAck(t *testing.T) {
 	})
 }
 
-// TestStop: a handler that cannot go on ends the run, keeps what was done before, and costs no message a delivery.
-func TestStop(t *testing.T) {
+// Stop ends the run and keeps earlier acks, and the released messages do not lose a delivery.
+func TestStopEndsRunWithoutCountingDeliveries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
@@ -220,7 +219,7 @@ func TestStop(t *testing.T) {
 			return nil
 		})
 		if err := <-r.done; !errors.Is(err, broken) {
-			t.Errorf("Run ends with %v", err)
+			t.Errorf("Run returned %v, want the error passed to Stop", err)
 		}
 		if handled != 6 || len(s.done) != 5 || s.inFlight != 0 || len(s.releases) == 0 {
 			t.Errorf("%d handled, %d acked, %d left in flight, %d releases", handled, len(s.done), s.inFlight, len(s.releases))
@@ -233,16 +232,16 @@ func TestStop(t *testing.T) {
 	})
 }
 
-// TestOnResult: each message that a handler had is told once for each delivery, with its outcome.
-func TestOnResult(t *testing.T) {
+// OnResult is called once per delivery of each handled message, with its outcome.
+func TestOnResultIsCalledOncePerDelivery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(10)
 		s.corrupt[0] = true // damages the last record, once
 		failed := errors.New("no luck")
-		var told results
-		r := consume(t, s, ConsumerOptions{OnResult: told.add, StopWhenEmpty: true, Wait: time.Second}, func(_ context.Context, m *Received) error {
+		var reported results
+		r := consume(t, s, ConsumerOptions{OnResult: reported.add, StopWhenEmpty: true, Wait: time.Second}, func(_ context.Context, m *Received) error {
 			if m.ID.Offset == 3 && m.Attempt == 1 {
 				return failed
 			}
@@ -252,7 +251,7 @@ func TestOnResult(t *testing.T) {
 			t.Error(err)
 		}
 		for offset := range queue.Offset(10) {
-			errs := told.got[offset]
+			errs := reported.got[offset]
 			want := 1
 			if offset == 3 || offset == 9 {
 				want = 2
@@ -264,26 +263,26 @@ func TestOnResult(t *testing.T) {
 	})
 }
 
-// TestNoAck: messages are handled and left claimed, and come back when the claim ends.
-func TestNoAck(t *testing.T) {
+// With NoAck, handled messages stay claimed, and are redelivered when the claim expires.
+func TestNoAckLeavesMessagesClaimed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(10)
 		s.visibility = 10 * time.Second
-		var told results
-		r := consume(t, s, ConsumerOptions{NoAck: true, OnResult: told.add, StopWhenEmpty: true, Wait: time.Second}, func(context.Context, *Received) error { return nil })
+		var reported results
+		r := consume(t, s, ConsumerOptions{NoAck: true, OnResult: reported.add, StopWhenEmpty: true, Wait: time.Second}, func(context.Context, *Received) error { return nil })
 		if err := <-r.done; err != nil {
 			t.Error(err)
 		}
-		if len(s.acks)+len(s.releases)+s.extended != 0 || told.acked() != 10 || s.inFlight != 10 {
-			t.Errorf("%d acks, %d releases, %d extensions; %d told, %d in flight", len(s.acks), len(s.releases), s.extended, told.acked(), s.inFlight)
+		if len(s.acks)+len(s.releases)+s.extended != 0 || reported.acked() != 10 || s.inFlight != 10 {
+			t.Errorf("%d acks, %d releases, %d extensions; %d reported, %d in flight", len(s.acks), len(s.releases), s.extended, reported.acked(), s.inFlight)
 		}
 	})
 }
 
-// TestTooManyInFlight: a limit that our own messages reach is no error, and does not slow the consumer down.
-func TestTooManyInFlight(t *testing.T) {
+// If the consumer's own messages reach the in-flight limit, that is not an error and does not slow it down.
+func TestOwnInFlightLimitIsNotAnError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
@@ -305,8 +304,8 @@ func TestTooManyInFlight(t *testing.T) {
 	})
 }
 
-// TestReceiptsAreJoined: neighbours go as one receipt, and one that is lost costs the others nothing.
-func TestReceiptsAreJoined(t *testing.T) {
+// Consecutive receipts are sent as one, and a lost claim on one message does not affect the others.
+func TestReceiptsAreCoalesced(t *testing.T) {
 	t.Parallel()
 	s := newFake(t)
 	s.fill(100)
@@ -319,8 +318,8 @@ func TestReceiptsAreJoined(t *testing.T) {
 	for _, m := range messages {
 		receipts = append(receipts, m.Receipt)
 	}
-	slices.Reverse(receipts) // the order in the call does not matter
-	s.claimed[30].id[7]++    // somebody else has it
+	slices.Reverse(receipts) // the order of the receipts does not matter
+	s.claimed[30].id[7]++    // another consumer has claimed it
 	errs, err := c.Ack(t.Context(), "orders", "billing", receipts)
 	if err != nil || len(errs) != 100 {
 		t.Fatal(errs, err)
@@ -331,23 +330,23 @@ func TestReceiptsAreJoined(t *testing.T) {
 		}
 	}
 	if len(s.done) != 99 || len(s.acks) != 2 || len(s.acks[0]) != 1 {
-		t.Errorf("%d done by %d calls, the first with %d receipts", len(s.done), len(s.acks), len(s.acks[0]))
+		t.Errorf("%d acked by %d requests, the first with %d receipts", len(s.done), len(s.acks), len(s.acks[0]))
 	}
 	if _, err := c.Ack(t.Context(), "orders", "billing", nil); !queue.Is(err, queue.KindInvalid) {
 		t.Errorf("no receipts: %v", err)
 	}
 }
 
-// TestProducerByReference: no body passes through the server, and an outage costs nothing.
+// With ByReference no body passes through the server, and an outage loses no message.
 func TestProducerByReference(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		began := time.Now()
 		s.faults = func(string, int) fault { return fault{lostBefore: time.Since(began) < time.Minute} }
-		var told atomic.Int64
+		var reported atomic.Int64
 		p := newTestProducer(t, s, ProducerOptions{ByReference: true})
-		p.OnRetry(func(error) { told.Add(1) })
+		p.OnRetry(func(error) { reported.Add(1) })
 		for i := range 1000 {
 			if _, err := p.Send(t.Context(), Message{Key: fmt.Appendf(nil, "%d", i%3), Body: []byte(strings.Repeat("x", i))}); err != nil {
 				t.Fatal(err)
@@ -355,17 +354,17 @@ func TestProducerByReference(t *testing.T) {
 		}
 		closeProducer(t, p)
 		if n := len(s.bodies()); n != 1000 || s.count("messages") != 0 {
-			t.Errorf("%d messages stored, %d calls with bodies", n, s.count("messages"))
+			t.Errorf("%d messages stored, %d requests with bodies", n, s.count("messages"))
 		}
-		if told.Load() == 0 {
-			t.Error("nobody was told of the outage")
+		if reported.Load() == 0 {
+			t.Error("OnRetry was not called during the outage")
 		}
 	})
 }
 
-// TestTryOnce: of messages that always fail each is handled once, whenever it is given again, and the run ends. Those
-// that came again go back without that delivery.
-func TestTryOnce(t *testing.T) {
+// With TryOnce, a message that always fails is handled once however often it is redelivered, and the run ends.
+// Redelivered messages are released uncounted.
+func TestTryOnceHandlesFailedMessagesOnce(t *testing.T) {
 	t.Parallel()
 	for name, delay := range map[string]time.Duration{"at once": 0, "in the middle": 100 * time.Millisecond, "later": time.Hour} {
 		for _, atOnce := range [][2]int{{1, 1}, {2, 1}, {20, 20}} { // messages and handlers
@@ -375,14 +374,14 @@ func TestTryOnce(t *testing.T) {
 					s := newFake(t)
 					s.fill(200)
 					s.visibility = 10 * time.Second
-					s.faults = func(verb string, _ int) fault { // what a claim brings comes after the acks made meanwhile
+					s.faults = func(verb string, _ int) fault { // delay claim responses, so that they arrive after concurrent acks
 						if verb == "claims" {
 							return fault{delay: 50 * time.Millisecond}
 						}
 						return fault{}
 					}
-					var told results
-					o := ConsumerOptions{TryOnce: true, StopWhenEmpty: true, Wait: time.Second, MaxMessages: atOnce[0], Parallelism: atOnce[1], Prefetch: -1, OnResult: told.add}
+					var reported results
+					o := ConsumerOptions{TryOnce: true, StopWhenEmpty: true, Wait: time.Second, MaxMessages: atOnce[0], Parallelism: atOnce[1], Prefetch: -1, OnResult: reported.add}
 					r := consume(t, s, o, func(ctx context.Context, m *Received) error {
 						_ = wait(ctx, 500*time.Millisecond)
 						if m.ID.Offset%10 == 3 {
@@ -396,15 +395,15 @@ func TestTryOnce(t *testing.T) {
 							t.Error(err)
 						}
 					case <-time.After(30 * time.Minute):
-						t.Error("it does not end")
+						t.Error("Run did not return")
 						_ = r.stop()
 					}
-					for offset, errs := range told.got {
+					for offset, errs := range reported.got {
 						if len(errs) != 1 {
 							t.Errorf("message %d was handled %d times", offset, len(errs))
 						}
 					}
-					waiting := 0 // to be given again
+					waiting := 0 // waiting to be redelivered
 					if delay == time.Hour {
 						waiting = 20
 					}
@@ -418,7 +417,7 @@ func TestTryOnce(t *testing.T) {
 						}
 					}
 					if uncounted != 20-waiting {
-						t.Errorf("%d messages go back uncounted, want %d", uncounted, 20-waiting)
+						t.Errorf("%d messages were released uncounted, want %d", uncounted, 20-waiting)
 					}
 				})
 			})
@@ -426,8 +425,8 @@ func TestTryOnce(t *testing.T) {
 	}
 }
 
-// TestClaimsAfterAnOutage: all claims in parallel go on soon after it, not one after another.
-func TestClaimsAfterAnOutage(t *testing.T) {
+// After an outage, all parallel claims resume promptly rather than one after another.
+func TestParallelClaimsResumeAfterOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const outage = time.Minute
@@ -452,10 +451,10 @@ func TestClaimsAfterAnOutage(t *testing.T) {
 	})
 }
 
-// TestEachWayToFail: whatever keeps a message from being done, OnResult is told of it once, with the reason.
-func TestEachWayToFail(t *testing.T) {
+// Whatever prevents a message from being acknowledged, OnResult reports the reason once.
+func TestOnResultReportsEveryKindOfFailure(t *testing.T) {
 	t.Parallel()
-	steal := func(s *fakeServer) { // somebody else has claimed it since
+	steal := func(s *fakeServer) { // another consumer has claimed the message
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.claimed[0].id[5]++
@@ -476,7 +475,7 @@ func TestEachWayToFail(t *testing.T) {
 		"no ack gets there": {server: func(s *fakeServer) {
 			s.faults = func(verb string, n int) fault { return fault{lostBefore: verb == "ack" || verb == "claims" && n > 0} }
 		}},
-		"ack is refused": {server: func(s *fakeServer) {
+		"ack is rejected": {server: func(s *fakeServer) {
 			s.faults = func(verb string, n int) fault {
 				if verb == "ack" || verb == "claims" && n > 0 {
 					return fault{status: 403, code: queue.CodeForbidden}
@@ -485,7 +484,7 @@ func TestEachWayToFail(t *testing.T) {
 			}
 		}, want: ErrForbidden},
 	} {
-		for _, atOnce := range []int{1, 10} { // acks go with claims, and by themselves
+		for _, atOnce := range []int{1, 10} { // with piggybacked acks, and with separate ones
 			t.Run(fmt.Sprint(name, atOnce), func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
@@ -494,12 +493,12 @@ func TestEachWayToFail(t *testing.T) {
 					if row.server != nil {
 						row.server(s)
 					}
-					var told results
+					var reported results
 					began := time.Now()
 					o := ConsumerOptions{MaxMessages: atOnce, Limit: 1, OutageTimeout: time.Hour, OnResult: func(m *Received, err error) {
-						told.add(m, err)
-						if took := time.Since(began); took > s.visibility+time.Second { // then it is another's
-							t.Errorf("told after %v", took)
+						reported.add(m, err)
+						if took := time.Since(began); took > s.visibility+time.Second { // by then another consumer may have the message
+							t.Errorf("reported after %v", took)
 						}
 					}}
 					r := consume(t, s, o, func(ctx context.Context, _ *Received) error {
@@ -511,8 +510,8 @@ func TestEachWayToFail(t *testing.T) {
 					if err := <-r.done; err != nil && !errors.Is(err, row.want) {
 						t.Error(err)
 					}
-					if got := told.got[0]; len(got) != 1 || got[0] == nil || row.want != nil && !errors.Is(got[0], row.want) {
-						t.Errorf("told of %v, want %v", got, row.want)
+					if got := reported.got[0]; len(got) != 1 || got[0] == nil || row.want != nil && !errors.Is(got[0], row.want) {
+						t.Errorf("OnResult got %v, want %v", got, row.want)
 					}
 				})
 			})
@@ -520,19 +519,19 @@ func TestEachWayToFail(t *testing.T) {
 	}
 }
 
-// TestKeptLeases: they count neither while they are held nor when they are lost.
-func TestKeptLeases(t *testing.T) {
+// Parked messages do not count as unsettled, either while they are held or after their claim is lost.
+func TestParkedMessagesDoNotCountAsUnsettled(t *testing.T) {
 	t.Parallel()
 	h := &leases{visibility: time.Hour}
 	want := func(what string, want bool) {
 		t.Helper()
-		if got := h.any(); got != want {
-			t.Errorf("%s: any is %v", what, got)
+		if got := h.hasUnsettled(); got != want {
+			t.Errorf("%s: hasUnsettled() = %v", what, got)
 		}
 	}
 	ds := h.add([]*Received{{}, {}, {}}, time.Now())
-	h.keep(ds[0])
-	h.keep(ds[1])
+	h.park(ds[0])
+	h.park(ds[1])
 	want("two kept, one not", true)
 	h.settle(ds[2], false)
 	want("two kept", false)

@@ -11,13 +11,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestStoreErrors: what S3 answers to a presigned call is judged by its code, not by its status.
-func TestStoreErrors(t *testing.T) {
+// An S3 error for a presigned request is classified by its code, not by its status.
+func TestStoreErrorsAreClassifiedByCode(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		status int
-		// again: an upload asks for another place. uncounted: a message whose body is not fetched for it goes
-		// back without counting the delivery.
+		// again says that an upload requests a new URL. uncounted says that a message whose body cannot be fetched is
+		// released without counting the delivery.
 		again, uncounted bool
 	}{
 		"ExpiredToken":               {400, true, true},
@@ -61,15 +61,15 @@ func TestStoreErrors(t *testing.T) {
 					t.Errorf("released with %+v", s.releases[0])
 				}
 				if len(s.releases) == 0 && !row.uncounted {
-					t.Error("the body was fetched though the store refuses it")
+					t.Error("the body was fetched although the store rejects the request")
 				}
 			})
 		})
 	}
 }
 
-// TestStoreRefusesForGood: the error says what the store said, and is not one to try again.
-func TestStoreRefusesForGood(t *testing.T) {
+// The error includes the store's message, and is not retryable.
+func TestPersistentStoreRejectionIsNotRetryable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newFake(t)
@@ -82,7 +82,7 @@ func TestStoreRefusesForGood(t *testing.T) {
 		_, err := s.client(Options{}).UploadBytes(t.Context(), "orders", []byte("x"))
 		var api *APIError
 		if !errors.As(err, &api) || api.Retryable || api.Code != queue.CodeForbidden || s.count("uploads") != defaultAttempts {
-			t.Errorf("%+v after %d tries", err, s.count("uploads"))
+			t.Errorf("got %+v after %d attempts", err, s.count("uploads"))
 		}
 	})
 }

@@ -15,30 +15,30 @@ import (
 
 const opFetch = "fetch body"
 
-// source is an object, or a part of one, that holds the bodies of one delivery.
-type source struct {
+// bodySource is an object, or a part of one, that holds the bodies of messages delivered by reference.
+type bodySource struct {
 	client  *Client
 	url     string
 	headers map[string]string
-	// pos and size are the part of the object that is the body or the batch.
+	// pos and size are the byte range of the body or the batch within the object.
 	pos, size int64
 	isBatch   bool
-	// first and count are the delivery's records in the batch.
+	// first and count are the range of the delivered records within the batch.
 	first, count int
 
-	// lock holds a token while someone reads or fetches what follows. It is no mutex because a
-	// fetch may take long, and who waits for it may have less time.
+	// lock guards the fields below. It is a channel rather than a mutex because it is held during a fetch, and a waiter
+	// must be able to stop when its context ends.
 	lock chan struct{}
-	// prefix is the batch's header, index and block table; nil until it is known.
+	// prefix is the batch's header, index and block table, or nil until they are known.
 	prefix []byte
 	index  *batch.Index
-	// run is the bodies of the whole delivery from runPos of the batch on, if they were fetched.
+	// run caches the bodies of all delivered records once they are fetched. runPos is their position in the batch.
 	run    []byte
 	runPos int64
 }
 
-func (c *Client) sourceOf(f *wire.Frame) *source {
-	s := &source{
+func (c *Client) sourceOf(f *wire.Frame) *bodySource {
+	s := &bodySource{
 		client: c, url: f.Reference.URL, headers: f.Reference.Headers.Map(), pos: f.Reference.Pos, size: f.Reference.Len,
 		isBatch: f.Kind == wire.FrameBatch, first: int(f.First), count: f.Count, lock: make(chan struct{}, 1),
 	}
@@ -48,9 +48,9 @@ func (c *Client) sourceOf(f *wire.Frame) *source {
 	return s
 }
 
-// refer takes over a reference of a JSON answer.
-func (m *Received) refer(c *Client, ref *wire.Reference) error {
-	m.source = &source{
+// setReference points the message at the body that a JSON response refers to.
+func (m *Received) setReference(c *Client, ref *wire.Reference) error {
+	m.source = &bodySource{
 		client: c, url: ref.URL, headers: ref.Headers, pos: ref.Offset, size: ref.Length, isBatch: ref.Format == wire.FormatBatch,
 		lock: make(chan struct{}, 1),
 	}
@@ -72,9 +72,9 @@ func (m *Received) refer(c *Client, ref *wire.Reference) error {
 	return nil
 }
 
-// Open returns the body as a stream, from memory or from the object store. The stream ends with io.EOF only if
-// the checksum matches, otherwise with an error of KindCorrupt. The caller closes it. ctx must last as long as
-// the stream. A presigned URL expires queue.PresignTTL after the claim.
+// Open returns the body as a stream, from memory or from the object store. The stream ends with io.EOF only if the
+// checksum matches, and otherwise with an error of KindCorrupt. The caller must close the stream, and ctx must last as
+// long as the stream is read. A presigned URL expires queue.PresignTTL after the claim.
 func (m *Received) Open(ctx context.Context) (io.ReadCloser, error) {
 	switch {
 	case !m.ByReference():
@@ -105,8 +105,8 @@ func (m *Received) Bytes(ctx context.Context) ([]byte, error) {
 	return readBounded(r, m.Size, m.Size)
 }
 
-// openRecord streams a body that lies in the batch as it is, and reads any other as a whole: it
-// shares a compressed block of at most batch.MaxBlockBytes with others.
+// openRecord opens a body that is part of a batch. It streams a large uncompressed body. Any other body is read whole,
+// because it shares a block of at most batch.MaxBlockBytes with other bodies.
 func (m *Received) openRecord(ctx context.Context) (io.ReadCloser, error) {
 	index, err := m.source.open(ctx)
 	if err != nil {
@@ -115,7 +115,7 @@ func (m *Received) openRecord(ctx context.Context) (io.ReadCloser, error) {
 	pos, length := index.Span(m.record, 1)
 	e, ok := index.Entry(m.record)
 	if ok && length == e.BodyLen && length > batch.MaxBlockBytes {
-		// Longer than any compressed block and just as long as its bytes: stored as it is.
+		// The span is longer than any compressed block and equals the body's length, so the body is uncompressed.
 		m.crc, m.hasCRC, m.Size = e.BodyCRC, true, e.BodyLen
 		body, err := m.source.get(ctx, pos, length)
 		if err != nil {
@@ -130,8 +130,8 @@ func (m *Received) openRecord(ctx context.Context) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(b)), nil
 }
 
-// maxRunBytes bounds the bodies of a delivery that are fetched together, and kept while its messages
-// are.
+// maxRunBytes limits the bodies of one delivery that are fetched in a single request. They stay in memory as long as
+// any of their messages does.
 const maxRunBytes = 8 << 20
 
 func (m *Received) recordBytes(ctx context.Context) ([]byte, error) {
@@ -159,7 +159,7 @@ func (m *Received) recordBytes(ctx context.Context) ([]byte, error) {
 	return rec.Body, nil
 }
 
-func (s *source) acquire(ctx context.Context) error {
+func (s *bodySource) acquire(ctx context.Context) error {
 	select {
 	case s.lock <- struct{}{}:
 		return nil
@@ -168,14 +168,14 @@ func (s *source) acquire(ctx context.Context) error {
 	}
 }
 
-func (s *source) free() { <-s.lock }
+func (s *bodySource) release() { <-s.lock }
 
-// open gives the batch's index, fetching it if the delivery did not bring it.
-func (s *source) open(ctx context.Context) (*batch.Index, error) {
+// open returns the batch's index, and fetches it if the response did not include it.
+func (s *bodySource) open(ctx context.Context) (*batch.Index, error) {
 	if err := s.acquire(ctx); err != nil {
 		return nil, err
 	}
-	defer s.free()
+	defer s.release()
 	if s.index != nil {
 		return s.index, nil
 	}
@@ -201,13 +201,13 @@ func (s *source) open(ctx context.Context) (*batch.Index, error) {
 	return index, nil
 }
 
-// bodies gives bytes that cover record's body, and their place in the batch: those of the whole
-// delivery, fetched once, where they are few.
-func (s *source) bodies(ctx context.Context, index *batch.Index, record int) ([]byte, int64, error) {
+// bodies returns bytes that include the record's body, and their position in the batch. If the bodies of the whole
+// delivery fit in maxRunBytes, it fetches them all once and caches them.
+func (s *bodySource) bodies(ctx context.Context, index *batch.Index, record int) ([]byte, int64, error) {
 	if err := s.acquire(ctx); err != nil {
 		return nil, 0, err
 	}
-	defer s.free()
+	defer s.release()
 	if s.run != nil {
 		return s.run, s.runPos, nil
 	}
@@ -225,18 +225,18 @@ func (s *source) bodies(ctx context.Context, index *batch.Index, record int) ([]
 	return b, pos, err
 }
 
-// read reads length bytes from pos of the source on, again where the store could not be asked.
-func (s *source) read(ctx context.Context, pos, length int64) (b []byte, err error) {
+// read reads length bytes at pos of the source, and retries transient errors.
+func (s *bodySource) read(ctx context.Context, pos, length int64) (b []byte, err error) {
 	if pos < 0 || length < 0 || pos+length > s.size {
 		return nil, &queue.Error{Op: opFetch, Kind: queue.KindCorrupt, Message: "the batch is larger than its object"}
 	}
 	if length == 0 {
 		return []byte{}, nil
 	}
-	_, err = s.client.persist(ctx, s.client.retry.Attempts, true, func() error {
-		tryCtx, cancel := context.WithTimeout(ctx, s.client.retry.AttemptTimeout+transferTime(length))
+	_, err = s.client.withRetries(ctx, s.client.retry.Attempts, true, func() error {
+		attemptCtx, cancel := context.WithTimeout(ctx, s.client.retry.AttemptTimeout+transferTime(length))
 		defer cancel()
-		body, err := s.getOnce(tryCtx, ctx, pos, length)
+		body, err := s.getOnce(attemptCtx, ctx, pos, length)
 		if err != nil {
 			return err
 		}
@@ -250,18 +250,18 @@ func (s *source) read(ctx context.Context, pos, length int64) (b []byte, err err
 	return b, err
 }
 
-// get opens a part of the source as a stream. Reading it is not tried again: a consumer releases the
-// message, and whoever claims it next gets a fresh URL.
-func (s *source) get(ctx context.Context, pos, length int64) (body io.ReadCloser, err error) {
-	_, err = s.client.persist(ctx, s.client.retry.Attempts, true, func() error {
+// get opens a range of the source as a stream. Errors while reading the stream are not retried: a consumer releases the
+// message, and the next claim gets a fresh URL.
+func (s *bodySource) get(ctx context.Context, pos, length int64) (body io.ReadCloser, err error) {
+	_, err = s.client.withRetries(ctx, s.client.retry.Attempts, true, func() error {
 		body, err = s.getOnce(ctx, ctx, pos, length)
 		return err
 	})
 	return body, err
 }
 
-// getOnce asks under ctx, which is within parent.
-func (s *source) getOnce(ctx, parent context.Context, pos, length int64) (io.ReadCloser, error) {
+// getOnce sends one range request. ctx is derived from parent, the caller's context.
+func (s *bodySource) getOnce(ctx, parent context.Context, pos, length int64) (io.ReadCloser, error) {
 	if length == 0 {
 		return http.NoBody, nil
 	}
@@ -271,11 +271,11 @@ func (s *source) getOnce(ctx, parent context.Context, pos, length int64) (io.Rea
 	}
 	pos += s.pos
 	req.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", pos, pos+length-1))
-	resp, err := s.client.present(parent, opFetch, req, s.headers)
+	resp, err := s.client.doPresigned(parent, opFetch, req, s.headers)
 	if err != nil {
 		return nil, err
 	}
-	// All of the object may have been asked for.
+	// A store may respond with 200 if the range covers the whole object.
 	if resp.StatusCode == http.StatusPartialContent || pos == 0 && resp.ContentLength == length {
 		return resp.Body, nil
 	}
@@ -284,7 +284,7 @@ func (s *source) getOnce(ctx, parent context.Context, pos, length int64) (io.Rea
 	return nil, malformed(opFetch, fmt.Errorf("the object store does not support ranges"))
 }
 
-// verified checks a stream against the message's checksum and length.
+// verified wraps a stream so that it is checked against the message's length and checksum.
 func (m *Received) verified(body io.ReadCloser) io.ReadCloser {
 	v := &verifier{body: body, left: m.Size, sum: m.crc}
 	if m.hasCRC {
@@ -293,7 +293,7 @@ func (m *Received) verified(body io.ReadCloser) io.ReadCloser {
 	return v
 }
 
-// verifier holds a stream to a length and a checksum.
+// verifier is a reader that fails unless its stream has the expected length and checksum.
 type verifier struct {
 	body io.ReadCloser
 	left int64
@@ -312,13 +312,16 @@ func (v *verifier) Read(b []byte) (int, error) {
 	n, err := v.body.Read(b)
 	v.left -= int64(n)
 	if v.hash != nil {
-		_, _ = v.hash.Write(b[:n]) // never fails, by its contract
+		_, _ = v.hash.Write(b[:n]) // a hash never returns an error
 	}
 	switch {
 	case v.left < 0:
 		n, err = 0, &queue.Error{Op: opFetch, Kind: queue.KindCorrupt, Message: "the body is larger than expected"}
 	case err == io.EOF && v.left > 0:
-		err = &queue.Error{Op: opFetch, Kind: queue.KindUnavailable, Message: "the connection broke before the end of the body", Err: io.ErrUnexpectedEOF}
+		err = &queue.Error{
+			Op: opFetch, Kind: queue.KindUnavailable, Err: io.ErrUnexpectedEOF,
+			Message: "the connection broke before the end of the body",
+		}
 	case v.left == 0 && v.hash != nil && v.hash.Sum32() != v.sum:
 		n, err = 0, &queue.Error{Op: opFetch, Kind: queue.KindCorrupt, Message: "checksum mismatch of the body"}
 	}

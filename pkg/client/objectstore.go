@@ -10,9 +10,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// present makes a presigned call of the object store, with the presigned headers and nothing that says who
-// we are. parent is the caller's context, within which that of req is. The caller closes the answer's body.
-func (c *Client) present(parent context.Context, op string, req *http.Request, headers map[string]string) (*http.Response, error) {
+// doPresigned sends a presigned request to the object store, with the presigned headers and without the client's
+// credentials. parent is the caller's context, from which that of req is derived. The caller closes the response body.
+func (c *Client) doPresigned(parent context.Context, op string, req *http.Request, headers map[string]string) (*http.Response, error) {
 	for name, value := range headers {
 		switch {
 		case strings.EqualFold(name, "Host"):
@@ -32,23 +32,23 @@ func (c *Client) present(parent context.Context, op string, req *http.Request, h
 	return nil, c.storeError(op, resp)
 }
 
-// storeError reads an answer of the object store that is not a success. S3 says in the body what is wrong:
-// its status is 400 for an expired session token, for a request that took too long and for bytes that were
-// damaged on their way, none of which is the caller's fault.
+// storeError converts a non-2xx response of the object store. It uses the code in the body, because S3 responds with
+// 400 to an expired session token, a request timeout and bytes damaged in transit, none of which is the caller's
+// mistake.
 func (c *Client) storeError(op string, resp *http.Response) error {
-	e, body, ours := c.errorAnswer(op, resp)
-	var answer struct{ Code, Message string }
-	if ours || xml.Unmarshal(body, &answer) != nil || answer.Code == "" {
+	e, body, fromServer := c.parseErrorResponse(op, resp)
+	var response struct{ Code, Message string }
+	if fromServer || xml.Unmarshal(body, &response) != nil || response.Code == "" {
 		return e
 	}
-	if code, known := storeCode(answer.Code); known {
+	if code, known := storeCode(response.Code); known {
 		e.Code, e.Retryable = code, code.Retryable()
 	}
-	e.Message = "the object store answered " + readable(answer.Code+": "+answer.Message)
+	e.Message = "the object store responded with " + sanitize(response.Code+": "+response.Message)
 	return e
 }
 
-// storeCode translates an error code of S3. For those that it does not know, the status decides.
+// storeCode translates an S3 error code. For unknown codes, the HTTP status decides.
 func storeCode(code string) (c queue.Code, known bool) {
 	switch code {
 	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired":
@@ -67,6 +67,6 @@ func storeCode(code string) (c queue.Code, known bool) {
 	return "", false
 }
 
-// staleURL reports whether the store refused a presigned URL, which is then too old: the credentials that
-// signed it may end before the URL does. Another URL may do.
+// staleURL reports whether the store rejected a presigned URL, which is taken to mean that it expired. The credentials
+// that signed a URL can expire before the URL does. A new URL may succeed.
 func staleURL(err error) bool { return errors.Is(err, ErrForbidden) }

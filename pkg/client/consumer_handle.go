@@ -1,0 +1,224 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"runtime/debug"
+	"sync"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// fetchRetry is how long a message stays hidden after the object store failed to return its body.
+const fetchRetry = time.Second
+
+// handleChain handles d and the messages chained to it, in order. After one message fails, the rest are released, so
+// that they are redelivered after the failed one.
+func (r *consumerRun) handleChain(d *delivery) {
+	releaseReason := ""
+	for ; d != nil; d = d.next {
+		if r.ctx.Err() != nil {
+			releaseReason = "the consumer is stopping"
+		}
+		if releaseReason != "" {
+			r.release(d, ReleaseOptions{HasDelay: true, Uncounted: true, Reason: releaseReason})
+			r.dropHeld(d, false)
+			continue
+		}
+		if r.skipExpired(d) {
+			continue
+		}
+		ctx, claimed := r.leases.start(r.handlers, d)
+		if !claimed {
+			r.options.OnError(&MessageError{ID: d.message.ID, Err: ErrClaimLost})
+		}
+		if !claimed || !r.handle(ctx, d) {
+			releaseReason = "an earlier message with the same key failed"
+		}
+		r.dropHeld(d, claimed)
+	}
+}
+
+// handle runs the handler for one message and queues its ack or release. It reports whether the message succeeded.
+func (r *consumerRun) handle(ctx context.Context, d *delivery) bool {
+	err := d.message.Err
+	if err == nil {
+		err = r.callHandler(ctx, d.message)
+	}
+	if lost := r.leases.stop(d); lost {
+		r.reportFailure(d, errors.Join(ErrClaimLost, err))
+		return false
+	}
+	if err == nil {
+		r.acknowledge(d)
+		return true
+	}
+	if stop := (*StopError)(nil); errors.As(err, &stop) {
+		r.fail(stop.Err)
+		r.release(d, ReleaseOptions{HasDelay: true, Uncounted: true, Reason: stop.Error()})
+		return false
+	}
+	o := releaseOptionsFor(err)
+	if isTransientFetchError(err) {
+		// The object store failed, not the message, so this delivery must not count towards dead-lettering.
+		o.Uncounted = true
+		if !o.HasDelay {
+			o.Delay, o.HasDelay = fetchRetry, true
+		}
+	}
+	o.Uncounted = o.Uncounted || r.handlers.Err() != nil // DrainTimeout interrupted the handler
+	if !o.Uncounted {
+		r.markFailed(d)
+	}
+	r.reportFailure(d, err)
+	r.release(d, o)
+	return false
+}
+
+func (r *consumerRun) release(d *delivery, o ReleaseOptions) {
+	r.toSettle <- settleItem{d: d, release: o}
+}
+
+// reportFailure passes the failure of a message to OnError and OnResult.
+func (r *consumerRun) reportFailure(d *delivery, err error) {
+	r.options.OnError(&MessageError{ID: d.message.ID, Err: err})
+	r.options.OnResult(d.message, err)
+}
+
+// isTransientFetchError reports whether fetching a body failed for a reason that does not imply a damaged message.
+func isTransientFetchError(err error) bool {
+	var e *queue.Error
+	return errors.As(err, &e) && e.Op == opFetch && (retryable(err, true) || staleURL(err))
+}
+
+// callHandler fetches the body if it is small enough, and calls the handler. It converts a panic to a *PanicError.
+func (r *consumerRun) callHandler(ctx context.Context, m *Received) (err error) {
+	if m.ByReference() && m.Size >= 0 && m.Size <= r.options.FetchBelow {
+		body, err := m.Bytes(ctx)
+		if err != nil {
+			return err
+		}
+		if m.Body = body; body == nil {
+			m.Body = []byte{} // nil would mean that the body has not been fetched
+		}
+	}
+	defer func() {
+		if v := recover(); v != nil {
+			err = &PanicError{Value: v, Stack: debug.Stack()}
+		}
+	}()
+	return r.handler(ctx, m)
+}
+
+// tryOnceState implements ConsumerOptions.TryOnce: it remembers the messages that have failed during a run.
+type tryOnceState struct {
+	mu     sync.Mutex // guards the fields below
+	failed map[MessageID]struct{}
+	// parked are failed messages that were redelivered. If they were released at once, they would be redelivered in a
+	// loop.
+	parked []*delivery
+}
+
+// freeInFlightCapacity releases the parked messages when they alone exhaust the subscription's in-flight limit, and
+// reports whether there were any. Their delay equals the age of the run, so they are redelivered only a few times.
+func (r *consumerRun) freeInFlightCapacity() bool {
+	return r.releaseParked(min(max(time.Since(r.began), time.Second), queue.MaxVisibilityTimeout))
+}
+
+// markFailed records that the handler of a message failed. It must be called before the message is released.
+func (r *consumerRun) markFailed(d *delivery) {
+	if !r.options.TryOnce {
+		return
+	}
+	r.tryOnce.mu.Lock()
+	defer r.tryOnce.mu.Unlock()
+	if r.tryOnce.failed == nil {
+		r.tryOnce.failed = make(map[MessageID]struct{})
+	}
+	r.tryOnce.failed[d.message.ID] = struct{}{}
+}
+
+// parkFailed parks the deliveries that have failed before, and returns the others. In an ordered run it also parks the
+// messages that follow a parked one with the same key.
+func (r *consumerRun) parkFailed(ds []*delivery) []*delivery {
+	r.tryOnce.mu.Lock()
+	defer r.tryOnce.mu.Unlock()
+	if len(r.tryOnce.failed) == 0 {
+		return ds
+	}
+	out := ds[:0]
+	blocked := make(map[string]bool)
+	for _, d := range ds {
+		_, failed := r.tryOnce.failed[d.message.ID]
+		key := string(d.message.Key)
+		if !failed && !blocked[key] {
+			out = append(out, d)
+			continue
+		}
+		blocked[key] = r.ordered && key != ""
+		r.leases.park(d)
+		r.tryOnce.parked = append(r.tryOnce.parked, d)
+	}
+	return out
+}
+
+// releaseParked releases the parked messages, and reports whether there were any.
+func (r *consumerRun) releaseParked(delay time.Duration) bool {
+	r.tryOnce.mu.Lock()
+	defer r.tryOnce.mu.Unlock()
+	kept := r.tryOnce.parked
+	r.tryOnce.parked = nil
+	for _, d := range kept {
+		r.leases.unpark(d)
+		r.release(d, ReleaseOptions{Delay: delay, HasDelay: true, Uncounted: true, Reason: "it has failed before"})
+	}
+	return len(kept) > 0
+}
+
+// The server checks a message's time to live when it sends the message. Consumers and readers check it again before a
+// handler starts, because a message may wait a long time behind others. They use the server's clock, because the local
+// one may be wrong.
+
+// ErrExpired is passed to ConsumerOptions.OnError, in a *MessageError, when a message's time to live ends while it
+// waits for a handler. The message is not passed to a handler.
+var ErrExpired = errors.New("the message expired while it waited for a handler")
+
+// expiryOfClaimed returns the latest local time at which a message that was just received expires, or zero if it never
+// does.
+func expiryOfClaimed(m *Received, visibility time.Duration) time.Time {
+	if m.Expires.IsZero() || m.ClaimExpires.IsZero() {
+		return time.Time{}
+	}
+	claimed := m.ClaimExpires.Add(-visibility)
+	return time.Now().Add(m.Expires.Sub(claimed))
+}
+
+// skipExpired releases a message if it has expired, and reports whether it did. Releasing is safer than acknowledging:
+// the server drops the message at the next claim, and nothing is lost if the server disagrees about the expiry.
+func (r *consumerRun) skipExpired(d *delivery) bool {
+	if d.expires.IsZero() || time.Now().Before(d.expires) {
+		return false
+	}
+	r.options.OnError(&MessageError{ID: d.message.ID, Err: ErrExpired})
+	r.release(d, ReleaseOptions{HasDelay: true, Uncounted: true})
+	r.dropHeld(d, false)
+	return true
+}
+
+// clockOffset estimates how far the server's clock is ahead of the local one. The Date header has whole seconds, so the
+// offset is 0 if the local time is within that second.
+func clockOffset(resp *http.Response) time.Duration {
+	date, err := http.ParseTime(resp.Header.Get("Date"))
+	if err != nil {
+		return 0
+	}
+	ahead := time.Until(date)
+	return min(max(0, ahead), ahead+time.Second)
+}
+
+// hasExpired reports whether a message of the page has expired, by the estimate of the server's clock.
+func (r *Records) hasExpired(m *Received) bool {
+	return !m.Expires.IsZero() && !time.Now().Add(r.clockOffset).Before(m.Expires)
+}

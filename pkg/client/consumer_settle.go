@@ -1,0 +1,237 @@
+package client
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// maxSettle limits the messages that are gathered for one round of acks and releases.
+	maxSettle = 2000
+	// maxReleases limits the concurrent release requests of one round.
+	maxReleases = 8
+)
+
+// settleItem is the pending ack or release of one message.
+type settleItem struct {
+	d       *delivery
+	ack     bool
+	release ReleaseOptions // used if ack is false
+}
+
+// settleLoop coalesces acks and releases into few requests, until r.toSettle is closed and empty.
+func (r *consumerRun) settleLoop(ctx context.Context) {
+	var flushes sync.WaitGroup
+	slots := make(chan struct{}, r.options.Claims)
+	for first := range r.toSettle {
+		slots <- struct{}{} // acquire before gathering, so that items that arrive meanwhile join this round
+		acked, released := r.gather(first)
+		if len(acked) > 0 {
+			if err := r.beforeAck(); err != nil {
+				r.fail(err)
+				o := ReleaseOptions{HasDelay: true, Uncounted: true, Reason: "the consumer could not write it"}
+				acked, released[o] = nil, append(released[o], acked...)
+			}
+		}
+		flushes.Go(func() {
+			defer func() { <-slots }()
+			if len(acked) > 0 {
+				r.ack(ctx, acked)
+			}
+			r.releaseAll(ctx, released)
+		})
+	}
+	flushes.Wait()
+}
+
+// gather collects next and the items that arrive within AckLinger, up to maxSettle.
+func (r *consumerRun) gather(next settleItem) (acked []*delivery, released map[ReleaseOptions][]*delivery) {
+	released = make(map[ReleaseOptions][]*delivery)
+	due := time.After(r.options.AckLinger)
+	for n := 1; ; n++ {
+		if next.ack {
+			acked = append(acked, next.d)
+		} else {
+			released[next.release] = append(released[next.release], next.d)
+		}
+		if n == maxSettle {
+			return acked, released
+		}
+		select {
+		case more, ok := <-r.toSettle:
+			if !ok {
+				return acked, released
+			}
+			next = more
+		case <-due:
+			return acked, released
+		}
+	}
+}
+
+// releaseAll sends one request per distinct ReleaseOptions. There may be many, because reasons differ between messages.
+func (r *consumerRun) releaseAll(ctx context.Context, released map[ReleaseOptions][]*delivery) {
+	var requests errgroup.Group
+	requests.SetLimit(maxReleases)
+	for o, ds := range released {
+		requests.Go(func() error {
+			r.settle(ctx, ds, func(ctx context.Context, receipts []Receipt) ([]error, error) {
+				return r.client.Release(ctx, r.topic, r.subscription, receipts, o)
+			}, func(d *delivery, err error) {
+				if err != nil {
+					r.options.OnError(&MessageError{ID: d.message.ID, Err: err})
+				}
+				r.leases.settle(d, !o.HasDelay || o.Delay == 0)
+			})
+			return nil
+		})
+	}
+	_ = requests.Wait() // errors go to OnError
+}
+
+func (r *consumerRun) ack(ctx context.Context, ds []*delivery) {
+	send := func(ctx context.Context, receipts []Receipt) ([]error, error) {
+		if r.options.NoAck {
+			return make([]error, len(receipts)), nil
+		}
+		return r.client.Ack(ctx, r.topic, r.subscription, receipts)
+	}
+	r.settle(ctx, ds, send, r.finishAck)
+}
+
+// finishAck records the result of an ack.
+func (r *consumerRun) finishAck(d *delivery, err error) {
+	if err != nil {
+		r.reportFailure(d, err)
+	} else {
+		r.options.OnResult(d.message, nil)
+	}
+	// In an ordered run, the next message with this key is claimable now.
+	r.leases.settle(d, err != nil || r.ordered)
+}
+
+// settle retries send until each message has a final result, which it passes to outcome. Retrying keeps a brief outage
+// from causing the redelivery of every message handled during it. Meanwhile r.toSettle fills up and blocks its senders.
+// settle stops after the visibility timeout, or OutageTimeout if that is shorter; messages that are still unsettled are
+// redelivered when their claims expire.
+func (r *consumerRun) settle(
+	ctx context.Context, ds []*delivery, send func(context.Context, []Receipt) ([]error, error), outcome func(*delivery, error),
+) {
+	limit := r.leases.visibility
+	if o := r.options.OutageTimeout; o > 0 {
+		limit = min(limit, o)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	defer r.signalChange()
+	_, err := r.client.withRetries(ctx, 0, true, func() error {
+		results, err := send(ctx, receiptsOf(ds))
+		if err != nil {
+			r.options.OnError(err)
+			return err
+		}
+		var rest []*delivery
+		for i, d := range ds {
+			if results[i] != nil && retryable(results[i], true) {
+				rest, err = append(rest, d), results[i]
+				continue
+			}
+			outcome(d, results[i])
+		}
+		ds = rest
+		return err
+	})
+	for _, d := range ds {
+		outcome(d, err)
+	}
+}
+
+// piggybackAcks holds acks that wait to be sent with the next claim. A consumer that claims one message at a time then
+// needs one request per message instead of two. Acks that no claim picks up within AckLinger are sent separately.
+type piggybackAcks struct {
+	mu      sync.Mutex // guards the fields below
+	pending []*delivery
+	timer   *time.Timer
+	// disabled is set when the run is ending, or when the server does not support acks in a claim.
+	disabled bool
+}
+
+// acknowledge queues the ack of a message that was handled successfully.
+func (r *consumerRun) acknowledge(d *delivery) {
+	if r.options.MaxMessages > 1 || r.options.NoAck || !r.piggyback(d) {
+		r.toSettle <- settleItem{d: d, ack: true}
+	}
+}
+
+func (r *consumerRun) piggyback(d *delivery) bool {
+	a := &r.piggybacked
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.disabled || len(a.pending) >= queue.MaxClaimReceipts {
+		return false
+	}
+	if a.pending = append(a.pending, d); len(a.pending) == 1 {
+		a.timer = time.AfterFunc(r.options.AckLinger, func() { r.flushPiggybacked(false) })
+	}
+	return true
+}
+
+// flushPiggybacked queues the pending acks for a request of their own. With disable, later acks are not piggybacked
+// either.
+func (r *consumerRun) flushPiggybacked(disable bool) {
+	a := &r.piggybacked
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.disabled = a.disabled || disable
+	for _, d := range a.pending {
+		r.toSettle <- settleItem{d: d, ack: true} // under mu, because run closes the channel after its last flush
+	}
+	a.pending = nil
+}
+
+// takePiggybacked removes and returns the pending acks, for a claim that is about to be sent.
+func (r *consumerRun) takePiggybacked() []*delivery {
+	a := &r.piggybacked
+	a.mu.Lock()
+	acks := a.pending
+	if a.pending = nil; len(acks) > 0 {
+		a.timer.Stop()
+	}
+	a.mu.Unlock()
+	if len(acks) > 0 && r.beforeAck() != nil {
+		r.ackSeparately(acks) // settleLoop calls BeforeAck again and handles its error
+		return nil
+	}
+	return acks
+}
+
+// ackSeparately queues acks that could not be sent with a claim.
+func (r *consumerRun) ackSeparately(ds []*delivery) {
+	for _, d := range ds {
+		r.toSettle <- settleItem{d: d, ack: true}
+	}
+}
+
+// handlePiggybackResults processes the results of acks that were sent with a claim.
+func (r *consumerRun) handlePiggybackResults(ds []*delivery, results []error) {
+	for i, d := range ds {
+		if results[i] != nil && retryable(results[i], true) {
+			r.ackSeparately(ds[i : i+1])
+			continue
+		}
+		r.finishAck(d, results[i])
+	}
+	r.signalChange()
+}
+
+// beforeAck calls ConsumerOptions.BeforeAck, and keeps calls from overlapping.
+func (r *consumerRun) beforeAck() error {
+	r.beforeAckMu.Lock()
+	defer r.beforeAckMu.Unlock()
+	return r.options.BeforeAck()
+}

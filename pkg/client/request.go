@@ -1,0 +1,245 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// maxErrorBytes limits how much of an error response is read.
+	maxErrorBytes = 64 << 10
+	// maxJSONBytes limits how much of a JSON response is read. The largest responses are pages of messages with their
+	// bodies, and the results of a batch.
+	maxJSONBytes = 4 * queue.MaxClaimBytes
+	// maxDrainBytes limits how much is discarded to keep a connection reusable. Beyond it, closing is cheaper.
+	maxDrainBytes = 256 << 10
+)
+
+// request describes one API request, independently of the attempts to send it.
+type request struct {
+	// op names the operation in errors, for example "create topic".
+	op     string
+	method string
+	// path is relative to the endpoint and already escaped.
+	path  string
+	query url.Values
+	// in, if set, is encoded as the JSON body. Otherwise body is sent unchanged, with the type mediaType.
+	in        any
+	body      []byte
+	mediaType string
+	accept    string
+	guard     Guard
+	// idempotent means that sending the request twice has the same effect as sending it once. It is false for a produce
+	// without a guard, a split, a merge, a purge and some truncations.
+	idempotent bool
+	// attempts overrides RetryPolicy.Attempts unless it is 0.
+	attempts int
+	// wait is the duration of a long poll, which is added to the attempt timeout.
+	wait time.Duration
+	// out receives the decoded JSON response; nil ignores the body. read, if set, consumes the response instead.
+	out  any
+	read func(*http.Response) error
+}
+
+// topicPath returns the escaped path of a topic, or of a resource below it.
+func topicPath(topic string, parts ...string) string {
+	var b strings.Builder
+	b.WriteString("/v1/topics/")
+	b.WriteString(url.PathEscape(topic))
+	for _, p := range parts {
+		b.WriteByte('/')
+		b.WriteString(url.PathEscape(p))
+	}
+	return b.String()
+}
+
+// do sends the request and retries it when that is safe and may help. maybeApplied reports whether an attempt before
+// the last one may have taken effect.
+func (c *Client) do(ctx context.Context, r *request) (maybeApplied bool, err error) {
+	if r.in != nil {
+		if r.body, err = json.Marshal(r.in); err != nil {
+			return false, &queue.Error{Op: r.op, Kind: queue.KindInvalid, Message: "cannot be encoded as JSON", Err: err}
+		}
+		r.mediaType = wire.MediaTypeJSON
+	}
+	return c.withRetries(ctx, orDefault(r.attempts, c.retry.Attempts), r.idempotent, func() error { return c.attempt(ctx, r) })
+}
+
+// attempt sends the request once. It sends it a second time if a gateway rejected the signature and the signer asks to
+// sign again, for example after correcting its clock.
+func (c *Client) attempt(parent context.Context, r *request) error {
+	ctx, cancel := context.WithTimeout(parent, c.retry.AttemptTimeout+r.wait)
+	defer cancel()
+	signAgain, err := c.send(ctx, parent, r)
+	if signAgain {
+		_, err = c.send(ctx, parent, r)
+	}
+	return err
+}
+
+// send makes one HTTP round trip. ctx is parent with the attempt timeout. signAgain reports that a gateway rejected the
+// request, so nothing changed, and that a new signature may succeed.
+func (c *Client) send(ctx, parent context.Context, r *request) (signAgain bool, err error) {
+	target := c.base + r.path
+	if len(r.query) > 0 {
+		target += "?" + r.query.Encode()
+	}
+	req, err := http.NewRequestWithContext(ctx, r.method, target, requestBody(r.body))
+	if err != nil {
+		return false, &queue.Error{Op: r.op, Kind: queue.KindInvalid, Err: err}
+	}
+	c.setHeaders(req.Header, r)
+	if r.guard.IdempotencyKey != "" {
+		// net/http silently resends a request with this header when its connection breaks, and reports only the last
+		// error. That would hide an attempt that may have taken effect.
+		req.GetBody = nil
+	}
+	if err := c.authorize(parent, req, r); err != nil {
+		return false, err
+	}
+	resp, err := c.http.Do(req)
+	if err != nil {
+		return false, transportError(parent, r.op, err)
+	}
+	defer func() { drain(resp.Body); _ = resp.Body.Close() }()
+	if resp.StatusCode < 200 || resp.StatusCode > 299 {
+		e, _, fromServer := c.parseErrorResponse(r.op, resp)
+		return !fromServer && c.consultSigner(resp, e), e
+	}
+	if text := resp.Header.Get(wire.HeaderWarning); text != "" {
+		c.onWarning(text)
+	}
+	switch {
+	case r.read != nil:
+		return false, r.read(resp)
+	case r.out != nil:
+		return false, decodeResponse(parent, r, resp)
+	}
+	return false, nil
+}
+
+// requestBody returns a reader of a type that net/http can rewind and whose length it knows.
+func requestBody(b []byte) io.Reader {
+	if len(b) == 0 {
+		return http.NoBody
+	}
+	return bytes.NewReader(b)
+}
+
+func (c *Client) setHeaders(h http.Header, r *request) {
+	h.Set("User-Agent", c.userAgent)
+	h.Set("Accept", orDefault(r.accept, wire.MediaTypeJSON))
+	if len(r.body) > 0 {
+		h.Set("Content-Type", r.mediaType)
+	}
+	if r.guard.IdempotencyKey != "" {
+		h.Set(wire.HeaderIdempotencyKey, r.guard.IdempotencyKey)
+	}
+	if r.guard.Fence != "" && r.mediaType == wire.MediaTypeBatch {
+		h.Set(wire.HeaderFence, url.PathEscape(r.guard.Fence))
+	}
+	if r.guard.ProducerID != "" && r.mediaType == wire.MediaTypeBatch {
+		h.Set(wire.HeaderProducerID, r.guard.ProducerID)
+		h.Set(wire.HeaderProducerSequence, strconv.FormatUint(r.guard.Sequence, 10))
+	}
+}
+
+func decodeResponse(parent context.Context, r *request, resp *http.Response) error {
+	body, err := readBounded(resp.Body, resp.ContentLength, maxJSONBytes)
+	if err != nil {
+		return transportError(parent, r.op, err)
+	}
+	if len(body) > maxJSONBytes {
+		return malformed(r.op, fmt.Errorf("longer than %d bytes", maxJSONBytes))
+	}
+	if err := json.Unmarshal(body, r.out); err != nil {
+		return malformed(r.op, err)
+	}
+	return nil
+}
+
+// readBounded reads at most limit+1 bytes. hint is the expected length, or negative if that is unknown.
+func readBounded(r io.Reader, hint, limit int64) ([]byte, error) {
+	var buf bytes.Buffer
+	if hint >= 0 {
+		// ReadFrom needs MinRead spare bytes to detect the end without growing the buffer.
+		buf.Grow(int(min(hint, 1<<20)) + bytes.MinRead)
+	}
+	_, err := buf.ReadFrom(io.LimitReader(r, limit+1))
+	return buf.Bytes(), err
+}
+
+// drain discards the rest of a body, so that its connection can be reused.
+func drain(body io.Reader) {
+	_, _ = io.Copy(io.Discard, io.LimitReader(body, maxDrainBytes))
+}
+
+// parseErrorResponse converts a non-2xx response to an error. fromServer is false if the response lacks the API's error
+// body, which means that a proxy or gateway sent it.
+func (c *Client) parseErrorResponse(op string, resp *http.Response) (e *APIError, body []byte, fromServer bool) {
+	body, _ = io.ReadAll(io.LimitReader(resp.Body, maxErrorBytes))
+	after := c.retryAfter(resp.Header.Get("Retry-After"))
+	id := resp.Header.Get(wire.HeaderRequestID)
+	var response wire.ErrorAnswer
+	if json.Unmarshal(body, &response) == nil && response.Error.Code != "" {
+		e := newAPIError(op, &response.Error)
+		e.Status, e.RequestID, e.RetryAfter = resp.StatusCode, id, max(e.RetryAfter, after)
+		return e, body, true
+	}
+	e = &APIError{
+		Op: op, Status: resp.StatusCode, Code: codeOfStatus(resp.StatusCode), RetryAfter: after, RequestID: id,
+		Message: fmt.Sprintf("HTTP status %d without an error of the API", resp.StatusCode), gateway: gatewayMessage(body),
+	}
+	if e.gateway != "" {
+		e.Message += fmt.Sprintf(": %q", e.gateway)
+	}
+	e.Retryable = e.Code.Retryable()
+	return e, body, false
+}
+
+func codeOfStatus(status int) queue.Code {
+	switch status {
+	case http.StatusUnauthorized:
+		return queue.CodeUnauthorized
+	case http.StatusForbidden:
+		return queue.CodeForbidden
+	case http.StatusNotFound:
+		return queue.CodeRouteNotFound
+	case http.StatusRequestEntityTooLarge:
+		return queue.CodeTooLarge
+	case http.StatusTooManyRequests:
+		return queue.CodeThrottled
+	case http.StatusInternalServerError, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		// A gateway cannot know whether the server behind it applied the request.
+		return queue.CodeOutcomeUnknown
+	}
+	if status < 500 {
+		return queue.CodeInvalidArgument
+	}
+	return queue.CodeInternal
+}
+
+// retryAfter parses a Retry-After header, which holds seconds or a date. It returns at most an hour.
+func (c *Client) retryAfter(value string) time.Duration {
+	if value == "" {
+		return 0
+	}
+	if s, err := strconv.ParseFloat(value, 64); err == nil && s > 0 && s < time.Hour.Seconds() {
+		return time.Duration(s * float64(time.Second))
+	}
+	if at, err := http.ParseTime(value); err == nil {
+		return min(max(at.Sub(c.clock()), 0), time.Hour)
+	}
+	return 0
+}
