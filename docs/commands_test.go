@@ -19,41 +19,44 @@ import (
 	"time"
 )
 
-// typed has the shell blocks that need only Go and the program: page, and how the block begins. TestCommands types them.
-// elsewhere has the others, with what runs the like (a target of make, or a package of tests) and why they are not typed: of
-// those only the flags are looked at. A block in neither fails, and is not run.
+// Every shell block in the documentation must be listed here, as "page: how the block begins".
+//
+// typed lists the blocks that need only Go and the program; TestCommands runs them. elsewhere lists the rest, each with
+// the make target or test package that covers it and the reason why it cannot run here. TestCommands checks only that
+// their commands and flags exist. An unlisted block fails the test and is not run.
 var (
 	typed = []string{
 		"README.md: go build -o spillway ./cmd/spillway",
 		"README.md: ./spillway topic create",
 		"README.md: orders=http://127.0.0.1:8080/",
-		"README.md: go run ./hello",
-		"concepts.md: spillway topic create",
+		"backup-and-recovery.md: export SPILLWAY_TOKEN_FILE",
+		"backup-and-recovery.md: spillway fsck",
+		"backup-and-recovery.md: kill",
 		"cli.md: spillway topic create shop.orders",
-		"cli.md: spillway produce chores",
-		"cli.md: spillway export shop.orders",
-		"cli.md: new=http://127.0.0.1:8080 ",
 		"cli.md: apt-cache dumpavail",
-		"cli.md: spillway backup",
-		"cli.md: spillway fsck",
+		"concepts.md: spillway topic create purchases",
+		"concepts.md: spillway topic create visits",
+		"export-and-import.md: seq 10",
+		"export-and-import.md: new=http://127.0.0.1:8080 ",
 		"files.md: spillway topic create payments",
 		"filters.md: spillway topic create tickets",
 		"reader-groups.md: spillway topic create articles",
+		"redrive.md: spillway topic create mail.failed",
 		"running.md: go install ./cmd/spillway    # or",
 		"running.md: umask",
 		"running.md: echo '  shop.next",
-		"running.md: export SPILLWAY_TOKEN_FILE",
 		"running.md: go install ./cmd/spillway    # in",
-		"running.md: kill",
 		"scaling.md: spillway topic create clicks",
 		"scaling.md: spillway topic update clicks",
 		"schedules.md: spillway topic create reports",
-		"redrive.md: spillway topic create mail.failed",
+		"streams.md: spillway produce chores",
 		"streams.md: spillway topic create invoices",
 		"streams.md: seq 100",
 		"streams.md: spillway topic create ledger",
 		"streams.md: read_at=",
 		"triggers.md: spillway topic create signups",
+		"writing-a-worker.md: spillway topic create jobs",
+		"writing-a-worker.md: go run ./worker",
 	}
 	elsewhere = map[string]struct{ by, why string }{
 		"README.md: go run ./cmd/spillway demo": {"./cmd/spillway", minutes},
@@ -79,7 +82,6 @@ var (
 		"running.md: SPILLWAY_TOKEN=":           {"make test-packaging", "needs a container engine"},
 		"triggers.md: spillway trigger add":     {"make test-aws", account},
 		"README.md: docker run":                 {"make test-packaging", "needs a container engine"},
-		"sqs-access.md: docker run":             {"make test-packaging", "needs a container engine"},
 		"sqs-access.md: keys=":                  {"make test-aws", account},
 		"releases.md: unzip":                    {"make test-aws", account},
 		"releases.md: aws cloudformation":       {"make test-aws", account},
@@ -91,7 +93,7 @@ const (
 	account = "needs an AWS account"
 )
 
-// TestMain makes this test's binary stand in for curl, which a machine that has only Go may lack.
+// TestMain lets the test binary act as curl, which may not be installed.
 func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) != "curl" {
 		os.Exit(m.Run())
@@ -102,8 +104,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// curl makes a request with the flags that the documents use. Unlike the real one it fails where the server says that
-// something did.
+// curl implements the flags that the documentation uses. Unlike the real curl, it fails on an error status or on an
+// error in the response body.
 func curl(args []string) error {
 	var url, method, body string
 	header := http.Header{}
@@ -126,7 +128,7 @@ func curl(args []string) error {
 		case "-d":
 			method, body = http.MethodPost, value
 		default:
-			return fmt.Errorf("curl: %s is not known here", flag)
+			return fmt.Errorf("curl: unsupported flag %s", flag)
 		}
 	}
 	req, err := http.NewRequestWithContext(context.Background(), method, url, strings.NewReader(body))
@@ -139,15 +141,15 @@ func curl(args []string) error {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	answer, err := io.ReadAll(resp.Body)
-	fmt.Println(string(answer))
-	if err == nil && (resp.StatusCode >= 400 || strings.Contains(string(answer), `"error"`)) {
+	response, err := io.ReadAll(resp.Body)
+	fmt.Println(string(response))
+	if err == nil && (resp.StatusCode >= 400 || strings.Contains(string(response), `"error"`)) {
 		err = fmt.Errorf("curl: %s", resp.Status)
 	}
 	return err
 }
 
-// pages gives the text of each document of the repository, by path.
+// pages yields the path and text of every Markdown file in the repository, in lexical order.
 func pages(t *testing.T) iter.Seq2[string, string] {
 	return func(yield func(path, text string) bool) {
 		err := filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {
@@ -172,15 +174,15 @@ func pages(t *testing.T) iter.Seq2[string, string] {
 	}
 }
 
-// TestCommands types what the documents tell their readers to type, page by page in one folder, and runs the Go program of the
-// README. The server that the README starts serves all pages.
+// TestCommands runs the documentation's shell blocks page by page in one folder, against the server that the README
+// starts. The two pages that start and stop their own server run afterwards, as one script.
 func TestCommands(t *testing.T) {
 	s := newSession(t)
 	unseen := make(map[string]bool)
 	for _, begin := range slices.Concat(typed, slices.Collect(maps.Keys(elsewhere))) {
 		unseen[begin] = true
 	}
-	running := ""
+	var running, backup string
 	fence := regexp.MustCompile("\n```(\\w*)\n((?s:.*?)\n)```\n")
 	for page, text := range pages(t) {
 		for _, block := range fence.FindAllStringSubmatch(text, -1) {
@@ -200,26 +202,28 @@ func TestCommands(t *testing.T) {
 			delete(unseen, known)
 			switch {
 			case language == "" || known == "":
-				t.Errorf("%s: a block without a language, or that is neither typed nor run elsewhere:\n%s", page, code)
+				t.Errorf("%s: this block has no language, or is listed in neither typed nor elsewhere:\n%s", page, code)
 			case elsewhere[known].why == "" && filepath.Base(page) == "running.md":
 				running += code
+			case elsewhere[known].why == "" && filepath.Base(page) == "backup-and-recovery.md":
+				backup += code
 			case elsewhere[known].why == "":
 				s.run(page, code)
 			default:
-				// The program's commands and flags exist, at least. With --help nothing else happens.
+				// --help validates the command and its flags without running it.
 				for _, line := range regexp.MustCompile(`(?m)^spillway [^|&;#\n\\]+`).FindAllString(code, -1) {
 					s.run(page, strings.TrimSpace(line)+" --help")
 				}
 			}
 		}
 	}
-	s.terminal(running)
+	s.terminal(running + backup)
 	for begin := range unseen {
-		t.Errorf("there is no block %q", begin)
+		t.Errorf("no page has the listed block %q", begin)
 	}
 }
 
-// TestTargets: what runs the other blocks exists, and so does every target of make that a page names.
+// TestTargets checks that the packages and make targets named in elsewhere, and the make targets named in any page, exist.
 func TestTargets(t *testing.T) {
 	makefile, err := os.ReadFile("../Makefile")
 	if err != nil {
@@ -237,20 +241,20 @@ func TestTargets(t *testing.T) {
 	}
 	for _, found := range regexp.MustCompile("(?:`|\n)make ([a-z][a-z0-9-]*)").FindAllStringSubmatch(all, -1) {
 		if !strings.Contains(string(makefile), "\n"+found[1]+":") {
-			t.Errorf("there is no target %q of make", found[1])
+			t.Errorf("the Makefile has no target %q", found[1])
 		}
 	}
 }
 
-// session is the folder in which the reader types.
+// session is the working folder in which shell blocks run.
 type session struct {
 	t         *testing.T
 	root, dir string
-	// url is the server's, once there is one.
+	// url is the address of the running server, or documented before it has started.
 	url string
 }
 
-// The server's address as the documents have it.
+// documented is the server address that the documentation uses.
 const documented = "http://127.0.0.1:8080"
 
 func newSession(t *testing.T) *session {
@@ -270,7 +274,7 @@ func newSession(t *testing.T) *session {
 	if err := os.WriteFile(filepath.Join(s.dir, "apt-cache"), []byte(packages), 0o700); err != nil { // #nosec G306 -- a program
 		t.Fatal(err)
 	}
-	// The program that the README builds is found from then on. Nothing here is to reach AWS, whatever a page says.
+	// Put the program that the README builds on PATH, and make sure that no block can reach AWS.
 	t.Setenv("PATH", s.dir+string(filepath.ListSeparator)+os.Getenv("PATH"))
 	for name, value := range map[string]string{
 		"AWS_ENDPOINT_URL": "http://127.0.0.1:1", "AWS_EC2_METADATA_DISABLED": "true", "AWS_ACCESS_KEY_ID": "none", "AWS_SECRET_ACCESS_KEY": "none",
@@ -280,10 +284,10 @@ func newSession(t *testing.T) *session {
 	return s
 }
 
-// program keeps the README's Go program for `go run ./hello`.
+// program saves a Go block, so that a later `go run ./worker` finds it through an overlay.
 func (s *session) program(code string) {
-	source := filepath.Join(s.dir, "hello.go")
-	overlay, err := json.Marshal(map[string]map[string]string{"Replace": {filepath.Join(s.root, "hello", "main.go"): source}})
+	source := filepath.Join(s.dir, "worker.go")
+	overlay, err := json.Marshal(map[string]map[string]string{"Replace": {filepath.Join(s.root, "worker", "main.go"): source}})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -297,7 +301,7 @@ func (s *session) program(code string) {
 	}
 }
 
-// terminal types a page that starts and stops servers of its own, into one shell in a folder of its own.
+// terminal runs blocks that start and stop their own servers, in one shell and a separate folder.
 func (s *session) terminal(code string) {
 	const started = ` &
 until [ -s address ]; do kill -0 $!; sleep 0.02; done; export SPILLWAY_ENDPOINT=$(cat address)
@@ -311,8 +315,8 @@ until [ -s address ]; do kill -0 $!; sleep 0.02; done; export SPILLWAY_ENDPOINT=
 	}
 }
 
-// run types a block. What is built comes from the checkout and goes to the session's folder; a server takes a free port,
-// and stays.
+// run executes one block. Builds read the checkout and write to the session's folder. A server listens on a free port
+// and keeps running until the test ends.
 func (s *session) run(page, code string) {
 	const address = "address"
 	script := strings.NewReplacer(
@@ -332,12 +336,12 @@ func (s *session) run(page, code string) {
 	if err := cmd.Start(); err != nil {
 		s.t.Fatal(err)
 	}
-	s.t.Cleanup(func() { _ = cmd.Wait() }) // its context has ended by then
+	s.t.Cleanup(func() { _ = cmd.Wait() }) // the canceled test context has killed it
 	for end := time.Now().Add(time.Minute); s.url == documented; time.Sleep(10 * time.Millisecond) {
 		if text, err := os.ReadFile(filepath.Join(s.dir, address)); err == nil {
 			s.url = strings.TrimSpace(string(text))
 		} else if time.Now().After(end) {
-			s.t.Fatalf("%s: no server:\n%s", page, code)
+			s.t.Fatalf("%s: the server did not start:\n%s", page, code)
 		}
 	}
 	s.t.Setenv("SPILLWAY_ENDPOINT", s.url)

@@ -36,6 +36,10 @@ func TestPythonSDK(t *testing.T) {
 	}
 	// With -S only the standard library is there.
 	runExample(t, []string{python + "/python", "-S", source + "/examples/orders.py"}, append(env, "PYTHONPATH="+dir+"/git"))
+	for _, w := range manualWorkers() {
+		write(t, dir+"/worker.py", w.prepare(t, "python"))
+		runUntilOutput(t, []string{python + "/python", "-S", dir + "/worker.py"}, []string{"PYTHONPATH=" + dir + "/git"}, w.want)
+	}
 	run(t, source+"/tests", []string{python + "/python", "-S", "-m", "unittest", "test_spillway"}, append(env, "PYTHONPATH="+dir+"/wheel")...)
 }
 
@@ -54,7 +58,15 @@ func TestTypeScriptSDK(t *testing.T) {
 		write(t, project+"/package.json", `{"type": "module"}`)
 		run(t, project, []string{"npm", "install", from}, "npm_config_prefer_offline=true", "npm_config_audit=false")
 	}
-	compile(t, dir, "examples/orders.ts", "tests/spillway.test.ts")
+	files := []string{"examples/orders.ts", "tests/spillway.test.ts"}
+	for _, w := range manualWorkers() {
+		files = append(files, "examples/"+w.subscription+".ts")
+		write(t, filepath.Join(dir, files[len(files)-1]), w.prepare(t, "ts"))
+	}
+	compile(t, dir, files...)
+	for _, w := range manualWorkers() {
+		runUntilOutput(t, []string{"node", dir + "/examples/" + w.subscription + ".js"}, nil, w.want)
+	}
 	runExample(t, []string{"node", dir + "/examples/orders.js"}, env)
 	run(t, dir, []string{"node", "tests/spillway.test.js"}, env...)
 }
@@ -107,7 +119,12 @@ func sdkRepository(t *testing.T) string {
 // runExample waits for the example's output, and expects it to stop in order on SIGTERM.
 func runExample(t *testing.T, args, env []string) {
 	t.Helper()
-	const want = "log: placed paid shipped\norder-17 placed\norder-17 paid\norder-17 shipped\n"
+	runUntilOutput(t, args, env, "log: placed paid shipped\norder-17 placed\norder-17 paid\norder-17 shipped\n")
+}
+
+// runUntilOutput runs a worker until it has printed want, and expects it to exit cleanly on SIGTERM.
+func runUntilOutput(t *testing.T, args, env []string, want string) {
+	t.Helper()
 	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...) // #nosec G204 -- the tests' own
 	cmd.Env, cmd.Stderr = append(cmd.Environ(), env...), os.Stderr
 	out, err := cmd.StdoutPipe()

@@ -84,13 +84,13 @@ func TestTable(t *testing.T) {
 	}
 	setup = append(setup, post(messages, `{"messages":[{}]}`))
 	for _, r := range append(setup, linksAndForks()...) {
-		if got := send(t, handler, r); got != nil {
+		if got, _ := send(t, handler, r); got != nil {
 			t.Fatalf("%s %s: %+v", r.method, r.path, got)
 		}
 	}
 	rows := [][]string{{"what", "limit", "error", "what to do"}}
 	for _, l := range slices.Concat(messageLimits(), otherLimits(), streamLimits()) {
-		got := send(t, handler, l.over)
+		got, status := send(t, handler, l.over)
 		if got == nil {
 			t.Errorf("%s: exceeding the limit caused no error", l.name)
 			continue
@@ -98,7 +98,11 @@ func TestTable(t *testing.T) {
 		if got.Details == nil || got.Details.Limit != l.value {
 			t.Errorf("%s: got error %q with details %+v, want the limit %s", l.name, got.Message, got.Details, queue.Plain(l.value))
 		}
-		rows = append(rows, []string{l.name, l.shown, "`" + string(got.Code) + "` (" + fmt.Sprint(got.Code.Status()) + ")", l.advice})
+		where := fmt.Sprint(status)
+		if status == http.StatusOK {
+			where = "per entry"
+		}
+		rows = append(rows, []string{l.name, l.shown, fmt.Sprintf("`%s` (%s)", got.Code, where), l.advice})
 	}
 	for _, l := range expiryLimits() {
 		rows = append(rows, []string{l.name, l.shown, l.effect, l.advice})
@@ -106,8 +110,8 @@ func TestTable(t *testing.T) {
 	doctable.Hold(t, "../../../docs/reference/limits.md", "limits", doctable.Render(rows), *update)
 }
 
-// send makes a request and returns its error, or that of its first failed entry.
-func send(t *testing.T, handler http.Handler, r request) *wire.Error {
+// send makes a request and returns its error, or that of its first failed entry, and the HTTP status.
+func send(t *testing.T, handler http.Handler, r request) (*wire.Error, int) {
 	t.Helper()
 	w, in := httptest.NewRecorder(), httptest.NewRequest(r.method, r.path, strings.NewReader(r.body))
 	in.Header.Set("Content-Type", wire.MediaTypeJSON)
@@ -127,5 +131,5 @@ func send(t *testing.T, handler http.Handler, r request) *wire.Error {
 			response.Error = entry.Error
 		}
 	}
-	return response.Error
+	return response.Error, w.Code
 }
