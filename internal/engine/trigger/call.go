@@ -16,36 +16,42 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// job is claimed messages that take one place of the concurrency. Mostly they are one batch.
+// job is a group of claimed messages that occupies one unit of the trigger's concurrency. It is usually delivered as
+// one batch.
 type job struct {
 	messages []Message
 	bytes    int64
-	// closes is the end of its window; 0 once it takes no more. expires is when its first claim does.
-	closes, expires queue.Millis
-	// extendAt is when its claims are to be extended; 0 while they are, and once they are lost.
+	// windowEnd is the end of the job's batch window, or 0 once the job accepts no more messages. expires is when its
+	// earliest claim expires.
+	windowEnd, expires queue.Millis
+	// extendAt is when to extend the job's claims. It is 0 during an extension, and after the claims are lost.
 	extendAt queue.Millis
 	claiming bool
-	// subscription is the ID under which it was claimed. suspect: its next batch is expected to fail.
+	// subscription is the ID under which the job was claimed. suspect is set if its next batch is expected to fail.
 	subscription queue.SubscriptionID
 	suspect      bool
-	// probe is the scope of its message, if that was claimed for a resting target. untried: the message has never failed. early:
-	// the rest was not over.
+	// probe is the scope of the job's message if it was claimed during a cooldown. untried is set if that message has
+	// never failed, and early if it was claimed before all messages could be probed.
 	probe          scope
 	untried, early bool
-	// began and cancel are those of its call, and configModified identifies the config of that call.
-	began, configModified queue.Millis
-	cancel                context.CancelFunc
+	// These fields describe the job's call. cancel is nil unless the call is running, and configModified identifies the
+	// trigger config that the call uses.
+	started, configModified queue.Millis
+	cancel                  context.CancelFunc
 }
 
-func (j *job) waits() bool { return !j.claiming && j.cancel == nil }
+// waiting reports whether the job is neither claiming nor in a call.
+func (j *job) waiting() bool { return !j.claiming && j.cancel == nil }
 
-// representsKey reports whether the job counts as the one job of its first message's key: it is running, or need not wait as a suspect.
+// representsKey reports whether the job counts as the one job allowed for its first message's key: it is running, or it
+// is not suspect.
 func (j *job) representsKey() bool { return len(j.messages) > 0 && (!j.suspect || j.cancel != nil) }
 
-// lapsing reports whether another dispatcher may soon have its messages, as after a freeze.
-func (j *job) lapsing(now queue.Millis) bool { return j.expires.Sub(now) < minHold/4 }
+// claimExpiring reports whether another dispatcher may soon claim the job's messages, for example because this process
+// was frozen.
+func (j *job) claimExpiring(now queue.Millis) bool { return j.expires.Sub(now) < minClaimDuration/4 }
 
-func (d *dispatcher) drop(j *job) {
+func (d *dispatcher) removeJob(j *job) {
 	d.jobs = slices.DeleteFunc(d.jobs, func(o *job) bool { return o == j })
 }
 
@@ -54,53 +60,56 @@ func hopsOf(m *wire.Delivered) int {
 	if !ok {
 		return 0
 	}
-	n, _ := strconv.Atoi(strings.TrimSpace(text)) // what is no number counts as 0
+	n, _ := strconv.Atoi(strings.TrimSpace(text)) // an invalid number counts as 0
 	return min(max(n, 0), MaxMaxHops)
 }
 
-// accept adds claimed messages to a job, and reports whether it has released some instead.
-func (d *dispatcher) accept(ctx context.Context, j *job, deliveries []consume.Delivery) (refused bool) {
-	now, back := d.Clock.Millis(), releases{ordered: d.sub.OrderedByKey()}
-	refuse := func(m *Message, how consume.ReleaseOptions, why string) {
-		back.add(m, how)
-		d.called, d.health.LastFailure, d.health.LastError = true, now, fmt.Sprintf("message %s %s", m.ID, why)
+// addDeliveries adds claimed messages to a job. It releases those that cannot be delivered, and reports whether there
+// were any.
+func (d *dispatcher) addDeliveries(ctx context.Context, j *job, deliveries []consume.Delivery) (released bool) {
+	now, toRelease := d.Clock.Millis(), releases{ordered: d.sub.OrderedByKey()}
+	reject := func(m *Message, opts consume.ReleaseOptions, problem string) {
+		toRelease.add(m, opts)
+		d.called, d.health.LastFailure, d.health.LastError = true, now, fmt.Sprintf("message %s %s", m.ID, problem)
 	}
 	for i := range deliveries {
 		f := framing.FromDelivery(&deliveries[i])
 		framing.HideSource(f, d.sub.Trigger.Scope)
-		framing.EachMessage(f, func(one wire.Delivered, err error) {
-			m := Message{Delivered: one, Hops: hopsOf(&one) + 1, FirstDelivered: deliveries[i].FirstDelivered, ClaimedFrom: deliveries[i].ClaimedFrom}
-			m.retainedFrom = deliveries[i].Ref.VisibleAt()
+		framing.EachMessage(f, func(delivered wire.Delivered, err error) {
+			m := Message{
+				Delivered: delivered, Hops: hopsOf(&delivered) + 1, FirstDelivered: deliveries[i].FirstDelivered,
+				ClaimedFrom: deliveries[i].ClaimedFrom, retainedFrom: deliveries[i].Ref.VisibleAt(),
+			}
 			switch {
-			case back.behind(&m):
+			case toRelease.addIfBlocked(&m):
 			case err != nil:
-				refuse(&m, d.retry(&m, &outcome{reason: "payload_unreadable"}), "cannot be read")
+				reject(&m, d.retryOptions(&m, &outcome{reason: "payload_unreadable"}), "cannot be read")
 			case m.Hops > d.config.MaxHops:
-				how := consume.ReleaseOptions{Reason: queue.ReasonMaxHops, DeadLetter: d.sub.DeadLetters(), HasDelay: true, Delay: time.Hour}
-				refuse(&m, how, "has reached max_hops: does the target produce to its own topic?")
+				opts := consume.ReleaseOptions{Reason: queue.ReasonMaxHops, DeadLetter: d.sub.DeadLetters(), HasDelay: true, Delay: time.Hour}
+				reject(&m, opts, "has reached max_hops: does the target produce to its own topic?")
 			default:
 				if f.Reference != nil {
-					m.Reference = framing.Reference(f, &one)
+					m.Reference = framing.Reference(f, &delivered)
 				}
 				j.messages, j.bytes = append(j.messages, m), j.bytes+int64(len(m.Body))
 			}
 		})
 		j.expires = earlier(j.expires, f.ClaimExpires)
-		j.extendAt = j.expires.Add(-d.hold() * 2 / 3)
+		j.extendAt = j.expires.Add(-d.claimDuration() * 2 / 3)
 	}
-	d.release(ctx, &back)
-	d.arrange(j)
-	return len(back.groups) > 0
+	d.release(ctx, &toRelease)
+	d.sortJob(j)
+	return len(toRelease.groups) > 0
 }
 
-// outcome is a Result with what follows from it.
+// outcome is a Result expanded to the individual messages.
 type outcome struct {
 	Result
-	// fails says of each message whether it has failed, and failed how many have.
+	// fails says for each message whether it failed, and failed counts those that did.
 	fails  []bool
 	failed int
 	reason string
-	// uncounted: the delivery does not count towards max_deliveries.
+	// uncounted is set if the delivery does not count towards max_deliveries.
 	uncounted bool
 }
 
@@ -108,7 +117,7 @@ func outcomeOf(r Result, messages int) *outcome {
 	o := &outcome{Result: r, fails: make([]bool, messages), uncounted: r.Throttled}
 	for _, i := range r.Failed {
 		if i < 0 || i >= messages {
-			o.Err = errors.New("the target reported a message that it was not given")
+			o.Err = errors.New("the target reported a message that is not in the batch")
 		} else if !o.fails[i] {
 			o.fails[i] = true
 			o.failed++
@@ -124,49 +133,49 @@ func outcomeOf(r Result, messages int) *outcome {
 	return o
 }
 
-// call gives a job's next batch to the target.
-func (d *dispatcher) call(ctx context.Context, j *job) {
+// startCall delivers a job's next batch to the target in a new goroutine, and settles the messages afterwards.
+func (d *dispatcher) startCall(ctx context.Context, j *job) {
 	b := Batch{Topic: d.m.Name, TopicID: d.m.ID(), Subscription: d.sub.Name, Ordered: d.sub.OrderedByKey(), Messages: d.nextBatch(j)}
 	b.Stale = d.staleCheck(b.Messages)
 	for i := range b.Messages {
 		b.Hops = max(b.Hops, b.Messages[i].Hops)
 	}
-	var unmade error
+	var targetErr error
 	if d.target == nil {
-		if d.target, unmade = d.Target(d.config); unmade != nil {
+		if d.target, targetErr = d.Target(d.config); targetErr != nil {
 			d.target = nil
 		}
 	}
-	target, began := d.target, d.Clock()
-	limited, cancel := context.WithTimeout(ctx, d.config.Timeout)
-	j.began, j.cancel, j.configModified = queue.MillisOf(began), cancel, d.sub.Trigger.Modified
+	target, started := d.target, d.Clock()
+	callCtx, cancel := context.WithTimeout(ctx, d.config.Timeout)
+	j.started, j.cancel, j.configModified = queue.MillisOf(started), cancel, d.sub.Trigger.Modified
 	d.running++
 	d.spawn(func() func() {
 		defer cancel()
-		if b.Stale() { // since the loop validated the job, which it will do again
+		if b.Stale() { // the batch became stale after the loop validated it; the loop will validate it again
 			return func() { d.running, j.cancel = d.running-1, nil }
 		}
-		r := Result{Err: unmade, Throttled: true}
-		if unmade == nil {
-			r = target.Deliver(limited, b)
+		r := Result{Err: targetErr, Throttled: true}
+		if targetErr == nil {
+			r = target.Deliver(callCtx, b)
 		}
-		o, took := outcomeOf(r, len(b.Messages)), d.Clock().Sub(began)
-		stopped := r.Err != nil && errors.Is(limited.Err(), context.Canceled)
+		o, took := outcomeOf(r, len(b.Messages)), d.Clock().Sub(started)
+		stopped := r.Err != nil && errors.Is(callCtx.Err(), context.Canceled)
 		if d.OnCall != nil && !stopped {
 			d.OnCall(Call{Topic: b.Topic, Subscription: b.Subscription, Messages: len(b.Messages), Failed: o.failed, Duration: took})
 		}
 		return func() {
 			d.running, j.cancel = d.running-1, nil
 			if d.quick = took < quickCall; stopped {
-				d.drop(j)
-				d.settle(ctx, receiptsOf(j.messages), untouched())
+				d.removeJob(j)
+				d.settle(ctx, receiptsOf(j.messages), undoClaim())
 				return
 			}
 			failedKeys := len(d.health.FailedKeys)
 			d.recordCall(j, o)
 			cleared := d.updateProbation(j, o, d.Clock.Millis())
-			if d.conclude(ctx, j, o); cleared || d.sub.Fair && len(d.health.FailedKeys) < failedKeys {
-				d.rearrangeSuspects()
+			if d.settleCall(ctx, j, o); cleared || d.sub.Fair && len(d.health.FailedKeys) < failedKeys {
+				d.reevaluateSuspects()
 			}
 			if d.sub.Fair && o.Err != nil && !d.quick {
 				d.findNewSuspects()

@@ -11,131 +11,139 @@ import (
 )
 
 const (
-	// maxHeldBytes bounds the bodies that a dispatcher holds or expects. Targets make copies, and a function has little memory.
+	// maxHeldBytes bounds the bodies that a dispatcher holds or is claiming. Targets copy them, and a Lambda function
+	// has little memory.
 	maxHeldBytes = 64 << 20
-	// maxClaiming bounds the claims under way, whose size is only guessed.
+	// maxClaiming bounds the claims in flight, whose size can only be estimated.
 	maxClaiming = 64
-	// After a call shorter than quickCall each place has its next batch claimed ahead, or it would wait as long as it works.
+	// After a call shorter than quickCall, the dispatcher prefetches one batch for each concurrent call. Otherwise it
+	// would spend as long on claims as on calls.
 	quickCall = time.Second
-	// minHold is the least time for which messages are claimed.
-	minHold = 10 * time.Second
+	// minClaimDuration is the shortest visibility timeout that a dispatcher claims with.
+	minClaimDuration = 10 * time.Second
 )
 
-// supply estimates what can be claimed, so that few claims are in vain.
-type supply struct {
-	// ready is how many messages to claim. With backlog there may be any number more, and each claim that finds some leads to two.
-	ready   int
-	backlog bool
-	// news grows with each reason to claim.
-	news int
-	// dry: a claim has found nothing, and nothing has happened since it began.
-	dry bool
-	// exhausted is the scope in which a claim last found nothing, if that was not all messages.
+// backlogEstimate estimates what can be claimed, so that few claims come back empty.
+type backlogEstimate struct {
+	// ready is the number of messages to claim. If unbounded is set there may be any number more, and each claim that
+	// fills its batch leads to two further claims.
+	ready     int
+	unbounded bool
+	// changes increases with each reason to claim, so that a claim can tell what happened while it ran.
+	changes int
+	// empty is set if a claim found nothing, and nothing has happened since that claim started.
+	empty bool
+	// exhausted is the scope in which a claim last found nothing, unless that scope was allMessages.
 	exhausted scope
-	// onlySuspects is when a search for other messages last found none; 0 if some may have come since. arrivals counts those occasions.
+	// onlySuspects is when a search last found no messages other than suspects, or 0 if some may have arrived since.
+	// arrivals counts the calls of noteArrival.
 	onlySuspects queue.Millis
 	arrivals     int
-	// claimed: a claim of this term has been answered. full: the last one met max_in_flight. bytes is the size of the last batch.
+	// claimed is set once a claim of this lease term has succeeded or hit max_in_flight, and full if the last claim hit
+	// max_in_flight. bytes is the size of the last batch.
 	claimed, full bool
 	bytes         int64
 }
 
-// add notes committed messages.
-func (s *supply) add(n int) { s.ready, s.news, s.dry = s.ready+n, s.news+n, false }
+// add records n committed messages.
+func (b *backlogEstimate) add(n int) { b.ready, b.changes, b.empty = b.ready+n, b.changes+n, false }
 
-// doubt notes that any number of messages may have become claimable.
-func (s *supply) doubt() {
-	s.ready, s.news, s.dry, s.backlog = max(s.ready, 1), s.news+1, false, true
+// invalidate records that any number of messages may have become claimable.
+func (b *backlogEstimate) invalidate() {
+	b.ready, b.changes, b.empty, b.unbounded = max(b.ready, 1), b.changes+1, false, true
 }
 
-// arrived notes that messages which are not suspect may have become claimable.
-func (s *supply) arrived() { s.onlySuspects, s.arrivals = 0, s.arrivals+1 }
+// noteArrival records that messages which are not suspect may have become claimable.
+func (b *backlogEstimate) noteArrival() { b.onlySuspects, b.arrivals = 0, b.arrivals+1 }
 
-// widen notes that claims may take the messages of a scope, which may be more than the last empty claim has looked at.
-func (s *supply) widen(to scope) {
-	if s.exhausted != noScope && s.exhausted < to {
-		s.exhausted = noScope
-		s.doubt()
+// widen records that claims may now take the messages of a scope. It invalidates the estimate if the last empty claim
+// searched a narrower scope.
+func (b *backlogEstimate) widen(to scope) {
+	if b.exhausted != noScope && b.exhausted < to {
+		b.exhausted = noScope
+		b.invalidate()
 	}
 }
 
-// hold is the time for which messages are claimed and extended. Past the target's time limit it would only delay them when a
-// dispatcher dies.
-func (d *dispatcher) hold() time.Duration {
-	return min(max(d.sub.VisibilityTimeout, minHold), d.config.Timeout+minHold)
+// claimDuration returns the visibility timeout for claims and extensions. A timeout much longer than the target's would
+// only delay redelivery when a dispatcher dies.
+func (d *dispatcher) claimDuration() time.Duration {
+	return min(max(d.sub.VisibilityTimeout, minClaimDuration), d.config.Timeout+minClaimDuration)
 }
 
-func (d *dispatcher) request(messages int) consume.ClaimRequest {
-	return consume.ClaimRequest{Topic: d.m.Name, Subscription: d.sub.Name, MaxMessages: messages, Visibility: d.hold()}
+func (d *dispatcher) claimRequest(messages int) consume.ClaimRequest {
+	return consume.ClaimRequest{Topic: d.m.Name, Subscription: d.sub.Name, MaxMessages: messages, Visibility: d.claimDuration()}
 }
 
-// gathering is the first job whose window is open; nil if there is none.
-func (d *dispatcher) gathering() *job {
-	if i := slices.IndexFunc(d.jobs, func(j *job) bool { return j.closes != 0 }); i >= 0 {
+// openWindow returns the first job whose batch window is open, or nil.
+func (d *dispatcher) openWindow() *job {
+	if i := slices.IndexFunc(d.jobs, func(j *job) bool { return j.windowEnd != 0 }); i >= 0 {
 		return d.jobs[i]
 	}
 	return nil
 }
 
-// claim begins a claim for each call that there are messages and room for.
-func (d *dispatcher) claim(ctx context.Context, now queue.Millis) {
-	s := &d.supply
-	calls, size := d.room(now)
+// startClaims starts a claim for each call for which there are messages and capacity.
+func (d *dispatcher) startClaims(ctx context.Context, now queue.Millis) {
+	b := &d.backlog
+	calls, size := d.capacity(now)
 	if size == 0 {
 		return
 	}
-	lastLook := d.idle() && !s.dry && d.err == nil && now >= d.lingers()
-	if due := d.due != 0 && now >= d.due; due || lastLook || past(d.looked, lookEvery, now) {
-		if d.looked = now; due {
+	beforeExit := d.idle() && !b.empty && d.err == nil && now >= d.lingerUntil()
+	if due := d.due != 0 && now >= d.due; due || beforeExit || elapsed(d.recheckedAt, recheckInterval, now) {
+		if d.recheckedAt = now; due {
 			d.due = 0
 		}
-		s.doubt()
+		b.invalidate()
 	}
-	if d.resting() {
+	if d.inCooldown() {
 		d.claimProbe(ctx, now, calls)
 		return
 	}
 	excess := d.countJobs(func(j *job) bool { return j.suspect }) - d.suspectLimit(calls)
 	suspectsBlocked := excess >= 0 && d.slowSuspects(now) > 0
 	if !suspectsBlocked {
-		s.widen(allMessages)
+		b.widen(allMessages)
 	}
 	searches := d.searches(now, suspectsBlocked)
-	// An open window costs no claim before it can be filled, or closes.
-	if j := d.gathering(); j != nil {
-		if lacks := size - len(j.messages); !j.claiming && len(searches) == 0 {
-			d.gather(j)
-		} else if !j.claiming && (s.ready >= lacks || now >= j.closes) {
-			d.claimFor(ctx, j, max(1, lacks), searches)
+	// An open batch window makes no claim until it can be filled or it closes.
+	if j := d.openWindow(); j != nil {
+		if missing := size - len(j.messages); !j.claiming && len(searches) == 0 {
+			d.updateWindow(j)
+		} else if !j.claiming && (b.ready >= missing || now >= j.windowEnd) {
+			d.claimFor(ctx, j, max(1, missing), searches)
 		}
 		return
 	}
-	// If the dispatcher dies, a claim ahead has used up a delivery, which must not be the only one.
+	// Prefetch. If the dispatcher dies, a prefetched message has used up a delivery, which must not be its only one.
 	if d.quick && d.health.Failures == 0 && !d.sub.Exhausted(1) {
 		calls *= 2
 	}
-	if suspectsBlocked { // those beyond their share leave their places to other messages
+	if suspectsBlocked { // suspects beyond their share do not count against the other messages
 		calls += max(excess, d.extraCalls(now))
 	}
-	if !d.counted {
-		if d.claiming > 0 || s.claimed {
+	if !d.foreignCounted {
+		if d.claiming > 0 || b.claimed {
 			return
 		}
 		calls = len(d.jobs) + 1
 	}
-	held := int64(d.claiming) * s.bytes
+	held := int64(d.claiming) * b.bytes
 	for _, j := range d.jobs {
 		held += j.bytes
 	}
-	for ; s.ready > 0 && len(searches) > 0 && len(d.jobs) < calls && d.claiming < maxClaiming && held < maxHeldBytes; held += s.bytes {
+	for ; b.ready > 0 && len(searches) > 0 && len(d.jobs) < calls && d.claiming < maxClaiming && held < maxHeldBytes; held += b.bytes {
 		j := &job{}
 		d.claimFor(ctx, j, size, searches)
 		d.jobs = append(d.jobs, j)
 	}
 }
 
-// claimFirst makes the claims of searches until one finds messages or fails, and returns that one or the last.
-func claimFirst(ctx context.Context, consumer *consume.Service, req consume.ClaimRequest, searches []search) (got consume.Claimed, last search, err error) {
+// claimFirst claims with each search in turn until one finds messages or fails. It returns the last search it ran.
+func claimFirst(
+	ctx context.Context, consumer *consume.Service, req consume.ClaimRequest, searches []search,
+) (got consume.Claimed, last search, err error) {
 	var acked []error
 	for _, last = range searches {
 		req.Selector = last.selector
@@ -150,13 +158,13 @@ func claimFirst(ctx context.Context, consumer *consume.Service, req consume.Clai
 	return got, last, err
 }
 
-// claimFor claims for a job, and acknowledges in the same update.
+// claimFor starts a claim for a job, and piggybacks the pending acks on it.
 func (d *dispatcher) claimFor(ctx context.Context, j *job, size int, searches []search) {
-	s, consumer, req := &d.supply, d.consumer, d.request(size)
-	expected, news, arrivals, idle := min(s.ready, size), s.news, s.arrivals, d.idle()
+	b, consumer, req := &d.backlog, d.consumer, d.claimRequest(size)
+	expected, changes, arrivals, idle := min(b.ready, size), b.changes, b.arrivals, d.idle()
 	n := min(len(d.acks), queue.MaxClaimReceipts)
 	req.Ack, d.acks, req.MaxBytes = d.acks[:n:n], d.acks[n:], consumer.MaxInlineBytes-j.bytes
-	s.ready, s.dry, j.claiming = s.ready-expected, false, true
+	b.ready, b.empty, j.claiming = b.ready-expected, false, true
 	j.subscription = cmp.Or(j.subscription, d.sub.ID)
 	d.claiming++
 	d.spawn(func() func() {
@@ -164,55 +172,56 @@ func (d *dispatcher) claimFor(ctx context.Context, j *job, size int, searches []
 		return func() {
 			d.claiming--
 			d.settle(ctx, unsettled(req.Ack, got.Acked), nil)
-			if s.full = queue.CodeOf(err) == queue.CodeTooManyInFlight; s.full || err == nil {
-				d.err, s.claimed = nil, true
+			if b.full = queue.CodeOf(err) == queue.CodeTooManyInFlight; b.full || err == nil {
+				d.err, b.claimed = nil, true
 			} else {
-				d.fail(err)
+				d.recordStoreError(err)
 			}
 			if j.probe != noScope {
 				j.probe, j.untried = last.scope, last.selector != nil && last.selector.ExceptFailed
 			}
-			if searches[0].selector != nil && (last.selector == nil || len(got.Deliveries) == 0 && !got.More) && s.arrivals == arrivals {
-				s.onlySuspects = d.Clock.Millis()
+			if searches[0].selector != nil && (last.selector == nil || len(got.Deliveries) == 0 && !got.More) && b.arrivals == arrivals {
+				b.onlySuspects = d.Clock.Millis()
 			}
 			had := len(j.messages)
-			d.accept(ctx, j, got.Deliveries)
+			d.addDeliveries(ctx, j, got.Deliveries)
 			switch found := len(got.Deliveries) > 0; {
-			case found && s.backlog && len(j.messages)-had == size:
-				s.add(2 * size)
-			case found && s.backlog, got.More:
-				s.add(max(1, expected))
+			case found && b.unbounded && len(j.messages)-had == size:
+				b.add(2 * size)
+			case found && b.unbounded, got.More:
+				b.add(max(1, expected))
 			case found:
-				s.add(max(0, expected-fresh(j.messages[had:])))
+				b.add(max(0, expected-countFirstAttempts(j.messages[had:])))
 			default:
-				s.ready, s.backlog = min(s.ready, s.news-news), false
+				b.ready, b.unbounded = min(b.ready, b.changes-changes), false
 				if last.scope != allMessages {
-					s.exhausted = last.scope
+					b.exhausted = last.scope
 				}
-				if s.dry = idle && d.err == nil && s.news == news; s.dry {
+				if b.empty = idle && d.err == nil && b.changes == changes; b.empty {
 					d.due = 0
 				}
 			}
 			d.due = earlier(d.due, got.Next)
-			d.gather(j)
+			d.updateWindow(j)
 		}
 	})
 }
 
-// gather decides after a claim whether its job waits for more messages.
-func (d *dispatcher) gather(j *job) {
+// updateWindow decides after a claim whether its job waits for more messages.
+func (d *dispatcher) updateWindow(j *job) {
 	now := d.Clock.Millis()
 	if j.claiming = false; len(j.messages) == 0 {
-		d.drop(j)
+		d.removeJob(j)
 		return
 	}
-	d.supply.bytes = j.bytes
-	// The window runs from when a message could first be claimed, so a backlog does not wait, nor does a handover begin it anew.
-	j.closes = earlier(j.closes, min(now, j.messages[0].Visible).Add(d.config.BatchWindow))
+	d.backlog.bytes = j.bytes
+	// The window starts when the first message became claimable, so a backlog does not wait, and a handover does not
+	// restart the window.
+	j.windowEnd = earlier(j.windowEnd, min(now, j.messages[0].Visible).Add(d.config.BatchWindow))
 	if expiry := d.expiry(j.messages...); expiry != 0 {
-		j.closes = min(j.closes, expiry.Add(-expiryMargin))
+		j.windowEnd = min(j.windowEnd, expiry.Add(-expiryMargin))
 	}
-	if _, size := d.allowed(now); now >= j.closes || len(j.messages) >= size || 2*j.bytes > d.consumer.MaxInlineBytes {
-		j.closes = 0
+	if _, size := d.limits(now); now >= j.windowEnd || len(j.messages) >= size || 2*j.bytes > d.consumer.MaxInlineBytes {
+		j.windowEnd = 0
 	}
 }

@@ -16,22 +16,22 @@ import (
 )
 
 const (
-	// maxAlone bounds the calls under way without a lease, each of which keeps a dispatcher waiting.
-	maxAlone = 4
-	// settleTime is what a dispatcher keeps of its time to settle its last calls.
+	// maxLeaselessCalls bounds the calls in flight without a lease, each of which keeps a dispatcher waiting.
+	maxLeaselessCalls = 4
+	// settleTime is the time that a dispatcher reserves for settling its last calls.
 	settleTime = 5 * time.Second
 )
 
-// dispatcher is one answer to an event.
+// dispatcher handles one Event: it claims a trigger's messages, calls the target and settles the messages.
 type dispatcher struct {
 	*Service
 	id    meta.Version
-	topic *pinned
-	// stop and woken are nil unless it runs in Run. deadline is 0 unless its time is limited.
+	topic *pinnedTopic
+	// stop and woken are nil unless Run started the dispatcher. deadline is 0 if there is no time limit.
 	stop, woken <-chan struct{}
 	deadline    queue.Millis
 
-	// These are as of loaded. A trigger that is gone or paused is not active.
+	// The topic and trigger as of loadedAt. A trigger that is gone or paused is not active.
 	m            *topics.Map
 	sub          *record.Subscription
 	config       Config
@@ -43,55 +43,61 @@ type dispatcher struct {
 	state     *state
 	leaseEnds queue.Millis
 	health    record.TriggerHealth
-	// called: it has made a call. quick: the last was a quickCall.
+	// called is set once the dispatcher has recorded a call or an undeliverable message, and quick if its last call was
+	// shorter than quickCall.
 	called, quick bool
-	// suspectSucceeded: the last call with suspects did. Before suspectsYieldUntil other messages are claimed first.
+	// suspectSucceeded is set if the last call with suspects succeeded. Until suspectsYieldUntil, other messages are
+	// claimed first.
 	suspectSucceeded   bool
 	suspectsYieldUntil queue.Millis
 	probation          probation
-	// foreign are the live claims of earlier dispatchers, with their sizes. No call begins before they are counted.
-	foreign map[queue.ClaimID]int
-	counted bool
+	// foreign holds the live claims of other dispatchers, with their message counts. The lease holder starts no call
+	// until foreignCounted is set.
+	foreign        map[queue.ClaimID]int
+	foreignCounted bool
 
-	heads  map[queue.SegmentID]*record.Head
-	marked map[queue.SegmentID]bool
-	supply supply
-	// due is when there is something to do without a commit; 0 for never.
+	heads   map[queue.SegmentID]*record.Head
+	marked  map[queue.SegmentID]bool
+	backlog backlogEstimate
+	// due is when there is work to do even without a commit, or 0 for never.
 	due queue.Millis
-	// nextDelayed is when the next delayed message is due, as of the last term's end.
+	// nextDelayed is when the next delayed message is due, as of the end of the last lease term.
 	nextDelayed queue.Millis
-	// When it last read the topic, wrote the state, read the heads, doubted the supply, counted claims, and saw a commit.
-	loaded, saved, polled, looked, recounted, busy queue.Millis
+	// When the dispatcher last read the topic, wrote the state, read the heads, invalidated the backlog estimate on
+	// schedule, counted the foreign claims, and saw a commit.
+	loadedAt, savedAt, polledAt, recheckedAt, countedAt, lastCommit queue.Millis
 
-	// jobs are claimed, and running of them are with the target. acks wait for a claim to carry them, until ackBy.
+	// jobs holds all claimed messages. running counts the jobs in a call, and claiming the claims in flight. acks wait
+	// until ackBy for a claim to piggyback on.
 	jobs              []*job
 	running, claiming int
 	acks              []queue.Receipt
 	ackBy             queue.Millis
-	// released says that messages were given back; err is the store's last error, from failed; no claim has succeeded since failing.
-	released        bool
-	err             error
-	failing, failed queue.Millis
+	// released is set when messages have been released. err is the last store error, which occurred at lastFailure. No
+	// claim has succeeded since failingSince.
+	released                  bool
+	err                       error
+	failingSince, lastFailure queue.Millis
 
-	// pending counts the work in other goroutines, which rings bell when it has added to results.
-	pending int
-	bell    chan struct{}
-	mu      sync.Mutex // guards results
-	results []func()
+	// pending counts the spawned goroutines. Each signals resultReady after it has appended to results.
+	pending     int
+	resultReady chan struct{}
+	mu          sync.Mutex // guards results
+	results     []func()
 }
 
 func (s *Service) newDispatcher(e Event) *dispatcher {
 	return &dispatcher{
-		Service: s, id: meta.NewVersion(s.IDs), topic: &pinned{Service: s.Topics, event: e},
-		marked: make(map[queue.SegmentID]bool), bell: make(chan struct{}, 1),
+		Service: s, id: meta.NewVersion(s.IDs), topic: &pinnedTopic{Service: s.Topics, event: e},
+		marked: make(map[queue.SegmentID]bool), resultReady: make(chan struct{}, 1),
 	}
 }
 
-// Dispatch sends a trigger's messages to its target until none waits or is due before the next tick. It returns at once if another
-// dispatcher does, or the trigger is paused or gone. When a call would no longer fit before ctx's deadline it sends the event
-// again, and finishes the calls under way.
+// Dispatch delivers a trigger's messages to its target until none is waiting or due before the next tick. It returns at
+// once if another dispatcher holds the lease, or if the trigger is paused or gone. When a call would no longer fit
+// before ctx's deadline, Dispatch sends the event again and finishes the calls in flight.
 //
-// Errors: Invalid if not even a first call fits; the store's, and then the tick has another dispatcher go on.
+// It returns KindInvalid if not even the first call fits. After a store error, the next tick starts another dispatcher.
 func (s *Service) Dispatch(ctx context.Context, e Event) error {
 	d := s.newDispatcher(e)
 	if at, ok := ctx.Deadline(); ok {
@@ -100,6 +106,7 @@ func (s *Service) Dispatch(ctx context.Context, e Event) error {
 	return d.run(ctx)
 }
 
+// run dispatches without the lease while the topic is quiet, and then in lease terms until no work is left.
 func (d *dispatcher) run(ctx context.Context) error {
 	changes, stopWatching := d.Waker.changes.watch(d.topic.event.TopicID)
 	defer stopWatching()
@@ -107,59 +114,60 @@ func (d *dispatcher) run(ctx context.Context) error {
 	if err := d.load(ctx); err != nil || !d.active {
 		return err
 	}
-	if d.late(d.loaded.Add(settleTime)) { // or it would hand over for ever
-		return queue.Invalid("timeout", nil, "a call of %v does not fit into the dispatcher's %v", d.config.Timeout, d.deadline.Sub(d.loaded))
+	if d.outOfTime(d.loadedAt.Add(settleTime)) { // otherwise the dispatchers would hand over forever
+		return queue.Invalid("timeout", nil, "a call of %v does not fit into the dispatcher's %v", d.config.Timeout, d.deadline.Sub(d.loadedAt))
 	}
 	var err error
-	more := d.alone(ctx)
+	more := d.dispatchWithoutLease(ctx)
 	for {
 		for more && err == nil {
-			more, err = d.term(ctx)
+			more, err = d.runTerm(ctx)
 		}
 		d.released = false
-		d.finish(ctx)
-		if more = d.released && d.active; !more || err != nil || rung(d.stop) {
+		d.drain(ctx)
+		if more = d.released && d.active; !more || err != nil || signaled(d.stop) {
 			break
 		}
 	}
 	if sub := d.topic.last.Load().Subscriptions[d.sub.Name]; sub != nil && sub.Trigger != nil && sub.Trigger.ID != d.sub.Trigger.ID {
-		d.Waker.wake(d.topic.event) // Run has given the new trigger's events to this dispatcher
+		d.Waker.wake(d.topic.event) // the trigger was recreated, and Run has routed its events to this dispatcher
 	}
-	if d.called && !d.gone && d.news() {
-		err = cmp.Or(err, d.save(ctx, false))
+	if d.called && !d.gone && d.healthChanged() {
+		err = cmp.Or(err, d.saveState(ctx, false))
 	}
 	return err
 }
 
-// late reports whether a call that began now might not be settled in time.
-func (d *dispatcher) late(now queue.Millis) bool {
+// outOfTime reports whether a call that starts now might not be settled before the deadline.
+func (d *dispatcher) outOfTime(now queue.Millis) bool {
 	return d.deadline != 0 && now.Add(d.config.Timeout+settleTime) > d.deadline
 }
 
-// alone begins the few calls that a quiet topic needs, without lease and marks, which would cost more than the messages. It reports
-// whether there is more to do.
-func (d *dispatcher) alone(ctx context.Context) (more bool) {
+// dispatchWithoutLease starts the few calls that a quiet topic needs. It skips the lease and the marks, which would
+// cost more than the messages. It reports whether there is more to do.
+func (d *dispatcher) dispatchWithoutLease(ctx context.Context) (more bool) {
 	if d.stop != nil || d.config.BatchWindow > 0 {
 		return true
 	}
-	for range maxAlone {
+	for range maxLeaselessCalls {
 		admitted := false
-		got, err := d.consumer.ClaimIfQuiet(ctx, d.request(d.config.BatchSize), func(h *record.Head, claims, waiting int) bool {
-			// The lease is read after the cursor: who takes it later either finds this claim, or has made it fail.
-			admitted = h.AwakeUntil[d.sub.Trigger.ID] == 0 && claims+waiting <= min(d.config.Concurrency, maxAlone) &&
-				(waiting == 0 || d.fetchState(ctx) == nil && d.state.Owner == 0 && d.health.Failures <= patience &&
+		got, err := d.consumer.ClaimIfQuiet(ctx, d.claimRequest(d.config.BatchSize), func(h *record.Head, claims, waiting int) bool {
+			// Read the lease after the cursor: a dispatcher that takes the lease later either finds this claim or has
+			// made it fail.
+			admitted = h.AwakeUntil[d.sub.Trigger.ID] == 0 && claims+waiting <= min(d.config.Concurrency, maxLeaselessCalls) &&
+				(waiting == 0 || d.fetchState(ctx) == nil && d.state.Owner == 0 && d.health.Failures <= toleratedFailures &&
 					!deferred(&d.health, d.Clock.Millis()))
 			return admitted
 		})
 		j := &job{subscription: d.sub.ID}
-		refused := d.accept(ctx, j, got.Deliveries)
+		released := d.addDeliveries(ctx, j, got.Deliveries)
 		if now := d.Clock.Millis(); len(j.messages) > 0 {
-			if d.jobs = append(d.jobs, j); j.lapsing(now) || d.late(now) || now.Sub(d.loaded) > mapLife || !d.dropStale(ctx, j, now) {
+			if d.jobs = append(d.jobs, j); j.claimExpiring(now) || d.outOfTime(now) || now.Sub(d.loadedAt) > maxMapAge || !d.dropStale(ctx, j, now) {
 				return true
 			}
-			d.call(ctx, j)
+			d.startCall(ctx, j)
 		}
-		if !admitted || err != nil || refused {
+		if !admitted || err != nil || released {
 			return true
 		}
 		if !got.More {
@@ -169,9 +177,9 @@ func (d *dispatcher) alone(ctx context.Context) (more bool) {
 	return true
 }
 
-// term takes the lease, leads, and gives it up. It reports whether the last look has found more.
-func (d *dispatcher) term(ctx context.Context) (more bool, _ error) {
-	if d.late(d.Clock.Millis()) {
+// runTerm takes the lease, leads, and releases the lease. It reports whether there is more to do.
+func (d *dispatcher) runTerm(ctx context.Context) (more bool, _ error) {
+	if d.outOfTime(d.Clock.Millis()) {
 		d.Waker.wake(d.topic.event)
 		return false, nil
 	}
@@ -181,33 +189,33 @@ func (d *dispatcher) term(ctx context.Context) (more bool, _ error) {
 	if d.due = d.downUntil(d.Clock.Millis()); d.due != 0 {
 		return false, d.renewMarks(ctx)
 	}
-	if err := d.save(ctx, true); err != nil {
+	if err := d.saveState(ctx, true); err != nil {
 		return false, err
 	}
 	err := d.lead(ctx)
 	now := d.Clock.Millis()
-	if d.rival(now) {
+	if d.leasedByOther(now) {
 		d.due = d.state.Until
 		return false, nil
 	}
-	d.giveBack(ctx)
+	d.releaseWaiting(ctx)
 	segments, until := slices.Sorted(maps.Keys(d.marked)), queue.Millis(0)
 	if down := d.downUntil(now); d.active && down != 0 {
-		segments, until, d.due = slices.Sorted(maps.Keys(d.heads)), min(down, now.Add(longestMark)), down
+		segments, until, d.due = slices.Sorted(maps.Keys(d.heads)), min(down, now.Add(maxMarkDuration)), down
 	} else if wait := d.probeWait(now); wait != 0 {
 		d.due = wait
 	}
-	if err := cmp.Or(err, d.mark(ctx, segments, until), d.save(ctx, false)); err != nil || rung(d.stop) {
+	if err := cmp.Or(err, d.mark(ctx, segments, until), d.saveState(ctx, false)); err != nil || signaled(d.stop) {
 		return false, err
 	}
-	if d.late(now) {
+	if d.outOfTime(now) {
 		return true, nil
 	}
-	return d.lookAgain(ctx)
+	return d.finalPoll(ctx)
 }
 
-// lookAgain finds what came while marks or lease kept other dispatchers away.
-func (d *dispatcher) lookAgain(ctx context.Context) (more bool, _ error) {
+// finalPoll looks for messages that arrived while the marks or the lease kept other dispatchers away.
+func (d *dispatcher) finalPoll(ctx context.Context) (more bool, _ error) {
 	if err := d.load(ctx); err != nil || !d.active {
 		d.due = 0
 		return false, err
@@ -216,27 +224,27 @@ func (d *dispatcher) lookAgain(ctx context.Context) (more bool, _ error) {
 	if d.down(now) {
 		return false, nil
 	}
-	// Delayed messages come first, as they move from there to the heads.
+	// Check the delayed messages first, because promotion moves them to the heads.
 	_, next, err := d.Consume.Delay.Promote(ctx, d.m, now, 1)
 	d.nextDelayed = next
-	_, unread := d.poll(ctx)
-	return !d.supply.dry || soon(next, now), cmp.Or(err, unread)
+	_, pollErr := d.poll(ctx)
+	return !d.backlog.empty || beforeNextTick(next, now), cmp.Or(err, pollErr)
 }
 
-// finish waits for the calls under way and settles them.
-func (d *dispatcher) finish(ctx context.Context) {
+// drain waits for the calls in flight and settles them.
+func (d *dispatcher) drain(ctx context.Context) {
 	var stopped queue.Millis
 	for {
-		now := d.collect()
-		d.giveBack(ctx)
-		d.acknowledge(ctx)
+		now := d.runResults()
+		d.releaseWaiting(ctx)
+		d.flushAcks(ctx)
 		if d.called && !d.gone && d.health.DeferredUntil > d.state.DeferredUntil {
-			_ = d.save(ctx, false) // other dispatchers should not wait for the remaining calls to learn of it; run tries again
+			_ = d.saveState(ctx, false) // publish a Retry-After now, not after the remaining calls; run retries on failure
 		}
 		if d.extend(ctx, now); d.pending == 0 {
 			return
 		}
-		if rung(d.stop) {
+		if signaled(d.stop) {
 			stopped = cmp.Or(stopped, now)
 		}
 		for _, j := range d.jobs {
@@ -245,13 +253,13 @@ func (d *dispatcher) finish(ctx context.Context) {
 			}
 		}
 		select {
-		case <-d.bell:
-		case <-time.After(lookEvery):
+		case <-d.resultReady:
+		case <-time.After(recheckInterval):
 		}
 	}
 }
 
-// spawn runs work in a goroutine, and what that returns in the loop.
+// spawn runs work in a new goroutine. The dispatcher's loop later runs the function that work returns.
 func (d *dispatcher) spawn(work func() func()) {
 	d.pending++
 	go func() {
@@ -261,17 +269,17 @@ func (d *dispatcher) spawn(work func() func()) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		d.results = append(d.results, result)
-		ring(d.bell)
+		notify(d.resultReady)
 	}()
 }
 
-// collect runs what other goroutines have returned, and gives the time.
-func (d *dispatcher) collect() queue.Millis {
+// runResults runs the functions that spawned goroutines have returned, and returns the time at which it started.
+func (d *dispatcher) runResults() queue.Millis {
 	now := d.Clock.Millis()
 	d.mu.Lock()
 	results := d.results
 	d.results = nil
-	rung(d.bell)
+	signaled(d.resultReady)
 	d.mu.Unlock()
 	for _, result := range results {
 		d.pending--

@@ -1,21 +1,25 @@
-// Package trigger is the use case that sends a subscription's messages to a target, with nothing running while there are none
-// (docs/internals/decisions/0041).
+// Package trigger pushes a subscription's messages to a target (a function, webhook or command), and runs nothing while
+// there are no messages.
 //
-// Vocabulary: a target is a function, webhook or command, and a call gives it one batch; a dispatcher claims for one trigger,
-// calls, and settles; an event asks for a dispatcher; an awake mark in a head tells commits to send none; a dispatcher leads
-// while it holds the trigger's lease; the tick sends the events that were missed; a target that keeps failing rests, and gets
-// only probes; a suspect is a message that is expected to fail (docs/internals/decisions/0051).
+// A commit makes the Waker send an Event, and the event starts a dispatcher. The dispatcher claims messages, calls the
+// target with one batch at a time, and settles the messages. Under load it takes the trigger's lease and writes awake
+// marks into the segment heads, which tell commits not to send further events. A periodic tick makes up for lost
+// events. A target that keeps failing is put into a cooldown, in which it gets only probes. See
+// docs/internals/decisions/0041 and 0051.
 //
 // Invariants:
-//   - Only what a target has handled is acknowledged. That, and order by key, rest on claims alone: events, marks and leases
-//     may be lost, doubled or late.
-//   - A dispatcher removes its marks, gives up its lease and looks once more, in that order. So a commit either wakes one that
-//     gets the lease, or is seen by that look.
-//   - Calls whose claims are live number at most the trigger's concurrency, while clocks agree within a few seconds.
-//   - No call begins with a message that has expired, or after this process has purged, truncated, paused or deleted it (stale.go).
-//   - A topic without triggers causes no store call here.
+//   - A message is acknowledged only after the target has handled it. This guarantee and the order within a key depend
+//     on claims alone: events, marks and leases may be lost, duplicated or late.
+//   - Before it exits, a dispatcher removes its marks, releases its lease and polls once more, in that order. So a
+//     commit either wakes a dispatcher that can get the lease, or is seen by that last poll.
+//   - The number of calls with live claims never exceeds the trigger's concurrency, provided that clocks agree within a
+//     few seconds.
+//   - No call starts with a message that has expired, or that this process has purged, truncated, paused or deleted
+//     (stale.go).
+//   - A topic without triggers causes no store call in this package.
 //
-// Traps: a dispatcher's fields belong to its loop. Work in other goroutines hands back a function, which the loop runs.
+// Only a dispatcher's own loop may access its fields. Work in other goroutines returns a function, which the loop runs
+// (see dispatcher.spawn).
 //
-// Non-goals: the targets' protocols (internal/transport/target); how events travel between processes.
+// The protocols of the targets are in internal/transport/target. Hooks.Wake carries events between processes.
 package trigger

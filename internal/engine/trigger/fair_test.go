@@ -17,15 +17,15 @@ func fairSetup() setup {
 }
 
 // sendInterleaved produces n messages with one body that cycle through the keys k0, k1 and so on.
-func (r *rig) sendInterleaved(n, keys int, body string) {
+func (f *fixture) sendInterleaved(n, keys int, body string) {
 	messages := make([]produce.Message, n)
 	for i := range messages {
 		messages[i] = produce.Message{Key: []byte("k" + strconv.Itoa(i%keys)), Body: []byte(body)}
 	}
-	r.produce(messages...)
+	f.produce(messages...)
 }
 
-// staggered is byBody with calls that do not end at the same instant, as with a real target.
+// staggered is like byBody, but its calls do not end at the same instant, as with a real target.
 func staggered() func(trigger.Batch) trigger.Result {
 	var calls atomic.Int64
 	return func(b trigger.Batch) trigger.Result {
@@ -36,57 +36,57 @@ func staggered() func(trigger.Batch) trigger.Result {
 
 func TestKeysThatTimeOutLeaveCallsForOtherKeys(t *testing.T) {
 	for _, keys := range []int{2, 4} {
-		inServerAndLambda(t, fmt.Sprint(keys, " keys"), fairSetup(), func(r *rig) {
-			r.answers(staggered())
-			r.sendInterleaved(100, keys, "hang")
+		inServerAndLambda(t, fmt.Sprint(keys, " keys"), fairSetup(), func(f *fixture) {
+			f.setHandler(staggered())
+			f.sendInterleaved(100, keys, "hang")
 			for i := range 3 {
-				r.after(8 * sec)
-				r.sendBodies(1, fmt.Sprint("early", i), "good")
+				f.after(8 * sec)
+				f.sendBodies(1, fmt.Sprint("early", i), "good")
 			}
-			r.want("handled after the first timeout", r.after(8*sec).handled, 3)
+			f.want("handled after the first timeout", f.after(8*sec).handled, 3)
 			for i := range 20 {
-				r.wantPrompt(1, fmt.Sprint("late", i), 2*sec)
-				r.after(6 * sec)
+				f.wantPrompt(1, fmt.Sprint("late", i), 2*sec)
+				f.after(6 * sec)
 			}
 		})
 	}
 }
 
-// The quick successes make the dispatcher claim ahead, before it knows that the key hangs.
-func TestJobsClaimedAheadBecomeSuspectAfterATimeout(t *testing.T) {
-	inServerAndLambda(t, "one key", fairSetup(), func(r *rig) {
-		r.answers(staggered())
-		r.sendBodies(30, "good", "good")
-		r.after(100 * ms)
-		r.sendBodies(100, "bad", "hang")
-		r.after(10 * sec)
-		r.sendBodies(1, "waiting", "good")
-		r.want("handled after the first timeout", r.after(22*sec).handled, 31)
+// The quick successes make the dispatcher prefetch before it knows that the key hangs.
+func TestPrefetchedJobsBecomeSuspectAfterATimeout(t *testing.T) {
+	inServerAndLambda(t, "one key", fairSetup(), func(f *fixture) {
+		f.setHandler(staggered())
+		f.sendBodies(30, "good", "good")
+		f.after(100 * ms)
+		f.sendBodies(100, "bad", "hang")
+		f.after(10 * sec)
+		f.sendBodies(1, "waiting", "good")
+		f.want("handled after the first timeout", f.after(22*sec).handled, 31)
 	})
 }
 
 func TestHealthyKeyKeepsItsConcurrencyAfterATimeout(t *testing.T) {
 	s := fairSetup()
-	s.takes, s.sub.MaxDeliveries, s.sub.DeadLetterTopic = 2*sec, 1, "dead"
-	inServerAndLambda(t, "busy key", s, func(r *rig) {
-		r.answers(byBody)
-		r.sendBodies(1, "bad", "hang")
-		r.after(29 * sec)
-		r.sendBodies(1, "other", "good") // keeps the dispatcher running beyond the timeout
-		r.after(1500 * ms)
-		r.sendBodies(100, "busy", "good")
-		r.want("handled", r.after(23*sec).handled, 101) // ten rounds of ten calls, and one more for the key's first success
+	s.callTime, s.sub.MaxDeliveries, s.sub.DeadLetterTopic = 2*sec, 1, "dead"
+	inServerAndLambda(t, "busy key", s, func(f *fixture) {
+		f.setHandler(byBody)
+		f.sendBodies(1, "bad", "hang")
+		f.after(29 * sec)
+		f.sendBodies(1, "other", "good") // keeps the dispatcher running beyond the timeout
+		f.after(1500 * ms)
+		f.sendBodies(100, "busy", "good")
+		f.want("handled", f.after(23*sec).handled, 101) // ten rounds of ten calls, and one more for the key's first success
 	})
 }
 
 func TestFairProbesPreferRecentMessagesOfFailingKeys(t *testing.T) {
 	for _, c := range []struct{ messages, keys int }{{20, 1}, {500, 1}, {60, 2}} {
-		inServerAndLambda(t, fmt.Sprint(c), fairSetup(), func(r *rig) {
-			r.answers(byBody)
-			r.sendInterleaved(c.messages, c.keys, "500")
-			r.after(8 * sec)
-			r.sendInterleaved(c.keys, c.keys, "good")
-			between(r, "handled by the probe at 15 s", r.after(8*sec).handled, 1, c.keys)
+		inServerAndLambda(t, fmt.Sprint(c), fairSetup(), func(f *fixture) {
+			f.setHandler(byBody)
+			f.sendInterleaved(c.messages, c.keys, "500")
+			f.after(8 * sec)
+			f.sendInterleaved(c.keys, c.keys, "good")
+			wantBetween(f, "handled by the probe at 15 s", f.after(8*sec).handled, 1, c.keys)
 		})
 	}
 }

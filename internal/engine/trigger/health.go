@@ -10,60 +10,66 @@ import (
 )
 
 const (
-	// patience is how many calls may fail in a row without consequence: some messages fail at any target.
-	patience = 4
-	// maxRejections is how many first attempts a target may reject in a row before further rejections count as failures.
+	// toleratedFailures is how many consecutive calls may fail without consequence: some messages fail at any target.
+	toleratedFailures = 4
+	// maxRejections is how many first attempts a target may reject in a row before further rejections count as
+	// failures.
 	maxRejections = 300
-	// A rest doubles from firstRest to lastRest. No dispatcher stays through the last one.
-	firstRest = time.Second
-	lastRest  = 30 * time.Second
+	// A cooldown doubles from minCooldown to maxCooldown. A dispatcher exits rather than wait for maxCooldown.
+	minCooldown = time.Second
+	maxCooldown = 30 * time.Second
 	// maxFailedKeys bounds the keys in the stored health.
 	maxFailedKeys = 32
-	// failedKeyLife is how long a key is remembered after its last failure, beyond the timeout of a call.
-	failedKeyLife = time.Minute
-	// failingAfter is how many failed first attempts in a row make a key count as failing. One may be a single bad message.
+	// failedKeyTTL is how long a key is remembered after its last failure, in addition to the call timeout.
+	failedKeyTTL = time.Minute
+	// failingAfter is how many failed first attempts in a row make a key count as failing. One may be a single bad
+	// message.
 	failingAfter = 2
 )
 
-// recovered is the health after the target has handled a call. A Retry-After still applies: the call may have begun before it.
+// recovered returns the health after a successful call. A Retry-After still applies, because the call may have started
+// before it.
 func recovered(h record.TriggerHealth) record.TriggerHealth {
 	h.Failures, h.Rejections, h.Cooldown, h.RetryAt, h.ProbeCooldown, h.ProbeAt = 0, 0, 0, 0, 0, 0
 	return h
 }
 
-// reconfigured is the health after the trigger's config has changed.
+// reconfigured returns the health after the trigger's config has changed.
 func reconfigured(h record.TriggerHealth) record.TriggerHealth {
 	h.DeferredUntil, h.FailedKeys = 0, nil
 	return recovered(h)
 }
 
-// deferred reports whether the target's Retry-After applies. One that ends later than any can was stored by a wrong clock.
+// deferred reports whether the target's Retry-After applies. One that ends impossibly late was stored by a process with
+// a wrong clock, and is ignored.
 func deferred(h *record.TriggerHealth, now queue.Millis) bool {
 	return now < h.DeferredUntil && h.DeferredUntil <= now.Add(MaxRetryAfter+horizon)
 }
 
-// resting reports whether the target is believed to be down, and gets only probes.
-func (d *dispatcher) resting() bool { return d.health.Cooldown > 0 }
+// inCooldown reports whether the target is believed to be down, and gets only probes.
+func (d *dispatcher) inCooldown() bool { return d.health.Cooldown > 0 }
 
-// allowed is how many calls may be under way, and of what size. Each failure takes one call away. A resting target is probed with
-// single messages, so that an outage uses up the deliveries of few; claimProbe decides when.
-func (d *dispatcher) allowed(now queue.Millis) (calls, size int) {
+// limits returns how many calls may be in flight, and their batch size. Each failure beyond toleratedFailures removes
+// one call. During a cooldown the target is probed with single messages, so that an outage uses up the deliveries of
+// few messages; claimProbe decides when.
+func (d *dispatcher) limits(now queue.Millis) (calls, size int) {
 	switch h := &d.health; {
 	case !d.active || deferred(h, now):
 		return 0, 0
-	case d.resting():
+	case d.inCooldown():
 		return d.config.Concurrency, 1
 	default:
-		return max(1, d.config.Concurrency-max(0, h.Failures-patience)), d.config.BatchSize
+		return max(1, d.config.Concurrency-max(0, h.Failures-toleratedFailures)), d.config.BatchSize
 	}
 }
 
-// downUntil is the end of a wait in which no message can be delivered, if it is too long for a dispatcher to stay; otherwise 0.
+// downUntil returns the end of a period in which no message can be delivered, if that period is too long for a
+// dispatcher to wait. Otherwise it returns 0.
 func (d *dispatcher) downUntil(now queue.Millis) queue.Millis {
 	switch h := &d.health; {
-	case deferred(h, now) && h.DeferredUntil.Sub(now) > lastRest:
+	case deferred(h, now) && h.DeferredUntil.Sub(now) > maxCooldown:
 		return h.DeferredUntil
-	case h.ProbeCooldown == lastRest && holds(h.ProbeAt, now) && !d.fewKeysFail():
+	case h.ProbeCooldown == maxCooldown && unexpired(h.ProbeAt, now) && !d.fewKeysFail():
 		return h.ProbeAt
 	}
 	return 0
@@ -71,13 +77,13 @@ func (d *dispatcher) downUntil(now queue.Millis) queue.Millis {
 
 func (d *dispatcher) down(now queue.Millis) bool { return d.downUntil(now) != 0 }
 
-// recordCall enters the outcome of a job's call in the health.
+// recordCall updates the health with the outcome of a job's call.
 func (d *dispatcher) recordCall(j *job, o *outcome) {
 	h, now := &d.health, d.Clock.Millis()
 	if d.called = true; o.reason != "" {
 		h.LastFailure, h.LastError = now, o.reason
 	}
-	if j.configModified != d.sub.Trigger.Modified { // the call says nothing about the present target
+	if j.configModified != d.sub.Trigger.Modified { // the call says nothing about the current target
 		return
 	}
 	if o.Overloaded {
@@ -93,63 +99,63 @@ func (d *dispatcher) recordCall(j *job, o *outcome) {
 	}
 }
 
-// recordResponse handles a call that succeeded, though the handler may have named some or all of its messages as failed.
+// recordResponse handles a call that succeeded, although the handler may have reported some or all messages as failed.
 func (d *dispatcher) recordResponse(j *job, o *outcome, now queue.Millis) {
-	h, wasResting := &d.health, d.resting()
-	if wasResting {
+	h, wasInCooldown := &d.health, d.inCooldown()
+	if wasInCooldown {
 		d.Logger.Info("a trigger's target has recovered", "topic", d.m.Name, "subscription", d.sub.Name)
-		d.supply.doubt()
+		d.backlog.invalidate()
 	}
 	failures := h.Failures
 	if *h = recovered(*h); o.failed == len(o.fails) {
-		h.Failures = min(failures+fresh(j.messages[:1]), patience) // it shows, and slows nothing
+		h.Failures = min(failures+countFirstAttempts(j.messages[:1]), toleratedFailures) // shown in the health, but too low to slow the trigger
 		return
 	}
-	h.FailedKeys = d.keysToRemember(wasResting, now)
+	h.FailedKeys = d.keysToRemember(wasInCooldown, now)
 	h.LastSuccess = now
 	for i := 0; i < len(o.fails) && len(h.FailedKeys) > 0; i++ {
 		if !o.fails[i] {
-			d.takeFailedKey(consume.KeyHash(j.messages[i].Key))
+			d.removeFailedKey(consume.KeyHash(j.messages[i].Key))
 		}
 	}
 }
 
-// keysToRemember are the failed keys that outlast a success. A fair subscription remembers a key while its calls may still be failing,
-// to keep it from using all of the concurrency.
-func (d *dispatcher) keysToRemember(wasResting bool, now queue.Millis) (keys []record.FailedKey) {
+// keysToRemember returns the failed keys that are kept after a success. A fair subscription remembers a key while its
+// calls may still be failing, to keep it from using all of the concurrency.
+func (d *dispatcher) keysToRemember(wasInCooldown bool, now queue.Millis) (keys []record.FailedKey) {
 	for _, key := range d.health.FailedKeys {
-		if wasResting && key.At != 0 && key.At >= d.health.LastSuccess {
-			key.At = now - 1 // a rest has too few calls to renew it
+		if wasInCooldown && key.At != 0 && key.At >= d.health.LastSuccess {
+			key.At = now - 1 // a cooldown has too few calls to keep the entry fresh
 		}
-		if d.sub.Fair && now.Sub(key.At) <= d.config.Timeout+failedKeyLife {
+		if d.sub.Fair && now.Sub(key.At) <= d.config.Timeout+failedKeyTTL {
 			keys = append(keys, key)
 		}
 	}
 	return keys
 }
 
-// recordFailure handles a call that failed. The failure is held against the messages, not the target, if the target has rejected
-// them, they had failed before, or another call has succeeded meanwhile.
+// recordFailure handles a call that failed. It blames the messages rather than the target if the target rejected them,
+// if they had failed before, or if another call has succeeded meanwhile.
 func (d *dispatcher) recordFailure(j *job, o *outcome, now queue.Millis) {
 	h := &d.health
 	d.recordFailedKeys(j, j.messages[:len(o.fails)], now)
-	isEvidence := h.LastSuccess <= j.began && (o.Throttled || j.messages[0].Attempt == 1)
+	isEvidence := h.LastSuccess <= j.started && (o.Throttled || j.messages[0].Attempt == 1)
 	blamesMessages := o.Rejected && h.Rejections < maxRejections
 	switch {
 	case blamesMessages && isEvidence:
 		h.Rejections++
-	case !blamesMessages && (isEvidence || d.resting()):
+	case !blamesMessages && (isEvidence || d.inCooldown()):
 		h.Failures++
 	}
 	switch {
-	case !d.resting() && h.Failures > patience && d.running == d.runningSuspects():
-		d.Logger.Warn("a trigger's target keeps failing, and is called less", "topic", d.m.Name, "subscription", d.sub.Name)
-		h.Cooldown, h.RetryAt = firstRest, now.Add(firstRest)
+	case !d.inCooldown() && h.Failures > toleratedFailures && d.running == d.runningSuspects():
+		d.Logger.Warn("a trigger's target keeps failing and is in cooldown", "topic", d.m.Name, "subscription", d.sub.Name)
+		h.Cooldown, h.RetryAt = minCooldown, now.Add(minCooldown)
 		h.ProbeCooldown, h.ProbeAt = h.Cooldown, h.RetryAt
-	case d.resting() && j.probe != noScope && !blamesMessages:
-		h.Cooldown = min(2*h.Cooldown, lastRest)
+	case d.inCooldown() && j.probe != noScope && !blamesMessages:
+		h.Cooldown = min(2*h.Cooldown, maxCooldown)
 		if h.RetryAt = now.Add(h.Cooldown); j.untried {
-			h.ProbeCooldown = min(max(2*h.ProbeCooldown, firstRest), lastRest)
+			h.ProbeCooldown = min(max(2*h.ProbeCooldown, minCooldown), maxCooldown)
 			h.ProbeAt = now.Add(h.ProbeCooldown)
 		}
 		// Early probes are made for the sake of good messages, and must not add dead letters to an outage.
@@ -157,8 +163,8 @@ func (d *dispatcher) recordFailure(j *job, o *outcome, now queue.Millis) {
 	}
 }
 
-// recordFailedKeys notes the keys of a failed call. A call with several keys does not tell which is to blame, so it never makes a key
-// count as failing.
+// recordFailedKeys records the keys of a failed call. A call with several keys does not show which one is to blame, so
+// it never makes a key count as failing.
 func (d *dispatcher) recordFailedKeys(j *job, messages []Message, now queue.Millis) {
 	if messages[0].Attempt > 1 && j.probe != otherKeys {
 		return
@@ -170,7 +176,7 @@ func (d *dispatcher) recordFailedKeys(j *job, messages []Message, now queue.Mill
 		}
 	}
 	for _, hash := range hashes {
-		key := d.takeFailedKey(hash)
+		key := d.removeFailedKey(hash)
 		switch {
 		case j.probe == otherKeys && !j.untried:
 			key.Retried = true
@@ -185,8 +191,9 @@ func (d *dispatcher) recordFailedKeys(j *job, messages []Message, now queue.Mill
 	}
 }
 
-// takeFailedKey removes a key from the health and returns its entry, or a new one. It copies the list, which stored records share.
-func (d *dispatcher) takeFailedKey(hash uint64) record.FailedKey {
+// removeFailedKey removes a key from the health and returns its entry, or a new entry. It copies the list, because
+// stored records share it.
+func (d *dispatcher) removeFailedKey(hash uint64) record.FailedKey {
 	keys := d.health.FailedKeys
 	i := slices.IndexFunc(keys, func(k record.FailedKey) bool { return k.Hash == hash })
 	if i < 0 {
@@ -196,7 +203,7 @@ func (d *dispatcher) takeFailedKey(hash uint64) record.FailedKey {
 	return keys[i]
 }
 
-// failedKeys lists the hashes of the failed keys that match.
+// failedKeys returns the hashes of the failed keys that match.
 func (d *dispatcher) failedKeys(match func(record.FailedKey) bool) (hashes []uint64) {
 	for _, key := range d.health.FailedKeys {
 		if match(key) {
@@ -206,13 +213,13 @@ func (d *dispatcher) failedKeys(match func(record.FailedKey) bool) (hashes []uin
 	return hashes
 }
 
-// failingKeys lists the keys of a fair subscription whose messages are expected to fail.
+// failingKeys returns the keys of a fair subscription whose messages are expected to fail.
 func (d *dispatcher) failingKeys() []uint64 {
 	return d.failedKeys(func(k record.FailedKey) bool { return d.sub.Fair && k.Failures >= failingAfter })
 }
 
-// fresh counts first deliveries.
-func fresh(messages []Message) (n int) {
+// countFirstAttempts counts the messages that are being delivered for the first time.
+func countFirstAttempts(messages []Message) (n int) {
 	for i := range messages {
 		if messages[i].Attempt == 1 {
 			n++

@@ -17,17 +17,17 @@ import (
 )
 
 // inServerAndLambda runs a test with a long-lived process, and with a new process for each dispatcher.
-func inServerAndLambda(t *testing.T, name string, s setup, test func(*rig)) {
+func inServerAndLambda(t *testing.T, name string, s setup, test func(*fixture)) {
 	t.Run(name+" in a server", func(t *testing.T) {
-		with(t, s, func(r *rig) {
-			r.serve()
-			test(r)
+		simulate(t, s, func(f *fixture) {
+			f.serve()
+			test(f)
 		})
 	})
-	t.Run(name+" in Lambda", func(t *testing.T) { with(t, s, test) })
+	t.Run(name+" in Lambda", func(t *testing.T) { simulate(t, s, test) })
 }
 
-// subscriptions has each kind whose claims work differently.
+// subscriptions returns one config for each kind of subscription that claims differently.
 func subscriptions() map[string]topics.SubscriptionConfig {
 	return map[string]topics.SubscriptionConfig{
 		"plain": {}, "ordered": {Ordering: record.OrderingKey}, "fair": {Fair: true}, "fair and ordered": {Fair: true, Ordering: record.OrderingKey},
@@ -35,16 +35,17 @@ func subscriptions() map[string]topics.SubscriptionConfig {
 	}
 }
 
-// sendBodies produces n messages with one body. A key that ends in * gets each message's number in its place.
-func (r *rig) sendBodies(n int, key, body string) {
+// sendBodies produces n messages with one body. A * in the key is replaced by each message's number.
+func (f *fixture) sendBodies(n int, key, body string) {
 	messages := make([]produce.Message, n)
 	for i := range messages {
 		messages[i] = produce.Message{Key: []byte(strings.Replace(key, "*", strconv.Itoa(i), 1)), Body: []byte(body)}
 	}
-	r.produce(messages...)
+	f.produce(messages...)
 }
 
-// byBody is a target that fails a call as the body of one of its messages says: "400", "500", or "hang" for a 500 after 30 s.
+// byBody is a target that fails a call as the body of one of its messages says: "400", "500", or "hang" for a 500 after
+// 30 s.
 func byBody(b trigger.Batch) trigger.Result {
 	time.Sleep(10 * ms)
 	for _, m := range b.Messages {
@@ -61,73 +62,73 @@ func byBody(b trigger.Batch) trigger.Result {
 	return trigger.Result{}
 }
 
-// wantPrompt sends good messages and checks that all are handled within some time.
-func (r *rig) wantPrompt(n int, key string, within time.Duration) {
-	r.t.Helper()
-	before := r.after(0).handled
-	r.sendBodies(n, key, "good")
-	r.want(fmt.Sprint("good messages handled within ", within), r.after(within).handled-before, n)
+// wantPrompt sends good messages and checks that all are handled within the given time.
+func (f *fixture) wantPrompt(n int, key string, within time.Duration) {
+	f.t.Helper()
+	before := f.after(0).handled
+	f.sendBodies(n, key, "good")
+	f.want(fmt.Sprint("good messages handled within ", within), f.after(within).handled-before, n)
 }
 
 func TestRejectionsDoNotSlowTheTrigger(t *testing.T) {
 	for ordering, bad := range map[record.Ordering]int{record.OrderingNone: 250, record.OrderingKey: 30} {
-		with(t, setup{sub: topics.SubscriptionConfig{Ordering: ordering}, trigger: trigger.Config{BatchSize: 1}}, func(r *rig) {
-			r.answers(byBody)
-			r.sendBodies(bad, "bad*", "400")
-			r.wantPrompt(100, "good*", 900*ms)
-			r.sendBodies(bad, "worse*", "400") // the successes have reset the count
-			r.after(2 * sec)
-			h := r.health()
-			r.want("rest, shown failures", []any{h.Cooldown, h.Failures}, []any{0 * sec, bad})
-			r.wantPrompt(10, "late*", 200*ms)
+		simulate(t, setup{sub: topics.SubscriptionConfig{Ordering: ordering}, trigger: trigger.Config{BatchSize: 1}}, func(f *fixture) {
+			f.setHandler(byBody)
+			f.sendBodies(bad, "bad*", "400")
+			f.wantPrompt(100, "good*", 900*ms)
+			f.sendBodies(bad, "worse*", "400") // the successes have reset the count
+			f.after(2 * sec)
+			h := f.health()
+			f.want("cooldown, shown failures", []any{h.Cooldown, h.Failures}, []any{0 * sec, bad})
+			f.wantPrompt(10, "late*", 200*ms)
 		})
 	}
 }
 
 func TestHundredsOfRejectionsAreAnOutage(t *testing.T) {
 	sub := topics.SubscriptionConfig{MaxDeliveries: 2, DeadLetterTopic: "dead"}
-	inServerAndLambda(t, "backlog", setup{takes: 10 * ms, sub: sub, trigger: trigger.Config{BatchSize: 1, Concurrency: 2}}, func(r *rig) {
-		r.answers(byBody)
-		r.sendBodies(2000, "", "400")
-		r.minutes(5)
-		between(r, "calls", len(r.after(0).calls), 300, 330)
-		r.want("rest, dead letters", []any{r.health().Cooldown, r.left("dead")}, "[30s 0]")
+	inServerAndLambda(t, "backlog", setup{callTime: 10 * ms, sub: sub, trigger: trigger.Config{BatchSize: 1, Concurrency: 2}}, func(f *fixture) {
+		f.setHandler(byBody)
+		f.sendBodies(2000, "", "400")
+		f.runMinutes(5)
+		wantBetween(f, "calls", len(f.after(0).calls), 300, 330)
+		f.want("cooldown, dead letters", []any{f.health().Cooldown, f.remaining("dead")}, "[30s 0]")
 	})
 	// Each of these messages has a dispatcher of its own, so the count has to be stored.
-	with(t, setup{sub: topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}}, func(r *rig) {
-		r.answers(byBody)
+	simulate(t, setup{sub: topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}}, func(f *fixture) {
+		f.setHandler(byBody)
 		for range 320 {
-			r.sendBodies(1, "", "400")
+			f.sendBodies(1, "", "400")
 			time.Sleep(sec)
 		}
-		between(r, "calls", len(r.after(0).calls), 300, 310)
+		wantBetween(f, "calls", len(f.after(0).calls), 300, 310)
 	})
 }
 
-func TestRejectedProbesDoNotLengthenARest(t *testing.T) {
-	with(t, setup{sub: topics.SubscriptionConfig{Fair: true}, trigger: trigger.Config{BatchSize: 1}}, func(r *rig) {
-		r.answers(byBody)
-		r.sendBodies(10, "down*", "500")
-		r.after(500 * ms)
-		r.sendBodies(30, "bad*", "400")
-		r.wantPrompt(1, "good", 2*sec)
+func TestRejectedProbesDoNotLengthenACooldown(t *testing.T) {
+	simulate(t, setup{sub: topics.SubscriptionConfig{Fair: true}, trigger: trigger.Config{BatchSize: 1}}, func(f *fixture) {
+		f.setHandler(byBody)
+		f.sendBodies(10, "down*", "500")
+		f.after(500 * ms)
+		f.sendBodies(30, "bad*", "400")
+		f.wantPrompt(1, "good", 2*sec)
 	})
 }
 
 func TestGoodMessagesDoNotWaitForRetries(t *testing.T) {
 	for name, sub := range subscriptions() {
 		for _, c := range []struct{ body, badKey, goodKey string }{{"500", "k*", "good"}, {"hang", "k*", "good"}, {"500", "", ""}} {
-			inServerAndLambda(t, fmt.Sprint(name, " ", c), setup{sub: sub, trigger: trigger.Config{BatchSize: 1}}, func(r *rig) {
-				r.answers(byBody)
-				r.sendBodies(10, c.badKey, c.body)
-				r.minutes(3)
-				r.tick()
-				r.after(3 * sec)
-				r.want("rest", r.health().Cooldown >= 4*sec, true)
-				r.wantPrompt(1, c.goodKey, 1500*ms)
+			inServerAndLambda(t, fmt.Sprint(name, " ", c), setup{sub: sub, trigger: trigger.Config{BatchSize: 1}}, func(f *fixture) {
+				f.setHandler(byBody)
+				f.sendBodies(10, c.badKey, c.body)
+				f.runMinutes(3)
+				f.tick()
+				f.after(3 * sec)
+				f.want("cooldown", f.health().Cooldown >= 4*sec, true)
+				f.wantPrompt(1, c.goodKey, 1500*ms)
 				// Now the trigger runs at full speed, and all retries are due.
-				r.after(2 * sec)
-				r.wantPrompt(20, c.goodKey, 1500*ms)
+				f.after(2 * sec)
+				f.wantPrompt(20, c.goodKey, 1500*ms)
 			})
 		}
 	}
@@ -135,32 +136,32 @@ func TestGoodMessagesDoNotWaitForRetries(t *testing.T) {
 
 func TestRetriesYieldWithAConcurrencyOfOne(t *testing.T) {
 	sub := topics.SubscriptionConfig{Backoff: []time.Duration{sec}}
-	with(t, setup{sub: sub, trigger: trigger.Config{BatchSize: 1, Concurrency: 1}}, func(r *rig) {
-		r.answers(func(b trigger.Batch) trigger.Result {
+	simulate(t, setup{sub: sub, trigger: trigger.Config{BatchSize: 1, Concurrency: 1}}, func(f *fixture) {
+		f.setHandler(func(b trigger.Batch) trigger.Result {
 			if b.Messages[0].Attempt > 1 {
 				time.Sleep(2 * sec)
 			}
 			return byBody(b)
 		})
-		r.sendBodies(4, "", "400")
-		r.after(10 * sec)
-		r.wantPrompt(50, "", 3*sec)
+		f.sendBodies(4, "", "400")
+		f.after(10 * sec)
+		f.wantPrompt(50, "", 3*sec)
 	})
 }
 
 func TestGoodKeysOfABatchDoNotWaitForARetry(t *testing.T) {
-	with(t, setup{sub: topics.SubscriptionConfig{Ordering: record.OrderingKey}}, func(r *rig) {
-		r.answers(byBody)
-		r.sendBodies(1, "bad", "hang")
-		r.after(30*sec + 500*ms)
-		r.ok(r.Topics.PauseSubscription(r.ctx, "t", "s", true)) // so that one claim gets the retry and the new messages
-		r.sendBodies(3, "good", "good")
-		r.ok(r.Topics.PauseSubscription(r.ctx, "t", "s", false))
-		r.want("handled", r.after(sec).handled, 3)
+	simulate(t, setup{sub: topics.SubscriptionConfig{Ordering: record.OrderingKey}}, func(f *fixture) {
+		f.setHandler(byBody)
+		f.sendBodies(1, "bad", "hang")
+		f.after(30*sec + 500*ms)
+		f.Must(f.Topics.PauseSubscription(f.ctx, "t", "s", true)) // so that one claim gets the retry and the new messages
+		f.sendBodies(3, "good", "good")
+		f.Must(f.Topics.PauseSubscription(f.ctx, "t", "s", false))
+		f.want("handled", f.after(sec).handled, 3)
 	})
 }
 
-// Commands and functions have no status 400, so this is all that gets them past a run of bad messages.
+// Commands and functions have no status 400, so only probes get them past a run of bad messages.
 func TestProbesFindGoodMessagesBehindARunOfFailures(t *testing.T) {
 	for name, c := range map[string]struct {
 		ordering        record.Ordering
@@ -168,19 +169,20 @@ func TestProbesFindGoodMessagesBehindARunOfFailures(t *testing.T) {
 	}{
 		"no keys": {record.OrderingNone, "", ""}, "one bad key": {record.OrderingNone, "bad", "good"}, "ordered": {record.OrderingKey, "bad*", "good"},
 	} {
-		inServerAndLambda(t, name, setup{sub: topics.SubscriptionConfig{Ordering: c.ordering}, trigger: trigger.Config{BatchSize: 1}}, func(r *rig) {
-			r.answers(byBody)
-			r.sendBodies(40, c.badKey, "500")
-			r.wantPrompt(100, c.goodKey, 8*sec)
+		inServerAndLambda(t, name, setup{sub: topics.SubscriptionConfig{Ordering: c.ordering}, trigger: trigger.Config{BatchSize: 1}}, func(f *fixture) {
+			f.setHandler(byBody)
+			f.sendBodies(40, c.badKey, "500")
+			f.wantPrompt(100, c.goodKey, 8*sec)
 		})
 	}
 }
 
-// The failed messages make the cursor grow leaves. Good messages may share a batch with bad ones, so this counts first attempts.
+// The failed messages make the cursor grow leaves. Good messages may share a batch with bad ones, so this counts first
+// attempts.
 func TestProbesFindGoodMessagesInLeaves(t *testing.T) {
-	with(t, setup{trigger: trigger.Config{BatchSize: 10}}, func(r *rig) {
+	simulate(t, setup{trigger: trigger.Config{BatchSize: 10}}, func(f *fixture) {
 		var attempted atomic.Int64
-		r.answers(func(b trigger.Batch) trigger.Result {
+		f.setHandler(func(b trigger.Batch) trigger.Result {
 			for _, m := range b.Messages {
 				if string(m.Body) == "good" && m.Attempt == 1 {
 					attempted.Add(1)
@@ -188,22 +190,22 @@ func TestProbesFindGoodMessagesInLeaves(t *testing.T) {
 			}
 			return byBody(b)
 		})
-		r.sendBodies(1500, "", "500")
-		r.sendBodies(100, "", "good")
-		r.after(25 * sec)
-		r.want("good messages attempted", attempted.Load(), 100)
+		f.sendBodies(1500, "", "500")
+		f.sendBodies(100, "", "good")
+		f.after(25 * sec)
+		f.want("good messages attempted", attempted.Load(), 100)
 	})
 }
 
 func TestProbesTryOtherKeysFirst(t *testing.T) {
-	inServerAndLambda(t, "between two runs", setup{trigger: trigger.Config{BatchSize: 1}}, func(r *rig) {
-		r.answers(byBody)
-		r.sendBodies(500, "bad", "500")
-		r.minutes(2)
-		r.sendBodies(1, "good", "good")
-		r.sendBodies(500, "bad", "500")
-		r.tick()
-		r.want("handled by the next probe", r.after(30*sec).handled, 1)
+	inServerAndLambda(t, "between two runs", setup{trigger: trigger.Config{BatchSize: 1}}, func(f *fixture) {
+		f.setHandler(byBody)
+		f.sendBodies(500, "bad", "500")
+		f.runMinutes(2)
+		f.sendBodies(1, "good", "good")
+		f.sendBodies(500, "bad", "500")
+		f.tick()
+		f.want("handled by the next probe", f.after(30*sec).handled, 1)
 	})
 }
 
@@ -216,14 +218,14 @@ func TestFairKeysDoNotWaitForAFailingKey(t *testing.T) {
 			if !sub.Fair || c.batch > 1 && sub.TracksKeys() {
 				continue
 			}
-			inServerAndLambda(t, fmt.Sprint(name, " ", c), setup{sub: sub, trigger: trigger.Config{BatchSize: c.batch}}, func(r *rig) {
-				r.answers(byBody)
-				r.sendBodies(60*c.batch, "bad", c.body)
-				r.sendBodies(60*c.batch, "worse", c.body)
-				r.minutes(2)
+			inServerAndLambda(t, fmt.Sprint(name, " ", c), setup{sub: sub, trigger: trigger.Config{BatchSize: c.batch}}, func(f *fixture) {
+				f.setHandler(byBody)
+				f.sendBodies(60*c.batch, "bad", c.body)
+				f.sendBodies(60*c.batch, "worse", c.body)
+				f.runMinutes(2)
 				for _, key := range []string{"good", "", "good"} {
-					r.wantPrompt(25, key, 2*sec)
-					r.after(3 * sec)
+					f.wantPrompt(25, key, 2*sec)
+					f.after(3 * sec)
 				}
 			})
 		}
@@ -232,71 +234,71 @@ func TestFairKeysDoNotWaitForAFailingKey(t *testing.T) {
 
 func TestFairKeyBehindALargeBacklogOfRejections(t *testing.T) {
 	sub := topics.SubscriptionConfig{Fair: true, MaxDeliveries: 1, DeadLetterTopic: "dead"}
-	with(t, setup{sub: sub, trigger: trigger.Config{BatchSize: 1}}, func(r *rig) {
-		r.answers(byBody)
+	simulate(t, setup{sub: sub, trigger: trigger.Config{BatchSize: 1}}, func(f *fixture) {
+		f.setHandler(byBody)
 		for range 2 {
-			r.sendBodies(10_000, "bad", "400")
+			f.sendBodies(10_000, "bad", "400")
 		}
-		r.after(40 * sec)
-		r.want("rest", r.health().Cooldown, 30*sec)
-		r.wantPrompt(1, "good", sec)
+		f.after(40 * sec)
+		f.want("cooldown", f.health().Cooldown, 30*sec)
+		f.wantPrompt(1, "good", sec)
 	})
 }
 
 func TestFairKeyThatFailedInAnotherKeysBatch(t *testing.T) {
-	inServerAndLambda(t, "retried", setup{sub: topics.SubscriptionConfig{Fair: true}}, func(r *rig) {
-		r.answers(byBody)
+	inServerAndLambda(t, "retried", setup{sub: topics.SubscriptionConfig{Fair: true}}, func(f *fixture) {
+		f.setHandler(byBody)
 		messages := slices.Repeat([]produce.Message{{Key: []byte("bad"), Body: []byte("500")}}, 1000)
 		for i := range 9 {
 			messages = append(messages, produce.Message{Key: []byte{byte(i)}})
 		}
-		r.produce(messages...)
-		r.want("handled", r.after(8*sec).handled, 9)
+		f.produce(messages...)
+		f.want("handled", f.after(8*sec).handled, 9)
 	})
 }
 
-func TestFairKeyWithOneBadMessageGoesOn(t *testing.T) {
-	with(t, setup{sub: topics.SubscriptionConfig{Fair: true}, trigger: trigger.Config{BatchSize: 1}}, func(r *rig) {
-		r.answers(byBody)
-		r.sendBodies(100, "bad", "hang")
-		r.after(65 * sec)
-		for range 2 { // while the target rests, and after it has recovered
-			r.sendBodies(1, "good", "500")
-			r.after(500 * ms)
-			r.wantPrompt(15, "good", 2*sec)
+func TestFairKeyContinuesAfterOneBadMessage(t *testing.T) {
+	simulate(t, setup{sub: topics.SubscriptionConfig{Fair: true}, trigger: trigger.Config{BatchSize: 1}}, func(f *fixture) {
+		f.setHandler(byBody)
+		f.sendBodies(100, "bad", "hang")
+		f.after(65 * sec)
+		for range 2 { // while the target is in cooldown, and after it has recovered
+			f.sendBodies(1, "good", "500")
+			f.after(500 * ms)
+			f.wantPrompt(15, "good", 2*sec)
 		}
 	})
 }
 
 func TestFairKeyThatFailedOnceDoesNotGetAllCalls(t *testing.T) {
 	sub := topics.SubscriptionConfig{Fair: true, Backoff: []time.Duration{time.Hour}}
-	with(t, setup{sub: sub, trigger: trigger.Config{BatchSize: 1}}, func(r *rig) {
-		r.answers(byBody)
-		r.sendBodies(1, "bad", "hang")
-		r.after(31 * sec)
-		r.sendBodies(50, "bad", "hang")
-		r.after(sec)
-		r.wantPrompt(5, "good", 2*sec)
+	simulate(t, setup{sub: sub, trigger: trigger.Config{BatchSize: 1}}, func(f *fixture) {
+		f.setHandler(byBody)
+		f.sendBodies(1, "bad", "hang")
+		f.after(31 * sec)
+		f.sendBodies(50, "bad", "hang")
+		f.after(sec)
+		f.wantPrompt(5, "good", 2*sec)
 	})
 }
 
-func TestKeysThatFailedBeforeASuccessAreNoOutage(t *testing.T) {
+func TestKeysThatFailedBeforeASuccessDoNotCountAsAnOutage(t *testing.T) {
 	sub := topics.SubscriptionConfig{Fair: true, MaxDeliveries: 1, DeadLetterTopic: "dead"}
-	with(t, setup{sub: sub, trigger: trigger.Config{BatchSize: 1}}, func(r *rig) {
-		r.answers(byBody)
-		r.sendBodies(2, "mended", "400")
-		r.after(2 * time.Minute)
-		r.sendBodies(20, "once*", "400")
-		r.after(sec)
-		r.wantPrompt(1, "good", sec)
-		r.sendBodies(100, "bad", "500")
-		r.after(40 * sec)
-		r.wantPrompt(1, "mended", sec)
+	simulate(t, setup{sub: sub, trigger: trigger.Config{BatchSize: 1}}, func(f *fixture) {
+		f.setHandler(byBody)
+		f.sendBodies(2, "fixed", "400")
+		f.after(2 * time.Minute)
+		f.sendBodies(20, "once*", "400")
+		f.after(sec)
+		f.wantPrompt(1, "good", sec)
+		f.sendBodies(100, "bad", "500")
+		f.after(40 * sec)
+		f.wantPrompt(1, "fixed", sec)
 	})
 }
 
-// The bounds on dead letters are what 20 minutes of outage made when probes took any message, one at a time. Where that
-// varied between runs, they are at most its median.
+// The bounds on dead letters are the counts after a 20-minute outage with probes that take any message, one at a time.
+// Where that count varies between runs, the bound is at most its median.
 func TestOutageMakesFewCallsAndDeadLetters(t *testing.T) {
 	for _, c := range []struct {
 		kind                       string
@@ -319,59 +321,60 @@ func TestOutageMakesFewCallsAndDeadLetters(t *testing.T) {
 	} {
 		sub := subscriptions()[c.kind]
 		sub.MaxDeliveries, sub.DeadLetterTopic = c.deliveries, "dead"
-		inServerAndLambda(t, fmt.Sprint(c), setup{sub: sub, trigger: trigger.Config{BatchSize: c.batch}}, func(r *rig) {
+		inServerAndLambda(t, fmt.Sprint(c), setup{sub: sub, trigger: trigger.Config{BatchSize: c.batch}}, func(f *fixture) {
 			var calls atomic.Int64
-			r.answers(func(b trigger.Batch) trigger.Result {
+			f.setHandler(func(b trigger.Batch) trigger.Result {
 				time.Sleep(50*ms + time.Duration(calls.Add(1))*ms) // calls that end at the same instant would be handled in any order
 				return failing(b)
 			})
 			if c.backlog > 0 {
-				r.send(c.backlog)
+				f.send(c.backlog)
 			}
 			for at := 0 * sec; at < 20*time.Minute; at += 10 * sec {
 				if c.every > 0 && at%c.every == 0 {
-					r.sendBodies(1, at.String(), "")
+					f.sendBodies(1, at.String(), "")
 				}
 				if at > 0 && at%time.Minute == 0 {
-					r.tick()
+					f.tick()
 				}
 				time.Sleep(10 * sec)
 			}
 			dead := c.inLambda
-			if strings.HasSuffix(r.t.Name(), "server") {
+			if strings.HasSuffix(f.t.Name(), "server") {
 				dead = c.inServer
 			}
-			between(r, "calls", int(calls.Load()), 20, 70)
-			between(r, "dead letters", r.left("dead"), 0, dead)
+			wantBetween(f, "calls", int(calls.Load()), 20, 70)
+			wantBetween(f, "dead letters", f.remaining("dead"), 0, dead)
 		})
 	}
 }
 
 func TestRetriesOfBadMessagesKeepNoDispatcherAwake(t *testing.T) {
 	sub := topics.SubscriptionConfig{Backoff: []time.Duration{sec}}
-	with(t, setup{sub: sub, trigger: trigger.Config{BatchSize: 1}}, func(r *rig) {
-		r.answers(byBody)
-		r.sendBodies(8, "", "500")
-		r.minutes(2)
-		before := r.after(0)
-		r.minutes(10)
-		s := r.after(0)
-		r.want("calls in ten minutes", len(s.calls)-len(before.calls), 10)
-		between(r, "awake in them", s.billed-before.billed, 0, 6*sec)
+	simulate(t, setup{sub: sub, trigger: trigger.Config{BatchSize: 1}}, func(f *fixture) {
+		f.setHandler(byBody)
+		f.sendBodies(8, "", "500")
+		f.runMinutes(2)
+		before := f.after(0)
+		f.runMinutes(10)
+		s := f.after(0)
+		f.want("calls in ten minutes", len(s.calls)-len(before.calls), 10)
+		wantBetween(f, "awake in them", s.billed-before.billed, 0, 6*sec)
 	})
 }
 
 func TestDelayedMessageIsProbedWhenItIsDue(t *testing.T) {
-	inServerAndLambda(t, "long rest", setup{topic: topics.Config{Delays: record.DelaysAllowed}, trigger: trigger.Config{BatchSize: 1}}, func(r *rig) {
-		r.answers(byBody)
-		r.sendBodies(8, "", "500")
-		r.minutes(2)
-		r.produce(produce.Message{Delay: 12 * sec, HasDelay: true})
-		r.want("handled", r.after(14*sec).handled, 1)
+	inServerAndLambda(t, "long cooldown", setup{topic: topics.Config{Delays: record.DelaysAllowed}, trigger: trigger.Config{BatchSize: 1}}, func(f *fixture) {
+		f.setHandler(byBody)
+		f.sendBodies(8, "", "500")
+		f.runMinutes(2)
+		f.produce(produce.Message{Delay: 12 * sec, HasDelay: true})
+		f.want("handled", f.after(14*sec).handled, 1)
 	})
 }
 
-// overloadOnce responds to the first call with a Retry-After for the whole trigger. Other calls succeed, also those already under way.
+// overloadOnce responds to the first call with a Retry-After for the whole trigger. All other calls succeed, including
+// those already in flight.
 func overloadOnce(wait time.Duration) func(trigger.Batch) trigger.Result {
 	var responded atomic.Bool
 	return func(trigger.Batch) trigger.Result {
@@ -382,29 +385,29 @@ func overloadOnce(wait time.Duration) func(trigger.Batch) trigger.Result {
 	}
 }
 
-func TestRetryAfterRestsTheWholeTrigger(t *testing.T) {
+func TestRetryAfterDefersTheWholeTrigger(t *testing.T) {
 	for _, wait := range []time.Duration{20 * sec, 10 * time.Minute} {
 		for _, backlog := range []int{1, 100} {
-			inServerAndLambda(t, fmt.Sprint(wait, " for ", backlog), setup{takes: 100 * ms, trigger: trigger.Config{BatchSize: 1}}, func(r *rig) {
-				r.answers(overloadOnce(wait))
-				r.send(backlog)
-				first := r.after(2 * sec)
+			inServerAndLambda(t, fmt.Sprint(wait, " for ", backlog), setup{callTime: 100 * ms, trigger: trigger.Config{BatchSize: 1}}, func(f *fixture) {
+				f.setHandler(overloadOnce(wait))
+				f.send(backlog)
+				first := f.after(2 * sec)
 				end := first.calls[0].at.Add(wait)
-				r.want("next call", r.health().RetryAt.Time().Equal(end), true)
+				f.want("next call", f.health().RetryAt.Time().Equal(end), true)
 				sent := backlog
 				for ; time.Until(end) > 3*sec; sent++ {
-					if r.send(1); sent%20 == 0 {
-						r.tick()
+					if f.send(1); sent%20 == 0 {
+						f.tick()
 					}
 					time.Sleep(3 * sec)
 				}
-				s := r.after(time.Until(end) - ms)
-				r.want("calls during the wait", len(s.calls), len(first.calls))
-				between(r, "events", s.events, 0, 30)
-				between(r, "awake", s.billed, 0, 35*sec)
-				r.tick()
-				r.want("handled after the wait", r.after(5*sec).handled, sent)
-				r.asleep(time.Minute, sent)
+				s := f.after(time.Until(end) - ms)
+				f.want("calls during the wait", len(s.calls), len(first.calls))
+				wantBetween(f, "events", s.events, 0, 30)
+				wantBetween(f, "awake", s.billed, 0, 35*sec)
+				f.tick()
+				f.want("handled after the wait", f.after(5*sec).handled, sent)
+				f.wantIdle(time.Minute, sent)
 			})
 		}
 	}
@@ -413,52 +416,52 @@ func TestRetryAfterRestsTheWholeTrigger(t *testing.T) {
 // The first dispatcher holds no lease and still waits for another call, and the failed message has left the cursor.
 func TestRetryAfterReachesOtherDispatchersAtOnce(t *testing.T) {
 	sub := topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}
-	with(t, setup{takes: 10 * sec, sub: sub, trigger: trigger.Config{BatchSize: 1}}, func(r *rig) {
-		r.answers(func(b trigger.Batch) trigger.Result {
+	simulate(t, setup{callTime: 10 * sec, sub: sub, trigger: trigger.Config{BatchSize: 1}}, func(f *fixture) {
+		f.setHandler(func(b trigger.Batch) trigger.Result {
 			if numberOf(b.Messages[0]) == 0 {
 				time.Sleep(100 * ms)
 				return trigger.Result{Err: errDown, Overloaded: true, RetryAfter: 5 * time.Minute}
 			}
 			return trigger.Result{}
 		})
-		r.send(2)
-		r.after(2 * sec)
-		r.send(1)
-		r.want("calls, dead letters", []int{len(r.after(time.Minute).calls), r.left("dead")}, "[2 1]")
+		f.send(2)
+		f.after(2 * sec)
+		f.send(1)
+		f.want("calls, dead letters", []int{len(f.after(time.Minute).calls), f.remaining("dead")}, "[2 1]")
 	})
 }
 
 func TestRetryAfterOutlivesARestartButNotAChange(t *testing.T) {
-	with(t, setup{}, func(r *rig) {
-		stop := r.serve()
-		r.answers(overloadOnce(time.Hour))
-		r.send(1)
-		r.after(sec)
+	simulate(t, setup{}, func(f *fixture) {
+		stop := f.serve()
+		f.setHandler(overloadOnce(time.Hour))
+		f.send(1)
+		f.after(sec)
 		stop()
-		r.serve()
-		r.send(1)
-		r.minutes(3)
-		r.want("calls", len(r.after(0).calls), 1)
-		r.trigger.Function = "larger"
-		r.put("t")
-		r.want("handled after the change", r.after(sec).handled, 1)
+		f.serve()
+		f.send(1)
+		f.runMinutes(3)
+		f.want("calls", len(f.after(0).calls), 1)
+		f.trigger.Function = "larger"
+		f.putTrigger("t")
+		f.want("handled after the change", f.after(sec).handled, 1)
 	})
 }
 
 func TestProbesKeepTheOrderOfEachKey(t *testing.T) {
 	for _, fair := range []bool{false, true} {
-		with(t, setup{sub: topics.SubscriptionConfig{Ordering: record.OrderingKey, Fair: fair}, trigger: trigger.Config{BatchSize: 3}}, func(r *rig) {
+		simulate(t, setup{sub: topics.SubscriptionConfig{Ordering: record.OrderingKey, Fair: fair}, trigger: trigger.Config{BatchSize: 3}}, func(f *fixture) {
 			const keys, each = 24, 8
 			var next [keys]int
 			calls := 0
-			r.answers(func(b trigger.Batch) (res trigger.Result) {
-				r.locked(func() {
+			f.setHandler(func(b trigger.Batch) (res trigger.Result) {
+				f.locked(func() {
 					if calls++; calls%30 < 18 && calls < 120 { // outages, and a few successes between them
 						res = failing(b)
 						return
 					}
 					for _, m := range b.Messages {
-						r.want("place in its key", numberOf(m)/keys, next[numberOf(m)%keys])
+						f.want("position in its key", numberOf(m)/keys, next[numberOf(m)%keys])
 						next[numberOf(m)%keys]++
 					}
 				})
@@ -468,9 +471,9 @@ func TestProbesKeepTheOrderOfEachKey(t *testing.T) {
 			for n := range keys * each {
 				messages = append(messages, produce.Message{Key: []byte{byte(n % keys)}, Body: []byte(strconv.Itoa(n))})
 			}
-			r.produce(messages...)
-			r.minutes(45)
-			r.asleep(0, keys*each)
+			f.produce(messages...)
+			f.runMinutes(45)
+			f.wantIdle(0, keys*each)
 		})
 	}
 }

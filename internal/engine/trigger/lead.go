@@ -11,91 +11,93 @@ import (
 )
 
 const (
-	// lookEvery is how often a dispatcher looks for what no head shows: delayed messages, and those that others gave back.
-	lookEvery = time.Second
-	// mapLife is how long calls begin by one read of the topic: as long as a pause waits for other processes. It is read again
-	// after reloadEvery.
-	mapLife     = 2 * time.Second
-	reloadEvery = 1500 * time.Millisecond
-	// linger is how long a dispatcher stays without messages: on Lambda that costs about as much as lease and marks.
+	// recheckInterval is how often a dispatcher checks for messages that no head reveals: delayed messages, and those
+	// that other consumers released.
+	recheckInterval = time.Second
+	// maxMapAge is how long calls may start on the basis of one read of the topic. It equals the time that a pause
+	// waits for other processes. The topic is read again after reloadInterval.
+	maxMapAge      = 2 * time.Second
+	reloadInterval = 1500 * time.Millisecond
+	// linger is how long a dispatcher waits for further messages. On Lambda this wait costs about as much as taking the
+	// lease and writing the marks again.
 	linger = 400 * time.Millisecond
-	// runLinger is the same in Run, where time is free.
+	// runLinger replaces linger in Run, where waiting is free.
 	runLinger = 2 * time.Second
 )
 
-// lead dispatches until there is nothing to stay for, the time is up or the lease is lost.
+// lead is the lease holder's main loop. It returns when there is no more work, the time is up or the lease is lost.
 func (d *dispatcher) lead(ctx context.Context) error {
-	if d.stop != nil || len(d.m.Open) == 1 || d.heads != nil { // with several segments, a single message brings it here
-		d.busy = d.Clock.Millis()
+	if d.stop != nil || len(d.m.Open) == 1 || d.heads != nil { // with several segments even a single message leads here, and is no reason to linger
+		d.lastCommit = d.Clock.Millis()
 	}
-	d.polled, d.due, d.supply.claimed = 0, 0, false
-	d.supply.doubt()
-	// In Run the commits of this process need not wait for a poll.
+	d.polledAt, d.due, d.backlog.claimed = 0, 0, false
+	d.backlog.invalidate()
+	// In Run, the hub announces this process's commits, so they need not wait for a poll.
 	var signal <-chan struct{}
 	leave := func() {}
 	defer func() { leave() }()
 	for d.leaseEnds != 0 {
-		if d.stop != nil && (signal == nil || rung(signal)) {
+		if d.stop != nil && (signal == nil || signaled(signal)) {
 			leave()
 			signal, leave = d.Consume.Hub.Wait(d.m.ID())
-			d.polled = 0
+			d.polledAt = 0
 		}
-		d.collect()
-		err := d.upkeep(ctx)
+		d.runResults()
+		err := d.refresh(ctx)
 		now := d.Clock.Millis()
 		switch {
 		case ctx.Err() != nil:
 			return &queue.Error{Op: "dispatch", Subject: d.sub.Name, Kind: queue.KindCanceled, Err: context.Cause(ctx)}
-		case d.leaseEnds == 0, d.late(now), rung(d.stop):
+		case d.leaseEnds == 0, d.outOfTime(now), signaled(d.stop):
 			return nil
 		case err != nil:
-			d.fail(err)
-		case now < d.leaseEnds && now.Sub(d.loaded) <= mapLife && !d.outdated():
-			d.launch(ctx, now)
-			d.claim(ctx, now)
+			d.recordStoreError(err)
+		case now < d.leaseEnds && now.Sub(d.loadedAt) <= maxMapAge && !d.outdated():
+			d.startCalls(ctx, now)
+			d.startClaims(ctx, now)
 		}
 		if d.extend(ctx, now); now >= d.ackBy {
-			d.acknowledge(ctx)
+			d.flushAcks(ctx)
 		}
-		if d.err != nil && d.failed.Sub(d.failing) > awakeFor && d.running == 0 {
+		if d.err != nil && d.lastFailure.Sub(d.failingSince) > leaseDuration && d.running == 0 {
 			return d.err
 		}
 		if d.done(now) {
 			return nil
 		}
 		select {
-		case <-time.After(d.nextStep(now).Sub(now)):
-		case <-d.bell:
+		case <-time.After(d.nextWakeup(now).Sub(now)):
+		case <-d.resultReady:
 		case <-signal:
-		case <-d.woken: // a pause, perhaps, which a single process does not wait for
-			d.loaded = 0
+		case <-d.woken: // possibly a pause, which does not wait for caches to expire in a single process
+			d.loadedAt = 0
 		case <-d.stop:
 		}
 	}
 	return nil
 }
 
-func (d *dispatcher) fail(err error) {
-	if d.failed = d.Clock.Millis(); d.err == nil {
-		d.failing = d.failed
+func (d *dispatcher) recordStoreError(err error) {
+	if d.lastFailure = d.Clock.Millis(); d.err == nil {
+		d.failingSince = d.lastFailure
 	}
 	d.err = err
 }
 
-// past reports whether a pause has gone by since a time, or the clock was set back.
-func past(since queue.Millis, pause time.Duration, now queue.Millis) bool {
-	return now < since || now.Sub(since) >= pause
+// elapsed reports whether interval has passed since the given time, or the clock was set back.
+func elapsed(since queue.Millis, interval time.Duration, now queue.Millis) bool {
+	return now < since || now.Sub(since) >= interval
 }
 
-// upkeep reads and renews what is due.
-func (d *dispatcher) upkeep(ctx context.Context) error {
+// refresh renews the lease, reloads the topic, polls the heads and counts the foreign claims, each when it is due.
+func (d *dispatcher) refresh(ctx context.Context) error {
 	now := d.Clock.Millis()
-	if past(d.saved, awakeFor/2, now) || past(d.saved, lookEvery, now) && d.news() {
-		if err := d.save(ctx, true); err != nil || d.leaseEnds == 0 {
+	if elapsed(d.savedAt, leaseDuration/2, now) || elapsed(d.savedAt, recheckInterval, now) && d.healthChanged() {
+		if err := d.saveState(ctx, true); err != nil || d.leaseEnds == 0 {
 			return err
 		}
 	}
-	if rung(d.woken) || d.outdated() || past(d.loaded, reloadEvery, now) {
+	if signaled(d.woken) || d.outdated() || elapsed(d.loadedAt, reloadInterval, now) {
 		if err := d.load(ctx); err != nil {
 			return err
 		}
@@ -103,27 +105,27 @@ func (d *dispatcher) upkeep(ctx context.Context) error {
 	if !d.active {
 		return nil
 	}
-	if now >= d.nextPoll() || now < d.polled {
+	if now >= d.nextPoll() || now < d.polledAt {
 		unmarked, err := d.poll(ctx)
 		if err != nil {
 			return err
 		}
-		_ = d.mark(ctx, unmarked, now.Add(awakeFor)) // without it commits wake dispatchers in vain
+		_ = d.mark(ctx, unmarked, now.Add(leaseDuration)) // a missing mark only causes needless events
 	}
-	if d.counted && len(d.foreign) > 0 && past(d.recounted, pollLast, now) || !d.counted && d.supply.claimed && d.claiming == 0 {
-		return d.count(ctx)
+	if d.foreignCounted && len(d.foreign) > 0 && elapsed(d.countedAt, maxPollInterval, now) || !d.foreignCounted && d.backlog.claimed && d.claiming == 0 {
+		return d.countForeignClaims(ctx)
 	}
 	return nil
 }
 
-// count finds the claims of dispatchers that have handed over, have died, or work alone: their calls count towards the concurrency.
-// After this one's first claim they only become fewer.
-func (d *dispatcher) count(ctx context.Context) error {
+// countForeignClaims finds the claims of dispatchers that have handed over, have died or work without the lease. Their
+// calls count towards the concurrency. After this dispatcher's first claim their number can only decrease.
+func (d *dispatcher) countForeignClaims(ctx context.Context) error {
 	live, err := d.consumer.LiveClaims(ctx, d.m, d.sub)
 	if err != nil {
 		return err
 	}
-	if d.counted {
+	if d.foreignCounted {
 		maps.DeleteFunc(live, func(id queue.ClaimID, _ int) bool { return d.foreign[id] == 0 })
 	}
 	for _, j := range d.jobs {
@@ -132,16 +134,16 @@ func (d *dispatcher) count(ctx context.Context) error {
 		}
 	}
 	if len(live) < len(d.foreign) {
-		d.supply.doubt()
+		d.backlog.invalidate()
 	}
-	d.foreign, d.counted, d.recounted = live, true, d.Clock.Millis()
+	d.foreign, d.foreignCounted, d.countedAt = live, true, d.Clock.Millis()
 	return nil
 }
 
-// room is allowed, less the calls of others.
-func (d *dispatcher) room(now queue.Millis) (calls, size int) {
-	calls, size = d.allowed(now)
-	if !d.counted {
+// capacity returns the limits, minus the calls that other dispatchers still have in flight.
+func (d *dispatcher) capacity(now queue.Millis) (calls, size int) {
+	calls, size = d.limits(now)
+	if !d.foreignCounted {
 		return calls, size
 	}
 	for _, messages := range d.foreign {
@@ -150,29 +152,29 @@ func (d *dispatcher) room(now queue.Millis) (calls, size int) {
 	return calls, size
 }
 
-// launch begins the calls that are ready.
-func (d *dispatcher) launch(ctx context.Context, now queue.Millis) {
-	calls, size := d.room(now)
+// startCalls starts the calls of the jobs that are ready, with suspects last.
+func (d *dispatcher) startCalls(ctx context.Context, now queue.Millis) {
+	calls, size := d.capacity(now)
 	suspects, limit := d.runningSuspects(), d.suspectLimit(calls)
-	if d.resting() {
+	if d.inCooldown() {
 		limit = calls
 	}
 	if slices.ContainsFunc(d.jobs, func(j *job) bool {
-		blocksOthers := j.suspect && suspects >= limit && d.supply.full // by using up max_in_flight
-		return j.waits() && (len(j.messages) > size || j.lapsing(now) || d.resting() && j.probe == noScope || blocksOthers)
+		blocksOthers := j.suspect && suspects >= limit && d.backlog.full // the job uses up max_in_flight
+		return j.waiting() && (len(j.messages) > size || j.claimExpiring(now) || d.inCooldown() && j.probe == noScope || blocksOthers)
 	}) {
-		d.giveBack(ctx)
+		d.releaseWaiting(ctx)
 	}
 	if calls > 0 {
 		calls += d.extraCalls(now)
 	}
 	for _, suspect := range []bool{false, true} {
 		for _, j := range slices.Clone(d.jobs) {
-			if !d.counted || d.running >= calls || suspect && suspects >= limit {
+			if !d.foreignCounted || d.running >= calls || suspect && suspects >= limit {
 				return
 			}
-			if j.suspect == suspect && j.waits() && j.closes == 0 && d.dropStale(ctx, j, now) {
-				if d.call(ctx, j); suspect {
+			if j.suspect == suspect && j.waiting() && j.windowEnd == 0 && d.dropStale(ctx, j, now) {
+				if d.startCall(ctx, j); suspect {
 					suspects++
 				}
 			}
@@ -182,34 +184,35 @@ func (d *dispatcher) launch(ctx context.Context, now queue.Millis) {
 
 func (d *dispatcher) idle() bool { return d.pending == 0 && len(d.jobs) == 0 && len(d.acks) == 0 }
 
-// lingers is until when the dispatcher waits for another message.
-func (d *dispatcher) lingers() queue.Millis {
+// lingerUntil returns the time until which the dispatcher waits for another message.
+func (d *dispatcher) lingerUntil() queue.Millis {
 	if d.stop != nil {
-		return d.busy.Add(runLinger)
+		return d.lastCommit.Add(runLinger)
 	}
-	return d.busy.Add(linger)
+	return d.lastCommit.Add(linger)
 }
 
+// done reports whether the dispatcher has nothing left to wait for.
 func (d *dispatcher) done(now queue.Millis) bool {
-	waits := soon(d.due, now)
-	if d.supply.exhausted != noScope { // retries may be due, and wait for the rest to end
-		waits = d.probeWait(now) == 0 || holds(d.nextDelayed, now)
+	waits := beforeNextTick(d.due, now)
+	if d.backlog.exhausted != noScope { // retries may be due, but wait for the end of the cooldown
+		waits = d.probeWait(now) == 0 || unexpired(d.nextDelayed, now)
 	}
-	drained := d.supply.dry && !d.supply.full && !holds(d.lingers(), now) && !waits && len(d.foreign) == 0
+	drained := d.backlog.empty && !d.backlog.full && !unexpired(d.lingerUntil(), now) && !waits && len(d.foreign) == 0
 	return d.idle() && (drained || !d.active || d.down(now))
 }
 
-// nextStep is when the loop has something to do by the clock.
-func (d *dispatcher) nextStep(now queue.Millis) queue.Millis {
+// nextWakeup returns when the loop next has timed work to do.
+func (d *dispatcher) nextWakeup(now queue.Millis) queue.Millis {
 	h := &d.health
-	times := []queue.Millis{max(d.nextPoll(), now.Add(pollShare)), d.due, d.ackBy, d.lingers(), h.RetryAt, h.ProbeAt, h.DeferredUntil}
+	times := []queue.Millis{max(d.nextPoll(), now.Add(pollIntervalPerHead)), d.due, d.ackBy, d.lingerUntil(), h.RetryAt, h.ProbeAt, h.DeferredUntil}
 	if !d.active || d.err != nil {
 		times[0] = 0
 	}
-	if j := d.gathering(); j != nil {
-		times = append(times, j.closes)
+	if j := d.openWindow(); j != nil {
+		times = append(times, j.windowEnd)
 	}
-	next := now.Add(pollLast)
+	next := now.Add(maxPollInterval)
 	for _, at := range times {
 		if at > now {
 			next = min(next, at)
@@ -218,5 +221,5 @@ func (d *dispatcher) nextStep(now queue.Millis) queue.Millis {
 	return next
 }
 
-// earlier is the earlier of two times, of which 0 is none.
+// earlier returns the earlier of two times, ignoring 0.
 func earlier(a, b queue.Millis) queue.Millis { return min(cmp.Or(a, b), cmp.Or(b, a)) }

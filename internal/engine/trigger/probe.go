@@ -9,15 +9,16 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// A resting target may be down, or may only have met bad messages. Probes find out which, and each scope of messages has its own pace,
-// so that failures in a wider scope never delay a narrower one (docs/internals/decisions/0051).
+// A target in cooldown may be down, or may only have received bad messages. Probes find out which. Each scope of
+// messages has its own schedule, so that failures in a wider scope never delay a narrower one
+// (docs/internals/decisions/0051).
 
-// scope is the messages that a claim may take. Each scope includes those before it.
+// scope is the set of messages that a claim may take. Each scope includes the ones before it.
 type scope int
 
 const (
 	noScope scope = iota
-	// otherKeys are the messages of keys that are not failing. They are probed at once while fewKeysFail.
+	// otherKeys are the messages of keys that are not failing. They are probed at once as long as fewKeysFail is true.
 	otherKeys
 	// untriedMessages have never failed. They are probed from the health's ProbeAt on.
 	untriedMessages
@@ -25,24 +26,26 @@ const (
 	allMessages
 )
 
-// fewKeys is how many keys of a fair subscription may fail before the target is blamed instead. Each costs up to three extra probes.
+// fewKeys is how many keys of a fair subscription may fail before the target is blamed instead. Each costs up to three
+// extra probes.
 const fewKeys = 8
 
-// search is one claim of a sequence that ends at the first to find messages. A nil selector takes any message.
+// search is one claim in a sequence that stops at the first claim to find messages. A nil selector matches any message.
 type search struct {
 	scope    scope
 	selector *consume.Selector
 }
 
-// keysFailedAlone counts the keys for which a call of their own has failed since the last success.
+// keysFailedAlone counts the keys that have failed in a single-key call since the last success.
 func (d *dispatcher) keysFailedAlone() int {
 	return len(d.failedKeys(func(k record.FailedKey) bool { return k.At != 0 && k.At >= d.health.LastSuccess }))
 }
 
-// fewKeysFail reports whether the failures of a fair subscription may be those of some of its keys.
+// fewKeysFail reports whether the failures of a fair subscription may be caused by a few keys rather than the target.
 func (d *dispatcher) fewKeysFail() bool { return d.sub.Fair && d.keysFailedAlone() <= fewKeys }
 
-// probeScope is the widest scope that may be probed now. A probe that hangs blocks only its own scope and wider ones.
+// probeScope returns the widest scope that may be probed now. A probe that hangs blocks only its own scope and wider
+// ones.
 func (d *dispatcher) probeScope(now queue.Millis) scope {
 	var probes [allMessages + 1]int
 	for _, j := range d.jobs {
@@ -52,9 +55,9 @@ func (d *dispatcher) probeScope(now queue.Millis) scope {
 		probes[j.probe]++
 	}
 	switch h := &d.health; {
-	case !holds(h.RetryAt, now) && len(d.jobs)+len(d.foreign) == 0:
+	case !unexpired(h.RetryAt, now) && len(d.jobs)+len(d.foreign) == 0:
 		return allMessages
-	case !holds(h.ProbeAt, now) && probes[otherKeys]+probes[untriedMessages] == 0:
+	case !unexpired(h.ProbeAt, now) && probes[otherKeys]+probes[untriedMessages] == 0:
 		return untriedMessages
 	case d.fewKeysFail() && d.keysFailedAlone()+probes[otherKeys] <= fewKeys:
 		return otherKeys
@@ -62,7 +65,7 @@ func (d *dispatcher) probeScope(now queue.Millis) scope {
 	return noScope
 }
 
-// probeSearches lists where to look for a probe within a scope, beginning with the messages that are most likely to succeed.
+// probeSearches returns the searches for a probe within a scope, starting with the messages most likely to succeed.
 func (d *dispatcher) probeSearches(widest scope) (searches []search) {
 	var skippable []uint64
 	add := func(s scope, untried bool, except ...[]uint64) {
@@ -98,28 +101,29 @@ func (d *dispatcher) probeSearches(widest scope) (searches []search) {
 	return searches
 }
 
-// claimProbe claims one message for a resting target, if a probe is due and fewer than calls are under way.
+// claimProbe claims one message during a cooldown, if a probe is due and the dispatcher has fewer than calls jobs.
 func (d *dispatcher) claimProbe(ctx context.Context, now queue.Millis, calls int) {
 	widest := d.probeScope(now)
-	if widest == noScope || len(d.jobs) >= calls || !d.counted && d.supply.claimed {
+	if widest == noScope || len(d.jobs) >= calls || !d.foreignCounted && d.backlog.claimed {
 		return
 	}
-	if d.supply.widen(widest); d.supply.ready > 0 {
+	if d.backlog.widen(widest); d.backlog.ready > 0 {
 		j := &job{probe: widest, early: widest != allMessages}
 		d.claimFor(ctx, j, 1, d.probeSearches(widest))
 		d.jobs = append(d.jobs, j)
 	}
 }
 
-// probeWait is when a wider scope may be probed, if the last claim found nothing in a narrower one and the wait is too long for a
-// dispatcher to stay; otherwise 0. A commit must still wake a dispatcher, so no marks are left for this wait.
+// probeWait returns when a wider scope may be probed, if the last claim found nothing in a narrower one and the wait is
+// too long for a dispatcher. Otherwise it returns 0. A commit must still wake a dispatcher, so no marks are left in
+// place for this wait.
 func (d *dispatcher) probeWait(now queue.Millis) queue.Millis {
 	switch h := &d.health; {
-	case d.supply.exhausted == noScope || h.Cooldown != lastRest:
+	case d.backlog.exhausted == noScope || h.Cooldown != maxCooldown:
 		return 0
-	case !holds(h.ProbeAt, now):
+	case !unexpired(h.ProbeAt, now):
 		return h.RetryAt
-	case h.ProbeCooldown == lastRest:
+	case h.ProbeCooldown == maxCooldown:
 		return h.ProbeAt
 	}
 	return 0

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// retryAfter is when Run starts a dispatcher again that has failed.
-const retryAfter = 5 * time.Second
+// restartDelay is how long Run waits before it restarts a dispatcher that has failed.
+const restartDelay = 5 * time.Second
 
 func (s *Service) stopGrace() time.Duration { return cmp.Or(s.StopGrace, 3*time.Second) }
 
@@ -18,7 +18,7 @@ func (w *Waker) enqueue(e Event) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.events[e] = struct{}{}
-	ring(w.bell)
+	notify(w.workReady)
 }
 
 func (w *Waker) dequeue() []Event {
@@ -28,39 +28,39 @@ func (w *Waker) dequeue() []Event {
 	return slices.Collect(maps.Keys(w.events))
 }
 
-// Run dispatches the events of a process without Hooks.Wake, and ticks whenever the backstop has visited a topic. When ctx ends it
-// gives back what its targets do not finish within a few seconds, and returns.
+// Run dispatches the events of a process that has no Hooks.Wake, and calls Tick whenever the delay service has scanned
+// a topic. When ctx ends, Run releases the messages that the targets do not finish within StopGrace, and returns.
 func (s *Service) Run(ctx context.Context) {
 	work, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	var all sync.WaitGroup
-	bells, ended := make(map[Event]chan struct{}), make(chan Event)
+	var supervisors sync.WaitGroup
+	wakeups, ended := make(map[Event]chan struct{}), make(chan Event)
 	for {
 		select {
 		case <-ctx.Done():
 			timer := time.AfterFunc(2*s.stopGrace(), cancel)
-			all.Wait()
+			supervisors.Wait()
 			timer.Stop()
 			return
 		case e := <-ended:
-			if rung(bells[e]) {
+			if signaled(wakeups[e]) {
 				s.Waker.enqueue(e)
 			}
-			delete(bells, e)
-		case <-s.Waker.bell:
+			delete(wakeups, e)
+		case <-s.Waker.workReady:
 		}
 		if err := s.Tick(ctx); err != nil && ctx.Err() == nil {
-			s.Logger.Warn("look for triggers with messages", "error", err)
+			s.Logger.Warn("scan for triggers with messages", "error", err)
 		}
 		for _, e := range s.Waker.dequeue() {
-			if bells[e] != nil {
-				ring(bells[e])
+			if wakeups[e] != nil {
+				notify(wakeups[e])
 				continue
 			}
-			bell := make(chan struct{}, 1)
-			bells[e] = bell
-			all.Go(func() {
-				s.attend(work, e, bell, ctx.Done())
+			wakeup := make(chan struct{}, 1)
+			wakeups[e] = wakeup
+			supervisors.Go(func() {
+				s.supervise(work, e, wakeup, ctx.Done())
 				select {
 				case ended <- e:
 				case <-ctx.Done():
@@ -70,22 +70,22 @@ func (s *Service) Run(ctx context.Context) {
 	}
 }
 
-// attend runs one dispatcher after another, until nothing is known to come. So a process that finds the lease held takes over if its
-// holder dies.
-func (s *Service) attend(ctx context.Context, e Event, bell, stop <-chan struct{}) {
-	for !rung(stop) {
+// supervise runs one dispatcher after another until no further work is due. A process that finds the lease taken
+// therefore takes over if the holder dies.
+func (s *Service) supervise(ctx context.Context, e Event, wakeup, stop <-chan struct{}) {
+	for !signaled(stop) {
 		d := s.newDispatcher(e)
-		d.stop, d.woken = stop, bell
+		d.stop, d.woken = stop, wakeup
 		if err := d.run(ctx); err != nil {
 			s.Logger.Warn("dispatch", "topic", e.Topic, "subscription", e.Subscription, "error", err)
-			d.due = s.Clock.Millis().Add(retryAfter)
+			d.due = s.Clock.Millis().Add(restartDelay)
 		}
 		if d.due == 0 {
 			return
 		}
 		select {
 		case <-time.After(d.due.Sub(s.Clock.Millis())):
-		case <-bell:
+		case <-wakeup:
 		case <-stop:
 		}
 	}

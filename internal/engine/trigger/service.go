@@ -13,7 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Deps are what a Service stands on. All but Hooks are required.
+// Deps are the dependencies of a Service. All but Hooks are required.
 type Deps struct {
 	Meta    meta.Store
 	Topics  *topics.Service
@@ -32,7 +32,7 @@ type Service struct {
 	Deps
 }
 
-// New makes a Service.
+// New returns a Service.
 func New(d Deps) *Service {
 	if d.Target == nil {
 		d.Target = func(Config) (Target, error) { return nil, errors.New("this process calls no targets") }
@@ -66,10 +66,11 @@ func notFound(name string, code queue.Code, message string) error {
 	return &queue.Error{Op: "find trigger", Subject: name, Kind: queue.KindNotFound, Code: code, Message: message}
 }
 
-// Put gives a subscription a trigger, or replaces its config, which ends a rest. An empty Secret keeps the one that the same URL
-// has. The answer has no Health.
+// Put creates a subscription's trigger or replaces its config, which ends a cooldown. An empty Secret keeps the stored
+// secret if the URL is unchanged. The returned Trigger has no Health.
 //
-// Errors: NotFound for topic or subscription; Invalid; Denied as topics.CheckScope; those of Hooks.Check; the store's.
+// Errors: KindNotFound for the topic or subscription, KindInvalid, and those of topics.CheckScope, Hooks.Check and the
+// store.
 func (s *Service) Put(ctx context.Context, topic, subscription string, c Config) (_ Trigger, created bool, _ error) {
 	c, err := Normalize(c)
 	if err != nil {
@@ -79,14 +80,14 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 	if err != nil {
 		return Trigger{}, false, err
 	}
-	have := sub.Trigger
-	if have != nil && c.Secret == "" && c.URL == have.URL {
-		c.Secret = have.Secret
+	current := sub.Trigger
+	if current != nil && c.Secret == "" && c.URL == current.URL {
+		c.Secret = current.Secret
 	}
 	scope := topics.ScopeOf(ctx)
-	if have != nil && have.TriggerConfig == c && !scope.TakesOver(have.Scope, m.Name) {
-		s.Waker.OnChanged(m, sub) // the call that stored it may have stopped before this
-		return shown(m, sub), false, nil
+	if current != nil && current.TriggerConfig == c && !scope.TakesOver(current.Scope, m.Name) {
+		s.Waker.OnChanged(m, sub) // the request that stored the config may have stopped before it sent the event
+		return toTrigger(m, sub), false, nil
 	}
 	if err := topics.CheckScope(ctx, "a trigger", m); err != nil {
 		return Trigger{}, false, err
@@ -106,7 +107,7 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 	if err != nil {
 		return Trigger{}, false, err
 	}
-	return shown(m, sub), have == nil, nil
+	return toTrigger(m, sub), current == nil, nil
 }
 
 func paused(m *topics.Map, sub *record.Subscription) bool {
@@ -118,7 +119,7 @@ func suspended(m *topics.Map, sub *record.Subscription) bool {
 	return !sub.Trigger.Scope.Covers(m.Name)
 }
 
-func shown(m *topics.Map, sub *record.Subscription) Trigger {
+func toTrigger(m *topics.Map, sub *record.Subscription) Trigger {
 	t := sub.Trigger
 	out := Trigger{
 		Topic: m.Name, Subscription: sub.Name, Config: t.TriggerConfig, HasSecret: t.Secret != "", Paused: paused(m, sub),
@@ -128,7 +129,7 @@ func shown(m *topics.Map, sub *record.Subscription) Trigger {
 	return out
 }
 
-// Get reads a trigger and its health. Errors: NotFound for topic, subscription or trigger; the store's.
+// Get returns a trigger and its health. It returns KindNotFound if the topic, subscription or trigger does not exist.
 func (s *Service) Get(ctx context.Context, topic, subscription string) (Trigger, error) {
 	m, sub, err := s.findTrigger(ctx, topic, subscription)
 	if err != nil {
@@ -137,13 +138,13 @@ func (s *Service) Get(ctx context.Context, topic, subscription string) (Trigger,
 	return s.Describe(ctx, m, sub)
 }
 
-// Describe is Get for a subscription that has been read, and has a trigger.
+// Describe is like Get, for a subscription that has already been read and has a trigger.
 func (s *Service) Describe(ctx context.Context, m *topics.Map, sub *record.Subscription) (Trigger, error) {
 	st, err := s.readState(ctx, sub.Trigger.ID)
 	if err != nil {
 		return Trigger{}, err
 	}
-	out := shown(m, sub)
+	out := toTrigger(m, sub)
 	h := st.healthOf(sub.Trigger)
 	if h.Failures += h.Rejections; deferred(&h, s.Clock.Millis()) {
 		h.RetryAt = max(h.RetryAt, h.DeferredUntil)
@@ -159,7 +160,7 @@ func (s *Service) Describe(ctx context.Context, m *topics.Map, sub *record.Subsc
 	return out, err
 }
 
-// Delete removes a trigger. Calls under way are finished, and the subscription stays. Errors as Get.
+// Delete removes a trigger and keeps its subscription. Calls in flight run to completion. Errors are those of Get.
 func (s *Service) Delete(ctx context.Context, topic, subscription string) error {
 	m, sub, err := s.findTrigger(ctx, topic, subscription)
 	if err != nil {
@@ -168,11 +169,12 @@ func (s *Service) Delete(ctx context.Context, topic, subscription string) error 
 	if _, err := s.Topics.SetTrigger(ctx, m, subscription, func(*record.Trigger) *record.Trigger { return nil }); err != nil {
 		return err
 	}
-	_, _ = s.Meta.Apply(ctx, meta.Delete{Key: record.TriggerStateKey(sub.Trigger.ID), Kind: meta.KindTriggerState}) // or it expires
+	_, _ = s.Meta.Apply(ctx, meta.Delete{Key: record.TriggerStateKey(sub.Trigger.ID), Kind: meta.KindTriggerState}) // on failure the state expires later
 	return nil
 }
 
-// List gives the triggers of a topic, or with "" of all topics, by name. Errors: NotFound for the topic; the store's.
+// List returns the triggers of a topic, or of all topics if topic is "", sorted by name. It returns KindNotFound if the
+// topic does not exist.
 func (s *Service) List(ctx context.Context, topic string) (all []Trigger, _ error) {
 	found, err := s.triggeredTopics(ctx, topic)
 	if err != nil {
@@ -190,7 +192,7 @@ func (s *Service) List(ctx context.Context, topic string) (all []Trigger, _ erro
 	return all, nil
 }
 
-// triggeredTopics reads one topic, or with "" all that have triggers.
+// triggeredTopics reads one topic, or all topics with triggers if topic is "".
 func (s *Service) triggeredTopics(ctx context.Context, topic string) (found []*topics.Map, _ error) {
 	if topic != "" {
 		m, err := s.Topics.Reload(ctx, topic)
@@ -214,30 +216,30 @@ func (s *Service) triggeredTopics(ctx context.Context, topic string) (found []*t
 	return found, nil
 }
 
-// Declaration is a trigger as a stack or configuration file has it.
+// Declaration is a trigger as a stack or configuration file declares it.
 type Declaration struct {
 	Topic, Subscription string
 	Config
 }
 
-// Declare puts triggers as Declared, and deletes the other ones that are. It goes on after one that fails, but then deletes
-// nothing unless the topic or subscription was missing. It reads all topics.
+// Declare puts the given triggers with Declared set, and deletes all other declared triggers. It continues after a Put
+// fails, but then deletes nothing, unless the cause was a missing topic or subscription. It reads all topics.
 func (s *Service) Declare(ctx context.Context, all []Declaration) error {
 	var errs []error
-	kept, sure := make(map[[2]string]bool), true
+	kept, canDelete := make(map[[2]string]bool), true
 	for _, d := range all {
 		d.Declared = true
 		t, _, err := s.Put(ctx, d.Topic, d.Subscription, d.Config)
 		if kept[[2]string{t.Topic, t.Subscription}] = true; err != nil {
 			errs = append(errs, fmt.Errorf("trigger of %s/%s: %w", d.Topic, d.Subscription, err))
 			code := queue.CodeOf(err)
-			sure = sure && (code == queue.CodeTopicNotFound || code == queue.CodeSubscriptionNotFound)
+			canDelete = canDelete && (code == queue.CodeTopicNotFound || code == queue.CodeSubscriptionNotFound)
 		}
 	}
 	found, err := s.triggeredTopics(ctx, "")
 	for _, m := range found {
 		for _, sub := range m.Triggered() {
-			if sure && sub.Trigger.Declared && !kept[[2]string{m.Name, sub.Name}] {
+			if canDelete && sub.Trigger.Declared && !kept[[2]string{m.Name, sub.Name}] {
 				errs = append(errs, s.Delete(ctx, m.Name, sub.Name))
 			}
 		}

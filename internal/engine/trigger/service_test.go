@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-func TestBounds(t *testing.T) {
+func TestNormalizeRejectsInvalidConfigs(t *testing.T) {
 	for want, c := range map[string]trigger.Config{
 		"exactly one":  {Function: "f", Command: "c"},
 		"target":       {},
@@ -23,54 +23,54 @@ func TestBounds(t *testing.T) {
 		"max_hops":     {Function: "f", MaxHops: 1001},
 	} {
 		if _, err := trigger.Normalize(c); !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", want, err)
+			t.Errorf("got error %v, want KindInvalid mentioning %q", err, want)
 		}
 	}
 }
 
 func TestPutGetDelete(t *testing.T) {
-	with(t, setup{}, func(r *rig) {
+	simulate(t, setup{}, func(f *fixture) {
 		var checked []string
-		r.Triggers.Check = func(_ context.Context, c trigger.Config) error {
+		f.Triggers.Check = func(_ context.Context, c trigger.Config) error {
 			if checked = append(checked, c.URL+":"+c.Secret); c.Secret == "" {
 				return errDown
 			}
 			return nil
 		}
 		for i, c := range []trigger.Config{{URL: "a", Secret: "x"}, {URL: "a"}, {URL: "a", BatchSize: 2}} {
-			got, created, err := r.Triggers.Put(r.ctx, "dead", "s", c)
-			r.want("put", []any{got.Secret, got.HasSecret, created, err}, []any{"", true, i == 0, nil})
+			got, created, err := f.Triggers.Put(f.ctx, "dead", "s", c)
+			f.want("put", []any{got.Secret, got.HasSecret, created, err}, []any{"", true, i == 0, nil})
 		}
-		_, _, err := r.Triggers.Put(r.ctx, "dead", "s", trigger.Config{URL: "b"})
-		r.want("checks", []any{checked, err}, "[[a:x a:x b:] status 503]")
-		got, err := r.Triggers.Get(r.ctx, "dead", "s")
-		r.ok(err)
-		r.want("config", got.Config, trigger.Config{URL: "a", BatchSize: 2, Concurrency: 10, Timeout: 30 * sec, MaxHops: 16})
-		r.ok(r.Triggers.Delete(r.ctx, "dead", "s"))
-		r.want("again", queue.CodeOf(r.Triggers.Delete(r.ctx, "dead", "s")), queue.CodeTriggerNotFound)
-		r.want("no subscription", queue.CodeOf(r.Triggers.Delete(r.ctx, "dead", "x")), queue.CodeSubscriptionNotFound)
+		_, _, err := f.Triggers.Put(f.ctx, "dead", "s", trigger.Config{URL: "b"})
+		f.want("checks", []any{checked, err}, "[[a:x a:x b:] status 503]")
+		got, err := f.Triggers.Get(f.ctx, "dead", "s")
+		f.Must(err)
+		f.want("config", got.Config, trigger.Config{URL: "a", BatchSize: 2, Concurrency: 10, Timeout: 30 * sec, MaxHops: 16})
+		f.Must(f.Triggers.Delete(f.ctx, "dead", "s"))
+		f.want("second delete", queue.CodeOf(f.Triggers.Delete(f.ctx, "dead", "s")), queue.CodeTriggerNotFound)
+		f.want("no subscription", queue.CodeOf(f.Triggers.Delete(f.ctx, "dead", "x")), queue.CodeSubscriptionNotFound)
 	})
 }
 
-func TestDeclare(t *testing.T) {
-	with(t, setup{}, func(r *rig) {
-		r.ok(r.Topics.Link(r.ctx, "link", "dead"))
+func TestDeclareDeletesUndeclaredTriggers(t *testing.T) {
+	simulate(t, setup{}, func(f *fixture) {
+		f.Must(f.Topics.Link(f.ctx, "link", "dead"))
 		for _, step := range []struct {
 			topic  string
 			config trigger.Config
 			want   string
 		}{
-			{"link", r.trigger, "[true dead t]"},
+			{"link", f.trigger, "[true dead t]"},
 			{"link", trigger.Config{}, "[false dead t]"},
-			{"missing", r.trigger, "[false t]"},
+			{"missing", f.trigger, "[false t]"},
 		} {
-			got := []any{r.Triggers.Declare(r.ctx, []trigger.Declaration{{Topic: step.topic, Subscription: "s", Config: step.config}}) == nil}
-			all, err := r.Triggers.List(r.ctx, "")
-			r.ok(err)
-			for _, one := range all {
-				got = append(got, one.Topic)
+			got := []any{f.Triggers.Declare(f.ctx, []trigger.Declaration{{Topic: step.topic, Subscription: "s", Config: step.config}}) == nil}
+			all, err := f.Triggers.List(f.ctx, "")
+			f.Must(err)
+			for _, listed := range all {
+				got = append(got, listed.Topic)
 			}
-			r.want("success and triggers", got, step.want)
+			f.want("success and triggers", got, step.want)
 		}
 	})
 }

@@ -10,20 +10,21 @@ import (
 )
 
 const (
-	// ackWait is how long acknowledgements wait for a claim, whose update they share.
+	// ackWait is how long acks wait for a claim to piggyback on.
 	ackWait = 200 * time.Millisecond
-	// Without a backoff of its subscription, a failed message waits firstRetry, doubled with each delivery up to lastRetry.
-	firstRetry = time.Second
-	lastRetry  = 10 * time.Minute
+	// If the subscription has no backoff, a failed message waits minRetryDelay, doubled with each delivery up to
+	// maxRetryDelay.
+	minRetryDelay = time.Second
+	maxRetryDelay = 10 * time.Minute
 )
 
-// untouched gives messages back as if they had not been claimed.
-func untouched() *consume.ReleaseOptions {
+// undoClaim returns the options that release messages as if they had never been claimed.
+func undoClaim() *consume.ReleaseOptions {
 	return &consume.ReleaseOptions{Uncounted: true, HasDelay: true}
 }
 
-// join adds a receipt to the last one if it continues that.
-func join(receipts []queue.Receipt, r queue.Receipt) []queue.Receipt {
+// appendReceipt appends r, or merges it into the last receipt if the two are adjacent.
+func appendReceipt(receipts []queue.Receipt, r queue.Receipt) []queue.Receipt {
 	if n := len(receipts); n > 0 && receipts[n-1].Claim == r.Claim && receipts[n-1].Hi == r.Lo {
 		receipts[n-1].Hi = r.Hi
 		return receipts
@@ -33,12 +34,12 @@ func join(receipts []queue.Receipt, r queue.Receipt) []queue.Receipt {
 
 func receiptsOf(messages []Message) (receipts []queue.Receipt) {
 	for i := range messages {
-		receipts = join(receipts, messages[i].Receipt)
+		receipts = appendReceipt(receipts, messages[i].Receipt)
 	}
 	return receipts
 }
 
-// releases are messages of one batch that go back, grouped by how.
+// releases collects the messages of one batch that are to be released, grouped by their options.
 type releases struct {
 	ordered bool
 	keys    map[string]bool
@@ -46,16 +47,16 @@ type releases struct {
 }
 
 type releaseGroup struct {
-	how      consume.ReleaseOptions
+	opts     consume.ReleaseOptions
 	receipts []queue.Receipt
 }
 
-func (r *releases) add(m *Message, how consume.ReleaseOptions) {
-	i := slices.IndexFunc(r.groups, func(g releaseGroup) bool { return g.how == how })
+func (r *releases) add(m *Message, opts consume.ReleaseOptions) {
+	i := slices.IndexFunc(r.groups, func(g releaseGroup) bool { return g.opts == opts })
 	if i < 0 {
-		i, r.groups = len(r.groups), append(r.groups, releaseGroup{how: how})
+		i, r.groups = len(r.groups), append(r.groups, releaseGroup{opts: opts})
 	}
-	r.groups[i].receipts = join(r.groups[i].receipts, m.Receipt)
+	r.groups[i].receipts = appendReceipt(r.groups[i].receipts, m.Receipt)
 	if r.ordered && len(m.Key) > 0 {
 		if r.keys == nil {
 			r.keys = make(map[string]bool)
@@ -64,121 +65,126 @@ func (r *releases) add(m *Message, how consume.ReleaseOptions) {
 	}
 }
 
-// behind adds a message, and says so, if it must not overtake one that goes back.
-func (r *releases) behind(m *Message) bool {
+// addIfBlocked adds a message if it must not overtake a released message of its key, and reports whether it did.
+func (r *releases) addIfBlocked(m *Message) bool {
 	blocked := r.keys[string(m.Key)]
 	if blocked {
-		r.add(m, *untouched())
+		r.add(m, *undoClaim())
 	}
 	return blocked
 }
 
 func (d *dispatcher) release(ctx context.Context, r *releases) {
 	for _, g := range r.groups {
-		d.settle(ctx, g.receipts, &g.how)
+		d.settle(ctx, g.receipts, &g.opts)
 	}
 }
 
-// retry is how a message that has failed goes back.
-func (d *dispatcher) retry(m *Message, o *outcome) consume.ReleaseOptions {
+// retryOptions returns the options for releasing a message that has failed.
+func (d *dispatcher) retryOptions(m *Message, o *outcome) consume.ReleaseOptions {
 	wait := d.sub.RetryDelay(m.Attempt)
 	switch {
 	case o.Throttled:
-		wait = firstRetry
+		wait = minRetryDelay
 	case len(d.sub.Backoff) == 0:
-		wait = min(firstRetry<<min(m.Attempt-1, 16), lastRetry)
+		wait = min(minRetryDelay<<min(m.Attempt-1, 16), maxRetryDelay)
 	}
 	return consume.ReleaseOptions{
 		Reason: o.reason, Uncounted: o.uncounted, HasDelay: true, Delay: min(max(wait, o.RetryAfter), queue.MaxVisibilityTimeout),
 	}
 }
 
-// conclude settles the messages of a call.
-func (d *dispatcher) conclude(ctx context.Context, j *job, o *outcome) {
+// settleCall acks the messages that a call has handled, and releases the others.
+func (d *dispatcher) settleCall(ctx context.Context, j *job, o *outcome) {
 	if len(d.acks) == 0 {
-		d.ackBy = min(d.Clock.Millis().Add(ackWait), d.lingers())
+		d.ackBy = min(d.Clock.Millis().Add(ackWait), d.lingerUntil())
 	}
-	back := releases{ordered: d.sub.OrderedByKey()}
+	toRelease := releases{ordered: d.sub.OrderedByKey()}
 	for i := range o.fails {
 		switch m := &j.messages[i]; {
-		case o.Err == nil && back.behind(m):
+		case o.Err == nil && toRelease.addIfBlocked(m):
 		case o.fails[i] && i >= len(o.fails)-o.Unsent:
-			back.add(m, consume.ReleaseOptions{Uncounted: true, HasDelay: true, Delay: o.RetryAfter})
+			toRelease.add(m, consume.ReleaseOptions{Uncounted: true, HasDelay: true, Delay: o.RetryAfter})
 		case o.fails[i]:
-			back.add(m, d.retry(m, o))
+			toRelease.add(m, d.retryOptions(m, o))
 		default:
-			d.acks = join(d.acks, m.Receipt)
+			d.acks = appendReceipt(d.acks, m.Receipt)
 		}
 	}
-	j.messages = slices.DeleteFunc(j.messages[len(o.fails):], func(m Message) bool { return back.behind(&m) })
-	if d.arrange(j); len(j.messages) == 0 {
-		d.drop(j)
+	j.messages = slices.DeleteFunc(j.messages[len(o.fails):], func(m Message) bool { return toRelease.addIfBlocked(&m) })
+	if d.sortJob(j); len(j.messages) == 0 {
+		d.removeJob(j)
 	}
-	d.release(ctx, &back)
+	d.release(ctx, &toRelease)
 	d.unblock(o.failed < len(o.fails))
 }
 
-// unblock notes that messages may have waited for some that are settled now. Unless those have failed, their keys may
-// go on.
+// unblock records that messages may have been waiting for the ones just settled. If those succeeded, the waiting
+// messages are not suspect.
 func (d *dispatcher) unblock(succeeded bool) {
-	if d.sub.OrderedByKey() || d.sub.MaxInFlightPerKey > 0 || d.supply.full {
-		d.supply.add(1)
-		if d.supply.doubt(); succeeded {
-			d.supply.arrived()
+	if d.sub.OrderedByKey() || d.sub.MaxInFlightPerKey > 0 || d.backlog.full {
+		d.backlog.add(1)
+		if d.backlog.invalidate(); succeeded {
+			d.backlog.noteArrival()
 		}
 	}
 }
 
-func (d *dispatcher) acknowledge(ctx context.Context) {
-	for some := range slices.Chunk(d.acks, queue.MaxReceipts) {
-		d.settle(ctx, some, nil)
+func (d *dispatcher) flushAcks(ctx context.Context) {
+	for chunk := range slices.Chunk(d.acks, queue.MaxReceipts) {
+		d.settle(ctx, chunk, nil)
 	}
 	d.acks = nil
 }
 
-// giveBack releases the jobs that are in no call.
-func (d *dispatcher) giveBack(ctx context.Context) {
+// releaseWaiting releases the jobs that are neither claiming nor in a call.
+func (d *dispatcher) releaseWaiting(ctx context.Context) {
 	for _, j := range d.jobs {
-		if j.waits() {
-			d.settle(ctx, receiptsOf(j.messages), untouched())
+		if j.waiting() {
+			d.settle(ctx, receiptsOf(j.messages), undoClaim())
 		}
 	}
-	d.jobs = slices.DeleteFunc(d.jobs, (*job).waits)
+	d.jobs = slices.DeleteFunc(d.jobs, (*job).waiting)
 }
 
-// unsettled are the receipts that are worth another try, by their errors; all if there are none because the call has failed.
-func unsettled(receipts []queue.Receipt, errs []error) (rest []queue.Receipt) {
+// unsettled returns the receipts whose errors are retryable. If errs is empty, the whole request failed, and it returns
+// all receipts.
+func unsettled(receipts []queue.Receipt, errs []error) (retry []queue.Receipt) {
 	for i, r := range receipts {
 		if len(errs) == 0 || errs[i] != nil && queue.Retryable(errs[i]) {
-			rest = append(rest, r)
+			retry = append(retry, r)
 		}
 	}
-	return rest
+	return retry
 }
 
-// settle releases messages, or without how acknowledges them. If that keeps failing they come again when their claims expire.
-func (d *dispatcher) settle(ctx context.Context, receipts []queue.Receipt, how *consume.ReleaseOptions) {
+// settle releases messages in the background, or acks them if opts is nil. If that keeps failing, the messages are
+// redelivered when their claims expire.
+func (d *dispatcher) settle(ctx context.Context, receipts []queue.Receipt, opts *consume.ReleaseOptions) {
 	if len(receipts) == 0 {
 		return
 	}
 	consumer, e := d.consumer, d.topic.event
 	d.spawn(func() func() {
-		pause := queue.Backoff{First: 100 * time.Millisecond, Last: time.Second}
-		for try := 0; try < maxTries && len(receipts) > 0 && (try == 0 || pause.Wait(ctx, try-1, nil) == nil); try++ {
+		backoff := queue.Backoff{First: 100 * time.Millisecond, Last: time.Second}
+		for attempt := 0; attempt < maxAttempts && len(receipts) > 0; attempt++ {
+			if attempt > 0 && backoff.Wait(ctx, attempt-1, nil) != nil {
+				break
+			}
 			var errs []error
-			if how == nil {
+			if opts == nil {
 				errs, _ = consumer.Ack(ctx, e.Topic, e.Subscription, receipts)
 			} else {
-				errs, _ = consumer.Release(ctx, e.Topic, e.Subscription, receipts, *how)
+				errs, _ = consumer.Release(ctx, e.Topic, e.Subscription, receipts, *opts)
 			}
 			receipts = unsettled(receipts, errs)
 		}
 		return func() {
 			if len(receipts) > 0 && !d.gone {
-				d.Logger.Warn("messages of a trigger were not settled, and will come again", "topic", e.Topic, "subscription", e.Subscription)
+				d.Logger.Warn("messages of a trigger were not settled and will be redelivered", "topic", e.Topic, "subscription", e.Subscription)
 			}
-			if d.unblock(how == nil || how.Delay == 0); how != nil {
-				d.released, d.supply.dry, d.due = true, false, earlier(d.due, d.Clock.Millis().Add(how.Delay))
+			if d.unblock(opts == nil || opts.Delay == 0); opts != nil {
+				d.released, d.backlog.empty, d.due = true, false, earlier(d.due, d.Clock.Millis().Add(opts.Delay))
 			}
 		}
 	})
@@ -186,7 +192,7 @@ func (d *dispatcher) settle(ctx context.Context, receipts []queue.Receipt, how *
 
 // extend keeps the claims of all jobs alive.
 func (d *dispatcher) extend(ctx context.Context, now queue.Millis) {
-	consumer, e, hold := d.consumer, d.topic.event, d.hold()
+	consumer, e, hold := d.consumer, d.topic.event, d.claimDuration()
 	for _, j := range d.jobs {
 		if j.extendAt == 0 || now < j.extendAt {
 			continue
@@ -198,7 +204,7 @@ func (d *dispatcher) extend(ctx context.Context, now queue.Millis) {
 			return func() {
 				switch {
 				case len(unsettled(receipts, errs)) > 0:
-					j.extendAt = now.Add(lookEvery)
+					j.extendAt = now.Add(recheckInterval)
 				case !slices.ContainsFunc(errs, func(err error) bool { return err != nil }):
 					j.expires, j.extendAt = now.Add(hold), now.Add(hold/3)
 				case slices.Contains(errs, nil):

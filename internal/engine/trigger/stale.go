@@ -13,14 +13,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// A dispatcher holds messages between their claim and their call: claimed ahead, in a batch window, or behind another batch. They may
-// be purged or expire meanwhile, so they are validated again when their call begins.
+// A dispatcher holds messages between their claim and their call: prefetched, in a batch window, or behind another
+// batch. They may be purged or expire meanwhile, so they are validated again when their call starts.
 
 // expiryMargin is how long before its first message expires a batch window closes.
 const expiryMargin = time.Second
 
-// topicChanges counts this process's writes to the records of topics that have a dispatcher here. A write is counted before it
-// returns, and so before the response to a purge, seek, pause or deletion. Safe for concurrent use.
+// topicChanges counts this process's writes to the records of topics that have a dispatcher here. A write is counted
+// before it returns, and so before the response to a purge, seek, pause or deletion. Safe for concurrent use.
 type topicChanges struct {
 	mu       sync.Mutex // guards counters and their users
 	counters map[string]*changeCounter
@@ -51,8 +51,9 @@ func (c *topicChanges) watch(topic queue.TopicID) (_ *changeCounter, stop func()
 	}
 }
 
-// note counts an op if it writes a topic or a subscription. Its error is ignored, as a failed write may have taken effect.
-func (c *topicChanges) note(op meta.Op) {
+// record counts an op if it writes a topic or a subscription. The outcome does not matter, because a failed write may
+// have taken effect.
+func (c *topicChanges) record(op meta.Op) {
 	var kind meta.Kind
 	switch op := op.(type) {
 	case meta.Put:
@@ -73,7 +74,7 @@ func (c *topicChanges) note(op meta.Op) {
 // outdated reports whether this process has changed the topic since the dispatcher read it.
 func (d *dispatcher) outdated() bool { return d.topic.changes.Load() != d.changesSeen }
 
-// expiry is when the first of some messages passes its time to live or the topic's retention; 0 for never.
+// expiry returns when the first of the messages exceeds its time to live or the topic's retention, or 0 for never.
 func (d *dispatcher) expiry(messages ...Message) (first queue.Millis) {
 	age := d.m.Topic.Config.Retention.Age
 	for i := range messages {
@@ -87,36 +88,37 @@ func (d *dispatcher) expiry(messages ...Message) (first queue.Millis) {
 // isGone reports whether a message has expired or was truncated since it was claimed.
 func (d *dispatcher) isGone(m *Message, now queue.Millis) bool {
 	start := d.m.Topic.Start.At(m.ID.Segment, m.ClaimedFrom.Epoch).Offset
-	if head := d.heads[m.ID.Segment]; head != nil { // retention by size raises only this one
+	if head := d.heads[m.ID.Segment]; head != nil { // retention by size raises only the head's start
 		start = max(start, head.Start)
 	}
 	expiry := d.expiry(*m)
 	return m.ID.Offset < start || expiry != 0 && expiry <= now
 }
 
-// dropStale releases the messages of a job that must no longer be delivered, and reports whether any are left. The next claim drops
-// and counts them as it does any others. They stay hidden for a moment, in case that claim has an older head.
+// dropStale releases the messages of a job that must no longer be delivered, and reports whether any are left. The next
+// claim discards and counts them like any others. They stay hidden briefly, in case that claim uses an older head.
 func (d *dispatcher) dropStale(ctx context.Context, j *job, now queue.Millis) bool {
 	if j.subscription != d.sub.ID { // a seek or purge has given the subscription a new ID
-		d.settle(ctx, receiptsOf(j.messages), untouched())
+		d.settle(ctx, receiptsOf(j.messages), undoClaim())
 		j.messages = nil
 	}
 	var gone []queue.Receipt
 	j.messages = slices.DeleteFunc(j.messages, func(m Message) bool {
 		isGone := d.isGone(&m, now)
 		if isGone {
-			gone = join(gone, m.Receipt)
+			gone = appendReceipt(gone, m.Receipt)
 		}
 		return isGone
 	})
-	d.settle(ctx, gone, &consume.ReleaseOptions{Uncounted: true, HasDelay: true, Delay: lookEvery})
+	d.settle(ctx, gone, &consume.ReleaseOptions{Uncounted: true, HasDelay: true, Delay: recheckInterval})
 	if len(j.messages) == 0 {
-		d.drop(j)
+		d.removeJob(j)
 	}
 	return len(j.messages) > 0
 }
 
-// staleCheck makes the Batch.Stale of some messages. It is safe to call outside the dispatcher's loop.
+// staleCheck returns the Batch.Stale function for the messages. That function is safe to call outside the dispatcher's
+// loop.
 func (d *dispatcher) staleCheck(messages []Message) func() bool {
 	changes, seen, expiry := d.topic.changes, d.changesSeen, d.expiry(messages...)
 	return func() bool { return changes.Load() != seen || expiry != 0 && d.Clock.Millis() >= expiry }

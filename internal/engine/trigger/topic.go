@@ -11,28 +11,29 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// pinned answers for every name with one topic, so that a dispatcher stays with it through a rename, and reads no name.
-type pinned struct {
+// pinnedTopic resolves every name to one topic, so that a dispatcher follows the topic through a rename and reads no
+// name record.
+type pinnedTopic struct {
 	*topics.Service
 	event   Event
 	last    atomic.Pointer[topics.Map]
 	changes *changeCounter
 
 	mu sync.Mutex // guards lastChanges and writes of last
-	// lastChanges is the count of changes from before last was read.
+	// lastChanges is the value of changes just before last was read.
 	lastChanges uint64
 }
 
 // Open implements consume.Topics. The dispatcher keeps the map fresh.
-func (p *pinned) Open(context.Context, string) (*topics.Map, error) { return p.last.Load(), nil }
+func (p *pinnedTopic) Open(context.Context, string) (*topics.Map, error) { return p.last.Load(), nil }
 
 // Reload implements consume.Topics.
-func (p *pinned) Reload(ctx context.Context, _ string) (*topics.Map, error) {
+func (p *pinnedTopic) Reload(ctx context.Context, _ string) (*topics.Map, error) {
 	return p.Refresh(ctx, nil)
 }
 
 // Refresh implements consume.Topics.
-func (p *pinned) Refresh(ctx context.Context, _ *topics.Map) (*topics.Map, error) {
+func (p *pinnedTopic) Refresh(ctx context.Context, _ *topics.Map) (*topics.Map, error) {
 	changes := p.changes.Load()
 	m, err := p.OpenID(ctx, p.event.Topic, p.event.TopicID)
 	p.mu.Lock()
@@ -44,36 +45,36 @@ func (p *pinned) Refresh(ctx context.Context, _ *topics.Map) (*topics.Map, error
 	return m, err
 }
 
-// load reads the topic, and follows what has changed about the subscription and its trigger.
+// load reads the topic, and applies any changes of the subscription and its trigger.
 func (d *dispatcher) load(ctx context.Context) error {
 	began, changes := d.Clock.Millis(), d.topic.changes.Load()
 	m, err := d.topic.Refresh(ctx, nil)
 	if err != nil && !queue.Is(err, queue.KindNotFound) {
 		return err
 	}
-	d.loaded, d.changesSeen = began, changes
+	d.loadedAt, d.changesSeen = began, changes
 	var sub *record.Subscription
 	if err == nil {
 		sub = m.Subscriptions[d.topic.event.Subscription]
 	}
-	old, was := d.sub, d.active
+	old, wasActive := d.sub, d.active
 	if d.gone = sub == nil || sub.Trigger == nil || old != nil && old.Trigger.ID != sub.Trigger.ID; d.gone {
 		d.active = false
 		return nil
 	}
 	if old != nil && (old.ID != sub.ID || !reflect.DeepEqual(d.m.Topic.Start, m.Topic.Start)) {
-		d.giveBack(ctx) // they may have been purged
-		was = false
+		d.releaseWaiting(ctx) // the messages may have been purged
+		wasActive = false
 	}
 	d.m, d.sub, d.active = m, sub, !paused(m, sub)
 	if old == nil || old.Trigger.Modified != sub.Trigger.Modified {
-		d.giveBack(ctx)
-		d.config, d.target, was = sub.Trigger.TriggerConfig, nil, false
+		d.releaseWaiting(ctx)
+		d.config, d.target, wasActive = sub.Trigger.TriggerConfig, nil, false
 		d.consumer = d.Consume.ForDispatcher(d.topic, d.config.BatchSize > 1)
 		d.health = reconfigured(d.health)
 	}
-	if !was {
-		d.supply.doubt()
+	if !wasActive {
+		d.backlog.invalidate()
 	}
 	return nil
 }

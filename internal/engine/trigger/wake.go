@@ -1,6 +1,9 @@
 package trigger
 
 import (
+	"context"
+	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,45 +15,46 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// forgetAfter is how long a Waker knows a topic that its process does not read: it may have been deleted.
+// forgetAfter is how long a Waker remembers a topic that its process no longer reads, and that may have been deleted.
 const forgetAfter = time.Hour
 
-// Waker sends the events of one process. It makes no store call: it hears what the other use cases read and write. Safe for
-// concurrent use.
+// Waker sends the events of one process. It makes no store call, but observes what the other services read and write.
+// It is safe for concurrent use.
 type Waker struct {
 	wake  func(Event)
 	clock queue.Clock
-	// used is set from the first trigger on, so that commits take no lock where there are none.
+	// used is set once a trigger has been seen, so that commits take no lock in a process without triggers.
 	used atomic.Bool
-	// bell tells Run of events and visits.
-	bell    chan struct{}
-	changes topicChanges
+	// workReady tells Run that there are new events or scanned topics.
+	workReady chan struct{}
+	changes   topicChanges
 
-	mu       sync.Mutex // guards what follows, and what that points to
-	topics   map[queue.TopicID]*watched
-	segments map[queue.SegmentID]*watched
+	mu       sync.Mutex // guards the fields below and the values they point to
+	topics   map[queue.TopicID]*watchedTopic
+	segments map[queue.SegmentID]*watchedTopic
 	swept    time.Time
-	// events wait for Run, visits for Tick.
-	events map[Event]struct{}
-	visits map[queue.TopicID]visit
+	// events are queued for Run, and scanned for Tick.
+	events  map[Event]struct{}
+	scanned map[queue.TopicID]scannedTopic
 }
 
-// watched is a topic that has or had triggers.
-type watched struct {
-	m    *topics.Map
-	read time.Time
-	subs []*record.Subscription
-	// stays is when a delayed message is due for which the dispatchers were woken: until then they find others by themselves.
-	stays queue.Millis
-	// settled is when the tick found that a subscription had nothing left.
+// watchedTopic is a topic that has or had triggers.
+type watchedTopic struct {
+	m      *topics.Map
+	readAt time.Time
+	subs   []*record.Subscription
+	// awakeUntil is the due time of a delayed message for which the dispatchers were woken. Until then they find other
+	// delayed messages by themselves.
+	awakeUntil queue.Millis
+	// settled holds, by subscription, when Tick found that no messages were left.
 	settled map[queue.SubscriptionID]queue.Millis
 }
 
-// NewWaker makes a Waker; wake is Hooks.Wake.
+// NewWaker returns a Waker. wake is Hooks.Wake.
 func NewWaker(wake func(Event), clock queue.Clock) *Waker {
 	w := &Waker{
-		wake: wake, clock: clock, bell: make(chan struct{}, 1), topics: make(map[queue.TopicID]*watched),
-		segments: make(map[queue.SegmentID]*watched), events: make(map[Event]struct{}), visits: make(map[queue.TopicID]visit),
+		wake: wake, clock: clock, workReady: make(chan struct{}, 1), topics: make(map[queue.TopicID]*watchedTopic),
+		segments: make(map[queue.SegmentID]*watchedTopic), events: make(map[Event]struct{}), scanned: make(map[queue.TopicID]scannedTopic),
 	}
 	w.changes.counters = make(map[string]*changeCounter)
 	if wake == nil {
@@ -63,14 +67,14 @@ func eventOf(m *topics.Map, sub *record.Subscription) Event {
 	return Event{TopicID: m.ID(), Topic: m.Name, Subscription: sub.Name}
 }
 
-// OnChanged is for topics.Deps.
+// OnChanged wakes the subscription's trigger, if it has one. It implements topics.Deps.Changed.
 func (w *Waker) OnChanged(m *topics.Map, sub *record.Subscription) {
 	if sub.Trigger != nil {
 		w.wake(eventOf(m, sub))
 	}
 }
 
-// OnLoaded is for topics.Deps.
+// OnLoaded records a topic's triggers and segments as read at the given time. It implements topics.Deps.Loaded.
 func (w *Waker) OnLoaded(m *topics.Map, at time.Time) {
 	subs := m.Triggered()
 	if len(subs) == 0 && !w.used.Load() {
@@ -84,27 +88,27 @@ func (w *Waker) OnLoaded(m *topics.Map, at time.Time) {
 	case t == nil && len(subs) == 0:
 		return
 	case t == nil:
-		t = &watched{}
-	case at.Before(t.read) && t.read.Sub(at) < queue.CommitTimeout: // overtaken; further back, the clock was set
+		t = &watchedTopic{}
+	case at.Before(t.readAt) && t.readAt.Sub(at) < queue.CommitTimeout: // an outdated read, unless the clock was set far back
 		return
 	default:
 		w.forget(t)
 	}
-	t.m, t.read, t.subs, w.topics[m.ID()] = m, at, subs, t
+	t.m, t.readAt, t.subs, w.topics[m.ID()] = m, at, subs, t
 	for _, seg := range m.Segments {
 		w.segments[seg.ID] = t
 	}
 	if at.Sub(w.swept) > forgetAfter {
 		w.swept = at
 		for _, old := range w.topics {
-			if at.Sub(old.read) > forgetAfter {
+			if at.Sub(old.readAt) > forgetAfter {
 				w.forget(old)
 			}
 		}
 	}
 }
 
-func (w *Waker) forget(t *watched) {
+func (w *Waker) forget(t *watchedTopic) {
 	delete(w.topics, t.m.ID())
 	for _, seg := range t.m.Segments {
 		delete(w.segments, seg.ID)
@@ -115,36 +119,38 @@ func (w *Waker) forget(t *watched) {
 func (w *Waker) Listener() meta.Listener {
 	return meta.Listener{AfterWrite: func(write meta.Write) {
 		for op := range write.Ops() {
-			w.changes.note(op)
+			w.changes.record(op)
 		}
 		if w.used.Load() {
-			w.hear(write)
+			w.wakeAfter(write)
 		}
 	}}
 }
 
-// mayHaveCommitted counts the refusals that the second copy of an append gets.
-func mayHaveCommitted(err error) bool {
-	return err == nil || queue.Is(err, queue.KindOutcomeUnknown) ||
-		meta.IsConditionFailed(err, meta.ReasonDuplicate) || meta.IsConditionFailed(err, meta.ReasonSequence)
+// mayHaveNewMessages reports whether a write may have added messages that no dispatcher knows of. That includes an
+// append that fails as a duplicate: its earlier attempt may have arrived late, or its process may have stopped before
+// it sent the event.
+func mayHaveNewMessages(write meta.Write) bool {
+	return write.MayHaveCommitted() ||
+		meta.IsConditionFailed(write.Err, meta.ReasonDuplicate) || meta.IsConditionFailed(write.Err, meta.ReasonSequence)
 }
 
-// hear sends the events that a write calls for.
-func (w *Waker) hear(write meta.Write) {
-	if !mayHaveCommitted(write.Err) {
+// wakeAfter sends the events that a write requires.
+func (w *Waker) wakeAfter(write meta.Write) {
+	if !mayHaveNewMessages(write) {
 		return
 	}
 	var events []Event
 	now := w.clock.Millis()
 	w.mu.Lock()
 	for op, result := range write.Ops() {
-		t := w.concerned(op, now)
+		t := w.topicToWake(op, now)
 		if t == nil {
 			continue
 		}
 		head, _ := result.Item.Record.(*record.Head) // nil unless the write succeeded
 		for _, sub := range t.subs {
-			awake := head != nil && holds(head.AwakeUntil[sub.Trigger.ID], now)
+			awake := head != nil && unexpired(head.AwakeUntil[sub.Trigger.ID], now)
 			if e := eventOf(t.m, sub); !awake && !paused(t.m, sub) && !slices.Contains(events, e) {
 				events = append(events, e)
 			}
@@ -156,15 +162,15 @@ func (w *Waker) hear(write meta.Write) {
 	}
 }
 
-// concerned is the topic to which op adds messages that the next tick would be too late for; nil if there is none.
-func (w *Waker) concerned(op meta.Op, now queue.Millis) *watched {
+// topicToWake returns the topic to which op adds messages that cannot wait for the next tick, or nil.
+func (w *Waker) topicToWake(op meta.Op, now queue.Millis) *watchedTopic {
 	switch op := op.(type) {
 	case record.Append:
 		return w.segments[op.Segment]
 	case meta.Put:
-		if entry, ok := op.Record.(*record.Delayed); ok && soon(entry.Visible, now) {
-			if t := w.topics[entry.Topic]; t != nil && !holds(t.stays, now.Add(lookEvery)) {
-				t.stays = entry.Visible
+		if entry, ok := op.Record.(*record.Delayed); ok && beforeNextTick(entry.Visible, now) {
+			if t := w.topics[entry.Topic]; t != nil && !unexpired(t.awakeUntil, now.Add(recheckInterval)) {
+				t.awakeUntil = entry.Visible
 				return t
 			}
 		}
@@ -172,18 +178,91 @@ func (w *Waker) concerned(op meta.Op, now queue.Millis) *watched {
 	return nil
 }
 
-func ring(bell chan struct{}) {
+// notify signals a channel of capacity 1 without blocking.
+func notify(ch chan struct{}) {
 	select {
-	case bell <- struct{}{}:
+	case ch <- struct{}{}:
 	default:
 	}
 }
 
-func rung(bell <-chan struct{}) bool {
+// signaled reports whether ch is closed or holds a signal, which it consumes. It returns false for a nil channel.
+func signaled(ch <-chan struct{}) bool {
 	select {
-	case <-bell:
+	case <-ch:
 		return true
 	default:
 		return false
 	}
+}
+
+// horizon is how far ticks and dispatchers look ahead: to the next tick, which may be a little late.
+const horizon = 65 * time.Second
+
+// beforeNextTick reports whether at is set and comes before the next tick.
+func beforeNextTick(at, now queue.Millis) bool { return at != 0 && at <= now.Add(horizon) }
+
+// unexpired reports whether a mark, lease or cooldown is still in effect. One that ends beyond the horizon was set by a
+// process with a wrong clock, and is ignored.
+func unexpired(until, now queue.Millis) bool { return now < until && beforeNextTick(until, now) }
+
+// scannedTopic is a topic with triggers, and the time at which its next delayed message is due.
+type scannedTopic struct {
+	m    *topics.Map
+	next queue.Millis
+}
+
+// OnScanned queues a topic for the next Tick. Package delay calls it after each scan of a topic.
+func (w *Waker) OnScanned(m *topics.Map, next queue.Millis) {
+	if len(m.Triggered()) == 0 {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.scanned[m.ID()] = scannedTopic{m, next}
+	notify(w.workReady)
+}
+
+// swapSettled replaces the settled times of a topic's subscriptions, and returns the previous ones.
+func (w *Waker) swapSettled(id queue.TopicID, next map[queue.SubscriptionID]queue.Millis) (old map[queue.SubscriptionID]queue.Millis) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if t := w.topics[id]; t != nil {
+		old, t.settled = t.settled, next
+	}
+	return old
+}
+
+// Tick wakes the triggers that have unfinished messages, or delayed messages that are due before the next tick. It
+// covers the topics that package delay has scanned since the last tick. It makes no store call if package messageage
+// found all subscriptions quiet. A trigger whose backlog cannot be read is woken.
+func (s *Service) Tick(ctx context.Context) error {
+	w := s.Waker
+	w.mu.Lock()
+	scanned := maps.Clone(w.scanned)
+	clear(w.scanned)
+	w.mu.Unlock()
+	var errs []error
+	for _, id := range slices.Sorted(maps.Keys(scanned)) {
+		v, now := scanned[id], s.Clock.Millis()
+		known, settled := w.swapSettled(id, nil), make(map[queue.SubscriptionID]queue.Millis)
+		for _, sub := range v.m.Triggered() {
+			switch since, wasSettled := known[sub.ID]; {
+			case paused(v.m, sub):
+			case beforeNextTick(v.next, now):
+				w.OnChanged(v.m, sub)
+			case wasSettled && s.Quiet(sub.ID, since):
+				settled[sub.ID] = since
+			default:
+				b, err := s.Consume.TotalBacklog(ctx, v.m, sub)
+				if errs = append(errs, err); b.Settled {
+					settled[sub.ID] = now
+				} else {
+					w.OnChanged(v.m, sub)
+				}
+			}
+		}
+		w.swapSettled(id, settled)
+	}
+	return errors.Join(errs...)
 }

@@ -1,0 +1,169 @@
+package trigger
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Config is the configuration of a trigger. Zero fields take their defaults.
+type Config = record.TriggerConfig
+
+// Trigger is a trigger as the API shows it. Secret is always empty.
+type Trigger struct {
+	Topic, Subscription string
+	Config
+	HasSecret bool
+	// Paused is set if the subscription or its topic is paused, or the trigger is Suspended. Suspended is set if the
+	// topic was renamed out of the scope of the token that set the trigger.
+	Paused, Suspended bool
+	Created, Modified queue.Millis
+	Health            Health
+}
+
+// Health describes a trigger's recent calls. LastSuccess may be a minute out of date, and the other fields a few
+// seconds. Failures includes rejections, and RetryAt includes a Retry-After.
+type Health struct {
+	record.TriggerHealth
+	// Lag is how long the oldest deliverable message has waited.
+	Lag time.Duration
+}
+
+// Event requests a dispatcher for a trigger. It may be lost or duplicated.
+type Event struct {
+	TopicID queue.TopicID `json:"topic_id"`
+	// Topic is a current or former name of the topic.
+	Topic        string `json:"topic"`
+	Subscription string `json:"subscription"`
+}
+
+// Target handles batches. Safe for concurrent use.
+type Target interface {
+	// Deliver must return when ctx ends. The deadline of ctx is the trigger's Timeout.
+	Deliver(ctx context.Context, b Batch) Result
+}
+
+// Batch holds the messages of one call to a target.
+type Batch struct {
+	Topic, Subscription string
+	// TopicID stays the same when the topic is renamed or restored.
+	TopicID queue.TopicID
+	// Ordered is set if the subscription keeps the messages of each key in order.
+	Ordered bool
+	// Hops is the highest Hops of the Messages.
+	Hops     int
+	Messages []Message
+	// Stale, unless nil, reports whether messages may have been purged, paused or expired since Deliver began. A target
+	// that needs several requests for the batch checks it between them.
+	Stale func() bool
+}
+
+// Message is a message of a batch.
+type Message struct {
+	wire.Delivered
+	// Reference replaces a body that is too large. On embedded storage its URL is only a path.
+	Reference *wire.Reference
+	// Hops is the queue.HeaderHops value for messages that the handler derives from this one: one more than this
+	// message's own.
+	Hops int
+	// FirstDelivered and ClaimedFrom are as in a consume.Delivery.
+	FirstDelivered queue.Millis
+	ClaimedFrom    *record.Segment
+
+	// retainedFrom is the time from which the topic's retention counts. rank orders the messages of a job, and is 0
+	// unless the message is suspect.
+	retainedFrom queue.Millis
+	rank         uint64
+}
+
+// Result is the outcome of delivering a batch. The zero value acknowledges all messages.
+type Result struct {
+	// Err fails all messages. Its text appears in the health and in dead letters, so it must contain no secret or
+	// payload.
+	Err error
+	// Failed are the indexes of the messages that failed, if Err is nil.
+	Failed []int
+	// Throttled, with Err, says that no handler ran: the delivery does not count towards max_deliveries.
+	Throttled bool
+	// Rejected, with Err, says that the target works and blames the messages, as a webhook does with status 400.
+	Rejected bool
+	// Unsent is the number of messages at the end of the batch that no handler has seen. They are also in Failed,
+	// unless Err is set, and their delivery does not count towards max_deliveries.
+	Unsent int
+	// RetryAfter is the minimum delay before the failed messages are redelivered.
+	RetryAfter time.Duration
+	// Overloaded says that RetryAfter applies to all calls of the trigger.
+	Overloaded bool
+}
+
+// Call describes a finished call to a target, for metrics.
+type Call struct {
+	Topic, Subscription string
+	Messages, Failed    int
+	Duration            time.Duration
+}
+
+// Hooks connect triggers to the process that they run in. All are optional.
+type Hooks struct {
+	// Target creates the target for a config. It is called for each dispatcher and after each change of the config. An
+	// error counts as a throttled call.
+	Target func(Config) (Target, error)
+	// Check lets Put reject a config. The config already has its defaults and its secret.
+	Check func(context.Context, Config) error
+	// Wake arranges for some process to call Dispatch. It is called during commits, so it should defer the work until
+	// the response has been sent. If Wake is nil, events go to Run.
+	Wake func(Event)
+	// OnCall is called after each call to a target.
+	OnCall func(Call)
+	// StopGrace is how long calls may continue after Run's context ends. The default is 3 s. Run then allows the same
+	// time again for settling them.
+	StopGrace time.Duration
+}
+
+// Limits of a Config.
+const (
+	// MaxTimeout leaves a dispatcher on Lambda one minute in which to start calls.
+	MaxTimeout     = 14 * time.Minute
+	MaxBatchWindow = 5 * time.Minute
+	MaxConcurrency = 1000
+	MaxMaxHops     = 1000
+	// maxTargetBytes bounds target and secret together. It is small because every process that uses the topic reads
+	// them.
+	maxTargetBytes = 4096
+)
+
+// MaxRetryAfter bounds Result.RetryAfter.
+const MaxRetryAfter = time.Hour
+
+// Normalize fills in a config's defaults and validates it. Errors are of KindInvalid.
+func Normalize(c Config) (Config, error) {
+	targets, size := 0, len(c.Secret)
+	for _, target := range []string{c.Function, c.URL, c.Command} {
+		if size += len(target); target != "" {
+			targets++
+		}
+	}
+	switch {
+	case targets != 1:
+		return c, queue.Invalid("target", nil, "must be exactly one of lambda, webhook and command")
+	case size > maxTargetBytes:
+		return c, queue.Invalid("target", maxTargetBytes, "is longer than %d bytes", maxTargetBytes)
+	case c.Secret != "" && c.URL == "":
+		return c, queue.Invalid("secret", nil, "is only for webhooks")
+	case c.Function != "":
+		c.BatchSize = cmp.Or(c.BatchSize, 10)
+	}
+	c.BatchSize, c.Concurrency, c.MaxHops = cmp.Or(c.BatchSize, 1), cmp.Or(c.Concurrency, 10), cmp.Or(c.MaxHops, 16)
+	c.BatchWindow, c.Timeout = c.BatchWindow.Round(time.Millisecond), cmp.Or(c.Timeout, 30*time.Second).Round(time.Millisecond)
+	return c, cmp.Or(
+		queue.Whole("batch_size", c.BatchSize, 1, queue.MaxClaimMessages),
+		queue.Within("batch_window", c.BatchWindow, 0, MaxBatchWindow),
+		queue.Whole("concurrency", c.Concurrency, 1, MaxConcurrency),
+		queue.Within("timeout", c.Timeout, time.Second, MaxTimeout),
+		queue.Whole("max_hops", c.MaxHops, 1, MaxMaxHops),
+	)
+}
