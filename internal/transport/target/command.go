@@ -10,9 +10,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Command runs a program for a batch. If answer is nil, the batch has one message, and input is its body or its reference.
-// Otherwise input is an event.
-type Command func(ctx context.Context, b *trigger.Batch, input io.Reader, answer io.Writer) error
+// Command runs a program for a batch. If response is nil, the batch has one message, and input is its body or its
+// reference. Otherwise input is an SQS event, and the program's output goes to response.
+type Command func(ctx context.Context, b *trigger.Batch, input io.Reader, response io.Writer) error
 
 type command struct {
 	o       *Options
@@ -38,9 +38,9 @@ func (c *command) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 			case response.overflowed: // the command may have ignored the broken pipe, or died of it
 				return trigger.Result{Err: errResponseTooLarge}
 			case err != nil:
-				return trigger.Result{Err: plain(ctx, err)}
+				return trigger.Result{Err: sanitize(ctx, err)}
 			}
-			return e.judge(response.data)
+			return e.parseResponse(response.data)
 		})
 	}
 	m := &b.Messages[0]
@@ -49,12 +49,12 @@ func (c *command) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 		input = c.o.reference(m)
 	}
 	if err := c.run(ctx, &b, bytes.NewReader(input), nil); err != nil {
-		return trigger.Result{Err: plain(ctx, err)}
+		return trigger.Result{Err: sanitize(ctx, err)}
 	}
 	return trigger.Result{}
 }
 
-// output is a response of bounded size.
+// output collects a command's response, up to invoke.MaxBytes.
 type output struct {
 	data       []byte
 	overflowed bool

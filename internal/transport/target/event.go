@@ -16,7 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-type rec struct {
+type eventRecord struct {
 	MessageID         string               `json:"messageId"`
 	ReceiptHandle     string               `json:"receiptHandle"`
 	Body              string               `json:"body"`
@@ -29,7 +29,8 @@ type rec struct {
 	Region            string               `json:"awsRegion"`
 }
 
-// systemAttributes also say how the body is encoded: unlike a message attribute, no producer can set that.
+// systemAttributes are SQS's system attributes. They also say how the body is encoded, because no producer can set
+// them, unlike message attributes.
 type systemAttributes struct {
 	Attempt      uint32 `json:"ApproximateReceiveCount,string"`
 	Sent         int64  `json:"SentTimestamp,string"`
@@ -55,19 +56,20 @@ type attribute struct {
 const (
 	eventStart = `{"Records":[`
 	eventEnd   = `]}`
-	// sqsSubscription is that of a queue of the SQS API, whose senders were told other ids.
+	// sqsSubscription is the subscription of a queue of the SQS API. Senders to such a queue receive message IDs in
+	// SQS's format, so events must use those too.
 	sqsSubscription = "sqs"
 )
 
-// event is one call's part of a batch.
+// event is a batch, or the part of it that fits into one call, in the JSON format that SQS sends to Lambda functions.
 type event struct {
 	json []byte
-	// ids are the messageIds of its records, which were rendered from messages.
+	// ids holds the messageId of each record. The records were rendered from messages.
 	ids      []string
 	messages []trigger.Message
 }
 
-// event renders as many messages as fit into a call, and at least one, beginning with b.Messages[from].
+// event renders as many messages as fit into one call, and at least one, starting with b.Messages[from].
 func (o *Options) event(b *trigger.Batch, from int) event {
 	e := event{json: []byte(eventStart)}
 	for i := from; i < len(b.Messages); i++ {
@@ -79,9 +81,9 @@ func (o *Options) event(b *trigger.Batch, from int) event {
 		if m.Reference != nil {
 			text, encoding = string(o.reference(m)), "reference"
 		}
-		encoded := r.with(text, encoding)
+		encoded := r.encodeWithBody(text, encoding)
 		if len(eventStart)+len(encoded)+len(eventEnd) > invoke.MaxBytes { // JSON takes six bytes for a control character
-			encoded = r.with(inBase64(body))
+			encoded = r.encodeWithBody(inBase64(body))
 		}
 		if i > from {
 			if len(e.json)+1+len(encoded)+len(eventEnd) > invoke.MaxBytes {
@@ -95,11 +97,11 @@ func (o *Options) event(b *trigger.Batch, from int) event {
 	return e
 }
 
-// record has all but the body and the message attributes.
-func (o *Options) record(b *trigger.Batch, m *trigger.Message) *rec {
+// record returns a message's record, without the body and the message attributes.
+func (o *Options) record(b *trigger.Batch, m *trigger.Message) *eventRecord {
 	region, account := cmp.Or(o.Region, "us-east-1"), cmp.Or(o.Account, "000000000000")
 	sender, _ := m.Headers.Get(sqsmsg.HeaderSender)
-	r := &rec{
+	r := &eventRecord{
 		MessageID: m.ID.String(), ReceiptHandle: m.Receipt.String(), MessageAttributes: make(map[string]attribute),
 		EventSource: "aws:sqs", EventSourceARN: "arn:aws:sqs:" + region + ":" + account + ":" + b.Topic, Region: region,
 		Attributes: systemAttributes{
@@ -119,8 +121,9 @@ func (o *Options) record(b *trigger.Batch, m *trigger.Message) *rec {
 	return r
 }
 
-// setAttributes adds Spillway's headers to what SQS clients see: the handler of dead letters needs their reason.
-func (r *rec) setAttributes(all []sqsmsg.Attribute, m *trigger.Message) {
+// setAttributes sets the attributes that SQS clients see, plus Spillway's own headers: a handler of dead letters needs
+// their reason.
+func (r *eventRecord) setAttributes(all []sqsmsg.Attribute, m *trigger.Message) {
 	set := func(name, value string) {
 		all = slices.DeleteFunc(all, func(a sqsmsg.Attribute) bool { return a.Name == name })
 		all = append(all, sqsmsg.Attribute{Name: name, Type: sqsmsg.TypeString, Value: []byte(value)})
@@ -142,7 +145,7 @@ func (r *rec) setAttributes(all []sqsmsg.Attribute, m *trigger.Message) {
 	}
 }
 
-func (r *rec) with(body, encoding string) []byte {
+func (r *eventRecord) encodeWithBody(body, encoding string) []byte {
 	r.Body, r.MD5OfBody, r.Attributes.BodyEncoding = body, string(sqsmsg.AppendMD5(nil, []byte(body))), encoding
 	return marshal(r)
 }
@@ -166,11 +169,11 @@ func inBase64(b []byte) (text, encoding string) {
 	return base64.StdEncoding.EncodeToString(b), "base64"
 }
 
-// marshal leaves markup as it is, which json.Marshal makes several times as long.
+// marshal encodes v without HTML escaping, with which json.Marshal makes markup several times as long.
 func marshal(v any) []byte {
 	var out bytes.Buffer
 	e := json.NewEncoder(&out)
 	e.SetEscapeHTML(false)
-	_ = e.Encode(v) // of texts and numbers
+	_ = e.Encode(v) // strings and numbers always encode
 	return bytes.TrimSpace(out.Bytes())
 }

@@ -41,7 +41,7 @@ func records[T any](t *testing.T, e event) []T {
 	return out["Records"]
 }
 
-func TestEventIsThatOfSQS(t *testing.T) {
+func TestEventMatchesTheSQSFormat(t *testing.T) {
 	b := batchOf("hello")
 	m := &b.Messages[0]
 	headers, _ := sqsmsg.Encode([]sqsmsg.Attribute{{Name: "raw", Type: "Binary", Value: []byte{0xff}}}, nil)
@@ -59,29 +59,29 @@ func TestEventIsThatOfSQS(t *testing.T) {
 		"eventSource":"aws:sqs","eventSourceARN":"arn:aws:sqs:eu-west-1:123456789012:orders","awsRegion":"eu-west-1"}]}`)}
 	o := &Options{Region: "eu-west-1", Account: "123456789012"}
 	if got := o.event(&b, 0); !reflect.DeepEqual(records[any](t, got), records[any](t, want)) {
-		t.Errorf("%s", got.json)
+		t.Errorf("got  %s\nwant %s", got.json, want.json)
 	}
 	b.Subscription = "sqs"
 	if got := o.event(&b, 0).ids[0]; got != string(sqsmsg.Identity{ID: m.ID}.AppendMessageID(nil)) {
-		t.Errorf("the sender was not told %s", got)
+		t.Errorf("got messageId %s, want the one that SendMessage returns", got)
 	}
 }
 
-func TestBodiesSurvive(t *testing.T) {
+func TestBodiesAreEncodedWithoutLoss(t *testing.T) {
 	for body, encoding := range map[string]string{"": "", "ä\x00\"<\u2028": "", "\xff": "base64", strings.Repeat("\x01", 1<<20): "base64"} {
 		e := new(Options).event(new(batchOf(body)), 0)
 		if encoding != "" {
 			body = base64.StdEncoding.EncodeToString([]byte(body))
 		}
-		if r := records[rec](t, e)[0]; r.Body != body || r.Attributes.BodyEncoding != encoding || len(e.json) > invoke.MaxBytes {
-			t.Errorf("%.20q: %.300s", body, e.json)
+		if r := records[eventRecord](t, e)[0]; r.Body != body || r.Attributes.BodyEncoding != encoding || len(e.json) > invoke.MaxBytes {
+			t.Errorf("got event %.300s, want body %.20q with encoding %q within the size limit", e.json, body, encoding)
 		}
 	}
 }
 
-func TestAnswers(t *testing.T) {
+func TestResponsesAreParsedForFailures(t *testing.T) {
 	failures := func(list string) string { return `{"batchItemFailures":` + list + `}` }
-	for want, answers := range map[string][]string{
+	for want, responses := range map[string][]string{
 		"[]":    {"", "null", "{}", "ok", `"ok"`, "7", "[1]", `{"statusCode":500}`, failures("null"), failures("[]"), "{done}", "{}\n{}\n"},
 		"[1]":   {failures(`[{"itemIdentifier":"b"},{"itemIdentifier":"b"}]`), "\ufeff" + `{"BatchItemFailures":[{"ItemIdentifier":"b"}]}` + "\r\n"},
 		"[0 2]": {failures(`[{"itemIdentifier":"a"}]`)},
@@ -96,9 +96,9 @@ func TestAnswers(t *testing.T) {
 			`{"batchItemFailures":[{"itemIdent`, `{"batchIt`, `{"handled":2,`,
 		},
 	} {
-		for _, answer := range answers {
-			if got := outcome(event{ids: []string{"a", "b", "a"}}.judge([]byte(answer))); got != want {
-				t.Errorf("%s: %s fail, want %s", answer, got, want)
+		for _, response := range responses {
+			if got := outcome(event{ids: []string{"a", "b", "a"}}.parseResponse([]byte(response))); got != want {
+				t.Errorf("%s: got failures %s, want %s", response, got, want)
 			}
 		}
 	}
@@ -130,18 +130,18 @@ func TestLargeBatchTakesSeveralCalls(t *testing.T) {
 		calls := 0
 		got := new(Options).deliver(&b, func(e event) trigger.Result {
 			if len(e.json) > invoke.MaxBytes || e.ids[0] != b.Messages[2*calls].ID.String() {
-				t.Errorf("call %d: %d bytes of %v", calls, len(e.json), e.ids)
+				t.Errorf("call %d: got %d bytes with IDs %v, want the next messages within the size limit", calls, len(e.json), e.ids)
 			}
 			calls++
 			return row.results[calls-1]
 		})
 		if outcome(got) != want {
-			t.Errorf("%s fail, want %s", outcome(got), want)
+			t.Errorf("got failures %s, want %s", outcome(got), want)
 		}
 	}
 }
 
-func TestUnsentPartOfALargeBatch(t *testing.T) {
+func TestUnsentPartOfALargeBatchIsReported(t *testing.T) {
 	down := errors.New("down")
 	overloaded := trigger.Result{Err: down, Throttled: true, Overloaded: true, RetryAfter: time.Minute}
 	for name, row := range map[string]struct {
@@ -162,7 +162,7 @@ func TestUnsentPartOfALargeBatch(t *testing.T) {
 			return row.results[calls-1]
 		})
 		if fmt.Sprint(got) != fmt.Sprint(row.want) {
-			t.Errorf("%s: %+v, want %+v", name, got, row.want)
+			t.Errorf("%s: got %+v, want %+v", name, got, row.want)
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 )
 
-// blame names how the dispatcher is to treat a failed call.
+// blame returns how the dispatcher will treat a failed call.
 func blame(r trigger.Result) string {
 	switch {
 	case r.Err == nil:
@@ -31,7 +31,7 @@ func blame(r trigger.Result) string {
 }
 
 func TestWebhookStatusAssignsBlame(t *testing.T) {
-	post := receiver(t, func(w http.ResponseWriter, r *http.Request) {
+	post := startWebhook(t, func(w http.ResponseWriter, r *http.Request) {
 		status, _ := strconv.Atoi(r.URL.Path[1:])
 		w.Header().Set("Retry-After", r.URL.RawQuery)
 		w.WriteHeader(status)
@@ -44,7 +44,7 @@ func TestWebhookStatusAssignsBlame(t *testing.T) {
 	} {
 		for path := range strings.FieldsSeq(paths) {
 			if got := blame(post("/"+path, batchOf("a"))); got != want {
-				t.Errorf("%s: %s, want %s", path, got, want)
+				t.Errorf("%s: got %s, want %s", path, got, want)
 			}
 		}
 	}
@@ -55,16 +55,16 @@ func TestOversizedResponseFailsTheCall(t *testing.T) {
 		_, _ = io.WriteString(w, strings.Repeat(" ", invoke.MaxBytes))
 		_, _ = io.WriteString(w, secondFails)
 	}
-	post := receiver(t, func(w http.ResponseWriter, _ *http.Request) { write(w) })
+	post := startWebhook(t, func(w http.ResponseWriter, _ *http.Request) { write(w) })
 	if got := post("", batchOf("a", "b")); got.Err == nil {
-		t.Errorf("webhook: %+v", got)
+		t.Errorf("webhook: got %+v, want an error", got)
 	}
 	targets := New(Options{Commands: map[string]Command{"c": func(_ context.Context, _ *trigger.Batch, _ io.Reader, out io.Writer) error {
 		write(out)
 		return nil
 	}}})
 	if got := deliverTo(t, targets, trigger.Config{Command: "c", BatchSize: 2}, batchOf("a", "b")); got.Err == nil {
-		t.Errorf("command: %+v", got)
+		t.Errorf("command: got %+v, want an error", got)
 	}
 }
 
@@ -80,7 +80,7 @@ func TestLambdaErrorsBeforeTheHandlerUseNoDelivery(t *testing.T) {
 			code, name, _ := strings.Cut(refusal, "-")
 			status, _ := strconv.Atoi(code)
 			if got := blame(invokeFailure(t.Context(), &invoke.Refusal{Status: status, Type: name + "Exception"})); got != want {
-				t.Errorf("%s: %s, want %s", refusal, got, want)
+				t.Errorf("%s: got %s, want %s", refusal, got, want)
 			}
 		}
 	}
@@ -92,12 +92,12 @@ func TestLambdaErrorsBeforeTheHandlerUseNoDelivery(t *testing.T) {
 		&invoke.FunctionError{Type: "KeyError"}: "target",
 	} {
 		if got := blame(invokeFailure(t.Context(), err)); got != want {
-			t.Errorf("%v: %s, want %s", err, got, want)
+			t.Errorf("%v: got %s, want %s", err, got, want)
 		}
 	}
 }
 
-func TestWebhookID(t *testing.T) {
+func TestWebhookIDIsStableOnlyAcrossRetries(t *testing.T) {
 	id := func(change func(b *trigger.Batch, m *trigger.Message)) string {
 		b := batchOf("a", "b")
 		change(&b, &b.Messages[0])
@@ -112,7 +112,7 @@ func TestWebhookID(t *testing.T) {
 		"retry in another order":    {func(b *trigger.Batch, m *trigger.Message) { *m, b.Messages[1] = b.Messages[1], *m }, true},
 		"renamed topic":             {func(b *trigger.Batch, _ *trigger.Message) { b.Topic = "sales" }, true},
 		"compacted":                 {func(_ *trigger.Batch, m *trigger.Message) { m.Record, m.BodyPos = 7, 99 }, true},
-		"fork, or topic made again": {func(b *trigger.Batch, _ *trigger.Message) { b.TopicID = "other" }, false},
+		"fork, or recreated topic":  {func(b *trigger.Batch, _ *trigger.Message) { b.TopicID = "other" }, false},
 		"same body after a restore": {func(_ *trigger.Batch, m *trigger.Message) { m.Created++ }, false},
 		"same time, another body":   {func(_ *trigger.Batch, m *trigger.Message) { m.Body = []byte("c") }, false},
 		"same time, another key":    {func(_ *trigger.Batch, m *trigger.Message) { m.Key = []byte("k") }, false},
@@ -122,7 +122,7 @@ func TestWebhookID(t *testing.T) {
 		"part of the original batch": {func(b *trigger.Batch, _ *trigger.Message) { b.Messages = b.Messages[:1] }, false},
 	} {
 		if same := id(row.change) == original; same != row.same {
-			t.Errorf("%s: same ID is %v", name, same)
+			t.Errorf("%s: same ID: got %v, want %v", name, same, row.same)
 		}
 	}
 }

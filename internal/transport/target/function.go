@@ -21,8 +21,8 @@ const dryRunTimeout = 10 * time.Second
 
 var (
 	functionName = regexp.MustCompile(`^((arn:aws[a-z-]*:lambda:[a-z0-9-]+:)?\d{12}:function:)?[\w-]+(:[\w$.-]+)?$`)
-	// caller finds who was refused in Lambda's message, which saves a call of STS.
-	caller = regexp.MustCompile(`arn:(aws[a-z-]*):(?:sts|iam)::(\d{12}):(assumed-role/[\w+=,.@-]+|user/[\w+=,.@/-]+)`)
+	// callerARN finds the denied principal in Lambda's error message, which saves a request to STS.
+	callerARN = regexp.MustCompile(`arn:(aws[a-z-]*):(?:sts|iam)::(\d{12}):(assumed-role/[\w+=,.@-]+|user/[\w+=,.@/-]+)`)
 )
 
 type function struct {
@@ -44,7 +44,7 @@ func (t *Targets) function(c trigger.Config) (trigger.Target, error) {
 	}
 	f := &function{t.o, lambda, c.Function}
 	if f.o.Region = cmp.Or(f.o.Region, lambda.Region(f.name)); f.o.Region == "" {
-		return nil, queue.Invalid("function", nil, "its region is not known: give its ARN, or start the server with AWS_REGION")
+		return nil, queue.Invalid("function", nil, "its region is not known: use its ARN, or start the server with AWS_REGION")
 	}
 	return f, nil
 }
@@ -52,16 +52,17 @@ func (t *Targets) function(c trigger.Config) (trigger.Target, error) {
 // Deliver implements trigger.Target.
 func (f *function) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 	return f.o.deliver(&b, func(e event) trigger.Result {
-		answer, err := f.lambda.Call(ctx, f.name, e.json)
+		response, err := f.lambda.Call(ctx, f.name, e.json)
 		if err == nil {
-			return e.judge(answer)
+			return e.parseResponse(response)
 		}
 		return invokeFailure(ctx, err)
 	})
 }
 
-// invokeFailure classifies an error of Invoke. The delivery counts only if the handler may have run, or if Lambda will never accept
-// this event. Lambda's other errors concern the function's state, network, keys or quotas, and come with nearly any status.
+// invokeFailure classifies an error of Invoke. The delivery counts only if the handler may have run, or if Lambda will
+// never accept this event. Lambda's other errors concern the function's state, network, keys or quotas, and can have
+// almost any status.
 func invokeFailure(ctx context.Context, err error) trigger.Result {
 	if refusal, ok := errors.AsType[*invoke.Refusal](err); ok {
 		badEvent := refusal.Status == http.StatusRequestEntityTooLarge || refusal.Type == "InvalidRequestContentException"
@@ -69,10 +70,10 @@ func invokeFailure(ctx context.Context, err error) trigger.Result {
 	}
 	network, ok := errors.AsType[*net.OpError](err)
 	notSent := ok && network.Op == "dial" || errors.Is(err, invoke.ErrNoCredentials)
-	return trigger.Result{Err: plain(ctx, err), Throttled: notSent}
+	return trigger.Result{Err: sanitize(ctx, err), Throttled: notSent}
 }
 
-// statusOf is 0 unless Lambda has refused a call.
+// statusOf returns the HTTP status with which Lambda rejected a request, or 0 for other errors.
 func statusOf(err error) int {
 	if refusal, ok := errors.AsType[*invoke.Refusal](err); ok {
 		return refusal.Status
@@ -88,18 +89,20 @@ func (f *function) dryRun(ctx context.Context) error {
 	if err == nil || status == http.StatusTooManyRequests || status == http.StatusConflict { // busy, or still being created
 		return nil
 	}
-	if who := caller.FindStringSubmatch(err.Error()); who != nil && status == http.StatusForbidden {
+	if who := callerARN.FindStringSubmatch(err.Error()); who != nil && status == http.StatusForbidden {
 		principal := "arn:" + who[1] + ":iam::" + who[2] + ":" + strings.TrimPrefix(who[3], "assumed-")
-		return queue.Invalid("function", nil, "the server may not invoke it. Grant the right, and try again: %s", f.grant(principal))
+		return queue.Invalid("function", nil, "the server may not invoke it. Grant the right, and try again: %s", f.grantCommand(principal))
 	}
 	if status/100 == 4 || errors.Is(err, invoke.ErrNoCredentials) {
 		return queue.Invalid("function", nil, "the dry run failed: %v", err)
 	}
-	return &queue.Error{Kind: queue.KindUnavailable, Message: fmt.Sprintf("the dry run of the function failed: %v", plain(ctx, err))}
+	return &queue.Error{Kind: queue.KindUnavailable, Message: fmt.Sprintf("the dry run of the function failed: %v", sanitize(ctx, err))}
 }
 
-// grant changes the function's policy and not the role, which belongs to a stack.
-func (f *function) grant(principal string) string {
-	return fmt.Sprintf("aws lambda add-permission --region %s --function-name '%s' --statement-id spillway-%08x --action lambda:InvokeFunction --principal %s",
+// grantCommand returns the command that lets principal invoke the function. It changes the function's policy rather
+// than the role, which a stack manages.
+func (f *function) grantCommand(principal string) string {
+	return fmt.Sprintf("aws lambda add-permission --region %s --function-name '%s' --statement-id spillway-%08x "+
+		"--action lambda:InvokeFunction --principal %s",
 		f.lambda.Region(f.name), f.name, crc32.ChecksumIEEE([]byte(principal)), principal)
 }

@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// ParseNetworks reads Options.Allow: addresses, networks such as 10.0.0.0/8, and "localhost". Empty words are skipped.
+// ParseNetworks parses values for Options.Allow: addresses, networks such as 10.0.0.0/8, and "localhost". Empty strings
+// are skipped.
 func ParseNetworks(words []string) (networks []netip.Prefix, _ error) {
 	for _, word := range words {
 		word = strings.ToLower(strings.TrimSpace(word))
@@ -37,8 +38,8 @@ func prefixes(list string) (networks []netip.Prefix) {
 }
 
 var (
-	// An address is public if it is global and not reserved. 168.63.129.16 is the host of a machine in Azure; the metadata
-	// services of the clouds are in the other ranges.
+	// An address is public if it is global and not reserved. 168.63.129.16 is the host of an Azure virtual machine. The
+	// metadata services of the clouds are in the other reserved ranges.
 	global   = prefixes("0.0.0.0/0 2000::/3")
 	reserved = prefixes(`0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 168.63.129.16/32 169.254.0.0/16 172.16.0.0/12
 		192.0.0.0/24 192.0.2.0/24 192.88.99.0/24 192.168.0.0/16 198.18.0.0/15 198.51.100.0/24 203.0.113.0/24 224.0.0.0/3
@@ -52,7 +53,7 @@ func within(networks []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// guard decides which addresses webhooks reach.
+// guard decides which addresses webhooks may connect to.
 type guard struct {
 	allow []netip.Prefix
 	tls   bool
@@ -73,8 +74,8 @@ func (g guard) check(a netip.Addr) error {
 	return nil
 }
 
-// transport checks each address just before it connects, so it does not matter what a name resolved to earlier. It uses no
-// proxy, which would do the dialling itself.
+// transport returns a transport that checks each address just before it connects, so it does not matter what a name
+// resolved to earlier. It uses no proxy, because a proxy would resolve and dial the address itself.
 func (g guard) transport() *http.Transport {
 	dialer := &net.Dialer{Timeout: 10 * time.Second, Control: func(_, address string, _ syscall.RawConn) error {
 		to, err := netip.ParseAddrPort(address)

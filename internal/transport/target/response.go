@@ -48,8 +48,8 @@ func (o *Options) deliver(b *trigger.Batch, call func(event) trigger.Result) tri
 	return all
 }
 
-// checkUnreported validates a response in which no batchItemFailures were found. It fails if the handler seems to have meant to
-// report some, because acknowledging would lose those messages.
+// checkUnreported validates a response in which no batchItemFailures were found. It fails if the handler appears to
+// have tried to report some, because acknowledging would lose those messages.
 func checkUnreported(response []byte) error {
 	if mentionsFailures.Match(bytes.ReplaceAll(response, []byte{0}, nil)) { // UTF-16, which PowerShell writes, has NUL bytes
 		return errors.New("the response mentions batchItemFailures, but is not one JSON object with that field; a command must log to standard error")
@@ -61,8 +61,8 @@ func checkUnreported(response []byte) error {
 	return nil
 }
 
-// judge finds the failed messages in the response of a handler that has succeeded.
-func (e event) judge(response []byte) trigger.Result {
+// parseResponse finds the failed messages in the response of a handler that has succeeded.
+func (e event) parseResponse(response []byte) trigger.Result {
 	response = bytes.TrimPrefix(response, []byte("\ufeff"))
 	var report struct{ BatchItemFailures json.RawMessage }
 	if json.Unmarshal(response, &report) != nil || report.BatchItemFailures == nil {
@@ -72,7 +72,7 @@ func (e event) judge(response []byte) trigger.Result {
 	if json.Unmarshal(report.BatchItemFailures, &failures) != nil {
 		return trigger.Result{Err: errors.New(`batchItemFailures is not a list of {"itemIdentifier": messageId}`)}
 	}
-	index := make(map[string][]int, len(e.ids)) // in SQS, dead letters of one message share its id
+	index := make(map[string][]int, len(e.ids)) // in an SQS queue, dead letters of one message share its ID
 	for i, id := range e.ids {
 		index[id] = append(index[id], i)
 	}
@@ -80,7 +80,7 @@ func (e event) judge(response []byte) trigger.Result {
 	for _, f := range failures {
 		at, known := index[f.ItemIdentifier]
 		if !known {
-			return trigger.Result{Err: errors.New("an itemIdentifier in batchItemFailures is missing, or is no messageId of the event")}
+			return trigger.Result{Err: errors.New("an itemIdentifier in batchItemFailures is missing, or is not a messageId of the event")}
 		}
 		failed = append(failed, at...)
 	}

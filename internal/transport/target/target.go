@@ -1,11 +1,14 @@
-// Package target delivers the batches of triggers to Lambda functions, webhooks and commands.
+// Package target delivers the batches of triggers to Lambda functions, webhooks and commands. A batch is sent as an
+// event in the JSON format that SQS uses for Lambda functions, and the handler's response may name failed messages.
 //
-// Vocabulary: an event is a batch in the JSON that SQS sends to functions; a response is what a handler returns for it.
+// Invariants:
+//   - A trigger can reach only the private networks and the commands that Options list. This is checked on each
+//     delivery.
+//   - Errors contain no secret, no URL, and no part of a message or a response, because they are logged and shown to
+//     users.
 //
-// Invariants: whoever configures a trigger reaches only the private networks and the commands that Options name, and that is
-// checked at each delivery. Errors contain no secret, no URL and nothing of a message or a response: they are logged and shown.
-//
-// Non-goals: claiming, retrying and pacing (internal/engine/trigger); starting processes.
+// Claiming, retrying and pacing are the job of internal/engine/trigger. The caller supplies the functions that start
+// commands.
 package target
 
 import (
@@ -18,37 +21,37 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 )
 
-// Options say what triggers may call. The zero value allows webhooks at public addresses, over HTTPS.
+// Options determine what triggers may call. The zero value allows HTTPS webhooks at public addresses.
 type Options struct {
-	// Lambda returns the client for functions. It is not called until a trigger names one.
+	// Lambda returns the client for invoking functions. It is not called until a trigger names a function.
 	Lambda func() (*invoke.Client, error)
-	// Allow are further networks that webhooks may reach, also without TLS.
+	// Allow lists further networks that webhooks may reach, with or without TLS.
 	Allow []netip.Prefix
-	// Commands are what triggers may run, by name.
+	// Commands are the commands that triggers may run, by name.
 	Commands map[string]Command
-	// BaseURL completes references that are paths.
+	// BaseURL is prepended to body references whose URL is only a path.
 	BaseURL string
-	// Region and Account are named as the source of events.
+	// Region and Account appear in the source ARN of events.
 	Region, Account string
-	// StopGrace is for trigger.Hooks.
+	// StopGrace is passed on to trigger.Hooks.
 	StopGrace time.Duration
 }
 
-// Targets makes the targets of a process. Safe for concurrent use.
+// Targets creates the targets of a process. It is safe for concurrent use.
 type Targets struct {
 	o Options
-	// transports are by the scheme of a URL.
+	// transports are keyed by URL scheme.
 	transports map[string]*http.Transport
 }
 
-// New prepares targets, without calling any.
+// New returns a Targets. It makes no network request.
 func New(o Options) *Targets {
 	return &Targets{o: o, transports: map[string]*http.Transport{
 		"https": guard{o.Allow, true}.transport(), "http": guard{o.Allow, false}.transport(),
 	}}
 }
 
-// Target is for trigger.Hooks. Its errors are Invalid.
+// Target implements trigger.Hooks.Target. Its errors are of KindInvalid.
 func (t *Targets) Target(c trigger.Config) (trigger.Target, error) {
 	switch {
 	case c.Function != "":
@@ -59,10 +62,10 @@ func (t *Targets) Target(c trigger.Config) (trigger.Target, error) {
 	return t.command(c)
 }
 
-// Check is for trigger.Hooks: it refuses what Target does, and functions that fail a dry run.
+// Check implements trigger.Hooks.Check. It rejects the configs that Target rejects, and functions that fail a dry run.
 func (t *Targets) Check(ctx context.Context, c trigger.Config) error {
-	made, err := t.Target(c)
-	if f, ok := made.(*function); ok {
+	target, err := t.Target(c)
+	if f, ok := target.(*function); ok {
 		return f.dryRun(ctx)
 	}
 	return err

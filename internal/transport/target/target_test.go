@@ -26,15 +26,15 @@ const secondFails = `{"batchItemFailures":[{"itemIdentifier":"` + segment + `-1"
 
 func deliverTo(t *testing.T, targets *Targets, c trigger.Config, b trigger.Batch) trigger.Result {
 	t.Helper()
-	made, err := targets.Target(c)
+	target, err := targets.Target(c)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return made.Deliver(t.Context(), b)
+	return target.Deliver(t.Context(), b)
 }
 
-// receiver is a webhook over HTTPS, and a way to deliver to a path of it.
-func receiver(t *testing.T, handle http.HandlerFunc) func(path string, b trigger.Batch) trigger.Result {
+// startWebhook starts an HTTPS webhook, and returns a function that delivers a batch to one of its paths.
+func startWebhook(t *testing.T, handle http.HandlerFunc) func(path string, b trigger.Batch) trigger.Result {
 	server := httptest.NewTLSServer(handle)
 	t.Cleanup(server.Close)
 	targets := New(Options{Allow: prefixes("127.0.0.1/32")})
@@ -47,7 +47,7 @@ func receiver(t *testing.T, handle http.HandlerFunc) func(path string, b trigger
 func TestWebhooksAreSigned(t *testing.T) {
 	verifier, _ := webhooks.NewWebhook(secret)
 	ids := make(chan string, 1)
-	post := receiver(t, func(_ http.ResponseWriter, r *http.Request) {
+	post := startWebhook(t, func(_ http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		if err := verifier.Verify(body, r.Header); err != nil {
 			t.Error(err)
@@ -64,15 +64,15 @@ func TestWebhooksAreSigned(t *testing.T) {
 	}
 	first := id(func(*trigger.Batch) {})
 	if id(func(b *trigger.Batch) { b.Messages[0].Attempt++ }) != first {
-		t.Error("a retry has another id")
+		t.Error("a retry has a different webhook ID, want the same")
 	}
 	if id(func(b *trigger.Batch) { b.Subscription = "audit" }) == first || id(func(b *trigger.Batch) { b.Messages[0].ID.Offset++ }) == first {
 		t.Error("a receiver would drop another message as a duplicate")
 	}
 }
 
-func TestWebhookAnswers(t *testing.T) {
-	post := receiver(t, func(w http.ResponseWriter, r *http.Request) {
+func TestWebhookResponsesAreClassified(t *testing.T) {
+	post := startWebhook(t, func(w http.ResponseWriter, r *http.Request) {
 		status, _ := strconv.Atoi(r.URL.Path[1:])
 		w.Header().Set("Location", "/204")
 		for name, values := range r.URL.Query() {
@@ -87,13 +87,13 @@ func TestWebhookAnswers(t *testing.T) {
 	} {
 		got := post(path, batchOf("a", "b"))
 		if text := fmt.Sprint(got.Err); outcome(got)+" "+got.RetryAfter.String() != want || strings.Contains(text, "private") || strings.Contains(text, segment) {
-			t.Errorf("%s: %+v, want %s", path, got, want)
+			t.Errorf("%s: got %+v, want %s", path, got, want)
 		}
 	}
 }
 
-// TestGuard dials nothing.
-func TestGuard(t *testing.T) {
+// This test only classifies addresses. It opens no connection.
+func TestGuardClassifiesAddresses(t *testing.T) {
 	allow, err := ParseNetworks([]string{" 10.1.0.0/16", "", "fd12::1"})
 	if err != nil {
 		t.Fatal(err)
@@ -108,13 +108,13 @@ func TestGuard(t *testing.T) {
 		for word := range strings.FieldsSeq(addresses) {
 			a := netip.MustParseAddr(word)
 			if got := [2]bool{guard{allow, true}.check(a) == nil, guard{allow, false}.check(a) == nil}; got != want {
-				t.Errorf("%s: %v", a, got)
+				t.Errorf("%s: allowed with and without TLS: got %v, want %v", a, got, want)
 			}
 		}
 	}
 }
 
-func TestTheDialledAddressCounts(t *testing.T) {
+func TestGuardChecksTheResolvedAddress(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
 	server.Config.ConnState = func(net.Conn, http.ConnState) { t.Error("a connection was made") }
 	server.Start()
@@ -122,12 +122,12 @@ func TestTheDialledAddressCounts(t *testing.T) {
 	for _, scheme := range []string{"http", "https"} {
 		c := trigger.Config{URL: strings.Replace(server.URL, "http://127.0.0.1", scheme+"://localhost", 1), Secret: secret}
 		if got := deliverTo(t, New(Options{Allow: prefixes("192.0.2.0/24")}), c, batchOf("a")); !errors.Is(got.Err, errNotAllowed) || !got.Throttled {
-			t.Errorf("%s: %+v", scheme, got)
+			t.Errorf("%s: got %+v, want a throttled errNotAllowed", scheme, got)
 		}
 	}
 }
 
-func TestRefusedConfigs(t *testing.T) {
+func TestCheckRejectsInvalidConfigs(t *testing.T) {
 	const url = "https://example.com"
 	for field, configs := range map[string][]trigger.Config{
 		"url":      {{URL: "example.com"}, {URL: "ftp://example.com"}, {URL: "http://example.com"}, {URL: "https://a:private@example.com"}, {URL: "https://[::1]"}},
@@ -138,30 +138,30 @@ func TestRefusedConfigs(t *testing.T) {
 		for _, c := range configs {
 			e, ok := errors.AsType[*queue.Error](New(Options{}).Check(t.Context(), c))
 			if !ok || e.Field != field || strings.Contains(e.Message, "private") {
-				t.Errorf("%+v: %v", c, e)
+				t.Errorf("%+v: got error %v, want one about %s that quotes no secret", c, e, field)
 			}
 		}
 	}
 }
 
-func TestCommands(t *testing.T) {
+func TestCommandsReceiveABodyOrAnEvent(t *testing.T) {
 	var input []byte
-	targets := New(Options{Commands: map[string]Command{"c": func(ctx context.Context, _ *trigger.Batch, in io.Reader, answer io.Writer) error {
-		if input, _ = io.ReadAll(in); answer != nil {
-			_, _ = io.WriteString(answer, secondFails)
+	targets := New(Options{Commands: map[string]Command{"c": func(ctx context.Context, _ *trigger.Batch, in io.Reader, response io.Writer) error {
+		if input, _ = io.ReadAll(in); response != nil {
+			_, _ = io.WriteString(response, secondFails)
 		}
 		return ctx.Err()
 	}}})
 	if got := deliverTo(t, targets, trigger.Config{Command: "c", BatchSize: 1}, batchOf("\xff")); outcome(got) != "[]" || string(input) != "\xff" {
-		t.Errorf("%+v after %q", got, input)
+		t.Errorf("got %+v for input %q, want success for the raw body", got, input)
 	}
-	made, _ := targets.Target(trigger.Config{Command: "c", BatchSize: 2})
-	if got := made.Deliver(t.Context(), batchOf("a", "b")); outcome(got) != "[1]" || len(records[any](t, event{json: input})) != 2 {
-		t.Errorf("%+v after %q", got, input)
+	target, _ := targets.Target(trigger.Config{Command: "c", BatchSize: 2})
+	if got := target.Deliver(t.Context(), batchOf("a", "b")); outcome(got) != "[1]" || len(records[any](t, event{json: input})) != 2 {
+		t.Errorf("got %+v for input %q, want message 1 to fail in an event of 2 records", got, input)
 	}
 	late, cancel := context.WithDeadline(t.Context(), time.Unix(0, 0))
 	defer cancel()
-	if got := made.Deliver(late, batchOf("a", "b")); fmt.Sprint(got.Err) != "no answer within the timeout" {
-		t.Errorf("%+v", got)
+	if got := target.Deliver(late, batchOf("a", "b")); fmt.Sprint(got.Err) != "no response within the timeout" {
+		t.Errorf("got %+v, want a timeout", got)
 	}
 }

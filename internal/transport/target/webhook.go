@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -21,12 +22,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The lengths of a key in Standard Webhooks.
+// The range of key lengths that the Standard Webhooks specification allows.
 const minKeyBytes, maxKeyBytes = 24, 64
 
 type webhook struct {
 	o *Options
-	// transport follows no redirect, as a client would.
+	// transport is used instead of an http.Client, which would follow redirects.
 	transport http.RoundTripper
 	url       string
 	key       []byte
@@ -42,14 +43,15 @@ func (t *Targets) webhook(c trigger.Config) (trigger.Target, error) {
 	case u.Scheme == "http" && len(t.o.Allow) == 0:
 		return nil, queue.Invalid("url", nil, "must be https, unless the server's webhook-allow names its address")
 	}
-	if address, err := netip.ParseAddr(u.Hostname()); err == nil { // only to say it early
+	if address, err := netip.ParseAddr(u.Hostname()); err == nil { // only to fail early; the dialer checks again
 		if err := (guard{t.o.Allow, u.Scheme == "https"}).check(address); err != nil {
 			return nil, queue.Invalid("url", nil, "%v", err)
 		}
 	}
 	key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(strings.TrimSpace(c.Secret), "whsec_"), "="))
 	if err != nil || len(key) < minKeyBytes || len(key) > maxKeyBytes {
-		return nil, queue.Invalid("secret", nil, "must be whsec_ and %d to %d bytes in base64, as from: echo whsec_$(openssl rand -base64 32)", minKeyBytes, maxKeyBytes)
+		return nil, queue.Invalid("secret", nil,
+			"must be whsec_ and %d to %d bytes in base64, as from: echo whsec_$(openssl rand -base64 32)", minKeyBytes, maxKeyBytes)
 	}
 	return &webhook{&t.o, t.transports[u.Scheme], c.URL, key}, nil
 }
@@ -59,19 +61,19 @@ func (w *webhook) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 	return w.o.deliver(&b, func(e event) trigger.Result {
 		resp, err := w.post(ctx, &b, e)
 		if err != nil {
-			return trigger.Result{Err: plain(ctx, err), Throttled: errors.Is(err, errNotAllowed)}
+			return trigger.Result{Err: sanitize(ctx, err), Throttled: errors.Is(err, errNotAllowed)}
 		}
 		defer func() { _ = resp.Body.Close() }()
-		answer, err := io.ReadAll(io.LimitReader(resp.Body, invoke.MaxBytes+1))
+		response, err := io.ReadAll(io.LimitReader(resp.Body, invoke.MaxBytes+1))
 		switch {
 		case resp.StatusCode/100 != 2:
-			return refused(resp)
-		case err != nil: // the rest may have named failures
-			return trigger.Result{Err: fmt.Errorf("read the answer: %w", plain(ctx, err))}
-		case len(answer) > invoke.MaxBytes:
+			return statusFailure(resp)
+		case err != nil: // the unread part may have reported failures
+			return trigger.Result{Err: fmt.Errorf("read the response: %w", sanitize(ctx, err))}
+		case len(response) > invoke.MaxBytes:
 			return trigger.Result{Err: errResponseTooLarge}
 		}
-		return e.judge(answer)
+		return e.parseResponse(response)
 	})
 }
 
@@ -88,13 +90,14 @@ func (w *webhook) post(ctx context.Context, b *trigger.Batch, e event) (*http.Re
 	req.Header = http.Header{
 		"Content-Type": {"application/json"}, "User-Agent": {"spillway"},
 		"Webhook-Id": {id}, "Webhook-Timestamp": {now}, "Webhook-Signature": {"v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil))},
-		"Idempotency-Key": nil, // not sent; net/http then tries again if a connection was closed while idle
+		"Idempotency-Key": nil, // not sent, but makes net/http retry if an idle connection was closed
 	}
 	return w.transport.RoundTrip(req)
 }
 
-func refused(resp *http.Response) trigger.Result {
-	err := fmt.Errorf("the webhook answers %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
+// statusFailure classifies a response whose status is not 2xx.
+func statusFailure(resp *http.Response) trigger.Result {
+	err := fmt.Errorf("the webhook responded with %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
 	if resp.StatusCode/100 == 3 {
 		err = fmt.Errorf("%w; redirects are not followed", err)
 	}
@@ -111,20 +114,48 @@ func refused(resp *http.Response) trigger.Result {
 	case http.StatusServiceUnavailable:
 		result.Overloaded = wait > 0
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusRequestTimeout, http.StatusGone:
-		// These concern the endpoint, and any other message would get the same.
+		// These concern the endpoint, and any other message would get the same status.
 	default:
 		result.Rejected = resp.StatusCode/100 == 4
 	}
 	return result
 }
 
-// plain words the error of a call for a trigger's owner, without the URL.
-func plain(ctx context.Context, err error) error {
+// sanitize returns the error of a call as the trigger's owner may see it, without the URL.
+func sanitize(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return errors.New("no answer within the timeout")
+		return errors.New("no response within the timeout")
 	}
 	if e, ok := errors.AsType[*url.Error](err); ok {
 		return e.Err
 	}
 	return err
+}
+
+// maxHashedBody is well below the size from which a body is delivered by reference, which differs between a server and
+// Lambda.
+const maxHashedBody = 1 << 20
+
+// webhookID identifies the messages of one request. Receivers drop IDs that they have seen, so a retry must have the
+// same ID, and any other message, or the same message in another subscription or fork, a different one. The topic's
+// name is left out because it can change between two attempts.
+func webhookID(b *trigger.Batch, messages []trigger.Message) string {
+	digests := make([]string, len(messages))
+	for i := range messages {
+		digests[i] = messageDigest(&messages[i])
+	}
+	slices.Sort(digests) // a retry may have the messages in another order
+	return fmt.Sprintf("msg_%.16x", sha256.Sum256(fmt.Appendln(nil, b.TopicID, b.Subscription, digests)))
+}
+
+// messageDigest covers more than the message's ID, because a restored topic assigns the offsets after its backup again.
+// The time separates new messages from the lost ones; the content separates delayed messages and dead letters, which
+// keep their old times. Nothing here depends on where the message is stored, which compaction changes.
+func messageDigest(m *trigger.Message) string {
+	h := sha256.New()
+	_, _ = fmt.Fprintf(h, "%s %d %d %q %q ", m.ID, m.Created, m.BodyLen, m.Key, m.Headers.Map())
+	if m.BodyLen <= maxHashedBody {
+		h.Write(m.Body)
+	}
+	return string(h.Sum(nil))
 }
