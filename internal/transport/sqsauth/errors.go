@@ -9,36 +9,38 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 )
 
-// Codes and statuses are the common errors of SQS's reference. Texts are those of AWS, down to a blank at the end, but quote no part
-// of the Authorization header: a secret that was given in the place of the ID would end up in the client's log.
+// The codes and statuses are the common errors in the SQS API reference. The texts are those of AWS, including trailing
+// spaces, but they quote no part of the Authorization header: a secret that was passed as the key ID would end up in
+// the client's log.
 
 const namespace = "com.amazon.coral.service#"
 
-func refusal(status int, typ, code, message string) error {
+func sqsError(status int, typ, code, message string) error {
 	return &sqsapi.Error{Status: status, Type: namespace + typ, Code: code, Message: message}
 }
 
 func unsigned() error {
-	return refusal(http.StatusForbidden, "MissingAuthenticationTokenException", "MissingAuthenticationToken", "Request is missing Authentication Token")
+	return sqsError(http.StatusForbidden, "MissingAuthenticationTokenException", "MissingAuthenticationToken", "Request is missing Authentication Token")
 }
 
 func unknownKey() error {
-	return refusal(http.StatusForbidden, "UnrecognizedClientException", "InvalidClientTokenId", "The security token included in the request is invalid.")
+	return sqsError(http.StatusForbidden, "UnrecognizedClientException", "InvalidClientTokenId", "The security token included in the request is invalid.")
 }
 
 func mismatch(format string, args ...any) error {
-	return refusal(http.StatusForbidden, "InvalidSignatureException", "SignatureDoesNotMatch", fmt.Sprintf(format, args...))
+	return sqsError(http.StatusForbidden, "InvalidSignatureException", "SignatureDoesNotMatch", fmt.Sprintf(format, args...))
 }
 
 func incomplete(message string) error {
-	return refusal(http.StatusBadRequest, "IncompleteSignatureException", "IncompleteSignature", message)
+	return sqsError(http.StatusBadRequest, "IncompleteSignatureException", "IncompleteSignature", message)
 }
 
 func malformedQuery() error {
-	return refusal(http.StatusNotFound, "MalformedQueryString", "MalformedQueryString", "The query string contains a syntax error.")
+	return sqsError(http.StatusNotFound, "MalformedQueryString", "MalformedQueryString", "The query string contains a syntax error.")
 }
 
-// checkComplete names all fields that a signature lacks. It has no header if it is in the query.
+// checkComplete returns an error that names all fields missing from a signature. header is empty if the signature is in
+// the query.
 func checkComplete(fields map[string]string, header string) error {
 	var text string
 	for _, name := range []string{"Credential", "Signature", "SignedHeaders", "Date"} {

@@ -1,11 +1,13 @@
-// Package sqsauth finds out who calls the SQS API: it checks Signature Version 4 against a list of keys.
+// Package sqsauth authenticates requests to the SQS API by verifying Signature Version 4 against a list of keys. A key
+// is an access key ID with its secret, and has the rights of a rest.Token.
 //
-// Vocabulary: a key is an access key id with its secret, and the rights of an rest.Token.
+// Invariants:
+//   - No request is accepted without a key.
+//   - A signature covers the host, the action, the parameters and the body.
+//   - No error contains a secret, or any part of an input line that could be one.
 //
-// Invariants: without a key nothing is accepted; a signature covers host, action, parameters and body; no error has a secret, or
-// anything of a line that could be one.
-//
-// Non-goals: judging rights (internal/transport/sqsapi does), IAM, Signature Version 2, refusing a replay while its signature is valid.
+// Package sqsapi checks the rights. IAM and Signature Version 2 are not supported, and a replayed request is accepted
+// while its signature is valid.
 package sqsauth
 
 import (
@@ -18,7 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
-// Keys are the keys by their access key ids.
+// Keys maps access key IDs to their keys.
 type Keys map[string]*rest.Token
 
 const (
@@ -26,15 +28,15 @@ const (
 	fieldSecret = "aws_secret_access_key" // #nosec G101 -- the name of a setting
 )
 
-// profile is one section of the text.
+// profile is one section of a keys file.
 type profile struct {
 	name   string
 	line   int
 	values map[string]string
 }
 
-// Parse reads keys in the form of AWS's credentials file, in which each profile also has rights, and may have prefixes. Errors begin
-// with source and the line.
+// Parse parses keys in the format of AWS's credentials file, in which each profile also has rights and may have
+// prefixes. Errors start with source and the line number.
 func Parse(source, text string) (Keys, error) {
 	var profiles []profile
 	for i, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
@@ -43,7 +45,7 @@ func Parse(source, text string) (Keys, error) {
 		case strings.Contains(line, "\x00"):
 			err = errors.New("save the file as UTF-8")
 		case line == "", line[0] == '#', line[0] == ';':
-		case line[0] == '[' && strings.HasSuffix(line, "]") && !strings.Contains(line, `"`): // JSON, which may have a secret
+		case line[0] == '[' && strings.HasSuffix(line, "]") && !strings.Contains(line, `"`): // a line with quotes is JSON, and may contain a secret
 			profiles = append(profiles, profile{strings.Trim(line, "[] "), i + 1, make(map[string]string)})
 		case len(profiles) == 0:
 			err = errors.New("a key begins with its name in brackets, as in [shop]")
@@ -75,7 +77,7 @@ func (p profile) set(line string) error {
 	case len(words(value)) == 0:
 		return fmt.Errorf("%s has no value", name)
 	case p.values[name] != "":
-		return fmt.Errorf("%s is there twice", name)
+		return fmt.Errorf("%s is set twice", name)
 	case single && strings.ContainsAny(value, " \t\"'"):
 		return fmt.Errorf("%s must be one word, without quotes or a comment", name)
 	}

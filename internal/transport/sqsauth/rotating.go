@@ -12,35 +12,35 @@ import (
 )
 
 const (
-	// keysTTL is how long a key that was removed is still accepted, and maxStale how long while the keys cannot be read.
+	// keysTTL is how long a removed key is still accepted. While the keys cannot be loaded, the limit is maxStale.
 	keysTTL  = time.Minute
 	maxStale = 15 * time.Minute
-	// minReload keeps wrong signatures from costing a read each.
+	// minReload keeps wrong signatures from causing one load each.
 	minReload   = 5 * time.Second
 	loadTimeout = 3 * time.Second
 )
 
-// Rotating are keys that are kept elsewhere, and may change. Safe for concurrent use.
+// Rotating caches keys that are stored elsewhere and may change. It is safe for concurrent use.
 type Rotating struct {
-	// Load reads the text for Parse. After an error that is not queue.Retryable no key is accepted.
+	// Load returns the text for Parse. After an error that is not queue.Retryable, no key is accepted.
 	Load   func(context.Context) (string, error)
 	Clock  queue.Clock
 	Logger *slog.Logger
 
-	mu            sync.Mutex // guards the rest, and lets one call load for all
-	keys          Keys
-	tried, loaded time.Time
+	mu                sync.Mutex // guards the fields below, and lets one request load the keys for all
+	keys              Keys
+	attempted, loaded time.Time
 }
 
-// Authenticate is Keys.Verify. A signature that fails may be by a new key, so the keys are read again for it.
+// Authenticate is like Keys.Verify. If a signature fails, it reloads the keys, because the request may use a new key.
 func (k *Rotating) Authenticate(r *http.Request, body []byte) (key *rest.Token, err error) {
 	if _, err := signatureOf(r); err != nil {
 		return nil, err
 	}
 	for _, age := range []time.Duration{keysTTL, minReload} {
-		keys, known := k.current(r.Context(), age)
-		if !known {
-			err = refusal(http.StatusServiceUnavailable, "ServiceUnavailableException", "ServiceUnavailable", "The keys cannot be read.")
+		keys, usable := k.current(r.Context(), age)
+		if !usable {
+			err = sqsError(http.StatusServiceUnavailable, "ServiceUnavailableException", "ServiceUnavailable", "The keys cannot be read.")
 		} else if key, err = keys.Verify(r, body, k.Clock()); err == nil {
 			break
 		}
@@ -48,16 +48,17 @@ func (k *Rotating) Authenticate(r *http.Request, body []byte) (key *rest.Token, 
 	return key, err
 }
 
-// current reads the keys, unless that was tried within age.
-func (k *Rotating) current(ctx context.Context, age time.Duration) (_ Keys, known bool) {
+// current returns the keys, and reloads them unless the last attempt was less than age ago. usable is false if they are
+// older than maxStale.
+func (k *Rotating) current(ctx context.Context, age time.Duration) (_ Keys, usable bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := k.Clock()
-	if now.Sub(k.tried).Abs() >= age {
+	if now.Sub(k.attempted).Abs() >= age {
 		ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 		defer cancel()
 		text, err := k.Load(ctx)
-		switch k.tried = now; {
+		switch k.attempted = now; {
 		case err == nil:
 			k.keys, err = Parse("secret", text)
 			k.loaded = now

@@ -31,7 +31,7 @@ const (
 
 var noon = time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC)
 
-// signed is a request as the SDK signs it; in its query, if expires is given.
+// signed returns a request as the SDK signs it. If expires is set, the signature is in the query.
 func signed(t *testing.T, secret, service, expires string, at time.Time) *http.Request {
 	r := httptest.NewRequestWithContext(t.Context(), "POST", "http://queues.test:9324/000000000000/a%20b.fifo?N.10=a+b&N.1=%C3%A4~*&N.1=&E", strings.NewReader(body))
 	r.Header["Odd"] = []string{"a   b", "c"}
@@ -52,14 +52,14 @@ func signed(t *testing.T, secret, service, expires string, at time.Time) *http.R
 	return r
 }
 
-func verdict(key *rest.Token, err error) string {
+func describe(key *rest.Token, err error) string {
 	if e, ok := errors.AsType[*sqsapi.Error](err); ok && key == nil {
 		return fmt.Sprint(e.Status, " ", e.Code, " ", e.Message)
 	}
 	return key.Name
 }
 
-func TestVerify(t *testing.T) {
+func TestVerifyAcceptsOnlyValidSignatures(t *testing.T) {
 	keys, _ := sqsauth.Parse("f", shop)
 	set := func(name, value string) func(*http.Request) {
 		return func(r *http.Request) { r.Header.Set(name, value) }
@@ -77,7 +77,7 @@ func TestVerify(t *testing.T) {
 		want    string
 	}{
 		"a proxy's header":       {change: set("X-Forwarded-For", "x"), want: "shop"},
-		"no blanks":              {change: replace(", ", ","), want: "shop"},
+		"no spaces":              {change: replace(", ", ","), want: "shop"},
 		"another escape":         {change: replace("%20", "+"), want: "shop"},
 		"slow clock":             {age: 15 * time.Minute, want: "shop"},
 		"fast clock":             {age: -15 * time.Minute, want: "shop"},
@@ -99,7 +99,7 @@ func TestVerify(t *testing.T) {
 		"no date":                {change: set("X-Amz-Date", ""), want: partial},
 		"malformed query":        {change: replace("N.10", "a;b=c&N.10"), want: "404 MalformedQueryString"},
 		"presigned":              {expires: "604800", age: 7 * 24 * time.Hour, want: "shop"},
-		"presigned, over":        {expires: "60", age: 61 * time.Second, want: mismatch + " Signature expired"},
+		"presigned, expired":     {expires: "60", age: 61 * time.Second, want: mismatch + " Signature expired"},
 		"presigned too long":     {expires: "604801", want: partial},
 		"presigned, prolonged":   {expires: "60", change: replace("Expires=60", "Expires=600"), want: mismatch},
 		"presigned, with action": {expires: "60", change: set("X-Amz-Target", "AmazonSQS.DeleteQueue"), want: mismatch},
@@ -108,21 +108,21 @@ func TestVerify(t *testing.T) {
 		if c.change != nil {
 			c.change(r)
 		}
-		if got := verdict(keys.Verify(r, []byte(body), noon)); !strings.HasPrefix(got, c.want) || strings.Contains(got, "hush") {
-			t.Errorf("%s: %s, want %s", name, got, c.want)
+		if got := describe(keys.Verify(r, []byte(body), noon)); !strings.HasPrefix(got, c.want) || strings.Contains(got, "hush") {
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
 	}
 	for _, c := range [][3]string{{"other", "sqs", body}, {"hush/+=", "execute-api", body}, {"hush/+=", "sqs", strings.ToUpper(body)}} {
-		if got := verdict(keys.Verify(signed(t, c[0], c[1], "", noon), []byte(c[2]), noon)); !strings.HasPrefix(got, mismatch) {
-			t.Errorf("%q: %s", c, got)
+		if got := describe(keys.Verify(signed(t, c[0], c[1], "", noon), []byte(c[2]), noon)); !strings.HasPrefix(got, mismatch) {
+			t.Errorf("%q: got %s, want %s", c, got, mismatch)
 		}
 	}
 }
 
-func TestParse(t *testing.T) {
+func TestParseReadsKeysAndReportsErrorsWithoutSecrets(t *testing.T) {
 	keys, err := sqsauth.Parse("f", "\ufeff# ours\r\n"+shop+"\r\n [ b ]\r\nAWS_ACCESS_KEY_ID=B\r\naws_secret_access_key=s\r\nrights=Produce, consume\r\nprefixes = a- b-")
 	if err != nil || len(keys) != 2 || fmt.Sprint(*keys["B"]) != "{b s [produce consume] [a- b-] {[] [] []}}" {
-		t.Fatalf("%v, %v", keys["B"], err)
+		t.Fatalf("got key %v and error %v, want two keys with B as written", keys["B"], err)
 	}
 	for _, c := range [][2]string{
 		{"# none", "f: has no keys"},
@@ -131,24 +131,24 @@ func TestParse(t *testing.T) {
 		{shop + "hush/+=", "f:5: must be NAME = VALUE"},
 		{shop + "prefixes = ,", "f:5: prefixes has no value"},
 		{shop + "prefixes = shop*", "f:1: shop: prefixes"},
-		{shop + "rights = admin", "f:5: rights is there twice"},
+		{shop + "rights = admin", "f:5: rights is set twice"},
 		{shop + shop, "f:5: shop: has the same aws_access_key_id"},
 		{shop + "[b]\naws_access_key_id = B", "f:5: b: needs"},
 		{"[b]\naws_secret_access_key = 'hush'", "f:2: aws_secret_access_key must be one word"},
 		{strings.TrimSuffix(shop, "rights = produce\n"), "f:1: shop: rights"},
 	} {
 		if _, err := sqsauth.Parse("f", c[0]); err == nil || !strings.HasPrefix(err.Error(), c[1]) || strings.Contains(err.Error(), "hush") {
-			t.Errorf("%q: %v, want %s", c[0], err, c[1])
+			t.Errorf("%q: got %v, want %s", c[0], err, c[1])
 		}
 	}
 }
 
-func TestRotating(t *testing.T) {
+func TestRotatingReloadsKeys(t *testing.T) {
 	now, loads := noon, 0
 	var stored string
 	k := &sqsauth.Rotating{Clock: func() time.Time { return now }, Logger: slog.New(slog.DiscardHandler), Load: func(context.Context) (string, error) {
 		loads++
-		if kind, fails := map[string]queue.Kind{"away": queue.KindUnavailable, "deleted": queue.KindDenied}[stored]; fails {
+		if kind, fails := map[string]queue.Kind{"unavailable": queue.KindUnavailable, "deleted": queue.KindDenied}[stored]; fails {
 			return "", &queue.Error{Kind: kind}
 		}
 		return strings.Replace(shop, "hush/+=", stored, 1), nil
@@ -158,22 +158,22 @@ func TestRotating(t *testing.T) {
 		stored, used, want string
 		loads              int
 	}{
-		{0, "away", "one", "503", 1},
+		{0, "unavailable", "one", "503", 1},
 		{5, "one", "one", "shop", 2},
 		{4, "two", "two", mismatch, 2},
 		{1, "two", "two", "shop", 3},
 		{59, "three", "two", "shop", 3},
 		{1, "three", "two", mismatch, 4},
-		{899, "away", "three", "shop", 5},
-		{1, "away", "three", "503", 5},
+		{899, "unavailable", "three", "shop", 5},
+		{1, "unavailable", "three", "503", 5},
 		{5, "three", "three", "shop", 6},
 		{60, "deleted", "three", unknown, 7},
 		{5, "three", "three", "shop", 8},
 		{60, "not valid", "three", unknown, 9},
 	} {
 		now, stored = now.Add(step.seconds*time.Second), step.stored
-		if got := verdict(k.Authenticate(signed(t, step.used, "sqs", "", now), []byte(body))); !strings.HasPrefix(got, step.want) || loads != step.loads {
-			t.Errorf("step %d: %s after %d loads, want %+v", i, got, loads, step)
+		if got := describe(k.Authenticate(signed(t, step.used, "sqs", "", now), []byte(body))); !strings.HasPrefix(got, step.want) || loads != step.loads {
+			t.Errorf("step %d: got %s after %d loads, want %+v", i, got, loads, step)
 		}
 	}
 }

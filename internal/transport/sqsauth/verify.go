@@ -19,24 +19,25 @@ import (
 const (
 	algorithm  = "AWS4-HMAC-SHA256"
 	timeFormat = "20060102T150405Z"
-	// maxSkew and maxExpires, in seconds, are those of AWS.
+	// maxSkew and maxExpires (in seconds) are the limits of AWS.
 	maxSkew    = 15 * time.Minute
 	maxExpires = 7 * 24 * 60 * 60
 )
 
-// signature is what a request says of its signature.
+// signature holds the signature fields of a request.
 type signature struct {
 	id string
 	// scope is day, region, service and terminator.
 	scope, headers []string
 	value          string
 	at             time.Time
-	life           time.Duration
-	// query is the request's, without the signature.
+	lifetime       time.Duration
+	// query is the request's query without the signature.
 	query url.Values
 }
 
-// Verify gives the key that has signed a request, in its headers or its query, for any region. Errors are *sqsapi.Error.
+// Verify returns the key that signed a request. The signature may be in the headers or the query, and for any region.
+// Errors are of type *sqsapi.Error.
 func (k Keys) Verify(r *http.Request, body []byte, now time.Time) (*rest.Token, error) {
 	s, err := signatureOf(r)
 	if err != nil {
@@ -46,7 +47,7 @@ func (k Keys) Verify(r *http.Request, body []byte, now time.Time) (*rest.Token, 
 	if key == nil {
 		return nil, unknownKey()
 	}
-	if err := s.check(r, now.UTC()); err != nil {
+	if err := s.validate(r, now.UTC()); err != nil {
 		return nil, err
 	}
 	if !hmac.Equal([]byte(s.value), s.expected(r, body, key.Secret)) {
@@ -65,9 +66,9 @@ func signatureOf(r *http.Request) (*signature, error) {
 	header := r.Header.Get("Authorization")
 	switch {
 	case header != "":
-		var rest string
-		fields["Algorithm"], rest, _ = strings.Cut(header, " ")
-		for _, field := range words(rest) {
+		var params string
+		fields["Algorithm"], params, _ = strings.Cut(header, " ")
+		for _, field := range words(params) {
 			name, value, _ := strings.Cut(field, "=")
 			fields[name] = value
 		}
@@ -87,7 +88,7 @@ func signatureOf(r *http.Request) (*signature, error) {
 	credential := strings.Split(fields["Credential"], "/")
 	s := &signature{
 		id: credential[0], scope: credential[1:], headers: strings.Split(fields["SignedHeaders"], ";"), value: fields["Signature"],
-		life: maxSkew, query: query,
+		lifetime: maxSkew, query: query,
 	}
 	if s.at, err = time.Parse(timeFormat, fields["Date"]); err != nil {
 		s.at, err = http.ParseTime(fields["Date"])
@@ -97,7 +98,8 @@ func signatureOf(r *http.Request) (*signature, error) {
 		return nil, incomplete("Unsupported AWS 'algorithm': only " + algorithm + " is supported.")
 	case len(s.scope) != 4:
 		return nil, incomplete("Credential must have exactly 5 slash-delimited elements, e.g. keyid/date/region/service/term.")
-	case len(slices.Compact(slices.Sorted(slices.Values(s.headers)))) < len(s.headers) || fields["SignedHeaders"] != strings.ToLower(fields["SignedHeaders"]):
+	case len(slices.Compact(slices.Sorted(slices.Values(s.headers)))) < len(s.headers),
+		fields["SignedHeaders"] != strings.ToLower(fields["SignedHeaders"]):
 		return nil, incomplete("SignedHeaders must name each header once, in lower case.")
 	case err != nil:
 		return nil, incomplete("Date must be in ISO-8601 'basic format'.")
@@ -106,15 +108,16 @@ func signatureOf(r *http.Request) (*signature, error) {
 		if err != nil || seconds < 1 || seconds > maxExpires {
 			return nil, incomplete(fmt.Sprintf("X-Amz-Expires must be from 1 to %d seconds.", maxExpires))
 		}
-		s.life = time.Duration(seconds) * time.Second
+		s.lifetime = time.Duration(seconds) * time.Second
 	}
 	return s, nil
 }
 
-// check refuses a signature that is for something else, or for another time. SDKs read the server's time out of these texts.
-func (s *signature) check(r *http.Request, now time.Time) error {
+// validate rejects a signature with the wrong scope, signed headers or time. SDKs parse the server's time out of these
+// error texts.
+func (s *signature) validate(r *http.Request, now time.Time) error {
 	stamp := func(t time.Time) string { return t.Format(timeFormat) }
-	switch first, last := now.Add(-s.life), now.Add(maxSkew); {
+	switch first, last := now.Add(-s.lifetime), now.Add(maxSkew); {
 	case s.scope[2] != "sqs":
 		return mismatch("Credential should be scoped to correct service: 'sqs'. ")
 	case s.scope[3] != "aws4_request":
@@ -126,14 +129,15 @@ func (s *signature) check(r *http.Request, now time.Time) error {
 	case r.Header.Get("X-Amz-Target") != "" && !slices.Contains(s.headers, "x-amz-target"):
 		return mismatch("'X-Amz-Target' must be a 'SignedHeader' in the AWS Authorization.")
 	case s.at.Before(first):
-		return mismatch("Signature expired: %s is now earlier than %s (%s - %.0f min.)", stamp(s.at), stamp(first), stamp(now), s.life.Minutes())
+		return mismatch("Signature expired: %s is now earlier than %s (%s - %.0f min.)", stamp(s.at), stamp(first), stamp(now), s.lifetime.Minutes())
 	case s.at.After(last):
 		return mismatch("Signature not yet current: %s is still later than %s (%s + %.0f min.)", stamp(s.at), stamp(last), stamp(now), maxSkew.Minutes())
 	}
 	return nil
 }
 
-// expected is the signature of whoever has the secret. The SDK's signer cannot be used: it chooses the headers itself.
+// expected computes the signature for the given secret. The SDK's signer cannot be used, because it chooses the signed
+// headers itself.
 func (s *signature) expected(r *http.Request, body []byte, secret string) []byte {
 	lines := []string{r.Method, strings.ReplaceAll(escape(cmp.Or(r.URL.EscapedPath(), "/")), "%2F", "/"), canonicalQuery(s.query)}
 	for _, name := range s.headers {
@@ -166,7 +170,7 @@ func canonicalQuery(query url.Values) string {
 	var pairs []string
 	for name, values := range query {
 		for _, value := range values {
-			pairs = append(pairs, escape(name)+" "+escape(value)) // unlike "=", a blank sorts Name.1 before Name.10
+			pairs = append(pairs, escape(name)+" "+escape(value)) // unlike "=", a space sorts Name.1 before Name.10
 		}
 	}
 	slices.Sort(pairs)

@@ -1,12 +1,12 @@
-// Package sqsmsg says how a message looks to SQS clients, and how one of theirs is stored. The SQS API and the events of
-// triggers share it.
+// Package sqsmsg converts between stored messages and messages as SQS clients see them. The SQS API and trigger events
+// share it.
 //
-// Vocabulary: an attribute is SQS's typed message attribute. Each is stored as the header of its name, binary ones in base64.
-// What SQS knows besides is in headers that begin with "sqs:", which no attribute's name can.
+// Each SQS message attribute is stored as the header of the same name, with binary values in base64. Other SQS metadata
+// is stored in headers that start with "sqs:", which is not valid in an attribute name.
 //
-// Invariants: Decode gives back what Encode was given; any other headers decode, too, as attributes of type String.
+// Decode returns what was passed to Encode. Headers from any other producer decode too, as attributes of type String.
 //
-// Non-goals: SQS's limits, and its protocols (internal/transport/sqsapi).
+// SQS's limits and protocols are the job of internal/transport/sqsapi.
 package sqsmsg
 
 import (
@@ -19,6 +19,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -26,36 +27,37 @@ import (
 
 // The headers of messages that SQS clients have sent (docs/internals/formats.md).
 const (
-	// HeaderTrace is the system attribute AWSTraceHeader, HeaderSender SenderId.
+	// HeaderTrace holds the system attribute AWSTraceHeader, and HeaderSender holds SenderId.
 	HeaderTrace  = "sqs:trace"
 	HeaderSender = "sqs:sender"
-	// HeaderDelayed is made by DelayedMark.
+	// HeaderDelayed holds the result of DelayedMark.
 	HeaderDelayed = "sqs:delayed"
-	// headerTypes has the types other than String, and headerSizes the lengths of values that follow the body, by name, as
-	// the query of a URL.
+	// headerTypes holds the attribute types other than String, and headerSizes the lengths of the values that are
+	// stored after the body. Both are URL queries keyed by attribute name.
 	headerTypes = "sqs:types"
 	headerSizes = "sqs:sizes"
 )
 
 const (
-	// TypeString is the type of an attribute of which nothing else is known.
+	// TypeString is the default type of an attribute.
 	TypeString = "String"
-	// MaxTraceBytes bounds HeaderTrace. maxHeaderBytes leaves room for it, and for what a dead letter gets.
+	// MaxTraceBytes bounds HeaderTrace. maxHeaderBytes leaves space for that header and for those added to a dead
+	// letter.
 	MaxTraceBytes  = 2 << 10
 	maxHeaderBytes = 12 << 10
 	maxHopsBytes   = 20
-	// OwnPrefix begins the names of the attributes that Spillway adds to the event of a trigger.
+	// OwnPrefix is the prefix of the attributes that Spillway adds to a trigger's event.
 	OwnPrefix = "spillway-"
 )
 
-// Attribute is a message attribute. Lists of them are sorted by name.
+// Attribute is an SQS message attribute. Lists of attributes are sorted by name.
 type Attribute struct {
-	// Type is String, Number or Binary, perhaps with a dot and a label.
+	// Type is String, Number or Binary, optionally followed by a dot and a label.
 	Name, Type string
 	Value      []byte
 }
 
-// Binary reports whether the value is bytes and not text.
+// Binary reports whether the value is binary rather than text.
 func (a *Attribute) Binary() bool { return strings.HasPrefix(a.Type, "Binary") }
 
 // Sort sorts attributes by name.
@@ -63,12 +65,13 @@ func Sort(attributes []Attribute) {
 	slices.SortFunc(attributes, func(a, b Attribute) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// internal reports whether a header is the server's, and so no attribute.
-func internal(name string) bool {
+// isInternal reports whether a header belongs to the server, and so is not an attribute.
+func isInternal(name string) bool {
 	return strings.HasPrefix(name, "sqs:") || strings.HasPrefix(name, "spillway-dead-letter-") || strings.HasPrefix(name, "spillway-redrive-")
 }
 
-// Encode gives the headers and the body to store. If headers cannot hold the attributes, their values follow the body.
+// Encode returns the headers and the body to store. If the headers cannot hold the attributes, their values are
+// appended to the body.
 func Encode(attributes []Attribute, body []byte) (headers map[string]string, stored []byte) {
 	if len(attributes) == 0 {
 		return nil, body
@@ -84,7 +87,7 @@ func Encode(attributes []Attribute, body []byte) (headers map[string]string, sto
 		} else {
 			headers[a.Name] = string(a.Value)
 		}
-		size, fit = size+len(a.Name)+len(headers[a.Name]), fit && !internal(a.Name)
+		size, fit = size+len(a.Name)+len(headers[a.Name]), fit && !isInternal(a.Name)
 	}
 	if len(types) > 0 {
 		headers[headerTypes] = types.Encode()
@@ -94,7 +97,7 @@ func Encode(attributes []Attribute, body []byte) (headers map[string]string, sto
 	}
 	sizes, stored := url.Values{}, slices.Clip(body)
 	for _, a := range attributes {
-		if a.Name == queue.HeaderHops && len(a.Value) <= maxHopsBytes { // triggers look for it in the headers
+		if a.Name == queue.HeaderHops && len(a.Value) <= maxHopsBytes { // triggers read it from the headers
 			continue
 		}
 		delete(headers, a.Name)
@@ -105,12 +108,13 @@ func Encode(attributes []Attribute, body []byte) (headers map[string]string, sto
 	return headers, stored
 }
 
-// Decode gives the attributes and the body of a stored message. Empty headers are left out, as SQS has no empty attributes.
+// Decode returns the attributes and the body of a stored message. It omits empty headers, because SQS has no empty
+// attributes.
 func Decode(headers batch.Headers, stored []byte) (attributes []Attribute, body []byte) {
 	if len(headers) == 0 {
 		return nil, stored
 	}
-	types := values(headers, headerTypes)
+	types := queryHeader(headers, headerTypes)
 	typed := func(name string, value []byte) Attribute {
 		if t := types.Get(name); t != "" && IsText([]byte(t)) {
 			return Attribute{name, t, value}
@@ -118,7 +122,7 @@ func Decode(headers batch.Headers, stored []byte) (attributes []Attribute, body 
 		return Attribute{name, TypeString, value}
 	}
 	for name, value := range headers.All() {
-		if internal(name) || value == "" {
+		if isInternal(name) || value == "" {
 			continue
 		}
 		a := typed(name, []byte(value))
@@ -129,7 +133,7 @@ func Decode(headers batch.Headers, stored []byte) (attributes []Attribute, body 
 		}
 		attributes = append(attributes, a)
 	}
-	sizes, body := values(headers, headerSizes), stored
+	sizes, body := queryHeader(headers, headerSizes), stored
 	for _, name := range slices.Backward(slices.Sorted(maps.Keys(sizes))) {
 		if n, _ := strconv.Atoi(sizes.Get(name)); n > 0 && n <= len(body) {
 			attributes, body = append(attributes, typed(name, body[len(body)-n:])), body[:len(body)-n]
@@ -145,16 +149,16 @@ func Decode(headers batch.Headers, stored []byte) (attributes []Attribute, body 
 	return attributes, body
 }
 
-func values(headers batch.Headers, name string) url.Values {
+func queryHeader(headers batch.Headers, name string) url.Values {
 	text, ok := headers.Get(name)
 	if !ok {
 		return nil
 	}
-	v, _ := url.ParseQuery(text) // any producer may set the header: what can be read of it counts
+	v, _ := url.ParseQuery(text) // any producer may set the header, so use whatever parses
 	return v
 }
 
-// MD5 is SQS's checksum of attributes; empty for none.
+// MD5 returns SQS's checksum of the attributes, or "" if there are none.
 func MD5(attributes []Attribute) string {
 	if len(attributes) == 0 {
 		return ""
@@ -175,4 +179,23 @@ func MD5(attributes []Attribute) string {
 func AppendMD5(dst, body []byte) []byte {
 	sum := md5.Sum(body) // #nosec G401 -- SQS's checksum
 	return hex.AppendEncode(dst, sum[:])
+}
+
+// IsText reports whether b contains only characters that SQS allows, which are those of XML 1.0.
+func IsText(b []byte) bool {
+	const ones = 0x0101010101010101
+	for len(b) > 0 {
+		if len(b) >= 8 { // fast path: eight ASCII bytes with no character below the space
+			if w := binary.LittleEndian.Uint64(b); (w|(w-ones*' '))&(ones*0x80) == 0 {
+				b = b[8:]
+				continue
+			}
+		}
+		r, n := utf8.DecodeRune(b)
+		if r < ' ' && r != '\t' && r != '\n' && r != '\r' || r == 0xfffe || r == 0xffff || r == utf8.RuneError && n == 1 {
+			return false
+		}
+		b = b[n:]
+	}
+	return true
 }

@@ -11,21 +11,23 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Identity is what a message's MessageId and SequenceNumber follow from, so that sender and receivers get the same ones.
+// Identity holds the inputs of a message's MessageId and SequenceNumber, so that the sender and the receivers get the
+// same values.
 type Identity struct {
 	ID queue.MessageID
-	// Mark is HeaderDelayed. With Created it stands in for the ID, which a delayed message lacks when it is sent.
+	// Mark is the value of HeaderDelayed. Together with Created it replaces the ID, which a delayed message does not
+	// have yet when it is sent.
 	Mark    string
 	Created queue.Millis
-	// Source is the id that a dead letter had before.
+	// Source is the original ID of a dead letter.
 	Source string
 }
 
-// DelayedMark is HeaderDelayed of the message at a position, 0 to 9, of its call. No other message of the same millisecond may
-// have the token, and its duplicates must.
+// DelayedMark returns HeaderDelayed for the message at a position (0 to 9) of its request. The token must be unique
+// among the messages of the same millisecond, but equal for duplicates.
 func DelayedMark(position int, token string) string { return strconv.Itoa(position) + token }
 
-// IdentityOf is the identity of a stored message.
+// IdentityOf returns the identity of a stored message.
 func IdentityOf(id queue.MessageID, created queue.Millis, headers batch.Headers) Identity {
 	i := Identity{ID: id, Created: created}
 	i.Mark, _ = headers.Get(HeaderDelayed)
@@ -52,8 +54,8 @@ func (i Identity) AppendMessageID(dst []byte) []byte {
 	return hex.AppendEncode(dst, sum[10:16])
 }
 
-// SequenceNumber has 30 digits, and rises within a group: a segment's successors have later epochs. seg is that of ID, and may be
-// nil with a Mark.
+// SequenceNumber returns the SequenceNumber, which has 30 digits. It increases within a message group, because a
+// segment's successors have later epochs. seg is the segment of ID, and may be nil if Mark is set.
 func (i Identity) SequenceNumber(seg *record.Segment) string {
 	if i.Mark != "" {
 		return fmt.Sprintf("2%028d%d", int64(i.Created), (i.Mark[0]-'0')%10)
