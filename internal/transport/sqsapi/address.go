@@ -10,13 +10,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// URLs and ARNs have these unless the caller has named others.
+// URLs and ARNs use this account and region unless the request names others.
 const (
 	defaultAccount = "000000000000"
 	defaultRegion  = "us-east-1"
 )
 
-// sqsQueue is a queue as it was read. name is what the caller calls it, which may be a link.
+// sqsQueue is a snapshot of a queue. name is the name that the request used, which may be a link.
 type sqsQueue struct {
 	name string
 	m    *topics.Map
@@ -25,22 +25,23 @@ type sqsQueue struct {
 
 func (q sqsQueue) fifo() bool { return q.sub.OrderedByKey() }
 
-// kept is empty for a subscription that the own API made.
-func kept(c *record.SubscriptionConfig) record.SQSQueue {
+// sqsSettings returns the SQS settings stored in a config. They are empty for a subscription that the native API
+// created.
+func sqsSettings(c *record.SubscriptionConfig) record.SQSQueue {
 	if c.SQS == nil {
 		return record.SQSQueue{}
 	}
 	return *c.SQS
 }
 
-// attribute is one of those that no other setting holds; empty if it was not set.
+// attribute returns a queue attribute that no native setting can hold, or "" if it is not set.
 func (q sqsQueue) attribute(name string) string {
-	return kept(&q.sub.SubscriptionConfig).Attributes[name]
+	return sqsSettings(&q.sub.SubscriptionConfig).Attributes[name]
 }
 
-// open finds a queue. If there is none (isNoQueue), q.m is the topic of that name, or nil.
-func (a *API) open(ctx context.Context, name string, how lookup) (q sqsQueue, err error) {
-	if q.name = name; how == fresh {
+// open looks up a queue. If the queue does not exist (see isNoQueue), q.m is the topic of that name, or nil.
+func (a *API) open(ctx context.Context, name string, mode lookup) (q sqsQueue, err error) {
+	if q.name = name; mode == fresh {
 		q.m, err = a.Topics.Reload(ctx, name)
 	} else {
 		q.m, err = a.Topics.Open(ctx, name)
@@ -51,14 +52,14 @@ func (a *API) open(ctx context.Context, name string, how lookup) (q sqsQueue, er
 	switch {
 	case q.sub != nil, err != nil && !queue.Is(err, queue.KindInvalid):
 		return q, err
-	case how == cached: // another process may just have created it
+	case mode == cached: // another process may have just created the queue
 		return a.open(ctx, name, fresh)
 	}
 	return q, &queue.Error{Op: "open queue", Subject: name, Kind: queue.KindNotFound, Code: queue.CodeSubscriptionNotFound}
 }
 
-// openAddressed opens the queue of QueueUrl, or else of the request's path.
-func (c *call) openAddressed() (err error) {
+// openAddressed opens the queue that QueueUrl names, or else the request's path.
+func (c *request) openAddressed() (err error) {
 	address := cmp.Or(c.in.QueueURL, c.x.Request.URL.Path)
 	if address == "/" {
 		return missing("QueueUrl")
@@ -77,7 +78,7 @@ func (c *call) openAddressed() (err error) {
 	return err
 }
 
-// splitPath finds the queue's name at the end of a URL or path, and the account if that stands before it.
+// splitPath returns the queue name at the end of a URL or path, and the account if one precedes it.
 func splitPath(address string) (account, name string) {
 	if _, rest, ok := strings.Cut(address, "://"); ok {
 		_, address, _ = strings.Cut(rest, "/")
@@ -97,7 +98,7 @@ func isDigits(s string) bool {
 	return s != "" && !strings.ContainsFunc(s, func(r rune) bool { return r < '0' || r > '9' })
 }
 
-func (c *call) url(name string) string {
+func (c *request) url(name string) string {
 	url := c.x.URL("/" + cmp.Or(c.account, defaultAccount) + "/" + name)
 	if rest, ok := strings.CutPrefix(url, "http:"); ok && c.x.Request.Header.Get("X-Forwarded-Proto") == "https" {
 		return "https:" + rest
@@ -105,16 +106,16 @@ func (c *call) url(name string) string {
 	return url
 }
 
-// arn is in the region that the caller has signed for.
-func (c *call) arn(name string) string {
+// arn returns a queue's ARN, in the region for which the request was signed.
+func (c *request) arn(name string) string {
 	region := defaultRegion
 	if scope := strings.Split(c.x.Request.Header.Get("Authorization"), "/"); len(scope) == 5 && isName(scope[2]) {
-		region = scope[2] // after the key and the day
+		region = scope[2] // the credential scope starts with the key ID and the date
 	}
 	return "arn:aws:sqs:" + region + ":" + cmp.Or(c.account, defaultAccount) + ":" + name
 }
 
-// nameInARN is empty for what is not a queue's ARN.
+// nameInARN returns the queue name in an ARN, or "" if arn is not a queue's ARN.
 func nameInARN(arn string) string {
 	if parts := strings.SplitN(arn, ":", 7); len(parts) == 6 && parts[0] == "arn" && parts[2] == "sqs" {
 		return parts[5]

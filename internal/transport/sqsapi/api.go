@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/strictjson"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -22,13 +23,14 @@ import (
 // Subscription is the name of the subscription that makes a topic a queue.
 const Subscription = record.SQSSubscription
 
-// Authenticator says who has sent a request, and what they may do; a nil token may do everything. It refuses with an *Error.
+// Authenticator identifies the sender of a request and returns its rights. A nil token may do everything. It rejects a
+// request with an *Error.
 type Authenticator func(r *http.Request, body []byte) (*rest.Token, error)
 
-// Anyone is the Authenticator that takes every request, signed or not.
+// Anyone is an Authenticator that accepts every request, signed or not.
 func Anyone(*http.Request, []byte) (*rest.Token, error) { return nil, nil }
 
-// Deps are what the API stands on. The use cases, Meta, IDs and Clock are required.
+// Deps are the dependencies of the API. The services, Meta, IDs and Clock are required.
 type Deps struct {
 	Topics  *topics.Service
 	Produce *produce.Service
@@ -38,51 +40,51 @@ type Deps struct {
 	Meta    meta.Store
 	IDs     *queue.IDs
 	Clock   queue.Clock
-	// Logger hears who purged or deleted a queue; it may be nil.
+	// Logger records who purged or deleted a queue. It may be nil.
 	Logger *slog.Logger
-	// Authenticate is asked before every call; nil refuses all.
+	// Authenticate is called for every request. If it is nil, all requests are rejected.
 	Authenticate Authenticator
-	// NoCooldown lifts the 60 seconds between two purges, and between deleting and creating a queue.
+	// NoCooldown disables the 60-second wait between two purges, and between deleting and recreating a queue.
 	NoCooldown bool
 }
 
-// API implements rest.SQS. Safe for concurrent use.
+// API implements rest.SQS. It is safe for concurrent use.
 type API struct {
 	Deps
 	json    *strictjson.Decoder
 	actions map[string]*action
-	// calls holds *call, for their buffers.
-	calls sync.Pool
-	rooms rooms
+	// requests pools *request values, to reuse their buffers.
+	requests sync.Pool
+	quotas   inFlightQuotas
 }
 
-// New makes the API.
+// New returns an API.
 func New(d Deps) *API {
 	if d.Logger == nil {
 		d.Logger = slog.New(slog.DiscardHandler)
 	}
 	a := &API{
-		Deps: d, actions: make(map[string]*action), calls: sync.Pool{New: func() any { return new(call) }},
+		Deps: d, actions: make(map[string]*action), requests: sync.Pool{New: func() any { return new(request) }},
 		json: strictjson.New(strictjson.Limits{Depth: queue.MaxJSONDepth, Items: maxParameters, SkipUnknown: true}),
 	}
-	for _, one := range actions() {
-		a.actions[one.name] = &one
+	for _, act := range actions() {
+		a.actions[act.name] = &act
 	}
 	return a
 }
 
-// action declares one of SQS's calls.
+// action declares one SQS action.
 type action struct {
 	name string
-	// rights has those of which the caller needs one, unless it is an admin.
+	// rights lists the rights of which the caller needs at least one. Admins need none, so nil means admins only.
 	rights []rest.Right
 	lookup lookup
-	// result says that the answer has fields.
-	result bool
-	run    func(*call) error
+	// hasResult is set if the response has fields.
+	hasResult bool
+	run       func(*request) error
 }
 
-// lookup is how an action finds the queue of its QueueUrl.
+// lookup says how an action finds the queue that its QueueUrl names.
 type lookup uint8
 
 const (
@@ -92,62 +94,62 @@ const (
 )
 
 func actions() []action {
-	both := []rest.Right{rest.RightProduce, rest.RightSend, rest.RightConsume}
-	senders, receivers := both[:2], both[2:]
+	anyRight := []rest.Right{rest.RightProduce, rest.RightSend, rest.RightConsume}
+	senders, receivers := anyRight[:2], anyRight[2:]
 	return []action{
-		{"SendMessage", senders, cached, true, (*call).sendMessage},
-		{"SendMessageBatch", senders, cached, true, (*call).sendMessageBatch},
-		{"ReceiveMessage", receivers, cached, true, (*call).receiveMessage},
-		{"DeleteMessage", receivers, cached, false, single((*call).delete)},
-		{"DeleteMessageBatch", receivers, cached, true, batched((*call).delete)},
-		{"ChangeMessageVisibility", receivers, cached, false, single((*call).changeVisibility)},
-		{"ChangeMessageVisibilityBatch", receivers, cached, true, batched((*call).changeVisibility)},
+		{"SendMessage", senders, cached, true, (*request).sendMessage},
+		{"SendMessageBatch", senders, cached, true, (*request).sendMessageBatch},
+		{"ReceiveMessage", receivers, cached, true, (*request).receiveMessage},
+		{"DeleteMessage", receivers, cached, false, single((*request).delete)},
+		{"DeleteMessageBatch", receivers, cached, true, batched((*request).delete)},
+		{"ChangeMessageVisibility", receivers, cached, false, single((*request).changeVisibility)},
+		{"ChangeMessageVisibilityBatch", receivers, cached, true, batched((*request).changeVisibility)},
 
-		{"CreateQueue", both, noQueue, true, (*call).createQueue}, // only admins get a new one
-		{"DeleteQueue", nil, fresh, false, (*call).deleteQueue},
-		{"PurgeQueue", nil, fresh, false, (*call).purgeQueue},
-		{"GetQueueUrl", both, noQueue, true, (*call).getQueueURL},
-		{"ListQueues", both, noQueue, true, (*call).listQueues},
-		{"ListDeadLetterSourceQueues", both, fresh, true, (*call).listDeadLetterSourceQueues},
-		{"GetQueueAttributes", both, fresh, true, (*call).getQueueAttributes},
-		{"SetQueueAttributes", nil, fresh, false, (*call).setQueueAttributes},
-		{"TagQueue", nil, cached, false, (*call).tagQueue},
-		{"UntagQueue", nil, cached, false, (*call).untagQueue},
-		{"ListQueueTags", both, fresh, true, (*call).listQueueTags},
-		{"AddPermission", nil, cached, false, (*call).addPermission},
-		{"RemovePermission", nil, cached, false, (*call).removePermission},
+		{"CreateQueue", anyRight, noQueue, true, (*request).createQueue}, // only admins can create a new queue
+		{"DeleteQueue", nil, fresh, false, (*request).deleteQueue},
+		{"PurgeQueue", nil, fresh, false, (*request).purgeQueue},
+		{"GetQueueUrl", anyRight, noQueue, true, (*request).getQueueURL},
+		{"ListQueues", anyRight, noQueue, true, (*request).listQueues},
+		{"ListDeadLetterSourceQueues", anyRight, fresh, true, (*request).listDeadLetterSourceQueues},
+		{"GetQueueAttributes", anyRight, fresh, true, (*request).getQueueAttributes},
+		{"SetQueueAttributes", nil, fresh, false, (*request).setQueueAttributes},
+		{"TagQueue", nil, cached, false, (*request).tagQueue},
+		{"UntagQueue", nil, cached, false, (*request).untagQueue},
+		{"ListQueueTags", anyRight, fresh, true, (*request).listQueueTags},
+		{"AddPermission", nil, cached, false, (*request).addPermission},
+		{"RemovePermission", nil, cached, false, (*request).removePermission},
 
-		{"StartMessageMoveTask", nil, noQueue, true, (*call).startMessageMoveTask},
-		{"CancelMessageMoveTask", nil, noQueue, true, (*call).cancelMessageMoveTask},
-		{"ListMessageMoveTasks", both, noQueue, true, (*call).listMessageMoveTasks},
+		{"StartMessageMoveTask", nil, noQueue, true, (*request).startMessageMoveTask},
+		{"CancelMessageMoveTask", nil, noQueue, true, (*request).cancelMessageMoveTask},
+		{"ListMessageMoveTasks", anyRight, noQueue, true, (*request).listMessageMoveTasks},
 	}
 }
 
-// call is a request under way.
-type call struct {
+// request is the state of one SQS request.
+type request struct {
 	*API
 	x      *rest.Exchange
 	ctx    context.Context
 	token  *rest.Token
 	action *action
 	in     input
-	// entries is the room of in.Entries.
+	// entries is the backing array of in.Entries.
 	entries [maxEntries]entry
 	out     output
 	q       sqsQueue
-	// account is the one that the caller named, if any.
+	// account is the account that the request named, if any.
 	account string
-	// batch says that errors of entries go into the answer; entryErr is the first that is the server's.
+	// batch is set if errors of entries are listed in the response. entryErr is the first server error among them.
 	batch    bool
 	entryErr error
-	// claimed are given back if the answer does not reach the caller.
+	// claimed holds the receipts to release if the response does not reach the caller.
 	claimed []queue.Receipt
 }
 
 const (
 	headerTarget = "X-Amz-Target"
 	targetPrefix = "AmazonSQS."
-	// maxPooledBytes keeps the buffers of large answers out of the pool.
+	// maxPooledBytes keeps the buffers of large responses out of the pool.
 	maxPooledBytes = 1 << 20
 )
 
@@ -166,7 +168,7 @@ func (a *API) Matches(r *http.Request) bool {
 
 // Serve implements rest.SQS.
 func (a *API) Serve(x *rest.Exchange) rest.Outcome {
-	c := a.calls.Get().(*call)
+	c := a.requests.Get().(*request)
 	c.API, c.x, c.ctx, c.in.Entries = a, x, x.Request.Context(), c.entries[:0]
 	err := c.serve()
 	o := rest.Outcome{Route: "sqs:other", Token: c.token, EntryErr: c.entryErr}
@@ -185,13 +187,13 @@ func (a *API) Serve(x *rest.Exchange) rest.Outcome {
 		x.ReleaseUndelivered(c.q.name, Subscription, c.claimed)
 	}
 	if cap(c.out.buf) <= maxPooledBytes {
-		*c = call{out: output{buf: c.out.buf[:0]}, claimed: c.claimed[:0]}
-		a.calls.Put(c)
+		*c = request{out: output{buf: c.out.buf[:0]}, claimed: c.claimed[:0]}
+		a.requests.Put(c)
 	}
 	return o
 }
 
-func (c *call) serve() (err error) {
+func (c *request) serve() (err error) {
 	target := c.x.Request.Header.Get(headerTarget)
 	c.out.xml = target == ""
 	switch {
@@ -220,7 +222,7 @@ func (c *call) serve() (err error) {
 	if err != nil {
 		return err
 	}
-	if c.action.lookup != noQueue && c.action.rights == nil { // only admins may, and not through a link out of their prefixes
+	if c.action.lookup != noQueue && c.action.rights == nil { // admins must not leave their prefixes through a link
 		if err := topics.CheckScope(c.ctx, "this change", c.q.m); err != nil {
 			return err
 		}
@@ -231,4 +233,36 @@ func (c *call) serve() (err error) {
 	}
 	c.out.end(c.action, c.x.RequestID)
 	return nil
+}
+
+// run executes the action. If the action may change a queue's settings, the server compares the queue with its
+// configuration file.
+func (c *request) run() error {
+	name := c.changedQueue()
+	if name == "" {
+		return c.action.run(c)
+	}
+	c.x.ReviewOnSuccess(c.token, name)
+	return c.x.Guarded(c.token, name, func() error { return c.action.run(c) })
+}
+
+// changedQueue returns the name of the queue whose settings the action may change, or "".
+func (c *request) changedQueue() string {
+	switch c.action.name {
+	case "CreateQueue":
+		if c.token.Authorize(c.in.QueueName) == nil { // other callers can only look up an existing queue
+			return c.in.QueueName
+		}
+	case "DeleteQueue", "SetQueueAttributes", "TagQueue", "UntagQueue", "AddPermission", "RemovePermission":
+		return c.q.name
+	}
+	return ""
+}
+
+// Over returns an API on the services of s. It uses only Authenticate and NoCooldown of d. It is not in
+// internal/system, because all Lambda functions link that package.
+func Over(s *system.System, d Deps) *API {
+	d.Topics, d.Produce, d.Consume, d.Delay, d.Redrive = s.Topics, s.Produce, s.Consume, s.Delay, s.Redrive
+	d.Meta, d.IDs, d.Clock, d.Logger = s.Shared()
+	return New(d)
 }

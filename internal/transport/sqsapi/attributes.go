@@ -40,17 +40,18 @@ const (
 	limitPerGroup    = "perMessageGroupId"
 	defaultRetention = 4 * 24 * 60 * 60
 	maxRetention     = 14 * 24 * 60 * 60
-	// maxDelayedCount is up to where ApproximateNumberOfMessagesDelayed is exact: each is read from the index.
+	// maxDelayedCount is the largest exact ApproximateNumberOfMessagesDelayed. Counting reads each message's index
+	// entry.
 	maxDelayedCount = 100_000
 )
 
-// attributes are a queue's, by name. In a change, an empty value removes one.
+// attributes holds queue attributes by name. In a change, an empty value removes the attribute.
 type attributes map[string]string
 
-// rule checks the value of an attribute, and gives it as it is shown.
+// rule validates an attribute's value and returns it in normalized form.
 type rule func(name, value string) (string, error)
 
-// ruleOf is nil for an attribute that cannot be set on a queue of that type.
+// ruleOf returns an attribute's rule, or nil if the attribute cannot be set on a queue of that type.
 func ruleOf(name string, fifo bool) rule {
 	boolean := oneOf("true", "false")
 	rules := map[string]rule{
@@ -85,7 +86,7 @@ func oneOf(words ...string) rule {
 	}
 }
 
-// optional is the rule of a text that can be removed.
+// optional returns the rule for a text attribute that can be removed. check may be nil.
 func optional(check func(value string) (string, error)) rule {
 	return func(name, value string) (_ string, err error) {
 		if value != "" && check != nil {
@@ -107,7 +108,7 @@ func badValue(name, reason string) error {
 
 func unknownAttribute(name string) error { return errAttributeName.with("Unknown Attribute %s.", name) }
 
-// checkAttributes checks each by itself, and gives them as they are shown.
+// checkAttributes validates attributes without regard to a queue's current ones, and returns them normalized.
 func checkAttributes(given map[string]string, fifo bool) (_ attributes, err error) {
 	out := make(attributes, len(given))
 	for _, name := range slices.Sorted(maps.Keys(given)) {
@@ -134,7 +135,8 @@ func checkAttributes(given map[string]string, fifo bool) (_ attributes, err erro
 
 func (q sqsQueue) maxBytes() int { return int(min(q.m.Topic.Config.MaxMessageBytes, maxMessageBytes)) }
 
-// visibility is in seconds. A subscription's is 1 at least, so a 0 is kept beside it.
+// visibility returns the visibility timeout in seconds. A subscription's timeout is at least 1 s, so 0 is stored as an
+// attribute.
 func (q sqsQueue) visibility() int {
 	if q.sub.VisibilityTimeout == time.Second && q.attribute(attrVisibility) == "0" {
 		return 0
@@ -142,8 +144,8 @@ func (q sqsQueue) visibility() int {
 	return int((q.sub.VisibilityTimeout + time.Second - 1) / time.Second)
 }
 
-// settings are the attributes of a queue that can be set.
-func (c *call) settings(q sqsQueue) (_ attributes, err error) {
+// settings returns a queue's settable attributes.
+func (c *request) settings(q sqsQueue) (_ attributes, err error) {
 	out, topic := attributes{attrWait: "0", attrManagedSSE: "false"}, &q.m.Topic.Config
 	if q.fifo() {
 		maps.Copy(out, attributes{attrFIFO: "true", attrContentDedup: "false", attrDedupScope: "queue", attrThroughput: "perQueue"})
@@ -151,7 +153,7 @@ func (c *call) settings(q sqsQueue) (_ attributes, err error) {
 	if q.attribute(attrKMSKey) != "" {
 		out[attrKMSReuse] = "300"
 	}
-	maps.Copy(out, kept(&q.sub.SubscriptionConfig).Attributes)
+	maps.Copy(out, sqsSettings(&q.sub.SubscriptionConfig).Attributes)
 	delete(out, attrDedupSince)
 	delete(out, attrScopeChanged)
 	out[attrDelay] = strconv.Itoa(int(topic.DefaultDelay / time.Second))
@@ -162,12 +164,12 @@ func (c *call) settings(q sqsQueue) (_ attributes, err error) {
 	return out, err
 }
 
-func (c *call) getQueueAttributes() error {
+func (c *request) getQueueAttributes() error {
 	out, err := c.settings(c.q)
 	if err != nil {
 		return err
 	}
-	modified := max(c.q.sub.Created, kept(&c.q.sub.SubscriptionConfig).Modified)
+	modified := max(c.q.sub.Created, sqsSettings(&c.q.sub.SubscriptionConfig).Modified)
 	maps.Copy(out, attributes{
 		"QueueArn": c.arn(c.q.name), attrVisible: "", attrInFlight: "", attrDelayed: "",
 		"CreatedTimestamp":      strconv.FormatInt(c.q.sub.Created.Time().Unix(), 10),
@@ -175,13 +177,13 @@ func (c *call) getQueueAttributes() error {
 	})
 	names := c.in.AttributeNames
 	for _, name := range names {
-		if _, known := out[name]; !known && name != all && ruleOf(name, c.q.fifo()) == nil {
+		if _, known := out[name]; !known && name != allAttributes && ruleOf(name, c.q.fifo()) == nil {
 			return unknownAttribute(name)
 		}
 	}
-	wanted := func(name string) bool { return slices.Contains(names, all) || slices.Contains(names, name) }
+	wanted := func(name string) bool { return slices.Contains(names, allAttributes) || slices.Contains(names, name) }
 	if wanted(attrVisible) || wanted(attrInFlight) || wanted(attrDelayed) {
-		if err := c.count(c.ctx, c.q, out, wanted(attrDelayed)); err != nil {
+		if err := c.countMessages(c.ctx, c.q, out, wanted(attrDelayed)); err != nil {
 			return err
 		}
 	}
@@ -190,15 +192,15 @@ func (c *call) getQueueAttributes() error {
 	return nil
 }
 
-// count enters the numbers of messages.
-func (a *API) count(ctx context.Context, q sqsQueue, out attributes, delayedToo bool) error {
-	// Messages that are due count as visible. If this fails they count as delayed, which they still are.
+// countMessages adds the approximate message counts to out.
+func (a *API) countMessages(ctx context.Context, q sqsQueue, out attributes, delayedToo bool) error {
+	// Promote due messages so that they count as visible. On failure they count as delayed, which they still are.
 	_, _, _ = a.Delay.Promote(ctx, q.m, a.Clock.Millis(), maxPage)
 	st, err := a.Consume.Status(ctx, q.name, Subscription)
 	if err != nil {
 		return err
 	}
-	if q.sub.DeadLetters() && len(q.sub.Backoff) == 0 { // they wait for the receive that moves them, and SQS shows them
+	if q.sub.DeadLetters() && len(q.sub.Backoff) == 0 { // these wait for a receive to dead-letter them, and SQS counts such messages as visible
 		st.Ready += st.Delayed
 	} else {
 		st.InFlight += st.Delayed

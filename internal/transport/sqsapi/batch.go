@@ -8,9 +8,9 @@ import (
 // maxEntries bounds the entries of a batch, and the messages of a receive.
 const maxEntries = 10
 
-// single makes an action of a function that works on entries, and notes their errors in them.
-func single(do func(*call, []entry) error) func(*call) error {
-	return func(c *call) error {
+// single turns a function that handles entries, and stores their errors in them, into an action on one message.
+func single(do func(*request, []entry) error) func(*request) error {
+	return func(c *request) error {
 		entries := c.in.entry()
 		if err := do(c, entries); err != nil {
 			return err
@@ -19,20 +19,20 @@ func single(do func(*call, []entry) error) func(*call) error {
 	}
 }
 
-// batched is single for a batch.
-func batched(do func(*call, []entry) error) func(*call) error {
-	return func(c *call) error {
+// batched is like single, for a batch action.
+func batched(do func(*request, []entry) error) func(*request) error {
+	return func(c *request) error {
 		if err := c.beginBatch(); err != nil {
 			return err
 		}
 		if err := do(c, c.in.Entries); err != nil {
 			return err
 		}
-		return c.answerBatch(func(int) {})
+		return c.renderBatch(func(int) {})
 	}
 }
 
-func (c *call) beginBatch() error {
+func (c *request) beginBatch() error {
 	c.batch = true
 	entries := c.in.Entries
 	switch n := len(entries); {
@@ -54,11 +54,11 @@ func (c *call) beginBatch() error {
 	return nil
 }
 
-// answerBatch lists the entries; fields adds to those that succeeded. If a store failed all of them, that is the error of the
-// call: SDKs try calls again, but not entries.
-func (c *call) answerBatch(fields func(i int)) error {
+// renderBatch renders the result of each entry. fields renders the extra fields of a successful entry. If all entries
+// failed through no fault of the caller, the whole request fails, because SDKs retry requests but not entries.
+func (c *request) renderBatch(fields func(i int)) error {
 	entries, element := c.in.Entries, c.action.name+"ResultEntry"
-	if !slices.ContainsFunc(entries, func(e entry) bool { return e.err == nil || callersFault(c.errorOf(e.err)) }) {
+	if !slices.ContainsFunc(entries, func(e entry) bool { return e.err == nil || isPermanent(c.errorOf(e.err)) }) {
 		return entries[0].err
 	}
 	c.out.list("Successful", func() {
@@ -71,23 +71,23 @@ func (c *call) answerBatch(fields func(i int)) error {
 	c.out.list("Failed", func() {
 		for i := range entries {
 			if entries[i].err != nil {
-				c.out.item("BatchResultErrorEntry", func() { c.failedEntry(&entries[i]) })
+				c.out.item("BatchResultErrorEntry", func() { c.renderFailedEntry(&entries[i]) })
 			}
 		}
 	})
 	return nil
 }
 
-// callersFault reports whether sending an entry again is in vain.
-func callersFault(e *Error) bool { return e.senderFault() && e.Code != errThrottled.code }
+// isPermanent reports whether an error is the caller's fault, so that a retry cannot succeed.
+func isPermanent(e *Error) bool { return e.senderFault() && e.Code != errThrottled.code }
 
-func (c *call) failedEntry(failed *entry) {
+func (c *request) renderFailedEntry(failed *entry) {
 	e := c.errorOf(failed.err)
 	if !e.senderFault() && c.entryErr == nil {
 		c.entryErr = failed.err
 	}
 	c.out.text("Id", failed.ID)
-	c.out.literal("SenderFault", strconv.FormatBool(callersFault(e)))
+	c.out.literal("SenderFault", strconv.FormatBool(isPermanent(e)))
 	c.out.text("Code", e.Code)
 	c.out.text("Message", printable(e.Message))
 }

@@ -14,19 +14,20 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// keepDeleted is for how long after they became visible deleted messages can be replayed.
+// keepDeleted is how long deleted messages can be replayed, counted from when they became visible.
 const keepDeleted = time.Hour
 
-// topicPatch is what a queue with these attributes needs of a topic that has the config now; nil if nothing.
-func (set attributes) topicPatch(now *topics.Config, fifo bool) *wire.TopicPatch {
+// topicPatch returns the changes that a queue with these attributes needs in its topic's current config, or nil if it
+// needs none.
+func (set attributes) topicPatch(current *topics.Config, fifo bool) *wire.TopicPatch {
 	p := new(wire.TopicPatch)
-	if !fifo || now.DefaultDelay > 0 || cmp.Or(set[attrDelay], "0") != "0" { // see queueDelay
+	if !fifo || current.DefaultDelay > 0 || cmp.Or(set[attrDelay], "0") != "0" { // see queueDelay
 		p.Delays = new(record.DelaysAllowed)
 	}
-	if fifo && now.DedupWindow == 0 {
+	if fifo && current.DedupWindow == 0 {
 		p.DedupWindow = new(dedupWindow.Seconds())
 	}
-	p.MaxDelay = new(max(now.MaxDelay, seconds(maxDelaySeconds)).Seconds())
+	p.MaxDelay = new(max(current.MaxDelay, seconds(maxDelaySeconds)).Seconds())
 	if n, err := strconv.Atoi(set[attrDelay]); err == nil {
 		p.DefaultDelay = new(float64(n))
 	}
@@ -34,8 +35,8 @@ func (set attributes) topicPatch(now *topics.Config, fifo bool) *wire.TopicPatch
 		p.MaxMessageBytes = &n
 	}
 	if n, err := strconv.Atoi(set[attrRetention]); err == nil {
-		consumed := now.Retention.Consumed
-		if madeAsQueue(now) && now.Retention.Age <= keepDeleted && now.Compaction == "" {
+		consumed := current.Retention.Consumed
+		if createdAsQueue(current) && current.Retention.Age <= keepDeleted && current.Compaction == "" {
 			consumed = cmp.Or(consumed, keepDeleted)
 		}
 		if consumed >= seconds(n) {
@@ -43,45 +44,45 @@ func (set attributes) topicPatch(now *topics.Config, fifo bool) *wire.TopicPatch
 		}
 		p.Retention = &wire.Retention{Age: new(float64(n)), Consumed: new(consumed.Seconds())}
 	}
-	if next, err := topics.PatchConfig(*now, *p); err == nil && reflect.DeepEqual(next, *now) {
+	if next, err := topics.PatchConfig(*current, *p); err == nil && reflect.DeepEqual(next, *current) {
 		return nil
 	}
 	return p
 }
 
-// editKept changes a copy of what a config keeps for SQS.
-func editKept(c *topics.SubscriptionConfig, edit func(*record.SQSQueue) error) error {
-	old := kept(c)
+// editSQSSettings applies edit to a copy of a config's SQS settings, and puts the copy into the config.
+func editSQSSettings(c *topics.SubscriptionConfig, edit func(*record.SQSQueue) error) error {
+	old := sqsSettings(c)
 	c.SQS = &record.SQSQueue{Attributes: map[string]string{}, Tags: map[string]string{}, Modified: old.Modified}
 	maps.Copy(c.SQS.Attributes, old.Attributes)
 	maps.Copy(c.SQS.Tags, old.Tags)
 	return edit(c.SQS)
 }
 
-// edit is editKept in the store.
-func (c *call) edit(edit func(*record.SQSQueue) error) error {
+// updateSQSSettings applies edit to the stored SQS settings of the request's queue.
+func (c *request) updateSQSSettings(edit func(*record.SQSQueue) error) error {
 	_, err := c.Topics.UpdateSubscriptionWith(c.ctx, c.q.name, Subscription, wire.SubscriptionConfig{}, topics.SubscriptionHooks{
-		Edit: func(config *topics.SubscriptionConfig) error { return editKept(config, edit) },
+		Edit: func(config *topics.SubscriptionConfig) error { return editSQSSettings(config, edit) },
 	})
 	return err
 }
 
-// change is checked attributes and tags to set on a queue.
+// change holds validated attributes, and tags, to set on a queue.
 type change struct {
 	name string
 	set  attributes
 	tags map[string]string
 }
 
-// over makes the change in a subscription's config. now is 0 for a new queue.
-func (ch change) over(c *topics.SubscriptionConfig, now queue.Millis) error {
+// apply applies the change to a subscription's config. now is 0 for a new queue.
+func (ch change) apply(c *topics.SubscriptionConfig, now queue.Millis) error {
 	if n, err := strconv.Atoi(ch.set[attrVisibility]); err == nil {
 		c.VisibilityTimeout = max(seconds(n), queue.MinVisibilityTimeout)
 	}
 	if text, ok := ch.set[attrRedrive]; ok {
-		c.DeadLetterTopic, c.MaxDeliveries = redriveIn(text)
+		c.DeadLetterTopic, c.MaxDeliveries = parseRedrive(text)
 	}
-	return editKept(c, func(k *record.SQSQueue) error {
+	return editSQSSettings(c, func(k *record.SQSQueue) error {
 		k.Modified = now
 		if ch.set[attrKMSKey] != "" {
 			delete(k.Attributes, attrManagedSSE)
@@ -97,8 +98,9 @@ func (ch change) over(c *topics.SubscriptionConfig, now queue.Millis) error {
 		if perGroup := k.Attributes[attrDedupScope] == scopeGroup; perGroup != wasPerGroup && now != 0 {
 			setTime(k, attrScopeChanged, now)
 		}
-		maps.DeleteFunc(k.Attributes, func(name, value string) bool { // those that other settings hold
-			return value == "" || name == attrDelay || name == attrMaxBytes || name == attrRetention || name == attrFIFO || name == attrVisibility && value != "0"
+		maps.DeleteFunc(k.Attributes, func(name, value string) bool { // drop the attributes that native settings hold
+			return value == "" || name == attrDelay || name == attrMaxBytes || name == attrRetention || name == attrFIFO ||
+				name == attrVisibility && value != "0"
 		})
 		if k.Attributes[attrThroughput] == limitPerGroup && k.Attributes[attrDedupScope] != scopeGroup {
 			return badValue(attrThroughput, "To set FifoThroughputLimit to perMessageGroupId, the DeduplicationScope must be messageGroup")
@@ -107,17 +109,17 @@ func (ch change) over(c *topics.SubscriptionConfig, now queue.Millis) error {
 	})
 }
 
-// configure changes a queue: first the subscription, which may refuse, and then the topic. If it fails in between, the same call
-// again does the rest.
+// configure changes a queue: first the subscription, which may reject the change, and then the topic. If it fails in
+// between, repeating the request completes the change.
 func (a *API) configure(ctx context.Context, q sqsQueue, ch change) error {
 	if err := a.checkDeadLetterQueue(ctx, ch, q.fifo()); err != nil {
 		return err
 	}
 	var patch wire.SubscriptionConfig
-	hooks := topics.SubscriptionHooks{Edit: func(c *topics.SubscriptionConfig) error { return ch.over(c, a.Clock.Millis()) }}
+	hooks := topics.SubscriptionHooks{Edit: func(c *topics.SubscriptionConfig) error { return ch.apply(c, a.Clock.Millis()) }}
 	if text, ok := ch.set[attrRedrive]; ok {
-		target, _ := redriveIn(text)
-		patch.DeadLetterTopic = &target // so that it is bound anew
+		target, _ := parseRedrive(text)
+		patch.DeadLetterTopic = &target // makes the subscription resolve the name again
 	}
 	if _, err := a.Topics.UpdateSubscriptionWith(ctx, q.name, Subscription, patch, hooks); err != nil {
 		return err
@@ -129,12 +131,12 @@ func (a *API) configure(ctx context.Context, q sqsQueue, ch change) error {
 	return nil
 }
 
-func (c *call) setQueueAttributes() error {
+func (c *request) setQueueAttributes() error {
 	if len(c.in.Attributes) == 0 {
 		return missing("Attribute.Name")
 	}
 	set, err := checkAttributes(c.in.Attributes, c.q.fifo())
-	if err := cmp.Or(err, c.mayRedrive(set)); err != nil {
+	if err := cmp.Or(err, c.authorizeRedrive(set)); err != nil {
 		return err
 	}
 	if err := c.configure(c.ctx, c.q, change{name: c.q.name, set: set}); err != nil || !c.q.fifo() || set[attrDelay] == "" {

@@ -15,12 +15,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// originAttribute marks a topic that CreateQueue made. Only such a one goes with its queue.
+// originAttribute marks a topic that CreateQueue created. Only such a topic is deleted with its queue.
 const originAttribute = "created-by"
 
-func madeAsQueue(c *topics.Config) bool { return c.Attributes[originAttribute] == Subscription }
+func createdAsQueue(c *topics.Config) bool { return c.Attributes[originAttribute] == Subscription }
 
-// creation is a checked request for a queue.
+// creation is a validated CreateQueue request.
 type creation struct {
 	change
 	fifo   bool
@@ -38,7 +38,7 @@ func newCreation(name string, given, tags map[string]string) (n creation, err er
 		}
 	}
 	if n.set, err = checkAttributes(given, n.fifo); err != nil {
-		if e, ok := errors.AsType[*Error](err); ok && e.Code == errOverLimit.code { // not among the errors of CreateQueue
+		if e, ok := errors.AsType[*Error](err); ok && e.Code == errOverLimit.code { // CreateQueue does not declare OverLimit
 			err = errParameter.with("%s", e.Message)
 		}
 		return n, err
@@ -47,14 +47,14 @@ func newCreation(name string, given, tags map[string]string) (n creation, err er
 	if n.fifo {
 		n.config.Ordering = record.OrderingKey
 	}
-	err = n.over(&n.config, 0)
+	err = n.apply(&n.config, 0)
 	return n, err
 }
 
-// maxInFlight is SQS's limit.
+// maxInFlight is SQS's limit on the messages in flight per queue.
 const maxInFlight = 120_000
 
-// checkName holds a name to SQS's rules. That of an existing topic may have dots, and be longer.
+// checkName validates the name by SQS's rules. The name of an existing topic may contain dots and be longer.
 func (n *creation) checkName(topicExists bool) error {
 	base, suffixed := strings.CutSuffix(n.name, ".fifo")
 	switch {
@@ -66,13 +66,13 @@ func (n *creation) checkName(topicExists bool) error {
 	return errParameter.with("Can only include alphanumeric characters, hyphens, or underscores. 1 to 80 in length")
 }
 
-// CheckQueue returns the *Error with which CreateQueue refuses a new queue whatever the stores hold.
+// CheckQueue returns the *Error with which CreateQueue would reject a new queue regardless of the stored state.
 func CheckQueue(name string, attributes, tags map[string]string) error {
 	n, err := newCreation(name, attributes, tags)
 	return cmp.Or(err, n.checkName(false))
 }
 
-func (c *call) createQueue() error {
+func (c *request) createQueue() error {
 	name := c.in.QueueName
 	n, err := newCreation(name, c.in.Attributes, c.in.FirstTags)
 	if err := cmp.Or(c.token.Authorize(name, c.action.rights...), err); err != nil {
@@ -80,7 +80,7 @@ func (c *call) createQueue() error {
 	}
 	q, err := c.open(c.ctx, name, fresh)
 	if isNoQueue(err) {
-		if err := cmp.Or(c.token.Authorize(name), c.mayRedrive(n.set)); err != nil {
+		if err := cmp.Or(c.token.Authorize(name), c.authorizeRedrive(n.set)); err != nil {
 			return err
 		}
 		if err := c.checkNotJustDeleted(name); err != nil {
@@ -89,17 +89,17 @@ func (c *call) createQueue() error {
 		if err := c.create(c.ctx, q.m, &n); err != nil {
 			return err
 		}
-		q, err = c.open(c.ctx, name, fresh) // another call may have been faster
+		q, err = c.open(c.ctx, name, fresh) // a concurrent request may have created the queue first
 	}
 	if err != nil {
 		return err
 	}
 	c.out.text("QueueUrl", c.url(name))
-	return cmp.Or(n.checkName(true), c.compare(q, n.set, n.tags), c.awaitDelay(q))
+	return cmp.Or(n.checkName(true), c.checkMatches(q, n.set, n.tags), c.awaitDelay(q))
 }
 
-// compare refuses attributes and tags that differ from a queue's. Those that are not given do not count.
-func (c *call) compare(q sqsQueue, want attributes, tags map[string]string) error {
+// checkMatches rejects attributes and tags that differ from the queue's. Those that the request omits are not compared.
+func (c *request) checkMatches(q sqsQueue, want attributes, tags map[string]string) error {
 	have, err := c.settings(q)
 	if err != nil {
 		return err
@@ -110,15 +110,16 @@ func (c *call) compare(q sqsQueue, want attributes, tags map[string]string) erro
 		}
 	}
 	for key, value := range tags {
-		if stored, ok := kept(&q.sub.SubscriptionConfig).Tags[key]; !ok || stored != value {
+		if stored, ok := sqsSettings(&q.sub.SubscriptionConfig).Tags[key]; !ok || stored != value {
 			return errNameExists.with("A queue already exists with the same name and a different value for tags ")
 		}
 	}
 	return nil
 }
 
-// create makes a queue of a topic, or of a new one if m is nil. The subscription and the topic's settings are one transaction, so a
-// queue is absent or wholly one caller's. It is no error if another call is faster.
+// create creates a queue on the topic m, or on a new topic if m is nil. The subscription and the topic's settings are
+// written in one transaction, so the settings of concurrent requests never mix. Losing to a concurrent request is not
+// an error.
 func (a *API) create(ctx context.Context, m *topics.Map, n *creation) error {
 	if err := n.checkName(m != nil); err != nil {
 		return err
@@ -139,8 +140,8 @@ func (a *API) create(ctx context.Context, m *topics.Map, n *creation) error {
 		if err != nil && !queue.Is(err, queue.KindExists) {
 			return err
 		}
-	} else if madeAsQueue(&m.Topic.Config) && len(m.Subscriptions) > 0 {
-		start.Kind = topics.StartLatest // its messages were those of a queue that was deleted
+	} else if createdAsQueue(&m.Topic.Config) && len(m.Subscriptions) > 0 {
+		start.Kind = topics.StartLatest // the topic's messages belonged to a deleted queue
 		if n.fifo {
 			if err := a.forgetDedupIDs()(&n.config); err != nil {
 				return err
@@ -148,14 +149,14 @@ func (a *API) create(ctx context.Context, m *topics.Map, n *creation) error {
 		}
 	}
 	sub := topics.NewSubscription{Name: Subscription, Config: n.config, Start: start}
-	_, _, err := a.Topics.CreateSubscriptionWith(ctx, n.name, sub, func(now *topics.Map) *wire.TopicPatch {
-		if madeAsQueue(&now.Topic.Config) && len(now.Subscriptions) == 0 { // perhaps by another call
-			return set.topicPatch(&now.Topic.Config, n.fifo)
+	_, _, err := a.Topics.CreateSubscriptionWith(ctx, n.name, sub, func(current *topics.Map) *wire.TopicPatch {
+		if createdAsQueue(&current.Topic.Config) && len(current.Subscriptions) == 0 { // a new topic, possibly from a concurrent request
+			return set.topicPatch(&current.Topic.Config, n.fifo)
 		}
-		return n.set.topicPatch(&now.Topic.Config, n.fifo) // SQS's defaults would drop the messages of others
+		return n.set.topicPatch(&current.Topic.Config, n.fifo) // SQS's defaults could drop messages that others need
 	})
 	if isNoQueue(err) {
 		return errUnavailable.with("The topic %s was just deleted, or is a link that leads nowhere.", n.name)
 	}
-	return unless(err, queue.CodeSubscriptionExists)
+	return ignoreCode(err, queue.CodeSubscriptionExists)
 }

@@ -6,12 +6,13 @@ import (
 	"encoding/json"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// redrivePolicy takes its count as a number or a string.
+// redrivePolicy is the RedrivePolicy attribute. Its count may be a JSON number or a string.
 type redrivePolicy struct {
 	Target string      `json:"deadLetterTargetArn"`
 	Count  json.Number `json:"maxReceiveCount"`
@@ -22,14 +23,14 @@ type redriveAllowPolicy struct {
 	Sources    []string `json:"sourceQueueArns,omitempty"`
 }
 
-// jsonText is for values that were read from JSON, or are strings.
+// jsonText encodes a value that cannot fail to encode: a string, or a value that was decoded from JSON.
 func jsonText(v any) string {
 	text, _ := json.Marshal(v)
 	return string(text)
 }
 
-// checked reads a policy that has passed its rule; the zero value for none.
-func checked[T any](text string) (policy T) {
+// decodePolicy decodes a policy that has passed its rule. It returns the zero value for an empty text.
+func decodePolicy[T any](text string) (policy T) {
 	_ = json.Unmarshal([]byte(text), &policy)
 	return policy
 }
@@ -54,21 +55,22 @@ func checkRedrive(text string) (string, error) {
 	return jsonText(p), nil
 }
 
-func redriveIn(text string) (target string, count int) {
-	p := checked[redrivePolicy](text)
+func parseRedrive(text string) (target string, count int) {
+	p := decodePolicy[redrivePolicy](text)
 	count, _ = strconv.Atoi(string(p.Count))
 	return nameInARN(p.Target), count
 }
 
-// sameRedrive ignores accounts and regions.
+// sameRedrive reports whether two redrive policies are equal, ignoring accounts and regions.
 func sameRedrive(a, b string) bool {
-	targetA, countA := redriveIn(a)
-	targetB, countB := redriveIn(b)
+	targetA, countA := parseRedrive(a)
+	targetB, countB := parseRedrive(b)
 	return targetA == targetB && countA == countB
 }
 
-// shownRedrive is the policy that the subscription follows. While that is the one given, so is its ARN: Terraform compares them.
-func (c *call) shownRedrive(q sqsQueue) (string, error) {
+// shownRedrive returns the redrive policy that the subscription follows. While that matches the policy that was set, it
+// returns the original ARN, because Terraform compares the two.
+func (c *request) shownRedrive(q sqsQueue) (string, error) {
 	if !q.sub.DeadLetters() {
 		return "", nil
 	}
@@ -83,8 +85,8 @@ func (c *call) shownRedrive(q sqsQueue) (string, error) {
 	if sameRedrive(given, text) {
 		return given, nil
 	}
-	// The given policy may name a link to the dead-letter queue.
-	if link, count := redriveIn(given); link != "" && count == q.sub.MaxDeliveries && c.token.Scope().Redact(link) == link {
+	// The policy that was set may name a link to the dead-letter queue.
+	if link, count := parseRedrive(given); link != "" && count == q.sub.MaxDeliveries && c.token.Scope().Redact(link) == link {
 		switch linked, err := c.open(c.ctx, link, cached); {
 		case err == nil && linked.m.Name == name:
 			return given, nil
@@ -113,19 +115,19 @@ func checkRedriveAllow(text string) (string, error) {
 	return jsonText(p), nil
 }
 
-// mayRedrive refuses a dead-letter queue that the caller may not send to.
-func (c *call) mayRedrive(set attributes) error {
-	target, _ := redriveIn(set[attrRedrive])
+// authorizeRedrive rejects a dead-letter queue to which the caller may not send.
+func (c *request) authorizeRedrive(set attributes) error {
+	target, _ := parseRedrive(set[attrRedrive])
 	return c.token.Authorize(target, rest.RightProduce)
 }
 
-// checkDeadLetterQueue refuses a redrive policy whose target cannot take a queue's dead letters.
+// checkDeadLetterQueue rejects a redrive policy whose target cannot accept the queue's dead letters.
 func (a *API) checkDeadLetterQueue(ctx context.Context, ch change, fifo bool) error {
 	text := ch.set[attrRedrive]
 	if text == "" {
 		return nil
 	}
-	target, _ := redriveIn(text)
+	target, _ := parseRedrive(text)
 	dead, err := a.open(ctx, target, fresh)
 	switch {
 	case isNoQueue(err):
@@ -136,8 +138,8 @@ func (a *API) checkDeadLetterQueue(ctx context.Context, ch change, fifo bool) er
 	return ch.checkTarget(dead.fifo() == fifo, dead.attribute(attrRedriveAllow))
 }
 
-// CheckDeadLetterQueue returns the *Error with which CreateQueue refuses a queue whose RedrivePolicy names a queue with the
-// attributes dead.
+// CheckDeadLetterQueue returns the *Error with which CreateQueue would reject a queue, given the attributes dead of the
+// queue that its RedrivePolicy names.
 func CheckDeadLetterQueue(name string, attributes, dead map[string]string) error {
 	source, err := newCreation(name, attributes, nil)
 	target, targetErr := newCreation("", dead, nil)
@@ -145,14 +147,30 @@ func CheckDeadLetterQueue(name string, attributes, dead map[string]string) error
 }
 
 func (ch change) checkTarget(sameType bool, allowPolicy string) error {
-	text, allow := ch.set[attrRedrive], checked[redriveAllowPolicy](allowPolicy)
+	text, allow := ch.set[attrRedrive], decodePolicy[redriveAllowPolicy](allowPolicy)
 	if !sameType {
 		return invalid(attrRedrive, text, "Dead-letter queue must be same type of queue as the source.")
 	}
-	if cmp.Or(allow.Permission, "allowAll") != "allowAll" && !slices.ContainsFunc(allow.Sources, func(arn string) bool { return nameInARN(arn) == ch.name }) {
-		p := checked[redrivePolicy](text)
+	if cmp.Or(allow.Permission, "allowAll") != "allowAll" &&
+		!slices.ContainsFunc(allow.Sources, func(arn string) bool { return nameInARN(arn) == ch.name }) {
+		p := decodePolicy[redrivePolicy](text)
 		return invalid(attrRedrive, "RedrivePolicy(maxReceiveCount="+string(p.Count)+", deadLetterTargetArn="+p.Target+")",
 			"The value for the dead-letter queue's RedriveAllowPolicy attribute prevents you from completing this request")
 	}
 	return nil
+}
+
+// shownRedriveAllow returns a queue's RedriveAllowPolicy, with the names of source queues outside the caller's prefixes
+// redacted.
+func (c *request) shownRedriveAllow(q sqsQueue) string {
+	text, scope := q.attribute(attrRedriveAllow), c.token.Scope()
+	if text == "" || scope == "" {
+		return text
+	}
+	policy := decodePolicy[redriveAllowPolicy](text)
+	for i, arn := range policy.Sources {
+		name := nameInARN(arn)
+		policy.Sources[i] = strings.TrimSuffix(arn, name) + scope.Redact(name)
+	}
+	return jsonText(policy)
 }

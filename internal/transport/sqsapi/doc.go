@@ -1,18 +1,19 @@
-// Package sqsapi is the API of Amazon SQS over the use cases, in both of its protocols: AWS JSON 1.0 and Query. internal/transport/rest
-// mounts it, and gives it its guards, log and metrics. docs/reference/sqs.md is the manual.
+// Package sqsapi implements the Amazon SQS API on top of the engine, in both of its protocols: AWS JSON 1.0 and Query.
+// Package rest mounts it, and provides the request guards, logging and metrics. The manual is docs/reference/sqs.md.
 //
-// Vocabulary: a queue is the subscription "sqs" of the topic of its name, FIFO if that keeps the order of keys; a group is a key;
-// a receipt handle is a receipt with the time of its receive; an action is one of SQS's calls; an entry is one message of a
-// batch action, or the only one of another.
+// A queue is the subscription "sqs" of the topic with the same name. It is a FIFO queue if that subscription is ordered
+// by key. A message group is a key, and a receipt handle is a receipt plus the time of the receive.
 //
-// Invariants: it keeps no state, so any process may answer any call. On a standard queue sending, receiving and deleting make the
-// store calls of producing, claiming and acknowledging, and no others unless a handle is from an earlier receive. An attribute that a
-// setting of the topic or subscription can hold is stored only there. No action drops messages that another subscription needs,
-// unless it sets the retention.
+// Invariants:
+//   - All durable state is in the stores, so any process can serve any request.
+//   - On a standard queue, sending, receiving and deleting make the store calls of producing, claiming and
+//     acknowledging. They make no others, unless a handle is from an earlier receive.
+//   - An attribute that a setting of the topic or subscription can hold is stored only in that setting.
+//   - No action drops messages that another subscription needs, unless it sets the retention.
 //
-// Traps:
-//   - Clients match on the texts of errors, too: their odd wording is SQS's.
-//   - These texts quote the caller's values, so only codes go to the log.
+// Clients match on error texts as well as codes, so the texts copy SQS, including its odd wording. They quote the
+// caller's values, so only codes may be logged.
 //
-// Non-goals: evaluating policies; encrypting; accounts and regions; checking signatures (Deps.Authenticate).
+// The package does not evaluate policies, encrypt messages, or separate accounts and regions. Deps.Authenticate
+// verifies signatures.
 package sqsapi

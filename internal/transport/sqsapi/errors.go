@@ -13,10 +13,11 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Error is an error as SQS gives it.
+// Error is an SQS error response.
 type Error struct {
 	Status int
-	// Type names it in the JSON protocol, and Code in the Query protocol, in x-amzn-query-error and in entries of batches.
+	// Type identifies the error in the JSON protocol. Code identifies it in the Query protocol, in x-amzn-query-error
+	// and in batch entries.
 	Type, Code string
 	Message    string
 }
@@ -38,7 +39,7 @@ const (
 	legacy  = "AWS.SimpleQueueService."
 )
 
-// Those of SQS's model, with which a test compares them, and those common to the services of AWS.
+// The errors of SQS's service model, against which a test checks them, followed by those common to all AWS services.
 var (
 	errIDsNotDistinct  = errorKind{400, modeled + "BatchEntryIdsNotDistinct", legacy + "BatchEntryIdsNotDistinct"}
 	errBatchTooLong    = errorKind{400, modeled + "BatchRequestTooLong", legacy + "BatchRequestTooLong"}
@@ -67,13 +68,13 @@ var (
 	errInternal      = errorKind{500, common + "InternalFailure", "InternalFailure"}
 	errUnavailable   = errorKind{503, common + "ServiceUnavailableException", "ServiceUnavailable"}
 
-	// These have no type, as they are never the error of a JSON call.
+	// These have no type, because a JSON request never fails with them as a whole.
 	errMissingAction = errorKind{400, "", "MissingAction"}
 	errQueryString   = errorKind{404, "", "MalformedQueryString"}
 	errEmptyValue    = errorKind{400, "", "EmptyValue"}
 )
 
-// maxQuotedBytes bounds a caller's value in a message.
+// maxQuotedBytes bounds a caller's value in an error message.
 const maxQuotedBytes = 1024
 
 func (k errorKind) with(format string, args ...any) *Error {
@@ -108,7 +109,7 @@ const (
 	allowedCharacters = "the set of allowed characters is " + characters
 )
 
-// firstForbidden is the character, or the stray byte, for which text fails sqsmsg.IsText.
+// firstForbidden returns the first character or invalid byte that makes text fail sqsmsg.IsText.
 func firstForbidden(text []byte) rune {
 	for len(text) > 0 {
 		r, n := utf8.DecodeRune(text)
@@ -129,16 +130,16 @@ func isNoQueue(err error) bool {
 	return err != nil && (queue.CodeOf(err) == queue.CodeTopicNotFound || queue.CodeOf(err) == queue.CodeSubscriptionNotFound)
 }
 
-// errorOf words an error as SQS would. What may be tried again gets a code that the SDKs try again.
-func (c *call) errorOf(err error) *Error {
+// errorOf converts an error to an SQS error. Retryable errors get a code that the SDKs retry.
+func (c *request) errorOf(err error) *Error {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e
 	}
-	own, kind := wire.ErrorOf(err), errInternal
-	switch k := own.Code.Kind(); {
+	native, kind := wire.ErrorOf(err), errInternal
+	switch k := native.Code.Kind(); {
 	case isNoQueue(err):
 		return noSuchQueue()
-	case errors.Is(c.ctx.Err(), context.Canceled): // nobody reads it, and it is no error of the server
+	case errors.Is(c.ctx.Err(), context.Canceled): // the client is gone, which is not a server error
 		kind = errorKind{queue.CodeCanceled.Status(), errUnavailable.typ, string(queue.CodeCanceled)}
 	case k == queue.KindDenied:
 		kind = errAccessDenied
@@ -148,8 +149,8 @@ func (c *call) errorOf(err error) *Error {
 		kind = errUnsupported
 	case k == queue.KindThrottled:
 		kind = errThrottled
-	case own.Code.Retryable(), c.ctx.Err() != nil:
+	case native.Code.Retryable(), c.ctx.Err() != nil:
 		kind = errUnavailable
 	}
-	return kind.with("%s", own.Message)
+	return kind.with("%s", native.Message)
 }

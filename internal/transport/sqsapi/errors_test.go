@@ -8,7 +8,7 @@ import (
 	"github.com/aws/smithy-go/traits"
 )
 
-func TestErrorsAreThoseOfTheModel(t *testing.T) {
+func TestErrorsMatchTheServiceModel(t *testing.T) {
 	for kind, schema := range map[errorKind]*smithy.Schema{
 		errIDsNotDistinct: schemas.BatchEntryIdsNotDistinct, errBatchTooLong: schemas.BatchRequestTooLong,
 		errEmptyBatch: schemas.EmptyBatchRequest, errAddress: schemas.InvalidAddress, errAttributeName: schemas.InvalidAttributeName,

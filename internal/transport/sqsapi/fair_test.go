@@ -10,26 +10,26 @@ import (
 
 func TestQuietTenantDoesNotWaitForANoisyOne(t *testing.T) {
 	for _, backlog := range []int{200, 2000} {
-		simulate(t, func(r *rig) {
-			q := r.create("q")
+		simulate(t, func(f *fixture) {
+			q := f.create("q")
 			for range backlog / 10 {
-				r.send(q, slices.Repeat([]string{"noisy/"}, 10)...)
+				f.send(q, slices.Repeat([]string{"noisy/"}, 10)...)
 			}
-			r.send(q, "quiet/")
+			f.send(q, "quiet/")
 			var got []types.Message
 			for range 5 {
-				got = append(got, r.receive(q, 10)...)
+				got = append(got, f.receive(q, 10)...)
 			}
-			r.has(bodies(got), "quiet/")
-			r.split("q", "quiet")
-			// A receive begins at a random segment, so from here on five is the bound of the mean.
+			f.wantContains(bodies(got), "quiet/")
+			f.split("q", "quiet")
+			// A receive starts at a random segment, so from here on five receives bound only the mean.
 			const quiet = 40
 			receives := 0
 			for range quiet {
-				r.send(q, "quiet/")
-				for came := false; !came; came = strings.Contains(bodies(r.receive(q, 10)), "quiet/") {
+				f.send(q, "quiet/")
+				for came := false; !came; came = strings.Contains(bodies(f.receive(q, 10)), "quiet/") {
 					if receives++; receives > 5*quiet {
-						r.Fatalf("behind %d messages, %d quiet ones took over %d receives", backlog, quiet, 5*quiet)
+						f.Fatalf("behind %d messages, %d quiet ones took over %d receives", backlog, quiet, 5*quiet)
 					}
 				}
 			}

@@ -12,132 +12,132 @@ import (
 )
 
 func TestGroupIsBlockedWhileInFlight(t *testing.T) {
-	simulate(t, func(r *rig) {
-		q := r.create("q.fifo")
-		r.send(q, "a/1", "a/2", "a/3")
-		first := r.receive(q, 2)
-		r.send(q, "b/1")
-		other := r.receive(q, 10)
-		r.equal(bodies(first)+", "+bodies(other), "a/1 a/2, b/1")
-		r.equal(r.hide(q, other[0], 100), "")
+	simulate(t, func(f *fixture) {
+		q := f.create("q.fifo")
+		f.send(q, "a/1", "a/2", "a/3")
+		first := f.receive(q, 2)
+		f.send(q, "b/1")
+		other := f.receive(q, 10)
+		f.wantEqual(bodies(first)+", "+bodies(other), "a/1 a/2, b/1")
+		f.wantEqual(f.changeVisibility(q, other[0], 100), "")
 		time.Sleep(30 * time.Second)
-		r.equal(r.delete(q, other[0]), "")
-		r.equal(r.delete(q, first[0])+r.hide(q, first[0], 10), badParameter+badParameter)
-		again := r.receive(q, 10)
-		r.equal(bodies(again), "a/1 a/2 a/3")
-		r.equal(*r.deleteAll(q, first)[1].Code, "ReceiptHandleIsInvalid")
-		r.equal(r.delete(q, again[0])+r.hide(q, again[2], 0)+bodies(r.receive(q, 10)), "")
-		r.equal(r.hide(q, again[1], 0)+bodies(r.receive(q, 10)), "a/2 a/3")
+		f.wantEqual(f.delete(q, other[0]), "")
+		f.wantEqual(f.delete(q, first[0])+f.changeVisibility(q, first[0], 10), badParameter+badParameter)
+		again := f.receive(q, 10)
+		f.wantEqual(bodies(again), "a/1 a/2 a/3")
+		f.wantEqual(*f.deleteAll(q, first)[1].Code, "ReceiptHandleIsInvalid")
+		f.wantEqual(f.delete(q, again[0])+f.changeVisibility(q, again[2], 0)+bodies(f.receive(q, 10)), "")
+		f.wantEqual(f.changeVisibility(q, again[1], 0)+bodies(f.receive(q, 10)), "a/2 a/3")
 	})
 }
 
 func TestOrderAndDeduplicationAcrossSplitsAndRestarts(t *testing.T) {
 	for _, delay := range []string{"0", "1"} {
-		simulate(t, func(r *rig) {
-			q := r.create("q.fifo", "DelaySeconds", delay)
+		simulate(t, func(f *fixture) {
+			q := f.create("q.fifo", "DelaySeconds", delay)
 			var sent []types.SendMessageBatchResultEntry
 			for i := range 4 {
 				pair := []string{fmt.Sprint("g/", 2*i), fmt.Sprint("g/", 2*i+1)}
-				sent = append(sent, r.send(q, pair...)...) // by a map from before the split
-				other := r.restart()
+				sent = append(sent, f.send(q, pair...)...) // uses a map from before the split
+				other := f.newProcess()
 				other.split("q.fifo", "g")
-				r.equal(other.send(q, pair...), sent[2*i:])
+				f.wantEqual(other.send(q, pair...), sent[2*i:])
 			}
 			for i, s := range sent {
-				m := r.receive(q, 1, waiting)[0]
-				r.equal(*m.Body+*m.MessageId+m.Attributes["SequenceNumber"], fmt.Sprint("g/", i, *s.MessageId, *s.SequenceNumber))
-				r.equal(len(*s.SequenceNumber) == 30 && (i == 0 || *s.SequenceNumber > *sent[i-1].SequenceNumber), true)
-				r.delete(q, m)
+				m := f.receive(q, 1, waiting)[0]
+				f.wantEqual(*m.Body+*m.MessageId+m.Attributes["SequenceNumber"], fmt.Sprint("g/", i, *s.MessageId, *s.SequenceNumber))
+				f.wantEqual(len(*s.SequenceNumber) == 30 && (i == 0 || *s.SequenceNumber > *sent[i-1].SequenceNumber), true)
+				f.delete(q, m)
 			}
-			r.equal(r.counts(q), "0 0 0")
+			f.wantEqual(f.counts(q), "0 0 0")
 		})
 	}
 }
 
-// Two processes take turns, and one hears of each change late.
+// Two processes send in turn, and one of them sees each change late.
 func TestOrderWhileTheDelayChanges(t *testing.T) {
-	simulate(t, func(r *rig) {
-		q, senders := r.create("q.fifo"), []*rig{r, r.restart()}
+	simulate(t, func(f *fixture) {
+		q, senders := f.create("q.fifo"), []*fixture{f, f.newProcess()}
 		var numbers []string
 		for _, delay := range []string{"0", "20", "5", "0", "0", "0", "0", "900", "0"} {
-			must(senders[1].system.Topics.Reload(r.Context(), "q.fifo"))
+			must(senders[1].system.Topics.Reload(f.Context(), "q.fifo"))
 			var change sync.WaitGroup
-			change.Go(func() { r.equal(r.set(q, "DelaySeconds", delay), "") })
+			change.Go(func() { f.wantEqual(f.setAttribute(q, "DelaySeconds", delay), "") })
 			for i := range 8 {
 				time.Sleep(700 * time.Millisecond)
 				numbers = append(numbers, *senders[i%2].send(q, fmt.Sprint("g/", len(numbers)))[0].SequenceNumber)
 			}
 			change.Wait()
 		}
-		r.equal(slices.IsSorted(numbers), true)
+		f.wantEqual(slices.IsSorted(numbers), true)
 		time.Sleep(15 * time.Minute)
 		var got []string
-		for batch := r.receive(q, 10); len(batch) > 0; batch = r.receive(q, 10) {
+		for batch := f.receive(q, 10); len(batch) > 0; batch = f.receive(q, 10) {
 			for _, m := range batch {
 				got = append(got, m.Attributes["SequenceNumber"])
 			}
-			r.deleteAll(q, batch)
+			f.deleteAll(q, batch)
 		}
-		r.equal(got, numbers)
+		f.wantEqual(got, numbers)
 		time.Sleep(24 * time.Hour)
-		r.equal(*r.send(q, "g/late")[0].SequenceNumber > slices.Max(numbers), true)
-		r.equal(bodies(r.receive(q, 1)), "g/late")
+		f.wantEqual(*f.send(q, "g/late")[0].SequenceNumber > slices.Max(numbers), true)
+		f.wantEqual(bodies(f.receive(q, 1)), "g/late")
 	})
 }
 
-func TestPurgedMessagesHoldNoneBack(t *testing.T) {
-	simulate(t, func(r *rig) {
-		q := r.create("q.fifo")
-		r.set(q, "DelaySeconds", "900")
-		r.send(q, "g/purged")
-		r.equal(r.counts(q)+r.try("PurgeQueue", fields{"QueueUrl": q}), "0 0 1")
+func TestPurgedDelayedMessagesDoNotDelayNewOnes(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		q := f.create("q.fifo")
+		f.setAttribute(q, "DelaySeconds", "900")
+		f.send(q, "g/purged")
+		f.wantEqual(f.counts(q)+f.errorCode("PurgeQueue", fields{"QueueUrl": q}), "0 0 1")
 		for _, delay := range []string{"5", "0"} {
-			r.own("PATCH", "q.fifo", `{"default_delay":`+delay+"}")
-			r.send(q, "g/"+delay)
+			f.native("PATCH", "q.fifo", `{"default_delay":`+delay+"}")
+			f.send(q, "g/"+delay)
 		}
 		time.Sleep(5 * time.Second)
-		r.equal(bodies(r.receive(q, 10)), "g/5 g/0")
+		f.wantEqual(bodies(f.receive(q, 10)), "g/5 g/0")
 	})
 }
 
 func TestDeduplicationWindowAndScope(t *testing.T) {
-	simulate(t, func(r *rig) {
-		q, fast := r.create("q.fifo"), r.create("fast.fifo", "DeduplicationScope", "messageGroup", "FifoThroughputLimit", "perMessageGroupId")
+	simulate(t, func(f *fixture) {
+		q, fast := f.create("q.fifo"), f.create("fast.fifo", "DeduplicationScope", "messageGroup", "FifoThroughputLimit", "perMessageGroupId")
 		for i, group := range []string{"a", "b", "a"} {
 			for _, url := range []*string{q, fast} {
-				r.equal(r.try("SendMessage", fields{"QueueUrl": url, "MessageBody": fmt.Sprint(i), "MessageGroupId": group, "MessageDeduplicationId": "id"}), "")
+				f.wantEqual(f.errorCode("SendMessage", fields{"QueueUrl": url, "MessageBody": fmt.Sprint(i), "MessageGroupId": group, "MessageDeduplicationId": "id"}), "")
 			}
 		}
-		r.equal(r.counts(q)+", "+r.counts(fast), "1 0 0, 2 0 0")
-		r.equal(r.receive(fast, 1)[0].Attributes["MessageDeduplicationId"], "id")
-		r.send(q, "g/1", "g/1")
+		f.wantEqual(f.counts(q)+", "+f.counts(fast), "1 0 0, 2 0 0")
+		f.wantEqual(f.receive(fast, 1)[0].Attributes["MessageDeduplicationId"], "id")
+		f.send(q, "g/1", "g/1")
 		time.Sleep(299 * time.Second)
-		r.send(q, "g/1")
-		r.equal(r.counts(q), "2 0 0")
+		f.send(q, "g/1")
+		f.wantEqual(f.counts(q), "2 0 0")
 		time.Sleep(2 * time.Second)
-		r.send(q, "g/1")
-		r.equal(r.counts(q), "3 0 0")
+		f.send(q, "g/1")
+		f.wantEqual(f.counts(q), "3 0 0")
 	})
 }
 
-func TestReceiveAttempt(t *testing.T) {
-	simulate(t, func(r *rig) {
+func TestRepeatedReceiveAttemptReturnsTheSameMessages(t *testing.T) {
+	simulate(t, func(f *fixture) {
 		attempt := func(in *sqs.ReceiveMessageInput) { in.ReceiveRequestAttemptId = new("try/1") }
-		q := r.create("q.fifo", "VisibilityTimeout", "100")
-		r.send(q, "a/1", "a/2")
-		first := r.receive(q, 10, attempt)
-		for range 3 { // each hides them anew
+		q := f.create("q.fifo", "VisibilityTimeout", "100")
+		f.send(q, "a/1", "a/2")
+		first := f.receive(q, 10, attempt)
+		for range 3 { // each repetition restarts the visibility timeout
 			time.Sleep(99 * time.Second)
-			r.equal(r.restart().receive(q, 10, attempt), first)
+			f.wantEqual(f.newProcess().receive(q, 10, attempt), first)
 		}
 		time.Sleep(3 * time.Second)
-		r.equal(bodies(r.receive(q, 10, attempt)), "")
-		r.equal(len(r.deleteAll(q, first)), 0)
-		r.send(q, "b/1", "b/2")
-		r.delete(q, r.receive(q, 10, attempt)[0])
+		f.wantEqual(bodies(f.receive(q, 10, attempt)), "")
+		f.wantEqual(len(f.deleteAll(q, first)), 0)
+		f.send(q, "b/1", "b/2")
+		f.delete(q, f.receive(q, 10, attempt)[0])
 		time.Sleep(99 * time.Second)
-		r.equal(bodies(r.receive(q, 10, attempt)), "")
+		f.wantEqual(bodies(f.receive(q, 10, attempt)), "")
 		time.Sleep(time.Second)
-		r.equal(bodies(r.receive(q, 10)), "b/2") // it was not hidden anew
+		f.wantEqual(bodies(f.receive(q, 10)), "b/2") // its visibility timeout was not restarted
 	})
 }

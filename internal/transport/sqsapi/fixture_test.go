@@ -12,7 +12,6 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
@@ -22,14 +21,14 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/blob"
-	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
 const (
@@ -43,10 +42,12 @@ type (
 	fields = map[string]any
 )
 
-// rig is one process, and AWS's client, which calls it without a network.
-type rig struct {
+// fixture is one server process, and an AWS client that calls it without a network.
+type fixture struct {
 	testing.TB
 	*sqs.Client
+	// shared holds the stores. New processes use records and objects, which a test may replace by wrappers.
+	shared  *testsys.System
 	records meta.Store
 	objects blob.Store
 	system  *system.System
@@ -54,23 +55,27 @@ type rig struct {
 	handler http.Handler
 }
 
-// simulate runs a test in simulated time.
-func simulate(t *testing.T, test func(r *rig)) {
-	synctest.Test(t, func(t *testing.T) { test(newRig(t)) })
+// simulate runs a test on a new fixture in a synctest bubble.
+func simulate(t *testing.T, test func(f *fixture)) {
+	synctest.Test(t, func(t *testing.T) { test(newFixture(t)) })
 }
 
-func newRig(t testing.TB) *rig {
-	r := &rig{TB: t, records: memmeta.New(t), objects: memblob.New(t, time.Now, memblob.Options{})}
-	return r.process(r.records, rest.Deps{})
+func newFixture(t testing.TB) *fixture {
+	shared := testsys.New(teststore.New(t, teststore.Options{RealTime: true}), system.Deps{
+		Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
+	})
+	f := &fixture{TB: t, shared: shared, records: shared.Records, objects: shared.Objects}
+	return f.process(f.records, rest.Deps{})
 }
 
-// process starts another one on the same stores; records may wrap r.records.
-func (r *rig) process(records meta.Store, around rest.Deps) *rig {
-	s := system.New(system.Deps{Meta: records, Blob: r.objects, Logger: around.Logger, Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1})})
-	p := &rig{TB: r.TB, records: r.records, objects: r.objects, system: s}
+// process starts another process on the same stores. records is its metadata store, usually a wrapper of the shared
+// one.
+func (f *fixture) process(records meta.Store, deps rest.Deps) *fixture {
+	s := f.shared.NewProcess(func(d *system.Deps) { d.Meta, d.Blob, d.Logger = records, f.objects, deps.Logger }).System
+	p := &fixture{TB: f.TB, shared: f.shared, records: f.records, objects: f.objects, system: s}
 	p.api = sqsapi.Over(s, sqsapi.Deps{Authenticate: sqsapi.Anyone})
-	around.SQS = p.api
-	p.handler = rest.New(s, around)
+	deps.SQS = p.api
+	p.handler = rest.New(s, deps)
 	p.Client = sqs.New(sqs.Options{
 		Region: "eu-west-1", BaseEndpoint: new(endpoint), HTTPClient: p, Retryer: aws.NopRetryer{},
 		Credentials: credentials.NewStaticCredentialsProvider("key", "secret", ""),
@@ -78,26 +83,27 @@ func (r *rig) process(records meta.Store, around rest.Deps) *rig {
 	return p
 }
 
-func (r *rig) restart() *rig { return r.process(r.records, rest.Deps{}) }
+// newProcess starts another process with empty caches.
+func (f *fixture) newProcess() *fixture { return f.process(f.records, rest.Deps{}) }
 
-// split splits the segment that has a group.
-func (r *rig) split(name, group string) {
-	segment := must(r.system.Topics.Reload(r.Context(), name)).Route(queue.SlotOf([]byte(group)))
-	must(r.system.Scale.Split(r.Context(), scale.SplitRequest{Topic: name, Segment: segment.ID}))
+// split splits the segment that holds a message group.
+func (f *fixture) split(name, group string) {
+	segment := must(f.system.Topics.Reload(f.Context(), name)).Route(queue.SlotOf([]byte(group)))
+	must(f.system.Scale.Split(f.Context(), scale.SplitRequest{Topic: name, Segment: segment.ID}))
 }
 
 // Do implements sqs.HTTPClient.
-func (r *rig) Do(req *http.Request) (*http.Response, error) {
+func (f *fixture) Do(req *http.Request) (*http.Response, error) {
 	req.Host = req.URL.Host
-	w := r.serve(req)
+	w := f.serve(req)
 	res := w.Result()
 	res.Header = w.Header()
 	return res, nil
 }
 
-func (r *rig) serve(req *http.Request) *httptest.ResponseRecorder {
+func (f *fixture) serve(req *http.Request) *httptest.ResponseRecorder {
 	w := httptest.NewRecorder()
-	r.handler.ServeHTTP(w, req)
+	f.handler.ServeHTTP(w, req)
 	for name, values := range w.Header().Clone() { // as a client reads them
 		w.Header().Set(name, values[0])
 	}
@@ -120,49 +126,49 @@ func formRequest(path, form string, headers ...string) *http.Request {
 	return request("POST", path, form, append(headers, "Content-Type", "application/x-www-form-urlencoded; charset=utf-8")...)
 }
 
-// try makes a call that AWS's client might not, and gives the code of its error.
-func (r *rig) try(action string, in fields) string {
-	code, _, _ := strings.Cut(r.serve(jsonRequest(action, in)).Header().Get("X-Amzn-Query-Error"), ";")
+// errorCode sends a raw request, which AWS's client might refuse to send, and returns its error code, or "" on success.
+func (f *fixture) errorCode(action string, in fields) string {
+	code, _, _ := strings.Cut(f.serve(jsonRequest(action, in)).Header().Get("X-Amzn-Query-Error"), ";")
 	return code
 }
 
-// refusal is an error as both protocols have it; only JSON has typ.
-type refusal struct {
+// wantError is an expected error in both protocols. Only JSON has typ.
+type rejection struct {
 	status             int
 	typ, code, message string
 }
 
 const coral = "com.amazon.coral.service#"
 
-func invalidParameter(message string) refusal {
-	return refusal{400, coral + "InvalidParameterValueException", badParameter, message}
+func invalidParameter(message string) rejection {
+	return rejection{400, coral + "InvalidParameterValueException", badParameter, message}
 }
 
-// refuses makes a call in both protocols, and compares all parts of its error.
-func (r *rig) refuses(action string, in fields, want refusal, changes ...func(*http.Request)) {
-	r.Helper()
+// wantRejected sends a request in both protocols, and checks all parts of its error.
+func (f *fixture) wantRejected(action string, in fields, want rejection, changes ...func(*http.Request)) {
+	f.Helper()
 	asJSON, asQuery := jsonRequest(action, in), queryRequest(action, in)
 	for _, change := range changes {
 		change(asJSON)
 		change(asQuery)
 	}
-	w, body := r.serve(asJSON), texts{}
-	r.equal(json.Unmarshal(w.Body.Bytes(), &body), nil)
-	r.equal([]any{w.Code, body["__type"], w.Header().Get("X-Amzn-Query-Error"), body["message"]}, []any{want.status, want.typ, want.code + ";Sender", want.message})
+	w, body := f.serve(asJSON), texts{}
+	f.wantEqual(json.Unmarshal(w.Body.Bytes(), &body), nil)
+	f.wantEqual([]any{w.Code, body["__type"], w.Header().Get("X-Amzn-Query-Error"), body["message"]}, []any{want.status, want.typ, want.code + ";Sender", want.message})
 	var got struct {
 		Error struct{ Type, Code, Message string }
 	}
-	w = r.serve(asQuery)
-	r.equal(xml.Unmarshal(w.Body.Bytes(), &got), nil)
-	r.equal([]any{w.Code, got.Error.Type, got.Error.Code, got.Error.Message}, []any{want.status, "Sender", want.code, want.message})
+	w = f.serve(asQuery)
+	f.wantEqual(xml.Unmarshal(w.Body.Bytes(), &got), nil)
+	f.wantEqual([]any{w.Code, got.Error.Type, got.Error.Code, got.Error.Message}, []any{want.status, "Sender", want.code, want.message})
 }
 
-// own calls Spillway's own API.
-func (r *rig) own(method, path, body string) string {
-	r.Helper()
-	w := r.serve(request(method, "/v1/topics/"+path, body))
+// native sends a request to Spillway's native API, and stops the test if it fails.
+func (f *fixture) native(method, path, body string) string {
+	f.Helper()
+	w := f.serve(request(method, "/v1/topics/"+path, body))
 	if w.Code >= 300 {
-		r.Fatalf("%s %s: %s", method, path, w.Body)
+		f.Fatalf("%s %s: %s", method, path, w.Body)
 	}
 	return w.Body.String()
 }
@@ -181,23 +187,23 @@ func codeOf(_ any, err error) string {
 	return must("", err)
 }
 
-func (r *rig) equal(got, want any) {
-	if r.Helper(); !reflect.DeepEqual(got, want) {
-		r.Errorf("got  %.900s\nwant %.900s", fmt.Sprint(got), fmt.Sprint(want))
+func (f *fixture) wantEqual(got, want any) {
+	if f.Helper(); !reflect.DeepEqual(got, want) {
+		f.Errorf("got  %.900s\nwant %.900s", fmt.Sprint(got), fmt.Sprint(want))
 	}
 }
 
-func (r *rig) has(text string, parts ...string) {
-	r.Helper()
+func (f *fixture) wantContains(text string, parts ...string) {
+	f.Helper()
 	for _, part := range parts {
 		if !strings.Contains(text, part) {
-			r.Errorf("no %q in %.2000s", part, text)
+			f.Errorf("got %.2000s, want it to contain %q", text, part)
 		}
 	}
 }
 
-// create takes names and values of attributes. A FIFO queue deduplicates by content.
-func (r *rig) create(name string, attributes ...string) *string {
+// create creates a queue from pairs of attribute names and values. A FIFO queue deduplicates by content.
+func (f *fixture) create(name string, attributes ...string) *string {
 	set := texts{}
 	if strings.HasSuffix(name, ".fifo") {
 		set = texts{"FifoQueue": "true", "ContentBasedDeduplication": "true"}
@@ -205,31 +211,31 @@ func (r *rig) create(name string, attributes ...string) *string {
 	for i := 0; i < len(attributes); i += 2 {
 		set[attributes[i]] = attributes[i+1]
 	}
-	return must(r.CreateQueue(r.Context(), &sqs.CreateQueueInput{QueueName: &name, Attributes: set})).QueueUrl
+	return must(f.CreateQueue(f.Context(), &sqs.CreateQueueInput{QueueName: &name, Attributes: set})).QueueUrl
 }
 
 func redriveTo(name string, count int) string {
 	return fmt.Sprintf(`{"deadLetterTargetArn":"%s%s","maxReceiveCount":%d}`, arns, name, count)
 }
 
-func (r *rig) set(q *string, name, value string) string {
-	return codeOf(r.SetQueueAttributes(r.Context(), &sqs.SetQueueAttributesInput{QueueUrl: q, Attributes: texts{name: value}}))
+func (f *fixture) setAttribute(q *string, name, value string) string {
+	return codeOf(f.SetQueueAttributes(f.Context(), &sqs.SetQueueAttributesInput{QueueUrl: q, Attributes: texts{name: value}}))
 }
 
-func (r *rig) attributes(q *string) texts {
-	return must(r.GetQueueAttributes(r.Context(), &sqs.GetQueueAttributesInput{QueueUrl: q, AttributeNames: []types.QueueAttributeName{"All"}})).Attributes
+func (f *fixture) attributes(q *string) texts {
+	return must(f.GetQueueAttributes(f.Context(), &sqs.GetQueueAttributesInput{QueueUrl: q, AttributeNames: []types.QueueAttributeName{"All"}})).Attributes
 }
 
-// counts is "visible in-flight delayed".
-func (r *rig) counts(q *string) string {
+// counts returns the message counts as "visible in-flight delayed".
+func (f *fixture) counts(q *string) string {
 	const n = "ApproximateNumberOfMessages"
-	a := r.attributes(q)
+	a := f.attributes(q)
 	return a[n] + " " + a[n+"NotVisible"] + " " + a[n+"Delayed"]
 }
 
-// send sends a batch; "a/1" is of the group a.
-func (r *rig) send(q *string, bodies ...string) []types.SendMessageBatchResultEntry {
-	r.Helper()
+// send sends a batch. A body such as "a/1" goes to the message group a.
+func (f *fixture) send(q *string, bodies ...string) []types.SendMessageBatchResultEntry {
+	f.Helper()
 	in := &sqs.SendMessageBatchInput{QueueUrl: q}
 	for i, body := range bodies {
 		in.Entries = append(in.Entries, types.SendMessageBatchRequestEntry{Id: new(strconv.Itoa(i)), MessageBody: &body})
@@ -237,25 +243,25 @@ func (r *rig) send(q *string, bodies ...string) []types.SendMessageBatchResultEn
 			in.Entries[i].MessageGroupId = &group
 		}
 	}
-	out := must(r.SendMessageBatch(r.Context(), in))
-	r.equal(len(out.Successful), len(bodies))
+	out := must(f.SendMessageBatch(f.Context(), in))
+	f.wantEqual(len(out.Successful), len(bodies))
 	return out.Successful
 }
 
-func (r *rig) receive(q *string, most int32, options ...func(*sqs.ReceiveMessageInput)) []types.Message {
+func (f *fixture) receive(q *string, limit int32, options ...func(*sqs.ReceiveMessageInput)) []types.Message {
 	in := &sqs.ReceiveMessageInput{
-		QueueUrl: q, MaxNumberOfMessages: most, MessageAttributeNames: []string{"All"}, MessageSystemAttributeNames: []types.MessageSystemAttributeName{"All"},
+		QueueUrl: q, MaxNumberOfMessages: limit, MessageAttributeNames: []string{"All"}, MessageSystemAttributeNames: []types.MessageSystemAttributeName{"All"},
 	}
 	for _, option := range options {
 		option(in)
 	}
-	return must(r.ReceiveMessage(r.Context(), in)).Messages
+	return must(f.ReceiveMessage(f.Context(), in)).Messages
 }
 
 // drain receives and deletes until a long poll is empty.
-func (r *rig) drain(q *string) (all []types.Message) {
-	for batch := r.receive(q, 10, waiting); len(batch) > 0; batch = r.receive(q, 10, waiting) {
-		r.equal(len(r.deleteAll(q, batch)), 0)
+func (f *fixture) drain(q *string) (all []types.Message) {
+	for batch := f.receive(q, 10, waiting); len(batch) > 0; batch = f.receive(q, 10, waiting) {
+		f.wantEqual(len(f.deleteAll(q, batch)), 0)
 		all = append(all, batch...)
 	}
 	return all
@@ -269,18 +275,18 @@ func bodies(messages []types.Message) string {
 	return strings.Join(all, " ")
 }
 
-func (r *rig) delete(q *string, m types.Message) string {
-	return codeOf(r.DeleteMessage(r.Context(), &sqs.DeleteMessageInput{QueueUrl: q, ReceiptHandle: m.ReceiptHandle}))
+func (f *fixture) delete(q *string, m types.Message) string {
+	return codeOf(f.DeleteMessage(f.Context(), &sqs.DeleteMessageInput{QueueUrl: q, ReceiptHandle: m.ReceiptHandle}))
 }
 
-func (r *rig) hide(q *string, m types.Message, seconds int32) string {
-	return codeOf(r.ChangeMessageVisibility(r.Context(), &sqs.ChangeMessageVisibilityInput{QueueUrl: q, ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: seconds}))
+func (f *fixture) changeVisibility(q *string, m types.Message, seconds int32) string {
+	return codeOf(f.ChangeMessageVisibility(f.Context(), &sqs.ChangeMessageVisibilityInput{QueueUrl: q, ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: seconds}))
 }
 
-func (r *rig) deleteAll(q *string, messages []types.Message) []types.BatchResultErrorEntry {
+func (f *fixture) deleteAll(q *string, messages []types.Message) []types.BatchResultErrorEntry {
 	in := &sqs.DeleteMessageBatchInput{QueueUrl: q}
 	for i, m := range messages {
 		in.Entries = append(in.Entries, types.DeleteMessageBatchRequestEntry{Id: new(strconv.Itoa(i)), ReceiptHandle: m.ReceiptHandle})
 	}
-	return must(r.DeleteMessageBatch(r.Context(), in)).Failed
+	return must(f.DeleteMessageBatch(f.Context(), in)).Failed
 }

@@ -9,68 +9,69 @@ import (
 )
 
 const (
-	// fullFor is how long a queue that was found full counts as that.
-	fullFor = time.Second
-	// sharers is how many processes can use up their room at once without passing the limit.
-	sharers = 8
-	// maxRooms bounds the queues that a process remembers; forgetting one costs a count.
-	maxRooms = 10_000
+	// fullRecheck is how long a queue that was found full is assumed to stay full.
+	fullRecheck = time.Second
+	// assumedProcesses is how many processes can use up their quotas at once without exceeding the limit.
+	assumedProcesses = 8
+	// maxQuotas bounds the queues that a process remembers. Forgetting a queue only costs a recount.
+	maxQuotas = 10_000
 )
 
-// rooms keep the limit of messages in flight for standard queues that have split, where a claim sees only its own segment. A process
-// counts them, takes a share of the room that is left, and counts again when it has given out as many.
-type rooms struct {
-	mu sync.Mutex // guards of
-	of map[queue.SubscriptionID]room
+// inFlightQuotas enforces the limit on messages in flight for standard queues that have split, where a claim sees only
+// its own segment. A process counts the messages in flight, takes a share of the remaining capacity as its quota, and
+// counts again when it has used up that quota.
+type inFlightQuotas struct {
+	mu      sync.Mutex // guards byQueue
+	byQueue map[queue.SubscriptionID]quota
 }
 
-type room struct {
+type quota struct {
 	messages  int
 	fullUntil queue.Millis
 }
 
-// change returns a queue's room as it is after do.
-func (r *rooms) change(id queue.SubscriptionID, do func(*room)) room {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	one, known := r.of[id]
-	if r.of == nil || !known && len(r.of) >= maxRooms {
-		r.of = make(map[queue.SubscriptionID]room)
+// update applies edit to a queue's quota, and returns the result.
+func (qs *inFlightQuotas) update(id queue.SubscriptionID, edit func(*quota)) quota {
+	qs.mu.Lock()
+	defer qs.mu.Unlock()
+	q, known := qs.byQueue[id]
+	if qs.byQueue == nil || !known && len(qs.byQueue) >= maxQuotas {
+		qs.byQueue = make(map[queue.SubscriptionID]quota)
 	}
-	do(&one)
-	r.of[id] = one
-	return one
+	edit(&q)
+	qs.byQueue[id] = q
+	return q
 }
 
-// claim is Consume.Claim within the limit of the whole queue.
-func (c *call) claim(req consume.ClaimRequest) (consume.Claimed, error) {
+// claim is Consume.Claim, subject to the in-flight limit of the whole queue.
+func (c *request) claim(req consume.ClaimRequest) (consume.Claimed, error) {
 	if c.q.fifo() || len(c.q.m.Segments) < 2 {
 		return c.Consume.Claim(c.x.ReadContext(), req)
 	}
 	id := c.q.sub.ID
-	have := c.rooms.change(id, func(*room) {})
-	if have.messages <= 0 && c.Clock.Millis() >= have.fullUntil {
+	current := c.quotas.update(id, func(*quota) {})
+	if current.messages <= 0 && c.Clock.Millis() >= current.fullUntil {
 		st, err := c.Consume.StatusOf(c.ctx, c.q.m, c.q.sub, consume.StatusReads)
 		if err != nil {
 			return consume.Claimed{}, err
 		}
-		if have.messages = (c.q.sub.MaxInFlight - int(st.InFlight) + sharers - 1) / sharers; have.messages <= 0 {
-			have.fullUntil = c.Clock.Millis().Add(fullFor)
+		if current.messages = (c.q.sub.MaxInFlight - int(st.InFlight) + assumedProcesses - 1) / assumedProcesses; current.messages <= 0 {
+			current.fullUntil = c.Clock.Millis().Add(fullRecheck)
 		}
-		c.rooms.change(id, func(r *room) { *r = have })
+		c.quotas.update(id, func(q *quota) { *q = current })
 	}
-	if have.messages <= 0 {
+	if current.messages <= 0 {
 		select {
-		case <-time.After(min(req.Wait, fullFor)): // or long polls would spin
+		case <-time.After(min(req.Wait, fullRecheck)): // keeps long polls from spinning
 		case <-c.ctx.Done():
 			return consume.Claimed{}, c.ctx.Err()
 		}
 		return consume.Claimed{}, &queue.Error{Op: "claim", Kind: queue.KindThrottled, Code: queue.CodeTooManyInFlight}
 	}
 	claimed, err := c.Consume.Claim(c.x.ReadContext(), req)
-	c.rooms.change(id, func(r *room) {
+	c.quotas.update(id, func(q *quota) {
 		for i := range claimed.Deliveries {
-			r.messages -= claimed.Deliveries[i].Count
+			q.messages -= claimed.Deliveries[i].Count
 		}
 	})
 	return claimed, err

@@ -7,7 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// input has the parameters of all actions. The tag query has a parameter's further names in the Query protocol.
+// input holds the parameters of all actions. The query tag lists a parameter's additional names in the Query protocol.
 type input struct {
 	QueueURL        string            `json:"QueueUrl"`
 	QueueName       string            `json:"QueueName"`
@@ -37,7 +37,7 @@ type input struct {
 
 	Entries []entry `json:"Entries" query:"SendMessageBatchRequestEntry DeleteMessageBatchRequestEntry ChangeMessageVisibilityBatchRequestEntry"`
 
-	// The entry of an action that has one.
+	// The entry of an action on a single message.
 	Body              []byte                    `json:"MessageBody"`
 	Delay             *int                      `json:"DelaySeconds"`
 	MessageAttributes map[string]attributeValue `json:"MessageAttributes" query:"MessageAttribute"`
@@ -48,7 +48,8 @@ type input struct {
 	Visibility        *int                      `json:"VisibilityTimeout"`
 }
 
-// entry is one message of an action. Its byte slices are nil if absent, and may be parts of the request.
+// entry is one message of a batch action, or the only message of another action. Its byte slices are nil if absent, and
+// may alias the request body.
 type entry struct {
 	ID                string                    `json:"Id"`
 	Body              []byte                    `json:"MessageBody"`
@@ -76,34 +77,35 @@ type attributeValue struct {
 	Binaries []string `json:"BinaryListValues" query:"BinaryListValue"`
 }
 
-// maxParameters bounds those of a Query request, and the items of a list or map. A full batch has under 400.
+// maxParameters bounds the parameters of a Query request, and the items of a list or map. A full batch has fewer than
+// 400.
 const maxParameters = 2000
 
-func (c *call) choose(name string) error {
+func (c *request) selectAction(name string) error {
 	if c.action = c.actions[name]; c.action == nil {
 		return errAction.with("The action %s is not valid for this endpoint.", name)
 	}
 	return nil
 }
 
-func (c *call) decodeJSON(target string) error {
+func (c *request) decodeJSON(target string) error {
 	body := bytes.TrimPrefix(c.x.Body, []byte("\ufeff"))
-	if err := c.choose(strings.TrimPrefix(target, targetPrefix)); err != nil || len(body) == 0 {
+	if err := c.selectAction(strings.TrimPrefix(target, targetPrefix)); err != nil || len(body) == 0 {
 		return err
 	}
 	err := c.json.DecodeShared(body, &c.in)
 	if err == nil {
 		return nil
 	}
-	why := wire.ErrorOf(err).Message
-	if strings.HasPrefix(c.action.name, "Send") && (strings.Contains(why, "surrogate") || strings.Contains(why, "UTF-8")) {
+	reason := wire.ErrorOf(err).Message
+	if strings.HasPrefix(c.action.name, "Send") && (strings.Contains(reason, "surrogate") || strings.Contains(reason, "UTF-8")) {
 		return errContents.with("An invalid binary character was found in the message body, " + allowedCharacters)
 	}
-	return errSerialization.with("%s", why)
+	return errSerialization.with("%s", reason)
 }
 
-// within returns an error if a number is given, and is not from lo to hi.
-func within(parameter string, n *int, lo, hi int, reason string) error {
+// checkRange returns an error if n is set and is not between lo and hi inclusive.
+func checkRange(parameter string, n *int, lo, hi int, reason string) error {
 	if n != nil && (*n < lo || *n > hi) {
 		return invalid(parameter, *n, reason)
 	}
@@ -117,7 +119,7 @@ func valueOr(n *int, otherwise int) int {
 	return *n
 }
 
-// maxNameBytes bounds names of queues, ids of entries and labels.
+// maxNameBytes bounds queue names, entry IDs and labels.
 const maxNameBytes = 80
 
 func isName(s string) bool { return len(s) <= maxNameBytes && isWord(s) }
@@ -129,7 +131,7 @@ func isWord(s string) bool {
 	})
 }
 
-// isToken reports whether b may be the id of a group, a deduplication or a receive attempt.
+// isToken reports whether b is a valid group ID, deduplication ID or receive attempt ID.
 func isToken(b []byte) bool {
 	return len(b) > 0 && len(b) <= 128 && !bytes.ContainsFunc(b, func(r rune) bool { return r <= ' ' || r > '~' })
 }

@@ -33,16 +33,16 @@ func queryRequest(action string, in fields) *http.Request {
 			form.Set(path[1:], fmt.Sprint(v))
 		}
 		for name, v := range object {
-			one := cmp.Or(texts{"Entries": action + "RequestEntry", "Actions": "ActionName"}[name], strings.TrimSuffix(name, "s"))
+			singular := cmp.Or(texts{"Entries": action + "RequestEntry", "Actions": "ActionName"}[name], strings.TrimSuffix(name, "s"))
 			switch v := v.(type) {
 			case []any:
 				for i, item := range v {
-					add(fmt.Sprint(path, ".", one, ".", i+1), item)
+					add(fmt.Sprint(path, ".", singular, ".", i+1), item)
 				}
 			case fields:
 				for i, key := range slices.Sorted(maps.Keys(v)) {
-					add(fmt.Sprint(path, ".", one, ".", i+1, cmp.Or(texts{"Tag": ".Key"}[one], ".Name")), key)
-					add(fmt.Sprint(path, ".", one, ".", i+1, ".Value"), v[key])
+					add(fmt.Sprint(path, ".", singular, ".", i+1, cmp.Or(texts{"Tag": ".Key"}[singular], ".Name")), key)
+					add(fmt.Sprint(path, ".", singular, ".", i+1, ".Value"), v[key])
 				}
 			default:
 				add(path+"."+name, v)
@@ -55,7 +55,7 @@ func queryRequest(action string, in fields) *http.Request {
 	return formRequest("/", form.Encode())
 }
 
-func x(n int) string { return strings.Repeat("x", n) }
+func filler(n int) string { return strings.Repeat("x", n) }
 
 func numbered(n int, value any) fields {
 	out := fields{}
@@ -74,14 +74,14 @@ func entries(n int, each fields) fields {
 	return fields{"Entries": list}
 }
 
-// edge is a call that is taken, unless nil, and one that is refused, as a whole or in an entry.
-type edge struct {
+// boundary is a request that is accepted (good, unless nil) and one that is rejected, as a whole or in an entry.
+type boundary struct {
 	action    string
 	good, bad fields
 	code      string
 }
 
-func messageEdges() (all []edge) {
+func messageBoundaries() (all []boundary) {
 	value := func(kind, v string) fields { return fields{"DataType": kind, "StringValue": v} }
 	attribute := func(name, kind, v string) fields { return fields{"MessageAttributes": fields{name: value(kind, v)}} }
 	number := func(v string) fields { return attribute("n", "Number", v) }
@@ -89,7 +89,7 @@ func messageEdges() (all []edge) {
 		return fields{"MessageAttributes": fields{"b": fields{"DataType": "Binary", "BinaryValue": v}}}
 	}
 	system := func(name, kind string, n int) fields {
-		return fields{"MessageSystemAttributes": fields{name: value(kind, x(n))}}
+		return fields{"MessageSystemAttributes": fields{name: value(kind, filler(n))}}
 	}
 	fifo := func(name string, v any) fields {
 		in := fields{"QueueUrl": "q.fifo", "MessageGroupId": "g", "MessageDeduplicationId": "d"}
@@ -99,14 +99,14 @@ func messageEdges() (all []edge) {
 		return in
 	}
 	for _, pair := range [][2]fields{
-		{{"MessageBody": x(1 << 20)}, {"MessageBody": x(1<<20 + 1)}},
-		{{"QueueUrl": "small", "MessageBody": x(1024)}, {"QueueUrl": "small", "MessageBody": x(1023) + "ä"}},
-		{attribute("a", "String", x(1<<20-8)), attribute("a", "String", x(1<<20-7))},
+		{{"MessageBody": filler(1 << 20)}, {"MessageBody": filler(1<<20 + 1)}},
+		{{"QueueUrl": "small", "MessageBody": filler(1024)}, {"QueueUrl": "small", "MessageBody": filler(1023) + "ä"}},
+		{attribute("a", "String", filler(1<<20-8)), attribute("a", "String", filler(1<<20-7))},
 		{{"DelaySeconds": 900}, {"DelaySeconds": 901}},
 		{{"DelaySeconds": 0}, {"DelaySeconds": -1}},
 		{{"MessageAttributes": numbered(10, value("String", "v"))}, {"MessageAttributes": numbered(11, value("String", "v"))}},
-		{attribute(x(256), "String", "v"), attribute(x(257), "String", "v")},
-		{attribute("a", "String."+x(249), "v"), attribute("a", "String."+x(250), "v")},
+		{attribute(filler(256), "String", "v"), attribute(filler(257), "String", "v")},
+		{attribute("a", "String."+filler(249), "v"), attribute("a", "String."+filler(250), "v")},
 		{attribute("awsome.a-b_c", "String", "v"), attribute("aWs.a", "String", "v")},
 		{attribute("a", "String", " "), attribute("a", "String", "")},
 		{nil, attribute("a", "String", "\x01")},
@@ -121,40 +121,40 @@ func messageEdges() (all []edge) {
 		{system("AWSTraceHeader", "String", 2048), system("AWSTraceHeader", "String", 2049)},
 		{nil, system("AWSTraceHeader", "Number", 1)},
 		{nil, system("SenderId", "String", 1)},
-		{{"MessageGroupId": x(128)}, {"MessageGroupId": x(129)}},
+		{{"MessageGroupId": filler(128)}, {"MessageGroupId": filler(129)}},
 		{fifo("MessageGroupId", "!~"), fifo("MessageGroupId", "a b")},
 		{nil, fifo("MessageGroupId", "")},
-		{fifo("MessageDeduplicationId", x(128)), fifo("MessageDeduplicationId", x(129))},
+		{fifo("MessageDeduplicationId", filler(128)), fifo("MessageDeduplicationId", filler(129))},
 		{nil, fifo("MessageDeduplicationId", nil)},
 		{nil, {"MessageDeduplicationId": "d"}},
 		{fifo("DelaySeconds", 0), fifo("DelaySeconds", 1)},
 	} {
-		all = append(all, edge{"SendMessage", pair[0], pair[1], badParameter})
+		all = append(all, boundary{"SendMessage", pair[0], pair[1], badParameter})
 	}
 	for _, name := range []string{"Amazon.a", ".a", "a.", "a..b", "a:b", ""} {
-		all = append(all, edge{"SendMessage", nil, attribute(name, "String", "v"), badParameter})
+		all = append(all, boundary{"SendMessage", nil, attribute(name, "String", "v"), badParameter})
 	}
 	for good, bad := range (texts{"\t": "\b", " ": "\x1f", "\ufffd": "\ufffe", "\U00010000": "\uffff"}) {
-		all = append(all, edge{"SendMessage", fields{"MessageBody": x(7) + good}, fields{"MessageBody": x(7) + bad}, "InvalidMessageContents"})
+		all = append(all, boundary{"SendMessage", fields{"MessageBody": filler(7) + good}, fields{"MessageBody": filler(7) + bad}, "InvalidMessageContents"})
 	}
-	for name, r := range map[string][2]int{"MaxNumberOfMessages": {1, 10}, "WaitTimeSeconds": {0, 20}, "VisibilityTimeout": {0, 43_200}} {
-		all = append(all, edge{"ReceiveMessage", fields{name: r[0]}, fields{name: r[0] - 1}, badParameter}, edge{"ReceiveMessage", fields{name: r[1]}, fields{name: r[1] + 1}, badParameter})
+	for name, bounds := range map[string][2]int{"MaxNumberOfMessages": {1, 10}, "WaitTimeSeconds": {0, 20}, "VisibilityTimeout": {0, 43_200}} {
+		all = append(all, boundary{"ReceiveMessage", fields{name: bounds[0]}, fields{name: bounds[0] - 1}, badParameter}, boundary{"ReceiveMessage", fields{name: bounds[1]}, fields{name: bounds[1] + 1}, badParameter})
 	}
 	for _, action := range []string{"SendMessageBatch", "DeleteMessageBatch", "ChangeMessageVisibilityBatch"} {
 		all = append(all,
-			edge{action, nil, entries(0, nil), legacy + "EmptyBatchRequest"},
-			edge{action, nil, entries(11, nil), legacy + "TooManyEntriesInBatchRequest"},
-			edge{action, nil, entries(2, fields{"Id": "a"}), legacy + "BatchEntryIdsNotDistinct"},
-			edge{action, nil, entries(1, fields{"Id": "a.b"}), legacy + "InvalidBatchEntryId"})
+			boundary{action, nil, entries(0, nil), legacy + "EmptyBatchRequest"},
+			boundary{action, nil, entries(11, nil), legacy + "TooManyEntriesInBatchRequest"},
+			boundary{action, nil, entries(2, fields{"Id": "a"}), legacy + "BatchEntryIdsNotDistinct"},
+			boundary{action, nil, entries(1, fields{"Id": "a.b"}), legacy + "InvalidBatchEntryId"})
 	}
-	return append(all, []edge{
+	return append(all, []boundary{
 		{"SendMessage", fields{}, fields{"MessageBody": ""}, noParameter},
 		{"SendMessage", nil, fifo("MessageGroupId", nil), noParameter},
 		{"SendMessageBatch", entries(10, fields{"MessageBody": "a"}), entries(1, nil), "EmptyValue"},
-		{"SendMessageBatch", entries(1, fields{"MessageBody": "a", "Id": x(80)}), entries(1, fields{"Id": x(81)}), legacy + "InvalidBatchEntryId"},
-		{"SendMessageBatch", entries(2, fields{"MessageBody": x(1 << 19)}), entries(2, fields{"MessageBody": x(1<<19 + 1)}), legacy + "BatchRequestTooLong"},
+		{"SendMessageBatch", entries(1, fields{"MessageBody": "a", "Id": filler(80)}), entries(1, fields{"Id": filler(81)}), legacy + "InvalidBatchEntryId"},
+		{"SendMessageBatch", entries(2, fields{"MessageBody": filler(1 << 19)}), entries(2, fields{"MessageBody": filler(1<<19 + 1)}), legacy + "BatchRequestTooLong"},
 		{"SendMessageBatch", nil, fifo("Entries", []fields{{"Id": "a", "MessageBody": "a"}}), badParameter},
-		{"ReceiveMessage", fifo("ReceiveRequestAttemptId", x(128)), fifo("ReceiveRequestAttemptId", x(129)), badParameter},
+		{"ReceiveMessage", fifo("ReceiveRequestAttemptId", filler(128)), fifo("ReceiveRequestAttemptId", filler(129)), badParameter},
 		{"DeleteMessage", nil, fields{}, noParameter},
 		{"DeleteMessage", nil, fields{"ReceiptHandle": "\x00<"}, "ReceiptHandleIsInvalid"},
 		{"DeleteMessageBatch", nil, entries(10, fields{"ReceiptHandle": "a"}), "ReceiptHandleIsInvalid"},
@@ -163,15 +163,15 @@ func messageEdges() (all []edge) {
 	}...)
 }
 
-func queueEdges() (all []edge) {
+func queueBoundaries() (all []boundary) {
 	const set = "SetQueueAttributes"
 	to := func(name string, v any) fields { return fields{"Attributes": texts{name: fmt.Sprint(v)}} }
-	for name, r := range map[string][2]int{
+	for name, bounds := range map[string][2]int{
 		"DelaySeconds": {0, 900}, "MaximumMessageSize": {1024, 1 << 20}, "MessageRetentionPeriod": {60, 1_209_600},
 		"ReceiveMessageWaitTimeSeconds": {0, 20}, "VisibilityTimeout": {0, 43_200}, "KmsDataKeyReusePeriodSeconds": {60, 86_400},
 	} {
-		all = append(all, edge{set, to(name, r[0]), to(name, r[0]-1), badValue}, edge{set, to(name, r[1]), to(name, r[1]+1), badValue},
-			edge{"CreateQueue", nil, to(name, "1.5"), badValue})
+		all = append(all, boundary{set, to(name, bounds[0]), to(name, bounds[0]-1), badValue}, boundary{set, to(name, bounds[1]), to(name, bounds[1]+1), badValue},
+			boundary{"CreateQueue", nil, to(name, "1.5"), badValue})
 	}
 	fifo := func(name string) fields { return fields{"QueueName": name, "Attributes": texts{"FifoQueue": "true"}} }
 	dead := func(name string, n int) fields { return to("RedrivePolicy", redriveTo(name, n)) }
@@ -182,14 +182,14 @@ func queueEdges() (all []edge) {
 		return fields{"Label": label, "AWSAccountIds": slices.Repeat([]string{"123456789012"}, accounts), "Actions": slices.Repeat([]string{"*"}, actions)}
 	}
 	statements := func(n int) fields { return to("Policy", `{"Statement":[{}`+strings.Repeat(",{}", n-1)+"]}") }
-	twice := func(name string, v any) fields { // the limits are those of each statement
+	twice := func(name string, v any) fields { // the limits apply to each statement
 		return to("Policy", string(must(json.Marshal(fields{"Statement": []fields{{name: v}, {name: v}}}))))
 	}
 	names := func(n int) []string { return slices.Sorted(maps.Keys(numbered(n, nil))) }
 	tag := func(key, value string) fields { return fields{"Tags": texts{key: value}} }
-	return append(all, []edge{
-		{"CreateQueue", fields{"QueueName": x(80)}, fields{"QueueName": x(81)}, badParameter},
-		{"CreateQueue", fifo(x(75) + ".fifo"), fifo(x(76) + ".fifo"), badParameter},
+	return append(all, []boundary{
+		{"CreateQueue", fields{"QueueName": filler(80)}, fields{"QueueName": filler(81)}, badParameter},
+		{"CreateQueue", fifo(filler(75) + ".fifo"), fifo(filler(76) + ".fifo"), badParameter},
 		{"CreateQueue", nil, fifo("plain"), badParameter},
 		{"CreateQueue", nil, fields{"QueueName": "a.fifo"}, badParameter},
 		{"CreateQueue", nil, fields{"QueueName": "a\x00 b"}, badParameter},
@@ -211,7 +211,7 @@ func queueEdges() (all []edge) {
 		{set, nil, to("RedrivePolicy", "{"), badParameter},
 		{set, sources(10), sources(11), badParameter},
 		{set, sources(1), sources(0), badParameter},
-		{"AddPermission", grant(x(80), 1, 1), grant(x(81), 1, 1), badParameter},
+		{"AddPermission", grant(filler(80), 1, 1), grant(filler(81), 1, 1), badParameter},
 		{"AddPermission", grant("a", 1, 7), grant("b", 1, 8), "OverLimit"},
 		{"AddPermission", nil, grant("e", 1, 0), noParameter},
 		{"AddPermission", nil, fields{"Label": "f", "AWSAccountIds": []string{"123456789012"}, "Actions": []string{"DeleteQueue"}}, badParameter},
@@ -224,11 +224,11 @@ func queueEdges() (all []edge) {
 		{set, twice("Principal", fields{"AWS": append(names(50), "k0")}), twice("Principal", fields{"AWS": names(51)}), badValue},
 		{set, nil, to("RedriveAllowPolicy", `{"redrivePermission":"some"}`), badValue},
 		{set, nil, to("RedrivePolicy", `{"deadLetterTargetArn":"`+arns+`small"}`), badParameter},
-		{"UntagQueue", fields{"TagKeys": []string{x(128)}}, fields{"TagKeys": []string{x(129)}}, badParameter},
-		{set, to("Policy", `{"Id":"`+x(8183)+`"}`), to("Policy", `{"Id":"`+x(8184)+`"}`), "OverLimit"},
+		{"UntagQueue", fields{"TagKeys": []string{filler(128)}}, fields{"TagKeys": []string{filler(129)}}, badParameter},
+		{set, to("Policy", `{"Id":"`+filler(8183)+`"}`), to("Policy", `{"Id":"`+filler(8184)+`"}`), "OverLimit"},
 		{set, to("Policy", ""), to("Policy", "[]"), badValue},
-		{"TagQueue", tag(x(128), ""), tag(x(129), ""), badParameter},
-		{"TagQueue", tag("a", strings.Repeat("ä", 256)), tag("a", x(257)), badParameter},
+		{"TagQueue", tag(filler(128), ""), tag(filler(129), ""), badParameter},
+		{"TagQueue", tag("a", strings.Repeat("ä", 256)), tag("a", filler(257)), badParameter},
 		{"TagQueue", nil, tag("aws:a", ""), badParameter},
 		{"TagQueue", nil, tag("a", "<"), badParameter},
 		{"TagQueue", fields{"Tags": numbered(48, "")}, tag("b", ""), badParameter},
@@ -249,23 +249,23 @@ func queueEdges() (all []edge) {
 func TestLimitsInBothProtocols(t *testing.T) {
 	inBody := regexp.MustCompile(`Code(?:>|":")([\w.]+)|$`)
 	for _, encode := range []func(string, fields) *http.Request{jsonRequest, queryRequest} {
-		simulate(t, func(r *rig) {
-			r.create("q")
-			r.create("q.fifo", "ContentBasedDeduplication", "false")
-			r.create("small", "MaximumMessageSize", "1024")
-			r.create("for-q", "RedriveAllowPolicy", `{"redrivePermission":"byQueue","sourceQueueArns":["`+arns+`q"]}`)
-			r.create("for-none", "RedriveAllowPolicy", `{"redrivePermission":"denyAll"}`)
+		simulate(t, func(f *fixture) {
+			f.create("q")
+			f.create("q.fifo", "ContentBasedDeduplication", "false")
+			f.create("small", "MaximumMessageSize", "1024")
+			f.create("for-q", "RedriveAllowPolicy", `{"redrivePermission":"byQueue","sourceQueueArns":["`+arns+`q"]}`)
+			f.create("for-none", "RedriveAllowPolicy", `{"redrivePermission":"denyAll"}`)
 			check := func(action string, given fields, want string) {
 				in := fields{"QueueUrl": queues + "q", "QueueName": "q", "MessageBody": "a"}
 				maps.Copy(in, given)
-				w := r.serve(encode(action, in))
+				w := f.serve(encode(action, in))
 				body := string(w.Body.Next(1000))
 				got := strings.TrimSuffix(w.Header().Get("X-Amzn-Query-Error"), ";Sender") + inBody.FindStringSubmatch(body)[1]
 				if got != want || want == "" && w.Code != 200 || strings.Contains(body, "\x00") {
-					r.Errorf("%s %.200s: want %q, got %s", action, fmt.Sprint(given), want, body)
+					f.Errorf("%s %.200s: got %s, want code %q", action, fmt.Sprint(given), body, want)
 				}
 			}
-			for _, e := range append(messageEdges(), queueEdges()...) {
+			for _, e := range append(messageBoundaries(), queueBoundaries()...) {
 				if e.good != nil {
 					check(e.action, e.good, "")
 				}
@@ -276,19 +276,19 @@ func TestLimitsInBothProtocols(t *testing.T) {
 }
 
 func TestErrorTextsNameTheCause(t *testing.T) {
-	simulate(t, func(r *rig) {
-		q := r.create("q")
-		answer := func(body, name, kind string) string {
+	simulate(t, func(f *fixture) {
+		q := f.create("q")
+		response := func(body, name, kind string) string {
 			attributes := fields{name: fields{"DataType": kind, "StringValue": "v"}}
-			return r.serve(queryRequest("SendMessage", fields{"QueueUrl": q, "MessageBody": body, "MessageAttributes": attributes})).Body.String()
+			return f.serve(queryRequest("SendMessage", fields{"QueueUrl": q, "MessageBody": body, "MessageAttributes": attributes})).Body.String()
 		}
-		r.has(answer("ä\uffff", "a", "String"), "character '#xFFFF' was found in the message body")
-		r.has(r.serve(formRequest("/", "Action=SendMessage&QueueUrl=q&MessageBody=a%E4")).Body.String(), "'#xE4'")
-		r.has(answer("a", "a b", "String"), "non-alphanumeric character '#x20'")
-		r.has(answer("a", "a", "Binary.png"), "'a' with type 'Binary' must use field 'Binary'.")
-		r.refuses("SendMessage", fields{"QueueUrl": q, "MessageBody": "a", "MessageAttributes": fields{"n": fields{"DataType": "String", "StringValue": "\x00"}}},
+		f.wantContains(response("ä\uffff", "a", "String"), "character '#xFFFF' was found in the message body")
+		f.wantContains(f.serve(formRequest("/", "Action=SendMessage&QueueUrl=q&MessageBody=a%E4")).Body.String(), "'#xE4'")
+		f.wantContains(response("a", "a b", "String"), "non-alphanumeric character '#x20'")
+		f.wantContains(response("a", "a", "Binary.png"), "'a' with type 'Binary' must use field 'Binary'.")
+		f.wantRejected("SendMessage", fields{"QueueUrl": q, "MessageBody": "a", "MessageAttributes": fields{"n": fields{"DataType": "String", "StringValue": "\x00"}}},
 			invalidParameter("Message (user) attribute 'n' value contains invalid binary character '#x0'. "+
 				"You must use only the following supported characters: #x9 | #xA | #xD | [#x20-#xD7FF] | [#xE000-#xFFFD] | [#x10000-#x10FFFF]."))
-		r.refuses("ListQueues", fields{"MaxResults": 1001}, invalidParameter("Value for parameter MaxResults is invalid. Reason: MaxResults must be an integer between 1 and 1000."))
+		f.wantRejected("ListQueues", fields{"MaxResults": 1001}, invalidParameter("Value for parameter MaxResults is invalid. Reason: MaxResults must be an integer between 1 and 1000."))
 	})
 }

@@ -12,11 +12,11 @@ import (
 
 const (
 	maxPage = 1000
-	// listReaders is how many topics a listing reads at once.
+	// listReaders is how many topics a listing reads concurrently.
 	listReaders = 32
 )
 
-func (c *call) getQueueURL() error {
+func (c *request) getQueueURL() error {
 	name := c.in.QueueName
 	if name == "" {
 		return missing("QueueName")
@@ -34,22 +34,22 @@ func (c *call) getQueueURL() error {
 	return nil
 }
 
-func (c *call) listQueues() error {
-	urls, err := c.page(c.in.QueueNamePrefix, func(sqsQueue) (bool, error) { return true, nil })
+func (c *request) listQueues() error {
+	urls, err := c.listPage(c.in.QueueNamePrefix, func(sqsQueue) (bool, error) { return true, nil })
 	if len(urls) > 0 {
 		c.out.texts("QueueUrls", "QueueUrl", urls)
 	}
 	return err
 }
 
-func (c *call) listDeadLetterSourceQueues() error {
-	urls, err := c.page("", c.feeds)
+func (c *request) listDeadLetterSourceQueues() error {
+	urls, err := c.listPage("", c.isDeadLetterSource)
 	c.out.texts("queueUrls", "QueueUrl", urls)
 	return err
 }
 
-// feeds reports whether the call's queue gets the dead letters of q.
-func (c *call) feeds(q sqsQueue) (bool, error) {
+// isDeadLetterSource reports whether q sends its dead letters to the request's queue.
+func (c *request) isDeadLetterSource(q sqsQueue) (bool, error) {
 	if !q.sub.DeadLetters() {
 		return false, nil
 	}
@@ -57,8 +57,8 @@ func (c *call) feeds(q sqsQueue) (bool, error) {
 	return err == nil && dead.ID() == c.q.m.ID(), err
 }
 
-// page gives the URLs of the next queues that match, and renders NextToken.
-func (c *call) page(prefix string, match func(sqsQueue) (bool, error)) (urls []string, _ error) {
+// listPage returns the URLs of the next page of matching queues, and renders NextToken.
+func (c *request) listPage(prefix string, match func(sqsQueue) (bool, error)) (urls []string, _ error) {
 	if n := c.in.MaxResults; n != nil && (*n < 1 || *n > maxPage) {
 		return nil, errParameter.with("Value for parameter MaxResults is invalid. Reason: MaxResults must be an integer between 1 and %d.", maxPage)
 	}
@@ -71,9 +71,9 @@ func (c *call) page(prefix string, match func(sqsQueue) (bool, error)) (urls []s
 	for cursor, more := string(after), true; more && len(names) <= limit; more = cursor != "" {
 		var topics []*record.Name
 		if topics, cursor, err = c.Topics.List(c.ctx, prefix, cursor, min(max(limit+1-len(names), listReaders), maxPage)); err != nil {
-			return nil, unless(err, queue.CodeInvalidArgument) // no name has such a prefix
+			return nil, ignoreCode(err, queue.CodeInvalidArgument) // an invalid prefix matches no name
 		}
-		found, err := c.matching(topics, match)
+		found, err := c.matchingQueues(topics, match)
 		if err != nil {
 			return nil, err
 		}
@@ -88,8 +88,8 @@ func (c *call) page(prefix string, match func(sqsQueue) (bool, error)) (urls []s
 	return urls, nil
 }
 
-// matching names those topics that are queues, match, and may be seen by the caller.
-func (c *call) matching(topics []*record.Name, match func(sqsQueue) (bool, error)) ([]string, error) {
+// matchingQueues returns the names of the topics that are queues, match, and are visible to the caller.
+func (c *request) matchingQueues(topics []*record.Name, match func(sqsQueue) (bool, error)) ([]string, error) {
 	names := make([]string, len(topics))
 	var g errgroup.Group
 	g.SetLimit(listReaders)

@@ -13,14 +13,14 @@ import (
 
 const (
 	maxMessageAttributes = 10
-	// maxAttributeNameBytes bounds types, too.
+	// maxAttributeNameBytes also bounds attribute types.
 	maxAttributeNameBytes = 256
 	traceAttribute        = "AWSTraceHeader"
 )
 
-// messageAttributes checks those of a message, and says how much they add to its size.
+// messageAttributes validates a message's attributes, and returns them with the size that they add to the message.
 func messageAttributes(given map[string]attributeValue) (list []sqsmsg.Attribute, size int, _ error) {
-	own := 0 // counted apart, so that a handler can send on all attributes of its event
+	own := 0 // counted separately, so that a handler can forward all attributes of its event
 	for name := range given {
 		if strings.HasPrefix(name, sqsmsg.OwnPrefix) {
 			own++
@@ -59,7 +59,7 @@ func checkAttributeName(name string) error {
 	case strings.Contains(name, ".."):
 		return errParameter.with(subject + "must not have successive '.' characters.")
 	}
-	for _, r := range name { // SQS takes letters beyond ASCII, though its guide does not say so
+	for _, r := range name { // SQS accepts non-ASCII letters, although its guide does not say so
 		if !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_.", r) {
 			return errParameter.with(subject+"contains invalid non-alphanumeric character '#x%X'. "+
 				"You can use only alphanumeric characters, hyphens (-), underscores (_), or periods (.).", r)
@@ -98,10 +98,11 @@ func (v *attributeValue) check(name string) (value []byte, err error) {
 	return value, nil
 }
 
-// decimal has sign, whole part, fraction and exponent.
+// decimal captures sign, integer part, fraction and exponent.
 var decimal = regexp.MustCompile(`^([+-]?)(\d*)(?:\.(\d*))?([eE][+-]?\d{1,9})?$`)
 
-// significant gives the digits of a decimal without zeros at either end, and the power of ten of the first.
+// significant returns the digits of a decimal without leading and trailing zeros, and the power of ten of the first
+// digit.
 func significant(parts []string) (digits string, exponent int) {
 	exponent, _ = strconv.Atoi(strings.TrimLeft(parts[4], "eE"))
 	digits = strings.TrimLeft(parts[2]+parts[3], "0")
@@ -122,7 +123,7 @@ func checkNumber(name, text string) error {
 	return nil
 }
 
-// trimNumbers writes the values of type Number without exponent and needless zeros, as SQS does.
+// trimNumbers rewrites the values of type Number without an exponent or needless zeros, as SQS does.
 func trimNumbers(list []sqsmsg.Attribute) {
 	for i, a := range list {
 		if !strings.HasPrefix(a.Type, "Number") {
@@ -139,7 +140,7 @@ func trimNumbers(list []sqsmsg.Attribute) {
 	}
 }
 
-// systemAttributes checks those that a message is sent with: none, or the trace header.
+// systemAttributes validates the system attributes of a send. Only the trace header is allowed.
 func systemAttributes(given map[string]attributeValue) (list []sqsmsg.Attribute, _ error) {
 	for name, v := range given {
 		switch {
@@ -153,12 +154,12 @@ func systemAttributes(given map[string]attributeValue) (list []sqsmsg.Attribute,
 	return list, nil
 }
 
-// asked leaves the attributes that a receive asks for: by name, as "prefix.*", or as "All".
-func asked(list []sqsmsg.Attribute, patterns []string) []sqsmsg.Attribute {
+// selectAttributes keeps the attributes that a receive requests: by name, as "prefix.*", or as "All".
+func selectAttributes(list []sqsmsg.Attribute, patterns []string) []sqsmsg.Attribute {
 	return slices.DeleteFunc(list, func(a sqsmsg.Attribute) bool {
 		return !slices.ContainsFunc(patterns, func(p string) bool {
 			prefix, wild := strings.CutSuffix(p, ".*")
-			return p == all || p == "*" || p == a.Name || wild && strings.HasPrefix(a.Name, prefix)
+			return p == allAttributes || p == "*" || p == a.Name || wild && strings.HasPrefix(a.Name, prefix)
 		})
 	})
 }

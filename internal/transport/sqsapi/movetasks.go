@@ -16,7 +16,7 @@ import (
 
 const maxMoveRate, maxMoveTasks = 500, 10
 
-// taskHandle has the form of SQS's own: JSON in base 64.
+// taskHandle has the same format as in SQS: JSON in base64.
 type taskHandle struct {
 	ID     string `json:"taskId"`
 	Source string `json:"sourceArn"`
@@ -25,7 +25,7 @@ type taskHandle struct {
 func (h taskHandle) text() string { return base64.StdEncoding.EncodeToString([]byte(jsonText(h))) }
 
 // openARN opens the queue that a parameter names.
-func (c *call) openARN(parameter, arn string, rights ...rest.Right) (q sqsQueue, err error) {
+func (c *request) openARN(parameter, arn string, rights ...rest.Right) (q sqsQueue, err error) {
 	name := nameInARN(arn)
 	switch {
 	case arn == "":
@@ -42,16 +42,16 @@ func (c *call) openARN(parameter, arn string, rights ...rest.Right) (q sqsQueue,
 	return q, err
 }
 
-// upTo is within, as SQS words it for move tasks.
-func upTo(parameter string, n *int, most int) error {
-	if n != nil && (*n < 1 || *n > most) {
-		return errParameter.with("Value for parameter %s is invalid. Reason: You must enter a number that's between 1 and %d.", parameter, most)
+// checkUpTo is checkRange from 1 to limit, with the error text that SQS uses for move tasks.
+func checkUpTo(parameter string, n *int, limit int) error {
+	if n != nil && (*n < 1 || *n > limit) {
+		return errParameter.with("Value for parameter %s is invalid. Reason: You must enter a number that's between 1 and %d.", parameter, limit)
 	}
 	return nil
 }
 
-func (c *call) startMessageMoveTask() (err error) {
-	if err := upTo("MaxNumberOfMessagesPerSecond", c.in.MoveRate, maxMoveRate); err != nil {
+func (c *request) startMessageMoveTask() (err error) {
+	if err := checkUpTo("MaxNumberOfMessagesPerSecond", c.in.MoveRate, maxMoveRate); err != nil {
 		return err
 	}
 	if c.q, err = c.openARN("SourceArn", c.in.SourceARN); err != nil {
@@ -69,7 +69,7 @@ func (c *call) startMessageMoveTask() (err error) {
 			return errParameter.with("The source queue and destination queue must be of the same queue type.")
 		}
 	}
-	if sources, err := c.page("", c.feeds); len(sources) == 0 {
+	if sources, err := c.listPage("", c.isDeadLetterSource); len(sources) == 0 {
 		return cmp.Or(err, error(errParameter.with("Source queue must be configured as a Dead Letter Queue.")))
 	}
 	r, created, err := c.Redrive.Start(c.ctx, c.q.name, cfg)
@@ -83,7 +83,7 @@ func (c *call) startMessageMoveTask() (err error) {
 	return nil
 }
 
-func (c *call) cancelMessageMoveTask() error {
+func (c *request) cancelMessageMoveTask() error {
 	if c.in.TaskHandle == "" {
 		return missing("TaskHandle")
 	}
@@ -113,8 +113,8 @@ func (c *call) cancelMessageMoveTask() error {
 	return err
 }
 
-func (c *call) listMessageMoveTasks() (err error) {
-	if err := upTo("MaxResults", c.in.MaxResults, maxMoveTasks); err != nil {
+func (c *request) listMessageMoveTasks() (err error) {
+	if err := checkUpTo("MaxResults", c.in.MaxResults, maxMoveTasks); err != nil {
 		return err
 	}
 	if c.q, err = c.openARN("SourceArn", c.in.SourceARN, c.action.rights...); err != nil {
@@ -136,7 +136,7 @@ func (c *call) listMessageMoveTasks() (err error) {
 	return err
 }
 
-func (c *call) renderTask(r *record.Redrive) {
+func (c *request) renderTask(r *record.Redrive) {
 	source, status := c.in.SourceARN, "COMPLETED"
 	switch {
 	case r.State == record.RedriveRunning:
@@ -144,7 +144,7 @@ func (c *call) renderTask(r *record.Redrive) {
 		c.out.text("TaskHandle", taskHandle{r.ID, source}.text())
 	case r.State == record.RedriveCanceled:
 		status = "CANCELLED"
-	case r.Cause != "": // also if only some messages had nowhere to go
+	case r.Cause != "": // even if only some messages had no destination
 		status = "FAILED"
 		c.out.text("FailureReason", failureReason(r))
 	}

@@ -13,69 +13,69 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
-func (r *rig) moveTasks(source string, most *int32) []types.ListMessageMoveTasksResultEntry {
-	return must(r.ListMessageMoveTasks(r.Context(), &sqs.ListMessageMoveTasksInput{SourceArn: new(arns + source), MaxResults: most})).Results
+func (f *fixture) moveTasks(source string, limit *int32) []types.ListMessageMoveTasksResultEntry {
+	return must(f.ListMessageMoveTasks(f.Context(), &sqs.ListMessageMoveTasksInput{SourceArn: new(arns + source), MaxResults: limit})).Results
 }
 
-func TestMoveTasks(t *testing.T) {
-	simulate(t, func(r *rig) {
-		ctx := r.Context()
-		go r.system.Redrive.Serve(ctx)
-		dead, other := r.create("dead.fifo"), r.create("other.fifo")
-		q := r.create("q.fifo", "RedrivePolicy", redriveTo("dead.fifo", 1))
-		sent := r.send(q, "a/1", "a/2", "a/3", "a/4")
-		r.receive(q, 10)
+func TestMoveTasksStartCancelAndFail(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		ctx := f.Context()
+		go f.system.Redrive.Serve(ctx)
+		dead, other := f.create("dead.fifo"), f.create("other.fifo")
+		q := f.create("q.fifo", "RedrivePolicy", redriveTo("dead.fifo", 1))
+		sent := f.send(q, "a/1", "a/2", "a/3", "a/4")
+		f.receive(q, 10)
 		time.Sleep(time.Minute)
-		r.equal(bodies(r.receive(q, 10)), "")
+		f.wantEqual(bodies(f.receive(q, 10)), "")
 
 		began := time.Now().UnixMilli()
 		in := &sqs.StartMessageMoveTaskInput{SourceArn: new(arns + "dead.fifo"), DestinationArn: new(arns + "other.fifo"), MaxNumberOfMessagesPerSecond: new(int32(1))}
-		cancel := &sqs.CancelMessageMoveTaskInput{TaskHandle: must(r.StartMessageMoveTask(ctx, in)).TaskHandle}
-		r.equal(codeOf(r.StartMessageMoveTask(ctx, in)), "InvalidParameterValue")
+		cancel := &sqs.CancelMessageMoveTaskInput{TaskHandle: must(f.StartMessageMoveTask(ctx, in)).TaskHandle}
+		f.wantEqual(codeOf(f.StartMessageMoveTask(ctx, in)), "InvalidParameterValue")
 		time.Sleep(1500 * time.Millisecond)
-		r.equal(r.moveTasks("dead.fifo", nil), []types.ListMessageMoveTasksResultEntry{{
+		f.wantEqual(f.moveTasks("dead.fifo", nil), []types.ListMessageMoveTasksResultEntry{{
 			TaskHandle: cancel.TaskHandle, Status: new("RUNNING"), SourceArn: in.SourceArn, DestinationArn: in.DestinationArn, StartedTimestamp: began,
 			MaxNumberOfMessagesPerSecond: new(int32(1)), ApproximateNumberOfMessagesMoved: 2, ApproximateNumberOfMessagesToMove: new(int64(4)),
 		}})
-		r.equal(must(r.CancelMessageMoveTask(ctx, cancel)).ApproximateNumberOfMessagesMoved, int64(2))
-		r.refuses("CancelMessageMoveTask", fields{"TaskHandle": cancel.TaskHandle}, invalidParameter("Only active tasks can be cancelled."))
+		f.wantEqual(must(f.CancelMessageMoveTask(ctx, cancel)).ApproximateNumberOfMessagesMoved, int64(2))
+		f.wantRejected("CancelMessageMoveTask", fields{"TaskHandle": cancel.TaskHandle}, invalidParameter("Only active tasks can be cancelled."))
 
-		r.has(r.serve(formRequest("/", "Action=StartMessageMoveTask&SourceArn="+*in.SourceArn)).Body.String(), "<StartMessageMoveTaskResult><TaskHandle>")
+		f.wantContains(f.serve(formRequest("/", "Action=StartMessageMoveTask&SourceArn="+*in.SourceArn)).Body.String(), "<StartMessageMoveTaskResult><TaskHandle>")
 		time.Sleep(time.Minute)
-		r.equal(len(r.moveTasks("dead.fifo", nil)), 1)
-		r.has(r.serve(formRequest("/", "Action=ListMessageMoveTasks&MaxResults=10&SourceArn="+*in.SourceArn)).Body.String(),
+		f.wantEqual(len(f.moveTasks("dead.fifo", nil)), 1)
+		f.wantContains(f.serve(formRequest("/", "Action=ListMessageMoveTasks&MaxResults=10&SourceArn="+*in.SourceArn)).Body.String(),
 			"<ListMessageMoveTasksResult><ListMessageMoveTasksResultEntry><Status>COMPLETED<", "<ListMessageMoveTasksResultEntry><Status>CANCELLED<")
-		r.equal(r.counts(dead), "0 0 0")
-		r.equal(bodies(r.receive(other, 10)), "a/1 a/2")
+		f.wantEqual(f.counts(dead), "0 0 0")
+		f.wantEqual(bodies(f.receive(other, 10)), "a/1 a/2")
 
-		// They are new messages, and are not taken for duplicates of themselves.
-		back := r.receive(q, 10)
-		r.equal(bodies(back), "a/3 a/4")
+		// Moved messages are new messages, and are not mistaken for duplicates of themselves.
+		back := f.receive(q, 10)
+		f.wantEqual(bodies(back), "a/3 a/4")
 		a := back[0].Attributes
-		r.equal([]any{a["ApproximateReceiveCount"], a["DeadLetterQueueSourceArn"], a["SentTimestamp"] > fmt.Sprint(began), len(back[0].MessageAttributes)}, []any{"1", "", true, 0})
-		r.equal(*back[0].MessageId != *sent[2].MessageId && a["SequenceNumber"] > *sent[3].SequenceNumber, true)
+		f.wantEqual([]any{a["ApproximateReceiveCount"], a["DeadLetterQueueSourceArn"], a["SentTimestamp"] > fmt.Sprint(began), len(back[0].MessageAttributes)}, []any{"1", "", true, 0})
+		f.wantEqual(*back[0].MessageId != *sent[2].MessageId && a["SequenceNumber"] > *sent[3].SequenceNumber, true)
 
-		r.send(dead, "b/1", "b/2")
-		must(r.StartMessageMoveTask(ctx, &sqs.StartMessageMoveTaskInput{SourceArn: in.SourceArn}))
+		f.send(dead, "b/1", "b/2")
+		must(f.StartMessageMoveTask(ctx, &sqs.StartMessageMoveTaskInput{SourceArn: in.SourceArn}))
 		time.Sleep(time.Second)
-		must(r.StartMessageMoveTask(ctx, in))
-		must(r.DeleteQueue(ctx, &sqs.DeleteQueueInput{QueueUrl: other}))
+		must(f.StartMessageMoveTask(ctx, in))
+		must(f.DeleteQueue(ctx, &sqs.DeleteQueueInput{QueueUrl: other}))
 		time.Sleep(time.Minute)
-		failed := r.moveTasks("dead.fifo", new(int32(2)))
-		r.equal(*failed[0].Status+" "+*failed[0].FailureReason, "FAILED AWS.SimpleQueueService.NonExistentQueue")
-		r.equal(*failed[1].Status+" "+*failed[1].FailureReason, "FAILED CouldNotDetermineMessageSource")
+		failed := f.moveTasks("dead.fifo", new(int32(2)))
+		f.wantEqual(*failed[0].Status+" "+*failed[0].FailureReason, "FAILED AWS.SimpleQueueService.NonExistentQueue")
+		f.wantEqual(*failed[1].Status+" "+*failed[1].FailureReason, "FAILED CouldNotDetermineMessageSource")
 	})
 }
 
-// The texts are from published answers of SQS, such as LocalStack's test_sqs_move_task.snapshot.json.
+// The texts are from published SQS responses, such as LocalStack's test_sqs_move_task.snapshot.json.
 func TestMoveTaskErrors(t *testing.T) {
 	const start, cancel, list = "StartMessageMoveTask", "CancelMessageMoveTask", "ListMessageMoveTasks"
 	const dead, form = arns + "x-dead", ": arn:<partition>:<service>:<region>:<account-id>:<resource-id>"
-	notFound := func(message string) refusal {
-		return refusal{404, "com.amazonaws.sqs#ResourceNotFoundException", "ResourceNotFoundException", message}
+	notFound := func(message string) rejection {
+		return rejection{404, "com.amazonaws.sqs#ResourceNotFoundException", "ResourceNotFoundException", message}
 	}
-	missing := func(name string) refusal {
-		return refusal{400, coral + "MissingRequiredParameterException", noParameter, "The request must contain the parameter " + name + "."}
+	missing := func(name string) rejection {
+		return rejection{400, coral + "MissingRequiredParameterException", noParameter, "The request must contain the parameter " + name + "."}
 	}
 	noSource := notFound("The resource that you specified for the SourceArn parameter doesn't exist.")
 	badSource := invalidParameter("You must use this format to specify the SourceArn" + form)
@@ -85,16 +85,16 @@ func TestMoveTaskErrors(t *testing.T) {
 	handle := func(arn string) fields {
 		return fields{"TaskHandle": base64.StdEncoding.EncodeToString([]byte(`{"taskId":"0000000000000000","sourceArn":"` + arn + `"}`))}
 	}
-	r := newRig(t)
-	r.create("x-dead")
-	r.create("x.fifo")
-	r.create("x", "RedrivePolicy", redriveTo("x-dead", 1))
+	f := newFixture(t)
+	f.create("x-dead")
+	f.create("x.fifo")
+	f.create("x", "RedrivePolicy", redriveTo("x-dead", 1))
 	token := &rest.Token{Rights: []rest.Right{rest.RightAdmin}, Prefixes: []string{"x"}}
-	r.api.Authenticate = func(*http.Request, []byte) (*rest.Token, error) { return token, nil }
+	f.api.Authenticate = func(*http.Request, []byte) (*rest.Token, error) { return token, nil }
 	for _, c := range []struct {
 		action string
 		in     fields
-		want   refusal
+		want   rejection
 	}{
 		{start, fields{}, missing("SourceArn")},
 		{start, fields{"SourceArn": "x-dead"}, badSource},
@@ -115,13 +115,13 @@ func TestMoveTaskErrors(t *testing.T) {
 		{list, fields{"SourceArn": dead, "MaxResults": 0}, badCount},
 		{list, fields{"SourceArn": dead, "MaxResults": 11}, badCount},
 	} {
-		r.refuses(c.action, c.in, c.want)
+		f.wantRejected(c.action, c.in, c.want)
 	}
-	r.equal(r.try(start, fields{"SourceArn": dead, "MaxNumberOfMessagesPerSecond": 500})+r.try(list, fields{"SourceArn": arns + "x"}), "")
-	r.refuses(start, fields{"SourceArn": dead}, invalidParameter("There is already a task running. Only one active task is allowed for a source queue arn at a given time."))
+	f.wantEqual(f.errorCode(start, fields{"SourceArn": dead, "MaxNumberOfMessagesPerSecond": 500})+f.errorCode(list, fields{"SourceArn": arns + "x"}), "")
+	f.wantRejected(start, fields{"SourceArn": dead}, invalidParameter("There is already a task running. Only one active task is allowed for a source queue arn at a given time."))
 
 	const foreign = arns + "y"
-	r.equal([]string{r.try(start, fields{"SourceArn": foreign}), r.try(start, to(foreign)), r.try(cancel, handle(foreign))}, []string{"AccessDenied", "AccessDenied", "AccessDenied"})
+	f.wantEqual([]string{f.errorCode(start, fields{"SourceArn": foreign}), f.errorCode(start, to(foreign)), f.errorCode(cancel, handle(foreign))}, []string{"AccessDenied", "AccessDenied", "AccessDenied"})
 	token.Rights = []rest.Right{rest.RightProduce, rest.RightConsume}
-	r.equal([]string{r.try(start, fields{"SourceArn": dead}), r.try(cancel, handle(dead)), r.try(list, fields{"SourceArn": dead})}, []string{"AccessDenied", "AccessDenied", ""})
+	f.wantEqual([]string{f.errorCode(start, fields{"SourceArn": dead}), f.errorCode(cancel, handle(dead)), f.errorCode(list, fields{"SourceArn": dead})}, []string{"AccessDenied", "AccessDenied", ""})
 }

@@ -16,119 +16,119 @@ import (
 
 const defaultVisibility = 30 * time.Second
 
-// backup copies the records into a store of their own. Small messages need no objects.
-func (r *rig) backup() meta.Store {
-	copied := memmeta.New(r)
-	for _, item := range r.records.(*memmeta.Store).All() {
-		must(copied.Apply(r.Context(), meta.Put{Record: item.Record, Version: max(item.Version, 1)}))
+// backup copies the records into a separate store. Small messages need no objects.
+func (f *fixture) backup() meta.Store {
+	copied := memmeta.New(f)
+	for _, item := range f.shared.Records.All() {
+		must(copied.Apply(f.Context(), meta.Put{Record: item.Record, Version: max(item.Version, 1)}))
 	}
 	return copied
 }
 
 func TestOldHandleChangesVisibilityAndDeletes(t *testing.T) {
-	simulate(t, func(r *rig) {
-		q := r.create("q")
-		r.send(q, "a")
-		old := r.receive(q, 1)[0]
+	simulate(t, func(f *fixture) {
+		q := f.create("q")
+		f.send(q, "a")
+		old := f.receive(q, 1)[0]
 		time.Sleep(defaultVisibility)
-		current := r.receive(q, 1)[0]
-		r.equal(r.restart().hide(q, old, 100), "")
+		current := f.receive(q, 1)[0]
+		f.wantEqual(f.newProcess().changeVisibility(q, old, 100), "")
 		time.Sleep(99 * time.Second)
-		r.equal(r.counts(q), "0 1 0")
-		r.equal(r.hide(q, current, 100)+r.hide(q, old, 0), "")
-		r.equal(r.receive(q, 1)[0].Attributes["ApproximateReceiveCount"], "3")
-		r.equal(r.delete(q, old)+r.counts(q), "0 0 0")
-		r.equal(r.hide(q, old, 5), badParameter)
+		f.wantEqual(f.counts(q), "0 1 0")
+		f.wantEqual(f.changeVisibility(q, current, 100)+f.changeVisibility(q, old, 0), "")
+		f.wantEqual(f.receive(q, 1)[0].Attributes["ApproximateReceiveCount"], "3")
+		f.wantEqual(f.delete(q, old)+f.counts(q), "0 0 0")
+		f.wantEqual(f.changeVisibility(q, old, 5), badParameter)
 	})
 }
 
 // When one message of an expired receive is received again, the others wait as retries and are in no claim.
 func TestHandleOfAMessageThatWaitsForARetry(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		simulate(t, func(r *rig) {
-			q := r.create("q")
-			r.send(q, "a", "b", "c", "d")
-			old := r.receive(q, 4)
+		simulate(t, func(f *fixture) {
+			q := f.create("q")
+			f.send(q, "a", "b", "c", "d")
+			old := f.receive(q, 4)
 			time.Sleep(defaultVisibility)
-			r.equal(bodies(r.receive(q, 1)), "a")
-			if code := r.process(fault.Meta(r.records, plan), rest.Deps{}).delete(q, old[2]); code != "" {
-				r.has("ServiceUnavailable RequestThrottled", code)
-				r.equal(r.delete(q, old[2]), "")
+			f.wantEqual(bodies(f.receive(q, 1)), "a")
+			if code := f.process(fault.Meta(f.records, plan), rest.Deps{}).delete(q, old[2]); code != "" {
+				f.wantContains("ServiceUnavailable RequestThrottled", code)
+				f.wantEqual(f.delete(q, old[2]), "")
 			}
-			r.equal(r.hide(q, old[3], 10)+r.counts(q), "1 2 0")
+			f.wantEqual(f.changeVisibility(q, old[3], 10)+f.counts(q), "1 2 0")
 			time.Sleep(10 * time.Second)
-			got := r.receive(q, 10)
-			r.equal(len(got), 2)
+			got := f.receive(q, 10)
+			f.wantEqual(len(got), 2)
 			for _, m := range got {
-				r.has("b2 d2", *m.Body+m.Attributes["ApproximateReceiveCount"])
+				f.wantContains("b2 d2", *m.Body+m.Attributes["ApproximateReceiveCount"])
 			}
 		})
 	}, fault.FailAfter, fault.CrashBefore)
 }
 
-// So many claims move to leaves of the cursor.
+// This many claims move to leaves of the cursor.
 func TestOldHandlesOfManyReceives(t *testing.T) {
-	simulate(t, func(r *rig) {
-		q := r.create("q")
+	simulate(t, func(f *fixture) {
+		q := f.create("q")
 		var old []types.Message
 		for i := range 30 {
-			r.send(q, fmt.Sprint(i), "other")
-			old = append(old, r.receive(q, 2)...)
+			f.send(q, fmt.Sprint(i), "other")
+			old = append(old, f.receive(q, 2)...)
 		}
 		time.Sleep(defaultVisibility)
 		for range 25 {
-			r.receive(q, 1)
+			f.receive(q, 1)
 		}
 		for i := 0; i < len(old); i += 10 {
-			r.equal(len(r.deleteAll(q, old[i:i+10])), 0)
+			f.wantEqual(len(f.deleteAll(q, old[i:i+10])), 0)
 		}
-		r.equal(r.counts(q), "0 0 0")
+		f.wantEqual(f.counts(q), "0 0 0")
 	})
 }
 
 func TestOldHandleNeverActsOnAnotherMessage(t *testing.T) {
-	// Each case returns the process to go on with, after it has put a message with the same body into the queue.
-	for name, replace := range map[string]func(r *rig, q *string, backup meta.Store) *rig{
-		"purge": func(r *rig, q *string, _ meta.Store) *rig {
-			r.try("PurgeQueue", fields{"QueueUrl": q})
-			r.send(q, "a")
-			return r
+	// Each case puts a message with the same body into the queue, and returns the process to continue with.
+	for name, replace := range map[string]func(f *fixture, q *string, backup meta.Store) *fixture{
+		"purge": func(f *fixture, q *string, _ meta.Store) *fixture {
+			f.errorCode("PurgeQueue", fields{"QueueUrl": q})
+			f.send(q, "a")
+			return f
 		},
-		"delete and create": func(r *rig, q *string, _ meta.Store) *rig {
-			r.try("DeleteQueue", fields{"QueueUrl": q})
-			r.send(r.create("q"), "a")
-			return r
+		"delete and create": func(f *fixture, q *string, _ meta.Store) *fixture {
+			f.errorCode("DeleteQueue", fields{"QueueUrl": q})
+			f.send(f.create("q"), "a")
+			return f
 		},
-		"replay": func(r *rig, _ *string, _ meta.Store) *rig {
-			r.own("POST", "q/subscriptions/sqs/seek", `{"to":"earliest"}`)
-			return r
+		"replay": func(f *fixture, _ *string, _ meta.Store) *fixture {
+			f.native("POST", "q/subscriptions/sqs/seek", `{"to":"earliest"}`)
+			return f
 		},
-		"restore": func(r *rig, q *string, backup meta.Store) *rig {
-			restored := r.process(backup, rest.Deps{})
+		"restore": func(f *fixture, q *string, backup meta.Store) *fixture {
+			restored := f.process(backup, rest.Deps{})
 			restored.send(q, "a") // it gets the same segment and offset
 			return restored
 		},
-		"redrive": func(r *rig, q *string, _ meta.Store) *rig {
-			r.equal(bodies(r.receive(q, 1)), "") // moves it to the dead-letter queue
-			r.equal(r.try("StartMessageMoveTask", fields{"SourceArn": arns + "dead"}), "")
-			r.equal(r.system.Redrive.Run(r.Context()), nil)
-			return r
+		"redrive": func(f *fixture, q *string, _ meta.Store) *fixture {
+			f.wantEqual(bodies(f.receive(q, 1)), "") // moves it to the dead-letter queue
+			f.wantEqual(f.errorCode("StartMessageMoveTask", fields{"SourceArn": arns + "dead"}), "")
+			f.wantEqual(f.system.Redrive.Run(f.Context()), nil)
+			return f
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulate(t, func(r *rig) {
-				r.api.NoCooldown = true
-				r.create("dead")
-				q := r.create("q", "RedrivePolicy", redriveTo("dead", 1))
-				backup := r.backup()
-				r.send(q, "a")
-				old := r.receive(q, 1)[0]
+			simulate(t, func(f *fixture) {
+				f.api.NoCooldown = true
+				f.create("dead")
+				q := f.create("q", "RedrivePolicy", redriveTo("dead", 1))
+				backup := f.backup()
+				f.send(q, "a")
+				old := f.receive(q, 1)[0]
 				time.Sleep(defaultVisibility)
-				r = replace(r, q, backup)
-				r.equal(bodies(r.receive(q, 1)), "a")
-				r.equal(r.hide(q, old, 0) == "", false)
-				r.delete(q, old)
-				r.equal(r.counts(q), "0 1 0")
+				f = replace(f, q, backup)
+				f.wantEqual(bodies(f.receive(q, 1)), "a")
+				f.wantEqual(f.changeVisibility(q, old, 0) == "", false)
+				f.delete(q, old)
+				f.wantEqual(f.counts(q), "0 1 0")
 			})
 		})
 	}
@@ -136,16 +136,16 @@ func TestOldHandleNeverActsOnAnotherMessage(t *testing.T) {
 
 // Earlier versions had the visibility timeout where the fingerprint is now.
 func TestHandleWithoutAFingerprint(t *testing.T) {
-	simulate(t, func(r *rig) {
-		q := r.create("q")
-		r.send(q, "a", "b")
-		old := r.receive(q, 2)
+	simulate(t, func(f *fixture) {
+		q := f.create("q")
+		f.send(q, "a", "b")
+		old := f.receive(q, 2)
 		for _, m := range old {
 			*m.ReceiptHandle = (*m.ReceiptHandle)[:strings.LastIndexByte(*m.ReceiptHandle, '.')] + ".30"
 		}
-		r.equal(r.delete(q, old[0])+r.counts(q), "0 1 0")
+		f.wantEqual(f.delete(q, old[0])+f.counts(q), "0 1 0")
 		time.Sleep(defaultVisibility)
-		r.receive(q, 1)
-		r.equal(r.delete(q, old[1])+r.counts(q), "0 1 0")
+		f.receive(q, 1)
+		f.wantEqual(f.delete(q, old[1])+f.counts(q), "0 1 0")
 	})
 }

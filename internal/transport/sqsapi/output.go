@@ -1,6 +1,7 @@
 package sqsapi
 
 import (
+	"encoding/base64"
 	"errors"
 	"maps"
 	"net/http"
@@ -11,8 +12,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/strictjson"
 )
 
-// output renders an answer in either protocol, without reflection. In JSON every value is followed by a comma, which the end of
-// its list or object takes back.
+// output renders a response in either protocol, without reflection. In JSON every value is followed by a comma, and
+// closing a list or object removes the last one.
 type output struct {
 	buf []byte
 	xml bool
@@ -42,7 +43,7 @@ func (o *output) begin(a *action) {
 		o.put("{")
 		return
 	}
-	if o.put(xmlProlog, a.name, "Response", xmlns); a.result {
+	if o.put(xmlProlog, a.name, "Response", xmlns); a.hasResult {
 		o.put("<", a.name, "Result>")
 	}
 }
@@ -52,21 +53,21 @@ func (o *output) end(a *action, requestID string) {
 		o.closeJSON("}")
 		return
 	}
-	if a.result {
+	if a.hasResult {
 		o.put("</", a.name, "Result>")
 	}
 	o.item("ResponseMetadata", func() { o.text("RequestId", requestID) })
 	o.put("</", a.name, "Response>")
 }
 
-// text is a field, unless its value is empty.
+// text renders a string field, unless its value is empty.
 func (o *output) text(name, value string) {
 	if value != "" {
 		o.bytes(name, []byte(value))
 	}
 }
 
-// bytes is a field whose value passes sqsmsg.IsText.
+// bytes renders a string field. value must pass sqsmsg.IsText.
 func (o *output) bytes(name string, value []byte) {
 	if o.xml {
 		o.put("<", name, ">")
@@ -78,7 +79,7 @@ func (o *output) bytes(name string, value []byte) {
 	o.quote(value, ',')
 }
 
-// literal is a field that is a number or a boolean.
+// literal renders a number or boolean field.
 func (o *output) literal(name, value string) {
 	if o.xml {
 		o.text(name, value)
@@ -87,10 +88,10 @@ func (o *output) literal(name, value string) {
 	}
 }
 
-// list surrounds items. XML's lists and maps have no element of their own.
+// list renders a list around items. In XML, lists and maps have no enclosing element.
 func (o *output) list(name string, items func()) { o.group(name, `":[`, "],", items) }
 
-// mapping surrounds pairs.
+// mapping renders a map around pairs.
 func (o *output) mapping(name string, pairs func()) { o.group(name, `":{`, "},", pairs) }
 
 func (o *output) group(name, begin, end string, content func()) {
@@ -101,7 +102,7 @@ func (o *output) group(name, begin, end string, content func()) {
 	content()
 }
 
-// item is an object of a list; element is its name in XML.
+// item renders an object in a list. element is its name in XML.
 func (o *output) item(element string, fields func()) {
 	if o.xml {
 		o.put("<", element, ">")
@@ -114,7 +115,7 @@ func (o *output) item(element string, fields func()) {
 	o.closeJSON("},")
 }
 
-// texts is a list of strings.
+// texts renders a list of strings.
 func (o *output) texts(name, element string, values []string) {
 	o.list(name, func() {
 		for _, v := range values {
@@ -127,7 +128,7 @@ func (o *output) texts(name, element string, values []string) {
 	})
 }
 
-// pair is an entry of a map of strings; element and keyElement are for XML.
+// pair renders an entry of a map of strings. element and keyElement are its names in XML.
 func (o *output) pair(element, keyElement, key string, value []byte) {
 	if o.xml {
 		o.item(element, func() { o.text(keyElement, key); o.bytes("Value", value) })
@@ -137,7 +138,7 @@ func (o *output) pair(element, keyElement, key string, value []byte) {
 	o.quote(value, ',')
 }
 
-// objectPair is an entry of a map of objects.
+// objectPair renders an entry of a map of objects.
 func (o *output) objectPair(element, key string, fields func()) {
 	if o.xml {
 		o.item(element, func() { o.text("Name", key); o.item("Value", fields) })
@@ -147,7 +148,7 @@ func (o *output) objectPair(element, key string, fields func()) {
 	o.item("", fields)
 }
 
-// pairs is a map of strings, unless it is empty.
+// pairs renders a map of strings, unless it is empty.
 func (o *output) pairs(name, element, keyElement string, m map[string]string) {
 	if len(m) == 0 {
 		return
@@ -180,7 +181,7 @@ func (o *output) quote(text []byte, after byte) {
 	o.buf = append(o.buf, '"', after)
 }
 
-// xmlEscapes has the carriage return, which parsers would turn into a line feed.
+// xmlEscapes includes the carriage return, which parsers would otherwise turn into a line feed.
 var xmlEscapes = [256]string{'&': "&amp;", '<': "&lt;", '>': "&gt;", '\r': "&#xD;"}
 
 func (o *output) escapeXML(text []byte) {
@@ -193,7 +194,7 @@ func (o *output) escapeXML(text []byte) {
 	o.buf = append(o.buf, text[done:]...)
 }
 
-// failure replaces the answer with an error.
+// failure replaces the response by an error.
 func (o *output) failure(x *rest.Exchange, e *Error) {
 	o.buf = o.buf[:0]
 	fault := "Receiver"
@@ -219,15 +220,15 @@ func (o *output) failure(x *rest.Exchange, e *Error) {
 	o.put("</ErrorResponse>")
 }
 
-// send sends the answer. With flush, an error tells if the last bytes could not be sent.
+// send writes the response. With flush, it also reports a failure to send the last bytes.
 func (o *output) send(x *rest.Exchange, status int, flush bool) error {
 	values := []string{"application/x-amz-json-1.0", strconv.Itoa(len(o.buf)), x.RequestID}
 	h := x.Writer.Header()
 	if o.xml {
 		values[0] = "text/xml"
-		h.Set("Cache-Control", "no-store") // it may be a GET
+		h.Set("Cache-Control", "no-store") // the request may be a GET
 	}
-	// Spelled as AWS does, for clients that mind the case.
+	// Spelled as AWS spells them, for case-sensitive clients.
 	h["Content-Type"], h["Content-Length"], h["x-amzn-RequestId"] = values[:1:1], values[1:2:2], values[2:]
 	x.Writer.WriteHeader(status)
 	if _, err := x.Writer.Write(o.buf); err != nil || !flush {
@@ -237,4 +238,30 @@ func (o *output) send(x *rest.Exchange, status int, flush bool) error {
 		return err
 	}
 	return nil
+}
+
+// maxEscapeGrowth bounds how many times longer a body becomes in either protocol: XML writes & as &amp;.
+const maxEscapeGrowth = len("&amp;")
+
+// escapedLen returns the length of text in the protocol of the response. text must pass sqsmsg.IsText.
+func (o *output) escapedLen(text []byte) int {
+	n := len(text)
+	for _, c := range text {
+		switch {
+		case o.xml:
+			n += max(len(xmlEscapes[c])-1, 0)
+		case c == '"', c == '\\', c < ' ':
+			n++
+		}
+	}
+	return n
+}
+
+// needsBase64 reports whether escaping would make text too long for a response, and base64 would be shorter.
+func (c *request) needsBase64(text []byte) bool {
+	if c.x.Fits(maxEscapeGrowth * len(text)) {
+		return false
+	}
+	n := c.out.escapedLen(text)
+	return !c.x.Fits(n) && n > base64.StdEncoding.EncodedLen(len(text))
 }

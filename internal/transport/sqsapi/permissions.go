@@ -9,7 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
-// SQS's limits of a policy, and of each statement.
+// SQS's limits on a policy and on each statement.
 const (
 	maxPolicyBytes = 8192
 	maxStatements  = 20
@@ -18,10 +18,10 @@ const (
 	maxConditions  = 10
 )
 
-// object is a policy, or a part of one. Policies are kept and shown, and grant nothing.
+// object is a policy, or a part of one. Policies are stored and returned, but grant nothing.
 type object = map[string]any
 
-// listIn reads a member of an object that is one value, or a list of them.
+// listIn returns an object's member as a list, whether it is a list or a single value.
 func listIn(v any, name string) []any {
 	o, _ := v.(object)
 	if list, ok := o[name].([]any); ok || o[name] == nil {
@@ -39,7 +39,7 @@ func oneOrList(list []string) any {
 
 func checkPolicy(text string) (string, error) {
 	var compact bytes.Buffer
-	policy := checked[object](text)
+	policy := decodePolicy[object](text)
 	if policy == nil || json.Compact(&compact, []byte(text)) != nil {
 		return "", badValue(attrPolicy, "")
 	}
@@ -58,7 +58,7 @@ func checkPolicy(text string) (string, error) {
 	return compact.String(), nil
 }
 
-// membersIn reads a member of an object that is an object itself; nil if it is something else.
+// membersIn returns an object's member if that is itself an object, and nil otherwise.
 func membersIn(v any, name string) object {
 	o, _ := v.(object)
 	members, _ := o[name].(object)
@@ -85,7 +85,7 @@ func checkStatement(s any) error {
 	return nil
 }
 
-func (c *call) addPermission() error {
+func (c *request) addPermission() error {
 	switch n := len(c.in.Actions); {
 	case n == 0:
 		return missing("Actions")
@@ -127,7 +127,7 @@ func (c *call) addPermission() error {
 	})
 }
 
-func (c *call) removePermission() error {
+func (c *request) removePermission() error {
 	return c.editPolicy(func(statements []any, labeled int) ([]any, error) {
 		if labeled < 0 {
 			return nil, invalid("Label", c.in.Label, "can't find label")
@@ -136,16 +136,17 @@ func (c *call) removePermission() error {
 	})
 }
 
-// editPolicy changes the statements of the queue's policy. labeled is the place of the one with the call's label, or -1.
-func (c *call) editPolicy(edit func(statements []any, labeled int) ([]any, error)) error {
+// editPolicy changes the statements of the queue's policy. labeled is the index of the statement with the request's
+// label, or -1.
+func (c *request) editPolicy(edit func(statements []any, labeled int) ([]any, error)) error {
 	if c.in.Label == "" {
 		return missing("Label")
 	}
 	if !isName(c.in.Label) {
 		return invalid("Label", c.in.Label, "Can only include alphanumeric characters, hyphens, or underscores. 1 to 80 in length")
 	}
-	return c.edit(func(k *record.SQSQueue) error {
-		policy := checked[object](k.Attributes[attrPolicy])
+	return c.updateSQSSettings(func(k *record.SQSQueue) error {
+		policy := decodePolicy[object](k.Attributes[attrPolicy])
 		if policy == nil {
 			policy = object{"Version": "2008-10-17", "Id": c.arn(c.q.name) + "/SQSDefaultPolicy"}
 		}

@@ -10,65 +10,65 @@ import (
 func TestLongPollEndsWithItsQueue(t *testing.T) {
 	for name, topicStays := range map[string]bool{"with its topic": false, "without its topic": true} {
 		t.Run(name, func(t *testing.T) {
-			simulate(t, func(r *rig) {
-				r.api.NoCooldown = true
-				q, poller := r.create("q"), r.restart()
+			simulate(t, func(f *fixture) {
+				f.api.NoCooldown = true
+				q, poller := f.create("q"), f.newProcess()
 				if topicStays {
-					r.own("PUT", "q/subscriptions/other", "{}")
-					poller = r // another process would serve the deleted subscription from its cache for a moment
+					f.native("PUT", "q/subscriptions/other", "{}")
+					poller = f // another process would serve the deleted subscription from its cache for a moment
 				}
 				var polls sync.WaitGroup
 				for range 3 {
-					polls.Go(func() { r.equal(bodies(poller.receive(q, 1, waiting)), "") })
+					polls.Go(func() { f.wantEqual(bodies(poller.receive(q, 1, waiting)), "") })
 				}
 				time.Sleep(time.Second)
-				r.equal(r.try("DeleteQueue", fields{"QueueUrl": q}), "")
-				r.create("q")
-				r.send(q, "new")
+				f.wantEqual(f.errorCode("DeleteQueue", fields{"QueueUrl": q}), "")
+				f.create("q")
+				f.send(q, "new")
 				polls.Wait()
-				r.equal(bodies(r.receive(q, 1)), "new")
+				f.wantEqual(bodies(f.receive(q, 1)), "new")
 			})
 		})
 	}
 }
 
-func TestLongPollContinuesOnTheQueueThatWasMeant(t *testing.T) {
-	for name, change := range map[string]func(r *rig, q *string){
-		"purged during the poll": func(r *rig, q *string) {
-			time.AfterFunc(time.Second, func() { r.try("PurgeQueue", fields{"QueueUrl": q}) })
+func TestLongPollContinuesAfterPurgeOrRecreation(t *testing.T) {
+	for name, change := range map[string]func(f *fixture, q *string){
+		"purged during the poll": func(f *fixture, q *string) {
+			time.AfterFunc(time.Second, func() { f.errorCode("PurgeQueue", fields{"QueueUrl": q}) })
 		},
-		"created again before the poll": func(r *rig, q *string) {
-			r.try("DeleteQueue", fields{"QueueUrl": q})
-			r.create("q")
+		"created again before the poll": func(f *fixture, q *string) {
+			f.errorCode("DeleteQueue", fields{"QueueUrl": q})
+			f.create("q")
 			time.Sleep(time.Millisecond)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulate(t, func(r *rig) {
-				r.api.NoCooldown = true
-				q, poller := r.create("q"), r.restart()
+			simulate(t, func(f *fixture) {
+				f.api.NoCooldown = true
+				q, poller := f.create("q"), f.newProcess()
 				poller.receive(q, 1) // caches the queue
-				change(r, q)
-				time.AfterFunc(4*time.Second, func() { r.send(q, "a") })
+				change(f, q)
+				time.AfterFunc(4*time.Second, func() { f.send(q, "a") })
 				got := poller.receive(q, 1, waiting)
-				r.equal(bodies(got)+r.delete(q, got[0])+r.counts(q), "a0 0 0")
+				f.wantEqual(bodies(got)+f.delete(q, got[0])+f.counts(q), "a0 0 0")
 			})
 		})
 	}
 }
 
 func TestPollOfAFullQueueEndsWithItsRequest(t *testing.T) {
-	simulate(t, func(r *rig) {
-		q := r.create("q")
-		r.own("PATCH", "q/subscriptions/sqs", `{"max_in_flight":1}`)
-		r.send(q, "a")
-		r.receive(q, 1)
-		r.split("q", "any")
-		const patience = 100 * time.Millisecond
-		ctx, cancel := context.WithCancel(r.Context())
-		time.AfterFunc(patience, cancel)
+	simulate(t, func(f *fixture) {
+		q := f.create("q")
+		f.native("PATCH", "q/subscriptions/sqs", `{"max_in_flight":1}`)
+		f.send(q, "a")
+		f.receive(q, 1)
+		f.split("q", "any")
+		const timeout = 100 * time.Millisecond
+		ctx, cancel := context.WithCancel(f.Context())
+		time.AfterFunc(timeout, cancel)
 		began := time.Now()
-		r.restart().serve(jsonRequest("ReceiveMessage", fields{"QueueUrl": q, "WaitTimeSeconds": 20}).WithContext(ctx))
-		r.equal(time.Since(began), patience)
+		f.newProcess().serve(jsonRequest("ReceiveMessage", fields{"QueueUrl": q, "WaitTimeSeconds": 20}).WithContext(ctx))
+		f.wantEqual(time.Since(began), timeout)
 	})
 }

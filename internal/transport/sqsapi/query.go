@@ -16,25 +16,26 @@ func isForm(r *http.Request) bool {
 	return strings.HasPrefix(strings.ToLower(r.Header.Get("Content-Type")), "application/x-www-form-urlencoded")
 }
 
-// node is a parameter of the Query protocol, or what several have in common: "Attribute.1.Name" is three deep.
+// node is a node in the tree of Query parameters, whose names are split at dots: "Attribute.1.Name" is three levels
+// deep.
 type node struct {
-	value string
-	below map[string]*node
+	value    string
+	children map[string]*node
 }
 
-// maxQueryDepth is more than any parameter has.
+// maxQueryDepth exceeds the depth of any valid parameter.
 const maxQueryDepth = 10
 
-func (c *call) decodeQuery() error {
+func (c *request) decodeQuery() error {
 	root := new(node)
 	if err := cmp.Or(root.parse(c.x.Request.URL.RawQuery), root.parse(strings.TrimSpace(string(c.x.Body)))); err != nil {
 		return err
 	}
-	name := root.below["Action"]
+	name := root.children["Action"]
 	if name == nil {
 		return errMissingAction.with("The request must contain the parameter Action.")
 	}
-	if err := c.choose(name.value); err != nil {
+	if err := c.selectAction(name.value); err != nil {
 		return err
 	}
 	return root.fill("", reflect.ValueOf(&c.in).Elem())
@@ -53,40 +54,41 @@ func (n *node) parse(form string) error {
 		}
 		at := n
 		for _, part := range strings.SplitN(name, ".", maxQueryDepth) {
-			if at.below == nil {
-				at.below = make(map[string]*node)
+			if at.children == nil {
+				at.children = make(map[string]*node)
 			}
-			if at.below[part] == nil {
-				at.below[part] = new(node)
+			if at.children[part] == nil {
+				at.children[part] = new(node)
 			}
-			at = at.below[part]
+			at = at.children[part]
 		}
 		at.value = value
 	}
 	return nil
 }
 
-// items are those of a list or map, by their numbers. Old clients give a single one without a number.
+// items returns the items of a list or map in numeric order. Old clients send a single item without a number.
 func (n *node) items() (items []*node) {
 	byNumber := func(a, b string) int { return cmp.Or(len(a)-len(b), strings.Compare(a, b)) }
-	for _, key := range slices.SortedFunc(maps.Keys(n.below), byNumber) {
+	for _, key := range slices.SortedFunc(maps.Keys(n.children), byNumber) {
 		if isDigits(key) {
-			items = append(items, n.below[key])
+			items = append(items, n.children[key])
 		}
 	}
-	if len(items) == 0 && (n.value != "" || len(n.below) > 0) {
+	if len(items) == 0 && (n.value != "" || len(n.children) > 0) {
 		return []*node{n}
 	}
 	return items
 }
 
-// parameter is one of the names of a struct's field.
+// parameter maps one parameter name to a struct field.
 type parameter struct {
 	name  string
 	field int
 }
 
-// parameters are read from the tags once. A name in JSON counts for lists and maps, too: the SDKs for Java send "Tags.1.Key".
+// parameters reads the struct tags once. JSON names also apply to lists and maps, because the Java SDKs send
+// "Tags.1.Key".
 var parameters = sync.OnceValue(func() map[reflect.Type][]parameter {
 	all := make(map[reflect.Type][]parameter)
 	for _, t := range []reflect.Type{reflect.TypeFor[input](), reflect.TypeFor[entry](), reflect.TypeFor[attributeValue]()} {
@@ -100,7 +102,7 @@ var parameters = sync.OnceValue(func() map[reflect.Type][]parameter {
 	return all
 })
 
-// fill sets v, a part of an input, to the parameter of that name.
+// fill decodes the node into v, a part of an input. name is the parameter's name, for errors.
 func (n *node) fill(name string, v reflect.Value) (err error) {
 	switch kind := v.Kind(); {
 	case n == nil:
@@ -126,7 +128,7 @@ func (n *node) fill(name string, v reflect.Value) (err error) {
 		return n.fillMap(name, v)
 	case kind == reflect.Struct:
 		for _, p := range parameters()[v.Type()] {
-			if given := n.below[p.name]; given != nil {
+			if given := n.children[p.name]; given != nil {
 				err = cmp.Or(err, given.fill(p.name, v.Field(p.field)))
 			}
 		}
@@ -137,14 +139,14 @@ func (n *node) fill(name string, v reflect.Value) (err error) {
 func (n *node) fillMap(name string, v reflect.Value) error {
 	v.Set(reflect.MakeMap(v.Type()))
 	for _, item := range n.items() {
-		key, value := cmp.Or(item.below["Name"], item.below["Key"]), reflect.New(v.Type().Elem()).Elem()
+		key, value := cmp.Or(item.children["Name"], item.children["Key"]), reflect.New(v.Type().Elem()).Elem()
 		if key == nil {
 			return missing(name + ".Name")
 		}
 		if v.MapIndex(reflect.ValueOf(key.value)).IsValid() {
 			return invalid(name, key.value, "The name is given more than once")
 		}
-		if err := item.below["Value"].fill(name, value); err != nil {
+		if err := item.children["Value"].fill(name, value); err != nil {
 			return err
 		}
 		v.SetMapIndex(reflect.ValueOf(key.value), value)

@@ -16,48 +16,48 @@ import (
 
 const (
 	maxWaitSeconds = 20
-	// all asks for every attribute.
-	all = "All"
-	// encodingAttribute says what became of a body that the own API took and SQS cannot carry.
+	// allAttributes requests every attribute.
+	allAttributes = "All"
+	// encodingAttribute says how a body was encoded if the native API accepted it but SQS cannot carry it.
 	encodingAttribute = "spillway-body-encoding"
 )
 
-// reception is a receive as its answer shows it.
-type reception struct {
-	At         queue.Millis `json:"at"`
-	Visibility int          `json:"visibility"`
-	Messages   []received   `json:"messages"`
+// receiveResult describes a receive. It is stored for a ReceiveRequestAttemptId, so that the response can be repeated.
+type receiveResult struct {
+	At         queue.Millis      `json:"at"`
+	Visibility int               `json:"visibility"`
+	Messages   []receivedMessage `json:"messages"`
 }
 
-// received is what a receive knows of a message that the log does not.
-type received struct {
+// receivedMessage holds the facts about a received message that are not in the log.
+type receivedMessage struct {
 	Receipt string       `json:"receipt"`
 	Attempt uint32       `json:"attempt"`
 	First   queue.Millis `json:"first"`
 }
 
-func (c *call) receiveMessage() error {
+func (c *request) receiveMessage() error {
 	in := &c.in
 	err := cmp.Or(
-		within("MaxNumberOfMessages", in.MaxMessages, 1, maxEntries, "Must be between 1 and 10, if provided"),
-		within("WaitTimeSeconds", in.Wait, 0, maxWaitSeconds, "Must be >= 0 and <= 20, if provided"),
+		checkRange("MaxNumberOfMessages", in.MaxMessages, 1, maxEntries, "Must be between 1 and 10, if provided"),
+		checkRange("WaitTimeSeconds", in.Wait, 0, maxWaitSeconds, "Must be >= 0 and <= 20, if provided"),
 		checkVisibility(in.Visibility),
 	)
 	if err != nil {
 		return err
 	}
 	in.SystemAttributeNames = append(in.SystemAttributeNames, in.AttributeNames...)
-	r := &reception{Visibility: valueOr(in.Visibility, c.q.visibility())}
+	r := &receiveResult{Visibility: valueOr(in.Visibility, c.q.visibility())}
 	if !c.q.fifo() {
 		in.AttemptID = nil
 	}
 	if in.AttemptID != nil {
-		return c.receiveOnce(r)
+		return c.receiveIdempotent(r)
 	}
 	return c.receive(r)
 }
 
-func (c *call) receive(r *reception) error {
+func (c *request) receive(r *receiveResult) error {
 	wait, _ := strconv.Atoi(cmp.Or(c.q.attribute(attrWait), "0"))
 	wait = valueOr(c.in.Wait, wait)
 	claimed, err := c.claim(consume.ClaimRequest{
@@ -75,12 +75,12 @@ func (c *call) receive(r *reception) error {
 	}
 	c.followSubscription(claimed.Subscription)
 	r.At = claimed.Deliveries[0].ClaimExpires.Add(-seconds(r.Visibility))
-	return c.answerMessages(r, claimed.Deliveries)
+	return c.respondWithMessages(r, claimed.Deliveries)
 }
 
-// followSubscription updates c.q if the queue was purged or its link was switched during the wait, because receipt handles name
-// the queue that their messages came from. After an error the messages are still delivered.
-func (c *call) followSubscription(id queue.SubscriptionID) {
+// followSubscription updates c.q if the queue was purged or its link was switched during the wait, because receipt
+// handles name the queue that their messages came from. On an error the messages are still delivered.
+func (c *request) followSubscription(id queue.SubscriptionID) {
 	if id == c.q.sub.ID {
 		return
 	}
@@ -89,8 +89,8 @@ func (c *call) followSubscription(id queue.SubscriptionID) {
 	}
 }
 
-// answerMessages renders as many messages as the answer has room for, and gives the others back.
-func (c *call) answerMessages(r *reception, deliveries []consume.Delivery) (err error) {
+// respondWithMessages renders as many messages as fit into the response, and releases the others.
+func (c *request) respondWithMessages(r *receiveResult, deliveries []consume.Delivery) (err error) {
 	for i := range deliveries {
 		d := &deliveries[i]
 		for off := d.Offset; off < d.Offset+queue.Offset(d.Count); off++ {
@@ -106,41 +106,41 @@ func (c *call) answerMessages(r *reception, deliveries []consume.Delivery) (err 
 	return cmp.Or(err, c.ctx.Err())
 }
 
-func (c *call) renderMessages(r *reception, deliveries []consume.Delivery) (done int, err error) {
+func (c *request) renderMessages(r *receiveResult, deliveries []consume.Delivery) (done int, err error) {
 	for i := range deliveries {
 		frame, first := c.x.Frame(&deliveries[i]), cmp.Or(deliveries[i].FirstDelivered, r.At)
-		for m, damage := range frame.Messages() {
-			if damage != nil { // internal/engine/consume has checked the bytes, and keeps damaged messages back
-				return done, damage
+		for m, corruptErr := range frame.Messages() {
+			if corruptErr != nil { // not expected: package consume has verified the bytes and withholds damaged messages
+				return done, corruptErr
 			}
 			before := len(c.out.buf)
 			c.out.item("Message", func() {
 				c.renderMessage(r, frame, &m)
 				err = c.renderSystemAttributes(&m, first)
 			})
-			noMemory := c.x.Reserve(len(c.out.buf) - before)
+			reserveErr := c.x.Reserve(len(c.out.buf) - before)
 			if done == 0 {
-				err = cmp.Or(err, noMemory)
+				err = cmp.Or(err, reserveErr)
 			}
-			if err != nil || done > 0 && (noMemory != nil || !c.x.Fits(2*len(c.out.buf))) { // a function's answer is escaped once more
+			if err != nil || done > 0 && (reserveErr != nil || !c.x.Fits(2*len(c.out.buf))) { // a Lambda function's response is escaped once more
 				c.out.buf = c.out.buf[:before]
 				return done, err
 			}
 			if done++; c.in.AttemptID != nil {
-				r.Messages = append(r.Messages, received{m.Receipt.String(), m.Attempt, first})
+				r.Messages = append(r.Messages, receivedMessage{m.Receipt.String(), m.Attempt, first})
 			}
 		}
 	}
 	return done, nil
 }
 
-func (c *call) renderMessage(r *reception, frame *wire.Frame, m *wire.Delivered) {
+func (c *request) renderMessage(r *receiveResult, frame *wire.Frame, m *wire.Delivered) {
 	attributes, body := sqsmsg.Decode(m.Headers, m.Body)
 	if frame.Reference != nil || !sqsmsg.IsText(body) || c.needsBase64(body) {
 		encoding := "base64"
 		if body = base64.StdEncoding.AppendEncode(nil, body); frame.Reference != nil {
 			encoding = "reference"
-			body, _ = json.Marshal(framing.Reference(frame, m)) // strings and numbers
+			body, _ = json.Marshal(framing.Reference(frame, m)) // strings and numbers always encode
 		}
 		attributes = slices.DeleteFunc(attributes, func(a sqsmsg.Attribute) bool { return a.Name == encodingAttribute })
 		attributes = append(attributes, sqsmsg.Attribute{Name: encodingAttribute, Type: sqsmsg.TypeString, Value: []byte(encoding)})
@@ -154,7 +154,7 @@ func (c *call) renderMessage(r *reception, frame *wire.Frame, m *wire.Delivered)
 	c.out.bytes("ReceiptHandle", h.appendTo(scratch, c.q.m.ID()))
 	c.out.bytes("MD5OfBody", sqsmsg.AppendMD5(scratch, body))
 	c.out.bytes("Body", body)
-	if attributes = asked(attributes, c.in.MessageAttributeNames); len(attributes) == 0 {
+	if attributes = selectAttributes(attributes, c.in.MessageAttributeNames); len(attributes) == 0 {
 		return
 	}
 	c.out.text("MD5OfMessageAttributes", sqsmsg.MD5(attributes))
@@ -171,15 +171,15 @@ func (c *call) renderMessage(r *reception, frame *wire.Frame, m *wire.Delivered)
 	})
 }
 
-func (c *call) renderSystemAttributes(m *wire.Delivered, first queue.Millis) (err error) {
+func (c *request) renderSystemAttributes(m *wire.Delivered, first queue.Millis) (err error) {
 	names := c.in.SystemAttributeNames
 	if len(names) == 0 {
 		return nil
 	}
-	everything, scratch := slices.Contains(names, all), make([]byte, 0, 20)
+	everything, scratch := slices.Contains(names, allAttributes), make([]byte, 0, 20)
 	put := func(name string, value []byte) {
 		if len(value) > 0 && (everything || slices.Contains(names, name)) {
-			if !sqsmsg.IsText(value) { // a key of the own API
+			if !sqsmsg.IsText(value) { // a binary key from the native API
 				value = base64.StdEncoding.AppendEncode(nil, value)
 			}
 			c.out.pair("Attribute", "Name", name, value)

@@ -13,40 +13,40 @@ import (
 )
 
 const (
-	// maxMessageBytes bounds a message with its attributes, and all of a batch.
+	// maxMessageBytes bounds a message with its attributes, and also the total of a batch.
 	maxMessageBytes = 1 << 20
 	maxDelaySeconds = 900
 	notForThisType  = "The request include parameter that is not valid for this queue type"
 )
 
-// sent is what the answer says of a message.
-type sent struct {
+// sendResult holds the response fields of a sent message.
+type sendResult struct {
 	identity                           sqsmsg.Identity
 	attributesMD5, systemMD5, sequence string
 	size                               int
 }
 
-func (c *call) sendMessage() error {
-	entries, results := c.in.entry(), make([]sent, 1)
+func (c *request) sendMessage() error {
+	entries, results := c.in.entry(), make([]sendResult, 1)
 	if err := c.send(entries, results); err != nil || entries[0].err != nil {
 		return cmp.Or(err, entries[0].err)
 	}
-	c.answerSent(&entries[0], &results[0])
+	c.renderSendResult(&entries[0], &results[0])
 	return nil
 }
 
-func (c *call) sendMessageBatch() error {
+func (c *request) sendMessageBatch() error {
 	if err := c.beginBatch(); err != nil {
 		return err
 	}
-	results := make([]sent, maxEntries)
+	results := make([]sendResult, maxEntries)
 	if err := c.send(c.in.Entries, results); err != nil {
 		return err
 	}
-	return c.answerBatch(func(i int) { c.answerSent(&c.in.Entries[i], &results[i]) })
+	return c.renderBatch(func(i int) { c.renderSendResult(&c.in.Entries[i], &results[i]) })
 }
 
-func (c *call) answerSent(e *entry, s *sent) {
+func (c *request) renderSendResult(e *entry, s *sendResult) {
 	scratch := make([]byte, 0, 64)
 	c.out.bytes("MessageId", s.identity.AppendMessageID(scratch))
 	c.out.bytes("MD5OfMessageBody", sqsmsg.AppendMD5(scratch, e.Body))
@@ -55,13 +55,13 @@ func (c *call) answerSent(e *entry, s *sent) {
 	c.out.text("SequenceNumber", s.sequence)
 }
 
-// send produces the valid entries in one call.
-func (c *call) send(entries []entry, results []sent) error {
+// send produces the valid entries in one produce request.
+func (c *request) send(entries []entry, results []sendResult) error {
 	delay, err := c.queueDelay()
 	if err != nil {
 		return err
 	}
-	messages, places, total := make([]produce.Message, 0, len(entries)), make([]int, 0, maxEntries), 0
+	messages, entryIndexes, total := make([]produce.Message, 0, len(entries)), make([]int, 0, maxEntries), 0
 	for i := range entries {
 		e, result := &entries[i], &results[i] // #nosec G602 -- one result for each entry
 		if err := c.checkFIFO(e); err != nil {
@@ -69,7 +69,7 @@ func (c *call) send(entries []entry, results []sent) error {
 		}
 		var m produce.Message
 		if m, e.err = c.message(i, e, delay, result); e.err == nil {
-			messages, places = append(messages, m), append(places, i)
+			messages, entryIndexes = append(messages, m), append(entryIndexes, i)
 		}
 		total += result.size
 	}
@@ -79,33 +79,33 @@ func (c *call) send(entries []entry, results []sent) error {
 	if len(messages) == 0 {
 		return nil
 	}
-	answer, err := c.Produce.Produce(c.ctx, produce.Request{
+	produced, err := c.Produce.Produce(c.ctx, produce.Request{
 		Topic: c.q.name, Messages: messages,
 		DedupSince: c.q.timeAttribute(attrDedupSince), DedupBothScopes: c.q.scopeJustChanged(c.Clock.Millis()),
 	})
-	for _, run := range answer.Runs {
-		for k, i := range places[run.First : run.First+run.Count] {
+	for _, run := range produced.Runs {
+		for k, i := range entryIndexes[run.First : run.First+run.Count] {
 			s := &results[i]
 			s.identity.ID, s.identity.Created = run.ID, run.Created
 			s.identity.ID.Offset += queue.Offset(k)
 			if entries[i].err = run.Err; run.Err == nil && c.q.fifo() {
-				if s.identity.Mark = ""; run.Delayed != nil { // as the first was, if it is a duplicate
+				if s.identity.Mark = ""; run.Delayed != nil { // a duplicate must get the original's mark
 					first := messages[run.First+k]
 					first.DedupPerKey = first.DedupPerKey != run.OtherScope
-					s.identity.Mark = c.mark(i, &first)
+					s.identity.Mark = c.delayedMark(i, &first)
 				}
 				s.sequence, entries[i].err = c.sequenceNumber(s.identity)
 			}
 		}
 	}
 	if c.q.fifo() && messages[0].Delay > 0 {
-		time.Sleep(time.Millisecond) // delayed messages are in order by their time: the caller's next must have a later one
+		time.Sleep(time.Millisecond) // delayed messages are ordered by time, so the caller's next one must be later
 	}
 	return err
 }
 
-// checkFIFO finds what fails a whole batch.
-func (c *call) checkFIFO(e *entry) error {
+// checkFIFO returns the FIFO errors that fail a whole batch.
+func (c *request) checkFIFO(e *entry) error {
 	switch {
 	case !c.q.fifo():
 	case e.Group == nil && c.batch:
@@ -120,7 +120,7 @@ func (c *call) checkFIFO(e *entry) error {
 	return nil
 }
 
-func (c *call) checkEntry(position int, e *entry) error {
+func (c *request) checkEntry(position int, e *entry) error {
 	delay := valueOr(e.Delay, 0)
 	switch {
 	case len(e.Body) == 0 && c.batch:
@@ -137,13 +137,13 @@ func (c *call) checkEntry(position int, e *entry) error {
 		return errUnsupported.with("The queue's topic ignores delays; set its delays to allowed.")
 	}
 	return cmp.Or(
-		within("DelaySeconds", e.Delay, 0, maxDelaySeconds, "DelaySeconds must be >= 0 and <= 900"),
+		checkRange("DelaySeconds", e.Delay, 0, maxDelaySeconds, "DelaySeconds must be >= 0 and <= 900"),
 		checkToken("MessageGroupId", e.Group), checkToken("MessageDeduplicationId", e.DedupID),
 	)
 }
 
-// message checks an entry and turns it into a message.
-func (c *call) message(position int, e *entry, delay time.Duration, s *sent) (m produce.Message, _ error) {
+// message validates an entry and converts it to a message.
+func (c *request) message(position int, e *entry, delay time.Duration, s *sendResult) (m produce.Message, _ error) {
 	attributes, size, badAttribute := messageAttributes(e.MessageAttributes)
 	system, badSystem := systemAttributes(e.SystemAttributes)
 	s.size = size + len(e.Body)
@@ -151,11 +151,11 @@ func (c *call) message(position int, e *entry, delay time.Duration, s *sent) (m 
 		return m, err
 	}
 	if limit := c.q.maxBytes(); s.size > limit {
-		verdict := "are invalid"
+		problem := "are invalid"
 		if c.batch {
-			verdict = "cannot be validated"
+			problem = "cannot be validated"
 		}
-		return m, errParameter.with("One or more parameters %s. Reason: Message must be shorter than %d bytes.", verdict, limit)
+		return m, errParameter.with("One or more parameters %s. Reason: Message must be shorter than %d bytes.", problem, limit)
 	}
 	s.attributesMD5, s.systemMD5 = sqsmsg.MD5(attributes), sqsmsg.MD5(system)
 	trimNumbers(attributes)
@@ -167,12 +167,13 @@ func (c *call) message(position int, e *entry, delay time.Duration, s *sent) (m 
 			m.DedupID = hex.EncodeToString(sum[:])
 		}
 	}
-	// The delay is always stated, so that no message is delayed without a mark while the queue's delay changes.
+	// Always set the delay explicitly, so that no message is delayed without a mark while the queue's delay is
+	// changing.
 	if m.Delay, m.HasDelay = delay, true; e.Delay != nil && !c.q.fifo() {
 		m.Delay = seconds(*e.Delay)
 	}
 	if m.Delay > 0 {
-		s.identity.Mark = c.mark(position, &m)
+		s.identity.Mark = c.delayedMark(position, &m)
 		setHeader(&m, sqsmsg.HeaderDelayed, s.identity.Mark)
 	}
 	if len(system) > 0 {
@@ -186,9 +187,10 @@ func (c *call) message(position int, e *entry, delay time.Duration, s *sent) (m 
 	return m, nil
 }
 
-// requestTrace is the request's X-Ray header if its trace is sampled. API Gateway and load balancers add a header without that
-// decision to every request, and storing it would make every message larger. A header that cannot be stored is ignored.
-func (c *call) requestTrace() string {
+// requestTrace returns the request's X-Ray header if its trace is sampled. API Gateway and load balancers add a header
+// without a sampling decision to every request, and storing that would make every message larger. A header that cannot
+// be stored is ignored.
+func (c *request) requestTrace() string {
 	trace := c.x.Request.Header.Get("X-Amzn-Trace-Id")
 	if len(trace) > sqsmsg.MaxTraceBytes {
 		return ""
@@ -201,7 +203,7 @@ func (c *call) requestTrace() string {
 	return ""
 }
 
-func (c *call) mark(position int, m *produce.Message) string {
+func (c *request) delayedMark(position int, m *produce.Message) string {
 	switch {
 	case m.DedupID == "":
 		return sqsmsg.DelayedMark(position, c.IDs.ID())
@@ -218,12 +220,12 @@ func setHeader(m *produce.Message, name, value string) {
 	m.Headers[name] = value
 }
 
-func (c *call) sequenceNumber(i sqsmsg.Identity) (string, error) {
+func (c *request) sequenceNumber(i sqsmsg.Identity) (string, error) {
 	if i.Mark != "" {
 		return i.SequenceNumber(nil), nil
 	}
 	seg, err := c.q.m.Find(c.ctx, i.ID.Segment)
-	if seg == nil && err == nil { // it was split during the call
+	if seg == nil && err == nil { // the segment was created by a split during the request
 		var q sqsQueue
 		if q, err = c.open(c.ctx, c.q.name, fresh); err == nil {
 			c.q = q
@@ -231,7 +233,7 @@ func (c *call) sequenceNumber(i sqsmsg.Identity) (string, error) {
 		}
 	}
 	if seg == nil {
-		return "", err // without an error: a duplicate of a message whose segment is gone
+		return "", err // err is nil for a duplicate of a message whose segment is gone
 	}
 	return i.SequenceNumber(seg), nil
 }

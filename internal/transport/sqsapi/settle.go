@@ -15,13 +15,13 @@ const (
 	messageGone   = "Message does not exist or is not available for visibility timeout change"
 )
 
-// held is an entry with a valid receipt handle.
-type held struct {
+// parsedEntry is an entry with a valid receipt handle.
+type parsedEntry struct {
 	*entry
 	handle
 }
 
-func receiptsOf(list []held) []queue.Receipt {
+func receiptsOf(list []parsedEntry) []queue.Receipt {
 	receipts := make([]queue.Receipt, len(list))
 	for i := range list {
 		receipts[i] = list[i].Receipt
@@ -29,12 +29,12 @@ func receiptsOf(list []held) []queue.Receipt {
 	return receipts
 }
 
-// handles lists the entries that have not failed and whose handles are good. Those of a FIFO queue end with their visibility
-// timeout, which takes a read once the timeout of the receive is over.
-func (c *call) handles(entries []entry) ([]held, error) {
-	list, now, late := make([]held, 0, len(entries)), c.Clock.Millis(), false
+// parseHandles returns the entries that have not failed and have valid handles. The handles of a FIFO queue expire with
+// their visibility timeout. Once the original timeout has passed, checking for an extension costs a store read.
+func (c *request) parseHandles(entries []entry) ([]parsedEntry, error) {
+	list, now, late := make([]parsedEntry, 0, len(entries)), c.Clock.Millis(), false
 	for i := range entries {
-		h := held{entry: &entries[i]}
+		h := parsedEntry{entry: &entries[i]}
 		if h.err != nil {
 			continue
 		}
@@ -51,19 +51,20 @@ func (c *call) handles(entries []entry) ([]held, error) {
 			list[i].err = c.staleHandle(list[i].entry, handleExpired)
 		}
 	}
-	return slices.DeleteFunc(list, func(h held) bool { return h.err != nil }), err
+	return slices.DeleteFunc(list, func(h parsedEntry) bool { return h.err != nil }), err
 }
 
-// staleHandle has another code in a batch, as SQS's has.
-func (c *call) staleHandle(e *entry, reason string) error {
+// staleHandle returns the error for a handle that is no longer valid. As in SQS, its code differs in a batch.
+func (c *request) staleHandle(e *entry, reason string) error {
 	if c.batch {
 		return errHandle.with("%s", reason)
 	}
 	return invalid("ReceiptHandle", e.Handle, reason)
 }
 
-// settled notes the outcomes in their entries. ifLost is what a standard queue says of a claim that has ended, if anything.
-func (c *call) settled(list []held, errs []error, ifLost string) {
+// setEntryErrors stores each outcome in its entry. ifLost is the reason that a standard queue reports for a claim that
+// has ended, or "" to report success.
+func (c *request) setEntryErrors(list []parsedEntry, errs []error, ifLost string) {
 	for i, err := range errs {
 		switch e := list[i].entry; {
 		case err == nil:
@@ -77,35 +78,35 @@ func (c *call) settled(list []held, errs []error, ifLost string) {
 	}
 }
 
-func (c *call) delete(entries []entry) error {
-	list, err := c.handles(entries)
+func (c *request) delete(entries []entry) error {
+	list, err := c.parseHandles(entries)
 	if err != nil || len(list) == 0 {
 		return err
 	}
 	errs, err := c.settle(list, func(receipts []queue.Receipt) ([]error, error) {
 		return c.Consume.Ack(c.ctx, c.q.name, Subscription, receipts)
 	})
-	c.settled(list, errs, "")
+	c.setEntryErrors(list, errs, "")
 	return err
 }
 
 func checkVisibility(n *int) error {
-	return within("VisibilityTimeout", n, 0, maxVisibilitySeconds, "VisibilityTimeout must be an integer between 0 and 43200")
+	return checkRange("VisibilityTimeout", n, 0, maxVisibilitySeconds, "VisibilityTimeout must be an integer between 0 and 43200")
 }
 
-func (c *call) changeVisibility(entries []entry) error {
+func (c *request) changeVisibility(entries []entry) error {
 	for i := range entries {
-		// In a batch it is optional, and some SDKs leave out a 0.
+		// The timeout is optional in a batch, and some SDKs omit a 0.
 		if entries[i].err = checkVisibility(entries[i].Visibility); entries[i].Visibility == nil && !c.batch {
 			return missing("VisibilityTimeout")
 		}
 	}
-	list, err := c.handles(entries)
+	list, err := c.parseHandles(entries)
 	if err != nil {
 		return err
 	}
-	var timeouts []int // in the order of the call
-	byTimeout, now := make(map[int][]held), c.Clock.Millis()
+	var timeouts []int // in request order
+	byTimeout, now := make(map[int][]parsedEntry), c.Clock.Millis()
 	for _, h := range list {
 		timeout := valueOr(h.Visibility, 0)
 		if timeout > 0 && int(now.Sub(h.received)/time.Second)+timeout > maxVisibilitySeconds {
@@ -117,17 +118,18 @@ func (c *call) changeVisibility(entries []entry) error {
 		}
 	}
 	for _, timeout := range timeouts {
-		errs, err := c.settle(byTimeout[timeout], func(receipts []queue.Receipt) ([]error, error) { return c.hide(receipts, timeout) })
+		errs, err := c.settle(byTimeout[timeout], func(receipts []queue.Receipt) ([]error, error) { return c.setVisibility(receipts, timeout) })
 		if err != nil {
 			return err
 		}
-		c.settled(byTimeout[timeout], errs, messageGone)
+		c.setEntryErrors(byTimeout[timeout], errs, messageGone)
 	}
 	return nil
 }
 
-// hide sets the visibility timeout of claimed messages. After 0 only the handles of a standard queue stay good.
-func (c *call) hide(receipts []queue.Receipt, timeout int) ([]error, error) {
+// setVisibility sets the visibility timeout of claimed messages. After a timeout of 0, only the handles of a standard
+// queue stay valid.
+func (c *request) setVisibility(receipts []queue.Receipt, timeout int) ([]error, error) {
 	switch {
 	case timeout > 0:
 		return c.Consume.Extend(c.ctx, c.q.name, Subscription, receipts, seconds(timeout))

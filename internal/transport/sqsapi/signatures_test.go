@@ -12,24 +12,24 @@ import (
 
 func TestSignatureErrorsInBothProtocols(t *testing.T) {
 	const noon, header = "20261201T120000Z", "AWS4-HMAC-SHA256 Credential=KEY/20261201/eu-west-1/sqs/aws4_request, SignedHeaders=host;x-amz-target, Signature=0"
-	r, keys := newRig(t), sqsauth.Keys{"KEY": {Secret: "hush"}}
-	r.api.Authenticate = func(req *http.Request, body []byte) (*rest.Token, error) {
+	f, keys := newFixture(t), sqsauth.Keys{"KEY": {Secret: "hush"}}
+	f.api.Authenticate = func(req *http.Request, body []byte) (*rest.Token, error) {
 		return keys.Verify(req, body, time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC))
 	}
 	with := func(from, to string) string { return strings.Replace(header, from, to, 1) }
-	mismatch := func(message string) refusal {
-		return refusal{403, coral + "InvalidSignatureException", "SignatureDoesNotMatch", message}
+	mismatch := func(message string) rejection {
+		return rejection{403, coral + "InvalidSignatureException", "SignatureDoesNotMatch", message}
 	}
-	incomplete := func(message string) refusal {
-		return refusal{400, coral + "IncompleteSignatureException", "IncompleteSignature", message}
+	incomplete := func(message string) rejection {
+		return rejection{400, coral + "IncompleteSignatureException", "IncompleteSignature", message}
 	}
 	for _, c := range []struct {
 		header, date, query string
-		want                refusal
+		want                rejection
 	}{
-		{"", "", "", refusal{403, coral + "MissingAuthenticationTokenException", "MissingAuthenticationToken", "Request is missing Authentication Token"}},
-		{with("KEY", "OTHER"), noon, "", refusal{403, coral + "UnrecognizedClientException", "InvalidClientTokenId", "The security token included in the request is invalid."}},
-		{header, noon, "a=%", refusal{404, coral + "MalformedQueryString", "MalformedQueryString", "The query string contains a syntax error."}},
+		{"", "", "", rejection{403, coral + "MissingAuthenticationTokenException", "MissingAuthenticationToken", "Request is missing Authentication Token"}},
+		{with("KEY", "OTHER"), noon, "", rejection{403, coral + "UnrecognizedClientException", "InvalidClientTokenId", "The security token included in the request is invalid."}},
+		{header, noon, "a=%", rejection{404, coral + "MalformedQueryString", "MalformedQueryString", "The query string contains a syntax error."}},
 		{header, noon, "", mismatch("The request signature we calculated does not match the signature you provided. " +
 			"Check your AWS Secret Access Key and signing method. Consult the service documentation for details.")},
 		{header, "20261201T114459Z", "", mismatch("Signature expired: 20261201T114459Z is now earlier than 20261201T114500Z (20261201T120000Z - 15 min.)")},
@@ -47,7 +47,7 @@ func TestSignatureErrorsInBothProtocols(t *testing.T) {
 		{"", "", "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=KEY&X-Amz-SignedHeaders=host", incomplete("AWS query-string parameters must include 'X-Amz-Signature'. " +
 			"AWS query-string parameters must include 'X-Amz-Date'. Re-examine the query-string parameters.")},
 	} {
-		r.refuses("ListQueues", fields{}, c.want, func(req *http.Request) {
+		f.wantRejected("ListQueues", fields{}, c.want, func(req *http.Request) {
 			req.Header.Set("Authorization", c.header)
 			req.Header.Set("X-Amz-Date", c.date)
 			req.URL.RawQuery = c.query

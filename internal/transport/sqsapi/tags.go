@@ -49,18 +49,18 @@ func addTags(k *record.SQSQueue, queueName string, tags map[string]string) error
 	return nil
 }
 
-func (c *call) tagQueue() error {
+func (c *request) tagQueue() error {
 	if len(c.in.Tags) == 0 {
 		return missing("Tags")
 	}
-	return c.edit(func(k *record.SQSQueue) error { return addTags(k, c.q.name, c.in.Tags) })
+	return c.updateSQSSettings(func(k *record.SQSQueue) error { return addTags(k, c.q.name, c.in.Tags) })
 }
 
-func (c *call) untagQueue() error {
+func (c *request) untagQueue() error {
 	if len(c.in.TagKeys) == 0 {
 		return missing("TagKeys")
 	}
-	return c.edit(func(k *record.SQSQueue) error {
+	return c.updateSQSSettings(func(k *record.SQSQueue) error {
 		for _, key := range c.in.TagKeys {
 			if err := checkTagKey(key); err != nil {
 				return err
@@ -71,7 +71,7 @@ func (c *call) untagQueue() error {
 	})
 }
 
-func (c *call) listQueueTags() error {
-	c.out.pairs("Tags", "Tag", "Key", kept(&c.q.sub.SubscriptionConfig).Tags)
+func (c *request) listQueueTags() error {
+	c.out.pairs("Tags", "Tag", "Key", sqsSettings(&c.q.sub.SubscriptionConfig).Tags)
 	return nil
 }

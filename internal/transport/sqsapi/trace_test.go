@@ -10,12 +10,12 @@ func TestTraceHeaderOfTheRequest(t *testing.T) {
 		"the attribute wins": {sampled, "Root=2", "Root=2"},
 		"added by a gateway": {root, "", ""},
 		"not sampled":        {root + ";Sampled=0", "", ""},
-		"too long":           {sampled + ";" + x(2048), "", ""},
+		"too long":           {sampled + ";" + filler(2048), "", ""},
 		"not text":           {sampled + ";\xff", "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulate(t, func(r *rig) {
-				q, entry := r.create("q"), fields{"MessageBody": "a"}
+			simulate(t, func(f *fixture) {
+				q, entry := f.create("q"), fields{"MessageBody": "a"}
 				if c.attribute != "" {
 					entry["MessageSystemAttributes"] = fields{"AWSTraceHeader": texts{"DataType": "String", "StringValue": c.attribute}}
 				}
@@ -23,9 +23,9 @@ func TestTraceHeaderOfTheRequest(t *testing.T) {
 				in["QueueUrl"] = q
 				req := jsonRequest("SendMessageBatch", in)
 				req.Header.Set("X-Amzn-Trace-Id", c.header)
-				r.serve(req)
-				got := r.receive(q, 10)
-				r.equal([]string{got[0].Attributes["AWSTraceHeader"], got[1].Attributes["AWSTraceHeader"]}, []string{c.want, c.want})
+				f.serve(req)
+				got := f.receive(q, 10)
+				f.wantEqual([]string{got[0].Attributes["AWSTraceHeader"], got[1].Attributes["AWSTraceHeader"]}, []string{c.want, c.want})
 			})
 		})
 	}

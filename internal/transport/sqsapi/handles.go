@@ -1,0 +1,140 @@
+package sqsapi
+
+import (
+	"cmp"
+	"encoding/binary"
+	"strconv"
+	"strings"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// handle is a receipt handle: "<receipt>.<topic id>.<received>.<number>". The number is the visibility timeout on a
+// FIFO queue, and the message's fingerprint on a standard queue. The times save a read of the cursor. A client that
+// forges them can do nothing that a consumer of the native API cannot do. A bare receipt is also a valid handle.
+type handle struct {
+	queue.Receipt
+	received    queue.Millis
+	visibility  int
+	fingerprint int64
+}
+
+func (h *handle) appendTo(dst []byte, topic queue.TopicID) []byte {
+	dst = append(append(h.Receipt.AppendTo(dst), '.'), topic...)
+	dst = strconv.AppendInt(append(dst, '.'), int64(h.received), 10)
+	return strconv.AppendInt(append(dst, '.'), cmp.Or(h.fingerprint, int64(h.visibility)), 10)
+}
+
+func (c *request) parseHandle(text string) (h handle, err error) {
+	if text == "" {
+		return h, missing("ReceiptHandle")
+	}
+	receipt, rest, dotted := strings.Cut(text, ".")
+	if h.Receipt, err = queue.ParseReceipt(receipt); err == nil && !dotted {
+		h.received = c.Clock.Millis()
+		return h, nil
+	}
+	topic, rest, _ := strings.Cut(rest, ".")
+	at, last, _ := strings.Cut(rest, ".")
+	received, badTime := strconv.ParseInt(at, 10, 64)
+	number, badNumber := strconv.ParseInt(last, 10, 64)
+	if err != nil || badTime != nil || badNumber != nil || topic != string(c.q.m.ID()) {
+		return h, errHandle.with(`The input receipt handle "%s" is not a valid receipt handle.`, text)
+	}
+	if h.received = queue.Millis(received); c.q.fifo() {
+		h.visibility = int(number)
+	} else {
+		h.fingerprint = number
+	}
+	return h, nil
+}
+
+// On a standard queue, the handle of an earlier receive can still delete its message and change its visibility. The
+// claim that such a handle names is gone, so the action is repeated on the message's current claim
+// (docs/internals/decisions/0055).
+
+// maxTakeovers bounds the attempts to act on the current claim while other consumers keep receiving the message.
+const maxTakeovers = 5
+
+// fingerprint identifies a message in a subscription. The message's ID is not enough: after a restore from a backup, a
+// new message can get the ID of one that the backup lacks. A purge or a seek changes the subscription's ID, and with it
+// all fingerprints.
+func fingerprint(sub queue.SubscriptionID, m *wire.Delivered) int64 {
+	var d xxhash.Digest
+	var created [8]byte
+	binary.BigEndian.PutUint64(created[:], uint64(m.Created))
+	mark, _ := m.Headers.Get(sqsmsg.HeaderDelayed) // distinguishes identical delayed messages of one request
+	d.Reset()
+	_, _ = d.WriteString(string(sub))
+	_, _ = d.Write(created[:])
+	_, _ = d.WriteString(mark)
+	_, _ = d.Write(m.Key)
+	_, _ = d.Write(m.Body)
+	return int64(d.Sum64() >> 1)
+}
+
+// settleFunc deletes messages or changes their visibility, and returns an error or nil for each receipt.
+type settleFunc func([]queue.Receipt) ([]error, error)
+
+// settle applies an action to the messages of the handles, and returns an error or nil for each.
+func (c *request) settle(list []parsedEntry, action settleFunc) ([]error, error) {
+	errs, err := action(receiptsOf(list))
+	if err != nil || c.q.fifo() {
+		return errs, err
+	}
+	for i := range errs {
+		if claimLost(errs[i]) && list[i].fingerprint != 0 {
+			errs[i] = c.settleOld(list[i].handle, action, errs[i])
+		}
+	}
+	return errs, nil
+}
+
+func claimLost(err error) bool { return err != nil && queue.CodeOf(err) == queue.CodeClaimLost }
+
+// settleOld applies an action to the message of a handle whose claim has ended. It returns lost if the message is gone.
+func (c *request) settleOld(h handle, action settleFunc, lost error) error {
+	q, err := c.open(c.ctx, c.q.name, cached) // the failed action has already reloaded the topic
+	if err != nil {
+		return err
+	}
+	id := queue.MessageID{Segment: h.Segment, Offset: h.Lo}
+	if same, err := c.hasFingerprint(q, id, h.fingerprint); err != nil {
+		return err
+	} else if !same {
+		return lost
+	}
+	for range maxTakeovers {
+		receipt, ok, err := c.Consume.CurrentReceipt(c.ctx, q.m, q.sub, id)
+		if err != nil {
+			return err
+		} else if !ok {
+			return lost
+		}
+		errs, err := action([]queue.Receipt{receipt})
+		if err != nil {
+			return err
+		} else if !claimLost(errs[0]) {
+			return errs[0]
+		}
+	}
+	return &queue.Error{Op: "settle message", Subject: id.String(), Kind: queue.KindThrottled, Message: "other consumers keep receiving the message"}
+}
+
+// hasFingerprint reports whether the message that now has this ID is the one for which a handle was issued.
+func (c *request) hasFingerprint(q sqsQueue, id queue.MessageID, want int64) (bool, error) {
+	d, err := c.Consume.Message(c.x.ReadContext(), q.name, id)
+	if queue.Is(err, queue.KindNotFound) || queue.Is(err, queue.KindCorrupt) {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	for m, corruptErr := range c.x.Frame(&d).Messages() {
+		return corruptErr == nil && fingerprint(q.sub.ID, &m) == want, nil
+	}
+	return false, nil
+}
