@@ -13,11 +13,11 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// patience is how long a script waits for an event. Only one that fails waits that long.
+// patience is how long a script waits for an event. Only a failing script waits that long.
 const patience = time.Minute
 
-// await PATTERN FILE waits until a file has a match, as grep finds it.
-// await PATTERN exec PROGRAM ARGS... runs a program until it succeeds and prints one.
+// await implements two script commands. "await PATTERN FILE" waits until the file matches, as with grep. "await PATTERN
+// exec PROGRAM ARGS..." runs the program until it succeeds and its output matches.
 func await(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 || len(args) > 2 && args[1] != "exec" {
 		ts.Fatalf("usage: await PATTERN FILE, or await PATTERN exec PROGRAM ARGS...")
@@ -39,8 +39,9 @@ func await(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// stall PATTERN FILE sets $STALLING to a proxy of the server that passes no call on once a file has a match. So a command
-// that notes its progress there is still in the middle of its work, however late the script comes to kill it.
+// stall implements "stall PATTERN FILE". It sets $STALLING to a proxy for the server that stops forwarding requests
+// once the file matches. A command that saves its progress in that file is thus still running, however late the script
+// kills it.
 func stall(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
 		ts.Fatalf("usage: stall PATTERN FILE")
@@ -55,7 +56,7 @@ func stall(ts *testscript.TestScript, neg bool, args []string) {
 			pass.ServeHTTP(w, r)
 			return
 		}
-		// That the caller is gone is noticed only after the body was read.
+		// The server detects a disconnected client only after the body was read.
 		_, _ = io.Copy(io.Discard, r.Body)
 		<-r.Context().Done()
 	}))

@@ -14,7 +14,8 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// certificate NAME writes NAME.pem and NAME.key for 127.0.0.1. The certificate is its own authority.
+// certificate implements "certificate NAME". It writes a self-signed certificate for 127.0.0.1 to NAME.pem and
+// NAME.key.
 func certificate(ts *testscript.TestScript, _ bool, args []string) {
 	seed := sha256.Sum256([]byte(args[0]))
 	key := ed25519.NewKeyFromSeed(seed[:])

@@ -21,7 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// anyMessage makes a message of bytes and texts that formats tend to change.
+// anyMessage returns a random message with bytes and strings that file formats tend to corrupt.
 func anyMessage(r *rand.Rand) client.Message {
 	odd := []string{
 		"", "\x00", "\r\n", "\n", "\t", "\ufeff", "\ufffd", "\u2028", "\"", "\\", "\\u0000", "<&>", "é", "\U0001f600", "a", " ", "\x7f", "{}",
@@ -60,7 +60,7 @@ func anyMessage(r *rand.Rand) client.Message {
 	return m
 }
 
-// program starts a server, and gives what runs a command against it and returns its output.
+// program starts a server, and returns a function that runs a command against it and returns the output.
 func program(t *testing.T) (spillway func(stdin []byte, args ...string) []byte, url string) {
 	t.Helper()
 	server, err := start(t.Context(), cli.ServerOptions{Options: local.Options{Dir: t.TempDir(), Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)}})
@@ -82,7 +82,8 @@ func program(t *testing.T) (spillway func(stdin []byte, args ...string) []byte, 
 	}, server.URL()
 }
 
-// TestExportAndImport: what consume, peek and delayed list print as JSON, produce reads, and any message comes back the same.
+// TestExportAndImport verifies that produce reads the JSON output of consume, peek and delayed list, and that every
+// message survives the round trip unchanged.
 func TestExportAndImport(t *testing.T) {
 	spillway, url := program(t)
 	const seed = 1
@@ -128,7 +129,7 @@ func TestExportAndImport(t *testing.T) {
 	got := describe(t, slices.Concat(spillway(nil, "delayed", "list", "second", "-o", "json", "--max", "1000"), spillway(nil, "consume", "second", "s", "--create", "-o", "json", "-q")))
 	want := describe(t, slices.Concat(delayed, visible))
 	if len(want) != len(list) {
-		t.Errorf("%d messages of %d", len(want), len(list))
+		t.Errorf("got %d messages, want %d", len(want), len(list))
 	}
 	compare(t, "messages", got, want)
 }
@@ -143,11 +144,11 @@ func compare(t *testing.T, form string, got, want []string) {
 		}
 	}
 	if len(got) != len(want) {
-		t.Errorf("%s: of %d messages %d came back", form, len(want), len(got))
+		t.Errorf("%s: want %d messages, got %d", form, len(want), len(got))
 	}
 }
 
-// describe gives what has to stay of each message, sorted. The times may differ by what the test takes.
+// describe returns the fields of each message that must be preserved, sorted. Times may differ by the test's duration.
 func describe(t *testing.T, lines []byte) []string {
 	t.Helper()
 	var all []string

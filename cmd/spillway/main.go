@@ -1,4 +1,4 @@
-// Spillway runs and talks to a message queue and log that has no brokers.
+// Spillway is the server and command-line client of a message queue and log without brokers.
 package main
 
 import (
@@ -51,7 +51,8 @@ func start(ctx context.Context, o cli.ServerOptions) (cli.Server, error) {
 	return given(fleet.Start(ctx, cloud.Config{Table: o.AWS.Table, Bucket: o.AWS.Bucket, Region: o.AWS.Region}, o.Config()))
 }
 
-// given makes of a server that did not start no server, which a nil pointer in an interface would be.
+// given returns a nil interface if err is not nil. An interface that holds a nil pointer would not compare equal to
+// nil.
 func given[S cli.Server](s S, err error) (cli.Server, error) {
 	if err != nil {
 		return nil, err

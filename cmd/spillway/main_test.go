@@ -23,21 +23,21 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// TestMain makes this test's binary stand in for the program: scripts run it in processes of its own.
+// TestMain lets the test binary act as the spillway program, which the scripts run as separate processes.
 func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"spillway": main})
 }
 
 // TestScripts runs the scripts of testdata/script against real servers.
 func TestScripts(t *testing.T) {
-	// Under nohup SIGHUP is ignored, and so it would be by what the scripts start.
+	// Under nohup SIGHUP is ignored, and the processes that the scripts start would inherit that.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 	testscript.Run(t, testscript.Params{
 		Dir: filepath.Join("testdata", "script"),
 		Setup: func(env *testscript.Env) error {
-			// The only server is the one that the script starts: port 1 answers nobody.
+			// Nothing listens on port 1, so a script can reach only the server that it starts.
 			env.Setenv("SPILLWAY_ENDPOINT", "http://127.0.0.1:1")
-			// Under the race detector a process sleeps for a second before it exits, unless told.
+			// By default the race detector sleeps for a second before a process exits.
 			env.Setenv("GORACE", "atexit_sleep_ms=10")
 			return nil
 		},
@@ -48,7 +48,7 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// exits CODE PROGRAM ARGS... runs a program and wants that exit code.
+// exits implements "exits CODE PROGRAM ARGS...". It runs a program and checks its exit code.
 func exits(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: exits CODE PROGRAM ARGS...")
@@ -68,7 +68,7 @@ func exits(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// run2 runs a program in the script's folder and environment; its output is the script's.
+// run2 runs a program in the script's folder and environment, and records its output as the script's.
 func run2(ts *testscript.TestScript, name string, args ...string) error {
 	cmd := scriptCommand(ts, name, args...)
 	cmd.Stdout, cmd.Stderr = ts.Stdout(), ts.Stderr()
@@ -91,7 +91,7 @@ func scriptCommand(ts *testscript.TestScript, name string, args ...string) *exec
 	return cmd
 }
 
-// endpoint FILE waits for a server's address file and makes that server the one that is spoken to.
+// endpoint implements "endpoint FILE". It waits for a server's address file and directs later commands to that server.
 func endpoint(ts *testscript.TestScript, _ bool, args []string) {
 	end := time.Now().Add(patience)
 	for {
@@ -107,7 +107,8 @@ func endpoint(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// httpget PATH STATUS [KEY SECRET] asks the server, with a key as an SQS client.
+// httpGet implements "httpget PATH STATUS [KEY SECRET]". It checks the status of a request, signed as an SQS client if
+// a key is given.
 func httpGet(ts *testscript.TestScript, _ bool, args []string) {
 	req, err := http.NewRequest(http.MethodGet, ts.Getenv("SPILLWAY_ENDPOINT")+args[0], http.NoBody)
 	ts.Check(err)
@@ -121,11 +122,11 @@ func httpGet(ts *testscript.TestScript, _ bool, args []string) {
 	_, err = io.Copy(ts.Stdout(), resp.Body)
 	ts.Check(err)
 	if got := strconv.Itoa(resp.StatusCode); got != args[1] {
-		ts.Fatalf("%s answers %s, want %s", args[0], got, args[1])
+		ts.Fatalf("%s responded with %s, want %s", args[0], got, args[1])
 	}
 }
 
-// await-red waits until the server, which still answers, is not ready.
+// awaitRed implements "await-red". It waits until the server still responds but reports that it is not ready.
 func awaitRed(ts *testscript.TestScript, _ bool, _ []string) {
 	for end := time.Now().Add(patience); ; time.Sleep(5 * time.Millisecond) {
 		resp, err := http.Get(ts.Getenv("SPILLWAY_ENDPOINT") + "/readyz")
@@ -140,7 +141,7 @@ func awaitRed(ts *testscript.TestScript, _ bool, _ []string) {
 	}
 }
 
-// samechecksum FILE FILE compares the lines that start with "checksum".
+// sameChecksum implements "samechecksum FILE FILE". It compares the lines that start with "checksum".
 func sameChecksum(ts *testscript.TestScript, neg bool, args []string) {
 	line := func(name string) string {
 		for l := range strings.Lines(ts.ReadFile(name)) {
@@ -157,7 +158,7 @@ func sameChecksum(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// trythem FILE pastes the commands that `spillway serve` prints into a shell, one by one.
+// tryThem implements "trythem FILE". It runs each command that `spillway serve` suggests in a shell.
 func tryThem(ts *testscript.TestScript, _ bool, args []string) {
 	_, commands, ok := strings.Cut(ts.ReadFile(args[0]), "Try, in another terminal:\n")
 	if !ok {
@@ -171,11 +172,11 @@ func tryThem(ts *testscript.TestScript, _ bool, args []string) {
 		}
 	}
 	if n != 3 {
-		ts.Fatalf("%d commands, want 3", n)
+		ts.Fatalf("got %d commands, want 3", n)
 	}
 }
 
-// stanzas FILE COUNT writes a package index as `apt-cache dumpavail` prints it.
+// stanzas implements "stanzas FILE COUNT". It writes a package index in the format of `apt-cache dumpavail`.
 func stanzas(ts *testscript.TestScript, _ bool, args []string) {
 	count, err := strconv.Atoi(args[1])
 	ts.Check(err)

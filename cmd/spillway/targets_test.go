@@ -12,7 +12,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// targets FILE stands in for Lambda, and for a webhook at $HOOK. It appends the calls that succeed to the file.
+// targets implements "targets FILE". It fakes Lambda and a webhook at $HOOK, and appends successful calls to the file.
 func targets(ts *testscript.TestScript, _ bool, args []string) {
 	calls, err := os.Create(ts.MkAbs(args[0]))
 	ts.Check(err)

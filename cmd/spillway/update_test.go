@@ -10,13 +10,13 @@ import (
 	"testing"
 )
 
-// TestUpdatesLeaveTheRest changes each setting by itself, and looks at all of them.
+// TestUpdatesLeaveTheRest updates one setting at a time, and verifies that no other setting changes.
 func TestUpdatesLeaveTheRest(t *testing.T) {
 	spillway, _ := program(t)
 	spillway(nil, "topic", "create", "failed")
 	for _, c := range []struct {
 		create, update string
-		changes        map[string]string // by the field that changes, the flag
+		changes        map[string]string // maps each field to the flag that changes it
 	}{
 		{
 			"topic create t --min-segments 2 --max-segments 8 --target-messages 77 --target-bytes 1MiB --default-delay 5 --max-delay 1h " +
@@ -58,7 +58,7 @@ func TestUpdatesLeaveTheRest(t *testing.T) {
 	}
 }
 
-// settingsOf gives the config of an answer, with the fields of objects by their path.
+// settingsOf returns the config in a command's JSON output, with nested fields keyed by their path.
 func settingsOf(t *testing.T, answer []byte) map[string]any {
 	t.Helper()
 	var v struct{ Config map[string]any }

@@ -15,8 +15,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// action is a command of one or a few calls to the server, which share --timeout. It runs again if the server
-// could not be reached.
+// action returns a command that sends one or a few requests to the server, which share --timeout. The whole command is
+// retried while the server is unavailable.
 func (a *app) action(use, short string, do func(ctx context.Context, s *connection, words []string) error) *cobra.Command {
 	return a.takes(&cobra.Command{Use: use, Short: short, RunE: func(c *cobra.Command, words []string) error {
 		s, err := a.connect(c.Context())
@@ -27,7 +27,7 @@ func (a *app) action(use, short string, do func(ctx context.Context, s *connecti
 		var refused error
 		err = a.outlast(c.Context(), s, false, func() error {
 			refused = s.timed(c.Context(), func(ctx context.Context) error { return do(ctx, s, words) })
-			if !queue.Is(refused, queue.KindUnavailable) { // others may have taken effect
+			if !queue.Is(refused, queue.KindUnavailable) { // after any other error the command may have taken effect
 				return nil
 			}
 			return refused
@@ -36,8 +36,8 @@ func (a *app) action(use, short string, do func(ctx context.Context, s *connecti
 	}})
 }
 
-// takes gives a command the arguments that its usage line names, as in "merge TOPIC SEGMENT..." or
-// "produce TOPIC [FILE]", and completes them.
+// takes derives a command's argument validation and shell completion from its usage line, such as "merge TOPIC
+// SEGMENT..." or "produce TOPIC [FILE]".
 func (a *app) takes(c *cobra.Command) *cobra.Command {
 	var names []string
 	for _, name := range strings.Fields(c.Use)[1:] {
@@ -74,10 +74,10 @@ func (a *app) takes(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-// completeTimeout bounds what a press of the tab key may wait for the server.
+// completeTimeout limits how long shell completion waits for the server.
 const completeTimeout = 2 * time.Second
 
-// complete offers what the server has for an argument of that name, after the words before it.
+// complete returns the completions for the argument called name, such as TOPIC. words are the preceding arguments.
 func (a *app) complete(ctx context.Context, name string, words []string, prefix string) ([]string, cobra.ShellCompDirective) {
 	if name == "FILE" {
 		return nil, cobra.ShellCompDirectiveDefault
@@ -112,7 +112,7 @@ func (a *app) complete(ctx context.Context, name string, words []string, prefix 
 	return found, cobra.ShellCompDirectiveNoFileComp
 }
 
-// each names the entries of a listing, as far as it comes.
+// each returns the names of a listing's entries, up to its first error.
 func each[T any](all iter.Seq2[T, error], name func(T) string) (names []string) {
 	for entry, err := range all {
 		if err != nil {
@@ -123,7 +123,8 @@ func each[T any](all iter.Seq2[T, error], name func(T) string) (names []string) 
 	return names
 }
 
-// collect reads a listing, of at most limit entries if that is not 0. None are an empty list, not nil.
+// collect reads up to limit entries of a listing, or all of them if limit is 0. An empty listing returns an empty
+// slice, so that its JSON form is [] and not null.
 func collect[T any](all iter.Seq2[T, error], limit int) ([]T, error) {
 	list := []T{}
 	for entry, err := range all {
@@ -137,7 +138,7 @@ func collect[T any](all iter.Seq2[T, error], limit int) ([]T, error) {
 	return list, nil
 }
 
-// printAll prints a listing of the server.
+// printAll reads a whole listing and prints it with printList.
 func printAll[T any](s *connection, all iter.Seq2[T, error], columns []string, row func(T) []any) error {
 	list, err := collect(all, 0)
 	if err != nil {
@@ -146,7 +147,7 @@ func printAll[T any](s *connection, all iter.Seq2[T, error], columns []string, r
 	return printList(s, list, columns, row)
 }
 
-// print prints one answer: v in JSON, or a table of names and values.
+// print prints v as JSON, or rows as a table of names and values.
 func (s *connection) print(v any, rows [][2]any) error {
 	return s.answer(s.out, v, func() string {
 		out := newTable()
@@ -157,7 +158,7 @@ func (s *connection) print(v any, rows [][2]any) error {
 	})
 }
 
-// printList prints an array in JSON, or a table.
+// printList prints list as a JSON array or as a table.
 func printList[T any](s *connection, list []T, columns []string, row func(T) []any) error {
 	return s.answer(s.out, list, func() string {
 		out := newTable(columns...)

@@ -27,8 +27,8 @@ const (
 	authNone  = "none"
 )
 
-// chooseAuth settles how calls say who makes them: a token if there is one, else a signature where the
-// URL is that of an API Gateway.
+// chooseAuth selects the authentication method. With auto it uses the token if there is one, and otherwise AWS
+// signatures if the endpoint is an API Gateway URL.
 func (c *config) chooseAuth(flag string, lookup func(string) (string, bool)) error {
 	source := "--auth"
 	if flag == "" {
@@ -50,25 +50,25 @@ func (c *config) chooseAuth(flag string, lookup func(string) (string, bool)) err
 		}
 	case authToken:
 		if c.token == "" {
-			return exit.Usagef("%s: %s wants a token: give --token-file FILE or set %s", source, authToken, envToken)
+			return exit.Usagef("%s: %s requires a token: use --token-file FILE or set %s", source, authToken, envToken)
 		}
 	case authIAM, authNone:
 	default:
-		return exit.Usagef("%s: %q is none of %s, %s, %s and %s", source, flag, authAuto, authIAM, authToken, authNone)
+		return exit.Usagef("%s: %q is not one of %s, %s, %s, %s", source, flag, authAuto, authIAM, authToken, authNone)
 	}
 	c.auth = flag
 	return nil
 }
 
-// behindGateway reports whether the server is, as far as can be told, a deployment behind API Gateway.
+// behindGateway reports whether the server appears to be a deployment behind API Gateway.
 func (c *config) behindGateway() bool {
 	_, gateway := sigv4.Region(c.endpoint)
 	return gateway || c.auth == authIAM
 }
 
-// clientOptions are the SDK's options for the configured server, but for retries.
+// clientOptions returns the SDK options for the configured server, without a retry policy.
 func (c *config) clientOptions(ctx context.Context, userAgent string) (client.Options, error) {
-	o := client.Options{UserAgent: userAgent, TLS: c.tls, Logger: slog.New(slog.DiscardHandler)} // commands say it themselves
+	o := client.Options{UserAgent: userAgent, TLS: c.tls, Logger: slog.New(slog.DiscardHandler)} // commands report errors themselves
 	if c.behindGateway() {
 		o.MaxRequestBytes = sigv4.MaxRequestBytes
 	}
@@ -79,13 +79,13 @@ func (c *config) clientOptions(ctx context.Context, userAgent string) (client.Op
 			return o, err
 		}
 		o.TLS = cmp.Or(c.tls, tlsOf(cfg))
-		// The URL's region is the API's, whatever is configured.
+		// The region in the URL takes precedence over the AWS configuration.
 		region, ok := sigv4.Region(c.endpoint)
 		if !ok {
 			region = cfg.Region
 		}
 		if region == "" {
-			return o, exit.Usagef("--auth %s: the region cannot be told from %s: set AWS_REGION, or a region in the profile", authIAM, c.endpoint)
+			return o, exit.Usagef("--auth %s: cannot determine the region from %s: set AWS_REGION, or set a region in your AWS profile", authIAM, c.endpoint)
 		}
 		o.Signer, err = sigv4.New(cfg.Credentials, sigv4.Options{Region: region})
 		return o, err
@@ -97,8 +97,8 @@ func (c *config) clientOptions(ctx context.Context, userAgent string) (client.Op
 	return o, nil
 }
 
-// awsConfig is what the usual environment, files and services say: AWS_PROFILE, AWS_ACCESS_KEY_ID, SSO,
-// containers, instances. No call is made. A region that is not empty overrides theirs.
+// awsConfig loads the default AWS configuration: AWS_PROFILE, AWS_ACCESS_KEY_ID, SSO, container and instance roles. It
+// sends no request. A non-empty region overrides the configured one.
 func awsConfig(ctx context.Context, region string) (aws.Config, error) {
 	var options []func(*awsconfig.LoadOptions) error
 	if region != "" {
@@ -108,14 +108,15 @@ func awsConfig(ctx context.Context, region string) (aws.Config, error) {
 	var profile awsconfig.SharedConfigProfileNotExistError
 	switch {
 	case errors.As(err, &profile):
-		return cfg, exit.Usagef("AWS profile %q is in none of the files: see those there are with: aws configure list-profiles", profile.Profile)
+		return cfg, exit.Usagef("AWS profile %q not found; list the profiles with: aws configure list-profiles", profile.Profile)
 	case err != nil:
 		return cfg, fmt.Errorf("AWS configuration: %w", err)
 	}
 	return cfg, nil
 }
 
-// tlsOf gives the TLS settings of the AWS configuration: AWS_CA_BUNDLE is for the API, too. Nil for none.
+// tlsOf returns the TLS settings of the AWS configuration, so that AWS_CA_BUNDLE also applies to the Spillway API. It
+// returns nil if there are none.
 func tlsOf(cfg aws.Config) *tls.Config {
 	h, ok := cfg.HTTPClient.(*awshttp.BuildableClient)
 	if !ok {
@@ -128,8 +129,8 @@ func tlsOf(cfg aws.Config) *tls.Config {
 	return &tls.Config{RootCAs: t.RootCAs, MinVersion: tls.VersionTLS12}
 }
 
-// fileToken sends the token of a file, and reads the file again when the token is refused: whoever renews
-// tokens writes them there.
+// fileToken authenticates with a token from a file. It rereads the file when the server rejects the token, because
+// another process may have renewed it.
 type fileToken struct {
 	path string
 
@@ -137,7 +138,7 @@ type fileToken struct {
 	token string
 }
 
-// Sign sends the token.
+// Sign adds the token to the request.
 func (f *fileToken) Sign(req *http.Request, _ []byte) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -145,9 +146,9 @@ func (f *fileToken) Sign(req *http.Request, _ []byte) error {
 	return nil
 }
 
-// Refused looks for another token.
+// Refused rereads the file, and asks for a retry if the token has changed.
 func (f *fileToken) Refused(client.Refusal) (again bool, advice string) {
-	advice = "the token is refused: see that it has not expired, and is for this API"
+	advice = "the token was rejected: check that it has not expired and that it is for this API"
 	token, err := readToken(f.path)
 	if err != nil {
 		return false, advice

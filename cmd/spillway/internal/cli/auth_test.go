@@ -41,18 +41,18 @@ func TestChooseAuth(t *testing.T) {
 			got, err := configure(g, func(name string) (string, bool) { v, ok := env[name]; return v, ok })
 			if c.want == "" {
 				if exit.CodeOf(err) != exit.Usage || !strings.Contains(err.Error(), "auth") && !strings.Contains(err.Error(), envAuth) {
-					t.Errorf("%v", err)
+					t.Errorf("got error %v, want a usage error", err)
 				}
 				return
 			}
 			if err != nil || got.auth != c.want || got.behindGateway() != c.limited || got.token != c.token {
-				t.Errorf("%+v, %v, want %s", got, err, c.want)
+				t.Errorf("got %+v, %v, want auth %s", got, err, c.want)
 			}
 		})
 	}
 }
 
-// awsEnvironment points the SDK's configuration to nothing but what is set here.
+// awsEnvironment isolates the AWS SDK's configuration, so that it sees only the given variables.
 func awsEnvironment(t *testing.T, set map[string]string) {
 	t.Helper()
 	for _, name := range []string{
@@ -87,7 +87,7 @@ func TestSigningOptions(t *testing.T) {
 	}
 	t.Setenv("AWS_PROFILE", "nobody")
 	if _, err := c.clientOptions(t.Context(), "test"); exit.CodeOf(err) != exit.Usage || !strings.Contains(err.Error(), `"nobody"`) {
-		t.Errorf("a profile that is not there: %v", err)
+		t.Errorf("missing profile: got error %v", err)
 	}
 }
 
@@ -101,11 +101,11 @@ func TestNoCredentialsAnywhere(t *testing.T) {
 	defer cl.Close()
 	_, err = cl.GetTopic(t.Context(), "orders")
 	if line := exit.Line(err, gatewayURL); exit.CodeOf(err) != exit.Failure || !strings.Contains(line, "set AWS_PROFILE") || strings.Contains(line, "operation error") {
-		t.Errorf("%d: %s", exit.CodeOf(err), line)
+		t.Errorf("got exit code %d and line %q", exit.CodeOf(err), line)
 	}
 }
 
-// TestFileToken: a token that was renewed in its file is taken up when the old one is refused.
+// TestFileToken verifies that a renewed token is read from its file when the server rejects the old one.
 func TestFileToken(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "token")
 	write := func(token string) {
@@ -126,16 +126,16 @@ func TestFileToken(t *testing.T) {
 		return req.Header.Get("Authorization")
 	}
 	if again, advice := f.Refused(client.Refusal{}); again || !strings.Contains(advice, "expired") || strings.Contains(advice, "first") {
-		t.Errorf("the same token again: %v, %q", again, advice)
+		t.Errorf("unchanged token: got retry %v, advice %q", again, advice)
 	}
 	write("second")
 	if again, _ := f.Refused(client.Refusal{}); !again || sent() != "Bearer second" {
-		t.Errorf("again %v, sent %q", again, sent())
+		t.Errorf("renewed token: got retry %v, sent %q", again, sent())
 	}
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
 	if again, _ := f.Refused(client.Refusal{}); again || sent() != "Bearer second" {
-		t.Errorf("without its file: again %v, sent %q", again, sent())
+		t.Errorf("missing file: got retry %v, sent %q", again, sent())
 	}
 }

@@ -29,7 +29,7 @@ import (
 
 const backupsOnAWS = `on AWS the table and the bucket keep their own history: see "Restoring lost data" in docs/guides/aws.md`
 
-// backupRun is one backup or restore.
+// backupRun is the state of one backup or restore command.
 type backupRun struct {
 	config
 	progressFlags
@@ -38,7 +38,7 @@ type backupRun struct {
 	copied         atomic.Int64
 }
 
-// Write counts what was copied.
+// Write counts the copied bytes for the progress bar.
 func (r *backupRun) Write(b []byte) (int, error) {
 	r.copied.Add(int64(len(b)))
 	return len(b), nil
@@ -51,7 +51,7 @@ func (r *backupRun) showProgress(a *app) *progress {
 	return startProgress(a.Stderr, -1, true, func() (int64, string) { return r.copied.Load(), "" })
 }
 
-// backupAnswer is the JSON form of both commands.
+// backupAnswer is the JSON output of backup and restore.
 type backupAnswer struct {
 	From string `json:"from"`
 	To   string `json:"to"`
@@ -68,15 +68,16 @@ func (r *backupRun) tell(w io.Writer, did string, b backupAnswer) error {
 func (a *app) backupCommand() *cobra.Command {
 	return a.withBackupFlags(a.backup, "", &cobra.Command{
 		Use:   "backup FILE",
-		Short: "Write all data of a server to a file, while it runs",
-		Long: `Write all topics, messages and subscriptions to FILE, or to standard output if that is -. The backup has
-everything that was acknowledged before it began. Producers and consumers go on meanwhile.
+		Short: "Back up all data of a running server to a file",
+		Long: `Back up all topics, messages and subscriptions to FILE, or to standard output if FILE is -. The backup
+contains everything that was acknowledged before it started. Producers and consumers keep running.
 
-The server at --endpoint makes the backup. A folder is read directly only if --data or SPILLWAY_DATA names it, and no
-server uses it.
+The server at --endpoint creates the backup. A data folder is read directly only if --data or SPILLWAY_DATA
+names it and no server is using it.
 
-FILE appears, or replaces an earlier backup, only when it is whole. It is a tar archive that only you may read: it
-holds all messages, and the key that signs URLs. --timeout is how long the server may send nothing.`,
+FILE is created, or an earlier backup replaced, only when the backup is complete. It is a tar archive that only
+you can read, because it contains all messages and the key that signs URLs. The command fails if the server
+sends nothing for --timeout.`,
 		Example: `  spillway backup spillway.tar
   spillway backup spillway.tar --data /var/lib/spillway
   spillway backup - | zstd >spillway.tar.zst`,
@@ -86,11 +87,11 @@ holds all messages, and the key that signs URLs. --timeout is how long the serve
 func (a *app) restoreCommand() *cobra.Command {
 	return a.withBackupFlags(a.restore, local.DefaultDir, &cobra.Command{
 		Use:   "restore FILE",
-		Short: "Make a new data folder of a backup",
-		Long: `Make a data folder of the backup in FILE, or in standard input if that is -. The folder must be empty or not
-exist. A backup that is cut off or damaged is refused, and leaves nothing behind.
+		Short: "Restore a backup into a new data folder",
+		Long: `Restore the backup in FILE, or from standard input if FILE is -, into a data folder. The folder must be
+empty or not exist. A truncated or damaged backup is rejected and leaves no files behind.
 
-Run it as the user that runs the server, then start one with "spillway serve --data FOLDER".`,
+Run this as the user that runs the server, then start the server with "spillway serve --data FOLDER".`,
 		Example: `  spillway restore spillway.tar --data /var/lib/spillway
   zstd -dc spillway.tar.zst | spillway restore - --data /var/lib/spillway`,
 	})
@@ -99,7 +100,7 @@ Run it as the user that runs the server, then start one with "spillway serve --d
 func (a *app) withBackupFlags(do func(context.Context, *backupRun) error, folder string, c *cobra.Command) *cobra.Command {
 	var r backupRun
 	c.Flags().StringVar(&r.data, "data", folder, "data `folder` (or "+envData+")")
-	c.Flags().BoolVar(&r.aws, "aws", false, "say how data on AWS is restored")
+	c.Flags().BoolVar(&r.aws, "aws", false, "explain how to restore data on AWS")
 	c.Flags().Lookup("aws").Hidden = true
 	r.register(c)
 	c.RunE = func(c *cobra.Command, words []string) (err error) {
@@ -118,8 +119,8 @@ func (a *app) withBackupFlags(do func(context.Context, *backupRun) error, folder
 	return a.takes(c)
 }
 
-// namedFolder reports whether --data or its variable names a folder, and puts the latter's into data. The flag --endpoint
-// overrides the variable, for the commands that can ask a server.
+// namedFolder reports whether --data or SPILLWAY_DATA names a folder, and stores the variable's value in data. For
+// commands that can use a server instead, --endpoint overrides the variable.
 func (a *app) namedFolder(c *cobra.Command, data *string) bool {
 	if c.Flags().Changed("data") {
 		return true
@@ -143,9 +144,10 @@ func (a *app) restore(ctx context.Context, r *backupRun) error {
 		in = f
 	}
 	if isTerminal(in) {
-		return exit.Usagef("a backup cannot be read from a terminal: name a file, or use a pipe")
+		return exit.Usagef("cannot read a backup from a terminal: specify a file or use a pipe")
 	}
-	// Through a pipe of its own, so that a signal ends it, and it cleans up, also while the input is silent.
+	// Read through a separate pipe, so that a signal stops the restore and lets it clean up even while the input
+	// blocks.
 	piped, feed := io.Pipe()
 	defer context.AfterFunc(ctx, func() { feed.CloseWithError(context.Cause(ctx)) })()
 	go func() {
@@ -163,12 +165,12 @@ func (a *app) restore(ctx context.Context, r *backupRun) error {
 
 func (a *app) backup(ctx context.Context, r *backupRun) error {
 	if slices.Contains([]string{".gz", ".tgz", ".zst", ".tzst", ".xz", ".txz", ".bz2", ".lz4", ".zip"}, strings.ToLower(filepath.Ext(r.file))) {
-		return exit.Usagef("%s: a backup is not compressed: name it .tar, or use a pipe, as in: spillway backup - | gzip >spillway.tar.gz", r.file)
+		return exit.Usagef("%s: backups are not compressed: name the file .tar, or use a pipe, as in: spillway backup - | gzip >spillway.tar.gz", r.file)
 	}
 	done := backupAnswer{To: r.file}
 	write := func(w io.Writer) (err error) {
 		if isTerminal(w) {
-			return exit.Usagef("a backup cannot be written to a terminal: name a file, or use a pipe")
+			return exit.Usagef("cannot write a backup to a terminal: specify a file or use a pipe")
 		}
 		defer r.showProgress(a).end()
 		done.From, done.Summary, err = r.take(ctx, io.MultiWriter(r, w))
@@ -182,7 +184,7 @@ func (a *app) backup(ctx context.Context, r *backupRun) error {
 	}
 	if f, ok := a.Stdout.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
-			_ = f.Chmod(0o600) // the shell made it, perhaps as another user
+			_ = f.Chmod(0o600) // may fail: the shell created the file, possibly as another user
 		}
 	}
 	if err := write(a.Stdout); err != nil {
@@ -191,7 +193,8 @@ func (a *app) backup(ctx context.Context, r *backupRun) error {
 	return r.tell(a.Stderr, "backed up", done)
 }
 
-// saveBackup gives a file its name once it is whole and durable. A device or a named pipe is written to as it is.
+// saveBackup writes to a temporary file and renames it once it is complete and durable. It writes directly to a device
+// or a named pipe.
 func saveBackup(path string, write func(io.Writer) error) error {
 	switch info, err := os.Stat(path); {
 	case err != nil:
@@ -202,7 +205,7 @@ func saveBackup(path string, write func(io.Writer) error) error {
 		}
 		return errors.Join(write(f), f.Close())
 	case info.Size() > 0 && !isBackup(path):
-		return &queue.Error{Op: "back up to", Subject: path, Kind: queue.KindExists, Message: "only an earlier backup is replaced: use another name"}
+		return &queue.Error{Op: "back up to", Subject: path, Kind: queue.KindExists, Message: "the file is not a backup, so it is not overwritten: use another name"}
 	}
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target
@@ -212,7 +215,7 @@ func saveBackup(path string, write func(io.Writer) error) error {
 		return err
 	}
 	defer dir.Close()                                                     //nolint:errcheck // it was only synced
-	f, err := os.CreateTemp(dir.Name(), filepath.Base(path)+".*.partial") // for its owner only
+	f, err := os.CreateTemp(dir.Name(), filepath.Base(path)+".*.partial") // mode 0600
 	if err != nil {
 		return err
 	}
@@ -225,7 +228,7 @@ func saveBackup(path string, write func(io.Writer) error) error {
 	if err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
-	_ = dir.Sync() // which not every system can
+	_ = dir.Sync() // not every system can sync a directory
 	return nil
 }
 
@@ -239,12 +242,12 @@ func isBackup(path string) bool {
 	return string(start) == backup.Magic
 }
 
-// take has the backup made by whoever can: this process, or the server that uses the folder.
+// take writes a backup to w. It reads the data folder directly if it can, and otherwise asks the server.
 func (r *backupRun) take(ctx context.Context, w io.Writer) (from string, sum *backup.Summary, err error) {
-	if !r.dataGiven { // a folder that happens to be here may be one that the server has left
+	if !r.dataGiven { // a folder in the default location may be stale: the server may use another one
 		sum, err = r.fetch(ctx, nil, w)
 		if e := new(net.OpError); errors.As(err, &e) && e.Op == "dial" {
-			err = &queue.Error{Op: "back up", Kind: queue.KindUnavailable, Message: "no server at " + r.endpoint + " : give its --endpoint, or a folder with --data"}
+			err = &queue.Error{Op: "back up", Kind: queue.KindUnavailable, Message: "no server at " + r.endpoint + " : specify the server with --endpoint, or a folder with --data"}
 		}
 		return r.endpoint, sum, err
 	}
@@ -257,14 +260,14 @@ func (r *backupRun) take(ctx context.Context, w io.Writer) (from string, sum *ba
 		sum, err = r.fetch(ctx, url.Values{"folder": {dir}}, w)
 	}
 	if e := new(net.OpError); errors.As(err, &e) && e.Op == "dial" {
-		err = fmt.Errorf("%w; if a server uses it, give its --endpoint: none is at %s", refused, r.endpoint)
+		err = fmt.Errorf("%w; if a server is using it, specify that server with --endpoint (there is none at %s)", refused, r.endpoint)
 	}
 	return r.data, sum, err
 }
 
-// fetch copies a server's backup to w, and checks it on the way.
+// fetch downloads a backup from the server to w, and verifies it while copying.
 func (r *backupRun) fetch(ctx context.Context, query url.Values, w io.Writer) (*backup.Summary, error) {
-	none := exit.Usagef("%s has no data folder to back up, or is too old for it; %s", r.endpoint, backupsOnAWS)
+	none := exit.Usagef("%s has no data folder to back up, or its version does not support backups; %s", r.endpoint, backupsOnAWS)
 	if r.auth == authIAM {
 		return nil, none
 	}
@@ -285,12 +288,12 @@ func (r *backupRun) fetch(ctx context.Context, query url.Values, w io.Writer) (*
 	case resp.StatusCode == http.StatusNotFound:
 		return nil, none
 	case json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&answer) != nil || answer.Error.Code == "":
-		return nil, fmt.Errorf("back up: %s answers %s", r.endpoint, resp.Status)
+		return nil, fmt.Errorf("back up: %s responded with %s", r.endpoint, resp.Status)
 	}
 	return nil, answer.Error.Err("back up")
 }
 
-// backupStream copies what is read of a response. Only the time that it waits for the server counts as silence.
+// backupStream copies a response body as it is read. Only time spent waiting for the server counts toward the timeout.
 type backupStream struct {
 	from    io.Reader
 	to      io.Writer
@@ -309,6 +312,6 @@ func (s *backupStream) Read(b []byte) (int, error) {
 		return n, err
 	}
 	return n, &queue.Error{
-		Op: "back up", Kind: queue.KindUnavailable, Message: fmt.Sprintf("the server broke off (%v), so there is no backup: see its log", err),
+		Op: "back up", Kind: queue.KindUnavailable, Message: fmt.Sprintf("the backup is incomplete because the server closed the connection (%v): see the server's log", err),
 	}
 }

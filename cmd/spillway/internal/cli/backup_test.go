@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// TestBackupAsksServer: a folder that is there, but was not named, may be one that the server has left.
+// TestBackupAsksServer verifies that backup ignores a folder in the default location, which may be stale.
 func TestBackupAsksServer(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()

@@ -28,18 +28,18 @@ type benchFlags struct {
 	noDisk   bool
 }
 
-// benchReport is the JSON form of `spillway bench`.
+// benchReport is the JSON output of `spillway bench`.
 type benchReport struct {
 	bench.Report
-	// CPUSeconds are of this process: of clients and, with its own server, of the server too.
+	// CPUSeconds is the CPU time of this process: the clients, plus the server if it runs in-process.
 	CPUSeconds float64 `json:"cpu_seconds"`
 	CPUs       int     `json:"cpus"`
-	// Store is absent where the server is not our own, Disk where it was not measured.
+	// Store is nil for an external server. Disk is nil if the disk was not measured.
 	Store *storeReport `json:"store,omitempty"`
 	Disk  *bench.Disk  `json:"disk,omitempty"`
 }
 
-// storeReport is what the load asked of the stores.
+// storeReport describes the store calls that the workload caused.
 type storeReport struct {
 	CallsPerMessage float64        `json:"calls_per_message"`
 	OpsPerMessage   float64        `json:"operations_per_message"`
@@ -53,11 +53,11 @@ func (a *app) benchCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "bench",
 		Short: "Measure the throughput and latency of a server",
-		Long: `Measure a server: messages and bytes per second, latencies and processor time.
+		Long: `Measure a server's throughput in messages and bytes per second, its latency and the CPU time used.
 
-Without --endpoint it starts a server in this process, with a temporary folder, and also reports the
-number of store operations, their price on AWS, and how the queue compares with the speed of the disk.
-Every produce call is durable when it is acknowledged.`,
+Without --endpoint, bench starts a server in this process on a temporary folder. It then also reports the
+number of store operations, their price on AWS, and how the throughput compares with the speed of the disk.
+Every produce request is durable when it is acknowledged.`,
 		Example: `  spillway bench --size 1KiB --batch 100 --producers 8 --consumers 4
   spillway bench --batch 1 --producers 64 --consumers 0 --duration 5s
   spillway bench --endpoint http://127.0.0.1:8080 --messages 100000
@@ -65,16 +65,16 @@ Every produce call is durable when it is acknowledged.`,
 		RunE: func(c *cobra.Command, _ []string) error { return a.bench(c.Context(), f) },
 	}
 	fs := c.Flags()
-	fs.Var(&f.size, "size", "size of a body")
+	fs.Var(&f.size, "size", "size of each message body")
 	fs.Var(&f.duration, "duration", "maximum time to produce")
 	fs.Int64Var(&f.o.Messages, "messages", 1<<40, "maximum number of messages to produce")
-	fs.IntVar(&f.o.Batch, "batch", 100, "messages per produce call")
+	fs.IntVar(&f.o.Batch, "batch", 100, "messages per produce request")
 	fs.IntVar(&f.o.Producers, "producers", 8, "number of producers")
 	fs.IntVar(&f.o.Consumers, "consumers", 2, "number of consumers; 0 = none")
 	fs.IntVar(&f.o.Segments, "segments", 4, "number of segments of the topic")
 	fs.IntVar(&f.o.ClaimSize, "claim", 2000, "maximum number of messages per claim")
 	fs.BoolVar(&f.o.ByReference, "by-reference", false, "upload batch files and submit references")
-	fs.StringVar(&f.dir, "dir", "", "`folder` for the data of the server that it starts (default: the system's temporary folder)")
+	fs.StringVar(&f.dir, "dir", "", "`folder` for the data of the in-process server (default: the system's temporary folder)")
 	fs.BoolVar(&f.noDisk, "no-disk", false, "do not measure the disk")
 	fs.Lookup("messages").DefValue = "no limit"
 	notWith(c, "endpoint", "dir", "no-disk")
@@ -96,7 +96,7 @@ func (f *benchFlags) check() error {
 		return err
 	}
 	if call := int64(f.o.Batch) * (f.size.Bytes + 64); !f.o.ByReference && call > queue.MaxRequestBytes {
-		return exit.Usagef("--batch times --size: a call of about %s is over the limit of %d bytes; use --by-reference",
+		return exit.Usagef("--batch times --size: a request of about %s is over the limit of %d bytes; use --by-reference",
 			units.FormatBytes(float64(call)), queue.MaxRequestBytes)
 	}
 	return nil
@@ -230,7 +230,7 @@ disk, except by sharing one sync among several messages.`,
 	fs := c.Flags()
 	fs.StringVar(&dir, "dir", dir, "`folder` to write in")
 	fs.Var(&size, "size", "amount to write sequentially")
-	fs.Var(&each, "each", "how long to test each append size")
+	fs.Var(&each, "each", "how long to measure each append size")
 	return c
 }
 

@@ -15,19 +15,19 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 )
 
-// TestShellQuote asks a shell.
+// TestShellQuote verifies the quoting with a real shell.
 func TestShellQuote(t *testing.T) {
 	for _, s := range []string{"plain", "", "a b", "it's", "$HOME", "a\nb", "*", "~", "`x`", `\`, "http://127.0.0.1:80"} {
 		out, err := exec.CommandContext(t.Context(), "sh", "-c", "printf %s "+shellQuote(s)).Output()
 		if err != nil || string(out) != s {
-			t.Errorf("%q comes back as %q, %v", s, out, err)
+			t.Errorf("the shell read %q as %q, error %v", s, out, err)
 		}
 	}
 }
 
 func TestPrintable(t *testing.T) {
 	if got := bodyCell([]byte("a\x1b[31m\nb")); got != "a·[31m·b" {
-		t.Errorf("a body can speak to the terminal: %q", got)
+		t.Errorf("got %q, want no control characters", got)
 	}
 	if got := bodyCell([]byte{0xff, 0xfe}); !strings.Contains(got, "not text") {
 		t.Errorf("%q", got)
@@ -47,15 +47,15 @@ func TestConfigure(t *testing.T) {
 	}
 	g.endpoint = "http://from.flag:2"
 	if c, err := configure(g, lookup); err != nil || c.endpoint != g.endpoint {
-		t.Errorf("%+v, %v: a flag wins", c, err)
+		t.Errorf("got %+v, %v, want the flag to override the variable", c, err)
 	}
 	env[envToken] = "two words"
 	if _, err := configure(g, lookup); err == nil || strings.Contains(err.Error(), "two words") {
-		t.Errorf("%v: a bad token is an error that does not tell it", err)
+		t.Errorf("got %v, want an error that does not contain the token", err)
 	}
 }
 
-// TestPosition: the time that was understood is shown, as a number could mean another one.
+// TestPosition verifies that the interpreted time is printed, because a number is ambiguous.
 func TestPosition(t *testing.T) {
 	for text, want := range map[string]string{
 		"earliest": "", "latest": "",
@@ -92,7 +92,7 @@ func TestDemoViewDrawsOverItself(t *testing.T) {
 	}
 }
 
-// TestDiagnosisText: what many findings have in common is said once, and nothing speaks to the terminal.
+// TestDiagnosisText verifies that a shared fix is printed once, and that control characters are filtered.
 func TestDiagnosisText(t *testing.T) {
 	out := (&diagnosis{OK: 1, Fail: 1, Unknown: 2, Findings: []doctor.Finding{
 		{Check: "caller", Status: doctor.OK, Subject: "s", Message: "you"},
@@ -110,7 +110,7 @@ func TestDiagnosisText(t *testing.T) {
 	}
 }
 
-// TestFsckTellsWhatIsTooYoung: that nothing is wrong is not all there is to say.
+// TestFsckTellsWhatIsTooYoung verifies that a clean summary still mentions objects that are too new to classify.
 func TestFsckTellsWhatIsTooYoung(t *testing.T) {
 	until := time.Date(2026, 12, 23, 13, 0, 0, 0, time.Local)
 	o := &fsckOutput{all: fsckAnswer{Summary: &fsck.Summary{Young: 2, YoungBytes: 104e6, YoungUntil: until}}}
@@ -121,7 +121,7 @@ func TestFsckTellsWhatIsTooYoung(t *testing.T) {
 	}
 }
 
-// TestFsckNamesWhatToRestore: also where messages are concerned, a person learns which object or file it is.
+// TestFsckNamesWhatToRestore verifies that a finding names the object or file, even if it also names messages.
 func TestFsckNamesWhatToRestore(t *testing.T) {
 	var out bytes.Buffer
 	o := &fsckOutput{c: &config{}, w: &out}

@@ -16,7 +16,7 @@ import (
 
 const expectedFlag = "--expected-offset"
 
-// onlySegment stands for the one open segment of a topic until that is known.
+// onlySegment is a placeholder for the ID of a topic's only segment, until nameSegment looks it up.
 const onlySegment = queue.SegmentID("")
 
 func parseExpected(text string) (client.Offsets, error) {
@@ -26,7 +26,7 @@ func parseExpected(text string) (client.Offsets, error) {
 	return parseCut(expectedFlag, text)
 }
 
-// gathering is a load.Sender that keeps the messages for one call.
+// gathering is a load.Sender that collects the messages for a single request.
 type gathering struct {
 	messages []client.Message
 	bytes    int
@@ -35,7 +35,7 @@ type gathering struct {
 // SendFunc implements load.Sender.
 func (g *gathering) SendFunc(_ context.Context, m client.Message, done func(client.Result)) error {
 	if g.bytes += len(m.Body); len(g.messages) == queue.MaxBatchRecords || g.bytes > queue.MaxRequestBytes {
-		return fmt.Errorf("with %s the input is one call, of at most %d messages and %d bytes", expectedFlag, queue.MaxBatchRecords, queue.MaxRequestBytes)
+		return fmt.Errorf("with %s the input is sent in one request, which is limited to %d messages and %d bytes", expectedFlag, queue.MaxBatchRecords, queue.MaxRequestBytes)
 	}
 	g.messages = append(g.messages, m)
 	done(client.Result{})
@@ -45,7 +45,7 @@ func (g *gathering) SendFunc(_ context.Context, m client.Message, done func(clie
 // Close implements load.Sender.
 func (*gathering) Close(context.Context) error { return nil }
 
-// sendIf stores the whole input by one conditional call, or nothing of it.
+// sendIf sends the whole input in one conditional request, so that either all messages are stored or none.
 func (j *job) sendIf(ctx context.Context) (digest.Sum, error) {
 	var all gathering
 	var read load.Counts
@@ -55,7 +55,7 @@ func (j *job) sendIf(ctx context.Context) (digest.Sum, error) {
 		return digest.Sum{}, fmt.Errorf("nothing was produced: %w", err)
 	}
 	if len(all.messages) == 0 {
-		return sum, fmt.Errorf("has no messages, and %s needs one", expectedFlag)
+		return sum, fmt.Errorf("contains no messages, and %s requires at least one", expectedFlag)
 	}
 	guard := client.Guard{IdempotencyKey: "cli-" + queue.NewIDs(nil).ID(), Fence: j.sender.Fence, ExpectedOffset: &j.expected}
 	var results []client.Result
@@ -90,7 +90,8 @@ func (j *job) sendIf(ctx context.Context) (digest.Sum, error) {
 	return sum, nil
 }
 
-// nameSegment replaces onlySegment. Offsets begin anew in each segment, so a number means nothing once there were several.
+// nameSegment replaces onlySegment with the segment's ID. Each segment has its own offsets, so a bare number is
+// ambiguous once the topic has had more than one.
 func (j *job) nameSegment(ctx context.Context) error {
 	offset, unnamed := j.expected[onlySegment]
 	if !unnamed {
@@ -101,7 +102,7 @@ func (j *job) nameSegment(ctx context.Context) error {
 		return err
 	}
 	if len(all) != 1 {
-		return exit.Usagef("%s: the topic has had several segments; give SEGMENT=OFFSET,... as in: spillway segments %s", expectedFlag, j.topic)
+		return exit.Usagef("%s: the topic has had several segments; use SEGMENT=OFFSET,... with the IDs from: spillway segments %s", expectedFlag, j.topic)
 	}
 	j.expected = client.Offsets{all[0].ID: offset}
 	return nil

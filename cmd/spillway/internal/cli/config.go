@@ -22,7 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
-// The variables of the global flags, and those that serve shares with the functions.
+// Environment variables for the global flags, and those that serve shares with the Lambda functions.
 const (
 	envEndpoint  = "SPILLWAY_ENDPOINT"
 	envToken     = "SPILLWAY_TOKEN" // #nosec G101 -- the name of a variable
@@ -38,7 +38,7 @@ const (
 	defaultListen   = "127.0.0.1:8080"
 	defaultEndpoint = "http://" + defaultListen
 	defaultTimeout  = 30 * time.Second
-	// maxTokenBytes is what API Gateway takes of all headers together.
+	// maxTokenBytes is API Gateway's limit for the total size of a request's headers.
 	maxTokenBytes = 10240
 )
 
@@ -48,23 +48,23 @@ type globals struct {
 	timeout                                   units.Duration
 }
 
-// config is what flags and environment come to, validated.
+// config is the validated result of the global flags and the environment.
 type config struct {
 	endpoint string
-	// auth is one of the values of --auth, auto not among them.
+	// auth is the resolved value of --auth. It is never authAuto.
 	auth string
-	// token is there whether auth sends it or not, as a server's own; tokenFile is where it is from, if
-	// from a file.
+	// token is set even if auth does not send it, because serve uses it as the server's own token. tokenFile is the
+	// file it was read from, if any.
 	token, tokenFile string
-	// tls is nil unless there are further authorities to trust.
+	// tls is nil unless --ca-file adds certificate authorities.
 	tls     *tls.Config
 	json    bool
 	timeout time.Duration
-	// warnings, if not nil, is told the warnings of the server.
+	// warnings, if not nil, receives the server's warnings.
 	warnings interface{ warn(text string) }
 }
 
-// withScheme makes a URL of HOST:PORT: with https for port 443, else with http.
+// withScheme turns HOST:PORT into a URL, with https for port 443 and http otherwise.
 func withScheme(endpoint string) string {
 	host, port, err := net.SplitHostPort(strings.TrimRight(endpoint, "/"))
 	switch {
@@ -100,7 +100,7 @@ func configure(g globals, lookup func(string) (string, bool)) (config, error) {
 		return c, exit.Usagef("--output: %q is neither %s nor %s", g.output, outputJSON, outputTable)
 	}
 	if c.timeout <= 0 {
-		return c, exit.Usagef("--timeout: must be above 0")
+		return c, exit.Usagef("--timeout: must be greater than 0")
 	}
 	if err := c.findToken(g.tokenFile, lookup); err != nil {
 		return c, err
@@ -112,13 +112,13 @@ func configure(g globals, lookup func(string) (string, bool)) (config, error) {
 	return c, err
 }
 
-// variable is empty if it is not set.
+// variable returns the value of an environment variable, or "" if it is not set.
 func variable(lookup func(string) (string, bool), name string) string {
 	value, _ := lookup(name)
 	return value
 }
 
-// trust adds the certificates of a file to the system's, which presigned URLs of S3 still need.
+// trust adds the certificates in file to the system's roots, which are still needed for presigned S3 URLs.
 func (c *config) trust(file string) error {
 	if file == "" {
 		return nil
@@ -132,13 +132,13 @@ func (c *config) trust(file string) error {
 		roots = x509.NewCertPool()
 	}
 	if !roots.AppendCertsFromPEM(text) {
-		return exit.Usagef("--ca-file: %s holds no certificate in PEM format", file)
+		return exit.Usagef("--ca-file: %s contains no PEM certificate", file)
 	}
 	c.tls = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
 	return nil
 }
 
-// findToken reads the token, if there is one.
+// findToken reads the token from --token-file, SPILLWAY_TOKEN or SPILLWAY_TOKEN_FILE, in that order of precedence.
 func (c *config) findToken(file string, lookup func(string) (string, bool)) (err error) {
 	if file == "" && variable(lookup, envToken) == "" {
 		file = variable(lookup, envTokenFile)
@@ -156,7 +156,7 @@ func (c *config) findToken(file string, lookup func(string) (string, bool)) (err
 	return nil
 }
 
-// readToken reads a file that holds a token and nothing else but white space around it.
+// readToken reads a file that contains only a token, with optional white space around it.
 func readToken(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -164,7 +164,7 @@ func readToken(path string) (string, error) {
 	}
 	defer f.Close() //nolint:errcheck // it was only read
 
-	// Editors and shells of Windows write a byte order mark, and some of them UTF-16.
+	// Windows editors and shells write a byte order mark, and some write UTF-16.
 	text, err := io.ReadAll(io.LimitReader(transform.NewReader(f, unicode.BOMOverride(transform.Nop)), maxTokenBytes+1))
 	if err != nil {
 		return "", fmt.Errorf("--token-file: %w", err)
@@ -180,19 +180,19 @@ func checkToken(text string) (string, error) {
 	token := strings.TrimSpace(text)
 	switch {
 	case token == "":
-		return "", errors.New("holds no token")
+		return "", errors.New("contains no token")
 	case len(text) > maxTokenBytes:
 		return "", fmt.Errorf("is longer than %d bytes", maxTokenBytes)
 	}
 	for _, c := range []byte(token) {
 		if c <= ' ' || c > '~' {
-			return "", errors.New("a token is printable ASCII without spaces, on one line")
+			return "", errors.New("a token must be one line of printable ASCII without spaces")
 		}
 	}
 	return token, nil
 }
 
-// newClient makes the SDK's client of the configured server.
+// newClient returns an SDK client for the configured server.
 func (c *config) newClient(ctx context.Context, version string) (*client.Client, error) {
 	o, err := c.clientOptions(ctx, "spillway-cli/"+version)
 	if err != nil {
@@ -201,7 +201,7 @@ func (c *config) newClient(ctx context.Context, version string) (*client.Client,
 	if c.warnings != nil {
 		o.OnWarning = c.warnings.warn
 	}
-	// Three tries: a person waits for the answer, and "no server" should come soon.
+	// Only three attempts: the user is waiting, and should learn quickly that there is no server.
 	o.Retry = client.RetryPolicy{Attempts: 3, AttemptTimeout: c.timeout}
 	return client.New(c.endpoint, o)
 }

@@ -27,13 +27,13 @@ import (
 )
 
 const (
-	// defaultBatch is how many messages a claim asks for where they are only printed.
+	// defaultBatch is the claim size when messages are only printed.
 	defaultBatch = 1000
-	// followWait and onceWait are how long a claim waits for a message: as long as it may, or just
-	// long enough for one that is on its way.
+	// followWait and onceWait are the long-poll times with and without --follow. onceWait is just long enough for a
+	// message that is being produced.
 	followWait = queue.MaxWait
 	onceWait   = 500 * time.Millisecond
-	// defaultRetryDelay gives what made a command fail a moment to pass.
+	// defaultRetryDelay gives a transient failure of an --exec command time to clear.
 	defaultRetryDelay = 5 * time.Second
 )
 
@@ -50,19 +50,22 @@ func (a *app) consumeCommand() *cobra.Command {
 	f := consumeFlags{retryDelay: units.NewDuration(defaultRetryDelay), waitFirst: units.NewDuration(onceWait)}
 	c := &cobra.Command{
 		Use:   "consume TOPIC SUBSCRIPTION",
-		Short: "Claim messages, print them or run a command for each, and acknowledge",
-		Long: `Claim messages, print them or run a command for each, and acknowledge.
+		Short: "Consume messages: print them or run a command for each",
+		Long: `Claim messages from a subscription, print them or run a command for each, and acknowledge them.
 
-It stops when there are no more messages, after exactly --max messages, or with --follow at the end of a
-sealed topic. Without --follow each message is tried once: those that failed are left for the next run.
+The command stops when there are no more messages, or after exactly --max messages. With --follow it waits for
+new messages until it reaches the end of a sealed topic. Without --follow each message is attempted once, and
+failed messages are left for the next run.
 
 --exec runs a shell command for each message, with the body on standard input and these environment
 variables: SPILLWAY_TOPIC, _SUBSCRIPTION, _ID, _KEY, _ATTEMPT, _CREATED_AT, _SIZE, _HEADERS (JSON) and
-SPILLWAY_HEADER_NAME for each header. Exit code 0 acknowledges the message. Any other releases it, with
-the last line of standard error as the reason. Ctrl-C, SIGTERM and SIGHUP let running commands finish.
+SPILLWAY_HEADER_NAME for each header. Exit code 0 acknowledges the message. Any other exit code releases it,
+with the last line of standard error as the reason. Ctrl-C, SIGTERM and SIGHUP let running commands finish.
 
---output raw prints bodies, each followed by a newline; json prints one message per line; table prints
-what fits a terminal.`,
+Output formats:
+  raw     each body, followed by a newline
+  json    one JSON object per line
+  table   one row per message, shortened to fit a terminal`,
 		Example: `  spillway consume orders billing --create
   spillway consume orders billing --follow --output json | jq .body
   spillway consume orders billing --follow --workers 4 --exec './charge --id "$SPILLWAY_ID"'`,
@@ -72,15 +75,15 @@ what fits a terminal.`,
 	fs.StringVarP(&f.output, "output", "o", outputRaw, "`format` of messages: raw, json or table")
 	fs.BoolVar(&f.create, "create", false, "create the subscription if it does not exist")
 	fs.StringVar(&f.start, "start", client.Earliest, "with --create, where to start: earliest, latest, a time or how long ago")
-	fs.BoolVarP(&f.follow, "follow", "f", false, "wait for more messages, and for a server that is away, until interrupted")
-	fs.IntVar(&f.workers, "workers", 1, "number of workers in parallel")
+	fs.BoolVarP(&f.follow, "follow", "f", false, "keep waiting for new messages, also through server outages, until interrupted")
+	fs.IntVar(&f.workers, "workers", 1, "number of parallel workers")
 	fs.IntVar(&f.batch, "batch", 0, "maximum number of messages per claim (default 1000, with --exec 10)")
 	fs.Uint64Var(&f.max, "max", 0, "stop after exactly this many messages; 0 = no limit")
 	fs.StringVar(&f.exec, "exec", "", "shell `command` to run for each message")
 	fs.BoolVar(&f.noAck, "no-ack", false, "do not acknowledge; messages are delivered again when their claims expire")
 	fs.BoolVar(&f.checksum, "checksum", false, "print a checksum of all bodies, independent of their order")
-	fs.BoolVarP(&f.quiet, "quiet", "q", false, "print no summary")
-	fs.Var(&f.visibility, "visibility-timeout", "how long claimed messages are hidden from others (default: the subscription's)")
+	fs.BoolVarP(&f.quiet, "quiet", "q", false, "do not print a summary")
+	fs.Var(&f.visibility, "visibility-timeout", "how long claimed messages are hidden from other consumers (default: the subscription's setting)")
 	fs.Var(&f.retryDelay, "retry-delay", "delay before a message whose command failed is delivered again")
 	fs.Var(&f.waitFirst, "wait", "without --follow, how long to wait for a message")
 	onlyWith(c, "create", "start")
@@ -94,15 +97,15 @@ func (f *consumeFlags) check() error {
 	if f.batch == 0 {
 		f.batch = defaultBatch
 		if f.exec != "" {
-			// Few, as the rest of a claim waits while a command runs.
+			// Keep claims small, because the other messages of a claim wait while a command runs.
 			f.batch = queue.DefaultClaimMessages
 		}
 	}
 	switch {
 	case f.output != outputRaw && f.output != outputJSON && f.output != outputTable:
-		return exit.Usagef("--output: %q is none of raw, json, table", f.output)
+		return exit.Usagef("--output: %q is not one of raw, json, table", f.output)
 	case f.noAck && f.exec != "":
-		return exit.Usagef("--no-ack and --exec exclude each other: the command's exit code decides")
+		return exit.Usagef("--no-ack cannot be used with --exec: the command's exit code decides whether a message is acknowledged")
 	case f.waitFirst.D > queue.MaxWait:
 		return exit.Usagef("--wait: must be at most %v", queue.MaxWait)
 	case f.retryDelay.D > queue.MaxVisibilityTimeout:
@@ -127,9 +130,9 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 	}
 	o := client.ConsumerOptions{
 		Parallelism: f.workers, Claims: f.workers, MaxMessages: f.batch,
-		Prefetch: cmp.Or(min(f.workers*(f.batch-1), queue.MaxMaxInFlight), -1), // 0 would be the default
+		Prefetch: cmp.Or(min(f.workers*(f.batch-1), queue.MaxMaxInFlight), -1), // 0 would select the default
 		Wait:     f.waitFirst.D, VisibilityTimeout: f.visibility.D, FetchBelow: queue.MaxInlineMessageBytes,
-		// A command that was begun is waited for, unless a second signal comes.
+		// Wait for running commands to finish, unless a second signal arrives.
 		DrainTimeout: queue.MaxVisibilityTimeout,
 		Limit:        int64(min(f.max, math.MaxInt64)),
 		NoAck:        f.noAck, StopWhenEmpty: !f.follow, TryOnce: !f.follow, OutageTimeout: s.timeout,
@@ -138,11 +141,11 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 	case f.follow:
 		o.Wait, o.OutageTimeout = followWait, 0
 	case o.Wait == 0:
-		o.Wait = -1 // the SDK's way to say so
+		o.Wait = -1 // the SDK's value for "do not wait"
 	}
 	t := &tally{retryDelay: f.retryDelay.D, checksum: f.checksum, began: time.Now(), report: a.reporter("message", s.endpoint)}
-	// A reader that goes away, as `head` does, gives an error that is seen before the ack, not a signal that leaves
-	// claims behind. Commands do not inherit this, as they would if the signal was ignored.
+	// Catch SIGPIPE, so that a reader that exits early, such as `head`, causes a write error before the ack instead of
+	// killing the process with open claims. Ignoring the signal would not do: child commands would inherit that.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	if f.exec != "" {
 		c := &command.Command{
@@ -154,7 +157,7 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 		t.handle = func(ctx context.Context, m *client.Received, body io.Reader) error {
 			err := c.Handle(ctx, m, body)
 			if gone := readerGone(a.Stdout); err != nil && gone != nil {
-				return client.Stop(gone) // which is what the command has died of
+				return client.Stop(gone) // the command failed because of the closed output
 			}
 			return err
 		}
@@ -179,11 +182,12 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 	return a.consumed(ctx, t, err, f)
 }
 
-// unreadableHint follows the number of messages whose data is missing or damaged.
+// unreadableHint is printed after the number of messages whose data is missing or damaged.
 const unreadableHint = ", as their stored data is missing or damaged; see spillway fsck"
 
-// unreadable counts the messages that no claim returns because they cannot be read: without that, a run that ends would seem to have
-// had all there are. The error is client.ErrEndOfTopic if there will be no more.
+// unreadable returns the number of messages that claims skip because their data cannot be read. Without it, a run would
+// appear to have consumed everything. It returns client.ErrEndOfTopic if the subscription has reached the end of a
+// sealed topic.
 func (a *app) unreadable(ctx context.Context, s *connection, topic, subscription string) (n uint64, err error) {
 	ended := false
 	err = a.outlast(ctx, s, false, func() error {
@@ -201,7 +205,7 @@ func (a *app) unreadable(ctx context.Context, s *connection, topic, subscription
 	return n, err
 }
 
-// prepare creates the subscription if it is to, or sees that it is there.
+// prepare verifies that the subscription exists, or creates it if --create is set.
 func (a *app) prepare(ctx context.Context, s *connection, topic, subscription string, f consumeFlags) error {
 	position, err := a.place("--start", f.start)
 	if err != nil {
@@ -213,7 +217,7 @@ func (a *app) prepare(ctx context.Context, s *connection, topic, subscription st
 				return err
 			}
 			_, err = s.client.CreateSubscription(ctx, topic, subscription, client.SubscriptionConfig{Start: &position})
-			if errors.Is(err, client.ErrSubscriptionExists) { // it stays as it is, whatever its config
+			if errors.Is(err, client.ErrSubscriptionExists) { // keep the existing subscription, whatever its config
 				return nil
 			}
 			if err == nil && !f.quiet {
@@ -224,7 +228,7 @@ func (a *app) prepare(ctx context.Context, s *connection, topic, subscription st
 	})
 }
 
-// consumed prints the summary, and gives the command's outcome; err is what ended it early.
+// consumed prints the summary and returns the command's result. err is the error that ended the run early, if any.
 func (a *app) consumed(ctx context.Context, t *tally, err error, f consumeFlags) error {
 	done, failed, sum := t.done.Load(), t.failed(), t.sum.Sum()
 	t.report.end()
@@ -264,11 +268,11 @@ func shell() []string {
 	return []string{"sh", "-c"}
 }
 
-// printer writes messages one at a time, whoever they come from.
+// printer writes messages to standard output. It is safe for concurrent use.
 type printer struct {
 	mu     sync.Mutex // guards w and titled
 	out    *outlet
-	w      *bufio.Writer // to out
+	w      *bufio.Writer // writes to out
 	titled bool
 	format string
 }
@@ -299,8 +303,8 @@ func (p *printer) handle(_ context.Context, m *client.Received, body io.Reader) 
 	return p.unlessWriting(err)
 }
 
-// unlessWriting drops the errors of writing, which a bufio.Writer keeps: flush gives them for all messages
-// that they concern.
+// unlessWriting returns err unless it is a write error. The bufio.Writer remembers write errors, and flush returns them
+// for all affected messages.
 func (p *printer) unlessWriting(err error) error {
 	if _, broken := p.w.Write(nil); broken != nil {
 		return nil //nolint:nilerr // see above

@@ -27,8 +27,8 @@ func (a *app) costCommand() *cobra.Command {
 		Short: "Estimate what a workload costs on AWS",
 		Long: `Estimate what a workload costs on AWS, compared with SQS, Kinesis and MSK.
 
-It runs a part of the workload through the code that runs on AWS, with stores in memory that count
-requests, and prices them. It needs no server, no account and no network.`,
+The command runs a sample of the workload through the same code that runs on AWS, against in-memory stores
+that count requests, and prices those requests. It needs no server, AWS account or network.`,
 		Example: `  spillway cost --batch 10 --size 1KB
   spillway cost --batch 100 --size 4KiB --groups 3 --rate 500 --keep 1d
   spillway cost --batch 1 --size 10MB --recovery-days 1
@@ -37,7 +37,7 @@ requests, and prices them. It needs no server, no account and no network.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if f.w.API == cost.SQS {
 				if c.Flags().Changed("keep") {
-					return exit.Usagef("--keep: not with --api sqs, since a queue keeps deleted messages for an hour")
+					return exit.Usagef("--keep: cannot be used with --api sqs, because a queue always keeps deleted messages for an hour")
 				}
 				f.keep.D = cost.QueueKeep
 			}
@@ -45,19 +45,19 @@ requests, and prices them. It needs no server, no account and no network.`,
 		},
 	}
 	fs := c.Flags()
-	fs.Var(&f.size, "size", "size of a body")
-	fs.IntVar(&f.w.Batch, "batch", 10, "messages per produce call")
+	fs.Var(&f.size, "size", "size of each message body")
+	fs.IntVar(&f.w.Batch, "batch", 10, "messages per produce request")
 	fs.IntVar(&f.w.Segments, "segments", 1, "number of segments of the topic")
-	fs.BoolVar(&f.w.Keyed, "keyed", false, "give each message its own key, so that a call writes to many segments")
+	fs.BoolVar(&f.w.Keyed, "keyed", false, "give each message its own key, so that a request writes to many segments")
 	fs.IntVar(&f.w.Groups, "groups", 1, "number of subscriptions; each consumes every message")
-	fs.IntVar(&f.w.Claim, "claim", 0, "messages per claim (default: as --batch)")
-	fs.IntVar(&f.w.Producers, "producers", 1, "number of idempotent producers; 0 = calls without a producer id")
+	fs.IntVar(&f.w.Claim, "claim", 0, "messages per claim (default: the value of --batch)")
+	fs.IntVar(&f.w.Producers, "producers", 1, "number of idempotent producers; 0 = requests without a producer ID")
 	fs.Float64Var(&f.w.Delayed, "delayed", 0, "`fraction` of messages that are delayed, 0 to 1")
 	fs.Float64Var(&f.w.Rate, "rate", 100, "messages per second")
-	fs.Var(&f.keep, "keep", "retention of the topic, by age")
-	fs.IntVar(&f.w.RecoveryDays, "recovery-days", cost.DefaultRecoveryDays, "how long the bucket keeps deleted objects, as the stack's recoveryDays; 0 = a bucket without versions")
-	fs.StringVar(&f.w.API, "api", cost.Native, "native, or sqs for SQS clients; with --keyed a FIFO queue")
-	fs.BoolVar(&f.w.ByReference, "by-reference", false, "upload each body to the bucket; always so above 1 MiB")
+	fs.Var(&f.keep, "keep", "retention age of the topic")
+	fs.IntVar(&f.w.RecoveryDays, "recovery-days", cost.DefaultRecoveryDays, "days that the bucket keeps deleted objects (the stack's recoveryDays); 0 = no bucket versioning")
+	fs.StringVar(&f.w.API, "api", cost.Native, "API that clients use: native or sqs (with --keyed, a FIFO queue)")
+	fs.BoolVar(&f.w.ByReference, "by-reference", false, "upload each body to the bucket; bodies above 1 MiB always are")
 	fs.BoolVar(&f.w.PiggybackAcks, "piggyback-acks", false, "send acknowledgements with the next claim, as a busy Go consumer does")
 	fs.Lookup("claim").DefValue = ""
 	return c
@@ -77,7 +77,7 @@ func (a *app) cost(ctx context.Context, f *costFlags) error {
 		return exit.Usagef("%w", err)
 	}
 	if f.w.Keep == 0 {
-		a.say("--keep 0 leaves out storage; for a topic that keeps messages forever, give the period to pay for, as in --keep 365d")
+		a.say("--keep 0 excludes storage costs; for a topic that keeps messages forever, specify the period to price, as in --keep 365d")
 	}
 	bill, err := cost.Of(ctx, f.w)
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// declaration is an entry of the configuration file, with its settings as flags.
+// declaration is an entry of the configuration file, with its settings parsed into flags.
 type declaration struct {
 	setting.Entry
 	flags   *pflag.FlagSet
@@ -32,7 +32,7 @@ func declare(e setting.Entry) declaration {
 	return declaration{e, pflag.NewFlagSet(e.Key, pflag.ContinueOnError), setting.Sources{}}
 }
 
-// blame names the line of the setting that an error is about, or else that of the entry.
+// blame prefixes err with the file and line of the setting that caused it, or else of the entry.
 func (d declaration) blame(err error) error {
 	switch {
 	case err == nil, exit.CodeOf(err) == exit.Unavailable: // the file is not the cause
@@ -48,47 +48,48 @@ type resource struct {
 	declaration
 	kind, name string
 	unwanted   bool
-	// topics are the names of topics and links that the entry refers to. subscription or schedule is set if it declares only
-	// that part of a topic.
+	// topics are the names of the topics and links that the entry refers to. subscription or schedule is set if the
+	// entry declares only that part of a topic.
 	topics                 []string
 	subscription, schedule string
-	// invalid is why a server would refuse to create it, whatever its data. It may still be valid as an update.
+	// invalid is the reason why no server could create the resource. The entry may still be valid as an update.
 	invalid error
-	// doubt is why a server would refuse it, unless its data has what the file lacks.
+	// doubt is set if the entry depends on something that the file does not declare, so that it is valid only if the
+	// server's data has it.
 	doubt error
-	// look compares what the server has with the declared settings; the error is NotFound if it has none.
+	// look compares the resource on the server with the declared settings. It returns NotFound if there is none.
 	look                   func(context.Context, apiClient) (standing, error)
 	create, update, remove func(context.Context, apiClient) error
-	// replace stands in for update where only the server can compare, as with a secret.
+	// replace is used instead of update when only the server can detect a change, for example of a secret.
 	replace func(context.Context, apiClient) (changed bool, err error)
-	// allowed, if not nil, adds to invalid what depends on the server's flags.
+	// allowed, if not nil, performs the validation that depends on the server's flags.
 	allowed func(target.Options) error
 }
 
-// standing is how a resource is on the server.
+// standing describes a resource on the server, compared with its declaration.
 type standing struct {
 	changes []string
-	// holds counts its messages, as attributes for the log.
+	// holds are the resource's message counts, as log attributes.
 	holds []any
 	// affects, if not nil, describes what the pending change will end, break or leave behind.
 	affects func() []string
 }
 
-// read sets the flags that were registered.
+// read sets the registered flags from the entry, validates its name, and returns the entries of the given sections.
 func (r *resource) read(validate func(field, name string) error, sections ...string) (map[string][]setting.Entry, error) {
 	r.flags.BoolVar(&r.unwanted, "delete", false, "")
 	below, err := r.sources.FromFile(r.flags, r.Entry, sections...)
 	switch {
 	case err != nil:
 		return nil, err
-	case r.unwanted && len(r.sources)+len(below) > 1: // a line that is indented too little would delete the topic above
+	case r.unwanted && len(r.sources)+len(below) > 1: // otherwise a line with too little indentation would delete the topic above it
 		return nil, r.blame(exit.Usagef("--delete: must be the only setting of the %s %s", r.kind, r.name))
 	}
 	return below, r.blame(validate(r.kind, r.Key))
 }
 
-// resources reads what the file declares, in the order in which to apply it: each after what it may name, and deletions
-// last, so that a file that is refused has deleted nothing.
+// resources returns the declared resources in the order in which to apply them. Each follows the resources that it can
+// refer to, and deletions come last, so that a rejected file has deleted nothing.
 func (a *app) resources(sections map[string][]setting.Entry) ([]*resource, error) {
 	var names, parts []*resource
 	for _, e := range sections["topics"] {
@@ -142,8 +143,9 @@ func (a *app) resources(sections map[string][]setting.Entry) ([]*resource, error
 	return append(wanted, unwanted...), nil
 }
 
-// splitAtLinks separates the subscriptions, triggers and schedules that refer to a declared link from the others. The others
-// come before the links, so that a reload switches a link only when its new topic is ready for the link's consumers.
+// splitAtLinks separates the subscriptions, triggers and schedules that refer to a declared link (late) from the others
+// (early). The early ones are applied before the links, so that a reload switches a link only when its new topic is
+// ready for the link's consumers.
 func splitAtLinks(parts, links []*resource) (early, late []*resource) {
 	isLink, postponed := map[string]bool{}, map[string]bool{}
 	for _, link := range links {
@@ -168,7 +170,7 @@ func declaredTopic(e setting.Entry) (*resource, map[string][]setting.Entry, erro
 	if err != nil {
 		return nil, nil, err
 	}
-	config, _ := f.config(r.flags) // patch has its error, too
+	config, _ := f.config(r.flags) // patch returns the same error
 	patch, err := f.patch(r.flags)
 	r.invalid = rest.ValidateTopic(&patch)
 	r.look = func(ctx context.Context, c apiClient) (standing, error) {
@@ -205,7 +207,8 @@ func (a *app) declaredSubscription(topic string, e setting.Entry) (*resource, er
 	config, err := f.config(a, r.flags)
 	r.invalid = rest.ValidateSubscription(&config)
 	r.topics = []string{topic, f.deadLetter}
-	// patchFor leaves out start, which does not move a subscription that exists. Another ordering is for the server to refuse.
+	// patchFor omits start, which does not move an existing subscription. It keeps a changed ordering, so that the
+	// server rejects it.
 	patchFor := func(sub *client.Subscription) client.SubscriptionConfig {
 		patch := config
 		if patch.Start = nil; optional(sub.Config.Ordering) == f.ordering {
@@ -273,16 +276,16 @@ func declaredLink(e setting.Entry) (*resource, error) {
 
 func errorOf[T any](_ T, err error) error { return err }
 
-// asJSON has only the settings of a config that are given.
+// asJSON converts a config to generic JSON values, which drops the settings that are not set.
 func asJSON(config any) (tree any) {
 	text, _ := json.Marshal(config)
 	_ = json.Unmarshal(text, &tree)
 	return tree
 }
 
-// differences names the settings below a field that are not as wanted, each with both values.
+// differences returns a line with the current and the wanted value for each setting under field that differs.
 func (r *resource) differences(field string, have, want any) (changes []string) {
-	if wanted, isObject := want.(map[string]any); isObject && field != "filter" { // a filter is replaced whole
+	if wanted, isObject := want.(map[string]any); isObject && field != "filter" { // a filter is replaced as a whole
 		had, _ := have.(map[string]any)
 		for _, name := range slices.Sorted(maps.Keys(wanted)) {
 			changes = append(changes, r.differences(strings.TrimPrefix(field+"."+name, "."), had[name], wanted[name])...)
@@ -299,7 +302,7 @@ func (r *resource) differences(field string, have, want any) (changes []string) 
 	return []string{fmt.Sprintf("%s: %s -> %s", key, r.valueText(key, have), r.valueText(key, want))}
 }
 
-// valueText renders a value of the API as the file could have it.
+// valueText formats an API value as it would be written in the file.
 func (r *resource) valueText(key string, value any) string {
 	number, isNumber := value.(float64)
 	switch f := r.flags.Lookup(key); {
@@ -318,7 +321,7 @@ func (r *resource) valueText(key string, value any) string {
 	return queue.Plain(number)
 }
 
-// standsFor reports whether name is that of the topic, or of a link to it: the server keeps only the topic's.
+// standsFor reports whether name is the topic's name or a link to the topic. The server stores only the topic's name.
 func standsFor(ctx context.Context, c apiClient, name, topic string) bool {
 	if name == topic || name == "" {
 		return name == topic
@@ -327,7 +330,7 @@ func standsFor(ctx context.Context, c apiClient, name, topic string) bool {
 	return err == nil && t.Name == topic
 }
 
-// declaredTokens reads the tokens of the file; single is the secret that may do everything, if there is one.
+// declaredTokens reads the file's tokens. single is the unrestricted token of --token-file or SPILLWAY_TOKEN, if any.
 func (a *app) declaredTokens(entries []setting.Entry, single string) (tokens []rest.Token, _ error) {
 	owners := map[string]string{single: "--token-file or " + envToken}
 	for _, e := range entries {
@@ -348,19 +351,19 @@ func (a *app) declaredTokens(entries []setting.Entry, single string) (tokens []r
 		switch {
 		case err != nil:
 		case d.sources["prefixes"] != "" && len(t.Prefixes) == 0:
-			err = exit.Usagef("--prefixes: is empty; leave it out to allow all topics")
+			err = exit.Usagef("--prefixes: is empty; omit it to allow all topics")
 		case d.sources["webhooks"] != "" && len(t.Webhooks) == 0:
-			err = exit.Usagef("--webhooks: is empty; leave it out to allow all webhooks")
+			err = exit.Usagef("--webhooks: is empty; omit it to allow all webhooks")
 		case (*file == "") == (*variable == ""):
 			err = exit.Usagef("needs either token-file or token-env")
 		case *file != "":
 			t.Secret, err = readToken(*file)
 		default:
-			// Without the name: it may be the secret itself, given in its place.
+			// Errors omit the variable's name, because the user may have written the secret in its place.
 			if value, set := a.LookupEnv(*variable); !set {
-				err = exit.Usagef("--token-env: the variable of that name is not set")
+				err = exit.Usagef("--token-env: the named variable is not set")
 			} else if t.Secret, err = checkToken(value); err != nil {
-				err = exit.Usagef("--token-env: the variable of that name: %w", err)
+				err = exit.Usagef("--token-env: the named variable: %w", err)
 			}
 		}
 		if owner, taken := owners[t.Secret]; err == nil && taken {

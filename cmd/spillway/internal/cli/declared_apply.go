@@ -13,13 +13,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// dependentsTimeout bounds how long a start waits for the dependents of a topic that the file deletes or unlinks.
+// dependentsTimeout limits the search for the dependents of a topic that the file deletes or unlinks.
 const dependentsTimeout = 10 * time.Second
 
-// apiClient calls a server, or a dry run of one, within the process.
+// apiClient calls the API of a server or of a dry run in-process.
 type apiClient struct {
 	*client.Client
-	// handler is for the calls of SQS, which the client does not have.
+	// handler serves SQS requests, which the client does not support.
 	handler http.Handler
 }
 
@@ -28,17 +28,17 @@ func newAPIClient(api http.Handler) (apiClient, error) {
 	return apiClient{c, api}, err
 }
 
-// applied is a change that applying an entry has made.
+// applied is the change that applying an entry made.
 type applied struct {
 	*resource
 	standing
-	// action is created, changed or deleted; empty if the entry needed no change.
+	// action is "created", "changed" or "deleted", or empty if the entry needed no change.
 	action string
-	// consequences say what the change has ended, broken or left behind.
+	// consequences describe what the change has ended, broken or left behind.
 	consequences []string
 }
 
-// describe says what the entry does, as in "changes topic orders (retention-age: 60d -> 30d) at spillway.yaml:4".
+// describe returns a summary such as "changes topic orders (retention-age: 60d -> 30d) at spillway.yaml:4".
 func (a applied) describe() string {
 	text := fmt.Sprintf("%ss %s %s", strings.TrimSuffix(a.action, "d"), a.kind, a.name)
 	if len(a.changes) > 0 {
@@ -50,7 +50,7 @@ func (a applied) describe() string {
 type applyOptions struct {
 	// report, if not nil, is called after each change.
 	report func(applied)
-	// consequences asks for applied.consequences, which take a search of all topics.
+	// consequences enables applied.consequences, which requires a scan of all topics.
 	consequences bool
 }
 
@@ -72,8 +72,8 @@ func logChanges(logger *slog.Logger) applyOptions {
 	}}
 }
 
-// applyAll goes through the API, so that the file can do what a call can, with the same checks. Applying an entry does not
-// modify it, so any number of calls may share the entries.
+// applyAll applies the resources through the API, so that the file is validated exactly like requests. It does not
+// modify the resources, so concurrent calls may share them.
 func applyAll(ctx context.Context, api http.Handler, all []*resource, o applyOptions) error {
 	c, err := newAPIClient(api)
 	if err != nil {
@@ -82,7 +82,7 @@ func applyAll(ctx context.Context, api http.Handler, all []*resource, o applyOpt
 	for _, r := range all {
 		change, err := r.apply(ctx, c, o)
 		if queue.Is(err, queue.KindExists) || queue.Is(err, queue.KindNotFound) {
-			change, err = r.apply(ctx, c, o) // another process of a fleet may have been faster
+			change, err = r.apply(ctx, c, o) // another server of the fleet may have made the same change
 		}
 		if err != nil {
 			return r.blame(err)
@@ -94,7 +94,7 @@ func applyAll(ctx context.Context, api http.Handler, all []*resource, o applyOpt
 	return nil
 }
 
-// apply makes the server's state what is declared.
+// apply creates, updates or deletes the resource so that the server matches the declaration.
 func (r *resource) apply(ctx context.Context, c apiClient, o applyOptions) (applied, error) {
 	now, err := r.look(ctx, c)
 	change, absent := applied{resource: r, standing: now}, queue.Is(err, queue.KindNotFound)
@@ -120,7 +120,7 @@ func (r *resource) apply(ctx context.Context, c apiClient, o applyOptions) (appl
 	return change, err
 }
 
-// inProcess calls a handler without a connection.
+// inProcess is an http.RoundTripper that calls a handler directly.
 type inProcess struct{ http.Handler }
 
 // RoundTrip implements http.RoundTripper.

@@ -16,11 +16,12 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
-// guardTimeout bounds the dry run before a change. It includes the few seconds that a seal or a fence may wait.
+// guardTimeout limits the dry run before a change. It includes the few seconds that a seal or a fence may wait.
 const guardTimeout = 15 * time.Second
 
-// guard returns the function that finds the requests after which the file could no longer be applied; nil if the file declares
-// nothing. It replays the request on a throwaway copy of the data, and then applies the file to that copy.
+// guard returns a function that detects requests after which the configuration file could no longer be applied, or nil
+// if the file declares nothing. The function replays the request on a throwaway copy of the data, and then applies the
+// file to that copy.
 func guard(declared []*resource, retention topics.Retention) server.Guard {
 	if len(declared) == 0 {
 		return nil
@@ -47,7 +48,7 @@ func guard(declared []*resource, retention topics.Retention) server.Guard {
 		if after, err = rejectedEntries(ctx, changed, declared); err != nil || len(after) == 0 {
 			return "", err
 		}
-		// A conflict that exists already is no reason to refuse the caller.
+		// A conflict that already exists is no reason to reject the request.
 		before, err := rejectedEntries(ctx, dryrun.New(records, options), declared)
 		if err != nil {
 			return "", err
@@ -75,8 +76,8 @@ func entriesAbout(declared []*resource, names []string) []*resource {
 	return slices.DeleteFunc(slices.Clone(declared), func(r *resource) bool { return !refers(r) })
 }
 
-// rejectedEntries applies the entries to a dry run, and returns those that it rejects, with their errors. If anything changed it
-// applies them twice, as rehearse does. The error is a failure that is not caused by an entry.
+// rejectedEntries applies the entries to a dry run and returns the rejected ones with their errors. Like rehearse, it
+// applies them a second time if the first pass changed anything. The error reports a failure that no entry caused.
 func rejectedEntries(ctx context.Context, api http.Handler, entries []*resource) (map[*resource]error, error) {
 	rejected, changed := map[*resource]error{}, false
 	options := applyOptions{report: func(applied) { changed = true }}

@@ -17,14 +17,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// sqsQueue is a queue that the configuration file declares, by the attributes of SQS.
+// sqsQueue is a queue that the configuration file declares with SQS attributes.
 type sqsQueue struct {
 	resource
 	attributes, tags map[string]string
 	deadLetter       string
 }
 
-// declaredQueues reads the file's queues, and puts each after its dead-letter queue.
+// declaredQueues reads the file's queues, and orders them so that each follows its dead-letter queue.
 func declaredQueues(entries, topics []setting.Entry) (ordered []*resource, _ error) {
 	left := make(map[string]*sqsQueue)
 	for _, e := range entries {
@@ -55,8 +55,8 @@ func declaredQueues(entries, topics []setting.Entry) (ordered []*resource, _ err
 	return ordered, nil
 }
 
-// checkDeadLetterQueue notes what the file tells of the redrive policy. dead is nil if the file does not have it, and earlier are the
-// queues that a start creates before this one.
+// checkDeadLetterQueue validates the redrive policy as far as the file allows. dead is nil if the file does not declare
+// the dead-letter queue. earlier are the queues that are created before this one.
 func (q *sqsQueue) checkDeadLetterQueue(dead *sqsQueue, earlier []*resource) {
 	switch {
 	case q.deadLetter == "":
@@ -71,7 +71,8 @@ func (q *sqsQueue) checkDeadLetterQueue(dead *sqsQueue, earlier []*resource) {
 	}
 }
 
-// parse reads and checks the entry. The name of a topic need not keep to the rules of SQS.
+// parse reads and validates the entry. If the file also declares a topic of this name, the name need not follow the SQS
+// naming rules.
 func (q *sqsQueue) parse(isTopic bool) error {
 	entries, err := q.Entries()
 	if err != nil {
@@ -125,7 +126,8 @@ func (q *sqsQueue) set(e setting.Entry) error {
 	return err
 }
 
-// withARN lets a redrive policy name its queue without an ARN. One that is wrong stays as it is, to be refused.
+// withARN expands a plain queue name in a redrive policy to an ARN, and also returns the name. An invalid policy is
+// returned unchanged, for the server to reject.
 func withARN(policy string) (_, target string) {
 	const field = "deadLetterTargetArn"
 	var fields map[string]any
@@ -134,7 +136,7 @@ func withARN(policy string) (_, target string) {
 		return policy, target[strings.LastIndexByte(target, ':')+1:]
 	}
 	fields[field] = "arn:aws:sqs:us-east-1:000000000000:" + target
-	text, _ := json.Marshal(fields) // it was JSON
+	text, _ := json.Marshal(fields) // cannot fail: fields was decoded from JSON
 	return string(text), target
 }
 
@@ -143,7 +145,7 @@ func (q *sqsQueue) compare(ctx context.Context, c apiClient) (now standing, _ er
 	if err != nil || q.unwanted {
 		return standing{holds: []any{"messages", have.Attributes["ApproximateNumberOfMessages"]}}, err
 	}
-	// CreateQueue knows which texts mean the same.
+	// Let CreateQueue compare the attributes, because it knows which spellings are equivalent.
 	if _, err := q.call(ctx, c, "CreateQueue", sqsFields{"QueueName": q.name, "Attributes": q.attributes}); queue.Is(err, queue.KindExists) {
 		now.changes = q.differences("", asJSON(have.Attributes), asJSON(q.attributes))
 	} else if err != nil {
@@ -177,7 +179,7 @@ type sqsAnswer struct {
 	Message          string
 }
 
-// call makes a call of the SQS API about the queue. Errors have the kinds that resource.apply goes by.
+// call sends an SQS request for the queue. It maps SQS errors to the error kinds that resource.apply expects.
 func (q *sqsQueue) call(ctx context.Context, c apiClient, action string, in sqsFields) (out sqsAnswer, _ error) {
 	in["QueueUrl"] = q.name
 	body, _ := json.Marshal(in) // strings always encode

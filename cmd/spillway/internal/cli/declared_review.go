@@ -15,14 +15,15 @@ import (
 )
 
 const (
-	// reviewTimeout bounds how long a review delays the response to a change that has already been made.
+	// reviewTimeout limits how long a review delays the response to a change that has already been made.
 	reviewTimeout = 5 * time.Second
-	// maxUndone bounds the entries that one warning names.
+	// maxUndone limits the number of entries that one warning names.
 	maxUndone = 8
 )
 
-// reviewer returns the function that warns of manual changes which the file will undo; nil if the file declares nothing. It
-// applies the entries concerned to a throwaway copy of the data, so it reports exactly what the next start would do.
+// reviewer returns a function that warns about manual changes that the configuration file will undo, or nil if the file
+// declares nothing. The function applies the affected entries to a throwaway copy of the data, so it reports exactly
+// what the next start would do.
 func reviewer(declared []*resource, retention topics.Retention) server.Reviewer {
 	if len(declared) == 0 {
 		return nil
@@ -61,7 +62,8 @@ func reviewer(declared []*resource, retention topics.Retention) server.Reviewer 
 	}
 }
 
-// staleNameWarning covers a rename that leaves a link. The file undoes nothing then, but its entry follows the link from now on.
+// staleNameWarning returns the warning for a rename that leaves a link. The file does not undo such a rename, but its
+// entry follows the link from then on.
 func staleNameWarning(concerned []*resource, old string) string {
 	for _, r := range concerned {
 		if (r.kind == "topic" || r.kind == "queue") && r.name == old {

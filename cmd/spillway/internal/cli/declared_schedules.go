@@ -9,8 +9,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// declaredSchedule reads a schedule below a topic. Setting a schedule keeps its next occurrence unless the timing changes, so
-// a start or reload neither repeats nor skips one.
+// declaredSchedule reads a schedule of a topic. Setting a schedule keeps its next occurrence unless the timing changes,
+// so a start or reload neither repeats nor skips an occurrence.
 func declaredSchedule(topic string, e setting.Entry) (*resource, error) {
 	r := &resource{declaration: declare(e), kind: "schedule", name: topic + "/" + e.Key, topics: []string{topic}, schedule: e.Key}
 	var f scheduleFlags
@@ -28,7 +28,8 @@ func declaredSchedule(topic string, e setting.Entry) (*resource, error) {
 	}
 	config, err := f.config(given(r.flags, "cron", cron))
 	r.create = func(ctx context.Context, c apiClient) error { return errorOf(c.SetSchedule(ctx, topic, e.Key, config)) }
-	// The server normalizes a timing, so the comparison is between its responses. The message stays out of the log.
+	// The server normalizes the timing, so compare its responses. No details are reported, to keep the message out of
+	// the log.
 	r.replace = func(ctx context.Context, c apiClient) (bool, error) {
 		was, err := c.GetSchedule(ctx, topic, e.Key)
 		if err != nil {

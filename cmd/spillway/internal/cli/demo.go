@@ -23,11 +23,11 @@ import (
 // anyPort lets the system choose a free port on the loopback interface.
 const anyPort = "127.0.0.1:0"
 
-// ownServer is a server on a temporary folder.
+// ownServer is an in-process server on a temporary folder.
 type ownServer struct {
 	Server
 	dir string
-	// stop stops it and removes the folder.
+	// stop stops the server and removes the folder.
 	stop func() error
 }
 
@@ -53,16 +53,16 @@ func (a *app) demoCommand() *cobra.Command {
 		Short: "Produce and consume a burst of messages, and verify that none is lost",
 		Long: `Produce and consume a burst of messages, and verify that none is lost.
 
-It starts a server with a temporary folder. Producers upload batches of messages to the object store and
-submit references; some messages are large, some are delayed. Workers consume them; some handlers fail
-at first, and their messages are delivered again.
+The demo starts a server on a temporary folder. Producers upload batches of messages to the object store and
+submit references; some messages are large and some are delayed. Workers consume them. Some handlers fail on
+the first attempt, and their messages are delivered again.
 
-At the end the result is compared with an independent record. The exit code is 0 if no message was lost,
-duplicated or delivered early, else 1. The folder is removed.`,
+At the end, the demo compares the result with an independent record and removes the folder. The exit code is 0
+if no message was lost, duplicated or delivered early, and 1 otherwise.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			o.Duration = duration.D
 			if o.Duration <= 0 || o.Duration > time.Hour {
-				return exit.Usagef("--duration: must be above 0 and at most 1h")
+				return exit.Usagef("--duration: must be greater than 0 and at most 1h")
 			}
 			if err := cmp.Or(within("--messages", o.Messages, 1, 100_000_000), within("--producers", o.Producers, 1, 100),
 				within("--workers", o.Workers, 1, 100)); err != nil {
@@ -76,7 +76,7 @@ duplicated or delivered early, else 1. The folder is removed.`,
 	fs.IntVar(&o.Producers, "producers", o.Producers, "number of producers")
 	fs.IntVar(&o.Workers, "workers", o.Workers, "number of consumers")
 	fs.Var(&duration, "duration", "maximum time to produce")
-	notTaken(c, "endpoint", "the demo starts a server of its own")
+	notTaken(c, "endpoint", "the demo starts its own server")
 	return c
 }
 
@@ -131,7 +131,8 @@ lost %s, duplicated %s, early %s
 		units.Group(r.Lost), units.Group(r.Doubled), units.Group(r.Early), verdict)
 }
 
-// demoView shows states: a table that is drawn over itself, or a line a second.
+// demoView shows the demo's progress: on a terminal as a table that is redrawn in place, otherwise as one line per
+// second.
 type demoView struct {
 	w      io.Writer
 	redraw bool
@@ -141,7 +142,7 @@ type demoView struct {
 	rates  demoRates
 }
 
-// demoRates are smoothed, as the figures of a fifth of a second jump about.
+// demoRates are smoothed, because rates measured over a fifth of a second fluctuate too much.
 type demoRates struct{ produced, consumed, bytes float64 }
 
 func (v *demoView) show(s demo.State) {
@@ -167,7 +168,7 @@ func (v *demoView) show(s demo.State) {
 	}
 	phase, whole := "producing", uint64(max(s.Wanted, 1))
 	if !s.Producing {
-		// The time may have ended the producers before the count did.
+		// --duration may have stopped the producers before they reached --messages.
 		phase, whole = "consuming the rest", max(s.Produced, 1)
 	}
 	text := fmt.Sprintf(`            %14s %14s %14s
@@ -183,7 +184,7 @@ func (v *demoView) show(s demo.State) {
 	v.draw(text)
 }
 
-// draw writes text over what was drawn before.
+// draw overwrites the previous frame with text.
 func (v *demoView) draw(text string) {
 	var b strings.Builder
 	if v.lines > 0 {

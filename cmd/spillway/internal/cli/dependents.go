@@ -15,20 +15,23 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// maxNamed bounds the names in one warning.
+// maxNamed limits the number of names in one warning.
 const maxNamed = 20
 
-// dependents is what depends on a topic. It is read with the caller's token, so it has no names that the token may not see.
+// dependents lists what depends on a topic. It is read with the caller's token, so it contains only names that the
+// token may see.
 type dependents struct {
 	topic string
-	// triggers are the names of the subscriptions that have one. sources are the subscriptions of other topics that use the topic
-	// for their dead letters, as TOPIC/SUBSCRIPTION.
+	// triggers are the names of the subscriptions that have a trigger. sources are the subscriptions of other topics
+	// that use this one as their dead-letter topic, as TOPIC/SUBSCRIPTION.
 	schedules, subscriptions, triggers, groups, links, sources []string
-	// incomplete is the first error. It never stops a command, since even a damaged topic can be deleted.
+	// incomplete is the first error of the search. It never stops a command, because even a damaged topic must be
+	// deletable.
 	incomplete error
 }
 
-// findDependents reads the dependents of a topic for at most timeout. The search of other topics is the slowest, so it comes last.
+// findDependents reads the dependents of a topic for at most timeout. The scan of other topics is the slowest step, so
+// it comes last.
 func findDependents(ctx context.Context, c *client.Client, topic string, timeout time.Duration) *dependents {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -51,7 +54,7 @@ func (d *dependents) note(err error) {
 	}
 }
 
-// namesIn returns the names of a listing as far as it can be read, and notes its error in d.
+// namesIn returns the names of a listing's entries up to its first error, which it records in d.
 func namesIn[T any](d *dependents, all iter.Seq2[T, error], name func(T) string) (names []string) {
 	for entry, err := range all {
 		if d.note(err); err != nil {
@@ -62,13 +65,13 @@ func namesIn[T any](d *dependents, all iter.Seq2[T, error], name func(T) string)
 	return names
 }
 
-// consequence is what happens to some dependents. The text is followed by their names.
+// consequence describes what happens to some dependents. It is printed as the text followed by the names.
 type consequence struct {
 	names []string
 	text  string
 }
 
-// describe returns a line for each consequence that concerns any dependent.
+// describe returns a line for each consequence that affects at least one dependent.
 func (d *dependents) describe(all ...consequence) (lines []string) {
 	for _, c := range all {
 		if len(c.names) > 0 {
@@ -81,7 +84,7 @@ func (d *dependents) describe(all ...consequence) (lines []string) {
 	return lines
 }
 
-// abridged joins the first entries of a list and counts the others.
+// abridged joins the first limit entries of a list and appends the number of remaining ones.
 func abridged(list []string, limit int, separator string) string {
 	if len(list) <= limit {
 		return strings.Join(list, separator)
@@ -99,7 +102,7 @@ func (d *dependents) afterSeal() []string {
 		consequence{d.schedules, "these schedules have ended"},
 		consequence{d.triggers, "the triggers of these subscriptions end when they have delivered the remaining messages"},
 		consequence{except(d.subscriptions, d.triggers), "these subscriptions end when their remaining messages are consumed"},
-		consequence{d.links, "these links still lead to it, so their producers are refused"},
+		consequence{d.links, "these links still lead to it, so their producers are rejected"},
 		consequence{d.sources, deadLettersStuck + newDeadLetterTopic},
 	)
 }
@@ -121,8 +124,8 @@ func (d *dependents) afterDelete() []string {
 	)
 }
 
-// afterSwitch describes what stays behind when a link is pointed from the topic to another one. Schedules that both topics
-// have are named too, because both produce their messages until one is removed.
+// afterSwitch describes what stays behind when a link is switched from the topic to another one. It also names
+// schedules that both topics have, because both produce messages until one is removed.
 func (d *dependents) afterSwitch(ctx context.Context, c *client.Client, to string) []string {
 	schedules := namesIn(d, c.ListSchedules(ctx, to), func(s *client.Schedule) string { return s.Name })
 	subscriptions := namesIn(d, c.ListSubscriptions(ctx, to), func(s *client.Subscription) string { return s.Name })
@@ -140,7 +143,7 @@ func (d *dependents) afterSwitch(ctx context.Context, c *client.Client, to strin
 	)...)
 }
 
-// leftBehind describes what does not move with a link that was pointed from one topic to another.
+// leftBehind describes what does not move with a link that was switched from one topic to another.
 func (s *connection) leftBehind(ctx context.Context, from, to string) []string {
 	if from == record.HiddenName {
 		return []string{"it led to a topic outside the token's prefixes, which keeps its subscriptions, triggers and schedules"}
@@ -153,7 +156,7 @@ func except(names, others []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(others, name) })
 }
 
-// dependents leaves most of the command's timeout for the change itself.
+// dependents calls findDependents with a quarter of --timeout, to leave most of it for the change itself.
 func (s *connection) dependents(ctx context.Context, topic string) *dependents {
 	return findDependents(ctx, s.client, topic, s.timeout/4)
 }
@@ -164,7 +167,7 @@ func (a *app) sayAll(lines []string) {
 	}
 }
 
-// deadLetterRows explains in a subscription's status why failed messages are stuck.
+// deadLetterRows returns the status row that explains why a subscription's failed messages are stuck, if they are.
 func deadLetterRows(sub *client.Subscription) [][2]any {
 	if sub.Status.DeadLetterBlocked == "" {
 		return nil
@@ -186,7 +189,7 @@ func deadLetterRows(sub *client.Subscription) [][2]any {
 	return [][2]any{{"dead letters stuck", fmt.Sprintf("the dead-letter topic is %s, so %s; to fix it: %s", sub.Status.DeadLetterBlocked, effect, remedy)}}
 }
 
-// deadLetterCell is the dead-letter topic in a list of subscriptions, marked if it accepts no messages.
+// deadLetterCell returns the dead-letter topic for a list of subscriptions, marked if it does not accept messages.
 func deadLetterCell(sub *client.Subscription) string {
 	name := optional(sub.Config.DeadLetterTopic)
 	if sub.Status != nil && sub.Status.DeadLetterBlocked != "" {

@@ -20,10 +20,10 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
-// releaseFile is what `make release` writes, and what is deployed if nothing else is named.
+// releaseFile is the archive that `make release` writes, and the default release to deploy.
 const releaseFile = "spillway-aws.zip"
 
-// stackFlags say which stack is meant.
+// stackFlags identify a CloudFormation stack.
 type stackFlags struct{ name, region string }
 
 func (f *stackFlags) register(c *cobra.Command) {
@@ -38,18 +38,19 @@ func (a *app) deployCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "deploy [RELEASE]",
 		Short: "Deploy a release to AWS, or update a deployment",
-		Long: `Deploy a release to AWS as a CloudFormation stack, or update the stack if there is one. Needs AWS credentials only.
+		Long: `Deploy a release to AWS as a CloudFormation stack, or update the stack if it exists. You need only AWS
+credentials.
 
-RELEASE is spillway-aws.zip, or the folder that it was unpacked to. By default it is taken from the current
-folder, or from the folder of this program. Its archives go to a private bucket of the region,
+RELEASE is spillway-aws.zip, or the folder it was unpacked to. By default the file is looked up in the current
+folder, and then next to this program. Its archives are uploaded to a private bucket in the region,
 spillway-releases-ACCOUNT-REGION, which is created if necessary.
 
-Settings that are not given stay as they are; an empty value restores the default. docs/guides/aws.md describes them:
+Omitted settings keep their values, and an empty value restores the default. docs/guides/aws.md describes them:
 arch, logLevel, defaultRetention, rateLimit, burstLimit, sqsRateLimit, sqsBurstLimit, oldestMessageAge, alarmTopic,
 auth, jwtIssuer, jwtAudience, sqsKeys, bucket, table.
 
-The messages are safe: a change that would put another bucket or table behind the API is refused unless
---replace-store names the table in use. To go back to an earlier release, deploy it.`,
+To protect your messages, a change that would switch the API to another bucket or table is rejected unless
+--replace-store names the table in use. To roll back, deploy the earlier release.`,
 		Example: `  spillway deploy --dry-run
   spillway deploy --set logLevel=warn --set alarmTopic=arn:aws:sns:eu-west-1:111122223333:ops
   spillway deploy --set auth=jwt --set jwtIssuer=https://issuer.example --set jwtAudience=spillway
@@ -65,9 +66,9 @@ The messages are safe: a change that would put another bucket or table behind th
 	at.register(c)
 	fs := c.Flags()
 	fs.StringArrayVar(&set, "set", nil, "a setting, as `name=value`; may be repeated")
-	fs.BoolVar(&o.DryRun, "dry-run", false, "print what would change; only uploads the release")
-	fs.StringVar(&o.ReplaceStore, "replace-store", "", "let this `table` and its bucket go out of use")
-	fs.StringVar(&o.CodeBucket, "code-bucket", "", "`bucket` for releases, instead of the account's own")
+	fs.BoolVar(&o.DryRun, "dry-run", false, "upload the release and print what would change, without changing the stack")
+	fs.StringVar(&o.ReplaceStore, "replace-store", "", "confirm that the deployment may stop using this `table` and its bucket")
+	fs.StringVar(&o.CodeBucket, "code-bucket", "", "`bucket` to upload the release to, instead of spillway-releases-ACCOUNT-REGION")
 	return c
 }
 
@@ -76,8 +77,9 @@ func (a *app) undeployCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "undeploy",
 		Short: "Remove a deployment from AWS, and keep its messages",
-		Long: `Remove the CloudFormation stack of a deployment: its API, functions and alarms. The bucket and the table with the
-messages are kept, and the command prints how to use them again. The API gets another URL then.`,
+		Long: `Remove the CloudFormation stack of a deployment: its API, functions and alarms. The bucket and the table
+that hold the messages are kept, and the command prints how to deploy with them again. A new deployment has a
+different API URL.`,
 		Example: `  spillway undeploy --stack Spillway`,
 		RunE:    func(c *cobra.Command, _ []string) error { return a.undeploy(c.Context(), at) },
 	}
@@ -95,7 +97,7 @@ func (a *app) deployer(ctx context.Context, region string) (*deploy.Deployer, co
 		return nil, c, err
 	}
 	if cfg.Region == "" {
-		return nil, c, exit.Usagef("no AWS region: give --region, set AWS_REGION, or a region in the profile")
+		return nil, c, exit.Usagef("no AWS region: use --region, set AWS_REGION, or set a region in your AWS profile")
 	}
 	if h, ok := cfg.HTTPClient.(*awshttp.BuildableClient); ok {
 		cfg.HTTPClient = h.WithTimeout(c.timeout)
@@ -122,7 +124,7 @@ func (a *app) deploy(ctx context.Context, at stackFlags, path string, o deploy.O
 	return c.answer(a.Stdout, done, func() string { return deployedText(done, o.DryRun) })
 }
 
-// openRelease opens the release that is named, or the one in the current folder or beside the program.
+// openRelease opens the release at path. If path is empty, it looks in the current folder and next to the program.
 func openRelease(path string) (*deploy.Release, error) {
 	if path != "" {
 		return deploy.Open(path)
@@ -136,10 +138,10 @@ func openRelease(path string) (*deploy.Release, error) {
 			return r, err
 		}
 	}
-	return nil, exit.Usagef("there is no %s here or beside this program: download it with the release, or name it", releaseFile)
+	return nil, exit.Usagef("%s not found in the current folder or next to this program: download it with the release, or specify its path", releaseFile)
 }
 
-// deployedText says what changed, or would, and what to do next.
+// deployedText describes the result of a deployment and the next steps, or the plan of a dry run.
 func deployedText(done *deploy.Outcome, dryRun bool) string {
 	if dryRun {
 		return plannedText(done.Changes)
@@ -155,7 +157,8 @@ func deployedText(done *deploy.Outcome, dryRun bool) string {
 	return out.String() + fmt.Sprintf("\nNext:\n  export SPILLWAY_ENDPOINT=%s\n  spillway topic create orders%s\n", strings.TrimSuffix(done.Outputs["ApiUrl"], "/"), access)
 }
 
-// plannedText counts changes by type: an update touches most of some eighty resources. JSON has them all.
+// plannedText counts changes by resource type, because an update touches most of about eighty resources. The JSON
+// output lists every change.
 func plannedText(changes []deploy.Change) string {
 	if len(changes) == 0 {
 		return "no resource would change\n"
@@ -183,7 +186,7 @@ func (a *app) undeploy(ctx context.Context, at stackFlags) error {
 	return c.answer(a.Stdout, done, func() string { return removedText(done) })
 }
 
-// removedText says how to use the messages again.
+// removedText describes a removed stack, and how to deploy again with its messages.
 func removedText(done *deploy.Outcome) string {
 	table, bucket := done.Settings["table"], done.Settings["bucket"]
 	if table == "" {

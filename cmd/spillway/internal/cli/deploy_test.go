@@ -7,7 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
 )
 
-// TestDeployed: the answer ends with what to type next, and a plan is counted by type.
+// TestDeployed verifies that the output ends with the next commands to run, and that a plan is counted by type.
 func TestDeployed(t *testing.T) {
 	t.Parallel()
 	done := &deploy.Outcome{
@@ -31,12 +31,12 @@ Modify  2      AWS::Lambda::Function     -
 	}
 }
 
-// TestRemovedText: the command that is printed takes all settings that the stack had.
+// TestRemovedText verifies that the printed command includes all settings of the removed stack.
 func TestRemovedText(t *testing.T) {
 	done := &deploy.Outcome{Stack: "S", Settings: map[string]string{"table": "t", "bucket": "b"}}
 	for byMake, want := range map[bool]string{false: "\n  spillway deploy --stack S --set bucket=b --set table=t\n", true: "\n  make deploy CONTEXT='-c bucket=b -c stack=S -c table=t'\n"} {
 		if done.ByMake = byMake; !strings.HasSuffix(removedText(done), want) {
-			t.Errorf("%q, want %q", removedText(done), want)
+			t.Errorf("got %q, want %q", removedText(done), want)
 		}
 	}
 }

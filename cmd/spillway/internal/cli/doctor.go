@@ -18,7 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client/sigv4"
 )
 
-// defaultStack is the stack's name that `make deploy` gives.
+// defaultStack is the stack name that `make deploy` uses.
 const defaultStack = "Spillway"
 
 func (a *app) doctorCommand() *cobra.Command {
@@ -26,13 +26,13 @@ func (a *app) doctorCommand() *cobra.Command {
 	var region string
 	c := &cobra.Command{
 		Use:   "doctor",
-		Short: "Check a deployment on AWS and say what to fix",
+		Short: "Check a deployment on AWS and suggest fixes",
 		Long: `Check a deployment on AWS: credentials, clock, API and its version, table, bucket, functions, schedules,
 alarms and permissions. Nothing is changed.
 
-Names are read from the outputs of the stack; --table, --bucket and --endpoint override them. Each check is
-ok, warn, fail, or unknown if you lack the permission to look, and says how to fix it. The exit code is 1
-if a check fails.`,
+Resource names are read from the stack's outputs; --table, --bucket and --endpoint override them. Each check
+reports ok, warn, fail, or unknown if you lack the permission for it, and suggests a fix for any problem.
+The exit code is 1 if a check fails.`,
 		Example: `  spillway doctor
   spillway doctor --stack Spillway --output json
   spillway doctor --table TABLE --bucket BUCKET --endpoint https://ID.execute-api.REGION.amazonaws.com`,
@@ -52,7 +52,7 @@ if a check fails.`,
 	return c
 }
 
-// diagnosis is the JSON form of `spillway doctor`.
+// diagnosis is the JSON output of `spillway doctor`.
 type diagnosis struct {
 	Region   string           `json:"region"`
 	Stack    string           `json:"stack,omitempty"`
@@ -82,7 +82,7 @@ func (a *app) doctor(ctx context.Context, p survey.Place, region string) error {
 		return err
 	}
 	if cfg.Region == "" {
-		return exit.Usagef("no AWS region: give --region, set AWS_REGION, or a region in the profile")
+		return exit.Usagef("no AWS region: use --region, set AWS_REGION, or set a region in your AWS profile")
 	}
 	p.Emulated, p.PathStyle = emulator(cfg.BaseEndpoint)
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
@@ -111,13 +111,13 @@ func (a *app) doctor(ctx context.Context, p survey.Place, region string) error {
 	return err
 }
 
-// givenEndpoint reports whether an endpoint was named, by flag or environment.
+// givenEndpoint reports whether --endpoint or SPILLWAY_ENDPOINT is set.
 func (a *app) givenEndpoint() bool {
 	v, ok := a.LookupEnv(envEndpoint)
 	return a.globals.endpoint != "" || ok && v != ""
 }
 
-// emulator reports whether AWS is an emulator, and whether its address has no subdomains for buckets.
+// emulator reports whether the AWS endpoint is overridden, and whether its host needs path-style bucket addressing.
 func emulator(base *string) (emulated, pathStyle bool) {
 	if base == nil {
 		return false, false
@@ -130,7 +130,7 @@ func emulator(base *string) (emulated, pathStyle bool) {
 	return true, ip == nil || u.Hostname() == "localhost"
 }
 
-// text has a line for each finding, what to do below it, and the sums.
+// text formats the findings, each followed by its fix, and the totals.
 func (d *diagnosis) text() string {
 	var b strings.Builder
 	for i := range d.Findings {
@@ -140,7 +140,7 @@ func (d *diagnosis) text() string {
 			subject = f.Subject + ": "
 		}
 		fmt.Fprintf(&b, "%-7s  %-22s  %s\n", f.Status, f.Check, printable(subject+f.Message))
-		// What many lines have in common is said once, below the last.
+		// Consecutive findings with the same fix print it once, after the last of them.
 		more := i+1 < len(d.Findings) && d.Findings[i+1].Status == f.Status && d.Findings[i+1].Fix == f.Fix
 		if f.Fix != "" && !more {
 			fmt.Fprintf(&b, "%-7s  %-22s  fix: %s\n", "", "", printable(f.Fix))

@@ -13,7 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// followEvery is how often events --follow asks.
+// followEvery is the polling interval of events --follow.
 const followEvery = 2 * time.Second
 
 func (a *app) eventsCommand() *cobra.Command {
@@ -22,7 +22,7 @@ func (a *app) eventsCommand() *cobra.Command {
 	limit := 20
 	c := &cobra.Command{
 		Use:     "events",
-		Short:   "Show splits, merges and hot segments, the newest last",
+		Short:   "Show splits, merges and hot segments, oldest first",
 		Example: "  spillway events --topic orders --follow",
 		RunE: func(c *cobra.Command, _ []string) error {
 			if err := within("--limit", limit, 1, queue.MaxPageSize); err != nil {
@@ -37,7 +37,7 @@ func (a *app) eventsCommand() *cobra.Command {
 		},
 	}
 	fs := c.Flags()
-	fs.StringVar(&topic, "topic", "", "only events of this `topic`")
+	fs.StringVar(&topic, "topic", "", "show only events of this `topic`")
 	fs.IntVar(&limit, "limit", limit, "maximum number of past events to show")
 	fs.BoolVar(&follow, "follow", false, "keep printing new events until interrupted")
 	_ = c.RegisterFlagCompletionFunc("topic", func(c *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
@@ -68,7 +68,7 @@ func (a *app) showEvents(ctx context.Context, s *connection, topic string, limit
 		if !follow {
 			return nil
 		}
-		// Enough that none is missed: leaders of all topics make a few a second at most.
+		// A full page misses nothing: all topics together have at most a few events per second.
 		first, limit = false, queue.MaxPageSize
 		select {
 		case <-ctx.Done():
@@ -78,15 +78,15 @@ func (a *app) showEvents(ctx context.Context, s *connection, topic string, limit
 	}
 }
 
-// seenEvents tells events that were shown from new ones. Processes whose clocks differ put events out of
-// order, so that the newest one alone does not tell.
+// seenEvents remembers which events were printed. The newest timestamp alone is not enough, because processes with
+// different clocks record events out of order.
 type seenEvents struct {
 	at map[string]queue.Millis
-	// floor is the time up to which everything counts as shown.
+	// floor is the time before which all events count as printed.
 	floor queue.Millis
 }
 
-// fresh gives the events of a page, the newest first, that were not shown yet, the oldest first.
+// fresh returns the events of page that were not printed yet, oldest first. page is ordered newest first.
 func (s *seenEvents) fresh(page []client.Event) []client.Event {
 	var out []client.Event
 	begun := len(s.at) > 0 || s.floor > 0
@@ -100,7 +100,7 @@ func (s *seenEvents) fresh(page []client.Event) []client.Event {
 	}
 	if len(page) > 0 {
 		s.floor = max(s.floor, page[0].At.Millis().Add(-queue.ClockSlack))
-		if !begun { // what is older than the first page was not to be shown
+		if !begun { // events older than the first page are beyond --limit
 			s.floor = max(s.floor, page[len(page)-1].At.Millis())
 		}
 	}
@@ -113,7 +113,7 @@ func (s *seenEvents) fresh(page []client.Event) []client.Event {
 	return out
 }
 
-// printEvents writes events, JSON as one object a line.
+// printEvents prints events as table rows, or as one JSON object per line.
 func (s *connection) printEvents(list []client.Event, first bool) error {
 	const layout = "%-24s  %-20s  %-6s  %s\n"
 	if first && !s.json {
@@ -136,7 +136,7 @@ func (s *connection) printEvents(list []client.Event, first bool) error {
 	return nil
 }
 
-// eventText says in a line what happened and why.
+// eventText returns a one-line description of an event and its reason.
 func eventText(e *client.Event) string {
 	ranges := make([]string, len(e.Ranges))
 	for i, r := range e.Ranges {

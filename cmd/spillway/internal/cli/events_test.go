@@ -10,8 +10,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestSeenEvents follows a listing into which processes whose clocks differ put events: each is shown once,
-// also one that comes late, and none that is older than what was shown first.
+// TestSeenEvents follows a listing that processes with different clocks write to. Each event must be shown once, even
+// if it arrives late, and no event older than the first page may be shown.
 func TestSeenEvents(t *testing.T) {
 	const minute = queue.Millis(60_000)
 	page := func(minutes ...float64) (out []client.Event) {
@@ -38,7 +38,7 @@ func TestSeenEvents(t *testing.T) {
 			got = append(got, e.ID)
 		}
 		if !slices.Equal(got, c.want) {
-			t.Errorf("page %d: %v, want %v", i, got, c.want)
+			t.Errorf("page %d: got %v, want %v", i, got, c.want)
 		}
 	}
 	if len(s.at) > 2 {

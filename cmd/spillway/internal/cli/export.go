@@ -36,19 +36,19 @@ func (a *app) exportCommand() *cobra.Command {
 		Short: "Copy the messages of a topic to a file, S3 or standard output",
 		Long: `Copy the messages of a topic to a file, S3 or standard output, without claiming them.
 
-The output has each message once that was in the topic when the command started, in order within each key.
-That includes messages that were redriven to one subscription. The ending of the name says how they are written:
+The output contains each message that was in the topic when the command started, once and in order within each
+key. This includes messages that were redriven to one subscription. The file extension selects the format:
   .jsonl    one JSON object per line, as consume and peek print with --output json
   .csv      one row per message, for spreadsheets
   .parquet  one row per message, for DuckDB, Spark and others; without dedup_id
-With .gz or .zst behind it, a text is compressed. spillway import reads all of them.
+Append .gz or .zst to compress a text format. "spillway import" reads all of these.
 
-An export that was interrupted continues when the same command runs again. Until it is complete, a file is
-called NAME.partial, and how far it is stands in NAME.partial.json.
+To resume an interrupted export, run the same command again. Until the export is complete, the file is named
+NAME.partial and its progress is saved in NAME.partial.json.
 
-Messages that cannot be read, delayed messages that are not visible yet, and messages that a purge, a truncation or
-retention removes before they are copied are reported and left out, and the exit code is 6.
-spillway delayed list --output json prints delayed messages in a form that import reads.`,
+These messages are reported and omitted, and the exit code is then 6: unreadable messages, delayed messages that
+are not visible yet, and messages that a purge, a truncation or retention removes before they are copied.
+"spillway delayed list --output json" prints delayed messages in a format that import reads.`,
 		Example: `  spillway export orders -o orders.jsonl.zst
   spillway export orders --from yesterday --to today -o orders.csv
   spillway export orders -o s3://backups/orders.jsonl.gz
@@ -56,14 +56,14 @@ spillway delayed list --output json prints delayed messages in a form that impor
 		RunE: func(c *cobra.Command, words []string) error { return a.export(c.Context(), words[0], f) },
 	}
 	fs := c.Flags()
-	fs.StringVar(&f.from, "from", f.from, "start with messages that became visible at that `time`, or that long ago, or with that message ID")
-	fs.StringVar(&f.to, "to", "", "stop before that `time` or message ID (default: the messages there are now)")
+	fs.StringVar(&f.from, "from", f.from, "start at this `time` (when messages became visible), this long ago, or at this message ID")
+	fs.StringVar(&f.to, "to", "", "stop before this `time` or message ID (default: the current end of the topic)")
 	fs.StringVarP(&f.output, "output", "o", f.output, "`file` or s3://BUCKET/KEY to write; - for standard output")
-	fs.StringVar(&f.format, "format", "", "`format` of the output: jsonl, csv or parquet (default: by the ending of its name)")
+	fs.StringVar(&f.format, "format", "", "`format` of the output: jsonl, csv or parquet (default: from the file extension)")
 	fs.BoolVar(&f.overwrite, "overwrite", false, "replace the output if it exists")
-	fs.BoolVar(&f.restart, "restart", false, "begin anew instead of continuing an export that was interrupted")
+	fs.BoolVar(&f.restart, "restart", false, "start over instead of resuming an interrupted export")
 	fs.BoolVar(&f.failFast, "fail-fast", false, "stop at the first message that cannot be read")
-	fs.BoolVar(&f.skipDelayed, "skip-delayed", false, "exit with 0 even if delayed messages are left out")
+	fs.BoolVar(&f.skipDelayed, "skip-delayed", false, "exit with 0 even if delayed messages are omitted")
 	f.register(c)
 	return c
 }
@@ -100,7 +100,7 @@ func (a *app) export(ctx context.Context, topic string, f exportFlags) error {
 		var end func()
 		ctx, end = a.whileRead(ctx)
 		defer end()
-		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // as for consume
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // see consume
 		e.Target = &transfer.Stream{W: a.Stdout}
 	} else if e.Target, err = a.target(ctx, f); err != nil {
 		return err
@@ -115,7 +115,8 @@ func (a *app) export(ctx context.Context, topic string, f exportFlags) error {
 	}
 	e.TopicID, e.Delayed = t.ID, t.Messages.Delayed
 	e.HasRetentionAge = t.Config.Retention != nil && t.Config.Retention.Age != nil && *t.Config.Retention.Age > 0
-	// The id tells a topic from one of the same name that was deleted.
+	// The ID distinguishes the topic from a deleted one of the same name. This text is saved with the export's progress
+	// and compared when it resumes, so it must not change.
 	e.Command = fmt.Sprintf("export %s --from %s --to %s --format %s (topic %s)", topic, shellQuote(f.from), shellQuote(f.to), e.Form, t.ID)
 	if f.restart {
 		if err := e.Persist(ctx, func() error { return e.Target.Restart(ctx) }); err != nil {
@@ -126,7 +127,7 @@ func (a *app) export(ctx context.Context, topic string, f exportFlags) error {
 		return err
 	}
 	if !e.Continues.IsZero() {
-		_, _ = fmt.Fprintf(a.Stderr, "spillway: continuing the export that began %s; newer messages are not in it (--restart begins anew)\n", distance(time.Since(e.Continues)))
+		_, _ = fmt.Fprintf(a.Stderr, "spillway: continuing the export that began %s; newer messages are not in it (--restart starts over)\n", distance(time.Since(e.Continues)))
 	}
 	c, err := a.runExport(ctx, e, f)
 	if err != nil {
@@ -135,7 +136,7 @@ func (a *app) export(ctx context.Context, topic string, f exportFlags) error {
 	return a.reportOmitted(t, c, f)
 }
 
-// bound reads an end of a range.
+// bound parses --from or --to.
 func (a *app) bound(flag, text string) (b transfer.Bound, err error) {
 	if text == "" {
 		return b, nil
@@ -149,12 +150,12 @@ func (a *app) bound(flag, text string) (b transfer.Bound, err error) {
 	}
 	b.Time = p.Time.Millis().Time()
 	if flag == "--to" && b.Time.After(time.Now()) {
-		_, _ = fmt.Fprintln(a.Stderr, "spillway: --to has not passed yet: what comes before it from now on is not in the export")
+		_, _ = fmt.Fprintln(a.Stderr, "spillway: --to is in the future: messages produced between now and then are not in the export")
 	}
 	return b, err
 }
 
-// target is the output that is named.
+// target returns the destination that --output names.
 func (a *app) target(ctx context.Context, f exportFlags) (transfer.Target, error) {
 	if strings.HasPrefix(f.output, s3Scheme) {
 		o, err := a.object(ctx, f.output)
@@ -167,12 +168,12 @@ func (a *app) target(ctx context.Context, f exportFlags) (transfer.Target, error
 	}
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() && !info.IsDir() { // such as /dev/null
 		out, err := os.OpenFile(path, os.O_WRONLY, 0)
-		return &transfer.Stream{W: out}, err // closed with the process
+		return &transfer.Stream{W: out}, err // closed when the process exits
 	}
 	return &transfer.File{Path: path, Overwrite: f.overwrite}, nil
 }
 
-// object is the one in S3 that is named, with the credentials and the region that AWS programs usually take.
+// object returns the S3 object at url, with credentials and region from the default AWS configuration.
 func (a *app) object(ctx context.Context, url string) (transfer.Object, error) {
 	o, err := transfer.ParseURL(url)
 	if err != nil {
@@ -183,19 +184,19 @@ func (a *app) object(ctx context.Context, url string) (transfer.Object, error) {
 		return o, err
 	}
 	if cfg.Region == "" {
-		return o, exit.Usagef("no AWS region: set AWS_REGION, or a region in the profile")
+		return o, exit.Usagef("no AWS region: set AWS_REGION, or set a region in your AWS profile")
 	}
 	_, pathStyle := emulator(cfg.BaseEndpoint)
 	o.S3 = s3.NewFromConfig(cfg, func(so *s3.Options) {
 		so.UsePathStyle = pathStyle
-		// The parts have checksums of their own.
+		// The export computes the checksums of its parts itself.
 		so.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 		so.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 	})
 	return o, nil
 }
 
-// runExport runs an export and says what has become of it.
+// runExport runs the export with a progress bar, and prints its summary.
 func (a *app) runExport(ctx context.Context, e *transfer.Export, f exportFlags) (transfer.Counts, error) {
 	began := time.Now()
 	var bar *progress
@@ -230,8 +231,8 @@ func (a *app) runExport(ctx context.Context, e *transfer.Export, f exportFlags) 
 	return c, err
 }
 
-// reportOmitted says what an import of the output will not restore. The error counts the messages that are missing although
-// they may still be consumed, or could be when the export began.
+// reportOmitted reports what an import of the output will not restore. The returned error counts the messages that are
+// missing although they can still be consumed, or could when the export began.
 func (a *app) reportOmitted(t *client.Topic, c transfer.Counts, f exportFlags) error {
 	if c.Redriven > 0 {
 		a.say("the export has %s redriven to one subscription; after an import, every subscription gets them", countOf(c.Redriven))

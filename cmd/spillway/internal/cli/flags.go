@@ -10,22 +10,23 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 )
 
-// onlyWith makes a command warn of flags that have no effect without another one.
+// onlyWith makes c warn when one of flags is set without the flag other, because it then has no effect.
 func onlyWith(c *cobra.Command, other string, flags ...string) {
 	warn(c, flags, func(fs *pflag.FlagSet) bool { return !fs.Changed(other) }, "without --"+other)
 }
 
-// notWith makes a command warn of flags that have no effect together with another one.
+// notWith makes c warn when one of flags is set together with the flag other, because it then has no effect.
 func notWith(c *cobra.Command, other string, flags ...string) {
 	warn(c, flags, func(fs *pflag.FlagSet) bool { return fs.Changed(other) }, "with --"+other)
 }
 
-// notTaken makes a command warn of a global flag that has no effect on it.
+// notTaken makes c warn when a global flag is set that has no effect on it.
 func notTaken(c *cobra.Command, flag, why string) {
 	warn(c, []string{flag}, func(*pflag.FlagSet) bool { return true }, "here: "+why)
 }
 
-// warn only warns, as there are scripts with such flags.
+// warn makes c print a warning for each of flags that is set while idle reports true. It is not an error, because
+// existing scripts pass such flags.
 func warn(c *cobra.Command, flags []string, idle func(*pflag.FlagSet) bool, when string) {
 	before := c.PreRun
 	c.PreRun = func(c *cobra.Command, words []string) {
@@ -41,13 +42,13 @@ func warn(c *cobra.Command, flags []string, idle func(*pflag.FlagSet) bool, when
 }
 
 func flagError(c *cobra.Command, err error) error {
-	if words := c.Flags().Args(); len(words) > 0 && c.HasSubCommands() && c.Use == c.Name() { // the flag is that of a command that is not here
+	if words := c.Flags().Args(); len(words) > 0 && c.HasSubCommands() && c.Use == c.Name() { // the flag belongs to an unknown subcommand
 		return unknownCommand(c, words[0])
 	}
 	return &exit.UsageError{Err: setting.Plain(err), Command: c.CommandPath()}
 }
 
-// changesOnly marks commands that leave omitted settings unchanged.
+// changesOnly is the annotation of commands that leave omitted settings unchanged.
 const changesOnly = "leaves omitted settings unchanged"
 
 var defaultNote = regexp.MustCompile(` \(default [^()]*\)`)
@@ -64,7 +65,7 @@ func showDefaults(root *cobra.Command) {
 			if !none && f.DefValue != "" && f.DefValue != "[]" {
 				return
 			}
-			// What pflag takes for no default depends on the type.
+			// pflag omits a default that is the zero value of the flag's type.
 			switch f.Value.Type() {
 			case "int", "int64", "uint64", "float64":
 				f.DefValue = "0"
@@ -79,7 +80,7 @@ func showDefaults(root *cobra.Command) {
 	})
 }
 
-// checkHelp makes `help` refuse an unknown command, instead of showing the help of its parent.
+// checkHelp makes `help` reject an unknown command, instead of showing the help of its parent.
 func checkHelp(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	help, _, _ := root.Find([]string{"help"})

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// commands gives a command and all below it.
+// commands returns c and all of its descendants.
 func commands(c *cobra.Command) []*cobra.Command {
 	all := []*cobra.Command{c}
 	for _, sub := range c.Commands() {
@@ -20,14 +20,14 @@ func commands(c *cobra.Command) []*cobra.Command {
 	return all
 }
 
-// TestFlagErrors gives every flag a value that it cannot have.
+// TestFlagErrors passes invalid values to every flag and checks the error message.
 func TestFlagErrors(t *testing.T) {
 	for _, c := range commands((&app{}).root()) {
 		c.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			for _, value := range []string{"?", "99999999999999999999999"} {
 				parse := c.ParseFlags([]string{"--" + f.Name + "=" + value})
 				if parse == nil {
-					continue // a text
+					continue // a string flag accepts any value
 				}
 				err := flagError(c, parse).Error()
 				if !strings.HasPrefix(err, "--"+f.Name+`: "`+value+`" is `) || strings.Contains(err, "strconv") {
@@ -38,10 +38,10 @@ func TestFlagErrors(t *testing.T) {
 	}
 }
 
-// TestHelp reads every help text: defaults are there, flags exist, and examples can be typed.
+// TestHelp verifies that no help text has an empty default or an unknown flag, and that all examples parse.
 func TestHelp(t *testing.T) {
 	root := (&app{}).root()
-	flags := map[string]bool{"--help": true, "--id": true} // of the command that an example runs
+	flags := map[string]bool{"--help": true, "--id": true} // --id belongs to the program in an --exec example
 	for _, c := range commands(root) {
 		c.LocalFlags().VisitAll(func(f *pflag.Flag) { flags["--"+f.Name] = true })
 	}
@@ -56,7 +56,7 @@ func TestHelp(t *testing.T) {
 			t.Errorf("%s: %q in\n%s", c.CommandPath(), found, help)
 		}
 		if c.Name() == "update" && strings.Contains(help, "(default") {
-			t.Errorf("%s changes only what is given, and names defaults:\n%s", c.CommandPath(), help)
+			t.Errorf("%s leaves omitted settings unchanged, but its help shows defaults:\n%s", c.CommandPath(), help)
 		}
 		for _, flag := range regexp.MustCompile(`--[a-z][a-z-]*`).FindAllString(help, -1) {
 			if !flags[flag] {
@@ -69,7 +69,7 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-// typeExample has a shell cut a line into words, and the program take them.
+// typeExample splits an example into arguments with a real shell, and verifies that the program accepts them.
 func typeExample(t *testing.T, root *cobra.Command, example string) {
 	t.Helper()
 	const script = `jq() { cat; }; zstd() { :; }; spillway() { printf '%s\n' "$@" . >&3; }; exec 3>&1 >/dev/null; `

@@ -25,7 +25,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// CheckFunc checks storage that no server has to be asked for: what o.Dir or o.AWS names. say tells a person something beforehand.
+// CheckFunc checks the storage that o.Dir or o.AWS names directly, without a server. It calls say with notices for the
+// user before the check starts.
 type CheckFunc func(ctx context.Context, o ServerOptions, how fsck.Options, say func(string), sink fsck.Sink) (*fsck.Summary, error)
 
 type fsckFlags struct {
@@ -41,17 +42,17 @@ func (a *app) fsckCommand() *cobra.Command {
 	var f fsckFlags
 	c := &cobra.Command{
 		Use:   "fsck",
-		Short: "Check that all stored data fits together, and repair it",
-		Long: `Read all records and list all objects, and report what is missing, corrupt, unreferenced (it only takes
-room) or inconsistent, with the messages concerned and what to do. Nothing is changed without --repair.
+		Short: "Check the consistency of all stored data, and optionally repair it",
+		Long: `Read all records, list all objects, and report data that is missing, corrupt, inconsistent or unreferenced
+(which only wastes space). Each finding names the affected messages and a fix. Nothing is changed without --repair.
 
-A data folder that a server uses is checked by that server: --endpoint says where it is. With --aws the table and the bucket
-are read directly, within --read-units a second, while the deployment goes on working.
+If a server is using the data folder, that server runs the check; specify it with --endpoint. With --aws, the table
+and the bucket are read directly, at up to --read-units per second, while the deployment keeps running.
 
---repair does what cannot lose a message: it removes leftovers an hour or more later, names topics that have lost their
-name, and counts again. As long as records are missing or corrupt nothing is removed.
+--repair makes only changes that cannot lose a message: it removes leftovers (an hour or more later), gives a name
+to topics that have lost theirs, and recomputes counts. It removes nothing while records are missing or corrupt.
 
-The exit code is 0 if nothing is wrong, 6 if only room is lost, and 1 if messages are concerned.`,
+The exit code is 0 if nothing is wrong, 6 if only space is wasted, and 1 if messages are affected.`,
 		Example: `  spillway fsck
   spillway fsck --data /var/lib/spillway --bodies
   spillway fsck --aws --table NAME --bucket NAME --output json`,
@@ -61,21 +62,21 @@ The exit code is 0 if nothing is wrong, 6 if only room is lost, and 1 if message
 		},
 	}
 	fs := c.Flags()
-	fs.StringVar(&f.place.data, "data", "./spillway-data", "`folder` with the data (or "+envData+")")
-	fs.BoolVar(&f.how.Data, "bodies", false, "also read all message bodies and compare them with their checksums")
+	fs.StringVar(&f.place.data, "data", "./spillway-data", "data `folder` (or "+envData+")")
+	fs.BoolVar(&f.how.Data, "bodies", false, "also read all message bodies and verify their checksums")
 	fs.BoolVar(&f.how.Repair, "repair", false, "repair what can be repaired without losing a message")
 	fs.BoolVar(&f.place.aws, "aws", false, "check a DynamoDB table and an S3 bucket instead of a folder")
 	fs.StringVar(&f.place.table, "table", "", "`name` of the DynamoDB table (or "+envTable+")")
 	fs.StringVar(&f.place.bucket, "bucket", "", "`name` of the S3 bucket (or "+envBucket+")")
-	fs.StringVar(&f.place.region, "region", "", "AWS `region` (default: the environment's)")
-	fs.IntVar(&f.how.ReadUnits, "read-units", defaultReadUnits, "with --aws, read units per second at most")
+	fs.StringVar(&f.place.region, "region", "", "AWS `region` (default: from the AWS configuration)")
+	fs.IntVar(&f.how.ReadUnits, "read-units", defaultReadUnits, "with --aws, the maximum number of read units per second")
 	f.register(c)
 	return c
 }
 
-// fsckAnswer is the JSON form of `spillway fsck`.
+// fsckAnswer is the JSON output of `spillway fsck`.
 type fsckAnswer struct {
-	// Checked is a folder, the URL of a server, or table and bucket.
+	// Checked is a folder, a server URL, or a table and a bucket.
 	Checked  string          `json:"checked"`
 	Findings []*fsck.Finding `json:"findings"`
 	Summary  *fsck.Summary   `json:"summary"`
@@ -118,7 +119,7 @@ func (a *app) fsck(ctx context.Context, f *fsckFlags) error {
 	return nil
 }
 
-// check has the data checked by whoever can: this process, or the server that uses the folder.
+// check checks the data directly if it can, and otherwise asks the server.
 func (a *app) check(ctx context.Context, c *config, f *fsckFlags, sink *fsckOutput) (*fsck.Summary, error) {
 	var o ServerOptions
 	o.Dir = f.place.data
@@ -147,7 +148,7 @@ func (a *app) check(ctx context.Context, c *config, f *fsckFlags, sink *fsckOutp
 	return sum, err
 }
 
-// askServer has a server check its folder, which must be dir, unless that is empty.
+// askServer asks a server to check its data folder. If dir is not empty, the server's folder must be dir.
 func askServer(ctx context.Context, c *config, how fsck.Options, dir string, sink fsck.Sink) (*fsck.Summary, error) {
 	query := url.Values{"bodies": {strconv.FormatBool(how.Data)}, "repair": {strconv.FormatBool(how.Repair)}}
 	if dir != "" {
@@ -172,7 +173,7 @@ func askServer(ctx context.Context, c *config, how fsck.Options, dir string, sin
 	return nil, answer.Error.Err("check")
 }
 
-// post makes a call that the SDK does not have, whose response is a stream.
+// post sends a request to a streaming endpoint that the SDK does not support.
 func (c *config) post(ctx context.Context, path string) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.endpoint+path, http.NoBody)
 	if err != nil {
@@ -181,20 +182,20 @@ func (c *config) post(ctx context.Context, path string) (*http.Response, error) 
 	if c.auth == authToken {
 		req.Header.Set("Authorization", "Bearer "+c.token)
 	}
-	req.Header.Set("Accept-Encoding", "identity") // compressed, findings would come late
-	// As with the SDK: following a redirect would send the token to someone else.
+	req.Header.Set("Accept-Encoding", "identity") // compression would delay the findings
+	// Like the SDK, do not follow redirects: that would send the token to another host.
 	caller := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	caller.Transport = &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: c.tls}
 	return caller.Do(req)
 }
 
-// fsckOutput prints findings as they come, or keeps them for the JSON form.
+// fsckOutput prints findings as they arrive, or collects them for the JSON output.
 type fsckOutput struct {
 	c      *config
 	w      io.Writer
 	all    fsckAnswer
 	latest atomic.Pointer[fsck.Summary]
-	// advice is what the last findings have in common, and is said below them.
+	// advice is the effect and fix that the latest findings share. It is printed once, after the last of them.
 	advice string
 }
 
@@ -205,7 +206,7 @@ func (o *fsckOutput) Progress(s *fsck.Summary) error {
 	return nil
 }
 
-// state is what the progress says.
+// state returns the position and the text of the progress bar.
 func (o *fsckOutput) state() (int64, string) {
 	s := o.latest.Load()
 	if s == nil {
@@ -262,7 +263,7 @@ func (o *fsckOutput) Found(f *fsck.Finding) error {
 	return err
 }
 
-// end is the last line for people.
+// end returns the summary of the text output.
 func (o *fsckOutput) end() string {
 	s := o.all.Summary
 	text := fmt.Sprintf("%schecked %s in %s: %s\n", o.advice, countOf(s.Messages), plural(s.Topics, "topic"), seen(s))

@@ -8,7 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 )
 
-// TestFsckKeepsItsToken: a server that leads elsewhere does not get the token sent there, and none gets it with --auth none.
+// TestFsckKeepsItsToken verifies that the token is not sent to a redirect target, and not at all with --auth none.
 func TestFsckKeepsItsToken(t *testing.T) {
 	other := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		t.Errorf("a redirect was followed, with %q", r.Header.Get("Authorization"))

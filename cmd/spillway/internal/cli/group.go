@@ -11,7 +11,7 @@ import (
 )
 
 func (a *app) groupCommand() *cobra.Command {
-	c := asGroup(&cobra.Command{Use: "group", Short: "List, show and delete reader groups; read --group creates them"})
+	c := asGroup(&cobra.Command{Use: "group", Short: "List, show and delete reader groups (read --group creates them)"})
 	list := a.action("list TOPIC", "List the reader groups of a topic", func(ctx context.Context, s *connection, words []string) error {
 		return printAll(s, s.client.ListReaderGroups(ctx, words[0]), []string{"GROUP", "CREATED"}, func(g *client.ReaderGroupEntry) []any {
 			return []any{g.Name, g.CreatedAt}
@@ -24,7 +24,7 @@ func (a *app) groupCommand() *cobra.Command {
 		}
 		return s.answer(s.out, g, func() string { return groupText(g) })
 	})
-	remove := a.action("delete TOPIC GROUP", "Delete a reader group with its checkpoints; its members stop", func(ctx context.Context, s *connection, words []string) error {
+	remove := a.action("delete TOPIC GROUP", "Delete a reader group and its checkpoints, which stops its members", func(ctx context.Context, s *connection, words []string) error {
 		return a.done(s.client.DeleteReaderGroup(ctx, words[0], words[1]), "deleted reader group %s of topic %s", words[1], words[0])
 	})
 	c.AddCommand(list, show, remove)

@@ -20,13 +20,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// largestImported is the default of --max-record. An export may have bodies that were sent by reference; a quote that is not closed
-// takes as much memory.
+// largestImported is the default of --max-record. It is large because an export can contain bodies that were sent by
+// reference. It also limits the memory that an unclosed quote can consume.
 const largestImported = 256 << 20
 
 type importFlags struct {
 	produceFlags
-	// inputFormat is that of the file; produceFlags.format is always messages.
+	// inputFormat is the format of the file. produceFlags.format is always "messages".
 	inputFormat, state string
 	restart            bool
 }
@@ -38,23 +38,24 @@ func (a *app) importCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "import TOPIC [FILE]",
 		Short: "Copy messages from an export into a topic",
-		Long: `Copy messages from an export into a topic: from a file, a folder of files as Spark writes it, s3://BUCKET/KEY or
-standard input, compressed or not.
+		Long: `Copy messages from an export into a topic. The input is a file, a folder of files as Spark writes it,
+s3://BUCKET/KEY or standard input, and may be compressed.
 
-Each message keeps its key, body, headers, dedup_id and remaining time to live, and its place among those with
-the same key. It gets a new ID; the time of its creation becomes the header spillway-created-at.
+Each message keeps its key, body, headers, dedup_id, remaining time to live, and order within its key. It gets
+a new ID, and its original creation time is stored in the header spillway-created-at.
 
-Files of other programs need only a column or field "body". They may have key, headers (in a table a JSON object,
-or a map), created_at, ttl or expires_at, delay or visible_at, and dedup_id besides, and binary bodies as
-body_base64. An exported Parquet file has no remaining time to live: its messages get all of it again.
+Files from other programs need only a "body" column or field, or body_base64 for binary bodies. Optional fields
+are key, headers (in a table, a JSON object or a map), created_at, ttl or expires_at, delay or visible_at, and
+dedup_id. A Parquet export does not record the remaining time to live, so its messages get their full TTL again.
 
-An import that was interrupted continues when the same command runs again, and stores no message twice. Until it
-is complete, how far it is stands in FILE.import-TOPIC.json, or where --state says; for an object or standard
-input in the current folder. It is not continued if a purge, a truncation or a restore has removed its messages.
+To resume an interrupted import, run the same command again; no message is stored twice. Until the import is
+complete, its progress is saved in FILE.import-TOPIC.json (for an S3 object, in the current folder) or in the file
+that --state names. Standard input needs --state to be resumable. An import cannot be resumed after a purge, a
+truncation or a restore has removed its messages.
 
-A file is checked before anything is sent, and refused if it has a fault as a whole, such as another encoding or a
-column that cannot be converted. Single records that cannot be read or have expired are reported and skipped, and
-the exit code is 6. It is 6, too, if the topic drops messages because it has seen their dedup_id.`,
+A file is validated before anything is sent, and rejected if a problem affects the whole file, such as a wrong
+encoding or a column that cannot be converted. Individual records that cannot be read or have expired are reported
+and skipped, and the exit code is 6. It is also 6 if the topic drops messages as duplicates of a dedup_id.`,
 		Example: `  spillway import orders orders.jsonl.zst --create
   spillway import orders s3://backups/orders.jsonl.gz
   spillway export orders | spillway import orders --create --endpoint https://queue.example.com`,
@@ -67,20 +68,20 @@ the exit code is 6. It is 6, too, if the topic drops messages because it has see
 		},
 	}
 	fs := c.Flags()
-	fs.StringVar(&f.inputFormat, "format", "", "`format` of the input: jsonl, csv or parquet (default: by the ending of its name)")
-	fs.StringVar(&f.encoding, "encoding", "", "character `encoding` of the input, such as latin1; UTF-8 and UTF-16 are recognised")
-	fs.StringVar(&f.delimiter, "delimiter", "", "`character` that separates csv columns (default: recognised)")
+	fs.StringVar(&f.inputFormat, "format", "", "`format` of the input: jsonl, csv or parquet (default: from the file extension)")
+	fs.StringVar(&f.encoding, "encoding", "", "character `encoding` of the input, such as latin1; UTF-8 and UTF-16 are detected")
+	fs.StringVar(&f.delimiter, "delimiter", "", "`character` that separates CSV columns (default: detected)")
 	fs.Var(&f.maxRecord, "max-record", "maximum size of one body")
 	fs.BoolVar(&f.create, "create", false, "create the topic if it does not exist")
-	fs.StringVar(&f.state, "state", "", "`file` that keeps how far the import is (default FILE.import-TOPIC.json)")
-	fs.BoolVar(&f.restart, "restart", false, "begin anew instead of continuing an import that was interrupted")
+	fs.StringVar(&f.state, "state", "", "`file` that saves the import's progress (default FILE.import-TOPIC.json)")
+	fs.BoolVar(&f.restart, "restart", false, "start over instead of resuming an interrupted import")
 	fs.BoolVar(&f.failFast, "fail-fast", false, "stop at the first record or message that fails")
 	f.declareReading(fs)
 	f.register(c)
 	return c
 }
 
-// settings are the flags, validated, for an input of that name; it is empty for standard input.
+// settings validates the flags for the named input. name is empty for standard input.
 func (f *importFlags) settings(name string) (settings, error) {
 	set := settings{sender: client.ProducerOptions{Ordered: true}, copies: true}
 	set.load = load.Options{FailFast: f.failFast, Input: input.Options{
@@ -101,7 +102,7 @@ func (f *importFlags) settings(name string) (settings, error) {
 	if name != "" || f.state != "" {
 		set.journal = func(src *source, t *client.Topic, beginning beginningFunc) (*transfer.Journal, bool, error) {
 			if src.version == "" && f.state == "" {
-				return nil, false, nil // a pipe has other content the next time
+				return nil, false, nil // a pipe may have different content next time
 			}
 			return openJournal(src, t, cmp.Or(f.state, stateName(name, t.Name)), f.restart, beginning)
 		}
@@ -109,7 +110,7 @@ func (f *importFlags) settings(name string) (settings, error) {
 	return set, nil
 }
 
-// resolveFormat finds the format of a file, or the files of a folder and the format that they share.
+// resolveFormat determines the format of a file. For a folder it lists the files, which must all have the same format.
 func (f *importFlags) resolveFormat(set *settings, name string) (err error) {
 	in := &set.load.Input
 	if info, statErr := os.Stat(name); statErr != nil || !info.IsDir() {
@@ -127,24 +128,24 @@ func (f *importFlags) resolveFormat(set *settings, name string) (err error) {
 		case i > 0 && format != in.Format:
 			return fmt.Errorf("%s and %s have different formats: import them one by one", set.folder[0].Name, file.Name)
 		case framed && file.Size == 0:
-			return fmt.Errorf("%s is empty: was it copied whole?", file.Name)
+			return fmt.Errorf("%s is empty: was it copied completely?", file.Name)
 		}
 		in.Format = format
 	}
 	return nil
 }
 
-// stateName is where an import is noted unless told otherwise: beside a file, and for an object in the current folder.
+// stateName returns the default path of the state file: next to a file, or in the current folder for an S3 object.
 func stateName(name, topic string) string {
 	if strings.HasPrefix(name, s3Scheme) {
 		name = path.Base(name)
 	} else {
-		name = filepath.Clean(name) // beside a folder, not in it
+		name = filepath.Clean(name) // next to a folder, not inside it
 	}
 	return name + ".import-" + topic + ".json"
 }
 
-// openJournal continues an import, or begins one. doubt is that of transfer.OpenJournal.
+// openJournal opens the state file of an interrupted import, or starts a new one. See transfer.OpenJournal for doubt.
 func openJournal(src *source, t *client.Topic, file string, restart bool, beginning beginningFunc) (_ *transfer.Journal, doubt bool, _ error) {
 	if restart {
 		if err := os.Remove(file); err != nil && !os.IsNotExist(err) {
@@ -154,7 +155,7 @@ func openJournal(src *source, t *client.Topic, file string, restart bool, beginn
 	return transfer.OpenJournal(file, fmt.Sprintf("%s to topic %s (%s)", src.version, t.Name, t.ID), beginning)
 }
 
-// resume verifies that the topic still has what earlier runs have imported, and says where this run continues.
+// resume verifies that the topic still contains what earlier runs imported, and reports where this run continues.
 func (j *job) resume(ctx context.Context, t *client.Topic, doubt bool) error {
 	err := j.outlast(ctx, j.s, false, func() error { return j.journal.Verify(ctx, j.s.client, t) })
 	if err != nil || j.journal.Read == 0 && j.journal.Cut == 0 {
@@ -162,15 +163,15 @@ func (j *job) resume(ctx context.Context, t *client.Topic, doubt bool) error {
 	}
 	j.say("continuing after %s that were imported before", countOf(j.journal.Sent))
 	if doubt {
-		j.say("that was over %v ago: if it was killed, up to 5,000 messages after these may be there twice", queue.ProducerWindow)
+		j.say("the earlier run was more than %v ago: if it was killed, up to 5,000 of the following messages may be stored twice", queue.ProducerWindow)
 	}
 	return nil
 }
 
-// beginningFunc gives what stands for the first records of an input; "" if it cannot be read again.
+// beginningFunc returns a fingerprint of the first records of an input, or "" if the input cannot be read again.
 type beginningFunc = func(records uint64) (string, error)
 
-// beginning reads the input by itself, beside whatever else reads it.
+// beginning returns a beginningFunc that opens the input separately, so that it does not disturb other readers.
 func (s *settings) beginning(ctx context.Context, src *source, topic queue.TopicID) beginningFunc {
 	return func(records uint64) (string, error) {
 		if src.size < 0 {
@@ -185,17 +186,18 @@ func (s *settings) beginning(ctx context.Context, src *source, topic queue.Topic
 	}
 }
 
-// stopped says how an import goes on that stopped at the first failure, or where its input is cut off. before is where it began.
+// stopped tells the user how to resume an import that stopped at its first failure or at a truncated input. before is
+// the progress at the start of this run.
 func (j *job) stopped(before load.Progress, cutOff bool) error {
 	at := j.journal.Progress
 	if at.Read == 0 {
-		return nil // nothing is noted
+		return nil // no progress was saved
 	}
 	hint := "the same command continues the import"
-	// Otherwise what failed is among the records that are done.
+	// The file can be corrected only if the failed record is not among those already saved as done.
 	if at.Cut == 0 && (cutOff || at.Read-before.Read == j.counts.Sent.Load()) {
-		fix := "correct it in the file, and the same command continues the import; without --fail-fast it is left out"
-		hint = "without --fail-fast the same command leaves it out and continues the import"
+		fix := "correct it in the file, and the same command continues the import; without --fail-fast it is skipped"
+		hint = "without --fail-fast the same command skips it and continues the import"
 		if cutOff {
 			fix = "copy the file again, and the same command continues the import"
 			hint = fix

@@ -22,12 +22,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// shownBody is how many characters of a body a table shows.
+// shownBody is the number of characters of a body that a table shows.
 const shownBody = 60
 
 func timeOf(t time.Time) wire.Time { return wire.Time(queue.MillisOf(t)) }
 
-// idOf is the id of a message, delayed or not.
+// idOf returns the ID of a message, or its delayed ID if it is not visible yet.
 func idOf(m *client.Received) string {
 	if m.DelayedID != "" {
 		return m.DelayedID
@@ -35,16 +35,16 @@ func idOf(m *client.Received) string {
 	return m.ID.String()
 }
 
-// bodyCell makes a body fit a table.
+// bodyCell shortens a body to fit a table cell.
 func bodyCell(body []byte) string {
 	if !utf8.Valid(body) {
 		return "(" + units.FormatBytes(float64(len(body))) + ", not text)"
 	}
-	// Cut before the control characters are replaced, as a body may be large.
+	// Shorten before replacing control characters, because the body may be large.
 	return cell(shorten(string(body[:min(len(body), 4*shownBody)]), shownBody))
 }
 
-// printMessages writes at most limit messages; JSON is one message a line, as consume prints it, as they come.
+// printMessages prints at most limit messages. JSON is streamed with one message per line, as consume prints it.
 func (s *connection) printMessages(ctx context.Context, all iter.Seq2[*client.Received, error], limit int) error {
 	if !s.json {
 		list, err := collect(all, limit)
@@ -74,7 +74,7 @@ func (s *connection) printMessages(ctx context.Context, all iter.Seq2[*client.Re
 	return out.Flush()
 }
 
-// listedBody is what a table shows of a body without fetching it.
+// listedBody returns the table cell for a message's body, without fetching the body.
 func listedBody(m *client.Received) string {
 	switch {
 	case m.Err != nil:
@@ -98,7 +98,7 @@ func (a *app) peekCommand() *cobra.Command {
 			return exit.Usagef("--max: must be at least 1")
 		}
 		if offset > 0 && segment == "" {
-			return exit.Usagef("--offset needs --segment: offsets count within a segment")
+			return exit.Usagef("--offset requires --segment, because each segment has its own offsets")
 		}
 		o.Segment, o.Offset = queue.SegmentID(segment), queue.Offset(offset)
 		if from != "" {
@@ -112,15 +112,15 @@ func (a *app) peekCommand() *cobra.Command {
 			o.From = p.Time.Millis().Time()
 		}
 		o.Limit = min(limit, queue.MaxPageSize)
-		ctx := c.Context() // as --timeout is for each of any number of pages
+		ctx := c.Context() // --timeout applies to each page, not to the whole listing
 		return s.printMessages(ctx, s.client.PeekAll(ctx, words[0], o), limit)
 	})
 	c.Example = "  spillway peek orders --from 1h --max 100 --include-delayed"
 	fs := c.Flags()
 	fs.StringVar(&segment, "segment", "", "`id` of the segment to read")
 	fs.Uint64Var(&offset, "offset", 0, "offset in the segment to start at")
-	fs.StringVar(&from, "from", "", "start with messages created at that `time`, or that long ago")
-	fs.StringVar(&o.Subscription, "subscription", "", "show only messages that the filter of the subscription of that `name` matches")
+	fs.StringVar(&from, "from", "", "start with messages created at this `time`, or this long ago")
+	fs.StringVar(&o.Subscription, "subscription", "", "show only messages that match the filter of the subscription with this `name`")
 	fs.BoolVar(&o.IncludeDelayed, "include-delayed", false, "include messages that are not visible yet")
 	fs.IntVar(&limit, "max", limit, "maximum number of messages to show")
 	return c
@@ -135,11 +135,11 @@ func (a *app) delayedCommand() *cobra.Command {
 func (a *app) delayedList() *cobra.Command {
 	limit := 100
 	var c *cobra.Command
-	c = a.action("list TOPIC", "List delayed messages, the next one first", func(_ context.Context, s *connection, words []string) error {
+	c = a.action("list TOPIC", "List delayed messages in the order in which they are due", func(_ context.Context, s *connection, words []string) error {
 		if limit < 1 {
 			return exit.Usagef("--max: must be at least 1")
 		}
-		ctx := c.Context() // as for peek
+		ctx := c.Context() // see peek
 		return s.printMessages(ctx, s.client.ListDelayed(ctx, words[0]), limit)
 	})
 	c.Flags().IntVar(&limit, "max", limit, "maximum number of messages to show")
@@ -152,13 +152,13 @@ func (a *app) delayedEdit() *cobra.Command {
 	var delay units.Duration
 	var c *cobra.Command
 	var edit client.DelayedEdit
-	c = a.action("edit TOPIC ID", "Change body, headers or delay of a delayed message", func(ctx context.Context, s *connection, words []string) (err error) {
+	c = a.action("edit TOPIC ID", "Change the body, headers or delay of a delayed message", func(ctx context.Context, s *connection, words []string) (err error) {
 		switch fs := c.Flags(); {
 		case fs.Changed("body") && fs.Changed("body-file"):
-			return exit.Usagef("--body and --body-file exclude each other")
+			return exit.Usagef("--body cannot be used with --body-file")
 		case fs.Changed("body"):
 			edit.Body = append([]byte{}, body...)
-		case fs.Changed("body-file") && edit.Body == nil: // standard input can be read once
+		case fs.Changed("body-file") && edit.Body == nil: // a retry cannot read standard input again
 			if edit.Body, err = a.readBody(file); err != nil {
 				return err
 			}
@@ -173,19 +173,19 @@ func (a *app) delayedEdit() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		m.Body = edit.Body // which the answer does not repeat
+		m.Body = edit.Body // the response omits the body
 		return s.printMessages(ctx, func(yield func(*client.Received, error) bool) { yield(m, nil) }, 1)
 	})
 	c.Example = "  spillway delayed edit orders 1767225600000-0123456789abcdef-0 --delay 5m --body '{\"n\":2}'"
 	fs := c.Flags()
 	fs.StringVar(&body, "body", "", "new body")
 	fs.StringVar(&file, "body-file", "", "`file` with the new body; - for standard input")
-	fs.StringArrayVar(&headers, "header", nil, "`name=value`; may be repeated, and replaces all headers")
+	fs.StringArrayVar(&headers, "header", nil, "header as `name=value`; may be repeated; replaces all existing headers")
 	fs.Var(&delay, "delay", "new delay, counted from when the message was produced")
 	return changes(c)
 }
 
-// readBody reads a file whole, up to what a body may be.
+// readBody reads a message body from a file, or from standard input if path is "-".
 func (a *app) readBody(path string) ([]byte, error) {
 	r := a.Stdin
 	if path != "-" {

@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// TestPeekTakesPagesOneByOne: a listing may take longer than --timeout, which each page has, and prints what it got.
+// TestPeekTakesPagesOneByOne verifies that --timeout applies to each page, and that a listing prints the messages it
+// has received.
 func TestPeekTakesPagesOneByOne(t *testing.T) {
 	const pages, each, timeout = 4, 400 * time.Millisecond, "1s"
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

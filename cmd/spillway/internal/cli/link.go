@@ -11,7 +11,7 @@ import (
 )
 
 func (a *app) linkCommand() *cobra.Command {
-	c := asGroup(&cobra.Command{Use: "link", Aliases: []string{"links"}, Short: "Give topics further names, which can be pointed to other topics"})
+	c := asGroup(&cobra.Command{Use: "link", Aliases: []string{"links"}, Short: "Manage links: extra names for a topic that can be switched to another topic"})
 	c.AddCommand(a.linkSet(), a.linkList(), a.linkShow(), a.linkDelete())
 	return c
 }
@@ -39,11 +39,12 @@ func (a *app) linkList() *cobra.Command {
 			return []any{l.Name, targetText(l), l.CreatedAt}
 		})
 	})
-	c.Flags().StringVar(&prefix, "prefix", "", "only links whose name has this prefix")
+	c.Flags().StringVar(&prefix, "prefix", "", "list only links whose name has this prefix")
 	return c
 }
 
-// links reads each link, because the list of topics does not say whether a link is dangling or suspended.
+// links lists links. It reads each one, because the topic listing does not show whether a link is dangling or
+// suspended.
 func links(ctx context.Context, c *client.Client, prefix string) iter.Seq2[*client.Link, error] {
 	return func(yield func(*client.Link, error) bool) {
 		for t, err := range c.ListTopics(ctx, prefix) {
@@ -72,7 +73,7 @@ func targetText(l *client.Link) string {
 }
 
 func (a *app) linkShow() *cobra.Command {
-	return a.action("show LINK", "Show where a link leads", func(ctx context.Context, s *connection, words []string) error {
+	return a.action("show LINK", "Show which topic a link points to", func(ctx context.Context, s *connection, words []string) error {
 		l, err := s.client.GetLink(ctx, words[0])
 		if err != nil {
 			return err
@@ -82,7 +83,7 @@ func (a *app) linkShow() *cobra.Command {
 }
 
 func (a *app) linkDelete() *cobra.Command {
-	return a.action("delete LINK", "Delete a link; its topic stays", func(ctx context.Context, s *connection, words []string) error {
+	return a.action("delete LINK", "Delete a link, but not its topic", func(ctx context.Context, s *connection, words []string) error {
 		return a.done(s.client.DeleteLink(ctx, words[0]), "deleted link %s", words[0])
 	})
 }

@@ -9,8 +9,9 @@ import (
 	"time"
 )
 
-// errReaderGone says that nobody reads standard output any more, which is no failure. EPIPE may also be of a connection.
-var errReaderGone = errors.New("nobody reads the output")
+// errReaderGone means that the reader of standard output has exited, which is not a failure. It is a separate error
+// because EPIPE can also come from a network connection.
+var errReaderGone = errors.New("standard output is closed")
 
 func orReaderGone(err error) error {
 	if errors.Is(err, syscall.EPIPE) {
@@ -19,12 +20,12 @@ func orReaderGone(err error) error {
 	return err
 }
 
-// outlet is standard output, for what is done only once it was read. Of what goes to a pipe it keeps the last byte
-// back until the reader has taken the rest: one that comes for it goes on, and one that has enough, as `head` has
-// after some lines, is gone by then.
+// outlet wraps standard output for commands that may acknowledge a message only after it was read. On a pipe it holds
+// back the last byte until the reader has consumed the rest. A reader that wants more then reads that byte, while one
+// that has enough, such as `head`, has exited by then.
 type outlet struct {
 	w    io.Writer
-	pipe *os.File // nil if w is something else
+	pipe *os.File // nil if w is not a pipe
 	kept []byte
 }
 
@@ -56,7 +57,7 @@ func (o *outlet) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// flush writes the rest. It gives an error if the reader has not taken everything.
+// flush writes the byte that was held back. It returns an error if the reader exited before reading everything.
 func (o *outlet) flush() error {
 	if o.pipe == nil {
 		return readerGone(o.w)
@@ -71,10 +72,10 @@ func (o *outlet) flush() error {
 	return awaitReader(o.pipe)
 }
 
-// readerEvery is how often whileRead looks.
+// readerEvery is the polling interval of whileRead.
 const readerEvery = 500 * time.Millisecond
 
-// whileRead gives a context that also ends, with errReaderGone as its cause, when nobody reads standard output any more.
+// whileRead returns a context that is canceled with errReaderGone when the reader of standard output exits.
 func (a *app) whileRead(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {

@@ -16,12 +16,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestOutletWaitsForItsReader: what a reader has not taken before it went away is known, however late it goes, and one
-// that goes on gets every byte.
+// TestOutletWaitsForItsReader verifies that unread output is detected however late the reader exits, and that a reader
+// that continues gets every byte.
 func TestOutletWaitsForItsReader(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
-		// takes is how many bytes the reader wants, 0 for all; think is how long it then takes to go away.
+		// takes is the number of bytes that the reader reads, or 0 for all. think is how long it then waits before
+		// exiting.
 		takes int
 		think time.Duration
 		want  error
@@ -69,19 +70,19 @@ func TestOutletWaitsForItsReader(t *testing.T) {
 				err = errors.Join(buffered.Flush(), out.flush())
 			}
 			if (err == nil) != (row.want == nil) || !errors.Is(err, row.want) {
-				t.Errorf("error %v, want %v", err, row.want)
+				t.Errorf("got error %v, want %v", err, row.want)
 			}
 			_ = w.Close()
 			if row.takes == 0 || row.takes == 100 {
 				if text := <-read; text != sent.String() {
-					t.Errorf("it has read %q", text)
+					t.Errorf("the reader got %q", text)
 				}
 			}
 		})
 	}
 }
 
-// TestOutletElsewhere: a file and a buffer get what is written, at once.
+// TestOutletElsewhere verifies that writes to a file or a buffer are not held back.
 func TestOutletElsewhere(t *testing.T) {
 	t.Parallel()
 	f, err := os.CreateTemp(t.TempDir(), "")
@@ -101,7 +102,7 @@ func TestOutletElsewhere(t *testing.T) {
 	}
 }
 
-// TestClosedTerminal: it reads nothing any more.
+// TestClosedTerminal verifies that a closed terminal counts as a reader that has exited.
 func TestClosedTerminal(t *testing.T) {
 	t.Parallel()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
@@ -120,10 +121,10 @@ func TestClosedTerminal(t *testing.T) {
 	}
 	defer func() { _ = terminal.Close() }()
 	if err := readerGone(terminal); err != nil {
-		t.Errorf("an open one: %v", err)
+		t.Errorf("open terminal: got %v, want nil", err)
 	}
 	_ = master.Close()
 	if err := readerGone(terminal); !errors.Is(err, errReaderGone) {
-		t.Errorf("a closed one: %v", err)
+		t.Errorf("closed terminal: got %v, want errReaderGone", err)
 	}
 }

@@ -22,7 +22,8 @@ const (
 	outputRaw   = "raw"
 )
 
-// wantsJSON reads --output by itself, as the command's own parsing stops at the first wrong flag.
+// wantsJSON reports whether args contain --output json. It parses them separately, because the command's own parsing
+// stops at the first invalid flag.
 func wantsJSON(args []string) bool {
 	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
 	fs.SetOutput(io.Discard)
@@ -32,7 +33,7 @@ func wantsJSON(args []string) bool {
 	return *output == outputJSON
 }
 
-// answer prints the outcome of a command: v in JSON, or a text for people.
+// answer prints the result of a command: v as JSON, or the result of text.
 func (c *config) answer(w io.Writer, v any, text func() string) error {
 	if !c.json {
 		_, err := io.WriteString(w, terminal.Text(text()))
@@ -51,12 +52,12 @@ func writeLine(w io.Writer, v any) error {
 	return enc.Encode(v)
 }
 
-// writeFile creates or replaces the file that a flag names, atomically.
+// writeFile atomically creates or replaces a file. flag names the file's flag in errors.
 func writeFile(flag, path string, write func(io.Writer) error) error {
 	tmp, err := os.CreateTemp(filepath.Dir(path), ".spillway-*")
 	if err == nil {
 		defer func() { _ = os.Remove(tmp.Name()) }()
-		err = errors.Join(write(tmp), tmp.Close(), os.Chmod(tmp.Name(), 0o644)) // #nosec G302 -- as any file that a user writes
+		err = errors.Join(write(tmp), tmp.Close(), os.Chmod(tmp.Name(), 0o644)) // #nosec G302 -- the usual mode of a user's file
 	}
 	if err == nil {
 		err = os.Rename(tmp.Name(), path)
@@ -67,7 +68,7 @@ func writeFile(flag, path string, write func(io.Writer) error) error {
 	return nil
 }
 
-// table lays rows out in columns.
+// table aligns rows in columns.
 type table struct{ rows strings.Builder }
 
 func newTable(columns ...string) *table {
@@ -78,7 +79,7 @@ func newTable(columns ...string) *table {
 	return t
 }
 
-// add adds a row of values, printed as fmt does.
+// add appends a row of values, formatted with fmt.Sprint.
 func (t *table) add(values ...any) {
 	for i, v := range values {
 		if i > 0 {
@@ -90,15 +91,14 @@ func (t *table) add(values ...any) {
 }
 
 func (t *table) String() string {
-	var out strings.Builder // which never fails
+	var out strings.Builder // writes to it cannot fail
 	w := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)
 	_, _ = io.WriteString(w, t.rows.String())
 	_ = w.Flush()
 	return out.String()
 }
 
-// cell makes a text fit into one line of a table: control characters would break it, or do things to
-// the terminal.
+// cell formats s for a table cell. It replaces control characters, which would break the row or control the terminal.
 func cell(s string) string {
 	if s == "" {
 		return "-"
@@ -109,7 +109,7 @@ func cell(s string) string {
 // printable replaces control characters.
 func printable(s string) string { return terminal.Line(s) }
 
-// shorten cuts s to at most n characters.
+// shorten truncates s to at most n characters.
 func shorten(s string, n int) string {
 	if runes := []rune(s); len(runes) > n {
 		return string(runes[:n-1]) + "…"

@@ -13,8 +13,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// position reads a flag that takes earliest, latest or a time, and shows which time that is: a number may be a Unix time, a date
-// or seconds ago, and a position that is off by years replays everything.
+// position parses a flag that takes earliest, latest or a time, and prints how it interpreted a time. A number can be a
+// Unix time, a date or seconds ago, and a position that is off by years replays the whole topic.
 func (a *app) position(flag, text string) (client.Position, error) {
 	if text == client.Earliest || text == client.Latest {
 		return client.Position{Word: text}, nil
@@ -33,15 +33,15 @@ func (a *app) position(flag, text string) (client.Position, error) {
 }
 
 const (
-	// places are what place reads.
+	// places lists the forms that place accepts, for help texts and errors.
 	places = "earliest, latest, a time, how long ago, a message id, offset=N or SEGMENT=OFFSET,..."
-	// offsetBits is the size of queue.MaxOffset.
+	// offsetBits is the bit length of queue.MaxOffset.
 	offsetBits = 53
-	// maxShownCut bounds the segments of a cut in a table.
+	// maxShownCut limits the number of segments of a cut that a table shows.
 	maxShownCut = 8
 )
 
-// place is position for flags that take any position of a topic.
+// place is like position, but also accepts an offset, a cut or a message ID.
 func (a *app) place(flag, text string) (client.Position, error) {
 	if number, ok := strings.CutPrefix(text, "offset="); ok {
 		n, err := strconv.ParseUint(number, 10, offsetBits)
@@ -60,7 +60,8 @@ func (a *app) place(flag, text string) (client.Position, error) {
 	return a.position(flag, text)
 }
 
-// exactPlace is place without bare numbers: an offset that is taken for seconds ago would drop nearly everything.
+// exactPlace is like place, but rejects bare numbers: an offset that is read as seconds ago would drop nearly
+// everything.
 func (a *app) exactPlace(flag, text string) (client.Position, error) {
 	if _, err := strconv.ParseFloat(text, 64); err == nil {
 		return client.Position{}, exit.Usagef("%s: %s may be an offset or a time; write offset=%[2]s, %[2]ss for seconds ago, or a date as 2026-01-31", flag, text)
@@ -68,14 +69,14 @@ func (a *app) exactPlace(flag, text string) (client.Position, error) {
 	return a.place(flag, text)
 }
 
-// parseCut reads SEGMENT=OFFSET,...
+// parseCut parses SEGMENT=OFFSET,...
 func parseCut(flag, text string) (client.Offsets, error) {
 	cut := make(client.Offsets)
 	for part := range strings.SplitSeq(text, ",") {
 		id, number, _ := strings.Cut(part, "=")
 		n, err := strconv.ParseUint(number, 10, offsetBits)
 		if err != nil || !queue.ValidID(id) {
-			return nil, exit.Usagef("%s: %q is not SEGMENT=OFFSET, with an id as spillway segments prints it", flag, part)
+			return nil, exit.Usagef("%s: %q is not SEGMENT=OFFSET, with a segment ID as printed by spillway segments", flag, part)
 		}
 		if _, twice := cut[queue.SegmentID(id)]; twice {
 			return nil, exit.Usagef("%s: segment %s is given twice", flag, id)
@@ -85,7 +86,7 @@ func parseCut(flag, text string) (client.Offsets, error) {
 	return cut, nil
 }
 
-// wholeCut writes what parseCut reads.
+// wholeCut formats a cut in the syntax of parseCut.
 func wholeCut(cut client.Offsets) string { return strings.ReplaceAll(cut.String(), "-", "=") }
 
 func cutText(cut client.Offsets) string {
@@ -95,7 +96,7 @@ func cutText(cut client.Offsets) string {
 	return wholeCut(cut)
 }
 
-// distance says how far from now a time is.
+// distance formats a time relative to now, as in "3 days ago" or "in 5m0s".
 func distance(ago time.Duration) string {
 	const day = 24 * time.Hour
 	text := func(d time.Duration) string {

@@ -12,23 +12,23 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 )
 
-// slowCheckBytes is the size from which the check of an input takes long enough to be announced.
+// slowCheckBytes is the input size from which validation is slow enough to announce.
 const slowCheckBytes = 256 << 20
 
-// readingFlags are those that produce and import share.
+// readingFlags are the input flags that produce and import share.
 type readingFlags struct {
 	timezone                   string
 	noPrecheck, skipDuplicates bool
 }
 
 func (f *readingFlags) declareReading(fs *pflag.FlagSet) {
-	fs.StringVar(&f.timezone, "timezone", "", "`zone` of the messages' times that have none, such as Europe/Berlin or Local (default UTC)")
-	fs.BoolVar(&f.noPrecheck, "no-precheck", false, "do not check a file before sending; each record that cannot be read is skipped")
+	fs.StringVar(&f.timezone, "timezone", "", "time `zone` for timestamps that have none, such as Europe/Berlin or Local (default UTC)")
+	fs.BoolVar(&f.noPrecheck, "no-precheck", false, "do not validate the file before sending; records that cannot be read are skipped")
 	fs.BoolVar(&f.skipDuplicates, "skip-duplicates", false, "exit with 0 even if the topic drops messages because of their dedup_id")
 }
 
-// checkInput completes the options of reading. If the input can be read twice, it looks for faults of the input as a whole
-// before a topic is created or anything is sent.
+// checkInput completes the input options. If the input can be read twice, it also looks for problems that affect the
+// whole input, before a topic is created or anything is sent.
 func (j *job) checkInput(ctx context.Context, f readingFlags) (err error) {
 	in := &j.load.Input
 	in.Name, in.Resumable = j.src.name, j.settings.journal != nil
@@ -45,7 +45,7 @@ func (j *job) checkInput(ctx context.Context, f readingFlags) (err error) {
 		}
 	}
 	if in.Format == input.Parquet && j.src.files == nil {
-		return exit.Usagef("%s: a Parquet file is not read from its beginning on: name a file", in.Name)
+		return exit.Usagef("%s: Parquet needs random access and cannot be read from a stream: specify a file", in.Name)
 	}
 	if len(j.folder) > 1 {
 		j.say("%s: reading %d files in the order of their names", j.src.name, len(j.folder))

@@ -26,15 +26,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The SDK's bounds.
+// Limits of the SDK's producer.
 const (
 	maxLanes           = 64
 	maxDeliveryTimeout = 10 * time.Minute
-	// largestRecord bounds --max-record.
+	// largestRecord is the upper limit of --max-record.
 	largestRecord = 1 << 30
 )
 
-// maxIDs bounds the ids in the JSON form of the summary.
+// maxIDs limits the number of message IDs in the JSON summary.
 const maxIDs = 10_000
 
 type produceFlags struct {
@@ -49,9 +49,9 @@ type produceFlags struct {
 	checksum, failFast, create       bool
 	progressFlags
 	readingFlags
-	// verb is what the command does with messages, in the past.
+	// verb describes the command in its summary: "produced" or "imported".
 	verb string
-	// ids is of how many records the summary has the id.
+	// ids is the maximum number of message IDs in the summary.
 	ids uint64
 }
 
@@ -71,20 +71,20 @@ Formats:
           --key 'Source|Package' uses the first field that exists
   raw     the whole input is one message
   messages
-          what consume and peek print with --output json: a JSON object per line with key, body, headers,
-          delay, ttl and dedup_id. The time of its creation becomes the header spillway-created-at
+          the output of consume and peek with --output json: one JSON object per line with key, body, headers,
+          delay, ttl and dedup_id; the original creation time is stored in the header spillway-created-at
   auto    detected from the file name or the first line
-The default is lines, jsonl if --key starts with $, auto with another --key, or csv with --delimiter.
+The default is lines, jsonl if --key starts with $, auto with any other --key, or csv with --delimiter.
 
-Files compressed with gzip, zstd or bzip2 are decompressed, and UTF-16 is converted, except with raw.
+Except with raw, input compressed with gzip, zstd or bzip2 is decompressed, and UTF-16 is converted.
 
-Messages are stored in the order of the input: those without a key all in one segment, those with a key in
-order within each key. --lanes 4 sends four batches at a time instead, which spreads messages without a key
-over the segments and keeps only the order within each key.
+Messages are stored in input order: those without a key all in one segment, and those with a key in order
+within each key. --lanes 4 sends four batches at a time instead, which spreads messages without a key over the
+segments and keeps only the order within each key.
 
-A file is checked before anything is sent, and refused if it has a fault as a whole, such as another encoding.
-Single records that cannot be read or have expired are reported and skipped, and the exit code is 6. It is 6, too,
-if the topic drops messages because of a dedup_id in the input.`,
+A file is validated before anything is sent, and rejected if a problem affects the whole file, such as a wrong
+encoding. Individual records that cannot be read or have expired are reported and skipped, and the exit code
+is 6. It is also 6 if the topic drops messages as duplicates of a dedup_id in the input.`,
 		Example: `  echo 'hello' | spillway produce orders
   spillway produce orders --key-value c42 --body '{"total": 12}'
   spillway produce orders orders.jsonl --key '$.customer'
@@ -107,43 +107,43 @@ func (f *produceFlags) declare(c *cobra.Command) {
 	fs.StringVar(&f.format, "format", "", "`format` of the input: lines, jsonl, json, csv, deb822, raw, messages or auto (default lines)")
 	fs.StringVar(&f.key, "key", "", "source of the message key: a $.path, column or field, depending on the format")
 	fs.StringVar(&f.keyValue, "key-value", "", "the `key` of every message")
-	fs.StringVar(&f.body, "body", "", "send one message with this `text`, and read no input")
-	fs.StringVar(&f.dedupID, "dedup-id", "", "`id` of the one message of --body or --format raw: within the topic's --dedup-window it is stored once")
-	fs.StringVar(&f.encoding, "encoding", "", "character `encoding` of the input, such as latin1; UTF-8 and UTF-16 are recognised")
-	fs.StringVar(&f.delimiter, "delimiter", ",", "`character` that separates csv columns, \\t for a tab; without it, semicolons, tabs and | are recognised")
-	fs.StringArrayVar(&f.headers, "header", nil, "`name=value` for every message; may be repeated")
+	fs.StringVar(&f.body, "body", "", "send one message with this `text` instead of reading input")
+	fs.StringVar(&f.dedupID, "dedup-id", "", "deduplication `id` for the single message of --body or --format raw; it is stored once within the topic's --dedup-window")
+	fs.StringVar(&f.encoding, "encoding", "", "character `encoding` of the input, such as latin1; UTF-8 and UTF-16 are detected")
+	fs.StringVar(&f.delimiter, "delimiter", ",", "`character` that separates CSV columns, \\t for a tab; if omitted, semicolons, tabs and | are detected")
+	fs.StringArrayVar(&f.headers, "header", nil, "header for every message, as `name=value`; may be repeated")
 	fs.Var(&f.delay, "delay", "delay of every message; the topic must allow delays (spillway topic update --delays allowed)")
 	fs.Var(&f.ttl, "ttl", "time to live of every message")
 	fs.Var(&f.maxRecord, "max-record", "maximum size of one record")
-	fs.IntVar(&f.batch, "batch", 0, "maximum number of messages per call (default 5000, with more lanes 500)")
-	fs.IntVar(&f.lanes, "lanes", 0, "number of calls in parallel; with more than 1 only messages with the same key stay in order (default 1)")
-	fs.BoolVar(&f.byReference, "by-reference", false, "upload bodies straight to the object store and submit references")
+	fs.IntVar(&f.batch, "batch", 0, "maximum number of messages per request (default 5000, or 500 with several lanes)")
+	fs.IntVar(&f.lanes, "lanes", 0, "number of parallel requests; with more than 1, only messages with the same key stay in order (default 1)")
+	fs.BoolVar(&f.byReference, "by-reference", false, "upload bodies directly to the object store and submit references")
 	fs.BoolVar(&f.checksum, "checksum", false, "print a checksum of all bodies, independent of their order")
 	fs.BoolVar(&f.failFast, "fail-fast", false, "stop at the first record or message that fails")
 	fs.BoolVar(&f.create, "create", false, "create the topic if it does not exist")
-	fs.StringVar(&f.fence, "fence", "", "`token` of the topic's exclusive writer (spillway topic fence)")
+	fs.StringVar(&f.fence, "fence", "", "fencing `token` of the topic's exclusive writer (see spillway topic fence)")
 	fs.StringVar(&f.expected, "expected-offset", "",
-		"store all of the input or nothing, and only at these next `offsets`: SEGMENT=OFFSET,... or a number if the topic has had one segment only")
+		"store the whole input atomically, and only if these are the next `offsets`: SEGMENT=OFFSET,... or a number if the topic has only ever had one segment")
 	notWith(c, "expected-offset", "batch", "lanes", "by-reference", "dedup-id")
 	f.declareReading(fs)
 	f.register(c)
 }
 
-// settings are the flags of produce, validated.
+// settings are the validated flags of produce or import.
 type settings struct {
 	load   load.Options
 	sender client.ProducerOptions
-	// expected is nil unless the input is one conditional call.
+	// expected is nil unless the input is sent as one conditional request.
 	expected client.Offsets
-	// journal, if set, gives what lets another run continue this one.
+	// journal, if not nil, opens the state file that lets a later run resume this one.
 	journal func(*source, *client.Topic, beginningFunc) (_ *transfer.Journal, doubt bool, _ error)
-	// folder, unless nil, has the files of the input.
+	// folder lists the input files if the input is a folder.
 	folder []input.File
-	// copies: the input may be an export, all of whose messages are to be stored.
+	// copies is set for import: the input may be an export, and every message in it must be stored.
 	copies bool
-	// framed: an input without messages is not empty.
+	// framed is set if even an input without messages has some bytes, so that an empty file is a failed copy.
 	framed bool
-	// body, unless nil, is the input.
+	// body, if not nil, is the value of --body, which replaces the input.
 	body *string
 }
 
@@ -173,7 +173,7 @@ func (f *produceFlags) settings(fs *pflag.FlagSet, hops string) (settings, error
 		}
 	}
 	if in.Format == input.Raw && f.key+f.encoding != "" {
-		return s, exit.Usagef("--key and --encoding need another format: a raw body is sent as it is")
+		return s, exit.Usagef("--key and --encoding cannot be used with --format raw, which sends the body unchanged")
 	}
 	if err := cmp.Or(within("--max-record", f.maxRecord.Bytes, 1, largestRecord), within("--batch", cmp.Or(f.batch, 1), 1, queue.MaxBatchRecords),
 		within("--lanes", cmp.Or(f.lanes, 1), 1, maxLanes)); err != nil {
@@ -197,7 +197,7 @@ func (f *produceFlags) settings(fs *pflag.FlagSet, hops string) (settings, error
 	return s, queue.ValidateHeaders("--header", s.load.Headers)
 }
 
-// literals adds the key and the body that the command line has.
+// literals applies --key-value, --body and --dedup-id to s.
 func (f *produceFlags) literals(fs *pflag.FlagSet, words []string, s *settings) error {
 	s.body, s.load.Key = given(fs, "body", &f.body), []byte(f.keyValue)
 	if s.load.DedupID = f.dedupID; fs.Changed("dedup-id") {
@@ -207,15 +207,15 @@ func (f *produceFlags) literals(fs *pflag.FlagSet, words []string, s *settings) 
 	}
 	switch {
 	case f.dedupID != "" && s.body == nil && s.load.Input.Format != input.Raw:
-		return exit.Usagef("--dedup-id names one message: use --body or --format raw, or give each its dedup_id with --format messages")
+		return exit.Usagef("--dedup-id applies to a single message: use --body or --format raw, or give each message a dedup_id with --format messages")
 	case fs.Changed("key-value") && f.keyValue == "":
 		return exit.Usagef("--key-value is empty")
 	case f.key != "" && (f.keyValue != "" || s.body != nil):
-		return exit.Usagef("--key says where the input has its keys; give the key itself with --key-value alone")
+		return exit.Usagef("--key names the field of the input that holds the key; to set the key itself, use only --key-value")
 	case s.body == nil:
 		return nil
 	case len(words) > 1 || f.format+f.encoding != "" || fs.Changed("delimiter"):
-		return exit.Usagef("--body is sent as it is: give no FILE, --format, --encoding or --delimiter with it")
+		return exit.Usagef("--body is sent unchanged, and cannot be used with FILE, --format, --encoding or --delimiter")
 	}
 	s.load.Input.Format = input.Raw
 	return nil
@@ -244,10 +244,10 @@ func (a *app) produce(ctx context.Context, words []string, f produceFlags, set s
 	}
 	defer src.close()
 	if set.framed && src.size == 0 {
-		return exit.Usagef("%s is empty: was it copied whole?", src.name)
+		return exit.Usagef("%s is empty: was it copied completely?", src.name)
 	}
 	j := &job{app: a, s: s, topic: words[0], src: src, settings: set}
-	if !f.create && src.size >= slowCheckBytes { // a misspelt topic should not show only after a long check
+	if !f.create && src.size >= slowCheckBytes { // report a misspelled topic before the slow validation
 		if _, err := j.findTopic(ctx, &f); err != nil {
 			return err
 		}
@@ -299,18 +299,18 @@ type job struct {
 	topic  string
 	src    *source
 	counts load.Counts
-	report *reporter // of lines; nil if there are none
+	report *reporter // reports failed lines; nil if the input is uploaded as one object
 
-	journal   *transfer.Journal // nil if the run cannot be continued
+	journal   *transfer.Journal // nil if the run cannot be resumed
 	beginning beginningFunc
-	// before is how far earlier runs have come.
+	// before is the progress of earlier runs.
 	before load.Progress
-	// emptyRows counts the CSV rows without a value; firstEmptyRow says where the first one is.
+	// emptyRows counts the CSV rows without any value. firstEmptyRow is the location of the first.
 	emptyRows     uint64
 	firstEmptyRow string
 }
 
-// findTopic is topicFor, retried while the server is away.
+// findTopic calls topicFor, and retries while the server is unavailable.
 func (j *job) findTopic(ctx context.Context, f *produceFlags) (t *client.Topic, err error) {
 	err = j.outlast(ctx, j.s, false, func() (err error) {
 		t, err = f.topicFor(ctx, j.app, j.s, j.topic)
@@ -327,7 +327,7 @@ func (j *job) openTopic(ctx context.Context, f *produceFlags) error {
 	}
 	deduplicates := t.Config.DedupWindow != nil && *t.Config.DedupWindow > 0
 	if f.dedupID != "" && !deduplicates {
-		return exit.Usagef("--dedup-id needs a window: spillway topic update %s --dedup-window 5m", j.topic)
+		return exit.Usagef("--dedup-id requires a deduplication window; set one with: spillway topic update %s --dedup-window 5m", j.topic)
 	}
 	j.load.NoDelays, j.load.Copy = !t.Config.DelaysCount(), j.copies && deduplicates
 	if j.settings.journal == nil {
@@ -345,7 +345,7 @@ func (j *job) openTopic(ctx context.Context, f *produceFlags) error {
 func (j *job) prepare() (total int64, send func(context.Context) (digest.Sum, error), err error) {
 	in := &j.load.Input
 	if in.Format == input.Raw && j.sender.ByReference && j.src.size >= 0 {
-		total = 2 * j.src.size // by the SDK: for its checksum, and to send it
+		total = 2 * j.src.size // the SDK reads the file twice: for its checksum, and to upload it
 		if j.load.Checksum {
 			total += j.src.size
 		}
@@ -389,7 +389,7 @@ func (j *job) prepare() (total int64, send func(context.Context) (digest.Sum, er
 		steps := load.NewSteps(sender, &j.counts, j.before, j.journal.Save)
 		sum, err := load.Run(ctx, j.src, steps, j.load, &j.counts)
 		if err = cmp.Or(err, steps.Err()); err == nil && j.counts.EndsInRecord.Load() && j.journal.Read > 0 {
-			j.say("%s ends within a record and may be cut off", j.src.name)
+			j.say("%s ends in the middle of a record and may be truncated", j.src.name)
 			return sum, j.stopped(j.before, true)
 		}
 		if err == nil {
@@ -405,8 +405,8 @@ func (j *job) prepare() (total int64, send func(context.Context) (digest.Sum, er
 	}, nil
 }
 
-// sendObject uploads a file as it is and makes it the body of one message: of any size up to what an object may
-// have, without it being in memory.
+// sendObject uploads the file unchanged as the body of one message. The file is streamed, so it can be as large as an
+// object.
 func (j *job) sendObject(ctx context.Context) (sum digest.Sum, err error) {
 	if j.load.Checksum {
 		body := digest.NewBody()
@@ -452,7 +452,8 @@ func (j *job) sendObject(ctx context.Context) (sum digest.Sum, err error) {
 	return sum, nil
 }
 
-// inputError makes an error of the options of reading one of usage, with the file's name.
+// inputError converts an error from reading the input to a usage error that names the input. Errors that already have
+// their own exit code are returned unchanged.
 func inputError(src *source, err error) error {
 	var e *queue.Error
 	var api *client.APIError
@@ -463,8 +464,8 @@ func inputError(src *source, err error) error {
 	return exit.Usagef("%s: %w", src.name, err)
 }
 
-// topicFor finds out before the input is sent whether there is a topic to send it to, and, for delayed messages,
-// whether it delays them. One that it creates does, if messages may have delays.
+// topicFor returns the topic, creating it if --create is set, and verifies that it allows --delay. This runs before any
+// input is sent. A new topic allows delays if the messages can have them.
 func (f *produceFlags) topicFor(ctx context.Context, a *app, s *connection, topic string) (*client.Topic, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()

@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 )
 
-// produced is the JSON form of the summary.
+// produced is the JSON summary of produce and import.
 type produced struct {
 	Messages      uint64  `json:"messages"`
 	Bytes         uint64  `json:"bytes"`
@@ -22,7 +22,7 @@ type produced struct {
 	PerSecond     float64 `json:"messages_per_second"`
 	Checksum      string  `json:"checksum,omitempty"`
 	ChecksumCount uint64  `json:"checksum_messages,omitempty"`
-	// IDs are those of the first records; MoreIDs says that there were further ones.
+	// IDs are the message IDs of the first records. MoreIDs is set if the input had more records.
 	IDs     []*string `json:"ids,omitzero"`
 	MoreIDs bool      `json:"ids_more,omitempty"`
 }
@@ -64,7 +64,7 @@ func (j *job) countEmptyRow(file string, line int) {
 	}
 }
 
-// outcome is the error of a run that has reached the end of its input. It counts what earlier runs have skipped, too.
+// outcome returns the result of a run that reached the end of its input. It also counts what earlier runs skipped.
 func (j *job) outcome(f *produceFlags) error {
 	if n := j.counts.Renamed.Load(); n > 0 {
 		j.say("%s had the dedup_id of an earlier message of the export; to keep both, the later one has DEDUP_ID@MESSAGE_ID", countOf(n))
@@ -73,15 +73,15 @@ func (j *job) outcome(f *produceFlags) error {
 		j.say("earlier runs of this import have skipped %s", countOf(j.before.Failed))
 	}
 	missing := j.before.Failed + j.counts.Failed.Load()
-	// With --dedup-id the caller has asked for a command that is safe to repeat.
+	// With --dedup-id a duplicate is expected: the caller wants a command that is safe to repeat.
 	if n := j.before.Duplicates + j.counts.Duplicates.Load(); n > 0 && f.dedupID == "" && !f.skipDuplicates {
 		j.say("the topic dropped %s whose dedup_id it has seen within its window; --skip-duplicates accepts that", countOf(n))
 		missing += n
 	}
 	total := j.counts.Read.Load()
 	if j.emptyRows > 0 {
-		j.say("rows that were left out because all their values are empty: %s; the first is %s", units.Group(j.emptyRows), j.firstEmptyRow)
-		if j.copies { // for import such a row may stand for a message with an empty body
+		j.say("rows that were skipped because all their values are empty: %s; the first is %s", units.Group(j.emptyRows), j.firstEmptyRow)
+		if j.copies { // in an import, such a row may be a message with an empty body
 			missing, total = missing+j.emptyRows, total+j.emptyRows
 		}
 	}

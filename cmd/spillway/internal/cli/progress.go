@@ -14,7 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 )
 
-// progressEvery is how often a bar is drawn: often enough to look alive.
+// progressEvery is the redraw interval of a progress bar.
 const progressEvery = 150 * time.Millisecond
 
 // isTerminal reports whether v is a terminal.
@@ -26,7 +26,7 @@ func isTerminal(v any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// progressFlags are those of commands that show progress.
+// progressFlags are the flags of commands that show a progress bar.
 type progressFlags struct{ progress, noProgress bool }
 
 func (f *progressFlags) register(c *cobra.Command) {
@@ -35,19 +35,19 @@ func (f *progressFlags) register(c *cobra.Command) {
 	notWith(c, "no-progress", "progress")
 }
 
-// shown reports whether there is progress to show, unless what is copied is on the terminal, too.
+// shown reports whether to show a progress bar. By default it is hidden if the copied data also uses the terminal.
 func (f *progressFlags) shown(a *app, copiesToTerminal bool) bool {
 	return f.progress || isTerminal(a.Stderr) && !f.noProgress && !copiesToTerminal
 }
 
-// progress draws a bar on standard error until stop is called. total is the length of the input in
-// bytes, or the number of messages; -1 if it is not known: then there is a spinner and no time of arrival.
+// progress draws a progress bar on standard error until end is called.
 type progress struct {
 	stop chan struct{}
 	done chan struct{}
 }
 
-// startProgress asks state for how much was read and what to say of it.
+// startProgress starts a bar that polls state for its position and text. total is the input size in bytes or the number
+// of messages. If total is -1, the bar is a spinner without a time estimate.
 func startProgress(w io.Writer, total int64, bytes bool, state func() (read int64, text string)) *progress {
 	p := &progress{make(chan struct{}), make(chan struct{})}
 	bar := progressbar.NewOptions64(total,
@@ -66,11 +66,11 @@ func startProgress(w io.Writer, total int64, bytes bool, state func() (read int6
 	draw := func() {
 		read, text := state()
 		if total >= 0 {
-			// A bar that is full ends itself, and would be drawn no more.
+			// A full bar finishes itself and would not be redrawn.
 			read = min(read, total-1)
 		}
 		bar.Describe(terminal.Line(text))
-		// Of a bar that cannot be drawn there is nothing to say.
+		// A failure to draw the bar is not worth reporting.
 		_ = bar.Set64(max(read, 0))
 	}
 	go func() {
@@ -98,7 +98,7 @@ func (p *progress) end() {
 	}
 }
 
-// rate is n a second, for people.
+// rate formats n per d as a rate per second.
 func rate(n uint64, d time.Duration) string {
 	if d <= 0 {
 		return "0"
@@ -114,7 +114,7 @@ func messagesText(sent, failed uint64, d time.Duration) string {
 	return s
 }
 
-// countOf counts messages in words.
+// countOf formats a number of messages, as in "1,200 messages".
 func countOf(n uint64) string { return plural(n, "message") }
 
 func plural(n uint64, what string) string {

@@ -13,21 +13,21 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// queueCommands are pause, resume and purge. With one argument they mean a topic, with two a subscription.
+// queueCommands returns pause, resume and purge. They act on a topic with one argument, and on a subscription with two.
 func (a *app) queueCommands(arguments, what string) []*cobra.Command {
 	purge := a.action("purge "+arguments, "Drop all messages of "+what, a.purge)
 	purge.Long = purge.Short + `.
 
-A topic loses its stored and its delayed messages, for good and for all subscriptions. A subscription only skips
-what it has not finished: the topic keeps that, and delayed messages still come when they are due.`
+Purging a topic permanently removes its stored and delayed messages, for all subscriptions. Purging a subscription
+only skips its unfinished messages: the topic keeps them, and delayed messages still arrive when they are due.`
 	return []*cobra.Command{
-		a.action("pause "+arguments, "Stop the deliveries of "+what+"; producers go on", a.pause("paused", (*client.Client).PauseTopic, (*client.Client).PauseSubscription)),
-		a.action("resume "+arguments, "End the pause of "+what, a.pause("resumed", (*client.Client).ResumeTopic, (*client.Client).ResumeSubscription)),
+		a.action("pause "+arguments, "Pause the deliveries of "+what+"; producers are not affected", a.pause("paused", (*client.Client).PauseTopic, (*client.Client).PauseSubscription)),
+		a.action("resume "+arguments, "Resume the deliveries of "+what, a.pause("resumed", (*client.Client).ResumeTopic, (*client.Client).ResumeSubscription)),
 		purge,
 	}
 }
 
-// subject is what the arguments TOPIC [SUBSCRIPTION] name.
+// subject describes the topic or subscription that the arguments TOPIC [SUBSCRIPTION] name.
 func subject(words ...string) string {
 	if len(words) == 1 {
 		return "topic " + words[0]
@@ -65,12 +65,12 @@ func (a *app) pause(
 }
 
 func (a *app) stillPaused(words ...string) {
-	a.say("%s is still paused; to end that: spillway resume %s", subject(words...), strings.Join(words, " "))
+	a.say("%s is still paused; to resume it: spillway resume %s", subject(words...), strings.Join(words, " "))
 }
 
 func topicPaused(sub *client.Subscription) bool { return sub.Status != nil && sub.Status.TopicPaused }
 
-// pausedText says what keeps a subscription from getting messages; empty if nothing does.
+// pausedText returns "subscription", "topic" or both, depending on what is paused, or "" if neither is.
 func pausedText(sub *client.Subscription) string {
 	var by []string
 	if sub.Paused {
@@ -82,7 +82,7 @@ func pausedText(sub *client.Subscription) string {
 	return strings.Join(by, ",")
 }
 
-// onPause tells a consumer's user why nothing comes.
+// onPause returns a callback that tells the user of consume why no messages arrive.
 func (a *app) onPause(topic, subscription string) func(bool) {
 	return func(paused bool) {
 		if paused {
@@ -101,7 +101,7 @@ func (a *app) purge(ctx context.Context, s *connection, words []string) (err err
 		out, err = s.client.PurgeSubscription(ctx, words[0], words[1])
 	}
 	if errors.Is(err, client.ErrOutcomeUnknown) || errors.Is(err, context.DeadlineExceeded) {
-		a.say("%s may have been purged; look before you try again: spillway status %s", subject(words...), strings.Join(words, " "))
+		a.say("%s may have been purged; check before you retry: spillway status %s", subject(words...), strings.Join(words, " "))
 	}
 	if err != nil {
 		return err
@@ -130,18 +130,18 @@ func (a *app) topicDelete() *cobra.Command {
 		}
 		return s.print(had, nil)
 	})
-	c.Flags().BoolVar(&ifEmpty, "if-empty", false, "refuse if the topic has stored or delayed messages, also consumed ones")
+	c.Flags().BoolVar(&ifEmpty, "if-empty", false, "fail if the topic has stored or delayed messages, even consumed ones")
 	return c
 }
 
-// deletedTopic is the JSON form of `spillway topic delete`. It has only the name if the topic could not be read.
+// deletedTopic is the JSON output of `spillway topic delete`. Only Name is set if the topic could not be read.
 type deletedTopic struct {
 	Name          string              `json:"name"`
 	Messages      *wire.MessageCounts `json:"messages,omitempty"`
 	Subscriptions []string            `json:"subscriptions,omitempty"`
 }
 
-// contents is what a topic has, as far as that can be read: one that is damaged must still be deleted.
+// contents returns what a topic contains. It ignores errors, because a damaged topic must still be deletable.
 func (s *connection) contents(ctx context.Context, topic string) deletedTopic {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout/4)
 	defer cancel()

@@ -36,25 +36,25 @@ func (a *app) readCommand() *cobra.Command {
 		Short: "Read a topic as a log, alone or as a member of a reader group",
 		Long: `Read a topic as a log, alone or as a member of a reader group.
 
-Messages with the same key come in order. Nothing is claimed, and without --group nothing is stored.
+Messages with the same key are printed in order. Nothing is claimed, and without --group no position is stored.
 
-With --group, all who name the group share the topic's segments and go on from its checkpoints; --start
-counts only for a new group. A member that is killed is replaced within twice its --lease, and what it
-printed after its last checkpoint is printed again.
+With --group, all members of the group share the topic's segments and continue from the group's checkpoints;
+--start applies only to a new group. A member that is killed is replaced within twice its --lease, and the
+messages it printed after its last checkpoint are printed again.
 
-It stops when it, or the whole group, has read all there is, or after exactly --max messages. With
---follow it waits for more, until the topic is sealed.
+The command stops when it (or the whole group) has read all messages, or after exactly --max messages. With
+--follow it waits for new messages until the topic is sealed.
 
-If truncation, a purge or retention has dropped messages before they were read, it says so, goes on with
-the first message that is left, and exits with 6.`,
+If truncation, a purge or retention dropped messages before they were read, the command reports this, continues
+with the first remaining message, and exits with 6.`,
 		Example: `  spillway read orders --start 1h
   spillway read orders --group index --follow --output json | jq .body`,
 	})
 	fs := c.Flags()
-	fs.BoolVarP(&f.follow, "follow", "f", false, "wait for more messages, and for a server that is away, until interrupted")
-	fs.StringVar(&f.group, "group", "", "`name` of the reader group to join; it is created if it is new")
-	fs.StringVar(&f.member, "member", "", "how the member's `name` begins (default: host and process id)")
-	fs.Var(&f.lease, "lease", "how long the member may be silent before others take its segments")
+	fs.BoolVarP(&f.follow, "follow", "f", false, "keep waiting for new messages, also through server outages, until interrupted")
+	fs.StringVar(&f.group, "group", "", "`name` of the reader group to join; it is created if it does not exist")
+	fs.StringVar(&f.member, "member", "", "prefix of this member's `name` (default: host name and process ID)")
+	fs.Var(&f.lease, "lease", "how long this member may be unresponsive before others take over its segments")
 	onlyWith(c, "group", "member", "lease")
 	return c
 }
@@ -62,22 +62,22 @@ the first message that is left, and exits with 6.`,
 func (a *app) tailCommand() *cobra.Command {
 	return a.reads(&readFlags{start: client.Latest, follow: true}, &cobra.Command{
 		Use:   "tail TOPIC",
-		Short: "Print new messages as they come, and leave nothing behind",
-		Long: `Print new messages as they come, and leave nothing behind.
+		Short: "Print new messages as they arrive, without consuming them",
+		Long: `Print new messages as they arrive. Nothing is claimed, and no position is stored.
 
-It stops when it is interrupted, after exactly --max messages, or at the end of a sealed topic.`,
+The command stops when it is interrupted, after exactly --max messages, or at the end of a sealed topic.`,
 		Example: `  spillway tail orders
   spillway tail orders --start 5m --output table`,
 	})
 }
 
-// reads gives a command what read and tail have in common.
+// reads adds the flags and the run function that read and tail share.
 func (a *app) reads(f *readFlags, c *cobra.Command) *cobra.Command {
 	fs := c.Flags()
 	c.RunE = func(c *cobra.Command, words []string) error {
 		switch {
 		case f.output != outputRaw && f.output != outputJSON && f.output != outputTable:
-			return exit.Usagef("--output: %q is none of raw, json, table", f.output)
+			return exit.Usagef("--output: %q is not one of raw, json, table", f.output)
 		case fs.Changed("group") && f.group == "":
 			return exit.Usagef("--group: is empty")
 		case f.group != "" && (f.lease.D < queue.MinReaderLease || f.lease.D > queue.MaxReaderLease):
@@ -92,7 +92,7 @@ func (a *app) reads(f *readFlags, c *cobra.Command) *cobra.Command {
 	fs.StringVar(&f.start, "start", f.start, "where to start: earliest, latest, a time or how long ago")
 	fs.Uint64Var(&f.max, "max", 0, "stop after exactly this many messages; 0 = no limit")
 	fs.IntVar(&f.workers, "workers", 4, "number of segments to read in parallel")
-	fs.BoolVar(&f.skipDamaged, "skip-damaged", false, "pass over messages whose stored data is missing or damaged")
+	fs.BoolVar(&f.skipDamaged, "skip-damaged", false, "skip messages whose stored data is missing or damaged")
 	return c
 }
 
@@ -106,7 +106,7 @@ func (a *app) read(ctx context.Context, topic string, f *readFlags) error {
 		return err
 	}
 	defer s.client.Close()
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // as for consume
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // see consume
 	ctx, end := a.whileRead(ctx)
 	defer end()
 	running, enough := context.WithCancel(ctx)
@@ -136,7 +136,7 @@ func (a *app) read(ctx context.Context, topic string, f *readFlags) error {
 	return cmp.Or(err, p.missed(), context.Cause(ctx))
 }
 
-// missed is the outcome of a run that has found messages dropped; nil if it has not.
+// missed returns the partial failure of a run that found dropped messages, or nil if none were dropped.
 func (p *logPrinter) missed() error {
 	switch {
 	case p.dropped > 0:
@@ -147,7 +147,7 @@ func (p *logPrinter) missed() error {
 	return nil
 }
 
-// memberName tells where a member runs.
+// memberName returns the default member name, which identifies the host and the process.
 func memberName() string {
 	host, _ := os.Hostname()
 	if host, _, _ = strings.Cut(host, "."); queue.ValidateSubscriptionName("host", host) != nil {
@@ -156,7 +156,7 @@ func memberName() string {
 	return host + "-" + strconv.Itoa(os.Getpid())
 }
 
-// logPrinter prints what a client.Reader reads, and calls enough after --max messages.
+// logPrinter prints the messages of a client.Reader, and calls enough after --max messages.
 type logPrinter struct {
 	*printer
 	report *reporter
@@ -166,7 +166,7 @@ type logPrinter struct {
 	counting sync.Mutex // guards printed
 	printed  uint64
 
-	// Only trouble sets these, and its calls do not overlap.
+	// Only trouble writes these fields, and it is never called concurrently.
 	dropped        uint64
 	segmentRemoved bool
 }
@@ -181,7 +181,7 @@ func (p *logPrinter) message(ctx context.Context, m *client.Received) error {
 	if err == nil {
 		err = errors.Join(p.handle(ctx, m, body), body.Close())
 	}
-	if p.flags.skipDamaged && (queue.Is(err, queue.KindCorrupt) || queue.Is(err, queue.KindNotFound)) { // a body by reference
+	if p.flags.skipDamaged && (queue.Is(err, queue.KindCorrupt) || queue.Is(err, queue.KindNotFound)) { // a body stored by reference is damaged or missing
 		p.report.failed(m.ID.String()+" skipped", err)
 		return nil
 	}
@@ -201,9 +201,9 @@ func (p *logPrinter) trouble(err error) {
 		p.dropped, p.segmentRemoved = p.dropped+dropped.Count, p.segmentRemoved || dropped.Count == 0
 		_, _ = fmt.Fprintln(p.report.w, "spillway:", dropped)
 	case errors.Is(err, client.ErrTopicReplaced):
-		_, _ = fmt.Fprintln(p.report.w, "spillway: the name means another topic by now; reading that")
+		_, _ = fmt.Fprintln(p.report.w, "spillway: the name now refers to another topic; reading that topic")
 	case queue.Is(err, queue.KindFenced):
-		_, _ = fmt.Fprintln(p.report.w, "spillway: this member was silent for too long, and was replaced; joining again")
+		_, _ = fmt.Fprintln(p.report.w, "spillway: this member's lease expired and its segments were reassigned; rejoining the group")
 	case queue.Is(err, queue.KindCorrupt):
 		p.report.failed("skipped", err)
 	default:

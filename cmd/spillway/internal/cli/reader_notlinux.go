@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// awaitReader gives the reader of a pipe, which does not tell what is in it here, a moment to go away.
+// awaitReader gives the pipe's reader a moment to exit. On this platform the amount of unread data is not known.
 func awaitReader(f *os.File) error {
 	time.Sleep(10 * time.Millisecond)
 	return readerGone(f)

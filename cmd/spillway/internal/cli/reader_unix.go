@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// readerGone gives errReaderGone if w is a pipe that nobody reads any more, or a terminal that was closed.
+// readerGone returns errReaderGone if w is a pipe without a reader, or a closed terminal.
 func readerGone(w io.Writer) error {
 	f, ok := w.(*os.File)
 	if !ok {

@@ -26,14 +26,15 @@ type redriveFlags struct {
 func (a *app) redriveCommand() *cobra.Command {
 	var f redriveFlags
 	c := a.takes(&cobra.Command{
-		Use: "redrive TOPIC", Short: "Send the messages of a dead-letter topic back",
-		Long: `Send the messages of a dead-letter topic back: each to the subscription that gave it up, and to no other.
+		Use: "redrive TOPIC", Short: "Send dead letters back to the subscriptions they failed in",
+		Long: `Send each message of a dead-letter topic back to the subscription it failed in. Other subscriptions do not
+receive it again.
 
-The server does the work. This command waits for it; if it is interrupted, the redrive goes on.`,
+The server does the work, and this command waits for it. If the command is interrupted, the redrive continues.`,
 		Example: `  spillway redrive shop.failed
   spillway redrive shop.failed --from 2h --filter kind=refund --rate 50`,
 		RunE: func(c *cobra.Command, words []string) error {
-			for _, name := range []string{"to", "reason", "key", "from", "until"} { // an unset variable must not widen the selection
+			for _, name := range []string{"to", "reason", "key", "from", "until"} { // an unset shell variable must not widen the selection
 				if flag := c.Flags().Lookup(name); flag.Changed && flag.Value.String() == "" {
 					return exit.Usagef("--%s is empty", name)
 				}
@@ -42,20 +43,20 @@ The server does the work. This command waits for it; if it is interrupted, the r
 		},
 	})
 	flags := c.Flags()
-	flags.StringVar(&f.req.To, "to", "", "move them to this `topic` instead, for all of its subscriptions")
-	flags.StringVar(&f.req.Subscription, "subscription", "", "`name` of the subscription of TOPIC to take them from, if it has several")
-	flags.StringVar(&f.req.Filter.Reason, "reason", "", "only dead letters with this `reason`, as in their header spillway-dead-letter-reason")
+	flags.StringVar(&f.req.To, "to", "", "move the messages to this `topic` instead, for all of its subscriptions")
+	flags.StringVar(&f.req.Subscription, "subscription", "", "`name` of the subscription of TOPIC to take the messages from, if it has several")
+	flags.StringVar(&f.req.Filter.Reason, "reason", "", "only messages with this `reason` in their header spillway-dead-letter-reason")
 	flags.StringVar(&f.req.Filter.Key, "key", "", "only messages with this `key`")
-	flags.StringArrayVar(&f.headers, "filter", nil, "only messages whose headers meet this `condition`, such as kind=new; may be repeated")
-	flags.StringVar(&f.from, "from", "", "only what has failed since this `time`, or so long ago")
-	flags.StringVar(&f.until, "until", "", "only what has failed before this `time`, or so long ago")
-	flags.IntVar(&f.req.Rate, "rate", 0, "move at most this `number` of messages a second")
-	flags.BoolVar(&f.noWait, "no-wait", false, "return when the redrive has started")
+	flags.StringArrayVar(&f.headers, "filter", nil, "only messages whose headers match this `condition`, such as kind=new; may be repeated")
+	flags.StringVar(&f.from, "from", "", "only messages that failed since this `time`, or this long ago")
+	flags.StringVar(&f.until, "until", "", "only messages that failed before this `time`, or this long ago")
+	flags.IntVar(&f.req.Rate, "rate", 0, "move at most this `number` of messages per second")
+	flags.BoolVar(&f.noWait, "no-wait", false, "return as soon as the redrive has started")
 	f.register(c)
 	c.AddCommand(
-		a.action("list TOPIC", "List the redrives of a topic, the newest first", listRedrives),
+		a.action("list TOPIC", "List the redrives of a topic, newest first", listRedrives),
 		a.action("show TOPIC ID", "Show the progress of a redrive", onRedrive((*client.Client).GetRedrive)),
-		a.action("cancel TOPIC ID", "Stop a redrive; what it has moved stays moved", onRedrive((*client.Client).CancelRedrive)),
+		a.action("cancel TOPIC ID", "Cancel a redrive; messages that were already moved are not moved back", onRedrive((*client.Client).CancelRedrive)),
 	)
 	return c
 }
@@ -94,7 +95,7 @@ func (a *app) redrive(ctx context.Context, topic string, f *redriveFlags) error 
 	return fmt.Errorf("not all messages were moved: %s", cmp.Or(r.Reason, "the redrive was canceled"))
 }
 
-// warnWithoutSubscriptions tells that redriven messages will be stored in a topic which no consumer takes them from.
+// warnWithoutSubscriptions warns if redriven messages go to a topic that has no subscription to consume them.
 func (a *app) warnWithoutSubscriptions(ctx context.Context, s *connection, topic string) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
@@ -104,7 +105,7 @@ func (a *app) warnWithoutSubscriptions(ctx context.Context, s *connection, topic
 	}
 }
 
-// moment reads a flag that bounds a time. earliest as a start and latest as an end are no bounds.
+// moment parses --from or --until. "--from earliest" and "--until latest" leave the range open.
 func (a *app) moment(flag, text string, into *wire.Time) error {
 	if text == "" {
 		return nil
@@ -130,7 +131,7 @@ func (a *app) awaitRedrive(ctx context.Context, s *connection, topic string, beg
 		return err
 	})
 	if bar.end(); err != nil {
-		a.say("the redrive goes on; to stop it: spillway redrive cancel %s %s", topic, begun.ID)
+		a.say("the redrive continues; to stop it: spillway redrive cancel %s %s", topic, begun.ID)
 	}
 	return r, err
 }

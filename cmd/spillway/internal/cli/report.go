@@ -16,20 +16,20 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// reportsShown bounds the failures that are printed one by one.
+// reportsShown limits the number of failures that are printed individually.
 const reportsShown = 10
 
-// reporter prints what goes wrong while a command goes on.
+// reporter prints the failures and outages that do not stop a command.
 type reporter struct {
 	w io.Writer
-	// what is a word for that which fails.
+	// what is the noun for a failed item, such as "message" or "line".
 	what, endpoint string
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	shown int
-	// more counts the failures that were not printed, by their reason.
+	// more counts the failures that were not printed, by reason.
 	more map[string]uint64
-	// awayAt is when the server was last seen to be away, backAt when it was first seen after that.
+	// awayAt is the time of the latest failed request. backAt is the time of the first success after it.
 	awayAt, backAt time.Time
 }
 
@@ -37,8 +37,8 @@ func (a *app) reporter(what, endpoint string) *reporter {
 	return &reporter{w: a.Stderr, what: what, endpoint: endpoint, more: make(map[string]uint64)}
 }
 
-// failed prints the first failures, and counts the others by their reason. A new reason is printed as long as
-// there are few.
+// failed prints the first reportsShown failures and counts the rest by reason. It also prints the first failure with
+// each new reason, up to reportsShown reasons.
 func (r *reporter) failed(id string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -47,7 +47,7 @@ func (r *reporter) failed(id string, err error) {
 	var answer *client.APIError
 	if errors.As(err, &answer) {
 		bare := *answer
-		bare.RequestID = "" // which differs for the same reason
+		bare.RequestID = "" // it differs between failures with the same reason
 		reason = exit.Line(&bare, r.endpoint)
 	}
 	_, known := r.more[reason]
@@ -63,7 +63,7 @@ func (r *reporter) failed(id string, err error) {
 	r.more[reason]++
 }
 
-// end says how many failures were not printed.
+// end prints the counts of the failures that were not printed.
 func (r *reporter) end() {
 	if r == nil {
 		return
@@ -78,7 +78,7 @@ func (r *reporter) end() {
 	clear(r.more)
 }
 
-// away says once for each outage that the server is waited for.
+// away records a failed request, and prints once per outage that the command is waiting for the server.
 func (r *reporter) away(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -88,7 +88,7 @@ func (r *reporter) away(err error) {
 	r.awayAt = time.Now()
 }
 
-// back says that a call has succeeded.
+// back records a successful request.
 func (r *reporter) back() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -98,16 +98,16 @@ func (r *reporter) back() {
 }
 
 const (
-	// The pauses between calls to a server that is away.
+	// The range of the backoff between retries while the server is unavailable.
 	minPause = 100 * time.Millisecond
 	maxPause = 5 * time.Second
-	// outageEnds is how long no call may fail until the next that does is of another outage.
+	// outageEnds is the time without failures after which the next failure counts as a new outage.
 	outageEnds = 2 * maxPause
-	// lateFailures is how long after an outage calls may fail that were made in it.
+	// lateFailures is how long after an outage the requests that were sent during it may still fail.
 	lateFailures = time.Second
 )
 
-// outlast makes a call, and makes it again while the server is away: for --timeout, or for ever.
+// outlast runs call, and retries it while the server is unavailable: for up to --timeout, or forever.
 func (a *app) outlast(ctx context.Context, s *connection, forever bool, call func() error) error {
 	return a.reporter("", s.endpoint).outlast(ctx, s.timeout, forever, call)
 }
@@ -119,7 +119,7 @@ func (r *reporter) outlast(ctx context.Context, timeout time.Duration, forever b
 		if err == nil || !queue.Retryable(err) || ctx.Err() != nil || !forever && time.Since(began)+pause >= timeout {
 			return err
 		}
-		if errors.As(err, new(*tls.CertificateVerificationError)) { // the server is there, and waiting does not help
+		if errors.As(err, new(*tls.CertificateVerificationError)) { // the server is reachable, so waiting does not help
 			return err
 		}
 		r.away(err)

@@ -15,7 +15,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestReporterNamesAndCounts: the first ten failures are named, a new reason even later, and the rest is counted.
+// TestReporterNamesAndCounts verifies that the first ten failures and each new reason are printed, and the rest
+// counted.
 func TestReporterNamesAndCounts(t *testing.T) {
 	var out bytes.Buffer
 	r := (&app{Program: Program{Stderr: &out}}).reporter("message", "")
@@ -40,7 +41,7 @@ func TestReporterNamesAndCounts(t *testing.T) {
 	}
 }
 
-// TestReporterJoinsCalls: the same answer to different calls is one reason.
+// TestReporterJoinsCalls verifies that the same error response to different requests counts as one reason.
 func TestReporterJoinsCalls(t *testing.T) {
 	var out bytes.Buffer
 	r := (&app{Program: Program{Stderr: &out}}).reporter("message", "")
@@ -53,7 +54,8 @@ func TestReporterJoinsCalls(t *testing.T) {
 	}
 }
 
-// TestReporterTellsOutagesOnce, however many calls fail in them, also a little late.
+// TestReporterTellsOutagesOnce verifies that an outage is reported once, however many requests fail during it or
+// shortly after.
 func TestReporterTellsOutagesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
@@ -67,7 +69,7 @@ func TestReporterTellsOutagesOnce(t *testing.T) {
 					time.Sleep(time.Second)
 				}
 			},
-			func() { time.Sleep(time.Minute) }, // without a message
+			func() { time.Sleep(time.Minute) }, // no successful request in between
 		} {
 			between()
 			for range 20 {
@@ -75,15 +77,16 @@ func TestReporterTellsOutagesOnce(t *testing.T) {
 				time.Sleep(maxPause)
 			}
 			if n := strings.Count(out.String(), "waiting: gone"); n != outage+1 {
-				t.Errorf("%d outages are told after %d", n, outage+1)
+				t.Errorf("got %d reported outages, want %d", n, outage+1)
 			}
 			r.back()
-			r.away(gone) // begun in the outage
+			r.away(gone) // a request that was sent during the outage
 		}
 	})
 }
 
-// TestConsumedTellsBrokenPipes: one to a reader is the end of the output, one to the server is a failure.
+// TestConsumedTellsBrokenPipes verifies that a broken pipe on standard output ends the command normally, while one on
+// the server connection is a failure.
 func TestConsumedTellsBrokenPipes(t *testing.T) {
 	a := &app{Program: Program{Stderr: new(bytes.Buffer)}}
 	for err, want := range map[error]exit.Code{
@@ -97,7 +100,8 @@ func TestConsumedTellsBrokenPipes(t *testing.T) {
 	}
 }
 
-// TestTallyCountsMessages: one that fails and is done later has not failed, and one that fails often is one.
+// TestTallyCountsMessages verifies that a message that succeeds on a retry does not count as failed, and that repeated
+// failures of a message count once.
 func TestTallyCountsMessages(t *testing.T) {
 	var out bytes.Buffer
 	tally := &tally{report: (&app{Program: Program{Stderr: &out}}).reporter("message", "")}
@@ -113,7 +117,7 @@ func TestTallyCountsMessages(t *testing.T) {
 		}
 	}
 	if done, failed := tally.done.Load(), tally.failed(); done != 5 || failed != 5 {
-		t.Errorf("%d done, %d failed, want 5 and 5", done, failed)
+		t.Errorf("got %d done and %d failed, want 5 and 5", done, failed)
 	}
 	for i := range 2*maxOpen + 5 {
 		tally.fail(message(1000 + i).ID)

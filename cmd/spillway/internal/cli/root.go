@@ -1,12 +1,12 @@
-// Package cli is the command line of Spillway: it turns arguments and environment into calls of the
-// packages that do the work, and their outcome into output, one line of error and an exit code.
+// Package cli implements the spillway command line. It turns arguments and environment variables into calls of the
+// packages that do the work, and their results into output, an error message and an exit code.
 //
-// Invariants: answers go to standard output, everything else to standard error; an error is one line;
-// the environment is read here and nowhere else; a first signal shuts a command down gracefully, a
-// second one ends it; standard error and the text of answers pass through package terminal, which
-// filters control characters.
+// Results go to standard output, and everything else to standard error. Scripts parse the results, so their layout must
+// not change. An error is a single line. Standard error and text results pass through package terminal, which filters
+// control characters.
 //
-// Non-goals: no logic of its own beyond flags and printing.
+// The environment is read here and passed down. The first signal shuts a command down gracefully, and a second one
+// exits immediately.
 package cli
 
 import (
@@ -29,9 +29,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
-// Program is what the process gives to the command line.
+// Program holds the process's arguments and streams, and the functions that access storage.
 type Program struct {
-	// Name is how the program was called, Args are its arguments.
+	// Name is the name that the program was invoked with, and Args are its arguments.
 	Name   string
 	Args   []string
 	Stdin  io.Reader
@@ -41,26 +41,26 @@ type Program struct {
 	LookupEnv func(string) (string, bool)
 	// Start starts a server.
 	Start StartFunc
-	// Check checks storage.
+	// Check checks storage for fsck.
 	Check CheckFunc
 	// ReadRecords reads storage for serve --check.
 	ReadRecords ReadRecordsFunc
 }
 
-// app is what the commands share.
+// app is the state that all commands share.
 type app struct {
 	Program
 	globals globals
 	// serveFlags are kept here, and not in the closure of their command, because a reload parses them again.
 	serveFlags serveFlags
 	version    string
-	// reloads is set once SIGHUP means a reload, which serve handles itself.
+	// reloads is set once serve handles SIGHUP itself, as a request to reload.
 	reloads atomic.Bool
 	// leaving, if set, is called before a second signal ends the process.
 	leaving atomic.Pointer[func()]
 }
 
-// Main runs the program and gives its exit code.
+// Main runs the program and returns its exit code.
 func Main(p Program) int {
 	p.Stderr = terminal.Filter(p.Stderr)
 	a := &app{Program: p, version: buildVersion()}
@@ -86,7 +86,7 @@ func Main(p Program) int {
 	var silent *exit.SilentError
 	if !errors.As(err, &silent) {
 		endpoint := ""
-		// What a server that starts, or a deployment, cannot reach is none of ours.
+		// These commands connect to AWS and not to --endpoint, so their errors must not mention it.
 		if c, err := configure(a.globals, p.LookupEnv); err == nil && !slices.Contains([]string{serveName, "deploy", "undeploy"}, cmd.Name()) {
 			endpoint = c.endpoint
 		}
@@ -99,17 +99,16 @@ func Main(p Program) int {
 	return int(code)
 }
 
-// sameSignal is the time within which signals count as one: timeout(1) sends its signal to the process and to
-// the process group.
+// sameSignal is the interval within which signals count as one. timeout(1) signals both the process and its group.
 const sameSignal = 100 * time.Millisecond
 
-// signals gives a context that the first SIGINT, SIGTERM or SIGHUP ends; the second ends the process, but for a
-// SIGHUP: a terminal that is closed sends several.
+// signals returns a context that the first SIGINT, SIGTERM or SIGHUP cancels. A second signal exits the process, unless
+// it is SIGHUP, which a closing terminal sends several times.
 func (a *app) signals() (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	got := make(chan os.Signal, 2)
 	signal.Notify(got, os.Interrupt, syscall.SIGTERM)
-	if !signal.Ignored(syscall.SIGHUP) { // as it is under nohup
+	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
 		signal.Notify(got, syscall.SIGHUP)
 	}
 	go func() {
@@ -147,12 +146,16 @@ func (a *app) root() *cobra.Command {
 
 Start a server with "spillway serve", or try one with "spillway demo".
 
-Environment variables: SPILLWAY_ENDPOINT for --endpoint, SPILLWAY_TOKEN (the token itself) for --token-file,
-SPILLWAY_AUTH for --auth; every flag of serve has one, as SPILLWAY_TABLE for --table.
-Calls to an AWS API Gateway are signed with your AWS credentials.
-Durations: 90 (seconds), 30s, 5m, 2h or 7d; a topic's retention needs the unit. Sizes: 4096 (bytes), 64KiB or 10MB.
-Times: 2026-01-31T12:00:00Z, 2026-01-31 12:00 (local), 20260131, yesterday, a Unix time of 10 or 13 digits,
-or how long ago: 2h. Commands print which time that is.
+Environment:
+  SPILLWAY_ENDPOINT and SPILLWAY_AUTH set --endpoint and --auth. SPILLWAY_TOKEN holds the token itself, instead
+  of --token-file. Flags of serve have variables too, such as SPILLWAY_TABLE for --table.
+  Requests to an AWS API Gateway are signed with your AWS credentials.
+
+Values:
+  durations  90 (seconds), 30s, 5m, 2h or 7d; a topic's retention requires a unit
+  sizes      4096 (bytes), 64KiB or 10MB
+  times      2026-01-31T12:00:00Z, 2026-01-31 12:00 (local), 20260131, yesterday, a Unix time of 10 or 13
+             digits, or a duration such as 2h for that long ago; commands print the time they understood
 
 ` + exit.Help,
 		SilenceUsage:  true,
@@ -165,7 +168,7 @@ or how long ago: 2h. Commands print which time that is.
 	f.StringVar(&a.globals.tokenFile, "token-file", "", "`file` with the bearer token (or "+envTokenFile+")")
 	f.StringVar(&a.globals.caFile, "ca-file", "", "PEM `file` with a private certificate authority to trust (or "+envCAFile+")")
 	f.StringVarP(&a.globals.output, "output", "o", outputTable, "output `format`: json or table")
-	f.Var(&a.globals.timeout, "timeout", "timeout of one call, and of waiting for a server that is away")
+	f.Var(&a.globals.timeout, "timeout", "timeout of each request, and how long to wait for an unavailable server")
 	root.SetFlagErrorFunc(flagError)
 	showDefaults(root)
 	root.AddGroup(
@@ -197,7 +200,7 @@ or how long ago: 2h. Commands print which time that is.
 	return root
 }
 
-// versionFlag makes --version do what the command version does.
+// versionFlag adds --version as an alias of the version command.
 func (a *app) versionFlag(root *cobra.Command) {
 	wanted, run := root.Flags().Bool("version", false, "show the version of this program"), root.RunE
 	root.RunE = func(c *cobra.Command, words []string) error {
@@ -208,8 +211,8 @@ func (a *app) versionFlag(root *cobra.Command) {
 	}
 }
 
-// asGroup makes a command that only holds others say so in an error, not with its whole help and
-// exit code 0, when none or a wrong one is named.
+// asGroup configures a command that only groups subcommands. An unknown subcommand, or a missing one below the root,
+// becomes a usage error. By default cobra would print the help and exit with 0.
 func asGroup(c *cobra.Command) *cobra.Command {
 	c.Args = cobra.ArbitraryArgs
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -227,7 +230,7 @@ func asGroup(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-// within refuses a number outside lo..hi.
+// within returns a usage error if got is outside lo..hi.
 func within[N int | int64](flag string, got, lo, hi N) error {
 	if got >= lo && got <= hi {
 		return nil
@@ -235,14 +238,14 @@ func within[N int | int64](flag string, got, lo, hi N) error {
 	return exit.Usagef("%s: must be %d to %d, not %d", flag, lo, hi, got)
 }
 
-// connection is a command's way to the server.
+// connection is a command's client for the server, with its configuration and output.
 type connection struct {
 	config
 	client *client.Client
 	out    io.Writer // standard output
 }
 
-// timed makes one or a few calls within --timeout.
+// timed runs call with --timeout as its deadline.
 func (s *connection) timed(ctx context.Context, call func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()

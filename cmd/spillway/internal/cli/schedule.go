@@ -18,7 +18,7 @@ import (
 )
 
 func (a *app) scheduleCommand() *cobra.Command {
-	c := asGroup(&cobra.Command{Use: "schedule", Short: "Produce a message at recurring times"})
+	c := asGroup(&cobra.Command{Use: "schedule", Short: "Manage schedules, which produce a message at recurring times"})
 	list := a.action("list TOPIC", "List the schedules of a topic", func(ctx context.Context, s *connection, words []string) error {
 		return printAll(s, s.client.ListSchedules(ctx, words[0]), []string{"SCHEDULE", "WHEN", "NEXT", "LAST", "ERROR"}, func(one *client.Schedule) []any {
 			return []any{one.Name, timingText(one), one.NextAt, one.LastAt, one.LastError}
@@ -27,7 +27,7 @@ func (a *app) scheduleCommand() *cobra.Command {
 	show := a.action("show TOPIC SCHEDULE", "Show a schedule with its message", func(ctx context.Context, s *connection, words []string) error {
 		return s.printSchedule(s.client.GetSchedule(ctx, words[0], words[1]))
 	})
-	remove := a.action("remove TOPIC SCHEDULE", "Remove a schedule; its messages stay", func(ctx context.Context, s *connection, words []string) error {
+	remove := a.action("remove TOPIC SCHEDULE", "Remove a schedule, but not the messages it produced", func(ctx context.Context, s *connection, words []string) error {
 		return a.done(s.client.DeleteSchedule(ctx, words[0], words[1]), "removed schedule %s of topic %s", words[1], words[0])
 	})
 	remove.Aliases = []string{"delete"}
@@ -43,15 +43,15 @@ type scheduleFlags struct {
 }
 
 func (f *scheduleFlags) register(fs *pflag.FlagSet) {
-	fs.Var(&f.interval, "interval", "time between two messages, instead of CRON")
-	fs.StringVar(&f.zone, "zone", "", "time `zone` of CRON, such as Europe/Berlin; by default UTC")
+	fs.Var(&f.interval, "interval", "time between messages, instead of CRON")
+	fs.StringVar(&f.zone, "zone", "", "time `zone` of CRON, such as Europe/Berlin (default UTC)")
 	fs.StringVar(&f.body, "body", "", "`text` of the message")
 	fs.StringVar(&f.key, "key", "", "`key` of the message")
-	fs.StringArrayVar(&f.headers, "header", nil, "`name=value` for the message; may be repeated")
+	fs.StringArrayVar(&f.headers, "header", nil, "header of the message, as `name=value`; may be repeated")
 	fs.Var(&f.ttl, "ttl", "time to live of each message")
 }
 
-// config uses the interval if cron is nil.
+// config returns the schedule's config. It uses --interval if cron is nil.
 func (f *scheduleFlags) config(cron *string) (c client.ScheduleConfig, err error) {
 	c.Zone, c.Message.Key, c.Message.Body = f.zone, f.key, []byte(f.body)
 	if f.ttl.D != 0 {
@@ -69,7 +69,7 @@ func (f *scheduleFlags) config(cron *string) (c client.ScheduleConfig, err error
 func (a *app) addScheduleCommand() *cobra.Command {
 	var f scheduleFlags
 	var name string
-	c := a.action("add TOPIC [CRON]", "Add a schedule, or replace the one of that --name", func(ctx context.Context, s *connection, words []string) error {
+	c := a.action("add TOPIC [CRON]", "Add a schedule, or replace the one with the same --name", func(ctx context.Context, s *connection, words []string) error {
 		var cron *string
 		if len(words) == 2 {
 			cron = &words[1]
@@ -78,7 +78,7 @@ func (a *app) addScheduleCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		// The same command again finds its schedule, and adds no second one.
+		// The default name is a hash of the arguments, so that repeating the command does not add a second schedule.
 		sum := sha256.Sum256(fmt.Appendf(nil, "%q %d %d %q", []string{config.Cron, f.zone, f.key, f.body}, f.interval.D, f.ttl.D, config.Message.Headers))
 		return s.printSchedule(s.client.SetSchedule(ctx, words[0], cmp.Or(name, fmt.Sprintf("schedule-%x", sum[:6])), config))
 	})
@@ -90,12 +90,12 @@ func (a *app) addScheduleCommand() *cobra.Command {
 		case len(words) > 2:
 			return exit.Usagef("unexpected argument %q: put the cron expression in quotes", words[2])
 		case len(words) > 0 && c.Flags().Changed("interval") == (len(words) == 2):
-			return exit.Usagef("give either a cron expression or --interval")
+			return exit.Usagef("specify either a cron expression or --interval")
 		}
 		return counted(c, words)
 	}
 	fs := c.Flags()
-	fs.StringVar(&name, "name", "", "`name` of the schedule; by default one that follows from the other arguments")
+	fs.StringVar(&name, "name", "", "`name` of the schedule (default: derived from the other arguments)")
 	f.register(fs)
 	return c
 }

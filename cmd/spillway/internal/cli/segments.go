@@ -18,7 +18,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// segmentsFlags are the flags of segments.
 type segmentsFlags struct {
 	all        bool
 	out, since string
@@ -33,9 +32,9 @@ func (a *app) segmentsCommand() *cobra.Command {
 		}
 		return a.showSegments(ctx, s, words[0], f)
 	})
-	c.Long = `Show the segments of a topic: which slots of the ring of 65,536 each owns, its load, and which segments
-it came from. --out also draws them: time from left to right, slots from bottom to top, each segment in
-the colour of its load.
+	c.Long = `Show the segments of a topic: the range of the 65,536 key slots that each one owns, its load, and its
+predecessors. --out also draws them as a chart, with time from left to right, slots from bottom to top, and
+each segment colored by its load.
 
 To show a topic named split or merge: spillway segments -- split`
 	c.Example = `  spillway segments orders --all
@@ -43,22 +42,22 @@ To show a topic named split or merge: spillway segments -- split`
   spillway segments split orders 0123456789abcdef --into 4 --dry-run`
 	fs := c.Flags()
 	fs.BoolVar(&f.all, "all", false, "include sealed segments")
-	fs.StringVar(&f.out, "out", "", "draw all segments into a `file`, named .svg or .png")
-	fs.StringVar(&f.since, "since", "", "start the picture at that `time`, or that long ago (default: when the topic was created)")
+	fs.StringVar(&f.out, "out", "", "draw all segments into this .svg or .png `file`")
+	fs.StringVar(&f.since, "since", "", "start the chart at this `time`, or this long ago (default: when the topic was created)")
 	c.AddCommand(a.segmentsSplit(), a.segmentsMerge())
 	return c
 }
 
-// check reads the flags that need no server.
+// check validates the flags, and parses --since.
 func (f *segmentsFlags) check(a *app) error {
 	if kind := strings.ToLower(filepath.Ext(f.out)); f.out != "" && kind != ".svg" && kind != ".png" {
-		return exit.Usagef("--out: %q is named neither .svg nor .png", f.out)
+		return exit.Usagef("--out: %q must end in .svg or .png", f.out)
 	}
 	if f.since == "" {
 		return nil
 	}
 	if f.out == "" {
-		return exit.Usagef("--since needs --out: it sets where the picture starts")
+		return exit.Usagef("--since needs --out: it sets the start of the chart")
 	}
 	p, err := a.position("--since", f.since)
 	if err != nil {
@@ -86,9 +85,9 @@ func (a *app) showSegments(ctx context.Context, s *connection, topic string, f s
 		}
 	}
 	columns := []string{"SEGMENT", "SLOTS", "STATE", "EPOCH", "FIRST", "NEXT", "BYTES", "RATE", "LOAD", "CREATED"}
-	if f.all { // a history, in the order in which it was made, with what each came from and became
+	if f.all { // the history in creation order, with predecessors and successors
 		columns = append(columns, "SEALED", "FROM", "INTO")
-	} else { // the ring
+	} else { // the open segments in slot order
 		list = slices.DeleteFunc(list, func(seg *client.Segment) bool { return seg.State != "open" })
 		slices.SortFunc(list, func(a, b *client.Segment) int { return cmp.Compare(a.Range.Lo, b.Range.Lo) })
 	}
@@ -117,7 +116,7 @@ func joinIDs(ids []queue.SegmentID) string {
 	return strings.Join(words, ",")
 }
 
-// draw writes the picture of a topic's segments.
+// draw writes a chart of a topic's segments to --out.
 func (a *app) draw(ctx context.Context, s *connection, topic string, f segmentsFlags, list []*client.Segment) error {
 	t, err := s.client.GetTopic(ctx, topic)
 	if err != nil {
@@ -157,7 +156,7 @@ func (a *app) segmentsSplit() *cobra.Command {
 		case into && (o.Into < 2 || o.Into > queue.MaxSplit):
 			return exit.Usagef("--into: must be 2 to %d", queue.MaxSplit)
 		case into && len(at) > 0:
-			return exit.Usagef("--into and --at exclude each other")
+			return exit.Usagef("--into cannot be used with --at")
 		}
 		for _, slot := range at {
 			if slot >= queue.Slots {
@@ -170,8 +169,8 @@ func (a *app) segmentsSplit() *cobra.Command {
 	c.Example = `  spillway segments split orders 0123456789abcdef --into 4
   spillway segments split orders 0123456789abcdef --at 20000 --at 40000 --dry-run`
 	fs := c.Flags()
-	fs.IntVar(&o.Into, "into", 0, "number of parts, of equal load over the last minutes (default 2)")
-	fs.UintSliceVar(&at, "at", nil, "`slot` to cut at, the first of its part; may be repeated, ascending")
+	fs.IntVar(&o.Into, "into", 0, "number of parts, each with an equal share of the recent load (default 2)")
+	fs.UintSliceVar(&at, "at", nil, "first `slot` of a new part; may be repeated, in ascending order")
 	fs.BoolVar(&o.DryRun, "dry-run", false, "only print what would change")
 	return c
 }
@@ -190,7 +189,7 @@ func (a *app) segmentsMerge() *cobra.Command {
 	return c
 }
 
-// printChange prints the outcome of a split or merge.
+// printChange prints the result of a split or merge.
 func (s *connection) printChange(c *client.SegmentChange, err error) error {
 	if err != nil {
 		return err

@@ -27,24 +27,24 @@ import (
 	"github.com/spillway-mq/spillway/pkg/local"
 )
 
-// ServerOptions are what a server is started with. Its data is in Dir, or in AWS.
+// ServerOptions configure a server. It stores its data in AWS if that is set, and otherwise in Dir.
 type ServerOptions struct {
 	local.Options
 	AWS *AWSOptions
 }
 
-// AWSOptions name a deployment in AWS. An empty Region is the environment's.
+// AWSOptions identify a deployment's storage. An empty Region selects the one in the AWS configuration.
 type AWSOptions struct{ Table, Bucket, Region string }
 
-// Server is a server that runs.
+// Server is a running server.
 type Server interface {
 	URL() string
 	Close(context.Context) error
 	Meter() meter.Snapshot
-	// Done is closed when the server has ended by itself, for the reason that Err gives.
+	// Done is closed when the server has stopped by itself. Err then returns the reason.
 	Done() <-chan struct{}
 	Err() error
-	// Reload and Records are as in server.Server.
+	// See server.Server for Reload and Records.
 	Reload(server.Access, server.Reviewer, server.Guard) error
 	Records() meta.Store
 }
@@ -54,11 +54,11 @@ type StartFunc func(context.Context, ServerOptions) (Server, error)
 
 const (
 	serveName = "serve"
-	// drainTimeout is how long calls under way may take to end once the server listens no more: as long
-	// as the longest of them, a large body on a slow line, should take.
+	// drainTimeout is how long in-flight requests may take after the server stops listening. It allows for the slowest
+	// kind, a large body on a slow connection.
 	drainTimeout = 25 * time.Second
-	// awsDrainDelay is the default of --drain-delay with --aws: two looks of a load balancer that
-	// looks every two seconds, and one to spare.
+	// awsDrainDelay is the default of --drain-delay with --aws. It covers two health checks of a load balancer that
+	// checks every two seconds, plus one second.
 	awsDrainDelay = 5 * time.Second
 )
 
@@ -72,30 +72,31 @@ type serveFlags struct {
 	config, awsKeys                                string
 	tls                                            server.TLS
 	targets                                        targetFlags
-	// sections are those of the configuration file.
+	// sections are the sections of the configuration file.
 	sections map[string][]setting.Entry
-	// overriding is the variable whose token counts instead of the file's, if there is one.
+	// overriding is the variable that overrides the file's token-file, if any.
 	overriding string
-	// dataGiven and drainGiven say that the flag was.
+	// dataGiven and drainGiven report whether --data and --drain-delay were set.
 	dataGiven, drainGiven bool
-	// storageNamed says that a flag or variable, and not only the file, names the folder or the table.
+	// storageNamed reports whether a flag or a variable, and not only the file, selects the folder or the table.
 	storageNamed bool
 }
 
-const serveHelp = `Run a server that stores its data in a local folder. With --aws the data is in a DynamoDB table and an
-S3 bucket: the process is stateless, and any number of them can serve the same table and bucket behind a
-load balancer that checks /readyz. Credentials and region are found as by other AWS programs
-(AWS_PROFILE, AWS_REGION, a role; AWS_ENDPOINT_URL for an emulator).
+const serveHelp = `Run a server that stores its data in a local folder. With --aws it uses a DynamoDB table and an S3 bucket
+instead. The process is then stateless, and any number of processes can serve the same table and bucket behind
+a load balancer that checks /readyz. Credentials and region come from the usual AWS sources (AWS_PROFILE,
+AWS_REGION, a role; AWS_ENDPOINT_URL for an emulator).
 
-It listens on the loopback interface. An address that other machines can reach needs a bearer token
-(--token-file or SPILLWAY_TOKEN), or --insecure to confirm that access is restricted some other way
-(firewall, proxy). SQS clients may call with the keys of --aws-keys, or freely if there are neither keys
-nor tokens.
+By default the server listens on the loopback interface. An address that other machines can reach requires a
+bearer token (--token-file or SPILLWAY_TOKEN), or --insecure to confirm that a firewall or proxy restricts
+access. SQS clients authenticate with the keys in --aws-keys; if there are neither keys nor tokens, they need
+no credentials.
 
-Each setting is taken from its flag, or else from its variable (SPILLWAY_LOG_LEVEL for --log-level),
-or else from the YAML file of --config. Paths in the file are relative to it. The file can also have
-tokens with fewer rights, and what is to exist when the server starts, with the flags of "topic create",
-"subscription create", "trigger add" and "schedule add". What it does not name is left as it is.
+Each setting comes from its flag, or else its environment variable (SPILLWAY_LOG_LEVEL for --log-level), or
+else the YAML file named by --config. Paths in the file are relative to the file. The file can also define
+tokens with limited rights, and declare resources that the server creates or updates when it starts. Their
+settings are the flags of "topic create", "subscription create", "trigger add" and "schedule add". Anything
+that the file does not mention is left unchanged.
 
   log-level: warn
   tokens:
@@ -115,12 +116,12 @@ tokens with fewer rights, and what is to exist when the server starts, with the 
   queues:
     jobs: {VisibilityTimeout: 120}
 
-SIGHUP reloads tokens, keys and declarations. If the new configuration has a mistake, the server logs it and
-changes nothing. --check shows what a start or reload would change, also while the server runs.
+SIGHUP reloads tokens, keys and declarations. If the new configuration is invalid, the server logs the error
+and changes nothing. --check shows what a start or reload would change, even while the server is running.
 
-The first SIGINT or SIGTERM shuts it down gracefully: /readyz returns 503, and after --drain-delay it
-stops listening, answers long polls and waits for in-flight requests. A second signal ends it
-immediately. Acknowledged messages are safe either way.`
+The first SIGINT or SIGTERM starts a graceful shutdown: /readyz returns 503, and after --drain-delay the server
+stops listening, ends long polls and waits for in-flight requests. A second signal exits immediately.
+Acknowledged messages are safe either way.`
 
 func (a *app) serveCommand() *cobra.Command {
 	c := &cobra.Command{
@@ -147,35 +148,35 @@ func (a *app) serveCommand() *cobra.Command {
 		},
 	}
 	a.serveFlags.register(c.Flags())
-	notTaken(c, "endpoint", "--listen says where the server listens")
+	notTaken(c, "endpoint", "--listen sets the server's address")
 	return c
 }
 
 func (f *serveFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.config, "config", "", "YAML `file` with settings, tokens, topics, subscriptions, schedules, links and SQS queues")
-	fs.BoolVar(&f.check, "check", false, "only check the flags and the file against the data, and print what a start or reload would change")
-	fs.StringVar(&f.awsKeys, "aws-keys", "", "`file` with the keys of SQS clients: as ~/.aws/credentials, with a line such as \"rights = produce, consume\" in each profile")
-	fs.StringVar(&f.tls.Cert, "tls-cert", "", "serve HTTPS with the certificate and chain in this PEM `file`; a renewed one is used without a restart")
-	fs.StringVar(&f.tls.Key, "tls-key", "", "PEM `file` with the certificate's key")
-	fs.StringVar(&f.listen, "listen", defaultListen, "`address` to listen on; port 0 takes a free one")
-	fs.StringVar(&f.data, "data", "./spillway-data", "`folder` for the data")
-	fs.StringVar(&f.addressFile, "address-file", "", "`file` to write the server's URL to, once it listens")
+	fs.BoolVar(&f.check, "check", false, "validate the configuration against the data, print what a start or reload would change, and exit")
+	fs.StringVar(&f.awsKeys, "aws-keys", "", "`file` with the keys of SQS clients, in the format of ~/.aws/credentials, with a line such as \"rights = produce, consume\" in each profile")
+	fs.StringVar(&f.tls.Cert, "tls-cert", "", "serve HTTPS with the certificate and chain in this PEM `file`; a renewed certificate is used without a restart")
+	fs.StringVar(&f.tls.Key, "tls-key", "", "PEM `file` with the certificate's private key")
+	fs.StringVar(&f.listen, "listen", defaultListen, "`address` to listen on; port 0 picks a free port")
+	fs.StringVar(&f.data, "data", "./spillway-data", "data `folder`")
+	fs.StringVar(&f.addressFile, "address-file", "", "`file` to write the server's URL to once it is listening")
 	fs.BoolVar(&f.aws, "aws", false, "store the data in DynamoDB and S3 instead of a folder")
 	fs.StringVar(&f.table, "table", "", "`name` of the DynamoDB table (or "+envTable+")")
 	fs.StringVar(&f.bucket, "bucket", "", "`name` of the S3 bucket (or "+envBucket+")")
-	fs.StringVar(&f.region, "region", "", "AWS `region` (default: the environment's)")
-	fs.BoolVar(&f.sqsNoCooldown, "sqs-no-cooldown", false, "let SQS clients purge a queue again, or create a deleted one, within 60 seconds")
+	fs.StringVar(&f.region, "region", "", "AWS `region` (default: from the AWS configuration)")
+	fs.BoolVar(&f.sqsNoCooldown, "sqs-no-cooldown", false, "let SQS clients purge a queue again, or recreate a deleted queue, without waiting 60 seconds")
 	fs.Var(&f.drainDelay, "drain-delay", "how long to keep serving after /readyz starts to return 503 (default 0s, with --aws "+awsDrainDelay.String()+")")
-	fs.StringVar(&f.retention, "default-retention", "", "`retention` of topics that are created without one: an age, a size or more, as in 7d, 100GB or 7d,100GB,consumed=1h (default: they keep everything)")
+	fs.StringVar(&f.retention, "default-retention", "", "`retention` of topics that are created without one: an age, a size or a combination, as in 7d, 100GB or 7d,100GB,consumed=1h (default: keep everything)")
 	fs.BoolVar(&f.insecure, "insecure", false, "listen on non-loopback addresses without a token")
-	fs.StringSliceVar(&f.origins, "cors-origin", nil, "web pages that may call the API from a browser: an `origin` such as https://example.com, or * for all; may be repeated")
-	fs.StringSliceVar(&f.hosts, "allow-host", nil, "public DNS `name` that requests may have as their Host, such as queue.example.com, *.example.com or *; a server without a token refuses other public names; may be repeated")
+	fs.StringSliceVar(&f.origins, "cors-origin", nil, "`origin` of web pages that may call the API from a browser, such as https://example.com, or * for all; may be repeated")
+	fs.StringSliceVar(&f.hosts, "allow-host", nil, "public DNS `name` to accept in the Host header, such as queue.example.com, *.example.com or *; a server without a token rejects other public names; may be repeated")
 	f.targets.register(fs)
-	fs.StringVar(&f.logFormat, "log-format", "text", "log `format`, on standard error: text or json")
+	fs.StringVar(&f.logFormat, "log-format", "text", "`format` of the log on standard error: text or json")
 	fs.StringVar(&f.logLevel, "log-level", "info", "minimum log `level`: debug, info, warn or error")
 }
 
-// gather completes the command line from the environment, and then from the configuration file.
+// gather sets the flags that are not on the command line from the environment, and then from the configuration file.
 func (a *app) gather(c *cobra.Command, f *serveFlags, sources setting.Sources) error {
 	fs := pflag.NewFlagSet(serveName, pflag.ContinueOnError)
 	c.LocalFlags().VisitAll(func(flag *pflag.Flag) {
@@ -187,7 +188,7 @@ func (a *app) gather(c *cobra.Command, f *serveFlags, sources setting.Sources) e
 		return err
 	}
 	f.storageNamed = fs.Changed("data") || fs.Changed("aws")
-	token := *c.Flag("token-file") // which has two variables, and configure reads them
+	token := *c.Flag("token-file") // handled separately: it has two variables, which configure reads
 	token.Changed = token.Changed || variable(a.LookupEnv, envToken)+variable(a.LookupEnv, envTokenFile) != ""
 	fs.AddFlag(&token)
 	if path := cmp.Or(f.config, variable(a.LookupEnv, setting.Variable("config"))); path != "" {
@@ -202,10 +203,10 @@ func (a *app) gather(c *cobra.Command, f *serveFlags, sources setting.Sources) e
 			f.overriding = a.overridingToken(file)
 		}
 	}
-	if keys := fs.Lookup("aws-keys"); keys.Changed && keys.Value.String() == "" { // a script's variable that is not set must not open the server
+	if keys := fs.Lookup("aws-keys"); keys.Changed && keys.Value.String() == "" { // an unset shell variable must not disable authentication
 		return exit.Usagef("--aws-keys: is empty")
 	}
-	// Variables for the other kind of storage are no mistake: they may be set for other commands.
+	// Ignore variables for the other kind of storage: they may be set for other commands.
 	for name, value := range map[string]*string{"table": &f.table, "bucket": &f.bucket, "region": &f.region} {
 		if !f.aws && sources[name] == setting.Variable(name) {
 			*value = ""
@@ -215,9 +216,9 @@ func (a *app) gather(c *cobra.Command, f *serveFlags, sources setting.Sources) e
 	return nil
 }
 
-// overridingToken names the variable that overrides the token-file of a file; empty if none does.
+// overridingToken returns the name of the variable that overrides the file's token-file, or "" if none does.
 func (a *app) overridingToken(file setting.Entry) string {
-	entries, _ := file.Entries() // which have been read before
+	entries, _ := file.Entries() // cannot fail: gather has already read them
 	for _, name := range []string{envToken, envTokenFile} {
 		if variable(a.LookupEnv, name) != "" && slices.ContainsFunc(entries, func(e setting.Entry) bool { return e.Key == "token-file" }) {
 			return name
@@ -226,7 +227,7 @@ func (a *app) overridingToken(file setting.Entry) string {
 	return ""
 }
 
-// serve runs the server until ctx ends, and reloads its configuration at each signal of reloads.
+// serve runs the server until ctx is canceled, and reloads its configuration on each signal from reloads.
 func (a *app) serve(ctx context.Context, cfg *serverConfig, reloads <-chan os.Signal) (err error) {
 	f, o, logger := cfg.flags, cfg.options, cfg.options.Logger
 	server := &runningServer{started: cfg}
@@ -235,7 +236,7 @@ func (a *app) serve(ctx context.Context, cfg *serverConfig, reloads <-chan os.Si
 		return applyAll(ctx, api, cfg.declared, logChanges(logger))
 	}
 	started := time.Now()
-	// The server outlives the context that a signal ends: it stops by Close, in order.
+	// A signal cancels ctx, but the server must keep running until Close shuts it down gracefully.
 	if server.Server, err = a.Start(context.WithoutCancel(ctx), o); err != nil {
 		return err
 	}
@@ -275,7 +276,7 @@ func readKeys(file string) (keys sqsauth.Keys, _ error) {
 	return keys, nil
 }
 
-// deployment is what --aws and its flags, or their variables, name; nil without --aws.
+// deployment returns the AWS storage that the flags or their variables name, or nil without --aws.
 func (f *serveFlags) deployment(lookup func(string) (string, bool)) (*AWSOptions, error) {
 	if !f.aws {
 		for flag, value := range map[string]string{"--table": f.table, "--bucket": f.bucket, "--region": f.region} {
@@ -309,7 +310,7 @@ func closeServer(ctx context.Context, s Server, drainDelay time.Duration) error 
 	return s.Close(ctx)
 }
 
-// announce says where the server is and what to do with it.
+// announce prints the server's address and some commands to try, and writes the address file.
 func (a *app) announce(f serveFlags, o ServerOptions, s Server) error {
 	self := a.self()
 	flags := ""
@@ -332,11 +333,11 @@ func (a *app) announce(f serveFlags, o ServerOptions, s Server) error {
 	if err != nil || f.addressFile == "" {
 		return err
 	}
-	// Last: a script that waits for the file may then read the output, too.
+	// Write the file last, so that a script that waits for it can also read the output.
 	return writeFile("--address-file", f.addressFile, func(w io.Writer) error { _, err := fmt.Fprintln(w, s.URL()); return err })
 }
 
-// where says where the data is.
+// where describes the location of the data.
 func (o *ServerOptions) where() string {
 	if o.AWS != nil {
 		return "table " + o.AWS.Table + " and bucket " + o.AWS.Bucket
@@ -348,7 +349,7 @@ func (o *ServerOptions) where() string {
 	return dir
 }
 
-// self is how to call this program again from the same folder.
+// self returns the command that runs this program again from the same folder.
 func (a *app) self() string {
 	path, err := os.Executable()
 	if err != nil {
@@ -359,7 +360,7 @@ func (a *app) self() string {
 			return "spillway"
 		}
 	}
-	// `go run` builds into a folder that is gone when it ends.
+	// `go run` builds into a temporary folder that is removed on exit.
 	if strings.Contains(filepath.ToSlash(path), "/go-build") {
 		return "go run ./cmd/spillway"
 	}
@@ -372,7 +373,7 @@ func same(a, b string) bool {
 	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
-// shellQuote makes a word that a POSIX shell reads as s.
+// shellQuote quotes s for a POSIX shell, if necessary.
 func shellQuote(s string) string {
 	plain := s != "" && strings.IndexFunc(s, func(r rune) bool {
 		return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:@%+=,", r)

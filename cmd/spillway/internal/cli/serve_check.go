@@ -14,13 +14,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// ReadRecordsFunc calls read with the records of the storage that o.Dir or o.AWS names, also while a server uses that storage.
+// ReadRecordsFunc calls read with the records of the storage that o.Dir or o.AWS names, even while a server is using
+// it.
 type ReadRecordsFunc func(ctx context.Context, o ServerOptions, read func(dryrun.Records) error) error
 
 // checkServer implements serve --check: it applies the file to a throwaway copy of the data.
 //
-// A file is often checked where its data is not, as in CI. So data that cannot be read is an error only if the command line or
-// the environment names it. Otherwise the file is checked by itself, and the output says so.
+// A file is often checked on a machine without the data, such as in CI. Unreadable data is therefore an error only if
+// the command line or the environment names it. Otherwise the file is checked on its own, and the output says so.
 func (a *app) checkServer(ctx context.Context, cfg *serverConfig) error {
 	o := &cfg.options
 	err := o.validate()
@@ -33,7 +34,7 @@ func (a *app) checkServer(ctx context.Context, cfg *serverConfig) error {
 		return err
 	}
 	if dir := filepath.Dir(cfg.flags.addressFile); !isFolder(dir) {
-		o.Logger.Warn("the folder of address-file does not exist; the server starts only if it is created before", "folder", dir)
+		o.Logger.Warn("the folder of address-file does not exist; create it before you start the server", "folder", dir)
 	}
 	compared := false
 	compare := func(records dryrun.Records) error {
@@ -77,7 +78,7 @@ func (a *app) sayPlanned(change applied) {
 	}
 }
 
-// sayMissingCommands names the triggers that the file leaves in place although it lacks their commands.
+// sayMissingCommands reports the existing triggers whose commands the new configuration does not define.
 func (a *app) sayMissingCommands(ctx context.Context, records dryrun.Records, o *ServerOptions, declared []*resource) error {
 	api := dryrun.New(records, dryrun.Options{Retention: o.Retention})
 	if err := applyAll(ctx, api, declared, applyOptions{}); err != nil {
@@ -97,9 +98,10 @@ func (a *app) sayMissingCommands(ctx context.Context, records dryrun.Records, o 
 }
 
 // errAppliesOnce marks a file whose entries contradict each other.
-var errAppliesOnce = errors.New("the file can be applied once, but this would stop the start after that")
+var errAppliesOnce = errors.New("the file can be applied once, but this error would prevent the next start")
 
-// rehearse applies the declarations to a throwaway copy of the records, as a server with the options o would. report may be nil.
+// rehearse applies the declarations to a throwaway copy of the records, as a server with the options o would. report
+// may be nil.
 func rehearse(ctx context.Context, records dryrun.Records, o *ServerOptions, declared []*resource, report func(applied)) error {
 	targets := target.New(o.Triggers)
 	defer targets.Close()
@@ -113,7 +115,8 @@ func rehearse(ctx context.Context, records dryrun.Records, o *ServerOptions, dec
 	if err != nil || !changed {
 		return err
 	}
-	// Deletions come last, so a file that deletes what another entry needs works once.
+	// Apply the file again. Deletions come last, so a file that deletes what another entry needs succeeds the first
+	// time.
 	err = applyAll(ctx, api, declared, applyOptions{})
 	if exit.CodeOf(err) == exit.Usage {
 		return exit.Usagef("%v; %w", err, errAppliesOnce)
@@ -129,7 +132,7 @@ func checkAsNew(declared []*resource) (err error) {
 	return err
 }
 
-// checkWithoutData rejects the entries that are invalid as new ones, and warns of those that rely on something in the data.
+// checkWithoutData rejects entries that could not be created, and warns about those that depend on existing data.
 func checkWithoutData(ctx context.Context, o *ServerOptions, declared []*resource) error {
 	if err := checkAsNew(declared); err != nil {
 		return err
@@ -138,7 +141,7 @@ func checkWithoutData(ctx context.Context, o *ServerOptions, declared []*resourc
 	for _, r := range declared {
 		switch err := applyAll(ctx, api, []*resource{r}, applyOptions{}); {
 		case err == nil:
-		case r.schedule != "": // it needs only its topic, which the file has
+		case r.schedule != "": // a schedule needs only its topic, which the file declares
 			return err
 		case r.doubt != nil:
 			o.Logger.Warn(r.doubt.Error())

@@ -12,7 +12,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/local"
 )
 
-// serverConfig is what the flags, variables and files of serve amount to. A start, a check and a reload all read it the same way.
+// serverConfig is the result of the flags, variables and files of serve. A start, a check and a reload all read it the
+// same way.
 type serverConfig struct {
 	flags    *serveFlags
 	options  ServerOptions
@@ -20,11 +21,12 @@ type serverConfig struct {
 	// level is the minimum level of options.Logger.
 	level   *slog.LevelVar
 	sources setting.Sources
-	// values has the value of each flag as text, so that a reload can tell which have changed.
+	// values holds the value of each flag as text, so that a reload can detect changes.
 	values map[string]string
 }
 
-// loadServerConfig reads the configuration of the command serve, whose flags have been parsed. It opens neither data nor port.
+// loadServerConfig reads the configuration of serve after its flags have been parsed. It opens neither the data nor a
+// port.
 func (a *app) loadServerConfig(c *cobra.Command) (*serverConfig, error) {
 	cfg := &serverConfig{flags: &a.serveFlags, level: new(slog.LevelVar), sources: setting.Sources{}, values: map[string]string{}}
 	if err := a.gather(c, cfg.flags, cfg.sources); err != nil {
@@ -75,7 +77,7 @@ func (a *app) resolve(c *cobra.Command, cfg *serverConfig) error {
 
 func (a *app) newLogger(f *serveFlags, level *slog.LevelVar) (*slog.Logger, error) {
 	if err := level.UnmarshalText([]byte(f.logLevel)); err != nil {
-		return nil, exit.Usagef("--log-level: %q is none of debug, info, warn, error", f.logLevel)
+		return nil, exit.Usagef("--log-level: %q is not one of debug, info, warn, error", f.logLevel)
 	}
 	o := &slog.HandlerOptions{Level: level}
 	switch f.logFormat {
@@ -87,7 +89,7 @@ func (a *app) newLogger(f *serveFlags, level *slog.LevelVar) (*slog.Logger, erro
 	return nil, exit.Usagef("--log-format: %q is neither text nor json", f.logFormat)
 }
 
-// warnOfOverride tells an operator who edits the file's token that this has no effect.
+// warnOfOverride warns that editing the file's token has no effect, because a variable overrides it.
 func (cfg *serverConfig) warnOfOverride(logger *slog.Logger) {
 	if name := cfg.flags.overriding; name != "" {
 		logger.Warn("a variable overrides the token-file of the configuration file", "variable", name)

@@ -19,7 +19,7 @@ import (
 // reloadable are the flags that a reload applies. It also applies token-file and all sections of the file.
 var reloadable = []string{"aws-keys", "cors-origin", "allow-host", "tls-cert", "tls-key", "log-level"}
 
-// reloadSignals makes SIGHUP a request to reload instead of a request to stop, also under nohup. Signals that arrive during the
+// reloadSignals makes SIGHUP request a reload instead of a shutdown, even under nohup. Signals that arrive during the
 // start or a reload are coalesced into one more reload. Windows never delivers SIGHUP.
 func (a *app) reloadSignals() (_ <-chan os.Signal, stop func()) {
 	signals := make(chan os.Signal, 1)
@@ -36,8 +36,9 @@ type runningServer struct {
 	api http.Handler
 }
 
-// reload applies the configuration as it is now, and logs the outcome. A file that is invalid in itself changes nothing. If only
-// the data prevents its declarations, the other settings are still applied: nothing in the data may block revoking a token.
+// reload reads and applies the configuration, and logs the result. An invalid file changes nothing. If a valid file's
+// declarations conflict with the data, its other settings are still applied, because nothing in the data may block
+// revoking a token.
 func (a *app) reload(ctx context.Context, s *runningServer) {
 	logger := s.started.options.Logger
 	next, err := a.reloadServerConfig(ctx)
@@ -68,7 +69,8 @@ func (a *app) reload(ctx context.Context, s *runningServer) {
 	logger.Info("reloaded", "tokens", tokens, "keys", len(next.options.Keys), "declarations", len(next.declared))
 }
 
-// reloadServerConfig parses the command line again, into new flags: the first ones also hold the values of the old file.
+// reloadServerConfig parses the command line again into new flags, because the original flags also hold the values of
+// the old file.
 func (a *app) reloadServerConfig(ctx context.Context) (*serverConfig, error) {
 	fresh := &app{Program: a.Program, version: a.version}
 	c, args, err := fresh.root().Find(a.Args)
@@ -83,13 +85,13 @@ func (a *app) reloadServerConfig(ctx context.Context) (*serverConfig, error) {
 }
 
 // replaceSettings validates the next configuration against the data, and then replaces the server's tokens and keys.
-// conflict is why the declarations cannot be applied to the data; after an err nothing has changed.
+// conflict is the reason why the declarations cannot be applied to the data. If err is not nil, nothing has changed.
 func (s *runningServer) replaceSettings(ctx context.Context, next *serverConfig) (conflict, err error) {
 	running := &s.started.options
 	if err := next.options.validate(); err != nil {
 		return nil, err
 	}
-	// Before the dry run, since it may explain a failure: a new trigger cannot use a trigger-command that is new as well.
+	// Log this before the dry run, because it may explain a failure: a new trigger cannot use a new trigger-command.
 	if names := s.started.needRestart(next); len(names) > 0 {
 		running.Logger.Warn("these settings have changed, but take effect only after a restart", "settings", strings.Join(names, ", "))
 	}
@@ -105,8 +107,8 @@ func (s *runningServer) replaceSettings(ctx context.Context, next *serverConfig)
 	return conflict, s.Reload(next.options.Config().Access, reviewer(next.declared, running.Retention), guard(next.declared, running.Retention))
 }
 
-// invalidEntry returns the error of the first entry that is invalid in itself. An entry that is valid only as an update is
-// accepted if the data has what it updates.
+// invalidEntry returns the error of the first entry that is invalid regardless of the data. An entry that is valid only
+// as an update is accepted if its resource exists.
 func (s *runningServer) invalidEntry(ctx context.Context, declared []*resource) error {
 	running := &s.started.options
 	options := dryrun.Options{Retention: running.Retention}
@@ -122,7 +124,7 @@ func (s *runningServer) invalidEntry(ctx context.Context, declared []*resource) 
 				return r.blame(err)
 			}
 		}
-		// A schedule needs only its topic, which the file has.
+		// A schedule needs only its topic, which the file declares.
 		if withData[r] != nil && (r.invalid != nil || r.schedule != "" && withoutData[r] != nil) {
 			return withData[r]
 		}
@@ -130,7 +132,8 @@ func (s *runningServer) invalidEntry(ctx context.Context, declared []*resource) 
 	return nil
 }
 
-// needRestart names the changed settings that a reload does not apply. Their values may have secrets, so they are left out.
+// needRestart returns the names of the changed settings that a reload does not apply. It omits their values, which may
+// contain secrets.
 func (cfg *serverConfig) needRestart(next *serverConfig) (names []string) {
 	switchesTLS := (cfg.options.TLS == server.TLS{}) != (next.options.TLS == server.TLS{})
 	for _, name := range slices.Sorted(maps.Keys(next.values)) {

@@ -11,11 +11,12 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 )
 
-// TestServePrecedence gives every flag of serve in the file, then also in the environment, then also on the command line.
+// TestServePrecedence sets every flag of serve in the file, then also in the environment, then also on the command
+// line.
 func TestServePrecedence(t *testing.T) {
 	dir := t.TempDir()
 	new(app).serveCommand().Flags().VisitAll(func(flag *pflag.Flag) {
-		if flag.Name == "config" || flag.Name == "check" { // which are no settings
+		if flag.Name == "config" || flag.Name == "check" { // these are not settings
 			return
 		}
 		values := map[string][]string{"bool": {"true", "false", "true"}, "duration": {"1s", "2s", "3s"}}[flag.Value.Type()]
@@ -49,7 +50,7 @@ func TestCommitOf(t *testing.T) {
 		"abc-dirty":    {Settings: []debug.BuildSetting{{Key: "vcs.revision", Value: "abc"}, {Key: "vcs.modified", Value: "true"}}},
 	} {
 		if got := commitOf(&info); got != want {
-			t.Errorf("%q, want %q", got, want)
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

@@ -21,16 +21,16 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// targetFlags say what the triggers of a server may call.
+// targetFlags control which targets the triggers of a server may call.
 type targetFlags struct {
 	allow, commands []string
 	referenceURL    string
 }
 
 func (f *targetFlags) register(fs *pflag.FlagSet) {
-	fs.StringSliceVar(&f.allow, "webhook-allow", nil, "private `network` that webhooks may reach, also by http: 10.0.0.0/8, an address, or localhost; may be repeated")
-	fs.StringArrayVar(&f.commands, "trigger-command", nil, "`name=command`: a shell command that triggers may run by that name; may be repeated")
-	fs.StringVar(&f.referenceURL, "reference-url", "", "`URL` of this server, for targets that fetch large bodies (default: where it listens)")
+	fs.StringSliceVar(&f.allow, "webhook-allow", nil, "private `network` that webhooks may reach, including over plain HTTP: 10.0.0.0/8, an address, or localhost; may be repeated")
+	fs.StringArrayVar(&f.commands, "trigger-command", nil, "shell command that triggers may run by name, as `name=command`; may be repeated")
+	fs.StringVar(&f.referenceURL, "reference-url", "", "`URL` at which trigger targets reach this server to fetch large bodies (default: the listen address)")
 }
 
 func (f *targetFlags) options(ctx context.Context, a *app, region string) (o target.Options, err error) {
@@ -47,7 +47,7 @@ func (f *targetFlags) options(ctx context.Context, a *app, region string) (o tar
 	o.BaseURL, o.Commands = f.referenceURL, make(map[string]target.Command)
 	var all []*command.Command
 	for name, line := range lines {
-		if queue.ValidateSubscriptionName("", name) != nil || strings.TrimSpace(line) == "" { // a shell would acknowledge everything
+		if queue.ValidateSubscriptionName("", name) != nil || strings.TrimSpace(line) == "" { // an empty command succeeds, and would acknowledge every message
 			return o, exit.Usagef("--trigger-command: needs a name and a command, as in resize=./resize.sh")
 		}
 		c := &command.Command{Shell: shell(), Line: line, Environ: os.Environ(), Stdout: a.Stdout, Stderr: terminal.Unfiltered(a.Stderr)}
@@ -65,7 +65,7 @@ func (f *targetFlags) options(ctx context.Context, a *app, region string) (o tar
 	return o, nil
 }
 
-// declaredTrigger reads the trigger below a subscription; nil if there is none.
+// declaredTrigger reads the trigger of a declared subscription. It returns nil if there is none.
 func (a *app) declaredTrigger(topic string, sub setting.Entry) (*resource, error) {
 	e, ok := sub.Below("trigger")
 	if !ok {

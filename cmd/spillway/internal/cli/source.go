@@ -17,24 +17,24 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 )
 
-// s3Scheme begins the name of an object.
+// s3Scheme is the prefix of an S3 object URL.
 const s3Scheme = "s3://"
 
-// source is an input whose bytes are counted, also those that are read again after a Seek.
+// source is the input of produce or import. It counts the bytes read, including those read again after a Seek.
 type source struct {
 	name string
 	r    io.Reader
-	// version tells the content from others without reading it.
+	// version identifies the content without reading it. It is saved in an import's state file.
 	version string
 	// size is -1 if it is not known.
 	size  int64
 	read  atomic.Int64
 	close func()
-	// files has the content for reading it more than once; nil for a stream. A folder has no r.
+	// files gives repeatable access to the content, and is nil for a stream. A folder has files but no r.
 	files []input.File
 }
 
-// countedFiles are the files, with the bytes that are read from them counted.
+// countedFiles returns the files, wrapped so that reads add to s.read.
 func (s *source) countedFiles() []input.File {
 	files := slices.Clone(s.files)
 	for i := range files {
@@ -46,7 +46,7 @@ func (s *source) countedFiles() []input.File {
 	return files
 }
 
-// redirected gives the rest of standard input if that is a regular file.
+// redirected returns the unread part of standard input if that is a regular file, and nil otherwise.
 func redirected(stdin io.Reader) []input.File {
 	f, ok := stdin.(*os.File)
 	if !ok {
@@ -63,7 +63,7 @@ func redirected(stdin io.Reader) []input.File {
 	return []input.File{input.FileOf(io.NewSectionReader(f, at, info.Size()-at), info.Size()-at)}
 }
 
-// folderSource is the dataset in a folder.
+// folderSource returns a source for the files of a folder.
 func folderSource(name string, files []input.File) *source {
 	s := &source{name: name, files: files, close: func() {}}
 	listing := sha256.New()
@@ -91,7 +91,8 @@ func (s *source) Seek(offset int64, whence int) (int64, error) {
 	return f.Seek(offset, whence)
 }
 
-// fifo is a named pipe, opened by the first Read, which may be interrupted: opening waits for a writer.
+// fifo is a named pipe. Opening one blocks until there is a writer, so it is opened by the first Read, which can be
+// interrupted.
 type fifo struct {
 	name string
 	file *os.File
@@ -116,7 +117,7 @@ func (a *app) openInput(ctx context.Context, to *connection, words []string, set
 	}
 	if len(words) < 2 || words[1] == "-" {
 		if isTerminal(a.Stdin) {
-			_, _ = fmt.Fprintln(a.Stderr, "reading from the terminal; Ctrl-D ends")
+			_, _ = fmt.Fprintln(a.Stderr, "reading from the terminal; press Ctrl-D to finish")
 		}
 		return &source{name: "standard input", r: a.Stdin, size: -1, close: func() {}, files: redirected(a.Stdin)}, nil
 	}
@@ -160,7 +161,7 @@ func (a *app) openInput(ctx context.Context, to *connection, words []string, set
 	return s, nil
 }
 
-// counted counts the bytes that are read at any place.
+// counted is an io.ReaderAt that counts the bytes read.
 type counted struct {
 	io.ReaderAt
 	read *atomic.Int64

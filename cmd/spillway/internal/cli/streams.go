@@ -15,12 +15,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// say tells what a command has done, on standard error.
+// say prints a notice on standard error.
 func (a *app) say(format string, args ...any) {
 	_, _ = fmt.Fprintf(a.Stderr, "spillway: "+format+"\n", args...)
 }
 
-// done is say for a change that has no answer to print, unless it failed.
+// done prints a notice if err is nil, and returns err. It is for changes that have no result to print.
 func (a *app) done(err error, format string, args ...any) error {
 	if err == nil {
 		a.say(format, args...)
@@ -28,14 +28,14 @@ func (a *app) done(err error, format string, args ...any) error {
 	return err
 }
 
-// tell prints the outcome of a change: v in JSON, or a line.
+// tell prints the result of a change: v as JSON, or one formatted line.
 func (s *connection) tell(v any, format string, args ...any) error {
 	return s.answer(s.out, v, func() string { return fmt.Sprintf(format+"\n", args...) })
 }
 
 func (a *app) topicSeal() *cobra.Command {
 	var delayed string
-	c := a.action("seal TOPIC", "End a topic for good: it can be read, but takes no more messages", func(ctx context.Context, s *connection, words []string) error {
+	c := a.action("seal TOPIC", "Seal a topic permanently: it stays readable, but accepts no more messages", func(ctx context.Context, s *connection, words []string) error {
 		if delayed != wire.DelayedKeep && delayed != wire.DelayedDeadLetter {
 			return exit.Usagef("--delayed: %q is neither keep nor dead_letter", delayed)
 		}
@@ -57,16 +57,16 @@ func (a *app) topicSeal() *cobra.Command {
 
 func (a *app) topicTruncate() *cobra.Command {
 	var before string
-	c := a.action("truncate TOPIC --before POSITION", "Drop the messages before a position, read or not", func(ctx context.Context, s *connection, words []string) error {
+	c := a.action("truncate TOPIC --before POSITION", "Drop all messages before a position, even unread ones", func(ctx context.Context, s *connection, words []string) error {
 		if before == "" {
-			return exit.Usagef("--before is missing: give %s", places)
+			return exit.Usagef("--before is required: specify %s", places)
 		}
 		position, err := a.exactPlace("--before", before)
 		if err != nil {
 			return err
 		}
 		if queue.Millis(position.Time) > queue.MillisOf(time.Now().Add(time.Minute)) {
-			return exit.Usagef("--before: that time is yet to come; to drop everything, give latest")
+			return exit.Usagef("--before: that time is in the future; to drop everything, use latest")
 		}
 		was, err := s.client.GetTopic(ctx, words[0])
 		if err != nil {
@@ -75,7 +75,7 @@ func (a *app) topicTruncate() *cobra.Command {
 		warnOfUnread := a.watchUnread(ctx, s, words[0])
 		t, err := s.client.TruncateTopic(ctx, words[0], position)
 		if errors.Is(err, client.ErrOutcomeUnknown) {
-			a.say("the topic may have been truncated; see its start before you try again: spillway topic show %s", words[0])
+			a.say("the topic may have been truncated; check its start before you retry: spillway topic show %s", words[0])
 		}
 		if err != nil {
 			return err
@@ -91,7 +91,7 @@ func (a *app) topicTruncate() *cobra.Command {
 	return c
 }
 
-// truncated is how many messages truncations have dropped of a topic.
+// truncated returns the total number of messages that truncations have dropped from a topic.
 func truncated(t *client.Topic) uint64 {
 	for _, d := range t.Dropped {
 		if d.Reason == "truncated" {
@@ -103,7 +103,7 @@ func truncated(t *client.Topic) uint64 {
 
 func (a *app) topicRename() *cobra.Command {
 	var o client.RenameOptions
-	c := a.action("rename TOPIC NAME", "Give a topic another name", func(ctx context.Context, s *connection, words []string) error {
+	c := a.action("rename TOPIC NAME", "Rename a topic", func(ctx context.Context, s *connection, words []string) error {
 		t, err := s.client.RenameTopic(ctx, words[0], words[1], o)
 		if err != nil {
 			return err
@@ -115,13 +115,13 @@ func (a *app) topicRename() *cobra.Command {
 		a.sayAll(s.afterRename(ctx, t))
 		return s.tell(t, "renamed topic %s to %s%s", words[0], t.Name, rest)
 	})
-	c.Flags().BoolVar(&o.LeaveLink, "leave-link", false, "keep the old name as a link, so that its producers and consumers go on")
+	c.Flags().BoolVar(&o.LeaveLink, "leave-link", false, "keep the old name as a link, so that existing producers and consumers keep working")
 	return c
 }
 
 func (a *app) topicFork() *cobra.Command {
 	var at string
-	c := a.action("fork TOPIC NAME", "Make a topic that shares the messages of another, without a copy (idempotent)", func(ctx context.Context, s *connection, words []string) error {
+	c := a.action("fork TOPIC NAME", "Create a topic that shares the messages of another without copying them (idempotent)", func(ctx context.Context, s *connection, words []string) error {
 		position, err := a.exactPlace("--at", at)
 		if err != nil {
 			return err
@@ -132,12 +132,12 @@ func (a *app) topicFork() *cobra.Command {
 			return err
 		}
 		if absent == nil {
-			a.say("the fork exists already and stays as it is; for a newer one, delete it first")
+			a.say("the fork already exists and was not changed; to fork again, delete it first")
 		}
 		return s.tell(t, "topic %s is a fork of %s with %s, made %s", t.Name, words[0], countOf(t.Messages.Ready), t.CreatedAt)
 	})
 	c.Example = "  spillway topic fork orders orders.try --at 2h"
-	c.Flags().StringVar(&at, "at", client.Latest, "`position` before which it has the messages: "+places)
+	c.Flags().StringVar(&at, "at", client.Latest, "include the messages before this `position`: "+places)
 	return c
 }
 
@@ -145,10 +145,10 @@ func (a *app) topicFence() *cobra.Command {
 	var lift bool
 	var old string
 	var c *cobra.Command
-	c = a.action("fence TOPIC [TOKEN]", "Let only the holder of a token produce to a topic", func(ctx context.Context, s *connection, words []string) error {
+	c = a.action("fence TOPIC [TOKEN]", "Allow only the holder of a fencing token to produce to a topic", func(ctx context.Context, s *connection, words []string) error {
 		token := strings.Join(words[1:], "")
 		if lift == (token != "") {
-			return exit.Usagef("give either a TOKEN or --lift")
+			return exit.Usagef("specify either TOKEN or --lift")
 		}
 		f, err := s.client.FenceTopic(ctx, words[0], token, client.FenceOptions{If: given(c.Flags(), "if", &old)})
 		if err != nil {
@@ -162,7 +162,7 @@ func (a *app) topicFence() *cobra.Command {
 	c.Example = `  spillway topic fence ledger writer-2 --if writer-1
   spillway produce ledger --fence writer-2`
 	c.Flags().BoolVar(&lift, "lift", false, "remove the fence")
-	c.Flags().StringVar(&old, "if", "", "only if the topic has this `token` now; '' for none")
+	c.Flags().StringVar(&old, "if", "", "change the fence only if this is the current `token`; '' for none")
 	return c
 }
 
@@ -173,7 +173,7 @@ func fenceText(f *client.Fence) string {
 	return fmt.Sprintf("lifted, epoch %d", f.Epoch)
 }
 
-// streamRows are the rows of a status that only some topics have.
+// streamRows returns the status rows that only some topics have.
 func streamRows(t *client.Topic) (rows [][2]any) {
 	add := func(name, value string) {
 		if value != "" {
@@ -207,7 +207,7 @@ func streamRows(t *client.Topic) (rows [][2]any) {
 	return rows
 }
 
-// entryNote marks what is no plain open topic.
+// entryNote returns the NOTE column of a topic listing. It is empty for an ordinary open topic.
 func entryNote(t *client.TopicEntry) string {
 	if t.Link != nil {
 		return "link to " + t.Link.Target

@@ -19,7 +19,7 @@ import (
 func (a *app) subscriptionCommand() *cobra.Command {
 	c := asGroup(&cobra.Command{
 		Use: "subscription", Aliases: []string{"subscriptions", "sub"},
-		Short: "Create, list, show, change, delete and move subscriptions",
+		Short: "Manage subscriptions, which track what a group of consumers has processed",
 	})
 	c.AddCommand(a.subscriptionCreate(), a.subscriptionList(), a.subscriptionShow(),
 		a.subscriptionUpdate(), a.subscriptionDelete(), a.subscriptionSeek())
@@ -39,20 +39,20 @@ type subscriptionFlags struct {
 }
 
 func (f *subscriptionFlags) register(fs *pflag.FlagSet) {
-	fs.Var(&f.visibility, "visibility-timeout", "how long claimed messages are hidden from others (default 30s)")
-	fs.IntVar(&f.maxDeliveries, "max-deliveries", 0, "deliveries after which a message goes to --dead-letter-topic; 0 = no limit")
+	fs.Var(&f.visibility, "visibility-timeout", "how long claimed messages are hidden from other consumers (default 30s)")
+	fs.IntVar(&f.maxDeliveries, "max-deliveries", 0, "number of deliveries after which a message moves to --dead-letter-topic; 0 = no limit")
 	fs.StringVar(&f.deadLetter, "dead-letter-topic", "", "`topic` that receives messages after --max-deliveries failed deliveries")
 	fs.IntVar(&f.maxInFlight, "max-in-flight", 0, "maximum number of messages claimed at once, per segment (default 20000)")
-	fs.StringVar(&f.backoff, "backoff", "", "`delays` after the first, second, … failed delivery, as in 1s,10s,5m")
-	fs.StringArrayVar(&f.filter, "filter", nil, "take only messages whose headers match this `term`: kind=new, kind!=old, kind^=re, size=1..5, kind, !kind, or JSON; repeatable; \"\" takes all")
-	fs.BoolVar(&f.fair, "fair", false, "let other keys overtake a key that floods")
+	fs.StringVar(&f.backoff, "backoff", "", "retry `delays` after the first, second, … failed delivery, as in 1s,10s,5m")
+	fs.StringArrayVar(&f.filter, "filter", nil, "deliver only messages whose headers match this `term`: kind=new, kind!=old, kind^=re, size=1..5, kind, !kind, or JSON; may be repeated; \"\" matches all")
+	fs.BoolVar(&f.fair, "fair", false, "keep a key with a large backlog from delaying other keys")
 	fs.IntVar(&f.perKey, "max-in-flight-per-key", 0, "maximum number of messages of one key claimed at once; 0 = no limit")
 }
 
-// registerFixed adds the flags that only a new subscription takes.
+// registerFixed adds the flags that can be set only when a subscription is created.
 func (f *subscriptionFlags) registerFixed(fs *pflag.FlagSet) {
 	fs.StringVar(&f.start, "start", "", "where to start: earliest, latest, a time or how long ago (default earliest)")
-	fs.StringVar(&f.ordering, "ordering", "", "none, or key: in order within each key (default none)")
+	fs.StringVar(&f.ordering, "ordering", "", "delivery order: none, or key for in-order delivery within each key (default none)")
 }
 
 func (f *subscriptionFlags) config(a *app, fs *pflag.FlagSet) (client.SubscriptionConfig, error) {
@@ -105,7 +105,7 @@ func (a *app) subscriptionCreate() *cobra.Command {
 }
 
 func (a *app) subscriptionUpdate() *cobra.Command {
-	return changes(a.subscriptionChange("update TOPIC SUBSCRIPTION", "Change the config of a subscription; omitted settings are left unchanged",
+	return changes(a.subscriptionChange("update TOPIC SUBSCRIPTION", "Change a subscription's settings; omitted settings are left unchanged",
 		new(subscriptionFlags), (*client.Client).UpdateSubscription))
 }
 
@@ -125,7 +125,7 @@ func (a *app) subscriptionChange(use, short string, f *subscriptionFlags, do cha
 }
 
 func (a *app) subscriptionList() *cobra.Command {
-	return a.action("list TOPIC", "List the subscriptions of a topic with their counts", func(ctx context.Context, s *connection, words []string) error {
+	return a.action("list TOPIC", "List the subscriptions of a topic with their message counts", func(ctx context.Context, s *connection, words []string) error {
 		all, err := collect(s.client.ListSubscriptions(ctx, words[0]), 0)
 		if err != nil {
 			return err
@@ -150,7 +150,7 @@ func (a *app) subscriptionList() *cobra.Command {
 	})
 }
 
-// addCounts asks for the status of each subscription. One that cannot be counted is listed all the same.
+// addCounts fetches the status of each subscription. A subscription whose status cannot be read is still listed.
 func (a *app) addCounts(ctx context.Context, s *connection, all []*client.Subscription) {
 	const calls = 8
 	var g errgroup.Group
@@ -170,12 +170,12 @@ func (a *app) addCounts(ctx context.Context, s *connection, all []*client.Subscr
 }
 
 func (a *app) subscriptionShow() *cobra.Command {
-	return a.action("show TOPIC SUBSCRIPTION", "Show config and counts of a subscription", func(ctx context.Context, s *connection, words []string) error {
+	return a.action("show TOPIC SUBSCRIPTION", "Show the settings and message counts of a subscription", func(ctx context.Context, s *connection, words []string) error {
 		return s.printSubscription(s.client.GetSubscription(ctx, words[0], words[1]))
 	})
 }
 
-// printSubscription prints the outcome of a call that gives a subscription.
+// printSubscription prints sub, or returns err if it is not nil.
 func (s *connection) printSubscription(sub *client.Subscription, err error) error {
 	if err != nil {
 		return err
@@ -231,7 +231,8 @@ func (s *connection) printSubscription(sub *client.Subscription, err error) erro
 	rows = append(rows, healthRows(st.Trigger, pausedText(sub) != "", false)...)
 	consumed := 0
 	for _, seg := range st.Segments {
-		// Sealed segments stay for good: of a topic that has been reshaped often most are consumed.
+		// Omit fully consumed segments. Sealed segments accumulate, so after many splits and merges they are the
+		// majority.
 		if seg.Floor == seg.End && seg.Ready+seg.InFlight+seg.Delayed == 0 {
 			consumed++
 			continue
@@ -242,7 +243,7 @@ func (s *connection) printSubscription(sub *client.Subscription, err error) erro
 	return s.print(sub, append(rows, [2]any{"segments fully consumed", fmt.Sprintf("%d of %d", consumed, len(st.Segments))}))
 }
 
-// selectionRows shows the settings that decide which messages a claim gets, as far as they are set.
+// selectionRows returns rows for the settings that select which messages a claim gets, if they are set.
 func selectionRows(c *client.SubscriptionConfig) (rows [][2]any) {
 	if c.MaxInFlightPerKey != nil {
 		rows = append(rows, [2]any{"max in flight per key", *c.MaxInFlightPerKey})
@@ -257,7 +258,7 @@ func selectionRows(c *client.SubscriptionConfig) (rows [][2]any) {
 }
 
 func (a *app) subscriptionDelete() *cobra.Command {
-	return a.action("delete TOPIC SUBSCRIPTION", "Delete a subscription with its position", func(ctx context.Context, s *connection, words []string) error {
+	return a.action("delete TOPIC SUBSCRIPTION", "Delete a subscription and its position", func(ctx context.Context, s *connection, words []string) error {
 		rest := ""
 		if _, err := s.client.GetTrigger(ctx, words[0], words[1]); err == nil {
 			rest = ", and its trigger"
@@ -268,9 +269,9 @@ func (a *app) subscriptionDelete() *cobra.Command {
 
 func (a *app) subscriptionSeek() *cobra.Command {
 	var to string
-	c := a.action("seek TOPIC SUBSCRIPTION --to POSITION", "Move a subscription: back to read again, or ahead to skip", func(ctx context.Context, s *connection, words []string) error {
+	c := a.action("seek TOPIC SUBSCRIPTION --to POSITION", "Move a subscription back to replay messages, or forward to skip them", func(ctx context.Context, s *connection, words []string) error {
 		if to == "" {
-			return exit.Usagef("--to is missing: give earliest, latest, a time or how long ago")
+			return exit.Usagef("--to is required: specify earliest, latest, a time or how long ago")
 		}
 		position, err := a.place("--to", to)
 		if err != nil {

@@ -8,7 +8,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// afterRename names what is suspended because the topic's new name is outside the prefixes of the token that set it.
+// afterRename describes the links, schedules, triggers and dead-letter settings that are suspended because the topic's
+// new name is outside the prefixes of the token that set them.
 func (s *connection) afterRename(ctx context.Context, t *client.Topic) []string {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout/4)
 	defer cancel()

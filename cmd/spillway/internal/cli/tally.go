@@ -13,23 +13,23 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
-// tally hands the bodies of messages to a handler and counts what becomes of them.
+// tally passes message bodies to a handler and counts the results.
 type tally struct {
 	handle     func(context.Context, *client.Received, io.Reader) error
-	retryDelay time.Duration // of messages whose handler fails
+	retryDelay time.Duration // for messages whose handler fails
 	checksum   bool
 	report     *reporter
 
 	began       time.Time
-	took        atomic.Int64 // nanoseconds to the last message that was settled, without the wait for more
+	took        atomic.Int64 // nanoseconds until the last message was settled, excluding the final wait
 	done, bytes atomic.Uint64
 	expired     atomic.Uint64 // messages whose time to live ended while they waited
-	sum         digest.Shared // of the messages that are done
-	handled     sync.Map      // of *client.Received to digest.Sum, until they are acknowledged
-	unreadable  uint64        // messages that were left when the run ended
+	sum         digest.Shared // checksum of the messages that are done
+	handled     sync.Map      // *client.Received to digest.Sum, until the message is acknowledged
+	unreadable  uint64        // unreadable messages that remained when the run ended
 
-	mu sync.Mutex // guards what follows
-	// open are messages whose last delivery failed; older counts those that are not remembered one by one.
+	mu sync.Mutex // guards the fields below
+	// open holds the messages whose last delivery failed. older counts those that were evicted from open.
 	open  map[client.MessageID]struct{}
 	older uint64
 }
@@ -49,7 +49,7 @@ func (t *tally) message(ctx context.Context, m *client.Received) error {
 	}
 	err = t.handle(ctx, m, read)
 	if err == nil && t.checksum {
-		// A handler need not read to the end; the checksum is of the whole.
+		// The handler may not have read to the end, but the checksum covers the whole body.
 		if _, err = io.Copy(io.Discard, read); err == nil {
 			t.handled.Store(m, sum.Sum())
 		}
@@ -60,7 +60,7 @@ func (t *tally) message(ctx context.Context, m *client.Received) error {
 	return nil
 }
 
-// result counts a message that is acknowledged, or was not done.
+// result counts a message that was acknowledged or has failed.
 func (t *tally) result(m *client.Received, err error) {
 	t.took.Store(int64(time.Since(t.began)))
 	sum, summed := t.handled.LoadAndDelete(m)
@@ -87,7 +87,7 @@ func (t *tally) result(m *client.Received, err error) {
 	}
 }
 
-// maxOpen bounds the memory of a command that runs for months.
+// maxOpen limits the size of tally.open, and so the memory of a command that runs for months.
 const maxOpen = 100_000
 
 func (t *tally) fail(id client.MessageID) {
@@ -103,7 +103,7 @@ func (t *tally) fail(id client.MessageID) {
 	t.open[id] = struct{}{}
 }
 
-// failed is how many messages were delivered and not done.
+// failed returns the number of messages that were delivered but never succeeded.
 func (t *tally) failed() uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -112,12 +112,12 @@ func (t *tally) failed() uint64 {
 
 var errLost = errors.New("its claim ended before it was acknowledged, so it will be delivered again")
 
-// trouble tells of calls that fail and are made again.
+// trouble reports failed requests that the consumer retries, and counts expired messages.
 func (t *tally) trouble(err error) {
 	var one *client.MessageError
 	if errors.Is(err, client.ErrExpired) {
 		t.expired.Add(1)
-	} else if !errors.As(err, &one) { // which result has told
+	} else if !errors.As(err, &one) { // result reports those
 		t.report.away(err)
 	}
 }

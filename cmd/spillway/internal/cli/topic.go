@@ -20,7 +20,7 @@ import (
 )
 
 func (a *app) topicCommand() *cobra.Command {
-	c := asGroup(&cobra.Command{Use: "topic", Aliases: []string{"topics"}, Short: "Create, list, show, change, fork, seal and delete topics"})
+	c := asGroup(&cobra.Command{Use: "topic", Aliases: []string{"topics"}, Short: "Manage topics, which store messages"})
 	c.AddCommand(a.topicCreate(), a.topicList(), a.topicShow(), a.topicUpdate(), a.topicDelete(),
 		a.topicSeal(), a.topicTruncate(), a.topicRename(), a.topicFork(), a.topicFence())
 	c.AddCommand(a.queueCommands("TOPIC", "a topic")...)
@@ -47,34 +47,34 @@ type topicFlags struct {
 }
 
 func (f *topicFlags) register(fs *pflag.FlagSet, create bool) {
-	fs.StringVar(&f.delays, "delays", client.DelaysIgnored, "`mode` for the delays of single messages while --default-delay is 0: allowed or ignored")
-	fs.Var(&f.defaultDelay, "default-delay", "default delay for messages without one; above 0, a message's own delay always counts")
+	fs.StringVar(&f.delays, "delays", client.DelaysIgnored, "`mode` for per-message delays while --default-delay is 0: allowed or ignored")
+	fs.Var(&f.defaultDelay, "default-delay", "delay for messages that have none; if above 0, per-message delays are always allowed")
 	fs.Var(&f.maxDelay, "max-delay", "longest delay a message may have (default 15m)")
-	fs.Var(&f.dedupWindow, "dedup-window", "store only the first message with a dedup id within this time; 0 = off (default 0)")
+	fs.Var(&f.dedupWindow, "dedup-window", "store only the first message with each dedup ID within this time; 0 = off (default 0)")
 	fs.Var(&f.defaultTTL, "default-ttl", "default time to live; 0 = never expire (default 0)")
 	fs.Var(&f.maxMessage, "max-message-bytes", "maximum size of a body that is sent through the server (default 1MiB)")
-	fs.StringVar(&f.partitionKey, "partition-key", "", "`rule` for messages without a key: $.path into a JSON body, or header:name")
+	fs.StringVar(&f.partitionKey, "partition-key", "", "`rule` that derives a key for messages without one: $.path into a JSON body, or header:name")
 	fs.StringArrayVar(&f.attributes, "attribute", nil, "custom attribute (label), as `name=value`; may be repeated")
 	if !create {
 		fs.StringArrayVar(&f.removed, "remove-attribute", nil, "`name` of an attribute to remove; may be repeated")
 	} else {
-		fs.IntVar(&f.segments, "segments", 1, "the same as --min-segments")
+		fs.IntVar(&f.segments, "segments", 1, "alias for --min-segments")
 	}
 	fs.IntVar(&f.minSegments, "min-segments", 1, "minimum number of open segments; a new topic starts with this many")
 	fs.IntVar(&f.maxSegments, "max-segments", 0, "maximum number of open segments; 0 = default (256)")
 	fs.Int64Var(&f.targetMessages, "target-messages", 0, "messages per second that one segment should carry; 0 = server default")
 	fs.Var(&f.targetBytes, "target-bytes", "bytes per second that one segment should carry; 0 = server default")
 	f.keepAge.Keeps, f.keepConsumed.Keeps = true, true
-	fs.Var(&f.keepAge, "retention-age", "drop messages this long after they became visible, read or not, as in 7d; at least 60s; 0 or forever = no limit")
-	fs.Var(&f.keepBytes, "retention-bytes", "drop the oldest messages beyond this size, read or not, as in 100GB; 0 = no limit")
+	fs.Var(&f.keepAge, "retention-age", "drop messages this long after they became visible, even unread ones, as in 7d; at least 60s; 0 or forever = no limit")
+	fs.Var(&f.keepBytes, "retention-bytes", "drop the oldest messages beyond this size, even unread ones, as in 100GB; 0 = no limit")
 	fs.Var(&f.keepConsumed, "retention-consumed", "drop messages that every subscription has finished, this long after they became visible; 0 or forever = no limit")
-	fs.StringVar(&f.files, "files", client.FilesNone, "also write the history as files, in this `format`: parquet or none")
-	fs.StringVar(&f.compaction, "compaction", client.CompactionNone, "`mode`: latest_per_key keeps only the newest message of each key; none keeps all")
-	fs.Var(&f.tombstoneGrace, "tombstone-grace", "with latest_per_key: how long an empty message, which deletes its key, stays readable (default 24h)")
+	fs.StringVar(&f.files, "files", client.FilesNone, "also write the topic's history as files in this `format`: parquet or none")
+	fs.StringVar(&f.compaction, "compaction", client.CompactionNone, "compaction `mode`: latest_per_key keeps only the newest message of each key; none keeps all")
+	fs.Var(&f.tombstoneGrace, "tombstone-grace", "with latest_per_key: how long a tombstone (an empty message, which deletes its key) stays readable (default 24h)")
 	fs.BoolVar(&f.compactUnread, "compact-unread", false, "with latest_per_key: also drop older messages that a subscription has not finished")
 }
 
-// given is the value of a flag that was given on the command line; nil if it was not.
+// given returns value if the flag was set, and nil otherwise.
 func given[T any](fs *pflag.FlagSet, flag string, value *T) *T {
 	if !fs.Changed(flag) {
 		return nil
@@ -82,7 +82,7 @@ func given[T any](fs *pflag.FlagSet, flag string, value *T) *T {
 	return value
 }
 
-// config has the settings that were given on the command line; the others are nil.
+// config returns the settings whose flags were set. The other fields are nil.
 func (f *topicFlags) config(fs *pflag.FlagSet) (client.TopicConfig, error) {
 	c := client.TopicConfig{
 		DefaultDelay: f.defaultDelay.Seconds(), MaxDelay: f.maxDelay.Seconds(), DefaultTTL: f.defaultTTL.Seconds(),
@@ -106,14 +106,14 @@ func (f *topicFlags) config(fs *pflag.FlagSet) (client.TopicConfig, error) {
 		c.Scaling = &scaling
 	}
 	if fs.Changed("segments") && fs.Changed("min-segments") {
-		return c, exit.Usagef("--segments and --min-segments are the same")
+		return c, exit.Usagef("--segments is an alias for --min-segments: use only one of them")
 	}
 	var err error
 	c.Attributes, err = pairs("--attribute", f.attributes)
 	return c, err
 }
 
-// patch is config as an update.
+// patch returns the settings whose flags were set, as an update.
 func (f *topicFlags) patch(fs *pflag.FlagSet) (client.TopicPatch, error) {
 	c, err := f.config(fs)
 	p := client.TopicPatch{
@@ -129,14 +129,14 @@ func (f *topicFlags) patch(fs *pflag.FlagSet) (client.TopicPatch, error) {
 	}
 	for _, name := range f.removed {
 		if _, set := p.Attributes[name]; set {
-			return p, exit.Usagef("attribute %q is set and removed", name)
+			return p, exit.Usagef("attribute %q is both set and removed", name)
 		}
 		p.Attributes[name] = nil
 	}
 	return p, err
 }
 
-// pairs reads name=value words; none give nil.
+// pairs parses name=value arguments. It returns nil if there are none.
 func pairs(flag string, words []string) (map[string]string, error) {
 	if len(words) == 0 {
 		return nil, nil
@@ -174,14 +174,14 @@ func (a *app) topicUpdate() *cobra.Command {
 	var f topicFlags
 	var c *cobra.Command
 	var modified string
-	c = a.action("update TOPIC", "Change the config of a topic; omitted settings are left unchanged", func(ctx context.Context, s *connection, words []string) error {
+	c = a.action("update TOPIC", "Change a topic's settings; omitted settings are left unchanged", func(ctx context.Context, s *connection, words []string) error {
 		patch, err := f.patch(c.Flags())
 		if err != nil {
 			return err
 		}
 		if c.Flags().Changed(ifModifiedAt) {
 			if err := patch.IfModifiedAt.UnmarshalText([]byte(modified)); err != nil {
-				return exit.Usagef("--%s: %q is not a time as spillway topic show prints it", ifModifiedAt, modified)
+				return exit.Usagef("--%s: %q is not a time as printed by spillway topic show", ifModifiedAt, modified)
 			}
 		}
 		if r := patch.Retention; r != nil && (r.Age != nil || r.Bytes != nil) {
@@ -190,21 +190,21 @@ func (a *app) topicUpdate() *cobra.Command {
 		return s.printTopic(s.client.UpdateTopic(ctx, words[0], patch))
 	})
 	f.register(c.Flags(), false)
-	c.Flags().StringVar(&modified, ifModifiedAt, "", "only if the topic was last modified at this `time`, as topic show prints it")
+	c.Flags().StringVar(&modified, ifModifiedAt, "", "update only if the topic was last modified at this `time`, as printed by topic show")
 	return changes(c)
 }
 
-// ifModifiedAt is a flag that changes nothing by itself.
+// ifModifiedAt is a precondition flag, so it does not count as a change.
 const ifModifiedAt = "if-modified-at"
 
-// changes makes a command refuse to run without a flag of its own.
+// changes marks c as an update command, which requires at least one of its own flags.
 func changes(c *cobra.Command) *cobra.Command {
 	c.Annotations = map[string]string{changesOnly: ""}
 	c.PreRunE = func(c *cobra.Command, _ []string) error {
 		changed := false
 		c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { changed = changed || f.Changed && f.Name != ifModifiedAt })
 		if !changed {
-			return exit.Usagef("nothing to change: give at least one flag")
+			return exit.Usagef("nothing to change: specify at least one flag")
 		}
 		return nil
 	}
@@ -226,17 +226,17 @@ func (a *app) topicList() *cobra.Command {
 			return []any{t.Name, t.ID, t.CreatedAt, entryNote(t)}[:len(columns)]
 		})
 	})
-	c.Flags().StringVar(&prefix, "prefix", "", "only topics whose name has this prefix")
+	c.Flags().StringVar(&prefix, "prefix", "", "list only topics whose name has this prefix")
 	return c
 }
 
 func (a *app) topicShow() *cobra.Command {
-	return a.action("show TOPIC", "Show config and counts of a topic", func(ctx context.Context, s *connection, words []string) error {
+	return a.action("show TOPIC", "Show the settings and message counts of a topic", func(ctx context.Context, s *connection, words []string) error {
 		return s.printTopic(s.client.GetTopic(ctx, words[0]))
 	})
 }
 
-// filesText says where a topic's files are, in the data folder's objects or the bucket.
+// filesText describes a topic's files setting, with the files' location in the object store.
 func filesText(t *client.Topic) string {
 	if text := optional(t.Config.Files); text != client.FilesParquet {
 		return text
@@ -244,7 +244,7 @@ func filesText(t *client.Topic) string {
 	return fmt.Sprintf("%s, in files/%s/", client.FilesParquet, t.ID)
 }
 
-// printTopic prints the outcome of a call that gives a topic.
+// printTopic prints t, or returns err if it is not nil.
 func (s *connection) printTopic(t *client.Topic, err error) error {
 	if err != nil {
 		return err
@@ -299,7 +299,7 @@ func policyText(p client.Policy) string {
 		p.MinSegments, p.MaxSegments, units.Group(p.TargetMessagesPerSecond), units.FormatBytes(float64(p.TargetBytesPerSecond)))
 }
 
-// retentionText says what a topic keeps.
+// retentionText describes a topic's retention limits.
 func retentionText(t *client.Topic) string {
 	var limits []string
 	if r := t.Config.Retention; r != nil {
@@ -324,7 +324,7 @@ func retentionText(t *client.Topic) string {
 	return text
 }
 
-// kept renders for how many seconds something is kept.
+// kept formats a retention period that is given in seconds.
 func kept(s *float64) string {
 	if s == nil || *s > maxShownSeconds {
 		return "?"
@@ -343,7 +343,7 @@ func compactionText(c client.TopicConfig) string {
 	return text
 }
 
-// seconds renders an optional number of seconds; none and 0 are "-".
+// seconds formats an optional number of seconds. It returns "" for nil and 0, which a table shows as "-".
 func seconds(s *float64) string {
 	if s == nil || *s == 0 {
 		return ""
@@ -354,7 +354,7 @@ func seconds(s *float64) string {
 	return time.Duration(*s * float64(time.Second)).String()
 }
 
-// maxShownSeconds keeps a time.Duration from overflowing, whatever a server says.
+// maxShownSeconds keeps a time.Duration from overflowing, whatever value the server returns.
 const maxShownSeconds = 1e9
 
 func optional[T any](v *T) string {

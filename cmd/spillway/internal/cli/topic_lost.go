@@ -8,7 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
-// lostRows describe what a raised retention age has not saved yet, and what it cannot save.
+// lostRows returns the status rows for messages that a raised retention age has not saved yet, or cannot save.
 func lostRows(t *client.Topic) (rows [][2]any) {
 	if t.MovingPayloads {
 		rows = append(rows, [2]any{"moving", "the compactor is moving small messages that would expire by the former retention age"})
@@ -27,10 +27,10 @@ func lostRows(t *client.Topic) (rows [][2]any) {
 	return rows
 }
 
-// lostError is the result of setting a topic's retention age: partial, because the new age cannot save t.Lost.
+// lostError returns the partial failure of setting a retention age that cannot save the messages in t.Lost.
 func lostError(t *client.Topic) error {
 	return &exit.PartialError{
 		Failed: t.Lost.Messages, Total: t.Lost.Messages + t.Messages.Stored,
-		What: "saved, because they had expired by the former retention age; the new age holds for the others",
+		What: "saved, because they had expired by the former retention age; the new age applies to the others",
 	}
 }

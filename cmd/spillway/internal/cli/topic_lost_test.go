@@ -46,7 +46,8 @@ func agingServer(t *testing.T, payloadTTL bool) (days *atomic.Int64, run func(co
 	}
 }
 
-// TestUpdateNamesLostMessages: on a store with a TTL, raising the retention age too late for some messages is a partial failure.
+// TestUpdateNamesLostMessages verifies that, on a store with a TTL, raising the retention age too late for some
+// messages is a partial failure.
 func TestUpdateNamesLostMessages(t *testing.T) {
 	days, run := agingServer(t, true)
 	run("topic create orders --retention-age 7d", 0)
@@ -89,7 +90,7 @@ func TestLowerRetentionNamesLosses(t *testing.T) {
 	run("produce a", 0)
 	run("consume a prompt", 0)
 	if got := run("topic update a --retention-age 3d --retention-bytes 1GB", 0); strings.Contains(got, "warning") {
-		t.Errorf("limits that drop nothing give a warning:\n%s", got)
+		t.Errorf("got a warning for limits that drop nothing:\n%s", got)
 	}
 	got := run("topic update a --retention-age 1d", 0, "subscription idle loses 2 unread messages")
 	if strings.Contains(got, "subscription prompt") {

@@ -14,12 +14,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// retentionState is what a change of a topic's retention is compared by.
+// retentionState is a snapshot of a topic, taken before and after a change of its retention.
 type retentionState struct {
-	// age, in seconds, and bytes are the topic's limits; 0 for none.
+	// age (in seconds) and bytes are the topic's retention limits. 0 means no limit.
 	age   float64
 	bytes int64
-	// subscriptions has the status of each subscription, by name.
+	// subscriptions maps each subscription's name to its status.
 	subscriptions map[string]*wire.SubscriptionStatus
 }
 
@@ -40,7 +40,7 @@ func stricter[T int64 | float64](a, b T) bool { return a != 0 && (b == 0 || a < 
 
 func unfinishedOf(st *wire.SubscriptionStatus) uint64 { return st.Ready + st.InFlight + st.Delayed }
 
-// statuses reads the status of a topic's subscriptions. After an error it returns those that it has read.
+// statuses reads the status of a topic's subscriptions. After an error it returns those read so far.
 func (s *connection) statuses(ctx context.Context, topic string) (map[string]*wire.SubscriptionStatus, error) {
 	all := make(map[string]*wire.SubscriptionStatus)
 	for entry, err := range s.client.ListSubscriptions(ctx, topic) {
@@ -58,8 +58,9 @@ func (s *connection) statuses(ctx context.Context, topic string) (map[string]*wi
 	return all, nil
 }
 
-// watchUnread is called before a truncation. The function that it returns is called after it, with the number of dropped messages,
-// and names the subscriptions that had not finished them. The counts are upper bounds, because consumers go on meanwhile.
+// watchUnread takes a snapshot before a truncation. Call the returned function afterwards with the number of dropped
+// messages, to warn about subscriptions that had not finished them. The counts are upper bounds, because consumers keep
+// running in the meantime.
 func (a *app) watchUnread(ctx context.Context, s *connection, topic string) func(dropped uint64) {
 	read := func() (map[string]*wire.SubscriptionStatus, error) {
 		ctx, cancel := context.WithTimeout(ctx, s.timeout/4)
@@ -98,8 +99,8 @@ func (s *connection) retentionBefore(ctx context.Context, topic string, patch *c
 	return state, err
 }
 
-// updateRetention applies a patch that sets the retention age or bytes, and reports which subscriptions lose or have lost messages.
-// A failure to find that out is a warning: it must not keep an operator from raising the retention.
+// updateRetention applies a patch that sets the retention age or size, and reports which subscriptions lose or have
+// lost messages. A failure to determine that is only a warning, because it must not prevent raising the retention.
 func (a *app) updateRetention(ctx context.Context, s *connection, topic string, patch client.TopicPatch) error {
 	before, checkErr := s.retentionBefore(ctx, topic, patch.Retention)
 	t, err := s.client.UpdateTopic(ctx, topic, patch)
@@ -130,16 +131,16 @@ func (a *app) updateRetention(ctx context.Context, s *connection, topic string, 
 		return lostError(t)
 	case skipped > 0:
 		return &exit.PartialError{
-			Failed: skipped, Total: t.Messages.Stored, What: "restored for every subscription; the new age holds, and subscription seek delivers them",
+			Failed: skipped, Total: t.Messages.Stored, What: "restored for every subscription; the new age applies, and subscription seek delivers them",
 		}
 	}
 	return nil
 }
 
-// warnOfLowerLimits says how many unread messages a subscription loses to a lower age or size.
+// warnOfLowerLimits warns about the unread messages that a subscription loses to a lower age or size limit.
 func (a *app) warnOfLowerLimits(t *client.Topic, name string, before, after retentionState) {
 	was, left := before.subscriptions[name], unfinishedOf(after.subscriptions[name])
-	// The age of its oldest message tells a loss from what its consumers have finished meanwhile.
+	// The age of the oldest message distinguishes a loss from messages that consumers finished in the meantime.
 	if was != nil && was.OldestAge != nil && *was.OldestAge >= after.age && unfinishedOf(was) > left {
 		a.warn(fmt.Sprintf("subscription %s loses %s unread messages that are older than the new retention age", name, units.Group(unfinishedOf(was)-left)))
 	}
@@ -152,13 +153,13 @@ func (a *app) warnOfLowerLimits(t *client.Topic, name string, before, after rete
 	}
 }
 
-// warnOfSkipped names a subscription that may have skipped messages that are readable again, and returns their number. That is an upper
-// bound, because the subscription's count also has the messages that are no longer stored.
+// warnOfSkipped warns if a subscription may have skipped messages that are readable again, and returns their number.
+// That is an upper bound, because the subscription's count includes messages that are no longer stored.
 func (a *app) warnOfSkipped(topic string, t *client.Topic, name string, st *wire.SubscriptionStatus) uint64 {
 	skipped := min(st.DroppedUnread, t.Messages.Stored-min(t.Messages.Stored, unfinishedOf(st)))
 	if skipped > 0 {
-		a.warn(fmt.Sprintf("subscription %s has passed over up to %s messages that had aged out and are still stored; "+
-			"to receive them, and again the stored messages that it has finished, run: spillway subscription seek %s %s --to earliest",
+		a.warn(fmt.Sprintf("subscription %s has skipped up to %s messages that had aged out and are still stored; "+
+			"to receive them (and to replay the stored messages that it has finished), run: spillway subscription seek %s %s --to earliest",
 			name, units.Group(skipped), topic, name))
 	}
 	return skipped

@@ -15,7 +15,7 @@ import (
 )
 
 func (a *app) triggerCommand() *cobra.Command {
-	c := asGroup(&cobra.Command{Use: "trigger", Aliases: []string{"triggers"}, Short: "Have messages delivered to a function, a webhook or a command"})
+	c := asGroup(&cobra.Command{Use: "trigger", Aliases: []string{"triggers"}, Short: "Manage triggers, which push messages to a function, a webhook or a command"})
 	c.AddCommand(a.triggerAdd(), a.triggerList(), a.triggerShow(), a.triggerRemove())
 	return c
 }
@@ -29,15 +29,15 @@ type triggerFlags struct {
 
 func (f *triggerFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.Lambda, "function", "", "`name` or ARN of a Lambda function")
-	fs.StringVar(&f.webhook, "webhook", "", "`URL` to post to")
-	fs.StringVar(&f.Command, "command", "", "`name` of a command that the server was given with --trigger-command")
+	fs.StringVar(&f.webhook, "webhook", "", "`URL` to POST messages to")
+	fs.StringVar(&f.Command, "command", "", "`name` of a command that the server defines with --trigger-command")
 	fs.StringVar(&f.secretFile, "secret-file", "", "`file` with the secret that signs a webhook's requests")
-	fs.StringVar(&f.secretEnv, "secret-env", "", "`variable` with that secret")
-	fs.IntVar(&f.BatchSize, "batch", 0, "maximum number of messages in one call (default 10 for a function, else 1)")
-	fs.Var(&f.window, "window", "how long a batch that is not full waits for more (default 0s)")
-	fs.IntVar(&f.Concurrency, "concurrency", 0, "maximum number of calls at once (default 10)")
-	fs.Var(&f.timeout, "call-timeout", "how long one call may take (default 30s)")
-	fs.IntVar(&f.MaxHops, "max-hops", 0, "triggers in a row that may handle what stems from one message (default 16)")
+	fs.StringVar(&f.secretEnv, "secret-env", "", "environment `variable` with the secret that signs a webhook's requests")
+	fs.IntVar(&f.BatchSize, "batch", 0, "maximum number of messages per call (default 10 for a function, otherwise 1)")
+	fs.Var(&f.window, "window", "how long to wait for a batch to fill (default 0s)")
+	fs.IntVar(&f.Concurrency, "concurrency", 0, "maximum number of concurrent calls (default 10)")
+	fs.Var(&f.timeout, "call-timeout", "timeout of each call to the target (default 30s)")
+	fs.IntVar(&f.MaxHops, "max-hops", 0, "maximum length of a chain of triggers that one message starts, to stop loops (default 16)")
 }
 
 func (f *triggerFlags) config(a *app) (c client.TriggerConfig, err error) {
@@ -45,7 +45,7 @@ func (f *triggerFlags) config(a *app) (c client.TriggerConfig, err error) {
 	c.Window, c.Timeout = f.window.D.Seconds(), f.timeout.D.Seconds()
 	switch all := f.Lambda + f.webhook + f.Command; {
 	case all == "" || all != f.Lambda && all != f.webhook && all != f.Command:
-		return c, exit.Usagef("give one of --function, --webhook and --command")
+		return c, exit.Usagef("specify exactly one of --function, --webhook and --command")
 	case f.webhook != "":
 		c.Webhook = &client.Webhook{URL: f.webhook}
 		c.Webhook.Secret, err = f.secret(a)
@@ -55,7 +55,8 @@ func (f *triggerFlags) config(a *app) (c client.TriggerConfig, err error) {
 	return c, err
 }
 
-// secret keeps out of its errors what may be the secret itself, given in place of a name.
+// secret reads the webhook's secret. Errors omit the file or variable name, because the user may have passed the secret
+// in its place.
 func (f *triggerFlags) secret(a *app) (string, error) {
 	switch {
 	case f.secretFile != "" && f.secretEnv != "":
@@ -67,12 +68,12 @@ func (f *triggerFlags) secret(a *app) (string, error) {
 		}
 		return secret, nil
 	case f.secretEnv != "" && variable(a.LookupEnv, f.secretEnv) == "":
-		return "", exit.Usagef("--secret-env: the variable of that name is not set")
+		return "", exit.Usagef("--secret-env: the named variable is not set")
 	}
 	return variable(a.LookupEnv, f.secretEnv), nil
 }
 
-// aboutFlag words an error about a trigger's field, of the API or of internal/engine/trigger, as one about its flag.
+// aboutFlag rewrites an error about a trigger's field, from the API or from package trigger, to name the field's flag.
 func (f *triggerFlags) aboutFlag(err error) error {
 	e, ok := errors.AsType[*queue.Error](err)
 	if !ok {
@@ -89,7 +90,7 @@ func (f *triggerFlags) aboutFlag(err error) error {
 		flag = "secret-env"
 	}
 	text := "--" + flag + ": " + strings.TrimPrefix(e.Message, e.Field+": ")
-	if strings.Contains(text, ": aws lambda ") { // a command to paste, which no pointer to --help may follow
+	if strings.Contains(text, ": aws lambda ") { // the text ends with a command to paste, so no "see --help" may follow
 		return errors.New(text)
 	}
 	return exit.Usagef("%s", text)
@@ -97,7 +98,7 @@ func (f *triggerFlags) aboutFlag(err error) error {
 
 func (a *app) triggerAdd() *cobra.Command {
 	var f triggerFlags
-	c := a.action("add TOPIC SUBSCRIPTION", "Give a subscription a trigger, or replace its trigger", func(ctx context.Context, s *connection, words []string) error {
+	c := a.action("add TOPIC SUBSCRIPTION", "Add a trigger to a subscription, or replace its trigger", func(ctx context.Context, s *connection, words []string) error {
 		config, err := f.config(a)
 		if err != nil {
 			return err
@@ -105,27 +106,29 @@ func (a *app) triggerAdd() *cobra.Command {
 		return f.aboutFlag(s.printTrigger(s.client.SetTrigger(ctx, words[0], words[1], config)))
 	})
 	c.Aliases = []string{"create", "set"}
-	c.Long = c.Short + `. Retries, dead letters, order, filter and pause
-are the subscription's. If the server may not invoke a function, the error has the command that grants the right.`
+	c.Long = c.Short + `.
+
+Retries, dead letters, ordering, filter and pause are settings of the subscription. If the server is not allowed to
+invoke the function, the error shows the command that grants the permission.`
 	c.Example = `  spillway trigger add orders billing --function my-fn --batch 100
   spillway trigger add orders mail --webhook https://example.com/hook --secret-file hook.secret`
 	f.register(c.Flags())
 	c.PreRun = func(c *cobra.Command, _ []string) {
 		if c.Flags().Changed("timeout") && !f.timeout.Given {
-			a.say("--timeout is for this command only; --call-timeout is for the calls of the trigger")
+			a.say("--timeout applies only to this command; use --call-timeout for the trigger's calls")
 		}
 	}
 	return c
 }
 
 func (a *app) triggerShow() *cobra.Command {
-	return a.action("show TOPIC SUBSCRIPTION", "Show config and health of a trigger", func(ctx context.Context, s *connection, words []string) error {
+	return a.action("show TOPIC SUBSCRIPTION", "Show the settings and health of a trigger", func(ctx context.Context, s *connection, words []string) error {
 		return s.printTrigger(s.client.GetTrigger(ctx, words[0], words[1]))
 	})
 }
 
 func (a *app) triggerRemove() *cobra.Command {
-	c := a.action("remove TOPIC SUBSCRIPTION", "Remove a trigger; its subscription stays", func(ctx context.Context, s *connection, words []string) error {
+	c := a.action("remove TOPIC SUBSCRIPTION", "Remove a trigger, but not its subscription", func(ctx context.Context, s *connection, words []string) error {
 		return a.done(s.client.DeleteTrigger(ctx, words[0], words[1]), "removed the trigger of subscription %s of topic %s", words[1], words[0])
 	})
 	c.Aliases = []string{"delete", "rm"}
@@ -144,7 +147,7 @@ func (a *app) triggerList() *cobra.Command {
 	})
 }
 
-// triggers lists those of the topic that is named, or else of all.
+// triggers lists the triggers of the topic named[0], or of all topics if named is empty.
 func triggers(ctx context.Context, c *client.Client, named []string) ([]*client.Trigger, error) {
 	if len(named) > 0 {
 		return collect(c.ListTriggers(ctx, named[0]), 0)
@@ -185,7 +188,7 @@ func triggerState(h *client.TriggerHealth, paused, suspended bool) string {
 	return "active"
 }
 
-// printTrigger prints the outcome of a call that gives a trigger.
+// printTrigger prints t, or returns err if it is not nil.
 func (s *connection) printTrigger(t *client.Trigger, err error) error {
 	if err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// buildVersion is what the build knows of itself: a tag, or a pseudo-version with the commit.
+// buildVersion returns the module version of this build: a tag, a pseudo-version with the commit, or "devel".
 func buildVersion() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok || info.Main.Version == "" || info.Main.Version == "(devel)" {
@@ -20,16 +20,16 @@ func buildVersion() string {
 	return info.Main.Version
 }
 
-// linkedCommit is set by the linker in `make static`: Go itself notes none in a git worktree, or in sources without their .git.
+// linkedCommit is set by the linker in `make static`, because Go records no commit in a git worktree or without .git.
 //
 //checks:state only the linker sets it
 var linkedCommit string
 
 var pseudoVersion = regexp.MustCompile(`\d{14}-([0-9a-f]{12})`)
 
-// commitOf is the commit that a build was made of; empty if it does not say, as after `go run`.
+// commitOf returns the commit of a build, or "" if none is recorded, as with `go run`.
 func commitOf(info *debug.BuildInfo) (commit string) {
-	if found := pseudoVersion.FindStringSubmatch(info.Main.Version); found != nil { // all that `go install` knows
+	if found := pseudoVersion.FindStringSubmatch(info.Main.Version); found != nil { // `go install` records nothing else
 		commit = found[1]
 	}
 	for _, s := range info.Settings {
@@ -43,7 +43,7 @@ func commitOf(info *debug.BuildInfo) (commit string) {
 	return commit
 }
 
-// versionInfo is the JSON form of `spillway version`.
+// versionInfo is the JSON output of `spillway version`.
 type versionInfo struct {
 	Version string `json:"version"`
 	Commit  string `json:"commit,omitempty"`

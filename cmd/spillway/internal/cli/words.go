@@ -9,8 +9,8 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 )
 
-// synonyms are the names that other programs have for a command. Words that may mean something harmless are none for one that
-// destroys.
+// synonyms returns the names that other tools use for a command. A destructive command never gets a synonym that could
+// be mistaken for a harmless one.
 func synonyms(name string) []string {
 	return map[string][]string{
 		"topic":        {"queue", "queues", "stream", "streams"},
@@ -30,7 +30,7 @@ func synonyms(name string) []string {
 	}[name]
 }
 
-// addSynonyms gives all commands below c their synonyms.
+// addSynonyms adds the synonyms of all commands below c as aliases.
 func addSynonyms(c *cobra.Command) {
 	for _, below := range c.Commands() {
 		below.Aliases = append(below.Aliases, slices.DeleteFunc(synonyms(below.Name()), below.HasAlias)...)
@@ -38,21 +38,21 @@ func addSynonyms(c *cobra.Command) {
 	}
 }
 
-// byArguments is a command that runs the first of some others if it has no argument, the second if it has one, and so on.
+// byArguments returns a command that runs others[n] when it is called with n arguments.
 func byArguments(use, short string, others ...*cobra.Command) *cobra.Command {
 	return &cobra.Command{Use: use, Short: short, RunE: func(c *cobra.Command, words []string) error {
 		return others[len(words)].RunE(c, words)
 	}}
 }
 
-// shortcuts are commands of topic and subscription that also work without these words.
+// shortcuts returns the subcommands of topic and subscription that are also available at the top level.
 func (a *app) shortcuts() []*cobra.Command {
 	return append(a.queueCommands("TOPIC [SUBSCRIPTION]", "a topic or subscription"),
-		byArguments("list [TOPIC]", "List topics, or the subscriptions of one", a.topicList(), a.subscriptionList()),
-		byArguments("status [TOPIC] [SUBSCRIPTION]", "Show config and counts of a topic or subscription", a.topicList(), a.topicShow(), a.subscriptionShow()))
+		byArguments("list [TOPIC]", "List topics, or the subscriptions of a topic", a.topicList(), a.subscriptionList()),
+		byArguments("status [TOPIC] [SUBSCRIPTION]", "Show the settings and message counts of a topic or subscription", a.topicList(), a.topicShow(), a.subscriptionShow()))
 }
 
-// unknownCommand points to the commands that have the name elsewhere, or else to one with a similar name.
+// unknownCommand returns a usage error that suggests commands of the same name in other groups, or else a similar name.
 func unknownCommand(c *cobra.Command, word string) error {
 	var meant []string
 	for _, group := range append([]*cobra.Command{c.Root()}, c.Root().Commands()...) {

@@ -6,7 +6,7 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 )
 
-// StatusOf is the HTTP status that an AWS service answered; 0 without an error, -1 without an answer.
+// StatusOf returns the HTTP status of an AWS error, 0 if err is nil, and -1 if there was no response.
 func StatusOf(err error) int {
 	var answer *awshttp.ResponseError
 	switch {

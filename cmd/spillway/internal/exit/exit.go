@@ -1,5 +1,5 @@
-// Package exit turns the error of a command into an exit code and one line for a person: what went
-// wrong, which field and limit it is about, and what to do.
+// Package exit converts the error of a command to an exit code and a one-line message that says what went wrong, which
+// field and limit are involved, and what to do.
 package exit
 
 import (
@@ -18,7 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Code is what the process ends with.
+// Code is a process exit code.
 type Code int
 
 // The exit codes; docs/reference/cli.md and `spillway help exit-codes` list them.
@@ -33,46 +33,46 @@ const (
 	Interrupted Code = 130
 )
 
-// Help is the table of codes as `spillway help exit-codes` prints it.
+// Help is the table of exit codes that `spillway help exit-codes` prints.
 const Help = `Exit codes:
     0  success
-    1  failure without a code of its own, such as a refused token or a corrupt file
+    1  failure: any other error, such as a rejected token or a corrupt file
     2  usage: an invalid command, flag, name or value; nothing was done
     3  not found: no such topic, subscription, message or file
-    4  conflict: exists with another config, is sealed, was already claimed or changed by another caller
-    5  unavailable: no server, timeout or throttled; trying again may help
-    6  partial: the command finished, but some messages failed; of fsck: only room is lost
+    4  conflict: exists with different settings, is sealed, or was claimed or changed by another caller
+    5  unavailable: no server, a timeout or throttling; a retry may succeed
+    6  partial: the command finished, but some messages failed; for fsck, only space is wasted
   130  interrupted by a signal
 `
 
-// UsageError is a mistake in how the command was called.
+// UsageError reports an invalid command, flag or argument.
 type UsageError struct {
 	Err error
-	// Command is the command's full name, for the pointer to its help.
+	// Command is the command's full name, used to refer the user to its help.
 	Command string
 }
 
-// Error is the cause's text.
+// Error returns the cause's message.
 func (e *UsageError) Error() string { return e.Err.Error() }
 
-// Unwrap gives the cause.
+// Unwrap returns the cause.
 func (e *UsageError) Unwrap() error { return e.Err }
 
-// Usagef makes a UsageError.
+// Usagef returns a UsageError with a formatted message.
 func Usagef(format string, args ...any) error {
 	return &UsageError{Err: fmt.Errorf(format, args...)}
 }
 
-// PartialError says that some messages failed, and the rest did not.
+// PartialError reports that some messages failed while the others succeeded.
 type PartialError struct {
 	Failed, Total uint64
-	// What is a verb in the past: "produced".
+	// What is a past participle, such as "produced".
 	What string
-	// First is the first failure; nil if it was printed already.
+	// First is the first failure, or nil if it was already printed.
 	First error
 }
 
-// Error counts.
+// Error reports how many messages failed.
 func (e *PartialError) Error() string {
 	s := fmt.Sprintf("%d of %d messages were not %s", e.Failed, e.Total, e.What)
 	if e.First != nil {
@@ -81,16 +81,16 @@ func (e *PartialError) Error() string {
 	return s
 }
 
-// ErrInterrupted is the cause of a context that a signal ended.
+// ErrInterrupted is the cause of a context that a signal canceled.
 var ErrInterrupted = errors.New("interrupted")
 
-// SilentError ends with a code and prints nothing: what there is to say was said.
+// SilentError sets the exit code without printing a message, for commands that have already reported the problem.
 type SilentError struct{ Code Code }
 
-// Error is for logs only.
+// Error returns a message for logs. It is not shown to the user.
 func (e *SilentError) Error() string { return fmt.Sprintf("exit code %d", int(e.Code)) }
 
-// CodeOf finds the exit code of an error.
+// CodeOf returns the exit code for err.
 func CodeOf(err error) Code {
 	var usage *UsageError
 	var partial *PartialError
@@ -138,14 +138,15 @@ func codeOfKind(e *queue.Error) Code {
 	return Failure
 }
 
-// unreachable reports whether nothing answers at the address.
+// unreachable reports whether err is a failure to connect.
 func unreachable(err error) bool {
 	var dns *net.DNSError
 	var op *net.OpError
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.As(err, &dns) || errors.As(err, &op) && op.Op == "dial"
 }
 
-// Line says what err means, on one line without the program's name. Endpoint is the server's address.
+// Line returns a one-line message for err, without the program's name. endpoint is the server's URL, or "" if the error
+// is not about a server.
 func Line(err error, endpoint string) string {
 	var partial *PartialError
 	var usage *UsageError
@@ -161,9 +162,9 @@ func Line(err error, endpoint string) string {
 	case credentialsLine(err, endpoint) != "":
 		return credentialsLine(err, endpoint)
 	case errors.As(err, new(x509.UnknownAuthorityError)) && endpoint != "":
-		return oneLine(err.Error()) + "; to trust a private authority, give --ca-file FILE"
+		return oneLine(err.Error()) + "; to trust a private certificate authority, use --ca-file FILE"
 	case unreachable(err) && strings.HasPrefix(endpoint, "https://"):
-		return fmt.Sprintf("no server at %s : see that the name is right, and the network", endpoint)
+		return fmt.Sprintf("no server at %s : check the host name and your network", endpoint)
 	case unreachable(err) && endpoint != "":
 		return fmt.Sprintf("no server at %s : start one with: spillway serve", endpoint)
 	case errors.Is(err, context.DeadlineExceeded):
@@ -171,7 +172,7 @@ func Line(err error, endpoint string) string {
 		if endpoint != "" {
 			where = " from " + endpoint
 		}
-		return "no answer" + where + " in time; --timeout gives it longer"
+		return "no response" + where + " in time; increase --timeout to wait longer"
 	}
 	var e *queue.Error
 	if !errors.As(err, &e) {
@@ -186,22 +187,22 @@ func Line(err error, endpoint string) string {
 		line += " (field " + e.Field + ")"
 	}
 	limit := fmt.Sprint(e.Limit)
-	if number, ok := e.Limit.(float64); ok { // as JSON has it
+	if number, ok := e.Limit.(float64); ok { // numbers decoded from JSON are float64
 		limit = queue.Plain(number)
 	}
 	if e.Limit != nil && !strings.Contains(line, limit) {
 		line += " (limit " + limit + ")"
 	}
 	switch hint := hintFor(e); {
-	case e.APICode() == queue.CodeForbidden && strings.Contains(line, `token "`): // it is known, and the line says what it lacks
-	case e.APICode() == queue.CodeForbidden && api != nil && api.RequestID != "" && api.Advice == "": // the server refused, not a gateway
+	case e.APICode() == queue.CodeForbidden && strings.Contains(line, `token "`): // the token is valid, and the line says what it lacks
+	case e.APICode() == queue.CodeForbidden && api != nil && api.RequestID != "" && api.Advice == "": // the server rejected the request, not a gateway
 	case api != nil && api.Status == http.StatusBadRequest && api.RequestID == "" && strings.Contains(line, "HTTP status") && strings.HasPrefix(endpoint, "http://"):
-		line += "; if the server has TLS, --endpoint begins with https://"
+		line += "; if the server uses TLS, --endpoint must start with https://"
 	case api != nil && api.Advice != "":
 		line += "; " + api.Advice
-	case hint != "" && (strings.Contains(e.Message, "a link to ") || strings.Contains(e.Message, "the link is suspended")): // no topic can be created under its name
+	case hint != "" && (strings.Contains(e.Message, "a link to ") || strings.Contains(e.Message, "the link is suspended")): // no topic can be created under a link's name
 		line += "; see: spillway link list, and spillway link set LINK TOPIC"
-	case e.APICode() == queue.CodeTopicExists && e.Op != "create topic": // its config is not what is in the way
+	case e.APICode() == queue.CodeTopicExists && e.Op != "create topic": // the conflict is the name, not the config
 	case hint != "":
 		line += "; " + hint
 	case api != nil && api.Retryable && api.Code != queue.CodeTooManyInFlight:
@@ -210,8 +211,8 @@ func Line(err error, endpoint string) string {
 	return line
 }
 
-// JSON is err in the shape of the API's errors, with Line as its message. One that is not from the server has the name of its
-// exit code as its code.
+// JSON returns err in the API's error format, with Line as the message. An error that did not come from the server has
+// the name of its exit code as its code.
 func JSON(err error, endpoint string) wire.ErrorAnswer {
 	code := CodeOf(err)
 	out := wire.Error{Retryable: code == Unavailable, Code: map[Code]queue.Code{
@@ -223,16 +224,16 @@ func JSON(err error, endpoint string) wire.ErrorAnswer {
 	} else if queue.Is(err, queue.KindOutcomeUnknown) {
 		out.Code = queue.CodeOutcomeUnknown
 	} else if e, ok := errors.AsType[*queue.Error](err); ok && (e.Code == queue.CodeForbidden || e.Code == queue.CodeUnauthorized) {
-		out.Code = e.Code // of a call that the SDK does not have
+		out.Code = e.Code // from a request that was sent without the SDK
 	}
 	out.Message = Line(err, endpoint)
 	return wire.ErrorAnswer{Error: out}
 }
 
-// answerLine is an error of the server. Its request id is told only where the server's log says more
-// than the answer does.
+// answerLine formats an error response. It includes the request ID only for 5xx errors, where the server's log has more
+// details.
 func answerLine(e *client.APIError) string {
-	// What follows is for those who call the API themselves.
+	// The rest of this message is advice for direct users of the HTTP API.
 	message, _, _ := strings.Cut(oneLine(e.Message), "; use PATCH")
 	line := fmt.Sprintf("%s: %s (%s)", e.Op, message, e.Code)
 	if e.Status >= http.StatusInternalServerError && e.RequestID != "" {
@@ -241,47 +242,48 @@ func answerLine(e *client.APIError) string {
 	return line
 }
 
-// hintFor is hintOf, but does not advise creating what was to be purged, paused or resumed.
+// hintFor is like hintOf, but does not suggest creating a topic or subscription that the user wanted to purge, pause or
+// resume.
 func hintFor(e *queue.Error) string {
 	switch verb, _, _ := strings.Cut(e.Op, " "); {
 	case verb != "purge" && verb != "pause" && verb != "resume":
 	case e.APICode() == queue.CodeTopicNotFound:
-		return "see what there is: spillway topic list"
+		return "list them with: spillway topic list"
 	case e.APICode() == queue.CodeSubscriptionNotFound:
-		return "see what there is: spillway subscription list TOPIC"
+		return "list them with: spillway subscription list TOPIC"
 	}
 	return hintOf(e.APICode())
 }
 
-// hintOf says what to do about an error, where that is not plain from the error itself.
+// hintOf returns advice for an error code, or "" if the error needs none.
 func hintOf(c queue.Code) string {
 	switch c {
 	case queue.CodeTopicNotFound:
-		return "create it with: spillway topic create NAME, or see what there is: spillway topic list"
+		return "create it with: spillway topic create NAME, or list topics with: spillway topic list"
 	case queue.CodeSubscriptionNotFound:
 		return "create it with: spillway subscription create TOPIC NAME"
 	case queue.CodeGroupNotFound:
-		return "see what there is: spillway group list TOPIC"
+		return "list them with: spillway group list TOPIC"
 	case queue.CodeScheduleNotFound:
-		return "see what there is: spillway schedule list TOPIC"
+		return "list them with: spillway schedule list TOPIC"
 	case queue.CodeTriggerNotFound:
-		return "see what there is: spillway trigger list"
+		return "list them with: spillway trigger list"
 	case queue.CodeRedriveNotFound, queue.CodeRedriveRunning:
-		return "see what there is: spillway redrive list TOPIC"
+		return "list them with: spillway redrive list TOPIC"
 	case queue.CodeLinkNotFound:
-		return "see what there is: spillway link list"
+		return "list them with: spillway link list"
 	case queue.CodeTopicExists:
 		return "see its config with: spillway topic show NAME, and change it with: spillway topic update NAME"
 	case queue.CodeSubscriptionExists:
 		return "see its config with: spillway subscription show TOPIC NAME, and change it with: spillway subscription update, or seek"
 	case queue.CodeSegmentSealed, queue.CodeSegmentNotFound:
-		return "see what there is: spillway segments TOPIC"
+		return "list the segments with: spillway segments TOPIC"
 	case queue.CodeSegmentBounds:
 		return "change the bounds with: spillway topic update TOPIC --min-segments N --max-segments N"
 	case queue.CodeUnauthorized:
-		return "give the server's token with --token-file FILE or in SPILLWAY_TOKEN"
+		return "pass the server's token with --token-file FILE or in SPILLWAY_TOKEN"
 	case queue.CodeForbidden:
-		return "an API Gateway with IAM authorization is called with --auth iam"
+		return "for an API Gateway with IAM authorization, use --auth iam"
 	default:
 		return ""
 	}

@@ -73,14 +73,14 @@ func TestCodesAndLines(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if got := exit.CodeOf(c.err); got != c.code {
-				t.Errorf("code %d, want %d", got, c.code)
+				t.Errorf("got exit code %d, want %d", got, c.code)
 			}
 			if c.err == nil {
 				return
 			}
 			line := exit.Line(c.err, "http://h:1")
 			if !strings.Contains(line, c.line) || strings.Contains(line, "\n") {
-				t.Errorf("line %q, want %q in it", line, c.line)
+				t.Errorf("got line %q, want it to contain %q", line, c.line)
 			}
 		})
 	}

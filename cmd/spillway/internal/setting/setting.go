@@ -1,12 +1,8 @@
-// Package setting gives flags their values from the environment and from a YAML file, so that a setting is declared once,
-// as a flag, and is read by one parser wherever it is written.
+// Package setting sets flags from environment variables and from a YAML file. Each setting is declared once, as a flag,
+// and has the same parser wherever it is written. The package knows no specific setting.
 //
-// Vocabulary: an entry is a key of the file with its value; a source is where a flag's value was written.
-//
-// Invariants: a flag that has a value keeps it, so the order of the calls is the precedence; an error names the file and
-// line, or the variable; the value of an unknown key, which may be a secret, is in no error.
-//
-// Non-goals: knowing any setting.
+// A flag that is already set keeps its value, so the order of the calls determines the precedence. Errors name the file
+// and line, or the variable. They never contain the value of an unknown key, which may be a secret.
 package setting
 
 import (
@@ -29,7 +25,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Entry is a key with its value. The zero value has no entries below it.
+// Entry is a key of the YAML file with its value. The zero value has no children.
 type Entry struct {
 	Key   string
 	file  string
@@ -37,7 +33,7 @@ type Entry struct {
 	value *yaml.Node
 }
 
-// Read reads a file as one entry.
+// Read parses a YAML file and returns its root entry.
 func Read(file string) (Entry, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -53,7 +49,7 @@ func parse(file string, text []byte) (Entry, error) {
 	err := d.Decode(&document)
 	if err == nil {
 		e.value = document.Content[0]
-		err = document.Decode(new(any)) // refuses keys that are there twice, and aliases without end
+		err = document.Decode(new(any)) // rejects duplicate keys and recursive aliases
 	}
 	if err == nil {
 		err = d.Decode(&second)
@@ -66,34 +62,34 @@ func parse(file string, text []byte) (Entry, error) {
 		return e, exit.Usagef("%s:%d: a second YAML document begins here", file, second.Line)
 	case !errors.As(err, &bad):
 		return e, exit.Usagef("%s: %v", file, err)
-	case bad.Stage == yaml.ReaderStage: // which counts no lines
+	case bad.Stage == yaml.ReaderStage: // errors of this stage have no line number
 		line := 1 + bytes.Count(text[:min(bad.Mark.Index, len(text))], []byte("\n"))
 		return e, exit.Usagef("%s:%d: %s; save the file as UTF-8", file, line, bad.Message)
 	case indentedByTab(text, bad.Mark.Line):
-		return e, exit.Usagef("%s:%d: is indented with a tab; YAML takes only spaces", file, bad.Mark.Line)
+		return e, exit.Usagef("%s:%d: is indented with a tab; YAML allows only spaces", file, bad.Mark.Line)
 	case bad.ContextMsg != "" && bad.ContextMark.Line != bad.Mark.Line:
 		return e, exit.Usagef("%s:%d: %s, %s from line %d", file, bad.Mark.Line, bad.Message, bad.ContextMsg, bad.ContextMark.Line)
 	}
 	return e, exit.Usagef("%s:%d: %s", file, max(1, bad.Mark.Line), bad.Message)
 }
 
-// indentedByTab looks at a line, counted from 1. The zeros are those of UTF-16.
+// indentedByTab reports whether a line (counted from 1) is indented with a tab. It skips the zero bytes of UTF-16.
 func indentedByTab(text []byte, line int) bool {
 	lines := strings.Split(string(text), "\n")
 	return line >= 1 && line <= len(lines) && strings.HasPrefix(strings.TrimLeft(lines[line-1], " \x00"), "\t")
 }
 
-// Where is the file and line of the entry.
+// Where returns the entry's location as FILE:LINE.
 func (e Entry) Where() string { return fmt.Sprintf("%s:%d", e.file, e.line) }
 
-// Errorf is a usage error that begins with file, line and key.
+// Errorf returns a usage error that starts with the entry's file, line and key.
 func (e Entry) Errorf(format string, args ...any) error {
 	return exit.Usagef("%s: %s: %s", e.Where(), e.Key, fmt.Sprintf(format, args...))
 }
 
 func (e Entry) empty() bool { return e.value == nil || e.value.ShortTag() == "!!null" }
 
-// with is the entry with another value.
+// with returns a copy of the entry with another value, resolving an alias.
 func (e Entry) with(value *yaml.Node) Entry {
 	if e.value = value; value.Kind == yaml.AliasNode {
 		e.value = value.Alias
@@ -101,7 +97,7 @@ func (e Entry) with(value *yaml.Node) Entry {
 	return e
 }
 
-// items are those of a list, or else the value itself.
+// items returns the elements of a list, or the entry itself if it is not a list.
 func (e Entry) items() (list []Entry) {
 	if e.value.Kind != yaml.SequenceNode {
 		return []Entry{e}
@@ -112,7 +108,7 @@ func (e Entry) items() (list []Entry) {
 	return list
 }
 
-// Entries are those below e, in the order of the file, and then those that it merges with "<<".
+// Entries returns the children of e in file order, followed by those merged in with "<<".
 func (e Entry) Entries() ([]Entry, error) {
 	if e.empty() {
 		return nil, nil
@@ -143,7 +139,7 @@ func (e Entry) Entries() ([]Entry, error) {
 	return own, nil
 }
 
-// Below finds one of the entries below e.
+// Below returns the child of e with the given key.
 func (e Entry) Below(key string) (Entry, bool) {
 	entries, _ := e.Entries()
 	if i := slices.IndexFunc(entries, func(one Entry) bool { return one.Key == key }); i >= 0 {
@@ -152,7 +148,7 @@ func (e Entry) Below(key string) (Entry, bool) {
 	return Entry{}, false
 }
 
-// Text is a plain value as it is written, and a list or mapping as JSON.
+// Text returns a scalar as it is written, and a list or mapping as JSON.
 func (e Entry) Text() (string, error) {
 	switch {
 	case e.empty():
@@ -164,12 +160,12 @@ func (e Entry) Text() (string, error) {
 	return string(text), err
 }
 
-// tree differs from the library's decoding in that a date stays a text.
+// tree decodes the value. Unlike the YAML library, it keeps a date as a string.
 func (e Entry) tree() (value any) {
 	switch e.value.Kind {
 	case yaml.MappingNode:
 		fields := map[string]any{}
-		entries, _ := e.Entries() // parse has refused what cannot be merged
+		entries, _ := e.Entries() // parse has already rejected invalid merges
 		for _, one := range entries {
 			fields[one.Key] = one.tree()
 		}
@@ -187,8 +183,8 @@ func (e Entry) tree() (value any) {
 	return value
 }
 
-// words are the value as a command line would have it. A list repeats a flag that may be repeated, and so does a mapping,
-// with name=value. A path is relative to the file.
+// words converts the value to command-line arguments for f. For a repeatable flag, each list element is one argument,
+// and each mapping entry is one name=value argument. Paths are resolved relative to the file.
 func (e Entry) words(f *pflag.Flag) (words []string, err error) {
 	_, repeats := f.Value.(pflag.SliceValue)
 	kind, _ := pflag.UnquoteUsage(f)
@@ -204,7 +200,7 @@ func (e Entry) words(f *pflag.Flag) (words []string, err error) {
 		case item.empty():
 			return nil, item.Errorf("has no value")
 		case item.value.Kind != yaml.ScalarNode:
-			return nil, item.Errorf("must be a value, with nothing below it")
+			return nil, item.Errorf("must be a single value, not a list or mapping")
 		case named:
 			word = item.Key + "=" + word
 		case kind == "file" || kind == "folder":
@@ -220,13 +216,14 @@ func (e Entry) words(f *pflag.Flag) (words []string, err error) {
 	return words, nil
 }
 
-// path refuses what a shell or a template was meant to fill in: a server would start in a new folder, or without a token.
+// path resolves the value relative to the file. It rejects values that a shell or template was meant to expand, because
+// the server would otherwise start in a new folder or without a token.
 func (e Entry) path() (string, error) {
 	switch word := e.value.Value; {
 	case word == "":
-		return "", e.Errorf("is empty; give a path, or leave it out")
+		return "", e.Errorf("is empty; specify a path, or omit the setting")
 	case strings.HasPrefix(word, "~"), strings.Contains(word, "${"):
-		return "", e.Errorf("~ and ${NAME} are not expanded; give the path in full, or relative to this file")
+		return "", e.Errorf("~ and ${NAME} are not expanded; use an absolute path, or one relative to this file")
 	case filepath.IsAbs(word):
 		return word, nil
 	default:
@@ -234,12 +231,13 @@ func (e Entry) path() (string, error) {
 	}
 }
 
-// Key is how the file spells a field of the API.
+// Key returns the configuration file's key for an API field.
 func Key(field string) string {
 	return strings.NewReplacer("scaling.", "", "_per_second", "", ".", "-", "_", "-").Replace(field)
 }
 
-// Spell makes a usage error in which the fields that are flags of fs have their keys. What is in quotes stays.
+// Spell returns err as a usage error, with the API fields that are flags of fs replaced by their keys. Quoted text is
+// left unchanged.
 func Spell(fs *pflag.FlagSet, err error) error {
 	return exit.Usagef("%s", regexp.MustCompile(`"[^"]*"|[\w./-]+`).ReplaceAllStringFunc(err.Error(), func(word string) string {
 		if key := Key(word); fs.Lookup(key) != nil {
@@ -249,15 +247,15 @@ func Spell(fs *pflag.FlagSet, err error) error {
 	}))
 }
 
-// Sources says where the values of flags were written, by the flag's name.
+// Sources maps a flag's name to the origin of its value: an environment variable, or a file and line.
 type Sources map[string]string
 
-// Variable is the name of a flag in the environment.
+// Variable returns the name of a flag's environment variable.
 func Variable(flag string) string {
 	return "SPILLWAY_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// FromEnvironment sets the flags that have no value yet. An empty variable counts as none.
+// FromEnvironment sets the unset flags from their variables. An empty variable counts as unset.
 func (s Sources) FromEnvironment(fs *pflag.FlagSet, lookup func(string) (string, bool)) (err error) {
 	fs.VisitAll(func(f *pflag.Flag) {
 		if value, _ := lookup(Variable(f.Name)); value != "" && err == nil {
@@ -267,8 +265,8 @@ func (s Sources) FromEnvironment(fs *pflag.FlagSet, lookup func(string) (string,
 	return err
 }
 
-// FromFile sets the flags that have no value yet to the entries below e. Those that are named as sections are no flags: it
-// returns what is below them.
+// FromFile sets the unset flags from the children of e. Children named in sections are not flags: FromFile returns
+// their entries by section.
 func (s Sources) FromFile(fs *pflag.FlagSet, e Entry, sections ...string) (map[string][]Entry, error) {
 	entries, err := e.Entries()
 	if err != nil {
@@ -309,7 +307,8 @@ func (s Sources) set(fs *pflag.FlagSet, f *pflag.Flag, source string, words ...s
 	return nil
 }
 
-// Source is that of the flag that an error is about, which is its first word or its field in the API; empty if there is none.
+// Source returns the origin of the flag that err is about, or "" if it has none. The flag is identified by the error's
+// API field or by its first word.
 func (s Sources) Source(err error) string {
 	name, _, _ := strings.Cut(err.Error(), " ")
 	if e := new(queue.Error); errors.As(err, &e) && e.Field != "" {
@@ -320,7 +319,7 @@ func (s Sources) Source(err error) string {
 	return s[strings.Trim(name, "-:")]
 }
 
-// Blame makes an error that has a source a usage error that begins with it, and returns others as they are.
+// Blame returns a usage error that starts with the Source of err. It returns an error without a source unchanged.
 func (s Sources) Blame(err error) error {
 	if err == nil || s.Source(err) == "" {
 		return err
@@ -328,7 +327,8 @@ func (s Sources) Blame(err error) error {
 	return exit.Usagef("%s: %s", s.Source(err), strings.TrimPrefix(exit.Line(err, ""), "--"))
 }
 
-// Plain rewrites the error of a flag's value: pflag's own name the Go function that failed.
+// Plain rewrites pflag's error for an invalid value, which names the Go function that failed, in terms that a user
+// knows.
 func Plain(err error) error {
 	var invalid *pflag.InvalidValueError
 	if errors.As(err, &invalid) {
@@ -341,7 +341,7 @@ func Plain(err error) error {
 			case "float64":
 				what = "a number"
 			case "uint64", "uintSlice":
-				what = "a whole number from 0 on"
+				what = "a non-negative whole number"
 			}
 			cause = fmt.Errorf("%q is not %s", invalid.GetValue(), what)
 			if errors.Is(number, strconv.ErrRange) {

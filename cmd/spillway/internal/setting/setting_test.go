@@ -10,7 +10,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-// outcome is the flags that a file sets, or its error.
+// outcome returns the flags that a file sets, or its error.
 func outcome(text string) (got string) {
 	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
 	fs.Int("count", 0, "")

@@ -1,10 +1,11 @@
-// Package terminal filters control characters out of the text that the program writes for people. A message, a server's response
-// or a command's output could otherwise move the cursor, change the window title or forge a line of a log.
+// Package terminal filters control characters out of human-readable output. A message, a server's response or a
+// command's output could otherwise move the cursor, change the window title or forge a log line.
 //
-// Invariants: the result has no C0 or C1 control character other than line feed and tab, no character that changes the direction
-// of text, and is valid UTF-8. Filtered JSON decodes to the same value.
+// Filtered text is valid UTF-8, and contains no C0 or C1 control character other than line feed and tab, and no
+// character that changes the text direction. Filtered JSON decodes to the same value.
 //
-// Non-goals: data that scripts read (raw bodies, exports, backups), and the output streams of a user's own commands.
+// The package is not for data that scripts read (raw bodies, exports, backups), or for the output of a user's own
+// commands.
 package terminal
 
 import (
@@ -17,7 +18,7 @@ import (
 	"unicode/utf8"
 )
 
-// replacement stands for each character that is filtered.
+// replacement replaces each filtered character.
 const replacement = '·'
 
 func isUnsafe(r rune) bool {
@@ -42,10 +43,10 @@ func filterInText(r rune) rune {
 // Line filters text that has to stay on one line, or in one cell of a table.
 func Line(s string) string { return strings.Map(filterInLine, s) }
 
-// Text filters text of several lines.
+// Text filters multi-line text.
 func Text(s string) string { return strings.Map(filterInText, s) }
 
-// Filter returns a writer that passes Text to w. Each write must end with a whole character.
+// Filter returns a writer that applies Text before writing to w. Each write must end on a character boundary.
 func Filter(w io.Writer) io.Writer { return textWriter{w} }
 
 // Unfiltered returns the writer behind a Filter, or else w itself.
@@ -66,8 +67,8 @@ func (w textWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// JSON returns a writer for a JSON encoder. It escapes the unsafe characters that encoding/json leaves as they are. Each write
-// must end with a whole character.
+// JSON returns a writer for a JSON encoder. It escapes the unsafe characters that encoding/json leaves unescaped. Each
+// write must end on a character boundary.
 func JSON(w io.Writer) io.Writer { return jsonWriter{w} }
 
 type jsonWriter struct{ to io.Writer }

@@ -9,14 +9,16 @@ import (
 	"time"
 )
 
-// TimeForms names what ParseTime reads, for errors.
+// TimeForms describes the formats that ParseTime accepts, for error messages.
 const TimeForms = "a time such as 2026-01-31T12:00:00Z, 2026-01-31, yesterday or 1769860800 (Unix), or how long ago, such as 2h"
 
-// ParseTime reads a point in time as people type it: a date, with or without a time of day and a zone; the words now, today and
-// yesterday, the last two with or without a time of day; a Unix time; or how long ago. What has no zone is in the zone of now.
+// ParseTime parses a point in time as users type it: a date with an optional time of day and zone; "now"; "today" or
+// "yesterday" with an optional time of day; a Unix time; or a duration, meaning that long ago. A time without a zone is
+// in the zone of now.
 //
-// What digits alone mean depends on their number: up to 7 are seconds ago, 8 a date, 14 a date with a time of day, and 10, 13, 16
-// and 19 a Unix time in seconds, milliseconds, microseconds and nanoseconds. Others are refused, as a guess could be off by years.
+// The meaning of a bare number depends on its digits: up to 7 are seconds ago, 8 are a date, 14 are a date and time,
+// and 10, 13, 16 and 19 are a Unix time in seconds, milliseconds, microseconds and nanoseconds. Other lengths are
+// rejected, because a guess could be off by years.
 func ParseTime(s string, now time.Time) (time.Time, error) {
 	unknown := fmt.Errorf("%q is not %s", s, TimeForms)
 	if whole, _, _ := strings.Cut(s, "."); whole != "" && strings.Trim(s, "0123456789.") == "" && len(whole) != len("20060102") {
@@ -31,7 +33,7 @@ func ParseTime(s string, now time.Time) (time.Time, error) {
 	return time.Time{}, unknown
 }
 
-// parseNumber reads seconds ago or a Unix time; whole is what stands before the point.
+// parseNumber parses a bare number. whole is the part of s before the decimal point.
 func parseNumber(s, whole string, now time.Time, unknown error) (time.Time, error) {
 	if len(whole) < len("20060102") {
 		d, err := ParseDuration(s)
@@ -67,10 +69,10 @@ func parseNumber(s, whole string, now time.Time, unknown error) (time.Time, erro
 	return time.Time{}, unknown
 }
 
-// dateParts are a date, a time of day, hours and minutes of a zone, and a word for UTC.
+// dateParts captures a date, a time of day, the hours and minutes of a zone offset, and a name for UTC.
 var dateParts = regexp.MustCompile(`^([0-9/-]+)(?:[T ]([0-9:.]+) ?(?:([+-]\d\d)(?::?(\d\d))?|(Z|UTC|GMT))?)?$`)
 
-// parseDate reads a date or a word for one, then a time of day and a zone, which may be absent.
+// parseDate parses a date or a word such as "today", followed by an optional time of day and zone.
 func parseDate(s string, now time.Time) (time.Time, bool) {
 	const day = "2006-01-02"
 	if s == "now" {
@@ -85,7 +87,7 @@ func parseDate(s string, now time.Time) (time.Time, bool) {
 	if parts == nil {
 		return time.Time{}, false
 	}
-	// One form for all: T before the time of day, and a zone of four digits.
+	// Normalize to a T before the time of day and a four-digit zone offset.
 	date, clock, zone := parts[1], parts[2], parts[3]
 	if zone != "" {
 		zone += cmp.Or(parts[4], "00")

@@ -1,5 +1,5 @@
-// Package units reads and writes the durations and sizes of the command line: "30s", "5m" or plain
-// seconds; "10MB", "64KiB" or plain bytes. Both types are pflag.Values.
+// Package units parses and formats the durations, sizes and times of the command line: "30s", "5m" or plain seconds;
+// "10MB", "64KiB" or plain bytes. Duration and Size implement pflag.Value.
 package units
 
 import (
@@ -12,18 +12,18 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/amount"
 )
 
-// Duration is a flag of type duration; Given tells a duration of 0 from none.
+// Duration is a duration flag. Given distinguishes an explicit 0 from an unset flag.
 type Duration struct {
 	D     time.Duration
 	Given bool
-	// Keeps is set for how long something is kept, which amount.Kept reads.
+	// Keeps marks a retention period, which is parsed with amount.Kept.
 	Keeps bool
 }
 
-// NewDuration is a flag with a default.
+// NewDuration returns a Duration with the default d.
 func NewDuration(d time.Duration) Duration { return Duration{D: d} }
 
-// String renders the value for help.
+// String formats the value for help texts.
 func (d *Duration) String() string {
 	if d.D == 0 {
 		return ""
@@ -47,7 +47,7 @@ func (d *Duration) Set(s string) error {
 // Type implements pflag.Value.
 func (d *Duration) Type() string { return "duration" }
 
-// Seconds is the duration as the API takes it; nil if the flag was not given.
+// Seconds returns the duration in seconds for the API, or nil if the flag was not set.
 func (d *Duration) Seconds() *float64 {
 	if !d.Given {
 		return nil
@@ -56,19 +56,19 @@ func (d *Duration) Seconds() *float64 {
 	return &s
 }
 
-// ParseDuration reads a duration as amount.Duration does.
+// ParseDuration parses a duration with amount.Duration.
 func ParseDuration(s string) (time.Duration, error) { return amount.Duration(s) }
 
-// Size is a flag of type size, in bytes.
+// Size is a size flag, in bytes.
 type Size struct {
 	Bytes int64
 	Given bool
 }
 
-// NewSize is a flag with a default.
+// NewSize returns a Size with the default n.
 func NewSize(n int64) Size { return Size{Bytes: n} }
 
-// String renders the value for help.
+// String formats the value for help texts.
 func (v *Size) String() string {
 	if v.Bytes == 0 {
 		return ""
@@ -88,10 +88,10 @@ func (v *Size) Set(s string) error {
 // Type implements pflag.Value.
 func (v *Size) Type() string { return "size" }
 
-// ParseSize reads a size as amount.Size does.
+// ParseSize parses a size with amount.Size.
 func ParseSize(s string) (int64, error) { return amount.Size(s) }
 
-// exactSize writes n so that ParseSize reads it back.
+// exactSize formats n without rounding, so that ParseSize returns n again.
 func exactSize(n int64) string {
 	for _, u := range []struct {
 		name  string
@@ -104,10 +104,10 @@ func exactSize(n int64) string {
 	return strconv.FormatInt(n, 10)
 }
 
-// FormatBytes writes n for people, to three digits: "1.23 MB".
+// FormatBytes formats n with three significant digits, as in "1.23 MB".
 func FormatBytes(n float64) string { return scaled(n, "B") }
 
-// FormatCount writes n for people: below a million with its digits in groups, else "1.23 M".
+// FormatCount formats n with thousands separators, or as in "1.23 M" from a million on.
 func FormatCount(n float64) string {
 	if math.Abs(n) < 1e6 {
 		return Group(int64(math.Round(n)))
@@ -138,7 +138,7 @@ func threeDigits(n float64) string {
 	}
 }
 
-// Group writes n with its digits in groups of three: "1,234,567".
+// Group formats n with thousands separators, as in "1,234,567".
 func Group[N int | int64 | uint64](n N) string {
 	digits, sign := strings.CutPrefix(fmt.Sprint(n), "-")
 	for at := len(digits) - 3; at > 0; at -= 3 {

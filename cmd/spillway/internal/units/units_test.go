@@ -92,7 +92,7 @@ func TestParseTime(t *testing.T) {
 			t.Errorf("ParseTime(%q) = %v, %v, want %v", in, got, err, want)
 		}
 	}
-	// None may be taken for long ago.
+	// None of these may be parsed as a duration ago.
 	for _, in := range []string{
 		"", "soon", "-1h", "-90", "12345678", "123456789", "12345678901", "0797893686", "1e9", "1797893686.x", "1.2.3",
 		"2026-13-01", "2026-02-30", "21.12.2026", "12/21/2026", "2026-12-21 12:00 CET", "2026-12-21 25:00", "yesterdays", "yesterday noon", "Inf", "200d000",
