@@ -13,8 +13,8 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// patience is how long a script waits for an event. Only a failing script waits that long.
-const patience = time.Minute
+// awaitTimeout is how long a script waits for an event. Only a failing script waits that long.
+const awaitTimeout = time.Minute
 
 // await implements two script commands. "await PATTERN FILE" waits until the file matches, as with grep. "await PATTERN
 // exec PROGRAM ARGS..." runs the program until it succeeds and its output matches.
@@ -28,13 +28,13 @@ func await(ts *testscript.TestScript, neg bool, args []string) {
 	if len(args) > 2 {
 		look = func() ([]byte, error) { return scriptCommand(ts, args[2], args[3:]...).CombinedOutput() }
 	}
-	for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(awaitTimeout); ; time.Sleep(20 * time.Millisecond) {
 		text, err := look()
 		if err == nil && pattern.Match(text) {
 			return
 		}
 		if time.Now().After(end) {
-			ts.Fatalf("no match for %#q after %v (error: %v) in:\n%s", args[0], patience, err, text)
+			ts.Fatalf("no match for %#q after %v (error: %v) in:\n%s", args[0], awaitTimeout, err, text)
 		}
 	}
 }

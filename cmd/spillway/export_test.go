@@ -21,8 +21,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// anyMessage returns a random message with bytes and strings that file formats tend to corrupt.
-func anyMessage(r *rand.Rand) client.Message {
+// randomMessage returns a random message with bytes and strings that file formats tend to corrupt.
+func randomMessage(r *rand.Rand) client.Message {
 	odd := []string{
 		"", "\x00", "\r\n", "\n", "\t", "\ufeff", "\ufffd", "\u2028", "\"", "\\", "\\u0000", "<&>", "é", "\U0001f600", "a", " ", "\x7f", "{}",
 		",", ";", "'", "=1+1", "-", "@", "007", "1/2", "TRUE", "Mar 1", "\\.",
@@ -76,7 +76,7 @@ func program(t *testing.T) (spillway func(stdin []byte, args ...string) []byte, 
 			LookupEnv: func(string) (string, bool) { return "", false },
 		})
 		if code != 0 {
-			t.Fatalf("%q: exit code %d, %s", args, code, errs.String())
+			t.Fatalf("%q: got exit code %d, want 0: %s", args, code, errs.String())
 		}
 		return out.Bytes()
 	}, server.URL()
@@ -98,7 +98,7 @@ func TestExportAndImport(t *testing.T) {
 	spillway(nil, "topic", "create", "second", "--delays", "allowed", "--default-delay", "20m", "--segments", "3", "--max-delay", "1h")
 	list := make([]client.Message, 500)
 	for i := range list {
-		list[i] = anyMessage(r)
+		list[i] = randomMessage(r)
 	}
 	results, err := c.Produce(t.Context(), "first", list, client.Guard{})
 	if err != nil {
@@ -139,12 +139,12 @@ func compare(t *testing.T, form string, got, want []string) {
 	t.Helper()
 	for i := range min(len(got), len(want)) {
 		if got[i] != want[i] {
-			t.Errorf("%s: %s\ncame back as %s", form, want[i], got[i])
+			t.Errorf("%s: got %s\nwant %s", form, got[i], want[i])
 			break
 		}
 	}
 	if len(got) != len(want) {
-		t.Errorf("%s: want %d messages, got %d", form, len(want), len(got))
+		t.Errorf("%s: got %d messages, want %d", form, len(got), len(want))
 	}
 }
 

@@ -28,11 +28,11 @@ func run() int {
 }
 
 // check checks the storage that o names.
-func check(ctx context.Context, o cli.ServerOptions, how fsck.Options, say func(string), sink fsck.Sink) (*fsck.Summary, error) {
+func check(ctx context.Context, o cli.ServerOptions, options fsck.Options, notify func(string), sink fsck.Sink) (*fsck.Summary, error) {
 	if o.AWS == nil {
-		return local.Check(ctx, o.Dir, how, sink)
+		return local.Check(ctx, o.Dir, options, sink)
 	}
-	return fleet.Check(ctx, cloud.Config{Table: o.AWS.Table, Bucket: o.AWS.Bucket, Region: o.AWS.Region}, how, say, sink)
+	return fleet.Check(ctx, cloud.Config{Table: o.AWS.Table, Bucket: o.AWS.Bucket, Region: o.AWS.Region}, options, notify, sink)
 }
 
 // readRecords reads the storage that o names.
@@ -46,14 +46,14 @@ func readRecords(ctx context.Context, o cli.ServerOptions, read func(dryrun.Reco
 // start starts a server on the storage that o names.
 func start(ctx context.Context, o cli.ServerOptions) (cli.Server, error) {
 	if o.AWS == nil {
-		return given(local.Start(ctx, o.Options))
+		return asServer(local.Start(ctx, o.Options))
 	}
-	return given(fleet.Start(ctx, cloud.Config{Table: o.AWS.Table, Bucket: o.AWS.Bucket, Region: o.AWS.Region}, o.Config()))
+	return asServer(fleet.Start(ctx, cloud.Config{Table: o.AWS.Table, Bucket: o.AWS.Bucket, Region: o.AWS.Region}, o.Config()))
 }
 
-// given returns a nil interface if err is not nil. An interface that holds a nil pointer would not compare equal to
+// asServer returns a nil interface if err is not nil. An interface that holds a nil pointer would not compare equal to
 // nil.
-func given[S cli.Server](s S, err error) (cli.Server, error) {
+func asServer[S cli.Server](s S, err error) (cli.Server, error) {
 	if err != nil {
 		return nil, err
 	}

@@ -43,7 +43,8 @@ func TestScripts(t *testing.T) {
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"exits": exits, "certificate": certificate, "endpoint": endpoint, "httpget": httpGet, "samechecksum": sameChecksum,
-			"trythem": tryThem, "stanzas": stanzas, "await-red": awaitRed, "await": await, "stall": stall, "targets": targets,
+			"run-suggested": runSuggested, "stanzas": stanzas, "await-not-ready": awaitNotReady,
+			"await": await, "stall": stall, "targets": targets,
 		},
 	})
 }
@@ -56,7 +57,7 @@ func exits(ts *testscript.TestScript, neg bool, args []string) {
 	want, err := strconv.Atoi(args[0])
 	ts.Check(err)
 	got := 0
-	if err := run2(ts, args[1], args[2:]...); err != nil {
+	if err := runProgram(ts, args[1], args[2:]...); err != nil {
 		var exit *exec.ExitError
 		if !errors.As(err, &exit) {
 			ts.Check(err)
@@ -68,8 +69,8 @@ func exits(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// run2 runs a program in the script's folder and environment, and records its output as the script's.
-func run2(ts *testscript.TestScript, name string, args ...string) error {
+// runProgram runs a program in the script's folder and environment, and records its output as the script's.
+func runProgram(ts *testscript.TestScript, name string, args ...string) error {
 	cmd := scriptCommand(ts, name, args...)
 	cmd.Stdout, cmd.Stderr = ts.Stdout(), ts.Stderr()
 	return cmd.Run()
@@ -93,7 +94,7 @@ func scriptCommand(ts *testscript.TestScript, name string, args ...string) *exec
 
 // endpoint implements "endpoint FILE". It waits for a server's address file and directs later commands to that server.
 func endpoint(ts *testscript.TestScript, _ bool, args []string) {
-	end := time.Now().Add(patience)
+	end := time.Now().Add(awaitTimeout)
 	for {
 		text, err := os.ReadFile(ts.MkAbs(args[0]))
 		if err == nil {
@@ -101,7 +102,7 @@ func endpoint(ts *testscript.TestScript, _ bool, args []string) {
 			return
 		}
 		if time.Now().After(end) {
-			ts.Fatalf("no server after %v: %v", patience, err)
+			ts.Fatalf("no server after %v: %v", awaitTimeout, err)
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
@@ -126,9 +127,9 @@ func httpGet(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// awaitRed implements "await-red". It waits until the server still responds but reports that it is not ready.
-func awaitRed(ts *testscript.TestScript, _ bool, _ []string) {
-	for end := time.Now().Add(patience); ; time.Sleep(5 * time.Millisecond) {
+// awaitNotReady implements "await-not-ready". It waits until the server still responds but reports that it is not ready.
+func awaitNotReady(ts *testscript.TestScript, _ bool, _ []string) {
+	for end := time.Now().Add(awaitTimeout); ; time.Sleep(5 * time.Millisecond) {
 		resp, err := http.Get(ts.Getenv("SPILLWAY_ENDPOINT") + "/readyz")
 		ts.Check(err)
 		_ = resp.Body.Close()
@@ -136,7 +137,7 @@ func awaitRed(ts *testscript.TestScript, _ bool, _ []string) {
 			return
 		}
 		if time.Now().After(end) {
-			ts.Fatalf("readyz is %d", resp.StatusCode)
+			ts.Fatalf("/readyz still returns %d, want 503", resp.StatusCode)
 		}
 	}
 }
@@ -158,8 +159,8 @@ func sameChecksum(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// tryThem implements "trythem FILE". It runs each command that `spillway serve` suggests in a shell.
-func tryThem(ts *testscript.TestScript, _ bool, args []string) {
+// runSuggested implements "run-suggested FILE". It runs each command that `spillway serve` suggests in a shell.
+func runSuggested(ts *testscript.TestScript, _ bool, args []string) {
 	_, commands, ok := strings.Cut(ts.ReadFile(args[0]), "Try, in another terminal:\n")
 	if !ok {
 		ts.Fatalf("no commands in %s", args[0])
@@ -168,7 +169,7 @@ func tryThem(ts *testscript.TestScript, _ bool, args []string) {
 	for l := range strings.Lines(commands) {
 		if l = strings.TrimSpace(l); l != "" {
 			n++
-			ts.Check(run2(ts, "sh", "-c", l))
+			ts.Check(runProgram(ts, "sh", "-c", l))
 		}
 	}
 	if n != 3 {

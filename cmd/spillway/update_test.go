@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// TestUpdatesLeaveTheRest updates one setting at a time, and verifies that no other setting changes.
-func TestUpdatesLeaveTheRest(t *testing.T) {
+// TestUpdateChangesOnlyGivenSettings updates one setting at a time, and verifies that no other setting changes.
+func TestUpdateChangesOnlyGivenSettings(t *testing.T) {
 	spillway, _ := program(t)
 	spillway(nil, "topic", "create", "failed")
 	for _, c := range []struct {
@@ -51,7 +51,7 @@ func TestUpdatesLeaveTheRest(t *testing.T) {
 				}
 			}
 			if !slices.Equal(changed, []string{field}) {
-				t.Errorf("%s %s changes %q", c.update, flag, changed)
+				t.Errorf("%s %s changed %q, want only %q", c.update, flag, changed, field)
 			}
 			before = after
 		}
@@ -59,11 +59,11 @@ func TestUpdatesLeaveTheRest(t *testing.T) {
 }
 
 // settingsOf returns the config in a command's JSON output, with nested fields keyed by their path.
-func settingsOf(t *testing.T, answer []byte) map[string]any {
+func settingsOf(t *testing.T, output []byte) map[string]any {
 	t.Helper()
 	var v struct{ Config map[string]any }
-	if err := json.Unmarshal(answer, &v); err != nil || len(v.Config) == 0 {
-		t.Fatalf("%v: %s", err, answer)
+	if err := json.Unmarshal(output, &v); err != nil || len(v.Config) == 0 {
+		t.Fatalf("no config in the output (error %v): %s", err, output)
 	}
 	flat := make(map[string]any)
 	for name, value := range v.Config {

@@ -15,30 +15,30 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// action returns a command that sends one or a few requests to the server, which share --timeout. The whole command is
+// apiCommand returns a command that sends one or a few requests to the server, which share --timeout. The whole command is
 // retried while the server is unavailable.
-func (a *app) action(use, short string, do func(ctx context.Context, s *connection, words []string) error) *cobra.Command {
-	return a.takes(&cobra.Command{Use: use, Short: short, RunE: func(c *cobra.Command, words []string) error {
+func (a *app) apiCommand(use, short string, do func(ctx context.Context, s *connection, args []string) error) *cobra.Command {
+	return a.withArgs(&cobra.Command{Use: use, Short: short, RunE: func(c *cobra.Command, args []string) error {
 		s, err := a.connect(c.Context())
 		if err != nil {
 			return err
 		}
 		defer s.client.Close()
-		var refused error
-		err = a.outlast(c.Context(), s, false, func() error {
-			refused = s.timed(c.Context(), func(ctx context.Context) error { return do(ctx, s, words) })
-			if !queue.Is(refused, queue.KindUnavailable) { // after any other error the command may have taken effect
+		var callErr error
+		err = a.retryUnavailable(c.Context(), s, false, func() error {
+			callErr = s.withTimeout(c.Context(), func(ctx context.Context) error { return do(ctx, s, args) })
+			if !queue.Is(callErr, queue.KindUnavailable) { // after any other error the command may have taken effect
 				return nil
 			}
-			return refused
+			return callErr
 		})
-		return cmp.Or(err, refused)
+		return cmp.Or(err, callErr)
 	}})
 }
 
-// takes derives a command's argument validation and shell completion from its usage line, such as "merge TOPIC
+// withArgs derives a command's argument validation and shell completion from its usage line, such as "merge TOPIC
 // SEGMENT..." or "produce TOPIC [FILE]".
-func (a *app) takes(c *cobra.Command) *cobra.Command {
+func (a *app) withArgs(c *cobra.Command) *cobra.Command {
 	var names []string
 	for _, name := range strings.Fields(c.Use)[1:] {
 		if strings.HasPrefix(name, "--") {
@@ -61,15 +61,15 @@ func (a *app) takes(c *cobra.Command) *cobra.Command {
 		}
 		return nil
 	}
-	c.ValidArgsFunction = func(c *cobra.Command, words []string, prefix string) ([]string, cobra.ShellCompDirective) {
-		at := len(words)
+	c.ValidArgsFunction = func(c *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+		at := len(args)
 		if many {
 			at = min(at, len(names)-1)
 		}
 		if at >= len(names) {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		return a.complete(c.Context(), strings.Trim(names[at], "[]."), words, prefix)
+		return a.complete(c.Context(), strings.Trim(names[at], "[]."), args, prefix)
 	}
 	return c
 }
@@ -77,8 +77,8 @@ func (a *app) takes(c *cobra.Command) *cobra.Command {
 // completeTimeout limits how long shell completion waits for the server.
 const completeTimeout = 2 * time.Second
 
-// complete returns the completions for the argument called name, such as TOPIC. words are the preceding arguments.
-func (a *app) complete(ctx context.Context, name string, words []string, prefix string) ([]string, cobra.ShellCompDirective) {
+// complete returns the completions for the argument called name, such as TOPIC. args are the preceding arguments.
+func (a *app) complete(ctx context.Context, name string, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 	if name == "FILE" {
 		return nil, cobra.ShellCompDirectiveDefault
 	}
@@ -95,25 +95,25 @@ func (a *app) complete(ctx context.Context, name string, words []string, prefix 
 	var found []string
 	switch name {
 	case "TOPIC":
-		found = each(s.client.ListTopics(ctx, prefix), func(t *client.TopicEntry) string { return t.Name })
+		found = entryNames(s.client.ListTopics(ctx, prefix), func(t *client.TopicEntry) string { return t.Name })
 	case "LINK":
-		found = each(links(ctx, s.client, prefix), func(l *client.Link) string { return l.Name })
+		found = entryNames(links(ctx, s.client, prefix), func(l *client.Link) string { return l.Name })
 	case "SUBSCRIPTION":
-		found = each(s.client.ListSubscriptions(ctx, words[0]), func(sub *client.Subscription) string { return sub.Name })
+		found = entryNames(s.client.ListSubscriptions(ctx, args[0]), func(sub *client.Subscription) string { return sub.Name })
 	case "GROUP":
-		found = each(s.client.ListReaderGroups(ctx, words[0]), func(g *client.ReaderGroupEntry) string { return g.Name })
+		found = entryNames(s.client.ListReaderGroups(ctx, args[0]), func(g *client.ReaderGroupEntry) string { return g.Name })
 	case "SCHEDULE":
-		found = each(s.client.ListSchedules(ctx, words[0]), func(one *client.Schedule) string { return one.Name })
+		found = entryNames(s.client.ListSchedules(ctx, args[0]), func(item *client.Schedule) string { return item.Name })
 	case "SEGMENT":
-		found = each(s.client.OpenSegments(ctx, words[0]), func(seg *client.Segment) string {
+		found = entryNames(s.client.OpenSegments(ctx, args[0]), func(seg *client.Segment) string {
 			return fmt.Sprintf("%s\tslots %v", seg.ID, seg.Range)
 		})
 	}
 	return found, cobra.ShellCompDirectiveNoFileComp
 }
 
-// each returns the names of a listing's entries, up to its first error.
-func each[T any](all iter.Seq2[T, error], name func(T) string) (names []string) {
+// entryNames returns the names of a listing's entries, up to its first error.
+func entryNames[T any](all iter.Seq2[T, error], name func(T) string) (names []string) {
 	for entry, err := range all {
 		if err != nil {
 			break
@@ -149,7 +149,7 @@ func printAll[T any](s *connection, all iter.Seq2[T, error], columns []string, r
 
 // print prints v as JSON, or rows as a table of names and values.
 func (s *connection) print(v any, rows [][2]any) error {
-	return s.answer(s.out, v, func() string {
+	return s.printResult(s.out, v, func() string {
 		out := newTable()
 		for _, row := range rows {
 			out.add(row[:]...)
@@ -160,7 +160,7 @@ func (s *connection) print(v any, rows [][2]any) error {
 
 // printList prints list as a JSON array or as a table.
 func printList[T any](s *connection, list []T, columns []string, row func(T) []any) error {
-	return s.answer(s.out, list, func() string {
+	return s.printResult(s.out, list, func() string {
 		out := newTable(columns...)
 		for _, entry := range list {
 			out.add(row(entry)...)

@@ -22,15 +22,15 @@ func TestChooseAuth(t *testing.T) {
 		want                       string // empty for a usage error
 		limited                    bool
 	}{
-		"a server of one's own":            {"http://127.0.0.1:1", "", "", "", authNone, false},
+		"local server":                     {"http://127.0.0.1:1", "", "", "", authNone, false},
 		"with a token":                     {"http://127.0.0.1:1", "", "", "t", authToken, false},
 		"an API Gateway":                   {gatewayURL, "", "", "", authIAM, true},
 		"an API Gateway that takes tokens": {gatewayURL, "", "", "t", authToken, true},
-		"a token that is not meant":        {gatewayURL, "iam", "", "t", authIAM, true},
-		"a domain of one's own":            {"https://queue.example", "", "", "", authNone, false},
-		"by the environment":               {"https://queue.example", "", "iam", "", authIAM, true},
-		"a flag wins":                      {"https://queue.example", "none", "iam", "", authNone, false},
-		"auto by name":                     {gatewayURL, "auto", "none", "", authIAM, true},
+		"iam despite a token":              {gatewayURL, "iam", "", "t", authIAM, true},
+		"custom domain":                    {"https://queue.example", "", "", "", authNone, false},
+		"iam from the environment":         {"https://queue.example", "", "iam", "", authIAM, true},
+		"flag overrides the environment":   {"https://queue.example", "none", "iam", "", authNone, false},
+		"explicit auto":                    {gatewayURL, "auto", "none", "", authIAM, true},
 		"no token":                         {gatewayURL, "token", "", "", "", false},
 		"mistyped":                         {gatewayURL, "aim", "", "", "", false},
 		"mistyped in the environment":      {gatewayURL, "", "aim", "", "", false},
@@ -72,18 +72,18 @@ func TestSigningOptions(t *testing.T) {
 	c := config{endpoint: gatewayURL, auth: authIAM, token: "t"}
 	o, err := c.clientOptions(t.Context(), "test")
 	if err != nil || o.Token != "" || o.MaxRequestBytes != sigv4.MaxRequestBytes {
-		t.Fatalf("%+v, %v", o, err)
+		t.Fatalf("got %+v, %v, want no token and the gateway's request limit", o, err)
 	}
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, gatewayURL, http.NoBody)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := o.Signer.Sign(req, nil); err != nil || !strings.Contains(req.Header.Get("Authorization"), "/eu-west-1/execute-api/") {
-		t.Errorf("%v: %v", req.Header, err)
+		t.Errorf("got headers %v, error %v, want a signature for eu-west-1", req.Header, err)
 	}
 	c.endpoint = "https://queue.example"
 	if _, err := c.clientOptions(t.Context(), "test"); exit.CodeOf(err) != exit.Usage || !strings.Contains(err.Error(), "AWS_REGION") {
-		t.Errorf("without a region: %v", err)
+		t.Errorf("without a region: got %v, want a usage error that names AWS_REGION", err)
 	}
 	t.Setenv("AWS_PROFILE", "nobody")
 	if _, err := c.clientOptions(t.Context(), "test"); exit.CodeOf(err) != exit.Usage || !strings.Contains(err.Error(), `"nobody"`) {
@@ -105,8 +105,8 @@ func TestNoCredentialsAnywhere(t *testing.T) {
 	}
 }
 
-// TestFileToken verifies that a renewed token is read from its file when the server rejects the old one.
-func TestFileToken(t *testing.T) {
+// TestFileTokenIsRereadAfterRejection verifies that a renewed token is read from its file when the server rejects the old one.
+func TestFileTokenIsRereadAfterRejection(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "token")
 	write := func(token string) {
 		if err := os.WriteFile(path, []byte(token+"\n"), 0o600); err != nil {

@@ -51,15 +51,15 @@ func (r *backupRun) showProgress(a *app) *progress {
 	return startProgress(a.Stderr, -1, true, func() (int64, string) { return r.copied.Load(), "" })
 }
 
-// backupAnswer is the JSON output of backup and restore.
-type backupAnswer struct {
+// backupResult is the JSON output of backup and restore.
+type backupResult struct {
 	From string `json:"from"`
 	To   string `json:"to"`
 	*backup.Summary
 }
 
-func (r *backupRun) tell(w io.Writer, did string, b backupAnswer) error {
-	return r.answer(w, b, func() string {
+func (r *backupRun) printSummary(w io.Writer, did string, b backupResult) error {
+	return r.printResult(w, b, func() string {
 		return fmt.Sprintf("%s %s to %s: %s, %s, as of %s\n",
 			did, b.From, b.To, plural(b.Files, "file"), units.FormatBytes(float64(b.Bytes)), b.Created.Local().Format(time.RFC3339))
 	})
@@ -103,20 +103,20 @@ func (a *app) withBackupFlags(do func(context.Context, *backupRun) error, folder
 	c.Flags().BoolVar(&r.aws, "aws", false, "explain how to restore data on AWS")
 	c.Flags().Lookup("aws").Hidden = true
 	r.register(c)
-	c.RunE = func(c *cobra.Command, words []string) (err error) {
+	c.RunE = func(c *cobra.Command, args []string) (err error) {
 		switch {
 		case r.aws:
 			return exit.Usagef("%s is for data folders; %s", c.Name(), backupsOnAWS)
 		case r.data == "" && c.Flags().Changed("data"):
 			return exit.Usagef("--data: is empty")
 		}
-		r.file, r.dataGiven = words[0], a.namedFolder(c, &r.data)
+		r.file, r.dataGiven = args[0], a.namedFolder(c, &r.data)
 		if r.config, err = configure(a.globals, a.LookupEnv); err != nil {
 			return err
 		}
 		return do(c.Context(), &r)
 	}
-	return a.takes(c)
+	return a.withArgs(c)
 }
 
 // namedFolder reports whether --data or SPILLWAY_DATA names a folder, and stores the variable's value in data. For
@@ -125,7 +125,7 @@ func (a *app) namedFolder(c *cobra.Command, data *string) bool {
 	if c.Flags().Changed("data") {
 		return true
 	}
-	folder := variable(a.LookupEnv, envData)
+	folder := getenv(a.LookupEnv, envData)
 	if folder == "" || a.globals.endpoint != "" && c.Name() != "restore" {
 		return false
 	}
@@ -160,27 +160,27 @@ func (a *app) restore(ctx context.Context, r *backupRun) error {
 	if err := errors.Join(err, piped.Close()); err != nil {
 		return err
 	}
-	return r.tell(a.Stdout, "restored", backupAnswer{r.file, r.data, sum})
+	return r.printSummary(a.Stdout, "restored", backupResult{r.file, r.data, sum})
 }
 
 func (a *app) backup(ctx context.Context, r *backupRun) error {
 	if slices.Contains([]string{".gz", ".tgz", ".zst", ".tzst", ".xz", ".txz", ".bz2", ".lz4", ".zip"}, strings.ToLower(filepath.Ext(r.file))) {
 		return exit.Usagef("%s: backups are not compressed: name the file .tar, or use a pipe, as in: spillway backup - | gzip >spillway.tar.gz", r.file)
 	}
-	done := backupAnswer{To: r.file}
+	done := backupResult{To: r.file}
 	write := func(w io.Writer) (err error) {
 		if isTerminal(w) {
 			return exit.Usagef("cannot write a backup to a terminal: specify a file or use a pipe")
 		}
 		defer r.showProgress(a).end()
-		done.From, done.Summary, err = r.take(ctx, io.MultiWriter(r, w))
+		done.From, done.Summary, err = r.create(ctx, io.MultiWriter(r, w))
 		return err
 	}
 	if r.file != "-" && r.file != os.Stdout.Name() {
 		if err := saveBackup(r.file, write); err != nil {
 			return err
 		}
-		return r.tell(a.Stdout, "backed up", done)
+		return r.printSummary(a.Stdout, "backed up", done)
 	}
 	if f, ok := a.Stdout.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
@@ -190,7 +190,7 @@ func (a *app) backup(ctx context.Context, r *backupRun) error {
 	if err := write(a.Stdout); err != nil {
 		return err
 	}
-	return r.tell(a.Stderr, "backed up", done)
+	return r.printSummary(a.Stderr, "backed up", done)
 }
 
 // saveBackup writes to a temporary file and renames it once it is complete and durable. It writes directly to a device
@@ -242,8 +242,8 @@ func isBackup(path string) bool {
 	return string(start) == backup.Magic
 }
 
-// take writes a backup to w. It reads the data folder directly if it can, and otherwise asks the server.
-func (r *backupRun) take(ctx context.Context, w io.Writer) (from string, sum *backup.Summary, err error) {
+// create writes a backup to w. It reads the data folder directly if it can, and otherwise asks the server.
+func (r *backupRun) create(ctx context.Context, w io.Writer) (from string, sum *backup.Summary, err error) {
 	if !r.dataGiven { // a folder in the default location may be stale: the server may use another one
 		sum, err = r.fetch(ctx, nil, w)
 		if e := new(net.OpError); errors.As(err, &e) && e.Op == "dial" {
@@ -251,16 +251,16 @@ func (r *backupRun) take(ctx context.Context, w io.Writer) (from string, sum *ba
 		}
 		return r.endpoint, sum, err
 	}
-	sum, refused := local.Backup(ctx, r.data, w)
-	if !queue.Is(refused, queue.KindUnavailable) || r.copied.Load() > 0 {
-		return r.data, sum, refused
+	sum, callErr := local.Backup(ctx, r.data, w)
+	if !queue.Is(callErr, queue.KindUnavailable) || r.copied.Load() > 0 {
+		return r.data, sum, callErr
 	}
 	dir, err := filepath.Abs(r.data)
 	if err == nil {
 		sum, err = r.fetch(ctx, url.Values{"folder": {dir}}, w)
 	}
 	if e := new(net.OpError); errors.As(err, &e) && e.Op == "dial" {
-		err = fmt.Errorf("%w; if a server is using it, specify that server with --endpoint (there is none at %s)", refused, r.endpoint)
+		err = fmt.Errorf("%w; if a server is using it, specify that server with --endpoint (there is none at %s)", callErr, r.endpoint)
 	}
 	return r.data, sum, err
 }
@@ -283,14 +283,14 @@ func (r *backupRun) fetch(ctx context.Context, query url.Values, w io.Writer) (*
 	if resp.StatusCode == http.StatusOK {
 		return backup.Read(ctx, bufio.NewReaderSize(&backupStream{from: resp.Body, to: w, silence: silence, timeout: r.timeout}, 256<<10), nil)
 	}
-	var answer wire.ErrorAnswer
+	var failure wire.ErrorAnswer
 	switch {
 	case resp.StatusCode == http.StatusNotFound:
 		return nil, none
-	case json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&answer) != nil || answer.Error.Code == "":
+	case json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&failure) != nil || failure.Error.Code == "":
 		return nil, fmt.Errorf("back up: %s responded with %s", r.endpoint, resp.Status)
 	}
-	return nil, answer.Error.Err("back up")
+	return nil, failure.Error.Err("back up")
 }
 
 // backupStream copies a response body as it is read. Only time spent waiting for the server counts toward the timeout.

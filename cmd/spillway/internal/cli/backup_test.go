@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// TestBackupAsksServer verifies that backup ignores a folder in the default location, which may be stale.
-func TestBackupAsksServer(t *testing.T) {
+// TestBackupIgnoresDefaultFolder verifies that backup ignores a folder in the default location, which may be stale.
+func TestBackupIgnoresDefaultFolder(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
 	r := backupRun{config: config{endpoint: server.URL, timeout: time.Hour}, data: t.TempDir()}
-	if from, _, err := r.take(t.Context(), io.Discard); from != server.URL || err == nil {
+	if from, _, err := r.create(t.Context(), io.Discard); from != server.URL || err == nil {
 		t.Errorf("from %s: %v", from, err)
 	}
 }

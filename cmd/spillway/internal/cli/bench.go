@@ -88,10 +88,10 @@ func (f *benchFlags) check() error {
 		return exit.Usagef("--duration: must be 1ms to 24h")
 	}
 	if err := cmp.Or(
-		within("--size", f.size.Bytes, 0, queue.MaxInlineMessageBytes), within("--batch", f.o.Batch, 1, queue.MaxBatchRecords),
-		within("--producers", f.o.Producers, 1, 10_000), within("--consumers", f.o.Consumers, 0, 10_000),
-		within("--segments", f.o.Segments, 1, queue.MaxSegments), within("--claim", f.o.ClaimSize, 1, queue.MaxClaimMessages),
-		within("--messages", f.o.Messages, 1, 1<<40),
+		checkRange("--size", f.size.Bytes, 0, queue.MaxInlineMessageBytes), checkRange("--batch", f.o.Batch, 1, queue.MaxBatchRecords),
+		checkRange("--producers", f.o.Producers, 1, 10_000), checkRange("--consumers", f.o.Consumers, 0, 10_000),
+		checkRange("--segments", f.o.Segments, 1, queue.MaxSegments), checkRange("--claim", f.o.ClaimSize, 1, queue.MaxClaimMessages),
+		checkRange("--messages", f.o.Messages, 1, 1<<40),
 	); err != nil {
 		return err
 	}
@@ -112,9 +112,9 @@ func (a *app) bench(ctx context.Context, f benchFlags) (err error) {
 	}
 	report := benchReport{CPUs: runtime.GOMAXPROCS(0)}
 	own := a.globals.endpoint == ""
-	var server *ownServer
+	var server *tempServer
 	if own {
-		if server, err = a.startOwn(ctx, f.dir); err != nil {
+		if server, err = a.startTempServer(ctx, f.dir); err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, server.stop()) }()
@@ -148,7 +148,7 @@ func (a *app) bench(ctx context.Context, f benchFlags) (err error) {
 	if own {
 		report.Store = storeReportOf(server.Meter().Sub(before), report.Produced)
 	}
-	return cfg.answer(a.Stdout, report, report.text)
+	return cfg.printResult(a.Stdout, report, report.text)
 }
 
 func storeReportOf(used meter.Snapshot, messages uint64) *storeReport {
@@ -205,7 +205,7 @@ func latencyText(s latency.Summary) string {
 func (a *app) benchDisk() *cobra.Command {
 	dir := "."
 	size, each := units.NewSize(512<<20), units.NewDuration(2*time.Second)
-	c := a.takes(&cobra.Command{
+	c := a.withArgs(&cobra.Command{
 		Use:   "disk",
 		Short: "Measure the speed of a disk",
 		Long: `Measure the speed of the disk that holds a folder: large sequential writes with one sync at the end, and
@@ -224,7 +224,7 @@ disk, except by sharing one sync among several messages.`,
 			if err != nil {
 				return err
 			}
-			return cfg.answer(a.Stdout, disk, func() string { return diskText(disk) })
+			return cfg.printResult(a.Stdout, disk, func() string { return diskText(disk) })
 		},
 	})
 	fs := c.Flags()

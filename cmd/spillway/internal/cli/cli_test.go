@@ -30,10 +30,10 @@ func TestPrintable(t *testing.T) {
 		t.Errorf("got %q, want no control characters", got)
 	}
 	if got := bodyCell([]byte{0xff, 0xfe}); !strings.Contains(got, "not text") {
-		t.Errorf("%q", got)
+		t.Errorf("got %q for a binary body, want \"not text\"", got)
 	}
 	if got := bodyCell(bytes.Repeat([]byte("é"), 500)); len([]rune(got)) != shownBody {
-		t.Errorf("%d characters", len([]rune(got)))
+		t.Errorf("got %d characters, want %d", len([]rune(got)), shownBody)
 	}
 }
 
@@ -43,7 +43,7 @@ func TestConfigure(t *testing.T) {
 	g := globals{output: outputJSON, timeout: units.NewDuration(time.Second)}
 	c, err := configure(g, lookup)
 	if err != nil || c != (config{endpoint: "http://from.env:1", auth: authToken, token: "secret", json: true, timeout: time.Second}) {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("got %+v, %v, want the settings from the environment", c, err)
 	}
 	g.endpoint = "http://from.flag:2"
 	if c, err := configure(g, lookup); err != nil || c.endpoint != g.endpoint {
@@ -55,8 +55,8 @@ func TestConfigure(t *testing.T) {
 	}
 }
 
-// TestPosition verifies that the interpreted time is printed, because a number is ambiguous.
-func TestPosition(t *testing.T) {
+// TestTimePositionIsEchoed verifies that the interpreted time is printed, because a number is ambiguous.
+func TestTimePositionIsEchoed(t *testing.T) {
 	for text, want := range map[string]string{
 		"earliest": "", "latest": "",
 		"2h": " 2h0m0s ago\n", "90": " 1m30s ago\n",
@@ -65,13 +65,13 @@ func TestPosition(t *testing.T) {
 	} {
 		var shown strings.Builder
 		a := &app{Program: Program{Stderr: &shown}}
-		if p, err := a.position("--to", text); err != nil || p.Word == "" && p.Time == 0 || !strings.Contains(shown.String(), want) || want == "" && shown.Len() > 0 {
-			t.Errorf("%q: %+v, %v, shown %q, want %q", text, p, err, shown.String(), want)
+		if p, err := a.parseTimePosition("--to", text); err != nil || p.Word == "" && p.Time == 0 || !strings.Contains(shown.String(), want) || want == "" && shown.Len() > 0 {
+			t.Errorf("%q: got %+v, %v, printed %q, want %q", text, p, err, shown.String(), want)
 		}
 	}
 	for _, text := range []string{"", "soon", "-1h", "100000d", "0001-01-01"} {
-		if p, err := (&app{Program: Program{Stderr: io.Discard}}).position("--to", text); err == nil {
-			t.Errorf("%q: %+v", text, p)
+		if p, err := (&app{Program: Program{Stderr: io.Discard}}).parseTimePosition("--to", text); err == nil {
+			t.Errorf("%q: got %+v, want an error", text, p)
 		}
 	}
 }
@@ -106,18 +106,18 @@ func TestDiagnosisText(t *testing.T) {
 		got = append(got, strings.Join(strings.Fields(line), " "))
 	}
 	if !slices.Equal(got, want) {
-		t.Errorf("%s\nwant %q", out, want)
+		t.Errorf("got %s\nwant %q", out, want)
 	}
 }
 
-// TestFsckTellsWhatIsTooYoung verifies that a clean summary still mentions objects that are too new to classify.
-func TestFsckTellsWhatIsTooYoung(t *testing.T) {
+// TestFsckReportsObjectsTooNewToClassify verifies that a clean summary still mentions objects that are too new to classify.
+func TestFsckReportsObjectsTooNewToClassify(t *testing.T) {
 	until := time.Date(2026, 12, 23, 13, 0, 0, 0, time.Local)
-	o := &fsckOutput{all: fsckAnswer{Summary: &fsck.Summary{Young: 2, YoungBytes: 104e6, YoungUntil: until}}}
+	o := &fsckOutput{all: fsckResult{Summary: &fsck.Summary{Young: 2, YoungBytes: 104e6, YoungUntil: until}}}
 	want := "nothing refers to 2 objects (104 MB), too young to judge: if that is still so after " + until.Format(time.RFC3339) +
 		", fsck reports them\nnothing else is wrong\n"
 	if got := o.end(); !strings.HasSuffix(got, want) {
-		t.Errorf("%s\nwant %s", got, want)
+		t.Errorf("got %s\nwant %s", got, want)
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 
 const expectedFlag = "--expected-offset"
 
-// onlySegment is a placeholder for the ID of a topic's only segment, until nameSegment looks it up.
+// onlySegment is a placeholder for the ID of a topic's only segment, until resolveSegment looks it up.
 const onlySegment = queue.SegmentID("")
 
 func parseExpected(text string) (client.Offsets, error) {
@@ -26,14 +26,14 @@ func parseExpected(text string) (client.Offsets, error) {
 	return parseCut(expectedFlag, text)
 }
 
-// gathering is a load.Sender that collects the messages for a single request.
-type gathering struct {
+// collector is a load.Sender that collects the messages for a single request.
+type collector struct {
 	messages []client.Message
 	bytes    int
 }
 
 // SendFunc implements load.Sender.
-func (g *gathering) SendFunc(_ context.Context, m client.Message, done func(client.Result)) error {
+func (g *collector) SendFunc(_ context.Context, m client.Message, done func(client.Result)) error {
 	if g.bytes += len(m.Body); len(g.messages) == queue.MaxBatchRecords || g.bytes > queue.MaxRequestBytes {
 		return fmt.Errorf("with %s the input is sent in one request, which is limited to %d messages and %d bytes", expectedFlag, queue.MaxBatchRecords, queue.MaxRequestBytes)
 	}
@@ -43,11 +43,11 @@ func (g *gathering) SendFunc(_ context.Context, m client.Message, done func(clie
 }
 
 // Close implements load.Sender.
-func (*gathering) Close(context.Context) error { return nil }
+func (*collector) Close(context.Context) error { return nil }
 
-// sendIf sends the whole input in one conditional request, so that either all messages are stored or none.
-func (j *job) sendIf(ctx context.Context) (digest.Sum, error) {
-	var all gathering
+// sendConditional sends the whole input in one conditional request, so that either all messages are stored or none.
+func (j *produceJob) sendConditional(ctx context.Context) (digest.Sum, error) {
+	var all collector
 	var read load.Counts
 	j.load.FailFast = true
 	sum, err := load.Run(ctx, j.src, &all, j.load, &read)
@@ -59,16 +59,16 @@ func (j *job) sendIf(ctx context.Context) (digest.Sum, error) {
 	}
 	guard := client.Guard{IdempotencyKey: "cli-" + queue.NewIDs(nil).ID(), Fence: j.sender.Fence, ExpectedOffset: &j.expected}
 	var results []client.Result
-	err = j.outlast(ctx, j.s, false, func() error {
-		return j.s.timed(ctx, func(ctx context.Context) (err error) {
-			if err = j.nameSegment(ctx); err == nil {
+	err = j.retryUnavailable(ctx, j.s, false, func() error {
+		return j.s.withTimeout(ctx, func(ctx context.Context) (err error) {
+			if err = j.resolveSegment(ctx); err == nil {
 				results, err = j.s.client.Produce(ctx, j.topic, all.messages, guard)
 			}
 			return err
 		})
 	})
 	if e, ok := errors.AsType[*client.APIError](err); ok && e.Current != nil && len(e.Current.Offsets) > 0 {
-		j.say("the next offsets are %s", wholeCut(e.Current.Offsets))
+		j.notify("the next offsets are %s", formatCut(e.Current.Offsets))
 	}
 	if err != nil {
 		return digest.Sum{}, err
@@ -82,7 +82,7 @@ func (j *job) sendIf(ctx context.Context) (digest.Sum, error) {
 		j.counts.IDs.Set(uint64(i), &results[i])
 		j.counts.Ignored.Add(uint64(min(len(results[i].Warnings), 1)))
 	}
-	j.say("the next offsets are %s", wholeCut(next))
+	j.notify("the next offsets are %s", formatCut(next))
 	j.counts.Read.Store(read.Read.Load())
 	j.counts.Sent.Store(read.Sent.Load())
 	j.counts.Bytes.Store(read.Bytes.Load())
@@ -90,9 +90,9 @@ func (j *job) sendIf(ctx context.Context) (digest.Sum, error) {
 	return sum, nil
 }
 
-// nameSegment replaces onlySegment with the segment's ID. Each segment has its own offsets, so a bare number is
+// resolveSegment replaces onlySegment with the segment's ID. Each segment has its own offsets, so a bare number is
 // ambiguous once the topic has had more than one.
-func (j *job) nameSegment(ctx context.Context) error {
+func (j *produceJob) resolveSegment(ctx context.Context) error {
 	offset, unnamed := j.expected[onlySegment]
 	if !unnamed {
 		return nil

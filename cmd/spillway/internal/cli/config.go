@@ -105,21 +105,21 @@ func configure(g globals, lookup func(string) (string, bool)) (config, error) {
 	if err := c.findToken(g.tokenFile, lookup); err != nil {
 		return c, err
 	}
-	if err := c.trust(cmp.Or(g.caFile, variable(lookup, envCAFile))); err != nil {
+	if err := c.addCAFile(cmp.Or(g.caFile, getenv(lookup, envCAFile))); err != nil {
 		return c, err
 	}
 	err = c.chooseAuth(g.auth, lookup)
 	return c, err
 }
 
-// variable returns the value of an environment variable, or "" if it is not set.
-func variable(lookup func(string) (string, bool), name string) string {
+// getenv returns the value of an environment variable, or "" if it is not set.
+func getenv(lookup func(string) (string, bool), name string) string {
 	value, _ := lookup(name)
 	return value
 }
 
-// trust adds the certificates in file to the system's roots, which are still needed for presigned S3 URLs.
-func (c *config) trust(file string) error {
+// addCAFile adds the certificates in file to the system's roots, which are still needed for presigned S3 URLs.
+func (c *config) addCAFile(file string) error {
 	if file == "" {
 		return nil
 	}
@@ -140,8 +140,8 @@ func (c *config) trust(file string) error {
 
 // findToken reads the token from --token-file, SPILLWAY_TOKEN or SPILLWAY_TOKEN_FILE, in that order of precedence.
 func (c *config) findToken(file string, lookup func(string) (string, bool)) (err error) {
-	if file == "" && variable(lookup, envToken) == "" {
-		file = variable(lookup, envTokenFile)
+	if file == "" && getenv(lookup, envToken) == "" {
+		file = getenv(lookup, envTokenFile)
 	}
 	if file != "" {
 		c.token, err = readToken(file)

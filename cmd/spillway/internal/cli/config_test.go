@@ -15,7 +15,7 @@ func TestTokenFileEncodings(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := readToken(path); got != "ab" {
-			t.Errorf("%s: %q, %v", name, got, err)
+			t.Errorf("%s: got %q, %v, want \"ab\"", name, got, err)
 		}
 	}
 }

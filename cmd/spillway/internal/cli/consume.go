@@ -69,7 +69,7 @@ Output formats:
 		Example: `  spillway consume orders billing --create
   spillway consume orders billing --follow --output json | jq .body
   spillway consume orders billing --follow --workers 4 --exec './charge --id "$SPILLWAY_ID"'`,
-		RunE: func(c *cobra.Command, words []string) error { return a.consume(c.Context(), words[0], words[1], f) },
+		RunE: func(c *cobra.Command, args []string) error { return a.consume(c.Context(), args[0], args[1], f) },
 	}
 	fs := c.Flags()
 	fs.StringVarP(&f.output, "output", "o", outputRaw, "`format` of messages: raw, json or table")
@@ -111,7 +111,7 @@ func (f *consumeFlags) check() error {
 	case f.retryDelay.D > queue.MaxVisibilityTimeout:
 		return exit.Usagef("--retry-delay: must be at most %v", queue.MaxVisibilityTimeout)
 	}
-	return cmp.Or(within("--workers", f.workers, 1, 1000), within("--batch", f.batch, 1, queue.MaxClaimMessages))
+	return cmp.Or(checkRange("--workers", f.workers, 1, 1000), checkRange("--batch", f.batch, 1, queue.MaxClaimMessages))
 }
 
 func (a *app) consume(ctx context.Context, topic, subscription string, f consumeFlags) error {
@@ -123,9 +123,9 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 		return err
 	}
 	defer s.client.Close()
-	ctx, end := a.whileRead(ctx)
+	ctx, end := a.cancelOnReaderExit(ctx)
 	defer end()
-	if err := a.prepare(ctx, s, topic, subscription, f); err != nil {
+	if err := a.ensureSubscription(ctx, s, topic, subscription, f); err != nil {
 		return err
 	}
 	o := client.ConsumerOptions{
@@ -143,7 +143,7 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 	case o.Wait == 0:
 		o.Wait = -1 // the SDK's value for "do not wait"
 	}
-	t := &tally{retryDelay: f.retryDelay.D, checksum: f.checksum, began: time.Now(), report: a.reporter("message", s.endpoint)}
+	t := &consumeStats{retryDelay: f.retryDelay.D, checksum: f.checksum, start: time.Now(), report: a.reporter("message", s.endpoint)}
 	// Catch SIGPIPE, so that a reader that exits early, such as `head`, causes a write error before the ack instead of
 	// killing the process with open claims. Ignoring the signal would not do: child commands would inherit that.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
@@ -153,7 +153,7 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 			Environ: os.Environ(), Stdout: a.Stdout, Stderr: terminal.Unfiltered(a.Stderr),
 		}
 		leave := c.Terminate
-		a.leaving.Store(&leave)
+		a.beforeExit.Store(&leave)
 		t.handle = func(ctx context.Context, m *client.Received, body io.Reader) error {
 			err := c.Handle(ctx, m, body)
 			if gone := readerGone(a.Stdout); err != nil && gone != nil {
@@ -162,36 +162,36 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 			return err
 		}
 	} else {
-		out := newOutlet(a.Stdout)
+		out := newStdoutWriter(a.Stdout)
 		p := &printer{out: out, w: bufio.NewWriterSize(out, 64<<10), format: f.output}
 		t.handle, o.BeforeAck = p.handle, p.flush
 	}
-	o.OnResult, o.OnError, o.OnPause = t.result, t.trouble, a.onPause(topic, subscription)
+	o.OnResult, o.OnError, o.OnPause = t.onResult, t.onError, a.onPause(topic, subscription)
 	consumer, err := client.NewConsumer(s.client, topic, subscription, o)
 	if err != nil {
 		return err
 	}
 	if err = consumer.Run(ctx, t.message); err == nil && ctx.Err() == nil && !f.follow && (f.max == 0 || t.done.Load() < f.max) {
-		t.unreadable, err = a.unreadable(ctx, s, topic, subscription)
+		t.unreadable, err = a.countUnreadable(ctx, s, topic, subscription)
 	}
 	if errors.Is(err, client.ErrEndOfTopic) {
 		if err = nil; !f.quiet {
-			a.say("topic %s is sealed, and all of it was consumed", topic)
+			a.notify("topic %s is sealed, and all of it was consumed", topic)
 		}
 	}
-	return a.consumed(ctx, t, err, f)
+	return a.finishConsume(ctx, t, err, f)
 }
 
 // unreadableHint is printed after the number of messages whose data is missing or damaged.
 const unreadableHint = ", as their stored data is missing or damaged; see spillway fsck"
 
-// unreadable returns the number of messages that claims skip because their data cannot be read. Without it, a run would
+// countUnreadable returns the number of messages that claims skip because their data cannot be read. Without it, a run would
 // appear to have consumed everything. It returns client.ErrEndOfTopic if the subscription has reached the end of a
 // sealed topic.
-func (a *app) unreadable(ctx context.Context, s *connection, topic, subscription string) (n uint64, err error) {
+func (a *app) countUnreadable(ctx context.Context, s *connection, topic, subscription string) (n uint64, err error) {
 	ended := false
-	err = a.outlast(ctx, s, false, func() error {
-		return s.timed(ctx, func(ctx context.Context) error {
+	err = a.retryUnavailable(ctx, s, false, func() error {
+		return s.withTimeout(ctx, func(ctx context.Context) error {
 			sub, err := s.client.GetSubscription(ctx, topic, subscription)
 			if err == nil && sub.Status != nil {
 				n, ended = sub.Status.Unreadable, sub.Status.End
@@ -205,14 +205,14 @@ func (a *app) unreadable(ctx context.Context, s *connection, topic, subscription
 	return n, err
 }
 
-// prepare verifies that the subscription exists, or creates it if --create is set.
-func (a *app) prepare(ctx context.Context, s *connection, topic, subscription string, f consumeFlags) error {
-	position, err := a.place("--start", f.start)
+// ensureSubscription verifies that the subscription exists, or creates it if --create is set.
+func (a *app) ensureSubscription(ctx context.Context, s *connection, topic, subscription string, f consumeFlags) error {
+	position, err := a.parsePosition("--start", f.start)
 	if err != nil {
 		return err
 	}
-	return a.outlast(ctx, s, f.follow, func() error {
-		return s.timed(ctx, func(ctx context.Context) (err error) {
+	return a.retryUnavailable(ctx, s, f.follow, func() error {
+		return s.withTimeout(ctx, func(ctx context.Context) (err error) {
 			if _, err = s.client.GetSubscription(ctx, topic, subscription); !f.create || !errors.Is(err, client.ErrSubscriptionNotFound) {
 				return err
 			}
@@ -221,15 +221,15 @@ func (a *app) prepare(ctx context.Context, s *connection, topic, subscription st
 				return nil
 			}
 			if err == nil && !f.quiet {
-				a.say("created %s", subject(topic, subscription))
+				a.notify("created %s", subject(topic, subscription))
 			}
 			return err
 		})
 	})
 }
 
-// consumed prints the summary and returns the command's result. err is the error that ended the run early, if any.
-func (a *app) consumed(ctx context.Context, t *tally, err error, f consumeFlags) error {
+// finishConsume prints the summary and returns the command's result. err is the error that ended the run early, if any.
+func (a *app) finishConsume(ctx context.Context, t *consumeStats, err error, f consumeFlags) error {
 	done, failed, sum := t.done.Load(), t.failed(), t.sum.Sum()
 	t.report.end()
 	gone := errors.Is(cmp.Or(err, context.Cause(ctx)), errReaderGone)
@@ -237,15 +237,15 @@ func (a *app) consumed(ctx context.Context, t *tally, err error, f consumeFlags)
 		return err
 	}
 	if !f.quiet {
-		took := time.Duration(t.took.Load())
-		_, _ = fmt.Fprintf(a.Stderr, "consumed %s, %s in %s\n", messagesText(done, failed, took),
-			units.FormatBytes(float64(t.bytes.Load())), took.Round(time.Millisecond))
+		elapsed := time.Duration(t.elapsed.Load())
+		_, _ = fmt.Fprintf(a.Stderr, "consumed %s, %s in %s\n", messagesText(done, failed, elapsed),
+			units.FormatBytes(float64(t.bytes.Load())), elapsed.Round(time.Millisecond))
 	}
 	if n := t.expired.Load(); n > 0 && !f.quiet {
-		a.say("skipped %s that expired while waiting for a worker", countOf(n))
+		a.notify("skipped %s that expired while waiting for a worker", messageCount(n))
 	}
 	if f.checksum {
-		_, _ = fmt.Fprintf(a.Stderr, "checksum %s of %s\n", sum.String(), countOf(sum.Count))
+		_, _ = fmt.Fprintf(a.Stderr, "checksum %s of %s\n", sum.String(), messageCount(sum.Count))
 	}
 	switch {
 	case gone:
@@ -254,7 +254,7 @@ func (a *app) consumed(ctx context.Context, t *tally, err error, f consumeFlags)
 		return err
 	case failed+t.unreadable > 0:
 		if t.unreadable > 0 {
-			_, _ = fmt.Fprintf(a.Stderr, "spillway: %s cannot be read%s\n", countOf(t.unreadable), unreadableHint)
+			_, _ = fmt.Fprintf(a.Stderr, "spillway: %s cannot be read%s\n", messageCount(t.unreadable), unreadableHint)
 		}
 		return &exit.PartialError{Failed: failed + t.unreadable, Total: done + failed + t.unreadable, What: "consumed"}
 	}
@@ -270,11 +270,11 @@ func shell() []string {
 
 // printer writes messages to standard output. It is safe for concurrent use.
 type printer struct {
-	mu     sync.Mutex // guards w and titled
-	out    *outlet
-	w      *bufio.Writer // writes to out
-	titled bool
-	format string
+	mu            sync.Mutex // guards w and titled
+	out           *stdoutWriter
+	w             *bufio.Writer // writes to out
+	headerPrinted bool
+	format        string
 }
 
 func (p *printer) handle(_ context.Context, m *client.Received, body io.Reader) error {
@@ -283,7 +283,7 @@ func (p *printer) handle(_ context.Context, m *client.Received, body io.Reader) 
 		defer p.mu.Unlock()
 		_, err := io.Copy(p.w, body)
 		_ = p.w.WriteByte('\n')
-		return p.unlessWriting(err)
+		return p.ignoreWriteError(err)
 	}
 	text, err := io.ReadAll(body)
 	if err != nil {
@@ -292,20 +292,20 @@ func (p *printer) handle(_ context.Context, m *client.Received, body io.Reader) 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.format == outputJSON {
-		return p.unlessWriting(writeLine(p.w, input.MakeMessage(m, text, time.Now())))
+		return p.ignoreWriteError(writeLine(p.w, input.MakeMessage(m, text, time.Now())))
 	}
-	if !p.titled {
-		p.titled = true
+	if !p.headerPrinted {
+		p.headerPrinted = true
 		_, _ = fmt.Fprintf(p.w, "%-22s %-20s %7s %-24s %9s %s\n", "ID", "KEY", "ATTEMPT", "CREATED", "SIZE", "BODY")
 	}
 	_, err = fmt.Fprintf(p.w, "%-22s %-20s %7d %-24s %9d %s\n", idOf(m), shorten(cell(string(m.Key)), 20), m.Attempt,
 		timeOf(m.Created), len(text), bodyCell(text))
-	return p.unlessWriting(err)
+	return p.ignoreWriteError(err)
 }
 
-// unlessWriting returns err unless it is a write error. The bufio.Writer remembers write errors, and flush returns them
+// ignoreWriteError returns err unless it is a write error. The bufio.Writer remembers write errors, and flush returns them
 // for all affected messages.
-func (p *printer) unlessWriting(err error) error {
+func (p *printer) ignoreWriteError(err error) error {
 	if _, broken := p.w.Write(nil); broken != nil {
 		return nil //nolint:nilerr // see above
 	}

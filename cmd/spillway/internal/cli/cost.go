@@ -77,13 +77,13 @@ func (a *app) cost(ctx context.Context, f *costFlags) error {
 		return exit.Usagef("%w", err)
 	}
 	if f.w.Keep == 0 {
-		a.say("--keep 0 excludes storage costs; for a topic that keeps messages forever, specify the period to price, as in --keep 365d")
+		a.notify("--keep 0 excludes storage costs; for a topic that keeps messages forever, specify the period to price, as in --keep 365d")
 	}
 	bill, err := cost.Of(ctx, f.w)
 	if err != nil {
 		return err
 	}
-	return cfg.answer(a.Stdout, bill, func() string { return billText(bill) })
+	return cfg.printResult(a.Stdout, bill, func() string { return billText(bill) })
 }
 
 func billText(b *cost.Bill) string {

@@ -32,33 +32,33 @@ func declare(e setting.Entry) declaration {
 	return declaration{e, pflag.NewFlagSet(e.Key, pflag.ContinueOnError), setting.Sources{}}
 }
 
-// blame prefixes err with the file and line of the setting that caused it, or else of the entry.
-func (d declaration) blame(err error) error {
+// locate prefixes err with the file and line of the setting that caused it, or else of the entry.
+func (d declaration) locate(err error) error {
 	switch {
 	case err == nil, exit.CodeOf(err) == exit.Unavailable: // the file is not the cause
 		return err
 	case d.sources.Source(err) != "":
-		return setting.Spell(d.flags, d.sources.Blame(err))
+		return setting.WithKeys(d.flags, d.sources.Locate(err))
 	}
-	return setting.Spell(d.flags, d.Errorf("%s", exit.Line(err, "")))
+	return setting.WithKeys(d.flags, d.Errorf("%s", exit.Line(err, "")))
 }
 
 // resource is a declared topic, queue, link, subscription, trigger or schedule.
 type resource struct {
 	declaration
 	kind, name string
-	unwanted   bool
+	deleted    bool
 	// topics are the names of the topics and links that the entry refers to. subscription or schedule is set if the
 	// entry declares only that part of a topic.
 	topics                 []string
 	subscription, schedule string
 	// invalid is the reason why no server could create the resource. The entry may still be valid as an update.
 	invalid error
-	// doubt is set if the entry depends on something that the file does not declare, so that it is valid only if the
+	// missingDependency is set if the entry depends on something that the file does not declare, so that it is valid only if the
 	// server's data has it.
-	doubt error
-	// look compares the resource on the server with the declared settings. It returns NotFound if there is none.
-	look                   func(context.Context, apiClient) (standing, error)
+	missingDependency error
+	// inspect compares the resource on the server with the declared settings. It returns NotFound if there is none.
+	inspect                func(context.Context, apiClient) (resourceState, error)
 	create, update, remove func(context.Context, apiClient) error
 	// replace is used instead of update when only the server can detect a change, for example of a secret.
 	replace func(context.Context, apiClient) (changed bool, err error)
@@ -66,26 +66,26 @@ type resource struct {
 	allowed func(target.Options) error
 }
 
-// standing describes a resource on the server, compared with its declaration.
-type standing struct {
+// resourceState describes a resource on the server, compared with its declaration.
+type resourceState struct {
 	changes []string
-	// holds are the resource's message counts, as log attributes.
-	holds []any
+	// counts are the resource's message counts, as log attributes.
+	counts []any
 	// affects, if not nil, describes what the pending change will end, break or leave behind.
 	affects func() []string
 }
 
 // read sets the registered flags from the entry, validates its name, and returns the entries of the given sections.
 func (r *resource) read(validate func(field, name string) error, sections ...string) (map[string][]setting.Entry, error) {
-	r.flags.BoolVar(&r.unwanted, "delete", false, "")
+	r.flags.BoolVar(&r.deleted, "delete", false, "")
 	below, err := r.sources.FromFile(r.flags, r.Entry, sections...)
 	switch {
 	case err != nil:
 		return nil, err
-	case r.unwanted && len(r.sources)+len(below) > 1: // otherwise a line with too little indentation would delete the topic above it
-		return nil, r.blame(exit.Usagef("--delete: must be the only setting of the %s %s", r.kind, r.name))
+	case r.deleted && len(r.sources)+len(below) > 1: // otherwise a line with too little indentation would delete the topic above it
+		return nil, r.locate(exit.Usagef("--delete: must be the only setting of the %s %s", r.kind, r.name))
 	}
-	return below, r.blame(validate(r.kind, r.Key))
+	return below, r.locate(validate(r.kind, r.Key))
 }
 
 // resources returns the declared resources in the order in which to apply them. Each follows the resources that it can
@@ -133,7 +133,7 @@ func (a *app) resources(sections map[string][]setting.Entry) ([]*resource, error
 	early, late := splitAtLinks(parts, links)
 	var wanted, unwanted []*resource
 	for _, r := range slices.Concat(names, queues, early, links, late) {
-		if r.unwanted {
+		if r.deleted {
 			unwanted = append(unwanted, r)
 		} else {
 			wanted = append(wanted, r)
@@ -173,13 +173,13 @@ func declaredTopic(e setting.Entry) (*resource, map[string][]setting.Entry, erro
 	config, _ := f.config(r.flags) // patch returns the same error
 	patch, err := f.patch(r.flags)
 	r.invalid = rest.ValidateTopic(&patch)
-	r.look = func(ctx context.Context, c apiClient) (standing, error) {
+	r.inspect = func(ctx context.Context, c apiClient) (resourceState, error) {
 		t, err := c.GetTopic(ctx, e.Key)
 		if err != nil {
-			return standing{}, err
+			return resourceState{}, err
 		}
-		now := standing{changes: r.differences("", asJSON(t.Config), asJSON(config)), holds: []any{"messages", t.Messages.Stored, "delayed", t.Messages.Delayed}}
-		if r.unwanted {
+		now := resourceState{changes: r.differences("", asJSON(t.Config), asJSON(config)), counts: []any{"messages", t.Messages.Stored, "delayed", t.Messages.Delayed}}
+		if r.deleted {
 			now.affects = func() []string {
 				lines := findDependents(ctx, c.Client, e.Key, dependentsTimeout).afterDelete()
 				if n := t.Messages.Stored + t.Messages.Delayed; n > 0 {
@@ -193,7 +193,7 @@ func declaredTopic(e setting.Entry) (*resource, map[string][]setting.Entry, erro
 	r.create = func(ctx context.Context, c apiClient) error { return errorOf(c.CreateTopic(ctx, e.Key, config)) }
 	r.update = func(ctx context.Context, c apiClient) error { return errorOf(c.UpdateTopic(ctx, e.Key, patch)) }
 	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteTopic(ctx, e.Key) }
-	return r, below, r.blame(err)
+	return r, below, r.locate(err)
 }
 
 func (a *app) declaredSubscription(topic string, e setting.Entry) (*resource, error) {
@@ -216,20 +216,20 @@ func (a *app) declaredSubscription(topic string, e setting.Entry) (*resource, er
 		}
 		return patch
 	}
-	r.look = func(ctx context.Context, c apiClient) (standing, error) {
+	r.inspect = func(ctx context.Context, c apiClient) (resourceState, error) {
 		sub, err := c.GetSubscription(ctx, topic, e.Key)
 		if err != nil {
-			return standing{}, err
+			return resourceState{}, err
 		}
 		patch := patchFor(sub)
-		if standsFor(ctx, c, f.deadLetter, optional(sub.Config.DeadLetterTopic)) {
+		if resolvesTo(ctx, c, f.deadLetter, optional(sub.Config.DeadLetterTopic)) {
 			sub.Config.DeadLetterTopic = patch.DeadLetterTopic
 		}
 		sub.Config.Fair, sub.Config.MaxInFlightPerKey = cmp.Or(sub.Config.Fair, new(bool)), cmp.Or(sub.Config.MaxInFlightPerKey, new(int))
 		sub.Config.Filter = cmp.Or(sub.Config.Filter, new(client.Filter))
-		now := standing{changes: r.differences("", asJSON(sub.Config), asJSON(patch))}
+		now := resourceState{changes: r.differences("", asJSON(sub.Config), asJSON(patch))}
 		if st := sub.Status; st != nil {
-			now.holds = []any{"messages", st.Ready + st.InFlight + st.Delayed}
+			now.counts = []any{"messages", st.Ready + st.InFlight + st.Delayed}
 		}
 		return now, nil
 	}
@@ -244,7 +244,7 @@ func (a *app) declaredSubscription(topic string, e setting.Entry) (*resource, er
 		return errorOf(c.UpdateSubscription(ctx, topic, e.Key, patchFor(sub)))
 	}
 	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteSubscription(ctx, topic, e.Key) }
-	return r, r.blame(err)
+	return r, r.locate(err)
 }
 
 func declaredLink(e setting.Entry) (*resource, error) {
@@ -252,15 +252,15 @@ func declaredLink(e setting.Entry) (*resource, error) {
 	target := r.flags.String("target", "", "")
 	_, err := r.read(queue.ValidateTopicName)
 	r.topics = []string{e.Key, *target}
-	if err == nil && !r.unwanted {
-		err = r.blame(queue.ValidateTopicName("target", *target))
+	if err == nil && !r.deleted {
+		err = r.locate(queue.ValidateTopicName("target", *target))
 	}
-	r.look = func(ctx context.Context, c apiClient) (standing, error) {
+	r.inspect = func(ctx context.Context, c apiClient) (resourceState, error) {
 		link, err := c.GetLink(ctx, e.Key)
-		if err != nil || r.unwanted || standsFor(ctx, c, *target, link.Target) {
-			return standing{}, err
+		if err != nil || r.deleted || resolvesTo(ctx, c, *target, link.Target) {
+			return resourceState{}, err
 		}
-		now := standing{changes: r.differences("target", link.Target, *target)}
+		now := resourceState{changes: r.differences("target", link.Target, *target)}
 		if !link.Dangling {
 			now.affects = func() []string {
 				return findDependents(ctx, c.Client, link.Target, dependentsTimeout).afterSwitch(ctx, c.Client, *target)
@@ -315,14 +315,14 @@ func (r *resource) valueText(key string, value any) string {
 		return fmt.Sprint(value)
 	case f != nil && number > 0:
 		if _, isDuration := f.Value.(*units.Duration); isDuration {
-			return kept(&number)
+			return retentionPeriod(&number)
 		}
 	}
 	return queue.Plain(number)
 }
 
-// standsFor reports whether name is the topic's name or a link to the topic. The server stores only the topic's name.
-func standsFor(ctx context.Context, c apiClient, name, topic string) bool {
+// resolvesTo reports whether name is the topic's name or a link to the topic. The server stores only the topic's name.
+func resolvesTo(ctx context.Context, c apiClient, name, topic string) bool {
 	if name == topic || name == "" {
 		return name == topic
 	}
@@ -370,7 +370,7 @@ func (a *app) declaredTokens(entries []setting.Entry, single string) (tokens []r
 			err = exit.Usagef("has the same secret as %s", owner)
 		}
 		if err != nil {
-			return nil, d.blame(err)
+			return nil, d.locate(err)
 		}
 		owners[t.Secret], tokens = t.Name, append(tokens, t)
 	}

@@ -28,10 +28,10 @@ func newAPIClient(api http.Handler) (apiClient, error) {
 	return apiClient{c, api}, err
 }
 
-// applied is the change that applying an entry made.
-type applied struct {
+// appliedChange is the change that applying an entry made.
+type appliedChange struct {
 	*resource
-	standing
+	resourceState
 	// action is "created", "changed" or "deleted", or empty if the entry needed no change.
 	action string
 	// consequences describe what the change has ended, broken or left behind.
@@ -39,7 +39,7 @@ type applied struct {
 }
 
 // describe returns a summary such as "changes topic orders (retention-age: 60d -> 30d) at spillway.yaml:4".
-func (a applied) describe() string {
+func (a appliedChange) describe() string {
 	text := fmt.Sprintf("%ss %s %s", strings.TrimSuffix(a.action, "d"), a.kind, a.name)
 	if len(a.changes) > 0 {
 		text += " (" + strings.Join(a.changes, ", ") + ")"
@@ -49,18 +49,18 @@ func (a applied) describe() string {
 
 type applyOptions struct {
 	// report, if not nil, is called after each change.
-	report func(applied)
+	report func(appliedChange)
 	// consequences enables applied.consequences, which requires a scan of all topics.
 	consequences bool
 }
 
 // logChanges returns the options for a start or reload.
 func logChanges(logger *slog.Logger) applyOptions {
-	return applyOptions{consequences: true, report: func(a applied) {
+	return applyOptions{consequences: true, report: func(a appliedChange) {
 		var details []any
 		switch {
 		case a.action == "deleted":
-			details = a.holds
+			details = a.counts
 		case len(a.changes) > 0:
 			details = []any{"settings", strings.Join(a.changes, ", ")}
 		}
@@ -85,7 +85,7 @@ func applyAll(ctx context.Context, api http.Handler, all []*resource, o applyOpt
 			change, err = r.apply(ctx, c, o) // another server of the fleet may have made the same change
 		}
 		if err != nil {
-			return r.blame(err)
+			return r.locate(err)
 		}
 		if change.action != "" && o.report != nil {
 			o.report(change)
@@ -95,19 +95,19 @@ func applyAll(ctx context.Context, api http.Handler, all []*resource, o applyOpt
 }
 
 // apply creates, updates or deletes the resource so that the server matches the declaration.
-func (r *resource) apply(ctx context.Context, c apiClient, o applyOptions) (applied, error) {
-	now, err := r.look(ctx, c)
-	change, absent := applied{resource: r, standing: now}, queue.Is(err, queue.KindNotFound)
+func (r *resource) apply(ctx context.Context, c apiClient, o applyOptions) (appliedChange, error) {
+	now, err := r.inspect(ctx, c)
+	change, getErr := appliedChange{resource: r, resourceState: now}, queue.Is(err, queue.KindNotFound)
 	if err == nil && o.consequences && now.affects != nil {
 		change.consequences = now.affects()
 	}
 	switch {
-	case absent && r.unwanted:
+	case getErr && r.deleted:
 		return change, nil
-	case absent:
+	case getErr:
 		change.action, err = "created", r.create(ctx, c)
 	case err != nil:
-	case r.unwanted:
+	case r.deleted:
 		change.action, err = "deleted", r.remove(ctx, c)
 	case r.replace != nil:
 		var changed bool

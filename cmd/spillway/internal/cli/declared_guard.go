@@ -76,11 +76,11 @@ func entriesAbout(declared []*resource, names []string) []*resource {
 	return slices.DeleteFunc(slices.Clone(declared), func(r *resource) bool { return !refers(r) })
 }
 
-// rejectedEntries applies the entries to a dry run and returns the rejected ones with their errors. Like rehearse, it
+// rejectedEntries applies the entries to a dry run and returns the rejected ones with their errors. Like dryRunDeclarations, it
 // applies them a second time if the first pass changed anything. The error reports a failure that no entry caused.
 func rejectedEntries(ctx context.Context, api http.Handler, entries []*resource) (map[*resource]error, error) {
 	rejected, changed := map[*resource]error{}, false
-	options := applyOptions{report: func(applied) { changed = true }}
+	options := applyOptions{report: func(appliedChange) { changed = true }}
 	for pass := 0; pass == 0 || pass == 1 && changed; pass++ {
 		for _, r := range entries {
 			switch err := applyAll(ctx, api, []*resource{r}, options); {

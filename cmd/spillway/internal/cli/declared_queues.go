@@ -33,7 +33,7 @@ func declaredQueues(entries, topics []setting.Entry) (ordered []*resource, _ err
 			return nil, err
 		}
 		q.topics, q.subscription = []string{q.name, q.deadLetter}, sqsapi.Subscription
-		q.look, q.create, q.update = q.compare, q.createQueue, q.configure
+		q.inspect, q.create, q.update = q.compare, q.createQueue, q.configure
 		q.remove = func(ctx context.Context, c apiClient) error {
 			return errorOf(q.call(ctx, c, "DeleteQueue", sqsFields{}))
 		}
@@ -61,8 +61,8 @@ func (q *sqsQueue) checkDeadLetterQueue(dead *sqsQueue, earlier []*resource) {
 	switch {
 	case q.deadLetter == "":
 	case dead == nil:
-		q.doubt = q.Errorf("its dead-letter queue %s is not under queues; the server starts only if its data has that queue", q.deadLetter)
-	case dead.unwanted:
+		q.missingDependency = q.Errorf("its dead-letter queue %s is not under queues; the server starts only if its data has that queue", q.deadLetter)
+	case dead.deleted:
 		q.invalid = exit.Usagef("the file deletes its dead-letter queue %s", dead.name)
 	case !slices.Contains(earlier, &dead.resource):
 		q.invalid = exit.Usagef("its dead-letter queue %s cannot be created before it: the redrive policies form a cycle", dead.name)
@@ -90,7 +90,7 @@ func (q *sqsQueue) parse(isTopic bool) error {
 			return err
 		}
 	}
-	if q.unwanted && len(entries) > 1 {
+	if q.deleted && len(entries) > 1 {
 		return q.Errorf("delete must be the only setting of the queue")
 	}
 	if err = sqsapi.CheckQueue(name, q.attributes, q.tags); err == nil {
@@ -115,7 +115,7 @@ func (q *sqsQueue) set(e setting.Entry) error {
 	text, err := e.Text()
 	switch e.Key {
 	case "delete":
-		if q.unwanted = strings.EqualFold(text, "true"); !q.unwanted && !strings.EqualFold(text, "false") {
+		if q.deleted = strings.EqualFold(text, "true"); !q.deleted && !strings.EqualFold(text, "false") {
 			return e.Errorf("must be true or false")
 		}
 	case "RedrivePolicy":
@@ -140,10 +140,10 @@ func withARN(policy string) (_, target string) {
 	return string(text), target
 }
 
-func (q *sqsQueue) compare(ctx context.Context, c apiClient) (now standing, _ error) {
+func (q *sqsQueue) compare(ctx context.Context, c apiClient) (now resourceState, _ error) {
 	have, err := q.call(ctx, c, "GetQueueAttributes", sqsFields{"AttributeNames": []string{"All"}})
-	if err != nil || q.unwanted {
-		return standing{holds: []any{"messages", have.Attributes["ApproximateNumberOfMessages"]}}, err
+	if err != nil || q.deleted {
+		return resourceState{counts: []any{"messages", have.Attributes["ApproximateNumberOfMessages"]}}, err
 	}
 	// Let CreateQueue compare the attributes, because it knows which spellings are equivalent.
 	if _, err := q.call(ctx, c, "CreateQueue", sqsFields{"QueueName": q.name, "Attributes": q.attributes}); queue.Is(err, queue.KindExists) {
@@ -173,14 +173,14 @@ func (q *sqsQueue) configure(ctx context.Context, c apiClient) (err error) {
 
 type sqsFields map[string]any
 
-type sqsAnswer struct {
+type sqsResponse struct {
 	Attributes, Tags map[string]string
 	Type             string `json:"__type"`
 	Message          string
 }
 
 // call sends an SQS request for the queue. It maps SQS errors to the error kinds that resource.apply expects.
-func (q *sqsQueue) call(ctx context.Context, c apiClient, action string, in sqsFields) (out sqsAnswer, _ error) {
+func (q *sqsQueue) call(ctx context.Context, c apiClient, action string, in sqsFields) (out sqsResponse, _ error) {
 	in["QueueUrl"] = q.name
 	body, _ := json.Marshal(in) // strings always encode
 	w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodPost, "/", bytes.NewReader(body))

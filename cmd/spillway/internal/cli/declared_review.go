@@ -36,17 +36,17 @@ func reviewer(declared []*resource, retention topics.Retention) server.Reviewer 
 		ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
 		defer cancel()
 		var undone []string
-		try := func(entries []*resource) error {
+		dryRun := func(entries []*resource) error {
 			undone = nil
-			return applyAll(ctx, dryrun.New(records, dryrun.Options{Retention: retention}), entries, applyOptions{report: func(a applied) {
+			return applyAll(ctx, dryrun.New(records, dryrun.Options{Retention: retention}), entries, applyOptions{report: func(a appliedChange) {
 				if a.concerns(change) {
 					undone = append(undone, a.describe())
 				}
 			}})
 		}
-		err := try(concerned)
+		err := dryRun(concerned)
 		if err != nil { // an entry may need something that another entry would create first
-			err = try(declared)
+			err = dryRun(declared)
 		}
 		switch {
 		case err != nil && (ctx.Err() != nil || exit.CodeOf(err) != exit.Usage):

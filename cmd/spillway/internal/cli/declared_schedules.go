@@ -16,27 +16,27 @@ func declaredSchedule(topic string, e setting.Entry) (*resource, error) {
 	var f scheduleFlags
 	f.register(r.flags)
 	cron := r.flags.String("cron", "", "")
-	r.look = func(ctx context.Context, c apiClient) (standing, error) {
-		return standing{}, errorOf(c.GetSchedule(ctx, topic, e.Key))
+	r.inspect = func(ctx context.Context, c apiClient) (resourceState, error) {
+		return resourceState{}, errorOf(c.GetSchedule(ctx, topic, e.Key))
 	}
 	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteSchedule(ctx, topic, e.Key) }
-	if _, err := r.read(queue.ValidateSubscriptionName); err != nil || r.unwanted {
+	if _, err := r.read(queue.ValidateSubscriptionName); err != nil || r.deleted {
 		return r, err
 	}
 	if r.flags.Changed("cron") == r.flags.Changed("interval") {
-		return nil, r.blame(exit.Usagef("needs either cron or interval"))
+		return nil, r.locate(exit.Usagef("needs either cron or interval"))
 	}
-	config, err := f.config(given(r.flags, "cron", cron))
+	config, err := f.config(ifSet(r.flags, "cron", cron))
 	r.create = func(ctx context.Context, c apiClient) error { return errorOf(c.SetSchedule(ctx, topic, e.Key, config)) }
 	// The server normalizes the timing, so compare its responses. No details are reported, to keep the message out of
 	// the log.
 	r.replace = func(ctx context.Context, c apiClient) (bool, error) {
-		was, err := c.GetSchedule(ctx, topic, e.Key)
+		previous, err := c.GetSchedule(ctx, topic, e.Key)
 		if err != nil {
 			return false, err
 		}
 		now, err := c.SetSchedule(ctx, topic, e.Key, config)
-		return err == nil && !reflect.DeepEqual(now.ScheduleConfig, was.ScheduleConfig), err
+		return err == nil && !reflect.DeepEqual(now.ScheduleConfig, previous.ScheduleConfig), err
 	}
-	return r, r.blame(err)
+	return r, r.locate(err)
 }

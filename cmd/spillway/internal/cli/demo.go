@@ -23,15 +23,15 @@ import (
 // anyPort lets the system choose a free port on the loopback interface.
 const anyPort = "127.0.0.1:0"
 
-// ownServer is an in-process server on a temporary folder.
-type ownServer struct {
+// tempServer is an in-process server on a temporary folder.
+type tempServer struct {
 	Server
 	dir string
 	// stop stops the server and removes the folder.
 	stop func() error
 }
 
-func (a *app) startOwn(ctx context.Context, base string) (*ownServer, error) {
+func (a *app) startTempServer(ctx context.Context, base string) (*tempServer, error) {
 	dir, err := os.MkdirTemp(base, "spillway-")
 	if err != nil {
 		return nil, err
@@ -42,7 +42,7 @@ func (a *app) startOwn(ctx context.Context, base string) (*ownServer, error) {
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
-	return &ownServer{s, dir, func() error { return errors.Join(closeServer(ctx, s, 0), os.RemoveAll(dir)) }}, nil
+	return &tempServer{s, dir, func() error { return errors.Join(closeServer(ctx, s, 0), os.RemoveAll(dir)) }}, nil
 }
 
 func (a *app) demoCommand() *cobra.Command {
@@ -64,8 +64,8 @@ if no message was lost, duplicated or delivered early, and 1 otherwise.`,
 			if o.Duration <= 0 || o.Duration > time.Hour {
 				return exit.Usagef("--duration: must be greater than 0 and at most 1h")
 			}
-			if err := cmp.Or(within("--messages", o.Messages, 1, 100_000_000), within("--producers", o.Producers, 1, 100),
-				within("--workers", o.Workers, 1, 100)); err != nil {
+			if err := cmp.Or(checkRange("--messages", o.Messages, 1, 100_000_000), checkRange("--producers", o.Producers, 1, 100),
+				checkRange("--workers", o.Workers, 1, 100)); err != nil {
 				return err
 			}
 			return a.demo(c.Context(), o)
@@ -76,7 +76,7 @@ if no message was lost, duplicated or delivered early, and 1 otherwise.`,
 	fs.IntVar(&o.Producers, "producers", o.Producers, "number of producers")
 	fs.IntVar(&o.Workers, "workers", o.Workers, "number of consumers")
 	fs.Var(&duration, "duration", "maximum time to produce")
-	notTaken(c, "endpoint", "the demo starts its own server")
+	ignoresFlag(c, "endpoint", "the demo starts its own server")
 	return c
 }
 
@@ -85,7 +85,7 @@ func (a *app) demo(ctx context.Context, o demo.Options) (err error) {
 	if err != nil {
 		return err
 	}
-	server, err := a.startOwn(ctx, "")
+	server, err := a.startTempServer(ctx, "")
 	if err != nil {
 		return err
 	}
@@ -108,7 +108,7 @@ func (a *app) demo(ctx context.Context, o demo.Options) (err error) {
 	if err != nil {
 		return err
 	}
-	err = cfg.answer(a.Stdout, result, func() string { return demoText(&result) })
+	err = cfg.printResult(a.Stdout, result, func() string { return demoText(&result) })
 	if err == nil && !result.OK {
 		return &exit.SilentError{Code: exit.Failure}
 	}

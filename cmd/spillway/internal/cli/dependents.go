@@ -37,7 +37,7 @@ func findDependents(ctx context.Context, c *client.Client, topic string, timeout
 	defer cancel()
 	d := &dependents{topic: topic}
 	t, err := c.GetTopic(ctx, topic)
-	if d.note(err); err == nil {
+	if d.recordError(err); err == nil {
 		d.links = t.Links
 	}
 	d.schedules = namesIn(d, c.ListSchedules(ctx, topic), func(s *client.Schedule) string { return s.Name })
@@ -48,7 +48,7 @@ func findDependents(ctx context.Context, c *client.Client, topic string, timeout
 	return d
 }
 
-func (d *dependents) note(err error) {
+func (d *dependents) recordError(err error) {
 	if d.incomplete == nil && !errors.Is(err, client.ErrTopicNotFound) {
 		d.incomplete = err
 	}
@@ -57,7 +57,7 @@ func (d *dependents) note(err error) {
 // namesIn returns the names of a listing's entries up to its first error, which it records in d.
 func namesIn[T any](d *dependents, all iter.Seq2[T, error], name func(T) string) (names []string) {
 	for entry, err := range all {
-		if d.note(err); err != nil {
+		if d.recordError(err); err != nil {
 			break
 		}
 		names = append(names, name(entry))
@@ -161,9 +161,9 @@ func (s *connection) dependents(ctx context.Context, topic string) *dependents {
 	return findDependents(ctx, s.client, topic, s.timeout/4)
 }
 
-func (a *app) sayAll(lines []string) {
+func (a *app) notifyAll(lines []string) {
 	for _, line := range lines {
-		a.say("%s", line)
+		a.notify("%s", line)
 	}
 }
 

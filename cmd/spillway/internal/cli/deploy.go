@@ -103,8 +103,8 @@ func (a *app) deployer(ctx context.Context, region string) (*deploy.Deployer, co
 		cfg.HTTPClient = h.WithTimeout(c.timeout)
 	}
 	_, pathStyle := emulator(cfg.BaseEndpoint)
-	say := func(text string) { _, _ = fmt.Fprintln(a.Stderr, printable(text)) }
-	return deploy.New(cfg, pathStyle, say, 3*time.Second), c, nil
+	notify := func(text string) { _, _ = fmt.Fprintln(a.Stderr, printable(text)) }
+	return deploy.New(cfg, pathStyle, notify, 3*time.Second), c, nil
 }
 
 func (a *app) deploy(ctx context.Context, at stackFlags, path string, o deploy.Options) error {
@@ -121,7 +121,7 @@ func (a *app) deploy(ctx context.Context, at stackFlags, path string, o deploy.O
 	if err != nil {
 		return err
 	}
-	return c.answer(a.Stdout, done, func() string { return deployedText(done, o.DryRun) })
+	return c.printResult(a.Stdout, done, func() string { return deployedText(done, o.DryRun) })
 }
 
 // openRelease opens the release at path. If path is empty, it looks in the current folder and next to the program.
@@ -183,7 +183,7 @@ func (a *app) undeploy(ctx context.Context, at stackFlags) error {
 	if err != nil {
 		return err
 	}
-	return c.answer(a.Stdout, done, func() string { return removedText(done) })
+	return c.printResult(a.Stdout, done, func() string { return removedText(done) })
 }
 
 // removedText describes a removed stack, and how to deploy again with its messages.

@@ -7,8 +7,8 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
 )
 
-// TestDeployed verifies that the output ends with the next commands to run, and that a plan is counted by type.
-func TestDeployed(t *testing.T) {
+// TestDeployedText verifies that the output ends with the next commands to run, and that a plan is counted by type.
+func TestDeployedText(t *testing.T) {
 	t.Parallel()
 	done := &deploy.Outcome{
 		Outputs: map[string]string{"ApiUrl": "https://x.example/", "TableName": "t", "Settings": `{"auth":"jwt"}`},

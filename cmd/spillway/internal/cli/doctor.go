@@ -71,7 +71,7 @@ func (a *app) doctor(ctx context.Context, p survey.Place, region string) error {
 	if err != nil {
 		return err
 	}
-	if a.givenEndpoint() {
+	if a.endpointGiven() {
 		p.URL = c.endpoint
 	}
 	if r, ok := sigv4.Region(p.URL); ok && region == "" {
@@ -104,15 +104,15 @@ func (a *app) doctor(ctx context.Context, p survey.Place, region string) error {
 		OK: doctor.Count(list, doctor.OK), Warn: doctor.Count(list, doctor.Warn), Fail: doctor.Count(list, doctor.Fail),
 		Unknown: doctor.Count(list, doctor.Unknown),
 	}
-	err = c.answer(a.Stdout, d, d.text)
+	err = c.printResult(a.Stdout, d, d.text)
 	if err == nil && d.Fail > 0 {
 		err = &exit.SilentError{Code: exit.Failure}
 	}
 	return err
 }
 
-// givenEndpoint reports whether --endpoint or SPILLWAY_ENDPOINT is set.
-func (a *app) givenEndpoint() bool {
+// endpointGiven reports whether --endpoint or SPILLWAY_ENDPOINT is set.
+func (a *app) endpointGiven() bool {
 	v, ok := a.LookupEnv(envEndpoint)
 	return a.globals.endpoint != "" || ok && v != ""
 }

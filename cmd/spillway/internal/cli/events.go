@@ -13,8 +13,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// followEvery is the polling interval of events --follow.
-const followEvery = 2 * time.Second
+// followInterval is the polling interval of events --follow.
+const followInterval = 2 * time.Second
 
 func (a *app) eventsCommand() *cobra.Command {
 	var topic string
@@ -25,7 +25,7 @@ func (a *app) eventsCommand() *cobra.Command {
 		Short:   "Show splits, merges and hot segments, oldest first",
 		Example: "  spillway events --topic orders --follow",
 		RunE: func(c *cobra.Command, _ []string) error {
-			if err := within("--limit", limit, 1, queue.MaxPageSize); err != nil {
+			if err := checkRange("--limit", limit, 1, queue.MaxPageSize); err != nil {
 				return err
 			}
 			s, err := a.connect(c.Context())
@@ -48,13 +48,13 @@ func (a *app) eventsCommand() *cobra.Command {
 
 func (a *app) showEvents(ctx context.Context, s *connection, topic string, limit int, follow bool) error {
 	seen := &seenEvents{at: make(map[string]queue.Millis)}
-	ctx, end := a.whileRead(ctx)
+	ctx, end := a.cancelOnReaderExit(ctx)
 	defer end()
 	first := true
 	for {
 		var page []client.Event
-		err := a.outlast(ctx, s, follow, func() error {
-			return s.timed(ctx, func(ctx context.Context) (err error) {
+		err := a.retryUnavailable(ctx, s, follow, func() error {
+			return s.withTimeout(ctx, func(ctx context.Context) (err error) {
 				page, err = s.client.LatestEvents(ctx, topic, limit)
 				return err
 			})
@@ -62,7 +62,7 @@ func (a *app) showEvents(ctx context.Context, s *connection, topic string, limit
 		if err != nil {
 			return err
 		}
-		if err := s.printEvents(seen.fresh(page), first); err != nil {
+		if err := s.printEvents(seen.unseen(page), first); err != nil {
 			return err
 		}
 		if !follow {
@@ -73,7 +73,7 @@ func (a *app) showEvents(ctx context.Context, s *connection, topic string, limit
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-time.After(followEvery):
+		case <-time.After(followInterval):
 		}
 	}
 }
@@ -86,13 +86,13 @@ type seenEvents struct {
 	floor queue.Millis
 }
 
-// fresh returns the events of page that were not printed yet, oldest first. page is ordered newest first.
-func (s *seenEvents) fresh(page []client.Event) []client.Event {
+// unseen returns the events of page that were not printed yet, oldest first. page is ordered newest first.
+func (s *seenEvents) unseen(page []client.Event) []client.Event {
 	var out []client.Event
-	begun := len(s.at) > 0 || s.floor > 0
+	started := len(s.at) > 0 || s.floor > 0
 	for _, e := range page {
 		at := e.At.Millis()
-		if _, shown := s.at[e.ID]; shown || begun && at < s.floor {
+		if _, shown := s.at[e.ID]; shown || started && at < s.floor {
 			continue
 		}
 		s.at[e.ID] = at
@@ -100,7 +100,7 @@ func (s *seenEvents) fresh(page []client.Event) []client.Event {
 	}
 	if len(page) > 0 {
 		s.floor = max(s.floor, page[0].At.Millis().Add(-queue.ClockSlack))
-		if !begun { // events older than the first page are beyond --limit
+		if !started { // events older than the first page are beyond --limit
 			s.floor = max(s.floor, page[len(page)-1].At.Millis())
 		}
 	}

@@ -34,7 +34,7 @@ func TestSeenEvents(t *testing.T) {
 		{page(20, 13, 12.9), nil},
 	} {
 		var got []string
-		for _, e := range s.fresh(c.page) {
+		for _, e := range s.unseen(c.page) {
 			got = append(got, e.ID)
 		}
 		if !slices.Equal(got, c.want) {
@@ -42,6 +42,6 @@ func TestSeenEvents(t *testing.T) {
 		}
 	}
 	if len(s.at) > 2 {
-		t.Errorf("%d events are remembered", len(s.at))
+		t.Errorf("got %d remembered events, want at most 2", len(s.at))
 	}
 }

@@ -53,7 +53,7 @@ are not visible yet, and messages that a purge, a truncation or retention remove
   spillway export orders --from yesterday --to today -o orders.csv
   spillway export orders -o s3://backups/orders.jsonl.gz
   spillway export orders | jq -r .key | sort | uniq -c`,
-		RunE: func(c *cobra.Command, words []string) error { return a.export(c.Context(), words[0], f) },
+		RunE: func(c *cobra.Command, args []string) error { return a.export(c.Context(), args[0], f) },
 	}
 	fs := c.Flags()
 	fs.StringVar(&f.from, "from", f.from, "start at this `time` (when messages became visible), this long ago, or at this message ID")
@@ -74,10 +74,10 @@ func (a *app) export(ctx context.Context, topic string, f exportFlags) error {
 	if e.Form, err = transfer.FormOf(strings.TrimPrefix(f.output, "-"), f.format); err != nil {
 		return exit.Usagef("%w", err)
 	}
-	if e.From, err = a.bound("--from", f.from); err != nil {
+	if e.From, err = a.parseBound("--from", f.from); err != nil {
 		return err
 	}
-	if e.To, err = a.bound("--to", f.to); err != nil {
+	if e.To, err = a.parseBound("--to", f.to); err != nil {
 		return err
 	}
 	if from, to := e.From.Time, e.To.Time; !to.IsZero() && from.After(to) {
@@ -94,11 +94,13 @@ func (a *app) export(ctx context.Context, topic string, f exportFlags) error {
 	e.Client = s.client
 	r := a.reporter("message", s.endpoint)
 	defer r.end()
-	e.Persist = func(ctx context.Context, call func() error) error { return r.outlast(ctx, s.timeout, false, call) }
+	e.Persist = func(ctx context.Context, call func() error) error {
+		return r.retryUnavailable(ctx, s.timeout, false, call)
+	}
 	e.Report = func(id queue.MessageID, err error) { r.failed(id.String(), err) }
 	if f.output == "-" {
 		var end func()
-		ctx, end = a.whileRead(ctx)
+		ctx, end = a.cancelOnReaderExit(ctx)
 		defer end()
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // see consume
 		e.Target = &transfer.Stream{W: a.Stdout}
@@ -127,7 +129,7 @@ func (a *app) export(ctx context.Context, topic string, f exportFlags) error {
 		return err
 	}
 	if !e.Continues.IsZero() {
-		_, _ = fmt.Fprintf(a.Stderr, "spillway: continuing the export that began %s; newer messages are not in it (--restart starts over)\n", distance(time.Since(e.Continues)))
+		_, _ = fmt.Fprintf(a.Stderr, "spillway: continuing the export that began %s; newer messages are not in it (--restart starts over)\n", relativeTime(time.Since(e.Continues)))
 	}
 	c, err := a.runExport(ctx, e, f)
 	if err != nil {
@@ -136,15 +138,15 @@ func (a *app) export(ctx context.Context, topic string, f exportFlags) error {
 	return a.reportOmitted(t, c, f)
 }
 
-// bound parses --from or --to.
-func (a *app) bound(flag, text string) (b transfer.Bound, err error) {
+// parseBound parses --from or --to.
+func (a *app) parseBound(flag, text string) (b transfer.Bound, err error) {
 	if text == "" {
 		return b, nil
 	}
 	if b.ID, err = queue.ParseMessageID(text); err == nil {
 		return b, nil
 	}
-	p, err := a.position(flag, text)
+	p, err := a.parseTimePosition(flag, text)
 	if flag == "--from" && p.Word == client.Latest || flag == "--to" && p.Word == client.Earliest {
 		return b, exit.Usagef("%s: there are no messages %s the %s", flag, map[bool]string{true: "after", false: "before"}[flag == "--from"], p.Word)
 	}
@@ -198,13 +200,13 @@ func (a *app) object(ctx context.Context, url string) (transfer.Object, error) {
 
 // runExport runs the export with a progress bar, and prints its summary.
 func (a *app) runExport(ctx context.Context, e *transfer.Export, f exportFlags) (transfer.Counts, error) {
-	began := time.Now()
+	start := time.Now()
 	var bar *progress
 	if f.shown(a, f.output == "-") {
 		before := e.Done.Load()
 		bar = startProgress(a.Stderr, int64(e.Total), false, func() (int64, string) {
 			done := e.Done.Load()
-			return int64(done), fmt.Sprintf("%s of %s, %s/s", units.Group(done), countOf(e.Total), rate(done-before, time.Since(began)))
+			return int64(done), fmt.Sprintf("%s of %s, %s/s", units.Group(done), messageCount(e.Total), rate(done-before, time.Since(start)))
 		})
 	}
 	c, err := e.Run(ctx)
@@ -214,7 +216,7 @@ func (a *app) runExport(ctx context.Context, e *transfer.Export, f exportFlags) 
 		return c, errReaderGone
 	}
 	if err != nil && f.output != "-" {
-		_, _ = fmt.Fprintf(a.Stderr, "spillway: %s of %s are done; the same command continues the export\n", units.Group(c.Messages), countOf(e.Total))
+		_, _ = fmt.Fprintf(a.Stderr, "spillway: %s of %s are done; the same command continues the export\n", units.Group(c.Messages), messageCount(e.Total))
 	}
 	if err != nil {
 		return c, err
@@ -223,10 +225,10 @@ func (a *app) runExport(ctx context.Context, e *transfer.Export, f exportFlags) 
 	if f.output == "-" {
 		w = a.Stderr
 	}
-	took := time.Since(began)
-	_, err = fmt.Fprintf(w, "exported %s, %s in %s\n", countOf(c.Messages), units.FormatBytes(float64(c.Bytes)), took.Round(time.Millisecond))
+	elapsed := time.Since(start)
+	_, err = fmt.Fprintf(w, "exported %s, %s in %s\n", messageCount(c.Messages), units.FormatBytes(float64(c.Bytes)), elapsed.Round(time.Millisecond))
 	if expired := c.Gone - c.MaybeRedriven - c.Removed; expired > 0 {
-		_, _ = fmt.Fprintf(w, "left out %s that had expired or were removed\n", countOf(expired))
+		_, _ = fmt.Fprintf(w, "left out %s that had expired or were removed\n", messageCount(expired))
 	}
 	return c, err
 }
@@ -235,20 +237,20 @@ func (a *app) runExport(ctx context.Context, e *transfer.Export, f exportFlags) 
 // missing although they can still be consumed, or could when the export began.
 func (a *app) reportOmitted(t *client.Topic, c transfer.Counts, f exportFlags) error {
 	if c.Redriven > 0 {
-		a.say("the export has %s redriven to one subscription; after an import, every subscription gets them", countOf(c.Redriven))
+		a.notify("the export has %s redriven to one subscription; after an import, every subscription gets them", messageCount(c.Redriven))
 	}
 	if c.WithoutDedupID > 0 {
-		a.say("the dedup_id of %s is not in the export; .jsonl and .csv keep it", countOf(c.WithoutDedupID))
+		a.notify("the dedup_id of %s is not in the export; .jsonl and .csv keep it", messageCount(c.WithoutDedupID))
 	}
 	if c.MaybeRedriven > 0 {
-		a.say("not in the export: %s that had expired or were redriven; upgrade the server to export redriven messages", countOf(c.MaybeRedriven))
+		a.notify("not in the export: %s that had expired or were redriven; upgrade the server to export redriven messages", messageCount(c.MaybeRedriven))
 	}
 	if c.Removed > 0 {
-		a.say("not in the export: %s that a purge, a truncation or retention removed before the export could copy them", countOf(c.Removed))
+		a.notify("not in the export: %s that a purge, a truncation or retention removed before the export could copy them", messageCount(c.Removed))
 	}
 	missing := c.Unreadable + c.MaybeRedriven + c.Removed
 	if c.Delayed > 0 {
-		count, hint := countOf(c.Delayed), ""
+		count, hint := messageCount(c.Delayed), ""
 		if t.Messages.DelayedMore {
 			count = "more than " + count
 		}
@@ -256,7 +258,7 @@ func (a *app) reportOmitted(t *client.Topic, c transfer.Counts, f exportFlags) e
 			missing += c.Delayed
 			hint = ", and --skip-delayed accepts an export without them"
 		}
-		a.say("not in the export: %s not visible yet; spillway delayed list %s --max 1000000 --output json prints them for import%s", count, t.Name, hint)
+		a.notify("not in the export: %s not visible yet; spillway delayed list %s --max 1000000 --output json prints them for import%s", count, t.Name, hint)
 	}
 	if missing > 0 {
 		return &exit.PartialError{Failed: missing, Total: c.Messages + missing, What: "exported"}

@@ -12,40 +12,40 @@ import (
 
 // onlyWith makes c warn when one of flags is set without the flag other, because it then has no effect.
 func onlyWith(c *cobra.Command, other string, flags ...string) {
-	warn(c, flags, func(fs *pflag.FlagSet) bool { return !fs.Changed(other) }, "without --"+other)
+	warnIneffective(c, flags, func(fs *pflag.FlagSet) bool { return !fs.Changed(other) }, "without --"+other)
 }
 
 // notWith makes c warn when one of flags is set together with the flag other, because it then has no effect.
 func notWith(c *cobra.Command, other string, flags ...string) {
-	warn(c, flags, func(fs *pflag.FlagSet) bool { return fs.Changed(other) }, "with --"+other)
+	warnIneffective(c, flags, func(fs *pflag.FlagSet) bool { return fs.Changed(other) }, "with --"+other)
 }
 
-// notTaken makes c warn when a global flag is set that has no effect on it.
-func notTaken(c *cobra.Command, flag, why string) {
-	warn(c, []string{flag}, func(*pflag.FlagSet) bool { return true }, "here: "+why)
+// ignoresFlag makes c warn when a global flag is set that has no effect on it.
+func ignoresFlag(c *cobra.Command, flag, why string) {
+	warnIneffective(c, []string{flag}, func(*pflag.FlagSet) bool { return true }, "here: "+why)
 }
 
-// warn makes c print a warning for each of flags that is set while idle reports true. It is not an error, because
+// warnIneffective makes c print a warning for each of flags that is set while ineffective reports true. It is not an error, because
 // existing scripts pass such flags.
-func warn(c *cobra.Command, flags []string, idle func(*pflag.FlagSet) bool, when string) {
+func warnIneffective(c *cobra.Command, flags []string, ineffective func(*pflag.FlagSet) bool, when string) {
 	before := c.PreRun
-	c.PreRun = func(c *cobra.Command, words []string) {
+	c.PreRun = func(c *cobra.Command, args []string) {
 		for _, flag := range flags {
-			if c.Flags().Changed(flag) && idle(c.Flags()) {
+			if c.Flags().Changed(flag) && ineffective(c.Flags()) {
 				c.PrintErrf("spillway: --%s has no effect %s\n", flag, when)
 			}
 		}
 		if before != nil {
-			before(c, words)
+			before(c, args)
 		}
 	}
 }
 
 func flagError(c *cobra.Command, err error) error {
-	if words := c.Flags().Args(); len(words) > 0 && c.HasSubCommands() && c.Use == c.Name() { // the flag belongs to an unknown subcommand
-		return unknownCommand(c, words[0])
+	if args := c.Flags().Args(); len(args) > 0 && c.HasSubCommands() && c.Use == c.Name() { // the flag belongs to an unknown subcommand
+		return unknownCommand(c, args[0])
 	}
-	return &exit.UsageError{Err: setting.Plain(err), Command: c.CommandPath()}
+	return &exit.UsageError{Err: setting.FlagError(err), Command: c.CommandPath()}
 }
 
 // changesOnly is the annotation of commands that leave omitted settings unchanged.
@@ -85,11 +85,11 @@ func checkHelp(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	help, _, _ := root.Find([]string{"help"})
 	show := help.Run
-	help.Run, help.RunE = nil, func(c *cobra.Command, words []string) error {
-		if above, rest, err := root.Find(words); err != nil || len(rest) > 0 {
+	help.Run, help.RunE = nil, func(c *cobra.Command, args []string) error {
+		if above, rest, err := root.Find(args); err != nil || len(rest) > 0 {
 			return unknownCommand(above, rest[0])
 		}
-		show(c, words)
+		show(c, args)
 		return nil
 	}
 }

@@ -31,7 +31,7 @@ func TestFlagErrors(t *testing.T) {
 				}
 				err := flagError(c, parse).Error()
 				if !strings.HasPrefix(err, "--"+f.Name+`: "`+value+`" is `) || strings.Contains(err, "strconv") {
-					t.Errorf("%s: %s", c.CommandPath(), err)
+					t.Errorf("%s: got %q, want an error that names the flag and the value", c.CommandPath(), err)
 				}
 			}
 		})
@@ -53,7 +53,7 @@ func TestHelp(t *testing.T) {
 		}
 		help, _, _ := strings.Cut(out.String(), "Global Flags:")
 		if found := regexp.MustCompile(`\(default (\[\])?\)|%!|  +use PATCH`).FindString(help); found != "" {
-			t.Errorf("%s: %q in\n%s", c.CommandPath(), found, help)
+			t.Errorf("%s: unexpected %q in\n%s", c.CommandPath(), found, help)
 		}
 		if c.Name() == "update" && strings.Contains(help, "(default") {
 			t.Errorf("%s leaves omitted settings unchanged, but its help shows defaults:\n%s", c.CommandPath(), help)
@@ -64,13 +64,13 @@ func TestHelp(t *testing.T) {
 			}
 		}
 		for example := range strings.Lines(c.Example) {
-			typeExample(t, root, example)
+			checkExample(t, root, example)
 		}
 	}
 }
 
-// typeExample splits an example into arguments with a real shell, and verifies that the program accepts them.
-func typeExample(t *testing.T, root *cobra.Command, example string) {
+// checkExample splits an example into arguments with a real shell, and verifies that the program accepts them.
+func checkExample(t *testing.T, root *cobra.Command, example string) {
 	t.Helper()
 	const script = `jq() { cat; }; zstd() { :; }; spillway() { printf '%s\n' "$@" . >&3; }; exec 3>&1 >/dev/null; `
 	sh := exec.CommandContext(t.Context(), "sh", "-c", script+strings.Replace(example, "apt-cache dumpavail", "true", 1))
@@ -79,8 +79,8 @@ func typeExample(t *testing.T, root *cobra.Command, example string) {
 	if err != nil {
 		t.Errorf("%s: %v", example, err)
 	}
-	for words := range strings.SplitSeq(strings.TrimSuffix(string(out), "\n.\n"), "\n.\n") {
-		c, rest, err := root.Find(strings.Split(words, "\n"))
+	for args := range strings.SplitSeq(strings.TrimSuffix(string(out), "\n.\n"), "\n.\n") {
+		c, rest, err := root.Find(strings.Split(args, "\n"))
 		if err == nil {
 			err = c.ParseFlags(rest)
 		}

@@ -25,13 +25,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// CheckFunc checks the storage that o.Dir or o.AWS names directly, without a server. It calls say with notices for the
+// CheckFunc checks the storage that o.Dir or o.AWS names directly, without a server. It calls notify with notices for the
 // user before the check starts.
-type CheckFunc func(ctx context.Context, o ServerOptions, how fsck.Options, say func(string), sink fsck.Sink) (*fsck.Summary, error)
+type CheckFunc func(ctx context.Context, o ServerOptions, options fsck.Options, notify func(string), sink fsck.Sink) (*fsck.Summary, error)
 
 type fsckFlags struct {
-	place serveFlags
-	how   fsck.Options
+	storage serveFlags
+	options fsck.Options
 	progressFlags
 }
 
@@ -57,25 +57,25 @@ The exit code is 0 if nothing is wrong, 6 if only space is wasted, and 1 if mess
   spillway fsck --data /var/lib/spillway --bodies
   spillway fsck --aws --table NAME --bucket NAME --output json`,
 		RunE: func(c *cobra.Command, _ []string) error {
-			f.place.dataGiven = c.Flags().Changed("data") || !f.place.aws && a.namedFolder(c, &f.place.data)
+			f.storage.dataGiven = c.Flags().Changed("data") || !f.storage.aws && a.namedFolder(c, &f.storage.data)
 			return a.fsck(c.Context(), &f)
 		},
 	}
 	fs := c.Flags()
-	fs.StringVar(&f.place.data, "data", "./spillway-data", "data `folder` (or "+envData+")")
-	fs.BoolVar(&f.how.Data, "bodies", false, "also read all message bodies and verify their checksums")
-	fs.BoolVar(&f.how.Repair, "repair", false, "repair what can be repaired without losing a message")
-	fs.BoolVar(&f.place.aws, "aws", false, "check a DynamoDB table and an S3 bucket instead of a folder")
-	fs.StringVar(&f.place.table, "table", "", "`name` of the DynamoDB table (or "+envTable+")")
-	fs.StringVar(&f.place.bucket, "bucket", "", "`name` of the S3 bucket (or "+envBucket+")")
-	fs.StringVar(&f.place.region, "region", "", "AWS `region` (default: from the AWS configuration)")
-	fs.IntVar(&f.how.ReadUnits, "read-units", defaultReadUnits, "with --aws, the maximum number of read units per second")
+	fs.StringVar(&f.storage.data, "data", "./spillway-data", "data `folder` (or "+envData+")")
+	fs.BoolVar(&f.options.Data, "bodies", false, "also read all message bodies and verify their checksums")
+	fs.BoolVar(&f.options.Repair, "repair", false, "repair what can be repaired without losing a message")
+	fs.BoolVar(&f.storage.aws, "aws", false, "check a DynamoDB table and an S3 bucket instead of a folder")
+	fs.StringVar(&f.storage.table, "table", "", "`name` of the DynamoDB table (or "+envTable+")")
+	fs.StringVar(&f.storage.bucket, "bucket", "", "`name` of the S3 bucket (or "+envBucket+")")
+	fs.StringVar(&f.storage.region, "region", "", "AWS `region` (default: from the AWS configuration)")
+	fs.IntVar(&f.options.ReadUnits, "read-units", defaultReadUnits, "with --aws, the maximum number of read units per second")
 	f.register(c)
 	return c
 }
 
-// fsckAnswer is the JSON output of `spillway fsck`.
-type fsckAnswer struct {
+// fsckResult is the JSON output of `spillway fsck`.
+type fsckResult struct {
 	// Checked is a folder, a server URL, or a table and a bucket.
 	Checked  string          `json:"checked"`
 	Findings []*fsck.Finding `json:"findings"`
@@ -87,10 +87,10 @@ func (a *app) fsck(ctx context.Context, f *fsckFlags) error {
 	if err != nil {
 		return err
 	}
-	if err := within("--read-units", f.how.ReadUnits, 1, 1_000_000); err != nil {
+	if err := checkRange("--read-units", f.options.ReadUnits, 1, 1_000_000); err != nil {
 		return err
 	}
-	out := &fsckOutput{c: &c, w: a.Stdout, all: fsckAnswer{Findings: []*fsck.Finding{}}}
+	out := &fsckOutput{c: &c, w: a.Stdout, all: fsckResult{Findings: []*fsck.Finding{}}}
 	if f.shown(a, false) {
 		defer startProgress(a.Stderr, -1, false, out.state).end()
 	}
@@ -105,9 +105,9 @@ func (a *app) fsck(ctx context.Context, f *fsckFlags) error {
 		return err
 	}
 	if !c.json {
-		a.say("checked the data of %s", out.all.Checked)
+		a.notify("checked the data of %s", out.all.Checked)
 	}
-	if err := c.answer(a.Stdout, &out.all, out.end); err != nil {
+	if err := c.printResult(a.Stdout, &out.all, out.end); err != nil {
 		return err
 	}
 	switch s := out.all.Summary; {
@@ -122,35 +122,35 @@ func (a *app) fsck(ctx context.Context, f *fsckFlags) error {
 // check checks the data directly if it can, and otherwise asks the server.
 func (a *app) check(ctx context.Context, c *config, f *fsckFlags, sink *fsckOutput) (*fsck.Summary, error) {
 	var o ServerOptions
-	o.Dir = f.place.data
+	o.Dir = f.storage.data
 	var err error
-	if o.AWS, err = f.place.deployment(a.LookupEnv); err != nil {
+	if o.AWS, err = f.storage.deployment(a.LookupEnv); err != nil {
 		return nil, err
 	}
 	sink.all.Checked = o.where()
 	if o.AWS == nil {
-		f.how.ReadUnits = 0
-		if a.givenEndpoint() && !f.place.dataGiven {
+		f.options.ReadUnits = 0
+		if a.endpointGiven() && !f.storage.dataGiven {
 			sink.all.Checked = c.endpoint
-			return askServer(ctx, c, f.how, "", sink)
+			return checkOnServer(ctx, c, f.options, "", sink)
 		}
 	}
-	say := func(text string) { _, _ = fmt.Fprintln(a.Stderr, text) }
-	sum, err := a.Check(ctx, o, f.how, say, sink)
+	notify := func(text string) { _, _ = fmt.Fprintln(a.Stderr, text) }
+	sum, err := a.Check(ctx, o, f.options, notify, sink)
 	switch {
 	case o.AWS != nil:
-	case errors.Is(err, os.ErrNotExist) && !f.place.dataGiven:
+	case errors.Is(err, os.ErrNotExist) && !f.storage.dataGiven:
 		sink.all.Checked = c.endpoint
-		return askServer(ctx, c, f.how, "", sink)
+		return checkOnServer(ctx, c, f.options, "", sink)
 	case queue.Is(err, queue.KindUnavailable) && ctx.Err() == nil:
-		return askServer(ctx, c, f.how, f.place.data, sink)
+		return checkOnServer(ctx, c, f.options, f.storage.data, sink)
 	}
 	return sum, err
 }
 
-// askServer asks a server to check its data folder. If dir is not empty, the server's folder must be dir.
-func askServer(ctx context.Context, c *config, how fsck.Options, dir string, sink fsck.Sink) (*fsck.Summary, error) {
-	query := url.Values{"bodies": {strconv.FormatBool(how.Data)}, "repair": {strconv.FormatBool(how.Repair)}}
+// checkOnServer asks a server to check its data folder. If dir is not empty, the server's folder must be dir.
+func checkOnServer(ctx context.Context, c *config, options fsck.Options, dir string, sink fsck.Sink) (*fsck.Summary, error) {
+	query := url.Values{"bodies": {strconv.FormatBool(options.Data)}, "repair": {strconv.FormatBool(options.Repair)}}
 	if dir != "" {
 		abs, err := filepath.Abs(dir)
 		if err != nil {
@@ -166,11 +166,11 @@ func askServer(ctx context.Context, c *config, how fsck.Options, dir string, sin
 	if resp.StatusCode == http.StatusOK {
 		return fsck.Receive(resp.Body, sink)
 	}
-	var answer wire.ErrorAnswer
-	if json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&answer) != nil || answer.Error.Code == queue.CodeRouteNotFound {
+	var failure wire.ErrorAnswer
+	if json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&failure) != nil || failure.Error.Code == queue.CodeRouteNotFound {
 		return nil, exit.Usagef("%s has no data folder to check: for a deployment on AWS use --aws", c.endpoint)
 	}
-	return nil, answer.Error.Err("check")
+	return nil, failure.Error.Err("check")
 }
 
 // post sends a request to a streaming endpoint that the SDK does not support.
@@ -193,7 +193,7 @@ func (c *config) post(ctx context.Context, path string) (*http.Response, error) 
 type fsckOutput struct {
 	c      *config
 	w      io.Writer
-	all    fsckAnswer
+	all    fsckResult
 	latest atomic.Pointer[fsck.Summary]
 	// advice is the effect and fix that the latest findings share. It is printed once, after the last of them.
 	advice string
@@ -212,10 +212,10 @@ func (o *fsckOutput) state() (int64, string) {
 	if s == nil {
 		return 0, ""
 	}
-	return int64(s.Records + s.Objects), seen(s)
+	return int64(s.Records + s.Objects), scannedText(s)
 }
 
-func seen(s *fsck.Summary) string {
+func scannedText(s *fsck.Summary) string {
 	text := fmt.Sprintf("%s and %s, %s", plural(s.Records, "record"), plural(s.Objects, "object"), units.FormatBytes(float64(s.Bytes)))
 	if s.SecondPass {
 		text += ", second look"
@@ -239,9 +239,9 @@ func (o *fsckOutput) Found(f *fsck.Finding) error {
 	case f.Messages == 1 && f.First != "":
 		where = append(where, "message "+f.First)
 	case f.First != "":
-		where = append(where, fmt.Sprintf("%s, %s to %s", countOf(f.Messages), f.First, f.Last))
+		where = append(where, fmt.Sprintf("%s, %s to %s", messageCount(f.Messages), f.First, f.Last))
 	case f.Messages > 0:
-		where = append(where, countOf(f.Messages))
+		where = append(where, messageCount(f.Messages))
 	}
 	if place := cmp.Or(f.File, f.Key); place != "" {
 		where = append(where, place)
@@ -266,7 +266,7 @@ func (o *fsckOutput) Found(f *fsck.Finding) error {
 // end returns the summary of the text output.
 func (o *fsckOutput) end() string {
 	s := o.all.Summary
-	text := fmt.Sprintf("%schecked %s in %s: %s\n", o.advice, countOf(s.Messages), plural(s.Topics, "topic"), seen(s))
+	text := fmt.Sprintf("%schecked %s in %s: %s\n", o.advice, messageCount(s.Messages), plural(s.Topics, "topic"), scannedText(s))
 	other := ""
 	if s.Young > 0 {
 		other = "else "

@@ -8,8 +8,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 )
 
-// TestFsckKeepsItsToken verifies that the token is not sent to a redirect target, and not at all with --auth none.
-func TestFsckKeepsItsToken(t *testing.T) {
+// TestFsckDoesNotLeakToken verifies that the token is not sent to a redirect target, and not at all with --auth none.
+func TestFsckDoesNotLeakToken(t *testing.T) {
 	other := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		t.Errorf("a redirect was followed, with %q", r.Header.Get("Authorization"))
 	}))
@@ -22,7 +22,7 @@ func TestFsckKeepsItsToken(t *testing.T) {
 	defer server.Close()
 	for auth, want := range map[string]string{authToken: "Bearer secret", authNone: ""} {
 		c := config{endpoint: server.URL, token: "secret", auth: auth}
-		if _, err := askServer(t.Context(), &c, fsck.Options{}, "", nil); err == nil || sent != want {
+		if _, err := checkOnServer(t.Context(), &c, fsck.Options{}, "", nil); err == nil || sent != want {
 			t.Errorf("--auth %s: %v, sent %q", auth, err, sent)
 		}
 	}

@@ -12,27 +12,27 @@ import (
 
 func (a *app) groupCommand() *cobra.Command {
 	c := asGroup(&cobra.Command{Use: "group", Short: "List, show and delete reader groups (read --group creates them)"})
-	list := a.action("list TOPIC", "List the reader groups of a topic", func(ctx context.Context, s *connection, words []string) error {
-		return printAll(s, s.client.ListReaderGroups(ctx, words[0]), []string{"GROUP", "CREATED"}, func(g *client.ReaderGroupEntry) []any {
+	list := a.apiCommand("list TOPIC", "List the reader groups of a topic", func(ctx context.Context, s *connection, args []string) error {
+		return printAll(s, s.client.ListReaderGroups(ctx, args[0]), []string{"GROUP", "CREATED"}, func(g *client.ReaderGroupEntry) []any {
 			return []any{g.Name, g.CreatedAt}
 		})
 	})
-	show := a.action("show TOPIC GROUP", "Show members, checkpoints and lag of a reader group", func(ctx context.Context, s *connection, words []string) error {
-		g, err := s.client.GetReaderGroup(ctx, words[0], words[1])
+	show := a.apiCommand("show TOPIC GROUP", "Show members, checkpoints and lag of a reader group", func(ctx context.Context, s *connection, args []string) error {
+		g, err := s.client.GetReaderGroup(ctx, args[0], args[1])
 		if err != nil {
 			return err
 		}
-		return s.answer(s.out, g, func() string { return groupText(g) })
+		return s.printResult(s.out, g, func() string { return groupText(g) })
 	})
-	remove := a.action("delete TOPIC GROUP", "Delete a reader group and its checkpoints, which stops its members", func(ctx context.Context, s *connection, words []string) error {
-		return a.done(s.client.DeleteReaderGroup(ctx, words[0], words[1]), "deleted reader group %s of topic %s", words[1], words[0])
+	remove := a.apiCommand("delete TOPIC GROUP", "Delete a reader group and its checkpoints, which stops its members", func(ctx context.Context, s *connection, args []string) error {
+		return a.notifyOnSuccess(s.client.DeleteReaderGroup(ctx, args[0], args[1]), "deleted reader group %s of topic %s", args[1], args[0])
 	})
 	c.AddCommand(list, show, remove)
 	return c
 }
 
 func groupText(g *client.ReaderGroup) string {
-	lag := countOf(g.Lag)
+	lag := messageCount(g.Lag)
 	if g.Partial {
 		lag = "at least " + lag
 	}
@@ -46,7 +46,7 @@ func groupText(g *client.ReaderGroup) string {
 	top.add("members", len(g.Members))
 	top.add("lag", lag)
 	if g.DroppedUnread > 0 {
-		top.add("dropped unread", countOf(g.DroppedUnread)+" by truncation, a purge or retention")
+		top.add("dropped unread", messageCount(g.DroppedUnread)+" by truncation, a purge or retention")
 	}
 	if g.RemovedSegments > 0 {
 		top.add("removed segments", fmt.Sprint(g.RemovedSegments, " by retention, with any messages that the group had not read"))

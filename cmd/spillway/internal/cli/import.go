@@ -20,9 +20,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// largestImported is the default of --max-record. It is large because an export can contain bodies that were sent by
+// defaultImportRecordBytes is the default of --max-record. It is large because an export can contain bodies that were sent by
 // reference. It also limits the memory that an unclosed quote can consume.
-const largestImported = 256 << 20
+const defaultImportRecordBytes = 256 << 20
 
 type importFlags struct {
 	produceFlags
@@ -33,7 +33,7 @@ type importFlags struct {
 
 func (a *app) importCommand() *cobra.Command {
 	f := importFlags{produceFlags: produceFlags{
-		verb: "imported", format: string(input.Messages), maxRecord: units.NewSize(largestImported),
+		verb: "imported", format: string(input.Messages), maxRecord: units.NewSize(defaultImportRecordBytes),
 	}}
 	c := &cobra.Command{
 		Use:   "import TOPIC [FILE]",
@@ -59,12 +59,12 @@ and skipped, and the exit code is 6. It is also 6 if the topic drops messages as
 		Example: `  spillway import orders orders.jsonl.zst --create
   spillway import orders s3://backups/orders.jsonl.gz
   spillway export orders | spillway import orders --create --endpoint https://queue.example.com`,
-		RunE: func(c *cobra.Command, words []string) error {
-			set, err := f.settings(strings.TrimPrefix(strings.Join(words[1:], ""), "-"))
+		RunE: func(c *cobra.Command, args []string) error {
+			set, err := f.settings(strings.TrimPrefix(strings.Join(args[1:], ""), "-"))
 			if err != nil {
 				return err
 			}
-			return a.produce(c.Context(), words, f.produceFlags, set)
+			return a.produce(c.Context(), args, f.produceFlags, set)
 		},
 	}
 	fs := c.Flags()
@@ -76,18 +76,18 @@ and skipped, and the exit code is 6. It is also 6 if the topic drops messages as
 	fs.StringVar(&f.state, "state", "", "`file` that saves the import's progress (default FILE.import-TOPIC.json)")
 	fs.BoolVar(&f.restart, "restart", false, "start over instead of resuming an interrupted import")
 	fs.BoolVar(&f.failFast, "fail-fast", false, "stop at the first record or message that fails")
-	f.declareReading(fs)
+	f.registerInput(fs)
 	f.register(c)
 	return c
 }
 
 // settings validates the flags for the named input. name is empty for standard input.
-func (f *importFlags) settings(name string) (settings, error) {
-	set := settings{sender: client.ProducerOptions{Ordered: true}, copies: true}
+func (f *importFlags) settings(name string) (produceSettings, error) {
+	set := produceSettings{sender: client.ProducerOptions{Ordered: true}, isImport: true}
 	set.load = load.Options{FailFast: f.failFast, Input: input.Options{
 		Format: input.Messages, Encoding: f.encoding, MaxRecordBytes: int(f.maxRecord.Bytes),
 	}}
-	if err := within("--max-record", f.maxRecord.Bytes, 1, largestRecord); err != nil {
+	if err := checkRange("--max-record", f.maxRecord.Bytes, 1, maxRecordBytes); err != nil {
 		return set, err
 	}
 	err := f.resolveFormat(&set, name)
@@ -100,18 +100,18 @@ func (f *importFlags) settings(name string) (settings, error) {
 		}
 	}
 	if name != "" || f.state != "" {
-		set.journal = func(src *source, t *client.Topic, beginning beginningFunc) (*transfer.Journal, bool, error) {
+		set.journal = func(src *source, t *client.Topic, beginning fingerprintFunc) (*transfer.Journal, bool, error) {
 			if src.version == "" && f.state == "" {
 				return nil, false, nil // a pipe may have different content next time
 			}
-			return openJournal(src, t, cmp.Or(f.state, stateName(name, t.Name)), f.restart, beginning)
+			return openJournal(src, t, cmp.Or(f.state, defaultStatePath(name, t.Name)), f.restart, beginning)
 		}
 	}
 	return set, nil
 }
 
 // resolveFormat determines the format of a file. For a folder it lists the files, which must all have the same format.
-func (f *importFlags) resolveFormat(set *settings, name string) (err error) {
+func (f *importFlags) resolveFormat(set *produceSettings, name string) (err error) {
 	in := &set.load.Input
 	if info, statErr := os.Stat(name); statErr != nil || !info.IsDir() {
 		in.Format, set.framed, err = input.ImportFormat(name, f.inputFormat)
@@ -135,8 +135,8 @@ func (f *importFlags) resolveFormat(set *settings, name string) (err error) {
 	return nil
 }
 
-// stateName returns the default path of the state file: next to a file, or in the current folder for an S3 object.
-func stateName(name, topic string) string {
+// defaultStatePath returns the default path of the state file: next to a file, or in the current folder for an S3 object.
+func defaultStatePath(name, topic string) string {
 	if strings.HasPrefix(name, s3Scheme) {
 		name = path.Base(name)
 	} else {
@@ -145,8 +145,8 @@ func stateName(name, topic string) string {
 	return name + ".import-" + topic + ".json"
 }
 
-// openJournal opens the state file of an interrupted import, or starts a new one. See transfer.OpenJournal for doubt.
-func openJournal(src *source, t *client.Topic, file string, restart bool, beginning beginningFunc) (_ *transfer.Journal, doubt bool, _ error) {
+// openJournal opens the state file of an interrupted import, or starts a new one. See transfer.OpenJournal for mayDuplicate.
+func openJournal(src *source, t *client.Topic, file string, restart bool, beginning fingerprintFunc) (_ *transfer.Journal, mayDuplicate bool, _ error) {
 	if restart {
 		if err := os.Remove(file); err != nil && !os.IsNotExist(err) {
 			return nil, false, err
@@ -156,23 +156,23 @@ func openJournal(src *source, t *client.Topic, file string, restart bool, beginn
 }
 
 // resume verifies that the topic still contains what earlier runs imported, and reports where this run continues.
-func (j *job) resume(ctx context.Context, t *client.Topic, doubt bool) error {
-	err := j.outlast(ctx, j.s, false, func() error { return j.journal.Verify(ctx, j.s.client, t) })
+func (j *produceJob) resume(ctx context.Context, t *client.Topic, mayDuplicate bool) error {
+	err := j.retryUnavailable(ctx, j.s, false, func() error { return j.journal.Verify(ctx, j.s.client, t) })
 	if err != nil || j.journal.Read == 0 && j.journal.Cut == 0 {
 		return err
 	}
-	j.say("continuing after %s that were imported before", countOf(j.journal.Sent))
-	if doubt {
-		j.say("the earlier run was more than %v ago: if it was killed, up to 5,000 of the following messages may be stored twice", queue.ProducerWindow)
+	j.notify("continuing after %s that were imported before", messageCount(j.journal.Sent))
+	if mayDuplicate {
+		j.notify("the earlier run was more than %v ago: if it was killed, up to 5,000 of the following messages may be stored twice", queue.ProducerWindow)
 	}
 	return nil
 }
 
-// beginningFunc returns a fingerprint of the first records of an input, or "" if the input cannot be read again.
-type beginningFunc = func(records uint64) (string, error)
+// fingerprintFunc returns a fingerprint of the first records of an input, or "" if the input cannot be read again.
+type fingerprintFunc = func(records uint64) (string, error)
 
-// beginning returns a beginningFunc that opens the input separately, so that it does not disturb other readers.
-func (s *settings) beginning(ctx context.Context, src *source, topic queue.TopicID) beginningFunc {
+// fingerprinter returns a fingerprintFunc that opens the input separately, so that it does not disturb other readers.
+func (s *produceSettings) fingerprinter(ctx context.Context, src *source, topic queue.TopicID) fingerprintFunc {
 	return func(records uint64) (string, error) {
 		if src.size < 0 {
 			return "", nil
@@ -186,9 +186,9 @@ func (s *settings) beginning(ctx context.Context, src *source, topic queue.Topic
 	}
 }
 
-// stopped tells the user how to resume an import that stopped at its first failure or at a truncated input. before is
+// explainResume tells the user how to resume an import that stopped at its first failure or at a truncated input. before is
 // the progress at the start of this run.
-func (j *job) stopped(before load.Progress, cutOff bool) error {
+func (j *produceJob) explainResume(before load.Progress, cutOff bool) error {
 	at := j.journal.Progress
 	if at.Read == 0 {
 		return nil // no progress was saved
@@ -202,7 +202,7 @@ func (j *job) stopped(before load.Progress, cutOff bool) error {
 			fix = "copy the file again, and the same command continues the import"
 			hint = fix
 		}
-		beginning, err := j.beginning(at.Read)
+		beginning, err := j.fingerprint(at.Read)
 		if err != nil {
 			return err
 		}

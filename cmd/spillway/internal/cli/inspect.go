@@ -93,7 +93,7 @@ func (a *app) peekCommand() *cobra.Command {
 	var offset uint64
 	limit := 10
 	var c *cobra.Command
-	c = a.action("peek TOPIC", "Show messages without claiming them", func(_ context.Context, s *connection, words []string) error {
+	c = a.apiCommand("peek TOPIC", "Show messages without claiming them", func(_ context.Context, s *connection, args []string) error {
 		if limit < 1 {
 			return exit.Usagef("--max: must be at least 1")
 		}
@@ -102,7 +102,7 @@ func (a *app) peekCommand() *cobra.Command {
 		}
 		o.Segment, o.Offset = queue.SegmentID(segment), queue.Offset(offset)
 		if from != "" {
-			p, err := a.position("--from", from)
+			p, err := a.parseTimePosition("--from", from)
 			if err != nil {
 				return err
 			}
@@ -113,7 +113,7 @@ func (a *app) peekCommand() *cobra.Command {
 		}
 		o.Limit = min(limit, queue.MaxPageSize)
 		ctx := c.Context() // --timeout applies to each page, not to the whole listing
-		return s.printMessages(ctx, s.client.PeekAll(ctx, words[0], o), limit)
+		return s.printMessages(ctx, s.client.PeekAll(ctx, args[0], o), limit)
 	})
 	c.Example = "  spillway peek orders --from 1h --max 100 --include-delayed"
 	fs := c.Flags()
@@ -135,12 +135,12 @@ func (a *app) delayedCommand() *cobra.Command {
 func (a *app) delayedList() *cobra.Command {
 	limit := 100
 	var c *cobra.Command
-	c = a.action("list TOPIC", "List delayed messages in the order in which they are due", func(_ context.Context, s *connection, words []string) error {
+	c = a.apiCommand("list TOPIC", "List delayed messages in the order in which they are due", func(_ context.Context, s *connection, args []string) error {
 		if limit < 1 {
 			return exit.Usagef("--max: must be at least 1")
 		}
 		ctx := c.Context() // see peek
-		return s.printMessages(ctx, s.client.ListDelayed(ctx, words[0]), limit)
+		return s.printMessages(ctx, s.client.ListDelayed(ctx, args[0]), limit)
 	})
 	c.Flags().IntVar(&limit, "max", limit, "maximum number of messages to show")
 	return c
@@ -152,7 +152,7 @@ func (a *app) delayedEdit() *cobra.Command {
 	var delay units.Duration
 	var c *cobra.Command
 	var edit client.DelayedEdit
-	c = a.action("edit TOPIC ID", "Change the body, headers or delay of a delayed message", func(ctx context.Context, s *connection, words []string) (err error) {
+	c = a.apiCommand("edit TOPIC ID", "Change the body, headers or delay of a delayed message", func(ctx context.Context, s *connection, args []string) (err error) {
 		switch fs := c.Flags(); {
 		case fs.Changed("body") && fs.Changed("body-file"):
 			return exit.Usagef("--body cannot be used with --body-file")
@@ -169,7 +169,7 @@ func (a *app) delayedEdit() *cobra.Command {
 		if delay.Given {
 			edit.Delay = &delay.D
 		}
-		m, err := s.client.EditDelayed(ctx, words[0], words[1], edit)
+		m, err := s.client.EditDelayed(ctx, args[0], args[1], edit)
 		if err != nil {
 			return err
 		}
@@ -182,7 +182,7 @@ func (a *app) delayedEdit() *cobra.Command {
 	fs.StringVar(&file, "body-file", "", "`file` with the new body; - for standard input")
 	fs.StringArrayVar(&headers, "header", nil, "header as `name=value`; may be repeated; replaces all existing headers")
 	fs.Var(&delay, "delay", "new delay, counted from when the message was produced")
-	return changes(c)
+	return asUpdate(c)
 }
 
 // readBody reads a message body from a file, or from standard input if path is "-".
@@ -207,12 +207,12 @@ func (a *app) readBody(path string) ([]byte, error) {
 }
 
 func (a *app) delayedCancel() *cobra.Command {
-	return a.action("cancel TOPIC ID...", "Cancel delayed messages", func(ctx context.Context, s *connection, words []string) error {
-		ids := words[1:]
+	return a.apiCommand("cancel TOPIC ID...", "Cancel delayed messages", func(ctx context.Context, s *connection, args []string) error {
+		ids := args[1:]
 		var failed uint64
 		var first error
 		for _, id := range ids {
-			if err := a.done(s.client.CancelDelayed(ctx, words[0], id), "cancelled delayed message %s", id); err != nil {
+			if err := a.notifyOnSuccess(s.client.CancelDelayed(ctx, args[0], id), "cancelled delayed message %s", id); err != nil {
 				failed++
 				first = cmp.Or(first, err)
 			}

@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// TestPeekTakesPagesOneByOne verifies that --timeout applies to each page, and that a listing prints the messages it
+// TestListingTimeoutAppliesPerPage verifies that --timeout applies to each page, and that a listing prints the messages it
 // has received.
-func TestPeekTakesPagesOneByOne(t *testing.T) {
+func TestListingTimeoutAppliesPerPage(t *testing.T) {
 	const pages, each, timeout = 4, 400 * time.Millisecond, "1s"
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		n, _ := strconv.Atoi(r.URL.Query().Get("cursor"))
@@ -33,7 +33,7 @@ func TestPeekTakesPagesOneByOne(t *testing.T) {
 			Stdout: &out, Stderr: &errs, LookupEnv: func(string) (string, bool) { return "", false },
 		})
 		if code != 0 || strings.Count(out.String(), "\n") != pages {
-			t.Errorf("%s: exit code %d, %s%s", command, code, errs.String(), out.String())
+			t.Errorf("%s: got exit code %d, want 0 and %d lines: %s%s", command, code, pages, errs.String(), out.String())
 		}
 	}
 }

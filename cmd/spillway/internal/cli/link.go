@@ -17,16 +17,16 @@ func (a *app) linkCommand() *cobra.Command {
 }
 
 func (a *app) linkSet() *cobra.Command {
-	c := a.action("set LINK TOPIC", "Create a link, or point it to another topic", func(ctx context.Context, s *connection, words []string) error {
-		was, absent := s.client.GetLink(ctx, words[0])
-		l, err := s.client.SetLink(ctx, words[0], words[1])
+	c := a.apiCommand("set LINK TOPIC", "Create a link, or point it to another topic", func(ctx context.Context, s *connection, args []string) error {
+		previous, getErr := s.client.GetLink(ctx, args[0])
+		l, err := s.client.SetLink(ctx, args[0], args[1])
 		if err != nil {
 			return err
 		}
-		if absent == nil && !was.Dangling && was.TopicID != l.TopicID {
-			a.sayAll(s.leftBehind(ctx, was.Target, l.Target))
+		if getErr == nil && !previous.Dangling && previous.TopicID != l.TopicID {
+			a.notifyAll(s.leftBehind(ctx, previous.Target, l.Target))
 		}
-		return s.tell(l, "link %s leads to topic %s", l.Name, l.Target)
+		return s.printLine(l, "link %s leads to topic %s", l.Name, l.Target)
 	})
 	c.Example = "  spillway link set orders orders.green"
 	return c
@@ -34,7 +34,7 @@ func (a *app) linkSet() *cobra.Command {
 
 func (a *app) linkList() *cobra.Command {
 	var prefix string
-	c := a.action("list", "List links", func(ctx context.Context, s *connection, _ []string) error {
+	c := a.apiCommand("list", "List links", func(ctx context.Context, s *connection, _ []string) error {
 		return printAll(s, links(ctx, s.client, prefix), []string{"LINK", "TOPIC", "CREATED"}, func(l *client.Link) []any {
 			return []any{l.Name, targetText(l), l.CreatedAt}
 		})
@@ -73,8 +73,8 @@ func targetText(l *client.Link) string {
 }
 
 func (a *app) linkShow() *cobra.Command {
-	return a.action("show LINK", "Show which topic a link points to", func(ctx context.Context, s *connection, words []string) error {
-		l, err := s.client.GetLink(ctx, words[0])
+	return a.apiCommand("show LINK", "Show which topic a link points to", func(ctx context.Context, s *connection, args []string) error {
+		l, err := s.client.GetLink(ctx, args[0])
 		if err != nil {
 			return err
 		}
@@ -83,7 +83,7 @@ func (a *app) linkShow() *cobra.Command {
 }
 
 func (a *app) linkDelete() *cobra.Command {
-	return a.action("delete LINK", "Delete a link, but not its topic", func(ctx context.Context, s *connection, words []string) error {
-		return a.done(s.client.DeleteLink(ctx, words[0]), "deleted link %s", words[0])
+	return a.apiCommand("delete LINK", "Delete a link, but not its topic", func(ctx context.Context, s *connection, args []string) error {
+		return a.notifyOnSuccess(s.client.DeleteLink(ctx, args[0]), "deleted link %s", args[0])
 	})
 }

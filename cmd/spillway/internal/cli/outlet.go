@@ -20,17 +20,17 @@ func orReaderGone(err error) error {
 	return err
 }
 
-// outlet wraps standard output for commands that may acknowledge a message only after it was read. On a pipe it holds
+// stdoutWriter wraps standard output for commands that may acknowledge a message only after it was read. On a pipe it holds
 // back the last byte until the reader has consumed the rest. A reader that wants more then reads that byte, while one
 // that has enough, such as `head`, has exited by then.
-type outlet struct {
+type stdoutWriter struct {
 	w    io.Writer
 	pipe *os.File // nil if w is not a pipe
-	kept []byte
+	held []byte
 }
 
-func newOutlet(w io.Writer) *outlet {
-	o := &outlet{w: w}
+func newStdoutWriter(w io.Writer) *stdoutWriter {
+	o := &stdoutWriter{w: w}
 	if f, ok := w.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode()&os.ModeNamedPipe != 0 {
 			o.pipe = f
@@ -40,16 +40,16 @@ func newOutlet(w io.Writer) *outlet {
 }
 
 // Write implements io.Writer.
-func (o *outlet) Write(p []byte) (int, error) {
+func (o *stdoutWriter) Write(p []byte) (int, error) {
 	if o.pipe == nil || len(p) == 0 {
 		n, err := o.w.Write(p)
 		return n, orReaderGone(err)
 	}
-	if _, err := o.w.Write(o.kept); err != nil {
+	if _, err := o.w.Write(o.held); err != nil {
 		return 0, orReaderGone(err)
 	}
 	last := len(p) - 1
-	o.kept = append(o.kept[:0], p[last])
+	o.held = append(o.held[:0], p[last])
 	n, err := o.w.Write(p[:last])
 	if err != nil {
 		return n, orReaderGone(err)
@@ -58,28 +58,28 @@ func (o *outlet) Write(p []byte) (int, error) {
 }
 
 // flush writes the byte that was held back. It returns an error if the reader exited before reading everything.
-func (o *outlet) flush() error {
+func (o *stdoutWriter) flush() error {
 	if o.pipe == nil {
 		return readerGone(o.w)
 	}
 	if err := awaitReader(o.pipe); err != nil {
 		return err
 	}
-	if _, err := o.w.Write(o.kept); err != nil {
+	if _, err := o.w.Write(o.held); err != nil {
 		return orReaderGone(err)
 	}
-	o.kept = o.kept[:0]
+	o.held = o.held[:0]
 	return awaitReader(o.pipe)
 }
 
-// readerEvery is the polling interval of whileRead.
-const readerEvery = 500 * time.Millisecond
+// readerPollInterval is the polling interval of cancelOnReaderExit.
+const readerPollInterval = 500 * time.Millisecond
 
-// whileRead returns a context that is canceled with errReaderGone when the reader of standard output exits.
-func (a *app) whileRead(ctx context.Context) (context.Context, func()) {
+// cancelOnReaderExit returns a context that is canceled with errReaderGone when the reader of standard output exits.
+func (a *app) cancelOnReaderExit(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
-		ticker := time.NewTicker(readerEvery)
+		ticker := time.NewTicker(readerPollInterval)
 		defer ticker.Stop()
 		for {
 			select {

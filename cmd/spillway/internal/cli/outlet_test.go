@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestOutletWaitsForItsReader verifies that unread output is detected however late the reader exits, and that a reader
+// TestStdoutWriterDetectsUnreadOutput verifies that unread output is detected however late the reader exits, and that a reader
 // that continues gets every byte.
-func TestOutletWaitsForItsReader(t *testing.T) {
+func TestStdoutWriterDetectsUnreadOutput(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		// takes is the number of bytes that the reader reads, or 0 for all. think is how long it then waits before
@@ -27,13 +27,13 @@ func TestOutletWaitsForItsReader(t *testing.T) {
 		think time.Duration
 		want  error
 	}{
-		"reads on":           {0, 0, nil},
-		"reads on, slowly":   {0, 50 * time.Millisecond, nil},
-		"goes away":          {10, 0, errReaderGone},
-		"goes away, slowly":  {10, 100 * time.Millisecond, errReaderGone},
-		"goes away at once":  {-1, 0, errReaderGone},
-		"never looks at it":  {-1, 10 * time.Second, nil},
-		"wants the last one": {100, 0, nil},
+		"reads everything":          {0, 0, nil},
+		"reads everything slowly":   {0, 50 * time.Millisecond, nil},
+		"exits early":               {10, 0, errReaderGone},
+		"exits early after a pause": {10, 100 * time.Millisecond, errReaderGone},
+		"exits without reading":     {-1, 0, errReaderGone},
+		"stays without reading":     {-1, 10 * time.Second, nil},
+		"exits after the last byte": {100, 0, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -42,7 +42,7 @@ func TestOutletWaitsForItsReader(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer func() { _ = w.Close() }()
-			out := newOutlet(w)
+			out := newStdoutWriter(w)
 			buffered := bufio.NewWriterSize(out, 16)
 			read := make(chan string, 1)
 			go func() {
@@ -82,8 +82,8 @@ func TestOutletWaitsForItsReader(t *testing.T) {
 	}
 }
 
-// TestOutletElsewhere verifies that writes to a file or a buffer are not held back.
-func TestOutletElsewhere(t *testing.T) {
+// TestStdoutWriterDoesNotBufferFiles verifies that writes to a file or a buffer are not held back.
+func TestStdoutWriterDoesNotBufferFiles(t *testing.T) {
 	t.Parallel()
 	f, err := os.CreateTemp(t.TempDir(), "")
 	if err != nil {
@@ -92,18 +92,18 @@ func TestOutletElsewhere(t *testing.T) {
 	defer func() { _ = f.Close() }()
 	var buffer bytes.Buffer
 	for _, w := range []io.Writer{f, &buffer} {
-		out := newOutlet(w)
+		out := newStdoutWriter(w)
 		if _, err := io.WriteString(out, "text"); err != nil || out.flush() != nil {
-			t.Errorf("%v, %v", err, out.flush())
+			t.Errorf("got write error %v and flush error %v, want none", err, out.flush())
 		}
 	}
 	if text, err := os.ReadFile(f.Name()); err != nil || string(text) != "text" || buffer.String() != "text" {
-		t.Errorf("%q, %q, %v", text, buffer.String(), err)
+		t.Errorf("got %q in the file and %q in the buffer (error %v), want \"text\" in both", text, buffer.String(), err)
 	}
 }
 
-// TestClosedTerminal verifies that a closed terminal counts as a reader that has exited.
-func TestClosedTerminal(t *testing.T) {
+// TestClosedTerminalCountsAsReaderGone verifies that a closed terminal counts as a reader that has exited.
+func TestClosedTerminalCountsAsReaderGone(t *testing.T) {
 	t.Parallel()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {

@@ -33,8 +33,8 @@ func wantsJSON(args []string) bool {
 	return *output == outputJSON
 }
 
-// answer prints the result of a command: v as JSON, or the result of text.
-func (c *config) answer(w io.Writer, v any, text func() string) error {
+// printResult prints the result of a command: v as JSON, or the result of text.
+func (c *config) printResult(w io.Writer, v any, text func() string) error {
 	if !c.json {
 		_, err := io.WriteString(w, terminal.Text(text()))
 		return err

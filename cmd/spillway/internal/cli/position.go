@@ -13,9 +13,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// position parses a flag that takes earliest, latest or a time, and prints how it interpreted a time. A number can be a
+// parseTimePosition parses a flag that takes earliest, latest or a time, and prints how it interpreted a time. A number can be a
 // Unix time, a date or seconds ago, and a position that is off by years replays the whole topic.
-func (a *app) position(flag, text string) (client.Position, error) {
+func (a *app) parseTimePosition(flag, text string) (client.Position, error) {
 	if text == client.Earliest || text == client.Latest {
 		return client.Position{Word: text}, nil
 	}
@@ -28,21 +28,21 @@ func (a *app) position(flag, text string) (client.Position, error) {
 	if err != nil {
 		return client.Position{}, err
 	}
-	_, _ = fmt.Fprintf(a.Stderr, "spillway: %s %s is %s, %s\n", flag, shellQuote(text), t.Format(time.RFC3339), distance(now.Sub(t)))
+	_, _ = fmt.Fprintf(a.Stderr, "spillway: %s %s is %s, %s\n", flag, shellQuote(text), t.Format(time.RFC3339), relativeTime(now.Sub(t)))
 	return client.Position{Time: wire.Time(at)}, nil
 }
 
 const (
-	// places lists the forms that place accepts, for help texts and errors.
-	places = "earliest, latest, a time, how long ago, a message id, offset=N or SEGMENT=OFFSET,..."
+	// positionForms lists the forms that parsePosition accepts, for help texts and errors.
+	positionForms = "earliest, latest, a time, how long ago, a message id, offset=N or SEGMENT=OFFSET,..."
 	// offsetBits is the bit length of queue.MaxOffset.
 	offsetBits = 53
 	// maxShownCut limits the number of segments of a cut that a table shows.
 	maxShownCut = 8
 )
 
-// place is like position, but also accepts an offset, a cut or a message ID.
-func (a *app) place(flag, text string) (client.Position, error) {
+// parsePosition is like parseTimePosition, but also accepts an offset, a cut or a message ID.
+func (a *app) parsePosition(flag, text string) (client.Position, error) {
 	if number, ok := strings.CutPrefix(text, "offset="); ok {
 		n, err := strconv.ParseUint(number, 10, offsetBits)
 		if err != nil {
@@ -57,16 +57,16 @@ func (a *app) place(flag, text string) (client.Position, error) {
 	if id, err := queue.ParseMessageID(text); err == nil {
 		return client.Position{Message: id}, nil
 	}
-	return a.position(flag, text)
+	return a.parseTimePosition(flag, text)
 }
 
-// exactPlace is like place, but rejects bare numbers: an offset that is read as seconds ago would drop nearly
+// parseStrictPosition is like parsePosition, but rejects bare numbers: an offset that is read as seconds ago would drop nearly
 // everything.
-func (a *app) exactPlace(flag, text string) (client.Position, error) {
+func (a *app) parseStrictPosition(flag, text string) (client.Position, error) {
 	if _, err := strconv.ParseFloat(text, 64); err == nil {
 		return client.Position{}, exit.Usagef("%s: %s may be an offset or a time; write offset=%[2]s, %[2]ss for seconds ago, or a date as 2026-01-31", flag, text)
 	}
-	return a.place(flag, text)
+	return a.parsePosition(flag, text)
 }
 
 // parseCut parses SEGMENT=OFFSET,...
@@ -86,18 +86,18 @@ func parseCut(flag, text string) (client.Offsets, error) {
 	return cut, nil
 }
 
-// wholeCut formats a cut in the syntax of parseCut.
-func wholeCut(cut client.Offsets) string { return strings.ReplaceAll(cut.String(), "-", "=") }
+// formatCut formats a cut in the syntax of parseCut.
+func formatCut(cut client.Offsets) string { return strings.ReplaceAll(cut.String(), "-", "=") }
 
 func cutText(cut client.Offsets) string {
 	if len(cut) > maxShownCut {
 		return fmt.Sprintf("a cut of %d segments (see --output json)", len(cut))
 	}
-	return wholeCut(cut)
+	return formatCut(cut)
 }
 
-// distance formats a time relative to now, as in "3 days ago" or "in 5m0s".
-func distance(ago time.Duration) string {
+// relativeTime formats a time relative to now, as in "3 days ago" or "in 5m0s".
+func relativeTime(ago time.Duration) string {
 	const day = 24 * time.Hour
 	text := func(d time.Duration) string {
 		if d >= 2*day {

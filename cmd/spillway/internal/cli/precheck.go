@@ -15,13 +15,13 @@ import (
 // slowCheckBytes is the input size from which validation is slow enough to announce.
 const slowCheckBytes = 256 << 20
 
-// readingFlags are the input flags that produce and import share.
-type readingFlags struct {
+// inputFlags are the input flags that produce and import share.
+type inputFlags struct {
 	timezone                   string
 	noPrecheck, skipDuplicates bool
 }
 
-func (f *readingFlags) declareReading(fs *pflag.FlagSet) {
+func (f *inputFlags) registerInput(fs *pflag.FlagSet) {
 	fs.StringVar(&f.timezone, "timezone", "", "time `zone` for timestamps that have none, such as Europe/Berlin or Local (default UTC)")
 	fs.BoolVar(&f.noPrecheck, "no-precheck", false, "do not validate the file before sending; records that cannot be read are skipped")
 	fs.BoolVar(&f.skipDuplicates, "skip-duplicates", false, "exit with 0 even if the topic drops messages because of their dedup_id")
@@ -29,9 +29,9 @@ func (f *readingFlags) declareReading(fs *pflag.FlagSet) {
 
 // checkInput completes the input options. If the input can be read twice, it also looks for problems that affect the
 // whole input, before a topic is created or anything is sent.
-func (j *job) checkInput(ctx context.Context, f readingFlags) (err error) {
+func (j *produceJob) checkInput(ctx context.Context, f inputFlags) (err error) {
 	in := &j.load.Input
-	in.Name, in.Resumable = j.src.name, j.settings.journal != nil
+	in.Name, in.Resumable = j.src.name, j.produceSettings.journal != nil
 	if f.timezone != "" {
 		if in.Zone, err = time.LoadLocation(f.timezone); err != nil {
 			return exit.Usagef("--timezone: %q is not a zone such as Europe/Berlin, UTC or Local", f.timezone)
@@ -41,20 +41,20 @@ func (j *job) checkInput(ctx context.Context, f readingFlags) (err error) {
 	in.Notice = func(text string) {
 		if !said[text] {
 			said[text] = true
-			j.say("%s: %s", j.src.name, text)
+			j.notify("%s: %s", j.src.name, text)
 		}
 	}
 	if in.Format == input.Parquet && j.src.files == nil {
 		return exit.Usagef("%s: Parquet needs random access and cannot be read from a stream: specify a file", in.Name)
 	}
 	if len(j.folder) > 1 {
-		j.say("%s: reading %d files in the order of their names", j.src.name, len(j.folder))
+		j.notify("%s: reading %d files in the order of their names", j.src.name, len(j.folder))
 	}
 	if f.noPrecheck || j.src.files == nil || in.Format == input.Raw {
 		return nil
 	}
 	if j.src.size >= slowCheckBytes {
-		j.say("checking %s before sending; --no-precheck skips that", j.src.name)
+		j.notify("checking %s before sending; --no-precheck skips that", j.src.name)
 	}
 	*in, err = input.Check(ctx, j.src.files, *in)
 	switch {

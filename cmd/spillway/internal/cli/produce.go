@@ -30,8 +30,8 @@ import (
 const (
 	maxLanes           = 64
 	maxDeliveryTimeout = 10 * time.Minute
-	// largestRecord is the upper limit of --max-record.
-	largestRecord = 1 << 30
+	// maxRecordBytes is the upper limit of --max-record.
+	maxRecordBytes = 1 << 30
 )
 
 // maxIDs limits the number of message IDs in the JSON summary.
@@ -48,7 +48,7 @@ type produceFlags struct {
 	byReference                      bool
 	checksum, failFast, create       bool
 	progressFlags
-	readingFlags
+	inputFlags
 	// verb describes the command in its summary: "produced" or "imported".
 	verb string
 	// ids is the maximum number of message IDs in the summary.
@@ -90,19 +90,19 @@ is 6. It is also 6 if the topic drops messages as duplicates of a dedup_id in th
   spillway produce orders orders.jsonl --key '$.customer'
   apt-cache dumpavail | spillway produce debian --format deb822 --key 'Source|Package' --checksum
   spillway consume orders copy --create --output json | spillway produce orders2 --create --format messages`,
-		RunE: func(c *cobra.Command, words []string) error {
-			set, err := f.settings(c.Flags(), variable(a.LookupEnv, command.EnvHops))
-			if err := cmp.Or(err, f.literals(c.Flags(), words, &set)); err != nil {
+		RunE: func(c *cobra.Command, args []string) error {
+			set, err := f.settings(c.Flags(), getenv(a.LookupEnv, command.EnvHops))
+			if err := cmp.Or(err, f.applyLiterals(c.Flags(), args, &set)); err != nil {
 				return err
 			}
-			return a.produce(c.Context(), words, f, set)
+			return a.produce(c.Context(), args, f, set)
 		},
 	}
-	f.declare(c)
+	f.registerFlags(c)
 	return c
 }
 
-func (f *produceFlags) declare(c *cobra.Command) {
+func (f *produceFlags) registerFlags(c *cobra.Command) {
 	fs := c.Flags()
 	fs.StringVar(&f.format, "format", "", "`format` of the input: lines, jsonl, json, csv, deb822, raw, messages or auto (default lines)")
 	fs.StringVar(&f.key, "key", "", "source of the message key: a $.path, column or field, depending on the format")
@@ -125,30 +125,30 @@ func (f *produceFlags) declare(c *cobra.Command) {
 	fs.StringVar(&f.expected, "expected-offset", "",
 		"store the whole input atomically, and only if these are the next `offsets`: SEGMENT=OFFSET,... or a number if the topic has only ever had one segment")
 	notWith(c, "expected-offset", "batch", "lanes", "by-reference", "dedup-id")
-	f.declareReading(fs)
+	f.registerInput(fs)
 	f.register(c)
 }
 
-// settings are the validated flags of produce or import.
-type settings struct {
+// produceSettings are the validated flags of produce or import.
+type produceSettings struct {
 	load   load.Options
 	sender client.ProducerOptions
 	// expected is nil unless the input is sent as one conditional request.
 	expected client.Offsets
 	// journal, if not nil, opens the state file that lets a later run resume this one.
-	journal func(*source, *client.Topic, beginningFunc) (_ *transfer.Journal, doubt bool, _ error)
+	journal func(*source, *client.Topic, fingerprintFunc) (_ *transfer.Journal, mayDuplicate bool, _ error)
 	// folder lists the input files if the input is a folder.
 	folder []input.File
-	// copies is set for import: the input may be an export, and every message in it must be stored.
-	copies bool
+	// isImport is set for import: the input may be an export, and every message in it must be stored.
+	isImport bool
 	// framed is set if even an input without messages has some bytes, so that an empty file is a failed copy.
 	framed bool
 	// body, if not nil, is the value of --body, which replaces the input.
 	body *string
 }
 
-func (f *produceFlags) settings(fs *pflag.FlagSet, hops string) (settings, error) {
-	var s settings
+func (f *produceFlags) settings(fs *pflag.FlagSet, hops string) (produceSettings, error) {
+	var s produceSettings
 	in := input.Options{Encoding: f.encoding, Key: f.key, MaxRecordBytes: int(f.maxRecord.Bytes)}
 	var err error
 	switch {
@@ -175,8 +175,8 @@ func (f *produceFlags) settings(fs *pflag.FlagSet, hops string) (settings, error
 	if in.Format == input.Raw && f.key+f.encoding != "" {
 		return s, exit.Usagef("--key and --encoding cannot be used with --format raw, which sends the body unchanged")
 	}
-	if err := cmp.Or(within("--max-record", f.maxRecord.Bytes, 1, largestRecord), within("--batch", cmp.Or(f.batch, 1), 1, queue.MaxBatchRecords),
-		within("--lanes", cmp.Or(f.lanes, 1), 1, maxLanes)); err != nil {
+	if err := cmp.Or(checkRange("--max-record", f.maxRecord.Bytes, 1, maxRecordBytes), checkRange("--batch", cmp.Or(f.batch, 1), 1, queue.MaxBatchRecords),
+		checkRange("--lanes", cmp.Or(f.lanes, 1), 1, maxLanes)); err != nil {
 		return s, err
 	}
 	s.sender = client.ProducerOptions{MaxBatchMessages: f.batch, Lanes: f.lanes, Ordered: f.lanes <= 1, ByReference: f.byReference, Fence: f.fence}
@@ -197,9 +197,9 @@ func (f *produceFlags) settings(fs *pflag.FlagSet, hops string) (settings, error
 	return s, queue.ValidateHeaders("--header", s.load.Headers)
 }
 
-// literals applies --key-value, --body and --dedup-id to s.
-func (f *produceFlags) literals(fs *pflag.FlagSet, words []string, s *settings) error {
-	s.body, s.load.Key = given(fs, "body", &f.body), []byte(f.keyValue)
+// applyLiterals applies --key-value, --body and --dedup-id to s.
+func (f *produceFlags) applyLiterals(fs *pflag.FlagSet, args []string, s *produceSettings) error {
+	s.body, s.load.Key = ifSet(fs, "body", &f.body), []byte(f.keyValue)
 	if s.load.DedupID = f.dedupID; fs.Changed("dedup-id") {
 		if err := queue.ValidateToken("--dedup-id", f.dedupID, queue.MaxDedupIDBytes); err != nil {
 			return err
@@ -214,7 +214,7 @@ func (f *produceFlags) literals(fs *pflag.FlagSet, words []string, s *settings) 
 		return exit.Usagef("--key names the field of the input that holds the key; to set the key itself, use only --key-value")
 	case s.body == nil:
 		return nil
-	case len(words) > 1 || f.format+f.encoding != "" || fs.Changed("delimiter"):
+	case len(args) > 1 || f.format+f.encoding != "" || fs.Changed("delimiter"):
 		return exit.Usagef("--body is sent unchanged, and cannot be used with FILE, --format, --encoding or --delimiter")
 	}
 	s.load.Input.Format = input.Raw
@@ -232,13 +232,13 @@ func parseDelimiter(s string) (rune, error) {
 	return r, nil
 }
 
-func (a *app) produce(ctx context.Context, words []string, f produceFlags, set settings) error {
+func (a *app) produce(ctx context.Context, args []string, f produceFlags, set produceSettings) error {
 	s, err := a.connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer s.client.Close()
-	src, err := a.openInput(ctx, s, words, &set)
+	src, err := a.openInput(ctx, s, args, &set)
 	if err != nil {
 		return err
 	}
@@ -246,13 +246,13 @@ func (a *app) produce(ctx context.Context, words []string, f produceFlags, set s
 	if set.framed && src.size == 0 {
 		return exit.Usagef("%s is empty: was it copied completely?", src.name)
 	}
-	j := &job{app: a, s: s, topic: words[0], src: src, settings: set}
+	j := &produceJob{app: a, s: s, topic: args[0], src: src, produceSettings: set}
 	if !f.create && src.size >= slowCheckBytes { // report a misspelled topic before the slow validation
 		if _, err := j.findTopic(ctx, &f); err != nil {
 			return err
 		}
 	}
-	if err := j.checkInput(ctx, f.readingFlags); err != nil {
+	if err := j.checkInput(ctx, f.inputFlags); err != nil {
 		return err
 	}
 	if err := j.openTopic(ctx, &f); err != nil {
@@ -291,18 +291,18 @@ func (a *app) produce(ctx context.Context, words []string, f produceFlags, set s
 	return j.outcome(&f)
 }
 
-// job sends one input to a topic.
-type job struct {
+// produceJob sends one input to a topic.
+type produceJob struct {
 	*app
-	settings
+	produceSettings
 	s      *connection
 	topic  string
 	src    *source
 	counts load.Counts
 	report *reporter // reports failed lines; nil if the input is uploaded as one object
 
-	journal   *transfer.Journal // nil if the run cannot be resumed
-	beginning beginningFunc
+	journal     *transfer.Journal // nil if the run cannot be resumed
+	fingerprint fingerprintFunc
 	// before is the progress of earlier runs.
 	before load.Progress
 	// emptyRows counts the CSV rows without any value. firstEmptyRow is the location of the first.
@@ -311,8 +311,8 @@ type job struct {
 }
 
 // findTopic calls topicFor, and retries while the server is unavailable.
-func (j *job) findTopic(ctx context.Context, f *produceFlags) (t *client.Topic, err error) {
-	err = j.outlast(ctx, j.s, false, func() (err error) {
+func (j *produceJob) findTopic(ctx context.Context, f *produceFlags) (t *client.Topic, err error) {
+	err = j.retryUnavailable(ctx, j.s, false, func() (err error) {
 		t, err = f.topicFor(ctx, j.app, j.s, j.topic)
 		return err
 	})
@@ -320,7 +320,7 @@ func (j *job) findTopic(ctx context.Context, f *produceFlags) (t *client.Topic, 
 }
 
 // openTopic adapts the job to its topic, and opens the journal.
-func (j *job) openTopic(ctx context.Context, f *produceFlags) error {
+func (j *produceJob) openTopic(ctx context.Context, f *produceFlags) error {
 	t, err := j.findTopic(ctx, f)
 	if err != nil {
 		return err
@@ -329,20 +329,20 @@ func (j *job) openTopic(ctx context.Context, f *produceFlags) error {
 	if f.dedupID != "" && !deduplicates {
 		return exit.Usagef("--dedup-id requires a deduplication window; set one with: spillway topic update %s --dedup-window 5m", j.topic)
 	}
-	j.load.NoDelays, j.load.Copy = !t.Config.DelaysCount(), j.copies && deduplicates
-	if j.settings.journal == nil {
+	j.load.NoDelays, j.load.Copy = !t.Config.DelaysCount(), j.isImport && deduplicates
+	if j.produceSettings.journal == nil {
 		return nil
 	}
-	j.beginning = j.settings.beginning(ctx, j.src, t.ID)
-	var doubt bool
-	if j.journal, doubt, err = j.settings.journal(j.src, t, j.beginning); err != nil || j.journal == nil {
+	j.fingerprint = j.produceSettings.fingerprinter(ctx, j.src, t.ID)
+	var mayDuplicate bool
+	if j.journal, mayDuplicate, err = j.produceSettings.journal(j.src, t, j.fingerprint); err != nil || j.journal == nil {
 		return err
 	}
-	return j.resume(ctx, t, doubt)
+	return j.resume(ctx, t, mayDuplicate)
 }
 
 // prepare returns the function that sends the input, and how many bytes it will read.
-func (j *job) prepare() (total int64, send func(context.Context) (digest.Sum, error), err error) {
+func (j *produceJob) prepare() (total int64, send func(context.Context) (digest.Sum, error), err error) {
 	in := &j.load.Input
 	if in.Format == input.Raw && j.sender.ByReference && j.src.size >= 0 {
 		total = 2 * j.src.size // the SDK reads the file twice: for its checksum, and to upload it
@@ -358,7 +358,7 @@ func (j *job) prepare() (total int64, send func(context.Context) (digest.Sum, er
 	j.report = j.reporter("line", j.s.endpoint)
 	j.load.Report = func(line int, err error) { j.report.failed(strconv.Itoa(line), err) }
 	if in.Format == input.Parquet {
-		j.report.what = "row"
+		j.report.noun = "row"
 	}
 	if in.Format == input.Parquet || j.folder != nil {
 		j.load.Open = func(ctx context.Context) (input.Reader, error) {
@@ -366,7 +366,7 @@ func (j *job) prepare() (total int64, send func(context.Context) (digest.Sum, er
 		}
 	}
 	if j.expected != nil {
-		return j.src.size, j.sendIf, nil
+		return j.src.size, j.sendConditional, nil
 	}
 	j.sender.DeliveryTimeout = min(j.s.timeout, maxDeliveryTimeout)
 	if j.journal != nil {
@@ -380,7 +380,7 @@ func (j *job) prepare() (total int64, send func(context.Context) (digest.Sum, er
 	}
 	sender.OnRetry(func(err error) {
 		j.counts.Resent.Store(true)
-		j.report.away(err)
+		j.report.unavailable(err)
 	})
 	return j.src.size, func(ctx context.Context) (digest.Sum, error) {
 		if j.journal == nil {
@@ -389,14 +389,14 @@ func (j *job) prepare() (total int64, send func(context.Context) (digest.Sum, er
 		steps := load.NewSteps(sender, &j.counts, j.before, j.journal.Save)
 		sum, err := load.Run(ctx, j.src, steps, j.load, &j.counts)
 		if err = cmp.Or(err, steps.Err()); err == nil && j.counts.EndsInRecord.Load() && j.journal.Read > 0 {
-			j.say("%s ends in the middle of a record and may be truncated", j.src.name)
-			return sum, j.stopped(j.before, true)
+			j.notify("%s ends in the middle of a record and may be truncated", j.src.name)
+			return sum, j.explainResume(j.before, true)
 		}
 		if err == nil {
 			return sum, j.journal.Remove()
 		}
 		if cutOff := errors.Is(err, load.ErrCutOff); cutOff || errors.Is(err, load.ErrFailFast) {
-			return sum, cmp.Or(j.stopped(j.before, cutOff), err)
+			return sum, cmp.Or(j.explainResume(j.before, cutOff), err)
 		}
 		if j.counts.Sent.Load() > 0 {
 			_, _ = fmt.Fprintln(j.Stderr, "spillway: the same command continues the import")
@@ -407,7 +407,7 @@ func (j *job) prepare() (total int64, send func(context.Context) (digest.Sum, er
 
 // sendObject uploads the file unchanged as the body of one message. The file is streamed, so it can be as large as an
 // object.
-func (j *job) sendObject(ctx context.Context) (sum digest.Sum, err error) {
+func (j *produceJob) sendObject(ctx context.Context) (sum digest.Sum, err error) {
 	if j.load.Checksum {
 		body := digest.NewBody()
 		if _, err := io.Copy(body, j.src); err != nil {
@@ -419,7 +419,7 @@ func (j *job) sendObject(ctx context.Context) (sum digest.Sum, err error) {
 		sum = body.Sum()
 	}
 	ref := client.Reference{Message: client.Message{Key: j.load.Key, Headers: j.load.Headers, Delay: j.load.Delay, TTL: j.load.TTL, DedupID: j.load.DedupID}}
-	err = j.outlast(ctx, j.s, false, func() (err error) {
+	err = j.retryUnavailable(ctx, j.s, false, func() (err error) {
 		ref.Object, err = j.s.client.Upload(ctx, j.topic, j.src, j.src.size)
 		return err
 	})
@@ -428,10 +428,10 @@ func (j *job) sendObject(ctx context.Context) (sum digest.Sum, err error) {
 	}
 	var result client.Result
 	guard := client.Guard{IdempotencyKey: "cli-" + queue.NewIDs(nil).ID(), Fence: j.sender.Fence}
-	err = j.outlast(ctx, j.s, false, func() error {
-		answer, err := j.s.client.Reference(ctx, j.topic, []client.Reference{ref}, guard)
+	err = j.retryUnavailable(ctx, j.s, false, func() error {
+		resp, err := j.s.client.Reference(ctx, j.topic, []client.Reference{ref}, guard)
 		if err == nil {
-			result = answer[0].Results[0]
+			result = resp[0].Results[0]
 			err = result.Err
 		}
 		return err
@@ -476,7 +476,7 @@ func (f *produceFlags) topicFor(ctx context.Context, a *app, s *connection, topi
 			config.Delays, config.MaxDelay = client.Of(client.DelaysAllowed), client.Of(queue.MaxMaxDelay.Seconds())
 		}
 		t, err = s.client.CreateTopic(ctx, topic, config)
-		err = a.done(err, "created topic %s", topic)
+		err = a.notifyOnSuccess(err, "created topic %s", topic)
 	}
 	switch {
 	case err != nil || f.delay.D == 0:

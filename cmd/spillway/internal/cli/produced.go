@@ -10,8 +10,8 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 )
 
-// produced is the JSON summary of produce and import.
-type produced struct {
+// produceSummary is the JSON summary of produce and import.
+type produceSummary struct {
 	Messages      uint64  `json:"messages"`
 	Bytes         uint64  `json:"bytes"`
 	Failed        uint64  `json:"failed"`
@@ -27,11 +27,11 @@ type produced struct {
 	MoreIDs bool      `json:"ids_more,omitempty"`
 }
 
-func (a *app) printProduced(s *connection, c *load.Counts, sum digest.Sum, took time.Duration, f produceFlags) error {
+func (a *app) printProduced(s *connection, c *load.Counts, sum digest.Sum, elapsed time.Duration, f produceFlags) error {
 	sent := c.Sent.Load()
-	out := produced{
+	out := produceSummary{
 		Messages: sent, Bytes: c.Bytes.Load(), Failed: c.Failed.Load(), WithoutKey: c.Keyless.Load(), Duplicates: c.Duplicates.Load(),
-		DelayIgnored: c.Ignored.Load(), Seconds: took.Seconds(), PerSecond: float64(sent) / max(took.Seconds(), 1e-9),
+		DelayIgnored: c.Ignored.Load(), Seconds: elapsed.Seconds(), PerSecond: float64(sent) / max(elapsed.Seconds(), 1e-9),
 	}
 	if read := c.Read.Load(); f.ids > 0 {
 		out.IDs, out.MoreIDs = c.IDs.First(min(read, f.ids)), read > f.ids
@@ -43,45 +43,45 @@ func (a *app) printProduced(s *connection, c *load.Counts, sum digest.Sum, took 
 		_, _ = fmt.Fprintf(a.Stderr, "spillway: %s of %s messages have no %s\n", units.Group(out.WithoutKey), units.Group(c.Read.Load()), f.key)
 	}
 	if out.DelayIgnored > 0 && !s.json {
-		_, _ = fmt.Fprintf(a.Stderr, "spillway: the delay of %s was ignored: the topic does not allow delays\n", countOf(out.DelayIgnored))
+		_, _ = fmt.Fprintf(a.Stderr, "spillway: the delay of %s was ignored: the topic does not allow delays\n", messageCount(out.DelayIgnored))
 	}
-	return s.answer(a.Stdout, out, func() string {
-		text := fmt.Sprintf("%s %s, %s in %s\n", f.verb, messagesText(sent, out.Failed, took),
-			units.FormatBytes(float64(out.Bytes)), took.Round(time.Millisecond))
+	return s.printResult(a.Stdout, out, func() string {
+		text := fmt.Sprintf("%s %s, %s in %s\n", f.verb, messagesText(sent, out.Failed, elapsed),
+			units.FormatBytes(float64(out.Bytes)), elapsed.Round(time.Millisecond))
 		if out.Duplicates > 0 {
 			text += fmt.Sprintf("duplicates, not stored again: %s\n", units.Group(out.Duplicates))
 		}
 		if f.checksum {
-			text += fmt.Sprintf("checksum %s of %s\n", out.Checksum, countOf(sum.Count))
+			text += fmt.Sprintf("checksum %s of %s\n", out.Checksum, messageCount(sum.Count))
 		}
 		return text
 	})
 }
 
-func (j *job) countEmptyRow(file string, line int) {
+func (j *produceJob) countEmptyRow(file string, line int) {
 	if j.emptyRows++; j.emptyRows == 1 {
 		j.firstEmptyRow = fmt.Sprintf("line %d of %s", line, file)
 	}
 }
 
 // outcome returns the result of a run that reached the end of its input. It also counts what earlier runs skipped.
-func (j *job) outcome(f *produceFlags) error {
+func (j *produceJob) outcome(f *produceFlags) error {
 	if n := j.counts.Renamed.Load(); n > 0 {
-		j.say("%s had the dedup_id of an earlier message of the export; to keep both, the later one has DEDUP_ID@MESSAGE_ID", countOf(n))
+		j.notify("%s had the dedup_id of an earlier message of the export; to keep both, the later one has DEDUP_ID@MESSAGE_ID", messageCount(n))
 	}
 	if j.before.Failed > 0 {
-		j.say("earlier runs of this import have skipped %s", countOf(j.before.Failed))
+		j.notify("earlier runs of this import have skipped %s", messageCount(j.before.Failed))
 	}
 	missing := j.before.Failed + j.counts.Failed.Load()
 	// With --dedup-id a duplicate is expected: the caller wants a command that is safe to repeat.
 	if n := j.before.Duplicates + j.counts.Duplicates.Load(); n > 0 && f.dedupID == "" && !f.skipDuplicates {
-		j.say("the topic dropped %s whose dedup_id it has seen within its window; --skip-duplicates accepts that", countOf(n))
+		j.notify("the topic dropped %s whose dedup_id it has seen within its window; --skip-duplicates accepts that", messageCount(n))
 		missing += n
 	}
 	total := j.counts.Read.Load()
 	if j.emptyRows > 0 {
-		j.say("rows that were skipped because all their values are empty: %s; the first is %s", units.Group(j.emptyRows), j.firstEmptyRow)
-		if j.copies { // in an import, such a row may be a message with an empty body
+		j.notify("rows that were skipped because all their values are empty: %s; the first is %s", units.Group(j.emptyRows), j.firstEmptyRow)
+		if j.isImport { // in an import, such a row may be a message with an empty body
 			missing, total = missing+j.emptyRows, total+j.emptyRows
 		}
 	}

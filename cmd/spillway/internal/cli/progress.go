@@ -14,8 +14,8 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 )
 
-// progressEvery is the redraw interval of a progress bar.
-const progressEvery = 150 * time.Millisecond
+// progressInterval is the redraw interval of a progress bar.
+const progressInterval = 150 * time.Millisecond
 
 // isTerminal reports whether v is a terminal.
 func isTerminal(v any) bool {
@@ -58,7 +58,7 @@ func startProgress(w io.Writer, total int64, bytes bool, state func() (read int6
 		progressbar.OptionSetPredictTime(true),
 		progressbar.OptionSetElapsedTime(true),
 		progressbar.OptionShowDescriptionAtLineEnd(),
-		progressbar.OptionThrottle(progressEvery/2),
+		progressbar.OptionThrottle(progressInterval/2),
 		progressbar.OptionClearOnFinish(),
 		progressbar.OptionSpinnerType(14),
 		progressbar.OptionSetSpinnerChangeInterval(0),
@@ -75,7 +75,7 @@ func startProgress(w io.Writer, total int64, bytes bool, state func() (read int6
 	}
 	go func() {
 		defer close(p.done)
-		ticker := time.NewTicker(progressEvery)
+		ticker := time.NewTicker(progressInterval)
 		defer ticker.Stop()
 		draw()
 		for {
@@ -107,15 +107,15 @@ func rate(n uint64, d time.Duration) string {
 }
 
 func messagesText(sent, failed uint64, d time.Duration) string {
-	s := fmt.Sprintf("%s, %s/s", countOf(sent), rate(sent, d))
+	s := fmt.Sprintf("%s, %s/s", messageCount(sent), rate(sent, d))
 	if failed > 0 {
 		s += fmt.Sprintf(", %s failed", units.Group(failed))
 	}
 	return s
 }
 
-// countOf formats a number of messages, as in "1,200 messages".
-func countOf(n uint64) string { return plural(n, "message") }
+// messageCount formats a number of messages, as in "1,200 messages".
+func messageCount(n uint64) string { return plural(n, "message") }
 
 func plural(n uint64, what string) string {
 	if n != 1 {

@@ -15,24 +15,24 @@ import (
 
 // queueCommands returns pause, resume and purge. They act on a topic with one argument, and on a subscription with two.
 func (a *app) queueCommands(arguments, what string) []*cobra.Command {
-	purge := a.action("purge "+arguments, "Drop all messages of "+what, a.purge)
+	purge := a.apiCommand("purge "+arguments, "Drop all messages of "+what, a.purge)
 	purge.Long = purge.Short + `.
 
 Purging a topic permanently removes its stored and delayed messages, for all subscriptions. Purging a subscription
 only skips its unfinished messages: the topic keeps them, and delayed messages still arrive when they are due.`
 	return []*cobra.Command{
-		a.action("pause "+arguments, "Pause the deliveries of "+what+"; producers are not affected", a.pause("paused", (*client.Client).PauseTopic, (*client.Client).PauseSubscription)),
-		a.action("resume "+arguments, "Resume the deliveries of "+what, a.pause("resumed", (*client.Client).ResumeTopic, (*client.Client).ResumeSubscription)),
+		a.apiCommand("pause "+arguments, "Pause the deliveries of "+what+"; producers are not affected", a.pause("paused", (*client.Client).PauseTopic, (*client.Client).PauseSubscription)),
+		a.apiCommand("resume "+arguments, "Resume the deliveries of "+what, a.pause("resumed", (*client.Client).ResumeTopic, (*client.Client).ResumeSubscription)),
 		purge,
 	}
 }
 
 // subject describes the topic or subscription that the arguments TOPIC [SUBSCRIPTION] name.
-func subject(words ...string) string {
-	if len(words) == 1 {
-		return "topic " + words[0]
+func subject(args ...string) string {
+	if len(args) == 1 {
+		return "topic " + args[0]
 	}
-	return "subscription " + words[1] + " of topic " + words[0]
+	return "subscription " + args[1] + " of topic " + args[0]
 }
 
 func (a *app) pause(
@@ -40,32 +40,32 @@ func (a *app) pause(
 	topic func(*client.Client, context.Context, string) (*client.Topic, error),
 	subscription func(*client.Client, context.Context, string, string) (*client.Subscription, error),
 ) func(context.Context, *connection, []string) error {
-	return func(ctx context.Context, s *connection, words []string) error {
-		if len(words) == 1 {
-			t, err := topic(s.client, ctx, words[0])
+	return func(ctx context.Context, s *connection, args []string) error {
+		if len(args) == 1 {
+			t, err := topic(s.client, ctx, args[0])
 			if err != nil {
 				return err
 			}
-			for sub, err := range s.client.ListSubscriptions(ctx, words[0]) {
+			for sub, err := range s.client.ListSubscriptions(ctx, args[0]) {
 				if err == nil && sub.Paused && !t.Paused {
-					a.stillPaused(words[0], sub.Name)
+					a.stillPaused(args[0], sub.Name)
 				}
 			}
-			return s.tell(t, "%s %s", verb, subject(t.Name))
+			return s.printLine(t, "%s %s", verb, subject(t.Name))
 		}
-		sub, err := subscription(s.client, ctx, words[0], words[1])
+		sub, err := subscription(s.client, ctx, args[0], args[1])
 		if err != nil {
 			return err
 		}
 		if topicPaused(sub) && !sub.Paused {
-			a.stillPaused(words[0])
+			a.stillPaused(args[0])
 		}
-		return s.tell(sub, "%s %s", verb, subject(words...))
+		return s.printLine(sub, "%s %s", verb, subject(args...))
 	}
 }
 
-func (a *app) stillPaused(words ...string) {
-	a.say("%s is still paused; to resume it: spillway resume %s", subject(words...), strings.Join(words, " "))
+func (a *app) stillPaused(args ...string) {
+	a.notify("%s is still paused; to resume it: spillway resume %s", subject(args...), strings.Join(args, " "))
 }
 
 func topicPaused(sub *client.Subscription) bool { return sub.Status != nil && sub.Status.TopicPaused }
@@ -86,47 +86,47 @@ func pausedText(sub *client.Subscription) string {
 func (a *app) onPause(topic, subscription string) func(bool) {
 	return func(paused bool) {
 		if paused {
-			a.say("%s is paused; see: spillway status %s %s", subject(topic, subscription), topic, subscription)
+			a.notify("%s is paused; see: spillway status %s %s", subject(topic, subscription), topic, subscription)
 		} else {
-			a.say("%s was resumed", subject(topic, subscription))
+			a.notify("%s was resumed", subject(topic, subscription))
 		}
 	}
 }
 
-func (a *app) purge(ctx context.Context, s *connection, words []string) (err error) {
+func (a *app) purge(ctx context.Context, s *connection, args []string) (err error) {
 	var out client.Purge
-	if len(words) == 1 {
-		out, err = s.client.PurgeTopic(ctx, words[0])
+	if len(args) == 1 {
+		out, err = s.client.PurgeTopic(ctx, args[0])
 	} else {
-		out, err = s.client.PurgeSubscription(ctx, words[0], words[1])
+		out, err = s.client.PurgeSubscription(ctx, args[0], args[1])
 	}
 	if errors.Is(err, client.ErrOutcomeUnknown) || errors.Is(err, context.DeadlineExceeded) {
-		a.say("%s may have been purged; check before you retry: spillway status %s", subject(words...), strings.Join(words, " "))
+		a.notify("%s may have been purged; check before you retry: spillway status %s", subject(args...), strings.Join(args, " "))
 	}
 	if err != nil {
 		return err
 	}
-	count := countOf(out.Purged)
+	count := messageCount(out.Purged)
 	if out.More {
 		count = "at least " + count
 	}
-	return s.tell(out, "purged %s from %s", count, subject(words...))
+	return s.printLine(out, "purged %s from %s", count, subject(args...))
 }
 
 func (a *app) topicDelete() *cobra.Command {
 	var ifEmpty bool
-	c := a.action("delete TOPIC", "Delete a topic with its messages and subscriptions", func(ctx context.Context, s *connection, words []string) error {
-		remove, had := s.client.DeleteTopic, s.contents(ctx, words[0])
+	c := a.apiCommand("delete TOPIC", "Delete a topic with its messages and subscriptions", func(ctx context.Context, s *connection, args []string) error {
+		remove, had := s.client.DeleteTopic, s.contents(ctx, args[0])
 		if ifEmpty {
 			remove = s.client.DeleteTopicIfEmpty
 		}
-		dependents := s.dependents(ctx, words[0])
-		if err := remove(ctx, words[0]); err != nil {
+		dependents := s.dependents(ctx, args[0])
+		if err := remove(ctx, args[0]); err != nil {
 			return err
 		}
-		defer a.sayAll(dependents.afterDelete())
+		defer a.notifyAll(dependents.afterDelete())
 		if !s.json {
-			return a.done(nil, "deleted topic %s", had.text())
+			return a.notifyOnSuccess(nil, "deleted topic %s", had.text())
 		}
 		return s.print(had, nil)
 	})
@@ -149,7 +149,7 @@ func (s *connection) contents(ctx context.Context, topic string) deletedTopic {
 	if err != nil {
 		return deletedTopic{Name: topic}
 	}
-	return deletedTopic{topic, &t.Messages, each(s.client.ListSubscriptions(ctx, topic), func(sub *client.Subscription) string { return sub.Name })}
+	return deletedTopic{topic, &t.Messages, entryNames(s.client.ListSubscriptions(ctx, topic), func(sub *client.Subscription) string { return sub.Name })}
 }
 
 func (t deletedTopic) text() string {
@@ -157,7 +157,7 @@ func (t deletedTopic) text() string {
 	if m == nil {
 		return t.Name
 	}
-	text := fmt.Sprintf("%s with %s (%s)", t.Name, countOf(m.Ready), units.FormatBytes(float64(m.Bytes)))
+	text := fmt.Sprintf("%s with %s (%s)", t.Name, messageCount(m.Ready), units.FormatBytes(float64(m.Bytes)))
 	if m.DelayedMore {
 		text += " and at least " + units.Group(m.Delayed) + " delayed"
 	} else if m.Delayed > 0 {

@@ -31,7 +31,7 @@ type readFlags struct {
 
 func (a *app) readCommand() *cobra.Command {
 	f := &readFlags{start: client.Earliest, lease: units.NewDuration(queue.DefaultReaderLease)}
-	c := a.reads(f, &cobra.Command{
+	c := a.withReadFlags(f, &cobra.Command{
 		Use:   "read TOPIC",
 		Short: "Read a topic as a log, alone or as a member of a reader group",
 		Long: `Read a topic as a log, alone or as a member of a reader group.
@@ -60,7 +60,7 @@ with the first remaining message, and exits with 6.`,
 }
 
 func (a *app) tailCommand() *cobra.Command {
-	return a.reads(&readFlags{start: client.Latest, follow: true}, &cobra.Command{
+	return a.withReadFlags(&readFlags{start: client.Latest, follow: true}, &cobra.Command{
 		Use:   "tail TOPIC",
 		Short: "Print new messages as they arrive, without consuming them",
 		Long: `Print new messages as they arrive. Nothing is claimed, and no position is stored.
@@ -71,10 +71,10 @@ The command stops when it is interrupted, after exactly --max messages, or at th
 	})
 }
 
-// reads adds the flags and the run function that read and tail share.
-func (a *app) reads(f *readFlags, c *cobra.Command) *cobra.Command {
+// withReadFlags adds the flags and the run function that read and tail share.
+func (a *app) withReadFlags(f *readFlags, c *cobra.Command) *cobra.Command {
 	fs := c.Flags()
-	c.RunE = func(c *cobra.Command, words []string) error {
+	c.RunE = func(c *cobra.Command, args []string) error {
 		switch {
 		case f.output != outputRaw && f.output != outputJSON && f.output != outputTable:
 			return exit.Usagef("--output: %q is not one of raw, json, table", f.output)
@@ -83,10 +83,10 @@ func (a *app) reads(f *readFlags, c *cobra.Command) *cobra.Command {
 		case f.group != "" && (f.lease.D < queue.MinReaderLease || f.lease.D > queue.MaxReaderLease):
 			return exit.Usagef("--lease: must be %v to %v", queue.MinReaderLease, queue.MaxReaderLease)
 		}
-		if err := within("--workers", f.workers, 1, 1000); err != nil {
+		if err := checkRange("--workers", f.workers, 1, 1000); err != nil {
 			return err
 		}
-		return a.read(c.Context(), words[0], f)
+		return a.read(c.Context(), args[0], f)
 	}
 	fs.StringVarP(&f.output, "output", "o", outputRaw, "`format` of messages: raw, json or table")
 	fs.StringVar(&f.start, "start", f.start, "where to start: earliest, latest, a time or how long ago")
@@ -97,7 +97,7 @@ func (a *app) reads(f *readFlags, c *cobra.Command) *cobra.Command {
 }
 
 func (a *app) read(ctx context.Context, topic string, f *readFlags) error {
-	start, err := a.place("--start", f.start)
+	start, err := a.parsePosition("--start", f.start)
 	if err != nil {
 		return err
 	}
@@ -107,20 +107,20 @@ func (a *app) read(ctx context.Context, topic string, f *readFlags) error {
 	}
 	defer s.client.Close()
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // see consume
-	ctx, end := a.whileRead(ctx)
+	ctx, end := a.cancelOnReaderExit(ctx)
 	defer end()
-	running, enough := context.WithCancel(ctx)
-	defer enough()
-	out := newOutlet(a.Stdout)
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	out := newStdoutWriter(a.Stdout)
 	p := &logPrinter{
 		printer: &printer{out: out, w: bufio.NewWriterSize(out, 64<<10), format: f.output},
-		report:  a.reporter("message", s.endpoint), flags: f, enough: enough,
+		report:  a.reporter("message", s.endpoint), flags: f, stop: stop,
 	}
 	defer p.report.end()
 	o := client.ReaderOptions{
 		Group: f.group, Start: start, Member: cmp.Or(f.member, memberName()), Lease: f.lease.D, Parallelism: f.workers,
 		MaxMessages: int(min(f.max, queue.MaxPageSize)),
-		SkipDamaged: f.skipDamaged, Flush: p.flush, OnError: p.trouble,
+		SkipDamaged: f.skipDamaged, Flush: p.flush, OnError: p.onError,
 	}
 	if !f.follow {
 		o.StopAtEnd, o.OutageTimeout = true, s.timeout
@@ -156,17 +156,17 @@ func memberName() string {
 	return host + "-" + strconv.Itoa(os.Getpid())
 }
 
-// logPrinter prints the messages of a client.Reader, and calls enough after --max messages.
+// logPrinter prints the messages of a client.Reader, and calls stop after --max messages.
 type logPrinter struct {
 	*printer
 	report *reporter
 	flags  *readFlags
-	enough func()
+	stop   func()
 
 	counting sync.Mutex // guards printed
 	printed  uint64
 
-	// Only trouble writes these fields, and it is never called concurrently.
+	// Only onError writes these fields, and it is never called concurrently.
 	dropped        uint64
 	segmentRemoved bool
 }
@@ -188,14 +188,14 @@ func (p *logPrinter) message(ctx context.Context, m *client.Received) error {
 	if err != nil {
 		return fmt.Errorf("message %s: %w", m.ID, err)
 	}
-	p.report.back()
+	p.report.recovered()
 	if p.printed++; p.printed == p.flags.max {
-		p.enough()
+		p.stop()
 	}
 	return nil
 }
 
-func (p *logPrinter) trouble(err error) {
+func (p *logPrinter) onError(err error) {
 	switch dropped, isDropped := errors.AsType[*client.DroppedError](err); {
 	case isDropped:
 		p.dropped, p.segmentRemoved = p.dropped+dropped.Count, p.segmentRemoved || dropped.Count == 0
@@ -207,6 +207,6 @@ func (p *logPrinter) trouble(err error) {
 	case queue.Is(err, queue.KindCorrupt):
 		p.report.failed("skipped", err)
 	default:
-		p.report.away(err)
+		p.report.unavailable(err)
 	}
 }

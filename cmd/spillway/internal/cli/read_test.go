@@ -14,7 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
-func TestReadersSayThatTheTopicIsSealed(t *testing.T) {
+func TestReadersReportSealedTopic(t *testing.T) {
 	sys := system.New(system.Deps{
 		Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
 	})
@@ -28,7 +28,7 @@ func TestReadersSayThatTheTopicIsSealed(t *testing.T) {
 			Stdin: strings.NewReader("last\n"), Stdout: &out, Stderr: &errs, LookupEnv: func(string) (string, bool) { return "", false },
 		})
 		if got := out.String() + errs.String(); code != 0 || !strings.Contains(got, want) {
-			t.Fatalf("%s: exit code %d, %s", command, code, got)
+			t.Fatalf("%s: got exit code %d and %q, want 0 and %q", command, code, got, want)
 		}
 	}
 	run("topic create orders", "")

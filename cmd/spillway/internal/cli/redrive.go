@@ -25,7 +25,7 @@ type redriveFlags struct {
 
 func (a *app) redriveCommand() *cobra.Command {
 	var f redriveFlags
-	c := a.takes(&cobra.Command{
+	c := a.withArgs(&cobra.Command{
 		Use: "redrive TOPIC", Short: "Send dead letters back to the subscriptions they failed in",
 		Long: `Send each message of a dead-letter topic back to the subscription it failed in. Other subscriptions do not
 receive it again.
@@ -33,13 +33,13 @@ receive it again.
 The server does the work, and this command waits for it. If the command is interrupted, the redrive continues.`,
 		Example: `  spillway redrive shop.failed
   spillway redrive shop.failed --from 2h --filter kind=refund --rate 50`,
-		RunE: func(c *cobra.Command, words []string) error {
+		RunE: func(c *cobra.Command, args []string) error {
 			for _, name := range []string{"to", "reason", "key", "from", "until"} { // an unset shell variable must not widen the selection
 				if flag := c.Flags().Lookup(name); flag.Changed && flag.Value.String() == "" {
 					return exit.Usagef("--%s is empty", name)
 				}
 			}
-			return a.redrive(c.Context(), words[0], &f)
+			return a.redrive(c.Context(), args[0], &f)
 		},
 	})
 	flags := c.Flags()
@@ -54,9 +54,9 @@ The server does the work, and this command waits for it. If the command is inter
 	flags.BoolVar(&f.noWait, "no-wait", false, "return as soon as the redrive has started")
 	f.register(c)
 	c.AddCommand(
-		a.action("list TOPIC", "List the redrives of a topic, newest first", listRedrives),
-		a.action("show TOPIC ID", "Show the progress of a redrive", onRedrive((*client.Client).GetRedrive)),
-		a.action("cancel TOPIC ID", "Cancel a redrive; messages that were already moved are not moved back", onRedrive((*client.Client).CancelRedrive)),
+		a.apiCommand("list TOPIC", "List the redrives of a topic, newest first", listRedrives),
+		a.apiCommand("show TOPIC ID", "Show the progress of a redrive", onRedrive((*client.Client).GetRedrive)),
+		a.apiCommand("cancel TOPIC ID", "Cancel a redrive; messages that were already moved are not moved back", onRedrive((*client.Client).CancelRedrive)),
 	)
 	return c
 }
@@ -67,7 +67,7 @@ func (a *app) redrive(ctx context.Context, topic string, f *redriveFlags) error 
 		return exit.Usagef("--filter: %w", err)
 	}
 	f.req.Filter.Headers = filter.Headers
-	if err := cmp.Or(a.moment("--from", f.from, &f.req.Filter.From), a.moment("--until", f.until, &f.req.Filter.Until)); err != nil {
+	if err := cmp.Or(a.parseTimeBound("--from", f.from, &f.req.Filter.From), a.parseTimeBound("--until", f.until, &f.req.Filter.Until)); err != nil {
 		return err
 	}
 	s, err := a.connect(ctx)
@@ -76,7 +76,7 @@ func (a *app) redrive(ctx context.Context, topic string, f *redriveFlags) error 
 	}
 	defer s.client.Close()
 	var r *client.Redrive
-	err = s.timed(ctx, func(ctx context.Context) (err error) {
+	err = s.withTimeout(ctx, func(ctx context.Context) (err error) {
 		r, err = s.client.StartRedrive(ctx, topic, f.req)
 		return err
 	})
@@ -101,44 +101,44 @@ func (a *app) warnWithoutSubscriptions(ctx context.Context, s *connection, topic
 	defer cancel()
 	// The redrive is running, so a listing that fails must not fail the command.
 	if found, err := collect(s.client.ListSubscriptions(ctx, topic), 1); err == nil && len(found) == 0 {
-		a.say("topic %s has no subscription: the messages are stored there, but no consumer gets them until you create one that starts at earliest", topic)
+		a.notify("topic %s has no subscription: the messages are stored there, but no consumer gets them until you create one that starts at earliest", topic)
 	}
 }
 
-// moment parses --from or --until. "--from earliest" and "--until latest" leave the range open.
-func (a *app) moment(flag, text string, into *wire.Time) error {
+// parseTimeBound parses --from or --until. "--from earliest" and "--until latest" leave the range open.
+func (a *app) parseTimeBound(flag, text string, into *wire.Time) error {
 	if text == "" {
 		return nil
 	}
-	at, err := a.position(flag, text)
+	at, err := a.parseTimePosition(flag, text)
 	if *into = at.Time; at.Word != "" && (at.Word == client.Earliest) != (flag == "--from") {
 		return exit.Usagef("%s %s selects nothing", flag, text)
 	}
 	return err
 }
 
-func (a *app) awaitRedrive(ctx context.Context, s *connection, topic string, begun *client.Redrive, shown bool) (r *client.Redrive, err error) {
+func (a *app) awaitRedrive(ctx context.Context, s *connection, topic string, started *client.Redrive, shown bool) (r *client.Redrive, err error) {
 	var last atomic.Pointer[client.Redrive]
 	var bar *progress
-	if last.Store(begun); shown && begun.Left > 0 {
-		bar = startProgress(a.Stderr, int64(begun.Left), false, func() (int64, string) {
+	if last.Store(started); shown && started.Left > 0 {
+		bar = startProgress(a.Stderr, int64(started.Left), false, func() (int64, string) {
 			now := last.Load()
-			return int64(begun.Left - now.Left), countOf(now.Moved) + " moved"
+			return int64(started.Left - now.Left), messageCount(now.Moved) + " moved"
 		})
 	}
-	err = a.outlast(ctx, s, true, func() (err error) {
-		r, err = s.client.WaitForRedrive(ctx, topic, begun.ID, last.Store)
+	err = a.retryUnavailable(ctx, s, true, func() (err error) {
+		r, err = s.client.WaitForRedrive(ctx, topic, started.ID, last.Store)
 		return err
 	})
 	if bar.end(); err != nil {
-		a.say("the redrive continues; to stop it: spillway redrive cancel %s %s", topic, begun.ID)
+		a.notify("the redrive continues; to stop it: spillway redrive cancel %s %s", topic, started.ID)
 	}
 	return r, err
 }
 
 func onRedrive(do func(*client.Client, context.Context, string, string) (*client.Redrive, error)) func(context.Context, *connection, []string) error {
-	return func(ctx context.Context, s *connection, words []string) error {
-		r, err := do(s.client, ctx, words[0], words[1])
+	return func(ctx context.Context, s *connection, args []string) error {
+		r, err := do(s.client, ctx, args[0], args[1])
 		if err != nil {
 			return err
 		}
@@ -163,8 +163,8 @@ func (s *connection) printRedrive(r *client.Redrive) error {
 	return s.print(r, rows)
 }
 
-func listRedrives(ctx context.Context, s *connection, words []string) error {
-	return printAll(s, s.client.ListRedrives(ctx, words[0]), []string{"ID", "STATE", "MOVED", "LEFT", "SKIPPED", "STARTED"}, func(r *client.Redrive) []any {
+func listRedrives(ctx context.Context, s *connection, args []string) error {
+	return printAll(s, s.client.ListRedrives(ctx, args[0]), []string{"ID", "STATE", "MOVED", "LEFT", "SKIPPED", "STARTED"}, func(r *client.Redrive) []any {
 		return []any{r.ID, r.State, r.Moved, r.Left, r.Skipped, r.CreatedAt}
 	})
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestReporterNamesAndCounts verifies that the first ten failures and each new reason are printed, and the rest
+// TestReporterPrintsFirstFailuresAndCountsRest verifies that the first ten failures and each new reason are printed, and the rest
 // counted.
-func TestReporterNamesAndCounts(t *testing.T) {
+func TestReporterPrintsFirstFailuresAndCountsRest(t *testing.T) {
 	var out bytes.Buffer
 	r := (&app{Program: Program{Stderr: &out}}).reporter("message", "")
 	for i := range 30 {
@@ -37,12 +37,12 @@ func TestReporterNamesAndCounts(t *testing.T) {
 	}
 	want.WriteString("spillway: 20 more failed: no luck\nspillway: 11 more failed: other reasons\n")
 	if out.String() != want.String() {
-		t.Errorf("%s\nwant\n%s", &out, &want)
+		t.Errorf("got\n%s\nwant\n%s", &out, &want)
 	}
 }
 
-// TestReporterJoinsCalls verifies that the same error response to different requests counts as one reason.
-func TestReporterJoinsCalls(t *testing.T) {
+// TestReporterIgnoresRequestIDs verifies that the same error response to different requests counts as one reason.
+func TestReporterIgnoresRequestIDs(t *testing.T) {
 	var out bytes.Buffer
 	r := (&app{Program: Program{Stderr: &out}}).reporter("message", "")
 	for i := range 1000 {
@@ -54,9 +54,9 @@ func TestReporterJoinsCalls(t *testing.T) {
 	}
 }
 
-// TestReporterTellsOutagesOnce verifies that an outage is reported once, however many requests fail during it or
+// TestReporterReportsEachOutageOnce verifies that an outage is reported once, however many requests fail during it or
 // shortly after.
-func TestReporterTellsOutagesOnce(t *testing.T) {
+func TestReporterReportsEachOutageOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		r := (&app{Program: Program{Stderr: &out}}).reporter("message", "")
@@ -65,7 +65,7 @@ func TestReporterTellsOutagesOnce(t *testing.T) {
 			func() {},
 			func() {
 				for range 5 {
-					r.back()
+					r.recovered()
 					time.Sleep(time.Second)
 				}
 			},
@@ -73,56 +73,56 @@ func TestReporterTellsOutagesOnce(t *testing.T) {
 		} {
 			between()
 			for range 20 {
-				r.away(gone)
-				time.Sleep(maxPause)
+				r.unavailable(gone)
+				time.Sleep(maxBackoff)
 			}
 			if n := strings.Count(out.String(), "waiting: gone"); n != outage+1 {
 				t.Errorf("got %d reported outages, want %d", n, outage+1)
 			}
-			r.back()
-			r.away(gone) // a request that was sent during the outage
+			r.recovered()
+			r.unavailable(gone) // a request that was sent during the outage
 		}
 	})
 }
 
-// TestConsumedTellsBrokenPipes verifies that a broken pipe on standard output ends the command normally, while one on
+// TestConsumeDistinguishesBrokenPipes verifies that a broken pipe on standard output ends the command normally, while one on
 // the server connection is a failure.
-func TestConsumedTellsBrokenPipes(t *testing.T) {
+func TestConsumeDistinguishesBrokenPipes(t *testing.T) {
 	a := &app{Program: Program{Stderr: new(bytes.Buffer)}}
 	for err, want := range map[error]exit.Code{
 		errReaderGone: exit.OK,
 		&queue.Error{Op: "claim", Kind: queue.KindOutcomeUnknown, Err: syscall.EPIPE}: exit.Unavailable,
 	} {
-		got := a.consumed(t.Context(), &tally{report: a.reporter("message", "")}, err, consumeFlags{})
+		got := a.finishConsume(t.Context(), &consumeStats{report: a.reporter("message", "")}, err, consumeFlags{})
 		if code := exit.CodeOf(got); !errors.Is(got, errReaderGone) && code != want || errors.Is(got, errReaderGone) != (want == exit.OK) {
-			t.Errorf("%v ends with %v, code %d, want %d", err, got, code, want)
+			t.Errorf("%v: got %v with exit code %d, want %d", err, got, code, want)
 		}
 	}
 }
 
-// TestTallyCountsMessages verifies that a message that succeeds on a retry does not count as failed, and that repeated
+// TestConsumeStatsCountEachMessageOnce verifies that a message that succeeds on a retry does not count as failed, and that repeated
 // failures of a message count once.
-func TestTallyCountsMessages(t *testing.T) {
+func TestConsumeStatsCountEachMessageOnce(t *testing.T) {
 	var out bytes.Buffer
-	tally := &tally{report: (&app{Program: Program{Stderr: &out}}).reporter("message", "")}
+	stats := &consumeStats{report: (&app{Program: Program{Stderr: &out}}).reporter("message", "")}
 	message := func(offset int) *client.Received {
 		return &client.Received{ID: client.MessageID{Segment: "s", Offset: queue.Offset(offset)}}
 	}
 	for i := range 10 {
 		for range i {
-			tally.result(message(i), errors.New("no luck"))
+			stats.onResult(message(i), errors.New("no luck"))
 		}
 		if i%2 == 0 {
-			tally.result(message(i), nil)
+			stats.onResult(message(i), nil)
 		}
 	}
-	if done, failed := tally.done.Load(), tally.failed(); done != 5 || failed != 5 {
+	if done, failed := stats.done.Load(), stats.failed(); done != 5 || failed != 5 {
 		t.Errorf("got %d done and %d failed, want 5 and 5", done, failed)
 	}
-	for i := range 2*maxOpen + 5 {
-		tally.fail(message(1000 + i).ID)
+	for i := range 2*maxFailing + 5 {
+		stats.fail(message(1000 + i).ID)
 	}
-	if failed := tally.failed(); failed != 2*maxOpen+10 || len(tally.open) > maxOpen {
-		t.Errorf("%d failed, %d remembered", failed, len(tally.open))
+	if failed := stats.failed(); failed != 2*maxFailing+10 || len(stats.failing) > maxFailing {
+		t.Errorf("got %d failed and %d remembered, want %d and at most %d", failed, len(stats.failing), 2*maxFailing+10, maxFailing)
 	}
 }

@@ -56,8 +56,8 @@ type app struct {
 	version    string
 	// reloads is set once serve handles SIGHUP itself, as a request to reload.
 	reloads atomic.Bool
-	// leaving, if set, is called before a second signal ends the process.
-	leaving atomic.Pointer[func()]
+	// beforeExit, if set, is called before a second signal ends the process.
+	beforeExit atomic.Pointer[func()]
 }
 
 // Main runs the program and returns its exit code.
@@ -93,14 +93,14 @@ func Main(p Program) int {
 		if wantsJSON(p.Args) {
 			_ = writeLine(p.Stderr, exit.JSON(err, endpoint))
 		} else {
-			a.say("%s", exit.Line(err, endpoint))
+			a.notify("%s", exit.Line(err, endpoint))
 		}
 	}
 	return int(code)
 }
 
-// sameSignal is the interval within which signals count as one. timeout(1) signals both the process and its group.
-const sameSignal = 100 * time.Millisecond
+// duplicateSignalWindow is the interval within which signals count as one. timeout(1) signals both the process and its group.
+const duplicateSignalWindow = 100 * time.Millisecond
 
 // signals returns a context that the first SIGINT, SIGTERM or SIGHUP cancels. A second signal exits the process, unless
 // it is SIGHUP, which a closing terminal sends several times.
@@ -121,11 +121,11 @@ func (a *app) signals() (context.Context, func()) {
 				first = time.Now()
 				cancel(exit.ErrInterrupted)
 			}
-			if s == syscall.SIGHUP || time.Since(first) < sameSignal {
+			if s == syscall.SIGHUP || time.Since(first) < duplicateSignalWindow {
 				continue
 			}
 			_, _ = fmt.Fprintln(a.Stderr, "spillway: second signal received, exiting immediately")
-			if leave := a.leaving.Load(); leave != nil {
+			if leave := a.beforeExit.Load(); leave != nil {
 				(*leave)()
 			}
 			os.Exit(int(exit.Interrupted))
@@ -179,16 +179,18 @@ Values:
 	add := func(group string, commands ...*cobra.Command) {
 		for _, c := range commands {
 			if c.Args == nil {
-				a.takes(c)
+				a.withArgs(c)
 			}
 			c.GroupID = group
 			root.AddCommand(c)
 		}
 	}
-	add("run", a.serveCommand(), a.backupCommand(), a.restoreCommand(), a.deployCommand(), a.undeployCommand(), a.demoCommand(), a.benchCommand(), a.costCommand())
-	add("messages", a.produceCommand(), a.consumeCommand(), a.readCommand(), a.tailCommand(), a.peekCommand(), a.delayedCommand(), a.exportCommand(), a.importCommand())
-	add("manage", a.topicCommand(), a.linkCommand(), a.subscriptionCommand(), a.triggerCommand(), a.groupCommand(), a.scheduleCommand(), a.segmentsCommand(), a.eventsCommand(), a.doctorCommand(), a.fsckCommand())
-	add("manage", a.redriveCommand())
+	add("run", a.serveCommand(), a.backupCommand(), a.restoreCommand(), a.deployCommand(), a.undeployCommand(),
+		a.demoCommand(), a.benchCommand(), a.costCommand())
+	add("messages", a.produceCommand(), a.consumeCommand(), a.readCommand(), a.tailCommand(),
+		a.peekCommand(), a.delayedCommand(), a.exportCommand(), a.importCommand())
+	add("manage", a.topicCommand(), a.linkCommand(), a.subscriptionCommand(), a.triggerCommand(), a.groupCommand(),
+		a.scheduleCommand(), a.segmentsCommand(), a.eventsCommand(), a.doctorCommand(), a.fsckCommand(), a.redriveCommand())
 	add("manage", a.shortcuts()...)
 	root.AddCommand(a.versionCommand(), &cobra.Command{
 		Use: "exit-codes", Short: "The exit codes and what they mean", Long: exit.Help,
@@ -203,11 +205,11 @@ Values:
 // versionFlag adds --version as an alias of the version command.
 func (a *app) versionFlag(root *cobra.Command) {
 	wanted, run := root.Flags().Bool("version", false, "show the version of this program"), root.RunE
-	root.RunE = func(c *cobra.Command, words []string) error {
+	root.RunE = func(c *cobra.Command, args []string) error {
 		if *wanted {
-			return a.versionCommand().RunE(c, words)
+			return a.versionCommand().RunE(c, args)
 		}
-		return run(c, words)
+		return run(c, args)
 	}
 }
 
@@ -230,8 +232,8 @@ func asGroup(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-// within returns a usage error if got is outside lo..hi.
-func within[N int | int64](flag string, got, lo, hi N) error {
+// checkRange returns a usage error if got is outside lo..hi.
+func checkRange[N int | int64](flag string, got, lo, hi N) error {
 	if got >= lo && got <= hi {
 		return nil
 	}
@@ -245,15 +247,15 @@ type connection struct {
 	out    io.Writer // standard output
 }
 
-// timed runs call with --timeout as its deadline.
-func (s *connection) timed(ctx context.Context, call func(context.Context) error) error {
+// withTimeout runs call with --timeout as its deadline.
+func (s *connection) withTimeout(ctx context.Context, call func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	return call(ctx)
 }
 
 // warn prints a warning that the server has sent with a successful response.
-func (a *app) warn(text string) { a.say("warning: %s", printable(text)) }
+func (a *app) warn(text string) { a.notify("warning: %s", printable(text)) }
 
 func (a *app) connect(ctx context.Context) (*connection, error) {
 	c, err := configure(a.globals, a.LookupEnv)

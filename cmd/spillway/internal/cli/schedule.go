@@ -19,16 +19,16 @@ import (
 
 func (a *app) scheduleCommand() *cobra.Command {
 	c := asGroup(&cobra.Command{Use: "schedule", Short: "Manage schedules, which produce a message at recurring times"})
-	list := a.action("list TOPIC", "List the schedules of a topic", func(ctx context.Context, s *connection, words []string) error {
-		return printAll(s, s.client.ListSchedules(ctx, words[0]), []string{"SCHEDULE", "WHEN", "NEXT", "LAST", "ERROR"}, func(one *client.Schedule) []any {
-			return []any{one.Name, timingText(one), one.NextAt, one.LastAt, one.LastError}
+	list := a.apiCommand("list TOPIC", "List the schedules of a topic", func(ctx context.Context, s *connection, args []string) error {
+		return printAll(s, s.client.ListSchedules(ctx, args[0]), []string{"SCHEDULE", "WHEN", "NEXT", "LAST", "ERROR"}, func(item *client.Schedule) []any {
+			return []any{item.Name, timingText(item), item.NextAt, item.LastAt, item.LastError}
 		})
 	})
-	show := a.action("show TOPIC SCHEDULE", "Show a schedule with its message", func(ctx context.Context, s *connection, words []string) error {
-		return s.printSchedule(s.client.GetSchedule(ctx, words[0], words[1]))
+	show := a.apiCommand("show TOPIC SCHEDULE", "Show a schedule with its message", func(ctx context.Context, s *connection, args []string) error {
+		return s.printSchedule(s.client.GetSchedule(ctx, args[0], args[1]))
 	})
-	remove := a.action("remove TOPIC SCHEDULE", "Remove a schedule, but not the messages it produced", func(ctx context.Context, s *connection, words []string) error {
-		return a.done(s.client.DeleteSchedule(ctx, words[0], words[1]), "removed schedule %s of topic %s", words[1], words[0])
+	remove := a.apiCommand("remove TOPIC SCHEDULE", "Remove a schedule, but not the messages it produced", func(ctx context.Context, s *connection, args []string) error {
+		return a.notifyOnSuccess(s.client.DeleteSchedule(ctx, args[0], args[1]), "removed schedule %s of topic %s", args[1], args[0])
 	})
 	remove.Aliases = []string{"delete"}
 	c.AddCommand(a.addScheduleCommand(), list, show, remove)
@@ -69,10 +69,10 @@ func (f *scheduleFlags) config(cron *string) (c client.ScheduleConfig, err error
 func (a *app) addScheduleCommand() *cobra.Command {
 	var f scheduleFlags
 	var name string
-	c := a.action("add TOPIC [CRON]", "Add a schedule, or replace the one with the same --name", func(ctx context.Context, s *connection, words []string) error {
+	c := a.apiCommand("add TOPIC [CRON]", "Add a schedule, or replace the one with the same --name", func(ctx context.Context, s *connection, args []string) error {
 		var cron *string
-		if len(words) == 2 {
-			cron = &words[1]
+		if len(args) == 2 {
+			cron = &args[1]
 		}
 		config, err := f.config(cron)
 		if err != nil {
@@ -80,19 +80,19 @@ func (a *app) addScheduleCommand() *cobra.Command {
 		}
 		// The default name is a hash of the arguments, so that repeating the command does not add a second schedule.
 		sum := sha256.Sum256(fmt.Appendf(nil, "%q %d %d %q", []string{config.Cron, f.zone, f.key, f.body}, f.interval.D, f.ttl.D, config.Message.Headers))
-		return s.printSchedule(s.client.SetSchedule(ctx, words[0], cmp.Or(name, fmt.Sprintf("schedule-%x", sum[:6])), config))
+		return s.printSchedule(s.client.SetSchedule(ctx, args[0], cmp.Or(name, fmt.Sprintf("schedule-%x", sum[:6])), config))
 	})
 	c.Example = `  spillway schedule add orders '0 9 * * MON-FRI' --zone Europe/Berlin --body report
   spillway schedule add orders --interval 15m --name heartbeat`
 	counted := c.Args
-	c.Args = func(c *cobra.Command, words []string) error {
+	c.Args = func(c *cobra.Command, args []string) error {
 		switch {
-		case len(words) > 2:
-			return exit.Usagef("unexpected argument %q: put the cron expression in quotes", words[2])
-		case len(words) > 0 && c.Flags().Changed("interval") == (len(words) == 2):
+		case len(args) > 2:
+			return exit.Usagef("unexpected argument %q: put the cron expression in quotes", args[2])
+		case len(args) > 0 && c.Flags().Changed("interval") == (len(args) == 2):
 			return exit.Usagef("specify either a cron expression or --interval")
 		}
-		return counted(c, words)
+		return counted(c, args)
 	}
 	fs := c.Flags()
 	fs.StringVar(&name, "name", "", "`name` of the schedule (default: derived from the other arguments)")
@@ -107,14 +107,14 @@ func timingText(s *client.Schedule) string {
 	return s.Cron + " (" + s.Zone + ")"
 }
 
-func (s *connection) printSchedule(one *client.Schedule, err error) error {
+func (s *connection) printSchedule(item *client.Schedule, err error) error {
 	if err != nil {
 		return err
 	}
-	m := &one.Message
-	rows := [][2]any{{"schedule", one.Name}, {"topic", one.Topic}, {"when", timingText(one)}, {"next", one.NextAt}, {"last", one.LastAt}}
+	m := &item.Message
+	rows := [][2]any{{"schedule", item.Name}, {"topic", item.Topic}, {"when", timingText(item)}, {"next", item.NextAt}, {"last", item.LastAt}}
 	for _, row := range [][2]string{
-		{"last error", one.LastError}, {"key", m.Key}, {"key in base 64", m.KeyBase64}, {"body", string(m.Body)}, {"body in base 64", string(m.BodyBase64)},
+		{"last error", item.LastError}, {"key", m.Key}, {"key in base 64", m.KeyBase64}, {"body", string(m.Body)}, {"body in base 64", string(m.BodyBase64)},
 	} {
 		if row[1] != "" {
 			rows = append(rows, [2]any{row[0], strconv.Quote(row[1])})
@@ -126,5 +126,5 @@ func (s *connection) printSchedule(one *client.Schedule, err error) error {
 	if m.TTL != nil {
 		rows = append(rows, [2]any{"ttl", seconds(m.TTL)})
 	}
-	return s.print(one, rows)
+	return s.print(item, rows)
 }

@@ -26,11 +26,11 @@ type segmentsFlags struct {
 
 func (a *app) segmentsCommand() *cobra.Command {
 	var f segmentsFlags
-	c := a.action("segments TOPIC", "Show, draw, split and merge the segments of a topic", func(ctx context.Context, s *connection, words []string) error {
+	c := a.apiCommand("segments TOPIC", "Show, draw, split and merge the segments of a topic", func(ctx context.Context, s *connection, args []string) error {
 		if err := f.check(a); err != nil {
 			return err
 		}
-		return a.showSegments(ctx, s, words[0], f)
+		return a.showSegments(ctx, s, args[0], f)
 	})
 	c.Long = `Show the segments of a topic: the range of the 65,536 key slots that each one owns, its load, and its
 predecessors. --out also draws them as a chart, with time from left to right, slots from bottom to top, and
@@ -59,7 +59,7 @@ func (f *segmentsFlags) check(a *app) error {
 	if f.out == "" {
 		return exit.Usagef("--since needs --out: it sets the start of the chart")
 	}
-	p, err := a.position("--since", f.since)
+	p, err := a.parseTimePosition("--since", f.since)
 	if err != nil {
 		return err
 	}
@@ -109,11 +109,11 @@ func (a *app) showSegments(ctx context.Context, s *connection, topic string, f s
 }
 
 func joinIDs(ids []queue.SegmentID) string {
-	words := make([]string, len(ids))
+	args := make([]string, len(ids))
 	for i, id := range ids {
-		words[i] = string(id)
+		args[i] = string(id)
 	}
-	return strings.Join(words, ",")
+	return strings.Join(args, ",")
 }
 
 // draw writes a chart of a topic's segments to --out.
@@ -150,7 +150,7 @@ func (a *app) segmentsSplit() *cobra.Command {
 	var o client.SplitOptions
 	var at []uint
 	var c *cobra.Command
-	c = a.action("split TOPIC SEGMENT", "Split an open segment (into two by default)", func(ctx context.Context, s *connection, words []string) error {
+	c = a.apiCommand("split TOPIC SEGMENT", "Split an open segment (into two by default)", func(ctx context.Context, s *connection, args []string) error {
 		into := c.Flags().Changed("into")
 		switch {
 		case into && (o.Into < 2 || o.Into > queue.MaxSplit):
@@ -164,7 +164,7 @@ func (a *app) segmentsSplit() *cobra.Command {
 			}
 			o.At = append(o.At, queue.Slot(slot))
 		}
-		return s.printChange(s.client.Split(ctx, words[0], queue.SegmentID(words[1]), o))
+		return s.printChange(s.client.Split(ctx, args[0], queue.SegmentID(args[1]), o))
 	})
 	c.Example = `  spillway segments split orders 0123456789abcdef --into 4
   spillway segments split orders 0123456789abcdef --at 20000 --at 40000 --dry-run`
@@ -177,12 +177,12 @@ func (a *app) segmentsSplit() *cobra.Command {
 
 func (a *app) segmentsMerge() *cobra.Command {
 	var o client.MergeOptions
-	c := a.action("merge TOPIC SEGMENT SEGMENT...", "Merge adjacent open segments into one", func(ctx context.Context, s *connection, words []string) error {
+	c := a.apiCommand("merge TOPIC SEGMENT SEGMENT...", "Merge adjacent open segments into one", func(ctx context.Context, s *connection, args []string) error {
 		var ids []queue.SegmentID
-		for _, word := range words[1:] {
+		for _, word := range args[1:] {
 			ids = append(ids, queue.SegmentID(word))
 		}
-		return s.printChange(s.client.Merge(ctx, words[0], ids, o))
+		return s.printChange(s.client.Merge(ctx, args[0], ids, o))
 	})
 	c.Example = "  spillway segments merge orders 0123456789abcdef fedcba9876543210 --dry-run"
 	c.Flags().BoolVar(&o.DryRun, "dry-run", false, "only print what would change")

@@ -142,13 +142,13 @@ func (a *app) serveCommand() *cobra.Command {
 			}
 			cfg.warnOfOverride(cfg.options.Logger)
 			if cfg.flags.check {
-				return cfg.sources.Blame(a.checkServer(c.Context(), cfg))
+				return cfg.sources.Locate(a.checkServer(c.Context(), cfg))
 			}
-			return cfg.sources.Blame(a.serve(c.Context(), cfg, reloads))
+			return cfg.sources.Locate(a.serve(c.Context(), cfg, reloads))
 		},
 	}
 	a.serveFlags.register(c.Flags())
-	notTaken(c, "endpoint", "--listen sets the server's address")
+	ignoresFlag(c, "endpoint", "--listen sets the server's address")
 	return c
 }
 
@@ -176,8 +176,8 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.logLevel, "log-level", "info", "minimum log `level`: debug, info, warn or error")
 }
 
-// gather sets the flags that are not on the command line from the environment, and then from the configuration file.
-func (a *app) gather(c *cobra.Command, f *serveFlags, sources setting.Sources) error {
+// loadSettings sets the flags that are not on the command line from the environment, and then from the configuration file.
+func (a *app) loadSettings(c *cobra.Command, f *serveFlags, sources setting.Sources) error {
 	fs := pflag.NewFlagSet(serveName, pflag.ContinueOnError)
 	c.LocalFlags().VisitAll(func(flag *pflag.Flag) {
 		if flag.Name != "help" && flag.Name != "config" && flag.Name != "check" {
@@ -189,9 +189,9 @@ func (a *app) gather(c *cobra.Command, f *serveFlags, sources setting.Sources) e
 	}
 	f.storageNamed = fs.Changed("data") || fs.Changed("aws")
 	token := *c.Flag("token-file") // handled separately: it has two variables, which configure reads
-	token.Changed = token.Changed || variable(a.LookupEnv, envToken)+variable(a.LookupEnv, envTokenFile) != ""
+	token.Changed = token.Changed || getenv(a.LookupEnv, envToken)+getenv(a.LookupEnv, envTokenFile) != ""
 	fs.AddFlag(&token)
-	if path := cmp.Or(f.config, variable(a.LookupEnv, setting.Variable("config"))); path != "" {
+	if path := cmp.Or(f.config, getenv(a.LookupEnv, setting.Variable("config"))); path != "" {
 		file, err := setting.Read(path)
 		if err != nil {
 			return err
@@ -218,9 +218,9 @@ func (a *app) gather(c *cobra.Command, f *serveFlags, sources setting.Sources) e
 
 // overridingToken returns the name of the variable that overrides the file's token-file, or "" if none does.
 func (a *app) overridingToken(file setting.Entry) string {
-	entries, _ := file.Entries() // cannot fail: gather has already read them
+	entries, _ := file.Entries() // cannot fail: loadSettings has already read them
 	for _, name := range []string{envToken, envTokenFile} {
-		if variable(a.LookupEnv, name) != "" && slices.ContainsFunc(entries, func(e setting.Entry) bool { return e.Key == "token-file" }) {
+		if getenv(a.LookupEnv, name) != "" && slices.ContainsFunc(entries, func(e setting.Entry) bool { return e.Key == "token-file" }) {
 			return name
 		}
 	}
@@ -290,15 +290,15 @@ func (f *serveFlags) deployment(lookup func(string) (string, bool)) (*AWSOptions
 		return nil, exit.Usagef("--data: cannot be used with --aws")
 	}
 	o := &AWSOptions{Table: f.table, Bucket: f.bucket, Region: f.region}
-	for _, one := range []struct {
+	for _, item := range []struct {
 		flag, variable string
 		value          *string
 	}{{"--table", envTable, &o.Table}, {"--bucket", envBucket, &o.Bucket}} {
-		if *one.value == "" {
-			*one.value, _ = lookup(one.variable)
+		if *item.value == "" {
+			*item.value, _ = lookup(item.variable)
 		}
-		if *one.value == "" {
-			return nil, exit.Usagef("%s: required with --aws; or set %s", one.flag, one.variable)
+		if *item.value == "" {
+			return nil, exit.Usagef("%s: required with --aws; or set %s", item.flag, item.variable)
 		}
 	}
 	return o, nil
@@ -312,7 +312,7 @@ func closeServer(ctx context.Context, s Server, drainDelay time.Duration) error 
 
 // announce prints the server's address and some commands to try, and writes the address file.
 func (a *app) announce(f serveFlags, o ServerOptions, s Server) error {
-	self := a.self()
+	self := a.selfCommand()
 	flags := ""
 	if s.URL() != defaultEndpoint {
 		flags += " --endpoint " + shellQuote(s.URL())
@@ -349,14 +349,14 @@ func (o *ServerOptions) where() string {
 	return dir
 }
 
-// self returns the command that runs this program again from the same folder.
-func (a *app) self() string {
+// selfCommand returns the command that runs this program again from the same folder.
+func (a *app) selfCommand() string {
 	path, err := os.Executable()
 	if err != nil {
 		return shellQuote(a.Name)
 	}
 	if found, err := exec.LookPath("spillway"); err == nil {
-		if same(found, path) {
+		if sameFile(found, path) {
 			return "spillway"
 		}
 	}
@@ -367,7 +367,7 @@ func (a *app) self() string {
 	return shellQuote(a.Name)
 }
 
-func same(a, b string) bool {
+func sameFile(a, b string) bool {
 	infoA, errA := os.Stat(a)
 	infoB, errB := os.Stat(b)
 	return errA == nil && errB == nil && os.SameFile(infoA, infoB)

@@ -27,7 +27,7 @@ func (a *app) checkServer(ctx context.Context, cfg *serverConfig) error {
 	err := o.validate()
 	for _, r := range cfg.declared {
 		if r.allowed != nil {
-			err = cmp.Or(err, r.blame(r.allowed(o.Triggers)))
+			err = cmp.Or(err, r.locate(r.allowed(o.Triggers)))
 		}
 	}
 	if err != nil {
@@ -39,30 +39,30 @@ func (a *app) checkServer(ctx context.Context, cfg *serverConfig) error {
 	compared := false
 	compare := func(records dryrun.Records) error {
 		compared = true
-		err := rehearse(ctx, records, o, cfg.declared, a.sayPlanned)
+		err := dryRunDeclarations(ctx, records, o, cfg.declared, a.printPlanned)
 		if err == nil {
-			err = a.sayMissingCommands(ctx, records, o, cfg.declared)
+			err = a.reportMissingCommands(ctx, records, o, cfg.declared)
 		}
-		return a.done(err, "the configuration is valid for the data in %s", o.where())
+		return a.notifyOnSuccess(err, "the configuration is valid for the data in %s", o.where())
 	}
 	err = a.ReadRecords(ctx, *o, compare)
-	absent := o.AWS == nil && queue.Is(err, queue.KindNotFound) && errors.Is(err, os.ErrNotExist)
+	getErr := o.AWS == nil && queue.Is(err, queue.KindNotFound) && errors.Is(err, os.ErrNotExist)
 	switch {
 	case compared, queue.Is(err, queue.KindCorrupt), queue.Is(err, queue.KindConflict):
 		return err
-	case cfg.flags.storageNamed && !absent:
+	case cfg.flags.storageNamed && !getErr:
 		return fmt.Errorf("the configuration cannot be compared with the data: %w", err)
 	case cfg.flags.storageNamed:
 		if err := checkAsNew(cfg.declared); err != nil { // its errors are more specific
 			return err
 		}
-		a.say("there is no data in %s yet, so the server would start empty", o.where())
+		a.notify("there is no data in %s yet, so the server would start empty", o.where())
 		return compare(dryrun.NoRecords())
 	}
 	if err := checkWithoutData(ctx, o, cfg.declared); err != nil {
 		return err
 	}
-	a.say("the configuration is valid; it was not compared with the data: %s", exit.Line(err, ""))
+	a.notify("the configuration is valid; it was not compared with the data: %s", exit.Line(err, ""))
 	return nil
 }
 
@@ -71,15 +71,15 @@ func isFolder(path string) bool {
 	return err == nil && info.IsDir()
 }
 
-func (a *app) sayPlanned(change applied) {
-	a.say("a start or reload %s", change.describe())
+func (a *app) printPlanned(change appliedChange) {
+	a.notify("a start or reload %s", change.describe())
 	for _, line := range change.consequences {
-		a.say("  %s", line)
+		a.notify("  %s", line)
 	}
 }
 
-// sayMissingCommands reports the existing triggers whose commands the new configuration does not define.
-func (a *app) sayMissingCommands(ctx context.Context, records dryrun.Records, o *ServerOptions, declared []*resource) error {
+// reportMissingCommands reports the existing triggers whose commands the new configuration does not define.
+func (a *app) reportMissingCommands(ctx context.Context, records dryrun.Records, o *ServerOptions, declared []*resource) error {
 	api := dryrun.New(records, dryrun.Options{Retention: o.Retention})
 	if err := applyAll(ctx, api, declared, applyOptions{}); err != nil {
 		return err
@@ -91,7 +91,7 @@ func (a *app) sayMissingCommands(ctx context.Context, records dryrun.Records, o 
 	all, err := triggers(ctx, c.Client, nil)
 	for _, t := range all {
 		if _, known := o.Triggers.Commands[t.Command]; t.Command != "" && !known {
-			a.say("after a start the trigger of %s/%s fails, because there is no trigger-command %q", t.Topic, t.Subscription, t.Command)
+			a.notify("after a start the trigger of %s/%s fails, because there is no trigger-command %q", t.Topic, t.Subscription, t.Command)
 		}
 	}
 	return err
@@ -100,14 +100,14 @@ func (a *app) sayMissingCommands(ctx context.Context, records dryrun.Records, o 
 // errAppliesOnce marks a file whose entries contradict each other.
 var errAppliesOnce = errors.New("the file can be applied once, but this error would prevent the next start")
 
-// rehearse applies the declarations to a throwaway copy of the records, as a server with the options o would. report
+// dryRunDeclarations applies the declarations to a throwaway copy of the records, as a server with the options o would. report
 // may be nil.
-func rehearse(ctx context.Context, records dryrun.Records, o *ServerOptions, declared []*resource, report func(applied)) error {
+func dryRunDeclarations(ctx context.Context, records dryrun.Records, o *ServerOptions, declared []*resource, report func(appliedChange)) error {
 	targets := target.New(o.Triggers)
 	defer targets.Close()
 	api := dryrun.New(records, dryrun.Options{Retention: o.Retention, CheckTrigger: targets.Check})
 	changed := false
-	err := applyAll(ctx, api, declared, applyOptions{consequences: report != nil, report: func(change applied) {
+	err := applyAll(ctx, api, declared, applyOptions{consequences: report != nil, report: func(change appliedChange) {
 		if changed = true; report != nil {
 			report(change)
 		}
@@ -127,7 +127,7 @@ func rehearse(ctx context.Context, records dryrun.Records, o *ServerOptions, dec
 // checkAsNew returns the first reason why an entry could not be created.
 func checkAsNew(declared []*resource) (err error) {
 	for _, r := range declared {
-		err = cmp.Or(err, r.blame(r.invalid))
+		err = cmp.Or(err, r.locate(r.invalid))
 	}
 	return err
 }
@@ -143,8 +143,8 @@ func checkWithoutData(ctx context.Context, o *ServerOptions, declared []*resourc
 		case err == nil:
 		case r.schedule != "": // a schedule needs only its topic, which the file declares
 			return err
-		case r.doubt != nil:
-			o.Logger.Warn(r.doubt.Error())
+		case r.missingDependency != nil:
+			o.Logger.Warn(r.missingDependency.Error())
 		default:
 			o.Logger.Warn("the server starts only if its data has what this entry needs: " + err.Error())
 		}

@@ -29,11 +29,11 @@ type serverConfig struct {
 // port.
 func (a *app) loadServerConfig(c *cobra.Command) (*serverConfig, error) {
 	cfg := &serverConfig{flags: &a.serveFlags, level: new(slog.LevelVar), sources: setting.Sources{}, values: map[string]string{}}
-	if err := a.gather(c, cfg.flags, cfg.sources); err != nil {
+	if err := a.loadSettings(c, cfg.flags, cfg.sources); err != nil {
 		return nil, err
 	}
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) { cfg.values[f.Name] = f.Value.String() })
-	return cfg, cfg.sources.Blame(a.resolve(c, cfg))
+	return cfg, cfg.sources.Locate(a.resolve(c, cfg))
 }
 
 // resolve validates the flags and reads the files that they name.

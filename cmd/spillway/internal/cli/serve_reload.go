@@ -45,7 +45,7 @@ func (a *app) reload(ctx context.Context, s *runningServer) {
 	var conflict error
 	if err == nil {
 		conflict, err = s.replaceSettings(ctx, next)
-		err = next.sources.Blame(err)
+		err = next.sources.Locate(err)
 	}
 	if err != nil {
 		logger.Error("reload failed; nothing was changed", "error", exit.Line(err, ""))
@@ -95,7 +95,7 @@ func (s *runningServer) replaceSettings(ctx context.Context, next *serverConfig)
 	if names := s.started.needRestart(next); len(names) > 0 {
 		running.Logger.Warn("these settings have changed, but take effect only after a restart", "settings", strings.Join(names, ", "))
 	}
-	conflict = rehearse(ctx, s.Records(), running, next.declared, nil)
+	conflict = dryRunDeclarations(ctx, s.Records(), running, next.declared, nil)
 	if errors.Is(conflict, errAppliesOnce) {
 		return nil, conflict
 	}
@@ -121,7 +121,7 @@ func (s *runningServer) invalidEntry(ctx context.Context, declared []*resource) 
 	for _, r := range declared {
 		if r.allowed != nil {
 			if err := r.allowed(running.Triggers); err != nil {
-				return r.blame(err)
+				return r.locate(err)
 			}
 		}
 		// A schedule needs only its topic, which the file declares.

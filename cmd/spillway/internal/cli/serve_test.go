@@ -33,7 +33,7 @@ func TestServePrecedence(t *testing.T) {
 			if i == 2 {
 				_ = c.Flags().Set(flag.Name, want)
 			}
-			err := a.gather(c, new(serveFlags), setting.Sources{})
+			err := a.loadSettings(c, new(serveFlags), setting.Sources{})
 			if got := c.Flag(flag.Name).Value.String(); err != nil || got != want && got != "["+want+"]" {
 				t.Errorf("--%s is %s, want %s: %v", flag.Name, got, want, err)
 			}

@@ -53,55 +53,55 @@ func (f *targetFlags) options(ctx context.Context, a *app, region string) (o tar
 		c := &command.Command{Shell: shell(), Line: line, Environ: os.Environ(), Stdout: a.Stdout, Stderr: terminal.Unfiltered(a.Stderr)}
 		o.Commands[name], all = c.Deliver, append(all, c)
 	}
-	a.leaving.Store(new(func() {
+	a.beforeExit.Store(new(func() {
 		for _, c := range all {
 			c.Terminate()
 		}
 	}))
 	o.Lambda = sync.OnceValues(func() (*invoke.Client, error) {
 		config, err := cloud.Load(ctx, region)
-		return invoke.New(config, invoke.Endpoint(func(name string) string { return variable(a.LookupEnv, name) })), err
+		return invoke.New(config, invoke.Endpoint(func(name string) string { return getenv(a.LookupEnv, name) })), err
 	})
 	return o, nil
 }
 
 // declaredTrigger reads the trigger of a declared subscription. It returns nil if there is none.
 func (a *app) declaredTrigger(topic string, sub setting.Entry) (*resource, error) {
-	e, ok := sub.Below("trigger")
+	e, ok := sub.Child("trigger")
 	if !ok {
 		return nil, nil
 	}
 	r := &resource{declaration: declare(e), kind: "trigger", name: topic + "/" + sub.Key, topics: []string{topic}, subscription: sub.Key}
 	var f triggerFlags
 	f.register(r.flags)
-	r.look = func(ctx context.Context, c apiClient) (standing, error) {
-		return standing{}, errorOf(c.GetTrigger(ctx, topic, sub.Key))
+	r.inspect = func(ctx context.Context, c apiClient) (resourceState, error) {
+		return resourceState{}, errorOf(c.GetTrigger(ctx, topic, sub.Key))
 	}
 	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteTrigger(ctx, topic, sub.Key) }
-	if _, err := r.read(queue.ValidateSubscriptionName); err != nil || r.unwanted {
+	if _, err := r.read(queue.ValidateSubscriptionName); err != nil || r.deleted {
 		return r, err
 	}
 	config, err := f.config(a)
 	if err != nil {
-		return nil, r.blame(err)
+		return nil, r.locate(err)
 	}
 	r.replace = func(ctx context.Context, c apiClient) (bool, error) {
-		was, err := c.GetTrigger(ctx, topic, sub.Key)
+		previous, err := c.GetTrigger(ctx, topic, sub.Key)
 		if err != nil {
 			return false, err
 		}
 		now, err := c.SetTrigger(ctx, topic, sub.Key, config)
-		return err == nil && now.ModifiedAt != was.ModifiedAt, f.aboutFlag(err)
+		return err == nil && now.ModifiedAt != previous.ModifiedAt, f.flagError(err)
 	}
 	r.create = func(ctx context.Context, c apiClient) error {
-		return f.aboutFlag(errorOf(c.SetTrigger(ctx, topic, sub.Key, config)))
+		return f.flagError(errorOf(c.SetTrigger(ctx, topic, sub.Key, config)))
 	}
 	r.allowed = func(o target.Options) error {
 		normal, err := trigger.Normalize(rest.TriggerConfig(&config))
 		if err == nil {
 			_, err = target.New(o).Target(normal)
 		}
-		return f.aboutFlag(err)
+		return f.flagError(err)
 	}
 	return r, nil
 }

@@ -40,14 +40,14 @@ func (s *source) countedFiles() []input.File {
 	for i := range files {
 		files[i].Open = func() (io.ReaderAt, func(), error) {
 			content, release, err := s.files[i].Open()
-			return counted{content, &s.read}, release, err
+			return countingReader{content, &s.read}, release, err
 		}
 	}
 	return files
 }
 
-// redirected returns the unread part of standard input if that is a regular file, and nil otherwise.
-func redirected(stdin io.Reader) []input.File {
+// stdinFile returns the unread part of standard input if that is a regular file, and nil otherwise.
+func stdinFile(stdin io.Reader) []input.File {
 	f, ok := stdin.(*os.File)
 	if !ok {
 		return nil
@@ -108,44 +108,44 @@ func (f *fifo) Read(p []byte) (n int, err error) {
 	return f.file.Read(p)
 }
 
-func (a *app) openInput(ctx context.Context, to *connection, words []string, set *settings) (*source, error) {
+func (a *app) openInput(ctx context.Context, to *connection, args []string, set *produceSettings) (*source, error) {
 	if set.body != nil {
 		return &source{name: "--body", r: strings.NewReader(*set.body), size: -1, close: func() {}}, nil
 	}
 	if set.folder != nil {
-		return folderSource(words[1], set.folder), nil
+		return folderSource(args[1], set.folder), nil
 	}
-	if len(words) < 2 || words[1] == "-" {
+	if len(args) < 2 || args[1] == "-" {
 		if isTerminal(a.Stdin) {
 			_, _ = fmt.Fprintln(a.Stderr, "reading from the terminal; press Ctrl-D to finish")
 		}
-		return &source{name: "standard input", r: a.Stdin, size: -1, close: func() {}, files: redirected(a.Stdin)}, nil
+		return &source{name: "standard input", r: a.Stdin, size: -1, close: func() {}, files: stdinFile(a.Stdin)}, nil
 	}
-	if strings.HasPrefix(words[1], s3Scheme) {
-		o, err := a.object(ctx, words[1])
+	if strings.HasPrefix(args[1], s3Scheme) {
+		o, err := a.object(ctx, args[1])
 		if err != nil {
 			return nil, err
 		}
-		r, err := o.Open(ctx, func(ctx context.Context, call func() error) error { return a.outlast(ctx, to, false, call) })
+		r, err := o.Open(ctx, func(ctx context.Context, call func() error) error { return a.retryUnavailable(ctx, to, false, call) })
 		if err != nil {
 			return nil, err
 		}
 		return &source{
-			name: words[1], r: io.NewSectionReader(r, 0, r.Size), size: r.Size, version: words[1] + " " + r.Tag, close: func() {},
+			name: args[1], r: io.NewSectionReader(r, 0, r.Size), size: r.Size, version: args[1] + " " + r.Tag, close: func() {},
 			files: []input.File{input.FileOf(r, r.Size)},
 		}, nil
 	}
-	if info, err := os.Stat(words[1]); err == nil && info.Mode()&os.ModeNamedPipe != 0 {
-		return &source{name: words[1], r: &fifo{name: words[1]}, size: -1, close: func() {}}, nil
+	if info, err := os.Stat(args[1]); err == nil && info.Mode()&os.ModeNamedPipe != 0 {
+		return &source{name: args[1], r: &fifo{name: args[1]}, size: -1, close: func() {}}, nil
 	}
-	f, err := os.Open(words[1])
-	if errors.Is(err, os.ErrNotExist) && filepath.Ext(words[1]) == "" {
-		return nil, fmt.Errorf("%w; to send it as text: spillway produce %s --body %s", err, words[0], shellQuote(words[1]))
+	f, err := os.Open(args[1])
+	if errors.Is(err, os.ErrNotExist) && filepath.Ext(args[1]) == "" {
+		return nil, fmt.Errorf("%w; to send it as text: spillway produce %s --body %s", err, args[0], shellQuote(args[1]))
 	}
 	if err != nil {
 		return nil, err
 	}
-	s := &source{name: words[1], r: f, size: -1, close: func() { _ = f.Close() }}
+	s := &source{name: args[1], r: f, size: -1, close: func() { _ = f.Close() }}
 	info, err := f.Stat()
 	switch {
 	case err != nil:
@@ -153,7 +153,7 @@ func (a *app) openInput(ctx context.Context, to *connection, words []string, set
 		return nil, err
 	case info.IsDir():
 		s.close()
-		return nil, exit.Usagef("%s is a folder", words[1])
+		return nil, exit.Usagef("%s is a folder", args[1])
 	case info.Mode().IsRegular():
 		s.size, s.files = info.Size(), []input.File{input.FileOf(f, info.Size())}
 		s.version = fmt.Sprintf("%d bytes of %s", s.size, info.ModTime().UTC().Format(time.RFC3339Nano))
@@ -161,14 +161,14 @@ func (a *app) openInput(ctx context.Context, to *connection, words []string, set
 	return s, nil
 }
 
-// counted is an io.ReaderAt that counts the bytes read.
-type counted struct {
+// countingReader is an io.ReaderAt that counts the bytes read.
+type countingReader struct {
 	io.ReaderAt
 	read *atomic.Int64
 }
 
 // ReadAt implements io.ReaderAt.
-func (c counted) ReadAt(p []byte, off int64) (int, error) {
+func (c countingReader) ReadAt(p []byte, off int64) (int, error) {
 	n, err := c.ReaderAt.ReadAt(p, off)
 	c.read.Add(int64(n))
 	return n, err

@@ -15,40 +15,40 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// say prints a notice on standard error.
-func (a *app) say(format string, args ...any) {
+// notify prints a notice on standard error.
+func (a *app) notify(format string, args ...any) {
 	_, _ = fmt.Fprintf(a.Stderr, "spillway: "+format+"\n", args...)
 }
 
-// done prints a notice if err is nil, and returns err. It is for changes that have no result to print.
-func (a *app) done(err error, format string, args ...any) error {
+// notifyOnSuccess prints a notice if err is nil, and returns err. It is for changes that have no result to print.
+func (a *app) notifyOnSuccess(err error, format string, args ...any) error {
 	if err == nil {
-		a.say(format, args...)
+		a.notify(format, args...)
 	}
 	return err
 }
 
-// tell prints the result of a change: v as JSON, or one formatted line.
-func (s *connection) tell(v any, format string, args ...any) error {
-	return s.answer(s.out, v, func() string { return fmt.Sprintf(format+"\n", args...) })
+// printLine prints the result of a change: v as JSON, or one formatted line.
+func (s *connection) printLine(v any, format string, args ...any) error {
+	return s.printResult(s.out, v, func() string { return fmt.Sprintf(format+"\n", args...) })
 }
 
 func (a *app) topicSeal() *cobra.Command {
 	var delayed string
-	c := a.action("seal TOPIC", "Seal a topic permanently: it stays readable, but accepts no more messages", func(ctx context.Context, s *connection, words []string) error {
+	c := a.apiCommand("seal TOPIC", "Seal a topic permanently: it stays readable, but accepts no more messages", func(ctx context.Context, s *connection, args []string) error {
 		if delayed != wire.DelayedKeep && delayed != wire.DelayedDeadLetter {
 			return exit.Usagef("--delayed: %q is neither keep nor dead_letter", delayed)
 		}
-		t, err := s.client.SealTopic(ctx, words[0], client.SealOptions{DeadLetter: delayed == wire.DelayedDeadLetter})
+		t, err := s.client.SealTopic(ctx, args[0], client.SealOptions{DeadLetter: delayed == wire.DelayedDeadLetter})
 		if err != nil {
 			return err
 		}
-		a.sayAll(s.dependents(ctx, t.Name).afterSeal())
+		a.notifyAll(s.dependents(ctx, t.Name).afterSeal())
 		rest := ""
 		if t.Messages.Delayed > 0 {
 			rest = "; it ends after those that are still delayed: spillway delayed list " + t.Name
 		}
-		return s.tell(t, "sealed topic %s with %s%s", t.Name, countOf(t.Messages.Ready), rest)
+		return s.printLine(t, "sealed topic %s with %s%s", t.Name, messageCount(t.Messages.Ready), rest)
 	})
 	c.Flags().StringVar(&delayed, "delayed", wire.DelayedKeep,
 		"`mode` for delayed messages: keep delivers them when due, dead_letter moves them to each subscription's dead-letter topic")
@@ -57,37 +57,37 @@ func (a *app) topicSeal() *cobra.Command {
 
 func (a *app) topicTruncate() *cobra.Command {
 	var before string
-	c := a.action("truncate TOPIC --before POSITION", "Drop all messages before a position, even unread ones", func(ctx context.Context, s *connection, words []string) error {
+	c := a.apiCommand("truncate TOPIC --before POSITION", "Drop all messages before a position, even unread ones", func(ctx context.Context, s *connection, args []string) error {
 		if before == "" {
-			return exit.Usagef("--before is required: specify %s", places)
+			return exit.Usagef("--before is required: specify %s", positionForms)
 		}
-		position, err := a.exactPlace("--before", before)
+		position, err := a.parseStrictPosition("--before", before)
 		if err != nil {
 			return err
 		}
 		if queue.Millis(position.Time) > queue.MillisOf(time.Now().Add(time.Minute)) {
 			return exit.Usagef("--before: that time is in the future; to drop everything, use latest")
 		}
-		was, err := s.client.GetTopic(ctx, words[0])
+		previous, err := s.client.GetTopic(ctx, args[0])
 		if err != nil {
 			return err
 		}
-		warnOfUnread := a.watchUnread(ctx, s, words[0])
-		t, err := s.client.TruncateTopic(ctx, words[0], position)
+		warnOfUnread := a.snapshotUnread(ctx, s, args[0])
+		t, err := s.client.TruncateTopic(ctx, args[0], position)
 		if errors.Is(err, client.ErrOutcomeUnknown) {
-			a.say("the topic may have been truncated; check its start before you retry: spillway topic show %s", words[0])
+			a.notify("the topic may have been truncated; check its start before you retry: spillway topic show %s", args[0])
 		}
 		if err != nil {
 			return err
 		}
-		dropped := truncated(t) - min(truncated(t), truncated(was))
+		dropped := truncated(t) - min(truncated(t), truncated(previous))
 		warnOfUnread(dropped)
-		return s.tell(t, "truncated topic %s: %s dropped, %s left", t.Name, countOf(dropped), countOf(t.Messages.Ready))
+		return s.printLine(t, "truncated topic %s: %s dropped, %s left", t.Name, messageCount(dropped), messageCount(t.Messages.Ready))
 	})
 	c.Example = `  spillway topic truncate orders --before 30d
   spillway topic truncate orders --before f3mnexn90qbfrxs3-1700   # in this segment and its predecessors only
   spillway topic truncate orders --before latest                  # everything`
-	c.Flags().StringVar(&before, "before", "", "first `position` to keep: "+places)
+	c.Flags().StringVar(&before, "before", "", "first `position` to keep: "+positionForms)
 	return c
 }
 
@@ -103,17 +103,17 @@ func truncated(t *client.Topic) uint64 {
 
 func (a *app) topicRename() *cobra.Command {
 	var o client.RenameOptions
-	c := a.action("rename TOPIC NAME", "Rename a topic", func(ctx context.Context, s *connection, words []string) error {
-		t, err := s.client.RenameTopic(ctx, words[0], words[1], o)
+	c := a.apiCommand("rename TOPIC NAME", "Rename a topic", func(ctx context.Context, s *connection, args []string) error {
+		t, err := s.client.RenameTopic(ctx, args[0], args[1], o)
 		if err != nil {
 			return err
 		}
 		rest := ""
 		if o.LeaveLink {
-			rest = "; " + words[0] + " is a link to it"
+			rest = "; " + args[0] + " is a link to it"
 		}
-		a.sayAll(s.afterRename(ctx, t))
-		return s.tell(t, "renamed topic %s to %s%s", words[0], t.Name, rest)
+		a.notifyAll(s.afterRename(ctx, t))
+		return s.printLine(t, "renamed topic %s to %s%s", args[0], t.Name, rest)
 	})
 	c.Flags().BoolVar(&o.LeaveLink, "leave-link", false, "keep the old name as a link, so that existing producers and consumers keep working")
 	return c
@@ -121,23 +121,23 @@ func (a *app) topicRename() *cobra.Command {
 
 func (a *app) topicFork() *cobra.Command {
 	var at string
-	c := a.action("fork TOPIC NAME", "Create a topic that shares the messages of another without copying them (idempotent)", func(ctx context.Context, s *connection, words []string) error {
-		position, err := a.exactPlace("--at", at)
+	c := a.apiCommand("fork TOPIC NAME", "Create a topic that shares the messages of another without copying them (idempotent)", func(ctx context.Context, s *connection, args []string) error {
+		position, err := a.parseStrictPosition("--at", at)
 		if err != nil {
 			return err
 		}
-		_, absent := s.client.GetTopic(ctx, words[1])
-		t, err := s.client.ForkTopic(ctx, words[0], words[1], client.ForkOptions{At: &position})
+		_, getErr := s.client.GetTopic(ctx, args[1])
+		t, err := s.client.ForkTopic(ctx, args[0], args[1], client.ForkOptions{At: &position})
 		if err != nil {
 			return err
 		}
-		if absent == nil {
-			a.say("the fork already exists and was not changed; to fork again, delete it first")
+		if getErr == nil {
+			a.notify("the fork already exists and was not changed; to fork again, delete it first")
 		}
-		return s.tell(t, "topic %s is a fork of %s with %s, made %s", t.Name, words[0], countOf(t.Messages.Ready), t.CreatedAt)
+		return s.printLine(t, "topic %s is a fork of %s with %s, made %s", t.Name, args[0], messageCount(t.Messages.Ready), t.CreatedAt)
 	})
 	c.Example = "  spillway topic fork orders orders.try --at 2h"
-	c.Flags().StringVar(&at, "at", client.Latest, "include the messages before this `position`: "+places)
+	c.Flags().StringVar(&at, "at", client.Latest, "include the messages before this `position`: "+positionForms)
 	return c
 }
 
@@ -145,19 +145,19 @@ func (a *app) topicFence() *cobra.Command {
 	var lift bool
 	var old string
 	var c *cobra.Command
-	c = a.action("fence TOPIC [TOKEN]", "Allow only the holder of a fencing token to produce to a topic", func(ctx context.Context, s *connection, words []string) error {
-		token := strings.Join(words[1:], "")
+	c = a.apiCommand("fence TOPIC [TOKEN]", "Allow only the holder of a fencing token to produce to a topic", func(ctx context.Context, s *connection, args []string) error {
+		token := strings.Join(args[1:], "")
 		if lift == (token != "") {
 			return exit.Usagef("specify either TOKEN or --lift")
 		}
-		f, err := s.client.FenceTopic(ctx, words[0], token, client.FenceOptions{If: given(c.Flags(), "if", &old)})
+		f, err := s.client.FenceTopic(ctx, args[0], token, client.FenceOptions{If: ifSet(c.Flags(), "if", &old)})
 		if err != nil {
 			return err
 		}
 		if f.Active {
-			a.sayAll(s.dependents(ctx, words[0]).afterFence())
+			a.notifyAll(s.dependents(ctx, args[0]).afterFence())
 		}
-		return s.tell(f, "fence of topic %s: %s", words[0], fenceText(f))
+		return s.printLine(f, "fence of topic %s: %s", args[0], fenceText(f))
 	})
 	c.Example = `  spillway topic fence ledger writer-2 --if writer-1
   spillway produce ledger --fence writer-2`

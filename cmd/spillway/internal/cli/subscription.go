@@ -58,9 +58,9 @@ func (f *subscriptionFlags) registerFixed(fs *pflag.FlagSet) {
 func (f *subscriptionFlags) config(a *app, fs *pflag.FlagSet) (client.SubscriptionConfig, error) {
 	c := client.SubscriptionConfig{
 		VisibilityTimeout: f.visibility.Seconds(),
-		MaxDeliveries:     given(fs, "max-deliveries", &f.maxDeliveries), DeadLetterTopic: given(fs, "dead-letter-topic", &f.deadLetter),
-		MaxInFlight: given(fs, "max-in-flight", &f.maxInFlight),
-		Fair:        given(fs, "fair", &f.fair), MaxInFlightPerKey: given(fs, "max-in-flight-per-key", &f.perKey),
+		MaxDeliveries:     ifSet(fs, "max-deliveries", &f.maxDeliveries), DeadLetterTopic: ifSet(fs, "dead-letter-topic", &f.deadLetter),
+		MaxInFlight: ifSet(fs, "max-in-flight", &f.maxInFlight),
+		Fair:        ifSet(fs, "fair", &f.fair), MaxInFlightPerKey: ifSet(fs, "max-in-flight-per-key", &f.perKey),
 	}
 	if fs.Changed("filter") {
 		filter, err := queue.ParseFilter(f.filter)
@@ -87,7 +87,7 @@ func (f *subscriptionFlags) config(a *app, fs *pflag.FlagSet) (client.Subscripti
 		c.Ordering = &f.ordering
 	}
 	if f.start != "" {
-		p, err := a.place("--start", f.start)
+		p, err := a.parsePosition("--start", f.start)
 		if err != nil {
 			return c, err
 		}
@@ -105,7 +105,7 @@ func (a *app) subscriptionCreate() *cobra.Command {
 }
 
 func (a *app) subscriptionUpdate() *cobra.Command {
-	return changes(a.subscriptionChange("update TOPIC SUBSCRIPTION", "Change a subscription's settings; omitted settings are left unchanged",
+	return asUpdate(a.subscriptionChange("update TOPIC SUBSCRIPTION", "Change a subscription's settings; omitted settings are left unchanged",
 		new(subscriptionFlags), (*client.Client).UpdateSubscription))
 }
 
@@ -113,20 +113,20 @@ type changeSubscription func(*client.Client, context.Context, string, string, cl
 
 func (a *app) subscriptionChange(use, short string, f *subscriptionFlags, do changeSubscription) *cobra.Command {
 	var c *cobra.Command
-	c = a.action(use, short, func(ctx context.Context, s *connection, words []string) error {
+	c = a.apiCommand(use, short, func(ctx context.Context, s *connection, args []string) error {
 		config, err := f.config(a, c.Flags())
 		if err != nil {
 			return err
 		}
-		return s.printSubscription(do(s.client, ctx, words[0], words[1], config))
+		return s.printSubscription(do(s.client, ctx, args[0], args[1], config))
 	})
 	f.register(c.Flags())
 	return c
 }
 
 func (a *app) subscriptionList() *cobra.Command {
-	return a.action("list TOPIC", "List the subscriptions of a topic with their message counts", func(ctx context.Context, s *connection, words []string) error {
-		all, err := collect(s.client.ListSubscriptions(ctx, words[0]), 0)
+	return a.apiCommand("list TOPIC", "List the subscriptions of a topic with their message counts", func(ctx context.Context, s *connection, args []string) error {
+		all, err := collect(s.client.ListSubscriptions(ctx, args[0]), 0)
 		if err != nil {
 			return err
 		}
@@ -165,13 +165,13 @@ func (a *app) addCounts(ctx context.Context, s *connection, all []*client.Subscr
 		})
 	}
 	if err := g.Wait(); err != nil {
-		a.say("some counts are missing: %s", exit.Line(err, s.endpoint))
+		a.notify("some counts are missing: %s", exit.Line(err, s.endpoint))
 	}
 }
 
 func (a *app) subscriptionShow() *cobra.Command {
-	return a.action("show TOPIC SUBSCRIPTION", "Show the settings and message counts of a subscription", func(ctx context.Context, s *connection, words []string) error {
-		return s.printSubscription(s.client.GetSubscription(ctx, words[0], words[1]))
+	return a.apiCommand("show TOPIC SUBSCRIPTION", "Show the settings and message counts of a subscription", func(ctx context.Context, s *connection, args []string) error {
+		return s.printSubscription(s.client.GetSubscription(ctx, args[0], args[1]))
 	})
 }
 
@@ -258,30 +258,30 @@ func selectionRows(c *client.SubscriptionConfig) (rows [][2]any) {
 }
 
 func (a *app) subscriptionDelete() *cobra.Command {
-	return a.action("delete TOPIC SUBSCRIPTION", "Delete a subscription and its position", func(ctx context.Context, s *connection, words []string) error {
+	return a.apiCommand("delete TOPIC SUBSCRIPTION", "Delete a subscription and its position", func(ctx context.Context, s *connection, args []string) error {
 		rest := ""
-		if _, err := s.client.GetTrigger(ctx, words[0], words[1]); err == nil {
+		if _, err := s.client.GetTrigger(ctx, args[0], args[1]); err == nil {
 			rest = ", and its trigger"
 		}
-		return a.done(s.client.DeleteSubscription(ctx, words[0], words[1]), "deleted subscription %s of topic %s%s", words[1], words[0], rest)
+		return a.notifyOnSuccess(s.client.DeleteSubscription(ctx, args[0], args[1]), "deleted subscription %s of topic %s%s", args[1], args[0], rest)
 	})
 }
 
 func (a *app) subscriptionSeek() *cobra.Command {
 	var to string
-	c := a.action("seek TOPIC SUBSCRIPTION --to POSITION", "Move a subscription back to replay messages, or forward to skip them", func(ctx context.Context, s *connection, words []string) error {
+	c := a.apiCommand("seek TOPIC SUBSCRIPTION --to POSITION", "Move a subscription back to replay messages, or forward to skip them", func(ctx context.Context, s *connection, args []string) error {
 		if to == "" {
 			return exit.Usagef("--to is required: specify earliest, latest, a time or how long ago")
 		}
-		position, err := a.place("--to", to)
+		position, err := a.parsePosition("--to", to)
 		if err != nil {
 			return err
 		}
-		return a.done(s.client.Seek(ctx, words[0], words[1], position), "moved subscription %s of topic %s", words[1], words[0])
+		return a.notifyOnSuccess(s.client.Seek(ctx, args[0], args[1], position), "moved subscription %s of topic %s", args[1], args[0])
 	})
 	c.Example = `  spillway subscription seek orders billing --to earliest
   spillway subscription seek orders billing --to 2h
   spillway subscription seek orders billing --to 2026-01-31T12:00:00Z`
-	c.Flags().StringVar(&to, "to", "", "`position` to move to: "+places)
+	c.Flags().StringVar(&to, "to", "", "`position` to move to: "+positionForms)
 	return c
 }

@@ -17,7 +17,7 @@ func (s *connection) afterRename(ctx context.Context, t *client.Topic) []string 
 	var links, settings []string
 	for _, name := range t.Links {
 		link, err := c.GetLink(ctx, name)
-		if d.note(err); err == nil && link.Suspended {
+		if d.recordError(err); err == nil && link.Suspended {
 			links = append(links, name)
 		}
 	}
@@ -30,7 +30,7 @@ func (s *connection) afterRename(ctx context.Context, t *client.Topic) []string 
 	for _, path := range append(named(own), sources...) {
 		topic, name, _ := strings.Cut(path, "/")
 		sub, err := c.GetSubscription(ctx, topic, name)
-		if d.note(err); err == nil && sub.Status.DeadLetterBlocked == wire.DeadLetterSuspended {
+		if d.recordError(err); err == nil && sub.Status.DeadLetterBlocked == wire.DeadLetterSuspended {
 			settings = append(settings, path)
 		}
 	}

@@ -13,15 +13,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
-// tally passes message bodies to a handler and counts the results.
-type tally struct {
+// consumeStats passes message bodies to a handler and counts the results.
+type consumeStats struct {
 	handle     func(context.Context, *client.Received, io.Reader) error
 	retryDelay time.Duration // for messages whose handler fails
 	checksum   bool
 	report     *reporter
 
-	began       time.Time
-	took        atomic.Int64 // nanoseconds until the last message was settled, excluding the final wait
+	start       time.Time
+	elapsed     atomic.Int64 // nanoseconds until the last message was settled, excluding the final wait
 	done, bytes atomic.Uint64
 	expired     atomic.Uint64 // messages whose time to live ended while they waited
 	sum         digest.Shared // checksum of the messages that are done
@@ -29,13 +29,13 @@ type tally struct {
 	unreadable  uint64        // unreadable messages that remained when the run ended
 
 	mu sync.Mutex // guards the fields below
-	// open holds the messages whose last delivery failed. older counts those that were evicted from open.
-	open  map[client.MessageID]struct{}
-	older uint64
+	// failing holds the messages whose last delivery failed. evicted counts those that were evicted from it.
+	failing map[client.MessageID]struct{}
+	evicted uint64
 }
 
 // message implements client.Handler.
-func (t *tally) message(ctx context.Context, m *client.Received) error {
+func (t *consumeStats) message(ctx context.Context, m *client.Received) error {
 	body, err := m.Open(ctx)
 	if err != nil {
 		return client.RetryAfter(t.retryDelay, fmt.Errorf("fetch the body: %w", err))
@@ -60,16 +60,16 @@ func (t *tally) message(ctx context.Context, m *client.Received) error {
 	return nil
 }
 
-// result counts a message that was acknowledged or has failed.
-func (t *tally) result(m *client.Received, err error) {
-	t.took.Store(int64(time.Since(t.began)))
+// onResult counts a message that was acknowledged or has failed.
+func (t *consumeStats) onResult(m *client.Received, err error) {
+	t.elapsed.Store(int64(time.Since(t.start)))
 	sum, summed := t.handled.LoadAndDelete(m)
 	if err != nil {
 		t.fail(m.ID)
 		var retry *client.RetryError
 		switch {
 		case errors.Is(err, client.ErrClaimLost):
-			err = errLost
+			err = errClaimLost
 		case errors.As(err, &retry):
 			err = retry.Err
 		}
@@ -78,46 +78,46 @@ func (t *tally) result(m *client.Received, err error) {
 	}
 	t.done.Add(1)
 	t.mu.Lock()
-	delete(t.open, m.ID)
+	delete(t.failing, m.ID)
 	t.mu.Unlock()
-	t.report.back()
+	t.report.recovered()
 	t.bytes.Add(uint64(m.Size))
 	if summed {
 		t.sum.Merge(sum.(digest.Sum)) //nolint:forcetypeassert // the map holds nothing else
 	}
 }
 
-// maxOpen limits the size of tally.open, and so the memory of a command that runs for months.
-const maxOpen = 100_000
+// maxFailing limits the size of consumeStats.failing, and so the memory of a command that runs for months.
+const maxFailing = 100_000
 
-func (t *tally) fail(id client.MessageID) {
+func (t *consumeStats) fail(id client.MessageID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.open) == maxOpen {
-		t.older += maxOpen
-		t.open = nil
+	if len(t.failing) == maxFailing {
+		t.evicted += maxFailing
+		t.failing = nil
 	}
-	if t.open == nil {
-		t.open = make(map[client.MessageID]struct{})
+	if t.failing == nil {
+		t.failing = make(map[client.MessageID]struct{})
 	}
-	t.open[id] = struct{}{}
+	t.failing[id] = struct{}{}
 }
 
 // failed returns the number of messages that were delivered but never succeeded.
-func (t *tally) failed() uint64 {
+func (t *consumeStats) failed() uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.older + uint64(len(t.open))
+	return t.evicted + uint64(len(t.failing))
 }
 
-var errLost = errors.New("its claim ended before it was acknowledged, so it will be delivered again")
+var errClaimLost = errors.New("its claim ended before it was acknowledged, so it will be delivered again")
 
-// trouble reports failed requests that the consumer retries, and counts expired messages.
-func (t *tally) trouble(err error) {
-	var one *client.MessageError
+// onError reports failed requests that the consumer retries, and counts expired messages.
+func (t *consumeStats) onError(err error) {
+	var item *client.MessageError
 	if errors.Is(err, client.ErrExpired) {
 		t.expired.Add(1)
-	} else if !errors.As(err, &one) { // result reports those
-		t.report.away(err)
+	} else if !errors.As(err, &item) { // onResult reports those
+		t.report.unavailable(err)
 	}
 }

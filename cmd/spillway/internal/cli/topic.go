@@ -64,7 +64,7 @@ func (f *topicFlags) register(fs *pflag.FlagSet, create bool) {
 	fs.IntVar(&f.maxSegments, "max-segments", 0, "maximum number of open segments; 0 = default (256)")
 	fs.Int64Var(&f.targetMessages, "target-messages", 0, "messages per second that one segment should carry; 0 = server default")
 	fs.Var(&f.targetBytes, "target-bytes", "bytes per second that one segment should carry; 0 = server default")
-	f.keepAge.Keeps, f.keepConsumed.Keeps = true, true
+	f.keepAge.Retention, f.keepConsumed.Retention = true, true
 	fs.Var(&f.keepAge, "retention-age", "drop messages this long after they became visible, even unread ones, as in 7d; at least 60s; 0 or forever = no limit")
 	fs.Var(&f.keepBytes, "retention-bytes", "drop the oldest messages beyond this size, even unread ones, as in 100GB; 0 = no limit")
 	fs.Var(&f.keepConsumed, "retention-consumed", "drop messages that every subscription has finished, this long after they became visible; 0 or forever = no limit")
@@ -74,8 +74,8 @@ func (f *topicFlags) register(fs *pflag.FlagSet, create bool) {
 	fs.BoolVar(&f.compactUnread, "compact-unread", false, "with latest_per_key: also drop older messages that a subscription has not finished")
 }
 
-// given returns value if the flag was set, and nil otherwise.
-func given[T any](fs *pflag.FlagSet, flag string, value *T) *T {
+// ifSet returns value if the flag was set, and nil otherwise.
+func ifSet[T any](fs *pflag.FlagSet, flag string, value *T) *T {
 	if !fs.Changed(flag) {
 		return nil
 	}
@@ -87,20 +87,20 @@ func (f *topicFlags) config(fs *pflag.FlagSet) (client.TopicConfig, error) {
 	c := client.TopicConfig{
 		DefaultDelay: f.defaultDelay.Seconds(), MaxDelay: f.maxDelay.Seconds(), DefaultTTL: f.defaultTTL.Seconds(),
 		DedupWindow:     f.dedupWindow.Seconds(),
-		MaxMessageBytes: given(fs, "max-message-bytes", &f.maxMessage.Bytes), PartitionKey: given(fs, "partition-key", &f.partitionKey),
-		Delays: given(fs, "delays", &f.delays),
-		Files:  given(fs, "files", &f.files), Compaction: given(fs, "compaction", &f.compaction),
-		TombstoneGrace: f.tombstoneGrace.Seconds(), CompactUnread: given(fs, "compact-unread", &f.compactUnread),
+		MaxMessageBytes: ifSet(fs, "max-message-bytes", &f.maxMessage.Bytes), PartitionKey: ifSet(fs, "partition-key", &f.partitionKey),
+		Delays: ifSet(fs, "delays", &f.delays),
+		Files:  ifSet(fs, "files", &f.files), Compaction: ifSet(fs, "compaction", &f.compaction),
+		TombstoneGrace: f.tombstoneGrace.Seconds(), CompactUnread: ifSet(fs, "compact-unread", &f.compactUnread),
 	}
-	retention := client.Retention{Age: f.keepAge.Seconds(), Bytes: given(fs, "retention-bytes", &f.keepBytes.Bytes), Consumed: f.keepConsumed.Seconds()}
+	retention := client.Retention{Age: f.keepAge.Seconds(), Bytes: ifSet(fs, "retention-bytes", &f.keepBytes.Bytes), Consumed: f.keepConsumed.Seconds()}
 	if retention != (client.Retention{}) {
 		c.Retention = &retention
 	}
 	scaling := client.Scaling{
-		MinSegments:             cmp.Or(given(fs, "segments", &f.segments), given(fs, "min-segments", &f.minSegments)),
-		MaxSegments:             given(fs, "max-segments", &f.maxSegments),
-		TargetMessagesPerSecond: given(fs, "target-messages", &f.targetMessages),
-		TargetBytesPerSecond:    given(fs, "target-bytes", &f.targetBytes.Bytes),
+		MinSegments:             cmp.Or(ifSet(fs, "segments", &f.segments), ifSet(fs, "min-segments", &f.minSegments)),
+		MaxSegments:             ifSet(fs, "max-segments", &f.maxSegments),
+		TargetMessagesPerSecond: ifSet(fs, "target-messages", &f.targetMessages),
+		TargetBytesPerSecond:    ifSet(fs, "target-bytes", &f.targetBytes.Bytes),
 	}
 	if scaling != (client.Scaling{}) {
 		c.Scaling = &scaling
@@ -137,12 +137,12 @@ func (f *topicFlags) patch(fs *pflag.FlagSet) (client.TopicPatch, error) {
 }
 
 // pairs parses name=value arguments. It returns nil if there are none.
-func pairs(flag string, words []string) (map[string]string, error) {
-	if len(words) == 0 {
+func pairs(flag string, args []string) (map[string]string, error) {
+	if len(args) == 0 {
 		return nil, nil
 	}
-	m := make(map[string]string, len(words))
-	for _, word := range words {
+	m := make(map[string]string, len(args))
+	for _, word := range args {
 		name, value, ok := strings.Cut(word, "=")
 		if !ok || name == "" {
 			return nil, exit.Usagef("%s: %q is not name=value", flag, word)
@@ -158,12 +158,12 @@ func pairs(flag string, words []string) (map[string]string, error) {
 func (a *app) topicCreate() *cobra.Command {
 	var f topicFlags
 	var c *cobra.Command
-	c = a.action("create TOPIC", "Create a topic (idempotent)", func(ctx context.Context, s *connection, words []string) error {
+	c = a.apiCommand("create TOPIC", "Create a topic (idempotent)", func(ctx context.Context, s *connection, args []string) error {
 		config, err := f.config(c.Flags())
 		if err != nil {
 			return err
 		}
-		return s.printTopic(s.client.CreateTopic(ctx, words[0], config))
+		return s.printTopic(s.client.CreateTopic(ctx, args[0], config))
 	})
 	c.Example = "  spillway topic create shop.orders --segments 4 --partition-key '$.customer'"
 	f.register(c.Flags(), true)
@@ -174,7 +174,7 @@ func (a *app) topicUpdate() *cobra.Command {
 	var f topicFlags
 	var c *cobra.Command
 	var modified string
-	c = a.action("update TOPIC", "Change a topic's settings; omitted settings are left unchanged", func(ctx context.Context, s *connection, words []string) error {
+	c = a.apiCommand("update TOPIC", "Change a topic's settings; omitted settings are left unchanged", func(ctx context.Context, s *connection, args []string) error {
 		patch, err := f.patch(c.Flags())
 		if err != nil {
 			return err
@@ -185,20 +185,20 @@ func (a *app) topicUpdate() *cobra.Command {
 			}
 		}
 		if r := patch.Retention; r != nil && (r.Age != nil || r.Bytes != nil) {
-			return a.updateRetention(ctx, s, words[0], patch)
+			return a.updateRetention(ctx, s, args[0], patch)
 		}
-		return s.printTopic(s.client.UpdateTopic(ctx, words[0], patch))
+		return s.printTopic(s.client.UpdateTopic(ctx, args[0], patch))
 	})
 	f.register(c.Flags(), false)
 	c.Flags().StringVar(&modified, ifModifiedAt, "", "update only if the topic was last modified at this `time`, as printed by topic show")
-	return changes(c)
+	return asUpdate(c)
 }
 
 // ifModifiedAt is a precondition flag, so it does not count as a change.
 const ifModifiedAt = "if-modified-at"
 
-// changes marks c as an update command, which requires at least one of its own flags.
-func changes(c *cobra.Command) *cobra.Command {
+// asUpdate marks c as an update command, which requires at least one of its own flags.
+func asUpdate(c *cobra.Command) *cobra.Command {
 	c.Annotations = map[string]string{changesOnly: ""}
 	c.PreRunE = func(c *cobra.Command, _ []string) error {
 		changed := false
@@ -213,7 +213,7 @@ func changes(c *cobra.Command) *cobra.Command {
 
 func (a *app) topicList() *cobra.Command {
 	var prefix string
-	c := a.action("list", "List topics and links", func(ctx context.Context, s *connection, _ []string) error {
+	c := a.apiCommand("list", "List topics and links", func(ctx context.Context, s *connection, _ []string) error {
 		all, err := collect(s.client.ListTopics(ctx, prefix), 0)
 		if err != nil {
 			return err
@@ -231,8 +231,8 @@ func (a *app) topicList() *cobra.Command {
 }
 
 func (a *app) topicShow() *cobra.Command {
-	return a.action("show TOPIC", "Show the settings and message counts of a topic", func(ctx context.Context, s *connection, words []string) error {
-		return s.printTopic(s.client.GetTopic(ctx, words[0]))
+	return a.apiCommand("show TOPIC", "Show the settings and message counts of a topic", func(ctx context.Context, s *connection, args []string) error {
+		return s.printTopic(s.client.GetTopic(ctx, args[0]))
 	})
 }
 
@@ -304,13 +304,13 @@ func retentionText(t *client.Topic) string {
 	var limits []string
 	if r := t.Config.Retention; r != nil {
 		if r.Age != nil && *r.Age > 0 {
-			limits = append(limits, kept(r.Age))
+			limits = append(limits, retentionPeriod(r.Age))
 		}
 		if r.Bytes != nil && *r.Bytes > 0 {
 			limits = append(limits, units.FormatBytes(float64(*r.Bytes)))
 		}
 		if r.Consumed != nil && *r.Consumed > 0 {
-			limits = append(limits, kept(r.Consumed)+" once consumed")
+			limits = append(limits, retentionPeriod(r.Consumed)+" once consumed")
 		}
 	}
 	text := cmp.Or(strings.Join(limits, ", "), amount.Forever)
@@ -324,8 +324,8 @@ func retentionText(t *client.Topic) string {
 	return text
 }
 
-// kept formats a retention period that is given in seconds.
-func kept(s *float64) string {
+// retentionPeriod formats a retention period that is given in seconds.
+func retentionPeriod(s *float64) string {
 	if s == nil || *s > maxShownSeconds {
 		return "?"
 	}
@@ -335,7 +335,7 @@ func kept(s *float64) string {
 func compactionText(c client.TopicConfig) string {
 	text := optional(c.Compaction)
 	if text == client.CompactionLatestPerKey {
-		text += ", deletions readable for " + kept(c.TombstoneGrace)
+		text += ", deletions readable for " + retentionPeriod(c.TombstoneGrace)
 		if c.CompactUnread != nil && *c.CompactUnread {
 			text += ", also of unread messages"
 		}

@@ -35,7 +35,7 @@ func agingServer(t *testing.T, payloadTTL bool) (days *atomic.Int64, run func(co
 		})
 		got := out.String() + errs.String()
 		if code != wantCode {
-			t.Fatalf("%s: exit code %d, %s", command, code, got)
+			t.Fatalf("%s: got exit code %d, want %d: %s", command, code, wantCode, got)
 		}
 		for _, text := range want {
 			if !strings.Contains(got, text) {
@@ -70,7 +70,7 @@ func TestRaiseNamesSubscriptionsThatSkipped(t *testing.T) {
 	days.Store(2)
 	run("consume a late", 0)
 	run("subscription show a late --output json", 0, "dropped_unread")
-	got := run("topic update a --retention-age 7d", 6, "subscription late has passed over up to 2 messages", "subscription seek a late --to earliest")
+	got := run("topic update a --retention-age 7d", 6, "subscription late has skipped up to 2 messages", "subscription seek a late --to earliest")
 	if strings.Contains(got, "subscription idle") || strings.Contains(got, "subscription prompt") {
 		t.Errorf("a subscription that lost nothing is named:\n%s", got)
 	}

@@ -58,10 +58,10 @@ func (s *connection) statuses(ctx context.Context, topic string) (map[string]*wi
 	return all, nil
 }
 
-// watchUnread takes a snapshot before a truncation. Call the returned function afterwards with the number of dropped
+// snapshotUnread takes a snapshot before a truncation. Call the returned function afterwards with the number of dropped
 // messages, to warn about subscriptions that had not finished them. The counts are upper bounds, because consumers keep
 // running in the meantime.
-func (a *app) watchUnread(ctx context.Context, s *connection, topic string) func(dropped uint64) {
+func (a *app) snapshotUnread(ctx context.Context, s *connection, topic string) func(dropped uint64) {
 	read := func() (map[string]*wire.SubscriptionStatus, error) {
 		ctx, cancel := context.WithTimeout(ctx, s.timeout/4)
 		defer cancel()
@@ -77,8 +77,8 @@ func (a *app) watchUnread(ctx context.Context, s *connection, topic string) func
 			a.warn("could not check which subscriptions lose messages: " + exit.Line(err, ""))
 		}
 		for _, name := range slices.Sorted(maps.Keys(after)) {
-			if was, left := before[name], unfinishedOf(after[name]); was != nil && unfinishedOf(was) > left {
-				a.warn(fmt.Sprintf("subscription %s had not finished up to %s of the dropped messages", name, units.Group(min(dropped, unfinishedOf(was)-left))))
+			if previous, left := before[name], unfinishedOf(after[name]); previous != nil && unfinishedOf(previous) > left {
+				a.warn(fmt.Sprintf("subscription %s had not finished up to %s of the dropped messages", name, units.Group(min(dropped, unfinishedOf(previous)-left))))
 			}
 		}
 	}
@@ -139,10 +139,10 @@ func (a *app) updateRetention(ctx context.Context, s *connection, topic string, 
 
 // warnOfLowerLimits warns about the unread messages that a subscription loses to a lower age or size limit.
 func (a *app) warnOfLowerLimits(t *client.Topic, name string, before, after retentionState) {
-	was, left := before.subscriptions[name], unfinishedOf(after.subscriptions[name])
+	previous, left := before.subscriptions[name], unfinishedOf(after.subscriptions[name])
 	// The age of the oldest message distinguishes a loss from messages that consumers finished in the meantime.
-	if was != nil && was.OldestAge != nil && *was.OldestAge >= after.age && unfinishedOf(was) > left {
-		a.warn(fmt.Sprintf("subscription %s loses %s unread messages that are older than the new retention age", name, units.Group(unfinishedOf(was)-left)))
+	if previous != nil && previous.OldestAge != nil && *previous.OldestAge >= after.age && unfinishedOf(previous) > left {
+		a.warn(fmt.Sprintf("subscription %s loses %s unread messages that are older than the new retention age", name, units.Group(unfinishedOf(previous)-left)))
 	}
 	if !stricter(after.bytes, before.bytes) || t.Messages.Bytes == 0 {
 		return

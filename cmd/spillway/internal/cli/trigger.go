@@ -67,14 +67,14 @@ func (f *triggerFlags) secret(a *app) (string, error) {
 			return "", exit.Usagef("%s", strings.NewReplacer(" "+f.secretFile+":", " the file:", "token", "secret").Replace(err.Error()))
 		}
 		return secret, nil
-	case f.secretEnv != "" && variable(a.LookupEnv, f.secretEnv) == "":
+	case f.secretEnv != "" && getenv(a.LookupEnv, f.secretEnv) == "":
 		return "", exit.Usagef("--secret-env: the named variable is not set")
 	}
-	return variable(a.LookupEnv, f.secretEnv), nil
+	return getenv(a.LookupEnv, f.secretEnv), nil
 }
 
-// aboutFlag rewrites an error about a trigger's field, from the API or from package trigger, to name the field's flag.
-func (f *triggerFlags) aboutFlag(err error) error {
+// flagError rewrites an error about a trigger's field, from the API or from package trigger, to name the field's flag.
+func (f *triggerFlags) flagError(err error) error {
 	e, ok := errors.AsType[*queue.Error](err)
 	if !ok {
 		return err
@@ -98,12 +98,12 @@ func (f *triggerFlags) aboutFlag(err error) error {
 
 func (a *app) triggerAdd() *cobra.Command {
 	var f triggerFlags
-	c := a.action("add TOPIC SUBSCRIPTION", "Add a trigger to a subscription, or replace its trigger", func(ctx context.Context, s *connection, words []string) error {
+	c := a.apiCommand("add TOPIC SUBSCRIPTION", "Add a trigger to a subscription, or replace its trigger", func(ctx context.Context, s *connection, args []string) error {
 		config, err := f.config(a)
 		if err != nil {
 			return err
 		}
-		return f.aboutFlag(s.printTrigger(s.client.SetTrigger(ctx, words[0], words[1], config)))
+		return f.flagError(s.printTrigger(s.client.SetTrigger(ctx, args[0], args[1], config)))
 	})
 	c.Aliases = []string{"create", "set"}
 	c.Long = c.Short + `.
@@ -115,29 +115,29 @@ invoke the function, the error shows the command that grants the permission.`
 	f.register(c.Flags())
 	c.PreRun = func(c *cobra.Command, _ []string) {
 		if c.Flags().Changed("timeout") && !f.timeout.Given {
-			a.say("--timeout applies only to this command; use --call-timeout for the trigger's calls")
+			a.notify("--timeout applies only to this command; use --call-timeout for the trigger's calls")
 		}
 	}
 	return c
 }
 
 func (a *app) triggerShow() *cobra.Command {
-	return a.action("show TOPIC SUBSCRIPTION", "Show the settings and health of a trigger", func(ctx context.Context, s *connection, words []string) error {
-		return s.printTrigger(s.client.GetTrigger(ctx, words[0], words[1]))
+	return a.apiCommand("show TOPIC SUBSCRIPTION", "Show the settings and health of a trigger", func(ctx context.Context, s *connection, args []string) error {
+		return s.printTrigger(s.client.GetTrigger(ctx, args[0], args[1]))
 	})
 }
 
 func (a *app) triggerRemove() *cobra.Command {
-	c := a.action("remove TOPIC SUBSCRIPTION", "Remove a trigger, but not its subscription", func(ctx context.Context, s *connection, words []string) error {
-		return a.done(s.client.DeleteTrigger(ctx, words[0], words[1]), "removed the trigger of subscription %s of topic %s", words[1], words[0])
+	c := a.apiCommand("remove TOPIC SUBSCRIPTION", "Remove a trigger, but not its subscription", func(ctx context.Context, s *connection, args []string) error {
+		return a.notifyOnSuccess(s.client.DeleteTrigger(ctx, args[0], args[1]), "removed the trigger of subscription %s of topic %s", args[1], args[0])
 	})
 	c.Aliases = []string{"delete", "rm"}
 	return c
 }
 
 func (a *app) triggerList() *cobra.Command {
-	return a.action("list [TOPIC]", "List triggers with their health", func(ctx context.Context, s *connection, words []string) error {
-		all, err := triggers(ctx, s.client, words)
+	return a.apiCommand("list [TOPIC]", "List triggers with their health", func(ctx context.Context, s *connection, args []string) error {
+		all, err := triggers(ctx, s.client, args)
 		if err != nil {
 			return err
 		}
@@ -154,14 +154,14 @@ func triggers(ctx context.Context, c *client.Client, named []string) ([]*client.
 	}
 	all := []*client.Trigger{}
 	for topic, err := range c.ListTopics(ctx, "") {
-		var some []*client.Trigger
+		var ofTopic []*client.Trigger
 		if err == nil && topic.Link == nil {
-			some, err = collect(c.ListTriggers(ctx, topic.Name), 0)
+			ofTopic, err = collect(c.ListTriggers(ctx, topic.Name), 0)
 		}
 		if err != nil && !errors.Is(err, client.ErrTopicNotFound) {
 			return nil, err
 		}
-		all = append(all, some...)
+		all = append(all, ofTopic...)
 	}
 	return all, nil
 }

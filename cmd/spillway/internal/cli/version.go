@@ -54,7 +54,7 @@ type versionInfo struct {
 }
 
 func (a *app) versionCommand() *cobra.Command {
-	return a.takes(&cobra.Command{
+	return a.withArgs(&cobra.Command{
 		Use:   "version",
 		Short: "Show the version of this program",
 		RunE: func(*cobra.Command, []string) error {
@@ -66,7 +66,7 @@ func (a *app) versionCommand() *cobra.Command {
 			if info, ok := debug.ReadBuildInfo(); ok {
 				v.Commit = cmp.Or(v.Commit, commitOf(info))
 			}
-			return c.answer(a.Stdout, v, func() string {
+			return c.printResult(a.Stdout, v, func() string {
 				return fmt.Sprintf("spillway %s (%s, %s/%s, API %s)\ncommit %s\n", v.Version, v.Go, v.OS, v.Arch, v.API, cmp.Or(v.Commit, "not recorded in this build"))
 			})
 		},

@@ -40,8 +40,8 @@ func addSynonyms(c *cobra.Command) {
 
 // byArguments returns a command that runs others[n] when it is called with n arguments.
 func byArguments(use, short string, others ...*cobra.Command) *cobra.Command {
-	return &cobra.Command{Use: use, Short: short, RunE: func(c *cobra.Command, words []string) error {
-		return others[len(words)].RunE(c, words)
+	return &cobra.Command{Use: use, Short: short, RunE: func(c *cobra.Command, args []string) error {
+		return others[len(args)].RunE(c, args)
 	}}
 }
 
@@ -54,22 +54,22 @@ func (a *app) shortcuts() []*cobra.Command {
 
 // unknownCommand returns a usage error that suggests commands of the same name in other groups, or else a similar name.
 func unknownCommand(c *cobra.Command, word string) error {
-	var meant []string
+	var suggestions []string
 	for _, group := range append([]*cobra.Command{c.Root()}, c.Root().Commands()...) {
 		for _, other := range group.Commands() {
 			if other.Name() == word || other.HasAlias(word) {
-				meant = append(meant, other.CommandPath())
+				suggestions = append(suggestions, other.CommandPath())
 			}
 		}
 	}
 	rank := func(path string) int { return slices.Index([]string{"subscription", "topic"}, strings.Fields(path)[1]) }
-	slices.SortStableFunc(meant, func(a, b string) int { return rank(b) - rank(a) }) // topic and subscription first
-	if near := c.SuggestionsFor(word); len(meant) == 0 && len(near) > 0 {
-		meant = near[:1]
+	slices.SortStableFunc(suggestions, func(a, b string) int { return rank(b) - rank(a) }) // topic and subscription first
+	if near := c.SuggestionsFor(word); len(suggestions) == 0 && len(near) > 0 {
+		suggestions = near[:1]
 	}
 	hint := ""
-	if len(meant) > 0 {
-		hint = `; did you mean "` + strings.Join(meant, `" or "`) + `"?`
+	if len(suggestions) > 0 {
+		hint = `; did you mean "` + strings.Join(suggestions, `" or "`) + `"?`
 	}
 	return exit.Usagef("unknown command %q for %q%s", word, c.CommandPath(), hint)
 }

@@ -8,12 +8,12 @@ import (
 
 // StatusOf returns the HTTP status of an AWS error, 0 if err is nil, and -1 if there was no response.
 func StatusOf(err error) int {
-	var answer *awshttp.ResponseError
+	var resp *awshttp.ResponseError
 	switch {
 	case err == nil:
 		return 0
-	case errors.As(err, &answer) && answer.HTTPStatusCode() > 0:
-		return answer.HTTPStatusCode()
+	case errors.As(err, &resp) && resp.HTTPStatusCode() > 0:
+		return resp.HTTPStatusCode()
 	default:
 		return -1
 	}

@@ -181,7 +181,7 @@ func Line(err error, endpoint string) string {
 	line := oneLine(err.Error())
 	var api *client.APIError
 	if errors.As(err, &api) {
-		line = answerLine(api)
+		line = responseLine(api)
 	}
 	if e.Field != "" && !strings.Contains(line, e.Field) {
 		line += " (field " + e.Field + ")"
@@ -230,9 +230,9 @@ func JSON(err error, endpoint string) wire.ErrorAnswer {
 	return wire.ErrorAnswer{Error: out}
 }
 
-// answerLine formats an error response. It includes the request ID only for 5xx errors, where the server's log has more
+// responseLine formats an error response. It includes the request ID only for 5xx errors, where the server's log has more
 // details.
-func answerLine(e *client.APIError) string {
+func responseLine(e *client.APIError) string {
 	// The rest of this message is advice for direct users of the HTTP API.
 	message, _, _ := strings.Cut(oneLine(e.Message), "; use PATCH")
 	line := fmt.Sprintf("%s: %s (%s)", e.Op, message, e.Code)

@@ -118,12 +118,12 @@ func (e Entry) Entries() ([]Entry, error) {
 	}
 	var own, merged []Entry
 	for pair := range slices.Chunk(e.value.Content, 2) {
-		one := Entry{Key: e.with(pair[0]).value.Value, file: e.file, line: pair[0].Line}.with(pair[1])
+		child := Entry{Key: e.with(pair[0]).value.Value, file: e.file, line: pair[0].Line}.with(pair[1])
 		if pair[0].ShortTag() != "!!merge" {
-			own = append(own, one)
+			own = append(own, child)
 			continue
 		}
-		for _, item := range one.items() {
+		for _, item := range child.items() {
 			more, err := item.Entries()
 			if err != nil {
 				return nil, err
@@ -139,10 +139,10 @@ func (e Entry) Entries() ([]Entry, error) {
 	return own, nil
 }
 
-// Below returns the child of e with the given key.
-func (e Entry) Below(key string) (Entry, bool) {
+// Child returns the child of e with the given key.
+func (e Entry) Child(key string) (Entry, bool) {
 	entries, _ := e.Entries()
-	if i := slices.IndexFunc(entries, func(one Entry) bool { return one.Key == key }); i >= 0 {
+	if i := slices.IndexFunc(entries, func(child Entry) bool { return child.Key == key }); i >= 0 {
 		return entries[i], true
 	}
 	return Entry{}, false
@@ -166,8 +166,8 @@ func (e Entry) tree() (value any) {
 	case yaml.MappingNode:
 		fields := map[string]any{}
 		entries, _ := e.Entries() // parse has already rejected invalid merges
-		for _, one := range entries {
-			fields[one.Key] = one.tree()
+		for _, child := range entries {
+			fields[child.Key] = child.tree()
 		}
 		return fields
 	case yaml.SequenceNode:
@@ -183,9 +183,9 @@ func (e Entry) tree() (value any) {
 	return value
 }
 
-// words converts the value to command-line arguments for f. For a repeatable flag, each list element is one argument,
+// args converts the value to command-line arguments for f. For a repeatable flag, each list element is one argument,
 // and each mapping entry is one name=value argument. Paths are resolved relative to the file.
-func (e Entry) words(f *pflag.Flag) (words []string, err error) {
+func (e Entry) args(f *pflag.Flag) (args []string, err error) {
 	_, repeats := f.Value.(pflag.SliceValue)
 	kind, _ := pflag.UnquoteUsage(f)
 	items, named := e.items(), repeats && e.value.Kind == yaml.MappingNode
@@ -195,39 +195,39 @@ func (e Entry) words(f *pflag.Flag) (words []string, err error) {
 		}
 	}
 	for _, item := range items {
-		word := item.value.Value
+		arg := item.value.Value
 		switch {
 		case item.empty():
 			return nil, item.Errorf("has no value")
 		case item.value.Kind != yaml.ScalarNode:
 			return nil, item.Errorf("must be a single value, not a list or mapping")
 		case named:
-			word = item.Key + "=" + word
+			arg = item.Key + "=" + arg
 		case kind == "file" || kind == "folder":
-			if word, err = item.path(); err != nil {
+			if arg, err = item.path(); err != nil {
 				return nil, err
 			}
 		}
-		words = append(words, word)
+		args = append(args, arg)
 	}
 	if !repeats {
-		words = []string{strings.Join(words, ",")}
+		args = []string{strings.Join(args, ",")}
 	}
-	return words, nil
+	return args, nil
 }
 
 // path resolves the value relative to the file. It rejects values that a shell or template was meant to expand, because
 // the server would otherwise start in a new folder or without a token.
 func (e Entry) path() (string, error) {
-	switch word := e.value.Value; {
-	case word == "":
+	switch arg := e.value.Value; {
+	case arg == "":
 		return "", e.Errorf("is empty; specify a path, or omit the setting")
-	case strings.HasPrefix(word, "~"), strings.Contains(word, "${"):
+	case strings.HasPrefix(arg, "~"), strings.Contains(arg, "${"):
 		return "", e.Errorf("~ and ${NAME} are not expanded; use an absolute path, or one relative to this file")
-	case filepath.IsAbs(word):
-		return word, nil
+	case filepath.IsAbs(arg):
+		return arg, nil
 	default:
-		return filepath.Join(filepath.Dir(e.file), word), nil
+		return filepath.Join(filepath.Dir(e.file), arg), nil
 	}
 }
 
@@ -236,14 +236,14 @@ func Key(field string) string {
 	return strings.NewReplacer("scaling.", "", "_per_second", "", ".", "-", "_", "-").Replace(field)
 }
 
-// Spell returns err as a usage error, with the API fields that are flags of fs replaced by their keys. Quoted text is
+// WithKeys returns err as a usage error, with the API fields that are flags of fs replaced by their keys. Quoted text is
 // left unchanged.
-func Spell(fs *pflag.FlagSet, err error) error {
-	return exit.Usagef("%s", regexp.MustCompile(`"[^"]*"|[\w./-]+`).ReplaceAllStringFunc(err.Error(), func(word string) string {
-		if key := Key(word); fs.Lookup(key) != nil {
+func WithKeys(fs *pflag.FlagSet, err error) error {
+	return exit.Usagef("%s", regexp.MustCompile(`"[^"]*"|[\w./-]+`).ReplaceAllStringFunc(err.Error(), func(arg string) string {
+		if key := Key(arg); fs.Lookup(key) != nil {
 			return key
 		}
-		return word
+		return arg
 	}))
 }
 
@@ -273,18 +273,18 @@ func (s Sources) FromFile(fs *pflag.FlagSet, e Entry, sections ...string) (map[s
 		return nil, err
 	}
 	below := make(map[string][]Entry)
-	for _, one := range entries {
-		switch f := fs.Lookup(one.Key); {
-		case slices.Contains(sections, one.Key):
-			below[one.Key], err = one.Entries()
+	for _, child := range entries {
+		switch f := fs.Lookup(child.Key); {
+		case slices.Contains(sections, child.Key):
+			below[child.Key], err = child.Entries()
 		case f == nil:
 			known := slices.Clone(sections)
 			fs.VisitAll(func(f *pflag.Flag) { known = append(known, f.Name) })
-			err = one.Errorf("unknown setting; here you can set %s", strings.Join(known, ", "))
+			err = child.Errorf("unknown setting; here you can set %s", strings.Join(known, ", "))
 		default:
-			var words []string
-			if words, err = one.words(f); err == nil {
-				err = s.set(fs, f, one.Where(), words...)
+			var args []string
+			if args, err = child.args(f); err == nil {
+				err = s.set(fs, f, child.Where(), args...)
 			}
 		}
 		if err != nil {
@@ -294,14 +294,14 @@ func (s Sources) FromFile(fs *pflag.FlagSet, e Entry, sections ...string) (map[s
 	return below, nil
 }
 
-func (s Sources) set(fs *pflag.FlagSet, f *pflag.Flag, source string, words ...string) error {
+func (s Sources) set(fs *pflag.FlagSet, f *pflag.Flag, source string, args ...string) error {
 	if f.Changed {
 		return nil
 	}
 	s[f.Name] = source
-	for _, word := range words {
-		if err := fs.Set(f.Name, word); err != nil {
-			return s.Blame(Plain(err))
+	for _, arg := range args {
+		if err := fs.Set(f.Name, arg); err != nil {
+			return s.Locate(FlagError(err))
 		}
 	}
 	return nil
@@ -319,17 +319,17 @@ func (s Sources) Source(err error) string {
 	return s[strings.Trim(name, "-:")]
 }
 
-// Blame returns a usage error that starts with the Source of err. It returns an error without a source unchanged.
-func (s Sources) Blame(err error) error {
+// Locate returns a usage error that starts with the Source of err. It returns an error without a source unchanged.
+func (s Sources) Locate(err error) error {
 	if err == nil || s.Source(err) == "" {
 		return err
 	}
 	return exit.Usagef("%s: %s", s.Source(err), strings.TrimPrefix(exit.Line(err, ""), "--"))
 }
 
-// Plain rewrites pflag's error for an invalid value, which names the Go function that failed, in terms that a user
+// FlagError rewrites pflag's error for an invalid value, which names the Go function that failed, in terms that a user
 // knows.
-func Plain(err error) error {
+func FlagError(err error) error {
 	var invalid *pflag.InvalidValueError
 	if errors.As(err, &invalid) {
 		cause := errors.Unwrap(invalid)

@@ -57,12 +57,12 @@ func TestFiles(t *testing.T) {
 		big, _ := unicode.UTF16(unicode.BigEndian, unicode.UseBOM).NewEncoder().String(c.text)
 		for saved, text := range map[string]string{"plain": c.text, "BOM and CRLF": "\ufeff" + crlf, "UTF-16LE": little, "UTF-16BE": big} {
 			if got := outcome(text); !strings.HasPrefix(got, c.want) || strings.Contains(got, "s3cret") {
-				t.Errorf("%s, %s: %s", name, saved, got)
+				t.Errorf("%s, %s: got %q, want the prefix %q and no secret", name, saved, got, c.want)
 			}
 		}
 	}
 	if got := outcome("count: 1\n# gr\xf6\xdfe\n"); !strings.HasPrefix(got, "etc/f:2: ") || !strings.HasSuffix(got, "as UTF-8") {
-		t.Errorf("Latin-1: %s", got)
+		t.Errorf("Latin-1: got %q, want an error at line 2 that asks for UTF-8", got)
 	}
 }
 

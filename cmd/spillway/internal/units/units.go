@@ -16,8 +16,8 @@ import (
 type Duration struct {
 	D     time.Duration
 	Given bool
-	// Keeps marks a retention period, which is parsed with amount.Kept.
-	Keeps bool
+	// Retention marks a retention period, which is parsed with amount.Kept.
+	Retention bool
 }
 
 // NewDuration returns a Duration with the default d.
@@ -34,7 +34,7 @@ func (d *Duration) String() string {
 // Set implements pflag.Value.
 func (d *Duration) Set(s string) error {
 	read := ParseDuration
-	if d.Keeps {
+	if d.Retention {
 		read = amount.Kept
 	}
 	v, err := read(s)
