@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -244,6 +245,79 @@ func (a *app) declaredSubscription(topic string, e setting.Entry) (*resource, er
 		return errorOf(c.UpdateSubscription(ctx, topic, e.Key, patchFor(sub)))
 	}
 	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteSubscription(ctx, topic, e.Key) }
+	return r, r.locate(err)
+}
+
+// declaredTrigger reads the trigger of a declared subscription. It returns nil if there is none.
+func (a *app) declaredTrigger(topic string, sub setting.Entry) (*resource, error) {
+	e, ok := sub.Child("trigger")
+	if !ok {
+		return nil, nil
+	}
+	r := &resource{declaration: declare(e), kind: "trigger", name: topic + "/" + sub.Key, topics: []string{topic}, subscription: sub.Key}
+	var f triggerFlags
+	f.register(r.flags)
+	r.inspect = func(ctx context.Context, c apiClient) (resourceState, error) {
+		return resourceState{}, errorOf(c.GetTrigger(ctx, topic, sub.Key))
+	}
+	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteTrigger(ctx, topic, sub.Key) }
+	if _, err := r.read(queue.ValidateSubscriptionName); err != nil || r.deleted {
+		return r, err
+	}
+	config, err := f.config(a)
+	if err != nil {
+		return nil, r.locate(err)
+	}
+	r.replace = func(ctx context.Context, c apiClient) (bool, error) {
+		previous, err := c.GetTrigger(ctx, topic, sub.Key)
+		if err != nil {
+			return false, err
+		}
+		now, err := c.SetTrigger(ctx, topic, sub.Key, config)
+		return err == nil && now.ModifiedAt != previous.ModifiedAt, f.flagError(err)
+	}
+	r.create = func(ctx context.Context, c apiClient) error {
+		return f.flagError(errorOf(c.SetTrigger(ctx, topic, sub.Key, config)))
+	}
+	r.allowed = func(o target.Options) error {
+		normal, err := trigger.Normalize(rest.TriggerConfig(&config))
+		if err == nil {
+			_, err = target.New(o).Target(normal)
+		}
+		return f.flagError(err)
+	}
+	return r, nil
+}
+
+// declaredSchedule reads a schedule of a topic. Setting a schedule keeps its next occurrence unless the timing changes,
+// so a start or reload neither repeats nor skips an occurrence.
+func declaredSchedule(topic string, e setting.Entry) (*resource, error) {
+	r := &resource{declaration: declare(e), kind: "schedule", name: topic + "/" + e.Key, topics: []string{topic}, schedule: e.Key}
+	var f scheduleFlags
+	f.register(r.flags)
+	cron := r.flags.String("cron", "", "")
+	r.inspect = func(ctx context.Context, c apiClient) (resourceState, error) {
+		return resourceState{}, errorOf(c.GetSchedule(ctx, topic, e.Key))
+	}
+	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteSchedule(ctx, topic, e.Key) }
+	if _, err := r.read(queue.ValidateSubscriptionName); err != nil || r.deleted {
+		return r, err
+	}
+	if r.flags.Changed("cron") == r.flags.Changed("interval") {
+		return nil, r.locate(exit.Usagef("needs either cron or interval"))
+	}
+	config, err := f.config(ifSet(r.flags, "cron", cron))
+	r.create = func(ctx context.Context, c apiClient) error { return errorOf(c.SetSchedule(ctx, topic, e.Key, config)) }
+	// The server normalizes the timing, so compare its responses. No details are reported, to keep the message out of
+	// the log.
+	r.replace = func(ctx context.Context, c apiClient) (bool, error) {
+		previous, err := c.GetSchedule(ctx, topic, e.Key)
+		if err != nil {
+			return false, err
+		}
+		now, err := c.SetSchedule(ctx, topic, e.Key, config)
+		return err == nil && !reflect.DeepEqual(now.ScheduleConfig, previous.ScheduleConfig), err
+	}
 	return r, r.locate(err)
 }
 

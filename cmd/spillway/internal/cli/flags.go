@@ -2,6 +2,7 @@ package cli
 
 import (
 	"regexp"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -92,4 +93,53 @@ func checkHelp(root *cobra.Command) {
 		show(c, args)
 		return nil
 	}
+}
+
+// checkRange returns a usage error if got is outside lo..hi.
+func checkRange[N int | int64](flag string, got, lo, hi N) error {
+	if got >= lo && got <= hi {
+		return nil
+	}
+	return exit.Usagef("%s: must be %d to %d, not %d", flag, lo, hi, got)
+}
+
+// ifSet returns value if the flag was set, and nil otherwise.
+func ifSet[T any](fs *pflag.FlagSet, flag string, value *T) *T {
+	if !fs.Changed(flag) {
+		return nil
+	}
+	return value
+}
+
+// pairs parses name=value arguments. It returns nil if there are none.
+func pairs(flag string, args []string) (map[string]string, error) {
+	if len(args) == 0 {
+		return nil, nil
+	}
+	m := make(map[string]string, len(args))
+	for _, word := range args {
+		name, value, ok := strings.Cut(word, "=")
+		if !ok || name == "" {
+			return nil, exit.Usagef("%s: %q is not name=value", flag, word)
+		}
+		if _, twice := m[name]; twice {
+			return nil, exit.Usagef("%s: %q is given twice", flag, name)
+		}
+		m[name] = value
+	}
+	return m, nil
+}
+
+// asUpdate marks c as an update command, which requires at least one of its own flags.
+func asUpdate(c *cobra.Command) *cobra.Command {
+	c.Annotations = map[string]string{changesOnly: ""}
+	c.PreRunE = func(c *cobra.Command, _ []string) error {
+		changed := false
+		c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { changed = changed || f.Changed && f.Name != ifModifiedAt })
+		if !changed {
+			return exit.Usagef("nothing to change: specify at least one flag")
+		}
+		return nil
+	}
+	return c
 }

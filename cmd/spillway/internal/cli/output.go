@@ -5,14 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"text/tabwriter"
+	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 )
 
 // Values of --output.
@@ -43,6 +47,61 @@ func (c *config) printResult(w io.Writer, v any, text func() string) error {
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", "  ")
 	return enc.Encode(v)
+}
+
+// notify prints a notice on standard error.
+func (a *app) notify(format string, args ...any) {
+	_, _ = fmt.Fprintf(a.Stderr, "spillway: "+format+"\n", args...)
+}
+
+func (a *app) notifyAll(lines []string) {
+	for _, line := range lines {
+		a.notify("%s", line)
+	}
+}
+
+// notifyOnSuccess prints a notice if err is nil, and returns err. It is for changes that have no result to print.
+func (a *app) notifyOnSuccess(err error, format string, args ...any) error {
+	if err == nil {
+		a.notify(format, args...)
+	}
+	return err
+}
+
+// printLine prints the result of a change: v as JSON, or one formatted line.
+func (s *connection) printLine(v any, format string, args ...any) error {
+	return s.printResult(s.out, v, func() string { return fmt.Sprintf(format+"\n", args...) })
+}
+
+// printAll reads a whole listing and prints it with printList.
+func printAll[T any](s *connection, all iter.Seq2[T, error], columns []string, row func(T) []any) error {
+	list, err := collect(all, 0)
+	if err != nil {
+		return err
+	}
+	return printList(s, list, columns, row)
+}
+
+// print prints v as JSON, or rows as a table of names and values.
+func (s *connection) print(v any, rows [][2]any) error {
+	return s.printResult(s.out, v, func() string {
+		out := newTable()
+		for _, row := range rows {
+			out.add(row[:]...)
+		}
+		return out.String()
+	})
+}
+
+// printList prints list as a JSON array or as a table.
+func printList[T any](s *connection, list []T, columns []string, row func(T) []any) error {
+	return s.printResult(s.out, list, func() string {
+		out := newTable(columns...)
+		for _, entry := range list {
+			out.add(row(entry)...)
+		}
+		return out.String()
+	})
 }
 
 // writeLine writes v as one line of JSON.
@@ -115,4 +174,35 @@ func shorten(s string, n int) string {
 		return string(runes[:n-1]) + "…"
 	}
 	return s
+}
+
+// seconds formats an optional number of seconds. It returns "" for nil and 0, which a table shows as "-".
+func seconds(s *float64) string {
+	if s == nil || *s == 0 {
+		return ""
+	}
+	if *s > maxShownSeconds {
+		return strconv.FormatFloat(*s, 'f', -1, 64) + "s"
+	}
+	return time.Duration(*s * float64(time.Second)).String()
+}
+
+// maxShownSeconds keeps a time.Duration from overflowing, whatever value the server returns.
+const maxShownSeconds = 1e9
+
+func optional[T any](v *T) string {
+	if v == nil {
+		return ""
+	}
+	return fmt.Sprint(*v)
+}
+
+// messageCount formats a number of messages, as in "1,200 messages".
+func messageCount(n uint64) string { return plural(n, "message") }
+
+func plural(n uint64, what string) string {
+	if n != 1 {
+		what += "s"
+	}
+	return units.Group(n) + " " + what
 }

@@ -4,10 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"io"
-	"os"
-	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -16,7 +12,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/command"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/digest"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/load"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/transfer"
@@ -53,6 +48,18 @@ type produceFlags struct {
 	verb string
 	// ids is the maximum number of message IDs in the summary.
 	ids uint64
+}
+
+// inputFlags are the input flags that produce and import share.
+type inputFlags struct {
+	timezone                   string
+	noPrecheck, skipDuplicates bool
+}
+
+func (f *inputFlags) registerInput(fs *pflag.FlagSet) {
+	fs.StringVar(&f.timezone, "timezone", "", "time `zone` for timestamps that have none, such as Europe/Berlin or Local (default UTC)")
+	fs.BoolVar(&f.noPrecheck, "no-precheck", false, "do not validate the file before sending; records that cannot be read are skipped")
+	fs.BoolVar(&f.skipDuplicates, "skip-duplicates", false, "exit with 0 even if the topic drops messages because of their dedup_id")
 }
 
 func (a *app) produceCommand() *cobra.Command {
@@ -289,201 +296,4 @@ func (a *app) produce(ctx context.Context, args []string, f produceFlags, set pr
 		return err
 	}
 	return j.outcome(&f)
-}
-
-// produceJob sends one input to a topic.
-type produceJob struct {
-	*app
-	produceSettings
-	s      *connection
-	topic  string
-	src    *source
-	counts load.Counts
-	report *reporter // reports failed lines; nil if the input is uploaded as one object
-
-	journal     *transfer.Journal // nil if the run cannot be resumed
-	fingerprint fingerprintFunc
-	// before is the progress of earlier runs.
-	before load.Progress
-	// emptyRows counts the CSV rows without any value. firstEmptyRow is the location of the first.
-	emptyRows     uint64
-	firstEmptyRow string
-}
-
-// findTopic calls topicFor, and retries while the server is unavailable.
-func (j *produceJob) findTopic(ctx context.Context, f *produceFlags) (t *client.Topic, err error) {
-	err = j.retryUnavailable(ctx, j.s, false, func() (err error) {
-		t, err = f.topicFor(ctx, j.app, j.s, j.topic)
-		return err
-	})
-	return t, err
-}
-
-// openTopic adapts the job to its topic, and opens the journal.
-func (j *produceJob) openTopic(ctx context.Context, f *produceFlags) error {
-	t, err := j.findTopic(ctx, f)
-	if err != nil {
-		return err
-	}
-	deduplicates := t.Config.DedupWindow != nil && *t.Config.DedupWindow > 0
-	if f.dedupID != "" && !deduplicates {
-		return exit.Usagef("--dedup-id requires a deduplication window; set one with: spillway topic update %s --dedup-window 5m", j.topic)
-	}
-	j.load.NoDelays, j.load.Copy = !t.Config.DelaysCount(), j.isImport && deduplicates
-	if j.produceSettings.journal == nil {
-		return nil
-	}
-	j.fingerprint = j.produceSettings.fingerprinter(ctx, j.src, t.ID)
-	var mayDuplicate bool
-	if j.journal, mayDuplicate, err = j.produceSettings.journal(j.src, t, j.fingerprint); err != nil || j.journal == nil {
-		return err
-	}
-	return j.resume(ctx, t, mayDuplicate)
-}
-
-// prepare returns the function that sends the input, and how many bytes it will read.
-func (j *produceJob) prepare() (total int64, send func(context.Context) (digest.Sum, error), err error) {
-	in := &j.load.Input
-	if in.Format == input.Raw && j.sender.ByReference && j.src.size >= 0 {
-		total = 2 * j.src.size // the SDK reads the file twice: for its checksum, and to upload it
-		if j.load.Checksum {
-			total += j.src.size
-		}
-		return total, j.sendObject, nil
-	}
-	in.Looks = func(f input.Format) {
-		_, _ = fmt.Fprintf(j.Stderr, "spillway: %s looks like %s, but each line is sent as a message; --format auto sends whole records\n", in.Name, f)
-	}
-	in.EmptyRow = j.countEmptyRow
-	j.report = j.reporter("line", j.s.endpoint)
-	j.load.Report = func(line int, err error) { j.report.failed(strconv.Itoa(line), err) }
-	if in.Format == input.Parquet {
-		j.report.noun = "row"
-	}
-	if in.Format == input.Parquet || j.folder != nil {
-		j.load.Open = func(ctx context.Context) (input.Reader, error) {
-			return input.Concat(ctx, j.src.countedFiles(), *in), nil
-		}
-	}
-	if j.expected != nil {
-		return j.src.size, j.sendConditional, nil
-	}
-	j.sender.DeliveryTimeout = min(j.s.timeout, maxDeliveryTimeout)
-	if j.journal != nil {
-		j.sender.ID, j.sender.Sent, j.load.Skip = j.journal.Producer, j.journal.Sent, j.journal.Read
-		j.before, j.load.Began = j.journal.Progress, j.journal.Began
-		j.counts.Resent.Store(j.journal.Continued)
-	}
-	sender, err := client.NewProducer(j.s.client, j.topic, j.sender)
-	if err != nil {
-		return 0, nil, err
-	}
-	sender.OnRetry(func(err error) {
-		j.counts.Resent.Store(true)
-		j.report.unavailable(err)
-	})
-	return j.src.size, func(ctx context.Context) (digest.Sum, error) {
-		if j.journal == nil {
-			return load.Run(ctx, j.src, sender, j.load, &j.counts)
-		}
-		steps := load.NewSteps(sender, &j.counts, j.before, j.journal.Save)
-		sum, err := load.Run(ctx, j.src, steps, j.load, &j.counts)
-		if err = cmp.Or(err, steps.Err()); err == nil && j.counts.EndsInRecord.Load() && j.journal.Read > 0 {
-			j.notify("%s ends in the middle of a record and may be truncated", j.src.name)
-			return sum, j.explainResume(j.before, true)
-		}
-		if err == nil {
-			return sum, j.journal.Remove()
-		}
-		if cutOff := errors.Is(err, load.ErrCutOff); cutOff || errors.Is(err, load.ErrFailFast) {
-			return sum, cmp.Or(j.explainResume(j.before, cutOff), err)
-		}
-		if j.counts.Sent.Load() > 0 {
-			_, _ = fmt.Fprintln(j.Stderr, "spillway: the same command continues the import")
-		}
-		return sum, err
-	}, nil
-}
-
-// sendObject uploads the file unchanged as the body of one message. The file is streamed, so it can be as large as an
-// object.
-func (j *produceJob) sendObject(ctx context.Context) (sum digest.Sum, err error) {
-	if j.load.Checksum {
-		body := digest.NewBody()
-		if _, err := io.Copy(body, j.src); err != nil {
-			return sum, err
-		}
-		if _, err := j.src.Seek(0, io.SeekStart); err != nil {
-			return sum, err
-		}
-		sum = body.Sum()
-	}
-	ref := client.Reference{Message: client.Message{Key: j.load.Key, Headers: j.load.Headers, Delay: j.load.Delay, TTL: j.load.TTL, DedupID: j.load.DedupID}}
-	err = j.retryUnavailable(ctx, j.s, false, func() (err error) {
-		ref.Object, err = j.s.client.Upload(ctx, j.topic, j.src, j.src.size)
-		return err
-	})
-	if err != nil {
-		return sum, err
-	}
-	var result client.Result
-	guard := client.Guard{IdempotencyKey: "cli-" + queue.NewIDs(nil).ID(), Fence: j.sender.Fence}
-	err = j.retryUnavailable(ctx, j.s, false, func() error {
-		resp, err := j.s.client.Reference(ctx, j.topic, []client.Reference{ref}, guard)
-		if err == nil {
-			result = resp[0].Results[0]
-			err = result.Err
-		}
-		return err
-	})
-	if err != nil {
-		return sum, err
-	}
-	j.counts.Read.Store(1)
-	if j.counts.IDs.Set(0, &result); len(j.load.Key) == 0 {
-		j.counts.Keyless.Store(1)
-	}
-	j.counts.Sent.Store(1)
-	if result.Duplicate {
-		j.counts.Duplicates.Store(1)
-	}
-	j.counts.Bytes.Store(uint64(j.src.size))
-	j.counts.Ignored.Store(uint64(min(len(result.Warnings), 1)))
-	return sum, nil
-}
-
-// inputError converts an error from reading the input to a usage error that names the input. Errors that already have
-// their own exit code are returned unchanged.
-func inputError(src *source, err error) error {
-	var e *queue.Error
-	var api *client.APIError
-	var usage *exit.UsageError
-	if errors.As(err, &e) || errors.As(err, &usage) || errors.As(err, &api) || errors.Is(err, exit.ErrInterrupted) || errors.Is(err, os.ErrPermission) {
-		return err
-	}
-	return exit.Usagef("%s: %w", src.name, err)
-}
-
-// topicFor returns the topic, creating it if --create is set, and verifies that it allows --delay. This runs before any
-// input is sent. A new topic allows delays if the messages can have them.
-func (f *produceFlags) topicFor(ctx context.Context, a *app, s *connection, topic string) (*client.Topic, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.timeout)
-	defer cancel()
-	t, err := s.client.GetTopic(ctx, topic)
-	if f.create && errors.Is(err, client.ErrTopicNotFound) {
-		var config client.TopicConfig
-		if f.delay.D > 0 || f.format == string(input.Messages) {
-			config.Delays, config.MaxDelay = client.Of(client.DelaysAllowed), client.Of(queue.MaxMaxDelay.Seconds())
-		}
-		t, err = s.client.CreateTopic(ctx, topic, config)
-		err = a.notifyOnSuccess(err, "created topic %s", topic)
-	}
-	switch {
-	case err != nil || f.delay.D == 0:
-	case !t.Config.DelaysCount():
-		err = exit.Usagef("--delay: topic %s ignores delays; to allow them: spillway topic update %s --delays allowed", topic, topic)
-	case t.Config.MaxDelay != nil && f.delay.D.Seconds() > *t.Config.MaxDelay:
-		err = exit.Usagef("--delay: topic %s allows at most %g s; to allow more: spillway topic update %s --max-delay %s", topic, *t.Config.MaxDelay, topic, &f.delay)
-	}
-	return t, err
 }

@@ -113,13 +113,3 @@ func messagesText(sent, failed uint64, d time.Duration) string {
 	}
 	return s
 }
-
-// messageCount formats a number of messages, as in "1,200 messages".
-func messageCount(n uint64) string { return plural(n, "message") }
-
-func plural(n uint64, what string) string {
-	if n != 1 {
-		what += "s"
-	}
-	return units.Group(n) + " " + what
-}

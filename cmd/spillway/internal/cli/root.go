@@ -26,7 +26,6 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
-	"github.com/spillway-mq/spillway/pkg/client"
 )
 
 // Program holds the process's arguments and streams, and the functions that access storage.
@@ -230,42 +229,4 @@ func asGroup(c *cobra.Command) *cobra.Command {
 	}
 	c.SuggestionsMinimumDistance = 2
 	return c
-}
-
-// checkRange returns a usage error if got is outside lo..hi.
-func checkRange[N int | int64](flag string, got, lo, hi N) error {
-	if got >= lo && got <= hi {
-		return nil
-	}
-	return exit.Usagef("%s: must be %d to %d, not %d", flag, lo, hi, got)
-}
-
-// connection is a command's client for the server, with its configuration and output.
-type connection struct {
-	config
-	client *client.Client
-	out    io.Writer // standard output
-}
-
-// withTimeout runs call with --timeout as its deadline.
-func (s *connection) withTimeout(ctx context.Context, call func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, s.timeout)
-	defer cancel()
-	return call(ctx)
-}
-
-// warn prints a warning that the server has sent with a successful response.
-func (a *app) warn(text string) { a.notify("warning: %s", printable(text)) }
-
-func (a *app) connect(ctx context.Context) (*connection, error) {
-	c, err := configure(a.globals, a.LookupEnv)
-	if err != nil {
-		return nil, err
-	}
-	c.warnings = a
-	cl, err := c.newClient(ctx, a.version)
-	if err != nil {
-		return nil, err
-	}
-	return &connection{config: c, client: cl, out: a.Stdout}, nil
 }

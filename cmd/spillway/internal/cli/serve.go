@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,20 +9,17 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meter"
-	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
 	"github.com/spillway-mq/spillway/pkg/local"
 )
 
@@ -176,57 +172,6 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.logLevel, "log-level", "info", "minimum log `level`: debug, info, warn or error")
 }
 
-// loadSettings sets the flags that are not on the command line from the environment, and then from the configuration file.
-func (a *app) loadSettings(c *cobra.Command, f *serveFlags, sources setting.Sources) error {
-	fs := pflag.NewFlagSet(serveName, pflag.ContinueOnError)
-	c.LocalFlags().VisitAll(func(flag *pflag.Flag) {
-		if flag.Name != "help" && flag.Name != "config" && flag.Name != "check" {
-			fs.AddFlag(flag)
-		}
-	})
-	if err := sources.FromEnvironment(fs, a.LookupEnv); err != nil {
-		return err
-	}
-	f.storageNamed = fs.Changed("data") || fs.Changed("aws")
-	token := *c.Flag("token-file") // handled separately: it has two variables, which configure reads
-	token.Changed = token.Changed || getenv(a.LookupEnv, envToken)+getenv(a.LookupEnv, envTokenFile) != ""
-	fs.AddFlag(&token)
-	if path := cmp.Or(f.config, getenv(a.LookupEnv, setting.Variable("config"))); path != "" {
-		file, err := setting.Read(path)
-		if err != nil {
-			return err
-		}
-		if f.sections, err = sources.FromFile(fs, file, "tokens", "topics", "queues", "links"); err != nil {
-			return err
-		}
-		if !c.Flag("token-file").Changed {
-			f.overriding = a.overridingToken(file)
-		}
-	}
-	if keys := fs.Lookup("aws-keys"); keys.Changed && keys.Value.String() == "" { // an unset shell variable must not disable authentication
-		return exit.Usagef("--aws-keys: is empty")
-	}
-	// Ignore variables for the other kind of storage: they may be set for other commands.
-	for name, value := range map[string]*string{"table": &f.table, "bucket": &f.bucket, "region": &f.region} {
-		if !f.aws && sources[name] == setting.Variable(name) {
-			*value = ""
-		}
-	}
-	f.dataGiven, f.drainGiven = fs.Changed("data") && sources["data"] != setting.Variable("data"), fs.Changed("drain-delay")
-	return nil
-}
-
-// overridingToken returns the name of the variable that overrides the file's token-file, or "" if none does.
-func (a *app) overridingToken(file setting.Entry) string {
-	entries, _ := file.Entries() // cannot fail: loadSettings has already read them
-	for _, name := range []string{envToken, envTokenFile} {
-		if getenv(a.LookupEnv, name) != "" && slices.ContainsFunc(entries, func(e setting.Entry) bool { return e.Key == "token-file" }) {
-			return name
-		}
-	}
-	return ""
-}
-
 // serve runs the server until ctx is canceled, and reloads its configuration on each signal from reloads.
 func (a *app) serve(ctx context.Context, cfg *serverConfig, reloads <-chan os.Signal) (err error) {
 	f, o, logger := cfg.flags, cfg.options, cfg.options.Logger
@@ -260,48 +205,6 @@ func (a *app) serve(ctx context.Context, cfg *serverConfig, reloads <-chan os.Si
 		}
 	}
 	return err
-}
-
-func readKeys(file string) (keys sqsauth.Keys, _ error) {
-	if file == "" {
-		return nil, nil
-	}
-	text, err := os.ReadFile(file)
-	if err == nil {
-		keys, err = sqsauth.Parse(file, string(text))
-	}
-	if err != nil {
-		return nil, exit.Usagef("--aws-keys: %v", err)
-	}
-	return keys, nil
-}
-
-// deployment returns the AWS storage that the flags or their variables name, or nil without --aws.
-func (f *serveFlags) deployment(lookup func(string) (string, bool)) (*AWSOptions, error) {
-	if !f.aws {
-		for flag, value := range map[string]string{"--table": f.table, "--bucket": f.bucket, "--region": f.region} {
-			if value != "" {
-				return nil, exit.Usagef("%s: only with --aws", flag)
-			}
-		}
-		return nil, nil
-	}
-	if f.dataGiven {
-		return nil, exit.Usagef("--data: cannot be used with --aws")
-	}
-	o := &AWSOptions{Table: f.table, Bucket: f.bucket, Region: f.region}
-	for _, item := range []struct {
-		flag, variable string
-		value          *string
-	}{{"--table", envTable, &o.Table}, {"--bucket", envBucket, &o.Bucket}} {
-		if *item.value == "" {
-			*item.value, _ = lookup(item.variable)
-		}
-		if *item.value == "" {
-			return nil, exit.Usagef("%s: required with --aws; or set %s", item.flag, item.variable)
-		}
-	}
-	return o, nil
 }
 
 func closeServer(ctx context.Context, s Server, drainDelay time.Duration) error {

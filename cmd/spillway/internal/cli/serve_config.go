@@ -1,15 +1,29 @@
 package cli
 
 import (
+	"cmp"
+	"context"
 	"log/slog"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/command"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
+	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/aws/invoke"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
+	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/local"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // serverConfig is the result of the flags, variables and files of serve. A start, a check and a reload all read it the
@@ -34,6 +48,57 @@ func (a *app) loadServerConfig(c *cobra.Command) (*serverConfig, error) {
 	}
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) { cfg.values[f.Name] = f.Value.String() })
 	return cfg, cfg.sources.Locate(a.resolve(c, cfg))
+}
+
+// loadSettings sets the flags that are not on the command line from the environment, and then from the configuration file.
+func (a *app) loadSettings(c *cobra.Command, f *serveFlags, sources setting.Sources) error {
+	fs := pflag.NewFlagSet(serveName, pflag.ContinueOnError)
+	c.LocalFlags().VisitAll(func(flag *pflag.Flag) {
+		if flag.Name != "help" && flag.Name != "config" && flag.Name != "check" {
+			fs.AddFlag(flag)
+		}
+	})
+	if err := sources.FromEnvironment(fs, a.LookupEnv); err != nil {
+		return err
+	}
+	f.storageNamed = fs.Changed("data") || fs.Changed("aws")
+	token := *c.Flag("token-file") // handled separately: it has two variables, which configure reads
+	token.Changed = token.Changed || getenv(a.LookupEnv, envToken)+getenv(a.LookupEnv, envTokenFile) != ""
+	fs.AddFlag(&token)
+	if path := cmp.Or(f.config, getenv(a.LookupEnv, setting.Variable("config"))); path != "" {
+		file, err := setting.Read(path)
+		if err != nil {
+			return err
+		}
+		if f.sections, err = sources.FromFile(fs, file, "tokens", "topics", "queues", "links"); err != nil {
+			return err
+		}
+		if !c.Flag("token-file").Changed {
+			f.overriding = a.overridingToken(file)
+		}
+	}
+	if keys := fs.Lookup("aws-keys"); keys.Changed && keys.Value.String() == "" { // an unset shell variable must not disable authentication
+		return exit.Usagef("--aws-keys: is empty")
+	}
+	// Ignore variables for the other kind of storage: they may be set for other commands.
+	for name, value := range map[string]*string{"table": &f.table, "bucket": &f.bucket, "region": &f.region} {
+		if !f.aws && sources[name] == setting.Variable(name) {
+			*value = ""
+		}
+	}
+	f.dataGiven, f.drainGiven = fs.Changed("data") && sources["data"] != setting.Variable("data"), fs.Changed("drain-delay")
+	return nil
+}
+
+// overridingToken returns the name of the variable that overrides the file's token-file, or "" if none does.
+func (a *app) overridingToken(file setting.Entry) string {
+	entries, _ := file.Entries() // cannot fail: loadSettings has already read them
+	for _, name := range []string{envToken, envTokenFile} {
+		if getenv(a.LookupEnv, name) != "" && slices.ContainsFunc(entries, func(e setting.Entry) bool { return e.Key == "token-file" }) {
+			return name
+		}
+	}
+	return ""
 }
 
 // resolve validates the flags and reads the files that they name.
@@ -75,6 +140,48 @@ func (a *app) resolve(c *cobra.Command, cfg *serverConfig) error {
 	return nil
 }
 
+func readKeys(file string) (keys sqsauth.Keys, _ error) {
+	if file == "" {
+		return nil, nil
+	}
+	text, err := os.ReadFile(file)
+	if err == nil {
+		keys, err = sqsauth.Parse(file, string(text))
+	}
+	if err != nil {
+		return nil, exit.Usagef("--aws-keys: %v", err)
+	}
+	return keys, nil
+}
+
+// deployment returns the AWS storage that the flags or their variables name, or nil without --aws.
+func (f *serveFlags) deployment(lookup func(string) (string, bool)) (*AWSOptions, error) {
+	if !f.aws {
+		for flag, value := range map[string]string{"--table": f.table, "--bucket": f.bucket, "--region": f.region} {
+			if value != "" {
+				return nil, exit.Usagef("%s: only with --aws", flag)
+			}
+		}
+		return nil, nil
+	}
+	if f.dataGiven {
+		return nil, exit.Usagef("--data: cannot be used with --aws")
+	}
+	o := &AWSOptions{Table: f.table, Bucket: f.bucket, Region: f.region}
+	for _, item := range []struct {
+		flag, variable string
+		value          *string
+	}{{"--table", envTable, &o.Table}, {"--bucket", envBucket, &o.Bucket}} {
+		if *item.value == "" {
+			*item.value, _ = lookup(item.variable)
+		}
+		if *item.value == "" {
+			return nil, exit.Usagef("%s: required with --aws; or set %s", item.flag, item.variable)
+		}
+	}
+	return o, nil
+}
+
 func (a *app) newLogger(f *serveFlags, level *slog.LevelVar) (*slog.Logger, error) {
 	if err := level.UnmarshalText([]byte(f.logLevel)); err != nil {
 		return nil, exit.Usagef("--log-level: %q is not one of debug, info, warn, error", f.logLevel)
@@ -100,4 +207,48 @@ func (cfg *serverConfig) warnOfOverride(logger *slog.Logger) {
 func (o *ServerOptions) validate() error {
 	config := o.Config()
 	return config.Validate()
+}
+
+// targetFlags control which targets the triggers of a server may call.
+type targetFlags struct {
+	allow, commands []string
+	referenceURL    string
+}
+
+func (f *targetFlags) register(fs *pflag.FlagSet) {
+	fs.StringSliceVar(&f.allow, "webhook-allow", nil, "private `network` that webhooks may reach, including over plain HTTP: 10.0.0.0/8, an address, or localhost; may be repeated")
+	fs.StringArrayVar(&f.commands, "trigger-command", nil, "shell command that triggers may run by name, as `name=command`; may be repeated")
+	fs.StringVar(&f.referenceURL, "reference-url", "", "`URL` at which trigger targets reach this server to fetch large bodies (default: the listen address)")
+}
+
+func (f *targetFlags) options(ctx context.Context, a *app, region string) (o target.Options, err error) {
+	if o.Allow, err = target.ParseNetworks(f.allow); err != nil {
+		return o, exit.Usagef("--webhook-allow: %w", err)
+	}
+	if u, err := url.Parse(f.referenceURL); f.referenceURL != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
+		return o, exit.Usagef("--reference-url: %q is not a URL such as %s", f.referenceURL, defaultEndpoint)
+	}
+	lines, err := pairs("--trigger-command", f.commands)
+	if err != nil {
+		return o, err
+	}
+	o.BaseURL, o.Commands = f.referenceURL, make(map[string]target.Command)
+	var all []*command.Command
+	for name, line := range lines {
+		if queue.ValidateSubscriptionName("", name) != nil || strings.TrimSpace(line) == "" { // an empty command succeeds, and would acknowledge every message
+			return o, exit.Usagef("--trigger-command: needs a name and a command, as in resize=./resize.sh")
+		}
+		c := &command.Command{Shell: shell(), Line: line, Environ: os.Environ(), Stdout: a.Stdout, Stderr: terminal.Unfiltered(a.Stderr)}
+		o.Commands[name], all = c.Deliver, append(all, c)
+	}
+	a.beforeExit.Store(new(func() {
+		for _, c := range all {
+			c.Terminate()
+		}
+	}))
+	o.Lambda = sync.OnceValues(func() (*invoke.Client, error) {
+		config, err := cloud.Load(ctx, region)
+		return invoke.New(config, invoke.Endpoint(func(name string) string { return getenv(a.LookupEnv, name) })), err
+	})
+	return o, nil
 }

@@ -3,10 +3,9 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -15,8 +14,9 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
-	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 func (a *app) topicCommand() *cobra.Command {
@@ -74,14 +74,6 @@ func (f *topicFlags) register(fs *pflag.FlagSet, create bool) {
 	fs.BoolVar(&f.compactUnread, "compact-unread", false, "with latest_per_key: also drop older messages that a subscription has not finished")
 }
 
-// ifSet returns value if the flag was set, and nil otherwise.
-func ifSet[T any](fs *pflag.FlagSet, flag string, value *T) *T {
-	if !fs.Changed(flag) {
-		return nil
-	}
-	return value
-}
-
 // config returns the settings whose flags were set. The other fields are nil.
 func (f *topicFlags) config(fs *pflag.FlagSet) (client.TopicConfig, error) {
 	c := client.TopicConfig{
@@ -136,25 +128,6 @@ func (f *topicFlags) patch(fs *pflag.FlagSet) (client.TopicPatch, error) {
 	return p, err
 }
 
-// pairs parses name=value arguments. It returns nil if there are none.
-func pairs(flag string, args []string) (map[string]string, error) {
-	if len(args) == 0 {
-		return nil, nil
-	}
-	m := make(map[string]string, len(args))
-	for _, word := range args {
-		name, value, ok := strings.Cut(word, "=")
-		if !ok || name == "" {
-			return nil, exit.Usagef("%s: %q is not name=value", flag, word)
-		}
-		if _, twice := m[name]; twice {
-			return nil, exit.Usagef("%s: %q is given twice", flag, name)
-		}
-		m[name] = value
-	}
-	return m, nil
-}
-
 func (a *app) topicCreate() *cobra.Command {
 	var f topicFlags
 	var c *cobra.Command
@@ -197,20 +170,6 @@ func (a *app) topicUpdate() *cobra.Command {
 // ifModifiedAt is a precondition flag, so it does not count as a change.
 const ifModifiedAt = "if-modified-at"
 
-// asUpdate marks c as an update command, which requires at least one of its own flags.
-func asUpdate(c *cobra.Command) *cobra.Command {
-	c.Annotations = map[string]string{changesOnly: ""}
-	c.PreRunE = func(c *cobra.Command, _ []string) error {
-		changed := false
-		c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { changed = changed || f.Changed && f.Name != ifModifiedAt })
-		if !changed {
-			return exit.Usagef("nothing to change: specify at least one flag")
-		}
-		return nil
-	}
-	return c
-}
-
 func (a *app) topicList() *cobra.Command {
 	var prefix string
 	c := a.apiCommand("list", "List topics and links", func(ctx context.Context, s *connection, _ []string) error {
@@ -236,130 +195,191 @@ func (a *app) topicShow() *cobra.Command {
 	})
 }
 
-// filesText describes a topic's files setting, with the files' location in the object store.
-func filesText(t *client.Topic) string {
-	if text := optional(t.Config.Files); text != client.FilesParquet {
-		return text
-	}
-	return fmt.Sprintf("%s, in files/%s/", client.FilesParquet, t.ID)
+func (a *app) topicDelete() *cobra.Command {
+	var ifEmpty bool
+	c := a.apiCommand("delete TOPIC", "Delete a topic with its messages and subscriptions", func(ctx context.Context, s *connection, args []string) error {
+		remove, had := s.client.DeleteTopic, s.contents(ctx, args[0])
+		if ifEmpty {
+			remove = s.client.DeleteTopicIfEmpty
+		}
+		dependents := s.dependents(ctx, args[0])
+		if err := remove(ctx, args[0]); err != nil {
+			return err
+		}
+		defer a.notifyAll(dependents.afterDelete())
+		if !s.json {
+			return a.notifyOnSuccess(nil, "deleted topic %s", had.text())
+		}
+		return s.print(had, nil)
+	})
+	c.Flags().BoolVar(&ifEmpty, "if-empty", false, "fail if the topic has stored or delayed messages, even consumed ones")
+	return c
 }
 
-// printTopic prints t, or returns err if it is not nil.
-func (s *connection) printTopic(t *client.Topic, err error) error {
+// deletedTopic is the JSON output of `spillway topic delete`. Only Name is set if the topic could not be read.
+type deletedTopic struct {
+	Name          string              `json:"name"`
+	Messages      *wire.MessageCounts `json:"messages,omitempty"`
+	Subscriptions []string            `json:"subscriptions,omitempty"`
+}
+
+// contents returns what a topic contains. It ignores errors, because a damaged topic must still be deletable.
+func (s *connection) contents(ctx context.Context, topic string) deletedTopic {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout/4)
+	defer cancel()
+	t, err := s.client.GetTopic(ctx, topic)
 	if err != nil {
-		return err
+		return deletedTopic{Name: topic}
 	}
-	segments := fmt.Sprintf("%d open, %d sealed", t.Segments.Open, t.Segments.Sealed)
-	if t.Segments.Hot > 0 {
-		segments += fmt.Sprintf(", %d hot (see `spillway segments`)", t.Segments.Hot)
+	return deletedTopic{topic, &t.Messages, entryNames(s.client.ListSubscriptions(ctx, topic), func(sub *client.Subscription) string { return sub.Name })}
+}
+
+func (t deletedTopic) text() string {
+	m := t.Messages
+	if m == nil {
+		return t.Name
 	}
-	m, config := t.Messages, t.Config
-	delays := client.DelaysIgnored
-	if config.DelaysCount() {
-		delays = client.DelaysAllowed
+	text := fmt.Sprintf("%s with %s (%s)", t.Name, messageCount(m.Ready), units.FormatBytes(float64(m.Bytes)))
+	if m.DelayedMore {
+		text += " and at least " + units.Group(m.Delayed) + " delayed"
+	} else if m.Delayed > 0 {
+		text += " and " + units.Group(m.Delayed) + " delayed"
 	}
-	rows := [][2]any{
-		{"topic", t.Name},
-		{"id", t.ID},
-		{"state", t.State},
-		{"created", t.CreatedAt},
-		{"modified", t.ModifiedAt},
-		{"segments", segments},
-		{"messages", fmt.Sprintf("%s stored, %s delayed, %s", units.Group(m.Ready), units.Group(m.Delayed), units.FormatBytes(float64(m.Bytes)))},
-		{"scaling", policyText(t.Scaling)},
-		{"delays", delays},
-		{"default delay", seconds(config.DefaultDelay)},
-		{"max delay", seconds(config.MaxDelay)},
-		{"default ttl", seconds(config.DefaultTTL)},
-		{"dedup window", seconds(config.DedupWindow)},
-		{"max message bytes", optional(config.MaxMessageBytes)},
-		{"partition key", optional(config.PartitionKey)},
-		{"retention", retentionText(t)},
-		{"files", filesText(t)},
-		{"compaction", compactionText(config)},
+	if len(t.Subscriptions) > 0 {
+		text += "; subscriptions: " + strings.Join(t.Subscriptions, ", ")
 	}
-	if t.Paused {
-		rows = append(rows, [2]any{"paused", "until: spillway resume " + t.Name})
-	}
-	rows = append(rows, streamRows(t)...)
-	rows = append(rows, lostRows(t)...)
+	return text
+}
+
+func (a *app) topicSeal() *cobra.Command {
+	var delayed string
+	c := a.apiCommand("seal TOPIC", "Seal a topic permanently: it stays readable, but accepts no more messages", func(ctx context.Context, s *connection, args []string) error {
+		if delayed != wire.DelayedKeep && delayed != wire.DelayedDeadLetter {
+			return exit.Usagef("--delayed: %q is neither keep nor dead_letter", delayed)
+		}
+		t, err := s.client.SealTopic(ctx, args[0], client.SealOptions{DeadLetter: delayed == wire.DelayedDeadLetter})
+		if err != nil {
+			return err
+		}
+		a.notifyAll(s.dependents(ctx, t.Name).afterSeal())
+		rest := ""
+		if t.Messages.Delayed > 0 {
+			rest = "; it ends after those that are still delayed: spillway delayed list " + t.Name
+		}
+		return s.printLine(t, "sealed topic %s with %s%s", t.Name, messageCount(t.Messages.Ready), rest)
+	})
+	c.Flags().StringVar(&delayed, "delayed", wire.DelayedKeep,
+		"`mode` for delayed messages: keep delivers them when due, dead_letter moves them to each subscription's dead-letter topic")
+	return c
+}
+
+func (a *app) topicTruncate() *cobra.Command {
+	var before string
+	c := a.apiCommand("truncate TOPIC --before POSITION", "Drop all messages before a position, even unread ones", func(ctx context.Context, s *connection, args []string) error {
+		if before == "" {
+			return exit.Usagef("--before is required: specify %s", positionForms)
+		}
+		position, err := a.parseStrictPosition("--before", before)
+		if err != nil {
+			return err
+		}
+		if queue.Millis(position.Time) > queue.MillisOf(time.Now().Add(time.Minute)) {
+			return exit.Usagef("--before: that time is in the future; to drop everything, use latest")
+		}
+		previous, err := s.client.GetTopic(ctx, args[0])
+		if err != nil {
+			return err
+		}
+		warnOfUnread := a.snapshotUnread(ctx, s, args[0])
+		t, err := s.client.TruncateTopic(ctx, args[0], position)
+		if errors.Is(err, client.ErrOutcomeUnknown) {
+			a.notify("the topic may have been truncated; check its start before you retry: spillway topic show %s", args[0])
+		}
+		if err != nil {
+			return err
+		}
+		dropped := truncated(t) - min(truncated(t), truncated(previous))
+		warnOfUnread(dropped)
+		return s.printLine(t, "truncated topic %s: %s dropped, %s left", t.Name, messageCount(dropped), messageCount(t.Messages.Ready))
+	})
+	c.Example = `  spillway topic truncate orders --before 30d
+  spillway topic truncate orders --before f3mnexn90qbfrxs3-1700   # in this segment and its predecessors only
+  spillway topic truncate orders --before latest                  # everything`
+	c.Flags().StringVar(&before, "before", "", "first `position` to keep: "+positionForms)
+	return c
+}
+
+// truncated returns the total number of messages that truncations have dropped from a topic.
+func truncated(t *client.Topic) uint64 {
 	for _, d := range t.Dropped {
-		by := strings.Replace(d.Reason, "truncated", "truncation", 1)
-		rows = append(rows, [2]any{"dropped by " + by, fmt.Sprintf("%s messages, %s, last %s", units.Group(d.Messages), units.FormatBytes(float64(d.Bytes)), d.LastAt)})
-	}
-	for _, name := range slices.Sorted(maps.Keys(config.Attributes)) {
-		rows = append(rows, [2]any{"attribute " + name, config.Attributes[name]})
-	}
-	return s.print(t, rows)
-}
-
-// policyText describes the effective scaling policy of a topic.
-func policyText(p client.Policy) string {
-	return fmt.Sprintf("%d to %d segments, each for %s messages/s or %s/s",
-		p.MinSegments, p.MaxSegments, units.Group(p.TargetMessagesPerSecond), units.FormatBytes(float64(p.TargetBytesPerSecond)))
-}
-
-// retentionText describes a topic's retention limits.
-func retentionText(t *client.Topic) string {
-	var limits []string
-	if r := t.Config.Retention; r != nil {
-		if r.Age != nil && *r.Age > 0 {
-			limits = append(limits, retentionPeriod(r.Age))
-		}
-		if r.Bytes != nil && *r.Bytes > 0 {
-			limits = append(limits, units.FormatBytes(float64(*r.Bytes)))
-		}
-		if r.Consumed != nil && *r.Consumed > 0 {
-			limits = append(limits, retentionPeriod(r.Consumed)+" once consumed")
+		if d.Reason == "truncated" {
+			return d.Messages
 		}
 	}
-	text := cmp.Or(strings.Join(limits, ", "), amount.Forever)
-	switch {
-	case !t.Unbounded || t.Messages.Ready == 0 || t.State == client.TopicSealed:
-	case len(limits) > 0:
-		text += "; there is no subscription, so it grows without bound"
-	default:
-		text += "; it grows without bound unless you limit it, as with: spillway topic update " + t.Name + " --retention-age 30d"
-	}
-	return text
+	return 0
 }
 
-// retentionPeriod formats a retention period that is given in seconds.
-func retentionPeriod(s *float64) string {
-	if s == nil || *s > maxShownSeconds {
-		return "?"
-	}
-	return amount.Text(time.Duration(*s * float64(time.Second)))
-}
-
-func compactionText(c client.TopicConfig) string {
-	text := optional(c.Compaction)
-	if text == client.CompactionLatestPerKey {
-		text += ", deletions readable for " + retentionPeriod(c.TombstoneGrace)
-		if c.CompactUnread != nil && *c.CompactUnread {
-			text += ", also of unread messages"
+func (a *app) topicRename() *cobra.Command {
+	var o client.RenameOptions
+	c := a.apiCommand("rename TOPIC NAME", "Rename a topic", func(ctx context.Context, s *connection, args []string) error {
+		t, err := s.client.RenameTopic(ctx, args[0], args[1], o)
+		if err != nil {
+			return err
 		}
-	}
-	return text
+		rest := ""
+		if o.LeaveLink {
+			rest = "; " + args[0] + " is a link to it"
+		}
+		a.notifyAll(s.afterRename(ctx, t))
+		return s.printLine(t, "renamed topic %s to %s%s", args[0], t.Name, rest)
+	})
+	c.Flags().BoolVar(&o.LeaveLink, "leave-link", false, "keep the old name as a link, so that existing producers and consumers keep working")
+	return c
 }
 
-// seconds formats an optional number of seconds. It returns "" for nil and 0, which a table shows as "-".
-func seconds(s *float64) string {
-	if s == nil || *s == 0 {
-		return ""
-	}
-	if *s > maxShownSeconds {
-		return strconv.FormatFloat(*s, 'f', -1, 64) + "s"
-	}
-	return time.Duration(*s * float64(time.Second)).String()
+func (a *app) topicFork() *cobra.Command {
+	var at string
+	c := a.apiCommand("fork TOPIC NAME", "Create a topic that shares the messages of another without copying them (idempotent)", func(ctx context.Context, s *connection, args []string) error {
+		position, err := a.parseStrictPosition("--at", at)
+		if err != nil {
+			return err
+		}
+		_, getErr := s.client.GetTopic(ctx, args[1])
+		t, err := s.client.ForkTopic(ctx, args[0], args[1], client.ForkOptions{At: &position})
+		if err != nil {
+			return err
+		}
+		if getErr == nil {
+			a.notify("the fork already exists and was not changed; to fork again, delete it first")
+		}
+		return s.printLine(t, "topic %s is a fork of %s with %s, made %s", t.Name, args[0], messageCount(t.Messages.Ready), t.CreatedAt)
+	})
+	c.Example = "  spillway topic fork orders orders.try --at 2h"
+	c.Flags().StringVar(&at, "at", client.Latest, "include the messages before this `position`: "+positionForms)
+	return c
 }
 
-// maxShownSeconds keeps a time.Duration from overflowing, whatever value the server returns.
-const maxShownSeconds = 1e9
-
-func optional[T any](v *T) string {
-	if v == nil {
-		return ""
-	}
-	return fmt.Sprint(*v)
+func (a *app) topicFence() *cobra.Command {
+	var lift bool
+	var old string
+	var c *cobra.Command
+	c = a.apiCommand("fence TOPIC [TOKEN]", "Allow only the holder of a fencing token to produce to a topic", func(ctx context.Context, s *connection, args []string) error {
+		token := strings.Join(args[1:], "")
+		if lift == (token != "") {
+			return exit.Usagef("specify either TOKEN or --lift")
+		}
+		f, err := s.client.FenceTopic(ctx, args[0], token, client.FenceOptions{If: ifSet(c.Flags(), "if", &old)})
+		if err != nil {
+			return err
+		}
+		if f.Active {
+			a.notifyAll(s.dependents(ctx, args[0]).afterFence())
+		}
+		return s.printLine(f, "fence of topic %s: %s", args[0], fenceText(f))
+	})
+	c.Example = `  spillway topic fence ledger writer-2 --if writer-1
+  spillway produce ledger --fence writer-2`
+	c.Flags().BoolVar(&lift, "lift", false, "remove the fence")
+	c.Flags().StringVar(&old, "if", "", "change the fence only if this is the current `token`; '' for none")
+	return c
 }

@@ -164,3 +164,11 @@ func (a *app) warnOfSkipped(topic string, t *client.Topic, name string, st *wire
 	}
 	return skipped
 }
+
+// lostError returns the partial failure of setting a retention age that cannot save the messages in t.Lost.
+func lostError(t *client.Topic) error {
+	return &exit.PartialError{
+		Failed: t.Lost.Messages, Total: t.Lost.Messages + t.Messages.Stored,
+		What: "saved, because they had expired by the former retention age; the new age applies to the others",
+	}
+}

@@ -3,14 +3,11 @@ package cli
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // queueCommands returns pause, resume and purge. They act on a topic with one argument, and on a subscription with two.
@@ -111,60 +108,4 @@ func (a *app) purge(ctx context.Context, s *connection, args []string) (err erro
 		count = "at least " + count
 	}
 	return s.printLine(out, "purged %s from %s", count, subject(args...))
-}
-
-func (a *app) topicDelete() *cobra.Command {
-	var ifEmpty bool
-	c := a.apiCommand("delete TOPIC", "Delete a topic with its messages and subscriptions", func(ctx context.Context, s *connection, args []string) error {
-		remove, had := s.client.DeleteTopic, s.contents(ctx, args[0])
-		if ifEmpty {
-			remove = s.client.DeleteTopicIfEmpty
-		}
-		dependents := s.dependents(ctx, args[0])
-		if err := remove(ctx, args[0]); err != nil {
-			return err
-		}
-		defer a.notifyAll(dependents.afterDelete())
-		if !s.json {
-			return a.notifyOnSuccess(nil, "deleted topic %s", had.text())
-		}
-		return s.print(had, nil)
-	})
-	c.Flags().BoolVar(&ifEmpty, "if-empty", false, "fail if the topic has stored or delayed messages, even consumed ones")
-	return c
-}
-
-// deletedTopic is the JSON output of `spillway topic delete`. Only Name is set if the topic could not be read.
-type deletedTopic struct {
-	Name          string              `json:"name"`
-	Messages      *wire.MessageCounts `json:"messages,omitempty"`
-	Subscriptions []string            `json:"subscriptions,omitempty"`
-}
-
-// contents returns what a topic contains. It ignores errors, because a damaged topic must still be deletable.
-func (s *connection) contents(ctx context.Context, topic string) deletedTopic {
-	ctx, cancel := context.WithTimeout(ctx, s.timeout/4)
-	defer cancel()
-	t, err := s.client.GetTopic(ctx, topic)
-	if err != nil {
-		return deletedTopic{Name: topic}
-	}
-	return deletedTopic{topic, &t.Messages, entryNames(s.client.ListSubscriptions(ctx, topic), func(sub *client.Subscription) string { return sub.Name })}
-}
-
-func (t deletedTopic) text() string {
-	m := t.Messages
-	if m == nil {
-		return t.Name
-	}
-	text := fmt.Sprintf("%s with %s (%s)", t.Name, messageCount(m.Ready), units.FormatBytes(float64(m.Bytes)))
-	if m.DelayedMore {
-		text += " and at least " + units.Group(m.Delayed) + " delayed"
-	} else if m.Delayed > 0 {
-		text += " and " + units.Group(m.Delayed) + " delayed"
-	}
-	if len(t.Subscriptions) > 0 {
-		text += "; subscriptions: " + strings.Join(t.Subscriptions, ", ")
-	}
-	return text
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"iter"
 	"strings"
 	"time"
@@ -34,6 +35,36 @@ func (a *app) apiCommand(use, short string, do func(ctx context.Context, s *conn
 		})
 		return cmp.Or(err, callErr)
 	}})
+}
+
+// connection is a command's client for the server, with its configuration and output.
+type connection struct {
+	config
+	client *client.Client
+	out    io.Writer // standard output
+}
+
+func (a *app) connect(ctx context.Context) (*connection, error) {
+	c, err := configure(a.globals, a.LookupEnv)
+	if err != nil {
+		return nil, err
+	}
+	c.warnings = a
+	cl, err := c.newClient(ctx, a.version)
+	if err != nil {
+		return nil, err
+	}
+	return &connection{config: c, client: cl, out: a.Stdout}, nil
+}
+
+// warn prints a warning that the server has sent with a successful response.
+func (a *app) warn(text string) { a.notify("warning: %s", printable(text)) }
+
+// withTimeout runs call with --timeout as its deadline.
+func (s *connection) withTimeout(ctx context.Context, call func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	return call(ctx)
 }
 
 // withArgs derives a command's argument validation and shell completion from its usage line, such as "merge TOPIC
@@ -136,35 +167,4 @@ func collect[T any](all iter.Seq2[T, error], limit int) ([]T, error) {
 		}
 	}
 	return list, nil
-}
-
-// printAll reads a whole listing and prints it with printList.
-func printAll[T any](s *connection, all iter.Seq2[T, error], columns []string, row func(T) []any) error {
-	list, err := collect(all, 0)
-	if err != nil {
-		return err
-	}
-	return printList(s, list, columns, row)
-}
-
-// print prints v as JSON, or rows as a table of names and values.
-func (s *connection) print(v any, rows [][2]any) error {
-	return s.printResult(s.out, v, func() string {
-		out := newTable()
-		for _, row := range rows {
-			out.add(row[:]...)
-		}
-		return out.String()
-	})
-}
-
-// printList prints list as a JSON array or as a table.
-func printList[T any](s *connection, list []T, columns []string, row func(T) []any) error {
-	return s.printResult(s.out, list, func() string {
-		out := newTable(columns...)
-		for _, entry := range list {
-			out.add(row(entry)...)
-		}
-		return out.String()
-	})
 }
