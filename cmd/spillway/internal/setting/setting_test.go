@@ -37,7 +37,7 @@ var files = map[string]struct{ text, want string }{
 	"unknown":        {"count: 1\ntoken: s3cret\n", "etc/f:2: token: unknown setting; here you can set more, count"},
 	"bad value":      {"\ncount: many\n", `etc/f:2: count: "many" is not a whole number`},
 	"no value":       {"data:\n", "etc/f:1: data: has no value"},
-	"nested":         {"data:\n  a: b\n", "etc/f:1: data: must be a value"},
+	"nested":         {"data:\n  a: b\n", "etc/f:1: data: must be a single value"},
 	"no mapping":     {"more: s3cret\n", "etc/f:1: more: must have entries"},
 	"a token file":   {"s3cret\n", "etc/f:1: the file: must have entries"},
 	"twice":          {"count: 1\n\ncount: 2\n", `etc/f:3: mapping key "count" already defined at line 1`},
