@@ -127,7 +127,8 @@ func httpGet(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// awaitNotReady implements "await-not-ready". It waits until the server still responds but reports that it is not ready.
+// awaitNotReady implements "await-not-ready". It waits until the server still responds but reports that it is not
+// ready.
 func awaitNotReady(ts *testscript.TestScript, _ bool, _ []string) {
 	for end := time.Now().Add(awaitTimeout); ; time.Sleep(5 * time.Millisecond) {
 		resp, err := http.Get(ts.Getenv("SPILLWAY_ENDPOINT") + "/readyz")

@@ -85,7 +85,8 @@ func (c *config) clientOptions(ctx context.Context, userAgent string) (client.Op
 			region = cfg.Region
 		}
 		if region == "" {
-			return o, exit.Usagef("--auth %s: cannot determine the region from %s: set AWS_REGION, or set a region in your AWS profile", authIAM, c.endpoint)
+			return o, exit.Usagef("--auth %s: cannot determine the region from %s: set AWS_REGION, or set a region in your AWS profile",
+				authIAM, c.endpoint)
 		}
 		o.Signer, err = sigv4.New(cfg.Credentials, sigv4.Options{Region: region})
 		return o, err

@@ -105,7 +105,8 @@ func TestNoCredentialsAnywhere(t *testing.T) {
 	}
 }
 
-// TestFileTokenIsRereadAfterRejection verifies that a renewed token is read from its file when the server rejects the old one.
+// TestFileTokenIsRereadAfterRejection verifies that a renewed token is read from its file when the server rejects the
+// old one.
 func TestFileTokenIsRereadAfterRejection(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "token")
 	write := func(token string) {

@@ -281,7 +281,8 @@ func (r *backupRun) fetch(ctx context.Context, query url.Values, w io.Writer) (*
 	}
 	defer resp.Body.Close() //nolint:errcheck // it was only read
 	if resp.StatusCode == http.StatusOK {
-		return backup.Read(ctx, bufio.NewReaderSize(&backupStream{from: resp.Body, to: w, silence: silence, timeout: r.timeout}, 256<<10), nil)
+		return backup.Read(ctx,
+			bufio.NewReaderSize(&backupStream{from: resp.Body, to: w, silence: silence, timeout: r.timeout}, 256<<10), nil)
 	}
 	var failure wire.ErrorAnswer
 	switch {
@@ -312,6 +313,7 @@ func (s *backupStream) Read(b []byte) (int, error) {
 		return n, err
 	}
 	return n, &queue.Error{
-		Op: "back up", Kind: queue.KindUnavailable, Message: fmt.Sprintf("the backup is incomplete because the server closed the connection (%v): see the server's log", err),
+		Op: "back up", Kind: queue.KindUnavailable,
+		Message: fmt.Sprintf("the backup is incomplete because the server closed the connection (%v): see the server's log", err),
 	}
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/backup"
 )
 
-// redirect makes an open file refer to a device. Writes to /dev/full fail with ENOSPC, and fsync of /dev/null with EINVAL.
+// redirect makes an open file refer to a device. Writes to /dev/full fail with ENOSPC, and fsync of /dev/null with
+// EINVAL.
 func redirect(t *testing.T, w io.Writer, device string) {
 	t.Helper()
 	to, err := os.OpenFile(device, os.O_WRONLY, 0)

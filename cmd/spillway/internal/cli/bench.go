@@ -171,14 +171,16 @@ func (r *benchReport) text() string {
 	out.add("produced", fmt.Sprintf("%s messages/s, %s/s, %s calls/s (%s messages in %.1f s, each durable)",
 		units.FormatCount(r.ProduceRate), units.FormatBytes(r.ProduceBytes), units.FormatCount(r.CallRate), units.Group(r.Produced), r.ProduceSeconds))
 	if r.Consumers > 0 {
-		out.add("consumed", fmt.Sprintf("%s messages/s (%s messages in %.1f s)", units.FormatCount(r.ConsumeRate), units.Group(r.Consumed), r.ConsumeSeconds))
+		out.add("consumed", fmt.Sprintf("%s messages/s (%s messages in %.1f s)",
+			units.FormatCount(r.ConsumeRate), units.Group(r.Consumed), r.ConsumeSeconds))
 		out.add("in and out", units.FormatCount(r.TogetherRate)+" messages/s")
 	}
 	out.add("produce latency", latencyText(r.ProduceLatency))
 	if r.Consumers > 0 {
 		out.add("end to end", latencyText(r.EndToEndLatency))
 	}
-	out.add("processor time", fmt.Sprintf("%.1f s, %.1f µs a message, of this process", r.CPUSeconds, r.CPUSeconds*1e6/float64(max(r.Produced, 1))))
+	out.add("processor time", fmt.Sprintf("%.1f s, %.1f µs a message, of this process",
+		r.CPUSeconds, r.CPUSeconds*1e6/float64(max(r.Produced, 1))))
 	if r.Missing > 0 {
 		out.add("MISSING", units.Group(r.Missing)+" messages were acknowledged and not consumed in time")
 	}

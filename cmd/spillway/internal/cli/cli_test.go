@@ -110,7 +110,8 @@ func TestDiagnosisText(t *testing.T) {
 	}
 }
 
-// TestFsckReportsObjectsTooNewToClassify verifies that a clean summary still mentions objects that are too new to classify.
+// TestFsckReportsObjectsTooNewToClassify verifies that a clean summary still mentions objects that are too new to
+// classify.
 func TestFsckReportsObjectsTooNewToClassify(t *testing.T) {
 	until := time.Date(2026, 12, 23, 13, 0, 0, 0, time.Local)
 	o := &fsckOutput{all: fsckResult{Summary: &fsck.Summary{Young: 2, YoungBytes: 104e6, YoungUntil: until}}}

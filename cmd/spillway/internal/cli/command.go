@@ -16,8 +16,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// apiCommand returns a command that sends one or a few requests to the server, which share --timeout. The whole command is
-// retried while the server is unavailable.
+// apiCommand returns a command that sends one or a few requests to the server, which share --timeout. The whole command
+// is retried while the server is unavailable.
 func (a *app) apiCommand(use, short string, do func(ctx context.Context, s *connection, args []string) error) *cobra.Command {
 	return a.withArgs(&cobra.Command{Use: use, Short: short, RunE: func(c *cobra.Command, args []string) error {
 		s, err := a.connect(c.Context())

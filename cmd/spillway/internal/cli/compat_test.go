@@ -86,7 +86,8 @@ func TestCompatibleConfigFile(t *testing.T) {
 func describeCommand(c *cobra.Command) (lines []string) {
 	takes := func(n int) bool { return c.ValidateArgs(slices.Repeat([]string{"x"}, n)) == nil }
 	for n := range 4 {
-		// A command that validates its arguments only when it runs accepts any number here, so only 0 is recorded for it.
+		// A command that validates its arguments only when it runs accepts any number here, so only 0 is recorded for
+		// it.
 		if takes(n) && (n == 0 || !takes(0) || !takes(3)) {
 			lines = append(lines, fmt.Sprintf("%s: takes %d arguments", c.CommandPath(), n))
 		}

@@ -85,7 +85,8 @@ Output formats:
 	fs.BoolVar(&f.noAck, "no-ack", false, "do not acknowledge; messages are delivered again when their claims expire")
 	fs.BoolVar(&f.checksum, "checksum", false, "print a checksum of all bodies, independent of their order")
 	fs.BoolVarP(&f.quiet, "quiet", "q", false, "do not print a summary")
-	fs.Var(&f.visibility, "visibility-timeout", "how long claimed messages are hidden from other consumers (default: the subscription's setting)")
+	fs.Var(&f.visibility, "visibility-timeout",
+		"how long claimed messages are hidden from other consumers (default: the subscription's setting)")
 	fs.Var(&f.retryDelay, "retry-delay", "delay before a message whose command failed is delivered again")
 	fs.Var(&f.waitFirst, "wait", "without --follow, how long to wait for a message")
 	onlyWith(c, "create", "start")
@@ -187,9 +188,9 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 // unreadableHint is printed after the number of messages whose data is missing or damaged.
 const unreadableHint = ", as their stored data is missing or damaged; see spillway fsck"
 
-// countUnreadable returns the number of messages that claims skip because their data cannot be read. Without it, a run would
-// appear to have consumed everything. It returns client.ErrEndOfTopic if the subscription has reached the end of a
-// sealed topic.
+// countUnreadable returns the number of messages that claims skip because their data cannot be read. Without it, a run
+// would appear to have consumed everything. It returns client.ErrEndOfTopic if the subscription has reached the end of
+// a sealed topic.
 func (a *app) countUnreadable(ctx context.Context, s *connection, topic, subscription string) (n uint64, err error) {
 	ended := false
 	err = a.retryUnavailable(ctx, s, false, func() error {
@@ -414,8 +415,8 @@ func (p *printer) handle(_ context.Context, m *client.Received, body io.Reader) 
 	return p.ignoreWriteError(err)
 }
 
-// ignoreWriteError returns err unless it is a write error. The bufio.Writer remembers write errors, and flush returns them
-// for all affected messages.
+// ignoreWriteError returns err unless it is a write error. The bufio.Writer remembers write errors, and flush returns
+// them for all affected messages.
 func (p *printer) ignoreWriteError(err error) error {
 	if _, broken := p.w.Write(nil); broken != nil {
 		return nil //nolint:nilerr // see above

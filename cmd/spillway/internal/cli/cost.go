@@ -55,7 +55,8 @@ that count requests, and prices those requests. It needs no server, AWS account 
 	fs.Float64Var(&f.w.Delayed, "delayed", 0, "`fraction` of messages that are delayed, 0 to 1")
 	fs.Float64Var(&f.w.Rate, "rate", 100, "messages per second")
 	fs.Var(&f.keep, "keep", "retention age of the topic")
-	fs.IntVar(&f.w.RecoveryDays, "recovery-days", cost.DefaultRecoveryDays, "days that the bucket keeps deleted objects (the stack's recoveryDays); 0 = no bucket versioning")
+	fs.IntVar(&f.w.RecoveryDays, "recovery-days", cost.DefaultRecoveryDays,
+		"days that the bucket keeps deleted objects (the stack's recoveryDays); 0 = no bucket versioning")
 	fs.StringVar(&f.w.API, "api", cost.Native, "API that clients use: native or sqs (with --keyed, a FIFO queue)")
 	fs.BoolVar(&f.w.ByReference, "by-reference", false, "upload each body to the bucket; bodies above 1 MiB always are")
 	fs.BoolVar(&f.w.PiggybackAcks, "piggyback-acks", false, "send acknowledgements with the next claim, as a busy Go consumer does")

@@ -55,8 +55,8 @@ type resource struct {
 	subscription, schedule string
 	// invalid is the reason why no server could create the resource. The entry may still be valid as an update.
 	invalid error
-	// missingDependency is set if the entry depends on something that the file does not declare, so that it is valid only if the
-	// server's data has it.
+	// missingDependency is set if the entry depends on something that the file does not declare, so that it is valid
+	// only if the server's data has it.
 	missingDependency error
 	// inspect compares the resource on the server with the declared settings. It returns NotFound if there is none.
 	inspect                func(context.Context, apiClient) (resourceState, error)

@@ -56,7 +56,8 @@ func reviewer(declared []*resource, retention topics.Retention) server.Reviewer 
 		case err != nil:
 			return fmt.Sprintf("the configuration file can no longer be applied, so the server's next start will fail: %v", err)
 		case len(undone) > 0:
-			return "the configuration file will undo this at the next start or reload, unless you edit it: it " + abridged(undone, maxUndone, "; ")
+			return "the configuration file will undo this at the next start or reload, unless you edit it: it " + abridged(undone, maxUndone,
+				"; ")
 		case change.Renamed:
 			return staleNameWarning(concerned, change.Names[0])
 		}
@@ -129,8 +130,8 @@ func guard(declared []*resource, retention topics.Retention) server.Guard {
 	}
 }
 
-// entriesAbout returns the entries that refer to one of the names, directly or through a declared link. It includes all parts of
-// a topic, because one subscription or schedule can use up the limit that another needs.
+// entriesAbout returns the entries that refer to one of the names, directly or through a declared link. It includes all
+// parts of a topic, because one subscription or schedule can use up the limit that another needs.
 func entriesAbout(declared []*resource, names []string) []*resource {
 	names = slices.Clone(names)
 	refers := func(r *resource) bool { return r.concerns(rest.Change{Names: names}) }
@@ -143,8 +144,9 @@ func entriesAbout(declared []*resource, names []string) []*resource {
 	return slices.DeleteFunc(slices.Clone(declared), func(r *resource) bool { return !refers(r) })
 }
 
-// rejectedEntries applies the entries to a dry run and returns the rejected ones with their errors. Like dryRunDeclarations, it
-// applies them a second time if the first pass changed anything. The error reports a failure that no entry caused.
+// rejectedEntries applies the entries to a dry run and returns the rejected ones with their errors. Like
+// dryRunDeclarations, it applies them a second time if the first pass changed anything. The error reports a failure
+// that no entry caused.
 func rejectedEntries(ctx context.Context, api http.Handler, entries []*resource) (map[*resource]error, error) {
 	rejected, changed := map[*resource]error{}, false
 	options := applyOptions{report: func(appliedChange) { changed = true }}

@@ -61,7 +61,8 @@ func (q *sqsQueue) checkDeadLetterQueue(dead *sqsQueue, earlier []*resource) {
 	switch {
 	case q.deadLetter == "":
 	case dead == nil:
-		q.missingDependency = q.Errorf("its dead-letter queue %s is not under queues; the server starts only if its data has that queue", q.deadLetter)
+		q.missingDependency = q.Errorf("its dead-letter queue %s is not under queues; the server starts only if its data has that queue",
+			q.deadLetter)
 	case dead.deleted:
 		q.invalid = exit.Usagef("the file deletes its dead-letter queue %s", dead.name)
 	case !slices.Contains(earlier, &dead.resource):

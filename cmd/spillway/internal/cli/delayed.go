@@ -24,13 +24,14 @@ func (a *app) delayedCommand() *cobra.Command {
 func (a *app) delayedList() *cobra.Command {
 	limit := 100
 	var c *cobra.Command
-	c = a.apiCommand("list TOPIC", "List delayed messages in the order in which they are due", func(_ context.Context, s *connection, args []string) error {
-		if limit < 1 {
-			return exit.Usagef("--max: must be at least 1")
-		}
-		ctx := c.Context() // see peek
-		return s.printMessages(ctx, s.client.ListDelayed(ctx, args[0]), limit)
-	})
+	c = a.apiCommand("list TOPIC", "List delayed messages in the order in which they are due",
+		func(_ context.Context, s *connection, args []string) error {
+			if limit < 1 {
+				return exit.Usagef("--max: must be at least 1")
+			}
+			ctx := c.Context() // see peek
+			return s.printMessages(ctx, s.client.ListDelayed(ctx, args[0]), limit)
+		})
 	c.Flags().IntVar(&limit, "max", limit, "maximum number of messages to show")
 	return c
 }
@@ -41,30 +42,31 @@ func (a *app) delayedEdit() *cobra.Command {
 	var delay units.Duration
 	var c *cobra.Command
 	var edit client.DelayedEdit
-	c = a.apiCommand("edit TOPIC ID", "Change the body, headers or delay of a delayed message", func(ctx context.Context, s *connection, args []string) (err error) {
-		switch fs := c.Flags(); {
-		case fs.Changed("body") && fs.Changed("body-file"):
-			return exit.Usagef("--body cannot be used with --body-file")
-		case fs.Changed("body"):
-			edit.Body = append([]byte{}, body...)
-		case fs.Changed("body-file") && edit.Body == nil: // a retry cannot read standard input again
-			if edit.Body, err = a.readBody(file); err != nil {
+	c = a.apiCommand("edit TOPIC ID", "Change the body, headers or delay of a delayed message",
+		func(ctx context.Context, s *connection, args []string) (err error) {
+			switch fs := c.Flags(); {
+			case fs.Changed("body") && fs.Changed("body-file"):
+				return exit.Usagef("--body cannot be used with --body-file")
+			case fs.Changed("body"):
+				edit.Body = append([]byte{}, body...)
+			case fs.Changed("body-file") && edit.Body == nil: // a retry cannot read standard input again
+				if edit.Body, err = a.readBody(file); err != nil {
+					return err
+				}
+			}
+			if edit.Headers, err = pairs("--header", headers); err != nil {
 				return err
 			}
-		}
-		if edit.Headers, err = pairs("--header", headers); err != nil {
-			return err
-		}
-		if delay.Given {
-			edit.Delay = &delay.D
-		}
-		m, err := s.client.EditDelayed(ctx, args[0], args[1], edit)
-		if err != nil {
-			return err
-		}
-		m.Body = edit.Body // the response omits the body
-		return s.printMessages(ctx, func(yield func(*client.Received, error) bool) { yield(m, nil) }, 1)
-	})
+			if delay.Given {
+				edit.Delay = &delay.D
+			}
+			m, err := s.client.EditDelayed(ctx, args[0], args[1], edit)
+			if err != nil {
+				return err
+			}
+			m.Body = edit.Body // the response omits the body
+			return s.printMessages(ctx, func(yield func(*client.Received, error) bool) { yield(m, nil) }, 1)
+		})
 	c.Example = "  spillway delayed edit orders 1767225600000-0123456789abcdef-0 --delay 5m --body '{\"n\":2}'"
 	fs := c.Flags()
 	fs.StringVar(&body, "body", "", "new body")

@@ -177,7 +177,8 @@ func (v *demoView) show(s demo.State) {
   lag       %14s     in flight %10s     delayed %6s     retried %6s
   %s %s %.1f s
 `, "messages", "a second", "bytes/s",
-		units.Group(s.Produced), units.FormatCount(v.rates.produced), units.FormatBytes(v.rates.bytes), units.Group(s.Files), units.Group(s.Objects),
+		units.Group(s.Produced), units.FormatCount(v.rates.produced), units.FormatBytes(v.rates.bytes), units.Group(s.Files),
+		units.Group(s.Objects),
 		units.Group(s.Consumed), units.FormatCount(v.rates.consumed),
 		units.Group(s.Lag()), units.Group(s.InFlight), units.Group(s.Delayed), units.Group(s.Retried),
 		bar(float64(s.Consumed)/float64(whole), 50), phase, s.Elapsed.Seconds())

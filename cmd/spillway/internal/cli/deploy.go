@@ -138,7 +138,8 @@ func openRelease(path string) (*deploy.Release, error) {
 			return r, err
 		}
 	}
-	return nil, exit.Usagef("%s not found in the current folder or next to this program: download it with the release, or specify its path", releaseFile)
+	return nil, exit.Usagef("%s not found in the current folder or next to this program: download it with the release, or specify its path",
+		releaseFile)
 }
 
 // deployedText describes the result of a deployment and the next steps, or the plan of a dry run.
@@ -154,7 +155,8 @@ func deployedText(done *deploy.Outcome, dryRun bool) string {
 	if strings.Contains(done.Outputs["Settings"], `"auth":"jwt"`) {
 		access = " --token-file FILE"
 	}
-	return out.String() + fmt.Sprintf("\nNext:\n  export SPILLWAY_ENDPOINT=%s\n  spillway topic create orders%s\n", strings.TrimSuffix(done.Outputs["ApiUrl"], "/"), access)
+	return out.String() + fmt.Sprintf("\nNext:\n  export SPILLWAY_ENDPOINT=%s\n  spillway topic create orders%s\n",
+		strings.TrimSuffix(done.Outputs["ApiUrl"], "/"), access)
 }
 
 // plannedText counts changes by resource type, because an update touches most of about eighty resources. The JSON
@@ -201,5 +203,6 @@ func removedText(done *deploy.Outcome) string {
 		settings["stack"] = done.Stack
 		again = deployed.MakeDeploy(settings)
 	}
-	return fmt.Sprintf("removed %s; the messages are kept in table %s and bucket %s. To use them again:\n  %s\n", done.Stack, table, bucket, again)
+	return fmt.Sprintf("removed %s; the messages are kept in table %s and bucket %s. To use them again:\n  %s\n",
+		done.Stack, table, bucket, again)
 }

@@ -129,7 +129,8 @@ func (a *app) export(ctx context.Context, topic string, f exportFlags) error {
 		return err
 	}
 	if !e.Continues.IsZero() {
-		_, _ = fmt.Fprintf(a.Stderr, "spillway: continuing the export that began %s; newer messages are not in it (--restart starts over)\n", relativeTime(time.Since(e.Continues)))
+		_, _ = fmt.Fprintf(a.Stderr, "spillway: continuing the export that began %s; newer messages are not in it (--restart starts over)\n",
+			relativeTime(time.Since(e.Continues)))
 	}
 	c, err := a.runExport(ctx, e, f)
 	if err != nil {
@@ -148,7 +149,8 @@ func (a *app) parseBound(flag, text string) (b transfer.Bound, err error) {
 	}
 	p, err := a.parseTimePosition(flag, text)
 	if flag == "--from" && p.Word == client.Latest || flag == "--to" && p.Word == client.Earliest {
-		return b, exit.Usagef("%s: there are no messages %s the %s", flag, map[bool]string{true: "after", false: "before"}[flag == "--from"], p.Word)
+		return b, exit.Usagef("%s: there are no messages %s the %s",
+			flag, map[bool]string{true: "after", false: "before"}[flag == "--from"], p.Word)
 	}
 	b.Time = p.Time.Millis().Time()
 	if flag == "--to" && b.Time.After(time.Now()) {
@@ -216,7 +218,8 @@ func (a *app) runExport(ctx context.Context, e *transfer.Export, f exportFlags) 
 		return c, errReaderGone
 	}
 	if err != nil && f.output != "-" {
-		_, _ = fmt.Fprintf(a.Stderr, "spillway: %s of %s are done; the same command continues the export\n", units.Group(c.Messages), messageCount(e.Total))
+		_, _ = fmt.Fprintf(a.Stderr, "spillway: %s of %s are done; the same command continues the export\n",
+			units.Group(c.Messages), messageCount(e.Total))
 	}
 	if err != nil {
 		return c, err
@@ -226,7 +229,8 @@ func (a *app) runExport(ctx context.Context, e *transfer.Export, f exportFlags) 
 		w = a.Stderr
 	}
 	elapsed := time.Since(start)
-	_, err = fmt.Fprintf(w, "exported %s, %s in %s\n", messageCount(c.Messages), units.FormatBytes(float64(c.Bytes)), elapsed.Round(time.Millisecond))
+	_, err = fmt.Fprintf(w, "exported %s, %s in %s\n",
+		messageCount(c.Messages), units.FormatBytes(float64(c.Bytes)), elapsed.Round(time.Millisecond))
 	if expired := c.Gone - c.MaybeRedriven - c.Removed; expired > 0 {
 		_, _ = fmt.Fprintf(w, "left out %s that had expired or were removed\n", messageCount(expired))
 	}
@@ -243,10 +247,12 @@ func (a *app) reportOmitted(t *client.Topic, c transfer.Counts, f exportFlags) e
 		a.notify("the dedup_id of %s is not in the export; .jsonl and .csv keep it", messageCount(c.WithoutDedupID))
 	}
 	if c.MaybeRedriven > 0 {
-		a.notify("not in the export: %s that had expired or were redriven; upgrade the server to export redriven messages", messageCount(c.MaybeRedriven))
+		a.notify("not in the export: %s that had expired or were redriven; upgrade the server to export redriven messages",
+			messageCount(c.MaybeRedriven))
 	}
 	if c.Removed > 0 {
-		a.notify("not in the export: %s that a purge, a truncation or retention removed before the export could copy them", messageCount(c.Removed))
+		a.notify("not in the export: %s that a purge, a truncation or retention removed before the export could copy them",
+			messageCount(c.Removed))
 	}
 	missing := c.Unreadable + c.MaybeRedriven + c.Removed
 	if c.Delayed > 0 {
@@ -258,7 +264,8 @@ func (a *app) reportOmitted(t *client.Topic, c transfer.Counts, f exportFlags) e
 			missing += c.Delayed
 			hint = ", and --skip-delayed accepts an export without them"
 		}
-		a.notify("not in the export: %s not visible yet; spillway delayed list %s --max 1000000 --output json prints them for import%s", count, t.Name, hint)
+		a.notify("not in the export: %s not visible yet; spillway delayed list %s --max 1000000 --output json prints them for import%s",
+			count, t.Name, hint)
 	}
 	if missing > 0 {
 		return &exit.PartialError{Failed: missing, Total: c.Messages + missing, What: "exported"}

@@ -26,8 +26,8 @@ func ignoresFlag(c *cobra.Command, flag, why string) {
 	warnIneffective(c, []string{flag}, func(*pflag.FlagSet) bool { return true }, "here: "+why)
 }
 
-// warnIneffective makes c print a warning for each of flags that is set while ineffective reports true. It is not an error, because
-// existing scripts pass such flags.
+// warnIneffective makes c print a warning for each of flags that is set while ineffective reports true. It is not an
+// error, because existing scripts pass such flags.
 func warnIneffective(c *cobra.Command, flags []string, ineffective func(*pflag.FlagSet) bool, when string) {
 	before := c.PreRun
 	c.PreRun = func(c *cobra.Command, args []string) {
@@ -54,7 +54,8 @@ const changesOnly = "leaves omitted settings unchanged"
 
 var defaultNote = regexp.MustCompile(` \(default [^()]*\)`)
 
-// showDefaults removes misleading defaults from help: empty ones, and those of commands that leave omitted settings unchanged.
+// showDefaults removes misleading defaults from help: empty ones, and those of commands that leave omitted settings
+// unchanged.
 func showDefaults(root *cobra.Command) {
 	usage := root.UsageFunc()
 	root.SetUsageFunc(func(c *cobra.Command) error {

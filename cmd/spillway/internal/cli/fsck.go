@@ -25,8 +25,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// CheckFunc checks the storage that o.Dir or o.AWS names directly, without a server. It calls notify with notices for the
-// user before the check starts.
+// CheckFunc checks the storage that o.Dir or o.AWS names directly, without a server. It calls notify with notices for
+// the user before the check starts.
 type CheckFunc func(ctx context.Context, o ServerOptions, options fsck.Options, notify func(string), sink fsck.Sink) (*fsck.Summary, error)
 
 type fsckFlags struct {
@@ -98,7 +98,8 @@ func (a *app) fsck(ctx context.Context, f *fsckFlags) error {
 	if queue.Is(err, queue.KindCorrupt) {
 		out.all.Summary = &fsck.Summary{Harmful: 1}
 		err = out.Found(&fsck.Finding{
-			Kind: fsck.Corrupt, Text: err.Error(), Effect: "a server would not start with this data", Remedy: "restore the data folder from a backup",
+			Kind: fsck.Corrupt, Text: err.Error(), Effect: "a server would not start with this data",
+			Remedy: "restore the data folder from a backup",
 		})
 	}
 	if err != nil {

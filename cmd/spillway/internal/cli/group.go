@@ -17,16 +17,18 @@ func (a *app) groupCommand() *cobra.Command {
 			return []any{g.Name, g.CreatedAt}
 		})
 	})
-	show := a.apiCommand("show TOPIC GROUP", "Show members, checkpoints and lag of a reader group", func(ctx context.Context, s *connection, args []string) error {
-		g, err := s.client.GetReaderGroup(ctx, args[0], args[1])
-		if err != nil {
-			return err
-		}
-		return s.printResult(s.out, g, func() string { return groupText(g) })
-	})
-	remove := a.apiCommand("delete TOPIC GROUP", "Delete a reader group and its checkpoints, which stops its members", func(ctx context.Context, s *connection, args []string) error {
-		return a.notifyOnSuccess(s.client.DeleteReaderGroup(ctx, args[0], args[1]), "deleted reader group %s of topic %s", args[1], args[0])
-	})
+	show := a.apiCommand("show TOPIC GROUP", "Show members, checkpoints and lag of a reader group",
+		func(ctx context.Context, s *connection, args []string) error {
+			g, err := s.client.GetReaderGroup(ctx, args[0], args[1])
+			if err != nil {
+				return err
+			}
+			return s.printResult(s.out, g, func() string { return groupText(g) })
+		})
+	remove := a.apiCommand("delete TOPIC GROUP", "Delete a reader group and its checkpoints, which stops its members",
+		func(ctx context.Context, s *connection, args []string) error {
+			return a.notifyOnSuccess(s.client.DeleteReaderGroup(ctx, args[0], args[1]), "deleted reader group %s of topic %s", args[1], args[0])
+		})
 	c.AddCommand(list, show, remove)
 	return c
 }

@@ -20,8 +20,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// defaultImportRecordBytes is the default of --max-record. It is large because an export can contain bodies that were sent by
-// reference. It also limits the memory that an unclosed quote can consume.
+// defaultImportRecordBytes is the default of --max-record. It is large because an export can contain bodies that were
+// sent by reference. It also limits the memory that an unclosed quote can consume.
 const defaultImportRecordBytes = 256 << 20
 
 type importFlags struct {
@@ -135,7 +135,8 @@ func (f *importFlags) resolveFormat(set *produceSettings, name string) (err erro
 	return nil
 }
 
-// defaultStatePath returns the default path of the state file: next to a file, or in the current folder for an S3 object.
+// defaultStatePath returns the default path of the state file: next to a file, or in the current folder for an S3
+// object.
 func defaultStatePath(name, topic string) string {
 	if strings.HasPrefix(name, s3Scheme) {
 		name = path.Base(name)
@@ -145,7 +146,8 @@ func defaultStatePath(name, topic string) string {
 	return name + ".import-" + topic + ".json"
 }
 
-// openJournal opens the state file of an interrupted import, or starts a new one. See transfer.OpenJournal for mayDuplicate.
+// openJournal opens the state file of an interrupted import, or starts a new one. See transfer.OpenJournal for
+// mayDuplicate.
 func openJournal(src *source, t *client.Topic, file string, restart bool, beginning fingerprintFunc) (_ *transfer.Journal, mayDuplicate bool, _ error) {
 	if restart {
 		if err := os.Remove(file); err != nil && !os.IsNotExist(err) {
@@ -163,7 +165,8 @@ func (j *produceJob) resume(ctx context.Context, t *client.Topic, mayDuplicate b
 	}
 	j.notify("continuing after %s that were imported before", messageCount(j.journal.Sent))
 	if mayDuplicate {
-		j.notify("the earlier run was more than %v ago: if it was killed, up to 5,000 of the following messages may be stored twice", queue.ProducerWindow)
+		j.notify("the earlier run was more than %v ago: if it was killed, up to 5,000 of the following messages may be stored twice",
+			queue.ProducerWindow)
 	}
 	return nil
 }
@@ -186,8 +189,8 @@ func (s *produceSettings) fingerprinter(ctx context.Context, src *source, topic 
 	}
 }
 
-// explainResume tells the user how to resume an import that stopped at its first failure or at a truncated input. before is
-// the progress at the start of this run.
+// explainResume tells the user how to resume an import that stopped at its first failure or at a truncated input.
+// before is the progress at the start of this run.
 func (j *produceJob) explainResume(before load.Progress, cutOff bool) error {
 	at := j.journal.Progress
 	if at.Read == 0 {

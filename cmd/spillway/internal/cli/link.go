@@ -17,17 +17,18 @@ func (a *app) linkCommand() *cobra.Command {
 }
 
 func (a *app) linkSet() *cobra.Command {
-	c := a.apiCommand("set LINK TOPIC", "Create a link, or point it to another topic", func(ctx context.Context, s *connection, args []string) error {
-		previous, getErr := s.client.GetLink(ctx, args[0])
-		l, err := s.client.SetLink(ctx, args[0], args[1])
-		if err != nil {
-			return err
-		}
-		if getErr == nil && !previous.Dangling && previous.TopicID != l.TopicID {
-			a.notifyAll(s.leftBehind(ctx, previous.Target, l.Target))
-		}
-		return s.printLine(l, "link %s leads to topic %s", l.Name, l.Target)
-	})
+	c := a.apiCommand("set LINK TOPIC", "Create a link, or point it to another topic",
+		func(ctx context.Context, s *connection, args []string) error {
+			previous, getErr := s.client.GetLink(ctx, args[0])
+			l, err := s.client.SetLink(ctx, args[0], args[1])
+			if err != nil {
+				return err
+			}
+			if getErr == nil && !previous.Dangling && previous.TopicID != l.TopicID {
+				a.notifyAll(s.leftBehind(ctx, previous.Target, l.Target))
+			}
+			return s.printLine(l, "link %s leads to topic %s", l.Name, l.Target)
+		})
 	c.Example = "  spillway link set orders orders.green"
 	return c
 }

@@ -18,8 +18,10 @@ func (a *app) queueCommands(arguments, what string) []*cobra.Command {
 Purging a topic permanently removes its stored and delayed messages, for all subscriptions. Purging a subscription
 only skips its unfinished messages: the topic keeps them, and delayed messages still arrive when they are due.`
 	return []*cobra.Command{
-		a.apiCommand("pause "+arguments, "Pause the deliveries of "+what+"; producers are not affected", a.pause("paused", (*client.Client).PauseTopic, (*client.Client).PauseSubscription)),
-		a.apiCommand("resume "+arguments, "Resume the deliveries of "+what, a.pause("resumed", (*client.Client).ResumeTopic, (*client.Client).ResumeSubscription)),
+		a.apiCommand("pause "+arguments, "Pause the deliveries of "+what+"; producers are not affected",
+			a.pause("paused", (*client.Client).PauseTopic, (*client.Client).PauseSubscription)),
+		a.apiCommand("resume "+arguments, "Resume the deliveries of "+what,
+			a.pause("resumed", (*client.Client).ResumeTopic, (*client.Client).ResumeSubscription)),
 		purge,
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// TestListingTimeoutAppliesPerPage verifies that --timeout applies to each page, and that a listing prints the messages it
-// has received.
+// TestListingTimeoutAppliesPerPage verifies that --timeout applies to each page, and that a listing prints the messages
+// it has received.
 func TestListingTimeoutAppliesPerPage(t *testing.T) {
 	const pages, each, timeout = 4, 400 * time.Millisecond, "1s"
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -13,8 +13,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// parseTimePosition parses a flag that takes earliest, latest or a time, and prints how it interpreted a time. A number can be a
-// Unix time, a date or seconds ago, and a position that is off by years replays the whole topic.
+// parseTimePosition parses a flag that takes earliest, latest or a time, and prints how it interpreted a time. A number
+// can be a Unix time, a date or seconds ago, and a position that is off by years replays the whole topic.
 func (a *app) parseTimePosition(flag, text string) (client.Position, error) {
 	if text == client.Earliest || text == client.Latest {
 		return client.Position{Word: text}, nil
@@ -60,8 +60,8 @@ func (a *app) parsePosition(flag, text string) (client.Position, error) {
 	return a.parseTimePosition(flag, text)
 }
 
-// parseStrictPosition is like parsePosition, but rejects bare numbers: an offset that is read as seconds ago would drop nearly
-// everything.
+// parseStrictPosition is like parsePosition, but rejects bare numbers: an offset that is read as seconds ago would drop
+// nearly everything.
 func (a *app) parseStrictPosition(flag, text string) (client.Position, error) {
 	if _, err := strconv.ParseFloat(text, 64); err == nil {
 		return client.Position{}, exit.Usagef("%s: %s may be an offset or a time; write offset=%[2]s, %[2]ss for seconds ago, or a date as 2026-01-31", flag, text)

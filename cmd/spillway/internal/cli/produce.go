@@ -115,15 +115,18 @@ func (f *produceFlags) registerFlags(c *cobra.Command) {
 	fs.StringVar(&f.key, "key", "", "source of the message key: a $.path, column or field, depending on the format")
 	fs.StringVar(&f.keyValue, "key-value", "", "the `key` of every message")
 	fs.StringVar(&f.body, "body", "", "send one message with this `text` instead of reading input")
-	fs.StringVar(&f.dedupID, "dedup-id", "", "deduplication `id` for the single message of --body or --format raw; it is stored once within the topic's --dedup-window")
+	fs.StringVar(&f.dedupID, "dedup-id", "",
+		"deduplication `id` for the single message of --body or --format raw; it is stored once within the topic's --dedup-window")
 	fs.StringVar(&f.encoding, "encoding", "", "character `encoding` of the input, such as latin1; UTF-8 and UTF-16 are detected")
-	fs.StringVar(&f.delimiter, "delimiter", ",", "`character` that separates CSV columns, \\t for a tab; if omitted, semicolons, tabs and | are detected")
+	fs.StringVar(&f.delimiter, "delimiter", ",",
+		"`character` that separates CSV columns, \\t for a tab; if omitted, semicolons, tabs and | are detected")
 	fs.StringArrayVar(&f.headers, "header", nil, "header for every message, as `name=value`; may be repeated")
 	fs.Var(&f.delay, "delay", "delay of every message; the topic must allow delays (spillway topic update --delays allowed)")
 	fs.Var(&f.ttl, "ttl", "time to live of every message")
 	fs.Var(&f.maxRecord, "max-record", "maximum size of one record")
 	fs.IntVar(&f.batch, "batch", 0, "maximum number of messages per request (default 5000, or 500 with several lanes)")
-	fs.IntVar(&f.lanes, "lanes", 0, "number of parallel requests; with more than 1, only messages with the same key stay in order (default 1)")
+	fs.IntVar(&f.lanes, "lanes", 0,
+		"number of parallel requests; with more than 1, only messages with the same key stay in order (default 1)")
 	fs.BoolVar(&f.byReference, "by-reference", false, "upload bodies directly to the object store and submit references")
 	fs.BoolVar(&f.checksum, "checksum", false, "print a checksum of all bodies, independent of their order")
 	fs.BoolVar(&f.failFast, "fail-fast", false, "stop at the first record or message that fails")

@@ -126,7 +126,8 @@ func (j *produceJob) prepare() (total int64, send func(context.Context) (digest.
 		return total, j.sendObject, nil
 	}
 	in.Looks = func(f input.Format) {
-		_, _ = fmt.Fprintf(j.Stderr, "spillway: %s looks like %s, but each line is sent as a message; --format auto sends whole records\n", in.Name, f)
+		_, _ = fmt.Fprintf(j.Stderr, "spillway: %s looks like %s, but each line is sent as a message; --format auto sends whole records\n",
+			in.Name, f)
 	}
 	in.EmptyRow = j.countEmptyRow
 	j.report = j.reporter("line", j.s.endpoint)
@@ -257,7 +258,8 @@ func (f *produceFlags) topicFor(ctx context.Context, a *app, s *connection, topi
 	case !t.Config.DelaysCount():
 		err = exit.Usagef("--delay: topic %s ignores delays; to allow them: spillway topic update %s --delays allowed", topic, topic)
 	case t.Config.MaxDelay != nil && f.delay.D.Seconds() > *t.Config.MaxDelay:
-		err = exit.Usagef("--delay: topic %s allows at most %g s; to allow more: spillway topic update %s --max-delay %s", topic, *t.Config.MaxDelay, topic, &f.delay)
+		err = exit.Usagef("--delay: topic %s allows at most %g s; to allow more: spillway topic update %s --max-delay %s",
+			topic, *t.Config.MaxDelay, topic, &f.delay)
 	}
 	return t, err
 }
@@ -283,7 +285,8 @@ type collector struct {
 // SendFunc implements load.Sender.
 func (g *collector) SendFunc(_ context.Context, m client.Message, done func(client.Result)) error {
 	if g.bytes += len(m.Body); len(g.messages) == queue.MaxBatchRecords || g.bytes > queue.MaxRequestBytes {
-		return fmt.Errorf("with %s the input is sent in one request, which is limited to %d messages and %d bytes", expectedFlag, queue.MaxBatchRecords, queue.MaxRequestBytes)
+		return fmt.Errorf("with %s the input is sent in one request, which is limited to %d messages and %d bytes",
+			expectedFlag, queue.MaxBatchRecords, queue.MaxRequestBytes)
 	}
 	g.messages = append(g.messages, m)
 	done(client.Result{})
@@ -350,7 +353,8 @@ func (j *produceJob) resolveSegment(ctx context.Context) error {
 		return err
 	}
 	if len(all) != 1 {
-		return exit.Usagef("%s: the topic has had several segments; use SEGMENT=OFFSET,... with the IDs from: spillway segments %s", expectedFlag, j.topic)
+		return exit.Usagef("%s: the topic has had several segments; use SEGMENT=OFFSET,... with the IDs from: spillway segments %s",
+			expectedFlag, j.topic)
 	}
 	j.expected = client.Offsets{all[0].ID: offset}
 	return nil
@@ -386,10 +390,12 @@ func (a *app) printProduced(s *connection, c *load.Counts, sum digest.Sum, elaps
 		out.Checksum, out.ChecksumCount = sum.String(), sum.Count
 	}
 	if f.key != "" && out.WithoutKey > 0 && !s.json {
-		_, _ = fmt.Fprintf(a.Stderr, "spillway: %s of %s messages have no %s\n", units.Group(out.WithoutKey), units.Group(c.Read.Load()), f.key)
+		_, _ = fmt.Fprintf(a.Stderr, "spillway: %s of %s messages have no %s\n",
+			units.Group(out.WithoutKey), units.Group(c.Read.Load()), f.key)
 	}
 	if out.DelayIgnored > 0 && !s.json {
-		_, _ = fmt.Fprintf(a.Stderr, "spillway: the delay of %s was ignored: the topic does not allow delays\n", messageCount(out.DelayIgnored))
+		_, _ = fmt.Fprintf(a.Stderr, "spillway: the delay of %s was ignored: the topic does not allow delays\n",
+			messageCount(out.DelayIgnored))
 	}
 	return s.printResult(a.Stdout, out, func() string {
 		text := fmt.Sprintf("%s %s, %s in %s\n", f.verb, messagesText(sent, out.Failed, elapsed),
@@ -413,7 +419,8 @@ func (j *produceJob) countEmptyRow(file string, line int) {
 // outcome returns the result of a run that reached the end of its input. It also counts what earlier runs skipped.
 func (j *produceJob) outcome(f *produceFlags) error {
 	if n := j.counts.Renamed.Load(); n > 0 {
-		j.notify("%s had the dedup_id of an earlier message of the export; to keep both, the later one has DEDUP_ID@MESSAGE_ID", messageCount(n))
+		j.notify("%s had the dedup_id of an earlier message of the export; to keep both, the later one has DEDUP_ID@MESSAGE_ID",
+			messageCount(n))
 	}
 	if j.before.Failed > 0 {
 		j.notify("earlier runs of this import have skipped %s", messageCount(j.before.Failed))

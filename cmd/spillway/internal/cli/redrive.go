@@ -44,7 +44,8 @@ The server does the work, and this command waits for it. If the command is inter
 	})
 	flags := c.Flags()
 	flags.StringVar(&f.req.To, "to", "", "move the messages to this `topic` instead, for all of its subscriptions")
-	flags.StringVar(&f.req.Subscription, "subscription", "", "`name` of the subscription of TOPIC to take the messages from, if it has several")
+	flags.StringVar(&f.req.Subscription, "subscription", "",
+		"`name` of the subscription of TOPIC to take the messages from, if it has several")
 	flags.StringVar(&f.req.Filter.Reason, "reason", "", "only messages with this `reason` in their header spillway-dead-letter-reason")
 	flags.StringVar(&f.req.Filter.Key, "key", "", "only messages with this `key`")
 	flags.StringArrayVar(&f.headers, "filter", nil, "only messages whose headers match this `condition`, such as kind=new; may be repeated")
@@ -56,7 +57,8 @@ The server does the work, and this command waits for it. If the command is inter
 	c.AddCommand(
 		a.apiCommand("list TOPIC", "List the redrives of a topic, newest first", listRedrives),
 		a.apiCommand("show TOPIC ID", "Show the progress of a redrive", onRedrive((*client.Client).GetRedrive)),
-		a.apiCommand("cancel TOPIC ID", "Cancel a redrive; messages that were already moved are not moved back", onRedrive((*client.Client).CancelRedrive)),
+		a.apiCommand("cancel TOPIC ID", "Cancel a redrive; messages that were already moved are not moved back",
+			onRedrive((*client.Client).CancelRedrive)),
 	)
 	return c
 }

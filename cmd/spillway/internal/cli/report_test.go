@@ -15,8 +15,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestReporterPrintsFirstFailuresAndCountsRest verifies that the first ten failures and each new reason are printed, and the rest
-// counted.
+// TestReporterPrintsFirstFailuresAndCountsRest verifies that the first ten failures and each new reason are printed,
+// and the rest counted.
 func TestReporterPrintsFirstFailuresAndCountsRest(t *testing.T) {
 	var out bytes.Buffer
 	r := (&app{Program: Program{Stderr: &out}}).reporter("message", "")
@@ -85,8 +85,8 @@ func TestReporterReportsEachOutageOnce(t *testing.T) {
 	})
 }
 
-// TestConsumeDistinguishesBrokenPipes verifies that a broken pipe on standard output ends the command normally, while one on
-// the server connection is a failure.
+// TestConsumeDistinguishesBrokenPipes verifies that a broken pipe on standard output ends the command normally, while
+// one on the server connection is a failure.
 func TestConsumeDistinguishesBrokenPipes(t *testing.T) {
 	a := &app{Program: Program{Stderr: new(bytes.Buffer)}}
 	for err, want := range map[error]exit.Code{
@@ -100,8 +100,8 @@ func TestConsumeDistinguishesBrokenPipes(t *testing.T) {
 	}
 }
 
-// TestConsumeStatsCountEachMessageOnce verifies that a message that succeeds on a retry does not count as failed, and that repeated
-// failures of a message count once.
+// TestConsumeStatsCountEachMessageOnce verifies that a message that succeeds on a retry does not count as failed, and
+// that repeated failures of a message count once.
 func TestConsumeStatsCountEachMessageOnce(t *testing.T) {
 	var out bytes.Buffer
 	stats := &consumeStats{report: (&app{Program: Program{Stderr: &out}}).reporter("message", "")}

@@ -98,7 +98,8 @@ func Main(p Program) int {
 	return int(code)
 }
 
-// duplicateSignalWindow is the interval within which signals count as one. timeout(1) signals both the process and its group.
+// duplicateSignalWindow is the interval within which signals count as one. timeout(1) signals both the process and its
+// group.
 const duplicateSignalWindow = 100 * time.Millisecond
 
 // signals returns a context that the first SIGINT, SIGTERM or SIGHUP cancels. A second signal exits the process, unless

@@ -24,12 +24,14 @@ func (a *app) scheduleCommand() *cobra.Command {
 			return []any{item.Name, timingText(item), item.NextAt, item.LastAt, item.LastError}
 		})
 	})
-	show := a.apiCommand("show TOPIC SCHEDULE", "Show a schedule with its message", func(ctx context.Context, s *connection, args []string) error {
-		return s.printSchedule(s.client.GetSchedule(ctx, args[0], args[1]))
-	})
-	remove := a.apiCommand("remove TOPIC SCHEDULE", "Remove a schedule, but not the messages it produced", func(ctx context.Context, s *connection, args []string) error {
-		return a.notifyOnSuccess(s.client.DeleteSchedule(ctx, args[0], args[1]), "removed schedule %s of topic %s", args[1], args[0])
-	})
+	show := a.apiCommand("show TOPIC SCHEDULE", "Show a schedule with its message",
+		func(ctx context.Context, s *connection, args []string) error {
+			return s.printSchedule(s.client.GetSchedule(ctx, args[0], args[1]))
+		})
+	remove := a.apiCommand("remove TOPIC SCHEDULE", "Remove a schedule, but not the messages it produced",
+		func(ctx context.Context, s *connection, args []string) error {
+			return a.notifyOnSuccess(s.client.DeleteSchedule(ctx, args[0], args[1]), "removed schedule %s of topic %s", args[1], args[0])
+		})
 	remove.Aliases = []string{"delete"}
 	c.AddCommand(a.addScheduleCommand(), list, show, remove)
 	return c
@@ -69,19 +71,21 @@ func (f *scheduleFlags) config(cron *string) (c client.ScheduleConfig, err error
 func (a *app) addScheduleCommand() *cobra.Command {
 	var f scheduleFlags
 	var name string
-	c := a.apiCommand("add TOPIC [CRON]", "Add a schedule, or replace the one with the same --name", func(ctx context.Context, s *connection, args []string) error {
-		var cron *string
-		if len(args) == 2 {
-			cron = &args[1]
-		}
-		config, err := f.config(cron)
-		if err != nil {
-			return err
-		}
-		// The default name is a hash of the arguments, so that repeating the command does not add a second schedule.
-		sum := sha256.Sum256(fmt.Appendf(nil, "%q %d %d %q", []string{config.Cron, f.zone, f.key, f.body}, f.interval.D, f.ttl.D, config.Message.Headers))
-		return s.printSchedule(s.client.SetSchedule(ctx, args[0], cmp.Or(name, fmt.Sprintf("schedule-%x", sum[:6])), config))
-	})
+	c := a.apiCommand("add TOPIC [CRON]", "Add a schedule, or replace the one with the same --name",
+		func(ctx context.Context, s *connection, args []string) error {
+			var cron *string
+			if len(args) == 2 {
+				cron = &args[1]
+			}
+			config, err := f.config(cron)
+			if err != nil {
+				return err
+			}
+			// The default name is a hash of the arguments, so that repeating the command does not add a second schedule.
+			sum := sha256.Sum256(fmt.Appendf(nil, "%q %d %d %q",
+				[]string{config.Cron, f.zone, f.key, f.body}, f.interval.D, f.ttl.D, config.Message.Headers))
+			return s.printSchedule(s.client.SetSchedule(ctx, args[0], cmp.Or(name, fmt.Sprintf("schedule-%x", sum[:6])), config))
+		})
 	c.Example = `  spillway schedule add orders '0 9 * * MON-FRI' --zone Europe/Berlin --body report
   spillway schedule add orders --interval 15m --name heartbeat`
 	counted := c.Args
@@ -114,7 +118,11 @@ func (s *connection) printSchedule(item *client.Schedule, err error) error {
 	m := &item.Message
 	rows := [][2]any{{"schedule", item.Name}, {"topic", item.Topic}, {"when", timingText(item)}, {"next", item.NextAt}, {"last", item.LastAt}}
 	for _, row := range [][2]string{
-		{"last error", item.LastError}, {"key", m.Key}, {"key in base 64", m.KeyBase64}, {"body", string(m.Body)}, {"body in base 64", string(m.BodyBase64)},
+		{"last error", item.LastError},
+		{"key", m.Key},
+		{"key in base 64", m.KeyBase64},
+		{"body", string(m.Body)},
+		{"body in base 64", string(m.BodyBase64)},
 	} {
 		if row[1] != "" {
 			rows = append(rows, [2]any{row[0], strconv.Quote(row[1])})

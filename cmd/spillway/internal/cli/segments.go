@@ -26,12 +26,13 @@ type segmentsFlags struct {
 
 func (a *app) segmentsCommand() *cobra.Command {
 	var f segmentsFlags
-	c := a.apiCommand("segments TOPIC", "Show, draw, split and merge the segments of a topic", func(ctx context.Context, s *connection, args []string) error {
-		if err := f.check(a); err != nil {
-			return err
-		}
-		return a.showSegments(ctx, s, args[0], f)
-	})
+	c := a.apiCommand("segments TOPIC", "Show, draw, split and merge the segments of a topic",
+		func(ctx context.Context, s *connection, args []string) error {
+			if err := f.check(a); err != nil {
+				return err
+			}
+			return a.showSegments(ctx, s, args[0], f)
+		})
 	c.Long = `Show the segments of a topic: the range of the 65,536 key slots that each one owns, its load, and its
 predecessors. --out also draws them as a chart, with time from left to right, slots from bottom to top, and
 each segment colored by its load.
@@ -150,22 +151,23 @@ func (a *app) segmentsSplit() *cobra.Command {
 	var o client.SplitOptions
 	var at []uint
 	var c *cobra.Command
-	c = a.apiCommand("split TOPIC SEGMENT", "Split an open segment (into two by default)", func(ctx context.Context, s *connection, args []string) error {
-		into := c.Flags().Changed("into")
-		switch {
-		case into && (o.Into < 2 || o.Into > queue.MaxSplit):
-			return exit.Usagef("--into: must be 2 to %d", queue.MaxSplit)
-		case into && len(at) > 0:
-			return exit.Usagef("--into cannot be used with --at")
-		}
-		for _, slot := range at {
-			if slot >= queue.Slots {
-				return exit.Usagef("--at: slot %d does not exist; slots are 0 to %d", slot, queue.Slots-1)
+	c = a.apiCommand("split TOPIC SEGMENT", "Split an open segment (into two by default)",
+		func(ctx context.Context, s *connection, args []string) error {
+			into := c.Flags().Changed("into")
+			switch {
+			case into && (o.Into < 2 || o.Into > queue.MaxSplit):
+				return exit.Usagef("--into: must be 2 to %d", queue.MaxSplit)
+			case into && len(at) > 0:
+				return exit.Usagef("--into cannot be used with --at")
 			}
-			o.At = append(o.At, queue.Slot(slot))
-		}
-		return s.printChange(s.client.Split(ctx, args[0], queue.SegmentID(args[1]), o))
-	})
+			for _, slot := range at {
+				if slot >= queue.Slots {
+					return exit.Usagef("--at: slot %d does not exist; slots are 0 to %d", slot, queue.Slots-1)
+				}
+				o.At = append(o.At, queue.Slot(slot))
+			}
+			return s.printChange(s.client.Split(ctx, args[0], queue.SegmentID(args[1]), o))
+		})
 	c.Example = `  spillway segments split orders 0123456789abcdef --into 4
   spillway segments split orders 0123456789abcdef --at 20000 --at 40000 --dry-run`
 	fs := c.Flags()
@@ -177,13 +179,14 @@ func (a *app) segmentsSplit() *cobra.Command {
 
 func (a *app) segmentsMerge() *cobra.Command {
 	var o client.MergeOptions
-	c := a.apiCommand("merge TOPIC SEGMENT SEGMENT...", "Merge adjacent open segments into one", func(ctx context.Context, s *connection, args []string) error {
-		var ids []queue.SegmentID
-		for _, word := range args[1:] {
-			ids = append(ids, queue.SegmentID(word))
-		}
-		return s.printChange(s.client.Merge(ctx, args[0], ids, o))
-	})
+	c := a.apiCommand("merge TOPIC SEGMENT SEGMENT...", "Merge adjacent open segments into one",
+		func(ctx context.Context, s *connection, args []string) error {
+			var ids []queue.SegmentID
+			for _, word := range args[1:] {
+				ids = append(ids, queue.SegmentID(word))
+			}
+			return s.printChange(s.client.Merge(ctx, args[0], ids, o))
+		})
 	c.Example = "  spillway segments merge orders 0123456789abcdef fedcba9876543210 --dry-run"
 	c.Flags().BoolVar(&o.DryRun, "dry-run", false, "only print what would change")
 	return c

@@ -151,8 +151,11 @@ func (a *app) serveCommand() *cobra.Command {
 func (f *serveFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.config, "config", "", "YAML `file` with settings, tokens, topics, subscriptions, schedules, links and SQS queues")
 	fs.BoolVar(&f.check, "check", false, "validate the configuration against the data, print what a start or reload would change, and exit")
-	fs.StringVar(&f.awsKeys, "aws-keys", "", "`file` with the keys of SQS clients, in the format of ~/.aws/credentials, with a line such as \"rights = produce, consume\" in each profile")
-	fs.StringVar(&f.tls.Cert, "tls-cert", "", "serve HTTPS with the certificate and chain in this PEM `file`; a renewed certificate is used without a restart")
+	fs.StringVar(&f.awsKeys, "aws-keys", "",
+		"`file` with the keys of SQS clients, in the format of ~/.aws/credentials, with a line such as \"rights = produce, "+
+			"consume\" in each profile")
+	fs.StringVar(&f.tls.Cert, "tls-cert", "",
+		"serve HTTPS with the certificate and chain in this PEM `file`; a renewed certificate is used without a restart")
 	fs.StringVar(&f.tls.Key, "tls-key", "", "PEM `file` with the certificate's private key")
 	fs.StringVar(&f.listen, "listen", defaultListen, "`address` to listen on; port 0 picks a free port")
 	fs.StringVar(&f.data, "data", "./spillway-data", "data `folder`")
@@ -161,12 +164,19 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.table, "table", "", "`name` of the DynamoDB table (or "+envTable+")")
 	fs.StringVar(&f.bucket, "bucket", "", "`name` of the S3 bucket (or "+envBucket+")")
 	fs.StringVar(&f.region, "region", "", "AWS `region` (default: from the AWS configuration)")
-	fs.BoolVar(&f.sqsNoCooldown, "sqs-no-cooldown", false, "let SQS clients purge a queue again, or recreate a deleted queue, without waiting 60 seconds")
-	fs.Var(&f.drainDelay, "drain-delay", "how long to keep serving after /readyz starts to return 503 (default 0s, with --aws "+awsDrainDelay.String()+")")
-	fs.StringVar(&f.retention, "default-retention", "", "`retention` of topics that are created without one: an age, a size or a combination, as in 7d, 100GB or 7d,100GB,consumed=1h (default: keep everything)")
+	fs.BoolVar(&f.sqsNoCooldown, "sqs-no-cooldown", false,
+		"let SQS clients purge a queue again, or recreate a deleted queue, without waiting 60 seconds")
+	fs.Var(&f.drainDelay, "drain-delay",
+		"how long to keep serving after /readyz starts to return 503 (default 0s, with --aws "+awsDrainDelay.String()+")")
+	fs.StringVar(&f.retention, "default-retention", "",
+		"`retention` of topics that are created without one: an age, a size or a combination, as in 7d, "+
+			"100GB or 7d,100GB,consumed=1h (default: keep everything)")
 	fs.BoolVar(&f.insecure, "insecure", false, "listen on non-loopback addresses without a token")
-	fs.StringSliceVar(&f.origins, "cors-origin", nil, "`origin` of web pages that may call the API from a browser, such as https://example.com, or * for all; may be repeated")
-	fs.StringSliceVar(&f.hosts, "allow-host", nil, "public DNS `name` to accept in the Host header, such as queue.example.com, *.example.com or *; a server without a token rejects other public names; may be repeated")
+	fs.StringSliceVar(&f.origins, "cors-origin", nil,
+		"`origin` of web pages that may call the API from a browser, such as https://example.com, or * for all; may be repeated")
+	fs.StringSliceVar(&f.hosts, "allow-host", nil,
+		"public DNS `name` to accept in the Host header, such as queue.example.com, *.example.com or *; "+
+			"a server without a token rejects other public names; may be repeated")
 	f.targets.register(fs)
 	fs.StringVar(&f.logFormat, "log-format", "text", "`format` of the log on standard error: text or json")
 	fs.StringVar(&f.logLevel, "log-level", "info", "minimum log `level`: debug, info, warn or error")
@@ -192,7 +202,8 @@ func (a *app) serve(ctx context.Context, cfg *serverConfig, reloads <-chan os.Si
 		case <-reloads:
 			a.reload(ctx, server)
 		case <-ctx.Done():
-			logger.Info("shutting down: reporting not ready, waiting for in-flight requests; a second signal exits immediately", "drain_delay", o.DrainDelay.String())
+			logger.Info("shutting down: reporting not ready, waiting for in-flight requests; a second signal exits immediately",
+				"drain_delay", o.DrainDelay.String())
 			running = false
 		case <-server.Done():
 			err, running = server.Err(), false

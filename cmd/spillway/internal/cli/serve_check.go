@@ -100,8 +100,8 @@ func (a *app) reportMissingCommands(ctx context.Context, records dryrun.Records,
 // errAppliesOnce marks a file whose entries contradict each other.
 var errAppliesOnce = errors.New("the file can be applied once, but this error would prevent the next start")
 
-// dryRunDeclarations applies the declarations to a throwaway copy of the records, as a server with the options o would. report
-// may be nil.
+// dryRunDeclarations applies the declarations to a throwaway copy of the records, as a server with the options o would.
+// report may be nil.
 func dryRunDeclarations(ctx context.Context, records dryrun.Records, o *ServerOptions, declared []*resource, report func(appliedChange)) error {
 	targets := target.New(o.Triggers)
 	defer targets.Close()

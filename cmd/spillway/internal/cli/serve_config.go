@@ -50,7 +50,8 @@ func (a *app) loadServerConfig(c *cobra.Command) (*serverConfig, error) {
 	return cfg, cfg.sources.Locate(a.resolve(c, cfg))
 }
 
-// loadSettings sets the flags that are not on the command line from the environment, and then from the configuration file.
+// loadSettings sets the flags that are not on the command line from the environment, and then from the configuration
+// file.
 func (a *app) loadSettings(c *cobra.Command, f *serveFlags, sources setting.Sources) error {
 	fs := pflag.NewFlagSet(serveName, pflag.ContinueOnError)
 	c.LocalFlags().VisitAll(func(flag *pflag.Flag) {
@@ -216,9 +217,11 @@ type targetFlags struct {
 }
 
 func (f *targetFlags) register(fs *pflag.FlagSet) {
-	fs.StringSliceVar(&f.allow, "webhook-allow", nil, "private `network` that webhooks may reach, including over plain HTTP: 10.0.0.0/8, an address, or localhost; may be repeated")
+	fs.StringSliceVar(&f.allow, "webhook-allow", nil,
+		"private `network` that webhooks may reach, including over plain HTTP: 10.0.0.0/8, an address, or localhost; may be repeated")
 	fs.StringArrayVar(&f.commands, "trigger-command", nil, "shell command that triggers may run by name, as `name=command`; may be repeated")
-	fs.StringVar(&f.referenceURL, "reference-url", "", "`URL` at which trigger targets reach this server to fetch large bodies (default: the listen address)")
+	fs.StringVar(&f.referenceURL, "reference-url", "",
+		"`URL` at which trigger targets reach this server to fetch large bodies (default: the listen address)")
 }
 
 func (f *targetFlags) options(ctx context.Context, a *app, region string) (o target.Options, err error) {

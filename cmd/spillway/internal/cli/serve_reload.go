@@ -59,7 +59,8 @@ func (a *app) reload(ctx context.Context, s *runningServer) {
 		return
 	}
 	if err := applyAll(ctx, s.api, next.declared, logChanges(logger)); err != nil {
-		logger.Error("reload is incomplete: tokens and keys were replaced, but not all declarations were applied; reload again", "error", exit.Line(err, ""))
+		logger.Error("reload is incomplete: tokens and keys were replaced, but not all declarations were applied; reload again", "error",
+			exit.Line(err, ""))
 		return
 	}
 	tokens := len(next.options.Tokens)
@@ -104,7 +105,8 @@ func (s *runningServer) replaceSettings(ctx context.Context, next *serverConfig)
 			return nil, err
 		}
 	}
-	return conflict, s.Reload(next.options.Config().Access, reviewer(next.declared, running.Retention), guard(next.declared, running.Retention))
+	return conflict, s.Reload(next.options.Config().Access, reviewer(next.declared, running.Retention),
+		guard(next.declared, running.Retention))
 }
 
 // invalidEntry returns the error of the first entry that is invalid regardless of the data. An entry that is valid only

@@ -20,9 +20,9 @@ func orReaderGone(err error) error {
 	return err
 }
 
-// stdoutWriter wraps standard output for commands that may acknowledge a message only after it was read. On a pipe it holds
-// back the last byte until the reader has consumed the rest. A reader that wants more then reads that byte, while one
-// that has enough, such as `head`, has exited by then.
+// stdoutWriter wraps standard output for commands that may acknowledge a message only after it was read. On a pipe it
+// holds back the last byte until the reader has consumed the rest. A reader that wants more then reads that byte, while
+// one that has enough, such as `head`, has exited by then.
 type stdoutWriter struct {
 	w    io.Writer
 	pipe *os.File // nil if w is not a pipe

@@ -7,11 +7,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// slowReaderTimeout is how long data may stay unread in a pipe before the reader is considered slow rather than about to exit.
+// slowReaderTimeout is how long data may stay unread in a pipe before the reader is considered slow rather than about
+// to exit.
 const slowReaderTimeout = time.Second
 
-// awaitReader waits up to slowReaderTimeout for the reader to drain the pipe. It returns errReaderGone if the reader exited
-// with data unread.
+// awaitReader waits up to slowReaderTimeout for the reader to drain the pipe. It returns errReaderGone if the reader
+// exited with data unread.
 func awaitReader(f *os.File) error {
 	end := time.Now().Add(slowReaderTimeout)
 	for pause := 20 * time.Microsecond; time.Now().Before(end); pause = min(2*pause, 5*time.Millisecond) {

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestStdoutWriterDetectsUnreadOutput verifies that unread output is detected however late the reader exits, and that a reader
-// that continues gets every byte.
+// TestStdoutWriterDetectsUnreadOutput verifies that unread output is detected however late the reader exits, and that a
+// reader that continues gets every byte.
 func TestStdoutWriterDetectsUnreadOutput(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {

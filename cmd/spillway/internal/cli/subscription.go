@@ -44,7 +44,9 @@ func (f *subscriptionFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.deadLetter, "dead-letter-topic", "", "`topic` that receives messages after --max-deliveries failed deliveries")
 	fs.IntVar(&f.maxInFlight, "max-in-flight", 0, "maximum number of messages claimed at once, per segment (default 20000)")
 	fs.StringVar(&f.backoff, "backoff", "", "retry `delays` after the first, second, … failed delivery, as in 1s,10s,5m")
-	fs.StringArrayVar(&f.filter, "filter", nil, "deliver only messages whose headers match this `term`: kind=new, kind!=old, kind^=re, size=1..5, kind, !kind, or JSON; may be repeated; \"\" matches all")
+	fs.StringArrayVar(&f.filter, "filter", nil,
+		"deliver only messages whose headers match this `term`: kind=new, kind!=old, kind^=re, size=1..5, kind, !kind, or JSON; "+
+			"may be repeated; \"\" matches all")
 	fs.BoolVar(&f.fair, "fair", false, "keep a key with a large backlog from delaying other keys")
 	fs.IntVar(&f.perKey, "max-in-flight-per-key", 0, "maximum number of messages of one key claimed at once; 0 = no limit")
 }
@@ -125,29 +127,30 @@ func (a *app) subscriptionChange(use, short string, f *subscriptionFlags, do cha
 }
 
 func (a *app) subscriptionList() *cobra.Command {
-	return a.apiCommand("list TOPIC", "List the subscriptions of a topic with their message counts", func(ctx context.Context, s *connection, args []string) error {
-		all, err := collect(s.client.ListSubscriptions(ctx, args[0]), 0)
-		if err != nil {
-			return err
-		}
-		a.addCounts(ctx, s, all)
-		columns := []string{"SUBSCRIPTION", "VISIBILITY", "MAX DELIVERIES", "DEAD LETTER TOPIC", "ORDERING", "CREATED", "READY", "IN FLIGHT", "OLDEST", "PAUSED"}
-		return printList(s, all, columns, func(sub *client.Subscription) []any {
-			config := &sub.Config
-			row := []any{
-				sub.Name, seconds(config.VisibilityTimeout), optional(config.MaxDeliveries), deadLetterCell(sub),
-				optional(config.Ordering), sub.CreatedAt,
+	return a.apiCommand("list TOPIC", "List the subscriptions of a topic with their message counts",
+		func(ctx context.Context, s *connection, args []string) error {
+			all, err := collect(s.client.ListSubscriptions(ctx, args[0]), 0)
+			if err != nil {
+				return err
 			}
-			if st := sub.Status; st != nil {
-				ready := strconv.FormatUint(st.Ready, 10)
-				if st.ReadyIsUpperBound {
-					ready = "<=" + ready
+			a.addCounts(ctx, s, all)
+			columns := []string{"SUBSCRIPTION", "VISIBILITY", "MAX DELIVERIES", "DEAD LETTER TOPIC", "ORDERING", "CREATED", "READY", "IN FLIGHT", "OLDEST", "PAUSED"}
+			return printList(s, all, columns, func(sub *client.Subscription) []any {
+				config := &sub.Config
+				row := []any{
+					sub.Name, seconds(config.VisibilityTimeout), optional(config.MaxDeliveries), deadLetterCell(sub),
+					optional(config.Ordering), sub.CreatedAt,
 				}
-				return append(row, ready, st.InFlight, seconds(st.OldestAge), pausedText(sub))
-			}
-			return append(row, "?", "?", "?", pausedText(sub))
+				if st := sub.Status; st != nil {
+					ready := strconv.FormatUint(st.Ready, 10)
+					if st.ReadyIsUpperBound {
+						ready = "<=" + ready
+					}
+					return append(row, ready, st.InFlight, seconds(st.OldestAge), pausedText(sub))
+				}
+				return append(row, "?", "?", "?", pausedText(sub))
+			})
 		})
-	})
 }
 
 // addCounts fetches the status of each subscription. A subscription whose status cannot be read is still listed.
@@ -170,9 +173,10 @@ func (a *app) addCounts(ctx context.Context, s *connection, all []*client.Subscr
 }
 
 func (a *app) subscriptionShow() *cobra.Command {
-	return a.apiCommand("show TOPIC SUBSCRIPTION", "Show the settings and message counts of a subscription", func(ctx context.Context, s *connection, args []string) error {
-		return s.printSubscription(s.client.GetSubscription(ctx, args[0], args[1]))
-	})
+	return a.apiCommand("show TOPIC SUBSCRIPTION", "Show the settings and message counts of a subscription",
+		func(ctx context.Context, s *connection, args []string) error {
+			return s.printSubscription(s.client.GetSubscription(ctx, args[0], args[1]))
+		})
 }
 
 // printSubscription prints sub, or returns err if it is not nil.
@@ -258,27 +262,30 @@ func selectionRows(c *client.SubscriptionConfig) (rows [][2]any) {
 }
 
 func (a *app) subscriptionDelete() *cobra.Command {
-	return a.apiCommand("delete TOPIC SUBSCRIPTION", "Delete a subscription and its position", func(ctx context.Context, s *connection, args []string) error {
-		rest := ""
-		if _, err := s.client.GetTrigger(ctx, args[0], args[1]); err == nil {
-			rest = ", and its trigger"
-		}
-		return a.notifyOnSuccess(s.client.DeleteSubscription(ctx, args[0], args[1]), "deleted subscription %s of topic %s%s", args[1], args[0], rest)
-	})
+	return a.apiCommand("delete TOPIC SUBSCRIPTION", "Delete a subscription and its position",
+		func(ctx context.Context, s *connection, args []string) error {
+			rest := ""
+			if _, err := s.client.GetTrigger(ctx, args[0], args[1]); err == nil {
+				rest = ", and its trigger"
+			}
+			return a.notifyOnSuccess(s.client.DeleteSubscription(ctx, args[0], args[1]), "deleted subscription %s of topic %s%s",
+				args[1], args[0], rest)
+		})
 }
 
 func (a *app) subscriptionSeek() *cobra.Command {
 	var to string
-	c := a.apiCommand("seek TOPIC SUBSCRIPTION --to POSITION", "Move a subscription back to replay messages, or forward to skip them", func(ctx context.Context, s *connection, args []string) error {
-		if to == "" {
-			return exit.Usagef("--to is required: specify earliest, latest, a time or how long ago")
-		}
-		position, err := a.parsePosition("--to", to)
-		if err != nil {
-			return err
-		}
-		return a.notifyOnSuccess(s.client.Seek(ctx, args[0], args[1], position), "moved subscription %s of topic %s", args[1], args[0])
-	})
+	c := a.apiCommand("seek TOPIC SUBSCRIPTION --to POSITION", "Move a subscription back to replay messages, or forward to skip them",
+		func(ctx context.Context, s *connection, args []string) error {
+			if to == "" {
+				return exit.Usagef("--to is required: specify earliest, latest, a time or how long ago")
+			}
+			position, err := a.parsePosition("--to", to)
+			if err != nil {
+				return err
+			}
+			return a.notifyOnSuccess(s.client.Seek(ctx, args[0], args[1], position), "moved subscription %s of topic %s", args[1], args[0])
+		})
 	c.Example = `  spillway subscription seek orders billing --to earliest
   spillway subscription seek orders billing --to 2h
   spillway subscription seek orders billing --to 2026-01-31T12:00:00Z`

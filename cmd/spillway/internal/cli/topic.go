@@ -53,7 +53,8 @@ func (f *topicFlags) register(fs *pflag.FlagSet, create bool) {
 	fs.Var(&f.dedupWindow, "dedup-window", "store only the first message with each dedup ID within this time; 0 = off (default 0)")
 	fs.Var(&f.defaultTTL, "default-ttl", "default time to live; 0 = never expire (default 0)")
 	fs.Var(&f.maxMessage, "max-message-bytes", "maximum size of a body that is sent through the server (default 1MiB)")
-	fs.StringVar(&f.partitionKey, "partition-key", "", "`rule` that derives a key for messages without one: $.path into a JSON body, or header:name")
+	fs.StringVar(&f.partitionKey, "partition-key", "",
+		"`rule` that derives a key for messages without one: $.path into a JSON body, or header:name")
 	fs.StringArrayVar(&f.attributes, "attribute", nil, "custom attribute (label), as `name=value`; may be repeated")
 	if !create {
 		fs.StringArrayVar(&f.removed, "remove-attribute", nil, "`name` of an attribute to remove; may be repeated")
@@ -65,13 +66,18 @@ func (f *topicFlags) register(fs *pflag.FlagSet, create bool) {
 	fs.Int64Var(&f.targetMessages, "target-messages", 0, "messages per second that one segment should carry; 0 = server default")
 	fs.Var(&f.targetBytes, "target-bytes", "bytes per second that one segment should carry; 0 = server default")
 	f.keepAge.Retention, f.keepConsumed.Retention = true, true
-	fs.Var(&f.keepAge, "retention-age", "drop messages this long after they became visible, even unread ones, as in 7d; at least 60s; 0 or forever = no limit")
+	fs.Var(&f.keepAge, "retention-age",
+		"drop messages this long after they became visible, even unread ones, as in 7d; at least 60s; 0 or forever = no limit")
 	fs.Var(&f.keepBytes, "retention-bytes", "drop the oldest messages beyond this size, even unread ones, as in 100GB; 0 = no limit")
-	fs.Var(&f.keepConsumed, "retention-consumed", "drop messages that every subscription has finished, this long after they became visible; 0 or forever = no limit")
+	fs.Var(&f.keepConsumed, "retention-consumed",
+		"drop messages that every subscription has finished, this long after they became visible; 0 or forever = no limit")
 	fs.StringVar(&f.files, "files", client.FilesNone, "also write the topic's history as files in this `format`: parquet or none")
-	fs.StringVar(&f.compaction, "compaction", client.CompactionNone, "compaction `mode`: latest_per_key keeps only the newest message of each key; none keeps all")
-	fs.Var(&f.tombstoneGrace, "tombstone-grace", "with latest_per_key: how long a tombstone (an empty message, which deletes its key) stays readable (default 24h)")
-	fs.BoolVar(&f.compactUnread, "compact-unread", false, "with latest_per_key: also drop older messages that a subscription has not finished")
+	fs.StringVar(&f.compaction, "compaction", client.CompactionNone,
+		"compaction `mode`: latest_per_key keeps only the newest message of each key; none keeps all")
+	fs.Var(&f.tombstoneGrace, "tombstone-grace",
+		"with latest_per_key: how long a tombstone (an empty message, which deletes its key) stays readable (default 24h)")
+	fs.BoolVar(&f.compactUnread, "compact-unread", false,
+		"with latest_per_key: also drop older messages that a subscription has not finished")
 }
 
 // config returns the settings whose flags were set. The other fields are nil.
@@ -147,21 +153,22 @@ func (a *app) topicUpdate() *cobra.Command {
 	var f topicFlags
 	var c *cobra.Command
 	var modified string
-	c = a.apiCommand("update TOPIC", "Change a topic's settings; omitted settings are left unchanged", func(ctx context.Context, s *connection, args []string) error {
-		patch, err := f.patch(c.Flags())
-		if err != nil {
-			return err
-		}
-		if c.Flags().Changed(ifModifiedAt) {
-			if err := patch.IfModifiedAt.UnmarshalText([]byte(modified)); err != nil {
-				return exit.Usagef("--%s: %q is not a time as printed by spillway topic show", ifModifiedAt, modified)
+	c = a.apiCommand("update TOPIC", "Change a topic's settings; omitted settings are left unchanged",
+		func(ctx context.Context, s *connection, args []string) error {
+			patch, err := f.patch(c.Flags())
+			if err != nil {
+				return err
 			}
-		}
-		if r := patch.Retention; r != nil && (r.Age != nil || r.Bytes != nil) {
-			return a.updateRetention(ctx, s, args[0], patch)
-		}
-		return s.printTopic(s.client.UpdateTopic(ctx, args[0], patch))
-	})
+			if c.Flags().Changed(ifModifiedAt) {
+				if err := patch.IfModifiedAt.UnmarshalText([]byte(modified)); err != nil {
+					return exit.Usagef("--%s: %q is not a time as printed by spillway topic show", ifModifiedAt, modified)
+				}
+			}
+			if r := patch.Retention; r != nil && (r.Age != nil || r.Bytes != nil) {
+				return a.updateRetention(ctx, s, args[0], patch)
+			}
+			return s.printTopic(s.client.UpdateTopic(ctx, args[0], patch))
+		})
 	f.register(c.Flags(), false)
 	c.Flags().StringVar(&modified, ifModifiedAt, "", "update only if the topic was last modified at this `time`, as printed by topic show")
 	return asUpdate(c)
@@ -190,28 +197,30 @@ func (a *app) topicList() *cobra.Command {
 }
 
 func (a *app) topicShow() *cobra.Command {
-	return a.apiCommand("show TOPIC", "Show the settings and message counts of a topic", func(ctx context.Context, s *connection, args []string) error {
-		return s.printTopic(s.client.GetTopic(ctx, args[0]))
-	})
+	return a.apiCommand("show TOPIC", "Show the settings and message counts of a topic",
+		func(ctx context.Context, s *connection, args []string) error {
+			return s.printTopic(s.client.GetTopic(ctx, args[0]))
+		})
 }
 
 func (a *app) topicDelete() *cobra.Command {
 	var ifEmpty bool
-	c := a.apiCommand("delete TOPIC", "Delete a topic with its messages and subscriptions", func(ctx context.Context, s *connection, args []string) error {
-		remove, had := s.client.DeleteTopic, s.contents(ctx, args[0])
-		if ifEmpty {
-			remove = s.client.DeleteTopicIfEmpty
-		}
-		dependents := s.dependents(ctx, args[0])
-		if err := remove(ctx, args[0]); err != nil {
-			return err
-		}
-		defer a.notifyAll(dependents.afterDelete())
-		if !s.json {
-			return a.notifyOnSuccess(nil, "deleted topic %s", had.text())
-		}
-		return s.print(had, nil)
-	})
+	c := a.apiCommand("delete TOPIC", "Delete a topic with its messages and subscriptions",
+		func(ctx context.Context, s *connection, args []string) error {
+			remove, had := s.client.DeleteTopic, s.contents(ctx, args[0])
+			if ifEmpty {
+				remove = s.client.DeleteTopicIfEmpty
+			}
+			dependents := s.dependents(ctx, args[0])
+			if err := remove(ctx, args[0]); err != nil {
+				return err
+			}
+			defer a.notifyAll(dependents.afterDelete())
+			if !s.json {
+				return a.notifyOnSuccess(nil, "deleted topic %s", had.text())
+			}
+			return s.print(had, nil)
+		})
 	c.Flags().BoolVar(&ifEmpty, "if-empty", false, "fail if the topic has stored or delayed messages, even consumed ones")
 	return c
 }
@@ -253,21 +262,22 @@ func (t deletedTopic) text() string {
 
 func (a *app) topicSeal() *cobra.Command {
 	var delayed string
-	c := a.apiCommand("seal TOPIC", "Seal a topic permanently: it stays readable, but accepts no more messages", func(ctx context.Context, s *connection, args []string) error {
-		if delayed != wire.DelayedKeep && delayed != wire.DelayedDeadLetter {
-			return exit.Usagef("--delayed: %q is neither keep nor dead_letter", delayed)
-		}
-		t, err := s.client.SealTopic(ctx, args[0], client.SealOptions{DeadLetter: delayed == wire.DelayedDeadLetter})
-		if err != nil {
-			return err
-		}
-		a.notifyAll(s.dependents(ctx, t.Name).afterSeal())
-		rest := ""
-		if t.Messages.Delayed > 0 {
-			rest = "; it ends after those that are still delayed: spillway delayed list " + t.Name
-		}
-		return s.printLine(t, "sealed topic %s with %s%s", t.Name, messageCount(t.Messages.Ready), rest)
-	})
+	c := a.apiCommand("seal TOPIC", "Seal a topic permanently: it stays readable, but accepts no more messages",
+		func(ctx context.Context, s *connection, args []string) error {
+			if delayed != wire.DelayedKeep && delayed != wire.DelayedDeadLetter {
+				return exit.Usagef("--delayed: %q is neither keep nor dead_letter", delayed)
+			}
+			t, err := s.client.SealTopic(ctx, args[0], client.SealOptions{DeadLetter: delayed == wire.DelayedDeadLetter})
+			if err != nil {
+				return err
+			}
+			a.notifyAll(s.dependents(ctx, t.Name).afterSeal())
+			rest := ""
+			if t.Messages.Delayed > 0 {
+				rest = "; it ends after those that are still delayed: spillway delayed list " + t.Name
+			}
+			return s.printLine(t, "sealed topic %s with %s%s", t.Name, messageCount(t.Messages.Ready), rest)
+		})
 	c.Flags().StringVar(&delayed, "delayed", wire.DelayedKeep,
 		"`mode` for delayed messages: keep delivers them when due, dead_letter moves them to each subscription's dead-letter topic")
 	return c
@@ -275,33 +285,34 @@ func (a *app) topicSeal() *cobra.Command {
 
 func (a *app) topicTruncate() *cobra.Command {
 	var before string
-	c := a.apiCommand("truncate TOPIC --before POSITION", "Drop all messages before a position, even unread ones", func(ctx context.Context, s *connection, args []string) error {
-		if before == "" {
-			return exit.Usagef("--before is required: specify %s", positionForms)
-		}
-		position, err := a.parseStrictPosition("--before", before)
-		if err != nil {
-			return err
-		}
-		if queue.Millis(position.Time) > queue.MillisOf(time.Now().Add(time.Minute)) {
-			return exit.Usagef("--before: that time is in the future; to drop everything, use latest")
-		}
-		previous, err := s.client.GetTopic(ctx, args[0])
-		if err != nil {
-			return err
-		}
-		warnOfUnread := a.snapshotUnread(ctx, s, args[0])
-		t, err := s.client.TruncateTopic(ctx, args[0], position)
-		if errors.Is(err, client.ErrOutcomeUnknown) {
-			a.notify("the topic may have been truncated; check its start before you retry: spillway topic show %s", args[0])
-		}
-		if err != nil {
-			return err
-		}
-		dropped := truncated(t) - min(truncated(t), truncated(previous))
-		warnOfUnread(dropped)
-		return s.printLine(t, "truncated topic %s: %s dropped, %s left", t.Name, messageCount(dropped), messageCount(t.Messages.Ready))
-	})
+	c := a.apiCommand("truncate TOPIC --before POSITION", "Drop all messages before a position, even unread ones",
+		func(ctx context.Context, s *connection, args []string) error {
+			if before == "" {
+				return exit.Usagef("--before is required: specify %s", positionForms)
+			}
+			position, err := a.parseStrictPosition("--before", before)
+			if err != nil {
+				return err
+			}
+			if queue.Millis(position.Time) > queue.MillisOf(time.Now().Add(time.Minute)) {
+				return exit.Usagef("--before: that time is in the future; to drop everything, use latest")
+			}
+			previous, err := s.client.GetTopic(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			warnOfUnread := a.snapshotUnread(ctx, s, args[0])
+			t, err := s.client.TruncateTopic(ctx, args[0], position)
+			if errors.Is(err, client.ErrOutcomeUnknown) {
+				a.notify("the topic may have been truncated; check its start before you retry: spillway topic show %s", args[0])
+			}
+			if err != nil {
+				return err
+			}
+			dropped := truncated(t) - min(truncated(t), truncated(previous))
+			warnOfUnread(dropped)
+			return s.printLine(t, "truncated topic %s: %s dropped, %s left", t.Name, messageCount(dropped), messageCount(t.Messages.Ready))
+		})
 	c.Example = `  spillway topic truncate orders --before 30d
   spillway topic truncate orders --before f3mnexn90qbfrxs3-1700   # in this segment and its predecessors only
   spillway topic truncate orders --before latest                  # everything`
@@ -339,21 +350,22 @@ func (a *app) topicRename() *cobra.Command {
 
 func (a *app) topicFork() *cobra.Command {
 	var at string
-	c := a.apiCommand("fork TOPIC NAME", "Create a topic that shares the messages of another without copying them (idempotent)", func(ctx context.Context, s *connection, args []string) error {
-		position, err := a.parseStrictPosition("--at", at)
-		if err != nil {
-			return err
-		}
-		_, getErr := s.client.GetTopic(ctx, args[1])
-		t, err := s.client.ForkTopic(ctx, args[0], args[1], client.ForkOptions{At: &position})
-		if err != nil {
-			return err
-		}
-		if getErr == nil {
-			a.notify("the fork already exists and was not changed; to fork again, delete it first")
-		}
-		return s.printLine(t, "topic %s is a fork of %s with %s, made %s", t.Name, args[0], messageCount(t.Messages.Ready), t.CreatedAt)
-	})
+	c := a.apiCommand("fork TOPIC NAME", "Create a topic that shares the messages of another without copying them (idempotent)",
+		func(ctx context.Context, s *connection, args []string) error {
+			position, err := a.parseStrictPosition("--at", at)
+			if err != nil {
+				return err
+			}
+			_, getErr := s.client.GetTopic(ctx, args[1])
+			t, err := s.client.ForkTopic(ctx, args[0], args[1], client.ForkOptions{At: &position})
+			if err != nil {
+				return err
+			}
+			if getErr == nil {
+				a.notify("the fork already exists and was not changed; to fork again, delete it first")
+			}
+			return s.printLine(t, "topic %s is a fork of %s with %s, made %s", t.Name, args[0], messageCount(t.Messages.Ready), t.CreatedAt)
+		})
 	c.Example = "  spillway topic fork orders orders.try --at 2h"
 	c.Flags().StringVar(&at, "at", client.Latest, "include the messages before this `position`: "+positionForms)
 	return c
@@ -363,20 +375,21 @@ func (a *app) topicFence() *cobra.Command {
 	var lift bool
 	var old string
 	var c *cobra.Command
-	c = a.apiCommand("fence TOPIC [TOKEN]", "Allow only the holder of a fencing token to produce to a topic", func(ctx context.Context, s *connection, args []string) error {
-		token := strings.Join(args[1:], "")
-		if lift == (token != "") {
-			return exit.Usagef("specify either TOKEN or --lift")
-		}
-		f, err := s.client.FenceTopic(ctx, args[0], token, client.FenceOptions{If: ifSet(c.Flags(), "if", &old)})
-		if err != nil {
-			return err
-		}
-		if f.Active {
-			a.notifyAll(s.dependents(ctx, args[0]).afterFence())
-		}
-		return s.printLine(f, "fence of topic %s: %s", args[0], fenceText(f))
-	})
+	c = a.apiCommand("fence TOPIC [TOKEN]", "Allow only the holder of a fencing token to produce to a topic",
+		func(ctx context.Context, s *connection, args []string) error {
+			token := strings.Join(args[1:], "")
+			if lift == (token != "") {
+				return exit.Usagef("specify either TOKEN or --lift")
+			}
+			f, err := s.client.FenceTopic(ctx, args[0], token, client.FenceOptions{If: ifSet(c.Flags(), "if", &old)})
+			if err != nil {
+				return err
+			}
+			if f.Active {
+				a.notifyAll(s.dependents(ctx, args[0]).afterFence())
+			}
+			return s.printLine(f, "fence of topic %s: %s", args[0], fenceText(f))
+		})
 	c.Example = `  spillway topic fence ledger writer-2 --if writer-1
   spillway produce ledger --fence writer-2`
 	c.Flags().BoolVar(&lift, "lift", false, "remove the fence")

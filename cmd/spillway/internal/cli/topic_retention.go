@@ -78,7 +78,8 @@ func (a *app) snapshotUnread(ctx context.Context, s *connection, topic string) f
 		}
 		for _, name := range slices.Sorted(maps.Keys(after)) {
 			if previous, left := before[name], unfinishedOf(after[name]); previous != nil && unfinishedOf(previous) > left {
-				a.warn(fmt.Sprintf("subscription %s had not finished up to %s of the dropped messages", name, units.Group(min(dropped, unfinishedOf(previous)-left))))
+				a.warn(fmt.Sprintf("subscription %s had not finished up to %s of the dropped messages",
+					name, units.Group(min(dropped, unfinishedOf(previous)-left))))
 			}
 		}
 	}
@@ -131,7 +132,8 @@ func (a *app) updateRetention(ctx context.Context, s *connection, topic string, 
 		return lostError(t)
 	case skipped > 0:
 		return &exit.PartialError{
-			Failed: skipped, Total: t.Messages.Stored, What: "restored for every subscription; the new age applies, and subscription seek delivers them",
+			Failed: skipped, Total: t.Messages.Stored,
+			What: "restored for every subscription; the new age applies, and subscription seek delivers them",
 		}
 	}
 	return nil
@@ -142,14 +144,16 @@ func (a *app) warnOfLowerLimits(t *client.Topic, name string, before, after rete
 	previous, left := before.subscriptions[name], unfinishedOf(after.subscriptions[name])
 	// The age of the oldest message distinguishes a loss from messages that consumers finished in the meantime.
 	if previous != nil && previous.OldestAge != nil && *previous.OldestAge >= after.age && unfinishedOf(previous) > left {
-		a.warn(fmt.Sprintf("subscription %s loses %s unread messages that are older than the new retention age", name, units.Group(unfinishedOf(previous)-left)))
+		a.warn(fmt.Sprintf("subscription %s loses %s unread messages that are older than the new retention age",
+			name, units.Group(unfinishedOf(previous)-left)))
 	}
 	if !stricter(after.bytes, before.bytes) || t.Messages.Bytes == 0 {
 		return
 	}
 	// The compactor applies the size later, so the loss is estimated from the mean size of a message.
 	if kept := uint64(float64(t.Messages.Stored) * min(1, float64(after.bytes)/float64(t.Messages.Bytes))); left > kept && kept < t.Messages.Stored {
-		a.warn(fmt.Sprintf("subscription %s will lose about %s unread messages when the compactor applies the new retention size", name, units.Group(left-kept)))
+		a.warn(fmt.Sprintf("subscription %s will lose about %s unread messages when the compactor applies the new retention size",
+			name, units.Group(left-kept)))
 	}
 }
 

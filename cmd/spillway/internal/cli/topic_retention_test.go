@@ -14,7 +14,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
-// agingServer starts a server whose clock is ahead by days. run checks a command's exit code and output, and returns the output.
+// agingServer starts a server whose clock is ahead by days. run checks a command's exit code and output, and returns
+// the output.
 func agingServer(t *testing.T, payloadTTL bool) (days *atomic.Int64, run func(command string, wantCode int, want ...string) string) {
 	t.Helper()
 	days = new(atomic.Int64)

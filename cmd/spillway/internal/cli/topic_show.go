@@ -54,7 +54,8 @@ func (s *connection) printTopic(t *client.Topic, err error) error {
 	rows = append(rows, lostRows(t)...)
 	for _, d := range t.Dropped {
 		by := strings.Replace(d.Reason, "truncated", "truncation", 1)
-		rows = append(rows, [2]any{"dropped by " + by, fmt.Sprintf("%s messages, %s, last %s", units.Group(d.Messages), units.FormatBytes(float64(d.Bytes)), d.LastAt)})
+		rows = append(rows,
+			[2]any{"dropped by " + by, fmt.Sprintf("%s messages, %s, last %s", units.Group(d.Messages), units.FormatBytes(float64(d.Bytes)), d.LastAt)})
 	}
 	for _, name := range slices.Sorted(maps.Keys(config.Attributes)) {
 		rows = append(rows, [2]any{"attribute " + name, config.Attributes[name]})
@@ -188,7 +189,8 @@ func lostRows(t *client.Topic) (rows [][2]any) {
 	if t.Lost.More {
 		count = "at least " + count
 	}
-	rows = append(rows, [2]any{"lost", fmt.Sprintf("%s messages, %s, expired by a former retention age", count, units.FormatBytes(float64(t.Lost.Bytes)))})
+	rows = append(rows,
+		[2]any{"lost", fmt.Sprintf("%s messages, %s, expired by a former retention age", count, units.FormatBytes(float64(t.Lost.Bytes)))})
 	for _, r := range t.Lost.Ranges {
 		rows = append(rows, [2]any{"lost range", fmt.Sprintf("%s messages from %s to %s", units.Group(r.Messages), r.First, r.Last)})
 	}

@@ -98,13 +98,14 @@ func (f *triggerFlags) flagError(err error) error {
 
 func (a *app) triggerAdd() *cobra.Command {
 	var f triggerFlags
-	c := a.apiCommand("add TOPIC SUBSCRIPTION", "Add a trigger to a subscription, or replace its trigger", func(ctx context.Context, s *connection, args []string) error {
-		config, err := f.config(a)
-		if err != nil {
-			return err
-		}
-		return f.flagError(s.printTrigger(s.client.SetTrigger(ctx, args[0], args[1], config)))
-	})
+	c := a.apiCommand("add TOPIC SUBSCRIPTION", "Add a trigger to a subscription, or replace its trigger",
+		func(ctx context.Context, s *connection, args []string) error {
+			config, err := f.config(a)
+			if err != nil {
+				return err
+			}
+			return f.flagError(s.printTrigger(s.client.SetTrigger(ctx, args[0], args[1], config)))
+		})
 	c.Aliases = []string{"create", "set"}
 	c.Long = c.Short + `.
 
@@ -122,15 +123,18 @@ invoke the function, the error shows the command that grants the permission.`
 }
 
 func (a *app) triggerShow() *cobra.Command {
-	return a.apiCommand("show TOPIC SUBSCRIPTION", "Show the settings and health of a trigger", func(ctx context.Context, s *connection, args []string) error {
-		return s.printTrigger(s.client.GetTrigger(ctx, args[0], args[1]))
-	})
+	return a.apiCommand("show TOPIC SUBSCRIPTION", "Show the settings and health of a trigger",
+		func(ctx context.Context, s *connection, args []string) error {
+			return s.printTrigger(s.client.GetTrigger(ctx, args[0], args[1]))
+		})
 }
 
 func (a *app) triggerRemove() *cobra.Command {
-	c := a.apiCommand("remove TOPIC SUBSCRIPTION", "Remove a trigger, but not its subscription", func(ctx context.Context, s *connection, args []string) error {
-		return a.notifyOnSuccess(s.client.DeleteTrigger(ctx, args[0], args[1]), "removed the trigger of subscription %s of topic %s", args[1], args[0])
-	})
+	c := a.apiCommand("remove TOPIC SUBSCRIPTION", "Remove a trigger, but not its subscription",
+		func(ctx context.Context, s *connection, args []string) error {
+			return a.notifyOnSuccess(s.client.DeleteTrigger(ctx, args[0], args[1]), "removed the trigger of subscription %s of topic %s",
+				args[1], args[0])
+		})
 	c.Aliases = []string{"delete", "rm"}
 	return c
 }

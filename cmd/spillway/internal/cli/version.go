@@ -67,7 +67,8 @@ func (a *app) versionCommand() *cobra.Command {
 				v.Commit = cmp.Or(v.Commit, commitOf(info))
 			}
 			return c.printResult(a.Stdout, v, func() string {
-				return fmt.Sprintf("spillway %s (%s, %s/%s, API %s)\ncommit %s\n", v.Version, v.Go, v.OS, v.Arch, v.API, cmp.Or(v.Commit, "not recorded in this build"))
+				return fmt.Sprintf("spillway %s (%s, %s/%s, API %s)\ncommit %s\n",
+					v.Version, v.Go, v.OS, v.Arch, v.API, cmp.Or(v.Commit, "not recorded in this build"))
 			})
 		},
 	})

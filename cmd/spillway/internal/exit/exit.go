@@ -230,8 +230,8 @@ func JSON(err error, endpoint string) wire.ErrorAnswer {
 	return wire.ErrorAnswer{Error: out}
 }
 
-// responseLine formats an error response. It includes the request ID only for 5xx errors, where the server's log has more
-// details.
+// responseLine formats an error response. It includes the request ID only for 5xx errors, where the server's log has
+// more details.
 func responseLine(e *client.APIError) string {
 	// The rest of this message is advice for direct users of the HTTP API.
 	message, _, _ := strings.Cut(oneLine(e.Message), "; use PATCH")

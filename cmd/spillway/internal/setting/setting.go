@@ -236,8 +236,8 @@ func Key(field string) string {
 	return strings.NewReplacer("scaling.", "", "_per_second", "", ".", "-", "_", "-").Replace(field)
 }
 
-// WithKeys returns err as a usage error, with the API fields that are flags of fs replaced by their keys. Quoted text is
-// left unchanged.
+// WithKeys returns err as a usage error, with the API fields that are flags of fs replaced by their keys. Quoted text
+// is left unchanged.
 func WithKeys(fs *pflag.FlagSet, err error) error {
 	return exit.Usagef("%s", regexp.MustCompile(`"[^"]*"|[\w./-]+`).ReplaceAllStringFunc(err.Error(), func(arg string) string {
 		if key := Key(arg); fs.Lookup(key) != nil {
