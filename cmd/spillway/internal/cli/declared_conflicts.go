@@ -56,8 +56,8 @@ func reviewer(declared []*resource, retention topics.Retention) server.Reviewer 
 		case err != nil:
 			return fmt.Sprintf("the configuration file can no longer be applied, so the server's next start will fail: %v", err)
 		case len(undone) > 0:
-			return "the configuration file will undo this at the next start or reload, unless you edit it: it " + abridged(undone, maxUndone,
-				"; ")
+			return "the configuration file will undo this at the next start or reload, unless you edit it: it " +
+				abridged(undone, maxUndone, "; ")
 		case change.Renamed:
 			return staleNameWarning(concerned, change.Names[0])
 		}
