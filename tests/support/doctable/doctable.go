@@ -1,5 +1,5 @@
-// Package doctable keeps generated tables in the documents. A page is written by hand, but for its sections: what stands
-// between the lines <!-- NAME --> and <!-- end of NAME -->.
+// Package doctable maintains generated tables in the documentation. A generated section of a page is the text between
+// the lines <!-- NAME --> and <!-- end of NAME -->.
 package doctable
 
 import (
@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// Render writes rows as a Markdown table; the first row names the columns.
+// Render formats rows as a Markdown table. The first row is the header.
 func Render(rows [][]string) string {
 	var b strings.Builder
 	for i, cells := range rows {
@@ -21,7 +21,7 @@ func Render(rows [][]string) string {
 	return b.String()
 }
 
-// Replace puts text into a section of a page.
+// Replace returns page with the content of the named section replaced by text.
 func Replace(page, name, text string) (string, error) {
 	head, rest, begun := strings.Cut(page, "<!-- "+name+" -->\n")
 	_, tail, ended := strings.Cut(rest, "<!-- end of "+name+" -->")
@@ -31,7 +31,8 @@ func Replace(page, name, text string) (string, error) {
 	return head + "<!-- " + name + " -->\n" + text + "<!-- end of " + name + " -->" + tail, nil
 }
 
-// Hold fails the test if a page's section is not text. With update it writes the section instead.
+// Hold fails the test if the named section of the page at path differs from text. If update is set, it rewrites the
+// section instead.
 func Hold(t testing.TB, path, name, text string, update bool) {
 	t.Helper()
 	page, err := os.ReadFile(path)

@@ -14,52 +14,53 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// Options are what Check knows besides the history.
+// Options describe the system that produced a history, and configure Check.
 type Options struct {
-	// Tolerance is how far two clocks of the system are apart at most.
+	// Tolerance is the maximum difference between two clocks of the system.
 	Tolerance time.Duration
-	// Stale is for how long after a reset a process may still use the old state of a subscription, or of a name.
+	// Stale is how long a process may keep using the old state of a subscription or name after it has changed.
 	Stale time.Duration
-	// Copies are dead-letter topics: they have messages that no client sent to them.
+	// Copies lists the dead-letter topics, which contain messages that no client sent to them.
 	Copies []string
-	// Unsure: answers between the system and its stores may be lost. Then any claim call may have made a claim
-	// whose answer was lost, and a release may succeed although its claim had expired, or be refused after it took effect.
+	// Unsure means that responses from the stores may be lost. Any claim call may then have created a claim that no
+	// client received, and a release may succeed although its claim had expired, or be rejected after it took effect.
 	Unsure bool
-	// Limit bounds the check of one part; a minute unless set.
+	// Limit is the time limit for checking one part. The default is a minute.
 	Limit time.Duration
-	// Dir, if not empty, is a folder in which violations are drawn; it is made. Label begins the files' names.
+	// Dir, if set, is the directory for visualizations of violations, and is created if needed. Label prefixes their
+	// file names.
 	Dir, Label string
 }
 
-// Violation is a part of a history that no correct system gives.
+// Violation is a part of a history that no correct system could produce.
 type Violation struct {
-	// Model and Part name what was judged.
+	// Model and Part identify what was checked.
 	Model, Part string
-	// Text is a history as small as could be found that shows it, with what the model could make of it.
+	// Text is the smallest history found that shows the violation, with the longest legal order of its operations.
 	Text string
-	// File is the drawing, if one was asked for.
+	// File is the path of the visualization, if there is one.
 	File string
 }
 
-// String renders all of it.
+// String returns a multi-line description of the violation.
 func (v *Violation) String() string {
 	where := ""
 	if v.File != "" {
-		where = "\ndrawn in " + v.File
+		where = "\nvisualized in " + v.File
 	}
-	return fmt.Sprintf("no correct %s answers so: %s\n%s%s", v.Model, v.Part, v.Text, where)
+	return fmt.Sprintf("the %s model rejects the history of %s\n%s%s", v.Model, v.Part, v.Text, where)
 }
 
-// Report is what Check found.
+// Report is the result of Check.
 type Report struct {
 	Violations []*Violation
-	// Parts and Operations count what was judged, by model.
+	// Parts and Operations count what was checked, by model.
 	Parts, Operations map[string]int
 	// Slowest is how long the slowest part took.
 	Slowest time.Duration
 }
 
-// String counts what was judged.
+// String summarizes what was checked.
 func (r *Report) String() string {
 	var b strings.Builder
 	for _, m := range slices.Sorted(maps.Keys(r.Parts)) {
@@ -70,27 +71,27 @@ func (r *Report) String() string {
 
 const defaultLimit = time.Minute
 
-// step is one operation of a part, in the form that porcupine takes: the input; there is no output apart.
+// step is one operation of a part. It is porcupine's input, and includes the outcome, so there is no separate output.
 type step interface {
 	span() *Span
-	// String says what was asked and answered.
+	// String describes the call and its outcome.
 	String() string
-	// observes: leaving it out makes no right history wrong.
-	observes() bool
+	// readOnly reports whether the step can be removed without making a legal history illegal.
+	readOnly() bool
 }
 
-// part is what is judged alone.
+// part is a partition of the history that is checked independently.
 type part struct {
 	model, key string
 	states     porcupine.Model
 	steps      []step
-	// implied is how many operations were left out of steps because they are right if these are.
+	// implied is the number of operations that were omitted from steps because their legality follows from the rest.
 	implied int
 	// hints help to understand a violation.
 	hints []string
 }
 
-// Check judges a history by all models.
+// Check checks a history against all models.
 func Check(h *History, o Options) (*Report, error) {
 	if o.Limit == 0 {
 		o.Limit = defaultLimit
@@ -122,20 +123,20 @@ func operations(steps []step) []porcupine.Operation {
 	return out
 }
 
-// maxDrawn bounds how many violations of one check are drawn.
-const maxDrawn = 8
+// maxVisualized is the maximum number of violations that one check visualizes.
+const maxVisualized = 8
 
-// violation finds a small part of a history that is wrong, and describes it.
+// violation shrinks and describes a part that failed its check.
 func (p *part) violation(res porcupine.CheckResult, o *Options, number int) (*Violation, error) {
 	v := &Violation{Model: p.model, Part: p.key}
 	if res == porcupine.Unknown {
-		v.Text = fmt.Sprintf("not judged within %v: %d operations", o.Limit, len(p.steps))
+		v.Text = fmt.Sprintf("check timed out after %v: %d operations", o.Limit, len(p.steps))
 		return v, nil
 	}
 	small := p.shrink(o.Limit)
 	_, info := porcupine.CheckOperationsVerbose(p.states, operations(small), o.Limit)
-	v.Text = p.tell(small, &info)
-	if o.Dir == "" || number >= maxDrawn {
+	v.Text = p.describe(small, &info)
+	if o.Dir == "" || number >= maxVisualized {
 		return v, nil
 	}
 	if err := os.MkdirAll(o.Dir, 0o750); err != nil {
@@ -146,28 +147,28 @@ func (p *part) violation(res porcupine.CheckResult, o *Options, number int) (*Vi
 }
 
 const (
-	shrinkTries = 400
-	shrinkTime  = 10 * time.Second
+	shrinkAttempts = 400
+	shrinkTime     = 10 * time.Second
 )
 
-// shrink leaves out observations while what remains is still not right.
+// shrink removes read-only steps as long as the remaining history is still illegal.
 func (p *part) shrink(limit time.Duration) []step {
-	end, tries := time.Now().Add(shrinkTime), 0
-	wrong := func(steps []step) bool {
-		tries++
+	end, attempts := time.Now().Add(shrinkTime), 0
+	illegal := func(steps []step) bool {
+		attempts++
 		return porcupine.CheckOperationsTimeout(p.states, operations(steps), limit) == porcupine.Illegal
 	}
 	best := p.steps
 	for size := len(best) / 2; size > 0; size /= 2 {
-		for at := 0; at < len(best) && tries < shrinkTries && time.Now().Before(end); {
-			var less []step
+		for at := 0; at < len(best) && attempts < shrinkAttempts && time.Now().Before(end); {
+			var fewer []step
 			for i, s := range best {
-				if i < at || i >= at+size || !s.observes() {
-					less = append(less, s)
+				if i < at || i >= at+size || !s.readOnly() {
+					fewer = append(fewer, s)
 				}
 			}
-			if len(less) < len(best) && wrong(less) {
-				best = less
+			if len(fewer) < len(best) && illegal(fewer) {
+				best = fewer
 				continue
 			}
 			at += size
@@ -177,13 +178,13 @@ func (p *part) shrink(limit time.Duration) []step {
 }
 
 const (
-	// toldBefore and toldAfter bound what is told of an order: its last operations, and those that do not fit.
-	toldBefore = 14
-	toldAfter  = 8
+	// shownBefore and shownAfter limit how many operations describe prints before and after the point of failure.
+	shownBefore = 14
+	shownAfter  = 8
 )
 
-// tell renders the longest order that the model follows, and what then does not fit.
-func (p *part) tell(steps []step, info *porcupine.LinearizationInfo) string {
+// describe formats the longest legal order of steps, and the steps that cannot follow it.
+func (p *part) describe(steps []step, info *porcupine.LinearizationInfo) string {
 	var order []step
 	for _, partition := range info.PartialLinearizationsOperations() {
 		for _, ops := range partition {
@@ -202,19 +203,19 @@ func (p *part) tell(steps []step, info *porcupine.LinearizationInfo) string {
 		fmt.Fprintf(&b, "  %s\n", hint)
 	}
 	fmt.Fprintf(&b, "  %d operations, of which these can be put in order:\n", len(steps))
-	if n := len(order) - toldBefore; n > 0 {
+	if n := len(order) - shownBefore; n > 0 {
 		fmt.Fprintf(&b, "    (%d more before)\n", n)
 	}
-	for _, s := range order[max(0, len(order)-toldBefore):] {
+	for _, s := range order[max(0, len(order)-shownBefore):] {
 		fmt.Fprintf(&b, "    %s\n", line(s))
 	}
 	rest := slices.DeleteFunc(slices.Clone(steps), func(s step) bool { return slices.Contains(order, s) })
 	slices.SortFunc(rest, func(a, b step) int { return cmp.Compare(a.span().Return, b.span().Return) })
 	b.WriteString("  and then none of these can be next:\n")
-	for _, s := range rest[:min(len(rest), toldAfter)] {
+	for _, s := range rest[:min(len(rest), shownAfter)] {
 		fmt.Fprintf(&b, "    %s\n", line(s))
 	}
-	if n := len(rest) - toldAfter; n > 0 {
+	if n := len(rest) - shownAfter; n > 0 {
 		fmt.Fprintf(&b, "    (%d more)\n", n)
 	}
 	return b.String()
@@ -228,9 +229,9 @@ func line(s step) string {
 	return fmt.Sprintf("[%.6f, %s] client %d: %s", s.span().Call.Seconds(), until, s.span().Client, s)
 }
 
-// deterministic makes a model whose state, a comparable value or one with an equality, has one next state at most.
+// deterministic returns a model in which each operation has at most one next state.
 func deterministic[S any, T step](initial S, next func(S, T) (S, bool), equal func(a, b S) bool) porcupine.Model {
-	return several(initial, func(s S, t T) []S {
+	return nondeterministic(initial, func(s S, t T) []S {
 		if n, ok := next(s, t); ok {
 			return []S{n}
 		}
@@ -238,8 +239,9 @@ func deterministic[S any, T step](initial S, next func(S, T) (S, bool), equal fu
 	}, equal)
 }
 
-// several makes a model in which an operation may have several next states; none is a refusal.
-func several[S any, T step](initial S, next func(S, T) []S, equal func(a, b S) bool) porcupine.Model {
+// nondeterministic returns a model in which an operation may have several next states. An operation without one is
+// illegal.
+func nondeterministic[S any, T step](initial S, next func(S, T) []S, equal func(a, b S) bool) porcupine.Model {
 	m := porcupine.NondeterministicModel{
 		Init: func() []any { return []any{initial} },
 		StepContext: func(_ context.Context, state, input, _ any) []any {

@@ -11,13 +11,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The model of a subscription's deliveries, of one message: it is free, held by a claim, or done. A claim takes
-// it while it is free or its holder's time is up, and counts; ack, release and extend are the holder's. Time is a
-// condition of the steps: a step is not before its call, nor before the end of the hold that it needs ended, and not
-// after its return. When a subscription is reset, some processes notice a while later (Options.Stale): what
-// happens meanwhile is not judged, and the message may be anywhere afterwards.
+// The cursor model checks the deliveries of one message in one subscription. The message is free, held by a claim, or
+// done. A claim may take it if it is free or the previous claim has expired, and increments its attempt count. Only the
+// holder may ack, release or extend.
+//
+// Time constrains the steps: each takes effect between its call and its return, and after the expiry of any claim that
+// it needs to have expired. Some processes notice a reset of the subscription only after Options.Stale. Operations in
+// that interval are not checked, and the message may be in any state afterwards.
 
-const cursorName = "cursor"
+const cursorModel = "cursor"
 
 type phase uint8
 
@@ -25,43 +27,44 @@ const (
 	free phase = iota
 	held
 	done
-	// anything: its subscription was reset.
+	// anything means that the subscription was reset, so the state is unknown.
 	anything
 )
 
-// cursorState is where a message is. Comparable.
+// cursorState is the state of a message. It must be comparable.
 type cursorState struct {
 	phase phase
-	// claim holds it, or did last; attempt counts deliveries.
+	// claim is the current or last holder. attempt counts the deliveries.
 	claim   queue.ClaimID
 	attempt uint32
-	// ends is when a hold ends, or what was released may be claimed again, at the earliest.
+	// ends is the earliest time at which the claim expires, or at which a released message can be claimed again.
 	ends time.Duration
-	// now is a bound from below of the time of the steps so far.
+	// now is a lower bound on the time of the latest step.
 	now time.Duration
 }
 
 func (s cursorState) String() string {
-	return fmt.Sprintf("%s by %.6s, delivered %d times, until %v, now %v", [...]string{"free", "held", "done", "anywhere"}[s.phase], s.claim, s.attempt, s.ends, s.now)
+	return fmt.Sprintf("%s by %.6s, delivered %d times, until %v, now %v",
+		[...]string{"free", "held", "done", "anywhere"}[s.phase], s.claim, s.attempt, s.ends, s.now)
 }
 
-// cursorStep is what one operation did to one message.
+// cursorStep is the effect of one operation on one message.
 type cursorStep struct {
 	Span
 	rules *cursorRules
 	kind  cursorKind
-	// claim, attempt and ends are of a delivery; claim is of a settle, too.
+	// claim, attempt and ends describe a delivery. A settle also sets claim.
 	claim   queue.ClaimID
 	attempt uint32
 	ends    time.Duration
 	wait    time.Duration
-	// uncounted and answer are of a settle.
+	// uncounted and outcome describe a settle.
 	uncounted bool
-	answer    Answer
-	// mayEnd: the message may leave the subscription by itself.
+	outcome   Answer
+	// mayEnd means that the message may leave the subscription without an ack.
 	mayEnd bool
-	// perhaps: a delivery that may have been of the subscription as it was, or is.
-	perhaps bool
+	// uncertain marks a step that may have happened either before or after a reset.
+	uncertain bool
 }
 
 type cursorKind uint8
@@ -74,30 +77,31 @@ const (
 	reset
 )
 
-// cursorRules are what is known of a subscription.
+// cursorRules holds what is known about a subscription.
 type cursorRules struct {
 	tolerance time.Duration
-	unsure    bool
-	// unheardClaims are the calls of claims that may have taken messages which nobody got, ascending; hold is how long
-	// the shortest of them held.
-	unheardClaims []time.Duration
-	visibility    time.Duration
+	lossy     bool
+	// lostClaims holds the sorted call times of claims that may have taken messages that no client received. visibility
+	// is the shortest visibility timeout among them.
+	lostClaims []time.Duration
+	visibility time.Duration
 }
 
-// observes implements step: a refused settle only looks.
-func (t *cursorStep) observes() bool {
-	return t.kind != delivered && t.answer == Refused && !t.maybeRepeated()
+// readOnly implements step. A rejected settle changes nothing.
+func (t *cursorStep) readOnly() bool {
+	return t.kind != delivered && t.outcome == Refused && !t.maybeRepeated()
 }
 
-// maybeRepeated: the store's client may have sent a release twice, and the refusal is that of the second.
+// maybeRepeated reports whether the store's client may have sent a release twice, so that only the second copy was
+// rejected.
 func (t *cursorStep) maybeRepeated() bool {
-	return t.kind == released && t.rules != nil && t.rules.unsure
+	return t.kind == released && t.rules != nil && t.rules.lossy
 }
 
 // String implements step.
 func (t *cursorStep) String() string {
-	verb := [...]string{"claimed", "ack", "release", "extend", "begun anew"}[t.kind]
-	answer := [...]string{"unknown", "ok", "claim lost", "no effect"}[t.answer]
+	verb := [...]string{"claimed", "ack", "release", "extend", "reset"}[t.kind]
+	answer := [...]string{"unknown", "ok", "claim lost", "no effect"}[t.outcome]
 	switch t.kind {
 	case delivered:
 		return fmt.Sprintf("claimed by %.6s, delivery %d, until %.6f", t.claim, t.attempt, t.ends.Seconds())
@@ -109,34 +113,34 @@ func (t *cursorStep) String() string {
 	return verb
 }
 
-// not gives no state: the step cannot be.
-func not() []cursorState { return nil }
+// impossible returns no next state, which makes the step illegal.
+func impossible() []cursorState { return nil }
 
 func nextCursor(s cursorState, t *cursorStep) []cursorState {
 	s.now = max(s.now, t.Call)
 	if s.now > t.Return {
-		return not()
+		return impossible()
 	}
 	switch t.kind {
 	case delivered:
-		if t.perhaps {
+		if t.uncertain {
 			return append(t.deliver(s), s)
 		}
 		return t.deliver(s)
 	case reset:
 		return []cursorState{{phase: anything, now: s.now}}
 	}
-	mine := s.phase == held && s.claim == t.claim
+	isHolder := s.phase == held && s.claim == t.claim
 	switch {
-	case t.answer == Unknown && mine:
+	case t.outcome == Unknown && isHolder:
 		return append(t.effect(s), s)
-	case t.answer == Unknown:
+	case t.outcome == Unknown:
 		return []cursorState{s}
-	case t.answer == Refused && mine && t.maybeRepeated():
-		return append(t.effect(s), t.refused(s, mine)...)
-	case t.answer == Refused:
-		return t.refused(s, mine)
-	case mine:
+	case t.outcome == Refused && isHolder && t.maybeRepeated():
+		return append(t.effect(s), t.rejected(s, isHolder)...)
+	case t.outcome == Refused:
+		return t.rejected(s, isHolder)
+	case isHolder:
 		return t.effect(s)
 	case s.phase == anything && t.kind == acked:
 		return t.effect(s)
@@ -144,37 +148,37 @@ func nextCursor(s cursorState, t *cursorStep) []cursorState {
 		return []cursorState{s}
 	case t.kind == acked && (s.phase == done || t.mayEnd):
 		return []cursorState{s}
-	case t.kind == released && (t.rules.unsure || t.mayEnd):
+	case t.kind == released && (t.rules.lossy || t.mayEnd):
 		return []cursorState{s}
 	}
-	return not()
+	return impossible()
 }
 
-// deliver is a claim. Between it and the delivery before there may have been some that nobody got, each of which
-// held the message to its end; the first of them is not before the last known hold's end.
+// deliver applies a claim. There may have been lost deliveries since the previous known one. Each of them held the
+// message until it expired, and the first began no earlier than the end of the last known claim.
 func (t *cursorStep) deliver(s cursorState) []cursorState {
 	if s.phase == anything {
 		return []cursorState{{phase: held, claim: t.claim, attempt: t.attempt, ends: t.ends, now: s.now}}
 	}
 	if s.phase == done || t.attempt <= s.attempt {
-		return not()
+		return impossible()
 	}
 	s.now = max(s.now, s.ends-t.rules.tolerance)
 	if between := int(t.attempt-s.attempt) - 1; between > 0 {
-		calls, _ := slices.BinarySearch(t.rules.unheardClaims, t.Return)
+		calls, _ := slices.BinarySearch(t.rules.lostClaims, t.Return)
 		if between > calls {
-			return not()
+			return impossible()
 		}
-		begun := max(s.ends-t.rules.tolerance, t.rules.unheardClaims[0])
+		begun := max(s.ends-t.rules.tolerance, t.rules.lostClaims[0])
 		s.now = max(s.now, begun+time.Duration(between)*max(0, t.rules.visibility-t.rules.tolerance))
 	}
 	if s.now > t.Return {
-		return not()
+		return impossible()
 	}
 	return []cursorState{{phase: held, claim: t.claim, attempt: t.attempt, ends: t.ends, now: s.now}}
 }
 
-// effect is what a settle does that its claim's hold allows.
+// effect applies a settle by the holder.
 func (t *cursorStep) effect(s cursorState) []cursorState {
 	out := s
 	switch t.kind {
@@ -196,22 +200,23 @@ func (t *cursorStep) effect(s cursorState) []cursorState {
 	return []cursorState{out}
 }
 
-// refused is a settle whose claim was said to be lost: its time is up, or another holds the message.
-func (t *cursorStep) refused(s cursorState, mine bool) []cursorState {
+// rejected applies a settle that failed with "claim lost": either the claim has expired, or another one holds the
+// message.
+func (t *cursorStep) rejected(s cursorState, isHolder bool) []cursorState {
 	switch {
-	case mine:
+	case isHolder:
 		if s.now = max(s.now, s.ends-t.rules.tolerance); s.now > t.Return {
-			return not()
+			return impossible()
 		}
-		s.phase = free // its end is kept: a claim whose answer was lost may have followed it
+		s.phase = free // keep ends, because a lost claim may have followed
 		return []cursorState{s}
 	case t.kind == acked && s.phase == done:
-		return not() // what is done may be acked as often as one likes
+		return impossible() // acking a message that is done always succeeds
 	}
 	return []cursorState{s}
 }
 
-// messageKey names a part: a message in a subscription.
+// messageKey identifies a part: one message in one subscription.
 type messageKey struct {
 	topic, subscription string
 	id                  queue.MessageID
@@ -250,14 +255,14 @@ func cursorParts(h *History, o *Options) []part {
 				continue
 			}
 			steps[key] = append(steps[key], &cursorStep{
-				Span: s.Span.of(r.Answer), kind: [...]cursorKind{acked, released, extended}[s.Kind],
-				claim: r.Claim, wait: s.For, uncounted: s.Uncounted, answer: r.Answer,
+				Span: s.Span.forOutcome(r.Answer), kind: [...]cursorKind{acked, released, extended}[s.Kind],
+				claim: r.Claim, wait: s.For, uncounted: s.Uncounted, outcome: r.Answer,
 			})
 		}
 	}
 	var out []part
 	for _, key := range slices.SortedFunc(maps.Keys(steps), messageKey.compare) {
-		p := part{model: cursorName, key: key.String(), states: several(cursorState{}, nextCursor, same[cursorState])}
+		p := part{model: cursorModel, key: key.String(), states: nondeterministic(cursorState{}, nextCursor, same[cursorState])}
 		for _, t := range withResets(steps[key], h.Resets, key, o.Stale) {
 			t.rules, t.mayEnd = rules[key.topic+"/"+key.subscription], mayEnd[key]
 			p.steps = append(p.steps, t)
@@ -267,15 +272,15 @@ func cursorParts(h *History, o *Options) []part {
 	return out
 }
 
-// withResets puts the times at which a subscription began anew into the steps of one of its messages, in place of those
-// that may be of the subscription as it was or as it is. One of these that was called before may have taken effect before, too, and
-// what was seen then may be its doing: it stays, as one whose answer nobody knows.
+// withResets adds the resets of a subscription to the steps of one of its messages, and removes the steps that overlap
+// them. An overlapping step that was called before the reset may also have taken effect before it and explain other
+// observations, so it is kept, with an unknown outcome.
 func withResets(steps []*cursorStep, resets []*Reset, key messageKey, stale time.Duration) []*cursorStep {
 	for _, r := range resets {
 		if r.Topic != key.topic || r.Subscription != key.subscription || r.Answer == NoEffect {
 			continue
 		}
-		during := r.Span.of(r.Answer)
+		during := r.Span.forOutcome(r.Answer)
 		if during.Return < Open-stale {
 			during.Return += stale
 		}
@@ -283,10 +288,10 @@ func withResets(steps []*cursorStep, resets []*Reset, key messageKey, stale time
 			if t.kind == reset || t.Call > during.Return || t.Return < during.Call {
 				return false
 			}
-			if t.Call >= during.Call || t.observes() {
+			if t.Call >= during.Call || t.readOnly() {
 				return true
 			}
-			t.Return, t.answer, t.perhaps = Open, Unknown, true
+			t.Return, t.outcome, t.uncertain = Open, Unknown, true
 			return false
 		})
 		steps = append(steps, &cursorStep{Span: during, kind: reset})
@@ -298,21 +303,21 @@ func rulesOf(h *History, o *Options) map[string]*cursorRules {
 	out := make(map[string]*cursorRules)
 	of := func(name string) *cursorRules {
 		if out[name] == nil {
-			out[name] = &cursorRules{tolerance: o.Tolerance, unsure: o.Unsure, visibility: math.MaxInt64}
+			out[name] = &cursorRules{tolerance: o.Tolerance, lossy: o.Unsure, visibility: math.MaxInt64}
 		}
 		return out[name]
 	}
 	for _, c := range h.Claims {
 		r := of(c.Topic + "/" + c.Subscription)
 		if c.Answer != OK || o.Unsure {
-			r.unheardClaims, r.visibility = append(r.unheardClaims, c.Call), min(r.visibility, c.Visibility)
+			r.lostClaims, r.visibility = append(r.lostClaims, c.Call), min(r.visibility, c.Visibility)
 		}
 	}
 	for _, s := range h.Settles {
 		of(s.Topic + "/" + s.Subscription)
 	}
 	for _, r := range out {
-		slices.Sort(r.unheardClaims)
+		slices.Sort(r.lostClaims)
 	}
 	return out
 }

@@ -8,7 +8,7 @@ import (
 
 func claimID(n byte) queue.ClaimID { return queue.ClaimID{n} }
 
-// claim is a claim call of one second that delivers message 0.
+// claim returns a claim call that delivers message 0 with a visibility timeout of one second.
 func claim(s Span, n byte, attempt uint32) *Claim {
 	return &Claim{Span: s, Topic: "t", Subscription: "s", Visibility: ms(1000), Answer: OK, Got: []Delivery{{ID: id(0), Body: "a", Claim: claimID(n), Attempt: attempt}}}
 }
@@ -17,7 +17,7 @@ func settle(s Span, kind SettleKind, n byte, a Answer) *Settle {
 	return &Settle{Span: s, Topic: "t", Subscription: "s", Kind: kind, For: ms(1000), Receipts: []Settled{{ID: id(0), Claim: claimID(n), Answer: a}}}
 }
 
-func at0(s *Settle) *Settle {
+func noDelay(s *Settle) *Settle {
 	s.For = 0
 	return s
 }
@@ -33,98 +33,98 @@ func TestCursor(t *testing.T) {
 	seek := func(a Answer) []*Reset {
 		return []*Reset{{Span: at(3, 30, 40), Topic: "t", Subscription: "s", Answer: a}}
 	}
-	cases := []judged{
+	cases := []checkCase{
 		{name: "claim and ack", h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1)}, Settles: []*Settle{settle(at(1, 30, 40), Ack, 1, OK), settle(at(1, 50, 60), Ack, 1, OK)}}},
-		{name: "acked message delivered again", wrong: true, h: History{
+		{name: "acked message delivered again", illegal: true, h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 5000, 5010), 2, 2)}, Settles: []*Settle{settle(at(1, 30, 40), Ack, 1, OK)},
 		}},
-		{name: "message of an unanswered ack delivered again", h: History{
+		{name: "message of an unconfirmed ack delivered again", h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 5000, 5010), 2, 2)}, Settles: []*Settle{settle(at(1, 30, -1), Ack, 1, Unknown)},
 		}},
-		{name: "two holders", wrong: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 500, 510), 2, 2)}}},
+		{name: "two holders", illegal: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 500, 510), 2, 2)}}},
 		{name: "two holders within the clocks' tolerance", o: Options{Tolerance: ms(600)}, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 500, 510), 2, 2)}}},
-		{name: "claimed anew after the timeout", h: History{
+		{name: "claimed again after the timeout", h: History{
 			Claims:  []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 1005, 1015), 2, 2)},
 			Settles: []*Settle{settle(at(1, 1100, 1110), Ack, 1, Refused), settle(at(2, 1200, 1210), Ack, 2, OK)},
 		}},
-		{name: "an old receipt is taken", wrong: true, h: History{
+		{name: "an old receipt is accepted", illegal: true, h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 1005, 1015), 2, 2)}, Settles: []*Settle{settle(at(1, 1100, 1110), Ack, 1, OK)},
 		}},
-		{name: "an old receipt releases", wrong: true, h: History{
-			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 1005, 1015), 2, 2)}, Settles: []*Settle{at0(settle(at(1, 1100, 1110), Release, 1, OK))},
+		{name: "an old receipt releases", illegal: true, h: History{
+			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 1005, 1015), 2, 2)}, Settles: []*Settle{noDelay(settle(at(1, 1100, 1110), Release, 1, OK))},
 		}},
-		{name: "a hold that stands is called lost", wrong: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1)}, Settles: []*Settle{settle(at(1, 30, 40), Ack, 1, Refused)}}},
-		{name: "what is done is called lost", wrong: true, h: History{
+		{name: "a live claim is reported lost", illegal: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1)}, Settles: []*Settle{settle(at(1, 30, 40), Ack, 1, Refused)}}},
+		{name: "ack of a done message is reported lost", illegal: true, h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1)}, Settles: []*Settle{settle(at(1, 30, 40), Ack, 1, OK), settle(at(1, 50, 60), Ack, 1, Refused)},
 		}},
 		{name: "released and claimed at once", h: History{
-			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 2)}, Settles: []*Settle{at0(settle(at(1, 30, 40), Release, 1, OK))},
+			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 2)}, Settles: []*Settle{noDelay(settle(at(1, 30, 40), Release, 1, OK))},
 		}},
-		{name: "claimed before its pause ends", wrong: true, h: History{
+		{name: "claimed before its retry delay ends", illegal: true, h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 2)}, Settles: []*Settle{settle(at(1, 30, 40), Release, 1, OK)},
 		}},
-		{name: "extended hold kept", h: History{
+		{name: "extended claim is honoured", h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 1900, 1910), 2, 2)}, Settles: []*Settle{settle(at(1, 900, 910), Extend, 1, OK)},
 		}},
-		{name: "extended hold broken", wrong: true, h: History{
+		{name: "extended claim is taken early", illegal: true, h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 1500, 1510), 2, 2)}, Settles: []*Settle{settle(at(1, 900, 910), Extend, 1, OK)},
 		}},
-		{name: "attempts do not grow", wrong: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 2000, 2010), 2, 1)}}},
-		{name: "a refused release took effect", wrong: true, h: History{
+		{name: "attempts do not grow", illegal: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 2000, 2010), 2, 1)}}},
+		{name: "a rejected release took effect", illegal: true, h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 1)}, Settles: []*Settle{uncounted(settle(at(1, 30, 70), Release, 1, Refused))},
 		}},
-		{name: "a release that was sent twice is refused", o: Options{Unsure: true}, h: History{
+		{name: "a release that was sent twice is rejected", o: Options{Unsure: true}, h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 1)}, Settles: []*Settle{uncounted(settle(at(1, 30, 70), Release, 1, Refused))},
 		}},
 		{name: "uncounted release", h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 1)}, Settles: []*Settle{uncounted(settle(at(1, 30, 40), Release, 1, OK))},
 		}},
-		{name: "a delivery that nobody got", h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), lost, claim(at(2, 2100, 2110), 2, 3)}}},
-		{name: "a delivery that nobody got takes a receipt's claim", h: History{
+		{name: "a lost delivery", h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), lost, claim(at(2, 2100, 2110), 2, 3)}}},
+		{name: "a lost delivery takes a receipt's claim", h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), lost, claim(at(2, 2100, 2110), 2, 3)}, Settles: []*Settle{settle(at(1, 2000, 2010), Ack, 1, Refused)},
 		}},
-		{name: "a delivery that nobody made", wrong: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 2100, 2110), 2, 3)}}},
-		{name: "a delivery that nobody got ends early", wrong: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), lost, claim(at(2, 1500, 1510), 2, 3)}}},
+		{name: "an attempt without a claim call", illegal: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 2100, 2110), 2, 3)}}},
+		{name: "a lost delivery ends early", illegal: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), lost, claim(at(2, 1500, 1510), 2, 3)}}},
 		{name: "done and delivered after a seek", h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 1)}, Settles: []*Settle{settle(at(1, 22, 25), Ack, 1, OK)}, Resets: seek(OK),
 		}},
-		{name: "a receipt of before a seek is lost", h: History{
+		{name: "a receipt from before a seek is lost", h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 1)}, Settles: []*Settle{settle(at(1, 70, 80), Ack, 1, Refused)}, Resets: seek(OK),
 		}},
 		{name: "acked while a seek is called, and released before", h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1)}, Resets: seek(OK),
 			Settles: []*Settle{settle(at(1, 22, 35), Ack, 1, OK), settle(at(2, 25, 28), Release, 1, Refused)},
 		}},
-		{name: "an unanswered release before a seek", h: History{
+		{name: "an unconfirmed release before a seek", h: History{
 			Claims:  []*Claim{claim(at(1, 2, 3), 1, 1), claim(at(1, 10, 20), 2, 1)},
 			Settles: []*Settle{uncounted(settle(at(1, 5, -1), Release, 1, Unknown))}, Resets: seek(OK),
 		}},
-		{name: "a claim before a seek is told of after it", h: History{
+		{name: "a claim before a seek returns after it", h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 1015, 4000), 2, 2), claim(at(1, 2100, 2110), 3, 3)},
 			Resets: []*Reset{{Span: at(3, 3000, 3010), Topic: "t", Subscription: "s", Answer: OK}},
 		}},
-		{name: "a hold of before a seek is called lost", wrong: true, h: History{
+		{name: "a live claim is reported lost before a seek", illegal: true, h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1)}, Settles: []*Settle{settle(at(1, 22, 25), Release, 1, Refused)}, Resets: seek(OK),
 		}},
-		{name: "two holders after a seek", wrong: true, h: History{
+		{name: "two holders after a seek", illegal: true, h: History{
 			Claims: []*Claim{claim(at(1, 50, 60), 1, 1), claim(at(2, 70, 80), 2, 2)}, Resets: seek(OK),
 		}},
 		{name: "two holders just after a seek", o: Options{Stale: ms(15)}, h: History{
 			Claims: []*Claim{claim(at(1, 50, 60), 1, 1), claim(at(2, 70, 80), 2, 1)}, Resets: seek(OK),
 		}},
-		{name: "acked after a seek and delivered again", wrong: true, h: History{
+		{name: "acked after a seek and delivered again", illegal: true, h: History{
 			Claims: []*Claim{claim(at(1, 50, 60), 1, 1), claim(at(2, 5000, 5010), 2, 2)}, Settles: []*Settle{settle(at(1, 70, 80), Ack, 1, OK)}, Resets: seek(OK),
 		}},
-		{name: "a seek that had no effect", wrong: true, h: History{
+		{name: "a seek that had no effect", illegal: true, h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 1)}, Settles: []*Settle{settle(at(1, 22, 25), Ack, 1, OK)}, Resets: seek(NoEffect),
 		}},
 		{name: "a dead letter", h: History{
 			Claims:  []*Claim{{Span: at(1, 10, 20), Topic: "t", Subscription: "s", Visibility: ms(1000), Answer: OK, Got: []Delivery{{ID: id(0), Body: "a", Claim: claimID(1), Attempt: 1, MayEnd: true}}}},
-			Settles: []*Settle{at0(settle(at(1, 30, 40), Release, 1, OK)), settle(at(1, 50, 60), Ack, 1, OK)},
+			Settles: []*Settle{noDelay(settle(at(1, 30, 40), Release, 1, OK)), settle(at(1, 50, 60), Ack, 1, OK)},
 		}},
 	}
 	for i := range cases {
 		cases[i].h.Produces = sent
 	}
-	judge(t, cases)
+	runCases(t, cases)
 }

@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// The model of a lease: epochs follow one another; who takes it finds the value of the last commit that took
-// effect; a commit, a holder's trust and a giving up are the newest epoch's alone; it is taken from another no
-// sooner than a TTL after the last write of that one began.
+// The lease model: epochs are consecutive, and a new holder finds the value of the last commit that took effect. Only
+// the newest epoch may commit, consider itself valid, or release. A lease can be taken over no sooner than one TTL
+// after its holder's last write began.
 
-const leaseName = "lease"
+const leaseModel = "lease"
 
-// instant is more than the readings of a recorder are apart that its clock gave as one.
-const instant = time.Millisecond
+// clockSlack exceeds the difference that a Recorder introduces between equal clock readings.
+const clockSlack = time.Millisecond
 
-// leaseState is a lease. Comparable.
+// leaseState is the state of a lease. It must be comparable.
 type leaseState struct {
 	epoch, value uint64
-	// free: given up. ends is when it may be taken from its holder at the earliest, now a bound from below of
-	// the time of the steps so far.
+	// free means that the lease was released. ends is the earliest time at which it can be taken over, and now is a
+	// lower bound on the time of the latest step.
 	free      bool
 	ends, now time.Duration
 }
@@ -31,12 +31,12 @@ func (s leaseState) String() string {
 
 type leaseStep struct{ *Lease }
 
-// observes implements step: a refusal and a holder's trust only look.
-func (t leaseStep) observes() bool { return t.Kind == Holds || t.Answer == Refused }
+// readOnly implements step. Rejections and validity checks change nothing.
+func (t leaseStep) readOnly() bool { return t.Kind == Holds || t.Answer == Refused }
 
 // String implements step.
 func (t leaseStep) String() string {
-	answer := [...]string{"unknown", "ok", "refused", "no effect"}[t.Answer]
+	answer := [...]string{"unknown", "ok", "rejected", "no effect"}[t.Answer]
 	switch t.Kind {
 	case Acquire:
 		if t.Answer == OK {
@@ -46,38 +46,40 @@ func (t leaseStep) String() string {
 	case Commit:
 		return fmt.Sprintf("commit %d under epoch %d: %s", t.Value, t.Epoch, answer)
 	case Holds:
-		return fmt.Sprintf("trust in epoch %d", t.Epoch)
+		return fmt.Sprintf("valid in epoch %d", t.Epoch)
 	}
-	return fmt.Sprintf("give up epoch %d: %s", t.Epoch, answer)
+	return fmt.Sprintf("release epoch %d: %s", t.Epoch, answer)
 }
 
 func nextLease(s leaseState, t leaseStep) []leaseState {
 	if s.now = max(s.now, t.Call); s.now > t.Return {
 		return nil
 	}
-	mine := t.Kind != Acquire && s.epoch == t.Epoch && !s.free
+	isHolder := t.Kind != Acquire && s.epoch == t.Epoch && !s.free
 	switch t.Answer {
 	case Refused:
-		// Others hold it when it cannot be had; none of ours is the newest epoch when we are fenced.
-		if t.Kind == Acquire && (s.free || s.epoch == 0) || mine {
+		// An acquire is rejected only while the lease is held, and a holder is fenced only if its epoch is not the
+		// newest.
+		if t.Kind == Acquire && (s.free || s.epoch == 0) || isHolder {
 			return nil
 		}
 		return []leaseState{s}
 	case OK:
-		return t.effect(s, mine)
+		return t.effect(s, isHolder)
 	}
-	return append(t.effect(s, mine), s)
+	return append(t.effect(s, isHolder), s)
 }
 
-// effect is what a step does if it can be; it has no answer yet if it is unknown.
-func (t leaseStep) effect(s leaseState, mine bool) []leaseState {
+// effect returns the state after the step takes effect, or nil if it cannot. A step with an unknown outcome has no
+// result to compare.
+func (t leaseStep) effect(s leaseState, isHolder bool) []leaseState {
 	switch t.Kind {
 	case Acquire:
 		if t.Answer == OK && (t.Epoch != s.epoch+1 || t.Value != s.value) {
 			return nil
 		}
 		if !s.free && s.epoch > 0 {
-			s.now = max(s.now, s.ends-instant)
+			s.now = max(s.now, s.ends-clockSlack)
 		}
 		if s.now > t.Return {
 			return nil
@@ -90,7 +92,7 @@ func (t leaseStep) effect(s leaseState, mine bool) []leaseState {
 		s.free = true
 	case Holds:
 	}
-	if !mine {
+	if !isHolder {
 		return nil
 	}
 	return []leaseState{s}
@@ -101,15 +103,15 @@ func leaseParts(h *History) []part {
 	for _, l := range h.Leases {
 		if l.Answer != NoEffect {
 			own := *l
-			own.Span = l.Span.of(l.Answer)
+			own.Span = l.Span.forOutcome(l.Answer)
 			steps[l.Name] = append(steps[l.Name], leaseStep{&own})
 		}
 	}
 	var out []part
 	for _, name := range slices.Sorted(maps.Keys(steps)) {
 		out = append(out, part{
-			model: leaseName, key: name, steps: steps[name],
-			states: several(leaseState{}, nextLease, same[leaseState]),
+			model: leaseModel, key: name, steps: steps[name],
+			states: nondeterministic(leaseState{}, nextLease, same[leaseState]),
 		})
 	}
 	return out

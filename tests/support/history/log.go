@@ -11,30 +11,31 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The model of a segment's log: an append puts its messages at the log's end, which is the offset that it answers,
-// all or none; a read shows what is there, all of it, and only what may go can be missing; a sealed log takes no more.
+// The log model checks one segment. An append atomically adds its messages at the end of the log, which must be the
+// offset that it returned. A read returns every message in its range, except those that may have expired. A sealed log
+// accepts no appends.
 
-const logName = "log"
+const logModel = "log"
 
 // record is a message in a log.
 type record struct {
 	body string
-	// mayExpire: a read may pass over it. blank: what it is was never seen.
+	// mayExpire means that a read may skip the record. unknown means that its body was never observed.
 	mayExpire, unknown bool
-	// keptUntil, unless 0, is when retention may drop it.
+	// keptUntil, if not 0, is the time from which retention may drop the record.
 	keptUntil time.Duration
 }
 
-// mayLack reports whether a read may pass over a record.
-func (r *Read) mayLack(rec *record) bool {
+// maySkip reports whether a read may skip a record.
+func (r *Read) maySkip(rec *record) bool {
 	return rec.mayExpire || rec.keptUntil != 0 && r.Return >= rec.keptUntil
 }
 
-// logState is a log: a chain of what each append put, so that histories of one beginning share it.
+// logState is a log, stored as a linked list of appends so that states can share a common prefix.
 type logState struct {
 	prev    *logState
 	records []record
-	// next is the offset after the last record, sum a hash of all of them.
+	// next is the offset after the last record, and sum is a hash of all records.
 	next   queue.Offset
 	sum    uint64
 	sealed bool
@@ -61,7 +62,7 @@ func (s *logState) with(records []record) *logState {
 type logStep struct {
 	Span
 	kind logKind
-	// at is where an append begins and what a seal ends at.
+	// at is the first offset of an append, or the end offset of a seal.
 	at      queue.Offset
 	records []record
 	read    *Read
@@ -75,7 +76,7 @@ const (
 	logRead
 )
 
-func (t *logStep) observes() bool { return t.kind == logRead }
+func (t *logStep) readOnly() bool { return t.kind == logRead }
 
 // String implements step.
 func (t *logStep) String() string {
@@ -124,12 +125,12 @@ func nextLog(s *logState, t *logStep) (*logState, bool) {
 	if r.Next > s.next || r.AtEnd && r.Next != s.next || r.Sealed && !s.sealed {
 		return s, false
 	}
-	ok := s.shows(r)
+	ok := s.matches(r)
 	return s, ok
 }
 
-// shows reports whether a read of [From, Next) sees what the log holds.
-func (s *logState) shows(r *Read) bool {
+// matches reports whether a read of [From, Next) returned what the log holds.
+func (s *logState) matches(r *Read) bool {
 	i := len(r.Seen) - 1
 	for ; s != nil && s.next > r.From; s = s.prev {
 		for j := len(s.records) - 1; j >= 0; j-- {
@@ -141,7 +142,7 @@ func (s *logState) shows(r *Read) bool {
 			switch {
 			case i >= 0 && r.Seen[i].Offset == off && !rec.unknown && r.Seen[i].Body == rec.body:
 				i--
-			case i >= 0 && r.Seen[i].Offset == off, !r.mayLack(rec):
+			case i >= 0 && r.Seen[i].Offset == off, !r.maySkip(rec):
 				return false
 			}
 		}
@@ -149,32 +150,33 @@ func (s *logState) shows(r *Read) bool {
 	return i < 0
 }
 
-// sentMessage is a message that was sent, and the call it was sent by.
+// sentMessage is a message with the call that sent it.
 type sentMessage struct {
 	by  *Produce
 	msg *Sent
-	// placed: at is where it is, by its answer or, for want of that, where it was seen first.
+	// placed means that at is known, either from the response or from the first read that returned the message.
 	placed bool
 	at     queue.MessageID
 }
 
-// observations collects what is known of segments' contents.
+// observations collects what is known about the contents of segments.
 type observations struct {
 	o    *Options
 	sent map[string]*sentMessage // by topic and body
 	segs map[queue.SegmentID]*segmentView
-	// unplaced counts, by topic, messages that may be somewhere; since is when the first of them was sent.
+	// unplaced counts, by topic, the messages with an unknown outcome that were never read. since is when the first of
+	// them was sent.
 	unplaced map[string]int
 	since    map[string]time.Duration
 }
 
-// segmentView is what is known of one segment.
+// segmentView is what is known about one segment.
 type segmentView struct {
 	topic string
-	// end is the lowest offset that nobody said there is a message at or above.
+	// end is the highest end offset that any operation reported.
 	end   queue.Offset
 	steps []step
-	// filled are the offsets that an append is known for.
+	// filled holds the offsets that have a known append.
 	filled map[queue.Offset]bool
 	seals  map[queue.Offset]bool
 	hints  []string
@@ -188,7 +190,7 @@ func logParts(h *History, o *Options) []part {
 		unplaced: make(map[string]int), since: make(map[string]time.Duration),
 	}
 	for _, p := range h.Produces {
-		s.sends(p)
+		s.addSent(p)
 	}
 	reads := slices.Clone(h.Reads)
 	for _, c := range h.Claims {
@@ -196,18 +198,18 @@ func logParts(h *History, o *Options) []part {
 	}
 	slices.SortStableFunc(reads, func(a, b *Read) int { return cmp.Compare(a.Return, b.Return) })
 	for _, r := range reads {
-		s.sees(r)
+		s.addRead(r)
 	}
 	for _, p := range h.Produces {
-		s.appends(p)
+		s.addAppends(p)
 	}
 	var out []part
 	for _, id := range slices.Sorted(maps.Keys(s.segs)) {
 		seg := s.segs[id]
 		s.fillUnseen(seg)
-		steps := decisive(seg.steps)
+		steps := reduceLog(seg.steps)
 		out = append(out, part{
-			model: logName, key: fmt.Sprintf("segment %s of %s", id, seg.topic), steps: steps, implied: len(seg.steps) - len(steps), hints: seg.hints,
+			model: logModel, key: fmt.Sprintf("segment %s of %s", id, seg.topic), steps: steps, implied: len(seg.steps) - len(steps), hints: seg.hints,
 			states: deterministic(&logState{}, nextLog, equalLogs),
 		})
 	}
@@ -223,14 +225,14 @@ func (s *observations) segment(id queue.SegmentID, topic string) *segmentView {
 	return seg
 }
 
-func (s *observations) sends(p *Produce) {
+func (s *observations) addSent(p *Produce) {
 	for i := range p.Messages {
 		m := &p.Messages[i]
 		s.sent[sentKey(p.Topic, m.Body)] = &sentMessage{by: p, msg: m, placed: m.Answer == OK, at: m.At}
 	}
 }
 
-// readsOf is what a claim's deliveries show of segments: a run of each claim's is one read.
+// readsOf converts a claim's deliveries into reads, one for each range of consecutive offsets.
 func readsOf(c *Claim) []*Read {
 	got := slices.SortedFunc(slices.Values(c.Got), func(a, b Delivery) int {
 		return cmp.Or(cmp.Compare(a.ID.Segment, b.ID.Segment), cmp.Compare(a.ID.Offset, b.ID.Offset))
@@ -247,8 +249,8 @@ func readsOf(c *Claim) []*Read {
 	return out
 }
 
-// sees takes a read in. What was seen first of a message of unknown fate tells where it is.
-func (s *observations) sees(r *Read) {
+// addRead adds a read. The first read of a message with an unknown outcome determines its position.
+func (s *observations) addRead(r *Read) {
 	seg := s.segment(r.Segment, r.Topic)
 	seg.end = max(seg.end, r.Next)
 	seg.steps = append(seg.steps, &logStep{Span: r.Span, kind: logRead, read: r})
@@ -271,11 +273,11 @@ func (s *observations) sees(r *Read) {
 			s.sent[key] = &sentMessage{placed: true, at: at}
 			seg.append(Span{Return: Open}, seen.Offset, []record{{body: seen.Body, mayExpire: true}})
 		case found == nil:
-			seg.hint("%s at %d was sent by nobody", seen.Body, seen.Offset)
+			seg.hint("%s at %d was never produced", seen.Body, seen.Offset)
 		case found.placed && found.at != at:
 			seg.hint("%s is at %d, and at %s", seen.Body, seen.Offset, found.at)
 		case found.msg.Answer == NoEffect:
-			seg.hint("%s at %d was refused", seen.Body, seen.Offset)
+			seg.hint("%s at %d was rejected", seen.Body, seen.Offset)
 		case !found.placed:
 			found.placed, found.at = true, at
 		}
@@ -296,9 +298,9 @@ func (g *segmentView) append(span Span, at queue.Offset, records []record) {
 	g.end = max(g.end, at+queue.Offset(len(records)))
 }
 
-// appends makes an append of each run of a call's messages that was acknowledged, and one of each message
-// that was not, and was seen.
-func (s *observations) appends(p *Produce) {
+// addAppends adds one append for each range of consecutive acknowledged messages of a call, and one for each
+// unacknowledged message that was read.
+func (s *observations) addAppends(p *Produce) {
 	var placed []*sentMessage
 	for i := range p.Messages {
 		switch f := s.sent[sentKey(p.Topic, p.Messages[i].Body)]; {
@@ -329,13 +331,13 @@ func (s *observations) appends(p *Produce) {
 				records[i].keptUntil = p.Call + f.msg.Retention - s.o.Tolerance
 			}
 		}
-		s.segment(first.at.Segment, p.Topic).append(p.Span.of(first.msg.Answer), first.at.Offset, records)
+		s.segment(first.at.Segment, p.Topic).append(p.Span.forOutcome(first.msg.Answer), first.at.Offset, records)
 		placed = placed[n:]
 	}
 }
 
-// fillUnseen fills offsets that nobody saw and no answer names: messages of unknown fate must be there. There are no more
-// of them than were sent.
+// fillUnseen adds appends for the offsets that no read or response covers. They must hold messages with an unknown
+// outcome, so there cannot be more of them than such messages.
 func (s *observations) fillUnseen(seg *segmentView) {
 	copies := slices.Contains(s.o.Copies, seg.topic)
 	for off := range seg.end {
@@ -344,7 +346,7 @@ func (s *observations) fillUnseen(seg *segmentView) {
 		}
 		if !copies {
 			if s.unplaced[seg.topic] == 0 {
-				seg.hint("nobody sent what is at %d", off)
+				seg.hint("no produced message can be at %d", off)
 				continue
 			}
 			s.unplaced[seg.topic]--

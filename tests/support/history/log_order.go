@@ -7,23 +7,25 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The appends and the seal of a log have one order at most, that of their offsets. So a read asks for no more than that one of
-// them was before it returned and another one after it was called, and whether all of that can be is found without a search.
-// A search would try every subset of the reads that are under way at once, from each wrong guess on: of twenty, a million.
+// The appends and the seal of a log have only one possible order, that of their offsets. A read therefore only requires
+// that one of these changes happened before it returned, and another after it was called. Such constraints can be
+// checked without a search. After each wrong guess, a search would try every subset of the concurrent reads: a million
+// subsets for twenty reads.
 
-// logOrder is a log from its beginning to its end.
+// logOrder holds the changes of a log in offset order.
 type logOrder struct {
-	// changes are the appends and the seal, and states the log before each of them and after the last.
+	// changes holds the appends and the seal. states holds the log before each change, and after the last.
 	changes []*logStep
 	states  []*logState
-	// after and before hold, for each change, the operation that was called last of those it cannot be before, and the one
-	// that returned first of those it cannot be after.
+	// For each change, after holds the latest-called operation that it cannot precede, and before holds the
+	// earliest-returned operation that it cannot follow.
 	after, before []*logStep
 }
 
-// decisive leaves out what is right if the rest is: of a right history all reads, of another those that have no part
-// in one contradiction. Left are all changes of the log, or those up to the first that has no place in it.
-func decisive(steps []step) []step {
+// reduceLog removes the steps that cannot affect the verdict. It removes all reads from a legal history, and keeps only
+// those of an illegal history that take part in a contradiction. It keeps all changes, or those up to the first that
+// does not fit.
+func reduceLog(steps []step) []step {
 	var c logOrder
 	var reads []*logStep
 	for _, s := range steps {
@@ -35,8 +37,8 @@ func decisive(steps []step) []step {
 		}
 	}
 	slices.SortStableFunc(c.changes, func(a, b *logStep) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.kind, b.kind)) })
-	if c.follow() {
-		reads = slices.DeleteFunc(reads, c.take)
+	if c.replay() {
+		reads = slices.DeleteFunc(reads, c.addRead)
 		reads = append(reads, c.contradiction()...)
 	} else {
 		reads = nil
@@ -48,8 +50,9 @@ func decisive(steps []step) []step {
 	return left
 }
 
-// follow carries the changes out. It ends at one that has no place, and is false then: no read can mend that.
-func (c *logOrder) follow() bool {
+// replay applies the changes in order. It stops and returns false at a change that does not fit, which no read can make
+// legal.
+func (c *logOrder) replay() bool {
 	c.states = []*logState{{}}
 	for i, t := range c.changes {
 		next, ok := nextLog(c.states[i], t)
@@ -63,9 +66,11 @@ func (c *logOrder) follow() bool {
 	return true
 }
 
-// take works in what a read says of the times of changes; it is false if the log never looks as the read says.
-func (c *logOrder) take(r *logStep) bool {
-	// What a read shows once it shows for ever, but for the end: that is there until the next append.
+// addRead adds the constraints that a read puts on the times of the changes. It returns false if no state of the log
+// matches the read.
+func (c *logOrder) addRead(r *logStep) bool {
+	// Once a read matches the log, it matches all later states too, unless it reports the end, which holds only until
+	// the next append.
 	first, last := len(c.changes), len(c.changes)
 	if !r.read.Sealed {
 		first, _ = slices.BinarySearchFunc(c.states, r.read.Next, func(s *logState, next queue.Offset) int { return cmp.Compare(s.next, next) })
@@ -88,8 +93,9 @@ func (c *logOrder) take(r *logStep) bool {
 	return true
 }
 
-// contradiction gives the reads among two operations of which one was called after the other had returned, though the log's
-// order wants it the other way round. If there are no two such, each change can be at the latest call of what is before it.
+// contradiction finds two operations whose real-time order contradicts the order of the log, and returns those of them
+// that are reads. If there is no such pair, the history is legal: each change can take effect at the latest call time
+// of the operations that precede it.
 func (c *logOrder) contradiction() []*logStep {
 	var late *logStep
 	for i, t := range c.after {

@@ -12,70 +12,70 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestManyReadsAtOnce: readers that are all under way at once while a log grows do not make its history hard to judge.
-// (The simulator's seed 5256 had one of 117 operations that a search did not decide in a minute.)
-func TestManyReadsAtOnce(t *testing.T) {
+// TestConcurrentReadsAreCheckedQuickly checks a history with many concurrent reads of a growing log. A plain search can
+// take over a minute for about a hundred such operations.
+func TestConcurrentReadsAreCheckedQuickly(t *testing.T) {
 	const seen, readers = 20, 25
 	for _, sent := range []int{24, 30, 40} {
 		var h History
 		var bodies []string
 		for i := range sent {
 			bodies = append(bodies, fmt.Sprintf("m%d", i))
-			h.Produces = append(h.Produces, tried(at(1, i, -1), bodies[i], Unknown))
+			h.Produces = append(h.Produces, unacked(at(1, i, -1), bodies[i], Unknown))
 		}
 		for i := range readers {
 			h.Reads = append(h.Reads, read(at(3+i, 60+i%10, 5000), i%seen, false, bodies[i%seen]))
 		}
-		// For all that the readers know, the messages above may have come before this end was seen: a wrong guess, which
-		// shows when the read of the end returns.
+		// As far as the readers can tell, the later messages may have been appended before this read of the end. That
+		// guess is refuted only when the read returns.
 		h.Reads = append(h.Reads, read(at(2, 50, 90), 0, true, bodies[:seen]...), read(at(2, 6000, 6010), 0, true, bodies...))
-		for _, wrong := range []bool{false, true} {
-			if wrong {
+		for _, illegal := range []bool{false, true} {
+			if illegal {
 				h.Reads = append(h.Reads, read(at(2, 6020, 6030), 0, true, bodies[:sent-1]...))
 			}
 			rep, err := Check(&h, Options{Limit: time.Second})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := len(rep.Violations) > 0; got != wrong || rep.Slowest >= time.Second {
-				t.Errorf("%d messages: refused %v, want %v, in %v: %v", sent, got, wrong, rep.Slowest, rep.Violations)
+			if got := len(rep.Violations) > 0; got != illegal || rep.Slowest >= time.Second {
+				t.Errorf("%d messages: rejected = %v, want %v, in %v: %v", sent, got, illegal, rep.Slowest, rep.Violations)
 			}
-			if n := rep.Operations[logName]; n != sent+len(h.Reads) {
-				t.Errorf("%d of %d operations are said to be judged", n, sent+len(h.Reads))
+			if n := rep.Operations[logModel]; n != sent+len(h.Reads) {
+				t.Errorf("report counts %d operations, want %d", n, sent+len(h.Reads))
 			}
 		}
 	}
 }
 
-// TestDecisive holds what is left of small logs, right ones and wrong ones, against a search through all of them.
-func TestDecisive(t *testing.T) {
+// TestReduceLogKeepsVerdict compares the verdicts for small legal and illegal logs with and without reduceLog.
+func TestReduceLogKeepsVerdict(t *testing.T) {
 	const seed, rounds = 1, 10_000
 	rng := rand.New(rand.NewPCG(seed, 0)) // #nosec G404 -- must be repeatable, not secret
 	model := deterministic(&logState{}, nextLog, equalLogs)
 	verdicts := make(map[bool]int)
 	for round := range rounds {
-		steps := someLog(rng)
+		steps := randomLog(rng)
 		for range rng.IntN(3) {
-			spoil(rng, steps)
+			perturb(rng, steps)
 		}
 		want := porcupine.CheckOperations(model, operations(steps))
-		left := decisive(steps)
+		left := reduceLog(steps)
 		verdicts[want]++
 		if got := porcupine.CheckOperations(model, operations(left)); got != want {
-			t.Errorf("round %d of seed %d: all is right: %v; what is left is: %v", round, seed, want, got)
+			t.Errorf("round %d of seed %d: full history is legal: %v; reduced history is legal: %v", round, seed, want, got)
 			for _, s := range steps {
-				t.Logf("left %v %s", slices.Contains(left, s), line(s))
+				t.Logf("kept %v %s", slices.Contains(left, s), line(s))
 			}
 			return
 		}
 	}
 	if min(verdicts[true], verdicts[false]) < rounds/10 {
-		t.Errorf("right and wrong ones: %v", verdicts)
+		t.Errorf("too few legal or illegal histories: %v", verdicts)
 	}
 }
 
-// someLog is a log of a few operations, each of which takes effect at a moment of its own within its time.
-func someLog(rng *rand.Rand) []step {
+// randomLog returns a short legal history, in which each operation takes effect at a distinct moment within its span.
+func randomLog(rng *rand.Rand) []step {
 	var steps []step
 	log := &logState{}
 	for moment := 1; moment <= 2+rng.IntN(9); moment++ {
@@ -108,8 +108,8 @@ func someLog(rng *rand.Rand) []step {
 	return steps
 }
 
-// spoil changes something of one operation, which may make the history wrong.
-func spoil(rng *rand.Rand, steps []step) {
+// perturb alters one operation, which may make the history illegal.
+func perturb(rng *rand.Rand, steps []step) {
 	t, _ := steps[rng.IntN(len(steps))].(*logStep)
 	switch n := rng.IntN(8); {
 	case n < 4:

@@ -8,26 +8,28 @@ import (
 	"time"
 )
 
-// The model of a name: it leads to nothing, to a thing, or to a thing that is being deleted, which is found by
-// nobody and may still be listed. A creation makes a thing of a new id where there is none, and finds one of
-// its own config; a deletion marks what it finds, and frees the name if it still leads there. Anyone may end a
-// deletion that was begun. What the name is in may be deleted with it, at once, whether there was anything or not.
+// The name model: a name refers to nothing, to a resource, or to a resource that is being deleted, which Get does not
+// find but List may still return. Create makes a resource with a new ID if there is none, and returns an existing one
+// that has the same config. Delete marks the resource that it finds, and then frees the name if it still refers to that
+// resource. Any call may complete a deletion that has begun. Deleting the parent atomically frees the name, whether or
+// not it was in use.
 //
-// A creation or deletion without an answer is no step of its own: it takes effect when a step needs it to, once
-// at most, and not before it was called. Had it come earlier, all that is seen would be the same.
+// A create or delete with an unknown outcome is not a step of its own. It takes effect when another step needs it to,
+// at most once, and not before it was called. Taking effect earlier would not change any observation.
 
-const nameName = "name"
+const nameModel = "name"
 
-// nameState is a name. Comparable: its lists are texts.
+// nameState is the state of a name. It must be comparable, so its lists are encoded as strings.
 type nameState struct {
-	// id is what it leads to; "" is nothing. What a creation without an answer made has an id that begins with "#"
-	// until it is seen.
+	// id is the resource that the name refers to, or "". A resource from a create with an unknown outcome has a
+	// placeholder ID that begins with "#" until its real ID is observed.
 	id, config string
 	deleting   bool
-	// used are the ids that it led to, each after a space; marks the deletions under way, as " number:id".
+	// used lists the IDs that the name has referred to, each as " id". marks lists the deletions in progress, each as "
+	// number:id".
 	used, marks string
-	// spent are the calls without an answer that took effect, each as its token, sorted.
-	spent string
+	// consumed is the sorted list of tokens for the calls with an unknown outcome that have taken effect.
+	consumed string
 }
 
 func (s nameState) String() string {
@@ -40,31 +42,31 @@ func (s nameState) String() string {
 	return s.id
 }
 
-func (s nameState) guessed() bool { return strings.HasPrefix(s.id, "#") }
+func (s nameState) placeholder() bool { return strings.HasPrefix(s.id, "#") }
 
-// nameStep is a step of a Name; a deletion has two, the second of which frees the name.
+// nameStep is a step of a Name operation. A deletion has two steps, and the second frees the name.
 type nameStep struct {
 	*Name
-	number int
-	second bool
-	unsure *unsureNames
+	number  int
+	second  bool
+	unknown *unknownCalls
 }
 
-// unsureNames are the calls about a name that have no answer.
-type unsureNames struct {
-	// creates are when those of each config were called, deletes the same.
+// unknownCalls holds the calls about one name whose outcomes are unknown.
+type unknownCalls struct {
+	// creates holds the call times of creates by config, and deletes those of deletes.
 	creates map[string][]time.Duration
 	deletes []time.Duration
 }
 
-// observes implements step.
-func (t nameStep) observes() bool {
+// readOnly implements step.
+func (t nameStep) readOnly() bool {
 	return t.Kind == Get || t.Kind == List || t.Answer == Refused
 }
 
 // String implements step.
 func (t nameStep) String() string {
-	verb := [...]string{"create", "delete", "get", "list", "delete what it is in"}[t.Kind]
+	verb := [...]string{"create", "delete", "get", "list", "delete parent"}[t.Kind]
 	if t.Kind == Create {
 		verb += " " + t.Config
 	}
@@ -73,26 +75,26 @@ func (t nameStep) String() string {
 	}
 	switch {
 	case t.Answer == Refused && t.Kind == Create:
-		return verb + ": there is another"
+		return verb + ": exists with another config"
 	case t.Answer == Refused, t.Kind == List && t.ID == "":
-		return verb + ": not there"
+		return verb + ": not found"
 	}
 	return strings.TrimSuffix(verb+": ok "+t.ID, " ")
 }
 
-// mostUnsure is how many calls without an answer one step can need: a deletion, and a creation of another thing.
-const mostUnsure = 2
+// maxUnknownCalls is the most calls with an unknown outcome that one step can need: a delete followed by a create.
+const maxUnknownCalls = 2
 
-// nextName takes a step, after as few calls without an answer as it needs.
+// nextName applies a step, after the fewest calls with an unknown outcome that make it legal.
 func nextName(s nameState, t nameStep) []nameState {
 	before := []nameState{s}
-	for range mostUnsure + 1 {
+	for range maxUnknownCalls + 1 {
 		var after, changed []nameState
 		for _, b := range before {
-			if n, ok := t.take(b); ok {
+			if n, ok := t.apply(b); ok {
 				after = append(after, n)
 			}
-			changed = append(changed, t.late(b)...)
+			changed = append(changed, t.afterUnknownCall(b)...)
 		}
 		if len(after) > 0 {
 			return after
@@ -102,10 +104,11 @@ func nextName(s nameState, t nameStep) []nameState {
 	return nil
 }
 
-// late gives what a state may become by a call without an answer that began before the step returned.
-func (t nameStep) late(s nameState) []nameState {
+// afterUnknownCall returns the states that can follow s through one call with an unknown outcome that began before the
+// step returned.
+func (t nameStep) afterUnknownCall(s nameState) []nameState {
 	if s.id != "" && !s.deleting {
-		n, ok := s.spend("d", t.unsure.deletes, t.Return)
+		n, ok := s.consume("d", t.unknown.deletes, t.Return)
 		n.deleting = true
 		if !ok {
 			return nil
@@ -113,8 +116,8 @@ func (t nameStep) late(s nameState) []nameState {
 		return []nameState{n}
 	}
 	var out []nameState
-	for _, config := range slices.Sorted(maps.Keys(t.unsure.creates)) {
-		if n, ok := s.spend("c"+config, t.unsure.creates[config], t.Return); ok {
+	for _, config := range slices.Sorted(maps.Keys(t.unknown.creates)) {
+		if n, ok := s.consume("c"+config, t.unknown.creates[config], t.Return); ok {
 			n.id, n.config, n.deleting = "#", config, false
 			for strings.Contains(n.marks+" ", ":"+n.id+" ") {
 				n.id += "#"
@@ -125,15 +128,15 @@ func (t nameStep) late(s nameState) []nameState {
 	return out
 }
 
-// spend uses up one of the calls that a token stands for; false if there is none left.
-func (s nameState) spend(token string, calls []time.Duration, until time.Duration) (nameState, bool) {
+// consume uses up one of the calls that token stands for. It returns false if none is left.
+func (s nameState) consume(token string, calls []time.Duration, until time.Duration) (nameState, bool) {
 	n := 0
 	for _, call := range calls {
 		if call <= until {
 			n++
 		}
 	}
-	tokens := strings.Fields(s.spent)
+	tokens := strings.Fields(s.consumed)
 	for _, have := range tokens {
 		if have == token {
 			n--
@@ -144,12 +147,12 @@ func (s nameState) spend(token string, calls []time.Duration, until time.Duratio
 	}
 	tokens = append(tokens, token)
 	slices.Sort(tokens)
-	s.spent = strings.Join(tokens, " ")
+	s.consumed = strings.Join(tokens, " ")
 	return s, true
 }
 
-// take is the step itself.
-func (t nameStep) take(s nameState) (nameState, bool) {
+// apply applies the step itself, and reports whether it is legal.
+func (t nameStep) apply(s nameState) (nameState, bool) {
 	there := s.id != "" && !s.deleting
 	switch {
 	case t.Kind == Create && t.Answer == Refused:
@@ -157,11 +160,11 @@ func (t nameStep) take(s nameState) (nameState, bool) {
 	case t.Kind == Create && there && s.config != t.Config:
 		return s, false
 	case t.Kind == Create && !there:
-		return t.make(s)
+		return t.create(s)
 	case t.second:
 		return t.free(s)
 	case t.Kind == Delete && t.Answer == Refused, t.Kind == List && t.ID == "":
-		return gone(s)
+		return notFound(s)
 	case t.Kind == Delete:
 		if s.id == "" {
 			return s, false
@@ -171,30 +174,30 @@ func (t nameStep) take(s nameState) (nameState, bool) {
 	case t.Kind == Clear && t.Answer == OK:
 		s.id, s.config, s.deleting = "", "", false
 		return s, true
-	case t.Answer == Refused: // a Get, or a Clear, since what deletes the surroundings ends the name
+	case t.Answer == Refused: // a Get, or a Clear: the name cannot exist without its parent
 		return s, !there
 	case t.Kind == Get && !there:
 		return s, false
 	}
-	return t.shown(s)
+	return t.matchID(s)
 }
 
-// gone is an answer that the name is not there: it never was, or its deletion has come to its end by now.
-func gone(s nameState) (nameState, bool) {
+// notFound applies a response that the name does not exist. Either it was free, or its deletion has now completed.
+func notFound(s nameState) (nameState, bool) {
 	if s.deleting {
 		s.id, s.config, s.deleting = "", "", false
 	}
 	return s, s.id == ""
 }
 
-// shown is an answer with an id: it is the name's, or the one that a creation without an answer gave.
-func (t nameStep) shown(s nameState) (nameState, bool) {
+// matchID applies a response with an ID, which must be the current ID or replace a placeholder.
+func (t nameStep) matchID(s nameState) (nameState, bool) {
 	switch {
 	case s.id == "" || t.ID == "":
 		return s, false
 	case s.id == t.ID:
 		return s, true
-	case !s.guessed() || s.led(t.ID):
+	case !s.placeholder() || s.usedBefore(t.ID):
 		return s, false
 	}
 	s.used += " " + t.ID
@@ -203,11 +206,11 @@ func (t nameStep) shown(s nameState) (nameState, bool) {
 	return s, true
 }
 
-// led reports whether the name led to an id before.
-func (s nameState) led(id string) bool { return strings.Contains(s.used+" ", " "+id+" ") }
+// usedBefore reports whether the name has ever referred to id.
+func (s nameState) usedBefore(id string) bool { return strings.Contains(s.used+" ", " "+id+" ") }
 
-func (t nameStep) make(s nameState) (nameState, bool) {
-	if s.led(t.ID) {
+func (t nameStep) create(s nameState) (nameState, bool) {
+	if s.usedBefore(t.ID) {
 		return s, false
 	}
 	s.id, s.config, s.deleting = t.ID, t.Config, false
@@ -215,7 +218,7 @@ func (t nameStep) make(s nameState) (nameState, bool) {
 	return s, true
 }
 
-// free is the end of a deletion: what it marked is not there any more, by its own doing or another's.
+// free applies the end of a deletion. The marked resource is gone, whether this call or another one removed it.
 func (t nameStep) free(s nameState) (nameState, bool) {
 	prefix := fmt.Sprintf(" %d:", t.number)
 	at := strings.Index(s.marks, prefix)
@@ -232,11 +235,11 @@ func (t nameStep) free(s nameState) (nameState, bool) {
 
 func nameParts(h *History) []part {
 	steps := make(map[string][]step)
-	unsure := make(map[string]*unsureNames)
+	unsure := make(map[string]*unknownCalls)
 	for i, n := range h.Names {
 		u := unsure[n.Name]
 		if u == nil {
-			u = &unsureNames{creates: make(map[string][]time.Duration)}
+			u = &unknownCalls{creates: make(map[string][]time.Duration)}
 			unsure[n.Name] = u
 		}
 		switch {
@@ -246,23 +249,23 @@ func nameParts(h *History) []part {
 			u.deletes = append(u.deletes, n.Call)
 		case n.Answer == Unknown || n.Answer == NoEffect:
 		default:
-			steps[n.Name] = append(steps[n.Name], nameStep{Name: n, number: i, unsure: u})
+			steps[n.Name] = append(steps[n.Name], nameStep{Name: n, number: i, unknown: u})
 			if n.Kind == Delete && n.Answer == OK {
-				steps[n.Name] = append(steps[n.Name], nameStep{Name: n, number: i, second: true, unsure: u})
+				steps[n.Name] = append(steps[n.Name], nameStep{Name: n, number: i, second: true, unknown: u})
 			}
 		}
 	}
 	var out []part
 	for _, name := range slices.Sorted(maps.Keys(steps)) {
 		p := part{
-			model: nameName, key: name, steps: steps[name],
-			states: several(nameState{}, nextName, same[nameState]),
+			model: nameModel, key: name, steps: steps[name],
+			states: nondeterministic(nameState{}, nextName, same[nameState]),
 		}
 		for _, config := range slices.Sorted(maps.Keys(unsure[name].creates)) {
-			p.hints = append(p.hints, fmt.Sprintf("creations of %s without an answer, at %v", config, unsure[name].creates[config]))
+			p.hints = append(p.hints, fmt.Sprintf("creates of %s with unknown outcome, at %v", config, unsure[name].creates[config]))
 		}
 		if d := unsure[name].deletes; len(d) > 0 {
-			p.hints = append(p.hints, fmt.Sprintf("deletions without an answer, at %v", d))
+			p.hints = append(p.hints, fmt.Sprintf("deletes with unknown outcome, at %v", d))
 		}
 		out = append(out, p)
 	}

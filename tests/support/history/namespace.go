@@ -9,39 +9,41 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The model of the namespace: a name is free, a topic's own, or a link. A link holds a topic whatever that is called, and once
-// it is deleted follows its last name. Each change is atomic. A call that takes any name for a topic is two operations: it
-// resolves the name, and acts on what it found.
+// The namespace model: a name is free, a topic's own name, or a link. A link follows its topic through renames, and
+// once the topic is deleted it follows the topic's last name. Each change is atomic. A call that accepts links consists
+// of two operations: it resolves the name, and then acts on the topic that it found.
 //
-// A Resolve is judged at its return, by where the name has led since its call. As operations that begin Options.Stale early,
-// dozens would overlap, and the search would try all their subsets.
+// A Resolve is checked at its return, against every topic that the name has referred to since its call. If it were an
+// operation that began Options.Stale early, dozens would overlap, and the search would try all their subsets.
 
-const namespaceName = "namespace"
+const namespaceModel = "namespace"
 
-// NamingKind is what a Naming does.
+// NamingKind is the kind of a Naming.
 type NamingKind string
 
 // The kinds of a Naming.
 const (
-	// Make gives the free Name to a new Topic, which is a fork if Parent is set.
+	// Make assigns the free Name to a new Topic, which is a fork if Parent is set.
 	Make NamingKind = "make"
 	// Remove deletes the topic whose own name is Name.
 	Remove NamingKind = "remove"
-	// Rename gives Topic the name To in place of Name.
+	// Rename changes the name of Topic from Name to To.
 	Rename NamingKind = "rename"
 	// Point makes Name a link to Topic, and Unlink removes it.
 	Point  NamingKind = "point"
 	Unlink NamingKind = "unlink"
-	// Own finds that Name is Topic's own, or nobody's if Topic is empty: the answer of a call that refuses links.
+	// Own observes that Name is the own name of Topic, or of no topic if Topic is empty. Calls that reject links report
+	// it.
 	Own NamingKind = "own"
-	// Taken finds that Name is not free.
+	// Taken observes that Name is not free.
 	Taken NamingKind = "taken"
-	// Resolve finds that Name leads to Topic, or nowhere if that is empty. ResolveCached may be Options.Stale late.
+	// Resolve observes that Name refers to Topic, or to nothing if Topic is empty. ResolveCached may be out of date by
+	// Options.Stale.
 	Resolve       NamingKind = "resolve"
 	ResolveCached NamingKind = "resolve by the cache"
 )
 
-// Naming is what a call did to the names of topics, or learned of them. If its outcome is unknown, its Return is Open.
+// Naming is a change or an observation of topic names. If its outcome is unknown, its Return is Open.
 type Naming struct {
 	Span
 	Kind          NamingKind
@@ -50,24 +52,24 @@ type Naming struct {
 	LeaveLink     bool
 }
 
-// binding is what a name stands for. topic is empty if the name is free; link then says what it was last.
+// binding is what a name refers to. If the name is free, topic is empty and link reports whether it was last a link.
 type binding struct {
 	topic queue.TopicID
 	link  bool
-	// other is the former name of a topic, the last name of a link's deleted topic, or where a free name's topic went.
+	// other is a topic's former name, the last name of a link's deleted topic, or the new name of a freed name's topic.
 	other string
 }
 
-// route is a name and where it leads.
+// route is a name with the topic that it resolves to.
 type route struct {
 	name  string
 	topic queue.TopicID
 }
 
-// namespace is the state. Its maps are not changed once a step has returned them.
+// namespace is the state of the model. Its maps are immutable once a step has returned them.
 type namespace struct {
 	names map[string]binding
-	// ended is when routes ceased to hold, at the latest.
+	// ended holds the latest time at which each former route can have ended.
 	ended map[route]time.Duration
 }
 
@@ -104,7 +106,7 @@ func (s namespace) resolve(name string) queue.TopicID {
 	return ""
 }
 
-// with is the state after a change that returned at a time.
+// with returns the state after a change that returned at the given time.
 func (s namespace) with(at time.Duration, changed map[string]binding) namespace {
 	n := namespace{maps.Clone(s.names), maps.Clone(s.ended)}
 	maps.Copy(n.names, changed)
@@ -118,12 +120,12 @@ func (s namespace) with(at time.Duration, changed map[string]binding) namespace 
 
 type namingStep struct {
 	Naming
-	// since is from when on a Resolve may have seen what it did.
+	// since is the earliest time whose state a Resolve may have observed.
 	since time.Duration
 }
 
-// observes implements step.
-func (t *namingStep) observes() bool {
+// readOnly implements step.
+func (t *namingStep) readOnly() bool {
 	return slices.Contains([]NamingKind{Own, Taken, Resolve, ResolveCached}, t.Kind)
 }
 
@@ -151,7 +153,7 @@ func nextNamespace(s namespace, t *namingStep) (out []namespace) {
 	return out
 }
 
-// change is what a step does to the names; nil if it cannot change them.
+// change returns the bindings that the step changes, or nil if it cannot change s.
 func (t *namingStep) change(s namespace) map[string]binding {
 	switch b := s.names[t.Name]; {
 	case t.Kind == Make && b.topic == "" && (t.Parent == "" || s.exists(t.Parent)):
@@ -178,7 +180,7 @@ func (t *namingStep) change(s namespace) map[string]binding {
 	return nil
 }
 
-// holds reports whether a step fits a state as it is: it only looks, or repeats a change.
+// holds reports whether a step is legal without changing s, because it is an observation or repeats a change.
 func (t *namingStep) holds(s namespace) bool {
 	b, used := s.names[t.Name]
 	switch t.Kind {
@@ -192,7 +194,7 @@ func (t *namingStep) holds(s namespace) bool {
 	case Rename:
 		return s.names[t.To] == binding{topic: t.Topic, other: t.Name}
 	case Remove:
-		return used && b == binding{} // it finishes another one's deletion
+		return used && b == binding{} // it completes another call's deletion
 	case Make, Point, Unlink:
 	}
 	return false
@@ -203,11 +205,11 @@ func namespaceParts(h *History, o *Options) []part {
 		return nil
 	}
 	empty := namespace{map[string]binding{}, map[route]time.Duration{}}
-	p := part{model: namespaceName, key: "all names", states: several(empty, nextNamespace, namespace.equal)}
+	p := part{model: namespaceModel, key: "all names", states: nondeterministic(empty, nextNamespace, namespace.equal)}
 	for _, n := range slices.CompactFunc(slices.Clone(h.Namings), func(a, b *Naming) bool { return *a == *b }) {
 		t := &namingStep{*n, n.Call}
 		if n.Kind == ResolveCached {
-			t.since -= o.Stale + instant
+			t.since -= o.Stale + clockSlack
 		}
 		if n.Kind == Resolve || n.Kind == ResolveCached {
 			t.Call = t.Return

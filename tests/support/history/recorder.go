@@ -12,7 +12,7 @@ import (
 // Open is the return time of an operation whose outcome is unknown.
 const Open = time.Duration(math.MaxInt64)
 
-// Span is whose operation it is, and when it was called and returned, by the recorder's clock.
+// Span holds an operation's client, and its call and return times by the recorder's clock.
 type Span struct {
 	Client       int
 	Call, Return time.Duration
@@ -20,41 +20,43 @@ type Span struct {
 
 func (s *Span) span() *Span { return s }
 
-// spanned is an operation.
+// spanned is implemented by all operations.
 type spanned interface{ span() *Span }
 
-// of is the span of what had an answer: unknown is open, whenever the client was told so.
-func (s Span) of(a Answer) Span {
+// forOutcome returns the span for an operation with outcome a. An unknown outcome leaves the span open, even if the
+// call has returned.
+func (s Span) forOutcome(a Answer) Span {
 	if a == Unknown {
 		s.Return = Open
 	}
 	return s
 }
 
-// Answer is what is known of an outcome.
+// Answer is what a client knows about the outcome of an operation.
 type Answer uint8
 
-// The answers. Unknown is the zero Answer.
+// The outcomes. Unknown is the zero value.
 const (
-	// Unknown: it may have taken effect, or may yet.
+	// Unknown means that the operation may have taken effect, or still may.
 	Unknown Answer = iota
-	// OK: it took effect.
+	// OK means that the operation took effect.
 	OK
-	// Refused: it was refused for the reason that its model knows (claim lost, fenced, exists, not found).
+	// Refused means that the operation was rejected for a reason that its model understands: claim lost, fenced, exists
+	// or not found.
 	Refused
-	// NoEffect: it was refused for a reason that says nothing; it took no effect.
+	// NoEffect means that the operation failed without effect, for a reason that reveals nothing about the state.
 	NoEffect
 )
 
-// AnswerOf is what an error says of an outcome; refusals are the codes that the operation's model knows.
-func AnswerOf(err error, refusals ...queue.Code) Answer {
+// AnswerOf classifies an error. rejections are the error codes that the operation's model understands.
+func AnswerOf(err error, rejections ...queue.Code) Answer {
 	switch code := queue.CodeOf(err); {
 	case err == nil:
 		return OK
-	case slices.Contains(refusals, code):
+	case slices.Contains(rejections, code):
 		return Refused
 	case code == queue.CodeIdempotencyInProgress:
-		return Unknown // what is in progress may be an earlier try of this call
+		return Unknown // the request in progress may be an earlier attempt of this call
 	}
 	switch queue.KindOf(err) {
 	case queue.KindOutcomeUnknown, queue.KindCanceled, queue.KindInternal, queue.KindCorrupt:
@@ -63,7 +65,7 @@ func AnswerOf(err error, refusals ...queue.Code) Answer {
 	return NoEffect
 }
 
-// Produce is one produce call with all its tries.
+// Produce is one produce call, with all its attempts.
 type Produce struct {
 	Span
 	Topic    string
@@ -73,25 +75,24 @@ type Produce struct {
 // Sent is one message of a Produce. Its Body is unique in its topic.
 type Sent struct {
 	Body string
-	// MayExpire: it may expire or be canceled.
+	// MayExpire means that the message may expire or be canceled.
 	MayExpire bool
-	// Retention, unless 0, is how long after the call its topic may drop it at the earliest.
+	// Retention, if not 0, is the minimum time after the call for which the topic keeps the message.
 	Retention time.Duration
-	// Answer is OK with a place, Unknown with or without, or Void. A message that waits for its visible time
-	// is Unknown.
+	// Answer is OK (with At set), Unknown or NoEffect. A delayed message is Unknown.
 	Answer Answer
 	At     queue.MessageID
 }
 
-// Read is an answer that shows a run of a segment.
+// Read is a response with a range of a segment.
 type Read struct {
 	Span
 	Topic   string
 	Segment queue.SegmentID
-	// It shows all there is in [From, Next).
+	// The read claims to return every message in [From, Next).
 	From, Next queue.Offset
 	Seen       []Seen
-	// AtEnd: it says that the segment ended at Next; Sealed: for good.
+	// AtEnd means that the segment ended at Next, and Sealed that this end is permanent.
 	AtEnd, Sealed bool
 }
 
@@ -101,29 +102,29 @@ type Seen struct {
 	Body   string
 }
 
-// Claim is one claim call. It is Unknown unless all that it took was handed to the client.
+// Claim is one claim call. Its outcome is Unknown unless the client received every message that it claimed.
 type Claim struct {
 	Span
 	Topic, Subscription string
-	// Visibility is how long the claim was asked to hold.
+	// Visibility is the requested visibility timeout.
 	Visibility time.Duration
 	Answer     Answer
 	Got        []Delivery
 }
 
-// Delivery is a message that a claim handed out.
+// Delivery is a message that a claim returned.
 type Delivery struct {
 	ID      queue.MessageID
 	Body    string
 	Claim   queue.ClaimID
 	Attempt uint32
-	// Ends is until when the claim holds, by the recorder's clock; 0 takes Hold since the call.
+	// Ends is when the claim expires, by the recorder's clock. 0 means the call time plus the claim's Visibility.
 	Ends time.Duration
-	// MayEnd: the message may leave the subscription without an ack, as an expired message or a dead letter.
+	// MayEnd means that the message may leave the subscription without an ack, by expiring or as a dead letter.
 	MayEnd bool
 }
 
-// SettleKind is what a Settle does to claims.
+// SettleKind is the kind of a Settle.
 type SettleKind uint8
 
 // The kinds of a Settle.
@@ -138,9 +139,9 @@ type Settle struct {
 	Span
 	Topic, Subscription string
 	Kind                SettleKind
-	// For is how long released messages stay hidden, or extended ones are held.
+	// For is the delay of a release, or the new visibility timeout of an extend.
 	For time.Duration
-	// Uncounted: this delivery does not count.
+	// Uncounted means that a released delivery does not count as an attempt.
 	Uncounted bool
 	Receipts  []Settled
 }
@@ -152,14 +153,14 @@ type Settled struct {
 	Answer Answer
 }
 
-// Reset is a call that resets a subscription: a seek, a deletion, a creation.
+// Reset is a call that resets a subscription: a seek, a deletion or a creation.
 type Reset struct {
 	Span
 	Topic, Subscription string
 	Answer              Answer
 }
 
-// NameKind is what a Name does.
+// NameKind is the kind of a Name.
 type NameKind uint8
 
 // The kinds of a Name.
@@ -167,27 +168,27 @@ const (
 	Create NameKind = iota
 	Delete
 	Get
-	// List looks for the name in a listing. One that is being deleted may be in it.
+	// List looks for the name in a listing, which may include a resource that is being deleted.
 	List
-	// Clear deletes what the name is in, and with it whatever the name leads to: a topic with its subscriptions.
+	// Clear deletes the parent, and with it the named resource, such as a topic with its subscriptions.
 	Clear
 )
 
-// Name is one call about a name: it leads to one thing with an id at a time.
+// Name is one call about a name. A name refers to at most one resource at a time, which has an ID.
 type Name struct {
 	Span
 	Name string
 	Kind NameKind
-	// Config is what a Create asked for.
+	// Config is the configuration that a Create requested.
 	Config string
-	// Answer is Refused for a Create that found another config, for a Delete and a Get that found nothing, and for a
-	// Clear that did not find what the name is in. A List is OK.
+	// Answer is a rejection for a Create that found a different config, a Delete or Get that found nothing, and a Clear
+	// that did not find the parent. A List is never rejected.
 	Answer Answer
-	// ID is what a Create, Get or List answered; "" is a listing without the name.
+	// ID is what a Create, Get or List returned. It is "" for a listing without the name.
 	ID string
 }
 
-// LeaseKind is what a Lease does.
+// LeaseKind is the kind of a Lease.
 type LeaseKind uint8
 
 // The kinds of a Lease.
@@ -196,16 +197,16 @@ const (
 	// Commit writes Value under the lease and renews it.
 	Commit
 	ReleaseLease
-	// Holds is a holder's own view that it holds the lease.
+	// Holds is a holder's local check that its lease is still valid.
 	Holds
 )
 
-// Lease is one step of a keeper of leases.
+// Lease is one operation on a lease.
 type Lease struct {
 	Span
 	Name string
 	Kind LeaseKind
-	// Epoch is the lease's; 0 for an Acquire that did not get it.
+	// Epoch is the lease's epoch, or 0 for a failed Acquire.
 	Epoch uint64
 	// Value is what a Commit writes, or an Acquire found.
 	Value  uint64
@@ -213,7 +214,7 @@ type Lease struct {
 	Answer Answer
 }
 
-// History is what was recorded. Its operations are not to be changed while one of them is pending.
+// History holds recorded operations. They must not be modified while one of them is pending.
 type History struct {
 	Produces []*Produce
 	Reads    []*Read
@@ -222,22 +223,23 @@ type History struct {
 	Resets   []*Reset
 	Names    []*Name
 	Leases   []*Lease
-	// Namings and Streams are not taken down by a Recorder: what a call comes to is known only after it.
+	// A Recorder does not record Namings and Streams, because the operations that a call amounts to are known only
+	// afterwards.
 	Namings []*Naming
 	Streams []*Stream
 }
 
-// Recorder takes operations down as they begin and end. Safe for concurrent use.
+// Recorder records operations as they begin and end. It is safe for concurrent use.
 type Recorder struct {
 	clock func() time.Duration
 
-	mu   sync.Mutex // guards what follows, and all operations that are pending
+	mu   sync.Mutex // guards the fields below, and all pending operations
 	last time.Duration
 	h    History
 }
 
-// New makes a recorder. clock tells the time since the run began and never goes back; readings that are equal are
-// taken for ones a nanosecond apart, in the order in which they were made.
+// New returns a Recorder. clock must return the time since the run began, and never decrease. Equal readings are
+// recorded one nanosecond apart, in the order in which they were taken.
 func New(clock func() time.Duration) *Recorder { return &Recorder{clock: clock} }
 
 // Pending is an operation that has begun.
@@ -246,7 +248,7 @@ type Pending[T any] struct {
 	op *T
 }
 
-// End notes that the operation returned. fill writes its answer. End is called once at most.
+// End records that the operation has returned, and calls fill to write its outcome. It must be called at most once.
 func (p *Pending[T]) End(fill func(op *T)) {
 	p.r.mu.Lock()
 	defer p.r.mu.Unlock()
@@ -256,7 +258,7 @@ func (p *Pending[T]) End(fill func(op *T)) {
 	}
 }
 
-// Fill writes what is known by now of an operation that has not returned.
+// Fill updates an operation that has not returned with what is known so far.
 func (p *Pending[T]) Fill(fill func(op *T)) {
 	p.r.mu.Lock()
 	defer p.r.mu.Unlock()
@@ -278,33 +280,33 @@ func begin[T any](r *Recorder, list *[]*T, op *T) *Pending[T] {
 	return &Pending[T]{r, op}
 }
 
-// Produce notes that a call begins, as do the methods below; times are the recorder's.
+// Produce records the start of a produce call, and sets its times.
 func (r *Recorder) Produce(op Produce) *Pending[Produce] { return begin(r, &r.h.Produces, &op) }
 
-// Claim is as Produce.
+// Claim records the start of a claim call.
 func (r *Recorder) Claim(op Claim) *Pending[Claim] { return begin(r, &r.h.Claims, &op) }
 
-// Settle is as Produce.
+// Settle records the start of an ack, release or extend call.
 func (r *Recorder) Settle(op Settle) *Pending[Settle] { return begin(r, &r.h.Settles, &op) }
 
-// Reset is as Produce.
+// Reset records the start of a subscription reset.
 func (r *Recorder) Reset(op Reset) *Pending[Reset] { return begin(r, &r.h.Resets, &op) }
 
-// Name is as Produce.
+// Name records the start of a call about a name.
 func (r *Recorder) Name(op Name) *Pending[Name] { return begin(r, &r.h.Names, &op) }
 
-// Lease is as Produce.
+// Lease records the start of a lease operation.
 func (r *Recorder) Lease(op Lease) *Pending[Lease] { return begin(r, &r.h.Leases, &op) }
 
-// Now is the recorder's time: the Call of a Read.
+// Now returns the recorder's time, for use as the call time of a Read.
 func (r *Recorder) Now() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.stamp()
 }
 
-// Read notes reads that have returned, called at the time that Now gave then. One that fails shows nothing and
-// is not noted.
+// Read records reads that have just returned. call is what Now returned when they began. Failed reads reveal nothing
+// and are not recorded.
 func (r *Recorder) Read(call time.Duration, ops ...Read) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -315,7 +317,7 @@ func (r *Recorder) Read(call time.Duration, ops ...Read) {
 	}
 }
 
-// History gives what was recorded so far; whatever is pending is Open.
+// History returns a snapshot of the recorded operations. Pending operations are Open.
 func (r *Recorder) History() *History {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -325,8 +327,8 @@ func (r *Recorder) History() *History {
 	}
 }
 
-// copies are safe from operations that end later: End writes to the operation itself, and to no slice of it that
-// was handed out.
+// copies returns copies of operations, including the slices that End modifies, so that later calls of End do not affect
+// them.
 func copies[T any](list []*T) []*T {
 	out := make([]*T, len(list))
 	for i, op := range list {

@@ -8,48 +8,51 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The model of a gate, who may write to a topic: a seal or fence first marks the topic, from when on writers may be refused, and
-// is then complete, from when on they are. Epochs of the fence follow one another.
+// The admission model checks who may write to a topic. A seal or fence first marks the topic, after which writers may
+// be rejected, and then completes, after which they must be. Fence epochs are consecutive.
 //
-// The model of a window, a segment as one topic has it: appends follow one another, a fork at the latest position ends where the
-// segment did at some moment of the call, and nobody gets what was truncated, nor a subscriber what was acknowledged.
+// The window model checks the part of a segment that one topic exposes. Appends are consecutive, and a fork at the
+// latest position ends where the segment ended at some moment during the call. No client receives a truncated message,
+// and no subscriber receives an acked one.
 
 const (
-	gateName   = "gate"
-	windowName = "window"
+	admissionModel = "admission"
+	windowModel    = "window"
 )
 
-// StreamKind is what a Stream does.
+// StreamKind is the kind of a Stream.
 type StreamKind string
 
-// The kinds of a Stream that are about a gate. A call that was answered is both a mark and its completion.
+// The kinds of a Stream for the admission model. A successful call is recorded as both a mark and its completion.
 const (
 	MarkSeal     StreamKind = "mark seal"
 	CompleteSeal StreamKind = "complete seal"
-	// MarkFence gives the topic Token under Epoch, if it has IfToken; or finds that it has both.
+	// MarkFence sets the topic's token to Token at Epoch, provided that it is IfToken, or observes that both are
+	// already set.
 	MarkFence     StreamKind = "mark fence"
 	CompleteFence StreamKind = "complete fence"
-	// Admitted, FencedOut and SealedOut are answers to a writer with Token.
+	// Admitted, FencedOut and SealedOut are the responses to a writer that presented Token.
 	Admitted  StreamKind = "admitted"
 	FencedOut StreamKind = "fenced out"
 	SealedOut StreamKind = "sealed out"
 )
 
-// The kinds of a Stream that are about the offsets [Lo, Hi) of a Segment.
+// The kinds of a Stream for the window model, which concern the offsets [Lo, Hi) of Segment.
 const (
 	Appended StreamKind = "appended"
-	// EndsAt finds that Hi is the next offset: the cut of a fork, or the refusal of a conditional append.
+	// EndsAt observes that Hi is the next offset, through the cut of a fork or the rejection of a conditional append.
 	EndsAt    StreamKind = "ends at"
 	Truncated StreamKind = "truncated"
 	Shown     StreamKind = "shown"
-	// Claimed and Acked are of the topic's only subscription.
+	// Claimed and Acked refer to the topic's only subscription.
 	Claimed StreamKind = "claimed"
 	Acked   StreamKind = "acked"
-	// reaches is the second half of a Shown or Claimed: a call may get what was appended after a truncation that it began before.
+	// reaches is the second half of a Shown or Claimed. The two are separate because a call that began before a
+	// truncation may return messages that were appended after it.
 	reaches StreamKind = "reaches"
 )
 
-// Stream is what a call did to one topic, or learned of it. If its outcome is unknown, its Return is Open.
+// Stream is a change or an observation of one topic. If its outcome is unknown, its Return is Open.
 type Stream struct {
 	Span
 	Kind    StreamKind
@@ -63,8 +66,8 @@ type Stream struct {
 
 type streamStep struct{ *Stream }
 
-// observes implements step.
-func (t streamStep) observes() bool {
+// readOnly implements step.
+func (t streamStep) readOnly() bool {
 	return t.Kind != MarkSeal && t.Kind != MarkFence && t.Kind != Appended
 }
 
@@ -76,18 +79,18 @@ func (t streamStep) String() string {
 	return fmt.Sprintf("%s: token %q, epoch %d", t.Kind, t.Token, t.Epoch)
 }
 
-type gate struct {
-	// tokens are by epoch. Those from complete on may still pass.
+type admission struct {
+	// tokens holds the fencing tokens by epoch. Those from index complete onward may still be admitted.
 	tokens         []string
 	complete       uint64
 	marked, sealed bool
 }
 
-func (s gate) equal(o gate) bool {
+func (s admission) equal(o admission) bool {
 	return slices.Equal(s.tokens, o.tokens) && s.complete == o.complete && s.marked == o.marked && s.sealed == o.sealed
 }
 
-func nextGate(s gate, t streamStep) (_ gate, ok bool) {
+func nextAdmission(s admission, t streamStep) (_ admission, ok bool) {
 	next, token := uint64(len(s.tokens)), s.tokens[len(s.tokens)-1]
 	switch t.Kind {
 	case MarkSeal:
@@ -158,8 +161,8 @@ func orNever[S any](next func(S, streamStep) (S, bool)) func(S, streamStep) []S 
 	}
 }
 
-// add joins an operation with the last one if they are runs of one call that follow each other. The search would try all subsets
-// of those.
+// add appends an operation, or merges it into the previous one if they are adjacent ranges of the same call. The search
+// would otherwise try all subsets of those ranges.
 func (p *part) add(op *Stream) {
 	if n := len(p.steps); n > 0 && op.Lo < op.Hi {
 		if last, _ := p.steps[n-1].(streamStep); last.Span == op.Span && last.Kind == op.Kind && last.Hi == op.Lo {
@@ -177,13 +180,16 @@ func streamParts(h *History) (out []part) {
 		switch {
 		case parts[key] != nil:
 		case op.Segment == "":
-			parts[key] = &part{model: gateName, key: string(op.Topic), states: several(gate{tokens: []string{""}}, orNever(nextGate), gate.equal)}
+			parts[key] = &part{
+				model: admissionModel, key: string(op.Topic),
+				states: nondeterministic(admission{tokens: []string{""}}, orNever(nextAdmission), admission.equal),
+			}
 		default:
-			parts[key] = &part{model: windowName, key: key, states: several(window{}, orNever(nextWindow), window.equal)}
+			parts[key] = &part{model: windowModel, key: key, states: nondeterministic(window{}, orNever(nextWindow), window.equal)}
 		}
 		own := *op
 		if own.Kind == Acked || own.Kind == Truncated {
-			own.Call = own.Return // they only forbid, so the last moment excuses all that any does, and there is less to search
+			own.Call = own.Return // they only forbid, so the last moment is the most permissive, and fixing it shortens the search
 		}
 		if own.Kind == Shown || own.Kind == Claimed {
 			end := own

@@ -6,7 +6,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// turn is the span of the nth of operations that come a second after another; during lasts over the turns from n to last.
+// turn returns the span of the nth of a series of operations that are one second apart. during spans the turns n to
+// last.
 func turn(n int) Span         { return during(n, n) }
 func during(n, last int) Span { return at(n, 1000*n, 1000*last+100) }
 
@@ -18,10 +19,10 @@ func TestNamespace(t *testing.T) {
 		return &Naming{Span: s, Kind: Rename, Name: "a", To: to, Topic: "A", LeaveLink: link}
 	}
 	fork := func(s Span) *Naming { return &Naming{Span: s, Kind: Make, Name: "f", Topic: "F", Parent: "A"} }
-	var cases []judged
-	add := func(name string, wrong bool, ops ...*Naming) {
+	var cases []checkCase
+	add := func(name string, illegal bool, ops ...*Naming) {
 		ops = append(ops, do(turn(0), Make, "a", "A"), do(turn(0), Make, "b", "B"), do(turn(0), Point, "l", "A"))
-		cases = append(cases, judged{name, History{Namings: ops}, Options{Stale: ms(2000)}, wrong})
+		cases = append(cases, checkCase{name, History{Namings: ops}, Options{Stale: ms(2000)}, illegal})
 	}
 	moved := rename(turn(1), "c", false)
 	add("a cache has the old name", false, moved, do(turn(3), ResolveCached, "a", "A"))
@@ -32,7 +33,7 @@ func TestNamespace(t *testing.T) {
 	add("two renames win", true, moved, rename(turn(1), "d", false))
 	add("a rename takes a name in use", true, rename(turn(1), "b", false))
 	add("a free name is said to be taken", true, moved, do(turn(2), Taken, "a", ""))
-	add("an unanswered rename comes late", false, rename(at(1, 1000, -1), "c", false), do(turn(5), Own, "a", "A"), do(turn(6), Own, "c", "A"))
+	add("an unconfirmed rename comes late", false, rename(at(1, 1000, -1), "c", false), do(turn(5), Own, "a", "A"), do(turn(6), Own, "c", "A"))
 	add("re-pointed", false, do(turn(1), Point, "l", "B"), do(turn(2), ResolveCached, "l", "B"), do(turn(3), ResolveCached, "l", "A"))
 	add("re-pointed with a gap", true, do(turn(5), Point, "l", "B"), do(turn(5), ResolveCached, "l", ""))
 	add("a link replaces a topic", true, do(turn(1), Point, "b", "A"))
@@ -42,13 +43,13 @@ func TestNamespace(t *testing.T) {
 	add("a link follows the first name", true, moved, do(turn(2), Remove, "c", ""), do(turn(3), Make, "a", "C"), do(turn(4), Resolve, "l", "C"))
 	add("a fork during a deletion", false, do(turn(1), Remove, "a", ""), fork(during(1, 2)))
 	add("a fork after a deletion", true, do(turn(1), Remove, "a", ""), fork(turn(2)))
-	judge(t, cases)
+	runCases(t, cases)
 }
 
-func TestGateAndWindow(t *testing.T) {
-	var cases []judged
-	add := func(name string, wrong bool, ops ...*Stream) {
-		cases = append(cases, judged{name: name, wrong: wrong, h: History{Streams: ops}})
+func TestAdmissionAndWindow(t *testing.T) {
+	var cases []checkCase
+	add := func(name string, illegal bool, ops ...*Stream) {
+		cases = append(cases, checkCase{name: name, illegal: illegal, h: History{Streams: ops}})
 	}
 	by := func(s Span, kind StreamKind, token string) *Stream {
 		return &Stream{Span: s, Kind: kind, Token: token, Epoch: 1}
@@ -56,12 +57,12 @@ func TestGateAndWindow(t *testing.T) {
 	seal, sealed := by(during(1, 3), MarkSeal, ""), by(during(1, 3), CompleteSeal, "")
 	add("heads close one by one", false, seal, sealed, by(turn(1), SealedOut, ""), by(turn(2), Admitted, ""))
 	add("a write after the seal", true, seal, sealed, by(turn(4), Admitted, ""))
-	add("a refusal before the seal", true, seal, sealed, by(turn(0), SealedOut, ""))
-	add("an unanswered seal", false, by(at(1, 0, -1), MarkSeal, ""), by(turn(1), SealedOut, ""), by(turn(9), Admitted, ""))
+	add("a rejection before the seal", true, seal, sealed, by(turn(0), SealedOut, ""))
+	add("an unconfirmed seal", false, by(at(1, 0, -1), MarkSeal, ""), by(turn(1), SealedOut, ""), by(turn(9), Admitted, ""))
 	fence, fenced := by(during(1, 3), MarkFence, "x"), by(during(1, 3), CompleteFence, "x")
 	add("writers change", false, fence, fenced, by(turn(1), Admitted, "x"), by(turn(2), Admitted, ""), by(turn(4), FencedOut, ""))
-	add("the former writer goes on", true, fence, fenced, by(turn(4), Admitted, ""))
-	add("the writer is refused", true, fence, fenced, by(turn(4), FencedOut, "x"))
+	add("the former writer is still admitted", true, fence, fenced, by(turn(4), Admitted, ""))
+	add("the current writer is rejected", true, fence, fenced, by(turn(4), FencedOut, "x"))
 	add("a fence is repeated", false, fence, by(turn(4), MarkFence, "x"))
 	add("an epoch has two writers", true, fence, by(turn(2), MarkFence, "y"))
 	add("a fence ignores its condition", true, fence, &Stream{Span: turn(4), Kind: MarkFence, Token: "y", IfToken: new(""), Epoch: 2})
@@ -81,5 +82,5 @@ func TestGateAndWindow(t *testing.T) {
 	add("a lower truncation brings messages back", true, first, dropped, run(turn(4), Truncated, 0, 0), run(turn(5), Shown, 0, 1))
 	add("a read after an ack", false, first, run(turn(1), Acked, 1, 2), run(turn(2), Shown, 0, 2))
 	add("a claim after an ack", true, first, run(turn(1), Acked, 1, 2), run(turn(2), Claimed, 0, 2))
-	judge(t, cases)
+	runCases(t, cases)
 }

@@ -1,5 +1,5 @@
-// Package leases takes leases as the system's processes do, and records each step for the models of tests/support/history. The
-// simulator and tests/crash/linearizability share it.
+// Package leases uses leases the way Spillway's processes do, and records each step for the lease model of
+// tests/support/history. The simulator and tests/crash/linearizability share it.
 package leases
 
 import (
@@ -12,26 +12,26 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
-// Options say how a process uses a lease once.
+// Options configure one use of a lease.
 type Options struct {
 	Keeper *lease.Keeper
 	Client int
 	Name   string
 	TTL    time.Duration
-	// Tries is how often it asks for the lease at most, waiting as it is told; Commits is how often it writes under
-	// it, with Pause after each.
+	// Tries is the maximum number of attempts to acquire the lease. Commits is the number of writes under it, each
+	// followed by Pause.
 	Tries, Commits int
 	Pause          time.Duration
-	// LetExpire: it does not release the lease, so that it expires.
+	// LetExpire lets the lease expire instead of releasing it.
 	LetExpire bool
-	// Value is the first that it writes; those after it count up.
+	// Value is the first value to commit. Each later commit adds 1.
 	Value uint64
-	// Record records a step: do makes it and fills in the answer.
+	// Record records a step. It must call do, which performs the step and fills in its outcome.
 	Record func(step history.Lease, do func(*history.Lease))
 }
 
-// Use takes the lease, holds it for a while, and releases or forgets it. It gives the lease's epoch; 0 if it was not to
-// be had.
+// Use acquires the lease, commits under it, and then releases it or lets it expire. It returns the lease's epoch, or 0
+// if the lease was not acquired.
 func Use(ctx context.Context, o Options) uint64 {
 	step := history.Lease{Span: history.Span{Client: o.Client}, Name: o.Name, Kind: history.Acquire, TTL: o.TTL}
 	var held *lease.Held
@@ -70,7 +70,7 @@ func Use(ctx context.Context, o Options) uint64 {
 			op.Answer = history.AnswerOf(err, queue.CodeFenced)
 		})
 		if err != nil && (!queue.Retryable(err) || history.AnswerOf(err) == history.Unknown) {
-			return step.Epoch // it is not to be used any more
+			return step.Epoch // the lease must not be used after such an error
 		}
 		Rest(ctx, o.Pause)
 	}
@@ -81,7 +81,7 @@ func Use(ctx context.Context, o Options) uint64 {
 	return step.Epoch
 }
 
-// Rest lets time pass, unless ctx ends.
+// Rest sleeps for d, or until ctx is done.
 func Rest(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

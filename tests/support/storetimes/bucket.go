@@ -8,23 +8,23 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 )
 
-// Bucket is a blob.Store with the times of a storage class.
+// Bucket is a blob.Store with the latencies of an S3 storage class.
 type Bucket struct {
 	blob.Store
 	figures  BucketFigures
 	get, put Curve
-	own      *Source
+	fallback *Source
 }
 
 var _ blob.Store = (*Bucket)(nil)
 
-// NewBucket gives a store times. Calls without a source draw from own.
-func NewBucket(s blob.Store, f BucketFigures, own *Source) *Bucket {
-	return &Bucket{Store: s, figures: f, get: f.Get.Curve(), put: f.Put.Curve(), own: own}
+// NewBucket wraps s with the latencies f. Calls whose context has no Source draw from fallback.
+func NewBucket(s blob.Store, f BucketFigures, fallback *Source) *Bucket {
+	return &Bucket{Store: s, figures: f, get: f.Get.Curve(), put: f.Put.Curve(), fallback: fallback}
 }
 
 func (b *Bucket) wait(ctx context.Context, f *Figure, c *Curve, n int) {
-	time.Sleep(sourceOf(ctx, b.own).draw(c) + f.transfer(n))
+	time.Sleep(sourceOf(ctx, b.fallback).draw(c) + f.transfer(n))
 }
 
 // Create implements blob.Store.
@@ -46,7 +46,7 @@ func (b *Bucket) Get(ctx context.Context, key string, span blob.Span, dst []byte
 	return out, err
 }
 
-// Open implements blob.Store; the whole span has come when it returns.
+// Open implements blob.Store. It waits for the transfer time of the whole span before it returns.
 func (b *Bucket) Open(ctx context.Context, key string, span blob.Span) (io.ReadCloser, blob.Info, error) {
 	body, info, err := b.Store.Open(ctx, key, span)
 	n := span.Len

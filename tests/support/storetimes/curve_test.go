@@ -26,8 +26,8 @@ func allFigures() []storetimes.Figure {
 	return out
 }
 
-// TestCurveMeetsItsFigure: a curve goes through what was published, and so do draws from it.
-func TestCurveMeetsItsFigure(t *testing.T) {
+// TestCurveMatchesPublishedPercentiles checks that a curve and samples from it match the published percentiles.
+func TestCurveMatchesPublishedPercentiles(t *testing.T) {
 	for _, f := range allFigures() {
 		c := f.Curve()
 		const draws = 200_000
@@ -45,19 +45,19 @@ func TestCurveMeetsItsFigure(t *testing.T) {
 			within(t, name, c.At(at), d, 1e-6)
 			within(t, name+", drawn", drawn[int(at*draws)], d, 0.03)
 		}
-		if least := time.Duration(f.Least * float64(time.Millisecond)); drawn[0] < least {
-			t.Errorf("%+v: %v was drawn, %v was the least", f, drawn[0], least)
+		if minimum := time.Duration(f.Least * float64(time.Millisecond)); drawn[0] < minimum {
+			t.Errorf("%+v: sampled %v, want at least %v", f, drawn[0], minimum)
 		}
 	}
 }
 
-// TestFiguresRise: a higher percentile is a longer time.
-func TestFiguresRise(t *testing.T) {
+// TestPercentilesIncrease checks that higher percentiles have longer durations.
+func TestPercentilesIncrease(t *testing.T) {
 	for _, f := range allFigures() {
 		last := f.Least
 		for _, ms := range []float64{f.P50, f.P90, f.P95, f.P99, f.P999} {
 			if ms != 0 && ms <= last {
-				t.Errorf("%+v: %v ms after %v", f, ms, last)
+				t.Errorf("%+v: %v ms follows %v ms, want increasing percentiles", f, ms, last)
 			}
 			last = max(last, ms)
 		}
@@ -68,14 +68,14 @@ func TestCurveIsBounded(t *testing.T) {
 	c := storetimes.Through(4*time.Millisecond,
 		storetimes.Point{At: 0.5, Took: 5 * time.Millisecond}, storetimes.Point{At: 0.99, Took: 50 * time.Millisecond})
 	if got := c.At(1e-9); got != 4*time.Millisecond {
-		t.Errorf("least: %v", got)
+		t.Errorf("lower bound = %v, want 4ms", got)
 	}
 	if got := c.At(1 - 1e-12); got != 250*time.Millisecond {
-		t.Errorf("most: %v", got)
+		t.Errorf("upper bound = %v, want 250ms", got)
 	}
 	within(t, "p90, between the two", c.At(0.9), 17_800*time.Microsecond, 0.01)
 	var none storetimes.Curve
 	if got := none.At(0.99); got != 0 {
-		t.Errorf("no points: %v", got)
+		t.Errorf("zero Curve = %v, want 0", got)
 	}
 }

@@ -1,21 +1,17 @@
-// Package storetimes gives stores the times and limits that DynamoDB and S3 have, as far as they are published.
+// Package storetimes wraps stores with the published latencies and limits of DynamoDB and S3.
 //
-// Vocabulary: a figure is a published measurement of one kind of request, with its source; a curve is the
-// distribution that goes through a figure's percentiles; a source of draws is a caller's own random numbers;
-// the table is a meta.Store with DynamoDB's times and its limits for each partition key, a bucket is a
-// blob.Store with those of one storage class of S3.
+// A Figure is a published measurement, and a Curve is the distribution fitted to it. The curve is lognormal between
+// adjacent percentiles, so it matches each one exactly, and is extrapolated beyond the last. It is clamped between the
+// measured minimum and five times the highest percentile. A call sleeps for a sampled duration and takes effect at one
+// instant. In a testing/synctest bubble the sleeps are free, so an hour of calls takes seconds.
 //
-// How: a curve is lognormal between two percentiles, so that it meets each of them exactly; beyond the last it
-// goes on as between the last two, and it never leaves what was measured as least and, five times over, as most.
-// A call sleeps for what it drew and then happens at an instant. Run in a bubble of testing/synctest the sleeps
-// cost nothing, and an hour's calls take seconds.
+// A call's latency depends only on its Source (see With), so concurrent callers do not affect each other's samples, and
+// a seed determines the result. Responses are those of the wrapped store, except that a Table throttles.
 //
-// Invariants: what a call draws follows from its source of draws alone (With), so callers that run side by side
-// do not disturb each other, and one seed gives one result; nothing is refused but for the units of a partition
-// key; what a store answers is what the store below it answered.
+// Each partition key has a budget of write units and one of read units. They refill continuously and hold at most one
+// second's worth, so there is no burst or adaptive capacity. A call that finds its budget empty fails with
+// KindThrottled.
 //
-// A partition key has a budget of write units and one of read units, filled each second and never more than one
-// second's worth: no burst, no adaptive capacity beyond it. A call that finds it empty is answered Throttled.
-//
-// Non-goals: failures (tests/support/fault, tests/sim), limits of a whole table or of a prefix of a bucket, other regions.
+// The package does not model failures (see tests/support/fault and tests/sim), limits of a whole table or a bucket
+// prefix, or cross-region latency.
 package storetimes

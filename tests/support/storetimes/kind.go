@@ -8,10 +8,10 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
-// Kind is a kind of request that has a figure of its own.
+// Kind is a kind of request that has its own Figure.
 type Kind uint8
 
-// The kinds: Read to TransactMany are DynamoDB's, as TableFigures has them, Get and Put are S3's.
+// Read through TransactMany are DynamoDB requests, as in TableFigures. Get and Put are S3 requests.
 const (
 	Read Kind = iota
 	Many
@@ -26,13 +26,13 @@ const (
 
 var kindNames = [kinds]string{"read", "many", "write", "transact", "transact many", "get", "put"} //checks:state it is never changed
 
-// String is the kind's name.
+// String returns the kind's name.
 func (k Kind) String() string { return kindNames[k] }
 
-// Curves are the distributions of all kinds.
+// Curves holds the distribution of each Kind.
 type Curves [kinds]Curve
 
-// NewCurves are those through the figures of a table and of a bucket.
+// NewCurves returns the curves for the figures of a table and a bucket.
 func NewCurves(t *TableFigures, b *BucketFigures) *Curves {
 	return &Curves{
 		Read: t.Read.Curve(), Many: t.Many.Curve(), Write: t.Write.Curve(),
@@ -41,11 +41,11 @@ func NewCurves(t *TableFigures, b *BucketFigures) *Curves {
 	}
 }
 
-// Draw takes one duration of a kind.
+// Draw returns a random duration for a request of kind k.
 func (c *Curves) Draw(k Kind, rng *rand.Rand) time.Duration { return c[k].Draw(rng) }
 
-// OfApply are the requests that the driver makes for an op alone, one after another: a payload is put before
-// its append, what a Trim cuts is read before, unless its caller has seen it.
+// OfApply returns the sequence of requests that the DynamoDB driver makes for a single op. An append first puts its
+// payload, and a Trim first reads the head unless the caller has supplied it.
 func OfApply(op meta.Op) []Kind {
 	switch o := op.(type) {
 	case record.Append:
@@ -60,8 +60,9 @@ func OfApply(op meta.Op) []Kind {
 	return []Kind{Write}
 }
 
-// OfTransact are those that it makes for a transaction: what goes by what a record holds is read before, and what
-// was appended to is read after. At is the place of the transaction itself among them.
+// OfTransact returns the sequence of requests that the DynamoDB driver makes for a transaction, and the index of the
+// transaction itself. Ops that depend on a record's content read it first, and appends and seals read the head
+// afterwards.
 func OfTransact(ops []meta.Op) (all []Kind, at int) {
 	after := 0
 	for _, op := range ops {
@@ -77,7 +78,7 @@ func OfTransact(ops []meta.Op) (all []Kind, at int) {
 		}
 	}
 	at = len(all)
-	if len(ops) <= fewOps {
+	if len(ops) <= smallTransactionOps {
 		all = append(all, Transact)
 	} else {
 		all = append(all, TransactMany)

@@ -15,7 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
 )
 
-// flat makes a figure whose every request takes about ms.
+// flat returns a figure for which every request takes about ms milliseconds.
 func flat(ms float64) storetimes.Figure {
 	const little = 1e-6
 	return storetimes.Figure{Least: ms, P50: ms, P99: ms + little}
@@ -38,7 +38,7 @@ func head(n byte) *record.Head {
 	return &record.Head{Segment: id, Epoch: 1}
 }
 
-// constant is a source of ids: always the same byte.
+// constant is a reader that always returns the same byte, for generating fixed IDs.
 type constant byte
 
 func (c constant) Read(p []byte) (int, error) {
@@ -52,8 +52,8 @@ func progress(name string) meta.Put {
 	return meta.Put{Record: &record.Progress{Name: name, Again: 1}, Version: 1}
 }
 
-// TestRequestsOfTheDriver: each call takes the times of the requests that the driver makes for it.
-func TestRequestsOfTheDriver(t *testing.T) {
+// TestTableSimulatesDriverRequests checks that each call takes as long as the requests that the driver would make for it.
+func TestTableSimulatesDriverRequests(t *testing.T) {
 	ctx := t.Context()
 	h := head(1)
 	put := meta.Put{Record: h, Version: 1}
@@ -107,8 +107,8 @@ func TestRequestsOfTheDriver(t *testing.T) {
 	})
 }
 
-// TestUnitsOfAPartitionKey: what is asked of one key above its units a second is refused; another key is not.
-func TestUnitsOfAPartitionKey(t *testing.T) {
+// TestTableThrottlesPerPartitionKey checks that writes above a key's rate are throttled, and that other keys are unaffected.
+func TestTableThrottlesPerPartitionKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit, seconds = 5, 20
 		s := storetimes.NewTable(memmeta.New(t), storetimes.TableFigures{Write: flat(1)}, limit, storetimes.NewSource(1, 1))
@@ -122,7 +122,7 @@ func TestUnitsOfAPartitionKey(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		// A second's worth beforehand, and a unit a put.
+		// The budget starts with one second's worth, and each put costs one unit.
 		if want := limit * (seconds + 1); done < want-1 || done > want+1 {
 			t.Errorf("%d puts in %d s of %d units each, want %d", done, seconds, limit, want)
 		}
@@ -135,8 +135,8 @@ func TestUnitsOfAPartitionKey(t *testing.T) {
 	})
 }
 
-// TestBucketTakesTime: a request takes its figure's time, and more for what it carries.
-func TestBucketTakesTime(t *testing.T) {
+// TestBucketAddsLatencyAndTransferTime checks that a request takes its figure's latency plus the transfer time.
+func TestBucketAddsLatencyAndTransferTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := storetimes.BucketFigures{Get: flat(10), Put: flat(100)}
 		f.Put.Bytes, f.Put.PerSecond, f.Get.PerSecond = 1000, 1000, 1000
@@ -174,8 +174,8 @@ func TestBucketTakesTime(t *testing.T) {
 	})
 }
 
-// TestSourcesDoNotDisturbEachOther: a caller draws the same whoever else calls.
-func TestSourcesDoNotDisturbEachOther(t *testing.T) {
+// TestSourcesAreIndependent checks that a caller's samples do not depend on other callers.
+func TestSourcesAreIndependent(t *testing.T) {
 	draws := func(between bool) (out []time.Duration) {
 		synctest.Test(t, func(t *testing.T) {
 			s := storetimes.NewTable(memmeta.New(t), storetimes.DynamoDB(), storetimes.PartitionUnits, storetimes.NewSource(1, 1))

@@ -11,39 +11,38 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// DynamoDB's units, and its limit for a partition key.
+// DynamoDB's capacity units, and its limit per partition key.
 const (
 	writeUnit = 1 << 10
 	readUnit  = 4 << 10
-	// transactUnits is how much dearer a write is in a transaction.
+	// transactUnits is the cost factor of a write in a transaction.
 	transactUnits = 2
 	// readsPerWrite is how many read units a partition key has for each write unit.
 	readsPerWrite = 3
-	// fewOps is the most that count as a small transaction.
-	fewOps = 5
+	// smallTransactionOps is the maximum number of ops in a transaction of kind Transact.
+	smallTransactionOps = 5
 
-	// PartitionUnits is the write units a second that DynamoDB gives one partition key.
+	// PartitionUnits is DynamoDB's limit of write units per second for one partition key.
 	PartitionUnits = 1000
 )
 
-// Counts are what a table was asked for.
+// Counts holds the usage of a Table.
 type Counts struct {
-	// Requests of DynamoDB, of them Transactions, and refused Throttles and Conflicts; Units of writes used.
+	// Requests counts all DynamoDB requests, and the other counters subsets of them. Units is the write units consumed.
 	Requests, Transactions, Throttles, Conflicts int
 	Units                                        float64
 }
 
-// Table is a meta.Store with DynamoDB's times and limits. It makes the requests that the driver makes: a
-// payload is put before its append, a Trim of a head that was not seen is read before, and what a transaction
-// appended to after. A transaction holds its records while it is under way: writes that come to them meanwhile are
-// refused, and tried again as the driver does.
+// Table is a meta.Store with DynamoDB's latencies and limits. It simulates the requests that the driver makes (see
+// OfApply and OfTransact). A transaction locks its records while it is in progress. Writes to those records conflict,
+// and are retried as the driver would retry them.
 type Table struct {
 	meta.Store
-	limit  float64
-	curves *Curves
-	own    *Source
+	limit    float64
+	curves   *Curves
+	fallback *Source
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	writes map[string]*budget
 	reads  map[string]*budget
 	sizes  map[meta.Key]int
@@ -53,39 +52,39 @@ type Table struct {
 
 var _ meta.Store = (*Table)(nil)
 
-// budget is what a partition key has left of a second's units; below zero if a call used more than there was.
+// budget holds the remaining units of a partition key. It is negative if a call used more than was left.
 type budget struct {
 	left float64
 	at   time.Time
 }
 
-// NewTable gives a store times, and limit write units a second for each partition key. Calls without a source
-// draw from own.
-func NewTable(s meta.Store, f TableFigures, limit float64, own *Source) *Table {
+// NewTable wraps s with the latencies f, and allows limit write units per second for each partition key. Calls whose
+// context has no Source draw from fallback.
+func NewTable(s meta.Store, f TableFigures, limit float64, fallback *Source) *Table {
 	return &Table{
-		Store: s, limit: limit, own: own,
+		Store: s, limit: limit, fallback: fallback,
 		curves: NewCurves(&f, &BucketFigures{}),
 		writes: make(map[string]*budget), reads: make(map[string]*budget), sizes: make(map[meta.Key]int),
 		locked: make(map[meta.Key]bool),
 	}
 }
 
-// Counts gives the requests so far.
+// Counts returns the usage so far.
 func (t *Table) Counts() Counts {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.counts
 }
 
-// wait lets the time of a request pass.
+// wait counts a request and sleeps for its latency.
 func (t *Table) wait(ctx context.Context, k Kind) {
 	t.mu.Lock()
 	t.counts.Requests++
 	t.mu.Unlock()
-	time.Sleep(sourceOf(ctx, t.own).draw(&t.curves[k]))
+	time.Sleep(sourceOf(ctx, t.fallback).draw(&t.curves[k]))
 }
 
-// refill finds the budget of a partition key, filled up to now.
+// refill returns the budget of a partition key, refilled up to the current time.
 func refill(all map[string]*budget, pk string, rate float64) *budget {
 	now := time.Now()
 	b := all[pk]
@@ -98,7 +97,7 @@ func refill(all map[string]*budget, pk string, rate float64) *budget {
 	return b
 }
 
-// admit refuses a request on partition keys of which one has nothing left.
+// admit throttles a request if one of its partition keys has no budget left.
 func (t *Table) admit(all map[string]*budget, rate float64, pks ...string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -113,7 +112,7 @@ func (t *Table) admit(all map[string]*budget, rate float64, pks ...string) error
 
 func unitsOf(size, unit int) float64 { return max(1, math.Ceil(float64(size)/float64(unit))) }
 
-// charge charges a write by the larger of what was there and what is there now.
+// charge charges a write by the larger of the record's old and new size.
 func (t *Table) charge(key meta.Key, after int, factor float64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -200,23 +199,23 @@ func (t *Table) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	return res, err
 }
 
-// The driver's tries of a write that meets transactions, and its pauses between them.
+// The driver's retry policy for writes that conflict with a transaction.
 const (
-	tries      = 10
-	firstPause = 4 * time.Millisecond
-	lastPause  = 250 * time.Millisecond
+	maxAttempts = 10
+	minBackoff  = 4 * time.Millisecond
+	maxBackoff  = 250 * time.Millisecond
 )
 
-// awaitUnlocked makes the request of a write, again if it comes while a transaction holds the record.
+// awaitUnlocked simulates the request of a write, and retries it while a transaction locks the record.
 func (t *Table) awaitUnlocked(ctx context.Context, key meta.Key) error {
-	pause := firstPause
-	for range tries {
+	pause := minBackoff
+	for range maxAttempts {
 		t.wait(ctx, Write)
 		if !t.conflicts(key) {
 			return nil
 		}
-		time.Sleep(sourceOf(ctx, t.own).jitter(pause))
-		pause = min(2*pause, lastPause)
+		time.Sleep(sourceOf(ctx, t.fallback).jitter(pause))
+		pause = min(2*pause, maxBackoff)
 	}
 	return contended(key)
 }
@@ -237,11 +236,11 @@ func (t *Table) conflicts(keys ...meta.Key) bool {
 	return false
 }
 
-// lock makes the request of a transaction, again if it comes while another holds one of the records. They are
-// held from then on.
+// lock simulates the request of a transaction, and retries it while another transaction locks one of the records. On
+// success the records remain locked.
 func (t *Table) lock(ctx context.Context, keys []meta.Key, k Kind) error {
-	pause := firstPause
-	for range tries {
+	pause := minBackoff
+	for range maxAttempts {
 		t.mu.Lock()
 		t.counts.Transactions++
 		t.mu.Unlock()
@@ -251,8 +250,8 @@ func (t *Table) lock(ctx context.Context, keys []meta.Key, k Kind) error {
 			return nil
 		}
 		t.wait(ctx, k)
-		time.Sleep(sourceOf(ctx, t.own).jitter(pause))
-		pause = min(2*pause, lastPause)
+		time.Sleep(sourceOf(ctx, t.fallback).jitter(pause))
+		pause = min(2*pause, maxBackoff)
 	}
 	return contended(keys[0])
 }
@@ -269,7 +268,7 @@ func (t *Table) setLocked(keys []meta.Key, held bool) {
 	}
 }
 
-// putPayload puts a record that has a partition key of its own: it meets no limit, and no budget is kept for it.
+// putPayload puts a payload record. It has its own partition key, so it is never throttled and needs no budget.
 func (t *Table) putPayload(ctx context.Context, put meta.Put, p *record.Payload) (meta.Result, error) {
 	t.wait(ctx, Write)
 	t.mu.Lock()

@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// Source is one caller's random numbers. Safe for concurrent use; but what calls side by side draw from one
-// source depends on which comes first.
+// Source is one caller's random number generator. It is safe for concurrent use, but the samples of concurrent calls
+// then depend on their order.
 type Source struct {
 	mu  sync.Mutex // guards rng
 	rng *rand.Rand
 }
 
-// NewSource gives the numbers that follow from a seed and a caller's number.
+// NewSource returns a Source that is determined by a seed and a caller number.
 func NewSource(seed, caller uint64) *Source {
 	return &Source{rng: rand.New(rand.NewPCG(seed, caller))} // #nosec G404 -- repeatable
 }
@@ -25,7 +25,7 @@ func (s *Source) draw(c *Curve) time.Duration {
 	return c.Draw(s.rng)
 }
 
-// jitter draws half of d to all of it.
+// jitter returns a random duration between d/2 and d.
 func (s *Source) jitter(d time.Duration) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -34,14 +34,14 @@ func (s *Source) jitter(d time.Duration) time.Duration {
 
 type sourceKey struct{}
 
-// With makes calls under the context draw from a source of their own, and not from their store's.
+// With returns a context whose store calls draw from s instead of the store's fallback Source.
 func With(ctx context.Context, s *Source) context.Context {
 	return context.WithValue(ctx, sourceKey{}, s)
 }
 
-func sourceOf(ctx context.Context, own *Source) *Source {
+func sourceOf(ctx context.Context, fallback *Source) *Source {
 	if s, ok := ctx.Value(sourceKey{}).(*Source); ok {
 		return s
 	}
-	return own
+	return fallback
 }

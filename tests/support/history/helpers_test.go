@@ -7,7 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// at makes a span of milliseconds; a return of -1 is open.
+// at returns a span with times in milliseconds. A return time of -1 means Open.
 func at(client int, call, ret int) Span {
 	s := Span{Client: client, Call: ms(call), Return: ms(ret)}
 	if ret < 0 {
@@ -22,15 +22,15 @@ func id(off int) queue.MessageID {
 	return queue.MessageID{Segment: "seg", Offset: queue.Offset(off)}
 }
 
-// judged is a history and whether it is right.
-type judged struct {
-	name  string
-	h     History
-	o     Options
-	wrong bool
+// checkCase is a history with its expected verdict.
+type checkCase struct {
+	name    string
+	h       History
+	o       Options
+	illegal bool
 }
 
-func judge(t *testing.T, cases []judged) {
+func runCases(t *testing.T, cases []checkCase) {
 	t.Helper()
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -39,10 +39,10 @@ func judge(t *testing.T, cases []judged) {
 				t.Fatal(err)
 			}
 			if rep.Slowest == 0 {
-				t.Fatal("nothing was judged")
+				t.Fatal("nothing was checked")
 			}
-			if got := len(rep.Violations) > 0; got != c.wrong {
-				t.Errorf("refused %v, want %v: %v", got, c.wrong, rep.Violations)
+			if got := len(rep.Violations) > 0; got != c.illegal {
+				t.Errorf("rejected = %v, want %v: %v", got, c.illegal, rep.Violations)
 			}
 			for _, v := range rep.Violations {
 				t.Log(v)
