@@ -14,14 +14,14 @@ import (
 	"github.com/spillway-mq/spillway/tests/sim"
 )
 
-// runner makes one run.
+// runner executes one run.
 type runner func(sim.Options) *sim.Result
 
-// errBroken makes the program exit with 1, after the failure has been printed.
-var errBroken = errors.New("a promise was broken")
+// errViolation makes the program exit with 1. The failure has already been printed.
+var errViolation = errors.New("a guarantee was violated")
 
-// given is the command line.
-type given struct {
+// config holds the command-line flags.
+type config struct {
 	opts     sim.Options
 	seeds    uint64
 	times    string
@@ -32,24 +32,24 @@ type given struct {
 
 const (
 	bySeed = "seed"
-	// shownLines are of a shrunk history: its end tells most.
+	// shownLines is the number of lines printed from the end of a shrunk history.
 	shownLines = 100
 )
 
-// run is the program but for its process.
+// run executes the program and returns its exit code.
 func run(args []string, out, errs io.Writer, simulate runner) int {
-	var g given
+	var g config
 	cmd := &cobra.Command{
 		Use:   "spillway-sim",
 		Short: "Run the simulator, which tries to break Spillway's guarantees",
 		Long: "Run the simulator: the real code on simulated stores, clocks and a network, all controlled by a seed.\n" +
-			"The same seed repeats the same run. Exits with 1 if a guarantee was broken, and prints how.",
+			"The same seed repeats the same run. Exits with 1 if a guarantee was violated, and prints how.",
 		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !cmd.Flags().Changed("seed") {
 				g.opts.Seed = uint64(time.Now().UnixMilli())
 			}
-			return g.make(out, func(o sim.Options) *sim.Result { return simulate(o).Judge() })
+			return g.runAll(out, func(o sim.Options) *sim.Result { return simulate(o).CheckHistory() })
 		},
 	}
 	f := cmd.Flags()
@@ -59,7 +59,7 @@ func run(args []string, out, errs io.Writer, simulate runner) int {
 	f.BoolVar(&g.opts.Streams, "streams", false, "race renames, links, forks, seals, fences and truncations")
 	f.Func("workload", "the `name` of another workload: "+strings.Join(sim.Workloads(), ", "), func(name string) error {
 		if g.opts.Workload = name; name != "" && !slices.Contains(sim.Workloads(), name) {
-			return fmt.Errorf("there are %q", sim.Workloads())
+			return fmt.Errorf("must be one of %q", sim.Workloads())
 		}
 		return nil
 	})
@@ -73,7 +73,7 @@ func run(args []string, out, errs io.Writer, simulate runner) int {
 	cmd.SetOut(out)
 	cmd.SetErr(errs)
 	switch err := cmd.Execute(); {
-	case errors.Is(err, errBroken):
+	case errors.Is(err, errViolation):
 		return 1
 	case err != nil:
 		_, _ = fmt.Fprintf(errs, "spillway-sim: %v\n", err)
@@ -82,8 +82,8 @@ func run(args []string, out, errs io.Writer, simulate runner) int {
 	return 0
 }
 
-// check reads what cobra does not.
-func (g *given) check() error {
+// validate checks the flag values that cobra cannot, and completes g.opts.
+func (g *config) validate() error {
 	switch g.times {
 	case bySeed:
 	case string(sim.TimesCoarse), string(sim.TimesPublished):
@@ -96,7 +96,7 @@ func (g *given) check() error {
 	}
 	for _, name := range g.opts.Without {
 		if !slices.Contains(sim.Kinds(), name) {
-			return fmt.Errorf("--without knows no %q; it knows %s", name, strings.Join(sim.Kinds(), ", "))
+			return fmt.Errorf("--without: unknown kind %q; valid kinds are %s", name, strings.Join(sim.Kinds(), ", "))
 		}
 	}
 	if g.mutation == "" {
@@ -108,22 +108,21 @@ func (g *given) check() error {
 			return nil
 		}
 	}
-	return fmt.Errorf("--mutation knows no %q; \"list\" lists them", g.mutation)
+	return fmt.Errorf("--mutation: unknown mutation %q; --mutation list prints the names", g.mutation)
 }
 
-// make makes the runs.
-func (g *given) make(out io.Writer, simulate runner) error {
+// runAll executes the runs and prints their results.
+func (g *config) runAll(out io.Writer, simulate runner) error {
 	if g.mutation == "list" {
 		for _, m := range sim.Mutations() {
 			_, _ = fmt.Fprintln(out, m.Name)
 		}
 		return nil
 	}
-	if err := g.check(); err != nil {
+	if err := g.validate(); err != nil {
 		return err
 	}
-	g.opts.KnownIssues = sim.KnownIssues()
-	broken := uint64(0)
+	failed := uint64(0)
 	for i := range g.seeds {
 		opts := g.opts
 		opts.Seed += i
@@ -132,21 +131,21 @@ func (g *given) make(out io.Writer, simulate runner) error {
 			_, _ = io.WriteString(out, res.Text())
 		}
 		if res.Finding != nil {
-			broken++
-			g.tell(out, opts, res, simulate)
+			failed++
+			g.printFailure(out, opts, res, simulate)
 			continue
 		}
-		_, _ = fmt.Fprintf(out, "seed %d, %s times: every promise held; %s\n", opts.Seed, res.Times, counts(res))
+		_, _ = fmt.Fprintf(out, "seed %d, %s times: all guarantees held; %s\n", opts.Seed, res.Times, counts(res))
 	}
-	if broken > 0 {
-		_, _ = fmt.Fprintf(out, "%d of %d runs broke a promise\n", broken, g.seeds)
-		return errBroken
+	if failed > 0 {
+		_, _ = fmt.Fprintf(out, "%d of %d runs violated a guarantee\n", failed, g.seeds)
+		return errViolation
 	}
 	return nil
 }
 
-// tell prints what is needed to understand a failure and to repeat it.
-func (g *given) tell(out io.Writer, opts sim.Options, res *sim.Result, simulate runner) {
+// printFailure prints what is needed to understand and reproduce a failure.
+func (g *config) printFailure(out io.Writer, opts sim.Options, res *sim.Result, simulate runner) {
 	small, shrunk := sim.Shrink(opts, res, simulate, g.shrink)
 	if !g.history {
 		lines := shrunk.History
@@ -154,23 +153,23 @@ func (g *given) tell(out io.Writer, opts sim.Options, res *sim.Result, simulate 
 			small.Without, len(small.Skip), shrunk.Faults, strings.Join(lines[max(0, len(lines)-shownLines):], "\n"))
 	}
 	_, _ = fmt.Fprintf(out, "seed %d, %s times: %s\nshrunk: %s\n", opts.Seed, res.Times, res.Finding, shrunk.Finding)
-	again := fmt.Sprintf("repeat: go run ./cmd/spillway-sim --seed %d --steps %d --times %s", opts.Seed, opts.Steps, res.Times)
+	repeat := fmt.Sprintf("repeat: go run ./cmd/spillway-sim --seed %d --steps %d --times %s", opts.Seed, opts.Steps, res.Times)
 	if opts.Workload != "" {
-		again += " --workload " + opts.Workload
+		repeat += " --workload " + opts.Workload
 	}
 	if opts.Streams {
-		again += " --streams"
+		repeat += " --streams"
 	}
 	if len(opts.Often) > 0 {
-		again += " --often " + strings.Join(opts.Often, ",")
+		repeat += " --often " + strings.Join(opts.Often, ",")
 	}
 	if opts.Mutation != nil {
-		again += fmt.Sprintf(" --mutation %q", opts.Mutation.Name)
+		repeat += fmt.Sprintf(" --mutation %q", opts.Mutation.Name)
 	}
-	_, _ = fmt.Fprintln(out, again)
+	_, _ = fmt.Fprintln(out, repeat)
 }
 
-// counts are what a run did, most first.
+// counts formats the event counts of a run, in descending order.
 func counts(res *sim.Result) string {
 	names := slices.Sorted(maps.Keys(res.Counts))
 	slices.SortStableFunc(names, func(a, b string) int { return res.Counts[b] - res.Counts[a] })

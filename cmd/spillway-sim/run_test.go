@@ -29,58 +29,58 @@ func TestRun(t *testing.T) {
 		code int
 		want []string
 	}{
-		{"coarse", "--seed 1 --steps 200 --times coarse", 0, []string{"seed 1, coarse times: every promise held; ", "produce "}},
-		{"published", "--seed 1 --steps 200 --times published", 0, []string{"seed 1, published times: every promise held"}},
-		{"streams", "--seed 1 --steps 200 --streams", 0, []string{"every promise held", "rename against produce "}},
+		{"coarse", "--seed 1 --steps 200 --times coarse", 0, []string{"seed 1, coarse times: all guarantees held; ", "produce "}},
+		{"published", "--seed 1 --steps 200 --times published", 0, []string{"seed 1, published times: all guarantees held"}},
+		{"streams", "--seed 1 --steps 200 --streams", 0, []string{"all guarantees held", "rename against produce "}},
 		{"history", "--seed 4 --steps 50 --history", 0, []string{"seed 4, ", "\nseed 4, "}},
 		{"several", "--seed 7 --steps 50 --seeds 2", 0, []string{"seed 7, ", "seed 8, "}},
-		{"of the clock", "--steps 20", 0, []string{"every promise held"}},
+		{"seed from the clock", "--steps 20", 0, []string{"all guarantees held"}},
 		{"unknown times", "--times slow", 2, []string{"--times must be"}},
 		{"steps", "--steps -1", 2, []string{"--steps must be 0 or more"}},
-		{"unknown mutation", "--mutation x", 2, []string{"knows no \"x\""}},
-		{"unknown kind", "--without x", 2, []string{"knows no \"x\"", "freeze"}},
-		{"without", "--seed 1 --steps 50 --without freeze,kill", 0, []string{"every promise held"}},
+		{"unknown mutation", "--mutation x", 2, []string{"unknown mutation \"x\""}},
+		{"unknown kind", "--without x", 2, []string{"unknown kind \"x\"", "freeze"}},
+		{"without", "--seed 1 --steps 50 --without freeze,kill", 0, []string{"all guarantees held"}},
 		{"argument", "x", 2, []string{"unknown command"}},
 		{"mutations", "--mutation list", 0, []string{"roll loses the page\n"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			code, out, errs := inProcess(t, strings.Fields(c.args)...)
 			if code != c.code {
-				t.Errorf("ended with %d, want %d", code, c.code)
+				t.Errorf("exit code = %d, want %d", code, c.code)
 			}
 			for _, want := range c.want {
 				if !strings.Contains(out+errs, want) {
-					t.Errorf("does not say %q:\n%.2000s%s", want, out, errs)
+					t.Errorf("output does not contain %q:\n%.2000s%s", want, out, errs)
 				}
 			}
 		})
 	}
 }
 
-// TestFinding: a broken promise is told with its seed, a shrunk run and how to repeat it.
+// TestFinding checks that a violation is reported with its seed, a shrunk run and the command that reproduces it.
 func TestFinding(t *testing.T) {
 	code, out, _ := inProcess(t, "--seed", "1", "--mutation", "roll loses the page", "--shrink", "100ms", "--times", "coarse")
 	if code != 1 {
-		t.Errorf("ended with %d, want 1", code)
+		t.Errorf("exit code = %d, want 1", code)
 	}
 	for _, want := range []string{
 		"the last lines of a shrunk run", "seed 1, coarse times: step ", ": log: ", "shrunk: step ",
-		`repeat: go run ./cmd/spillway-sim --seed 1 --steps 0 --times coarse --mutation "roll loses the page"`, "1 of 1 runs broke a promise",
+		`repeat: go run ./cmd/spillway-sim --seed 1 --steps 0 --times coarse --mutation "roll loses the page"`, "1 of 1 runs violated a guarantee",
 	} {
 		if !strings.Contains(out, want) {
-			t.Errorf("does not say %q:\n%.1000s ... %s", want, out, out[max(0, len(out)-1000):])
+			t.Errorf("output does not contain %q:\n%.1000s ... %s", want, out, out[max(0, len(out)-1000):])
 		}
 	}
 }
 
-// TestProgram: the program opens a bubble although it is no test, and the same seed prints the same.
+// TestProgram checks that the built binary can create a synctest bubble, and prints the same output for the same seed.
 func TestProgram(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "spillway-sim")
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", file, ".").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	var prints [2]string
-	for i := range prints {
+	var outputs [2]string
+	for i := range outputs {
 		cmd := exec.CommandContext(t.Context(), file, "--seed", "3", "--seeds", "2", "--steps", "300", "--history")
 		var stderr bytes.Buffer
 		cmd.Stderr = &stderr
@@ -88,9 +88,9 @@ func TestProgram(t *testing.T) {
 		if err != nil || stderr.Len() > 0 {
 			t.Fatalf("%v\n%s%s", err, out, &stderr)
 		}
-		prints[i] = string(out)
+		outputs[i] = string(out)
 	}
-	if prints[0] != prints[1] || !strings.Contains(prints[0], "seed 4, ") {
-		t.Errorf("two runs print\n%.2000s\nand\n%.2000s", prints[0], prints[1])
+	if outputs[0] != outputs[1] || !strings.Contains(outputs[0], "seed 4, ") {
+		t.Errorf("two runs of the same seed differ:\n%.2000s\nand\n%.2000s", outputs[0], outputs[1])
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
-// claimed are the receipts that a client has from one claim call.
-type claimed struct {
+// heldClaim holds the receipts that a client got from one claim call.
+type heldClaim struct {
 	sub      *subSpec
 	receipts []queue.Receipt
 }
@@ -48,24 +48,24 @@ func (l *workload) claim() bool {
 		if l.checkScalingErrors(o, o.err); !o.ok() {
 			return
 		}
-		l.w.rec.got(o, recorded, s, got.Deliveries)
-		h := &claimed{sub: s, receipts: receiptsOf(got.Deliveries)}
-		o.said = ""
+		l.w.rec.endClaim(o, recorded, s, got.Deliveries)
+		h := &heldClaim{sub: s, receipts: receiptsOf(got.Deliveries)}
+		o.summary = ""
 		for i := range got.Deliveries {
 			d := &got.Deliveries[i]
-			l.delivered(o, d, &req)
-			o.said += fmt.Sprintf("%d of %s-%d by %s, attempt %d; ", d.Count, d.Segment, d.Offset, d.Claim.String()[:6], d.Attempt)
+			l.checkDelivery(o, d, &req)
+			o.summary += fmt.Sprintf("%d of %s-%d by %s, attempt %d; ", d.Count, d.Segment, d.Offset, d.Claim.String()[:6], d.Attempt)
 		}
 		if len(h.receipts) > 0 {
 			l.claimed = append(l.claimed, h)
 		}
 		if n := len(h.receipts); n > req.MaxMessages {
-			l.w.find("claim", "%s got %d messages, more than %d", o.label, n, req.MaxMessages)
+			l.w.violation("claim", "%s got %d messages, more than %d", o.label, n, req.MaxMessages)
 		}
 	})
 }
 
-// receiptsOf gives a receipt for each message.
+// receiptsOf returns one receipt per message.
 func receiptsOf(all []consume.Delivery) (out []queue.Receipt) {
 	for i := range all {
 		d := &all[i]
@@ -77,13 +77,13 @@ func receiptsOf(all []consume.Delivery) (out []queue.Receipt) {
 	return out
 }
 
-// delivered compares a delivery with the stores.
-func (l *workload) delivered(o *op, d *consume.Delivery, req *consume.ClaimRequest) {
+// checkDelivery compares a delivery with the model.
+func (l *workload) checkDelivery(o *op, d *consume.Delivery, req *consume.ClaimRequest) {
 	m := l.w.model
 	by, ok := m.claims[d.Claim]
 	key := by.cursor
 	if !ok || key.PK != record.CursorKey(subOf(key), d.Segment).PK {
-		l.w.find("delivery", "%s got claim %s of %s, which was never made", o.label, d.Claim, d.Segment)
+		l.w.violation("delivery", "%s got claim %s of %s, which was never created", o.label, d.Claim, d.Segment)
 		return
 	}
 	hold := req.Visibility
@@ -91,66 +91,66 @@ func (l *workload) delivered(o *op, d *consume.Delivery, req *consume.ClaimReque
 		hold = sub.VisibilityTimeout
 	}
 	now := d.ClaimExpires.Add(-hold)
-	for i, got := range l.contents(o, d) {
+	for i, got := range l.decode(o, d) {
 		id := queue.MessageID{Segment: d.Segment, Offset: d.Offset + queue.Offset(i)}
 		want := m.logs[d.Segment].msgs[id.Offset]
 		switch {
 		case got.uid != want.uid || got.edit != want.edit:
-			l.w.find("delivery", "%s got %q as %s, which is %q", o.label, got.uid, id, want.uid)
+			l.w.violation("delivery", "%s got %q as %s, which is %q", o.label, got.uid, id, want.uid)
 		case want.expires != 0 && want.expires <= now, m.tooOld(m.logs[d.Segment], id.Offset, now):
-			l.w.find("expired", "%s got %s, which had expired at %d, at %d", o.label, id, want.expires, now)
+			l.w.violation("expired", "%s got %s, which had expired at %d, at %d", o.label, id, want.expires, now)
 		case want.visible > by.at.Add(tolerance):
-			l.w.find("early", "%s got %s %s early", o.label, id, want.visible.Sub(by.at))
+			l.w.violation("early", "%s got %s %s early", o.label, id, want.visible.Sub(by.at))
 		}
 	}
 }
 
-// subOf is the subscription of a cursor's key: c/<subscription>/<segment>.
+// subOf extracts the subscription ID from a cursor key of the form c/<subscription>/<segment>.
 func subOf(key meta.Key) queue.SubscriptionID {
 	const idChars = 16
 	return queue.SubscriptionID(key.PK[2 : 2+idChars])
 }
 
-// contents decodes a delivery as a client does.
-func (l *workload) contents(o *op, d *consume.Delivery) []logged {
+// decode decodes a delivery as a client would.
+func (l *workload) decode(o *op, d *consume.Delivery) []loggedMessage {
 	data := d.Data
 	if d.Presigned != nil {
 		var err error
 		span := blob.Span{Pos: d.Ref.Pos, Len: d.Ref.Len}
-		if data, err = l.w.bodies.Get(l.w.background(), d.Presigned.URL, span, nil); err != nil {
-			l.w.find("delivery", "%s cannot fetch %s: %v", o.label, d.Presigned.URL, err)
+		if data, err = l.w.rawBlobs.Get(l.w.background(), d.Presigned.URL, span, nil); err != nil {
+			l.w.violation("delivery", "%s cannot fetch %s: %v", o.label, d.Presigned.URL, err)
 			return nil
 		}
 	}
 	if d.Ref.Kind == record.RefPayload {
 		uid, edit := uidOf(data)
-		return []logged{{uid: uid, edit: edit}}
+		return []loggedMessage{{uid: uid, edit: edit}}
 	}
 	r, err := batch.Open(data)
 	if err == nil {
 		err = r.Seek(int(d.First), d.Count)
 	}
-	var out []logged
+	var out []loggedMessage
 	var rec batch.Record
 	for err == nil && r.Next(&rec) {
 		uid, edit := uidOf(rec.Body)
-		out = append(out, logged{uid: uid, edit: edit, key: string(rec.Key)})
+		out = append(out, loggedMessage{uid: uid, edit: edit, key: string(rec.Key)})
 	}
 	if len(out) != d.Count {
-		l.w.find("delivery", "%s got %s-%d, which does not decode: %v", o.label, d.Segment, d.Offset, err)
+		l.w.violation("delivery", "%s got %s-%d, which does not decode: %v", o.label, d.Segment, d.Offset, err)
 	}
 	return out
 }
 
-// settleSome acks, releases or extends some of a client's claims, or lets them expire.
-func (l *workload) settleSome() bool {
+// settleRandom acks, releases or extends some of the claimed messages, or leaves them to expire.
+func (l *workload) settleRandom() bool {
 	if len(l.claimed) == 0 {
 		return false
 	}
 	rng := l.w.rng
 	at := rng.IntN(len(l.claimed))
 	if len(l.claimed) > 40 {
-		l.claimed = slices.Delete(l.claimed, at, at+1) // forgotten: left to expire
+		l.claimed = slices.Delete(l.claimed, at, at+1) // forget the claim and let it expire
 		return false
 	}
 	h := l.claimed[at]
@@ -159,14 +159,14 @@ func (l *workload) settleSome() bool {
 		i := rng.IntN(len(receipts))
 		receipts = receipts[i : i+1+rng.IntN(len(receipts)-i)]
 	}
-	some := &claimed{h.sub, receipts}
+	subset := &heldClaim{h.sub, receipts}
 	switch n := rng.IntN(20); {
 	case n < 12:
-		l.ack(some)
+		l.ack(subset)
 	case n < 16:
-		l.release(some)
+		l.release(subset)
 	case n < 18:
-		l.extend(some)
+		l.extend(subset)
 	}
 	if rng.IntN(2) == 0 {
 		l.claimed = slices.Delete(l.claimed, at, at+1)
@@ -174,7 +174,7 @@ func (l *workload) settleSome() bool {
 	return true
 }
 
-func (l *workload) ack(h *claimed) {
+func (l *workload) ack(h *heldClaim) {
 	acked := l.w.model.acked
 	for _, r := range h.receipts {
 		if acked[r.Claim] == nil {
@@ -187,17 +187,18 @@ func (l *workload) ack(h *claimed) {
 	}, func(o *op, r *queue.Receipt, err error) {
 		done, holds := l.w.model.done(r.Claim, r.Lo)
 		switch {
-		case err == nil && !done && !l.doneNow(h, r):
-			l.w.find("ack", "%s acked %s-%d, and it is not done", o.label, r.Segment, r.Lo)
-		case err != nil && queue.CodeOf(err) == queue.CodeClaimLost && holds && l.current(h, r):
-			l.w.find("ack", "%s lost %s-%d, and its claim holds it", o.label, r.Segment, r.Lo)
+		case err == nil && !done && !l.doneInCurrentSub(h, r):
+			l.w.violation("ack", "%s acked %s-%d, but it is not done", o.label, r.Segment, r.Lo)
+		case err != nil && queue.CodeOf(err) == queue.CodeClaimLost && holds && l.claimIsCurrent(h, r):
+			l.w.violation("ack", "%s got claim_lost for %s-%d, but its claim holds it", o.label, r.Segment, r.Lo)
 		}
 	})
 }
 
-// settle makes a call about receipts, and judges the answer to each.
+// settle starts an ack, release or extend call, and checks the result for each receipt.
 func (l *workload) settle(
-	h *claimed, record history.Settle, how string, do func(context.Context, *consume.Service) ([]error, error), judge func(*op, *queue.Receipt, error),
+	h *heldClaim, record history.Settle, how string,
+	do func(context.Context, *consume.Service) ([]error, error), check func(*op, *queue.Receipt, error),
 ) {
 	var errs []error
 	recorded := l.w.rec.settle(h, record)
@@ -207,34 +208,34 @@ func (l *workload) settle(
 		errs, err = do(ctx, s.Consume)
 		return err
 	}, func(o *op) {
-		if l.w.rec.settled(o, recorded, errs); !o.ok() {
+		if l.w.rec.endSettle(o, recorded, errs); !o.ok() {
 			return
 		}
 		if len(errs) != len(h.receipts) {
-			l.w.find("answer", "%s got %d answers for %d receipts", o.label, len(errs), len(h.receipts))
+			l.w.violation("response", "%s got %d results for %d receipts", o.label, len(errs), len(h.receipts))
 			return
 		}
 		counts := make(map[string]int)
 		for i, err := range errs {
-			said := "ok"
+			summary := "ok"
 			if err != nil {
-				said = string(queue.CodeOf(err))
+				summary = string(queue.CodeOf(err))
 				if k := queue.KindOf(err); k == queue.KindInternal || k == queue.KindCorrupt {
-					l.w.find("errors", "%s fails with %v", o.label, err)
+					l.w.violation("errors", "%s fails with %v", o.label, err)
 				}
 			}
-			counts[said]++
-			judge(o, &h.receipts[i], err)
+			counts[summary]++
+			check(o, &h.receipts[i], err)
 		}
-		o.said = fmt.Sprint(counts)
+		o.summary = fmt.Sprint(counts)
 	})
 }
 
-// doneNow reports whether a message is done in the subscription of that name now: a receipt from before
-// a seek is void, but what is done anyway is no error.
-func (l *workload) doneNow(h *claimed, r *queue.Receipt) bool {
+// doneInCurrentSub reports whether a message is done in the subscription that currently has the name. A seek
+// invalidates older receipts, but acking a message that is done anyway is not an error.
+func (l *workload) doneInCurrentSub(h *heldClaim, r *queue.Receipt) bool {
 	for _, sub := range l.subs(h.sub.topic.name) {
-		next, left := l.w.model.undone(record.CursorKey(sub.ID, r.Segment))
+		next, left := l.w.model.unfinished(record.CursorKey(sub.ID, r.Segment))
 		if _, undone := left[r.Lo]; sub.Name == h.sub.name && r.Lo < next && !undone {
 			return true
 		}
@@ -242,17 +243,17 @@ func (l *workload) doneNow(h *claimed, r *queue.Receipt) bool {
 	return false
 }
 
-// current reports whether a receipt's subscription is the one of that name now, so that its claim counts.
-func (l *workload) current(h *claimed, r *queue.Receipt) bool {
-	name, _, err := meta.Fetch[*record.Name](l.w.background(), l.w.truth, record.NameKey(h.sub.topic.name))
+// claimIsCurrent reports whether a receipt's claim belongs to the subscription that currently has the name.
+func (l *workload) claimIsCurrent(h *heldClaim, r *queue.Receipt) bool {
+	name, _, err := meta.Fetch[*record.Name](l.w.background(), l.w.rawMeta, record.NameKey(h.sub.topic.name))
 	if err != nil {
 		return false
 	}
-	sub, _, err := meta.Fetch[*record.Subscription](l.w.background(), l.w.truth, record.SubscriptionKey(name.Topic, h.sub.name))
+	sub, _, err := meta.Fetch[*record.Subscription](l.w.background(), l.w.rawMeta, record.SubscriptionKey(name.Topic, h.sub.name))
 	return err == nil && sub.ID == subOf(l.w.model.claims[r.Claim].cursor)
 }
 
-func (l *workload) release(h *claimed) {
+func (l *workload) release(h *heldClaim) {
 	rng := l.w.rng
 	how := consume.ReleaseOptions{Uncounted: rng.IntN(3) == 0, DeadLetter: h.sub.config.DeadLetterTopic != "" && rng.IntN(4) == 0}
 	if rng.IntN(2) == 0 {
@@ -266,12 +267,12 @@ func (l *workload) release(h *claimed) {
 		return c.Release(ctx, h.sub.topic.name, h.sub.name, h.receipts, how)
 	}, func(o *op, r *queue.Receipt, err error) {
 		if _, holds := l.w.model.done(r.Claim, r.Lo); err == nil && holds {
-			l.w.find("release", "%s released %s-%d, and its claim still holds it", o.label, r.Segment, r.Lo)
+			l.w.violation("release", "%s released %s-%d, but its claim still holds it", o.label, r.Segment, r.Lo)
 		}
 	})
 }
 
-func (l *workload) extend(h *claimed) {
+func (l *workload) extend(h *heldClaim) {
 	d := time.Duration(1+l.w.rng.IntN(20)) * time.Second
 	l.settle(h, history.Settle{Kind: history.Extend, For: d}, " by "+d.String(), func(ctx context.Context, c *consume.Service) ([]error, error) {
 		return c.Extend(ctx, h.sub.topic.name, h.sub.name, h.receipts, d)

@@ -7,35 +7,36 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// topicID is the topic that a name leads to in the truth; "" if there is none.
+// topicID returns the ID of the topic that currently has the name, or "".
 func (l *workload) topicID(name string) queue.TopicID {
-	rec, _, err := meta.Fetch[*record.Name](l.w.background(), l.w.truth, record.NameKey(name))
+	rec, _, err := meta.Fetch[*record.Name](l.w.background(), l.w.rawMeta, record.NameKey(name))
 	if err != nil {
 		return ""
 	}
 	return rec.Topic
 }
 
-// drain heals everything, lets what is still on its way arrive, and takes all messages out of all
-// subscriptions: whatever is left then was lost.
+// drain stops the faults, lets in-flight requests arrive, and consumes all messages of all subscriptions. It then
+// checks that nothing was lost or leaked.
 func (w *world) drain() {
-	w.say("everything is healed")
+	w.logf("faults have stopped")
 	for _, i := range w.instances {
 		w.resume(i)
 	}
 	w.healed.Store(true)
-	w.idle()
+	w.runUntilIdle()
 	for w.result.Finding == nil && w.deliverLate() {
-		w.idle()
+		w.runUntilIdle()
 	}
 	time.Sleep(2 * time.Minute)
-	w.idle()
+	w.runUntilIdle()
 	w.instances = []*instance{w.newInstance()}
 	if w.scenario != nil {
 		w.scenario.drain()
@@ -47,11 +48,11 @@ func (w *world) drain() {
 	}
 	for _, t := range w.load.topics {
 		w.load.createTopic(t)
-		w.idle()
+		w.runUntilIdle()
 	}
 	w.promoteAll()
 	w.runLeader()
-	if w.rec.on() {
+	if w.rec.enabled() {
 		w.readAll()
 	}
 	// The dead-letter topic comes last.
@@ -60,24 +61,24 @@ func (w *world) drain() {
 			w.drainSub(t.name, s)
 		}
 	}
-	w.account()
+	w.checkNoneLost()
 	if w.result.Finding == nil {
 		w.model.audit()
 		w.fsck()
-		w.collect()
+		w.checkGarbageCollection()
 		w.fsck()
 	}
 }
 
-// idle carries on until no op is under way, without faults.
-func (w *world) idle() {
-	for w.settle(); len(w.ops) > 0 && w.result.Finding == nil; w.settle() {
+// runUntilIdle serves requests until no op is in progress.
+func (w *world) runUntilIdle() {
+	for w.quiesce(); len(w.ops) > 0 && w.result.Finding == nil; w.quiesce() {
 		w.step++
 		if !w.serveOne() {
 			time.Sleep(50 * time.Millisecond)
 		}
 		if w.step > w.opts.Steps+200_000 {
-			w.find("end", "ops do not end: %s", w.ops[0].what)
+			w.violation("end", "ops do not terminate: %s", w.ops[0].description)
 			return
 		}
 	}
@@ -86,28 +87,28 @@ func (w *world) idle() {
 func (w *world) promoteAll() {
 	for range 50 {
 		var next queue.Millis
-		err := w.alone("promote", func(ctx context.Context, s *system.System) (err error) {
+		err := w.runOp("promote", func(ctx context.Context, s *system.System) (err error) {
 			_, next, err = s.Delay.PromoteAll(ctx)
 			return err
 		}, nil)
 		if err != nil {
-			w.find("delayed", "nothing fails any more, and the backstop cannot promote: %v", err)
+			w.violation("delayed", "promotion fails after faults have stopped: %v", err)
 		}
 		if next == 0 || w.result.Finding != nil {
 			return
 		}
 		time.Sleep(time.Minute)
 	}
-	w.find("delayed", "the delayed index does not become empty")
+	w.violation("delayed", "the delayed index does not become empty")
 }
 
-// subs are the subscriptions of a topic in the truth.
+// subs returns the stored subscriptions of a topic.
 func (l *workload) subs(topic string) []*record.Subscription {
 	return l.w.model.subsOf(l.topicID(topic))
 }
 
 func (m *model) subsOf(topic queue.TopicID) []*record.Subscription {
-	page, err := m.w.truth.Query(m.w.background(), meta.Range{
+	page, err := m.w.rawMeta.Query(m.w.background(), meta.Range{
 		PK: record.TopicPK(topic), From: record.SubscriptionPrefix, To: record.SubscriptionRangeEnd, Limit: meta.MaxQueryLimit,
 	})
 	if err != nil {
@@ -122,7 +123,7 @@ func (m *model) subsOf(topic queue.TopicID) []*record.Subscription {
 	return out
 }
 
-// spec is how clients made a subscription.
+// spec returns the configuration with which clients create a subscription.
 func (l *workload) spec(topic, name string) *subSpec {
 	for _, t := range l.topics {
 		for _, s := range t.subs {
@@ -134,11 +135,11 @@ func (l *workload) spec(topic, name string) *subSpec {
 	return nil
 }
 
-// drainSub claims and acks until a subscription has nothing left.
+// drainSub claims and acks until a subscription has no messages left.
 func (w *world) drainSub(topic string, sub *record.Subscription) {
 	const enough = 60
-	for best, stalled := w.left(topic, sub), 0; stalled < enough; stalled++ {
-		left := w.left(topic, sub)
+	for best, stalled := w.countUnfinished(topic, sub), 0; stalled < enough; stalled++ {
+		left := w.countUnfinished(topic, sub)
 		if left == 0 || w.result.Finding != nil {
 			return
 		}
@@ -149,29 +150,29 @@ func (w *world) drainSub(topic string, sub *record.Subscription) {
 		req := consume.ClaimRequest{Topic: topic, Subscription: sub.Name, MaxMessages: 500, MaxBytes: queue.MaxClaimBytes}
 		spec := w.load.spec(topic, sub.Name)
 		recorded := w.rec.claim(spec, 0)
-		_ = w.alone(fmt.Sprintf("drain %s/%s, %d left", topic, sub.Name, left), func(ctx context.Context, s *system.System) (err error) {
+		_ = w.runOp(fmt.Sprintf("drain %s/%s, %d left", topic, sub.Name, left), func(ctx context.Context, s *system.System) (err error) {
 			got, err = s.Consume.Claim(ctx, req)
 			return err
 		}, func(o *op) {
 			for i := range got.Deliveries {
-				w.load.delivered(o, &got.Deliveries[i], &req)
+				w.load.checkDelivery(o, &got.Deliveries[i], &req)
 			}
 			if o.ok() {
-				w.rec.got(o, recorded, spec, got.Deliveries)
+				w.rec.endClaim(o, recorded, spec, got.Deliveries)
 			}
 		})
 		if len(got.Deliveries) == 0 {
 			time.Sleep(30 * time.Second)
 			continue
 		}
-		w.load.ack(&claimed{spec, receiptsOf(got.Deliveries)})
-		w.idle()
+		w.load.ack(&heldClaim{spec, receiptsOf(got.Deliveries)})
+		w.runUntilIdle()
 	}
-	w.find("drain", "%s/%s cannot be drained: %d left", topic, sub.Name, w.left(topic, sub))
+	w.violation("drain", "%s/%s cannot be drained: %d left", topic, sub.Name, w.countUnfinished(topic, sub))
 }
 
-// left counts the messages of a subscription that are not done and have not expired.
-func (w *world) left(topic string, sub *record.Subscription) int {
+// countUnfinished counts the messages of a subscription that are neither done nor expired.
+func (w *world) countUnfinished(topic string, sub *record.Subscription) int {
 	n := 0
 	id := w.load.topicID(topic)
 	for _, seg := range w.model.order {
@@ -179,11 +180,11 @@ func (w *world) left(topic string, sub *record.Subscription) int {
 		if log.topic != id {
 			continue
 		}
-		next, left := w.model.undoneOf(sub, seg)
+		next, left := w.model.unfinishedOf(sub, seg)
 		for i := range log.msgs {
 			off := queue.Offset(i)
 			_, undone := left[off]
-			if (undone || off >= next) && !w.model.over(log, off, w.clients.now()) {
+			if (undone || off >= next) && !w.model.mayBeGone(log, off, w.clients.now()) {
 				n++
 			}
 		}
@@ -191,8 +192,8 @@ func (w *world) left(topic string, sub *record.Subscription) int {
 	return n
 }
 
-// account asks of every message that was acknowledged where it is.
-func (w *world) account() {
+// checkNoneLost checks that every acknowledged message is accounted for.
+func (w *world) checkNoneLost() {
 	for _, uid := range sortedKeys(w.model.sent) {
 		l := w.model.sent[uid]
 		if l.call == nil || !l.call.outcomes[l.pos].acked || w.result.Finding != nil {
@@ -200,20 +201,20 @@ func (w *world) account() {
 		}
 		somewhere := false
 		for _, s := range l.states {
-			somewhere = somewhere || s.over() || s.waiting && !w.current(l, s)
+			somewhere = somewhere || s.leftIndex() || s.waiting && !w.inCurrentTopic(l, s)
 		}
 		if !somewhere {
-			w.find("account", "%s was acknowledged and is nowhere", uid)
+			w.violation("account", "%s was acknowledged, but is lost", uid)
 		}
 	}
 	if w.result.Finding == nil {
-		w.say("every message is accounted for: %d", len(w.model.sent))
+		w.logf("every message is accounted for: %d", len(w.model.sent))
 	}
 }
 
-// current reports whether a state is of a topic that its name still leads to: what waits in the index of
-// a deleted topic waits for ever.
-func (w *world) current(l *sentMessage, s *state) bool {
+// inCurrentTopic reports whether s belongs to a topic that still has its name. Messages in the delayed index of a
+// deleted topic are never promoted.
+func (w *world) inCurrentTopic(l *sentMessage, s *messageState) bool {
 	for id, have := range l.states {
 		if have == s {
 			return slices.ContainsFunc(w.load.topics, func(t *topicSpec) bool { return w.load.topicID(t.name) == id })
@@ -221,3 +222,29 @@ func (w *world) current(l *sentMessage, s *state) bool {
 	}
 	return false
 }
+
+// fsck runs the consistency check. Harmless leftovers are allowed, because checkGarbageCollection covers them.
+func (w *world) fsck() {
+	if w.result.Finding != nil {
+		return
+	}
+	system := system.New(system.Deps{Meta: w.rawMeta, Blob: w.rawBlobs, PayloadTTL: true})
+	_, err := system.Check(w.background(), w.rawMeta, nil, fsck.Options{Data: true}, &fsckSink{w})
+	if err != nil {
+		w.violation("fsck", "fsck failed: %v", err)
+	}
+}
+
+// fsckSink turns the findings of fsck into violations.
+type fsckSink struct{ w *world }
+
+// Found implements fsck.Sink.
+func (c *fsckSink) Found(f *fsck.Finding) error {
+	if !f.Harmless {
+		c.w.violation("fsck", "%+v", *f)
+	}
+	return nil
+}
+
+// Progress implements fsck.Sink.
+func (c *fsckSink) Progress(*fsck.Summary) error { return nil }

@@ -8,26 +8,113 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// faultKind is what happens to one request.
+// profile sets which faults and ops occur in a run, and how often. It is drawn from the seed, so that runs differ in
+// character and not only in their individual steps.
+type profile struct {
+	// faults holds the weight of each request fault.
+	faults [faultKinds]int
+	// maxOps is the maximum number of concurrent ops.
+	maxOps int
+	// serveChance is the percentage of steps that handle a request rather than advance time.
+	serveChance int
+	// processFaults is the number of process faults per 10,000 steps.
+	processFaults int
+	// longPauses is the number of long jumps per 1,000 advances of time.
+	longPauses int
+	// lateRequests is the percentage of steps in which a late request arrives.
+	lateRequests int
+	skew         bool
+	// veryLongPauses adds time jumps that are as long as the compactor's grace period.
+	veryLongPauses bool
+	// oneSegment makes all producers write to one segment, makes most ops produces, and delays many requests.
+	oneSegment bool
+	// producers is the number of producers that a roll keeps in a head. 0 selects the default, which the workload never
+	// exceeds. If it is set, all producers write to one segment with sequences, and rolls are frequent.
+	producers int
+	// cursorBytes is the size at which cursors are split. 0 selects the default, which the workload never reaches.
+	cursorBytes int
+	// keyed makes subscriptions ordered by key.
+	keyed bool
+	// retention gives topics retention limits, and makes the store remove records as soon as they expire.
+	retention bool
+}
+
+// profilePeriod is the number of seeds after which the profile fields that are computed from the seed repeat.
+const profilePeriod = 16
+
+func (w *world) disabled(name string) bool { return slices.Contains(w.opts.Without, name) }
+
+func (w *world) frequent(name string) bool {
+	return slices.Contains(w.opts.Often, name) && !w.disabled(name)
+}
+
+func (w *world) drawProfile() {
+	s := profile{
+		maxOps: 2 + w.rng.IntN(10), serveChance: 60 + w.rng.IntN(38), processFaults: w.rng.IntN(60),
+		longPauses: w.rng.IntN(8), lateRequests: 1 + w.rng.IntN(10), skew: w.rng.IntN(3) > 0,
+	}
+	level := []int{0, 1, 3, 10}[w.rng.IntN(4)]
+	for k := range s.faults {
+		// Each kind of fault is absent from about half of the runs.
+		if n := w.rng.IntN(2 * (level + 1)); k != int(none) && n <= level && !w.disabled(faultNames[k]) {
+			s.faults[k] = n
+		}
+	}
+	s.faults[none] = 100
+	if w.disabled("process") {
+		s.processFaults = 0
+	}
+	s.skew = s.skew && !w.disabled("skew")
+	s.veryLongPauses = w.rng.IntN(2) == 0 && !w.disabled("compact")
+	if w.opts.Seed%8 == 0 { // computed rather than drawn, so that it does not shift the draws of other runs
+		s.producers = 1
+	}
+	if w.opts.Seed%4 == 1 {
+		s.cursorBytes = 40
+		if s.keyed = w.opts.Seed%8 == 5; s.keyed {
+			s.cursorBytes = 10 // a quarter of the effective limit
+		}
+	}
+	if s.retention = w.opts.Seed%profilePeriod == 11; s.retention {
+		s.veryLongPauses = !w.disabled("compact")
+	}
+	if s.oneSegment = w.rng.IntN(5) == 0 || s.producers > 0; s.oneSegment {
+		for _, k := range []faultKind{late, echoed} {
+			if !w.disabled(faultNames[k]) {
+				s.faults[k] = 4 + w.rng.IntN(8)
+			}
+		}
+	}
+	for k, name := range faultNames {
+		if w.frequent(name) {
+			s.faults[k] = 15
+		}
+	}
+	if w.frequent("process") {
+		s.processFaults = 400
+	}
+	w.profile = s
+}
+
+// faultKind is a fault that is injected into one request.
 type faultKind uint8
 
 const (
-	// none: it is carried out and answered.
+	// none executes the request and delivers the response.
 	none faultKind = iota
-	// refused: nothing happens; Unavailable.
+	// refused fails the request with KindUnavailable, without executing it.
 	refused
-	// throttled: nothing happens; Throttled.
+	// throttled fails the request with KindThrottled, without executing it.
 	throttled
-	// lost: it is carried out and its answer lost.
+	// lost executes the request and loses the response.
 	lost
-	// late: its caller is told that its outcome is unknown, and it arrives later, or never.
+	// late reports an unknown outcome. The request arrives later, or never.
 	late
-	// doubled: it is carried out twice, and the second answer is given (the store's client tried
-	// again).
+	// doubled executes the request twice before responding, as when the store's client retries.
 	doubled
-	// echoed: it is carried out and answered, and arrives a second time later.
+	// echoed executes the request and responds. A copy of the request arrives later.
 	echoed
-	// slow: it is carried out now and answered later.
+	// slow executes the request now and responds later.
 	slow
 
 	faultKinds
@@ -42,11 +129,11 @@ func (w *world) drawFault(r *request) faultKind {
 		return none
 	}
 	total := 0
-	for _, n := range w.style.faults {
+	for _, n := range w.profile.faults {
 		total += n
 	}
 	x := w.rng.IntN(total)
-	for k, n := range w.style.faults {
+	for k, n := range w.profile.faults {
 		if x < n {
 			return faultKind(k)
 		}
@@ -55,7 +142,7 @@ func (w *world) drawFault(r *request) faultKind {
 	return none
 }
 
-// serveOne deals with one parked request; false if there is none.
+// serveOne handles one parked request. It returns false if there is none.
 func (w *world) serveOne() bool {
 	if w.timing.published() {
 		return w.serveNext()
@@ -68,28 +155,28 @@ func (w *world) serveOne() bool {
 	return true
 }
 
-// handle lets a request arrive, or its answer come.
+// handle delivers a request to the store, or its response to the caller.
 func (w *world) handle(r *request) {
 	if r.stage == served {
-		w.say("%s: its answer comes", r)
-		w.took(r)
-		w.net.answer(r, r.value, r.err)
-		if r.again {
-			w.arriveLater(r)
+		w.logf("%s: response arrives", r)
+		w.recordLatency(r)
+		w.net.respond(r, r.value, r.err)
+		if r.echo {
+			w.queueLate(r)
 		}
 		return
 	}
 	if time.Since(r.since) > maxTravel {
-		w.say("%s: signed too long ago", r)
-		w.net.answer(r, nil, refusal(r, queue.KindUnavailable))
+		w.logf("%s: signature expired", r)
+		w.net.respond(r, nil, requestError(r, queue.KindUnavailable))
 		return
 	}
 	k := w.drawFault(r)
 	if !r.write && (k == late || k == doubled || k == echoed) {
 		k = refused
 	}
-	if k == echoed && r.once {
-		k = none // the contract of internal/store/meta
+	if k == echoed && r.noResend {
+		k = none // meta.NoResend rules out a second copy
 	}
 	if k != none {
 		w.faults++
@@ -101,9 +188,9 @@ func (w *world) handle(r *request) {
 		w.count("fault " + faultNames[k])
 	}
 	if r.inst.frozen {
-		// It was on its way when the process froze.
+		// The request was already in flight when the process froze.
 		w.net.serve(r)
-		w.say("%s: %s, answer to a frozen process", r, outcome(r.err))
+		w.logf("%s: %s, response to a frozen process", r, outcome(r.err))
 		return
 	}
 	w.serve(r, k)
@@ -112,46 +199,46 @@ func (w *world) handle(r *request) {
 func (w *world) serve(r *request, k faultKind) {
 	switch k {
 	case refused:
-		w.say("%s: fails before", r)
-		w.net.answer(r, nil, refusal(r, queue.KindUnavailable))
+		w.logf("%s: fails without effect", r)
+		w.net.respond(r, nil, requestError(r, queue.KindUnavailable))
 	case throttled:
-		w.say("%s: throttled", r)
-		w.net.answer(r, nil, refusal(r, queue.KindThrottled))
+		w.logf("%s: throttled", r)
+		w.net.respond(r, nil, requestError(r, queue.KindThrottled))
 	case late:
-		w.say("%s: not there yet, outcome unknown", r)
-		w.net.answer(r, nil, lostAnswer(r))
-		w.arriveLater(r)
+		w.logf("%s: delayed, outcome unknown", r)
+		w.net.respond(r, nil, lostResponse(r))
+		w.queueLate(r)
 	case lost:
 		_, err := r.do(false)
-		w.say("%s: %s, answer lost", r, outcome(err))
-		w.net.answer(r, nil, lostAnswer(r))
+		w.logf("%s: %s, response lost", r, outcome(err))
+		w.net.respond(r, nil, lostResponse(r))
 	case doubled:
 		firstValue, first := r.do(false)
 		w.net.serve(r)
-		w.say("%s: %s, and again: %s", r, outcome(first), outcome(r.err))
+		w.logf("%s: %s, and again: %s", r, outcome(first), outcome(r.err))
 		switch firstValue.(type) {
 		case meta.Result, []meta.Result:
 			if first == nil && r.err == nil {
-				r.value = firstValue // a driver's result never shows the write's own effect as older state
+				r.value = firstValue // a driver never returns the write's own effect as the previous state
 			}
 		}
 		hideFailedCondition(r)
-		w.goBack(r)
+		w.sendResponse(r)
 	case slow:
 		w.net.serve(r)
-		w.say("%s: %s, answer slow", r, outcome(r.err))
+		w.logf("%s: %s, response delayed", r, outcome(r.err))
 		if w.timing.published() {
-			r.due = r.due.Add(time.Duration(w.rng.Int64N(int64(slowest))))
+			r.due = r.due.Add(time.Duration(w.rng.Int64N(int64(maxSlowDelay))))
 		}
 	default:
 		w.net.serve(r)
-		w.say("%s: %s", r, outcome(r.err))
-		// Not a stray before its answer: who gives it up meanwhile would take it back.
-		r.again, r.plain = k == echoed, k == none
-		if r.again {
+		w.logf("%s: %s", r, outcome(r.err))
+		// Queue the echo only after the response. Otherwise a caller that gives up in the meantime would withdraw it.
+		r.echo, r.faultFree = k == echoed, k == none
+		if r.echo {
 			hideFailedCondition(r)
 		}
-		w.goBack(r)
+		w.sendResponse(r)
 	}
 }
 
@@ -159,23 +246,24 @@ func (w *world) serve(r *request, k faultKind) {
 // effect, so a failed condition reaches the caller as an unknown outcome.
 func hideFailedCondition(r *request) {
 	if _, failed := meta.AsConditionFailed(r.err); failed {
-		r.value, r.err = nil, lostAnswer(r)
+		r.value, r.err = nil, lostResponse(r)
 	}
 }
 
-// goBack sends the answer of a request that was carried out: at once, unless that takes time.
-func (w *world) goBack(r *request) {
+// sendResponse delivers the response of an executed request at once. With published times it does nothing, because the
+// response is delivered when it is due.
+func (w *world) sendResponse(r *request) {
 	if w.timing.published() {
 		return
 	}
-	w.net.answer(r, r.value, r.err)
-	if r.again {
-		w.arriveLater(r)
+	w.net.respond(r, r.value, r.err)
+	if r.echo {
+		w.queueLate(r)
 	}
 }
 
-// arriveLater keeps a request for a later arrival.
-func (w *world) arriveLater(r *request) {
+// queueLate keeps a request so that it can arrive later.
+func (w *world) queueLate(r *request) {
 	w.net.mu.Lock()
 	defer w.net.mu.Unlock()
 	w.net.late = append(w.net.late, r)

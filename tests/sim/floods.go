@@ -2,36 +2,35 @@ package sim
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Floods in Options.Often lets one key flood, and gives subscriptions filters, fairness and limits for each key.
+// Floods, as an element of Options.Often, makes one key flood its topic, and gives subscriptions filters, fairness and
+// per-key limits.
 const Floods = "floods"
 
 const kindHeader, kinds = "kind", 4
 
-// selective draws a subscription's settings for a run with floods.
-func (l *workload) selective(c *record.SubscriptionConfig) {
+// drawFloodSettings draws a subscription's settings for a run with floods.
+func (l *workload) drawFloodSettings(c *record.SubscriptionConfig) {
 	rng := l.w.rng
 	c.Fair, c.KeepFirstDelivery, c.NoIsolation = rng.IntN(4) > 0, rng.IntN(2) == 0, rng.IntN(2) == 0
 	c.Ordering = pick(l, []record.Ordering{record.OrderingNone, record.OrderingNone, record.OrderingKey})
 	c.MaxInFlightPerKey = pick(l, []int{0, 0, 0, 3, 12})
 	if rng.IntN(2) == 0 {
-		most := float64(rng.IntN(kinds - 1))
-		c.Filter.Headers = queue.HeaderFilter{kindHeader: {{Range: []*float64{nil, &most}}}}
+		maximum := float64(rng.IntN(kinds - 1))
+		c.Filter.Headers = queue.HeaderFilter{kindHeader: {{Range: []*float64{nil, &maximum}}}}
 	}
 }
 
-// flood gives the messages of a call kinds, and sometimes adds many of one key.
+// flood sets the kind header on the messages of a call, and sometimes adds many messages with the same key.
 func (l *workload) flood(c *produceCall) {
 	rng := l.w.rng
 	if c.form != asPayloads && rng.IntN(6) == 0 {
@@ -44,7 +43,7 @@ func (l *workload) flood(c *produceCall) {
 	}
 }
 
-// kindIn is a message's kind by the first headers that have one.
+// kindIn returns the first kind header in all, or "".
 func kindIn(all ...batch.Headers) string {
 	for _, h := range all {
 		if kind, ok := h.Get(kindHeader); ok {
@@ -54,8 +53,9 @@ func kindIn(all ...batch.Headers) string {
 	return ""
 }
 
-// unwanted reports whether a subscription's filter leaves out a message. It does without the matcher that it judges.
-func unwanted(sub *record.Subscription, msg *logged) bool {
+// filteredOut reports whether a subscription's filter excludes a message. It avoids the product's matcher, which is
+// under test.
+func filteredOut(sub *record.Subscription, msg *loggedMessage) bool {
 	if sub == nil || sub.Filter.IsZero() {
 		return false
 	}
@@ -63,23 +63,24 @@ func unwanted(sub *record.Subscription, msg *logged) bool {
 	return err != nil || float64(kind) > *sub.Filter.Headers[kindHeader][0].Range[1]
 }
 
-// selected judges what became claimed by the subscription's filter, and by the earlier messages of its key in all segments.
-func (t *txn) selected(c *cursorChange) {
+// checkSelection checks newly claimed messages against the subscription's filter, and against the earlier messages of
+// their keys in all segments.
+func (t *txn) checkSelection(c *cursorChange) {
 	sub := t.m.subs[c.sub]
 	if sub == nil || !t.m.liveSub(&record.Cursor{Subscription: c.sub, Segment: c.seg}) {
 		return
 	}
 	var here, before map[string][]queue.Offset
-	for _, off := range sortedKeys(c.is) {
-		if c.is[off].retry != nil && c.was[off] == (offsetState{}) && !sub.TracksKeys() {
-			t.m.w.count("messages of floods passed over")
+	for _, off := range sortedKeys(c.after) {
+		if c.after[off].retry != nil && c.before[off] == (offsetState{}) && !sub.TracksKeys() {
+			t.m.w.count("flood messages skipped")
 		}
 		if !c.claimedNow(off) {
 			continue
 		}
 		msg := &t.m.logs[c.seg].msgs[off]
-		if unwanted(sub, msg) && !t.m.over(t.m.logs[c.seg], off, t.now) { // a frozen process may find its bytes gone
-			t.find("filter", "%s-%d of kind %q is claimed by %s", c.seg, off, msg.kind, sub.Name)
+		if filteredOut(sub, msg) && !t.m.mayBeGone(t.m.logs[c.seg], off, t.now) { // a frozen process may find the message's bytes deleted
+			t.violation("filter", "%s-%d of kind %q is claimed by %s", c.seg, off, msg.kind, sub.Name)
 		}
 		if !sub.TracksKeys() {
 			continue
@@ -93,14 +94,14 @@ func (t *txn) selected(c *cursorChange) {
 		place, _ := slices.BinarySearch(here[msg.key], off)
 		switch earlier := len(before[msg.key]); {
 		case sub.OrderedByKey() && earlier > 0:
-			t.find("order", "%s-%d is claimed while %d of its key are not done in earlier segments", c.seg, off, earlier)
+			t.violation("order", "%s-%d is claimed while %d of its key are not done in earlier segments", c.seg, off, earlier)
 		case sub.MaxInFlightPerKey > 0 && earlier+place >= sub.MaxInFlightPerKey:
-			t.find("per key", "%s-%d is claimed behind %d of its key; the limit is %d", c.seg, off, earlier+place, sub.MaxInFlightPerKey)
+			t.violation("per key", "%s-%d is claimed behind %d of its key; the limit is %d", c.seg, off, earlier+place, sub.MaxInFlightPerKey)
 		}
 	}
 }
 
-// ancestry is a segment and all before it.
+// ancestry returns a segment followed by all its ancestors.
 func (m *model) ancestry(id queue.SegmentID) []queue.SegmentID {
 	all := []queue.SegmentID{id}
 	for i := 0; i < len(all); i++ {
@@ -113,35 +114,18 @@ func (m *model) ancestry(id queue.SegmentID) []queue.SegmentID {
 	return all
 }
 
-// unfinished lists by key what a subscription has yet to finish in some segments.
+// unfinished returns, by key, the offsets that a subscription has yet to finish in the given segments.
 func (t *txn) unfinished(sub *record.Subscription, segs ...queue.SegmentID) map[string][]queue.Offset {
 	byKey := make(map[string][]queue.Offset)
 	for _, id := range segs {
 		log := t.m.log(id)
-		next, left := t.m.undoneOf(sub, id)
+		next, left := t.m.unfinishedOf(sub, id)
 		for i := range log.msgs {
 			off, msg := queue.Offset(i), &log.msgs[i]
-			if _, undone := left[off]; (undone || off >= next) && msg.key != "" && !unwanted(sub, msg) && !t.m.over(log, off, t.now) {
+			if _, undone := left[off]; (undone || off >= next) && msg.key != "" && !filteredOut(sub, msg) && !t.m.mayBeGone(log, off, t.now) {
 				byKey[msg.key] = append(byKey[msg.key], off)
 			}
 		}
 	}
 	return byKey
-}
-
-func floodMutations() []Mutation {
-	all := []Mutation{
-		each("a filter skips the committed offset wrongly", func(u record.ClaimUpdate, _ *rand.Rand) meta.Op {
-			// It commits up to the last message that it has skipped, over those between that match.
-			if u.From != u.To && len(u.Done) > 2 && len(u.Drop)+len(u.DropRetries) == 0 {
-				u.Add, u.AddRetries, u.Done = nil, nil, []record.OffsetRange{{Lo: u.From, Hi: u.To}}
-			}
-			return u
-		}),
-		losing("a key's limit does not count its leaves", meta.KindChainMark),
-	}
-	for i := range all {
-		all[i].Often = []string{Floods}
-	}
-	return all
 }

@@ -13,17 +13,17 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
-// drawings is where histories that are not right are drawn.
-var drawings = filepath.Join("..", "..", "out", "histories") //checks:state it is never changed
+// visualizationDir receives the visualizations of illegal histories.
+var visualizationDir = filepath.Join("..", "..", "out", "histories") //checks:state it is never changed
 
-// judge makes a recorded run and holds what its clients saw against the models.
-func judge(t *testing.T, opts Options) (*Result, *history.Report) {
+// recordAndCheck executes a recorded run and checks its history.
+func recordAndCheck(t *testing.T, opts Options) (*Result, *history.Report) {
 	t.Helper()
 	opts.Record = true
 	res := simulate(t, opts)
-	o := judged(opts)
+	o := historyOptions(opts)
 	if opts.Mutation == nil {
-		o.Dir, o.Label = drawings, fmt.Sprintf("sim-%d", opts.Seed)
+		o.Dir, o.Label = visualizationDir, fmt.Sprintf("sim-%d", opts.Seed)
 	}
 	rep, err := history.Check(res.Recorded, o)
 	if err != nil {
@@ -32,21 +32,21 @@ func judge(t *testing.T, opts Options) (*Result, *history.Report) {
 	return res, rep
 }
 
-// TestHistories records runs of fixed seeds, and holds what their clients saw against the models
-// of tests/support/history; or SPILLWAY_HISTORY_SEEDS many from SPILLWAY_SIM_SEED on.
+// TestHistories checks the recorded histories of fixed seeds, or of SPILLWAY_HISTORY_SEEDS seeds from
+// SPILLWAY_SIM_SEED, against the models of tests/support/history.
 func TestHistories(t *testing.T) {
-	first := number(t, "SPILLWAY_SIM_SEED", 101)
+	first := envNumber(t, "SPILLWAY_SIM_SEED", 101)
 	var seeds []uint64
-	for i := range number(t, "SPILLWAY_HISTORY_SEEDS", 6) {
+	for i := range envNumber(t, "SPILLWAY_HISTORY_SEEDS", 6) {
 		seeds = append(seeds, first+i)
 	}
 	if os.Getenv("SPILLWAY_SIM_SEED") == "" {
-		// Topics have a retention in these. In the second, it has emptied a segment before the last read.
+		// These seeds use retention. In the second, retention empties a segment before the final read.
 		seeds = append(seeds, 107, 1797949123147)
 	}
 	all := history.Report{Parts: make(map[string]int), Operations: make(map[string]int)}
 	for _, seed := range seeds {
-		res, rep := judge(t, Options{Seed: seed, Steps: int(number(t, "SPILLWAY_SIM_STEPS", 0)), KnownIssues: KnownIssues()})
+		res, rep := recordAndCheck(t, Options{Seed: seed, Steps: int(envNumber(t, "SPILLWAY_SIM_STEPS", 0))})
 		repeat := fmt.Sprintf("repeat: SPILLWAY_HISTORY_SEEDS=1 SPILLWAY_SIM_SEED=%d go test ./tests/sim -run TestHistories", seed)
 		if res.Finding != nil {
 			t.Errorf("seed %d: %s\n%s", seed, res.Finding, repeat)
@@ -68,7 +68,7 @@ func TestHistories(t *testing.T) {
 	}
 }
 
-// TestSameSeedSameRecording: what clients saw is decided by a run's options, too.
+// TestSameSeedSameRecording checks that the options also determine what clients observe.
 func TestSameSeedSameRecording(t *testing.T) {
 	text := func(h *history.History) string {
 		var b strings.Builder
@@ -94,31 +94,31 @@ func TestSameSeedSameRecording(t *testing.T) {
 	one, two := strings.Split(text(a.Recorded), "\n"), strings.Split(text(b.Recorded), "\n")
 	for i := range one {
 		if i >= len(two) || one[i] != two[i] {
-			t.Fatalf("two runs of one seed saw different things:\n%s\n%s", one[i], two[min(i, len(two)-1)])
+			t.Fatalf("two runs of the same seed recorded different operations:\n%s\n%s", one[i], two[min(i, len(two)-1)])
 		}
 	}
 }
 
-// unfencedLeases lets a lease be taken and renewed whatever is there.
-var unfencedLeases = each("leases are overwritten", func(p meta.Put, _ *rand.Rand) meta.Op { //checks:state it is never changed
+// unfencedLeases lets a lease be acquired and renewed regardless of its stored state.
+var unfencedLeases = mutateOps("leases are overwritten", func(p meta.Put, _ *rand.Rand) meta.Op { //checks:state it is never changed
 	if p.Record.Kind() == meta.KindLease {
 		p.If = meta.Any()
 	}
 	return p
 })
 
-// keptSubscriptions answers some deletions of subscriptions and does not carry them out.
-var keptSubscriptions = each("deletions of subscriptions are answered and not carried out", func(d meta.Delete, rng *rand.Rand) meta.Op { //checks:state it is never changed
+// keptSubscriptions reports success for some subscription deletions without executing them.
+var keptSubscriptions = mutateOps("deletions of subscriptions are answered and not carried out", func(d meta.Delete, rng *rand.Rand) meta.Op { //checks:state it is never changed
 	if d.Kind == meta.KindSubscription && rng.IntN(3) == 0 {
 		return nil
 	}
 	return d
 })
 
-// TestHistoriesShowMutations: what clients saw is enough to find these of the deliberate faults: the simulator's own
-// rules are off. A run without the fault is right.
+// TestHistoriesShowMutations checks that the clients' history alone reveals these mutations, with the simulator's own
+// model disabled. The same seed must pass without the mutation.
 func TestHistoriesShowMutations(t *testing.T) {
-	const tries = 60
+	const attempts = 60
 	byName := map[string]Mutation{unfencedLeases.Name: unfencedLeases, keptSubscriptions.Name: keptSubscriptions}
 	for _, m := range Mutations() {
 		byName[m.Name] = m
@@ -126,7 +126,7 @@ func TestHistoriesShowMutations(t *testing.T) {
 	var table strings.Builder
 	for _, c := range []struct {
 		name, model string
-		// from is the seed by which it was found last.
+		// from is the seed that last detected the mutation.
 		from uint64
 	}{
 		{"append is acknowledged before it is durable", "log", 1},
@@ -154,20 +154,20 @@ func TestHistoriesShowMutations(t *testing.T) {
 			continue
 		}
 		found := false
-		for seed := c.from; seed < c.from+tries && !found; seed++ {
-			_, rep := judge(t, Options{Seed: seed, Times: TimesCoarse, Mutation: &m, IgnoreModel: true})
+		for seed := c.from; seed < c.from+attempts && !found; seed++ {
+			_, rep := recordAndCheck(t, Options{Seed: seed, Times: TimesCoarse, Mutation: &m, IgnoreModel: true})
 			i := slices.IndexFunc(rep.Violations, func(v *history.Violation) bool { return v.Model == c.model })
 			if i < 0 {
 				continue
 			}
 			found = true
 			fmt.Fprintf(&table, "%-55s seed %2d: %s, %s\n", c.name, seed, c.model, rep.Violations[i].Part)
-			if _, bare := judge(t, Options{Seed: seed, Times: TimesCoarse, KnownIssues: KnownIssues()}); len(bare.Violations) > 0 {
-				t.Errorf("%s: seed %d shows this without the fault, too: %s", c.name, seed, bare.Violations[0])
+			if _, baseline := recordAndCheck(t, Options{Seed: seed, Times: TimesCoarse}); len(baseline.Violations) > 0 {
+				t.Errorf("%s: seed %d also fails without the mutation: %s", c.name, seed, baseline.Violations[0])
 			}
 		}
 		if !found {
-			t.Errorf("not found by the model %s in %d runs: %s", c.model, tries, c.name)
+			t.Errorf("not found by the model %s in %d runs: %s", c.model, attempts, c.name)
 		}
 	}
 	t.Logf("mutations that histories show:\n%s", table.String())

@@ -12,20 +12,20 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// watched reports every change of the records to the model, as the states before and after: a mutation above it cannot
-// hide what it does.
-type watched struct {
+// watchedMeta reports every record change to the model, with the states before and after. Mutations wrap it, so they
+// cannot hide what they do.
+type watchedMeta struct {
 	meta.Store
 	model *model
 }
 
-// change is a record before and after; nil for absent.
+// change is a record before and after a request. nil means that the record is absent.
 type change struct {
 	key           meta.Key
 	before, after meta.Record
 }
 
-func (s *watched) read(key meta.Key) meta.Record {
+func (s *watchedMeta) read(key meta.Key) meta.Record {
 	item, err := s.Get(context.Background(), key)
 	if err != nil {
 		return nil
@@ -34,7 +34,7 @@ func (s *watched) read(key meta.Key) meta.Record {
 }
 
 // Apply implements meta.Store.
-func (s *watched) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+func (s *watchedMeta) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	before := s.read(op.Target())
 	res, err := s.Store.Apply(ctx, op)
 	if err == nil {
@@ -44,7 +44,7 @@ func (s *watched) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 }
 
 // Transact implements meta.Store.
-func (s *watched) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+func (s *watchedMeta) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
 	changes := make([]change, len(ops))
 	for i, op := range ops {
 		changes[i] = change{key: op.Target(), before: s.read(op.Target())}
@@ -59,76 +59,78 @@ func (s *watched) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, e
 	return res, err
 }
 
-// cause says whose request changes the truth.
+// cause identifies the request that is changing the store.
 type cause struct {
 	label string
 	inst  *instance
 	late  bool
-	// op is what was asked for, if it was one op.
+	// op is set if the request was a single op and not a transaction.
 	op meta.Op
 }
 
-// sentMessage is one message that a client gave away, and what is known of it.
+// sentMessage is the model's view of a message that a client produced.
 type sentMessage struct {
 	uid  string
 	call *produceCall
 	pos  int
-	// topic is the id of the topic that a state below is of.
-	states map[queue.TopicID]*state
-	// edit is the newest edit that was acknowledged, 0 for none.
+	// states holds the message's state in each topic.
+	states map[queue.TopicID]*messageState
+	// edit is the number of the latest acknowledged edit, or 0.
 	edit int
 }
 
-// state is where a message is in one topic.
-type state struct {
+// messageState is the state of a message in one topic.
+type messageState struct {
 	waiting   bool
 	entry     queue.EntryID
 	placed    bool
 	at        queue.MessageID
 	cancelled bool
 	expired   bool
-	// removed: it went with its topic.
+	// removed means that the message was deleted along with its topic.
 	removed bool
 }
 
-func (s *state) over() bool { return s.placed || s.cancelled || s.expired || s.removed }
+func (s *messageState) leftIndex() bool { return s.placed || s.cancelled || s.expired || s.removed }
 
-// segmentLog is what a segment holds, message by message.
+// segmentLog is the expected content of a segment.
 type segmentLog struct {
 	id    queue.SegmentID
 	topic queue.TopicID
-	msgs  []logged
+	msgs  []loggedMessage
 	refs  []placedRef
-	// start is the first offset that is readable.
+	// start is the first readable offset.
 	start queue.Offset
-	// removed: its topic was deleted and the compactor takes it away.
+	// removed means that the topic was deleted and the compactor is removing the segment.
 	removed bool
 }
 
+// placedRef is a ref with the offset of its first message.
 type placedRef struct {
 	ref record.Ref
 	off queue.Offset
 }
 
-type logged struct {
+// loggedMessage is a decoded message. uid is the unique name that its body begins with.
+type loggedMessage struct {
 	uid        string
 	edit       int
 	visible    queue.Millis
 	expires    queue.Millis
 	key        string
 	kind       string
-	deadLetter bool // it came as a dead letter
-	// dropped: a compactor has taken it out of its page.
+	deadLetter bool // it was appended as a dead letter
+	// dropped means that the compactor removed the message from its page.
 	dropped bool
 }
 
-// made is how a claim came to be.
-type made struct {
+// claimOrigin is where and when a claim was created.
+type claimOrigin struct {
 	cursor meta.Key
 	at     queue.Millis
 }
 
-// model is the expected state. Only the scheduler uses it.
+// model is the expected state of the queue workload. Only the scheduler goroutine uses it.
 type model struct {
 	w     *world
 	cause cause
@@ -138,13 +140,13 @@ type model struct {
 	order  []queue.SegmentID
 	topics map[queue.TopicID]*record.Topic
 	subs   map[queue.SubscriptionID]*record.Subscription
-	// claims is which cursor a claim was made in, and when by its maker's clock.
-	claims map[queue.ClaimID]made
-	// acked is what clients asked to ack, by claim.
+	// claims holds the cursor of each claim, and its creation time by the claiming instance's clock.
+	claims map[queue.ClaimID]claimOrigin
+	// acked holds the offsets that clients have attempted to ack, by claim.
 	acked map[queue.ClaimID]map[queue.Offset]bool
-	// lastAppend is the head's before the append under judgement.
+	// lastAppend is the head's LastAppend from before the append that is being checked.
 	lastAppend queue.Millis
-	// deadLettered is what went to dead-letter topics, by cursor.
+	// deadLettered holds the offsets that were moved to a dead-letter topic, by cursor.
 	deadLettered map[meta.Key]map[queue.Offset]bool
 	reclaim
 	lineage
@@ -154,7 +156,7 @@ func newModel(w *world) *model {
 	return &model{
 		w: w, sent: make(map[string]*sentMessage), logs: make(map[queue.SegmentID]*segmentLog),
 		topics: make(map[queue.TopicID]*record.Topic), subs: make(map[queue.SubscriptionID]*record.Subscription),
-		claims: make(map[queue.ClaimID]made), acked: make(map[queue.ClaimID]map[queue.Offset]bool),
+		claims: make(map[queue.ClaimID]claimOrigin), acked: make(map[queue.ClaimID]map[queue.Offset]bool),
 		deadLettered: make(map[meta.Key]map[queue.Offset]bool), reclaim: newReclaim(), lineage: newLineage(),
 	}
 }
@@ -162,25 +164,25 @@ func newModel(w *world) *model {
 // Helper implements memblob.Reporter.
 func (m *model) Helper() {}
 
-// Errorf implements memblob.Reporter: the memory stores found a broken rule.
-func (m *model) Errorf(format string, args ...any) { m.w.find("store rules", format, args...) }
+// Errorf implements memblob.Reporter. The memory stores call it when a caller violates their contract.
+func (m *model) Errorf(format string, args ...any) { m.w.violation("store rules", format, args...) }
 
-func (m *model) state(uid string, topic queue.TopicID) *state {
+func (m *model) state(uid string, topic queue.TopicID) *messageState {
 	l := m.sent[uid]
 	if l == nil {
-		m.w.find("content", "a message %q that nobody sent", uid)
-		l = &sentMessage{uid: uid, states: make(map[queue.TopicID]*state)}
+		m.w.violation("content", "message %q was never produced", uid)
+		l = &sentMessage{uid: uid, states: make(map[queue.TopicID]*messageState)}
 		m.sent[uid] = l
 	}
 	s := l.states[topic]
 	if s == nil {
-		s = &state{}
+		s = &messageState{}
 		l.states[topic] = s
 	}
 	return s
 }
 
-// changed checks what one request changed.
+// changed passes the changes of one request to the model of the current workload.
 func (m *model) changed(all []change) {
 	if s := m.w.scenario; s != nil {
 		s.changed(all)
@@ -190,26 +192,26 @@ func (m *model) changed(all []change) {
 		s.changed(all)
 		return
 	}
-	m.judge(all)
+	m.checkChanges(all)
 }
 
-// judge holds what one request changed to the model of queues.
-func (m *model) judge(all []change) {
+// checkChanges checks the changes of one request against the queue model.
+func (m *model) checkChanges(all []change) {
 	t := &txn{m: m, now: m.cause.inst.now()}
 	for i := range all {
 		c := &all[i]
-		switch rec := present(c).(type) {
+		switch rec := latestRecord(c).(type) {
 		case *record.Head:
-			t.head(c)
+			t.checkHead(c)
 		case *record.Cursor:
 			t.cursors = append(t.cursors, c)
 		case *record.Delayed:
-			t.entry(c)
+			t.noteDelayedEntry(c)
 		case *record.RefPage:
-			t.page(c)
+			t.notePage(c)
 		case *record.Payload:
 			if c.after == nil {
-				m.deleted(rec.ID, true)
+				m.checkDeletion(rec.ID, true)
 			}
 		case *record.Topic:
 			if c.after != nil {
@@ -220,18 +222,18 @@ func (m *model) judge(all []change) {
 			m.log(rec.ID).topic = rec.Topic
 		case *record.Subscription:
 			if c.after != nil {
-				t.position(c)
+				t.checkPosition(c)
 				m.subs[rec.ID] = rec
 			}
 		}
 	}
-	t.judgeCursors()
-	t.shape(all)
-	t.merged()
-	t.settle()
+	t.checkCursors()
+	t.checkSegments(all)
+	t.checkMergeIntent()
+	t.checkCombined()
 }
 
-// log finds what a segment holds; a new one holds nothing.
+// log returns the log of a segment, and creates an empty one if necessary.
 func (m *model) log(id queue.SegmentID) *segmentLog {
 	log := m.logs[id]
 	if log == nil {
@@ -242,38 +244,43 @@ func (m *model) log(id queue.SegmentID) *segmentLog {
 	return log
 }
 
-func present(c *change) meta.Record {
+func latestRecord(c *change) meta.Record {
 	if c.after != nil {
 		return c.after
 	}
 	return c.before
 }
 
-// read decodes the messages of a ref from the truth.
-func (m *model) read(ref *record.Ref) ([]logged, string) {
+// read decodes the messages of a ref from the stores. On failure it returns a description of the problem.
+func (m *model) read(ref *record.Ref) ([]loggedMessage, string) {
 	data, what := m.bytes(ref)
 	if what != "" {
 		return nil, what
 	}
 	if ref.Kind == record.RefPayload {
 		uid, edit := uidOf(data)
-		return []logged{{uid: uid, edit: edit, visible: ref.VisibleAt(), expires: ref.MinExpires, key: string(ref.Key), kind: kindIn(ref.Headers)}}, ""
+		return []loggedMessage{{
+			uid: uid, edit: edit, visible: ref.VisibleAt(), expires: ref.MinExpires, key: string(ref.Key), kind: kindIn(ref.Headers),
+		}}, ""
 	}
 	r, err := batch.Open(data)
 	if err != nil {
-		return nil, "its batch is damaged: " + err.Error()
+		return nil, "its batch is corrupt: " + err.Error()
 	}
 	if err := r.Seek(int(ref.First), int(ref.Count)); err != nil {
 		return nil, "its run is not in its batch: " + err.Error()
 	}
-	var out []logged
+	var out []loggedMessage
 	var rec batch.Record
 	for r.Next(&rec) {
 		uid, edit := uidOf(rec.Body)
-		out = append(out, logged{uid: uid, edit: edit, visible: ref.VisibleAt(), expires: expiryOf(ref, &rec), key: string(rec.Key), kind: kindIn(ref.Headers, rec.Headers)})
+		out = append(out, loggedMessage{
+			uid: uid, edit: edit, visible: ref.VisibleAt(), expires: expiryOf(ref, &rec),
+			key: string(rec.Key), kind: kindIn(ref.Headers, rec.Headers),
+		})
 	}
 	if r.Err() != nil {
-		return nil, "its batch is damaged: " + r.Err().Error()
+		return nil, "its batch is corrupt: " + r.Err().Error()
 	}
 	return out, ""
 }
@@ -281,15 +288,15 @@ func (m *model) read(ref *record.Ref) ([]logged, string) {
 func (m *model) bytes(ref *record.Ref) ([]byte, string) {
 	ctx := context.Background()
 	if !ref.Inline {
-		data, err := m.w.bodies.Get(ctx, ref.Object, blob.Span{Pos: ref.Pos, Len: ref.Len}, nil)
+		data, err := m.w.rawBlobs.Get(ctx, ref.Object, blob.Span{Pos: ref.Pos, Len: ref.Len}, nil)
 		if err != nil {
-			return nil, "its object is not there: " + err.Error()
+			return nil, "its object is missing: " + err.Error()
 		}
 		return data, ""
 	}
-	p, _, err := meta.Fetch[*record.Payload](ctx, m.w.truth, record.PayloadKey(ref.Object))
+	p, _, err := meta.Fetch[*record.Payload](ctx, m.w.rawMeta, record.PayloadKey(ref.Object))
 	if err != nil {
-		return nil, "its payload is not there: " + err.Error()
+		return nil, "its payload is missing: " + err.Error()
 	}
 	if ref.Pos+ref.Len > int64(len(p.Data)) {
 		return nil, "its payload is too short"
@@ -297,7 +304,8 @@ func (m *model) bytes(ref *record.Ref) ([]byte, string) {
 	return slices.Clone(p.Data[ref.Pos : ref.Pos+ref.Len]), ""
 }
 
-// expiryOf is the rule of docs/internals/formats.md, said again here so that the code's own is checked by it.
+// expiryOf implements the expiry rule of docs/internals/formats.md independently, to check the product's
+// implementation.
 func expiryOf(ref *record.Ref, rec *batch.Record) queue.Millis {
 	switch {
 	case ref.MinExpires == ref.MaxExpires:
@@ -310,7 +318,7 @@ func expiryOf(ref *record.Ref, rec *batch.Record) queue.Millis {
 	return 0
 }
 
-// uidOf reads the id, and the number of the edit, that a body begins with: "m12.3~4|...".
+// uidOf parses the message UID and the edit number at the start of a body such as "m12.3~4|...".
 func uidOf(body []byte) (string, int) {
 	head, _, _ := strings.Cut(string(body), "|")
 	uid, edit, _ := strings.Cut(head, "~")
@@ -319,4 +327,146 @@ func uidOf(body []byte) (string, int) {
 		n = 10*n + int(c-'0')
 	}
 	return uid, n
+}
+
+func (w *world) background() context.Context { return context.Background() }
+
+// checkNotRejected checks that a message that was just stored had not been rejected.
+func (m *model) checkNotRejected(uid string) {
+	l := m.sent[uid]
+	if l == nil || l.call == nil {
+		return
+	}
+	if l.call.rejected(l.pos) {
+		m.w.violation("rejected", "%s was rejected, but is now stored (late: %v)", uid, m.cause.late)
+	}
+}
+
+// Names for two specific causes of duplicate appends, which make a finding easier to diagnose.
+const (
+	// ruleSwitched applies if a topic's default_delay changed from or to 0 between two attempts of an idempotent call,
+	// so that one attempt goes to the segments and the other to the delayed index.
+	ruleSwitched = "append once: default_delay changed between attempts"
+	// ruleRolled applies if an append arrived again within its deadline, after the first copy was rolled out of the
+	// tail.
+	ruleRolled = "append once: again after a roll"
+)
+
+// duplicateRule returns the name of the rule that a duplicate message violates.
+func (m *model) duplicateRule(uid string, s *messageState) string {
+	l := m.sent[uid]
+	switch {
+	case l == nil || l.call == nil:
+	case m.w.load.delayChanged[l.call.p.topic.name]:
+		return ruleSwitched
+	case m.cause.late && s.placed && m.withinDeadline():
+		head, _, err := meta.Fetch[*record.Head](m.w.background(), m.w.rawMeta, record.HeadKey(s.at.Segment))
+		if err == nil && s.at.Offset < head.TailFirst {
+			return ruleRolled
+		}
+	}
+	return "append once"
+}
+
+// withinDeadline reports whether the append that is being checked arrived within its deadline and had no SeenFrom.
+func (m *model) withinDeadline() bool {
+	a, ok := m.cause.op.(record.Append)
+	return ok && a.SeenFrom == nil && m.lastAppend <= a.Deadline
+}
+
+// checkEdit checks that a message includes the latest acknowledged edit.
+func (m *model) checkEdit(msg *loggedMessage) {
+	if l := m.sent[msg.uid]; l != nil && msg.edit < l.edit {
+		m.w.violation("edit", "%s has edit %d, but edit %d was acknowledged", msg.uid, msg.edit, l.edit)
+	}
+}
+
+// checkRouting checks that a message's key is within the slot range of its segment.
+func (m *model) checkRouting(a *appendedMsg) {
+	if a.msg.key == "" {
+		return
+	}
+	head, _, err := meta.Fetch[*record.Head](m.w.background(), m.w.rawMeta, record.HeadKey(a.log.id))
+	if err == nil && !head.Range.Contains(queue.SlotOf([]byte(a.msg.key))) {
+		m.w.violation("routing", "%s with key %q does not belong to %s of %s", a.msg.uid, a.msg.key, a.log.id, head.Range)
+	}
+}
+
+// checkTail compares a head's tail with the log.
+func (m *model) checkTail(log *segmentLog, h *record.Head) {
+	m.checkRefs(log, h.TailFirst, h.Tail)
+}
+
+// checkRefs compares refs that start at offset off with the log.
+func (m *model) checkRefs(log *segmentLog, off queue.Offset, refs []record.Ref) {
+	i := len(log.refs)
+	for i > 0 && log.refs[i-1].off >= off {
+		i--
+	}
+	for j := range refs {
+		if i+j >= len(log.refs) || log.refs[i+j].off != off || !log.refs[i+j].ref.Same(&refs[j]) {
+			m.w.violation("log", "%s-%d does not hold what was committed there", log.id, off)
+			return
+		}
+		off += queue.Offset(refs[j].Count)
+	}
+}
+
+// checkPages compares the pages for the readable part of [from, to) with the log.
+func (m *model) checkPages(log *segmentLog, from, to queue.Offset) {
+	if from = max(from, log.start); from >= to {
+		return
+	}
+	for from < to {
+		page := m.pageAt(log.id, from)
+		if page == nil {
+			m.w.violation("log", "%s-%d was rolled, but no page holds it", log.id, from)
+			return
+		}
+		m.checkRefs(log, page.First, page.Refs)
+		from = page.Next()
+	}
+	if from != to {
+		m.w.violation("log", "pages of %s end at %d, want %d", log.id, from, to)
+	}
+}
+
+// audit compares everything in the stores with the model.
+func (m *model) audit() {
+	if m.w.opts.Streams || m.w.scenario != nil {
+		return // their models keep no refs, and read everything at the end instead
+	}
+	ctx := m.w.background()
+	m.w.count("audits")
+	for _, id := range m.order {
+		log := m.logs[id]
+		if log.removed {
+			continue
+		}
+		h, _, err := meta.Fetch[*record.Head](ctx, m.w.rawMeta, record.HeadKey(id))
+		if err != nil {
+			if len(log.msgs) > 0 {
+				m.w.violation("log", "the head of %s is gone: %v", id, err)
+			}
+			continue
+		}
+		if int(h.Next) != len(log.msgs) {
+			m.w.violation("log", "%s ends at %d, but %d messages were committed", id, h.Next, len(log.msgs))
+		}
+		m.checkPages(log, h.Start, h.TailFirst)
+		m.checkTail(log, h)
+		for i := range log.refs {
+			if m.bytesMayBeGone(log, &log.refs[i]) {
+				continue
+			}
+			if _, what := m.bytes(&log.refs[i].ref); what != "" {
+				m.w.violation("durable", "%s-%d: %s", id, log.refs[i].off, what)
+			}
+		}
+	}
+	for _, id := range sortedKeys(m.topics) {
+		if m.topics[id].State == record.TopicOpen {
+			m.checkRing(id)
+		}
+	}
 }

@@ -12,9 +12,12 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
-// Mutations are the faults that the checks must find, each within a few hundred runs.
+// Mutations returns the deliberate bugs that the simulator must detect, each within a few hundred runs.
 func Mutations() []Mutation {
-	all := slices.Concat(logMutations(), claimMutations(), delayMutations(), collectMutations(), retainMutations(), scaleMutations(), streamMutations(), redriveMutations(), triggerMutations())
+	all := slices.Concat(
+		logMutations(), claimMutations(), delayMutations(), collectMutations(), retainMutations(),
+		scaleMutations(), streamMutations(), redriveMutations(), triggerMutations(),
+	)
 	often := map[string][]string{
 		"fences are answered and not set":            {"update-topic", "process"},
 		"all shards of the index but one look empty": {"throttled"},
@@ -30,7 +33,7 @@ func Mutations() []Mutation {
 	return all
 }
 
-// foundBy is the seed by which each was found last, where that is not the first.
+// foundBy holds the seed that last detected each mutation, if that was not the first seed.
 var foundBy = map[string]uint64{ //checks:state it is never changed
 	"redrive settles before it appends":             49,
 	"purge skips nothing":                           33,
@@ -122,18 +125,18 @@ func logMutations() []Mutation {
 		}),
 		onHead("append ignores the seal", func(_ *record.Append, h *record.Head) { h.Sealed = false }),
 		onHead("append takes a moved producer for a new one", func(_ *record.Append, h *record.Head) { h.ProducersEvicted = false }),
-		each("retried appends leave no marker", func(a record.Append, _ *rand.Rand) meta.Op {
+		mutateOps("retried appends leave no marker", func(a record.Append, _ *rand.Rand) meta.Op {
 			a.SeenFrom, a.Deadline = nil, 0
 			if a.Producer != nil && record.IsRetryMarker(a.Producer.ID) {
 				a.Producer = nil
 			}
 			return a
 		}),
-		each("append does not put its payload", func(a record.Append, _ *rand.Rand) meta.Op {
+		mutateOps("append does not put its payload", func(a record.Append, _ *rand.Rand) meta.Op {
 			a.Payload = nil
 			return a
 		}),
-		each("append is doubled", func(a record.Append, rng *rand.Rand) meta.Op {
+		mutateOps("append is doubled", func(a record.Append, rng *rand.Rand) meta.Op {
 			if rng.IntN(10) == 0 && len(a.Refs) == 1 {
 				again := a.Refs[0]
 				again.ID[0] ^= 1
@@ -142,17 +145,17 @@ func logMutations() []Mutation {
 			return a
 		}),
 		{Name: "append is acknowledged before it is durable", Records: acksEarly},
-		without[meta.Put, record.Trim]("roll loses the page"),
-		each("roll trims one ref too many from the page", func(p meta.Put, _ *rand.Rand) meta.Op {
+		omitBeside[meta.Put, record.Trim]("roll loses the page"),
+		mutateOps("roll trims one ref too many from the page", func(p meta.Put, _ *rand.Rand) meta.Op {
 			if page, ok := p.Record.(*record.RefPage); ok && len(page.Refs) > 1 {
-				less := *page
-				less.Refs = less.Refs[:len(less.Refs)-1]
-				p.Record = &less
+				altered := *page
+				altered.Refs = altered.Refs[:len(altered.Refs)-1]
+				p.Record = &altered
 			}
 			return p
 		}),
-		without[record.Trim, meta.Put]("roll does not trim the head"),
-		each("roll forgets the producers that it moves", func(p meta.Put, _ *rand.Rand) meta.Op {
+		omitBeside[record.Trim, meta.Put]("roll does not trim the head"),
+		mutateOps("roll forgets the producers that it moves", func(p meta.Put, _ *rand.Rand) meta.Op {
 			if p.Record.Kind() == meta.KindProducer {
 				return nil
 			}
@@ -168,7 +171,7 @@ func logMutations() []Mutation {
 
 func claimMutations() []Mutation {
 	leave := func(name string, kind meta.Kind) Mutation {
-		return each(name, func(p meta.Put, _ *rand.Rand) meta.Op {
+		return mutateOps(name, func(p meta.Put, _ *rand.Rand) meta.Op {
 			if p.Record.Kind() == kind {
 				return nil
 			}
@@ -178,13 +181,13 @@ func claimMutations() []Mutation {
 	return []Mutation{
 		leave("nothing says when leaves are due", meta.KindLeafDue),
 		leave("nothing says which keys have leaves", meta.KindChainMark),
-		each("leaves hold what their cursor keeps", func(u record.ClaimUpdate, _ *rand.Rand) meta.Op {
+		mutateOps("leaves hold what their cursor keeps", func(u record.ClaimUpdate, _ *rand.Rand) meta.Op {
 			if u.Split.End != 0 {
 				return nil
 			}
 			return u
 		}),
-		each("a split loses the last of its leaves", func(p meta.Put, _ *rand.Rand) meta.Op {
+		mutateOps("a split loses the last of its leaves", func(p meta.Put, _ *rand.Rand) meta.Op {
 			if c, ok := p.Record.(*record.Cursor); ok && c.Leaf != "" && len(c.Claims) > 0 {
 				return nil
 			}
@@ -205,21 +208,21 @@ func claimMutations() []Mutation {
 				}
 			}
 		}),
-		each("acks include the next message", func(s record.AckUpdate, _ *rand.Rand) meta.Op {
+		mutateOps("acks include the next message", func(s record.AckUpdate, _ *rand.Rand) meta.Op {
 			if len(s.Done) > 0 {
 				s.Done = slices.Clone(s.Done)
 				s.Done[len(s.Done)-1].Hi++
 			}
 			return s
 		}),
-		each("releases do not count the delivery", func(s record.AckUpdate, _ *rand.Rand) meta.Op {
+		mutateOps("releases do not count the delivery", func(s record.AckUpdate, _ *rand.Rand) meta.Op {
 			s.Release = slices.Clone(s.Release)
 			for i := range s.Release {
 				s.Release[i].Attempts = 0
 			}
 			return s
 		}),
-		each("acks are answered and not carried out", func(s record.AckUpdate, rng *rand.Rand) meta.Op {
+		mutateOps("acks are answered and not carried out", func(s record.AckUpdate, rng *rand.Rand) meta.Op {
 			if len(s.Done) > 0 && rng.IntN(10) == 0 {
 				return nil
 			}
@@ -227,33 +230,33 @@ func claimMutations() []Mutation {
 		}),
 		alterQueries("claims do not know the backoff", func(r meta.Record) meta.Record {
 			if sub, ok := r.(*record.Subscription); ok {
-				less := *sub
-				less.Backoff = nil
-				return &less
+				altered := *sub
+				altered.Backoff = nil
+				return &altered
 			}
 			return r
 		}),
-		without[record.Append, record.ClaimUpdate]("dead letters are not appended after expiry"),
-		without[record.Append, record.AckUpdate]("dead letters are not appended on rejection"),
-		without[record.ClaimUpdate, record.Append]("dead letters stay claimable"),
+		omitBeside[record.Append, record.ClaimUpdate]("dead letters are not appended after expiry"),
+		omitBeside[record.Append, record.AckUpdate]("dead letters are not appended on rejection"),
+		omitBeside[record.ClaimUpdate, record.Append]("dead letters stay claimable"),
 	}
 }
 
 func delayMutations() []Mutation {
 	return []Mutation{
-		without[meta.Delete, record.Append]("promotion leaves the entry"),
-		without[record.Append, meta.Delete]("promotion does not append"),
-		each("delayed entries are changed at any version", func(d meta.Delete, _ *rand.Rand) meta.Op {
+		omitBeside[meta.Delete, record.Append]("promotion leaves the entry"),
+		omitBeside[record.Append, meta.Delete]("promotion does not append"),
+		mutateOps("delayed entries are changed at any version", func(d meta.Delete, _ *rand.Rand) meta.Op {
 			d.If = meta.Any()
 			return d
 		}),
-		each("attempts are overwritten", func(p meta.Put, _ *rand.Rand) meta.Op {
+		mutateOps("attempts are overwritten", func(p meta.Put, _ *rand.Rand) meta.Op {
 			if p.Record.Kind() == meta.KindAttempt {
 				p.If = meta.Any()
 			}
 			return p
 		}),
-		each("fences are answered and not set", func(a record.Append, _ *rand.Rand) meta.Op {
+		mutateOps("fences are answered and not set", func(a record.Append, _ *rand.Rand) meta.Op {
 			if len(a.Refs) == 0 {
 				return nil
 			}
@@ -267,7 +270,7 @@ func delayMutations() []Mutation {
 	}
 }
 
-// oneShard finds nothing in the shards of delayed indexes after the first.
+// oneShard hides all shards of a delayed index except the first.
 type oneShard struct{ meta.Store }
 
 // Query implements meta.Store.

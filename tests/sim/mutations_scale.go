@@ -4,78 +4,79 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
+	"strings"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// scaleMutations are faults of changes of segments.
+// scaleMutations returns bugs in splits, merges and archiving.
 func scaleMutations() []Mutation {
 	return slices.Concat(changeMutations(), mapMutations(), archiveMutations())
 }
 
-// changeMutations are faults of the transaction that makes a change.
+// changeMutations returns bugs in the transaction that splits or merges segments.
 func changeMutations() []Mutation {
 	return []Mutation{
-		inChange("segment changes ignore the topic's version", func(p meta.Put) meta.Op {
+		inSegmentChange("segment changes ignore the topic's version", func(p meta.Put) meta.Op {
 			if p.Record.Kind() == meta.KindTopic {
 				p.If = meta.Any()
 			}
 			return p
 		}),
-		inChange("segment changes ignore all versions", func(p meta.Put) meta.Op {
+		inSegmentChange("segment changes ignore all versions", func(p meta.Put) meta.Op {
 			p.If = meta.Any()
 			return p
 		}),
-		inChange("successors' ranges end one slot early", func(p meta.Put) meta.Op {
+		inSegmentChange("successors' ranges end one slot early", func(p meta.Put) meta.Op {
 			switch r := p.Record.(type) {
 			case *record.Segment:
-				if less := *r; r.Sealed == 0 {
-					less.Range.Hi--
-					p.Record = &less
+				if altered := *r; r.Sealed == 0 {
+					altered.Range.Hi--
+					p.Record = &altered
 				}
 			case *record.Head:
-				less := *r
-				less.Range.Hi--
-				p.Record = &less
+				altered := *r
+				altered.Range.Hi--
+				p.Record = &altered
 			}
 			return p
 		}),
-		without[record.Seal, meta.Put]("replaced segments' heads stay open"),
-		inChange("replaced segments have no successors", func(p meta.Put) meta.Op {
+		omitBeside[record.Seal, meta.Put]("replaced segments' heads stay open"),
+		inSegmentChange("replaced segments have no successors", func(p meta.Put) meta.Op {
 			if seg, ok := p.Record.(*record.Segment); ok && seg.Sealed != 0 {
-				less := *seg
-				less.Successors = nil
-				p.Record = &less
+				altered := *seg
+				altered.Successors = nil
+				p.Record = &altered
 			}
 			return p
 		}),
-		inChange("successors start in the old epoch", func(p meta.Put) meta.Op {
+		inSegmentChange("successors start in the old epoch", func(p meta.Put) meta.Op {
 			switch r := p.Record.(type) {
 			case *record.Topic:
-				less := *r
-				less.Epoch--
-				p.Record = &less
+				altered := *r
+				altered.Epoch--
+				p.Record = &altered
 			case *record.Segment:
-				if less := *r; r.Sealed == 0 {
-					less.Epoch--
-					p.Record = &less
+				if altered := *r; r.Sealed == 0 {
+					altered.Epoch--
+					p.Record = &altered
 				}
 			case *record.Head:
-				less := *r
-				less.Epoch--
-				p.Record = &less
+				altered := *r
+				altered.Epoch--
+				p.Record = &altered
 			}
 			return p
 		}),
-		inChange("the leader's changes ignore the lease", func(p meta.Put) meta.Op {
+		inSegmentChange("the leader's changes ignore the lease", func(p meta.Put) meta.Op {
 			if p.Record.Kind() == meta.KindLease {
 				return nil
 			}
 			return p
 		}),
-		inChange("segment changes record no event", func(p meta.Put) meta.Op {
+		inSegmentChange("segment changes record no event", func(p meta.Put) meta.Op {
 			if p.Record.Kind() == meta.KindEvent {
 				return nil
 			}
@@ -84,22 +85,22 @@ func changeMutations() []Mutation {
 	}
 }
 
-// mapMutations are faults of what is known of a topic's segments.
+// mapMutations returns bugs in reading a topic's segment map.
 func mapMutations() []Mutation {
 	return []Mutation{
 		alterQueries("retry does not look in predecessors", func(r meta.Record) meta.Record {
 			if seg, ok := r.(*record.Segment); ok {
-				less := *seg
-				less.Predecessors = nil
-				return &less
+				altered := *seg
+				altered.Predecessors = nil
+				return &altered
 			}
 			return r
 		}),
 		alterQueries("merges go below the minimum", func(r meta.Record) meta.Record {
 			if topic, ok := r.(*record.Topic); ok {
-				less := *topic
-				less.Config.MinSegments = 1
-				return &less
+				altered := *topic
+				altered.Config.MinSegments = 1
+				return &altered
 			}
 			return r
 		}),
@@ -112,15 +113,15 @@ func mapMutations() []Mutation {
 			return r
 		}),
 		{Name: "the segment map is out of date", Records: func(s meta.Store, _ *rand.Rand) meta.Store {
-			return &oldMap{s, make(map[string]meta.Page), make(map[string]meta.Page)}
+			return &staleMap{s, make(map[string]meta.Page), make(map[string]meta.Page)}
 		}},
 	}
 }
 
-// inChange makes other puts of those of a change of segments.
-func inChange(name string, other func(p meta.Put) meta.Op) Mutation {
+// inSegmentChange returns a mutation that rewrites the puts of a split or merge.
+func inSegmentChange(name string, other func(p meta.Put) meta.Op) Mutation {
 	return Mutation{Name: name, Records: func(s meta.Store, _ *rand.Rand) meta.Store {
-		return &mutant{Store: s, ops: func(ops []meta.Op) []meta.Op {
+		return &mutant{Store: s, rewrite: func(ops []meta.Op) []meta.Op {
 			if !changesSegments(ops) {
 				return ops
 			}
@@ -142,25 +143,25 @@ func changesSegments(ops []meta.Op) bool {
 	return len(ops) > 1 && slices.ContainsFunc(ops, func(op meta.Op) bool { _, ok := op.(record.Seal); return ok })
 }
 
-// alteredQueries shows other records in queries than the store holds. What a change writes back of them is put
-// right, so that the fault is in the reading alone.
+// alteredQueries alters the records that queries return. It restores the records that a split or merge writes back, so
+// that the bug affects only reads.
 type alteredQueries struct {
 	mutant
 	show func(meta.Record) meta.Record
 }
 
-// alterQueries makes a mutation of what queries of a topic's partition show.
+// alterQueries returns a mutation that passes every query result through show.
 func alterQueries(name string, show func(meta.Record) meta.Record) Mutation {
 	return Mutation{Name: name, Records: func(s meta.Store, _ *rand.Rand) meta.Store {
 		m := &alteredQueries{show: show}
 		m.Store = s
-		m.ops = func(ops []meta.Op) []meta.Op {
+		m.rewrite = func(ops []meta.Op) []meta.Op {
 			if !changesSegments(ops) {
 				return ops
 			}
 			for i, op := range ops {
 				if p, ok := op.(meta.Put); ok {
-					p.Record = m.righted(p.Record)
+					p.Record = m.restored(p.Record)
 					ops[i] = p
 				}
 			}
@@ -170,7 +171,7 @@ func alterQueries(name string, show func(meta.Record) meta.Record) Mutation {
 	}}
 }
 
-func (m *alteredQueries) righted(r meta.Record) meta.Record {
+func (m *alteredQueries) restored(r meta.Record) meta.Record {
 	switch r := r.(type) {
 	case *record.Segment:
 		if have, ok := m.find(r.Key()).(*record.Segment); ok {
@@ -198,14 +199,14 @@ func (m *alteredQueries) Query(ctx context.Context, q meta.Range) (meta.Page, er
 	return page, err
 }
 
-// oldMap answers queries of a topic's partition with what they were before its segments last changed.
-type oldMap struct {
+// staleMap returns a topic's partition as it was before the last split or merge.
+type staleMap struct {
 	meta.Store
 	old, now map[string]meta.Page
 }
 
 // Query implements meta.Store.
-func (m *oldMap) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
+func (m *staleMap) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 	page, err := m.Store.Query(ctx, q)
 	epoch, ok := epochIn(page)
 	if err != nil || q.From != "" || !ok {
@@ -224,7 +225,7 @@ func (m *oldMap) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 	return page, nil
 }
 
-// epochIn is the topic's epoch in a page of its partition.
+// epochIn returns the topic's epoch from a page of its partition.
 func epochIn(p meta.Page) (queue.Epoch, bool) {
 	for _, item := range p.Items {
 		if topic, ok := item.Record.(*record.Topic); ok {
@@ -232,4 +233,35 @@ func epochIn(p meta.Page) (queue.Epoch, bool) {
 		}
 	}
 	return 0, false
+}
+
+// archiveMutations returns bugs in the archiving of segments.
+func archiveMutations() []Mutation {
+	all := []Mutation{
+		omitPuts("segments are removed and not archived", meta.KindArchivedSegment),
+		{Name: "archived segments are not found", Records: func(s meta.Store, _ *rand.Rand) meta.Store { return noArchive{s} }},
+		mutateOps("subscriptions pass a segment that they need", func(p meta.Put, _ *rand.Rand) meta.Op {
+			if sub, ok := p.Record.(*record.Subscription); ok && sub.Behind > 0 && len(sub.Cut) > 0 {
+				altered := *sub
+				altered.Cut = nil
+				p.Record = &altered
+			}
+			return p
+		}),
+	}
+	for i := range all {
+		all[i].Archives = true
+	}
+	return all
+}
+
+// noArchive hides all archived segments from queries.
+type noArchive struct{ meta.Store }
+
+// Query implements meta.Store.
+func (s noArchive) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
+	if strings.HasPrefix(q.PK, "a/") {
+		return meta.Page{}, nil
+	}
+	return s.Store.Query(ctx, q)
 }

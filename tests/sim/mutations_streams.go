@@ -10,9 +10,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// streamMutations are at least one for each race.
+// streamMutations returns at least one bug for each race of the streams workload.
 func streamMutations() []Mutation {
-	all := slices.Concat(nameMutations(), forkMutations(), gateMutations(), truncateMutations())
+	all := slices.Concat(nameMutations(), forkMutations(), sealAndFenceMutations(), truncateMutations())
 	for i := range all {
 		all[i].Streams = true
 	}
@@ -21,21 +21,21 @@ func streamMutations() []Mutation {
 
 func nameMutations() []Mutation {
 	return []Mutation{
-		each("rename overwrites its target", func(p meta.Put, _ *rand.Rand) meta.Op {
+		mutateOps("rename overwrites its target", func(p meta.Put, _ *rand.Rand) meta.Op {
 			if name, ok := p.Record.(*record.Name); ok && name.Former != "" {
 				p.If = meta.Any()
 			}
 			return p
 		}),
 		{Name: "rename leaves the old name", Records: func(s meta.Store, _ *rand.Rand) meta.Store {
-			return &mutant{Store: s, ops: func(ops []meta.Op) []meta.Op {
+			return &mutant{Store: s, rewrite: func(ops []meta.Op) []meta.Op {
 				if !slices.ContainsFunc(ops, notesRename) {
 					return ops
 				}
 				return slices.DeleteFunc(ops, func(op meta.Op) bool { _, ok := op.(meta.Delete); return ok })
 			}}
 		}},
-		each("rename does not tell the sweep", func(op meta.Op, _ *rand.Rand) meta.Op {
+		mutateOps("rename does not tell the sweep", func(op meta.Op, _ *rand.Rand) meta.Op {
 			if notesRename(op) {
 				return nil
 			}
@@ -65,24 +65,24 @@ func forkMutations() []Mutation {
 	}
 }
 
-func gateMutations() []Mutation {
+func sealAndFenceMutations() []Mutation {
 	return []Mutation{
 		onPut("seal does not wait for delayed messages", func(_, t *record.Topic) {
 			if t.Pending == record.StepDrain {
 				t.Pending = record.StepSealHeads
 			}
 		}),
-		without[record.RaiseFenceEpoch, record.RaiseFenceEpoch]("gates are not raised"),
+		omitBeside[record.RaiseFenceEpoch, record.RaiseFenceEpoch]("gates are not raised"),
 		onStored("a split does not notice a fence", func(p *meta.Put, old, put *record.Topic) {
 			if put.Epoch > old.Epoch && put.FenceEpoch < old.FenceEpoch {
 				p.If = meta.Any()
 			}
 		}),
-		each("append ignores the expected offset", func(a record.Append, _ *rand.Rand) meta.Op {
+		mutateOps("append ignores the expected offset", func(a record.Append, _ *rand.Rand) meta.Op {
 			a.Next = nil
 			return a
 		}),
-		without[record.CheckNext, record.Append]("only segments that get messages are checked"),
+		omitBeside[record.CheckNext, record.Append]("only segments that get messages are checked"),
 	}
 }
 
@@ -96,7 +96,7 @@ func truncateMutations() []Mutation {
 		}),
 		{Name: "acks are lost after a truncation", Records: func(s meta.Store, _ *rand.Rand) meta.Store {
 			truncated := false
-			return &mutant{Store: s, ops: func(ops []meta.Op) []meta.Op {
+			return &mutant{Store: s, rewrite: func(ops []meta.Op) []meta.Op {
 				return slices.DeleteFunc(ops, func(op meta.Op) bool {
 					if _, ack := op.(record.AckUpdate); ack && truncated {
 						truncated = false
@@ -116,7 +116,7 @@ type recordOf[T any] interface {
 	meta.Record
 }
 
-// onPut changes the records of one type that are put. old is the zero record if there was none.
+// onPut returns a mutation that alters records of one type as they are put. old is the zero record if none was stored.
 func onPut[T any, P recordOf[T]](name string, change func(old, put P)) Mutation {
 	return onStored(name, func(p *meta.Put, old, put P) {
 		other := *put
@@ -125,11 +125,11 @@ func onPut[T any, P recordOf[T]](name string, change func(old, put P)) Mutation 
 	})
 }
 
-// onStored changes the puts of one type of record, knowing what is stored.
+// onStored returns a mutation that alters the puts of one record type, given the stored record.
 func onStored[T any, P recordOf[T]](name string, change func(p *meta.Put, old, put P)) Mutation {
 	return Mutation{Name: name, Records: func(s meta.Store, _ *rand.Rand) meta.Store {
 		m := &mutant{Store: s}
-		m.ops = func(ops []meta.Op) []meta.Op {
+		m.rewrite = func(ops []meta.Op) []meta.Op {
 			for i, op := range ops {
 				p, _ := op.(meta.Put)
 				if put, ok := p.Record.(P); ok {
@@ -147,7 +147,7 @@ func onStored[T any, P recordOf[T]](name string, change func(p *meta.Put, old, p
 	}}
 }
 
-// forkDespite lets a fork overwrite a change of its parent that came after it was read.
+// forkDespite returns a mutation that lets a fork overwrite a concurrent change of its parent.
 func forkDespite(name string, changed func(now, read *record.Topic) bool) Mutation {
 	return onStored(name, func(p *meta.Put, old, put *record.Topic) {
 		if len(put.Forks) > len(old.Forks) && changed(old, put) {
@@ -156,7 +156,7 @@ func forkDespite(name string, changed func(now, read *record.Topic) bool) Mutati
 	})
 }
 
-// emptyForks tells the compactor that forks without a retention have nothing of a parent with one.
+// emptyForks makes the compactor believe that a fork without retention shares no data with a parent that has retention.
 type emptyForks struct{ meta.Store }
 
 // GetAll implements meta.Store.

@@ -16,67 +16,67 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
-type guardKind uint8
+type idempotencyKind uint8
 
 const (
-	unguarded guardKind = iota
+	notIdempotent idempotencyKind = iota
 	bySequence
 	byKey
 )
 
-// producer is a client that makes one produce call after another.
+// producer is a client that makes one produce call at a time.
 type producer struct {
-	id    string
-	topic *topicSpec
-	guard guardKind
-	seq   uint64
-	busy  bool
-	// call is to be tried again; nil if the last one came to an end.
+	id          string
+	topic       *topicSpec
+	idempotency idempotencyKind
+	seq         uint64
+	busy        bool
+	// call is the call to retry, or nil if the last call is finished.
 	call *produceCall
-	// last is where its last acknowledged message of each topic and key is.
+	// last holds the ID of the last acknowledged message, by topic and key.
 	last map[string]queue.MessageID
 }
 
-type formKind uint8
+type produceForm uint8
 
 const (
-	asMessages formKind = iota
+	asMessages produceForm = iota
 	asBatch
 	asPayloads
 	asBatchFile
 )
 
-// produceCall is one call with all its tries.
+// produceCall is one produce call, with all its attempts.
 type produceCall struct {
-	p        *producer
-	number   int
-	began    time.Time
-	form     formKind
-	messages []produce.Message
-	guard    produce.Idempotency
-	data     []byte // the encoded batch
-	objects  []string
-	tries    int
-	// open is the number of tries that have no outcome yet.
-	open int
-	// outcomes is what is known of each message, places where those are that were acknowledged in a segment.
+	p           *producer
+	number      int
+	began       time.Time
+	form        produceForm
+	messages    []produce.Message
+	idempotency produce.Idempotency
+	data        []byte // the encoded batch
+	objects     []string
+	attempts    int
+	// pending is the number of attempts in progress.
+	pending int
+	// outcomes holds what is known about each message. ids holds the IDs of those that were acknowledged with an
+	// offset.
 	outcomes []messageOutcome
-	places   map[int]queue.MessageID
-	// recorded is nil unless the run is.
+	ids      map[int]queue.MessageID
+	// recorded is nil unless the run is recorded.
 	recorded *history.Pending[history.Produce]
 }
 
-// messageOutcome says of a message of a call what its tries were answered.
+// messageOutcome summarizes the responses of all attempts for one message.
 type messageOutcome struct {
 	uid              string
 	acked, uncertain bool
 }
 
-// refused reports whether all tries are over and each refused the message, so that it must not be
-// there.
-func (c *produceCall) refused(pos int) bool {
+// rejected reports whether all attempts have ended and each one rejected the message, which must then not be stored.
+func (c *produceCall) rejected(pos int) bool {
 	f := c.outcomes[pos]
-	return c.tries > 0 && c.open == 0 && !f.acked && !f.uncertain
+	return c.attempts > 0 && c.pending == 0 && !f.acked && !f.uncertain
 }
 
 func (l *workload) produce() bool {
@@ -84,24 +84,24 @@ func (l *workload) produce() bool {
 	if p.busy {
 		return false
 	}
-	// A client that tries again later than the guard is remembered would make a new call.
-	if p.call == nil || p.call.tries > 6 || time.Since(p.call.began) > queue.IdempotencyWindow/2 {
+	// A retry after the idempotency window would count as a new call, so stop retrying well before that.
+	if p.call == nil || p.call.attempts > 6 || time.Since(p.call.began) > queue.IdempotencyWindow/2 {
 		p.call = l.newCall(p)
 	}
 	p.busy = true
-	l.try(p.call)
+	l.attemptProduce(p.call)
 	return true
 }
 
 func (l *workload) newCall(p *producer) *produceCall {
 	rng := l.w.rng
 	l.calls++
-	c := &produceCall{p: p, number: l.calls, began: time.Now(), places: make(map[int]queue.MessageID)}
+	c := &produceCall{p: p, number: l.calls, began: time.Now(), ids: make(map[int]queue.MessageID)}
 	n := 1
 	if rng.IntN(2) == 0 {
 		n = 1 + rng.IntN(12)
 	}
-	// In one run of 16 some calls have messages that become due one by one, so that promotions put pages.
+	// In one run out of 16, some calls have messages that become due one by one, so that promotions write pages.
 	apart := l.w.opts.Seed%16 == 5 && l.calls%8 == 0
 	if apart {
 		n = 40 + rng.IntN(80)
@@ -110,10 +110,10 @@ func (l *workload) newCall(p *producer) *produceCall {
 	if rng.IntN(8) == 0 {
 		pad = 9000 / n
 	}
-	if l.w.style.retention && rng.IntN(3) == 0 {
-		pad = 80_000 / n // so that some topics grow too large
+	if l.w.profile.retention && rng.IntN(3) == 0 {
+		pad = 80_000 / n // so that some topics exceed their size limit
 	}
-	c.form = []formKind{asMessages, asMessages, asMessages, asBatch, asPayloads, asBatchFile}[rng.IntN(6)]
+	c.form = []produceForm{asMessages, asMessages, asMessages, asBatch, asPayloads, asBatchFile}[rng.IntN(6)]
 	if c.form == asPayloads {
 		n = min(n, 4)
 	}
@@ -137,35 +137,35 @@ func (l *workload) newCall(p *producer) *produceCall {
 		}
 		c.messages = append(c.messages, m)
 	}
-	if l.w.often(Floods) {
+	if l.w.frequent(Floods) {
 		l.flood(c)
 	}
-	l.guard(c)
+	l.setIdempotency(c)
 	if c.form == asBatch || c.form == asBatchFile {
 		l.encode(c)
 	}
 	for i, m := range c.messages {
 		uid, _ := uidOf(m.Body)
 		c.outcomes = append(c.outcomes, messageOutcome{uid: uid})
-		l.w.model.sent[uid] = &sentMessage{uid: uid, call: c, pos: i, states: make(map[queue.TopicID]*state)}
+		l.w.model.sent[uid] = &sentMessage{uid: uid, call: c, pos: i, states: make(map[queue.TopicID]*messageState)}
 	}
-	l.w.rec.call(c)
+	l.w.rec.beginProduce(c)
 	return c
 }
 
-func (l *workload) guard(c *produceCall) {
-	switch p := c.p; p.guard {
+func (l *workload) setIdempotency(c *produceCall) {
+	switch p := c.p; p.idempotency {
 	case bySequence:
 		p.seq++
-		c.guard = produce.Idempotency{ProducerID: p.id, Sequence: p.seq}
+		c.idempotency = produce.Idempotency{ProducerID: p.id, Sequence: p.seq}
 	case byKey:
 		sum := sha256.Sum256(c.messages[0].Body)
-		c.guard = produce.Idempotency{IdempotencyKey: fmt.Sprintf("%s-%d", p.id, c.number), BodyHash: hex.EncodeToString(sum[:])}
-	case unguarded:
+		c.idempotency = produce.Idempotency{IdempotencyKey: fmt.Sprintf("%s-%d", p.id, c.number), BodyHash: hex.EncodeToString(sum[:])}
+	case notIdempotent:
 	}
 }
 
-// encode makes the call's batch; its messages are then in the order of the batch, as answers are.
+// encode builds the call's batch, and reorders c.messages to match, because responses use the order of the batch.
 func (l *workload) encode(c *produceCall) {
 	enc := batch.NewEncoder(batch.Options{Codec: batch.Codec(l.w.rng.IntN(2))})
 	nonce := [16]byte{}
@@ -175,18 +175,18 @@ func (l *workload) encode(c *produceCall) {
 	keyless := queue.SlotOf(nonce[:])
 	for i := range c.messages {
 		m := &c.messages[i]
-		headers, _ := batch.MakeHeaders(m.Headers) // well formed
+		headers, _ := batch.MakeHeaders(m.Headers) // the headers are known to be valid
 		rec := &batch.Record{Slot: keyless, Key: m.Key, Headers: headers, Body: m.Body, Delay: m.Delay, HasDelay: m.HasDelay, TTL: m.TTL}
 		if len(m.Key) > 0 {
 			rec.Slot = queue.SlotOf(m.Key)
 		}
 		if err := enc.Add(rec); err != nil {
-			l.w.find("simulator", "a record of our own is refused: %v", err)
+			l.w.violation("simulator", "encode record: %v", err)
 		}
 	}
 	data, err := enc.Finish(nil, nonce)
 	if err != nil {
-		l.w.find("simulator", "a batch of our own is refused: %v", err)
+		l.w.violation("simulator", "encode batch: %v", err)
 	}
 	c.data = data
 	sorted := make([]produce.Message, len(c.messages))
@@ -196,32 +196,33 @@ func (l *workload) encode(c *produceCall) {
 	c.messages = sorted
 }
 
-// try makes one try of a call, as a good client does: the same call again, under the same guard.
-func (l *workload) try(c *produceCall) {
-	c.tries++
-	c.open++
+// attemptProduce makes one attempt of a call. Like a well-behaved client, it repeats the same request with the same idempotency
+// fields.
+func (l *workload) attemptProduce(c *produceCall) {
+	c.attempts++
+	c.pending++
 	inst := l.instance()
-	var answer produce.Result
+	var res produce.Result
 	topic := c.p.topic.name
-	what := fmt.Sprintf("produce %s to %s: call %d, %d messages, form %d, guard %d", c.p.id, topic, c.number, len(c.messages), c.form, c.p.guard)
+	what := fmt.Sprintf("produce %s to %s: call %d, %d messages, form %d, guard %d", c.p.id, topic, c.number, len(c.messages), c.form, c.p.idempotency)
 	l.w.begin(inst, what, func(ctx context.Context) (err error) {
 		switch c.form {
 		case asMessages:
-			answer, err = inst.system.Produce.Produce(ctx, produce.Request{Topic: topic, Messages: c.messages, Idempotency: c.guard})
+			res, err = inst.system.Produce.Produce(ctx, produce.Request{Topic: topic, Messages: c.messages, Idempotency: c.idempotency})
 		case asBatch:
-			answer, err = inst.system.Produce.ProduceBatch(ctx, produce.BatchRequest{Topic: topic, Data: bytes.Clone(c.data), Idempotency: c.guard})
+			res, err = inst.system.Produce.ProduceBatch(ctx, produce.BatchRequest{Topic: topic, Data: bytes.Clone(c.data), Idempotency: c.idempotency})
 		default:
-			answer, err = l.submit(ctx, inst, c)
+			res, err = l.submit(ctx, inst, c)
 		}
 		return err
 	}, func(o *op) {
 		c.p.busy = false
-		c.open--
-		l.judge(o, c, answer)
+		c.pending--
+		l.checkProduce(o, c, res)
 	})
 }
 
-// submit uploads the call's objects, once, and submits references to them.
+// submit uploads the call's objects, unless an earlier attempt has done so, and submits references to them.
 func (l *workload) submit(ctx context.Context, inst *instance, c *produceCall) (produce.Result, error) {
 	var bodies [][]byte
 	if c.form == asBatchFile {
@@ -250,7 +251,7 @@ func (l *workload) submit(ctx context.Context, inst *instance, c *produceCall) (
 		}
 		c.objects = objects
 	}
-	req := produce.ReferencesRequest{Topic: c.p.topic.name, Idempotency: c.guard}
+	req := produce.ReferencesRequest{Topic: c.p.topic.name, Idempotency: c.idempotency}
 	for i, object := range c.objects {
 		ref := produce.Reference{Object: object, Batch: c.form == asBatchFile}
 		if !ref.Batch {
@@ -262,8 +263,8 @@ func (l *workload) submit(ctx context.Context, inst *instance, c *produceCall) (
 	return inst.system.Produce.References(ctx, req)
 }
 
-// judge compares an answer with the stores and decides what the client does next.
-func (l *workload) judge(o *op, c *produceCall, answer produce.Result) {
+// checkProduce compares a response with the stores, and decides whether the client retries.
+func (l *workload) checkProduce(o *op, c *produceCall, res produce.Result) {
 	again, err := false, o.err
 	settle := func(pos int, err error) {
 		f := &c.outcomes[pos]
@@ -284,30 +285,30 @@ func (l *workload) judge(o *op, c *produceCall, answer produce.Result) {
 			settle(i, err)
 		}
 	} else {
-		o.said = l.judgeRuns(o, c, answer, settle)
+		o.summary = l.checkRuns(o, c, res, settle)
 	}
-	if c.form == asBatchFile && err == nil && len(answer.Runs) == 1 && answer.Runs[0].Count < len(c.outcomes) {
+	if c.form == asBatchFile && err == nil && len(res.Runs) == 1 && res.Runs[0].Count < len(c.outcomes) {
 		for i := range c.outcomes {
-			settle(i, answer.Runs[0].Err)
+			settle(i, res.Runs[0].Err)
 		}
 	}
-	// What came before must not be there, now that it is known to be refused.
+	// A message that is now known to be rejected must not have been stored earlier.
 	for i := range c.outcomes {
-		if l.w.model.there(c.outcomes[i].uid) && c.refused(i) {
-			l.w.find("refused", "%s is there, and %s was answered that it was refused", c.outcomes[i].uid, o.label)
+		if l.w.model.everStored(c.outcomes[i].uid) && c.rejected(i) {
+			l.w.violation("rejected", "%s is stored, but %s reported it as rejected", c.outcomes[i].uid, o.label)
 		}
 	}
-	over := !again || c.p.guard == unguarded
+	over := !again || c.p.idempotency == notIdempotent
 	if over {
 		c.p.call = nil
 	}
-	l.w.rec.tried(c, over)
+	l.w.rec.attemptEnded(c, over)
 }
 
-// there reports whether a message is, or was, in any topic.
-func (m *model) there(uid string) bool {
+// everStored reports whether a message is or was in any topic.
+func (m *model) everStored(uid string) bool {
 	for _, s := range m.sent[uid].states {
-		if s.waiting || s.over() {
+		if s.waiting || s.leftIndex() {
 			return true
 		}
 	}
@@ -324,59 +325,59 @@ func uncertain(err error) bool {
 
 func retryable(err error) bool { return uncertain(err) || queue.Retryable(err) }
 
-func (l *workload) judgeRuns(o *op, c *produceCall, answer produce.Result, settle func(int, error)) string {
+func (l *workload) checkRuns(o *op, c *produceCall, res produce.Result, settle func(int, error)) string {
 	covered := 0
-	var said []string
-	for i := range answer.Runs {
-		run := &answer.Runs[i]
+	var summary []string
+	for i := range res.Runs {
+		run := &res.Runs[i]
 		if run.First != covered {
-			l.w.find("answer", "%s: the answer's runs do not cover the call: %+v", o.label, answer.Runs)
-			return "bad answer"
+			l.w.violation("response", "%s: the response's runs do not cover the call: %+v", o.label, res.Runs)
+			return "invalid response"
 		}
 		covered += run.Count
 		for j := range run.Count {
 			settle(run.First+j, run.Err)
 			if run.Err == nil {
-				l.acknowledged(o, c, run, j)
+				l.checkAcknowledged(o, c, run, j)
 			}
 		}
 		switch {
 		case run.Err != nil:
 			l.checkScalingErrors(o, run.Err)
-			said = append(said, short(run.Err.Error()))
+			summary = append(summary, abbreviate(run.Err.Error()))
 			if k := queue.KindOf(run.Err); k == queue.KindInternal || k == queue.KindCorrupt {
-				l.w.find("errors", "%s fails with %v", o.label, run.Err)
+				l.w.violation("errors", "%s fails with %v", o.label, run.Err)
 			}
 		case run.Delayed != nil:
-			said = append(said, fmt.Sprintf("%d wait as %s", run.Count, run.Delayed))
+			summary = append(summary, fmt.Sprintf("%d wait as %s", run.Count, run.Delayed))
 		default:
-			said = append(said, fmt.Sprintf("%d at %s", run.Count, run.ID))
+			summary = append(summary, fmt.Sprintf("%d at %s", run.Count, run.ID))
 		}
 	}
-	// A batch file that is refused as a whole is one entry of the answer.
-	if covered != len(c.messages) && (c.form != asBatchFile || covered != 1 || answer.Runs[0].Err == nil) {
-		l.w.find("answer", "%s: the answer covers %d of %d messages", o.label, covered, len(c.messages))
+	// A batch file that is rejected as a whole has a single entry in the response.
+	if covered != len(c.messages) && (c.form != asBatchFile || covered != 1 || res.Runs[0].Err == nil) {
+		l.w.violation("response", "%s: the response covers %d of %d messages", o.label, covered, len(c.messages))
 	}
-	return strings.Join(said, ", ")
+	return strings.Join(summary, ", ")
 }
 
-// acknowledged checks that an acknowledged message is stored.
-func (l *workload) acknowledged(o *op, c *produceCall, run *produce.Run, j int) {
+// checkAcknowledged checks that an acknowledged message is stored, and in order for its key and producer.
+func (l *workload) checkAcknowledged(o *op, c *produceCall, run *produce.Run, j int) {
 	uid := c.outcomes[run.First+j].uid
 	if run.Delayed != nil {
 		id := *run.Delayed
 		id.Index += uint32(j)
-		if !l.w.model.there(uid) {
-			l.w.find("acknowledged", "%s: %s waits nowhere as %s", o.label, uid, id)
+		if !l.w.model.everStored(uid) {
+			l.w.violation("acknowledged", "%s: %s is not in the delayed index as %s", o.label, uid, id)
 		}
 		l.delayed = append(l.delayed, &delayedMessage{topic: c.p.topic.name, id: id, uid: uid})
 		return
 	}
 	at := queue.MessageID{Segment: run.ID.Segment, Offset: run.ID.Offset + queue.Offset(j)}
-	c.places[run.First+j] = at
+	c.ids[run.First+j] = at
 	log := l.w.model.logs[at.Segment]
 	if log == nil || int(at.Offset) >= len(log.msgs) || log.msgs[at.Offset].uid != uid {
-		l.w.find(l.rule(c, "acknowledged"), "%s: %s is not at %s", o.label, uid, at)
+		l.w.violation(l.rule(c, "acknowledged"), "%s: %s is not at %s", o.label, uid, at)
 		return
 	}
 	key := string(log.topic) + "/" + string(c.messages[run.First+j].Key)
@@ -385,7 +386,7 @@ func (l *workload) acknowledged(o *op, c *produceCall, run *produce.Run, j int) 
 	}
 	if last, ok := c.p.last[key]; ok && last != at && !l.w.model.follows(at, last) {
 		if prev := l.w.model.logs[last.Segment].msgs[last.Offset]; !prev.deadLetter && l.w.model.sent[prev.uid].call != c {
-			l.w.find("order", "%s: %s at %s comes before an older message of its key and producer at %s", o.label, uid, at, last)
+			l.w.violation("order", "%s: %s at %s comes before an older message of its key and producer at %s", o.label, uid, at, last)
 		}
 	}
 	if last, ok := c.p.last[key]; !ok || l.w.model.follows(at, last) {
@@ -393,9 +394,10 @@ func (l *workload) acknowledged(o *op, c *produceCall, run *produce.Run, j int) 
 	}
 }
 
-// rule is ruleSwitched for a call whose topic's config was changed: its answers may be wrong, too.
+// rule returns ruleSwitched for a retried call whose topic's delay settings changed, which can also cause wrong
+// responses. Otherwise it returns its argument.
 func (l *workload) rule(c *produceCall, rule string) string {
-	if l.switched[c.p.topic.name] && c.tries > 1 {
+	if l.delayChanged[c.p.topic.name] && c.attempts > 1 {
 		return ruleSwitched
 	}
 	return rule

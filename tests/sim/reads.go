@@ -13,7 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
-// delayedMessage is a delayed message whose id a client knows.
+// delayedMessage is a delayed message whose ID a client knows.
 type delayedMessage struct {
 	topic string
 	id    queue.DelayedID
@@ -70,7 +70,7 @@ func (l *workload) edit() bool {
 // cancelling reports whether a client has asked to cancel a message.
 func (l *workload) cancelling(uid string) bool { return l.cancels[uid] > 0 }
 
-func (l *workload) cancelOne() bool {
+func (l *workload) cancelDelayed() bool {
 	m := l.pickDelayed()
 	if m == nil {
 		return false
@@ -86,7 +86,7 @@ func (l *workload) cancelOne() bool {
 		for _, topic := range sortedKeys(l.w.model.sent[m.uid].states) {
 			s := l.w.model.sent[m.uid].states[topic]
 			if name := l.topicID(m.topic); topic == name && !s.cancelled && !s.expired {
-				l.w.find("delayed", "%s cancelled %s, and it is %s", o.label, m.uid, s)
+				l.w.violation("delayed", "%s cancelled %s, but it is %s", o.label, m.uid, s)
 			}
 		}
 	})
@@ -109,32 +109,32 @@ func (l *workload) peek() bool {
 		return err
 	}, func(o *op) {
 		if o.ok() {
-			l.read(o, got.Deliveries)
-			l.w.rec.show(o, began, history.Read{Topic: t.name}, got.Deliveries)
+			l.checkRead(o, got.Deliveries)
+			l.w.rec.read(o, began, history.Read{Topic: t.name}, got.Deliveries)
 		}
 	})
 }
 
-// read compares what a client read of segments with the stores.
-func (l *workload) read(o *op, all []consume.Delivery) {
+// checkRead compares the messages that a client read with the model.
+func (l *workload) checkRead(o *op, all []consume.Delivery) {
 	n := 0
 	for i := range all {
 		d := &all[i]
 		log := l.w.model.logs[d.Segment]
-		for j, got := range l.contents(o, d) {
+		for j, got := range l.decode(o, d) {
 			at := int(d.Offset) + j
 			if log == nil || at >= len(log.msgs) || log.msgs[at].uid != got.uid || log.msgs[at].edit != got.edit {
-				l.w.find("read", "%s reads %q at %s-%d", o.label, got.uid, d.Segment, at)
+				l.w.violation("read", "%s reads %q at %s-%d", o.label, got.uid, d.Segment, at)
 			} else if l.w.model.tooOld(log, queue.Offset(at), queue.MillisOf(o.began.Add(o.inst.skew))) {
-				l.w.find("expired", "%s reads %s-%d, which is too old", o.label, d.Segment, at)
+				l.w.violation("expired", "%s reads %s-%d, which is too old", o.label, d.Segment, at)
 			}
 			n++
 		}
 	}
-	o.said = fmt.Sprintf("%d messages", n)
+	o.summary = fmt.Sprintf("%d messages", n)
 }
 
-// segmentOf picks a segment of a topic; nil if there is none.
+// segmentOf returns a random segment of a topic, or nil if it has none.
 func (l *workload) segmentOf(t *topicSpec) *segmentLog {
 	id := l.topicID(t.name)
 	var logs []*segmentLog
@@ -149,7 +149,7 @@ func (l *workload) segmentOf(t *topicSpec) *segmentLog {
 	return pick(l, logs)
 }
 
-// records reads a segment from somewhere on and checks that nothing is left out.
+// records reads a segment from a random offset.
 func (l *workload) records() bool {
 	t := pick(l, l.topics)
 	log := l.segmentOf(t)
@@ -160,7 +160,8 @@ func (l *workload) records() bool {
 	return true
 }
 
-// recordsFrom reads a segment from an offset on. failed, if not nil, is told of an error.
+// recordsFrom reads a segment from an offset and checks that no message is skipped. If the read fails, it calls failed,
+// unless that is nil.
 func (l *workload) recordsFrom(t *topicSpec, log *segmentLog, from queue.Offset, failed func(error)) {
 	var got consume.Records
 	began := l.w.rec.now()
@@ -174,7 +175,7 @@ func (l *workload) recordsFrom(t *topicSpec, log *segmentLog, from queue.Offset,
 		if !o.ok() {
 			return
 		}
-		l.read(o, got.Deliveries)
+		l.checkRead(o, got.Deliveries)
 		seen := make(map[queue.Offset]bool)
 		for i := range got.Deliveries {
 			for j := range got.Deliveries[i].Count {
@@ -182,21 +183,21 @@ func (l *workload) recordsFrom(t *topicSpec, log *segmentLog, from queue.Offset,
 			}
 		}
 		for off := from; off < got.Next; off++ {
-			if !seen[off] && !l.w.model.over(log, off, o.inst.now()) {
-				l.w.find("read", "%s passes over %s-%d", o.label, log.id, off)
+			if !seen[off] && !l.w.model.mayBeGone(log, off, o.inst.now()) {
+				l.w.violation("read", "%s skips %s-%d", o.label, log.id, off)
 			}
 		}
-		// What ends a page before its limit is the end of the log.
-		l.w.rec.show(o, began, history.Read{
+		// A page that is well below its limit has reached the end of the log.
+		l.w.rec.read(o, began, history.Read{
 			Topic: t.name, Segment: log.id, From: from, Next: got.Next, AtEnd: len(seen) < pageRecords/2, Sealed: got.End,
 		}, got.Deliveries)
 	})
 }
 
-// pageRecords is the limit of a read of records.
+// pageRecords is the page size for reading records.
 const pageRecords = 40
 
-// message reads a message by the id it has.
+// message reads a random message by its ID.
 func (l *workload) message() bool {
 	if len(l.w.model.order) == 0 {
 		return false
@@ -220,10 +221,11 @@ func (l *workload) message() bool {
 	}, func(o *op) {
 		switch {
 		case o.ok():
-			l.read(o, []consume.Delivery{got})
-			l.w.rec.show(o, began, history.Read{Topic: name}, []consume.Delivery{got})
-		case !o.killed && queue.CodeOf(o.err) == queue.CodeMessageNotFound && l.topicID(name) == log.topic && !l.w.model.over(log, id.Offset, o.inst.now()):
-			l.w.find("read", "%s does not find %s", o.label, id)
+			l.checkRead(o, []consume.Delivery{got})
+			l.w.rec.read(o, began, history.Read{Topic: name}, []consume.Delivery{got})
+		case !o.killed && queue.CodeOf(o.err) == queue.CodeMessageNotFound && l.topicID(name) == log.topic &&
+			!l.w.model.mayBeGone(log, id.Offset, o.inst.now()):
+			l.w.violation("read", "%s does not find %s", o.label, id)
 		}
 	})
 }

@@ -13,14 +13,16 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 )
 
-// redriveAge is a retention that outlasts the run. With it payload records expire, and so are copied.
+// redriveAge is a retention that outlasts the run. It makes payload records expire, so that redrives have to copy them.
 const redriveAge = 365 * 24 * time.Hour
 
-// scope is a subscription, or without sub a topic.
+// scope identifies a subscription, or a topic if sub is empty.
 type scope struct{ topic, sub string }
 
-// redriveSubs are all subscriptions of the workload. The first has the dead letters of the others.
-func redriveSubs() []scope { return []scope{{deadName, "look"}, {"a", "x"}, {"a", "y"}, {"b", "x"}} }
+// redriveSubs returns all subscriptions of the workload. The first one receives the dead letters of the others.
+func redriveSubs() []scope {
+	return []scope{{deadLetterTopic, "look"}, {"a", "x"}, {"a", "y"}, {"b", "x"}}
+}
 
 // redrives is the workload in which messages fail and are redriven, while subscriptions and topics are paused, resumed and purged.
 type redrives struct {
@@ -30,7 +32,7 @@ type redrives struct {
 
 func newRedrives(w *world) scenario {
 	r := &redrives{workload: &workload{w: w}, ledger: newLedger()}
-	for _, name := range []string{deadName, "a", "b"} {
+	for _, name := range []string{deadLetterTopic, "a", "b"} {
 		spec := &topicSpec{name: name}
 		if w.rng.IntN(2) == 0 {
 			spec.config.Retention.Age = redriveAge
@@ -44,20 +46,20 @@ func newRedrives(w *world) scenario {
 	}{
 		{"produce", 14, r.write},
 		{"claim", 36, func() bool {
-			return r.handle(pick(r.workload, redriveSubs()[min(1, w.rng.IntN(4)):]), w.rng.IntN(8), new(int))
+			return r.claimAndSettle(pick(r.workload, redriveSubs()[min(1, w.rng.IntN(4)):]), w.rng.IntN(8), new(int))
 		}},
-		{"start-redrive", 10, r.startSome},
-		{"redrive", 14, r.carryOn},
+		{"start-redrive", 10, r.startRandom},
+		{"redrive", 14, r.runRedriver},
 		{"cancel-redrive", 2, r.cancelLast},
-		{"pause", 2, func() bool { return r.pause(r.someScope(), true) }},
-		{"resume", 8, func() bool { return r.pause(r.someScope(), false) }},
+		{"pause", 2, func() bool { return r.pause(r.randomScope(), true) }},
+		{"resume", 8, func() bool { return r.pause(r.randomScope(), false) }},
 		{"purge", 2, r.purge},
 		{"split", 1, r.split},
 		{"merge", 1, r.merge},
 		{"lead", 1, r.lead},
 		{"compact", 3, r.compact},
 	} {
-		if !w.off(a.name) {
+		if !w.disabled(a.name) {
 			r.actions, r.weights = append(r.actions, action{begin: func(*workload) bool { return a.begin() }}), append(r.weights, a.weight)
 		}
 	}
@@ -80,27 +82,27 @@ func (r *redrives) next() {
 	}
 	for _, of := range redriveSubs() {
 		cfg := topics.SubscriptionConfig{VisibilityTimeout: 5 * time.Second, Fair: r.w.rng.IntN(3) == 0, MaxInFlightPerKey: 3 * (r.w.rng.IntN(5) / 4)}
-		if of.topic != deadName {
-			cfg.MaxDeliveries, cfg.DeadLetterTopic = 2, deadName
+		if of.topic != deadLetterTopic {
+			cfg.MaxDeliveries, cfg.DeadLetterTopic = 2, deadLetterTopic
 		}
-		if r.w.style.keyed || r.w.rng.IntN(3) == 0 {
+		if r.w.profile.keyed || r.w.rng.IntN(3) == 0 {
 			cfg.Ordering = record.OrderingKey
 		}
 		r.await(r.createSub(&subSpec{topic: &topicSpec{name: of.topic}, name: of.sub, config: cfg}))
 	}
 }
 
-// await carries on until the op that was just begun has ended, which must succeed.
+// await runs the scheduler until the op that was just started has ended, and checks that it succeeded.
 func (r *redrives) await(bool) {
 	o := r.w.ops[len(r.w.ops)-1]
-	if r.w.idle(); r.w.result.Finding == nil && o.err != nil {
-		r.w.find("drain", "nothing fails, and %s does: %v", o.what, o.err)
+	if r.w.runUntilIdle(); r.w.result.Finding == nil && o.err != nil {
+		r.w.violation("drain", "%s fails although no faults are injected: %v", o.description, o.err)
 	}
 }
 
-func (r *redrives) someKey() []byte { return fmt.Appendf(nil, "k%d", r.w.rng.IntN(3)) }
+func (r *redrives) randomKey() []byte { return fmt.Appendf(nil, "k%d", r.w.rng.IntN(3)) }
 
-func (r *redrives) someScope() scope {
+func (r *redrives) randomScope() scope {
 	of := pick(r.workload, redriveSubs())
 	if r.w.rng.IntN(3) == 0 {
 		of.sub = ""
@@ -111,7 +113,7 @@ func (r *redrives) someScope() scope {
 func (r *redrives) write() bool {
 	req, padding := produce.Request{Topic: pick(r.workload, r.topics[1:]).name}, strings.Repeat("x", pick(r.workload, []int{0, 0, 9000}))
 	for i := range 1 + r.w.rng.IntN(6) {
-		req.Messages = append(req.Messages, produce.Message{Key: r.someKey(), Body: fmt.Appendf(nil, "m%d.%d|%s", r.w.opCount, i, padding)})
+		req.Messages = append(req.Messages, produce.Message{Key: r.randomKey(), Body: fmt.Appendf(nil, "m%d.%d|%s", r.w.opCount, i, padding)})
 	}
 	return r.call("produce "+req.Topic, func(ctx context.Context, s *system.System) error {
 		_, err := s.Produce.Produce(ctx, req)
@@ -119,14 +121,14 @@ func (r *redrives) write() bool {
 	}, nil)
 }
 
-// What a consumer does with its messages. With any other number it rejects them, if it can.
+// What a consumer does with its messages. Any other value releases them, to the dead-letter topic if there is one.
 const (
 	consumerAcks = iota
 	consumerVanishes
 )
 
-// handle claims and settles, and sets count to the number of deliveries.
-func (r *redrives) handle(of scope, how int, count *int) bool {
+// claimAndSettle claims messages, handles them according to how, and sets count to the number of deliveries.
+func (r *redrives) claimAndSettle(of scope, how int, count *int) bool {
 	var got consume.Claimed
 	req, began := consume.ClaimRequest{Topic: of.topic, Subscription: of.sub, MaxMessages: 1 + r.w.rng.IntN(20)}, r.tick()
 	return r.call(fmt.Sprint("claim ", of, " ", how), func(ctx context.Context, s *system.System) (err error) {
@@ -135,31 +137,32 @@ func (r *redrives) handle(of scope, how int, count *int) bool {
 		case how == consumerAcks:
 			_, err = s.Consume.Ack(ctx, of.topic, of.sub, receiptsOf(got.Deliveries))
 		default:
-			_, err = s.Consume.Release(ctx, of.topic, of.sub, receiptsOf(got.Deliveries), consume.ReleaseOptions{DeadLetter: of.topic != deadName})
+			_, err = s.Consume.Release(ctx, of.topic, of.sub, receiptsOf(got.Deliveries),
+				consume.ReleaseOptions{DeadLetter: of.topic != deadLetterTopic})
 		}
 		return err
 	}, func(*op) {
 		*count = len(got.Deliveries)
-		r.received(of, began, &got, how == consumerAcks)
+		r.checkClaim(of, began, &got, how == consumerAcks)
 	})
 }
 
-func (r *redrives) startSome() bool {
+func (r *redrives) startRandom() bool {
 	cfg := record.RedriveConfig{To: pick(r.workload, []string{"", "", "a"}), Rate: pick(r.workload, []int{0, 0, 3})}
 	if r.w.rng.IntN(2) == 0 {
-		cfg.Filter.Key = r.someKey()
+		cfg.Filter.Key = r.randomKey()
 	}
 	return r.start(cfg)
 }
 
 func (r *redrives) start(cfg record.RedriveConfig) bool {
 	return r.call(fmt.Sprintf("start-redrive to %q, key %q", cfg.To, cfg.Filter.Key), func(ctx context.Context, s *system.System) error {
-		_, _, err := s.Redrive.Start(ctx, deadName, cfg)
+		_, _, err := s.Redrive.Start(ctx, deadLetterTopic, cfg)
 		return err
 	}, nil)
 }
 
-func (r *redrives) carryOn() bool {
+func (r *redrives) runRedriver() bool {
 	return r.call("redrive", func(ctx context.Context, s *system.System) error { return s.Redrive.Run(ctx) }, func(o *op) {
 		if o.killed {
 			r.w.count("redrivers killed")
@@ -170,7 +173,7 @@ func (r *redrives) carryOn() bool {
 func (r *redrives) cancelLast() bool {
 	id := r.lastRedrive
 	return id != "" && r.call("cancel-redrive "+id, func(ctx context.Context, s *system.System) error {
-		_, err := s.Redrive.Cancel(ctx, deadName, id)
+		_, err := s.Redrive.Cancel(ctx, deadLetterTopic, id)
 		return err
 	}, nil)
 }
@@ -186,13 +189,13 @@ func (r *redrives) pause(of scope, paused bool) bool {
 		return err
 	}, func(o *op) {
 		if o.ok() && paused {
-			r.pauses = append(r.pauses, promise{of, began, r.tick()})
+			r.pauses = append(r.pauses, completedCall{of, began, r.tick()})
 		}
 	})
 }
 
 func (r *redrives) purge() bool {
-	of, began := r.someScope(), r.tick()
+	of, began := r.randomScope(), r.tick()
 	return r.call(fmt.Sprint("purge ", of), func(ctx context.Context, s *system.System) (err error) {
 		if of.sub == "" {
 			_, _, err = s.Delay.Purge(ctx, of.topic)
@@ -203,12 +206,13 @@ func (r *redrives) purge() bool {
 	}, func(o *op) {
 		if o.ok() {
 			r.w.count("purges")
-			r.purges = append(r.purges, promise{of, began, r.tick()})
+			r.purges = append(r.purges, completedCall{of, began, r.tick()})
 		}
 	})
 }
 
-// drain sends all dead letters back. Nobody claims them here, so one that a redrive overlooks counts as lost.
+// drain redrives all dead letters. Nothing consumes the dead-letter topic here, so a message that the redrive misses
+// counts as lost.
 func (r *redrives) drain() {
 	w := r.w
 	if w.opCount == 0 {
@@ -218,12 +222,12 @@ func (r *redrives) drain() {
 		r.await(r.pause(of, false))
 		r.await(r.pause(scope{topic: of.topic}, false))
 	}
-	r.await(r.carryOn())
-	r.consumeAll() // which makes dead letters of what has expired too often
+	r.await(r.runRedriver())
+	r.consumeAll() // this dead-letters the messages whose claims have expired too often
 	r.await(r.start(record.RedriveConfig{}))
-	r.await(r.carryOn())
-	age := func() { time.Sleep(redriveAge) } // a deleted topic keeps its note of retention until that is due
-	for _, step := range []func(){r.consumeAll, r.account, w.fsck, age, w.collect, w.fsck} {
+	r.await(r.runRedriver())
+	age := func() { time.Sleep(redriveAge) } // a deleted topic keeps its retention work record until that is due
+	for _, step := range []func(){r.consumeAll, r.checkNoneLost, w.fsck, age, w.checkGarbageCollection, w.fsck} {
 		if w.result.Finding == nil {
 			step()
 		}
@@ -234,7 +238,7 @@ func (r *redrives) consumeAll() {
 	for _, of := range redriveSubs()[1:] {
 		for empty := 0; empty < 3 && r.w.result.Finding == nil; {
 			count := 0
-			if r.await(r.handle(of, consumerAcks, &count)); count > 0 {
+			if r.await(r.claimAndSettle(of, consumerAcks, &count)); count > 0 {
 				empty = 0
 				continue
 			}

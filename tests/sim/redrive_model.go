@@ -10,40 +10,43 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// ledger is the model of the workload of redrives. Its times are ticks, which only order events.
+// ledger is the model of the redrive workload. Its times are logical ticks, which only order events.
 type ledger struct {
 	ticks  int
-	copies map[string]*ledgerCopy // by message id
-	// resumed and purged are when that last took effect in the stores; pauses and purges are calls that were answered.
+	copies map[string]*ledgerCopy // by message ID
+	// resumed and purged hold when each last took effect in the stores. pauses and purges hold the successful calls.
 	resumed, purged map[scope]int
-	pauses, purges  []promise
-	// started is when each redrive was; newest is when the last dead letter came that one has moved, by id, topic and key.
+	pauses, purges  []completedCall
+	// started holds when each redrive started. newest holds the arrival time of the last dead letter that was moved, by
+	// redrive ID, topic and key.
 	started     map[string]int
 	newest      map[[3]string]int
 	lastRedrive string
 }
 
-// ledgerCopy is a message in one place.
+// ledgerCopy is one stored copy of a message.
 type ledgerCopy struct {
-	logged
+	loggedMessage
 	topic string
 	at    int
-	// only is the subscription that it is for, or "". origin is where a dead letter failed.
+	// only is the subscription that the copy is restricted to, or "". origin is where a dead letter failed.
 	only   string
 	origin scope
-	// settled are subscriptions that may be without it; movedFrom is the one that a redrive took it from.
+	// settled holds the subscriptions that no longer owe the message. movedFrom holds those that a redrive moved it
+	// from.
 	settled   map[string]bool
 	movedFrom map[queue.SubscriptionID]bool
 }
 
-type promise struct {
+// completedCall is a successful pause or purge, with the ticks at which it began and returned.
+type completedCall struct {
 	scope
-	began, answered int
+	began, returned int
 }
 
-// binds reports whether a claim that began at a time must heed the call.
-func (p promise) binds(of scope, began int) bool {
-	return p.topic == of.topic && (p.sub == "" || p.sub == of.sub) && p.answered < began
+// appliesTo reports whether a claim that began at the given tick must observe the call.
+func (p completedCall) appliesTo(of scope, began int) bool {
+	return p.topic == of.topic && (p.sub == "" || p.sub == of.sub) && p.returned < began
 }
 
 func newLedger() ledger {
@@ -77,7 +80,7 @@ func (r *redrives) changed(all []change) {
 			if !ok {
 				r.started[rec.ID], r.lastRedrive = r.tick(), rec.ID
 			} else if step, counted = rec, rec.Moved-was.Moved; was.State != record.RedriveRunning {
-				r.w.find("redrive: end", "%s goes on, and was %s", rec.ID, was.State)
+				r.w.violation("redrive: end", "%s continues, but was %s", rec.ID, was.State)
 			}
 			r.w.count("redrives " + string(rec.State))
 		case *record.Segment:
@@ -97,7 +100,7 @@ func (r *redrives) changed(all []change) {
 		}
 	}
 	if moved != counted {
-		r.w.find("redrive: one transaction", "a step counts %d messages, and appends %d", counted, moved)
+		r.w.violation("redrive: one transaction", "a step counts %d messages, but appends %d", counted, moved)
 	}
 }
 
@@ -110,7 +113,7 @@ func (r *redrives) note(of scope, resumed, purged bool) {
 	}
 }
 
-// appended enters the messages of a head from an offset on, and counts those that a step has moved.
+// appended adds a head's messages from an offset onward to the ledger, and returns how many of them a redrive moved.
 func (r *redrives) appended(h *record.Head, from queue.Offset, step *record.Redrive) (moved uint64) {
 	for _, loc := range segment.TailOf(h) {
 		if loc.Offset < from {
@@ -118,16 +121,16 @@ func (r *redrives) appended(h *record.Head, from queue.Offset, step *record.Redr
 		}
 		msgs, what := r.w.model.read(loc.Ref)
 		if what != "" {
-			r.w.find("durable", "%s-%d: %s", h.Segment, loc.Offset, what)
+			r.w.violation("durable", "%s-%d: %s", h.Segment, loc.Offset, what)
 		}
 		headers, id := batch.Headers(loc.Ref.Headers).Map(), queue.MessageID{Segment: h.Segment, Offset: loc.Offset}
 		for _, msg := range msgs {
 			c := &ledgerCopy{
-				logged: msg, topic: r.nameOf(r.w.model.log(h.Segment).topic), at: r.tick(),
+				loggedMessage: msg, topic: r.nameOf(r.w.model.log(h.Segment).topic), at: r.tick(),
 				settled: make(map[string]bool), movedFrom: make(map[queue.SubscriptionID]bool),
 			}
 			if r.copies[id.String()] = c; !h.Range.Contains(queue.SlotOf([]byte(c.key))) {
-				r.w.find("routing", "%s does not belong to %s", c.uid, h.Segment)
+				r.w.violation("routing", "%s does not belong to %s", c.uid, h.Segment)
 			}
 			if failed := r.copies[headers[queue.HeaderDeadSourceID]]; failed != nil {
 				c.origin = scope{failed.topic, headers[queue.HeaderDeadSubscription]}
@@ -135,7 +138,7 @@ func (r *redrives) appended(h *record.Head, from queue.Offset, step *record.Redr
 			}
 			if dead := r.copies[headers[queue.HeaderRedriveSourceID]]; dead != nil {
 				if moved++; step != nil {
-					r.redriven(c, dead, step)
+					r.checkRedriven(c, dead, step)
 				}
 			}
 			id.Offset++
@@ -144,20 +147,20 @@ func (r *redrives) appended(h *record.Head, from queue.Offset, step *record.Redr
 	return moved
 }
 
-func (r *redrives) redriven(c, dead *ledgerCopy, step *record.Redrive) {
+func (r *redrives) checkRedriven(c, dead *ledgerCopy, step *record.Redrive) {
 	to, key := dead.origin, [3]string{step.ID, c.topic, c.key}
 	if step.To != "" {
 		to = scope{topic: step.To}
 	}
 	switch filter := string(step.Filter.Key); {
 	case dead.movedFrom[step.SubscriptionID]:
-		r.w.find("redrive: once", "%s is moved again", c.uid)
+		r.w.violation("redrive: once", "%s is moved again", c.uid)
 	case c.uid != dead.uid || c.key != dead.key || c.topic != to.topic:
-		r.w.find("redrive: destination", "%s for %v arrives as %s in %s", dead.uid, to, c.uid, c.topic)
+		r.w.violation("redrive: destination", "%s for %v arrives as %s in %s", dead.uid, to, c.uid, c.topic)
 	case filter != "" && filter != c.key || dead.at > r.started[step.ID]:
-		r.w.find("redrive: selection", "%s does not match, or failed after the start", c.uid)
+		r.w.violation("redrive: selection", "%s does not match, or failed after the start", c.uid)
 	case dead.at < r.newest[key]:
-		r.w.find("redrive: order", "%s comes after a later dead letter of its key", c.uid)
+		r.w.violation("redrive: order", "%s comes after a later dead letter of its key", c.uid)
 	}
 	c.only, r.newest[key] = to.sub, dead.at
 	dead.settled[step.Subscription], dead.movedFrom[step.SubscriptionID] = true, true
@@ -166,37 +169,37 @@ func (r *redrives) redriven(c, dead *ledgerCopy, step *record.Redrive) {
 	}
 }
 
-// received judges the answer of a claim.
-func (r *redrives) received(of scope, began int, got *consume.Claimed, acked bool) {
+// checkClaim checks the response of a claim.
+func (r *redrives) checkClaim(of scope, began int, got *consume.Claimed, acked bool) {
 	if got.Paused {
 		r.w.count("paused claims")
 	}
 	for _, receipt := range receiptsOf(got.Deliveries) {
 		c := r.copies[queue.MessageID{Segment: receipt.Segment, Offset: receipt.Lo}.String()]
 		if c.settled[of.sub] = c.settled[of.sub] || acked; c.only != "" && c.only != of.sub {
-			r.w.find("redrive: one subscription", "%v gets %s, which is for %s", of, c.uid, c.only)
+			r.w.violation("redrive: one subscription", "%v gets %s, which is for %s", of, c.uid, c.only)
 		}
 		for _, p := range r.pauses {
-			if p.binds(of, began) && r.resumed[p.scope] < p.began {
-				r.w.find("pause", "%v gets %s while %v is paused", of, c.uid, p.scope)
+			if p.appliesTo(of, began) && r.resumed[p.scope] < p.began {
+				r.w.violation("pause", "%v gets %s while %v is paused", of, c.uid, p.scope)
 			}
 		}
 		for _, p := range r.purges {
-			if p.binds(of, began) && c.at < p.began {
-				r.w.find("purge", "%v gets %s after %v was purged", of, c.uid, p.scope)
+			if p.appliesTo(of, began) && c.at < p.began {
+				r.w.violation("purge", "%v gets %s after %v was purged", of, c.uid, p.scope)
 			}
 		}
 	}
 }
 
-// account holds that each subscription has acknowledged or passed on all that was for it, unless that was purged.
-func (r *redrives) account() {
+// checkNoneLost checks that each subscription has acked or moved every message that was meant for it and not purged.
+func (r *redrives) checkNoneLost() {
 	for _, id := range sortedKeys(r.copies) {
 		c := r.copies[id]
 		for _, of := range redriveSubs() {
 			owed := of.topic == c.topic && (c.only == "" || c.only == of.sub) && c.at > max(r.purged[of], r.purged[scope{topic: of.topic}])
 			if owed && !c.settled[of.sub] {
-				r.w.find("lost", "%v has not settled %s (%s)", of, c.uid, id)
+				r.w.violation("lost", "%v has not settled %s (%s)", of, c.uid, id)
 			}
 		}
 	}

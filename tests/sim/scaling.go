@@ -15,12 +15,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The ops that change segments: by hand, and as the leader, of which any number may run at once.
+// Ops that split and merge segments, either manually or as the leader. Any number of leaders may run at once.
 
-// scaling draws a topic's policy: targets so low that the leader acts within a short run.
-func (l *workload) scaling(c *topics.Config) {
+// drawScaling draws a topic's scaling policy, with targets low enough for the leader to act within a short run.
+func (l *workload) drawScaling(c *topics.Config) {
 	rng := l.w.rng
-	if l.w.off("scaling") || rng.IntN(2) == 0 {
+	if l.w.disabled("scaling") || rng.IntN(2) == 0 {
 		return
 	}
 	c.TargetMessages = int64(1 + rng.IntN(3))
@@ -29,12 +29,14 @@ func (l *workload) scaling(c *topics.Config) {
 	}
 }
 
-// openOf are the open segments of the topic that a name leads to in the truth, by slot range.
-func (l *workload) openOf(name string) []*record.Segment { return l.w.model.open(l.topicID(name)) }
+// openSegments returns the open segments of the named topic, sorted by slot range.
+func (l *workload) openSegments(name string) []*record.Segment {
+	return l.w.model.openSegments(l.topicID(name))
+}
 
 func (l *workload) split() bool {
 	t := pick(l, l.topics)
-	open := l.openOf(t.name)
+	open := l.openSegments(t.name)
 	if len(open) == 0 {
 		return false
 	}
@@ -48,12 +50,12 @@ func (l *workload) split() bool {
 		req.Into = 2 + rng.IntN(3)
 	}
 	what := fmt.Sprintf("split %s %s %v into %d at %v", t.name, seg.ID, seg.Range, req.Into, req.At)
-	return l.byHand(what, func(ctx context.Context, s *scale.Service) (scale.Change, error) { return s.Split(ctx, req) })
+	return l.changeManually(what, func(ctx context.Context, s *scale.Service) (scale.Change, error) { return s.Split(ctx, req) })
 }
 
 func (l *workload) merge() bool {
 	t := pick(l, l.topics)
-	open := l.openOf(t.name)
+	open := l.openSegments(t.name)
 	if len(open) < 2 {
 		return false
 	}
@@ -65,11 +67,11 @@ func (l *workload) merge() bool {
 		req.Segments = append(req.Segments, seg.ID)
 	}
 	what := fmt.Sprintf("merge %s %v", t.name, req.Segments)
-	return l.byHand(what, func(ctx context.Context, s *scale.Service) (scale.Change, error) { return s.Merge(ctx, req) })
+	return l.changeManually(what, func(ctx context.Context, s *scale.Service) (scale.Change, error) { return s.Merge(ctx, req) })
 }
 
-// byHand makes a change as an operator does, and compares the answer with the stores.
-func (l *workload) byHand(what string, do func(context.Context, *scale.Service) (scale.Change, error)) bool {
+// changeManually splits or merges as an operator would, and compares the response with the stores.
+func (l *workload) changeManually(what string, do func(context.Context, *scale.Service) (scale.Change, error)) bool {
 	var p scale.Change
 	return l.call(what, func(ctx context.Context, s *system.System) (err error) {
 		p, err = do(ctx, s.Scale)
@@ -78,16 +80,16 @@ func (l *workload) byHand(what string, do func(context.Context, *scale.Service) 
 		if !o.ok() {
 			return
 		}
-		o.said = fmt.Sprintf("made %v of %v", p.Made, p.Ranges)
+		o.summary = fmt.Sprintf("created %v of %v", p.Made, p.Ranges)
 		for i, id := range p.Made {
 			if seg := l.w.model.segments[id]; seg == nil || seg.Range != p.Ranges[i] {
-				l.w.find("change", "%s says that it made %s of %v, and it did not", o.label, id, p.Ranges[i])
+				l.w.violation("change", "%s reports creating %s of %v, but did not", o.label, id, p.Ranges[i])
 			}
 		}
 	})
 }
 
-// lead runs the leader once, in whatever process.
+// lead runs the leader once, on a random instance.
 func (l *workload) lead() bool {
 	var rep scale.Report
 	return l.call("lead", func(ctx context.Context, s *system.System) (err error) {
@@ -97,7 +99,7 @@ func (l *workload) lead() bool {
 		if o.killed {
 			return
 		}
-		o.said += fmt.Sprintf(" %+v", rep)
+		o.summary += fmt.Sprintf(" %+v", rep)
 		for what, n := range map[string]int{"leader splits": rep.Splits, "leader merges": rep.Merges, "leader finds hot": rep.Hot} {
 			if n > 0 {
 				l.w.result.Counts[what] += n
@@ -106,20 +108,20 @@ func (l *workload) lead() bool {
 	})
 }
 
-// rescale changes a topic's bounds, which the leader then acts on.
+// rescale changes a topic's scaling bounds, which the leader then enforces.
 func (l *workload) rescale() bool {
 	t := pick(l, l.topics)
-	least := 1 + l.w.rng.IntN(3)
-	most := least + l.w.rng.IntN(5)
+	minimum := 1 + l.w.rng.IntN(3)
+	maximum := minimum + l.w.rng.IntN(5)
 	target := int64(1 + l.w.rng.IntN(5))
-	patch := wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &least, MaxSegments: &most, TargetMessagesPerSecond: &target}}
-	return l.call(fmt.Sprintf("rescale %s %d to %d, target %d", t.name, least, most, target), func(ctx context.Context, s *system.System) error {
+	patch := wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &minimum, MaxSegments: &maximum, TargetMessagesPerSecond: &target}}
+	return l.call(fmt.Sprintf("rescale %s %d to %d, target %d", t.name, minimum, maximum, target), func(ctx context.Context, s *system.System) error {
 		_, err := s.Topics.Update(ctx, t.name, patch)
 		return err
 	}, nil)
 }
 
-// checkScalingErrors checks that no call fails because segments changed meanwhile.
+// checkScalingErrors checks that a call did not fail because of a concurrent split or merge.
 func (l *workload) checkScalingErrors(o *op, err error) {
 	if err == nil || o.killed || l.w.result.Counts["delete-topic"] > 0 {
 		return
@@ -132,11 +134,10 @@ func (l *workload) checkScalingErrors(o *op, err error) {
 			return
 		}
 	}
-	l.w.find("hurt by a change", "%s (%s) fails with %v", o.label, o.what, err)
+	l.w.violation("failed by a split or merge", "%s (%s) fails with %v", o.label, o.description, err)
 }
 
-// follows reports whether b comes after a in the order of a slot's log: the segments that own a slot one
-// after another have epochs that rise.
+// follows reports whether b comes after a in the log of a slot. The successive owners of a slot have increasing epochs.
 func (m *model) follows(b, a queue.MessageID) bool {
 	before, after := m.segments[a.Segment], m.segments[b.Segment]
 	if a.Segment == b.Segment || before == nil || after == nil {
@@ -145,46 +146,46 @@ func (m *model) follows(b, a queue.MessageID) bool {
 	return after.Epoch > before.Epoch
 }
 
-// settled is longer than a new segment is kept from being merged.
-const settled = 11 * time.Minute
+// mergeCooldown is longer than the time for which a new segment is protected from merging.
+const mergeCooldown = 11 * time.Minute
 
-// runLeader lets the leader run until it finds nothing more to do, all faults healed.
+// runLeader runs the leader until it has no work left. Faults have stopped by then.
 func (w *world) runLeader() {
 	const enough = 40
 	for range enough {
 		var rep scale.Report
-		err := w.alone("lead", func(ctx context.Context, s *system.System) (err error) {
+		err := w.runOp("lead", func(ctx context.Context, s *system.System) (err error) {
 			rep, err = s.Scale.Run(ctx)
 			return err
-		}, func(o *op) { o.said += fmt.Sprintf(" %+v", rep) })
+		}, func(o *op) { o.summary += fmt.Sprintf(" %+v", rep) })
 		if err != nil {
-			w.find("leader", "nothing fails any more, and the leader does: %v", err)
+			w.violation("leader", "the leader fails after faults have stopped: %v", err)
 		}
 		if w.result.Finding != nil {
 			return
 		}
-		// A run may also have found the lease of another process that has not expired yet.
-		left, err := w.truth.Query(w.background(), meta.Range{PK: record.RebalancePK, Limit: 1})
+		// The run may have done nothing because another process's lease has not expired yet.
+		left, err := w.rawMeta.Query(w.background(), meta.Range{PK: record.RebalancePK, Limit: 1})
 		if err == nil && len(left.Items) == 0 {
-			w.bounded()
+			w.checkSegmentBounds()
 			return
 		}
-		time.Sleep(settled)
+		time.Sleep(mergeCooldown)
 	}
-	w.find("leader", "the leader does not come to an end")
+	w.violation("leader", "the leader never runs out of work")
 }
 
-// bounded checks that the leader has brought every topic within its limits.
-func (w *world) bounded() {
+// checkSegmentBounds checks that the leader has brought every topic within its segment limits.
+func (w *world) checkSegmentBounds() {
 	for _, t := range w.load.topics {
 		id := w.load.topicID(t.name)
-		topic, _, err := meta.Fetch[*record.Topic](w.background(), w.truth, record.TopicKey(id))
+		topic, _, err := meta.Fetch[*record.Topic](w.background(), w.rawMeta, record.TopicKey(id))
 		if id == "" || err != nil || topic.State != record.TopicOpen {
 			continue
 		}
-		least, most := bounds(topic)
-		if n := len(w.model.open(id)); n < least || n > most {
-			w.find("leader", "%s has %d segments in the end, not %d to %d", t.name, n, least, most)
+		minimum, maximum := bounds(topic)
+		if n := len(w.model.openSegments(id)); n < minimum || n > maximum {
+			w.violation("leader", "%s has %d segments at the end, want %d to %d", t.name, n, minimum, maximum)
 		}
 	}
 }

@@ -19,8 +19,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// schedules is a workload in which all processes run schedules, while these are replaced and deleted, and segments split.
-// It stands before the truth, and notes the occurrences that schedules pass: the topics must have just these in the end.
+// schedules is a workload in which all processes run schedules, while schedules are replaced and deleted and segments
+// are split. It wraps the store and counts the occurrences that the schedules advance past. At the end, the topics must
+// contain exactly those occurrences.
 type schedules struct {
 	meta.Store
 	w      *world
@@ -28,34 +29,34 @@ type schedules struct {
 }
 
 func runSchedules(w *world) {
-	s := &schedules{Store: w.truth, w: w, passed: make(map[string]int)}
-	w.records, w.objects = s, w.bodies
+	s := &schedules{Store: w.rawMeta, w: w, passed: make(map[string]int)}
+	w.records, w.objects = s, w.rawBlobs
 	if m := w.opts.Mutation; m != nil {
 		w.records = m.Records(s, nil)
 	}
-	w.instances, w.style.processFaults = append(w.instances, w.newInstance()), max(w.style.processFaults, 50)
+	w.instances, w.profile.processFaults = append(w.instances, w.newInstance()), max(w.profile.processFaults, 50)
 	w.load = &workload{w: w, topics: []*topicSpec{{name: "a"}, {name: "b"}}, weights: []int{12, 4, 2}, actions: []action{
 		{begin: s.run}, {begin: s.change}, {begin: s.split},
 	}}
 	w.healed.Store(true)
 	for _, t := range w.load.topics {
 		w.load.createTopic(t)
-		w.idle()
+		w.runUntilIdle()
 	}
 	w.healed.Store(false)
 	for ; w.step <= w.opts.Steps && w.result.Finding == nil; w.step++ {
-		w.settle()
-		w.move()
+		w.quiesce()
+		w.takeStep()
 	}
-	w.settle()
+	w.quiesce()
 	for _, i := range w.instances {
 		w.resume(i)
 	}
 	w.healed.Store(true)
-	for w.idle(); w.deliverLate(); {
-		w.idle()
+	for w.runUntilIdle(); w.deliverLate(); {
+		w.runUntilIdle()
 	}
-	s.account()
+	s.checkOccurrences()
 	w.fsck()
 }
 
@@ -81,7 +82,9 @@ func (s *schedules) split(l *workload) bool {
 func (s *schedules) change(l *workload) bool {
 	topic, name := pick(l, l.topics).name, pick(l, []string{"x", "y"})
 	if l.w.rng.IntN(6) == 0 {
-		return l.call("delete-schedule "+topic+"/"+name, func(ctx context.Context, sys *system.System) error { return sys.Schedules.Delete(ctx, topic, name) }, nil)
+		return l.call("delete-schedule "+topic+"/"+name, func(ctx context.Context, sys *system.System) error {
+			return sys.Schedules.Delete(ctx, topic, name)
+		}, nil)
 	}
 	when := pick(l, []record.Timing{{Interval: time.Second}, {Interval: 3 * time.Second}, {Cron: "* * * * *"}})
 	message := record.ScheduledMessage{Key: fmt.Append(nil, l.w.opCount)}
@@ -96,7 +99,7 @@ func (s *schedules) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result,
 	results, err := s.Store.Transact(ctx, ops)
 	if now, _, _ := meta.Fetch[*record.Schedule](ctx, s.Store, ops[0].Target()); old != nil && now != nil && now.Last != old.Last {
 		if now.Last < old.Next || now.Last < old.Last || now.Last > s.w.clients.now().Add(maxSkew) {
-			s.w.find("schedules", "%s occurs at %s, and was due at %s", now.Name, now.Last, old.Next)
+			s.w.violation("schedules", "%s occurs at %s, but was due at %s", now.Name, now.Last, old.Next)
 		}
 		s.passed[fmt.Sprintf("%s %s %s", old.Name, old.Message.Key, now.Last)]++
 		s.w.count("occurrences")
@@ -104,30 +107,30 @@ func (s *schedules) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result,
 	return results, err
 }
 
-func (s *schedules) account() {
+func (s *schedules) checkOccurrences() {
 	w := s.w
 	now := w.instances[0].now()
-	err := w.alone("account", func(ctx context.Context, sys *system.System) error {
+	err := w.runOp("account", func(ctx context.Context, sys *system.System) error {
 		_, err := sys.Schedules.Run(ctx)
 		return err
 	}, nil)
-	for _, item := range w.truth.All() {
+	for _, item := range w.rawMeta.All() {
 		if one, ok := item.Record.(*record.Schedule); ok && one.Next <= now {
-			w.find("schedules", "%s stays due: %v", one.Name, err)
+			w.violation("schedules", "%s stays due: %v", one.Name, err)
 		}
 	}
 	for _, t := range w.load.topics {
 		if err := s.read(t.name); err != nil {
-			w.find("schedules", "read %s: %v", t.name, err)
+			w.violation("schedules", "read %s: %v", t.name, err)
 		}
 	}
 	if maps.DeleteFunc(s.passed, func(_ string, n int) bool { return n == 0 }); len(s.passed) > 0 {
-		w.find("schedules", "occurrences less their messages: %v", s.passed)
+		w.violation("schedules", "occurrences minus their messages, want none: %v", s.passed)
 	}
 }
 
 func (s *schedules) read(topic string) error {
-	sys := system.New(system.Deps{Meta: s.w.truth, Blob: s.w.bodies})
+	sys := system.New(system.Deps{Meta: s.w.rawMeta, Blob: s.w.rawBlobs})
 	for req := (consume.PeekRequest{Topic: topic, Limit: queue.MaxPageSize}); ; {
 		page, err := sys.Consume.Peek(s.w.background(), req)
 		for _, d := range page.Deliveries {
@@ -146,25 +149,25 @@ func (s *schedules) read(topic string) error {
 	}
 }
 
-// TestSchedules makes SPILLWAY_SIM_SEEDS runs from SPILLWAY_SIM_SEED on.
+// TestSchedules simulates SPILLWAY_SIM_SEEDS runs from SPILLWAY_SIM_SEED.
 func TestSchedules(t *testing.T) {
 	counts := make(map[string]int)
-	for n := range number(t, "SPILLWAY_SIM_SEEDS", 6) {
-		seed := number(t, "SPILLWAY_SIM_SEED", 1) + n
+	for n := range envNumber(t, "SPILLWAY_SIM_SEEDS", 6) {
+		seed := envNumber(t, "SPILLWAY_SIM_SEED", 1) + n
 		res := simulate(t, Options{Seed: seed, Steps: 1500, script: runSchedules})
 		if res.Finding != nil {
 			t.Fatalf("%s\nseed %d: %s", res.Text(), seed, res.Finding)
 		}
-		for _, what := range []string{"occurrences", "kills", "freezes", "stray requests"} {
+		for _, what := range []string{"occurrences", "kills", "freezes", "late requests"} {
 			counts[what] += res.Counts[what]
 		}
 	}
 	if t.Log(counts); slices.Contains(slices.Collect(maps.Values(counts)), 0) {
-		t.Error("the runs were too calm")
+		t.Error("some kind of event never occurred in any run")
 	}
 }
 
-// twoWrites carries out a schedule's append apart from the rest of its transaction.
+// twoWrites executes a schedule's append separately from the rest of its transaction.
 type twoWrites struct {
 	meta.Store
 	appendFirst bool
@@ -190,7 +193,7 @@ func TestSchedulesInTwoWritesAreFound(t *testing.T) {
 		m := &Mutation{Records: func(s meta.Store, _ *rand.Rand) meta.Store { return twoWrites{s, appendFirst} }}
 		for seed := uint64(1); simulate(t, Options{Seed: seed, Steps: 1500, script: runSchedules, Mutation: m}).Finding == nil; seed++ {
 			if seed == 100 {
-				t.Fatalf("not found with the append first: %v", appendFirst)
+				t.Fatalf("mutation not detected (appendFirst=%v)", appendFirst)
 			}
 		}
 	}

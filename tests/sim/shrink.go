@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// Shrink looks for a simpler run that breaks the same rule: it leaves out whole kinds of faults and ops,
-// and then single faults, as long as the rule is still broken, for about the time given. run makes a run.
+// Shrink searches for a simpler run that violates the same rule, for about the duration limit. It removes whole kinds
+// of faults and ops first and then single faults, and keeps each removal if the rule is still violated. run executes
+// one run.
 func Shrink(opts Options, found *Result, run func(Options) *Result, limit time.Duration) (Options, *Result) {
 	end := time.Now().Add(limit)
 	best, result := opts, found
@@ -37,7 +38,7 @@ func Shrink(opts Options, found *Result, run func(Options) *Result, limit time.D
 	return best, result
 }
 
-// Kinds are the names that Options.Without knows.
+// Kinds returns the names that Options.Without accepts.
 func Kinds() []string {
 	out := []string{"process", "freeze", "kill", "skew", "delayed topics", "scaling"}
 	out = append(out, faultNames[1:]...)

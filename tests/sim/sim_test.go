@@ -14,13 +14,13 @@ import (
 
 func simulate(t *testing.T, opts Options) (res *Result) {
 	t.Helper()
-	// One processor numbers the goroutines of an op in the order in which they were started.
+	// With one processor, goroutine IDs increase in the order in which the goroutines were started.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(*testing.T) { res = Run(opts) })
-	return res.Judge()
+	return res.CheckHistory()
 }
 
-func number(t *testing.T, name string, byDefault uint64) uint64 {
+func envNumber(t *testing.T, name string, byDefault uint64) uint64 {
 	t.Helper()
 	text := os.Getenv(name)
 	if text == "" {
@@ -33,7 +33,7 @@ func number(t *testing.T, name string, byDefault uint64) uint64 {
 	return n
 }
 
-// report fails a test with all that is needed to understand a finding and to repeat it.
+// report fails the test with everything needed to understand and reproduce a finding.
 func report(t *testing.T, opts Options, res *Result) {
 	t.Helper()
 	small, shrunk := Shrink(opts, res, func(o Options) *Result { return simulate(t, o) }, 20*time.Second)
@@ -53,13 +53,10 @@ func report(t *testing.T, opts Options, res *Result) {
 		opts.Seed, res.Times, res.Finding, opts.Seed, opts.Steps, res.Times, opts.Streams, opts.Workload)
 }
 
-// TestSeed makes the one run that SPILLWAY_SIM_SEED and SPILLWAY_SIM_STEPS say; with SPILLWAY_SIM_ALL set
-// known findings count, too. SPILLWAY_SIM_OUT is a folder for histories.
+// TestSeed simulates the single run that SPILLWAY_SIM_SEED and SPILLWAY_SIM_STEPS select. If it fails, the histories
+// are written to the directory SPILLWAY_SIM_OUT.
 func TestSeed(t *testing.T) {
-	opts := Options{Seed: number(t, "SPILLWAY_SIM_SEED", 1), Steps: int(number(t, "SPILLWAY_SIM_STEPS", 0)), KnownIssues: KnownIssues()}
-	if os.Getenv("SPILLWAY_SIM_ALL") != "" {
-		opts.KnownIssues = nil
-	}
+	opts := Options{Seed: envNumber(t, "SPILLWAY_SIM_SEED", 1), Steps: int(envNumber(t, "SPILLWAY_SIM_STEPS", 0))}
 	res := simulate(t, opts)
 	t.Log(res.Counts)
 	if res.Finding != nil {
@@ -67,23 +64,19 @@ func TestSeed(t *testing.T) {
 	}
 }
 
-// TestSeeds makes some runs of fixed seeds; or SPILLWAY_SIM_SEEDS many from
-// SPILLWAY_SIM_SEED on.
+// TestSeeds simulates fixed seeds, or SPILLWAY_SIM_SEEDS seeds from SPILLWAY_SIM_SEED.
 func TestSeeds(t *testing.T) {
 	var seeds []uint64
-	for i := range number(t, "SPILLWAY_SIM_SEEDS", 30) {
-		seeds = append(seeds, number(t, "SPILLWAY_SIM_SEED", 1)+i)
+	for i := range envNumber(t, "SPILLWAY_SIM_SEEDS", 30) {
+		seeds = append(seeds, envNumber(t, "SPILLWAY_SIM_SEED", 1)+i)
 	}
-	counts, known := make(map[string]int), make(map[string]int)
+	counts := make(map[string]int)
 	failed := make(map[string][]uint64)
 	for _, seed := range seeds {
-		opts := Options{Seed: seed, Steps: int(number(t, "SPILLWAY_SIM_STEPS", 0)), KnownIssues: KnownIssues()}
+		opts := Options{Seed: seed, Steps: int(envNumber(t, "SPILLWAY_SIM_STEPS", 0))}
 		res := simulate(t, opts)
 		for k, n := range res.Counts {
 			counts[k] += n
-		}
-		for k := range res.Known {
-			known[k]++
 		}
 		if res.Finding == nil {
 			continue
@@ -96,67 +89,68 @@ func TestSeeds(t *testing.T) {
 	for rule, list := range failed {
 		t.Errorf("%s: seeds %v", rule, list)
 	}
-	t.Logf("%d runs: %v\nknown and open, by runs: %v", len(seeds), counts, known)
+	t.Logf("%d runs: %v", len(seeds), counts)
 }
 
-// TestSameSeedSameHistory: a run is decided by its options and by nothing else.
+// TestSameSeedSameHistory checks that a run depends only on its options.
 func TestSameSeedSameHistory(t *testing.T) {
-	n := number(t, "SPILLWAY_SIM_SEEDS", 5)
+	n := envNumber(t, "SPILLWAY_SIM_SEEDS", 5)
 	for run := range n + (n+2)/3 {
-		seed := n - run%n // the last third again, as streams
-		opts := Options{Seed: seed, Streams: run >= n, KnownIssues: KnownIssues()}
+		seed := n - run%n // the last runs repeat a third of the seeds with the streams workload
+		opts := Options{Seed: seed, Streams: run >= n}
 		a, b := simulate(t, opts), simulate(t, opts)
 		for i := range a.History {
 			if i >= len(b.History) || a.History[i] != b.History[i] {
-				t.Errorf("seed %d: line %d is\n%s\nand then\n%s", seed, i, strings.Join(a.History[max(0, i-12):i+3], "\n"), strings.Join(b.History[i:min(len(b.History), i+3)], "\n"))
+				t.Errorf("seed %d: line %d is\n%s\nand then\n%s", seed, i,
+					strings.Join(a.History[max(0, i-12):i+3], "\n"), strings.Join(b.History[i:min(len(b.History), i+3)], "\n"))
 				break
 			}
 		}
-		if a.Counts["random draws of nobody"] > 0 {
+		if a.Counts["random draws outside any op"] > 0 {
 			t.Errorf("seed %d: %v", seed, a.Counts)
 		}
 	}
 }
 
-// seed is that of a try to find the mutation. All have the theme or style of the first: any change of the store calls gives
-// a seed another run, and the search should stay short then.
+// seed returns the seed for an attempt to detect the mutation. All attempts share the theme or profile of the first,
+// which keeps the search short after a change to the store calls has given every seed a different run.
 func (m *Mutation) seed(try uint64) uint64 {
 	if m.Streams {
 		return m.From + try*uint64(len(streamThemes()))
 	}
-	return max(1, m.From) + try*styles
+	return max(1, m.From) + try*profilePeriod
 }
 
-// TestMutations builds each deliberate fault into the stores and lets the simulator find it; only those whose
-// name has SPILLWAY_SIM_MUTATION in it. What a run finds without the fault, too, proves nothing.
+// TestMutations checks that the simulator detects each mutation whose name contains SPILLWAY_SIM_MUTATION. A finding
+// counts only if the same run passes without the mutation.
 func TestMutations(t *testing.T) {
-	const tries = 300
+	const attempts = 300
 	var table strings.Builder
-	bare := make(map[string]*Result)
+	baseline := make(map[string]*Result)
 	for _, m := range Mutations() {
 		if !strings.Contains(m.Name, os.Getenv("SPILLWAY_SIM_MUTATION")) {
 			continue
 		}
 		found := false
-		for try := uint64(0); try < tries && !found; try++ {
+		for try := uint64(0); try < attempts && !found; try++ {
 			seed := m.seed(try)
-			opts := Options{Seed: seed, Streams: m.Streams, Workload: m.Workload, Often: m.Often, Times: TimesCoarse, KnownIssues: KnownIssues(), Mutation: &m}
+			opts := Options{Seed: seed, Streams: m.Streams, Workload: m.Workload, Often: m.Often, Times: TimesCoarse, Mutation: &m}
 			res, key := simulate(t, opts), fmt.Sprint(seed, m.Streams, m.Workload, m.Often)
 			if res.Finding == nil {
 				continue
 			}
-			if opts.Mutation = nil; bare[key] == nil {
-				bare[key] = simulate(t, opts)
+			if opts.Mutation = nil; baseline[key] == nil {
+				baseline[key] = simulate(t, opts)
 			}
-			if f := bare[key].Finding; f != nil {
-				t.Errorf("%s: seed %d finds this without the fault, too: %s", m.Name, seed, f)
+			if f := baseline[key].Finding; f != nil {
+				t.Errorf("%s: seed %d also fails without the mutation: %s", m.Name, seed, f)
 			} else {
 				found = true
 				fmt.Fprintf(&table, "%-50s run %2d, step %4d: %s\n", m.Name, seed, res.Finding.Step, res.Finding.Rule)
 			}
 		}
 		if !found {
-			fmt.Fprintf(&table, "%-50s NOT FOUND in %d runs\n", m.Name, tries)
+			fmt.Fprintf(&table, "%-50s NOT FOUND in %d runs\n", m.Name, attempts)
 			t.Errorf("not found: %s", m.Name)
 		}
 	}

@@ -15,18 +15,19 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
-// The calls that change topics and names, and what their answers say to the models of tests/support/history.
+// Calls that change topics and names, and the translation of their responses for the models of tests/support/history.
 
-// refusedName records what an error says of names: kind is how the call looked for name, and to is the one that it wanted.
-func (s *streams) refusedName(c *streamCall, err error, kind history.NamingKind, name, to string) {
+// recordNameError records what an error reveals about names. kind is how the call looked up name, and to is the name
+// that it tried to take.
+func (s *streams) recordNameError(c *streamCall, err error, kind history.NamingKind, name, to string) {
 	switch e, ok := errors.AsType[*queue.Error](err); {
-	case !ok || history.AnswerOf(err) == history.Unknown, c.changed != nil: // complete judges the last
-	case queue.CodeOf(err) == queue.CodeTopicNotFound && e.Subject != name: // what the call had found was deleted before its end
-		s.named(c, history.Own, e.Subject, "")
+	case !ok || history.AnswerOf(err) == history.Unknown, c.changed != nil: // completeHistory handles calls that took effect
+	case queue.CodeOf(err) == queue.CodeTopicNotFound && e.Subject != name: // the topic that the call found was deleted before the call ended
+		s.recordNaming(c, history.Own, e.Subject, "")
 	case queue.CodeOf(err) == queue.CodeTopicNotFound, kind == history.Own && e.Field == "topic":
-		s.named(c, kind, name, "")
+		s.recordNaming(c, kind, name, "")
 	case queue.CodeOf(err) == queue.CodeTopicExists:
-		s.named(c, history.Taken, to, "")
+		s.recordNaming(c, history.Taken, to, "")
 	}
 }
 
@@ -40,26 +41,26 @@ func (s *streams) create(name string) bool {
 	}, func(c *streamCall, err error) {
 		switch {
 		case err != nil:
-			s.refusedName(c, err, history.Resolve, name, name)
+			s.recordNameError(c, err, history.Resolve, name, name)
 		case created:
-			s.named(c, history.Make, name, st.ID())
+			s.recordNaming(c, history.Make, name, st.ID())
 		default:
-			s.named(c, history.Resolve, name, st.ID())
+			s.recordNaming(c, history.Resolve, name, st.ID())
 		}
 	})
-	c.effect = func() { s.named(c, history.Make, name, c.changed.ID) }
+	c.effect = func() { s.recordNaming(c, history.Make, name, c.changed.ID) }
 	return true
 }
 
-// drop makes a call that frees a name.
+// drop starts a call that frees a name.
 func (s *streams) drop(what string, kind history.NamingKind, name string, do func(*topics.Service, context.Context, string) error) bool {
 	c := s.start(what+" "+name, func(ctx context.Context, sys *system.System) error { return do(sys.Topics, ctx, name) },
 		func(c *streamCall, err error) {
-			if s.refusedName(c, err, history.Own, name, ""); err == nil {
+			if s.recordNameError(c, err, history.Own, name, ""); err == nil {
 				c.effect()
 			}
 		})
-	c.effect = func() { s.named(c, kind, name, "") }
+	c.effect = func() { s.recordNaming(c, kind, name, "") }
 	return true
 }
 
@@ -72,26 +73,26 @@ func (s *streams) unlink() bool {
 	return s.drop("unlink", history.Unlink, name, (*topics.Service).Unlink)
 }
 
-func (s *streams) renameSome() bool {
+func (s *streams) renameRandom() bool {
 	name, to, leaveLink := s.name(), s.freeName(), s.w.rng.IntN(3) == 0
 	if s.entry(name).IsLink() && s.w.rng.IntN(4) > 0 {
 		name = s.entry(name).Link
 	}
-	s.again = func() bool { return s.rename(name, to, leaveLink) != nil }
-	return s.again()
+	s.repeatLast = func() bool { return s.rename(name, to, leaveLink) != nil }
+	return s.repeatLast()
 }
 
 func (s *streams) rename(name, to string, leaveLink bool) (c *streamCall) {
 	var st topics.Status
 	renamed := func(id queue.TopicID) {
-		n := s.named(c, history.Rename, name, id)
+		n := s.recordNaming(c, history.Rename, name, id)
 		n.To, n.LeaveLink = to, leaveLink
 	}
 	c = s.start(fmt.Sprintf("rename %s to %s, link %v", name, to, leaveLink), func(ctx context.Context, sys *system.System) (err error) {
 		st, err = sys.Topics.Rename(ctx, name, to, leaveLink)
 		return err
 	}, func(c *streamCall, err error) {
-		if s.refusedName(c, err, history.Own, name, to); err == nil {
+		if s.recordNameError(c, err, history.Own, name, to); err == nil {
 			renamed(st.ID())
 		}
 	})
@@ -102,7 +103,7 @@ func (s *streams) rename(name, to string, leaveLink bool) (c *streamCall) {
 func (s *streams) link() bool {
 	target, what := s.name(), "link"
 	name := s.prefer(func(name string) bool { return s.entry(name).IsLink() })
-	if s.lastName = name; s.entry(name).IsLink() && s.leads[name] != s.leads[target] {
+	if s.lastName = name; s.entry(name).IsLink() && s.topicByName[name] != s.topicByName[target] {
 		what = "re-point"
 	}
 	var link topics.Link
@@ -110,18 +111,18 @@ func (s *streams) link() bool {
 		link, _, err = sys.Topics.Link(ctx, name, target)
 		return err
 	}, func(c *streamCall, err error) {
-		if s.refusedName(c, err, history.Resolve, target, name); err == nil {
-			s.named(c, history.Resolve, target, link.Topic)
-			s.named(c, history.Point, name, link.Topic)
+		if s.recordNameError(c, err, history.Resolve, target, name); err == nil {
+			s.recordNaming(c, history.Resolve, target, link.Topic)
+			s.recordNaming(c, history.Point, name, link.Topic)
 		}
 	})
-	c.effect = func() { s.named(c, history.Point, name, c.changed.ID) }
+	c.effect = func() { s.recordNaming(c, history.Point, name, c.changed.ID) }
 	return true
 }
 
-// position draws the latest, or a place in some segment.
+// position returns either the latest position or a random offset in one segment.
 func (s *streams) position(name string) topics.Start {
-	t := s.leads[name]
+	t := s.topicByName[name]
 	if t == nil || s.w.rng.IntN(2) == 0 {
 		return topics.Start{Kind: topics.StartLatest}
 	}
@@ -133,24 +134,24 @@ func (s *streams) upTo(end queue.Offset) queue.Offset {
 	return queue.Offset(s.w.rng.Uint64N(uint64(end) + 1))
 }
 
-func (s *streams) forkSome() bool {
+func (s *streams) forkRandom() bool {
 	name, to := s.name(), s.freeName()
-	if t := s.leads[to]; t != nil && s.w.rng.IntN(4) > 0 {
-		return s.remove(to) // or the names run out
+	if t := s.topicByName[to]; t != nil && s.w.rng.IntN(4) > 0 {
+		return s.remove(to) // otherwise the workload runs out of names
 	}
 	at := s.position(name)
-	s.again = func() bool { return s.fork(name, to, at) != nil }
-	return s.again()
+	s.repeatLast = func() bool { return s.fork(name, to, at) != nil }
+	return s.repeatLast()
 }
 
 func (s *streams) fork(name, to string, at topics.Start) (c *streamCall) {
 	var st topics.Status
 	created := false
 	made := func(t *stream) {
-		s.named(c, history.Make, to, t.ID).Parent = t.parent
+		s.recordNaming(c, history.Make, to, t.ID).Parent = t.parent
 		for _, end := range t.cut {
 			if at.Kind == topics.StartLatest {
-				s.note(c.Span, history.EndsAt, t.parent, end)
+				s.recordStream(c.Span, history.EndsAt, t.parent, end)
 			}
 		}
 	}
@@ -158,13 +159,13 @@ func (s *streams) fork(name, to string, at topics.Start) (c *streamCall) {
 		st, created, err = sys.Topics.Fork(ctx, name, to, at)
 		return err
 	}, func(c *streamCall, err error) {
-		if s.refusedName(c, err, history.Resolve, name, to); err != nil {
+		if s.recordNameError(c, err, history.Resolve, name, to); err != nil {
 			return
 		}
-		if s.named(c, history.Resolve, name, s.byID[st.ID()].parent); created {
+		if s.recordNaming(c, history.Resolve, name, s.byID[st.ID()].parent); created {
 			made(s.byID[st.ID()])
 		} else {
-			s.named(c, history.Own, to, st.ID())
+			s.recordNaming(c, history.Own, to, st.ID())
 		}
 	})
 	c.at, c.effect = at, func() { made(c.changed) }
@@ -174,10 +175,10 @@ func (s *streams) fork(name, to string, at topics.Start) (c *streamCall) {
 func (s *streams) truncate() bool {
 	name := s.name()
 	at := s.position(name)
-	var least []history.Stream
-	if t := s.leads[name]; t != nil {
+	var minimum []history.Stream
+	if t := s.topicByName[name]; t != nil {
 		for _, v := range t.views {
-			least = append(least, history.Stream{Segment: v.ID, Hi: s.reach(t, at, v)})
+			minimum = append(minimum, history.Stream{Segment: v.ID, Hi: s.offsetOf(t, at, v)})
 		}
 	}
 	var st topics.Status
@@ -185,12 +186,12 @@ func (s *streams) truncate() bool {
 		st, err = sys.Topics.Truncate(ctx, name, at)
 		return err
 	}, func(c *streamCall, err error) {
-		if s.refusedName(c, err, history.Own, name, ""); err != nil {
+		if s.recordNameError(c, err, history.Own, name, ""); err != nil {
 			return
 		}
-		if s.named(c, history.Own, name, st.ID()); c.about == s.byID[st.ID()] {
-			for _, dropped := range least {
-				s.note(c.Span, history.Truncated, st.ID(), dropped)
+		if s.recordNaming(c, history.Own, name, st.ID()); c.topic == s.byID[st.ID()] {
+			for _, dropped := range minimum {
+				s.recordStream(c.Span, history.Truncated, st.ID(), dropped)
 			}
 		}
 	}).at = at
@@ -204,22 +205,22 @@ func (s *streams) seal() bool {
 		st, err = sys.Delay.Seal(ctx, name, false)
 		return err
 	}, func(c *streamCall, err error) {
-		if s.refusedName(c, err, history.Own, name, ""); err == nil {
+		if s.recordNameError(c, err, history.Own, name, ""); err == nil {
 			s.byID[st.ID()].sealed = true
-			s.named(c, history.Own, name, st.ID())
-			s.note(c.Span, history.MarkSeal, st.ID(), history.Stream{})
-			s.note(c.Span, history.CompleteSeal, st.ID(), history.Stream{})
+			s.recordNaming(c, history.Own, name, st.ID())
+			s.recordStream(c.Span, history.MarkSeal, st.ID(), history.Stream{})
+			s.recordStream(c.Span, history.CompleteSeal, st.ID(), history.Stream{})
 		}
 	})
-	c.effect = func() { s.note(c.Span, history.MarkSeal, c.changed.ID, history.Stream{}) }
+	c.effect = func() { s.recordStream(c.Span, history.MarkSeal, c.changed.ID, history.Stream{}) }
 	return true
 }
 
 func fenceTokens() []string { return []string{"", "x", "y", "z"} }
 
-// token mostly is the topic's, and else the one before.
+// token usually returns the topic's current fencing token, and sometimes the previous one.
 func (s *streams) token(name string) string {
-	t := s.leads[name]
+	t := s.topicByName[name]
 	if t == nil {
 		return ""
 	}
@@ -236,29 +237,30 @@ func (s *streams) fence() bool {
 		mark.Epoch, err = sys.Topics.Fence(ctx, name, mark.Token, mark.IfToken)
 		return err
 	}, func(c *streamCall, err error) {
-		t := c.changed // the answer does not name it
+		t := c.changed // the response does not identify the topic
 		if t == nil {
-			t = s.certain(c)
+			t = s.certainTopic(c)
 		}
-		if s.refusedName(c, err, history.Resolve, name, ""); err == nil && t != nil {
+		if s.recordNameError(c, err, history.Resolve, name, ""); err == nil && t != nil {
 			t.fenced = max(t.fenced, mark.Epoch)
-			s.named(c, history.Resolve, name, t.ID)
-			s.note(c.Span, history.MarkFence, t.ID, mark)
-			s.note(c.Span, history.CompleteFence, t.ID, mark)
+			s.recordNaming(c, history.Resolve, name, t.ID)
+			s.recordStream(c.Span, history.MarkFence, t.ID, mark)
+			s.recordStream(c.Span, history.CompleteFence, t.ID, mark)
 		}
 	})
 	c.effect = func() {
 		mark.Epoch = c.epoch
-		s.note(c.Span, history.MarkFence, c.changed.ID, mark)
+		s.recordStream(c.Span, history.MarkFence, c.changed.ID, mark)
 	}
 	return true
 }
 
-// limit gives a topic a retention, which its earlier forks lack, or lets as much time pass.
-func (s *streams) limit() bool {
+// setRetention gives a topic a retention that its earlier forks do not have. If it has one already, setRetention lets
+// the grace period pass and runs the compactor.
+func (s *streams) setRetention() bool {
 	name := s.name()
-	if t := s.leads[name]; t != nil && t.Config.Retention.Age > 0 {
-		s.leap(queue.GracePeriod)
+	if t := s.topicByName[name]; t != nil && t.Config.Retention.Age > 0 {
+		s.jumpTime(queue.GracePeriod)
 		return s.compact()
 	}
 	return s.call("retain "+name, func(ctx context.Context, sys *system.System) error {
@@ -267,15 +269,15 @@ func (s *streams) limit() bool {
 	}, nil)
 }
 
-// orphans sweeps everything, sometimes after all that is stored has become old enough for it.
+// orphans runs a full sweep, sometimes after waiting until everything stored is old enough to be swept.
 func (s *streams) orphans() bool {
 	if s.w.result.Counts["orphans"]%16 == 1 {
-		s.leap(2*queue.GracePeriod + time.Minute)
+		s.jumpTime(2*queue.GracePeriod + time.Minute)
 	}
 	return s.call("orphans", func(ctx context.Context, sys *system.System) error { return sys.Compact.CollectAll(ctx) }, nil)
 }
 
-func (s *streams) leap(d time.Duration) {
+func (s *streams) jumpTime(d time.Duration) {
 	time.Sleep(d)
-	s.w.settle()
+	s.w.quiesce()
 }

@@ -11,13 +11,13 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
-// drain follows the healing. Each topic must have all that it has not dropped: for its subscription now, and for readers after
-// others were deleted and all grace periods have passed.
+// drain checks that each topic still has every message that it has not dropped: first through its subscription, and
+// then by reading, after other topics have been deleted and all grace periods have passed.
 func (s *streams) drain() {
 	w := s.w
 	steps := []func(){
-		w.promoteAll, w.runLeader, func() { s.eachTopic(s.consumeAll) }, s.repeats, s.resolveAll, s.completeWrites, w.fsck,
-		s.removeSome, w.reclaimAll, func() { s.eachTopic(s.readWhole) }, s.resolveAll, w.fsck, s.complete,
+		w.promoteAll, w.runLeader, func() { s.eachTopic(s.consumeAll) }, s.checkRepeatable, s.resolveAll, s.checkWrites, w.fsck,
+		s.removeRandom, w.reclaimAll, func() { s.eachTopic(s.readWhole) }, s.resolveAll, w.fsck, s.completeHistory,
 	}
 	for _, step := range steps {
 		if w.result.Finding == nil {
@@ -34,17 +34,17 @@ func (s *streams) eachTopic(do func(name string, t *stream)) {
 	}
 }
 
-// await carries on until the only op has ended, which must succeed.
+// await runs the scheduler until the only op has ended, and checks that it succeeded.
 func (s *streams) await() bool {
 	o := s.w.ops[0]
-	if s.w.idle(); s.w.result.Finding == nil && o.err != nil {
-		s.w.find("drain", "nothing fails any more, and %s does: %v", o.what, o.err)
+	if s.w.runUntilIdle(); s.w.result.Finding == nil && o.err != nil {
+		s.w.violation("drain", "%s fails after faults have stopped: %v", o.description, o.err)
 	}
 	return s.w.result.Finding == nil && o.err == nil
 }
 
-// consumeAll claims until the subscription has had everything, and is told of the end if there is one. A claim clears only so
-// much of what was dropped, so some are empty.
+// consumeAll claims until the subscription has received everything and, if the topic is sealed, reports the end. Some
+// claims are empty, because each one clears only a limited amount of dropped messages.
 func (s *streams) consumeAll(name string, t *stream) {
 	const enough = 60
 	for empty := 0; empty < enough; {
@@ -63,13 +63,14 @@ func (s *streams) consumeAll(name string, t *stream) {
 		empty++
 		time.Sleep(3 * time.Second)
 	}
-	s.w.find("drain", "the subscription of %s, which is %v with %q pending, comes to no end and lacks %v", t.ID, t.State, t.Pending, s.unfinished(t))
+	s.w.violation("drain", "the subscription of %s, which is %v with %q pending, does not reach the end; unfinished: %v",
+		t.ID, t.State, t.Pending, s.unfinished(t))
 }
 
 func (s *streams) unfinished(t *stream) (out []queue.MessageID) {
 	for _, v := range t.views {
 		for off := v.start; off < v.end; off++ {
-			if id := (queue.MessageID{Segment: v.ID, Offset: off}); !t.acked[id] && !s.aged(t, &v.log.msgs[off]) {
+			if id := (queue.MessageID{Segment: v.ID, Offset: off}); !t.acked[id] && !s.pastRetention(t, &v.log.msgs[off]) {
 				out = append(out, id)
 			}
 		}
@@ -89,11 +90,12 @@ func (s *streams) readWhole(name string, t *stream) {
 	}
 }
 
-// repeats forks and renames one topic twice. Among other calls a repetition may be refused; here it may not.
-func (s *streams) repeats() {
+// checkRepeatable repeats a fork and a rename. A repetition may be rejected if it races with other calls, but here it
+// must succeed.
+func (s *streams) checkRepeatable() {
 	const first, second = "y", "z"
 	name, leaveLink := s.name(), s.w.rng.IntN(2) == 0
-	if t := s.leads[name]; t == nil || t.Depth == queue.MaxForkDepth {
+	if t := s.topicByName[name]; t == nil || t.Depth == queue.MaxForkDepth {
 		return
 	}
 	s.topics = append(s.topics, &topicSpec{name: first}, &topicSpec{name: second})
@@ -109,7 +111,7 @@ func (s *streams) repeats() {
 	}
 }
 
-// resolveAll records where each name leads, and compares the counts of its topic.
+// resolveAll records what each name resolves to, and checks the message count of its topic.
 func (s *streams) resolveAll() {
 	for _, spec := range s.topics {
 		var st topics.Status
@@ -117,23 +119,23 @@ func (s *streams) resolveAll() {
 			st, err = sys.Topics.Status(ctx, spec.name)
 			return err
 		}, func(c *streamCall, err error) {
-			if s.refusedName(c, err, history.Resolve, c.name, ""); err != nil {
+			if s.recordNameError(c, err, history.Resolve, c.name, ""); err != nil {
 				return
 			}
-			s.named(c, history.Resolve, c.name, st.ID())
+			s.recordNaming(c, history.Resolve, c.name, st.ID())
 			var have uint64
 			for _, v := range s.byID[st.ID()].views {
 				have += uint64(v.end - v.start)
 			}
 			if st.Messages != have {
-				s.w.find("counts", "%s counts %d messages, and has %d", st.ID(), st.Messages, have)
+				s.w.violation("counts", "%s counts %d messages, but has %d", st.ID(), st.Messages, have)
 			}
 		})
-		s.w.idle()
+		s.w.runUntilIdle()
 	}
 }
 
-func (s *streams) removeSome() {
+func (s *streams) removeRandom() {
 	s.eachTopic(func(name string, _ *stream) {
 		if s.w.rng.IntN(3) == 0 {
 			s.remove(name)

@@ -11,23 +11,24 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
-// stream is what the model knows of a topic.
+// stream is the model's view of a topic.
 type stream struct {
 	*record.Topic
 	parent queue.TopicID
 	// views are its segments, predecessors first.
 	views []*view
-	// fences are the hashes of its tokens, by epoch. fenced is the latest epoch that a client was answered; sealed the same for a seal.
+	// fences holds the hashes of the fencing tokens by epoch. fenced is the latest epoch that was returned to a client,
+	// and sealed means that a seal call has succeeded.
 	fences         []string
 	fenced         uint64
 	sealed, hasSub bool
-	// acked are the messages that a client has tried to acknowledge.
+	// acked holds the messages that a client has attempted to ack.
 	acked map[queue.MessageID]bool
-	// cut is where the segments of its parent ended for it.
+	// cut holds the offsets at which a fork ends in its parent's segments.
 	cut []history.Stream
 }
 
-// view is a segment as one topic has it.
+// view is the part of a segment that one topic exposes.
 type view struct {
 	*record.Segment
 	log        *segmentLog
@@ -43,20 +44,20 @@ func (t *stream) view(id queue.SegmentID) *view {
 	return nil
 }
 
-// aged reports whether a message may be gone by the topic's own retention.
-func (s *streams) aged(t *stream, msg *logged) bool {
+// pastRetention reports whether the topic's own retention may have removed a message.
+func (s *streams) pastRetention(t *stream, msg *loggedMessage) bool {
 	return t.Config.Retention.Age > 0 && msg.visible.Add(t.Config.Retention.Age-maxSkew) <= s.w.clients.now()
 }
 
-// entry is the record of a name; empty if there is none.
+// entry returns the record of a name, or an empty record if there is none.
 func (s *streams) entry(name string) *record.Name {
-	if rec, _, err := meta.Fetch[*record.Name](s.w.background(), s.w.truth, record.NameKey(name)); err == nil {
+	if rec, _, err := meta.Fetch[*record.Name](s.w.background(), s.w.rawMeta, record.NameKey(name)); err == nil {
 		return rec
 	}
 	return &record.Name{}
 }
 
-// records calls do for the records of one type among changes. Either of before and after may be nil.
+// records calls do for each changed record of type T. Either before or after may be nil.
 func records[T meta.Record](all []change, do func(before, after T)) {
 	for _, c := range all {
 		before, was := c.before.(T)
@@ -66,7 +67,7 @@ func records[T meta.Record](all []change, do func(before, after T)) {
 	}
 }
 
-// changed takes over what one request changed, and judges it.
+// changed applies the changes of one request to the model and checks them.
 func (s *streams) changed(all []change) {
 	c := cmp.Or(s.byLabel[s.w.model.cause.label], &streamCall{})
 	records(all, func(before, after *record.Topic) { s.topicChanged(c, before, after) })
@@ -85,7 +86,7 @@ func (s *streams) changed(all []change) {
 	records(all, s.headChanged)
 	records(all, func(before, after *record.Name) {
 		if link := cmp.Or(after, before); link.IsLink() && c.kind != "rename" {
-			s.land(c, s.byID[link.Target])
+			s.noteEffect(c, s.byID[link.Target])
 		}
 	})
 	records(all, func(_, sub *record.Subscription) {
@@ -100,17 +101,17 @@ func (s *streams) changed(all []change) {
 	})
 	records(all, s.entryChanged)
 	if slices.ContainsFunc(all, func(c change) bool { return c.key.PK == record.NamespacePK }) || c.kind == "delete-topic" {
-		s.follow()
+		s.refreshNames()
 	}
 	for _, t := range s.all {
 		if t.live() {
-			s.starts(c, t)
+			s.checkStarts(c, t)
 		}
 	}
 }
 
-// follow notes where the names lead now.
-func (s *streams) follow() {
+// refreshNames updates what each name resolves to.
+func (s *streams) refreshNames() {
 	for _, spec := range s.topics {
 		e := s.entry(spec.name)
 		if e.IsLink() && !s.byID[e.Target].live() {
@@ -120,17 +121,18 @@ func (s *streams) follow() {
 		if !t.live() {
 			t = nil
 		}
-		if t != s.leads[spec.name] {
-			s.leads[spec.name], s.moved[spec.name] = t, s.clock.Now()
+		if t != s.topicByName[spec.name] {
+			s.topicByName[spec.name], s.nameChangedAt[spec.name] = t, s.clock.Now()
 		}
 	}
 }
 
-func (s *streams) land(c *streamCall, t *stream) {
+// noteEffect notes that call c has changed topic t, which may happen only once.
+func (s *streams) noteEffect(c *streamCall, t *stream) {
 	if c.changed != nil {
-		s.w.find("once", "%s (%s) takes effect a second time", c.op.label, c.op.what)
+		s.w.violation("once", "%s (%s) takes effect a second time", c.op.label, c.op.description)
 	}
-	c.changed, c.landed, c.epoch = t, s.clock.Now(), t.FenceEpoch
+	c.changed, c.changedAt, c.epoch = t, s.clock.Now(), t.FenceEpoch
 }
 
 func (s *streams) topicChanged(c *streamCall, before, after *record.Topic) {
@@ -140,22 +142,24 @@ func (s *streams) topicChanged(c *streamCall, before, after *record.Topic) {
 	if before == nil {
 		t := &stream{Topic: after, fences: []string{""}, acked: make(map[queue.MessageID]bool)}
 		s.all, s.byID[t.ID] = append(s.all, t), t
-		s.land(c, t)
+		s.noteEffect(c, t)
 		return
 	}
 	t := s.byID[after.ID]
-	if after.Epoch < before.Epoch || after.FenceEpoch < before.FenceEpoch || before.State != record.TopicOpen && after.State != before.State && after.State != record.TopicDeleting {
-		s.w.find("topic", "%s goes back from %+v to %+v", t.ID, *before, *after)
+	if after.Epoch < before.Epoch || after.FenceEpoch < before.FenceEpoch ||
+		before.State != record.TopicOpen && after.State != before.State && after.State != record.TopicDeleting {
+		s.w.violation("topic", "%s goes back from %+v to %+v", t.ID, *before, *after)
 	}
 	if t.Topic = after; after.FenceEpoch > before.FenceEpoch {
 		t.fences = append(t.fences, after.FencingTokenHash)
 	}
 	if after.State != before.State || after.FenceEpoch != before.FenceEpoch || c.kind == "rename" || c.kind == "truncate" {
-		s.land(c, t)
+		s.noteEffect(c, t)
 	}
 }
 
-// forked fixes what a fork has for good: a prefix of each key, and no more or less than was asked for.
+// forked sets the permanent contents of a new fork. It checks that they are a prefix of each key's messages, and end
+// exactly at the requested position.
 func (s *streams) forked(c *streamCall, f *record.Fork) {
 	t, parent := s.byID[f.Topic], s.byID[f.Parent]
 	t.parent = f.Parent
@@ -165,22 +169,23 @@ func (s *streams) forked(c *streamCall, f *record.Fork) {
 		own.end = min(v.end, f.End.At(v.ID, v.Epoch).Offset)
 		own.start = min(v.start, own.end)
 		t.views, t.cut = append(t.views, &own), append(t.cut, history.Stream{Segment: v.ID, Hi: own.end})
-		s.note(history.Span{Call: c.Call, Return: c.landed}, history.Appended, t.ID, history.Stream{Segment: v.ID, Hi: own.end})
+		s.recordStream(history.Span{Call: c.Call, Return: c.changedAt}, history.Appended, t.ID, history.Stream{Segment: v.ID, Hi: own.end})
 		for off := v.start; off < v.end; off++ {
 			msg := &v.log.msgs[off]
 			if off < own.end && cutOff[msg.key] && msg.key != "" {
-				s.w.find("fork", "%s has %s, and not all of its key before it", t.ID, msg.uid)
+				s.w.violation("fork", "%s has %s, but not all earlier messages of its key", t.ID, msg.uid)
 			}
-			if c.at.Kind == topics.StartCut && (off < own.end) != (off < s.reach(parent, c.at, v)) {
-				s.w.find("fork", "%s ends at %s-%d, and was to end at %v", t.ID, v.ID, own.end, c.at.Cut)
+			if c.at.Kind == topics.StartCut && (off < own.end) != (off < s.offsetOf(parent, c.at, v)) {
+				s.w.violation("fork", "%s ends at %s-%d, want %v", t.ID, v.ID, own.end, c.at.Cut)
 			}
 			cutOff[msg.key] = off >= own.end
 		}
 	}
 }
 
-// reach is where a position is in a segment now. It is the latest, or a cut of one segment, which stands for its ancestors, too.
-func (s *streams) reach(t *stream, at topics.Start, v *view) queue.Offset {
+// offsetOf returns the current offset of a position in segment v. The position is either the latest or a cut in one
+// segment, which also includes all of that segment's ancestors.
+func (s *streams) offsetOf(t *stream, at topics.Start, v *view) queue.Offset {
 	if off, named := at.Cut[v.ID]; named {
 		return off
 	}
@@ -198,20 +203,20 @@ func (s *streams) reach(t *stream, at topics.Start, v *view) queue.Offset {
 	return 0
 }
 
-// starts holds that a topic's start only rises, and only by its own truncation or retention.
-func (s *streams) starts(c *streamCall, t *stream) {
+// checkStarts checks that a topic's start only rises, and only through its own truncation or retention.
+func (s *streams) checkStarts(c *streamCall, t *stream) {
 	for _, v := range t.views {
 		start := min(v.end, max(v.log.start, t.Start.At(v.ID, v.Epoch).Offset))
 		if start < v.start {
-			s.w.find("start", "the start of %s in %s falls from %d to %d", t.ID, v.ID, v.start, start)
+			s.w.violation("start", "the start of %s in %s falls from %d to %d", t.ID, v.ID, v.start, start)
 		}
 		for off := v.start; off < start; off++ {
 			switch {
-			case c.kind == "truncate" && c.changed == t && off < s.reach(t, c.at, v):
-			case s.aged(t, &v.log.msgs[off]):
-				s.meet(&streamCall{kind: "retention", about: t})
+			case c.kind == "truncate" && c.changed == t && off < s.offsetOf(t, c.at, v):
+			case s.pastRetention(t, &v.log.msgs[off]):
+				s.countRaces(&streamCall{kind: "retention", topic: t})
 			default:
-				s.w.find("dropped", "%s loses %s-%d, neither by its truncation nor by its retention", t.ID, v.ID, off)
+				s.w.violation("dropped", "%s loses %s-%d, neither by its truncation nor by its retention", t.ID, v.ID, off)
 			}
 		}
 		v.start = start
@@ -232,21 +237,21 @@ func (s *streams) headChanged(before, after *record.Head) {
 	for v := t.view(log.id); v.end < after.Next; {
 		msgs, what := s.w.model.read(s.refAt(after, v.end))
 		if what != "" {
-			s.w.find("durable", "%s-%d: %s", log.id, v.end, what)
+			s.w.violation("durable", "%s-%d: %s", log.id, v.end, what)
 			return
 		}
 		for _, msg := range msgs {
-			s.placed(t, msg.uid, queue.MessageID{Segment: log.id, Offset: v.end}, before)
+			s.checkAppend(t, msg.uid, queue.MessageID{Segment: log.id, Offset: v.end}, before)
 			log.msgs, v.end = append(log.msgs, msg), v.end+1
 		}
 	}
 }
 
-// refAt is the ref that was appended at an offset just now.
+// refAt returns the ref that was just appended at an offset.
 func (s *streams) refAt(h *record.Head, off queue.Offset) *record.Ref {
 	at, refs := h.TailFirst, h.Tail
 	if off < at {
-		page := s.w.model.paged(h.Segment, off)
+		page := s.w.model.pageAt(h.Segment, off)
 		at, refs = page.First, page.Refs
 	}
 	for ; at < off; refs = refs[1:] {
@@ -255,12 +260,12 @@ func (s *streams) refAt(h *record.Head, off queue.Offset) *record.Ref {
 	return &refs[0]
 }
 
-// entryChanged notes in which topic delayed messages wait.
+// entryChanged notes which topic holds the messages of a new delayed entry.
 func (s *streams) entryChanged(before, after *record.Delayed) {
 	if before != nil {
 		return
 	}
-	msgs, _ := s.w.model.read(&after.Ref) // promotion reads them again
+	msgs, _ := s.w.model.read(&after.Ref) // a failure is reported when promotion reads them again
 	for _, msg := range msgs {
 		s.written[msg.uid].entries[after.ID] = s.byID[after.Topic]
 	}

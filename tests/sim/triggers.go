@@ -5,29 +5,26 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
-	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
 )
 
-// triggers is the workload of queues with a trigger in place of each subscription's consumers. The model of queues judges it, with
-// what a target has handled as acknowledged.
+// triggers is the queue workload with a trigger in place of each subscription's consumers. The queue model checks it,
+// and treats the messages that a target has handled as acked.
 type triggers struct {
 	*workload
 	specs []*subSpec
-	// begun counts the ops that set it up. calls are under way at the targets.
+	// begun counts the calls of next, the first of which create the triggers. calls holds the target calls in progress.
 	begun int
 	calls []*targetCall
-	// Before slow all calls are long and all dispatchers short-lived, so that they hand over amid calls.
-	slow time.Time
+	// Until slowUntil, target calls are long and dispatchers short-lived, so that handovers happen during calls.
+	slowUntil time.Time
 
 	mu     sync.Mutex // guards events
 	events []trigger.Event
@@ -49,12 +46,12 @@ func newTriggers(w *world) scenario {
 			t.weights[i] = 0
 		}
 	}
-	w.style.maxOps += len(t.specs) // dispatchers stay
+	w.profile.maxOps += len(t.specs) // dispatchers are long-running ops
 	w.load = t.workload
 	return t
 }
 
-// triggerHooks connect an instance to the workload.
+// triggerHooks returns the hooks that connect an instance to the triggers workload.
 func (w *world) triggerHooks(i *instance) trigger.Hooks {
 	return trigger.Hooks{
 		Wake: func(e trigger.Event) {
@@ -76,7 +73,7 @@ func (w *world) triggerHooks(i *instance) trigger.Hooks {
 	}
 }
 
-func (t *triggers) changed(all []change) { t.w.model.judge(all) }
+func (t *triggers) changed(all []change) { t.w.model.checkChanges(all) }
 
 func (t *triggers) next() {
 	n := t.w.rng.IntN(100)
@@ -99,7 +96,7 @@ func (t *triggers) next() {
 	}
 }
 
-// add makes a trigger and what it needs, and resumes it.
+// add creates a trigger with its topics and subscription, and resumes the subscription.
 func (t *triggers) add(s *subSpec) {
 	n := hash(fmt.Sprint(t.w.opts.Seed), s.topic.name, s.name)
 	c := trigger.Config{
@@ -126,7 +123,7 @@ func (t *triggers) tick() {
 	}, nil)
 }
 
-// dispatch lets an event arrive, twice or never; false if there is none.
+// dispatch picks a wake-up event and delivers, duplicates or loses it. It returns false if there is no event.
 func (t *triggers) dispatch() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -135,20 +132,20 @@ func (t *triggers) dispatch() bool {
 	}
 	w := t.w
 	slices.SortFunc(t.events, func(a, b trigger.Event) int { return cmp.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
-	i, fate := w.rng.IntN(len(t.events)), w.rng.IntN(6)
+	i, draw := w.rng.IntN(len(t.events)), w.rng.IntN(6)
 	e := t.events[i]
-	if fate == 0 {
+	if draw == 0 {
 		w.count("doubled events")
 	} else {
 		t.events = slices.Delete(t.events, i, i+1)
 	}
-	if fate == 1 && !w.healed.Load() {
+	if draw == 1 && !w.healed.Load() {
 		w.count("lost events")
-		w.say("the event for %s/%s is lost", e.Topic, e.Subscription)
+		w.logf("the event for %s/%s is lost", e.Topic, e.Subscription)
 		return true
 	}
 	budget := pick(t.workload, []time.Duration{25 * time.Second, 15 * time.Minute})
-	if time.Now().Before(t.slow) {
+	if time.Now().Before(t.slowUntil) {
 		budget = 21 * time.Second
 	}
 	return t.call(fmt.Sprintf("dispatch %s/%s for %s", e.Topic, e.Subscription, budget), func(ctx context.Context, s *system.System) error {
@@ -158,7 +155,7 @@ func (t *triggers) dispatch() bool {
 	}, nil)
 }
 
-// target is reached over the network, with all its faults.
+// target is a trigger target that is called over the simulated network, with all its faults.
 type target struct {
 	*triggers
 	inst   *instance
@@ -169,7 +166,7 @@ type target struct {
 func (t *target) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 	c := &targetCall{first: b.Messages[0]}
 	c.ends, _ = ctx.Deadline()
-	r := &request{inst: t.inst, name: "call target", key: c.first.ID.String(), kinds: one(storetimes.Put)}
+	r := &request{inst: t.inst, name: "call target", key: c.first.ID.String(), kinds: singleKind(storetimes.Put)}
 	res, err := send(ctx, t.w.net, r, func(bool) (trigger.Result, error) { return t.handle(c, b), nil })
 	if t.w.awaitToken(); r.stage == served {
 		time.Sleep(time.Until(c.ends))
@@ -181,22 +178,23 @@ func (t *target) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 	return res
 }
 
-// handle is the arrival of a call, in the scheduler.
+// handle processes a call when it arrives. It runs in the scheduler.
 func (t *target) handle(c *targetCall, b trigger.Batch) (res trigger.Result) {
 	w, m := t.w, t.w.model
 	w.count("calls of targets")
 	if c.ends = time.Now(); !w.healed.Load() {
 		c.ends = c.ends.Add(pick(t.workload, []time.Duration{0, 30 * time.Millisecond, 500 * time.Millisecond, 6 * time.Second}))
-	} else if c.ends.Before(t.slow) {
+	} else if c.ends.Before(t.slowUntil) {
 		c.ends = c.ends.Add(8 * time.Second)
 	}
-	if n := t.enter(c); n > t.config.Concurrency && (!w.style.skew || !t.slow.IsZero()) || len(b.Messages) > t.config.BatchSize {
-		w.find("concurrency", "%s/%s has %d calls under way, the last of %d messages: %+v", b.Topic, b.Subscription, n, len(b.Messages), t.config)
+	if n := t.enter(c); n > t.config.Concurrency && (!w.profile.skew || !t.slowUntil.IsZero()) || len(b.Messages) > t.config.BatchSize {
+		w.violation("concurrency", "%s/%s has %d calls in progress, the last with %d messages: %+v",
+			b.Topic, b.Subscription, n, len(b.Messages), t.config)
 	}
 	failed := make(map[string]bool)
 	for i, got := range b.Messages {
 		if uid, _ := uidOf(got.Body); uid != m.logs[got.ID.Segment].msgs[got.ID.Offset].uid {
-			w.find("delivery", "a target got %q as %s", uid, got.ID)
+			w.violation("delivery", "a target got %q as %s", uid, got.ID)
 		}
 		switch claim := got.Receipt.Claim; {
 		case failed[string(got.Key)]:
@@ -211,7 +209,7 @@ func (t *target) handle(c *targetCall, b trigger.Batch) (res trigger.Result) {
 	return res
 }
 
-// enter counts the calls of c's subscription whose claims are live.
+// enter registers a call, and returns the number of calls of its subscription whose claims have not expired.
 func (t *triggers) enter(c *targetCall) (n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -225,15 +223,15 @@ func (t *triggers) enter(c *targetCall) (n int) {
 	return n
 }
 
-// sleep carries on until all dispatchers have ended. So many times it produces just as one that has nothing left
-// writes its lease or a mark.
-func (t *triggers) sleep(races int) {
+// runDispatchers runs the scheduler until all dispatchers have ended. Up to races times, it produces a message just as
+// a dispatcher without work is writing its lease or an awake mark.
+func (t *triggers) runDispatchers(races int) {
 	w := t.w
 	writes := func(r *request) bool { return r.name == "mark awake" || r.name == "put trigger state" }
-	for w.settle(); w.result.Finding == nil; w.settle() {
+	for w.quiesce(); w.result.Finding == nil; w.quiesce() {
 		switch w.step++; {
 		case w.step > w.opts.Steps+200_000:
-			w.find("end", "dispatchers do not end")
+			w.violation("end", "dispatchers do not terminate")
 		case t.dispatch():
 		case len(w.ops) == 0:
 			return
@@ -246,12 +244,12 @@ func (t *triggers) sleep(races int) {
 	}
 }
 
-// overtake produces, and dispatches the events, while the requests of earlier ops wait.
+// overtake produces and dispatches the resulting events, while the requests of earlier ops are held back.
 func (t *triggers) overtake() {
 	w := t.w
 	last := w.ops[len(w.ops)-1].label
 	t.produce()
-	for w.settle(); w.result.Finding == nil; w.settle() {
+	for w.quiesce(); w.result.Finding == nil; w.quiesce() {
 		if all := w.requests(); len(all) > 0 && all[len(all)-1].label > last {
 			w.handle(all[len(all)-1])
 		} else if !t.dispatch() {
@@ -260,11 +258,11 @@ func (t *triggers) overtake() {
 	}
 }
 
-// waiting names a subscription that has messages left; "" if none has.
+// waiting returns the name of a subscription that has messages left, or "".
 func (t *triggers) waiting() string {
 	for _, topic := range t.topics {
 		for _, sub := range t.subs(topic.name) {
-			if t.w.left(topic.name, sub) > 0 {
+			if t.w.countUnfinished(topic.name, sub) > 0 {
 				return topic.name + "/" + sub.Name
 			}
 		}
@@ -272,89 +270,33 @@ func (t *triggers) waiting() string {
 	return ""
 }
 
-// drain holds that ticks make up for all faults, and that without faults no tick is needed.
+// drain checks that ticks recover from all faults, and that no tick is needed when there are no faults.
 func (t *triggers) drain() {
 	w := t.w
 	for _, s := range t.specs {
 		t.add(s)
-		w.idle()
+		w.runUntilIdle()
 	}
-	w.promoteAll() // dispatchers that stay for them take many steps
-	t.events, t.slow = nil, time.Now().Add(time.Second)
+	w.promoteAll() // dispatchers that wait for delayed messages would take many steps
+	t.events, t.slowUntil = nil, time.Now().Add(time.Second)
 	for minute := 0; minute == 0 || minute < 15 && t.waiting() != ""; minute++ {
 		t.tick()
-		t.sleep(0)
+		t.runDispatchers(0)
 		time.Sleep(time.Minute)
 	}
 	if name := t.waiting(); name != "" {
-		w.find("tick", "messages of %s still wait after 15 ticks", name)
+		w.violation("tick", "messages of %s still wait after 15 ticks", name)
 	}
 	producers := t.producers
 	for round := 0; round < 4 && w.result.Finding == nil; round++ {
 		t.producers = []*producer{pick(t.workload, producers)}
 		t.produce()
-		t.sleep(1 + round%2)
+		t.runDispatchers(1 + round%2)
 		if w.promoteAll(); t.waiting() != "" {
-			w.find("asleep", "no dispatcher runs, and messages of %s wait", t.waiting())
+			w.violation("asleep", "no dispatcher runs, but messages of %s are waiting", t.waiting())
 		}
 	}
-	if w.account(); w.result.Finding == nil {
+	if w.checkNoneLost(); w.result.Finding == nil {
 		w.fsck()
 	}
-}
-
-func triggerMutations() []Mutation {
-	all := []Mutation{
-		each("a dispatcher sleeps and leaves its mark", func(op record.MarkAwake, _ *rand.Rand) meta.Op {
-			if op.Until == 0 {
-				return nil
-			}
-			return op
-		}),
-		{Name: "a dispatcher sleeps without a last look", Records: func(s meta.Store, _ *rand.Rand) meta.Store {
-			return &blind{Store: s, seen: make(map[string][]meta.Item)}
-		}},
-		{Name: "a dispatcher overlooks the calls of others", Records: func(s meta.Store, _ *rand.Rand) meta.Store { return noCursors{s} }},
-	}
-	for i := range all {
-		all[i].Workload = "triggers"
-	}
-	return all
-}
-
-// blind answers the first read of heads after a trigger's lease was given up as it did the one before.
-type blind struct {
-	meta.Store
-	seen     map[string][]meta.Item
-	released bool
-}
-
-// Apply implements meta.Store.
-func (b *blind) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	put, _ := op.(meta.Put)
-	if state, ok := put.Record.(*record.TriggerState); ok {
-		b.released = state.Owner == 0
-	}
-	return b.Store.Apply(ctx, op)
-}
-
-// GetAll implements meta.Store.
-func (b *blind) GetAll(ctx context.Context, keys []meta.Key) (_ []meta.Item, err error) {
-	id := fmt.Sprint(keys)
-	if !b.released || b.seen[id] == nil || keys[0].SK != record.HeadKey("").SK {
-		b.seen[id], err = b.Store.GetAll(ctx, keys)
-	}
-	b.released = false
-	return b.seen[id], err
-}
-
-// noCursors finds none where several are read at once, as by a dispatcher that counts claims.
-type noCursors struct{ meta.Store }
-
-// GetAll implements meta.Store.
-func (n noCursors) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
-	if _, ok := record.CursorAt(keys[0]); ok {
-		return make([]meta.Item, len(keys)), nil
-	}
-	return n.Store.GetAll(ctx, keys)
 }

@@ -13,25 +13,25 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// workload is what clients do. Only the scheduler uses it.
+// workload generates client ops. Only the scheduler goroutine uses it.
 type workload struct {
 	w *world
-	// topics are the names that clients use, the dead-letter topic last.
+	// topics are the topics that clients use, with the dead-letter topic last.
 	topics    []*topicSpec
 	producers []*producer
-	claimed   []*claimed
-	// delayed are delayed messages whose id a client knows.
+	claimed   []*heldClaim
+	// delayed holds the delayed messages whose IDs a client knows.
 	delayed []*delayedMessage
 	calls   int
 	actions []action
 	weights []int
-	// cancels counts the cancellations under way, or of unknown outcome, by message.
+	// cancels counts the cancellations that clients have requested, by message.
 	cancels map[string]int
-	// switched are the topics whose config was changed.
-	switched map[string]bool
+	// delayChanged holds the topics whose delay settings a client has updated.
+	delayChanged map[string]bool
 }
 
-// topicSpec is how clients make a topic.
+// topicSpec is the configuration with which clients create a topic.
 type topicSpec struct {
 	name   string
 	config topics.Config
@@ -45,54 +45,54 @@ type subSpec struct {
 	start  topics.Start
 }
 
-const deadName = "dead"
+const deadLetterTopic = "dead"
 
 func newWorkload(w *world) *workload {
-	l := &workload{w: w, cancels: make(map[string]int), switched: make(map[string]bool)}
+	l := &workload{w: w, cancels: make(map[string]int), delayChanged: make(map[string]bool)}
 	for i := range 1 + w.rng.IntN(3) {
 		l.topics = append(l.topics, l.newTopic(fmt.Sprintf("t%d", i)))
 	}
-	dead := &topicSpec{name: deadName, config: topics.Config{MinSegments: 1 + w.rng.IntN(2)}}
-	l.retain(&dead.config)
+	dead := &topicSpec{name: deadLetterTopic, config: topics.Config{MinSegments: 1 + w.rng.IntN(2)}}
+	l.drawRetention(&dead.config)
 	dead.subs = []*subSpec{l.newSub(dead, "s0")}
 	l.topics = append(l.topics, dead)
-	if w.style.oneSegment {
+	if w.profile.oneSegment {
 		l.topics[0].config = topics.Config{MinSegments: 1}
 	}
 	for i := range 2 + w.rng.IntN(6) {
-		p := &producer{id: fmt.Sprintf("p%d", i), topic: l.topics[w.rng.IntN(len(l.topics))], guard: guardKind(w.rng.IntN(3))}
-		if w.style.oneSegment {
+		p := &producer{id: fmt.Sprintf("p%d", i), topic: l.topics[w.rng.IntN(len(l.topics))], idempotency: idempotencyKind(w.rng.IntN(3))}
+		if w.profile.oneSegment {
 			p.topic = l.topics[0]
 		}
-		if w.style.producers > 0 {
-			p.guard = bySequence
+		if w.profile.producers > 0 {
+			p.idempotency = bySequence
 		}
 		p.last = make(map[string]queue.MessageID)
 		l.producers = append(l.producers, p)
 	}
 	l.actions = actions
-	if w.rec.on() {
+	if w.rec.enabled() {
 		l.actions = slices.Concat(actions, recordedActions)
 	}
 	l.weights = make([]int, len(l.actions))
 	for i, a := range l.actions {
-		if l.weights[i] = a.weight; w.off(a.name) {
+		if l.weights[i] = a.weight; w.disabled(a.name) {
 			l.weights[i] = 0
 		}
-		if w.style.oneSegment && a.name == "produce" {
+		if w.profile.oneSegment && a.name == "produce" {
 			l.weights[i] *= 6
 		}
-		if w.style.veryLongPauses && a.name == "compact" {
+		if w.profile.veryLongPauses && a.name == "compact" {
 			l.weights[i] *= 4
 		}
-		if w.style.producers > 0 && a.name == "compact" {
+		if w.profile.producers > 0 && a.name == "compact" {
 			l.weights[i] *= 10
 		}
 		if a.rare && w.rng.IntN(2) == 0 {
 			l.weights[i] = 0
 		}
-		if w.often(a.name) {
-			l.weights[i] = l.weights[0] / 2 // of produce
+		if w.frequent(a.name) {
+			l.weights[i] = l.weights[0] / 2 // half the weight of produce
 		}
 	}
 	return l
@@ -101,7 +101,7 @@ func newWorkload(w *world) *workload {
 func (l *workload) newTopic(name string) *topicSpec {
 	rng := l.w.rng
 	t := &topicSpec{name: name, config: topics.Config{MinSegments: []int{1, 1, 1, 2, 3, 8}[rng.IntN(6)]}}
-	if rng.IntN(2) == 0 && !l.w.off("delayed topics") {
+	if rng.IntN(2) == 0 && !l.w.disabled("delayed topics") {
 		t.config.DefaultDelay = time.Duration(1+rng.IntN(20)) * time.Second
 		t.config.MaxDelay = time.Minute
 		if t.config.DefaultDelay <= 6*time.Second {
@@ -111,8 +111,8 @@ func (l *workload) newTopic(name string) *topicSpec {
 	if rng.IntN(4) == 0 {
 		t.config.DefaultTTL = time.Duration(20+rng.IntN(100)) * time.Second
 	}
-	l.scaling(&t.config)
-	l.retain(&t.config)
+	l.drawScaling(&t.config)
+	l.drawRetention(&t.config)
 	for i := range 1 + rng.IntN(3) {
 		t.subs = append(t.subs, l.newSub(t, fmt.Sprintf("s%d", i)))
 	}
@@ -123,11 +123,11 @@ func (l *workload) newSub(t *topicSpec, name string) *subSpec {
 	rng := l.w.rng
 	s := &subSpec{topic: t, name: name}
 	s.config.VisibilityTimeout = time.Duration(1+rng.IntN(20)) * time.Second
-	if t.name != deadName && l.w.style.keyed {
+	if t.name != deadLetterTopic && l.w.profile.keyed {
 		s.config.Ordering = record.OrderingKey
 	}
-	if t.name != deadName && rng.IntN(2) == 0 {
-		s.config.MaxDeliveries, s.config.DeadLetterTopic = 1+rng.IntN(4), deadName
+	if t.name != deadLetterTopic && rng.IntN(2) == 0 {
+		s.config.MaxDeliveries, s.config.DeadLetterTopic = 1+rng.IntN(4), deadLetterTopic
 	}
 	if rng.IntN(3) == 0 {
 		s.config.Backoff = []time.Duration{time.Duration(rng.IntN(3)) * time.Second, 5 * time.Second}
@@ -138,17 +138,17 @@ func (l *workload) newSub(t *topicSpec, name string) *subSpec {
 	if rng.IntN(4) == 0 {
 		s.start = topics.Start{Kind: topics.StartLatest}
 	}
-	if l.w.often(Floods) {
-		l.selective(&s.config)
+	if l.w.frequent(Floods) {
+		l.drawFloodSettings(&s.config)
 	}
 	return s
 }
 
-// action is one kind of op that clients begin.
+// action is a kind of op that clients start.
 type action struct {
 	name   string
 	weight int
-	// rare ones are absent from half of the runs.
+	// rare actions are disabled in half of the runs.
 	rare  bool
 	begin func(l *workload) bool
 }
@@ -156,11 +156,11 @@ type action struct {
 var actions = []action{
 	{"produce", 60, false, (*workload).produce},
 	{"claim", 40, false, (*workload).claim},
-	{"settle", 50, false, (*workload).settleSome},
+	{"settle", 50, false, (*workload).settleRandom},
 	{"create-topic", 3, false, func(l *workload) bool { return l.createTopic(pick(l, l.topics)) }},
 	{"create-subscription", 4, false, func(l *workload) bool { return l.createSub(pick(l, pick(l, l.topics).subs)) }},
 	{"edit", 6, true, (*workload).edit},
-	{"cancel", 4, true, (*workload).cancelOne},
+	{"cancel", 4, true, (*workload).cancelDelayed},
 	{"promote", 4, false, (*workload).promote},
 	{"peek", 3, true, (*workload).peek},
 	{"records", 6, false, (*workload).records},
@@ -181,7 +181,7 @@ var actions = []action{
 
 func pick[T any](l *workload, list []T) T { return list[l.w.rng.IntN(len(list))] }
 
-// begin starts an op by chance. The first ops make the topics and subscriptions.
+// begin starts a random op. The first ops of a run create the topics and subscriptions.
 func (l *workload) begin() {
 	if s := l.w.scenario; s != nil {
 		s.next()
@@ -206,7 +206,7 @@ func (l *workload) begin() {
 	l.draw()
 }
 
-// draw begins one of the actions, by their weights.
+// draw starts a random action, chosen by weight.
 func (l *workload) draw() {
 	for range 10 {
 		total := 0
@@ -228,7 +228,7 @@ func (l *workload) draw() {
 
 func (l *workload) instance() *instance { return pick(l, l.w.instances) }
 
-// call begins an op of a client at some instance.
+// call starts a client op on a random instance.
 func (l *workload) call(what string, do func(context.Context, *system.System) error, then func(*op)) bool {
 	inst := l.instance()
 	l.w.begin(inst, what, func(ctx context.Context) error { return do(ctx, inst.system) }, then)
@@ -249,14 +249,14 @@ func (l *workload) createSub(s *subSpec) bool {
 	})
 }
 
-// reset makes a call that resets a subscription, if it changes anything.
+// reset starts and records an op that resets a subscription. do reports whether it changed anything.
 func (l *workload) reset(what string, s *subSpec, do func(context.Context, *system.System) (changed bool, err error)) bool {
 	changed := false
 	recorded := l.w.rec.reset(s.topic.name, s.name)
 	return l.call(what+" "+s.topic.name+"/"+s.name, func(ctx context.Context, sys *system.System) (err error) {
 		changed, err = do(ctx, sys)
 		return err
-	}, func(o *op) { l.w.rec.wasReset(o, recorded, changed) })
+	}, func(o *op) { l.w.rec.endReset(o, recorded, changed) })
 }
 
 func (l *workload) deleteTopic() bool {
@@ -266,7 +266,7 @@ func (l *workload) deleteTopic() bool {
 
 func (l *workload) updateTopic() bool {
 	t := pick(l, l.topics)
-	if t.name == deadName {
+	if t.name == deadLetterTopic {
 		return false
 	}
 	above, seconds := l.w.rng.IntN(2), 1+l.w.rng.IntN(10)
@@ -275,7 +275,7 @@ func (l *workload) updateTopic() bool {
 	if delays := []string{record.DelaysAllowed, record.DelaysIgnored}[seconds%2]; delay == 0 || delays == record.DelaysAllowed {
 		patch.Delays = &delays
 	}
-	l.switched[t.name] = true
+	l.delayChanged[t.name] = true
 	what := fmt.Sprintf("update-topic %s delay %s, allowed %v", t.name, delay, patch.Delays != nil && *patch.Delays == record.DelaysAllowed)
 	return l.call(what, func(ctx context.Context, s *system.System) error {
 		_, err := s.Topics.Update(ctx, t.name, patch)
@@ -320,14 +320,14 @@ func (l *workload) promote() bool {
 		return err
 	}, func(o *op) {
 		if o.err == nil {
-			o.said = fmt.Sprintf("%d messages", n)
+			o.summary = fmt.Sprintf("%d messages", n)
 		}
 	})
 }
 
-// sweep lets the store remove what has expired, as DynamoDB does, by its own clock and some time later.
+// sweep removes expired records as DynamoDB's TTL does: by the store's own clock, and with a delay.
 func (l *workload) sweep() bool {
-	n := l.w.truth.Sweep(l.w.clients.now().Add(-time.Duration(l.w.rng.IntN(60)) * time.Second))
-	l.w.say("the store removes %d expired records", n)
+	n := l.w.rawMeta.Sweep(l.w.clients.now().Add(-time.Duration(l.w.rng.IntN(60)) * time.Second))
+	l.w.logf("the store removes %d expired records", n)
 	return true
 }

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -21,91 +22,87 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
-// Options say what a run does; runs of equal options are equal.
+// Options configure a run. Equal options produce identical runs.
 type Options struct {
 	Seed uint64
-	// Steps is the number of decisions before everything is healed and drained; 0 means 3,000.
+	// Steps is the number of scheduler steps before faults stop and the run is drained. 0 means 3,000.
 	Steps int
-	// Streams chooses the workload that races renames, links, forks, seals, fences and truncations. Result.Judge completes it.
+	// Streams selects the workload that races renames, links, forks, seals, fences and truncations. Call
+	// Result.CheckHistory after such a run.
 	Streams bool
-	// Workload, if set, chooses one of Workloads instead.
+	// Workload, if set, selects one of Workloads instead.
 	Workload string
-	// Times are the stores' times.
+	// Times selects the latency model of the stores.
 	Times Times
-	// Without turns whole kinds of faults and ops off, by name: a shrunk schedule.
+	// Without disables kinds of faults and ops by name (see Kinds). Shrink uses it.
 	Without []string
-	// Often makes kinds of faults, and ops of the workload of queues, frequent, by name.
+	// Often makes kinds of faults, and ops of the queue workload, more frequent, by name.
 	Often []string
-	// Skip lists faults of requests, by their number from 1, that do not happen.
+	// Skip lists request faults to omit, numbered from 1 in the order in which they occur.
 	Skip []int
-	// Mutation, if any, is built into the stores.
+	// Mutation, if set, is injected into the stores.
 	Mutation *Mutation
-	// KnownIssues are rules whose violations are known and do not fail the run.
-	KnownIssues []string
-	// Record records what clients see (Result.Recorded), and adds calls that are only worth recording.
+	// Record records what clients observe in Result.Recorded, and adds ops that only the history checker validates.
 	Record bool
-	// IgnoreModel ignores what the model finds, so that only the recorded history can show a fault.
+	// IgnoreModel ignores the model's findings, so that only the recorded history can reveal a bug.
 	IgnoreModel bool
 
-	// script, if any, takes the steps and judges them, in place of the workloads and their models.
+	// script, if set, drives and checks the run in place of the workloads and their models.
 	script func(*world)
 }
 
-// Finding is a broken guarantee.
+// Finding is a violated guarantee.
 type Finding struct {
 	Step int
-	// Rule names the guarantee, Text says how it was broken.
+	// Rule names the guarantee, and Text describes the violation.
 	Rule, Text string
 }
 
-// String renders step, rule and text.
+// String returns the step, rule and text on one line.
 func (f *Finding) String() string { return fmt.Sprintf("step %d: %s: %s", f.Step, f.Rule, f.Text) }
 
-// Result is what came of a run.
+// Result is the outcome of a run.
 type Result struct {
-	// Finding is the first broken guarantee; nil if there is none.
+	// Finding is the first violation, or nil.
 	Finding *Finding
-	// Times are those that the run had.
+	// Times is the latency model that the run used.
 	Times   Times
 	History []string
-	// Counts tell what was done, by kind.
+	// Counts counts the ops and events of the run by kind.
 	Counts map[string]int
-	// Known counts findings that Options.Knowing let pass.
-	Known map[string]int
-	// Faults is how many faults of requests there were, those left out included.
+	// Faults is the number of request faults, including those that Options.Skip omitted.
 	Faults int
-	// Took is how long requests without a fault took, by their kind, in a run with published times.
-	Took map[string][]time.Duration
-	// Recorded is what clients saw; nil unless Options.Record or Options.Streams.
+	// Latencies holds the durations of fault-free requests by kind. Only runs with published times fill it.
+	Latencies map[string][]time.Duration
+	// Recorded is what clients observed. It is nil unless Options.Record or Options.Streams is set.
 	Recorded *history.History
 
 	steps int
 }
 
-// Text is the whole history.
+// Text returns the whole history, one event per line.
 func (r *Result) Text() string { return strings.Join(r.History, "\n") + "\n" }
 
 const (
 	defaultSteps = 3000
-	// maxSkew is how far an instance's clock is off at most; tolerance is how far those of two are
-	// apart.
+	// maxSkew is the maximum error of an instance's clock, and tolerance the maximum difference between two clocks.
 	maxSkew   = 2 * time.Second
 	tolerance = 2 * maxSkew
-	// maxTravel bounds how long a request is on its way: a store refuses what was signed longer ago.
+	// maxTravel bounds how long a request can be in flight: the stores reject older signatures.
 	maxTravel = 15 * time.Minute
 )
 
-// instance is one process.
+// instance is one simulated process, with its own caches and clock.
 type instance struct {
 	number int
 	skew   time.Duration
 	system *system.System
-	// log is for rolls that no commit asked for, keeper for leases that no use case takes.
+	// log performs forced rolls, and keeper takes leases on behalf of the workload.
 	log    *segment.Log
 	keeper *lease.Keeper
 
-	mu sync.Mutex // guards what follows
-	// running is closed while the process runs.
+	mu sync.Mutex // guards running and frozen
+	// running is closed while the process is not frozen.
 	running chan struct{}
 	frozen  bool
 
@@ -122,16 +119,17 @@ func (i *instance) awaitResume() {
 	<-ch
 }
 
-// world is one run.
+// world is the state of one run. Its methods are the scheduler. The model reads rawMeta and rawBlobs, which hold the
+// true contents of the stores, directly and without faults.
 type world struct {
 	opts     Options
 	rng      *rand.Rand
 	ids      *idSource
 	token    *runToken
-	truth    *memmeta.Store
-	records  meta.Store // the truth, watched by the model, behind the mutation
+	rawMeta  *memmeta.Store
+	records  meta.Store // rawMeta, wrapped by the model's watcher and then by the mutation
 	objects  blob.Store
-	bodies   blob.Store // the objects without mutation
+	rawBlobs blob.Store // the objects, without the watcher and the mutation
 	net      *network
 	model    *model
 	load     *workload
@@ -140,13 +138,13 @@ type world struct {
 	rec      *recording
 	timing   *timing
 
-	instances []*instance
-	born      int
-	clients   *instance
-	ops       []*op
-	opCount   int
+	instances     []*instance
+	instanceCount int
+	clients       *instance
+	ops           []*op
+	opCount       int
 
-	style   style
+	profile profile
 	step    int
 	faults  int
 	began   time.Time
@@ -155,7 +153,7 @@ type world struct {
 	result  *Result
 }
 
-// Run makes one run. It must be called within a bubble of testing/synctest.
+// Run executes one run. It must be called inside a testing/synctest bubble.
 func Run(opts Options) *Result {
 	if opts.Steps == 0 {
 		opts.Steps = defaultSteps
@@ -163,18 +161,18 @@ func Run(opts Options) *Result {
 	w := &world{
 		opts: opts, rng: rand.New(rand.NewPCG(opts.Seed, 1)), // #nosec G404 -- must be repeatable, not secret
 		token: &runToken{}, began: time.Now(), timing: newTiming(&opts),
-		result: &Result{Counts: make(map[string]int), Known: make(map[string]int), Took: make(map[string][]time.Duration)},
+		result: &Result{Counts: make(map[string]int), Latencies: make(map[string][]time.Duration)},
 	}
 	w.result.Times = w.timing.kind()
-	w.say("seed %d, %s", opts.Seed, w.timing.text)
+	w.logf("seed %d, %s", opts.Seed, w.timing.text)
 	w.ids = newIDSource(opts.Seed, w.token)
-	w.ids.name(scheduler)
+	w.ids.register(scheduler)
 	w.net = &network{world: w, counts: make(map[string]int)}
 	w.model = newModel(w)
-	w.truth = memmeta.New(w.model)
+	w.rawMeta = memmeta.New(w.model)
 	bodies := memblob.New(w.model, time.Now, memblob.Options{IDs: w.ids.ids()})
-	w.bodies, w.objects = bodies, &watchedObjects{bodies, w.model}
-	w.records = &watched{Store: w.truth, model: w.model}
+	w.rawBlobs, w.objects = bodies, &watchedObjects{bodies, w.model}
+	w.records = &watchedMeta{Store: w.rawMeta, model: w.model}
 	if m := opts.Mutation; m != nil {
 		if m.Records != nil {
 			w.records = m.Records(w.records, rand.New(rand.NewPCG(opts.Seed, 2))) // #nosec G404 -- repeatable
@@ -183,7 +181,7 @@ func Run(opts Options) *Result {
 			w.objects = m.Objects(w.objects, rand.New(rand.NewPCG(opts.Seed, 2))) // #nosec G404 -- repeatable
 		}
 	}
-	w.drawStyle()
+	w.drawProfile()
 	w.rec = newRecording(w)
 	w.clients = w.newInstance()
 	for range 1 + w.rng.IntN(3) {
@@ -206,20 +204,20 @@ func Run(opts Options) *Result {
 	}
 	w.close()
 	w.result.History, w.result.Faults, w.result.steps = w.history, w.faults, w.step
-	if w.rec.on() {
+	if w.rec.enabled() {
 		w.result.Recorded = w.rec.rec.History()
 	}
 	if w.ids.unowned > 0 {
-		w.result.Counts["random draws of nobody"] = w.ids.unowned
+		w.result.Counts["random draws outside any op"] = w.ids.unowned
 	}
 	return w.result
 }
 
 func (w *world) newInstance() *instance {
-	i := &instance{number: w.born, running: make(chan struct{})}
+	i := &instance{number: w.instanceCount, running: make(chan struct{})}
 	close(i.running)
-	w.born++
-	if w.style.skew && i.number > 0 {
+	w.instanceCount++
+	if w.profile.skew && i.number > 0 {
 		i.skew = (time.Duration(w.rng.Int64N(int64(tolerance))) - maxSkew).Round(time.Millisecond)
 	}
 	skew, shared := i.skew, w.opts.Streams || w.opts.Workload != ""
@@ -228,26 +226,26 @@ func (w *world) newInstance() *instance {
 	}
 	i.system = system.New(system.Deps{
 		Meta: &metaNet{w.net, i}, Blob: &blobNet{w.net, i}, Presigner: &blobNet{w.net, i},
-		IDs: w.ids.ids(), Clock: w.clock(skew), Producers: w.style.producers, KeepSealed: w.keepSealed(),
-		MaxCursorBytes: w.style.cursorBytes, Shared: shared, PayloadTTL: true, Triggers: w.triggerHooks(i),
+		IDs: w.ids.ids(), Clock: w.clock(skew), Producers: w.profile.producers, KeepSealed: w.keepSealed(),
+		MaxCursorBytes: w.profile.cursorBytes, Shared: shared, PayloadTTL: true, Triggers: w.triggerHooks(i),
 	})
 	i.system.Compact = w.compactor(i, w.clock(skew))
 	return i
 }
 
-// run takes the steps, then heals and drains.
+// run takes the configured number of steps, then stops the faults and drains.
 func (w *world) run() {
 	for w.step = 1; w.step <= w.opts.Steps; w.step++ {
-		w.settle()
+		w.quiesce()
 		if w.result.Finding != nil {
 			return
 		}
-		w.move()
+		w.takeStep()
 		if w.step%500 == 0 {
 			w.model.audit()
 		}
 	}
-	w.settle()
+	w.quiesce()
 	if w.result.Finding == nil {
 		w.drain()
 	}
@@ -256,12 +254,12 @@ func (w *world) run() {
 	}
 }
 
-// settle waits until no goroutine runs, and handles the ops that ended.
-func (w *world) settle() {
+// quiesce waits until every goroutine is blocked, and then finishes the ops that have ended.
+func (w *world) quiesce() {
 	for synctest.Wait(); w.token.grantNext(); {
 		synctest.Wait()
 	}
-	// In order of the ops' numbers, whichever ended first.
+	// Finish ops in the order of their numbers, regardless of which ended first.
 	left := w.ops[:0]
 	var ended []*op
 	for _, o := range w.ops {
@@ -277,19 +275,20 @@ func (w *world) settle() {
 	}
 }
 
-func (w *world) say(format string, args ...any) {
+// logf adds a line to the history.
+func (w *world) logf(format string, args ...any) {
 	at := time.Since(w.began).Round(time.Millisecond)
 	w.history = append(w.history, fmt.Sprintf("%5d %10s  ", w.step, at)+fmt.Sprintf(format, args...))
 }
 
-func (w *world) find(rule, format string, args ...any) {
+// violation reports a violated rule. The first one becomes the run's Finding.
+func (w *world) violation(rule, format string, args ...any) {
 	f := &Finding{Step: w.step, Rule: rule, Text: fmt.Sprintf(format, args...)}
-	if w.opts.IgnoreModel || slices.Contains(w.opts.KnownIssues, rule) {
-		w.result.Known[rule]++
-		w.say("known: %s: %s", rule, f.Text)
+	if w.opts.IgnoreModel {
+		w.logf("ignored: %s: %s", rule, f.Text)
 		return
 	}
-	w.say("FINDING: %s: %s", rule, f.Text)
+	w.logf("FINDING: %s: %s", rule, f.Text)
 	if w.result.Finding == nil {
 		w.result.Finding = f
 	}
@@ -297,43 +296,42 @@ func (w *world) find(rule, format string, args ...any) {
 
 func (w *world) count(what string) { w.result.Counts[what]++ }
 
-// move makes one decision.
-func (w *world) move() {
+// takeStep makes one scheduling decision.
+func (w *world) takeStep() {
 	switch {
-	case w.rng.IntN(10_000) < w.style.processFaults:
-		w.disturbProcess()
-	case w.rng.IntN(100) < w.style.lateRequests && w.deliverLate():
-	case len(w.ops) < w.style.maxOps && (len(w.ops) == 0 || w.rng.IntN(4) == 0):
+	case w.rng.IntN(10_000) < w.profile.processFaults:
+		w.injectProcessFault()
+	case w.rng.IntN(100) < w.profile.lateRequests && w.deliverLate():
+	case len(w.ops) < w.profile.maxOps && (len(w.ops) == 0 || w.rng.IntN(4) == 0):
 		w.load.begin()
-	case w.rng.IntN(100) < w.style.serveChance && w.serveOne():
+	case w.rng.IntN(100) < w.profile.serveChance && w.serveOne():
 	default:
-		w.pass()
+		w.advanceTime()
 	}
 }
 
-// pass advances the time: mostly by milliseconds, sometimes by minutes or more.
-func (w *world) pass() {
+// advanceTime lets time pass: usually milliseconds, sometimes minutes or more.
+func (w *world) advanceTime() {
 	d := time.Duration(1+w.rng.IntN(20)) * time.Millisecond
 	switch n := w.rng.IntN(1000); {
-	case w.style.veryLongPauses && n >= 990:
+	case w.profile.veryLongPauses && n >= 990:
 		d = time.Duration(10+w.rng.IntN(60)) * time.Minute
-		w.count("very long leaps of time")
-	case n < w.style.longPauses:
+		w.count("very long time jumps")
+	case n < w.profile.longPauses:
 		d = time.Duration(5+w.rng.IntN(240)) * time.Second
-		w.count("long leaps of time")
+		w.count("long time jumps")
 	case n < 60:
 		d = time.Duration(w.rng.IntN(3000)) * time.Millisecond
 	}
-	defer w.expire()
+	defer w.sweepExpired()
 	if w.timing.published() {
-		w.carryOn(d)
+		w.serveFor(d)
 		return
 	}
 	time.Sleep(d)
 }
 
-// requests are those that the scheduler may deal with, in an order that does not depend on who came
-// first.
+// requests returns the requests that the scheduler may handle, in an order that does not depend on goroutine timing.
 func (w *world) requests() []*request {
 	w.net.mu.Lock()
 	defer w.net.mu.Unlock()
@@ -343,28 +341,29 @@ func (w *world) requests() []*request {
 			out = append(out, r)
 		}
 	}
-	slices.SortFunc(out, (*request).less)
+	slices.SortFunc(out, (*request).compare)
 	return out
 }
 
+// deliverLate delivers or drops a random late request. It returns false if there is none.
 func (w *world) deliverLate() bool {
 	w.net.mu.Lock()
 	if len(w.net.late) == 0 {
 		w.net.mu.Unlock()
 		return false
 	}
-	slices.SortFunc(w.net.late, (*request).less)
+	slices.SortFunc(w.net.late, (*request).compare)
 	i := w.rng.IntN(len(w.net.late))
 	r := w.net.late[i]
 	w.net.late = slices.Delete(w.net.late, i, i+1)
 	w.net.mu.Unlock()
 	if w.rng.IntN(8) == 0 || time.Since(r.since) > maxTravel {
-		w.say("%s is lost on its way", r)
+		w.logf("%s is lost in flight", r)
 		return true
 	}
 	_, err := r.do(true)
-	w.count("stray requests")
-	w.say("%s arrives late, sent %s ago: %s", r, time.Since(r.since).Round(time.Millisecond), outcome(err))
+	w.count("late requests")
+	w.logf("%s arrives late, sent %s ago: %s", r, time.Since(r.since).Round(time.Millisecond), outcome(err))
 	return true
 }
 
@@ -373,28 +372,28 @@ func outcome(err error) string {
 		return "done"
 	}
 	if r, ok := meta.AsConditionFailed(err); ok {
-		return "refused: " + r.Reason.String()
+		return "condition failed: " + r.Reason.String()
 	}
 	return queue.KindOf(err).String()
 }
 
-// disturbProcess lets something happen to a process.
-func (w *world) disturbProcess() {
+// injectProcessFault freezes, resumes or replaces a random process.
+func (w *world) injectProcessFault() {
 	i := w.instances[w.rng.IntN(len(w.instances))]
 	switch {
 	case i.frozen:
 		w.resume(i)
-	case w.rng.IntN(2) == 0 && !w.off("freeze"):
+	case w.rng.IntN(2) == 0 && !w.disabled("freeze"):
 		i.mu.Lock()
 		i.frozen, i.running = true, make(chan struct{})
 		i.mu.Unlock()
 		w.count("freezes")
-		w.say("i%d freezes", i.number)
-	case !w.off("kill"):
+		w.logf("i%d freezes", i.number)
+	case !w.disabled("kill"):
 		w.kill(i)
 		next := w.newInstance()
 		w.instances[slices.Index(w.instances, i)] = next
-		w.say("i%d starts, clock %s off", next.number, next.skew)
+		w.logf("i%d starts, clock %s off", next.number, next.skew)
 	}
 }
 
@@ -404,19 +403,19 @@ func (w *world) resume(i *instance) {
 	if i.frozen {
 		i.frozen = false
 		close(i.running)
-		w.say("i%d goes on", i.number)
+		w.logf("i%d resumes", i.number)
 	}
 }
 
-// kill ends a process. What it has sent may still arrive.
+// kill terminates a process. Writes that it has already sent may still arrive.
 func (w *world) kill(i *instance) {
 	w.count("kills")
-	w.say("i%d dies", i.number)
+	w.logf("i%d dies", i.number)
 	w.net.mu.Lock()
 	i.dead = true
 	parked := slices.Clone(w.net.parked)
 	w.net.mu.Unlock()
-	slices.SortFunc(parked, (*request).less)
+	slices.SortFunc(parked, (*request).compare)
 	for _, o := range w.ops {
 		if o.inst == i {
 			o.killed = true
@@ -426,7 +425,7 @@ func (w *world) kill(i *instance) {
 		if r.inst != i {
 			continue
 		}
-		w.net.answer(r, nil, refusal(r, queue.KindCanceled))
+		w.net.respond(r, nil, requestError(r, queue.KindCanceled))
 		if r.write && r.stage == sent && w.rng.IntN(2) == 0 {
 			w.net.mu.Lock()
 			w.net.late = append(w.net.late, r)
@@ -442,7 +441,7 @@ func (w *world) kill(i *instance) {
 	i.system.Hub.Close()
 }
 
-// close ends every goroutine of the run.
+// close stops every goroutine of the run.
 func (w *world) close() {
 	w.net.mu.Lock()
 	w.net.closed = true
@@ -450,7 +449,7 @@ func (w *world) close() {
 	w.net.mu.Unlock()
 	w.token.release()
 	for _, r := range parked {
-		w.net.answer(r, nil, refusal(r, queue.KindCanceled))
+		w.net.respond(r, nil, requestError(r, queue.KindCanceled))
 	}
 	for _, i := range w.instances {
 		i.mu.Lock()
@@ -470,3 +469,104 @@ func (w *world) close() {
 		time.Sleep(time.Second)
 	}
 }
+
+// op is one client call, such as a produce or a claim.
+type op struct {
+	number      int
+	label       string
+	description string
+	inst        *instance
+	began       time.Time
+	cancel      context.CancelFunc
+	// killed means that the op's process died, so the client gets no response.
+	killed bool
+	done   chan struct{}
+	// onDone, if set, checks the response. It runs in the scheduler.
+	onDone  func(o *op)
+	err     error
+	summary string
+}
+
+// ok reports whether the client received a successful response.
+func (o *op) ok() bool { return !o.killed && o.err == nil }
+
+func (o *op) ended() bool {
+	select {
+	case <-o.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// begin starts an op. do runs in a new goroutine, and then runs in the scheduler after do has returned.
+func (w *world) begin(inst *instance, what string, do func(ctx context.Context) error, then func(o *op)) {
+	w.opCount++
+	o := &op{
+		number: w.opCount, label: fmt.Sprintf("op%05d", w.opCount), description: what, inst: inst,
+		began: time.Now(), done: make(chan struct{}), onDone: then,
+	}
+	ctx := context.WithValue(context.Background(), labelKey{}, o.label)
+	ctx, o.cancel = context.WithCancel(ctx)
+	ctx = &tokenContext{ctx, w}
+	w.ops = append(w.ops, o)
+	w.count(strings.SplitN(what, " ", 2)[0])
+	w.logf("%s i%d begins: %s", o.label, inst.number, what)
+	go func() {
+		defer close(o.done)
+		w.token.grant(w.ids.register(o.label))
+		o.err = do(ctx)
+	}()
+}
+
+// runOp starts an op on the first instance and runs the scheduler until all ops have ended.
+func (w *world) runOp(what string, do func(context.Context, *system.System) error, then func(o *op)) error {
+	var failed error
+	inst := w.instances[0]
+	w.begin(inst, what, func(ctx context.Context) error { return do(ctx, inst.system) }, func(o *op) {
+		if failed = o.err; then != nil {
+			then(o)
+		}
+	})
+	w.runUntilIdle()
+	return failed
+}
+
+// finish checks the response of an op. No injected fault may surface as an internal or corruption error.
+func (w *world) finish(o *op) {
+	o.cancel()
+	switch o.summary = "ok"; {
+	case o.killed:
+		o.summary = "killed"
+	case o.err != nil:
+		o.summary = abbreviate(o.err.Error())
+		if k := queue.KindOf(o.err); k == queue.KindInternal || k == queue.KindCorrupt {
+			w.violation("errors", "%s (%s) fails with %v", o.label, o.description, o.err)
+		}
+	}
+	if o.onDone != nil {
+		o.onDone(o)
+	}
+	w.logf("%s i%d ends: %s", o.label, o.inst.number, o.summary)
+}
+
+// scenario is a workload that Options.Workload selects, with its own model. Only the scheduler goroutine uses it.
+type scenario interface {
+	// next starts a random op.
+	next()
+	// changed checks the changes that one request made.
+	changed(all []change)
+	// drain finishes the run and checks the final state, after the faults have stopped.
+	drain()
+}
+
+// scenarios returns the constructors of the scenarios by name. Each constructor also sets world.load.
+func scenarios() map[string]func(*world) scenario {
+	return map[string]func(*world) scenario{
+		"redrive":  newRedrives,
+		"triggers": newTriggers,
+	}
+}
+
+// Workloads returns the valid values of Options.Workload.
+func Workloads() []string { return sortedKeys(scenarios()) }

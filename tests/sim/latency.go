@@ -8,38 +8,37 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
 )
 
-// Times says what the stores' times follow from.
+// Times is a latency model for the stores.
 type Times string
 
 const (
-	// TimesBySeed leaves it to the seed: one in publishedOneIn runs has published times.
+	// TimesBySeed lets the seed choose. One in publishedOneIn runs uses published times.
 	TimesBySeed Times = ""
-	// TimesCoarse has a request dealt with when the scheduler picks it, however long others wait. It brings about
-	// orders that are rare with the times of real stores, and so finds most faults sooner.
+	// TimesCoarse handles a request whenever the scheduler picks it, however long others have waited. This produces
+	// interleavings that are rare with real latencies, and so finds most bugs sooner.
 	TimesCoarse Times = "coarse"
-	// TimesPublished has a request take what tests/support/storetimes draws for its kind, tails included.
+	// TimesPublished draws each request's latency from tests/support/storetimes, including the tails.
 	TimesPublished Times = "published"
 )
 
 const (
 	publishedOneIn = 3
-	// maxSleep is how long time passes at most while a request is under way before those who sleep get their turn.
+	// maxSleep bounds how far time advances at once while a request is in flight, so that sleeping goroutines can run.
 	maxSleep = 20 * time.Millisecond
-	// slowest is how much later a slow answer comes at most.
-	slowest = 10 * time.Second
+	// maxSlowDelay is the maximum extra delay of a slow response.
+	maxSlowDelay = 10 * time.Second
 )
 
-// timing is where a run's stores have their times from.
+// timing is the latency model of a run.
 type timing struct {
 	seed uint64
-	// text names the kind of times, and the stores whose times they are.
+	// text describes the model and its stores, for the history.
 	text string
-	// curves are nil in a run with coarse times.
+	// curves is nil in a run with coarse times.
 	curves *storetimes.Curves
 }
 
-// newTiming decides by the seed itself: runs with coarse times draw nothing for it, and stay what they were
-// before there were others.
+// newTiming chooses the model by hashing the seed, so that the choice does not shift the run's random draws.
 func newTiming(opts *Options) *timing {
 	t := &timing{seed: opts.Seed, text: "coarse times"}
 	seed := strconv.FormatUint(opts.Seed, 10)
@@ -63,19 +62,19 @@ func (t *timing) kind() Times {
 
 func (t *timing) published() bool { return t.curves != nil }
 
-// send draws when a request arrives and when its answer comes. It follows from the request alone: those of one op
-// may be sent in any order. What a body's bytes take is left out: a run's objects are of a few KiB.
+// send draws when a request arrives and when its response returns. The times depend only on the request, because an op
+// may send its requests in any order. Transfer time is ignored, since a run's objects are only a few KiB.
 func (t *timing) send(r *request) {
 	if !t.published() {
 		return
 	}
-	rng := rand.New(rand.NewPCG(t.seed, hash(r.label, r.name, r.key, r.what, strconv.Itoa(r.nth)))) // #nosec G404 -- repeatable
+	rng := rand.New(rand.NewPCG(t.seed, hash(r.label, r.name, r.key, r.detail, strconv.Itoa(r.nth)))) // #nosec G404 -- repeatable
 	took := time.Duration(0)
 	for _, k := range r.kinds {
 		took += t.curves.Draw(k, rng)
 	}
 	r.due = r.since.Add(time.Duration(rng.Float64() * float64(took)))
-	r.back = r.since.Add(took)
+	r.responseDue = r.since.Add(took)
 }
 
 // before reports whether a request is due before another.
@@ -83,10 +82,10 @@ func (r *request) before(o *request) bool {
 	if !r.due.Equal(o.due) {
 		return r.due.Before(o.due)
 	}
-	return r.less(o) < 0
+	return r.compare(o) < 0
 }
 
-// earliest is the request that is due first; nil if there is none.
+// earliest returns the request that is due first, or nil.
 func (w *world) earliest() *request {
 	var first *request
 	for _, r := range w.requests() {
@@ -97,23 +96,23 @@ func (w *world) earliest() *request {
 	return first
 }
 
-// serveNext lets time pass until a request is due, and deals with it; false if none is under way.
+// serveNext advances time until a request is due, and handles it. It returns false if no request is in flight.
 func (w *world) serveNext() bool {
 	for r := w.earliest(); r != nil; r = w.earliest() {
-		if w.reach(r) {
+		if w.advanceTowards(r) {
 			return true
 		}
 	}
 	return false
 }
 
-// carryOn lets time pass, and deals with what is due meanwhile, so that a leap makes no request take longer than
-// what was drawn for it.
-func (w *world) carryOn(d time.Duration) {
+// serveFor advances time by d and handles the requests that become due, so that a time jump does not extend their
+// latency.
+func (w *world) serveFor(d time.Duration) {
 	end := time.Now().Add(d)
 	for r := w.earliest(); r != nil && !r.due.After(end); r = w.earliest() {
-		if w.reach(r) {
-			w.settle()
+		if w.advanceTowards(r) {
+			w.quiesce()
 		}
 		if w.result.Finding != nil {
 			return
@@ -122,22 +121,22 @@ func (w *world) carryOn(d time.Duration) {
 	time.Sleep(time.Until(end))
 }
 
-// reach lets time pass towards when a request is due, and deals with it once it is.
-func (w *world) reach(r *request) bool {
+// advanceTowards handles r and returns true if r is due. Otherwise it advances time towards r.due.
+func (w *world) advanceTowards(r *request) bool {
 	left := time.Until(r.due)
 	if left <= 0 {
 		w.handle(r)
 		return true
 	}
 	time.Sleep(min(left, maxSleep))
-	w.settle() // another may be due before it now
+	w.quiesce() // another request may now be due earlier
 	return false
 }
 
-// took records the duration of a request without a fault.
-func (w *world) took(r *request) {
-	if len(r.kinds) == 1 && r.plain && w.timing.published() {
+// recordLatency records the duration of a fault-free request.
+func (w *world) recordLatency(r *request) {
+	if len(r.kinds) == 1 && r.faultFree && w.timing.published() {
 		k := r.kinds[0].String()
-		w.result.Took[k] = append(w.result.Took[k], time.Since(r.since))
+		w.result.Latencies[k] = append(w.result.Latencies[k], time.Since(r.since))
 	}
 }

@@ -10,22 +10,21 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// TestTwoFailAtOnce: of an op's goroutines that work for one result two may fail at the same moment, and the run goes on.
-// (Seed 773 stood still for ever.)
+// TestTwoFailAtOnce checks that the run does not deadlock when two goroutines of an errgroup fail at the same moment.
 func TestTwoFailAtOnce(t *testing.T) {
-	// Outside of the bubble, where time is real: a run that stands still ends by nothing else.
-	guard := time.AfterFunc(20*time.Second, func() { panic("the scheduler waits for one that waits for a lock") })
+	// The watchdog runs outside the bubble, in real time, because nothing else ends a deadlocked run.
+	guard := time.AfterFunc(20*time.Second, func() { panic("deadlock: the scheduler waits for a goroutine that is blocked on a mutex") })
 	defer guard.Stop()
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{token: &runToken{}}
 		w.ids = newIDSource(1, w.token)
-		w.ids.name(scheduler)
+		w.ids.register(scheduler)
 		fail := make(chan struct{})
 		var err error
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go func() {
-			w.token.grant(w.ids.name("op"))
+			w.token.grant(w.ids.register("op"))
 			g, _ := errgroup.WithContext(&tokenContext{ctx, w})
 			for range 2 {
 				g.Go(func() error {

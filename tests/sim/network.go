@@ -19,74 +19,74 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
 )
 
-// stage is how far a request has come.
+// stage is the progress of a request.
 type stage uint8
 
 const (
-	// sent: on its way to the store.
+	// sent means that the request is on its way to the store.
 	sent stage = iota
-	// served: carried out, its answer on its way back.
+	// served means that the store has executed the request and the response is on its way back.
 	served
 )
 
-// request is one store call on its way.
+// request is one store call in flight.
 type request struct {
 	inst  *instance
 	label string
 	name  string
 	key   string
-	// what tells requests of one name and key apart, nth equal ones of one op.
-	what string
-	nth  int
-	// goroutine is its caller's number.
+	// detail distinguishes requests with the same name and key. nth numbers identical requests of one op.
+	detail string
+	nth    int
+	// goroutine is the ID of the calling goroutine.
 	goroutine string
 	write     bool
-	// once: no store's client sends it again by itself, or the store would tell the copy.
-	once  bool
-	stage stage
-	do    func(late bool) (any, error)
-	// value and err are the answer once it is served.
+	// noResend means that a store's client never resends the request, or that the store would recognize the copy.
+	noResend bool
+	stage    stage
+	do       func(late bool) (any, error)
+	// value and err are the response, once the request is served.
 	value any
 	err   error
 	reply chan struct{}
-	// parked: its caller waits for it.
+	// parked means that the caller is still waiting for the response.
 	parked bool
 	since  time.Time
 
-	// kinds are what the stores' drivers make of it. With published times it is due when it arrives and then, at
-	// back, when its answer comes.
-	kinds     []storetimes.Kind
-	due, back time.Time
-	// again: it arrives once more after its answer; plain: it had no fault.
-	again, plain bool
+	// kinds are the DynamoDB or S3 requests that a driver would make for this call. With published times, due is the
+	// time of the next event: first the arrival at the store, then responseDue.
+	kinds            []storetimes.Kind
+	due, responseDue time.Time
+	// echo means that the request arrives a second time after its response. faultFree means that no fault was injected.
+	echo, faultFree bool
 }
 
-func (r *request) less(o *request) int {
+func (r *request) compare(o *request) int {
 	return cmp.Or(
 		cmp.Compare(r.label, o.label), cmp.Compare(r.name, o.name), cmp.Compare(r.key, o.key),
-		cmp.Compare(r.what, o.what), cmp.Compare(len(r.goroutine), len(o.goroutine)), cmp.Compare(r.goroutine, o.goroutine),
+		cmp.Compare(r.detail, o.detail), cmp.Compare(len(r.goroutine), len(o.goroutine)), cmp.Compare(r.goroutine, o.goroutine),
 	)
 }
 
 func (r *request) String() string {
-	return fmt.Sprintf("%s i%d %s %s", r.label, r.inst.number, r.name, short(r.key))
+	return fmt.Sprintf("%s i%d %s %s", r.label, r.inst.number, r.name, abbreviate(r.key))
 }
 
-// short cuts long keys for the history.
-func short(s string) string {
+// abbreviate truncates long text for the history.
+func abbreviate(s string) string {
 	if len(s) > 90 {
 		return s[:87] + "..."
 	}
 	return s
 }
 
-// network holds the requests of all instances.
+// network holds the in-flight requests of all instances.
 type network struct {
 	world *world
 
-	mu     sync.Mutex // guards all below
+	mu     sync.Mutex // guards the fields below
 	parked []*request
-	// late are requests whose caller has given up and that may still arrive.
+	// late holds requests that nobody waits for any more but that may still arrive.
 	late   []*request
 	counts map[string]int
 	closed bool
@@ -102,7 +102,8 @@ func labelOf(ctx context.Context) string {
 	return s
 }
 
-func lostAnswer(r *request) error {
+// lostResponse returns the error for a request whose response never came. For a write, the outcome is unknown.
+func lostResponse(r *request) error {
 	kind := queue.KindUnavailable
 	if r.write {
 		kind = queue.KindOutcomeUnknown
@@ -110,15 +111,15 @@ func lostAnswer(r *request) error {
 	return &queue.Error{Op: r.name, Subject: r.key, Kind: kind, Message: "simulated"}
 }
 
-func refusal(r *request, kind queue.Kind) error {
+func requestError(r *request, kind queue.Kind) error {
 	return &queue.Error{Op: r.name, Subject: r.key, Kind: kind, Message: "simulated"}
 }
 
-// send parks a request until the scheduler has answered it, or ctx ends.
+// send parks a request until the scheduler responds to it or ctx is done.
 func send[T any](ctx context.Context, n *network, r *request, do func(late bool) (T, error)) (T, error) {
 	var none T
 	r.label = labelOf(ctx)
-	r.goroutine = n.world.ids.name(r.label)
+	r.goroutine = n.world.ids.register(r.label)
 	r.do = func(late bool) (any, error) { return do(late) }
 	if err := n.park(ctx, r); err != nil {
 		return none, err
@@ -130,12 +131,12 @@ func send[T any](ctx context.Context, n *network, r *request, do func(late bool)
 			<-r.reply
 			break
 		}
-		// A frozen process notices nothing before it goes on.
+		// A frozen process does not notice the cancellation until it resumes.
 		r.inst.awaitResume()
 		if r.write && (n.world.coin(r, "abandoned", 2) || !n.withdraw(r)) {
-			return none, lostAnswer(r)
+			return none, lostResponse(r)
 		}
-		return none, refusal(r, queue.KindCanceled)
+		return none, requestError(r, queue.KindCanceled)
 	}
 	r.inst.awaitResume()
 	v, _ := r.value.(T)
@@ -143,14 +144,14 @@ func send[T any](ctx context.Context, n *network, r *request, do func(late bool)
 }
 
 func (n *network) park(ctx context.Context, r *request) error {
-	// Not under the lock: who looks at a context may have to wait for the token.
+	// Check the context before locking, because doing so may block on the run token.
 	gone := ctx.Err() != nil
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.closed || r.inst.dead || gone {
-		return refusal(r, queue.KindCanceled)
+		return requestError(r, queue.KindCanceled)
 	}
-	id := strings.Join([]string{r.label, r.name, r.key, r.what}, "\x00")
+	id := strings.Join([]string{r.label, r.name, r.key, r.detail}, "\x00")
 	n.counts[id]++
 	r.nth = n.counts[id]
 	r.reply, r.parked, r.since = make(chan struct{}), true, time.Now()
@@ -159,8 +160,8 @@ func (n *network) park(ctx context.Context, r *request) error {
 	return nil
 }
 
-// abandon takes a parked request off its caller; false if it was answered already. A write that has not
-// arrived may still do so.
+// abandon detaches a parked request from its caller, and returns false if it already has a response. A write that has
+// not arrived yet may still arrive later.
 func (n *network) abandon(r *request) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -184,7 +185,8 @@ func (n *network) remove(r *request) {
 	}
 }
 
-// withdraw drops a stray request; false if it is on its way no more: while its caller was frozen it may have arrived.
+// withdraw drops a late request. It returns false if the request is no longer in flight: it may have arrived while its
+// caller was frozen.
 func (n *network) withdraw(r *request) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -197,16 +199,16 @@ func (n *network) withdraw(r *request) bool {
 	return false
 }
 
-// serve carries a request out; its answer is on its way.
+// serve executes a request without delivering the response.
 func (n *network) serve(r *request) {
 	v, err := r.do(false)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	r.value, r.err, r.stage, r.due = v, err, served, r.back
+	r.value, r.err, r.stage, r.due = v, err, served, r.responseDue
 }
 
-// answer lets a request's caller go on.
-func (n *network) answer(r *request, v any, err error) {
+// respond delivers a response and wakes the caller.
+func (n *network) respond(r *request, v any, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.remove(r)
@@ -215,9 +217,9 @@ func (n *network) answer(r *request, v any, err error) {
 	close(r.reply)
 }
 
-func one(k storetimes.Kind) []storetimes.Kind { return []storetimes.Kind{k} }
+func singleKind(k storetimes.Kind) []storetimes.Kind { return []storetimes.Kind{k} }
 
-// metaNet is an instance's way to the records.
+// metaNet is an instance's connection to the metadata store.
 type metaNet struct {
 	net  *network
 	inst *instance
@@ -227,7 +229,7 @@ var _ meta.Store = (*metaNet)(nil)
 
 // Get implements meta.Store.
 func (m *metaNet) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
-	r := &request{inst: m.inst, name: "get", key: key.String(), kinds: one(storetimes.Read)}
+	r := &request{inst: m.inst, name: "get", key: key.String(), kinds: singleKind(storetimes.Read)}
 	return send(ctx, m.net, r, func(bool) (meta.Item, error) {
 		return m.net.world.records.Get(context.Background(), key)
 	})
@@ -238,7 +240,7 @@ func (m *metaNet) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, err
 	if driver.ValidateKeys(keys) != nil {
 		return m.net.world.records.GetAll(ctx, keys)
 	}
-	r := &request{inst: m.inst, name: "get all", key: keys[0].String(), kinds: one(storetimes.Many)}
+	r := &request{inst: m.inst, name: "get all", key: keys[0].String(), kinds: singleKind(storetimes.Many)}
 	return send(ctx, m.net, r, func(bool) ([]meta.Item, error) {
 		return m.net.world.records.GetAll(context.Background(), keys)
 	})
@@ -246,12 +248,12 @@ func (m *metaNet) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, err
 
 // Query implements meta.Store.
 func (m *metaNet) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
-	r := &request{inst: m.inst, name: "query", key: q.PK + " [" + q.From + "," + q.To + ")", kinds: one(storetimes.Many)}
+	r := &request{inst: m.inst, name: "query", key: q.PK + " [" + q.From + "," + q.To + ")", kinds: singleKind(storetimes.Many)}
 	return send(ctx, m.net, r, func(bool) (meta.Page, error) {
 		page, err := m.net.world.records.Query(context.Background(), q)
 		odds := uint64(4)
 		if m.net.world.opts.Streams && q.PK == record.NamespacePK {
-			odds = 1 // so that renames come between the pages
+			odds = 1 // always paginate, so that renames can happen between pages
 		}
 		if k := (len(page.Items) + 1) / 2; err == nil && k < len(page.Items) && m.net.world.coin(r, "short", odds) {
 			page.Items, page.More = page.Items[:k:k], true
@@ -266,7 +268,7 @@ func (m *metaNet) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 		return meta.Result{}, err
 	}
 	r := &request{
-		inst: m.inst, name: op.Name(), key: op.Target().String(), what: tell(op), write: true, once: meta.NoResend(op),
+		inst: m.inst, name: op.Name(), key: op.Target().String(), detail: opDetail(op), write: true, noResend: meta.NoResend(op),
 		kinds: storetimes.OfApply(op),
 	}
 	return send(ctx, m.net, r, func(late bool) (meta.Result, error) {
@@ -275,8 +277,8 @@ func (m *metaNet) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	})
 }
 
-// tell distinguishes ops on the same record.
-func tell(op meta.Op) string {
+// opDetail returns a string that distinguishes ops on the same record.
+func opDetail(op meta.Op) string {
 	switch op := op.(type) {
 	case record.AckUpdate:
 		return op.Claim.String()
@@ -302,8 +304,8 @@ func (m *metaNet) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, e
 	}
 	kinds, _ := storetimes.OfTransact(ops)
 	r := &request{
-		inst: m.inst, write: true, what: tell(ops[0]), name: "transact (" + short(strings.Join(names, ", ")) + ")",
-		key: strings.Join(keys, ", "), kinds: kinds, once: !slices.ContainsFunc(ops, func(op meta.Op) bool { return !meta.NoResend(op) }),
+		inst: m.inst, write: true, detail: opDetail(ops[0]), name: "transact (" + abbreviate(strings.Join(names, ", ")) + ")",
+		key: strings.Join(keys, ", "), kinds: kinds, noResend: !slices.ContainsFunc(ops, func(op meta.Op) bool { return !meta.NoResend(op) }),
 	}
 	return send(ctx, m.net, r, func(late bool) ([]meta.Result, error) {
 		m.net.world.model.cause = cause{label: r.label, inst: m.inst, late: late}
@@ -311,7 +313,7 @@ func (m *metaNet) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, e
 	})
 }
 
-// blobNet is an instance's way to the objects.
+// blobNet is an instance's connection to the object store.
 type blobNet struct {
 	net  *network
 	inst *instance
@@ -322,7 +324,7 @@ var _ blob.Store = (*blobNet)(nil)
 // Create implements blob.Store.
 func (b *blobNet) Create(ctx context.Context, prefix string, data []byte) (string, error) {
 	data = bytes.Clone(data)
-	r := &request{inst: b.inst, name: "create object", key: prefix, write: true, kinds: one(storetimes.Put)}
+	r := &request{inst: b.inst, name: "create object", key: prefix, write: true, kinds: singleKind(storetimes.Put)}
 	return send(ctx, b.net, r, func(bool) (string, error) {
 		return b.net.world.objects.Create(context.Background(), prefix, data)
 	})
@@ -334,7 +336,7 @@ func (b *blobNet) Put(ctx context.Context, key string, body io.Reader, terms blo
 	if err != nil {
 		return blob.Info{}, err
 	}
-	r := &request{inst: b.inst, name: "put object", key: key, write: true, kinds: one(storetimes.Put)}
+	r := &request{inst: b.inst, name: "put object", key: key, write: true, kinds: singleKind(storetimes.Put)}
 	return send(ctx, b.net, r, func(bool) (blob.Info, error) {
 		return b.net.world.objects.Put(context.Background(), key, bytes.NewReader(data), terms)
 	})
@@ -342,7 +344,7 @@ func (b *blobNet) Put(ctx context.Context, key string, body io.Reader, terms blo
 
 // Get implements blob.Store.
 func (b *blobNet) Get(ctx context.Context, key string, span blob.Span, dst []byte) ([]byte, error) {
-	r := &request{inst: b.inst, name: "get object", key: key, kinds: one(storetimes.Get)}
+	r := &request{inst: b.inst, name: "get object", key: key, kinds: singleKind(storetimes.Get)}
 	out, err := send(ctx, b.net, r, func(bool) ([]byte, error) {
 		return b.net.world.objects.Get(context.Background(), key, span, nil)
 	})
@@ -355,7 +357,7 @@ func (b *blobNet) Open(ctx context.Context, key string, span blob.Span) (io.Read
 		body io.ReadCloser
 		info blob.Info
 	}
-	r := &request{inst: b.inst, name: "open object", key: key, kinds: one(storetimes.Get)}
+	r := &request{inst: b.inst, name: "open object", key: key, kinds: singleKind(storetimes.Get)}
 	o, err := send(ctx, b.net, r, func(bool) (opened, error) {
 		body, info, err := b.net.world.objects.Open(context.Background(), key, span)
 		return opened{body, info}, err
@@ -365,7 +367,7 @@ func (b *blobNet) Open(ctx context.Context, key string, span blob.Span) (io.Read
 
 // Head implements blob.Store.
 func (b *blobNet) Head(ctx context.Context, key string) (blob.Info, error) {
-	r := &request{inst: b.inst, name: "head object", key: key, kinds: one(storetimes.Get)}
+	r := &request{inst: b.inst, name: "head object", key: key, kinds: singleKind(storetimes.Get)}
 	return send(ctx, b.net, r, func(bool) (blob.Info, error) {
 		return b.net.world.objects.Head(context.Background(), key)
 	})
@@ -373,7 +375,7 @@ func (b *blobNet) Head(ctx context.Context, key string) (blob.Info, error) {
 
 // List implements blob.Store.
 func (b *blobNet) List(ctx context.Context, prefix, after string, limit int) (blob.Page, error) {
-	r := &request{inst: b.inst, name: "list objects", key: prefix, kinds: one(storetimes.Get)}
+	r := &request{inst: b.inst, name: "list objects", key: prefix, kinds: singleKind(storetimes.Get)}
 	return send(ctx, b.net, r, func(bool) (blob.Page, error) {
 		return b.net.world.objects.List(context.Background(), prefix, after, limit)
 	})
@@ -381,14 +383,14 @@ func (b *blobNet) List(ctx context.Context, prefix, after string, limit int) (bl
 
 // Delete implements blob.Store.
 func (b *blobNet) Delete(ctx context.Context, keys ...string) error {
-	r := &request{inst: b.inst, name: "delete objects", key: strings.Join(keys, ", "), write: true, kinds: one(storetimes.Put)}
+	r := &request{inst: b.inst, name: "delete objects", key: strings.Join(keys, ", "), write: true, kinds: singleKind(storetimes.Put)}
 	_, err := send(ctx, b.net, r, func(bool) (struct{}, error) {
 		return struct{}{}, b.net.world.objects.Delete(context.Background(), keys...)
 	})
 	return err
 }
 
-// PresignPut implements blob.Presigner: making a URL reaches no store.
+// PresignPut implements blob.Presigner. Signing a URL makes no store request.
 func (b *blobNet) PresignPut(_ context.Context, key string, _ blob.Expected, _ time.Time) (blob.Request, error) {
 	return blob.Request{Method: "PUT", URL: key}, nil
 }

@@ -16,56 +16,56 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Mutation is a deliberate fault between the network and the truth: the checks must find it.
+// Mutation is a deliberate bug between the network and the stores, which the simulator's checks must detect.
 type Mutation struct {
 	Name string
-	// From is the seed to try first, where it is found late otherwise: it only saves time.
+	// From is the first seed to try. It only shortens the search.
 	From uint64
-	// Records and Objects wrap the stores; nil for none. rng is the mutation's own.
+	// Records and Objects, if set, wrap the stores. The mutation has its own random generator.
 	Records func(meta.Store, *rand.Rand) meta.Store
 	Objects func(blob.Store, *rand.Rand) blob.Store
-	// Often is the Options.Often that finds it soon.
+	// Often is a value of Options.Often that detects the mutation quickly.
 	Often []string
-	// Streams: it is for runs with Options.Streams.
+	// Streams means that the mutation needs Options.Streams.
 	Streams bool
-	// Workload is the Options.Workload that it is for.
+	// Workload is the Options.Workload that the mutation needs.
 	Workload string
-	// Archives: segments are archived early in runs with this fault, as in those without any.
+	// Archives enables early archiving of segments, as in runs without a mutation.
 	Archives bool
-	// ClockAhead lets every instance's clock run ahead, past what the model tolerates.
+	// ClockAhead makes every instance's clock run ahead by more than the model tolerates.
 	ClockAhead time.Duration
-	// ByCreation: payload records that expire do so too early.
+	// ByCreation makes payload records expire too early, based on their creation time.
 	ByCreation bool
-	// Unshared: each process takes itself for the only one.
+	// Unshared makes each process assume that it is the only one.
 	Unshared bool
 }
 
-// mutant is a store that does something else than it was asked to.
+// mutant is a store that executes different ops from those it was given.
 type mutant struct {
 	meta.Store
-	// ops makes other ops of those of a call.
-	ops func(ops []meta.Op) []meta.Op
-	// answers, if set, may answer without the store.
-	answers func(op meta.Op) (meta.Result, bool)
+	// rewrite returns the ops to execute for a call.
+	rewrite func(ops []meta.Op) []meta.Op
+	// intercept, if set, may return a result without calling the store.
+	intercept func(op meta.Op) (meta.Result, bool)
 }
 
 // Apply implements meta.Store.
 func (m *mutant) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	if m.answers != nil {
-		if res, ok := m.answers(op); ok {
+	if m.intercept != nil {
+		if res, ok := m.intercept(op); ok {
 			return res, nil
 		}
 	}
-	ops := m.ops([]meta.Op{op})
+	ops := m.rewrite([]meta.Op{op})
 	if len(ops) == 0 {
 		return meta.Result{Item: meta.Item{Record: m.find(op.Target())}, Before: m.find(op.Target())}, nil
 	}
 	return m.Store.Apply(ctx, ops[0])
 }
 
-// Transact implements meta.Store. An op that is left out returns the unchanged record.
+// Transact implements meta.Store. An omitted op returns the unchanged record.
 func (m *mutant) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	kept := m.ops(slices.Clone(ops))
+	kept := m.rewrite(slices.Clone(ops))
 	out := make([]meta.Result, len(ops))
 	if len(kept) > 0 {
 		res, err := m.Store.Transact(ctx, kept)
@@ -96,10 +96,10 @@ func (m *mutant) find(key meta.Key) meta.Record {
 	return item.Record
 }
 
-// each makes a mutation of ops that are of one type.
-func each[T meta.Op](name string, change func(op T, rng *rand.Rand) meta.Op) Mutation {
+// mutateOps returns a mutation that rewrites the ops of type T. An op is omitted if change returns nil.
+func mutateOps[T meta.Op](name string, change func(op T, rng *rand.Rand) meta.Op) Mutation {
 	return Mutation{Name: name, Records: func(s meta.Store, rng *rand.Rand) meta.Store {
-		return &mutant{Store: s, ops: func(ops []meta.Op) []meta.Op {
+		return &mutant{Store: s, rewrite: func(ops []meta.Op) []meta.Op {
 			out := ops[:0]
 			for _, op := range ops {
 				if t, ok := op.(T); ok {
@@ -114,10 +114,10 @@ func each[T meta.Op](name string, change func(op T, rng *rand.Rand) meta.Op) Mut
 	}}
 }
 
-// without leaves ops of one type out of transactions that also hold one of another.
-func without[T, Beside meta.Op](name string) Mutation {
+// omitBeside returns a mutation that omits ops of type T from calls that also contain an op of type Beside.
+func omitBeside[T, Beside meta.Op](name string) Mutation {
 	return Mutation{Name: name, Records: func(s meta.Store, _ *rand.Rand) meta.Store {
-		return &mutant{Store: s, ops: func(ops []meta.Op) []meta.Op {
+		return &mutant{Store: s, rewrite: func(ops []meta.Op) []meta.Op {
 			if !slices.ContainsFunc(ops, func(op meta.Op) bool { _, ok := op.(Beside); return ok }) {
 				return ops
 			}
@@ -126,7 +126,7 @@ func without[T, Beside meta.Op](name string) Mutation {
 	}}
 }
 
-// alteredOp is an op whose effect is another one.
+// alteredOp wraps an op and replaces its effect.
 type alteredOp[T meta.Op] struct {
 	op     T
 	change func(op T, cur *meta.Item) (*meta.Item, meta.Result, error)
@@ -143,12 +143,12 @@ func (l alteredOp[T]) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
 	return l.change(l.op, cur)
 }
 
-// onHead carries an append out on a head that was changed before.
+// onHead returns a mutation that evaluates appends against a head that pretend has altered.
 func onHead(name string, pretend func(a *record.Append, h *record.Head)) Mutation {
-	return each(name, func(a record.Append, _ *rand.Rand) meta.Op {
+	return mutateOps(name, func(a record.Append, _ *rand.Rand) meta.Op {
 		payload := a.Payload
 		if payload != nil {
-			return a // a wrapped op's payload would not be put
+			return a // the store would not write the payload of a wrapped op
 		}
 		return alteredOp[record.Append]{a, func(a record.Append, cur *meta.Item) (*meta.Item, meta.Result, error) {
 			if cur == nil {
@@ -171,9 +171,9 @@ func onHead(name string, pretend func(a *record.Append, h *record.Head)) Mutatio
 	})
 }
 
-// onCursor carries an op out on a cursor that was changed before, as far as that makes a difference.
+// onCursor returns a mutation that lets pretend alter an op of type T, or its cursor, before the op is applied.
 func onCursor[T meta.Op](name string, pretend func(op *T, c *record.Cursor)) Mutation {
-	return each(name, func(op T, _ *rand.Rand) meta.Op {
+	return mutateOps(name, func(op T, _ *rand.Rand) meta.Op {
 		return alteredOp[T]{op, func(op T, cur *meta.Item) (*meta.Item, meta.Result, error) {
 			if cur == nil {
 				return op.Change(cur)
@@ -192,7 +192,7 @@ type blobMutant struct {
 	rng *rand.Rand
 }
 
-// Create implements blob.Store: some objects are never stored.
+// Create implements blob.Store, but silently drops some objects.
 func (b *blobMutant) Create(ctx context.Context, prefix string, data []byte) (string, error) {
 	if b.rng.IntN(3) == 0 {
 		return prefix + strings.Repeat("0", 16), nil
@@ -200,7 +200,7 @@ func (b *blobMutant) Create(ctx context.Context, prefix string, data []byte) (st
 	return b.Store.Create(ctx, prefix, data)
 }
 
-// staleReads answers reads of heads with what they were before the last change.
+// staleReads returns the previous state of a head from Get.
 type staleReads struct {
 	meta.Store
 	old map[meta.Key]meta.Item
@@ -222,10 +222,10 @@ func (s *staleReads) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 	return item, nil
 }
 
-// acksEarly answers some appends without carrying them out.
+// acksEarly reports success for some appends without executing them.
 func acksEarly(s meta.Store, rng *rand.Rand) meta.Store {
-	m := &mutant{Store: s, ops: func(ops []meta.Op) []meta.Op { return ops }}
-	m.answers = func(op meta.Op) (meta.Result, bool) {
+	m := &mutant{Store: s, rewrite: func(ops []meta.Op) []meta.Op { return ops }}
+	m.intercept = func(op meta.Op) (meta.Result, bool) {
 		a, ok := op.(record.Append)
 		h, _ := m.find(op.Target()).(*record.Head)
 		if !ok || h == nil || rng.IntN(20) > 0 {
@@ -241,9 +241,9 @@ func acksEarly(s meta.Store, rng *rand.Rand) meta.Store {
 	return m
 }
 
-// tornTransactions carries out only the first op of some transactions.
+// tornTransactions executes only the first op of some transactions.
 func tornTransactions(s meta.Store, rng *rand.Rand) meta.Store {
-	return &mutant{Store: s, ops: func(ops []meta.Op) []meta.Op {
+	return &mutant{Store: s, rewrite: func(ops []meta.Op) []meta.Op {
 		if len(ops) > 1 && rng.IntN(4) == 0 {
 			return ops[:1]
 		}
@@ -251,7 +251,7 @@ func tornTransactions(s meta.Store, rng *rand.Rand) meta.Store {
 	}}
 }
 
-// resending carries out again, later, what a store's client must not send again.
+// resending later repeats puts that a store's client must not resend.
 type resending struct {
 	meta.Store
 	rng  *rand.Rand

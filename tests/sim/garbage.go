@@ -1,0 +1,358 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"sync"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/jobs/compact/compacttest"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/lease"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// reclaim is the part of the model that tracks garbage collection.
+type reclaim struct {
+	// deleting holds the time at which each topic's deletion began, by the scheduler's clock.
+	deleting map[queue.TopicID]queue.Millis
+	// releasedAt holds the time at which each object last lost a ref.
+	releasedAt map[object]queue.Millis
+	// removedCursors holds the keys of deleted cursors.
+	removedCursors map[meta.Key]bool
+
+	mu sync.Mutex // guards urls, which ops write from their own goroutines
+	// urls holds the latest expiry of a presigned URL for each object.
+	urls map[string]queue.Millis
+}
+
+type object struct {
+	key    string
+	inline bool
+}
+
+func newReclaim() reclaim {
+	return reclaim{
+		deleting: make(map[queue.TopicID]queue.Millis), releasedAt: make(map[object]queue.Millis),
+		removedCursors: make(map[meta.Key]bool), urls: make(map[string]queue.Millis),
+	}
+}
+
+// compactor creates an instance's compactor. Its target size is so small that a few pages trigger a merge.
+func (w *world) compactor(i *instance, clock queue.Clock) *compact.Service {
+	store, objects, ids := &metaNet{w.net, i}, &blobNet{w.net, i}, w.ids.ids()
+	i.log = segment.New(segment.Deps{
+		Meta: store, Blob: objects, IDs: ids, Clock: clock, CacheBytes: 1 << 16, Producers: w.profile.producers,
+	})
+	return compact.New(compact.Deps{
+		Meta: store, Blob: objects, IDs: ids, Clock: clock, Lease: lease.New(store, ids, clock), Logger: slog.New(slog.DiscardHandler),
+		Log: i.log, Tuning: compact.Tuning{TargetBytes: 100},
+	})
+}
+
+func (l *workload) compact() bool {
+	inst := l.instance()
+	var got compact.Report
+	var swept int
+	sweeps := l.w.rng.IntN(3) == 0
+	roll := func(context.Context) {}
+	if len(l.w.model.order) > 0 {
+		id := pick(l, l.w.model.order)
+		l.w.scheduleCompaction(id)
+		if l.w.rng.IntN(2) == 0 {
+			roll = func(ctx context.Context) { rollNow(ctx, inst, id) }
+		}
+	}
+	l.w.begin(inst, "compact", func(ctx context.Context) (err error) {
+		roll(ctx)
+		if got, err = inst.system.Compact.Run(ctx); err == nil && sweeps {
+			swept, err = inst.system.Compact.Sweep(ctx)
+		}
+		return err
+	}, func(o *op) {
+		if !o.ok() {
+			return
+		}
+		o.summary = fmt.Sprintf("%+v, %d swept", got, swept)
+		if got.Pages > 0 {
+			l.w.count("compactions")
+		}
+	})
+	return true
+}
+
+// rollNow rolls a tail regardless of its length. Runs this short would otherwise rarely create pages.
+func rollNow(ctx context.Context, inst *instance, id queue.SegmentID) {
+	if head, err := inst.log.Head(ctx, id); err == nil {
+		_ = inst.log.Roll(ctx, head) // a failure changes nothing
+	}
+}
+
+// scheduleCompaction adds a segment to the compactor's work index, as some rolls do.
+func (w *world) scheduleCompaction(id queue.SegmentID) {
+	work := &record.Work{Due: w.clients.now().Add(-tolerance), Segment: id}
+	if _, err := w.rawMeta.Apply(w.background(), meta.Put{Record: work, Version: 1}); err != nil {
+		w.violation("store rules", "put work record: %v", err)
+	}
+}
+
+func (m *model) noteState(t *record.Topic) {
+	if _, known := m.deleting[t.ID]; !known && t.State == record.TopicDeleting {
+		m.deleting[t.ID] = m.w.clients.now()
+	}
+}
+
+// pastDeletionGrace reports whether a topic was deleted so long ago that its data may be removed.
+func (m *model) pastDeletionGrace(id queue.TopicID) bool {
+	at, deleting := m.deleting[id]
+	return deleting && m.w.clients.now().Sub(at) >= queue.GracePeriod-tolerance
+}
+
+// mayRemove reports whether a segment may be removed, and if so marks it as removed.
+func (m *model) mayRemove(log *segmentLog) bool {
+	log.removed = log.removed || m.pastDeletionGrace(log.topic)
+	return log.removed
+}
+
+// liveSub reports whether a cursor belongs to an existing subscription.
+func (m *model) liveSub(c *record.Cursor) bool {
+	sub := m.subs[c.Subscription]
+	if sub == nil {
+		return false
+	}
+	have, _, err := meta.Fetch[*record.Subscription](m.w.background(), m.w.rawMeta, sub.Key())
+	return err == nil && have.ID == c.Subscription && !m.pastDeletionGrace(sub.Topic)
+}
+
+// notePage notes the change of a page. A roll creates a page, and the compactor replaces pages or removes them with
+// their topic.
+func (t *txn) notePage(c *change) {
+	if reflect.DeepEqual(c.before, c.after) {
+		return // the request only checked the page
+	}
+	if p, ok := c.after.(*record.RefPage); ok {
+		t.pages = append(t.pages, p)
+	}
+	if p, ok := c.before.(*record.RefPage); ok {
+		t.replaced = append(t.replaced, p)
+		t.m.released(p.Refs)
+	}
+}
+
+// checkMergeIntent checks that pages get refs to a new object only while the intent record of that merge is pending
+// (invariant 9). A compactor that takes over a segment's lease resolves the previous holder's intent, after which the
+// previous holder's writes must have no effect.
+func (t *txn) checkMergeIntent() {
+	had := make(map[string]bool)
+	for _, p := range t.replaced {
+		for i := range p.Refs {
+			had[p.Refs[i].Object] = true
+		}
+	}
+	if len(had) == 0 {
+		return // a roll
+	}
+	for _, p := range t.pages {
+		for i := range p.Refs {
+			if o := p.Refs[i].Object; o != "" && !had[o] && !t.m.pageMovePending(p.Segment, o) {
+				t.violation("fencing", "a page of %s gets refs to %s, but no intent record is pending", p.Segment, o)
+				return
+			}
+		}
+	}
+}
+
+// pageMovePending reports whether an intent record for moving a segment's pages to object is pending.
+func (m *model) pageMovePending(id queue.SegmentID, object string) bool {
+	for g, err := range meta.Records[*record.Garbage](m.w.background(), m.w.rawMeta, meta.Range{PK: record.WorkPK(0)}) {
+		if err != nil {
+			return false
+		}
+		if c := g.PageMove(); c != nil && g.Pending && c.Segment == id && c.Object == object {
+			return true
+		}
+	}
+	return false
+}
+
+// released notes that refs were removed from their record.
+func (m *model) released(refs []record.Ref) {
+	for i := range refs {
+		m.releasedAt[object{refs[i].Object, refs[i].Inline}] = m.w.clients.now()
+	}
+}
+
+// pageAt returns the stored page that holds an offset, or nil.
+func (m *model) pageAt(id queue.SegmentID, off queue.Offset) *record.RefPage {
+	found, err := m.w.rawMeta.Query(m.w.background(), record.PageAt(id, off))
+	if err != nil || len(found.Items) != 1 {
+		return nil
+	}
+	page, _ := found.Items[0].Record.(*record.RefPage)
+	if page == nil || page.First > off || page.Next() <= off {
+		return nil
+	}
+	return page
+}
+
+// checkReplacedPages compares the replacements of pages with the log. They must have the same messages at the same
+// offsets, although the bytes may have moved.
+func (m *model) checkReplacedPages(replaced []*record.RefPage) {
+	for _, old := range replaced {
+		log := m.log(old.Segment)
+		for off := old.First; off < old.Next(); {
+			page := m.pageAt(old.Segment, off)
+			if page == nil && off < log.start {
+				off = log.start
+				continue
+			}
+			if page == nil {
+				if !m.mayRemove(log) {
+					m.w.violation("log", "%s-%d was rolled, but its page was removed", log.id, off)
+				}
+				break
+			}
+			m.applyPage(log, page)
+			off = page.Next()
+		}
+	}
+}
+
+// presigned notes that an object is readable through a URL until the given time.
+func (m *model) presigned(key string, until queue.Millis) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.urls[key] = max(m.urls[key], until)
+}
+
+// checkDeletion checks that an object or payload record is not deleted too early.
+func (m *model) checkDeletion(key string, inline bool) {
+	now := m.w.clients.now()
+	at, let := m.releasedAt[object{key, inline}]
+	// The grace period starts when the garbage record is sent, and the write may have been in flight for maxTravel.
+	if left := queue.GracePeriod - maxTravel - tolerance - now.Sub(at); let && left > 0 {
+		m.w.violation("grace", "%s is deleted %s before its grace period ends", key, left)
+	}
+	m.mu.Lock()
+	until := m.urls[key]
+	m.mu.Unlock()
+	if !inline && until > now.Add(tolerance) {
+		m.w.violation("grace", "%s is deleted while a presigned URL is valid for another %s", key, until.Sub(now))
+	}
+	m.w.count("deletions")
+}
+
+// watchedObjects reports deletions to the model.
+type watchedObjects struct {
+	blob.Store
+	model *model
+}
+
+// Delete implements blob.Store.
+func (s *watchedObjects) Delete(ctx context.Context, keys ...string) error {
+	for _, key := range keys {
+		if _, err := s.Head(ctx, key); err == nil {
+			s.model.checkDeletion(key, false)
+		}
+	}
+	return s.Store.Delete(ctx, keys...)
+}
+
+// checkGarbageCollection deletes a random subset of the topics, the dead-letter topic last, and then calls reclaimAll.
+func (w *world) checkGarbageCollection() {
+	for _, t := range w.load.topics {
+		if w.rng.IntN(3) > 0 {
+			continue
+		}
+		_ = w.runOp("delete-topic "+t.name, func(ctx context.Context, s *system.System) error { return s.Topics.Delete(ctx, t.name) }, nil)
+	}
+	w.reclaimAll()
+}
+
+// reclaimAll runs the compactor while all grace periods pass, and then checks that the stores hold exactly the
+// reachable data.
+func (w *world) reclaimAll() {
+	_ = w.runOp("roll all", func(ctx context.Context, _ *system.System) error {
+		for _, id := range w.model.order {
+			rollNow(ctx, w.instances[0], id)
+		}
+		return nil
+	}, nil)
+	rounds := 12
+	if w.streams != nil {
+		for _, t := range w.streams.all {
+			rounds = max(rounds, 12+2*t.Depth) // a chain of deleted forks is removed one fork at a time, in two rounds each
+		}
+	}
+	for round := range rounds {
+		time.Sleep(queue.GracePeriod + time.Minute)
+		for _, id := range w.model.order {
+			if round == 0 && !w.model.logs[id].removed {
+				w.scheduleCompaction(id)
+			}
+		}
+		if round == 3 {
+			time.Sleep(36 * time.Hour) // long enough for uploads to expire and for the sweep to examine every object
+		}
+		w.compactAll()
+		if w.result.Finding != nil {
+			return
+		}
+		if w.compactorIdle() && round > 5 {
+			break
+		}
+	}
+	var keys []string
+	for after := ""; ; {
+		page, err := w.rawBlobs.List(w.background(), "", after, queue.MaxPageSize)
+		if err != nil {
+			w.violation("collect", "the objects cannot be listed: %v", err)
+			return
+		}
+		for _, info := range page.Objects {
+			keys = append(keys, info.Key)
+			after = info.Key
+		}
+		if !page.More {
+			break
+		}
+	}
+	w.model.checkOldDataRemoved()
+	found := compacttest.Audit(w.rawMeta.All(), keys, w.clients.now())
+	for _, what := range found.Lost {
+		w.violation("lost", "%s", what)
+	}
+	for _, what := range found.Leaked {
+		w.violation("leaked", "%s", what)
+	}
+}
+
+// compactAll runs the compactor and its sweep.
+func (w *world) compactAll() {
+	var got compact.Report
+	err := w.runOp("compact after the drain", func(ctx context.Context, s *system.System) (err error) {
+		if got, err = s.Compact.Run(ctx); err == nil {
+			_, err = s.Compact.Sweep(ctx)
+		}
+		return err
+	}, nil)
+	if got.Pages > 0 {
+		w.count("compactions after the drain")
+	}
+	if err != nil {
+		w.violation("collect", "the compactor fails after faults have stopped: %v", err)
+	}
+}
+
+// compactorIdle reports whether the work index is empty.
+func (w *world) compactorIdle() bool {
+	page, err := w.rawMeta.Query(w.background(), meta.Range{PK: record.WorkPK(0), Limit: 1})
+	return err == nil && len(page.Items) == 0
+}
