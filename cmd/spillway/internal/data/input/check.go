@@ -14,30 +14,32 @@ import (
 )
 
 const (
-	// sampleRecords is how many records of a JSON or deb822 file are parsed. Parsing all of them twice would halve the speed.
+	// sampleRecords is the number of records that Check parses in a JSON or deb822 file. Parsing the whole file twice
+	// would halve the throughput.
 	sampleRecords = 10_000
-	// minMajority is the number of bad records from which a majority of them is a fault of the file.
+	// minMajority is the minimum number of bad records for a file to be rejected because most of its records are bad.
 	minMajority = 10
 )
 
-// FileFault is a fault of the input as a whole. Reading the input all the same would send some records and skip others, and a
-// second run with the corrected input would then send the former again.
+// FileFault is an error in the input as a whole. Reading such an input anyway would send some records and skip others,
+// and a second run with the corrected input would send the first group again.
 type FileFault struct{ Err error }
 
-// Error is the cause's text.
+// Error returns the message of the underlying error.
 func (e *FileFault) Error() string { return e.Err.Error() }
 
-// Unwrap gives the cause.
+// Unwrap returns the underlying error.
 func (e *FileFault) Unwrap() error { return e.Err }
 
-// Check reads files before anything is sent, and returns the options with which they must be read. The error is a *FileFault for
+// Check validates files before anything is sent, and returns the options with which they must be read. It returns a
+// *FileFault for
 //
-//   - text in another encoding than the options say,
-//   - a column with several values that cannot be converted, or in Parquet with any,
-//   - records of which most are bad,
-//   - compressed data that is damaged, or cut off unless Options.Resumable is set.
+//   - text whose encoding does not match the options,
+//   - a column with several values that cannot be converted (in Parquet, even one),
+//   - input in which most records are bad,
+//   - compressed data that is corrupt, or that is truncated while Options.Resumable is not set.
 //
-// Other errors are those of New. Single bad records are no error: the reader reports and skips them.
+// Other errors are the same as for New. Isolated bad records are not an error: the reader reports and skips them.
 func Check(ctx context.Context, files []File, o Options) (Options, error) {
 	if o.Format == Raw {
 		return o, nil
@@ -55,23 +57,24 @@ func Check(ctx context.Context, files []File, o Options) (Options, error) {
 	if err != nil {
 		return o, err
 	}
-	return o, found.fault()
+	return o, found.err()
 }
 
-// findings are what a pass over the files has counted.
+// findings holds the results of one validation pass over the files.
 type findings struct {
 	// unit is "line" or "row".
 	unit string
-	// records counts all that were parsed; malformed those that are bad for another reason than the value of a column.
+	// records counts all parsed records. malformed counts the bad ones whose error is not about a column's value.
 	records, malformed int
 	firstMalformed     *BadRecord
-	// byColumn has the first bad record of each column; repeated is one of these whose column is at fault.
+	// byColumn holds the first bad record of each column. repeated is the first of them that invalidates its whole
+	// column.
 	byColumn     map[string]*BadRecord
 	repeated     *BadRecord
 	backslashCSV bool
 }
 
-func (f *findings) fault() error {
+func (f *findings) err() error {
 	switch {
 	case f.repeated != nil:
 		return &FileFault{fmt.Errorf("%s %d: %w", f.unit, f.repeated.Line, f.repeated.Err)}
@@ -84,7 +87,7 @@ func (f *findings) fault() error {
 
 func examine(ctx context.Context, files []File, o Options) (*findings, error) {
 	o = o.withDefaultLimit()
-	o.Notice, o.Looks, o.EmptyRow = nil, nil, nil // the reader will tell
+	o.Notice, o.Looks, o.EmptyRow = nil, nil, nil // the actual read reports these
 	found := &findings{unit: "line", byColumn: make(map[string]*BadRecord)}
 	for i := range files {
 		err := found.examineFile(ctx, &files[i], files[i].optionsFor(o))
@@ -92,7 +95,7 @@ func examine(ctx context.Context, files []File, o Options) (*findings, error) {
 			err = ErrCutOff
 		}
 		if err != nil && !errors.Is(err, io.EOF) {
-			return nil, files[i].locate(err)
+			return nil, files[i].annotate(err)
 		}
 	}
 	return found, nil
@@ -143,7 +146,7 @@ func (f *findings) examineText(ctx context.Context, file *File, content *io.Sect
 		return &FileFault{err}
 	case err != nil && !cutOff:
 		return err
-	case !anyBytes && scan.misread(cutOff):
+	case !anyBytes && scan.wrongEncoding(cutOff):
 		return &FileFault{fmt.Errorf("line %d %w", cmp.Or(scan.firstInvalid, scan.newlines+1), text.encodingError())}
 	case text.singleByte && isUTF8(ctx, io.NewSectionReader(content, 0, content.Size())):
 		return &FileFault{fmt.Errorf("is UTF-8, and --encoding %s would garble its characters: leave that flag out", o.Encoding)}
@@ -151,11 +154,11 @@ func (f *findings) examineText(ctx context.Context, file *File, content *io.Sect
 	return nil
 }
 
-// parse counts the bad ones of the first records.
+// parse reads up to limit records and counts the bad ones.
 func (f *findings) parse(ctx context.Context, file *File, r Reader, limit int) error {
 	var rec Record
 	for range limit {
-		err := file.locate(r.Next(&rec))
+		err := file.annotate(r.Next(&rec))
 		bad, isBad := errors.AsType[*BadRecord](err)
 		switch {
 		case ctx.Err() != nil:
@@ -166,12 +169,12 @@ func (f *findings) parse(ctx context.Context, file *File, r Reader, limit int) e
 			return err
 		}
 		f.records++
-		if column, ok := errors.AsType[*columnFault](err); ok {
+		if column, ok := errors.AsType[*invalidValueError](err); ok {
 			first, again := f.byColumn[column.name]
 			if !again {
 				first, f.byColumn[column.name] = bad, bad
 			}
-			if again || column.typ != "" { // a single value of a text file may be a typing error
+			if again || column.typ != "" { // a single bad value in a text file may be just a typo
 				f.repeated = cmp.Or(f.repeated, first)
 			}
 		} else if isBad {
@@ -183,7 +186,8 @@ func (f *findings) parse(ctx context.Context, file *File, r Reader, limit int) e
 	return nil
 }
 
-// isUTF8 reports whether a file is valid UTF-8 and not only ASCII, which text in another encoding practically never is.
+// isUTF8 reports whether a file is valid UTF-8 with non-ASCII characters. Text in another encoding practically never
+// is.
 func isUTF8(ctx context.Context, content io.Reader) bool {
 	text, _, err := prepareText(ctx, content, Options{Format: Lines})
 	scan := new(encodingScan)
@@ -195,12 +199,12 @@ func isUTF8(ctx context.Context, content io.Reader) bool {
 
 // encodingScan validates the UTF-8 that is written to it.
 type encodingScan struct {
-	// converted: the text comes from a decoder, which has replaced invalid input with U+FFFD.
+	// converted is set if the text comes from a decoder, which has replaced invalid input with U+FFFD.
 	converted bool
 	// newlines counts the line ends so far. firstInvalid and lastInvalid are line numbers.
 	newlines, invalidLines, firstInvalid, lastInvalid int
 	nonASCII, backslash                               bool
-	// partial is the beginning of a character that the next write completes.
+	// partial holds the first bytes of a character that the next write completes.
 	partial []byte
 }
 
@@ -234,8 +238,8 @@ func (s *encodingScan) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// misread tells another encoding from a single damaged line in a text whose other characters confirm the encoding.
-// A text that is cut off may end within a character.
-func (s *encodingScan) misread(cutOff bool) bool {
+// wrongEncoding reports whether the text is in another encoding. A single invalid line is tolerated if other non-ASCII
+// characters confirm the encoding. Truncated text may end in the middle of a character.
+func (s *encodingScan) wrongEncoding(cutOff bool) bool {
 	return s.invalidLines > 1 || !s.nonASCII && (s.invalidLines == 1 || len(s.partial) > 0 && !cutOff)
 }

@@ -12,12 +12,12 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
 )
 
-func TestCheck(t *testing.T) {
-	long := strings.Repeat("{\"n\":1}\n", 10_001) // more than is parsed
-	gz := packed(t, long, func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) })
+func TestCheckRejectsInvalidFiles(t *testing.T) {
+	long := strings.Repeat("{\"n\":1}\n", 10_001) // more than Check parses
+	gz := compress(t, long, func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) })
 	for name, c := range map[string]struct {
-		options     input.Options
-		text, fault string
+		options       input.Options
+		text, wantErr string
 	}{
 		"Windows-1252":                  {input.Options{Format: input.CSV}, "n\nAnn\nZo\xeb\nBob\n", "line 3 is not UTF-8; if it is Latin-1"},
 		"Windows-1252 in the last byte": {input.Options{Format: input.CSV}, "n\nAnn\nZo\xeb", "line 3 is not UTF-8"},
@@ -42,8 +42,8 @@ func TestCheck(t *testing.T) {
 		"empty":                         {input.Options{Format: input.Table}, "", ""},
 	} {
 		_, err := input.Check(t.Context(), filesOf(c.text), c.options)
-		if c.fault == "" && err != nil || c.fault != "" && (!errors.As(err, new(*input.FileFault)) || !strings.Contains(err.Error(), c.fault)) {
-			t.Errorf("%s: %v, want %q", name, err, c.fault)
+		if c.wantErr == "" && err != nil || c.wantErr != "" && (!errors.As(err, new(*input.FileFault)) || !strings.Contains(err.Error(), c.wantErr)) {
+			t.Errorf("%s: got %v, want %q", name, err, c.wantErr)
 		}
 	}
 }
@@ -55,7 +55,7 @@ func TestCheckFindsSparkEscapes(t *testing.T) {
 	} {
 		o, err := input.Check(t.Context(), filesOf(text), input.Options{Format: input.Table})
 		if got := decoded(t, filesOf(text), o); err != nil || got != want {
-			t.Errorf("%q: %s, %v", text, got, err)
+			t.Errorf("%q: got %s, %v; want %s", text, got, err, want)
 		}
 	}
 }
@@ -67,7 +67,7 @@ func TestBinaryFormatsAreNamed(t *testing.T) {
 		"ARROW1\x00\x00":                   "is an Arrow or Avro file",
 	} {
 		if got := decoded(t, filesOf(text), input.Options{}); !strings.HasPrefix(got, want) {
-			t.Errorf("%.8q: %s", text, got)
+			t.Errorf("%.8q: got %s, want prefix %q", text, got, want)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func folderWith(t *testing.T, files map[string]string) string {
 	return folder
 }
 
-func TestFolder(t *testing.T) {
+func TestFolderIsReadAsPartitionedDataset(t *testing.T) {
 	files, err := input.ListFolder(folderWith(t, map[string]string{
 		"_SUCCESS": "", ".part-0.csv.crc": "crc", "_logs/a": "log",
 		"KEY=a%2Fb/part-1.csv":                        "body\n2\n3,4\n",
@@ -98,7 +98,7 @@ func TestFolder(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := "0|1 key=a/b|2 key=a/b|line 3: column 2 has a value, but no name in the first row (in KEY=a%2Fb/part-1.csv)|5 key=own|6 key=c|" +
-		`notice: the partition column "day" is no field of a message and is left out`
+		`notice: the partition column "day" is not a message field and is ignored`
 	if got := decoded(t, files, input.Options{Format: input.Table}); !strings.HasPrefix(got, want) {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
@@ -106,7 +106,7 @@ func TestFolder(t *testing.T) {
 		"_temporary/0/part-0.csv": "has not finished", "_delta_log/0.json": "says which files are current", "_SUCCESS": "without data files",
 	} {
 		if _, err := input.ListFolder(folderWith(t, map[string]string{name: ""})); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want %q", name, err, want)
 		}
 	}
 }

@@ -8,16 +8,16 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
 )
 
-// cell is a value of any format, in the notation that internal/lib/parquet describes. Every CSV cell is of kind Text.
+// cell is a value from any input format, represented as in internal/lib/parquet. Every CSV cell is of kind Text.
 type cell = parquet.Value
 
 func textCell(text string) cell { return cell{Kind: parquet.Text, Text: text} }
 
-// column is what a column or JSON field means for a message.
+// column identifies the message field that a table column or JSON field maps to.
 type column int
 
 const (
-	// columnIgnored describes the delivery of a message, or is the index of a data frame.
+	// columnIgnored stands for delivery metadata and for the index of a data frame.
 	columnIgnored column = iota
 	columnID
 	columnKey
@@ -31,7 +31,7 @@ const (
 	columnDelay
 	columnTTL
 	columnDedupID
-	// The following are in the Parquet files that Spillway writes, or in what consume and peek print.
+	// The remaining columns appear in Spillway's Parquet files or in the output of consume and peek.
 	columnSize
 	columnOffset
 	columnSegment
@@ -41,14 +41,14 @@ const (
 	columnCount
 )
 
-// columns are the names of columnID to columnDedupID: those of an exported CSV file, and those that errors suggest.
+// columns returns the names of columnID through columnDedupID. CSV exports use them, and error messages suggest them.
 func columns() []string {
 	return []string{
 		"id", "key", "key_base64", "body", "body_base64", "headers", "created_at", "visible_at", "expires_at", "delay", "ttl", "dedup_id",
 	}
 }
 
-// normalize makes "Dedup ID", "dedup-id", "dedupId" and "DEDUP_ID" the same name.
+// normalize maps "Dedup ID", "dedup-id", "dedupId" and "DEDUP_ID" to the same name.
 func normalize(name string) string {
 	return strings.Map(func(r rune) rune {
 		if r == '_' || r == '-' {
@@ -58,7 +58,7 @@ func normalize(name string) string {
 	}, strings.ToLower(strings.Join(strings.Fields(name), "")))
 }
 
-// columnNamed finds the meaning of a name.
+// columnNamed returns the column that a name refers to.
 func columnNamed(name string) (_ column, known bool) {
 	name = normalize(name)
 	if i := slices.IndexFunc(columns(), func(c string) bool { return normalize(c) == name }); i >= 0 {
@@ -73,13 +73,13 @@ func columnNamed(name string) (_ column, known bool) {
 	return c, known
 }
 
-// isIndexName recognizes the names that pandas, Polars and Dask give to row numbers.
+// isIndexName reports whether pandas, Polars or Dask uses name for row numbers.
 func isIndexName(name string) bool {
 	return name == "index" || name == "level_0" || name == "__null_dask_index__" ||
 		strings.HasPrefix(name, "__index_level_") || strings.HasPrefix(name, "Unnamed: 0")
 }
 
-// findColumn finds the column that --key names: by its exact name, or else by its normalized one.
+// findColumn returns the index of the column that --key names. An exact match takes precedence over a normalized one.
 func findColumn(names []string, want string) (int, error) {
 	found := slices.Index(names, want)
 	if found >= 0 {
@@ -90,7 +90,7 @@ func findColumn(names []string, want string) (int, error) {
 			continue
 		}
 		if found >= 0 {
-			return 0, fmt.Errorf("--key: %q matches the columns %q and %q; give the exact name", want, names[found], name)
+			return 0, fmt.Errorf("--key: %q matches the columns %q and %q; use the exact name", want, names[found], name)
 		}
 		found = i
 	}
@@ -100,25 +100,26 @@ func findColumn(names []string, want string) (int, error) {
 	return found, nil
 }
 
-// columnFault is the error of a value that its column cannot take. Check counts these by column.
-type columnFault struct {
-	// name is as in the file; typ is empty unless the format has types.
+// invalidValueError is the error for a value that is invalid for its column. Check counts these errors per column.
+type invalidValueError struct {
+	// name is spelled as in the file. typ is empty unless the format is typed.
 	name, typ string
 	err       error
 }
 
-// Error names the column.
-func (e *columnFault) Error() string {
+// Error returns the message, prefixed with the column name.
+func (e *invalidValueError) Error() string {
 	if e.typ != "" {
 		return fmt.Sprintf("column %s of type %s: %v", e.name, e.typ, e.err)
 	}
 	return fmt.Sprintf("column %s: %v", e.name, e.err)
 }
 
-// Unwrap gives the cause.
-func (e *columnFault) Unwrap() error { return e.err }
+// Unwrap returns the underlying error.
+func (e *invalidValueError) Unwrap() error { return e.err }
 
-// unknownColumn is an error because the values of a misspelt column would be lost.
+// unknownColumn returns the error for an unknown column. Ignoring it would silently lose the values of a misspelled
+// one.
 func unknownColumn(hint string) error {
-	return fmt.Errorf("is not known: remove or rename it; messages have %s%s", strings.Join(columns(), ", "), hint)
+	return fmt.Errorf("is not known: remove or rename it; the valid columns are %s%s", strings.Join(columns(), ", "), hint)
 }

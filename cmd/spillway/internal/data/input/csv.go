@@ -11,34 +11,35 @@ import (
 	"strings"
 )
 
-// csvRows gives each row as a JSON object with the columns in their order. Blank rows are skipped, and so are cells that
-// are empty in a column without a name.
+// csvReader reads each CSV row as a JSON object, keeping the column order. It skips blank rows, and empty cells in
+// unnamed columns.
 //
-// encoding/csv would end rows at LF alone, change line ends within cells, and not tell which quote is not closed.
-type csvRows struct {
+// It does not use encoding/csv, which ends rows only at LF, rewrites line endings inside cells, and does not report
+// which quote is unclosed.
+type csvReader struct {
 	src       *lineReader
 	delimiter []byte
 	columns   []string
-	key       int // -1 for none
-	// text holds the cells of a row, ends where each ends.
+	key       int // index of the key column, or -1
+	// text holds the cells of the current row back to back, and ends holds the end offset of each.
 	text []byte
 	ends []int
-	bad  error // of a line of the row
+	bad  error // first error in any line of the current row
 	body bytes.Buffer
-	// blank may stand between a delimiter and a quote.
+	// blank holds the characters that are allowed between a delimiter and a quote.
 	blank string
-	// spaced: in the first row a space follows each delimiter, so that space is no part of any cell.
+	// spaced is set if a space follows every delimiter in the header row. That space is then stripped from all cells.
 	spaced bool
-	// backslashEscapes: within quotes, \" and \\ stand for a quote and a backslash.
+	// backslashEscapes is set if \" and \\ inside quotes stand for a quote and a backslash.
 	backslashEscapes bool
-	// emptyRow, if set, is told the line of each row that is skipped.
+	// emptyRow, if set, is called with the line number of each skipped row.
 	emptyRow func(line int)
 }
 
 var quote = []byte(`"`)
 
-func newCSV(src *lineReader, o Options) (*csvRows, error) {
-	c := &csvRows{src: src, key: -1, backslashEscapes: o.backslashEscapes}
+func newCSV(src *lineReader, o Options) (*csvReader, error) {
+	c := &csvReader{src: src, key: -1, backslashEscapes: o.backslashEscapes}
 	var err error
 	if c.delimiter, err = delimiterOf(src, o); err != nil {
 		return nil, err
@@ -72,7 +73,7 @@ func newCSV(src *lineReader, o Options) (*csvRows, error) {
 	return c, nil
 }
 
-// outsideQuotes reduces each quoted part of a line to one character.
+// outsideQuotes replaces each quoted part of a line with a single placeholder character.
 func outsideQuotes(line []byte) string {
 	parts := strings.Split(string(line), `"`)
 	for i := 1; i < len(parts); i += 2 {
@@ -81,15 +82,15 @@ func outsideQuotes(line []byte) string {
 	return strings.Join(parts, "")
 }
 
-// isSpaced reports whether a space follows each delimiter of a row, except those at its end.
+// isSpaced reports whether a space follows every delimiter in a row, ignoring trailing delimiters.
 func isSpaced(row, delimiter string) bool {
 	row = strings.TrimRight(row, delimiter+" \r\n")
 	n := strings.Count(row, delimiter)
 	return n > 0 && n == strings.Count(row, delimiter+" ")
 }
 
-// delimiterOf gives the delimiter of the options, or of a first line as in "sep=;", which spreadsheets understand, or else
-// the one of the first row. It skips such a line, and the "#TYPE …" that PowerShell writes.
+// delimiterOf returns the delimiter from the options, or else from a leading "sep=;" line (a spreadsheet convention),
+// or else the one detected in the header row. It skips the "sep=" line and the "#TYPE …" line that PowerShell writes.
 func delimiterOf(src *lineReader, o Options) ([]byte, error) {
 	line, named := bytes.TrimRight(firstLine(src.src.Reader), "\r\n"), ""
 	sep, ok := bytes.CutPrefix(bytes.Trim(line, `"`), []byte("sep="))
@@ -113,23 +114,23 @@ func delimiterOf(src *lineReader, o Options) ([]byte, error) {
 	}
 	plain := outsideQuotes(line)
 	commas := strings.Count(plain, ",")
-	for _, other := range []string{"\t", ";", "|"} { // a tab is never in a name
+	for _, other := range []string{"\t", ";", "|"} { // column names never contain tabs
 		n := strings.Count(plain, other)
 		switch {
 		case n > 0 && (commas == 0 || other == "\t"):
 			return []byte(other), nil
 		case n > 0 && n >= commas:
-			return nil, fmt.Errorf("the first row has commas and %q: give --delimiter", other)
+			return nil, fmt.Errorf("the first row contains both commas and %q: choose one with --delimiter", other)
 		}
 	}
-	if ext, _ := extension(o.Name); commas == 0 && (ext == ".tsv" || ext == ".tab") { // with a single column
+	if ext, _ := extension(o.Name); commas == 0 && (ext == ".tsv" || ext == ".tab") { // a single column
 		return []byte("\t"), nil
 	}
 	return []byte(","), nil
 }
 
 // Next implements Reader.
-func (c *csvRows) Next(rec *Record) error {
+func (c *csvReader) Next(rec *Record) error {
 	line, err := c.readFull()
 	if err != nil {
 		return err
@@ -166,38 +167,38 @@ func unnamedColumn(i int) error {
 	return fmt.Errorf("column %d has a value, but no name in the first row", i+1)
 }
 
-// write adds a JSON string with what comes before it.
-func (c *csvRows) write(before byte, text []byte) {
+// write appends the separator before and then text as a JSON string.
+func (c *csvReader) write(before byte, text []byte) {
 	c.body.WriteByte(before)
 	if !bytes.ContainsFunc(text, func(r rune) bool { return r < ' ' || r == '"' || r == '\\' }) {
-		c.body.WriteByte('"') // most need no encoder
+		c.body.WriteByte('"') // fast path: nothing to escape
 		c.body.Write(text)
 		c.body.WriteByte('"')
 		return
 	}
 	encoder := json.NewEncoder(&c.body)
 	encoder.SetEscapeHTML(false)
-	_ = encoder.Encode(string(text)) // which succeeds with every string
+	_ = encoder.Encode(string(text)) // encoding a string cannot fail
 	c.body.Truncate(c.body.Len() - 1)
 }
 
-func (c *csvRows) cell(i int) []byte {
+func (c *csvReader) cell(i int) []byte {
 	if i == 0 {
 		return c.text[:c.ends[0]]
 	}
 	return c.text[c.ends[i-1]:c.ends[i]]
 }
 
-// readFull is read for a row that must have all columns.
-func (c *csvRows) readFull() (line int, err error) {
+// readFull is like read, but rejects a row with fewer cells than the header.
+func (c *csvReader) readFull() (line int, err error) {
 	if line, err = c.read(); err == nil && len(c.ends) < len(c.columns) {
-		err = &BadRecord{Line: line, Err: fmt.Errorf("has %d of %d columns, with %q between them", len(c.ends), len(c.columns), c.delimiter)}
+		err = &BadRecord{Line: line, Err: fmt.Errorf("has only %d of %d columns (delimiter %q)", len(c.ends), len(c.columns), c.delimiter)}
 	}
 	return line, err
 }
 
-// read reads the next row that is not blank, and gives its line.
-func (c *csvRows) read() (start int, err error) {
+// read reads the next non-blank row and returns the line on which it starts.
+func (c *csvReader) read() (start int, err error) {
 	c.text, c.ends, c.bad = c.text[:0], c.ends[:0], nil
 	line, err := c.skipEmptyRows()
 	if err != nil {
@@ -222,7 +223,7 @@ func (c *csvRows) read() (start int, err error) {
 		line = bytes.TrimLeft(line, c.blank)
 		more = len(line) > 0
 		if line, quoted = bytes.CutPrefix(line, c.delimiter); more && !quoted {
-			return 0, unread(start, c.src.line, fmt.Sprintf("text follows the end of the quote that opens in line %d", opened))
+			return 0, skippedLines(start, c.src.line, fmt.Sprintf("unexpected text after the quoted value that opens in line %d", opened))
 		}
 	}
 	if len(c.text) > c.src.limit {
@@ -234,9 +235,9 @@ func (c *csvRows) read() (start int, err error) {
 	return start, nil
 }
 
-// skipEmptyRows returns the next line that has a value, and reports the rows before it. A blank line is a row only in a file with
-// a single column, where Polars and DuckDB write null that way, and only if something follows it.
-func (c *csvRows) skipEmptyRows() ([]byte, error) {
+// skipEmptyRows returns the next line that has a value, and reports the empty rows before it. A blank line counts as a
+// row only in a single-column file, where Polars and DuckDB write null that way, and only if it is not trailing.
+func (c *csvReader) skipEmptyRows() ([]byte, error) {
 	for unreported := c.src.line + 1; ; {
 		line, err := c.next()
 		if err != nil {
@@ -257,8 +258,8 @@ func (c *csvRows) skipEmptyRows() ([]byte, error) {
 	}
 }
 
-// quoted reads a cell behind its opening quote, and gives what follows the closing one.
-func (c *csvRows) quoted(line []byte, start int) (rest []byte, err error) {
+// quoted reads a cell from just after its opening quote, and returns the text after the closing quote.
+func (c *csvReader) quoted(line []byte, start int) (rest []byte, err error) {
 	opened := c.src.line
 	for {
 		if c.backslashEscapes {
@@ -275,11 +276,11 @@ func (c *csvRows) quoted(line []byte, start int) (rest []byte, err error) {
 			continue
 		}
 		if len(c.text) > c.src.limit {
-			return nil, unread(start, c.src.line, fmt.Sprintf("the quote that opens in line %d is not closed within %d bytes (--max-record)", opened, c.src.limit))
+			return nil, skippedLines(start, c.src.line, fmt.Sprintf("the quote that opens in line %d is not closed within %d bytes (--max-record)", opened, c.src.limit))
 		}
 		line, err = c.next()
 		if errors.Is(err, io.EOF) {
-			return nil, incomplete(unread(start, c.src.line, fmt.Sprintf("the quote that opens in line %d is never closed", opened)))
+			return nil, incomplete(skippedLines(start, c.src.line, fmt.Sprintf("the quote that opens in line %d is never closed", opened)))
 		}
 		if err != nil {
 			return nil, err
@@ -288,8 +289,8 @@ func (c *csvRows) quoted(line []byte, start int) (rest []byte, err error) {
 	}
 }
 
-// unescape adds a quoted cell's text up to its closing quote or the end of the line, and gives the rest.
-func (c *csvRows) unescape(line []byte) []byte {
+// unescape appends the text of a quoted cell up to its closing quote or the end of the line, and returns the rest.
+func (c *csvReader) unescape(line []byte) []byte {
 	for len(line) > 0 && line[0] != '"' {
 		if line[0] == '\\' && len(line) > 1 && (line[1] == '"' || line[1] == '\\') {
 			line = line[1:]
@@ -299,8 +300,9 @@ func (c *csvRows) unescape(line []byte) []byte {
 	return line
 }
 
-// next reads a line and notes what is wrong with it: its quotes count all the same.
-func (c *csvRows) next() ([]byte, error) {
+// next reads a line and records its error, if any. A bad line is still returned, because its quotes determine where the
+// row ends.
+func (c *csvReader) next() ([]byte, error) {
 	line, bad, err := c.src.next()
 	c.bad = cmp.Or(c.bad, bad)
 	return line, err

@@ -9,36 +9,36 @@ import (
 	"strings"
 )
 
-// stanzas reads the format of Debian's control files (deb822(5)), as printed by `apt-cache dumpavail`.
-// The body is the stanza as it stands, with "\n" between its lines and none at the end.
-type stanzas struct {
+// stanzaReader reads the Debian control file format (deb822(5)), as printed by `apt-cache dumpavail`. The body is the
+// unmodified stanza, with "\n" between lines and no trailing newline.
+type stanzaReader struct {
 	src *lineReader
-	// names of the fields that may give the key, in lower case, best first.
+	// names lists the fields that may supply the key, in lower case and in order of preference.
 	names []string
 	body  []byte
 	first []byte // the name of the first field
-	// held is a line that was read, but begins the next stanza. No stanza has a field twice, so a second first one does, as
-	// in stanzas that `spillway consume` has printed.
-	held  []byte
-	wrong error // with that line
+	// held is a line that was read ahead and starts the next stanza. Fields are unique within a stanza, so a repeat of
+	// the first field starts a new one. `spillway consume` prints stanzas that way, without blank lines.
+	held    []byte
+	heldErr error // the error of the held line
 }
 
 func newDeb822(src *lineReader, o Options) (Reader, error) {
-	s := &stanzas{src: src}
+	s := &stanzaReader{src: src}
 	if o.Key == "" {
 		return s, nil
 	}
 	for name := range strings.SplitSeq(o.Key, "|") {
 		name = strings.TrimSpace(name)
 		if !validFieldName([]byte(name)) {
-			return nil, fmt.Errorf("--key: %q is not a field name; give one, or several as in 'Source|Package'", name)
+			return nil, fmt.Errorf("--key: %q is not a field name; specify one, or several as in 'Source|Package'", name)
 		}
 		s.names = append(s.names, strings.ToLower(name))
 	}
 	return s, nil
 }
 
-// validFieldName: printable ASCII without colon, not starting with # or - (deb822(5)).
+// validFieldName reports whether name is printable ASCII without a colon and does not start with # or - (deb822(5)).
 func validFieldName(name []byte) bool {
 	if len(name) == 0 || name[0] == '#' || name[0] == '-' {
 		return false
@@ -52,22 +52,22 @@ func validFieldName(name []byte) bool {
 }
 
 // Next implements Reader.
-func (s *stanzas) Next(rec *Record) error {
+func (s *stanzaReader) Next(rec *Record) error {
 	s.body, s.first = s.body[:0], s.first[:0]
-	var key []byte // the value of the best field for it
+	var key []byte // the value of the most preferred key field so far
 	var bad *BadRecord
 	rank, start := len(s.names), 0
 	for {
-		line, wrong, err := s.next()
+		line, lineErr, err := s.next()
 		if err != nil && !errors.Is(err, io.EOF) {
 			return err
 		}
 		name, value, invalid := splitField(line, len(s.first) == 0)
 		again := len(name) > 0 && bytes.EqualFold(name, s.first)
 		if again {
-			s.held, s.wrong = line, wrong
+			s.held, s.heldErr = line, lineErr
 		}
-		if err != nil || again || wrong == nil && len(bytes.TrimSpace(line)) == 0 {
+		if err != nil || again || lineErr == nil && len(bytes.TrimSpace(line)) == 0 {
 			switch {
 			case bad != nil:
 				return bad
@@ -77,7 +77,7 @@ func (s *stanzas) Next(rec *Record) error {
 			case err != nil:
 				return err
 			}
-			s.body = s.body[:0] // comments by themselves are no stanza
+			s.body = s.body[:0] // comments alone do not form a stanza
 			continue
 		}
 		if len(s.body) == 0 {
@@ -85,8 +85,8 @@ func (s *stanzas) Next(rec *Record) error {
 		} else {
 			s.body = append(s.body, '\n')
 		}
-		if wrong = cmp.Or(wrong, invalid); wrong != nil && bad == nil {
-			bad = &BadRecord{Line: s.src.line, Err: wrong}
+		if lineErr = cmp.Or(lineErr, invalid); lineErr != nil && bad == nil {
+			bad = &BadRecord{Line: s.src.line, Err: lineErr}
 		}
 		if s.body = append(s.body, line...); len(s.body) > s.src.limit {
 			s.body = s.body[:1]
@@ -101,15 +101,15 @@ func (s *stanzas) Next(rec *Record) error {
 	}
 }
 
-func (s *stanzas) next() (line []byte, bad, err error) {
+func (s *stanzaReader) next() (line []byte, bad, err error) {
 	if line, s.held = s.held, nil; line != nil {
-		return line, s.wrong, nil
+		return line, s.heldErr, nil
 	}
 	return s.src.next()
 }
 
-// splitField gives name and value of a line that starts a field; an empty name for one that goes on
-// with the field before it, or is a comment.
+// splitField returns the name and value of a line that starts a field. The name is empty for a continuation line or a
+// comment.
 func splitField(line []byte, first bool) (name, value []byte, err error) {
 	switch {
 	case len(line) == 0, line[0] == '#':
@@ -126,8 +126,8 @@ func splitField(line []byte, first bool) (name, value []byte, err error) {
 	}
 	value = bytes.TrimSpace(value)
 	if strings.EqualFold(string(name), "Source") {
-		// "Source: gcc-12 (12.2.0-14)": the version is there only where it differs from the
-		// package's, and would part the packages of one source.
+		// In "Source: gcc-12 (12.2.0-14)" the version appears only if it differs from the package's. Keeping it would
+		// give packages of the same source different keys.
 		if at := bytes.Index(value, []byte(" (")); at > 0 {
 			value = value[:at]
 		}
@@ -135,7 +135,7 @@ func splitField(line []byte, first bool) (name, value []byte, err error) {
 	return name, value, nil
 }
 
-func (s *stanzas) rank(name []byte) int {
+func (s *stanzaReader) rank(name []byte) int {
 	for i, want := range s.names {
 		if len(name) == len(want) && strings.EqualFold(string(name), want) {
 			return i

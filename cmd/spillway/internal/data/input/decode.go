@@ -14,18 +14,18 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// decoder turns the cells of a CSV row, a Parquet row or a JSON object into a message, so that all formats are read alike.
+// decoder converts the cells of a CSV row, Parquet row or JSON object to a message, so that all formats behave alike.
 type decoder struct {
 	options Options
-	// cells are those of the current record; sources say where they came from, for errors.
+	// cells holds the current record. sources holds the input column of each cell, for error messages.
 	cells   [columnCount]cell
 	sources [columnCount]parquet.Column
-	// emptyBodies: the format cannot tell an absent body from an empty one.
+	// emptyBodies is set if the format cannot distinguish a missing body from an empty one.
 	emptyBodies bool
 	noticed     map[string]bool
 }
 
-// notice tells the user once of an assumption.
+// notice reports an assumption to the user, once per distinct text.
 func (d *decoder) notice(text string) {
 	if d.options.Notice == nil || d.noticed[text] {
 		return
@@ -37,17 +37,17 @@ func (d *decoder) notice(text string) {
 	d.options.Notice(text)
 }
 
-// resolve finds the meaning of a column. An index that has the name of a message's field is that field.
+// resolve maps an input column to a message field. A data frame index that is named like a field is used as that field.
 func (d *decoder) resolve(source parquet.Column) (_ column, known bool) {
 	c, known := columnNamed(source.Name)
 	if !known && (source.Index || isIndexName(source.Name)) {
-		d.notice(fmt.Sprintf("column %q is taken for the index of a data frame and left out", source.Name))
+		d.notice(fmt.Sprintf("column %q looks like a data frame index and is ignored", source.Name))
 		return columnIgnored, true
 	}
 	return c, known
 }
 
-// bind finds the meaning of each column of a table.
+// bind maps every column of a table to a message field.
 func (d *decoder) bind(sources []parquet.Column, hint string) ([]column, error) {
 	bound := make([]column, len(sources))
 	for i, source := range sources {
@@ -58,7 +58,7 @@ func (d *decoder) bind(sources []parquet.Column, hint string) ([]column, error) 
 		case !known, c == columnReference, c == columnError:
 			return nil, fmt.Errorf("column %q %w", source.Name, unknownColumn(hint))
 		case c != columnIgnored && slices.Contains(bound, c):
-			return nil, fmt.Errorf("the columns %q and %q mean the same: remove one", d.sources[c].Name, source.Name)
+			return nil, fmt.Errorf("the columns %q and %q name the same field: remove one", d.sources[c].Name, source.Name)
 		}
 		bound[i], d.sources[c] = c, source
 	}
@@ -68,7 +68,7 @@ func (d *decoder) bind(sources []parquet.Column, hint string) ([]column, error) 
 	return bound, nil
 }
 
-// reset begins a record, with the values that the folders of a partitioned dataset stand for.
+// reset starts a new record, prefilled with the partition values from the file's path.
 func (d *decoder) reset() {
 	clear(d.cells[:])
 	for _, p := range d.options.partition {
@@ -76,10 +76,11 @@ func (d *decoder) reset() {
 	}
 }
 
-// has reports whether a column has a value. An empty text is none: many programs do not tell the two apart.
+// has reports whether a column has a value. An empty string counts as missing, because many tools do not distinguish
+// the two.
 func (d *decoder) has(c column) bool { return d.cells[c].Text != "" || d.cells[c].Err != nil }
 
-// convert passes a column's value, if it has one, to a function, and names the column in the error.
+// convert calls set with the column's value, if there is one, and adds the column name to any error.
 func (d *decoder) convert(c column, set func(cell) error) error {
 	if !d.has(c) {
 		return nil
@@ -89,7 +90,7 @@ func (d *decoder) convert(c column, set func(cell) error) error {
 		err = set(d.cells[c])
 	}
 	if err != nil {
-		return &columnFault{name: cmp.Or(d.sources[c].Name, "in the folder name"), typ: d.sources[c].Type, err: err}
+		return &invalidValueError{name: cmp.Or(d.sources[c].Name, "in the folder name"), typ: d.sources[c].Type, err: err}
 	}
 	return nil
 }
@@ -100,7 +101,7 @@ func (d *decoder) decode(rec *Record, line int) error {
 	if id, err := queue.ParseMessageID(d.cells[columnID].Text); err == nil {
 		rec.Source = id
 	} else if d.has(columnID) {
-		d.notice("the values of id are left out, since each message gets a new ID; to keep them, name the column key or dedup_id")
+		d.notice("the values of id are ignored because each message gets a new ID; to keep them, rename the column to key or dedup_id")
 	}
 	err := cmp.Or(d.validatePosition(), d.decodeBody(rec), d.decodeKey(rec),
 		d.convert(columnDedupID, func(c cell) (err error) {
@@ -120,7 +121,8 @@ func (d *decoder) decode(rec *Record, line int) error {
 	return nil
 }
 
-// validatePosition accepts segment and offset only together, as Spillway writes them. Either alone is somebody's data.
+// validatePosition accepts segment and offset only as a pair, as Spillway writes them. Either one alone is user data
+// that would be lost.
 func (d *decoder) validatePosition() error {
 	lone := columnOffset
 	switch offset, segment := d.has(columnOffset), d.has(columnSegment); {
@@ -140,8 +142,8 @@ func (d *decoder) decodeBody(rec *Record) error {
 		return errors.New("has a reference instead of its body")
 	case d.has(columnBody), d.has(columnBodyBase64):
 	case size > 0:
-		return fmt.Errorf("the file does not have its body of %.0f bytes", size)
-	case d.cells[columnBody].Kind != parquet.Null: // an empty text
+		return fmt.Errorf("its body of %.0f bytes is missing from the file", size)
+	case d.cells[columnBody].Kind != parquet.Null: // an empty string
 	case d.emptyBodies:
 		d.notice("rows whose body is null become messages with an empty body")
 	case d.cells[columnBodyBase64].Kind == parquet.Null:
@@ -171,15 +173,15 @@ func (d *decoder) decodeKey(rec *Record) error {
 func base64Into(out *[]byte) func(cell) error {
 	return func(c cell) (err error) {
 		if c.Kind != parquet.Text {
-			return errors.New("is not text in base64")
+			return errors.New("is not a base64 string")
 		}
 		*out, err = base64.StdEncoding.DecodeString(c.Text)
 		return err
 	}
 }
 
-// decodeTimes reads the creation time, delay and time to live. visible_at and expires_at count only without delay and ttl, which
-// an export has beside them.
+// decodeTimes reads the creation time, delay and TTL. An export contains both forms, so visible_at and expires_at are
+// used only when delay and ttl are missing.
 func (d *decoder) decodeTimes(rec *Record) error {
 	var created, expires time.Time
 	var ttl *time.Duration
@@ -197,7 +199,8 @@ func (d *decoder) decodeTimes(rec *Record) error {
 	case ttl != nil:
 		rec.TTL = *ttl
 	case !created.IsZero() && expires.After(created):
-		// Spillway's Parquet files do not say when they were written, which the remaining time would count from.
+		// Spillway's Parquet files do not record when they were written, so the remaining TTL is unknown. Use the
+		// original one.
 		rec.TTL = max(expires.Sub(created).Round(time.Millisecond), time.Millisecond)
 	case rec.Expires.IsZero():
 		rec.Expires = expires
@@ -211,13 +214,13 @@ func (d *decoder) timeInto(out *time.Time) func(cell) error {
 		var zoned bool
 		*out, zoned, err = timeOf(c, cmp.Or(d.options.Zone, time.UTC))
 		if err == nil && !zoned && d.options.Zone == nil {
-			d.notice("times without a zone are read as UTC; --timezone names another zone")
+			d.notice("times without a zone are read as UTC; use --timezone to change that")
 		}
 		return err
 	}
 }
 
-// addCreated keeps the creation time in a header, unless an earlier import has.
+// addCreated stores the creation time in a header, unless an earlier import already did.
 func (d *decoder) addCreated(rec *Record, created time.Time) {
 	if _, had := rec.Headers[HeaderCreated]; had || created.IsZero() {
 		return
@@ -225,7 +228,7 @@ func (d *decoder) addCreated(rec *Record, created time.Time) {
 	with := map[string]string{HeaderCreated: queue.MillisOf(created).String()}
 	maps.Copy(with, rec.Headers)
 	if queue.ValidateHeaders("headers", with) != nil {
-		d.notice("messages whose headers have no room for " + HeaderCreated + " are sent without their creation time")
+		d.notice("messages whose headers are too large to add " + HeaderCreated + " are sent without their creation time")
 		return
 	}
 	rec.Headers = with

@@ -27,7 +27,7 @@ func fixture(t *testing.T, name string) string {
 	return string(data)
 }
 
-// decoded describes the fields of each message that are set, then the notices.
+// decoded renders the non-zero fields of each message, followed by the notices.
 func decoded(t *testing.T, files []input.File, o input.Options) string {
 	t.Helper()
 	var out, notices []string
@@ -61,9 +61,10 @@ func decoded(t *testing.T, files []input.File, o input.Options) string {
 	}
 }
 
-const assumedUTC = "notice: times without a zone are read as UTC; --timezone names another zone"
+const assumedUTC = "notice: times without a zone are read as UTC; use --timezone to change that"
 
-// TestFilesOfOtherTools has what pandas, Polars, DuckDB, Spark and Excel write. A result that ends with … is a prefix.
+// TestFilesOfOtherTools reads the output of pandas, Polars, DuckDB, Spark and Excel. A want that ends with … is a
+// prefix.
 func TestFilesOfOtherTools(t *testing.T) {
 	for name, c := range map[string]struct {
 		format     input.Format
@@ -72,13 +73,13 @@ func TestFilesOfOtherTools(t *testing.T) {
 		"typed Parquet": {
 			input.Parquet, fixture(t, "typed.parquet"),
 			`{"total":12} key=7 dedup=1 ttl=1m0s headers=map[created:2026-01-02T03:04:05.000Z]|{"total":13} dedup=2 ttl=1.5s|` +
-				`notice: column "row" is taken for the index of a data frame and left out|` + assumedUTC,
+				`notice: column "row" looks like a data frame index and is ignored|` + assumedUTC,
 		},
 		"months":      {input.Parquet, fixture(t, "months.parquet"), "a ttl=24h0m0s|line 2: column ttl of type INTERVAL: P1MT0S is negative or has months…"},
 		"time of day": {input.Parquet, fixture(t, "time-of-day.parquet"), "line 1: column ttl of type TIME: a time of day is not a duration…"},
 		"pandas CSV": {
 			input.Table, ",body,ttl,created_at\n0,a,0 days 00:01:00.500000,2026-01-02 03:04:05.123\n",
-			"a ttl=1m0.5s headers=map[created:2026-01-02T03:04:05.123Z]|notice: the first column has no name, is taken for the index of a data frame and left out|" + assumedUTC,
+			"a ttl=1m0.5s headers=map[created:2026-01-02T03:04:05.123Z]|notice: the first column has no name, looks like a data frame index and is ignored|" + assumedUTC,
 		},
 		"durations": {
 			input.Table, "body,ttl\na,1 day 00:01:30.5\nb,00:01:00\nc,2 days\nd,P0DT0H1M0S\ne,PT1.5S\nf,INTERVAL '1 00:00:01' DAY TO SECOND\ng,5m\nh,7d\n",
@@ -97,19 +98,19 @@ func TestFilesOfOtherTools(t *testing.T) {
 		},
 		"ttl and delay come first": {input.Table, "body,ttl,expires_at,delay,visible_at\na,1,2.1.26,0,2.1.26\n", "a ttl=1s delay=0s"},
 		"visible_at":               {input.Messages, `{"body":"a","visible_at":"2026-01-02T03:04:05Z"}`, "a visible=2026-01-02 03:04:05 +0000 UTC"},
-		"one column twice":         {input.Table, "body,Key,key\n", `the columns "Key" and "key" mean the same: remove one`},
+		"one column twice":         {input.Table, "body,Key,key\n", `the columns "Key" and "key" name the same field: remove one`},
 		"a segment of customers":   {input.Table, "body,segment\na,retail\n", "line 2: column segment: is not known…"},
 		"spaces after delimiters":  {input.Table, "key, body\nk, \" a\"\nk,  b\n", " a key=k| b key=k"},
 		"pandas JSON": {
 			input.Messages, `{"index":0,"key":7.0,"body":"a\/b","dedup_id":12345678901234567890,"ttl":null,"created_at":1767323045123}`,
-			`a/b key=7 dedup=12345678901234567890 headers=map[created:2026-01-02T03:04:05.123Z]|notice: column "index" is taken…`,
+			`a/b key=7 dedup=12345678901234567890 headers=map[created:2026-01-02T03:04:05.123Z]|notice: column "index" looks like…`,
 		},
 		"pandas' milliseconds":    {input.Messages, `{"body":"a","ttl":60000,"created_at":1767323045123}`, "line 1: column ttl: 60000 may be seconds or milliseconds…"},
 		"pandas' columns":         {input.Messages, `{"body":{"0":"a","1":"b"}}`, "line 1: has all bodies in one object by their row number…"},
 		"a rounded key":           {input.Messages, `{"body":"a","key":1.2345678901e+18}`, "line 1: column key: 1.2345678901e+18 is too large for a float…"},
 		"a struct as body":        {input.Messages, `{"Body":{"n":[1.50]},"TTL":"PT60S"},`, `{"n":[1.50]} ttl=1m0s`},
 		"a struct as key":         {input.Messages, `{"body":"a","key":{"n":1}}`, "line 1: column key: is an object or a list…"},
-		"one field twice":         {input.Messages, `{"body":"a","Body":"b"}`, `line 1: the fields "Body" and "body" mean the same`},
+		"one field twice":         {input.Messages, `{"body":"a","Body":"b"}`, `line 1: the fields "Body" and "body" are duplicates`},
 		"a struct of headers":     {input.Messages, `{"body":"a","headers":{"a":null,"b":"","n":1,"t":true}}`, "a headers=map[b: n:1 t:true]"},
 		"pairs of headers":        {input.Messages, `{"body":"a","headers":[["a","1"],{"key":"b","value":"2"}]}`, "a headers=map[a:1 b:2]"},
 		"a header twice":          {input.Messages, `{"body":"a","headers":[["a","1"],["a","2"]]}`, `line 1: column headers: has the header "a" twice`},
@@ -118,7 +119,7 @@ func TestFilesOfOtherTools(t *testing.T) {
 		"a header twice in a map": {input.Parquet, fixture(t, "repeated-header.parquet"), `line 1: column headers of type MAP: has the header "a" twice`},
 		"a range index as key":    {input.Parquet, fixture(t, "range-index.parquet"), "a key=30|b key=20|c key=10"},
 		"a part of a range index": {input.Parquet, fixture(t, "range-index-part.parquet"), "line 1: column key of type pandas.RangeIndex: the index in the metadata does not match…"},
-		"a foreign id":            {input.Table, "id,body\n17,a\n", "a|notice: the values of id are left out…"},
+		"a foreign id":            {input.Table, "id,body\n17,a\n", "a|notice: the values of id are ignored…"},
 		"an exported id":          {input.Table, "id,body\n0123456789abcdef-0,a\n", "a"},
 		"a float as key in CSV":   {input.Table, "key,body\n1.0,a\n", "a key=1.0|notice: column key has values such as 7.0…"},
 		"a version as key in CSV": {input.Table, "key,body\n1.2.0,a\n", "a key=1.2.0"},
@@ -140,11 +141,11 @@ func TestFilesOfOtherTools(t *testing.T) {
 func TestTimesWithoutZoneAreInTheGivenOne(t *testing.T) {
 	got := decoded(t, filesOf("body,created_at\na,2026-01-02 03:04\nb,2026-01-02T03:04:00Z\n"), input.Options{Format: input.Table, Zone: time.FixedZone("", 3600)})
 	if want := "a headers=map[created:2026-01-02T02:04:00.000Z]|b headers=map[created:2026-01-02T03:04:00.000Z]"; got != want {
-		t.Errorf("got %s", got)
+		t.Errorf("got %s, want %s", got, want)
 	}
 }
 
-// TestEveryPrintedFieldIsKnown fails when the API's message gets a field that import would refuse.
+// TestEveryPrintedFieldIsKnown fails when the API's message type gains a field that import would reject.
 func TestEveryPrintedFieldIsKnown(t *testing.T) {
 	fields := map[string]any{}
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[input.Message]()) {
@@ -165,11 +166,11 @@ func TestProduceReadsCSVAsImportDoes(t *testing.T) {
 		"a space in one name only": {"", "", "a, b,c\n1, 2,3\n", `{"a":"1"," b":" 2","c":"3"}`},
 		"another case":             {"", "customer_id", "CUSTOMER ID\nc1\n", `{"CUSTOMER ID":"c1"} key=c1`},
 		"the exact name first":     {"", "id", "ID,id\n1,2\n", `{"ID":"1","id":"2"} key=2`},
-		"two near matches":         {"", "Id", "ID,id\n1,2\n", `--key: "Id" matches the columns "ID" and "id"; give the exact name`},
+		"two near matches":         {"", "Id", "ID,id\n1,2\n", `--key: "Id" matches the columns "ID" and "id"; use the exact name`},
 		"one column of TSV":        {"a.tsv", "", "a\n1,2\n", `{"a":"1,2"}`},
 	} {
 		if got := decoded(t, filesOf(c.text), input.Options{Format: input.CSV, Name: c.file, Key: c.key}); got != c.want {
-			t.Errorf("%s: %s", name, got)
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
 	}
 }
@@ -198,7 +199,7 @@ func TestEmptyRowsAreReported(t *testing.T) {
 	}
 }
 
-func TestRecordsThatTheInputEndsWithinAreIncomplete(t *testing.T) {
+func TestTruncatedRecordsAreIncomplete(t *testing.T) {
 	for _, c := range []struct {
 		format input.Format
 		text   string

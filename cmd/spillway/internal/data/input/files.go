@@ -15,21 +15,21 @@ import (
 
 // File is an input that can be read more than once.
 type File struct {
-	// Name is the path within a folder, with slashes; empty for a file that was named by itself.
+	// Name is the slash-separated path within a folder. It is empty for a file that was specified directly.
 	Name     string
 	Size     int64
 	Modified time.Time
-	// Open gives the content, and what releases it.
+	// Open returns the content and a function that releases it.
 	Open func() (content io.ReaderAt, release func(), err error)
 }
 
-// FileOf is a File whose content is open already.
+// FileOf returns a File for content that is already open.
 func FileOf(content io.ReaderAt, size int64) File {
 	return File{Size: size, Open: func() (io.ReaderAt, func(), error) { return content, func() {}, nil }}
 }
 
-// ListFolder lists the data files of a dataset that Spark, DuckDB, Polars or pandas has written, in the order of their names. As
-// those tools do, it leaves out names that begin with "_" or ".", such as _SUCCESS and checksums.
+// ListFolder returns the data files of a dataset written by Spark, DuckDB, Polars or pandas, sorted by name. Like those
+// tools, it skips names that start with "_" or ".", such as _SUCCESS and checksum files.
 func ListFolder(folder string) (files []File, err error) {
 	err = fs.WalkDir(os.DirFS(folder), ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || name == "." {
@@ -65,13 +65,13 @@ func ListFolder(folder string) (files []File, err error) {
 	return files, err
 }
 
-// partitionValue is a column that a folder's name gives to all rows below it, as in key=c42/.
+// partitionValue is a column value that a folder name such as key=c42/ assigns to all rows below it.
 type partitionValue struct {
 	column column
 	value  string
 }
 
-// optionsFor adds what the name of a file in a folder says.
+// optionsFor returns o with the name and partition values of a file in a folder.
 func (f *File) optionsFor(o Options) Options {
 	if f.Name == "" {
 		return o
@@ -84,18 +84,18 @@ func (f *File) optionsFor(o Options) Options {
 			value = unescaped
 		}
 		switch c, known := columnNamed(name); {
-		case !isPartition, value == "__HIVE_DEFAULT_PARTITION__": // which stands for null
+		case !isPartition, value == "__HIVE_DEFAULT_PARTITION__": // Hive's name for null
 		case known && c <= columnDedupID:
 			o.partition = append(o.partition, partitionValue{c, value})
 		case o.Notice != nil:
-			o.Notice(fmt.Sprintf("the partition column %q is no field of a message and is left out", name))
+			o.Notice(fmt.Sprintf("the partition column %q is not a message field and is ignored", name))
 		}
 	}
 	return o
 }
 
-// locate names the file in an error, if it is one of a folder.
-func (f *File) locate(err error) error {
+// annotate adds the file name to err if the file is part of a folder.
+func (f *File) annotate(err error) error {
 	if f.Name == "" || err == nil || errors.Is(err, io.EOF) {
 		return err
 	}
@@ -106,7 +106,7 @@ func (f *File) locate(err error) error {
 	return fmt.Errorf("%s: %w", f.Name, err)
 }
 
-// open gives the content, which is released when ctx ends.
+// open returns the content, which is released when ctx is done.
 func (f *File) open(ctx context.Context) (*io.SectionReader, error) {
 	content, release, err := f.Open()
 	if err != nil {
@@ -116,16 +116,16 @@ func (f *File) open(ctx context.Context) (*io.SectionReader, error) {
 	return io.NewSectionReader(content, 0, f.Size), nil
 }
 
-// Concat reads the records of files one after another, until ctx ends. Unlike New it can read Parquet. A file is opened when its
-// turn comes, so the errors of New come from Next.
+// Concat returns a reader of the records of all files in order, which stops when ctx is done. Unlike New, it supports
+// Parquet. Files are opened lazily, so the errors that New would return come from Next.
 func Concat(ctx context.Context, files []File, o Options) Reader {
 	return &concatenation{ctx: ctx, files: files, options: o.withDefaultLimit()}
 }
 
 type concatenation struct {
-	ctx     context.Context // the reader's life
+	ctx     context.Context // bounds the lifetime of the reader
 	options Options
-	// files begins with the current one, which reader reads and release closes. reader is nil until it is open.
+	// files[0] is the current file. reader reads it and is nil until the file is opened; release closes it.
 	files   []File
 	reader  Reader
 	release context.CancelFunc
@@ -137,7 +137,7 @@ func (c *concatenation) Next(rec *Record) error {
 		err := c.nextOfFile(rec)
 		if !errors.Is(err, io.EOF) {
 			rec.File = c.files[0].Name
-			return c.files[0].locate(err)
+			return c.files[0].annotate(err)
 		}
 		c.release()
 		c.files, c.reader = c.files[1:], nil

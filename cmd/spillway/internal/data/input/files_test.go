@@ -17,8 +17,8 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
 )
 
-// wide is a text in UTF-16, with the bytes of each unit in the given order.
-func wide(text string, low, high int) string {
+// utf16Of encodes text as UTF-16, with the low and high byte of each code unit at the given positions.
+func utf16Of(text string, low, high int) string {
 	var out []byte
 	for _, u := range utf16.Encode([]rune(text)) {
 		unit := [2]byte{}
@@ -28,7 +28,7 @@ func wide(text string, low, high int) string {
 	return string(out)
 }
 
-func packed(t *testing.T, text string, with func(io.Writer) io.WriteCloser) string {
+func compress(t *testing.T, text string, with func(io.Writer) io.WriteCloser) string {
 	t.Helper()
 	var out bytes.Buffer
 	w := with(&out)
@@ -41,8 +41,8 @@ func packed(t *testing.T, text string, with func(io.Writer) io.WriteCloser) stri
 	return out.String()
 }
 
-// TestEncodings: a text is the same message however it was saved.
-func TestEncodings(t *testing.T) {
+// TestEncodingDoesNotChangeRecords checks that the messages do not depend on encoding, line endings or compression.
+func TestEncodingDoesNotChangeRecords(t *testing.T) {
 	gz := func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) }
 	zst := func(w io.Writer) io.WriteCloser {
 		z, err := zstd.NewWriter(w)
@@ -66,22 +66,22 @@ func TestEncodings(t *testing.T) {
 			"as it is":          c.text,
 			"CRLF":              windows,
 			"UTF-8 with mark":   "\ufeff" + windows,
-			"UTF-16LE":          wide("\ufeff"+windows, 0, 1),
-			"UTF-16BE":          wide("\ufeff"+c.text, 1, 0),
-			"gzip":              packed(t, c.text, gz),
-			"zstd":              packed(t, c.text, zst),
-			"gzip of UTF-16":    packed(t, wide("\ufeff"+windows, 0, 1), gz),
-			"two gzip members":  packed(t, c.text[:9], gz) + packed(t, c.text[9:], gz),
+			"UTF-16LE":          utf16Of("\ufeff"+windows, 0, 1),
+			"UTF-16BE":          utf16Of("\ufeff"+c.text, 1, 0),
+			"gzip":              compress(t, c.text, gz),
+			"zstd":              compress(t, c.text, zst),
+			"gzip of UTF-16":    compress(t, utf16Of("\ufeff"+windows, 0, 1), gz),
+			"two gzip members":  compress(t, c.text[:9], gz) + compress(t, c.text[9:], gz),
 			"CR, with the mark": "\ufeff" + strings.ReplaceAll(c.text, "\n", "\r"),
 		}
-		if c.format != input.Lines { // which may hold any bytes
-			forms["UTF-16LE without mark"] = wide(windows, 0, 1)
-			forms["UTF-16BE without mark"] = wide(c.text, 1, 0)
+		if c.format != input.Lines { // Lines may contain arbitrary bytes
+			forms["UTF-16LE without mark"] = utf16Of(windows, 0, 1)
+			forms["UTF-16BE without mark"] = utf16Of(c.text, 1, 0)
 			forms["CR"] = strings.ReplaceAll(c.text, "\n", "\r")
 		}
 		for name, text := range forms {
 			if name == "CR" && c.format == input.JSON || strings.HasPrefix(name, "CR,") && c.format == input.JSON {
-				text = "\ufeff" + c.text // it has no lines to speak of
+				text = "\ufeff" + c.text // JSON does not count CR as a line ending
 			}
 			got, err := readAll(t, text, input.Options{Format: c.format})
 			if err != nil || strings.Join(got, " ") != c.want {
@@ -91,8 +91,8 @@ func TestEncodings(t *testing.T) {
 	}
 }
 
-// TestLatin1 is converted where that is asked for, and otherwise named, as it cannot be told from others.
-func TestLatin1(t *testing.T) {
+// TestLatin1IsConvertedOnlyOnRequest checks that Latin-1 is converted on request. Otherwise the error suggests it, since it cannot be detected.
+func TestLatin1IsConvertedOnlyOnRequest(t *testing.T) {
 	for _, c := range []struct {
 		format                input.Format
 		text, want, converted string
@@ -103,7 +103,7 @@ func TestLatin1(t *testing.T) {
 		{input.CSV, "n,m\nBob,\n\"Zo\xeb\nx\",\nCy,\n", `2 |{"n":"Bob","m":""} 3! 5 |{"n":"Cy","m":""}`, `2 |{"n":"Bob","m":""} 3 |{"n":"Zoë\nx","m":""} 5 |{"n":"Cy","m":""}`},
 		{input.Deb822, "N: a\nM: Zo\xeb\n\nN: b\n", "2! 4 |N: b", "1 |N: a\nM: Zoë 4 |N: b"},
 	} {
-		named := " is not UTF-8; if it is Latin-1 (Windows-1252), give --encoding latin1"
+		named := " is not UTF-8; if it is Latin-1 (Windows-1252), use --encoding latin1"
 		got, err := readAll(t, c.text, input.Options{Format: c.format})
 		if err != nil || strings.ReplaceAll(strings.Join(got, " "), "!"+named, "!") != c.want {
 			t.Errorf("%s: %q, %v; want %q", c.format, got, err, c.want)
@@ -118,8 +118,8 @@ func TestLatin1(t *testing.T) {
 	}
 }
 
-// TestFiles has what spreadsheets, pagers of JSON and hands make of files.
-func TestFiles(t *testing.T) {
+// TestIrregularFilesAreReadOrReported reads files as spreadsheets, JSON pretty-printers and manual editing leave them.
+func TestIrregularFilesAreReadOrReported(t *testing.T) {
 	for name, c := range map[string]struct {
 		format input.Format
 		text   string
@@ -130,7 +130,7 @@ func TestFiles(t *testing.T) {
 			`2 |{"id":"1","name":"Ann"}`, "3! the quote that opens in line 3 is never closed: lines 3 to 5 were not read (3)",
 		}, ""},
 		"quote closed by the next": {input.CSV, "id,name\n1,\"Ann\n2,Bob\n3,\"Cy\"\n4,Di\n", []string{
-			"2! text follows the end of the quote that opens in line 2: lines 2 to 4 were not read (3)", `5 |{"id":"4","name":"Di"}`,
+			"2! unexpected text after the quoted value that opens in line 2: lines 2 to 4 were not read (3)", `5 |{"id":"4","name":"Di"}`,
 		}, ""},
 		"quotes that open nothing": {input.CSV, "id,size\n1,5\" pipe\n2, \"a, b\" \n", []string{
 			`2 |{"id":"1","size":"5\" pipe"}`, `3 |{"id":"2","size":"a, b"}`,
@@ -140,10 +140,10 @@ func TestFiles(t *testing.T) {
 		"sep=":                  {input.CSV, "sep=;\r\nid;a,b\r\n1;2\r\n", []string{`3 |{"id":"1","a,b":"2"}`}, ""},
 		"PowerShell's type":     {input.CSV, "#TYPE System.IO.FileInfo\r\n\"Name\";\"Length\"\r\n\"a, b\";\"1\"\r\n", []string{`3 |{"Name":"a, b","Length":"1"}`}, ""},
 		"a semicolon in quotes": {input.CSV, "id,\"a;b;c\"\n1,2\n", []string{`2 |{"id":"1","a;b;c":"2"}`}, ""},
-		"two delimiters":        {input.CSV, "id;amount, EUR;x\n1;12,50;3\n", nil, `the first row has commas and ";": give --delimiter`},
+		"two delimiters":        {input.CSV, "id;amount, EUR;x\n1;12,50;3\n", nil, `the first row contains both commas and ";": choose one with --delimiter`},
 		"short and long rows": {input.CSV, "id,name\n1\n2,Bob,\n3\n4,Di,x\n", []string{
-			`2! has 1 of 2 columns, with "," between them`, `3 |{"id":"2","name":"Bob"}`,
-			`4! has 1 of 2 columns, with "," between them`, "5! column 3 has a value, but no name in the first row",
+			`2! has only 1 of 2 columns (delimiter ",")`, `3 |{"id":"2","name":"Bob"}`,
+			`4! has only 1 of 2 columns (delimiter ",")`, "5! column 3 has a value, but no name in the first row",
 		}, ""},
 		"columns without names":          {input.CSV, "id,,name,,\n1,,Ann,,\n,,,,\n", []string{`2 |{"id":"1","name":"Ann"}`}, ""},
 		"an index without a name":        {input.CSV, ",name\n0,Ann\n", []string{`2 |{"":"0","name":"Ann"}`}, ""},
@@ -162,8 +162,8 @@ func TestFiles(t *testing.T) {
 		"half a UTF-16 character":        {input.Lines, "\xfe\xff\xd8\x00\x00\n\x00a", []string{"1! has characters that are not UTF-16", "2 |a"}, ""},
 		"a comment before the stanzas":   {input.Deb822, "# mine\n\nA: 1\n", []string{"3 |A: 1"}, ""},
 		"stanzas that consume printed":   {input.Deb822, "A: 1\nB: 2\nA: 3\n", []string{"1 |A: 1\nB: 2", "3 |A: 3"}, ""},
-		"Latin-1 in printed stanzas":     {input.Deb822, "A: 1\nA: Zo\xeb\nA: 3\n", []string{"1 |A: 1", "2! is not UTF-8; if it is Latin-1 (Windows-1252), give --encoding latin1", "3 |A: 3"}, ""},
-		"UTF-16 seen late":               {input.CSV, "\u0418\n" + wide("a", 0, 1) + "\n", []string{"2! has a NUL byte; if it is UTF-16, give --encoding utf-16le"}, ""},
+		"Latin-1 in printed stanzas":     {input.Deb822, "A: 1\nA: Zo\xeb\nA: 3\n", []string{"1 |A: 1", "2! is not UTF-8; if it is Latin-1 (Windows-1252), use --encoding latin1", "3 |A: 3"}, ""},
+		"UTF-16 seen late":               {input.CSV, "\u0418\n" + utf16Of("a", 0, 1) + "\n", []string{"2! has a NUL byte; if it is UTF-16, use --encoding utf-16le"}, ""},
 		"a spreadsheet":                  {input.Lines, "PK\x03\x04\x14\x00", nil, "is a ZIP archive or a spreadsheet"},
 		"xz":                             {input.Deb822, "\xfd7zXZ\x00\x00", nil, "xz -dc"},
 		"gzip that is cut":               {input.Lines, "\x1f\x8b\x08", nil, "EOF"},
@@ -181,15 +181,15 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// TestNothingIsHeldBack: a record is there as soon as it is complete, whatever comes later.
-func TestNothingIsHeldBack(t *testing.T) {
+// TestRecordsAreReturnedWithoutReadAhead checks that a complete record is returned without waiting for more input.
+func TestRecordsAreReturnedWithoutReadAhead(t *testing.T) {
 	for format, text := range map[input.Format]string{
-		input.Auto: "a\n", input.Lines: packed(t, "a\n", func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) }), input.JSONL: "{}\n", input.JSON: "{\n}", input.CSV: "a\n1\n", input.Deb822: "A: 1\n\n",
+		input.Auto: "a\n", input.Lines: compress(t, "a\n", func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) }), input.JSONL: "{}\n", input.JSON: "{\n}", input.CSV: "a\n1\n", input.Deb822: "A: 1\n\n",
 	} {
 		src, slow := io.Pipe()
 		go func() { _, _ = io.WriteString(slow, text) }()
 		ctx, end := context.WithCancelCause(t.Context())
-		late := time.AfterFunc(10*time.Second, func() { end(errors.New("it is held back")) })
+		late := time.AfterFunc(10*time.Second, func() { end(errors.New("timed out waiting for the record")) })
 		r, err := input.New(ctx, src, input.Options{Format: format})
 		if err == nil {
 			err = r.Next(new(input.Record))
@@ -202,7 +202,7 @@ func TestNothingIsHeldBack(t *testing.T) {
 		signal := errors.New("interrupted")
 		time.AfterFunc(10*time.Millisecond, func() { end(signal) })
 		if err := r.Next(new(input.Record)); !errors.Is(err, signal) {
-			t.Errorf("%s: %v, want the cause of the end", format, err)
+			t.Errorf("%s: %v, want the context's cancellation cause", format, err)
 		}
 	}
 }

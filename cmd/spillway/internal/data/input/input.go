@@ -1,20 +1,15 @@
-// Package input cuts a stream into messages: lines, JSON lines, CSV or Parquet rows, deb822 stanzas, or the
-// whole stream as one.
+// Package input splits a stream into records, each of which becomes one message. It reads lines, JSON, CSV and Parquet
+// rows, deb822 stanzas, or the whole stream as a single record.
 //
-// Vocabulary: a record is what becomes one message; a bad record is one that breaks its format or the
-// size limit.
+// The readers accept arbitrary bytes, and their memory use is bounded by the maximum record size. A record that is
+// malformed or too large yields a *BadRecord error with its line number, and reading continues after it if the format
+// allows. Any other error ends the stream. Check finds errors that affect a whole file before any record is used.
 //
-// Invariants: memory is bounded by the largest record allowed, whatever the input. A bad record costs
-// an error that names its line, and the reader goes on behind it where the format lets it; the error
-// says so by being a *BadRecord. Any other error ends the stream. Any bytes may be read.
+// All text formats except Raw are decompressed and converted to UTF-8 first (text.go). Lines keeps the bytes as they
+// are, unless a byte order mark or Options.Encoding specifies an encoding. Messages in JSON, CSV and Parquet share one
+// decoder (decode.go), so a column has the same meaning in all three.
 //
-// A text is read as it was meant, however it was saved: text.go stands in front of all formats but Raw. Of Lines the
-// bytes stay as they are, unless a byte order mark or Options.Encoding names their encoding.
-//
-// Messages in JSON, CSV and Parquet go through one decoder (decode.go), so a column means the same in each. Check finds the faults
-// of a whole file before any record is used.
-//
-// Non-goals: no guessing of what a bad record meant, or which encoding a text without a mark has.
+// The package does not guess what a bad record meant, or which legacy encoding a text without a byte order mark uses.
 package input
 
 import (
@@ -28,93 +23,94 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Format is a way to cut a stream into records.
+// Format defines how a stream is split into records.
 type Format string
 
 // The formats.
 const (
-	// Auto looks at the name of the file and its first bytes.
+	// Auto detects the format from the file name and the first bytes.
 	Auto Format = "auto"
-	// Lines: a record is a line, without its end. Empty lines are skipped.
+	// Lines reads one record per line, without the line ending. Empty lines are skipped.
 	Lines Format = "lines"
-	// JSONL: a record is a line that holds one JSON value. Blank lines are skipped. Where a value continues on the next
-	// line, the rest is read as JSON.
+	// JSONL reads one JSON value per line. Blank lines are skipped. Once a value spans several lines, the rest of the
+	// input is read as JSON.
 	JSONL Format = "jsonl"
-	// JSON: a record is a JSON value in any layout, or an element of an array at the top.
+	// JSON reads JSON values in any layout. Each element of a top-level array is a record.
 	JSON Format = "json"
-	// CSV: the first row names the columns; a record is a row as a JSON object of strings.
+	// CSV reads each row as a JSON object of strings. The first row holds the column names.
 	CSV Format = "csv"
-	// Deb822: a record is a stanza of "Field: value" lines; stanzas are set apart by blank lines.
+	// Deb822 reads stanzas of "Field: value" lines, separated by blank lines.
 	Deb822 Format = "deb822"
-	// Raw: the whole stream is one record.
+	// Raw reads the whole stream as one record.
 	Raw Format = "raw"
-	// Messages: a record is a line that holds a Message.
+	// Messages reads one Message per line.
 	Messages Format = "messages"
-	// Table: the first row names the columns; a record is a row that holds a Message. It is for import only.
+	// Table reads one Message per CSV row. The first row holds the column names. Only import uses it.
 	Table Format = "table"
-	// Parquet: a record is a row that holds a Message. It is for import only, and needs Concat.
+	// Parquet reads one Message per row. Only import uses it, and it requires Concat.
 	Parquet Format = "parquet"
 )
 
-// Formats lists the names, for help and errors.
+// Formats returns the format names, for help texts and errors.
 func Formats() []string {
 	return []string{string(Auto), string(Lines), string(JSONL), string(JSON), string(CSV), string(Deb822), string(Raw), string(Messages)}
 }
 
-// ParseFormat reads the name of a format.
+// ParseFormat parses the name of a format.
 func ParseFormat(s string) (Format, error) {
 	for _, f := range Formats() {
 		if s == f {
 			return Format(s), nil
 		}
 	}
-	return "", fmt.Errorf("unknown format %q: give one of %s", s, strings.Join(Formats(), ", "))
+	return "", fmt.Errorf("unknown format %q: use one of %s", s, strings.Join(Formats(), ", "))
 }
 
-// Record is one message. Its slices are valid until the next call of Next.
+// Record is the input for one message. Its slices are valid until the next call to Next.
 type Record struct {
 	Body []byte
-	// Key is empty where the input gives none.
+	// Key is empty if the input has none.
 	Key []byte
-	// What follows comes from Messages only.
+	// Headers, Delay, TTL and DedupID are set only by the formats that hold a Message.
 	Headers map[string]string
 	Delay   *time.Duration
 	TTL     time.Duration
 	DedupID string
-	// Line is where the record starts, from 1.
+	// Line is the 1-based line on which the record starts.
 	Line int
 
-	// The journal of an import holds a checksum of records in JSON. What follows stays out of it, so that the journals of
-	// earlier versions remain valid.
+	// The import journal stores a checksum of the JSON encoding of records. The fields below are excluded from it, so
+	// that journals written by earlier versions stay valid.
 
-	// Visible and Expires are set where the input gives a time instead of a Delay or a TTL.
+	// Visible and Expires are set if the input has an absolute time instead of a Delay or TTL.
 	Visible time.Time `json:"-"`
 	Expires time.Time `json:"-"`
-	// Source is the ID that the message had in the topic that it was exported from, if any.
+	// Source is the message's ID in the topic it was exported from, if any.
 	Source queue.MessageID `json:"-"`
 	// File is the File.Name of the record's file.
 	File string `json:"-"`
 }
 
-// ErrCutOff is the fault of compressed input that has no end.
+// ErrCutOff is the error for truncated compressed input.
 var ErrCutOff = errors.New("the compressed input ends too early: was it copied whole?")
 
-// Reader reads records one after another. Next gives io.EOF at the end.
+// Reader reads records in order. Next returns io.EOF at the end.
 type Reader interface {
 	Next(*Record) error
 }
 
-// BadRecord is the error of a record that was skipped; reading may go on.
+// BadRecord is the error for a record that was skipped. Reading can continue after it.
 type BadRecord struct {
 	Line int
 	Err  error
-	// Lost is the number of lines that were skipped with it, each of which may have been a record; 0 for just this one.
+	// Lost is the number of skipped lines, each of which may have been a record. It is 0 if only this record was
+	// skipped.
 	Lost int
-	// Incomplete: the input ends within the record, so it may be cut off.
+	// Incomplete is set if the input ends inside the record, and so may be truncated.
 	Incomplete bool
 }
 
-// incomplete marks the error of a record within which the input ends. It returns other errors unchanged.
+// incomplete sets Incomplete on a *BadRecord. It returns other errors unchanged.
 func incomplete(err error) error {
 	if bad, ok := errors.AsType[*BadRecord](err); ok {
 		bad.Incomplete = true
@@ -122,44 +118,45 @@ func incomplete(err error) error {
 	return err
 }
 
-// unread is the error for the lines first to last, which could not be told apart.
-func unread(first, last int, why string) error {
+// skippedLines returns the error for lines first through last, which could not be split into records.
+func skippedLines(first, last int, why string) error {
 	if last == first {
 		return &BadRecord{Line: first, Err: errors.New(why)}
 	}
 	return &BadRecord{Line: first, Err: fmt.Errorf("%s: lines %d to %d were not read", why, first, last), Lost: last - first + 1}
 }
 
-// Error says where and what.
+// Error returns the message, prefixed with the line number.
 func (e *BadRecord) Error() string { return fmt.Sprintf("line %d: %v", e.Line, e.Err) }
 
-// Unwrap gives the cause.
+// Unwrap returns the underlying error.
 func (e *BadRecord) Unwrap() error { return e.Err }
 
-// Options say how to read.
+// Options configures a reader.
 type Options struct {
-	// Format is Lines unless set. Looks, if set, is then told the format that the input seems to have, if lines would cut its records.
+	// Format defaults to Lines. When the default applies and the input looks like a format whose records Lines would
+	// split incorrectly, Looks (if set) is called with that format.
 	Format Format
 	Looks  func(Format)
-	// Name is that of the file, by which Auto goes first.
+	// Name is the file name. Auto considers it before the content.
 	Name string
-	// Encoding is what the text is in if it has no byte order mark, by a name as in HTML; UTF-8 unless set.
+	// Encoding is the HTML name of the encoding of text without a byte order mark. It defaults to UTF-8.
 	Encoding string
-	// Key says where a record's key is: "$.path" for JSON, a column for CSV, a field or several
-	// with "|" between for Deb822. Empty for none.
+	// Key selects the record's key: "$.path" for JSON, a column for CSV, and one or more fields separated by "|" for
+	// Deb822. If it is empty, records have no key.
 	Key string
-	// Delimiter parts the columns of CSV; the one that the first row has unless set.
+	// Delimiter separates CSV columns. By default it is detected from the first row.
 	Delimiter rune
-	// MaxRecordBytes bounds a record; queue.MaxInlineMessageBytes unless set.
+	// MaxRecordBytes limits the size of a record. It defaults to queue.MaxInlineMessageBytes.
 	MaxRecordBytes int
-	// Zone is that of times that have none; UTC unless set.
+	// Zone applies to times without a time zone. It defaults to UTC.
 	Zone *time.Location
-	// Notice, if set, is told what the reader assumes or leaves out. It may be told the same for each file.
+	// Notice, if set, is called when the reader assumes or ignores something. The same notice may repeat for each file.
 	Notice func(string)
-	// EmptyRow, if set, is told of each CSV row that is left out because all its values are empty. Such rows are not reported as
-	// bad records, since that would shift the record numbers in the journals of earlier versions.
+	// EmptyRow, if set, is called for each CSV row that is skipped because all its values are empty. Such rows are not
+	// bad records, because that would shift the record numbers in journals written by earlier versions.
 	EmptyRow func(file string, line int)
-	// Resumable: a run can be continued with the whole file, so Check accepts one that is cut off.
+	// Resumable makes Check accept a truncated file, because the run can be resumed with the complete one.
 	Resumable bool
 
 	// backslashEscapes is set by Check for CSV that escapes quotes with a backslash.
@@ -174,8 +171,8 @@ func (o Options) withDefaultLimit() Options {
 	return o
 }
 
-// New makes a reader, which ends with ctx, even while it waits for r. The error is about the options, the beginning of the
-// input, or reading it; io.EOF if there is none.
+// New returns a reader that stops when ctx is done, even while it is blocked on r. It fails on invalid options, on a
+// read error, or if the start of the input is invalid. It may return io.EOF for empty input.
 func New(ctx context.Context, r io.Reader, o Options) (Reader, error) {
 	o = o.withDefaultLimit()
 	if o.Format == Raw {
@@ -223,7 +220,7 @@ func newReader(text *text, o Options) (Reader, error) {
 			return nil, err
 		}
 		if o.Format == JSON {
-			return &jsonValues{src: text, limit: o.MaxRecordBytes, rule: rule, line: 1}, nil
+			return &jsonReader{src: text, limit: o.MaxRecordBytes, rule: rule, line: 1}, nil
 		}
 		return &lines{src: src, json: true, rule: rule}, nil
 	case CSV:
@@ -236,7 +233,7 @@ func newReader(text *text, o Options) (Reader, error) {
 		return newDeb822(src, o)
 	case Messages:
 		if o.Key != "" {
-			return nil, errors.New("--key: with --format messages each message has its own")
+			return nil, errors.New("--key: with --format messages each message has its own key")
 		}
 		return newMessages(src, o), nil
 	case Table:
@@ -245,7 +242,7 @@ func newReader(text *text, o Options) (Reader, error) {
 	return nil, fmt.Errorf("unknown format %q", o.Format)
 }
 
-// raw gives the whole stream once.
+// raw reads the whole stream as one record.
 type raw struct {
 	src   io.Reader
 	limit int

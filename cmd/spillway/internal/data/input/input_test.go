@@ -14,7 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
 )
 
-// readAll renders each record as "line key|body" and each bad record as "line! error (lines lost with it)".
+// readAll renders each record as "line key|body" and each bad record as "line! error (skipped lines)".
 func readAll(t testing.TB, text string, o input.Options) ([]string, error) {
 	t.Helper()
 	r, err := input.New(t.Context(), iotest.OneByteReader(strings.NewReader(text)), o)
@@ -81,7 +81,7 @@ func TestReaders(t *testing.T) {
 		{
 			name: "csv", options: input.Options{Format: input.CSV, Key: "id"},
 			text: "\ufeffid,text\n1,\"a \"\"b\"\"\nc\"\n2\n3,<x>\n",
-			want: []string{`2 1|{"id":"1","text":"a \"b\"\nc"}`, `4! has 1 of 2 columns, with "," between them`, `5 3|{"id":"3","text":"<x>"}`},
+			want: []string{`2 1|{"id":"1","text":"a \"b\"\nc"}`, `4! has only 1 of 2 columns (delimiter ",")`, `5 3|{"id":"3","text":"<x>"}`},
 		},
 		{
 			name: "tsv", options: input.Options{Format: input.CSV, Delimiter: '\t'},
@@ -136,7 +136,7 @@ func TestReaders(t *testing.T) {
 	}
 }
 
-// TestCSVQuoteNeverClosed: the rest of the input must not be kept as one cell, nor be lost.
+// TestCSVQuoteNeverClosed checks that the input after an unclosed quote is neither buffered as one cell nor lost.
 func TestCSVQuoteNeverClosed(t *testing.T) {
 	r, err := input.New(t.Context(), io.MultiReader(strings.NewReader("a\n\"\n"), endless("x\n")), input.Options{Format: input.CSV, MaxRecordBytes: 1000})
 	if err != nil {
@@ -145,15 +145,15 @@ func TestCSVQuoteNeverClosed(t *testing.T) {
 	var bad *input.BadRecord
 	err = r.Next(new(input.Record))
 	if !errors.As(err, &bad) || bad.Line != 2 || bad.Lost != 502 || !strings.Contains(err.Error(), "line 2 is not closed within 1000 bytes (--max-record): lines 2 to 503 were") {
-		t.Fatalf("got %v", err)
+		t.Fatalf("got %v, want a bad record for lines 2 to 503", err)
 	}
 	var rec input.Record
 	if err := r.Next(&rec); err != nil || rec.Line != 504 || string(rec.Body) != `{"a":"x"}` {
-		t.Fatalf("then %v, %d %s", err, rec.Line, rec.Body)
+		t.Fatalf("next record: got %v, line %d, body %s; want line 504", err, rec.Line, rec.Body)
 	}
 }
 
-// endless gives a text again and again.
+// endless is a reader that repeats its text forever.
 type endless string
 
 func (e endless) Read(p []byte) (n int, err error) {
@@ -183,7 +183,8 @@ func TestReadErrorsEndTheStream(t *testing.T) {
 	}
 }
 
-// TestDetect: the name of a file decides, or else its first line. Nothing is lost by looking.
+// TestDetect checks that the file name, or else the first line, selects the format, and that detection consumes no
+// input.
 func TestDetect(t *testing.T) {
 	for _, c := range []struct{ name, text, want string }{
 		{"x.ndjson", "{}\n", "1 |{}"},
@@ -208,11 +209,11 @@ func TestDetect(t *testing.T) {
 		}
 	}
 	if _, err := input.ParseFormat("xml"); err == nil {
-		t.Error("xml is taken for a format")
+		t.Error("ParseFormat accepted xml, want an error")
 	}
 }
 
-// fuzz reads any bytes: no panic, an end, and records within the limit.
+// fuzz checks that on arbitrary input the reader terminates without a panic and that check accepts every record.
 func fuzz(f *testing.F, o input.Options, check func(*testing.T, input.Record)) {
 	f.Helper()
 	o.MaxRecordBytes = 64
@@ -221,7 +222,7 @@ func fuzz(f *testing.F, o input.Options, check func(*testing.T, input.Record)) {
 		if err != nil {
 			return
 		}
-		// Each call but the last takes at least a byte.
+		// Every call except the last consumes at least one byte.
 		for range len(data) + 2 {
 			var rec input.Record
 			err := r.Next(&rec)
@@ -237,7 +238,7 @@ func fuzz(f *testing.F, o input.Options, check func(*testing.T, input.Record)) {
 				return
 			}
 		}
-		t.Fatal("the reader does not come to an end")
+		t.Fatal("the reader did not terminate")
 	})
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 )
 
-// keyOfJSON reads Options.Key for the formats with JSON.
+// keyOfJSON parses Options.Key for the JSON formats.
 func keyOfJSON(key string) (topics.Rule, error) {
 	rule, err := topics.ParseRule("--key", key)
 	if err == nil && key != "" && !rule.NeedsBody() {
@@ -19,8 +19,8 @@ func keyOfJSON(key string) (topics.Rule, error) {
 	return rule, err
 }
 
-// parseJSON says what is wrong with a text that is not one JSON value.
-func parseJSON(text []byte) error {
+// jsonSyntaxError returns a descriptive error unless text is exactly one JSON value.
+func jsonSyntaxError(text []byte) error {
 	if json.Valid(text) {
 		return nil
 	}
@@ -33,15 +33,15 @@ func parseJSON(text []byte) error {
 	return errors.New("is not one JSON value")
 }
 
-// validJSON returns a text that is one JSON value. It removes trailing commas, which have only one meaning: behind a line that was
-// cut from an array, and before a closing bracket. The error is about the text as it was.
+// validJSON returns text if it is one JSON value. It removes trailing commas, which are unambiguous: at the end of a
+// line copied from an array, and before a closing bracket. An error describes the original text.
 func validJSON(text []byte) ([]byte, error) {
-	err := parseJSON(text)
+	err := jsonSyntaxError(text)
 	if err == nil {
 		return text, nil
 	}
-	if mended := dropTrailingCommas(text); json.Valid(mended) {
-		return mended, nil
+	if repaired := dropTrailingCommas(text); json.Valid(repaired) {
+		return repaired, nil
 	}
 	return nil, err
 }
@@ -67,27 +67,27 @@ func dropTrailingCommas(text []byte) []byte {
 	return bytes.TrimSpace(out)
 }
 
-// continues reports whether a line begins a JSON value that goes on in the next one, as `jq .` prints it.
+// continues reports whether a line starts a JSON value that continues on the next line, as in the output of `jq .`.
 func continues(line []byte) bool {
 	line = bytes.TrimSpace(line)
 	return len(line) > 0 && bytes.IndexByte([]byte("{[,"), line[len(line)-1]) >= 0 &&
 		errors.Is(json.NewDecoder(bytes.NewReader(line)).Decode(new(json.RawMessage)), io.ErrUnexpectedEOF)
 }
 
-// jsonValues reads JSON values in any layout. Of an array at the top each element is one.
-type jsonValues struct {
+// jsonReader reads JSON values in any layout. Each element of a top-level array is a separate value.
+type jsonReader struct {
 	src   *text
 	limit int
 	rule  topics.Rule
-	// line is that of the byte read last, array the one on which the array began, 0 outside.
+	// line is the line of the last byte read. array is the line on which the top-level array started, or 0 outside one.
 	line, array int
-	newline     bool   // was read last
-	open        []byte // brackets
+	newline     bool   // the last byte read was a newline
+	open        []byte // stack of open brackets
 	text        []byte
 	compact     bytes.Buffer
 }
 
-func (r *jsonValues) read() (byte, error) {
+func (r *jsonReader) read() (byte, error) {
 	c, err := r.src.ReadByte()
 	if err == nil {
 		if r.newline {
@@ -99,7 +99,7 @@ func (r *jsonValues) read() (byte, error) {
 }
 
 // Next implements Reader.
-func (r *jsonValues) Next(rec *Record) error {
+func (r *jsonReader) Next(rec *Record) error {
 	c, err := r.begin()
 	if errors.Is(err, io.EOF) && r.array > 0 {
 		err = &BadRecord{Line: r.array, Err: errors.New("the array that begins here has no end; is the input cut off?"), Incomplete: true}
@@ -112,7 +112,7 @@ func (r *jsonValues) Next(rec *Record) error {
 	size, err := r.value(c)
 	switch {
 	case errors.Is(err, io.EOF):
-		return incomplete(unread(start, r.line, "the JSON value that begins here has no end"))
+		return incomplete(skippedLines(start, r.line, "the JSON value that begins here has no end"))
 	case err != nil:
 		return err
 	case size > r.limit:
@@ -134,8 +134,8 @@ func (r *jsonValues) Next(rec *Record) error {
 	return nil
 }
 
-// begin skips what is between values, and gives the first byte of the next.
-func (r *jsonValues) begin() (byte, error) {
+// begin skips the separators between values and returns the first byte of the next value.
+func (r *jsonReader) begin() (byte, error) {
 	for {
 		c, err := r.read()
 		switch {
@@ -152,15 +152,15 @@ func (r *jsonValues) begin() (byte, error) {
 	}
 }
 
-// value reads the rest of a value that begins with c into text, up to the limit, and gives its size. Whether it is
-// valid shows later: here only its brackets and quotes matter.
-func (r *jsonValues) value(c byte) (size int, err error) {
+// value reads the value that starts with c into r.text, up to the limit, and returns its full size. It tracks only
+// brackets and quotes; the caller validates the value.
+func (r *jsonReader) value(c byte) (size int, err error) {
 	r.text, r.open = r.text[:0], r.open[:0]
 	quoted, escaped := false, false
 	for last := byte(0); ; c, err = r.read() {
 		if err != nil {
 			if errors.Is(err, io.EOF) && len(r.open) == 0 && !quoted {
-				err = nil // a number or word ends with the input
+				err = nil // the end of the input terminates a number or literal
 			}
 			return size, err
 		}
@@ -174,7 +174,8 @@ func (r *jsonValues) value(c byte) (size int, err error) {
 		case c == '"':
 			quoted = true
 		case depth == 0 && (c == '\n' || c == '\r' || r.array > 0 && (c == ',' || c == ']')),
-			// An object begins a line within another object: that one was cut off, and must not take the rest with it.
+			// An object starts a line directly inside another object. The outer one was truncated and must not swallow
+			// the rest.
 			depth > 0 && c == '{' && last == '\n' && r.open[depth-1] == '{':
 			r.newline = false
 			return size, r.src.UnreadByte()

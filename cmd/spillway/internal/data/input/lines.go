@@ -14,26 +14,26 @@ import (
 type lineReader struct {
 	src   *text
 	limit int
-	// bytes: the lines may hold any, and end with an LF alone.
+	// bytes is set if lines may contain arbitrary bytes. Only LF ends a line then.
 	bytes bool
 	buf   []byte
-	// line is the number of the line read last, from 1, and before what ended the one before it.
+	// line is the 1-based number of the last line read. before is the line ending that preceded it.
 	line   int
 	before string
-	// cr: the line read last has ended with a CR, to which an LF may belong.
+	// cr is set if the last line ended with a CR, which may be the first half of a CRLF.
 	cr bool
-	// unterminated: the line read last ends with the input, without a line end.
+	// unterminated is set if the last line reached the end of the input without a line ending.
 	unterminated bool
 }
 
-// longLine is how far an end is looked for at once. Longer lines are copied together.
+// longLine is the number of bytes searched for a line ending at a time. Longer lines are assembled in a buffer.
 const longLine = 4 << 10
 
-// next reads a line without its end; if it is too long, a part of it. bad says why it cannot be used. The slice is valid
-// until the next call.
+// next returns the next line without its line ending, truncated if it is too long. bad is non-nil if the line is
+// unusable. The slice is valid until the next call.
 func (l *lineReader) next() (line []byte, bad, err error) {
 	if l.before = "\n"; l.cr {
-		if l.before = "\r"; starts(l.src.Reader, "\n") {
+		if l.before = "\r"; hasPrefix(l.src.Reader, "\n") {
 			l.before = "\r\n"
 			_, _ = l.src.Discard(1)
 		}
@@ -46,7 +46,7 @@ func (l *lineReader) next() (line []byte, bad, err error) {
 		}
 		part, _ := l.src.Peek(min(l.src.Buffered(), longLine))
 		line, ended := l.cut(part)
-		_, _ = l.src.Discard(len(line) + len(ended)) // which are there
+		_, _ = l.src.Discard(len(line) + len(ended)) // cannot fail: the bytes are buffered
 		if len(ended) == 0 && len(part) > 0 || !first {
 			if len(l.buf) <= l.limit {
 				l.buf = append(l.buf, line...)
@@ -61,7 +61,7 @@ func (l *lineReader) next() (line []byte, bad, err error) {
 	}
 }
 
-// cut gives what part holds of the line, and its end if that is there.
+// cut returns the bytes of part that belong to the current line, and the line ending if part contains it.
 func (l *lineReader) cut(part []byte) (line, end []byte) {
 	at := bytes.IndexByte(part, '\n')
 	if at < 0 {
@@ -88,12 +88,12 @@ func (l *lineReader) check(line []byte) ([]byte, error, error) {
 	return line, l.src.check(line), nil
 }
 
-// lines reads one record per line, of JSON if json is set.
+// lines reads one record per line. If json is set, each line must be a JSON value.
 type lines struct {
 	src  *lineReader
 	json bool
-	rule topics.Rule // of JSON
-	rest *jsonValues // from the first line on that begins a value, but does not end it
+	rule topics.Rule // extracts the key from JSON
+	rest *jsonReader // takes over at the first value that spans several lines
 }
 
 // Next implements Reader.
@@ -117,7 +117,7 @@ func (r *lines) Next(rec *Record) error {
 			again := io.MultiReader(strings.NewReader(string(line)+end), r.src.src)
 			rest := *r.src.src
 			rest.Reader = bufio.NewReaderSize(again, readBuffer)
-			r.rest = &jsonValues{src: &rest, limit: r.src.limit, rule: r.rule, line: r.src.line}
+			r.rest = &jsonReader{src: &rest, limit: r.src.limit, rule: r.rule, line: r.src.line}
 			break
 		}
 		if bad == nil && r.json {

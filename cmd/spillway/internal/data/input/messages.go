@@ -21,24 +21,25 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// HeaderCreated is the header with the time at which an imported message was first created.
+// HeaderCreated is the header that holds the original creation time of an imported message.
 const HeaderCreated = "spillway-created-at"
 
-// Message is the JSON form of a message, one a line: what consume and peek print, Messages reads. Of the fields of the API
-// a produced message keeps key, body, headers and dedup_id; created_at becomes a header.
+// Message is the JSON form of a message that consume and peek print and the Messages format reads, one per line.
+// Producing it again keeps key, body, headers and dedup_id, and turns created_at into a header.
 type Message struct {
 	wire.Message
-	// Delay and TTL are the remaining ones when the message was printed, in seconds. Without a TTL the topic's default applies.
+	// Delay and TTL are the seconds that remained when the message was printed. Without a TTL, the topic's default
+	// applies.
 	Delay *float64 `json:"delay,omitempty"`
 	TTL   *float64 `json:"ttl,omitempty"`
 }
 
-// MakeMessage converts a message with its body. now is the time from which the remaining delay and TTL count.
+// MakeMessage converts a received message and its body to a Message. The remaining delay and TTL are measured from now.
 func MakeMessage(m *client.Received, body []byte, now time.Time) *Message {
 	timeOf := func(t time.Time) wire.Time { return wire.Time(queue.MillisOf(t)) }
-	// At least a millisecond: a message that has expired since it was read must not become one that never does.
-	left := func(t time.Time, least time.Duration) *float64 {
-		return client.Of(max(t.Sub(now).Round(time.Millisecond), least).Seconds())
+	// The TTL is at least a millisecond, so that a message that expired after it was read does not become immortal.
+	left := func(t time.Time, minimum time.Duration) *float64 {
+		return client.Of(max(t.Sub(now).Round(time.Millisecond), minimum).Seconds())
 	}
 	out := &Message{Message: wire.Message{
 		DelayedID: m.DelayedID, Headers: m.Headers(), DedupID: m.DedupID, Attempt: m.Attempt,
@@ -71,28 +72,29 @@ func MakeMessage(m *client.Received, body []byte, now time.Time) *Message {
 	return out
 }
 
-// messages reads one Message a line, or in any layout if the first is not on one line, as in an array.
+// messages reads one Message per line. If the input starts with an array or a multi-line value, it accepts any layout.
 type messages struct {
 	src     *lineReader
-	values  *jsonValues
+	values  *jsonReader
 	decoder decoder
-	// columns caches the meaning of the field names that were seen, fields is reused for each line.
+	// columns caches the column of each field name seen so far. fields is reused for each line.
 	columns map[string]column
 	fields  map[string]json.RawMessage
 	parsed  int
 }
 
-// newMessages allows lines that are longer than a body: JSON takes up to six characters for a byte, and there are other fields.
+// newMessages raises the line limit above the body limit: JSON needs up to six characters per byte, and there are other
+// fields.
 func newMessages(src *lineReader, o Options) *messages {
 	src.limit = 6 * (o.MaxRecordBytes + queue.MaxHeadersBytes + queue.MaxKeyBytes + 4096)
 	m := &messages{src: src, decoder: decoder{options: o}, columns: make(map[string]column)}
 	if first := bytes.TrimSpace(firstLine(src.src.Reader)); bytes.HasPrefix(first, []byte("[")) || continues(first) {
-		m.values = &jsonValues{src: src.src, limit: src.limit, line: 1}
+		m.values = &jsonReader{src: src.src, limit: src.limit, line: 1}
 	}
 	return m
 }
 
-// next gives the next text that should be a message, and its line.
+// next returns the next text to parse as a message, and its line number.
 func (r *messages) next() (text []byte, at int, bad, err error) {
 	if r.values == nil {
 		text, bad, err = r.src.next()
@@ -133,18 +135,18 @@ func (r *messages) parse(line []byte) error {
 		if strings.Contains(err.Error(), "after top-level value") {
 			return errors.New("has more than one JSON value")
 		}
-		return fmt.Errorf("is not a message as consume --output json prints it: %w", cmp.Or(parseJSON(line), errNoObject))
+		return fmt.Errorf("is not a message in the format of consume --output json: %w", cmp.Or(jsonSyntaxError(line), errNoObject))
 	}
 	d := &r.decoder
 	d.reset()
 	clear(d.sources[:])
-	for _, name := range slices.Sorted(maps.Keys(r.fields)) { // sorted, so that each line reports the same fault
+	for _, name := range slices.Sorted(maps.Keys(r.fields)) { // sorted, so that every line reports the same error
 		c, err := r.column(name)
 		if err != nil {
 			return err
 		}
 		if c != columnIgnored && d.sources[c].Name != "" {
-			return fmt.Errorf("the fields %q and %q mean the same", d.sources[c].Name, name)
+			return fmt.Errorf("the fields %q and %q are duplicates", d.sources[c].Name, name)
 		}
 		d.cells[c], d.sources[c].Name = jsonCell(r.fields[name]), name
 	}
@@ -154,13 +156,13 @@ func (r *messages) parse(line []byte) error {
 		return fmt.Errorf("is a message that could not be read when it was printed: %s", failure.Message)
 	}
 	if r.parsed++; r.parsed == 1 && isPandasColumn(d.cells[columnBody]) {
-		return errors.New(`has all bodies in one object by their row number: give pandas' to_json orient="records"`)
+		return errors.New(`has all bodies in one object by their row number: call pandas' to_json with orient="records"`)
 	}
 	return d.adjustPandasNumbers()
 }
 
-// isPandasColumn recognizes {"0": …, "1": …}. By default pandas writes a whole data frame as one object of such columns, which would
-// pass for a single message.
+// isPandasColumn reports whether c looks like {"0": …, "1": …}. By default pandas writes a whole data frame as one
+// object of such columns, which would otherwise be read as a single message.
 func isPandasColumn(c cell) bool {
 	var rows map[uint64]json.RawMessage
 	return c.Kind == parquet.JSON && json.Unmarshal([]byte(c.Text), &rows) == nil && len(rows) > 0
@@ -174,9 +176,9 @@ func (r *messages) column(name string) (column, error) {
 		return c, nil
 	}
 	if c, known = r.decoder.resolve(parquet.Column{Name: name}); !known {
-		return c, &columnFault{name: strconv.Quote(name), err: errUnknownField}
+		return c, &invalidValueError{name: strconv.Quote(name), err: errUnknownField}
 	}
-	const maxCached = 100 // any number of spellings are known
+	const maxCached = 100 // a known name has unlimited spellings
 	if len(r.columns) < maxCached {
 		r.columns[name] = c
 	}
@@ -185,9 +187,9 @@ func (r *messages) column(name string) (column, error) {
 
 var errUnknownField = unknownColumn(" (spillway produce --format jsonl sends whole lines)")
 
-// adjustPandasNumbers deals with the numbers of pandas' to_json. That writes a column of integers with gaps as floats, so the key
-// 7.0 is 7, as it is for --key. By default it also writes times and durations as milliseconds. A time gives its unit away by its
-// size, but a duration does not.
+// adjustPandasNumbers handles numbers written by pandas' to_json. It writes an integer column with missing values as
+// floats, so the key 7.0 becomes 7, as it does for --key. By default it also writes times and durations in
+// milliseconds. The unit of a time can be inferred from its magnitude, but the unit of a duration cannot.
 func (d *decoder) adjustPandasNumbers() error {
 	isNumber := func(c column) bool { return d.cells[c].Kind == parquet.Number }
 	for _, c := range []column{columnKey, columnDedupID} {
@@ -203,15 +205,15 @@ func (d *decoder) adjustPandasNumbers() error {
 	for _, c := range []column{columnDelay, columnTTL} {
 		if seconds, _ := secondsOf(d.cells[c].Text); isNumber(c) && seconds != 0 {
 			return d.convert(c, func(value cell) error {
-				return fmt.Errorf(`%s may be seconds or milliseconds where times are numbers: add the unit, as in "60s", or give pandas date_format="iso"`, value.Text)
+				return fmt.Errorf(`%s may be seconds or milliseconds where times are numbers: add the unit, as in "60s", or call pandas' to_json with date_format="iso"`, value.Text)
 			})
 		}
 	}
 	return nil
 }
 
-// noticeMilliseconds points out a number of seconds that is more plausible as milliseconds: a multiple of 1000 from a minute's
-// worth on, unless it is a usual number of whole days.
+// noticeMilliseconds warns about a number of seconds that is more plausible as milliseconds: a multiple of 1000 that is
+// at least 60000, unless it is a whole number of days up to usualDays.
 func (d *decoder) noticeMilliseconds(c column) {
 	const day, usualDays = 24 * 60 * 60, 90
 	if d.cells[c].Kind != parquet.Number {
@@ -220,6 +222,6 @@ func (d *decoder) noticeMilliseconds(c column) {
 	n, _ := secondsOf(d.cells[c].Text)
 	if wholeDays := math.Mod(n, day) == 0 && n <= usualDays*day; n >= 60_000 && math.Mod(n, 1000) == 0 && !wholeDays {
 		d.notice(d.sources[c].Name + ` is read as seconds, but has values that look like milliseconds (3600000 is 41 days); ` +
-			`pandas' to_json writes those unless it is given date_format="iso"`)
+			`pandas' to_json writes milliseconds unless it is called with date_format="iso"`)
 	}
 }

@@ -21,7 +21,7 @@ func readMessages(t testing.TB, text string) input.Reader {
 	return r
 }
 
-func TestMessages(t *testing.T) {
+func TestMessageFieldsAreDecoded(t *testing.T) {
 	r := readMessages(t, `{"id":"0123456789abcdef-7","body":"hello","attempt":2,"created_at":"2026-01-31T12:00:00.000Z","headers":{"a":"b"},"delay":1.5,"ttl":60}
 
 {"key_base64":"/w==","body_base64":"AP8=","created_at":"2026-01-31T12:00:00.000Z","headers":{"spillway-created-at":"before"}}
@@ -46,8 +46,8 @@ func TestMessages(t *testing.T) {
 	}
 }
 
-// TestPrintedMessages: what is printed can be read, at every age of the message: one that has expired since then still expires.
-func TestPrintedMessages(t *testing.T) {
+// TestPrintedMessagesRoundTrip checks that a printed message can be read back at any age, and that an expired one keeps a TTL.
+func TestPrintedMessagesRoundTrip(t *testing.T) {
 	now := time.Now()
 	for left, want := range map[time.Duration]time.Duration{
 		time.Hour: time.Hour, time.Millisecond: time.Millisecond, time.Microsecond: time.Millisecond, 0: time.Millisecond, -time.Hour: time.Millisecond,
@@ -64,8 +64,8 @@ func TestPrintedMessages(t *testing.T) {
 	}
 }
 
-// TestBadMessages: what would lose a part of a message is refused with its line, and the next one is read.
-func TestBadMessages(t *testing.T) {
+// TestBadMessagesAreSkipped checks that a line that would lose data is rejected with its number, and that reading continues.
+func TestBadMessagesAreSkipped(t *testing.T) {
 	for line, want := range map[string]string{
 		`{"boddy":"a"}`:                       "boddy",
 		`{"key":"a"}`:                         "neither body nor body_base64",

@@ -7,7 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
 )
 
-// rows reads messages from a Parquet file. A record's Line is the number of its row.
+// rows reads messages from a Parquet file. Record.Line is the row number.
 type rows struct {
 	table   *parquet.Table
 	decoder decoder
@@ -17,7 +17,7 @@ type rows struct {
 
 func newRows(r io.ReaderAt, size int64, o Options) (Reader, error) {
 	t, err := parquet.OpenTable(r, size)
-	if err != nil { // not wrapped: io.EOF would mean that there are no rows
+	if err != nil { // not wrapped, because callers would take io.EOF to mean "no rows"
 		return nil, errors.New("is not a whole Parquet file; is it cut off? " + err.Error())
 	}
 	out := &rows{table: t, decoder: decoder{options: o}}

@@ -19,17 +19,17 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// TableWriter writes messages as CSV that spreadsheets open without changing a text:
+// TableWriter writes messages as CSV that a spreadsheet can open without altering any value:
 //
-//   - The file begins with a byte order mark, without which Excel does not take it for UTF-8.
-//   - A text that would be taken for a formula, number, date or truth value has an apostrophe before it.
-//   - Bytes that are not text, or line ends that are rewritten when a file is saved, are in base64.
+//   - The file starts with a byte order mark, which Excel needs to recognize UTF-8.
+//   - Text that would be interpreted as a formula, number, date or boolean is prefixed with an apostrophe.
+//   - Binary data, and text with line endings that saving would rewrite, is encoded as base64.
 type TableWriter struct {
 	w   *csv.Writer
 	row []string
 }
 
-// NewTableWriter begins a table; one that continues another has no row of names.
+// NewTableWriter returns a writer to w. If continues is set, it omits the byte order mark and the header row.
 func NewTableWriter(w io.Writer, continues bool) (*TableWriter, error) {
 	t := &TableWriter{w: csv.NewWriter(w)}
 	if continues {
@@ -58,11 +58,11 @@ func (t *TableWriter) Write(m *Message) error {
 		body64 = *m.BodyBase64
 	}
 	t.row = append(t.row[:0], m.ID, key, key64, body, body64, headers,
-		timeCell(m.CreatedAt), timeCell(m.VisibleAt), timeCell(m.ExpiresAt), secondsCell(m.Delay), secondsCell(m.TTL), guard(m.DedupID))
+		timeCell(m.CreatedAt), timeCell(m.VisibleAt), timeCell(m.ExpiresAt), secondsCell(m.Delay), secondsCell(m.TTL), escapeCell(m.DedupID))
 	return t.w.Write(t.row)
 }
 
-// Flush writes what is buffered.
+// Flush writes any buffered rows.
 func (t *TableWriter) Flush() error {
 	t.w.Flush()
 	return t.w.Error()
@@ -75,7 +75,7 @@ func timeCell(t wire.Time) string {
 	return t.String()
 }
 
-// secondsCell has a unit, as programs differ in how they save a fraction.
+// secondsCell appends a unit, because programs save bare fractions in different ways.
 func secondsCell(s *float64) string {
 	if s == nil {
 		return ""
@@ -83,38 +83,38 @@ func secondsCell(s *float64) string {
 	return strconv.FormatFloat(*s, 'f', -1, 64) + "s"
 }
 
-// cellsOf gives a text as it is, or in base64 if it would not come back.
+// cellsOf returns text for the plain column, or for the base64 column if it would not survive a round trip.
 func cellsOf(text, encoded string) (plain, inBase64 string) {
 	if encoded != "" || strings.IndexFunc(text, func(r rune) bool { return r != '\n' && r != '\t' && unicode.IsControl(r) }) < 0 &&
 		!strings.HasPrefix(text, "\ufeff") {
-		return guard(text), encoded
+		return escapeCell(text), encoded
 	}
 	return "", base64.StdEncoding.EncodeToString([]byte(text))
 }
 
-// guard puts an apostrophe before a text that a spreadsheet would not take for one, and before one that looks as if it had been
-// guarded.
-func guard(text string) string {
-	if guarded(text) {
+// escapeCell prefixes an apostrophe to text that a spreadsheet would not treat as text, and to text that already looks
+// escaped.
+func escapeCell(text string) string {
+	if needsEscape(text) {
 		return "'" + text
 	}
 	return text
 }
 
-func unguard(text string) string {
-	if rest, ok := strings.CutPrefix(text, "'"); ok && guarded(rest) {
+func unescapeCell(text string) string {
+	if rest, ok := strings.CutPrefix(text, "'"); ok && needsEscape(rest) {
 		return rest
 	}
 	return text
 }
 
-// longestValue is more than the characters of any number or date.
+// longestValue exceeds the length of any number or date.
 const longestValue = 64
 
-func guarded(text string) bool {
+func needsEscape(text string) bool {
 	trimmed := strings.TrimLeft(text, "'")
 	if len(trimmed) < len(text) {
-		return guarded(trimmed)
+		return needsEscape(trimmed)
 	}
 	trimmed = strings.TrimSpace(text)
 	first, _ := utf8.DecodeRuneInString(trimmed)
@@ -130,25 +130,26 @@ func guarded(text string) bool {
 	case strings.ContainsFunc(trimmed, unicode.IsDigit):
 		return slices.Contains(months(), strings.ToLower(string([]rune(trimmed + "   ")[:3])))
 	}
-	return slices.Contains(truths(), strings.ToUpper(trimmed))
+	return slices.Contains(booleans(), strings.ToUpper(trimmed))
 }
 
-// months begin the names of months in English and German, truths are the truth values of spreadsheets in some languages.
+// months returns the abbreviated month names in English and German.
 func months() []string {
 	return []string{"jan", "feb", "mar", "mär", "mrz", "apr", "may", "mai", "jun", "jul", "aug", "sep", "oct", "okt", "nov", "dec", "dez"}
 }
 
-func truths() []string {
+// booleans returns the spreadsheet spellings of true and false in several languages.
+func booleans() []string {
 	return []string{"TRUE", "FALSE", "WAHR", "FALSCH", "VRAI", "FAUX", "VERDADERO", "FALSO", "VERO", "VERDADEIRO", "WAAR", "ONWAAR"}
 }
 
 // table reads messages from the rows of a CSV file.
 type table struct {
-	rows    *csvRows
+	rows    *csvReader
 	decoder decoder
 	columns []column
-	// ours: the file has what TableWriter writes for texts that would not come back.
-	ours bool
+	// exported is set if the file has the body_base64 column of TableWriter, so its cells must be unescaped.
+	exported bool
 }
 
 func newTable(src *lineReader, o Options) (Reader, error) {
@@ -165,7 +166,7 @@ func newTable(src *lineReader, o Options) (Reader, error) {
 	if t.columns, err = t.decoder.bind(sources, " (spillway produce --format csv sends whole rows)"); err != nil {
 		return nil, err
 	}
-	t.ours = slices.Contains(t.columns, columnBodyBase64)
+	t.exported = slices.Contains(t.columns, columnBodyBase64)
 	return t, nil
 }
 
@@ -191,7 +192,7 @@ func (t *table) next(rec *Record) error {
 			t.decoder.cells[t.columns[i]] = t.cellOf(t.columns[i], cell)
 		case len(cell) == 0:
 		case i == 0:
-			t.decoder.notice("the first column has no name, is taken for the index of a data frame and left out")
+			t.decoder.notice("the first column has no name, looks like a data frame index and is ignored")
 		default:
 			return &BadRecord{Line: line, Err: unnamedColumn(i)}
 		}
@@ -202,13 +203,13 @@ func (t *table) next(rec *Record) error {
 
 var wholeFloat = regexp.MustCompile(`^-?\d+\.0$`)
 
-// noticeFloats points out keys such as 7.0, which is how pandas writes integers in a column with gaps. CSV has no types, so the
-// text may be meant and stays as it is.
+// noticeFloats warns about keys such as 7.0, which pandas writes for an integer column with missing values. CSV is
+// untyped, so the text may be intended and is left unchanged.
 func (t *table) noticeFloats() {
 	for _, c := range []column{columnKey, columnDedupID} {
-		if text := t.decoder.cells[c].Text; !t.ours && strings.HasSuffix(text, ".0") && wholeFloat.MatchString(text) {
+		if text := t.decoder.cells[c].Text; !t.exported && strings.HasSuffix(text, ".0") && wholeFloat.MatchString(text) {
 			t.decoder.notice("column " + t.decoder.sources[c].Name + ` has values such as 7.0, which stay as they are and differ from 7; ` +
-				`in pandas, astype("Int64") keeps integers in a column with gaps`)
+				`in pandas, astype("Int64") keeps integers in a column with missing values`)
 		}
 	}
 }
@@ -218,16 +219,17 @@ func (t *table) cellOf(c column, text []byte) cell {
 	case len(text) == 0 && c != columnBody:
 		return cell{}
 	case (c == columnTTL || c == columnDelay) && string(t.rows.delimiter) == ";":
-		return decimalCommaCell(unguard(string(text)))
-	case t.ours: // the writer leaves no CR in a text: an editor has rewritten the line ends
-		return textCell(unguard(string(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")))))
+		return decimalCommaCell(unescapeCell(string(text)))
+	case t.exported: // TableWriter never writes a CR in a cell, so an editor must have converted the line endings
+		return textCell(unescapeCell(string(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")))))
 	}
 	return textCell(string(text))
 }
 
 var groupedByPoints = regexp.MustCompile(`^\s*[1-9]\d{0,2}(\.\d{3})+(,\d+)?\s*$`)
 
-// decimalCommaCell reads a number in a file with semicolons, which spreadsheets write where the decimal separator is a comma.
+// decimalCommaCell parses a number in a semicolon-separated file. Spreadsheets write those in locales with a decimal
+// comma.
 func decimalCommaCell(text string) cell {
 	c := textCell(strings.Replace(text, ",", ".", 1))
 	if groupedByPoints.MatchString(text) {

@@ -13,8 +13,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// all gives the records of an input, as text, and what is wrong with others.
-func all(t *testing.T, r input.Reader, err error) (records []string) {
+// renderAll renders every record of an input, and the error of every bad record.
+func renderAll(t *testing.T, r input.Reader, err error) (records []string) {
 	t.Helper()
 	for {
 		var rec input.Record
@@ -36,9 +36,9 @@ func all(t *testing.T, r input.Reader, err error) (records []string) {
 	}
 }
 
-// TestParquetOfOthers reads files as DuckDB and pandas write them: with text or bytes, a map or a column for each header, times of
-// other units, and no value where there is none.
-func TestParquetOfOthers(t *testing.T) {
+// TestReadsParquetFromOtherTools reads files written by DuckDB and pandas: text or binary columns, headers as a map or a column
+// each, various time units, and null values.
+func TestReadsParquetFromOtherTools(t *testing.T) {
 	for name, want := range map[string]string{
 		"duckdb": `"k0" "{\"n\":0}" map[a:x b:ü spillway-created-at:2026-12-22T11:12:41.737Z]`,
 		"pandas": `"a" "x" map[a:b]|"" "\xff\x00" map[]|"" "" map[]`,
@@ -48,18 +48,18 @@ func TestParquetOfOthers(t *testing.T) {
 			t.Fatal(err)
 		}
 		r := input.Concat(t.Context(), filesOf(string(file)), input.Options{Format: input.Parquet, MaxRecordBytes: 100})
-		if got := strings.Join(all(t, r, nil), "|"); !strings.HasPrefix(got, want) {
+		if got := strings.Join(renderAll(t, r, nil), "|"); !strings.HasPrefix(got, want) {
 			t.Errorf("%s: %s\nwant %s", name, got, want)
 		}
 	}
 }
 
-// TestTable reads tables of messages as people write them, and as programs save what export has written.
-func TestTable(t *testing.T) {
+// TestTableRowsBecomeMessages reads hand-written tables, and exports that another program has saved again.
+func TestTableRowsBecomeMessages(t *testing.T) {
 	for text, want := range map[string]string{
 		"key,body\nk,hello\n":                            `"k" "hello" map[]`,
 		"Key;Body;Headers\r\nk;1;{}\r\n":                 `"k" "1" map[]`,
-		"body\n'=1+1\n":                                  `"" "'=1+1" map[]`, // as it is: export did not write it
+		"body\n'=1+1\n":                                  `"" "'=1+1" map[]`, // not unescaped, because this is not an export
 		"body,body_base64\n'=1+1,\n''007,\n'tis,\n":      `"" "=1+1" map[]|"" "'007" map[]|"" "'tis" map[]`,
 		"body,body_base64\r\n\"a\r\nb\",\r\n":            `"" "a\nb" map[]`, // an editor has rewritten the line ends
 		"body,body_base64\n,/wA=\n":                      `"" "\xff\x00" map[]`,
@@ -76,13 +76,14 @@ func TestTable(t *testing.T) {
 		"body\n" + strings.Repeat("x", 200) + "\n":       `line 2: is longer than 100 bytes`,
 	} {
 		r, err := input.New(t.Context(), strings.NewReader(text), input.Options{Format: input.Table, MaxRecordBytes: 100})
-		if got := strings.Join(all(t, r, err), "|"); !strings.HasPrefix(got, want) {
+		if got := strings.Join(renderAll(t, r, err), "|"); !strings.HasPrefix(got, want) {
 			t.Errorf("%q: %s\nwant %s", text, got, want)
 		}
 	}
 }
 
-// TestRowsWithEmptyTexts: programs that turn an exported CSV file into Parquet may write empty texts where it has nothing.
+// TestRowsWithEmptyTexts covers tools that write empty strings instead of nulls when converting a CSV export to
+// Parquet.
 func TestRowsWithEmptyTexts(t *testing.T) {
 	file, err := os.ReadFile("testdata/empty-texts.parquet")
 	if err != nil {
@@ -90,13 +91,13 @@ func TestRowsWithEmptyTexts(t *testing.T) {
 	}
 	for range 20 { // the columns come in any order
 		r := input.Concat(t.Context(), filesOf(string(file)), input.Options{Format: input.Parquet, MaxRecordBytes: 100})
-		if got := strings.Join(all(t, r, nil), "|"); got != `"k" "b" map[]|"\xff" "\xff\x00" map[]|"" "" map[]` {
+		if got := strings.Join(renderAll(t, r, nil), "|"); got != `"k" "b" map[]|"\xff" "\xff\x00" map[]|"" "" map[]` {
 			t.Fatal(got)
 		}
 	}
 }
 
-// TestMessagesInAnyLayout: jq writes a message on several lines, and other programs write an array.
+// TestMessagesInAnyLayout covers the multi-line output of jq and the arrays that other programs write.
 func TestMessagesInAnyLayout(t *testing.T) {
 	const want = `"k" "a\nb" map[]|"" "2" map[]|line `
 	for _, text := range []string{
@@ -105,14 +106,14 @@ func TestMessagesInAnyLayout(t *testing.T) {
 		`[{"key":"k","body":"a\nb"}, {"body":"2"}, {"boddy":"3"}]`,
 	} {
 		r, err := input.New(t.Context(), strings.NewReader(text), input.Options{Format: input.Messages})
-		if got := strings.Join(all(t, r, err), "|"); !strings.HasPrefix(got, want) || !strings.Contains(got, "boddy") {
+		if got := strings.Join(renderAll(t, r, err), "|"); !strings.HasPrefix(got, want) || !strings.Contains(got, "boddy") {
 			t.Errorf("%s: %s", text, got)
 		}
 	}
 }
 
-// TestGuardedTexts: what a spreadsheet would take for something else gets an apostrophe, and most texts do not.
-func TestGuardedTexts(t *testing.T) {
+// TestAmbiguousCellsAreEscaped checks that only text that a spreadsheet would misinterpret gets an apostrophe.
+func TestAmbiguousCellsAreEscaped(t *testing.T) {
 	for text, guarded := range map[string]bool{
 		"=1+1": true, "+49 30 123": true, "-": true, "@cmd": true, "\t=1": true, " 7": true, "007": true, "1e5": true, "1/2": true, ".5": true,
 		"2026-01-01": true, "€5": true, "TRUE": true, "wahr": true, "MAR1": true, "Dez 2026": true, "'5": true, " ": true,
@@ -128,7 +129,7 @@ func TestGuardedTexts(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := strings.Contains(out.String(), "'"+text); got != guarded {
-			t.Errorf("%q is written as %s", text, out.String())
+			t.Errorf("%q was written as %s, want escaped = %v", text, out.String(), guarded)
 		}
 	}
 }

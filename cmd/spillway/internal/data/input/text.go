@@ -27,11 +27,11 @@ import (
 
 const (
 	readBuffer = 256 << 10
-	// maxWindow bounds the memory for zstd, as the program of that name does.
+	// maxWindow limits the memory that zstd uses, as the zstd command does.
 	maxWindow = 128 << 20
 )
 
-// interruptible reads r until ctx ends, even while a read waits for a terminal or an idle pipe.
+// interruptible returns a reader of r that fails when ctx is done, even while blocked on a terminal or an idle pipe.
 func interruptible(ctx context.Context, r io.Reader) io.Reader {
 	out, in := io.Pipe()
 	context.AfterFunc(ctx, func() { _ = in.CloseWithError(context.Cause(ctx)) })
@@ -42,12 +42,12 @@ func interruptible(ctx context.Context, r io.Reader) io.Reader {
 	return out
 }
 
-// text is an input as its format reads it: decompressed, and in UTF-8 without a byte order mark.
+// text is the input after decompression and conversion to UTF-8, without a byte order mark.
 type text struct {
 	*bufio.Reader
-	// encoding is the one that a mark or an option has named; otherwise the bytes are as they came.
+	// encoding comes from a byte order mark or the options. If it is empty, the bytes are unchanged.
 	encoding string
-	// singleByte: the encoding is one such as Windows-1252, in which nearly any bytes are valid.
+	// singleByte is set for encodings such as Windows-1252, in which almost any byte sequence is valid.
 	singleByte bool
 	compressed bool
 }
@@ -55,36 +55,37 @@ type text struct {
 // converted reports whether the text comes from a decoder.
 func (t *text) converted() bool { return t.encoding != "" && !strings.EqualFold(t.encoding, "utf-8") }
 
-// foreignFormat names the binary formats that users pass by mistake; nil for anything else.
+// foreignFormat returns an error that names the format if r holds a binary format that users pass by mistake.
 func foreignFormat(r *bufio.Reader) error {
 	const orRaw = " (spillway produce --format raw sends it as it is)"
 	switch {
-	case starts(r, "\xfd7zXZ\x00"):
+	case hasPrefix(r, "\xfd7zXZ\x00"):
 		return errors.New("is compressed with xz: decompress it first, as in xz -dc FILE | spillway produce")
-	case starts(r, "PK\x03\x04"):
+	case hasPrefix(r, "PK\x03\x04"):
 		return errors.New("is a ZIP archive or a spreadsheet: save it as CSV or unpack it" + orRaw)
-	case starts(r, "\xd0\xcf\x11\xe0"):
+	case hasPrefix(r, "\xd0\xcf\x11\xe0"):
 		return errors.New("is an Excel workbook or another Office file: save it as CSV" + orRaw)
-	case starts(r, "PAR1\x15"):
+	case hasPrefix(r, "PAR1\x15"):
 		return errors.New("is a Parquet file: spillway import --format parquet reads it" + orRaw)
-	case starts(r, "ARROW1\x00"), starts(r, "Obj\x01"):
+	case hasPrefix(r, "ARROW1\x00"), hasPrefix(r, "Obj\x01"):
 		return errors.New("is an Arrow or Avro file: write it as Parquet, CSV or JSON lines" + orRaw)
 	}
 	return nil
 }
 
-// openText waits for no more of the input than it needs, as the next byte may take hours.
+// openText detects the compression and encoding of src. It reads no more than necessary, because the next byte of a
+// pipe may take hours to arrive.
 func openText(src io.Reader, o Options) (*text, error) {
 	r := bufio.NewReaderSize(src, readBuffer)
 	var unpacked io.Reader
 	var err error
 	switch {
-	case starts(r, "\x1f\x8b\x08"):
-		members := &members{src: r}
+	case hasPrefix(r, "\x1f\x8b\x08"):
+		members := &gzipMembers{src: r}
 		unpacked, err = members, members.open()
-	case starts(r, "\x28\xb5\x2f\xfd"):
+	case hasPrefix(r, "\x28\xb5\x2f\xfd"):
 		unpacked, err = zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(maxWindow))
-	case starts(r, "BZh91AY&SY"):
+	case hasPrefix(r, "BZh91AY&SY"):
 		unpacked = bzip2.NewReader(r)
 	}
 	if err != nil {
@@ -104,57 +105,58 @@ func openText(src io.Reader, o Options) (*text, error) {
 	return &text{Reader: r, encoding: name, singleByte: singleByte, compressed: unpacked != nil}, err
 }
 
-// members reads a gzip stream. The library's own way returns the end of a member only when the next one begins.
-type members struct {
+// gzipMembers reads a multi-member gzip stream. gzip's multistream mode would hold back the end of each member until the
+// next one starts.
+type gzipMembers struct {
 	gzip.Reader
 	src *bufio.Reader
 }
 
-func (m *members) open() error {
+func (m *gzipMembers) open() error {
 	err := m.Reset(m.src)
 	m.Multistream(false)
 	return err
 }
 
 // Read implements io.Reader.
-func (m *members) Read(p []byte) (int, error) {
+func (m *gzipMembers) Read(p []byte) (int, error) {
 	n, err := m.Reader.Read(p)
 	if !errors.Is(err, io.EOF) {
 		return n, err
 	}
 	if n == 0 {
-		err = m.open() // io.EOF if there is none
+		err = m.open() // io.EOF after the last member
 		return 0, err
 	}
 	return n, nil
 }
 
-// encodingOf gives the encoding of a text, and what decodes it unless it is UTF-8.
+// encodingOf returns the name of the text's encoding and, unless it is UTF-8, the encoding to decode from.
 func encodingOf(r *bufio.Reader, o Options) (name string, from encoding.Encoding, err error) {
 	switch {
-	case starts(r, "\ufeff"):
+	case hasPrefix(r, "\ufeff"):
 		_, err = r.Discard(len("\ufeff"))
 		return "UTF-8", nil, err
-	case starts(r, "\xff\xfe\x00\x00"), starts(r, "\x00\x00\xfe\xff"):
+	case hasPrefix(r, "\xff\xfe\x00\x00"), hasPrefix(r, "\x00\x00\xfe\xff"):
 		return "UTF-32", utf32.UTF32(utf32.BigEndian, utf32.ExpectBOM), nil
-	case starts(r, "\xff\xfe"), starts(r, "\xfe\xff"):
+	case hasPrefix(r, "\xff\xfe"), hasPrefix(r, "\xfe\xff"):
 		return "UTF-16", unicode.UTF16(unicode.BigEndian, unicode.ExpectBOM), nil
 	case o.Encoding != "":
 		from, err = htmlindex.Get(o.Encoding)
 		if err != nil {
-			from, err = ianaindex.IANA.Encoding(o.Encoding) // which has those of DOS, such as cp850
+			from, err = ianaindex.IANA.Encoding(o.Encoding) // includes DOS code pages such as cp850
 		}
 		if err != nil || from == nil {
-			err = fmt.Errorf("--encoding: %q is not known; give one such as windows-1252, latin1 or utf-16le", o.Encoding)
+			err = fmt.Errorf("--encoding: %q is not known; use a name such as windows-1252, latin1 or utf-16le", o.Encoding)
 		}
 		if from == unicode.UTF8 {
-			from = nil // which would replace what is not
+			from = nil // the decoder would silently replace invalid bytes
 		}
 		return o.Encoding, from, err
 	case o.Format == Lines:
-		return "", nil, nil // its bytes stay as they are
+		return "", nil, nil // Lines keeps bytes unchanged
 	}
-	// Text has no NUL, so one beside an ASCII character is half of a UTF-16 one.
+	// Text contains no NUL, so a NUL next to an ASCII character is half of a UTF-16 code unit.
 	switch head, _ := r.Peek(2); {
 	case len(head) < 2 || head[0] == 0 && head[1] == 0:
 	case head[0] == 0:
@@ -165,14 +167,14 @@ func encodingOf(r *bufio.Reader, o Options) (name string, from encoding.Encoding
 	return "", nil, nil
 }
 
-// check rejects a line that is not text as a whole: where one byte is wrong, the others may be, too.
+// check rejects a line that is not entirely valid text. If one byte is wrong, the others may be too.
 func (t *text) check(line []byte) error {
 	switch {
 	case !utf8.Valid(line):
 		return t.encodingError()
 	case bytes.IndexByte(line, 0) >= 0:
-		return errors.New("has a NUL byte; if it is UTF-16, give --encoding utf-16le")
-	case t.converted() && bytes.Contains(line, []byte("\ufffd")): // which the decoder puts for invalid input
+		return errors.New("has a NUL byte; if it is UTF-16, use --encoding utf-16le")
+	case t.converted() && bytes.Contains(line, []byte("\ufffd")): // the decoder's replacement for invalid input
 		return t.encodingError()
 	}
 	return nil
@@ -182,13 +184,13 @@ func (t *text) encodingError() error {
 	if t.converted() {
 		return fmt.Errorf("has characters that are not %s", t.encoding)
 	}
-	return errors.New("is not UTF-8; if it is Latin-1 (Windows-1252), give --encoding latin1")
+	return errors.New("is not UTF-8; if it is Latin-1 (Windows-1252), use --encoding latin1")
 }
 
-// starts reports whether the next bytes are those. It reads on only as long as they agree.
-func starts(r *bufio.Reader, magic string) bool {
+// hasPrefix reports whether the unread input starts with magic. It stops reading at the first mismatch.
+func hasPrefix(r *bufio.Reader, magic string) bool {
 	for n := range len(magic) {
-		head, _ := r.Peek(n + 1) // an error comes again at the next read
+		head, _ := r.Peek(n + 1) // the next read returns the error again
 		if len(head) <= n || head[n] != magic[n] {
 			return false
 		}
@@ -196,7 +198,7 @@ func starts(r *bufio.Reader, magic string) bool {
 	return true
 }
 
-// firstLine is the first line that is not blank, with its end; or what the buffer holds of it.
+// firstLine peeks at the first non-empty line, including its line ending, or at as much of it as fits in the buffer.
 func firstLine(r *bufio.Reader) []byte {
 	for n := 1; ; n = r.Buffered() + 1 {
 		_, err := r.Peek(n)
@@ -211,7 +213,7 @@ func firstLine(r *bufio.Reader) []byte {
 	}
 }
 
-// extension gives that of a file's name in lower case, without the one of its compression.
+// extension returns the lower-case extension of a file name, ignoring a compression suffix.
 func extension(name string) (ext string, compressed bool) {
 	name = strings.ToLower(strings.ReplaceAll(name, `\`, "/"))
 	if ext = path.Ext(name); ext == ".gz" || ext == ".zst" || ext == ".bz2" {
@@ -220,8 +222,8 @@ func extension(name string) (ext string, compressed bool) {
 	return ext, false
 }
 
-// ImportFormat gives the format of a file of messages by its name; format, if it is not empty, goes first. framed says that even
-// a file without messages is not empty.
+// ImportFormat returns the format of a message file. A non-empty format overrides the file name. framed reports whether
+// a file of this kind is non-empty even when it holds no messages.
 func ImportFormat(name, format string) (_ Format, framed bool, _ error) {
 	ext, compressed := extension(name)
 	switch cmp.Or(format, strings.TrimPrefix(ext, ".")) {
@@ -231,19 +233,19 @@ func ImportFormat(name, format string) (_ Format, framed bool, _ error) {
 		return Table, compressed, nil
 	case "parquet", "parq", "pq":
 		if compressed {
-			return "", false, errors.New("a Parquet file is compressed in itself: decompress it first")
+			return "", false, errors.New("Parquet files have built-in compression and cannot be read from a compressed file: decompress it first")
 		}
 		return Parquet, true, nil
 	case "xlsx", "xlsm", "xls", "ods", "numbers":
 		return "", false, errors.New("a spreadsheet cannot be imported: save it as CSV (in Excel: CSV UTF-8)")
 	}
 	if format != "" {
-		return "", false, fmt.Errorf("%q is none of jsonl, parquet, csv", format)
+		return "", false, fmt.Errorf("%q is not one of jsonl, parquet, csv", format)
 	}
-	return "", false, fmt.Errorf("the format cannot be told from the ending %s: give --format jsonl, parquet or csv", ext)
+	return "", false, fmt.Errorf("cannot detect the format from the extension %s: use --format jsonl, parquet or csv", ext)
 }
 
-// detect finds out the format by the name of the file, or by the first line.
+// detect infers the format from the file name, or else from the first line.
 func detect(name string, r *bufio.Reader) Format {
 	switch ext, _ := extension(name); ext {
 	case ".jsonl", ".ndjson":
@@ -264,7 +266,7 @@ func detect(name string, r *bufio.Reader) Format {
 		return JSON
 	case bytes.HasPrefix(line, []byte("{")), bytes.HasPrefix(line, []byte("[")) && json.Valid(line):
 		return JSONL
-	case string(field) == "Package", string(field) == "Source": // another name with a colon may begin a log
+	case string(field) == "Package", string(field) == "Source": // any other "name:" could be the start of a log line
 		return Deb822
 	}
 	return Lines

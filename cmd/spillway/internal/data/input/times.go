@@ -13,8 +13,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// timeOf reads RFC 3339, what data tools make of it, or a Unix time. A time without a zone is in the given one. A date that begins
-// with the day or month is refused, because the order cannot be told.
+// timeOf parses RFC 3339, the variants that data tools write, or a Unix time. A time without a zone is interpreted in
+// zone. A date that starts with the day or month is rejected, because their order is ambiguous.
 func timeOf(c cell, zone *time.Location) (at time.Time, zoned bool, err error) {
 	text, ok := strings.TrimSpace(c.Text), false
 	if at, err = time.Parse(time.RFC3339Nano, text); err == nil {
@@ -33,13 +33,13 @@ func timeOf(c cell, zone *time.Location) (at time.Time, zoned bool, err error) {
 	return at, zoned, nil
 }
 
-// unixTime tells the unit by the number of digits, which is unambiguous for the years 2001 to 2286.
+// unixTime infers the unit from the number of digits, which is unambiguous for the years 2001 to 2286.
 func unixTime(text string) (_ time.Time, ok bool) {
 	whole, fraction, _ := strings.Cut(text, ".")
 	if n := len(whole); n != 10 && n != 13 && n != 16 && n != 19 || strings.Trim(whole+fraction, "0123456789") != "" {
 		return time.Time{}, false
 	}
-	millis, _ := strconv.ParseInt((whole + fraction + "000")[:13], 10, 64) // all are digits
+	millis, _ := strconv.ParseInt((whole + fraction + "000")[:13], 10, 64) // cannot fail: only digits
 	return time.UnixMilli(millis), true
 }
 
@@ -57,28 +57,29 @@ func calendarTime(text string, zone *time.Location) (_ time.Time, zoned, ok bool
 	return time.Time{}, false, false
 }
 
-// Both notations of a duration capture days, hours, minutes and seconds.
+// Both duration patterns capture days, hours, minutes and seconds.
 var (
 	// isoDuration is ISO 8601 without years and months, as Polars, pandas and internal/lib/parquet write it.
 	isoDuration = regexp.MustCompile(`^P(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+(?:\.\d+)?)S)?)?$`)
-	// clockDuration is "1 day 02:03:04.5" or a part of it, as pandas, DuckDB and spreadsheets write it, and Spark within a literal.
+	// clockDuration matches "1 day 02:03:04.5" or part of it, as written by pandas, DuckDB and spreadsheets, and by
+	// Spark inside an INTERVAL literal.
 	clockDuration = regexp.MustCompile(`^(?:INTERVAL ')?(?:(\d+)(?: days?,? ?| ))?(?:(\d+):(\d\d):(\d\d(?:\.\d+)?))?(?:' (?:DAY|HOUR) TO SECOND)?$`)
 )
 
-// durationInto reads a number of seconds, or a duration with its units.
-func durationInto(out **time.Duration, least, most time.Duration) func(cell) error {
+// durationInto returns a function that parses a number of seconds, or a duration with units, into out.
+func durationInto(out **time.Duration, minimum, maximum time.Duration) func(cell) error {
 	return func(c cell) error {
 		if c.Kind == parquet.TimeOfDay {
-			return errors.New("a time of day is not a duration: give an interval, or a number of seconds")
+			return errors.New("a time of day is not a duration: use an interval, or a number of seconds")
 		}
 		seconds, ok := secondsOf(strings.TrimSpace(c.Text))
 		switch {
 		case !ok && c.Kind == parquet.Duration:
-			return fmt.Errorf("%s is negative or has months, whose length varies: give days or seconds", c.Text)
+			return fmt.Errorf("%s is negative or has months, whose length varies: use days or seconds", c.Text)
 		case !ok:
 			return fmt.Errorf("%.64q is not a number of seconds such as 1.5, or a duration such as 5m", c.Text)
-		case seconds < least.Seconds() || seconds > most.Seconds():
-			return fmt.Errorf("must be %s to %s seconds", queue.Plain(least.Seconds()), queue.Plain(most.Seconds()))
+		case seconds < minimum.Seconds() || seconds > maximum.Seconds():
+			return fmt.Errorf("must be %s to %s seconds", queue.Plain(minimum.Seconds()), queue.Plain(maximum.Seconds()))
 		}
 		*out = new(time.Duration(seconds * float64(time.Second)).Round(time.Millisecond))
 		return nil

@@ -35,7 +35,8 @@ func jsonCell(raw []byte) cell {
 	return c
 }
 
-// unquoteJSON decodes a valid JSON string. It refuses half a surrogate pair, which encoding/json would replace.
+// unquoteJSON decodes a valid JSON string. It rejects an unpaired surrogate, which encoding/json would silently
+// replace.
 func unquoteJSON(quoted string) (text string, err error) {
 	// Go's escapes include JSON's, except for surrogates and \/. This is much faster than the decoder.
 	if text, err = strconv.Unquote(quoted); err == nil {
@@ -45,7 +46,7 @@ func unquoteJSON(quoted string) (text string, err error) {
 		return "", err
 	}
 	if strings.ContainsRune(text, utf8.RuneError) && hasLoneSurrogate(quoted) {
-		return "", errors.New(`has half of a surrogate pair (\ud800 to \udfff), which is no character`)
+		return "", errors.New(`has half of a surrogate pair (\ud800 to \udfff), which is not a valid character`)
 	}
 	return text, nil
 }
@@ -73,11 +74,11 @@ func hasLoneSurrogate(quoted string) bool {
 	return false
 }
 
-// identifierOf gives the text of a key or dedup ID.
+// identifierOf returns the text of a key or dedup ID.
 func identifierOf(c cell) (string, error) {
 	switch {
 	case c.Kind == parquet.JSON && (strings.HasPrefix(c.Text, "{") || strings.HasPrefix(c.Text, "[")):
-		return "", errors.New("is an object or a list: give a text or a number")
+		return "", errors.New("is an object or a list: use a string or a number")
 	case c.Rounded:
 		return "", fmt.Errorf("%s is too large for a float to hold exactly: write the column as integers or text", c.Text)
 	}
@@ -86,8 +87,9 @@ func identifierOf(c cell) (string, error) {
 
 var errHeaders = errors.New(`is neither a map nor a JSON object such as {"name":"value"}`)
 
-// headersOf reads a JSON object, or a list of pairs, which is how pandas and Polars write a map. Numbers, truth values and times
-// become their text. Null is no header: a struct has a field for every header of any row.
+// headersOf parses a JSON object, or a list of pairs, which is how pandas and Polars write a map. Numbers, booleans and
+// times are converted to text. Null values are skipped, because a struct column has a field for every header of every
+// row.
 func headersOf(c cell) (map[string]string, error) {
 	if !utf8.ValidString(c.Text) {
 		return nil, errors.New("is not UTF-8")
@@ -97,7 +99,7 @@ func headersOf(c cell) (map[string]string, error) {
 		if object, err = objectOfPairs(c.Text); err != nil {
 			return nil, err
 		}
-	} else if strings.Count(c.Text, ":") > len(object) { // otherwise there is one name for each entry
+	} else if strings.Count(c.Text, ":") > len(object) { // with one colon per entry, no name can be repeated
 		if err := validateUniqueNames(c.Text); err != nil {
 			return nil, err
 		}
@@ -116,7 +118,7 @@ func headersOf(c cell) (map[string]string, error) {
 	return headers, nil
 }
 
-// validateUniqueNames refuses a JSON object that repeats a name, of which encoding/json would keep the last value.
+// validateUniqueNames rejects a JSON object with a duplicate name. encoding/json would silently keep the last value.
 func validateUniqueNames(object string) error {
 	d, seen := json.NewDecoder(strings.NewReader(object)), make(map[json.Token]bool)
 	_, err := d.Token() // the opening brace
