@@ -3,6 +3,7 @@ package delay
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -102,7 +103,7 @@ func (s *Service) eachTopic(ctx context.Context, promote func(queue.TopicID, str
 			}
 			n, err := promote(listed.Topic, listed.Name)
 			promoted += n
-			if err != nil {
+			if err != nil && !onlyTopicDeleted(err) {
 				errs = append(errs, err)
 			}
 			if ctx.Err() != nil {
@@ -114,6 +115,14 @@ func (s *Service) eachTopic(ctx context.Context, promote func(queue.TopicID, str
 		}
 		cursor = more
 	}
+}
+
+// onlyTopicDeleted reports whether err says nothing but that the topic was deleted after it was listed.
+func onlyTopicDeleted(err error) bool {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		return !slices.ContainsFunc(joined.Unwrap(), func(part error) bool { return !onlyTopicDeleted(part) })
+	}
+	return queue.CodeOf(err) == queue.CodeTopicNotFound
 }
 
 // PromoteRemaining runs until ctx ends, and promotes the due messages that calls of Promote in this process have left.

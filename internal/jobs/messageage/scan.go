@@ -39,7 +39,11 @@ type run struct {
 // maxErrors bounds the errors that a run returns. They usually have the same cause.
 const maxErrors = 3
 
+// addError records a failed read. Running out of time is no failure, and neither is a topic that was deleted meanwhile.
 func (r *run) addError(err error) {
+	if queue.Is(err, queue.KindCanceled) || queue.Is(err, queue.KindNotFound) {
+		return
+	}
 	if err != nil && len(r.errs) < maxErrors {
 		r.errs = append(r.errs, err)
 	}
