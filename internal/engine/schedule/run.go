@@ -140,9 +140,7 @@ func (t *topicRun) catchUp(ctx context.Context, o *record.Occurrence) error {
 			t.Next = Earlier(t.Next, old.Next)
 			return nil
 		case retries == maxRetries:
-			return &queue.Error{
-				Op: "change schedule", Subject: key.String(), Kind: queue.KindThrottled, Message: "too much contention; try again", Err: err,
-			}
+			return contended(key, err)
 		case failed:
 			err = t.onConditionFailed(ctx, r)
 		case queue.Retryable(err) && backoff.Wait(ctx, retries, t.IDs.Jitter) == nil:

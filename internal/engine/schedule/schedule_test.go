@@ -389,3 +389,19 @@ func TestRepeatedPutSucceedsOnSealedTopic(t *testing.T) {
 		t.Errorf("another message: %v, want Sealed", err)
 	}
 }
+
+// losingStore fails the condition of every transaction, as if another writer were always first.
+type losingStore struct{ meta.Store }
+
+func (losingStore) Transact(_ context.Context, ops []meta.Op) ([]meta.Result, error) {
+	return nil, meta.FailCondition(ops[0], nil, meta.ReasonVersion)
+}
+
+func TestContendedPutIsThrottled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		loser := f.NewProcess(testsys.WithMeta(losingStore{f.Meta}))
+		_, _, err := loser.Schedules.Put(t.Context(), "t", "s", record.Timing{Interval: time.Hour}, record.ScheduledMessage{Body: []byte("x")})
+		teststore.WantCode(t, err, queue.CodeThrottled)
+	})
+}

@@ -191,10 +191,21 @@ func notFound(name string) error {
 // change updates a schedule and its occurrence record by compare-and-swap. For to, nil stands for no schedule, and
 // returning its argument means that there is nothing to write.
 func (s *Service) change(ctx context.Context, key meta.Key, to func(*record.Schedule) *record.Schedule) (*record.Schedule, error) {
-	return meta.UpdateWith(ctx, s.Meta, s.IDs, key, func(old *record.Schedule) (*record.Schedule, []meta.Op, error) {
+	changed, err := meta.UpdateWith(ctx, s.Meta, s.IDs, key, func(old *record.Schedule) (*record.Schedule, []meta.Op, error) {
 		next := to(old)
 		return next, s.moveOccurrence(old, next), nil
 	})
+	if queue.Is(err, queue.KindConflict) {
+		return nil, contended(key, err)
+	}
+	return changed, err
+}
+
+// contended is the error of a change that kept losing to other writers.
+func contended(key meta.Key, cause error) error {
+	return &queue.Error{
+		Op: "change schedule", Subject: key.String(), Kind: queue.KindThrottled, Message: "too much contention; try again", Err: cause,
+	}
 }
 
 // moveOccurrence returns the ops that update the index of occurrences when next replaces old. Either may be nil.
