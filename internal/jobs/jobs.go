@@ -36,9 +36,9 @@ import (
 
 const (
 	// promoteInterval is the interval at which due messages that no claim has promoted are promoted. Thanks to the
-	// DelayTimer this makes no store call while nothing is due.
+	// DueTracker this makes no store call while nothing is due.
 	promoteInterval = time.Second
-	// SingleScanInterval is the interval at which a single process scans all topics for entries that its DelayTimer
+	// SingleScanInterval is the interval at which a single process scans all topics for entries that its DueTracker
 	// does not know of, such as an entry whose write took effect after its outcome was reported as unknown.
 	SingleScanInterval = 10 * time.Minute
 	// FleetScanInterval is that interval for the leader of a fleet, which must also find what other processes wrote.
@@ -61,8 +61,8 @@ type Deps struct {
 	OnScale func(scale.Report)
 	// ScaleRequests receives a value when a producer in this process has put a rebalance request.
 	ScaleRequests <-chan struct{}
-	// DelayTimer tracks when the delayed entries that this process has written are due.
-	DelayTimer *delay.DueTracker
+	// DueTracker tracks when the delayed entries that this process has written are due.
+	DueTracker *delay.DueTracker
 	Leases     *lease.Keeper
 	Logger     *slog.Logger
 }
@@ -112,11 +112,11 @@ func (w *Worker) promoteLoop(ctx context.Context, scanInterval time.Duration) {
 		var err error
 		if now := time.Now(); !now.Before(nextScan) {
 			// A failed scan may have missed topics, so the next iteration repeats it.
-			if _, err = w.Delay.Rescan(ctx, w.DelayTimer); err == nil {
+			if _, err = w.Delay.Rescan(ctx, w.DueTracker); err == nil {
 				nextScan = now.Add(scanInterval)
 			}
 		} else {
-			_, err = w.Delay.PromoteDue(ctx, w.DelayTimer)
+			_, err = w.Delay.PromoteDue(ctx, w.DueTracker)
 		}
 		if err != nil && ctx.Err() == nil {
 			w.Logger.Warn("promote due messages", "error", err)

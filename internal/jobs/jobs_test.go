@@ -118,7 +118,7 @@ func newFleet(t *testing.T, n int) []*process {
 		})
 		w := jobs.New(jobs.Deps{
 			Schedules: p.Schedules,
-			Delay:     p.Delay, Compact: p.Compact, Scale: p.Scale, DelayTimer: tracker,
+			Delay:     p.Delay, Compact: p.Compact, Scale: p.Scale, DueTracker: tracker,
 			Leases: lease.New(store, ids, time.Now), Logger: logger,
 			Redrive: p.Redrive,
 		})

@@ -32,7 +32,7 @@ func (w *Worker) runInFleet(ctx context.Context) {
 			continue
 		}
 		// A follower has no use for the due times of its own writes, because a new leader starts with a full scan.
-		w.DelayTimer.Forget()
+		w.DueTracker.Forget()
 		wait := LeaseTTL
 		var e *queue.Error
 		switch {

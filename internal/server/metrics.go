@@ -107,7 +107,7 @@ func (c *storeCollector) Collect(out chan<- prometheus.Metric) {
 	for _, row := range c.counts.Snapshot().Rows {
 		out <- prometheus.MustNewConstMetric(ops, prometheus.CounterValue, float64(row.Ops), row.Op)
 		out <- prometheus.MustNewConstMetric(failures, prometheus.CounterValue, float64(row.Errors), row.Op)
-		out <- prometheus.MustNewConstMetric(conditionFailures, prometheus.CounterValue, float64(row.ConditionFailures), row.Op)
+		out <- prometheus.MustNewConstMetric(conditionFailures, prometheus.CounterValue, float64(row.Refusals), row.Op)
 	}
 }
 

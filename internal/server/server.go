@@ -157,7 +157,7 @@ func (s *Server) serve(listener net.Listener) error {
 	// The background jobs, the triggers and the listener.
 	worker := jobs.New(jobs.Deps{
 		Schedules: sys.Schedules, Redrive: sys.Redrive, Delay: sys.Delay, Compact: sys.Compact, Scale: sys.Scale,
-		OnScale: metrics.observeScaling, ScaleRequests: scaleRequests, DelayTimer: dueTracker, Leases: leases, Logger: o.Logger,
+		OnScale: metrics.observeScaling, ScaleRequests: scaleRequests, DueTracker: dueTracker, Leases: leases, Logger: o.Logger,
 	})
 	s.background.Go(func() { worker.Run(base) })
 	go s.triggers.run(base, sys.Triggers)

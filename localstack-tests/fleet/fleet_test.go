@@ -83,7 +83,7 @@ func TestFleet(t *testing.T) {
 	}
 	returns.Wait()
 	c.Stop()
-	h := c.Judge(ctx, t, history.Options{Tolerance: 5 * time.Millisecond, Stale: 2 * time.Second, Unsure: true}, fmt.Sprintf("SPILLWAY_SEED=%d", seed))
+	h := c.Judge(ctx, t, history.Options{Tolerance: 5 * time.Millisecond, Stale: 2 * time.Second, LossyStores: true}, fmt.Sprintf("SPILLWAY_SEED=%d", seed))
 	b.check(t)
 	waited, which := longestWait(h)
 	// An emulator on a busy machine takes seconds for a call, and a message waits for some of them: the poll that
@@ -104,7 +104,7 @@ func longestWait(h *history.History) (longest time.Duration, which string) {
 	free := make(map[string]time.Duration) // since when, by message, and then by subscription and message
 	for _, p := range h.Produces {
 		for _, m := range p.Messages {
-			if m.Answer == history.OK {
+			if m.Outcome == history.OK {
 				free[m.Body] = p.Return
 			}
 		}

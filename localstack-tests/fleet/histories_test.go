@@ -214,7 +214,7 @@ func TestHistories(t *testing.T) {
 		h.Kill()
 	}
 	o := history.Options{
-		Tolerance: 5 * time.Millisecond, Stale: 2 * time.Second, Unsure: true,
+		Tolerance: 5 * time.Millisecond, Stale: 2 * time.Second, LossyStores: true,
 		Dir: filepath.Join("..", "..", "out", "histories"), Label: fmt.Sprintf("fleet-%d", seed),
 	}
 	c.Judge(ctx, t, o, fmt.Sprintf("repeat: %s=%d make test-aws TESTFLAGS='-run TestHistories'", envSeed, seed))

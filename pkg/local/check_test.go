@@ -89,7 +89,7 @@ func TestCheckWorksOnlineAndOffline(t *testing.T) {
 	}
 	before := folderHash(t, dir)
 	sum, err := local.Check(t.Context(), dir, local.CheckOptions{Data: true}, &found)
-	if err != nil || len(found) != 1 || found[0].Kind != local.FindingCorrupt || found[0].Messages != 1 || found[0].File != packs[0] || found[0].Topic != "t" || sum.Harmful != 1 {
+	if err != nil || len(found) != 1 || found[0].Kind != local.FindingCorrupt || found[0].Messages != 1 || found[0].File != packs[0] || found[0].Topic != "t" || sum.Harm != 1 {
 		t.Errorf("a flipped bit: got %+v, %+v, %v, want one corrupt message of t in that pack", found, sum, err)
 	}
 	if folderHash(t, dir) != before {

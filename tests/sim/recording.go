@@ -34,7 +34,7 @@ func (r *recording) enabled() bool { return r.rec != nil }
 
 // historyOptions returns the options for checking the history of a recorded run.
 func historyOptions(opts Options) history.Options {
-	o := history.Options{Tolerance: tolerance, Stale: 2 * time.Second, Copies: []string{deadLetterTopic}, Unsure: true}
+	o := history.Options{Tolerance: tolerance, Stale: 2 * time.Second, DeadLetterTopics: []string{deadLetterTopic}, LossyStores: true}
 	if opts.Mutation != nil {
 		o.Limit = 10 * time.Second
 	}
@@ -74,11 +74,11 @@ func (r *recording) attemptEnded(c *produceCall, over bool) {
 			m := &op.Messages[i]
 			switch at, ok := c.ids[i]; {
 			case ok:
-				m.Answer, m.At = history.OK, at
+				m.Outcome, m.At = history.OK, at
 			case c.rejected(i):
-				m.Answer = history.NoEffect
+				m.Outcome = history.NoEffect
 			default:
-				m.Answer = history.Unknown
+				m.Outcome = history.Unknown
 			}
 		}
 	}
@@ -138,7 +138,7 @@ func (r *recording) endClaim(o *op, p *history.Pending[history.Claim], s *subSpe
 	}
 	retention := s.topic.config.Retention
 	p.End(func(c *history.Claim) {
-		c.Answer = history.OK
+		c.Outcome = history.OK
 		for i := range all {
 			d := &all[i]
 			for j, body := range r.w.load.decode(o, d) {
@@ -175,7 +175,7 @@ func (r *recording) endSettle(o *op, p *history.Pending[history.Settle], errs []
 			if of == nil {
 				of = errs[i]
 			}
-			op.Receipts[i].Answer = history.AnswerOf(of, queue.CodeClaimLost)
+			op.Receipts[i].Outcome = history.OutcomeOf(of, queue.CodeClaimLost)
 		}
 	})
 }
@@ -193,8 +193,8 @@ func (r *recording) endReset(o *op, p *history.Pending[history.Reset], changed b
 		return
 	}
 	p.End(func(op *history.Reset) {
-		if op.Answer = history.AnswerOf(o.err); op.Answer == history.OK && !changed {
-			op.Answer = history.NoEffect
+		if op.Outcome = history.OutcomeOf(o.err); op.Outcome == history.OK && !changed {
+			op.Outcome = history.NoEffect
 		}
 	})
 }
@@ -245,7 +245,7 @@ func (l *workload) useLease() bool {
 	}
 	o := leases.Options{
 		Keeper: inst.keeper, Client: inst.number, Name: fmt.Sprintf("l%d", rng.IntN(2)), TTL: time.Duration(4+rng.IntN(16)) * time.Second,
-		Tries: 1 + rng.IntN(4), Commits: rng.IntN(4), Pause: time.Duration(rng.IntN(6000)) * time.Millisecond, LetExpire: rng.IntN(2) == 0,
+		Attempts: 1 + rng.IntN(4), Commits: rng.IntN(4), Pause: time.Duration(rng.IntN(6000)) * time.Millisecond, LetExpire: rng.IntN(2) == 0,
 		Value: uint64(l.w.opCount) * 10,
 		Record: func(step history.Lease, do func(*history.Lease)) {
 			// Wait for the token, so that the recorded times do not depend on goroutine scheduling.
@@ -315,7 +315,7 @@ func (l *workload) recordNameCall(
 		return err
 	}, func(o *op) {
 		if !o.killed {
-			recorded.End(func(op *history.Name) { op.Answer, op.ID = history.AnswerOf(o.err, *missing...), id })
+			recorded.End(func(op *history.Name) { op.Outcome, op.ID = history.OutcomeOf(o.err, *missing...), id })
 		}
 	})
 	return true

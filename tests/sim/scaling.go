@@ -80,8 +80,8 @@ func (l *workload) changeManually(what string, do func(context.Context, *scale.S
 		if !o.ok() {
 			return
 		}
-		o.summary = fmt.Sprintf("created %v of %v", p.Made, p.Ranges)
-		for i, id := range p.Made {
+		o.summary = fmt.Sprintf("created %v of %v", p.Successors, p.Ranges)
+		for i, id := range p.Successors {
 			if seg := l.w.model.segments[id]; seg == nil || seg.Range != p.Ranges[i] {
 				l.w.violation("change", "%s reports creating %s of %v, but did not", o.label, id, p.Ranges[i])
 			}

@@ -257,7 +257,7 @@ func (s *streams) completeHistory() {
 			continue
 		}
 		deleted := queue.CodeOf(c.op.err) == queue.CodeTopicNotFound && !c.changed.live() // the topic was deleted before the call ended
-		if !c.op.killed && !deleted && history.AnswerOf(c.op.err) != history.Unknown {
+		if !c.op.killed && !deleted && history.OutcomeOf(c.op.err) != history.Unknown {
 			s.w.violation("rejected", "%s (%s) took effect, but returned %v", label, c.op.description, c.op.err)
 		}
 		if c.Return = c.changedAt; c.effect != nil {

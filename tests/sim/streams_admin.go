@@ -21,7 +21,7 @@ import (
 // that it tried to take.
 func (s *streams) recordNameError(c *streamCall, err error, kind history.NamingKind, name, to string) {
 	switch e, ok := errors.AsType[*queue.Error](err); {
-	case !ok || history.AnswerOf(err) == history.Unknown, c.changed != nil: // completeHistory handles calls that took effect
+	case !ok || history.OutcomeOf(err) == history.Unknown, c.changed != nil: // completeHistory handles calls that took effect
 	case queue.CodeOf(err) == queue.CodeTopicNotFound && e.Subject != name: // the topic that the call found was deleted before the call ended
 		s.recordNaming(c, history.Own, e.Subject, "")
 	case queue.CodeOf(err) == queue.CodeTopicNotFound, kind == history.Own && e.Field == "topic":

@@ -152,7 +152,7 @@ func (s *streams) checkAccepted(c *streamCall, p *produceAttempts, run *produce.
 // recordRejection records why messages were rejected.
 func (s *streams) recordRejection(c *streamCall, p *produceAttempts, run *produce.Run) {
 	c.op.summary += fmt.Sprintf("; %d: %s", run.First, queue.CodeOf(run.Err))
-	if history.AnswerOf(run.Err) == history.Unknown {
+	if history.OutcomeOf(run.Err) == history.Unknown {
 		return
 	}
 	for _, uid := range p.uids[run.First : run.First+run.Count] {

@@ -41,7 +41,7 @@ func TestPageIsCurrent(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, part := range sections(m, rows) {
-		doctable.Hold(t, filepath.Join(docs, part.page), part.name, part.text, false)
+		doctable.Check(t, filepath.Join(docs, part.page), part.name, part.text, false)
 	}
 }
 

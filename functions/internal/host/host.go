@@ -103,7 +103,7 @@ func Open(c Config, out io.Writer) (*Host, error) {
 	h := New(c, system.Deps{
 		Meta: counts.Meta(stores.Meta), Blob: counts.Blob(stores.Blob), Presigner: stores.Blob, CacheBytes: cacheBytes,
 	}, out)
-	h.claim = stores.Pair().Claim
+	h.claim = stores.BucketOwner().Claim
 	return h, nil
 }
 

@@ -129,8 +129,8 @@ func New(cfg aws.Config, c Config) (*Stores, error) {
 	}, nil
 }
 
-// Pair is for finding out whether the bucket is the table's: whoever deletes objects must have claimed it.
-func (s *Stores) Pair() *bucketowner.Stores {
+// BucketOwner is for finding out whether the bucket is the table's: whoever deletes objects must have claimed it.
+func (s *Stores) BucketOwner() *bucketowner.Stores {
 	return &bucketowner.Stores{Meta: s.Meta, Blob: s.Blob, Clock: time.Now, Table: s.config.Table, Bucket: s.config.Bucket}
 }
 

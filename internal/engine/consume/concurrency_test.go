@@ -162,8 +162,8 @@ func TestClaimsOfOneProcessDoNotConflict(t *testing.T) {
 		}
 		wg.Wait()
 	})
-	if take := s.Row("take"); take.Ops > 40 || take.ConditionFailures != 0 {
-		t.Errorf("got %d claim updates and %d failed conditions, want at most 40 and none", take.Ops, take.ConditionFailures)
+	if take := s.Row("take"); take.Ops > 40 || take.Refusals != 0 {
+		t.Errorf("got %d claim updates and %d failed conditions, want at most 40 and none", take.Ops, take.Refusals)
 	}
 }
 
@@ -198,7 +198,7 @@ func TestConflictingClaimReplansWithoutARead(t *testing.T) {
 			if n := s.Ops("get cursor") + s.Ops("get"); n != 1 {
 				t.Errorf("got %d reads of the cursor, want 1", n)
 			}
-			if n := s.Row("take").ConditionFailures; n != 1 {
+			if n := s.Row("take").Refusals; n != 1 {
 				t.Errorf("got %d failed conditions, want 1", n)
 			}
 		})

@@ -282,7 +282,7 @@ func TestFilesOfRemovedTopicAreOneFinding(t *testing.T) {
 		f.Must(f.blob.Put(t.Context(), folder+name+".parquet", strings.NewReader(text), blob.Expected{Size: int64(len(text))}))
 	}
 	found, sum := f.check(fsck.Options{Data: true})
-	if len(found) != 1 || sum.Harmless != 1 || found[0].Kind != fsck.Unreferenced || found[0].Key != folder {
+	if len(found) != 1 || sum.Room != 1 || found[0].Kind != fsck.Unreferenced || found[0].Key != folder {
 		t.Errorf("unexpected summary: %+v", sum)
 		for _, finding := range found {
 			t.Errorf("unexpected finding: %+v", finding)
@@ -316,7 +316,7 @@ func (p *planted) test(t *testing.T, f *fixture) {
 			t.Errorf("unexpected finding: %+v", finding)
 		}
 	}
-	if !p.harmless != (sum.Harmful > 0) {
+	if !p.harmless != (sum.Harm > 0) {
 		t.Errorf("unexpected summary: %+v", sum)
 	}
 	if after := len(all[meta.Record](f)); after != before {

@@ -66,11 +66,11 @@ type Summary struct {
 	Topics   uint64 `json:"topics"`
 	Segments uint64 `json:"segments"`
 	Messages uint64 `json:"messages"`
-	// SecondPass means that the first scan found something suspect, so everything is scanned again.
-	SecondPass bool `json:"again,omitempty"`
-	// Harmful counts the findings that affect messages, and Harmless those that only waste space.
-	Harmful  uint64 `json:"harm"`
-	Harmless uint64 `json:"room"`
+	// Again means that the first scan found something suspect, so everything is scanned again.
+	Again bool `json:"again,omitempty"`
+	// Harm counts the findings that affect messages, and Harmless those that only waste space.
+	Harm uint64 `json:"harm"`
+	Room uint64 `json:"room"`
 	// Young counts the unreferenced objects that may belong to a request in flight. Whether they are leftovers is known
 	// after YoungUntil.
 	Young      uint64    `json:"young,omitempty"`
@@ -115,7 +115,7 @@ func Check(ctx context.Context, d Deps, o Options, sink Sink) (*Summary, error) 
 	if len(c.suspects)+len(c.bad) == 0 {
 		return &c.sum, nil
 	}
-	c.sum = Summary{SecondPass: true}
+	c.sum = Summary{Again: true}
 	second := newScan(c)
 	second.second = true
 	if err := second.run(ctx); err != nil {
@@ -157,9 +157,9 @@ func (c *checker) finish(ctx context.Context) error {
 
 func (c *checker) count(f *Finding) {
 	if f.Harmless {
-		c.sum.Harmless++
+		c.sum.Room++
 	} else {
-		c.sum.Harmful++
+		c.sum.Harm++
 	}
 }
 

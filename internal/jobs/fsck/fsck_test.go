@@ -65,7 +65,7 @@ func TestLossesNameTheirMessages(t *testing.T) {
 			t.Errorf("%s of %q: %+v, want %+v", finding.Key, finding.Topic, got, want[finding.Key])
 		}
 	}
-	if len(found) != len(want) || sum.Harmful != uint64(len(want)) || sum.Harmless != 0 {
+	if len(found) != len(want) || sum.Harm != uint64(len(want)) || sum.Room != 0 {
 		t.Errorf("%d findings, want %d: %+v", len(found), len(want), sum)
 	}
 }
@@ -101,11 +101,11 @@ func TestRepairSparesWhatMayBelongToALoss(t *testing.T) {
 			t.Errorf("repaired: %+v", finding)
 		}
 	}
-	if sum.Harmful != 1 || sum.Harmless == 0 {
+	if sum.Harm != 1 || sum.Room == 0 {
 		t.Errorf("unexpected summary: %+v", sum)
 	}
 	f.put(page)
-	if _, sum := f.check(fsck.Options{Data: true}); sum.Harmful != 0 {
+	if _, sum := f.check(fsck.Options{Data: true}); sum.Harm != 0 {
 		t.Errorf("with the page restored: %+v", sum)
 	}
 }
@@ -114,11 +114,11 @@ func TestRepairSparesWhatMayBelongToALoss(t *testing.T) {
 func TestTruncatedStreamIsAnError(t *testing.T) {
 	var out bytes.Buffer
 	stream := &fsck.Stream{W: &out, Flush: func() error { return nil }}
-	if err := errors.Join(stream.Progress(&fsck.Summary{}), stream.Found(&fsck.Finding{Text: "lost"}), stream.End(&fsck.Summary{Harmful: 1}, nil)); err != nil {
+	if err := errors.Join(stream.Progress(&fsck.Summary{}), stream.Found(&fsck.Finding{Text: "lost"}), stream.End(&fsck.Summary{Harm: 1}, nil)); err != nil {
 		t.Fatal(err)
 	}
 	whole, s := strings.TrimSpace(out.String()), new(sink)
-	if sum, err := fsck.Receive(strings.NewReader(whole), s); err != nil || sum.Harmful != 1 || len(s.found) != 1 ||
+	if sum, err := fsck.Receive(strings.NewReader(whole), s); err != nil || sum.Harm != 1 || len(s.found) != 1 ||
 		s.found[0].Text != "lost" {
 		t.Errorf("the whole stream: %+v, %d findings, %v", sum, len(s.found), err)
 	}
@@ -291,7 +291,7 @@ func TestBusySystemHasNoFindings(t *testing.T) {
 		if len(found) > 0 {
 			t.Fatalf("check %d: %+v", checks, found[0])
 		}
-		if checks++; sum.SecondPass {
+		if checks++; sum.Again {
 			again++
 		}
 	}
@@ -306,7 +306,7 @@ func TestHealthySystemHasNoFindings(t *testing.T) {
 			for _, finding := range found {
 				t.Errorf("unexpected finding: %+v", finding)
 			}
-			if sum.Topics < 3 || sum.Messages < 70 || sum.Objects < 2 || sum.SecondPass || sum.Young > 0 {
+			if sum.Topics < 3 || sum.Messages < 70 || sum.Objects < 2 || sum.Again || sum.Young > 0 {
 				t.Errorf("unexpected summary: %+v", sum)
 			}
 		})

@@ -54,7 +54,7 @@ func TestStoreCallsOfManualChanges(t *testing.T) {
 		if calls, total, ops := counter.since(); total != 5 || calls["transact"] != 1 || ops != int64(3+2+2*k) {
 			t.Errorf("split into %d: got %d calls %v with %d ops, want 5 calls with %d ops", k, total, calls, ops, 3+2+2*k)
 		}
-		f.Must(f.Scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: made.Made}))
+		f.Must(f.Scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: made.Successors}))
 		if calls, total, ops := counter.since(); total != 3 || calls["transact"] != 1 || ops != int64(3+2*k+2) {
 			t.Errorf("merge of %d: got %d calls %v with %d ops, want 3 calls with %d ops", k, total, calls, ops, 3+2*k+2)
 		}

@@ -31,7 +31,7 @@ func TestManualChangesAtEachFault(t *testing.T) {
 		f.Restart(testsys.WithMeta(fault.Meta(f.Records, plan)))
 		made, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 3})
 		if err == nil {
-			_, err = f.Scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: made.Made[:2]})
+			_, err = f.Scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: made.Successors[:2]})
 		}
 		plan.Release() // delivers the late store calls
 		f.Restart()
@@ -39,7 +39,7 @@ func TestManualChangesAtEachFault(t *testing.T) {
 		switch n := len(f.Topic("t").Open); {
 		case err == nil && n != 2:
 			t.Errorf("got %d open segments, want 2", n)
-		case len(made.Made) > 0 && n == 1:
+		case len(made.Successors) > 0 && n == 1:
 			t.Error("the split was reported as made, but the topic has one segment")
 		}
 		f.send("t", produce.Idempotency{}, keys("k", 60)...)
@@ -176,7 +176,7 @@ func TestLostResponseIsResolvedAfterALaterChange(t *testing.T) {
 		}
 	}}))
 	made, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: f.Topic("t").Open[0].ID})
-	if err != nil || len(made.Made) != 2 {
+	if err != nil || len(made.Successors) != 2 {
 		t.Errorf("Split = %+v, %v; want two new segments", made, err)
 	}
 	f.checkTiling("t")

@@ -16,10 +16,10 @@ import (
 type Change struct {
 	Topic  string
 	Action record.Action
-	// Segments are replaced by the new segments in Made, which own Ranges. Made is empty after a dry run.
-	Segments, Made []queue.SegmentID
-	Ranges         []queue.SlotRange
-	DryRun         bool
+	// Segments are replaced by the new segments in Made, which own Ranges. Successors is empty after a dry run.
+	Segments, Successors []queue.SegmentID
+	Ranges               []queue.SlotRange
+	DryRun               bool
 }
 
 // SplitRequest asks for a manual split.
@@ -173,7 +173,7 @@ func (s *Service) applyManual(ctx context.Context, topic string, dryRun bool, pl
 			return err
 		}
 		s.trimAfterManual(ctx, after.Topic.Epoch)
-		result.Made = c.event.Successors
+		result.Successors = c.event.Successors
 		return nil
 	})
 	if err != nil {

@@ -22,11 +22,11 @@ func TestManualSplitAndMerge(t *testing.T) {
 	first := f.send("t", produce.Idempotency{}, keys("k", 100)...)
 	seg := first[0].Segment
 	dryRun, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 4, DryRun: true})
-	if err != nil || len(dryRun.Made) != 0 || len(dryRun.Ranges) != 4 || len(f.Topic("t").Open) != 1 {
+	if err != nil || len(dryRun.Successors) != 0 || len(dryRun.Ranges) != 4 || len(f.Topic("t").Open) != 1 {
 		t.Fatalf("dry run = %+v, %v; want 4 ranges and no change", dryRun, err)
 	}
 	made, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 4})
-	if err != nil || !slices.Equal(made.Ranges, dryRun.Ranges) || len(made.Made) != 4 {
+	if err != nil || !slices.Equal(made.Ranges, dryRun.Ranges) || len(made.Successors) != 4 {
 		t.Fatalf("Split = %+v, %v; want the 4 ranges of the dry run", made, err)
 	}
 	f.checkTiling("t")
@@ -41,13 +41,13 @@ func TestManualSplitAndMerge(t *testing.T) {
 	if len(seen) != 4 {
 		t.Errorf("messages went to %d segments, want 4", len(seen))
 	}
-	merged, err := f.Scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: made.Made[1:3]})
-	if err != nil || len(merged.Made) != 1 {
+	merged, err := f.Scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: made.Successors[1:3]})
+	if err != nil || len(merged.Successors) != 1 {
 		t.Fatalf("Merge = %+v, %v; want one new segment", merged, err)
 	}
 	f.checkTiling("t")
-	child := f.Topic("t").Segment(merged.Made[0])
-	if len(child.Predecessors) != 2 || !slices.Contains(child.Predecessors, made.Made[1]) || !slices.Contains(child.Predecessors, made.Made[2]) {
+	child := f.Topic("t").Segment(merged.Successors[0])
+	if len(child.Predecessors) != 2 || !slices.Contains(child.Predecessors, made.Successors[1]) || !slices.Contains(child.Predecessors, made.Successors[2]) {
 		t.Errorf("got the predecessors %v, want the two merged segments", child.Predecessors)
 	}
 	f.send("t", produce.Idempotency{}, keys("k", 100)...)
@@ -70,7 +70,7 @@ func TestSplitIgnoresTheSlotsOfAFewMessages(t *testing.T) {
 	f.CreateTopic("t", topics.Config{})
 	seg := f.send("t", produce.Idempotency{}, "one")[0].Segment
 	made, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: seg, Into: 8})
-	if err != nil || len(made.Made) != 8 || made.Ranges[0].Len() != queue.Slots/8 {
+	if err != nil || len(made.Successors) != 8 || made.Ranges[0].Len() != queue.Slots/8 {
 		t.Errorf("Split = %+v, %v; want 8 equal parts", made, err)
 	}
 }
@@ -109,7 +109,7 @@ func TestManualSplitReplansAfterAConcurrentChange(t *testing.T) {
 			made, err := f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: open[0].ID})
 			var e *queue.Error
 			switch {
-			case !same && (err != nil || len(made.Made) != 2 || len(f.Topic("t").Open) != 6):
+			case !same && (err != nil || len(made.Successors) != 2 || len(f.Topic("t").Open) != 6):
 				t.Errorf("Split = %+v, %v; want both splits to succeed", made, err)
 			case same && (!errors.As(err, &e) || e.Code != queue.CodeSegmentSealed):
 				t.Errorf("Split = %+v, %v; want a sealed segment", made, err)
@@ -188,8 +188,8 @@ func TestRetryIsRecognizedAcrossChanges(t *testing.T) {
 				t.Errorf("after the split the retry returns different ids")
 			}
 			// After another split and a merge, the first attempt lies several changes back.
-			f.Must(f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: parts.Made[0]}))
-			f.Must(f.Scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: parts.Made[1:]}))
+			f.Must(f.Scale.Split(t.Context(), scale.SplitRequest{Topic: "t", Segment: parts.Successors[0]}))
+			f.Must(f.Scale.Merge(t.Context(), scale.MergeRequest{Topic: "t", Segments: parts.Successors[1:]}))
 			f.Advance(queue.ProducerWindow - time.Minute - time.Second) // the latest retry that is guaranteed to work
 			if again := f.send("t", idem(2), ks...); !slices.Equal(again, first) {
 				t.Errorf("after the merge the retry returns different ids")

@@ -47,7 +47,7 @@ func Start(ctx context.Context, storage cloud.Config, config server.Config) (*se
 	if err := stores.Check(checkCtx); err != nil {
 		return nil, err
 	}
-	if err := stores.Pair().Claim(checkCtx); err != nil {
+	if err := stores.BucketOwner().Claim(checkCtx); err != nil {
 		return nil, err
 	}
 	return server.Start(ctx, server.Options{
@@ -67,9 +67,9 @@ func Check(ctx context.Context, c cloud.Config, options fsck.Options, say func(s
 	if err := stores.Check(ctx); err != nil {
 		return nil, err
 	}
-	verifyOwner := stores.Pair().Check
+	verifyOwner := stores.BucketOwner().Check
 	if options.Repair {
-		verifyOwner = stores.Pair().Claim
+		verifyOwner = stores.BucketOwner().Claim
 	}
 	if err := verifyOwner(ctx); err != nil {
 		return nil, err
@@ -110,7 +110,7 @@ func ReadRecords(ctx context.Context, c cloud.Config, read func(dryrun.Records) 
 	if err := stores.Check(bounded); err != nil {
 		return err
 	}
-	if err := stores.Pair().Check(bounded); err != nil {
+	if err := stores.BucketOwner().Check(bounded); err != nil {
 		return err
 	}
 	return read(stores.Meta)

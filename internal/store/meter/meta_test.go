@@ -155,13 +155,13 @@ func TestRecordUnits(t *testing.T) {
 			"a refusal is charged as what it found", 0,
 			canned{err: refused(seal, 0, 3000)},
 			apply(seal),
-			[]meter.Row{{Op: "seal", Calls: 1, Ops: 1, Errors: 1, ConditionFailures: 1, WriteUnits: 3}},
+			[]meter.Row{{Op: "seal", Calls: 1, Ops: 1, Errors: 1, Refusals: 1, WriteUnits: 3}},
 		},
 		{
 			"what was found outweighs what was remembered", 9000,
 			canned{err: refused(seal, 0, 3000)},
 			apply(seal),
-			[]meter.Row{{Op: "seal", Calls: 1, Ops: 1, Errors: 1, ConditionFailures: 1, WriteUnits: 3}},
+			[]meter.Row{{Op: "seal", Calls: 1, Ops: 1, Errors: 1, Refusals: 1, WriteUnits: 3}},
 		},
 		{
 			"a write that was not made is free", 0,
@@ -189,7 +189,7 @@ func TestRecordUnits(t *testing.T) {
 			canned{err: refused(carrying, 0, 500)},
 			apply(carrying),
 			[]meter.Row{
-				{Op: "append", Calls: 1, Ops: 1, Errors: 1, ConditionFailures: 1, WriteUnits: 1},
+				{Op: "append", Calls: 1, Ops: 1, Errors: 1, Refusals: 1, WriteUnits: 1},
 				{Op: "put payload", Ops: 1, Bytes: 2005, WriteUnits: 2},
 			},
 		},
@@ -210,8 +210,8 @@ func TestRecordUnits(t *testing.T) {
 			transact(put, seal),
 			[]meter.Row{
 				{Op: "put page", Ops: 1, Errors: 1, WriteUnits: 2},
-				{Op: "seal", Ops: 1, Errors: 1, ConditionFailures: 1, WriteUnits: 4},
-				{Op: "transact", Calls: 1, Ops: 1, Errors: 1, ConditionFailures: 1},
+				{Op: "seal", Ops: 1, Errors: 1, Refusals: 1, WriteUnits: 4},
+				{Op: "transact", Calls: 1, Ops: 1, Errors: 1, Refusals: 1},
 			},
 		},
 		{

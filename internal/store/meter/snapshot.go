@@ -20,8 +20,8 @@ type Row struct {
 	// Errors is how many ended in an error, refusals included; in a failed transaction all of
 	// its ops do.
 	Errors int64 `json:"errors"`
-	// ConditionFailures is how many were refused by their own condition.
-	ConditionFailures int64 `json:"refusals"`
+	// Refusals is how many were refused by their own condition.
+	Refusals int64 `json:"refusals"`
 	// Bytes is what was read, or the size of the records and objects written.
 	Bytes int64 `json:"bytes"`
 	// ReadUnits and WriteUnits are DynamoDB's, Gets and Puts requests of S3's two classes.
@@ -44,7 +44,7 @@ func (m *Meter) Snapshot() Snapshot {
 	for name, c := range table {
 		rows = append(rows, Row{
 			Op: name, Calls: c.calls.Load(), Ops: c.ops.Load(), Errors: c.errors.Load(),
-			ConditionFailures: c.refusals.Load(), Bytes: c.bytes.Load(), ReadUnits: c.readUnits.Load() + (c.halfReads.Load()+1)/2,
+			Refusals: c.refusals.Load(), Bytes: c.bytes.Load(), ReadUnits: c.readUnits.Load() + (c.halfReads.Load()+1)/2,
 			WriteUnits: c.writeUnits.Load(), Gets: c.gets.Load(), Puts: c.puts.Load(),
 		})
 	}
@@ -56,7 +56,7 @@ func (r Row) plus(o Row, sign int64) Row {
 	r.Calls += sign * o.Calls
 	r.Ops += sign * o.Ops
 	r.Errors += sign * o.Errors
-	r.ConditionFailures += sign * o.ConditionFailures
+	r.Refusals += sign * o.Refusals
 	r.Bytes += sign * o.Bytes
 	r.ReadUnits += sign * o.ReadUnits
 	r.WriteUnits += sign * o.WriteUnits
@@ -122,7 +122,7 @@ func (s Snapshot) String() string {
 	_, _ = fmt.Fprintln(w, "op\tcalls\tops\terrors\trefusals\tbytes\tread units\twrite units\tgets\tputs\t")
 	for _, r := range append(slices.Clip(s.Rows), s.Total()) {
 		_, _ = fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t\n", r.Op, r.Calls, r.Ops, r.Errors,
-			r.ConditionFailures, r.Bytes, r.ReadUnits, r.WriteUnits, r.Gets, r.Puts)
+			r.Refusals, r.Bytes, r.ReadUnits, r.WriteUnits, r.Gets, r.Puts)
 	}
 	_ = w.Flush() // a strings.Builder takes every write
 	return b.String()

@@ -105,7 +105,7 @@ func (s *server) mergeSegments(c *requestContext, in *wire.MergeRequest) error {
 func segmentChange(c *requestContext, p scale.Change) wire.SegmentChange {
 	return wire.SegmentChange{
 		Topic: c.topicName(p.Topic), Action: string(p.Action), DryRun: p.DryRun,
-		Segments: orEmpty(p.Segments), Made: orEmpty(p.Made), Ranges: orEmpty(p.Ranges),
+		Segments: orEmpty(p.Segments), Made: orEmpty(p.Successors), Ranges: orEmpty(p.Ranges),
 	}
 }
 

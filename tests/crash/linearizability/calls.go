@@ -60,11 +60,11 @@ func (p *producer) call(ctx context.Context, u *user) {
 		if !again || guard == (client.Guard{}) || ctx.Err() != nil || time.Now().After(end) {
 			break
 		}
-		leases.Rest(ctx, u.o.Interval<<min(try, 4))
+		leases.Sleep(ctx, u.o.Interval<<min(try, 4))
 	}
 	pending.End(func(op *history.Produce) { copy(op.Messages, fates) })
 	for i := range fates {
-		u.count("produce", fates[i].Answer)
+		u.count("produce", fates[i].Outcome)
 	}
 }
 
@@ -99,18 +99,18 @@ func (p *producer) judge(u *user, fates []history.Sent, results []client.Result,
 			u.accepted[f.Body] = p.topic
 			u.mu.Unlock()
 		}
-		switch a := history.AnswerOf(of); {
+		switch a := history.OutcomeOf(of); {
 		case of == nil && results[i].Delayed != (client.DelayedID{}):
-			f.Answer = history.Unknown
-		case a == history.OK && f.Answer == history.OK && f.At != results[i].ID:
+			f.Outcome = history.Unknown
+		case a == history.OK && f.Outcome == history.OK && f.At != results[i].ID:
 			u.fault("%s was at %s and then at %s", f.Body, f.At, results[i].ID)
 		case a == history.OK:
-			f.Answer, f.At = history.OK, results[i].ID
-		case f.Answer == history.OK:
-		case a == history.Unknown || try > 0 && f.Answer == history.Unknown:
-			f.Answer = history.Unknown
+			f.Outcome, f.At = history.OK, results[i].ID
+		case f.Outcome == history.OK:
+		case a == history.Unknown || try > 0 && f.Outcome == history.Unknown:
+			f.Outcome = history.Unknown
 		default:
-			f.Answer = history.NoEffect
+			f.Outcome = history.NoEffect
 		}
 		if of != nil {
 			u.noteError("produce", of)
@@ -142,13 +142,13 @@ func (c *consumer) claim(ctx context.Context, u *user) error {
 	got, err := u.client().Claim(ctx, c.topic, c.sub, o)
 	u.noteError("claim", err)
 	c.got = len(got)
-	a := history.AnswerOf(err)
+	a := history.OutcomeOf(err)
 	if err != nil {
 		a = history.Unknown // it may have taken some before it failed
 	}
 	u.count("claim", a)
 	pending.End(func(op *history.Claim) {
-		op.Answer = a
+		op.Outcome = a
 		for _, m := range got {
 			op.Got = append(op.Got, history.Delivery{
 				ID: m.ID, Body: bodyOf(m), Claim: m.Receipt.Claim, Attempt: m.Attempt, Ends: m.ClaimExpires.Sub(u.began.Round(0)),
@@ -238,8 +238,8 @@ func (c *consumer) settleAs(ctx context.Context, u *user, kind history.SettleKin
 				of = errs[i]
 			}
 			u.noteError(what, of)
-			op.Receipts[i].Answer = history.AnswerOf(of, queue.CodeClaimLost)
-			u.count(what, op.Receipts[i].Answer)
+			op.Receipts[i].Outcome = history.OutcomeOf(of, queue.CodeClaimLost)
+			u.count(what, op.Receipts[i].Outcome)
 		}
 	})
 }
@@ -284,7 +284,7 @@ func (r *reader) read(ctx context.Context, u *user, id queue.SegmentID) (more bo
 	began := u.rec.Now()
 	got, err := u.client().ReadRecords(ctx, r.topic, client.RecordsOptions{Segment: id, Offset: from, Limit: page})
 	u.noteError("read", err)
-	u.count("read", history.AnswerOf(err))
+	u.count("read", history.OutcomeOf(err))
 	if err != nil {
 		return true, err
 	}

@@ -112,7 +112,7 @@ func (c *Clients) fault(format string, args ...any) {
 	c.faults = append(c.faults, fmt.Sprintf(format, args...))
 }
 
-func (c *Clients) count(what string, a history.Answer) {
+func (c *Clients) count(what string, a history.Outcome) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.counts[what+" "+[...]string{"unknown", "ok", "refused", "void"}[a]]++
@@ -120,7 +120,7 @@ func (c *Clients) count(what string, a history.Answer) {
 
 // noteError notes an answer that no fault of these tests explains, and what a refusal said.
 func (u *user) noteError(what string, err error) {
-	if err != nil && history.AnswerOf(err) == history.NoEffect && !errors.Is(err, client.ErrClaimLost) {
+	if err != nil && history.OutcomeOf(err) == history.NoEffect && !errors.Is(err, client.ErrClaimLost) {
 		u.mu.Lock()
 		u.refusals = append(u.refusals, fmt.Sprintf("%.6f client %d: %s: %v", time.Since(u.began).Seconds(), u.number, what, err))
 		u.mu.Unlock()
@@ -234,7 +234,7 @@ func (c *Clients) retry(ctx context.Context, call func() error) error {
 		if err == nil || ctx.Err() != nil || time.Now().After(end) {
 			return err
 		}
-		leases.Rest(ctx, c.o.Interval)
+		leases.Sleep(ctx, c.o.Interval)
 	}
 }
 
@@ -251,7 +251,7 @@ func (u *user) drain(ctx context.Context, topic, sub string) error {
 			continue
 		}
 		empty++
-		if leases.Rest(ctx, u.o.Visibility); ctx.Err() != nil {
+		if leases.Sleep(ctx, u.o.Visibility); ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}

@@ -37,7 +37,7 @@ func (l Ledger) acks(topic, sub string) map[string]bool {
 	for _, s := range l.Settles {
 		for _, r := range s.Receipts {
 			if s.Kind == history.Ack && s.Topic == topic && s.Subscription == sub {
-				acks[bodies[r.ID]] = acks[bodies[r.ID]] || r.Answer == history.OK
+				acks[bodies[r.ID]] = acks[bodies[r.ID]] || r.Outcome == history.OK
 			}
 		}
 	}

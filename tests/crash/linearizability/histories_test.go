@@ -103,13 +103,13 @@ func wanted(t *testing.T, h *history.History) {
 	lost := 0
 	for _, p := range h.Produces {
 		for _, m := range p.Messages {
-			if m.Answer == history.Unknown {
+			if m.Outcome == history.Unknown {
 				lost++
 			}
 		}
 	}
 	for _, c := range h.Claims {
-		if c.Answer == history.Unknown {
+		if c.Outcome == history.Unknown {
 			lost++
 		}
 	}

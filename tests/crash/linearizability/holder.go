@@ -70,12 +70,12 @@ func Hold(ctx context.Context, store meta.Store, out io.Writer, k LeaseUsers) er
 			for ctx.Err() == nil {
 				use, cancel := context.WithTimeout(ctx, 10*time.Second)
 				epoch := leases.Use(use, leases.Options{
-					Keeper: keeper, Client: client, Name: leaseName, TTL: k.TTL, Tries: 1, Commits: rng.IntN(6),
+					Keeper: keeper, Client: client, Name: leaseName, TTL: k.TTL, Attempts: 1, Commits: rng.IntN(6),
 					Pause: time.Duration(rng.Int64N(int64(k.TTL / 2))), LetExpire: rng.IntN(2) == 0, Value: rng.Uint64(), Record: h.step,
 				})
 				cancel()
 				if epoch == 0 {
-					leases.Rest(ctx, 20*time.Millisecond)
+					leases.Sleep(ctx, 20*time.Millisecond)
 				}
 			}
 		})

@@ -42,9 +42,9 @@ func (*namer) call(ctx context.Context, u *user) {
 		}
 	}
 	u.noteError(what, err)
-	a := history.AnswerOf(err, queue.CodeTopicExists, queue.CodeTopicNotFound)
+	a := history.OutcomeOf(err, queue.CodeTopicExists, queue.CodeTopicNotFound)
 	u.count(what, a)
-	pending.End(func(op *history.Name) { op.Answer, op.ID = a, string(id) })
+	pending.End(func(op *history.Name) { op.Outcome, op.ID = a, string(id) })
 }
 
 // subscriber makes, deletes, finds and lists a subscription that nothing else uses, and makes and deletes the topic
@@ -101,9 +101,9 @@ func (s *subscriber) call(ctx context.Context, u *user) {
 		err = s.topic(ctx, u, history.Name{Span: op.Span, Name: topic, Kind: history.Delete})
 	}
 	u.noteError(what+" subscription", err)
-	a := history.AnswerOf(err, missing...)
+	a := history.OutcomeOf(err, missing...)
 	u.count(what+" subscription", a)
-	pending.End(func(op *history.Name) { op.Answer, op.ID = a, id })
+	pending.End(func(op *history.Name) { op.Outcome, op.ID = a, id })
 }
 
 // identity tells a subscription from others of its name: the API shows no id of it. Those of one config are made by one client, some
@@ -129,7 +129,7 @@ func (*subscriber) topic(ctx context.Context, u *user, op history.Name) error {
 	}
 	u.noteError("topic of subscriptions", err)
 	pending.End(func(op *history.Name) {
-		op.Answer, op.ID = history.AnswerOf(err, queue.CodeTopicExists, queue.CodeTopicNotFound), string(id)
+		op.Outcome, op.ID = history.OutcomeOf(err, queue.CodeTopicExists, queue.CodeTopicNotFound), string(id)
 	})
 	return err
 }

@@ -61,7 +61,7 @@ func TestTable(t *testing.T) {
 		}
 		rows = append(rows, row)
 	}
-	doctable.Hold(t, "../../../docs/internals/performance.md", "latency", doctable.Render(rows), *update)
+	doctable.Check(t, "../../../docs/internals/performance.md", "latency", doctable.Render(rows), *update)
 }
 
 // TestGoals checks for each latency goal whether it is met, so that neither a gain nor a loss goes unnoticed.

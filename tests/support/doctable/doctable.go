@@ -31,9 +31,9 @@ func Replace(page, name, text string) (string, error) {
 	return head + "<!-- " + name + " -->\n" + text + "<!-- end of " + name + " -->" + tail, nil
 }
 
-// Hold fails the test if the named section of the page at path differs from text. If update is set, it rewrites the
+// Check fails the test if the named section of the page at path differs from text. If update is set, it rewrites the
 // section instead.
-func Hold(t testing.TB, path, name, text string, update bool) {
+func Check(t testing.TB, path, name, text string, update bool) {
 	t.Helper()
 	page, err := os.ReadFile(path)
 	if err != nil {

@@ -20,11 +20,11 @@ type Options struct {
 	Tolerance time.Duration
 	// Stale is how long a process may keep using the old state of a subscription or name after it has changed.
 	Stale time.Duration
-	// Copies lists the dead-letter topics, which contain messages that no client sent to them.
-	Copies []string
-	// Unsure means that responses from the stores may be lost. Any claim call may then have created a claim that no
+	// DeadLetterTopics lists the dead-letter topics, which contain messages that no client sent to them.
+	DeadLetterTopics []string
+	// LossyStores means that responses from the stores may be lost. Any claim call may then have created a claim that no
 	// client received, and a release may succeed although its claim had expired, or be rejected after it took effect.
-	Unsure bool
+	LossyStores bool
 	// Limit is the time limit for checking one part. The default is a minute.
 	Limit time.Duration
 	// Dir, if set, is the directory for visualizations of violations, and is created if needed. Label prefixes their

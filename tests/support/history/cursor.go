@@ -60,7 +60,7 @@ type cursorStep struct {
 	wait    time.Duration
 	// uncounted and outcome describe a settle.
 	uncounted bool
-	outcome   Answer
+	outcome   Outcome
 	// mayEnd means that the message may leave the subscription without an ack.
 	mayEnd bool
 	// uncertain marks a step that may have happened either before or after a reset.
@@ -89,7 +89,7 @@ type cursorRules struct {
 
 // readOnly implements step. A rejected settle changes nothing.
 func (t *cursorStep) readOnly() bool {
-	return t.kind != delivered && t.outcome == Refused && !t.maybeRepeated()
+	return t.kind != delivered && t.outcome == Rejected && !t.maybeRepeated()
 }
 
 // maybeRepeated reports whether the store's client may have sent a release twice, so that only the second copy was
@@ -136,9 +136,9 @@ func nextCursor(s cursorState, t *cursorStep) []cursorState {
 		return append(t.effect(s), s)
 	case t.outcome == Unknown:
 		return []cursorState{s}
-	case t.outcome == Refused && isHolder && t.maybeRepeated():
+	case t.outcome == Rejected && isHolder && t.maybeRepeated():
 		return append(t.effect(s), t.rejected(s, isHolder)...)
-	case t.outcome == Refused:
+	case t.outcome == Rejected:
 		return t.rejected(s, isHolder)
 	case isHolder:
 		return t.effect(s)
@@ -251,12 +251,12 @@ func cursorParts(h *History, o *Options) []part {
 		for i := range s.Receipts {
 			r := &s.Receipts[i]
 			key := messageKey{s.Topic, s.Subscription, r.ID}
-			if r.Answer == NoEffect {
+			if r.Outcome == NoEffect {
 				continue
 			}
 			steps[key] = append(steps[key], &cursorStep{
-				Span: s.Span.forOutcome(r.Answer), kind: [...]cursorKind{acked, released, extended}[s.Kind],
-				claim: r.Claim, wait: s.For, uncounted: s.Uncounted, outcome: r.Answer,
+				Span: s.Span.forOutcome(r.Outcome), kind: [...]cursorKind{acked, released, extended}[s.Kind],
+				claim: r.Claim, wait: s.For, uncounted: s.Uncounted, outcome: r.Outcome,
 			})
 		}
 	}
@@ -277,10 +277,10 @@ func cursorParts(h *History, o *Options) []part {
 // observations, so it is kept, with an unknown outcome.
 func withResets(steps []*cursorStep, resets []*Reset, key messageKey, stale time.Duration) []*cursorStep {
 	for _, r := range resets {
-		if r.Topic != key.topic || r.Subscription != key.subscription || r.Answer == NoEffect {
+		if r.Topic != key.topic || r.Subscription != key.subscription || r.Outcome == NoEffect {
 			continue
 		}
-		during := r.Span.forOutcome(r.Answer)
+		during := r.Span.forOutcome(r.Outcome)
 		if during.Return < Open-stale {
 			during.Return += stale
 		}
@@ -303,13 +303,13 @@ func rulesOf(h *History, o *Options) map[string]*cursorRules {
 	out := make(map[string]*cursorRules)
 	of := func(name string) *cursorRules {
 		if out[name] == nil {
-			out[name] = &cursorRules{tolerance: o.Tolerance, lossy: o.Unsure, visibility: math.MaxInt64}
+			out[name] = &cursorRules{tolerance: o.Tolerance, lossy: o.LossyStores, visibility: math.MaxInt64}
 		}
 		return out[name]
 	}
 	for _, c := range h.Claims {
 		r := of(c.Topic + "/" + c.Subscription)
-		if c.Answer != OK || o.Unsure {
+		if c.Outcome != OK || o.LossyStores {
 			r.lostClaims, r.visibility = append(r.lostClaims, c.Call), min(r.visibility, c.Visibility)
 		}
 	}

@@ -10,11 +10,11 @@ func claimID(n byte) queue.ClaimID { return queue.ClaimID{n} }
 
 // claim returns a claim call that delivers message 0 with a visibility timeout of one second.
 func claim(s Span, n byte, attempt uint32) *Claim {
-	return &Claim{Span: s, Topic: "t", Subscription: "s", Visibility: ms(1000), Answer: OK, Got: []Delivery{{ID: id(0), Body: "a", Claim: claimID(n), Attempt: attempt}}}
+	return &Claim{Span: s, Topic: "t", Subscription: "s", Visibility: ms(1000), Outcome: OK, Got: []Delivery{{ID: id(0), Body: "a", Claim: claimID(n), Attempt: attempt}}}
 }
 
-func settle(s Span, kind SettleKind, n byte, a Answer) *Settle {
-	return &Settle{Span: s, Topic: "t", Subscription: "s", Kind: kind, For: ms(1000), Receipts: []Settled{{ID: id(0), Claim: claimID(n), Answer: a}}}
+func settle(s Span, kind SettleKind, n byte, a Outcome) *Settle {
+	return &Settle{Span: s, Topic: "t", Subscription: "s", Kind: kind, For: ms(1000), Receipts: []Settled{{ID: id(0), Claim: claimID(n), Outcome: a}}}
 }
 
 func noDelay(s *Settle) *Settle {
@@ -30,8 +30,8 @@ func uncounted(s *Settle) *Settle {
 func TestCursor(t *testing.T) {
 	sent := []*Produce{put(at(1, 0, 1), 0, "a")}
 	lost := &Claim{Span: at(9, 1050, -1), Topic: "t", Subscription: "s", Visibility: ms(1000)}
-	seek := func(a Answer) []*Reset {
-		return []*Reset{{Span: at(3, 30, 40), Topic: "t", Subscription: "s", Answer: a}}
+	seek := func(a Outcome) []*Reset {
+		return []*Reset{{Span: at(3, 30, 40), Topic: "t", Subscription: "s", Outcome: a}}
 	}
 	cases := []checkCase{
 		{name: "claim and ack", h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1)}, Settles: []*Settle{settle(at(1, 30, 40), Ack, 1, OK), settle(at(1, 50, 60), Ack, 1, OK)}}},
@@ -45,7 +45,7 @@ func TestCursor(t *testing.T) {
 		{name: "two holders within the clocks' tolerance", o: Options{Tolerance: ms(600)}, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 500, 510), 2, 2)}}},
 		{name: "claimed again after the timeout", h: History{
 			Claims:  []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 1005, 1015), 2, 2)},
-			Settles: []*Settle{settle(at(1, 1100, 1110), Ack, 1, Refused), settle(at(2, 1200, 1210), Ack, 2, OK)},
+			Settles: []*Settle{settle(at(1, 1100, 1110), Ack, 1, Rejected), settle(at(2, 1200, 1210), Ack, 2, OK)},
 		}},
 		{name: "an old receipt is accepted", illegal: true, h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 1005, 1015), 2, 2)}, Settles: []*Settle{settle(at(1, 1100, 1110), Ack, 1, OK)},
@@ -53,9 +53,9 @@ func TestCursor(t *testing.T) {
 		{name: "an old receipt releases", illegal: true, h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 1005, 1015), 2, 2)}, Settles: []*Settle{noDelay(settle(at(1, 1100, 1110), Release, 1, OK))},
 		}},
-		{name: "a live claim is reported lost", illegal: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1)}, Settles: []*Settle{settle(at(1, 30, 40), Ack, 1, Refused)}}},
+		{name: "a live claim is reported lost", illegal: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1)}, Settles: []*Settle{settle(at(1, 30, 40), Ack, 1, Rejected)}}},
 		{name: "ack of a done message is reported lost", illegal: true, h: History{
-			Claims: []*Claim{claim(at(1, 10, 20), 1, 1)}, Settles: []*Settle{settle(at(1, 30, 40), Ack, 1, OK), settle(at(1, 50, 60), Ack, 1, Refused)},
+			Claims: []*Claim{claim(at(1, 10, 20), 1, 1)}, Settles: []*Settle{settle(at(1, 30, 40), Ack, 1, OK), settle(at(1, 50, 60), Ack, 1, Rejected)},
 		}},
 		{name: "released and claimed at once", h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 2)}, Settles: []*Settle{noDelay(settle(at(1, 30, 40), Release, 1, OK))},
@@ -71,17 +71,17 @@ func TestCursor(t *testing.T) {
 		}},
 		{name: "attempts do not grow", illegal: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 2000, 2010), 2, 1)}}},
 		{name: "a rejected release took effect", illegal: true, h: History{
-			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 1)}, Settles: []*Settle{uncounted(settle(at(1, 30, 70), Release, 1, Refused))},
+			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 1)}, Settles: []*Settle{uncounted(settle(at(1, 30, 70), Release, 1, Rejected))},
 		}},
-		{name: "a release that was sent twice is rejected", o: Options{Unsure: true}, h: History{
-			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 1)}, Settles: []*Settle{uncounted(settle(at(1, 30, 70), Release, 1, Refused))},
+		{name: "a release that was sent twice is rejected", o: Options{LossyStores: true}, h: History{
+			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 1)}, Settles: []*Settle{uncounted(settle(at(1, 30, 70), Release, 1, Rejected))},
 		}},
 		{name: "uncounted release", h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 1)}, Settles: []*Settle{uncounted(settle(at(1, 30, 40), Release, 1, OK))},
 		}},
 		{name: "a lost delivery", h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), lost, claim(at(2, 2100, 2110), 2, 3)}}},
 		{name: "a lost delivery takes a receipt's claim", h: History{
-			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), lost, claim(at(2, 2100, 2110), 2, 3)}, Settles: []*Settle{settle(at(1, 2000, 2010), Ack, 1, Refused)},
+			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), lost, claim(at(2, 2100, 2110), 2, 3)}, Settles: []*Settle{settle(at(1, 2000, 2010), Ack, 1, Rejected)},
 		}},
 		{name: "an attempt without a claim call", illegal: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 2100, 2110), 2, 3)}}},
 		{name: "a lost delivery ends early", illegal: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), lost, claim(at(2, 1500, 1510), 2, 3)}}},
@@ -89,11 +89,11 @@ func TestCursor(t *testing.T) {
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 1)}, Settles: []*Settle{settle(at(1, 22, 25), Ack, 1, OK)}, Resets: seek(OK),
 		}},
 		{name: "a receipt from before a seek is lost", h: History{
-			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 1)}, Settles: []*Settle{settle(at(1, 70, 80), Ack, 1, Refused)}, Resets: seek(OK),
+			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 1)}, Settles: []*Settle{settle(at(1, 70, 80), Ack, 1, Rejected)}, Resets: seek(OK),
 		}},
 		{name: "acked while a seek is called, and released before", h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1)}, Resets: seek(OK),
-			Settles: []*Settle{settle(at(1, 22, 35), Ack, 1, OK), settle(at(2, 25, 28), Release, 1, Refused)},
+			Settles: []*Settle{settle(at(1, 22, 35), Ack, 1, OK), settle(at(2, 25, 28), Release, 1, Rejected)},
 		}},
 		{name: "an unconfirmed release before a seek", h: History{
 			Claims:  []*Claim{claim(at(1, 2, 3), 1, 1), claim(at(1, 10, 20), 2, 1)},
@@ -101,10 +101,10 @@ func TestCursor(t *testing.T) {
 		}},
 		{name: "a claim before a seek returns after it", h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 1015, 4000), 2, 2), claim(at(1, 2100, 2110), 3, 3)},
-			Resets: []*Reset{{Span: at(3, 3000, 3010), Topic: "t", Subscription: "s", Answer: OK}},
+			Resets: []*Reset{{Span: at(3, 3000, 3010), Topic: "t", Subscription: "s", Outcome: OK}},
 		}},
 		{name: "a live claim is reported lost before a seek", illegal: true, h: History{
-			Claims: []*Claim{claim(at(1, 10, 20), 1, 1)}, Settles: []*Settle{settle(at(1, 22, 25), Release, 1, Refused)}, Resets: seek(OK),
+			Claims: []*Claim{claim(at(1, 10, 20), 1, 1)}, Settles: []*Settle{settle(at(1, 22, 25), Release, 1, Rejected)}, Resets: seek(OK),
 		}},
 		{name: "two holders after a seek", illegal: true, h: History{
 			Claims: []*Claim{claim(at(1, 50, 60), 1, 1), claim(at(2, 70, 80), 2, 2)}, Resets: seek(OK),
@@ -119,7 +119,7 @@ func TestCursor(t *testing.T) {
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 50, 60), 2, 1)}, Settles: []*Settle{settle(at(1, 22, 25), Ack, 1, OK)}, Resets: seek(NoEffect),
 		}},
 		{name: "a dead letter", h: History{
-			Claims:  []*Claim{{Span: at(1, 10, 20), Topic: "t", Subscription: "s", Visibility: ms(1000), Answer: OK, Got: []Delivery{{ID: id(0), Body: "a", Claim: claimID(1), Attempt: 1, MayEnd: true}}}},
+			Claims:  []*Claim{{Span: at(1, 10, 20), Topic: "t", Subscription: "s", Visibility: ms(1000), Outcome: OK, Got: []Delivery{{ID: id(0), Body: "a", Claim: claimID(1), Attempt: 1, MayEnd: true}}}},
 			Settles: []*Settle{noDelay(settle(at(1, 30, 40), Release, 1, OK)), settle(at(1, 50, 60), Ack, 1, OK)},
 		}},
 	}

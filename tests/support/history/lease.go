@@ -32,14 +32,14 @@ func (s leaseState) String() string {
 type leaseStep struct{ *Lease }
 
 // readOnly implements step. Rejections and validity checks change nothing.
-func (t leaseStep) readOnly() bool { return t.Kind == Holds || t.Answer == Refused }
+func (t leaseStep) readOnly() bool { return t.Kind == Holds || t.Outcome == Rejected }
 
 // String implements step.
 func (t leaseStep) String() string {
-	answer := [...]string{"unknown", "ok", "rejected", "no effect"}[t.Answer]
+	answer := [...]string{"unknown", "ok", "rejected", "no effect"}[t.Outcome]
 	switch t.Kind {
 	case Acquire:
-		if t.Answer == OK {
+		if t.Outcome == OK {
 			return fmt.Sprintf("acquire: epoch %d, finds %d", t.Epoch, t.Value)
 		}
 		return "acquire: " + answer
@@ -56,8 +56,8 @@ func nextLease(s leaseState, t leaseStep) []leaseState {
 		return nil
 	}
 	isHolder := t.Kind != Acquire && s.epoch == t.Epoch && !s.free
-	switch t.Answer {
-	case Refused:
+	switch t.Outcome {
+	case Rejected:
 		// An acquire is rejected only while the lease is held, and a holder is fenced only if its epoch is not the
 		// newest.
 		if t.Kind == Acquire && (s.free || s.epoch == 0) || isHolder {
@@ -75,7 +75,7 @@ func nextLease(s leaseState, t leaseStep) []leaseState {
 func (t leaseStep) effect(s leaseState, isHolder bool) []leaseState {
 	switch t.Kind {
 	case Acquire:
-		if t.Answer == OK && (t.Epoch != s.epoch+1 || t.Value != s.value) {
+		if t.Outcome == OK && (t.Epoch != s.epoch+1 || t.Value != s.value) {
 			return nil
 		}
 		if !s.free && s.epoch > 0 {
@@ -101,9 +101,9 @@ func (t leaseStep) effect(s leaseState, isHolder bool) []leaseState {
 func leaseParts(h *History) []part {
 	steps := make(map[string][]step)
 	for _, l := range h.Leases {
-		if l.Answer != NoEffect {
+		if l.Outcome != NoEffect {
 			own := *l
-			own.Span = l.Span.forOutcome(l.Answer)
+			own.Span = l.Span.forOutcome(l.Outcome)
 			steps[l.Name] = append(steps[l.Name], leaseStep{&own})
 		}
 	}

@@ -2,8 +2,8 @@ package history
 
 import "testing"
 
-func lease(s Span, kind LeaseKind, epoch, value uint64, a Answer) *Lease {
-	return &Lease{Span: s, Name: "l", Kind: kind, Epoch: epoch, Value: value, TTL: ms(1000), Answer: a}
+func lease(s Span, kind LeaseKind, epoch, value uint64, a Outcome) *Lease {
+	return &Lease{Span: s, Name: "l", Kind: kind, Epoch: epoch, Value: value, TTL: ms(1000), Outcome: a}
 }
 
 func TestLease(t *testing.T) {
@@ -14,10 +14,10 @@ func TestLease(t *testing.T) {
 		steps   []*Lease
 	}{
 		{"acquired, renewed, released and acquired", false, []*Lease{
-			first, lease(at(2, 30, 40), Acquire, 0, 0, Refused), lease(at(1, 50, 60), Commit, 1, 7, OK), lease(at(1, 70, 75), Holds, 1, 0, OK),
+			first, lease(at(2, 30, 40), Acquire, 0, 0, Rejected), lease(at(1, 50, 60), Commit, 1, 7, OK), lease(at(1, 70, 75), Holds, 1, 0, OK),
 			lease(at(1, 80, 90), ReleaseLease, 1, 0, OK), lease(at(2, 100, 110), Acquire, 2, 7, OK),
 		}},
-		{"taken over after it expires", false, []*Lease{first, lease(at(2, 1005, 1015), Acquire, 2, 0, OK), lease(at(1, 1100, 1110), Commit, 1, 7, Refused)}},
+		{"taken over after it expires", false, []*Lease{first, lease(at(2, 1005, 1015), Acquire, 2, 0, OK), lease(at(1, 1100, 1110), Commit, 1, 7, Rejected)}},
 		{"taken over before it expires", true, []*Lease{first, lease(at(2, 500, 510), Acquire, 2, 0, OK)}},
 		{"taken over before its renewal expires", true, []*Lease{first, lease(at(1, 900, 910), Commit, 1, 7, OK), lease(at(2, 1500, 1510), Acquire, 2, 7, OK)}},
 		{"two holders consider it valid", true, []*Lease{first, lease(at(2, 1005, 1015), Acquire, 2, 0, OK), lease(at(1, 1100, 1110), Holds, 1, 0, OK)}},
@@ -28,7 +28,7 @@ func TestLease(t *testing.T) {
 			first, lease(at(2, 1100, 1110), Acquire, 2, 0, OK), lease(at(1, 1200, 1210), Commit, 1, 7, OK),
 		}},
 		{"a fenced write takes effect", true, []*Lease{
-			first, lease(at(2, 1100, 1110), Acquire, 2, 0, OK), lease(at(1, 1200, 1210), Commit, 1, 7, Refused), lease(at(3, 2200, 2210), Acquire, 3, 7, OK),
+			first, lease(at(2, 1100, 1110), Acquire, 2, 0, OK), lease(at(1, 1200, 1210), Commit, 1, 7, Rejected), lease(at(3, 2200, 2210), Acquire, 3, 7, OK),
 		}},
 		{"an acknowledged write is lost", true, []*Lease{first, lease(at(1, 50, 60), Commit, 1, 7, OK), lease(at(2, 1100, 1110), Acquire, 2, 0, OK)}},
 		{"an unconfirmed write took effect", false, []*Lease{first, lease(at(1, 50, -1), Commit, 1, 7, Unknown), lease(at(2, 1100, 1110), Acquire, 2, 7, OK)}},
@@ -36,8 +36,8 @@ func TestLease(t *testing.T) {
 		{"an unconfirmed write of an old epoch comes late", true, []*Lease{
 			first, lease(at(1, 50, -1), Commit, 1, 7, Unknown), lease(at(2, 1100, 1110), Acquire, 2, 0, OK), lease(at(3, 2200, 2210), Acquire, 3, 7, OK),
 		}},
-		{"a holder is fenced", true, []*Lease{first, lease(at(1, 50, 60), Commit, 1, 7, Refused)}},
-		{"a released lease cannot be acquired", true, []*Lease{first, lease(at(1, 50, 60), ReleaseLease, 1, 0, OK), lease(at(2, 70, 80), Acquire, 0, 0, Refused)}},
+		{"a holder is fenced", true, []*Lease{first, lease(at(1, 50, 60), Commit, 1, 7, Rejected)}},
+		{"a released lease cannot be acquired", true, []*Lease{first, lease(at(1, 50, 60), ReleaseLease, 1, 0, OK), lease(at(2, 70, 80), Acquire, 0, 0, Rejected)}},
 	}
 	var all []checkCase
 	for _, c := range cases {

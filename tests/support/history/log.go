@@ -228,7 +228,7 @@ func (s *observations) segment(id queue.SegmentID, topic string) *segmentView {
 func (s *observations) addSent(p *Produce) {
 	for i := range p.Messages {
 		m := &p.Messages[i]
-		s.sent[sentKey(p.Topic, m.Body)] = &sentMessage{by: p, msg: m, placed: m.Answer == OK, at: m.At}
+		s.sent[sentKey(p.Topic, m.Body)] = &sentMessage{by: p, msg: m, placed: m.Outcome == OK, at: m.At}
 	}
 }
 
@@ -260,7 +260,7 @@ func (s *observations) addRead(r *Read) {
 		}
 		seg.seals[r.Next] = true
 	}
-	copies := slices.Contains(s.o.Copies, r.Topic)
+	copies := slices.Contains(s.o.DeadLetterTopics, r.Topic)
 	for _, seen := range r.Seen {
 		at := queue.MessageID{Segment: r.Segment, Offset: seen.Offset}
 		key := sentKey(r.Topic, seen.Body)
@@ -276,7 +276,7 @@ func (s *observations) addRead(r *Read) {
 			seg.hint("%s at %d was never produced", seen.Body, seen.Offset)
 		case found.placed && found.at != at:
 			seg.hint("%s is at %d, and at %s", seen.Body, seen.Offset, found.at)
-		case found.msg.Answer == NoEffect:
+		case found.msg.Outcome == NoEffect:
 			seg.hint("%s at %d was rejected", seen.Body, seen.Offset)
 		case !found.placed:
 			found.placed, found.at = true, at
@@ -304,9 +304,9 @@ func (s *observations) addAppends(p *Produce) {
 	var placed []*sentMessage
 	for i := range p.Messages {
 		switch f := s.sent[sentKey(p.Topic, p.Messages[i].Body)]; {
-		case f.placed && f.msg.Answer != NoEffect:
+		case f.placed && f.msg.Outcome != NoEffect:
 			placed = append(placed, f)
-		case f.msg.Answer == Unknown:
+		case f.msg.Outcome == Unknown:
 			s.unplaced[p.Topic]++
 			if since, ok := s.since[p.Topic]; !ok || p.Call < since {
 				s.since[p.Topic] = p.Call
@@ -318,9 +318,9 @@ func (s *observations) addAppends(p *Produce) {
 	})
 	for len(placed) > 0 {
 		first, n := placed[0], 1
-		for known := first.msg.Answer == OK; n < len(placed) && known; n++ {
+		for known := first.msg.Outcome == OK; n < len(placed) && known; n++ {
 			next := placed[n]
-			if next.msg.Answer != OK || next.at.Segment != first.at.Segment || next.at.Offset != first.at.Offset+queue.Offset(n) {
+			if next.msg.Outcome != OK || next.at.Segment != first.at.Segment || next.at.Offset != first.at.Offset+queue.Offset(n) {
 				break
 			}
 		}
@@ -331,7 +331,7 @@ func (s *observations) addAppends(p *Produce) {
 				records[i].keptUntil = p.Call + f.msg.Retention - s.o.Tolerance
 			}
 		}
-		s.segment(first.at.Segment, p.Topic).append(p.Span.forOutcome(first.msg.Answer), first.at.Offset, records)
+		s.segment(first.at.Segment, p.Topic).append(p.Span.forOutcome(first.msg.Outcome), first.at.Offset, records)
 		placed = placed[n:]
 	}
 }
@@ -339,7 +339,7 @@ func (s *observations) addAppends(p *Produce) {
 // fillUnseen adds appends for the offsets that no read or response covers. They must hold messages with an unknown
 // outcome, so there cannot be more of them than such messages.
 func (s *observations) fillUnseen(seg *segmentView) {
-	copies := slices.Contains(s.o.Copies, seg.topic)
+	copies := slices.Contains(s.o.DeadLetterTopics, seg.topic)
 	for off := range seg.end {
 		if seg.filled[off] {
 			continue

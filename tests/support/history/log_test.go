@@ -6,14 +6,14 @@ import "testing"
 func put(s Span, off int, bodies ...string) *Produce {
 	p := &Produce{Span: s, Topic: "t"}
 	for i, b := range bodies {
-		p.Messages = append(p.Messages, Sent{Body: b, Answer: OK, At: id(off + i)})
+		p.Messages = append(p.Messages, Sent{Body: b, Outcome: OK, At: id(off + i)})
 	}
 	return p
 }
 
 // unacked returns a produce call with one message that was not acknowledged.
-func unacked(s Span, body string, a Answer) *Produce {
-	return &Produce{Span: s, Topic: "t", Messages: []Sent{{Body: body, Answer: a}}}
+func unacked(s Span, body string, a Outcome) *Produce {
+	return &Produce{Span: s, Topic: "t", Messages: []Sent{{Body: body, Outcome: a}}}
 }
 
 // read returns a read of bodies, starting at offset from. An empty body is a skipped offset.
@@ -124,7 +124,7 @@ func TestLog(t *testing.T) {
 		{name: "a message that nobody sent", illegal: true, h: History{
 			Reads: []*Read{read(at(2, 20, 30), 0, true, "x")},
 		}},
-		{name: "a dead letter", o: Options{Copies: []string{"t"}}, h: History{
+		{name: "a dead letter", o: Options{DeadLetterTopics: []string{"t"}}, h: History{
 			Reads: []*Read{read(at(2, 20, 30), 0, true, "x")},
 		}},
 		{name: "a message read before it was sent", illegal: true, h: History{
@@ -141,7 +141,7 @@ func TestLog(t *testing.T) {
 		}},
 		{name: "a delivery shows what is not there", illegal: true, h: History{
 			Produces: []*Produce{put(at(1, 0, 10), 0, "a")},
-			Claims:   []*Claim{{Span: at(2, 20, 30), Topic: "t", Subscription: "s", Answer: OK, Got: []Delivery{{ID: id(0), Body: "b", Attempt: 1}}}},
+			Claims:   []*Claim{{Span: at(2, 20, 30), Topic: "t", Subscription: "s", Outcome: OK, Got: []Delivery{{ID: id(0), Body: "b", Attempt: 1}}}},
 		}},
 	})
 }

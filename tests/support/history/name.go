@@ -61,7 +61,7 @@ type unknownCalls struct {
 
 // readOnly implements step.
 func (t nameStep) readOnly() bool {
-	return t.Kind == Get || t.Kind == List || t.Answer == Refused
+	return t.Kind == Get || t.Kind == List || t.Outcome == Rejected
 }
 
 // String implements step.
@@ -74,9 +74,9 @@ func (t nameStep) String() string {
 		verb = "free the name after the delete"
 	}
 	switch {
-	case t.Answer == Refused && t.Kind == Create:
+	case t.Outcome == Rejected && t.Kind == Create:
 		return verb + ": exists with another config"
-	case t.Answer == Refused, t.Kind == List && t.ID == "":
+	case t.Outcome == Rejected, t.Kind == List && t.ID == "":
 		return verb + ": not found"
 	}
 	return strings.TrimSuffix(verb+": ok "+t.ID, " ")
@@ -155,7 +155,7 @@ func (s nameState) consume(token string, calls []time.Duration, until time.Durat
 func (t nameStep) apply(s nameState) (nameState, bool) {
 	there := s.id != "" && !s.deleting
 	switch {
-	case t.Kind == Create && t.Answer == Refused:
+	case t.Kind == Create && t.Outcome == Rejected:
 		return s, there && s.config != t.Config
 	case t.Kind == Create && there && s.config != t.Config:
 		return s, false
@@ -163,7 +163,7 @@ func (t nameStep) apply(s nameState) (nameState, bool) {
 		return t.create(s)
 	case t.second:
 		return t.free(s)
-	case t.Kind == Delete && t.Answer == Refused, t.Kind == List && t.ID == "":
+	case t.Kind == Delete && t.Outcome == Rejected, t.Kind == List && t.ID == "":
 		return notFound(s)
 	case t.Kind == Delete:
 		if s.id == "" {
@@ -171,10 +171,10 @@ func (t nameStep) apply(s nameState) (nameState, bool) {
 		}
 		s.deleting, s.marks = true, fmt.Sprintf("%s %d:%s", s.marks, t.number, s.id)
 		return s, true
-	case t.Kind == Clear && t.Answer == OK:
+	case t.Kind == Clear && t.Outcome == OK:
 		s.id, s.config, s.deleting = "", "", false
 		return s, true
-	case t.Answer == Refused: // a Get, or a Clear: the name cannot exist without its parent
+	case t.Outcome == Rejected: // a Get, or a Clear: the name cannot exist without its parent
 		return s, !there
 	case t.Kind == Get && !there:
 		return s, false
@@ -243,14 +243,14 @@ func nameParts(h *History) []part {
 			unsure[n.Name] = u
 		}
 		switch {
-		case n.Kind == Create && n.Answer == Unknown:
+		case n.Kind == Create && n.Outcome == Unknown:
 			u.creates[n.Config] = append(u.creates[n.Config], n.Call)
-		case (n.Kind == Delete || n.Kind == Clear) && n.Answer == Unknown:
+		case (n.Kind == Delete || n.Kind == Clear) && n.Outcome == Unknown:
 			u.deletes = append(u.deletes, n.Call)
-		case n.Answer == Unknown || n.Answer == NoEffect:
+		case n.Outcome == Unknown || n.Outcome == NoEffect:
 		default:
 			steps[n.Name] = append(steps[n.Name], nameStep{Name: n, number: i, unknown: u})
-			if n.Kind == Delete && n.Answer == OK {
+			if n.Kind == Delete && n.Outcome == OK {
 				steps[n.Name] = append(steps[n.Name], nameStep{Name: n, number: i, second: true, unknown: u})
 			}
 		}

@@ -25,36 +25,36 @@ type spanned interface{ span() *Span }
 
 // forOutcome returns the span for an operation with outcome a. An unknown outcome leaves the span open, even if the
 // call has returned.
-func (s Span) forOutcome(a Answer) Span {
+func (s Span) forOutcome(a Outcome) Span {
 	if a == Unknown {
 		s.Return = Open
 	}
 	return s
 }
 
-// Answer is what a client knows about the outcome of an operation.
-type Answer uint8
+// Outcome is what a client knows about the outcome of an operation.
+type Outcome uint8
 
 // The outcomes. Unknown is the zero value.
 const (
 	// Unknown means that the operation may have taken effect, or still may.
-	Unknown Answer = iota
+	Unknown Outcome = iota
 	// OK means that the operation took effect.
 	OK
-	// Refused means that the operation was rejected for a reason that its model understands: claim lost, fenced, exists
+	// Rejected means that the operation was rejected for a reason that its model understands: claim lost, fenced, exists
 	// or not found.
-	Refused
+	Rejected
 	// NoEffect means that the operation failed without effect, for a reason that reveals nothing about the state.
 	NoEffect
 )
 
-// AnswerOf classifies an error. rejections are the error codes that the operation's model understands.
-func AnswerOf(err error, rejections ...queue.Code) Answer {
+// OutcomeOf classifies an error. rejections are the error codes that the operation's model understands.
+func OutcomeOf(err error, rejections ...queue.Code) Outcome {
 	switch code := queue.CodeOf(err); {
 	case err == nil:
 		return OK
 	case slices.Contains(rejections, code):
-		return Refused
+		return Rejected
 	case code == queue.CodeIdempotencyInProgress:
 		return Unknown // the request in progress may be an earlier attempt of this call
 	}
@@ -79,9 +79,9 @@ type Sent struct {
 	MayExpire bool
 	// Retention, if not 0, is the minimum time after the call for which the topic keeps the message.
 	Retention time.Duration
-	// Answer is OK (with At set), Unknown or NoEffect. A delayed message is Unknown.
-	Answer Answer
-	At     queue.MessageID
+	// Outcome is OK (with At set), Unknown or NoEffect. A delayed message is Unknown.
+	Outcome Outcome
+	At      queue.MessageID
 }
 
 // Read is a response with a range of a segment.
@@ -108,7 +108,7 @@ type Claim struct {
 	Topic, Subscription string
 	// Visibility is the requested visibility timeout.
 	Visibility time.Duration
-	Answer     Answer
+	Outcome    Outcome
 	Got        []Delivery
 }
 
@@ -148,16 +148,16 @@ type Settle struct {
 
 // Settled is one receipt of a Settle.
 type Settled struct {
-	ID     queue.MessageID
-	Claim  queue.ClaimID
-	Answer Answer
+	ID      queue.MessageID
+	Claim   queue.ClaimID
+	Outcome Outcome
 }
 
 // Reset is a call that resets a subscription: a seek, a deletion or a creation.
 type Reset struct {
 	Span
 	Topic, Subscription string
-	Answer              Answer
+	Outcome             Outcome
 }
 
 // NameKind is the kind of a Name.
@@ -181,9 +181,9 @@ type Name struct {
 	Kind NameKind
 	// Config is the configuration that a Create requested.
 	Config string
-	// Answer is a rejection for a Create that found a different config, a Delete or Get that found nothing, and a Clear
+	// Outcome is a rejection for a Create that found a different config, a Delete or Get that found nothing, and a Clear
 	// that did not find the parent. A List is never rejected.
-	Answer Answer
+	Outcome Outcome
 	// ID is what a Create, Get or List returned. It is "" for a listing without the name.
 	ID string
 }
@@ -209,9 +209,9 @@ type Lease struct {
 	// Epoch is the lease's epoch, or 0 for a failed Acquire.
 	Epoch uint64
 	// Value is what a Commit writes, or an Acquire found.
-	Value  uint64
-	TTL    time.Duration
-	Answer Answer
+	Value   uint64
+	TTL     time.Duration
+	Outcome Outcome
 }
 
 // History holds recorded operations. They must not be modified while one of them is pending.

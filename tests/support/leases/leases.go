@@ -18,10 +18,10 @@ type Options struct {
 	Client int
 	Name   string
 	TTL    time.Duration
-	// Tries is the maximum number of attempts to acquire the lease. Commits is the number of writes under it, each
+	// Attempts is the maximum number of attempts to acquire the lease. Commits is the number of writes under it, each
 	// followed by Pause.
-	Tries, Commits int
-	Pause          time.Duration
+	Attempts, Commits int
+	Pause             time.Duration
 	// LetExpire lets the lease expire instead of releasing it.
 	LetExpire bool
 	// Value is the first value to commit. Each later commit adds 1.
@@ -35,11 +35,11 @@ type Options struct {
 func Use(ctx context.Context, o Options) uint64 {
 	step := history.Lease{Span: history.Span{Client: o.Client}, Name: o.Name, Kind: history.Acquire, TTL: o.TTL}
 	var held *lease.Held
-	for range o.Tries {
+	for range o.Attempts {
 		var err error
 		o.Record(step, func(op *history.Lease) {
 			held, err = o.Keeper.Acquire(ctx, o.Name, o.TTL)
-			if op.Answer = history.AnswerOf(err, queue.CodeConflict); err == nil {
+			if op.Outcome = history.OutcomeOf(err, queue.CodeConflict); err == nil {
 				op.Epoch, op.Value = uint64(held.Epoch()), held.Value()
 			}
 		})
@@ -47,7 +47,7 @@ func Use(ctx context.Context, o Options) uint64 {
 		if err == nil || !errors.As(err, &e) || e.RetryAfter == 0 {
 			break
 		}
-		Rest(ctx, e.RetryAfter)
+		Sleep(ctx, e.RetryAfter)
 	}
 	if held == nil {
 		return 0
@@ -56,8 +56,8 @@ func Use(ctx context.Context, o Options) uint64 {
 	for i := range o.Commits + 1 {
 		step.Kind = history.Holds
 		o.Record(step, func(op *history.Lease) {
-			if op.Answer = history.NoEffect; held.Valid() {
-				op.Answer = history.OK
+			if op.Outcome = history.NoEffect; held.Valid() {
+				op.Outcome = history.OK
 			}
 		})
 		if i == o.Commits {
@@ -67,22 +67,22 @@ func Use(ctx context.Context, o Options) uint64 {
 		step.Kind, step.Value = history.Commit, o.Value+uint64(i)
 		o.Record(step, func(op *history.Lease) {
 			err = held.Commit(ctx, step.Value)
-			op.Answer = history.AnswerOf(err, queue.CodeFenced)
+			op.Outcome = history.OutcomeOf(err, queue.CodeFenced)
 		})
-		if err != nil && (!queue.Retryable(err) || history.AnswerOf(err) == history.Unknown) {
+		if err != nil && (!queue.Retryable(err) || history.OutcomeOf(err) == history.Unknown) {
 			return step.Epoch // the lease must not be used after such an error
 		}
-		Rest(ctx, o.Pause)
+		Sleep(ctx, o.Pause)
 	}
 	if !o.LetExpire {
 		step.Kind = history.ReleaseLease
-		o.Record(step, func(op *history.Lease) { op.Answer = history.AnswerOf(held.Release(ctx), queue.CodeFenced) })
+		o.Record(step, func(op *history.Lease) { op.Outcome = history.OutcomeOf(held.Release(ctx), queue.CodeFenced) })
 	}
 	return step.Epoch
 }
 
-// Rest sleeps for d, or until ctx is done.
-func Rest(ctx context.Context, d time.Duration) {
+// Sleep sleeps for d, or until ctx is done.
+func Sleep(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

@@ -107,7 +107,7 @@ func TestTable(t *testing.T) {
 	for _, l := range expiryLimits() {
 		rows = append(rows, []string{l.name, l.shown, l.effect, l.advice})
 	}
-	doctable.Hold(t, "../../../docs/reference/limits.md", "limits", doctable.Render(rows), *update)
+	doctable.Check(t, "../../../docs/reference/limits.md", "limits", doctable.Render(rows), *update)
 }
 
 // send makes a request and returns its error, or that of its first failed entry, and the HTTP status.

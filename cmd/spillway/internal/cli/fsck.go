@@ -96,7 +96,7 @@ func (a *app) fsck(ctx context.Context, f *fsckFlags) error {
 	}
 	out.all.Summary, err = a.check(ctx, &c, f, out)
 	if queue.Is(err, queue.KindCorrupt) {
-		out.all.Summary = &fsck.Summary{Harmful: 1}
+		out.all.Summary = &fsck.Summary{Harm: 1}
 		err = out.Found(&fsck.Finding{
 			Kind: fsck.Corrupt, Text: err.Error(), Effect: "a server would not start with this data",
 			Remedy: "restore the data folder from a backup",
@@ -112,9 +112,9 @@ func (a *app) fsck(ctx context.Context, f *fsckFlags) error {
 		return err
 	}
 	switch s := out.all.Summary; {
-	case s.Harmful > 0:
+	case s.Harm > 0:
 		return &exit.SilentError{Code: exit.Failure}
-	case s.Harmless > 0:
+	case s.Room > 0:
 		return &exit.SilentError{Code: exit.Partial}
 	}
 	return nil
@@ -218,7 +218,7 @@ func (o *fsckOutput) state() (int64, string) {
 
 func scannedText(s *fsck.Summary) string {
 	text := fmt.Sprintf("%s and %s, %s", plural(s.Records, "record"), plural(s.Objects, "object"), units.FormatBytes(float64(s.Bytes)))
-	if s.SecondPass {
+	if s.Again {
 		text += ", second look"
 	}
 	return text
@@ -274,8 +274,8 @@ func (o *fsckOutput) end() string {
 		text += fmt.Sprintf("nothing refers to %s (%s), too young to judge: if that is still so after %s, fsck reports them\n",
 			plural(s.Young, "object"), units.FormatBytes(float64(s.YoungBytes)), s.YoungUntil.Local().Format(time.RFC3339))
 	}
-	if s.Harmful+s.Harmless == 0 {
+	if s.Harm+s.Room == 0 {
 		return text + "nothing " + other + "is wrong\n"
 	}
-	return text + fmt.Sprintf("%s of lost or wrong data, %s of wasted room\n", plural(s.Harmful, "finding"), plural(s.Harmless, "finding"))
+	return text + fmt.Sprintf("%s of lost or wrong data, %s of wasted room\n", plural(s.Harm, "finding"), plural(s.Room, "finding"))
 }

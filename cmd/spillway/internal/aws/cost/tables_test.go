@@ -60,8 +60,8 @@ func TestTables(t *testing.T) {
 			hundred = b
 		}
 	}
-	doctable.Hold(t, page, "cost by batch", doctable.Render(byBatch), *update)
-	doctable.Hold(t, page, "cost by trigger", doctable.Render(byTrigger), *update)
+	doctable.Check(t, page, "cost by batch", doctable.Render(byBatch), *update)
+	doctable.Check(t, page, "cost by trigger", doctable.Render(byTrigger), *update)
 
 	idle, w := hundred.Idle, hundred.Workload
 	byRate := [][]string{{"messages a second"}, {"**Spillway**, polled every 10 s"}, {"**Spillway**, with a long poll"}}
@@ -82,7 +82,7 @@ func TestTables(t *testing.T) {
 			byRate[i+3] = append(byRate[i+3], usd(r.PerMillion*millions))
 		}
 	}
-	doctable.Hold(t, page, "cost by rate", doctable.Render(byRate), *update)
+	doctable.Check(t, page, "cost by rate", doctable.Render(byRate), *update)
 }
 
 // TestTableWorkloads holds the table of other sizes and ways to call.
@@ -109,7 +109,7 @@ func TestTableWorkloads(t *testing.T) {
 		oneDay := b.PerMillion - part(t, b, "deleted versions").Total*(1-1.0/cost.DefaultRecoveryDays)
 		rows = append(rows, []string{c.name, "`" + c.flags + "`", usd(b.PerMillion), usd(oneDay), usd(b.Rivals[0].PerMillion)})
 	}
-	doctable.Hold(t, "../../../../../docs/internals/performance.md", "cost by workload", doctable.Render(rows), *update)
+	doctable.Check(t, "../../../../../docs/internals/performance.md", "cost by workload", doctable.Render(rows), *update)
 }
 
 // TestTablePartitions holds the table of docs/guides/scaling.md: how many calls reach what DynamoDB takes for one partition key.
@@ -137,7 +137,7 @@ func TestTablePartitions(t *testing.T) {
 		t.Fatal(err)
 	}
 	readers := readUnits * every / math.Ceil(float64((open+sealed)*segment)/(4<<10))
-	doctable.Hold(t, "../../../../../docs/guides/scaling.md", "partitions", doctable.Render([][]string{
+	doctable.Check(t, "../../../../../docs/guides/scaling.md", "partitions", doctable.Render([][]string{
 		{"what shares a partition key", "limit", "beyond that"},
 		{"produce calls to a segment", calls(plain["s"]), "the segment is split"},
 		{"the same, by more than 100 idempotent producers", calls(max(guarded["s"], guarded["q"])), "the segment is split"},

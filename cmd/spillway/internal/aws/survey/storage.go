@@ -136,7 +136,7 @@ func (s *surveyor) pair(ctx context.Context) {
 	}
 	stores, err := cloud.New(s.cfg, cloud.Config{Table: f.TableName, Bucket: f.BucketName})
 	if err == nil {
-		err = stores.Pair().Check(ctx)
+		err = stores.BucketOwner().Check(ctx)
 	}
 	why := ""
 	if e, ok := errors.AsType[*queue.Error](err); ok && e.Kind == queue.KindConflict {
