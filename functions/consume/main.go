@@ -1,5 +1,5 @@
-// Command consume is the Lambda function for claims, acks, subscriptions, delayed messages and reading, by the same handler as
-// the local server. Another event makes it the dispatcher of a trigger.
+// Command consume is the Lambda function for claims, acks, subscriptions, delayed messages and reads. It uses the same
+// handler as the local server. When invoked with a dispatch event, it runs the dispatcher of a trigger.
 package main
 
 import (
@@ -20,7 +20,7 @@ func main() {
 	after := extension.Register(config.RuntimeAPI, logger)
 	config.Background = after.Background()
 	api := host.Must(host.Open(config.WithTargets(logger).WithGrants(), os.Stdout)).API()
-	lambda.Start(after.Handler(func(ctx context.Context, e either) (any, error) {
+	lambda.Start(after.Handler(func(ctx context.Context, e invocationEvent) (any, error) {
 		if e.Trigger != nil {
 			return nil, api.Dispatch(ctx, *e.Trigger)
 		}
@@ -28,8 +28,8 @@ func main() {
 	}))
 }
 
-// either takes both kinds of events, so that a call is decoded once.
-type either struct {
+// invocationEvent holds an HTTP event or a dispatch event, so that the payload is decoded only once.
+type invocationEvent struct {
 	event.Dispatch
 	events.APIGatewayV2HTTPRequest
 }

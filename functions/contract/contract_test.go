@@ -27,8 +27,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// bench is the built functions and one cloud for them.
-type bench struct {
+// fixture holds the built functions and their fake AWS.
+type fixture struct {
 	*cloudtest.Cloud
 	code                      string
 	dynamo, s3, secrets, tool string
@@ -36,13 +36,13 @@ type bench struct {
 
 var names = []string{"produce", "consume", "sqs", "leader", "compactor"}
 
-func newBench(t *testing.T) *bench {
+func newBench(t *testing.T) *fixture {
 	t.Helper()
 	root, err := filepath.Abs("../..")
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := &bench{Cloud: cloudtest.New(t), code: t.TempDir(), tool: filepath.Join(root, ".tools", "bin", "aws-lambda-rie")}
+	b := &fixture{Cloud: cloudtest.New(t), code: t.TempDir(), tool: filepath.Join(root, ".tools", "bin", "aws-lambda-rie")}
 	if _, err := os.Stat(b.tool); err != nil {
 		t.Fatalf("%v: `make test-rie` installs it", err)
 	}
@@ -94,8 +94,8 @@ func freeAddress(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// start runs a function until the test's end. Its time for a call is in seconds.
-func (b *bench) start(t *testing.T, name, seconds string) *function {
+// start runs a function until the test ends, with a timeout of the given number of seconds.
+func (b *fixture) start(t *testing.T, name, seconds string) *function {
 	t.Helper()
 	address := freeAddress(t)
 	cmd := exec.CommandContext(t.Context(), b.tool, "--log-level", "error", "--runtime-interface-emulator-address", address,
@@ -133,7 +133,7 @@ func (b *bench) start(t *testing.T, name, seconds string) *function {
 	}
 }
 
-// invoke sends an event and gives the answer as it is.
+// invoke sends an event and returns the raw response.
 func (f *function) invoke(t *testing.T, event string) []byte {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -154,7 +154,7 @@ func (f *function) invoke(t *testing.T, event string) []byte {
 	return data
 }
 
-type answer struct {
+type response struct {
 	StatusCode      int               `json:"statusCode"`
 	Headers         map[string]string `json:"headers"`
 	Body            string            `json:"body"`
@@ -164,7 +164,7 @@ type answer struct {
 }
 
 // call sends an HTTP call as API Gateway does, by payload format 2.0.
-func (f *function) call(t *testing.T, method, path string, body []byte, encoded bool, headers map[string]string) answer {
+func (f *function) call(t *testing.T, method, path string, body []byte, encoded bool, headers map[string]string) response {
 	t.Helper()
 	text := string(body)
 	if encoded {
@@ -189,16 +189,16 @@ func (f *function) call(t *testing.T, method, path string, body []byte, encoded 
 	return f.decode(t, f.invoke(t, string(event)))
 }
 
-func (f *function) decode(t *testing.T, data []byte) answer {
+func (f *function) decode(t *testing.T, data []byte) response {
 	t.Helper()
-	var a answer
+	var a response
 	if err := json.Unmarshal(data, &a); err != nil {
-		t.Fatalf("the answer is no JSON: %v: %.500s", err, data)
+		t.Fatalf("the response is not JSON: %v: %.500s", err, data)
 	}
 	return a
 }
 
-func must(t *testing.T, a answer, status int, part string) {
+func must(t *testing.T, a response, status int, part string) {
 	t.Helper()
 	if a.StatusCode != status || !strings.Contains(a.Body, part) || a.ErrorMessage != "" {
 		t.Errorf("%d %.400s %s, want %d with %q", a.StatusCode, a.Body, a.ErrorMessage, status, part)
@@ -223,17 +223,17 @@ func TestContract(t *testing.T) {
 		}
 		must(t, consume.call(t, "POST", "/v1/topics/t/subscriptions/s/claims", []byte(`{"max_messages":10}`), false, nil), 200, `"text"`)
 	})
-	t.Run("rolls after the answer", func(t *testing.T) {
+	t.Run("rolls after the response", func(t *testing.T) {
 		must(t, leader.call(t, "PUT", "/v1/topics/rolled", []byte(`{}`), false, nil), 201, `"name":"rolled"`)
-		var answer struct{ Results []struct{ ID string } }
+		var response struct{ Results []struct{ ID string } }
 		for range 2 * queue.RollRefs {
 			a := produce.call(t, "POST", "/v1/topics/rolled/messages", []byte(`{"messages":[{"body":"x"}]}`), false, nil)
 			must(t, a, 200, `"id"`)
-			if err := json.Unmarshal([]byte(a.Body), &answer); err != nil {
+			if err := json.Unmarshal([]byte(a.Body), &response); err != nil {
 				t.Fatal(err)
 			}
 		}
-		id, err := queue.ParseMessageID(answer.Results[0].ID)
+		id, err := queue.ParseMessageID(response.Results[0].ID)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -248,11 +248,11 @@ func TestContract(t *testing.T) {
 			}
 		}
 		if out := produce.out.String(); strings.Contains(out, "no extension") {
-			t.Errorf("produce is no extension of itself: %.2000s", out)
+			t.Errorf("produce did not register an extension: %.2000s", out)
 		}
 		for _, f := range []*function{consume, leader} {
 			if strings.Contains(f.out.String(), "extension") {
-				t.Error("a function that leaves nothing for later is one")
+				t.Error("a function without background work registered an extension")
 			}
 		}
 	})
@@ -281,22 +281,22 @@ func TestContract(t *testing.T) {
 	t.Run("events that are no HTTP call", func(t *testing.T) {
 		for name, f := range functions {
 			if name == "compactor" {
-				continue // takes any event as its schedule's
+				continue // treats any event as a scheduled one
 			}
 			for _, event := range []string{"{}", `{"version":"2.0","body":"%%%","isBase64Encoded":true,"rawPath":"/v1/topics","requestContext":{"http":{"method":"GET"}}}`, `{"Records":[]}`} {
 				a := f.decode(t, f.invoke(t, event))
 				if name == "sqs" && a.StatusCode == http.StatusNotFound {
-					continue // it has neither the routes nor the errors of the own API
+					continue // it has neither the routes nor the errors of the native API
 				}
 				if a.StatusCode < 400 || a.StatusCode > 499 || !strings.Contains(a.Body, `"error"`) {
 					t.Errorf("%s, %s: %+v", name, event, a)
 				}
 			}
 			if data := f.invoke(t, `[1,`); bytes.Contains(data, []byte("goroutine")) {
-				t.Errorf("%s: an event that is no JSON: %s", name, data)
+				t.Errorf("%s: an event that is not JSON: %s", name, data)
 			}
 		}
-		// The next call finds the function as it was.
+		// The function still serves the next request.
 		must(t, produce.call(t, "POST", "/v1/topics/t/messages", []byte(`{"messages":[{"body":"after"}]}`), false, nil), 200, `"id"`)
 	})
 	t.Run("SQS", func(t *testing.T) { sqsAPI(t, b, functions["sqs"]) })
@@ -308,7 +308,7 @@ func TestContract(t *testing.T) {
 				}
 			}
 			if !strings.Contains(f.out.String(), `"Runs":1`) {
-				t.Error("a scheduled run does not tell of itself")
+				t.Error("a scheduled run emitted no metric")
 			}
 		}
 	})

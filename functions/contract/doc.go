@@ -1,8 +1,8 @@
-// Package contract holds the built functions against the Runtime API of Lambda, as AWS's own emulator of it
-// (aws-lambda-rie) speaks it: one call at a time, which is all that it can do.
+// Package contract tests the built functions against the Lambda Runtime API, using AWS's emulator (aws-lambda-rie). The
+// emulator handles only one invocation at a time.
 //
-// The tests are built with the tag rie alone, since they want the emulator: `make test-rie` installs it. The stores
-// are functions/internal/cloudtest's, on loopback.
+// The tests need the build tag rie and the emulator, which `make test-rie` installs. The stores are the fakes of
+// functions/internal/cloudtest, on loopback.
 //
-// Non-goals: what the functions do with a call, which the tests of functions/internal/host and internal/transport/rest have.
+// Request handling itself is tested in functions/internal/host and internal/transport/rest.
 package contract

@@ -25,7 +25,7 @@ func serveKeys(w http.ResponseWriter, _ *http.Request) {
 }
 
 // sqs makes a signed call in JSON. Without an action the body is a form, which API Gateway passes in base 64.
-func (f *function) sqs(t *testing.T, secret, path, action, body string) answer {
+func (f *function) sqs(t *testing.T, secret, path, action, body string) response {
 	t.Helper()
 	r := httptest.NewRequestWithContext(t.Context(), "POST", "https://queues.example"+path, strings.NewReader(body))
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
@@ -44,7 +44,7 @@ func (f *function) sqs(t *testing.T, secret, path, action, body string) answer {
 	return f.call(t, "POST", path, []byte(body), action == "", headers)
 }
 
-func sqsAPI(t *testing.T, b *bench, f *function) {
+func sqsAPI(t *testing.T, b *fixture, f *function) {
 	const jobs = "/000000000000/jobs"
 	must(t, f.sqs(t, "wrong", "/", "ListQueues", `{}`), 403, "InvalidSignature")
 	must(t, f.call(t, "GET", "/v1/topics", nil, false, nil), 404, "not found")
@@ -70,7 +70,7 @@ func sqsAPI(t *testing.T, b *bench, f *function) {
 			must(t, f.sqs(t, "hush", jobs, "SendMessage", `{"MessageBody":"x"}`), 200, "MessageId")
 		}
 		if out := f.out.String(); strings.Contains(out, "no extension") {
-			t.Errorf("sqs is no extension of itself: %.2000s", out)
+			t.Errorf("sqs did not register an extension: %.2000s", out)
 		}
 	})
 	t.Run("a store that hangs", func(t *testing.T) {

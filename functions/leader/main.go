@@ -30,7 +30,7 @@ func (l leader) handle(ctx context.Context, payload json.RawMessage) (any, error
 	}
 	var call events.APIGatewayV2HTTPRequest
 	if err := json.Unmarshal(payload, &call); err != nil {
-		return host.BadEvent(), nil //nolint:nilerr // the caller is answered that the event is none
+		return host.BadEvent(), nil //nolint:nilerr // the caller gets an error response instead
 	}
 	return l.HTTP(ctx, call)
 }

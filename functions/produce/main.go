@@ -1,5 +1,5 @@
-// Command produce is the Lambda function that accepts messages, uploads and references, by the same handler as the local
-// server. It rolls segments and wakes the leader and dispatchers after its response.
+// Command produce is the Lambda function that accepts messages, uploads and references. It uses the same handler as the
+// local server. After responding, it rolls segments and wakes the leader and dispatchers.
 package main
 
 import (

@@ -1,9 +1,7 @@
-// Package cloudtest stands in for AWS in the functions' tests: a DynamoDB and an S3 in process, each behind a
-// door that fails requests as a test tells it.
+// Package cloudtest fakes AWS for the functions' tests. It runs DynamoDB and S3 in process, each behind a proxy that
+// injects the faults that a test asks for.
 //
-// Vocabulary: a door passes requests to a store, or does to them what its rule says; a rule judges each request.
-//
-// Non-goals: signatures, rights and limits of the stores, which the emulator of localstack-tests has.
+// The fakes do not enforce signatures, permissions or service limits. The emulator of localstack-tests covers those.
 package cloudtest
 
 import (
@@ -26,18 +24,18 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa/dynamotest"
 )
 
-// Names of what New makes.
+// Names of the table and bucket that New creates.
 const (
 	Table  = "spillway-table"
 	Bucket = "spillway-bucket"
 )
 
-// Cloud is one AWS: a table and a bucket, both empty.
+// Cloud is a fake AWS account with one table and one bucket.
 type Cloud struct {
-	Dynamo, S3 *Door
+	Dynamo, S3 *Proxy
 }
 
-// New makes a cloud.
+// New returns a Cloud with an empty table and bucket.
 func New(t testing.TB) *Cloud {
 	t.Helper()
 	backend := s3mem.New()
@@ -45,8 +43,8 @@ func New(t testing.TB) *Cloud {
 		t.Fatal(err)
 	}
 	c := &Cloud{
-		Dynamo: &Door{store: dynamotest.New()},
-		S3:     &Door{store: gofakes3.New(backend, gofakes3.WithLogger(gofakes3.DiscardLog())).Server()},
+		Dynamo: &Proxy{store: dynamotest.New()},
+		S3:     &Proxy{store: gofakes3.New(backend, gofakes3.WithLogger(gofakes3.DiscardLog())).Server()},
 	}
 	if err := dynamometa.CreateTable(t.Context(), c.Client(), Table); err != nil {
 		t.Fatal(err)
@@ -54,16 +52,16 @@ func New(t testing.TB) *Cloud {
 	return c
 }
 
-// Client is a client of the table's service that no rule touches.
+// Client returns a DynamoDB client that bypasses fault injection.
 func (c *Cloud) Client() *dynamodb.Client {
 	return dynamodb.New(dynamodb.Options{
 		Region: "us-east-1", BaseEndpoint: aws.String("http://dynamodb.test"),
-		HTTPClient:  &http.Client{Transport: &Door{store: c.Dynamo.store}},
+		HTTPClient:  &http.Client{Transport: &Proxy{store: c.Dynamo.store}},
 		Credentials: aws.CredentialsProviderFunc(Credentials),
 	})
 }
 
-// Credentials are ones that any emulator takes.
+// Credentials returns dummy credentials that any emulator accepts.
 func Credentials(context.Context) (aws.Credentials, error) {
 	return aws.Credentials{AccessKeyID: "test", SecretAccessKey: "test"}, nil
 }
@@ -88,33 +86,33 @@ type kind int
 
 const (
 	pass kind = iota
-	refuse
+	reject
 	hang
 	lose
 )
 
-// Outcomes other than a store's refusal.
+// Outcomes other than an error response.
 var (
-	// Pass lets the store answer.
+	// Pass forwards the request to the store.
 	Pass = Outcome{}
-	// Hang gives no answer until the caller gives up; the store hears nothing.
+	// Hang blocks until the caller cancels. The store never receives the request.
 	Hang = Outcome{kind: hang}
-	// Lose lets the store do it, and cuts the connection in place of its answer.
+	// Lose forwards the request, then drops the connection instead of responding.
 	Lose = Outcome{kind: lose}
 )
 
-// Refusals as AWS words them.
+// Error responses, copied from AWS.
 var (
-	Throttled = Outcome{refuse, http.StatusBadRequest, `{"__type":"com.amazonaws.dynamodb.v20120810#ProvisionedThroughputExceededException","message":"The level of configured provisioned throughput for the table was exceeded."}`}
-	Expired   = Outcome{refuse, http.StatusBadRequest, `{"__type":"com.amazon.coral.service#ExpiredTokenException","message":"The security token included in the request is expired"}`}
-	SlowDown  = Outcome{refuse, http.StatusServiceUnavailable, `<?xml version="1.0" encoding="UTF-8"?><Error><Code>SlowDown</Code><Message>Please reduce your request rate.</Message></Error>`}
-	// ExpiredS3 is S3's word for Expired.
-	ExpiredS3 = Outcome{refuse, http.StatusBadRequest, `<?xml version="1.0" encoding="UTF-8"?><Error><Code>ExpiredToken</Code><Message>The provided token has expired.</Message></Error>`}
+	Throttled = Outcome{reject, http.StatusBadRequest, `{"__type":"com.amazonaws.dynamodb.v20120810#ProvisionedThroughputExceededException","message":"The level of configured provisioned throughput for the table was exceeded."}`}
+	Expired   = Outcome{reject, http.StatusBadRequest, `{"__type":"com.amazon.coral.service#ExpiredTokenException","message":"The security token included in the request is expired"}`}
+	SlowDown  = Outcome{reject, http.StatusServiceUnavailable, `<?xml version="1.0" encoding="UTF-8"?><Error><Code>SlowDown</Code><Message>Please reduce your request rate.</Message></Error>`}
+	// ExpiredS3 is the S3 equivalent of Expired.
+	ExpiredS3 = Outcome{reject, http.StatusBadRequest, `<?xml version="1.0" encoding="UTF-8"?><Error><Code>ExpiredToken</Code><Message>The provided token has expired.</Message></Error>`}
 )
 
-// Door stands before one store. It is an http.Handler for functions that are programs, and an http.RoundTripper
-// for those in the test's own process. Safe for concurrent use.
-type Door struct {
+// Proxy injects faults into the requests to one store. It is an http.Handler for functions that run as separate
+// processes, and an http.RoundTripper for those in the test's process. It is safe for concurrent use.
+type Proxy struct {
 	store http.Handler
 
 	mu    sync.Mutex // guards what follows
@@ -122,22 +120,22 @@ type Door struct {
 	times []time.Time
 }
 
-// Set gives the door a rule, and forgets what it has seen. The rule is told the number of the request since
-// then, from 1. nil passes all.
-func (d *Door) Set(rule func(n int, r *http.Request) Outcome) {
+// Set installs a rule that decides each request's outcome, and clears the recorded requests. The rule receives the
+// request's number since Set, starting at 1. A nil rule passes every request.
+func (d *Proxy) Set(rule func(n int, r *http.Request) Outcome) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.rule, d.times = rule, nil
 }
 
-// Seen lists when the requests since Set came.
-func (d *Door) Seen() []time.Time {
+// Seen returns the arrival times of the requests since Set.
+func (d *Proxy) Seen() []time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return append([]time.Time(nil), d.times...)
 }
 
-func (d *Door) judge(r *http.Request) Outcome {
+func (d *Proxy) evaluate(r *http.Request) Outcome {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.times = append(d.times, time.Now())
@@ -147,11 +145,11 @@ func (d *Door) judge(r *http.Request) Outcome {
 	return d.rule(len(d.times), r)
 }
 
-// do carries a request out; ok is false if its connection is to be cut.
-func (d *Door) do(r *http.Request) (rec *httptest.ResponseRecorder, ok bool) {
+// do applies the rule to a request. ok is false if the connection must be dropped.
+func (d *Proxy) do(r *http.Request) (rec *httptest.ResponseRecorder, ok bool) {
 	rec = httptest.NewRecorder()
-	switch o := d.judge(r); o.kind {
-	case refuse:
+	switch o := d.evaluate(r); o.kind {
+	case reject:
 		rec.Header().Set("Content-Type", "application/x-amz-json-1.0")
 		if strings.HasPrefix(o.body, "<") {
 			rec.Header().Set("Content-Type", "application/xml")
@@ -160,7 +158,7 @@ func (d *Door) do(r *http.Request) (rec *httptest.ResponseRecorder, ok bool) {
 		_, _ = rec.WriteString(o.body)
 		return rec, true
 	case hang:
-		_, _ = io.Copy(io.Discard, r.Body) // net/http looks after the caller only once the body has come
+		_, _ = io.Copy(io.Discard, r.Body) // net/http detects a disconnect only after the body is read
 		<-r.Context().Done()
 		return rec, false
 	case lose:
@@ -172,7 +170,7 @@ func (d *Door) do(r *http.Request) (rec *httptest.ResponseRecorder, ok bool) {
 }
 
 // ServeHTTP implements http.Handler.
-func (d *Door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (d *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	rec, ok := d.do(r)
 	if !ok {
 		panic(http.ErrAbortHandler)
@@ -185,7 +183,7 @@ func (d *Door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // RoundTrip implements http.RoundTripper.
-func (d *Door) RoundTrip(r *http.Request) (*http.Response, error) {
+func (d *Proxy) RoundTrip(r *http.Request) (*http.Response, error) {
 	in := r.Clone(r.Context())
 	in.RequestURI, in.Host = r.URL.RequestURI(), r.URL.Host
 	if in.Body == nil {

@@ -1,15 +1,13 @@
 // Package extension lets a function finish background work after its response.
 //
-// Lambda freezes a function's process as soon as the runtime and every extension have asked for the next event. So the
-// process registers as an extension of itself (Lambda's "internal extension"), which asks only when the call and its
-// background work are done. The caller does not wait for that; the time is billed, as it would be before the response.
+// Lambda freezes a function's process as soon as the runtime and every extension have requested the next event. The
+// process therefore registers an internal extension, which requests the next event only when the invocation and its
+// background work are done. The caller does not wait for that work, but the time is still billed. See "Using the Lambda
+// Extensions API to create extensions" in Lambda's developer guide.
 //
-// Source: Lambda's developer guide, "Using the Lambda Extensions API to create extensions".
-//
-// Invariants: without the API the work is done before the response; a call never keeps the process until Lambda's deadline,
-// which would count as a timeout and reset the process.
-//
-// Non-goals: extensions of other processes; work that must happen, as Lambda may end the process at any time.
+// Without the Extensions API, the work runs before the response. The extension never holds the process until Lambda's
+// deadline, which would count as a timeout and reset the process. Background work is best effort, because Lambda may
+// end the process at any time.
 package extension
 
 import (
@@ -30,36 +28,37 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/tasks"
 )
 
-// Extension is the process as an extension of itself. With nil, background work is done at once.
+// Extension is a Lambda internal extension. With a nil Extension, background work runs synchronously.
 type Extension struct {
 	tasks.Group
 
-	api    string // of extensions: http://HOST:PORT/2020-01-01/extension
-	id     string // what Lambda calls this one
+	api    string // base URL: http://HOST:PORT/2020-01-01/extension
+	id     string // assigned by Lambda at registration
 	http   http.Client
 	logger *slog.Logger
 
 	mu sync.Mutex // guards ended
-	// ended holds a channel for each call in progress, closed at its end. Lambda sends each call to the runtime and to the
-	// extension, in either order.
+	// ended holds a channel for each invocation in progress, closed when it ends. Lambda delivers each invocation to
+	// the runtime and to the extension, in either order.
 	ended map[string]chan struct{}
 }
 
 const (
 	extensionName = "spillway-afterwards"
-	// registerTimeout bounds the registration, which Lambda answers at once.
+	// registerTimeout bounds the registration request, to which Lambda responds immediately.
 	registerTimeout = 2 * time.Second
-	// nextTries bounds the attempts to get the next event. After that the process exits, as it does when the runtime
+	// nextAttempts bounds the attempts to get the next event. After that the process exits, as it does when the runtime
 	// fails to, and Lambda restarts it.
-	nextTries = 3
-	// maxEnded bounds the calls that only one of runtime and extension has received: Lambda makes one at a time.
+	nextAttempts = 3
+	// maxEnded bounds the invocations that only the runtime or only the extension has received. Lambda runs one at a
+	// time.
 	maxEnded = 100
 	// reserve is how long before Lambda's deadline the extension asks for the next event.
 	reserve = 500 * time.Millisecond
 )
 
-// Register makes the process an extension of itself, before the runtime asks for its first event. nil outside Lambda (no
-// runtimeAPI), or if it has no extensions.
+// Register registers the internal extension. It must be called before the runtime requests its first event. It returns
+// nil outside Lambda (runtimeAPI is empty) or if the registration fails.
 func Register(runtimeAPI string, logger *slog.Logger) *Extension {
 	if runtimeAPI == "" {
 		return nil
@@ -85,7 +84,7 @@ func Register(runtimeAPI string, logger *slog.Logger) *Extension {
 	return a
 }
 
-// do makes a request and reads the answer, which is small.
+// do sends a request and reads its small response.
 func (a *Extension) do(req *http.Request) (http.Header, []byte, error) {
 	resp, err := a.http.Do(req)
 	if err != nil {
@@ -99,14 +98,14 @@ func (a *Extension) do(req *http.Request) (http.Header, []byte, error) {
 	return resp.Header, data, err
 }
 
-// invocation is the event by which Lambda tells an extension of a call.
+// invocation is the event that notifies an extension of an invocation.
 type invocation struct {
 	RequestID string `json:"requestId"`
-	// Deadline is when Lambda ends the call, in ms since 1970.
+	// Deadline is when Lambda ends the invocation, in Unix milliseconds.
 	Deadline int64 `json:"deadlineMs"`
 }
 
-// run asks for one event after the other, each time when the last call and its background work are done. It returns if Lambda
+// run requests the next event whenever the previous invocation and its background work are done. It returns when Lambda
 // no longer responds.
 func (a *Extension) run() error {
 	for {
@@ -119,9 +118,9 @@ func (a *Extension) run() error {
 }
 
 func (a *Extension) next() (call invocation, err error) {
-	for range nextTries {
+	for range nextAttempts {
 		var req *http.Request
-		// The response comes with the next call, maybe hours later: no timeout.
+		// No timeout: the response arrives with the next invocation, which may be hours later.
 		if req, err = http.NewRequestWithContext(context.Background(), http.MethodGet, a.api+"/event/next", http.NoBody); err != nil {
 			return call, err
 		}
@@ -136,7 +135,7 @@ func (a *Extension) next() (call invocation, err error) {
 	return call, err
 }
 
-// finish waits for the end of a call and its background work, until shortly before the deadline.
+// finish waits for an invocation and its background work, at most until shortly before the deadline.
 func (a *Extension) finish(call invocation) {
 	ctx, cancel := context.WithDeadline(context.Background(), time.UnixMilli(call.Deadline).Add(-reserve))
 	defer cancel()
@@ -151,7 +150,7 @@ func (a *Extension) finish(call invocation) {
 	}
 }
 
-// end is the channel that the end of a call closes.
+// end returns the channel that is closed when the invocation ends.
 func (a *Extension) end(requestID string) chan struct{} {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -172,7 +171,7 @@ func (a *Extension) forget(requestID string) {
 	delete(a.ended, requestID)
 }
 
-// Background runs work after the response; nil without an extension.
+// Background returns a function that runs work without delaying the response, or nil if there is no extension.
 func (a *Extension) Background() func(work func()) {
 	if a == nil {
 		return nil
@@ -180,7 +179,7 @@ func (a *Extension) Background() func(work func()) {
 	return a.Go
 }
 
-// Handler wraps handle, which is as in lambda.Start, for Lambda's runtime. To be called once.
+// Handler wraps handle, which has any signature that lambda.Start accepts, and starts the extension. Call it only once.
 func (a *Extension) Handler(handle any) lambda.Handler {
 	inner := lambda.NewHandler(handle)
 	if a == nil {
@@ -190,17 +189,17 @@ func (a *Extension) Handler(handle any) lambda.Handler {
 		a.logger.Error("extension", "error", a.run().Error())
 		os.Exit(1)
 	}()
-	return held{inner, a}
+	return notifyingHandler{inner, a}
 }
 
-// held tells the extension when a call has ended.
-type held struct {
+// notifyingHandler notifies the extension when an invocation ends.
+type notifyingHandler struct {
 	lambda.Handler
 	after *Extension
 }
 
 // Invoke implements lambda.Handler.
-func (h held) Invoke(ctx context.Context, payload []byte) ([]byte, error) {
+func (h notifyingHandler) Invoke(ctx context.Context, payload []byte) ([]byte, error) {
 	if call, ok := lambdacontext.FromContext(ctx); ok {
 		defer close(h.after.end(call.AwsRequestID))
 	}

@@ -25,12 +25,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// extensions is Lambda's extensions API as far as an internal extension needs it.
+// extensions fakes the part of the Lambda Extensions API that an internal extension uses.
 type extensions struct {
 	t      *testing.T
 	status int // of a registration
 	asked  chan struct{}
-	tell   chan string // an event, or "" for an answer that is none
+	events chan string // an event, or "" for an invalid response
 }
 
 func (x *extensions) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -52,7 +52,7 @@ func (x *extensions) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		select {
-		case event := <-x.tell:
+		case event := <-x.events:
 			_, _ = fmt.Fprint(w, event)
 		case <-r.Context().Done():
 		}
@@ -61,7 +61,7 @@ func (x *extensions) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// slowRolls has transactions wait until the test lets them.
+// slowRolls blocks transactions until the test releases them.
 type slowRolls struct {
 	meta.Store
 	slow    bool
@@ -77,7 +77,7 @@ func (s *slowRolls) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result,
 	return s.Store.Transact(ctx, ops)
 }
 
-// function is a produce function under a Lambda that is played.
+// function is a produce function under a fake Lambda.
 type function struct {
 	t       *testing.T
 	api     *extensions
@@ -91,9 +91,9 @@ func newFunction(t *testing.T, status int) *function {
 	t.Helper()
 	f := &function{
 		t: t, out: new(bytes.Buffer), store: &slowRolls{Store: memmeta.New(t), started: make(chan struct{}), release: make(chan struct{})},
-		api: &extensions{t: t, status: status, asked: make(chan struct{}), tell: make(chan string)},
+		api: &extensions{t: t, status: status, asked: make(chan struct{}), events: make(chan string)},
 	}
-	server := httptest.NewServer(f.api) // stays: a function whose Lambda has gone ends its process
+	server := httptest.NewServer(f.api) // never closed: the extension exits the process if Lambda disappears
 	config := host.Config{Function: "produce", LogLevel: slog.LevelDebug}
 	after := extension.Register(strings.TrimPrefix(server.URL, "http://"), config.Logger(f.out))
 	config.Background = after.Background()
@@ -107,8 +107,8 @@ func newFunction(t *testing.T, status int) *function {
 	return f
 }
 
-// told is the event of the extension for a call.
-func told(n int) string {
+// invokeEvent returns the extension's event for invocation n.
+func invokeEvent(n int) string {
 	return fmt.Sprintf(`{"eventType":"INVOKE","requestId":"r%d","deadlineMs":%d}`, n, time.Now().Add(time.Minute).UnixMilli())
 }
 
@@ -138,65 +138,66 @@ func (f *function) produce() {
 	}
 }
 
-// TestAfterwards holds that a roll goes on after the answer, and that Lambda is not asked for what is next before
-// it is over, in whatever order Lambda tells the runtime and the extension of a call.
-func TestAfterwards(t *testing.T) {
+// The extension must not request the next event until the roll is done, whether Lambda notifies the runtime or the
+// extension first.
+func TestRollContinuesAfterResponse(t *testing.T) {
 	f := newFunction(t, http.StatusOK)
 	<-f.api.asked
-	f.api.tell <- told(f.calls) // of the call that made the topic, when that has ended
+	f.api.events <- invokeEvent(f.calls) // for the invocation that created the topic, which has already ended
 	for n := range queue.RollRefs - 1 {
 		<-f.api.asked
 		if n%2 == 0 {
-			f.api.tell <- told(f.calls + 1)
+			f.api.events <- invokeEvent(f.calls + 1)
 		}
 		f.produce()
 		if n%2 == 1 {
-			f.api.tell <- told(f.calls)
+			f.api.events <- invokeEvent(f.calls)
 		}
 	}
 	<-f.api.asked
-	f.api.tell <- told(f.calls + 1)
+	f.api.events <- invokeEvent(f.calls + 1)
 	f.store.slow = true
-	f.produce() // is answered
+	f.produce() // returns while the roll is blocked
 	<-f.store.started
 	select {
 	case <-f.api.asked:
-		t.Error("Lambda may let the process stand still before the roll is over")
+		t.Error("Lambda may freeze the process before the roll is done")
 	case <-time.After(50 * time.Millisecond):
 	}
 	f.store.slow = false
 	close(f.store.release)
 	<-f.api.asked
-	// A call that the runtime refuses before it begins: the extension asks for the next one before Lambda's deadline.
+	// If the runtime rejects an invocation before it starts, the extension still requests the next event before the
+	// deadline.
 	deadline := time.Now().Add(700 * time.Millisecond)
-	f.api.tell <- fmt.Sprintf(`{"eventType":"INVOKE","requestId":"never","deadlineMs":%d}`, deadline.UnixMilli())
+	f.api.events <- fmt.Sprintf(`{"eventType":"INVOKE","requestId":"never","deadlineMs":%d}`, deadline.UnixMilli())
 	<-f.api.asked
 	if late := time.Since(deadline); late >= 0 {
 		t.Errorf("asked for the next event %v after the deadline", late)
 	}
 }
 
-// TestNoExtensions holds that without the API the roll comes before the answer.
-func TestNoExtensions(t *testing.T) {
+// Without the Extensions API, the roll must finish before the response.
+func TestRollPrecedesResponseWithoutExtension(t *testing.T) {
 	f := newFunction(t, http.StatusForbidden)
 	for range queue.RollRefs - 1 {
 		f.produce()
 	}
 	f.store.slow = true
-	answered := make(chan struct{})
+	responded := make(chan struct{})
 	go func() {
-		defer close(answered)
+		defer close(responded)
 		f.produce()
 	}()
 	<-f.store.started
 	select {
-	case <-answered:
-		t.Error("answered before the roll")
+	case <-responded:
+		t.Error("responded before the roll")
 	case <-time.After(50 * time.Millisecond):
 	}
 	close(f.store.release)
-	<-answered
+	<-responded
 	if !strings.Contains(f.out.String(), "no extension") {
-		t.Errorf("the log does not tell:\n%s", f.out)
+		t.Errorf("the log lacks the expected line:\n%s", f.out)
 	}
 }

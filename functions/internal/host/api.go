@@ -17,30 +17,30 @@ import (
 )
 
 const (
-	// gatewayTimeout is a second less than API Gateway waits. Leader and consume have longer timeouts for their other events.
+	// gatewayTimeout is one second less than API Gateway's timeout. The leader and consume functions have longer Lambda
+	// timeouts, for their non-HTTP events.
 	gatewayTimeout = 29 * time.Second
-	// answerBytes is Lambda's limit for a response, less room for headers.
-	answerBytes = 6<<20 - 16<<10
+	// maxResponseBytes is Lambda's response size limit, minus an allowance for headers.
+	maxResponseBytes = 6<<20 - 16<<10
 )
 
-// API is a Host that serves HTTP. It is separate because the compactor does not, and the HTTP API is a large part of a
-// program.
+// API is a Host that serves HTTP. It is a separate type so that the compactor does not link the large HTTP API.
 type API struct {
 	*Host
 	handler http.Handler
 }
 
-// API makes the host serve HTTP.
+// API returns the host's HTTP API.
 func (h *Host) API() *API { return &API{h, h.newHandler(nil)} }
 
 func (h *Host) newHandler(sqs rest.SQS) http.Handler {
 	return rest.New(h.System, rest.Deps{
-		SQS: sqs, Observe: h.metrics.observe, MaxResponseBytes: answerBytes / 4 * 3, // as base 64 has it
+		SQS: sqs, Observe: h.metrics.observe, MaxResponseBytes: maxResponseBytes / 4 * 3, // allows for base64 encoding
 	})
 }
 
-// HTTP serves one call of the API. Its timeout is shorter than Lambda's and API Gateway's, so that there is always a response:
-// an empty one for a long poll, an error if a store hangs.
+// HTTP serves one API request. It times out before Lambda and API Gateway do, so the caller always gets a response: an
+// empty one for a long poll, or an error if a store hangs.
 func (h *API) HTTP(ctx context.Context, event events.APIGatewayV2HTTPRequest) (events.APIGatewayV2HTTPResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, gatewayTimeout)
 	defer cancel()
@@ -48,31 +48,31 @@ func (h *API) HTTP(ctx context.Context, event events.APIGatewayV2HTTPRequest) (e
 	defer stop()
 	path, ok := pathOf(&event)
 	if !ok {
-		return refusal("a name in the path has a slash"), nil
+		return badRequest("a name in the path has a slash"), nil
 	}
 	event.RawPath = path
-	if refused := h.grants.check(ctx, &event); refused != nil {
-		return *refused, nil
+	if rejection := h.grants.check(ctx, &event); rejection != nil {
+		return *rejection, nil
 	}
 	r, err := requestOf(ctx, event)
 	if err != nil {
-		// Not an event of API Gateway: nothing of it is logged.
+		// This is not an API Gateway event. Its content is not logged.
 		h.Logger.Error("event could not be read as an HTTP call")
 		return BadEvent(), nil
 	}
 	w := core.NewProxyResponseWriterV2()
 	h.handler.ServeHTTP(w, r)
-	answer, err := w.GetProxyResponse()
-	if !answer.IsBase64Encoded && len(answer.Body) > answerBytes/2 {
-		// Escaping the quotes in Lambda's JSON can double the size; base 64 adds a third.
-		answer.Body, answer.IsBase64Encoded = base64.StdEncoding.EncodeToString([]byte(answer.Body)), true
+	response, err := w.GetProxyResponse()
+	if !response.IsBase64Encoded && len(response.Body) > maxResponseBytes/2 {
+		// Escaping quotes in Lambda's JSON can double the size, while base64 adds only a third.
+		response.Body, response.IsBase64Encoded = base64.StdEncoding.EncodeToString([]byte(response.Body)), true
 	}
-	return answer, err
+	return response, err
 }
 
-// pathOf is the path within the API: that of the route which API Gateway authorized, with the caller's names in it. RawPath may
-// have more in front: a named stage, or the path by which a custom domain leads here. A name with a slash is refused, as it could
-// lead to another route here.
+// pathOf returns the route that API Gateway authorized, with its path parameters filled in. RawPath is not used because
+// it may have a prefix: a named stage, or a custom domain's base path. A parameter with a slash is rejected, since the
+// path could then match a different route.
 func pathOf(event *events.APIGatewayV2HTTPRequest) (path string, ok bool) {
 	_, route, found := strings.Cut(event.RouteKey, " ")
 	if !found {
@@ -90,8 +90,8 @@ func pathOf(event *events.APIGatewayV2HTTPRequest) (path string, ok bool) {
 	return strings.Join(parts, "/"), true
 }
 
-// requestOf is the HTTP request of an event. The path is encoded again, so that a name with a special character is refused and
-// not truncated. Headers are copied because the library splits them at commas.
+// requestOf converts an event to an HTTP request. It re-encodes the path, so that a name with a special character is
+// rejected rather than truncated. It copies the headers because the library splits them at commas.
 func requestOf(ctx context.Context, event events.APIGatewayV2HTTPRequest) (*http.Request, error) {
 	event.RawPath = (&url.URL{Path: event.RawPath}).EscapedPath()
 	var library core.RequestAccessorV2
@@ -105,15 +105,15 @@ func requestOf(ctx context.Context, event events.APIGatewayV2HTTPRequest) (*http
 	return r, nil
 }
 
-// BadEvent is the response to an event that is not an HTTP call.
-func BadEvent() events.APIGatewayV2HTTPResponse { return refusal("the event is not an HTTP call") }
+// BadEvent returns the response to an event that is not an HTTP request.
+func BadEvent() events.APIGatewayV2HTTPResponse { return badRequest("the event is not an HTTP call") }
 
-func refusal(message string) events.APIGatewayV2HTTPResponse {
-	return failure(http.StatusBadRequest, queue.CodeInvalidArgument, message)
+func badRequest(message string) events.APIGatewayV2HTTPResponse {
+	return errorResponse(http.StatusBadRequest, queue.CodeInvalidArgument, message)
 }
 
-// failure is an error response of the API. The message must need no escaping in JSON.
-func failure(status int, code queue.Code, message string) events.APIGatewayV2HTTPResponse {
+// errorResponse returns an API error response. The message must not need JSON escaping.
+func errorResponse(status int, code queue.Code, message string) events.APIGatewayV2HTTPResponse {
 	retryable := strconv.FormatBool(status >= http.StatusInternalServerError)
 	return events.APIGatewayV2HTTPResponse{
 		StatusCode: status, Headers: map[string]string{"Content-Type": "application/json"},

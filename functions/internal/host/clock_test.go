@@ -16,23 +16,23 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 )
 
-// until keeps the end of the last URL that it was asked for.
-type until struct {
+// expiryRecorder records the expiry of the last URL that it presigned.
+type expiryRecorder struct {
 	presigner
 	end *time.Time
 }
 
-func (u until) PresignGet(_ context.Context, key string, end time.Time) (blob.Request, error) {
+func (u expiryRecorder) PresignGet(_ context.Context, key string, end time.Time) (blob.Request, error) {
 	*u.end = end
 	return blob.Request{Method: "GET", URL: "https://bucket.example/" + key}, nil
 }
 
-// TestClockOfAFrozenProcess: Go compares times by the monotonic clock where both have its reading, and that clock stands
-// still with the process. A function's times must not have one, or its caches would outlive what they hold by hours.
-func TestClockOfAFrozenProcess(t *testing.T) {
+// Go compares times by the monotonic clock if both have a reading, and that clock stops while Lambda freezes the
+// process. With such a reading, cache entries could be used hours after they expired.
+func TestClockHasNoMonotonicReading(t *testing.T) {
 	var end time.Time
 	h := host.New(host.Config{Function: "consume"}, system.Deps{
-		Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: until{end: &end},
+		Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: expiryRecorder{end: &end},
 	}, new(bytes.Buffer)).API()
 	for _, e := range []events.APIGatewayV2HTTPRequest{
 		event("PUT", "/v1/topics/t", `{}`, nil),
@@ -43,6 +43,6 @@ func TestClockOfAFrozenProcess(t *testing.T) {
 		call(t, h, e)
 	}
 	if end.IsZero() || strings.Contains(end.String(), " m=") {
-		t.Errorf("the clock tells %v", end)
+		t.Errorf("time %v has a monotonic reading", end)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/target"
 )
 
-// WithTargets is the configuration of the function that calls the targets of triggers. The others do not link them.
+// WithTargets returns c with support for calling trigger targets. Functions that do not use it avoid linking that code.
 func (c Config) WithTargets(logger *slog.Logger) Config {
 	allow, err := target.ParseNetworks(c.WebhookAllow)
 	if err != nil {
@@ -26,7 +26,7 @@ func (c Config) WithTargets(logger *slog.Logger) Config {
 	return c
 }
 
-// Dispatch runs a dispatcher, which hands over to another call of the function before its time is up.
+// Dispatch runs a dispatcher, which hands over to a new invocation before its deadline.
 func (h *Host) Dispatch(ctx context.Context, e trigger.Event) error {
 	ctx, cancel := Budget(ctx)
 	defer cancel()
@@ -46,8 +46,8 @@ func (h *Host) Dispatch(ctx context.Context, e trigger.Event) error {
 	return err
 }
 
-// called adds up the calls of a target: a line for each would cost as much as the call.
-func (m *metrics) called(c trigger.Call) {
+// recordCall aggregates the calls to a target, because logging a line for each would cost as much as the call.
+func (m *metrics) recordCall(c trigger.Call) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.trigger.Calls++

@@ -17,12 +17,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// FromEnvironment reads SPILLWAY_TABLE, SPILLWAY_BUCKET and SPILLWAY_LOG_LEVEL (debug, info, warn or
-// error; info unless set), SPILLWAY_AGES (TOPIC/SUBSCRIPTION,…), SPILLWAY_DEFAULT_RETENTION (as topics.ParseRetention reads it),
-// SPILLWAY_LEADER, SPILLWAY_DISPATCHER, SPILLWAY_ACCOUNT, SPILLWAY_WEBHOOK_ALLOW, SPILLWAY_GRANTS, and of what Lambda and AWS
-// programs know AWS_REGION, AWS_ACCESS_KEY_ID,
-// AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_CA_BUNDLE, AWS_ENDPOINT_URL, AWS_ENDPOINT_URL_DYNAMODB and
-// AWS_ENDPOINT_URL_S3 and AWS_LAMBDA_RUNTIME_API. Invalid, naming the variable, if one is missing or wrong.
+// FromEnvironment reads a function's configuration. If a variable is missing or invalid, the error names it.
+//
+// SPILLWAY_TABLE, SPILLWAY_BUCKET and AWS_REGION are required. SPILLWAY_LOG_LEVEL (debug, info, warn or error; default
+// info), SPILLWAY_AGES (TOPIC/SUBSCRIPTION,…), SPILLWAY_DEFAULT_RETENTION (see topics.ParseRetention), SPILLWAY_LEADER,
+// SPILLWAY_DISPATCHER, SPILLWAY_ACCOUNT, SPILLWAY_WEBHOOK_ALLOW, SPILLWAY_SQS_KEYS and SPILLWAY_GRANTS are optional.
+// The standard AWS variables supply the credentials, CA bundle, endpoints and Lambda runtime API.
 func FromEnvironment(function string, getenv func(string) string) (Config, error) {
 	c := Config{Function: function}
 	for name, field := range map[string]*string{"SPILLWAY_TABLE": &c.Table, "SPILLWAY_BUCKET": &c.Bucket, "AWS_REGION": &c.AWS.Region} {
@@ -35,7 +35,8 @@ func FromEnvironment(function string, getenv func(string) string) (Config, error
 			return c, queue.Invalid("SPILLWAY_LOG_LEVEL", nil, "must be debug, info, warn or error")
 		}
 	}
-	// CloudFormation takes values that are wrong. A function that did not start for that would take the API down with it.
+	// CloudFormation cannot fully validate this value. Failing to start would take the API down, so New only logs the
+	// error.
 	if c.Retention, c.retentionErr = topics.ParseRetention(getenv("SPILLWAY_DEFAULT_RETENTION")); c.retentionErr != nil {
 		c.Retention = topics.Retention{}
 	}
@@ -93,10 +94,11 @@ func (e environment) Retrieve(context.Context) (aws.Credentials, error) {
 	return c, nil
 }
 
-// endpoints gives the SDK the endpoints of single services, for emulators and tests.
+// endpoints supplies per-service endpoints to the SDK, for emulators and tests.
 type endpoints func(string) string
 
-// GetServiceBaseEndpoint is what the SDK looks for in aws.Config.ConfigSources. The id is "DynamoDB" or "S3".
+// GetServiceBaseEndpoint implements the interface that the SDK looks for in aws.Config.ConfigSources. The id is
+// "DynamoDB" or "S3".
 func (e endpoints) GetServiceBaseEndpoint(_ context.Context, id string) (string, bool, error) {
 	url := e("AWS_ENDPOINT_URL_" + strings.ToUpper(id))
 	return url, url != "", nil

@@ -22,11 +22,11 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The time that Lambda gives a call in these tests, by a simulated clock: the deployed functions' own.
+// The Lambda timeout in these tests is that of the deployed functions, on a simulated clock.
 const given = 29 * time.Second
 
-// rig is a function over a cloud without a network, in a bubble of simulated time.
-type rig struct {
+// fixture is a function on an in-process fake AWS, with simulated time.
+type fixture struct {
 	*host.API
 	*cloudtest.Cloud
 	t   *testing.T
@@ -34,10 +34,10 @@ type rig struct {
 }
 
 // simulated runs a test in a bubble, on a topic "t" with a subscription "s".
-func simulated(t *testing.T, test func(r *rig)) {
+func simulated(t *testing.T, test func(r *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{Cloud: cloudtest.New(t), t: t, log: new(bytes.Buffer)}
+		r := &fixture{Cloud: cloudtest.New(t), t: t, log: new(bytes.Buffer)}
 		r.API = r.another(cloudtest.Table, cloudtest.Bucket)
 		for _, path := range []string{"/v1/topics/t", "/v1/topics/t/subscriptions/s"} {
 			if a := r.call("PUT", path, `{}`); a.StatusCode != http.StatusCreated {
@@ -53,8 +53,8 @@ func simulated(t *testing.T, test func(r *rig)) {
 	})
 }
 
-// another is a further process of the function.
-func (r *rig) another(table, bucket string, change ...func(*host.Config)) *host.API {
+// another starts another instance of the function.
+func (r *fixture) another(table, bucket string, change ...func(*host.Config)) *host.API {
 	r.t.Helper()
 	env := map[string]string{
 		"SPILLWAY_TABLE": table, "SPILLWAY_BUCKET": bucket, "AWS_REGION": "us-east-1", "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
@@ -75,8 +75,8 @@ func (r *rig) another(table, bucket string, change ...func(*host.Config)) *host.
 	return h.API()
 }
 
-// call makes a call within Lambda's time, and makes sure that it kept to it and was answered in the API's form.
-func (r *rig) call(method, path, body string, headers ...string) events.APIGatewayV2HTTPResponse {
+// call sends a request, and checks that it returns before Lambda's deadline and that errors have the API's format.
+func (r *fixture) call(method, path, body string, headers ...string) events.APIGatewayV2HTTPResponse {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), given)
 	defer cancel()
@@ -106,7 +106,7 @@ func errorOf(a events.APIGatewayV2HTTPResponse) apiError {
 	return e.Error
 }
 
-// outcome is what became of the one message of a produce call: an error of the call or of the message, or none.
+// outcome returns the result of producing one message: its ID, or the error of the request or of the message.
 func outcome(a events.APIGatewayV2HTTPResponse) (id string, e apiError) {
 	var out struct {
 		Results []struct {
@@ -126,8 +126,8 @@ var (
 	sequenced  = `{"messages":[{"body":"` + secretBody + `"}],"producer":{"id":"p","sequence":1}}`
 )
 
-// untilAccepted retries as a client does: on what is called retryable, after Retry-After, under the same sequence.
-func (r *rig) untilAccepted(most time.Duration) (id string, calls int) {
+// untilAccepted retries like a client: on retryable errors, after Retry-After, with the same sequence number.
+func (r *fixture) untilAccepted(most time.Duration) (id string, calls int) {
 	r.t.Helper()
 	began := time.Now()
 	for time.Since(began) < most {
@@ -149,8 +149,8 @@ func (r *rig) untilAccepted(most time.Duration) (id string, calls int) {
 	return "", 0
 }
 
-// all claims everything there is and acks it; a message must be there once.
-func (r *rig) all() (ids []string) {
+// all claims and acks every message, and returns their IDs.
+func (r *fixture) all() (ids []string) {
 	r.t.Helper()
 	for {
 		var out struct {
@@ -165,7 +165,7 @@ func (r *rig) all() (ids []string) {
 		}
 		for _, m := range out.Messages {
 			if m.Body != secretBody {
-				r.t.Errorf("%s came back otherwise", m.ID)
+				r.t.Errorf("%s differs from the produced message", m.ID)
 			}
 			ids = append(ids, m.ID)
 			if a := r.call("POST", "/v1/topics/t/subscriptions/s/ack", `{"receipts":["`+m.Receipt+`"]}`); a.StatusCode != http.StatusOK {
@@ -175,37 +175,37 @@ func (r *rig) all() (ids []string) {
 	}
 }
 
-// TestStoreFailsForAMinute: a store refuses everything for a minute, or does not answer at all. Each call ends
-// in time with what the caller can act on, requests are repeated with jitter and not without end, and in the end
-// the message is there once.
+// A store rejects every request, or hangs, for a minute. Each API request must end in time with an actionable error,
+// retries must be bounded and jittered, and the message must be stored exactly once.
 func TestStoreFailsForAMinute(t *testing.T) {
 	for name, c := range map[string]struct {
-		door func(*rig) *cloudtest.Door
-		how  cloudtest.Outcome
+		proxy func(*fixture) *cloudtest.Proxy
+		how   cloudtest.Outcome
 	}{
-		"the table throttles":          {func(r *rig) *cloudtest.Door { return r.Dynamo }, cloudtest.Throttled},
-		"S3 says SlowDown":             {func(r *rig) *cloudtest.Door { return r.S3 }, cloudtest.SlowDown},
-		"the table hangs":              {func(r *rig) *cloudtest.Door { return r.Dynamo }, cloudtest.Hang},
-		"S3 hangs":                     {func(r *rig) *cloudtest.Door { return r.S3 }, cloudtest.Hang},
-		"the table's answers are lost": {func(r *rig) *cloudtest.Door { return r.Dynamo }, cloudtest.Lose},
-		"S3's answers are lost":        {func(r *rig) *cloudtest.Door { return r.S3 }, cloudtest.Lose},
+		"the table throttles":            {func(r *fixture) *cloudtest.Proxy { return r.Dynamo }, cloudtest.Throttled},
+		"S3 says SlowDown":               {func(r *fixture) *cloudtest.Proxy { return r.S3 }, cloudtest.SlowDown},
+		"the table hangs":                {func(r *fixture) *cloudtest.Proxy { return r.Dynamo }, cloudtest.Hang},
+		"S3 hangs":                       {func(r *fixture) *cloudtest.Proxy { return r.S3 }, cloudtest.Hang},
+		"the table's responses are lost": {func(r *fixture) *cloudtest.Proxy { return r.Dynamo }, cloudtest.Lose},
+		"S3's responses are lost":        {func(r *fixture) *cloudtest.Proxy { return r.S3 }, cloudtest.Lose},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulated(t, func(r *rig) {
-				door, began := c.door(r), time.Now()
-				door.Set(func(int, *http.Request) cloudtest.Outcome {
+			simulated(t, func(r *fixture) {
+				proxy, began := c.proxy(r), time.Now()
+				proxy.Set(func(int, *http.Request) cloudtest.Outcome {
 					if time.Since(began) < time.Minute {
 						return c.how
 					}
 					return cloudtest.Pass
 				})
 				id, calls := r.untilAccepted(5 * time.Minute)
-				seen := door.Seen()
+				seen := proxy.Seen()
 				t.Logf("accepted after %v, %d calls, %d requests", time.Since(began), calls, len(seen))
 				if len(seen) > 60*calls {
 					t.Errorf("%d requests for %d calls", len(seen), calls)
 				}
-				// Without a network only pauses take time: the client's of a second, and those between tries.
+				// Without a network, only pauses take time: the client's one-second wait and the backoff between
+				// attempts.
 				pauses, different := 0, map[time.Duration]bool{}
 				for i := 1; i < len(seen); i++ {
 					if gap := seen[i].Sub(seen[i-1]); gap != 0 && gap != time.Second {
@@ -224,9 +224,9 @@ func TestStoreFailsForAMinute(t *testing.T) {
 	}
 }
 
-// TestTimeIsUp: whatever the call, a table that does not answer is not the caller's fault, and nobody says that
-// nothing was changed who cannot know.
-func TestTimeIsUp(t *testing.T) {
+// A table that hangs must not be reported as a client error, and no error may claim that nothing changed when the
+// outcome is unknown.
+func TestTableTimeoutIsAServerError(t *testing.T) {
 	for _, c := range []struct {
 		method, path, body string
 		codes              []queue.Code
@@ -239,7 +239,7 @@ func TestTimeIsUp(t *testing.T) {
 		{"POST", "/v1/topics/t/subscriptions/s/claims", `{"wait":20}`, []queue.Code{queue.CodeUnavailable, queue.CodeOutcomeUnknown}},
 	} {
 		t.Run(c.method+c.path, func(t *testing.T) {
-			simulated(t, func(r *rig) {
+			simulated(t, func(r *fixture) {
 				r.API = r.another(cloudtest.Table, cloudtest.Bucket) // nothing is in its caches
 				r.Dynamo.Set(func(int, *http.Request) cloudtest.Outcome { return cloudtest.Hang })
 				a := r.call(c.method, c.path, c.body)
@@ -251,28 +251,28 @@ func TestTimeIsUp(t *testing.T) {
 	}
 }
 
-// TestEachAnswerLost: whichever of a call's requests loses its answer, or is the last before the process ends, the
-// client's retry under the same sequence gives one message.
-func TestEachAnswerLost(t *testing.T) {
+// Whichever store call loses its response or is the last before a crash, a retry with the same sequence number must
+// result in one message.
+func TestRetryAfterLostResponseStoresOneMessage(t *testing.T) {
 	for _, of := range []string{"dynamo", "s3"} {
 		for n := 1; ; n++ {
 			reached := false
 			t.Run(fmt.Sprint(of, n), func(t *testing.T) {
-				simulated(t, func(r *rig) {
-					door := r.Dynamo
+				simulated(t, func(r *fixture) {
+					proxy := r.Dynamo
 					if of == "s3" {
-						door = r.S3
+						proxy = r.S3
 					}
 					dead := false
 					die := func(_ int, _ *http.Request) cloudtest.Outcome {
 						if dead {
-							return cloudtest.Hang // a dead process asks for nothing
+							return cloudtest.Hang // a crashed process sends no requests
 						}
 						return cloudtest.Pass
 					}
 					r.Dynamo.Set(die)
 					r.S3.Set(die)
-					door.Set(func(i int, _ *http.Request) cloudtest.Outcome {
+					proxy.Set(func(i int, _ *http.Request) cloudtest.Outcome {
 						if dead {
 							return cloudtest.Hang
 						}
@@ -302,46 +302,45 @@ func TestEachAnswerLost(t *testing.T) {
 	}
 }
 
-// TestWrongDeployment: what whoever runs the service has to put right is a clear answer to the caller, and a line in
-// the log that says what to do.
-func TestWrongDeployment(t *testing.T) {
+// A problem that the operator must fix produces a clear error for the caller and a log line that says what to do.
+func TestMisconfigurationIsReported(t *testing.T) {
 	always := func(o cloudtest.Outcome) func(int, *http.Request) cloudtest.Outcome {
 		return func(int, *http.Request) cloudtest.Outcome { return o }
 	}
 	for name, c := range map[string]struct {
-		arrange   func(r *rig)
+		arrange   func(r *fixture)
 		status    int
 		code      queue.Code
 		retryable bool
 		log       string
 	}{
 		"no such table": {
-			func(r *rig) { r.API = r.another("none", cloudtest.Bucket) },
+			func(r *fixture) { r.API = r.another("none", cloudtest.Bucket) },
 			503, queue.CodeUnavailable, true, "the table is missing: check its name, region and that the stack is deployed",
 		},
 		"no such bucket": {
-			func(r *rig) { r.API = r.another(cloudtest.Table, "none") },
+			func(r *fixture) { r.API = r.another(cloudtest.Table, "none") },
 			500, queue.CodeInternal, false, "the bucket does not exist: deploy it, or correct the setting",
 		},
 		"a table of other keys": {
-			func(r *rig) { r.otherTable(); r.API = r.another("other", cloudtest.Bucket) },
+			func(r *fixture) { r.otherTable(); r.API = r.another("other", cloudtest.Bucket) },
 			500, queue.CodeInternal, false, "the table's keys are not pk and sk",
 		},
 		"a table of another version": {
-			func(r *rig) { r.newerLayout() },
+			func(r *fixture) { r.newerLayout() },
 			500, queue.CodeCorrupt, false, "another version of Spillway wrote the table",
 		},
 		"credentials of the table have expired": {
-			func(r *rig) { r.Dynamo.Set(always(cloudtest.Expired)) },
+			func(r *fixture) { r.Dynamo.Set(always(cloudtest.Expired)) },
 			503, queue.CodeUnavailable, true, "does not accept the credentials",
 		},
 		"credentials of the bucket have expired": {
-			func(r *rig) { r.S3.Set(always(cloudtest.ExpiredS3)) },
+			func(r *fixture) { r.S3.Set(always(cloudtest.ExpiredS3)) },
 			503, queue.CodeUnavailable, true, "refuses our credentials: ExpiredToken",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulated(t, func(r *rig) {
+			simulated(t, func(r *fixture) {
 				c.arrange(r)
 				a := r.call("POST", "/v1/topics/t/messages", sequenced)
 				_, e := outcome(a)
@@ -349,10 +348,10 @@ func TestWrongDeployment(t *testing.T) {
 					t.Errorf("%d %s", a.StatusCode, a.Body)
 				}
 				if strings.Contains(a.Body, cloudtest.Table) || strings.Contains(a.Body, "goroutine") {
-					t.Errorf("the answer tells too much: %s", a.Body)
+					t.Errorf("the response leaks details: %s", a.Body)
 				}
 				if !strings.Contains(r.log.String(), `"Faults":1`) {
-					t.Error("no metric tells of a fault")
+					t.Error("no metric reports the failure")
 				}
 				if !strings.Contains(r.log.String(), c.log) {
 					t.Errorf("the log does not say %q:\n%s", c.log, r.log)
@@ -362,8 +361,8 @@ func TestWrongDeployment(t *testing.T) {
 	}
 }
 
-// otherTable makes a table "other" whose key is another's.
-func (r *rig) otherTable() {
+// otherTable creates a table "other" with a different key schema.
+func (r *fixture) otherTable() {
 	r.t.Helper()
 	_, err := r.Client().CreateTable(r.t.Context(), &dynamodb.CreateTableInput{
 		TableName: aws.String("other"), BillingMode: types.BillingModePayPerRequest,
@@ -375,8 +374,8 @@ func (r *rig) otherTable() {
 	}
 }
 
-// newerLayout makes every head one that a later version wrote.
-func (r *rig) newerLayout() {
+// newerLayout rewrites every head as if a later version had written it.
+func (r *fixture) newerLayout() {
 	r.t.Helper()
 	out, err := r.Client().Scan(r.t.Context(), &dynamodb.ScanInput{TableName: aws.String(cloudtest.Table)})
 	if err != nil {
@@ -399,7 +398,7 @@ func (r *rig) newerLayout() {
 
 // TestBucketOfAnotherTable: the compactor fails, which an alarm counts, says why, and deletes nothing.
 func TestBucketOfAnotherTable(t *testing.T) {
-	simulated(t, func(r *rig) {
+	simulated(t, func(r *fixture) {
 		ctx := r.t.Context()
 		if _, e := outcome(r.call("POST", "/v1/topics/t/messages", sequenced)); e.Code != "" {
 			t.Fatal(e)

@@ -21,7 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 )
 
-// routed is the event by which API Gateway sends a call to a route. What stands in front of the route is only in the raw path.
+// routed returns API Gateway's event for a route. The prefix front appears only in the raw path.
 func routed(method, pattern, front string, names map[string]string, body string) events.APIGatewayV2HTTPRequest {
 	path := front + pattern
 	for name, value := range names {
@@ -32,8 +32,8 @@ func routed(method, pattern, front string, names map[string]string, body string)
 	return e
 }
 
-// TestNamesAreDecoded: API Gateway gives /v1/topics/orders%23old as /v1/topics/orders#old, and of orders%2Fsegments two parts.
-// Neither may lead to another topic or route than the caller named.
+// API Gateway decodes /v1/topics/orders%23old to /v1/topics/orders#old, and orders%2Fsegments to two path segments.
+// Neither may reach a different topic or route than the caller named.
 func TestNamesAreDecoded(t *testing.T) {
 	h, _ := newHost(t)
 	call(t, h, event("PUT", "/v1/topics/orders", `{}`, nil))
@@ -54,13 +54,12 @@ func TestNamesAreDecoded(t *testing.T) {
 	}
 }
 
-// TestBehindAPath makes each call of the API through a custom domain that leads here from a path, and through a named stage. It
-// must end as without.
-func TestBehindAPath(t *testing.T) {
-	synctest.Test(t, behindAPath) // some calls outlast the caches of other processes
+// Every request must have the same result behind a custom domain's base path or a named stage as without one.
+func TestPathPrefixIsIgnored(t *testing.T) {
+	synctest.Test(t, testPathPrefix) // some calls outlast the caches of other processes
 }
 
-func behindAPath(t *testing.T) {
+func testPathPrefix(t *testing.T) {
 	names := map[string]string{
 		"topic": "orders", "subscription": "billing", "segment": "0000000000000000", "id": "x",
 	}
@@ -70,7 +69,7 @@ func behindAPath(t *testing.T) {
 		call(t, h, event("PUT", "/v1/topics/orders/subscriptions/billing", `{}`, nil))
 		for _, r := range httpapi.Routes() {
 			if r.Function == "" || r.Method == "DELETE" && r.Pattern == "/v1/topics/{topic}" {
-				continue // not a function's, or the end of the others
+				continue // no function serves it, or it would break the later requests
 			}
 			a := call(t, h, routed(r.Method, r.Pattern, front, names, `{}`))
 			all = append(all, fmt.Sprintf("%s %s: %d %s", r.Method, r.Pattern, a.StatusCode, errorOf(a).Code))
@@ -88,7 +87,7 @@ func behindAPath(t *testing.T) {
 	}
 }
 
-// TestHeaderWithComma: a key is one key, whatever it has in it.
+// An idempotency key must not be split at commas.
 func TestHeaderWithComma(t *testing.T) {
 	h, _ := newHost(t)
 	call(t, h, event("PUT", "/v1/topics/t", `{}`, nil))
@@ -106,8 +105,8 @@ func TestHeaderWithComma(t *testing.T) {
 	}
 }
 
-// claimAll claims until there is nothing more, and counts the messages. Each answer must fit what Lambda gives back, and
-// each message come at its first delivery.
+// claimAll claims all messages and returns their number. Each response must fit Lambda's limit, and each message must
+// be on its first delivery.
 func claimAll(t *testing.T, h *host.API) (n int) {
 	t.Helper()
 	for {
@@ -138,8 +137,8 @@ func claimAll(t *testing.T, h *host.API) (n int) {
 	}
 }
 
-// TestAnswersFitLambda: Lambda fails a call whose answer has more than 6 MB, when the messages are claimed already.
-func TestAnswersFitLambda(t *testing.T) {
+// Lambda fails an invocation whose response exceeds 6 MB, and by then the messages are already claimed.
+func TestResponsesFitLambdaLimit(t *testing.T) {
 	for name, c := range map[string]struct {
 		body            string
 		calls, messages int
@@ -171,7 +170,7 @@ func TestAnswersFitLambda(t *testing.T) {
 	}
 }
 
-// TestCompressed: what is compressed is not text, and passes the gateway in base 64, both ways.
+// Compressed bodies are binary, so they pass through API Gateway as base64 in both directions.
 func TestCompressed(t *testing.T) {
 	h, _ := newHost(t)
 	call(t, h, event("PUT", "/v1/topics/t", `{}`, nil))
@@ -197,9 +196,9 @@ func TestCompressed(t *testing.T) {
 	}
 }
 
-// TestAnswerBeforeTheGatewayGivesUp: the leader's function may take longer than API Gateway waits.
-func TestAnswerBeforeTheGatewayGivesUp(t *testing.T) {
-	simulated(t, func(r *rig) {
+// The leader's Lambda timeout is longer than API Gateway's.
+func TestRespondsBeforeGatewayTimeout(t *testing.T) {
+	simulated(t, func(r *fixture) {
 		r.Dynamo.Set(func(n int, _ *http.Request) cloudtest.Outcome {
 			if n%2 == 1 {
 				return cloudtest.Hang

@@ -33,7 +33,8 @@ type grants struct {
 	readAt  time.Time
 }
 
-// WithGrants is the configuration of the functions that have routes for which grant.NeedsCheck is true.
+// WithGrants returns c with grant checks enabled. Functions need it if grant.NeedsCheck is true for any of their
+// routes.
 func (c Config) WithGrants() Config {
 	if c.GrantsPath != "" {
 		c.readGrants = func(ctx context.Context) ([]string, error) {
@@ -43,7 +44,7 @@ func (c Config) WithGrants() Config {
 	return c
 }
 
-// check returns the response for a request that must not go on, or nil.
+// check returns an error response if the request must be rejected, and nil otherwise.
 func (g *grants) check(ctx context.Context, event *events.APIGatewayV2HTTPRequest) *events.APIGatewayV2HTTPResponse {
 	authorizer := event.RequestContext.Authorizer
 	if g.read == nil || authorizer == nil || authorizer.IAM == nil || !grant.NeedsCheck(event.RouteKey) {
@@ -51,12 +52,12 @@ func (g *grants) check(ctx context.Context, event *events.APIGatewayV2HTTPReques
 	}
 	records, ok := g.current(ctx)
 	if !ok {
-		return new(failure(http.StatusServiceUnavailable, queue.CodeUnavailable, "the stack's grants cannot be read; the function's log has the reason"))
+		return new(errorResponse(http.StatusServiceUnavailable, queue.CodeUnavailable, "the stack's grants cannot be read; the function's log has the reason"))
 	}
 	if grant.Permits(records, authorizer.IAM.UserARN, event.RequestContext.HTTP.Method+" "+event.RawPath) {
 		return nil
 	}
-	return new(failure(http.StatusForbidden, queue.CodeForbidden,
+	return new(errorResponse(http.StatusForbidden, queue.CodeForbidden,
 		"the caller's grants do not include this route, though a wildcard in them matches it; the construct's GrantRoutes allows it"))
 }
 

@@ -1,10 +1,10 @@
-// Package host is what the Lambda functions share: their configuration, the system on the deployment's stores, and the
-// conversion between API Gateway's events and HTTP requests.
+// Package host contains what the Lambda functions share: their configuration, the system built on the deployment's
+// stores, and the conversion between API Gateway events and HTTP requests. API Gateway routes requests between the
+// functions, and infra grants their permissions.
 //
-// Invariants: the environment is read only here; no payload, key or token gets into a log line or a metric's dimension, and no
-// topic's name into a dimension, but for Config.Ages; every call returns before Lambda would stop it.
-//
-// Non-goals: routing between functions (API Gateway does), granting rights (infra).
+// FromEnvironment reads the shared environment variables. No payload, key or token appears in a log line or a metric
+// dimension, and topic names appear in dimensions only for Config.Ages. Every invocation returns before Lambda's
+// deadline.
 package host
 
 import (
@@ -34,45 +34,46 @@ import (
 // Config is a function's configuration.
 type Config struct {
 	cloud.Config
-	// AWS is what the stores are reached by.
+	// AWS configures the clients of the stores and other services.
 	AWS aws.Config
-	// Function is the function's name, a metric's dimension: "produce".
+	// Function is the function's name, such as "produce". It is a metric dimension.
 	Function string
 	LogLevel slog.Level
-	// Compact tunes the compactor; Files is as in compact.Deps, for that function only.
+	// Compact and Files are used only by the compactor. See compact.Deps.
 	Compact compact.Tuning
 	Files   func(io.Writer) compact.FileWriter
-	// Retention is as in topics.Deps.
+	// Retention is the default for new topics. See topics.Deps.
 	Retention    topics.Retention
 	retentionErr error
-	// Leader is the name of the leader's function, for functions that wake it, or empty. LambdaURL is an emulator's, or empty.
+	// Leader names the leader function, if this function wakes it. LambdaURL optionally overrides Lambda's endpoint.
 	Leader, LambdaURL string
 	// Dispatcher is the name of the function that dispatches for triggers, or empty.
 	Dispatcher string
-	// Account and WebhookAllow are for WithTargets, which sets targets.
+	// WithTargets builds targets from Account and WebhookAllow.
 	Account      string
 	WebhookAllow []string
 	targets      trigger.Hooks
-	// Ages are the subscriptions, TOPIC/SUBSCRIPTION, whose oldest message's age is a metric of its own.
+	// Ages lists the subscriptions, as TOPIC/SUBSCRIPTION, that get their own metric for the oldest message's age.
 	Ages []string
-	// SQSKeys is the ARN of the secret with the keys of the SQS API, or empty. SecretsURL is an emulator's, or empty.
+	// SQSKeys is the ARN of the secret with the SQS API's keys, or empty. SecretsURL optionally overrides the endpoint
+	// of Secrets Manager.
 	SQSKeys, SecretsURL string
-	// GrantsPath is where Parameter Store has the records of package grant, or empty. ParametersURL is an emulator's, or empty.
-	// They are for WithGrants, which sets readGrants.
+	// GrantsPath is the Parameter Store path of the grant records, or empty. ParametersURL optionally overrides that
+	// service's endpoint. WithGrants builds readGrants from them.
 	GrantsPath, ParametersURL string
 	readGrants                func(context.Context) ([]string, error)
-	// RuntimeAPI is the address of Lambda's APIs; empty where there is no Lambda.
+	// RuntimeAPI is the address of Lambda's runtime APIs. It is empty outside Lambda.
 	RuntimeAPI string
-	// Background is as in segment.Deps; it also runs the calls that wake functions.
+	// Background runs segment rolls (see segment.Deps) and the invocations that wake other functions.
 	Background func(work func())
 }
 
-// Logger makes the function's log, in JSON lines.
+// Logger returns a logger that writes JSON lines to out.
 func (c Config) Logger(out io.Writer) *slog.Logger {
 	return slog.New(slog.NewJSONHandler(out, &slog.HandlerOptions{Level: c.LogLevel}))
 }
 
-// Host runs one function's calls. Safe for concurrent use, though Lambda makes one call at a time.
+// Host handles one function's invocations. It is safe for concurrent use, although Lambda runs one at a time.
 type Host struct {
 	System *system.System
 	Logger *slog.Logger
@@ -81,19 +82,19 @@ type Host struct {
 	waker    *waker
 	grants   *grants
 	declared atomic.Pointer[declared]
-	// scheduled: Lead has found that there may be schedules.
+	// scheduled is set once Lead finds that schedules may exist.
 	scheduled atomic.Bool
 	watched   []string // Config.Ages
-	// redriving says that Lead has found a redrive.
+	// redriving is set when the last Lead found a redrive.
 	redriving atomic.Bool
-	// claim makes sure that the bucket is the table's; nil on stores that a test gives.
+	// claim verifies that the bucket belongs to the table. It is nil when a test supplies the stores.
 	claim func(context.Context) error
 }
 
 // cacheBytes bounds the cache of pages and batches: a function has little memory.
 const cacheBytes = 8 << 20
 
-// Open prepares a function: no store call is made.
+// Open returns a host on the deployment's stores. It makes no store call.
 func Open(c Config, out io.Writer) (*Host, error) {
 	stores, err := cloud.New(c.AWS, c.Config)
 	if err != nil {
@@ -107,7 +108,7 @@ func Open(c Config, out io.Writer) (*Host, error) {
 	return h, nil
 }
 
-// New makes a host on given stores; its logs and metrics go to out, in JSON lines.
+// New returns a host on the given stores. It writes logs and metrics to out as JSON lines.
 func New(c Config, d system.Deps, out io.Writer) *Host {
 	h := &Host{Logger: c.Logger(out), watched: c.Ages}
 	d.Logger = h.Logger
@@ -124,7 +125,7 @@ func New(c Config, d system.Deps, out io.Writer) *Host {
 	d.Wake, d.LeaseWait, d.Background = h.waker.wakeLeader, scale.LeaderTTL+time.Second, c.Background
 	h.metrics = &metrics{function: c.Function, table: c.Table, out: out, clock: time.Now}
 	d.Triggers = c.targets
-	d.Triggers.Wake, d.Triggers.OnCall = h.waker.wakeDispatcher, h.metrics.called
+	d.Triggers.Wake, d.Triggers.OnCall = h.waker.wakeDispatcher, h.metrics.recordCall
 	d.DeadLettered = h.metrics.deadLettered
 	d.Dropped = func(by map[record.DropReason]record.Dropped, unread uint64) {
 		messages := uint64(0)
@@ -145,22 +146,22 @@ func New(c Config, d system.Deps, out io.Writer) *Host {
 func wallClock() time.Time { return time.Now().Round(0) }
 
 const (
-	// maxInlineBytes bounds the bodies in one claim's response: Lambda allows 6 MB, and binary data is in base 64. Larger
-	// ones go by reference.
+	// maxInlineBytes bounds the total size of the bodies in a claim response, because Lambda allows 6 MB and binary
+	// data is base64-encoded. Larger bodies are returned by reference.
 	maxInlineBytes = 3 << 20
-	// reserve is the time left for the response when a call's own time is up.
+	// reserve is the time kept for sending the response before Lambda's deadline.
 	reserve = 1500 * time.Millisecond
 )
 
-// Promote measures the age of the oldest message and promotes the due delayed messages of all topics. What is left when its
-// time is up remains for the next run.
+// Promote measures the age of the oldest message and promotes the due delayed messages of all topics. Work that is
+// unfinished at the deadline is left for the next run.
 func (h *Host) Promote(ctx context.Context) error {
 	ctx, cancel := Budget(ctx)
 	defer cancel()
-	// First, and with a timeout, so that it is done even if there is too much to promote.
+	// Measure first, under a separate timeout, so that a large promotion backlog cannot starve the metric.
 	ages, lerr := h.ages(ctx)
 	promoted, _, err := h.System.Delay.PromoteAll(ctx)
-	return h.ran(ctx, emf.Run{What: emf.Promoted, Done: promoted, Age: ages.Oldest, HasAge: true}, errors.Join(lerr, err))
+	return h.recordRun(ctx, emf.Run{What: emf.Promoted, Done: promoted, Age: ages.Oldest, HasAge: true}, errors.Join(lerr, err))
 }
 
 // measureTimeout bounds the search for the oldest message, which takes a second at most unless the table is slow.
@@ -176,24 +177,25 @@ func (h *Host) ages(ctx context.Context) (messageage.Report, error) {
 	return report, err
 }
 
-// Compact merges and deletes what is due, unless the bucket is another table's. What is left when its time is up remains for the
-// next run.
+// Compact runs the merges and deletions that are due, unless the bucket belongs to another table. Work that is
+// unfinished at the deadline is left for the next run.
 func (h *Host) Compact(ctx context.Context) error {
 	ctx, cancel := Budget(ctx)
 	defer cancel()
 	if h.claim != nil {
 		if err := h.claim(ctx); err != nil {
 			h.Logger.Error("nothing is compacted or deleted", "error", err.Error())
-			return h.ran(ctx, emf.Run{What: emf.Deleted}, err)
+			return h.recordRun(ctx, emf.Run{What: emf.Deleted}, err)
 		}
 	}
 	report, err := h.System.Compact.Run(ctx)
 	swept, serr := h.System.Compact.Sweep(ctx)
-	return h.ran(ctx, emf.Run{What: emf.Deleted, Done: report.Deleted + swept}, errors.Join(err, serr))
+	return h.recordRun(ctx, emf.Run{What: emf.Deleted, Done: report.Deleted + swept}, errors.Join(err, serr))
 }
 
-// ran writes the metrics of a scheduled run; an alarm goes off if there are none. A run whose time was up has not failed.
-func (h *Host) ran(ctx context.Context, r emf.Run, err error) error {
+// recordRun writes the metrics of a scheduled run. An alarm fires if they are missing. Reaching the deadline is not a
+// failure.
+func (h *Host) recordRun(ctx context.Context, r emf.Run, err error) error {
 	if ctx.Err() != nil {
 		err = nil
 	}

@@ -42,7 +42,7 @@ func newHost(t *testing.T) (*host.API, *bytes.Buffer) {
 	}, out).API(), out
 }
 
-// event is a call as API Gateway's payload format 2.0 has it.
+// event returns a request in API Gateway's payload format 2.0.
 func event(method, path, body string, headers map[string]string) events.APIGatewayV2HTTPRequest {
 	e := events.APIGatewayV2HTTPRequest{Version: "2.0", RawPath: path, Headers: map[string]string{"content-type": "application/json"}, Body: body}
 	for k, v := range headers {
@@ -57,11 +57,11 @@ func call(t *testing.T, h *host.API, e events.APIGatewayV2HTTPRequest) events.AP
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	answer, err := h.HTTP(ctx, e)
+	response, err := h.HTTP(ctx, e)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answer
+	return response
 }
 
 func TestJourneyThroughEvents(t *testing.T) {
@@ -89,7 +89,7 @@ func TestJourneyThroughEvents(t *testing.T) {
 		t.Errorf("claim as stream: %d %s", a.StatusCode, a.Body)
 	}
 	if strings.Contains(out.String(), secret) || strings.Contains(out.String(), `"orders"`) {
-		t.Errorf("logs or dimensions tell too much:\n%s", out)
+		t.Errorf("logs or dimensions leak data:\n%s", out)
 	}
 	metrics := 0
 	for line := range strings.SplitSeq(strings.TrimSpace(out.String()), "\n") {
@@ -106,8 +106,8 @@ func TestJourneyThroughEvents(t *testing.T) {
 	}
 }
 
-// TestLargeAnswerGoesByReference: what would not fit Lambda's 6 MB is not sent inline.
-func TestLargeAnswerGoesByReference(t *testing.T) {
+// TestLargeBodiesAreReturnedByReference: what would not fit Lambda's 6 MB is not sent inline.
+func TestLargeBodiesAreReturnedByReference(t *testing.T) {
 	h, _ := newHost(t)
 	call(t, h, event("PUT", "/v1/topics/t", `{"max_message_bytes":8000000}`, nil))
 	call(t, h, event("PUT", "/v1/topics/t/subscriptions/s", `{}`, nil))
@@ -123,7 +123,7 @@ func TestLargeAnswerGoesByReference(t *testing.T) {
 	}
 }
 
-// TestLongPollWithinTheBudget: a long poll is answered before Lambda ends the call.
+// A long poll must return before Lambda's deadline.
 func TestLongPollWithinTheBudget(t *testing.T) {
 	h, _ := newHost(t)
 	call(t, h, event("PUT", "/v1/topics/t", `{}`, nil))
@@ -136,7 +136,7 @@ func TestLongPollWithinTheBudget(t *testing.T) {
 	}
 }
 
-func TestOddEvents(t *testing.T) {
+func TestMalformedEvents(t *testing.T) {
 	h, _ := newHost(t)
 	for name, e := range map[string]events.APIGatewayV2HTTPRequest{
 		"empty":      {},
@@ -178,11 +178,11 @@ func TestEnvironment(t *testing.T) {
 		}
 	}
 	if _, err := host.FromEnvironment("produce", func(k string) string { return "chatty" }); err == nil {
-		t.Error("a log level that is none was taken")
+		t.Error("an invalid log level was accepted")
 	}
 }
 
-// TestScheduledRuns: what the schedule calls does its work and says so.
+// Scheduled runs do their work and emit metrics.
 func TestScheduledRuns(t *testing.T) {
 	h, out := newHost(t)
 	call(t, h, event("PUT", "/v1/topics/t", `{"default_delay":0.01}`, nil))
@@ -207,8 +207,7 @@ func TestScheduledRuns(t *testing.T) {
 	}
 }
 
-// TestOldestMessageAge: the leader tells how long a message waits that another function took in, and that
-// none does once it was acked.
+// The leader reports the age of a message that another function accepted.
 func TestOldestMessageAge(t *testing.T) {
 	h, out := newHost(t)
 	age := func() float64 {
@@ -246,8 +245,8 @@ func TestOldestMessageAge(t *testing.T) {
 	}
 }
 
-// TestDeadLetters: an alarm needs to know of them.
-func TestDeadLetters(t *testing.T) {
+// An alarm depends on the dead-letter metric.
+func TestDeadLettersEmitMetric(t *testing.T) {
 	h, out := newHost(t)
 	call(t, h, event("PUT", "/v1/topics/dead", `{}`, nil))
 	call(t, h, event("PUT", "/v1/topics/t", `{}`, nil))
@@ -263,12 +262,12 @@ func TestDeadLetters(t *testing.T) {
 	receipts := claimed.Messages[0].Receipt + `","` + claimed.Messages[1].Receipt
 	call(t, h, event("POST", "/v1/topics/t/subscriptions/s/release", `{"receipts":["`+receipts+`"],"dead_letter":true}`, nil))
 	if n := strings.Count(out.String(), `"DeadLetters":2`); n != 1 {
-		t.Errorf("%d lines tell of two dead letters: %s", n, out)
+		t.Errorf("%d lines report two dead letters: %s", n, out)
 	}
 }
 
-// TestDropped: the compactor writes how much retention dropped, and how much of that nobody had read.
-func TestDropped(t *testing.T) {
+// TestDroppedMessagesEmitMetrics: the compactor writes how much retention dropped, and how much of that nobody had read.
+func TestDroppedMessagesEmitMetrics(t *testing.T) {
 	h, out := newHost(t)
 	call(t, h, event("PUT", "/v1/topics/t", `{"retention":{"bytes":1000000}}`, nil))
 	call(t, h, event("PUT", "/v1/topics/t/subscriptions/s", `{}`, nil))

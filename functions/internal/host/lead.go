@@ -8,10 +8,10 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/emf"
 )
 
-// Lead makes one run of the leader, which splits and merges segments by their load. What is left when its part of the time is
-// up remains for the next run.
+// Lead runs the leader once, splitting and merging segments according to their load. It uses at most half of the
+// remaining time and leaves unfinished work for the next run.
 func (h *Host) Lead(ctx context.Context) error {
-	ctx, cancel := part(ctx)
+	ctx, cancel := halfBudget(ctx)
 	defer cancel()
 	rep, err := h.System.Scale.Run(ctx)
 	if rep.Scheduled {
@@ -22,26 +22,26 @@ func (h *Host) Lead(ctx context.Context) error {
 		h.Logger.LogAttrs(ctx, slog.LevelInfo, "led", slog.Int("topics", rep.Topics), slog.Int("splits", rep.Splits),
 			slog.Int("merges", rep.Merges), slog.Int("hot", rep.Hot), slog.Int("watched", rep.Watched))
 	}
-	return h.ran(ctx, emf.Run{Part: true, What: emf.Changed, Done: rep.Splits + rep.Merges, Hot: rep.HotSegments, HasHot: rep.Led}, err)
+	return h.recordRun(ctx, emf.Run{Part: true, What: emf.Changed, Done: rep.Splits + rep.Merges, Hot: rep.HotSegments, HasHot: rep.Led}, err)
 }
 
-// RunSchedules appends the messages of the schedules that are due. What is left when its part of the time is up remains for the
-// next run.
+// RunSchedules appends the messages of the schedules that are due. It uses at most half of the remaining time and
+// leaves unfinished work for the next run.
 func (h *Host) RunSchedules(ctx context.Context) error {
 	if !h.scheduled.Load() {
 		return nil
 	}
-	ctx, cancel := part(ctx)
+	ctx, cancel := halfBudget(ctx)
 	defer cancel()
 	rep, err := h.System.Schedules.Tick(ctx)
 	if rep.Appended == 0 && err == nil {
 		return nil // a metric costs money
 	}
-	return h.ran(ctx, emf.Run{Part: true, What: emf.Scheduled, Done: rep.Appended}, err)
+	return h.recordRun(ctx, emf.Run{Part: true, What: emf.Scheduled, Done: rep.Appended}, err)
 }
 
-// part is half of the time that a run has left; its later steps need the rest.
-func part(ctx context.Context) (context.Context, context.CancelFunc) {
+// halfBudget limits ctx to half of the remaining time, leaving the rest for the run's later steps.
+func halfBudget(ctx context.Context) (context.Context, context.CancelFunc) {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		return context.WithCancel(ctx)

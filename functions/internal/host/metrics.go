@@ -9,11 +9,11 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
-// metrics writes the metrics of calls and runs into the log.
+// metrics writes request and run metrics to the log.
 type metrics struct {
 	function, table string
 	clock           func() time.Time
-	mu              sync.Mutex // guards what follows: lines must not mix
+	mu              sync.Mutex // guards the fields below, and keeps lines from interleaving
 	out             io.Writer
 	trigger         emf.Trigger
 }
@@ -25,7 +25,7 @@ func (m *metrics) observe(o rest.Observation) {
 	}.Line())
 }
 
-// run fills in whose run it was.
+// run writes r, adding the time, table and function.
 func (m *metrics) run(r emf.Run) {
 	r.At, r.Table, r.Function = m.clock(), m.table, m.function
 	m.write(r.Line())

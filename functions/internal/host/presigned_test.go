@@ -15,9 +15,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestURLsEndWithCredentials: S3 refuses a presigned URL once the credentials that signed it have ended. The answers of uploads
-// and of claims by reference say so, and not what was hoped for.
-func TestURLsEndWithCredentials(t *testing.T) {
+// S3 rejects a presigned URL once its signing credentials expire. Upload and claim responses must report that expiry,
+// not the requested one.
+func TestPresignedURLsExpireWithCredentials(t *testing.T) {
 	for name, c := range map[string]struct{ left, want time.Duration }{
 		"credentials for an hour":           {time.Hour, queue.PresignTTL},
 		"credentials for three minutes":     {3 * time.Minute, 3 * time.Minute},
@@ -25,7 +25,7 @@ func TestURLsEndWithCredentials(t *testing.T) {
 		"credentials for half a URL's life": {queue.PresignTTL / 2, queue.PresignTTL / 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulated(t, func(r *rig) {
+			simulated(t, func(r *fixture) {
 				r.call("POST", "/v1/topics/t/messages", `{"messages":[{"body":"`+secretBody+`"}]}`)
 				r.API = r.another(cloudtest.Table, cloudtest.Bucket, func(h *host.Config) {
 					h.AWS.Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {

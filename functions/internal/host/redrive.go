@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// Redrive carries on the redrives that the last Lead has found, until they have ended or its time is up. Without any it makes
-// no store call.
+// Redrive continues the redrives that the last Lead found, until they finish or the deadline is reached. If there are
+// none, it makes no store call.
 func (h *Host) Redrive(ctx context.Context) error {
 	if !h.redriving.Swap(false) {
 		return nil

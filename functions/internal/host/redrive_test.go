@@ -12,7 +12,7 @@ func TestLeaderRedrivesWhatItsRunHasFound(t *testing.T) {
 	call(t, h, event("PUT", "/v1/topics/b", "", nil))
 	call(t, h, event("POST", "/v1/topics/a/messages", `{"messages":[{"body":"x"}]}`, nil))
 	call(t, h, event("POST", "/v1/topics/a/redrive", `{"to":"b"}`, nil))
-	for _, want := range []string{`"moved":0`, `"moved":1`} { // at first it does not even look
+	for _, want := range []string{`"moved":0`, `"moved":1`} { // the first run does not check for redrives
 		if err := errors.Join(h.Redrive(t.Context()), h.Lead(t.Context())); err != nil {
 			t.Fatal(err)
 		}

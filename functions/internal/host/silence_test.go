@@ -14,9 +14,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestSilentStore: from some request of a call on, a store does not answer any more. Whatever the call is, and however often
-// it would try again or clean up, it ends soon after queue.StoreTimeout, and with an error that the caller may retry.
-func TestSilentStore(t *testing.T) {
+// A store stops responding partway through a request. Regardless of retries and cleanup, every request must end soon
+// after queue.StoreTimeout with a retryable error.
+func TestRequestsTimeOutWhenStoreHangs(t *testing.T) {
 	const subscription = "/v1/topics/t/subscriptions/s"
 	for _, c := range []struct{ method, path, body string }{
 		{"POST", subscription + "/claims", `{}`},
@@ -35,8 +35,8 @@ func TestSilentStore(t *testing.T) {
 		for _, store := range []string{"table", "bucket"} {
 			for passed, silent := 0, true; silent; passed++ {
 				t.Run(fmt.Sprint(c.method, c.path, c.body[:min(len(c.body), 10)], store, passed), func(t *testing.T) {
-					simulated(t, func(r *rig) {
-						silent = r.fallsSilent(c.method, c.path, c.body, store, passed)
+					simulated(t, func(r *fixture) {
+						silent = r.callWithHangingStore(c.method, c.path, c.body, store, passed)
 					})
 				})
 			}
@@ -44,8 +44,8 @@ func TestSilentStore(t *testing.T) {
 	}
 }
 
-// fallsSilent makes a call during which a store answers only the first requests. It reports whether there were more.
-func (r *rig) fallsSilent(method, path, body, store string, passed int) (more bool) {
+// callWithHangingStore sends a request while the store hangs after its first calls. It reports whether there were more calls.
+func (r *fixture) callWithHangingStore(method, path, body, store string, passed int) (more bool) {
 	r.t.Helper()
 	for range 2 {
 		r.call("POST", "/v1/topics/t/messages", `{"messages":[{"body":"`+secretBody+`"}]}`)
@@ -56,11 +56,11 @@ func (r *rig) fallsSilent(method, path, body, store string, passed int) (more bo
 		r.t.Fatalf("%v: %s", err, a.Body)
 	}
 	r.API = r.another(cloudtest.Table, cloudtest.Bucket) // nothing is in its caches
-	door := r.Dynamo
+	proxy := r.Dynamo
 	if store == "bucket" {
-		door = r.S3
+		proxy = r.S3
 	}
-	door.Set(func(n int, _ *http.Request) cloudtest.Outcome {
+	proxy.Set(func(n int, _ *http.Request) cloudtest.Outcome {
 		if n <= passed {
 			return cloudtest.Pass
 		}
@@ -70,7 +70,7 @@ func (r *rig) fallsSilent(method, path, body, store string, passed int) (more bo
 	began := time.Now()
 	a = r.call(method, path, strings.ReplaceAll(body, "RECEIPT", claimed.Messages[0].Receipt))
 	if took := time.Since(began); took > queue.StoreTimeout+time.Second {
-		r.t.Errorf("answered after %v: %d %.300s", took, a.StatusCode, a.Body)
+		r.t.Errorf("responded after %v: %d %.300s", took, a.StatusCode, a.Body)
 	}
 	if code := errorOf(a).Code; code != "" && !code.Retryable() || strings.Contains(a.Body, string(queue.CodeCanceled)) {
 		r.t.Errorf("%d %.300s", a.StatusCode, a.Body)
@@ -78,10 +78,10 @@ func (r *rig) fallsSilent(method, path, body, store string, passed int) (more bo
 	return more
 }
 
-// TestRollOnASilentStore: a roll goes on after the answer. It must end long before Lambda's deadline, even if the table does not
-// answer, or Lambda would count the call as a timeout and reset the process.
-func TestRollOnASilentStore(t *testing.T) {
-	simulated(t, func(r *rig) {
+// A roll continues after the response. It must end well before Lambda's deadline even if the table hangs, or Lambda
+// would count a timeout and reset the process.
+func TestRollTimesOutWhenStoreHangs(t *testing.T) {
+	simulated(t, func(r *fixture) {
 		var after tasks.Group
 		r.API = r.another(cloudtest.Table, cloudtest.Bucket, func(c *host.Config) { c.Background = after.Go })
 		r.Dynamo.Set(func(_ int, req *http.Request) cloudtest.Outcome {
@@ -96,12 +96,12 @@ func TestRollOnASilentStore(t *testing.T) {
 				r.t.Fatalf("%d %s", a.StatusCode, a.Body)
 			}
 		}
-		answered := time.Since(began)
+		responded := time.Since(began)
 		if err := after.Wait(r.t.Context()); err != nil {
 			r.t.Fatal(err)
 		}
-		if took := time.Since(began); answered > time.Second || took < queue.StoreTimeout || took > queue.StoreTimeout+time.Second {
-			r.t.Errorf("answered after %v, the roll ended after %v", answered, took)
+		if took := time.Since(began); responded > time.Second || took < queue.StoreTimeout || took > queue.StoreTimeout+time.Second {
+			r.t.Errorf("responded after %v, the roll ended after %v", responded, took)
 		}
 	})
 }

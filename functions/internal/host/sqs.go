@@ -6,8 +6,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
-// OnlySQS makes the host serve the SQS API and nothing else: nobody has checked the callers of its routes, and /{account}/{queue} also
-// matches paths of the own API.
+// OnlySQS returns an API that serves only SQS requests. API Gateway does not authorize the SQS routes, and
+// /{account}/{queue} also matches paths of the native API, so every other request must be rejected.
 func (h *Host) OnlySQS(sqs rest.SQS) *API {
 	both := h.newHandler(sqs)
 	return &API{h, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -15,7 +15,7 @@ func (h *Host) OnlySQS(sqs rest.SQS) *API {
 			http.NotFound(w, r)
 			return
 		}
-		r.Host = r.Header.Get("Host") // as it was signed
+		r.Host = r.Header.Get("Host") // the signature covers this value
 		both.ServeHTTP(w, r)
 	})}
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/functions/internal/sqshost"
 )
 
-// createQueue is that call of an SQS client.
+// createQueue returns a signed SQS CreateQueue request.
 func createQueue(t *testing.T, method, path, secret string) events.APIGatewayV2HTTPRequest {
 	const body = `{"QueueName":"jobs"}`
 	r := httptest.NewRequestWithContext(t.Context(), method, "https://queues.example"+path, strings.NewReader(body))
@@ -39,11 +39,11 @@ func createQueue(t *testing.T, method, path, secret string) events.APIGatewayV2H
 func TestSQSFunction(t *testing.T) {
 	const keys = `{"SecretString":"[a]\naws_access_key_id=A\naws_secret_access_key=hush\nrights=admin"}`
 	for _, c := range []struct {
-		arn          string
-		status       int
-		answer, used string
-		reads        int32
-		want         string
+		arn            string
+		status         int
+		response, used string
+		reads          int32
+		want           string
 	}{
 		{"arn", 200, keys, "hush", 1, "https://queues.example/000000000000/jobs"},
 		{"arn", 200, keys, "wrong", 1, "InvalidSignature"},
@@ -57,7 +57,7 @@ func TestSQSFunction(t *testing.T) {
 		secrets := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			reads.Add(1)
 			w.WriteHeader(c.status)
-			_, _ = io.WriteString(w, c.answer)
+			_, _ = io.WriteString(w, c.response)
 		}))
 		t.Cleanup(secrets.Close)
 		own, log := newHost(t)

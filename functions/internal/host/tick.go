@@ -14,7 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Run does what an event asks of the leader. A step that fails does not keep the others from running.
+// Run handles a scheduled or wake event for the leader. A failing step does not prevent the others from running.
 func (h *Host) Run(ctx context.Context, e event.Leader) error {
 	if e.Dispatcher != "" {
 		h.waker.dispatcher.Store(&e.Dispatcher)
@@ -25,7 +25,7 @@ func (h *Host) Run(ctx context.Context, e event.Leader) error {
 	return errors.Join(h.Lead(ctx), h.RunSchedules(ctx), h.declare(ctx, e.Triggers), h.Promote(ctx), h.wakeTriggers(ctx), h.Redrive(ctx))
 }
 
-// wakeTriggers makes up for lost events. It goes by what Promote has read.
+// wakeTriggers recovers from lost wake events, using the state that Promote read.
 func (h *Host) wakeTriggers(ctx context.Context) error {
 	ctx, cancel := Budget(ctx)
 	defer cancel()
@@ -35,16 +35,16 @@ func (h *Host) wakeTriggers(ctx context.Context) error {
 	return nil
 }
 
-// declared is what this process has last applied.
+// declared records the triggers that this process last applied.
 type declared struct {
 	triggers []event.Trigger
 	at       time.Time
 }
 
-// redeclareAfter is when triggers are applied again, in case somebody has changed them.
+// redeclareAfter is the interval for reapplying the triggers, in case someone changed them.
 const redeclareAfter = time.Hour
 
-// declare makes the declared triggers those of the stack. While they stay the same, most ticks make no store call for it.
+// declare applies the triggers that the stack declares. While they are unchanged, most ticks make no store call here.
 func (h *Host) declare(ctx context.Context, triggers []event.Trigger) error {
 	last := h.declared.Load()
 	same := last != nil && reflect.DeepEqual(last.triggers, triggers)
@@ -52,7 +52,7 @@ func (h *Host) declare(ctx context.Context, triggers []event.Trigger) error {
 		return nil
 	}
 	h.declared.Store(nil)
-	ctx, cancel := part(ctx)
+	ctx, cancel := halfBudget(ctx)
 	defer cancel()
 	var err error
 	all := make([]trigger.Declaration, len(triggers))

@@ -105,7 +105,7 @@ func (a *account) dispatch(e trigger.Event) {
 	}
 }
 
-// tick lets a minute pass, and then the leader and all that it wakes run. It counts their store calls.
+// tick advances time by a minute, runs the leader and everything that it wakes, and returns the number of store calls.
 func (a *account) tick(triggers []stack.Trigger) int {
 	a.t.Helper()
 	time.Sleep(time.Minute)
@@ -142,7 +142,7 @@ func TestWhatWakesADispatcher(t *testing.T) {
 		a.tick(billing(10))
 		began := time.Now()
 		if a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`); time.Since(began) >= sending {
-			t.Error("the producer has waited for the waking")
+			t.Error("the producer waited for the wake call")
 		}
 		a.hasHandled(1)
 
@@ -221,17 +221,17 @@ func TestIdleTickCost(t *testing.T) {
 	}
 }
 
-// deaf is a store that never answers a query.
-type deaf struct{ meta.Store }
+// hangingStore is a store whose queries hang.
+type hangingStore struct{ meta.Store }
 
-func (deaf) Query(ctx context.Context, _ meta.Range) (meta.Page, error) {
+func (hangingStore) Query(ctx context.Context, _ meta.Range) (meta.Page, error) {
 	<-ctx.Done()
 	return meta.Page{}, &queue.Error{Kind: queue.KindCanceled, Err: ctx.Err()}
 }
 
 func TestCallsDoNotGetTheDispatchersTime(t *testing.T) {
 	inAccount(t, func(t *testing.T, a *account) {
-		a.deps.Meta = deaf{a.deps.Meta}
+		a.deps.Meta = hangingStore{a.deps.Meta}
 		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 		defer cancel()
 		began := time.Now()

@@ -15,13 +15,13 @@ import (
 // wakeTimeout bounds a call that wakes a function. Without Config.Background a commit waits for it.
 const wakeTimeout = 2 * time.Second
 
-// waker wakes functions by asynchronous calls. What it fails to wake waits for the next tick. Its calls have no trace header, so
-// Lambda does not count them towards a recursive loop.
+// waker wakes functions by invoking them asynchronously. If that fails, the work waits for the next tick. The requests
+// have no trace header, so Lambda does not count them towards a recursive loop.
 type waker struct {
 	lambda     *invoke.Client
 	logger     *slog.Logger
 	background func(work func())
-	// leader and dispatcher are the names of functions, or empty. The leader learns the second from its events.
+	// leader and dispatcher are function names, or empty. The leader learns the dispatcher's name from its events.
 	leader     string
 	dispatcher atomic.Pointer[string]
 }

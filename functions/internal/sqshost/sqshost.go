@@ -1,8 +1,7 @@
-// Package sqshost makes a host serve the SQS API. It is apart from package host so that the other functions do not link that API.
+// Package sqshost serves the SQS API on a host. It is separate from package host so that the other functions do not
+// link that API.
 //
-// Invariants: without a secret every call is refused.
-//
-// Non-goals: the own API.
+// It never serves the native API. If no secret is configured, it rejects every request.
 package sqshost
 
 import (
