@@ -35,7 +35,7 @@ type appOptions struct {
 
 // synth writes the template. Findings of cdk-nag are written to w, and are an error.
 func synth(given map[string]any, o appOptions, w io.Writer) (err error) {
-	defer caught(&err) // such as that a bucket cannot have this name
+	defer recoverAsError(&err) // such as that a bucket cannot have this name
 	app, err := newApp(given, o)
 	if err != nil {
 		return err
@@ -49,8 +49,8 @@ func synth(given map[string]any, o appOptions, w io.Writer) (err error) {
 // finish writes the template and reports the findings of cdk-nag, as the CDK's command line does. Synth prints errors itself and
 // panics; warnings have to be collected here.
 func finish(app awscdk.App, w io.Writer) (err error) {
-	defer caught(&err)
-	found := remarks(app.Synth(nil))
+	defer recoverAsError(&err)
+	found := findings(app.Synth(nil))
 	for _, line := range found {
 		if _, err := fmt.Fprintln(w, line); err != nil {
 			return err
@@ -62,17 +62,17 @@ func finish(app awscdk.App, w io.Writer) (err error) {
 	return nil
 }
 
-// caught makes an error of the CDK's panic.
-func caught(err *error) {
+// recoverAsError converts a CDK panic to an error. It must be deferred.
+func recoverAsError(err *error) {
 	if failed := recover(); failed != nil {
 		*err = fmt.Errorf("synth: %v", failed)
 	}
 }
 
-// remarks lists the warnings and errors of the constructs.
+// findings lists the warnings and errors of the constructs.
 //
 //nolint:staticcheck // deprecated for a package that has no form in Go
-func remarks(assembly cxapi.CloudAssembly) []string {
+func findings(assembly cxapi.CloudAssembly) []string {
 	var out []string
 	for _, stack := range *assembly.Stacks() {
 		for _, m := range *stack.Messages() {
@@ -131,7 +131,7 @@ func addStack(app awscdk.App) (awscdk.Stack, error) {
 		s.OnMessages(t.topic, t.subscription, fn, &spillway.TriggerProps{Timeout: t.timeout})
 	}
 	if cfg.props.DestroyData {
-		acceptDestroyer(app, stack)
+		suppressAutoDeleteFindings(app, stack)
 	}
 	kept, err := json.Marshal(cfg.kept)
 	if err != nil {
@@ -154,9 +154,9 @@ func addStack(app awscdk.App) (awscdk.Stack, error) {
 	return stack, nil
 }
 
-// acceptDestroyer suppresses cdk-nag's findings about the CDK's own function that empties the bucket, which exists only with
-// data=destroy.
-func acceptDestroyer(app awscdk.App, stack awscdk.Stack) {
+// suppressAutoDeleteFindings suppresses cdk-nag's findings about the CDK's own function that empties the bucket, which
+// exists only with data=destroy.
+func suppressAutoDeleteFindings(app awscdk.App, stack awscdk.Stack) {
 	reason := jsii.String("The CDK's own function, which empties the bucket before it is deleted; only there with data=destroy.")
 	var sups []*cdknag.NagPackSuppression
 	for _, rule := range []string{"AwsSolutions-IAM4", "AwsSolutions-IAM5", "AwsSolutions-L1"} {

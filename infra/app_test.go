@@ -19,7 +19,7 @@ import (
 	"github.com/aws/jsii-runtime-go"
 )
 
-// The tests run one after another: the pipe to the Node.js process bears no t.Parallel.
+// The tests run sequentially, because the pipe to the Node.js process does not support t.Parallel.
 func TestMain(m *testing.M) {
 	if _, err := exec.LookPath("node"); err != nil {
 		fmt.Fprintln(os.Stderr, "the tests of infra run the CDK in Node.js, and there is no node in PATH: install Node.js 20 or newer")
@@ -45,7 +45,7 @@ func codeDir(t *testing.T) string {
 	return dir
 }
 
-// template synthesizes the app and gives what it wrote for the stack.
+// template synthesizes the app and returns the stack's template.
 func template(t *testing.T, stack string, given map[string]any) map[string]any {
 	t.Helper()
 	out := t.TempDir()
@@ -67,8 +67,8 @@ func template(t *testing.T, stack string, given map[string]any) map[string]any {
 	return tpl
 }
 
-// TestClean holds the usual forms of a deployment against cdk-nag: synth fails on a finding.
-func TestClean(t *testing.T) {
+// Common configurations must pass cdk-nag. synth fails on any finding.
+func TestCommonSettingsPassCDKNag(t *testing.T) {
 	for name, given := range map[string]map[string]any{
 		"defaults": {},
 		"everything on": {
@@ -83,7 +83,7 @@ func TestClean(t *testing.T) {
 	}
 }
 
-// TestFindingIsAnError checks the checker: a bucket without anything has findings.
+// TestFindingIsAnError verifies that cdk-nag runs: an unconfigured bucket has findings.
 func TestFindingIsAnError(t *testing.T) {
 	app, err := newApp(map[string]any{"code": codeDir(t)}, appOptions{Outdir: t.TempDir()})
 	if err != nil {
@@ -237,7 +237,7 @@ func TestArguments(t *testing.T) {
 	}
 }
 
-// TestTriggerTimeouts: the app does not know how long an imported function may run, so it waits as long as it can unless told.
+// TestTriggerTimeouts: the app does not know how long an imported function may run, so it waits as long as it can by default.
 func TestTriggerTimeouts(t *testing.T) {
 	text := fmt.Sprint(template(t, "Spillway", map[string]any{"triggers": "orders/billing=bill:live@90s, orders/audit=audit"}))
 	for _, timeout := range []time.Duration{90 * time.Second, 14 * time.Minute} {

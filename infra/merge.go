@@ -11,7 +11,7 @@ type object = map[string]any
 
 func ref(name string) object { return object{"Ref": name} }
 
-// section is an object within an object.
+// section returns the nested object at path.
 func section(v object, path ...string) object {
 	for _, key := range path {
 		v = v[key].(object)
@@ -19,8 +19,8 @@ func section(v object, path ...string) object {
 	return v
 }
 
-// mergeTemplate changes tpl, which came from base, to be as other where the condition holds. Two conditions must not change the
-// same value; a test compares every combination with what the construct gives for it.
+// mergeTemplate changes tpl, which derives from base, so that it equals other when the condition holds. Two conditions
+// must not change the same value. A test compares every combination with the construct's output.
 func mergeTemplate(tpl, base, other object, condition string) error {
 	resources, before, after := section(tpl, "Resources"), section(base, "Resources"), section(other, "Resources")
 	for id := range after {
@@ -38,7 +38,7 @@ func mergeTemplate(tpl, base, other object, condition string) error {
 			continue
 		}
 		is := section(after, id)
-		// Only properties can depend on a condition. DependsOn may name resources that are not there.
+		// Only properties can be conditional. DependsOn may name resources that do not exist.
 		if was["Type"] != is["Type"] || was["DeletionPolicy"] != is["DeletionPolicy"] {
 			return fmt.Errorf("%s: another resource if %s", id, condition)
 		}
@@ -51,7 +51,7 @@ func mergeTemplate(tpl, base, other object, condition string) error {
 	return nil
 }
 
-// merge gives tpl, which came from base, with the values of other where the two differ and the condition holds.
+// merge returns tpl, which derives from base, with conditional values wherever other differs from base.
 func merge(tpl, base, other any, condition string) any {
 	if reflect.DeepEqual(base, other) {
 		return tpl
@@ -86,7 +86,8 @@ func orNoValue(v object, key string) any {
 	return v[key]
 }
 
-// sameForm reports whether conditions can go into the objects: not into functions, but for texts joined from as many parts.
+// sameForm reports whether a and b can be merged key by key. Intrinsic functions cannot, except for two Fn::Join calls
+// with the same number of parts.
 func sameForm(a, b object) bool {
 	for _, v := range []object{a, b} {
 		for key := range v {
@@ -100,7 +101,8 @@ func sameForm(a, b object) bool {
 	return isA == isB && (!isA || len(joinA[1].([]any)) == len(joinB[1].([]any)))
 }
 
-// substitute puts others in the place of some texts and numbers. A split text takes the place of the whole list.
+// substitute replaces the strings and numbers in v that are keys of others. An Fn::Split replaces the whole enclosing
+// list.
 func substitute(v any, others map[any]any) any {
 	switch v := v.(type) {
 	case object:

@@ -18,29 +18,29 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
-// A release has one template for everybody who deploys without the CDK: plain CloudFormation, with the settings as parameters
-// and the functions' archives in a bucket that a parameter names. It is merged from the templates that the construct gives for
-// several settings, so the construct stays the only source, the logical IDs are those of `make deploy`, and either way of
-// deploying can update a stack of the other.
+// A release includes one template for deploying without the CDK: plain CloudFormation, with the settings as parameters
+// and the functions' archives in a bucket named by a parameter. It is merged from the templates that the construct
+// synthesizes for several settings. The construct thus stays the only source, the logical IDs match those of `make
+// deploy`, and either method can update a stack that the other created.
 
-// parameter is a setting that is a parameter of the template, by the same name.
+// parameter is a setting that is exposed as a template parameter of the same name.
 type parameter struct {
 	name, about, def string
 	allowed          []string
-	// given is the construct's value for it: a reference to the parameter, or, where the construct takes none, a value that
-	// occurs nowhere else; leaf is then what it becomes in the template.
+	// given is the value passed to the construct: a reference to the parameter or, if the construct accepts no
+	// reference, a unique placeholder. leaf is the placeholder as it appears in the template.
 	given string
 	leaf  any
-	// list is for a list with commas.
+	// list marks a comma-separated list.
 	list bool
-	// pattern is what a text must match, if not just any word.
+	// pattern overrides the default pattern that a string value must match.
 	pattern string
-	// unit is what the setting's own form has behind the number.
+	// unit is the suffix that follows the number in the setting, such as "s".
 	unit string
 }
 
-// limit is one of a retention. The template cannot check more: with a mistake that it lets through, new topics keep everything, and
-// the leader's log has the reason.
+// limit matches one limit of a retention. The template cannot validate more. If an invalid value passes, new topics
+// keep everything and the leader logs the reason.
 const limit = `((age|bytes|consumed)=)?[0-9]+([mhd]|[MGT]i?B)`
 
 func parameters() []parameter {
@@ -119,7 +119,7 @@ func writeRelease(given map[string]any, dir string, w io.Writer) error {
 	return errors.Join(encoder.Encode(tpl), file.Close())
 }
 
-// findArchives gives the template's table of archives by processor.
+// findArchives returns the template's mapping from architecture to archive names.
 func findArchives(dir string) (object, error) {
 	table := object{}
 	for _, arch := range []struct{ name, lambda string }{{"arm64", "arm64"}, {"amd64", "x86_64"}} {
@@ -136,14 +136,14 @@ func findArchives(dir string) (object, error) {
 	return table, nil
 }
 
-// mergedTemplate is the release's template without its archives' names.
+// mergedTemplate returns the release template without the archive names.
 func mergedTemplate(given map[string]any, w io.Writer) (object, error) {
 	code, err := os.MkdirTemp("", "spillway-release-")
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = os.RemoveAll(code) }()
-	for _, f := range spillway.Functions() { // stand-ins: the template names archives, not this code
+	for _, f := range spillway.Functions() { // placeholders: the template refers to the archives instead
 		if err := errors.Join(os.Mkdir(filepath.Join(code, string(f)), 0o700), os.WriteFile(filepath.Join(code, string(f), "bootstrap"), nil, 0o600)); err != nil {
 			return nil, err
 		}
@@ -180,7 +180,7 @@ func mergedTemplate(given map[string]any, w io.Writer) (object, error) {
 	return tpl, nil
 }
 
-// synthesized gives the app's template for these settings, without what only the CDK needs.
+// synthesized returns the app's template for these settings, without the parts that only the CDK needs.
 func synthesized(given map[string]any, w io.Writer) (object, error) {
 	out, err := os.MkdirTemp("", "spillway-release-")
 	if err != nil {
@@ -205,7 +205,7 @@ func synthesized(given map[string]any, w io.Writer) (object, error) {
 	return object{"Description": tpl["Description"], "Resources": tpl["Resources"], "Outputs": tpl["Outputs"]}, nil
 }
 
-// parametrize declares the parameters, and puts references to them where the construct took none.
+// parametrize declares the parameters and replaces the placeholders with references to them.
 func parametrize(tpl object) {
 	declared := object{codeBucket: object{"Type": "String", "Description": "Bucket with the functions' archives, in the stack's region"}}
 	leaves := map[any]any{}
@@ -218,7 +218,7 @@ func parametrize(tpl object) {
 		case p.allowed != nil:
 			d["AllowedValues"] = p.allowed
 		default:
-			d["AllowedPattern"] = cmp.Or(p.pattern, `[^"\\\s]*`) // it goes into JSON
+			d["AllowedPattern"] = cmp.Or(p.pattern, `[^"\\\s]*`) // the value is embedded in JSON
 		}
 		switch {
 		case p.list:

@@ -15,7 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
-// releaseTemplate gives the template of a release with empty archives.
+// releaseTemplate returns the template of a release with empty archives.
 func releaseTemplate(t *testing.T) (tpl object) {
 	t.Helper()
 	dir := t.TempDir()
@@ -40,7 +40,7 @@ func releaseTemplate(t *testing.T) (tpl object) {
 	return tpl
 }
 
-// TestReleaseIsTheConstruct: for any choice of parameters the template is the one that the construct gives for the same settings.
+// TestReleaseIsTheConstruct: for any choice of parameters the template is the one that the construct synthesizes for the same settings.
 func TestReleaseIsTheConstruct(t *testing.T) {
 	tpl := releaseTemplate(t)
 	if text := fmt.Sprint(tpl); strings.Contains(text, "cdk-") || strings.Contains(text, "713000") {
@@ -102,7 +102,7 @@ type evaluation struct {
 	values object
 }
 
-// all gives the resources and outputs that are there, but for what is the code, and for the settings that are told.
+// all returns the resources and outputs whose conditions hold, without the function code and the settings output.
 func (e evaluation) all() object {
 	out := object{}
 	for id, r := range section(e.tpl, "Resources") {
@@ -172,7 +172,7 @@ func (e evaluation) value(v any) any {
 	}
 }
 
-// function gives the value of a function whose arguments are known.
+// function evaluates an intrinsic function whose arguments are resolved.
 func (e evaluation) function(v object) any {
 	if args, ok := v["Fn::Split"].([]any); ok {
 		parts := []any{}

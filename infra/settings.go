@@ -23,7 +23,7 @@ import (
 type config struct {
 	stack, version, alarmTopic string
 	props                      spillway.Props
-	// kept are the settings that the stack tells for the next deployment (package deployed).
+	// kept holds the settings that the stack outputs for the next deployment (see package deployed).
 	kept     map[string]string
 	triggers []declaredTrigger
 }
@@ -34,7 +34,7 @@ type declaredTrigger struct {
 	timeout                       time.Duration
 }
 
-// setting is one key of the context. docs/guides/aws.md lists them; a test compares.
+// setting is one key of the CDK context. A test checks that docs/guides/aws.md lists them all.
 type setting struct {
 	key string
 	set func(c *config, value string) error
@@ -52,8 +52,8 @@ func settings() []setting {
 		}},
 		{"bucket", func(c *config, v string) error { existing(c).BucketName = v; return nil }},
 		{"table", func(c *config, v string) error { existing(c).TableName = v; return nil }},
-		{"uploadExpiryDays", whole(func(c *config, n int) { c.props.UploadExpiry = time.Duration(n) * 24 * time.Hour })},
-		{"recoveryDays", whole(func(c *config, n int) { c.props.RecoveryDays = n })},
+		{"uploadExpiryDays", nonNegativeInt(func(c *config, n int) { c.props.UploadExpiry = time.Duration(n) * 24 * time.Hour })},
+		{"recoveryDays", nonNegativeInt(func(c *config, n int) { c.props.RecoveryDays = n })},
 		{"auth", func(c *config, v string) error {
 			isJWT, err := choice(v, "jwt", "iam")
 			if isJWT {
@@ -70,8 +70,8 @@ func settings() []setting {
 		{"burstLimit", number(func(c *config) *float64 { return &c.props.BurstLimit })},
 		{"sqsRateLimit", number(func(c *config) *float64 { return &c.props.SQSRateLimit })},
 		{"sqsBurstLimit", number(func(c *config) *float64 { return &c.props.SQSBurstLimit })},
-		{"leaderConcurrency", whole(func(c *config, n int) { c.props.Leader.Concurrency = n })},
-		{"compactorConcurrency", whole(func(c *config, n int) { c.props.Compactor.Concurrency = n })},
+		{"leaderConcurrency", nonNegativeInt(func(c *config, n int) { c.props.Leader.Concurrency = n })},
+		{"compactorConcurrency", nonNegativeInt(func(c *config, n int) { c.props.Compactor.Concurrency = n })},
 		{"compact", text(func(c *config) *string { return &c.props.Compact })},
 		{"defaultRetention", text(func(c *config) *string { return &c.props.DefaultRetention })},
 		{"triggers", readTriggers},
@@ -210,7 +210,7 @@ func number(field func(*config) *float64) func(*config, string) error {
 	}
 }
 
-func whole(set func(*config, int)) func(*config, string) error {
+func nonNegativeInt(set func(*config, int)) func(*config, string) error {
 	return func(c *config, v string) error {
 		n, err := strconv.Atoi(v)
 		if err == nil && n < 0 {

@@ -12,16 +12,16 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
-// deployment is what is to be changed.
+// deployment holds the inputs of one deploy or destroy command.
 type deployment struct {
 	account *deployed.Account
 	stack   *deployed.Stack
 	given   map[string]string
-	// replace is the table that may go out of use.
+	// replace names a table that the stack is allowed to stop using.
 	replace string
-	// bootstrap is for the CDK, as are the arguments more.
+	// bootstrap runs `cdk bootstrap` first. more holds extra arguments for the CDK.
 	bootstrap bool
-	more      []string
+	cdkArgs   []string
 	w         io.Writer
 	// command runs a program in the module's folder.
 	command func(ctx context.Context, name string, args ...string) error
@@ -33,9 +33,9 @@ func (d *deployment) deploy(ctx context.Context) error {
 		return err
 	}
 	if d.stack.Table != "" {
-		d.say("%s is deployed, with table %s and bucket %s\nits settings: %s", d.stack.Name, d.stack.Table, d.stack.Bucket, orDefaults(d.stack.Settings))
+		d.printf("%s is deployed, with table %s and bucket %s\nits settings: %s", d.stack.Name, d.stack.Table, d.stack.Bucket, orDefaults(d.stack.Settings))
 	}
-	d.say("deploying with: %s", orDefaults(settings))
+	d.printf("deploying with: %s", orDefaults(settings))
 	if err := d.account.CheckStore(ctx, settings); err != nil {
 		return err
 	}
@@ -51,12 +51,12 @@ func (d *deployment) deploy(ctx context.Context) error {
 			return fmt.Errorf("cdk bootstrap: %w", err)
 		}
 	}
-	if err := d.command(ctx, "tools/cdk", slices.Concat([]string{"deploy"}, context, d.more)...); err != nil {
-		table, tidy := d.account.Tidy(ctx, d.stack.Name)
+	if err := d.command(ctx, "tools/cdk", slices.Concat([]string{"deploy"}, context, d.cdkArgs)...); err != nil {
+		table, cleanupErr := d.account.Tidy(ctx, d.stack.Name)
 		if table != "" {
-			d.say("deleted the table %s of the stack that could not be created", table)
+			d.printf("deleted the table %s of the stack that could not be created", table)
 		}
-		return errors.Join(fmt.Errorf("cdk deploy: %w", err), tidy)
+		return errors.Join(fmt.Errorf("cdk deploy: %w", err), cleanupErr)
 	}
 	if d.stack, err = d.account.Read(ctx, d.stack.Name); err != nil {
 		return err
@@ -68,7 +68,7 @@ func (d *deployment) deploy(ctx context.Context) error {
 func (d *deployment) destroy(ctx context.Context) error {
 	old := d.stack
 	if d.given["data"] == "destroy" && old.Settings["data"] != "destroy" && old.Table != "" {
-		if err := d.deploy(ctx); err != nil { // it is the deployed template that says what stays
+		if err := d.deploy(ctx); err != nil { // the deployed template decides what is retained
 			return err
 		}
 	}
@@ -76,22 +76,22 @@ func (d *deployment) destroy(ctx context.Context) error {
 		return fmt.Errorf("the stack %s has data=destroy: all messages would be deleted with it. Say so again with -c data=destroy, "+
 			"or deploy it with -c data=keep first", old.Name)
 	}
-	if err := d.build(ctx, old.Settings["arch"]); err != nil { // the CDK's app needs them, also to remove the stack
+	if err := d.build(ctx, old.Settings["arch"]); err != nil { // the CDK app needs the functions even to destroy the stack
 		return err
 	}
-	if err := d.command(ctx, "tools/cdk", slices.Concat([]string{"destroy", "-c", "stack=" + old.Name, "-c", "code=" + d.given["code"]}, d.more)...); err != nil {
+	if err := d.command(ctx, "tools/cdk", slices.Concat([]string{"destroy", "-c", "stack=" + old.Name, "-c", "code=" + d.given["code"]}, d.cdkArgs)...); err != nil {
 		return fmt.Errorf("cdk destroy: %w", err)
 	}
 	now, err := d.account.Read(ctx, old.Name)
 	if err != nil || now.Table != "" || old.Table == "" || d.given["data"] == "destroy" {
-		return err // it is still there, or nothing is left
+		return err // the stack still exists, or no data was retained
 	}
 	again := maps.Clone(old.Settings)
 	again["bucket"], again["table"] = old.Bucket, old.Table
 	if d.given["stack"] != "" {
 		again["stack"] = old.Name
 	}
-	d.say("All messages are kept, in the table %s and the bucket %s. To use them again:\n  %s", old.Table, old.Bucket, deployed.MakeDeploy(again))
+	d.printf("All messages are kept, in the table %s and the bucket %s. To use them again:\n  %s", old.Table, old.Bucket, deployed.MakeDeploy(again))
 	return nil
 }
 
@@ -100,15 +100,15 @@ func (d *deployment) build(ctx context.Context, arch string) error {
 	if d.given["code"] != "" {
 		return nil
 	}
-	d.say("building the functions")
+	d.printf("building the functions")
 	if err := d.command(ctx, "go", "run", "./tools/functions", "-arch", cmp.Or(arch, "arm64")); err != nil {
 		return fmt.Errorf("build the functions: %w", err)
 	}
 	return nil
 }
 
-func (d *deployment) say(format string, args ...any) {
-	_, _ = fmt.Fprintf(d.w, format+"\n", args...) // only a remark
+func (d *deployment) printf(format string, args ...any) {
+	_, _ = fmt.Fprintf(d.w, format+"\n", args...) // progress output is best effort
 }
 
 func orDefaults(settings map[string]string) string {

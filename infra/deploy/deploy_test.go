@@ -17,16 +17,16 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
-// world has one stack at most, with a table t and a bucket b; settings are its own.
-type world struct {
+// fakeAccount is a fake AWS account with at most one stack, which has a table t and a bucket b.
+type fakeAccount struct {
 	settings string // empty: there is no stack
 	failed   bool
 	deleted  string // the request that deleted a table
 	ran      []string
-	said     strings.Builder
+	output   strings.Builder
 }
 
-func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
+func (w *fakeAccount) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	status := "CREATE_COMPLETE"
 	if w.failed {
@@ -52,13 +52,13 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 }
 
 // run deploys or destroys; after is what happens to the stack when the CDK's command line runs.
-func (w *world) run(t *testing.T, remove bool, after func(), given ...string) error {
+func (w *fakeAccount) run(t *testing.T, remove bool, after func(), given ...string) error {
 	t.Helper()
 	server := httptest.NewServer(w)
 	defer server.Close()
 	d := &deployment{
 		account: deployed.In(aws.Config{Region: "r", BaseEndpoint: &server.URL, Credentials: credentials.NewStaticCredentialsProvider("A", "s", "")}),
-		given:   make(map[string]string), w: &w.said, more: []string{"--force"},
+		given:   make(map[string]string), w: &w.output, cdkArgs: []string{"--force"},
 		command: func(_ context.Context, name string, args ...string) error {
 			w.ran = append(w.ran, name+" "+strings.Join(args, " "))
 			if name == "tools/cdk" && after != nil {
@@ -85,9 +85,9 @@ func (w *world) run(t *testing.T, remove bool, after func(), given ...string) er
 	return d.deploy(t.Context())
 }
 
-// TestPlainDeployKeepsSettings, builds for the processor that the stack has, and says what it found.
+// A deployment without settings keeps the existing ones, builds for the stack's architecture, and prints what it found.
 func TestPlainDeployKeepsSettings(t *testing.T) {
-	w := &world{settings: `{"arch":"amd64","auth":"jwt"}`}
+	w := &fakeAccount{settings: `{"arch":"amd64","auth":"jwt"}`}
 	if err := w.run(t, false, nil, "rateLimit=5"); err != nil {
 		t.Fatal(err)
 	}
@@ -95,17 +95,17 @@ func TestPlainDeployKeepsSettings(t *testing.T) {
 	if strings.Join(w.ran, "\n") != strings.Join(want, "\n") {
 		t.Errorf("ran %q, want %q", w.ran, want)
 	}
-	if !strings.Contains(w.said.String(), "table t and bucket b") || !strings.Contains(w.said.String(), "deploying with: arch=amd64 auth=jwt rateLimit=5") {
-		t.Errorf("said %s", &w.said)
+	if !strings.Contains(w.output.String(), "table t and bucket b") || !strings.Contains(w.output.String(), "deploying with: arch=amd64 auth=jwt rateLimit=5") {
+		t.Errorf("said %s", &w.output)
 	}
 }
 
-// TestFailedCreation leaves no table.
-func TestFailedCreation(t *testing.T) {
-	w := new(world)
+// The rollback retains the table, so deploy must delete it.
+func TestFailedCreationLeavesNoTable(t *testing.T) {
+	w := new(fakeAccount)
 	err := w.run(t, false, func() { w.settings, w.failed = "{}", true })
-	if err == nil || !strings.Contains(w.deleted, `"TableName":"t"`) || !strings.Contains(w.said.String(), "deleted the table t") {
-		t.Errorf("%v; deleted %q, said %s", err, w.deleted, &w.said)
+	if err == nil || !strings.Contains(w.deleted, `"TableName":"t"`) || !strings.Contains(w.output.String(), "deleted the table t") {
+		t.Errorf("%v; deleted %q, said %s", err, w.deleted, &w.output)
 	}
 }
 
@@ -124,7 +124,7 @@ func TestDestroy(t *testing.T) {
 		"data goes at last": {settings: `{}`, given: []string{"data=destroy"}, runs: 4, says: "deploying with: data=destroy"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := &world{settings: tc.settings}
+			w := &fakeAccount{settings: tc.settings}
 			err := w.run(t, true, func() {
 				if strings.HasPrefix(w.ran[len(w.ran)-1], "tools/cdk destroy") {
 					w.settings = ""
@@ -133,11 +133,11 @@ func TestDestroy(t *testing.T) {
 			if tc.fails != "" && (err == nil || !strings.Contains(err.Error(), tc.fails)) || tc.fails == "" && err != nil {
 				t.Errorf("error %v, want %q", err, tc.fails)
 			}
-			if len(w.ran) != tc.runs || !strings.Contains(w.said.String(), tc.says) {
-				t.Errorf("ran %q, said %s", w.ran, &w.said)
+			if len(w.ran) != tc.runs || !strings.Contains(w.output.String(), tc.says) {
+				t.Errorf("ran %q, said %s", w.ran, &w.output)
 			}
-			if slices.Contains(tc.given, "data=destroy") && strings.Contains(w.said.String(), "are kept") {
-				t.Errorf("said %s", &w.said)
+			if slices.Contains(tc.given, "data=destroy") && strings.Contains(w.output.String(), "are kept") {
+				t.Errorf("said %s", &w.output)
 			}
 		})
 	}

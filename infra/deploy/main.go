@@ -54,7 +54,7 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 		return errors.New("no AWS region: set AWS_REGION, or a region in the profile")
 	}
 	d := &deployment{
-		account: deployed.In(cfg), given: given, replace: *replace, bootstrap: *bootstrap, more: flags.Args(), w: w,
+		account: deployed.In(cfg), given: given, replace: *replace, bootstrap: *bootstrap, cdkArgs: flags.Args(), w: w,
 		command: func(ctx context.Context, name string, args ...string) error {
 			cmd := exec.CommandContext(ctx, name, args...)           // #nosec G204 -- go, or tools/cdk
 			cmd.Env = append(os.Environ(), "AWS_REGION="+cfg.Region) // the CDK would look for it in its own way

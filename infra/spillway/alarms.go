@@ -17,62 +17,62 @@ import (
 
 // alarm compares a metric with a threshold in the last periods.
 type alarm struct {
-	id, what  string
-	metric    awscloudwatch.IMetric
-	below     bool
-	threshold float64
-	periods   int
-	// silent means that missing data is a breach, too.
-	silent bool
+	id, description string
+	metric          awscloudwatch.IMetric
+	below           bool
+	threshold       float64
+	periods         int
+	// missingIsBreach treats missing data as a breach.
+	missingIsBreach bool
 }
 
 func (s *Spillway) addAlarms() {
 	alarms := []alarm{
 		{
-			id: "OldestMessageTooOld", metric: s.own(Leader, emf.OldestMessageAge, "Maximum", time.Minute),
+			id: "OldestMessageTooOld", metric: s.customMetric(Leader, emf.OldestMessageAge, "Maximum", time.Minute),
 			threshold: s.props.OldestMessageAge.Seconds(), periods: 5,
-			what: "A message waits to be consumed for too long: consumers are missing, too slow, or failing.",
+			description: "A message waits to be consumed for too long: consumers are missing, too slow, or failing.",
 		},
 		{
-			id: "LeaderNotRun", metric: s.own(Leader, emf.Runs, "Sum", time.Minute), below: true, threshold: 1, periods: 5, silent: true,
-			what: "The leader has not run for 5 minutes: topics do not scale, and delayed messages of idle topics are late. See its log and its schedule.",
+			id: "LeaderNotRun", metric: s.customMetric(Leader, emf.Runs, "Sum", time.Minute), below: true, threshold: 1, periods: 5, missingIsBreach: true,
+			description: "The leader has not run for 5 minutes: topics do not scale, and delayed messages of idle topics are late. See its log and its schedule.",
 		},
 		{
-			id: "CompactorNotRun", metric: s.own(Compactor, emf.Runs, "Sum", 15*time.Minute), below: true, threshold: 1, periods: 2, silent: true,
-			what: "The compactor has not run for half an hour: what was deleted and merged is kept, and costs money. See its log and its schedule.",
+			id: "CompactorNotRun", metric: s.customMetric(Compactor, emf.Runs, "Sum", 15*time.Minute), below: true, threshold: 1, periods: 2, missingIsBreach: true,
+			description: "The compactor has not run for half an hour: what was deleted and merged is kept, and costs money. See its log and its schedule.",
 		},
 		{
-			id: "DeadLetters", metric: s.own(Consume, emf.DeadLetters, "Sum", 5*time.Minute), threshold: 0, periods: 1,
-			what: "Messages were moved to a dead-letter topic: consumers failed to process them. Their headers say why.",
+			id: "DeadLetters", metric: s.customMetric(Consume, emf.DeadLetters, "Sum", 5*time.Minute), threshold: 0, periods: 1,
+			description: "Messages were moved to a dead-letter topic: consumers failed to process them. Their headers say why.",
 		},
 		// Two alarms instead of a sum, because emulators do not support metric math in alarms.
 		{
 			id: "TableReadsThrottled", metric: s.tableMetric("ReadThrottleEvents"), threshold: 0, periods: 3,
-			what: "DynamoDB refuses reads. If it goes on, look for a topic that is polled too often, and at the table's limits.",
+			description: "DynamoDB refuses reads. If it goes on, look for a topic that is polled too often, and at the table's limits.",
 		},
 		{
 			id: "TableWritesThrottled", metric: s.tableMetric("WriteThrottleEvents"), threshold: 0, periods: 3,
-			what: "DynamoDB refuses writes. A hot segment splits by itself; if it goes on, look at the table's limits.",
+			description: "DynamoDB refuses writes. A hot segment splits by itself; if it goes on, look at the table's limits.",
 		},
 		{
 			id: "ApiErrors", metric: s.apiMetric("5xx", "Sum", 5*time.Minute), threshold: 4, periods: 2,
-			what: "Calls end in 5xx. See the access log, then the function's.",
+			description: "Calls end in 5xx. See the access log, then the function's.",
 		},
 	}
 	for _, f := range Functions() {
 		period := 5 * time.Minute
 		if f == Compactor {
-			// Of three runs.
+			// The period covers three runs.
 			period = 15 * time.Minute
 		}
 		alarms = append(alarms,
 			alarm{
 				id: f.id() + "Errors", metric: s.functionMetric(f, "Errors", "Sum", period), threshold: 1, periods: 1,
-				what: fmt.Sprintf("The function %s crashed, ran out of time, or gave up more than once. See its log.", f),
+				description: fmt.Sprintf("The function %s crashed, ran out of time, or gave up more than once. See its log.", f),
 			},
 			alarm{
 				id: f.id() + "Throttled", metric: s.functionMetric(f, "Throttles", "Sum", period), threshold: 0, periods: 2,
-				what: fmt.Sprintf("Lambda refuses calls of %s: it is out of concurrency, its own or the account's.", f),
+				description: fmt.Sprintf("Lambda refuses calls of %s: it is out of concurrency, its own or the account's.", f),
 			},
 		)
 	}
@@ -82,7 +82,7 @@ func (s *Spillway) addAlarms() {
 			metric: metric(emf.Namespace, emf.OldestMessageAge, "Maximum", time.Minute, map[string]*string{
 				emf.Table: s.Table.TableName(), emf.Subscription: &name,
 			}),
-			what: "A message of " + name + " waits to be consumed for too long.",
+			description: "A message of " + name + " waits to be consumed for too long.",
 		})
 	}
 	for i := range alarms {
@@ -92,7 +92,7 @@ func (s *Spillway) addAlarms() {
 
 func (s *Spillway) addAlarm(a *alarm) {
 	props := &awscloudwatch.AlarmProps{
-		AlarmDescription:   jsii.String("Spillway: " + a.what),
+		AlarmDescription:   jsii.String("Spillway: " + a.description),
 		Metric:             a.metric,
 		ComparisonOperator: awscloudwatch.ComparisonOperator_GREATER_THAN_THRESHOLD,
 		Threshold:          jsii.Number(a.threshold),
@@ -102,20 +102,20 @@ func (s *Spillway) addAlarm(a *alarm) {
 	if a.below {
 		props.ComparisonOperator = awscloudwatch.ComparisonOperator_LESS_THAN_THRESHOLD
 	}
-	if a.silent {
+	if a.missingIsBreach {
 		props.TreatMissingData = awscloudwatch.TreatMissingData_BREACHING
 	}
-	made := awscloudwatch.NewAlarm(s.Construct, jsii.String(a.id), props)
+	created := awscloudwatch.NewAlarm(s.Construct, jsii.String(a.id), props)
 	if topic := s.props.AlarmTopic; topic != nil {
 		action := awscloudwatchactions.NewSnsAction(topic)
-		made.AddAlarmAction(action)
-		made.AddOkAction(action)
+		created.AddAlarmAction(action)
+		created.AddOkAction(action)
 	}
-	s.Alarms[a.id] = made
+	s.Alarms[a.id] = created
 }
 
-// own is one of the metrics that f writes.
-func (s *Spillway) own(f Function, name, statistic string, period time.Duration) awscloudwatch.Metric {
+// customMetric returns a custom metric that f emits.
+func (s *Spillway) customMetric(f Function, name, statistic string, period time.Duration) awscloudwatch.Metric {
 	return metric(emf.Namespace, name, statistic, period, map[string]*string{
 		emf.Table: s.Table.TableName(), emf.Function: jsii.String(string(f)),
 	})

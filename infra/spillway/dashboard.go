@@ -33,7 +33,7 @@ func (s *Spillway) addDashboard() {
 				Title: jsii.String("Alarms"), Alarms: &alarms, Width: jsii.Number(24), Height: jsii.Number(3),
 			})},
 			{
-				graph("Oldest message not consumed (s)", s.own(Leader, emf.OldestMessageAge, "Maximum", minute)),
+				graph("Oldest message not consumed (s)", s.customMetric(Leader, emf.OldestMessageAge, "Maximum", minute)),
 				graph("API calls", s.apiMetric("Count", "Sum", minute), s.apiMetric("4xx", "Sum", minute), s.apiMetric("5xx", "Sum", minute)),
 				graph("API latency (ms)", label(s.apiMetric("Latency", "p50", minute), "p50"), label(s.apiMetric("Latency", "p99", minute), "p99")),
 			},
@@ -45,12 +45,12 @@ func (s *Spillway) addDashboard() {
 			{
 				graph("Function time, p99 (ms)", each("Duration", "p99")...),
 				graph("Functions at once", each("ConcurrentExecutions", "Maximum")...),
-				graph("Leader runs", s.own(Leader, emf.Runs, "Sum", minute)),
+				graph("Leader runs", s.customMetric(Leader, emf.Runs, "Sum", minute)),
 			},
 			{
-				graph("Trigger calls", s.own(Consume, emf.TriggerCalls, "Sum", minute)),
-				graph("Trigger messages", s.own(Consume, emf.TriggerHandled, "Sum", minute), s.own(Consume, emf.TriggerFailed, "Sum", minute)),
-				graph("Scheduled messages", s.own(Leader, emf.Scheduled, "Sum", minute)),
+				graph("Trigger calls", s.customMetric(Consume, emf.TriggerCalls, "Sum", minute)),
+				graph("Trigger messages", s.customMetric(Consume, emf.TriggerHandled, "Sum", minute), s.customMetric(Consume, emf.TriggerFailed, "Sum", minute)),
+				graph("Scheduled messages", s.customMetric(Leader, emf.Scheduled, "Sum", minute)),
 			},
 			{
 				graph("Table units", s.tableMetric("ConsumedWriteCapacityUnits"), s.tableMetric("ConsumedReadCapacityUnits")),

@@ -1,13 +1,11 @@
-// Package spillway is Spillway on AWS as one CDK construct: a bucket, a table, functions, an
-// HTTP API in front of them, two schedules, alarms and a dashboard.
+// Package spillway deploys Spillway on AWS as one CDK construct: a bucket, a table, Lambda functions behind an HTTP
+// API, two schedules, alarms and a dashboard.
 //
-// Vocabulary: a function is one of the four of Functions; a right is a list of actions on one
-// resource that a function's role allows; kept data is a bucket and a table that outlive the stack.
+// Tests check these properties on the template. Each role allows exactly what docs/guides/aws.md lists. Every route
+// requires credentials, which API Gateway checks for the native API and the sqs function for the SQS API. No resource
+// has a fixed physical name, so one account can hold several deployments. The bucket and table outlive the stack
+// unless Props.DestroyData is set.
 //
-// Invariants, each tested on the template: a role allows what docs/guides/aws.md lists and nothing else;
-// every route asks for credentials; no resource has a physical name, so that any number of
-// deployments fit into one account; bucket and table stay when the stack goes, unless
-// Props.DestroyData says otherwise.
-//
-// Non-goals: building the functions (tools/functions does), domain names and certificates, VPCs.
+// The construct does not build the functions (tools/functions does), and does not manage domain names, certificates
+// or VPCs.
 package spillway

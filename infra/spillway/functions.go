@@ -22,7 +22,7 @@ var descriptions = map[Function]string{
 	Compactor: "Spillway: merges batches and deletes what nothing refers to",
 }
 
-// id is f's construct id.
+// id returns f's construct ID.
 func (f Function) id() string { return strings.ToUpper(string(f[:1])) + string(f[1:]) }
 
 func (s *Spillway) addFunction(f Function) awslambda.Function {
@@ -65,13 +65,13 @@ func (s *Spillway) addFunction(f Function) awslambda.Function {
 		props.RecursiveLoop = awslambda.RecursiveLoop_ALLOW
 	}
 	if f == Leader || f == Compactor || f == Consume {
-		// If an asynchronous call fails, or is delayed by a whole period, the next scheduled one makes up for it.
+		// If an asynchronous invocation fails or is delayed by a whole period, the next scheduled run does its work.
 		props.RetryAttempts = jsii.Number(0)
 		props.MaxEventAge = awscdk.Duration_Minutes(jsii.Number(1))
 	}
 	fn := awslambda.NewFunction(s.Construct, jsii.String(f.id()), props)
 	if s.props.Tracing {
-		// Only now: the function has added a policy of its own to the role.
+		// This must follow NewFunction, which adds the X-Ray policy to the role.
 		s.accept(role, finding{
 			rule: "AwsSolutions-IAM5",
 			what: []string{`^Resource::\*$`},
@@ -96,7 +96,7 @@ func (s *Spillway) environment(f Function) *map[string]*string {
 	if f == Compactor && s.props.Compact != "" {
 		env["SPILLWAY_COMPACT"] = jsii.String(s.props.Compact)
 	}
-	if f == Leader { // which creates the topics
+	if f == Leader { // the leader creates the topics
 		env["SPILLWAY_DEFAULT_RETENTION"] = jsii.String(s.props.DefaultRetention)
 	}
 	if f == Leader && len(s.props.SubscriptionAges) > 0 {
@@ -114,7 +114,7 @@ func (s *Spillway) environment(f Function) *map[string]*string {
 	return &env
 }
 
-// role is f's own, with its rights and no managed policy.
+// role creates f's execution role, with inline policies only.
 func (s *Spillway) role(f Function, logs awslogs.LogGroup) awsiam.Role {
 	role := awsiam.NewRole(s.Construct, jsii.String(f.id()+"Role"), &awsiam.RoleProps{
 		AssumedBy:   awsiam.NewServicePrincipal(jsii.String("lambda.amazonaws.com"), nil),

@@ -14,7 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/grant"
 )
 
-// maxRecordBytes leaves room in a parameter's 4 KB for what tokens resolve to, such as the principal's ARN.
+// maxRecordBytes leaves space in a parameter's 4 KB for resolved tokens, such as the principal's ARN.
 const maxRecordBytes = 3000
 
 // grantParameter is a parameter in Parameter Store with a record for the functions' second check (package grant). It belongs to
@@ -40,11 +40,11 @@ func (s *Spillway) recordGrant(principal awsiam.IPrincipal, r grant.Record) {
 		s.allowReadingGrants()
 	}
 	for _, pattern := range r.Narrow {
-		p := s.parameterWithRoom(scope, arn, pattern)
+		p := s.parameterWithCapacity(scope, arn, pattern)
 		p.record.Narrow = append(p.record.Narrow, pattern)
 	}
 	for _, pattern := range r.Wide {
-		p := s.parameterWithRoom(scope, arn, pattern)
+		p := s.parameterWithCapacity(scope, arn, pattern)
 		p.record.Wide = append(p.record.Wide, pattern)
 	}
 	for _, p := range s.grants[*scope.Node().Addr()] {
@@ -67,8 +67,8 @@ func (s *Spillway) grantScope(principal awsiam.IPrincipal) (scope constructs.ICo
 	return scope, *(*arns)[0]
 }
 
-// parameterWithRoom returns the principal's last parameter, or a new one if the pattern does not fit.
-func (s *Spillway) parameterWithRoom(scope constructs.IConstruct, arn, pattern string) *grantParameter {
+// parameterWithCapacity returns the principal's last parameter, or a new one if the pattern does not fit.
+func (s *Spillway) parameterWithCapacity(scope constructs.IConstruct, arn, pattern string) *grantParameter {
 	addr := *scope.Node().Addr()
 	have := s.grants[addr]
 	if n := len(have); n > 0 && len(have[n-1].value())+len(pattern) < maxRecordBytes {
@@ -95,7 +95,8 @@ func (p *grantParameter) value() string {
 
 func (s *Spillway) grantsPath() string { return "/spillway/" + *s.API.ApiId() + "/grants" }
 
-// allowReadingGrants turns the check on in the functions that need it. The CDK updates their policies before the functions.
+// allowReadingGrants enables the grant check in the functions that need it. The CDK updates their policies before the
+// functions.
 func (s *Spillway) allowReadingGrants() {
 	arn := s.stack.FormatArn(&awscdk.ArnComponents{
 		Service: jsii.String("ssm"), Resource: jsii.String("parameter"), ResourceName: jsii.String(s.grantsPath()[1:]),

@@ -11,8 +11,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/grant"
 )
 
-// GrantProduce lets grantee produce to these topics, also by reference. In this grant and the following ones a name
-// may have the wildcards * and ?, as in "shop.*". The functions refuse the other routes that IAM matches with them.
+// GrantProduce lets grantee produce to these topics, also by reference. In this and the following grants, a name may
+// contain the wildcards * and ?, as in "shop.*". The functions reject any other route that the wildcards match in IAM.
 func (s *Spillway) GrantProduce(grantee awsiam.IGrantable, topics ...string) {
 	s.grant(grantee, topics, "GET ", "POST /messages", "POST /uploads", "POST /references")
 }
@@ -39,13 +39,13 @@ func (s *Spillway) GrantPurge(grantee awsiam.IGrantable, topics ...string) {
 	s.grant(grantee, topics, "POST /purge", "POST /subscriptions/*/purge")
 }
 
-// GrantFence lets grantee make itself the exclusive writer of these topics, and lift their fences.
+// GrantFence lets grantee become the exclusive writer of these topics, and clear their fencing tokens.
 func (s *Spillway) GrantFence(grantee awsiam.IGrantable, topics ...string) {
 	s.grant(grantee, topics, "PUT /fence")
 }
 
-// GrantLink lets grantee read and delete these links, and point them to any topic. Rights go by the name in a call, so those who
-// have rights on a link have them on whatever it leads to.
+// GrantLink lets grantee read and delete these links, and point them to any topic. Permissions apply to the name in a
+// request, so anyone with permissions on a link has them on its target.
 func (s *Spillway) GrantLink(grantee awsiam.IGrantable, links ...string) {
 	s.grantBelow(grantee, "/v1/links/", links, "GET ", "PUT ", "DELETE ")
 }
@@ -62,7 +62,7 @@ func (s *Spillway) GrantRoutes(grantee awsiam.IGrantable, routes ...string) {
 	s.allowRoutes(grantee, grant.Record{Wide: routes})
 }
 
-// grant allows calls, METHOD PATH, below topics.
+// grant allows the given routes, as "METHOD PATH", under each topic.
 func (s *Spillway) grant(grantee awsiam.IGrantable, topics []string, calls ...string) {
 	s.grantBelow(grantee, "/v1/topics/", topics, calls...)
 }
@@ -87,7 +87,7 @@ func (s *Spillway) allowRoutes(grantee awsiam.IGrantable, r grant.Record) {
 	for _, route := range slices.Concat(r.Narrow, r.Wide) {
 		method, path, _ := strings.Cut(route, " ")
 		if method == "*" {
-			method = "ANY" // for which the CDK writes the wildcard
+			method = "ANY" // the CDK writes ANY as the wildcard
 		}
 		arns = append(arns, s.API.ArnForExecuteApi(&method, &path, s.Stage.StageName()))
 	}

@@ -132,7 +132,7 @@ func allowedTo(t *testing.T, tpl *template, stored []grant.Record, role string) 
 	}
 }
 
-// TestGrantsAddUp: one grant does not take away what another gives.
+// TestGrantsAddUp: one grant must not revoke what another allows.
 func TestGrantsAddUp(t *testing.T) {
 	app, stack, s := grantApp(t)
 	role := newRole(stack, "Worker")

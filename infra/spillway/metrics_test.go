@@ -14,8 +14,7 @@ import (
 // series names a metric with the names of its dimensions, and the function if that is one of them.
 type series struct{ namespace, name, dimensions, function string }
 
-// written are the series that the functions' own lines make: of the scheduled runs of leader and
-// compactor, as package emf writes them, and of calls.
+// written returns the series that the functions emit, for requests and for scheduled runs of the leader and compactor.
 func written(t *testing.T) []series {
 	t.Helper()
 	var out []series
@@ -78,13 +77,13 @@ func fromAWS() []series {
 	return out
 }
 
-// testMetrics: every metric that an alarm watches, or the dashboard shows, is one that somebody writes,
-// under exactly these dimensions: an alarm on any other never goes on.
+// testMetrics checks that every metric in an alarm or the dashboard is emitted with exactly those dimensions. An alarm
+// on any other metric would never fire.
 func testMetrics(t *testing.T, tpl *template) {
 	known := append(written(t), fromAWS()...)
 	check := func(what string, s series) {
 		if !slices.Contains(known, s) {
-			t.Errorf("%s: nobody writes %+v", what, s)
+			t.Errorf("%s: no function emits %+v", what, s)
 		}
 	}
 	for _, alarm := range tpl.all("AWS::CloudWatch::Alarm") {

@@ -28,7 +28,7 @@ const (
 	SQS       Function = "sqs"
 )
 
-// Functions lists them; each comes before those that have its name in their environment.
+// Functions returns all functions, ordered so that each precedes those whose environment refers to it.
 func Functions() []Function { return []Function{Leader, Consume, Produce, SQS, Compactor} }
 
 // Architecture is the architecture that the functions are built for.
@@ -74,15 +74,16 @@ type Props struct {
 	// RateLimit and BurstLimit if those are higher.
 	SQSRateLimit, SQSBurstLimit float64
 
-	// Produce to Compactor tune one function each. The zero value takes the defaults.
+	// These fields tune one function each. The zero value selects the defaults.
 	Produce, Consume, SQS, Leader, Compactor FunctionProps
 	// Compact tunes the compactor, for test deployments: "age=1m,grace=1m,target=4096".
 	// Empty takes the defaults.
 	Compact string
-	// DefaultRetention is that of topics that are created without one, as in "7d", "100GB" or "7d,100GB,consumed=1h";
-	// "forever" if empty: they keep everything.
+	// DefaultRetention applies to topics that are created without a retention, as in "7d", "100GB" or
+	// "7d,100GB,consumed=1h". The default is "forever".
 	DefaultRetention string
-	// WebhookAllow are the networks that webhooks may reach though they are private, or without TLS: "10.0.0.0/8".
+	// WebhookAllow lists networks, such as "10.0.0.0/8", that webhooks may reach even if they are private or without
+	// TLS.
 	WebhookAllow []string
 	// LogLevel is the functions' lowest level: debug, info, warn or error; info if empty.
 	LogLevel string
@@ -96,7 +97,8 @@ type Props struct {
 	// OldestMessageAge is the age of the oldest unconsumed message that triggers an alarm, at least a minute;
 	// 15 minutes if 0.
 	OldestMessageAge time.Duration
-	// SubscriptionAges are such alarms for single subscriptions, by TOPIC/SUBSCRIPTION. Each costs a metric and an alarm.
+	// SubscriptionAges adds age alarms for single subscriptions, keyed by TOPIC/SUBSCRIPTION. Each costs a metric and
+	// an alarm.
 	SubscriptionAges map[string]time.Duration
 	// NoDashboard omits the dashboard: each one beyond the third of an account costs $3 a month.
 	NoDashboard bool
@@ -106,9 +108,9 @@ type Props struct {
 type JWT struct {
 	// Issuer is the https URL whose /.well-known/openid-configuration names the keys.
 	Issuer string
-	// Audience is what a token's aud (or client_id) has to be one of.
+	// Audience lists the accepted values of a token's aud (or client_id).
 	Audience []string
-	// Scopes, if any, are what a token has to have one of.
+	// Scopes, if not empty, requires a token to have at least one of these scopes.
 	Scopes []string
 }
 
@@ -128,11 +130,11 @@ type FunctionProps struct {
 	Concurrency int
 }
 
-// defaults are the defaults of a FunctionProps.
+// defaults returns f's default settings.
 //
-// HTTP APIs time out after 30 s, so produce stops before; consume does so by itself, as it also dispatches for triggers.
-// Leader and compactor, which run every minute and every five minutes, stop before the next run is due.
-// Runs may still begin early or twice; a lease lets one of them work.
+// HTTP APIs time out after 30 s, so produce has a shorter timeout. Consume needs a long one to dispatch triggers, and
+// limits HTTP requests itself. The leader and the compactor, which run every minute and every five minutes, time out
+// before their next run. Runs may still start early or twice, so a lease lets only one of them work.
 func (f Function) defaults() FunctionProps {
 	switch f {
 	case Leader:
@@ -146,7 +148,7 @@ func (f Function) defaults() FunctionProps {
 	}
 }
 
-// function gives f's settings, defaults filled in.
+// function returns f's settings with the defaults filled in.
 func (p *Props) function(f Function) FunctionProps {
 	set := map[Function]FunctionProps{Produce: p.Produce, Consume: p.Consume, SQS: p.SQS, Leader: p.Leader, Compactor: p.Compactor}[f]
 	def := f.defaults()
@@ -169,7 +171,7 @@ func (p *Props) complete() (*Props, error) {
 	c.SQSBurstLimit = cmp.Or(c.SQSBurstLimit, max(c.BurstLimit, smallestBurstQuota))
 	c.RecoveryDays = cmp.Or(c.RecoveryDays, maxRecoveryDays)
 	c.OldestMessageAge = cmp.Or(c.OldestMessageAge, 15*time.Minute)
-	if err := c.check(); err != nil {
+	if err := c.validate(); err != nil {
 		return nil, fmt.Errorf("spillway: %w", err)
 	}
 	return &c, nil
@@ -185,8 +187,8 @@ const (
 	smallestRateQuota, smallestBurstQuota = 2500, 1250
 )
 
-// check reports all errors at once.
-func (p *Props) check() error {
+// validate checks p and reports all errors at once.
+func (p *Props) validate() error {
 	var errs []error
 	want := func(ok bool, format string, args ...any) {
 		if !ok {

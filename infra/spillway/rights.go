@@ -31,19 +31,19 @@ type Right struct {
 // headers of the messages that it redrives.
 //
 // All functions that read objects need ListBucket: without it S3 returns 403 instead of 404 for a missing object, and a
-// replaced batch could not be told from a missing right. It has no condition on the prefix, which S3 would ignore.
+// replaced batch would look like a missing permission. It has no condition on the prefix, which S3 would ignore.
 func Rights(f Function) []Right {
 	write := []string{"dynamodb:GetItem", "dynamodb:Query", "dynamodb:PutItem", "dynamodb:UpdateItem"}
 	all := slices.Concat(write, []string{"dynamodb:DeleteItem"})
-	check, several := "dynamodb:ConditionCheckItem", "dynamodb:BatchGetItem"
+	check, batchGet := "dynamodb:ConditionCheckItem", "dynamodb:BatchGetItem"
 	list := Right{"bucket", []string{"s3:ListBucket"}}
 	read := []string{"s3:GetObject"}
-	wake := Right{"leader", []string{"lambda:InvokeFunction"}} // that its topic's load be looked at
+	wake := Right{"leader", []string{"lambda:InvokeFunction"}} // to have a topic's load evaluated
 	dispatch := Right{"consume", wake.Actions}                 // for triggers
 	switch f {
 	case Produce:
 		return []Right{
-			{"table", append(write, check, several)},
+			{"table", append(write, check, batchGet)},
 			list,
 			{"batches/*", []string{"s3:GetObject", "s3:PutObject"}},
 			{"uploads/*", []string{"s3:GetObject", "s3:PutObject"}},
@@ -51,16 +51,16 @@ func Rights(f Function) []Right {
 			dispatch,
 		}
 	case Consume:
-		return []Right{{"table", append(all, check, several)}, list, {"batches/*", read}, {"uploads/*", read}, {"segments/*", read}, wake, dispatch}
+		return []Right{{"table", append(all, check, batchGet)}, list, {"batches/*", read}, {"uploads/*", read}, {"segments/*", read}, wake, dispatch}
 	case SQS:
-		return []Right{{"table", append(all, check, several)}, list, {"batches/*", []string{"s3:GetObject", "s3:PutObject"}}, {"uploads/*", read}, {"segments/*", read}, wake, dispatch}
+		return []Right{{"table", append(all, check, batchGet)}, list, {"batches/*", []string{"s3:GetObject", "s3:PutObject"}}, {"uploads/*", read}, {"segments/*", read}, wake, dispatch}
 	case Leader:
-		return []Right{{"table", append(all, check, several)}, list, {"batches/*", read}, {"uploads/*", read}, {"segments/*", read}, dispatch}
+		return []Right{{"table", append(all, check, batchGet)}, list, {"batches/*", read}, {"uploads/*", read}, {"segments/*", read}, dispatch}
 	case Compactor:
 		collect := []string{"s3:GetObject", "s3:DeleteObject"}
 		write := slices.Concat(collect, []string{"s3:PutObject", "s3:AbortMultipartUpload"})
 		return []Right{
-			{"table", append(all, check, several)},
+			{"table", append(all, check, batchGet)},
 			list,
 			{"batches/*", collect},
 			{"uploads/*", collect},
@@ -71,7 +71,7 @@ func Rights(f Function) []Right {
 	return nil
 }
 
-// statements are f's rights on this deployment's bucket and table.
+// statements returns the IAM statements for f's rights in this deployment.
 func (s *Spillway) statements(f Function) []awsiam.PolicyStatement {
 	var out []awsiam.PolicyStatement
 	for _, r := range Rights(f) {
@@ -101,7 +101,7 @@ func allow(actions []string, resource *string) awsiam.PolicyStatement {
 type finding struct {
 	// rule is the rule's id.
 	rule string
-	// what, if any, narrows it down: regular expressions over the finding's id.
+	// what optionally narrows the suppression, with regular expressions over the finding's ID.
 	what []string
 	why  string
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/infra/spillway"
 )
 
-// statement is one of a role's: "produce batches/* s3:PutObject".
+// line formats one permission, as in "produce batches/* s3:PutObject".
 func line(f spillway.Function, on, action string) string { return fmt.Sprint(f, " ", on, " ", action) }
 
 // granted reads what the functions' roles allow out of a template.
@@ -25,7 +25,7 @@ func granted(t *testing.T, tpl *template) []string {
 		roleID, _ := target(t, fn.at("Role"))
 		role := tpl.Resources[roleID]
 		if managed := role.at("ManagedPolicyArns"); managed != nil {
-			t.Errorf("%s: managed policies %v: their rights are not ours to say", f, managed)
+			t.Errorf("%s: managed policies %v, want none", f, managed)
 		}
 		logID, _ := target(t, fn.at("LoggingConfig.LogGroup"))
 		for _, st := range statements(t, tpl, roleID) {
@@ -117,7 +117,7 @@ func testRights(t *testing.T, tpl *template) {
 			t.Errorf("docs/guides/aws.md allows %q, the template does not", each)
 		}
 	}
-	// What must not come in by a change of both.
+	// These permissions are forbidden even if both the template and the docs list them.
 	for _, each := range got {
 		f, _, _ := strings.Cut(each, " ")
 		switch {
@@ -151,7 +151,7 @@ func testWildcards(t *testing.T, tpl *template) {
 			}
 		}
 	}
-	// A bucket policy may only take away; calls of functions are allowed for one API and schedule.
+	// A bucket policy may only deny. Invoke permissions must be restricted to their source.
 	for _, p := range tpl.all("AWS::S3::BucketPolicy") {
 		for _, st := range p.at("PolicyDocument.Statement").([]any) {
 			if at(st, "Effect") != "Deny" {

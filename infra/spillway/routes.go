@@ -16,8 +16,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// Routes lists the calls that f handles. There is no catch-all route: API Gateway rejects everything else without
-// calling a function.
+// Routes returns the routes that f handles. There is no catch-all route: API Gateway rejects everything else without
+// invoking a function.
 func Routes(f Function) []httpapi.Route {
 	return slices.DeleteFunc(httpapi.Routes(), func(r httpapi.Route) bool { return r.Function != string(f) })
 }
@@ -69,7 +69,7 @@ func (s *Spillway) addAPI() {
 // a stack that creates all routes together.
 const routeLanes = 4
 
-// addRoutes adds routes, each of which waits for an earlier one.
+// addRoutes adds routes, chaining their dependencies so that at most routeLanes are created at once.
 func (s *Spillway) addRoutes(options *awsapigatewayv2.AddRoutesOptions) []awsapigatewayv2.HttpRoute {
 	added := *s.API.AddRoutes(options)
 	for _, route := range added {

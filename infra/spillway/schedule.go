@@ -6,7 +6,8 @@ import (
 	"github.com/aws/jsii-runtime-go"
 )
 
-// ScheduleInput is the event of a scheduled call. The leader's has the same source, and the stack's triggers.
+// ScheduleInput is the event of a scheduled invocation. The leader's event has the same source and adds the stack's
+// triggers.
 const ScheduleInput = `{"source":"aws.scheduler","detail-type":"Scheduled Event","time":"<aws.scheduler.scheduled-time>"}`
 
 func (s *Spillway) addSchedules() {
@@ -16,7 +17,7 @@ func (s *Spillway) addSchedules() {
 			// Only schedules of this account.
 			Conditions: &map[string]any{"StringEquals": map[string]any{"aws:SourceAccount": s.stack.Account()}},
 		}),
-		// Not with Grant…, which includes all versions and aliases of the functions.
+		// The CDK's Grant methods would also cover all versions and aliases of the functions.
 		InlinePolicies: &map[string]awsiam.PolicyDocument{
 			"call": policy(
 				allow([]string{"lambda:InvokeFunction"}, s.Functions[Leader].FunctionArn()),

@@ -26,7 +26,7 @@ type Spillway struct {
 
 	Bucket awss3.IBucket
 	Table  awsdynamodb.ITable
-	// Functions has all of them.
+	// Functions holds all Lambda functions of the deployment.
 	Functions map[Function]awslambda.Function
 	API       awsapigatewayv2.HttpApi
 	Stage     awsapigatewayv2.HttpStage
@@ -46,7 +46,7 @@ type Spillway struct {
 	targetARNs []string
 	// routes are in the order of their creation.
 	routes []awsapigatewayv2.HttpRoute
-	// grants are by the address of their principal's construct.
+	// grants is keyed by the address of the principal's construct.
 	grants map[string][]*grantParameter
 }
 

@@ -26,7 +26,7 @@ func function(t *testing.T, tpl *template, f spillway.Function) *resource {
 	return tpl.one(t, "AWS::Lambda::Function", strings.ToUpper(name[:1])+name[1:])
 }
 
-// TestTemplate looks at the template that the defaults give.
+// TestTemplate checks the template for the default settings.
 func TestTemplate(t *testing.T) {
 	tpl := synth(t, spillway.Props{})[0]
 	for name, test := range map[string]func(*testing.T, *template){
@@ -73,7 +73,7 @@ func testBucket(t *testing.T, tpl *template) {
 	for i, condition := range []string{"Condition.Bool.aws:SecureTransport", "Condition.NumericLessThan.s3:TlsVersion"} {
 		st := at(deny.Properties, fmt.Sprintf("PolicyDocument.Statement.%d", i))
 		if at(st, "Effect") != "Deny" || at(st, "Action") != "s3:*" || at(st, condition) == nil {
-			t.Errorf("statement %d of the bucket's policy is %v, want it to refuse %s", i, st, condition)
+			t.Errorf("statement %d of the bucket's policy is %v, want it to deny %s", i, st, condition)
 		}
 	}
 }
@@ -90,7 +90,7 @@ func testTable(t *testing.T, tpl *template) {
 		"PointInTimeRecoverySpecification.PointInTimeRecoveryEnabled": true,
 		"PointInTimeRecoverySpecification.RecoveryPeriodInDays":       35,
 	})
-	// As the driver wants it.
+	// The DynamoDB driver requires this schema.
 	in := dynamometa.TableInput("any")
 	want(t, table, map[string]any{"BillingMode": string(in.BillingMode), "KeySchema.2": nil, "AttributeDefinitions.2": nil})
 	for i, key := range in.KeySchema {
@@ -134,7 +134,7 @@ func testRoutes(t *testing.T, tpl *template) {
 	for _, r := range httpapi.Routes() {
 		f := spillway.Function(r.Function)
 		if (r.Pattern == "/metrics" || r.Pattern == "/fsck" || r.Pattern == "/backup") && f == "" {
-			continue // the server's alone
+			continue // only the local server has this route
 		}
 		if !slices.Contains(spillway.Functions(), f) {
 			t.Errorf("%s %s: there is no function %q", r.Method, r.Pattern, f)
@@ -281,7 +281,7 @@ func TestTwoStacks(t *testing.T) {
 	}
 }
 
-// TestOptions turns everything from its default.
+// TestOptions sets every option to a non-default value.
 func TestOptions(t *testing.T) {
 	tpl := synth(t, spillway.Props{
 		Architecture: spillway.AMD64, DestroyData: true, UploadExpiry: 400 * 24 * time.Hour, RecoveryDays: 7,
@@ -432,8 +432,8 @@ func TestExistingDataAndAlarmTopic(t *testing.T) {
 	}
 }
 
-// TestBadProps gives New what it must refuse before it has added anything.
-func TestBadProps(t *testing.T) {
+// New must reject invalid props before it adds any construct.
+func TestNewRejectsInvalidProps(t *testing.T) {
 	dir := codeDir(t)
 	app := awscdk.NewApp(&awscdk.AppProps{Outdir: jsii.String(t.TempDir())})
 	for name, tc := range map[string]struct {

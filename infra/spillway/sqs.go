@@ -17,9 +17,9 @@ func isSecret(arn string) bool {
 	return regexp.MustCompile("^"+SecretPattern+"$").MatchString(arn) || *awscdk.Token_IsUnresolved(arn)
 }
 
-// addSQS opens the routes of the SQS API. They have no authorizer, since IAM's wants signatures for execute-api and the clients sign
-// for sqs. The function and its alarms are there without them, too: a release's template cannot have a resource that
-// depends on two settings.
+// addSQS adds the routes of the SQS API. They have no authorizer, because the IAM authorizer requires signatures for
+// execute-api and SQS clients sign for sqs. The function and its alarms exist even without the routes, because a
+// resource in the release template cannot depend on two settings.
 func (s *Spillway) addSQS() {
 	if s.props.SQSKeys == "" {
 		return

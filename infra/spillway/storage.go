@@ -19,8 +19,8 @@ func (s *Spillway) addStorage() {
 		removal, bucketRemoval = awscdk.RemovalPolicy_DESTROY, awscdk.RemovalPolicy_DESTROY
 	}
 	s.addBucket(bucketRemoval)
-	// If the stack cannot be created, the bucket goes with it. CloudFormation cannot delete a table that is protected: it would
-	// fail to remove the stack, too. So the table stays, and `make deploy` deletes it.
+	// If stack creation fails, the rollback deletes the bucket. CloudFormation cannot delete a protected table, and
+	// attempting to would fail the rollback. The table is therefore retained, and `make deploy` deletes it.
 	s.Table = awsdynamodb.NewTable(s.Construct, jsii.String("Table"), &awsdynamodb.TableProps{
 		PartitionKey:        &awsdynamodb.Attribute{Name: jsii.String("pk"), Type: awsdynamodb.AttributeType_STRING},
 		SortKey:             &awsdynamodb.Attribute{Name: jsii.String("sk"), Type: awsdynamodb.AttributeType_STRING},
@@ -40,7 +40,7 @@ func (s *Spillway) addBucket(removal awscdk.RemovalPolicy) {
 			Id:                                  jsii.String("abort-incomplete-multipart-uploads"),
 			AbortIncompleteMultipartUploadAfter: awscdk.Duration_Days(jsii.Number(1)),
 		},
-		{ // what the compactor deletes is needed by a table that is restored to an earlier time
+		{ // a table restored to an earlier time needs the objects that the compactor has since deleted
 			Id:                          jsii.String("expire-deleted-objects"),
 			NoncurrentVersionExpiration: awscdk.Duration_Days(jsii.Number(s.props.RecoveryDays)),
 			ExpiredObjectDeleteMarker:   jsii.Bool(true),
@@ -66,7 +66,7 @@ func (s *Spillway) addBucket(removal awscdk.RemovalPolicy) {
 		// Only if requested, because it adds a function that may delete everything.
 		AutoDeleteObjects: jsii.Bool(s.props.DestroyData),
 	})
-	bucket.Policy().ApplyRemovalPolicy(removal) // a bucket that stays still refuses plain HTTP
+	bucket.Policy().ApplyRemovalPolicy(removal) // a retained bucket must still reject plain HTTP
 	s.Bucket = bucket
 	s.accept(bucket, finding{
 		rule: "AwsSolutions-S1",

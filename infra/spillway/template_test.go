@@ -17,7 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/infra/spillway"
 )
 
-// The tests run one after another: the pipe to the Node.js process bears no t.Parallel.
+// The tests run sequentially, because the pipe to the Node.js process does not support t.Parallel.
 func TestMain(m *testing.M) {
 	if _, err := exec.LookPath("node"); err != nil {
 		fmt.Fprintln(os.Stderr, "the tests of infra run the CDK in Node.js, and there is no node in PATH: install Node.js 20 or newer")
@@ -74,7 +74,7 @@ func (tpl *template) all(typ string) []*resource {
 	return out
 }
 
-// one gives the only resource of a type whose id contains part.
+// one returns the only resource of a type whose ID contains part.
 func (tpl *template) one(t *testing.T, typ, part string) *resource {
 	t.Helper()
 	var found []*resource
@@ -105,7 +105,7 @@ func codeDir(t *testing.T) string {
 	return dir
 }
 
-// parse synthesizes an app and gives the template of one of its stacks.
+// parse synthesizes an app and returns the template of one of its stacks.
 func parse(t *testing.T, app awscdk.App, stack string) *template {
 	t.Helper()
 	text, err := json.Marshal(app.Synth(nil).GetStackByName(&stack).Template())
@@ -119,7 +119,7 @@ func parse(t *testing.T, app awscdk.App, stack string) *template {
 	return tpl
 }
 
-// synth gives the templates of stacks of one app, one for each props, by the names A, B, ….
+// synth returns the templates of one app with a stack for each Props, named A, B, and so on.
 func synth(t *testing.T, all ...spillway.Props) []*template {
 	t.Helper()
 	out := t.TempDir()
@@ -151,7 +151,7 @@ func synth(t *testing.T, all ...spillway.Props) []*template {
 	return templates
 }
 
-// want holds v's parts, by path, against their values; nil means that it is not there.
+// want compares r's properties, by path, with the expected values. nil means that the property is absent.
 func want(t *testing.T, r *resource, values map[string]any) {
 	t.Helper()
 	for _, path := range slices.Sorted(maps.Keys(values)) {
@@ -191,11 +191,11 @@ func target(t *testing.T, v any) (id, rest string) {
 			return id, rest
 		}
 	}
-	t.Fatalf("what is this a reference to? %v", v)
+	t.Fatalf("unrecognized reference: %v", v)
 	return "", ""
 }
 
-// texts gives a string, or a list of them, as a list.
+// texts converts a string or a list of strings to a slice.
 func texts(v any) []string {
 	switch v := v.(type) {
 	case string:

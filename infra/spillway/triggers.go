@@ -20,33 +20,34 @@ import (
 
 // TriggerProps are the settings of a trigger. Zero fields take the defaults of docs/guides/triggers.md.
 type TriggerProps struct {
-	// BatchSize bounds the messages of one call, and BatchWindow how long fewer wait for more.
+	// BatchSize is the maximum number of messages per invocation. BatchWindow is how long a partial batch waits for
+	// more.
 	BatchSize   int
 	BatchWindow time.Duration
-	// Concurrency bounds the calls under way.
+	// Concurrency is the maximum number of concurrent invocations.
 	Concurrency int
-	// Timeout bounds one call, to at most 14 minutes. By default it follows the function's. Where the app does not know that,
-	// as with an imported function, it is the longest that Consume.Timeout allows.
+	// Timeout bounds one invocation, to at most 14 minutes. The default is derived from the function's timeout. If that
+	// is unknown, as for an imported function, the default is the longest that Consume.Timeout allows.
 	Timeout time.Duration
-	// MaxHops is how many triggers in a row may handle what stems from one message.
+	// MaxHops is the maximum length of a chain of triggers that starts from one message.
 	MaxHops int
-	// Ordered keeps the messages of each key in order. A subscription that exists must have been created so.
+	// Ordered keeps the messages of each key in order. An existing subscription must have been created with ordering.
 	Ordered bool
 }
 
 const (
 	// coldStart is how long Lambda lets a function start before its timeout begins.
 	coldStart = 10 * time.Second
-	// dispatcherReserve is what a dispatcher needs beside the time of a call.
+	// dispatcherReserve is the time that a dispatcher needs in addition to the target's timeout.
 	dispatcherReserve = maxTimeout - trigger.MaxTimeout
 	// targetsPerPolicy statements of up to 240 characters fit into the 6,144 of a managed policy, and beside the role's other
 	// inline policies into 10,240.
 	targetsPerPolicy = 25
 )
 
-// OnMessages has fn invoked with the messages of a subscription, in the event that SQS sends; props may be nil. The leader's
-// next run after the deployment applies it, and creates topic and subscription if they are missing. A later deployment without
-// the call removes the trigger, and leaves them. Invalid arguments fail the synthesis.
+// OnMessages invokes fn with the messages of a subscription, in the SQS event format. props may be nil. The leader
+// applies the trigger on its first run after the deployment, creating the topic and subscription if they are missing. A
+// later deployment without this call removes the trigger but keeps both. Invalid arguments fail the synthesis.
 func (s *Spillway) OnMessages(topic, subscription string, fn awslambda.IFunction, props *TriggerProps) {
 	declared, err := s.declaration(topic, subscription, fn, cmp.Or(props, new(TriggerProps)))
 	if err != nil {
@@ -92,8 +93,9 @@ func (s *Spillway) declaration(topic, subscription string, fn awslambda.IFunctio
 	return t, cmp.Or(queue.ValidateTopicName("topic", topic), queue.ValidateSubscriptionName("subscription", subscription), err)
 }
 
-// defaultTimeout is long enough for fn. Lambda does not stop a function whose caller has given up, so with a shorter one its
-// messages would be handled again although it succeeds. 0 stands for the default of triggers.
+// defaultTimeout returns a trigger timeout that is long enough for fn. Lambda does not stop a function when its caller
+// times out, so a shorter timeout would redeliver messages that were handled successfully. 0 selects the trigger
+// default.
 func (s *Spillway) defaultTimeout(fn awslambda.IFunction) time.Duration {
 	if own, ok := fn.(awslambda.Function); ok {
 		d := own.Timeout()
@@ -107,7 +109,8 @@ func (s *Spillway) defaultTimeout(fn awslambda.IFunction) time.Duration {
 	return max(s.props.function(Consume).Timeout-dispatcherReserve, 0)
 }
 
-// tickInput is the leader's scheduled event. Nothing depends on a schedule, so it can name any function without a cycle.
+// tickInput returns the leader's scheduled event. Nothing depends on a schedule, so it can name any function without a
+// cycle.
 func (s *Spillway) tickInput() string {
 	input, err := json.Marshal(event.Leader{
 		Source: event.Tick, Dispatcher: *s.Functions[Consume].FunctionName(), Triggers: append([]event.Trigger{}, s.triggers...),
@@ -129,7 +132,8 @@ func (s *Spillway) allowDispatch() {
 	}
 }
 
-// laterPolicy is a policy that the role's function does not depend on, unlike the one that the CDK's grants add to.
+// laterPolicy returns a policy that the role's function does not depend on, unlike the default policy that CDK grants
+// extend.
 func (s *Spillway) laterPolicy(id string, role awsiam.IRole) awsiam.Policy {
 	p := awsiam.NewPolicy(s.Construct, &id, nil)
 	p.AttachToRole(role)

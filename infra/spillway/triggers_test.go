@@ -31,7 +31,7 @@ func input(t *testing.T, schedule *resource) (e event.Leader) {
 	return e
 }
 
-// noCycle fails if resources depend on each other, which CloudFormation would refuse.
+// noCycle fails if resources depend on each other, which CloudFormation would reject.
 func noCycle(t *testing.T, tpl *template) {
 	t.Helper()
 	left := make(map[string]string)
