@@ -1,7 +1,8 @@
 // Package command runs a shell command for each message.
 //
-// Invariants: the exit code alone says whether a message is done, whatever the command leaves running; a
-// command is not reached by signals that are meant for this program, and ends with it only if it is told to.
+// The exit code alone decides whether a message was processed, even if the command leaves child processes running. On
+// Unix, signals meant for this program do not reach a command, so it only stops with the program if Terminate is
+// called.
 package command
 
 import (
@@ -22,49 +23,49 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Command runs a shell command for each message: body on standard input, the rest in SPILLWAY_*
-// variables.
+// Command runs a shell command for each message. It passes the body on standard input and the metadata in SPILLWAY_*
+// environment variables.
 type Command struct {
-	// Shell is how a line is run, as in ["sh", "-c"].
+	// Shell is the program and arguments that run Line, such as ["sh", "-c"].
 	Shell []string
 	Line  string
-	// Topic and Subscription are told to the command.
+	// Topic and Subscription are passed to the command as environment variables.
 	Topic, Subscription string
-	// Environ is what the command inherits.
+	// Environ is the environment that the command inherits.
 	Environ        []string
 	Stdout, Stderr io.Writer
 
-	mu      sync.Mutex // guards what follows
-	running map[*os.Process]struct{}
-	over    bool // no other is to start
+	mu         sync.Mutex // guards the fields below
+	running    map[*os.Process]struct{}
+	terminated bool // set by Terminate; no new command may start
 }
 
 const (
-	// killDelay is how long a command whose claim is lost may take to end by itself.
+	// killDelay is how long a command whose claim was lost has to exit before it is killed.
 	killDelay = 2 * time.Second
-	// lastWords is how long the end of standard error is waited for where something else holds it open, failedWords the
-	// same for a command that failed, whose reason it has.
-	lastWords   = 100 * time.Millisecond
-	failedWords = time.Second
+	// stderrWait is how long to wait for EOF on standard error, which a child process may hold open.
+	// stderrWaitOnFailure is longer because the output of a failed command contains the reason.
+	stderrWait          = 100 * time.Millisecond
+	stderrWaitOnFailure = time.Second
 )
 
-// Handle runs the command for m. Its error is the last line of the command's standard error, if there is one.
+// Handle runs the command for m. If the command fails, the error includes the last line of its standard error.
 func (c *Command) Handle(ctx context.Context, m *client.Received, body io.Reader) error {
-	last, err := c.run(ctx, append(source(c.Topic, c.Subscription), variables(m, m.Headers())...), body, c.Stdout)
+	last, err := c.run(ctx, append(sourceEnv(c.Topic, c.Subscription), messageEnv(m, m.Headers())...), body, c.Stdout)
 	if last != "" {
 		return fmt.Errorf("%w: %s", err, last)
 	}
 	return err
 }
 
-// run also returns the last line on standard error, of a command that has failed by itself.
+// run runs the command once. If it fails without being canceled, run also returns the last line of its standard error.
 func (c *Command) run(ctx context.Context, env []string, stdin io.Reader, stdout io.Writer) (last string, _ error) {
-	cmd := exec.CommandContext(ctx, c.Shell[0], slices.Concat(c.Shell[1:], []string{c.Line})...) // #nosec G204 -- what the user asked for
+	cmd := exec.CommandContext(ctx, c.Shell[0], slices.Concat(c.Shell[1:], []string{c.Line})...) // #nosec G204 -- the user's own command
 	cmd.Stdin, cmd.Stdout, cmd.Env = stdin, stdout, slices.Concat(c.Environ, env)
-	separate(cmd)
+	setProcessGroup(cmd)
 	cmd.Cancel = func() error { return terminate(cmd.Process) }
 	cmd.WaitDelay = killDelay
-	// A pipe of our own: exec's would be waited for until all that the command has started is gone.
+	// Use our own pipe, because Wait would wait on exec's pipe for the command's child processes too.
 	r, w, err := os.Pipe()
 	if err != nil {
 		return "", err
@@ -73,26 +74,26 @@ func (c *Command) run(ctx context.Context, env []string, stdin io.Reader, stdout
 	err = c.start(cmd)
 	_ = w.Close()
 	tail := &tailWriter{out: c.Stderr}
-	said := make(chan struct{})
+	stderrDone := make(chan struct{})
 	go func() {
-		defer close(said)
+		defer close(stderrDone)
 		_, _ = io.Copy(tail, r)
 		_ = r.Close()
 	}()
 	if err == nil {
 		err = cmd.Wait()
-		c.ended(cmd.Process)
+		c.untrack(cmd.Process)
 	}
-	limit := lastWords
+	limit := stderrWait
 	if err != nil {
-		limit = failedWords
+		limit = stderrWaitOnFailure
 	}
 	select {
-	case <-said:
+	case <-stderrDone:
 	case <-time.After(limit):
 	}
 	switch cause := context.Cause(ctx); {
-	case err == nil || errors.Is(err, exec.ErrWaitDelay): // which is told of success alone
+	case err == nil || errors.Is(err, exec.ErrWaitDelay): // Wait only returns ErrWaitDelay after a successful exit
 		return "", nil
 	case cause != nil:
 		return "", cause
@@ -103,7 +104,7 @@ func (c *Command) run(ctx context.Context, env []string, stdin io.Reader, stdout
 func (c *Command) start(cmd *exec.Cmd) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.over {
+	if c.terminated {
 		return context.Canceled
 	}
 	err := cmd.Start()
@@ -116,27 +117,27 @@ func (c *Command) start(cmd *exec.Cmd) error {
 	return err
 }
 
-func (c *Command) ended(p *os.Process) {
+func (c *Command) untrack(p *os.Process) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.running, p)
 }
 
-// Terminate tells all commands that run to end. It does not wait for them, and no other is started.
+// Terminate signals all running commands to exit and prevents new ones from starting. It does not wait for them.
 func (c *Command) Terminate() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.over = true
+	c.terminated = true
 	for p := range c.running {
 		_ = terminate(p)
 	}
 }
 
-func source(topic, subscription string) []string {
+func sourceEnv(topic, subscription string) []string {
 	return []string{"SPILLWAY_TOPIC=" + topic, "SPILLWAY_SUBSCRIPTION=" + subscription}
 }
 
-func variables(m *client.Received, headers map[string]string) []string {
+func messageEnv(m *client.Received, headers map[string]string) []string {
 	encoded, err := json.Marshal(headers)
 	if err != nil || headers == nil {
 		encoded = []byte("{}")
@@ -155,7 +156,7 @@ func variables(m *client.Received, headers map[string]string) []string {
 	return out
 }
 
-// variableName makes a header's name one of a shell variable.
+// variableName converts a header name to a valid shell variable name.
 func variableName(header string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
@@ -168,8 +169,8 @@ func variableName(header string) string {
 	}, header)
 }
 
-// tailWriter passes everything on and remembers the end: the best reason there is for a failure. A command need not
-// fail because nobody reads what it says.
+// tailWriter forwards all output and keeps the last bytes, which usually explain a failure. It ignores write errors, so
+// that a command does not fail just because nobody reads its output.
 type tailWriter struct {
 	out io.Writer
 

@@ -18,7 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
-// output is what a command has written, by several goroutines.
+// output collects a command's output. It is safe for concurrent use.
 type output struct {
 	mu   sync.Mutex // guards text
 	text strings.Builder
@@ -45,14 +45,14 @@ func TestHandle(t *testing.T) {
 	for name, row := range map[string]struct {
 		line, out, err string
 	}{
-		"body and variables":         {line: `echo "$SPILLWAY_TOPIC $(cat)"`, out: "orders body\n"},
-		"fails with its last words":  {line: `echo first >&2; echo why >&2; exit 3`, out: "first\nwhy\n", err: "exit status 3: why"},
-		"fails without a word":       {line: `exit 3`, err: "exit status 3"},
-		"leaves a child behind":      {line: `sleep 30 & exit 0`},
-		"so does one that fails":     {line: `echo why >&2; sleep 30 & exit 3`, out: "why\n", err: "exit status 3: why"},
-		"a child that keeps all":     {line: `exec 3<&0; sleep 30 <&3 & exit 0`},
-		"reads nothing":              {line: `true`},
-		"a shell that is not there ": {line: "", err: "no such file"},
+		"body and variables":       {line: `echo "$SPILLWAY_TOPIC $(cat)"`, out: "orders body\n"},
+		"failure includes stderr":  {line: `echo first >&2; echo why >&2; exit 3`, out: "first\nwhy\n", err: "exit status 3: why"},
+		"failure without output":   {line: `exit 3`, err: "exit status 3"},
+		"leaves a child behind":    {line: `sleep 30 & exit 0`},
+		"fails and leaves a child": {line: `echo why >&2; sleep 30 & exit 3`, out: "why\n", err: "exit status 3: why"},
+		"child inherits stdin":     {line: `exec 3<&0; sleep 30 <&3 & exit 0`},
+		"reads nothing":            {line: `true`},
+		"missing shell":            {line: "", err: "no such file"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -64,7 +64,7 @@ func TestHandle(t *testing.T) {
 			began := time.Now()
 			err := c.Handle(t.Context(), &client.Received{}, strings.NewReader("body"))
 			if row.err == "" && err != nil || row.err != "" && (err == nil || !strings.Contains(err.Error(), row.err)) {
-				t.Errorf("error %v, want %q", err, row.err)
+				t.Errorf("got error %v, want %q", err, row.err)
 			}
 			if out.String() != row.out || time.Since(began) > 20*time.Second {
 				t.Errorf("output %q after %v, want %q", out.String(), time.Since(began), row.out)
@@ -73,8 +73,7 @@ func TestHandle(t *testing.T) {
 	}
 }
 
-// TestNobodyReads: a command may say much though what it says goes nowhere.
-func TestNobodyReads(t *testing.T) {
+func TestCommandSucceedsWhenStderrIsClosed(t *testing.T) {
 	t.Parallel()
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -89,8 +88,8 @@ func TestNobodyReads(t *testing.T) {
 	}
 }
 
-// TestEnds: a command whose claim is lost, and one that is told to, end with all that they have started.
-func TestEnds(t *testing.T) {
+// A command and its child processes exit when the claim is lost or Terminate is called.
+func TestStopTerminatesChildProcesses(t *testing.T) {
 	t.Parallel()
 	lost := errors.New("claim lost")
 	for name, row := range map[string]struct {
@@ -121,14 +120,14 @@ func TestEnds(t *testing.T) {
 			}
 			row.end(c, cancel)
 			if err := <-done; err == nil || row.want != nil && !errors.Is(err, row.want) {
-				t.Errorf("error %v, want %v", err, row.want)
+				t.Errorf("got error %v, want %v", err, row.want)
 			}
 			for end := time.Now().Add(20 * time.Second); syscall.Kill(child, 0) == nil; time.Sleep(5 * time.Millisecond) {
 				if state, _ := os.ReadFile("/proc/" + strconv.Itoa(child) + "/stat"); strings.Contains(string(state), ") Z ") {
-					break // ended, and nobody's to wait for
+					break // a zombie: it has exited but was not reaped
 				}
 				if time.Now().After(end) {
-					t.Fatal("what the command has started goes on")
+					t.Fatal("the command's child process is still running")
 				}
 			}
 		})

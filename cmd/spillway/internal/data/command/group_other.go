@@ -7,6 +7,6 @@ import (
 	"os/exec"
 )
 
-func separate(*exec.Cmd) {}
+func setProcessGroup(*exec.Cmd) {}
 
 func terminate(p *os.Process) error { return p.Kill() }

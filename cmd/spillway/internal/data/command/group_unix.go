@@ -8,9 +8,9 @@ import (
 	"syscall"
 )
 
-// separate gives a command a process group of its own: Ctrl-C in a terminal reaches the whole group of this
-// program, and a command that it ends would look like one that failed.
-func separate(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
+// setProcessGroup puts a command in its own process group. Ctrl-C in a terminal signals this program's whole group, and
+// a command killed that way would appear to have failed.
+func setProcessGroup(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
 
-// terminate tells a command's group to end.
+// terminate sends SIGTERM to a command's process group.
 func terminate(p *os.Process) error { return syscall.Kill(-p.Pid, syscall.SIGTERM) }

@@ -12,10 +12,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// EnvHops tells a trigger's command the queue.HeaderHops of what it produces.
+// EnvHops is the variable that holds the queue.HeaderHops value for messages that a trigger's command produces.
 const EnvHops = "SPILLWAY_HOPS"
 
-// WithHops adds the value of EnvHops, if there is one, to headers that lack it.
+// WithHops returns headers with queue.HeaderHops set to hops, unless hops is empty or the header is already set.
 func WithHops(headers map[string]string, hops string) map[string]string {
 	if hops == "" {
 		return headers
@@ -25,15 +25,15 @@ func WithHops(headers map[string]string, hops string) map[string]string {
 	return all
 }
 
-// Deliver is a target.Command. Its error lacks the command's last words, which may quote a message.
-func (c *Command) Deliver(ctx context.Context, b *trigger.Batch, input io.Reader, answer io.Writer) error {
-	env := append(source(b.Topic, b.Subscription), EnvHops+"="+strconv.Itoa(b.Hops))
-	if m := &b.Messages[0]; answer == nil {
+// Deliver implements target.Command. Its error omits the command's standard error, which may quote a message.
+func (c *Command) Deliver(ctx context.Context, b *trigger.Batch, input io.Reader, response io.Writer) error {
+	env := append(sourceEnv(b.Topic, b.Subscription), EnvHops+"="+strconv.Itoa(b.Hops))
+	if m := &b.Messages[0]; response == nil {
 		received := &client.Received{ID: m.ID, Key: m.Key, Attempt: m.Attempt, Created: m.Created.Time(), Size: m.BodyLen}
-		if env = append(env, variables(received, m.Headers.Map())...); m.Reference != nil {
+		if env = append(env, messageEnv(received, m.Headers.Map())...); m.Reference != nil {
 			env = append(env, "SPILLWAY_BODY_ENCODING=reference")
 		}
 	}
-	_, err := c.run(ctx, env, input, cmp.Or(answer, c.Stdout))
+	_, err := c.run(ctx, env, input, cmp.Or(response, c.Stdout))
 	return err
 }

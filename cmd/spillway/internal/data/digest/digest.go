@@ -1,8 +1,8 @@
-// Package digest makes a checksum of a set of bodies that does not depend on their order, so that what
-// was sent can be compared with what was received by several workers.
+// Package digest computes an order-independent checksum of message bodies, so that the messages sent can be compared
+// with those that several workers received.
 //
-// It is the sum, modulo 2^256, of the SHA-256 of each body. Unlike an exclusive or, a sum does not
-// cancel out when a body comes twice, so a doubled message shows.
+// The checksum is the sum, modulo 2^256, of the SHA-256 of each body. Unlike XOR, a sum does not cancel out when a body
+// occurs twice, so it detects duplicates.
 package digest
 
 import (
@@ -14,7 +14,7 @@ import (
 	"sync"
 )
 
-// Sum is a checksum in the making. The zero value is empty and ready. Not safe for concurrent use.
+// Sum is a running checksum. The zero value is ready to use. It is not safe for concurrent use.
 type Sum struct {
 	words [4]uint64 // most significant first
 	Count uint64
@@ -35,13 +35,13 @@ func (s *Sum) addHash(h [sha256.Size]byte, n uint64) {
 	s.Merge(o)
 }
 
-// Body hashes one body that comes in pieces; it is an io.Writer.
+// Body is an io.Writer that hashes one streamed body.
 type Body struct {
 	hash hash.Hash
 	n    uint64
 }
 
-// NewBody begins a body.
+// NewBody returns an empty Body.
 func NewBody() *Body { return &Body{hash: sha256.New()} }
 
 // Write implements io.Writer; it never fails.
@@ -50,14 +50,14 @@ func (b *Body) Write(p []byte) (int, error) {
 	return b.hash.Write(p)
 }
 
-// Sum is the checksum of the body as a set of one.
+// Sum returns the checksum of a set that contains only this body.
 func (b *Body) Sum() Sum {
 	var s Sum
 	s.addHash([sha256.Size]byte(b.hash.Sum(nil)), b.n)
 	return s
 }
 
-// Merge adds all that was added to o.
+// Merge adds all bodies of o to s.
 func (s *Sum) Merge(o Sum) {
 	var carry uint64
 	for i := len(s.words) - 1; i >= 0; i-- {
@@ -67,7 +67,7 @@ func (s *Sum) Merge(o Sum) {
 	s.Bytes += o.Bytes
 }
 
-// String is the sum in hexadecimal.
+// String returns the sum in hexadecimal.
 func (s *Sum) String() string {
 	var b [32]byte
 	for i, w := range s.words {
@@ -76,27 +76,27 @@ func (s *Sum) String() string {
 	return hex.EncodeToString(b[:])
 }
 
-// Shared is a Sum for many goroutines.
+// Shared is a Sum that is safe for concurrent use.
 type Shared struct {
 	mu  sync.Mutex // guards sum
 	sum Sum
 }
 
-// Add adds one body; the hash is made outside of the lock.
+// Add adds one body. It computes the hash outside the lock.
 func (s *Shared) Add(body []byte) {
-	var one Sum
-	one.Add(body)
-	s.Merge(one)
+	var single Sum
+	single.Add(body)
+	s.Merge(single)
 }
 
-// Merge adds all that was added to o.
+// Merge adds all bodies of o to s.
 func (s *Shared) Merge(o Sum) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.sum.Merge(o)
 }
 
-// Sum is what was added so far.
+// Sum returns the current checksum.
 func (s *Shared) Sum() Sum {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,8 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestAgainstBigInt holds the sum to a plain model.
-func TestAgainstBigInt(t *testing.T) {
+func TestSumMatchesBigIntModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		bodies := rapid.SliceOf(rapid.SliceOf(rapid.Byte())).Draw(t, "bodies")
 		cut := rapid.IntRange(0, len(bodies)).Draw(t, "cut")
@@ -34,7 +33,7 @@ func TestAgainstBigInt(t *testing.T) {
 	})
 }
 
-func TestADoubledBodyShows(t *testing.T) {
+func TestDuplicateBodyChangesSum(t *testing.T) {
 	var once, thrice digest.Shared
 	once.Add([]byte("a"))
 	for range 3 {
@@ -46,7 +45,7 @@ func TestADoubledBodyShows(t *testing.T) {
 	}
 }
 
-func TestABodyInPieces(t *testing.T) {
+func TestStreamedBodyMatchesWholeBody(t *testing.T) {
 	var whole digest.Sum
 	whole.Add([]byte("abc"))
 	b := digest.NewBody()
@@ -56,6 +55,6 @@ func TestABodyInPieces(t *testing.T) {
 		}
 	}
 	if b.Sum() != whole {
-		t.Errorf("%v, want %v", b.Sum(), whole)
+		t.Errorf("got %v, want %v", b.Sum(), whole)
 	}
 }

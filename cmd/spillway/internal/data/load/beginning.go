@@ -10,7 +10,8 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
 )
 
-// Beginning is a checksum of the first records of an input, and of where they are.
+// Beginning returns a checksum of the first records of an input and their positions. It returns "" if the input has
+// fewer records.
 func Beginning(r input.Reader, records uint64) (string, error) {
 	sum := sha256.New()
 	out := json.NewEncoder(sum)
@@ -20,7 +21,7 @@ func Beginning(r input.Reader, records uint64) (string, error) {
 		bad, lost := new(input.BadRecord), 1
 		switch {
 		case errors.Is(err, io.EOF):
-			return "", nil // there are fewer
+			return "", nil
 		case errors.As(err, &bad):
 			rec, lost = input.Record{Line: bad.Line}, max(bad.Lost, 1)
 		case err != nil:

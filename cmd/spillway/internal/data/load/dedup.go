@@ -11,20 +11,21 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// dedupIDs maps the hash of each dedup ID of an input to the hash of the message ID that it first came with.
+// dedupIDs maps the hash of each dedup ID in an input to the hash of the first message ID that used it.
 //
-// A topic holds two messages with one dedup ID if they came further apart than its window, or if one is the redriven copy of the
-// other. An import sends both within the window, so the later one gets an ID derived from its dedup ID and its message ID. A
-// repeated import derives the same ID and is still deduplicated. A collision of hashes only causes a needless derived ID.
+// A topic can hold two messages with the same dedup ID if they arrived further apart than its dedup window, or if one
+// is a redriven copy of the other. An import sends both within the window, so the later one gets an ID derived from its
+// dedup ID and message ID. A repeated import derives the same ID and is still deduplicated. A hash collision only
+// causes an unnecessary derived ID.
 type dedupIDs map[uint64]uint64
 
-// dedupUse is how a record's dedup ID relates to the records before it.
+// dedupUse describes how a record's dedup ID relates to earlier records.
 type dedupUse struct {
-	// first: no earlier record is sent with this ID. renamed: the ID was derived.
+	// first means that no earlier record is sent with this ID. renamed means that the ID was derived.
 	first, renamed bool
 }
 
-// track notes the dedup ID of a record, and replaces it if another exported message has had it.
+// track records the dedup ID of rec, and replaces it if another exported message has already used it.
 func (ids dedupIDs) track(rec *input.Record) (use dedupUse) {
 	if ids == nil || rec.DedupID == "" {
 		return use
@@ -47,8 +48,8 @@ func (ids dedupIDs) track(rec *input.Record) (use dedupUse) {
 	return use
 }
 
-// storedByThisInput reports whether a duplicate is the message itself, stored by an earlier attempt at the same request. The
-// server reports those as duplicates too, although nothing was dropped.
+// storedByThisInput reports whether a duplicate is the message itself, stored by an earlier attempt of the same
+// request. The server reports those as duplicates too, although nothing was dropped.
 func (l *run) storedByThisInput(result *client.Result, use dedupUse) bool {
 	return use.first && l.counts.Resent.Load() && !result.Created.Before(l.options.Began.Truncate(time.Millisecond))
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// recorder keeps the messages and gives each the same result.
+// recorder is a Sender that records messages and returns the same result for each.
 type recorder struct {
 	sent   []client.Message
 	result client.Result
@@ -71,8 +71,8 @@ func TestDerivedDedupIDIsValid(t *testing.T) {
 	}
 }
 
-// TestResentMessagesAreNoDuplicates: of the five records, two are the first with their ID.
-func TestResentMessagesAreNoDuplicates(t *testing.T) {
+// Two of the five records are the first with their dedup ID.
+func TestResentMessagesAreNotDuplicates(t *testing.T) {
 	began := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	for name, c := range map[string]struct {
 		resent bool

@@ -1,7 +1,7 @@
-// Package load sends the records of an input as messages: the loop of `spillway produce`.
+// Package load sends the records of an input as messages. It is the main loop of `spillway produce`.
 //
-// Invariants: memory is bounded by the sender's, whatever the length of the input; every record ends
-// as exactly one of sent or failed; Run returns when all have.
+// The Sender bounds memory use, regardless of the size of the input. Every record is counted as either sent or failed,
+// and Run returns only when all records have a result.
 package load
 
 import (
@@ -23,20 +23,20 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Sender is a client.Producer. Its Close returns when every message has its result.
+// Sender is the subset of client.Producer that Run uses. Close returns once every message has a result.
 type Sender interface {
 	SendFunc(ctx context.Context, m client.Message, done func(client.Result)) error
 	Close(ctx context.Context) error
 }
 
-// Options say what every message gets, and when to stop.
+// Options configure a run.
 type Options struct {
 	Input input.Options
-	// Open, if set, reads the records in place of Input.
+	// Open, if set, creates the record reader, and Input is ignored.
 	Open func(context.Context) (input.Reader, error)
-	// Skip is the number of records at the beginning that are left out.
+	// Skip is the number of leading records to skip.
 	Skip uint64
-	// KeepIDs is of how many records at the beginning Counts.IDs gets the id.
+	// KeepIDs is the number of leading records whose message IDs are kept in Counts.IDs.
 	KeepIDs uint64
 	// Key, Headers, Delay, TTL and DedupID override those of a record.
 	Key     []byte
@@ -44,42 +44,42 @@ type Options struct {
 	Delay   *time.Duration
 	TTL     time.Duration
 	DedupID string
-	// NoDelays: the topic ignores delays, so that a record with one is refused.
+	// NoDelays means that the topic ignores delays, so records with a delay are rejected.
 	NoDelays bool
-	// Copy keeps apart exported messages that share a dedup ID (dedup.go). It takes memory for each ID.
+	// Copy preserves distinct exported messages that share a dedup ID (see dedupIDs). It uses memory for each ID.
 	Copy bool
-	// Began is when the first run of this input began; the start of Run unless set.
+	// Began is when the first run for this input started. It defaults to the start of Run.
 	Began time.Time
 	// FailFast stops at the first bad record or failed message.
 	FailFast bool
-	// Checksum adds up the bodies of the messages that were sent.
+	// Checksum enables the checksum of the bodies that were sent.
 	Checksum bool
-	// Report, if set, hears of each bad record and failed message; from any goroutine.
+	// Report, if set, is called for each bad record and failed message. It may be called from any goroutine.
 	Report func(line int, err error)
 }
 
-// Counts are what a run has come to, readable while it goes on.
+// Counts are the statistics of a run. They can be read while it is in progress.
 type Counts struct {
-	// Read counts records, bad ones and lines that could not be told apart included; Sent, Bytes (of their bodies) and Failed count
-	// messages with a result.
+	// Read counts records, including bad ones and lines that could not be split into records. Sent, Bytes (of bodies)
+	// and Failed count messages that have a result.
 	Read, Sent, Bytes, Failed atomic.Uint64
-	// Keyless counts messages without a key, Ignored those whose delay the topic does not honour.
+	// Keyless counts messages without a key. Ignored counts messages whose delay the topic ignored.
 	Keyless, Ignored atomic.Uint64
-	// Duplicates counts those of Sent that the topic had already.
+	// Duplicates counts the sent messages that the topic already had.
 	Duplicates atomic.Uint64
 	// Renamed counts messages that were sent with a derived dedup ID.
 	Renamed atomic.Uint64
-	// Resent is set by the caller once a request may have been sent twice, by a retry or by a run that was continued.
+	// Resent is set by the caller once a request may have been sent twice, by a retry or a resumed run.
 	Resent atomic.Bool
-	// EndsInRecord: the last record that was read is incomplete, because the input ends within it.
+	// EndsInRecord is set if the input ends in the middle of the last record read.
 	EndsInRecord atomic.Bool
 	IDs          IDs
 }
 
-// IDs has the ids of messages by the number of their record, from 0.
+// IDs maps zero-based record numbers to message IDs.
 type IDs struct{ of sync.Map }
 
-// Set notes the id, or the delayed id, of a message that was stored.
+// Set records the ID, or the delayed ID, of a stored message.
 func (ids *IDs) Set(record uint64, r *client.Result) {
 	if r.ID.Segment == "" {
 		ids.of.Store(record, new(r.Delayed.String()))
@@ -88,7 +88,7 @@ func (ids *IDs) Set(record uint64, r *client.Result) {
 	}
 }
 
-// First lists those of n records; nil stands for one that failed.
+// First returns the IDs of the first n records, with nil for each record that failed.
 func (ids *IDs) First(n uint64) []*string {
 	out := make([]*string, n)
 	for i := range n {
@@ -98,32 +98,33 @@ func (ids *IDs) First(n uint64) []*string {
 	return out
 }
 
-// ErrFailFast ends a run that was told to stop at the first failure, which has been reported.
+// ErrFailFast is returned when Options.FailFast stops a run. The failure itself has already been reported.
 var ErrFailFast = errors.New("stopped at the first failure")
 
-// slabBytes is how much memory is taken at once for bodies and keys, which the reader uses again.
+// slabBytes is the allocation size for copies of bodies and keys. They are copied because the reader reuses its
+// buffers.
 const slabBytes = 1 << 20
 
-// run is one run's state.
+// run is the state of one call to Run.
 type run struct {
 	options Options
 	counts  *Counts
 	sum     digest.Shared
 	slab    []byte
 	dedup   dedupIDs // nil unless Options.Copy is set
-	// stop ends the reading, abort also what is on its way.
+	// stop stops reading. abort also cancels the messages in flight.
 	stop  context.CancelCauseFunc
 	abort context.CancelFunc
 
-	mu sync.Mutex // guards gone
-	// gone is the first record that the server did not take in time. The failures of the others say nothing new.
-	gone input.BadRecord
+	mu sync.Mutex // guards undelivered
+	// undelivered is the first record that failed with a fatal error. Later ones add nothing and are not reported.
+	undelivered input.BadRecord
 }
 
-// Run sends every record of an input. The error is that of the input, of FailFast, or of a message
-// that the sender did not take; messages that failed by themselves are only counted.
+// Run sends every record of an input. It returns an error if reading fails, FailFast stops it, the sender does not
+// accept a message, or a message fails with a fatal error. Other failed messages are only counted and reported.
 func Run(ctx context.Context, src io.Reader, s Sender, o Options, counts *Counts) (digest.Sum, error) {
-	// What was taken is sent whatever ends the reading, but for a server that takes nothing.
+	// Messages that the sender has accepted are delivered even if reading stops, unless a fatal error aborts them.
 	sending, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
 	ctx, stop := context.WithCancelCause(ctx)
@@ -136,12 +137,12 @@ func Run(ctx context.Context, src io.Reader, s Sender, o Options, counts *Counts
 		l.dedup = make(dedupIDs)
 	}
 	err := l.loop(ctx, src, s)
-	_ = s.Close(sending) // lists the errors that the messages' results have told
-	if l.gone.Err != nil {
-		l.report(l.gone.Line, l.gone.Err)
+	_ = s.Close(sending) // only repeats the errors of the per-message results
+	if l.undelivered.Err != nil {
+		l.report(l.undelivered.Line, l.undelivered.Err)
 	}
 	if err == nil {
-		// The last messages may have been those that ended it.
+		// One of the last messages may have stopped the run.
 		err = context.Cause(ctx)
 	}
 	return l.sum.Sum(), err
@@ -157,7 +158,7 @@ func (l *run) loop(ctx context.Context, src io.Reader, s Sender) error {
 		return nil
 	}
 	if err != nil {
-		return whole(err)
+		return inputError(err)
 	}
 	for last := 0; ; {
 		var rec input.Record
@@ -173,7 +174,7 @@ func (l *run) loop(ctx context.Context, src io.Reader, s Sender) error {
 			l.counts.EndsInRecord.Store(bad.Incomplete)
 		}
 		var use dedupUse
-		if err == nil { // also of skipped records, so that a continued run derives the same IDs
+		if err == nil { // track skipped records too, so that a resumed run derives the same IDs
 			use = l.dedup.track(&rec)
 		}
 		switch {
@@ -190,9 +191,9 @@ func (l *run) loop(ctx context.Context, src io.Reader, s Sender) error {
 			}
 			continue
 		case err != nil && l.counts.Read.Load() == 0:
-			return whole(err)
+			return inputError(err)
 		case err != nil:
-			return fmt.Errorf("after line %d: %w", last, whole(err))
+			return fmt.Errorf("after line %d: %w", last, inputError(err))
 		}
 		last = rec.Line
 		l.counts.Read.Add(1)
@@ -208,19 +209,19 @@ func (l *run) loop(ctx context.Context, src io.Reader, s Sender) error {
 	}
 }
 
-// ErrCutOff ends a run whose input has no end.
+// ErrCutOff is returned when the input is truncated.
 var ErrCutOff = input.ErrCutOff
 
-// whole explains the error of an input that is cut off.
-func whole(err error) error {
+// inputError maps an unexpected EOF to ErrCutOff.
+func inputError(err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) {
 		return ErrCutOff
 	}
 	return err
 }
 
-// message makes the message of a record. The error says why it is not sent. That depends on Options.Began and not on the clock,
-// because a continued run must send the same messages as the one before.
+// message converts a record to a message, or returns the reason why it cannot be sent. The decision depends on
+// Options.Began and not on the clock, because a resumed run must send the same messages as the previous one.
 func (l *run) message(rec *input.Record) (client.Message, error) {
 	m := client.Message{
 		Key: l.keep(rec.Key), Body: l.keep(rec.Body), Headers: l.options.Headers, DedupID: cmp.Or(l.options.DedupID, rec.DedupID),
@@ -250,12 +251,12 @@ func (l *run) send(ctx context.Context, s Sender, rec *input.Record, use dedupUs
 	line, file, record := rec.Line, rec.File, l.counts.Read.Load()-1
 	m, err := l.message(rec)
 	if err != nil {
-		return l.refused(line, inFile(file, err))
+		return l.reject(line, inFile(file, err))
 	}
 	err = s.SendFunc(ctx, m, func(result client.Result) {
 		if result.Err != nil {
-			if gaveUp(result.Err) {
-				l.lost(line, result.Err)
+			if isFatal(result.Err) {
+				l.failFatally(line, result.Err)
 				return
 			}
 			if l.failed(line, inFile(file, result.Err)); l.options.FailFast {
@@ -284,16 +285,16 @@ func (l *run) send(ctx context.Context, s Sender, rec *input.Record, use dedupUs
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		// Not taken, and nobody's fault: it counts as not read.
+		// The run was canceled before the sender accepted the message, which is not a failure of the message.
 		return context.Cause(ctx)
-	case queue.Is(err, queue.KindInvalid): // of this message
-		return l.refused(line, inFile(file, err))
+	case queue.Is(err, queue.KindInvalid): // only this message is invalid
+		return l.reject(line, inFile(file, err))
 	}
 	l.failed(line, err)
 	return err
 }
 
-// inFile names the file of a record, if it is one of a folder.
+// inFile adds the file name to err for a record that was read from a directory.
 func inFile(name string, err error) error {
 	if name == "" {
 		return err
@@ -301,21 +302,21 @@ func inFile(name string, err error) error {
 	return fmt.Errorf("%s (in %s)", exit.Line(err, ""), name)
 }
 
-var errExpired = errors.New("has expired; to send it all the same, give it a ttl or remove expires_at")
+var errExpired = errors.New("has expired; to send it anyway, set a ttl or remove expires_at")
 
 var errNoDelays = errors.New("has a delay, which the topic ignores; to allow delays: spillway topic update TOPIC --delays allowed")
 
-// refused counts a message that is not sent.
-func (l *run) refused(line int, err error) error {
+// reject counts a message that is not sent. It returns ErrFailFast if the run must stop.
+func (l *run) reject(line int, err error) error {
 	if l.failed(line, err); l.options.FailFast {
 		return ErrFailFast
 	}
 	return nil
 }
 
-// gaveUp reports whether a message failed because the server did not take it for as long as the sender
-// tries. The next ones would fail so, too, each after as long; as they would if the topic is sealed or fenced.
-func gaveUp(err error) bool {
+// isFatal reports whether the following messages would fail with the same error: either the sender has exhausted its
+// retries, which would take as long again for each message, or the topic is sealed or fenced.
+func isFatal(err error) bool {
 	switch queue.KindOf(err) {
 	case queue.KindUnavailable, queue.KindOutcomeUnknown, queue.KindThrottled, queue.KindFull, queue.KindCanceled,
 		queue.KindSealed, queue.KindFenced:
@@ -325,15 +326,15 @@ func gaveUp(err error) bool {
 	}
 }
 
-// lost ends the run for a message that the server did not take.
-func (l *run) lost(line int, err error) {
+// failFatally counts a message that failed with a fatal error, and aborts the run.
+func (l *run) failFatally(line int, err error) {
 	l.counts.Failed.Add(1)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.gone.Err == nil {
-		l.gone = input.BadRecord{Line: line, Err: err}
+	if l.undelivered.Err == nil {
+		l.undelivered = input.BadRecord{Line: line, Err: err}
 	}
-	l.gone.Line = min(l.gone.Line, line)
+	l.undelivered.Line = min(l.undelivered.Line, line)
 	l.stop(err)
 	l.abort()
 }
@@ -349,7 +350,7 @@ func (l *run) report(line int, err error) {
 	}
 }
 
-// keep copies b into memory that stays.
+// keep returns a copy of b that remains valid after the reader reuses its buffer.
 func (l *run) keep(b []byte) []byte {
 	if len(b) > slabBytes/4 {
 		return append([]byte(nil), b...)

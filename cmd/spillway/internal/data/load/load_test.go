@@ -17,15 +17,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// late gives results only when it is closed, as a server that is slow would.
-type late struct {
+// slowSender reports results only when it is closed, like a slow server.
+type slowSender struct {
 	messages []client.Message
 	done     []func(client.Result)
 	refuse   string
 	full     error
 }
 
-func (s *late) SendFunc(_ context.Context, m client.Message, done func(client.Result)) error {
+func (s *slowSender) SendFunc(_ context.Context, m client.Message, done func(client.Result)) error {
 	if s.full != nil && len(s.messages) == 1 {
 		return s.full
 	}
@@ -34,7 +34,7 @@ func (s *late) SendFunc(_ context.Context, m client.Message, done func(client.Re
 	return nil
 }
 
-func (s *late) Close(context.Context) error {
+func (s *slowSender) Close(context.Context) error {
 	for i, done := range s.done {
 		var r client.Result
 		if string(s.messages[i].Body) == s.refuse {
@@ -47,20 +47,20 @@ func (s *late) Close(context.Context) error {
 
 var lines = input.Options{MaxRecordBytes: 400_000}
 
-// TestBodiesOutliveTheReader: the reader uses its memory again while messages are still on their way.
+// The reader reuses its buffers while messages are still in flight.
 func TestBodiesOutliveTheReader(t *testing.T) {
 	var text strings.Builder
 	var want digest.Sum
 	for i := range 5000 {
 		body := fmt.Sprintf("%d %s", i, strings.Repeat("x", i%700))
 		if i%1000 == 7 {
-			body += strings.Repeat("y", 300_000) // past a slab's share
+			body += strings.Repeat("y", 300_000) // too large for a slab
 		}
 		want.Add([]byte(body))
 		text.WriteString(body + "\n")
 	}
 	var counts load.Counts
-	sum, err := load.Run(t.Context(), strings.NewReader(text.String()), &late{}, load.Options{Input: lines, Checksum: true}, &counts)
+	sum, err := load.Run(t.Context(), strings.NewReader(text.String()), &slowSender{}, load.Options{Input: lines, Checksum: true}, &counts)
 	if err != nil || sum != want || counts.Sent.Load() != 5000 || counts.Bytes.Load() != want.Bytes {
 		t.Errorf("%v, %d sent, checksum %v, want %v", err, counts.Sent.Load(), sum.String(), want.String())
 	}
@@ -70,17 +70,17 @@ func TestFailures(t *testing.T) {
 	long := strings.Repeat("x", 500_000)
 	for _, c := range []struct {
 		name, text           string
-		sender               late
+		sender               slowSender
 		failFast             bool
 		err                  error
 		read, sent, failures uint64
 		format               input.Format
-		reports              uint64 // if not one for each failure
+		reports              uint64 // set if it differs from the number of failures
 	}{
-		{name: "a message that is refused is counted", text: "a\nb\nc\n", sender: late{refuse: "b"}, read: 3, sent: 2, failures: 1},
+		{name: "a message that is refused is counted", text: "a\nb\nc\n", sender: slowSender{refuse: "b"}, read: 3, sent: 2, failures: 1},
 		{name: "a record that is bad is skipped", text: "a\n" + long + "\nc\n", read: 3, sent: 2, failures: 1},
 		{name: "the first one can end it", text: "a\n" + long + "\nc\n", failFast: true, err: load.ErrFailFast, read: 2, sent: 1, failures: 1},
-		{name: "a sender that takes no more ends it", text: "a\nb\nc\n", sender: late{full: client.ErrClosed}, err: client.ErrClosed, read: 2, sent: 1, failures: 1},
+		{name: "a sender that takes no more ends it", text: "a\nb\nc\n", sender: slowSender{full: client.ErrClosed}, err: client.ErrClosed, read: 2, sent: 1, failures: 1},
 		{name: "lines that could not be told apart count", format: input.CSV, text: "a\n1\n\"2\n3\n4\n", read: 4, sent: 1, failures: 3, reports: 1},
 		{name: "nothing", text: ""},
 	} {
@@ -90,7 +90,7 @@ func TestFailures(t *testing.T) {
 			_, err := load.Run(t.Context(), strings.NewReader(c.text), &c.sender,
 				load.Options{Input: input.Options{Format: c.format, MaxRecordBytes: 400_000}, FailFast: c.failFast, Report: func(int, error) { reported++ }}, &counts)
 			if !errors.Is(err, c.err) || err != nil && c.err == nil {
-				t.Errorf("error %v, want %v", err, c.err)
+				t.Errorf("got error %v, want %v", err, c.err)
 			}
 			got := [4]uint64{counts.Read.Load(), counts.Sent.Load(), counts.Failed.Load(), reported}
 			if want := [4]uint64{c.read, c.sent, c.failures, cmp.Or(c.reports, c.failures)}; got != want {
@@ -100,59 +100,59 @@ func TestFailures(t *testing.T) {
 	}
 }
 
-// gone refuses all as a server that went away does, and notes that it was told not to wait.
-type gone struct {
-	late
+// unavailableSender fails every message like an unreachable server, and records whether it was aborted.
+type unavailableSender struct {
+	slowSender
 	aborted bool
 }
 
-func (s *gone) SendFunc(ctx context.Context, m client.Message, done func(client.Result)) error {
+func (s *unavailableSender) SendFunc(ctx context.Context, m client.Message, done func(client.Result)) error {
 	done(client.Result{Err: &queue.Error{Op: "produce", Kind: queue.KindUnavailable}})
-	return s.late.SendFunc(ctx, m, func(client.Result) {})
+	return s.slowSender.SendFunc(ctx, m, func(client.Result) {})
 }
 
-func (s *gone) Close(ctx context.Context) error {
+func (s *unavailableSender) Close(ctx context.Context) error {
 	s.aborted = ctx.Err() != nil
 	return nil
 }
 
-func TestAServerThatIsGoneEndsIt(t *testing.T) {
+func TestUnavailableServerStopsRun(t *testing.T) {
 	var counts load.Counts
-	s := &gone{}
+	s := &unavailableSender{}
 	_, err := load.Run(t.Context(), strings.NewReader("a\nb\nc\n"), s, load.Options{}, &counts)
 	if !queue.Is(err, queue.KindUnavailable) || counts.Read.Load() != 1 || !s.aborted {
 		t.Errorf("%v after %d records, aborted %v", err, counts.Read.Load(), s.aborted)
 	}
 }
 
-// TestAnIdleInputHoldsNothingUp: what ends a run also ends its wait for the next line.
-func TestAnIdleInputHoldsNothingUp(t *testing.T) {
+// Whatever stops a run also interrupts its wait for the next line.
+func TestIdleInputDoesNotBlockStop(t *testing.T) {
 	idle, writer := io.Pipe()
 	go func() { _, _ = io.WriteString(writer, strings.Repeat("x", 500_000)+"\n") }()
 	var counts load.Counts
-	if _, err := load.Run(t.Context(), idle, &late{}, load.Options{Input: lines, FailFast: true}, &counts); !errors.Is(err, load.ErrFailFast) {
+	if _, err := load.Run(t.Context(), idle, &slowSender{}, load.Options{Input: lines, FailFast: true}, &counts); !errors.Is(err, load.ErrFailFast) {
 		t.Errorf("%v after a bad record", err)
 	}
 	idle, writer = io.Pipe()
 	go func() { _, _ = io.WriteString(writer, "a\n") }()
-	if _, err := load.Run(t.Context(), idle, &gone{}, load.Options{Input: lines}, &counts); !queue.Is(err, queue.KindUnavailable) {
+	if _, err := load.Run(t.Context(), idle, &unavailableSender{}, load.Options{Input: lines}, &counts); !queue.Is(err, queue.KindUnavailable) {
 		t.Errorf("%v after the server has gone", err)
 	}
 	idle, _ = io.Pipe()
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cause := errors.New("interrupted")
 	time.AfterFunc(10*time.Millisecond, func() { cancel(cause) })
-	if _, err := load.Run(ctx, idle, &late{}, load.Options{Input: lines}, &counts); !errors.Is(err, cause) {
+	if _, err := load.Run(ctx, idle, &slowSender{}, load.Options{Input: lines}, &counts); !errors.Is(err, cause) {
 		t.Errorf("%v after a signal", err)
 	}
 }
 
-func TestTheEndOfTheContextEndsIt(t *testing.T) {
+func TestCanceledContextStopsRun(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cause := errors.New("interrupted")
 	cancel(cause)
 	var counts load.Counts
-	if _, err := load.Run(ctx, strings.NewReader("a\n"), &late{}, load.Options{}, &counts); !errors.Is(err, cause) {
-		t.Errorf("%v, want the cause", err)
+	if _, err := load.Run(ctx, strings.NewReader("a\n"), &slowSender{}, load.Options{}, &counts); !errors.Is(err, cause) {
+		t.Errorf("got %v, want the cancellation cause", err)
 	}
 }

@@ -8,15 +8,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
-// Progress is how far a run is that another one can continue.
+// Progress is a checkpoint from which another run can resume.
 type Progress struct {
-	// Read is the number of records that are done, Sent of the messages made of them.
+	// Read is the number of completed records. Sent is the number of messages sent for them.
 	Read uint64 `json:"read"`
 	Sent uint64 `json:"sent"`
-	// Cut, if not 0, is the number of messages of the next step: it ended early, and must do so again, as the server knows what
-	// it has by the step.
+	// Cut, if not 0, is the number of messages in the next step. That step ended early and must end at the same message
+	// when it is resent, because the server deduplicates by step.
 	Cut int `json:"cut,omitempty"`
-	// Failed and Duplicates count those of Read that were not stored, so that the run that finishes can report them.
+	// Failed and Duplicates count the completed records that were not stored, so that the final run can report them.
 	Failed     uint64 `json:"failed,omitempty"`
 	Duplicates uint64 `json:"duplicates,omitempty"`
 	Stored     Stored `json:"stored,omitzero"`
@@ -27,35 +27,36 @@ const (
 	stepBytes    = 4 << 20
 )
 
-// Steps is a Sender that sends messages step by step, and notes after each how far it is. A run that begins with what was
-// noted last stores each message once, if the server still remembers the step that was under way (queue.ProducerWindow).
+// Steps is a Sender that sends messages in groups, called steps, and saves a checkpoint after each. A run that resumes
+// from the last checkpoint stores each message once, provided that the server still remembers the step that was in
+// flight (see queue.ProducerWindow).
 type Steps struct {
 	producer *client.Producer
 	counts   *Counts
 	save     func(Progress) error
 
-	// What follows belongs to SendFunc and Close.
-	step  []stepped
+	// Only SendFunc and Close use step, bytes and cut.
+	step  []stepMessage
 	bytes int
 	cut   int
-	steps chan []stepped
+	steps chan []stepMessage
 	done  chan struct{}
 
 	failed atomic.Pointer[error]
-	at     Progress // belongs to run, but for the pauses between steps
+	at     Progress // owned by the run goroutine, except between steps
 }
 
-// stepped is a message of a step.
-type stepped struct {
+// stepMessage is a message in a step.
+type stepMessage struct {
 	client.Message
 	done func(client.Result)
-	read uint64 // Progress.Read with it
+	read uint64 // Progress.Read once this message is done
 }
 
-// NewSteps continues at a progress: the producer has its Sent, and the input begins behind its Read. counts are those of the
-// run.
+// NewSteps resumes from the checkpoint at. The producer must continue from at.Sent, and the input after at.Read
+// records. counts must be the Counts passed to Run.
 func NewSteps(p *client.Producer, counts *Counts, at Progress, save func(Progress) error) *Steps {
-	s := &Steps{producer: p, counts: counts, save: save, cut: at.Cut, steps: make(chan []stepped), done: make(chan struct{}), at: at}
+	s := &Steps{producer: p, counts: counts, save: save, cut: at.Cut, steps: make(chan []stepMessage), done: make(chan struct{}), at: at}
 	go s.run()
 	return s
 }
@@ -78,14 +79,14 @@ func (s *Steps) SendFunc(ctx context.Context, m client.Message, done func(client
 			return ctx.Err()
 		}
 	}
-	s.step = append(s.step, stepped{m, done, s.counts.Read.Load()})
+	s.step = append(s.step, stepMessage{m, done, s.counts.Read.Load()})
 	s.bytes += size
 	return nil
 }
 
-// Close implements Sender. The last step ends early, which is noted before it is sent.
+// Close implements Sender. The last step ends early, so Close saves its length before sending it.
 func (s *Steps) Close(ctx context.Context) error {
-	s.steps <- nil // taken when the step before it is done
+	s.steps <- nil // blocks until the previous step is done
 	if len(s.step) > 0 && s.Err() == nil {
 		s.at.Cut = len(s.step)
 		if err := s.save(s.at); err != nil {
@@ -98,7 +99,7 @@ func (s *Steps) Close(ctx context.Context) error {
 	return s.producer.Close(ctx)
 }
 
-// Err is why it stopped before the end of the input.
+// Err returns the error that stopped sending before the end of the input, if any.
 func (s *Steps) Err() error {
 	if failed := s.failed.Load(); failed != nil {
 		return *failed
@@ -118,13 +119,13 @@ func (s *Steps) run() {
 	}
 }
 
-func (s *Steps) deliver(step []stepped) error {
-	if s.at.Read == 0 && s.at.Cut == 0 { // the producer's ID must be known before anything is sent
+func (s *Steps) deliver(step []stepMessage) error {
+	if s.at.Read == 0 && s.at.Cut == 0 { // save the producer ID before anything is sent
 		if err := s.save(s.at); err != nil {
 			return err
 		}
 	}
-	ctx := context.Background() // the producer has a timeout for the delivery
+	ctx := context.Background() // the producer has its own delivery timeout
 	var lost atomic.Pointer[error]
 	var stored atomic.Uint64
 	var mu sync.Mutex // guards where
@@ -132,7 +133,7 @@ func (s *Steps) deliver(step []stepped) error {
 	duplicates := s.counts.Duplicates.Load()
 	for _, m := range step {
 		err := s.producer.SendFunc(ctx, m.Message, func(r client.Result) {
-			if r.Err != nil && gaveUp(r.Err) {
+			if r.Err != nil && isFatal(r.Err) {
 				lost.Store(&r.Err)
 			}
 			if r.Err == nil {
@@ -149,7 +150,7 @@ func (s *Steps) deliver(step []stepped) error {
 		}
 		s.at.Sent++
 	}
-	_ = s.producer.Flush(ctx) // lists the errors that the messages' results have told
+	_ = s.producer.Flush(ctx) // only repeats the errors of the per-message results
 	if err := lost.Load(); err != nil {
 		return *err
 	}

@@ -7,10 +7,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Stored says where the messages of an import are, so that a continued run can verify that the topic still has them. It is empty
-// in the state files of earlier versions.
+// Stored records where the messages of an import are, so that a resumed run can verify that the topic still has them.
+// It is empty in state files written by earlier versions.
 type Stored struct {
-	// Since is the server's time of the first message.
+	// Since is the server timestamp of the first message.
 	Since    queue.Millis                    `json:"since,omitempty"`
 	Segments map[queue.SegmentID]StoredRange `json:"segments,omitempty"`
 	// Delayed is the ID of the delayed message that becomes visible last, at DelayedUntil.
@@ -18,11 +18,11 @@ type Stored struct {
 	DelayedUntil queue.Millis `json:"delayed_until,omitempty"`
 }
 
-// StoredRange has the offsets of the first and the last message of an import in one segment.
+// StoredRange holds the offsets of the first and last imported message in one segment.
 type StoredRange struct {
 	First queue.Offset `json:"first"`
 	Last  queue.Offset `json:"last"`
-	// LastCreated tells the last message from one that got its offset after a restore.
+	// LastCreated distinguishes the last message from one that reused its offset after a restore.
 	LastCreated queue.Millis `json:"last_created"`
 }
 

@@ -19,26 +19,26 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Format is how messages are written.
+// Format is the file format of an export.
 type Format string
 
-// The formats.
+// The supported formats.
 const (
 	JSONL   Format = "jsonl"
 	CSV     Format = "csv"
 	Parquet Format = "parquet"
 )
 
-// Form is a format and how it is compressed.
+// Form is a format and its compression.
 type Form struct {
 	Format Format
-	// Pack is gz, zst or empty.
+	// Pack is the compression: gz, zst or empty.
 	Pack string
 }
 
 func (f Form) String() string { return strings.TrimSuffix(string(f.Format)+"."+f.Pack, ".") }
 
-// FormOf finds out the form by the ending of a file's name; format, if it is not empty, goes first.
+// FormOf detects the form from the extension of a file name. A non-empty format overrides the detected format.
 func FormOf(name, format string) (f Form, err error) {
 	name = strings.ToLower(path.Base(strings.ReplaceAll(name, `\`, "/")))
 	for _, pack := range []string{"gz", "zst"} {
@@ -46,11 +46,11 @@ func FormOf(name, format string) (f Form, err error) {
 			name, f.Pack = rest, pack
 		}
 	}
-	ending := strings.TrimPrefix(path.Ext(name), ".")
+	ext := strings.TrimPrefix(path.Ext(name), ".")
 	if format != "" {
-		ending = format
+		ext = format
 	}
-	switch ending {
+	switch ext {
 	case "jsonl", "ndjson", "json", "":
 		f.Format = JSONL
 	case "csv":
@@ -58,13 +58,13 @@ func FormOf(name, format string) (f Form, err error) {
 	case "parquet":
 		f.Format = Parquet
 		if f.Pack != "" {
-			return f, fmt.Errorf("a Parquet file is compressed in itself: leave out .%s", f.Pack)
+			return f, fmt.Errorf("Parquet files have built-in compression: remove the .%s extension", f.Pack)
 		}
 	default:
 		if format != "" {
-			return f, fmt.Errorf("%q is none of jsonl, parquet, csv", format)
+			return f, fmt.Errorf("%q is not one of jsonl, parquet, csv", format)
 		}
-		return f, fmt.Errorf("the format cannot be told from the ending .%s: give jsonl, parquet or csv", ending)
+		return f, fmt.Errorf("cannot detect the format from the extension .%s: use --format jsonl, parquet or csv", ext)
 	}
 	return f, nil
 }
@@ -75,27 +75,27 @@ type encoder interface {
 	close() error
 }
 
-// part is a piece of the output that can be read by itself: what is compressed ends with it.
+// part is a piece of the output that can be decoded independently: each part is its own compressed stream.
 type part struct {
-	out    bytes.Buffer
-	packer io.WriteCloser // nil if nothing is compressed
+	out        bytes.Buffer
+	compressor io.WriteCloser // nil if the output is uncompressed
 	encoder
 }
 
-// newPart begins a part. The times that count down do so from began.
+// newPart starts a part. Remaining delays and TTLs are relative to began.
 func newPart(f Form, first bool, began time.Time) (*part, error) {
 	p := &part{}
 	w := io.Writer(&p.out)
 	var err error
 	switch f.Pack {
 	case "gz":
-		p.packer = gzip.NewWriter(w)
+		p.compressor = gzip.NewWriter(w)
 	case "zst":
-		// With more, what is written when depends on how busy the machine is, and so would the length of the parts.
-		p.packer, err = zstd.NewWriter(w, zstd.WithEncoderConcurrency(1))
+		// With more concurrency, the timing of writes, and therefore part boundaries, would depend on machine load.
+		p.compressor, err = zstd.NewWriter(w, zstd.WithEncoderConcurrency(1))
 	}
-	if p.packer != nil {
-		w = p.packer
+	if p.compressor != nil {
+		w = p.compressor
 	}
 	if err != nil {
 		return nil, err
@@ -115,11 +115,11 @@ func newPart(f Form, first bool, began time.Time) (*part, error) {
 	return p, nil
 }
 
-// end gives the bytes of the part.
+// end closes the part and returns its bytes.
 func (p *part) end() ([]byte, error) {
 	err := p.close()
-	if p.packer != nil {
-		err = errors.Join(err, p.packer.Close())
+	if p.compressor != nil {
+		err = errors.Join(err, p.compressor.Close())
 	}
 	return p.out.Bytes(), err
 }

@@ -1,16 +1,12 @@
-// Package transfer copies the messages of a topic to files and objects, and back.
+// Package transfer exports the messages of a topic to files and S3 objects, and tracks the progress of imports.
 //
-// Vocabulary: a span is a part of a segment; a part is a piece of the output that was written at once; the state of an export is
-// kept beside its output until that is complete.
+// An export writes its output in parts, and keeps a state file next to the output until it is complete. It guarantees:
+//   - Each message in the range that existed when the export began appears once, in order per key.
+//   - An interrupted export resumes after the last durable part and produces the same bytes as an uninterrupted one.
+//   - The output appears under its final name only when it is complete.
+//   - Memory use is bounded by a few parts plus the largest message.
 //
-// Invariants:
-//   - An export has each message of its range once that was there when it began, in the order of each key.
-//   - An export that was interrupted, whatever by, goes on behind the last part that is durable, and ends with the same bytes as
-//     one that was not.
-//   - Under the name of the output there is nothing, or all of it.
-//   - Memory is bounded by some parts and the largest message.
-//
-// Non-goals: delayed messages, which are in no segment and are only counted; subscriptions and settings of a topic.
+// Delayed messages are in no segment and are only counted. Subscriptions and topic settings are not exported.
 package transfer
 
 import (
@@ -27,102 +23,104 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Export says what is copied where.
+// Export copies a range of a topic to a Target. Call Open, then Run.
 type Export struct {
 	Client *client.Client
 	Topic  string
-	// TopicID, if set, stops the export when the name comes to mean another topic, as when a link is switched.
+	// TopicID, if set, stops the export when the name starts to refer to another topic, as when a link is switched.
 	TopicID queue.TopicID
-	// Delayed is the number of delayed messages before the export is planned. A continued export keeps its first number.
+	// Delayed is the number of delayed messages before the export is planned. A resumed export keeps the original
+	// count.
 	Delayed uint64
-	// HasRetentionAge: the segments may begin with messages that are too old to be read, but are not removed yet.
+	// HasRetentionAge means that segments may start with messages that are too old to read but not yet removed.
 	HasRetentionAge bool
-	// From and To limit it to a range, which To is not a part of. A message as a bound limits it to the message's segment.
+	// From (inclusive) and To (exclusive) limit the range. A message ID as a bound limits it to that message's segment.
 	From, To Bound
 	Form     Form
 	Target   Target
-	// Command is the same for the same export: what another one has left at the target is not continued.
+	// Command identifies the export. A partial output from a different Command is not resumed.
 	Command string
-	// Persist makes a call, and makes it again while the server is away.
+	// Persist runs call and retries it while the server is unavailable.
 	Persist func(ctx context.Context, call func() error) error
-	// Report hears of messages that cannot be read and are left out.
+	// Report is called for each unreadable message, which is skipped.
 	Report func(id queue.MessageID, err error)
-	// FailFast ends the export at the first message that cannot be read.
+	// FailFast stops the export at the first unreadable message.
 	FailFast bool
 
-	// Continues is when the export began that this one takes up, if it does; Total is the number of its messages. Open sets both.
+	// Continues is the start time of the export being resumed, or zero. Total is the number of messages. Open sets
+	// both.
 	Continues time.Time
 	Total     uint64
-	// Done counts messages while it runs, also those that were left out.
+	// Done counts the messages processed so far, including skipped ones.
 	Done atomic.Uint64
 
 	state *state
-	// oldServer: the server cannot return redriven messages.
+	// oldServer is set if the server cannot return redriven messages.
 	oldServer atomic.Bool
 }
 
-// Counts are what has become of the messages of an export.
+// Counts are the statistics of an export.
 type Counts struct {
 	Messages uint64 `json:"messages"`
-	// Bytes are those of the bodies.
+	// Bytes is the total size of the bodies.
 	Bytes uint64 `json:"bytes"`
-	// Gone are messages that have expired or were removed.
+	// Gone counts messages that expired or were removed.
 	Gone uint64 `json:"gone"`
-	// Removed are those of Gone that a purge, a truncation or retention has removed since the export began.
+	// Removed is the subset of Gone that a purge, truncation or retention removed after the export began.
 	Removed uint64 `json:"removed,omitempty"`
-	// Unreadable are messages that were reported.
+	// Unreadable counts the messages passed to Export.Report.
 	Unreadable uint64 `json:"unreadable"`
-	// Delayed are messages that were not visible yet, and are left out.
+	// Delayed counts messages that were omitted because they were not visible yet.
 	Delayed uint64 `json:"delayed,omitempty"`
-	// Redriven are those of Messages that were redriven to a single subscription.
+	// Redriven is the subset of Messages that were redriven to a single subscription.
 	Redriven uint64 `json:"redriven,omitempty"`
-	// MaybeRedriven are those of Gone that a server of an earlier version has skipped: they may wait for a subscription.
+	// MaybeRedriven is the subset of Gone that an older server skipped. They may still be waiting for a subscription.
 	MaybeRedriven uint64 `json:"maybe_redriven,omitempty"`
-	// WithoutDedupID are those of Messages whose dedup ID the format cannot hold.
+	// WithoutDedupID is the subset of Messages whose dedup ID the format cannot hold.
 	WithoutDedupID uint64 `json:"without_dedup_id,omitempty"`
 }
 
 func (c *Counts) done() uint64 { return c.Messages + c.Gone + c.Unreadable }
 
-// state is what an export needs to go on.
+// state is the checkpoint from which an export resumes.
 type state struct {
 	Command string    `json:"command"`
 	Began   time.Time `json:"began"`
-	// Spans are left to do.
+	// Spans are the offset ranges that remain to be exported.
 	Spans []span `json:"spans"`
 	Total uint64 `json:"total"`
 	Counts
-	// Size is the length of the output so far, Parts is the number of its parts.
+	// Size is the length of the output so far, and Parts is its number of parts.
 	Size  int64 `json:"size"`
 	Parts int   `json:"parts"`
-	// Footer is that of a Parquet file of all parts.
+	// Footer is the Parquet footer that covers all parts so far.
 	Footer []byte `json:"footer,omitempty"`
-	// Complete: all of the output is there, if not under its name.
+	// Complete means that all output is written, though perhaps not yet under its final name.
 	Complete bool `json:"complete,omitempty"`
-	// Upload and Tags are of an object that is sent in parts.
+	// Upload and Tags identify an S3 multipart upload and its parts.
 	Upload string      `json:"upload,omitempty"`
 	Tags   []objectTag `json:"tags,omitempty"`
 }
 
-// Target is where an export goes. Its methods are called one after another.
+// Target is the destination of an export. Its methods are never called concurrently.
 type Target interface {
-	// load gives the state of an export that was not finished; nil if there is none. The error is of KindExists if the output is
-	// complete and must stay.
+	// load returns the state of an unfinished export, or nil if there is none. It returns a KindExists error if the
+	// output is complete and must not be overwritten.
 	load(ctx context.Context) (*state, error)
-	// begin makes sure that the output can be written, and makes it empty.
+	// begin checks that the output is writable and starts an empty one.
 	begin(ctx context.Context, s *state) error
-	// add writes a part behind the others, and then the state. Both are durable when it returns.
+	// add appends a part and then saves the state. Both are durable when it returns.
 	add(ctx context.Context, data []byte, s *state) error
-	// finish gives the output its name, and removes the state.
+	// finish publishes the output under its final name and removes the state.
 	finish(ctx context.Context, s *state) error
-	// partBytes is the size from which a part is written, by the number of those before it.
+	// partBytes returns the size at which the next part is flushed, given the number of parts so far.
 	partBytes(parts int) int
-	// Restart removes what an export has left that was not finished.
+	// Restart removes the partial output and state of an unfinished export.
 	Restart(ctx context.Context) error
 }
 
-// Open makes a plan, or takes up that of an export with the same Command that was interrupted. The error is of KindExists for an
-// output that is complete, or was begun by another command.
+// Open plans a new export, or resumes an interrupted one with the same Command. It returns a KindExists error if the
+// output is complete or was started by a different command.
 func (e *Export) Open(ctx context.Context) error {
 	err := e.Persist(ctx, func() (err error) {
 		e.state, err = e.Target.load(ctx)
@@ -148,8 +146,8 @@ func (e *Export) Open(ctx context.Context) error {
 	return nil
 }
 
-// Run exports the messages after Open. If it ends with an error, the next one with the same Command and Target goes on from
-// there. The counts are those of the whole output; with an error, of what the next one need not do again.
+// Run exports the messages. Call Open first. After an error, the next export with the same Command and Target resumes
+// where this one stopped. The counts cover the whole output or, after an error, its durable parts.
 func (e *Export) Run(ctx context.Context) (Counts, error) {
 	if !e.state.Complete {
 		if err := e.copy(ctx, e.state); err != nil {
@@ -161,7 +159,7 @@ func (e *Export) Run(ctx context.Context) (Counts, error) {
 
 func (e *Export) begin(ctx context.Context) error {
 	s := &state{Command: e.Command, Began: time.Now().UTC().Truncate(time.Millisecond)}
-	// A message belongs to the range in which it becomes visible, so a range that has ended lacks no delayed ones.
+	// A message belongs to the range in which it becomes visible, so a range in the past omits no delayed messages.
 	if e.From.ID.Segment == "" && e.To.ID.Segment == "" && (e.To.Time.IsZero() || e.To.Time.After(s.Began)) {
 		s.Delayed = e.Delayed
 	}
@@ -169,14 +167,14 @@ func (e *Export) begin(ctx context.Context) error {
 		s.Spans, err = e.plan(ctx)
 		return err
 	})
-	for _, one := range s.Spans {
-		s.Total += uint64(one.Hi - one.Lo)
+	for _, sp := range s.Spans {
+		s.Total += uint64(sp.Hi - sp.Lo)
 	}
 	e.state = s
 	return cmp.Or(err, e.Persist(ctx, func() error { return e.Target.begin(ctx, s) }))
 }
 
-// copy writes what is left, in parts. How long they are depends on the messages alone.
+// copy writes the remaining messages in parts. Part boundaries depend only on the messages.
 func (e *Export) copy(ctx context.Context, s *state) (err error) {
 	w := &writer{export: e, durable: s, last: *s, counts: s.Counts, spans: s.Spans}
 	defer func() { err = cmp.Or(err, w.wait()) }()
@@ -194,22 +192,22 @@ func (e *Export) copy(ctx context.Context, s *state) (err error) {
 	return w.flush(ctx, true)
 }
 
-// writer turns messages into parts, and writes one while it makes the next.
+// writer encodes messages into parts. It writes one part while it encodes the next.
 type writer struct {
 	export *Export
-	// durable is the state with the parts that are written, last with the one that is being written. written has the outcome of
-	// that; nil if there is none.
+	// durable covers the parts already written, and last also covers the part being written. written receives the
+	// result of that write, and is nil if no write is pending.
 	durable *state
 	last    state
 	written chan error
-	// counts, spans and at are those with all messages so far. at is an offset in the first span.
+	// counts, spans and at cover all messages processed so far. at is an offset in the first span.
 	counts Counts
 	spans  []span
 	at     queue.Offset
 	part   *part
-	// withoutRedriven is that of the current page.
+	// withoutRedriven is copied from the current page.
 	withoutRedriven bool
-	// removed is what is not counted yet of the current page's removed messages.
+	// removed is the number of the current page's removed messages that have not been counted yet.
 	removed uint64
 }
 
@@ -219,24 +217,24 @@ func (w *writer) page(ctx context.Context, p *page) error {
 		w.at = 0
 	}
 	if len(w.spans) == 0 {
-		return errors.New("messages of a segment that was not asked for")
+		return errors.New("received messages from a segment that was not requested")
 	}
 	w.at, w.withoutRedriven, w.removed = max(w.at, w.spans[0].Lo), p.withoutRedriven, p.removed
 	for _, m := range p.messages {
-		w.pass(m.ID.Offset)
+		w.skipTo(m.ID.Offset)
 		if err := w.message(ctx, m); err != nil {
 			return err
 		}
 	}
 	if p.err == nil {
-		w.pass(p.next)
+		w.skipTo(p.next)
 		return nil
 	}
 	return w.unreadable(queue.MessageID{Segment: p.segment, Offset: p.next - 1}, p.err)
 }
 
-// pass counts the messages before an offset that are not there any more.
-func (w *writer) pass(next queue.Offset) {
+// skipTo counts the messages between the current offset and next as gone.
+func (w *writer) skipTo(next queue.Offset) {
 	gone := uint64(next - w.at)
 	removed := min(gone, w.removed)
 	w.removed -= removed
@@ -245,17 +243,17 @@ func (w *writer) pass(next queue.Offset) {
 	if w.withoutRedriven {
 		w.counts.MaybeRedriven += gone - removed
 	}
-	w.move(next)
+	w.advance(next)
 }
 
-// move notes that the messages before an offset are done.
-func (w *writer) move(next queue.Offset) {
+// advance marks the messages before next as done.
+func (w *writer) advance(next queue.Offset) {
 	w.at = next
 	w.export.Done.Store(w.counts.done())
 }
 
-// left are the spans without what is done.
-func (w *writer) left() []span {
+// remaining returns the spans that have not been processed yet.
+func (w *writer) remaining() []span {
 	if len(w.spans) == 0 {
 		return nil
 	}
@@ -278,7 +276,7 @@ func (w *writer) message(ctx context.Context, m *client.Received) error {
 		if m.Expires.IsZero() || m.Expires.After(time.Now()) {
 			w.removed++
 		}
-		w.pass(m.ID.Offset + 1)
+		w.skipTo(m.ID.Offset + 1)
 		return nil
 	default:
 		return w.unreadable(m.ID, err)
@@ -299,8 +297,8 @@ func (w *writer) message(ctx context.Context, m *client.Received) error {
 	if m.DedupID != "" && w.export.Form.Format == Parquet {
 		w.counts.WithoutDedupID++
 	}
-	w.move(m.ID.Offset + 1)
-	// The footer is written again with each part.
+	w.advance(m.ID.Offset + 1)
+	// The footer is saved again with every part, so parts grow with it.
 	if w.part.out.Len() >= max(w.export.Target.partBytes(w.last.Parts), 4*len(w.last.Footer)) {
 		return w.flush(ctx, false)
 	}
@@ -313,13 +311,13 @@ func (w *writer) unreadable(id queue.MessageID, err error) error {
 	}
 	w.export.Report(id, err)
 	w.counts.Unreadable++
-	w.move(id.Offset + 1)
+	w.advance(id.Offset + 1)
 	return nil
 }
 
-// flush has the part written.
+// flush starts writing the current part in the background.
 func (w *writer) flush(ctx context.Context, last bool) (err error) {
-	if last && w.part == nil && w.last.Parts == 0 { // an output without messages may have a first row
+	if last && w.part == nil && w.last.Parts == 0 { // an output without messages may still have a header row
 		if w.part, err = newPart(w.export.Form, true, w.last.Began); err != nil {
 			return err
 		}
@@ -335,7 +333,7 @@ func (w *writer) flush(ctx context.Context, last bool) (err error) {
 		return err
 	}
 	next := w.last
-	next.Counts, next.Spans, next.Complete = w.counts, w.left(), last
+	next.Counts, next.Spans, next.Complete = w.counts, w.remaining(), last
 	if w.export.Form.Format == Parquet {
 		if data, err = next.join(data); err != nil {
 			return err
@@ -353,7 +351,7 @@ func (w *writer) flush(ctx context.Context, last bool) (err error) {
 	return nil
 }
 
-// wait waits until the last part is written.
+// wait waits for the pending write, if any.
 func (w *writer) wait() error {
 	if w.written == nil {
 		return nil
@@ -365,7 +363,7 @@ func (w *writer) wait() error {
 	return err
 }
 
-// join makes one Parquet file of the parts, each of which is one.
+// join combines parts, each a complete Parquet file, into one file. It returns the bytes to append for part.
 func (s *state) join(part []byte) (_ []byte, err error) {
 	if len(part) > 0 {
 		if s.Footer, err = parquet.Join(s.Footer, part, s.Size); err != nil {

@@ -12,36 +12,36 @@ import (
 )
 
 const (
-	// filePart is the length of a part of a file.
+	// filePart is the part size for a file.
 	filePart = 8 << 20
-	// unfinished and its state are what stands beside an output until it is complete.
-	unfinished = ".partial"
-	stateOf    = ".partial.json"
+	// These suffixes name the partial output and its state file, which exist until the output is complete.
+	partialSuffix = ".partial"
+	stateSuffix   = ".partial.json"
 )
 
-// File is an output in a folder.
+// File is a Target in the local file system.
 type File struct {
 	Path string
-	// Overwrite replaces a file that is there.
+	// Overwrite allows replacing an existing file.
 	Overwrite bool
 }
 
 func (f *File) partBytes(int) int { return filePart }
 
 func (f *File) load(context.Context) (*state, error) {
-	s, err := readState(f.Path + stateOf)
+	s, err := readState(f.Path + stateSuffix)
 	if err != nil {
 		return nil, err
 	}
-	there, err := os.Stat(f.Path)
+	existing, err := os.Stat(f.Path)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
 		return s, nil
 	case err != nil:
 		return nil, err
-	case there.IsDir():
+	case existing.IsDir():
 		return nil, queue.Invalid("output", nil, "%s is a folder", f.Path)
-	case f.Overwrite || s != nil && s.Complete && there.Size() == s.Size: // it was interrupted just before its end
+	case f.Overwrite || s != nil && s.Complete && existing.Size() == s.Size: // or interrupted just after the final rename
 		return s, nil
 	}
 	return nil, exists(f.Path)
@@ -54,29 +54,29 @@ func exists(name string) error {
 func readState(path string) (*state, error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, nil //nolint:nilnil // there is none
+		return nil, nil //nolint:nilnil // no saved state
 	}
 	if err != nil {
 		return nil, err
 	}
 	s := new(state)
 	if err := json.Unmarshal(text, s); err != nil {
-		return nil, fmt.Errorf("%s is damaged; --restart begins anew: %w", path, err)
+		return nil, fmt.Errorf("%s is damaged; --restart starts over: %w", path, err)
 	}
 	return s, nil
 }
 
 func (f *File) begin(_ context.Context, s *state) error {
-	out, err := os.Create(f.Path + unfinished)
+	out, err := os.Create(f.Path + partialSuffix)
 	if err != nil {
 		return err
 	}
-	return errors.Join(out.Close(), writeState(f.Path+stateOf, s))
+	return errors.Join(out.Close(), writeState(f.Path+stateSuffix, s))
 }
 
-// add writes behind the last part that the state knows of: what an interrupted write has left there goes.
+// add writes after the last part recorded in the state, discarding anything that an interrupted write left there.
 func (f *File) add(_ context.Context, data []byte, s *state) (err error) {
-	out, err := os.OpenFile(f.Path+unfinished, os.O_WRONLY, 0)
+	out, err := os.OpenFile(f.Path+partialSuffix, os.O_WRONLY, 0)
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func (f *File) add(_ context.Context, data []byte, s *state) (err error) {
 	at := s.Size - int64(len(data))
 	size, err := out.Seek(0, io.SeekEnd)
 	if err == nil && size < at {
-		err = fmt.Errorf("%s has %d bytes, not the %d that were written; --restart begins anew", out.Name(), size, at)
+		err = fmt.Errorf("%s has %d bytes, not the %d that were written; --restart starts over", out.Name(), size, at)
 	}
 	if err == nil {
 		err = out.Truncate(at)
@@ -98,10 +98,10 @@ func (f *File) add(_ context.Context, data []byte, s *state) (err error) {
 	if err != nil {
 		return err
 	}
-	return writeState(f.Path+stateOf, s)
+	return writeState(f.Path+stateSuffix, s)
 }
 
-// writeState replaces a state, atomically.
+// writeState atomically replaces a state file.
 func writeState(path string, s any) error {
 	text, err := json.Marshal(s)
 	if err != nil {
@@ -120,31 +120,31 @@ func writeState(path string, s any) error {
 }
 
 func (f *File) finish(_ context.Context, s *state) error {
-	if partial, err := os.Stat(f.Path + unfinished); err == nil {
+	if partial, err := os.Stat(f.Path + partialSuffix); err == nil {
 		if partial.Size() != s.Size {
-			return fmt.Errorf("%s has %d bytes, not the %d that were written; --restart begins anew", f.Path+unfinished, partial.Size(), s.Size)
+			return fmt.Errorf("%s has %d bytes, not the %d that were written; --restart starts over", f.Path+partialSuffix, partial.Size(), s.Size)
 		}
-		// A file that somebody else has put there since stays.
+		// Keep a file that someone else has created in the meantime.
 		if _, err := os.Lstat(f.Path); err == nil && !f.Overwrite {
 			return exists(f.Path)
 		}
-		if err := os.Rename(f.Path+unfinished, f.Path); err != nil {
+		if err := os.Rename(f.Path+partialSuffix, f.Path); err != nil {
 			return err
 		}
 	}
-	there, err := os.Stat(f.Path)
-	if err == nil && there.Size() != s.Size {
-		err = fmt.Errorf("%s has %d bytes, not the %d that were written", f.Path, there.Size(), s.Size)
+	existing, err := os.Stat(f.Path)
+	if err == nil && existing.Size() != s.Size {
+		err = fmt.Errorf("%s has %d bytes, not the %d that were written", f.Path, existing.Size(), s.Size)
 	}
 	if err != nil {
 		return err
 	}
-	return os.Remove(f.Path + stateOf)
+	return os.Remove(f.Path + stateSuffix)
 }
 
-// Restart removes what an export has left that was not finished.
+// Restart implements Target.
 func (f *File) Restart(context.Context) error {
-	for _, name := range []string{f.Path + unfinished, f.Path + stateOf} {
+	for _, name := range []string{f.Path + partialSuffix, f.Path + stateSuffix} {
 		if err := os.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
@@ -152,11 +152,11 @@ func (f *File) Restart(context.Context) error {
 	return nil
 }
 
-// Stream is an output that only grows, such as a pipe. An export to it cannot be continued.
+// Stream is an append-only Target, such as a pipe. An export to a Stream cannot be resumed.
 type Stream struct{ W io.Writer }
 
 func (*Stream) partBytes(int) int                    { return 256 << 10 }
-func (*Stream) load(context.Context) (*state, error) { return nil, nil } //nolint:nilnil // there is none
+func (*Stream) load(context.Context) (*state, error) { return nil, nil } //nolint:nilnil // no saved state
 func (*Stream) begin(context.Context, *state) error  { return nil }
 func (*Stream) finish(context.Context, *state) error { return nil }
 

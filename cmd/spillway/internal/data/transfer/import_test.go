@@ -16,15 +16,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
-// dying makes calls until the process ends, before or after the last one took effect.
-type dying struct {
+// crashingTransport forwards requests until it simulates a crash, before or after the last request takes effect.
+type crashingTransport struct {
 	http.RoundTripper
 	mu    sync.Mutex // guards left
 	left  int
 	after bool
 }
 
-func (d *dying) RoundTrip(r *http.Request) (*http.Response, error) {
+func (d *crashingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method != http.MethodPost {
 		return d.RoundTripper.RoundTrip(r)
 	}
@@ -43,9 +43,9 @@ func (d *dying) RoundTrip(r *http.Request) (*http.Response, error) {
 	return nil, errKilled
 }
 
-// TestKilledImport: wherever an import ends, the next one goes on, and each message is there once, in the order of its key;
-// also if the step under way was a short one, and if segments split meanwhile.
-func TestKilledImport(t *testing.T) {
+// Wherever an import crashes, the next one resumes, and each message is stored once, in order per key. This also holds
+// if the step in flight was short, and if segments split in between.
+func TestKilledImportResumes(t *testing.T) {
 	server, _ := serve(t, 0)
 	const messages = 7_000 // two steps, the last of them short
 	var file bytes.Buffer
@@ -55,7 +55,7 @@ func TestKilledImport(t *testing.T) {
 			file.WriteString("damaged\n")
 		}
 	}
-	// copy runs an import until it is done or dies. Less of the input is read if it is interrupted, too.
+	// Runs an import until it finishes or crashes. An interrupted import also reads less of the input.
 	copyTo := func(c *client.Client, to, journal string, read int, timeout time.Duration) error {
 		j, _, err := OpenJournal(journal, "test", nil)
 		if err != nil {
@@ -78,7 +78,7 @@ func TestKilledImport(t *testing.T) {
 				t.Fatal(err)
 			}
 			journal := filepath.Join(t.TempDir(), "journal")
-			err := copyTo(connect(t, server.URL(), &dying{RoundTripper: http.DefaultTransport, left: i/2 + 1, after: i%2 == 1}), name, journal, read, 300*time.Millisecond)
+			err := copyTo(connect(t, server.URL(), &crashingTransport{RoundTripper: http.DefaultTransport, left: i/2 + 1, after: i%2 == 1}), name, journal, read, 300*time.Millisecond)
 			if dies := i/2 < 1 || read == file.Len(); dies && err == nil {
 				t.Fatalf("%s was not killed", name)
 			}

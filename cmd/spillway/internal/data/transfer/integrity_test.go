@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestExportCountsWhatIsDroppedMeanwhile: the topic is purged between the plan and the copy.
+// The topic is purged between planning and copying.
 func TestExportCountsWhatIsDroppedMeanwhile(t *testing.T) {
 	_, c := serve(t, 30)
 	var out bytes.Buffer
@@ -34,26 +34,26 @@ func TestExportCountsWhatIsDroppedMeanwhile(t *testing.T) {
 	}
 }
 
-// TestContinuedExportChecksItsFiles: something happens to the files of an export that was interrupted.
+// The files of an interrupted export are modified before it resumes.
 func TestContinuedExportChecksItsFiles(t *testing.T) {
 	_, c := serve(t, 20)
 	for name, tc := range map[string]struct {
-		// calls is the call of the target at which the first export ends: begin, add for each message, add, finish.
+		// calls is the Target call at which the first export crashes: begin, add for each message, add, finish.
 		calls  int
 		change func(path string) error
 		want   string
 	}{
-		"the partial file is shortened":     {5, func(path string) error { return os.Truncate(path+unfinished, 10) }, "has 10 bytes"},
-		"the partial file is gone":          {5, func(path string) error { return os.Remove(path + unfinished) }, unfinished},
-		"the state is damaged":              {5, func(path string) error { return os.Truncate(path+stateOf, 10) }, "is damaged"},
-		"the complete file is shortened":    {23, func(path string) error { return os.Truncate(path+unfinished, 10) }, "has 10 bytes"},
+		"the partial file is shortened":     {5, func(path string) error { return os.Truncate(path+partialSuffix, 10) }, "has 10 bytes"},
+		"the partial file is gone":          {5, func(path string) error { return os.Remove(path + partialSuffix) }, partialSuffix},
+		"the state is damaged":              {5, func(path string) error { return os.Truncate(path+stateSuffix, 10) }, "is damaged"},
+		"the complete file is shortened":    {23, func(path string) error { return os.Truncate(path+partialSuffix, 10) }, "has 10 bytes"},
 		"another file has taken its name":   {5, func(path string) error { return os.WriteFile(path, []byte("other"), 0o600) }, "the output exists"},
 		"its name is taken at the very end": {23, func(path string) error { return os.WriteFile(path, []byte("other"), 0o600) }, "the output exists"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "output")
 			target, read := file(path)
-			if _, err := run(t.Context(), newExport(c, &mortal{Target: target, left: tc.calls}, Form{Format: JSONL})); !errors.Is(err, errKilled) {
+			if _, err := run(t.Context(), newExport(c, &crashingTarget{Target: target, left: tc.calls}, Form{Format: JSONL})); !errors.Is(err, errKilled) {
 				t.Fatal(err)
 			}
 			if err := tc.change(path); err != nil {
@@ -83,14 +83,14 @@ func TestExportKeepsAFileThatAppearsMeanwhile(t *testing.T) {
 	}
 }
 
-// TestOverwriteDoesNotAcceptTheOldFile: the complete partial file is deleted before it could replace the output.
+// The finished partial file is deleted before it can replace the output.
 func TestOverwriteDoesNotAcceptTheOldFile(t *testing.T) {
 	_, c := serve(t, 3)
 	target := &File{Path: filepath.Join(t.TempDir(), "output"), Overwrite: true}
-	if _, err := run(t.Context(), newExport(c, &mortal{Target: target, left: 6}, Form{Format: JSONL})); !errors.Is(err, errKilled) {
+	if _, err := run(t.Context(), newExport(c, &crashingTarget{Target: target, left: 6}, Form{Format: JSONL})); !errors.Is(err, errKilled) {
 		t.Fatal(err)
 	}
-	if err := errors.Join(os.Remove(target.Path+unfinished), os.WriteFile(target.Path, []byte("old"), 0o600)); err != nil {
+	if err := errors.Join(os.Remove(target.Path+partialSuffix), os.WriteFile(target.Path, []byte("old"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := run(t.Context(), newExport(c, target, Form{Format: JSONL})); err == nil || !strings.Contains(err.Error(), "has 3 bytes") {
@@ -98,19 +98,19 @@ func TestOverwriteDoesNotAcceptTheOldFile(t *testing.T) {
 	}
 }
 
-// TestUploadIsGoneAtTheEnd: S3 answers NoSuchUpload both if a lifecycle rule has removed the upload, and if an earlier attempt has
-// completed it. Only the latter is a success.
-func TestUploadIsGoneAtTheEnd(t *testing.T) {
+// S3 returns NoSuchUpload both when a lifecycle rule has removed the upload and when an earlier attempt has completed
+// it. Only the latter is a success.
+func TestMissingUploadAtCompletion(t *testing.T) {
 	_, c := serve(t, 3)
 	store := bucket(t)
 	for key, completed := range map[string]bool{"aborted": false, "completed": true} {
 		t.Run(key, func(t *testing.T) {
 			target := &Object{S3: store, Bucket: "backups", Key: key}
-			e := newExport(c, &mortal{Target: target, left: 3, part: objectPart}, Form{Format: JSONL})
+			e := newExport(c, &crashingTarget{Target: target, left: 3, part: objectPart}, Form{Format: JSONL})
 			if _, err := run(t.Context(), e); !errors.Is(err, errKilled) || !e.state.Complete {
 				t.Fatalf("the export should end before its last step: %v", err)
 			}
-			end := map[bool]func(context.Context, *state) error{false: target.giveUp, true: target.finish}[completed]
+			end := map[bool]func(context.Context, *state) error{false: target.abort, true: target.finish}[completed]
 			if err := errors.Join(end(t.Context(), e.state), target.save(t.Context(), e.state)); err != nil {
 				t.Fatal(err)
 			}
@@ -122,8 +122,8 @@ func TestUploadIsGoneAtTheEnd(t *testing.T) {
 	}
 }
 
-// TestSegmentsOfSeveralRequests: the parts of a segment are read in parallel, and must not overlap.
-func TestSegmentsOfSeveralRequests(t *testing.T) {
+// The ranges of a segment are read concurrently and must not overlap.
+func TestSegmentReadInSeveralRequests(t *testing.T) {
 	const messages = 4 * callMessages // in three segments
 	_, c := serve(t, messages)
 	var out bytes.Buffer

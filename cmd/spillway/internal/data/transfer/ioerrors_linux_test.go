@@ -17,9 +17,9 @@ func TestExportReportsDiskErrors(t *testing.T) {
 		suffix, device string
 		want           error
 	}{
-		"the state cannot be written":  {stateOf + ".new", "/dev/full", syscall.ENOSPC},
-		"the state cannot be synced":   {stateOf + ".new", "/dev/null", syscall.EINVAL},
-		"the output cannot be written": {unfinished, "/dev/full", syscall.EINVAL},
+		"the state cannot be written":  {stateSuffix + ".new", "/dev/full", syscall.ENOSPC},
+		"the state cannot be synced":   {stateSuffix + ".new", "/dev/null", syscall.EINVAL},
+		"the output cannot be written": {partialSuffix, "/dev/full", syscall.EINVAL},
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "output")

@@ -11,18 +11,19 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Journal keeps in a file how far an import is.
+// Journal stores the progress of an import in a file.
 type Journal struct {
-	// Import tells the import from others: its input and topic.
+	// Import identifies the import by its input and topic.
 	Import string `json:"import"`
 	// Producer is the producer's ID on the server.
 	Producer string `json:"producer"`
-	// Beginning stands for the records that are done, if the import stopped at one that may be corrected.
+	// Beginning is the checksum of the completed records. It is set if the import stopped at a record that the user may
+	// correct.
 	Beginning string `json:"beginning,omitempty"`
-	// Began is when the first run began; the start of this run for the journal of an earlier version.
+	// Began is when the first run started. For a journal from an earlier version, it is the start of this run.
 	Began time.Time `json:"began"`
 	load.Progress
-	// Continued: an earlier run has written the journal, and may have sent more than it says.
+	// Continued means that an earlier run wrote the journal, and may have sent more than the journal records.
 	Continued bool `json:"-"`
 
 	path string
@@ -30,9 +31,10 @@ type Journal struct {
 	saved time.Time
 }
 
-// OpenJournal continues that of the same import, if there is one. In doubt, it was interrupted so long ago that the server does
-// not know any more whether it has the step that was under way. beginning gives what Journal.Beginning is of the present input.
-func OpenJournal(path, what string, beginning func(records uint64) (string, error)) (j *Journal, doubt bool, err error) {
+// OpenJournal loads the journal of the same import, or returns a new one if the file does not exist. stale reports that
+// the import was interrupted so long ago that the server may no longer deduplicate the step that was in flight.
+// beginning computes Journal.Beginning for the current input.
+func OpenJournal(path, what string, beginning func(records uint64) (string, error)) (j *Journal, stale bool, err error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
 		j = &Journal{Import: what, Producer: "import-" + queue.NewIDs(nil).ID(), Began: time.Now(), path: path}
@@ -57,7 +59,7 @@ func OpenJournal(path, what string, beginning func(records uint64) (string, erro
 	if j.Import != what {
 		return nil, false, &queue.Error{
 			Op: "import", Kind: queue.KindExists,
-			Message: fmt.Sprintf("%s is of another import, or the input has changed since; --restart imports everything: %s, now %s", path, j.Import, what),
+			Message: fmt.Sprintf("%s belongs to another import, or the input has changed since; --restart imports everything: %s, now %s", path, j.Import, what),
 		}
 	}
 	info, err := os.Stat(path)
@@ -69,13 +71,13 @@ func OpenJournal(path, what string, beginning func(records uint64) (string, erro
 	return j, time.Since(info.ModTime()) > queue.ProducerWindow-margin, nil
 }
 
-// Save notes how far the import is.
+// Save records the progress of the import.
 func (j *Journal) Save(p load.Progress) error {
 	j.Progress, j.Beginning = p, ""
 	return j.write()
 }
 
-// Stop notes what the records that are done are known by, so that those behind them may be corrected.
+// Stop records the checksum of the completed records, so that the import can resume after later ones are corrected.
 func (j *Journal) Stop(beginning string) error {
 	j.Beginning = beginning
 	return j.write()
@@ -83,12 +85,12 @@ func (j *Journal) Stop(beginning string) error {
 
 func (j *Journal) write() error {
 	if err := writeState(j.path, j); err != nil {
-		return fmt.Errorf("note how far the import is (--state names another place): %w", err)
+		return fmt.Errorf("save the import state (use --state to choose another path): %w", err)
 	}
 	return nil
 }
 
-// Remove ends it.
+// Remove deletes the journal file, if it exists.
 func (j *Journal) Remove() error {
 	if err := os.Remove(j.path); !errors.Is(err, os.ErrNotExist) {
 		return err

@@ -25,22 +25,23 @@ import (
 )
 
 const (
-	// S3 takes 10,000 parts of an object. The first have objectPart, the others more, so that an object can have 1.7 TB.
+	// S3 allows 10,000 parts per object. Parts start at objectPart bytes and grow every partsOfSize parts, so that an
+	// object can reach 1.7 TB.
 	objectPart  = 16 << 20
 	partsOfSize = 500
 	maxParts    = 10_000
 )
 
-// Object is an output or an input in S3. The parts of an output that is not complete are in a multipart upload; its state is an
-// object beside it.
+// Object is an output or input in S3. An unfinished output is a multipart upload, and its state is a separate object
+// next to it.
 type Object struct {
 	S3          *s3.Client
 	Bucket, Key string
-	// Overwrite replaces an object that is there.
+	// Overwrite allows replacing an existing object.
 	Overwrite bool
 }
 
-// ParseURL reads s3://BUCKET/KEY.
+// ParseURL parses s3://BUCKET/KEY.
 func ParseURL(url string) (o Object, err error) {
 	var found bool
 	o.Bucket, o.Key, found = strings.Cut(strings.TrimPrefix(url, "s3://"), "/")
@@ -52,7 +53,7 @@ func ParseURL(url string) (o Object, err error) {
 
 func (o *Object) String() string { return "s3://" + o.Bucket + "/" + o.Key }
 
-// objectTag identifies a part that S3 has.
+// objectTag identifies an uploaded part.
 type objectTag struct {
 	Tag string `json:"tag"`
 	Sum uint32 `json:"sum"`
@@ -60,22 +61,22 @@ type objectTag struct {
 
 func (o *Object) partBytes(parts int) int { return objectPart * (1 + parts/partsOfSize) }
 
-func (o *Object) stateKey() *string { return aws.String(o.Key + stateOf) }
+func (o *Object) stateKey() *string { return aws.String(o.Key + stateSuffix) }
 
 func (o *Object) load(ctx context.Context) (*state, error) {
 	s, err := o.loadState(ctx)
 	if err != nil {
 		return nil, err
 	}
-	there, err := o.S3.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &o.Bucket, Key: &o.Key})
+	existing, err := o.S3.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &o.Bucket, Key: &o.Key})
 	switch exit.StatusOf(err) {
 	case 0:
-		if !o.Overwrite && (s == nil || !s.Complete || aws.ToInt64(there.ContentLength) != s.Size) {
+		if !o.Overwrite && (s == nil || !s.Complete || aws.ToInt64(existing.ContentLength) != s.Size) {
 			return nil, exists(o.String())
 		}
-	case http.StatusNotFound, http.StatusForbidden: // which is the answer for a missing one, too, if objects may not be listed
+	case http.StatusNotFound, http.StatusForbidden: // S3 returns 403 for a missing object if listing is not allowed
 	default:
-		return nil, o.failed("look for the output", err)
+		return nil, o.wrapError("look for the output", err)
 	}
 	return s, nil
 }
@@ -85,14 +86,14 @@ func (o *Object) loadState(ctx context.Context) (*state, error) {
 	switch exit.StatusOf(err) {
 	case 0:
 	case http.StatusForbidden:
-		return nil, nil //nolint:nilnil // begin finds out what is not allowed
+		return nil, nil //nolint:nilnil // begin reports the missing permission
 	case http.StatusNotFound:
 		if codeOf(err) != "NoSuchBucket" {
-			return nil, nil //nolint:nilnil // there is none
+			return nil, nil //nolint:nilnil // no saved state
 		}
 		fallthrough
 	default:
-		return nil, o.failed("open the bucket", err)
+		return nil, o.wrapError("open the bucket", err)
 	}
 	defer func() { _ = out.Body.Close() }()
 	text, err := io.ReadAll(out.Body)
@@ -101,12 +102,12 @@ func (o *Object) loadState(ctx context.Context) (*state, error) {
 	}
 	s := new(state)
 	if err := json.Unmarshal(text, s); err != nil {
-		return nil, fmt.Errorf("%s%s is damaged; --restart begins anew: %w", o, stateOf, err)
+		return nil, fmt.Errorf("%s%s is damaged; --restart starts over: %w", o, stateSuffix, err)
 	}
 	return s, nil
 }
 
-// begin makes each kind of call that the export needs, so that a missing right shows before hours of work.
+// begin makes each kind of request that the export needs, so that a missing permission fails before hours of work.
 func (o *Object) begin(ctx context.Context, s *state) error {
 	if err := o.remove(ctx); err != nil {
 		return err
@@ -115,14 +116,14 @@ func (o *Object) begin(ctx context.Context, s *state) error {
 		Bucket: &o.Bucket, Key: &o.Key, ChecksumAlgorithm: types.ChecksumAlgorithmCrc32c, ChecksumType: types.ChecksumTypeFullObject,
 	})
 	if err != nil {
-		return o.failed("begin the output", err)
+		return o.wrapError("begin the output", err)
 	}
 	s.Upload = aws.ToString(out.UploadId)
 	if err := o.save(ctx, s); err != nil {
 		return err
 	}
 	if _, err = o.S3.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &o.Bucket, Key: o.stateKey()}); err != nil {
-		return o.failed("read what the export has written", err)
+		return o.wrapError("read what the export has written", err)
 	}
 	return nil
 }
@@ -133,20 +134,20 @@ func (o *Object) save(ctx context.Context, s *state) error {
 		return err
 	}
 	if _, err = o.S3.PutObject(ctx, &s3.PutObjectInput{Bucket: &o.Bucket, Key: o.stateKey(), Body: bytes.NewReader(text)}); err != nil {
-		return o.failed("write how far the export is", err)
+		return o.wrapError("save the export state", err)
 	}
 	return nil
 }
 
 func (o *Object) remove(ctx context.Context) error {
 	if _, err := o.S3.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &o.Bucket, Key: o.stateKey()}); err != nil {
-		return o.failed("remove how far the export was", err)
+		return o.wrapError("remove the export state", err)
 	}
 	return nil
 }
 
 func (o *Object) add(ctx context.Context, data []byte, s *state) error {
-	if len(s.Tags) == s.Parts { // there is no new part, or an earlier try has sent it
+	if len(s.Tags) == s.Parts { // there is no new part, or an earlier attempt uploaded it
 		return o.save(ctx, s)
 	}
 	if s.Parts > maxParts {
@@ -158,7 +159,7 @@ func (o *Object) add(ctx context.Context, data []byte, s *state) error {
 		ContentLength: aws.Int64(int64(len(data))), ChecksumAlgorithm: types.ChecksumAlgorithmCrc32c, ChecksumCRC32C: sumText(sum),
 	})
 	if err != nil {
-		return o.failed("write a part", err)
+		return o.wrapError("write a part", err)
 	}
 	s.Tags = append(slices.Clone(s.Tags), objectTag{aws.ToString(out.ETag), sum})
 	return o.save(ctx, s)
@@ -169,19 +170,19 @@ func sumText(sum uint32) *string {
 }
 
 func (o *Object) finish(ctx context.Context, s *state) error {
-	var unless *string
+	var ifNoneMatch *string
 	if !o.Overwrite {
-		unless = aws.String("*")
+		ifNoneMatch = aws.String("*")
 	}
-	if s.Size == 0 { // an upload has at least a byte
-		_, err := o.S3.PutObject(ctx, &s3.PutObjectInput{Bucket: &o.Bucket, Key: &o.Key, IfNoneMatch: unless})
+	if s.Size == 0 { // a multipart upload needs at least one byte
+		_, err := o.S3.PutObject(ctx, &s3.PutObjectInput{Bucket: &o.Bucket, Key: &o.Key, IfNoneMatch: ifNoneMatch})
 		if err != nil && (exit.StatusOf(err) != http.StatusPreconditionFailed || !o.succeeded(ctx, s)) {
-			return o.failed("write the output", err)
+			return o.wrapError("write the output", err)
 		}
-		return o.giveUp(ctx, s)
+		return o.abort(ctx, s)
 	}
 	in := &s3.CompleteMultipartUploadInput{
-		Bucket: &o.Bucket, Key: &o.Key, UploadId: &s.Upload, IfNoneMatch: unless, MultipartUpload: &types.CompletedMultipartUpload{},
+		Bucket: &o.Bucket, Key: &o.Key, UploadId: &s.Upload, IfNoneMatch: ifNoneMatch, MultipartUpload: &types.CompletedMultipartUpload{},
 	}
 	for i, tag := range s.Tags {
 		in.MultipartUpload.Parts = append(in.MultipartUpload.Parts, types.CompletedPart{
@@ -189,15 +190,15 @@ func (o *Object) finish(ctx context.Context, s *state) error {
 		})
 	}
 	if _, err := o.S3.CompleteMultipartUpload(ctx, in); err != nil && (codeOf(err) != "NoSuchUpload" || !o.succeeded(ctx, s)) {
-		return o.failed("complete the output", err)
+		return o.wrapError("complete the output", err)
 	}
 	return o.remove(ctx)
 }
 
-// succeeded reports whether an earlier try has made the output, whose answer was lost.
+// succeeded reports whether an earlier attempt, whose response was lost, created the output.
 func (o *Object) succeeded(ctx context.Context, s *state) bool {
-	there, err := o.S3.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &o.Bucket, Key: &o.Key})
-	return err == nil && aws.ToInt64(there.ContentLength) == s.Size
+	existing, err := o.S3.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &o.Bucket, Key: &o.Key})
+	return err == nil && aws.ToInt64(existing.ContentLength) == s.Size
 }
 
 // Restart implements Target.
@@ -206,14 +207,14 @@ func (o *Object) Restart(ctx context.Context) error {
 	if err != nil || s == nil {
 		return err
 	}
-	return o.giveUp(ctx, s)
+	return o.abort(ctx, s)
 }
 
-// giveUp removes the upload, and then the state.
-func (o *Object) giveUp(ctx context.Context, s *state) error {
+// abort aborts the upload and then removes the state.
+func (o *Object) abort(ctx context.Context, s *state) error {
 	_, err := o.S3.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{Bucket: &o.Bucket, Key: &o.Key, UploadId: &s.Upload})
 	if err != nil && exit.StatusOf(err) != http.StatusNotFound {
-		return o.failed("give up the unfinished output", err)
+		return o.wrapError("abort the unfinished upload", err)
 	}
 	return o.remove(ctx)
 }
@@ -226,35 +227,35 @@ func codeOf(err error) string {
 	return ""
 }
 
-// failed says what to do about an error of S3.
-func (o *Object) failed(op string, err error) error {
+// wrapError converts an S3 error to a queue.Error that tells the user what to do.
+func (o *Object) wrapError(op string, err error) error {
 	e := &queue.Error{Op: op, Subject: o.String(), Kind: queue.KindInternal, Err: err}
-	code, answer := codeOf(err), exit.StatusOf(err)
+	code, status := codeOf(err), exit.StatusOf(err)
 	var api smithy.APIError
 	if errors.As(err, &api) {
-		e.Err = api // what wraps it says nothing that is not said here
+		e.Err = api // the SDK's wrappers add no information
 	}
 	switch {
 	case code == "NoSuchBucket":
 		e.Kind, e.Message = queue.KindNotFound, "there is no bucket of that name"
 	case code == "NoSuchUpload":
-		e.Message = "its parts are gone, maybe by a lifecycle rule; --restart begins anew"
-	case answer == http.StatusNotFound:
+		e.Message = "its parts are gone, maybe by a lifecycle rule; --restart starts over"
+	case status == http.StatusNotFound:
 		e.Kind, e.Message = queue.KindNotFound, "there is no such object"
-	case answer == http.StatusMovedPermanently, code == "AuthorizationHeaderMalformed", code == "IllegalLocationConstraintException":
+	case status == http.StatusMovedPermanently, code == "AuthorizationHeaderMalformed", code == "IllegalLocationConstraintException":
 		e.Kind, e.Message = queue.KindInvalid, "the bucket is in another region: set AWS_REGION"
-	case answer == http.StatusUnauthorized, answer == http.StatusForbidden:
+	case status == http.StatusUnauthorized, status == http.StatusForbidden:
 		e.Kind, e.Message = queue.KindDenied, "the credentials are not accepted, or lack a right (s3:GetObject; to write, s3:PutObject and s3:DeleteObject, too)"
-	case answer == http.StatusPreconditionFailed:
+	case status == http.StatusPreconditionFailed:
 		return exists(o.String())
-	case answer == -1 && strings.Contains(err.Error(), "get identity"):
+	case status == -1 && strings.Contains(err.Error(), "get identity"):
 		e.Kind, e.Message = queue.KindDenied, "no AWS credentials were found: set AWS_PROFILE, or run: aws configure"
-	case answer == -1:
-		e.Kind, e.Message, e.Err = queue.KindUnavailable, "S3 cannot be reached", nil // whose cause would be taken for the server's
+	case status == -1:
+		e.Kind, e.Message, e.Err = queue.KindUnavailable, "S3 cannot be reached", nil // the cause would be mistaken for a Spillway server error
 		if cause := new(net.OpError); errors.As(err, &cause) {
 			e.Message += ": " + cause.Error()
 		}
-	case answer >= http.StatusInternalServerError, answer == http.StatusTooManyRequests, code == "RequestTimeout":
+	case status >= http.StatusInternalServerError, status == http.StatusTooManyRequests, code == "RequestTimeout":
 		e.Kind, e.Message = queue.KindUnavailable, "S3 is busy"
 	}
 	return e

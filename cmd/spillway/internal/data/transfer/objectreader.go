@@ -15,24 +15,24 @@ import (
 )
 
 const (
-	// blockBytes is how much of an object one request asks for, blocks how many such parts are kept: a Parquet file is read at
-	// several places in turn.
-	blockBytes = 4 << 20
-	blocks     = 8
+	// blockBytes is the size of one range request, and maxCachedBlocks is the size of the cache. Several blocks are
+	// cached because a Parquet reader alternates between positions.
+	blockBytes      = 4 << 20
+	maxCachedBlocks = 8
 )
 
-// ObjectReader reads an object in S3, as it was when it was opened. Safe for concurrent use.
+// ObjectReader reads the version of an S3 object that existed when it was opened. It is safe for concurrent use.
 type ObjectReader struct {
-	// Size is the object's length, Tag tells its content from others.
+	// Size is the object's length, and Tag is its ETag.
 	Size int64
 	Tag  string
 
-	ctx     context.Context // the reader's life
+	ctx     context.Context // bounds the reader's lifetime
 	object  Object
 	persist func(context.Context, func() error) error
 
-	mu   sync.Mutex // guards kept
-	kept []block    // the one used last is the last
+	mu    sync.Mutex // guards cache
+	cache []block    // most recently used last
 }
 
 type block struct {
@@ -40,13 +40,13 @@ type block struct {
 	data []byte
 }
 
-// Open finds the object. persist is as for an Export.
+// Open looks up the object and returns a reader for it. persist works like Export.Persist.
 func (o Object) Open(ctx context.Context, persist func(context.Context, func() error) error) (*ObjectReader, error) {
 	r := &ObjectReader{ctx: ctx, object: o, persist: persist}
 	err := persist(ctx, func() error {
 		out, err := o.S3.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &o.Bucket, Key: &o.Key})
 		if err != nil {
-			return o.failed("open the input", err)
+			return o.wrapError("open the input", err)
 		}
 		r.Size, r.Tag = aws.ToInt64(out.ContentLength), aws.ToString(out.ETag)
 		return nil
@@ -73,11 +73,11 @@ func (r *ObjectReader) ReadAt(p []byte, off int64) (n int, err error) {
 	return n, nil
 }
 
-// block gives the part of the object that begins there. Called under mu.
+// block returns the block that starts at offset at. The caller must hold mu.
 func (r *ObjectReader) block(at int64) (b block, err error) {
-	if i := slices.IndexFunc(r.kept, func(b block) bool { return b.at == at }); i >= 0 {
-		b = r.kept[i]
-		r.kept = append(slices.Delete(r.kept, i, i+1), b)
+	if i := slices.IndexFunc(r.cache, func(b block) bool { return b.at == at }); i >= 0 {
+		b = r.cache[i]
+		r.cache = append(slices.Delete(r.cache, i, i+1), b)
 		return b, nil
 	}
 	b = block{at: at, data: make([]byte, min(blockBytes, r.Size-at))}
@@ -87,20 +87,20 @@ func (r *ObjectReader) block(at int64) (b block, err error) {
 			Bucket: &o.Bucket, Key: &o.Key, IfMatch: &r.Tag, Range: aws.String(fmt.Sprintf("bytes=%d-%d", at, at+int64(len(b.data))-1)),
 		})
 		if err != nil {
-			return o.failed("read", err)
+			return o.wrapError("read", err)
 		}
 		defer func() { _ = out.Body.Close() }()
 		if _, err = io.ReadFull(out.Body, b.data); err != nil {
-			return &queue.Error{Op: "read", Subject: o.String(), Kind: queue.KindUnavailable, Err: errors.Unwrap(err), Message: "the answer broke off"}
+			return &queue.Error{Op: "read", Subject: o.String(), Kind: queue.KindUnavailable, Err: errors.Unwrap(err), Message: "the response was truncated"}
 		}
 		return nil
 	})
 	if err != nil {
 		return b, err
 	}
-	if len(r.kept) == blocks {
-		r.kept = slices.Delete(r.kept, 0, 1)
+	if len(r.cache) == maxCachedBlocks {
+		r.cache = slices.Delete(r.cache, 0, 1)
 	}
-	r.kept = append(r.kept, b)
+	r.cache = append(r.cache, b)
 	return b, nil
 }

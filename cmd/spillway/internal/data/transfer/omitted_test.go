@@ -41,7 +41,7 @@ func TestExportFromEarlierServerCountsPossibleRedrives(t *testing.T) {
 	}
 }
 
-// TestContinuedExportKeepsDelayedCount: messages that became visible during the interruption are still not in the output.
+// Messages that became visible during the interruption are still missing from the output.
 func TestContinuedExportKeepsDelayedCount(t *testing.T) {
 	_, c := serve(t, 10)
 	path := filepath.Join(t.TempDir(), "output")
@@ -55,7 +55,7 @@ func TestContinuedExportKeepsDelayedCount(t *testing.T) {
 	}
 }
 
-// TestExportStopsWhenItsNameIsReused: a fork has the same segment IDs, so the export would silently continue with its messages.
+// A fork has the same segment IDs, so the export could silently continue with the fork's messages.
 func TestExportStopsWhenItsNameIsReused(t *testing.T) {
 	_, c := serve(t, 10)
 	e := newExport(c, &Stream{W: new(bytes.Buffer)}, Form{Format: JSONL})
@@ -65,7 +65,7 @@ func TestExportStopsWhenItsNameIsReused(t *testing.T) {
 	}
 }
 
-// tooOldFirst responds as if the retention age had passed the first message of each segment, and nothing had removed it yet.
+// tooOldFirst responds as if the first message of each segment were past the retention age but not yet removed.
 type tooOldFirst struct{ http.RoundTripper }
 
 func (s tooOldFirst) RoundTrip(r *http.Request) (*http.Response, error) {

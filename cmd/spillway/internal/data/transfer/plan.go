@@ -10,24 +10,23 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Bound is one end of a range: a time, a message, or neither.
+// Bound is one end of a range: a time or a message ID. The zero value is unbounded.
 type Bound struct {
 	Time time.Time
 	ID   queue.MessageID
 }
 
-// span is a part of a segment.
+// span is the offset range [Lo, Hi) of a segment.
 type span struct {
 	Segment queue.SegmentID `json:"segment"`
 	Lo      queue.Offset    `json:"lo"`
 	Hi      queue.Offset    `json:"hi"`
 }
 
-// plan lists the parts of segments that hold the messages of the range, as of now. The segments of a key come in the order of
-// its messages.
+// plan returns the spans that currently hold the messages of the range. The segments of a key are in message order.
 //
-// Segments may be split while they are listed. What was made of one that was still open when it was read holds only messages
-// that are newer than the plan; they would lack those before them.
+// Segments may split during the listing. plan skips the successors of a segment that was open when it was listed: they
+// hold only messages newer than the plan, and exporting them would leave a gap before those messages.
 func (e *Export) plan(ctx context.Context) ([]span, error) {
 	only := cmp.Or(e.From.ID.Segment, e.To.ID.Segment)
 	open := make(map[queue.SegmentID]bool)
@@ -46,18 +45,18 @@ func (e *Export) plan(ctx context.Context) ([]span, error) {
 			continue
 		}
 		found = true
-		one := span{s.ID, s.FirstOffset, s.NextOffset}
-		if one.Lo, err = e.bound(ctx, s, e.From, one.Lo); err != nil {
+		sp := span{s.ID, s.FirstOffset, s.NextOffset}
+		if sp.Lo, err = e.bound(ctx, s, e.From, sp.Lo); err != nil {
 			return nil, err
 		}
-		if one.Hi, err = e.bound(ctx, s, e.To, one.Hi); err != nil {
+		if sp.Hi, err = e.bound(ctx, s, e.To, sp.Hi); err != nil {
 			return nil, err
 		}
-		if one.Lo, err = e.skipTooOld(ctx, one); err != nil {
+		if sp.Lo, err = e.skipTooOld(ctx, sp); err != nil {
 			return nil, err
 		}
-		if one.Lo < one.Hi {
-			spans = append(spans, one)
+		if sp.Lo < sp.Hi {
+			spans = append(spans, sp)
 		}
 	}
 	if !found {
@@ -68,8 +67,8 @@ func (e *Export) plan(ctx context.Context) ([]span, error) {
 	return spans, nil
 }
 
-// skipTooOld returns the first offset of a span that the retention age has not passed. Older messages were gone before the export
-// began, and must not count as removed while it ran.
+// skipTooOld returns the first offset of a span that is within the retention age. Older messages were gone before the
+// export began, and must not count as removed while it ran.
 func (e *Export) skipTooOld(ctx context.Context, s span) (queue.Offset, error) {
 	for e.HasRetentionAge && s.Lo < s.Hi {
 		got, err := e.Client.ReadRecords(ctx, e.Topic, client.RecordsOptions{Segment: s.Segment, Offset: s.Lo, Limit: 1, TopicID: e.TopicID})
@@ -86,15 +85,15 @@ func (e *Export) skipTooOld(ctx context.Context, s span) (queue.Offset, error) {
 	return s.Lo, nil
 }
 
-// bound is the offset in a segment at which the range begins or ends; without a bound it is none. All ranges cut a segment at
-// the same message for the same time, so that those that follow each other have each message once.
-func (e *Export) bound(ctx context.Context, s *client.Segment, b Bound, none queue.Offset) (queue.Offset, error) {
+// bound returns the offset in s that corresponds to b, or fallback if b is unbounded. The same time always maps to the
+// same offset, so adjacent ranges contain each message once.
+func (e *Export) bound(ctx context.Context, s *client.Segment, b Bound, fallback queue.Offset) (queue.Offset, error) {
 	at := queue.MillisOf(b.Time)
 	switch {
 	case b.ID.Segment != "":
 		return min(max(b.ID.Offset, s.FirstOffset), s.NextOffset), nil
 	case b.Time.IsZero():
-		return none, nil
+		return fallback, nil
 	case s.CreatedAt.Millis() >= at:
 		return s.FirstOffset, nil
 	case s.SealedAt != 0 && s.SealedAt.Millis() < at:

@@ -11,37 +11,37 @@ import (
 )
 
 const (
-	// callMessages is how many messages a call asks for.
+	// callMessages is the number of messages per request.
 	callMessages = queue.MaxPageSize
-	// ahead is how many calls' worth of messages are read before they are written.
-	ahead = 4
-	// fetchBytes bounds the bodies by reference of one call that are fetched ahead.
+	// readAhead is the number of requests that may run ahead of the writer.
+	readAhead = 4
+	// fetchBytes limits the total size of the by-reference bodies that are prefetched for one request.
 	fetchBytes = 8 << 20
-	// maxBody is the longest body that an import takes.
+	// maxBody is the largest body that an import accepts.
 	maxBody = 1 << 30
 )
 
-// page is what one call has read of a segment.
+// page is the result of one read request on a segment.
 type page struct {
 	segment  queue.SegmentID
 	messages []*client.Received
-	// next is the offset up to which it has all that there is.
+	// next is the offset before which the page contains every existing message.
 	next queue.Offset
-	// removed is how many messages from the requested offset on were removed by a purge, a truncation or retention. It may include
-	// some from next on.
+	// removed is the number of messages, starting at the requested offset, that a purge, truncation or retention
+	// removed. It may include messages at or after next.
 	removed uint64
-	// err is why the message before next cannot be read; fatal why nothing more can.
+	// err is why the message before next is unreadable. fatal is an error that stops the export.
 	err, fatal error
-	// withoutRedriven: the server has left out messages that were redriven to a single subscription.
+	// withoutRedriven means that the server omitted messages that were redriven to a single subscription.
 	withoutRedriven bool
 }
 
-// read gives the messages of all spans in their order. It reads several parts of a segment side by side.
+// read yields the pages of all spans in order. It reads several ranges of a segment concurrently.
 func (e *Export) read(ctx context.Context, spans []span) iter.Seq[*page] {
 	return func(yield func(*page) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		parts := make(chan chan *page, ahead)
+		parts := make(chan chan *page, readAhead)
 		go func() {
 			defer close(parts)
 			for _, s := range spans {
@@ -82,12 +82,12 @@ func (e *Export) readSpan(ctx context.Context, s span, out chan<- *page) {
 	}
 }
 
-// readPage reads the first messages of a span. The server answers a call that begins with a damaged message with an error.
+// readPage reads the first messages of a span. The server returns an error if the first message is corrupt.
 func (e *Export) readPage(ctx context.Context, s span) *page {
 	got, withRedriven, err := e.readRecords(ctx, s)
-	var answer *client.APIError
+	var apiErr *client.APIError
 	switch {
-	case errors.As(err, &answer) && queue.Is(err, queue.KindCorrupt):
+	case errors.As(err, &apiErr) && queue.Is(err, queue.KindCorrupt):
 		return &page{segment: s.Segment, next: s.Lo + 1, err: err}
 	case queue.CodeOf(err) == queue.CodeSegmentNotFound: // a sealed segment is removed with its last message
 		return &page{segment: s.Segment, next: s.Hi, removed: uint64(s.Hi - s.Lo)}
@@ -97,14 +97,14 @@ func (e *Export) readPage(ctx context.Context, s span) *page {
 		return &page{fatal: fmt.Errorf("the server has no messages from %s on", queue.MessageID{Segment: s.Segment, Offset: s.Lo})}
 	}
 	p := &page{segment: s.Segment, next: min(got.NextOffset, s.Hi), removed: got.Dropped, withoutRedriven: !withRedriven}
-	room := int64(fetchBytes)
+	budget := int64(fetchBytes)
 	for _, m := range got.Messages {
 		if m.ID.Offset >= s.Hi {
 			break
 		}
 		p.messages = append(p.messages, m)
-		if room -= max(m.Size, 0); m.ByReference() && m.Err == nil && room >= 0 {
-			if body, err := m.Bytes(ctx); err == nil { // otherwise it is tried again when it is its turn
+		if budget -= max(m.Size, 0); m.ByReference() && m.Err == nil && budget >= 0 {
+			if body, err := m.Bytes(ctx); err == nil { // on failure, Export.body retries later
 				m.Body = body
 			}
 		}
@@ -112,8 +112,8 @@ func (e *Export) readPage(ctx context.Context, s span) *page {
 	return p
 }
 
-// readRecords requests a span including its redriven messages. A server of an earlier version rejects that parameter, and is
-// then asked without it.
+// readRecords requests a span, including its redriven messages. If an older server rejects that parameter, readRecords
+// retries without it.
 func (e *Export) readRecords(ctx context.Context, s span) (got *client.Records, withRedriven bool, err error) {
 	o := client.RecordsOptions{
 		Segment: s.Segment, Offset: s.Lo, Limit: int(s.Hi - s.Lo), TopicID: e.TopicID, IncludeRedriven: !e.oldServer.Load(),
@@ -129,8 +129,8 @@ func (e *Export) readRecords(ctx context.Context, s span) (got *client.Records, 
 	return got, o.IncludeRedriven, err
 }
 
-// redriven reports whether a message was redriven to a single subscription. The headers alone do not tell, because a consumer
-// or an import may have produced the message again with them.
+// redriven reports whether a message was redriven to a single subscription. The presence of the headers is not enough,
+// because a consumer or an import may have produced the message again with them.
 func redriven(m *client.Received) bool {
 	if _, ok := m.Header(queue.HeaderRedriveSubscription); !ok {
 		return false
@@ -139,7 +139,8 @@ func redriven(m *client.Received) bool {
 	return at == queue.MillisOf(m.Visible).String()
 }
 
-// body gives the body of a message. The URL of one by reference may have expired since it was read.
+// body returns the body of a message. If the download fails, it fetches the message again, because the URL of a
+// by-reference body may have expired.
 func (e *Export) body(ctx context.Context, m *client.Received) ([]byte, error) {
 	switch {
 	case m.Err != nil:

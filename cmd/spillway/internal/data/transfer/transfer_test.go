@@ -32,7 +32,7 @@ import (
 
 const topic = "orders"
 
-// serve starts a server with a topic of some messages.
+// serve starts a server with a topic that holds the given number of messages.
 func serve(t *testing.T, messages int) (*local.Server, *client.Client) {
 	t.Helper()
 	server, err := local.Start(t.Context(), local.Options{Dir: t.TempDir(), Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)})
@@ -64,8 +64,8 @@ func connect(t *testing.T, url string, transport http.RoundTripper) *client.Clie
 
 const keys = 17
 
-// produce sends messages whose bodies are numbers. Every message of a key has a greater one than those before it. Some have much
-// that cannot be compressed, so that there are several parts.
+// produce sends messages whose bodies are numbers that increase per key. Some carry incompressible padding, so that the
+// export has several parts.
 func produce(t *testing.T, c *client.Client, from, to int) {
 	t.Helper()
 	for from < to {
@@ -91,7 +91,7 @@ func produce(t *testing.T, c *client.Client, from, to int) {
 	}
 }
 
-// check reads an export: messages 0 to least-1 are there once, those of each key in order and without gaps.
+// check verifies that an export contains messages 0 to least-1 once each, in order per key and without gaps.
 func check(t *testing.T, output []byte, least int) {
 	t.Helper()
 	r, err := input.New(t.Context(), bytes.NewReader(output), input.Options{Format: input.Messages})
@@ -132,8 +132,8 @@ func run(ctx context.Context, e *Export) (Counts, error) {
 	return e.Run(ctx)
 }
 
-// mortal is a target of small parts whose process ends at a certain call, before or after that took effect.
-type mortal struct {
+// crashingTarget is a Target with small parts that simulates a crash before or after a chosen call takes effect.
+type crashingTarget struct {
 	Target
 	left  int
 	after bool
@@ -142,9 +142,9 @@ type mortal struct {
 
 var errKilled = errors.New("killed")
 
-func (m *mortal) partBytes(int) int { return m.part }
+func (m *crashingTarget) partBytes(int) int { return m.part }
 
-func (m *mortal) call(f func() error) error {
+func (m *crashingTarget) call(f func() error) error {
 	if m.left--; m.left > 0 {
 		return f()
 	}
@@ -154,19 +154,19 @@ func (m *mortal) call(f func() error) error {
 	return errKilled
 }
 
-func (m *mortal) begin(ctx context.Context, s *state) error {
+func (m *crashingTarget) begin(ctx context.Context, s *state) error {
 	return m.call(func() error { return m.Target.begin(ctx, s) })
 }
 
-func (m *mortal) add(ctx context.Context, data []byte, s *state) error {
+func (m *crashingTarget) add(ctx context.Context, data []byte, s *state) error {
 	return m.call(func() error { return m.Target.add(ctx, data, s) })
 }
 
-func (m *mortal) finish(ctx context.Context, s *state) error {
+func (m *crashingTarget) finish(ctx context.Context, s *state) error {
 	return m.call(func() error { return m.Target.finish(ctx, s) })
 }
 
-// bucket starts a fake of S3 with a bucket.
+// bucket starts a fake S3 server with one bucket.
 func bucket(t *testing.T) *s3.Client {
 	t.Helper()
 	fake := httptest.NewServer(gofakes3.New(s3mem.New(), gofakes3.WithLogger(gofakes3.DiscardLog())).Server())
@@ -182,7 +182,7 @@ func bucket(t *testing.T) *s3.Client {
 	return c
 }
 
-// file and object give a target, and what reads the output.
+// file and object return a Target and a function that reads its output.
 func file(path string) (Target, func() []byte) {
 	return &File{Path: path}, func() []byte { data, _ := os.ReadFile(path); return data }
 }
@@ -200,8 +200,8 @@ func object(t *testing.T, store *s3.Client, key string) (Target, func() []byte) 
 	}
 }
 
-// TestEmptyObjectIsThere: the answer to the call that made an empty output was lost, so it is made again.
-func TestEmptyObjectIsThere(t *testing.T) {
+// The response to the request that created an empty output was lost, so the request is retried.
+func TestEmptyObjectSurvivesLostResponse(t *testing.T) {
 	_, c := serve(t, 0)
 	store := bucket(t)
 	target, _ := object(t, store, "output")
@@ -217,8 +217,8 @@ func TestEmptyObjectIsThere(t *testing.T) {
 	}
 }
 
-// TestExportOfNothing: a topic without messages gives an output all the same, which can be read.
-func TestExportOfNothing(t *testing.T) {
+// An empty topic still produces a readable output.
+func TestExportOfEmptyTopic(t *testing.T) {
 	_, c := serve(t, 0)
 	store := bucket(t)
 	for form, begin := range map[Form]string{{JSONL, ""}: "", {JSONL, "gz"}: "\x1f\x8b", {CSV, ""}: "\ufeffid,key,", {Parquet, ""}: "PAR1"} {
@@ -238,8 +238,8 @@ func TestExportOfNothing(t *testing.T) {
 	}
 }
 
-// TestKilledExport: wherever an export ends, the next one goes on, and the output has the same bytes as without that.
-func TestKilledExport(t *testing.T) {
+// Wherever an export crashes, the next one resumes and produces the same bytes as an uninterrupted export.
+func TestKilledExportResumes(t *testing.T) {
 	_, c := serve(t, 300)
 	store := bucket(t)
 	var first *client.Segment
@@ -257,7 +257,7 @@ func TestKilledExport(t *testing.T) {
 			t.Run(kind+"."+f.String(), func(t *testing.T) {
 				t.Parallel()
 				dir, n := t.TempDir(), 0
-				// output gives a fresh target, and what reads it.
+				// output returns a new Target and a function that reads its output.
 				output := func() (Target, func() []byte) {
 					n++
 					if kind == "file" {
@@ -268,11 +268,11 @@ func TestKilledExport(t *testing.T) {
 				target, read := output()
 				part, messages := 100_000, uint64(300)
 				var to Bound
-				if f.Format == Parquet { // whose row groups are larger: each message is a part
+				if f.Format == Parquet { // row groups are larger, so make each message a part
 					part, messages, to.ID = 0, 5, queue.MessageID{Segment: first.ID, Offset: 5}
 				}
-				export := func(target Target, left int, after bool) (*mortal, Counts, error) {
-					m := &mortal{target, left, after, part}
+				export := func(target Target, left int, after bool) (*crashingTarget, Counts, error) {
+					m := &crashingTarget{target, left, after, part}
 					e := newExport(c, m, f)
 					e.To = to
 					counts, err := run(t.Context(), e)
@@ -301,15 +301,15 @@ func TestKilledExport(t *testing.T) {
 						t.Fatalf("call %d: %v", i/2, err)
 					}
 					if got := read(); len(got) > 0 && !bytes.Equal(got, want) {
-						t.Errorf("killed at call %d, a part stands under the name of the output", i/2)
+						t.Errorf("killed at call %d, a partial output exists under the final name", i/2)
 					}
 					if _, counts, err := export(target, 1<<20, false); err != nil || counts.Messages != messages {
-						if i < 2*calls-1 { // the last has done all
+						if i < 2*calls-1 { // after the last call, the export is already complete
 							t.Fatalf("after call %d: %+v, %v", i/2, counts, err)
 						}
 					}
 					if got := read(); !bytes.Equal(got, want) {
-						t.Errorf("killed at call %d (after it: %t), the output has %d other bytes, not %d", i/2, i%2 == 1, len(got), len(want))
+						t.Errorf("killed at call %d (after it: %t), the output differs: got %d bytes, want %d", i/2, i%2 == 1, len(got), len(want))
 					}
 				}
 			})
@@ -317,13 +317,13 @@ func TestKilledExport(t *testing.T) {
 	}
 }
 
-// between calls a function after each page of segments, of which it makes many.
-type between struct {
+// pagingTransport forces small pages of segments and calls a function after each.
+type pagingTransport struct {
 	http.RoundTripper
 	pages func()
 }
 
-func (b *between) RoundTrip(r *http.Request) (*http.Response, error) {
+func (b *pagingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if !strings.HasSuffix(r.URL.Path, "/segments") {
 		return b.RoundTripper.RoundTrip(r)
 	}
@@ -335,11 +335,11 @@ func (b *between) RoundTrip(r *http.Request) (*http.Response, error) {
 	return b.RoundTripper.RoundTrip(r)
 }
 
-// TestPlanWhileSegmentsSplit: a segment that was made while the others were listed lacks what its messages follow.
+// A segment created during the listing must be skipped, because the plan lacks the messages that precede it.
 func TestPlanWhileSegmentsSplit(t *testing.T) {
 	server, other := serve(t, 300)
 	next := 300
-	c := connect(t, server.URL(), &between{http.DefaultTransport, func() {
+	c := connect(t, server.URL(), &pagingTransport{http.DefaultTransport, func() {
 		produce(t, other, next, next+100)
 		if next += 100; next > 600 {
 			return
@@ -362,8 +362,7 @@ func TestPlanWhileSegmentsSplit(t *testing.T) {
 	check(t, out.Bytes(), 300)
 }
 
-// TestExportWhileSegmentsSplit: the output has what was there at the start, and of what came since no message without those
-// before it.
+// The output has every message that existed at the start, and a later message only if it has its predecessors too.
 func TestExportWhileSegmentsSplit(t *testing.T) {
 	_, c := serve(t, 2000)
 	const seed = 1
@@ -401,13 +400,13 @@ func TestExportWhileSegmentsSplit(t *testing.T) {
 	}
 }
 
-// damaged stands before a server that cannot read some messages.
-type damaged struct {
+// corruptingTransport simulates a server that cannot read some messages.
+type corruptingTransport struct {
 	http.RoundTripper
 	offset int
 }
 
-func (d *damaged) RoundTrip(r *http.Request) (*http.Response, error) {
+func (d *corruptingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	q := r.URL.Query()
 	from, _ := strconv.Atoi(q.Get("offset"))
 	limit, _ := strconv.Atoi(q.Get("limit"))
@@ -427,9 +426,9 @@ func (d *damaged) RoundTrip(r *http.Request) (*http.Response, error) {
 	return d.RoundTripper.RoundTrip(r)
 }
 
-func TestUnreadableMessagesAreNamed(t *testing.T) {
+func TestUnreadableMessagesAreReported(t *testing.T) {
 	server, _ := serve(t, 300)
-	c := connect(t, server.URL(), &damaged{http.DefaultTransport, 7})
+	c := connect(t, server.URL(), &corruptingTransport{http.DefaultTransport, 7})
 	var out bytes.Buffer
 	var named []string
 	e := newExport(c, &Stream{W: &out}, Form{Format: JSONL})

@@ -11,15 +11,16 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The reasons why an import is not continued.
+// The reasons why an import cannot be resumed.
 const (
 	reasonTruncated = "the topic was purged or truncated"
 	reasonRestored  = "the topic seems to be restored from an earlier backup"
 	reasonDelayed   = "its delayed messages were purged or canceled, or the topic was restored from an earlier backup"
 )
 
-// Verify returns an error of KindExists if a purge, a truncation or a restore has removed messages that earlier runs stored.
-// Messages that expired or were dropped by retention are no error: an import without an interruption would have lost them, too.
+// Verify returns a KindExists error if a purge, truncation or restore has removed messages that earlier runs stored.
+// Messages that expired or were dropped by retention are not an error: an uninterrupted import would have lost them
+// too.
 func (j *Journal) Verify(ctx context.Context, c *client.Client, t *client.Topic) error {
 	if !j.Continued {
 		return nil
@@ -37,14 +38,14 @@ func (j *Journal) Verify(ctx context.Context, c *client.Client, t *client.Topic)
 	}
 }
 
-// verifyMessages looks up the messages that the journal names, and returns why some are missing.
+// verifyMessages looks up the messages recorded in the journal. If any are missing, it returns the reason.
 func (j *Journal) verifyMessages(ctx context.Context, c *client.Client, t *client.Topic) (reason string, err error) {
 	if len(j.Stored.Segments) > 0 {
 		if reason, err = j.verifySegments(ctx, c, t); reason != "" || err != nil {
 			return reason, err
 		}
 	}
-	// A message that is about to become visible may have left the delayed ones already.
+	// A message that is about to become visible may already have been promoted.
 	if j.Stored.Delayed == "" || time.Until(j.Stored.DelayedUntil.Time()) < time.Minute {
 		return "", nil
 	}
@@ -87,7 +88,7 @@ func (j *Journal) verifySegments(ctx context.Context, c *client.Client, t *clien
 	return "", nil
 }
 
-// verifyCounts uses only the topic's totals, so it misses a loss that other messages make up for.
+// verifyCounts uses only the topic's totals, so it misses a loss that other messages offset.
 func (j *Journal) verifyCounts(t *client.Topic) (reason string) {
 	since := min(queue.MillisOf(j.Began), queue.MillisOf(j.saved))
 	imported := j.Read - j.Failed - j.Duplicates

@@ -1,12 +1,11 @@
-// Package bench measures a server: how fast messages go in durably, how fast they come out, how long
-// each takes, and what the machine's disk could do at best.
+// Package bench measures a server's durable produce throughput, consume throughput and latency, and the limits of the
+// local disk.
 //
-// Vocabulary: a call is one produce call with a batch of messages; produce latency is from a call's
-// start to its acknowledgement; end-to-end latency is from the start of a message's produce call to
-// the moment a consumer has it.
+// Produce latency runs from the start of a produce request, which carries one batch, to its response. End-to-end
+// latency runs from the start of that request until a consumer receives the message.
 //
-// Invariants: every message that was acknowledged is consumed and acknowledged before the run ends,
-// or the report says how many were not; the load is closed-loop, so a slow server slows its producers.
+// Every produced message is consumed and acked before the run ends, or the report says how many were not. The load is
+// closed-loop, so a slow server slows down the producers.
 package bench
 
 import (
@@ -25,30 +24,30 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// stampBytes at the front of a body hold the time when its call began.
+// stampBytes is the size of the body prefix that holds the start time of its produce request.
 const stampBytes = 8
 
-// drainTime is how long consumers may take to catch up once producers have ended.
+// drainTime is how long consumers have to catch up after the producers stop.
 const drainTime = 30 * time.Second
 
-// Options are a workload.
+// Options describe a workload.
 type Options struct {
-	// Size is of a body, in bytes, at least stampBytes. Batch is messages of a call.
+	// Size is the body size in bytes, at least stampBytes. Batch is the number of messages per request.
 	Size, Batch int
-	// Producers and Consumers work side by side; without Consumers nothing is consumed.
+	// Producers and Consumers run concurrently. If Consumers is 0, nothing is consumed.
 	Producers, Consumers int
-	// Segments of the topic.
+	// Segments is the topic's minimum number of segments.
 	Segments int
-	// Messages ends the load by count, Duration by time.
+	// Messages and Duration limit the load by count and by time.
 	Messages int64
 	Duration time.Duration
 	// ByReference uploads batch files.
 	ByReference bool
-	// ClaimSize is the most messages of a claim.
+	// ClaimSize is the maximum number of messages per claim.
 	ClaimSize int
 }
 
-// Report is what was measured.
+// Report holds the measurements of a run.
 type Report struct {
 	Size        int  `json:"size_bytes"`
 	Batch       int  `json:"batch_messages"`
@@ -66,9 +65,9 @@ type Report struct {
 	Consumed       uint64  `json:"consumed"`
 	ConsumeSeconds float64 `json:"consume_seconds"`
 	ConsumeRate    float64 `json:"consumed_per_second"`
-	// Missing were acknowledged and not consumed in time.
+	// Missing counts messages that were produced but not consumed in time.
 	Missing uint64 `json:"missing"`
-	// TogetherRate is of messages that went in and out, over the whole time.
+	// TogetherRate is the rate of messages both produced and consumed, over the whole run.
 	TogetherRate float64 `json:"together_per_second"`
 
 	ProduceLatency  latency.Summary `json:"produce_latency"`
@@ -89,8 +88,8 @@ type bench struct {
 	produce, end latency.Histogram
 }
 
-// Run makes a topic of its own, measures, and deletes it. The error is of a call that failed for good,
-// or ctx's.
+// Run creates a temporary topic, runs the workload and deletes the topic. It returns an error if a request fails
+// permanently or ctx is done.
 func Run(ctx context.Context, c *client.Client, o Options) (Report, error) {
 	b := &bench{client: c, options: o, topic: "bench." + queue.NewIDs(nil).ID(), began: time.Now()}
 	b.left.Store(o.Messages)
@@ -147,7 +146,7 @@ func (b *bench) startConsumers(ctx, consuming context.Context, stop context.Canc
 	return &wg, nil
 }
 
-// consume claims and acknowledges without the care of a client.Consumer, to measure the server.
+// consume claims and acks directly, without a client.Consumer, so that it measures only the server.
 func (b *bench) consume(ctx context.Context) error {
 	o := client.ClaimOptions{MaxMessages: b.options.ClaimSize, MaxBytes: queue.MaxClaimBytes, Wait: time.Second}
 	receipts := make([]client.Receipt, 0, b.options.ClaimSize)
@@ -192,13 +191,13 @@ func (b *bench) consume(ctx context.Context) error {
 func (b *bench) produceAll(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	over := make(chan struct{})
-	timer := time.AfterFunc(b.options.Duration, func() { close(over) })
+	done := make(chan struct{})
+	timer := time.AfterFunc(b.options.Duration, func() { close(done) })
 	defer timer.Stop()
 	var wg sync.WaitGroup
 	for i := range b.options.Producers {
 		wg.Go(func() {
-			if err := newProducer(b, i).run(ctx, over); err != nil && ctx.Err() == nil {
+			if err := newProducer(b, i).run(ctx, done); err != nil && ctx.Err() == nil {
 				cancel(fmt.Errorf("produce: %w", err))
 			}
 		})
@@ -207,7 +206,7 @@ func (b *bench) produceAll(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// producer makes calls one after another.
+// producer sends produce requests one at a time.
 type producer struct {
 	bench   *bench
 	random  *rand.Rand
@@ -220,7 +219,7 @@ type producer struct {
 
 func newProducer(b *bench, i int) *producer {
 	p := &producer{
-		bench: b, random: rand.New(rand.NewPCG(uint64(i), 7)), // #nosec G404 -- noise
+		bench: b, random: rand.New(rand.NewPCG(uint64(i), 7)), // #nosec G404 -- filler data
 		encoder: batch.NewEncoder(batch.Options{}), guard: client.Guard{ProducerID: fmt.Sprintf("bench-%d", i)},
 	}
 	for range b.options.Batch {
@@ -233,11 +232,11 @@ func newProducer(b *bench, i int) *producer {
 	return p
 }
 
-func (p *producer) run(ctx context.Context, over <-chan struct{}) error {
+func (p *producer) run(ctx context.Context, done <-chan struct{}) error {
 	b := p.bench
 	for {
 		select {
-		case <-over:
+		case <-done:
 			return nil
 		case <-ctx.Done():
 			return nil
@@ -261,8 +260,8 @@ func (p *producer) run(ctx context.Context, over <-chan struct{}) error {
 	}
 }
 
-// encode spreads a call's messages over the ring: a part of it for each producer would favour topics
-// of many segments, and a random slot for each message would punish them.
+// encode builds a batch file whose messages share one random slot. A fixed slot range per producer would favour topics
+// with many segments, and a random slot per message would penalize them.
 func (p *producer) encode(n int, stamp time.Duration) ([]byte, error) {
 	p.encoder.Reset()
 	slot := queue.Slot(p.random.Uint32N(queue.Slots))
@@ -291,11 +290,11 @@ func (p *producer) send(ctx context.Context, file []byte) error {
 		if err != nil {
 			return err
 		}
-		answer, err := b.client.Reference(ctx, b.topic, []client.Reference{{Object: object, Batch: true}}, p.guard)
+		response, err := b.client.Reference(ctx, b.topic, []client.Reference{{Object: object, Batch: true}}, p.guard)
 		if err != nil {
 			return err
 		}
-		results = answer[0].Results
+		results = response[0].Results
 	} else if results, err = b.client.ProduceBatch(ctx, b.topic, file, p.guard); err != nil {
 		return err
 	}
@@ -307,7 +306,7 @@ func (p *producer) send(ctx context.Context, file []byte) error {
 	return nil
 }
 
-// awaitConsumers waits until what was produced is consumed.
+// awaitConsumers waits until all produced messages are consumed, or drainTime has passed.
 func (b *bench) awaitConsumers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, drainTime)
 	defer cancel()

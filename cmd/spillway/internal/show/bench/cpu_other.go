@@ -4,5 +4,5 @@ package bench
 
 import "time"
 
-// CPU is not known here.
+// CPU returns 0, because CPU time is not available on this platform.
 func CPU() time.Duration { return 0 }

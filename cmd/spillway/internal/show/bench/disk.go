@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// AppendRate is how fast appends of one size become durable, one after another.
+// AppendRate is the throughput of sequential appends of one size, each synced to disk.
 type AppendRate struct {
 	Size      int     `json:"size_bytes"`
 	PerSecond float64 `json:"appends_per_second"`
@@ -15,25 +15,25 @@ type AppendRate struct {
 	Mean      float64 `json:"mean_seconds"`
 }
 
-// Disk is what a folder's disk can do.
+// Disk holds the measured performance of a disk.
 type Disk struct {
-	// Sequential is of large writes that are synced once, at the end.
+	// Sequential is the throughput of large writes that are synced once, at the end.
 	Sequential float64      `json:"sequential_bytes_per_second"`
 	Appends    []AppendRate `json:"appends"`
 }
 
-// DiskOptions say where and how long.
+// DiskOptions configure ProbeDisk.
 type DiskOptions struct {
 	Dir string
-	// SequentialBytes are written in one go; Each is the time for each size of append.
+	// SequentialBytes is the size of the sequential test. Each is the duration of the test for each append size.
 	SequentialBytes int64
 	Each            time.Duration
 }
 
-// appendSizes are those that a queue writes: a record, a small batch, a large one.
+// appendSizes returns typical write sizes of a queue: a record, a small batch and a large batch.
 func appendSizes() []int { return []int{1 << 10, 64 << 10, 1 << 20} }
 
-// ProbeDisk measures the disk below a folder, in files that it removes.
+// ProbeDisk measures the disk that holds o.Dir, using temporary files.
 func ProbeDisk(o DiskOptions) (d Disk, err error) {
 	if d.Sequential, err = probeSequential(o); err != nil {
 		return d, err
@@ -48,7 +48,7 @@ func ProbeDisk(o DiskOptions) (d Disk, err error) {
 	return d, nil
 }
 
-// withFile gives a new file that is removed afterwards.
+// withFile calls do with a new file and removes the file afterwards.
 func withFile(dir string, do func(*os.File) error) error {
 	path := filepath.Join(dir, "spillway-disk-probe")
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
@@ -58,7 +58,7 @@ func withFile(dir string, do func(*os.File) error) error {
 	return errors.Join(do(f), f.Close(), os.Remove(path))
 }
 
-// noise is not compressible, in case the disk tries.
+// noise returns n incompressible bytes, in case the disk compresses data.
 func noise(n int) []byte {
 	b := make([]byte, n)
 	x := uint64(88172645463325252)

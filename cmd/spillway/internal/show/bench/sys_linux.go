@@ -5,5 +5,5 @@ import (
 	"syscall"
 )
 
-// syncData makes what was written durable, without the times of the file.
+// syncData flushes the file's data to disk, without its timestamps.
 func syncData(f *os.File) error { return syscall.Fdatasync(int(f.Fd())) }

@@ -4,5 +4,5 @@ package bench
 
 import "os"
 
-// syncData makes what was written durable.
+// syncData flushes the file to disk.
 func syncData(f *os.File) error { return f.Sync() }

@@ -1,7 +1,7 @@
-// Package demo produces a burst of messages, consumes it, and verifies against an independent record, the
-// ledger, that nothing was lost or duplicated.
+// Package demo produces a burst of messages, consumes them, and verifies against an independent record, the ledger,
+// that nothing was lost or duplicated.
 //
-// Invariants: a run ends within Duration and drainTime; the verdict rests on the ledger alone, never on what
+// A run ends within Options.Duration plus drainTime. The result depends only on the ledger, never on statistics that
 // the server reports.
 package demo
 
@@ -20,41 +20,41 @@ const (
 	topic        = "demo"
 	subscription = "workers"
 	segments     = 4
-	// drainTime is how long the workers may take to finish once the producers have ended.
+	// drainTime is how long the workers have to finish after the producers stop.
 	drainTime = 20 * time.Second
-	// retryDelay keeps a message that failed hidden: long enough to be seen, short enough to wait.
+	// retryDelay is how long a failed message stays hidden: long enough to show in the display, but short to wait for.
 	retryDelay = 300 * time.Millisecond
-	// failEvery is how many messages there are to one whose first delivery fails.
+	// The first delivery of one in failEvery messages fails.
 	failEvery = 97
 	claimSize = 500
 )
 
-// Options say how much there is to see.
+// Options configure a run.
 type Options struct {
-	// Messages and Duration bound what is produced; each is above 0.
+	// Messages and Duration limit how much is produced. Both must be positive.
 	Messages  int64
 	Duration  time.Duration
 	Producers int
 	Workers   int
-	// Show hears several times a second how it goes.
+	// Show, if set, is called with the current state several times a second.
 	Show func(State)
 }
 
-// State is a moment of a run.
+// State is a snapshot of a run.
 type State struct {
 	Elapsed            time.Duration
 	Wanted             int64
 	Produced, Consumed uint64
 	ProducedBytes      uint64
-	// Files are batch files, Objects single bodies, that were uploaded.
+	// Files counts uploaded batch files, and Objects counts bodies uploaded separately.
 	Files, Objects    uint64
 	Retried           uint64
 	InFlight, Delayed uint64
-	// Producing until the producers have ended.
+	// Producing is true until the producers have finished.
 	Producing bool
 }
 
-// Lag is how many messages are produced and not consumed.
+// Lag returns the number of messages produced but not yet consumed.
 func (s State) Lag() uint64 {
 	if s.Consumed > s.Produced {
 		return 0
@@ -62,7 +62,7 @@ func (s State) Lag() uint64 {
 	return s.Produced - s.Consumed
 }
 
-// Result is what the ledger says at the end.
+// Result is the outcome of a run according to the ledger.
 type Result struct {
 	Produced         uint64  `json:"produced"`
 	Consumed         uint64  `json:"consumed"`
@@ -87,17 +87,17 @@ type demo struct {
 	started time.Time
 	ledger  *ledger
 
-	// left is how many messages the producers have not begun yet.
+	// left is the number of messages that remain to be produced.
 	left                              atomic.Int64
 	producing                         atomic.Bool
-	files, objects, later             atomic.Uint64
+	files, objects, delayedSent       atomic.Uint64
 	inFlight, delayed                 atomic.Uint64
 	retried, early                    atomic.Uint64
 	produced, consumed, producedBytes atomic.Uint64
 }
 
-// Run does all of it. The error is of a call that failed for good, or of ctx; a run whose ledger does
-// not balance is no error, but a Result that is not OK.
+// Run runs the demo. It returns an error if a request fails permanently or ctx is done. A ledger that does not balance
+// is not an error: Result.OK is false instead.
 func Run(ctx context.Context, c *client.Client, o Options) (Result, error) {
 	d := &demo{client: c, options: o, started: time.Now(), ledger: newLedger(o.Producers + 1)}
 	d.left.Store(o.Messages)
@@ -135,14 +135,14 @@ func Run(ctx context.Context, c *client.Client, o Options) (Result, error) {
 	return d.result(), cmp.Or(err, context.Cause(ctx))
 }
 
-// awaitWorkers waits until the workers have everything that was produced.
+// awaitWorkers waits until the workers have consumed everything that was produced, or drainTime has passed.
 func (d *demo) awaitWorkers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, drainTime)
 	defer cancel()
 	for d.consumed.Load() < d.produced.Load() && ctx.Err() == nil {
 		time.Sleep(20 * time.Millisecond)
 	}
-	// A duplicate would still be on its way: give it the time of a retry.
+	// A duplicate could still be in flight, so wait for one retry delay.
 	time.Sleep(retryDelay)
 }
 
@@ -151,7 +151,7 @@ func (d *demo) result() Result {
 	took := time.Since(d.started)
 	r := Result{
 		Produced: produced.Count, Consumed: consumed.Count, Bytes: produced.Bytes,
-		Files: d.files.Load(), Objects: d.objects.Load(), DelayedMessages: d.later.Load(), Retried: d.retried.Load(),
+		Files: d.files.Load(), Objects: d.objects.Load(), DelayedMessages: d.delayedSent.Load(), Retried: d.retried.Load(),
 		Lost: lost, Doubled: doubled, Early: d.early.Load(), Seconds: took.Seconds(),
 		PerSecond:        float64(consumed.Count) / took.Seconds(),
 		ProducedChecksum: produced.String(), ConsumedChecksum: consumed.String(),
@@ -160,29 +160,29 @@ func (d *demo) result() Result {
 	return r
 }
 
-// watch shows the state, and asks the server for what only it knows.
+// watch periodically shows the state and polls the server for the in-flight and delayed counts.
 func (d *demo) watch(ctx context.Context) {
 	const every, ask = 200 * time.Millisecond, time.Second
 	ticker := time.NewTicker(every)
 	defer ticker.Stop()
-	var asked time.Time
+	var lastPoll time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			d.show()
 			return
 		case now := <-ticker.C:
-			if now.Sub(asked) >= ask {
-				asked = now
-				d.ask(ctx)
+			if now.Sub(lastPoll) >= ask {
+				lastPoll = now
+				d.pollServer(ctx)
 			}
 			d.show()
 		}
 	}
 }
 
-// ask is for show only: an error leaves the last figures.
-func (d *demo) ask(ctx context.Context) {
+// pollServer updates the counts that are only displayed. After an error, they keep their previous values.
+func (d *demo) pollServer(ctx context.Context) {
 	sub, err := d.client.GetSubscription(ctx, topic, subscription)
 	if err != nil || sub.Status == nil {
 		return

@@ -7,26 +7,26 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/digest"
 )
 
-// entry is one message as its producer knows it.
+// entry is a message as its producer created it.
 type entry struct {
 	producer, sequence int
 	body               []byte
 }
 
-// ledger is the record kept outside of the queue.
+// ledger records produced and acked messages independently of the queue.
 type ledger struct {
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // guards the fields below
 	sent digest.Sum
 	got  digest.Sum
-	// tracks has one list for each producer, by sequence.
+	// tracks is indexed by producer, then by sequence number.
 	tracks [][]track
-	// strange are deliveries of what no producer can have made.
-	strange uint64
+	// unexpected counts deliveries that no producer can have sent.
+	unexpected uint64
 }
 
-// track is what is known of one message.
+// track is the state of one message.
 type track struct {
-	due      time.Time // zero for at once
+	due      time.Time // zero if not delayed
 	produced bool
 	acked    uint8
 }
@@ -35,10 +35,10 @@ func newLedger(producers int) *ledger {
 	return &ledger{tracks: make([][]track, producers)}
 }
 
-// at gives the track of a message; nil for one that cannot be ours. The caller holds mu.
+// at returns the track of a message, or nil if its numbers are out of range. The caller must hold mu.
 func (l *ledger) at(producer, sequence int) *track {
-	const most = 1 << 30
-	if producer < 0 || producer >= len(l.tracks) || sequence < 0 || sequence > most {
+	const maxSequence = 1 << 30
+	if producer < 0 || producer >= len(l.tracks) || sequence < 0 || sequence > maxSequence {
 		return nil
 	}
 	for len(l.tracks[producer]) <= sequence {
@@ -53,7 +53,7 @@ func (l *ledger) dueAt(e entry, due time.Time) {
 	l.at(e.producer, e.sequence).due = due
 }
 
-// isEarly allows for the milliseconds that times are rounded to.
+// isEarly reports whether a message arrived before it was due, allowing for rounding to milliseconds.
 func (l *ledger) isEarly(e entry, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -62,37 +62,37 @@ func (l *ledger) isEarly(e entry, now time.Time) bool {
 }
 
 func (l *ledger) produced(e entry) {
-	var one digest.Sum
-	one.Add(e.body)
+	var sum digest.Sum
+	sum.Add(e.body)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.at(e.producer, e.sequence).produced = true
-	l.sent.Merge(one)
+	l.sent.Merge(sum)
 }
 
 // consumed counts a delivery that was acknowledged.
 func (l *ledger) consumed(e entry) {
-	var one digest.Sum
-	one.Add(e.body)
+	var sum digest.Sum
+	sum.Add(e.body)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := l.at(e.producer, e.sequence)
 	if t == nil {
-		l.strange++
+		l.unexpected++
 		return
 	}
-	l.got.Merge(one)
+	l.got.Merge(sum)
 	if t.acked < 255 {
 		t.acked++
 	}
 }
 
-// balance counts what was produced and never acknowledged, and what was acknowledged twice or never
-// produced.
+// balance returns both checksums, the number of messages produced but never acked (lost), and the number acked twice or
+// never produced (doubled).
 func (l *ledger) balance() (sent, got digest.Sum, lost, doubled uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	doubled = l.strange
+	doubled = l.unexpected
 	for _, tracks := range l.tracks {
 		for _, t := range tracks {
 			switch {

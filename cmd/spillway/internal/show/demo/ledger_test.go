@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// TestLedger: the verdict must be able to be bad.
+// TestLedger checks that the ledger detects lost, duplicate and unexpected messages.
 func TestLedger(t *testing.T) {
 	e := func(sequence int) entry { return entry{0, sequence, []byte{byte(sequence)}} }
 	for _, c := range []struct {
@@ -36,7 +36,7 @@ func TestLedger(t *testing.T) {
 			l.consumed(e(0))
 		}, 0, 1, false},
 		{"never produced", func(l *ledger) { l.consumed(e(5)) }, 0, 1, false},
-		{"of a producer that is none of ours", func(l *ledger) { l.consumed(entry{9, 0, nil}) }, 0, 1, true},
+		{"from an unknown producer", func(l *ledger) { l.consumed(entry{9, 0, nil}) }, 0, 1, true},
 		{"another body", func(l *ledger) {
 			l.produced(e(0))
 			l.consumed(entry{0, 0, []byte("other")})
@@ -74,7 +74,7 @@ func TestEarly(t *testing.T) {
 	}
 }
 
-func TestBodiesNameThemselves(t *testing.T) {
+func TestParseReadsProducerAndSequence(t *testing.T) {
 	a, b := newSource(3), newSource(3)
 	for want := range 3 {
 		e, same := a.next(600), b.next(600)
@@ -84,6 +84,6 @@ func TestBodiesNameThemselves(t *testing.T) {
 		}
 	}
 	if _, err := parse([]byte("x")); err == nil {
-		t.Error("x names a producer")
+		t.Error("parse accepted an invalid body")
 	}
 }

@@ -15,11 +15,11 @@ import (
 
 const (
 	fileMessages = 500
-	// bodyBytes is the least length of a body, spread how much longer it may be.
+	// bodyBytes is the minimum size of a body, and spread is the most that is added at random.
 	bodyBytes, spread = 512, 1024
-	// objectEvery is how many files there are to one body that goes as an object of its own.
+	// One in objectEvery batch files comes with a body of objectBytes, which is uploaded as a separate object.
 	objectEvery, objectBytes = 10, 128 << 10
-	// delayedMessages come every delayedEvery, with a delay of up to maxDelay.
+	// Every delayedEvery, the demo sends delayedMessages messages with a delay of up to maxDelay.
 	delayedMessages = 5
 	delayedEvery    = 100 * time.Millisecond
 	maxDelay        = 2 * time.Second
@@ -28,18 +28,18 @@ const (
 // produceAll produces until Messages or Duration is reached.
 func (d *demo) produceAll(ctx context.Context) error {
 	producers, working := errgroup.WithContext(ctx)
-	// It is over once the producers have ended, too.
-	over, end := context.WithTimeout(working, d.options.Duration)
+	// This context also ends when the producers have finished.
+	done, end := context.WithTimeout(working, d.options.Duration)
 	defer end()
 	for i := range d.options.Producers {
-		producers.Go(func() error { return d.produceFiles(working, newSource(i), over.Done()) })
+		producers.Go(func() error { return d.produceFiles(working, newSource(i), done.Done()) })
 	}
 	delayed := make(chan error, 1)
-	go func() { delayed <- d.produceDelayed(ctx, newSource(d.options.Producers), over.Done()) }()
+	go func() { delayed <- d.produceDelayed(ctx, newSource(d.options.Producers), done.Done()) }()
 	return cmp.Or(producers.Wait(), <-delayed)
 }
 
-// source makes one producer's bodies: its number, a sequence, and noise that a fixed seed gives.
+// source generates one producer's bodies: the producer number, a sequence number and seeded random padding.
 type source struct {
 	producer int
 	sequence int
@@ -47,15 +47,15 @@ type source struct {
 }
 
 func newSource(producer int) *source {
-	return &source{producer: producer, random: rand.New(rand.NewPCG(uint64(producer), 1))} // #nosec G404 -- noise
+	return &source{producer: producer, random: rand.New(rand.NewPCG(uint64(producer), 1))} // #nosec G404 -- filler data
 }
 
-const headForm = "%04d %010d "
+const prefixFormat = "%04d %010d "
 
-// next makes a message of length bytes.
+// next returns a message of length bytes.
 func (s *source) next(length int) entry {
 	body := make([]byte, 0, length+8)
-	body = fmt.Appendf(body, headForm, s.producer, s.sequence)
+	body = fmt.Appendf(body, prefixFormat, s.producer, s.sequence)
 	for len(body) < length {
 		n := s.random.Uint64()
 		for range 8 {
@@ -67,26 +67,26 @@ func (s *source) next(length int) entry {
 	return entry{s.producer, s.sequence - 1, body[:length]}
 }
 
-// parse reads what body has written at the front.
+// parse reads the producer and sequence numbers from the start of a body.
 func parse(body []byte) (entry, error) {
 	e := entry{body: body}
-	_, err := fmt.Sscanf(string(body[:min(len(body), 16)]), headForm, &e.producer, &e.sequence)
+	_, err := fmt.Sscanf(string(body[:min(len(body), 16)]), prefixFormat, &e.producer, &e.sequence)
 	return e, err
 }
 
-// produceFiles sends messages in batch files, and now and then a large one, whose body is an object of its
-// own: the server never sees a body on its way in.
-func (d *demo) produceFiles(ctx context.Context, src *source, over <-chan struct{}) error {
+// produceFiles sends messages in batch files, plus an occasional large body as a separate object. The produce requests
+// contain only references, never bodies.
+func (d *demo) produceFiles(ctx context.Context, src *source, done <-chan struct{}) error {
 	p, err := client.NewProducer(d.client, topic, client.ProducerOptions{
 		ByReference: true, Lanes: 1, MaxBatchMessages: fileMessages, ReferenceAbove: objectBytes - 1,
 	})
 	if err != nil {
 		return err
 	}
-	defer p.Close(ctx) //nolint:errcheck // each Flush has told
+	defer p.Close(ctx) //nolint:errcheck // Flush has already returned any error
 	for files := 1; ; files++ {
 		select {
-		case <-over:
+		case <-done:
 			return nil
 		default:
 		}
@@ -113,12 +113,12 @@ func (d *demo) produceFiles(ctx context.Context, src *source, over <-chan struct
 	}
 }
 
-// send comes back when the messages are durable, or when ctx ended. with completes each.
-func (d *demo) send(ctx context.Context, p *client.Producer, entries []entry, with func(*client.Message)) error {
+// send returns when the messages are durable or ctx is done. It calls customize on each message before sending it.
+func (d *demo) send(ctx context.Context, p *client.Producer, entries []entry, customize func(*client.Message)) error {
 	var err error
 	for i := 0; i < len(entries) && err == nil; i++ {
 		m := client.Message{Body: entries[i].body}
-		with(&m)
+		customize(&m)
 		if m.Delay != nil {
 			d.ledger.dueAt(entries[i], time.Now().Add(*m.Delay))
 		}
@@ -128,7 +128,7 @@ func (d *demo) send(ctx context.Context, p *client.Producer, entries []entry, wi
 		err = p.Flush(ctx)
 	}
 	if ctx.Err() != nil {
-		return nil //nolint:nilerr // what ended ctx is told instead
+		return nil //nolint:nilerr // the caller reports the context's cause
 	}
 	if err != nil {
 		return err
@@ -141,13 +141,13 @@ func (d *demo) send(ctx context.Context, p *client.Producer, entries []entry, wi
 	return nil
 }
 
-// produceDelayed sends delayed messages until over ends.
-func (d *demo) produceDelayed(ctx context.Context, src *source, over <-chan struct{}) error {
+// produceDelayed sends delayed messages until done is closed.
+func (d *demo) produceDelayed(ctx context.Context, src *source, done <-chan struct{}) error {
 	p, err := client.NewProducer(d.client, topic, client.ProducerOptions{Lanes: 1})
 	if err != nil {
 		return err
 	}
-	defer p.Close(ctx) //nolint:errcheck // each Flush has told
+	defer p.Close(ctx) //nolint:errcheck // Flush has already returned any error
 	ticker := time.NewTicker(delayedEvery)
 	defer ticker.Stop()
 	for {
@@ -160,9 +160,9 @@ func (d *demo) produceDelayed(ctx context.Context, src *source, over <-chan stru
 		}); err != nil {
 			return err
 		}
-		d.later.Add(delayedMessages)
+		d.delayedSent.Add(delayedMessages)
 		select {
-		case <-over:
+		case <-done:
 			return nil
 		case <-ticker.C:
 		}
@@ -171,7 +171,7 @@ func (d *demo) produceDelayed(ctx context.Context, src *source, over <-chan stru
 
 var errOnPurpose = errors.New("failed on purpose: the demo's handlers do so now and then")
 
-// handle is the workers' handler. Every so many messages it fails at the first delivery.
+// handle is the workers' handler. It fails the first delivery of one in failEvery messages.
 func (d *demo) handle(_ context.Context, m *client.Received) error {
 	e, err := parse(m.Body)
 	if err != nil {
@@ -187,12 +187,12 @@ func (d *demo) handle(_ context.Context, m *client.Received) error {
 	return nil
 }
 
-// settled notes a message whose acknowledgement the server has confirmed.
+// settled records a message whose ack the server has confirmed.
 func (d *demo) settled(m *client.Received, err error) {
 	if err != nil {
 		return
 	}
-	e, _ := parse(m.Body) // handle has parsed it
+	e, _ := parse(m.Body) // handle has already validated it
 	d.ledger.consumed(e)
 	d.consumed.Add(1)
 }

@@ -1,5 +1,6 @@
-// Package latency counts durations in buckets of 1/32 of their size, so that percentiles are within 3 %
-// of the truth in constant memory.
+// Package latency records durations in a histogram of constant size.
+//
+// Each bucket is about 1/32 as wide as the values it holds, so percentiles are accurate to about 3%.
 package latency
 
 import (
@@ -14,13 +15,13 @@ const (
 	buckets = (64 - subBits) * subs
 )
 
-// Histogram counts durations. The zero value is empty and ready; safe for concurrent use.
+// Histogram counts durations. The zero value is ready to use. It is safe for concurrent use.
 type Histogram struct {
 	counts [buckets]atomic.Uint64
 	max    atomic.Int64
 }
 
-// Add counts d; one below zero counts as zero.
+// Add counts d. A negative duration counts as zero.
 func (h *Histogram) Add(d time.Duration) { h.AddN(d, 1) }
 
 // AddN counts d n times.
@@ -35,7 +36,8 @@ func (h *Histogram) AddN(d time.Duration, n uint64) {
 	}
 }
 
-// bucketOf: numbers below subs have a bucket each; above, the highest subBits+1 bits decide.
+// bucketOf returns the bucket of v. Values below subs have one bucket each. Larger values are grouped by their highest
+// subBits+1 bits.
 func bucketOf(v uint64) int {
 	if v < subs {
 		return int(v)
@@ -44,8 +46,8 @@ func bucketOf(v uint64) int {
 	return shift*subs + int(v>>shift)
 }
 
-// highest is the largest number of a bucket.
-func highest(i int) uint64 {
+// upperBound returns the largest value in bucket i.
+func upperBound(i int) uint64 {
 	if i < 2*subs {
 		return uint64(i)
 	}
@@ -53,7 +55,7 @@ func highest(i int) uint64 {
 	return uint64(i-shift*subs+1)<<shift - 1
 }
 
-// Summary is what a report says of a histogram.
+// Summary holds the statistics of a histogram for a report.
 type Summary struct {
 	Count uint64  `json:"count"`
 	P50   float64 `json:"p50_seconds"`
@@ -61,7 +63,7 @@ type Summary struct {
 	Max   float64 `json:"max_seconds"`
 }
 
-// Summary reads the counts.
+// Summary returns the current statistics.
 func (h *Histogram) Summary() Summary {
 	var counts [buckets]uint64
 	var total uint64
@@ -69,17 +71,17 @@ func (h *Histogram) Summary() Summary {
 		counts[i] = h.counts[i].Load()
 		total += counts[i]
 	}
-	most := time.Duration(h.max.Load())
+	longest := time.Duration(h.max.Load())
 	at := func(fraction float64) float64 {
 		want := uint64(fraction*float64(total) + 0.5)
 		var seen uint64
 		for i, n := range counts {
 			seen += n
 			if n > 0 && seen >= want {
-				return min(time.Duration(highest(i)), most).Seconds()
+				return min(time.Duration(upperBound(i)), longest).Seconds()
 			}
 		}
 		return 0
 	}
-	return Summary{Count: total, P50: at(0.5), P99: at(0.99), Max: most.Seconds()}
+	return Summary{Count: total, P50: at(0.5), P99: at(0.99), Max: longest.Seconds()}
 }

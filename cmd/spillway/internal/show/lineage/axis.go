@@ -7,7 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// slotAxis rules the plot at each eighth of the ring.
+// slotAxis draws a tick and a grid line at each eighth of the slot range.
 func (v *view) slotAxis(s *scene) {
 	s.text(left-10, top-14, style{size: 12, fill: ink, weight: bold, anchor: end}, "slot")
 	const parts = 8
@@ -22,7 +22,7 @@ func (v *view) slotAxis(s *scene) {
 	}
 }
 
-// steps are the distances that ticks of the time axis may have.
+// steps returns the possible intervals between ticks on the time axis.
 func steps() []time.Duration {
 	const day = 24 * time.Hour
 	return []time.Duration{
@@ -33,14 +33,14 @@ func steps() []time.Duration {
 	}
 }
 
-// timeAxis rules the plot at round times, in UTC, with the date where it is another than before.
+// timeAxis draws ticks and grid lines at round UTC times, and adds the date wherever it changes.
 func (v *view) timeAxis(s *scene) {
-	const most = 9 // ticks
+	const maxTicks = 9
 	span := v.to.Sub(v.from)
 	all := steps()
 	step := all[len(all)-1]
 	for _, d := range all {
-		if span/d < most {
+		if span/d < maxTicks {
 			step = d
 			break
 		}
@@ -54,7 +54,7 @@ func (v *view) timeAxis(s *scene) {
 	}
 	date := ""
 	t := v.from.UTC().Add(-1).Truncate(step)
-	for range 10 * most { // more than there are, whatever the history says
+	for range 10 * maxTicks { // bounds the loop even for an implausible history
 		if t = t.Add(step); t.After(v.to) {
 			break
 		}
@@ -62,11 +62,11 @@ func (v *view) timeAxis(s *scene) {
 		s.rect(box{x - 0.5, bottom, 1, 5}, paint{fill: muted})
 		s.rect(box{x - 0.5, top, 1, bottom - top}, paint{fill: rule})
 		if format != "" {
-			s.text(x, bottom+20, style{size: 12, fill: muted, anchor: middleOf}, t.Format(format))
+			s.text(x, bottom+20, style{size: 12, fill: muted, anchor: centered}, t.Format(format))
 		}
 		if day := t.Format("2 Jan 2006"); day != date || format == "" {
 			date = day
-			s.text(x, bottom+map[bool]float64{true: 36, false: 20}[format != ""], style{size: 12, fill: muted, anchor: middleOf}, day)
+			s.text(x, bottom+map[bool]float64{true: 36, false: 20}[format != ""], style{size: 12, fill: muted, anchor: centered}, day)
 		}
 	}
 	s.text(right, bottom+62, style{size: 12, fill: ink, weight: bold, anchor: end}, "time (UTC)")

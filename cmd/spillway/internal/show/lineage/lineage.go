@@ -1,10 +1,8 @@
-// Package lineage draws the splits and merges of a topic's segments: time from left to right, the 65,536 slots from
-// bottom to top, and each segment as a rectangle over its slots and the time it was open, coloured by its load.
+// Package lineage draws the splits and merges of a topic's segments. Time runs from left to right, and the 65,536 slots
+// from bottom to top. Each segment is a rectangle that covers its slots and the time it was open, coloured by its load.
 //
-// Vocabulary: a scene is the picture as shapes; a band is a range of load scores with one colour.
-//
-// Invariants: the same history gives the same bytes on every machine; whatever a server answers is drawn
-// within the picture.
+// The same history produces the same bytes on every machine. Any server response, however implausible, is drawn within
+// the bounds of the picture.
 package lineage
 
 import (
@@ -20,31 +18,31 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// History is what a picture shows.
+// History is the data that a picture shows.
 type History struct {
 	Topic    string
 	Policy   client.Policy
 	Segments []*client.Segment
-	// Hot are the segments that were found hot at some time; one whose load says so is hot, too.
+	// Hot marks the segments that were hot at some point. A segment whose current load is hot is also drawn as hot.
 	Hot map[queue.SegmentID]bool
-	// From and To bound the time that is shown. The zero From is the first segment's creation.
+	// From and To bound the time shown. A zero From means the creation time of the first segment.
 	From, To time.Time
 }
 
 // SVG writes the picture as an SVG document.
 func (h *History) SVG(w io.Writer) error { return writeSVG(w, h.scene()) }
 
-// PNG writes the picture as a PNG of twice its size in pixels.
+// PNG writes the picture as a PNG at twice its nominal resolution.
 func (h *History) PNG(w io.Writer) error { return writePNG(w, h.scene()) }
 
-// The picture's size and the place of the plot in it.
+// The size of the picture and the position of the plot in it.
 const (
 	width, height = 1200.0, 690.0
 	left, right   = 84.0, 1000.0
 	top, bottom   = 96.0, 614.0
 )
 
-// Colours. The grey ones are text and lines.
+// Colours. The greys are for text and lines.
 const (
 	white     = "#ffffff"
 	ink       = "#1f2933"
@@ -55,15 +53,15 @@ const (
 	openEdge  = "#102a43"
 )
 
-// band is a range of scores, up to but not including below.
+// band is a range of load scores that share a colour.
 type band struct {
-	below  float64 // 0 for no end
+	below  float64 // exclusive upper bound; 0 means unbounded
 	fill   string
-	onFill string // text on it
+	onFill string // colour of text on the fill
 	label  string
 }
 
-// bands are blue up to the target load and turn red above it.
+// bands returns the colour scale: blue up to the target load, turning red above it.
 func bands() []band {
 	return []band{
 		{0.05, "#eaf2f9", ink, "below 0.05"},
@@ -104,24 +102,24 @@ func (h *History) scene() *scene {
 			if h.From.IsZero() && (v.from.IsZero() || created.Before(v.from)) {
 				v.from = created
 			}
-			v.reach(created)
+			v.extendTo(created)
 		}
 		if sealed, ok := instant(seg.SealedAt); ok {
-			v.reach(sealed)
+			v.extendTo(sealed)
 		}
 	}
 	if v.from.IsZero() || !v.to.After(v.from) {
 		v.from = v.to.Add(-time.Second)
 	}
 	s.rect(box{0, 0, width, height}, paint{fill: white})
-	v.head(s)
+	v.drawHeader(s)
 	s.rect(box{left, top, right - left, bottom - top}, paint{fill: backdrop})
 	v.slotAxis(s)
 	v.timeAxis(s)
 	var hot []*client.Segment
 	for _, seg := range segments {
 		if v.hot(seg) {
-			hot = append(hot, seg) // last, so that its neighbours do not cover one slot
+			hot = append(hot, seg) // drawn last, so that neighbours do not cover a single-slot segment
 			continue
 		}
 		v.segment(s, seg)
@@ -138,23 +136,23 @@ func (h *History) scene() *scene {
 	return s
 }
 
-// reach extends the time shown to t: the server's clock may be ahead of ours.
-func (v *view) reach(t time.Time) {
+// extendTo extends the time shown to t, because the server's clock may be ahead of the local one.
+func (v *view) extendTo(t time.Time) {
 	if t.After(v.to) {
 		v.to = t
 	}
 }
 
-// instant converts a time that can be drawn; false if there is none or it is out of range.
+// instant converts t, and reports whether it is set and within the range that can be drawn.
 func instant(t wire.Time) (time.Time, bool) {
-	const last = 253402300799999 // of the year 9999
+	const last = 253402300799999 // the end of the year 9999
 	return t.Millis().Time(), t > 0 && t <= last
 }
 
 func (v *view) hot(seg *client.Segment) bool { return v.Hot[seg.ID] || seg.Load != nil && seg.Load.Hot }
 
-// head draws the title and the topic's settings.
-func (v *view) head(s *scene) {
+// drawHeader draws the title and the topic's settings.
+func (v *view) drawHeader(s *scene) {
 	open := 0
 	for _, seg := range v.Segments {
 		if seg.State == "open" {
@@ -176,7 +174,7 @@ func shorten(text string, n int) string {
 	return text
 }
 
-// score decides the colour: the current load if it is measured, otherwise the mean over the segment's life.
+// score returns the load that selects the colour: the current load if measured, otherwise the lifetime mean.
 func score(seg *client.Segment) float64 {
 	if seg.Load != nil {
 		return seg.Load.Score
@@ -184,7 +182,7 @@ func score(seg *client.Segment) float64 {
 	return seg.Mean.Score
 }
 
-// place is the rectangle of a segment, within the plot.
+// place returns the rectangle of a segment, clamped to the plot.
 func (v *view) place(seg *client.Segment) box {
 	x0, x1 := left, right
 	if created, ok := instant(seg.CreatedAt); ok {
@@ -194,28 +192,28 @@ func (v *view) place(seg *client.Segment) box {
 		x1 = v.x(sealed)
 	}
 	y0, y1 := y(min(seg.Range.Hi, queue.Slots)), y(min(seg.Range.Lo, queue.Slots))
-	const thin = 2 // what one slot or a moment is drawn as
-	if x1 < x0+thin {
-		x0 = min(x0, right-thin)
-		x1 = x0 + thin
+	const minSize = 2 // minimum width and height, in pixels
+	if x1 < x0+minSize {
+		x0 = min(x0, right-minSize)
+		x1 = x0 + minSize
 	}
-	if y1 < y0+thin {
-		y0 = max(top, min(y0, bottom-thin))
-		y1 = y0 + thin
+	if y1 < y0+minSize {
+		y0 = max(top, min(y0, bottom-minSize))
+		y1 = y0 + minSize
 	}
 	return box{x0, y0, x1 - x0, y1 - y0}
 }
 
-// x is the position of a time, clamped to the plot.
+// x returns the position of a time, clamped to the plot.
 func (v *view) x(t time.Time) float64 {
 	part := float64(t.Sub(v.from)) / float64(v.to.Sub(v.from))
 	return left + float64(max(0, min(1, part))*(right-left))
 }
 
-// y is the position of a slot.
+// y returns the position of a slot.
 func y(slot uint32) float64 { return bottom - float64(float64(slot)*(bottom-top)/queue.Slots) }
 
-// segment draws a segment; false if it was sealed before the time that is shown.
+// segment draws a segment. It returns false if the segment was sealed before the time shown.
 func (v *view) segment(s *scene, seg *client.Segment) bool {
 	if sealed, ok := instant(seg.SealedAt); ok && sealed.Before(v.from) {
 		return false
@@ -223,7 +221,7 @@ func (v *view) segment(s *scene, seg *client.Segment) bool {
 	r := v.place(seg)
 	b := bandOf(score(seg))
 	p := paint{fill: b.fill}
-	if r.w >= 4 && r.h >= 4 { // else there is no room for an edge
+	if r.w >= 4 && r.h >= 4 { // smaller rectangles have no space for an outline
 		p.stroke, p.line = white, 1
 	}
 	edge := p.line
@@ -234,13 +232,13 @@ func (v *view) segment(s *scene, seg *client.Segment) bool {
 	if seg.State == "open" {
 		s.rect(box{r.x + r.w - 4, r.y + edge, 4, max(1, r.h-2*edge)}, paint{fill: openEdge})
 	}
-	if !v.hot(seg) { // whose dot is there
+	if !v.hot(seg) { // a hot segment has its dot there
 		label(s, seg, b, r)
 	}
 	return true
 }
 
-// label writes ID and load on a rectangle, as far as they fit.
+// label draws the ID and load on a rectangle, as far as they fit.
 func label(s *scene, seg *client.Segment, b band, r box) {
 	const line, wide, narrow = 15.0, 150.0, 62.0
 	middle := r.y + r.h/2
@@ -254,11 +252,11 @@ func label(s *scene, seg *client.Segment, b band, r box) {
 		s.text(r.x+8, middle-3, style{size: 12, fill: b.onFill, weight: bold}, string(seg.ID))
 		s.text(r.x+8, middle+line-2, style{size: 12, fill: b.onFill}, fmt.Sprintf("%s  ·  load %.2f", load, score(seg)))
 	case r.w >= narrow && r.h >= 1.1*line:
-		s.text(r.x+r.w/2, middle+4, style{size: 11, fill: b.onFill, anchor: middleOf}, load)
+		s.text(r.x+r.w/2, middle+4, style{size: 11, fill: b.onFill, anchor: centered}, load)
 	}
 }
 
-// legend explains colours and marks.
+// legend draws the key to the colours and marks.
 func (v *view) legend(s *scene) {
 	const x, swatch, line = right + 34, 18.0, 24.0
 	at := top + 12.0

@@ -26,7 +26,7 @@ var update = flag.Bool("update", false, "write the golden files anew")
 
 func began() time.Time { return time.Date(2026, 3, 1, 23, 40, 0, 0, time.UTC) }
 
-// history is a flood that comes and goes: splits, a hot slot, merges; some segments are still open.
+// history returns a load spike with splits, a hot slot and merges. Some segments are still open.
 func history() *lineage.History {
 	h := &lineage.History{
 		Topic: "shop.orders", Hot: map[queue.SegmentID]bool{}, To: began().Add(50 * time.Minute),
@@ -86,7 +86,7 @@ func TestGolden(t *testing.T) {
 		}
 		want, err := os.ReadFile(path)
 		if err != nil || !bytes.Equal(got.Bytes(), want) {
-			t.Errorf("%s differs from its golden file (%v); -update writes it anew", name, err)
+			t.Errorf("%s differs from its golden file (%v); run with -update to regenerate it", name, err)
 		}
 	}
 }
@@ -102,7 +102,7 @@ func wellFormed(t *testing.T, svg []byte) {
 	}
 }
 
-// TestPNG looks at the colours of some places.
+// TestPNG checks the colours of selected pixels.
 func TestPNG(t *testing.T) {
 	var out bytes.Buffer
 	h := history()
@@ -134,7 +134,7 @@ func TestPNG(t *testing.T) {
 	}
 }
 
-// TestHostileHistory draws what no server should say, within the picture.
+// An implausible history is still drawn within the bounds of the picture.
 func TestHostileHistory(t *testing.T) {
 	for name, h := range map[string]*lineage.History{
 		"nothing": {},

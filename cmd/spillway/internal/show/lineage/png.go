@@ -18,7 +18,7 @@ import (
 	"golang.org/x/image/vector"
 )
 
-// density is how many pixels of a PNG are one of the scene: screens are dense.
+// density is the number of PNG pixels per scene pixel, for high-DPI screens.
 const density = 2
 
 func writePNG(w io.Writer, s *scene) error {
@@ -76,7 +76,7 @@ func (c *canvas) fill(r image.Rectangle, colour string) {
 
 // disc draws a circle as four cubic curves.
 func (c *canvas) disc(x, y, radius float64, colour string) {
-	const bend = 0.5522847498 // of a curve that is nearly a quarter of a circle
+	const bend = 0.5522847498 // control point distance for approximating a quarter circle
 	box := image.Rect(pixel(x-radius)-1, pixel(y-radius)-1, pixel(x+radius)+1, pixel(y+radius)+1)
 	z := vector.NewRasterizer(box.Dx(), box.Dy())
 	at := func(dx, dy float64) (float32, float32) {
@@ -100,12 +100,12 @@ func (c *canvas) words(s *shape) error {
 	}
 	d := font.Drawer{Dst: c.img, Src: image.NewUniform(rgb(s.style.fill)), Face: f}
 	x := fixed.Int26_6(math.Round(s.x * density * 64))
-	switch long := d.MeasureString(s.text); s.anchor {
+	switch textWidth := d.MeasureString(s.text); s.anchor {
 	case start:
-	case middleOf:
-		x -= long / 2
+	case centered:
+		x -= textWidth / 2
 	case end:
-		x -= long
+		x -= textWidth
 	}
 	d.Dot = fixed.Point26_6{X: x, Y: fixed.Int26_6(math.Round(s.y * density * 64))}
 	d.DrawString(s.text)
@@ -134,7 +134,7 @@ func (c *canvas) face(k face) (font.Face, error) {
 
 func pixel(f float64) int { return int(math.Round(f * density)) }
 
-// rgb reads "#rrggbb".
+// rgb parses "#rrggbb".
 func rgb(text string) color.RGBA {
 	n, err := strconv.ParseUint(text[1:], 16, 32)
 	if err != nil {

@@ -1,15 +1,15 @@
 package lineage
 
-// scene is a picture as shapes, from the back to the front. Lengths are in pixels, from the upper left.
+// scene is a picture as a list of shapes, back to front. Coordinates are in pixels from the top left.
 type scene struct {
 	title  string
 	shapes []shape
 }
 
-// shape is one of a rectangle, a dot and a text.
+// shape is a rectangle, a dot or a text.
 type shape struct {
 	kind kind
-	// box is a rectangle; of a text x and its baseline; of a dot its middle, and the radius as w.
+	// box holds the bounds of a rectangle, the x and baseline of a text, or the center and radius (in w) of a dot.
 	box
 	paint
 	style
@@ -18,15 +18,15 @@ type shape struct {
 
 type box struct{ x, y, w, h float64 }
 
-// paint is how a rectangle or a dot is filled and edged. Colours are "#rrggbb"; "" for none.
+// paint is the fill and outline of a rectangle or dot. Colours are "#rrggbb", or "" for none.
 type paint struct {
 	fill string
-	// stroke is drawn inside the edge, line wide.
+	// stroke is the colour of the outline, which is drawn inside the edge. line is its width.
 	stroke string
 	line   float64
 }
 
-// style is how a text is written.
+// style is the appearance of a text.
 type style struct {
 	size   float64
 	fill   string
@@ -49,12 +49,12 @@ const (
 	bold
 )
 
-// anchor is which part of a text is at its x.
+// anchor selects which point of a text is placed at its x coordinate.
 type anchor int
 
 const (
 	start anchor = iota
-	middleOf
+	centered
 	end
 )
 

@@ -32,7 +32,7 @@ func (s *shape) svg(b *bytes.Buffer) {
 	switch s.kind {
 	case rectangle:
 		x, y, w, h := s.x, s.y, s.w, s.h
-		if s.stroke != "" { // SVG strokes on both sides of an edge
+		if s.stroke != "" { // SVG centers a stroke on the edge
 			x, y, w, h = x+s.line/2, y+s.line/2, max(0, w-s.line), max(0, h-s.line)
 		}
 		fmt.Fprintf(b, `<rect x="%s" y="%s" width="%s" height="%s" fill="%s"`, number(x), number(y), number(w), number(h), fill)
@@ -44,7 +44,7 @@ func (s *shape) svg(b *bytes.Buffer) {
 			b.WriteString(` font-weight="bold"`)
 		}
 		if s.anchor != start {
-			fmt.Fprintf(b, ` text-anchor="%s"`, map[anchor]string{middleOf: "middle", end: "end"}[s.anchor])
+			fmt.Fprintf(b, ` text-anchor="%s"`, map[anchor]string{centered: "middle", end: "end"}[s.anchor])
 		}
 		fmt.Fprintf(b, ">%s</text>\n", escaped(s.text))
 		return
@@ -55,7 +55,7 @@ func (s *shape) svg(b *bytes.Buffer) {
 	b.WriteString("/>\n")
 }
 
-// number rounds to tenths of a pixel, so that the last bit of a sum does not show.
+// number formats f to a tenth of a pixel, so that floating-point error does not change the output.
 func number(f float64) string {
 	text := strconv.FormatFloat(f, 'f', 1, 64)
 	if n := len(text) - 2; text[n:] == ".0" {
@@ -64,9 +64,9 @@ func number(f float64) string {
 	return text
 }
 
-// escaped makes text safe within an element; characters that XML does not have are replaced.
+// escaped escapes text for use in an element. Characters that are invalid in XML are replaced.
 func escaped(text string) string {
 	var b bytes.Buffer
-	_ = xml.EscapeText(&b, []byte(text)) // a buffer takes all
+	_ = xml.EscapeText(&b, []byte(text)) // writing to a buffer cannot fail
 	return b.String()
 }
