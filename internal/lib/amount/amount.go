@@ -1,10 +1,8 @@
-// Package amount reads durations and sizes as people write them: "30s", "7d" or plain seconds; "10MB", "64KiB" or plain bytes.
+// Package amount parses human-readable durations ("30s", "7d" or plain seconds) and sizes ("10MB", "64KiB" or plain
+// bytes).
 //
-// Vocabulary: kB, MB, GB and TB are powers of 1000; KiB, MiB, GiB, TiB and the bare letters are powers of 1024.
-//
-// Invariants: nothing is negative or overflows; sums of two durations do not, either.
-//
-// Non-goals: flags and output, which are the command line's.
+// Parsed values are never negative and never overflow, and the sum of two parsed durations does not overflow either.
+// Flag handling and output belong to the command-line packages.
 package amount
 
 import (
@@ -15,13 +13,13 @@ import (
 	"time"
 )
 
-// maxDuration is a hundred years: every limit of the API is below it, and sums of two do not overflow.
+// maxDuration is 100 years. It exceeds every API limit, and the sum of two such durations does not overflow.
 const maxDuration = 100 * 366 * 24 * time.Hour
 
-// Duration reads 0 to a hundred years: Go's form ("1m30s"), whole days ("7d"), or seconds
-// without a unit ("90", "0.5").
+// Duration parses a duration of up to 100 years, in Go syntax ("1m30s"), in days ("7d"), or in seconds without a unit
+// ("90", "0.5").
 func Duration(s string) (time.Duration, error) {
-	form := fmt.Errorf("%q is not a duration: give seconds or a unit, as in 90, 30s, 5m, 2h or 7d", s)
+	errSyntax := fmt.Errorf("%q is not a duration: give seconds or a unit, as in 90, 30s, 5m, 2h or 7d", s)
 	var d time.Duration
 	if n, err := strconv.ParseFloat(strings.TrimSuffix(s, "d"), 64); err == nil {
 		unit := time.Second
@@ -29,7 +27,7 @@ func Duration(s string) (time.Duration, error) {
 			unit = 24 * time.Hour
 		}
 		if math.IsNaN(n) || math.Abs(n) > maxDuration.Seconds() {
-			return 0, form
+			return 0, errSyntax
 		}
 		ns := n * float64(unit)
 		if math.Abs(ns) > float64(maxDuration) {
@@ -37,7 +35,7 @@ func Duration(s string) (time.Duration, error) {
 		}
 		d = time.Duration(math.Round(ns))
 	} else if d, err = time.ParseDuration(s); err != nil {
-		return 0, form
+		return 0, errSyntax
 	}
 	switch {
 	case d < 0:
@@ -55,11 +53,11 @@ func FromSeconds(seconds float64) time.Duration {
 	return time.Duration(max(-limit, min(math.Round(seconds*1000), limit))) * time.Millisecond
 }
 
-// Forever is the word for no limit on what is kept.
+// Forever is the keyword for unlimited retention.
 const Forever = "forever"
 
-// Kept reads for how long something is kept; 0 is Forever. Another number needs a unit: who means days would lose data by
-// seconds.
+// Kept parses a retention period and returns 0 for Forever. A nonzero number requires a unit, because a user who meant
+// days would lose data if the number were read as seconds.
 func Kept(s string) (time.Duration, error) {
 	if s == Forever {
 		return 0, nil
@@ -70,7 +68,7 @@ func Kept(s string) (time.Duration, error) {
 	return Duration(s)
 }
 
-// Text writes a duration so that Duration reads it back: "7d", "36h", "1h30m".
+// Text formats d in a form that Duration can parse: "7d", "36h", "1h30m".
 func Text(d time.Duration) string {
 	const day = 24 * time.Hour
 	if d >= day && d%day == 0 {
@@ -90,7 +88,7 @@ type unit struct {
 	bytes int64
 }
 
-// sizeUnits is searched from the front, so that "KiB" is not taken for a "B".
+// sizeUnits returns the suffixes in matching order. "b" comes last so that it does not match "KiB".
 func sizeUnits() []unit {
 	return []unit{
 		{"kib", 1 << 10},
@@ -109,8 +107,8 @@ func sizeUnits() []unit {
 	}
 }
 
-// Size reads bytes with or without a unit: kB, MB, GB, TB are powers of 1000; KiB, MiB, GiB, TiB
-// and the bare letters K, M, G, T are powers of 1024. Case does not matter.
+// Size parses a byte count with an optional, case-insensitive unit. kB, MB, GB and TB are powers of 1000; KiB, MiB,
+// GiB, TiB and the bare letters K, M, G and T are powers of 1024.
 func Size(s string) (int64, error) {
 	number, factor := strings.ToLower(strings.TrimSpace(s)), int64(1)
 	for _, u := range sizeUnits() {

@@ -7,7 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/amount"
 )
 
-// TestKept: who means days and types a number alone must not lose data by seconds.
+// A retention period without a unit is rejected: a user who meant days would lose data if it were read as seconds.
 func TestKept(t *testing.T) {
 	for in, want := range map[string]time.Duration{"forever": 0, "0": 0, "0s": 0, "7d": 7 * 24 * time.Hour, "90s": 90 * time.Second, "1h30m": 90 * time.Minute} {
 		if got, err := amount.Kept(in); err != nil || got != want {

@@ -1,12 +1,13 @@
-// Package backup writes and reads the file of `spillway backup` (docs/internals/formats.md, "Backup file"), as a stream.
+// Package backup streams the file format of `spillway backup` (docs/internals/formats.md, "Backup file").
 //
-// Vocabulary: a backup is a tar archive. Its first entry is the label, with the version; its last the seal, with the
-// checksum of everything before; those between are the files of a data folder.
+// A backup is a tar archive. The first entry is the label, which holds the format version. The last entry is the seal,
+// a checksum of all preceding bytes. The entries in between are the files of a data directory.
 //
-// Invariants: only Writer.Close makes a backup whole; Read accepts no other, and no name that leads out of a folder.
-// Memory does not depend on the size.
+// A backup is complete only after Writer.Close. Read rejects incomplete backups and file names that escape the
+// directory. Memory use is independent of the backup's size.
 //
-// Non-goals: which files belong together (pkg/local), compression, encryption, protection from deliberate changes.
+// The caller (pkg/local) selects a consistent set of files. This package does not compress, encrypt or protect against
+// tampering.
 package backup
 
 import (
@@ -23,7 +24,7 @@ import (
 )
 
 const (
-	// Magic is how every backup begins: the name of its label.
+	// Magic is the file name of the label, and therefore the first bytes of every backup.
 	Magic    = "spillway-backup.json"
 	sealName = "spillway-backup.crc32c"
 	version  = 1
@@ -38,49 +39,49 @@ type label struct {
 	Created time.Time `json:"created"`
 }
 
-// Summary describes a whole backup.
+// Summary describes a complete backup.
 type Summary struct {
-	// Created is when it began: it has everything that was acknowledged before.
+	// Created is when the backup started. The backup contains everything acknowledged before then.
 	Created time.Time `json:"created"`
-	// Files counts those of the data folder; Bytes is the length of the backup.
+	// Files is the number of data files, and Bytes is the size of the backup.
 	Files uint64 `json:"files"`
 	Bytes int64  `json:"bytes"`
 }
 
-// FileFunc takes one file. Its name is relative to the data folder, with "/".
+// FileFunc receives one file. The name is slash-separated and relative to the data directory.
 type FileFunc func(name string, size int64, modified time.Time, content io.Reader) error
 
-// tally sees every byte of a backup, and stops it when its context ends.
-type tally struct {
-	ended func() error
-	crc   uint32
-	bytes int64
+// digest checksums and counts the bytes of a backup. Its Write fails once the context is done.
+type digest struct {
+	ctxErr func() error
+	crc    uint32
+	bytes  int64
 }
 
-func newTally(ctx context.Context) *tally {
-	return &tally{ended: func() error { return context.Cause(ctx) }}
+func newDigest(ctx context.Context) *digest {
+	return &digest{ctxErr: func() error { return context.Cause(ctx) }}
 }
 
-func (t *tally) Write(b []byte) (int, error) {
+func (t *digest) Write(b []byte) (int, error) {
 	t.crc = crc32.Update(t.crc, crc32.MakeTable(crc32.Castagnoli), b)
 	t.bytes += int64(len(b))
-	return len(b), t.ended()
+	return len(b), t.ctxErr()
 }
 
-func (t *tally) seal() string { return fmt.Sprintf("%08x\n", t.crc) }
+func (t *digest) seal() string { return fmt.Sprintf("%08x\n", t.crc) }
 
 // Writer writes a backup.
 type Writer struct {
-	out  *bufio.Writer
-	tar  *tar.Writer
-	seen *tally
-	sum  Summary
+	out    *bufio.Writer
+	tar    *tar.Writer
+	hashed *digest
+	sum    Summary
 }
 
-// NewWriter begins a backup, which fails once ctx has ended.
+// NewWriter starts a backup. Writes fail once ctx is done.
 func NewWriter(ctx context.Context, to io.Writer, created time.Time) (*Writer, error) {
-	w := &Writer{out: bufio.NewWriterSize(to, bufferBytes), seen: newTally(ctx)}
-	w.tar = tar.NewWriter(io.MultiWriter(w.seen, w.out))
+	w := &Writer{out: bufio.NewWriterSize(to, bufferBytes), hashed: newDigest(ctx)}
+	w.tar = tar.NewWriter(io.MultiWriter(w.hashed, w.out))
 	created = created.UTC().Truncate(time.Second)
 	text, err := json.Marshal(label{version, created})
 	if err == nil {
@@ -94,7 +95,7 @@ func (w *Writer) header(name string, size int64, modified time.Time) error {
 	return w.tar.WriteHeader(&tar.Header{Name: name, Size: size, Mode: 0o600, ModTime: modified.Truncate(time.Second)})
 }
 
-// Add is a FileFunc: it adds the first size bytes of content.
+// Add appends a file that holds the first size bytes of content. It is a FileFunc.
 func (w *Writer) Add(name string, size int64, modified time.Time, content io.Reader) error {
 	if err := w.header(name, size, modified); err != nil {
 		return err
@@ -107,17 +108,17 @@ func (w *Writer) Add(name string, size int64, modified time.Time, content io.Rea
 	return err
 }
 
-// Close makes the backup whole. It must not be called after an error.
+// Close writes the seal, which completes the backup. It must not be called after an error.
 func (w *Writer) Close() (*Summary, error) {
 	if err := w.header(sealName, sealBytes, w.sum.Created); err != nil {
 		return nil, err
 	}
-	if _, err := io.WriteString(w.tar, w.seen.seal()); err != nil {
+	if _, err := io.WriteString(w.tar, w.hashed.seal()); err != nil {
 		return nil, err
 	}
 	if err := w.tar.Close(); err != nil {
 		return nil, err
 	}
-	w.sum.Bytes = w.seen.bytes
+	w.sum.Bytes = w.hashed.bytes
 	return &w.sum, w.out.Flush()
 }

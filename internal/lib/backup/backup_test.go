@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// sample is a backup with one file, and further entries.
+// sample returns a backup with one file, plus any extra entries.
 func sample(t testing.TB, more ...*tar.Header) string {
 	t.Helper()
 	var out strings.Builder
@@ -43,7 +43,7 @@ func TestFormatIsPinned(t *testing.T) {
 	}
 }
 
-func TestEveryCutAndEveryChangedByteIsFound(t *testing.T) {
+func TestReadDetectsTruncationAndCorruption(t *testing.T) {
 	file := sample(t)
 	for i := range len(file) {
 		if _, err := Read(t.Context(), strings.NewReader(file[:max(i, 1)]), nil); err == nil || !strings.Contains(err.Error(), "cut off") {
@@ -57,7 +57,7 @@ func TestEveryCutAndEveryChangedByteIsFound(t *testing.T) {
 	}
 }
 
-func TestRefusalsNameTheirCause(t *testing.T) {
+func TestReadErrorsNameTheirCause(t *testing.T) {
 	for want, file := range map[string]string{
 		"is empty":       "",
 		"was not made":   sample(t)[2*blockBytes:],

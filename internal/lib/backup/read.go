@@ -14,32 +14,33 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Refuse is the error of a file that is not a whole backup.
+// Refuse returns the Corrupt error for a file that is not a complete, valid backup.
 func Refuse(format string, args ...any) error {
 	return &queue.Error{Op: "read backup", Kind: queue.KindCorrupt, Message: fmt.Sprintf(format, args...)}
 }
 
-// Read reads a backup to its end and hands its files to each, unless that is nil. They can be trusted only once Read has
+// Read reads a whole backup and calls each, if not nil, for every file. The files can be trusted only after Read has
 // returned without an error.
 //
-// Errors: Corrupt if it is cut off, damaged, of a newer version or no backup; those of from and each.
+// Read returns a Corrupt error if the input is truncated, damaged, of a newer version or not a backup. It also returns
+// the errors of from and each.
 func Read(ctx context.Context, from io.Reader, each FileFunc) (*Summary, error) {
 	in := bufio.NewReader(from)
-	if err := recognise(in); err != nil {
+	if err := checkMagic(in); err != nil {
 		return nil, err
 	}
-	seen := newTally(ctx)
-	sum, err := read(io.TeeReader(in, seen), seen, each)
+	hashed := newDigest(ctx)
+	sum, err := read(io.TeeReader(in, hashed), hashed, each)
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return nil, Refuse("it is cut off after %d bytes", seen.bytes)
+		return nil, Refuse("it is cut off after %d bytes", hashed.bytes)
 	case errors.Is(err, tar.ErrHeader), errors.Is(err, tar.ErrFieldTooLong):
-		return nil, Refuse("it is damaged before byte %d", seen.bytes)
+		return nil, Refuse("it is damaged before byte %d", hashed.bytes)
 	}
 	return sum, err
 }
 
-func recognise(in *bufio.Reader) error {
+func checkMagic(in *bufio.Reader) error {
 	start, err := in.Peek(len(Magic))
 	switch {
 	case err != nil && !errors.Is(err, io.EOF):
@@ -54,7 +55,7 @@ func recognise(in *bufio.Reader) error {
 	return nil
 }
 
-func read(in io.Reader, seen *tally, each FileFunc) (*Summary, error) {
+func read(in io.Reader, hashed *digest, each FileFunc) (*Summary, error) {
 	entries := tar.NewReader(in)
 	sum, err := readLabel(entries)
 	if err != nil {
@@ -66,8 +67,8 @@ func read(in io.Reader, seen *tally, each FileFunc) (*Summary, error) {
 			return nil, err
 		}
 		if h.Name == sealName {
-			err = readSeal(in, seen.seal())
-			sum.Bytes = seen.bytes
+			err = readSeal(in, hashed.seal())
+			sum.Bytes = hashed.bytes
 			return sum, err
 		}
 		if _, err := filepath.Localize(h.Name); err != nil || h.Typeflag != tar.TypeReg {
@@ -98,7 +99,8 @@ func readLabel(entries *tar.Reader) (*Summary, error) {
 	return &Summary{Created: l.Created}, nil
 }
 
-// readSeal reads the seal's block and the two empty ones that end an archive, which archive/tar would do without.
+// readSeal verifies the seal's block and the two zero blocks that end the archive. It reads them directly because
+// archive/tar accepts an archive without the zero blocks.
 func readSeal(in io.Reader, seal string) error {
 	var got, want [3 * blockBytes]byte
 	copy(want[:], seal)

@@ -5,32 +5,33 @@ import (
 	"sync"
 )
 
-// Group serves callers that wait for the same key together: who gets the key serves all that have come by then. A caller
-// that is alone is served at once. Make it with NewGroup. Safe for concurrent use.
+// Group coalesces concurrent calls for the same key: the caller that acquires the key's lock serves the waiting callers
+// as one batch. A lone caller is served immediately. Create a Group with NewGroup. It is safe for concurrent use.
 type Group[K comparable, T any] struct {
-	locks *Mutex[K]
-	most  int
+	locks    *Mutex[K]
+	maxBatch int
 
-	mu      sync.Mutex // guards waiting, and taken in its members
+	mu      sync.Mutex // guards waiting and each member's taken field
 	waiting map[K][]*member[T]
 }
 
 type member[T any] struct {
 	item  T
 	taken bool
-	done  chan struct{} // closed when item was served
+	done  chan struct{} // closed once item has been served
 }
 
-// NewGroup makes a Group that serves at most so many callers at a time, the first that came first.
-func NewGroup[K comparable, T any](most int) *Group[K, T] {
-	return &Group[K, T]{locks: New[K](), most: most, waiting: make(map[K][]*member[T])}
+// NewGroup returns a Group that serves callers in arrival order, at most maxBatch at a time.
+func NewGroup[K comparable, T any](maxBatch int) *Group[K, T] {
+	return &Group[K, T]{locks: New[K](), maxBatch: maxBatch, waiting: make(map[K][]*member[T])}
 }
 
-// Do returns when serve was called with item, by this call or by another one of the key, which may be called with
-// items of this one. serve's ctx is that of its own call, but does not end with it if there are several items.
+// Do returns after a batch that contains item has been served, by the serve function of this call or of another call
+// for the same key. serve receives the context of the call that supplied it, without cancellation if the batch has
+// several items.
 //
-// The error is the cause of ctx's end, if that came first; then item is not served. A call that is being served waits for
-// the end of it whatever its ctx.
+// If ctx is done before item joins a batch, Do returns the context's cause and item is not served. Once item is in a
+// batch, Do waits for that batch regardless of ctx.
 func (g *Group[K, T]) Do(ctx context.Context, key K, item T, serve func(ctx context.Context, items []T)) error {
 	m := &member[T]{item: item, done: make(chan struct{})}
 	g.mu.Lock()
@@ -54,7 +55,7 @@ func (g *Group[K, T]) Do(ctx context.Context, key K, item T, serve func(ctx cont
 	}
 }
 
-// lead serves those who wait for a key that the caller holds, and lets go of it.
+// lead serves the next batch for key and then releases the key's lock, which the caller must hold.
 func (g *Group[K, T]) lead(ctx context.Context, key K, l *lock, serve func(context.Context, []T)) {
 	members := g.take(key)
 	defer func() {
@@ -64,7 +65,7 @@ func (g *Group[K, T]) lead(ctx context.Context, key K, l *lock, serve func(conte
 		<-l.held
 	}()
 	if len(members) == 0 {
-		return // its item was served just now
+		return // another call has just served this caller's item
 	}
 	items := make([]T, len(members))
 	for i, m := range members {
@@ -80,7 +81,7 @@ func (g *Group[K, T]) take(key K) []*member[T] {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	all := g.waiting[key]
-	n := min(len(all), g.most)
+	n := min(len(all), g.maxBatch)
 	for _, m := range all[:n] {
 		m.taken = true
 	}
@@ -92,7 +93,7 @@ func (g *Group[K, T]) take(key K) []*member[T] {
 	return all[:n]
 }
 
-// withdraw takes back a member that nobody serves yet.
+// withdraw removes m from the queue. It returns false if m is already in a batch.
 func (g *Group[K, T]) withdraw(key K, m *member[T]) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -12,9 +12,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 )
 
-// TestGroupServesTogether: the first is served at once, and those that come meanwhile after it, as many at a time as may
-// be.
-func TestGroupServesTogether(t *testing.T) {
+// The first caller is served immediately. Callers that arrive in the meantime follow in batches of the maximum size.
+func TestGroupCoalescesWaiters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := keylock.NewGroup[string, int](3)
 		var served [][]int
@@ -42,9 +41,8 @@ func TestGroupServesTogether(t *testing.T) {
 	})
 }
 
-// TestGroupAndContexts: who waits may go away, and who is being served together with others neither ends that nor goes
-// before its end.
-func TestGroupAndContexts(t *testing.T) {
+// A waiting caller can cancel. A caller in a shared batch neither cancels the batch nor returns before it finishes.
+func TestGroupCancellation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := keylock.NewGroup[string, int](10)
 		var wg sync.WaitGroup
@@ -73,7 +71,7 @@ func TestGroupAndContexts(t *testing.T) {
 		do(3, 1500*time.Millisecond, 2*time.Second, nil)
 		do(4, 1500*time.Millisecond, 2*time.Second, nil)
 		wg.Wait()
-		do(5, 300*time.Millisecond, 300*time.Millisecond, nil) // alone: serve ends with its context
+		do(5, 300*time.Millisecond, 300*time.Millisecond, nil) // a batch of one is canceled with its caller's context
 		wg.Wait()
 	})
 }

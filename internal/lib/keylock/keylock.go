@@ -1,12 +1,11 @@
-// Package keylock is a mutex for each key, within one process.
+// Package keylock provides per-key mutexes within one process.
 //
-// No correctness rests on it, only on the conditions of the stores' ops: it keeps callers of one process from
-// refusing each other's writes, and from reading the same twice.
+// The locks are an optimization; correctness depends only on the stores' conditional writes. They keep callers in one
+// process from failing each other's conditions and from repeating the same read.
 //
-// A lock is waited for on a channel, not on a sync.Mutex: store calls are made under it, and only waits on
-// channels end with a context and let a test's clock go on meanwhile (testing/synctest).
-//
-// Non-goals: fairness beyond that of channels, crossing processes.
+// Waiters block on a channel instead of a sync.Mutex, because store calls run under the lock. Only a channel wait can
+// be canceled by a context and lets the fake clock of testing/synctest advance. The locks are only as fair as channels
+// are.
 package keylock
 
 import (
@@ -14,10 +13,10 @@ import (
 	"sync"
 )
 
-// Mutex locks any number of keys; a key that nobody holds or waits for takes no memory. Make it with New. Safe
+// Mutex locks any number of keys. A key with no holder or waiter uses no memory. Create a Mutex with New. It is safe
 // for concurrent use.
 type Mutex[K comparable] struct {
-	mu   sync.Mutex // guards keys, and the counts in it
+	mu   sync.Mutex // guards keys and each lock's count
 	keys map[K]*lock
 }
 
@@ -26,11 +25,11 @@ type lock struct {
 	count int           // holder and waiters
 }
 
-// New makes a Mutex with no key locked.
+// New returns a Mutex with no key locked.
 func New[K comparable]() *Mutex[K] { return &Mutex[K]{keys: make(map[K]*lock)} }
 
-// Lock waits for key. unlock must be called once. The error is the cause of ctx's end; then there is nothing to
-// unlock.
+// Lock blocks until it acquires key. The caller must call unlock exactly once. If ctx is done first, Lock returns the
+// context's cause and there is nothing to unlock.
 func (m *Mutex[K]) Lock(ctx context.Context, key K) (unlock func(), err error) {
 	l := m.join(key)
 	select {
@@ -45,7 +44,7 @@ func (m *Mutex[K]) Lock(ctx context.Context, key K) (unlock func(), err error) {
 	}
 }
 
-// Len is the number of keys that somebody holds or waits for.
+// Len returns the number of keys that have a holder or a waiter.
 func (m *Mutex[K]) Len() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()

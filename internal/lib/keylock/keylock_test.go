@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 )
 
-func TestOneAtATimeForEachKey(t *testing.T) {
+func TestLockIsExclusivePerKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		turns := keylock.New[string]()
 		began := time.Now()

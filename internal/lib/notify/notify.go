@@ -1,11 +1,8 @@
-// Package notify wakes long polls as soon as messages of their topic become claimable, so that they need not poll the
-// store.
+// Package notify wakes long polls as soon as their topic has claimable messages, so that they need not poll the store.
 //
-// A Hub works only within its process, which is all that a single server needs. If several processes
-// share a store, waiters also look again after a pause (internal/engine/consume): a signal that is missed costs time, never a
-// message.
-//
-// Non-goals: delivery guarantees, payloads, crossing processes.
+// Signals carry no payload, are best effort and stay within one process, which is enough for a single server. When
+// several processes share a store, waiters also poll periodically (internal/engine/consume), so a missed signal delays
+// a message but never loses it.
 package notify
 
 import (
@@ -14,7 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Hub passes signals within one process. The zero value is not usable; make it with NewHub. Safe for
+// Hub delivers signals within one process. Create it with NewHub; the zero value is not usable. It is safe for
 // concurrent use.
 type Hub struct {
 	mu     sync.Mutex // guards topics
@@ -28,20 +25,20 @@ type waiters struct {
 	count int
 }
 
-// NewHub makes a hub without waiters.
+// NewHub returns a Hub with no waiters.
 func NewHub() *Hub {
 	return &Hub{topics: make(map[queue.TopicID]*waiters), closed: make(chan struct{})}
 }
 
-// Close ends all waits, present and future: a server that stops has its long polls return before it waits for its calls
-// to end.
+// Close ends all current and future waits. A stopping server calls it so that long polls return before the server
+// drains its requests.
 func (h *Hub) Close() { h.once.Do(func() { close(h.closed) }) }
 
-// Closed is closed by Close. Who waits on a channel of Wait must wait on this one, too.
+// Closed returns a channel that Close closes. Callers that wait on a channel from Wait must also select on this one.
 func (h *Hub) Closed() <-chan struct{} { return h.closed }
 
-// Wait returns a channel that is closed by the next Signal of the topic, and a function that must be
-// called once when the caller waits no longer. To miss nothing, call Wait, then look, then receive.
+// Wait returns a channel that the topic's next Signal closes, and a function that the caller must call when it stops
+// waiting. To avoid missing a signal, call Wait, then check for messages, then receive from the channel.
 func (h *Hub) Wait(topic queue.TopicID) (<-chan struct{}, func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -63,7 +60,7 @@ func (h *Hub) leave(topic queue.TopicID, w *waiters) {
 	}
 }
 
-// Signal wakes all who wait for the topic. It is cheap if nobody does.
+// Signal wakes all waiters of the topic. It is cheap when there are none.
 func (h *Hub) Signal(topic queue.TopicID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -26,7 +26,8 @@ const (
 	arrowDuration  = 18
 )
 
-// applyArrowSchema reads the schema that pyarrow, pandas and Polars store: an IPC message in base64. It panics if that is damaged.
+// applyArrowSchema applies the schema that pyarrow, pandas and Polars store as a base64 IPC message. It panics if the
+// message is malformed.
 func applyArrowSchema(root *node, text string) error {
 	data, err := base64.StdEncoding.DecodeString(text)
 	if err != nil {
@@ -75,8 +76,8 @@ func applyArrowLeaf(n *node, field flatTable) {
 		n.override(format.FixedLenByteArray, logicalType{name: "INT128"})
 	}
 	for _, entry := range field.tables(fieldMetadata) {
-		// An extension type gives its stored numbers or bytes another meaning, as pandas.period does. Parquet has annotations
-		// for UUID and JSON, and text speaks for itself.
+		// An extension type, such as pandas.period, changes the meaning of the stored numbers or bytes. Strings and the
+		// types that Parquet annotates itself (UUID and JSON) remain readable.
 		if name := entry.text(1); entry.text(0) == "ARROW:extension:name" && !slices.Contains([]string{"STRING", "JSON", "UUID"}, n.typ.name) {
 			n.typ = logicalType{name: name}
 		}
@@ -91,10 +92,10 @@ type flatTable struct {
 
 func (t flatTable) uint32At(at int) int { return int(binary.LittleEndian.Uint32(t.data[at:])) }
 
-// follow moves to what the offset at a position points to.
+// follow dereferences the offset stored at position at.
 func (t flatTable) follow(at int) flatTable { return flatTable{t.data, at + t.uint32At(at)} }
 
-// position finds a field through the table's vtable; 0 if the field is absent.
+// position looks up a field in the table's vtable. It returns 0 if the field is absent.
 func (t flatTable) position(field int) int {
 	vtable, entry := t.at-int(int32(binary.LittleEndian.Uint32(t.data[t.at:]))), 4+2*field
 	if entry >= int(binary.LittleEndian.Uint16(t.data[vtable:])) {

@@ -14,7 +14,7 @@ import (
 // assembler rebuilds the nested values of one row from the definition and repetition levels of its leaf values, as JSON. The
 // library's own conversion loses the logical types of nested values and the order of fields.
 type assembler struct {
-	// leaves has the values of each leaf column that are not consumed yet.
+	// leaves holds the unconsumed values of each leaf column.
 	leaves [][]pq.Value
 	out    bytes.Buffer
 	// err is the first problem in the current column. Assembly continues, so that all its values are consumed.
@@ -44,7 +44,7 @@ func (a *assembler) column(n *node) Value {
 	return Value{Kind: JSON, Text: a.out.String(), Err: a.err}
 }
 
-// present reports whether the node has a value at this place. If not, it consumes the nulls that stand for it.
+// present reports whether n has a value at the current position. If not, it consumes the placeholder nulls.
 func (a *assembler) present(n *node) bool {
 	if n.firstLeaf < n.endLeaf && a.leaves[n.firstLeaf][0].DefinitionLevel() >= n.definition {
 		return true
@@ -155,7 +155,7 @@ func (a *assembler) scalar(n *node) {
 func (a *assembler) quote(text string) {
 	encoder := json.NewEncoder(&a.out)
 	encoder.SetEscapeHTML(false)
-	_ = encoder.Encode(text) // succeeds with every string
+	_ = encoder.Encode(text) // encoding a string cannot fail
 	a.out.Truncate(a.out.Len() - len("\n"))
 }
 

@@ -6,8 +6,8 @@ import (
 	"strconv"
 )
 
-// rangeIndex is a pandas RangeIndex. Its values are in no column, only in the file's metadata. pandas also turns an index of evenly
-// spaced integers into one, so a range with a name may be the user's data.
+// rangeIndex is a pandas RangeIndex, which is stored in the file's metadata instead of a column. pandas also converts
+// an index of evenly spaced integers to a RangeIndex, so a named range may be user data.
 type rangeIndex struct {
 	Name  any   `json:"name"`
 	Start int64 `json:"start"`
@@ -39,8 +39,8 @@ func (r *rangeIndex) column() Column {
 	return Column{Name: fmt.Sprint(r.Name), Type: "pandas.RangeIndex", Index: true}
 }
 
-// value returns the index of one of the file's rows. Each file of a partitioned dataset has the range of the whole data frame,
-// which does not say which rows went where.
+// value returns the index value of a row. It fails if the range does not match the row count: each file of a
+// partitioned dataset stores the range of the whole data frame, which does not identify the file's own rows.
 func (r *rangeIndex) value(row, rows int64) Value {
 	last, next := r.Start+(rows-1)*r.Step, r.Start+rows*r.Step
 	if fits := last < r.Stop && r.Stop <= next || next <= r.Stop && r.Stop < last; !fits {

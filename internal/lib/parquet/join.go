@@ -12,16 +12,16 @@ import (
 
 const (
 	magic = "PAR1"
-	// trailer is what follows the footer: its length and the magic.
+	// trailer is the size of what follows the footer: the footer's length and the magic.
 	trailer = 4 + len(magic)
 )
 
-// Join notes the row groups of a file that stands at an offset of a longer one, behind those that footer has; footer is empty for
-// the first. Files that are written one behind the other are one file when End of the last footer follows them. The footers of the
-// files stay between them, where no reader looks.
+// Join appends the row groups of file to footer and returns the new footer. at is the offset of file in the
+// concatenated output, and footer is empty for the first file. The concatenated files, followed by End of the final
+// footer, form one valid Parquet file. The original footers remain between the row groups, where readers ignore them.
 func Join(footer []byte, file []byte, at int64) (next []byte, err error) {
-	defer recovered(&err)
-	one, err := footerOf(file)
+	defer recoverAsCorrupt(&err)
+	added, err := footerOf(file)
 	if err != nil {
 		return nil, err
 	}
@@ -31,32 +31,32 @@ func Join(footer []byte, file []byte, at int64) (next []byte, err error) {
 			return nil, corrupt(err)
 		}
 	} else {
-		*all = *one
+		*all = *added
 		all.RowGroups, all.NumRows = nil, 0
 	}
-	if len(all.RowGroups)+len(one.RowGroups) > math.MaxInt16 {
-		return nil, queue.TooLarge("row groups", math.MaxInt16, int64(len(all.RowGroups)+len(one.RowGroups)))
+	if len(all.RowGroups)+len(added.RowGroups) > math.MaxInt16 {
+		return nil, queue.TooLarge("row groups", math.MaxInt16, int64(len(all.RowGroups)+len(added.RowGroups)))
 	}
-	for _, group := range one.RowGroups {
+	for _, group := range added.RowGroups {
 		group.Ordinal = int16(len(all.RowGroups))
-		move(&group.FileOffset, at)
+		shiftOffset(&group.FileOffset, at)
 		for i := range group.Columns {
 			c := &group.Columns[i]
 			for _, offset := range []*int64{
 				&c.FileOffset, &c.OffsetIndexOffset, &c.ColumnIndexOffset, &c.MetaData.DataPageOffset, &c.MetaData.IndexPageOffset,
 				&c.MetaData.DictionaryPageOffset, &c.MetaData.BloomFilterOffset,
 			} {
-				move(offset, at)
+				shiftOffset(offset, at)
 			}
 		}
 		all.RowGroups = append(all.RowGroups, group)
 	}
-	all.NumRows += one.NumRows
+	all.NumRows += added.NumRows
 	return thrift.Marshal(new(thrift.CompactProtocol), all)
 }
 
-// move adds at to an offset, of which 0 means that there is none.
-func move(offset *int64, at int64) {
+// shiftOffset adds at to an offset, unless the offset is 0, which means unset.
+func shiftOffset(offset *int64, at int64) {
 	if *offset > 0 {
 		*offset += at
 	}
@@ -75,7 +75,7 @@ func footerOf(file []byte) (*format.FileMetaData, error) {
 	return footer, nil
 }
 
-// End is the end of a file of which Join has given the footer.
+// End returns the bytes that terminate a concatenated file, given the final footer from Join.
 func End(footer []byte) []byte {
 	end := binary.LittleEndian.AppendUint32(append([]byte(nil), footer...), uint32(len(footer)))
 	return append(end, magic...)

@@ -19,13 +19,13 @@ const (
 	secondsPerDay = 24 * 60 * 60
 	// unixJulianDay is the Julian day of 1970-01-01, from which INT96 timestamps count.
 	unixJulianDay = 2440588
-	// maxDecimalScale is that of Arrow's widest decimal. It bounds the padding that a damaged file could ask for.
+	// maxDecimalScale is the scale of Arrow's widest decimal. It bounds the padding that a damaged file can cause.
 	maxDecimalScale = 76
 )
 
 var errUnsupported = errors.New("this type is not supported: cast it to text or JSON")
 
-// logicalType is what the values of a leaf mean.
+// logicalType describes how to interpret the values of a leaf column.
 type logicalType struct {
 	name string
 	// render is nil for a type that is not supported.
@@ -91,7 +91,8 @@ func leafType(e *format.SchemaElement) logicalType {
 	}
 }
 
-// annotationOf gives the logical type, or the equivalent of the converted type that older writers set instead; nil if there is none.
+// annotationOf returns the logical type of e, or the equivalent of the converted type that older writers set instead.
+// It returns nil if there is neither.
 func annotationOf(e *format.SchemaElement) format.LogicalTypeValue {
 	if e.LogicalType.Value != nil || !e.ConvertedType.Valid {
 		return e.LogicalType.Value
@@ -179,7 +180,7 @@ func decimalType(name string, scale int) logicalType {
 	}}
 }
 
-// scaled writes n / 10^scale with scale digits after the point.
+// scaled formats n / 10^scale with scale digits after the decimal point.
 func scaled(n *big.Int, scale int) string {
 	digits, sign := n.String(), ""
 	if scale == 0 {
@@ -192,7 +193,7 @@ func scaled(n *big.Int, scale int) string {
 	return sign + digits[:len(digits)-scale] + "." + digits[len(digits)-scale:]
 }
 
-// floatValue renders a float as encoding/json does. Below exact, its type holds every integer.
+// floatValue formats a float as encoding/json does. The float's type represents every integer below exact.
 func floatValue(f float64, bits int, exact float64) Value {
 	if math.IsNaN(f) || math.IsInf(f, 0) {
 		return Value{Kind: Number, Err: fmt.Errorf("%v is not a finite number: replace it with null or text", f)}
@@ -222,7 +223,8 @@ func renderFloat16(v pq.Value) Value {
 	return floatValue(f, 64, 1<<11)
 }
 
-// calendarValue formats a time. DuckDB stores infinity as the largest number, which is no date.
+// calendarValue formats a time. It rejects years outside 1 to 9999, because DuckDB stores infinity as the largest
+// integer.
 func calendarValue(kind Kind, t time.Time, layout string) Value {
 	if t = t.UTC(); t.Year() < 1 || t.Year() > 9999 {
 		return Value{Kind: kind, Err: errors.New("is infinite, or not within the years 1 to 9999")}
@@ -291,7 +293,7 @@ func renderInterval(v pq.Value) Value {
 	return durationValue(months, new(big.Int).Mul(big.NewInt(total), big.NewInt(int64(time.Millisecond))))
 }
 
-// durationValue keeps months apart, because they have no fixed length.
+// durationValue formats an ISO 8601 duration. Months stay separate because they have no fixed length.
 func durationValue(months uint32, nanos *big.Int) Value {
 	text := "P"
 	if nanos.Sign() < 0 {

@@ -9,8 +9,8 @@ import (
 	"github.com/parquet-go/parquet-go/format"
 )
 
-// applyMetadata refines the types of a schema by what writers record beside it. Parquet has no type for durations, so without
-// this they would pass for plain integers. Metadata that cannot be parsed is an error for the same reason.
+// applyMetadata refines the schema's types with writer-specific metadata. Parquet has no duration type, so durations
+// would otherwise be read as plain integers. For the same reason, unparsable metadata is an error.
 func applyMetadata(root *node, metadata []format.KeyValue) error {
 	for _, entry := range metadata {
 		var err error
@@ -35,14 +35,14 @@ func applyMetadata(root *node, metadata []format.KeyValue) error {
 // applyPandasSchema marks the index columns, and the durations that the fastparquet engine stores as times of day.
 func applyPandasSchema(root *node, text string) error {
 	var schema struct {
-		// IndexColumns has names, and objects for ranges that are not stored.
+		// IndexColumns holds column names, and objects for ranges that have no column.
 		IndexColumns []json.RawMessage `json:"index_columns"`
 		Columns      []struct {
 			FieldName  any    `json:"field_name"`
 			PandasType string `json:"pandas_type"`
 		} `json:"columns"`
 	}
-	// Python writes a float that is no number as NaN, which is not JSON. It can be among the attributes of a data frame.
+	// Python writes NaN and Infinity, which are invalid JSON. They can appear in a data frame's attributes.
 	text = strings.NewReplacer(": NaN", ": null", ": Infinity", ": null", ": -Infinity", ": null").Replace(text)
 	if err := json.Unmarshal([]byte(text), &schema); err != nil {
 		return err
@@ -60,7 +60,7 @@ func applyPandasSchema(root *node, text string) error {
 	return nil
 }
 
-// applySparkType follows a data type in Spark's JSON notation, which is a name or an object.
+// applySparkType applies a data type in Spark's JSON notation, which is a name or an object.
 func applySparkType(n *node, dataType any) {
 	if name, ok := dataType.(string); ok && strings.HasPrefix(name, "interval ") {
 		n.override(format.Int64, durationType(time.Microsecond))

@@ -1,17 +1,11 @@
-// Package parquet writes and reads messages as Parquet files, which DuckDB, Athena, Spark and most other tools for data open.
+// Package parquet writes and reads messages as Parquet files, for DuckDB, Athena, Spark and other data tools. Each row
+// is one message. Table also reads files with any other schema, for import. The caller chooses the files and their
+// names.
 //
-// Vocabulary: a row is one message; a row group is what a file holds of all columns before it begins anew, and the unit that
-// readers fetch and skip by.
+// A column has the same type in every file, so any set of files forms one table. Keys and bodies are stored as bytes,
+// and the reader decides how to decode them (docs/internals/decisions/0032).
 //
-// Invariants:
-//   - A column has one type in all files, so that any number of them are one table. Keys and bodies are bytes: what text looks
-//     like is for the reader to say (docs/internals/decisions/0032).
-//   - Equal rows give equal files.
-//   - Memory is bounded by a row group and one row, however long a file is.
-//
-// Table reads files of any schema, for import.
-//
-// Non-goals: choosing files and their names; writing other schemas than that of a message.
+// Equal rows produce identical files. Memory use is bounded by one row group plus one row, regardless of file size.
 package parquet
 
 import (
@@ -26,13 +20,14 @@ import (
 )
 
 const (
-	// groupBytes is the size, before compression, at which a row group ends. Its compressed pages are in memory until then.
+	// groupBytes is the uncompressed size at which a row group is flushed. Its compressed pages stay in memory until
+	// then.
 	groupBytes = 16 << 20
-	// rowBytes is about what a row takes besides its key, body and headers.
+	// rowBytes is the approximate size of a row without its key, body and headers.
 	rowBytes = 64
 )
 
-// message is the schema. The order of the fields is that of the columns.
+// message defines the schema. Field order is column order.
 type message struct {
 	Offset  int64             `parquet:"offset"`
 	Key     []byte            `parquet:"key,optional"`
@@ -45,7 +40,7 @@ type message struct {
 	Segment string            `parquet:"segment,dict"`
 }
 
-// The leaf columns by their index in the schema: headers have two.
+// Indexes of the leaf columns in the schema. Headers use two columns.
 const (
 	colOffset = iota
 	colKey
@@ -67,19 +62,19 @@ type Writer struct {
 	pending int
 }
 
-// NewWriter begins a file. Nothing needs to be closed if it is given up.
+// NewWriter starts a file. An abandoned Writer does not need to be closed.
 func NewWriter(w io.Writer) *Writer {
 	return &Writer{w: pq.NewGenericWriter[message](w,
 		pq.Compression(&pq.Zstd),
-		// Athena and older versions of Spark do not read all of version 2.
+		// Athena and older versions of Spark do not fully support version 2.
 		pq.DataPageVersion(1),
-		// The least and greatest body help no query, and would repeat bodies in the footer.
+		// Minimum and maximum bodies are useless for queries and would duplicate bodies in the footer.
 		pq.SkipPageBounds("body"), pq.SkipPageStatistics("body"),
 		pq.CreatedBy("spillway", "", ""),
 	)}
 }
 
-// Write adds a row. Nothing of it is kept.
+// Write appends a row. The caller may reuse r afterwards.
 func (w *Writer) Write(r *queue.Row) error {
 	row := w.row[:0]
 	row = append(row,
@@ -119,15 +114,16 @@ func (w *Writer) Write(r *queue.Row) error {
 	return nil
 }
 
-// optional is a value of a column that may be null.
-func optional(v pq.Value, there bool, column int) pq.Value {
-	if !there {
+// optional returns v for a nullable column, or null if present is false.
+func optional(v pq.Value, present bool, column int) pq.Value {
+	if !present {
 		return pq.NullValue().Level(0, 0, column)
 	}
 	return v.Level(0, 1, column)
 }
 
-// Close writes the rest of the file, which is not a Parquet file without it. It does not close what it writes to.
+// Close flushes the remaining rows and writes the footer, without which the file is invalid. It does not close the
+// underlying writer.
 func (w *Writer) Close() error {
 	if err := w.w.Close(); err != nil {
 		return fmt.Errorf("end parquet file: %w", err)

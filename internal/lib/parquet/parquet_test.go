@@ -53,7 +53,7 @@ func read(t testing.TB, file []byte) []queue.Row {
 	}
 }
 
-func TestRowsComeBackAsTheyWere(t *testing.T) {
+func TestRowsRoundTrip(t *testing.T) {
 	rows := []queue.Row{
 		{Segment: "s1", Offset: 0, Key: []byte("k"), Body: []byte(`{"a": "Grüße 🎉"}`), Size: 21, Headers: map[string]string{"b": "2", "a": "ä", "": ""}, Created: 1, Visible: 2, Expires: 3},
 		{Segment: "s1", Offset: 1, Body: []byte{}, Created: 1798000000000, Visible: 1798000000001},
@@ -101,8 +101,8 @@ func TestSeek(t *testing.T) {
 	}
 }
 
-// Bodies that do not compress take their own size once: they are in no statistics. Writing and reading take the memory of a
-// few row groups, not that of the file.
+// Incompressible bodies are stored once, because statistics exclude them. Writing and reading need memory for a few row
+// groups, not for the whole file.
 func TestLargeFilesTakeLittleMemory(t *testing.T) {
 	const size, count = 1 << 20, 256
 	random := rand.NewChaCha8([32]byte{})
@@ -155,7 +155,7 @@ func heap() uint64 {
 	return m.HeapAlloc
 }
 
-func TestWhatIsNoParquetIsCorrupt(t *testing.T) {
+func TestNonParquetInputIsCorrupt(t *testing.T) {
 	for _, file := range []string{"", "PAR1", "PAR1PAR1", strings.Repeat("x", 100), "PAR1" + strings.Repeat("\xff", 100) + "PAR1"} {
 		if _, err := parquet.NewReader(strings.NewReader(file), int64(len(file))); !queue.Is(err, queue.KindCorrupt) {
 			t.Errorf("%.10q: %v", file, err)
@@ -163,7 +163,7 @@ func TestWhatIsNoParquetIsCorrupt(t *testing.T) {
 	}
 }
 
-// A damaged file gives rows or an error, never a panic.
+// A damaged file yields rows or an error, never a panic.
 func TestDamagedFiles(t *testing.T) {
 	file := write(t, []queue.Row{{Segment: "s", Key: []byte("k"), Body: []byte("body"), Size: 4, Headers: map[string]string{"a": "b"}}})
 	random := rand.New(rand.NewPCG(1, 2))
@@ -188,7 +188,7 @@ func FuzzReader(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, file []byte) { readAll(file) })
 }
 
-// Files behind each other are one, with the end that Join gives.
+// Concatenated files followed by the joined footer form one valid file.
 func TestJoin(t *testing.T) {
 	var all, footer []byte
 	var want []queue.Row

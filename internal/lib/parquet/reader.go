@@ -10,17 +10,17 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Reader reads the rows of a file. The file may be of another program: columns are found by name, and those
-// that it lacks are empty. Not safe for concurrent use.
+// Reader reads the rows of a file, which another program may have written. Columns are matched by name, and missing
+// columns are read as empty. A Reader is not safe for concurrent use.
 type Reader struct {
 	r    *pq.GenericReader[message]
 	rows [1]message
 }
 
-// NewReader opens a file of size bytes. The error is Corrupt for one that is not Parquet, or whose columns have types that
+// NewReader opens a file of size bytes. It returns a Corrupt error if the file is not Parquet or its column types
 // cannot be converted.
 func NewReader(r io.ReaderAt, size int64) (_ *Reader, err error) {
-	defer recovered(&err)
+	defer recoverAsCorrupt(&err)
 	f, err := pq.OpenFile(r, size, pq.SkipPageIndex(true), pq.SkipBloomFilters(true))
 	if err != nil {
 		return nil, corrupt(err)
@@ -28,15 +28,15 @@ func NewReader(r io.ReaderAt, size int64) (_ *Reader, err error) {
 	return &Reader{r: pq.NewGenericReader[message](f)}, nil
 }
 
-// Rows is the number of rows in the file.
+// Rows returns the number of rows in the file.
 func (r *Reader) Rows() int64 { return r.r.NumRows() }
 
-// SeekToRow moves before a row: 0 is the first.
+// SeekToRow positions the reader before the row with the given zero-based index.
 func (r *Reader) SeekToRow(row int64) error { return r.r.SeekToRow(row) }
 
-// Next reads the next row; io.EOF after the last.
+// Next returns the next row, or io.EOF after the last.
 func (r *Reader) Next() (_ *queue.Row, err error) {
-	defer recovered(&err)
+	defer recoverAsCorrupt(&err)
 	r.rows[0] = message{}
 	n, err := r.r.Read(r.rows[:])
 	switch {
@@ -60,11 +60,11 @@ func (r *Reader) Next() (_ *queue.Row, err error) {
 	return row, nil
 }
 
-// Close ends the reading.
+// Close releases the reader's resources.
 func (r *Reader) Close() error { return r.r.Close() }
 
-// recovered makes an error of a panic: the library panics on some damaged files.
-func recovered(err *error) {
+// recoverAsCorrupt converts a panic to a Corrupt error. The library panics on some damaged files.
+func recoverAsCorrupt(err *error) {
 	if p := recover(); p != nil {
 		*err = corrupt(fmt.Errorf("%v", p))
 	}

@@ -24,12 +24,12 @@ type node struct {
 	typ      logicalType
 	physical format.Type
 	repeated bool
-	// definition and repetition are the levels of a value in which this node is present, and with which it repeats.
+	// definition is the level at which this node is present, and repetition is the level at which it repeats.
 	definition, repetition int
-	// firstLeaf to endLeaf, exclusive, are the leaf columns below the node.
+	// The leaf columns below the node are [firstLeaf, endLeaf).
 	firstLeaf, endLeaf int
 	children           []*node
-	// index: pandas has stored its index here.
+	// index is set if pandas stored its index in this column.
 	index bool
 	// rangeIndex is set on the root if pandas has stored a named index only in its metadata.
 	rangeIndex *rangeIndex
@@ -102,7 +102,7 @@ func (n *node) element() *node {
 	return repeated.children[0]
 }
 
-// child finds a field by its name; nil if there is none.
+// child returns the field with the given name, or nil.
 func (n *node) child(name string) *node {
 	for _, c := range n.children {
 		if c.name == name {
@@ -112,7 +112,7 @@ func (n *node) child(name string) *node {
 	return nil
 }
 
-// override replaces the type that Parquet's annotations give, if the node is stored as expected.
+// override replaces the type derived from Parquet's annotations, if n is a leaf with the expected physical type.
 func (n *node) override(stored format.Type, t logicalType) {
 	if n.shape == leafShape && n.physical == stored {
 		n.typ = t

@@ -8,7 +8,7 @@ import (
 	pq "github.com/parquet-go/parquet-go"
 )
 
-// Kind classifies the logical type of a column, and says which notation Value.Text has.
+// Kind classifies the logical type of a column and determines the format of Value.Text.
 type Kind int
 
 // The kinds.
@@ -37,13 +37,13 @@ const (
 type Value struct {
 	Kind Kind
 	Text string
-	// Rounded marks a float so large that its type cannot hold the integers next to it.
+	// Rounded is set for a float so large that its type cannot represent the adjacent integers.
 	Rounded bool
-	// Err says why the value has no faithful text, such as NaN or a type that is not supported.
+	// Err explains why the value cannot be rendered accurately, for example NaN or an unsupported type.
 	Err error
 }
 
-// Column is a field at the top of a Table's schema.
+// Column is a top-level field of a Table's schema.
 type Column struct {
 	Name string
 	// Type names the logical type, for error messages.
@@ -52,27 +52,27 @@ type Column struct {
 	Index bool
 }
 
-// Table reads the rows of a file of any program, whatever its columns are. It renders each value by its logical type, including
-// the types that Arrow, pandas and Spark record only in their own metadata. Not safe for concurrent use.
+// Table reads a file with any schema. It renders each value according to its logical type, including the types that
+// Arrow, pandas and Spark record only in their own metadata. A Table is not safe for concurrent use.
 type Table struct {
 	Columns []Column
 
 	fields []*node
-	groups []pq.RowGroup // not begun yet
+	groups []pq.RowGroup // unread row groups
 	rows   pq.Rows       // of the current row group
-	left   int64         // rows in the current row group
+	left   int64         // unread rows in the current row group
 	buffer [1]pq.Row
 	row    assembler
 	values []Value
 
-	// rangeIndex, unless nil, is the last of Columns. Its value depends on how many of all rows were read.
+	// rangeIndex, if not nil, is the last of Columns. Its value is computed from read and total.
 	rangeIndex  *rangeIndex
 	read, total int64
 }
 
-// OpenTable opens a file of size bytes. The error is Corrupt for one that is not Parquet.
+// OpenTable opens a file of size bytes. It returns a Corrupt error if the file is not Parquet.
 func OpenTable(r io.ReaderAt, size int64) (_ *Table, err error) {
-	defer recovered(&err)
+	defer recoverAsCorrupt(&err)
 	f, err := pq.OpenFile(r, size, pq.SkipPageIndex(true), pq.SkipBloomFilters(true))
 	if err != nil {
 		return nil, corrupt(err)
@@ -91,9 +91,10 @@ func OpenTable(r io.ReaderAt, size int64) (_ *Table, err error) {
 	return t, nil
 }
 
-// Next reads the next row, with one value for each of Columns; io.EOF after the last. The slice is valid until the next call.
+// Next returns the next row, with one value per column, or io.EOF after the last. The slice is valid until the next
+// call.
 func (t *Table) Next() (_ []Value, err error) {
-	defer recovered(&err)
+	defer recoverAsCorrupt(&err)
 	for t.left <= 0 {
 		if t.rows != nil {
 			_ = t.rows.Close() // only releases buffers
@@ -105,7 +106,7 @@ func (t *Table) Next() (_ []Value, err error) {
 		t.rows, t.left, t.groups = t.groups[0].Rows(), t.groups[0].NumRows(), t.groups[1:]
 	}
 	if n, err := t.rows.ReadRows(t.buffer[:]); n == 0 {
-		if err == nil || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) { // not wrapped, or it would end the file
+		if err == nil || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) { // a wrapped EOF would look like a normal end
 			err = fmt.Errorf("%d rows of a row group are missing", t.left)
 		}
 		return nil, corrupt(err)

@@ -27,7 +27,7 @@ func openFixture(t *testing.T, name string) *parquet.Table {
 	return table
 }
 
-// describe gives a value's text, or "! " and its error.
+// describe returns a value's text, or "! " followed by its error.
 func describe(c parquet.Column, v parquet.Value) string {
 	switch {
 	case v.Err != nil:
@@ -105,7 +105,7 @@ func TestTableReadsNullsOfEveryType(t *testing.T) {
 	}
 }
 
-// FuzzTable: any bytes give rows or a Corrupt error.
+// FuzzTable checks that any input yields rows or a Corrupt error.
 func FuzzTable(f *testing.F) {
 	names, _ := filepath.Glob("testdata/*.parquet")
 	for _, name := range names {

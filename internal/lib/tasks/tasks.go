@@ -1,9 +1,7 @@
-// Package tasks runs background tasks that a caller starts and need not wait for.
+// Package tasks runs best-effort background tasks that the caller need not wait for.
 //
-// Invariants: a task begins at once, in a goroutine of its own; Wait waits for all that had begun.
-//
-// Non-goals: a queue, a bound on how much runs at once, work that must happen: a task may be cut off with the
-// process.
+// Each task starts immediately in its own goroutine; there is no queue and no concurrency limit. Wait waits for all
+// started tasks. The process may exit before a task finishes, so do not use a task for work that must happen.
 package tasks
 
 import (
@@ -11,15 +9,15 @@ import (
 	"sync"
 )
 
-// Group is a set of tasks. The zero value is ready. Safe for concurrent use; unlike with a sync.WaitGroup, Go
-// may be called while others wait.
+// Group is a set of running tasks. The zero value is ready to use, and a Group is safe for concurrent use. Unlike with
+// sync.WaitGroup, Go may be called at any time during Wait.
 type Group struct {
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	running int
-	idle    chan struct{} // closed once nothing runs; nil if nobody waits
+	idle    chan struct{} // closed when running drops to 0; nil until Wait needs it
 }
 
-// Go runs f.
+// Go runs f in a new goroutine.
 func (g *Group) Go(f func()) {
 	g.mu.Lock()
 	g.running++
@@ -39,7 +37,7 @@ func (g *Group) end() {
 	}
 }
 
-// Wait returns once nothing runs, or with ctx's error.
+// Wait blocks until no task is running. It returns ctx.Err() if ctx is done first.
 func (g *Group) Wait(ctx context.Context) error {
 	g.mu.Lock()
 	if g.running == 0 {

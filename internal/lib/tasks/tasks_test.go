@@ -24,7 +24,7 @@ func TestWait(t *testing.T) {
 		w.Go(func() { time.Sleep(2 * time.Second) })
 		w.Go(func() {
 			time.Sleep(time.Second)
-			w.Go(func() { time.Sleep(4 * time.Second) }) // begun while somebody waits
+			w.Go(func() { time.Sleep(4 * time.Second) }) // starts during Wait
 		})
 		short, cancel := context.WithTimeout(t.Context(), time.Second/2)
 		defer cancel()
