@@ -13,15 +13,15 @@ type blobStore struct {
 	inner blob.Store
 }
 
-// presigningStore is a blobStore whose inner store presigns. Making a URL is no request to the store
-// and is not counted; its use is not seen.
+// presigningStore is a blobStore whose inner store can presign URLs. Presigning makes no store call and is not counted,
+// and the meter does not see requests that use the URL.
 type presigningStore struct {
 	*blobStore
 	blob.Presigner
 }
 
-// Blob wraps store so that m counts its calls. Errors and results are the store's own. If store is a
-// blob.Presigner, so is what Blob returns.
+// Blob wraps store so that m counts its calls. Results and errors pass through unchanged. If store implements
+// blob.Presigner, so does the wrapper.
 func (m *Meter) Blob(store blob.Store) blob.Store {
 	s := &blobStore{m, store}
 	if p, ok := store.(blob.Presigner); ok {
@@ -88,7 +88,7 @@ func (s *blobStore) Open(ctx context.Context, key string, span blob.Span) (io.Re
 	return &countingReader{r, s.m.row("open object")}, info, nil
 }
 
-// countingReader adds what is read through it to a row's bytes.
+// countingReader adds the bytes read to a row's byte count.
 type countingReader struct {
 	io.ReadCloser
 	row *counters
@@ -115,7 +115,7 @@ func (s *blobStore) List(ctx context.Context, prefix, after string, limit int) (
 	return page, err
 }
 
-// Delete implements blob.Store. One call is one op, however many keys it names.
+// Delete implements blob.Store. A call counts as one op regardless of the number of keys.
 func (s *blobStore) Delete(ctx context.Context, keys ...string) error {
 	err := s.inner.Delete(ctx, keys...)
 	s.count("delete objects", 0, err)

@@ -2,7 +2,7 @@ package meter
 
 import "fmt"
 
-// Prices are US dollars for a million units or requests each.
+// Prices holds prices in US dollars per million units or requests.
 type Prices struct {
 	ReadUnits  float64 `json:"read_units"`
 	WriteUnits float64 `json:"write_units"`
@@ -10,14 +10,13 @@ type Prices struct {
 	Puts       float64 `json:"puts"`
 }
 
-// USEast1 are the list prices of region us-east-1 as of November 2026, for DynamoDB's standard table
-// class on demand (https://aws.amazon.com/dynamodb/pricing/on-demand/) and S3 Standard
-// (https://aws.amazon.com/s3/pricing/).
+// USEast1 returns the us-east-1 list prices as of November 2026, for on-demand DynamoDB with the standard table class
+// (https://aws.amazon.com/dynamodb/pricing/on-demand/) and S3 Standard (https://aws.amazon.com/s3/pricing/).
 func USEast1() Prices {
 	return Prices{ReadUnits: 0.125, WriteUnits: 0.625, Gets: 0.40, Puts: 5.00}
 }
 
-// Cost is in US dollars, by what it is charged for.
+// Cost is an amount in US dollars, broken down by type of charge.
 type Cost struct {
 	ReadUnits  float64 `json:"read_units"`
 	WriteUnits float64 `json:"write_units"`
@@ -26,10 +25,10 @@ type Cost struct {
 	Total      float64 `json:"total"`
 }
 
-// Cost is what the counts of s cost by those prices.
+// Cost returns the total cost of s at the given prices.
 func (s Snapshot) Cost(prices Prices) Cost { return s.Total().Cost(prices) }
 
-// Cost is what the counts of r cost by those prices.
+// Cost returns the cost of r at the given prices.
 func (r Row) Cost(prices Prices) Cost {
 	const million = 1e6
 	c := Cost{
@@ -42,7 +41,7 @@ func (r Row) Cost(prices Prices) Cost {
 	return c
 }
 
-// String renders the total and its parts in millionths of a dollar, the size of one request's cost.
+// String formats the total and its parts in millionths of a dollar, the scale of a single request's cost.
 func (c Cost) String() string {
 	const micro = 1e6
 	return fmt.Sprintf("%.3f µ$ (reads %.3f, writes %.3f, gets %.3f, puts %.3f)",

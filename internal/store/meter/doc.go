@@ -1,36 +1,34 @@
-// Package meter counts calls of the stores, and what they would cost on AWS.
+// Package meter counts store calls and estimates what they would cost on AWS.
 //
-// It wraps any meta.Store and blob.Store; the wrapped store behaves as before. Tests use it to prove
-// how many calls an operation makes; programs read Snapshot for their metrics.
+// A Meter wraps any meta.Store or blob.Store without changing its behavior. Tests use it to assert how many calls an
+// operation makes, and pkg/local exports its Snapshot as metrics. It does not measure latency, storage or transfer.
 //
-// Vocabulary: a call is one call of a contract's method; an op is one operation carried out by it, so
-// that a transaction of three ops is one call and three ops; a row holds the counts of one op name; a
-// unit is what DynamoDB charges by, a request what S3 does.
+// Calls and ops are counted separately: a transaction of three ops is one call and three ops. Counts only grow. A call
+// is counted once, when it returns, and a Snapshot includes everything counted before it.
 //
-// Names of ops. Records: "get KIND" and "query KIND" by the kind of what was read ("get" and "query"
-// if nothing was), the meta.Op's own name for a write ("append", "put page"), "put payload" for an
-// Append's payload, "transact" for a transaction's call, whose ops count under their own names, and
-// "invalid" for an op that the store could make no sense of.
-// Objects: "create object", "put object", "get object", "open object", "head object", "list objects",
-// "delete objects".
+// # Op names
 //
-// Invariants: counts only grow; a call is counted once, when it returns; a Snapshot has everything that was counted before
-// it.
+//   - Record reads are "get KIND" and "query KIND", or "get" and "query" if nothing was found.
+//   - Record writes use the name of the meta.Op ("append", "put page"). An Append's payload is "put payload".
+//   - A transaction's call is "transact", and its ops count under their own names.
+//   - An op that the store rejected as invalid is "invalid".
+//   - Object ops are "create object", "put object", "get object", "open object", "head object", "list objects" and
+//     "delete objects".
 //
-// Rules of charging, and where they come from (read in November 2026):
-//   - DynamoDB Developer Guide, "DynamoDB read and write operations": a strong read is one unit for
-//     each 4 KB of an item, rounded up; a Query rounds up the sum of its items; an eventually consistent
-//     read costs half; a read that finds nothing is charged the smallest read; a write is one unit for each 1 KB of the
-//     item before or after it, whichever is larger; a conditional write whose condition is false is
-//     charged like one that was made; a write in a transaction costs twice as much.
-//   - Amazon S3 pricing: PUT, COPY, POST and LIST are one class of request, GET and HEAD the other,
-//     DELETE is free.
+// # Pricing rules
 //
-// Approximations: the size of a record before a write is the size that this meter last saw, from a
-// table of bounded memory; where it saw none, the size after the write stands alone. A refused Put is
-// charged by the record it found. What failed as Throttled, Unavailable, Invalid, Full or Canceled is
-// taken to be free; a lost answer and a refused transaction (all of its ops) are taken to be charged.
-// A payload's size is that of its bytes and key.
+// The sources were read in November 2026.
 //
-// Non-goals: latencies, storage and transfer charges, an exporter (pkg/local reads Snapshot).
+//   - DynamoDB Developer Guide, "DynamoDB read and write operations": a strongly consistent read costs one unit per
+//     4 KB of an item, rounded up, and a Query rounds up the sum of its items. An eventually consistent read costs
+//     half. A read that finds nothing costs the minimum. A write costs one unit per 1 KB of the item before or after
+//     the write, whichever is larger, even if its condition fails. A write in a transaction costs double.
+//   - Amazon S3 pricing: PUT, COPY, POST and LIST form one request class, and GET and HEAD the other. DELETE is free.
+//
+// # Approximations
+//
+// The size of a record before a write comes from a bounded cache of the sizes that the meter has observed. On a cache
+// miss, only the size after the write is used. A Put whose condition failed is charged for the existing record. Calls
+// that fail as Throttled, Unavailable, Invalid, Full or Canceled are assumed to be free. Calls whose response was lost,
+// and all ops of a transaction whose condition failed, are assumed to be charged. A payload's size includes its key.
 package meter

@@ -12,7 +12,7 @@ import (
 const (
 	readUnitBytes  = 4 << 10
 	writeUnitBytes = 1 << 10
-	// transactFactor is how much dearer a write is within a transaction.
+	// transactFactor is the price multiplier for a write in a transaction.
 	transactFactor = 2
 )
 
@@ -22,7 +22,7 @@ type metaStore struct {
 	inner meta.Store
 }
 
-// Meta wraps store so that m counts its calls. Errors and results are the store's own.
+// Meta wraps store so that m counts its calls. Results and errors pass through unchanged.
 func (m *Meter) Meta(store meta.Store) meta.Store { return &metaStore{m, store} }
 
 // Get implements meta.Store.
@@ -31,13 +31,13 @@ func (s *metaStore) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 	name := "get"
 	if err == nil && item.Record != nil {
 		name = "get " + item.Record.Kind().String()
-		s.m.sizes.see(hashKey(key), item.Size)
+		s.m.sizes.observe(hashKey(key), item.Size)
 	}
-	s.read(name, item.Size, err)
+	s.countRead(name, item.Size, err)
 	return item, err
 }
 
-// GetAll implements meta.Store: one call, charged as its records one by one.
+// GetAll implements meta.Store. It counts as one call, but each record is charged separately.
 func (s *metaStore) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
 	items, err := s.inner.GetAll(ctx, keys)
 	name, size := "get all", 0
@@ -47,7 +47,7 @@ func (s *metaStore) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, e
 			continue
 		}
 		size += item.Size
-		s.m.sizes.see(hashKey(keys[i]), item.Size)
+		s.m.sizes.observe(hashKey(keys[i]), item.Size)
 		name = "get all " + item.Record.Kind().String()
 	}
 	row := s.m.row(name)
@@ -71,7 +71,7 @@ func (s *metaStore) Query(ctx context.Context, q meta.Range) (meta.Page, error) 
 		if item.Record == nil {
 			continue
 		}
-		s.m.sizes.see(hashKey(item.Record.Key()), item.Size)
+		s.m.sizes.observe(hashKey(item.Record.Key()), item.Size)
 		if i == 0 {
 			name = "query " + item.Record.Kind().String()
 		}
@@ -84,11 +84,11 @@ func (s *metaStore) Query(ctx context.Context, q meta.Range) (meta.Page, error) 
 		}
 		return page, err
 	}
-	s.read(name, size, err)
+	s.countRead(name, size, err)
 	return page, err
 }
 
-func (s *metaStore) read(name string, size int, err error) {
+func (s *metaStore) countRead(name string, size int, err error) {
 	row := s.m.row(name)
 	row.calls.Add(1)
 	row.count(size, err)
@@ -101,14 +101,14 @@ func (s *metaStore) read(name string, size int, err error) {
 func (s *metaStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	res, err := s.inner.Apply(ctx, op)
 	if queue.Is(err, queue.KindInvalid) {
-		s.invalid("invalid", err)
+		s.countInvalid("invalid", err)
 		return res, err
 	}
-	s.payload(op, 1, err)
+	s.countPayload(op, 1, err)
 	row := s.m.row(op.Name())
 	row.calls.Add(1)
-	refused, _ := refusal(err)
-	s.write(row, op, outcome{res: res, err: err, refused: refused, factor: 1})
+	failed, _ := asConditionFailed(err)
+	s.countWrite(row, op, outcome{res: res, err: err, failed: failed, factor: 1})
 	return res, err
 }
 
@@ -116,59 +116,59 @@ func (s *metaStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) 
 func (s *metaStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
 	results, err := s.inner.Transact(ctx, ops)
 	if queue.Is(err, queue.KindInvalid) {
-		s.invalid("transact", err)
+		s.countInvalid("transact", err)
 		return results, err
 	}
 	row := s.m.row("transact")
 	row.calls.Add(1)
 	row.count(0, err)
-	refused, isRefused := refusal(err)
-	if isRefused {
+	failed, conditionFailed := asConditionFailed(err)
+	if conditionFailed {
 		row.refusals.Add(1)
 	}
 	for i, op := range ops {
-		s.payload(op, transactFactor, err)
+		s.countPayload(op, transactFactor, err)
 		out := outcome{err: err, factor: transactFactor}
 		if i < len(results) {
 			out.res = results[i]
 		}
-		if isRefused && refused.Index == i {
-			out.refused = refused
+		if conditionFailed && failed.Index == i {
+			out.failed = failed
 		}
-		s.write(s.m.row(op.Name()), op, out)
+		s.countWrite(s.m.row(op.Name()), op, out)
 	}
 	return results, err
 }
 
-// invalid counts a call whose ops make no sense: they may not even have a name or a target.
-func (s *metaStore) invalid(name string, err error) {
+// countInvalid counts a call that the store rejected as invalid. Its ops may lack a name or a target.
+func (s *metaStore) countInvalid(name string, err error) {
 	row := s.m.row(name)
 	row.calls.Add(1)
 	row.count(0, err)
 }
 
-// outcome is how one op ended.
+// outcome is the result of one op.
 type outcome struct {
 	res meta.Result
 	err error
-	// refused is set if this op is the one that was refused.
-	refused *meta.ConditionFailed
-	factor  int64
+	// failed is set if this op's own condition failed.
+	failed *meta.ConditionFailed
+	factor int64
 }
 
-func (s *metaStore) write(row *counters, op meta.Op, out outcome) {
+func (s *metaStore) countWrite(row *counters, op meta.Op, out outcome) {
 	key := hashKey(op.Target())
 	before, after := s.m.sizes.last(key), out.res.Item.Size
-	if out.refused != nil {
+	if out.failed != nil {
 		row.refusals.Add(1)
 		before = 0
-		if out.refused.Current != nil {
-			before = out.refused.Current.Size
+		if out.failed.Current != nil {
+			before = out.failed.Current.Size
 		}
-		s.m.sizes.see(key, before)
+		s.m.sizes.observe(key, before)
 	}
 	if out.err == nil {
-		s.m.sizes.see(key, after)
+		s.m.sizes.observe(key, after)
 	}
 	row.count(after, out.err)
 	if charged(out.err) {
@@ -176,9 +176,8 @@ func (s *metaStore) write(row *counters, op meta.Op, out outcome) {
 	}
 }
 
-// payload counts the put that an Append carries, which a store makes as a write of its own whether
-// the append is then refused or not.
-func (s *metaStore) payload(op meta.Op, factor int64, err error) {
+// countPayload counts the payload of an Append. The store writes it separately, even if the append's condition fails.
+func (s *metaStore) countPayload(op meta.Op, factor int64, err error) {
 	a, ok := op.(record.Append)
 	if !ok || a.Payload == nil {
 		return
@@ -186,7 +185,7 @@ func (s *metaStore) payload(op meta.Op, factor int64, err error) {
 	key := a.Payload.Key()
 	size := len(a.Payload.Data) + len(key.PK) + len(key.SK)
 	row := s.m.row("put payload")
-	if _, refused := refusal(err); refused {
+	if _, failed := asConditionFailed(err); failed {
 		err = nil
 	}
 	row.count(size, err)
@@ -195,7 +194,7 @@ func (s *metaStore) payload(op meta.Op, factor int64, err error) {
 	}
 }
 
-func refusal(err error) (*meta.ConditionFailed, bool) {
+func asConditionFailed(err error) (*meta.ConditionFailed, bool) {
 	if err == nil {
 		return nil, false
 	}
@@ -204,7 +203,7 @@ func refusal(err error) (*meta.ConditionFailed, bool) {
 	return r, ok
 }
 
-// units is size in units of unit bytes, rounded up, and never less than one.
+// units returns size divided by unit, rounded up, with a minimum of 1.
 func units(size, unit int) int64 {
 	return int64(max(1, (size+unit-1)/unit))
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// canned is a meta.Store that answers as it is told, so that sizes are exact.
+// canned is a meta.Store that returns preset responses, so that sizes are exact.
 type canned struct {
 	item    meta.Item
 	page    meta.Page
@@ -46,7 +46,7 @@ func headResult(size int) meta.Result { return meta.Result{Item: headItem(size)}
 
 func storeError(kind queue.Kind) error { return &queue.Error{Op: "test", Kind: kind} }
 
-func refused(op meta.Op, index, size int) error {
+func failed(op meta.Op, index, size int) error {
 	item := headItem(size)
 	return &meta.ConditionFailed{Op: op.Name(), Key: op.Target(), Index: index, Reason: meta.ReasonSealed, Current: &item}
 }
@@ -73,7 +73,7 @@ func TestRecordUnits(t *testing.T) {
 	put := meta.Put{Record: &record.RefPage{Segment: segment}}
 	cases := []struct {
 		name string
-		// before is the size of the head as a read shows it beforehand; 0 for no read.
+		// before is the size of the head that a preceding read returns, or 0 to skip that read.
 		before int
 		store  canned
 		call   func(meta.Store)
@@ -153,13 +153,13 @@ func TestRecordUnits(t *testing.T) {
 		},
 		{
 			"a refusal is charged as what it found", 0,
-			canned{err: refused(seal, 0, 3000)},
+			canned{err: failed(seal, 0, 3000)},
 			apply(seal),
 			[]meter.Row{{Op: "seal", Calls: 1, Ops: 1, Errors: 1, Refusals: 1, WriteUnits: 3}},
 		},
 		{
 			"what was found outweighs what was remembered", 9000,
-			canned{err: refused(seal, 0, 3000)},
+			canned{err: failed(seal, 0, 3000)},
 			apply(seal),
 			[]meter.Row{{Op: "seal", Calls: 1, Ops: 1, Errors: 1, Refusals: 1, WriteUnits: 3}},
 		},
@@ -186,7 +186,7 @@ func TestRecordUnits(t *testing.T) {
 		},
 		{
 			"a payload is put even if the append is refused", 0,
-			canned{err: refused(carrying, 0, 500)},
+			canned{err: failed(carrying, 0, 500)},
 			apply(carrying),
 			[]meter.Row{
 				{Op: "append", Calls: 1, Ops: 1, Errors: 1, Refusals: 1, WriteUnits: 1},
@@ -206,7 +206,7 @@ func TestRecordUnits(t *testing.T) {
 		},
 		{
 			"a refused transaction is charged for all", 0,
-			canned{err: refused(seal, 1, 1500)},
+			canned{err: failed(seal, 1, 1500)},
 			transact(put, seal),
 			[]meter.Row{
 				{Op: "put page", Ops: 1, Errors: 1, WriteUnits: 2},

@@ -8,13 +8,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Meter counts the ops of the stores that it wraps, all together. Safe for concurrent use; counting
-// takes no lock.
+// Meter aggregates the op counts of all stores that it wraps. It is safe for concurrent use, and counting takes no lock
+// once an op name has been seen.
 type Meter struct {
-	// rows is replaced, never changed, so that a reader needs no lock. There are few names, and
-	// soon no new ones.
+	// rows is copy-on-write, so readers need no lock. The set of names is small and soon stops growing.
 	rows atomic.Pointer[map[string]*counters]
-	// grow guards the replacing of rows.
+	// grow serializes updates of rows.
 	grow  sync.Mutex
 	sizes sizes
 }
@@ -23,11 +22,11 @@ type Meter struct {
 type counters struct {
 	calls, ops, errors, refusals, bytes atomic.Int64
 	readUnits, writeUnits, gets, puts   atomic.Int64
-	// halfReads are half read units, of queries that may be stale.
+	// halfReads counts half read units, which eventually consistent queries consume.
 	halfReads atomic.Int64
 }
 
-// New makes a meter whose counts are zero.
+// New returns a Meter with all counts at zero.
 func New() *Meter {
 	m := &Meter{}
 	m.rows.Store(&map[string]*counters{})
@@ -45,19 +44,19 @@ func (m *Meter) newRow(name string) *counters {
 	m.grow.Lock()
 	defer m.grow.Unlock()
 	old := *m.rows.Load()
-	// Another goroutine may have added it between the look without the lock and here.
+	// Another goroutine may have added the row since the lock-free lookup.
 	if c := old[name]; c != nil {
 		return c
 	}
 	next := maps.Clone(old)
 	c := &counters{}
-	// The name may be built in a buffer of the caller's stack; the map's key must not be.
+	// Copy the name for the map key, so that the caller can build it on the stack.
 	next[string([]byte(name))] = c
 	m.rows.Store(&next)
 	return c
 }
 
-// count is one more op of the row.
+// count records one op.
 func (c *counters) count(bytes int, err error) {
 	c.ops.Add(1)
 	if bytes != 0 {
@@ -68,8 +67,8 @@ func (c *counters) count(bytes int, err error) {
 	}
 }
 
-// charged reports whether a store charges for a call that ended so. A request that was turned away
-// is free; one that was carried out and answered with bad news, or whose answer was lost, is not.
+// charged reports whether AWS charges for a call that returned err. A rejected request is free. A request that was
+// executed is charged, even if it failed or its response was lost.
 func charged(err error) bool {
 	if err == nil {
 		return true

@@ -8,24 +8,23 @@ import (
 )
 
 const (
-	// sizeSlots bounds the memory of what sizes were seen (8 bytes each); a power of two.
+	// sizeSlots is the number of 8-byte slots in the size cache. It is a power of two.
 	sizeSlots = 4096
-	// sizeBits is enough for meta.MaxRecordBytes with room; the rest of a slot is the key's tag.
+	// sizeBits is more than enough for meta.MaxRecordBytes. The remaining bits of a slot hold the key's tag.
 	sizeBits = 24
 	sizeMask = 1<<sizeBits - 1
 )
 
-// sizes remembers the last seen size of records: a direct-mapped table whose slots hold 40 bits of
-// the key's hash and 24 of the size. Two keys of one slot evict each other, which costs precision and
-// nothing else.
+// sizes is a direct-mapped cache of the last observed size of each record. A slot holds 40 bits of the key's hash and
+// 24 bits of size. Keys that share a slot evict each other, which only reduces precision.
 type sizes [sizeSlots]atomic.Uint64
 
-// see notes the size of the record whose key has the hash h.
-func (s *sizes) see(h uint64, size int) {
+// observe records the size of the record whose key has the hash h.
+func (s *sizes) observe(h uint64, size int) {
 	s[h%sizeSlots].Store(h&^sizeMask | uint64(min(max(size, 0), sizeMask)))
 }
 
-// last is the size that the record was last seen with; 0 if none is remembered.
+// last returns the last observed size of the record, or 0 if it is not cached.
 func (s *sizes) last(h uint64) int {
 	v := s[h%sizeSlots].Load()
 	if v&^sizeMask != h&^sizeMask {
@@ -34,8 +33,8 @@ func (s *sizes) last(h uint64) int {
 	return int(v & sizeMask)
 }
 
-// hashKey hashes by eight bytes at a time, for speed, and without a random seed, so that equal runs
-// give equal counts: hash/maphash does not offer that.
+// hashKey hashes eight bytes at a time for speed. Unlike hash/maphash it has no random seed, so identical runs produce
+// identical counts.
 func hashKey(key meta.Key) uint64 {
 	h := fold(uint64(len(key.PK)), key.PK)
 	return fold(h, key.SK)

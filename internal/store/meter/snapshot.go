@@ -10,34 +10,33 @@ import (
 
 // Row holds the counts of one op name.
 type Row struct {
-	// Op is the name; the package's doc comment lists them.
+	// Op is the op name. The package comment lists the names.
 	Op string `json:"op"`
 	// Calls is the number of calls made for the op alone: 0 for ops within transactions and for
 	// payloads, whose call is counted in the row of the transaction or the append.
 	Calls int64 `json:"calls"`
 	// Ops is the number of times the op was called.
 	Ops int64 `json:"ops"`
-	// Errors is how many ended in an error, refusals included; in a failed transaction all of
-	// its ops do.
+	// Errors is the number of ops that failed, including failed conditions. All ops of a failed transaction count.
 	Errors int64 `json:"errors"`
-	// Refusals is how many were refused by their own condition.
+	// Refusals is the number of ops whose own condition failed.
 	Refusals int64 `json:"refusals"`
-	// Bytes is what was read, or the size of the records and objects written.
+	// Bytes is the size of the records and objects read or written.
 	Bytes int64 `json:"bytes"`
-	// ReadUnits and WriteUnits are DynamoDB's, Gets and Puts requests of S3's two classes.
+	// ReadUnits and WriteUnits are DynamoDB request units. Gets and Puts count S3's two request classes.
 	ReadUnits  int64 `json:"read_units"`
 	WriteUnits int64 `json:"write_units"`
 	Gets       int64 `json:"gets"`
 	Puts       int64 `json:"puts"`
 }
 
-// Snapshot is the counts at one time: one row for each op name that was seen, sorted by name. Counts
-// of calls that are being made while it is taken may be in it in part.
+// Snapshot holds the counts at one point in time, with one row per op name, sorted by name. Calls that are concurrent
+// with the snapshot may be partially included.
 type Snapshot struct {
 	Rows []Row `json:"rows"`
 }
 
-// Snapshot reads the counts.
+// Snapshot returns the current counts.
 func (m *Meter) Snapshot() Snapshot {
 	table := *m.rows.Load()
 	rows := make([]Row, 0, len(table))
@@ -65,7 +64,7 @@ func (r Row) plus(o Row, sign int64) Row {
 	return r
 }
 
-// Sub is what was counted between earlier and s, both of one meter. Rows without a count are left out.
+// Sub returns the counts added between earlier and s, which must come from the same Meter. It omits all-zero rows.
 func (s Snapshot) Sub(earlier Snapshot) Snapshot {
 	var out Snapshot
 	for _, r := range s.Rows {
@@ -77,7 +76,7 @@ func (s Snapshot) Sub(earlier Snapshot) Snapshot {
 	return out
 }
 
-// Row finds the row of an op name; one of zeros if there is none.
+// Row returns the row for an op name, or a row of zeros if there is none.
 func (s Snapshot) Row(name string) Row {
 	i, ok := slices.BinarySearchFunc(s.Rows, name, func(r Row, n string) int { return cmp.Compare(r.Op, n) })
 	if !ok {
@@ -86,8 +85,8 @@ func (s Snapshot) Row(name string) Row {
 	return s.Rows[i]
 }
 
-// Ops is the number of ops of that name. A name that ends in "*" means all with that prefix: "get *" is all records and objects
-// read by key and found.
+// Ops returns the number of ops with the given name. A trailing "*" matches a prefix: "get *" counts all records and
+// objects that were read by key and found.
 func (s Snapshot) Ops(name string) int64 {
 	prefix, wild := strings.CutSuffix(name, "*")
 	if !wild {
@@ -102,7 +101,7 @@ func (s Snapshot) Ops(name string) int64 {
 	return n
 }
 
-// Total is the sum of all rows, under the name "total".
+// Total returns the sum of all rows, named "total".
 func (s Snapshot) Total() Row {
 	var t Row
 	for _, r := range s.Rows {
@@ -112,7 +111,7 @@ func (s Snapshot) Total() Row {
 	return t
 }
 
-// Calls is the number of calls of both contracts together.
+// Calls returns the total number of metadata and blob store calls.
 func (s Snapshot) Calls() int64 { return s.Total().Calls }
 
 // String renders a table with a line for each row and their total.
@@ -124,6 +123,6 @@ func (s Snapshot) String() string {
 		_, _ = fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t\n", r.Op, r.Calls, r.Ops, r.Errors,
 			r.Refusals, r.Bytes, r.ReadUnits, r.WriteUnits, r.Gets, r.Puts)
 	}
-	_ = w.Flush() // a strings.Builder takes every write
+	_ = w.Flush() // writing to a strings.Builder cannot fail
 	return b.String()
 }
