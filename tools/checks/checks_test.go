@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// TestModule holds this module to the rules.
+// TestModule applies all rules to this module.
 func TestModule(t *testing.T) {
 	root := moduleRoot(t)
 	fsys := os.DirFS(root)
@@ -68,7 +68,7 @@ func moduleRoot(t *testing.T) string {
 	}
 }
 
-// trackedFiles lists what git tracks or, in a copy without git, every file that it would.
+// trackedFiles lists the files that git tracks or, outside a git checkout, the files that it would track.
 func trackedFiles(t *testing.T, root string) []string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "git", "ls-files", "-z")

@@ -1,12 +1,12 @@
-// Package checks tests the house rules that no linter tests, as part of `go test ./...`:
+// Package checks enforces the project rules that no linter covers, as part of `go test ./...`:
 //
 //   - every package says in its doc comment what it is for;
-//   - no package has a name that says nothing (util, common, types, helpers);
-//   - no package variable changes: tables yes, state no;
-//   - no tracked text file names a folder of somebody's machine;
+//   - no package has a generic name (util, common, types, helpers);
+//   - no package variable is mutated (read-only tables are allowed);
+//   - no tracked text file contains a machine-specific directory;
 //   - every link between Markdown files leads to a file, and to a heading if it names one.
 //
-// An exception is written where it is, with its reason:
+// Declare an exception in place, with its reason:
 //
 //	//checks:state REASON   above the declaration of a variable that may change
 //

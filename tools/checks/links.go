@@ -10,8 +10,8 @@ import (
 	"unicode"
 )
 
-// Links finds links of Markdown files that lead to no file, folder or heading of the module. Links to other sites
-// are not followed, and what stands in code is no link.
+// Links reports Markdown links to a file, directory or heading that does not exist in the module. It ignores external
+// links and anything inside code.
 func Links(fsys fs.FS, files []string) ([]Problem, error) {
 	var problems []Problem
 	for _, name := range files {
@@ -28,7 +28,7 @@ func Links(fsys fs.FS, files []string) ([]Problem, error) {
 		}
 		page := parseMarkdown(text)
 		for _, link := range page.links {
-			if what := dead(fsys, name, link.to); what != "" {
+			if what := checkLink(fsys, name, link.to); what != "" {
 				problems = append(problems, Problem{Path: name, Line: link.line, What: what})
 			}
 		}
@@ -36,8 +36,8 @@ func Links(fsys fs.FS, files []string) ([]Problem, error) {
 	return problems, nil
 }
 
-// dead says what is wrong with a link of a file; "" if nothing is.
-func dead(fsys fs.FS, from, to string) string {
+// checkLink describes why a link is broken. It returns "" for a valid link.
+func checkLink(fsys fs.FS, from, to string) string {
 	if strings.Contains(to, ":") { // https:, mailto:
 		return ""
 	}
@@ -64,7 +64,7 @@ type link struct {
 	line int
 }
 
-// markdown is what a page links to, and the names of its headings as links write them.
+// markdown holds a page's links and the anchors of its headings.
 type markdown struct {
 	links    []link
 	headings map[string]bool

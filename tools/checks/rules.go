@@ -9,13 +9,13 @@ import (
 	"strings"
 )
 
-// The shortest that a package's doc comment may be, in lines that are not blank.
+// Minimum length of a package comment, in non-blank lines.
 const (
 	minDocLines        = 1
 	minLibraryDocLines = 3
 )
 
-// DocComments finds packages that do not say what they are for. Packages of tests alone need not.
+// DocComments reports packages whose package comment is missing or too short. Test-only packages are exempt.
 func DocComments(src *Source) []Problem {
 	var problems []Problem
 	for _, p := range src.Packages {
@@ -70,21 +70,20 @@ func PackageNames(src *Source) []Problem {
 	return problems
 }
 
-// homePath returns a pattern of folders on somebody's machine. What stands before the first slash
-// must not make it part of a longer path, such as an API's. It is put together here so that this
-// file does not match it.
+// homePath returns a pattern that matches machine-specific directories, unless they are part of a longer path such as
+// an API route. The pattern is concatenated so that this file does not match it.
 func homePath() *regexp.Regexp {
 	return regexp.MustCompile(`(^|[^\w.}>)*~-])/` + `(work|root|home/\w+|Users/\w+)/`)
 }
 
-// HomePaths finds lines of text files that name such a folder.
+// HomePaths reports lines of text files that contain a machine-specific directory.
 func HomePaths(fsys fs.FS, files []string) ([]Problem, error) {
 	pattern := homePath()
 	var problems []Problem
 	for _, name := range files {
 		info, err := fs.Lstat(fsys, name)
 		if err != nil || !info.Mode().IsRegular() {
-			// Listed but removed from the work tree, or a link: not ours to read.
+			// Skip symlinks and tracked files that were deleted from the working tree.
 			continue
 		}
 		text, err := fs.ReadFile(fsys, name)

@@ -26,7 +26,7 @@ func load(t *testing.T, files tree) *Source {
 	return src
 }
 
-// compare wants one problem for each prefix, in order.
+// compare expects one problem per prefix, in order.
 func compare(t *testing.T, got []Problem, want []string) {
 	t.Helper()
 	for i, p := range got {
@@ -175,7 +175,7 @@ func TestLinks(t *testing.T) {
 	})
 }
 
-func TestLoadSaysWhatIsBroken(t *testing.T) {
+func TestLoadReportsErrors(t *testing.T) {
 	_, err := Load(tree{"pkg/a/a.go": "package a\nfunc {\n"}.fs())
 	if err == nil || !strings.Contains(err.Error(), "pkg/a/a.go:2") {
 		t.Errorf("got %v, want the place of the syntax error", err)

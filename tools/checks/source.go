@@ -11,17 +11,17 @@ import (
 	"strings"
 )
 
-// Problem is one breach of a rule.
+// Problem is one violation of a rule.
 type Problem struct {
 	// Path is where it is, relative to the module's root, with forward slashes.
 	Path string
 	// Line is counted from 1; 0 if the problem is of the whole file or folder.
 	Line int
-	// What says what is wrong, and what to do if that is not plain.
+	// What describes the violation and, unless it is obvious, the fix.
 	What string
 }
 
-// String is the form that editors turn into a link.
+// String formats p as path:line: message, which editors turn into a link.
 func (p Problem) String() string {
 	if p.Line == 0 {
 		return p.Path + ": " + p.What
@@ -50,8 +50,8 @@ type Source struct {
 	Packages []*Package
 }
 
-// skipDir says which folders hold no code of ours: those that Go skips, what other tools install
-// or write, and what .gitignore keeps out.
+// skipDir reports whether a directory holds no project source: Go ignores it, another tool writes it, or .gitignore
+// excludes it.
 func skipDir(name string) bool {
 	switch name {
 	case "testdata", "vendor", "node_modules", "cdk.out", "bin", "out", "dist":
@@ -115,7 +115,7 @@ func parse(fsys fs.FS, fset *token.FileSet, name string) (*File, error) {
 	}, nil
 }
 
-// directive returns the reason that a `//checks:NAME REASON` comment among the groups gives.
+// directive returns the reason from a `//checks:NAME REASON` comment in groups.
 func directive(name string, groups ...*ast.CommentGroup) (reason string, found bool) {
 	for _, group := range groups {
 		if group == nil {

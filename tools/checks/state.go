@@ -7,12 +7,10 @@ import (
 	"go/types"
 )
 
-// PackageState finds package variables that change, or that can only be there to be changed. A
-// table that is written down once and only read is fine.
+// PackageState reports package variables that are mutated or exist only to be mutated. Read-only tables are allowed.
 //
-// Names are resolved by the type checker, without the imported packages: enough to know that an
-// identifier means the package's variable and not a local one. Changes through a pointer or a
-// method are not seen, but for the types of sync and sync/atomic.
+// The type checker resolves names without loading imports, which is enough to distinguish package variables from
+// locals. Mutation through a pointer or a method is not detected, except for the types of sync and sync/atomic.
 func PackageState(src *Source) []Problem {
 	var problems []Problem
 	for _, p := range src.Packages {
@@ -24,7 +22,7 @@ func PackageState(src *Source) []Problem {
 				files = append(files, f.AST)
 			}
 		}
-		// The error is of imports that cannot be found, which is meant.
+		// Errors about unresolved imports are expected.
 		config := types.Config{Error: func(error) {}, FakeImportC: true}
 		s.pkg, _ = config.Check(p.Dir, src.Fset, files, s.info)
 		for _, f := range files {
@@ -51,7 +49,7 @@ func (s *stateCheck) report(at token.Pos, format string, args ...any) {
 	s.problems = append(s.problems, Problem{Path: where.Filename, Line: where.Line, What: fmt.Sprintf(format, args...)})
 }
 
-// declarations looks at the package variables that a file declares.
+// declarations checks the package variables that a file declares.
 func (s *stateCheck) declarations(f *ast.File) {
 	for _, d := range f.Decls {
 		decl, ok := d.(*ast.GenDecl)

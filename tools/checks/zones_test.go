@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestTimeZonesAreLinked: the programs that run schedules do so on systems without time zones, unlike their tests.
+// Programs that run schedules must embed the time zone database. Unlike their tests, they run on systems without one.
 func TestTimeZonesAreLinked(t *testing.T) {
 	for _, dir := range []string{"../../cmd/spillway", "../../functions/leader"} {
 		if p, err := build.ImportDir(dir, 0); err != nil || !slices.Contains(p.Imports, "time/tzdata") {

@@ -17,15 +17,15 @@ import (
 )
 
 type options struct {
-	// Root is the module's folder, Out where to write.
+	// Root is the module's directory, and Out is the output directory.
 	Root, Out string
 	// Arch is a GOARCH.
 	Arch  string
 	Names []string
-	// MaxZipBytes is the most that a zip may have, MaxOf that of functions with a limit of their own.
+	// MaxZipBytes is the default size limit of an archive. MaxOf overrides it per function.
 	MaxZipBytes int64
 	MaxOf       map[string]int64
-	// Starts is how often to start each function; a fastest start above SlowStart is remarked on.
+	// Starts is how many times to start each function. The report flags a fastest start above SlowStart.
 	Starts    int
 	SlowStart time.Duration
 }
@@ -52,7 +52,7 @@ func build(ctx context.Context, o options, w io.Writer) error {
 	return errors.Join(errs...)
 }
 
-// buildOne builds, packs and starts one function; the row tells what came of it.
+// buildOne builds, packs and starts one function, and returns its row of the report.
 func buildOne(ctx context.Context, o options, name, native string) (row string, err error) {
 	file, archive := filepath.Join(o.Out, name, "bootstrap"), filepath.Join(o.Out, name+".zip")
 	if err := compile(ctx, o.Root, name, o.Arch, file); err != nil {
@@ -76,7 +76,7 @@ func buildOne(ctx context.Context, o options, name, native string) (row string, 
 	return fmt.Sprintf("%15d %14d  %s", binary.Size(), zipped.Size(), start), err
 }
 
-// sourceOf gives the folder of a module that the current one is or requires.
+// sourceOf returns the directory of the current module or of one that it requires.
 func sourceOf(ctx context.Context, module string) (string, error) {
 	var problem strings.Builder
 	cmd := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", module)
@@ -88,15 +88,15 @@ func sourceOf(ctx context.Context, module string) (string, error) {
 	return strings.TrimSpace(string(dir)), nil
 }
 
-// tags leave out what no function uses: the Go 1.x runtime's RPC, and HTTP/2, which neither the runtime API nor
-// DynamoDB nor S3 speaks.
+// tags exclude code that no function uses: the Go 1.x runtime's RPC, and HTTP/2, which the runtime API, DynamoDB and S3
+// do not use.
 const tags = "lambda.norpc,nethttpomithttp2"
 
 // Without inlining in these libraries, whose calls wait for the network, each archive is over 200 KB smaller.
 const smallAWS, smallHTTP = "github.com/aws/...=-l", "net/http=-l"
 
-// compile builds one function. Without VCS stamping and with trimmed paths the same source gives the
-// same bytes, so that a deployment replaces only what changed.
+// compile builds one function. Trimmed paths and no VCS stamp make the build reproducible, so that a deployment
+// replaces only the functions that changed.
 func compile(ctx context.Context, root, name, arch, file string) error {
 	abs, err := filepath.Abs(file)
 	if err != nil {
@@ -109,11 +109,11 @@ func compile(ctx context.Context, root, name, arch, file string) error {
 	if output, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build functions/%s: %w\n%s", name, err, output)
 	}
-	// The CDK packs the file with its mode, and Lambda runs it as another user, whatever this one keeps from others.
+	// The CDK preserves the file mode and Lambda runs the file as another user, so override the umask.
 	return os.Chmod(abs, 0o755) // #nosec G302 -- a program that all may run
 }
 
-// pack writes a zip with the one file, always the same bytes for the same file.
+// pack writes a reproducible zip that contains file.
 func pack(file, archive string) (err error) {
 	in, err := os.Open(file)
 	if err != nil {
@@ -139,7 +139,7 @@ func pack(file, archive string) (err error) {
 	return z.Close()
 }
 
-// startTime measures the function, or a twin that this machine can run, and says the result in words.
+// startTime measures the start time of the function, or of a native build of it, and formats the result.
 func startTime(ctx context.Context, o options, name, file, native string) (string, error) {
 	if o.Starts == 0 {
 		return "not measured", nil

@@ -134,14 +134,14 @@ func TestArguments(t *testing.T) {
 	}
 }
 
-// TestLinked: the modules that are linked into the functions, since each makes their archives larger and their start slower.
+// TestLinked pins the modules that the functions link, since each one increases archive size and cold start time.
 func TestLinked(t *testing.T) {
 	known := []string{
 		"github.com/aws/aws-lambda-go", "github.com/aws/aws-sdk-go-v2", "github.com/aws/smithy-go", "github.com/awslabs/aws-lambda-go-api-proxy",
 		"github.com/cespare/xxhash", "github.com/hashicorp/golang-lru", "github.com/klauspost/compress", "github.com/spillway-mq/spillway", "golang.org/x/sync",
 		"github.com/netresearch/go-cron", // 47 KB of code; it comes with the route table
 	}
-	parquet := []string{ // what writes Parquet files, and what that needs
+	parquet := []string{ // the Parquet writer and its dependencies
 		"github.com/andybalholm/brotli", "github.com/google/uuid", "github.com/parquet-go", "github.com/pierrec/lz4", "github.com/twpayne/go-geom",
 		"golang.org/x/sys", "google.golang.org/protobuf",
 	}

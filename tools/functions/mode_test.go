@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// TestLambdaMayRunIt: Lambda runs the file as another user, by the mode that it had here.
-func TestLambdaMayRunIt(t *testing.T) {
+// Lambda runs the binary as another user, with the file mode that it had at build time.
+func TestBinaryIsExecutableByLambda(t *testing.T) {
 	root := module(t, "")
 	o := opts(root)
 	o.Starts = 0

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// fastestStart starts the program n times and gives the shortest time to its first request of the
-// runtime API. The shortest: whatever else runs on the machine can only add to it.
+// fastestStart starts the program n times and returns the shortest time to its first runtime API request. It uses the
+// minimum because other load on the machine can only increase the time.
 func fastestStart(ctx context.Context, program string, n int) (time.Duration, error) {
 	best := time.Duration(-1)
 	for range n {
@@ -28,7 +28,7 @@ func fastestStart(ctx context.Context, program string, n int) (time.Duration, er
 	return best, nil
 }
 
-// start runs the program as Lambda does until it asks for its first event.
+// start runs the program as Lambda does, until it requests its first event.
 func start(ctx context.Context, program string) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

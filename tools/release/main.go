@@ -36,7 +36,7 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 	if err := os.MkdirAll(*out, 0o750); err != nil {
 		return err
 	}
-	l := &list{dir: *out, w: w}
+	l := &checksumList{dir: *out, w: w}
 	if _, err := fmt.Fprintln(w, "building for AWS and for each system, which takes minutes"); err != nil {
 		return err
 	}

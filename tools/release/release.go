@@ -39,7 +39,8 @@ func deployment(ctx context.Context, version, file string) error {
 			if err != nil {
 				return err
 			}
-			// A name of its own for each content: a bucket holds all releases, and an update changes only what is new.
+			// Content-addressed names let one bucket hold all releases, and an update changes only the modified
+			// functions.
 			name := fmt.Sprintf("%s-%s-%.12s.zip", strings.TrimSuffix(filepath.Base(archive), ".zip"), arch, sum)
 			if err := os.Rename(archive, filepath.Join(parts, name)); err != nil {
 				return err
@@ -52,7 +53,7 @@ func deployment(ctx context.Context, version, file string) error {
 	return pack(parts, file)
 }
 
-// pack writes a zip with the files of a folder, always the same bytes for the same files.
+// pack writes a reproducible zip of the files in dir.
 func pack(dir, file string) (err error) {
 	out, err := os.Create(file)
 	if err != nil {
@@ -82,15 +83,15 @@ func pack(dir, file string) (err error) {
 	return z.Close()
 }
 
-// list has the checksum of each file of the release.
-type list struct {
+// checksumList collects the checksums of the release files.
+type checksumList struct {
 	dir  string
 	w    io.Writer
 	sums strings.Builder
 }
 
-// add notes a file and says that it is there.
-func (l *list) add(name string) error {
+// add records a file's checksum and prints its size and path.
+func (l *checksumList) add(name string) error {
 	file := filepath.Join(l.dir, name)
 	sum, err := checksum(file)
 	if err != nil {
@@ -106,7 +107,7 @@ func (l *list) add(name string) error {
 }
 
 // write writes SHA256SUMS, which sha256sum -c reads.
-func (l *list) write() error {
+func (l *checksumList) write() error {
 	return os.WriteFile(filepath.Join(l.dir, "SHA256SUMS"), []byte(l.sums.String()), 0o644) // #nosec G306 -- for everybody
 }
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// TestPack: the same files give the same archive, which has them at its top.
+// The same files produce an identical archive, with the files at its root.
 func TestPack(t *testing.T) {
 	dir, out := t.TempDir(), t.TempDir()
 	for _, name := range []string{"template.json", "produce-arm64-0123.zip"} {
@@ -45,7 +45,7 @@ func TestPack(t *testing.T) {
 		t.Errorf("it holds %v, want %v", names, want)
 	}
 
-	l := &list{dir: out, w: io.Discard}
+	l := &checksumList{dir: out, w: io.Discard}
 	if err := errors.Join(l.add("a.zip"), l.write()); err != nil {
 		t.Fatal(err)
 	}

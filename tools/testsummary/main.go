@@ -32,7 +32,7 @@ func main() {
 	}
 }
 
-// run reads the files, or standard input if there are none, and reports whether all is well.
+// run reads the files, or standard input if there are none. It reports whether tests ran and all of them passed.
 func run(w io.Writer, totalOnly bool, addFailed int, files []string) (bool, error) {
 	progress := w
 	if totalOnly {

@@ -21,7 +21,7 @@ type event struct {
 	FailedBuild string
 }
 
-// outcome is what became of a test. The order matters: of two streams the greater wins.
+// outcome is a test's result. The order matters: when streams disagree, the greater value wins.
 type outcome int
 
 const (
@@ -31,7 +31,7 @@ const (
 	failed
 )
 
-// key names a test; an empty test names the package itself.
+// key identifies a test. An empty test name stands for the package itself.
 type key struct{ pkg, test string }
 
 // result is what is known of one test.
@@ -42,10 +42,10 @@ type result struct {
 	output  strings.Builder
 }
 
-// counts is the closing line.
+// counts holds the totals for the summary line.
 type counts struct{ passed, failed, skipped int }
 
-// String is the form in which a reader, or a program, finds the counts.
+// String formats the summary line, which people and programs read.
 func (c counts) String() string {
 	return fmt.Sprintf("%d passed, %d failed, %d skipped", c.passed, c.failed, c.skipped)
 }
@@ -70,7 +70,7 @@ func (s *suite) result(k key) *result {
 	return r
 }
 
-// read takes in one stream and writes a line to progress for each package that ends.
+// read consumes one stream and writes a line to progress for each finished package.
 func (s *suite) read(r io.Reader, progress io.Writer) error {
 	in := bufio.NewReader(r)
 	for {
@@ -143,7 +143,7 @@ func (s *suite) end(k key, o outcome) {
 	}
 }
 
-// endStream fails each test that began and never ended: its process died.
+// endStream fails every test that started but never finished, which means that its process died.
 func (s *suite) endStream() {
 	for k, r := range s.results {
 		if r.running {
@@ -153,24 +153,23 @@ func (s *suite) endStream() {
 	}
 }
 
-// explained reports whether a failed test or package, or a skipped or passed test, says no more
-// than the tests inside it do.
+// explained returns the tests and packages whose outcome adds nothing to the outcomes of their subtests.
 func (s *suite) explained() map[key]bool {
-	said := map[key]bool{}
+	redundant := map[key]bool{}
 	for k, r := range s.results {
 		if k.test == "" {
 			continue
 		}
 		for parent := range parents(k) {
 			if p := s.results[parent]; p != nil && (p.outcome == r.outcome || p.outcome == passed) {
-				said[parent] = true
+				redundant[parent] = true
 			}
 		}
 	}
-	return said
+	return redundant
 }
 
-// parents yields the tests that hold k, and its package.
+// parents yields the ancestor tests of k, and then its package.
 func parents(k key) func(yield func(key) bool) {
 	return func(yield func(key) bool) {
 		for name := k.test; ; {
@@ -189,11 +188,11 @@ func parents(k key) func(yield func(key) bool) {
 
 // counted returns the results that count, in order of package and name.
 func (s *suite) counted(o outcome) []key {
-	said := s.explained()
+	redundant := s.explained()
 	var keys []key
 	for k, r := range s.results {
 		// A package counts only when it failed and no test of it did: it did not compile, or died.
-		if r.outcome == o && !said[k] && (k.test != "" || o == failed) {
+		if r.outcome == o && !redundant[k] && (k.test != "" || o == failed) {
 			keys = append(keys, k)
 		}
 	}
@@ -211,7 +210,7 @@ func (s *suite) counts() counts {
 	}
 }
 
-// printDetails writes what a person needs in order to act: failures whole, skips with their reason.
+// printDetails prints the full output of failed tests and the reasons for skipped ones.
 func (s *suite) printDetails(w io.Writer, c counts) {
 	for _, k := range s.counted(failed) {
 		_, _ = fmt.Fprintf(w, "\n--- failed: %s\n%s", k, s.results[k].output.String())
@@ -228,7 +227,7 @@ func (s *suite) printDetails(w io.Writer, c counts) {
 	_, _ = fmt.Fprintf(w, "\ntests in %d packages: %v\n", len(packages), c)
 }
 
-// String names a test as a person would type it.
+// String returns the package and test name.
 func (k key) String() string {
 	if k.test == "" {
 		return k.pkg

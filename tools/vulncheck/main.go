@@ -1,5 +1,5 @@
-// Vulncheck runs govulncheck over the module where the vulnerability database can be reached, and
-// says so plainly where it cannot, so that a build without that network stays honest and green.
+// Vulncheck runs govulncheck on the module. If the vulnerability database is unreachable, it reports that the check did
+// not run and exits successfully, so that offline builds pass.
 package main
 
 import (
@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// database is what govulncheck asks when GOVULNDB is not set.
+// database is govulncheck's default when GOVULNDB is not set.
 const database = "https://vuln.go.dev"
 
 // probeTimeout bounds the one request that decides whether to run at all.
@@ -40,7 +40,7 @@ func run(ctx context.Context) error {
 	return command(ctx, filepath.Join(".tools", "bin", "govulncheck"), "./...")
 }
 
-// probe reports why url does not answer with success within probeTimeout.
+// probe returns an error unless url responds with 200 within probeTimeout.
 func probe(ctx context.Context, url string) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
