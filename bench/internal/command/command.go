@@ -1,4 +1,4 @@
-// Package command reads the command line of bench.
+// Package command implements the command line of bench.
 package command
 
 import (
@@ -20,7 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/bench/internal/workload"
 )
 
-// Files below the output folder, and below docs.
+// File names, relative to the output directory or to docs.
 const (
 	runsFile    = "runs.jsonl"
 	machineFile = "machine.json"
@@ -36,7 +36,7 @@ type options struct {
 	stdout, stderr                                                            io.Writer
 }
 
-// Run does what the arguments say.
+// Run executes the subcommand that args specify.
 func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	o := options{stdout: stdout, stderr: stderr}
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
@@ -67,7 +67,7 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	case "run":
 		return o.run(ctx)
 	case "one":
-		return o.one(ctx)
+		return o.runOne(ctx)
 	case "floor":
 		return sqs.ServeFloor(ctx, o.dir)
 	case "page":
@@ -79,7 +79,7 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 }
 
-// choose gives those of all whose names are in a list.
+// choose returns the elements of all whose names appear in list.
 func choose[T any](list string, all []T, name func(*T) string, unless func(*T) bool) ([]T, error) {
 	if list == "" {
 		return slices.DeleteFunc(slices.Clone(all), func(t T) bool { return unless(&t) }), nil
@@ -115,7 +115,7 @@ func (o *options) run(ctx context.Context) error {
 	if err := os.MkdirAll(o.out, 0o750); err != nil {
 		return err
 	}
-	if err := o.look(); err != nil {
+	if err := o.recordMachine(); err != nil {
 		return err
 	}
 	program, err := os.Executable()
@@ -130,8 +130,8 @@ func (o *options) run(ctx context.Context) error {
 	return plan.Run(ctx)
 }
 
-// one makes one run and prints it.
-func (o *options) one(ctx context.Context) error {
+// runOne executes a single run and prints its result.
+func (o *options) runOne(ctx context.Context) error {
 	peers, err := choosePeers(o.peer)
 	if err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/doctable"
 )
 
-// TestMain lets this program stand in for bench where a plan starts it again for one run.
+// TestMain lets the test binary act as bench when a plan re-executes it for a single run.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && (os.Args[1] == "one" || os.Args[1] == "floor") {
 		if err := Run(context.Background(), os.Args[1:], os.Stdout, os.Stderr); err != nil {
@@ -27,10 +27,10 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// docs is the project's folder of documents.
+// docs is the directory of the documents that bench updates.
 const docs = "../../../docs/internals"
 
-// TestPageIsCurrent holds the tables of the documents against the medians that are kept beside them.
+// TestPageIsCurrent checks that the tables in the documents match the medians stored next to them.
 func TestPageIsCurrent(t *testing.T) {
 	rows, err := result.LoadRows(filepath.Join(docs, mediansFile))
 	if err != nil || len(rows) == 0 {
@@ -94,7 +94,7 @@ func TestPageFromRuns(t *testing.T) {
 	if again, err := os.ReadFile(results); err != nil || !bytes.Equal(again, text) {
 		t.Errorf("from the medians the results are others: %v", err)
 	}
-	// Every peer has a line in the table, whatever became of it.
+	// Every peer has a row in the table, even if its run failed.
 	_, table, _ := strings.Cut(string(text), "## batch:")
 	table, _, _ = strings.Cut(table, "\n## ")
 	for _, p := range systems.All() {
@@ -104,7 +104,7 @@ func TestPageFromRuns(t *testing.T) {
 	}
 }
 
-// TestOneSeries: runs of another commit are not mixed with those that are there.
+// Runs from a different commit are not mixed with existing runs.
 func TestOneSeries(t *testing.T) {
 	out := t.TempDir()
 	run := func(commit string) error {

@@ -17,12 +17,13 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/doctable"
 )
 
-// look describes the machine before the first run. Runs of two commits would not be one series, so they are refused.
-func (o *options) look() error {
+// recordMachine records the machine's description before the first run. It rejects a commit other than that of the existing
+// runs, because they would not form one series.
+func (o *options) recordMachine() error {
 	path := filepath.Join(o.out, machineFile)
 	known, err := readMachine(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		m, err := machine.Look(o.out, o.commit, time.Now())
+		m, err := machine.Describe(o.out, o.commit, time.Now())
 		if err != nil {
 			return err
 		}
@@ -53,11 +54,12 @@ func writeMachine(path string, m machine.Machine) error {
 	return os.WriteFile(path, append(text, '\n'), 0o600)
 }
 
-// page writes the tables of the documents: from the runs, whose medians it keeps beside them, or again from those.
+// page writes the tables in the documents, either from the runs, whose medians it stores next to the documents, or from
+// the stored medians.
 func (o *options) page() error {
 	kept := filepath.Join(o.docs, filepath.Dir(mediansFile))
 	if !o.kept {
-		if err := o.keep(kept); err != nil {
+		if err := o.saveMedians(kept); err != nil {
 			return err
 		}
 	}
@@ -86,8 +88,8 @@ func (o *options) page() error {
 	return nil
 }
 
-// keep writes the runs' medians, and what they were made on, into a folder.
-func (o *options) keep(dir string) error {
+// saveMedians writes the medians of the runs and the machine's description to dir.
+func (o *options) saveMedians(dir string) error {
 	runs, err := result.Load(filepath.Join(o.out, runsFile))
 	if err != nil {
 		return err
@@ -109,7 +111,7 @@ func (o *options) keep(dir string) error {
 	return writeMachine(filepath.Join(dir, machineFile), m)
 }
 
-// section is a part of a page below docs.
+// section is a part of a page under docs.
 type section struct{ page, name, text string }
 
 func sections(m machine.Machine, rows []result.Row) []section {

@@ -11,7 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/bench/internal/result"
 )
 
-// TestSmoke runs workloads of each kind, small, on Spillway and NATS, as processes, and asks that nothing was lost.
+// TestSmoke runs a small workload of each kind against Spillway and NATS processes and checks that nothing is lost.
 func TestSmoke(t *testing.T) {
 	out, program := t.TempDir(), filepath.Join(t.TempDir(), "spillway")
 	build := exec.CommandContext(t.Context(), "go", "build", "-o", program, "./cmd/spillway")

@@ -1,4 +1,4 @@
-// Package machine says what the runs were made on, in words that could be anyone's: no path, no name of a host.
+// Package machine describes the benchmark machine without identifying details such as paths or host names.
 package machine
 
 import (
@@ -14,29 +14,29 @@ import (
 	"time"
 )
 
-// probeTime is how long the disk is probed, probeBytes what each append has.
+// probeTime is the duration of the disk probe, and probeBytes the size of each append.
 const (
 	probeTime  = time.Second
 	probeBytes = 4096
 )
 
-// Machine is what the runs were made on.
+// Machine describes the machine that executed the runs.
 type Machine struct {
 	CPU    string `json:"cpu"`
 	Cores  int    `json:"cores"`
 	Memory int64  `json:"memory_bytes"`
 	Kernel string `json:"kernel"`
 	Go     string `json:"go"`
-	// Syncs is how many appends of 4 KB the disk made durable in a second, one after another.
+	// Syncs is the number of sequential 4 KB appends that the disk made durable per second.
 	Syncs float64 `json:"syncs_per_second"`
-	// Load is the average number of processes that ran or waited, over the minute before.
+	// Load is the one-minute load average.
 	Load   float64 `json:"load"`
 	Date   string  `json:"date"`
 	Commit string  `json:"commit"`
 }
 
-// Look describes this machine, and probes the disk below a folder.
-func Look(dir, commit string, now time.Time) (m Machine, err error) {
+// Describe describes this machine and probes the disk that holds dir.
+func Describe(dir, commit string, now time.Time) (m Machine, err error) {
 	m = Machine{Cores: runtime.NumCPU(), Go: runtime.Version(), Date: now.UTC().Format(time.DateOnly), Commit: commit}
 	if m.CPU, err = field("/proc/cpuinfo", "model name"); err != nil {
 		return m, err
@@ -54,7 +54,7 @@ func Look(dir, commit string, now time.Time) (m Machine, err error) {
 	if err != nil {
 		return m, err
 	}
-	// What follows the version is a build's own name.
+	// Drop the build-specific suffix of the version.
 	release, _, _ := strings.Cut(strings.TrimSpace(string(kernel)), "-")
 	m.Kernel = "Linux " + release
 	load, err := os.ReadFile("/proc/loadavg")
@@ -69,7 +69,7 @@ func Look(dir, commit string, now time.Time) (m Machine, err error) {
 	return m, err
 }
 
-// field gives a line's value in a file of lines "name: value"; empty if there is none.
+// field returns a value from a file of "name: value" lines, or "" if the name is absent.
 func field(path, name string) (string, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -83,7 +83,7 @@ func field(path, name string) (string, error) {
 	return "", nil
 }
 
-// syncs appends and syncs for a while.
+// syncs measures the rate of synced appends.
 func syncs(dir string) (rate float64, err error) {
 	path := filepath.Join(dir, "probe")
 	f, err := os.Create(path)

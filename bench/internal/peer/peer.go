@@ -1,13 +1,8 @@
-// Package peer says what a message queue must be able to do to take part.
+// Package peer defines the interface that a message queue must implement to be benchmarked. It covers only the features
+// that the workloads use, and it hides each system's client from the rest of the module.
 //
-// Vocabulary: a peer is one system in one setting, as "NATS JetStream, sync always"; a server is a peer that runs;
-// a queue is what a workload sends to and receives from, and each of its groups gets every message.
-//
-// Invariants: Send comes back when the peer has acknowledged every message as durably as its setting allows;
-// Receive acknowledges what it has handed out before it comes back, and waits for that to count. Nothing else in
-// the module knows a peer's client.
-//
-// Non-goals: features that no workload uses.
+// Send returns once the peer has acknowledged every message, as durably as its configuration allows. Receive
+// acknowledges the messages that it delivered, and waits for that to take effect, before it returns.
 package peer
 
 import (
@@ -16,37 +11,37 @@ import (
 	"time"
 )
 
-// ErrNoFeature says that a peer cannot do what a workload asks for; the text around it says what.
+// ErrNoFeature means that a peer lacks a feature that the workload needs. The wrapping error names the feature.
 var ErrNoFeature = errors.New("no such feature")
 
-// Peer is one system in one setting.
+// Peer is one system in one configuration, such as "NATS JetStream, sync always".
 type Peer struct {
-	// Name is a word for flags and files: "nats-sync".
+	// Name identifies the peer in flags and files, for example "nats-sync".
 	Name string
-	// Title is the row's name, Durability what an acknowledgement means, for the page.
+	// Title labels the peer's row on the results page, and Durability explains what an acknowledgement guarantees.
 	Title, Durability string
-	// Notes say what a workload had to do differently with it, by the workload's name; "" is for all.
+	// Notes describe how a workload was adapted for this peer, by workload name. The key "" applies to all workloads.
 	Notes map[string]string
-	// Extra peers run only when they are named, and are not in the page's tables.
+	// Extra peers run only when requested by name and do not appear in the page's tables.
 	Extra bool
-	// Start runs it.
+	// Start starts the peer's server.
 	Start func(context.Context, StartOptions) (Server, error)
 }
 
-// StartOptions say with what and where.
+// StartOptions holds the paths that a peer needs in order to start.
 type StartOptions struct {
-	// Spillway is the program, Tools the folder with the installed peers, Dir an empty one for data and logs. All are
-	// absolute.
+	// Spillway is the binary, Tools the directory of installed peers, and Dir an empty directory for data and logs. All
+	// paths are absolute.
 	Spillway, Tools, Dir string
 }
 
-// Server is a peer that runs.
+// Server is a running peer.
 type Server interface {
-	// Version is what the row says was measured.
+	// Version returns the version to report in the results.
 	Version() string
-	// Queue makes a queue and its groups.
+	// Queue creates a queue and its consumer groups.
 	Queue(ctx context.Context, spec Spec) (Queue, error)
-	// Pids are the server's processes.
+	// Pids returns the server's process IDs.
 	Pids() []int
 	// Stop ends the processes and waits for them.
 	Stop()
@@ -58,34 +53,35 @@ type Spec struct {
 	Groups int
 	// Size is the largest body in bytes, Batch the most messages of one Send.
 	Size, Batch int
-	// Delayed: Send is given delays.
+	// Delayed is set if Send will be called with delays.
 	Delayed bool
-	// Reference: bodies go through the peer's store for large objects, if it has one.
+	// Reference sends bodies through the peer's large-object store, if it has one.
 	Reference bool
 }
 
-// Queue is what a workload sends to and receives from. Safe for concurrent use.
+// Queue is what a workload sends to and receives from. Each of its groups receives every message. It is safe for
+// concurrent use.
 type Queue interface {
-	// Sender makes the i-th sender, for one goroutine.
+	// Sender creates the i-th sender, for use by one goroutine.
 	Sender(ctx context.Context, i int) (Sender, error)
-	// Receiver makes the i-th receiver of a group, for one goroutine.
+	// Receiver creates the i-th receiver of a group, for use by one goroutine.
 	Receiver(ctx context.Context, group, i int) (Receiver, error)
-	// Receivers is how many receivers a group should have if a workload would have n.
+	// Receivers returns how many receivers a group should use when the workload specifies n.
 	Receivers(n int) int
 }
 
-// Sender sends.
+// Sender sends messages to a Queue.
 type Sender interface {
-	// Send sends messages, each delayed by so much, in as few calls as the peer's limits allow. Bodies
-	// may be changed once it has come back.
+	// Send sends the messages with the given delay, in as few requests as the peer's limits allow. The caller may
+	// modify the bodies after Send returns.
 	Send(ctx context.Context, bodies [][]byte, delay time.Duration) error
 	Close()
 }
 
-// Receiver receives.
+// Receiver receives messages for one group of a Queue.
 type Receiver interface {
-	// Receive waits for a second or so, hands each body to take, acknowledges, and says how many there were. A
-	// body must not be kept.
+	// Receive waits up to about a second for messages, passes each body to take, acknowledges them and returns their
+	// number. take must not retain the body.
 	Receive(ctx context.Context, take func(body []byte)) (int, error)
 	Close()
 }

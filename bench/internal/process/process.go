@@ -1,7 +1,7 @@
-// Package process runs a peer's server as a process of its own and reads what it uses.
+// Package process runs a peer's server as a child process and reports its resource usage.
 //
-// Invariants: a process is in the process group of the program that started it, so that whoever kills a run by its
-// group kills its servers, too. Figures come from /proc, so this is for Linux.
+// The child stays in its parent's process group, so killing a run's group also kills its servers. Usage comes from
+// /proc, so the package works only on Linux.
 package process
 
 import (
@@ -20,15 +20,15 @@ import (
 )
 
 const (
-	// startTime is what it may take until it is ready: a JVM on a busy machine.
+	// startTime is the readiness timeout. It allows for a JVM on a busy machine.
 	startTime = 60 * time.Second
-	// logShown is how much of the log's end an error shows, in bytes.
+	// logShown is the number of bytes from the end of the log that an error includes.
 	logShown = 2000
-	// ticks of /proc's CPU times in a second: USER_HZ, which is 100 on every Linux that Go runs on.
+	// ticks is the number of /proc CPU ticks per second: USER_HZ, which is 100 on every Linux that Go supports.
 	ticks = 100
 )
 
-// Process is a server that runs.
+// Process is a running server.
 type Process struct {
 	cmd  *exec.Cmd
 	log  string
@@ -38,11 +38,11 @@ type Process struct {
 
 // Options describe a process.
 type Options struct {
-	// Name names the log in Dir.
+	// Name is used for the log file in Dir.
 	Name, Dir string
 	Path      string
 	Args      []string
-	// Env is added to this process's.
+	// Env is added to the current environment.
 	Env []string
 }
 
@@ -69,16 +69,17 @@ func Start(o Options) (*Process, error) {
 	return p, nil
 }
 
-// Pids is its process id, as peer.Server has it.
+// Pids returns the process ID. It implements part of peer.Server.
 func (p *Process) Pids() []int { return []int{p.cmd.Process.Pid} }
 
-// Stop kills it and waits: its data is thrown away, and an orderly end takes some of them 10 seconds.
+// Stop kills the process and waits for it. Its data is disposable, and some servers take 10 seconds to shut down
+// gracefully.
 func (p *Process) Stop() {
 	_ = p.cmd.Process.Kill()
 	<-p.done
 }
 
-// Await asks until ready gives no error. The error says how the log ends.
+// Await polls ready until it succeeds. On failure, the error includes the end of the log.
 func (p *Process) Await(ctx context.Context, ready func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, startTime)
 	defer cancel()
@@ -107,7 +108,7 @@ func (p *Process) logEnd() string {
 	return string(bytes.TrimSpace(text[max(0, len(text)-logShown):]))
 }
 
-// Listening is a check for Await: something accepts connections at address.
+// Listening returns a check for Await that succeeds once address accepts connections.
 func Listening(address string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		c, err := new(net.Dialer).DialContext(ctx, "tcp", address)
@@ -118,7 +119,7 @@ func Listening(address string) func(context.Context) error {
 	}
 }
 
-// Configure writes a configuration of free ports to a file.
+// Configure writes a configuration file that uses free ports.
 func Configure(ctx context.Context, file string, n int, text func(ports []int) string) (ports []int, err error) {
 	if ports, err = FreePorts(ctx, n); err != nil {
 		return nil, err
@@ -126,10 +127,10 @@ func Configure(ctx context.Context, file string, n int, text func(ports []int) s
 	return ports, os.WriteFile(file, []byte(text(ports)), 0o600)
 }
 
-// FreePorts gives n ports of the loopback interface that nothing listens on.
+// FreePorts returns n unused loopback ports.
 func FreePorts(ctx context.Context, n int) ([]int, error) {
 	var ports []int
-	// All are held until all are found, so that they differ.
+	// Keep every listener open until all ports are found, so that the ports are distinct.
 	var held []net.Listener
 	defer func() {
 		for _, l := range held {
@@ -147,15 +148,15 @@ func FreePorts(ctx context.Context, n int) ([]int, error) {
 	return ports, nil
 }
 
-// Use is what processes have used.
+// Use is the resource usage of a set of processes.
 type Use struct {
 	CPU time.Duration
-	// Peak is the largest resident memory so far, files mapped into memory included; Anonymous is resident now
-	// without those. In bytes.
+	// Peak is the maximum resident memory so far, including mapped files. Anonymous is the current resident memory
+	// without them. Both are in bytes.
 	Peak, Anonymous int64
 }
 
-// Used adds up what processes have used; one's children that have ended are included.
+// Used returns the total usage of the processes, including their terminated children.
 func Used(pids []int) (Use, error) {
 	var sum Use
 	for _, pid := range pids {
@@ -176,8 +177,8 @@ func used(pid int) (u Use, err error) {
 	if err != nil {
 		return u, err
 	}
-	// The program's name, in parentheses, may hold anything; user and system time, of itself and of
-	// its children, are the 14th to 17th fields, and the first after the name is the 3rd.
+	// The command name, in parentheses, may contain any character. Field 3 is the first after it, and fields 14 to 17
+	// are the user and system time of the process and of its children.
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 	if len(fields) < 15 {
 		return u, fmt.Errorf("read %s/stat: %d fields", dir, len(fields))

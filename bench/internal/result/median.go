@@ -7,13 +7,13 @@ import (
 	"slices"
 )
 
-// Row is what all runs of one peer and workload gave.
+// Row aggregates all runs of one peer and workload.
 type Row struct {
 	Workload string  `json:"workload"`
 	Peer     string  `json:"peer"`
 	Scale    float64 `json:"scale"`
 	Version  string  `json:"version,omitempty"`
-	// Runs are those that count, Status the first other one's.
+	// Runs is the number of successful runs. Status is the status of the first unsuccessful one.
 	Runs   int    `json:"runs"`
 	Status string `json:"status,omitempty"`
 
@@ -21,33 +21,33 @@ type Row struct {
 	Twice Spread `json:"twice,omitzero"`
 	In    Spread `json:"in,omitzero"`
 	Out   Spread `json:"out,omitzero"`
-	// CallP50 and so on are in seconds.
+	// The latency percentiles are in seconds.
 	CallP50 Spread `json:"call_p50,omitzero"`
 	CallP99 Spread `json:"call_p99,omitzero"`
 	EndP50  Spread `json:"end_p50,omitzero"`
 	EndP99  Spread `json:"end_p99,omitzero"`
 	EndP999 Spread `json:"end_p999,omitzero"`
-	// ServerCPU and ClientCPU are seconds for a million messages.
+	// ServerCPU and ClientCPU are in seconds per million messages.
 	ServerCPU     Spread `json:"server_cpu,omitzero"`
 	ClientCPU     Spread `json:"client_cpu,omitzero"`
 	Peak          Spread `json:"peak,omitzero"`
 	PeakAnonymous Spread `json:"peak_anonymous,omitzero"`
 
-	// Ratios are Spillway's figure by this peer's, of each pair.
+	// The ratios divide Spillway's result by this peer's result from the same round.
 	RatioIn  Spread `json:"ratio_in,omitzero"`
 	RatioOut Spread `json:"ratio_out,omitzero"`
 	RatioEnd Spread `json:"ratio_end_p99,omitzero"`
 }
 
-// Spread is a median and what lies around it.
+// Spread is a median with the minimum and maximum.
 type Spread struct{ Median, Least, Most float64 }
 
-// MarshalJSON writes median, least and most as a list, which keeps the file small.
+// MarshalJSON encodes the median, minimum and maximum as a list, which keeps the file small.
 func (s Spread) MarshalJSON() ([]byte, error) {
 	return json.Marshal([]float64{s.Median, s.Least, s.Most})
 }
 
-// UnmarshalJSON reads what MarshalJSON wrote.
+// UnmarshalJSON decodes the output of MarshalJSON.
 func (s *Spread) UnmarshalJSON(text []byte) error {
 	var list []float64
 	if err := json.Unmarshal(text, &list); err != nil {
@@ -60,7 +60,7 @@ func (s *Spread) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// spread gives the spread of values, to four digits.
+// spread returns the Spread of values, rounded to four significant digits.
 func spread(values []float64) Spread {
 	if len(values) == 0 {
 		return Spread{}
@@ -82,13 +82,13 @@ func digits(v float64) float64 {
 	if unit >= 1 {
 		return math.Round(v/unit) * unit
 	}
-	// Multiplying by a whole number keeps decimals short where dividing would not.
+	// Multiplying by an integer yields short decimals where dividing would not.
 	whole := math.Round(1 / unit)
 	return math.Round(v*whole) / whole
 }
 
-// Medians puts the runs of one scale together, one row for each workload and peer, in the order in which they
-// first appear. Pairs are with the peer named base.
+// Medians aggregates the runs of one scale into one row per workload and peer, in order of first appearance. Ratios
+// compare with the peer named base.
 func Medians(runs []Run, base string, scale float64) []Row {
 	type pair struct {
 		workload string
@@ -118,7 +118,7 @@ func Medians(runs []Run, base string, scale float64) []Row {
 	return rows
 }
 
-// row puts the runs of one peer and workload together.
+// row aggregates the runs of one peer and workload.
 func row(runs []*Run, base func(*Run) *Run) Row {
 	row := Row{Workload: runs[0].Workload, Peer: runs[0].Peer, Scale: runs[0].Scale}
 	var good []*Run

@@ -1,10 +1,10 @@
-// Package result holds what runs measured: one Run a line in a file that only grows, and their medians.
+// Package result stores measurements in an append-only file, one Run per line, and computes their medians.
 //
-// Vocabulary: a round runs every peer once, in turn, so the runs of one round stand beside each other in time; a
-// pair is Spillway's run and a peer's of the same round and workload.
+// A round runs every peer once, so its runs are close in time. Ratios therefore compare Spillway's run with a peer's
+// run of the same round and workload.
 //
-// Invariants: a run that failed, lost something or could not be made is a Run, too, with its reason in Status; it
-// is never left out and never counts towards a median.
+// A run that failed, lost messages or could not be executed is recorded too, with the reason in Status. It is never
+// omitted and never contributes to a median.
 package result
 
 import (
@@ -19,27 +19,28 @@ import (
 	"strings"
 )
 
-// The words that Status begins with; what follows says more.
+// Prefixes of Status. Details follow the prefix.
 const (
 	OK        = "ok"
 	NoFeature = "no such feature"
 	NotRun    = "not run"
 	Failed    = "failed"
-	// Silent: of the warm-up's messages none arrived, so a next time will hardly be better.
+	// Silent means that no warm-up message arrived, so another attempt is unlikely to succeed.
 	Silent = Failed + ": nothing arrived"
 )
 
-// maxReason is how long a reason may be, in bytes: it stands in a table.
+// maxReason limits the length of a reason, in bytes, so that it fits in a table.
 const maxReason = 160
 
-// Line gives a Status: the word, and the first line of an error, without the names of folders of this machine.
+// Line builds a Status from word and the first line of err, with local directory names removed.
 func Line(word string, err error) string {
 	reason, _, _ := strings.Cut(strings.TrimSpace(err.Error()), "\n")
 	reason = regexp.MustCompile(`(/[\w.@+-]+){2,}`).ReplaceAllString(strings.ReplaceAll(reason, "|", ","), "…")
 	return word + ": " + strings.ToValidUTF8(reason[:min(len(reason), maxReason)], "")
 }
 
-// Run is what one run measured. Times are in seconds, memory in bytes; what a workload does not measure is 0.
+// Run holds the measurements of one run. Times are in seconds and memory is in bytes. Values that the workload does not
+// measure are 0.
 type Run struct {
 	Workload string  `json:"workload"`
 	Peer     string  `json:"peer"`
@@ -48,20 +49,20 @@ type Run struct {
 	Status   string  `json:"status"`
 	Version  string  `json:"version,omitempty"`
 
-	// Sent were acknowledged; Missing, Twice and Corrupt are of all groups together. Early came before their
-	// delay was over.
+	// Sent counts acknowledged messages. Missing, Twice and Corrupt are summed over all groups. Early counts messages
+	// received before their delay elapsed.
 	Sent    int64 `json:"sent"`
 	Missing int64 `json:"missing,omitempty"`
 	Twice   int64 `json:"twice,omitempty"`
 	Corrupt int64 `json:"corrupt,omitempty"`
 	Early   int64 `json:"early,omitempty"`
 
-	// In is messages a second while sending, Out a second from the first send (of a backlog: from the first receive)
-	// until the last acknowledged receive.
+	// In is the send rate in messages per second. Out is the receive rate, measured from the first send (for a backlog,
+	// the first receive) to the last acknowledged receive.
 	In  float64 `json:"in,omitempty"`
 	Out float64 `json:"out,omitempty"`
-	// Call is of one Send. End is of one message: from when its Send was due until it was received; of a delayed
-	// one, from when its delay was over.
+	// Call is the latency of one Send. End is the end-to-end latency of a message, measured from when its Send was due
+	// or, for a delayed message, from when its delay elapsed.
 	Call Times `json:"call,omitzero"`
 	End  Times `json:"end,omitzero"`
 
@@ -71,7 +72,7 @@ type Run struct {
 	PeakAnonymous float64 `json:"peak_anonymous,omitempty"`
 }
 
-// Times are percentiles.
+// Times holds latency percentiles.
 type Times struct {
 	P50  float64 `json:"p50"`
 	P99  float64 `json:"p99"`
@@ -79,21 +80,21 @@ type Times struct {
 	Max  float64 `json:"max"`
 }
 
-// Key says which run of a plan it is.
+// Key identifies a run within a plan.
 type Key struct {
 	Workload, Peer string
 	Round          int
 	Scale          float64
 }
 
-// Key gives the run's.
+// Key returns the run's key.
 func (r *Run) Key() Key { return Key{r.Workload, r.Peer, r.Round, r.Scale} }
 
-// Load reads a file of runs; one that is not there holds none. A last line that was cut off is dropped: its run
-// is made again.
+// Load reads a file of runs. A missing file holds no runs. A truncated last line is dropped, so that its run is
+// repeated.
 func Load(path string) ([]Run, error) { return load[Run](path) }
 
-// LoadRows reads a file of rows, as SaveRows writes it.
+// LoadRows reads a file written by SaveRows.
 func LoadRows(path string) ([]Row, error) { return load[Row](path) }
 
 func load[T any](path string) (all []T, err error) {
@@ -118,7 +119,7 @@ func load[T any](path string) (all []T, err error) {
 	return all, nil
 }
 
-// Append adds one run to a file, in place of a last line that was cut off.
+// Append adds one run to a file, replacing a truncated last line if there is one.
 func Append(path string, r *Run) (err error) {
 	line, err := json.Marshal(r)
 	if err != nil {
@@ -141,7 +142,7 @@ func Append(path string, r *Run) (err error) {
 	return err
 }
 
-// SaveRows writes a file of rows, one a line.
+// SaveRows writes a file with one row per line.
 func SaveRows(path string, rows []Row) error {
 	var text []byte
 	for i := range rows {

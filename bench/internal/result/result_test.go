@@ -28,7 +28,7 @@ func TestFileGrows(t *testing.T) {
 	}
 }
 
-// TestCutLineIsDropped: a run that was being written when the machine stopped is made again.
+// A run whose result was only partly written before a crash is repeated.
 func TestCutLineIsDropped(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "runs.jsonl")
 	whole, next := Run{Workload: "w", Peer: "a", Status: OK}, Run{Workload: "w", Peer: "b", Status: OK}
@@ -82,7 +82,7 @@ func TestMedians(t *testing.T) {
 	if other.Runs != 3 || other.Out != (Spread{100, 50, 400}) || other.ServerCPU.Median != 2000 || !strings.Contains(other.Status, "3 missing") {
 		t.Errorf("other: %+v", other)
 	}
-	// Of rounds 0 and 1 only: in the others one of the two failed.
+	// Only rounds 0 and 1 count, because one of the two peers failed in the others.
 	if other.RatioOut != (Spread{2.5, 2, 3}) || other.RatioEnd != (Spread{4, 2, 6}) {
 		t.Errorf("ratios: %+v %+v", other.RatioOut, other.RatioEnd)
 	}

@@ -1,10 +1,10 @@
-// Package rounds runs every peer in turn, again and again, and keeps what each run measured.
+// Package rounds runs all peers in rotation and records the result of each run.
 //
-// Vocabulary: a round runs each peer once for a workload; peers of one round are next to each other in time, and
-// each round begins with another peer.
+// A round runs each peer once for a workload, so the compared runs are close in time. Each round starts with a
+// different peer.
 //
-// Invariants: each run is a process of its own, with a client that has done nothing before; it is killed with its
-// servers when it takes too long. A run that is in the file is not made again, so what was cut off goes on.
+// Each run is a separate process with a fresh client, and is killed together with its servers if it times out. Runs
+// already in the results file are skipped, so an interrupted plan resumes where it stopped.
 package rounds
 
 import (
@@ -25,35 +25,34 @@ import (
 )
 
 const (
-	// overhead is what a run takes besides its sending: starting, the warm-up, draining, stopping. By
-	// experience, for the estimate.
+	// overhead is the typical time that a run spends on startup, warm-up, draining and shutdown. Estimate uses it.
 	overhead = 8 * time.Second
-	// defaultSlack is for a JVM on a busy machine, and a slow drain.
+	// defaultSlack allows for a JVM on a busy machine and a slow drain.
 	defaultSlack = 3 * time.Minute
-	// killTime is how long a killed run's output is waited for.
+	// killTime is how long to wait for the output of a killed run.
 	killTime = 5 * time.Second
 )
 
-// Plan is what is to be run.
+// Plan describes the runs to execute.
 type Plan struct {
 	Peers     []peer.Peer
 	Workloads []workload.Workload
 	Pairs     int
 	Scale     float64
-	// File gets the runs; those in it are not made again.
+	// File receives the results. Runs that it already contains are skipped.
 	File string
-	// Program, with Args before those of the run, makes one run and prints it. The run's data is in a folder
-	// of its own below Scratch, which is removed whatever becomes of the run.
+	// Program executes one run and prints its result. Args precede the run's own arguments. Each run keeps its data in
+	// its own directory under Scratch, which is removed regardless of the outcome.
 	Program string
 	Args    []string
 	Scratch string
-	// Slack is how much longer than its sending a run may take before it is killed; 3 minutes unless set.
+	// Slack is how long a run may exceed its sending time before it is killed. The default is 3 minutes.
 	Slack time.Duration
-	// Report hears how it goes, a line at a time.
+	// Report receives progress messages, one line at a time.
 	Report func(line string)
 }
 
-// Estimate is how long the runs that are still to be made should take.
+// Estimate returns the expected duration of the remaining runs.
 func (p *Plan) Estimate(done map[result.Key]bool) (runs int, total time.Duration) {
 	for _, key := range p.keys(done) {
 		runs++
@@ -71,7 +70,7 @@ func (p *Plan) workload(name string) *workload.Workload {
 	return nil
 }
 
-// keys are the runs that are still to be made, in order.
+// keys returns the remaining runs, in order.
 func (p *Plan) keys(done map[result.Key]bool) []result.Key {
 	var keys []result.Key
 	for _, w := range p.Workloads {
@@ -87,7 +86,7 @@ func (p *Plan) keys(done map[result.Key]bool) []result.Key {
 	return keys
 }
 
-// Run makes the runs. The error is of a file, or ctx's: a run that fails is a result.
+// Run executes the remaining runs. It returns only file and context errors; a failed run is recorded as a result.
 func (p *Plan) Run(ctx context.Context) error {
 	known, err := result.Load(p.File)
 	if err != nil {
@@ -100,10 +99,10 @@ func (p *Plan) Run(ctx context.Context) error {
 	runs, estimate := p.Estimate(done)
 	p.reportf("%d runs to make, %d there already; about %s", runs, len(known), estimate.Round(time.Minute))
 	for i, key := range p.keys(done) {
-		// What a peer does not have, or not bring to work at all, will be no better in the next round.
+		// A peer that lacks a feature or delivers nothing will do no better in the next round.
 		r := result.Run{Workload: key.Workload, Peer: key.Peer, Round: key.Round, Scale: key.Scale, Status: absent[key.Workload+key.Peer]}
 		if r.Status == "" {
-			if r, err = p.one(ctx, key); err != nil {
+			if r, err = p.runOne(ctx, key); err != nil {
 				return err
 			}
 		}
@@ -121,8 +120,8 @@ func (p *Plan) Run(ctx context.Context) error {
 
 func (p *Plan) reportf(format string, args ...any) { p.Report(fmt.Sprintf(format, args...)) }
 
-// one makes a run in a process of its own.
-func (p *Plan) one(ctx context.Context, key result.Key) (r result.Run, err error) {
+// runOne executes a run in a separate process.
+func (p *Plan) runOne(ctx context.Context, key result.Key) (r result.Run, err error) {
 	r = result.Run{Workload: key.Workload, Peer: key.Peer, Round: key.Round, Scale: key.Scale}
 	w := p.workload(key.Workload)
 	dir, err := os.MkdirTemp(p.Scratch, "data-")
@@ -140,7 +139,7 @@ func (p *Plan) one(ctx context.Context, key result.Key) (r result.Run, err error
 	c := exec.CommandContext(limited, p.Program, args...) //nolint:gosec // this program
 	var out, log bytes.Buffer
 	c.Stdout, c.Stderr = &out, &log
-	// The servers that it starts are in its group, too.
+	// The servers that the run starts inherit its process group.
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGKILL) }
 	c.WaitDelay = killTime
@@ -150,7 +149,7 @@ func (p *Plan) one(ctx context.Context, key result.Key) (r result.Run, err error
 	}
 	if err != nil {
 		if c.Process != nil {
-			// Whatever is left of its group.
+			// Kill any processes that remain in the group.
 			_ = syscall.Kill(-c.Process.Pid, syscall.SIGKILL)
 		}
 		why := err.Error()

@@ -14,7 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/bench/internal/workload"
 )
 
-// plan runs a shell script in place of the program; its arguments begin with $0.
+// plan returns a Plan that runs a shell script instead of the program. The script's arguments start at $0.
 func plan(t *testing.T, script string) *Plan {
 	t.Helper()
 	return &Plan{
@@ -51,7 +51,7 @@ func TestRoundsAreInTurnAndGoOn(t *testing.T) {
 	if err := p.Run(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	// b of the first round was there; the second round begins with b.
+	// The first round's run of b was already recorded, and the second round starts with b.
 	names, _ := peers(t, p)
 	if want := []string{"b", "a", "c", "b", "c", "a"}; !slices.Equal(names, want) {
 		t.Errorf("order %v, want %v", names, want)
@@ -74,7 +74,7 @@ func TestFailedRunIsAResult(t *testing.T) {
 	}
 }
 
-// TestHungRunIsKilled, and with it what it has started.
+// A hung run is killed together with the processes that it started.
 func TestHungRunIsKilled(t *testing.T) {
 	pidFile := filepath.Join(t.TempDir(), "pid")
 	p := plan(t, `sleep 600 & echo $! > `+pidFile+`; wait`)
@@ -93,7 +93,7 @@ func TestHungRunIsKilled(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// A killed process may be there for a moment until somebody has waited for it.
+	// A killed process can linger until it is reaped.
 	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(10 * time.Millisecond) {
 		stat, err := os.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/stat")
 		if err != nil || strings.Contains(string(stat), ") Z ") {

@@ -1,4 +1,4 @@
-// Package systems lists the peers that there are.
+// Package systems lists the available peers.
 package systems
 
 import (
@@ -9,10 +9,10 @@ import (
 	"github.com/spillway-mq/spillway/bench/internal/systems/sqs"
 )
 
-// processes is how many Spillway runs in beside the one.
+// processes is the number of processes in the multi-process Spillway peer.
 const processes = 4
 
-// All gives the peers, Spillway first.
+// All returns all peers, with Spillway first.
 func All() []peer.Peer {
 	peers := []peer.Peer{spillway.Peer(1), spillway.Peer(processes)}
 	peers = append(peers, nats.Peers()...)

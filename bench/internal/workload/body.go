@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// A body is text, since the API of SQS takes nothing else: number and stamp, filler, and a checksum of all before it,
-// the numbers in hexadecimal.
+// A body is text, because SQS accepts nothing else. It holds a sequence number, a timestamp, filler, and a checksum of
+// the preceding bytes. The numbers are hexadecimal.
 const (
 	wordBytes     = 16
 	headBytes     = 2 * wordBytes
@@ -22,7 +22,7 @@ const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789
 
 func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
 
-// newBody gives a body of random text, to be marked.
+// newBody returns a body of random text for mark to fill in.
 func newBody(size int, random *rand.Rand) []byte {
 	body := make([]byte, max(size, minBody))
 	for i := range body {
@@ -31,7 +31,7 @@ func newBody(size int, random *rand.Rand) []byte {
 	return body
 }
 
-// mark writes number and stamp into a body, and its checksum.
+// mark writes the sequence number, timestamp and checksum into body.
 func mark(body []byte, number uint64, stamp time.Duration) {
 	putWord(body, number)
 	putWord(body[wordBytes:], uint64(stamp))
@@ -47,7 +47,7 @@ func putWord(at []byte, v uint64) {
 	hex.Encode(at, word[:])
 }
 
-// read gives what mark wrote; ok is false if the body is not one that mark wrote.
+// read returns the values that mark wrote. ok is false if mark did not produce body.
 func read(body []byte) (number uint64, stamp time.Duration, ok bool) {
 	if len(body) < minBody {
 		return 0, 0, false

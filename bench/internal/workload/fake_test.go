@@ -10,17 +10,17 @@ import (
 	"github.com/spillway-mq/spillway/bench/internal/peer"
 )
 
-// fake is a peer in memory, with faults on order.
+// fake is an in-memory peer with injectable faults.
 type fake struct {
-	// on changes what a group gets in place of the n-th body that was sent, from 0; nil leaves it.
+	// on, if set, returns the bodies that a group receives in place of the n-th body sent, counting from 0.
 	on func(n int, body []byte) [][]byte
-	// stall holds one Send up.
+	// stall delays one Send.
 	stall time.Duration
-	// start and queue, if set, are the errors of making a server and a queue.
+	// start and queue, if set, are the errors returned when starting a server and creating a queue.
 	start, queue error
 	// closing is how long a sender takes to close.
 	closing time.Duration
-	// early takes delays for shorter than they are.
+	// early makes delayed messages visible too soon.
 	early time.Duration
 
 	mu      sync.Mutex
@@ -31,7 +31,7 @@ type fake struct {
 	spec    peer.Spec
 }
 
-// late is a message and when it may be seen.
+// late is a message and the time at which it becomes visible.
 type late struct {
 	body []byte
 	at   time.Time

@@ -2,16 +2,16 @@ package workload
 
 import "sync/atomic"
 
-// ledger knows which messages were sent and which of them each group has received. Safe for concurrent use.
+// ledger tracks which messages were sent and which of them each group has received. It is safe for concurrent use.
 type ledger struct {
 	limit int64
-	// next is the next number to give; acknowledged counts messages whose Send came back, done those whose
-	// Receive did.
+	// next is the next sequence number. acknowledged counts messages whose Send returned, and done those whose Receive
+	// returned.
 	next, acknowledged, done atomic.Int64
 	groups                   []received
 }
 
-// received is what one group has received: a bit for each number.
+// received records what one group has received, with one bit per sequence number.
 type received struct {
 	bits                             []atomic.Uint64
 	distinct, twice, corrupt, unsent atomic.Int64
@@ -25,13 +25,13 @@ func newLedger(limit int64, groups int) *ledger {
 	return l
 }
 
-// reserve gives up to n numbers, from first on; none at the limit.
+// reserve allocates up to n sequence numbers starting at first. It allocates none once the limit is reached.
 func (l *ledger) reserve(n int64) (first, got int64) {
 	first = l.next.Add(n) - n
 	return first, max(0, min(n, l.limit-first))
 }
 
-// add notes that a group has received a body; ok is false if it is none of ours.
+// add records that a group received a message. ok is false if its body was corrupt.
 func (l *ledger) add(group int, number uint64, ok bool) {
 	r := &l.groups[group]
 	switch {
@@ -49,7 +49,7 @@ func (l *ledger) add(group int, number uint64, ok bool) {
 	}
 }
 
-// got is how many different messages all groups have together.
+// got returns the number of distinct messages received, summed over all groups.
 func (l *ledger) got() int64 {
 	var n int64
 	for i := range l.groups {
@@ -58,20 +58,20 @@ func (l *ledger) got() int64 {
 	return n
 }
 
-// wanted is how many that should be: what was acknowledged, for each group.
+// wanted returns the expected value of got: every acknowledged message, once per group.
 func (l *ledger) wanted() int64 { return l.acknowledged.Load() * int64(len(l.groups)) }
 
-// settled reports whether every group has every message, and all that was handed out is acknowledged.
+// settled reports whether every group has received every message and all deliveries are acknowledged.
 func (l *ledger) settled() bool {
 	if l.got() < l.wanted() {
 		return false
 	}
-	twice, corrupt := l.faults()
+	twice, corrupt := l.anomalies()
 	return l.done.Load() >= l.got()+twice+corrupt
 }
 
-// faults counts what came twice, and what was damaged or never sent.
-func (l *ledger) faults() (twice, corrupt int64) {
+// anomalies returns the number of duplicates, and the number of messages that were corrupt or never sent.
+func (l *ledger) anomalies() (twice, corrupt int64) {
 	for i := range l.groups {
 		twice += l.groups[i].twice.Load()
 		corrupt += l.groups[i].corrupt.Load() + l.groups[i].unsent.Load()

@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// nextFunc gives a sender that has made so many calls its next messages: the first's number, how many, and the time
-// that they are stamped with. more is false when there are none. Safe for concurrent use.
+// nextFunc returns the next batch for a sender that has made the given number of calls: the first sequence number, the
+// count and the timestamp. more is false when no messages remain. It is safe for concurrent use.
 type nextFunc func(calls int) (first, n int64, due time.Duration, more bool)
 
-// closedLoop gives a batch to whoever asks, until the numbers are used up or the time is over; but each sender gets
-// one, however slow the start was.
+// closedLoop returns batches on demand until the sequence numbers or the time run out. Every sender gets at least one
+// batch, however slowly it started.
 func (r *run) closedLoop(limit int64, long time.Duration) nextFunc {
 	over := r.now() + long
 	return func(calls int) (int64, int64, time.Duration, bool) {
@@ -26,11 +26,12 @@ func (r *run) closedLoop(limit int64, long time.Duration) nextFunc {
 	}
 }
 
-// lag is how far an open loop's senders may fall behind before the rest is given up, as a part of its time.
+// lag limits how far an open loop's senders may fall behind, relative to the loop's duration, before the remaining
+// messages are abandoned.
 const lag = 3
 
-// openLoop gives each of count messages to a sender when it is due, at even distances, whether or not those before it
-// are acknowledged. One that has to wait for a sender is stamped with when it was due.
+// openLoop dispatches count messages at fixed intervals, whether or not earlier ones have been acknowledged. A message
+// that has to wait for a sender is stamped with its due time.
 func (r *run) openLoop(ctx context.Context, count int64, long time.Duration) nextFunc {
 	count = min(count, int64(long.Seconds()*float64(r.workload.Rate)))
 	began := r.now()

@@ -17,28 +17,28 @@ import (
 )
 
 const (
-	// warmTime is how long the warm-up sends, at scale 1 and above; leastWarm at any.
-	warmTime  = 2 * time.Second
-	leastWarm = 50 * time.Millisecond
-	// defaultPatience is longer than any system here was seen to hold back what it has.
+	// warmTime is the duration of the warm-up at scale 1 and above. minWarmTime is the minimum at any scale.
+	warmTime    = 2 * time.Second
+	minWarmTime = 50 * time.Millisecond
+	// defaultPatience exceeds the longest delivery pause observed in any of the systems.
 	defaultPatience = 20 * time.Second
-	// tolerance of a delayed message that is early: servers keep times to milliseconds.
+	// tolerance is how early a delayed message may arrive, since servers store times in milliseconds.
 	tolerance = 2 * time.Millisecond
-	// sampleEvery is how often the server's memory is looked at.
+	// sampleEvery is the interval between samples of the server's memory.
 	sampleEvery = 100 * time.Millisecond
 )
 
-// Options say what to run on what.
+// Options selects the workload and the peer.
 type Options struct {
 	Peer     peer.Peer
 	Workload Workload
 	Scale    float64
 	Start    peer.StartOptions
-	// Patience is how long nothing may arrive before what is missing counts as lost; 20 s unless set.
+	// Patience is how long to wait without a delivery before missing messages count as lost. The default is 20 s.
 	Patience time.Duration
 }
 
-// Run starts the peer, puts the workload on it and stops it. What goes wrong is in the result.
+// Run starts the peer, runs the workload and stops the peer. Failures are reported in the result.
 func Run(ctx context.Context, o Options) result.Run {
 	r := result.Run{Workload: o.Workload.Name, Peer: o.Peer.Name, Scale: o.Scale}
 	server, err := o.Peer.Start(ctx, o.Start)
@@ -60,7 +60,7 @@ func Run(ctx context.Context, o Options) result.Run {
 		return r
 	}
 	run := &run{workload: w, queue: queue, pids: server.Pids(), began: time.Now(), patience: o.Patience}
-	run.warm = max(time.Duration(float64(warmTime)*min(o.Scale, 1)), leastWarm)
+	run.warm = max(time.Duration(float64(warmTime)*min(o.Scale, 1)), minWarmTime)
 	if run.patience == 0 {
 		run.patience = defaultPatience
 	}
@@ -79,24 +79,24 @@ type run struct {
 	pids     []int
 	warm     time.Duration
 	patience time.Duration
-	// began is what stamps count from.
+	// began is the origin of message timestamps.
 	began  time.Time
 	ledger *ledger
-	// delay is that of messages now: the warm-up's is short.
+	// delay is the current message delay. It is short during the warm-up.
 	delay time.Duration
-	// sent is when the last Send came back; closing the senders does not count.
+	// sent is when the last Send returned. It excludes the time to close the senders.
 	sent time.Duration
-	// made counts senders, so that no two have the same number.
-	made int
+	// senderCount counts the senders created, so that each gets a unique index.
+	senderCount int
 
-	// mu guards what follows.
+	// mu guards the fields below.
 	mu sync.Mutex
 	// last is when a message was last acknowledged as received.
 	last      time.Duration
 	call, end []time.Duration
 	early     int64
-	// keep says that samples count; not during the warm-up.
-	keep bool
+	// recording is set while samples are recorded, which excludes the warm-up.
+	recording bool
 }
 
 func (r *run) now() time.Duration { return time.Since(r.began) }
@@ -109,8 +109,8 @@ func (r *run) measure(ctx context.Context, into *result.Run) error {
 	if w.kind == trickle {
 		w.Messages = int64(w.Time.Seconds() * float64(w.Rate))
 	}
-	// The warm-up has room for as many again; and at its end each sender has taken numbers that it did not use, in
-	// addition to what the last batch left.
+	// Reserve twice the numbers to cover the warm-up. When the warm-up ends, each sender also holds numbers that it did
+	// not use, in addition to the remainder of the last batch.
 	r.ledger = newLedger(2*(w.Messages+int64(w.Senders*w.Batch)), w.Groups)
 	stop, err := r.warmUp(ctx, fail)
 	if err != nil {
@@ -148,16 +148,16 @@ func (r *run) measure(ctx context.Context, into *result.Run) error {
 	stop = func() {}
 	into.Peak, into.PeakAnonymous = float64(after.server.Peak), float64(sample())
 	into.ServerCPU, into.ClientCPU = (after.server.CPU - before.server.CPU).Seconds(), (after.client - before.client).Seconds()
-	r.judge(into, gotBefore, began)
+	r.evaluate(into, gotBefore, began)
 	return nil
 }
 
-// judge says what arrived, and how fast.
-func (r *run) judge(into *result.Run, gotBefore int64, began time.Duration) {
+// evaluate records the delivery counts and rates in the result.
+func (r *run) evaluate(into *result.Run, gotBefore int64, began time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	into.Missing = r.ledger.wanted() - r.ledger.got()
-	into.Twice, into.Corrupt = r.ledger.faults()
+	into.Twice, into.Corrupt = r.ledger.anomalies()
 	into.Early = r.early
 	into.Out = perSecond((r.ledger.got()-gotBefore)/int64(r.workload.Groups), r.last-began)
 	into.Call, into.End = times(r.call), times(r.end)
@@ -167,11 +167,11 @@ func (r *run) judge(into *result.Run, gotBefore int64, began time.Duration) {
 	}
 }
 
-// errSilent says that of the warm-up's messages none arrived.
+// errSilent means that no warm-up message arrived.
 var errSilent = errors.New("none")
 
-// warmUp starts the receivers, sends for a moment, and waits until all has arrived. A backlog has neither: its
-// fill is long, and its receivers come later.
+// warmUp starts the receivers, sends briefly, and waits for all messages to arrive. A backlog workload skips this,
+// because its fill phase is long and its receivers start later.
 func (r *run) warmUp(ctx context.Context, fail context.CancelCauseFunc) (stop func(), err error) {
 	w := &r.workload
 	if w.kind == backlog {
@@ -182,7 +182,7 @@ func (r *run) warmUp(ctx context.Context, fail context.CancelCauseFunc) (stop fu
 	}
 	count := w.Messages
 	if w.Delay > 0 {
-		// Only so that connections and caches are there.
+		// Send just enough to open connections and fill caches.
 		r.delay, count = time.Second, int64(w.Senders*w.Batch)
 	}
 	if err = r.send(ctx, fail, count, r.warm); err == nil {
@@ -206,7 +206,7 @@ func (r *run) warmUp(ctx context.Context, fail context.CancelCauseFunc) (stop fu
 func (r *run) samples(keep bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.keep, r.call, r.end, r.early = keep, nil, nil, 0
+	r.recording, r.call, r.end, r.early = keep, nil, nil, 0
 }
 
 // drain waits until every group has received and acknowledged what was sent, or nothing has arrived for a while.
@@ -223,7 +223,7 @@ func (r *run) drain(ctx context.Context) {
 	}
 }
 
-// receive starts the receivers of all groups; stop ends them and waits.
+// receive starts the receivers of all groups. stop cancels them and waits for them.
 func (r *run) receive(ctx context.Context, fail context.CancelCauseFunc) (stop func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -283,14 +283,14 @@ func (r *run) arrived(n int, end []time.Duration, early int64) {
 	defer r.mu.Unlock()
 	r.last = r.now()
 	r.early += early
-	if r.keep {
+	if r.recording {
 		r.end = append(r.end, end...)
 	}
 }
 
-// send runs the senders until so many messages are sent, or the time is over.
+// send runs the senders until count messages are sent or the time runs out.
 func (r *run) send(ctx context.Context, fail context.CancelCauseFunc, count int64, long time.Duration) error {
-	// Numbers go on where the warm-up's ended.
+	// Sequence numbers continue from the end of the warm-up.
 	limit := min(r.ledger.next.Load()+count, r.ledger.limit)
 	senders := make([]peer.Sender, 0, r.workload.Senders)
 	defer func() {
@@ -299,12 +299,12 @@ func (r *run) send(ctx context.Context, fail context.CancelCauseFunc, count int6
 		}
 	}()
 	for range r.workload.Senders {
-		sender, err := r.queue.Sender(ctx, r.made)
+		sender, err := r.queue.Sender(ctx, r.senderCount)
 		if err != nil {
 			return fmt.Errorf("sender: %w", err)
 		}
 		senders = append(senders, sender)
-		r.made++
+		r.senderCount++
 	}
 	next := r.closedLoop(limit, long)
 	if r.workload.kind == trickle {
@@ -323,7 +323,7 @@ func (r *run) send(ctx context.Context, fail context.CancelCauseFunc, count int6
 	return context.Cause(ctx)
 }
 
-// sendAll sends what next gives, until it gives nothing more.
+// sendAll sends the batches from next until none remain.
 func (r *run) sendAll(ctx context.Context, sender peer.Sender, seed uint64, next nextFunc) error {
 	random := rand.New(rand.NewPCG(seed, 1)) //nolint:gosec // filler
 	bodies := make([][]byte, r.workload.Batch)
@@ -348,13 +348,13 @@ func (r *run) sendAll(ctx context.Context, sender peer.Sender, seed uint64, next
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.keep {
+	if r.recording {
 		r.call = append(r.call, calls...)
 	}
 	return nil
 }
 
-// used is what server and client have used so far.
+// used is the resource usage of the server and the client so far.
 type used struct {
 	server process.Use
 	client time.Duration
@@ -372,7 +372,7 @@ func (r *run) used() (u used, err error) {
 	return u, nil
 }
 
-// startSampling looks at the server's memory again and again; what it gives ends that and tells the most.
+// startSampling samples the server's memory periodically. The returned function stops sampling and returns the maximum.
 func startSampling(pids []int) func() int64 {
 	stop, most := make(chan struct{}), make(chan int64, 1)
 	go func() {
@@ -404,7 +404,7 @@ func perSecond(n int64, d time.Duration) float64 {
 	return float64(n) / d.Seconds()
 }
 
-// times gives percentiles; it sorts samples.
+// times returns the percentiles of samples, which it sorts in place.
 func times(samples []time.Duration) result.Times {
 	if len(samples) == 0 {
 		return result.Times{}

@@ -38,7 +38,7 @@ func TestFlowIsMeasured(t *testing.T) {
 	}
 }
 
-// TestClosingIsNotSending: what a client does after its last acknowledgement is not in the rate.
+// The send rate excludes what a client does after its last acknowledgement.
 func TestClosingIsNotSending(t *testing.T) {
 	r := run1(t, &fake{closing: 100 * time.Millisecond}, small(backlog))
 	// Three senders that close in 0.1 s each would leave at most 10,000 a second.
@@ -56,7 +56,7 @@ func TestSendingEndsByTime(t *testing.T) {
 	}
 }
 
-// TestEachSenderSends, even where all of the time is gone before the first call.
+// Every sender sends, even if the time runs out before its first call.
 func TestEachSenderSends(t *testing.T) {
 	r := &run{workload: small(flow), began: time.Now().Add(-time.Hour), ledger: newLedger(1000, 1)}
 	next := r.closedLoop(1000, -time.Second)
@@ -151,7 +151,7 @@ func TestDelaysAreHeld(t *testing.T) {
 	}
 }
 
-// TestStallIsNotHidden: all that was due while the system stalled was late, not only the one that waited.
+// Every message that was due during a stall counts as late, not only the one that was blocked.
 func TestStallIsNotHidden(t *testing.T) {
 	w := small(trickle)
 	w.Batch, w.Groups, w.Time = 1, 1, time.Second
@@ -159,7 +159,7 @@ func TestStallIsNotHidden(t *testing.T) {
 	if r.Status != result.OK || r.Sent != 500 {
 		t.Fatalf("%+v", r)
 	}
-	// The stall falls into the warm-up or the run, by where the 100th message is: it is in the warm-up's 500.
+	// The message index decides whether the stall hits the warm-up or the run. The 100th is among the warm-up's 500.
 	stalled := &fake{}
 	stalled.on = func(n int, body []byte) [][]byte {
 		if n == 600 {

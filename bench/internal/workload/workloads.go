@@ -1,34 +1,33 @@
-// Package workload puts one workload on one peer and measures it.
+// Package workload runs one workload against one peer and measures it. It knows nothing about specific peers.
 //
-// Vocabulary: a flow sends and receives at once, as fast as it can, closed loop; a trickle sends at a fixed rate, open
-// loop; a backlog is filled first and drained then. The warm-up is the same load for a moment, before anything counts.
+// There are three kinds of workload. A flow sends and receives concurrently at full speed (closed loop). A trickle
+// sends at a fixed rate (open loop). A backlog is filled first and then drained. A short warm-up applies the same load
+// before measurement starts.
 //
-// Invariants: the ledger judges every run: each acknowledged message must come to each group, undamaged. Sending ends
-// by count or by time, whichever is first, so that a slow peer's run is short and not small in time. An open loop's
-// latency counts from when the message was due, so that a peer that stalls cannot hide it by slowing the load.
-//
-// Non-goals: knowledge of any peer.
+// The ledger validates every run: each acknowledged message must reach each group intact. Sending stops at the message
+// count or the time limit, whichever comes first, which bounds the run of a slow peer. Open-loop latency is measured
+// from when a message was due, so a peer cannot hide a stall by slowing the load (coordinated omission).
 package workload
 
 import "time"
 
-// Workload is a load. Its counts and times are those of scale 1.
+// Workload describes a load. Its counts and times apply at scale 1.
 type Workload struct {
 	Name, Title string
 	kind        kind
 
-	// Senders and Receivers (of each of Groups) work side by side. A Send has Batch messages of Size bytes.
+	// Senders, and Receivers for each of the Groups, run concurrently. Each Send has Batch messages of Size bytes.
 	Senders, Receivers, Groups, Batch, Size int
 	// Messages and Time bound the sending.
 	Messages int64
 	Time     time.Duration
-	// Rate of a trickle, in messages a second.
+	// Rate is the send rate of a trickle, in messages per second.
 	Rate int
 	// Delay of each message.
 	Delay time.Duration
-	// Reference: bodies go through the peer's store for large objects.
+	// Reference sends bodies through the peer's large-object store.
 	Reference bool
-	// Extra workloads run only when they are named.
+	// Extra workloads run only when requested by name.
 	Extra bool
 }
 
@@ -40,13 +39,13 @@ const (
 	backlog
 )
 
-// Trickle reports whether latency is what counts, not throughput.
+// Trickle reports whether the workload measures latency rather than throughput.
 func (w *Workload) Trickle() bool { return w.kind == trickle || w.Delay > 0 }
 
-// Backlog reports whether it is filled first and drained then.
+// Backlog reports whether the queue is filled first and drained afterwards.
 func (w *Workload) Backlog() bool { return w.kind == backlog }
 
-// All are the workloads.
+// All returns all workloads.
 func All() []Workload {
 	const kb, unbounded = 1000, 1 << 22
 	return []Workload{
@@ -74,7 +73,7 @@ func All() []Workload {
 	}
 }
 
-// scaled gives the workload at a scale.
+// scaled returns the workload adjusted to scale.
 func (w Workload) scaled(scale float64) Workload {
 	w.Messages = max(int64(float64(w.Messages)*scale), int64(w.Batch))
 	w.Time = max(time.Duration(float64(w.Time)*scale), 200*time.Millisecond)

@@ -1,7 +1,7 @@
-// Package kafka runs Apache Kafka, one node in KRaft mode, and calls it through franz-go.
+// Package kafka runs a single Apache Kafka node in KRaft mode and calls it through franz-go.
 //
-// A group has one member, which reads all partitions at once, as its client does anyway; it acknowledges by
-// committing offsets. There is nowhere else for large bodies, so they go into the log.
+// Each group has one member, because the client reads all partitions concurrently anyway. The member acknowledges by
+// committing offsets. Kafka has no large-object store, so large bodies go into the log.
 package kafka
 
 import (
@@ -24,15 +24,15 @@ import (
 
 const (
 	version = "4.4.0"
-	// partitions of a topic: as many as Spillway's segments.
+	// partitions is the number of partitions per topic. It matches Spillway's number of segments.
 	partitions = 4
-	// maxBytes is the largest record, with room for what stands around a body.
+	// maxBytes is the maximum record size, including the overhead around a body.
 	maxBytes = 16 << 20
-	// clusterID is any: base64 of 16 bytes.
+	// clusterID is an arbitrary 16 bytes in base64.
 	clusterID = "c3BpbGx3YXktYmVuY2gtMQ"
 )
 
-// Peers are its two settings.
+// Peers returns the two Kafka configurations.
 func Peers() []peer.Peer {
 	const own = "each sender is a client of its own, so nothing is batched across senders"
 	notes := map[string]string{
@@ -111,7 +111,7 @@ func (s *server) Queue(ctx context.Context, spec peer.Spec) (peer.Queue, error) 
 	return NewQueue(ctx, s.broker, spec, partitions)
 }
 
-// NewQueue makes a topic at a broker that speaks Kafka's protocol.
+// NewQueue creates a topic on a Kafka-compatible broker.
 func NewQueue(ctx context.Context, broker string, spec peer.Spec, parts int32) (peer.Queue, error) {
 	control, err := kgo.NewClient(kgo.SeedBrokers(broker))
 	if err != nil {
@@ -142,7 +142,7 @@ func (q *queue) Receivers(int) int { return 1 }
 func (q *queue) Sender(context.Context, int) (peer.Sender, error) {
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(q.broker), kgo.DefaultProduceTopic(q.spec.Name), kgo.RequiredAcks(kgo.AllISRAcks()),
-		// A Send has its batch at hand: to wait for more would only slow it.
+		// Send already has its whole batch, so lingering would only add latency.
 		kgo.ProducerLinger(0), kgo.ProducerBatchMaxBytes(maxBytes-1024), kgo.ProducerBatchCompression(kgo.NoCompression()),
 	)
 	return &sender{client: client}, err

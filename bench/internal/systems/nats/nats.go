@@ -1,9 +1,9 @@
 // Package nats runs NATS JetStream with a file store and calls it through nats.go.
 //
-// Each setting gets the way to publish a batch that is the faster one for it: an atomic batch where the server syncs,
-// which it does once for all of it, and otherwise one message after the other without waiting in between. Receivers pull
-// ahead of what they work on; the last acknowledgement of what was received is waited for, and those before it travel in
-// order on the same connection. Large bodies go through JetStream's object store. A delay is a message schedule.
+// Each configuration publishes batches in the way that is fastest for it. A server that syncs gets an atomic batch,
+// which needs only one sync; otherwise messages are pipelined. Receivers prefetch, and wait only for the last
+// acknowledgement, because the earlier ones precede it on the same connection. Large bodies go through JetStream's
+// object store, and delays use message schedules.
 package nats
 
 import (
@@ -23,15 +23,15 @@ import (
 )
 
 const (
-	// ahead is how many messages a receiver pulls ahead, and the most it acknowledges at once.
-	ahead = 1000
-	// inFlight is the most unacknowledged messages of a group: as many as Spillway is given for a segment.
+	// prefetch is the number of messages that a receiver prefetches, and the most that it acknowledges at once.
+	prefetch = 1000
+	// inFlight limits a group's unacknowledged messages. It matches the limit configured for a Spillway segment.
 	inFlight = 100_000
-	// ackWait is long, so that nothing comes twice because a receiver is slow.
+	// ackWait is long so that a slow receiver causes no redeliveries.
 	ackWait = time.Minute
 )
 
-// Peers are its two settings.
+// Peers returns the two NATS configurations.
 func Peers() []peer.Peer {
 	notes := func(batch string) map[string]string {
 		return map[string]string{
@@ -58,7 +58,7 @@ type server struct {
 	*process.Process
 	url     string
 	control *natsgo.Conn
-	// atomic says how a batch is published.
+	// atomic selects atomic batches instead of pipelined publishing.
 	atomic bool
 }
 
@@ -95,7 +95,7 @@ func (s *server) Stop() {
 	s.Process.Stop()
 }
 
-// connect makes a connection of its own, as each producer and consumer of a system has.
+// connect opens a new connection, since each producer and consumer of a real system has its own.
 func (s *server) connect() (*natsgo.Conn, jetstream.JetStream, error) {
 	conn, err := natsgo.Connect(s.url)
 	if err != nil {
@@ -150,7 +150,7 @@ type queue struct {
 
 func (q *queue) Receivers(n int) int { return n }
 
-// endpoint is what sender and receiver have in common.
+// endpoint holds the state common to senders and receivers.
 type endpoint struct {
 	conn    *natsgo.Conn
 	js      jetstream.JetStream
@@ -177,7 +177,7 @@ func (q *queue) Receiver(ctx context.Context, group, _ int) (peer.Receiver, erro
 	if err != nil {
 		return nil, err
 	}
-	r := &receiver{endpoint: e, arrived: make(chan jetstream.Msg, ahead), over: make(chan struct{})}
+	r := &receiver{endpoint: e, arrived: make(chan jetstream.Msg, prefetch), over: make(chan struct{})}
 	consumer, err := e.js.Consumer(ctx, q.spec.Name, groupName(group))
 	if err == nil {
 		r.pull, err = consumer.Consume(func(m jetstream.Msg) {
@@ -185,7 +185,7 @@ func (q *queue) Receiver(ctx context.Context, group, _ int) (peer.Receiver, erro
 			case r.arrived <- m:
 			case <-r.over:
 			}
-		}, jetstream.PullMaxMessages(ahead))
+		}, jetstream.PullMaxMessages(prefetch))
 	}
 	if err != nil {
 		e.conn.Close()
@@ -208,7 +208,7 @@ func (s *sender) Send(ctx context.Context, bodies [][]byte, delay time.Duration)
 	case s.spec.Reference:
 		return s.refer(ctx, bodies)
 	case s.spec.Delayed:
-		return s.later(ctx, bodies, delay)
+		return s.publishScheduled(ctx, bodies, delay)
 	case len(bodies) == 1:
 		_, err := s.js.Publish(ctx, s.spec.Name, bodies[0])
 		return err
@@ -224,7 +224,7 @@ func (s *sender) Send(ctx context.Context, bodies [][]byte, delay time.Duration)
 	return err
 }
 
-// publish publishes one by one without waiting in between, and then waits for all.
+// publish pipelines the messages and then waits for all acknowledgements.
 func (s *sender) publish(ctx context.Context, bodies [][]byte, one func([]byte) (jetstream.PubAckFuture, error)) error {
 	futures := make([]jetstream.PubAckFuture, 0, len(bodies))
 	for _, body := range bodies {
@@ -260,9 +260,9 @@ func (s *sender) refer(ctx context.Context, bodies [][]byte) error {
 	return nil
 }
 
-// later publishes schedules, which an atomic batch may not hold.
-func (s *sender) later(ctx context.Context, bodies [][]byte, delay time.Duration) error {
-	// Schedules have whole seconds: rounded up, so that nothing is early.
+// publishScheduled publishes scheduled messages, which an atomic batch cannot contain.
+func (s *sender) publishScheduled(ctx context.Context, bodies [][]byte, delay time.Duration) error {
+	// Schedules have a resolution of one second. Round up so that no message is early.
 	at := time.Now().Add(delay + time.Second - time.Nanosecond).Truncate(time.Second)
 	return s.publish(ctx, bodies, func(body []byte) (jetstream.PubAckFuture, error) {
 		s.sent++
@@ -300,7 +300,7 @@ func (r *receiver) Receive(ctx context.Context, take func([]byte)) (int, error) 
 			return 0, err
 		}
 		var next jetstream.Msg
-		if n < ahead {
+		if n < prefetch {
 			select {
 			case next = <-r.arrived:
 			default:

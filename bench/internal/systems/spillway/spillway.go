@@ -1,7 +1,7 @@
-// Package spillway runs `spillway serve` on embedded storage, one process or several, and calls it through pkg/client.
+// Package spillway runs one or more `spillway serve` processes on embedded storage and calls them through pkg/client.
 //
-// Several processes have a data folder each; sender and receiver i talk to process i modulo their number, so
-// together they are one queue without order.
+// Each process has its own data directory. Sender i and receiver i use process i modulo the number of processes, so
+// together the processes act as one unordered queue.
 package spillway
 
 import (
@@ -21,14 +21,14 @@ import (
 )
 
 const (
-	// segments of a topic, spread over the processes.
+	// segments is the number of segments per topic, divided among the processes.
 	segments = 4
-	// claim is the most messages that a receiver takes at once, wait how long it waits for a first.
+	// claim is the most messages that a receiver claims at once, and wait is its long-poll timeout.
 	claim = 1000
 	wait  = time.Second
 )
 
-// Peer is Spillway in so many processes.
+// Peer returns Spillway running in the given number of processes.
 func Peer(processes int) peer.Peer {
 	p := peer.Peer{
 		Name: "spillway", Title: "Spillway", Durability: "fsync before each acknowledgement, shared by calls",
@@ -103,14 +103,14 @@ func (s *server) Stop() {
 }
 
 func (s *server) Queue(ctx context.Context, spec peer.Spec) (peer.Queue, error) {
-	// Its length is fixed, so that the load decides nothing that the run is not about.
+	// Fix the number of segments, so that load-driven scaling does not affect the measurement.
 	each := max(1, segments/len(s.clients))
 	config := client.TopicConfig{
 		Scaling:         &client.Scaling{MinSegments: &each, MaxSegments: &each},
 		MaxMessageBytes: client.Of(int64(min(max(spec.Size, queue.DefaultMaxMessageBytes), queue.MaxInlineMessageBytes))),
 	}
 	if spec.Delayed {
-		// Above 0 makes the topic a delayed one; each message says its own.
+		// A positive default makes this a delayed topic. Each message sets its own delay.
 		config.DefaultDelay = client.Seconds(time.Second)
 	}
 	for _, c := range s.clients {
@@ -232,7 +232,7 @@ func (r *receiver) Receive(ctx context.Context, take func([]byte)) (int, error) 
 	return len(messages), errors.Join(append(results, err)...)
 }
 
-// add puts receipts of neighbours in one claim together, which makes the call short.
+// add merges adjacent receipts of the same claim, which keeps the request small.
 func (r *receiver) add(next client.Receipt) {
 	if n := len(r.receipts) - 1; n >= 0 {
 		last := &r.receipts[n]

@@ -24,8 +24,8 @@ const (
 	floorBlock, floorBytes = 4096, 4 << 20
 )
 
-// floor measures what a server pays before it is a queue: net/http, the checksums, and a shared sync before each answer. It checks
-// nothing, has no claims, and understands only this benchmark's calls in JSON.
+// floor measures the minimum cost of any such server: net/http, the checksums, and a shared sync before each response.
+// It validates nothing, has no claims, and supports only this benchmark's JSON requests.
 type floor struct {
 	bodies  chan []byte
 	writes  chan write
@@ -56,7 +56,7 @@ func ServeFloor(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	// Overwriting blocks that exist is the cheapest sync.
+	// Overwriting existing blocks gives the cheapest sync.
 	file, err := os.OpenFile(filepath.Join(dir, "data"), os.O_WRONLY|os.O_CREATE|syscall.O_DSYNC, 0o600)
 	for at := 0; at < floorBytes && err == nil; at += floorBlock {
 		_, err = file.Write(make([]byte, floorBlock))

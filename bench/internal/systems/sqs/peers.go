@@ -10,13 +10,13 @@ import (
 	"github.com/spillway-mq/spillway/bench/internal/process"
 )
 
-// The versions that tools/peers installs; neither server tells.
+// The versions that tools/peers installs. Neither server reports its own.
 const (
 	goawsVersion     = "0.4.5"
 	elasticmqVersion = "1.7.1"
 )
 
-// Peers are goaws, ElasticMQ in memory and with its storage of messages, Spillway in both protocols, and the floor.
+// Peers returns goaws, ElasticMQ with and without persistence, Spillway with both protocols, and the floor.
 func Peers() []peer.Peer {
 	return []peer.Peer{
 		{Name: "goaws", Title: "goaws", Durability: "none: memory", Notes: notes(), Start: startGoaws},

@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// query calls in the Query protocol, forms that are answered with XML, as the SDKs did until the end of 2023. Those
-// of today do not, and the last that did does not work with the SDK's core that Spillway needs.
+// query is a client for the Query protocol (form requests, XML responses), which the SDKs used until late 2023. The
+// last SDK version that used it is incompatible with the SDK core that Spillway needs.
 type query struct {
 	endpoint string
 	client   *http.Client
@@ -21,8 +21,8 @@ type query struct {
 
 func newQuery(endpoint string, client *http.Client) api { return &query{endpoint, client} }
 
-// answer is what is used of all answers.
-type answer struct {
+// response holds the fields that the client reads from any response.
+type response struct {
 	QueueURL string      `xml:"CreateQueueResult>QueueUrl"`
 	Received []message   `xml:"ReceiveMessageResult>Message"`
 	Sent     []struct{}  `xml:"SendMessageBatchResult>SendMessageBatchResultEntry"`
@@ -35,7 +35,7 @@ type queryError struct {
 	Message string `xml:"Message"`
 }
 
-func (q *query) call(ctx context.Context, form url.Values) (a answer, err error) {
+func (q *query) call(ctx context.Context, form url.Values) (a response, err error) {
 	form.Set("Version", "2012-11-05")
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, q.endpoint, strings.NewReader(form.Encode()))
 	if err != nil {

@@ -1,8 +1,8 @@
-// Package sqs runs servers that speak the API of SQS: ElasticMQ, called through aws-sdk-go-v2; goaws, which knows only
-// the older Query protocol and is called by a small client of its own; and Spillway, called through either.
+// Package sqs runs SQS-compatible servers. It calls ElasticMQ through aws-sdk-go-v2, goaws through a small client for
+// the older Query protocol, which is all that goaws supports, and Spillway through either.
 //
-// A call carries up to 10 messages and 256 KiB, so a Send makes several, one after the other. The API has no groups:
-// each group is a queue, and the sender sends to all of them.
+// A request carries up to 10 messages and 256 KiB, so one Send may make several sequential requests. SQS has no
+// consumer groups, so each group is a separate queue and the sender sends to all of them.
 package sqs
 
 import (
@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	// maxEntries and maxBytes bound a call.
+	// maxEntries and maxBytes are the limits of one request.
 	maxEntries = 10
 	maxBytes   = 256 << 10
-	// visibility is long, so that nothing comes twice because a receiver is slow; in seconds.
+	// visibility, in seconds, is long so that a slow receiver causes no redeliveries.
 	visibility = 60
-	// waitSeconds is how long a receive waits for a first message.
+	// waitSeconds is the long-poll timeout of a receive.
 	waitSeconds = 1
 )
 
@@ -35,17 +35,17 @@ func notes() map[string]string {
 	}
 }
 
-// message is one that is received.
+// message is a received message.
 type message struct {
 	Body    string `xml:"Body"`
 	Receipt string `xml:"ReceiptHandle"`
 }
 
-// api is what is used of it, in one protocol.
+// api is the subset of SQS that the benchmark uses. Each protocol has an implementation.
 type api interface {
 	ready(ctx context.Context) error
 	create(ctx context.Context, name string) (url string, err error)
-	// send takes what fits into a call.
+	// send sends a batch that fits in one request.
 	send(ctx context.Context, url string, bodies [][]byte, seconds int) error
 	receive(ctx context.Context, url string) ([]message, error)
 	remove(ctx context.Context, url string, messages []message) error
@@ -57,7 +57,7 @@ type server struct {
 	api     api
 }
 
-// serve waits until a started server answers.
+// serve waits until a started server responds.
 func serve(ctx context.Context, p *process.Process, port int, version string, dial func(string, *http.Client) api) (peer.Server, error) {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.MaxIdleConns, transport.MaxIdleConnsPerHost, transport.Proxy = 0, 256, nil
@@ -104,7 +104,7 @@ type sender struct{ queue *queue }
 func (s *sender) Close() {}
 
 func (s *sender) Send(ctx context.Context, bodies [][]byte, delay time.Duration) error {
-	// The API has whole seconds: rounded up, so that nothing is early.
+	// SQS delays are whole seconds. Round up so that no message is early.
 	seconds := int((delay + time.Second - 1) / time.Second)
 	for _, url := range s.queue.urls {
 		for rest := bodies; len(rest) > 0; {
@@ -118,7 +118,7 @@ func (s *sender) Send(ctx context.Context, bodies [][]byte, delay time.Duration)
 	return nil
 }
 
-// fit says how many of the first messages one call takes; at least one.
+// fit returns how many leading messages fit in one request, at least one.
 func fit(bodies [][]byte) int {
 	n, size := 0, 0
 	for _, body := range bodies {

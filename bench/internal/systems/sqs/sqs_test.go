@@ -14,7 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/bench/internal/peer"
 )
 
-// TestCallsKeepToTheLimits: 10 messages and 256 KiB together.
+// A request carries at most 10 messages and 256 KiB in total.
 func TestCallsKeepToTheLimits(t *testing.T) {
 	sizes := func(n, size int) [][]byte {
 		return slices.Repeat([][]byte{make([]byte, size)}, n)
@@ -40,7 +40,7 @@ func TestLargeBodiesAreRefused(t *testing.T) {
 	}
 }
 
-// queues answers the Query protocol as goaws does, for one queue.
+// queues is a single-queue fake that serves the Query protocol as goaws does.
 type queues struct {
 	held    []string
 	actions []string
@@ -73,7 +73,7 @@ func (q *queues) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		text = "<ReceiveMessageResult>" + text + "</ReceiveMessageResult>"
 	case "DeleteMessageBatch":
-		// One fewer than asked for.
+		// Report one deletion fewer than requested.
 		text = "<DeleteMessageBatchResult></DeleteMessageBatchResult>"
 		if len(q.held) > 1 {
 			text = "<DeleteMessageBatchResult>" + strings.Repeat("<DeleteMessageBatchResultEntry/>", len(q.held)) + "</DeleteMessageBatchResult>"
@@ -112,7 +112,7 @@ func TestQueryProtocol(t *testing.T) {
 	if last := fake.actions[len(fake.actions)-1]; last != "SendMessage2" {
 		t.Errorf("a delay of 1.5 s was sent as %s", last)
 	}
-	// What was not deleted would come again.
+	// A message that was not deleted would be redelivered.
 	if _, err := receiver.Receive(ctx, func([]byte) {}); err == nil {
 		t.Error("a delete that did nothing was taken for one that did")
 	}
